@@ -38,9 +38,6 @@ func newAuditor(tell func(Fetch), size int, log *slog.Logger) *auditor {
 
 // add queues f, or counts f as lost.
 func (a *auditor) add(f *Fetch) {
-	if a.tell == nil {
-		return
-	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closed || len(a.waiting) >= a.size {

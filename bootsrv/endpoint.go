@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"net/netip"
-	"time"
 )
 
 // request is an HTTP request with the results of the router.
@@ -15,7 +14,6 @@ type request struct {
 	pkgType  string     // package type of a download, from the path or else the query; may be empty
 	pkgArch  string     // likewise
 	from     netip.Addr // the client
-	at       time.Time  // time of arrival
 }
 
 // reply is an endpoint's answer with status 200. Exactly one of body and file is set; refusals are errors.

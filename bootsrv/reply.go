@@ -33,7 +33,7 @@ func (s *Server) transfer(w http.ResponseWriter, r *request, p *reply) (status i
 		etag = p.body.etag
 	}
 	h := w.Header()
-	values := [4]string{p.media, "nosniff", "private, no-cache", etag} // one allocation for all
+	values := [5]string{p.media, "nosniff", "private, no-cache", etag} // one allocation for all
 	h["Content-Type"] = values[0:1:1]
 	h["X-Content-Type-Options"] = values[1:2:2]
 	h["Cache-Control"] = values[2:3:3]
@@ -42,6 +42,8 @@ func (s *Server) transfer(w http.ResponseWriter, r *request, p *reply) (status i
 		h.Set(kv[0], kv[1])
 	}
 	if p.body != nil && !conditional(r.Header) {
+		values[4] = p.body.length
+		h["Content-Length"] = values[4:5:5]
 		slow.extend()
 		return http.StatusOK, writeWhole(w, r, p.body), etag
 	}
@@ -64,7 +66,6 @@ func conditional(h http.Header) bool {
 // writeWhole writes a complete body. This is the fast path for nearly all requests of a boot storm, with prepared headers and a
 // single write.
 func writeWhole(w http.ResponseWriter, r *request, b *body) (written int64) {
-	w.Header()["Content-Length"] = []string{b.length}
 	if r.Method == http.MethodHead {
 		w.WriteHeader(http.StatusOK)
 		return 0
@@ -86,12 +87,12 @@ func fileTag(version string) string {
 
 // deadline limits the time for the next write to a client. A deadline belongs to one request.
 type deadline struct {
-	rc     *http.ResponseController
+	rc     http.ResponseController
 	within time.Duration
 }
 
 func (s *Server) deadline(w http.ResponseWriter) deadline {
-	return deadline{http.NewResponseController(w), s.cfg.Limits.WriteWithin}
+	return deadline{*http.NewResponseController(w), s.cfg.Limits.WriteWithin}
 }
 
 // extend restarts the time limit. Errors are ignored, because some ResponseWriters, such as those of tests, have no deadlines.

@@ -93,11 +93,14 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	if hr.Context().Value(refusedKey{}) != nil {
 		panic(http.ErrAbortHandler) //nolint:forbidigo // net/http closes the connection without an answer
 	}
-	r := &request{Request: hr, at: time.Now()}
+	r := &request{Request: hr}
 	if hr.ContentLength != 0 {
 		s.boundBody(w, hr)
 	}
 	var f Fetch
+	if s.cfg.Audit != nil {
+		f.At = time.Now()
+	}
 	if err := s.serve(w, r, &f); err != nil {
 		left := hasLeft(hr) // before the answer: a client may hang up as soon as it has read the refusal
 		f.Status, f.Note = statusOf(err), printable(err.Error())
@@ -106,8 +109,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 			f.Status, f.Note = statusGone, "the client left"
 		}
 	}
-	f.At, f.Took, f.Endpoint, f.Name, f.Client = r.at, time.Since(r.at), r.endpoint, r.name, r.from
-	s.audit.add(&f)
+	if s.cfg.Audit != nil {
+		f.Took, f.Endpoint, f.Name, f.Client = time.Since(f.At), r.endpoint, r.name, r.from
+		s.audit.add(&f)
+	}
 }
 
 // boundBody limits the time to read the request's body. Otherwise, net/http could wait for ever for the body before it writes

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -45,8 +46,7 @@ func (s *Server) smallFile(ctx context.Context, name string) (*smallFile, *File,
 
 // fileUpTo returns the cached file of that name, or nil for a raw file of more than most bytes.
 func (s *Server) fileUpTo(ctx context.Context, name string, most int64) (*smallFile, error) {
-	key := cacheKey{kind: fileOf, name: name}
-	have, _ := s.cache.get(&key).(*smallFile)
+	have, _ := s.cache.get(&cacheKey{kind: fileOf, name: name}).(*smallFile)
 	now := int64(time.Since(s.began))
 	if have != nil {
 		last := have.checked.Load()
@@ -54,6 +54,12 @@ func (s *Server) fileUpTo(ctx context.Context, name string, most int64) (*smallF
 			return have, nil // also while another request checks the file
 		}
 	}
+	return s.reload(ctx, strings.Clone(name), have, most) // the clone lets callers build name without an allocation
+}
+
+// reload returns the stored file of that name, or have if the store is slow. Concurrent calls share one read.
+func (s *Server) reload(ctx context.Context, name string, have *smallFile, most int64) (*smallFile, error) {
+	key := cacheKey{kind: fileOf, name: name}
 	flight := key
 	flight.version = strconv.FormatInt(most, 10) // calls with another limit must not share the result
 	look := func(ctx context.Context) (*smallFile, error) {
