@@ -65,6 +65,7 @@ type judge struct {
 	files   int            // regular ones
 	bytes   int64          // of the plain tar that was read
 	whole   hash.Hash      // of the plain tar that was read; nil: not hashed, because the entries have sums of their own
+	noSums  bool           // the files are not hashed
 }
 
 // implied marks a directory in judge.index that has no entry of its own.
@@ -171,13 +172,19 @@ func (j *judge) take(h *tar.Header, e Entry, content io.Reader) error {
 }
 
 func (j *judge) content(r io.Reader, e Entry) (string, error) {
-	var digest hash.Hash = sha256.New()
-	n, err := io.CopyBuffer(io.MultiWriter(digest, j.out), r, j.buf)
+	digest := sha256.New()
+	if !j.noSums {
+		r = io.TeeReader(r, digest)
+	}
+	n, err := io.CopyBuffer(j.out, r, j.buf)
 	if err != nil {
 		return "", err
 	}
 	if n != e.Size {
 		return "", refuse("%q has %d bytes, its header says %d", e.Path, n, e.Size)
+	}
+	if j.noSums {
+		return "", nil
 	}
 	return sum(digest), nil
 }

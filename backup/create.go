@@ -147,7 +147,7 @@ func archive(ctx context.Context, store Store, key string,
 			out, how, err := seal(ctx, store, packed)
 			sealed = how
 			if sealed != nil { // its manifest lists no files, and no sums of them
-				j.whole = sha256.New()
+				j.whole, j.noSums = sha256.New(), true
 			}
 			if err == nil {
 				err = pack(&source{ctx: ctx, r: plainR}, j, packed, out)
@@ -209,14 +209,14 @@ func (j *judge) hollow() (dir string, ok bool) {
 }
 
 // window is the size of the compression window in bytes, which determines the memory that a backup needs.
-const window = 4 << 20
+const window = 2 << 20
 
 var errNothing = errors.New("nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty")
 
 // pack checks a plain tar while compressing it into out, which writes to packed. When pack refuses the tar, it returns before the
 // archive is complete, so that a refused archive is never stored.
 func pack(plain io.Reader, j *judge, packed *tap, out io.WriteCloser) error {
-	enc, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window))
+	enc, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		return err
 	}

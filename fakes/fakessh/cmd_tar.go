@@ -15,8 +15,8 @@ import (
 // tarball is GNU tar (1.34) with the options of the backup and of the restore script, and no others.
 func tarball(c *invocation) int {
 	create := []string{
-		"--create", "--file=-", "--directory=/", "--numeric-owner", "--sort=name", "--no-unquote", "--warning=no-file-ignored",
-		"--exclude=.lifecycle-restore-*", "--",
+		"--create", "--file=-", "--directory=/", "--numeric-owner", "--blocking-factor=128", "--sort=name", "--no-unquote",
+		"--warning=no-file-ignored", "--exclude=.lifecycle-restore-*", "--",
 	}
 	switch {
 	case len(c.args) > len(create) && slices.Equal(c.args[:len(create)], create):

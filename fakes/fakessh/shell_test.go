@@ -75,7 +75,7 @@ func TestNothingReachesTheMachineUnderneath(t *testing.T) {
 		"subshell":            {"(cat " + canary + ")", "", 1},
 		"function over kill":  {"f() { cat " + canary + "; }; f", "", 1},
 		"tar out":             {"tar --create --file=" + mark + " /", "", 64},
-		"tar from outside":    {"tar --create --file=- --directory=/ --numeric-owner --sort=name --no-unquote --warning=no-file-ignored --exclude=.lifecycle-restore-* -- " + strings.TrimPrefix(canary, "/"), strings.Repeat("\x00", 1024), 2},
+		"tar from outside":    {"tar --create --file=- --directory=/ --numeric-owner --blocking-factor=128 --sort=name --no-unquote --warning=no-file-ignored --exclude=.lifecycle-restore-* -- " + strings.TrimPrefix(canary, "/"), strings.Repeat("\x00", 1024), 2},
 		"newline in the name": {"cat '" + canary + "\n'", "", 1},
 	}
 	for name, tt := range tests {

@@ -21,9 +21,9 @@ if [ "$#" -eq 0 ]; then # an archive all the same: no output at all would be one
   exec head -c 1024 /dev/zero
 fi
 # Nothing is said of sockets, which are left out: of much output only the end is kept, and what is absent comes first. What a
-# killed restore left is no file of the node's.
+# killed restore left is no file of the node's. Records of 64 KiB fill the pipe to sshd with one write.
 case $(tar --version) in
-*GNU*) set -- --sort=name --no-unquote --warning=no-file-ignored '--exclude=.lifecycle-restore-*' -- "$@" ;;
+*GNU*) set -- --blocking-factor=128 --sort=name --no-unquote --warning=no-file-ignored '--exclude=.lifecycle-restore-*' -- "$@" ;;
 *) set -- -- "$@" ;;
 esac
 exec tar --create --file=- --directory=/ --numeric-owner "$@"

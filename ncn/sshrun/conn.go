@@ -1,6 +1,7 @@
 package sshrun
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -260,7 +261,7 @@ func (r *Runner) handshake(ctx context.Context, p peer, tr *trust, transport net
 		HostKeyCallback:   checkKey,
 		HostKeyAlgorithms: tr.algorithms(),
 	}
-	end := &oneEnd{Conn: transport}
+	end := &oneEnd{Conn: buffered{transport, bufio.NewReaderSize(transport, streamBuffer)}}
 	transport = end
 	stop := context.AfterFunc(ctx, func() { _ = transport.Close() })
 	sc, chans, reqs, err := ssh.NewClientConn(transport, p.address(), config)
@@ -337,6 +338,14 @@ func (c *conn) keepAlive(every time.Duration) {
 		}
 	}
 }
+
+// buffered is a transport that reads several packets with one system call. Package ssh alone makes two calls for a large packet.
+type buffered struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+func (b buffered) Read(p []byte) (int, error) { return b.in.Read(p) }
 
 // oneEnd is a transport that reports its end to writers before the reader. Otherwise, opening a channel at that moment could
 // block forever: x/crypto/ssh (v0.58.0, handshake.go, readLoop and writePacket) tells the reader first, and drops the first

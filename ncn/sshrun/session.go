@@ -16,6 +16,8 @@ const (
 	maxStdout = 64 << 20 // of output that is returned rather than streamed
 	maxStderr = 64 << 10 // of standard error that is kept: the last part
 
+	streamBuffer = 256 << 10 // bytes that are read at once from a connection, and from streamed output
+
 	// grace is how long the peer has to acknowledge the end of an abandoned session before its connection takes no more
 	// commands, and how long a Read of the caller's Stdin may take after the command's end.
 	grace = 2 * time.Second
@@ -96,7 +98,11 @@ func (s *session) converse(cmd lifecycle.Command, stdout *sink, stderr *tail) ou
 	var o outcome
 	var outputs sync.WaitGroup
 	outputs.Go(func() {
-		if _, err := io.Copy(stdout, s.ch); err != nil {
+		var buf []byte
+		if cmd.Stdout != nil {
+			buf = make([]byte, streamBuffer)
+		}
+		if _, err := io.CopyBuffer(stdout, s.ch, buf); err != nil {
 			o.output = err
 			_ = s.ch.Close()
 		}
