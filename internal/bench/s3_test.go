@@ -11,7 +11,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -46,11 +48,13 @@ type backedUp struct {
 	PeakMiB             float64
 }
 
-// TestBackup compares a backup of 1 GiB over SSH into an S3 store, hashed, judged and compressed on the way, with the two pipes that
-// it joins, each alone: Debian's ssh that throws the same tar away, on the same cipher, and rclone that stores the same files. It also
-// measures ssh piped into rclone, and this project's own store alone. The content is random: nothing of it can be compressed. Once all
-// of them share the cores of this machine at full speed; then the node is behind a link of 400 Mbit/s, as on a site, where the cores are
-// not what limits them.
+// TestBackup compares a backup of 1 GiB over SSH into an S3 store with the two pipes that the backup joins, each alone: Debian's ssh
+// with the same tar and cipher into /dev/null, and s3store with the same files. The peer is ssh piped into rclone. The content is
+// random, and cannot be compressed.
+//
+// There are three settings. With shared cores, the node, the controller and the store take processor time from each other, so the
+// times of the pipes add up. Behind a link of 400 Mbit/s, the node is the slower pipe. With half a core each, the three are
+// independent, as three machines are.
 func TestBackup(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("SKIPPED sshd: it lets root in, so that this must be root, on a machine that may be lost")
@@ -60,10 +64,11 @@ func TestBackup(t *testing.T) {
 	}
 	t.Setenv("AWS_CA_BUNDLE", "") // rclone refuses it
 	dir := t.TempDir()
-	addr := startSSHD(t, dir)
+	addr, sshd := startSSHD(t, dir)
+	endpoint, gateway := startGateway(t)
 	orders := backupOrders{
 		Dir: dir, Path: strings.TrimPrefix(plant(t), "/"), Cipher: sshCipher,
-		Endpoint: startGateway(t), Bucket: s3Bucket, User: s3User, Secret: s3Secret,
+		Endpoint: endpoint, Bucket: s3Bucket, User: s3User, Secret: s3Secret,
 	}
 	client := filepath.Join(t.TempDir(), "s3backup")
 	finish(t, nil, "go", "build", "-o", client, "./s3backup")
@@ -73,35 +78,68 @@ func TestBackup(t *testing.T) {
 	_, port, _ := net.SplitHostPort(addr)
 	_, slowPort, _ := net.SplitHostPort(slow)
 	require.NoError(t, os.WriteFile(dir+"/known_hosts", append(known, strings.Replace(string(known), port, slowPort, 1)...), 0o600))
-	for _, link := range []struct{ name, addr string }{{"full speed", addr}, {"400 Mbit/s", slow}} {
-		orders.Addr = link.addr
-		for range *rounds {
-			compareBackup(t, link.name, client, orders)
+	orders.Addr = slow
+	compareBackups(t, "400 Mbit/s", client, orders)
+	orders.Addr = addr
+	compareBackups(t, "shared cores", client, orders)
+	t.Run("half a core each", func(t *testing.T) {
+		for _, pid := range []int{sshd, gateway, os.Getpid()} {
+			limitToHalfACore(t, pid)
 		}
+		compareBackups(t, "half a core each", client, orders)
+	})
+}
+
+func compareBackups(t *testing.T, setting, client string, orders backupOrders) {
+	t.Helper()
+	text, err := json.Marshal(orders)
+	require.NoError(t, err)
+	_, port, _ := net.SplitHostPort(orders.Addr)
+	tar := fmt.Sprintf("ssh -F none -c %s -i %[2]s/id -o IdentitiesOnly=yes -o UserKnownHostsFile=%[2]s/known_hosts -o StrictHostKeyChecking=yes "+
+		"-o BatchMode=yes -p %s root@127.0.0.1 tar --create --file=- --directory=/ --numeric-owner --blocking-factor=128 --sort=name -- %s",
+		sshCipher, orders.Dir, port, orders.Path)
+	// Without the option, rclone waits a second before each part, for an answer that this gateway does not send.
+	const rclone = "rclone --config= --expect-continue-timeout=0"
+	object := fmt.Sprintf(`':s3,provider=Other,region=us-east-1,access_key_id=%s,secret_access_key=%s,endpoint="%s":%s/tar'`,
+		orders.User, orders.Secret, orders.Endpoint, peerBucket)
+	for range *rounds {
+		from, fromWork := timeShell(t, tar+" >/dev/null")
+		peer, peerWork := timeShell(t, tar+" | "+rclone+" rcat "+object)
+		timeShell(t, rclone+" deletefile "+object) // or the kernel writes the object to disk during the next measurement
+		var ours backedUp
+		require.NoError(t, json.Unmarshal(finish(t, bytes.NewBuffer(text), client, "-profile="+*profile), &ours))
+		require.Greater(t, ours.Bytes, int64(backupFiles*64*mib))
+		t.Logf("backup of 1 GiB, %s: %.2f s, %.2f of the speed of the slower pipe (ssh and tar %.2f s, s3store %.2f s), "+
+			"%.2f of ssh into rclone (%.2f s); read back in %.2f s; peak %.0f MiB; load %s",
+			setting, ours.Stream, max(from, ours.Put)/ours.Stream, from, ours.Put, peer/ours.Stream, peer, ours.ReadBack, ours.PeakMiB, load())
+		t.Logf("backup of 1 GiB, %s: seconds of all %d cores: the backup %.1f, ssh and tar %.1f, s3store %.1f, ssh into rclone %.1f",
+			setting, runtime.NumCPU(), ours.StreamWork, fromWork, ours.PutWork, peerWork)
 	}
 }
 
-func compareBackup(t *testing.T, link, client string, orders backupOrders) {
+// limitToHalfACore limits a process and its future children until the test ends. The limit is a control group of version 1 beneath
+// the group of the process: see cgroups(7).
+func limitToHalfACore(t *testing.T, pid int) {
 	t.Helper()
-	var text bytes.Buffer
-	require.NoError(t, json.NewEncoder(&text).Encode(orders))
-	_, port, _ := net.SplitHostPort(orders.Addr)
-	tar := fmt.Sprintf("ssh -F none -c %s -i %[2]s/id -o IdentitiesOnly=yes -o UserKnownHostsFile=%[2]s/known_hosts -o StrictHostKeyChecking=yes "+
-		"-o BatchMode=yes -p %s root@127.0.0.1 tar --create --file=- --directory=/ --numeric-owner --sort=name -- %s", sshCipher, orders.Dir, port, orders.Path)
-	// Without the option, rclone waits a second before each part, for an answer that this gateway does not send.
-	store := fmt.Sprintf(`rclone --config= --expect-continue-timeout=0 rcat ':s3,provider=Other,region=us-east-1,access_key_id=%s,secret_access_key=%s,endpoint="%s":%s'`,
-		orders.User, orders.Secret, orders.Endpoint, peerBucket)
-	from, fromWork := timeShell(t, tar+" >/dev/null")
-	into, intoWork := timeShell(t, "cat /"+orders.Path+"/* | "+store+"/files")
-	both, bothWork := timeShell(t, tar+" | "+store+"/tar")
-	var ours backedUp
-	require.NoError(t, json.Unmarshal(finish(t, &text, client, "-profile="+*profile), &ours))
-	require.Greater(t, ours.Bytes, int64(backupFiles*64*mib))
-	t.Logf("backup of 1 GiB, %s: %.2f s, %.2f of the speed of the slower pipe: ssh and tar into /dev/null %.2f s, rclone into S3 %.2f s; ssh into rclone %.2f s; "+
-		"s3store alone %.2f s; read back in %.2f s; peak %.0f MiB; load %s",
-		link, ours.Stream, max(from, into)/ours.Stream, from, into, both, ours.Put, ours.ReadBack, ours.PeakMiB, load())
-	t.Logf("backup of 1 GiB, %s: seconds of all %d cores: the backup %.1f, ssh and tar %.1f, rclone %.1f, ssh into rclone %.1f, s3store alone %.1f",
-		link, runtime.NumCPU(), ours.StreamWork, fromWork, intoWork, bothWork, ours.PutWork)
+	groups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
+	require.NoError(t, err)
+	own := regexp.MustCompile(`:cpu(?:,cpuacct)?:(.*)`).FindStringSubmatch(string(groups))
+	if own == nil {
+		t.Skip("SKIPPED half a core each: this machine has no cpu controller of cgroups version 1")
+	}
+	parent := filepath.Join("/sys/fs/cgroup/cpu", own[1])
+	group, err := os.MkdirTemp(parent, "bench-")
+	if err != nil {
+		t.Skipf("SKIPPED half a core each: %v", err)
+	}
+	set := func(file string, n int) { require.NoError(t, os.WriteFile(file, []byte(strconv.Itoa(n)), 0o600)) }
+	t.Cleanup(func() {
+		set(parent+"/cgroup.procs", pid)
+		require.Eventually(t, func() bool { return os.Remove(group) == nil }, 10*time.Second, 10*time.Millisecond, "%s is still in use", group)
+	})
+	set(group+"/cpu.cfs_period_us", 20_000)
+	set(group+"/cpu.cfs_quota_us", 10_000)
+	set(group+"/cgroup.procs", pid)
 }
 
 // timeShell runs a command of the shell, and returns how many seconds it took, and how many of all cores, for all programs.
@@ -165,7 +203,7 @@ func plant(t *testing.T) string {
 }
 
 // startSSHD starts Debian's server on a port of its own, which lets root in with the key that it leaves in dir.
-func startSSHD(t *testing.T, dir string) (addr string) {
+func startSSHD(t *testing.T, dir string) (addr string, pid int) {
 	t.Helper()
 	sshd := program(t, "sshd")
 	require.NoFileExists(t, "/etc/cray/xname", "this is a management node: run this elsewhere")
@@ -193,19 +231,18 @@ PasswordAuthentication no
 KbdInteractiveAuthentication no
 PermitUserRC no
 SetEnv HOME=`+dir+"\n")
-	serveUntilEnd(t, addr, sshd, "-D", "-e", "-f", dir+"/config")
-	return addr
+	return addr, serveUntilEnd(t, addr, sshd, "-D", "-e", "-f", dir+"/config")
 }
 
 // startGateway starts versitygw, as internal/itest/install.sh built it, on a bucket in a directory.
-func startGateway(t *testing.T) (url string) {
+func startGateway(t *testing.T) (url string, pid int) {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
 	gateway, dir, addr := program(t, filepath.Join(cache, "ncnkit-lifecycle", "versitygw-1.8.0")), t.TempDir(), freeAddr(t)
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "data", s3Bucket), 0o700))
-	serveUntilEnd(t, addr, gateway, "--port", addr, "--access", s3User, "--secret", s3Secret, "--keep-alive", "--quiet", "posix", filepath.Join(dir, "data"))
-	return "http://" + addr
+	pid = serveUntilEnd(t, addr, gateway, "--port", addr, "--access", s3User, "--secret", s3Secret, "--keep-alive", "--quiet", "posix", filepath.Join(dir, "data"))
+	return "http://" + addr, pid
 }
 
 func freeAddr(t *testing.T) string {
@@ -217,7 +254,7 @@ func freeAddr(t *testing.T) string {
 }
 
 // serveUntilEnd starts a server, waits until it listens, and stops it when the test ends.
-func serveUntilEnd(t *testing.T, addr, name string, args ...string) {
+func serveUntilEnd(t *testing.T, addr, name string, args ...string) (pid int) {
 	t.Helper()
 	server := exec.Command(name, args...)
 	var said bytes.Buffer
@@ -239,4 +276,5 @@ func serveUntilEnd(t *testing.T, addr, name string, args ...string) {
 		}
 		return err == nil
 	}, 20*time.Second, 10*time.Millisecond, "%s does not listen", name)
+	return server.Process.Pid
 }

@@ -55,6 +55,7 @@ func attack() error {
 // they share the processors.
 func TestAttack(t *testing.T) {
 	s := start(t, "-boot.role=ours", "-boot.dir="+content(t), "-boot.perclient=64") // the default
+	get(t, "http://"+s.addr+"/kickstart/ks.cfg")                                    // a new file is served only after a second
 	for _, wave := range []struct {
 		name      string
 		args      []string
@@ -107,7 +108,7 @@ func TestFullQueue(t *testing.T) {
 	}
 }
 
-// probe asks for a config on a new connection again and again until end, and tells how long that took.
+// probe asks for a kickstart file on a new connection again and again until end, and tells how long that took.
 func (s server) probe(t *testing.T, end <-chan struct{}) string {
 	client := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	var times []time.Duration
@@ -120,7 +121,7 @@ func (s server) probe(t *testing.T, end <-chan struct{}) string {
 		default:
 		}
 		began := time.Now()
-		resp, err := client.Get("http://" + s.addr + "/ignition/" + uid(1))
+		resp, err := client.Get("http://" + s.addr + "/kickstart/ks.cfg")
 		require.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
 		require.NoError(t, err)

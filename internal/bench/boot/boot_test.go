@@ -48,7 +48,7 @@ const (
 	bodySize = 8 << 10
 	fileSize = 64 << 20
 	wrkTime  = time.Second // short turns, so that what else the machine does hits all servers
-	turns    = 4           // of each round
+	turns    = 10          // of each round; single turns differ by a fifth
 )
 
 func TestMain(m *testing.M) {
@@ -223,7 +223,7 @@ func (s server) ask(t *testing.T, args ...string) loaded {
 	return l
 }
 
-// content writes what is served: the template of an Ignition config of 8 KiB, and a package of 64 MiB.
+// content writes what is served: the template of an Ignition config of 8 KiB, a kickstart file, and a package of 64 MiB.
 func content(t *testing.T) string {
 	root := t.TempDir()
 	write := func(name string, data []byte) {
@@ -239,6 +239,7 @@ func content(t *testing.T) string {
 	text := `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/hostname","mode":420,"contents":{"source":"data:,{{.name}}"}},` +
 		`{"path":"/etc/role","mode":420,"contents":{"source":"data:,{{.attr.role}}"}},` + strings.Join(files, ",") + `]}}`
 	write("kickstarts/node.ign.tmpl", []byte(text))
+	write("kickstarts/ks.cfg", []byte("text\nreboot\n"))
 	big := make([]byte, fileSize)
 	_, _ = rand.Read(big)
 	write("clientpkgs/tar/big.tar.gz", big)

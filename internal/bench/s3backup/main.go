@@ -110,7 +110,7 @@ func run(o orders) (a answer, err error) {
 		Stream: created.Sub(began).Seconds(), ReadBack: time.Since(created).Seconds(),
 	}
 	a.PeakMiB, err = peak()
-	return a, err
+	return a, errors.Join(err, backup.Remove(ctx, store, prefix))
 }
 
 // putAlone stores the files of a directory as one object, and returns how long that takes.
