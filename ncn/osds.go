@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -253,9 +254,9 @@ func (w *work) whyNotEmpty(ctx context.Context) (string, error) {
 	}
 	answer, err := w.ceph(ctx, "ncn.ceph-empty", w.facts.OSDs.list(w.facts.OSDs.All)...)
 	if answer = strings.TrimSpace(answer); answer == "empty" {
-		answer = ""
+		return "", err
 	}
-	return answer, err
+	return cmp.Or(answer, "ceph osd safe-to-destroy failed without a message"), err
 }
 
 func (w *work) cephOSD(ctx context.Context, action string, osds []int) error {

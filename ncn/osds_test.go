@@ -247,3 +247,27 @@ func TestDestroyOSDsAsksCephAgain(t *testing.T) {
 		require.Equal(t, 3, times)
 	})
 }
+
+// silentCeph gives no answer about empty OSDs, like a ceph command that is killed.
+type silentCeph struct {
+	lifecycle.Runner
+	lifecycle.HostKeyKeeper
+}
+
+func (r silentCeph) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	if cmd.Name == "ncn.ceph-empty" {
+		return lifecycle.Result{Stdout: []byte("\n")}, nil
+	}
+	return r.Runner.Run(ctx, node, cmd)
+}
+
+// I9: OSDs are empty only when Ceph says so.
+func TestDestroyOSDsNeedsAnAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fourStorageNodes(t)
+		site := w.Site()
+		site.Exec = silentCeph{site.Exec, site.Exec.(lifecycle.HostKeyKeeper)}
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), "without a message")
+		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
+	})
+}
