@@ -202,6 +202,9 @@ func (m *Machine) load(boot int) {
 		}
 	}
 	m.noTable = nil
+	if !armed && !m.hasSystem() && strings.Contains(value(params, "metal.server"), "/boot-images/") {
+		return // since CSM 1.5, the initramfs partitions only the disks of an armed node, and otherwise stops
+	}
 	if armed || !m.hasSystem() || value(params, "rd.live.overlay.reset") == "1" {
 		m.install(params)
 	}

@@ -13,7 +13,8 @@ import (
 // SetBootParameters sets the image that a node boots next, with [Image], and values for all nodes, with [GlobalData]. One of the
 // two options is required. Every write is read back.
 //
-// Errors: Invalid, NotFound, Conflict (another program keeps overwriting the change), Unavailable.
+// Errors: Invalid, NotFound, Precondition (the image does not fit the [Wipe] of a storage node), Conflict (another program keeps
+// overwriting the change), Unavailable.
 func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
 	return do(ctx, "ncn.SetBootParameters", "ncn.boot-parameters", h, opts)
 }

@@ -39,6 +39,8 @@ type Facts struct {
 	Etcd *Member `json:"etcd,omitempty"` // of a master
 	OSDs *OSDs   `json:"osds,omitempty"` // that are destroyed
 
+	WipedFor string `json:"wipedFor,omitempty"` // the image for which a storage node was wiped, until the node has booted
+
 	Docs *DocsFile `json:"docs,omitempty"` // the package to install
 
 	Fetched  int64  `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
@@ -131,6 +133,11 @@ func (w *work) gather(ctx context.Context, run string) error {
 	}
 	if w.needs.has(nextBoot) {
 		if err := w.gatherBoot(ctx); err != nil {
+			return err
+		}
+	}
+	if w.facts.Node.Role == lifecycle.Storage && (w.needs.has(nextBoot) || w.verb == "ncn.boot-parameters" && w.args.Image != nil) {
+		if err := w.gatherWipe(ctx); err != nil {
 			return err
 		}
 	}

@@ -106,6 +106,24 @@ func (w *work) filesOf(ctx context.Context) (files, error) {
 	return p, nil
 }
 
+// wipedFor reads from Site.Journal the image for which the node was wiped. The image is empty if a run has seen the new system since.
+func (w *work) wipedFor(ctx context.Context) (image string, err error) {
+	if isNil(w.site.Journal) {
+		return "", nil
+	}
+	runs, err := w.ownRuns(ctx)
+	for _, records := range runs {
+		var then work
+		switch s, plan := lifecycle.Summarize(records), records[0].Plan; {
+		case stepOf(s, "boot").Outcome == lifecycle.OutcomeDone, s.Kind == "ncn.post-rebuild" && s.State == lifecycle.Done:
+			image = ""
+		case erased(s) && json.Unmarshal(plan.Args, &then.args) == nil && json.Unmarshal(plan.Facts, &then.facts) == nil:
+			image = then.wantedImage()
+		}
+	}
+	return image, err
+}
+
 // erased reports whether the run may have erased the node. After a wipe that failed, the node still has its files, unless the
 // outcome is unknown.
 func erased(s lifecycle.Status) bool {

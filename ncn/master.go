@@ -37,7 +37,7 @@ func (w *work) mayTurnOff(ctx context.Context) error {
 	if w.facts.OSDs != nil {
 		return w.mayDestroy(ctx)
 	}
-	if err := w.keepsDisksAtBoot(ctx); err != nil {
+	if err := w.mayBoot(ctx); err != nil {
 		return err
 	}
 	switch role := w.facts.Node.Role; {

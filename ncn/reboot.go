@@ -75,7 +75,7 @@ func (w *work) powerOnStep() lifecycle.Step {
 		ID: "power-on", Effect: lifecycle.Idempotent, Timeout: powerTimeout,
 		Summary: "turn " + node.Name + " on, and check that it is on",
 		Done:    w.is(bmc, power.On),
-		Before:  w.keepsDisksAtBoot,
+		Before:  w.mayBoot,
 		Do: w.onBMC(func(ctx context.Context, opts ...power.Option) error {
 			last, err := w.site.BSS.LastFetch(ctx, node.XName, bss.BootScript)
 			if err != nil {

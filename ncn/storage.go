@@ -22,6 +22,38 @@ const (
 	liveDir      = "rd.live.dir"
 )
 
+// mayBoot checks the boot parameters before the power-off, and again before the power-on.
+func (w *work) mayBoot(ctx context.Context) error {
+	if w.facts.Node.Role == lifecycle.Storage && (w.needs.has(disks) || w.facts.WipedFor != "") {
+		return w.keepsOSDs(ctx)
+	}
+	return w.keepsDisksAtBoot(ctx)
+}
+
+// gatherWipe finds out whether a storage node waits for its first boot after a wipe, and refuses an image that does not fit that wipe.
+func (w *work) gatherWipe(ctx context.Context) error {
+	wipedFor, err := w.wipedFor(ctx)
+	if err != nil || wipedFor == "" {
+		return err
+	}
+	if !isNil(w.site.Exec) {
+		if id, err := w.site.inspect(ctx, w.facts.Node, nil); err == nil && id.Wiped == "" {
+			return nil // somebody has booted the node by hand
+		}
+	}
+	w.facts.WipedFor = wipedFor
+	switch old := strings.HasPrefix(w.wantedImage(), oldImages); {
+	case !old && strings.HasPrefix(wipedFor, oldImages):
+		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
+			"the wipe has erased the partition tables for %s, and %s may not boot without them; finish with an image in ncn-images, "+
+				"then upgrade with ncn.Rebuild", wipedFor, w.wantedImage())
+	case old && w.verb == "ncn.reboot" && bss.ParseParams(w.facts.Previous.Params).Has(resetOverlay):
+		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
+			"the node was wiped for an image in boot-images, and %s would not be installed; set %s (ncn.SetBootParameters)", w.wantedImage(), wipedFor)
+	}
+	return nil
+}
+
 // keepsDisksAtBoot refuses a boot of an armed node, unless this run has armed the node or was planned for an armed one. A storage node
 // may be armed only by a run that destroys its OSDs.
 func (w *work) keepsDisksAtBoot(ctx context.Context) error {
@@ -64,6 +96,9 @@ func (w *work) keepsOSDs(ctx context.Context) error {
 	}
 	if erase, _ := bss.GetMeta(global, "wipe-ceph-osds"); erase != "no" {
 		return refuse("wipe-ceph-osds is %v in the meta-data of Global: set it to \"no\"", erase)
+	}
+	if erase, set := w.args.GlobalData["wipe-ceph-osds"]; set && erase != "no" {
+		return refuse("the global data would set wipe-ceph-osds to %v: leave it out", erase)
 	}
 	if image := w.wantedImage(); !strings.HasPrefix(image, oldImages) && !strings.HasPrefix(image, newImages) {
 		return refuse("the generation of the image %q is unknown: want an image in %s or %s", image, strings.Trim(oldImages, "/"), strings.Trim(newImages, "/"))

@@ -372,3 +372,67 @@ func withoutOSDs(t *testing.T, w *fakes.Cluster, host string) {
 	})
 	turnOn(t, w, host)
 }
+
+// A wipe for an image of CSM 1.2 erases the partition tables, which later images cannot make again.
+func TestImageMustFitTheWipe(t *testing.T) {
+	later := bss.Image{Path: "boot-images", Version: "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee"}
+	synctest.Test(t, func(t *testing.T) {
+		w := threeStorageNodes(t)
+		h := w.Site().Host("ncn-s001")
+		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
+		require.ErrorContains(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)), "partition tables")
+		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
+			return bss.SetImage(e, lifecycle.Storage, later)
+		}))
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "partition tables")
+		turnOff(t, w, "ncn-s001")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "partition tables")
+
+		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
+		require.NoError(t, ncn.Reboot(t.Context(), h))
+		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)))
+	})
+	synctest.Test(t, func(t *testing.T) {
+		w := threeStorageNodes(t)
+		h := w.Site().Host("ncn-s001")
+		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)))
+		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
+		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "was wiped for an image in boot-images")
+	})
+}
+
+// The first boot after a wipe must not make a new Ceph cluster, also when the boot parameters change after the wipe.
+func TestFirstBootKeepsTheCluster(t *testing.T) {
+	const script = "storage-ceph-cloudinit.sh"
+	spoil := func(t *testing.T, w *fakes.Cluster) {
+		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
+			return bss.SetUser(e, "runcmd", []any{"/srv/cray/" + script})
+		}))
+	}
+	for name, try := range map[string]func(*testing.T, *fakes.Cluster, ncn.Host){
+		"a reboot": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+			require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
+			spoil(t, w)
+			require.ErrorContains(t, ncn.Reboot(t.Context(), h), script)
+			require.True(t, w.Machine("ncn-s001").Up())
+		},
+		"a resumed rebuild": func(t *testing.T, w *fakes.Cluster, _ ncn.Host) {
+			run := stopAfter(t, w, "power-off")
+			spoil(t, w)
+			require.ErrorContains(t, w.Site().Resume(t.Context(), run), script)
+		},
+		"the rebuild's own global data": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+			require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.GlobalData(map[string]any{"wipe-ceph-osds": "yes"})), "wipe-ceph-osds")
+			noCall(t, w, "ncn.wipe-start")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := threeStorageNodes(t)
+				try(t, w, w.Site().Host("ncn-s001"))
+				require.Equal(t, 1, w.Machine("ncn-s001").Generation())
+			})
+		})
+	}
+}

@@ -26,7 +26,9 @@ import (
 // installed from is ejected, if the master has it mounted.
 //
 // A storage node is never armed, and the disks of its OSDs are not touched: Wipe stops Ceph on the node, and removes only as much
-// of its own installation as the next boot requires. Ceph must be healthy. [PostRebuild] brings the node back to Ceph.
+// of its own installation as the next boot requires. Ceph must be healthy. [PostRebuild] brings the node back to Ceph. To go from an
+// image in ncn-images to one in boot-images, call [SetBootParameters] before Wipe: the later images need the partition tables, which a
+// wipe for the earlier ones erases. With Site.Journal, the other order is refused.
 //
 // The erasing runs on the node as a separate process, so that a broken connection neither stops it nor loses its result. A second
 // wipe of the same run on the same boot does nothing.
