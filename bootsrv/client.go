@@ -27,10 +27,14 @@ func (s *Server) clientOf(r *http.Request) (netip.Addr, error) {
 			}
 		}
 	}
-	if len(s.cfg.Allow) > 0 && !contains(s.cfg.Allow, client) {
+	if s.forbids(client) {
 		return client, lifecycle.Errorf(lifecycle.Denied, "", "", "%s may not ask this server: add its network to those allowed", shownAddr(client))
 	}
 	return client, nil
+}
+
+func (s *Server) forbids(client netip.Addr) bool {
+	return len(s.cfg.Allow) > 0 && !contains(s.cfg.Allow, client)
 }
 
 // walk reads one header line from the right, up to the first address that is not a trusted proxy.

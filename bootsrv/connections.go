@@ -82,8 +82,11 @@ func (s *Server) tellRefused(from netip.Addr) {
 
 // ownerOf returns the address under which a client's connections and requests are counted. An IPv6 host can use all addresses
 // of a /64 network, so such a network counts as one client. A known node counts separately, because all nodes of a cluster may
-// share a /64 network.
+// share a /64 network. All clients outside Config.Allow count as one.
 func (s *Server) ownerOf(ctx context.Context, from netip.Addr) netip.Addr {
+	if s.forbids(from) {
+		return netip.IPv4Unspecified()
+	}
 	if !from.Is6() || from.Is4In6() {
 		return from
 	}

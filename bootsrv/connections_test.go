@@ -160,3 +160,23 @@ func TestOneNetworkIsOneClient(t *testing.T) {
 		})
 	}
 }
+
+// Clients outside Config.Allow cannot take the connections of nodes, however many addresses they have.
+func TestForbiddenClientsAreOneClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCore(t, func(cfg *bootsrv.Config) {
+			cfg.Limits = bootsrv.Limits{PerClient: 4, Connections: 20}
+			cfg.Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+		})
+		l := newPipeListener()
+		web := c.HTTPServer("")
+		go func() { _ = web.Serve(l) }()
+		defer web.Close()
+		for i := range 30 {
+			_, kept := connect(t, l, fmt.Sprintf("192.0.2.%d:1", i))
+			require.Equal(t, i < 8, kept, "connection %d", i)
+		}
+		_, kept := connect(t, l, "10.0.0.1:1")
+		require.True(t, kept)
+	})
+}
