@@ -205,15 +205,17 @@ func (l *lab) services(url string) http.Handler {
 	mux.HandleFunc("GET /key.pub", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write(ssh.MarshalAuthorizedKey(l.home.us.PublicKey()))
 	})
-	mux.HandleFunc("GET /ncn-images/{image}/{version}/{file}", func(w http.ResponseWriter, r *http.Request) {
-		file := r.PathValue("file")
+	image := func(w http.ResponseWriter, r *http.Request) {
+		file := strings.Replace(r.PathValue("file"), "rootfs", "filesystem.squashfs", 1)
 		if file == "filesystem.squashfs" {
 			l.mu.Lock()
 			l.installing = true
 			l.mu.Unlock()
 		}
 		http.ServeFile(w, r, filepath.Join(l.home.images, file))
-	})
+	}
+	mux.HandleFunc("GET /ncn-images/{image}/{version}/{file}", image)
+	mux.HandleFunc("GET /boot-images/{id}/{file}", image)
 	mux.HandleFunc("POST /phone-home", func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		r.Body = io.NopCloser(bytes.NewReader(body))

@@ -47,7 +47,8 @@ func TestMaster(t *testing.T) {
 func TestStorage(t *testing.T) {
 	play(t, storage,
 		scene{"package fakes has the same disks", (*lab).compareWithFakes},
-		scene{"a rebuild keeps the OSDs", (*lab).rebuildStorage},
+		scene{"a rebuild keeps the OSDs", func(l *lab) { l.rebuildStorage(ncn.Image("ncn-images/ceph", "0.1.110")) }},
+		scene{"an upgrade to a later generation keeps the arrays too", (*lab).upgradeStorage},
 	)
 }
 
@@ -116,14 +117,21 @@ func (l *lab) rebuildMaster() {
 }
 
 // rebuildStorage upgrades the node as CSM does: the bytes of its OSDs stay, and its own installation does not.
-func (l *lab) rebuildStorage() {
+func (l *lab) rebuildStorage(image ncn.Option) {
 	before, osds := l.sh(layout), l.osds()
 	l.sh("echo lost >/root/other")
-	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.host(), ncn.Storage))
+	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.host(), ncn.Storage, image))
 	l.isRebuilt(before)
 	require.Equal(l.t, osds, l.osds())
 	require.Equal(l.t, "gone", l.sh("test -e /root/other || echo gone"))
 	l.sh("grep fsid /etc/ceph/ceph.conf")
+}
+
+func (l *lab) upgradeStorage() {
+	const uuid = "blkid --output value --match-tag UUID --match-token LABEL=ROOTRAID"
+	before := l.sh(uuid)
+	l.rebuildStorage(ncn.Image("boot-images", "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee"))
+	require.Equal(l.t, before, l.sh(uuid))
 }
 
 // osds returns the hashes of the disks of a storage node's OSDs.
