@@ -180,3 +180,21 @@ func TestForbiddenClientsAreOneClient(t *testing.T) {
 		require.True(t, kept)
 	})
 }
+
+// net/http answers some requests without the handler, and then waits for their bodies.
+func TestRequestsThatBypassTheHandlerHoldNoConnection(t *testing.T) {
+	for _, head := range []string{"OPTIONS * HTTP/1.1", "GET /kickstart/raw.ks HTTP/1.1\r\nExpect: x"} {
+		synctest.Test(t, func(t *testing.T) {
+			l, web := newPipeListener(), newCore(t, nil).HTTPServer("")
+			go func() { _ = web.Serve(l) }()
+			defer web.Close()
+			conn := l.dial()
+			defer conn.Close()
+			require.NoError(t, conn.SetDeadline(time.Now().Add(2*time.Minute)))
+			_, err := io.WriteString(conn, head+"\r\nHost: head\r\nContent-Length: 5\r\n\r\n")
+			require.NoError(t, err)
+			_, err = io.ReadAll(conn)
+			require.NoError(t, err, head)
+		})
+	}
+}

@@ -117,7 +117,10 @@ func serve(ctx context.Context, path string, stop lifecycle.Option) error {
 		case <-ctx.Done():
 		}
 	})
-	api := &http.Server{Addr: c.Listen, Handler: s.Handler(), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10}
+	api := &http.Server{
+		Addr: c.Listen, Handler: s.Handler(),
+		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10,
+	}
 	if err := web.listen(api); err != nil {
 		return err
 	}
