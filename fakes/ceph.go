@@ -218,6 +218,9 @@ func (c *Cluster) cephHealth() string {
 
 // cephCommand simulates the commands of Ceph 16 that ncn uses. testdata/ceph.txt has the answers of a real cluster.
 func (c *Cluster) cephCommand(args ...string) (stdout, stderr string, status int) {
+	if len(args) == 0 {
+		return "", "ceph: no command is given\n", 1
+	}
 	line, last := strings.Join(args, " "), args[len(args)-1]
 	node := c.machines[last]
 	known := node != nil && node.node.Role == lifecycle.Storage

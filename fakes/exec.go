@@ -181,6 +181,9 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 func (m *Machine) inspect(w io.Writer) {
 	xname, _ := m.readFile("/etc/cray/xname")
 	fmt.Fprintf(w, "xname %suuid %s\nboot %s\ncmdline %s\n", xname, m.uuid, m.bootID, m.cmdline)
+	if f := m.files["/etc/cray/xname"]; f != nil {
+		fmt.Fprintf(w, "installed %d.%09d\n", f.ModTime.Unix(), f.ModTime.Nanosecond())
+	}
 	if m.finished {
 		fmt.Fprintln(w, "cloud-init finished")
 	} else {

@@ -147,7 +147,7 @@ func (w *work) backupStep() lifecycle.Step {
 	summary := "copy " + strings.Join(w.paths(), ", ") + " to " + w.facts.Backup + ", and read it back"
 	lost := "run " + w.facts.LostBy + " erased " + w.facts.Node.Name + " and did not restore its files"
 	switch {
-	case w.facts.LostBy != "" && w.verb == "ncn.rebuild":
+	case w.facts.LostBy != "" && w.needs.has(disks):
 		return lifecycle.Step{
 			ID: "backup", Effect: lifecycle.Read, Timeout: backupTimeout,
 			Summary: "keep " + w.facts.Backup + ", and make no new backup: " + lost,

@@ -23,6 +23,8 @@
 //	job, err := ncn.Job(ctx, site, ncn.Reboot, hosts, policy)               // the same, to outlive this program: see Jobs
 //	err = site.Resume(ctx, run)                                             // after a crash
 //
+// A storage node needs only [SetBootParameters], [Wipe], [Reboot], [Restore], [PostRebuild] and [Validate], in this order.
+//
 // [Upgrade] returns a rollout that rebuilds all nodes of a cluster with new images, in the order that their roles require.
 //
 // [Before] and [After] insert the caller's own steps.

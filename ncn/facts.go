@@ -25,6 +25,8 @@ type Facts struct {
 	UUID string `json:"uuid,omitempty"` // DMI UUID of the machine
 	Boot string `json:"boot,omitempty"` // boot ID of the machine
 
+	Installed string `json:"installed,omitempty"` // identifies the installation that the machine runs
+
 	selection // of disks
 
 	Backup string `json:"backup,omitempty"` // prefix in the store, for the new backup or the one to restore
@@ -100,7 +102,7 @@ func (w *work) gather(ctx context.Context, run string) error {
 		if err := checkIdentity(&w.facts, id); err != nil {
 			return err
 		}
-		w.facts.UUID, w.facts.Boot, wipedBy = id.UUID, id.Boot, id.Wiped
+		w.facts.UUID, w.facts.Boot, w.facts.Installed, wipedBy = id.UUID, id.Boot, id.Installed, id.Wiped
 	}
 	if w.needs.has(disks) {
 		devices, _, err := w.site.disks(ctx, w.facts.Node)
@@ -160,11 +162,15 @@ func (w *work) gather(ctx context.Context, run string) error {
 // wipedBy is the run that has wiped the running system, which still has its files.
 func (w *work) keepFiles(ctx context.Context, wipedBy string) error {
 	had, err := w.filesOf(ctx)
-	if err != nil || had.lostBy == "" || had.backup == "" || had.lostBy == wipedBy || had.boot == w.facts.Boot {
+	if w.verb == "ncn.wipe" && w.needs.has(newBackup) { // its backup becomes the latest, and must not have less
+		w.args.Paths = slices.Compact(slices.Sorted(slices.Values(slices.Concat(w.args.Paths, had.paths))))
+	}
+	survived := had.lostBy == wipedBy || had.boot == w.facts.Boot || had.installed != "" && had.installed == w.facts.Installed
+	if err != nil || had.lostBy == "" || had.backup == "" || survived {
 		return err
 	}
 	w.facts.LostBy = had.lostBy
-	if w.verb != "ncn.rebuild" {
+	if !w.needs.has(disks) || !w.needs.has(newBackup) {
 		return nil
 	}
 	w.facts.Backup = had.backup
@@ -198,6 +204,11 @@ func (w *work) gatherBoot(ctx context.Context) error {
 		return err
 	}
 	w.facts.Previous = &Boots{Params: entry.Params, Kernel: entry.Kernel, Initrd: entry.Initrd}
+	if next := entry; w.args.Image != nil { // the step that sets the image comes after the wipe
+		if err := bss.SetImage(&next, w.facts.Node.Role, *w.args.Image); err != nil {
+			return err
+		}
+	}
 	if w.facts.Fetched, err = w.site.BSS.LastFetch(ctx, xname, "bootscript"); err != nil {
 		return err
 	}
@@ -213,7 +224,7 @@ func (w *work) gatherBoot(ctx context.Context) error {
 		if err := checkIdentity(&w.facts, id); err != nil {
 			return err
 		}
-		w.facts.UUID, w.facts.Boot = id.UUID, id.Boot
+		w.facts.UUID, w.facts.Boot, w.facts.Installed = id.UUID, id.Boot, id.Installed
 		if err := w.sameSystem(id, entry); err != nil {
 			return err
 		}

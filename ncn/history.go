@@ -66,10 +66,12 @@ func removed(s lifecycle.Status) bool {
 
 // files tells which backup has the files of a node.
 type files struct {
-	backup string          // the latest from before the erasing
-	lostBy string          // the run that erased the node, if no run has restored the files since
-	boot   string          // the boot of the node before that erasing
-	blank  map[string]bool // backups of the node without its files
+	backup    string          // the latest from before the erasing
+	lostBy    string          // the run that erased the node, if no run has restored the files since
+	boot      string          // the boot of the node before that erasing
+	installed string          // the installation before that erasing
+	paths     []string        // further paths of the backup
+	blank     map[string]bool // backups of the node without its files
 }
 
 // filesOf reads from Site.Journal which backup has the node's files.
@@ -84,19 +86,20 @@ func (w *work) filesOf(ctx context.Context) (files, error) {
 	}
 	for _, records := range runs {
 		var f Facts
-		if json.Unmarshal(records[0].Plan.Facts, &f) != nil {
+		var args Args
+		if json.Unmarshal(records[0].Plan.Facts, &f) != nil || json.Unmarshal(records[0].Plan.Args, &args) != nil {
 			continue
 		}
 		s := lifecycle.Summarize(records)
 		saved := stepOf(s, "backup").Outcome == lifecycle.OutcomeDone || stepOf(s, "backup").Outcome == lifecycle.OutcomeFound
 		if saved && f.LostBy == "" {
-			p.backup = f.Backup
+			p.backup, p.paths = f.Backup, args.Paths
 		}
 		if saved && f.LostBy != "" && s.Kind == "ncn.backup" {
 			p.blank[f.Backup] = true
 		}
 		if f.LostBy == "" && erased(s) || p.lostBy == "" && bootedArmed(s, f) {
-			p.lostBy, p.boot = s.Run, f.Boot
+			p.lostBy, p.boot, p.installed = s.Run, f.Boot, f.Installed
 		}
 		if o := stepOf(s, "restore").Outcome; o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound {
 			p.backup, p.lostBy = f.Backup, ""

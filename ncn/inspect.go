@@ -17,6 +17,7 @@ type identity struct {
 	UUID      string // DMI product UUID
 	Boot      string // the kernel's boot ID
 	CmdLine   string
+	Installed string // modification time of /etc/cray/xname, which differs for each installation
 	CloudInit string // "finished" or "running"
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
 	Ceph      string // "running" while daemons of Ceph run; else empty
@@ -35,7 +36,10 @@ func (s *Site) inspect(ctx context.Context, node lifecycle.Node, hostKeys []stri
 
 func parseIdentity(out []byte) (identity, error) {
 	var id identity
-	fields := map[string]*string{"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &id.CmdLine, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph}
+	fields := map[string]*string{
+		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &id.CmdLine,
+		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph,
+	}
 	for line := range bytes.Lines(out) {
 		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
 		if f, ok := fields[tag]; ok {

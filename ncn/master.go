@@ -42,8 +42,13 @@ func (w *work) mayTurnOff(ctx context.Context) error {
 	}
 	switch role := w.facts.Node.Role; {
 	case role == lifecycle.Storage && w.needs.has(disks):
-		return nil
+		return w.noNewDisk(ctx)
 	case role == lifecycle.Storage:
+		if w.facts.WipedFor != "" && w.facts.Boot != "" {
+			if err := w.noNewDisk(ctx); err != nil {
+				return err
+			}
+		}
 		return w.mayLoseStorage(ctx)
 	case w.needs.has(disks):
 		if err := w.stillDrained(ctx); err != nil { // somebody may have booted the node since its wipe

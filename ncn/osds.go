@@ -313,7 +313,16 @@ func (w *work) turnedOff(ctx context.Context) (bool, error) {
 func (w *work) armOffStep() lifecycle.Step {
 	s := w.armStep()
 	s.Summary = "set metal.no-wipe=0: " + w.facts.Node.Name + " destroys " + w.facts.OSDs.String() + " at its next boot"
-	s.Before = w.emptyOSDs
+	s.Before = func(ctx context.Context) error {
+		if err := w.emptyOSDs(ctx); err != nil {
+			return err
+		}
+		off, err := w.seenOff(ctx)
+		if err == nil && !off {
+			err = lifecycle.Errorf(lifecycle.Precondition, "ncn.DestroyOSDs", w.facts.Node.Name, "the node is on again, and was not armed; make a new plan")
+		}
+		return err
+	}
 	return s
 }
 

@@ -180,6 +180,11 @@ func procedures() []procedure {
 	replace := step(disks|nextBoot, (*work).replaceStep)
 	overlay := part{viaBSS, (*work).overlaySteps}
 	keepOverlay := step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep") })
+	// A canceled rebuild has taken the reset back. Only a node that answered is known to run the wiped system still.
+	resetAgain := overlay.when(func(w *work) bool { return w.facts.WipedFor != "" && w.facts.Boot != "" })
+	keepInstalled := keepOverlay.when(func(w *work) bool {
+		return w.facts.WipedFor != "" || bss.ParseParams(w.facts.Previous.Params).Has(resetOverlay)
+	})
 	cephReturn := part{viaExec, (*work).cephReturnSteps}
 	cephAtEnd := step(viaExec, (*work).cephAtEnd)
 	keeping := func(p part) part { return p.when(func(w *work) bool { return w.facts.OSDs == nil }) }
@@ -226,9 +231,9 @@ func procedures() []procedure {
 
 		{verb: "ncn.wipe", roles: workers, steps: []part{identify, step(disks, (*work).wipeStep), arm}},
 		{verb: "ncn.wipe", roles: masters, steps: []part{identify, step(disks|quorum, (*work).wipeStep), arm}},
-		{verb: "ncn.wipe", roles: every[2:], steps: []part{identify, cephReady, cephStop, replace, overlay}, finally: []part{cephAtEnd}},
+		{verb: "ncn.wipe", roles: every[2:], steps: []part{identify, cephReady, cephStop, save, replace, overlay}, finally: []part{cephAtEnd}},
 		{verb: "ncn.reboot", roles: workers, steps: []part{bootDevice, powerOff, powerOn, comeUp}, finally: []part{disarmBooted, keepKey}},
-		{verb: "ncn.reboot", roles: every[2:], steps: []part{cephSpares, bootDevice, powerOff, powerOn, comeUp}, finally: []part{keepKey}},
+		{verb: "ncn.reboot", roles: every[2:], steps: []part{cephSpares, resetAgain, bootDevice, powerOff, powerOn, comeUp, keepInstalled}, finally: []part{keepKey}},
 		{verb: "ncn.reboot", roles: masters, steps: []part{{quorum, nil}, bootDevice, powerOff, powerOn, comeUp, member}, finally: []part{disarmBooted, keepKey}},
 
 		{

@@ -23,8 +23,8 @@ import (
 // A node that is set to boot another image is refused, unless this boot installs the image: otherwise the new kernel would start with the
 // old system. Call [Rebuild] instead.
 //
-// A storage node is turned off only when Ceph can do without it. Reboot waits up to 20 minutes for that. A second reboot after a [Wipe]
-// is refused until [PostRebuild] was called, because it could install the node anew once more.
+// A storage node is turned off only when Ceph can do without it. Reboot waits up to 20 minutes for that. The first reboot after a [Wipe]
+// installs the new system. If the node was booted in another way, call [PostRebuild] first, or the next boot could install it again.
 //
 // A master is refused unless every other master is in service and has no open run. The first master is always refused, because it
 // would create a new cluster at its boot: promote another master with [PreRebuild].
@@ -265,7 +265,7 @@ func (w *work) booted(ctx context.Context, id identity) (ok bool, why string, er
 	if err := checkIdentity(&w.facts, id); err != nil {
 		return false, "", err
 	}
-	if e, _ := lifecycle.ExecutionFrom(ctx); id.Wiped != "" && id.Wiped == e.Run {
+	if id.Wiped != "" && w.installs() {
 		return false, "", lifecycle.Errorf(lifecycle.Precondition, "ncn.Reboot", w.facts.Node.Name,
 			"the node booted its old system instead of a new installation, perhaps because it was disarmed: check metal.no-wipe, and rebuild it again")
 	}
@@ -274,6 +274,11 @@ func (w *work) booted(ctx context.Context, id identity) (ok bool, why string, er
 			"the node booted %s, but the plan has %s; check its boot order and boot parameters", image, want)
 	}
 	return true, "", nil
+}
+
+// installs reports whether the plan's boot is meant to install a new system.
+func (w *work) installs() bool {
+	return w.needs.has(disks) || w.args.Erase || w.facts.WipedFor != "" || bss.Armed(bss.Entry{Params: w.facts.Previous.Params})
 }
 
 func (w *work) keepHostKey(ctx context.Context) error {

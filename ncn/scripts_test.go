@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -87,7 +88,8 @@ func TestInspectScriptAfterReboot(t *testing.T) {
 				files[name] = ""
 			}
 			writeBeneath(t, root, files)
-			require.Equal(t, "xname x\nuuid u\nboot b\ncmdline c\ncloud-init "+tt.want+"\n", runBeneath(t, root, "ncn.inspect", ""))
+			require.NoError(t, os.Chtimes(root+"/etc/cray/xname", time.Time{}, time.Unix(7, 0)))
+			require.Equal(t, "xname x\nuuid u\nboot b\ncmdline c\ninstalled 7.000000000\ncloud-init "+tt.want+"\n", runBeneath(t, root, "ncn.inspect", ""))
 		})
 	}
 }

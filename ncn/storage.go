@@ -47,7 +47,7 @@ func (w *work) gatherWipe(ctx context.Context) error {
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
 			"the wipe has erased the partition tables for %s, and %s may not boot without them; finish with an image in ncn-images, "+
 				"then upgrade with ncn.Rebuild", wipedFor, w.wantedImage())
-	case old && w.verb == "ncn.reboot" && bss.ParseParams(w.facts.Previous.Params).Has(resetOverlay):
+	case old && w.verb == "ncn.reboot" && strings.HasPrefix(wipedFor, newImages):
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
 			"the node was wiped for an image in boot-images, and %s would not be installed; set %s (ncn.SetBootParameters)", w.wantedImage(), wipedFor)
 	}
@@ -129,8 +129,12 @@ func (w *work) mayStopCeph(ctx context.Context) error {
 
 // cephIsStopped refuses if Ceph on the node was started again. In a retry, the Finally steps have done that.
 func (w *work) cephIsStopped(ctx context.Context) error {
+	id, err := w.site.inspect(ctx, w.facts.Node, nil)
+	if err != nil {
+		return explainExec(err, w.facts.Node.Name)
+	}
 	answer, err := w.ceph(ctx, "ncn.ceph-look", w.facts.Node.Name)
-	if err == nil && !says(answer, "noout") {
+	if err == nil && (id.Ceph != "" || !says(answer, "noout")) {
 		err = lifecycle.Errorf(lifecycle.Precondition, "ncn.ceph", w.facts.Node.Name, "Ceph on the node was started again; make a new plan")
 	}
 	return err
@@ -282,6 +286,8 @@ func (w *work) overlaySteps() []lifecycle.Step {
 	}
 	return []lifecycle.Step{{
 		ID: "overlay-reset", Effect: lifecycle.Idempotent, Summary: "have the next boot of " + w.facts.Node.Name + " install the system anew",
+		Temporary: true,
+		Done:      func(ctx context.Context) (bool, error) { return succeeded(ctx, "power-on"), nil }, // a retry does not boot again
 		Do: func(ctx context.Context) error {
 			return bss.Update(ctx, w.site.BSS, w.facts.Node.XName, func(e *bss.Entry) error {
 				p := bss.ParseParams(e.Params)
@@ -387,8 +393,11 @@ func (w *work) cephAtEnd() lifecycle.Step {
 func (w *work) startCeph(ctx context.Context) error {
 	id, err := w.site.inspect(ctx, w.facts.Node, nil)
 	if err != nil || w.systemMayBeGone(ctx) || id.Wiped == w.token(ctx) {
-		return lifecycle.Errorf(lifecycle.Precondition, "ncn.Rebuild", w.facts.Node.Name,
-			"its OSDs are down, and its installation may be gone; reboot it, restore its files, and call ncn.PostRebuild")
+		advice := "reboot it, restore its files, and call ncn.PostRebuild"
+		if osds := w.facts.OSDs; osds != nil && len(osds.In) > 0 && !succeeded(ctx, "osds-purge") {
+			advice += "; if its OSDs have survived, run: ceph osd in " + strings.Join(osds.list(osds.In), " ")
+		}
+		return lifecycle.Errorf(lifecycle.Precondition, "ncn.Rebuild", w.facts.Node.Name, "its OSDs are down, and its installation may be gone; %s", advice)
 	}
 	return w.cephService(ctx, "enable")
 }

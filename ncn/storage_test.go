@@ -165,6 +165,16 @@ func TestSecondRebootAfterAWipe(t *testing.T) {
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.NoError(t, ncn.Restore(t.Context(), h))
+		turnOff(t, w, "ncn-s001")
+		require.NoError(t, ncn.Reboot(t.Context(), h))
+		require.Equal(t, 2, w.Machine("ncn-s001").Generation())
+
+		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
+			p := bss.ParseParams(e.Params)
+			err := p.Set("rd.live.overlay.reset", "1") // as after a first boot by hand
+			e.Params = p.String()
+			return err
+		}))
 		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "ncn.PostRebuild")
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
@@ -435,4 +445,14 @@ func TestFirstBootKeepsTheCluster(t *testing.T) {
 			})
 		})
 	}
+}
+
+// An image of another role is refused before the node is erased.
+func TestImageOfAnotherRole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 3})
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/k8s", "0.1.110")), "is not for a")
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, ncn.Image("ncn-images/ceph", "0.1.110")), "is not for a")
+		noCall(t, w, "ncn.wipe-start")
+	})
 }

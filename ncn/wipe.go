@@ -25,10 +25,12 @@ import (
 // have left etcd, and must not be the first master: call [PrepareEtcd] and [PreRebuild] first. The USB stick that CSM was
 // installed from is ejected, if the master has it mounted.
 //
-// A storage node is never armed, and the disks of its OSDs are not touched: Wipe stops Ceph on the node, and removes only as much
-// of its own installation as the next boot requires. Ceph must be healthy. [PostRebuild] brings the node back to Ceph. To go from an
-// image in ncn-images to one in boot-images, call [SetBootParameters] before Wipe: the later images need the partition tables, which a
-// wipe for the earlier ones erases. With Site.Journal, the other order is refused.
+// A storage node is never armed, and the disks of its OSDs are not touched: Wipe stops Ceph on the node, makes a [Backup], and
+// removes only as much of its own installation as the next boot requires. The backup includes the [Paths] of the previous one. Ceph must
+// be healthy. [Reboot], [Restore] and [PostRebuild] bring the node back to Ceph.
+//
+// To go from an image in ncn-images to one in boot-images, call [SetBootParameters] before Wipe: the later images need the partition
+// tables, which a wipe for the earlier ones erases. With Site.Journal, the other order is refused.
 //
 // The erasing runs on the node as a separate process, so that a broken connection neither stops it nor loses its result. A second
 // wipe of the same run on the same boot does nothing.
@@ -124,14 +126,14 @@ func (w *work) noNewDisk(ctx context.Context) error {
 		return err == nil, "", err
 	})
 	if errors.Is(err, lifecycle.Timeout) && ctx.Err() == nil {
-		lifecycle.Remark(ctx, node.Name+" did not answer, so it was not checked for disks that were added after the wipe: its armed boot erases them too")
+		lifecycle.Remark(ctx, node.Name+" did not answer, so it was not checked for disks that were added after the wipe: its boot may erase them too")
 		return nil
 	}
 	if err != nil {
 		return explainExec(err, node.Name)
 	}
 	now, err := choose(devices, w.facts.Node.Role)
-	if err != nil {
+	if err != nil || node.Role == lifecycle.Storage { // its boot uses only the two smallest disks, which choose has checked
 		return err
 	}
 	return selection{Victims: w.facts.Victims, System: w.facts.System}.compare(selection{Victims: now.Victims, System: now.System})

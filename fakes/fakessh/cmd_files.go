@@ -157,14 +157,18 @@ func head(c *invocation) int {
 	return 0
 }
 
-// statFile is `stat -c %f:%u:%g FILE`: the mode as inode(7) has it, in hex, and the owner.
+// statFile is `stat -c %f:%u:%g FILE`: the mode as inode(7) has it, in hex, and the owner. The format %.9Y prints the modification time.
 func statFile(c *invocation) int {
-	if len(c.args) != 3 || c.args[0] != "-c" || c.args[1] != "%f:%u:%g" {
+	if len(c.args) != 3 || c.args[0] != "-c" || c.args[1] != "%f:%u:%g" && c.args[1] != "%.9Y" {
 		return c.drift()
 	}
 	f, err := c.sh.m.Lstat(c.path(c.args[2]))
 	if err != nil {
 		return c.fail(1, "cannot statx '%s': %s", c.args[2], reason(err))
+	}
+	if c.args[1] == "%.9Y" {
+		c.printf("%d.%09d\n", f.ModTime.Unix(), f.ModTime.Nanosecond())
+		return 0
 	}
 	kind := int64(0x8000)
 	switch {

@@ -4,6 +4,8 @@ printf 'xname %s\n' "$(cat /etc/cray/xname)"
 printf 'uuid %s\n' "$(cat /sys/class/dmi/id/product_uuid)"
 printf 'boot %s\n' "$(cat /proc/sys/kernel/random/boot_id)"
 printf 'cmdline %s\n' "$(cat /proc/cmdline)"
+# The first boot of each installation writes this file.
+printf 'installed %s\n' "$(stat -c %.9Y /etc/cray/xname)"
 # The log keeps what earlier boots wrote. /run tells whether cloud-init runs on this boot, and has ended.
 if grep -q 'The system is finally up' /var/log/cloud-init-output.log 2>/dev/null &&
   { [ ! -e /run/cloud-init/enabled ] || [ -e /run/cloud-init/result.json ]; }; then
