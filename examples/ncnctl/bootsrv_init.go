@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -58,6 +57,12 @@ type bootInitCmd struct {
 
 // Run writes the example, and says how to serve it. Files that are there already are never replaced.
 func (c *bootInitCmd) Run(_ context.Context, a *app) error {
+	for name := range bootExample {
+		path := filepath.Join(c.Dir, name)
+		if _, err := os.Lstat(path); err == nil {
+			return failed("bootsrv init", lifecycle.Errorf(lifecycle.Conflict, "ncnctl", "", "%s is there already: name a new directory", path))
+		}
+	}
 	for name, text := range bootExample {
 		if err := writeNew(filepath.Join(c.Dir, name), text); err != nil {
 			return failed("bootsrv init", err)
@@ -75,9 +80,7 @@ func writeNew(path, text string) error {
 		return err
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
-	if errors.Is(err, fs.ErrExist) {
-		return lifecycle.Errorf(lifecycle.Conflict, "ncnctl", "", "%s is there already: name a new directory", path)
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	_, err = f.WriteString(text)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -199,6 +200,18 @@ type postRebuildCmd struct {
 
 // Run returns a rebuilt node to service.
 func (c *postRebuildCmd) Run(ctx context.Context, a *app) error {
+	s, err := a.open()
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	node, err := s.NCN.Inventory.Node(ctx, c.Host)
+	if err != nil {
+		return failed("post-rebuild "+c.Host, err)
+	}
+	if node.Role == lifecycle.Storage {
+		return a.single(ctx, "Post-rebuild", c.single, nil, ncn.PostRebuild)
+	}
 	return a.single(ctx, "Post-rebuild", c.single, nil, ncn.PostRebuildKube)
 }
 

@@ -56,13 +56,13 @@ type commands struct {
 	PreRebuild     preRebuildCmd     `cmd:"" group:"Single steps:" help:"Prepare the cluster's services for the rebuild of a node."`
 	Drain          drainCmd          `cmd:"" group:"Single steps:" help:"Cordon a node and evict its pods, or predict the result."`
 	Backup         backupCmd         `cmd:"" group:"Single steps:" help:"Copy a node's irreplaceable files to the backup store."`
-	Wipe           wipeCmd           `cmd:"" group:"Single steps:" help:"Erase a node's disks, and leave the node armed."`
+	Wipe           wipeCmd           `cmd:"" group:"Single steps:" help:"Erase a node's disks, and leave the node armed. A storage node keeps its OSDs, and is not armed."`
 	BootParameters bootParametersCmd `cmd:"" group:"Single steps:" help:"Set the image that a node boots next."`
 	Reboot         rebootCmd         `cmd:"" group:"Single steps:" help:"Reboot a node from the network, and wait until it is up."`
 	Restore        restoreCmd        `cmd:"" group:"Single steps:" help:"Restore a node's files from a backup."`
 	Validate       validateCmd       `cmd:"" group:"Single steps:" help:"Run a node's own tests until they pass."`
 	Disarm         disarmCmd         `cmd:"" group:"Single steps:" help:"Make a node keep its disks at its next boot."`
-	PostRebuild    postRebuildCmd    `cmd:"" group:"Single steps:" help:"Return a rebuilt node to service: configuration, projection, key pods, cordon."`
+	PostRebuild    postRebuildCmd    `cmd:"" group:"Single steps:" help:"Return a rebuilt node to service: configuration, projection, key pods, cordon; on a storage node, Ceph."`
 	Uncordon       uncordonCmd       `cmd:"" group:"Single steps:" help:"Return a drained node to service."`
 	Power          powerCmd          `cmd:"" group:"Single steps:" help:"Show whether nodes are on, or turn a node on or off."`
 

@@ -151,7 +151,16 @@ func (a *app) single(ctx context.Context, what string, on single, c *confirmatio
 		a.say("%s is empty and stays cordoned. To put it back into service: %s", on.Host, a.command("uncordon", on.Host))
 	}
 	if err == nil && what == "Wipe" {
-		a.say("%s is armed: it erases itself at its next boot. To keep its disks: %s", on.Host, a.command("disarm", on.Host))
+		a.afterWipe(on.Host, plan)
 	}
 	return failed(name, err)
+}
+
+// afterWipe tells in which state a wipe has left the node.
+func (a *app) afterWipe(host string, plan *lifecycle.Plan) {
+	if v, err := viewOf(plan); err == nil && v.Role == lifecycle.Storage {
+		a.say("%s has lost its system, and its OSDs are down. To bring it back, run the commands reboot, restore and post-rebuild.", host)
+		return
+	}
+	a.say("%s is armed: it erases itself at its next boot. To keep its disks: %s", host, a.command("disarm", host))
 }

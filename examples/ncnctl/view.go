@@ -23,6 +23,7 @@ type view struct {
 	Image   string                 `json:"image,omitempty"` // the one asked for
 	Victims []ncn.Disk             `json:"victims,omitempty"`
 	System  []ncn.Disk             `json:"system,omitempty"`
+	Kept    []ncn.Disk             `json:"kept,omitempty"`
 	Umounts []string               `json:"umounts,omitempty"`
 	Groups  []string               `json:"groups,omitempty"`
 	Arrays  []string               `json:"arrays,omitempty"`
@@ -49,7 +50,7 @@ func viewOf(p *lifecycle.Plan) (view, error) {
 	v := view{
 		Node: p.Target, Role: facts.Node.Role, XName: facts.Node.XName, BMC: facts.Node.BMC, Kind: p.Kind,
 		Victims: facts.Victims, System: facts.System, Umounts: facts.Umounts, Groups: facts.Groups, Arrays: facts.Arrays, Media: facts.Media,
-		Drain: args.Drain, Backup: facts.Backup, Steps: records(p.Steps), Finally: records(p.Finally),
+		Kept: facts.Kept, Drain: args.Drain, Backup: facts.Backup, Steps: records(p.Steps), Finally: records(p.Finally),
 	}
 	if args.Image != nil {
 		v.Image = args.Image.Path + ":" + args.Image.Version
@@ -90,7 +91,13 @@ func (v *view) has(step string) bool {
 // losses prints what the plan destroys, and what the plan keeps.
 func (v *view) losses(w io.Writer) {
 	line := func(format string, args ...any) { fmt.Fprintln(w, clean(fmt.Sprintf(format, args...))) }
-	if v.has("wipe") {
+	switch {
+	case v.has("wipe") && v.Role == lifecycle.Storage:
+		line("The system on these disks is lost, and installed again at the next boot:")
+		v.disks(w, v.System)
+		line("Kept, for the OSDs:")
+		v.disks(w, v.Kept)
+	case v.has("wipe"):
 		line("Erased at once, and everything on them is lost:")
 		v.disks(w, v.Victims)
 		if len(v.System) > 0 {
