@@ -167,3 +167,37 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 		})
 	}
 }
+
+// I4: a reboot does not reset the overlay of a storage node that has its files again.
+func TestRebootKeepsARestoredStorageNode(t *testing.T) {
+	for name, try := range map[string]func(*testing.T, *fakes.Cluster, ncn.Host){
+		"an old plan": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+			p, err := ncn.Plan(t.Context(), ncn.Reboot, h)
+			require.NoError(t, err)
+			for _, verb := range []ncn.Verb{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
+				require.NoError(t, verb(t.Context(), h))
+			}
+			require.ErrorIs(t, w.Site().Run(t.Context(), p), lifecycle.Precondition)
+		},
+		"Ceph runs on the old system": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+			require.NoError(t, ncn.Restore(t.Context(), h))
+			w.Machine(h.Name).SetService("ceph.target", true)
+			require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Precondition)
+		},
+		"after a canceled reboot": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+			_, err := cancelVerbAfter(t, w, "power-on", ncn.Reboot, h)
+			require.Error(t, err)
+			require.NoError(t, ncn.Restore(t.Context(), h))
+			turnOff(t, w, h.Name)
+			require.NoError(t, ncn.Reboot(t.Context(), h))
+		},
+	} {
+		onStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+			_, err := cancelVerbAfter(t, w, "overlay-reset", ncn.Rebuild, h, ncn.Storage, laterImage())
+			require.Error(t, err)
+			try(t, w, h)
+			_, err = w.Machine(h.Name).ReadFile(monitorKeyring)
+			require.NoError(t, err)
+		})
+	}
+}

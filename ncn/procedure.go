@@ -152,7 +152,8 @@ func procedures() []procedure {
 	powerOn := step(nextBoot, (*work).powerOnStep)
 	comeUp := part{nextBoot, (*work).bootSteps}
 	keepKey := step(nextBoot, (*work).hostKeyAtEnd)
-	disarmBooted := step(nextBoot, (*work).disarmBootedStep).when(func(w *work) bool { return bss.Armed(bss.Entry{Params: w.facts.Previous.Params}) })
+	disarmBooted := step(nextBoot, func(w *work) lifecycle.Step { return onceTurnedOn(w.disarmStep("disarm-at-last")) }).
+		when(func(w *work) bool { return bss.Armed(bss.Entry{Params: w.facts.Previous.Params}) })
 	docs := part{factDocs, (*work).docsSteps}
 	validate := part{mayChecks, (*work).validateSteps}
 	rejoin := step(viaKube, (*work).rejoinStep)
@@ -182,7 +183,7 @@ func procedures() []procedure {
 	keepOverlay := step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep") })
 	// A canceled rebuild has taken the reset back. Only a node that answered is known to run the wiped system still.
 	resetAgain := overlay.when(func(w *work) bool { return w.facts.WipedFor != "" && w.facts.Boot != "" })
-	keepInstalled := keepOverlay.when(func(w *work) bool {
+	keepInstalled := step(viaBSS, func(w *work) lifecycle.Step { return onceTurnedOn(w.overlayKeepStep("overlay-keep-at-last")) }).when(func(w *work) bool {
 		return w.facts.WipedFor != "" || bss.ParseParams(w.facts.Previous.Params).Has(resetOverlay)
 	})
 	cephReturn := part{viaExec, (*work).cephReturnSteps}
@@ -233,7 +234,7 @@ func procedures() []procedure {
 		{verb: "ncn.wipe", roles: masters, steps: []part{identify, step(disks|quorum, (*work).wipeStep), arm}},
 		{verb: "ncn.wipe", roles: every[2:], steps: []part{identify, cephReady, cephStop, save, replace, overlay}, finally: []part{cephAtEnd}},
 		{verb: "ncn.reboot", roles: workers, steps: []part{bootDevice, powerOff, powerOn, comeUp}, finally: []part{disarmBooted, keepKey}},
-		{verb: "ncn.reboot", roles: every[2:], steps: []part{cephSpares, resetAgain, bootDevice, powerOff, powerOn, comeUp, keepInstalled}, finally: []part{keepKey}},
+		{verb: "ncn.reboot", roles: every[2:], steps: []part{cephSpares, resetAgain, bootDevice, powerOff, powerOn, comeUp}, finally: []part{keepKey, keepInstalled}},
 		{verb: "ncn.reboot", roles: masters, steps: []part{{quorum, nil}, bootDevice, powerOff, powerOn, comeUp, member}, finally: []part{disarmBooted, keepKey}},
 
 		{

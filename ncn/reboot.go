@@ -266,8 +266,12 @@ func (w *work) booted(ctx context.Context, id identity) (ok bool, why string, er
 		return false, "", err
 	}
 	if id.Wiped != "" && w.installs() {
+		advice := ", perhaps because it was disarmed: check metal.no-wipe, and rebuild it again"
+		if w.facts.Node.Role == lifecycle.Storage {
+			advice = ": reboot it again (ncn.Reboot)"
+		}
 		return false, "", lifecycle.Errorf(lifecycle.Precondition, "ncn.Reboot", w.facts.Node.Name,
-			"the node booted its old system instead of a new installation, perhaps because it was disarmed: check metal.no-wipe, and rebuild it again")
+			"the node booted its old system instead of a new installation%s", advice)
 	}
 	if image, want := bootImage(id.CmdLine), w.wantedImage(); want != "" && image != want {
 		return false, "", lifecycle.Errorf(lifecycle.Precondition, "ncn.Reboot", w.facts.Node.Name,

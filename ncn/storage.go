@@ -288,6 +288,7 @@ func (w *work) overlaySteps() []lifecycle.Step {
 		ID: "overlay-reset", Effect: lifecycle.Idempotent, Summary: "have the next boot of " + w.facts.Node.Name + " install the system anew",
 		Temporary: true,
 		Done:      func(ctx context.Context) (bool, error) { return succeeded(ctx, "power-on"), nil }, // a retry does not boot again
+		Before:    w.stillWiped,
 		Do: func(ctx context.Context) error {
 			return bss.Update(ctx, w.site.BSS, w.facts.Node.XName, func(e *bss.Entry) error {
 				p := bss.ParseParams(e.Params)
@@ -297,6 +298,19 @@ func (w *work) overlaySteps() []lifecycle.Step {
 			})
 		},
 	}}
+}
+
+// stillWiped refuses the overlay reset of a reboot if somebody has brought the node back since its wipe.
+func (w *work) stillWiped(ctx context.Context) error {
+	if w.verb != "ncn.reboot" || succeeded(ctx, "power-off") {
+		return nil
+	}
+	id, err := w.site.inspect(ctx, w.facts.Node, nil)
+	if err == nil && (id.Wiped == "" || id.Ceph != "") {
+		err = lifecycle.Errorf(lifecycle.Precondition, "ncn.Reboot", w.facts.Node.Name,
+			"the node is installed or runs Ceph again, and this boot would empty its file systems; call ncn.PostRebuild, and make a new plan")
+	}
+	return explainExec(err, w.facts.Node.Name)
 }
 
 // overlayKeepStep undoes overlaySteps. While the parameter is set, every boot empties the node's file systems.

@@ -444,15 +444,14 @@ func (w *work) disarmStep(id string) lifecycle.Step {
 	}
 }
 
-// disarmBootedStep disarms a node that a reboot has turned on, however the reboot ends. Else the node stays as [Wipe] has left it.
-func (w *work) disarmBootedStep() lifecycle.Step {
-	s := w.disarmStep("disarm-at-last")
-	disarmed := s.Done
+// onceTurnedOn skips a Finally step of a reboot that has not tried to turn the node on. Such a node stays as [Wipe] has left it.
+func onceTurnedOn(s lifecycle.Step) lifecycle.Step {
+	done := s.Done
 	s.Done = func(ctx context.Context) (bool, error) {
 		if !lifecycle.InDryRun(ctx) && lifecycle.LastRecord(ctx, "power-on").Type == "" {
 			return true, nil
 		}
-		return disarmed(ctx)
+		return done(ctx)
 	}
 	return s
 }
