@@ -99,3 +99,16 @@ func TestNoEndOfRefusedLogins(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.LessOrEqual(t, logins.Load(), int32(3), "refused logins: the BMC locks the user out")
 }
+
+// ipmi_sim encrypts its answer to a repeated RAKP message 3, so a random byte stands in the place of the status.
+func TestEncryptedSetupAnswerIsIgnored(t *testing.T) {
+	packet := func(payloadType byte) []byte {
+		p := append([]byte{6, 0, 0xff, 7, 6, payloadType, 0, 0, 0, 0, 0, 0, 0, 0, 32, 0, 0, 0x09}, make([]byte, 30)...)
+		return append(append(p, 0xff, 0xff, 2, 7), make([]byte, 16)...)
+	}
+	for flags, want := range map[byte]bool{0: true, 0xc0: false} {
+		taken, err := ipmi.Accept([][]byte{packet(rakp3)}, [][]byte{packet((rakp3 + 1) | flags)})
+		require.NoError(t, err)
+		require.Equal(t, want, taken, "flags %#x", flags)
+	}
+}

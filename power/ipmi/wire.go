@@ -128,6 +128,9 @@ func (w *wire) accept(p []byte) bool {
 	} else if t != w.expect {
 		return false // the late answer to something else
 	}
+	if p[offType]&flagEncrypted != 0 {
+		return false // the answer to a repeated RAKP message 3, whose status cannot be read
+	}
 	w.step(p[offType]&maskType, p[offData:])
 	return true
 }
