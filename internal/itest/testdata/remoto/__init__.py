@@ -67,3 +67,10 @@ def _check(conn, command, stdin=None, **_):
 process.check = _check
 sys.modules['remoto.backends'] = backends
 sys.modules['remoto.process'] = process
+
+# The real remoto brings execnet, of which the manager uses one exception.
+execnet = types.ModuleType('execnet')
+execnet.gateway_bootstrap = types.ModuleType('execnet.gateway_bootstrap')
+execnet.gateway_bootstrap.HostNotFound = type('HostNotFound', (Exception,), {})
+sys.modules['execnet'] = execnet
+sys.modules['execnet.gateway_bootstrap'] = execnet.gateway_bootstrap
