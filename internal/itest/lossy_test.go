@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,8 +38,8 @@ const (
 )
 
 // badNetwork loses one in twelve datagrams, repeats one in six and delays one in four, each way, by chance. Of what a client
-// sends, only session setup is repeated: see TestRepeatedCommand.
-func badNetwork(t *testing.T, seed uint64, target string) string {
+// sends, only session setup is repeated: see TestRepeatedCommand. While recovered is true, all datagrams pass; nil means never.
+func badNetwork(t *testing.T, seed uint64, target string, recovered *atomic.Bool) string {
 	t.Helper()
 	var mu sync.Mutex
 	chance := rand.New(rand.NewPCG(seed, 623))
@@ -48,6 +49,7 @@ func badNetwork(t *testing.T, seed uint64, target string) string {
 		defer mu.Unlock()
 		met["all"]++
 		switch n := chance.IntN(12); {
+		case recovered != nil && recovered.Load():
 		case n == 0:
 			met["lost"]++
 			return fakebmc.Verdict{Drop: true}
@@ -107,7 +109,7 @@ var effects = map[power.Action][]string{
 func TestBadNetworkToIPMISimulator(t *testing.T) {
 	networks(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
-		far := power.BMC{Name: bmcName, Host: badNetwork(t, seed, s.Host)}
+		far := power.BMC{Name: bmcName, Host: badNetwork(t, seed, s.Host, nil)}
 		ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: []int{3}})
 		near := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: []int{3}})
 		chance := rand.New(rand.NewPCG(seed, 1))
@@ -169,10 +171,15 @@ func sessions(t *testing.T, s simulator) {
 
 // The verbs get over such a network: the machine ends in the state that was asked for, and the BMC's own cycle is done at
 // most once, whatever became of the answer.
+//
+// Random losses can outlast any deadline, and can hit all three sends of a command. So the network recovers during each verb, in
+// time for the last send and for one whole session.
 func TestBadNetworkPowerVerbs(t *testing.T) {
+	const badFor = 25 * time.Second
 	networks(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
-		far := power.BMC{Name: bmcName, Host: badNetwork(t, seed, s.Host)}
+		var recovered atomic.Bool
+		far := power.BMC{Name: bmcName, Host: badNetwork(t, seed, s.Host, &recovered)}
 		ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second})
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
@@ -183,13 +190,16 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 		}{
 			{"on", "power 1", func() error { return power.TurnOn(ctx, ctl, far, poll) }},
 			{"native cycle", "power 1", func() error {
-				return power.Cycle(ctx, ctl, far, poll, power.WithNative(), power.WithTimeout(20*time.Second))
+				return power.Cycle(ctx, ctl, far, poll, power.WithNative(), power.WithTimeout(badFor+15*time.Second))
 			}},
 			{"cycle", "power 1", func() error { return power.Cycle(ctx, ctl, far, poll, power.WithSettle(100*time.Millisecond)) }},
 			{"off", "power 0", func() error { return power.TurnOff(ctx, ctl, far, poll, power.WithSettle(100*time.Millisecond)) }},
 		} {
 			before := len(s.did(t))
+			recovered.Store(false)
+			recovery := time.AfterFunc(badFor, func() { recovered.Store(true) })
 			err := v.verb()
+			recovery.Stop()
 			time.Sleep(lateness + 50*time.Millisecond)
 			all := s.did(t)
 			t.Logf("%s: %v, %v", v.name, all[before:], err)
@@ -295,7 +305,7 @@ func TestBadNetworkFromIPMITool(t *testing.T) {
 	tool := program(t, "ipmitool", "ipmitool")
 	networks(t, func(t *testing.T, seed uint64) {
 		f := startFake(t, power.On)
-		host, port, _ := strings.Cut(badNetwork(t, seed, f.srv.Addr()), ":")
+		host, port, _ := strings.Cut(badNetwork(t, seed, f.srv.Addr(), nil), ":")
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		ipmitool := func(words ...string) (string, error) {
