@@ -69,7 +69,7 @@ type files struct {
 	backup    string          // the latest from before the erasing
 	lostBy    string          // the run that erased the node, if no run has restored the files since
 	boot      string          // the boot of the node before that erasing
-	installed string          // the installation before that erasing
+	installed string          // the last installation that a run saw before that erasing
 	paths     []string        // further paths of the backup
 	blank     map[string]bool // backups of the node without its files
 }
@@ -98,8 +98,15 @@ func (w *work) filesOf(ctx context.Context) (files, error) {
 		if saved && f.LostBy != "" && s.Kind == "ncn.backup" {
 			p.blank[f.Backup] = true
 		}
-		if f.LostBy == "" && erased(s) || p.lostBy == "" && bootedArmed(s, f) {
-			p.lostBy, p.boot, p.installed = s.Run, f.Boot, f.Installed
+		lost := f.LostBy == "" && erased(s) || p.lostBy == "" && bootedArmed(s, f)
+		if lost || p.lostBy == "" {
+			p.installed = cmp.Or(f.Installed, p.installed) // a node that is off reports none
+		}
+		if lost {
+			p.lostBy, p.boot = s.Run, f.Boot
+		}
+		if tried(stepOf(s, "restore")) { // half a restore may bring back the file that identifies the old installation
+			p.installed = ""
 		}
 		if o := stepOf(s, "restore").Outcome; o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound {
 			p.backup, p.lostBy = f.Backup, ""
@@ -141,9 +148,10 @@ func erased(s lifecycle.Status) bool {
 
 // bootedArmed reports whether the run may have booted the node while it was armed. Without an earlier wipe, [Erasing] has permitted that.
 func bootedArmed(s lifecycle.Status, f Facts) bool {
-	on := stepOf(s, "power-on")
-	return s.Kind == "ncn.reboot" && (on.Begun || on.Outcome != "") && f.Previous != nil && bss.Armed(bss.Entry{Params: f.Previous.Params})
+	return s.Kind == "ncn.reboot" && tried(stepOf(s, "power-on")) && f.Previous != nil && bss.Armed(bss.Entry{Params: f.Previous.Params})
 }
+
+func tried(step lifecycle.StepStatus) bool { return step.Begun || step.Outcome != "" }
 
 func stepOf(s lifecycle.Status, id string) lifecycle.StepStatus {
 	for _, step := range s.Steps {

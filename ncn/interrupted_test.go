@@ -53,21 +53,51 @@ func keepsFile(t *testing.T, m *fakes.Machine, name string, reinstall func()) {
 
 // I4: a node that was disarmed in time still has its files, so the next rebuild makes a new backup.
 func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-		h, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
-		require.NoError(t, ncn.Backup(t.Context(), h))
-		w.AllowArmed(h.Name)
-		require.NoError(t, bss.Arm(t.Context(), w.BSS(), m.XName()))
-		_, err := cancelVerbAfter(t, w, "power-on", ncn.Reboot, h, ncn.Erasing())
-		require.Error(t, err)
-		keepsFile(t, m, "/root/.ssh/id_rsa", func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker)) })
-	})
+	for name, off := range map[string]bool{"worker": false, "worker that was off": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+				h, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
+				require.NoError(t, ncn.Backup(t.Context(), h))
+				if off {
+					turnOff(t, w, h.Name)
+				}
+				w.AllowArmed(h.Name)
+				require.NoError(t, bss.Arm(t.Context(), w.BSS(), m.XName()))
+				_, err := cancelVerbAfter(t, w, "power-on", ncn.Reboot, h, ncn.Erasing())
+				require.Error(t, err)
+				keepsFile(t, m, "/root/.ssh/id_rsa", func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker)) })
+			})
+		})
+	}
 	onStorageNode(t, "storage", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 		_, err := cancelVerbAfter(t, w, "power-on", ncn.Rebuild, h, ncn.Storage, ncn.DestroyOSDs())
 		require.ErrorContains(t, err, "ceph osd in 0 1")
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		keepsFile(t, w.Machine(h.Name), monitorKeyring, func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Storage)) })
+	})
+}
+
+// I4: a restore can bring back the file that identifies the old installation. The node still lacks its other files.
+func TestRebuildAfterHalfARestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const key = "/root/.ssh/id_rsa"
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+		h, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
+		require.NoError(t, m.WriteFile(key, fakes.File{Data: []byte("the site's"), Mode: 0o600}))
+		w.OnCall(nil, func(c fakes.Call) error {
+			if c.Name != "ncn.restore" {
+				return nil
+			}
+			require.NoError(t, m.WriteFile(key, fakes.File{Data: []byte("the image's"), Mode: 0o600}))
+			return lifecycle.Errorf(lifecycle.Denied, "", "", "the restore was killed")
+		})
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Worker, ncn.Paths("/etc/cray")), "the restore was killed")
+		w.OnCall(nil, nil)
+		require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker))
+		data, err := m.ReadFile(key)
+		require.NoError(t, err)
+		require.Equal(t, "the site's", string(data))
 	})
 }
 
