@@ -4,6 +4,9 @@ SHELL = /bin/bash
 .SHELLFLAGS = -o pipefail -c
 GO ?= go
 
+# With TESTFLAGS=, itest and vm print only the tests that fail, so that the end of a log has the reason.
+TESTFLAGS ?= -v
+
 # The documents of real systems that some tests read; unset, those tests skip by name.
 export LIFECYCLE_SHARED
 
@@ -48,13 +51,13 @@ sim: mutants
 itest:
 	cd examples && $(GO) test -count=1 -run TestKill -v ./ncnctl -kills 30 | grep -vE '^=== (RUN|PAUSE|CONT)'
 	bash internal/itest/install.sh
-	cd internal/itest && $(GO) test -count=1 -timeout 40m -v ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
+	cd internal/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
 
 ## vm: rebuild virtual nodes with real disks, BMC and network boot; needs root on Debian, and no KVM (one scene: SCENE=TestWorker/a_rebuild)
 SCENE ?= .
 vm:
 	bash internal/vmtest/images.sh
-	cd internal/vmtest && $(GO) test -count=1 -timeout 60m -v -run '$(SCENE)' ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
+	cd internal/vmtest && $(GO) test -count=1 -timeout 60m $(TESTFLAGS) -run '$(SCENE)' ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
 
 ## vm-mutants: known bugs that only real disks show, put back: each makes a scene of `make vm` fail
 vm-mutants:
