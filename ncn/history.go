@@ -69,7 +69,7 @@ type files struct {
 	backup    string          // the latest from before the erasing
 	lostBy    string          // the run that erased the node, if no run has restored the files since
 	boot      string          // the boot of the node before that erasing
-	installed string          // the last installation that a run saw before that erasing
+	installed string          // the last installation that a run saw before that erasing; empty once a restore began on another one
 	paths     []string        // further paths of the backup
 	blank     map[string]bool // backups of the node without its files
 }
@@ -105,7 +105,8 @@ func (w *work) filesOf(ctx context.Context) (files, error) {
 		if lost {
 			p.lostBy, p.boot = s.Run, f.Boot
 		}
-		if tried(stepOf(s, "restore")) { // half a restore may bring back the file that identifies the old installation
+		// On a new installation, half a restore may bring back the file that identifies the old one.
+		if onOld := s.Kind == "ncn.restore" && f.Installed == p.installed; !onOld && tried(stepOf(s, "restore")) {
 			p.installed = ""
 		}
 		if o := stepOf(s, "restore").Outcome; o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound {

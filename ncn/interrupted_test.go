@@ -74,6 +74,8 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 		_, err := cancelVerbAfter(t, w, "power-on", ncn.Rebuild, h, ncn.Storage, ncn.DestroyOSDs())
 		require.ErrorContains(t, err, "ceph osd in 0 1")
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
+		require.NoError(t, w.Machine(h.Name).WriteFile(monitorKeyring, fakes.File{Data: []byte("changed"), Mode: 0o600}))
+		require.ErrorContains(t, ncn.Restore(t.Context(), h), "Ceph runs")
 		keepsFile(t, w.Machine(h.Name), monitorKeyring, func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Storage)) })
 	})
 }
