@@ -176,6 +176,11 @@ func sessions(t *testing.T, s simulator) {
 // time for the last send and for one whole session.
 func TestBadNetworkPowerVerbs(t *testing.T) {
 	const badFor = 25 * time.Second
+	var early atomic.Int32
+	t.Cleanup(func() {
+		t.Logf("%d verbs succeeded before the network recovered", early.Load())
+		require.Positive(t, early.Load())
+	})
 	networks(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
 		var recovered atomic.Bool
@@ -199,7 +204,9 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 			recovered.Store(false)
 			recovery := time.AfterFunc(badFor, func() { recovered.Store(true) })
 			err := v.verb()
-			recovery.Stop()
+			if recovery.Stop() && err == nil {
+				early.Add(1)
+			}
 			time.Sleep(lateness + 50*time.Millisecond)
 			all := s.did(t)
 			t.Logf("%s: %v, %v", v.name, all[before:], err)
