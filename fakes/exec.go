@@ -179,15 +179,17 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 }
 
 func (m *Machine) inspect(w io.Writer) {
-	xname, _ := m.readFile("/etc/cray/xname")
-	fmt.Fprintf(w, "xname %suuid %s\nboot %s\ncmdline %s\n", xname, m.uuid, m.bootID, m.cmdline)
 	if f := m.files["/etc/cray/xname"]; f != nil {
-		fmt.Fprintf(w, "installed %d.%09d\n", f.ModTime.Unix(), f.ModTime.Nanosecond())
+		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), f.ModTime.Unix(), f.ModTime.Nanosecond())
 	}
+	fmt.Fprintf(w, "uuid %s\nboot %s\ncmdline %s\n", m.uuid, m.bootID, m.cmdline)
 	if m.finished {
 		fmt.Fprintln(w, "cloud-init finished")
 	} else {
 		fmt.Fprintln(w, "cloud-init running")
+	}
+	if m.files["/run/systemd/shutdown/scheduled"] != nil {
+		fmt.Fprintln(w, "system stopping")
 	}
 	if mark, err := m.readFile(wipedMark); err == nil {
 		fmt.Fprintf(w, "wiped %s", mark)

@@ -105,6 +105,10 @@ func (w *work) gather(ctx context.Context, run string) error {
 		w.facts.UUID, w.facts.Boot, w.facts.Installed, wipedBy = id.UUID, id.Boot, id.Installed, id.Wiped
 	}
 	if w.needs.has(disks) {
+		if w.facts.Node.XName == "" {
+			return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
+				"only a node with an xname and a DMI UUID can be erased; add its xname to the inventory")
+		}
 		devices, _, err := w.site.disks(ctx, w.facts.Node)
 		if err != nil {
 			return explainExec(err, w.facts.Node.Name)

@@ -13,14 +13,15 @@ import (
 
 // identity is a machine's own report of its identity.
 type identity struct {
-	XName     string // /etc/cray/xname
-	UUID      string // DMI product UUID
+	XName     string // /etc/cray/xname; empty outside CSM
+	UUID      string // DMI product UUID; empty on a machine without DMI
 	Boot      string // the kernel's boot ID
 	CmdLine   string
 	Installed string // modification time of /etc/cray/xname, which differs for each installation
-	CloudInit string // "finished" or "running"
+	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
 	Ceph      string // "running" while daemons of Ceph run; else empty
+	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
 }
 
 // inspect reads the machine's identity. If hostKeys are given, only those are accepted.
@@ -36,9 +37,10 @@ func (s *Site) inspect(ctx context.Context, node lifecycle.Node, hostKeys []stri
 
 func parseIdentity(out []byte) (identity, error) {
 	var id identity
+	var system string
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &id.CmdLine,
-		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph,
+		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph, "system": &system,
 	}
 	for line := range bytes.Lines(out) {
 		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
@@ -46,18 +48,23 @@ func parseIdentity(out []byte) (identity, error) {
 			*f = strings.TrimSpace(value)
 		}
 	}
-	if id.XName == "" || id.UUID == "" || id.Boot == "" {
+	id.Stopping = system == "stopping"
+	if id.Boot == "" {
 		return id, lifecycle.Errorf(lifecycle.Precondition, "ncn.inspect", "",
-			"the machine does not report its xname, UUID and boot ID; check /etc/cray/xname and /sys/class/dmi/id/product_uuid on it")
+			"the machine does not report its boot ID; check /proc/sys/kernel/random/boot_id on it")
 	}
 	return id, nil
 }
 
 // checkIdentity refuses another machine than the plan's. The runner has checked the host key; checkIdentity compares two more
-// identities, which are independent of it and of each other (I2).
+// identities, which are independent of it and of each other (I2). A node without an xname in the
+// inventory needs neither, and cannot be erased.
 func checkIdentity(f *Facts, id identity) error {
 	switch {
-	case id.XName != f.Node.XName:
+	case f.Node.XName != "" && (id.XName == "" || id.UUID == ""):
+		return lifecycle.Errorf(lifecycle.Precondition, "ncn.identify", f.Node.Name,
+			"the machine does not report its xname and UUID; check /etc/cray/xname and /sys/class/dmi/id/product_uuid on it")
+	case f.Node.XName != "" && id.XName != f.Node.XName:
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.identify", f.Node.Name,
 			"the machine that answers as %s says that it is %s, and the inventory has %s; look for a swapped cable or a reused address",
 			f.Node.Name, id.XName, f.Node.XName)

@@ -159,7 +159,7 @@ func FuzzParseIdentity(f *testing.F) {
 	f.Add([]byte("xname x3000c0s7b0n0\nuuid u\nboot b\ncmdline a=b\ncloud-init finished\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		id, err := parseIdentity(text)
-		if err == nil && (id.XName == "" || id.UUID == "" || id.Boot == "") {
+		if err == nil && id.Boot == "" {
 			t.Fatalf("accepted %+v", id)
 		}
 	})

@@ -65,31 +65,43 @@ func runBeneath(t *testing.T, root, script, stdin string) string {
 	return string(out)
 }
 
-// After a reboot, cloud-init's log still says that the boot before was finished.
-func TestInspectScriptAfterReboot(t *testing.T) {
-	const enabled, result = "/run/cloud-init/enabled", "/run/cloud-init/result.json"
+func TestInspectScript(t *testing.T) {
+	const enabled, status, result = "/run/cloud-init/enabled", "/run/cloud-init/status.json", "/run/cloud-init/result.json"
+	type files = map[string]string
+	finished, running := identity{CloudInit: "finished"}, identity{CloudInit: "running"}
+	stopping := identity{CloudInit: "finished", Stopping: true}
 	for _, tt := range []struct {
-		name, log string
-		made      []string
-		want      string
+		name  string
+		files files
+		want  identity
 	}{
-		{"first boot", "running 'init'\n", []string{enabled}, "running"},
-		{"first boot has finished", "running 'init'\nThe system is finally up, after 9 seconds\n", []string{enabled, result}, "finished"},
-		{"second boot", "The system is finally up, after 9 seconds\nrunning 'init'\n", []string{enabled}, "running"},
-		{"second boot without cloud-init", "The system is finally up, after 9 seconds\n", []string{"/run/cloud-init/disabled"}, "finished"},
+		{"stock Linux", nil, finished},
+		{"CSM", files{"/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u"},
+			identity{XName: "x", UUID: "u", Installed: "7.000000000", CloudInit: "finished"}},
+		{"cloud-init has not started", files{enabled: ""}, running},
+		{"cloud-init has disabled itself and still runs", files{status: "", "/etc/cloud/cloud-init.disabled": ""}, running},
+		{"cloud-init has finished", files{enabled: "", status: "", result: ""}, finished},
+		{"cloud-init is disabled", files{"/run/cloud-init/disabled": ""}, finished},
+		{"log of an earlier boot", files{enabled: "", "/var/log/cloud-init-output.log": "The system is finally up"}, running},
+		{"scheduled shutdown", files{"/run/systemd/shutdown/scheduled": ""}, stopping},
+		{"shutdown", files{"/bin/systemctl": "#!/bin/sh\n[ $1 != is-system-running ] || echo stopping\nexit 1\n"}, stopping},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()
-			files := map[string]string{
-				"/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u", "/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c",
-				"/var/log/cloud-init-output.log": tt.log,
+			writeBeneath(t, root, files{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
+			writeBeneath(t, root, tt.files)
+			for name := range tt.files {
+				require.NoError(t, os.Chtimes(root+name, time.Time{}, time.Unix(7, 0)))
 			}
-			for _, name := range tt.made {
-				files[name] = ""
-			}
-			writeBeneath(t, root, files)
-			require.NoError(t, os.Chtimes(root+"/etc/cray/xname", time.Time{}, time.Unix(7, 0)))
-			require.Equal(t, "xname x\nuuid u\nboot b\ncmdline c\ninstalled 7.000000000\ncloud-init "+tt.want+"\n", runBeneath(t, root, "ncn.inspect", ""))
+			got, err := parseIdentity([]byte(runBeneath(t, root, "ncn.inspect", "")))
+			require.NoError(t, err)
+			tt.want.Boot, tt.want.CmdLine = "b", "c"
+			require.Equal(t, tt.want, got)
+
+			var facts Facts
+			require.NoError(t, checkIdentity(&facts, got))
+			facts.Node.XName = "x"
+			require.Equal(t, tt.name == "CSM", checkIdentity(&facts, got) == nil)
 		})
 	}
 }

@@ -361,6 +361,10 @@ func systemctl(c *invocation) int {
 		}
 		return 3
 	}
+	if c.are("is-system-running") {
+		fmt.Fprintln(c.out, "running")
+		return 0
+	}
 	if c.are("daemon-reload") || c.startsWith("stop") || c.startsWith("start") || c.startsWith("is-enabled", "--quiet") {
 		return 0 // other units are not simulated
 	}

@@ -1,17 +1,25 @@
 # Tells who this machine is, what it booted, and what is on its disks. Changes nothing.
 set -eu
-printf 'xname %s\n' "$(cat /etc/cray/xname)"
-printf 'uuid %s\n' "$(cat /sys/class/dmi/id/product_uuid)"
+if [ -e /etc/cray/xname ]; then
+  printf 'xname %s\n' "$(cat /etc/cray/xname)"
+  # The first boot of each installation writes this file.
+  printf 'installed %s\n' "$(stat -c %.9Y /etc/cray/xname)"
+fi
+if [ -e /sys/class/dmi/id/product_uuid ]; then
+  printf 'uuid %s\n' "$(cat /sys/class/dmi/id/product_uuid)"
+fi
 printf 'boot %s\n' "$(cat /proc/sys/kernel/random/boot_id)"
 printf 'cmdline %s\n' "$(cat /proc/cmdline)"
-# The first boot of each installation writes this file.
-printf 'installed %s\n' "$(stat -c %.9Y /etc/cray/xname)"
-# The log keeps what earlier boots wrote. /run tells whether cloud-init runs on this boot, and has ended.
-if grep -q 'The system is finally up' /var/log/cloud-init-output.log 2>/dev/null &&
-  { [ ! -e /run/cloud-init/enabled ] || [ -e /run/cloud-init/result.json ]; }; then
-  printf 'cloud-init finished\n'
-else
+# The generator of cloud-init writes "enabled", the first stage status.json, and the last stage
+# result.json (cloudinit/cmd/status.py). "cloud-init status" would say "disabled" too early, because
+# CSM disables cloud-init during the last stage.
+if { [ -e /run/cloud-init/enabled ] || [ -e /run/cloud-init/status.json ]; } && [ ! -e /run/cloud-init/result.json ]; then
   printf 'cloud-init running\n'
+else
+  printf 'cloud-init finished\n'
+fi
+if [ -e /run/systemd/shutdown/scheduled ] || [ "$(systemctl is-system-running 2>/dev/null)" = stopping ]; then
+  printf 'system stopping\n'
 fi
 if [ -e /var/lib/lifecycle/wiped ]; then
   printf 'wiped %s\n' "$(cat /var/lib/lifecycle/wiped)"
