@@ -41,6 +41,7 @@ func (c *Cluster) newKubernetes() {
 // they are lost when a deleted node registers again.
 func (k *kubeWorld) addNode(m *Machine, first bool) {
 	m.kubelet = true
+	k.uptimes[m.node.Name] = kubeletUptime{from: k.now()}
 	k.setNode(k.register(m), func(n *kube.Node) {
 		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", m.node.XName)
 		n.Conditions = []kube.Condition{{Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status", Since: k.now()}}

@@ -2,6 +2,7 @@ package fakes
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -197,6 +198,16 @@ func (f kubeFace) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Objec
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", "", "%s %q not found", q.Resource, q.Name)
 	}
 	return objects, err
+}
+
+// CreateObject implements [kube.ObjectWriter].
+func (f kubeFace) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	return f.s.CreateObject(ctx, q, manifest)
+}
+
+// DeleteObject implements [kube.ObjectWriter].
+func (f kubeFace) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+	return f.s.DeleteObject(ctx, q, uid)
 }
 
 func (s KubeStore) resource(group, resource string) KubeResource {

@@ -59,6 +59,9 @@ func (k *kubeWorld) stopped(m *Machine) {
 	if !m.inKubernetes() {
 		return
 	}
+	if up := k.uptimes[m.node.Name]; up.until.IsZero() {
+		k.uptimes[m.node.Name] = kubeletUptime{up.from, k.now()}
+	}
 	m.kubelet = false
 	m.kubelets++
 	was := m.kubelets
@@ -108,6 +111,7 @@ func (k *kubeWorld) booted(m *Machine) {
 			return
 		}
 		m.kubelets++ // it is not silent any more
+		k.uptimes[m.node.Name] = kubeletUptime{from: k.now()}
 		n := k.nodes.find("", m.node.Name)
 		if n == nil {
 			n = k.register(m)

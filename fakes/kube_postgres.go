@@ -112,13 +112,13 @@ func (p *kubePatroni) tell(it *kubeItem) {
 // elect schedules the election of a new leader.
 func (p *kubePatroni) elect() {
 	if p.k.instant {
-		p.lead()
+		p.lead(p.candidate())
 		return
 	}
 	p.electing = true
 	p.k.after(p.k.pace(patroniElect), func() {
 		p.electing = false
-		p.lead()
+		p.lead(p.candidate())
 	})
 }
 
@@ -132,8 +132,29 @@ func (p *kubePatroni) candidate() *kubeItem {
 	return nil
 }
 
-func (p *kubePatroni) lead() {
-	it := p.candidate()
+// noticeRequest simulates a switchover, if the new object is the cluster's failover key. Patroni
+// sees only objects with its labels. In its next loop, the leader hands over if the key names the
+// leader and a healthy member. The key is emptied in any case (Patroni 3.0.2: dcs/kubernetes.py,
+// manual_failover; ha.py, process_manual_failover_from_leader).
+func (p *kubePatroni) noticeRequest(key *kubeItem) {
+	k, m := p.k, key.rec.meta()
+	if key.table != p.record.table || m.Namespace != p.namespace || m.Name != p.name+"-failover" ||
+		!matches(&kube.Selector{MatchLabels: p.set.Labels}, m.Labels) {
+		return
+	}
+	k.after(k.pace(patroniLoop), func() {
+		if !k.there(key) {
+			return
+		}
+		if m.Annotations["leader"] == p.leader && m.Annotations["member"] != p.leader {
+			p.lead(p.member(m.Annotations["member"]))
+		}
+		k.setObject(key, func(r *kubeRecord) { r.Object.Annotations = nil })
+	})
+}
+
+// lead makes a member the leader. A nil member is ignored.
+func (p *kubePatroni) lead(it *kubeItem) {
 	if it == nil {
 		return
 	}

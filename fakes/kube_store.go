@@ -22,6 +22,10 @@ const (
 	KubeDeletePod  Op = "kube.delete-pod"
 	KubePatchNode  Op = "kube.patch-node"
 	KubeDeleteNode Op = "kube.delete-node"
+
+	// Call.Name is the resource, and Call.Detail is namespace/name.
+	KubeCreateObject Op = "kube.create-object"
+	KubeDeleteObject Op = "kube.delete-object"
 )
 
 // KubeObject is one object of the Kubernetes API. Exactly one of the pointers is set.
@@ -295,6 +299,7 @@ func ownNode(n kube.Node) kube.Node {
 	n.Labels, n.Annotations = maps.Clone(n.Labels), maps.Clone(n.Annotations)
 	n.Finalizers, n.Owners = slices.Clone(n.Finalizers), slices.Clone(n.Owners)
 	n.Taints, n.Conditions = slices.Clone(n.Taints), slices.Clone(n.Conditions)
+	n.Volumes = slices.Clone(n.Volumes)
 	return n
 }
 

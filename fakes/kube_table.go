@@ -194,6 +194,9 @@ func (k *kubeWorld) list(t *kubeTable, namespace, name string, stale bool) ([]*k
 	if t == k.endpoints {
 		k.renew()
 	}
+	if t.Resource == "leases" && (namespace == "" || namespace == heartbeatNamespace) {
+		k.renewHeartbeats(t)
+	}
 	items := t.in(namespace)
 	if name != "" && (namespace != "" || !t.Namespaced) {
 		items = nil

@@ -19,6 +19,7 @@ type kubeWorld struct {
 	changed  chan struct{} // closed at the next change; nil without waiters
 	away     time.Time     // end of the API server's outage
 	masters  []*Machine
+	uptimes  map[string]kubeletUptime // by node
 
 	tables     []*kubeTable
 	nodes      *kubeTable
@@ -43,6 +44,7 @@ type kubeWorld struct {
 
 func newKubeWorld(c *Cluster) *kubeWorld {
 	k := &kubeWorld{c: c, load: map[string]int{}, cordons: map[string]string{}, overrides: map[string]bool{}}
+	k.uptimes = map[string]kubeletUptime{}
 	k.namespaces = k.addTable(KubeResource{"", "v1", "namespaces", "Namespace", false, []string{"ns"}})
 	k.nodes = k.addTable(KubeResource{"", "v1", "nodes", "Node", false, []string{"no"}})
 	k.pods = k.addTable(KubeResource{"", "v1", "pods", "Pod", true, []string{"po"}})
@@ -57,6 +59,8 @@ func newKubeWorld(c *Cluster) *kubeWorld {
 		{"apps", "v1", "replicasets", "ReplicaSet", true, []string{"rs"}},
 		{"apps", "v1", "statefulsets", "StatefulSet", true, []string{"sts"}},
 		{"coordination.k8s.io", "v1", "leases", "Lease", true, nil},
+		{"", "v1", "persistentvolumes", "PersistentVolume", false, []string{"pv"}},
+		{"storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", false, nil},
 		{"acid.zalan.do", "v1", "postgresqls", "postgresql", true, []string{"pg"}},
 		{"etcd.database.coreos.com", "v1beta2", "etcdclusters", "EtcdCluster", true, []string{"etcd"}},
 	} {

@@ -2,6 +2,8 @@ package kube
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -107,6 +109,35 @@ func change(ctx context.Context, api Nodes, node string, o options, f func(Node)
 			return n, ended(ctx, last)
 		}
 	}
+}
+
+// decoded is an object with the fields that its reader needs.
+type decoded[T any] struct {
+	Meta
+	body T
+}
+
+// readObjects reads objects once, and decodes their JSON.
+func readObjects[T any](ctx context.Context, api Objects, q ObjectQuery) ([]decoded[T], error) {
+	objects, err := ask(ctx, func(ctx context.Context) ([]Object, error) { return api.Objects(ctx, q) })
+	if err != nil {
+		return nil, err
+	}
+	list := make([]decoded[T], len(objects))
+	for i, o := range objects {
+		list[i].Meta = o.Meta
+		if err := json.Unmarshal(o.JSON, &list[i].body); err != nil {
+			return nil, fmt.Errorf("%s %s cannot be read: %w", q.Resource, o.Name, err)
+		}
+	}
+	return list, nil
+}
+
+func ignoreNotFound(err error) error {
+	if lifecycle.KindOf(err) == lifecycle.NotFound {
+		return nil
+	}
+	return err
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

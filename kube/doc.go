@@ -48,7 +48,7 @@
 // A pod that has not ended 30 seconds after its grace period is reported as a blocker, with the reason, such as its finalizers or
 // a node that is not ready. Pod objects are removed by force in one case only: the pod is ending, the node is not ready, and
 // [WithProof] proves that its machine is off. Without proof, the containers might still be running, and a StatefulSet would start
-// a duplicate.
+// a duplicate. With [SkipStrandedPods], the drain leaves such pods behind instead of waiting.
 //
 // A drain uses one goroutine besides its caller's, and one for each running eviction; see [Limiter].
 //
@@ -60,6 +60,9 @@
 // with kubectl, which the server records in metadata.managedFields: their cordon is kept.
 //
 // # Overview
+//
+// [AttachedVolumes] tells whether a drained node still holds volumes, and [LastHeartbeat] whether
+// its kubelet reports. [Lock] excludes other processes that maintain the same cluster.
 //
 // [Remember], [Remove], [Rejoin] and [Rejoined] are for nodes that are rebuilt, [Ready] waits for a node, [Out] tells a rollout
 // which nodes are out. [API] is the interface to the cluster: package kube/kubeclient implements it for real clusters, package

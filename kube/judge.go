@@ -2,7 +2,9 @@ package kube
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -60,6 +62,18 @@ func comesBack(pod Pod, on Node) bool {
 		return false
 	}
 	return ofDaemonSet(pod) || pod.ToleratesCordon && !on.CordonedAt.IsZero() && !pod.Created.Before(on.CordonedAt)
+}
+
+// isStranded reports whether [SkipStrandedPods] applies to the pod. The zero Node is a deleted one.
+func (o options) isStranded(pod Pod, on Node) bool {
+	grace := pod.Grace
+	if g := o.policy.grace(); g != nil {
+		grace = *g
+	}
+	if !o.skipStranded || pod.Deleting.IsZero() || time.Since(pod.Deleting) <= grace {
+		return false
+	}
+	return !slices.ContainsFunc(on.Conditions, func(c Condition) bool { return c.Type == "Ready" && c.Status != "Unknown" })
 }
 
 // ofDaemonSet reports whether a DaemonSet of group apps/v1 controls the pod, as kubectl does.

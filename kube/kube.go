@@ -19,6 +19,7 @@ type API interface {
 	Nodes
 	Pods
 	Objects
+	ObjectWriter
 }
 
 // Nodes is the part of [API] for nodes.
@@ -58,6 +59,16 @@ type Objects interface {
 	// Objects returns the objects that match the query. If the query has a Name and there is no such object, the error is
 	// NotFound. A resource that the server does not serve is NotFound too.
 	Objects(ctx context.Context, q ObjectQuery) ([]Object, error)
+}
+
+// ObjectWriter is the part of [API] that creates and deletes other objects than nodes and pods.
+// The query names one object; its Labels are ignored.
+type ObjectWriter interface {
+	// CreateObject creates an object from its JSON manifest. Conflict: the name is taken.
+	CreateObject(ctx context.Context, q ObjectQuery, manifest json.RawMessage) error
+	// DeleteObject deletes the object with that UID, which is required. NotFound: there is no
+	// object of that name. Conflict: the object has another UID.
+	DeleteObject(ctx context.Context, q ObjectQuery, uid string) error
 }
 
 // Meta is the metadata of an object (Kubernetes API conventions, "Metadata"). Do not change its maps and slices.
@@ -100,8 +111,9 @@ type Node struct {
 	CordonedAt    time.Time // when CordonManager cordoned the node
 	Taints        []Taint
 	Conditions    []Condition
-	BootID        string // of the last boot that the kubelet has reported
-	Kubelet       string // version of the kubelet: "v1.32.9"
+	BootID        string   // of the last boot that the kubelet has reported
+	Kubelet       string   // version of the kubelet: "v1.32.9"
+	Volumes       []string // status.volumesAttached: "kubernetes.io/csi/<driver>^<handle>"
 }
 
 // FieldManager is the name of this module as a client of the API server (Kubernetes concepts, "Server-Side Apply", field
@@ -158,6 +170,7 @@ type Pod struct {
 	Phase      Phase
 	Conditions []Condition
 	EmptyDirs  []string // names of its emptyDir volumes
+	Claims     []string // names of its PersistentVolumeClaims
 	Containers []Container
 	Grace      time.Duration // terminationGracePeriodSeconds
 	// ToleratesCordon reports whether the scheduler may bind the pod to a cordoned node (it tolerates

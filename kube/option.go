@@ -31,6 +31,8 @@ type options struct {
 	progress func(Progress)
 	proof    func(context.Context) (bool, error)
 	anyOwner bool
+
+	skipStranded bool
 }
 
 func gather(opts []Option) options {
@@ -108,6 +110,12 @@ func WithProgress(f func(Progress)) Option { return func(o *options) { o.progres
 func WithProof(off func(context.Context) (bool, error)) Option {
 	return func(o *options) { o.proof = off }
 }
+
+// SkipStrandedPods makes [Drain], [Predict] and [AttachedVolumes] ignore stranded pods, like
+// kubectl drain --skip-wait-for-delete-timeout. A pod is stranded when its deletion was accepted,
+// its grace period is over, and its kubelet has stopped reporting (Ready is Unknown, or the Node is
+// gone). The pod's object is kept, because its containers may still run. Default: wait.
+func SkipStrandedPods() Option { return func(o *options) { o.skipStranded = true } }
 
 // AnyOwner makes [Uncordon] undo a cordon of any owner that [Cordon] has recorded. Use AnyOwner when a person decides. A cordon
 // without a recorded owner belongs to an administrator, and is kept.

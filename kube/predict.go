@@ -62,7 +62,8 @@ func (p *Prediction) Err() error {
 }
 
 // Predict tells what [Drain] would do with each pod of a node: which pods would be refused, which would have to wait for their
-// disruption budgets, and which would lose local data. Predict only reads. Options: [WithPolicy], [WithTimeout], [WithPoll].
+// disruption budgets, and which would lose local data. Predict only reads. Options: [WithPolicy], [WithTimeout], [WithPoll],
+// [SkipStrandedPods].
 //
 // A budget is reported as blocking when it currently allows fewer disruptions than it covers pods on this node. The drain may
 // still succeed, once the first pods run elsewhere.
@@ -104,6 +105,9 @@ func predict(ctx context.Context, api API, node string, o options) (*Prediction,
 	for _, pod := range pods {
 		f := PodForecast{Pod: pod.Ref(), Owner: controller(pod)}
 		f.Action, f.Why = o.policy.judge(pod)
+		if f.Action == FateWait && o.isStranded(pod, n) {
+			f.Action, f.Why = FateSkip, "its grace period is over, and its kubelet has stopped reporting"
+		}
 		if f.Returns = f.Action != FateSkip && comesBack(pod, n); f.Returns && f.Why == "" {
 			f.Why = "the pod tolerates the cordon, and would come back"
 		}

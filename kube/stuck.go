@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -122,6 +123,7 @@ func (d *drain) round(ctx context.Context) {
 	}
 	d.readBudgets(ctx)
 	d.readNode(ctx)
+	d.dropStranded(ctx)
 	d.tell(ctx)
 }
 
@@ -209,5 +211,26 @@ func (d *drain) readNode(ctx context.Context) {
 	d.provenAt = time.Now()
 	for _, t := range ending {
 		t.state, t.how, t.due, t.refuse = waiting, removeNow, time.Time{}, nil
+	}
+}
+
+// dropStranded stops waiting for stranded pods.
+func (d *drain) dropStranded(ctx context.Context) {
+	overdue := slices.DeleteFunc(slices.Clone(d.order), func(t *target) bool {
+		return t.state != leaving || !d.isStranded(t.pod, Node{})
+	})
+	if len(overdue) == 0 {
+		return
+	}
+	n, _, err := registered(ctx, d.api, d.node)
+	if err != nil {
+		return
+	}
+	for _, t := range overdue {
+		if d.isStranded(t.pod, n) {
+			d.gone(t.pod.UID)
+			d.stay[t.pod.UID] = true
+			d.total--
+		}
 	}
 }

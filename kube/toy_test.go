@@ -24,6 +24,8 @@ const (
 
 // toy is a small API server for the tests of this package, with one kubelet per node. Pods end some time after their eviction.
 type toy struct {
+	kube.ObjectWriter // not used
+
 	mu      sync.Mutex
 	version int
 	oldest  int // watches from before that are refused

@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"time"
@@ -164,6 +165,20 @@ func (f fencedKube) DeleteNode(ctx context.Context, name, uid string) error {
 		return err
 	}
 	return f.API.DeleteNode(ctx, name, uid)
+}
+
+func (f fencedKube) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	if err := lifecycle.StillDriving(ctx); err != nil {
+		return err
+	}
+	return f.API.CreateObject(ctx, q, manifest)
+}
+
+func (f fencedKube) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+	if err := lifecycle.StillDriving(ctx); err != nil {
+		return err
+	}
+	return f.API.DeleteObject(ctx, q, uid)
 }
 
 func (f fencedKube) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {

@@ -119,6 +119,7 @@ var onWire = []fakes.Op{
 	fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.PowerSet, fakes.PowerSetBoot, fakes.Exec,
 	fakes.BSSGet, fakes.BSSHistory, fakes.BSSNode, fakes.BSSPatch, fakes.BSSPut, fakes.BSSDelete,
 	fakes.KubeRead, fakes.KubeWatch, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubePatchNode, fakes.KubeDeleteNode,
+	fakes.KubeCreateObject, fakes.KubeDeleteObject,
 	fakes.CFSRead, fakes.CPSRead, fakes.CPSDeploy, fakes.GossRead,
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// delete deletes a node or a pod.
+// delete deletes one object.
 func (h *Handler) delete(w http.ResponseWriter, q *request) error {
 	var options metav1.DeleteOptions
 	if len(q.body) > 0 {
@@ -42,7 +42,7 @@ func (h *Handler) delete(w http.ResponseWriter, q *request) error {
 		deleted = object.Meta().UID
 	}
 	if !dry {
-		if err := h.remove(q, uid, graceOf(options)); err != nil {
+		if err := h.remove(q, deleted, graceOf(options)); err != nil {
 			return err
 		}
 	}
@@ -53,9 +53,12 @@ func (h *Handler) delete(w http.ResponseWriter, q *request) error {
 // remove deletes the object that has that UID.
 func (h *Handler) remove(q *request, uid string, grace *time.Duration) error {
 	var err error
-	if q.kind.Resource == "nodes" {
+	switch {
+	case q.kind.Writable():
+		err = h.store.DeleteObject(q.http.Context(), q.objectQuery(), uid)
+	case q.kind.Resource == "nodes":
 		err = h.store.DeleteNode(q.http.Context(), q.name, uid)
-	} else {
+	default:
 		err = h.store.DeletePod(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, grace)
 	}
 	return h.explain(q, uid, err)

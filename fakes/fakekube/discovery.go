@@ -113,6 +113,8 @@ func verbs(r fakes.KubeResource) metav1.Verbs {
 	switch {
 	case r.Resource == reviews.Resource:
 		return metav1.Verbs{"create"}
+	case r.Writable():
+		return metav1.Verbs{"create", "delete", "get", "list", "watch"}
 	case r.Group == "" && r.Resource == "nodes":
 		return metav1.Verbs{"delete", "get", "list", "patch", "update", "watch"}
 	case r.Group == "" && r.Resource == "pods":

@@ -1,5 +1,5 @@
 // Package fakekube serves the Kubernetes API of the cluster of package fakes over HTTP. The API has nodes, pods, disruption
-// budgets and evictions, and is read-only for all other objects. Client-go, its informers, and kubectl get, describe, cordon,
+// budgets and evictions, and is read-only for most other objects. Client-go, its informers, and kubectl get, describe, cordon,
 // uncordon and drain work with this API.
 //
 //	world := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
@@ -20,7 +20,8 @@
 //
 // # What it does not imitate
 //
-// Clients cannot create objects. They can change only the labels, annotations, taints and spec.unschedulable of nodes; other
+// Clients can create and delete Leases, ConfigMaps and Endpoints, from JSON and without a dry run.
+// They can change only the labels, annotations, taints and spec.unschedulable of nodes; other
 // changes in a patch are ignored. Nodes and pods can be deleted only one at a time. Fields that the cluster does not have
 // (addresses, capacity, host software, requests) get generated values, which are the same each time. Objects in lists have kind
 // and apiVersion. A deletion answers with a Status, never with the object. There is one user, and no audit, admission,

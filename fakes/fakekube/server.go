@@ -7,6 +7,7 @@ import (
 	"crypto/subtle"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -190,7 +191,9 @@ func (h *Handler) resource(w http.ResponseWriter, q *request) error {
 		return h.patch(w, q)
 	case q.verb == "update" && node:
 		return h.update(w, q)
-	case q.verb == "delete" && (node || q.kind.Group == "" && q.kind.Resource == "pods"):
+	case q.verb == "create" && q.kind.Writable():
+		return h.create(w, q)
+	case q.verb == "delete" && slices.Contains(verbs(q.kind), q.verb):
 		return h.delete(w, q)
 	}
 	return notSupported(q)

@@ -42,6 +42,9 @@ func node(n corev1.Node) kube.Node {
 	if n.Spec.Unschedulable {
 		out.CordonManager, out.CordonedAt = cordonManager(n.ManagedFields)
 	}
+	for _, v := range n.Status.VolumesAttached {
+		out.Volumes = append(out.Volumes, string(v.Name))
+	}
 	for _, t := range n.Spec.Taints {
 		out.Taints = append(out.Taints, kube.Taint{Key: t.Key, Value: t.Value, Effect: string(t.Effect)})
 	}
@@ -89,7 +92,12 @@ func pod(p corev1.Pod) kube.Pod {
 		})
 	}
 	for _, v := range p.Spec.Volumes {
-		if v.EmptyDir != nil {
+		switch {
+		case v.PersistentVolumeClaim != nil:
+			out.Claims = append(out.Claims, v.PersistentVolumeClaim.ClaimName)
+		case v.Ephemeral != nil: // Kubernetes concepts, "Ephemeral Volumes"
+			out.Claims = append(out.Claims, p.Name+"-"+v.Name)
+		case v.EmptyDir != nil:
 			out.EmptyDirs = append(out.EmptyDirs, v.Name)
 		}
 	}

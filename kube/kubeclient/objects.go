@@ -37,6 +37,39 @@ func (c *Client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object
 	return all, nil
 }
 
+// CreateObject creates an object from its JSON manifest. Conflict: the name is taken.
+func (c *Client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	const op = "kubeclient.CreateObject"
+	p, err := target{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource}.path()
+	if err != nil {
+		return invalid(op, "", "%w", err)
+	}
+	if q.Name == "" || object(manifest).Name != q.Name {
+		return invalid(op, "", "the query and the manifest need the same name: set both")
+	}
+	return c.call(ctx, request{
+		op: op, about: "create " + q.Resource + " " + q.Namespace + "/" + q.Name,
+		method: http.MethodPost, path: p, body: manifest, params: map[string]string{"fieldManager": kube.FieldManager},
+	}, nil)
+}
+
+// DeleteObject deletes the object with that UID. An empty name or UID is Invalid. NotFound: there
+// is no object of that name. Conflict: the object has another UID.
+func (c *Client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+	const op = "kubeclient.DeleteObject"
+	p, err := target{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}.path()
+	if err != nil {
+		return invalid(op, "", "%w", err)
+	}
+	if q.Name == "" || uid == "" {
+		return invalid(op, "", "the object's name or UID is empty: read the object, and give both")
+	}
+	return c.call(ctx, request{
+		op: op, about: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,
+		method: http.MethodDelete, path: p, body: deleteOptions(uid, nil),
+	}, nil)
+}
+
 // object returns an object with its metadata, which is empty if it cannot be read.
 func object(raw json.RawMessage) kube.Object {
 	var o struct {

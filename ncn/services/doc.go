@@ -4,6 +4,7 @@
 //	before   the other workers hold Nexus's images     [NexusImages], [PullImages]
 //	         every etcd in pods is complete            [EtcdPods]
 //	         every Postgres has a leader, little lag   [Postgres]
+//	         no Postgres leader runs on the worker     [MovePostgresLeaders]
 //	         nobody configures the worker              [Configured]
 //	         does it project content?                  [RememberProjections]
 //	after    it projects content again, if it did      [Project]

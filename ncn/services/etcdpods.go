@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -31,7 +33,7 @@ func EtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
 
 func etcdPods(ctx context.Context, api kube.API, o options) error {
 	return until(ctx, o, "the etcd clusters in pods", "see kubectl get pods -A -l app=etcd -o wide, and repair these first",
-		func(ctx context.Context) (bool, string, error) { return etcdPodsNow(ctx, api) })
+		func(ctx context.Context) (bool, string, error) { return etcdPodsNow(ctx, api, o) })
 }
 
 // EtcdPodsNow reports whether the etcd clusters that run in pods are complete, and why not:
@@ -40,17 +42,18 @@ func etcdPods(ctx context.Context, api kube.API, o options) error {
 //   - every EtcdCluster (etcd.database.coreos.com/v1beta2) called cray-… in the namespace services has as many such pods,
 //     labelled etcd_cluster=<its name>, as its spec.size (default: 3).
 //
-// A Kubernetes cluster without such pods and EtcdClusters passes. Errors: Invalid (nil api), and the errors of api.
-func EtcdPodsNow(ctx context.Context, api kube.API) (ok bool, why string, err error) {
+// A Kubernetes cluster without such pods and EtcdClusters passes. Option: [Without].
+// Errors: Invalid (nil api), and the errors of api.
+func EtcdPodsNow(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
 	const op = "services.EtcdPodsNow"
 	if err := needAPI(op, api == nil); err != nil {
 		return false, "", err
 	}
-	ok, why, err = etcdPodsNow(ctx, api)
+	ok, why, err = etcdPodsNow(ctx, api, gather(opts))
 	return ok, why, lifecycle.Wrap(err, op, "")
 }
 
-func etcdPodsNow(ctx context.Context, api kube.API) (ok bool, why string, err error) {
+func etcdPodsNow(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
 	clusters, err := anyObjects(ctx, api, kube.ObjectQuery{
 		Group: "etcd.database.coreos.com", Version: "v1beta2", Resource: "etcdclusters", Namespace: servicesSpace,
 	})
@@ -61,18 +64,15 @@ func etcdPodsNow(ctx context.Context, api kube.API) (ok bool, why string, err er
 	if err != nil {
 		return false, "", err
 	}
+	exempt, err := readExemptNode(ctx, api, o.without)
+	if err != nil {
+		return false, "", err
+	}
+	members := groupEtcdPods(list.Pods)
 	var bad []string
-	running := map[string]int{} // by cluster
-	for _, p := range list.Pods {
-		labelled := p.Namespace == servicesSpace && p.Labels[etcdClusterLabel] != ""
-		if p.Finished() || !labelled && p.Labels["app"] != "etcd" && p.Annotations[defaultContainer] != "etcd" {
-			continue
-		}
-		if ok, why := serving(p); !ok {
-			bad = append(bad, why)
-		} else if labelled {
-			running[p.Labels[etcdClusterLabel]]++
-		}
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		_, faults := countEtcdPods(members[name], exempt)
+		bad = append(bad, faults...)
 	}
 	for _, c := range clusters {
 		if !strings.HasPrefix(c.Name, "cray-") {
@@ -82,11 +82,49 @@ func etcdPodsNow(ctx context.Context, api kube.API) (ok bool, why string, err er
 		if err != nil {
 			return false, "", err
 		}
-		if n := running[c.Name]; n < size {
+		if n, _ := countEtcdPods(members[c.Name], exempt); n < size {
 			bad = append(bad, fmt.Sprintf("EtcdCluster %s has %d of %d pods running", c.Name, n, size))
 		}
 	}
 	return len(bad) == 0, most(bad), nil
+}
+
+// groupEtcdPods returns the etcd pods by the name of their EtcdCluster, or else by controller.
+func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
+	groups := map[string][]kube.Pod{}
+	for _, p := range pods {
+		labelled := p.Namespace == servicesSpace && p.Labels[etcdClusterLabel] != ""
+		if p.Finished() || !labelled && p.Labels["app"] != "etcd" && p.Annotations[defaultContainer] != "etcd" {
+			continue
+		}
+		key := p.Namespace + "/"
+		if labelled {
+			key = p.Labels[etcdClusterLabel]
+		} else if owner := p.ControlledBy(); owner != nil {
+			key += owner.Name
+		}
+		groups[key] = append(groups[key], p)
+	}
+	return groups
+}
+
+// countEtcdPods counts the members of one cluster that run or are exempt, and describes the others.
+func countEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
+	mayLackOne := exempt.out && !slices.ContainsFunc(pods, func(p kube.Pod) bool { return exempt.is(p.Node) })
+	if mayLackOne {
+		count++
+	}
+	for _, p := range pods {
+		switch ok, why := serving(p); {
+		case ok || exempt.is(p.Node):
+			count++
+		case p.Node == "" && mayLackOne:
+			mayLackOne = false
+		default:
+			faults = append(faults, why)
+		}
+	}
+	return count, faults
 }
 
 func etcdSize(o kube.Object) (int, error) {

@@ -43,7 +43,7 @@ func Postgres(ctx context.Context, api kube.API, opts ...Option) error {
 
 func postgres(ctx context.Context, api kube.API, o options) error {
 	return until(ctx, o, "the Postgres clusters", "see kubectl get postgresql -A, and patronictl list in a pod of the cluster",
-		func(ctx context.Context) (bool, string, error) { return postgresNow(ctx, api) })
+		func(ctx context.Context) (bool, string, error) { return postgresNow(ctx, api, o) })
 }
 
 // PostgresNow reports whether every Postgres cluster (postgresqls, acid.zalan.do/v1) is healthy, and why not. The check uses
@@ -58,49 +58,70 @@ func postgres(ctx context.Context, api kube.API, o options) error {
 //   - all of them are on the leader's timeline, and at most 16 MiB of write-ahead log behind it.
 //
 // A cluster of 0 instances is switched off, and is ignored. A site without Postgres clusters passes. Errors: Invalid (nil api),
-// and the errors of api.
-func PostgresNow(ctx context.Context, api kube.API) (ok bool, why string, err error) {
+// and the errors of api. Option: [Without].
+func PostgresNow(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
 	const op = "services.PostgresNow"
 	if err := needAPI(op, api == nil); err != nil {
 		return false, "", err
 	}
-	ok, why, err = postgresNow(ctx, api)
+	ok, why, err = postgresNow(ctx, api, gather(opts))
 	return ok, why, lifecycle.Wrap(err, op, "")
 }
 
-func postgresNow(ctx context.Context, api kube.API) (ok bool, why string, err error) {
-	clusters, err := anyObjects(ctx, api, kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls"})
+func postgresNow(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
+	clusters, err := listPostgres(ctx, api)
 	if err != nil || len(clusters) == 0 {
 		return err == nil, "", err
 	}
-	pods, err := api.Pods(ctx, kube.PodQuery{Labels: spiloSelector})
+	exempt, err := readExemptNode(ctx, api, o.without)
 	if err != nil {
 		return false, "", err
 	}
 	var bad []string
 	for _, c := range clusters {
-		cluster, err := readPostgres(ctx, api, c, pods.Pods)
-		if err != nil {
-			return false, "", err
-		}
-		if why := cluster.unhealthy(time.Now()); why != "" {
-			bad = append(bad, c.Namespace+"/"+c.Name+": "+why)
+		if why := c.unhealthy(time.Now()); why != "" && !c.isHealthyWithout(exempt, time.Now()) {
+			bad = append(bad, c.String()+": "+why)
 		}
 	}
 	return len(bad) == 0, most(bad), nil
 }
 
+func listPostgres(ctx context.Context, api kube.API) ([]pgCluster, error) {
+	objects, err := anyObjects(ctx, api, kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls"})
+	if err != nil || len(objects) == 0 {
+		return nil, err
+	}
+	pods, err := api.Pods(ctx, kube.PodQuery{Labels: spiloSelector})
+	if err != nil {
+		return nil, err
+	}
+	clusters := make([]pgCluster, len(objects))
+	for i, o := range objects {
+		if clusters[i], err = readPostgres(ctx, api, o, pods.Pods); err != nil {
+			return nil, err
+		}
+	}
+	return clusters, nil
+}
+
 // pgCluster is the published state of one cluster.
 type pgCluster struct {
+	namespace, name string
+
 	status    string
 	instances int
 	record    map[string]string // the leader record; nil is none
+	resource  string            // of the leader record: endpoints or configmaps
+	labels    map[string]string // of the leader record
 	members   []pgMember
 }
+
+func (c pgCluster) String() string { return c.namespace + "/" + c.name }
 
 // pgMember is one member: its pod, and the last state that it published.
 type pgMember struct {
 	name  string
+	node  string
 	alive bool   // so that its published state is current
 	why   string // why the member is not alive, or its state cannot be read; names the member
 	pgStatus
@@ -135,13 +156,14 @@ func readPostgres(ctx context.Context, api kube.Objects, o kube.Object, pods []k
 			c.members = append(c.members, readMember(p))
 		}
 	}
-	var err error
-	c.record, err = leaderRecord(ctx, api, o.Meta)
+	record, resource, err := leaderRecord(ctx, api, o.Meta)
+	c.namespace, c.name = o.Namespace, o.Name
+	c.record, c.labels, c.resource = record.Annotations, record.Labels, resource
 	return c, err
 }
 
 func readMember(p kube.Pod) pgMember {
-	m := pgMember{name: p.Name}
+	m := pgMember{name: p.Name, node: p.Node}
 	m.alive, m.why = serving(p)
 	status, err := parseMember(p.Annotations[patroniStatus])
 	if err != nil {
@@ -165,8 +187,8 @@ func parseMember(text string) (pgStatus, error) {
 	return s, nil
 }
 
-// leaderRecord returns the annotations of the object in which Patroni records the leader, or nil.
-func leaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (map[string]string, error) {
+// leaderRecord returns the object in which Patroni records the leader, and its resource, if any.
+func leaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (kube.Meta, string, error) {
 	for _, q := range []kube.ObjectQuery{
 		{Resource: "endpoints", Name: m.Name},
 		{Resource: "configmaps", Name: m.Name + "-leader"},
@@ -175,17 +197,17 @@ func leaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (map[strin
 		q.Version, q.Namespace = "v1", m.Namespace
 		list, err := anyObjects(ctx, api, q)
 		if err != nil {
-			return nil, err
+			return kube.Meta{}, "", err
 		}
 		for _, o := range list {
 			_, leader := o.Annotations[patroniLeader]
 			_, renewed := o.Annotations[patroniRenewed]
 			if leader || renewed { // a cluster without a leader has only the second
-				return o.Annotations, nil
+				return o.Meta, q.Resource, nil
 			}
 		}
 	}
-	return nil, nil
+	return kube.Meta{}, "", nil
 }
 
 // unhealthy returns why the cluster is unhealthy, or "".
@@ -207,6 +229,50 @@ func (c pgCluster) unhealthy(now time.Time) string {
 		return why
 	}
 	return c.behind(leader)
+}
+
+// isHealthyWithout reports whether the exempt node explains all faults of the cluster.
+func (c pgCluster) isHealthyWithout(exempt exemptNode, now time.Time) bool {
+	rest, leader := c, c.recordedLeader()
+	rest.members = slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
+		return exempt.is(m.node) && (m.name != leader.name || !m.runs())
+	})
+	rest.instances -= len(c.members) - len(rest.members)
+	scheduled := c.count(func(m pgMember) bool { return m.node != "" })
+	if exempt.out && scheduled < c.instances && c.count(func(m pgMember) bool { return exempt.is(m.node) }) == 0 {
+		rest.instances--
+	}
+	switch {
+	case rest.instances == c.instances:
+		return false
+	case rest.instances <= 0:
+		return true
+	case exempt.is(leader.node) && !leader.runs():
+		// A leader outlives its kubelet. The replicas can take over if they have its data.
+		return rest.incomplete() == "" && rest.behind(leader) == ""
+	case c.status == "SyncFailed" && c.incomplete() != "": // the operator cannot reach the member
+		rest.status = "Running"
+	}
+	return rest.unhealthy(now) == ""
+}
+
+// recordedLeader returns the member that the leader record names, or the zero pgMember.
+func (c pgCluster) recordedLeader() pgMember {
+	for _, m := range c.members {
+		if m.name == c.record[patroniLeader] {
+			return m
+		}
+	}
+	return pgMember{}
+}
+
+func (c pgCluster) count(match func(pgMember) bool) (n int) {
+	for _, m := range c.members {
+		if match(m) {
+			n++
+		}
+	}
+	return n
 }
 
 // fresh returns why a leader record is missing, malformed or outdated, or "".

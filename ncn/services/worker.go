@@ -43,11 +43,12 @@ func (w Worker) check(needed ...transport) error {
 	return nil
 }
 
-// Option changes how a check waits.
+// Option changes how a check works.
 type Option func(*options)
 
 type options struct {
 	timeout, poll time.Duration // 0 means the default
+	without       string
 }
 
 // WithTimeout sets how long a check waits for its condition. Default: 15 minutes. Values of 0 or less are ignored.

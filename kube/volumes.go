@@ -1,0 +1,102 @@
+package kube
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// AttachedVolumes returns the volumes that are attached to the node now, sorted. A volume is
+// detached some time after its pod has ended. If the node goes down before that, the pod's
+// successor cannot start for minutes.
+//
+// Like Cluster API, AttachedVolumes reads VolumeAttachments and the Node's status.volumesAttached,
+// and ignores the CSI volumes of pods that a drain leaves on the node. A volume has the name of its
+// PersistentVolume, if that is known. A deleted Node is not an error.
+//
+// Options: [WithPolicy], [SkipStrandedPods]. Errors: those of the API; no read is retried.
+func AttachedVolumes(ctx context.Context, api API, node string, opts ...Option) ([]string, error) {
+	const op = "kube.AttachedVolumes"
+	if err := usable(op, api, node); err != nil {
+		return nil, err
+	}
+	names, err := attachedVolumes(ctx, api, node, gather(opts))
+	return names, lifecycle.Wrap(err, op, node)
+}
+
+type volumeAttachment struct {
+	Spec struct {
+		NodeName string
+		Source   struct{ PersistentVolumeName string }
+	}
+	Status struct{ Attached bool }
+}
+
+type claimRef struct{ Namespace, Name string }
+
+type persistentVolume struct {
+	Spec struct {
+		ClaimRef claimRef
+		CSI      struct{ Driver, VolumeHandle string }
+	}
+}
+
+func attachedVolumes(ctx context.Context, api API, node string, o options) ([]string, error) {
+	n, _, err := registered(ctx, api, node)
+	if err != nil {
+		return nil, err
+	}
+	attached, err := readAttachments(ctx, api, node)
+	if err != nil || len(attached)+len(n.Volumes) == 0 {
+		return nil, err
+	}
+	for _, name := range n.Volumes {
+		attached[name] = true
+	}
+	pods, err := ask(ctx, func(ctx context.Context) (PodList, error) { return api.Pods(ctx, PodQuery{Node: node}) })
+	if err != nil {
+		return nil, err
+	}
+	volumes, err := readObjects[persistentVolume](ctx, api, ObjectQuery{Version: "v1", Resource: "persistentvolumes"})
+	if err != nil {
+		return nil, err
+	}
+	staying := o.stayingClaims(pods.Pods, n)
+	for _, v := range volumes {
+		spec := v.body.Spec
+		if alias := "kubernetes.io/csi/" + spec.CSI.Driver + "^" + spec.CSI.VolumeHandle; attached[alias] {
+			delete(attached, alias)
+			attached[v.Name] = true
+		}
+		if staying[spec.ClaimRef] {
+			delete(attached, v.Name)
+		}
+	}
+	return sortedKeys(attached), nil
+}
+
+func readAttachments(ctx context.Context, api Objects, node string) (map[string]bool, error) {
+	q := ObjectQuery{Group: "storage.k8s.io", Version: "v1", Resource: "volumeattachments"}
+	list, err := readObjects[volumeAttachment](ctx, api, q)
+	attached := map[string]bool{}
+	for _, a := range list {
+		if a.body.Spec.NodeName == node && a.body.Status.Attached {
+			attached[cmp.Or(a.body.Spec.Source.PersistentVolumeName, a.Name)] = true
+		}
+	}
+	return attached, err
+}
+
+// stayingClaims returns the claims of the pods that a drain leaves on the node.
+func (o options) stayingClaims(pods []Pod, on Node) map[claimRef]bool {
+	claims := map[claimRef]bool{}
+	for _, p := range pods {
+		if fate, _ := o.policy.judge(p); fate == FateSkip || comesBack(p, on) || o.isStranded(p, on) {
+			for _, name := range p.Claims {
+				claims[claimRef{p.Namespace, name}] = true
+			}
+		}
+	}
+	return claims
+}
