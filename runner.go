@@ -23,15 +23,21 @@ type Command struct {
 	Stdout io.Writer
 	// Reads declares that the script changes nothing. Package fakes then accepts the command outside a step's Do.
 	Reads bool
-	// HostKeys, when not empty, are the only host keys to accept for this call, in authorized_keys form. After a rebuild, use the
-	// keys that the node announced over a trusted channel.
+	// HostKeys, when not empty, are the only host keys to accept for this call, in authorized_keys form.
 	HostKeys []string
+	// AcceptUnknownHost accepts any host key that is not revoked, for this call only. Use it to
+	// identify a reinstalled node before storing [Result.HostKey]. Anybody may answer, so the command
+	// must have no Args and no Stdin, and no HostKeys either.
+	AcceptUnknownHost bool
 }
 
 // Check refuses, as [Invalid], a command that no runner may send.
 func (c Command) Check() error {
 	if c.Name == "" || c.Script == "" {
 		return Errorf(Invalid, "lifecycle.Command", "", "a command needs a name and a script")
+	}
+	if c.AcceptUnknownHost && (len(c.Args) > 0 || c.Stdin != nil || len(c.HostKeys) > 0) {
+		return Errorf(Invalid, "lifecycle.Command", "", "%s: AcceptUnknownHost excludes Args, Stdin and HostKeys", c.Name)
 	}
 	for i, arg := range c.Args {
 		if strings.ContainsAny(arg, "\n\x00") {
@@ -45,6 +51,12 @@ func (c Command) Check() error {
 type Result struct {
 	Stdout []byte // empty when Command.Stdout was set
 	Stderr []byte // at most the last 64 KiB
+
+	// HostKey is the key of the host that ran the command, in authorized_keys form, without its
+	// certificate. Runners that have no host keys leave it empty.
+	HostKey string
+	// HostCertified reports whether a trusted certificate authority has signed HostKey for the node.
+	HostCertified bool
 }
 
 // ExitError is the cause of an error when a command ran and exited with a status other than 0. The error's Kind is [Internal],

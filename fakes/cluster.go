@@ -32,8 +32,12 @@ type Layout struct {
 	// the default, it is mounted at /run/lib-containerd, below an overlay at /var/lib/containerd.
 	CSM16 bool
 
+	// PhoneHome makes each node announce its host key to BSS at the end of its first boot, as a site
+	// can arrange in runcmd. The images of CSM 1.2 to 1.6 announce nothing.
+	PhoneHome bool
+
 	// POST is the time from power-on to the fetch of the boot script, and Boot is the time from there to the end of cloud-init.
-	// Zero means 90 s and 4 min, as on real machines.
+	// Zero means 90 s and 4 min, as on real machines. Later boots run no cloud-init, and take half of Boot.
 	POST, Boot time.Duration
 	// Erase is the time to erase one disk; zero means 2 s.
 	Erase time.Duration

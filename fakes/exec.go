@@ -61,6 +61,7 @@ func (f execFace) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Co
 		}
 	}
 	var stdout, stderr bytes.Buffer
+	var hostKey string
 	call := Call{Op: Exec, Host: node.Name, Name: cmd.Name, Writes: !cmd.Reads && writes(cmd.Name)}
 	err := f.c.do(ctx, call, func(call *Call) error {
 		m := f.c.reached(node.Name)
@@ -70,12 +71,13 @@ func (f execFace) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Co
 		if err := f.checkHostKey(m, node, cmd); err != nil {
 			return err
 		}
+		hostKey = m.authorizedKey()
 		if m.unseen == power.On {
 			m.unseen = "" // an answer shows that the machine is on
 		}
 		return f.c.run(m, call, cmd, bytes.NewReader(stdin), &stdout, &stderr)
 	})
-	result := lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes()}
+	result := lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes(), HostKey: hostKey}
 	if err == nil && cmd.Stdout != nil {
 		result.Stdout = nil
 		_, err = cmd.Stdout.Write(stdout.Bytes())
@@ -93,7 +95,7 @@ func (f execFace) checkHostKey(m *Machine, node lifecycle.Node, cmd lifecycle.Co
 	if len(accepted) == 0 {
 		accepted = f.c.machines[node.Name].keys
 	}
-	if !slices.Contains(accepted, m.authorizedKey()) {
+	if !cmd.AcceptUnknownHost && !slices.Contains(accepted, m.authorizedKey()) {
 		return lifecycle.Errorf(lifecycle.Denied, "fakes.Exec", node.Name,
 			"the host key of %s is not the expected one; nothing was run", node.Name)
 	}
@@ -183,7 +185,7 @@ func (m *Machine) inspect(w io.Writer) {
 		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), f.ModTime.Unix(), f.ModTime.Nanosecond())
 	}
 	fmt.Fprintf(w, "uuid %s\nboot %s\ncmdline %s\n", m.uuid, m.bootID, m.cmdline)
-	if m.finished {
+	if !m.runsCloudInit() {
 		fmt.Fprintln(w, "cloud-init finished")
 	} else {
 		fmt.Fprintln(w, "cloud-init running")

@@ -41,7 +41,7 @@ type Machine struct {
 	image      string // metal.server of the last boot
 	cmdline    string
 	xname      string // content of /etc/cray/xname
-	finished   bool   // cloud-init has finished
+	finished   bool   // the boot has finished
 	pods       bool   // the pods that a drain leaves are running
 	kubelet    bool   // the kubelet runs, and its node is registered
 	kubelets   int    // counts its ends and beginnings, so that an older timer does nothing
@@ -213,6 +213,10 @@ func (m *Machine) load(boot int) {
 			return
 		}
 		m.start(params)
+		if !m.runsCloudInit() {
+			m.finish()
+			return
+		}
 		m.c.bss.fetched(m.node.XName, "user-data")
 		m.c.schedule(m.c.layout.Boot-m.c.layout.Boot/2, func() {
 			if boot == m.boots {
@@ -277,41 +281,18 @@ func (m *Machine) start(cmdline string) {
 	m.dir("/run", 0o755)
 	m.dir("/tmp", 0o777|fs.ModeSticky)
 	m.startEtcd()
-	m.write("/run/cloud-init/enabled", "", 0o644)
-	m.logCloudInit("Cloud-init v. 23.1 running 'init'\n")
+	m.startCloudInit()
 }
 
-// logCloudInit appends to cloud-init's log, which keeps the text of earlier boots.
-func (m *Machine) logCloudInit(text string) {
-	const name = "/var/log/cloud-init-output.log"
-	old, _ := m.readFile(name)
-	m.write(name, string(old)+text, 0o640)
-}
-
-// finish simulates the last stage of cloud-init.
+// finish simulates the end of a boot.
 func (m *Machine) finish() {
 	m.finished, m.pods = true, m.inKubernetes()
-	m.logCloudInit("The system is finally up, after 183.52 seconds\n")
-	m.write("/run/cloud-init/result.json", "{}\n", 0o644)
-	m.announce()
+	m.finishCloudInit()
 	if m.c.kube != nil {
 		m.joinAsMaster(func() { m.c.kube.booted(m) })
 	}
 	m.reportState()
 	m.startProjector()
-}
-
-// announce simulates cloud-init's phone-home call, which fails for a node without an entry.
-func (m *Machine) announce() {
-	said := PhoneHome{ED25519: m.authorizedKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn"}
-	store, err := m.c.bss.merge(m.node.XName, m.c.bss.phoneHome(said, m.node.XName))
-	switch {
-	case err != nil:
-	case m.boots == 0: // the initial boot of a new cluster
-		store()
-	default:
-		m.c.schedule(storeTime, store)
-	}
 }
 
 func (m *Machine) dir(name string, mode fs.FileMode) {

@@ -243,7 +243,7 @@ func TestContainerImages(t *testing.T) {
 		require.Regexp(t, `^Image is up to date for sha256:[0-9a-f]{64}\n$`, string(res.Stdout))
 		again, err := pull(t, w, "ncn-w002", nexus)
 		require.NoError(t, err)
-		require.Equal(t, res, again, "an image has one ID")
+		require.Equal(t, res.Stdout, again.Stdout, "an image has one ID")
 		_, err = pull(t, w, "ncn-w001", "busybox")
 		require.NoError(t, err)
 		require.Equal(t, []string{"busybox", nexus}, m.Images())

@@ -27,6 +27,8 @@ type Facts struct {
 
 	Installed string `json:"installed,omitempty"` // identifies the installation that the machine runs
 
+	HostKey *HostKeyChange `json:"hostKey,omitempty"` // nil if the node must keep its host key
+
 	selection // of disks
 
 	Backup string `json:"backup,omitempty"` // prefix in the store, for the new backup or the one to restore
@@ -103,6 +105,7 @@ func (w *work) gather(ctx context.Context, run string) error {
 			return err
 		}
 		w.facts.UUID, w.facts.Boot, w.facts.Installed, wipedBy = id.UUID, id.Boot, id.Installed, id.Wiped
+		w.inspected = id
 	}
 	if w.needs.has(disks) {
 		if w.facts.Node.XName == "" {
@@ -229,6 +232,7 @@ func (w *work) gatherBoot(ctx context.Context) error {
 			return err
 		}
 		w.facts.UUID, w.facts.Boot, w.facts.Installed = id.UUID, id.Boot, id.Installed
+		w.inspected = id
 		if err := w.sameSystem(id, entry); err != nil {
 			return err
 		}

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 )
 
 // identity is a machine's own report of its identity.
@@ -22,17 +21,28 @@ type identity struct {
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
 	Ceph      string // "running" while daemons of Ceph run; else empty
 	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
+
+	// Of the connection that carried the report.
+	HostKey   string // in authorized_keys form
+	Certified bool   // a trusted CA has signed HostKey
+	NewKey    bool   // the runner does not trust HostKey yet
 }
 
 // inspect reads the machine's identity. If hostKeys are given, only those are accepted.
 func (s *Site) inspect(ctx context.Context, node lifecycle.Node, hostKeys []string) (identity, error) {
 	cmd := command("ncn.inspect")
 	cmd.HostKeys = hostKeys
+	return s.runInspection(ctx, node, cmd)
+}
+
+func (s *Site) runInspection(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (identity, error) {
 	out, err := s.Exec.Run(ctx, node, cmd)
 	if err != nil {
 		return identity{}, err
 	}
-	return parseIdentity(out.Stdout)
+	id, err := parseIdentity(out.Stdout)
+	id.HostKey, id.Certified = out.HostKey, out.HostCertified
+	return id, err
 }
 
 func parseIdentity(out []byte) (identity, error) {
@@ -73,18 +83,6 @@ func checkIdentity(f *Facts, id identity) error {
 			"the machine's DMI UUID is %s, and the plan has %s; if the board was replaced, make a new plan", id.UUID, f.UUID)
 	}
 	return nil
-}
-
-// announcedKeys returns the host keys that the node announced at the end of its first boot (cloud-init's phone_home, kept
-// by BSS).
-func announcedKeys(e bss.Entry) []string {
-	var keys []string
-	for _, k := range []string{e.CloudInit.PhoneHome.ED25519, e.CloudInit.PhoneHome.ECDSA, e.CloudInit.PhoneHome.RSA} {
-		if k = strings.TrimSpace(k); k != "" {
-			keys = append(keys, k)
-		}
-	}
-	return keys
 }
 
 // explainExec adds what to do to the error of a failed command.

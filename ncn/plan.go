@@ -90,6 +90,8 @@ type work struct {
 	facts  Facts
 	report []func(*Report)
 	seen   seen
+
+	inspected identity // the answer at planning; zero without one, and after a resume
 }
 
 // newRequest applies the options.
@@ -167,6 +169,9 @@ func (w *work) plan(ctx context.Context, name string) (*lifecycle.Plan, error) {
 		return nil, err
 	}
 	if err := w.mayPower(ctx); err != nil {
+		return nil, err
+	}
+	if w.facts.HostKey, err = planHostKeyChange(ctx, w); err != nil {
 		return nil, err
 	}
 	args, err := json.Marshal(w.args)

@@ -151,7 +151,7 @@ func procedures() []procedure {
 	powerOff := step(nextBoot, (*work).powerOffStep)
 	powerOn := step(nextBoot, (*work).powerOnStep)
 	comeUp := part{nextBoot, (*work).bootSteps}
-	keepKey := step(nextBoot, (*work).hostKeyAtEnd)
+	keepKey := part{viaExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).finalSteps() }}
 	disarmBooted := step(nextBoot, func(w *work) lifecycle.Step { return onceTurnedOn(w.disarmStep("disarm-at-last")) }).
 		when(func(w *work) bool { return bss.Armed(bss.Entry{Params: w.facts.Previous.Params}) })
 	docs := part{factDocs, (*work).docsSteps}

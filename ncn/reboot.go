@@ -29,7 +29,8 @@ import (
 // A master is refused unless every other master is in service and has no open run. The first master is always refused, because it
 // would create a new cluster at its boot: promote another master with [PreRebuild].
 //
-// If Reboot is canceled after the node was turned on, it still waits until the node is up, to store its new host key.
+// The node must keep its host key, unless the boot installs a system: see [HostKeySource]. If such a
+// boot is canceled after the power-on, Reboot still waits for the node, to store the new key.
 //
 // Errors: Invalid, NotFound, Precondition (the node is armed; another machine answers; another image was booted; the master is
 // needed), Timeout (names the condition), Unavailable.
@@ -90,24 +91,14 @@ func (w *work) powerOnStep() lifecycle.Step {
 // bootSteps returns the steps that wait for a node after the power-on.
 func (w *work) bootSteps() []lifecycle.Step {
 	node, bmc := w.facts.Node, w.bmc()
-	return []lifecycle.Step{
+	return append([]lifecycle.Step{
 		{
 			ID: "boot-script", Effect: lifecycle.Idempotent, Timeout: w.bootTimeout(),
 			Summary: "wait until " + node.Name + " has fetched its boot script, and keep it on",
 			Done:    w.fetchedBootScript,
 			Do:      func(ctx context.Context) error { return w.waitBootScript(ctx, bmc) },
 		},
-		{
-			ID: "boot", Effect: lifecycle.Read, Timeout: w.bootTimeout(),
-			Summary: "wait until " + node.Name + " is up on a new boot, and cloud-init has finished",
-			Do:      w.waitBoot,
-		},
-		{
-			ID: "host-key", Effect: lifecycle.Idempotent,
-			Summary: "keep the host key that " + node.Name + " announced",
-			Do:      w.keepHostKey,
-		},
-	}
+	}, newBootWaiter(w).steps()...)
 }
 
 // bmcName returns the BMC's xname, which is the node's xname without its last part: x3000c0s7b0 for x3000c0s7b0n0.
@@ -215,116 +206,9 @@ func (w *work) waitBootScript(ctx context.Context, bmc power.BMC) error {
 	})
 }
 
-// waitBoot connects to the node only with the host keys that the node has announced.
-func (w *work) waitBoot(ctx context.Context) error {
-	return lifecycle.Wait(ctx, w.facts.Node.Name+" to be up on a new boot", or(w.site.Poll, 5*time.Second), w.bootTimeout(), func(ctx context.Context) (bool, string, error) {
-		id, why, err := w.inspectNew(ctx)
-		if err != nil || why != "" {
-			return false, why, err
-		}
-		return w.booted(ctx, id)
-	})
-}
-
-// inspectNew reads the identity of a node that may still be booting. why is the reason if that is not possible yet.
-func (w *work) inspectNew(ctx context.Context) (id identity, why string, err error) {
-	keys, err := w.announced(ctx)
-	if err != nil {
-		return id, "", err
-	}
-	if len(keys) == 0 {
-		return id, "no announced host key yet", nil
-	}
-	id, err = w.site.inspect(ctx, w.facts.Node, keys)
-	switch {
-	case errors.Is(err, lifecycle.Denied):
-		return id, "the host key is not the announced one", nil
-	case errors.Is(err, lifecycle.Unauthenticated):
-		return id, "login not possible yet", nil
-	case errors.Is(err, lifecycle.Unavailable), errors.Is(err, lifecycle.Unknown):
-		return id, "no answer", nil
-	case errors.As(err, new(*lifecycle.ExitError)):
-		return id, "not ready for commands", nil
-	}
-	return id, "", err
-}
-
-func (w *work) announced(ctx context.Context) ([]string, error) {
-	entry, err := w.site.BSS.Get(ctx, w.facts.Node.XName)
-	return announcedKeys(entry), err
-}
-
-// booted checks whether the node that answers has booted as planned.
-func (w *work) booted(ctx context.Context, id identity) (ok bool, why string, err error) {
-	switch {
-	case id.Boot == w.facts.Boot, id.Boot == w.seen.boot:
-		return false, "still on the old boot", nil
-	case id.CloudInit != "finished":
-		return false, "cloud-init is running", nil
-	}
-	if err := checkIdentity(&w.facts, id); err != nil {
-		return false, "", err
-	}
-	if id.Wiped != "" && w.installs() {
-		advice := ", perhaps because it was disarmed: check metal.no-wipe, and rebuild it again"
-		if w.facts.Node.Role == lifecycle.Storage {
-			advice = ": reboot it again (ncn.Reboot)"
-		}
-		return false, "", lifecycle.Errorf(lifecycle.Precondition, "ncn.Reboot", w.facts.Node.Name,
-			"the node booted its old system instead of a new installation%s", advice)
-	}
-	if image, want := bootImage(id.CmdLine), w.wantedImage(); want != "" && image != want {
-		return false, "", lifecycle.Errorf(lifecycle.Precondition, "ncn.Reboot", w.facts.Node.Name,
-			"the node booted %s, but the plan has %s; check its boot order and boot parameters", image, want)
-	}
-	return true, "", nil
-}
-
 // installs reports whether the plan's boot is meant to install a new system.
 func (w *work) installs() bool {
 	return w.needs.has(disks) || w.args.Erase || w.facts.WipedFor != "" || bss.Armed(bss.Entry{Params: w.facts.Previous.Params})
-}
-
-func (w *work) keepHostKey(ctx context.Context) error {
-	keeper, ok := w.site.Exec.(lifecycle.HostKeyKeeper)
-	if !ok {
-		return nil
-	}
-	keys, err := w.announced(ctx)
-	if err != nil {
-		return err
-	}
-	if err := lifecycle.StillDriving(ctx); err != nil {
-		return err
-	}
-	return keeper.KeepHostKeys(ctx, w.facts.Node, keys)
-}
-
-// hostKeyAtEnd stores the new host key of a node when the run was canceled while the node was booting. A new installation has a
-// new key, which only this run can accept: otherwise, nobody could log in to the node later.
-func (w *work) hostKeyAtEnd() lifecycle.Step {
-	node := w.facts.Node.Name
-	return lifecycle.Step{
-		ID: "host-key-at-end", Effect: lifecycle.Idempotent, Timeout: bootTimeout + time.Minute,
-		Summary: "if " + node + " is still booting, wait for it, and keep its host key",
-		Do: func(ctx context.Context) error {
-			booting, failed := w.booting(ctx)
-			switch {
-			case !booting:
-				return nil
-			case failed: // the run has waited for the node already, and reports the problem
-				_, _, _ = w.keepNewHostKey(ctx)
-				return nil
-			}
-			return lifecycle.Wait(ctx, node+" to be up, to keep its host key", or(w.site.Poll, 5*time.Second), bootTimeout, w.keepNewHostKey)
-		},
-	}
-}
-
-// booting reports whether the run has turned the node on without storing its host key, and whether a step in between failed.
-func (w *work) booting(ctx context.Context) (booting, failed bool) {
-	_, keeps := w.site.Exec.(lifecycle.HostKeyKeeper)
-	return keeps && succeeded(ctx, "power-on") && !succeeded(ctx, "host-key"), failedAt(ctx, "boot-script", "boot", "host-key")
 }
 
 // failedAt reports whether one of the steps has failed by itself, and not because the run was canceled.
@@ -339,15 +223,4 @@ func failedAt(ctx context.Context, steps ...string) bool {
 func succeeded(ctx context.Context, step string) bool {
 	o := lifecycle.LastRecord(ctx, step).Outcome
 	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound
-}
-
-func (w *work) keepNewHostKey(ctx context.Context) (kept bool, why string, err error) {
-	id, why, err := w.inspectNew(ctx)
-	if err != nil || why != "" {
-		return false, why, err
-	}
-	if err := checkIdentity(&w.facts, id); err != nil {
-		return false, "", err
-	}
-	return true, "", w.keepHostKey(ctx)
 }

@@ -35,6 +35,10 @@ type Site struct {
 	// without its key is noticed only by the restore, after the wipe. [Site.BackupOptionsOf] returns all options for a node.
 	BackupOptions []backup.Option
 
+	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyFirstBoot]. A resumed
+	// run keeps the source of its plan.
+	HostKeys HostKeySource
+
 	// CFS configures nodes, and CPS projects content from them. Leave a missing service nil: plans then have no steps for it.
 	CFS services.Configuration
 	CPS services.Projection

@@ -38,7 +38,7 @@ func glossary() map[string]string {
 		"power-on":        "Turns the node on, and checks that it is on.",
 		"boot-script":     "Waits until the node has fetched its boot script. If it fails: check the network boot on the node's console, and the boot order.",
 		"boot":            "Waits until the node has booted and cloud-init has finished. If it fails: check the node's console.",
-		"host-key":        "Stores the node's new host key. No other key is accepted from then on.",
+		"host-key":        "Checks the xname, DMI UUID and boot ID of the reinstalled node, and stores its host key. The journal gets both fingerprints. No other key is accepted from then on.",
 		"host-key-at-end": "Runs when a run is canceled while the node boots. The step waits for the node and stores its new host key, so that people can log in. If it fails: check the node's console.",
 		"disarm":          "Sets metal.no-wipe=1: the node keeps its disks at its next boot. If it fails: run ncnctl disarm HOST before anybody boots the node.",
 		"disarm-at-last":  "Disarms the node, however the run ends. If it fails: run ncnctl disarm HOST before anybody boots the node.",

@@ -79,6 +79,9 @@ type SSH struct {
 	User       string `json:"user"`
 	Key        string `json:"key"`        // private key file
 	KnownHosts string `json:"knownHosts"` // known_hosts file
+	// HostKeys is the source of a reinstalled node's host key: first-boot (default), announced, or ca,
+	// which needs a @cert-authority line in KnownHosts.
+	HostKeys ncn.HostKeySource `json:"hostKeys,omitempty"`
 }
 
 // BMCs says how programs reach the BMCs, and whether they respect the locks in HSM.
@@ -238,6 +241,9 @@ func (f *File) check() error {
 			wrong.add("bmcs.protocols names %q: want %s or %s", p, IPMI, Redfish)
 		}
 	}
+	if err := f.SSH.HostKeys.Check(); err != nil {
+		wrong.add("ssh.hostKeys: %v", err)
+	}
 	if f.Keep.Duration < 0 {
 		wrong.add("keep is %v: want a time such as 2160h", f.Keep)
 	}
@@ -267,6 +273,7 @@ func (f File) assemble() *Site {
 	s.NCN = &ncn.Site{
 		Inventory: csm.NewInventory(services),
 		Exec:      exec,
+		HostKeys:  f.SSH.HostKeys,
 		Power:     s.guard(f.BMCs.controller(secrets), csm.NewLocks(services)),
 		BSS:       bss.New(bss.Config{URL: f.Gateway + "/apis/bss", Tokens: tokens}),
 		Kube:      kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig}),

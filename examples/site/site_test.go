@@ -31,6 +31,8 @@ func TestFieldErrors(t *testing.T) {
 		"another type":       {"key: id", "key: [id]", "ssh.key is a array: want a string"},
 		"unknown":            {"cluster:", "clutser:", `clutser: unknown field "clutser"`},
 		"unknown inside":     {"key:", "keyy:", `ssh: unknown field "keyy"`},
+		"host CA":            {"key: id", "key: id, hostKeys: ca", ""},
+		"unknown key source": {"key: id", "key: id, hostKeys: any", "ssh.hostKeys"},
 		"twice":              {"poll: 5s", "cluster: b", `"cluster" already set`},
 		"no duration":        {"5s", "often", `poll: "often" is no duration: want one such as 300ms`},
 		"no URL":             {"https://api-gw.example", "api-gw.example", `gateway is "api-gw.example": want a URL`},
@@ -45,6 +47,7 @@ func TestFieldErrors(t *testing.T) {
 			s, err := site.Load(file)
 			if c.want == "" {
 				require.NoError(t, err)
+				require.Equal(t, s.File.SSH.HostKeys, s.NCN.HostKeys)
 				require.NoError(t, s.Close())
 				return
 			}

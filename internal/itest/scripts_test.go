@@ -96,12 +96,12 @@ func TestScriptDisks(t *testing.T) {
 	require.Equal(t, string(out), string(run(t, r, s, script(t, "ncn.disks")).Stdout))
 }
 
-// A machine that has no xname says so, and nothing else in its place.
+// A machine that has no xname reports none, and nothing else in its place.
 func TestScriptInspect(t *testing.T) {
 	s := startSSHD(t)
 	out := string(run(t, s.runner(t), s, script(t, "ncn.inspect")).Stdout)
-	require.Contains(t, out, "xname \nuuid ")
-	require.Contains(t, out, "\nboot "+bootID(t)+"\n")
+	require.NotRegexp(t, `(?m)^xname`, out)
+	require.Contains(t, "\n"+out, "\nboot "+bootID(t)+"\n")
 	require.Contains(t, out, "\ncmdline ")
 	require.Regexp(t, `\ncloud-init (finished|running)\n$`, out)
 }

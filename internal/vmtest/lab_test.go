@@ -1,7 +1,6 @@
 package vmtest_test
 
 import (
-	"bytes"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -216,14 +215,11 @@ func (l *lab) services(url string) http.Handler {
 	}
 	mux.HandleFunc("GET /ncn-images/{image}/{version}/{file}", image)
 	mux.HandleFunc("GET /boot-images/{id}/{file}", image)
-	mux.HandleFunc("POST /phone-home", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("POST /test/up", func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		r.Body = io.NopCloser(bytes.NewReader(body))
-		r.Header.Set("X-Forwarded-For", "10.252.1.4") // of the cluster's first node
-		site.ServeHTTP(w, r)
 		var b boot
 		if err := json.Unmarshal(body, &b); err != nil {
-			l.t.Errorf("the node phones home with %q: %v", body, err)
+			l.t.Errorf("the node reports its boot with %q: %v", body, err)
 		}
 		l.mu.Lock()
 		installed := l.installing

@@ -36,10 +36,11 @@ type target struct {
 
 // conn is one authenticated connection.
 type conn struct {
-	client *ssh.Client
-	key    ssh.PublicKey // of the host
-	slots  chan struct{} // one per session that may be open
-	dead   chan struct{} // closed when the connection has ended
+	client    *ssh.Client
+	key       ssh.PublicKey // of the host
+	certified bool          // key is a valid certificate of a trusted CA
+	slots     chan struct{} // one per session that may be open
+	dead      chan struct{} // closed when the connection has ended
 
 	mu      sync.Mutex
 	cause   error // why this side closed the connection
@@ -119,7 +120,7 @@ func (c *conn) accepts(t *trust) bool {
 	if t.check(c.key) != nil {
 		return false
 	}
-	if len(t.pins) == 0 {
+	if t.isDefault() {
 		c.mu.Lock()
 		c.known = true
 		c.mu.Unlock()
@@ -139,7 +140,7 @@ func (r *Runner) target(p peer) *target {
 }
 
 // connect returns a connection for one call, and whether the connection is new. The caller must call leave on the connection.
-func (r *Runner) connect(ctx context.Context, p peer, pins []ssh.PublicKey) (c *conn, fresh bool, err error) {
+func (r *Runner) connect(ctx context.Context, p peer, override keyOverride) (c *conn, fresh bool, err error) {
 	t := r.target(p)
 	select {
 	case t.dialing <- struct{}{}:
@@ -150,15 +151,16 @@ func (r *Runner) connect(ctx context.Context, p peer, pins []ssh.PublicKey) (c *
 	r.mu.Lock()
 	c = t.conn
 	r.mu.Unlock()
-	if c != nil && len(pins) == 0 && c.isKnown() && c.enter() {
+	if c != nil && override.isDefault() && c.isKnown() && c.enter() {
 		return c, false, nil
 	}
-	tr, err := r.trustFor(p, pins)
+	tr, err := r.trustFor(p, override)
 	if err != nil {
 		return nil, false, err
 	}
 	if c != nil {
-		if c.accepts(tr) && c.enter() {
+		// An old connection would not show the key that the host has now.
+		if !override.acceptUnknown && c.accepts(tr) && c.enter() {
 			return c, false, nil
 		}
 		r.drop(t, c)
@@ -241,11 +243,13 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *trust) (*conn, error)
 
 // handshake authenticates both sides, and starts the connection's keep-alives.
 func (r *Runner) handshake(ctx context.Context, p peer, tr *trust, transport net.Conn, user string, signers []ssh.Signer) (*conn, error) {
-	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), dead: make(chan struct{}), known: len(tr.pins) == 0}
+	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), dead: make(chan struct{}), known: tr.isDefault()}
 	var refused error
 	checkKey := func(_ string, _ net.Addr, key ssh.PublicKey) error {
 		if c.key == nil {
 			c.key, refused = key, tr.check(key)
+			cert, ok := key.(*ssh.Certificate)
+			c.certified = ok && tr.checkCertificate(cert) == nil
 			return refused
 		}
 		if !sameKey(c.key, key) { // on a later key exchange, after an hour or a gigabyte

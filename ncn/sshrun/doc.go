@@ -17,7 +17,8 @@
 //   - A node's shell parses only the command's constant script. Arguments go to standard input, so the shell never parses a
 //     name such as "; rm -rf /".
 //   - An unknown host is refused. Hosts are known by the known_hosts file (hashed names, @cert-authority and @revoked
-//     included), by a host certificate authority, or by the keys in the command. There is no trust on first use.
+//     included), by a host certificate authority, or by the keys in the command. A command with
+//     AcceptUnknownHost is the exception: it carries no input, and makes no host known.
 //   - A command is never sent twice. When the outcome of a command is unknown, the error is [lifecycle.Unknown].
 //   - When a node stops answering, Run returns: after three missed keep-alives, or when the context ends.
 //

@@ -15,10 +15,18 @@ import (
 	"golang.org/x/crypto/ssh/knownhosts"
 )
 
+// keyOverride is one command's exception to the configured trust.
+type keyOverride struct {
+	pins          []ssh.PublicKey // when not empty, the only keys to accept
+	acceptUnknown bool            // accept any key that is not revoked
+}
+
+func (o keyOverride) isDefault() bool { return len(o.pins) == 0 && !o.acceptUnknown }
+
 // trust decides whether to accept a peer's host key.
 type trust struct {
+	keyOverride
 	peer  peer
-	pins  []ssh.PublicKey       // when not empty, the only keys to accept
 	cas   []ssh.PublicKey       // of Config
 	file  string                // known_hosts; "" when there is none
 	known ssh.HostKeyCallback   // of the file; nil when there is none
@@ -30,9 +38,9 @@ type trust struct {
 func anywhere() net.Addr { return &net.TCPAddr{IP: net.IPv4zero} }
 
 // trustFor reads the known_hosts file again each time, because other programs change the file.
-func (r *Runner) trustFor(p peer, pins []ssh.PublicKey) (*trust, error) {
-	t := &trust{peer: p, pins: pins, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
-	if len(pins) > 0 {
+func (r *Runner) trustFor(p peer, override keyOverride) (*trust, error) {
+	t := &trust{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
+	if len(t.pins) > 0 {
 		return t, nil
 	}
 	if t.file == "" && len(t.cas) == 0 {
@@ -119,6 +127,14 @@ func (t *trust) algorithms() []string {
 
 // check returns a Denied error unless key is accepted for the peer.
 func (t *trust) check(key ssh.PublicKey) error {
+	err := t.checkTrusted(key)
+	if t.acceptUnknown && !errors.As(err, new(*knownhosts.RevokedError)) {
+		return nil
+	}
+	return err
+}
+
+func (t *trust) checkTrusted(key ssh.PublicKey) error {
 	if len(t.pins) > 0 {
 		if slices.ContainsFunc(t.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, key) }) {
 			return nil
@@ -217,6 +233,14 @@ func shortType(key ssh.PublicKey) string {
 }
 
 func sameKey(a, b ssh.PublicKey) bool { return bytes.Equal(a.Marshal(), b.Marshal()) }
+
+// formatKey returns a key, or the key of a certificate, in authorized_keys form.
+func formatKey(key ssh.PublicKey) string {
+	if cert, ok := key.(*ssh.Certificate); ok {
+		key = cert.Key
+	}
+	return string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(key)))
+}
 
 // parseKeys parses host keys in authorized_keys form (sshd(8), AUTHORIZED_KEYS FILE FORMAT).
 func parseKeys(p peer, lines []string) ([]ssh.PublicKey, error) {

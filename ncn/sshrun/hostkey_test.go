@@ -76,9 +76,23 @@ func TestHostKeys(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "known_hosts")
 			require.NoError(t, os.WriteFile(file, []byte(tt.known(s)), 0o600))
 			r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{key(t, "us")}, KnownHosts: file, HostCAs: tt.cas})
-			_, err := r.Run(deadline(t), s.node(), cmd("x"))
-			require.NoError(t, r.Close())
+			result, err := r.Run(deadline(t), s.node(), cmd("x"))
 			_, auths, texts := s.count()
+			require.Equal(t, strings.HasPrefix(name, "certificate"), result.HostCertified)
+
+			probe := cmd("x")
+			probe.AcceptUnknownHost = true
+			probed, probeErr := r.Run(deadline(t), s.node(), probe)
+			if tt.says == "revoked" {
+				require.ErrorIs(t, probeErr, lifecycle.Denied)
+			} else {
+				require.NoError(t, probeErr)
+				require.Contains(t, []string{line(host), line(rsa)}, probed.HostKey+"\n")
+				require.Equal(t, result.HostCertified, probed.HostCertified)
+			}
+			_, again := r.Run(deadline(t), s.node(), cmd("x"))
+			require.Equal(t, err == nil, again == nil, "AcceptUnknownHost makes no host known")
+			require.NoError(t, r.Close())
 			if tt.says == "" {
 				require.NoError(t, err)
 				return
@@ -127,6 +141,18 @@ func TestPinsAndRotation(t *testing.T) {
 	require.NoError(t, run())
 	require.Equal(t, n+1, dials(), "keeping keys ends the use of older connections")
 	require.ErrorIs(t, run(oldLine), lifecycle.Denied)
+}
+
+func TestUnknownHostGetsNoInput(t *testing.T) {
+	s := (&server{session: echo}).listen(t)
+	r := s.client(t)
+	for _, c := range []lifecycle.Command{{Args: []string{"secret"}}, {Stdin: strings.NewReader("secret")}} {
+		c.Name, c.Script, c.AcceptUnknownHost = "x", "x", true
+		_, err := r.Run(deadline(t), s.node(), c)
+		require.ErrorIs(t, err, lifecycle.Invalid)
+	}
+	dials, _, _ := s.count()
+	require.Zero(t, dials)
 }
 
 // TestTwoNamesOfOneAddress is a reused address: what was trusted as one node is not trusted as another.

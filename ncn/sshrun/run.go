@@ -44,17 +44,19 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	if err != nil {
 		return lifecycle.Result{}, err
 	}
-	s, err := r.open(ctx, p, pins)
+	s, err := r.open(ctx, p, keyOverride{pins: pins, acceptUnknown: cmd.AcceptUnknownHost})
 	if err != nil {
 		return lifecycle.Result{}, err
 	}
-	return s.run(ctx, cmd)
+	result, err := s.run(ctx, cmd)
+	result.HostKey, result.HostCertified = formatKey(s.c.key), s.c.certified
+	return result, err
 }
 
 // open returns a session. If an existing connection is dead, open replaces the connection: no command was sent yet.
-func (r *Runner) open(ctx context.Context, p peer, pins []ssh.PublicKey) (*session, error) {
+func (r *Runner) open(ctx context.Context, p peer, override keyOverride) (*session, error) {
 	for {
-		c, fresh, err := r.connect(ctx, p, pins)
+		c, fresh, err := r.connect(ctx, p, override)
 		if err != nil {
 			return nil, err
 		}

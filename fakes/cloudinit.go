@@ -1,0 +1,47 @@
+package fakes
+
+// The state files of cloud-init (its systemd/cloud-init-generator.tmpl and cloudinit/cmd/status.py).
+const (
+	cloudInitOff     = "/etc/cloud/cloud-init.disabled"
+	cloudInitEnabled = "/run/cloud-init/enabled"
+	cloudInitResult  = "/run/cloud-init/result.json"
+)
+
+func (m *Machine) startCloudInit() {
+	if m.files[cloudInitOff] != nil {
+		m.write("/run/cloud-init/disabled", "", 0o644)
+		return
+	}
+	m.write(cloudInitEnabled, "", 0o644)
+}
+
+func (m *Machine) runsCloudInit() bool {
+	return m.files[cloudInitEnabled] != nil && m.files[cloudInitResult] == nil
+}
+
+// finishCloudInit simulates the last stage, in which CSM turns cloud-init off for all later boots
+// (docs-csm, operations/node_management/Rebuild_NCNs/Power_Cycle_and_Rebuild_Nodes.md).
+func (m *Machine) finishCloudInit() {
+	if !m.runsCloudInit() {
+		return
+	}
+	m.write(cloudInitOff, "", 0o644)
+	m.write("/var/log/cloud-init-output.log", "The system is finally up, after 183.52 seconds\n", 0o640)
+	m.write(cloudInitResult, "{}\n", 0o644)
+	if m.c.layout.PhoneHome {
+		m.announce()
+	}
+}
+
+// announce simulates a post to /phone-home of BSS, which fails for a node without an entry.
+func (m *Machine) announce() {
+	said := PhoneHome{ED25519: m.authorizedKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn"}
+	store, err := m.c.bss.merge(m.node.XName, m.c.bss.phoneHome(said, m.node.XName))
+	switch {
+	case err != nil:
+	case m.boots == 0: // the initial boot of a new cluster
+		store()
+	default:
+		m.c.schedule(storeTime, store)
+	}
+}

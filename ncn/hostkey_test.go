@@ -1,0 +1,314 @@
+package ncn_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// keyScene is a cluster with a runner that records stored keys, and can forge answers.
+type keyScene struct {
+	*fakes.Cluster
+	t       *testing.T
+	site    *ncn.Site
+	host    ncn.Host
+	machine *fakes.Machine
+	stored  []string
+	forge   func(*lifecycle.Result) error // changes the answers of unknown hosts
+	signed  int                           // last generation of the machine with a host certificate
+}
+
+func runKeyScene(t *testing.T, name, node string, phoneHome bool, f func(*testing.T, *keyScene)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 4, Storage: 3, PhoneHome: phoneHome})
+			s := &keyScene{Cluster: w, t: t, site: w.Site(), machine: w.Machine(node)}
+			s.site.Exec, s.host = s, s.site.Host(node)
+			f(t, s)
+		})
+	})
+}
+
+func (s *keyScene) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	certified := n.Name == s.host.Name && s.machine.Generation() <= s.signed
+	if certified {
+		c.HostKeys = []string{s.machine.AuthorizedKey()}
+	}
+	r, err := s.Exec().Run(ctx, n, c)
+	r.HostCertified = certified
+	if c.AcceptUnknownHost {
+		require.Equal(s.t, "ncn.inspect", c.Name)
+		if err == nil && s.forge != nil {
+			err = s.forge(&r)
+		}
+	}
+	return r, err
+}
+
+func (s *keyScene) KeepHostKeys(ctx context.Context, n lifecycle.Node, keys []string) error {
+	s.stored = append(s.stored, keys...)
+	return s.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(ctx, n, keys)
+}
+
+// report makes unknown hosts report a value. The last line with a tag counts.
+func (s *keyScene) report(line string) {
+	s.forge = func(r *lifecycle.Result) error {
+		r.Stdout = append(r.Stdout, line+"\n"...)
+		return nil
+	}
+}
+
+// mismatchKey makes the known key differ from the machine's.
+func (s *keyScene) mismatchKey() {
+	other := []string{s.Machine("ncn-m001").AuthorizedKey()}
+	require.NoError(s.t, s.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(s.t.Context(), lifecycle.Node{Name: s.host.Name}, other))
+}
+
+func (s *keyScene) before(step string, f func()) {
+	s.site.Observe = func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventStep && e.Step == step {
+			f()
+		}
+	}
+}
+
+func (s *keyScene) fingerprint() string {
+	key, err := base64.StdEncoding.DecodeString(strings.Fields(s.machine.AuthorizedKey())[1])
+	require.NoError(s.t, err)
+	sum := sha256.Sum256(key)
+	return "SHA256:" + base64.RawStdEncoding.EncodeToString(sum[:])
+}
+
+func (s *keyScene) lastRun() string {
+	runs, err := s.Journal().Runs(s.t.Context())
+	require.NoError(s.t, err)
+	return runs[len(runs)-1]
+}
+
+// remark returns the journal's message for the step host-key of the last run.
+func (s *keyScene) remark() (text string) {
+	records, err := s.Journal().Records(s.t.Context(), s.lastRun())
+	require.NoError(s.t, err)
+	for _, r := range records {
+		if r.Step == "host-key" {
+			text = r.Message
+		}
+	}
+	return text
+}
+
+func (s *keyScene) requireNewKey(old string) {
+	s.t.Helper()
+	require.Equal(s.t, []string{s.machine.AuthorizedKey()}, s.stored)
+	require.Equal(s.t, "host key "+s.fingerprint()+", was "+old, s.remark())
+}
+
+func TestRebootWithoutPhoneHome(t *testing.T) {
+	for _, node := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
+		runKeyScene(t, node, node, false, func(t *testing.T, s *keyScene) {
+			old := s.machine.BootID()
+			s.site.HostKeys = ncn.HostKeyAnnounced // not used by a reboot
+			s.site.Observe = func(e lifecycle.Event) { require.NotContains(t, e.Step, "host-key") }
+			require.NoError(t, ncn.Reboot(t.Context(), s.host))
+			require.NotEqual(t, old, s.machine.BootID())
+			require.Empty(t, s.stored)
+		})
+	}
+}
+
+func TestRebuildWithoutPhoneHome(t *testing.T) {
+	for node, role := range map[string]ncn.Role{"ncn-w002": ncn.Worker, "ncn-m002": ncn.Master, "ncn-s002": ncn.Storage} {
+		runKeyScene(t, node, node, false, func(t *testing.T, s *keyScene) {
+			old := s.fingerprint()
+			require.NoError(t, ncn.Rebuild(t.Context(), s.host, role))
+			s.requireNewKey(old)
+			e, err := s.BSS().Get(t.Context(), s.machine.XName())
+			require.NoError(t, err)
+			require.Zero(t, e.CloudInit.PhoneHome)
+		})
+	}
+}
+
+func TestRebootRefusesAChangedHostKey(t *testing.T) {
+	for name, opts := range map[string][]ncn.Option{"plain": nil, "Erasing, but not armed": {ncn.Erasing()}} {
+		runKeyScene(t, name, "ncn-w002", false, func(t *testing.T, s *keyScene) {
+			s.before("boot", s.mismatchKey)
+			began := time.Now()
+			require.ErrorIs(t, ncn.Reboot(t.Context(), s.host, opts...), lifecycle.Denied)
+			require.Less(t, time.Since(began), 10*time.Minute)
+			require.Empty(t, s.stored)
+		})
+	}
+}
+
+func TestImpostorGetsOnlyTheInspection(t *testing.T) {
+	for name, tt := range map[string]struct {
+		appear func(s *keyScene, oldBoot string)
+		want   lifecycle.Kind
+	}{
+		"another node":  {func(s *keyScene, _ string) { s.Route("ncn-w002", "ncn-w003") }, lifecycle.Precondition},
+		"another xname": {func(s *keyScene, _ string) { s.report("xname x1") }, lifecycle.Precondition},
+		"another UUID":  {func(s *keyScene, _ string) { s.report("uuid 1") }, lifecycle.Precondition},
+		"no UUID":       {func(s *keyScene, _ string) { s.report("uuid") }, lifecycle.Precondition},
+		"old boot":      {func(s *keyScene, boot string) { s.report("boot " + boot) }, lifecycle.Timeout},
+		"revoked key": {func(s *keyScene, _ string) {
+			s.forge = func(*lifecycle.Result) error { return lifecycle.Denied }
+		}, lifecycle.Denied},
+	} {
+		for _, step := range []string{"boot", "host-key"} {
+			runKeyScene(t, name+" at "+step, "ncn-w002", false, func(t *testing.T, s *keyScene) {
+				boot, calls := s.machine.BootID(), 0
+				s.before(step, func() { tt.appear(s, boot); calls = len(s.Calls()) })
+				require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), tt.want)
+				require.Empty(t, s.stored)
+				for _, c := range s.Calls()[calls:] {
+					if c.Op == fakes.Exec && c.Host == s.host.Name {
+						require.Equal(t, "ncn.inspect", c.Name)
+					}
+				}
+			})
+		}
+	}
+}
+
+// frozenHistory is a BSS from which no node fetches anything.
+type frozenHistory struct{ bss.API }
+
+func (frozenHistory) LastFetch(context.Context, string, string) (int64, error) { return 1, nil }
+
+func TestNewHostKey(t *testing.T) {
+	run := func(name string, f func(*testing.T, *keyScene)) { runKeyScene(t, name, "ncn-w002", false, f) }
+	run("needs a fetch of the boot script", func(t *testing.T, s *keyScene) {
+		s.site.BSS = frozenHistory{s.site.BSS}
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), lifecycle.Timeout)
+		require.Equal(t, 2, s.machine.Generation())
+		require.Empty(t, s.stored)
+	})
+	run("is the one that cloud-init leaves, also after a cancel", func(t *testing.T, s *keyScene) {
+		s.forge = func(r *lifecycle.Result) error {
+			if bytes.Contains(r.Stdout, []byte("cloud-init running")) {
+				r.HostKey = "ssh-ed25519 AAAA"
+			}
+			return nil
+		}
+		s.before("boot-script", func() {
+			require.NoError(t, s.Journal().Ask(t.Context(), s.lastRun(), lifecycle.Request{Action: lifecycle.ActionCancel}))
+		})
+		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
+		require.Equal(t, []string{s.machine.AuthorizedKey()}, s.stored)
+	})
+	run("is stored for a repair if cloud-init hangs", func(t *testing.T, s *keyScene) {
+		s.report("cloud-init running")
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), lifecycle.Timeout)
+		require.Equal(t, []string{s.machine.AuthorizedKey()}, s.stored)
+	})
+	run("is recorded after an interruption right after storing it", func(t *testing.T, s *keyScene) {
+		old := s.fingerprint()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		s.OnCall(nil, func(c fakes.Call) error {
+			if c.Op != fakes.KeepHostKeys {
+				return nil
+			}
+			cancel()
+			return ctx.Err()
+		})
+		require.Equal(t, lifecycle.Open, lifecycle.StateOf(ncn.Rebuild(ctx, s.host, ncn.Worker)))
+		require.NoError(t, s.site.Resume(t.Context(), s.lastRun()))
+		s.requireNewKey(old)
+	})
+	run("needs a runner that stores keys", func(t *testing.T, s *keyScene) {
+		s.site.Exec = struct{ lifecycle.Runner }{s}
+		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
+	})
+}
+
+func TestHostKeyAfterASeparateWipe(t *testing.T) {
+	for _, state := range []string{"on", "off", "off, another UUID"} {
+		runKeyScene(t, state, "ncn-w002", false, func(t *testing.T, s *keyScene) {
+			old := s.fingerprint()
+			require.NoError(t, ncn.Drain(t.Context(), s.host))
+			require.NoError(t, ncn.Wipe(t.Context(), s.host, ncn.Worker))
+			var opts []ncn.Option
+			if state != "on" {
+				require.NoError(t, power.TurnOff(t.Context(), s.Power(), power.BMC{Host: s.machine.BMC()}))
+				opts = append(opts, ncn.Erasing())
+			}
+			if state == "off, another UUID" {
+				s.report("uuid 1")
+				require.ErrorIs(t, ncn.Reboot(t.Context(), s.host, opts...), lifecycle.Precondition)
+				require.Empty(t, s.stored)
+			} else {
+				require.NoError(t, ncn.Reboot(t.Context(), s.host, opts...))
+				s.requireNewKey(old)
+			}
+			require.NoError(t, ncn.Uncordon(t.Context(), s.host))
+		})
+	}
+}
+
+func TestStrictHostKeySources(t *testing.T) {
+	const node = "ncn-w002"
+	for source, want := range map[ncn.HostKeySource]lifecycle.Kind{
+		ncn.HostKeyAnnounced: lifecycle.Precondition, ncn.HostKeyCA: lifecycle.Precondition, "typo": lifecycle.Invalid,
+	} {
+		runKeyScene(t, string(source)+" is checked before the erasing", node, false, func(t *testing.T, s *keyScene) {
+			s.site.HostKeys = source
+			require.NoError(t, ncn.Drain(t.Context(), s.host))
+			for _, verb := range []ncn.Verb{ncn.Rebuild, ncn.Wipe} {
+				err := verb(t.Context(), s.host, ncn.Worker)
+				require.ErrorIs(t, err, want)
+				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+			}
+			require.NoError(t, ncn.Uncordon(t.Context(), s.host))
+		})
+	}
+	runKeyScene(t, "announced", node, true, func(t *testing.T, s *keyScene) {
+		old := s.fingerprint()
+		s.site.HostKeys = ncn.HostKeyAnnounced
+		require.NoError(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker))
+		s.requireNewKey(old)
+	})
+	runKeyScene(t, "announced only once", node, false, func(t *testing.T, s *keyScene) {
+		e, err := s.BSS().Get(t.Context(), s.machine.XName())
+		require.NoError(t, err)
+		e.CloudInit.PhoneHome.ED25519 = s.machine.AuthorizedKey()
+		require.NoError(t, s.BSS().Put(t.Context(), e))
+		s.site.HostKeys = ncn.HostKeyAnnounced
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), lifecycle.Timeout)
+		require.Empty(t, s.stored)
+
+		require.NoError(t, s.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{s.machine.AuthorizedKey()}))
+		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)), "the announcement is stale")
+	})
+	runKeyScene(t, "certified", node, false, func(t *testing.T, s *keyScene) {
+		s.site.HostKeys, s.signed = ncn.HostKeyCA, 2
+		require.NoError(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker))
+		require.Empty(t, s.stored)
+		require.Contains(t, s.remark(), s.fingerprint())
+	})
+	runKeyScene(t, "not certified, and resumed by a laxer site", node, false, func(t *testing.T, s *keyScene) {
+		s.site.HostKeys, s.signed = ncn.HostKeyCA, 1
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		s.before("boot", cancel)
+		require.Equal(t, lifecycle.Open, lifecycle.StateOf(ncn.Rebuild(ctx, s.host, ncn.Worker)))
+		s.site.HostKeys = ""
+		require.ErrorIs(t, s.site.Resume(t.Context(), s.lastRun()), lifecycle.Timeout)
+		require.Empty(t, s.stored)
+	})
+}
