@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 )
 
 // Role is the purpose of a node. The inventory decides the role, not the node's name.
@@ -19,7 +20,7 @@ const (
 
 // Node is one machine as the inventory knows it; copy it freely.
 type Node struct {
-	Name  string // the name people use, unique, an RFC 1123 label: "ncn-w001"
+	Name  string // the name people use, unique, a DNS name: "ncn-w001"
 	Role  Role
 	XName string // the machine's location, which also identifies it: "x3000c0s7b0n0"
 	BMC   string // address of its BMC, "host" or "host:port"; a name or an IP address
@@ -35,14 +36,33 @@ type Inventory interface {
 	Nodes(ctx context.Context) ([]Node, error)
 }
 
-var nodeName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+// StaticInventory is an [Inventory] with a fixed list of nodes.
+type StaticInventory []Node
 
-// CheckName refuses, as [Invalid], a name that is not an RFC 1123 label. Check every name that comes from outside before any use.
+// Node returns the node of that name, or a [NotFound] error.
+func (s StaticInventory) Node(_ context.Context, name string) (Node, error) {
+	for _, n := range s {
+		if n.Name == name {
+			return n, nil
+		}
+	}
+	return Node{}, Errorf(NotFound, "lifecycle.StaticInventory", name, "the inventory has no such node: check the name")
+}
+
+// Nodes returns a copy of the list.
+func (s StaticInventory) Nodes(context.Context) ([]Node, error) { return slices.Clone(s), nil }
+
+const dnsLabel = `[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?`
+
+var nodeName = regexp.MustCompile(`^` + dnsLabel + `(\.` + dnsLabel + `)*$`)
+
+// CheckName refuses, as [Invalid], a name that is not an RFC 1123 subdomain, as the names of
+// Kubernetes nodes are. Check every name that comes from outside before any use.
 func CheckName(name string) error {
-	if nodeName.MatchString(name) {
+	if len(name) <= 253 && nodeName.MatchString(name) {
 		return nil
 	}
-	return Errorf(Invalid, "lifecycle.CheckName", "", "%q is not a node name: want an RFC 1123 label such as ncn-w001", name)
+	return Errorf(Invalid, "lifecycle.CheckName", "", "%q is not a node name: want an RFC 1123 name such as ncn-w001", name)
 }
 
 // Outage says that a host is not available.

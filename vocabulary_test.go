@@ -84,10 +84,10 @@ func TestSecretIsNeverShown(t *testing.T) {
 }
 
 func TestCheckName(t *testing.T) {
-	for _, ok := range []string{"ncn-w001", "a", "0", "nid001"} {
+	for _, ok := range []string{"ncn-w001", "a", "0", "nid001", "ip-10-0-0-1.ec2.internal"} {
 		require.NoError(t, lifecycle.CheckName(ok))
 	}
-	for _, bad := range []string{"", "-a", "a-", "A", "a.b", "a b", "ncn-w001; rm -rf /", "$(x)", "-oProxyCommand=x", "a\n", "é", string(bytes.Repeat([]byte("a"), 64))} {
+	for _, bad := range []string{"", "-a", "a-", "A", ".", "..", "a..b", ".a", "a.", "a.-b", "a b", "ncn-w001; rm -rf /", "$(x)", "-oProxyCommand=x", "a\n", "é", string(bytes.Repeat([]byte("a"), 64))} {
 		require.ErrorIs(t, lifecycle.CheckName(bad), lifecycle.Invalid, "%q", bad)
 	}
 }
@@ -100,7 +100,7 @@ func FuzzCheckName(f *testing.F) {
 			return
 		}
 		for _, r := range name {
-			if (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' {
+			if (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '.' {
 				t.Fatalf("%q was accepted", name)
 			}
 		}

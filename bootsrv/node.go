@@ -68,6 +68,9 @@ func (n Node) normal() (Node, error) {
 	refuse := func(format string, args ...any) (Node, error) {
 		return n, lifecycle.Errorf(lifecycle.Invalid, "", n.Name, format, args...)
 	}
+	if strings.Contains(n.Name, ".") { // it could be taken for an address
+		return refuse("the name has a dot: want an RFC 1123 label such as ncn-w001")
+	}
 	if n.UID != "" && !plainUID(n.UID) {
 		return refuse("UID %.80q: want letters, digits and ._:- only, %d at most, and not just dots", n.UID, maxIdentity)
 	}

@@ -112,6 +112,7 @@ type Node struct {
 	Taints        []Taint
 	Conditions    []Condition
 	BootID        string   // of the last boot that the kubelet has reported
+	Address       string   // the first InternalIP of the status, else the first ExternalIP, else ""
 	Kubelet       string   // version of the kubelet: "v1.32.9"
 	Volumes       []string // status.volumesAttached: "kubernetes.io/csi/<driver>^<handle>"
 }

@@ -3,7 +3,6 @@ package kube
 import (
 	"cmp"
 	"context"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -126,10 +125,8 @@ func usable(op string, api any, node string) error {
 	if api == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, node, "the kube.API is nil: set one, such as kubeclient.New(…)")
 	}
-	for label := range strings.SplitSeq(node, ".") {
-		if err := lifecycle.CheckName(label); err != nil {
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "%q is not the name of a node: want a DNS name such as ncn-w001", node)
-		}
+	if lifecycle.CheckName(node) != nil {
+		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%q is not the name of a node: want a DNS name such as ncn-w001", node)
 	}
 	return nil
 }

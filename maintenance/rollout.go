@@ -57,7 +57,7 @@ type sessionRun struct {
 	job
 }
 
-// hostFor returns the name under which the pre or post actions are a host of the rollout. No other host has a dot in its name.
+// hostFor returns the name under which the pre or post actions are a host of the rollout. The session's ID makes it unique.
 func (t sessionRun) hostFor(kind string) string { return kind + "." + t.ID }
 
 func (t sessionRun) rolloutHosts() []string {

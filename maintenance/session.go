@@ -201,10 +201,8 @@ func (s *Service) hosts(ctx context.Context, names []string) ([]string, error) {
 // node looks a host up. Only the inventory decides which names mean a host: the first label of another cluster's host can be the name
 // of one of ours.
 func (s *Service) node(ctx context.Context, name string) (lifecycle.Node, error) {
-	for label := range strings.SplitSeq(name, ".") {
-		if err := lifecycle.CheckName(label); err != nil {
-			return lifecycle.Node{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not the name of a host: want a DNS name such as ncn-w001", name)
-		}
+	if lifecycle.CheckName(name) != nil {
+		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not the name of a host: want a DNS name such as ncn-w001", name)
 	}
 	return s.Site.Inventory.Node(ctx, name)
 }

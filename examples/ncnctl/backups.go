@@ -17,13 +17,23 @@ type backupsCmd struct {
 	Rehearse backupsRehearseCmd `cmd:"" help:"Unpack a backup into an empty directory, to rehearse a restore."`
 }
 
+// openWithBackups loads the site file, and refuses a site that keeps no backups.
+func (a *app) openWithBackups() (*site.Site, error) {
+	s, err := a.open()
+	if err == nil && s.NCN.Backups == nil {
+		s.Close()
+		return nil, failed("read the backups", refuse("", "the site keeps no backups: set backups or s3 in the site file"))
+	}
+	return s, err
+}
+
 type backupsListCmd struct {
 	Host string `arg:"" help:"Name of the node."`
 }
 
 // Run lists the backups.
 func (c *backupsListCmd) Run(ctx context.Context, a *app) error {
-	s, err := a.open()
+	s, err := a.openWithBackups()
 	if err != nil {
 		return err
 	}
@@ -89,7 +99,7 @@ type judged struct {
 // the backup is damaged or the site has no key for the backup.
 func (c *backupsVerifyCmd) Run(ctx context.Context, a *app) error {
 	what := "verify the backups of " + c.Host
-	s, err := a.open()
+	s, err := a.openWithBackups()
 	if err != nil {
 		return err
 	}
@@ -170,7 +180,7 @@ type backupsRehearseCmd struct {
 // Run unpacks a backup.
 func (c *backupsRehearseCmd) Run(ctx context.Context, a *app) error {
 	what := "rehearse a restore of " + c.Host
-	s, err := a.open()
+	s, err := a.openWithBackups()
 	if err != nil {
 		return err
 	}

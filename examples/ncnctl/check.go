@@ -27,6 +27,9 @@ func (c *checkCmd) Run(ctx context.Context, a *app) error {
 		return err
 	}
 	defer s.Close()
+	if s.File.Gateway == "" {
+		return failed("check", refuse("", "this site is no lab: only a lab records broken invariants"), a.command("doctor"))
+	}
 	found, err := askLab(ctx, s.File.Gateway)
 	if err != nil {
 		return failed("check", err)

@@ -40,7 +40,7 @@ func (a *app) ask(ctx context.Context, cluster, verb string, hosts []string, c c
 		return err
 	}
 	a.say("Cluster: %s", clean(cluster))
-	what := fmt.Sprintf("%s %s (%s, %s)", verb, v.Node, v.Role, v.XName)
+	what := fmt.Sprintf("%s %s (%s)", verb, v.Node, strings.TrimSuffix(string(v.Role)+", "+v.XName, ", "))
 	if v.has("power-on") {
 		what += ", image: " + v.boots()
 	}

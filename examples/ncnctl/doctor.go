@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -41,11 +42,19 @@ func (*doctorSiteCmd) Run(ctx context.Context, a *app) error {
 	}
 	defer s.Close()
 	nodes, unknown := s.NCN.Inventory.Nodes(ctx)
-	trials := []trial{{What: "inventory", Field: "gateway, credentials", try: func(context.Context) error { return unknown }}}
+	source := "gateway, credentials"
+	if s.File.Gateway == "" {
+		source = "kubeconfig, nodes"
+	}
+	trials := []trial{{What: "inventory", Field: source, try: func(context.Context) error { return unknown }}}
 	trials = append(trials, servicesOf(s, nodes)...)
 	for _, n := range nodes {
 		trials = append(trials,
-			trial{What: "ssh", Node: n.Name, Field: "ssh, nodes", try: func(ctx context.Context) error { return logIn(ctx, s, n) }},
+			trial{What: "ssh", Node: n.Name, Field: "ssh, nodes", try: func(ctx context.Context) error { return logIn(ctx, s, n) }})
+		if n.BMC == "" {
+			continue
+		}
+		trials = append(trials,
 			trial{What: "bmc", Node: n.Name, Field: "credentials, bmcs, nodes", try: func(ctx context.Context) error {
 				_, err := s.NCN.Power.State(ctx, bmcOf(n))
 				if err == nil {
@@ -108,6 +117,8 @@ func servicesOf(s *site.Site, nodes []lifecycle.Node) []trial {
 			return err
 		}},
 	}
+	absent := map[string]bool{"boot parameters": s.NCN.BSS == nil, "projection": s.NCN.CPS == nil, "backups": s.NCN.Backups == nil}
+	list = slices.DeleteFunc(list, func(t trial) bool { return absent[t.What] })
 	if s.NCN.Etcd != nil {
 		list = append(list, trial{What: "etcd", Field: "etcd, credentials", try: func(ctx context.Context) error {
 			_, err := s.NCN.Etcd.Members(ctx)
@@ -115,7 +126,7 @@ func servicesOf(s *site.Site, nodes []lifecycle.Node) []trial {
 		}})
 	}
 	for _, n := range nodes {
-		if n.Role == lifecycle.Worker {
+		if n.Role == lifecycle.Worker && s.NCN.CFS != nil {
 			return append(list, trial{What: "configuration", Field: "gateway, credentials", try: func(ctx context.Context) error {
 				_, err := s.NCN.CFS.Component(ctx, n.XName)
 				return err
@@ -128,9 +139,30 @@ func servicesOf(s *site.Site, nodes []lifecycle.Node) []trial {
 // logIn logs in on a node and runs a command. logIn returns an error if the node refuses the login, shows an unknown host key,
 // or has another xname than in the inventory.
 func logIn(ctx context.Context, s *site.Site, n lifecycle.Node) error {
+	if n.XName == "" {
+		return checkPlainLogin(ctx, s, n)
+	}
 	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncn.inspect", Script: ncn.Scripts()["ncn.inspect"]})
 	if err == nil && !strings.Contains("\n"+string(out.Stdout), "\nxname "+n.XName+"\n") {
 		err = lifecycle.Errorf(lifecycle.Precondition, "", n.Name, "another machine answers; the inventory has %s here", n.XName)
+	}
+	return err
+}
+
+// checkPlainLogin checks that commands run as root, on the machine whose boot ID Kubernetes has.
+func checkPlainLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error {
+	const script = `cat /proc/sys/kernel/random/boot_id; [ -w /etc ] || [ -w /run ] || echo unprivileged`
+	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncnctl.login", Script: script, Reads: true})
+	if err != nil {
+		return err
+	}
+	boot, unprivileged, _ := strings.Cut(string(out.Stdout), "\n")
+	if unprivileged != "" {
+		return lifecycle.Errorf(lifecycle.Denied, "", n.Name, "commands do not run as root: set ssh.sudo")
+	}
+	known, err := s.NCN.Kube.Node(ctx, n.Name)
+	if err == nil && known.BootID != boot {
+		err = lifecycle.Errorf(lifecycle.Precondition, "", n.Name, "Kubernetes has another boot ID: check the address and the kubelet")
 	}
 	return err
 }
@@ -159,6 +191,9 @@ func (c *doctorBMCCmd) Run(ctx context.Context, a *app) error {
 		return failed("doctor bmc", err)
 	}
 	all := atOnce(nodes, func(n lifecycle.Node) finding {
+		if n.BMC == "" {
+			return finding{Node: n.Name, Found: noBMC}
+		}
 		suites, err := ipmi.Probe(ctx, n.BMC)
 		if err != nil {
 			return finding{Node: n.Name, BMC: n.BMC, Found: reason(err)}
@@ -188,7 +223,7 @@ type doctorS3Cmd struct{}
 
 // Run tries the functions of the S3 service that backups need.
 func (*doctorS3Cmd) Run(ctx context.Context, a *app) error {
-	s, err := a.open()
+	s, err := a.openWithBackups()
 	if err != nil {
 		return err
 	}

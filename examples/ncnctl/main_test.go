@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
@@ -91,7 +92,7 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"scrub": scrub, "await": await, "fault": fault, "door": door, "untouched": untouched, "node": node, "latest": latest,
-			"fetch": fetch, "hold": hold, "release": release,
+			"fetch": fetch, "hold": hold, "release": release, "plainsite": plainSite,
 		},
 	})
 }
@@ -205,6 +206,24 @@ func door(ts *testscript.TestScript, _ bool, args []string) {
 	if text, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusNoContent {
 		ts.Fatalf("%s: %s", resp.Status, text)
 	}
+}
+
+// plainSite is "plainsite [FILE]": it removes Cray services, credentials, BMCs and backups from
+// site.yaml, and appends FILE.
+func plainSite(ts *testscript.TestScript, _ bool, args []string) {
+	var f site.File
+	ts.Check(yaml.Unmarshal([]byte(ts.ReadFile("site.yaml")), &f))
+	for name, n := range f.Nodes {
+		f.Nodes[name] = site.Node{Addr: n.Addr}
+	}
+	text, err := yaml.Marshal(site.File{
+		Cluster: f.Cluster, Kubeconfig: f.Kubeconfig, SSH: f.SSH, Journal: f.Journal, Nodes: f.Nodes, Poll: f.Poll,
+	})
+	ts.Check(err)
+	for _, file := range args {
+		text = append(text, ts.ReadFile(file)...)
+	}
+	ts.Check(os.WriteFile(ts.MkAbs("site.yaml"), text, 0o600))
 }
 
 // untouched checks that nothing in the lab was changed.

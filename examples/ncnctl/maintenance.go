@@ -53,7 +53,7 @@ metadata: {reason: firmware}    # for the plug-ins
 // Help shows a valid file.
 func (*sessionFile) Help() string {
 	return "A valid file:\n\n    " + strings.ReplaceAll(strings.TrimSpace(sessionExample), "\n", "\n    ") +
-		"\n\nPlug-ins: reboot, rebuild, and those that the site file names in maintenance.programs. " +
+		"\n\nPlug-ins: reboot, rebuild, and those that the site file names in maintenance.plugins or maintenance.programs. " +
 		"To begin later, add a time in UTC, such as maintenance_at: 2030-01-31 20:00:00."
 }
 

@@ -61,7 +61,11 @@ func (c *nodesCmd) Run(ctx context.Context, a *app) error {
 			v.State = "ready"
 		}
 		all = append(all, v)
-		rows = append(rows, []string{n.Name, string(n.Role), n.XName, cmp.Or(string(p.Power), "unknown"), cmp.Or(v.State, "-"), cmp.Or(v.Held, "-")})
+		power := cmp.Or(string(p.Power), "unknown")
+		if n.BMC == "" {
+			power = "-"
+		}
+		rows = append(rows, []string{n.Name, string(n.Role), cmp.Or(n.XName, "-"), power, cmp.Or(v.State, "-"), cmp.Or(v.Held, "-")})
 	}
 	if a.Output != "table" {
 		return a.data(map[string]any{"cluster": s.File.Cluster, "nodes": all})
@@ -96,6 +100,9 @@ func nodesOf(ctx context.Context, s *site.Site, names []string) ([]lifecycle.Nod
 	hosts, err := s.NCN.Hosts(ctx, names...)
 	return slices.DeleteFunc(nodes, func(n lifecycle.Node) bool { return !slices.Contains(hosts, s.NCN.Host(n.Name)) }), err
 }
+
+// noBMC is the finding for a node without a BMC.
+const noBMC = "no BMC is known: set nodes.NAME.bmc in the site file"
 
 // askTimeout limits each request of a command that changes nothing.
 const askTimeout = 30 * time.Second

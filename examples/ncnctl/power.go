@@ -69,6 +69,9 @@ func (c *powerStatusCmd) Run(ctx context.Context, a *app) error {
 
 func askPower(ctx context.Context, s *site.Site, nodes []lifecycle.Node) []nodePower {
 	return atOnce(nodes, func(n lifecycle.Node) nodePower {
+		if n.BMC == "" {
+			return nodePower{Node: n.Name, Error: noBMC}
+		}
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
 		state, err := s.NCN.Power.State(ctx, bmcOf(n))

@@ -16,10 +16,23 @@ import (
 // ruleDelete matches the words with which errors of package kube name the rule that --drain-delete sets.
 var ruleDelete = regexp.MustCompile(`give (the namespace|namespace \S+) the rule delete with a reason`)
 
+// missingTransports matches the words with which package ncn names the transports that a site lacks.
+var missingTransports = regexp.MustCompile(`Site\.\w+( and Site\.\w+)* is nil; set it`)
+
+// nameSiteFields replaces the names of missing transports with the fields of the site file.
+func nameSiteFields(s string) string {
+	return missingTransports.ReplaceAllStringFunc(s, func(match string) string {
+		return "this needs " + strings.NewReplacer(
+			"Site.BSS", "gateway", "Site.Checks", "gateway", "Site.Power", "nodes.NAME.bmc", "Site.Backups", "backups",
+			"Site.Etcd", "etcd", "Site.Credentials", "credentials", "is nil; set it", "in the site file",
+		).Replace(match)
+	})
+}
+
 // clean replaces all characters that could control a terminal, because texts come from nodes and services. clean also replaces
 // the name of a rule of package kube with the name of this program's flag.
 func clean(s string) string {
-	s = ruleDelete.ReplaceAllString(s, "give --drain-delete NAMESPACE=BECAUSE (drain: --delete)")
+	s = ruleDelete.ReplaceAllString(nameSiteFields(s), "give --drain-delete NAMESPACE=BECAUSE (drain: --delete)")
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\n' || r == '\t':

@@ -28,6 +28,9 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	if s.NCN.Power == nil {
+		log.Fatal("the site file names no BMCs")
+	}
 	h := handler(s.NCN.Inventory, s.NCN.Kube, s.NCN.Power)
 	log.Fatal(http.ListenAndServe("127.0.0.1:8090", h))
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -27,15 +28,18 @@ type Jobs struct {
 	site *ncn.Site
 }
 
-// NewJobs returns the jobs of a site. If compute has no WLM, Upgrades is nil. Every maintenance session can reboot and rebuild
-// hosts, besides the plug-ins of sessions. Every run gets the options.
+// NewJobs returns the jobs of a site. If compute has no WLM, Upgrades is nil. Every maintenance session can reboot hosts, and with
+// BSS rebuild them, besides the plug-ins of sessions. Every run gets the options.
 func NewJobs(n *ncn.Site, compute crus.Session, sessions maintenance.Service, opts ...lifecycle.Option) *Jobs {
 	j := &Jobs{Sessions: &sessions, site: n}
 	j.Jobs = &rollout.Jobs{Journal: n.Journal, Make: j.make, Options: opts, Poll: n.Poll, Keep: DefaultKeep}
 	if compute.WLM != nil {
 		j.Upgrades = &crus.Sessions{Jobs: j.Jobs, Template: compute}
 	}
-	plugins := map[string]maintenance.Plugin{"reboot": maintenance.Verb(ncn.Reboot), "rebuild": maintenance.Verb(rebuild(n))}
+	plugins := map[string]maintenance.Plugin{"reboot": maintenance.Verb(ncn.Reboot)}
+	if n.BSS != nil {
+		plugins["rebuild"] = maintenance.Verb(rebuild(n))
+	}
 	maps.Copy(plugins, sessions.Plugins)
 	sessions.Site, sessions.Jobs, sessions.Plugins = n, j.Jobs, plugins
 	return j
@@ -81,6 +85,7 @@ func (j *Jobs) make(ctx context.Context, job rollout.Job) (*rollout.Rollout, err
 // Maintenance says what maintenance sessions can do besides rebooting and rebuilding hosts.
 type Maintenance struct {
 	Width    int                 `json:"width,omitempty"`    // hosts maintained at once. Default: 1
+	Plugins  map[string]Script   `json:"plugins,omitempty"`  // by plug-in: scripts that run on the host
 	Programs map[string][]string `json:"programs,omitempty"` // by plug-in: a program and its arguments, see maintenance.Program
 	Folder   string              `json:"folder,omitempty"`   // for downloads; without it there are none
 	From     []string            `json:"from,omitempty"`     // hosts that downloads may come from; .example.com is all below it
@@ -88,10 +93,30 @@ type Maintenance struct {
 	ArchivePlugins bool `json:"archivePlugins,omitempty"` // see maintenance.Service
 }
 
+// Script is a plug-in that runs on the host: see [maintenance.Command].
+type Script struct {
+	Run   string `json:"run"`             // the text of a script; it may restart the host
+	Check string `json:"check,omitempty"` // ends with status 0 if the effect of Run is in place
+}
+
+func (m Maintenance) checkPlugins(wrong *faults) {
+	for _, name := range slices.Sorted(maps.Keys(m.Plugins)) {
+		if m.Plugins[name].Run == "" {
+			wrong.add("maintenance.plugins.%s.run is missing: want a script", name)
+		}
+		if _, ok := m.Programs[name]; ok {
+			wrong.add("maintenance.plugins.%s is also in maintenance.programs: rename one", name)
+		}
+	}
+}
+
 func (m Maintenance) service() maintenance.Service {
 	s := maintenance.Service{Width: m.Width, Folder: m.Folder, ArchivePlugins: m.ArchivePlugins, Plugins: map[string]maintenance.Plugin{}}
 	if m.Folder != "" {
 		s.Source = bootsrv.NewURLSource(bootsrv.URLConfig{Egress: bootsrv.Egress{Hosts: m.From}})
+	}
+	for name, script := range m.Plugins {
+		s.Plugins[name] = maintenance.Command(script.Run, script.Check)
 	}
 	for name, command := range m.Programs {
 		if len(command) > 0 {

@@ -25,7 +25,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/backup/s3store"
 	"github.com/ncnkit/lifecycle/bss"
@@ -45,9 +44,10 @@ import (
 )
 
 // File is the content of a site file. Relative paths in a site file start at the directory of the site file.
+// A cluster without Cray services needs only cluster, kubeconfig, ssh and journal.
 type File struct {
 	Cluster     string          `json:"cluster"`         // shown before anything is changed
-	Gateway     string          `json:"gateway"`         // base URL of the API gateway
+	Gateway     string          `json:"gateway"`         // base URL of the API gateway of Cray services
 	Credentials string          `json:"credentials"`     // JSON file: name -> username and password; mode 0600
 	Kubeconfig  string          `json:"kubeconfig"`      // of the Kubernetes cluster that masters and workers are nodes of
 	Etcd        []string        `json:"etcd,omitempty"`  // client URLs of the masters' etcd; needed for masters
@@ -57,6 +57,7 @@ type File struct {
 	S3          *S3             `json:"s3,omitempty"` // where backups are kept instead
 	Journal     string          `json:"journal"`      // directory
 	BMCs        BMCs            `json:"bmcs,omitzero"`
+	Inventory   Inventory       `json:"inventory,omitempty"` // not with gateway. Default: kubernetes
 	Nodes       map[string]Node `json:"nodes,omitempty"`
 	Settle      Duration        `json:"settle,omitzero"` // how long a node stays off
 	Poll        Duration        `json:"poll,omitzero"`   // how often a wait looks
@@ -76,9 +77,10 @@ type S3 struct {
 
 // SSH says how programs log in on nodes.
 type SSH struct {
-	User       string `json:"user"`
-	Key        string `json:"key"`        // private key file
-	KnownHosts string `json:"knownHosts"` // known_hosts file
+	User       string `json:"user"`           // Default: root
+	Sudo       bool   `json:"sudo,omitempty"` // run all commands under sudo -n
+	Key        string `json:"key"`            // private key file
+	KnownHosts string `json:"knownHosts"`     // known_hosts file
 	// HostKeys is the source of a reinstalled node's host key: first-boot (default), announced, or ca,
 	// which needs a @cert-authority line in KnownHosts.
 	HostKeys ncn.HostKeySource `json:"hostKeys,omitempty"`
@@ -114,11 +116,12 @@ type Unlisted struct {
 	BMCs    []string `json:"bmcs"` // xnames
 }
 
-// Node overrides what the inventory says of one node's addresses.
+// Node overrides what the inventory says of one node.
 type Node struct {
-	Addr string `json:"addr,omitempty"` // for SSH
-	BMC  string `json:"bmc,omitempty"`
-	Goss string `json:"goss,omitempty"` // base URL of all its health checks
+	Role lifecycle.Role `json:"role,omitempty"` // master or worker; not with gateway
+	Addr string         `json:"addr,omitempty"` // for SSH
+	BMC  string         `json:"bmc,omitempty"`
+	Goss string         `json:"goss,omitempty"` // base URL of all its health checks
 }
 
 // Duration is a time.Duration written as "300ms".
@@ -141,7 +144,7 @@ type Site struct {
 	NCN     *ncn.Site
 	Compute crus.Session // transports for upgrades of compute nodes
 	Journal *journal.Dir
-	S3      *s3store.Store // nil when backups are kept in a directory
+	S3      *s3store.Store // nil unless backups are kept in a bucket
 
 	// OnOverride is called for each command that a BMC gets by one of the exceptions in [Locks]. Set OnOverride before the
 	// first command to a BMC. OnOverride may be nil.
@@ -216,8 +219,6 @@ func (f *File) check() error {
 	var wrong faults
 	for _, field := range []struct{ name, value, want string }{
 		{"cluster", f.Cluster, "the cluster's name"},
-		{"gateway", f.Gateway, "the base URL of the API gateway"},
-		{"credentials", f.Credentials, "a JSON file"},
 		{"kubeconfig", f.Kubeconfig, "a file"},
 		{"ssh.key", f.SSH.Key, "a private key file"},
 		{"ssh.knownHosts", f.SSH.KnownHosts, "a known_hosts file"},
@@ -230,8 +231,16 @@ func (f *File) check() error {
 	if u, err := url.Parse(f.Gateway); f.Gateway != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
 		wrong.add("gateway is %q: want a URL such as https://api-gw.example", f.Gateway)
 	}
+	if f.Gateway == "" && (f.Slurm != "" || f.BMCs.Locks != nil) {
+		wrong.add("gateway is missing: slurm and bmcs.locks need the base URL of the API gateway")
+	}
+	if f.Credentials == "" && (f.hasBMCs() || f.S3 != nil) {
+		wrong.add("credentials is missing: want a JSON file with the secrets for gateway, BMCs or s3")
+	}
+	f.checkInventory(&wrong)
+	f.Maintenance.checkPlugins(&wrong)
 	switch {
-	case (f.Backups == "") == (f.S3 == nil):
+	case f.Backups != "" && f.S3 != nil, f.Backups == "" && f.S3 == nil && f.Gateway != "":
 		wrong.add("give either backups, a directory, or s3, a bucket")
 	case f.S3 != nil && f.S3.Bucket == "":
 		wrong.add("s3.bucket is missing: want the bucket's name")
@@ -250,56 +259,74 @@ func (f *File) check() error {
 	return wrong.err()
 }
 
+// assemble makes the transports that the file names. The others stay nil.
 func (f File) assemble() *Site {
-	secrets := csm.NewCredentialsFile(f.Credentials)
+	s := &Site{File: f, Journal: journal.NewDir(f.Journal)}
+	s.exec = sshrun.New(sshrun.Config{
+		User: cmp.Or(f.SSH.User, "root"), Sudo: f.SSH.Sudo, KeyFile: f.SSH.Key, KnownHosts: f.SSH.KnownHosts,
+	})
+	var secrets lifecycle.Credentials
+	if f.Credentials != "" {
+		secrets = csm.NewCredentialsFile(f.Credentials)
+	}
+	s.NCN = &ncn.Site{
+		Exec:     s.exec,
+		HostKeys: f.SSH.HostKeys,
+		Kube:     kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig}),
+		// The switches' password, "switch-admin", is needed by one suite of tests.
+		Credentials: secrets,
+		Journal:     s.Journal,
+		Settle:      f.Settle.Duration,
+		Poll:        f.Poll.Duration,
+	}
+	if f.Backups != "" {
+		s.NCN.Backups = dirstore.New(dirstore.Config{Dir: f.Backups})
+	}
+	if b := f.S3; b != nil {
+		s.S3 = s3store.New(s3store.Config{
+			Endpoint: b.Endpoint, Region: b.Region, Bucket: b.Bucket, Prefix: b.Prefix, PathStyle: b.PathStyle, PlainHTTP: b.PlainHTTP,
+			Credentials: secrets,
+		})
+		s.NCN.Backups = s.S3
+	}
+	if len(f.Etcd) > 0 { // https URLs need the credentials etcdv3.ClientCredential and etcdv3.CACredential
+		s.NCN.Etcd = etcdv3.New(etcdv3.Config{Endpoints: f.Etcd, Credentials: secrets})
+	}
+	if f.hasBMCs() {
+		s.NCN.Power = f.BMCs.controller(secrets)
+	}
+	if f.Gateway == "" {
+		s.NCN.Inventory = f.newInventory(s.NCN.Kube)
+	} else {
+		s.addCrayServices(secrets)
+	}
+	return s
+}
+
+// addCrayServices makes the transports that go through the gateway.
+func (s *Site) addCrayServices(secrets lifecycle.Credentials) {
+	f := s.File
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, Credentials: secrets, Name: "token"})
 	nodes := map[string]csm.Override{}
 	for name, n := range f.Nodes {
 		nodes[name] = csm.Override{Addr: n.Addr, BMC: n.BMC, Goss: n.Goss}
 	}
 	services := csm.Config{Gateway: f.Gateway, Tokens: tokens, Nodes: nodes}
-	exec := sshrun.New(sshrun.Config{User: cmp.Or(f.SSH.User, "root"), KeyFile: f.SSH.Key, KnownHosts: f.SSH.KnownHosts})
-	journal := journal.NewDir(f.Journal)
-	var bucket *s3store.Store
-	var backups backup.Store = dirstore.New(dirstore.Config{Dir: f.Backups})
-	if b := f.S3; b != nil {
-		bucket = s3store.New(s3store.Config{
-			Endpoint: b.Endpoint, Region: b.Region, Bucket: b.Bucket, Prefix: b.Prefix, PathStyle: b.PathStyle, PlainHTTP: b.PlainHTTP,
-			Credentials: secrets,
-		})
-		backups = bucket
-	}
-	s := &Site{S3: bucket, File: f, Journal: journal, exec: exec}
-	s.NCN = &ncn.Site{
-		Inventory: csm.NewInventory(services),
-		Exec:      exec,
-		HostKeys:  f.SSH.HostKeys,
-		Power:     s.guard(f.BMCs.controller(secrets), csm.NewLocks(services)),
-		BSS:       bss.New(bss.Config{URL: f.Gateway + "/apis/bss", Tokens: tokens}),
-		Kube:      kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig}),
-		CFS:       csm.NewCFS(services),
-		CPS:       csm.NewCPS(services),
-		Checks:    csm.NewGoss(services),
-		Backups:   backups,
-		// The switches' password, "switch-admin", is needed by one suite of tests.
-		Credentials: secrets,
-		Journal:     journal,
-		Settle:      f.Settle.Duration,
-		Poll:        f.Poll.Duration,
-	}
+	s.NCN.Inventory = csm.NewInventory(services)
+	s.NCN.Power = s.guard(s.NCN.Power, csm.NewLocks(services))
+	s.NCN.BSS = bss.New(bss.Config{URL: f.Gateway + "/apis/bss", Tokens: tokens})
+	s.NCN.CFS = csm.NewCFS(services)
+	s.NCN.CPS = csm.NewCPS(services)
+	s.NCN.Checks = csm.NewGoss(services)
 	if f.Slurm != "" {
 		groups := hsm.New(hsm.Config{URL: f.Gateway + "/apis/smd/hsm/v2", Tokens: tokens})
 		s.Compute = crus.Session{
 			Groups: groups,
 			Boot:   bos.New(bos.Config{URL: f.Gateway + "/apis/bos", Tokens: tokens}),
-			WLM:    slurm.New(slurm.Config{Runner: exec, Node: lifecycle.Node{Name: f.Slurm, Addr: f.Nodes[f.Slurm].Addr}, Names: groups}),
+			WLM:    slurm.New(slurm.Config{Runner: s.exec, Node: lifecycle.Node{Name: f.Slurm, Addr: f.Nodes[f.Slurm].Addr}, Names: groups}),
 			Poll:   f.Poll.Duration,
 		}
 	}
-	if len(f.Etcd) > 0 { // https URLs need the credentials etcdv3.ClientCredential and etcdv3.CACredential
-		s.NCN.Etcd = etcdv3.New(etcdv3.Config{Endpoints: f.Etcd, Credentials: secrets})
-	}
-	return s
 }
 
 // controller returns the controller for the site's BMCs. With several protocols, the controller tries the next protocol when

@@ -24,9 +24,18 @@ poll: 5s
 
 // An error names every field that is missing or malformed.
 func TestFieldErrors(t *testing.T) {
+	const cray = "gateway: https://api-gw.example\ncredentials: credentials.json\n"
 	for name, c := range map[string]struct{ replace, by, want string }{
 		"good":               {"", "", ""},
-		"two missing":        {"cluster: lab\ngateway: https://api-gw.example\n", "", "cluster is missing: want the cluster's name; gateway is missing"},
+		"two missing":        {"cluster: lab\ngateway: https://api-gw.example\ncredentials: credentials.json\n", "gateway: http://a\n", "cluster is missing: want the cluster's name; credentials is missing"},
+		"no Cray services":   {cray, "", ""},
+		"BMC, no secrets":    {cray, "nodes: {a: {bmc: b}}\n", "credentials is missing"},
+		"slurm, no gateway":  {cray, "slurm: a\n", "gateway is missing"},
+		"unknown inventory":  {cray, "inventory: dns\n", `inventory is "dns"`},
+		"no nodes":           {cray, "inventory: file\n", "nodes is missing"},
+		"no role":            {cray, "inventory: file\nnodes: {a.b: {}}\n", `nodes.a.b.role is ""`},
+		"role and gateway":   {"poll: 5s", "nodes: {a: {role: worker}}", "remove role"},
+		"no script":          {"poll: 5s", "maintenance: {plugins: {a: {check: b}}}", "maintenance.plugins.a.run is missing"},
 		"missing inside":     {"key: id, ", "", "ssh.key is missing"},
 		"another type":       {"key: id", "key: [id]", "ssh.key is a array: want a string"},
 		"unknown":            {"cluster:", "clutser:", `clutser: unknown field "clutser"`},

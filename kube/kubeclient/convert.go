@@ -39,6 +39,13 @@ func node(n corev1.Node) kube.Node {
 		Meta: meta(n.ObjectMeta), Unschedulable: n.Spec.Unschedulable,
 		BootID: n.Status.NodeInfo.BootID, Kubelet: n.Status.NodeInfo.KubeletVersion,
 	}
+	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
+		for _, a := range n.Status.Addresses {
+			if a.Type == kind && out.Address == "" {
+				out.Address = a.Address
+			}
+		}
+	}
 	if n.Spec.Unschedulable {
 		out.CordonManager, out.CordonedAt = cordonManager(n.ManagedFields)
 	}

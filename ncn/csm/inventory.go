@@ -24,7 +24,7 @@ const inventoryAge = 30 * time.Second
 // the entry's. BMC is "<name>-mgmt" and Addr is empty, unless Config.Nodes has others.
 //
 // One bad entry makes the whole inventory an error, because a missing node makes a quorum look safer than it is. Invalid: an
-// alias that is not an RFC 1123 label, or is "reboot" or "rebuild" (paths of the REST service); a node without an alias; a node
+// alias that is not an RFC 1123 name, or is "reboot" or "rebuild" (paths of the REST service); a node without an alias; a node
 // whose parent is not its BMC. Conflict: two nodes with the same alias. No nodes at all is NotFound. The kinds of failed
 // requests are Unauthenticated, Denied, Unavailable, Invalid, Canceled and Timeout.
 //

@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/shell"
 	"golang.org/x/crypto/ssh"
 )
 
 // Run implements [lifecycle.Runner]. Run sends cmd.Script unchanged as the exec request (RFC 4254, section 6.5), and the node's
 // login shell runs the script. Standard input is cmd.Args, one per line, followed by cmd.Stdin. Without cmd.Stdout, Run returns
-// up to 64 MiB of output.
+// up to 64 MiB of output. [Config.Sudo] wraps the script.
 //
 // The kinds of errors:
 //
@@ -47,6 +48,9 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	s, err := r.open(ctx, p, keyOverride{pins: pins, acceptUnknown: cmd.AcceptUnknownHost})
 	if err != nil {
 		return lifecycle.Result{}, err
+	}
+	if r.cfg.Sudo {
+		cmd.Script = "sudo -n -H sh -c " + shell.Quote(cmd.Script)
 	}
 	result, err := s.run(ctx, cmd)
 	result.HostKey, result.HostCertified = formatKey(s.c.key), s.c.certified

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -662,3 +663,20 @@ func TestCloseEndsCommands(t *testing.T) {
 type blocked struct{ ctx context.Context }
 
 func (b blocked) Read([]byte) (int, error) { <-b.ctx.Done(); return 0, io.EOF }
+
+// The real sudo is tested by `make cluster`.
+func TestSudoRunsTheWholeScriptWithItsInput(t *testing.T) {
+	s := (&server{session: func(ch ssh.Channel, script string, r *request) {
+		sh := exec.Command("sh", "-c", `sudo() { [ "$1" = -n ] && shift 2 && AS=root "$@"; }; `+script)
+		sh.Stdin, sh.Stdout = ch, ch
+		if sh.Run() == nil {
+			r.exit(0)
+		}
+	}}).listen(t)
+	out, err := s.client(t, func(c *sshrun.Config) { c.Sudo = true }).Run(t.Context(), s.node(), lifecycle.Command{
+		Name: "test", Script: "IFS= read -r arg\necho \"$AS's $arg\"; cat",
+		Args: []string{"$(id)"}, Stdin: strings.NewReader("\x00rest"),
+	})
+	require.NoError(t, err)
+	require.Equal(t, "root's $(id)\n\x00rest", string(out.Stdout))
+}

@@ -15,6 +15,9 @@ import (
 type Config struct {
 	// User is the login name; empty means root, unless Credentials gives one.
 	User string
+	// Sudo runs each script as root, with `sudo -n -H sh -c SCRIPT`. The user needs a NOPASSWD rule
+	// without requiretty. A refusal by sudo is a [lifecycle.ExitError] with sudo's message.
+	Sudo bool
 	// Signers are keys to log in with: parsed keys, or those of an agent.
 	Signers []ssh.Signer
 	// KeyFile is the path of a private key in PEM form. KeyFile is read for each new connection, so it may be replaced.

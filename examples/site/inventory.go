@@ -1,0 +1,66 @@
+package site
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Inventory names the source of the nodes at a site without a gateway.
+type Inventory string
+
+// The sources of nodes.
+const (
+	FromKubernetes Inventory = "kubernetes" // see [kube.Inventory]; [File.Nodes] has overrides
+	FromFile       Inventory = "file"       // [File.Nodes] lists all nodes, with their roles
+)
+
+func (f *File) checkInventory(wrong *faults) {
+	switch {
+	case f.Inventory != "" && f.Gateway != "":
+		wrong.add("inventory is set, but the gateway lists the nodes: remove inventory")
+	case f.Inventory != "" && f.Inventory != FromKubernetes && f.Inventory != FromFile:
+		wrong.add("inventory is %q: want %s or %s", f.Inventory, FromKubernetes, FromFile)
+	case f.Inventory == FromFile && len(f.Nodes) == 0:
+		wrong.add("nodes is missing: want all nodes, with their roles")
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.Nodes)) {
+		switch n := f.Nodes[name]; {
+		case lifecycle.CheckName(name) != nil:
+			wrong.add("nodes names %q: want a DNS name in lower case", name)
+		case n.Role != "" && f.Gateway != "":
+			wrong.add("nodes.%s.role is set, but the gateway lists the roles: remove role", name)
+		case n.Goss != "" && f.Gateway == "":
+			wrong.add("nodes.%s.goss needs a gateway: use health instead", name)
+		case n.Role == "" && f.Inventory != FromFile:
+		case n.Role != lifecycle.Master && n.Role != lifecycle.Worker:
+			wrong.add("nodes.%s.role is %q: want master or worker", name, n.Role)
+		}
+	}
+}
+
+// newInventory returns the inventory of a site without a gateway.
+func (f *File) newInventory(api kube.Nodes) lifecycle.Inventory {
+	var list lifecycle.StaticInventory
+	byName := map[string]lifecycle.Node{}
+	for _, name := range slices.Sorted(maps.Keys(f.Nodes)) {
+		n := f.Nodes[name]
+		byName[name] = lifecycle.Node{Name: name, Role: n.Role, Addr: n.Addr, BMC: n.BMC}
+		list = append(list, byName[name])
+	}
+	if f.Inventory == FromFile {
+		return list
+	}
+	return kube.Inventory{API: api, Overrides: byName}
+}
+
+func (f *File) hasBMCs() bool {
+	for _, n := range f.Nodes {
+		if n.BMC != "" {
+			return true
+		}
+	}
+	return f.Gateway != ""
+}

@@ -1,0 +1,63 @@
+package kube
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Inventory is a [lifecycle.Inventory] of the nodes that Kubernetes knows, under their full names.
+// Every call asks the API server, and returns its errors.
+//
+// A node with the label node-role.kubernetes.io/control-plane is a master, and so is a node with
+// that label's older name, node-role.kubernetes.io/master. Other nodes are workers. The address for
+// SSH is [Node.Address].
+type Inventory struct {
+	API Nodes
+	// Overrides replaces Role, Addr, BMC or XName of the node with that name. Empty fields, and
+	// names that Kubernetes does not know, are ignored.
+	Overrides map[string]lifecycle.Node
+}
+
+// Node returns the node of that name, or a NotFound error.
+func (i Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+	const op = "kube.Inventory.Node"
+	if err := usable(op, i.API, name); err != nil {
+		return lifecycle.Node{}, err
+	}
+	n, err := i.API.Node(ctx, name)
+	if err != nil {
+		return lifecycle.Node{}, lifecycle.Wrap(err, op, name)
+	}
+	return i.convertNode(n), nil
+}
+
+// Nodes returns all nodes in the order of their names.
+func (i Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
+	const op = "kube.Inventory.Nodes"
+	if i.API == nil {
+		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the kube.API is nil: set one, such as kubeclient.New(…)")
+	}
+	all, err := i.API.Nodes(ctx)
+	if err != nil {
+		return nil, lifecycle.Wrap(err, op, "")
+	}
+	var nodes []lifecycle.Node
+	for _, n := range all {
+		nodes = append(nodes, i.convertNode(n))
+	}
+	return nodes, nil
+}
+
+func (i Inventory) convertNode(n Node) lifecycle.Node {
+	role := lifecycle.Worker
+	for _, label := range []string{"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"} {
+		if _, ok := n.Labels[label]; ok {
+			role = lifecycle.Master
+		}
+	}
+	node := i.Overrides[n.Name]
+	node.Name, node.Role, node.Addr = n.Name, cmp.Or(node.Role, role), cmp.Or(node.Addr, n.Address)
+	return node
+}

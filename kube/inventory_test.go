@@ -1,0 +1,58 @@
+package kube_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// fixedNodes is an API that only reads nodes.
+type fixedNodes struct {
+	kube.API
+	nodes []kube.Node
+}
+
+func (f fixedNodes) Nodes(context.Context) ([]kube.Node, error) { return f.nodes, nil }
+
+func (f fixedNodes) Node(_ context.Context, name string) (kube.Node, error) {
+	for _, n := range f.nodes {
+		if n.Name == name {
+			return n, nil
+		}
+	}
+	return kube.Node{}, lifecycle.NotFound
+}
+
+func TestInventoryHasRolesAddressesAndOverrides(t *testing.T) {
+	node := func(name, role, address string) kube.Node {
+		labels := map[string]string{"node-role.kubernetes.io/" + role: ""}
+		return kube.Node{Meta: kube.Meta{Name: name, Labels: labels}, Address: address}
+	}
+	inventory := kube.Inventory{
+		API: fixedNodes{nodes: []kube.Node{
+			node("a.east.example", "control-plane", "10.0.0.1"), node("a.west.example", "master", "10.0.0.2"),
+			node("b", "gpu", "10.0.0.3"), node("c", "etcd", "10.0.0.4"),
+		}},
+		Overrides: map[string]lifecycle.Node{"b": {Addr: "jump:2203"}, "c": {Role: lifecycle.Master}},
+	}
+	want := lifecycle.StaticInventory{
+		{Name: "a.east.example", Role: lifecycle.Master, Addr: "10.0.0.1"},
+		{Name: "a.west.example", Role: lifecycle.Master, Addr: "10.0.0.2"},
+		{Name: "b", Role: lifecycle.Worker, Addr: "jump:2203"},
+		{Name: "c", Role: lifecycle.Master, Addr: "10.0.0.4"},
+	}
+	for _, inventory := range []lifecycle.Inventory{inventory, want} {
+		all, err := inventory.Nodes(t.Context())
+		require.NoError(t, err)
+		require.EqualValues(t, want, all)
+		one, err := inventory.Node(t.Context(), "a.west.example")
+		require.NoError(t, err)
+		require.Equal(t, want[1], one)
+		_, err = inventory.Node(t.Context(), "a")
+		require.ErrorIs(t, err, lifecycle.NotFound, "a first label is no alias")
+	}
+}
