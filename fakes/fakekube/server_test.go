@@ -211,7 +211,7 @@ func TestChangeNodes(t *testing.T) {
 	require.True(t, apierrors.IsNotFound(err), err)
 	_, err = clients.CoreV1().Pods("services").Patch(ctx, "db-0", types.MergePatchType, []byte(`{}`), metav1.PatchOptions{})
 	require.True(t, apierrors.IsMethodNotSupported(err), err)
-	_, err = clients.CoreV1().ConfigMaps("services").Create(ctx, &corev1.ConfigMap{}, metav1.CreateOptions{})
+	_, err = clients.CoreV1().Secrets("services").Create(ctx, &corev1.Secret{}, metav1.CreateOptions{})
 	require.True(t, apierrors.IsMethodNotSupported(err), err)
 }
 

@@ -43,6 +43,7 @@ func TestAPIServer(t *testing.T) {
 			for _, check := range kubetest.Checks() {
 				t.Run(check.Name, func(t *testing.T) { check.Run(t, harness) })
 			}
+			t.Run("volumes and heartbeats", s.readNodeState)
 			t.Run("a drain", s.drain)
 		})
 	}
@@ -189,6 +190,10 @@ func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 	for _, name := range want.EmptyDirs {
 		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}})
 	}
+	for _, name := range want.Claims {
+		claim := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}
+		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: claim}})
+	}
 	if want.ToleratesCordon {
 		p.Spec.Tolerations = []corev1.Toleration{{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists}}
 	}
@@ -243,4 +248,36 @@ func (s *apiServer) drain(t *testing.T) {
 
 	here["default"] = kube.Rule{Action: kube.Delete, Because: "a test"}
 	require.NoError(t, kube.Drain(ctx, c, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: here})))
+}
+
+// create creates an object as the administrator.
+func (s *apiServer) create(t *testing.T, path, manifest string) {
+	t.Helper()
+	post := s.admin.RESTClient().Post().AbsPath(path).SetHeader("Content-Type", "application/json")
+	require.NoError(t, post.Body([]byte(manifest)).Do(t.Context()).Error())
+}
+
+func (s *apiServer) readNodeState(t *testing.T) {
+	ctx, c := bounded(t), s.client(t, "restricted")
+	_, err := kube.LastHeartbeat(ctx, c, "ncn-w001")
+	require.ErrorIs(t, err, lifecycle.NotFound)
+	s.create(t, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases",
+		`{"metadata":{"name":"ncn-w001"},"spec":{"renewTime":"2024-01-02T03:04:05.000006Z"}}`)
+	beat, err := kube.LastHeartbeat(ctx, c, "ncn-w001")
+	require.NoError(t, err)
+	require.Equal(t, time.Date(2024, 1, 2, 3, 4, 5, 6000, time.UTC), beat)
+
+	s.create(t, "/api/v1/persistentvolumes", `{"metadata":{"name":"pv-1"},"spec":{"accessModes":["ReadWriteOnce"],
+		"capacity":{"storage":"1Gi"},"csi":{"driver":"rbd","volumeHandle":"1"}}}`)
+	_, err = s.admin.CoreV1().Nodes().PatchStatus(ctx, "ncn-w001",
+		[]byte(`{"status":{"volumesAttached":[{"name":"kubernetes.io/csi/rbd^1"}]}}`))
+	require.NoError(t, err)
+	s.create(t, "/apis/storage.k8s.io/v1/volumeattachments",
+		`{"metadata":{"name":"csi-2"},"spec":{"attacher":"rbd","nodeName":"ncn-w001","source":{"persistentVolumeName":"pv-2"}}}`)
+	_, err = s.admin.StorageV1().VolumeAttachments().Patch(ctx, "csi-2", types.MergePatchType,
+		[]byte(`{"status":{"attached":true}}`), metav1.PatchOptions{}, "status")
+	require.NoError(t, err)
+	volumes, err := kube.AttachedVolumes(ctx, c, "ncn-w001")
+	require.NoError(t, err)
+	require.Equal(t, []string{"pv-1", "pv-2"}, volumes)
 }

@@ -26,3 +26,25 @@ rules:
   - apiGroups: [etcd.database.coreos.com]
     resources: [etcdclusters]
     verbs: [list]
+  # volumes that are still attached after a drain
+  - apiGroups: [""]
+    resources: [persistentvolumes]
+    verbs: [list]
+  - apiGroups: [storage.k8s.io]
+    resources: [volumeattachments]
+    verbs: [list]
+  # heartbeats in kube-node-lease, locks in kube-system
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [get, create, delete]
+---
+# Switchovers of Postgres leaders. Bind this role with a RoleBinding in each namespace that has a
+# Postgres cluster, and never cluster-wide: it permits replacing any ConfigMap and Endpoints.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: lifecycle-postgres
+rules:
+  - apiGroups: [""]
+    resources: [configmaps, endpoints]
+    verbs: [create, delete]

@@ -40,11 +40,11 @@ func TestConformance(t *testing.T) {
 // right is one thing that a role allows: "list policy/poddisruptionbudgets".
 func right(verb, group, resource string) string { return verb + " " + group + "/" + resource }
 
-// rights are those of the role in clusterrole.yaml.
-func rights(t *testing.T) (all []string) {
+// rights are those of the nth role in clusterrole.yaml.
+func rights(t *testing.T, n int) (all []string) {
 	t.Helper()
 	var role rbacv1.ClusterRole
-	require.NoError(t, yaml.Unmarshal([]byte(kubeclient.ClusterRole()), &role))
+	require.NoError(t, yaml.Unmarshal([]byte(strings.Split(kubeclient.ClusterRole(), "---")[n]), &role))
 	require.Equal(t, "ClusterRole", role.Kind)
 	require.Equal(t, rbacv1.SchemeGroupVersion.String(), role.APIVersion)
 	for _, rule := range role.Rules {
@@ -62,7 +62,7 @@ func rights(t *testing.T) (all []string) {
 
 // Package kube works with exactly the rights of the cluster role, and uses each of them.
 func TestClusterRole(t *testing.T) {
-	granted := rights(t)
+	granted := rights(t, 0)
 	var mu sync.Mutex
 	used, lacking := map[string]bool{}, map[string]bool{}
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
@@ -84,6 +84,7 @@ func TestClusterRole(t *testing.T) {
 
 	conform(t, world, c, kube.ObjectQuery{})
 	checks(t, c)
+	readNodeState(t, world, c)
 	maintain(t, world, c)
 
 	mu.Lock()
@@ -140,4 +141,36 @@ func maintain(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
 	require.NoError(t, kube.Remove(ctx, c, m, kube.WithProof(off)))
 	_, err = c.Node(ctx, "ncn-w002")
 	require.ErrorIs(t, err, lifecycle.NotFound)
+}
+
+func readNodeState(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
+	t.Helper()
+	want := []string{"kubernetes.io/csi/rbd^1"}
+	world.Kubernetes().ChangeNode("ncn-w001", func(n *kube.Node) { n.Volumes = want })
+	volumes, err := kube.AttachedVolumes(t.Context(), c, "ncn-w001")
+	require.NoError(t, err)
+	require.Equal(t, want, volumes)
+	beat, err := kube.LastHeartbeat(t.Context(), c, "ncn-w001")
+	require.NoError(t, err)
+	require.WithinDuration(t, time.Now(), beat, time.Minute)
+}
+
+func TestPostgresRole(t *testing.T) {
+	everywhere, local := rights(t, 0), rights(t, 1)
+	world := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
+	c := start(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, _, namespace string) bool {
+		r := right(verb, group, resource)
+		return slices.Contains(everywhere, r) || namespace == "services" && slices.Contains(local, r)
+	}}).client(t)
+	leaderNode := func() string {
+		list, err := c.Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=master"})
+		require.NoError(t, err)
+		return list.Pods[0].Node
+	}
+	for range 2 { // the second switchover replaces the key of the first
+		from := services.Worker{API: c, Node: lifecycle.Node{Name: leaderNode()}}
+		require.NoError(t, services.MovePostgresLeaders(t.Context(), from,
+			services.WithPoll(20*time.Millisecond), services.WithTimeout(time.Minute)))
+		require.NotEqual(t, from.Node.Name, leaderNode())
+	}
 }

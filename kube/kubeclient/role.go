@@ -6,5 +6,6 @@ import _ "embed" // clusterrole.yaml
 var clusterRole string
 
 // ClusterRole returns the rights that packages kube and kubeclient need, as YAML for kubectl apply (file clusterrole.yaml).
-// Bind it to the service account that is used.
+// Bind the role lifecycle to the service account cluster-wide. Bind the second role,
+// lifecycle-postgres, only in the namespaces that have Postgres clusters.
 func ClusterRole() string { return clusterRole }

@@ -14,7 +14,7 @@ import (
 // SecretCredentials need only the right to get the single Secrets, which the cluster role does not include, and use a rotated
 // password at once.
 func TestSecretCredentials(t *testing.T) {
-	for _, r := range rights(t) {
+	for _, r := range append(rights(t, 0), rights(t, 1)...) {
 		require.NotContains(t, r, "secrets")
 	}
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1})

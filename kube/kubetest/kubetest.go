@@ -106,6 +106,8 @@ func Checks() []Check {
 		{"finished pods are evicted past budgets", finished},
 		{"a grace of 0 deletes at once", deleteNow},
 		{"objects are read whole", objects},
+		{"an object is created once and deleted by UID", createAndDelete},
+		{"a contested lock has one holder", contestedLock},
 		{"many goroutines at once", concurrent},
 	}
 }

@@ -105,8 +105,12 @@ func podFields(s *suite) {
 	p := s.pod("full", func(p *kube.Pod) {
 		p.Annotations = map[string]string{"note": "some text"}
 		p.EmptyDirs = []string{"scratch"}
+		p.Claims = []string{"data"}
 		p.ToleratesCordon = true
 	})
+	if !slices.Equal(p.Claims, []string{"data"}) {
+		s.Errorf("claims: %v", p.Claims)
+	}
 	if p.UID == "" || p.Version == "" || p.Created.IsZero() || !p.Deleting.IsZero() {
 		s.Errorf("metadata: %+v", p.Meta)
 	}

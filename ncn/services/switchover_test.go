@@ -1,0 +1,110 @@
+package services_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/services"
+)
+
+// pgNode returns the node of the first Postgres member with that role.
+func pgNode(t *testing.T, w *fakes.Cluster, role string) string {
+	t.Helper()
+	list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=" + role})
+	require.NoError(t, err)
+	return list.Pods[0].Node
+}
+
+func moveLeaders(t *testing.T, w *fakes.Cluster, node string) error {
+	t.Helper()
+	return services.MovePostgresLeaders(t.Context(), services.Worker{API: w.Kube(), Node: lifecycle.Node{Name: node}})
+}
+
+func TestPostgresLeaderMovesToAnUncordonedNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := worldWorker(t)
+		from, cordoned := pgNode(t, w, "master"), pgNode(t, w, "replica")
+		w.Kubernetes().Cordon(cordoned, "alice")
+		names, err := services.PostgresLeadersOn(t.Context(), w.Kube(), from)
+		require.NoError(t, err)
+		require.Equal(t, []string{"services/" + worldPG}, names)
+
+		w.LoseReply(fakes.KubeCreateObject.On(""))
+		require.NoError(t, moveLeaders(t, w, from))
+		require.NotContains(t, []string{from, cordoned}, pgNode(t, w, "master"))
+		require.NoError(t, moveLeaders(t, w, from))
+
+		w.Kubernetes().Cordon(from, "alice")
+		require.ErrorIs(t, moveLeaders(t, w, pgNode(t, w, "master")), lifecycle.Timeout)
+		require.Len(t, w.Calls(), 1)
+	})
+}
+
+func TestPostgresLeaderStays(t *testing.T) {
+	for name, tt := range map[string]struct {
+		workers int
+		ready   string
+	}{"a single instance": {1, "True"}, "a node that is not ready": {3, "Unknown"}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := fakes.NewCluster(t, fakes.Layout{Workers: tt.workers})
+				node := pgNode(t, w, "master")
+				w.Kubernetes().ChangeNode(node, func(n *kube.Node) { n.Conditions = workerReady(tt.ready) })
+				require.NoError(t, moveLeaders(t, w, node))
+				require.Empty(t, w.Calls())
+			})
+		})
+	}
+}
+
+func TestWithoutAcceptsOnlyTheNodesOwnFaults(t *testing.T) {
+	stop := func(k fakes.Kubernetes, node string) { k.StopKubelet(node) }
+	unschedule := func(k fakes.Kubernetes, node string) {
+		for _, name := range []string{"ncn-w001", "ncn-w002", "ncn-w003"} { // in place of anti-affinity
+			k.Cordon(name, "alice")
+		}
+		for _, p := range k.Pods() {
+			if p.Node == node {
+				k.RemovePod(p.Ref())
+			}
+		}
+	}
+	for name, tt := range map[string]struct {
+		spoil func(fakes.Kubernetes, string)
+		wait  time.Duration
+	}{
+		"the recorded leader is not ready": {stop, 45 * time.Second},
+		"members are stranded":             {stop, time.Hour},
+		"members cannot be scheduled":      {unschedule, time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, _ := worldWorker(t)
+				expect := func(want bool, without string) {
+					t.Helper()
+					ok, why, err := services.EtcdPodsNow(t.Context(), w.Kube(), services.Without(without))
+					require.NoError(t, err)
+					require.Equal(t, want, ok, "etcd: %s", why)
+					ok, why, err = services.PostgresNow(t.Context(), w.Kube(), services.Without(without))
+					require.NoError(t, err)
+					require.Equal(t, want, ok, "Postgres: %s", why)
+				}
+				node, other := pgNode(t, w, "master"), pgNode(t, w, "replica")
+				tt.spoil(w.Kubernetes(), node)
+				time.Sleep(tt.wait)
+				expect(true, node)
+				expect(false, "")
+				expect(false, other)
+				tt.spoil(w.Kubernetes(), other)
+				time.Sleep(tt.wait)
+				expect(false, node)
+			})
+		})
+	}
+}
