@@ -86,6 +86,8 @@ type Status struct {
 	Epoch   int64        `json:"epoch"`
 	Message string       `json:"message,omitempty"` // of the end
 	Steps   []StepStatus `json:"steps"`
+	// ReadOnly marks a run that changes no node, and keeps no other run from one.
+	ReadOnly bool `json:"readOnly,omitempty"`
 }
 
 // StepStatus is the state of one step of a run.
@@ -117,6 +119,7 @@ func Summarize(records []Record) Status {
 			s.State, s.Message = Open, "" // a plan after the end: the run was about to continue
 			if s.Run == "" {
 				s.Run, s.Kind, s.Target, s.Actor, s.Began = r.Run, r.Plan.Kind, r.Plan.Target, r.Actor, r.Time
+				s.ReadOnly = r.Plan.ReadOnly
 			}
 			before := map[string]StepStatus{} // the plan of a rollout can change
 			for _, step := range s.Steps {

@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"time"
@@ -99,7 +100,16 @@ type PlanRecord struct {
 	Facts   json.RawMessage `json:"facts,omitempty"`
 	Steps   []StepRecord    `json:"steps"`
 	Finally []StepRecord    `json:"finally,omitempty"`
+	// ReadOnly marks a run that changes no node, and keeps no other run from one.
+	ReadOnly bool `json:"readOnly,omitempty"`
+	// Lock replaces Target in [Journal.Acquire]; see [PlanRecord.LeaseTarget].
+	Lock string `json:"lock,omitempty"`
 }
+
+// LeaseTarget returns the name that the run's driver acquires. The run of a plan that only reads
+// has a name of its own, so that it has one driver and leaves Target free. Its epochs cannot be
+// compared with those of other runs.
+func (p *PlanRecord) LeaseTarget() string { return cmp.Or(p.Lock, p.Target) }
 
 // StepRecord is a step as the journal keeps it.
 type StepRecord struct {

@@ -58,6 +58,9 @@ type Plan struct {
 	Facts   json.RawMessage // what was read while planning
 	Steps   []Step
 	Finally []Step // run, in order, however the run ends, unless nothing was changed
+	// Exclusive locks the target although all steps are Read steps. Set it when the target must not
+	// change meanwhile, as during a backup. Default: a plan that only reads takes no lock.
+	Exclusive bool
 }
 
 // Planner makes the steps of a plan again from the kind, arguments and facts in the journal, without I/O. The steps do the I/O.

@@ -23,8 +23,8 @@ func Resume(ctx context.Context, id string, planner Planner, opts ...Option) err
 // unless they are Temporary. The Finally steps run again at the end. When a precondition of a step no longer holds, the step
 // refuses: make a new plan.
 //
-// A run that is open or done is [Precondition], and so is a run after which another run has changed the target. Other errors are
-// as for [Resume].
+// A run that is open or done is [Precondition], and so is a run after which another run has changed the target, unless the run
+// only reads. Other errors are as for [Resume].
 func Retry(ctx context.Context, id string, planner Planner, opts ...Option) error {
 	return continueRun(ctx, "lifecycle.Retry", id, planner, true, opts)
 }
@@ -58,7 +58,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	}
 
 	d := newDriver(c, p)
-	if d.lease, err = c.Journal.Acquire(ctx, was.Target, id, c.Owner); err != nil {
+	if d.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner); err != nil {
 		return Wrap(err, op, was.Target)
 	}
 	// Somebody may have driven the run between the first look and the lease.
@@ -68,7 +68,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	next := Record{Type: RecordResume}
 	err = checkContinue(records, again)
 	if err == nil && again {
-		if d.lease.Epoch > records[len(records)-1].Epoch+1 {
+		if !was.ReadOnly && d.lease.Epoch > records[len(records)-1].Epoch+1 {
 			err = notSuperseded(ctx, c.Journal, was.Target, records[len(records)-1])
 		}
 		var asked []Request

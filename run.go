@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -58,6 +59,8 @@ func StateOf(err error) State {
 // however it ends, unless nothing was changed. A step that panics has failed. After a panic of an observer, only the Finally
 // steps still run.
 //
+// A run locks its target until it ends, unless all its steps only read; see [Plan.Exclusive].
+//
 // The error is nil when every step is done, also the Finally steps. The error of a run that began carries a [StateError]. An
 // invalid plan, a target that another run holds, and a plan ID that exists are refused without one. State [Open] means that the
 // run was stopped or interrupted, or lost its journal or its lease: [Resume] continues it.
@@ -67,8 +70,9 @@ func Run(ctx context.Context, p *Plan, opts ...Option) error {
 		return err
 	}
 	d := newDriver(NewConfig(opts...), p)
+	record := p.record()
 	var err error
-	if d.lease, err = d.Journal.Acquire(ctx, p.Target, p.ID, d.Owner); err != nil {
+	if d.lease, err = d.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, d.Owner); err != nil {
 		return Wrap(err, op, p.Target)
 	}
 	if _, err := d.Journal.Records(ctx, p.ID); !errors.Is(err, NotFound) {
@@ -77,7 +81,7 @@ func Run(ctx context.Context, p *Plan, opts ...Option) error {
 		}
 		return errors.Join(Wrap(err, op, p.Target), d.release(ctx))
 	}
-	if err := d.append(ctx, Record{Type: RecordPlan, Plan: p.record()}); err != nil {
+	if err := d.append(ctx, Record{Type: RecordPlan, Plan: record}); err != nil {
 		state := Refused
 		if KindOf(err) == Unknown { // the plan may have been written: the run is then open
 			state = Open
@@ -520,7 +524,13 @@ func (p *Plan) record() *PlanRecord {
 		}
 		return out
 	}
-	return &PlanRecord{Kind: p.Kind, Target: p.Target, Args: p.Args, Facts: p.Facts, Steps: list(p.Steps), Finally: list(p.Finally)}
+	r := &PlanRecord{Kind: p.Kind, Target: p.Target, Args: p.Args, Facts: p.Facts, Steps: list(p.Steps), Finally: list(p.Finally)}
+	writes := slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), func(s Step) bool { return s.Effect != Read })
+	if !writes && !p.Exclusive {
+		sum := sha256.Sum256([]byte(p.ID)) // the ID itself may be too long for a prefix
+		r.ReadOnly, r.Lock = true, fmt.Sprintf("reader-%x", sum[:12])
+	}
+	return r
 }
 
 // compact returns JSON as the journal keeps it.

@@ -59,7 +59,7 @@ func (c *Cluster) Check() []Breach {
 	}
 	rebuilt := map[string]bool{} // nodes that a run may have removed temporarily from Kubernetes
 	for _, r := range runs {
-		rebuilt[r.Target] = rebuilt[r.Target] || r.State == lifecycle.Open
+		rebuilt[r.Target] = rebuilt[r.Target] || r.State == lifecycle.Open && !r.ReadOnly
 	}
 	for _, r := range runs {
 		c.checkRecords(r)
@@ -136,7 +136,7 @@ func (c *Cluster) runs(node string) []runSeen {
 func owned(runs []runSeen, node string) bool {
 	for _, s := range runs {
 		wiped := s.Kind == "ncn.wipe" && s.State == lifecycle.Done // a wipe leaves the node armed, as documented
-		if s.Target == node && (s.State == lifecycle.Open || s.State == lifecycle.NeedsHuman || wiped) {
+		if s.Target == node && !s.ReadOnly && (s.State == lifecycle.Open || s.State == lifecycle.NeedsHuman || wiped) {
 			return true
 		}
 	}

@@ -27,6 +27,8 @@ import (
 //	                      lock: locked with flock(2) while somebody drives the target
 //	                      door: locked for a moment by each process that acquires the target
 //
+// A run that only reads has a target of its own here; see [lifecycle.PlanRecord.LeaseTarget].
+//
 // The kernel frees a lock when its process dies. Never remove a lock file: the file alone locks nothing.
 //
 // Every record is on disk (fsync) when Append returns. A crash can leave a last line without a newline, which was never
@@ -251,8 +253,8 @@ func (j *Dir) openRun(l *dirLease, last dirDriver) error {
 		return err
 	}
 	if len(recs) > 0 {
-		if plan := recs[0].Plan; plan != nil && plan.Target != l.Target {
-			return errOtherTarget(l.Run, plan.Target, l.Target)
+		if plan := recs[0].Plan; plan != nil && plan.LeaseTarget() != l.Target {
+			return errOtherTarget(l.Run, plan.LeaseTarget(), l.Target)
 		}
 		l.Epoch = recs[len(recs)-1].Epoch
 	}

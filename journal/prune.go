@@ -19,6 +19,7 @@ const rolloutKind = "rollout"
 // pastRun is a summary of a run for Prune.
 type pastRun struct {
 	run, target, kind string
+	leaseTarget       string
 	began, last       time.Time // of the first and the last record, in UTC
 	open, done        bool
 }
@@ -27,7 +28,7 @@ func pastRunOf(run string, recs []lifecycle.Record) pastRun {
 	first, last := recs[0], recs[len(recs)-1]
 	p := pastRun{run: run, began: first.Time.UTC(), last: last.Time.UTC(), open: !runFinished(recs), done: last.State == lifecycle.Done}
 	if first.Plan != nil {
-		p.target, p.kind = first.Plan.Target, first.Plan.Kind
+		p.target, p.kind, p.leaseTarget = first.Plan.Target, first.Plan.Kind, first.Plan.LeaseTarget()
 	}
 	return p
 }
@@ -116,7 +117,7 @@ func (j *Dir) pastRuns(ctx context.Context) (all []pastRun, damage error) {
 // removeRun removes the run unless somebody has continued it. Nobody can continue the run during the removal, because Acquire
 // needs the door, which removeRun holds.
 func (j *Dir) removeRun(ctx context.Context, p pastRun) (removed bool, err error) {
-	door, err := j.enter(ctx, p.target)
+	door, err := j.enter(ctx, p.leaseTarget)
 	if err != nil {
 		return false, err
 	}
@@ -162,7 +163,7 @@ func (c *Controller) Prune(ctx context.Context, before time.Time) ([]string, err
 	}
 	var pruned []string
 	for _, p := range prunable(all, before) {
-		if t := m.targets[p.target]; t.by == nil || t.last.Run != p.run {
+		if t := m.targets[p.leaseTarget]; t.by == nil || t.last.Run != p.run {
 			delete(m.runs, p.run)
 			pruned = append(pruned, p.run)
 		}

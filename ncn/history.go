@@ -163,7 +163,7 @@ func stepOf(s lifecycle.Status, id string) lifecycle.StepStatus {
 	return lifecycle.StepStatus{}
 }
 
-// ownRuns returns the records of the runs for the node, oldest first.
+// ownRuns returns the records of the runs that locked the node, oldest first.
 func (w *work) ownRuns(ctx context.Context) ([][]lifecycle.Record, error) {
 	ids, err := w.site.Journal.Runs(ctx)
 	if err != nil {
@@ -176,7 +176,7 @@ func (w *work) ownRuns(ctx context.Context) ([][]lifecycle.Record, error) {
 			return nil, err
 		}
 		if err != nil || len(records) == 0 || records[0].Plan == nil || records[0].Plan.Target != w.facts.Node.Name ||
-			!strings.HasPrefix(records[0].Plan.Kind, "ncn.") {
+			records[0].Plan.ReadOnly || !strings.HasPrefix(records[0].Plan.Kind, "ncn.") {
 			continue
 		}
 		all = append(all, records)

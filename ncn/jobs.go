@@ -106,6 +106,9 @@ func Jobs(site *Site, opts ...Option) *rollout.Jobs {
 			verb := func(ctx context.Context, h Host, opts ...Option) error { return do(ctx, op, job.Kind, h, opts) }
 			r := Rollout(site, verb, a.Hosts, append([]Option{option(func(r *request) { r.args = a.Args })}, opts...)...)
 			r.Job, r.Target, r.Policy, r.Options = job, "rollout-of-"+string(a.Role)+"-nodes", a.Policy, nil
+			if job.Kind == "ncn.validate" {
+				r.ReadOnly, r.Target, r.Out = true, "validation-of-"+string(a.Role)+"-nodes", nil
+			}
 			r.Group = func(host string) string { return a.Cabinets[host] }
 			return r, nil
 		}}

@@ -165,7 +165,7 @@ func (w *work) noOpenRun(ctx context.Context, nodes []lifecycle.Node) error {
 		if err != nil { // the run may be at work on one of the nodes
 			return err
 		}
-		if s.State == lifecycle.Open && busy[s.Target] && (!w.needs.has(pods) || downsUnseen(s.Kind)) {
+		if s.State == lifecycle.Open && !s.ReadOnly && busy[s.Target] && (!w.needs.has(pods) || downsUnseen(s.Kind)) {
 			return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", w.facts.Node.Name,
 				"run %s (%s) is at work on %s; wait for its end, or cancel it", id, s.Kind, s.Target)
 		}

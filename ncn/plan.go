@@ -183,6 +183,7 @@ func (w *work) plan(ctx context.Context, name string) (*lifecycle.Plan, error) {
 		return nil, fmt.Errorf("the facts: %w", err)
 	}
 	p := &lifecycle.Plan{ID: w.run, Kind: w.verb, Target: name, Args: args, Facts: facts}
+	p.Exclusive = w.verb == "ncn.backup" // a backup during a wipe or restore would be incomplete
 	p.Steps, p.Finally = procedure.make(w)
 	return p, nil
 }

@@ -140,6 +140,8 @@ func (e *StaleError) Error() string {
 // Validate runs the test suites for a node's role, and changes nothing. Suites that fail are retried every Site.Poll, or every 30
 // s, for up to an hour, or the time of [Validating]. [Reporting] receives the result of each test.
 //
+// Validate does not lock the node: it neither blocks nor waits for a run that changes the node.
+//
 // Cached answers from before the request do not count, because they may be from before a reboot.
 //
 // Suites over SSH run as installed on the node. Tests of the switches receive the password [SwitchAdmin] from Site.Credentials on

@@ -173,10 +173,11 @@ func (h *hostRun) isHeld(err error) bool { return errors.As(err, new(*lifecycle.
 
 // heldByAnother returns the error with which another run's lock refuses this run, or nil.
 func (h *hostRun) heldByAnother(ctx context.Context) error {
-	if !h.isHost {
+	if !h.isHost || h.d.rollout.ReadOnly {
 		return nil
 	}
-	lease, err := h.journal.Acquire(ctx, h.name, h.id, h.d.Owner)
+	// The run's own ID would tie the run to the host's lock, which a plan that only reads avoids.
+	lease, err := h.journal.Acquire(ctx, h.name, h.id+".probe", h.d.Owner)
 	if h.isHeld(err) {
 		return err
 	}

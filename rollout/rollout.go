@@ -43,6 +43,9 @@ type Rollout struct {
 	// Target excludes other rollouts: only one unfinished rollout may have a given Target, such as "workers". Empty: none is
 	// excluded.
 	Target string
+	// ReadOnly declares that the hosts' plans only read, so that the rollout claims no host; see
+	// [lifecycle.Status]. A plan that writes still locks its host.
+	ReadOnly bool
 	// Job is set by [Jobs].
 	Job Job
 	// Hosts are the hosts in their order, and Policy limits how they run. A resumed rollout takes both from the journal.
@@ -260,6 +263,7 @@ func (d *driver) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	plan.ReadOnly = d.rollout.ReadOnly
 	if err := d.acquire(ctx, plan); err != nil {
 		return err
 	}

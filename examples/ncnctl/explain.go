@@ -48,6 +48,7 @@ func (c *explainCmd) Run(ctx context.Context, a *app) error {
 }
 
 // find returns the records of the run with the ID what, or of the latest run of the node what.
+// An open run that holds the node goes before later runs that only read.
 func find(ctx context.Context, s *site.Site, what string) ([]lifecycle.Record, error) {
 	records, err := s.Journal.Records(ctx, what)
 	if !errors.Is(err, lifecycle.NotFound) && !errors.Is(err, lifecycle.Invalid) {
@@ -57,10 +58,22 @@ func find(ctx context.Context, s *site.Site, what string) ([]lifecycle.Record, e
 	if err != nil {
 		return nil, err
 	}
+	var found []lifecycle.Record
 	for i := len(runs) - 1; i >= 0; i-- {
-		if records, err := s.Journal.Records(ctx, runs[i]); err == nil && lifecycle.Summarize(records).Target == what {
-			return records, nil
+		records, err := s.Journal.Records(ctx, runs[i])
+		status := lifecycle.Summarize(records)
+		if err != nil || status.Target != what {
+			continue
 		}
+		if found == nil || !status.ReadOnly && status.State == lifecycle.Open {
+			found = records
+		}
+		if !status.ReadOnly {
+			break
+		}
+	}
+	if found != nil {
+		return found, nil
 	}
 	return nil, lifecycle.Errorf(lifecycle.NotFound, "ncnctl.explain", "", "%q is not a run, a node with a run, a step, a kind of error or a state", what)
 }

@@ -86,6 +86,9 @@ func heldBy(ctx context.Context, s *site.Site) (map[string]string, error) {
 		held[host] = cmp.Or(status.Actor, "somebody") + ", waits in " + status.Run
 	}
 	for _, status := range open {
+		if status.ReadOnly {
+			continue
+		}
 		held[status.Target] = cmp.Or(status.Actor, "somebody") + ", " + status.Kind + " " + status.Run
 	}
 	return held, err

@@ -231,7 +231,7 @@ func (o *rolloutHost) look(ctx context.Context, s *site.Site, id string, h rollo
 			o.What = "is being planned"
 			open, _ := site.OpenRuns(ctx, s.Journal, nil)
 			for _, other := range open {
-				if other.Target == h.Host {
+				if other.Target == h.Host && !other.ReadOnly {
 					o.What = "waits until run " + other.Run + " leaves the node"
 				}
 			}

@@ -10,6 +10,7 @@ import (
 
 // Free returns an error that names the run when one of the nodes has an unfinished run, or waits for its turn in a rollout.
 // Programs call Free before they begin, because the library locks a node only when the run of that node begins.
+// Runs and rollouts that only read are ignored.
 func Free(ctx context.Context, j lifecycle.Journal, nodes ...string) error {
 	open, err := OpenRuns(ctx, j, nil)
 	if err != nil {
@@ -29,7 +30,7 @@ func Free(ctx context.Context, j lifecycle.Journal, nodes ...string) error {
 
 func free(ctx context.Context, j lifecycle.Journal, open []lifecycle.Status, waiting map[string]lifecycle.Status, node string) error {
 	for _, status := range open {
-		if status.Target != node {
+		if status.Target != node || status.ReadOnly {
 			continue
 		}
 		lease, err := j.Acquire(ctx, node, "look-before-"+status.Run, lifecycle.DefaultOwner())
@@ -70,7 +71,7 @@ func OpenRuns(ctx context.Context, j lifecycle.Journal, unreadable func(id strin
 func Waiting(ctx context.Context, j lifecycle.Journal, open []lifecycle.Status) (map[string]lifecycle.Status, error) {
 	in := map[string]lifecycle.Status{}
 	for _, status := range open {
-		if status.Kind != rollout.RunKind {
+		if status.Kind != rollout.RunKind || status.ReadOnly {
 			continue
 		}
 		policy, state, err := rollout.Load(ctx, j, status.Run)

@@ -65,6 +65,7 @@ func (o Order) Record() (rollout.Job, error) {
 
 // Order writes an order to the journal, and returns the ID of the order's job. If the same order is open already, Order returns
 // the ID of that job instead. Order returns an error when another run or rollout has one of the nodes; see [Free].
+// A validation is accepted at any time.
 func (j *Jobs) Order(ctx context.Context, o Order) (string, error) {
 	job, err := o.Record()
 	if err != nil {
@@ -84,8 +85,10 @@ func (j *Jobs) Order(ctx context.Context, o Order) (string, error) {
 			return j.join(ctx, status.Run)
 		}
 	}
-	if err := Free(ctx, j.Journal, o.Hosts...); err != nil {
-		return "", err
+	if !o.isReadOnly() {
+		if err := Free(ctx, j.Journal, o.Hosts...); err != nil {
+			return "", err
+		}
 	}
 	var id string
 	var refused error
@@ -143,6 +146,8 @@ func ParseOrder(job rollout.Job) (o Order, err error) {
 	return o, nil
 }
 
+func (o Order) isReadOnly() bool { return o.Verb == "validate" }
+
 func (o Order) options() []ncn.Option {
 	var opts []ncn.Option
 	if o.Image != nil {
@@ -177,7 +182,7 @@ func makeOrder(n *ncn.Site, job rollout.Job) (*rollout.Rollout, error) {
 		return nil, err
 	}
 	r := ncn.Rollout(n, verbs[o.Verb], o.Hosts, o.options()...)
-	r.Target = o.target()
+	r.Target, r.ReadOnly = o.target(), o.isReadOnly()
 	r.Plan = func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 		node, err := n.Inventory.Node(ctx, host)
 		if err != nil {

@@ -1,0 +1,58 @@
+package site_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/rollout"
+)
+
+func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const node = "ncn-w002"
+		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+		n := w.Site()
+		jobs := site.NewJobs(n, crus.Session{}, maintenance.Service{})
+		ctx, stop := context.WithCancel(t.Context())
+		ended := make(chan error)
+		go func() { ended <- jobs.Serve(ctx) }()
+		defer func() { stop(); <-ended }()
+		begin := func(verb string) string {
+			id, err := jobs.Order(ctx, site.Order{Verb: verb, Hosts: []string{node}})
+			require.NoError(t, err, verb)
+			return rollout.RunID(id, node)
+		}
+		status := func(run string) lifecycle.Status {
+			s, err := lifecycle.StatusOf(ctx, n.Journal, run)
+			require.NoError(t, err)
+			return s
+		}
+
+		w.FailTest(node, "clock")
+		validation := begin("validate")
+		time.Sleep(30 * time.Minute)
+		require.Equal(t, lifecycle.Open, status(validation).State)
+		boot := w.Machine(node).BootID()
+		rebuild := begin("rebuild")
+		time.Sleep(25 * time.Minute)
+		require.NotEqual(t, boot, w.Machine(node).BootID())
+
+		time.Sleep(10 * time.Minute)
+		second := begin("validate")
+		time.Sleep(time.Minute)
+		require.NotEqual(t, validation, second)
+		require.Equal(t, lifecycle.Open, status(rebuild).State, "the rebuild waits for the failing test")
+		require.Equal(t, lifecycle.Open, status(second).State)
+		require.ErrorIs(t, ncn.Backup(ctx, n.Host(node), ncn.Worker), lifecycle.Conflict, "a backup needs a node at rest")
+	})
+}

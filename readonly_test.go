@@ -1,0 +1,57 @@
+package lifecycle_test
+
+import (
+	"context"
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+func TestPlanThatOnlyReadsTakesNoLock(t *testing.T) {
+	type pruner interface {
+		lifecycle.Journal
+		Prune(context.Context, time.Time) ([]string, error)
+	}
+	plan := func(id string, effect lifecycle.Effect, during func()) *lifecycle.Plan {
+		return &lifecycle.Plan{ID: id, Kind: string(effect), Target: "ncn-w001", Steps: []lifecycle.Step{
+			{ID: "step", Effect: effect, Do: func(ctx context.Context) error { during(); return lifecycle.StillDriving(ctx) }},
+		}}
+	}
+	idle := func() {}
+	replan := func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
+		return plan("", lifecycle.Read, idle), nil
+	}
+	stop := make(chan struct{})
+	close(stop)
+	for name, j := range map[string]pruner{"memory": &journal.Memory{}, "directory": journal.NewDir(t.TempDir())} {
+		t.Run(name, func(t *testing.T) {
+			ctx, in := t.Context(), lifecycle.WithJournal(j)
+			require.NoError(t, lifecycle.Run(ctx, plan("r1", lifecycle.Read, func() {
+				require.NoError(t, lifecycle.Run(ctx, plan("w1", lifecycle.Idempotent, idle), in))
+				require.ErrorIs(t, lifecycle.Resume(ctx, "r1", replan, in), lifecycle.Conflict, "one driver for each run")
+			}), in))
+
+			err := lifecycle.Run(ctx, plan("r2", lifecycle.Read, idle), in, lifecycle.WithStop(stop))
+			require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+			require.NoError(t, lifecycle.Run(ctx, plan("w2", lifecycle.Idempotent, func() {
+				require.NoError(t, lifecycle.Cancel(ctx, "r2", replan, "a test", in))
+				require.NoError(t, lifecycle.Retry(ctx, "r2", replan, in))
+
+				exclusive, cleaning := plan("x1", lifecycle.Read, idle), plan("x2", lifecycle.Read, idle)
+				exclusive.Exclusive = true
+				cleaning.Finally = []lifecycle.Step{{ID: "clean", Effect: lifecycle.Idempotent, Do: lifecycle.StillDriving}}
+				require.ErrorIs(t, lifecycle.Run(ctx, exclusive, in), lifecycle.Conflict)
+				require.ErrorIs(t, lifecycle.Run(ctx, cleaning, in), lifecycle.Conflict)
+			}), in))
+
+			pruned, err := j.Prune(ctx, time.Now().Add(time.Hour))
+			require.NoError(t, err)
+			require.ElementsMatch(t, []string{"r1", "w1"}, pruned)
+		})
+	}
+}
