@@ -170,7 +170,7 @@ func (c *Cluster) checkRecords(s runSeen) {
 // judge checks a call before it changes something.
 func (c *Cluster) judge(call Call) {
 	m := c.machines[call.Host]
-	if call.Op == Exec && slices.Contains([]string{pullImage, scontrolUpdate, "ncn.promote", "ncn.ceph-noout", "ncn.ceph-osd", "ncn.ceph-return", "ncn.csm-script", "ncn.ceph-monitoring"}, call.Name) || call.By.Step == "preload-images" {
+	if call.Op == Exec && slices.Contains([]string{pullImage, scontrolUpdate, "ncn.promote", "ncn.spire-join", "ncn.ceph-noout", "ncn.ceph-osd", "ncn.ceph-return", "ncn.csm-script", "ncn.ceph-monitoring"}, call.Name) || call.By.Step == "preload-images" {
 		m = nil // these commands run on, or change, other nodes than the run's
 	}
 	if m != nil && call.Op == PowerSet {
@@ -300,6 +300,7 @@ func (c *Cluster) erasing(m *Machine, d *Device) {
 	}
 	p.erasing = true
 	c.judgeMaster(m, "is erased")
+	c.judgeReturn(m, plan)
 	c.judgeErase(m, p, plan, victims, facts.Backup)
 }
 

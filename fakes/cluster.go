@@ -80,6 +80,7 @@ type Cluster struct {
 	cps      projection
 	goss     gossWorld
 
+	bootImages map[string]string               // path in S3 -> name in IMS
 	components map[string]*component           // of CFS, by xname
 	locks      map[string]*hsmLock             // of HSM, by xname of a BMC or node
 	logins     map[string]lifecycle.Credential // of BMCs, by xname
@@ -129,6 +130,7 @@ func New(layout Layout) *Cluster {
 		cps:      projection{pods: map[string]*services.Projector{}},
 		goss:     gossWorld{failing: map[string]map[string]bool{}, forever: map[string]bool{}, kept: map[string]gossRun{}},
 
+		bootImages: defaultBootImages(),
 		components: map[string]*component{},
 		locks:      map[string]*hsmLock{},
 		logins:     map[string]lifecycle.Credential{},

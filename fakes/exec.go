@@ -110,7 +110,7 @@ func (e *exitError) Error() string { return "exit status " + strconv.Itoa(e.stat
 func writes(name string) bool {
 	switch name {
 	case "ncn.inspect", "ncn.disks", "ncn.wipe-look", "ncn.backup", "ncn.sums", "ncn.docs-look", "ncn.validate", "ncn.ceph-look", "ncn.ceph-key",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", scontrolShow:
+		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.offers", "ncn.admin-conf", "ncn.public-keys", scontrolShow:
 		return false
 	}
 	return true
@@ -153,6 +153,9 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 	case "ncn.ceph-look", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "ncn.ceph-monitoring",
 		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd":
 		return c.cephScript(cmd.Name, cmd.Args, stdout, stderr)
+	case "ncn.http-status", "ncn.offers", "ncn.api-restart", "ncn.s3-balancer", "ncn.admin-conf", "ncn.admin-conf-install",
+		"ncn.public-keys", "ncn.spire-join":
+		return m.serviceScript(cmd.Name, cmd.Args, stdin, stdout, stderr)
 	case "ncn.osds":
 		_, _ = io.WriteString(stdout, m.logicalVolumes())
 	case "ncn.osds-forget":

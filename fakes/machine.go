@@ -1,6 +1,7 @@
 package fakes
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"fmt"
 	"io/fs"
@@ -59,6 +60,10 @@ type Machine struct {
 	printedFor string
 	wipes      map[string]*wipeProcess // wipes run by a shell, by run and boot
 
+	downSince  time.Time
+	neededKeys string // of encryption: those that the master had before its reinstallation
+	loadedKeys string // those that its API server has loaded
+
 	outside *Outside // hardware that replaces this machine; nil without Connect
 
 	unseen    power.State         // target state of a power command, until somebody reads this state
@@ -71,11 +76,14 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	m.disks = newDisks(n)
 	m.layOutDisks()
 	m.image = firstImage
+	if n.Role == lifecycle.Storage {
+		m.image = strings.Replace(firstImage, "k8s", "ceph", 1)
+	}
 	m.generation = 1
 	m.keys = []string{m.authorizedKey()}
 	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m
 	params := fmt.Sprintf("console=tty0 ip=mgmt0:dhcp ip=hsn0:auto6 rd.luks metal.server=%s metal.no-wipe=1 root=live:LABEL=SQFSRAID "+
-		"rd.live.overlay=LABEL=ROOTRAID hostname=%s append nosplash quiet", firstImage, n.Name)
+		"rd.live.overlay=LABEL=ROOTRAID hostname=%s append nosplash quiet", m.image, n.Name)
 	c.bss.install(n, params)
 	c.addComponent(m)
 	c.addLock(m)
@@ -84,7 +92,7 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	m.finish()
 }
 
-// firstImage is the initial image of every node.
+// firstImage is the initial image of masters and workers.
 const firstImage = "http://rgw-vip.nmn/ncn-images/k8s/0.1.109"
 
 // Name returns the node's name.
@@ -144,7 +152,7 @@ func (m *Machine) losePower() {
 
 func (m *Machine) stop() {
 	if m.up {
-		m.up = false
+		m.up, m.downSince = false, m.c.now()
 		close(m.down)
 		m.c.kube.stopped(m)
 		if m.node.Role == lifecycle.Master {
@@ -168,7 +176,7 @@ func (m *Machine) powerOn() {
 	})
 }
 
-// load simulates the firmware and the initramfs.
+// load simulates the firmware and iPXE.
 func (m *Machine) load(boot int) {
 	device := m.boot.Device
 	if !m.boot.Persistent {
@@ -180,6 +188,11 @@ func (m *Machine) load(boot int) {
 		return
 	}
 	m.c.bss.fetched(m.node.XName, "bootscript")
+	m.retryUntil(m.canLoadImage, func() { m.runInitramfs(boot) }) // the boot script ends in a retry
+}
+
+// runInitramfs simulates a network boot from the start of the kernel.
+func (m *Machine) runInitramfs(boot int) {
 	params, _ := m.c.bss.params(m.node.XName)
 	armed := noWipe(params) != "1"
 	if armed {
@@ -212,6 +225,7 @@ func (m *Machine) load(boot int) {
 		if boot != m.boots {
 			return
 		}
+		first := m.files == nil
 		m.start(params)
 		if !m.runsCloudInit() {
 			m.finish()
@@ -220,7 +234,7 @@ func (m *Machine) load(boot int) {
 		m.c.bss.fetched(m.node.XName, "user-data")
 		m.c.schedule(m.c.layout.Boot-m.c.layout.Boot/2, func() {
 			if boot == m.boots {
-				m.finish()
+				m.retryUntil(func() bool { return !first || m.missingSource() == nil }, m.finish)
 			}
 		})
 	})
@@ -242,6 +256,7 @@ func (m *Machine) hasSystem() bool {
 // install simulates the installation by dracut-metal-mdsquash on empty disks.
 func (m *Machine) install(params string) {
 	m.generation++
+	m.neededKeys = cmp.Or(m.encryptionKeys(), m.neededKeys)
 	m.image = value(params, "metal.server")
 	m.files, m.images, m.packages = nil, nil, nil
 	m.inactive, m.disabled = nil, nil
@@ -266,6 +281,7 @@ func (m *Machine) start(cmdline string) {
 		m.write("/etc/hostname", m.node.Name+"\n", 0o644)
 		m.masterFiles()
 		m.storageFiles()
+		m.serviceFiles()
 		m.write("/root/.ssh/authorized_keys", fmt.Sprintf("ssh-ed25519 AAAA-of-generation-%d root\n", m.generation), 0o600)
 		if m.generation == 1 {
 			m.write("/root/.ssh/id_rsa", "private key of "+m.node.Name+"\n", 0o600)
@@ -282,6 +298,7 @@ func (m *Machine) start(cmdline string) {
 	m.dir("/tmp", 0o777|fs.ModeSticky)
 	m.startEtcd()
 	m.startCloudInit()
+	m.loadedKeys = m.encryptionKeys()
 }
 
 // finish simulates the end of a boot.

@@ -12,6 +12,7 @@ func (c *Cluster) Site() *ncn.Site {
 		Kube:      c.Kube(),
 		Etcd:      c.Etcd(),
 		CFS:       c.CFS(),
+		IMS:       c,
 		CPS:       c.CPS(),
 		Checks:    c.Goss(),
 		Backups:   c.Backups(),

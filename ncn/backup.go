@@ -18,7 +18,8 @@ import (
 // on the role; [Paths] adds others:
 //
 //   - master: what the SAT command keeps in root/.config/sat (sat.toml, tokens, the keys to S3) and its log,
-//     var/log/cray/sat/sat.log. A node that has none of it has an empty backup. Of ncn-m001 also
+//     var/log/cray/sat/sat.log; the keys of Kubernetes secrets in etc/cray/kubernetes/encryption.
+//     A node that has none of it has an empty backup. Of ncn-m001 also
 //     etc/sysconfig/network/ifcfg-lan0, its way out of the cluster, which must be there;
 //   - worker: root/.ssh, which must be there;
 //   - storage: etc/ceph and var/lib/ceph, which must be there. Symbolic links from them may lead to /dev.
@@ -49,9 +50,9 @@ func contentsOf(node lifecycle.Node) contents {
 		c := contents{
 			paths: []string{
 				"root/.config/sat/sat.toml", "root/.config/sat/tokens", "root/.config/sat/s3_access_key",
-				"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log",
+				"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", encryptionKeys,
 			},
-			options: []backup.Option{backup.AllowEmpty()},
+			options: []backup.Option{backup.AllowEmpty(), backup.LinksTo("/" + encryptionKeys)},
 		}
 		if node.Name == m001 {
 			const lan = "etc/sysconfig/network/ifcfg-lan0"
@@ -67,7 +68,8 @@ func contentsOf(node lifecycle.Node) contents {
 			[]backup.Option{backup.Require("etc/ceph", "var/lib/ceph"), backup.LinksTo("/dev", "/etc/ceph", "/var/lib/ceph")},
 		}
 	}
-	return contents{options: contentsOf(lifecycle.Node{Role: lifecycle.Storage}).options} // unknown role: accept the archives of all roles
+	// Unknown role: accept the archives of all roles.
+	return contents{options: append(contentsOf(lifecycle.Node{Role: lifecycle.Storage}).options, backup.LinksTo("/"+encryptionKeys))}
 }
 
 // BackupOptionsOf returns the options with which this package makes, verifies and restores the backups of a node: those of its

@@ -72,8 +72,10 @@ func TestBackupContents(t *testing.T) {
 	sat := files{
 		"root/.config/sat/sat.toml": "[general]\n", "root/.config/sat/tokens/api.json": "{}", "root/.config/sat/s3_access_key": "a",
 		"root/.config/sat/s3_secret_key": "s", "var/log/cray/sat/sat.log": "sat bootsys\n",
+		"etc/cray/kubernetes/encryption/default.yaml": "identity",
 	}
 	satPaths := []string{
+		"etc/cray/kubernetes/encryption",
 		"root/.config/sat/s3_access_key", "root/.config/sat/s3_secret_key", "root/.config/sat/sat.toml", "root/.config/sat/tokens",
 		"var/log/cray/sat/sat.log",
 	}

@@ -278,7 +278,7 @@ func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
 			require.NoError(t, err)
 			return lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 		}
-		w.Fail(fakes.PowerSetBoot.On("ncn-w001"), lifecycle.Denied)
+		w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(triedOverrides), lifecycle.Denied)
 		require.Error(t, run())
 		require.True(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 		require.NoError(t, run())
@@ -303,7 +303,9 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 				return nil
 			}, nil)
 		}, lifecycle.Precondition, false},
-		"after the wipe": {func(w *fakes.Cluster) { w.Fail(fakes.PowerSetBoot.On("ncn-w001").Times(50), lifecycle.Denied) }, lifecycle.Denied, true},
+		"after the wipe": {func(w *fakes.Cluster) {
+			w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(triedOverrides).Times(50), lifecycle.Denied)
+		}, lifecycle.Denied, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {

@@ -37,7 +37,9 @@ func ExampleRebuild() {
 	// postgres
 	// configuration
 	// backup
+	// bmc-check
 	// drain
+	// bmc-recheck
 	// wipe
 	// boot-parameters
 	// arm

@@ -43,7 +43,7 @@ func TestFaultsGotOver(t *testing.T) {
 		"the answer to off is lost":                func(w *fakes.Cluster) { w.LoseReply(fakes.PowerSet.On(node)) },
 		"the answer to on is lost":                 func(w *fakes.Cluster) { w.LoseReply(fakes.PowerSet.On(node).After(1)) },
 		"the BMC is busy":                          func(w *fakes.Cluster) { w.Fail(fakes.PowerState.On(node).After(2), lifecycle.Unavailable) },
-		"the boot device does not stick at first":  func(w *fakes.Cluster) { w.Ignore(fakes.PowerSetBoot.On(node)) },
+		"the boot device does not stick at first":  func(w *fakes.Cluster) { w.Ignore(fakes.PowerSetBoot.On(node).After(triedOverrides)) },
 		"BSS loses the write of the image":         func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node)) },
 		"BSS loses the arming":                     func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node).After(1)) },
 		"BSS loses the disarming":                  func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node).After(2)) },

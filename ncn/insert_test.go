@@ -50,7 +50,7 @@ func TestHooks(t *testing.T) {
 		require.NoError(t, err)
 		all := ids(p)
 		drain, pods := slices.Index(all, "drain"), slices.Index(all, "key-pods")
-		require.Equal(t, []string{"backup", "b1", "b2", "b3"}, all[drain-4:drain])
+		require.Equal(t, []string{"backup", "bmc-check", "b1", "b2", "b3"}, all[drain-5:drain])
 		require.Equal(t, []string{"a1", "a2", "a3", "docs", "validate"}, all[pods+1:])
 
 		stop := make(chan struct{})
@@ -118,7 +118,7 @@ func TestRetryOfADisarmedRebuild(t *testing.T) {
 		site := w.Site()
 		p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker)
 		require.NoError(t, err)
-		w.Fail(fakes.PowerSetBoot.On("ncn-w001"), lifecycle.Denied)
+		w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(triedOverrides), lifecycle.Denied)
 		require.Error(t, site.Run(t.Context(), p))
 		boot := w.Machine("ncn-w001").BootID()
 		err = lifecycle.Retry(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))

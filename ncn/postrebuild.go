@@ -30,7 +30,8 @@ type DocsFile struct {
 // PostRebuild finishes the rebuild of a node of any role: it installs the documentation package of [DocsPackage], if any, and
 // disarms the node (metal.no-wipe=1). Work that is done is not repeated.
 //
-// A storage node is also added to Ceph again, and its daemons are deployed.
+// A storage node is also added to Ceph again, and its daemons are deployed. The node gets haproxy and
+// keepalived, which serve the S3 address, and joins Spire. The first three get a master's admin.conf.
 //
 // rpm is retried 12 times, 5 s apart, because the configuration service may hold its lock.
 //

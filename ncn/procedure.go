@@ -147,8 +147,8 @@ func procedures() []procedure {
 	arm := step(viaBSS, (*work).armStep)
 	disarm := step(viaBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm") })
 	setBoot := step(viaBSS, (*work).bootParametersStep)
-	bootDevice := step(nextBoot, (*work).bootDeviceStep)
-	powerOff := step(nextBoot, (*work).powerOffStep)
+	bootDevice := step(nextBoot, (*work).bootDeviceStep).ifCanReturn()
+	powerOff := step(nextBoot, (*work).powerOffStep).ifCanReturn()
 	powerOn := step(nextBoot, (*work).powerOnStep)
 	comeUp := part{nextBoot, (*work).bootSteps}
 	keepKey := part{viaExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).finalSteps() }}
@@ -166,7 +166,11 @@ func procedures() []procedure {
 	remove := step(returns, (*work).removeStep)
 	atEnd := []part{step(viaBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm-at-last") }), keepKey, step(inKube, (*work).uncordonAtLast)}
 
+	clearBMC := step(viaPower, (*work).bmcAtEnd)
+	atEnd = append(atEnd, clearBMC)
+
 	// Masters only.
+	apiServer := step(viaExec, apiServerStep)
 	promote := step(promotion, (*work).promoteStep)
 	snapshot := step(quorum|viaBackups, (*work).snapshotStep)
 	leave := step(quorum|machine, (*work).leaveStep)
@@ -178,7 +182,7 @@ func procedures() []procedure {
 	cephReady := step(viaExec|viaBSS, (*work).cephReadyStep)
 	cephSpares := step(viaExec, (*work).cephSparesStep)
 	cephStop := part{viaExec, (*work).cephStopSteps}
-	replace := step(disks|nextBoot, (*work).replaceStep)
+	replace := step(disks|nextBoot, (*work).replaceStep).ifCanReturn()
 	overlay := part{viaBSS, (*work).overlaySteps}
 	keepOverlay := step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep") })
 	// A canceled rebuild has taken the reset back. Only a node that answered is known to run the wiped system still.
@@ -187,6 +191,8 @@ func procedures() []procedure {
 		return w.facts.WipedFor != "" || bss.ParseParams(w.facts.Previous.Params).Has(resetOverlay)
 	})
 	cephReturn := part{viaExec, (*work).cephReturnSteps}
+	storageServices := part{viaExec, storageServiceSteps}
+	checkBMC := step(viaPower, (*work).bmcCheckStep).ifCanReturn()
 	cephAtEnd := step(viaExec, (*work).cephAtEnd)
 	keeping := func(p part) part { return p.when(func(w *work) bool { return w.facts.OSDs == nil }) }
 	destroying := func(n needs, f func(*work) lifecycle.Step) part {
@@ -205,11 +211,12 @@ func procedures() []procedure {
 
 	return []procedure{
 		{verb: "ncn.backup", roles: every, steps: []part{identify, save}},
-		{verb: "ncn.restore", roles: every, steps: []part{identify, {oldBackup, nil}, restore}},
+		{verb: "ncn.restore", roles: masters, steps: []part{identify, {oldBackup, nil}, restore, step(viaExec, loadKeysStep)}},
+		{verb: "ncn.restore", roles: every[1:], steps: []part{identify, {oldBackup, nil}, restore}},
 		{verb: "ncn.boot-parameters", roles: every, steps: []part{setBoot}},
 		{verb: "ncn.disarm", roles: every, steps: []part{disarm}},
 		{verb: "ncn.post-rebuild", roles: inCluster, steps: []part{docs, disarm}},
-		{verb: "ncn.post-rebuild", roles: every[2:], steps: []part{docs, disarm, keepOverlay, cephReturn}},
+		{verb: "ncn.post-rebuild", roles: every[2:], steps: []part{docs, disarm, keepOverlay, cephReturn, storageServices}},
 		{verb: "ncn.validate", roles: every, steps: []part{{0, (*work).validateSteps}}}, // its transports depend on the suites
 
 		{verb: "ncn.etcd-prepare", roles: masters, steps: []part{identify, snapshot, leave, step(viaExec, (*work).stopEtcdStep), join}},
@@ -221,7 +228,7 @@ func procedures() []procedure {
 		{verb: "ncn.pre-rebuild", roles: workers, steps: []part{{coverage, (*work).preRebuildSteps}}},
 		{verb: "ncn.pre-rebuild", roles: masters, steps: []part{promote}},
 		{verb: "ncn.post-rebuild-kube", roles: workers, steps: []part{{earlier, nil}, rejoin, services, uncordon}},
-		{verb: "ncn.post-rebuild-kube", roles: masters, steps: []part{{earlier, nil}, rejoin, audiences, uncordon}},
+		{verb: "ncn.post-rebuild-kube", roles: masters, steps: []part{{earlier, nil}, rejoin, audiences, apiServer, uncordon}},
 
 		{verb: "ncn.post-upgrade", roles: masters, steps: []part{
 			leftOut, complete(step(viaExec, (*work).sameImageStep)), complete(part{viaExec, (*work).postUpgradeSteps}),
@@ -230,9 +237,9 @@ func procedures() []procedure {
 			leftOut, complete(step(viaExec, (*work).sameImageStep)), complete(step(viaExec, (*work).monitoringStep)), complete(step(viaBSS, (*work).preloadStep)),
 		}},
 
-		{verb: "ncn.wipe", roles: workers, steps: []part{identify, step(disks, (*work).wipeStep), arm}},
-		{verb: "ncn.wipe", roles: masters, steps: []part{identify, step(disks|quorum, (*work).wipeStep), arm}},
-		{verb: "ncn.wipe", roles: every[2:], steps: []part{identify, cephReady, cephStop, save, replace, overlay}, finally: []part{cephAtEnd}},
+		{verb: "ncn.wipe", roles: workers, steps: []part{identify, step(disks, (*work).wipeStep).ifCanReturn().afterBMCCheck("bmc-check"), arm}, finally: []part{clearBMC}},
+		{verb: "ncn.wipe", roles: masters, steps: []part{identify, step(disks|quorum, (*work).wipeStep).ifCanReturn().afterBMCCheck("bmc-check"), arm}, finally: []part{clearBMC}},
+		{verb: "ncn.wipe", roles: every[2:], steps: []part{identify, cephReady, checkBMC, cephStop, save, replace, overlay}, finally: []part{cephAtEnd, clearBMC}},
 		{verb: "ncn.reboot", roles: workers, steps: []part{bootDevice, powerOff, powerOn, comeUp}, finally: []part{disarmBooted, keepKey}},
 		{verb: "ncn.reboot", roles: every[2:], steps: []part{cephSpares, resetAgain, bootDevice, powerOff, powerOn, comeUp}, finally: []part{keepKey, keepInstalled}},
 		{verb: "ncn.reboot", roles: masters, steps: []part{{quorum, nil}, bootDevice, powerOff, powerOn, comeUp, member}, finally: []part{disarmBooted, keepKey}},
@@ -240,7 +247,7 @@ func procedures() []procedure {
 		{
 			verb: "ncn.rebuild", roles: workers,
 			steps: []part{
-				identify, {coverage, (*work).preRebuildSteps}, save, emptyNode, erase, setBoot, arm,
+				identify, {coverage, (*work).preRebuildSteps}, save, checkBMC, emptyNode, erase.afterBMCCheck("bmc-recheck"), setBoot, arm,
 				bootDevice, powerOffArmed, remove, powerOn, comeUp,
 				disarm, rejoin, restore, services, docs, validate,
 			},
@@ -249,19 +256,19 @@ func procedures() []procedure {
 		{
 			verb: "ncn.rebuild", roles: every[2:],
 			steps: []part{
-				identify, cephReady, drainOSDs, cephStop, save, keeping(replace), setBoot, keeping(overlay),
-				bootDevice, powerOff, armOff, powerOn, comeUp, disarmOSDs, keepOverlay, purgeOSDs, restore, forgetOSDs, cephReturn, docs, validate,
+				identify, cephReady, checkBMC, drainOSDs, cephStop, save, keeping(replace.afterBMCCheck("bmc-recheck")), setBoot, keeping(overlay),
+				bootDevice, powerOff, armOff, powerOn, comeUp, disarmOSDs, keepOverlay, purgeOSDs, restore, forgetOSDs, cephReturn, storageServices, docs, validate,
 			},
 			finally: []part{
-				disarmOSDsAtLast, step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep-at-last") }), keepKey, osdsAtEnd, cephAtEnd,
+				disarmOSDsAtLast, step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep-at-last") }), keepKey, osdsAtEnd, cephAtEnd, clearBMC,
 			},
 		},
 		{
 			verb: "ncn.rebuild", roles: masters,
 			steps: []part{
-				identify, promote, save, snapshot, emptyNode, leave, erase, setBoot, arm,
+				identify, promote, save, snapshot, checkBMC, emptyNode, leave.ifCanReturn().afterBMCCheck("bmc-recheck"), erase, setBoot, arm,
 				bootDevice, powerOffArmed, remove, join, powerOn, comeUp,
-				disarm, member, rejoin, restore, audiences, docs, validate,
+				disarm, member, restore, apiServer, rejoin, audiences, docs, validate,
 			},
 			finally: append(slices.Clone(atEnd), step(quorum, (*work).memberAtEnd)),
 		},

@@ -23,6 +23,8 @@ import (
 //
 // A storage node gets a new system and keeps its OSDs (see [Wipe]), unless [DestroyOSDs] is given.
 //
+// Nothing is erased unless the node passes [CanReturn].
+//
 // The option [Role] is required.
 func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 	return do(ctx, "ncn.Rebuild", "ncn.rebuild", h, opts)

@@ -20,6 +20,9 @@ import (
 // the node are compared with the backup. An event reports the numbers of added and replaced files. Existing directories keep
 // their times.
 //
+// If a master has encryption keys and its API server cannot read secrets, the server is restarted,
+// and Restore waits up to 10 minutes until the server can.
+//
 // A storage node is refused while Ceph runs on it: its monitor could not start again after its database was replaced.
 //
 // Errors: Invalid, NotFound (unknown node or backup), Precondition (another machine answers; Ceph runs; the backup is damaged, or

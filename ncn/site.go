@@ -43,6 +43,9 @@ type Site struct {
 	CFS services.Configuration
 	CPS services.Projection
 
+	// IMS knows the images in boot-images. Without IMS, no node is erased for such an image.
+	IMS Images
+
 	// Checks runs tests on nodes. If Checks is nil, a rebuild ends with a validation only if [Validating] is given, and
 	// [Validate] runs only suites over SSH.
 	Checks Checks

@@ -122,12 +122,15 @@ func TestStorageRefusals(t *testing.T) {
 			return bss.SetUser(e, "runcmd", []any{"/srv/cray/storage-ceph-cloudinit.sh"})
 		}), "storage-ceph-cloudinit.sh"},
 		"a site that erases OSDs": {edit(bss.Global, func(e *bss.Entry) error { return bss.SetMeta(e, "wipe-ceph-osds", "yes") }), "wipe-ceph-osds"},
-		"an image of an unknown generation": {edit("ncn-s001", func(e *bss.Entry) error {
-			p := bss.ParseParams(e.Params)
-			err := p.Set("metal.server", "http://rgw-vip.nmn/other-images/ceph/1")
-			e.Params = p.String()
-			return err
-		}), `the generation of the image "other-images/ceph/1" is unknown`},
+		"an image of an unknown generation": {func(t *testing.T, w *fakes.Cluster) {
+			w.AddBootImage("other-images/ceph/1", "")
+			edit("ncn-s001", func(e *bss.Entry) error {
+				p := bss.ParseParams(e.Params)
+				err := p.Set("metal.server", "http://rgw-vip.nmn/other-images/ceph/1")
+				e.Params = p.String()
+				return err
+			})(t, w)
+		}, `the generation of the image "other-images/ceph/1" is unknown`},
 		"an OSD disk as small as the system's": {func(_ *testing.T, w *fakes.Cluster) {
 			w.Machine("ncn-s001").Disks(func(disks []*fakes.Device) []*fakes.Device { disks[2].Size = disks[0].Size; return disks })
 		}, "not larger"},

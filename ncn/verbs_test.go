@@ -223,6 +223,7 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 func TestWrongImageIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		w.AddBootImage("ncn-images/k8s/0.9.9", "")
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "off" { // somebody else changes the image while the node is off
 				return bss.Update(context.Background(), w.BSS(), w.Machine("ncn-w001").XName(), func(e *bss.Entry) error {

@@ -16,6 +16,8 @@ import (
 // Wipe erases a node's disks and arms the node (metal.no-wipe=0), so that the node erases itself at its next boot: the disks of
 // the running system cannot be erased while it runs. Wipe leaves the node armed: whoever boots the node then erases it.
 //
+// Nothing is erased unless the node passes [CanReturn].
+//
 // The disks are selected by WWN or serial number when Wipe begins, and compared again right before the erasing. A disk that is
 // busy or unreadable, is mounted where the node's own installation has no mount, or has content that may not belong to that
 // installation, refuses the whole wipe before anything is written. There is no way to force a wipe. After the services have been

@@ -317,6 +317,7 @@ func (s *Site) addCrayServices(secrets lifecycle.Credentials) {
 	s.NCN.BSS = bss.New(bss.Config{URL: f.Gateway + "/apis/bss", Tokens: tokens})
 	s.NCN.CFS = csm.NewCFS(services)
 	s.NCN.CPS = csm.NewCPS(services)
+	s.NCN.IMS = csm.NewIMS(services)
 	s.NCN.Checks = csm.NewGoss(services)
 	if f.Slurm != "" {
 		groups := hsm.New(hsm.Config{URL: f.Gateway + "/apis/smd/hsm/v2", Tokens: tokens})

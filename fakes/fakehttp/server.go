@@ -100,7 +100,7 @@ func New(cfg Config) http.Handler {
 	} else {
 		for prefix, route := range map[string]func(*http.ServeMux){
 			"/apis/bss": s.routeBSS, "/apis/sls": s.routeSLS, "/apis/cfs": s.routeCFS, "/apis/v2/cps": s.routeCPS,
-			"/apis/smd": s.routeHSM, "/apis/scsd": s.routeSCSD, "/apis/bos": s.routeBOS,
+			"/apis/smd": s.routeHSM, "/apis/scsd": s.routeSCSD, "/apis/bos": s.routeBOS, "/apis/ims": s.routeIMS,
 		} {
 			service := http.NewServeMux()
 			route(service)

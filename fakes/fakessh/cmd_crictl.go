@@ -11,14 +11,22 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
+const apiServerContainer = "5d1c0a7e9b3f4"
+
 // crictl is `crictl pull [--] IMAGE`, `crictl images`, `crictl pods --quiet` and `crictl --timeout 60s stopp POD`, as version
-// 1.22 over containerd.
+// 1.22 over containerd. crictl also finds and stops the API server.
 func crictl(c *invocation) int {
 	switch {
 	case len(c.args) == 0:
 		return c.drift()
 	case c.args[0] == "pull":
 		return crictlPull(c)
+	case c.are("ps", "--quiet", "--name", "^kube-apiserver$"):
+		c.printf("%s\n", apiServerContainer)
+		return 0
+	case c.are("stop", apiServerContainer):
+		c.sh.m.RestartAPIServer()
+		return 0
 	case c.are("images"):
 		return crictlImages(c)
 	case c.are("pods", "--quiet"):

@@ -365,7 +365,17 @@ func systemctl(c *invocation) int {
 		fmt.Fprintln(c.out, "running")
 		return 0
 	}
-	if c.are("daemon-reload") || c.startsWith("stop") || c.startsWith("start") || c.startsWith("is-enabled", "--quiet") {
+	if len(c.args) == 3 && c.startsWith("is-active", "--quiet") {
+		if c.sh.m.ServiceEnabled(c.args[2]) {
+			return 0
+		}
+		return 3
+	}
+	if len(c.args) == 2 && c.startsWith("enable") { // a machine has one state for enabled and running
+		c.sh.m.SetService(c.args[1], true)
+		return 0
+	}
+	if c.are("daemon-reload") || c.startsWith("restart") || c.startsWith("stop") || c.startsWith("start") || c.startsWith("is-enabled", "--quiet") {
 		return 0 // other units are not simulated
 	}
 	if len(c.args) != 3 || c.args[0] != "disable" && c.args[0] != "enable" || c.args[1] != "--now" || strings.HasPrefix(c.args[2], "-") {

@@ -101,6 +101,18 @@ func command(name string) func(*invocation) int {
 		return cryptsetup
 	case "eject":
 		return eject
+	case "curl":
+		return curl
+	case "kubectl":
+		return kubectl
+	case "cephadm":
+		return cephadm
+	case "ssh-keygen":
+		return sshKeygen
+	case "getent": // machines have no addresses
+		return func(*invocation) int { return 2 }
+	case "fake-spire-join": // the content of the fake fix-spire-on-storage.sh
+		return func(c *invocation) int { c.sh.s.cfg.Cluster.JoinSpire(); return 0 }
 	case "wicked":
 		return wicked
 	case "ceph":

@@ -330,7 +330,10 @@ func TestMasterScripts(t *testing.T) {
 	l.world.Machine("ncn-m001").Disks(func(disks []*fakes.Device) []*fakes.Device {
 		return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Size: 1 << 34, Signature: "vfat", Mount: "/mnt/pitdata"})
 	})
+	keys := fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}
+	require.NoError(t, l.world.Machine("ncn-m001").Put("/etc/cray/kubernetes/encryption/current.yaml", keys))
 	require.NoError(t, ncn.Rebuild(deadline(t), site.Host("ncn-m001"), ncn.Master))
+	require.True(t, l.world.Machine("ncn-m001").ReadsSecrets())
 	require.Zero(t, l.world.Machine("ncn-m001").Device("/dev/sdd").Size)
 	require.Equal(t, 2, l.world.Machine("ncn-m001").Generation())
 	members, err := l.world.Etcd().Members(t.Context())
@@ -366,6 +369,16 @@ func TestStorageScripts(t *testing.T) {
 	require.NoError(t, ncn.Rebuild(deadline(t), site.Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/ceph", "0.1.110")))
 	require.Equal(t, 2, m.Generation())
 	require.Equal(t, before, m.Probe("/dev/sdg"))
+	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {
+		out, err := l.world.Exec().Run(t.Context(), l.node(t, m.Name()), lifecycle.Command{
+			Name: "ncn.offers", Script: ncn.Scripts()["ncn.offers"], Args: []string{what}, HostKeys: []string{m.AuthorizedKey()},
+		})
+		require.NoError(t, err)
+		require.Equal(t, "yes\n", string(out.Stdout), what)
+	}
+	knownHosts, err := l.world.Machine("ncn-m001").ReadFile("/root/.ssh/known_hosts")
+	require.NoError(t, err)
+	require.Equal(t, "ncn-s001 "+m.AuthorizedKey()+"\n", string(knownHosts))
 	health, _, _ := l.world.Ceph("health")
 	require.Equal(t, "HEALTH_OK\n", health)
 	require.NoError(t, ncn.PostUpgrade(deadline(t), site.Host("ncn-m001")))

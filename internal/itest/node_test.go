@@ -291,11 +291,21 @@ func startNode(t *testing.T) *node {
 	n.start(t)
 	n.exec = n.runner(t)
 	n.site = n.world.Site()
-	n.site.Inventory, n.site.Exec = n, n.exec
+	n.site.Inventory, n.site.Exec = n, withFakeS3{n.exec, n.world.Exec()}
 	n.site.Poll = 20 * time.Millisecond
 	n.site.Journal = nil
 	n.site.NewID = func() string { return fmt.Sprintf("itest-%d", n.runs) }
 	return n
+}
+
+// withFakeS3 has the fake cluster answer the node's requests for its image.
+type withFakeS3 struct{ node, fake lifecycle.Runner }
+
+func (r withFakeS3) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if c.Name == "ncn.http-status" {
+		return r.fake.Run(ctx, node, c)
+	}
+	return r.node.Run(ctx, node, c)
 }
 
 // Node and Nodes make n a [lifecycle.Inventory].

@@ -100,6 +100,10 @@ var museum = []exhibit{
 		})
 		_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(first))
 	}},
+	{"image-unchecked", "docs-csm set-bss-images-cfs-config.yaml does not look up the image that BSS has already", "I16", func(t *testing.T, w *fakes.Cluster) {
+		onIntent(w, "drain", func() { w.RemoveBootImage("ncn-images/k8s/0.1.110") })
+		plain(t, w)
+	}},
 	{"disk-by-name", "talos#11288, nixops#1103: the names of disks swap at boot", "I3", plain},
 	{"unknown-signature-accepted", "ironic-python-agent: the gfs2 guard reads a column that lsblk was not asked for", "I3", func(t *testing.T, w *fakes.Cluster) {
 		w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device {

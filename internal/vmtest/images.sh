@@ -117,6 +117,17 @@ touch "$tree"/etc/systemd/system/multi-user.target.wants/{kubelet.service,contai
 printf '[Service]\nExecStart=/usr/bin/etcd --initial-cluster-state new\n' >"$tree/etc/systemd/system/etcd.service"
 printf '    - kube-apiserver\n    - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n' >"$tree/etc/kubernetes/manifests/kube-apiserver.yaml"
 install guest/{systemctl,crictl,goss,kubelet,containerd,etcd,ceph-osd,make-osds} "$tree/usr/sbin/"
+install guest/{haproxy,cephadm,kubectl} "$tree/usr/sbin/"
+for service in apparmor keepalived spire-agent; do
+  printf '#!/bin/sh\nexec sleep infinity\n' >"$tree/usr/sbin/$service"
+  chmod 755 "$tree/usr/sbin/$service"
+done
+mkdir -p "$tree"/etc/{apparmor.d,haproxy,keepalived,cray/kubernetes/encryption} "$tree/srv/cray/scripts/metal"
+printf 'profile haproxy {\n  network inet6,\n}\n' >"$tree/etc/apparmor.d/usr.sbin.haproxy"
+echo 'echo server rgw0 10.252.1.1:8080 check' >"$tree/srv/cray/scripts/metal/generate_haproxy_cfg.sh"
+echo 'echo 10.252.1.3/17 dev bond0.nmn0' >"$tree/srv/cray/scripts/metal/generate_keepalived_conf.sh"
+echo 'identity: {}' >"$tree/etc/cray/kubernetes/encryption/default.yaml"
+ln -s /etc/cray/kubernetes/encryption/default.yaml "$tree/etc/cray/kubernetes/encryption/current.yaml"
 install guest/udhcpc.script "$tree/usr/lib/"
 install guest/rc "$tree/etc/rc"
 install guest/init "$tree/init"

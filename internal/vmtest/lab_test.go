@@ -206,7 +206,7 @@ func (l *lab) services(url string) http.Handler {
 	})
 	image := func(w http.ResponseWriter, r *http.Request) {
 		file := strings.Replace(r.PathValue("file"), "rootfs", "filesystem.squashfs", 1)
-		if file == "filesystem.squashfs" {
+		if file == "filesystem.squashfs" && r.Method == http.MethodGet {
 			l.mu.Lock()
 			l.installing = true
 			l.mu.Unlock()

@@ -112,7 +112,10 @@ func (l *lab) rebuild() {
 
 func (l *lab) rebuildMaster() {
 	before := l.sh(layout)
+	l.sh("cd /etc/cray/kubernetes/encryption; echo secret: k >d857.yaml; ln -sf d857.yaml current.yaml")
 	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.host(), ncn.Master))
+	require.Equal(l.t, "d857.yaml", l.sh("readlink /etc/cray/kubernetes/encryption/current.yaml"))
+	require.Equal(l.t, "secret: k", l.sh("cat /run/kube-apiserver.keys"))
 	l.isRebuilt(before)
 }
 
@@ -120,7 +123,15 @@ func (l *lab) rebuildMaster() {
 func (l *lab) rebuildStorage(image ncn.Option) {
 	before, osds := l.sh(layout), l.osds()
 	l.sh("echo lost >/root/other")
+	l.OnCall(nil, func(c fakes.Call) error {
+		if c.Name == "ncn.spire-join" { // a fake master cannot log in to the virtual node
+			l.sh("systemctl enable --now spire-agent.service")
+		}
+		return nil
+	})
 	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.host(), ncn.Storage, image))
+	l.sh("curl --fail http://127.0.0.1/ && systemctl is-active keepalived.service && ls /etc/systemd/system/*.wants/ceph-*@osd.*")
+	require.Equal(l.t, "600", l.sh("stat -c %a /etc/kubernetes/admin.conf"))
 	l.isRebuilt(before)
 	require.Equal(l.t, osds, l.osds())
 	require.Equal(l.t, "gone", l.sh("test -e /root/other || echo gone"))

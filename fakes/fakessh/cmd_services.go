@@ -1,0 +1,69 @@
+package fakessh
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+)
+
+// curl is `curl OPTION... --url URL`, with either --fail or a --write-out of the status.
+func curl(c *invocation) int {
+	n := len(c.args)
+	if n < 2 || c.args[n-2] != "--url" {
+		return c.drift()
+	}
+	status := c.sh.m.HTTPStatus(c.args[n-1])
+	if slices.Contains(c.args, `%{http_code}\n`) {
+		c.printf("%03d\n", status)
+	}
+	switch {
+	case status == 0:
+		return 7
+	case status >= 400 && slices.Contains(c.args, "--fail"):
+		return 22
+	}
+	return 0
+}
+
+// kubectl lists secrets through the master's own API server.
+func kubectl(c *invocation) int {
+	if !slices.Contains(c.args, "https://127.0.0.1:6443") || !strings.HasSuffix(c.args[len(c.args)-1], "/secrets") {
+		return c.drift()
+	}
+	if !c.sh.m.ReadsSecrets() {
+		return c.fail(1, "Internal error occurred: unable to transform key: no matching prefix found")
+	}
+	c.printf(`{"kind":"SecretList"}` + "\n")
+	return 0
+}
+
+// cephadm is `cephadm ls`, without the unused fields.
+func cephadm(c *invocation) int {
+	if !c.are("ls") {
+		return c.drift()
+	}
+	daemons := []map[string]string{}
+	for _, unit := range c.sh.m.CephUnits() {
+		daemons = append(daemons, map[string]string{"style": "cephadm:v1", "systemd_unit": unit})
+	}
+	out, _ := json.MarshalIndent(daemons, "", "    ")
+	c.printf("%s\n", out)
+	return 0
+}
+
+// sshKeygen is `ssh-keygen -f FILE -R HOST`, for lines with one plain name.
+func sshKeygen(c *invocation) int {
+	if len(c.args) != 4 || c.args[0] != "-f" || c.args[2] != "-R" {
+		return c.drift()
+	}
+	f, err := c.sh.m.Stat(c.args[1])
+	if err == nil {
+		lines := slices.DeleteFunc(strings.Split(string(f.Data), "\n"), func(l string) bool { return strings.HasPrefix(l, c.args[3]+" ") })
+		f.Data = []byte(strings.Join(lines, "\n"))
+		err = c.sh.m.WriteFile(c.args[1], f)
+	}
+	if err != nil {
+		return c.fail(255, "Cannot stat %s: %s", c.args[1], reason(err))
+	}
+	return 0
+}

@@ -1,0 +1,168 @@
+package fakes
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+)
+
+// IMSRead is a request for the record of an image.
+const IMSRead Op = "ims.read"
+
+func defaultBootImages() map[string]string {
+	images := map[string]string{}
+	for _, version := range []string{"0.1.109", "0.1.110", "0.1.113", "0.2.99", "9.9.9"} {
+		images["ncn-images/k8s/"+version], images["ncn-images/ceph/"+version] = "", ""
+	}
+	for _, id := range []string{
+		"11111111-1111-4111-8111-111111111111", "22222222-2222-4222-8222-222222222222",
+		"8f54f12c-5fe1-4f4e-9cb0-8102f2134aee", "aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee",
+	} {
+		images["boot-images/"+id] = "site-image-" + id[:8]
+	}
+	return images
+}
+
+// AddBootImage uploads an image, such as "ncn-images/k8s/0.3.0" or "boot-images/ID". name is the
+// image's name in IMS. A new cluster has the versions 0.1.109, 0.1.110, 0.1.113, 0.2.99 and 9.9.9 of
+// k8s and ceph, and a few IDs, such as 11111111-1111-4111-8111-111111111111.
+func (c *Cluster) AddBootImage(image, name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.advance()
+	c.bootImages[image] = name
+}
+
+// RemoveBootImage deletes an image from S3 and IMS.
+func (c *Cluster) RemoveBootImage(image string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.advance()
+	delete(c.bootImages, image)
+}
+
+// ImageName returns the name of an image in IMS.
+func (c *Cluster) ImageName(ctx context.Context, id string) (name string, err error) {
+	err = c.do(ctx, Call{Op: IMSRead}, func(*Call) error {
+		var ok bool
+		if name, ok = c.bootImages["boot-images/"+id]; !ok {
+			return lifecycle.Errorf(lifecycle.NotFound, "fakes.IMS", "", "there is no image %s", id)
+		}
+		return nil
+	})
+	return name, err
+}
+
+var imageInURL = regexp.MustCompile(`[a-z]+-images/((k8s|ceph)/)?[^/?]+`)
+
+// hasBootImage reports whether the image that an address names exists.
+func (c *Cluster) hasBootImage(url string) bool {
+	_, ok := c.bootImages[imageInURL.FindString(url)]
+	return ok
+}
+
+// servesS3 reports whether a storage node other than without holds the S3 address (node-images,
+// storage-ceph, metal/lib-1.5.sh). A cluster without storage nodes has its S3 elsewhere.
+func (c *Cluster) servesS3(without *Machine) bool {
+	elsewhere := true
+	for _, m := range c.machines {
+		if m.node.Role != lifecycle.Storage {
+			continue
+		}
+		if m != without && m.balancesS3() {
+			return true
+		}
+		elsewhere = false
+	}
+	return elsewhere
+}
+
+// HTTPStatus returns the status of an anonymous request from the machine to S3, or to its own
+// haproxy at 127.0.0.1. 0 means no answer. Only the files in ncn-images are public.
+func (m *Machine) HTTPStatus(url string) int {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.httpStatus(url)
+}
+
+func (m *Machine) httpStatus(url string) int {
+	local := url == "http://127.0.0.1/"
+	switch {
+	case local && m.disabled[haproxyUnit], !local && !m.c.servesS3(nil):
+		return 0
+	case strings.Contains(url, "/boot-images/"):
+		return http.StatusForbidden
+	case local, m.c.hasBootImage(url) && slices.Contains([]string{"kernel", "initrd", "filesystem.squashfs"}, path.Base(url)):
+		return http.StatusOK
+	}
+	return http.StatusNotFound
+}
+
+// canLoadImage reports whether the machine gets the files of its next network boot.
+func (m *Machine) canLoadImage() bool {
+	d, _ := m.c.bss.data(m.node.XName)
+	params := d.CommandLine()
+	onDisk := noWipe(params) == "1" && m.hasSystem() && value(params, "rd.live.overlay.reset") != "1"
+	return m.c.servesS3(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(value(params, "metal.server")))
+}
+
+// missingSource returns a node that is down, and from which the machine's first boot copies files
+// (node-images, kubernetes-cloudinit.sh). A real node waits only 10 minutes for ncn-s001.
+func (m *Machine) missingSource() *Machine {
+	global, _ := m.c.bss.data(bss.Global)
+	first, _ := global.CloudInit.MetaData["first-master-hostname"].(string)
+	for _, name := range []string{first, "ncn-s001"} {
+		if source := m.c.machines[name]; m.node.Role != lifecycle.Storage && source != nil && source != m && !source.up {
+			return source
+		}
+	}
+	return nil
+}
+
+// retryUntil calls then as soon as ready holds, unless this boot ends before.
+func (m *Machine) retryUntil(ready func() bool, then func()) {
+	if ready() {
+		then()
+		return
+	}
+	boot := m.boots
+	m.c.schedule(m.c.paced(30*time.Second), func() {
+		if boot == m.boots {
+			m.retryUntil(ready, then)
+		}
+	})
+}
+
+// judgeReturn checks I16 at the first write of a wipe.
+func (c *Cluster) judgeReturn(m *Machine, plan *lifecycle.PlanRecord) {
+	name := m.node.Name
+	params, _ := c.bss.params(m.node.XName)
+	image := value(params, "metal.server")
+	var args struct {
+		Image *bss.Image `json:"image"`
+	}
+	if json.Unmarshal(plan.Args, &args) == nil && args.Image != nil {
+		image = args.Image.Server("")
+	}
+	if !c.hasBootImage(image) {
+		c.breach("I16", "%s is erased, and its image %s does not exist", name, image)
+	}
+	if !c.servesS3(m) {
+		c.breach("I16", "%s is erased, and no other node serves the S3 address", name)
+	}
+	// A source that has just failed may have been up at the last check.
+	if source := m.missingSource(); source != nil && c.now().Sub(source.downSince) > time.Minute {
+		c.breach("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
+	}
+	if !slices.ContainsFunc(c.record, func(call Call) bool { return call.Op == PowerSetBoot && call.Host == name }) {
+		c.breach("I16", "%s is erased, and its BMC has never accepted a boot override", name)
+	}
+}

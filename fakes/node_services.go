@@ -1,0 +1,172 @@
+package fakes
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+const (
+	haproxyUnit    = "haproxy.service"
+	keepalivedUnit = "keepalived.service"
+	spireUnit      = "spire-agent.service"
+
+	adminConf      = "/etc/kubernetes/admin.conf"
+	encryptionDir  = "/etc/cray/kubernetes/encryption/"
+	hostKeyFile    = "/etc/ssh/ssh_host_ed25519_key.pub"
+	haproxyProfile = "/etc/apparmor.d/usr.sbin.haproxy"
+	haproxyConf    = "/etc/haproxy/haproxy.cfg"
+	keepalivedConf = "/etc/keepalived/keepalived.conf"
+	spireScript    = "/opt/cray/platform-utils/spire/fix-spire-on-storage.sh"
+
+	haproxyBackend = "server server-ncn-s001-rgw0 10.252.1.1:8080 check weight 100"
+	virtualAddress = "10.252.1.3/17 dev bond0.nmn0"
+)
+
+// serviceFiles writes the files of a new system. Only the creation of the cluster sets up the
+// services of storage nodes (docs-csm, ceph-services-stage2.sh).
+func (m *Machine) serviceFiles() {
+	const kubeconfig = "kind: Config\nusers: [{name: kubernetes-admin}]\n"
+	switch m.node.Role {
+	case lifecycle.Master:
+		m.write(adminConf, kubeconfig, 0o600)
+		m.write(spireScript, "fake-spire-join\n", 0o755)
+		if m.c.layout.CSM16 || strings.Contains(m.image, "/boot-images/") {
+			m.write(encryptionDir+"default.yaml", "resources: [{resources: [secrets], providers: [{identity: {}}]}]\n", 0o400)
+			m.files[encryptionDir+"current.yaml"] = &File{Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.c.now()}
+		}
+	case lifecycle.Storage:
+		m.write(hostKeyFile, m.authorizedKey()+"\n", 0o644)
+		m.write("/srv/cray/scripts/metal/generate_haproxy_cfg.sh", "echo "+haproxyBackend+"\n", 0o755)
+		m.write("/srv/cray/scripts/metal/generate_keepalived_conf.sh", "echo "+virtualAddress+"\n", 0o755)
+		if m.generation == 1 {
+			m.write(adminConf, kubeconfig, 0o600)
+			m.setUpBalancer()
+			return
+		}
+		m.write(haproxyProfile, "profile haproxy {\n  network inet6,\n}\n", 0o644)
+		m.write(haproxyConf, "", 0o644)
+		m.write(keepalivedConf, "", 0o644)
+		for _, unit := range []string{haproxyUnit, keepalivedUnit, spireUnit} {
+			m.setService(unit, false)
+		}
+	}
+}
+
+// setUpBalancer simulates s3-balancer.sh.
+func (m *Machine) setUpBalancer() {
+	m.write(haproxyProfile, "profile haproxy {\n  network inet6,\n  /etc/ceph/rgw.pem r,\n}\n", 0o644)
+	m.write(haproxyConf, haproxyBackend+"\n", 0o644)
+	m.write(keepalivedConf, virtualAddress+"\n", 0o644)
+	m.setService(haproxyUnit, true)
+	m.setService(keepalivedUnit, true)
+}
+
+func (m *Machine) fileContains(name, text string) bool {
+	data, err := m.readFile(name)
+	return err == nil && strings.Contains(string(data), text)
+}
+
+func (m *Machine) balancesS3() bool {
+	return m.up && !m.disabled[haproxyUnit] && !m.disabled[keepalivedUnit] && m.fileContains(haproxyProfile, "rgw.pem") &&
+		m.fileContains(haproxyConf, haproxyBackend) && m.fileContains(keepalivedConf, virtualAddress)
+}
+
+// CephUnits returns the units that `cephadm ls` lists.
+func (m *Machine) CephUnits() (units []string) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	for _, daemon := range m.cephDaemons() {
+		units = append(units, "ceph-"+cephFSID+"@"+daemon)
+	}
+	return units
+}
+
+// JoinSpire simulates fix-spire-on-storage.sh, which starts the agent on each storage node.
+func (c *Cluster) JoinSpire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.joinSpire()
+}
+
+func (c *Cluster) joinSpire() {
+	for _, m := range c.machines {
+		if m.up && m.node.Role == lifecycle.Storage {
+			m.setService(spireUnit, true)
+		}
+	}
+}
+
+// encryptionKeys returns the master's configuration of encryption, or "" if that has no key.
+func (m *Machine) encryptionKeys() string {
+	if data, _ := m.readFile(encryptionDir + "current.yaml"); strings.Contains(string(data), "secret:") {
+		return string(data)
+	}
+	return ""
+}
+
+// ReadsSecrets reports whether the master's API server can decrypt secrets. A test turns encryption
+// on by writing a key into /etc/cray/kubernetes/encryption/current.yaml. After a reinstallation, the
+// server needs that file back, and a restart (docs-csm, "Kubernetes kube-apiserver Failing").
+func (m *Machine) ReadsSecrets() bool {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.c.advance()
+	return m.readsSecrets()
+}
+
+func (m *Machine) readsSecrets() bool {
+	return m.up && (m.neededKeys == "" || m.loadedKeys == m.neededKeys)
+}
+
+// RestartAPIServer makes the master's API server load its encryption keys.
+func (m *Machine) RestartAPIServer() {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.loadedKeys = m.encryptionKeys()
+}
+
+// offers simulates offers.sh.
+func (m *Machine) offers(what string) bool {
+	return map[string]bool{
+		"admin.conf":      m.files[adminConf] != nil,
+		"ceph.conf":       m.files[cephConfig] != nil && m.files[wipedMark] == nil,
+		"encryption-keys": m.encryptionKeys() != "",
+		"spire-agent":     !m.disabled[spireUnit],
+		"s3-balancer":     m.balancesS3(),
+		"secrets":         m.readsSecrets(),
+	}[what]
+}
+
+// serviceScript simulates the scripts that check and set up the services of a node.
+func (m *Machine) serviceScript(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
+	file := map[string]string{"ncn.admin-conf": adminConf, "ncn.public-keys": hostKeyFile, "ncn.spire-join": spireScript}[name]
+	data, err := m.readFile(file)
+	if file != "" && err != nil {
+		fmt.Fprintf(stderr, "%s: No such file or directory\n", file)
+		return &exitError{1}
+	}
+	switch name {
+	case "ncn.http-status":
+		for _, url := range args[1:] {
+			fmt.Fprintf(stdout, "%03d\n", m.httpStatus(url))
+		}
+	case "ncn.offers":
+		fmt.Fprintln(stdout, map[bool]string{true: "yes", false: "no"}[m.offers(args[0])])
+	case "ncn.api-restart":
+		m.loadedKeys = m.encryptionKeys()
+	case "ncn.s3-balancer":
+		m.setUpBalancer()
+	case "ncn.admin-conf", "ncn.public-keys":
+		_, _ = stdout.Write(data)
+	case "ncn.admin-conf-install":
+		data, _ = io.ReadAll(stdin)
+		m.write(adminConf, string(data), 0o600)
+	case "ncn.spire-join":
+		m.c.joinSpire()
+	}
+	return nil
+}

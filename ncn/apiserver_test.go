@@ -1,0 +1,61 @@
+package ncn_test
+
+import (
+	"io/fs"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const encryptionDir = "/etc/cray/kubernetes/encryption/"
+
+func encryptSecrets(t *testing.T, w *fakes.Cluster, link string) (masters []string) {
+	masters = []string{"ncn-m001", "ncn-m002", "ncn-m003"}
+	w.Secret("dGVzdA==")
+	for _, m := range masters {
+		require.NoError(t, w.Machine(m).Put(encryptionDir+"d857.yaml", fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}))
+		require.NoError(t, w.Machine(m).Put(encryptionDir+"current.yaml", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: link}))
+	}
+	return masters
+}
+
+func TestUpgradeKeepsEncryptionKeys(t *testing.T) {
+	for name, link := range map[string]string{"relative link": "d857.yaml", "absolute link": encryptionDir + "d857.yaml"} {
+		withAllRoles(t, name, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			masters := encryptSecrets(t, w, link)
+			r, err := ncn.Upgrade(t.Context(), s, masters, ncn.Image("boot-images", unnamedImage))
+			require.NoError(t, err)
+			require.NoError(t, r.Run(t.Context()))
+			for _, m := range masters {
+				current, err := w.Machine(m).Lstat(encryptionDir + "current.yaml")
+				require.NoError(t, err)
+				require.Equal(t, link, current.Link)
+				require.Equal(t, 2, w.Machine(m).Generation())
+				require.True(t, w.Machine(m).ReadsSecrets())
+			}
+		})
+	}
+}
+
+func TestAPIServerMustReadSecrets(t *testing.T) {
+	const node = "ncn-m003"
+	withAllRoles(t, "separate verbs", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		encryptSecrets(t, w, "d857.yaml")
+		for _, verb := range []ncn.Verb{ncn.Backup, ncn.Drain, ncn.PrepareEtcd, ncn.Wipe, ncn.Reboot} {
+			require.NoError(t, verb(t.Context(), s.Host(node), ncn.Master))
+		}
+		require.ErrorContains(t, ncn.PostRebuildKube(t.Context(), s.Host(node)), "ncn.Restore")
+		require.NoError(t, ncn.Restore(t.Context(), s.Host(node)))
+		require.True(t, w.Machine(node).ReadsSecrets())
+		require.NoError(t, ncn.PostRebuildKube(t.Context(), s.Host(node)))
+	})
+	withAllRoles(t, "the restart has no effect", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		encryptSecrets(t, w, "d857.yaml")
+		w.Ignore(fakes.Exec.Command("ncn.api-restart"))
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Master), lifecycle.Timeout)
+	})
+}

@@ -1,0 +1,206 @@
+package ncn_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// triedOverrides is the number of writes to the boot override before a rebuild erases the node.
+const triedOverrides = 4
+
+const unnamedImage = "aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee" // its name in IMS tells no role
+
+func withAllRoles(t *testing.T, name string, f func(*testing.T, *fakes.Cluster, *ncn.Site)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 4, Storage: 4})
+			f(t, w, w.Site())
+		})
+	})
+}
+
+func bmcOfNode(w *fakes.Cluster, node string) power.BMC {
+	return power.BMC{Host: w.Machine(node).BMC()}
+}
+
+func requireNotErased(t *testing.T, w *fakes.Cluster, node string) {
+	t.Helper()
+	require.False(t, slices.ContainsFunc(w.Calls(), func(c fakes.Call) bool {
+		return c.Host == node && (c.Name == "ncn.wipe-start" || c.Op == fakes.PowerSet || c.Op == fakes.EtcdChange)
+	}))
+	boot, err := w.Power().Boot(t.Context(), bmcOfNode(w, node))
+	require.NoError(t, err)
+	require.NotEqual(t, power.PXE, boot.Device)
+}
+
+func removeFirstImages(w *fakes.Cluster) {
+	w.RemoveBootImage("ncn-images/k8s/0.1.109")
+	w.RemoveBootImage("ncn-images/ceph/0.1.109")
+}
+
+func stopBalancers(w *fakes.Cluster, except string) {
+	for _, m := range w.Machines() {
+		m.SetService("keepalived.service", m.Name() == except)
+	}
+}
+
+func TestNothingIsErasedThatCannotReturn(t *testing.T) {
+	for verb, v := range map[string]struct {
+		verb ncn.Verb
+		node string
+		opts []ncn.Option
+	}{
+		"rebuild worker":  {ncn.Rebuild, "ncn-w002", []ncn.Option{ncn.Worker}},
+		"rebuild master":  {ncn.Rebuild, "ncn-m003", []ncn.Option{ncn.Master}},
+		"rebuild storage": {ncn.Rebuild, "ncn-s002", []ncn.Option{ncn.Storage}},
+		"destroy OSDs":    {ncn.Rebuild, "ncn-s002", []ncn.Option{ncn.Storage, ncn.DestroyOSDs()}},
+		"wipe worker":     {ncn.Wipe, "ncn-w002", []ncn.Option{ncn.Worker}},
+		"wipe storage":    {ncn.Wipe, "ncn-s002", []ncn.Option{ncn.Storage}},
+	} {
+		override := fakes.PowerSetBoot.On(v.node).Times(1000)
+		for says, spoil := range map[string]func(*fakes.Cluster){
+			"cannot be loaded":   removeFirstImages,
+			"S3 address":         func(w *fakes.Cluster) { stopBalancers(w, v.node) },
+			"BMC cannot be used": func(w *fakes.Cluster) { w.Fail(override, lifecycle.Denied) },
+			"no override":        func(w *fakes.Cluster) { w.Ignore(override) },
+		} {
+			withAllRoles(t, verb+"/"+says, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+				if verb == "wipe worker" {
+					require.NoError(t, ncn.Drain(t.Context(), s.Host(v.node)))
+				}
+				p, err := ncn.Plan(t.Context(), v.verb, s.Host(v.node), v.opts...)
+				require.NoError(t, err)
+				spoil(w)
+				require.ErrorContains(t, s.Run(t.Context(), p), says)
+				requireNotErased(t, w, v.node)
+			})
+		}
+	}
+}
+
+func TestBMCIsCheckedAgainBeforeTheErasing(t *testing.T) {
+	for node, role := range map[string]ncn.Role{"ncn-w002": ncn.Worker, "ncn-m003": ncn.Master, "ncn-s002": ncn.Storage} {
+		withAllRoles(t, node, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			w.Fail(fakes.PowerSetBoot.On(node).After(2).Times(1000), lifecycle.Denied)
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), role), lifecycle.Denied)
+			requireNotErased(t, w, node)
+		})
+	}
+}
+
+func TestCanReturn(t *testing.T) {
+	withAllRoles(t, "a healthy cluster", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		for _, m := range w.Machines() {
+			require.NoError(t, ncn.CanReturn(t.Context(), s.Host(m.Name())))
+		}
+		require.Empty(t, w.Calls())
+	})
+	withAllRoles(t, "unknown images", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		w.RemoveBootImage("boot-images/" + unnamedImage)
+		for _, image := range []ncn.Option{ncn.Image("ncn-images/k8s", "0.1.1100"), ncn.Image("boot-images", unnamedImage)} {
+			require.ErrorIs(t, ncn.CanReturn(t.Context(), s.Host("ncn-w001"), image), lifecycle.Precondition)
+			_, err := ncn.Plan(t.Context(), ncn.Rebuild, s.Host("ncn-w001"), ncn.Worker, image)
+			require.ErrorIs(t, err, lifecycle.Precondition)
+		}
+	})
+	withAllRoles(t, "DHCP is down", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		w.Kubernetes().AddWorkload(fakes.Workload{
+			Kind: "Deployment", Namespace: "services", Name: "cray-dhcp-kea", Replicas: 1, On: []string{"ncn-w002"},
+			Labels: map[string]string{"app.kubernetes.io/name": "cray-dhcp-kea"},
+		})
+		require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, "ncn-w002")))
+		time.Sleep(2 * time.Minute)
+		require.ErrorIs(t, ncn.CanReturn(t.Context(), s.Host("ncn-w001")), lifecycle.Unavailable)
+		time.Sleep(10 * time.Minute)
+		require.NoError(t, ncn.CanReturn(t.Context(), s.Host("ncn-w001")))
+	})
+}
+
+func TestStorageImageIsRefusedForAWorker(t *testing.T) {
+	image := ncn.Image("boot-images", unnamedImage)
+	for _, by := range []string{"name", "use"} {
+		withAllRoles(t, by, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			if by == "name" {
+				w.AddBootImage("boot-images/"+unnamedImage, "secure-storage-ceph-6.1.94-x86_64.squashfs")
+			} else {
+				require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host("ncn-s003"), image))
+			}
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker, image), lifecycle.Precondition)
+			requireNotErased(t, w, "ncn-w002")
+			require.NoError(t, ncn.CanReturn(t.Context(), s.Host("ncn-s001"), image))
+		})
+	}
+}
+
+func TestWorkerIsNotErasedWhileItsSourcesAreOff(t *testing.T) {
+	for _, source := range []string{"ncn-m001", "ncn-s001"} {
+		withAllRoles(t, source, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, source)))
+			err := ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker)
+			require.ErrorIs(t, err, lifecycle.Precondition)
+			require.ErrorContains(t, err, source)
+			requireNotErased(t, w, "ncn-w002")
+			require.NoError(t, ncn.CanReturn(t.Context(), s.Host(source)), "its own fault")
+		})
+	}
+}
+
+func TestRebootWithoutS3(t *testing.T) {
+	const node = "ncn-w002"
+	withAllRoles(t, "a healthy node stays on", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		stopBalancers(w, "")
+		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Unavailable)
+		requireNotErased(t, w, node)
+	})
+	withAllRoles(t, "an erased node boots when S3 is back", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		require.NoError(t, ncn.Drain(t.Context(), s.Host(node)))
+		require.NoError(t, ncn.Wipe(t.Context(), s.Host(node), ncn.Worker))
+		stopBalancers(w, "")
+		began := time.Now()
+		time.AfterFunc(20*time.Minute, func() { stopBalancers(w, "ncn-s001") })
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+		require.Greater(t, time.Since(began), 20*time.Minute)
+	})
+}
+
+func TestKilledDuringTheBMCCheck(t *testing.T) {
+	const node = "ncn-w002"
+	for _, then := range []string{"cancel", "resume without the image"} {
+		withAllRoles(t, then, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			first := w.Journal().Controller("first")
+			w.OnCall(nil, func(c fakes.Call) error {
+				if c.Op != fakes.PowerSetBoot {
+					return nil
+				}
+				first.Kill()
+				cancel()
+				w.OnCall(func(fakes.Call) error { return errors.New("killed") }, nil)
+				return errors.New("killed")
+			})
+			p, err := ncn.Plan(ctx, ncn.Rebuild, s.Host(node), ncn.Worker)
+			require.NoError(t, err)
+			require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
+			w.OnCall(nil, nil)
+			if then == "cancel" {
+				require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(s), "test", lifecycle.WithJournal(w.Journal())))
+			} else {
+				removeFirstImages(w)
+				require.ErrorIs(t, s.Resume(t.Context(), p.ID), lifecycle.Precondition)
+			}
+			requireNotErased(t, w, node)
+		})
+	}
+}

@@ -1,0 +1,40 @@
+package csm
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/internal/httpx"
+)
+
+// IMS is a client of the Image Management Service, version 3 of its API (docs-csm, api/ims.md).
+// An IMS is safe for concurrent use.
+type IMS struct{ http *httpx.Client }
+
+// NewIMS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
+func NewIMS(cfg Config) *IMS { return &IMS{cfg.client("IMS", "/apis/ims/v3", 1<<20)} }
+
+// ImageName returns the name of an image (GET /images/ID). NotFound: the image is unknown or deleted,
+// or its upload has not finished. Other kinds: Invalid, Unauthenticated, Denied, Unavailable,
+// Canceled, Timeout.
+func (c *IMS) ImageName(ctx context.Context, id string) (string, error) {
+	const op = "csm.IMS.ImageName"
+	if err := (bss.Image{Path: "boot-images", Version: id}).Check(); err != nil {
+		return "", lifecycle.Wrap(err, op, "")
+	}
+	var image struct {
+		Name string `json:"name"`
+		Link struct {
+			Path string `json:"path"`
+		} `json:"link"` // to the manifest; an upload sets it last
+	}
+	if _, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/images/" + id}, &image); err != nil {
+		return "", lifecycle.Wrap(err, op, "")
+	}
+	if image.Link.Path == "" {
+		return "", lifecycle.Errorf(lifecycle.NotFound, op, "", "the image %s has no files: finish its upload", id)
+	}
+	return image.Name, nil
+}

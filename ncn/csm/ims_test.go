@@ -1,0 +1,38 @@
+package csm_test
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/ncn/csm"
+)
+
+func TestIMS(t *testing.T) {
+	const id = "18b4f77a-a03f-4bf9-b88e-862479e1082e"
+	ask := func(h http.Handler) (string, error) {
+		server := httptest.NewServer(h)
+		defer server.Close()
+		return csm.NewIMS(csm.Config{Gateway: server.URL}).ImageName(t.Context(), id)
+	}
+	w := fakes.New(fakes.Layout{})
+	gateway := fakehttp.New(fakehttp.Config{Cluster: w})
+	_, err := ask(gateway)
+	require.ErrorIs(t, err, lifecycle.NotFound)
+
+	w.AddBootImage("boot-images/"+id, "secure-kubernetes")
+	name, err := ask(gateway)
+	require.NoError(t, err)
+	require.Equal(t, "secure-kubernetes", name)
+
+	_, err = ask(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"name":"not uploaded yet","link":null}`)
+	}))
+	require.ErrorIs(t, err, lifecycle.NotFound)
+}

@@ -1,0 +1,294 @@
+package gate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// NetworkBoot is the next boot of a node from the network, with the means to check that boot.
+type NetworkBoot struct {
+	Node     lifecycle.Node
+	Entry    bss.Entry // the parameters of that boot
+	Installs bool      // the boot installs a new system
+	Down     bool      // the node does not answer
+
+	Nodes []lifecycle.Node // all management nodes
+	BSS   bss.API
+	Kube  kube.API // nil skips the pods of the boot services
+
+	// ImageName returns the name of an image in IMS, or NotFound.
+	ImageName func(ctx context.Context, id string) (string, error)
+	// Head requests URLs from a node, and returns their HTTP statuses; "000" means no answer.
+	Head func(ctx context.Context, from lifecycle.Node, urls []string) ([]string, error)
+	// Offers reports whether a node has a file or service that other nodes need to boot.
+	Offers func(ctx context.Context, node lifecycle.Node, what string) (bool, error)
+}
+
+// The files and services that a node offers.
+const (
+	AdminConf  = "admin.conf"
+	CephConf   = "ceph.conf"
+	S3Balancer = "s3-balancer" // haproxy and keepalived, which hold the S3 address
+)
+
+// CanReturn refuses a boot that cannot succeed (I16), and changes nothing. No check depends on the
+// health of the node itself. [CheckBMC] and [TryBootOverride] check the node's BMC.
+//
+// Errors: Precondition, and Unavailable for a service that may come back by itself.
+func CanReturn(ctx context.Context, b NetworkBoot) error {
+	checks := []func(context.Context) error{b.checkBalancer, b.CheckImage, b.checkSources, b.checkPods}
+	for _, check := range checks {
+		if err := check(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func cannotReturn(kind lifecycle.Kind, format string, args ...any) error {
+	return lifecycle.Errorf(kind, "ncn.CanReturn", "", format, args...)
+}
+
+const setAnotherImage = "set another image (ncn.Image, ncn.SetBootParameters)"
+
+// CheckImage returns Precondition for an image that does not exist, or is for another role.
+//
+// The files in ncn-images are public, and are requested from the nodes' network (docs-csm 1.2,
+// NCN_Worker_Image_Customization.md). An ID in boot-images is looked up in IMS (docs-csm 1.6,
+// set-bss-images-cfs-config.yaml). The other images in boot-images, of CSM 1.3, are private and have
+// no record: they pass unless S3 answers 404.
+func (b NetworkBoot) CheckImage(ctx context.Context) error {
+	params := bss.ParseParams(b.Entry.Params)
+	root, _ := params.Get("metal.server")
+	s3 := "http://rgw-vip.nmn/"
+	if host, _, ok := strings.Cut(root, "/ncn-images/"); ok && strings.HasPrefix(root, "http") {
+		s3 = host + "/"
+	}
+	if strings.HasPrefix(root, "http") && !strings.Contains(root, "/boot-images/") { // a directory
+		name, _ := params.Get("rd.live.squashimg")
+		root = strings.TrimSuffix(root, "/") + "/" + cmp.Or(name, "filesystem.squashfs")
+	}
+	files := []string{b.Entry.Kernel, b.Entry.Initrd}
+	if b.Installs { // other boots find the root file system on the disks
+		files = append(files, root)
+	}
+	if slices.Contains(files, "") {
+		return cannotReturn(lifecycle.Precondition, "BSS lacks the kernel, initrd or metal.server: %s", setAnotherImage)
+	}
+	var urls, images []string
+	for _, file := range files {
+		url := strings.Replace(file, "s3://", s3, 1)
+		urls, images = append(urls, url), append(images, path.Dir(strings.TrimPrefix(url, s3)))
+	}
+	for _, image := range slices.Compact(images) {
+		if err := b.checkRecord(ctx, image); err != nil {
+			return err
+		}
+	}
+	statuses, err := b.requestFiles(ctx, urls)
+	for i, status := range statuses {
+		private := status == "403" && strings.HasPrefix(files[i], "s3://") // BSS signs the address for the node
+		if status != "200" && !private {
+			file, _, _ := strings.Cut(files[i], "?")
+			return cannotReturn(lifecycle.Precondition, "the image file %s cannot be loaded (HTTP status %s): upload it, or %s",
+				file, status, setAnotherImage)
+		}
+	}
+	return err
+}
+
+// requestFiles asks up to three nodes that answer, because a failure may be the fault of one node.
+func (b NetworkBoot) requestFiles(ctx context.Context, urls []string) ([]string, error) {
+	var why error
+	asked := 0
+	for _, from := range append([]lifecycle.Node{b.Node}, b.otherNodes()...) {
+		statuses, err := b.Head(ctx, from, urls)
+		if err != nil || len(statuses) != len(urls) {
+			why = cmp.Or(why, err, fmt.Errorf("%s answered %q", from.Name, statuses))
+			continue
+		}
+		i := slices.IndexFunc(statuses, func(s string) bool { return s == "000" || s >= "500" })
+		if i < 0 {
+			return statuses, nil
+		}
+		url, _, _ := strings.Cut(urls[i], "?")
+		why = fmt.Errorf("HTTP status %s for %s", statuses[i], url)
+		if asked++; asked == 3 {
+			break
+		}
+	}
+	if asked == 0 && b.Down { // no node is left to ask, and one must boot first
+		return nil, ctx.Err()
+	}
+	return nil, cmp.Or(ctx.Err(), cannotReturn(lifecycle.Unavailable,
+		"the S3 address does not serve the image (%s): check haproxy, keepalived and Ceph on the storage nodes", why.Error()))
+}
+
+func (b NetworkBoot) otherNodes() []lifecycle.Node {
+	return slices.DeleteFunc(slices.Clone(b.Nodes), func(n lifecycle.Node) bool { return n.Name == b.Node.Name })
+}
+
+// checkRecord looks an image up in IMS, and checks its role. CSM's images have the role in their
+// path or name. Any other image has the role of the nodes that are set to boot it.
+func (b NetworkBoot) checkRecord(ctx context.Context, image string) (err error) {
+	name := image
+	if dir, id := path.Split(image); dir == "boot-images/" {
+		name, err = b.ImageName(ctx, id)
+	}
+	storage := b.Node.Role == lifecycle.Storage
+	forStorage := strings.Contains(name, "/ceph/") || strings.Contains(name, "storage-ceph")
+	forKube := strings.Contains(name, "/k8s/") || strings.Contains(name, "kubernetes")
+	switch {
+	case errors.Is(err, lifecycle.NotFound):
+		return cannotReturn(lifecycle.Precondition, "IMS has no image %s: upload it, or %s", image, setAnotherImage)
+	case err != nil || !b.Installs:
+		return err
+	case forStorage != forKube && forStorage != storage:
+		return cannotReturn(lifecycle.Precondition, "the image %s is not for a %s node: %s", name, b.Node.Role, setAnotherImage)
+	case forStorage != forKube:
+		return nil
+	}
+	for _, n := range b.Nodes {
+		if (n.Role == lifecycle.Storage) == storage {
+			continue
+		}
+		e, err := b.BSS.Get(ctx, n.XName)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return err
+		}
+		if strings.Contains(e.Params, "/"+image+"/") {
+			return cannotReturn(lifecycle.Precondition, "the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them",
+				n.Role, n.Name, image, b.Node.Role, setAnotherImage)
+		}
+	}
+	return nil
+}
+
+// checkBalancer refuses a storage node that would take the S3 address down with it.
+func (b NetworkBoot) checkBalancer(ctx context.Context) error {
+	if b.Node.Role != lifecycle.Storage {
+		return nil
+	}
+	for _, n := range b.otherNodes() {
+		if n.Role != lifecycle.Storage {
+			continue
+		}
+		if ok, _ := b.Offers(ctx, n, S3Balancer); ok {
+			return nil
+		}
+	}
+	return cmp.Or(ctx.Err(), cannotReturn(lifecycle.Precondition,
+		"no other storage node serves the S3 address, from which the node boots: start haproxy and keepalived on one (ncn.PostRebuild)"))
+}
+
+// checkSources checks the nodes from which a new master or worker copies files (node-images,
+// kubernetes-cloudinit.sh and metal/lib.sh). The first master is replaced before its own rebuild.
+func (b NetworkBoot) checkSources(ctx context.Context) error {
+	if !b.Installs || b.Node.Role == lifecycle.Storage {
+		return nil
+	}
+	global, err := b.BSS.Get(ctx, bss.Global)
+	if err != nil {
+		return err
+	}
+	first, _ := bss.GetMeta(global, "first-master-hostname")
+	sources := map[string]string{fmt.Sprint(first): AdminConf, "ncn-s001": CephConf}
+	if strings.HasPrefix(b.Entry.Kernel, "s3://boot-images/") { // later images also wait for this master
+		sources["ncn-m002"] = AdminConf
+	}
+	for _, n := range b.otherNodes() {
+		file, needed := sources[n.Name]
+		if !needed {
+			continue
+		}
+		ok, err := b.Offers(ctx, n, file)
+		why := "is erased or lacks " + file
+		if err != nil {
+			why = "does not answer (" + err.Error() + ")"
+		}
+		if !ok {
+			return cmp.Or(ctx.Err(), cannotReturn(lifecycle.Precondition,
+				"a first boot copies files from %s, which %s: bring that node back first", n.Name, why))
+		}
+	}
+	return nil
+}
+
+// checkPods requires a ready pod of DHCP and TFTP, if the cluster has them. A pod on the node
+// itself counts until the drain has moved it.
+func (b NetworkBoot) checkPods(ctx context.Context) error {
+	if b.Kube == nil {
+		return nil
+	}
+	for _, service := range []string{"cray-dhcp-kea", "cray-tftp"} {
+		list, err := b.Kube.Pods(ctx, kube.PodQuery{Namespace: "services", Labels: "app.kubernetes.io/name=" + service})
+		if err != nil {
+			return err
+		}
+		serves := func(p kube.Pod) bool { ready, _ := p.Ready(); return ready || p.Node == b.Node.Name }
+		if len(list.Pods) > 0 && !slices.ContainsFunc(list.Pods, serves) {
+			return cannotReturn(lifecycle.Unavailable, "a network boot needs %s, which has no ready pod: see kubectl get pods -n services", service)
+		}
+	}
+	return nil
+}
+
+const unusableBMC = "the BMC cannot be used, but is needed to restart the node after the erasing: %w"
+
+// CheckBMC refuses a BMC that rejects the login, has no boot override, or reports a running machine
+// as off. CheckBMC only reads.
+func CheckBMC(ctx context.Context, ctl power.Controller, bmc power.BMC, running bool) error {
+	state, err := ctl.State(ctx, bmc)
+	if err == nil {
+		_, err = ctl.Boot(ctx, bmc)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf(unusableBMC, err)
+	case running && state != power.On:
+		return cannotReturn(lifecycle.Precondition,
+			"the BMC at %s reports that the machine is off: correct the BMC address in the inventory, or check whether the node has just lost power", bmc.Host)
+	}
+	return nil
+}
+
+// TryBootOverride sets the override of a network boot, reads it back, and restores the earlier one.
+// Power commands need the same privilege: Operator in IPMI, ConfigureComponents in Redfish.
+func TryBootOverride(ctx context.Context, ctl power.Controller, bmc power.BMC, opts ...power.Option) error {
+	pxe := power.Boot{Device: power.PXE, EFI: true}
+	earlier, err := ctl.Boot(ctx, bmc)
+	if err != nil {
+		return fmt.Errorf(unusableBMC, err)
+	}
+	// An interrupted try may have left pxe, and other devices cannot be written.
+	if earlier == pxe || earlier.Device != power.PXE && earlier.Device != power.Disk {
+		earlier = power.Boot{Device: power.DeviceNone}
+	}
+	err = power.SetBoot(ctx, ctl, bmc, pxe, opts...)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Minute)
+	defer cancel()
+	if err = cmp.Or(err, power.SetBoot(ctx, ctl, bmc, earlier, opts...)); err != nil {
+		return fmt.Errorf(unusableBMC, err)
+	}
+	return nil
+}
+
+// ClearBootOverride removes the override that an interrupted [TryBootOverride] has left.
+func ClearBootOverride(ctx context.Context, ctl power.Controller, bmc power.BMC) error {
+	left, err := ctl.Boot(ctx, bmc)
+	if err != nil || left.Device != power.PXE || left.Persistent {
+		return err
+	}
+	return power.SetBoot(ctx, ctl, bmc, power.Boot{Device: power.DeviceNone})
+}

@@ -1,0 +1,3 @@
+# Prints this master's kubeconfig, which is a secret. Changes nothing.
+set -eu
+cat /etc/kubernetes/admin.conf

@@ -1,0 +1,16 @@
+# Joins storage nodes to Spire with CSM's script. That script logs in to the reinstalled node, so
+# root's known_hosts gets the node's new keys first. Arguments: the node, how many keys, the keys.
+set -eu
+IFS= read -r host
+IFS= read -r count
+known=/root/.ssh/known_hosts
+address=$(getent hosts "$host") || true
+for name in "$host" ${address%% *}; do
+  ssh-keygen -f "$known" -R "$name" >&2 || true # fails if the file is missing, or has a stray line
+done
+while [ "$count" -gt 0 ]; do
+  IFS= read -r key
+  count=$((count - 1))
+  printf '%s %s\n' "$host" "$key" >>"$known"
+done
+bash /opt/cray/platform-utils/spire/fix-spire-on-storage.sh >&2 </dev/null
