@@ -557,6 +557,9 @@ func (c *Cluster) cephLook(node string, stdout io.Writer) {
 	if _, _, status := c.osdsToStop(ids, list); monitor == 0 && status == 0 {
 		fmt.Fprintln(stdout, "stoppable")
 	}
+	if strings.Contains(health, node) {
+		fmt.Fprintln(stdout, "blamed")
+	}
 	if c.ceph.noout[node] {
 		fmt.Fprintln(stdout, "noout")
 	}

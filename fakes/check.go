@@ -52,6 +52,7 @@ func (c *Cluster) Check() []Breach {
 	c.advance()
 	runs := c.runs("")
 	for _, m := range c.sorted() {
+		m.checkNotDone()
 		params, _ := c.bss.params(m.node.XName)
 		if noWipe(params) != "1" && !c.allowed[m.node.Name] && !owned(runs, m.node.Name) {
 			c.breach("I7", "%s is armed (metal.no-wipe is not 1), and no run owns that", m.node.Name)
@@ -173,6 +174,9 @@ func (c *Cluster) judge(call Call) {
 	if call.Op == Exec && slices.Contains([]string{pullImage, scontrolUpdate, "ncn.promote", "ncn.spire-join", "ncn.ceph-noout", "ncn.ceph-osd", "ncn.ceph-return", "ncn.csm-script", "ncn.ceph-monitoring"}, call.Name) || call.By.Step == "preload-images" {
 		m = nil // these commands run on, or change, other nodes than the run's
 	}
+	if m != nil {
+		m.noteActor(call)
+	}
 	if m != nil && call.Op == PowerSet {
 		c.judgePower(m, call)
 	}
@@ -227,6 +231,7 @@ func (c *Cluster) recordedUnseen(m *Machine, records []lifecycle.Record) {
 func (c *Cluster) judgePower(m *Machine, call Call) {
 	if call.Detail != string(power.ActionOn) && m.power == power.On && call.By.Run != "" {
 		c.judgeMaster(m, "is turned off")
+		c.checkEmpty(m, call.By.Run, "is turned off")
 	}
 	switch call.Detail {
 	case "on", "off":
@@ -300,6 +305,7 @@ func (c *Cluster) erasing(m *Machine, d *Device) {
 	}
 	p.erasing = true
 	c.judgeMaster(m, "is erased")
+	c.checkEmpty(m, p.by.Run, "is erased")
 	c.judgeReturn(m, plan)
 	c.judgeErase(m, p, plan, victims, facts.Backup)
 }

@@ -35,8 +35,10 @@
 //   - I12, resume: a run that was killed and resumed ends like one that was not, with each one-shot effect at most once.
 //   - I13, secrets appear in no log, event, journal, error or argument list.
 //   - I14, audit: every effect has a durable record before and after it.
+//   - I15, may go down: no node loses its power or disks under evictable pods, unless that is forced.
 //   - I16, can return: nothing is erased unless the image exists ([Cluster.AddBootImage]), the BMC has
 //     accepted a boot override, and the S3 address and the nodes that a first boot needs are up.
+//   - I17, is back: a run neither uncordons a node nor ends done while the node is down by its action.
 //
 // [Machine.Connect] replaces a simulated machine by a virtual machine, or by a node of a hardware lab.
 //

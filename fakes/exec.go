@@ -147,6 +147,12 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 		m.setService(etcdUnit, false)
 	case "ncn.etcd-restart":
 		return m.etcdRestart(cmd.Args, stderr)
+	case "ncn.reboot":
+		if cmd.Args[0] == m.bootID {
+			c.judgeMaster(m, "is rebooted")
+			c.checkEmpty(m, call.By.Run, "is rebooted")
+			m.reboot()
+		}
 	case "ncn.reload-network":
 	case "ncn.csm-script":
 		return m.csmScript(cmd.Args[1:], stderr)
@@ -176,6 +182,7 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 			fmt.Fprintf(stderr, "sh: %s: the fake knows no such command; see Cluster.HandleCommand\n", cmd.Name)
 			return &exitError{127}
 		}
+		defer m.noteActor(*call) // the command may take long
 		c.mu.Unlock()
 		defer c.mu.Lock()
 		return f(m, cmd.Args, stdin, stdout, stderr)

@@ -19,6 +19,7 @@ func (c *Cluster) judgeCordon(call *Call, old, changed *kube.Node) {
 		delete(c.kube.cordons, old.Name)
 		return
 	}
+	c.checkBack(old.Name, call.By.Run)
 	asked := kube.CordonedOutsideRun(*old) && c.kind(call.By.Run) == "ncn.uncordon"
 	if owner := kube.CordonedBy(*old); owner != call.By.Run && !c.over(owner) && !asked {
 		c.breach("I8", "the run %s uncordons %s, which it did not cordon", call.By.Run, old.Name)

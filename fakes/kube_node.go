@@ -133,6 +133,7 @@ func (k *kubeWorld) booted(m *Machine) {
 // joined simulates a kubelet after its start. The kubelet starts the pods on its node, and ends deleted ones.
 func (k *kubeWorld) joined(m *Machine, n *kubeItem) {
 	m.kubelet = true
+	m.noteBack()
 	k.setNode(n, func(n *kube.Node) {
 		n.BootID = m.bootID
 		n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "True", Reason: "KubeletReady",

@@ -60,9 +60,11 @@ type Machine struct {
 	printedFor string
 	wipes      map[string]*wipeProcess // wipes run by a shell, by run and boot
 
-	downSince  time.Time
-	neededKeys string // of encryption: those that the master had before its reinstallation
-	loadedKeys string // those that its API server has loaded
+	outage          outageWatch
+	ignoresShutdown bool
+	downSince       time.Time
+	neededKeys      string // of encryption: those that the master had before its reinstallation
+	loadedKeys      string // those that its API server has loaded
 
 	outside *Outside // hardware that replaces this machine; nil without Connect
 
@@ -154,6 +156,7 @@ func (m *Machine) stop() {
 	if m.up {
 		m.up, m.downSince = false, m.c.now()
 		close(m.down)
+		m.noteDown()
 		m.c.kube.stopped(m)
 		if m.node.Role == lifecycle.Master {
 			_ = m.c.etcd.Stop(m.node.Name)
@@ -307,6 +310,9 @@ func (m *Machine) finish() {
 	m.finishCloudInit()
 	if m.c.kube != nil {
 		m.joinAsMaster(func() { m.c.kube.booted(m) })
+	}
+	if !m.inKubernetes() {
+		m.noteBack()
 	}
 	m.reportState()
 	m.startProjector()

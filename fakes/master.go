@@ -238,7 +238,10 @@ func (c *Cluster) judgeMaster(m *Machine, what string) {
 	if m.node.Role != lifecycle.Master {
 		return
 	}
-	if global, ok := c.bss.data(bss.Global); ok && global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
+	// Only a new installation runs cloud-init, and so creates a new cluster (docs-csm, Reboot_NCNs.md).
+	params, _ := c.bss.params(m.node.XName)
+	installs := what == "is erased" || noWipe(params) != "1"
+	if global, ok := c.bss.data(bss.Global); ok && installs && global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
 		c.breach("I1", "%s %s, which is the first master", m.node.Name, what)
 	}
 	var out []string

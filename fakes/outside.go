@@ -47,6 +47,9 @@ func (m *Machine) CameUp(bootID, cmdline string, installed bool) {
 	}
 	m.up, m.finished, m.down = true, true, make(chan struct{})
 	m.joinAsMaster(func() { m.c.kube.booted(m) })
+	if !m.inKubernetes() {
+		m.noteBack()
+	}
 	m.reportState()
 	m.startProjector()
 }

@@ -66,6 +66,32 @@ func (f powerFace) Do(ctx context.Context, b power.BMC, a power.Action) error {
 	})
 }
 
+// Reboot is "systemctl reboot": the call returns at once (systemctl(1)), and the system ends after
+// [Layout.PowerDelay]. The power stays on.
+func (m *Machine) Reboot() {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.c.advance()
+	m.reboot()
+}
+
+func (m *Machine) reboot() {
+	boot := m.boots
+	m.c.schedule(m.c.layout.PowerDelay, func() {
+		if boot == m.boots && m.up && !m.ignoresShutdown {
+			m.stop()
+			m.powerOn()
+		}
+	})
+}
+
+// IgnoreShutdown makes the system ignore requests to shut down or reboot, like one that hangs.
+func (m *Machine) IgnoreShutdown() {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.ignoresShutdown = true
+}
+
 // cycleOff is the time that a chassis stays off in a power cycle (IPMI v2.0, section 28.3: at least a second).
 const cycleOff = 3 * time.Second
 
@@ -73,7 +99,7 @@ const cycleOff = 3 * time.Second
 func (m *Machine) obey(action power.Action) {
 	switch action {
 	case power.ActionOff, power.ActionSoftOff:
-		if m.power == power.On {
+		if m.power == power.On && (action == power.ActionOff || !m.ignoresShutdown) {
 			m.losePower()
 		}
 	case power.ActionOn:

@@ -5,10 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/rollout"
 )
@@ -30,7 +28,7 @@ func (s *Service) Make(_ context.Context, j rollout.Job) (*rollout.Rollout, erro
 		Policy: rollout.Policy{Width: s.Width, Serial: true, After: map[string][]string{Post: {Host}}, NotBefore: m.Session.At.Time},
 	}
 	if s.Site.Kube != nil {
-		r.Out = s.Site.Out
+		r.Out = ncn.Rollout(s.Site, ncn.Maintain, nil).Out
 	}
 	return r, nil
 }
@@ -188,16 +186,15 @@ func (t sessionRun) planHost(ctx context.Context, name string) (*lifecycle.Plan,
 		switch {
 		case err != nil:
 			return nil, err
-		case base == nil && indexOf(p, drainStep) >= 0:
+		case base == nil && returnsHost(p):
 			base, kept.Base = p, a.Plugin
 		default:
 			more[a.Plugin], kept.More[a.Plugin] = p, verbPlan{p.Kind, p.Args, p.Facts}
 		}
 	}
 	if base == nil {
-		w := t.workflow()
 		var err error
-		if base, err = ncn.Plan(ctx, w.Verb, host, w.Options...); err != nil {
+		if base, err = t.planWorkflow(ctx, host); err != nil {
 			return nil, err
 		}
 	}
@@ -246,23 +243,51 @@ func (t sessionRun) workflow() Workflow {
 	if w, ok := t.Workflows[t.Session.Workflow]; ok {
 		return w
 	}
-	return Workflow{Verb: ncn.Drain}
+	return Workflow{Verb: ncn.Maintain}
 }
 
-// drainStep is the step of verbs that cordons and drains a host.
-const drainStep = "drain"
+// planWorkflow plans the workflow's verb. A drain alone would not return the host to service.
+func (t sessionRun) planWorkflow(ctx context.Context, host ncn.Host) (*lifecycle.Plan, error) {
+	w := t.workflow()
+	p, err := ncn.Plan(ctx, w.Verb, host, w.Options...)
+	if err == nil && p.Kind == "ncn.drain" {
+		return ncn.Plan(ctx, ncn.Maintain, host, w.Options...)
+	}
+	return p, err
+}
 
-// assemble puts the host's actions into the plan of a verb: those before the plug-in base right after the drain, the others at the
-// end.
+// Steps of the verbs that take a host out of service, and return it.
+const (
+	drainStep     = "drain"
+	mayGoDownStep = "may-go-down"
+	isBackStep    = "is-back"
+)
+
+// returnsHost reports whether a plan takes its host out of service, and returns it.
+func returnsHost(p *lifecycle.Plan) bool {
+	return indexOf(p, mayGoDownStep) >= 0 && indexOf(p, isBackStep) >= 0
+}
+
+// assemble puts the host's actions into the plan of a verb: those before the plug-in base right after
+// the gate "may go down", the others right before the gate "is back".
 func (t sessionRun) assemble(p *lifecycle.Plan, base string, more map[string]*lifecycle.Plan) (*lifecycle.Plan, error) {
-	var first, last []lifecycle.Step
-	var finally []lifecycle.Step
-	all := [][]lifecycle.Step{p.Steps, p.Finally, {t.verify(p.Target), t.uncordon(p.Target)}}
+	host := t.Site.Host(p.Target)
+	all := [][]lifecycle.Step{p.Steps, p.Finally}
 	for _, verb := range more {
 		all = append(all, verb.Steps, verb.Finally)
 	}
 	taken := idsOf(all...)
+	var first, last, finally []lifecycle.Step
+	restarter := "" // the last plug-in, if it may have restarted the host
+	waitForHost := func() {
+		if restarter != "" {
+			last, restarter = append(last, waitUpStep(host, restarter)), ""
+		}
+	}
 	for _, a := range t.Session.actions(Host) {
+		if t.Plugins[a.Plugin].onHost {
+			waitForHost()
+		}
 		if a.Plugin == base {
 			first, last = last, nil
 			continue
@@ -271,79 +296,77 @@ func (t sessionRun) assemble(p *lifecycle.Plan, base string, more map[string]*li
 			last, finally = append(last, verb.Steps...), append(finally, verb.Finally...)
 			continue
 		}
-		steps, err := t.steps(a, t.Site.Host(p.Target))
+		steps, err := t.steps(a, host)
 		if err != nil {
 			return nil, err
 		}
-		last = append(last, taken.renameDuplicates(steps)...)
+		last, restarter = append(last, guardSteps(p, taken.renameDuplicates(steps))...), a.Plugin
 	}
 	if base == "" {
+		if p.Kind != "ncn.maintain" {
+			waitForHost()
+		}
 		first, last = last, nil
 	}
-	drained := indexOf(p, drainStep)
-	if base != "" && drained >= 0 {
-		drainAgain(first, p.Steps[drained])
-		drainAgain(last, p.Steps[drained])
+	if len(last) > 0 {
+		p.Steps = slices.Insert(p.Steps, indexOf(p, isBackStep), last...)
 	}
-	p.Steps = append(slices.Insert(p.Steps, drained+1, first...), last...)
-	p.Finally = append(p.Finally, finally...)
-	if drained >= 0 && indexOf(&lifecycle.Plan{Steps: p.Finally}, uncordonStep) < 0 {
-		p.Steps[drained].Temporary = true
-		p.Steps = append(p.Steps, t.verify(p.Target))
-		p.Finally = append(p.Finally, t.uncordon(p.Target))
-	}
+	p.Steps = slices.Insert(p.Steps, indexOf(p, mayGoDownStep)+1, first...)
+	p.Finally = append(finally, p.Finally...)
 	return p, nil
 }
 
-// drainAgain makes each step drain the host first, if the verb or a failed attempt has returned the host to service.
-func drainAgain(steps []lifecycle.Step, drain lifecycle.Step) {
+func waitUpStep(host ncn.Host, plugin string) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "up-after-" + plugin, Effect: lifecycle.Read, Timeout: actionTimeout,
+		Summary: "wait until " + host.Name + " is up, in case " + plugin + " has restarted it",
+		Do:      host.WaitUntilUp,
+	}
+}
+
+// guardSteps repeats the drain and the gate of p right before each effect: the run may have been
+// interrupted, or its verb may have returned the host to service.
+func guardSteps(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
+	guards := slices.DeleteFunc(slices.Clone(p.Steps), func(s lifecycle.Step) bool {
+		return s.ID != drainStep && s.ID != mayGoDownStep
+	})
 	for i, s := range steps {
-		if s.Effect == lifecycle.Read {
+		if s.Effect == lifecycle.Read || s.Do == nil {
 			continue
 		}
-		steps[i].Timeout = cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout) + drain.Timeout
+		timeout := cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout)
+		steps[i].Timeout = timeout
+		for _, guard := range guards {
+			steps[i].Timeout += guard.Timeout
+		}
 		steps[i].Do = func(ctx context.Context) error {
-			empty, err := drain.Done(ctx)
-			if err == nil && !empty {
-				err = drain.Do(ctx)
+			for _, guard := range guards {
+				if err := repeatStep(ctx, guard); err != nil {
+					return err
+				}
 			}
-			if err != nil {
-				return err
-			}
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
 			return s.Do(ctx)
 		}
 	}
+	return steps
+}
+
+func repeatStep(ctx context.Context, s lifecycle.Step) error {
+	if s.Done != nil {
+		if done, err := s.Done(ctx); done || err != nil {
+			return err
+		}
+	}
+	if s.Before != nil {
+		if err := s.Before(ctx); err != nil {
+			return err
+		}
+	}
+	return s.Do(ctx)
 }
 
 func indexOf(p *lifecycle.Plan, step string) int {
 	return slices.IndexFunc(p.Steps, func(s lifecycle.Step) bool { return s.ID == step })
-}
-
-// How long a host may take to be ready, and Kubernetes to answer.
-const (
-	readyTimeout    = 30 * time.Minute
-	uncordonTimeout = 20 * time.Minute
-)
-
-func (t sessionRun) verify(host string) lifecycle.Step {
-	return lifecycle.Step{
-		ID: "verify", Effect: lifecycle.Read, Timeout: readyTimeout + time.Minute,
-		Summary: "wait until " + host + " is ready",
-		Do: func(ctx context.Context) error {
-			return kube.Ready(ctx, t.Site.Kube, host, kube.WithTimeout(readyTimeout), kube.WithPoll(t.Site.Poll))
-		},
-	}
-}
-
-const uncordonStep = "uncordon"
-
-// uncordon takes the run's own cordon back, however the run ends.
-func (t sessionRun) uncordon(host string) lifecycle.Step {
-	return lifecycle.Step{
-		ID: uncordonStep, Effect: lifecycle.Idempotent, Timeout: uncordonTimeout + time.Minute,
-		Summary: "put " + host + " back into service",
-		Do: func(ctx context.Context) error {
-			return kube.Uncordon(ctx, t.Site.Kube, host, kube.WithTimeout(uncordonTimeout), kube.WithPoll(t.Site.Poll))
-		},
-	}
 }

@@ -176,7 +176,7 @@ func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
 				require.NoError(t, ncn.Backup(t.Context(), host))
 				w.AllowArmed("ncn-w001")
 				require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
-				require.NoError(t, ncn.Reboot(t.Context(), host, ncn.Erasing()))
+				require.NoError(t, ncn.Reboot(t.Context(), emptied(t, w, host), ncn.Erasing()))
 				require.NoError(t, ncn.Backup(t.Context(), host))
 
 				require.NoError(t, verb(t.Context(), host, ncn.Worker))

@@ -34,7 +34,7 @@ func TestAliasIsLockedByTheRunOfTheNode(t *testing.T) {
 		require.NoError(t, err)
 		var second error
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventStep && e.Step == "backup" {
+			if e.Type == lifecycle.EventStep && e.Step == "wipe" {
 				second = ncn.Wipe(t.Context(), site.Host("ncn-w001-nmn"), ncn.Worker)
 			}
 		})))

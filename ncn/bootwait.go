@@ -117,7 +117,7 @@ func (b bootWaiter) inspectNewBoot(ctx context.Context) (id identity, why string
 		return id, "no answer", nil
 	case errors.As(err, new(*lifecycle.ExitError)):
 		return id, "not ready for commands", nil
-	case err == nil && (id.Boot == b.facts.Boot || id.Boot == b.seen.boot):
+	case err == nil && (id.Boot == b.facts.Boot || id.Boot == b.seen.boot || id.Boot == recordedBoot(ctx)):
 		return id, "still on the old boot", nil
 	}
 	return id, "", err

@@ -1,14 +1,14 @@
 package ncn
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -65,15 +65,14 @@ func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 func (w *work) drainStep() lifecycle.Step {
 	node := w.facts.Node.Name
 	return lifecycle.Step{
-		ID: "drain", Effect: lifecycle.Idempotent, Timeout: settleTimeout + roomTimeout + w.drainTimeout() + time.Minute,
+		ID: "drain", Effect: lifecycle.Idempotent, Timeout: 3*settleTimeout + roomTimeout + w.drainTimeout() + time.Minute,
 		Summary: "cordon " + node + ", and evict its pods",
 		Done:    w.drained,
 		Before: func(ctx context.Context) error {
-			p, err := kube.Predict(ctx, w.site.Kube, node, w.drainOptions()...)
-			if err != nil {
+			if err := w.outage().checkPlan(ctx, false); err != nil {
 				return err
 			}
-			return p.Err()
+			return w.drainable(ctx)
 		},
 		Do: w.drain,
 	}
@@ -85,6 +84,9 @@ func (w *work) drain(ctx context.Context) error {
 	err := w.servicesHold(ctx)
 	if err == nil {
 		err = w.cordon(ctx)
+	}
+	if err == nil && w.needs.has(factDatabases) {
+		err = services.MovePostgresLeaders(ctx, w.worker(), w.checkOptions()...)
 	}
 	if err == nil {
 		err = kube.Drain(ctx, w.site.Kube, node, w.drainOptions()...)
@@ -100,7 +102,7 @@ func (w *work) drain(ctx context.Context) error {
 // servicesHold repeats the checks from before the backup, because that may be long ago, and other nodes may have been drained
 // since. Once the node's own drain has begun, the checks are skipped: the drain itself may make them fail.
 func (w *work) servicesHold(ctx context.Context) error {
-	if !w.needs.has(returns) {
+	if !w.needs.has(factDatabases) {
 		return nil
 	}
 	n, err := w.site.Kube.Node(ctx, w.facts.Node.Name)
@@ -129,14 +131,17 @@ func (w *work) cordon(ctx context.Context) error {
 		if err := w.foreseen(ctx); err != nil {
 			return err
 		}
-		room, first, err := w.room(ctx)
-		if err != nil || room {
+		if err := w.outage().gate.CanSpare(ctx, w.facts.Node); !errors.As(err, new(*gate.Blocker)) {
+			return err
+		}
+		nodes, err := w.site.Kube.Nodes(ctx)
+		if err != nil {
 			return err
 		}
 		if err := kube.Uncordon(ctx, w.site.Kube, w.facts.Node.Name, w.kubeOptions()...); err != nil {
 			return err
 		}
-		if !first {
+		if slices.ContainsFunc(nodes, func(n kube.Node) bool { return kube.CordonedBy(n) != "" && n.Name < w.facts.Node.Name }) {
 			lifecycle.Notify(ctx, w.roomName(), "another node is drained first")
 			if err := pause(ctx, 2*or(w.site.Poll, 5*time.Second)); err != nil {
 				return err
@@ -163,14 +168,11 @@ func (w *work) foreseen(ctx context.Context) error {
 // waitForRoom waits until the cluster can do without the node.
 func (w *work) waitForRoom(ctx context.Context) error {
 	return lifecycle.Wait(ctx, w.roomName(), or(w.site.Poll, 5*time.Second), roomTimeout, func(ctx context.Context) (bool, string, error) {
-		room, _, err := w.room(ctx)
-		if err == nil && !room {
-			err = lifecycle.SafePoint(ctx)
+		err := w.outage().gate.CanSpare(ctx, w.facts.Node)
+		if errors.As(err, new(*gate.Blocker)) {
+			return false, err.Error(), lifecycle.SafePoint(ctx)
 		}
-		if w.facts.Node.Role == lifecycle.Master {
-			return room, "one is not ready, or is cordoned; bring it back", err
-		}
-		return room, "none is ready and not cordoned; bring one back", err
+		return err == nil, "", err
 	})
 }
 
@@ -179,43 +181,6 @@ func (w *work) roomName() string {
 		return "every other master to be in service before " + w.facts.Node.Name + " is drained"
 	}
 	return "another worker to take the pods of " + w.facts.Node.Name
-}
-
-// room reports whether the cluster can do without the node, and whether its name comes before those of all other nodes that this
-// module has cordoned. For a worker, another worker must be ready and not cordoned, unless it is the only worker: then its pods
-// wait. For a master, all other masters must be.
-func (w *work) room(ctx context.Context) (room, first bool, err error) {
-	all, err := w.site.Inventory.Nodes(ctx)
-	if err != nil {
-		return false, false, err
-	}
-	others := map[string]bool{}
-	for _, n := range all {
-		if n.Role == w.facts.Node.Role && n.Name != w.facts.Node.Name {
-			others[n.Name] = true
-		}
-	}
-	nodes, err := w.site.Kube.Nodes(ctx)
-	if err != nil {
-		return false, false, err
-	}
-	first = true
-	inService := 0
-	for _, n := range nodes {
-		if !others[n.Name] {
-			continue
-		}
-		if ready, _ := n.Ready(); ready && !n.Unschedulable {
-			inService++
-		}
-		if kube.CordonedBy(n) != "" && n.Name < w.facts.Node.Name {
-			first = false
-		}
-	}
-	if w.facts.Node.Role == lifecycle.Master {
-		return inService == len(others), first, nil
-	}
-	return inService > 0 || len(others) == 0, first, nil
 }
 
 // drained reports whether the node is cordoned and empty. A node that is not in Kubernetes counts as drained.
@@ -239,23 +204,15 @@ func (w *work) found(ctx context.Context, as func(*kube.Prediction) bool) (bool,
 	return true, w.foreseen(ctx)
 }
 
-// stillDrained refuses to erase a node that has pods again since its drain. Somebody may have uncordoned it while the run was
-// interrupted, or may be debugging on it.
-func (w *work) stillDrained(ctx context.Context) error {
-	if !w.needs.has(pods) {
+// checkStillCordoned refuses a node that somebody has uncordoned since its drain.
+func (w *work) checkStillCordoned(ctx context.Context) error {
+	if !w.needs.has(pods) || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	var left []string
-	drained, err := w.found(ctx, func(p *kube.Prediction) bool {
-		for _, f := range p.Left() {
-			left = append(left, f.Pod.String())
-		}
-		return p.Cordoned && len(left) == 0
-	})
-	if err == nil && !drained {
-		err = lifecycle.Errorf(lifecycle.Precondition, "ncn.Wipe", w.facts.Node.Name,
-			"the node was drained, but is no longer cordoned and empty (pods: %s): find out who uses it, and make a new plan",
-			cmp.Or(strings.Join(left[:min(len(left), 5)], ", "), "none"))
+	cordoned, err := w.found(ctx, func(p *kube.Prediction) bool { return p.Cordoned })
+	if err == nil && !cordoned {
+		err = lifecycle.Errorf(lifecycle.Precondition, "ncn.Drain", w.facts.Node.Name,
+			"the node was drained, but is no longer cordoned: find out who uses it, and make a new plan")
 	}
 	return err
 }
@@ -267,12 +224,19 @@ func (w *work) drainTimeout() time.Duration {
 	return or(time.Duration(w.args.Drain.Seconds)*time.Second, drainTimeout)
 }
 
-func (w *work) drainOptions() []kube.Option {
-	policy := kube.Policy{EmptyDir: true}
-	if w.args.Drain != nil {
-		policy = w.args.Drain.Policy
+// policy returns the default policy for a nil d.
+func (d *DrainArgs) policy() kube.Policy {
+	if d == nil {
+		return kube.Policy{EmptyDir: true}
 	}
-	opts := append(w.kubeOptions(), kube.WithPolicy(policy), kube.WithTimeout(w.drainTimeout()))
+	return d.Policy
+}
+
+func (w *work) drainOptions() []kube.Option {
+	opts := append(w.kubeOptions(), kube.WithPolicy(w.args.Drain.policy()), kube.WithTimeout(w.drainTimeout()))
+	if w.needs.has(goesDown) { // pods that no kubelet can end go down with the node
+		opts = append(opts, kube.SkipStrandedPods())
+	}
 	if w.site.Power != nil && w.facts.Node.BMC != "" {
 		opts = append(opts, kube.WithProof(w.seenOff))
 	}
@@ -336,11 +300,7 @@ func (w *work) uncordonStep() lifecycle.Step {
 // made it. The runs are known from Site.Journal.
 func (w *work) leftBehind(ctx context.Context, n kube.Node) (left bool, by string) {
 	by = kube.CordonedBy(n)
-	if by == "" || isNil(w.site.Journal) {
-		return false, by
-	}
-	records, err := w.site.Journal.Records(ctx, by)
-	return err == nil && len(records) > 0 && lifecycle.Summarize(records).State != lifecycle.Open, by
+	return w.site.endedKind(ctx, by) != "", by
 }
 
 // uncordonAtLast undoes this run's cordon, unless the node is half erased or half installed: such a node must get no new pods.
@@ -351,6 +311,10 @@ func (w *work) uncordonAtLast() lifecycle.Step {
 		Do: func(ctx context.Context) error {
 			if succeeded(ctx, "wipe") && !succeeded(ctx, "restore") {
 				return w.keepOut(ctx)
+			}
+			if failedAt(ctx, stepIsBack) { // the new Node has registered without a cordon
+				lifecycle.Remark(ctx, node+" is cordoned, because it is not back; repair the node, and uncordon it")
+				return kube.Cordon(ctx, w.site.Kube, node, w.kubeOptions()...)
 			}
 			return lifecycle.Wait(ctx, "Kubernetes, to take the cordon of "+node+" back", or(w.site.Poll, 5*time.Second), settleTimeout,
 				func(ctx context.Context) (bool, string, error) { return true, "", w.takeBack(ctx) })
@@ -425,12 +389,8 @@ func (w *work) drainable(ctx context.Context) error {
 	if w.args.Drain != nil && w.args.Drain.Seconds < 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, "ncn.plan", "", "the drain has %d seconds; give a positive number", w.args.Drain.Seconds)
 	}
-	p, err := kube.Predict(ctx, w.site.Kube, w.facts.Node.Name, w.drainOptions()...)
-	if errors.Is(err, lifecycle.NotFound) {
-		return nil
-	}
-	if err != nil {
+	if err := w.outage().gate.CheckEvictable(ctx, w.facts.Node); !gate.IsTemporary(err) {
 		return err
 	}
-	return p.Err()
+	return nil
 }

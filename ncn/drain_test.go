@@ -444,6 +444,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 // A node that an earlier rebuild left removed from Kubernetes is rebuilt, and joins.
 func TestRebuildOfARemovedNode(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		k.StopKubelet("ncn-w001")
 		k.RemoveNode("ncn-w001")
 		p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker)
 		require.NoError(t, err)

@@ -39,6 +39,7 @@ func ExampleRebuild() {
 	// backup
 	// bmc-check
 	// drain
+	// may-go-down
 	// bmc-recheck
 	// wipe
 	// boot-parameters
@@ -57,6 +58,7 @@ func ExampleRebuild() {
 	// configured
 	// key-pods
 	// validate
+	// is-back
 	// error: <nil>
 	// installations: 2
 }

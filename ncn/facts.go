@@ -30,6 +30,7 @@ type Facts struct {
 	HostKey *HostKeyChange `json:"hostKey,omitempty"` // nil if the node must keep its host key
 
 	selection // of disks
+	restart
 
 	Backup string `json:"backup,omitempty"` // prefix in the store, for the new backup or the one to restore
 	LostBy string `json:"lostBy,omitempty"` // the earlier run that erased the node and did not restore its files
@@ -69,6 +70,7 @@ type Args struct {
 	Destroy      bool           `json:"destroyOSDs,omitempty"`
 	Backup       string         `json:"backup,omitempty"`   // the backup to restore; default: the latest
 	Erase        bool           `json:"erase,omitempty"`    // a reboot may erase an armed node without a recorded wipe
+	Force        string         `json:"force,omitempty"`    // the reason for cutting the power without the gate
 	Drain        *DrainArgs     `json:"drain,omitempty"`    // default: evict all pods, and delete emptyDir data
 	Docs         string         `json:"docs,omitempty"`     // file of a documentation package to install, if any
 	Validate     *ValidateArgs  `json:"validate,omitempty"` // default: the suites of the role, for up to an hour
@@ -80,7 +82,7 @@ type Args struct {
 // gather reads the facts that the plan needs, and writes nothing.
 func (w *work) gather(ctx context.Context, run string) error {
 	w.facts.Planned, w.facts.Plan, w.facts.Optional = w.site.now(), run, w.optional()
-	if w.needs.has(disks) || w.needs.has(nextBoot) {
+	if w.needs.has(disks) || w.needs.has(factRestart) && w.verb != "ncn.power-on" {
 		host, _ := os.Hostname()
 		if err := notHere(host, w.facts.Node.Name); err != nil {
 			return err
@@ -236,10 +238,6 @@ func (w *work) gatherBoot(ctx context.Context) error {
 		if err := w.sameSystem(id, entry); err != nil {
 			return err
 		}
-		if w.facts.Node.Role == lifecycle.Storage && bss.ParseParams(entry.Params).Has(resetOverlay) && id.Wiped == "" {
-			return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
-				"this boot would empty the node's new file systems, because %s is still set since its wipe; finish its rebuild first (ncn.PostRebuild)", resetOverlay)
-		}
 	}
 	if err := w.keepsDisksAtBoot(ctx); err != nil {
 		return err
@@ -258,7 +256,9 @@ func (w *work) sameSystem(id identity, next bss.Entry) error {
 	dir := func(params string) string { value, _ := bss.ParseParams(params).Get(liveDir); return value }
 	installs := bss.Armed(next) || w.facts.Node.Role == lifecycle.Storage && id.Wiped != "" || dir(id.CmdLine) != dir(next.Params)
 	runs, boots := bootImage(id.CmdLine), bootImage(next.Params)
-	if installs || runs == boots || runs == "" || boots == "" {
+	// Until its first reboot, a node names the installer as its source (docs-csm, background/ncn_kernel.md).
+	fromInstaller := strings.Trim(runs, "/") == w.facts.Node.Name
+	if installs || fromInstaller || runs == boots || runs == "" || boots == "" {
 		return nil
 	}
 	return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",

@@ -180,11 +180,11 @@ func (s *Site) etcdTolerance(ctx context.Context, masters []lifecycle.Node) (*To
 func (s *Site) cephTolerance(ctx context.Context, storage []lifecycle.Node) (*Tolerance, error) {
 	now := 1
 	for _, n := range storage {
-		answer, err := (&work{site: s, facts: Facts{Node: n}}).ceph(ctx, "ncn.ceph-look", n.Name)
+		status, err := s.cephStatus(ctx, n.Name)
 		if err != nil {
 			return nil, err
 		}
-		if !says(answer, "stoppable") {
+		if !status.OKToStop {
 			now = 0
 		}
 	}

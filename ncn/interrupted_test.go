@@ -58,7 +58,7 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 				h, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
-				require.NoError(t, ncn.Backup(t.Context(), h))
+				require.NoError(t, ncn.Backup(t.Context(), emptied(t, w, h)))
 				if off {
 					turnOff(t, w, h.Name)
 				}
@@ -123,7 +123,7 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 		h := w.Site().Host("ncn-w001")
-		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, h), ncn.Worker))
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "on" {
 				return lifecycle.Errorf(lifecycle.Denied, "", "", "the BMC refuses")

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,14 +14,14 @@ import (
 // jobArgs are the arguments of a [Job] in the journal.
 type jobArgs struct {
 	Hosts    []string          `json:"hosts"`
-	Role     lifecycle.Role    `json:"role"`     // of all of them
+	Role     lifecycle.Role    `json:"role"`     // of the first host
 	Cabinets map[string]string `json:"cabinets"` // by host
 	Policy   rollout.Policy    `json:"policy"`
 	Args     Args              `json:"args"`
 }
 
 // Job describes a rollout of a verb over many nodes, for the Create of [Jobs]. The job has the kind of the verb's plans, such as
-// "ncn.reboot". The groups of the policy are the nodes' cabinets. All nodes must have the same role, and only one unfinished job
+// "ncn.reboot". The groups of the policy are the nodes' cabinets. Only a reboot may mix roles, and only one unfinished job
 // can exist for a role. The journal cannot keep [Before], [After] and [Reporting]: give these options to Jobs.
 func Job(ctx context.Context, site *Site, verb Verb, hosts []string, policy rollout.Policy, opts ...Option) (rollout.Job, error) {
 	job, err := newJob(ctx, site, verb, hosts, policy, opts)
@@ -56,17 +57,17 @@ func newJob(ctx context.Context, site *Site, verb Verb, hosts []string, policy r
 		if err == nil {
 			var p procedure
 			p, err = r.args.procedure(job.Kind, node)
-			if one := p.needs().has(nextBoot) || p.needs().has(pods); err == nil && one && node.Role != lifecycle.Worker && policy.Width > 1 {
+			if one := p.needs().has(spared); err == nil && one && node.Role != lifecycle.Worker && policy.Width > 1 {
 				err = lifecycle.Errorf(lifecycle.Invalid, "ncn.Job", "", "the width is %d, and one %s at a time can be out of service: set it to 1", policy.Width, node.Role)
 			}
 		}
-		if err == nil && a.Role != "" && a.Role != node.Role {
+		if err == nil && a.Role != "" && a.Role != node.Role && job.Kind != "ncn.reboot" {
 			err = lifecycle.Errorf(lifecycle.Precondition, "ncn.Job", "", "%s is a %s, and %s a %s: make a job for each role, or an upgrade", a.Hosts[0], a.Role, node.Name, node.Role)
 		}
 		if err != nil {
 			return job, err
 		}
-		a.Role = node.Role
+		a.Role = cmp.Or(a.Role, node.Role)
 		a.Hosts = append(a.Hosts, node.Name)
 		a.Cabinets[node.Name] = cabinet(node.XName)
 	}

@@ -137,7 +137,8 @@ func TestMastersThatAreNeeded(t *testing.T) {
 		before func(t *testing.T, w *fakes.Cluster)
 		says   string
 	}{
-		"reboot the first master":   {"ncn-m001", reboot, nil, "the node is the first master"},
+		"reboot the armed first master": {"ncn-m001", func(ctx context.Context, h ncn.Host) error { return ncn.Reboot(ctx, h, ncn.Erasing()) },
+			func(t *testing.T, w *fakes.Cluster) { armByHand(t, w, "ncn-m001") }, "the node is the first master"},
 		"reboot while one is off":   {"ncn-m002", reboot, func(t *testing.T, w *fakes.Cluster) { turnOff(t, w, "ncn-m003") }, "ncn-m003"},
 		"rebuild while one is off":  {"ncn-m002", rebuild, func(t *testing.T, w *fakes.Cluster) { turnOff(t, w, "ncn-m003") }, "ncn-m003"},
 		"rebuild without a kubelet": {"ncn-m002", rebuild, func(_ *testing.T, w *fakes.Cluster) { w.Kubernetes().StopKubelet("ncn-m003"); time.Sleep(time.Minute) }, "ncn-m003 is not in service"},
@@ -152,13 +153,8 @@ func TestMastersThatAreNeeded(t *testing.T) {
 			require.NoError(t, w.Kube().DeleteNode(t.Context(), "ncn-m003", ""))
 		}, "ncn-m003 is not in service (not in Kubernetes)"},
 		"reboot while another is being rebuilt": {"ncn-m002", reboot, func(t *testing.T, w *fakes.Cluster) {
-			ctx, cancel := context.WithCancel(t.Context())
-			p := &lifecycle.Plan{ID: "other", Kind: "test", Target: "ncn-m003", Steps: []lifecycle.Step{{ID: "x", Effect: lifecycle.Read, Do: func(ctx context.Context) error {
-				cancel()
-				return ctx.Err()
-			}}}}
-			require.Equal(t, lifecycle.Open, lifecycle.StateOf(lifecycle.Run(ctx, p, lifecycle.WithJournal(w.Journal()))))
-		}, "run other (test) is at work on ncn-m003"},
+			stopVerbAfter(t, "lock", ncn.Rebuild, w.Site().Host("ncn-m003"), ncn.Master)
+		}, "is at work on ncn-m003"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -260,14 +256,14 @@ func TestPromotionSparesAMasterThatIsRebooted(t *testing.T) {
 		w := threeMasters(t)
 		var promoted error
 		w.OnCall(func(c fakes.Call) error {
-			if c.Op == fakes.PowerSet && c.Detail == "off" {
+			if c.Op == fakes.PowerSet && c.Detail == string(power.ActionSoftOff) {
 				promoted = ncn.PreRebuild(t.Context(), w.Site().Host("ncn-m001"))
 			}
 			return nil
 		}, nil)
 		require.NoError(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-m002")))
-		require.NoError(t, promoted)
-		require.Equal(t, "ncn-m003", firstMaster(t, w))
+		require.ErrorIs(t, promoted, lifecycle.Precondition)
+		require.Equal(t, "ncn-m001", firstMaster(t, w))
 	})
 }
 
@@ -328,7 +324,7 @@ func TestPrepareEtcdWhileAnotherMasterIsOut(t *testing.T) {
 		w := threeMasters(t)
 		var prepared error
 		w.OnCall(func(c fakes.Call) error {
-			if c.Op == fakes.PowerSet && c.Detail == "off" {
+			if c.Op == fakes.PowerSet && c.Detail == string(power.ActionSoftOff) {
 				prepared = ncn.PrepareEtcd(t.Context(), w.Site().Host("ncn-m003"))
 			}
 			return nil
@@ -356,14 +352,10 @@ func (j unreadRun) Records(ctx context.Context, run string) ([]lifecycle.Record,
 func TestRebootRefusedWhileAnotherRunIsUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeMasters(t)
-		lease, err := w.Journal().Acquire(t.Context(), "ncn-m003", "other", "another program")
-		require.NoError(t, err)
-		plan := &lifecycle.PlanRecord{Kind: "ncn.reboot", Target: "ncn-m003", Steps: []lifecycle.StepRecord{{ID: "power-off"}}}
-		require.NoError(t, w.Journal().Append(t.Context(), lease, lifecycle.Record{Type: lifecycle.RecordPlan, Plan: plan}))
 		site := w.Site()
-		site.Journal = unreadRun{w.Journal(), "other"}
-		err = ncn.Reboot(t.Context(), site.Host("ncn-m002"))
-		require.ErrorIs(t, err, lifecycle.Unavailable)
+		site.Journal = unreadRun{w.Journal(), stopVerbAfter(t, "lock", ncn.Reboot, site.Host("ncn-m003"))}
+		err := ncn.Reboot(t.Context(), site.Host("ncn-m002"))
+		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
 		require.Equal(t, 1, w.Machine("ncn-m002").Generation())
 		require.Zero(t, count(w, fakes.PowerSet, ""))
@@ -437,6 +429,7 @@ func TestCheckKnowsMastersThatAreNeeded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.New(fakes.Layout{Masters: 3})
+				armByHand(t, w, "ncn-m001")
 				for _, node := range c.off {
 					p := &lifecycle.Plan{ID: "off-" + node, Kind: "test", Target: node, Steps: []lifecycle.Step{{ID: "off", Effect: lifecycle.Idempotent,
 						Do: func(ctx context.Context) error {

@@ -174,16 +174,12 @@ func (w *work) leaveStep() lifecycle.Step {
 		},
 		Before: func(ctx context.Context) error {
 			if w.needs.has(disks) {
-				if err := w.mayLoseMaster(ctx); err != nil {
+				if err := w.notFirstMaster(ctx); err != nil {
 					return err
 				}
 				return w.mayErase(ctx)
 			}
-			masters, err := w.others(ctx)
-			if err == nil {
-				err = w.noOpenRun(ctx, masters)
-			}
-			if err != nil {
+			if err := w.outage().gate.CanSpare(ctx, w.facts.Node); err != nil {
 				return err
 			}
 			return w.asPlanned(ctx)
@@ -268,31 +264,6 @@ func (w *work) expected(ctx context.Context) error {
 	return nil
 }
 
-func (w *work) memberStep() lifecycle.Step {
-	return lifecycle.Step{
-		ID: "etcd-member", Effect: lifecycle.Read, Timeout: bootTimeout, Summary: "wait until " + w.facts.Node.Name + " is healthy in etcd",
-		Do: func(ctx context.Context) error { return w.waitMember(ctx, bootTimeout) },
-	}
-}
-
-func (w *work) waitMember(ctx context.Context, timeout time.Duration) error {
-	node := w.facts.Node.Name
-	return lifecycle.Wait(ctx, node+" to be a healthy member of etcd", or(w.site.Poll, 5*time.Second), timeout, func(ctx context.Context) (bool, string, error) {
-		members, err := w.site.Etcd.Members(ctx)
-		if err != nil {
-			return false, "", err
-		}
-		m, err := etcd.Find(members, node, w.facts.Etcd.Peer)
-		switch {
-		case errors.Is(err, lifecycle.NotFound):
-			return false, "it is no member", nil
-		case err == nil && m.Name == "":
-			return false, "it was added, and has not started", nil
-		}
-		return err == nil && m.Healthy, m.Why, err
-	})
-}
-
 // memberAtEnd handles a master that this run removed from etcd and that is not back. A master that was not erased joins again,
 // without its old data. If the node is not a healthy member within 2 minutes, the run ends NeedsHuman.
 func (w *work) memberAtEnd() lifecycle.Step {
@@ -316,7 +287,7 @@ func (w *work) memberAtEnd() lifecycle.Step {
 					return err
 				}
 			}
-			if err := w.waitMember(ctx, 2*time.Minute); err != nil {
+			if err := w.outage().gate.WaitMember(ctx, w.facts.Node, 2*time.Minute); err != nil {
 				return lifecycle.Errorf(lifecycle.Precondition, "ncn.Rebuild", node, "the node has left etcd, and is not back, so that no other master may fail; rebuild the node again: %w", err)
 			}
 			return nil

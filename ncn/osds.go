@@ -290,7 +290,7 @@ func (w *work) drainOSDsStep() lifecycle.Step {
 
 // mayDestroy is every check before the node is turned off to be erased at its next boot.
 func (w *work) mayDestroy(ctx context.Context) error {
-	for _, check := range []func(context.Context) error{w.keepsOSDs, w.mayErase, w.sameOSDs, w.emptyOSDs, w.cephIsStopped} {
+	for _, check := range []func(context.Context) error{w.keepsOSDs, w.sameOSDs, w.emptyOSDs, w.cephIsStopped, w.mayErase} {
 		if err := check(ctx); err != nil {
 			return err
 		}

@@ -55,25 +55,22 @@ func canRebuild(ctx context.Context, h Host, image *bss.Image) error {
 	return w.canReturn(ctx)
 }
 
-// mayPower makes the checks of a plan that erases the node or turns it off.
-func (w *work) mayPower(ctx context.Context) error {
-	if w.needs.has(nextBoot) {
-		if err := w.mayLoseMaster(ctx); err != nil {
-			return err
-		}
-	}
-	return w.canReturn(ctx)
-}
-
 // canReturn applies the gate "can return" (I16), as far as the plan uses the BMC and the network.
 // The boot is the only way back for a node that is erased or off. So such a node is refused only
 // for a locked BMC or a wrong image, unless the caller asks to erase it.
 func (w *work) canReturn(ctx context.Context) error {
-	if !w.needs.has(viaPower) || succeeded(ctx, "wipe") {
+	if succeeded(ctx, "wipe") {
 		return nil
 	}
-	if err := power.Permitted(ctx, w.site.Power, w.bmc()); err != nil || !w.needs.has(viaBSS) {
-		return err
+	if w.needs.has(viaPower) {
+		if err := power.Permitted(ctx, w.site.Power, w.bmc()); err != nil {
+			return err
+		}
+	}
+	// A node of a site with BSS tries the network first, also when an action restarts it.
+	boots := w.needs.has(disks) || w.needs.has(nextBoot) || w.needs.has(goesDown) && w.verb != "ncn.power-off"
+	if !boots || !w.needs.has(viaBSS) {
+		return nil
 	}
 	boot, err := w.networkBoot(ctx)
 	if err != nil {
@@ -142,7 +139,7 @@ func (s *Site) offers(ctx context.Context, node lifecycle.Node, what string) (bo
 }
 
 // unlocked makes a step refuse while the node could not return.
-func (w *work) unlocked(s lifecycle.Step) lifecycle.Step { return checkFirst(w.mayPower, s) }
+func (w *work) unlocked(s lifecycle.Step) lifecycle.Step { return checkFirst(w.canReturn, s) }
 
 func checkFirst(check func(context.Context) error, s lifecycle.Step) lifecycle.Step {
 	before := s.Before

@@ -142,6 +142,9 @@ func (a Args) procedure(verb string, node lifecycle.Node) (procedure, error) {
 	if a.Destroy && (verb != "ncn.rebuild" || node.Role != lifecycle.Storage) {
 		return procedure{}, lifecycle.Errorf(lifecycle.Invalid, "ncn.DestroyOSDs", node.Name, "only the rebuild of a storage node destroys OSDs: leave the option out")
 	}
+	if a.Force != "" && verb != "ncn.power-off" && verb != "ncn.power-cycle" {
+		return procedure{}, lifecycle.Errorf(lifecycle.Invalid, "ncn.Force", node.Name, "only PowerOff and PowerCycle can be forced: leave the option out")
+	}
 	p, err := procedureOf(verb, node.Role)
 	if err == nil && p.needs().has(disks) && a.Role == "" {
 		err = lifecycle.Errorf(lifecycle.Invalid, "ncn.plan", "", "this erases the node: give the role that you expect the node to have, such as ncn.Worker")
@@ -160,15 +163,22 @@ func (w *work) plan(ctx context.Context, name string) (*lifecycle.Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	w.needs = procedure.needs()
-	if err := need("ncn.Site", "", (w.needs &^ optional).transports(w.site)...); err != nil {
+	if procedure.needs().has(factRestart) {
+		if err := w.gatherRestart(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if procedure, err = w.selectProcedure(procedure); err != nil {
 		return nil, err
 	}
 	w.args.Role = w.facts.Node.Role
 	if err := w.gather(ctx, w.run); err != nil {
 		return nil, err
 	}
-	if err := w.mayPower(ctx); err != nil {
+	if err := w.checkOutage(ctx); err != nil {
+		return nil, err
+	}
+	if err := w.canReturn(ctx); err != nil {
 		return nil, err
 	}
 	if w.facts.HostKey, err = planHostKeyChange(ctx, w); err != nil {
@@ -208,8 +218,7 @@ func Planner(site *Site, opts ...Option) lifecycle.Planner {
 		if err != nil {
 			return nil, err
 		}
-		w.needs = procedure.needs()
-		if err := need(op, w.facts.Node.Name, (w.needs &^ optional).transports(w.site)...); err != nil {
+		if procedure, err = w.selectProcedure(procedure); err != nil {
 			return nil, err
 		}
 		if err := w.needOptional(op); err != nil {

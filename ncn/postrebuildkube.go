@@ -68,11 +68,7 @@ func (w *work) postRebuildSteps() []lifecycle.Step {
 		})
 	}
 	if w.counts("CFS") {
-		steps = append(steps, lifecycle.Step{
-			ID: "configured", Effect: lifecycle.Read, Timeout: settleTimeout,
-			Summary: "wait until " + node.Name + " is configured",
-			Do:      func(ctx context.Context) error { return services.Reconfigured(ctx, w.site.CFS, node.XName, opts...) },
-		})
+		steps = append(steps, w.configuredStep())
 	}
 	return append(steps, lifecycle.Step{
 		ID: "key-pods", Effect: lifecycle.Read, Timeout: settleTimeout,

@@ -32,7 +32,7 @@ func (w *work) worker() services.Worker {
 }
 
 func (w *work) checkOptions() []services.Option {
-	return []services.Option{services.WithPoll(w.site.Poll)}
+	return []services.Option{services.WithPoll(w.site.Poll), services.Without(w.facts.Node.Name)}
 }
 
 // preRebuildSteps returns the checks before the drain of a worker.
@@ -94,7 +94,7 @@ func unanswered(err error) bool {
 // remember stores the node's state in Kubernetes, and its earlier state if a rebuild removed the node and did not bring it back.
 // A cordon that an earlier run of this module left is not stored, because a rebuild returns the node to service.
 func (w *work) remember(ctx context.Context) error {
-	m, err := kube.Remember(ctx, w.site.Kube, w.facts.Node.Name)
+	m, err := kube.Remember(ctx, w.site.Kube, w.facts.Node.Name, kube.WithOwner(w.run))
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}
@@ -103,7 +103,7 @@ func (w *work) remember(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if left, by := w.leftBehind(ctx, n); left {
+		if by := kube.CordonedBy(n); takesCordonOver(w.verb, w.site.endedKind(ctx, by)) {
 			m.Cordoned, m.CordonedBy, w.facts.LeftBy = false, "", by
 		}
 	}
@@ -147,3 +147,11 @@ func (w *work) gatherKube(ctx context.Context) error {
 	}
 	return err
 }
+
+// takesCordonOver reports whether a run of one kind undoes the cordon that an ended run of another
+// kind has left. A reboot keeps the cordon of a drain, and that of a half rebuilt node.
+func takesCordonOver(kind, endedKind string) bool {
+	return endedKind != "" && (!restartsInPlace(kind) || restartsInPlace(endedKind))
+}
+
+func restartsInPlace(kind string) bool { return kind == "ncn.reboot" || kind == "ncn.maintain" }

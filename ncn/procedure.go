@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 )
 
 // needs is a set of transports and facts.
@@ -39,6 +38,10 @@ const (
 	factDocs
 	factQuorum
 	factPromotion
+	factSpared
+	factEmpty
+	factRestart
+	factDatabases
 )
 
 const (
@@ -54,6 +57,8 @@ const (
 	coverage  = factServices | returns | viaExec | atWork  // which images and projections the other workers must take over
 	earlier   = factPast | viaKube                         // what earlier runs saw of the node in Kubernetes
 	quorum    = factQuorum | viaEtcd | viaBSS | viaKube    // the node's member of etcd, and the other masters
+	spared    = factSpared | viaKube                       // the cluster must be able to do without the node
+	goesDown  = factEmpty | spared | viaExec               // the node loses its power or its disks
 	promotion = factPromotion | viaBSS | viaExec | viaKube // the node may be the first master: another is promoted
 )
 
@@ -152,15 +157,13 @@ func procedures() []procedure {
 	powerOn := step(nextBoot, (*work).powerOnStep)
 	comeUp := part{nextBoot, (*work).bootSteps}
 	keepKey := part{viaExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).finalSteps() }}
-	disarmBooted := step(nextBoot, func(w *work) lifecycle.Step { return onceTurnedOn(w.disarmStep("disarm-at-last")) }).
-		when(func(w *work) bool { return bss.Armed(bss.Entry{Params: w.facts.Previous.Params}) })
 	docs := part{factDocs, (*work).docsSteps}
 	validate := part{mayChecks, (*work).validateSteps}
 	rejoin := step(viaKube, (*work).rejoinStep)
 	services := part{atWork, (*work).postRebuildSteps}
 	uncordon := step(viaKube, (*work).uncordonLeftStep)
 	// In a rebuild, each step checks the assumptions of the plan again.
-	emptyNode := step(pods, func(w *work) lifecycle.Step { return w.unlocked(w.drainStep()) })
+	emptyNode := step(pods|factDatabases, func(w *work) lifecycle.Step { return w.unlocked(w.drainStep()) })
 	erase := step(disks|nextBoot, func(w *work) lifecycle.Step { return w.unlocked(w.wipeStep()) })
 	powerOffArmed := step(nextBoot, func(w *work) lifecycle.Step { return w.whileArmed(w.powerOffStep()) })
 	remove := step(returns, (*work).removeStep)
@@ -169,27 +172,32 @@ func procedures() []procedure {
 	clearBMC := step(viaPower, (*work).bmcAtEnd)
 	atEnd = append(atEnd, clearBMC)
 
+	// The gates.
+	canSpare := gateStep(spared, outage.canSpareStep)
+	mayGoDown := gateStep(goesDown, outage.mayGoDownStep)
+	isBack := gateStep(viaExec|viaKube, outage.isBackStep)
+	lock, unlock := gateStep(viaKube, outage.lockStep), gateStep(viaKube, outage.unlockStep)
+
 	// Masters only.
+	lockToPromote := step(promotion, func(w *work) lifecycle.Step {
+		s := w.outage().lockStep()
+		s.Done = w.promoteStep().Done
+		return s
+	})
 	apiServer := step(viaExec, apiServerStep)
 	promote := step(promotion, (*work).promoteStep)
 	snapshot := step(quorum|viaBackups, (*work).snapshotStep)
 	leave := step(quorum|machine, (*work).leaveStep)
 	join := step(quorum, (*work).joinStep)
-	member := step(quorum, (*work).memberStep)
+	member := gateStep(quorum, outage.memberStep)
 	audiences := step(viaExec, (*work).audiencesStep)
 
 	// Storage nodes only.
-	cephReady := step(viaExec|viaBSS, (*work).cephReadyStep)
-	cephSpares := step(viaExec, (*work).cephSparesStep)
+	cephReady := step(goesDown|viaBSS, (*work).cephReadyStep)
 	cephStop := part{viaExec, (*work).cephStopSteps}
 	replace := step(disks|nextBoot, (*work).replaceStep).ifCanReturn()
 	overlay := part{viaBSS, (*work).overlaySteps}
 	keepOverlay := step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep") })
-	// A canceled rebuild has taken the reset back. Only a node that answered is known to run the wiped system still.
-	resetAgain := overlay.when(func(w *work) bool { return w.facts.WipedFor != "" && w.facts.Boot != "" })
-	keepInstalled := step(viaBSS, func(w *work) lifecycle.Step { return onceTurnedOn(w.overlayKeepStep("overlay-keep-at-last")) }).when(func(w *work) bool {
-		return w.facts.WipedFor != "" || bss.ParseParams(w.facts.Previous.Params).Has(resetOverlay)
-	})
 	cephReturn := part{viaExec, (*work).cephReturnSteps}
 	storageServices := part{viaExec, storageServiceSteps}
 	checkBMC := step(viaPower, (*work).bmcCheckStep).ifCanReturn()
@@ -209,26 +217,26 @@ func procedures() []procedure {
 	complete := func(p part) part { return p.when(func(w *work) bool { return len(w.args.Skipped) == 0 }) }
 	leftOut := step(0, (*work).leftOutStep).when(func(w *work) bool { return len(w.args.Skipped) > 0 })
 
-	return []procedure{
+	all := []procedure{
 		{verb: "ncn.backup", roles: every, steps: []part{identify, save}},
 		{verb: "ncn.restore", roles: masters, steps: []part{identify, {oldBackup, nil}, restore, step(viaExec, loadKeysStep)}},
 		{verb: "ncn.restore", roles: every[1:], steps: []part{identify, {oldBackup, nil}, restore}},
 		{verb: "ncn.boot-parameters", roles: every, steps: []part{setBoot}},
 		{verb: "ncn.disarm", roles: every, steps: []part{disarm}},
-		{verb: "ncn.post-rebuild", roles: inCluster, steps: []part{docs, disarm}},
-		{verb: "ncn.post-rebuild", roles: every[2:], steps: []part{docs, disarm, keepOverlay, cephReturn, storageServices}},
+		{verb: "ncn.post-rebuild", roles: inCluster, steps: []part{docs, disarm, keepOverlay}},
+		{verb: "ncn.post-rebuild", roles: every[2:], steps: []part{docs, disarm, keepOverlay, cephReturn, storageServices, isBack}},
 		{verb: "ncn.validate", roles: every, steps: []part{{0, (*work).validateSteps}}}, // its transports depend on the suites
 
-		{verb: "ncn.etcd-prepare", roles: masters, steps: []part{identify, snapshot, leave, step(viaExec, (*work).stopEtcdStep), join}},
+		{verb: "ncn.etcd-prepare", roles: masters, steps: []part{identify, canSpare, lock, snapshot, leave, step(viaExec, (*work).stopEtcdStep), join}, finally: []part{unlock}},
 		{verb: "ncn.etcd-prepare", roles: workers, steps: []part{step(0, (*work).noMemberStep)}},
 
-		{verb: "ncn.drain", roles: workers, steps: []part{step(pods, (*work).drainStep)}},
-		{verb: "ncn.drain", roles: masters, steps: []part{step(pods|quorum|viaExec, (*work).drainStep)}},
+		{verb: "ncn.drain", roles: workers, steps: []part{step(pods|spared, (*work).drainStep)}},
+		{verb: "ncn.drain", roles: masters, steps: []part{step(pods|spared|viaExec, (*work).drainStep)}},
 		{verb: "ncn.uncordon", roles: inCluster, steps: []part{step(inKube, (*work).uncordonStep)}},
 		{verb: "ncn.pre-rebuild", roles: workers, steps: []part{{coverage, (*work).preRebuildSteps}}},
-		{verb: "ncn.pre-rebuild", roles: masters, steps: []part{promote}},
-		{verb: "ncn.post-rebuild-kube", roles: workers, steps: []part{{earlier, nil}, rejoin, services, uncordon}},
-		{verb: "ncn.post-rebuild-kube", roles: masters, steps: []part{{earlier, nil}, rejoin, audiences, apiServer, uncordon}},
+		{verb: "ncn.pre-rebuild", roles: masters, steps: []part{lockToPromote, promote}, finally: []part{unlock}},
+		{verb: "ncn.post-rebuild-kube", roles: workers, steps: []part{{earlier, nil}, rejoin, services, isBack, uncordon}},
+		{verb: "ncn.post-rebuild-kube", roles: masters, steps: []part{{earlier, nil}, rejoin, audiences, apiServer, isBack, uncordon}},
 
 		{verb: "ncn.post-upgrade", roles: masters, steps: []part{
 			leftOut, complete(step(viaExec, (*work).sameImageStep)), complete(part{viaExec, (*work).postUpgradeSteps}),
@@ -237,42 +245,46 @@ func procedures() []procedure {
 			leftOut, complete(step(viaExec, (*work).sameImageStep)), complete(step(viaExec, (*work).monitoringStep)), complete(step(viaBSS, (*work).preloadStep)),
 		}},
 
-		{verb: "ncn.wipe", roles: workers, steps: []part{identify, step(disks, (*work).wipeStep).ifCanReturn().afterBMCCheck("bmc-check"), arm}, finally: []part{clearBMC}},
-		{verb: "ncn.wipe", roles: masters, steps: []part{identify, step(disks|quorum, (*work).wipeStep).ifCanReturn().afterBMCCheck("bmc-check"), arm}, finally: []part{clearBMC}},
-		{verb: "ncn.wipe", roles: every[2:], steps: []part{identify, cephReady, checkBMC, cephStop, save, replace, overlay}, finally: []part{cephAtEnd, clearBMC}},
-		{verb: "ncn.reboot", roles: workers, steps: []part{bootDevice, powerOff, powerOn, comeUp}, finally: []part{disarmBooted, keepKey}},
-		{verb: "ncn.reboot", roles: every[2:], steps: []part{cephSpares, resetAgain, bootDevice, powerOff, powerOn, comeUp}, finally: []part{keepKey, keepInstalled}},
-		{verb: "ncn.reboot", roles: masters, steps: []part{{quorum, nil}, bootDevice, powerOff, powerOn, comeUp, member}, finally: []part{disarmBooted, keepKey}},
+		{verb: "ncn.wipe", roles: workers, steps: []part{identify, mayGoDown, step(disks, (*work).wipeStep).ifCanReturn().afterBMCCheck("bmc-check"), arm}, finally: []part{clearBMC}},
+		{verb: "ncn.wipe", roles: masters, steps: []part{identify, mayGoDown, lock, step(disks|quorum, (*work).wipeStep).ifCanReturn().afterBMCCheck("bmc-check"), arm}, finally: []part{clearBMC, unlock}},
+		{verb: "ncn.wipe", roles: every[2:], steps: []part{identify, cephReady, checkBMC, lock, cephStop, save, replace, overlay}, finally: []part{cephAtEnd, clearBMC, unlock}},
 
 		{
 			verb: "ncn.rebuild", roles: workers,
 			steps: []part{
-				identify, {coverage, (*work).preRebuildSteps}, save, checkBMC, emptyNode, erase.afterBMCCheck("bmc-recheck"), setBoot, arm,
+				identify, {coverage, (*work).preRebuildSteps}, save, checkBMC, emptyNode, mayGoDown, erase.afterBMCCheck("bmc-recheck"), setBoot, arm,
 				bootDevice, powerOffArmed, remove, powerOn, comeUp,
-				disarm, rejoin, restore, services, docs, validate,
+				disarm, rejoin, restore, services, docs, validate, isBack, isBack,
 			},
 			finally: atEnd,
 		},
 		{
 			verb: "ncn.rebuild", roles: every[2:],
 			steps: []part{
-				identify, cephReady, checkBMC, drainOSDs, cephStop, save, keeping(replace.afterBMCCheck("bmc-recheck")), setBoot, keeping(overlay),
-				bootDevice, powerOff, armOff, powerOn, comeUp, disarmOSDs, keepOverlay, purgeOSDs, restore, forgetOSDs, cephReturn, storageServices, docs, validate,
+				identify, cephReady, checkBMC, lock, drainOSDs, cephStop, save, keeping(replace.afterBMCCheck("bmc-recheck")), setBoot, keeping(overlay),
+				bootDevice, powerOff, armOff, powerOn, comeUp, disarmOSDs, keepOverlay, purgeOSDs, restore, forgetOSDs, cephReturn, storageServices, docs, validate, isBack,
 			},
 			finally: []part{
-				disarmOSDsAtLast, step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep-at-last") }), keepKey, osdsAtEnd, cephAtEnd, clearBMC,
+				disarmOSDsAtLast, step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep-at-last") }), keepKey, osdsAtEnd, cephAtEnd, clearBMC, unlock,
 			},
 		},
 		{
 			verb: "ncn.rebuild", roles: masters,
 			steps: []part{
-				identify, promote, save, snapshot, checkBMC, emptyNode, leave.ifCanReturn().afterBMCCheck("bmc-recheck"), erase, setBoot, arm,
+				identify, canSpare, lock, promote, save, snapshot, checkBMC, emptyNode, mayGoDown, leave.ifCanReturn().afterBMCCheck("bmc-recheck"), erase, setBoot, arm,
 				bootDevice, powerOffArmed, remove, join, powerOn, comeUp,
-				disarm, member, restore, apiServer, rejoin, audiences, docs, validate,
+				disarm, member, restore, apiServer, rejoin, audiences, docs, validate, isBack,
 			},
-			finally: append(slices.Clone(atEnd), step(quorum, (*work).memberAtEnd)),
+			finally: append(slices.Clone(atEnd), step(quorum, (*work).memberAtEnd), unlock),
 		},
 	}
+	for _, role := range every { // selectProcedure replaces these, which are for nodes in service
+		all = append(all, aroundOutage(role, procedure{verb: "ncn.maintain"}), rebootProcedure(role, restart{}))
+		for _, verb := range []string{"ncn.power-on", "ncn.power-off", "ncn.power-cycle"} {
+			all = append(all, powerProcedure(verb, role, true))
+		}
+	}
+	return all
 }
 
 // procedureOf returns the verb's procedure for a role.
@@ -294,4 +306,24 @@ func procedureOf(verb string, role lifecycle.Role) (procedure, error) {
 	}
 	slices.Sort(roles)
 	return procedure{}, lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "", "the node is a %s node, and %s is for %s", role, verb, strings.Join(roles, " and "))
+}
+
+// selectProcedure returns the variant of p for the node's state at planning, and sets w.needs. It
+// refuses a site that lacks a transport.
+func (w *work) selectProcedure(p procedure) (procedure, error) {
+	role := w.facts.Node.Role
+	switch w.verb {
+	case "ncn.reboot":
+		p = rebootProcedure(role, w.facts.restart)
+	case "ncn.power-off", "ncn.power-cycle":
+		p = powerProcedure(w.verb, role, !w.facts.Off && w.args.Force == "")
+	}
+	w.needs = p.needs()
+	if w.needs.has(factRestart) && !w.facts.NoBSS {
+		w.needs |= viaBSS
+	}
+	if w.needs.has(spared) || w.verb == "ncn.reboot" {
+		w.needs |= gateNeeds(w.site, role)
+	}
+	return p, need("ncn.Site", "", (w.needs &^ optional).transports(w.site)...)
 }

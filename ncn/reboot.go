@@ -12,9 +12,17 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Reboot makes a node boot once from the network. Reboot sets the boot device, turns the node off and on, and verifies each of
-// these. Then it waits until the node has fetched its boot script, has finished cloud-init, and answers with its own identity on
-// a new boot.
+// Reboot restarts a node. A node in service is taken out and returned as by [Maintain]: the cluster
+// must be able to spare the node, its Postgres leaders move away, and its pods are evicted. Its BMC
+// then asks the system to shut down, cuts the power if that takes more than 5 minutes, and turns the
+// node on. Reboot returns when the node is back on a new boot, configured by CFS, and uncordoned. A
+// node that is not back stays cordoned. Source: docs-csm, operations/node_management/Reboot_NCNs.md.
+//
+// With Site.BSS and a BMC, the node boots once from the network, and otherwise by its own boot order.
+// Without a BMC, the node restarts by "systemctl reboot", and nothing can end a shutdown that hangs.
+//
+// A node that is wiped or off is only set to boot from the network, and turned off and on. Reboot then
+// waits until the node is up, and changes no cordon.
 //
 // An armed node (metal.no-wipe is 0 or missing) erases itself at its next boot. Reboot refuses an armed node without a recorded
 // [Wipe], unless [Erasing] permits the reboot. An armed storage node is always refused, because its boot would destroy its OSDs. So is a
@@ -23,11 +31,10 @@ import (
 // A node that is set to boot another image is refused, unless this boot installs the image: otherwise the new kernel would start with the
 // old system. Call [Rebuild] instead.
 //
-// A storage node is turned off only when Ceph can do without it. Reboot waits up to 20 minutes for that. The first reboot after a [Wipe]
-// installs the new system. If the node was booted in another way, call [PostRebuild] first, or the next boot could install it again.
+// The first reboot of a storage node after a [Wipe] installs the new system. Any other node with
+// rd.live.overlay.reset is refused, because it would lose its files: [PostRebuild] removes the parameter.
 //
-// A master is refused unless every other master is in service and has no open run. The first master is always refused, because it
-// would create a new cluster at its boot: promote another master with [PreRebuild].
+// The first master is refused only if it is armed: its new installation would create a new cluster.
 //
 // The node must keep its host key, unless the boot installs a system: see [HostKeySource]. If such a
 // boot is canceled after the power-on, Reboot still waits for the node, to store the new key.
@@ -62,7 +69,7 @@ func (w *work) bootDeviceStep() lifecycle.Step {
 
 func (w *work) powerOffStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "power-off", Effect: lifecycle.Idempotent, Timeout: powerTimeout,
+		ID: "power-off", Effect: lifecycle.Idempotent, Timeout: shutdownTimeout + powerTimeout,
 		Summary: "turn " + w.facts.Node.Name + " off, and check that it is off",
 		Done:    w.turnedOff,
 		Before:  w.mayTurnOff,
@@ -78,6 +85,14 @@ func (w *work) powerOnStep() lifecycle.Step {
 		Done:    w.is(bmc, power.On),
 		Before:  w.mayBoot,
 		Do: w.onBMC(func(ctx context.Context, opts ...power.Option) error {
+			if !w.needs.has(nextBoot) {
+				return power.TurnOn(ctx, w.site.Power, bmc, opts...)
+			}
+			if w.facts.isInService() && !w.needs.has(disks) { // a BMC may drop the override during a long shutdown
+				if err := w.bootDeviceStep().Do(ctx); err != nil {
+					return err
+				}
+			}
 			last, err := w.site.BSS.LastFetch(ctx, node.XName, bss.BootScript)
 			if err != nil {
 				return err
@@ -147,6 +162,9 @@ func (w *work) turnOff(ctx context.Context, opts ...power.Option) error {
 		w.seen.uuid, w.seen.boot = id.UUID, id.Boot
 	}
 	opts = append(opts, power.WithSettle(or(w.site.Settle, 5*time.Second)))
+	if !w.needs.has(disks) && !w.facts.Wiped && !w.facts.Armed && w.args.Force == "" {
+		opts = append(opts, power.WithSoftFirst(shutdownTimeout), power.WithTimeout(shutdownTimeout+2*time.Minute))
+	}
 	for range 3 { // a BMC may report off too early
 		if err := power.TurnOff(ctx, w.site.Power, bmc, opts...); err != nil {
 			return err

@@ -119,7 +119,7 @@ func TestRebootAfterAWipeDisarms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		host := w.Site().Host("ncn-w001")
-		require.NoError(t, ncn.Wipe(t.Context(), host, ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
 		require.True(t, armed(t, w, "ncn-w001"))
 		require.NoError(t, ncn.Reboot(t.Context(), host))
 		require.Equal(t, 2, w.Machine("ncn-w001").Generation())
@@ -148,7 +148,7 @@ func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				host := w.Site().Host("ncn-w001")
-				require.NoError(t, ncn.Wipe(t.Context(), host, ncn.Worker))
+				require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
 				p, err := ncn.Plan(t.Context(), ncn.Reboot, host)
 				require.NoError(t, err)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {

@@ -50,6 +50,10 @@ type Site struct {
 	// [Validate] runs only suites over SSH.
 	Checks Checks
 
+	// HealthCommand is a shell command that runs on a node as the last part of [IsBack], until it ends
+	// with status 0. The command must change nothing. Its name for fakes is "site.health". Default: none.
+	HealthCommand string
+
 	// Credentials contains secrets for the verbs: see [SwitchAdmin]. nil is allowed.
 	Credentials lifecycle.Credentials
 
@@ -82,13 +86,7 @@ func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 // Exec runs a command on the node. Command.Name identifies the command to fakes and in audits.
 func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	const op = "ncn.Exec"
-	if h.site == nil {
-		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Invalid, op, h.Name, "the host belongs to no site; take it from Site.Host")
-	}
-	if err := need(op, h.Name, transport{"Inventory", h.site.Inventory}, transport{"Exec", h.site.Exec}); err != nil {
-		return lifecycle.Result{}, err
-	}
-	node, err := h.site.node(ctx, h.Name)
+	node, err := h.resolve(ctx)
 	if err != nil {
 		return lifecycle.Result{}, lifecycle.Wrap(err, op, h.Name)
 	}
@@ -169,20 +167,17 @@ func (s *Site) out(ctx context.Context) ([]lifecycle.Outage, error) {
 	return out, nil
 }
 
-// outFor is Out for a rollout of a verb. A rebuild that ended early leaves an erased node cordoned, and only another rebuild may start
-// that node.
+// outFor is Out for a rollout of a verb. A run that fails may leave its node cordoned, and a verb that
+// repairs such a node may start it.
 func (s *Site) outFor(ctx context.Context, verb Verb) ([]lifecycle.Outage, error) {
 	out, err := s.Out(ctx)
 	for i, o := range out {
-		if o.By == "" || isNil(s.Journal) {
+		ended := s.endedKind(ctx, o.By)
+		if ended != "ncn.rebuild" && !restartsInPlace(ended) {
 			continue
 		}
-		last, unread := lifecycle.StatusOf(ctx, s.Journal, o.By)
-		if unread != nil || last.Kind != "ncn.rebuild" || last.Target != o.Host || last.State == lifecycle.Open {
-			continue
-		}
-		if kind, _ := kindOf(ctx, verb, s.Host(o.Host)); kind == last.Kind {
-			out[i].By, out[i].Why = "", fmt.Sprintf("%s by run %s, which has ended %s", o.Why, o.By, last.State)
+		if kind, _ := kindOf(ctx, verb, s.Host(o.Host)); kind == "ncn.rebuild" || restartsInPlace(kind) && restartsInPlace(ended) {
+			out[i].By, out[i].Why = "", fmt.Sprintf("%s by run %s, which has ended", o.Why, o.By)
 		}
 	}
 	return out, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 )
 
 // A storage node is armed only to destroy its OSDs (osds.go), because an armed boot erases their disks. How its own installation is replaced
@@ -24,8 +25,17 @@ const (
 
 // mayBoot checks the boot parameters before the power-off, and again before the power-on.
 func (w *work) mayBoot(ctx context.Context) error {
-	if w.facts.Node.Role == lifecycle.Storage && (w.needs.has(disks) || w.facts.WipedFor != "") {
+	switch f := w.facts; {
+	case w.verb == "ncn.power-off":
+		return nil
+	case f.Node.Role == lifecycle.Storage && (w.needs.has(disks) || f.WipedFor != ""):
 		return w.keepsOSDs(ctx)
+	case f.Node.Role == lifecycle.Storage && f.Wiped && w.needs.has(nextBoot): // by a run of another journal
+		return w.keepsOSDs(ctx)
+	case !w.needs.has(disks) && !f.Armed:
+		return w.checkKeepsSystem(ctx)
+	case f.Node.Role == lifecycle.Master:
+		return w.notFirstMaster(ctx)
 	}
 	return w.keepsDisksAtBoot(ctx)
 }
@@ -106,53 +116,36 @@ func (w *work) keepsOSDs(ctx context.Context) error {
 	return nil
 }
 
-// mayLoseStorage refuses if Ceph cannot do without the storage node.
-func (w *work) mayLoseStorage(ctx context.Context) error {
-	others, err := w.others(ctx)
-	if err == nil {
-		err = w.noOpenRun(ctx, others)
-	}
-	if err != nil {
-		return err
-	}
-	return w.mayStopCeph(ctx)
-}
-
-// mayStopCeph refuses if Ceph cannot do without the node's monitor and OSDs.
-func (w *work) mayStopCeph(ctx context.Context) error {
-	answer, err := w.ceph(ctx, "ncn.ceph-look", w.facts.Node.Name)
-	if err == nil && !says(answer, "stoppable") {
-		err = lifecycle.Errorf(lifecycle.Precondition, "ncn.ceph", w.facts.Node.Name, "Ceph cannot do without its monitor and OSDs now (%s); see ceph health detail", summary(answer))
-	}
-	return err
-}
-
 // cephIsStopped refuses if Ceph on the node was started again. In a retry, the Finally steps have done that.
 func (w *work) cephIsStopped(ctx context.Context) error {
 	id, err := w.site.inspect(ctx, w.facts.Node, nil)
 	if err != nil {
 		return explainExec(err, w.facts.Node.Name)
 	}
-	answer, err := w.ceph(ctx, "ncn.ceph-look", w.facts.Node.Name)
-	if err == nil && (id.Ceph != "" || !says(answer, "noout")) {
+	status, err := w.site.cephStatus(ctx, w.facts.Node.Name)
+	if err == nil && (id.Ceph != "" || !status.NoOut) {
 		err = lifecycle.Errorf(lifecycle.Precondition, "ncn.ceph", w.facts.Node.Name, "Ceph on the node was started again; make a new plan")
 	}
 	return err
 }
 
-// ceph runs an administrative Ceph command on the first other storage node that can. A node that is being installed lacks the
-// keys, or has a new host key.
 func (w *work) ceph(ctx context.Context, name string, args ...string) (string, error) {
-	nodes, err := w.others(ctx)
+	return w.site.runCeph(ctx, w.facts.Node.Name, name, args...)
+}
+
+// runCeph runs an administrative Ceph command on the first other storage node that can. A node that is being installed lacks the
+// keys, or has a new host key.
+func (s *Site) runCeph(ctx context.Context, except, name string, args ...string) (string, error) {
+	nodes, err := s.listOthers(ctx, lifecycle.Storage, except)
 	if err != nil {
 		return "", err
 	}
-	err = lifecycle.Errorf(lifecycle.Precondition, "ncn.ceph", w.facts.Node.Name, "there is no other storage node that could answer for Ceph")
+	err = lifecycle.Errorf(lifecycle.Precondition, "ncn.ceph", except, "there is no other storage node that could answer for Ceph")
 	for _, n := range nodes {
 		if err := lifecycle.StillDriving(ctx); err != nil {
 			return "", err
 		}
-		out, failed := w.site.Exec.Run(ctx, n, command(name, args...))
+		out, failed := s.Exec.Run(ctx, n, command(name, args...))
 		if failed == nil {
 			return string(out.Stdout), nil
 		}
@@ -164,72 +157,33 @@ func (w *work) ceph(ctx context.Context, name string, args ...string) (string, e
 	return "", err
 }
 
-func (w *work) waitCeph(ctx context.Context, what string, ok func(answer string) bool) error {
+func (w *work) waitCeph(ctx context.Context, what string, ok func(status ceph.HostStatus) bool) error {
 	return lifecycle.Wait(ctx, what, 2*or(w.site.Poll, 5*time.Second), settleTimeout, func(ctx context.Context) (bool, string, error) {
-		answer, err := w.ceph(ctx, "ncn.ceph-look", w.facts.Node.Name)
-		return err == nil && ok(answer), summary(answer), err
+		status, err := w.site.cephStatus(ctx, w.facts.Node.Name)
+		return err == nil && ok(status), status.Summary, err
 	})
 }
 
 // cephSays returns a Done function for a step whose effect Ceph's health shows.
-func (w *work) cephSays(ok func(answer string) bool) func(context.Context) (bool, error) {
+func (w *work) cephSays(ok func(status ceph.HostStatus) bool) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
-		answer, err := w.ceph(ctx, "ncn.ceph-look", w.facts.Node.Name)
-		return err == nil && ok(answer), err
+		status, err := w.site.cephStatus(ctx, w.facts.Node.Name)
+		return err == nil && ok(status), err
 	}
 }
 
-// says reports whether ceph-look.sh printed the word.
-func says(answer, word string) bool { return strings.Contains(answer, "\n"+word+"\n") }
-
-func summary(answer string) string {
-	return strings.ReplaceAll(strings.ReplaceAll(strings.TrimSpace(answer), "\n    ", ": "), "\n", ", ")
-}
-
-func isHealthy(answer string) bool { return strings.HasPrefix(answer, "health HEALTH_OK") }
+func isHealthy(status ceph.HostStatus) bool { return status.Healthy }
 
 // daemonsRun reports whether the node's monitor and OSDs run; after a rebuild that destroyed the OSDs, as many new ones.
-func (w *work) daemonsRun(answer string) bool {
-	_, osds, _ := strings.Cut(answer, "\nosds")
-	osds, _, _ = strings.Cut(osds, "\n")
-	return says(answer, "up") && (w.facts.OSDs == nil || len(strings.Fields(osds)) >= len(w.facts.OSDs.All))
+func (w *work) daemonsRun(status ceph.HostStatus) bool {
+	return status.Up && (w.facts.OSDs == nil || status.OSDs >= len(w.facts.OSDs.All))
 }
 
-// cephReadyStep also prevents work on a second storage node: with the flag noout, Ceph is not healthy. A run records its plan
-// before this check, so that of two runs that begin together, at least one sees the other.
 func (w *work) cephReadyStep() lifecycle.Step {
-	node := w.facts.Node.Name
-	return lifecycle.Step{
-		ID: "ceph-ready", Effect: lifecycle.Read, Timeout: settleTimeout, Summary: "wait until Ceph is healthy, and can do without " + node,
-		Before: func(ctx context.Context) error {
-			if err := w.keepsOSDs(ctx); err != nil {
-				return err
-			}
-			others, err := w.others(ctx)
-			if err != nil {
-				return err
-			}
-			return w.noOpenRun(ctx, others)
-		},
-		Do: func(ctx context.Context) error {
-			return w.waitCeph(ctx, "Ceph to be healthy, and able to do without "+node, func(answer string) bool {
-				return isHealthy(answer) && says(answer, "stoppable")
-			})
-		},
-	}
-}
-
-// cephSparesStep waits before a reboot, because Ceph needs minutes to recover from the reboot of another node. A node that is off can be
-// turned on at any time.
-func (w *work) cephSparesStep() lifecycle.Step {
-	node := w.facts.Node.Name
-	return lifecycle.Step{
-		ID: "ceph-spares", Effect: lifecycle.Read, Timeout: settleTimeout, Summary: "wait until Ceph can do without " + node,
-		Done: w.seenOff,
-		Do: func(ctx context.Context) error {
-			return w.waitCeph(ctx, "Ceph to be able to do without "+node, func(answer string) bool { return says(answer, "stoppable") })
-		},
-	}
+	s := w.outage().canSpareStep()
+	s.ID, s.Summary = "ceph-ready", "wait until Ceph is healthy, and can do without "+w.facts.Node.Name
+	s.Before = w.keepsOSDs
+	return s
 }
 
 // cephStopSteps stop Ceph on the node, so that its files do not change during the backup.
@@ -246,7 +200,7 @@ func (w *work) cephStopSteps() []lifecycle.Step {
 				if err := w.asPlanned(ctx); err != nil {
 					return err
 				}
-				return w.mayStopCeph(ctx) // another node may have failed since the step ceph-ready
+				return w.outage().recheck(ctx) // another node may have failed since the step ceph-ready
 			},
 			Do: func(ctx context.Context) error { return w.cephService(ctx, "disable") },
 		},
@@ -372,7 +326,7 @@ func (w *work) cephReturnSteps() []lifecycle.Step {
 func (w *work) nooutStep(id string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Summary: "let Ceph replace the OSDs of " + w.facts.Node.Name + " when they are missing",
-		Done: w.cephSays(func(answer string) bool { return !says(answer, "noout") }),
+		Done: w.cephSays(func(status ceph.HostStatus) bool { return !status.NoOut }),
 		Do: func(ctx context.Context) error {
 			_, err := w.ceph(ctx, "ncn.ceph-noout", "unset", w.facts.Node.Name)
 			return err

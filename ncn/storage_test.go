@@ -68,7 +68,7 @@ func TestVerbsOfAStorageNode(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), h))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		require.False(t, armed(t, w, "ncn-s002"))
-		require.ErrorContains(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s003"), ncn.Storage), "Ceph to be healthy")
+		require.ErrorContains(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s003"), ncn.Storage), "Ceph cannot do without")
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.NoError(t, ncn.Restore(t.Context(), h))
@@ -249,7 +249,7 @@ func TestOneStorageNodeAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeStorageNodes(t)
 		require.NoError(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage))
-		require.ErrorContains(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-s002")), "Ceph to be able to do without ncn-s002")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-s002")), "Ceph cannot do without")
 		require.ErrorContains(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-s003")), "Ceph to be healthy")
 		noCall(t, w, "ncn.ceph-return")
 	})

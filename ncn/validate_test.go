@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -479,7 +480,7 @@ func TestRebuildValidates(t *testing.T) {
 				opts := append(c.opts, ncn.Reporting(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) }))
 				p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), append(opts, ncn.Worker)...)
 				require.NoError(t, err)
-				last := p.Steps[len(p.Steps)-1]
+				last := p.Steps[slices.Index(ids(p), "is-back")-1]
 				require.Equal(t, c.want, last.Summary)
 				forecast, err := lifecycle.DryRun(t.Context(), p)
 				require.NoError(t, err)

@@ -45,7 +45,7 @@ func TestVerbs(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, list, 1)
 
-		require.NoError(t, ncn.Wipe(t.Context(), host, ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
 		require.Empty(t, m.Probe("/dev/sdc"))
 		require.Equal(t, "gpt", m.Probe("/dev/sda"), "the disks of the running system are left to the armed boot")
 		require.True(t, armed(t, w, "ncn-w001"))
@@ -86,7 +86,7 @@ func TestRebootOfAWipedNodeThatIsOff(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		m, host := w.Machine("ncn-w001"), w.Site().Host("ncn-w001")
 		require.NoError(t, ncn.Backup(t.Context(), host))
-		require.NoError(t, ncn.Wipe(t.Context(), host, ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
 		n, err := w.Node(t.Context(), "ncn-w001")
 		require.NoError(t, err)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: n.BMC}))
@@ -165,7 +165,7 @@ func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 				}
 				return nil
 			})
-			require.ErrorContains(t, site.Run(t.Context(), p), "somebody armed the node after the plan was made")
+			require.ErrorContains(t, site.Run(t.Context(), p), "is armed")
 			require.Equal(t, off, !m.Up())
 			require.Equal(t, 1, m.Generation())
 		})

@@ -16,6 +16,7 @@ import (
 // Wipe erases a node's disks and arms the node (metal.no-wipe=0), so that the node erases itself at its next boot: the disks of
 // the running system cannot be erased while it runs. Wipe leaves the node armed: whoever boots the node then erases it.
 //
+// A node with evictable pods is refused: call [Drain] first. So is a node that the cluster cannot spare.
 // Nothing is erased unless the node passes [CanReturn].
 //
 // The disks are selected by WWN or serial number when Wipe begins, and compared again right before the erasing. A disk that is
@@ -82,16 +83,18 @@ func (w *work) mayErase(ctx context.Context) error {
 		return err
 	}
 	if !w.needs.has(newBackup) {
-		return nil
+		return w.outage().recheck(ctx)
 	}
 	if lifecycle.InDryRun(ctx) {
 		return lifecycle.NotYet
 	}
-	if err := w.stillDrained(ctx); err != nil {
+	if _, err := backup.Verify(ctx, w.site.Backups, w.facts.Backup, w.backupOptions()...); err != nil {
 		return err
 	}
-	_, err := backup.Verify(ctx, w.site.Backups, w.facts.Backup, w.backupOptions()...)
-	return err
+	if err := w.checkStillCordoned(ctx); err != nil {
+		return err
+	}
+	return w.outage().recheck(ctx)
 }
 
 // sameDisks lists the disks, selects again, and refuses if the selection differs from the plan. sameDisks returns the digest of

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/rollout"
 )
 
@@ -28,7 +29,7 @@ func (c *cancelCmd) Run(ctx context.Context, a *app) error {
 		return failed(what, refuse("", "the run is a rollout"), a.command("jobs", "cancel", c.ID, "--because", c.Because))
 	}
 	show := a.progress(before.Target)
-	err = lifecycle.Cancel(ctx, c.ID, planner(s), c.Because, a.drive(s, show)...)
+	err = lifecycle.Cancel(ctx, c.ID, ncn.Planner(s.NCN), c.Because, a.drive(s, show)...)
 	show.close()
 	if err != nil {
 		return failed(what, err, a.inRollout(ctx, s, before, err)...)

@@ -41,7 +41,7 @@ func (a *app) ask(ctx context.Context, cluster, verb string, hosts []string, c c
 	}
 	a.say("Cluster: %s", clean(cluster))
 	what := fmt.Sprintf("%s %s (%s)", verb, v.Node, strings.TrimSuffix(string(v.Role)+", "+v.XName, ", "))
-	if v.has("power-on") {
+	if v.has("boot-device") {
 		what += ", image: " + v.boots()
 	}
 	a.say("%s", clean(what))

@@ -53,6 +53,16 @@ func glossary() map[string]string {
 		"docs":            "Installs the documentation package that --docs names.",
 		"validate":        "Runs the node's own tests. Failed tests are repeated for an hour. If it fails: the reason names each failed test.",
 
+		// Steps around an outage.
+		"can-spare":       "Waits until the other nodes of the role, etcd and Ceph can do without the node. If it fails: bring back the node that the reason names.",
+		"lock":            "Takes a Lease in kube-system, so that no run on any machine takes a second master or storage node down.",
+		"unlock":          "Releases the Lease, however the run ends. If it fails: the next run with this journal takes the Lease over.",
+		"may-go-down":     "Checks that no evictable pod runs on the node, and waits up to 10 minutes until its volumes are detached.",
+		"boot-id":         "Records the boot that the next step ends.",
+		"reboot":          "Runs systemctl reboot on a node that has no BMC.",
+		"power-on-at-end": "Turns the node on if the reboot ends while the node is off.",
+		"is-back":         "Waits until the node stays up, its kubelet reports from this boot, etcd or Ceph is healthy, and the site's health command passes. If it fails: the node stays cordoned; repair it, then run ncnctl uncordon HOST.",
+
 		// Steps of masters and workers.
 		"remove":     "Removes the node from Kubernetes while the machine is off. The run keeps the node's labels, annotations and taints.",
 		"rejoin":     "Waits until the node is ready in Kubernetes, and restores its labels, annotations and taints. If it fails: check the node's kubelet.",
@@ -82,7 +92,6 @@ func glossary() map[string]string {
 		"ceph-ready":           "Waits until Ceph is healthy and can do without the node. If it fails: run ceph health detail.",
 		"ceph-noout":           "Keeps Ceph from replacing the node's OSDs while they are down (noout).",
 		"ceph-noout-clear":     "Lets Ceph replace the node's OSDs again when they are missing.",
-		"ceph-spares":          "Waits until Ceph can do without the node, for example after the reboot of another storage node. If it fails: run ceph health detail.",
 		"ceph-stop":            "Stops Ceph on the node, so that its files do not change during the backup. If it is refused: another storage node has failed, repair that one first.",
 		"ceph-return":          "Adds the node to Ceph again, and starts its monitor and OSDs. If it fails: run ceph orch ps and ceph health detail.",
 		"ceph-healthy":         "Waits until Ceph is healthy. If it fails: run ceph health detail.",

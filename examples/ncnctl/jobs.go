@@ -57,11 +57,16 @@ type creating struct {
 type jobsRebootCmd struct {
 	rolling
 	creating
+	Drain draining `embed:"" prefix:"drain-"`
 }
 
 // Run creates the job.
 func (c *jobsRebootCmd) Run(ctx context.Context, a *app) error {
-	return c.create(ctx, a, &c.rolling, task{name: "Reboot", verb: ncn.Reboot, means: []string{"Each node is turned off and on. Everything that runs on it ends."}})
+	t, err := rebootTask(c.Drain)
+	if err != nil {
+		return failed("jobs create", err)
+	}
+	return c.create(ctx, a, &c.rolling, t)
 }
 
 type jobsRebuildCmd struct {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/rollout"
 )
 
@@ -94,7 +95,7 @@ func (c *resumeCmd) resume(ctx context.Context, a *app, s *site.Site, open []lif
 			all.add(one, nil)
 			continue
 		}
-		err := lifecycle.Resume(ctx, status.Run, planner(s), a.drive(s, show)...)
+		err := lifecycle.Resume(ctx, status.Run, ncn.Planner(s.NCN), a.drive(s, show)...)
 		one.Result = verdict(err)
 		if err != nil {
 			one.Error = reason(err)

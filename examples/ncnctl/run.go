@@ -42,6 +42,7 @@ type commands struct {
 	Nodes   nodesCmd   `cmd:"" help:"List the nodes: role, power, state, and the run that holds each node."`
 	Plan    planCmd    `cmd:"" help:"Show what a rebuild would do, and which data would be lost."`
 	Rebuild rebuildCmd `cmd:"" help:"Rebuild nodes, one after the other."`
+	Reboot  rebootCmd  `cmd:"" help:"Drain and reboot nodes, one after the other, and return them to service."`
 	Status  statusCmd  `cmd:"" help:"List the runs, or show the steps of one run."`
 	Explain explainCmd `cmd:"" help:"Explain the state of a run, a step or an error, and what to do next."`
 	Resume  resumeCmd  `cmd:"" help:"Resume one unfinished run, or all of them."`
@@ -58,7 +59,6 @@ type commands struct {
 	Backup         backupCmd         `cmd:"" group:"Single steps:" help:"Copy a node's irreplaceable files to the backup store."`
 	Wipe           wipeCmd           `cmd:"" group:"Single steps:" help:"Erase a node's disks, and leave the node armed. A storage node keeps its OSDs, and is not armed."`
 	BootParameters bootParametersCmd `cmd:"" group:"Single steps:" help:"Set the image that a node boots next."`
-	Reboot         rebootCmd         `cmd:"" group:"Single steps:" help:"Reboot a node from the network, and wait until it is up."`
 	Restore        restoreCmd        `cmd:"" group:"Single steps:" help:"Restore a node's files from a backup."`
 	Validate       validateCmd       `cmd:"" group:"Single steps:" help:"Run a node's own tests until they pass."`
 	Disarm         disarmCmd         `cmd:"" group:"Single steps:" help:"Make a node keep its disks at its next boot."`

@@ -63,21 +63,6 @@ func (c *bootParametersCmd) Run(ctx context.Context, a *app) error {
 	return a.single(ctx, "Set the boot parameters of", c.single, nil, ncn.SetBootParameters, append(c.options(), ncn.GlobalData(values))...)
 }
 
-type rebootCmd struct {
-	single
-	confirmation
-	Erase bool `help:"Reboot an armed node without a recorded wipe. The node erases its disks. Use this for a node that was wiped and no longer answers."`
-}
-
-// Run reboots the node.
-func (c *rebootCmd) Run(ctx context.Context, a *app) error {
-	var opts []ncn.Option
-	if c.Erase {
-		opts = append(opts, ncn.Erasing())
-	}
-	return a.single(ctx, "Reboot", c.single, &c.confirmation, ncn.Reboot, opts...)
-}
-
 type restoreCmd struct {
 	single
 	confirmation
@@ -107,22 +92,14 @@ func (a *app) single(ctx context.Context, what string, on single, c *confirmatio
 			return failed(name, err)
 		}
 	}
+	if on.DryRun {
+		return a.dryRun(ctx, strings.ToLower(what), []string{on.Host}, verb, opts...)
+	}
 	s, err := a.open()
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	if on.DryRun {
-		p, err := ncn.Plan(ctx, verb, s.NCN.Host(on.Host), opts...)
-		if err != nil {
-			return failed("dry run: "+name, err)
-		}
-		steps, err := lifecycle.DryRun(ctx, p)
-		if err != nil {
-			return failed("dry run: "+name, err)
-		}
-		return a.showForecasts(s, []forecast{{Node: on.Host, Kind: strings.ToLower(what), Steps: steps}})
-	}
 	list, err := s.NCN.Hosts(ctx, on.Host)
 	if err == nil && c != nil { // the others, such as disarm and uncordon, must be possible while the node waits in a rollout
 		err = site.Free(ctx, s.Journal, list[0].Name)
@@ -154,6 +131,28 @@ func (a *app) single(ctx context.Context, what string, on single, c *confirmatio
 		a.afterWipe(on.Host, plan)
 	}
 	return failed(name, err)
+}
+
+// dryRun shows what each step of a verb would do to each of the hosts now.
+func (a *app) dryRun(ctx context.Context, what string, hosts []string, verb ncn.Verb, opts ...ncn.Option) error {
+	s, err := a.open()
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	var all []forecast
+	for _, host := range hosts {
+		f := forecast{Node: host, Kind: what}
+		p, err := ncn.Plan(ctx, verb, s.NCN.Host(host), opts...)
+		if err == nil {
+			f.Steps, err = lifecycle.DryRun(ctx, p)
+		}
+		if err != nil {
+			return failed("dry run: "+what+" "+host, err)
+		}
+		all = append(all, f)
+	}
+	return a.showForecasts(s, all)
 }
 
 // afterWipe tells in which state a wipe has left the node.

@@ -130,6 +130,8 @@ func (v *view) losses(w io.Writer) {
 		}
 	}
 	switch {
+	case v.has("power-off") && !v.has("power-on"):
+		line("Down: %s is turned off, and stays off. Everything that runs on it ends.", v.Node)
 	case v.has("power-off"):
 		line("Down: %s is turned off and on. Everything that runs on it ends.", v.Node)
 	case v.has("arm"):

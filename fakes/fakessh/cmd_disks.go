@@ -361,6 +361,10 @@ func systemctl(c *invocation) int {
 		}
 		return 3
 	}
+	if c.are("reboot") {
+		c.sh.m.Reboot()
+		return 0
+	}
 	if c.are("is-system-running") {
 		fmt.Fprintln(c.out, "running")
 		return 0

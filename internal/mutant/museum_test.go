@@ -173,6 +173,16 @@ var museum = []exhibit{
 		}, nil)
 		_ = ncn.Drain(t.Context(), w.Site().Host(node))
 	}},
+	{"pods-unchecked", "docs-csm wipes and powers off by separate scripts, which trust that the drain came first", "I15", func(t *testing.T, w *fakes.Cluster) {
+		_ = ncn.PowerCycle(t.Context(), w.Site().Host(node))
+	}},
+	{"stale-ready-accepted", "kubectl wait --for=condition=Ready passes for 40 s after a node went down", "I17", func(t *testing.T, w *fakes.Cluster) {
+		_ = ncn.Maintain(t.Context(), w.Site().Host(node), ncn.After("may-go-down", func(string) []lifecycle.Step {
+			return []lifecycle.Step{{ID: "restart", Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
+				return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
+			}}}
+		}))
+	}},
 	{"armed-before-drain", "docs-csm storage.rebuild.yaml sets metal.no-wipe=0 when the drain of the OSDs begins", "I3", func(t *testing.T, w *fakes.Cluster) {
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Name == "ncn.ceph-osd" { // somebody boots the node from the network meanwhile

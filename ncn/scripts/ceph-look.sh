@@ -1,5 +1,6 @@
 # Tells how Ceph is, and how the monitor and the OSDs of a host are: whether Ceph can do without them (stoppable), does not
-# replace the OSDs (noout), which there are (osds), and whether all run (up). Argument: the host. Changes nothing.
+# replace the OSDs (noout), which there are (osds), whether all run (up), and whether a health check names
+# them (blamed). Argument: the host. Changes nothing.
 set -eu
 IFS= read -r host
 health=$(ceph health detail)
@@ -13,6 +14,14 @@ if ceph mon ok-to-stop "$host" >/dev/null 2>&1; then
     printf 'stoppable\n'
   fi
 fi
+for name in "$host" $osds; do
+  case "$health " in
+  *"$host"[!0-9a-z-]* | *"osd.$name"[!0-9]*)
+    printf 'blamed\n'
+    break
+    ;;
+  esac
+done
 case $health in
 *"host $host has flags"*noout*) printf 'noout\n' ;;
 esac

@@ -31,7 +31,7 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 }
 
 // MovePostgresLeaders switches every Patroni leader on w.Node over to a healthy replica on another
-// node that is ready and not cordoned, and waits until the replica leads. Nothing is done for a
+// node that is ready and not being drained, and waits until the replica leads. Nothing is done for a
 // node that is not ready, or for a cluster with all its instances on the node. Only w.API and the
 // node's name are used.
 //
@@ -91,7 +91,7 @@ func (s switchover) request(ctx context.Context, c pgCluster, nodes map[string]k
 	s.requests[c.String()] = sent
 	candidates := c.candidates(nodes)
 	if len(candidates) == 0 {
-		return "no healthy replica runs on another node that is ready and not cordoned", nil
+		return "no healthy replica runs on another node that is ready and not being drained", nil
 	}
 	written, err := c.writeFailoverKey(ctx, s.api, candidates[sent%len(candidates)].name)
 	if written {
@@ -145,7 +145,8 @@ func (c pgCluster) candidates(nodes map[string]kube.Node) []pgMember {
 	leader := c.recordedLeader()
 	return slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
 		alone := pgCluster{record: c.record, members: []pgMember{m}}
-		return m.node == leader.node || !isSchedulable(nodes[m.node]) || !m.runs() || alone.behind(leader) != ""
+		ready, _ := nodes[m.node].Ready()
+		return m.node == leader.node || !ready || kube.CordonedBy(nodes[m.node]) != "" || !m.runs() || alone.behind(leader) != ""
 	})
 }
 

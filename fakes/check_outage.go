@@ -1,0 +1,85 @@
+package fakes
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// outageWatch tells which run has taken a machine down, for I17.
+type outageWatch struct {
+	actor   string    // the last run whose command may take the machine down
+	actedAt time.Time // of that command
+	downBy  string    // the run that took the machine down, until the machine works again
+}
+
+// checkEmpty checks that a run takes no machine down under evictable pods (I15).
+func (c *Cluster) checkEmpty(m *Machine, run, what string) {
+	records, err := c.watched.Records(context.Background(), run)
+	if err != nil || len(records) == 0 || records[0].Plan == nil || !m.kubelet {
+		return
+	}
+	var args struct {
+		Force string
+		Drain kube.Policy
+	}
+	_ = json.Unmarshal(records[0].Plan.Args, &args) // other plans permit nothing
+	for _, it := range c.kube.podsOn(m.node.Name) {
+		p := it.rec.Pod
+		rule, named := args.Drain.Namespaces[p.Namespace]
+		if !named {
+			rule = args.Drain.Default
+		}
+		owner := p.ControlledBy()
+		stays := p.Mirror() || p.ToleratesCordon || owner != nil && owner.Kind == "DaemonSet" || rule.Action == kube.Skip
+		if !stays && !it.ended && !p.Finished() && args.Force == "" {
+			c.breach("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
+			return
+		}
+	}
+}
+
+// noteActor records a command of a run after which the machine may go down.
+func (m *Machine) noteActor(call Call) {
+	mayRestart := call.Op == PowerSet || call.Op == Exec && (call.Name == "ncn.reboot" || !strings.HasPrefix(call.Name, "ncn."))
+	if mayRestart && call.Writes && call.By.Run != "" {
+		m.outage.actor, m.outage.actedAt = call.By.Run, m.c.now()
+	}
+}
+
+// noteDown blames the end of a boot on the run whose command came right before it.
+func (m *Machine) noteDown() {
+	if m.c.kube.now().Sub(m.outage.actedAt) <= 2*m.c.layout.PowerDelay {
+		m.outage.downBy = m.outage.actor
+	}
+}
+
+// noteBack is called when a machine works again.
+func (m *Machine) noteBack() {
+	m.checkNotDone()
+	m.outage.downBy = ""
+}
+
+// checkNotDone checks that the run which took the machine down has not reported it as back (I17).
+func (m *Machine) checkNotDone() {
+	if m.outage.downBy == "" {
+		return
+	}
+	s, err := lifecycle.StatusOf(context.Background(), m.c.watched, m.outage.downBy)
+	returns := slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "is-back" })
+	if err == nil && s.State == lifecycle.Done && returns {
+		m.c.breach("I17", "run %s is done, and %s is not back", s.Run, m.node.Name)
+	}
+}
+
+// checkBack checks that a run uncordons no node that is still down by that run's action (I17).
+func (c *Cluster) checkBack(node, run string) {
+	if m := c.machines[node]; m != nil && m.outage.downBy == run {
+		c.breach("I17", "run %s uncordons %s, which is not back", run, node)
+	}
+}

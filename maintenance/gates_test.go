@@ -1,0 +1,120 @@
+package maintenance_test
+
+import (
+	"context"
+	"io"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/rollout"
+)
+
+// runSession runs a session of width 1 with all the plug-ins, and returns the largest number of
+// machines that were down at once, during the session or right after it.
+func runSession(t *testing.T, w *fakes.Cluster, site *ncn.Site, plugins map[string]maintenance.Plugin, hosts ...string) (mostDown int, err error) {
+	s := &maintenance.Service{Site: site, Jobs: &rollout.Jobs{Journal: site.Journal}, Plugins: plugins}
+	s.Jobs.Make = s.Make
+	m := maintenance.Session{Hosts: hosts, State: "MAINTENANCE", Workflow: "default", At: maintenance.Time{Time: time.Now()}}
+	for name := range plugins {
+		m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.Host})
+	}
+	id, err := s.Create(t.Context(), m)
+	require.NoError(t, err)
+	done := make(chan error, 1)
+	go func() { err := s.Jobs.Run(t.Context(), id); time.Sleep(time.Minute); done <- err }()
+	for {
+		select {
+		case err := <-done:
+			return mostDown, err
+		case <-time.After(2 * time.Second):
+			mostDown = max(mostDown, len(slices.DeleteFunc(w.Machines(), (*fakes.Machine).Up)))
+		}
+	}
+}
+
+func pluginOf(do func(ctx context.Context, host string) error) maintenance.Plugin {
+	return maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
+		return []lifecycle.Step{{
+			ID: task.Action.Plugin, Effect: lifecycle.Idempotent,
+			Do: func(ctx context.Context) error { return do(ctx, task.Host.Name) },
+		}}, nil
+	}}
+}
+
+func onNineNodes(t *testing.T, test func(*testing.T, *fakes.Cluster)) {
+	synctest.Test(t, func(t *testing.T) { test(t, fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})) })
+}
+
+func TestSessionWaitsForAHostThatItsPluginRestarted(t *testing.T) {
+	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+		cycle := pluginOf(func(ctx context.Context, host string) error {
+			return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(host).BMC()})
+		})
+		down, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"firmware": cycle}, "ncn-w001", "ncn-w002", "ncn-w003")
+		require.NoError(t, err)
+		require.Equal(t, 1, down)
+	})
+}
+
+// The script returns before its host goes down, and the next action needs the host.
+func TestSessionWaitsForAHostThatItsPluginRestarts(t *testing.T) {
+	for _, hosts := range [][]string{{"ncn-w001", "ncn-w002"}, {"ncn-m002", "ncn-m003"}} {
+		onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+			plugins, boots := map[string]maintenance.Plugin{}, map[string]bool{}
+			for _, name := range []string{"bios", "firmware"} {
+				plugins[name] = maintenance.Command("flash && systemctl reboot", "")
+				w.HandleCommand("maintenance."+name, func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
+					boots[m.BootID()] = true
+					m.Reboot()
+					return nil
+				})
+			}
+			down, err := runSession(t, w, w.Site(), plugins, hosts...)
+			require.NoError(t, err)
+			require.Equal(t, 1, down)
+			require.Len(t, boots, 4)
+		})
+	}
+}
+
+func TestSessionRebootsAllMasters(t *testing.T) {
+	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+		plugins := map[string]maintenance.Plugin{"reboot": maintenance.Verb(ncn.Reboot)}
+		down, err := runSession(t, w, w.Site(), plugins, "ncn-m002", "ncn-m003", "ncn-m001")
+		require.NoError(t, err)
+		require.Equal(t, 1, down)
+	})
+}
+
+func TestSessionOnAControlPlaneWithoutBSS(t *testing.T) {
+	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+		site := &ncn.Site{Inventory: w, Exec: w.Exec(), Kube: w.Kube(), Etcd: w.Etcd(), Journal: w.Journal()}
+		restart := pluginOf(func(_ context.Context, host string) error { w.Machine(host).Reboot(); return nil })
+		down, err := runSession(t, w, site, map[string]maintenance.Plugin{"firmware": restart}, "ncn-m002", "ncn-m001")
+		require.NoError(t, err)
+		require.Equal(t, 1, down)
+	})
+}
+
+func TestSessionAsksTheGateBeforeEachAction(t *testing.T) {
+	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+		ran := false
+		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{
+			"first": pluginOf(func(context.Context, string) error {
+				return power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine("ncn-m003").BMC()})
+			}),
+			"second": pluginOf(func(context.Context, string) error { ran = true; return nil }),
+		}, "ncn-m002")
+		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.False(t, ran)
+	})
+}

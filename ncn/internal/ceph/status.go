@@ -1,0 +1,31 @@
+// Package ceph reads the answers of a Ceph cluster about one of its hosts.
+package ceph
+
+import "strings"
+
+// HostStatus is the health of a Ceph cluster, and the state of one host's monitor and OSDs.
+type HostStatus struct {
+	Healthy  bool   // the cluster reports HEALTH_OK
+	Blamed   bool   // a health check names the host or one of its OSDs
+	OKToStop bool   // the cluster stays available without the host
+	NoOut    bool   // the host has the flag noout
+	Up       bool   // the host's monitor and all its OSDs run
+	OSDs     int    // number of the host's OSDs
+	Summary  string // one line for people
+}
+
+// ParseHostStatus reads the output of the script ceph-look.sh. Missing lines count as false.
+func ParseHostStatus(out string) HostStatus {
+	hasLine := func(word string) bool { return strings.Contains(out, "\n"+word+"\n") }
+	health, rest, _ := strings.Cut(out, "\nosds")
+	osds, _, _ := strings.Cut(rest, "\n")
+	return HostStatus{
+		Healthy:  strings.HasPrefix(out, "health HEALTH_OK"),
+		Blamed:   hasLine("blamed"),
+		OKToStop: hasLine("stoppable"),
+		NoOut:    hasLine("noout"),
+		Up:       hasLine("up"),
+		OSDs:     len(strings.Fields(osds)),
+		Summary:  strings.ReplaceAll(strings.TrimSpace(health), "\n    ", ": "),
+	}
+}

@@ -1,0 +1,90 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+)
+
+// Cluster has the sources of evidence for the gates "may go down" and "is back".
+type Cluster struct {
+	Inventory lifecycle.Inventory
+	Kube      kube.API
+	// Etcd may be nil. Each master is then taken to run one member, as kubeadm sets it up.
+	Etcd etcd.Cluster
+	// Inspect asks a node about itself. A node that does not answer is Unavailable. Inspect may be
+	// nil for CanSpare, which then relies on Kubernetes.
+	Inspect func(context.Context, lifecycle.Node) (Machine, error)
+	// Ceph asks another storage node about a host.
+	Ceph func(ctx context.Context, host string) (ceph.HostStatus, error)
+	// CheckHealth runs the site's own health command. nil means that the site has none.
+	CheckHealth func(context.Context, lifecycle.Node) error
+	// HasEnded reports whether a run is known to have ended, so that its lock is void.
+	HasEnded func(ctx context.Context, run string) bool
+	// Drain tells which pods may stay on a node.
+	Drain []kube.Option
+	// Poll is the polling interval of waits.
+	Poll time.Duration
+}
+
+// Machine is a node's own report of its state.
+type Machine struct {
+	BootID   string
+	Stopping bool // a shutdown has begun, or is scheduled
+	Wiped    bool // the running system has lost its disks
+	RunsCeph bool
+}
+
+// Blocker is the reason why a gate is closed. Its kind is Precondition.
+type Blocker struct {
+	Reason string
+	// Temporary reports that the reason usually ends without a person, so that a run waits.
+	Temporary bool
+}
+
+func (b *Blocker) Error() string { return b.Reason }
+
+// Unwrap returns the kind.
+func (b *Blocker) Unwrap() error { return lifecycle.Precondition }
+
+func blockf(format string, args ...any) error { return &Blocker{Reason: fmt.Sprintf(format, args...)} }
+
+func delayf(format string, args ...any) error {
+	return &Blocker{Reason: fmt.Sprintf(format, args...), Temporary: true}
+}
+
+// IsTemporary reports whether err is a temporary [Blocker].
+func IsTemporary(err error) bool {
+	var b *Blocker
+	return errors.As(err, &b) && b.Temporary
+}
+
+// Wait calls check until it returns nil, or an error that is not temporary. The Timeout error names
+// the last blocker.
+func (c Cluster) Wait(ctx context.Context, what string, timeout time.Duration, check func(context.Context) error) error {
+	return lifecycle.Wait(ctx, what, c.Poll, timeout, func(ctx context.Context) (bool, string, error) {
+		err := check(ctx)
+		if IsTemporary(err) {
+			return false, err.Error(), nil
+		}
+		return err == nil, "", err
+	})
+}
+
+// listPeers returns the other nodes of the node's role.
+func (c Cluster) listPeers(ctx context.Context, node lifecycle.Node) ([]lifecycle.Node, error) {
+	all, err := c.Inventory.Nodes(ctx)
+	var peers []lifecycle.Node
+	for _, n := range all {
+		if n.Role == node.Role && n.Name != node.Name {
+			peers = append(peers, n)
+		}
+	}
+	return peers, err
+}

@@ -1,0 +1,117 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// probe inspects a node, and tells why the node does not count as up.
+func (c Cluster) probe(ctx context.Context, node lifecycle.Node) (m Machine, why string) {
+	m, err := c.Inspect(ctx, node)
+	switch {
+	case errors.Is(err, lifecycle.Unavailable):
+		return m, "no answer"
+	case err != nil:
+		return m, err.Error()
+	case m.Stopping:
+		return m, "shutting down"
+	case m.Wiped && !m.RunsCeph:
+		return m, "wiped"
+	}
+	return m, ""
+}
+
+// findOutage tells why a master or worker takes no work, or returns "". A Node stays Ready for 40 to
+// 50 s after its shutdown (node-monitor-grace-period), so the machine is asked too.
+func (c Cluster) findOutage(ctx context.Context, node lifecycle.Node, n kube.Node) string {
+	switch ready, why := n.Ready(); {
+	case n.Name == "":
+		return "not in Kubernetes"
+	case !ready:
+		return why
+	case kube.CordonedBy(n) != "":
+		return "cordoned by " + kube.CordonedBy(n)
+	case n.Unschedulable:
+		return "cordoned"
+	case c.Inspect == nil:
+		return ""
+	}
+	m, why := c.probe(ctx, node)
+	if why == "" && m.BootID != n.BootID {
+		return staleKubelet
+	}
+	return why
+}
+
+const staleKubelet = "the kubelet has not reported since the boot"
+
+// CheckInService returns a [Blocker] unless a master takes work, and is healthy in etcd.
+func (c Cluster) CheckInService(ctx context.Context, master lifecycle.Node) error {
+	n, err := c.Kube.Node(ctx, master.Name)
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return err
+	}
+	if why := c.findOutage(ctx, master, n); why != "" {
+		return blockf("the master %s is not in service (%s)", master.Name, why)
+	}
+	return c.checkMember(ctx, master, n)
+}
+
+// checkMember requires a healthy member of etcd on the master.
+func (c Cluster) checkMember(ctx context.Context, master lifecycle.Node, n kube.Node) error {
+	members, err := c.listMembers(ctx, []lifecycle.Node{master}, map[string]kube.Node{n.Name: n})
+	if m := findMember(members, master.Name); err == nil && !m.Healthy {
+		return delayf("%s is not healthy in etcd: %s", master.Name, m.Why)
+	}
+	return err
+}
+
+// listMembers returns the members of etcd. Without Cluster.Etcd, each master and each other Node of
+// the control plane stands for a member. Such a member is healthy while the Node and the static pods
+// of its control plane are ready; kubeadm labels these pods tier=control-plane.
+func (c Cluster) listMembers(ctx context.Context, masters []lifecycle.Node, nodes map[string]kube.Node) ([]etcd.Member, error) {
+	if c.Etcd != nil {
+		return c.Etcd.Members(ctx)
+	}
+	pods, err := c.Kube.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Labels: "tier=control-plane"})
+	if err != nil {
+		return nil, err
+	}
+	names := slices.DeleteFunc(slices.Collect(maps.Keys(nodes)), func(name string) bool { return !isControlPlane(nodes[name]) })
+	for _, m := range masters {
+		names = append(names, m.Name)
+	}
+	slices.Sort(names)
+	var members []etcd.Member
+	for i, name := range slices.Compact(names) {
+		m := etcd.Member{ID: uint64(i + 1), Name: name, Peer: name}
+		m.Healthy, m.Why = nodes[name].Ready()
+		for _, pod := range pods.Pods {
+			if ready, _ := pod.Ready(); pod.Node == name && !ready && m.Healthy {
+				m.Healthy, m.Why = false, "the pod "+pod.Name+" is not ready"
+			}
+		}
+		members = append(members, m)
+	}
+	return members, nil
+}
+
+// findMember returns the started member of that name, or an unhealthy one without a name.
+func findMember(members []etcd.Member, name string) etcd.Member {
+	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); at >= 0 {
+		return members[at]
+	}
+	return etcd.Member{Why: "no started member has its name"}
+}
+
+func isControlPlane(n kube.Node) bool {
+	_, current := n.Labels["node-role.kubernetes.io/control-plane"]
+	_, before124 := n.Labels["node-role.kubernetes.io/master"]
+	return current || before124
+}

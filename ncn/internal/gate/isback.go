@@ -1,0 +1,148 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// steadyPolls is the number of polling intervals for which a node must stay on one boot. A restart
+// that a script or a BMC has accepted may begin seconds later.
+const steadyPolls = 6
+
+// IsBack returns a [Blocker] unless the node works now: the machine answers, Kubernetes has it ready
+// on this boot, etcd or Ceph is healthy with it, and the site's health command passes. Cordons are
+// ignored. After an action on the node, call WaitBack instead.
+func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
+	m, why := c.probe(ctx, node)
+	if why != "" {
+		return delayf("%s", why)
+	}
+	return c.checkServing(ctx, node, m)
+}
+
+// WaitUp waits until the node answers, and has stayed on one boot for some polling intervals.
+func (c Cluster) WaitUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
+	var boot bootWatch
+	return c.Wait(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
+		if _, err := boot.observe(ctx, c, node); err != nil {
+			return err
+		}
+		return boot.checkSteady(c.Poll)
+	})
+}
+
+// WaitBack waits until IsBack holds by evidence that is newer than the call: the node has stayed on
+// one boot, and its kubelet has sent another heartbeat. No clocks of two machines are compared.
+func (c Cluster) WaitBack(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
+	var boot bootWatch
+	return c.Wait(ctx, node.Name+" to be back in service", timeout, func(ctx context.Context) error {
+		m, err := boot.observe(ctx, c, node)
+		if err == nil && node.Role != lifecycle.Storage {
+			err = boot.checkHeartbeat(ctx, c.Kube, node.Name)
+		}
+		if err == nil {
+			err = boot.checkSteady(c.Poll)
+		}
+		if err != nil {
+			return err
+		}
+		return c.checkServing(ctx, node, m)
+	})
+}
+
+// bootWatch has the first observations of one boot of a node.
+type bootWatch struct {
+	id        string
+	since     time.Time
+	heartbeat time.Time
+}
+
+// observe probes the node, and starts over when the node is down or on another boot.
+func (b *bootWatch) observe(ctx context.Context, c Cluster, node lifecycle.Node) (Machine, error) {
+	m, why := c.probe(ctx, node)
+	if why != "" {
+		*b = bootWatch{}
+		return m, delayf("%s", why)
+	}
+	if m.BootID != b.id {
+		*b = bootWatch{id: m.BootID, since: time.Now()}
+	}
+	return m, nil
+}
+
+func (b *bootWatch) checkSteady(poll time.Duration) error {
+	if time.Since(b.since) < steadyPolls*poll {
+		return delayf("the node answers, and must stay up for %v", steadyPolls*poll)
+	}
+	return nil
+}
+
+func (b *bootWatch) checkHeartbeat(ctx context.Context, api kube.API, node string) error {
+	last, err := kube.LastHeartbeat(ctx, api, node)
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return err
+	}
+	if b.heartbeat.IsZero() {
+		b.heartbeat = last
+	}
+	if last.IsZero() || last.Equal(b.heartbeat) {
+		return delayf("the kubelet has sent no new heartbeat")
+	}
+	return nil
+}
+
+func (c Cluster) checkServing(ctx context.Context, node lifecycle.Node, m Machine) error {
+	var err error
+	if node.Role == lifecycle.Storage {
+		err = c.checkCeph(ctx, node)
+	} else {
+		err = c.checkKubernetes(ctx, node, m)
+	}
+	if err != nil || c.CheckHealth == nil {
+		return err
+	}
+	if err := c.CheckHealth(ctx, node); err != nil {
+		return delayf("the health command fails: %v", err)
+	}
+	return nil
+}
+
+func (c Cluster) checkKubernetes(ctx context.Context, node lifecycle.Node, m Machine) error {
+	n, err := c.Kube.Node(ctx, node.Name)
+	switch ready, why := n.Ready(); {
+	case errors.Is(err, lifecycle.NotFound):
+		return delayf("not in Kubernetes")
+	case err != nil:
+		return err
+	case n.BootID != m.BootID:
+		return delayf(staleKubelet)
+	case !ready:
+		return delayf("%s", why)
+	case node.Role == lifecycle.Master:
+		return c.checkMember(ctx, node, n)
+	}
+	return nil
+}
+
+func (c Cluster) checkCeph(ctx context.Context, node lifecycle.Node) error {
+	switch status, err := c.Ceph(ctx, node.Name); {
+	case err != nil:
+		return err
+	case !status.Up:
+		return delayf("its monitor or an OSD is down (%s)", status.Summary)
+	case !status.Healthy:
+		return delayf("Ceph is not healthy (%s)", status.Summary)
+	}
+	return nil
+}
+
+// WaitMember waits until a master is healthy in Cluster.Etcd, which must be set.
+func (c Cluster) WaitMember(ctx context.Context, master lifecycle.Node, timeout time.Duration) error {
+	return c.Wait(ctx, master.Name+" to be a healthy member of etcd", timeout, func(ctx context.Context) error {
+		return c.checkMember(ctx, master, kube.Node{})
+	})
+}

@@ -1,0 +1,229 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// MayGoDown returns a [Blocker] unless the node may lose its power or its disks now: the cluster can
+// spare the node, and the node is empty.
+func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
+	spare := c.CanSpare(ctx, node)
+	if spare != nil && !IsTemporary(spare) {
+		return spare
+	}
+	if err := c.checkEmpty(ctx, node); err != nil {
+		return err
+	}
+	return spare
+}
+
+// CanSpare returns a [Blocker] unless the other nodes can do without the node. A node that serves
+// nothing can always be spared, so that its own fault never forbids its repair.
+func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
+	peers, err := c.listPeers(ctx, node)
+	if err != nil {
+		return err
+	}
+	if node.Role == lifecycle.Storage {
+		return c.canSpareStorage(ctx, node, peers)
+	}
+	list, err := c.Kube.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	nodes := map[string]kube.Node{}
+	for _, n := range list {
+		nodes[n.Name] = n
+	}
+	if node.Role == lifecycle.Master {
+		return c.canSpareMaster(ctx, node, peers, nodes)
+	}
+	return c.canSpareWorker(ctx, node, peers, nodes)
+}
+
+// canSpareWorker requires another worker in service. The pods of the only worker have to wait.
+func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node) error {
+	if isControlPlane(nodes[node.Name]) {
+		return blockf("Kubernetes has the node in its control plane; give it the role master in the inventory")
+	}
+	if ready, _ := nodes[node.Name].Ready(); !ready || len(peers) == 0 {
+		return nil
+	}
+	var outages []string
+	for _, peer := range peers {
+		why := c.findOutage(ctx, peer, nodes[peer.Name])
+		if why == "" {
+			return nil
+		}
+		outages = append(outages, peer.Name+": "+why)
+	}
+	if c.isWiped(ctx, node) {
+		return nil
+	}
+	return delayf("no other worker can take its pods (%s); bring one back", joinFirst(outages))
+}
+
+// canSpareMaster requires every other master in service, and a quorum without the node.
+func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node) error {
+	members, err := c.listMembers(ctx, append(slices.Clip(peers), node), nodes)
+	if err != nil {
+		return err
+	}
+	own := findMember(members, node.Name)
+	if !own.Healthy && c.isWiped(ctx, node) {
+		return nil
+	}
+	if err := c.CheckLock(ctx, node); err != nil {
+		return err
+	}
+	for _, peer := range peers {
+		if why := c.findOutage(ctx, peer, nodes[peer.Name]); why != "" {
+			return blockf("the master %s is not in service (%s), and etcd needs the others; bring it back first", peer.Name, why)
+		}
+		if m := findMember(members, peer.Name); m.Name == "" {
+			return blockf("the master %s is no member of etcd, or its member has not started; bring it back first", peer.Name)
+		}
+	}
+	if len(members) == 1 && own.Name != "" {
+		return nil // the only master has no quorum to keep: the control plane pauses
+	}
+	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == "" }); own.Name == "" && at >= 0 {
+		own = members[at] // all peers have started, so this member was added for the node
+	}
+	if err := etcd.MayLeave(members, own); err != nil {
+		return blockf("%v", err)
+	}
+	return nil
+}
+
+// canSpareStorage requires Ceph's consent. Ceph needs about 20 s to miss a host that lost its power
+// (osd_heartbeat_grace), so the other storage nodes must answer too.
+func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
+	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {
+		return nil
+	}
+	if err := c.CheckLock(ctx, node); err != nil {
+		return err
+	}
+	status, err := c.Ceph(ctx, node.Name)
+	if err != nil {
+		return err
+	}
+	if !status.OKToStop {
+		return delayf("Ceph cannot do without its monitor and OSDs now (%s); see ceph health detail", status.Summary)
+	}
+	for _, peer := range peers {
+		if _, why := c.probe(ctx, peer); why != "" && status.Up {
+			return delayf("the storage node %s is not in service (%s); bring it back first", peer.Name, why)
+		}
+	}
+	return nil
+}
+
+// MayBegin is CanSpare for the start of work on a node. Ceph must also be healthy, unless the
+// storage node itself is the cause, because the node will count as back only with a healthy Ceph.
+func (c Cluster) MayBegin(ctx context.Context, node lifecycle.Node) error {
+	if err := c.CanSpare(ctx, node); err != nil || node.Role != lifecycle.Storage {
+		return err
+	}
+	status, err := c.Ceph(ctx, node.Name)
+	if err != nil || status.Healthy {
+		return err
+	}
+	unhealthy := delayf("Ceph is not healthy (%s); see ceph health detail", status.Summary)
+	if !status.Blamed {
+		return unhealthy
+	}
+	peers, err := c.listPeers(ctx, node)
+	if err != nil {
+		return err
+	}
+	for _, peer := range peers {
+		other, err := c.Ceph(ctx, peer.Name)
+		if err != nil {
+			return err
+		}
+		if !other.Up || other.NoOut {
+			return unhealthy
+		}
+	}
+	return nil
+}
+
+// checkEmpty requires that no evictable pod runs on the node, and that their volumes are detached.
+func (c Cluster) checkEmpty(ctx context.Context, node lifecycle.Node) error {
+	if node.Role == lifecycle.Storage {
+		return nil
+	}
+	p, err := kube.Predict(ctx, c.Kube, node.Name, c.Drain...)
+	if errors.Is(err, lifecycle.NotFound) { // Kubernetes removes the pods of a deleted Node within a minute
+		left, err := c.Kube.Pods(ctx, kube.PodQuery{Node: node.Name})
+		if slices.ContainsFunc(left.Pods, func(p kube.Pod) bool { return p.Deleting.IsZero() && !p.Mirror() && !p.Finished() }) {
+			return delayf("its Node was deleted, and still has pods")
+		}
+		return err
+	}
+	if err != nil {
+		return err
+	}
+	var pods []string
+	for _, f := range p.Left() {
+		pods = append(pods, f.Pod.String())
+	}
+	if len(pods) > 0 {
+		return blockf("pods run on the node (%s); drain it first", joinFirst(pods))
+	}
+	volumes, err := kube.AttachedVolumes(ctx, c.Kube, node.Name, c.Drain...)
+	if err != nil || len(volumes) == 0 {
+		return err
+	}
+	n, err := c.Kube.Node(ctx, node.Name)
+	if ready, _ := n.Ready(); err != nil || !ready { // only a working kubelet unmounts volumes
+		return err
+	}
+	return delayf("volumes are still attached (%s); see kubectl get volumeattachments", joinFirst(volumes))
+}
+
+func (c Cluster) isWiped(ctx context.Context, node lifecycle.Node) bool {
+	if c.Inspect == nil {
+		return false
+	}
+	m, err := c.Inspect(ctx, node)
+	return err == nil && m.Wiped
+}
+
+// joinFirst joins the first five names.
+func joinFirst(names []string) string {
+	if len(names) > 5 {
+		names = append(names[:5:5], "…")
+	}
+	return strings.Join(names, ", ")
+}
+
+// CheckEvictable returns a [Blocker] if a drain would refuse a pod of the node, or if a disruption
+// budget allows no eviction now.
+func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error {
+	p, err := kube.Predict(ctx, c.Kube, node.Name, c.Drain...)
+	if errors.Is(err, lifecycle.NotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if err := p.Err(); err != nil {
+		return err
+	}
+	for _, f := range p.Blocked() {
+		if slices.ContainsFunc(f.Budgets, func(b kube.BudgetView) bool { return b.Allowed == 0 }) {
+			return delayf("the pod %s cannot be evicted now: %s", f.Pod, f.Why)
+		}
+	}
+	return nil
+}

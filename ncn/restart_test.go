@@ -1,0 +1,174 @@
+package ncn_test
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"regexp"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// plainSite has no Cray service, no BMC and no client of etcd.
+func plainSite(w *fakes.Cluster) *ncn.Site {
+	return &ncn.Site{Inventory: w, Exec: w.Exec(), Kube: w.Kube(), Journal: w.Journal()}
+}
+
+func TestRebootWithoutCrayServices(t *testing.T) {
+	for _, c := range []struct {
+		masters int
+		hasBMC  bool
+	}{{1, false}, {3, false}, {3, true}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := fakes.NewCluster(t, fakes.Layout{Masters: c.masters, Workers: 3})
+			s := plainSite(w)
+			if c.hasBMC {
+				s.Power = w.Power()
+			}
+			boots := map[string]string{}
+			for _, m := range w.Machines() {
+				boots[m.Name()] = m.BootID()
+			}
+			require.NoError(t, runRebootJob(t.Context(), s, 1, slices.Sorted(maps.Keys(boots))...))
+			for node, boot := range boots {
+				require.NotEqual(t, boot, w.Machine(node).BootID())
+				require.False(t, isCordoned(w, node))
+			}
+		})
+	}
+}
+
+func TestRebootOfOneOfTwoMastersIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Masters: 2})
+		require.ErrorIs(t, ncn.Reboot(t.Context(), plainSite(w).Host(aMaster)), lifecycle.Precondition)
+		require.Empty(t, w.Calls())
+	})
+}
+
+func TestRebootCutsPowerAfterTheDeadline(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		w.Machine(node).IgnoreShutdown()
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+		calls := slices.DeleteFunc(w.Calls(), func(c fakes.Call) bool { return c.Op != fakes.PowerSet })
+		cut := slices.IndexFunc(calls, func(c fakes.Call) bool { return c.Detail == "off" })
+		require.Positive(t, cut)
+		require.GreaterOrEqual(t, calls[cut].Time.Sub(calls[0].Time), 5*time.Minute)
+	}, aWorker)
+}
+
+// The node has booted once since planning, so its boot ID differs from the plan's anyway.
+func TestIgnoredRebootCommandIsNoSuccess(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+		s := plainSite(w)
+		run := stopVerbAfter(t, "may-go-down", ncn.Reboot, s.Host(node))
+		w.Machine(node).Reboot()
+		time.Sleep(time.Hour)
+		w.Advance()
+		w.Machine(node).IgnoreShutdown()
+		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Timeout)
+	}, aWorker)
+}
+
+func TestCanceledRebootReturnsTheNode(t *testing.T) {
+	for _, step := range []string{"drain", "power-off", "power-on"} {
+		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+			_, err := cancelVerbAfter(t, w, step, ncn.Reboot, s.Host(node))
+			require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err), "%v", err)
+			require.NoError(t, ncn.IsBack(t.Context(), s.Host(node)))
+			require.False(t, isCordoned(w, node))
+		}, aWorker, aMaster)
+	}
+}
+
+func TestRebootKeepsTheCordonOfADrain(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		require.NoError(t, ncn.Drain(t.Context(), s.Host(node)))
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+		require.True(t, isCordoned(w, node))
+	}, aWorker)
+}
+
+// The controller dies after each change in turn, and the next one comes at once or much later.
+func TestKilledRebootBootsOnce(t *testing.T) {
+	for _, newSite := range []func(*fakes.Cluster) *ncn.Site{plainSite, (*fakes.Cluster).Site} {
+		for point, killed := 2, true; killed && !t.Failed(); point++ {
+			killed = false
+			onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+				ctx, kill := context.WithCancel(t.Context())
+				defer kill()
+				var changes atomic.Int64
+				w.OnCall(nil, func(c fakes.Call) error {
+					if c.Writes && changes.Add(1) == int64(point/2) {
+						kill()
+						return context.Canceled
+					}
+					return nil
+				})
+				s, boots := newSite(w), map[string]bool{}
+				p, err := ncn.Plan(ctx, ncn.Reboot, s.Host(node))
+				require.NoError(t, err)
+				boots[w.Machine(node).BootID()] = true
+				lowest(w, func() int { boots[w.Machine(node).BootID()] = true; return 0 }, func() {
+					if err = s.Run(ctx, p); lifecycle.StateOf(err) == lifecycle.Open {
+						killed = true
+						time.Sleep(time.Duration(point%2) * 10 * time.Minute)
+						err = s.Resume(t.Context(), p.ID)
+					}
+				})
+				require.NoError(t, err)
+				require.Len(t, boots, 2)
+				require.False(t, isCordoned(w, node))
+			}, "ncn-w001", aMaster, aStorage)
+		}
+	}
+}
+
+// fromInstaller plays a node on the boot that the installer began (docs-csm, background/ncn_kernel.md).
+type fromInstaller struct {
+	lifecycle.Runner
+	boot string
+}
+
+func (r fromInstaller) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	out, err := r.Runner.Run(ctx, n, c)
+	if bytes.Contains(out.Stdout, []byte(r.boot)) {
+		out.Stdout = regexp.MustCompile(`metal\.server=\S+`).ReplaceAll(out.Stdout, []byte("metal.server=http://pit/"+n.Name))
+	}
+	return out, err
+}
+
+func TestFirstRebootAfterTheInstallation(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		s.Exec = fromInstaller{s.Exec, w.Machine(node).BootID()}
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+	}, aWorker)
+}
+
+// An interrupted ncn-rebuild-common.sh of CSM leaves the parameter.
+func TestRebootDoesNotResetTheOverlay(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine(node).XName(), func(e *bss.Entry) error {
+			p := bss.ParseParams(e.Params)
+			err := p.Set("rd.live.overlay.reset", "1")
+			e.Params = p.String()
+			return err
+		}))
+		for _, verb := range []ncn.Verb{ncn.Reboot, ncn.Maintain, ncn.PowerCycle} {
+			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)
+		}
+		require.NoError(t, ncn.PostRebuild(t.Context(), s.Host(node)))
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+		require.Equal(t, 1, w.Machine(node).Generation())
+	}, aWorker, aMaster, aStorage)
+}
