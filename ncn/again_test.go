@@ -126,7 +126,7 @@ func TestRebuildAfterAWipeOfAnErasedNode(t *testing.T) {
 		before := readFile(t, w, "/root/.ssh/id_rsa")
 		_ = rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "rejoin")
 		host := w.Site().Host("ncn-w001")
-		require.NoError(t, ncn.Wipe(t.Context(), host, ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
 		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker))
 		require.Equal(t, before, readFile(t, w, "/root/.ssh/id_rsa"))
 	})

@@ -254,7 +254,7 @@ func procedures() []procedure {
 			steps: []part{
 				identify, {coverage, (*work).preRebuildSteps}, save, checkBMC, emptyNode, mayGoDown, erase.afterBMCCheck("bmc-recheck"), setBoot, arm,
 				bootDevice, powerOffArmed, remove, powerOn, comeUp,
-				disarm, rejoin, restore, services, docs, validate, isBack, isBack,
+				disarm, rejoin, restore, services, docs, validate, isBack,
 			},
 			finally: atEnd,
 		},

@@ -82,10 +82,12 @@ func (*doctorSiteCmd) Run(ctx context.Context, a *app) error {
 		}
 		rows = append(rows, []string{t.What, cmp.Or(t.Node, "-"), t.Found, field, cmp.Or(t.Why, "-")})
 	}
+	gates := askGates(ctx, s.NCN, nodes)
 	if a.Output != "table" {
-		err = a.data(map[string]any{"cluster": s.File.Cluster, "trials": trials})
+		err = a.data(map[string]any{"cluster": s.File.Cluster, "trials": trials, "gates": slices.Concat(gates...)})
 	} else {
 		table(a.stdout, rows, a.states)
+		a.showGates(gates)
 	}
 	if err != nil || broken == 0 {
 		return err

@@ -26,4 +26,9 @@ func TestPowerOffKeepsCeph(t *testing.T) {
 	require.Equal(t, exitRefused, code, said)
 	require.Contains(t, said, "Ceph cannot do without")
 	require.True(t, l.Cluster().Machine("ncn-s002").Up())
+
+	var stdout, stderr watched
+	run(t.Context(), []string{"--site", l.SiteFile(), "doctor"}, strings.NewReader(""), &stdout, &stderr, noEnv)
+	require.Regexp(t, `ncn-s002 +no +yes +no`, stdout.String(), "may go down, can return, is back")
+	require.Regexp(t, `ncn-w001 +\w+ +no +yes`, stdout.String(), "its first boot needs ncn-s001")
 }

@@ -66,7 +66,7 @@ type commands struct {
 	Uncordon       uncordonCmd       `cmd:"" group:"Single steps:" help:"Return a drained node to service."`
 	Power          powerCmd          `cmd:"" group:"Single steps:" help:"Show whether nodes are on, or turn a node on or off."`
 
-	Doctor  doctorCmd  `cmd:"" help:"Check everything that the site file names: services, credentials, host keys, BMCs."`
+	Doctor  doctorCmd  `cmd:"" help:"Check everything that the site file names: services, credentials, host keys, BMCs. Show whether each node may go down, can return, and is back."`
 	Bootsrv bootsrvCmd `cmd:"" help:"Serve nodes that boot: kickstart, ZTP, Ignition, installers, packages."`
 	Backups backupsCmd `cmd:"" help:"List and verify backups, or unpack one."`
 	Check   checkCmd   `cmd:"" help:"Ask a lab whether an invariant of the library was broken."`
