@@ -38,6 +38,7 @@
 //	    direct/            boots through BMCs, for sites without BOS
 //	ncn/        operations on one management node (wipe, reboot, rebuild), also as plans
 //	    services/   checks of the cluster's services around the rebuild of a worker
+//	    internal/   gate: may a node go down, can it return, is it back; ceph: its status
 //	    sshrun/     runs commands on nodes
 //	    csm/        the site's HTTP services: SLS inventory, CFS, CPS, goss, HSM locks, tokens; credentials in a file, in SCSD,
 //	                in Vault

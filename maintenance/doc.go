@@ -15,7 +15,9 @@
 // first host come the downloads and the actions of type "pre", after the last host those of type "post". Actions of one type run
 // in the alphabetical order of their plug-ins.
 //
-// The workflow "default" cordons and drains a host, runs the host's actions, waits until Kubernetes says that the host is ready, and
-// uncordons it. The host is uncordoned also when the session fails or is canceled. The first failure ends the session, and
-// [Service.Continue] goes on at the step that failed.
+// The workflow "default" is [ncn.Maintain]: a host is drained, gets its actions, and is uncordoned when
+// it is back. An action may restart its host, if the restart begins, or is scheduled with shutdown(8),
+// within 30 seconds (6 times Site.Poll) after the action ends. The gate "may go down" is asked before
+// each action. A host that works is uncordoned also when the session fails or is canceled. The first
+// failure ends the session, and [Service.Continue] goes on at the step that failed.
 package maintenance

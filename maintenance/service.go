@@ -38,7 +38,7 @@ type Service struct {
 	ArchivePlugins bool
 }
 
-// Workflow is how hosts are maintained: by the plan of a verb. The host's actions follow the verb's step "drain", or come first
+// Workflow is how hosts are maintained: by the plan of a verb. The host's actions follow the verb's step "may-go-down", or come first
 // where there is no such step.
 type Workflow struct {
 	Verb    ncn.Verb

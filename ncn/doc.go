@@ -31,6 +31,20 @@
 //
 // [Scripts] returns all programs that run on nodes. They are constant, and read their arguments from standard input.
 //
+// # Gates
+//
+// Every verb that takes a node down asks [MayGoDown] and [CanReturn] at planning, and again right
+// before the effect. A verb that returns a node to service waits for [IsBack]. Planning refuses for
+// blockers that need a person. The run waits for the others: for another worker, Ceph's health,
+// disruption budgets, and volumes.
+//
+// A run that takes a master down holds the Lease lifecycle-master-nodes in kube-system until it ends,
+// also while it is interrupted. Storage nodes have lifecycle-storage-nodes. So runs with different
+// journals exclude each other too.
+//
+// [Drain], [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube. Without
+// Site.Etcd, each master counts as a member of etcd: one of two masters is refused.
+//
 // # Kubernetes
 //
 // A rebuild drains the worker once another worker can take its pods. If a pod must not be evicted, the plan is refused. If a
@@ -43,7 +57,7 @@
 //
 // Only one master is out of service at a time, counting those that others took out. A rebuild removes the node from etcd right
 // before its disks are erased, after all checks, and adds it as a new member right before the node is turned on. In between, no
-// other master may fail; the plan shows that. The first master would create a new cluster at its boot, so another master is
+// other master may fail; the plan shows that. The first master would create a new cluster at its first boot, so another master is
 // promoted first. If the wipe is refused, the node joins etcd again without its old data.
 //
 // # Storage nodes
