@@ -57,5 +57,9 @@ func TestAPIServerMustReadSecrets(t *testing.T) {
 		encryptSecrets(t, w, "d857.yaml")
 		w.Ignore(fakes.Exec.Command("ncn.api-restart"))
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Master), lifecycle.Timeout)
+		require.True(t, kubeNode(t, w.Kubernetes(), node).Unschedulable)
+		require.NoError(t, ncn.PostRebuildKube(t.Context(), s.Host(node)))
+		require.True(t, w.Machine(node).ReadsSecrets())
+		require.False(t, kubeNode(t, w.Kubernetes(), node).Unschedulable)
 	})
 }

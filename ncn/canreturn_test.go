@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -171,6 +172,20 @@ func TestRebootWithoutS3(t *testing.T) {
 		time.AfterFunc(20*time.Minute, func() { stopBalancers(w, "ncn-s001") })
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
 		require.Greater(t, time.Since(began), 20*time.Minute)
+	})
+}
+
+func TestRebootWithErasingNeedsTheSources(t *testing.T) {
+	const node = "ncn-w002"
+	withAllRoles(t, "of a node that is off", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		w.AllowArmed(node)
+		require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, node)))
+		require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine(node).XName()))
+		p, err := ncn.Plan(t.Context(), ncn.Reboot, s.Host(node), ncn.Erasing())
+		require.NoError(t, err)
+		require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, "ncn-s001")))
+		require.ErrorIs(t, s.Run(t.Context(), p), lifecycle.Precondition)
+		require.Equal(t, 1, w.Machine(node).Generation())
 	})
 }
 

@@ -309,7 +309,7 @@ func (w *work) uncordonAtLast() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "uncordon", Effect: lifecycle.Idempotent, Summary: "undo this run's cordon of " + node,
 		Do: func(ctx context.Context) error {
-			if succeeded(ctx, "wipe") && !succeeded(ctx, "restore") {
+			if succeeded(ctx, "wipe") && (!succeeded(ctx, "restore") || !succeeded(ctx, "rejoin")) {
 				return w.keepOut(ctx)
 			}
 			if failedAt(ctx, stepIsBack) { // the new Node has registered without a cordon

@@ -70,7 +70,7 @@ func rebootProcedure(role lifecycle.Role, r restart) procedure {
 	case r.NoBSS:
 		p.steps = []part{off, on, comeUp}
 	default:
-		p.steps = []part{step(nextBoot, (*work).bootDeviceStep), off.ifCanReturn(), on, {nextBoot, (*work).bootSteps}}
+		p.steps = []part{step(nextBoot, (*work).bootDeviceStep).ifCanReturn(), off.ifCanReturn(), on, {nextBoot, (*work).bootSteps}}
 	}
 	if r.isInService() || r.NoBMC {
 		p.steps = append(p.steps, step(mayCFS, (*work).configuredStep).when(func(w *work) bool { return w.counts("CFS") }))

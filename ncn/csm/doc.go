@@ -11,6 +11,7 @@
 //	svc := bss.New(bss.Config{URL: gw + "/apis/bss", HTTP: client, Tokens: tokens})
 //	cfs := csm.NewCFS(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens}) // a services.Configuration
 //	cps := csm.NewCPS(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens}) // a services.Projection
+//	ims := csm.NewIMS(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens}) // an ncn.Images
 //	goss := csm.NewGoss(csm.Config{})                                        // an ncn.Checks
 //
 //	bmcs := csm.Chain{creds, csm.NewSCSD(csm.Config{Gateway: gw, HTTP: client, Tokens: tokens})} // "bmc/x3000c0s7b0"
