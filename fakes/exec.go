@@ -25,7 +25,8 @@ func (c *Cluster) Exec() lifecycle.Runner { return execFace{c} }
 // CommandFunc implements a test's own command on a machine. A CommandFunc is called without a lock.
 type CommandFunc func(m *Machine, args []string, stdin io.Reader, stdout, stderr io.Writer) error
 
-// HandleCommand sets the function for commands of that name.
+// HandleCommand sets the function for commands of that name. The scripts of a maintenance.Command
+// are named "maintenance.PLUGIN" and "maintenance.PLUGIN.check".
 func (c *Cluster) HandleCommand(name string, f CommandFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -174,6 +175,8 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 		if status := c.scontrol(cmd.Args, stdout, stderr); status != 0 {
 			return &exitError{status}
 		}
+	case "maintenance-status":
+		m.pluginStatus(cmd.Args[0], cmd.Args[1], stdout)
 	case pullImage:
 		return m.crictlPull(cmd.Args, stdout, stderr)
 	default:
@@ -183,6 +186,9 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 			return &exitError{127}
 		}
 		defer m.noteActor(*call) // the command may take long
+		if strings.HasPrefix(cmd.Name, "maintenance.") && cmd.Stdin != nil {
+			return m.runPlugin(f, cmd.Args, stdin)
+		}
 		c.mu.Unlock()
 		defer c.mu.Lock()
 		return f(m, cmd.Args, stdin, stdout, stderr)

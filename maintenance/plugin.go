@@ -3,10 +3,8 @@ package maintenance
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -43,71 +41,6 @@ const actionTimeout = time.Hour
 // steps say what may be repeated. A verb that drains the host, as ncn.Rebuild does, takes the place of the workflow's verb.
 func Verb(verb ncn.Verb, opts ...ncn.Option) Plugin {
 	return Plugin{verb: verb, options: opts, onHost: true}
-}
-
-// Command returns a plug-in that runs a POSIX shell script on the host. The script reads the action's metadata on standard input: one
-// line for each entry, key=value, by key. Values that are no strings are written as JSON.
-//
-// The script check gets the same input, and ends with status 0 when the effect is in place, else with 1: then the script is not
-// run (again). Without a check, a script that was interrupted is run again.
-//
-// A host goes on with a script when the connection is lost. So flock(1), which the host needs, runs the script, and the next run waits
-// for the end of the earlier one.
-func Command(script, check string) Plugin {
-	return Plugin{onHost: true, Steps: func(t Task) ([]lifecycle.Step, error) {
-		args, err := lines(t.Action.Metadata)
-		if err != nil {
-			return nil, err
-		}
-		name := "maintenance." + t.Action.Plugin
-		isDone := func(ctx context.Context) (bool, error) {
-			if check == "" {
-				return false, nil
-			}
-			_, err := t.Host.Exec(ctx, lifecycle.Command{Name: name + ".check", Script: check, Args: args})
-			if hasStatus(err, 1) {
-				return false, nil
-			}
-			return err == nil, err
-		}
-		step := t.step(func(ctx context.Context) error {
-			for {
-				_, err := t.Host.Exec(ctx, lifecycle.Command{Name: name, Script: alone(t.Action.Plugin, script), Args: args})
-				if !hasStatus(err, stillRuns) {
-					return err
-				}
-				lifecycle.Notify(ctx, "an earlier run of "+t.Action.Plugin+" to end", "it still runs on the host")
-				select {
-				case <-time.After(lookEvery):
-				case <-ctx.Done():
-					return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "maintenance.Command", t.Host.Name, "an earlier run of %s has not ended: %w", t.Action.Plugin, ctx.Err())
-				}
-				if done, err := isDone(ctx); done || err != nil {
-					return err
-				}
-			}
-		})
-		if check != "" {
-			step.Effect, step.Done = lifecycle.OneShot, isDone
-		}
-		return []lifecycle.Step{step}, nil
-	}}
-}
-
-const (
-	stillRuns = 213             // exit status of a script whose earlier run has not ended
-	lookEvery = 5 * time.Second // pause before the script is tried again
-)
-
-// alone returns a script that ends with [stillRuns] while an earlier run of the plug-in's script has not ended on the host.
-func alone(plugin, script string) string {
-	quote := func(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
-	return fmt.Sprintf("exec flock --nonblock --close --conflict-exit-code %d %s sh -c %s", stillRuns, quote("/run/lifecycle-"+url.PathEscape(plugin)+".lock"), quote(script))
-}
-
-func hasStatus(err error, status int) bool {
-	exit := (*lifecycle.ExitError)(nil)
-	return errors.As(err, &exit) && exit.Status == status
 }
 
 // lines returns the entries of a dictionary as key=value.

@@ -17,13 +17,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -49,89 +47,29 @@ func run(t *testing.T, p maintenance.Plugin, host ncn.Host, metadata map[string]
 
 // A command gets its metadata line by line, and is not run where its check finds the effect.
 func TestCommand(t *testing.T) {
-	w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-	var runs []string
-	w.HandleCommand("maintenance.firmware", func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-		runs = append(runs, args...)
-		return nil
-	})
-	w.HandleCommand("maintenance.firmware.check", func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
-		if slices.Equal(runs, args) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		var runs []string
+		w.HandleCommand("maintenance.firmware", func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+			runs = append(runs, args...)
 			return nil
+		})
+		w.HandleCommand("maintenance.firmware.check", func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+			if slices.Equal(runs, args) {
+				return nil
+			}
+			return &lifecycle.ExitError{Status: 1}
+		})
+		p := maintenance.Command("install", "look")
+		for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeFound} {
+			status, err := run(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1.2 $(reboot)", "slots": []int{1, 2}})
+			require.NoError(t, err)
+			require.Equal(t, want, status.Steps[0].Outcome)
+			require.Equal(t, []string{"slots=[1,2]", "version=1.2 $(reboot)"}, runs)
 		}
-		return &lifecycle.ExitError{Status: 1}
+		_, err := run(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1\n2"})
+		require.ErrorIs(t, err, lifecycle.Invalid)
 	})
-	p := maintenance.Command("install", "look")
-	for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeFound} {
-		status, err := run(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1.2 $(reboot)", "slots": []int{1, 2}})
-		require.NoError(t, err)
-		require.Equal(t, want, status.Steps[0].Outcome)
-		require.Equal(t, []string{"slots=[1,2]", "version=1.2 $(reboot)"}, runs)
-	}
-	_, err := run(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1\n2"})
-	require.ErrorIs(t, err, lifecycle.Invalid)
-}
-
-// shell runs commands on this machine. As with sshd, a command goes on when its client is gone.
-type shell struct{}
-
-func (shell) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	sh := exec.Command("sh", "-c", cmd.Script)
-	sh.Stdin = strings.NewReader(strings.Join(cmd.Args, "\n") + "\n")
-	ended := make(chan error, 1)
-	go func() { ended <- sh.Run() }()
-	select {
-	case err := <-ended:
-		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
-			return lifecycle.Result{}, &lifecycle.ExitError{Command: cmd.Name, Status: exit.ExitCode()}
-		}
-		return lifecycle.Result{}, err
-	case <-ctx.Done():
-		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Unknown, "", "", "the connection ended: %w", ctx.Err())
-	}
-}
-
-// The script of an interrupted run still runs on the host when the session continues. The script is not run beside it, nor after it.
-func TestCommandThatStillRuns(t *testing.T) {
-	if _, err := exec.LookPath("flock"); err != nil || os.Getuid() != 0 {
-		t.Skip("needs flock, and root to write to /run")
-	}
-	folder := t.TempDir()
-	defer os.Remove("/run/lifecycle-" + filepath.Base(folder) + "%2Ffirmware.lock")
-	site := fakes.New(fakes.Layout{Workers: 1}).Site()
-	site.Exec = shell{}
-	p := maintenance.Command(`IFS= read -r folder; folder=${folder#folder=}
-		echo 'it'"'s begun" >>"$folder/log"
-		until [ -e "$folder/go" ]; do sleep 0.1; done
-		touch "$folder/done"`, `IFS= read -r folder; [ -e "${folder#folder=}/done" ]`)
-	steps, err := p.Steps(maintenance.Task{Session: "s1", Host: site.Host("ncn-w001"),
-		Action: maintenance.Action{Plugin: filepath.Base(folder) + "/firmware", Type: "host", Metadata: map[string]any{"folder": folder}}})
-	require.NoError(t, err)
-	plan := &lifecycle.Plan{ID: "r1", Kind: "test", Target: "ncn-w001", Steps: steps}
-	j := lifecycle.WithJournal(journal.NewMemory())
-	begun := func() bool { log, _ := os.ReadFile(filepath.Join(folder, "log")); return len(log) > 0 }
-	ctx, interrupt := context.WithCancel(t.Context())
-	go func() {
-		for !begun() {
-			time.Sleep(10 * time.Millisecond)
-		}
-		interrupt()
-	}()
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(lifecycle.Run(ctx, plan, j)))
-	waits := lifecycle.WithObserver(func(e lifecycle.Event) {
-		if e.Type == lifecycle.EventWait {
-			assert.NoError(t, os.WriteFile(filepath.Join(folder, "go"), nil, 0o600))
-		}
-	})
-	again := func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
-		return plan, nil
-	}
-	within, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
-	require.NoError(t, lifecycle.Resume(within, "r1", again, j, waits))
-	log, err := os.ReadFile(filepath.Join(folder, "log"))
-	require.NoError(t, err)
-	require.Equal(t, "it's begun\n", string(log))
 }
 
 // A plug-in gets numbers as the session has them: the version 1.10 is not 1.1.

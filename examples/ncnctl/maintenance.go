@@ -237,7 +237,11 @@ func (a *app) showSession(d maintenance.Detail) error {
 			if step.Begun {
 				state = "begun"
 			}
-			rows = append(rows, []string{place, step.ID, state, stamp(step.Time), cmp.Or(step.Message, step.Summary, "-")})
+			lines := strings.Split(cmp.Or(step.Message, step.Summary, "-"), "\n")
+			rows = append(rows, []string{place, step.ID, state, stamp(step.Time), lines[0]})
+			for _, line := range lines[1:] { // the output of a script
+				rows = append(rows, []string{"", "", "", "", "| " + line})
+			}
 		}
 	}
 	_, err := io.WriteString(a.stdout, clean(strings.TrimSuffix("Session "+d.ID+": "+d.State+": "+d.Message, ": "))+"\n\n")

@@ -19,8 +19,11 @@ func setsid(c *invocation) int {
 	return shFile(&inner)
 }
 
-// shFile is `sh FILE [ARG]...`, and the same with bash.
+// shFile is `sh FILE [ARG]...` or `sh -c TEXT`, and the same with bash.
 func shFile(c *invocation) int {
+	if len(c.args) == 2 && c.args[0] == "-c" {
+		return c.runChild(program{name: c.name, text: c.args[1]})
+	}
 	if len(c.args) == 0 || strings.HasPrefix(c.args[0], "-") {
 		return c.drift()
 	}
@@ -28,6 +31,11 @@ func shFile(c *invocation) int {
 	if err != nil {
 		return c.fail(2, "0: cannot open %s: %s", c.args[0], reason(err))
 	}
+	return c.runChild(program{name: c.args[0], text: string(text), args: c.args[1:]})
+}
+
+// runChild runs a program in a new shell.
+func (c *invocation) runChild(p program) int {
 	release, ok := c.sh.s.hold()
 	if !ok {
 		return 128 + 15
@@ -35,7 +43,7 @@ func shFile(c *invocation) int {
 	defer release()
 	child := c.sh.child()
 	defer child.end()
-	return child.run(program{name: c.args[0], text: string(text), args: c.args[1:]}, streams{in: c.stdin, out: c.out, err: c.err})
+	return child.run(p, streams{in: c.stdin, out: c.out, err: c.err})
 }
 
 // kill is `kill -0 PID`.

@@ -222,3 +222,16 @@ func sha256sum(c *invocation) int {
 	}
 	return status
 }
+
+// tail is `tail -c 4096 FILE`.
+func tail(c *invocation) int {
+	if len(c.args) != 3 || !c.are("-c", "4096", c.args[2]) {
+		return c.drift()
+	}
+	data, err := c.sh.m.ReadFile(c.path(c.args[2]))
+	if err != nil {
+		return c.fail(1, "cannot open '%s' for reading: %s", c.args[2], reason(err))
+	}
+	_, _ = c.out.Write(data[max(0, len(data)-4096):])
+	return 0
+}

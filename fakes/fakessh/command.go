@@ -47,6 +47,8 @@ func command(name string) func(*invocation) int {
 		return chmod
 	case "chown":
 		return chown
+	case "tail":
+		return tail
 	case "head":
 		return head
 	case "stat":

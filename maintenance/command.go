@@ -1,0 +1,246 @@
+package maintenance
+
+import (
+	"context"
+	_ "embed" // for the scripts
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/shell"
+)
+
+var (
+	//go:embed scripts/run.sh
+	runScript string
+	//go:embed scripts/status.sh
+	statusScript string
+)
+
+const (
+	recordsDir   = "/var/lib/lifecycle/maintenance/"
+	pollInterval = 5 * time.Second
+	checkTimeout = 5 * time.Minute // after a restart, while services start
+)
+
+// Command returns a plug-in that runs a script on the host: with sh, or with the interpreter of its
+// "#!" line. The script reads the action's metadata on standard input, one line key=value for each
+// entry, sorted by key. Values that are no strings are written as JSON.
+//
+// The optional script check gets the same input, changes nothing, and ends with status 0 if the
+// effect is in place. A host that passes the check beforehand is skipped. Afterwards the check must
+// pass, once the host is up; after a restart the check has 5 minutes.
+//
+// The script may restart its host, and goes on when the connection or the controller is lost. The
+// host records each attempt in /var/lib/lifecycle/maintenance, which must survive a restart. A
+// resumed run reads that record: only [Service.Continue] runs the script again. The outcomes:
+//
+//   - Status 0 is a success, and so is an end by the signal of an orderly restart. Give a check if
+//     somebody else may restart the host meanwhile.
+//   - Another status, or a failed check, is [lifecycle.Internal].
+//   - Without a status, as after a crash or `reboot -f`, the check decides. Without a check the
+//     error is [lifecycle.Unknown].
+//
+// The record has the whole output. The last 4 KiB are in the step's message, and thus in the
+// journal: a script must print no secrets.
+func Command(script, check string) Plugin {
+	return Plugin{onHost: true, Steps: func(t Task) ([]lifecycle.Step, error) {
+		args, err := lines(t.Action.Metadata)
+		if err != nil {
+			return nil, err
+		}
+		c := command{Task: t, script: script, check: check, args: args}
+		step := t.step(c.run)
+		step.Effect, step.Done = lifecycle.OneShot, c.isDone
+		return []lifecycle.Step{step}, nil
+	}}
+}
+
+// command is the action of a [Command] on one host.
+type command struct {
+	Task
+	script, check string
+	args          []string
+}
+
+// attempt is the host's record of one execution of the script.
+type attempt struct {
+	number    int // from 1; 0 if the script has not run in this session
+	status    int
+	restarted bool // the host has booted since the script began
+	output    string
+}
+
+// Exit statuses. At a shutdown, systemd sends SIGTERM and SIGHUP to the processes of a login.
+const (
+	noStatus      = -1
+	notExecutable = 126
+	hungUp        = 128 + 1
+	terminated    = 128 + 15
+)
+
+func (a attempt) wasSignaled() bool  { return a.status == hungUp || a.status == terminated }
+func (a attempt) hasSucceeded() bool { return a.status == 0 || a.wasSignaled() && a.restarted }
+
+// hasBegun reports whether an interrupted driver may have sent the script.
+func hasBegun(ctx context.Context) bool {
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	return e.Begun
+}
+
+func (c command) isDone(ctx context.Context) (bool, error) {
+	last, err := c.waitForAttempt(ctx, hasBegun(ctx))
+	switch {
+	case err != nil:
+		return false, err
+	case last.number > 0 && hasBegun(ctx):
+		err := c.verifyAttempt(ctx, last)
+		if lifecycle.KindOf(err) == lifecycle.Internal {
+			return false, nil // run reports the failure; an error here would mean an unknown outcome
+		}
+		return err == nil, err
+	case c.check == "":
+		return last.hasSucceeded(), nil
+	}
+	passed, _, err := c.runCheck(ctx)
+	return passed, err
+}
+
+func (c command) run(ctx context.Context) error {
+	before, err := c.waitForAttempt(ctx, hasBegun(ctx))
+	if err != nil {
+		return err
+	}
+	if before.number > 0 && hasBegun(ctx) {
+		return c.verifyAttempt(ctx, before)
+	}
+	_, runErr := c.Host.Exec(ctx, lifecycle.Command{
+		Name: "maintenance." + c.Action.Plugin, Script: "script=" + shell.Quote(withInterpreter(c.script)) + "\n" + runScript,
+		Args: c.args, Stdin: strings.NewReader("\n" + c.recordDir(before.number+1) + "\n"),
+	})
+	if kind := lifecycle.KindOf(runErr); runErr != nil && kind != lifecycle.Internal && kind != lifecycle.Unknown {
+		return runErr // nothing was run
+	}
+	after, err := c.waitForAttempt(ctx, true)
+	switch {
+	case err != nil:
+		return err
+	case after.number > before.number:
+		return c.verifyAttempt(ctx, after)
+	case runErr != nil:
+		return runErr
+	}
+	return c.verifyAttempt(ctx, attempt{number: before.number + 1, restarted: true}) // status 0, but the record is lost
+}
+
+// waitForAttempt waits until the plug-in does not run on the host, and returns the last attempt. A
+// host that restarts may refuse logins and kill commands.
+func (c command) waitForAttempt(ctx context.Context, mayRestart bool) (a attempt, err error) {
+	read := lifecycle.Command{
+		Name: "maintenance-status", Script: statusScript, Args: []string{c.pluginDir(), url.PathEscape(c.Session)}, Reads: true,
+	}
+	err = lifecycle.Wait(ctx, "the result of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
+		out, err := c.Host.Exec(ctx, read)
+		if err != nil && mayRestart {
+			return false, "the host may be restarting: " + err.Error(), nil //nolint:nilerr // the wait goes on
+		}
+		if err != nil {
+			return false, "", err
+		}
+		var running bool
+		head, output, _ := strings.Cut(string(out.Stdout), "\n")
+		if _, err := fmt.Sscan(head, &running, &a.number, &a.status, &a.restarted); err != nil {
+			return false, "", lifecycle.Errorf(lifecycle.Unknown, "", "", "the record %.80q is damaged: look at %s", head, c.pluginDir())
+		}
+		a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
+		return !running, "the script still runs", nil
+	})
+	return a, err
+}
+
+// verifyAttempt returns nil if the attempt has succeeded. The output goes into the step's message.
+func (c command) verifyAttempt(ctx context.Context, a attempt) error {
+	if a.wasSignaled() || a.status == noStatus || a.status == 0 && c.check != "" {
+		if err := c.Host.WaitUntilUp(ctx); err != nil {
+			return fmt.Errorf("%w%s", err, c.formatOutput(a))
+		}
+		again, err := c.waitForAttempt(ctx, true)
+		if err != nil {
+			return err
+		}
+		if again.number == a.number {
+			a = again
+		}
+	}
+	result := fmt.Sprintf("the script ended with status %d", a.status)
+	if a.status == noStatus {
+		result = "the script left no exit status"
+	} else if a.wasSignaled() && a.restarted {
+		result = "a restart of the host ended the script"
+	}
+	fail := func(kind lifecycle.Kind, more string) error {
+		return lifecycle.Errorf(kind, "maintenance.Command", c.Host.Name, "%s%s%s", result, more, c.formatOutput(a))
+	}
+	switch {
+	case a.status == noStatus && c.check == "":
+		return fail(lifecycle.Unknown, ", and has no check: look at the host before you continue, which runs the script again")
+	case a.status != noStatus && !a.hasSucceeded():
+		return fail(lifecycle.Internal, "")
+	case c.check != "":
+		if err := c.requireCheck(ctx, a.restarted); err != nil {
+			return fail(lifecycle.KindOf(err), ", but "+err.Error())
+		}
+		result += ", and the check passed"
+	}
+	lifecycle.Remark(ctx, result+c.formatOutput(a))
+	return nil
+}
+
+// requireCheck returns an error unless the check passes. After a restart, the check is retried.
+func (c command) requireCheck(ctx context.Context, restarted bool) error {
+	began := time.Now()
+	return lifecycle.Wait(ctx, "the check of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
+		passed, why, err := c.runCheck(ctx)
+		if err == nil && !passed && (!restarted || time.Since(began) > checkTimeout) {
+			err = lifecycle.Errorf(lifecycle.Internal, "", "", "%s", why)
+		}
+		return passed, why, err
+	})
+}
+
+func (c command) runCheck(ctx context.Context) (passed bool, why string, err error) {
+	out, err := c.Host.Exec(ctx, lifecycle.Command{
+		Name: "maintenance." + c.Action.Plugin + ".check", Script: withInterpreter(c.check), Args: c.args, Reads: true,
+	})
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status < notExecutable {
+		return false, fmt.Sprintf("the check ended with status %d: %s", exit.Status, tail(append(out.Stdout, out.Stderr...))), nil
+	}
+	return err == nil, "", err
+}
+
+func (c command) pluginDir() string { return recordsDir + url.PathEscape(c.Action.Plugin) }
+
+func (c command) recordDir(number int) string {
+	return fmt.Sprintf("%s/%s.%d", c.pluginDir(), url.PathEscape(c.Session), number)
+}
+
+func (c command) formatOutput(a attempt) string {
+	if a.output == "" {
+		return ""
+	}
+	return "\nend of " + c.recordDir(a.number) + "/output:\n" + a.output
+}
+
+// withInterpreter returns shell text that obeys the script's "#!" line. The script is no file,
+// because many hosts mount /var and /tmp with noexec.
+func withInterpreter(script string) string {
+	first, _, _ := strings.Cut(script, "\n")
+	interpreter, ok := strings.CutPrefix(first, "#!")
+	if !ok {
+		return script
+	}
+	return "exec " + interpreter + " /dev/fd/3 3<<'END_OF_LIFECYCLE_PLUGIN'\n" + script + "\nEND_OF_LIFECYCLE_PLUGIN\n"
+}
