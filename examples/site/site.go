@@ -59,9 +59,10 @@ type File struct {
 	BMCs        BMCs            `json:"bmcs,omitzero"`
 	Inventory   Inventory       `json:"inventory,omitempty"` // not with gateway. Default: kubernetes
 	Nodes       map[string]Node `json:"nodes,omitempty"`
-	Settle      Duration        `json:"settle,omitzero"` // how long a node stays off
-	Poll        Duration        `json:"poll,omitzero"`   // how often a wait looks
-	Keep        Duration        `json:"keep,omitzero"`   // how long servers of jobs keep the records of ended runs. Default: 2160h
+	Health      string          `json:"health,omitempty"` // shell command; a node is back only when it ends with status 0 there
+	Settle      Duration        `json:"settle,omitzero"`  // how long a node stays off
+	Poll        Duration        `json:"poll,omitzero"`    // how often a wait looks
+	Keep        Duration        `json:"keep,omitzero"`    // how long servers of jobs keep the records of ended runs. Default: 2160h
 	Maintenance Maintenance     `json:"maintenance,omitzero"`
 }
 
@@ -77,10 +78,11 @@ type S3 struct {
 
 // SSH says how programs log in on nodes.
 type SSH struct {
-	User       string `json:"user"`           // Default: root
-	Sudo       bool   `json:"sudo,omitempty"` // run all commands under sudo -n
-	Key        string `json:"key"`            // private key file
-	KnownHosts string `json:"knownHosts"`     // known_hosts file
+	User       string   `json:"user"`             // Default: root
+	Sudo       bool     `json:"sudo,omitempty"`   // run all commands under sudo -n
+	Key        string   `json:"key"`              // private key file
+	KnownHosts string   `json:"knownHosts"`       // known_hosts file
+	Timeout    Duration `json:"timeout,omitzero"` // of a login. Default: 10s
 	// HostKeys is the source of a reinstalled node's host key: first-boot (default), announced, or ca,
 	// which needs a @cert-authority line in KnownHosts.
 	HostKeys ncn.HostKeySource `json:"hostKeys,omitempty"`
@@ -264,6 +266,7 @@ func (f File) assemble() *Site {
 	s := &Site{File: f, Journal: journal.NewDir(f.Journal)}
 	s.exec = sshrun.New(sshrun.Config{
 		User: cmp.Or(f.SSH.User, "root"), Sudo: f.SSH.Sudo, KeyFile: f.SSH.Key, KnownHosts: f.SSH.KnownHosts,
+		Timeout: f.SSH.Timeout.Duration,
 	})
 	var secrets lifecycle.Credentials
 	if f.Credentials != "" {
@@ -274,10 +277,11 @@ func (f File) assemble() *Site {
 		HostKeys: f.SSH.HostKeys,
 		Kube:     kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig}),
 		// The switches' password, "switch-admin", is needed by one suite of tests.
-		Credentials: secrets,
-		Journal:     s.Journal,
-		Settle:      f.Settle.Duration,
-		Poll:        f.Poll.Duration,
+		Credentials:   secrets,
+		Journal:       s.Journal,
+		HealthCommand: f.Health,
+		Settle:        f.Settle.Duration,
+		Poll:          f.Poll.Duration,
 	}
 	if f.Backups != "" {
 		s.NCN.Backups = dirstore.New(dirstore.Config{Dir: f.Backups})
