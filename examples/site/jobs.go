@@ -65,7 +65,10 @@ func (s *Site) Jobs(opts ...lifecycle.Option) *Jobs {
 
 // make returns the rollout that carries out a job. Any program may have created the job.
 func (j *Jobs) make(ctx context.Context, job rollout.Job) (*rollout.Rollout, error) {
+	needsBSS := slices.Contains([]string{"ncn.rebuild", ncn.UpgradeKind, OrderKind + "rebuild", OrderKind + "post-upgrade"}, job.Kind)
 	switch {
+	case needsBSS && j.site.BSS == nil:
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "a rebuild or upgrade needs Cray services: set gateway in the site file")
 	case job.Kind == maintenance.JobKind:
 		return j.Sessions.Make(ctx, job)
 	case job.Kind == crus.JobKind && j.Upgrades == nil:

@@ -42,7 +42,7 @@ func TestRoutesWithoutCrayServices(t *testing.T) {
 		words := strings.SplitN(request, " ", 3)
 		got := r.send(r.admin, words[0], "/apis/nls/v1"+words[1], words[2])
 		assert.Equal(t, http.StatusBadRequest, got.code, "%s: %s", request, got.body)
-		assert.Contains(t, got.body, "is nil", request)
+		assert.Regexp(t, "is nil|set gateway", got.body, request)
 	}
 	require.Equal(t, http.StatusNotFound, r.send(r.admin, "GET", "/apis/crus/session", "").code)
 	boot := l.Cluster().Machine("ncn-w001").BootID()
