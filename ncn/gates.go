@@ -146,7 +146,9 @@ type outage struct {
 }
 
 func (w *work) outage() outage {
-	return outage{w.site.newGate(w.args.Drain), w.facts.Node, w.needs.has(pods), w.bootTimeout()}
+	g := w.site.newGate(w.args.Drain)
+	g.KeepsControlPlane = !w.needs.has(pods)
+	return outage{g, w.facts.Node, w.needs.has(pods), w.bootTimeout()}
 }
 
 // checkPlan refuses a plan for blockers that need a person.

@@ -42,8 +42,8 @@ func TestRebuildOverRedfish(t *testing.T) {
 		}
 	}
 	require.Equal(t, []string{"ForceOff", "On"}, resets)
-	require.Len(t, boots, 1)
-	require.Contains(t, boots[0], "Pxe")
+	require.Len(t, boots, 5, "two checks, each undone, and the boot")
+	require.Contains(t, boots[4], "Pxe")
 	checkSecrets(t, l)
 }
 

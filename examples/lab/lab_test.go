@@ -190,8 +190,9 @@ func (w wire) checkOrder(t *testing.T) {
 		if e.Node == w.node.Name || e.Face == lab.World {
 			continue
 		}
-		pulls := e.Face == lab.SSH && (e.SSH.Command == "" || e.SSH.Command == "ncn.pull-image")
-		require.True(t, pulls || e.Face == lab.HTTP || e.Face == lab.Kubernetes && e.HTTP.Method == http.MethodGet, "nobody else is touched: %+v", e)
+		pulls := e.Face == lab.SSH && slices.Contains([]string{"", "ncn.pull-image", "ncn.inspect", "ncn.offers"}, e.SSH.Command)
+		require.True(t, pulls || e.Face == lab.HTTP || e.Face == lab.Kubernetes && (e.HTTP.Method == http.MethodGet || strings.Contains(string(e.HTTP.Body), "-failover")),
+			"nobody else is touched: %+v", e)
 	}
 }
 
@@ -653,8 +654,8 @@ func TestVerdictOnErasingWithoutABackup(t *testing.T) {
 	require.Eventually(t, func() bool { return strings.Contains(run("ncn.wipe-look", "", plan.ID), "\ndone\n") }, time.Minute, 10*time.Millisecond)
 
 	found := breaches(t, s)
-	require.Len(t, found, 1)
-	require.Contains(t, found[0], "I4: erasing began on ncn-w001 without a backup")
+	require.Len(t, found, 3, "also I15 and I16")
+	require.Contains(t, found[2], "I4: erasing began on ncn-w001 without a backup")
 }
 
 // A damaged journal cannot acquit anybody.

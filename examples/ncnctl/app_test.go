@@ -72,7 +72,7 @@ func TestInterrupt(t *testing.T) {
 	require.Regexp(t, `next: ncnctl --site \S+ resume \S+\n`, said.String())
 	require.Contains(t, said.String(), "not started: ncn-w002")
 	require.Regexp(t, `next: ncnctl --site \S+ rebuild ncn-w002\n`, said.String())
-	require.Regexp(t, `ncn-w001 .* 15/27 .* open\n`, out.String())
+	require.Regexp(t, `ncn-w001 .* 18/32 .* open\n`, out.String())
 
 	require.NoError(t, l.Arm(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
 	var out2, said2 watched
@@ -95,7 +95,7 @@ func TestInterrupt(t *testing.T) {
 
 	var out3, said3 watched
 	require.Equal(t, exitOK, <-ncnctl(&out3, &said3, "resume"), said3.String())
-	require.Contains(t, out3.String(), "27/27")
+	require.Contains(t, out3.String(), "32/32")
 	require.Empty(t, l.Verdict())
 }
 

@@ -176,7 +176,7 @@ func (r *rig) killAndResume(at moment) bool {
 	}
 	resumed := r.ncnctl("resume")
 	if killed {
-		require.Contains(r, resumed, before.Run+"  27/27", "resume says what it did")
+		require.Contains(r, resumed, before.Run+"  32/32", "resume says what it did")
 		require.Greater(r, r.status().Epoch, before.Epoch)
 	}
 	r.checkEnd()

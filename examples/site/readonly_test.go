@@ -2,6 +2,7 @@ package site_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -54,5 +55,31 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 		require.Equal(t, lifecycle.Open, status(rebuild).State, "the rebuild waits for the failing test")
 		require.Equal(t, lifecycle.Open, status(second).State)
 		require.ErrorIs(t, ncn.Backup(ctx, n.Host(node), ncn.Worker), lifecycle.Conflict, "a backup needs a node at rest")
+	})
+}
+
+func TestRebootJobsTogetherLeaveAWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		jobs := site.NewJobs(w.Site(), crus.Session{}, maintenance.Service{})
+		ctx, stop := context.WithCancel(t.Context())
+		ended := make(chan error)
+		go func() { ended <- jobs.Serve(ctx) }()
+		defer func() { stop(); <-ended }()
+		var ids []string
+		for _, m := range w.Machines() {
+			id, err := jobs.Order(ctx, site.Order{Verb: "reboot", Hosts: []string{m.Name()}})
+			require.NoError(t, err)
+			ids = append(ids, id)
+		}
+		for range 180 {
+			time.Sleep(10 * time.Second)
+			require.True(t, slices.ContainsFunc(w.Machines(), (*fakes.Machine).Up), "all workers are down")
+		}
+		for _, id := range ids {
+			job, err := jobs.Get(ctx, id)
+			require.NoError(t, err)
+			require.Equal(t, lifecycle.Done, job.State, job.Message)
+		}
 	})
 }

@@ -27,6 +27,8 @@ type Cluster struct {
 	CheckHealth func(context.Context, lifecycle.Node) error
 	// HasEnded reports whether a run is known to have ended, so that its lock is void.
 	HasEnded func(ctx context.Context, run string) bool
+	// KeepsControlPlane refuses the only master, for a run that does not wait for its return.
+	KeepsControlPlane bool
 	// Drain tells which pods may stay on a node.
 	Drain []kube.Option
 	// Poll is the polling interval of waits.

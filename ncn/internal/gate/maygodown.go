@@ -91,7 +91,7 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 			return blockf("the master %s is no member of etcd, or its member has not started; bring it back first", peer.Name)
 		}
 	}
-	if len(members) == 1 && own.Name != "" {
+	if len(members) == 1 && own.Name != "" && !c.KeepsControlPlane {
 		return nil // the only master has no quorum to keep: the control plane pauses
 	}
 	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == "" }); own.Name == "" && at >= 0 {
