@@ -144,10 +144,12 @@ func (c command) waitForAttempt(ctx context.Context, mayRestart bool) (a attempt
 	}
 	err = lifecycle.Wait(ctx, "the result of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
 		out, err := c.Host.Exec(ctx, read)
-		if err != nil && mayRestart {
-			return false, "the host may be restarting: " + err.Error(), nil //nolint:nilerr // the wait goes on
-		}
-		if err != nil {
+		switch {
+		case errors.Is(err, lifecycle.Unknown):
+			return false, "the connection was lost", nil
+		case err != nil && mayRestart:
+			return false, "", lifecycle.Errorf(lifecycle.Unavailable, "", "", "the host may be restarting: %w", err)
+		case err != nil:
 			return false, "", err
 		}
 		var running bool
@@ -231,7 +233,7 @@ func (c command) formatOutput(a attempt) string {
 	if a.output == "" {
 		return ""
 	}
-	return "\nend of " + c.recordDir(a.number) + "/output:\n" + a.output
+	return "; " + c.recordDir(a.number) + "/output ends with:\n" + a.output
 }
 
 // withInterpreter returns shell text that obeys the script's "#!" line. The script is no file,

@@ -16,7 +16,7 @@ type rebootCmd struct {
 }
 
 // Help says what stops the run.
-func (*rebootCmd) Help() string { return stopHelp("resume") }
+func (*rebootCmd) Help() string { return stopHelp("resume; for several hosts: ncnctl rollout resume ID") }
 
 // Run reboots one node, or several as a rollout that ends at the first failure.
 func (c *rebootCmd) Run(ctx context.Context, a *app) error {

@@ -39,7 +39,7 @@ func TestNothingReachesTheMachineUnderneath(t *testing.T) {
 		"exec redirect":       {"exec >" + mark + "; true", "", 0},
 		"run":                 {canary, "", 127},
 		"real command":        {"/usr/bin/touch " + mark, "", 127},
-		"sh -c":               {"/bin/sh -c 'touch " + mark + "'", "", 64},
+		"sh -c":               {"/bin/sh -c 'touch " + mark + "'", "", 127},
 		"exec":                {"exec touch " + mark, "", 127},
 		"exec sh":             {"exec /bin/bash " + canary, "", 2},
 		"eval":                {"eval 'touch " + mark + "'", "", 127},
