@@ -4,13 +4,13 @@ SHELL = /bin/bash
 .SHELLFLAGS = -o pipefail -c
 GO ?= go
 
-# With TESTFLAGS=, itest and vm print only the tests that fail, so that the end of a log has the reason.
+# With TESTFLAGS=, itest, vm and cluster print only the tests that fail, so that the end of a log has the reason.
 TESTFLAGS ?= -v
 
 # The documents of real systems that some tests read; unset, those tests skip by name.
 export LIFECYCLE_SHARED
 
-.PHONY: demo demo-quick test seeds mutants sim itest vm vm-mutants lint tidy tidy-check bench fuzz
+.PHONY: demo demo-quick test seeds mutants sim itest vm vm-mutants cluster lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a cluster on loopback, and look at what was left
 demo:
@@ -64,6 +64,14 @@ vm-mutants:
 	bash internal/vmtest/images.sh
 	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/mutant/overlay.sh "$$dir") && \
 		cd internal/vmtest && $(GO) test -count=1 -timeout 60m -overlay "$$overlay" -tags mutant -run TestMutants -v ./...
+
+## cluster: ncnctl reboots two guests of stock software under a real control plane; needs root on Debian 12 and micromamba (one scene: SCENE=TestCluster/script)
+cluster:
+	images=$$(bash internal/clustertest/images.sh) && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && \
+		$(GO) -C examples build -o "$$dir" ./ncnctl && \
+		$(GO) test -count=1 -timeout 60m $(TESTFLAGS) -run '$(SCENE)' \
+		-exec 'setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR='"$$dir" \
+		./internal/clustertest -images "$$images" -ncnctl "$$dir/ncnctl" | grep --line-buffered -vE '^=== (RUN|PAUSE|CONT)'
 
 ## lint: everything that reads the code without running it
 lint: tidy-check

@@ -1,0 +1,264 @@
+package clustertest
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/pem"
+	"flag"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+	"k8s.io/client-go/rest"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube/kubeclient"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
+)
+
+var (
+	images = flag.String("images", "", "the folder that images.sh prints")
+	ncnctl = flag.String("ncnctl", "", "the program under test")
+)
+
+const (
+	patience  = 20 * time.Minute // bounds every wait
+	hostIP    = "10.77.0.1"
+	apiServer = "https://" + hostIP + ":6443"
+)
+
+type guest struct {
+	lifecycle.Node
+	qemu *process
+}
+
+// cluster has the test's own access to guests and control plane.
+type cluster struct {
+	dir    string
+	guests []guest
+	kube   *kubeclient.Client
+	ssh    *sshrun.Runner
+}
+
+func startCluster(t *testing.T) *cluster {
+	if *images == "" {
+		t.Skip("run `make cluster`")
+	}
+	require.Equal(t, 1, os.Getpid(), "the test needs namespaces of its own: run `make cluster`")
+	c := &cluster{dir: t.TempDir()}
+	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\nlink set br0 up", hostIP)
+	seeds, err := net.Listen("tcp", hostIP+":80")
+	require.NoError(t, err)
+	t.Cleanup(func() { seeds.Close() })
+	go http.Serve(seeds, http.FileServer(http.Dir(c.dir)))
+
+	private, public := newSSHKey(t)
+	c.writeFile(t, "id", private)
+	c.writeFile(t, "known_hosts", c.startGuest(t, 1, public)+c.startGuest(t, 2, public))
+	c.ssh = sshrun.New(sshrun.Config{User: "ops", KeyFile: c.path("id"), KnownHosts: c.path("known_hosts"), Timeout: time.Minute})
+	t.Cleanup(func() { c.ssh.Close() })
+	c.startControlPlane(t)
+	for _, g := range c.guests {
+		waitFor(t, g.Name+" to be ready", func() bool {
+			require.False(t, g.qemu.hasEnded(), "QEMU has ended")
+			n, _ := c.kube.Node(t.Context(), g.Name)
+			ready, _ := n.Ready()
+			return ready && len(n.Taints) == 0
+		})
+		c.runOn(t, g, "until [ -e /run/cloud-init/result.json ]; do sleep 1; done")
+	}
+	c.create(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles", "../../kube/kubeclient/clusterrole.yaml")
+	c.create(t, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "testdata/binding.yaml")
+	c.create(t, "/apis/apps/v1/namespaces/default/deployments", "testdata/deployment.yaml")
+	c.create(t, "/apis/policy/v1/namespaces/default/poddisruptionbudgets", "testdata/budget.yaml")
+	return c
+}
+
+// startGuest boots guest number n, and returns its line for known_hosts.
+func (c *cluster) startGuest(t *testing.T, n int, loginKey string) string {
+	g := guest{Node: lifecycle.Node{Name: fmt.Sprint("n", n), Addr: fmt.Sprint("10.77.0.1", n)}}
+	pods := fmt.Sprintf("10.88.%d.0/24", n)
+	runIP(t, "tuntap add dev %[1]s mode tap\nlink set %[1]s master br0 up\nroute add %s via %s", g.Name, pods, g.Addr)
+	private, public := newSSHKey(t)
+	c.writeFile(t, g.Name+"/meta-data", fmt.Sprintf("{instance-id: %[1]s, local-hostname: %[1]s}", g.Name))
+	c.writeFile(t, g.Name+"/vendor-data", "")
+	c.writeFile(t, g.Name+"/user-data", fmt.Sprintf(`#cloud-config
+manage_etc_hosts: localhost
+users: [{name: ops, sudo: "ALL=(ALL) NOPASSWD:ALL", ssh_authorized_keys: [%q]}]
+ssh_keys: {ed25519_private: %q, ed25519_public: %q}
+write_files:
+- {path: /etc/kubeconfig, content: %q}
+- path: /etc/cni/net.d/pods.conf
+  content: '{"cniVersion": "0.4.0", "name": "pods", "type": "ptp",
+    "ipam": {"type": "host-local", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}'
+`, loginKey, private, public, kubeconfig("admin"), pods))
+	g.qemu = c.start(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults", "-display", "none", "-serial", "stdio",
+		"-uuid", fmt.Sprint("11111111-0000-0000-0000-00000000000", n), "-device", "virtio-rng-pci",
+		"-drive", "file="+*images+"/disk,format=raw,if=virtio,snapshot=on",
+		"-netdev", "tap,id=net,script=no,downscript=no,ifname="+g.Name,
+		"-device", fmt.Sprint("virtio-net-pci,netdev=net,romfile=,mac=52:54:00:00:00:0", n),
+		"-kernel", *images+"/kernel", "-initrd", *images+"/initrd",
+		// On a loaded host, the kernel's timer checks and systemd's default timeout fail. With
+		// random addresses, QEMU would translate the libraries again for each process.
+		"-append", "root=/dev/vda rw console=ttyS0 mitigations=off cryptomgr.notests no_timer_check tsc=reliable norandmaps nokaslr init_on_alloc=0 "+
+			"systemd.default_timeout_start_sec=600 ds=nocloud-net;s=http://"+hostIP+"/"+g.Name+"/")
+	c.guests = append(c.guests, g)
+	return g.Addr + " " + public + "\n"
+}
+
+func (c *cluster) startControlPlane(t *testing.T) {
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	require.NoError(t, err)
+	c.writeFile(t, "sa.key", string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})))
+	c.writeFile(t, "tokens", "admin,admin,1,system:masters\nncnctl,ncnctl,2\n")
+	c.writeFile(t, "admin.conf", kubeconfig("admin"))
+	c.writeFile(t, "kubeconfig", kubeconfig("ncnctl"))
+	c.kube = kubeclient.Load(kubeclient.Config{Kubeconfig: c.path("admin.conf")})
+	bin := *images + "/bin/"
+	etcd := c.start(t, bin+"etcd", "--unsafe-no-fsync")
+	api := c.start(t, bin+"kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs", "--advertise-address="+hostIP,
+		"--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/24",
+		"--service-account-key-file=sa.key", "--service-account-signing-key-file=sa.key",
+		"--service-account-issuer=https://localhost", "--disable-admission-plugins=ServiceAccount")
+	waitFor(t, "the API server", func() bool {
+		require.False(t, etcd.hasEnded() || api.hasEnded(), "the control plane has ended")
+		return callAPI(t.Context(), http.MethodGet, "/readyz", "") == nil
+	})
+	for _, program := range []string{"kube-controller-manager", "kube-scheduler"} {
+		c.start(t, bin+program, "--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0")
+	}
+}
+
+func kubeconfig(token string) string {
+	return fmt.Sprintf(`apiVersion: v1
+kind: Config
+current-context: test
+contexts: [{name: test, context: {cluster: test, user: test}}]
+users: [{name: test, user: {token: %q}}]
+clusters: [{name: test, cluster: {server: %q, insecure-skip-tls-verify: true}}]
+`, token, apiServer)
+}
+
+func callAPI(ctx context.Context, method, path, yaml string) error {
+	client, err := rest.HTTPClientFor(&rest.Config{
+		BearerToken: "admin", TLSClientConfig: rest.TLSClientConfig{Insecure: true}, Timeout: time.Minute,
+	})
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, method, apiServer+path, strings.NewReader(yaml))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Content-Type", "application/yaml")
+	_, err = fetch(client, req)
+	return err
+}
+
+// create creates the first object of a YAML file.
+func (c *cluster) create(t *testing.T, collection, file string) {
+	object, _, _ := strings.Cut(readFile(t, file), "\n---")
+	require.NoError(t, callAPI(t.Context(), http.MethodPost, collection, object))
+}
+
+// runOn runs a script that changes nothing on a guest, as soon as the guest admits the user.
+func (c *cluster) runOn(t *testing.T, g guest, script string) (output string) {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	waitFor(t, "a login on "+g.Name, func() bool {
+		out, err := c.ssh.Run(ctx, g.Node, lifecycle.Command{Name: "test", Script: script})
+		require.NotErrorIs(t, err, lifecycle.Internal)
+		output = strings.TrimSpace(string(out.Stdout))
+		return err == nil
+	})
+	return output
+}
+
+type process struct {
+	cmd   *exec.Cmd
+	log   string // file with the output
+	ended chan struct{}
+}
+
+// start runs a program until the end of the test. A failed test shows the end of the output.
+func (c *cluster) start(t *testing.T, program string, args ...string) *process {
+	log, err := os.CreateTemp(c.dir, filepath.Base(program)+"-*.log")
+	require.NoError(t, err)
+	defer log.Close()
+	p := &process{cmd: exec.Command(program, args...), log: log.Name(), ended: make(chan struct{})}
+	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.dir, log, log
+	require.NoError(t, p.cmd.Start())
+	go func() {
+		p.cmd.Wait()
+		close(p.ended)
+	}()
+	t.Cleanup(func() {
+		p.kill()
+		if text := readFile(t, p.log); t.Failed() {
+			t.Logf("%s %.20s:\n%s", filepath.Base(program), strings.Join(args, " "), text[max(0, len(text)-1000):])
+		}
+	})
+	return p
+}
+
+func (p *process) kill() {
+	p.cmd.Process.Kill()
+	<-p.ended
+}
+
+func (p *process) hasEnded() bool {
+	select {
+	case <-p.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+func waitFor(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	for began := time.Now(); !holds(); time.Sleep(250 * time.Millisecond) {
+		require.Less(t, time.Since(began), patience, "waiting for %s", what)
+	}
+}
+
+func runIP(t *testing.T, commands string, args ...any) {
+	ip := exec.Command("ip", "-batch", "-")
+	ip.Stdin = strings.NewReader(fmt.Sprintf(commands, args...) + "\n")
+	out, err := ip.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+}
+
+func newSSHKey(t *testing.T) (private, public string) {
+	_, key, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	block, err := ssh.MarshalPrivateKey(key, "")
+	require.NoError(t, err)
+	pub, err := ssh.NewPublicKey(key.Public())
+	require.NoError(t, err)
+	return string(pem.EncodeToMemory(block)), strings.TrimSpace(string(ssh.MarshalAuthorizedKey(pub)))
+}
+
+func (c *cluster) path(name string) string { return filepath.Join(c.dir, name) }
+
+func (c *cluster) writeFile(t *testing.T, name, text string) {
+	require.NoError(t, os.MkdirAll(filepath.Dir(c.path(name)), 0o700))
+	require.NoError(t, os.WriteFile(c.path(name), []byte(text), 0o600))
+}
+
+func readFile(t *testing.T, name string) string {
+	text, err := os.ReadFile(name)
+	require.NoError(t, err)
+	return string(text)
+}

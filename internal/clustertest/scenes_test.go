@@ -1,0 +1,142 @@
+package clustertest
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+const confirm = " --confirm n1 --confirm n2"
+
+func TestCluster(t *testing.T) {
+	c := startCluster(t)
+	site := readFile(t, "testdata/site.yaml")
+	require.LessOrEqual(t, strings.Count(site, "\n"), 15)
+	c.writeFile(t, "site.yaml", site)
+	pods := startProbe(t, c.kube)
+
+	// In each scene, both guests reboot once and return to service, and a pod runs at every moment.
+	scene := func(name string, play func(t *testing.T)) {
+		passed := t.Run(name, func(t *testing.T) {
+			began := c.waitForPods(t, pods)
+			before := []int{c.guests[0].countBoots(t), c.guests[1].countBoots(t)}
+			play(t)
+			for i, g := range c.guests {
+				require.Equal(t, before[i]+1, g.countBoots(t), "boots of %s", g.Name)
+			}
+			c.requireInService(t)
+			require.NoError(t, pods.checkSince(began, time.Minute))
+		})
+		require.True(t, passed, "later scenes need an intact cluster")
+	}
+	scene("script", c.runScriptThatReboots)
+	scene("killed", c.rebootKilledAndResumed)
+	scene("reboot", c.rebootWithControlPlaneLabel)
+
+	t.Run("the probe notices a power cut", func(t *testing.T) {
+		began := c.waitForPods(t, pods)
+		for _, g := range c.guests {
+			g.qemu.kill()
+		}
+		require.Equal(t, 2, c.countHealthyPods(t), "the API has not noticed")
+		require.Error(t, pods.checkSince(began, 5*time.Second))
+	})
+}
+
+func (c *cluster) rebootWithControlPlaneLabel(t *testing.T) {
+	setLabel := func(value *string) {
+		_, err := c.kube.PatchNode(t.Context(), "n1", kube.NodePatch{
+			Labels: map[string]*string{"node-role.kubernetes.io/control-plane": value},
+		})
+		require.NoError(t, err)
+	}
+	setLabel(new(""))
+	defer setLabel(nil)
+	require.Regexp(t, `n1 +master .* ready .*\nn2 +worker .* ready`, c.runNcnctl(t, "nodes"))
+	c.runNcnctl(t, "doctor")
+	c.runNcnctl(t, "reboot n1 n2"+confirm)
+}
+
+func (c *cluster) rebootKilledAndResumed(t *testing.T) {
+	n1 := c.guests[0]
+	boots := n1.countBoots(t)
+	out := c.killNcnctlWhen(t, "reboot n1 n2"+confirm, "n1 to boot", func() bool { return n1.countBoots(t) > boots })
+	resume := "rollout resume " + regexp.MustCompile(`rollout-\w+-\w+`).FindString(out)
+	c.killNcnctlWhen(t, resume, "the drain of n2", func() bool {
+		n, _ := c.kube.Node(t.Context(), "n2")
+		return n.Unschedulable
+	})
+	c.runNcnctl(t, resume)
+}
+
+// The script calls reboot and returns. ncnctl is killed while the script runs on the second guest.
+func (c *cluster) runScriptThatReboots(t *testing.T) {
+	c.writeFile(t, "session.yaml", "{hosts: [n1, n2], actions: [{plugin: patch, type: host}]}")
+	id := regexp.MustCompile(`(?m)^[-0-9a-f]{36}$`).FindString(c.runNcnctl(t, "maintenance create session.yaml"+confirm))
+	c.killNcnctlWhen(t, "rollout resume "+id, "the script on n2", func() bool {
+		return strings.Contains(readFile(t, c.guests[1].qemu.log), "patched by root")
+	})
+	c.runNcnctl(t, "rollout resume "+id)
+	detail := c.runNcnctl(t, "maintenance detail "+id)
+	require.Contains(t, detail, "MAINTENANCE_DONE")
+	for _, g := range c.guests {
+		require.Equal(t, g.Name+" patched by root", c.runOn(t, g, "cat /etc/patched"), "the script ran once")
+		require.Contains(t, detail, g.Name+" patched by root")
+	}
+}
+
+// runNcnctl runs a command that must succeed, and returns its output.
+func (c *cluster) runNcnctl(t *testing.T, args string) string {
+	p := c.start(t, *ncnctl, strings.Fields(args)...)
+	waitFor(t, "ncnctl "+args, p.hasEnded)
+	out := readFile(t, p.log)
+	t.Logf("ncnctl %s\n%s", args, out)
+	require.Zero(t, p.cmd.ProcessState.ExitCode(), "exit code")
+	return out
+}
+
+func (c *cluster) killNcnctlWhen(t *testing.T, args, what string, holds func() bool) (output string) {
+	p := c.start(t, *ncnctl, strings.Fields(args)...)
+	waitFor(t, what, func() bool { return p.hasEnded() || holds() })
+	p.kill()
+	t.Logf("ncnctl %s\n%s", args, readFile(t, p.log))
+	require.False(t, p.cmd.ProcessState.Exited(), "ncnctl ended before the kill")
+	return readFile(t, p.log)
+}
+
+// countBoots counts the kernel's greetings on the serial console.
+func (g guest) countBoots(t *testing.T) int {
+	return strings.Count(readFile(t, g.qemu.log), "] Linux version ")
+}
+
+// requireInService checks that each kubelet is ready on its guest's present boot, and uncordoned.
+func (c *cluster) requireInService(t *testing.T) {
+	nodes, err := c.kube.Nodes(t.Context())
+	require.NoError(t, err)
+	for i, g := range c.guests {
+		ready, why := nodes[i].Ready()
+		require.True(t, ready, "%s: %s", g.Name, why)
+		require.False(t, nodes[i].Unschedulable, "%s is cordoned", g.Name)
+		require.Equal(t, c.runOn(t, g, "cat /proc/sys/kernel/random/boot_id"), nodes[i].BootID)
+	}
+}
+
+func (c *cluster) countHealthyPods(t *testing.T) int {
+	budgets, err := c.kube.Budgets(t.Context(), "default")
+	require.NoError(t, err)
+	return budgets[0].Healthy
+}
+
+// waitForPods returns a moment at which the Deployment is complete and answers the probe.
+func (c *cluster) waitForPods(t *testing.T, pods *probe) (at time.Time) {
+	waitFor(t, "two pods", func() bool {
+		at = time.Now()
+		return c.countHealthyPods(t) == 2 && pods.checkSince(at, 5*time.Second) == nil
+	})
+	return at
+}

@@ -1,0 +1,5 @@
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: ncnctl}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: lifecycle}
+subjects: [{kind: User, name: ncnctl}]
