@@ -291,6 +291,10 @@ func startNode(t *testing.T) *node {
 	n.start(t)
 	n.exec = n.runner(t)
 	n.site = n.world.Site()
+	n.world.Kubernetes().Cordon("ncn-w001", "itest") // a wipe refuses a node with evictable pods
+	for _, pod := range n.world.Kubernetes().Pods() {
+		n.world.Kubernetes().RemovePod(pod.Ref())
+	}
 	n.site.Inventory, n.site.Exec = n, withFakeS3{n.exec, n.world.Exec()}
 	n.site.Poll = 20 * time.Millisecond
 	n.site.Journal = nil
