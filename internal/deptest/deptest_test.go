@@ -57,7 +57,7 @@ func TestArrows(t *testing.T) {
 		"ncn/internal/gate":    {"", "power", "bss", "kube", "etcd", "ncn/internal/ceph"},
 		"ncn/services":         {"", "kube", "internal/guard"},
 		"ncn/sshrun":           {"", "internal/shell"},
-		"ncn/csm":              {"", "power", "ncn", "ncn/services", "internal/httpx"},
+		"ncn/csm":              {"", "power", "bss", "ncn", "ncn/services", "internal/httpx"},
 		"crus":                 {"", "rollout"},
 		"crus/crustest":        {"", "crus"},
 		"crus/slurm":           {"", "crus"},
