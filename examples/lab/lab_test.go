@@ -191,7 +191,7 @@ func (w wire) checkOrder(t *testing.T) {
 			continue
 		}
 		pulls := e.Face == lab.SSH && slices.Contains([]string{"", "ncn.pull-image", "ncn.inspect", "ncn.offers"}, e.SSH.Command)
-		require.True(t, pulls || e.Face == lab.HTTP || e.Face == lab.Kubernetes && (e.HTTP.Method == http.MethodGet || strings.Contains(string(e.HTTP.Body), "-failover")),
+		require.True(t, pulls || e.Face == lab.HTTP || e.Face == lab.Kubernetes && (e.HTTP.Method == http.MethodGet || strings.Contains(e.HTTP.Path+string(e.HTTP.Body), "-failover")),
 			"nobody else is touched: %+v", e)
 	}
 }
