@@ -8,6 +8,7 @@
 //		Exec:      sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_ed25519", KnownHosts: "/root/.ssh/known_hosts"}),
 //		Power:     ipmi.New(ipmi.Config{Credentials: secrets}),
 //		BSS:       bss.New(bss.Config{URL: gw + "/apis/bss", Tokens: tokens}),
+//		IMS:       csm.NewIMS(csm.Config{Gateway: gw, Tokens: tokens}),
 //		Kube:      kubeclient.Load(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
 //		Backups:   dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
 //		Journal:   journal.NewDir("/var/lib/lifecycle/journal"),

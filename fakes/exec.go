@@ -209,6 +209,9 @@ func (m *Machine) inspect(w io.Writer) {
 	if m.files["/run/systemd/shutdown/scheduled"] != nil {
 		fmt.Fprintln(w, "system stopping")
 	}
+	if m.files["/etc/systemd/system/"+etcdUnit] != nil && m.disabled[etcdUnit] {
+		fmt.Fprintln(w, "etcd stopped")
+	}
 	if mark, err := m.readFile(wipedMark); err == nil {
 		fmt.Fprintf(w, "wiped %s", mark)
 	}

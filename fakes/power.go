@@ -92,15 +92,29 @@ func (m *Machine) IgnoreShutdown() {
 	m.ignoresShutdown = true
 }
 
+// shutdownDelays is the time from the end of sshd to the power-off, in units of Layout.PowerDelay.
+// systemd may take up to 90 s for each unit (DefaultTimeoutStopSec).
+const shutdownDelays = 5
+
 // cycleOff is the time that a chassis stays off in a power cycle (IPMI v2.0, section 28.3: at least a second).
 const cycleOff = 3 * time.Second
 
 // obey executes a power command, some time after the BMC has accepted it.
 func (m *Machine) obey(action power.Action) {
 	switch action {
-	case power.ActionOff, power.ActionSoftOff:
-		if m.power == power.On && (action == power.ActionOff || !m.ignoresShutdown) {
+	case power.ActionOff:
+		if m.power == power.On {
 			m.losePower()
+		}
+	case power.ActionSoftOff:
+		if m.power == power.On && !m.ignoresShutdown {
+			m.stop()
+			boot := m.boots
+			m.c.schedule(shutdownDelays*m.c.layout.PowerDelay, func() {
+				if boot == m.boots {
+					m.losePower()
+				}
+			})
 		}
 	case power.ActionOn:
 		if m.power == power.Off {

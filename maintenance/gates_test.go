@@ -118,3 +118,22 @@ func TestSessionAsksTheGateBeforeEachAction(t *testing.T) {
 		require.False(t, ran)
 	})
 }
+
+func TestSessionWithVerbsThatHaveGatesOfTheirOwn(t *testing.T) {
+	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+		plugins := map[string]maintenance.Plugin{"cycle": maintenance.Verb(ncn.PowerCycle), "promote": maintenance.Verb(ncn.PreRebuild)}
+		down, err := runSession(t, w, w.Site(), plugins, "ncn-m001", "ncn-m002")
+		require.NoError(t, err)
+		require.Equal(t, 1, down)
+	})
+}
+
+func TestHostStaysCordonedAfterAnUnknownOutcome(t *testing.T) {
+	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+		lost := pluginOf(func(context.Context, string) error { return lifecycle.Unknown })
+		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"firmware": lost}, "ncn-w001")
+		require.Error(t, err)
+		n, _ := w.Kubernetes().Node("ncn-w001")
+		require.True(t, n.Unschedulable)
+	})
+}

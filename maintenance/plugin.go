@@ -38,7 +38,8 @@ type Task struct {
 const actionTimeout = time.Hour
 
 // Verb returns a plug-in that does to a host what a verb of package ncn does, such as [ncn.Reboot] or [ncn.Rebuild]. The verb's own
-// steps say what may be repeated. A verb that drains the host, as ncn.Rebuild does, takes the place of the workflow's verb.
+// steps say what may be repeated. A verb that drains and returns the host, as these two do,
+// takes the place of the workflow's verb.
 func Verb(verb ncn.Verb, opts ...ncn.Option) Plugin {
 	return Plugin{verb: verb, options: opts, onHost: true}
 }

@@ -261,6 +261,7 @@ const (
 	drainStep     = "drain"
 	mayGoDownStep = "may-go-down"
 	isBackStep    = "is-back"
+	uncordonStep  = "uncordon"
 )
 
 // returnsHost reports whether a plan takes its host out of service, and returns it.
@@ -293,7 +294,10 @@ func (t sessionRun) assemble(p *lifecycle.Plan, base string, more map[string]*li
 			continue
 		}
 		if verb := more[a.Plugin]; verb != nil {
-			last, finally = append(last, verb.Steps...), append(finally, verb.Finally...)
+			last, finally = append(last, withoutOutageSteps(p, verb.Steps)...), append(finally, withoutOutageSteps(p, verb.Finally)...)
+			if verb.Kind == "ncn.power-cycle" {
+				restarter = a.Plugin
+			}
 			continue
 		}
 		steps, err := t.steps(a, host)
@@ -308,12 +312,39 @@ func (t sessionRun) assemble(p *lifecycle.Plan, base string, more map[string]*li
 		}
 		first, last = last, nil
 	}
+	keepCordonIfUnknown(p, slices.Concat(first, last))
 	if len(last) > 0 {
 		p.Steps = slices.Insert(p.Steps, indexOf(p, isBackStep), last...)
 	}
 	p.Steps = slices.Insert(p.Steps, indexOf(p, mayGoDownStep)+1, first...)
 	p.Finally = append(finally, p.Finally...)
 	return p, nil
+}
+
+// withoutOutageSteps leaves out the steps around an outage that p has too.
+func withoutOutageSteps(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
+	has := idsOf(p.Steps, p.Finally)
+	return slices.DeleteFunc(steps, func(s lifecycle.Step) bool {
+		return has[s.ID] && slices.Contains([]string{"lock", drainStep, mayGoDownStep, isBackStep, uncordonStep, "unlock"}, s.ID)
+	})
+}
+
+// keepCordonIfUnknown keeps the host cordoned after an action with an unknown outcome, which may
+// still be running.
+func keepCordonIfUnknown(p *lifecycle.Plan, actions []lifecycle.Step) {
+	at := slices.IndexFunc(p.Finally, func(s lifecycle.Step) bool { return s.ID == uncordonStep })
+	if at < 0 {
+		return
+	}
+	p.Finally[at].Done = func(ctx context.Context) (bool, error) {
+		for _, s := range actions {
+			if r := lifecycle.LastRecord(ctx, s.ID); r.Kind == lifecycle.Unknown || r.Type == lifecycle.RecordIntent {
+				lifecycle.Remark(ctx, p.Target+" stays cordoned, because "+s.ID+" may still be running")
+				return true, nil
+			}
+		}
+		return false, nil
+	}
 }
 
 func waitUpStep(host ncn.Host, plugin string) lifecycle.Step {

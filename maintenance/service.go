@@ -39,7 +39,7 @@ type Service struct {
 }
 
 // Workflow is how hosts are maintained: by the plan of a verb. The host's actions follow the verb's step "may-go-down", or come first
-// where there is no such step.
+// where there is no such step. For [ncn.Drain], which returns no host to service, [ncn.Maintain] runs.
 type Workflow struct {
 	Verb    ncn.Verb
 	Options []ncn.Option
@@ -279,7 +279,7 @@ func sameSteps(a, b Session) bool {
 	return a.Workflow == b.Workflow && slices.Equal(a.Download, b.Download)
 }
 
-// Delete cancels a session at its next safe point, uncordons its hosts, and forgets it. Its records stay in the journal.
+// Delete cancels a session at its next safe point, uncordons the hosts that are back, and forgets it. Its records stay in the journal.
 func (s *Service) Delete(ctx context.Context, id, actor, because string) error {
 	const op = "maintenance.Delete"
 	if _, _, err := s.get(ctx, id); err != nil {

@@ -46,7 +46,7 @@ func loadKeysStep(w *work) lifecycle.Step {
 // waitOffer waits until a service that was just started works. A kubelet needs up to 5 minutes to
 // start a container that has crashed.
 func (s *Site) waitOffer(ctx context.Context, node lifecycle.Node, what, advice string) error {
-	return lifecycle.Wait(ctx, what+" on "+node.Name, or(s.Poll, 5*time.Second), 10*time.Minute,
+	return lifecycle.Wait(ctx, what+" on "+node.Name, s.pollInterval(), 10*time.Minute,
 		func(ctx context.Context) (bool, string, error) {
 			ok, err := s.offers(ctx, node, what)
 			return ok, advice, err

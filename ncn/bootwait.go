@@ -25,7 +25,7 @@ type bootWaiter struct {
 func newBootWaiter(w *work) bootWaiter {
 	b := bootWaiter{site: w.site, facts: &w.facts, seen: &w.seen, timeout: w.bootTimeout(), fetchedScript: w.fetchedBootScript}
 	if w.facts.Previous != nil {
-		b.image, b.installs = w.wantedImage(), w.installs()
+		b.image, b.installs = w.wantedImage(), w.installs() || w.args.Erase
 	}
 	return b
 }
@@ -79,7 +79,7 @@ func (b bootWaiter) finalSteps() []lifecycle.Step {
 // waitThen waits until the plan's machine has finished a new boot, and calls use with its answer.
 func (b bootWaiter) waitThen(ctx context.Context, use func(context.Context, identity) error) error {
 	what := b.facts.Node.Name + " to be up on a new boot"
-	return lifecycle.Wait(ctx, what, or(b.site.Poll, 5*time.Second), b.timeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, what, b.site.pollInterval(), b.timeout, func(ctx context.Context) (bool, string, error) {
 		id, why, err := b.inspectNewBoot(ctx)
 		if err != nil || why != "" {
 			return false, why, err

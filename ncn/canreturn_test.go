@@ -219,3 +219,27 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 		})
 	}
 }
+
+func TestComputeImageIsRefused(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		w.AddBootImage("boot-images/"+unnamedImage, "compute-csm-1.5-6.1.86-x86_64")
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Worker, ncn.Image("boot-images", unnamedImage)), lifecycle.Precondition)
+		requireNotErased(t, w, node)
+	}, aWorker)
+}
+
+func TestImageOfCSM13NeedsEvidence(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine(node).XName(), func(e *bss.Entry) error {
+			const dir = "s3://boot-images/k8s/0.3.599/"
+			p := bss.ParseParams(e.Params)
+			err := p.Set("metal.server", dir+"rootfs")
+			e.Params, e.Kernel, e.Initrd = p.String(), dir+"kernel", dir+"initrd"
+			return err
+		}))
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Master), lifecycle.Precondition)
+		requireNotErased(t, w, node)
+		encryptSecrets(t, w, "d857.yaml")
+		require.ErrorContains(t, ncn.CanReturn(t.Context(), s.Host(node)), "encrypt")
+	}, aMaster)
+}

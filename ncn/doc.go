@@ -33,17 +33,20 @@
 //
 // # Gates
 //
-// Every verb that takes a node down asks [MayGoDown] and [CanReturn] at planning, and again right
-// before the effect. A verb that returns a node to service waits for [IsBack]. Planning refuses for
-// blockers that need a person. The run waits for the others: for another worker, Ceph's health,
-// disruption budgets, and volumes.
+// Every verb that takes a node down asks [MayGoDown] at planning, and again right before the effect,
+// unless [Force] is given. At a site with BSS, a verb that erases or restarts a node asks [CanReturn]
+// too. Planning refuses for blockers that need a person. The run waits for the others: for another
+// worker, Ceph's health, disruption budgets, and volumes. [Rebuild], [Reboot], [Maintain] and the
+// post-rebuild verbs wait for [IsBack], and leave a node cordoned that is not back. A later run of
+// the verb undoes that cordon, and so does [Uncordon], which asks nothing.
 //
 // A run that takes a master down holds the Lease lifecycle-master-nodes in kube-system until it ends,
 // also while it is interrupted. Storage nodes have lifecycle-storage-nodes. So runs with different
 // journals exclude each other too.
 //
-// [Drain], [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube. Without
-// Site.Etcd, each master counts as a member of etcd: one of two masters is refused.
+// Without BSS, [Drain], [Reboot] and [Maintain] need only Site.Inventory, Site.Exec and Site.Kube.
+// Unless Site.Etcd is set, each master then counts as a member of etcd, so one of two masters is
+// refused. Only Site.Etcd reveals a member that runs and is unhealthy, outside a static pod.
 //
 // # Kubernetes
 //
@@ -63,9 +66,9 @@
 // # Storage nodes
 //
 // A storage node is never armed, because an armed boot would destroy its OSDs. Instead, the wipe removes only as much of the
-// node's own installation as the next image requires. Ceph must be healthy and able to do without the node, and is stopped on the
+// node's own installation as the next image requires. Ceph must be healthy apart from the node, and able to do without the node, and is stopped on the
 // node before the backup. Afterwards the node is added to Ceph again, and its daemons are deployed. While one storage node is
-// out, Ceph is not healthy, so a second one has to wait.
+// out, a second one is refused.
 //
 // [DestroyOSDs] permits a rebuild to destroy the OSDs, when Ceph has moved their data to other nodes. Only then is a storage node
 // armed, while it is off.

@@ -109,7 +109,8 @@ func (w *work) servicesHold(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if e, _ := lifecycle.ExecutionFrom(ctx); kube.CordonedBy(n) == e.Run {
+	ready, _ := n.Ready() // a node that is not ready serves no database
+	if e, _ := lifecycle.ExecutionFrom(ctx); kube.CordonedBy(n) == e.Run || !ready {
 		return nil
 	}
 	if err := services.EtcdPods(ctx, w.site.Kube, w.checkOptions()...); err != nil {
@@ -143,7 +144,7 @@ func (w *work) cordon(ctx context.Context) error {
 		}
 		if slices.ContainsFunc(nodes, func(n kube.Node) bool { return kube.CordonedBy(n) != "" && n.Name < w.facts.Node.Name }) {
 			lifecycle.Notify(ctx, w.roomName(), "another node is drained first")
-			if err := pause(ctx, 2*or(w.site.Poll, 5*time.Second)); err != nil {
+			if err := pause(ctx, 2*w.site.pollInterval()); err != nil {
 				return err
 			}
 		}
@@ -167,7 +168,7 @@ func (w *work) foreseen(ctx context.Context) error {
 
 // waitForRoom waits until the cluster can do without the node.
 func (w *work) waitForRoom(ctx context.Context) error {
-	return lifecycle.Wait(ctx, w.roomName(), or(w.site.Poll, 5*time.Second), roomTimeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, w.roomName(), w.site.pollInterval(), roomTimeout, func(ctx context.Context) (bool, string, error) {
 		err := w.outage().gate.CanSpare(ctx, w.facts.Node)
 		if errors.As(err, new(*gate.Blocker)) {
 			return false, err.Error(), lifecycle.SafePoint(ctx)
@@ -303,7 +304,8 @@ func (w *work) leftBehind(ctx context.Context, n kube.Node) (left bool, by strin
 	return w.site.endedKind(ctx, by) != "", by
 }
 
-// uncordonAtLast undoes this run's cordon, unless the node is half erased or half installed: such a node must get no new pods.
+// uncordonAtLast undoes this run's cordon, unless the node is half erased, half installed or not back:
+// such a node must get no new pods.
 func (w *work) uncordonAtLast() lifecycle.Step {
 	node := w.facts.Node.Name
 	return lifecycle.Step{
@@ -312,14 +314,14 @@ func (w *work) uncordonAtLast() lifecycle.Step {
 			if succeeded(ctx, "wipe") && (!succeeded(ctx, "restore") || !succeeded(ctx, "rejoin")) {
 				return w.keepOut(ctx)
 			}
-			if failedAt(ctx, stepIsBack) { // the new Node has registered without a cordon
+			if succeeded(ctx, "wipe") && !w.outage().mayTakePods(ctx) { // the new Node has registered without a cordon
 				lifecycle.Remark(ctx, node+" is cordoned, because it is not back; repair the node, and uncordon it")
 				return kube.Cordon(ctx, w.site.Kube, node, w.kubeOptions()...)
 			}
-			return lifecycle.Wait(ctx, "Kubernetes, to take the cordon of "+node+" back", or(w.site.Poll, 5*time.Second), settleTimeout,
+			return lifecycle.Wait(ctx, "Kubernetes, to take the cordon of "+node+" back", w.site.pollInterval(), settleTimeout,
 				func(ctx context.Context) (bool, string, error) { return true, "", w.takeBack(ctx) })
 		},
-		Timeout: 2*bootTimeout + time.Minute,
+		Timeout: 2*bootTimeout + w.bootTimeout(),
 	}
 }
 
@@ -331,7 +333,7 @@ func (w *work) keepOut(ctx context.Context) error {
 		timeout = undoTimeout
 	}
 	var n kube.Node
-	err := lifecycle.Wait(ctx, node+" to register in Kubernetes, so that it can be cordoned", or(w.site.Poll, 5*time.Second), timeout,
+	err := lifecycle.Wait(ctx, node+" to register in Kubernetes, so that it can be cordoned", w.site.pollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
 			err := kube.Cordon(ctx, w.site.Kube, node, w.kubeOptions()...)
 			if err == nil {
@@ -346,7 +348,11 @@ func (w *work) keepOut(ctx context.Context) error {
 		return lifecycle.Errorf(lifecycle.KindOf(err), "ncn.Rebuild", node,
 			"the node is half installed, and could not be cordoned; keep it out of service, or rebuild it: %w", err)
 	}
-	lifecycle.Remark(ctx, node+" stays cordoned: it was erased, and its files are not restored; rebuild it")
+	why := "it was erased, and its files are not restored; rebuild it"
+	if succeeded(ctx, "restore") {
+		why = "it has not rejoined; repair it, and call ncn.PostRebuildKube"
+	}
+	lifecycle.Remark(ctx, node+" stays cordoned: "+why)
 	if n.UID == w.facts.Kube.UID { // the Node from before the erasing
 		return nil
 	}

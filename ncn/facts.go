@@ -2,7 +2,6 @@ package ncn
 
 import (
 	"context"
-	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -193,7 +192,8 @@ func (w *work) keepFiles(ctx context.Context, wipedBy string) error {
 
 // notHere refuses to turn off or erase the machine that this program runs on, because the run could not finish.
 func notHere(host, node string) error {
-	if host, _, _ = strings.Cut(host, "."); host != node {
+	host, _, _ = strings.Cut(host, ".")
+	if short, _, _ := strings.Cut(node, "."); !strings.EqualFold(host, short) {
 		return nil
 	}
 	return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "", "%w", &HereError{node})
@@ -224,45 +224,15 @@ func (w *work) gatherBoot(ctx context.Context) error {
 	if w.needs.has(machine) {
 		return nil
 	}
-	// A node that does not answer, for example because it is off, can be rebooted all the same.
-	id, err := w.site.inspect(ctx, w.facts.Node, nil)
-	if err != nil && !errors.Is(err, lifecycle.Unavailable) {
-		return explainExec(err, w.facts.Node.Name)
-	}
-	if err == nil {
-		if err := checkIdentity(&w.facts, id); err != nil {
-			return err
-		}
-		w.facts.UUID, w.facts.Boot, w.facts.Installed = id.UUID, id.Boot, id.Installed
-		w.inspected = id
-		if err := w.sameSystem(id, entry); err != nil {
-			return err
-		}
-	}
 	if err := w.keepsDisksAtBoot(ctx); err != nil {
 		return err
 	}
-	if bss.Armed(entry) && id.Wiped == "" && !w.args.Erase {
+	if bss.Armed(entry) && w.inspected.Wiped == "" && !w.args.Erase {
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
 			"metal.no-wipe is not 1, so that this boot would erase the node's disks, and the node shows no wipe; to keep them, disarm it; "+
 				"if it was wiped and does not answer since, permit the erasing (ncn.Erasing, or reboot --erase)")
 	}
 	return nil
-}
-
-// sameSystem refuses a boot that would start the kernel of another image with the system that the node has. The system of the image is
-// installed only on an armed node, on a storage node after its wipe, and with another rd.live.dir.
-func (w *work) sameSystem(id identity, next bss.Entry) error {
-	dir := func(params string) string { value, _ := bss.ParseParams(params).Get(liveDir); return value }
-	installs := bss.Armed(next) || w.facts.Node.Role == lifecycle.Storage && id.Wiped != "" || dir(id.CmdLine) != dir(next.Params)
-	runs, boots := bootImage(id.CmdLine), bootImage(next.Params)
-	// Until its first reboot, a node names the installer as its source (docs-csm, background/ncn_kernel.md).
-	fromInstaller := strings.Trim(runs, "/") == w.facts.Node.Name
-	if installs || fromInstaller || runs == boots || runs == "" || boots == "" {
-		return nil
-	}
-	return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
-		"the node has the system of %s, and this boot would start it with the kernel of %s; install the new image (ncn.Rebuild), or set the old one (ncn.SetBootParameters)", runs, boots)
 }
 
 // gatherBackup selects the backup to restore: the named one, which must belong to the node, or the latest that has its files.

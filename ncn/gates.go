@@ -1,14 +1,18 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 // MayGoDown returns nil if work that takes the node down could begin now, and changes nothing. The
@@ -42,7 +46,7 @@ func IsBack(ctx context.Context, h Host) error {
 func (h Host) WaitUntilUp(ctx context.Context) error {
 	node, err := h.resolve(ctx)
 	if err != nil && lifecycle.KindOf(err).Temporary() { // the inventory may run on the node
-		err = lifecycle.Wait(ctx, "the inventory", or(h.site.Poll, 5*time.Second), bootTimeout, func(ctx context.Context) (bool, string, error) {
+		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), bootTimeout, func(ctx context.Context) (bool, string, error) {
 			node, err = h.resolve(ctx)
 			return err == nil, "", err
 		})
@@ -86,7 +90,7 @@ func gateNeeds(s *Site, role lifecycle.Role) needs {
 // newGate returns the gates of a fenced site. drain may be nil.
 func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
-		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, Ceph: s.cephStatus, Poll: or(s.Poll, 5*time.Second),
+		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, Ceph: s.cephStatus, Poll: s.pollInterval(),
 		Drain:    []kube.Option{kube.WithPolicy(drain.policy()), kube.WithPoll(s.Poll), kube.SkipStrandedPods()},
 		HasEnded: func(ctx context.Context, run string) bool { return s.endedKind(ctx, run) != "" },
 	}
@@ -96,7 +100,9 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 			if err == nil {
 				err = checkIdentity(&Facts{Node: node}, id)
 			}
-			return gate.Machine{BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != ""}, err
+			return gate.Machine{
+				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "", EtcdStopped: id.Etcd != "",
+			}, err
 		}
 	}
 	if s.HealthCommand != "" {
@@ -184,6 +190,12 @@ func (o outage) canSpareStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "can-spare", Effect: lifecycle.Read, Timeout: timeout + time.Minute,
 		Summary: "wait until the cluster can do without " + o.node.Name,
+		Before: func(ctx context.Context) error {
+			if lifecycle.InDryRun(ctx) { // shows what the run would wait for
+				return o.gate.MayBegin(ctx, o.node)
+			}
+			return nil
+		},
 		Do: func(ctx context.Context) error {
 			return o.await(ctx, "the cluster to be able to do without "+o.node.Name, timeout, o.gate.MayBegin)
 		},
@@ -283,7 +295,7 @@ func (o outage) uncordonStep(leftBy string) lifecycle.Step {
 		Summary: "undo this run's cordon of " + o.node.Name + ", if the node is back",
 		Do: func(ctx context.Context) error {
 			if !o.mayTakePods(ctx) {
-				lifecycle.Remark(ctx, o.node.Name+" stays cordoned, because it is not back; repair the node, then reboot or uncordon it")
+				lifecycle.Remark(ctx, o.node.Name+" stays cordoned, because it is not back; repair the node, and uncordon it")
 				return ctx.Err()
 			}
 			opts := []kube.Option{kube.WithTimeout(settleTimeout), kube.WithPoll(o.gate.Poll)}
@@ -305,4 +317,72 @@ func (o outage) mayTakePods(ctx context.Context) bool {
 		return false
 	}
 	return o.gate.WaitBack(ctx, o.node, o.backTimeout) == nil
+}
+
+// checkOutage asks at planning what the steps ask again before their effects.
+func (w *work) checkOutage(ctx context.Context) error {
+	if w.needs.has(factRestart) {
+		if err := w.mayBoot(ctx); err != nil {
+			return err
+		}
+	}
+	if w.verb == "ncn.reboot" && w.counts("CFS") {
+		xname := w.facts.Node.XName
+		if _, _, err := services.ConfiguredNow(ctx, w.site.CFS, xname); errors.Is(err, lifecycle.Precondition) {
+			return fmt.Errorf("%w; a boot configures the node again only after: "+ // docs-csm, Reboot_NCNs.md
+				"cray cfs components update %s --enabled false --error-count 0", err, xname)
+		}
+	}
+	if w.verb == "ncn.wipe" && w.facts.Node.Role == lifecycle.Master {
+		if err := cmp.Or(w.outOfEtcd(ctx), w.notFirstMaster(ctx)); err != nil {
+			return err
+		}
+	}
+	if w.verb == "ncn.reboot" && !w.needs.has(spared) { // wiped or off
+		return w.outage().gate.CheckNotInUse(ctx, w.facts.Node)
+	}
+	if !w.needs.has(spared) {
+		return nil
+	}
+	if strings.HasPrefix(w.verb, "ncn.power-") { // a person is waiting for the answer
+		return w.outage().gate.MayGoDown(ctx, w.facts.Node)
+	}
+	return w.outage().checkPlan(ctx, w.needs.has(goesDown))
+}
+
+// mayTurnOff is the last check before a node goes down.
+func (w *work) mayTurnOff(ctx context.Context) error {
+	if w.facts.OSDs != nil {
+		return w.mayDestroy(ctx)
+	}
+	if err := w.mayBoot(ctx); err != nil || w.args.Force != "" {
+		return err
+	}
+	if w.facts.Off {
+		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", w.facts.Node.Name, "the node was off at planning, and is on now; make a new plan")
+	}
+	if w.needs.has(disks) || w.facts.WipedFor != "" && w.facts.Boot != "" {
+		if err := w.noNewDisk(ctx); err != nil {
+			return err
+		}
+	}
+	if err := w.checkStillCordoned(ctx); err != nil {
+		return err
+	}
+	return w.outage().recheck(ctx)
+}
+
+// mayBoot checks the boot parameters before the power-off, and again before the power-on.
+func (w *work) mayBoot(ctx context.Context) error {
+	switch f := w.facts; {
+	case w.verb == "ncn.power-off":
+		return nil
+	case !w.installs():
+		return w.checkKeepsSystem(ctx)
+	case f.Node.Role == lifecycle.Storage:
+		return w.keepsOSDs(ctx)
+	case f.Node.Role == lifecycle.Master:
+		return w.notFirstMaster(ctx)
+	}
+	return w.keepsDisksAtBoot(ctx)
 }

@@ -334,3 +334,34 @@ func TestPowerOffAsksTheGate(t *testing.T) {
 		require.ErrorIs(t, ncn.PowerOn(t.Context(), s.Host(node)), lifecycle.Precondition)
 	}, aWorker, aMaster, aStorage)
 }
+
+func TestCanceledRebuildCordonsAnUnhealthyNode(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		s.HealthCommand = "false"
+		_, err := cancelVerbAfter(t, w, "restore", ncn.Rebuild, s.Host(node), ncn.Worker)
+		require.ErrorIs(t, err, lifecycle.Canceled)
+		require.True(t, isCordoned(w, node))
+	}, aWorker)
+}
+
+func TestAnotherMachineLeavesAHalfRebuiltMasterAlone(t *testing.T) {
+	for _, step := range []string{"arm", "power-off"} {
+		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+			run := stopVerbAfter(t, step, ncn.Rebuild, s.Host(node), ncn.Master)
+			other := w.Site()
+			other.Journal = journal.NewMemory()
+			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node), ncn.Erasing())))
+			require.NoError(t, s.Resume(t.Context(), run))
+		}, aMaster)
+	}
+}
+
+func TestTwoNodesWithoutKubeletsCanBeRebooted(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		w.Kubernetes().StopKubelet(node)
+		w.Kubernetes().StopKubelet(neighbourOf(node))
+		time.Sleep(time.Hour)
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(neighbourOf(node))))
+	}, aWorker, aMaster)
+}

@@ -62,7 +62,7 @@ func planHostKeyChange(ctx context.Context, w *work) (*HostKeyChange, error) {
 	}
 	id := w.inspected
 	answers := id.Boot != ""
-	if !erases && !bootInstalls(&w.facts, id) && (answers || !w.args.Erase) {
+	if !w.installs() {
 		return nil, nil
 	}
 	if err := w.site.HostKeys.Check(); err != nil {
@@ -83,17 +83,6 @@ func planHostKeyChange(ctx context.Context, w *work) (*HostKeyChange, error) {
 	}
 	change.Source = cmp.Or(w.site.HostKeys, HostKeyFirstBoot)
 	return &change, w.site.checkHostKeySource(ctx, node, id)
-}
-
-// bootInstalls reports whether the node's next boot replaces its root file system. id is zero for a
-// node that does not answer.
-func bootInstalls(f *Facts, id identity) bool {
-	next := bss.ParseParams(f.Previous.Params)
-	reset, resets := next.Get(resetOverlay)
-	nextDir, _ := next.Get(liveDir)
-	dir, _ := bss.ParseParams(id.CmdLine).Get(liveDir)
-	return bss.Armed(bss.Entry{Params: f.Previous.Params}) || resets && reset != "0" || f.WipedFor != "" ||
-		f.Node.Role == lifecycle.Storage && id.Wiped != "" || id.Boot != "" && dir != nextDir
 }
 
 // recallHostKey returns what the runs of a node, oldest first, last saw of its machine.

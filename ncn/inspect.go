@@ -19,6 +19,7 @@ type identity struct {
 	Installed string // modification time of /etc/cray/xname, which differs for each installation
 	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
+	Etcd      string // "stopped" if the node has a systemd unit for etcd that does not run; else empty
 	Ceph      string // "running" while daemons of Ceph run; else empty
 	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
 
@@ -51,6 +52,7 @@ func parseIdentity(out []byte) (identity, error) {
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &id.CmdLine,
 		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph, "system": &system,
+		"etcd": &id.Etcd,
 	}
 	for line := range bytes.Lines(out) {
 		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")

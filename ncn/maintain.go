@@ -13,7 +13,8 @@ import (
 //
 // Maintain waits until the cluster can spare the node, moves Postgres leaders away, and drains the
 // node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A node that is not
-// back stays cordoned. Maintain needs Site.Exec and Site.Kube. Options: [Draining], [BootWithin].
+// back stays cordoned. The node that this program runs on is refused.
+// Options: [Draining], [BootWithin].
 //
 // Errors: Precondition (see [MayGoDown]; a restart would erase the node), Timeout (names the
 // condition), Invalid, NotFound, Unavailable.

@@ -1,7 +1,6 @@
 package ncn
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -9,49 +8,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 )
-
-// checkOutage asks at planning what the steps ask again before their effects.
-func (w *work) checkOutage(ctx context.Context) error {
-	if w.needs.has(factRestart) {
-		if err := w.mayBoot(ctx); err != nil {
-			return err
-		}
-	}
-	if w.verb == "ncn.wipe" && w.facts.Node.Role == lifecycle.Master {
-		if err := cmp.Or(w.outOfEtcd(ctx), w.notFirstMaster(ctx)); err != nil {
-			return err
-		}
-	}
-	if !w.needs.has(spared) {
-		return nil
-	}
-	if strings.HasPrefix(w.verb, "ncn.power-") { // a person is waiting for the answer
-		return w.outage().gate.MayGoDown(ctx, w.facts.Node)
-	}
-	return w.outage().checkPlan(ctx, w.needs.has(goesDown))
-}
-
-// mayTurnOff is the last check before a node goes down.
-func (w *work) mayTurnOff(ctx context.Context) error {
-	if w.facts.OSDs != nil {
-		return w.mayDestroy(ctx)
-	}
-	if err := w.mayBoot(ctx); err != nil || w.args.Force != "" {
-		return err
-	}
-	if w.facts.Off && !w.needs.has(viaKube) {
-		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", w.facts.Node.Name, "the node was off at planning, and is on now; make a new plan")
-	}
-	if w.needs.has(disks) || w.facts.WipedFor != "" && w.facts.Boot != "" {
-		if err := w.noNewDisk(ctx); err != nil {
-			return err
-		}
-	}
-	if err := w.checkStillCordoned(ctx); err != nil {
-		return err
-	}
-	return w.outage().recheck(ctx)
-}
 
 // listOthers returns the nodes of a role, except one.
 func (s *Site) listOthers(ctx context.Context, role lifecycle.Role, except string) ([]lifecycle.Node, error) {

@@ -277,7 +277,7 @@ func (w *work) drainOSDsStep() lifecycle.Step {
 				return err
 			}
 			what := "Ceph to move the data of " + w.facts.OSDs.String() + " to other nodes"
-			return lifecycle.Wait(ctx, what, 6*or(w.site.Poll, 5*time.Second), moveTimeout, func(ctx context.Context) (bool, string, error) {
+			return lifecycle.Wait(ctx, what, 6*w.site.pollInterval(), moveTimeout, func(ctx context.Context) (bool, string, error) {
 				why, err := w.whyNotEmpty(ctx)
 				if err == nil && why != "" {
 					err = lifecycle.SafePoint(ctx)

@@ -65,8 +65,8 @@ func FromBackup(prefix string) Option { return option(func(r *request) { r.args.
 // or was turned off after its wipe cannot show the record.
 func Erasing() Option { return option(func(r *request) { r.args.Erase = true }) }
 
-// BootWithin limits the two waits of a boot: until the node has fetched its boot script, and until it is up. Default: 30 minutes
-// each.
+// BootWithin limits the waits of a boot: until the node has fetched its boot script, is up, and is
+// back. Default: 30 minutes each.
 func BootWithin(d time.Duration) Option {
 	return option(func(r *request) { r.args.BootSeconds = int(d / time.Second) })
 }

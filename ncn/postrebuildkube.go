@@ -14,6 +14,8 @@ import (
 // left, if the run of that drain has ended. For a master, it waits until the node is ready, restores its labels and taints, sets
 // the API server to accept Istio's tokens again, and undoes the cordon.
 //
+// A master's API server is restarted if it cannot read secrets. The cordon stays until [IsBack] holds.
+//
 // The earlier state comes from the latest [PreRebuild] or [Rebuild] in Site.Journal. Without one, nothing is restored.
 //
 // Errors: Precondition (the wrong role), NotFound (the node is not in Kubernetes), Timeout (names the condition that does not

@@ -101,7 +101,7 @@ func (w *work) changeLocked(ctx context.Context, name string, args ...string) er
 		return w.changeNode(ctx, name, args...)
 	}
 	var lease lifecycle.Lease
-	err := lifecycle.Wait(ctx, "the other run on "+node, or(w.site.Poll, 5*time.Second), roomTimeout, func(ctx context.Context) (bool, string, error) {
+	err := lifecycle.Wait(ctx, "the other run on "+node, w.site.pollInterval(), roomTimeout, func(ctx context.Context) (bool, string, error) {
 		var err error
 		lease, err = w.site.Journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
 		if errors.As(err, new(*lifecycle.Held)) {

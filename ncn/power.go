@@ -47,7 +47,7 @@ func powerProcedure(verb string, role lifecycle.Role, gated bool) procedure {
 	case "ncn.power-off":
 		p.steps = []part{off}
 	default:
-		p.steps = []part{off, on}
+		p.steps, p.finally = []part{off, on}, []part{step(viaPower, (*work).powerOnAtEnd)}
 	}
 	if gated {
 		p = behindGate(role, p)

@@ -72,7 +72,7 @@ func (w *work) pullImages(ctx context.Context) error {
 	if err := w.waitForRoom(ctx); err != nil {
 		return err
 	}
-	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*or(w.site.Poll, 5*time.Second), roomTimeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*w.site.pollInterval(), roomTimeout, func(ctx context.Context) (bool, string, error) {
 		err := services.PullImages(ctx, w.worker(), w.facts.Images)
 		if err != nil && unanswered(err) {
 			return false, err.Error(), nil

@@ -163,8 +163,8 @@ func procedures() []procedure {
 	services := part{atWork, (*work).postRebuildSteps}
 	uncordon := step(viaKube, (*work).uncordonLeftStep)
 	// In a rebuild, each step checks the assumptions of the plan again.
-	emptyNode := step(pods|factDatabases, func(w *work) lifecycle.Step { return w.unlocked(w.drainStep()) })
-	erase := step(disks|nextBoot, func(w *work) lifecycle.Step { return w.unlocked(w.wipeStep()) })
+	emptyNode := step(pods|factDatabases, (*work).drainStep).ifCanReturn()
+	erase := step(disks|nextBoot, (*work).wipeStep).ifCanReturn()
 	powerOffArmed := step(nextBoot, func(w *work) lifecycle.Step { return w.whileArmed(w.powerOffStep()) })
 	remove := step(returns, (*work).removeStep)
 	atEnd := []part{step(viaBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm-at-last") }), keepKey, step(inKube, (*work).uncordonAtLast)}

@@ -22,7 +22,8 @@ import (
 // Without a BMC, the node restarts by "systemctl reboot", and nothing can end a shutdown that hangs.
 //
 // A node that is wiped or off is only set to boot from the network, and turned off and on. Reboot then
-// waits until the node is up, and changes no cordon.
+// waits until the node is up, and changes no cordon. An armed node is not drained, and is refused while
+// it has evictable pods.
 //
 // An armed node (metal.no-wipe is 0 or missing) erases itself at its next boot. Reboot refuses an armed node without a recorded
 // [Wipe], unless [Erasing] permits the reboot. An armed storage node is always refused, because its boot would destroy its OSDs. So is a
@@ -33,6 +34,7 @@ import (
 //
 // The first reboot of a storage node after a [Wipe] installs the new system. Any other node with
 // rd.live.overlay.reset is refused, because it would lose its files: [PostRebuild] removes the parameter.
+// So is a node with a new rd.live.dir, or with a failed configuration in CFS.
 //
 // The first master is refused only if it is armed: its new installation would create a new cluster.
 //
@@ -206,7 +208,7 @@ func (w *work) bootTimeout() time.Duration {
 // the on command.
 func (w *work) waitBootScript(ctx context.Context, bmc power.BMC) error {
 	again := 0
-	return lifecycle.Wait(ctx, w.facts.Node.Name+" to fetch its boot script", or(w.site.Poll, 5*time.Second), w.bootTimeout(), func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, w.facts.Node.Name+" to fetch its boot script", w.site.pollInterval(), w.bootTimeout(), func(ctx context.Context) (bool, string, error) {
 		if fetched, err := w.fetchedBootScript(ctx); fetched || err != nil {
 			return fetched, "", err
 		}
@@ -224,9 +226,12 @@ func (w *work) waitBootScript(ctx context.Context, bmc power.BMC) error {
 	})
 }
 
-// installs reports whether the plan's boot is meant to install a new system.
+// installs reports whether the plan's boot installs a new system. checkKeepsSystem refuses all other
+// boots that would.
 func (w *work) installs() bool {
-	return w.needs.has(disks) || w.args.Erase || w.facts.WipedFor != "" || bss.Armed(bss.Entry{Params: w.facts.Previous.Params})
+	f := w.facts
+	wipedStorage := f.WipedFor != "" || f.Node.Role == lifecycle.Storage && f.Wiped && w.needs.has(nextBoot)
+	return w.needs.has(disks) || f.Armed || wipedStorage
 }
 
 // failedAt reports whether one of the steps has failed by itself, and not because the run was canceled.

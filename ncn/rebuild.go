@@ -2,7 +2,6 @@ package ncn
 
 import (
 	"context"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
@@ -40,7 +39,7 @@ func (w *work) whileArmed(s lifecycle.Step) lifecycle.Step {
 		armed, err := false, error(nil)
 		for look := 0; look < 6 && !armed && err == nil; look++ { // an answer may be older than the arming
 			if look > 0 {
-				err = pause(ctx, or(w.site.Poll, 5*time.Second))
+				err = pause(ctx, w.site.pollInterval())
 			}
 			var e bss.Entry
 			if err == nil {

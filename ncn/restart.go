@@ -1,8 +1,10 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -21,6 +23,9 @@ type restart struct {
 	Armed bool `json:"armed,omitempty"`
 	NoBMC bool `json:"noBMC,omitempty"` // the node restarts by a command
 	NoBSS bool `json:"noBSS,omitempty"` // the node boots by its own boot order
+
+	LiveDir      string `json:"liveDir,omitempty"` // rd.live.dir of the running system
+	RunningImage string `json:"runningImage,omitempty"`
 }
 
 func (r restart) isInService() bool { return !r.Off && !r.Wiped && !r.Armed }
@@ -47,6 +52,7 @@ func (w *work) gatherRestart(ctx context.Context) error {
 	switch {
 	case err == nil:
 		f.UUID, f.Boot, f.Installed, f.Wiped = id.UUID, id.Boot, id.Installed, id.Wiped != "" && id.Ceph == ""
+		f.LiveDir, f.RunningImage, w.inspected = liveDirOf(id.CmdLine), bootImage(id.CmdLine), id
 		return nil
 	case w.args.Force != "" || w.verb == "ncn.power-on":
 		return nil
@@ -120,7 +126,7 @@ func (w *work) rebootCommandSteps() []lifecycle.Step {
 			Before: w.identify,
 			Do: func(ctx context.Context) error {
 				id, err := w.site.inspect(ctx, node, nil)
-				lifecycle.Remark(ctx, id.Boot)
+				lifecycle.Remark(ctx, id.Boot) // exactly as recordedBoot reads it
 				return explainExec(err, node.Name)
 			},
 		},
@@ -153,21 +159,50 @@ func (w *work) rebootCommandSteps() []lifecycle.Step {
 // recordedBoot returns the boot that the step "reboot" ends, or "" in a plan without that step.
 func recordedBoot(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
 
-// powerOnAtEnd turns a node on that a canceled or failed reboot would leave off.
+// powerOnAtEnd turns a node on that a canceled or failed reboot would leave off. BSS may depend on
+// that very node: if BSS does not answer, the node boots from its disks.
 func (w *work) powerOnAtEnd() lifecycle.Step {
-	s := w.powerOnStep()
-	isOn := s.Done
-	s.ID, s.Summary = "power-on-at-end", "turn "+w.facts.Node.Name+" on, if this run has left it off"
-	s.Done = func(ctx context.Context) (bool, error) {
-		if lifecycle.LastRecord(ctx, "power-off").Type == "" || succeeded(ctx, "power-on") {
-			return true, nil
-		}
-		return isOn(ctx)
+	return lifecycle.Step{
+		ID: "power-on-at-end", Effect: lifecycle.Idempotent, Timeout: powerTimeout,
+		Summary: "turn " + w.facts.Node.Name + " on, if this run has left it off",
+		Done: func(ctx context.Context) (bool, error) {
+			if lifecycle.LastRecord(ctx, "power-off").Type == "" || succeeded(ctx, "power-on") {
+				return true, nil
+			}
+			return w.staysOn(ctx)
+		},
+		Do: w.onBMC(func(ctx context.Context, opts ...power.Option) error {
+			err := w.checkKeepsSystem(ctx)
+			if lifecycle.KindOf(err).Temporary() {
+				err = power.SetBoot(ctx, w.site.Power, w.bmc(), power.Boot{Device: power.Disk, EFI: true}, opts...)
+			}
+			if err != nil {
+				return err
+			}
+			return power.TurnOn(ctx, w.site.Power, w.bmc(), opts...)
+		}),
 	}
-	return s
 }
 
-// checkKeepsSystem refuses a node whose next boot from the network would erase its disks or files.
+// staysOn reports whether the node is on, and no shutdown of this run is under way.
+func (w *work) staysOn(ctx context.Context) (on bool, err error) {
+	kind := lifecycle.LastRecord(ctx, "power-off").Kind
+	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied
+	began := time.Now()
+	what := w.facts.Node.Name + " to finish its shutdown"
+	err = lifecycle.Wait(ctx, what, w.site.pollInterval(), powerTimeout, func(ctx context.Context) (bool, string, error) {
+		if on, err = w.is(w.bmc(), power.On)(ctx); err != nil || !on || succeeded(ctx, "power-off") {
+			return true, "", err
+		}
+		id, silent := w.site.inspect(ctx, w.facts.Node, nil)
+		isUp := silent == nil && !id.Stopping
+		return isUp && (refused || time.Since(began) > shutdownTimeout), "the node is still on", nil
+	})
+	return on, err
+}
+
+// checkKeepsSystem refuses a node whose next boot from the network would erase its disks or files,
+// or start its system with the kernel of another image.
 func (w *work) checkKeepsSystem(ctx context.Context) error {
 	node := w.facts.Node
 	refuse := func(format string, args ...any) error {
@@ -187,6 +222,15 @@ func (w *work) checkKeepsSystem(ctx context.Context) error {
 		return refuse("the node is armed (metal.no-wipe is not 1), and would erase its disks at its next boot; disarm it (ncn.Disarm)")
 	case resetsOverlay(e.Params):
 		return refuse("its next boot would empty its file systems, because %s is set; remove the parameter (ncn.PostRebuild does)", resetOverlay)
+	case w.facts.Boot != "" && liveDirOf(e.Params) != w.facts.LiveDir:
+		return refuse("its next boot would start a new system without its files, because %s has changed in BSS; "+
+			"set it back to %q, or rebuild the node", liveDir, w.facts.LiveDir)
+	}
+	runs, boots := w.facts.RunningImage, bootImage(e.Params)
+	// Until its first reboot, a node names the installer as its source (docs-csm, ncn_kernel.md).
+	if fromInstaller := strings.Trim(runs, "/") == node.Name; runs != boots && runs != "" && boots != "" && !fromInstaller {
+		return refuse("the node has the system of %s, and this boot would start it with the kernel of %s; "+
+			"install the new image (ncn.Rebuild), or set the old one (ncn.SetBootParameters)", runs, boots)
 	}
 	return nil
 }
@@ -195,4 +239,10 @@ func (w *work) checkKeepsSystem(ctx context.Context) error {
 func resetsOverlay(params string) bool {
 	value, set := bss.ParseParams(params).Get(resetOverlay)
 	return set && value != "0" && value != "no" && value != "off"
+}
+
+// liveDirOf returns the directory of the image and its overlay, with the default of dracut.
+func liveDirOf(params string) string {
+	dir, _ := bss.ParseParams(params).Get(liveDir)
+	return cmp.Or(dir, "LiveOS")
 }

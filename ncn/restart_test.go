@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"maps"
+	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -17,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 // plainSite has no Cray service, no BMC and no client of etcd.
@@ -171,4 +174,112 @@ func TestRebootDoesNotResetTheOverlay(t *testing.T) {
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
 		require.Equal(t, 1, w.Machine(node).Generation())
 	}, aWorker, aMaster, aStorage)
+}
+
+// Kubespray runs etcd as a systemd unit, so Kubernetes shows no fault.
+func TestPlainSiteSeesAStoppedEtcd(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+		w.Machine(node).SetService("etcd.service", false)
+		s := plainSite(w)
+		require.ErrorIs(t, ncn.IsBack(t.Context(), s.Host(node)), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(neighbourOf(node))), lifecycle.Precondition)
+	}, aMaster)
+}
+
+func TestRebootRefusesAFailedConfiguration(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		w.SetComponent(w.Machine(node).XName(), services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x"})
+		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Precondition)
+		require.Empty(t, w.Calls())
+	}, aMaster)
+}
+
+// bssBehind answers only while a machine is up.
+type bssBehind struct {
+	bss.API
+	m *fakes.Machine
+}
+
+func (b bssBehind) Get(ctx context.Context, host string) (bss.Entry, error) {
+	if !b.m.Up() {
+		return bss.Entry{}, lifecycle.Unavailable
+	}
+	return b.API.Get(ctx, host)
+}
+
+func TestRebootTurnsTheNodeOnWithoutBSS(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		s.BSS = bssBehind{s.BSS, w.Machine(node)}
+		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host(node))))
+		time.Sleep(time.Hour)
+		require.True(t, w.Machine(node).Up())
+	}, aWorker)
+}
+
+func TestRebootRefusesANewLiveDir(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine(node).XName(), func(e *bss.Entry) error {
+			p := bss.ParseParams(e.Params)
+			err := p.Set("rd.live.dir", "1.6.0")
+			e.Params = p.String()
+			return err
+		}))
+		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host(node))))
+	}, "ncn-m001", aStorage)
+}
+
+func TestRebootRefusesThisMachineUnderItsFullName(t *testing.T) {
+	here, err := os.Hostname()
+	require.NoError(t, err)
+	node := lifecycle.Node{Name: strings.ToLower(here) + ".example.com", Role: lifecycle.Worker, XName: "x1c0s1b0n0"}
+	w := fakes.New(fakes.Layout{Nodes: []lifecycle.Node{node}})
+	_, err = ncn.Plan(t.Context(), ncn.Reboot, plainSite(w).Host(node.Name))
+	require.ErrorAs(t, err, new(*ncn.HereError))
+}
+
+func TestRebootThatEndsDuringTheShutdownTurnsTheNodeOn(t *testing.T) {
+	for _, canceled := range []bool{true, false} {
+		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+			ctx, kill := context.WithCancel(t.Context())
+			defer kill()
+			w.OnCall(nil, func(c fakes.Call) error {
+				if c.Op == fakes.PowerSet {
+					kill()
+				}
+				return nil
+			})
+			p, err := ncn.Plan(ctx, ncn.Reboot, s.Host(node))
+			require.NoError(t, err)
+			require.Equal(t, lifecycle.Open, lifecycle.StateOf(s.Run(ctx, p)))
+			if canceled {
+				_ = lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(s), "test", lifecycle.WithJournal(s.Journal))
+			} else {
+				w.Machine(neighbourOf(node)).Reboot()
+				time.Sleep(5 * time.Second)
+				_ = s.Resume(t.Context(), p.ID)
+			}
+			time.Sleep(time.Hour)
+			require.True(t, w.Machine(node).Up())
+		}, aWorker, aMaster, aStorage)
+	}
+}
+
+func TestRebootPlannedWhileOffRefusesARunningNode(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		turnOff(t, w, node)
+		p, err := ncn.Plan(t.Context(), ncn.Reboot, s.Host(node))
+		require.NoError(t, err)
+		turnOn(t, w, node)
+		time.Sleep(time.Hour)
+		require.ErrorIs(t, s.Run(t.Context(), p), lifecycle.Precondition)
+	}, aMaster, aStorage)
+}
+
+func TestRestartsRefuseTheKernelOfAnotherImage(t *testing.T) {
+	onEach(t, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) {
+		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), ncn.Image("ncn-images/k8s", "0.1.110")))
+		for _, verb := range []ncn.Verb{ncn.Maintain, ncn.PowerCycle} {
+			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)
+		}
+	}, aMaster)
 }

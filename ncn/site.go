@@ -183,6 +183,8 @@ func (s *Site) outFor(ctx context.Context, verb Verb) ([]lifecycle.Outage, error
 	return out, err
 }
 
+func (s *Site) pollInterval() time.Duration { return or(s.Poll, 5*time.Second) }
+
 func (s *Site) now() time.Time {
 	if s.Now != nil {
 		return s.Now().UTC()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
@@ -22,23 +21,6 @@ const (
 	resetOverlay = "rd.live.overlay.reset"
 	liveDir      = "rd.live.dir"
 )
-
-// mayBoot checks the boot parameters before the power-off, and again before the power-on.
-func (w *work) mayBoot(ctx context.Context) error {
-	switch f := w.facts; {
-	case w.verb == "ncn.power-off":
-		return nil
-	case f.Node.Role == lifecycle.Storage && (w.needs.has(disks) || f.WipedFor != ""):
-		return w.keepsOSDs(ctx)
-	case f.Node.Role == lifecycle.Storage && f.Wiped && w.needs.has(nextBoot): // by a run of another journal
-		return w.keepsOSDs(ctx)
-	case !w.needs.has(disks) && !f.Armed:
-		return w.checkKeepsSystem(ctx)
-	case f.Node.Role == lifecycle.Master:
-		return w.notFirstMaster(ctx)
-	}
-	return w.keepsDisksAtBoot(ctx)
-}
 
 // gatherWipe finds out whether a storage node waits for its first boot after a wipe, and refuses an image that does not fit that wipe.
 func (w *work) gatherWipe(ctx context.Context) error {
@@ -158,7 +140,7 @@ func (s *Site) runCeph(ctx context.Context, except, name string, args ...string)
 }
 
 func (w *work) waitCeph(ctx context.Context, what string, ok func(status ceph.HostStatus) bool) error {
-	return lifecycle.Wait(ctx, what, 2*or(w.site.Poll, 5*time.Second), settleTimeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, what, 2*w.site.pollInterval(), settleTimeout, func(ctx context.Context) (bool, string, error) {
 		status, err := w.site.cephStatus(ctx, w.facts.Node.Name)
 		return err == nil && ok(status), status.Summary, err
 	})

@@ -78,7 +78,7 @@ func (s storageServices) joinSpire(ctx context.Context) error {
 	})
 }
 
-// onMaster runs a command on the first master that can, and passes the output to then. With an
+// onMaster runs a command on any master that can, and passes the output to then. With an
 // inventory that has no masters, onMaster does nothing.
 func (s storageServices) onMaster(ctx context.Context, cmd lifecycle.Command, then func([]byte) error) error {
 	nodes, err := s.site.Inventory.Nodes(ctx)

@@ -30,7 +30,7 @@ import (
 //
 // A storage node is never armed, and the disks of its OSDs are not touched: Wipe stops Ceph on the node, makes a [Backup], and
 // removes only as much of its own installation as the next boot requires. The backup includes the [Paths] of the previous one. Ceph must
-// be healthy. [Reboot], [Restore] and [PostRebuild] bring the node back to Ceph.
+// be healthy apart from the node. [Reboot], [Restore] and [PostRebuild] bring the node back to Ceph.
 //
 // To go from an image in ncn-images to one in boot-images, call [SetBootParameters] before Wipe: the later images need the partition
 // tables, which a wipe for the earlier ones erases. With Site.Journal, the other order is refused.
@@ -125,7 +125,7 @@ func (w *work) sameDisks(ctx context.Context) (digest string, err error) {
 func (w *work) noNewDisk(ctx context.Context) error {
 	node := w.facts.Node
 	var devices []device
-	err := lifecycle.Wait(ctx, node.Name+" to list its disks", or(w.site.Poll, 5*time.Second), 2*time.Minute, func(ctx context.Context) (bool, string, error) {
+	err := lifecycle.Wait(ctx, node.Name+" to list its disks", w.site.pollInterval(), 2*time.Minute, func(ctx context.Context) (bool, string, error) {
 		var err error
 		devices, _, err = w.site.disks(ctx, node)
 		return err == nil, "", err
@@ -282,7 +282,7 @@ func (w *work) wiped(ctx context.Context) (bool, error) {
 func (w *work) sureLook(ctx context.Context, token string) (l look, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	absent, look := 0, w.looking(token)
-	err = lifecycle.Wait(ctx, w.facts.Node.Name+" to tell how far its erasing has come", or(w.site.Poll, 5*time.Second), wipeTimeout, func(ctx context.Context) (bool, string, error) {
+	err = lifecycle.Wait(ctx, w.facts.Node.Name+" to tell how far its erasing has come", w.site.pollInterval(), wipeTimeout, func(ctx context.Context) (bool, string, error) {
 		if l, err = look(ctx); err != nil {
 			return false, "", err
 		}

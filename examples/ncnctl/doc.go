@@ -31,12 +31,13 @@
 //	ncnctl maintenance create FILE       drain hosts, run plug-ins on them, and return them to service
 //	ncnctl maintenance list|get|detail|watch|update|continue|delete
 //
+//	ncnctl reboot HOST...                drain, reboot and return nodes, one after the other
 //	ncnctl power status|on|off|cycle HOST
 //	ncnctl drain HOST --predict          show which pods would be evicted, and which would block the drain
 //	ncnctl drain HOST                    cordon the node and evict its pods
 //	ncnctl uncordon HOST                 return the node to service
 //	ncnctl pre-rebuild | post-rebuild HOST
-//	ncnctl backup | wipe | boot-parameters | reboot | restore | disarm | validate HOST
+//	ncnctl backup | wipe | boot-parameters | restore | disarm | validate HOST
 //	ncnctl backups list | verify | rehearse HOST
 //	ncnctl doctor bmc | s3               find BMCs that accept logins without a password; test the S3 service
 //	ncnctl check                         ask a lab whether an invariant of the library was broken
@@ -56,7 +57,7 @@
 //
 // A drain waits for disruption budgets, except in the namespaces of --delete. While the drain waits, ncnctl shows which pods are
 // left, and why. After the time of --for, 15 minutes by default, the drain fails and undoes its cordon. Pods without a controller
-// are refused. An administrator's cordon is always kept. Rebuild, plan and rollout have the same flags with the prefix "drain-".
+// are refused. An administrator's cordon is always kept. Rebuild, reboot, plan and rollout have the same flags with the prefix "drain-".
 //
 // # Rollouts and jobs
 //

@@ -41,7 +41,7 @@ func glossary() map[string]string {
 		"boot-parameters": "Sets the image that the node boots next, and reads the setting back.",
 		"arm":             "Sets metal.no-wipe=0: the node erases its disks at its next boot. A rebuild disarms the node however it ends. After ncnctl wipe, the node stays armed.",
 		"boot-device":     "Sets the BMC to boot the node from the network once.",
-		"power-off":       "Turns the node off, and checks that it stays off.",
+		"power-off":       "Turns the node off, and checks that it stays off. A system that is not erased gets 5 minutes to shut down.",
 		"power-on":        "Turns the node on, and checks that it is on.",
 		"boot-script":     "Waits until the node has fetched its boot script. If it fails: check the network boot on the node's console, and the boot order.",
 		"boot":            "Waits until the node has booted and cloud-init has finished. If it fails: check the node's console.",

@@ -288,6 +288,7 @@ on=/dev/md/DATA
 
 func (l *lab) wipeThirdDisk() {
 	l.AllowArmed(l.node.Name)
+	require.NoError(l.t, ncn.Drain(l.t.Context(), l.host()))
 	require.NoError(l.t, ncn.Wipe(l.t.Context(), l.host(), ncn.Worker))
 	require.Equal(l.t, "disk", l.sh("lsblk --noheadings --output TYPE,FSTYPE,PTTYPE $(lsblk --noheadings --paths --nodeps --sort SIZE --output NAME | tail -n 1) | xargs"))
 }

@@ -21,6 +21,10 @@ fi
 if [ -e /run/systemd/shutdown/scheduled ] || [ "$(systemctl is-system-running 2>/dev/null)" = stopping ]; then
   printf 'system stopping\n'
 fi
+# Kubespray and CSM run etcd by this unit, which Kubernetes knows nothing about.
+if [ -f /etc/systemd/system/etcd.service ] && ! systemctl is-active --quiet etcd.service 2>/dev/null; then
+  printf 'etcd stopped\n'
+fi
 if [ -e /var/lib/lifecycle/wiped ]; then
   printf 'wiped %s\n' "$(cat /var/lib/lifecycle/wiped)"
 fi

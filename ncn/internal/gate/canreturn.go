@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -31,6 +32,8 @@ type NetworkBoot struct {
 	ImageName func(ctx context.Context, id string) (string, error)
 	// Head requests URLs from a node, and returns their HTTP statuses; "000" means no answer.
 	Head func(ctx context.Context, from lifecycle.Node, urls []string) ([]string, error)
+	// RunningImage returns the path of the root file system that a node has booted.
+	RunningImage func(ctx context.Context, node lifecycle.Node) (string, error)
 	// Offers reports whether a node has a file or service that other nodes need to boot.
 	Offers func(ctx context.Context, node lifecycle.Node, what string) (bool, error)
 }
@@ -47,7 +50,7 @@ const (
 //
 // Errors: Precondition, and Unavailable for a service that may come back by itself.
 func CanReturn(ctx context.Context, b NetworkBoot) error {
-	checks := []func(context.Context) error{b.checkBalancer, b.CheckImage, b.checkSources, b.checkPods}
+	checks := []func(context.Context) error{b.checkEncryption, b.checkBalancer, b.CheckImage, b.checkSources, b.checkPods}
 	for _, check := range checks {
 		if err := check(ctx); err != nil {
 			return err
@@ -67,7 +70,7 @@ const setAnotherImage = "set another image (ncn.Image, ncn.SetBootParameters)"
 // The files in ncn-images are public, and are requested from the nodes' network (docs-csm 1.2,
 // NCN_Worker_Image_Customization.md). An ID in boot-images is looked up in IMS (docs-csm 1.6,
 // set-bss-images-cfs-config.yaml). The other images in boot-images, of CSM 1.3, are private and have
-// no record: they pass unless S3 answers 404.
+// no record, and RGW answers 403 for missing objects too: they are installed only if a node runs them.
 func (b NetworkBoot) CheckImage(ctx context.Context) error {
 	params := bss.ParseParams(b.Entry.Params)
 	root, _ := params.Get("metal.server")
@@ -154,6 +157,11 @@ func (b NetworkBoot) checkRecord(ctx context.Context, image string) (err error) 
 		return cannotReturn(lifecycle.Precondition, "IMS has no image %s: upload it, or %s", image, setAnotherImage)
 	case err != nil || !b.Installs:
 		return err
+	case strings.HasPrefix(image, "boot-images/") && name == image && !b.isRunning(ctx, image):
+		return cannotReturn(lifecycle.Precondition,
+			"no node runs the private image %s, so nothing shows that it exists: register it in IMS (ncn-ims-image-upload.sh), and give its ID", image)
+	case foreignImage.MatchString(name):
+		return cannotReturn(lifecycle.Precondition, "the image %s is not for a management node: %s", name, setAnotherImage)
 	case forStorage != forKube && forStorage != storage:
 		return cannotReturn(lifecycle.Precondition, "the image %s is not for a %s node: %s", name, b.Node.Role, setAnotherImage)
 	case forStorage != forKube:
@@ -173,6 +181,29 @@ func (b NetworkBoot) checkRecord(ctx context.Context, image string) (err error) 
 		}
 	}
 	return nil
+}
+
+// foreignImage matches the names of CSM's images for compute and login nodes, and for Arm.
+var foreignImage = regexp.MustCompile(`\b(compute|uan|barebones|aarch64)\b`)
+
+func (b NetworkBoot) isRunning(ctx context.Context, image string) bool {
+	return slices.ContainsFunc(b.Nodes, func(n lifecycle.Node) bool {
+		root, _ := b.RunningImage(ctx, n)
+		return strings.HasPrefix(root, image+"/")
+	})
+}
+
+// checkEncryption refuses a master of CSM 1.3 whose secrets are encrypted, because its cloud-init would
+// not finish (docs-csm 1.3, operations/kubernetes/encryption/README.md). An ID does not tell the release.
+func (b NetworkBoot) checkEncryption(ctx context.Context) error {
+	if !b.Installs || b.Down || b.Node.Role != lifecycle.Master || !strings.HasPrefix(b.Entry.Kernel, "s3://boot-images/k8s/") {
+		return nil
+	}
+	encrypted, err := b.Offers(ctx, b.Node, "encryption-keys")
+	if encrypted {
+		return cannotReturn(lifecycle.Precondition, "an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first")
+	}
+	return err
 }
 
 // checkBalancer refuses a storage node that would take the S3 address down with it.

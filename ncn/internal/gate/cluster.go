@@ -19,7 +19,7 @@ type Cluster struct {
 	// Etcd may be nil. Each master is then taken to run one member, as kubeadm sets it up.
 	Etcd etcd.Cluster
 	// Inspect asks a node about itself. A node that does not answer is Unavailable. Inspect may be
-	// nil for CanSpare, which then relies on Kubernetes.
+	// nil for CanSpare of a worker, which then relies on Kubernetes.
 	Inspect func(context.Context, lifecycle.Node) (Machine, error)
 	// Ceph asks another storage node about a host.
 	Ceph func(ctx context.Context, host string) (ceph.HostStatus, error)
@@ -37,10 +37,11 @@ type Cluster struct {
 
 // Machine is a node's own report of its state.
 type Machine struct {
-	BootID   string
-	Stopping bool // a shutdown has begun, or is scheduled
-	Wiped    bool // the running system has lost its disks
-	RunsCeph bool
+	BootID      string
+	Stopping    bool // a shutdown has begun, or is scheduled
+	Wiped       bool // the running system has lost its disks
+	RunsCeph    bool
+	EtcdStopped bool // a systemd unit for etcd exists, and does not run
 }
 
 // Blocker is the reason why a gate is closed. Its kind is Precondition.

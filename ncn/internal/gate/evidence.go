@@ -74,7 +74,8 @@ func (c Cluster) checkMember(ctx context.Context, master lifecycle.Node, n kube.
 
 // listMembers returns the members of etcd. Without Cluster.Etcd, each master and each other Node of
 // the control plane stands for a member. Such a member is healthy while the Node and the static pods
-// of its control plane are ready; kubeadm labels these pods tier=control-plane.
+// of its control plane are ready (kubeadm labels them tier=control-plane), and while the systemd
+// unit of etcd runs, if the node has one.
 func (c Cluster) listMembers(ctx context.Context, masters []lifecycle.Node, nodes map[string]kube.Node) ([]etcd.Member, error) {
 	if c.Etcd != nil {
 		return c.Etcd.Members(ctx)
@@ -95,6 +96,11 @@ func (c Cluster) listMembers(ctx context.Context, masters []lifecycle.Node, node
 		for _, pod := range pods.Pods {
 			if ready, _ := pod.Ready(); pod.Node == name && !ready && m.Healthy {
 				m.Healthy, m.Why = false, "the pod "+pod.Name+" is not ready"
+			}
+		}
+		if at := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name }); at >= 0 && m.Healthy {
+			if machine, err := c.Inspect(ctx, masters[at]); err != nil || machine.EtcdStopped {
+				m.Healthy, m.Why = false, "the node does not answer, or etcd.service does not run"
 			}
 		}
 		members = append(members, m)

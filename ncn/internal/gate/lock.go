@@ -52,6 +52,18 @@ func (c Cluster) CheckLock(ctx context.Context, node lifecycle.Node) error {
 	return lockedError(node, holder)
 }
 
+// CheckNotInUse returns a [Blocker] while another run holds the lock for this very node. A lock that
+// cannot be read blocks nothing, because Kubernetes may need the node to come back.
+func (c Cluster) CheckNotInUse(ctx context.Context, node lifecycle.Node) error {
+	if node.Role == lifecycle.Worker {
+		return nil
+	}
+	if holder, err := kube.LockedBy(ctx, c.Kube, lockName(node)); err == nil && holder.Node == node.Name {
+		return c.CheckLock(ctx, node)
+	}
+	return nil
+}
+
 func lockedError(node lifecycle.Node, holder kube.LockHolder) error {
 	return blockf("run %s is at work on %s; wait for its end, or resume or cancel it; "+
 		"if its journal is lost: kubectl delete lease -n %s %s", holder.Owner, holder.Node, kube.LockNamespace, lockName(node))

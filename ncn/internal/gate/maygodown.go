@@ -78,13 +78,19 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 	}
 	own := findMember(members, node.Name)
 	if !own.Healthy && c.isWiped(ctx, node) {
-		return nil
+		return c.CheckNotInUse(ctx, node)
 	}
 	if err := c.CheckLock(ctx, node); err != nil {
 		return err
 	}
 	for _, peer := range peers {
-		if why := c.findOutage(ctx, peer, nodes[peer.Name]); why != "" {
+		var why string
+		if ready, _ := nodes[node.Name].Ready(); ready {
+			why = c.findOutage(ctx, peer, nodes[peer.Name])
+		} else { // two masters without kubelets must not forbid each other's repair
+			_, why = c.probe(ctx, peer)
+		}
+		if why != "" {
 			return blockf("the master %s is not in service (%s), and etcd needs the others; bring it back first", peer.Name, why)
 		}
 		if m := findMember(members, peer.Name); m.Name == "" {
@@ -107,7 +113,7 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 // (osd_heartbeat_grace), so the other storage nodes must answer too.
 func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {
-		return nil
+		return c.CheckNotInUse(ctx, node)
 	}
 	if err := c.CheckLock(ctx, node); err != nil {
 		return err

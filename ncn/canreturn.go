@@ -100,9 +100,9 @@ func (w *work) canReturn(ctx context.Context) error {
 // networkBoot returns the node's next boot, with the image that the plan sets.
 func (w *work) networkBoot(ctx context.Context) (b gate.NetworkBoot, err error) {
 	s := w.site
-	b = gate.NetworkBoot{Node: w.facts.Node, BSS: s.BSS, Head: s.requestURLs, Offers: s.offers}
+	b = gate.NetworkBoot{Node: w.facts.Node, BSS: s.BSS, Head: s.requestURLs, Offers: s.offers, RunningImage: s.runs}
 	// A plan is not refused for a pod that another node's drain is moving: its steps wait for the pod.
-	if _, running := lifecycle.ExecutionFrom(ctx); running || w.verb == "" {
+	if _, running := lifecycle.ExecutionFrom(ctx); running || w.verb == "" { // CanReturn has no verb
 		b.Kube = s.Kube
 	}
 	if b.Nodes, err = s.Inventory.Nodes(ctx); err != nil {
@@ -111,7 +111,7 @@ func (w *work) networkBoot(ctx context.Context) (b gate.NetworkBoot, err error) 
 	if b.Entry, err = s.BSS.Get(ctx, b.Node.XName); err != nil {
 		return b, err
 	}
-	b.Installs = w.needs.has(disks) || w.facts.WipedFor != "" || bss.Armed(b.Entry)
+	b.Installs = w.installs()
 	b.ImageName = func(ctx context.Context, id string) (string, error) {
 		switch {
 		case !isNil(s.IMS):
@@ -137,9 +137,6 @@ func (s *Site) offers(ctx context.Context, node lifecycle.Node, what string) (bo
 	out, err := s.Exec.Run(ctx, node, command("ncn.offers", what))
 	return err == nil && strings.TrimSpace(string(out.Stdout)) == "yes", explainExec(err, node.Name)
 }
-
-// unlocked makes a step refuse while the node could not return.
-func (w *work) unlocked(s lifecycle.Step) lifecycle.Step { return checkFirst(w.canReturn, s) }
 
 func checkFirst(check func(context.Context) error, s lifecycle.Step) lifecycle.Step {
 	before := s.Before
