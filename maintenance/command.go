@@ -31,7 +31,7 @@ const (
 // entry, sorted by key. Values that are no strings are written as JSON.
 //
 // The optional script check gets the same input, changes nothing, and ends with status 0 if the
-// effect is in place. A host that passes the check beforehand is skipped. Afterwards the check must
+// effect is in place. If a drained host passes it, the script is skipped. Afterwards the check must
 // pass, once the host is up; after a restart the check has 5 minutes.
 //
 // The script may restart its host, and goes on when the connection or the controller is lost. The
@@ -76,10 +76,10 @@ type attempt struct {
 
 // Exit statuses. At a shutdown, systemd sends SIGTERM and SIGHUP to the processes of a login.
 const (
-	noStatus      = -1
-	notExecutable = 126
-	hungUp        = 128 + 1
-	terminated    = 128 + 15
+	noStatus   = -1
+	notFound   = 127 // the script may install the program that its check calls
+	hungUp     = 128 + 1
+	terminated = 128 + 15
 )
 
 func (a attempt) wasSignaled() bool  { return a.status == hungUp || a.status == terminated }
@@ -217,7 +217,7 @@ func (c command) runCheck(ctx context.Context) (passed bool, why string, err err
 	out, err := c.Host.Exec(ctx, lifecycle.Command{
 		Name: "maintenance." + c.Action.Plugin + ".check", Script: withInterpreter(c.check), Args: c.args, Reads: true,
 	})
-	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status < notExecutable {
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status <= notFound {
 		return false, fmt.Sprintf("the check ended with status %d: %s", exit.Status, tail(append(out.Stdout, out.Stderr...))), nil
 	}
 	return err == nil, "", err

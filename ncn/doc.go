@@ -38,7 +38,7 @@
 // too. Planning refuses for blockers that need a person. The run waits for the others: for another
 // worker, Ceph's health, disruption budgets, and volumes. [Rebuild], [Reboot], [Maintain] and the
 // post-rebuild verbs wait for [IsBack], and leave a node cordoned that is not back. A later run of
-// the verb undoes that cordon, and so does [Uncordon], which asks nothing.
+// the verb undoes that cordon, and so does [Uncordon], unless the node is wiped.
 //
 // A run that takes a master down holds the Lease lifecycle-master-nodes in kube-system until it ends,
 // also while it is interrupted. Storage nodes have lifecycle-storage-nodes. So runs with different

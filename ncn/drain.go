@@ -280,6 +280,11 @@ func (w *work) uncordonStep() lifecycle.Step {
 			if err != nil || !n.Unschedulable {
 				return err
 			}
+			if w.site.Exec != nil {
+				if id, err := w.site.inspect(ctx, w.facts.Node, nil); err == nil && id.Wiped != "" {
+					return lifecycle.Errorf(lifecycle.Precondition, "ncn.Uncordon", node, "the node is wiped, and cannot run pods; rebuild it")
+				}
+			}
 			left, by := w.leftBehind(ctx, n)
 			switch {
 			case left, kube.CordonedOutsideRun(n):

@@ -107,7 +107,10 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	}
 	if s.HealthCommand != "" {
 		g.CheckHealth = func(ctx context.Context, node lifecycle.Node) error {
-			_, err := s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, Reads: true})
+			out, err := s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, Reads: true})
+			if err != nil && len(out.Stdout) > 0 {
+				return fmt.Errorf("%s: %w", oneLine(string(out.Stdout), maxMessage), err)
+			}
 			return err
 		}
 	}
@@ -171,15 +174,8 @@ func (o outage) checkPlan(ctx context.Context, needsEmpty bool) error {
 
 // await waits for a gate. The run can be stopped or canceled meanwhile.
 func (o outage) await(ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error) error {
-	return o.gate.Wait(ctx, what, timeout, func(ctx context.Context) error {
-		err := check(ctx, o.node)
-		if gate.IsTemporary(err) {
-			if stop := lifecycle.SafePoint(ctx); stop != nil {
-				return stop
-			}
-		}
-		return err
-	})
+	o.gate.Interruptible = true
+	return o.gate.Wait(ctx, what, timeout, func(ctx context.Context) error { return check(ctx, o.node) })
 }
 
 func (o outage) canSpareStep() lifecycle.Step {
@@ -272,6 +268,7 @@ func (o outage) unlockStep() lifecycle.Step {
 }
 
 func (o outage) isBackStep() lifecycle.Step {
+	o.gate.Interruptible = true
 	return lifecycle.Step{
 		ID: stepIsBack, Effect: lifecycle.Read, Timeout: o.backTimeout + time.Minute,
 		Summary: "wait until " + o.node.Name + " is up, and healthy in the cluster",
@@ -316,7 +313,11 @@ func (o outage) mayTakePods(ctx context.Context) bool {
 	case failedAt(ctx, "power-on", "boot-script", "boot", "configured", stepIsBack): // the run has waited already
 		return false
 	}
-	return o.gate.WaitBack(ctx, o.node, o.backTimeout) == nil
+	timeout := o.backTimeout
+	if succeeded(ctx, "boot") || lifecycle.LastRecord(ctx, stepIsBack).Type != "" { // no boot is left to wait for
+		timeout = min(timeout, 2*time.Minute)
+	}
+	return o.gate.WaitBack(ctx, o.node, timeout) == nil
 }
 
 // checkOutage asks at planning what the steps ask again before their effects.
@@ -331,6 +332,12 @@ func (w *work) checkOutage(ctx context.Context) error {
 		if _, _, err := services.ConfiguredNow(ctx, w.site.CFS, xname); errors.Is(err, lifecycle.Precondition) {
 			return fmt.Errorf("%w; a boot configures the node again only after: "+ // docs-csm, Reboot_NCNs.md
 				"cray cfs components update %s --enabled false --error-count 0", err, xname)
+		}
+	}
+	if check := w.outage().gate.CheckHealth; check != nil && w.verb == "ncn.reboot" && w.facts.isInService() {
+		const notFound = 127 // other failures may be the reason for the reboot
+		if exit, ok := errors.AsType[*lifecycle.ExitError](check(ctx, w.facts.Node)); ok && exit.Status == notFound {
+			return lifecycle.Errorf(lifecycle.Invalid, "ncn.plan", "", "the node lacks the site's health command; correct or install it: %w", exit)
 		}
 	}
 	if w.verb == "ncn.wipe" && w.facts.Node.Role == lifecycle.Master {

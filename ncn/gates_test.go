@@ -236,6 +236,7 @@ func TestWipeRefusesTheLastWorkerWithItsPods(t *testing.T) {
 		}
 		require.ErrorIs(t, ncn.Wipe(t.Context(), s.Host(last), ncn.Worker), lifecycle.Precondition)
 		require.False(t, armed(t, w, last))
+		require.ErrorIs(t, ncn.Uncordon(t.Context(), s.Host("ncn-w001")), lifecycle.Precondition, "wiped")
 	}, aWorker)
 }
 
@@ -296,6 +297,7 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			fault := errors.New("a GPU is missing")
 			s.HealthCommand = "nvidia-smi"
+			require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Invalid, "not installed")
 			w.HandleCommand("site.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return fault })
 			require.ErrorIs(t, verb(t.Context(), s.Host(node), roleByName(node)), lifecycle.Timeout)
 			require.True(t, isCordoned(w, node))

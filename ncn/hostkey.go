@@ -23,7 +23,7 @@ import (
 type HostKeySource string
 
 const (
-	// HostKeyFirstBoot, the default, accepts the key of the machine that answers at the node's
+	// HostKeyFirstBoot (the default) accepts the key of the machine that answers at the node's
 	// address. It needs nothing from the site.
 	HostKeyFirstBoot HostKeySource = "first-boot"
 	// HostKeyAnnounced accepts only a key that the node has posted to /phone-home of BSS. The images

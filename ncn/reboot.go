@@ -70,9 +70,13 @@ func (w *work) bootDeviceStep() lifecycle.Step {
 }
 
 func (w *work) powerOffStep() lifecycle.Step {
+	summary := "turn " + w.facts.Node.Name + " off, and check that it is off"
+	if w.args.Force != "" {
+		summary += "; forced: " + w.args.Force
+	}
 	return lifecycle.Step{
 		ID: "power-off", Effect: lifecycle.Idempotent, Timeout: shutdownTimeout + powerTimeout,
-		Summary: "turn " + w.facts.Node.Name + " off, and check that it is off",
+		Summary: summary,
 		Done:    w.turnedOff,
 		Before:  w.mayTurnOff,
 		Do:      w.onBMC(w.turnOff),

@@ -95,6 +95,13 @@ type switching struct {
 	Force string `help:"Cut the power at once, although pods run on the node or the cluster needs it. The reason is recorded." placeholder:"REASON"`
 }
 
+func (c *switching) runVerb(ctx context.Context, a *app, what string, verb ncn.Verb) error {
+	if c.Force != "" {
+		a.say("WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
+	}
+	return a.single(ctx, what, c.single, &c.confirmation, verb, ncn.Force(c.Force))
+}
+
 type powerOnCmd struct{ single }
 
 // Run turns the node on.
@@ -106,14 +113,14 @@ type powerOffCmd struct{ switching }
 
 // Run turns the node off.
 func (c *powerOffCmd) Run(ctx context.Context, a *app) error {
-	return a.single(ctx, "Power off", c.single, &c.confirmation, ncn.PowerOff, ncn.Force(c.Force))
+	return c.runVerb(ctx, a, "Power off", ncn.PowerOff)
 }
 
 type powerCycleCmd struct{ switching }
 
 // Run turns the node off and on.
 func (c *powerCycleCmd) Run(ctx context.Context, a *app) error {
-	return a.single(ctx, "Power cycle", c.single, &c.confirmation, ncn.PowerCycle, ncn.Force(c.Force))
+	return c.runVerb(ctx, a, "Power cycle", ncn.PowerCycle)
 }
 
 // powerKind is the beginning of the kinds of the power verbs.

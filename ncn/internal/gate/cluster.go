@@ -29,6 +29,8 @@ type Cluster struct {
 	HasEnded func(ctx context.Context, run string) bool
 	// KeepsControlPlane refuses the only master, for a run that does not wait for its return.
 	KeepsControlPlane bool
+	// Interruptible lets a stop or a cancel of the run end waits. Final steps leave it unset.
+	Interruptible bool
 	// Drain tells which pods may stay on a node.
 	Drain []kube.Option
 	// Poll is the polling interval of waits.
@@ -73,6 +75,9 @@ func IsTemporary(err error) bool {
 func (c Cluster) Wait(ctx context.Context, what string, timeout time.Duration, check func(context.Context) error) error {
 	return lifecycle.Wait(ctx, what, c.Poll, timeout, func(ctx context.Context) (bool, string, error) {
 		err := check(ctx)
+		if IsTemporary(err) && c.Interruptible {
+			return false, err.Error(), lifecycle.SafePoint(ctx)
+		}
 		if IsTemporary(err) {
 			return false, err.Error(), nil
 		}
