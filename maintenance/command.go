@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"strings"
 	"time"
 
@@ -38,11 +39,11 @@ const (
 // host records each attempt in /var/lib/lifecycle/maintenance, which must survive a restart. A
 // resumed run reads that record: only [Service.Continue] runs the script again. The outcomes:
 //
-//   - Status 0 is a success, and so is an end by the signal of an orderly restart. Give a check if
-//     somebody else may restart the host meanwhile.
+//   - Status 0 is a success. A shell script that calls reboot, shutdown or `systemctl reboot` by these
+//     names has that status also if the restart ends the script.
 //   - Another status, or a failed check, is [lifecycle.Internal].
-//   - Without a status, as after a crash or `reboot -f`, the check decides. Without a check the
-//     error is [lifecycle.Unknown].
+//   - Without a status, as after a crash or any other restart, the check decides. Without a check
+//     the error is [lifecycle.Unknown].
 //
 // The record has the whole output. The last 4 KiB are in the step's message, and thus in the
 // journal: a script must print no secrets.
@@ -82,8 +83,7 @@ const (
 	terminated = 128 + 15
 )
 
-func (a attempt) wasSignaled() bool  { return a.status == hungUp || a.status == terminated }
-func (a attempt) hasSucceeded() bool { return a.status == 0 || a.wasSignaled() && a.restarted }
+func (a attempt) wasSignaled() bool { return a.status == hungUp || a.status == terminated }
 
 // hasBegun reports whether an interrupted driver may have sent the script.
 func hasBegun(ctx context.Context) bool {
@@ -103,7 +103,7 @@ func (c command) isDone(ctx context.Context) (bool, error) {
 		}
 		return err == nil, err
 	case c.check == "":
-		return last.hasSucceeded(), nil
+		return last.status == 0, nil
 	}
 	passed, _, err := c.runCheck(ctx)
 	return passed, err
@@ -118,7 +118,7 @@ func (c command) run(ctx context.Context) error {
 		return c.verifyAttempt(ctx, before)
 	}
 	_, runErr := c.Host.Exec(ctx, lifecycle.Command{
-		Name: "maintenance." + c.Action.Plugin, Script: "script=" + shell.Quote(withInterpreter(c.script)) + "\n" + runScript,
+		Name: "maintenance." + c.Action.Plugin, Script: "script=" + shell.Quote(withInterpreter(withRestartTraps(c.script))) + "\n" + runScript,
 		Args: c.args, Stdin: strings.NewReader("\n" + c.recordDir(before.number+1) + "\n"),
 	})
 	if kind := lifecycle.KindOf(runErr); runErr != nil && kind != lifecycle.Internal && kind != lifecycle.Unknown {
@@ -181,7 +181,7 @@ func (c command) verifyAttempt(ctx context.Context, a attempt) error {
 	if a.status == noStatus {
 		result = "the script left no exit status"
 	} else if a.wasSignaled() && a.restarted {
-		result = "a restart of the host ended the script"
+		a.status, result = noStatus, "a restart of the host ended the script"
 	}
 	fail := func(kind lifecycle.Kind, more string) error {
 		return lifecycle.Errorf(kind, "maintenance.Command", c.Host.Name, "%s%s%s", result, more, c.formatOutput(a))
@@ -189,7 +189,7 @@ func (c command) verifyAttempt(ctx context.Context, a attempt) error {
 	switch {
 	case a.status == noStatus && c.check == "":
 		return fail(lifecycle.Unknown, ", and has no check: look at the host before you continue, which runs the script again")
-	case a.status != noStatus && !a.hasSucceeded():
+	case a.status != noStatus && a.status != 0:
 		return fail(lifecycle.Internal, "")
 	case c.check != "":
 		if err := c.requireCheck(ctx, a.restarted); err != nil {
@@ -245,4 +245,21 @@ func withInterpreter(script string) string {
 		return script
 	}
 	return "exec " + interpreter + " /dev/fd/3 3<<'END_OF_LIFECYCLE_PLUGIN'\n" + script + "\nEND_OF_LIFECYCLE_PLUGIN\n"
+}
+
+// restartTraps wraps the commands that restart a host. Once the script has called one, the signal of
+// the shutdown is its regular end. Before that, the signal means that somebody interrupted the script.
+const restartTraps = `reboot() { trap 'exit 0' HUP TERM; (unset -f reboot; reboot "$@"); }; ` +
+	`shutdown() { trap 'exit 0' HUP TERM; (unset -f shutdown; shutdown "$@"); }; ` +
+	`systemctl() { case " $* " in *" reboot "*) trap 'exit 0' HUP TERM ;; esac; (unset -f systemctl; systemctl "$@"); }; `
+
+var shellLine = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh( .*)?\n`)
+
+// withRestartTraps adds restartTraps to a shell script, and keeps its line numbers.
+func withRestartTraps(script string) string {
+	first := shellLine.FindString(script)
+	if first == "" && strings.HasPrefix(script, "#!") {
+		return script
+	}
+	return first + restartTraps + script[len(first):]
 }

@@ -19,6 +19,8 @@ const (
 
 func (f *File) checkInventory(wrong *faults) {
 	switch {
+	case f.Inventory == "" && f.Gateway == "": // without BSS, nothing would notice an armed CSM node
+		wrong.add("gateway is missing: want its base URL, or inventory: %s for a cluster without Cray services", FromKubernetes)
 	case f.Inventory != "" && f.Gateway != "":
 		wrong.add("inventory is set, but the gateway lists the nodes: remove inventory")
 	case f.Inventory != "" && f.Inventory != FromKubernetes && f.Inventory != FromFile:

@@ -44,20 +44,20 @@ import (
 )
 
 // File is the content of a site file. Relative paths in a site file start at the directory of the site file.
-// A cluster without Cray services needs only cluster, kubeconfig, ssh and journal.
+// A cluster without Cray services needs only cluster, inventory, kubeconfig, ssh and journal.
 type File struct {
 	Cluster     string          `json:"cluster"`         // shown before anything is changed
 	Gateway     string          `json:"gateway"`         // base URL of the API gateway of Cray services
 	Credentials string          `json:"credentials"`     // JSON file: name -> username and password; mode 0600
 	Kubeconfig  string          `json:"kubeconfig"`      // of the Kubernetes cluster that masters and workers are nodes of
-	Etcd        []string        `json:"etcd,omitempty"`  // client URLs of the masters' etcd; needed for masters
+	Etcd        []string        `json:"etcd,omitempty"`  // client URLs of the masters' etcd; needed for masters with a gateway
 	Slurm       string          `json:"slurm,omitempty"` // node that runs scontrol; needed to upgrade compute nodes
 	SSH         SSH             `json:"ssh"`
 	Backups     string          `json:"backups"`      // directory; not with s3
 	S3          *S3             `json:"s3,omitempty"` // where backups are kept instead
 	Journal     string          `json:"journal"`      // directory
 	BMCs        BMCs            `json:"bmcs,omitzero"`
-	Inventory   Inventory       `json:"inventory,omitempty"` // not with gateway. Default: kubernetes
+	Inventory   Inventory       `json:"inventory,omitempty"` // instead of gateway
 	Nodes       map[string]Node `json:"nodes,omitempty"`
 	Health      string          `json:"health,omitempty"` // shell command; a node is back only when it ends with status 0 there
 	Settle      Duration        `json:"settle,omitzero"`  // how long a node stays off

@@ -28,7 +28,8 @@ func TestFieldErrors(t *testing.T) {
 	for name, c := range map[string]struct{ replace, by, want string }{
 		"good":               {"", "", ""},
 		"two missing":        {"cluster: lab\ngateway: https://api-gw.example\ncredentials: credentials.json\n", "gateway: http://a\n", "cluster is missing: want the cluster's name; credentials is missing"},
-		"no Cray services":   {cray, "", ""},
+		"no Cray services":   {cray, "inventory: kubernetes\n", ""},
+		"gateway forgotten":  {cray, "", "gateway is missing"},
 		"BMC, no secrets":    {cray, "nodes: {a: {bmc: b}}\n", "credentials is missing"},
 		"slurm, no gateway":  {cray, "slurm: a\n", "gateway is missing"},
 		"unknown inventory":  {cray, "inventory: dns\n", `inventory is "dns"`},

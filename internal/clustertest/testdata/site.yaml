@@ -1,4 +1,5 @@
 cluster: stock
+inventory: kubernetes
 kubeconfig: kubeconfig
 ssh: {user: ops, sudo: true, key: id, knownHosts: known_hosts, timeout: 1m}
 journal: journal
