@@ -273,7 +273,7 @@ func startNode(t *testing.T) *node {
 		"crictl":    strings.ReplaceAll(crictl, "@images@", n.images),
 		"pvs":       "#!/bin/sh\necho '           '\n", // LVM 2.03.16 about a physical volume in no group; the kernel here may have no device mapper
 		"sync":      "#!/bin/sh\nprintf '%s\\n' \"sync $*\" >>" + n.images + "/asked\nexec " + program(t, "sync", "coreutils") + " \"$@\"\n",
-		"systemctl": "#!/bin/sh\n[ $1 != is-active ] || exit 3\nprintf '%s\\n' \"systemctl $*\" >>" + n.images + "/asked\n", // this machine's services are not the node's
+		"systemctl": "#!/bin/sh\ncase $1 in is-*) exit 3 ;; esac\nprintf '%s\\n' \"systemctl $*\" >>" + n.images + "/asked\n", // this machine's services are not the node's
 	} {
 		require.NoError(t, os.WriteFile(bin+"/"+name, []byte(text), 0o755))
 	}

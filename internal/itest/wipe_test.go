@@ -256,7 +256,7 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 				}
 			}
 			if c.last != nil {
-				n.site.Exec = before{n.exec, "ncn.wipe-start", func() { c.last(t, n, disks) }}
+				n.site.Exec = before{n.site.Exec, "ncn.wipe-start", func() { c.last(t, n, disks) }}
 			}
 			sums := n.sums(t)
 			err := n.wipe(t, after)

@@ -13,5 +13,4 @@ while [ "$count" -gt 0 ]; do
   count=$((count - 1))
   printf '%s %s\n' "$host" "$key" >>"$known"
 done
-export KUBECONFIG=/etc/kubernetes/admin.conf
-bash /opt/cray/platform-utils/spire/fix-spire-on-storage.sh >&2 </dev/null
+KUBECONFIG=/etc/kubernetes/admin.conf bash /opt/cray/platform-utils/spire/fix-spire-on-storage.sh >&2 </dev/null

@@ -143,11 +143,16 @@ func (c pgCluster) needsSwitchover(n kube.Node) bool {
 // candidates returns the replicas that may take over from the leader.
 func (c pgCluster) candidates(nodes map[string]kube.Node) []pgMember {
 	leader := c.recordedLeader()
-	return slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
+	all := slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
 		alone := pgCluster{record: c.record, members: []pgMember{m}}
 		ready, _ := nodes[m.node].Ready()
 		return m.node == leader.node || !ready || kube.CordonedBy(nodes[m.node]) != "" || !m.runs() || alone.behind(leader) != ""
 	})
+	uncordoned := slices.DeleteFunc(slices.Clone(all), func(m pgMember) bool { return nodes[m.node].Unschedulable })
+	if len(uncordoned) > 0 {
+		return uncordoned
+	}
+	return all // an administrator's cordon may last for weeks
 }
 
 func listPostgresAndNodes(ctx context.Context, api kube.API) ([]pgCluster, map[string]kube.Node, error) {

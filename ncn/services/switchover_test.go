@@ -40,9 +40,14 @@ func TestPostgresLeaderMovesToAnUncordonedNode(t *testing.T) {
 		require.NotContains(t, []string{from, cordoned}, pgNode(t, w, "master"))
 		require.NoError(t, moveLeaders(t, w, from))
 
-		w.Kubernetes().Cordon(from, "alice")
-		require.ErrorIs(t, moveLeaders(t, w, pgNode(t, w, "master")), lifecycle.Timeout)
 		require.Len(t, w.Calls(), 1)
+
+		second := pgNode(t, w, "master")
+		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), from))
+		require.NoError(t, moveLeaders(t, w, second))
+		require.Equal(t, cordoned, pgNode(t, w, "master"), "no other node is left that is not being drained")
+		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), second))
+		require.ErrorIs(t, moveLeaders(t, w, cordoned), lifecycle.Timeout)
 	})
 }
 
