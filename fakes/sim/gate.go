@@ -117,7 +117,9 @@ func (s *sim) pass(ctx context.Context, g *gate) (verdict, error) {
 	g.open = make(chan verdict, 1)
 	s.parked = append(s.parked, g)
 	s.mu.Unlock()
-	s.ring()
+	if ctx.Err() == nil { // chance decides whether a wait makes one more call at its deadline
+		s.ring()
+	}
 	select {
 	case v := <-g.open:
 		return v, nil
