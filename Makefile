@@ -33,7 +33,7 @@ seeds:
 mutants:
 	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && overlay=$$(bash internal/mutant/overlay.sh "$$dir") && \
 		$(GO) test -count=1 -timeout 30m -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
-		./internal/mutant ./journal ./rollout ./maintenance ./fakes/sim
+		./internal/mutant ./journal ./job/rollout ./maintenance ./fakes/sim
 
 ## sim: the mutants, the kill points of a rebuild, seeds of the simulator, a boot storm, without the race detector
 SEEDS ?= 1000
@@ -42,7 +42,7 @@ sim: mutants
 	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run 'TestSeeds|TestReplay' -sim.seeds=$(SEEDS) -sim.replays=$$(( $(SEEDS) / 2 )) $(if $(SEED),-sim.seed=$(SEED)) | grep -vE '^ *(===|--- PASS)'
 	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run TestFleets -sim.fleets=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
 	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run TestUpgrades -sim.upgrades=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
-	$(GO) test -count=1 ./rollout -run TestDecide -decide-runs=20000
+	$(GO) test -count=1 ./job/rollout -run TestDecide -decide-runs=20000
 	$(GO) test -count=1 -v -run 'Killed|Thousand' ./crus | grep -E '^(ok|FAIL|---|panic)|points|heap'
 	$(GO) test -count=1 -v -run TestStorm ./bootsrv | grep -E '^(ok|FAIL|---|panic)|booted'
 	$(GO) test -count=1 -v -run TestDrainOfManyNodesAtOnce ./kube/kubeclient | grep -E '^(ok|FAIL|---|panic)|goroutines'
@@ -96,7 +96,7 @@ bench:
 	cd internal/bench && PATH=$$PATH:/usr/sbin $(GO) test -count=1 -v ./boot -timeout 60m -bench.rounds=$(ROUNDS) -boot.many=$(BOOTING) | grep -E 'bootsrv:|SKIP|FAIL|panic'
 	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./fakes/sim -sim.seeds=1000 | grep rebuilds
 	$(GO) test -count=1 -v -run 'TestFleet' ./ncn | grep -E 'time'
-	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./rollout | grep makespan
+	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./job/rollout | grep makespan
 	$(GO) test -count=1 -v -run 'TestMakespan|TestTenThousand' ./crus | grep -E 'makespan|heap'
 	$(GO) test -run '^$$' -bench . -benchtime 1s ./journal
 

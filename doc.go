@@ -22,7 +22,8 @@
 // Packages at the first level are named for what they do, packages at the second level for what they talk to.
 //
 //	lifecycle   shared types, and the run of one plan
-//	rollout/    many hosts under a policy; preview; durable jobs
+//	job/        admits, runs and shows every request; jobs outlive the program
+//	    rollout/    the scheduler: many hosts under a policy; preview
 //	journal/    where runs are kept: a directory, memory;  journaltest/ checks others
 //	power/      verified power transitions and boot device
 //	    ipmi/ redfish/   over IPMI, over Redfish

@@ -33,6 +33,11 @@ const (
 // Error makes a Kind usable as the target of [errors.Is].
 func (k Kind) Error() string { return string(k) }
 
+// Errorf returns an [Error] of this kind. The format takes %w. [Wrap] adds operation and host.
+func (k Kind) Errorf(format string, args ...any) error {
+	return &Error{Kind: k, Err: fmt.Errorf(format, args...)}
+}
+
 // Temporary reports whether the same call may succeed later.
 func (k Kind) Temporary() bool { return k == Unavailable || k == Timeout }
 
@@ -62,17 +67,18 @@ func (k Kind) HTTPStatus() int {
 
 // Error is what the public functions of this module return when they fail.
 type Error struct {
-	Op   string // what was being done: "ncn.Wipe", "bss.Update"
+	Op   string // the function that failed, for programs and logs: "ncn.Wipe", "bss.Update"
 	Host string // the node, as the inventory names it; empty when the error is about no node
 	Step string // the step of a run, when there is one
 	Kind Kind
 	Err  error // the cause; its message says what to do next
 }
 
-// Error formats the error as one line: operation, host, step, cause. The host is named once, although the cause may name it again.
+// Error formats the error as one line for people: host, step, cause. The host is named once,
+// although the cause may name it again. The line leaves Op out.
 func (e *Error) Error() string {
 	var b strings.Builder
-	for _, part := range []string{e.Op, e.Host, e.Step} {
+	for _, part := range []string{e.Host, e.Step} {
 		if part != "" {
 			b.WriteString(part)
 			b.WriteString(": ")

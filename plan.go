@@ -23,6 +23,8 @@ type Step struct {
 	ID      string // unique in the plan: "power-off"
 	Summary string // for people: "turn ncn-w001 off, and check that it is off"
 	Effect  Effect
+	// Help tells an operator what to check when the step fails. Default: none.
+	Help string
 	// Args are the values that the step was made from, such as the version to install. A run is resumed only with the same Args.
 	Args json.RawMessage
 	// Done reports whether the step's effect is in place already, and changes nothing. nil means that no check is possible. While

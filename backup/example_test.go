@@ -152,7 +152,7 @@ func ExampleLatest() {
 	fmt.Println(err)
 	// Output:
 	// rebuild-7 2026-03-04 05:06:07 +0000 UTC <nil>
-	// backup.Latest: ncn-w002: there is no complete backup of ncn-w002: make one
+	// ncn-w002: there is no complete backup of ncn-w002: make one
 }
 
 // Old backups are removed by a policy. It is tried with DryRun first.
@@ -178,7 +178,7 @@ func ExampleRetain() {
 	}
 	fmt.Println(err)
 	// Output:
-	// backup.Retain: ncn-w001: Keep selects nothing: set Last, Within, DropDamaged or DropUnfinished
+	// ncn-w001: Keep selects nothing: set Last, Within, DropDamaged or DropUnfinished
 	// 2026-03-06 good false newest good backup
 	// 2026-03-05 good false among the last ones to keep
 	// 2026-03-04 good true there are newer good ones

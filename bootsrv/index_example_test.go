@@ -48,5 +48,5 @@ func ExampleFromInventory() {
 	srv := bootsrv.Config{Nodes: nodes} // and go nodes.Run(ctx, time.Minute)
 	_, err := srv.Nodes.Find(context.Background(), bootsrv.ByUID, "x3000c0s7b0n0")
 	fmt.Println(err)
-	// Output: bootsrv.Index.Find: the nodes are not known yet: ask again
+	// Output: the nodes are not known yet: ask again
 }

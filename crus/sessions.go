@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/rollout"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // Sessions is the service of the CRUS API: sessions that outlive the program that asked for them. Its methods are safe for

@@ -140,7 +140,7 @@ func TestDrainRefusesBeforeAnyEffect(t *testing.T) {
 	err := kube.Drain(t.Context(), c, here)
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	for _, want := range []string{
-		"kube.Drain: ncn-w001", "nothing was changed", "shop/lone: it has no controller", "the rule delete",
+		"ncn-w001", "nothing was changed", "shop/lone: it has no controller", "the rule delete",
 		"shop/cache (ReplicaSet/cache): the data of its emptyDir volumes (cache, tmp) would be lost", "policy's emptyDir",
 		"shop/both: the data of its emptyDir volumes (cache, tmp) would be lost: allow that with the policy's emptyDir; and it has no controller",
 	} {

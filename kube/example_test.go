@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // cluster is an API server with a worker and a few pods.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // A plug-in of one's own: its step runs on each host while the host is out of service.

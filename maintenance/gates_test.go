@@ -12,10 +12,10 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // runSession runs a session of width 1 with all the plug-ins, and returns the largest number of

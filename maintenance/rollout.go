@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // Make makes the rollout of a session, for [rollout.Jobs.Make], which calls Make for jobs of the kind [JobKind]. Another kind is

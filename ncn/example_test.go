@@ -91,7 +91,7 @@ func ExampleWipe() {
 	fmt.Println(err)
 	// Output:
 	// true
-	// ncn.Wipe: ncn-m001: refused, nothing was changed: ncn.plan: the node has the role master in the inventory, not worker: use that role, or another node
+	// ncn-m001: refused, nothing was changed: the node has the role master in the inventory, not worker: use that role, or another node
 }
 
 // The tests of a node say which of them failed; what fails is asked again for as long as Validating says.

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // Forecast is what a rollout means for the cluster.

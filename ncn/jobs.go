@@ -8,7 +8,7 @@ import (
 	"regexp"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/rollout"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // jobArgs are the arguments of a [Job] in the journal.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/ncnkit/lifecycle/rollout"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // UpgradeKind is the kind of the jobs that [Upgrade] makes.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/rollout"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // Verb is an operation on a node, such as [Rebuild], [Reboot] or [Drain]. Calling a Verb executes it. [Plan] returns its steps

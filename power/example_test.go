@@ -54,7 +54,7 @@ func ExampleReset() {
 	ctl := &powertest.Machine{} // off
 	err := power.Reset(context.Background(), ctl, power.BMC{Host: "10.1.0.7"})
 	fmt.Println(err)
-	// Output: power.Reset: 10.1.0.7: the machine is off, nothing was sent: use power.TurnOn
+	// Output: 10.1.0.7: the machine is off, nothing was sent: use power.TurnOn
 }
 
 func ExampleSetBoot() {

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/power"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // DefaultBootTimeout is how long a node may take to fetch its boot script after it was turned on.

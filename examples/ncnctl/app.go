@@ -17,9 +17,9 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // app has what all commands need: the flags, the three streams, and the channel that tells runs to stop.

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/site"
-	"github.com/ncnkit/lifecycle/rollout"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // crusCmd has the commands about upgrades of compute nodes.

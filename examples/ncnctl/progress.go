@@ -12,7 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/rollout"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // progress shows the progress of runs. On a terminal, progress draws one line for each host, and updates the line. Elsewhere,

@@ -9,8 +9,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // Resume leaves the run of a host to its rollout, which may have been canceled, also while another rollout waits for the same host.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 type rolloutPlanCmd struct {

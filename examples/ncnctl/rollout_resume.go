@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/rollout"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 type rolloutResumeCmd struct {

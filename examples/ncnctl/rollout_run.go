@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // confirmingAll has the flags of commands that ask once for many hosts.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/rollout"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // Free returns an error that names the run when one of the nodes has an unfinished run, or waits for its turn in a rollout.

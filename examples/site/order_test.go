@@ -15,9 +15,9 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/maintenance"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // slowJournal takes a second to answer which runs there are.

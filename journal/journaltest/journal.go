@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/rollout"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // Store opens and breaks the journals under test. Its functions are called by one goroutine at a time.

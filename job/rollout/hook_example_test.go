@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // Before silences alarms before the first host, and After enables them again after the last.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // Run a plan on five workers: first on one canary, then on two at a time. After a crash, the same call continues the rollout.

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 var failures = rollout.Budget{Total: rollout.Amount{Percent: 100}} // any number of them

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
-	"github.com/ncnkit/lifecycle/rollout"
 )
 
 // around is a fleet whose rollouts have Before and After, which take 30 minutes each.
