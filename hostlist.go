@@ -1,0 +1,98 @@
+package lifecycle
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// maxExpandedHosts bounds the memory that a mistyped range can take.
+const maxExpandedHosts = 100_000
+
+// ExpandHosts returns the names that host lists stand for, in the order given. The syntax is that of
+// Slurm's "scontrol show hostnames": "ncn-w[001-003,7],ncn-m001". A number is padded with zeros to
+// the width of the range's first number. A name may have several ranges; the last one varies
+// fastest. Duplicates are kept, and names are not checked: see [CheckName].
+//
+// An empty name, a malformed or descending range, and more than 100,000 names are [Invalid].
+func ExpandHosts(lists ...string) ([]string, error) {
+	var hosts []string
+	for _, list := range lists {
+		for _, pattern := range splitHostList(list) {
+			names, err := expandPattern(pattern, maxExpandedHosts-len(hosts))
+			if err != nil {
+				return nil, Invalid.Errorf("host list %.80q: %w", list, err)
+			}
+			hosts = append(hosts, names...)
+		}
+	}
+	return hosts, nil
+}
+
+// splitHostList splits a list at the commas outside of brackets.
+func splitHostList(list string) (patterns []string) {
+	start, inRange := 0, false
+	for i, c := range list {
+		switch {
+		case c == '[' || c == ']':
+			inRange = c == '['
+		case c == ',' && !inRange:
+			patterns, start = append(patterns, list[start:i]), i+1
+		}
+	}
+	return append(patterns, list[start:])
+}
+
+func expandPattern(pattern string, limit int) ([]string, error) {
+	if pattern == "" || len(pattern) > 4096 {
+		return nil, fmt.Errorf("a name has %d characters", len(pattern))
+	}
+	names := []string{""}
+	for rest := pattern; rest != ""; {
+		text, after, opened := strings.Cut(rest, "[")
+		ranges, after, closed := strings.Cut(after, "]")
+		if opened != closed || strings.Contains(text, "]") {
+			return nil, fmt.Errorf("the brackets of %.80q do not match", pattern)
+		}
+		numbers := []string{""}
+		if opened {
+			var err error
+			if numbers, err = expandRanges(ranges); err != nil {
+				return nil, err
+			}
+		}
+		if len(numbers) > limit/len(names) {
+			return nil, fmt.Errorf("there are more than %d names", maxExpandedHosts)
+		}
+		var longer []string
+		for _, name := range names {
+			for _, number := range numbers {
+				longer = append(longer, name+text+number)
+			}
+		}
+		names, rest = longer, after
+	}
+	return names, nil
+}
+
+// expandRanges returns the numbers of "001-003,7".
+func expandRanges(ranges string) (numbers []string, err error) {
+	for part := range strings.SplitSeq(ranges, ",") {
+		low, high, isRange := strings.Cut(part, "-")
+		if !isRange {
+			high = low
+		}
+		first, lowErr := strconv.ParseUint(low, 10, 32)
+		last, highErr := strconv.ParseUint(high, 10, 32)
+		if lowErr != nil || highErr != nil || first > last {
+			return nil, fmt.Errorf("%.40q is not a range: want one such as 001-003", part)
+		}
+		if uint64(len(numbers))+last-first >= maxExpandedHosts {
+			return nil, fmt.Errorf("there are more than %d names", maxExpandedHosts)
+		}
+		for n := first; n <= last; n++ {
+			numbers = append(numbers, fmt.Sprintf("%0*d", len(low), n))
+		}
+	}
+	return numbers, nil
+}
