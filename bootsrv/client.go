@@ -130,7 +130,7 @@ func plainHost(host string) bool {
 	return true
 }
 
-// tokenOf returns the boot window's token in the request, or "".
+// tokenOf returns the request's token for the [Gate], or "".
 func tokenOf(r *request) string {
 	if token := r.Header.Get("X-Boot-Token"); token != "" || r.URL.RawQuery == "" {
 		return token

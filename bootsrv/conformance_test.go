@@ -459,18 +459,21 @@ func (failingContent) Open(context.Context, string) (*bootsrv.File, error) { ret
 
 func (failingContent) List(context.Context, string) ([]string, error) { return nil, errAway }
 
-// TestConformanceWindow fetches with a boot window, in the ways in which the token may come. The token appears in no refusal and
+// TestConformanceGate fetches behind a Gate, in the ways in which the token may come. The token appears in no refusal and
 // no audit record.
-func TestConformanceWindow(t *testing.T) {
+func TestConformanceGate(t *testing.T) {
 	var audit []bootsrv.Fetch
-	windows := bootsrv.NewWindows(bootsrv.WindowsConfig{Mode: bootsrv.Enforce})
+	const token = "open-sesame"
+	open := true
 	cfg := headConfig(t, liveTree(t, headFiles()))
-	cfg.Gate = windows
+	cfg.Gate = gateFunc(func(node *bootsrv.Node, _ netip.Addr, got string) (string, error) {
+		if open && node != nil && node.Name == "n1" && got == token {
+			return "", nil
+		}
+		return "", lifecycle.Errorf(lifecycle.Denied, "", "", "outside its boot window")
+	})
 	cfg.Audit = func(f bootsrv.Fetch) { audit = append(audit, f) }
 	s := bootsrv.New(cfg)
-	secret, err := windows.Open(t.Context(), "n1", time.Hour)
-	require.NoError(t, err)
-	token := secret.Reveal()
 	targets := []string{"/kickstart/ks.cfg", "/kickstart/node.cfg", "/ztp/script", "/ignition/uid-1"}
 	for _, target := range targets {
 		require.Equal(t, 403, direct(t, s, target).status, target)
@@ -478,7 +481,7 @@ func TestConformanceWindow(t *testing.T) {
 		require.Equal(t, 200, direct(t, s, target, "X-Boot-Token: "+token).status, target)
 	}
 	require.Equal(t, 403, direct(t, s, "/ignition/uid-2?token="+token).status, "the token of another node")
-	require.NoError(t, windows.Close(t.Context(), "n1"))
+	open = false
 	for _, target := range targets {
 		a := direct(t, s, target+"?token="+token)
 		require.Equal(t, 403, a.status, target)

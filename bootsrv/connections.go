@@ -2,11 +2,14 @@ package bootsrv
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 // connections limits the open connections, in all and per client. connections is safe for concurrent use.
@@ -32,6 +35,30 @@ func (s *Server) HTTPServer(addr string) *http.Server {
 		ConnContext:       s.connContext,
 		ConnState:         s.connState,
 	}
+}
+
+// shutdownGrace is the time that requests under way get when [Server.Serve] ends.
+const shutdownGrace = 10 * time.Second
+
+// Serve serves the connections of listener with the limits of [Server.HTTPServer], until ctx ends
+// or listener fails. Requests under way then get 10 s to end. Serve closes listener and s, and
+// returns nil after an orderly end.
+func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
+	srv := s.HTTPServer("")
+	ended := make(chan error, 1)
+	go func() { ended <- srv.Serve(listener) }()
+	var err error
+	select {
+	case err = <-ended:
+	case <-ctx.Done():
+		defer func() { <-ended }()
+	}
+	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace)
+	defer cancel()
+	err = errors.Join(err, srv.Shutdown(grace), srv.Close())
+	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace) // of the audit
+	defer cancel()
+	return lifecycle.Wrap(errors.Join(err, s.Close(flush)), "bootsrv.Serve", "")
 }
 
 // refusedKey marks the context of a connection above the limits.

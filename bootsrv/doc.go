@@ -9,9 +9,8 @@
 //		Ignition: ignconf.New(ignconf.Config{}),
 //		BaseURL:  "http://head1.cluster.local",
 //	})
-//	err = s.Warm(ctx)                            // what would not boot is told now
-//	err = s.HTTPServer(":80").ListenAndServe()
-//	err = s.Close(ctx)
+//	err = s.Warm(ctx)            // reports nodes that would not boot
+//	err = s.Serve(ctx, listener) // until ctx ends
 //
 // # Endpoints
 //
@@ -47,8 +46,8 @@
 //
 // # Safety
 //
-// The endpoints are public: anybody who reaches the server can read the files of the nodes. Put secrets behind a [Gate] such as
-// [Windows], restrict Config.Allow, use TLS, and keep secrets out of files where possible. The headers X-Forwarded-For and
+// The endpoints are public: anybody who reaches the server can read the files of the nodes. Put secrets behind a [Gate] of your
+// own, restrict Config.Allow, use TLS, and keep secrets out of files where possible. The headers X-Forwarded-For and
 // X-Forwarded-Proto are ignored unless the peer is in Config.Proxies. The server limits connections ([Server.HTTPServer]) and
 // concurrent requests, in all and per client. The time for an answer, the memory of the cache and the audit queue are limited,
 // too. Names in paths are decoded once, and must then be plain names.

@@ -37,16 +37,3 @@ func ExampleInherit() {
 	fmt.Println(nodes[0].Attributes, err)
 	// Output: map[_boot_config:ztp:leaf.sh ntp:10.1.0.1 rack:4] <nil>
 }
-
-func ExampleFromInventory() {
-	var site lifecycle.Inventory // SLS, or a site file
-	nodes := bootsrv.FromInventory(site, func(n lifecycle.Node) (bootsrv.Node, bool) {
-		return bootsrv.Node{UID: n.XName, Groups: []string{string(n.Role)}}, n.Role == lifecycle.Worker
-	})
-	nodes.Groups = []bootsrv.Group{{Name: "worker", Attributes: map[string]string{"_ignition": "worker.butane"}}}
-
-	srv := bootsrv.Config{Nodes: nodes} // and go nodes.Run(ctx, time.Minute)
-	_, err := srv.Nodes.Find(context.Background(), bootsrv.ByUID, "x3000c0s7b0n0")
-	fmt.Println(err)
-	// Output: the nodes are not known yet: ask again
-}

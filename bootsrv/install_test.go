@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
@@ -113,10 +114,12 @@ func TestRepositoryPass(t *testing.T) {
 	require.NotContains(t, string(out), "hunter2")
 }
 
-// Configs rendered for a node need its boot window, also below /install.
+// Configs rendered for a node pass the gate, also below /install.
 func TestGateOfInstall(t *testing.T) {
 	c := newCore(t, func(cfg *bootsrv.Config) {
-		cfg.Gate = bootsrv.NewWindows(bootsrv.WindowsConfig{Mode: bootsrv.Enforce})
+		cfg.Gate = gateFunc(func(*bootsrv.Node, netip.Addr, string) (string, error) {
+			return "", lifecycle.Errorf(lifecycle.Denied, "", "", "no token")
+		})
 	})
 	c.files.set("install/cw-install.tmpl", "#!/bin/sh\njoin {{.attr.role | sh}}\n")
 	c.files.set("install/repo.json.tmpl", `{"role":{{.attr.role | json}}}`)

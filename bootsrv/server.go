@@ -104,7 +104,7 @@ type PasswordCheck func(ctx context.Context, password lifecycle.Secret) (bool, e
 // Gate decides whether a node may fetch now. A Gate is safe for concurrent use, and answers from memory.
 type Gate interface {
 	// Admit returns a Denied error to refuse a request. node is nil for an unknown client, from is the client's address, and
-	// token is the request's token or "". The note is for the audit, such as "no token" or "outside its boot window".
+	// token is the request's token (the header X-Boot-Token or the parameter token) or "". The note is for the audit.
 	Admit(ctx context.Context, node *Node, from netip.Addr, token string) (note string, err error)
 }
 

@@ -22,7 +22,7 @@ func within[T any](ctx context.Context, d time.Duration, f func(context.Context)
 		var r result
 		defer func() {
 			if broken := recover(); broken != nil {
-				r.err = lifecycle.Errorf(lifecycle.Internal, "", "", "what serves files or boot windows broke: %v; report it to who wrote it", broken)
+				r.err = lifecycle.Errorf(lifecycle.Internal, "", "", "a Content or Source panicked: %v; report this to its author", broken)
 			}
 			ended <- r
 		}()

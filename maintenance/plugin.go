@@ -79,7 +79,7 @@ func (t Task) step(do func(ctx context.Context) error) lifecycle.Step {
 		}}
 }
 
-// message is what webhooks and programs are sent.
+// message is what programs are sent.
 type message struct {
 	Do       string         `json:"do"` // "run" or "check"
 	Key      string         `json:"key"`

@@ -7,12 +7,9 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -143,35 +140,6 @@ case $(cat) in *'"do":"check"'*) echo '{"done": false}'; exit;; esac
 	require.NoError(t, open.SetReadDeadline(time.Now().Add(5*time.Minute)))
 	_, err = open.Read(begun)
 	require.ErrorIs(t, err, io.EOF, "the program's children still run")
-}
-
-func TestWebhook(t *testing.T) {
-	var got struct {
-		Do, Key, Host string
-		Action        maintenance.Action
-	}
-	code := http.StatusNoContent
-	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if json.NewDecoder(r.Body).Decode(&got) != nil || r.Header.Get("Idempotency-Key") != got.Key {
-			code = http.StatusBadRequest
-		}
-		w.WriteHeader(code)
-		fmt.Fprint(w, "the ticket is closed")
-	}))
-	defer web.Close()
-	host := fakes.New(fakes.Layout{Workers: 1}).Site().Host("ncn-w001")
-	p := maintenance.Webhook(nil, web.URL+"/?token=secret")
-	_, err := run(t, p, host, map[string]any{"ticket": "7"})
-	require.NoError(t, err)
-	require.Equal(t, "s1/host/ncn-w001/firmware", got.Key)
-	require.Equal(t, "7", got.Action.Metadata["ticket"])
-	code = http.StatusConflict
-	_, err = run(t, p, host, nil)
-	require.ErrorContains(t, err, "answered 409: \"the ticket is closed\"")
-	web.Close()
-	_, err = run(t, p, host, nil)
-	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.NotContains(t, err.Error(), "secret")
 }
 
 // A download whose content is not the pinned one is not kept, and no action begins.

@@ -8,9 +8,7 @@
 //		HTTP:        &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: site}}},
 //		Credentials: vault, // answers for the name "s3"
 //	})
-//	report, err := store.Probe(ctx) // what this store can do, before a node's files depend on it
-//	fmt.Print(report)
-//	if err != nil {
+//	if err := backup.CheckStore(ctx, store); err != nil {
 //		return err
 //	}
 //	m, err := backup.Create(ctx, store, prefix, info, write)
@@ -27,8 +25,8 @@
 //	If-None-Match, object   yes   newer releases  yes           yes            the key is checked first; the header is sent, unless the server refuses it
 //	If-None-Match, upload   yes   newest          newer         yes            the same; without the header, two simultaneous Puts succeed, and the later object stays
 //	uploads by prefix       yes   yes             exact key     yes            Sweep finds none on MinIO, which removes them itself after a while
-//	public or not           yes   yes             policy only   policy, ACL    a bucket whose access cannot be read is accepted, and Probe warns
+//	public or not           yes   yes             policy only   policy, ACL    a bucket whose access cannot be read is accepted: check it yourself
 //
 // The versitygw column is tested. The other columns are from the documentation and issues of those projects (ceph/ceph pull
-// request 64830, minio/minio issue 20989), and vary by release: use [Store.Probe] to check a server.
+// request 64830, minio/minio issue 20989), and vary by release.
 package s3store

@@ -56,7 +56,7 @@ var (
 	elsewhere = verdict{lifecycle.Invalid, "correct Config.Region or Config.Endpoint: the bucket is elsewhere"}
 	notThere  = verdict{lifecycle.NotFound, "check the key"}
 	notYours  = verdict{lifecycle.Denied, "give these credentials the right on the bucket; without s3:ListBucket, missing objects are denied as well"}
-	strange   = verdict{lifecycle.Invalid, "the server does not support the request: check it with s3store.Store.Probe"}
+	strange   = verdict{lifecycle.Invalid, "the server does not support the request: check its version and configuration"}
 )
 
 // byCode maps the error codes of servers to kinds and advice (S3 API reference, "Error responses"; STS, "Common errors"; what

@@ -43,22 +43,6 @@ func ExampleNew() {
 	// notes/one.txt 5 <nil>
 }
 
-func ExampleStore_Probe() {
-	cfg, done := example()
-	defer done()
-
-	report, err := s3store.New(cfg).Probe(context.Background())
-	fmt.Println(report.IfNoneMatch, report.ContentMD5, report.Exposure, err)
-	for _, c := range report.Checks {
-		if c.Result != s3store.OK {
-			fmt.Println(c.Name, c.Result)
-		}
-	}
-	// Output:
-	// honoured honoured private <nil>
-	// TLS warning
-}
-
 func ExampleStore_Sweep() {
 	cfg, done := example()
 	defer done()

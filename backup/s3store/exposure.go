@@ -12,20 +12,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Exposure tells whether the public may read a bucket.
-type Exposure string
-
-// The values of Exposure.
-const (
-	Private Exposure = "private" // neither the policy nor the ACL permits public access
-	Public  Exposure = "public"  // the policy or the ACL permits public access, and nothing blocks it
-	Unseen  Exposure = "unseen"  // the policy or the ACL cannot be read; the rest is private
-)
-
 const lookAgain = 10 * time.Minute
 
 // ready checks the bucket before the first Put, and again every ten minutes. A bucket that can be seen to be public is refused,
-// because backups contain keys and tokens; an unseen one is accepted. ready also removes uploads of killed processes, which take
+// because backups contain keys and tokens; one whose access cannot be read is accepted. ready also removes uploads of killed processes, which take
 // space but appear in no listing.
 func (s *Store) ready(ctx context.Context) error {
 	s.exposed.Lock()
@@ -34,12 +24,8 @@ func (s *Store) ready(ctx context.Context) error {
 	if recent {
 		return nil
 	}
-	seen, why, err := s.exposure(ctx)
-	if err != nil {
+	if err := s.checkPrivate(ctx); err != nil {
 		return err
-	}
-	if seen == Public {
-		return s.refusePublic(why)
 	}
 	brief, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -56,37 +42,22 @@ func (s *Store) refusePublic(why string) error {
 		s.cfg.Bucket, why)
 }
 
-// exposure reads GetPublicAccessBlock, GetBucketPolicyStatus and GetBucketAcl, which decide who may read the bucket. If the
-// server does not support or permit one of them, that part is unseen.
-func (s *Store) exposure(ctx context.Context) (Exposure, string, error) {
+// checkPrivate reads GetPublicAccessBlock, GetBucketPolicyStatus and GetBucketAcl, which decide who
+// may read the bucket. A request that the server does not support or permit is skipped.
+func (s *Store) checkPrivate(ctx context.Context) error {
 	block, err := s.accessBlock(ctx)
 	if err != nil {
-		return Unseen, "", err
+		return err
 	}
-	if aws.ToBool(block.IgnorePublicAcls) && aws.ToBool(block.RestrictPublicBuckets) {
-		return Private, "public access is blocked", nil
+	if !aws.ToBool(block.RestrictPublicBuckets) {
+		if err := s.checkPolicy(ctx); err != nil {
+			return err
+		}
 	}
-	byPolicy, policySeen, err := s.publicByPolicy(ctx)
-	if err != nil {
-		return Unseen, "", err
+	if aws.ToBool(block.IgnorePublicAcls) {
+		return nil
 	}
-	byACL, aclSeen, err := s.publicByACL(ctx)
-	if err != nil {
-		return Unseen, "", err
-	}
-	switch {
-	case byPolicy && !aws.ToBool(block.RestrictPublicBuckets):
-		return Public, "by its policy", nil
-	case byACL != "" && !aws.ToBool(block.IgnorePublicAcls):
-		return Public, "its ACL grants " + byACL, nil
-	case policySeen && aclSeen:
-		return Private, "neither its policy nor its ACL permits public access", nil
-	case policySeen:
-		return Unseen, "its policy is private, its ACL cannot be read", nil
-	case aclSeen:
-		return Unseen, "its ACL is private, its policy cannot be read", nil
-	}
-	return Unseen, "neither its policy nor its ACL can be read", nil
+	return s.checkACL(ctx)
 }
 
 // hidden reports whether an error means that the server does not support or permit the query, and not that the server is failing.
@@ -114,40 +85,35 @@ func (s *Store) accessBlock(ctx context.Context) (types.PublicAccessBlockConfigu
 	return *out.PublicAccessBlockConfiguration, nil
 }
 
-func (s *Store) publicByPolicy(ctx context.Context) (public, seen bool, err error) {
+func (s *Store) checkPolicy(ctx context.Context) error {
 	out, err := call(ctx, s, func(ctx context.Context) (*s3.GetBucketPolicyStatusOutput, error) {
 		return s.client.GetBucketPolicyStatus(ctx, &s3.GetBucketPolicyStatusInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
-	case code(err) == "NoSuchBucketPolicy":
-		return false, true, nil
-	case err != nil && hidden(err):
-		return false, false, nil
-	case err != nil:
-		return false, false, err
-	case out.PolicyStatus == nil || out.PolicyStatus.IsPublic == nil:
-		return false, false, nil
+	case code(err) == "NoSuchBucketPolicy", err != nil && hidden(err):
+		return nil
+	case err == nil && out.PolicyStatus != nil && aws.ToBool(out.PolicyStatus.IsPublic):
+		return s.refusePublic("by its policy")
 	}
-	return *out.PolicyStatus.IsPublic, true, nil
+	return err
 }
 
-// publicByACL returns the right that the ACL grants to the public, if any.
-func (s *Store) publicByACL(ctx context.Context) (grant string, seen bool, err error) {
+func (s *Store) checkACL(ctx context.Context) error {
 	out, err := call(ctx, s, func(ctx context.Context) (*s3.GetBucketAclOutput, error) {
 		return s.client.GetBucketAcl(ctx, &s3.GetBucketAclInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
 	case err != nil && hidden(err):
-		return "", false, nil
+		return nil
 	case err != nil:
-		return "", false, err
+		return err
 	}
 	for _, g := range out.Grants {
 		if who, ok := everybody(g.Grantee); ok {
-			return string(g.Permission) + " to " + who, true, nil
+			return s.refusePublic("its ACL grants " + string(g.Permission) + " to " + who)
 		}
 	}
-	return "", out.Owner != nil || len(out.Grants) > 0, nil
+	return nil
 }
 
 func everybody(g *types.Grantee) (string, bool) {

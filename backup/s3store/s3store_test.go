@@ -172,8 +172,6 @@ func TestBadConfig(t *testing.T) {
 		requireKind(t, lifecycle.Invalid, s.Delete(t.Context(), "k"))
 		_, err = s.Sweep(t.Context(), time.Hour)
 		requireKind(t, lifecycle.Invalid, err)
-		_, err = s.Probe(t.Context())
-		requireKind(t, lifecycle.Invalid, err)
 	}
 	cfg := good
 	cfg.Prefix = strings.Repeat("p/", 100) + "p"

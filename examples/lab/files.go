@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/google/renameio/v2"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/knownhosts"
 	"sigs.k8s.io/yaml"
@@ -212,17 +213,8 @@ func replace(path string, data []byte) error {
 	if old, readErr := os.ReadFile(path); err == nil && readErr == nil && info.Mode() == 0o600 && bytes.Equal(old, data) {
 		return nil
 	}
-	temp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*") // mode 0600
-	if err != nil {
+	if err := renameio.WriteFile(path, data, 0o600, renameio.WithStaticPermissions(0o600)); err != nil {
 		return unwritable(err)
-	}
-	_, err = temp.Write(data)
-	err = errors.Join(err, temp.Close())
-	if err == nil {
-		err = os.Rename(temp.Name(), path)
-	}
-	if err != nil {
-		return unwritable(errors.Join(err, os.Remove(temp.Name())))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -233,7 +234,5 @@ func (*doctorS3Cmd) Run(ctx context.Context, a *app) error {
 	if s.S3 == nil {
 		return failed("doctor s3", refuse("", "the site file has no s3: backups are kept in the directory %s", s.File.Backups))
 	}
-	report, err := s.S3.Probe(ctx)
-	fmt.Fprint(a.stdout, report)
-	return failed("doctor s3", err)
+	return failed("doctor s3", backup.CheckStore(ctx, s.S3))
 }

@@ -3,13 +3,16 @@ package site
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/gitsource"
+	"github.com/ncnkit/lifecycle/bootsrv/hsmnodes"
 	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
 	"github.com/ncnkit/lifecycle/bootsrv/passhash"
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
@@ -49,4 +52,42 @@ func (b Boot) Config(ctx context.Context, log *slog.Logger) (bootsrv.Config, *ya
 		}
 	}
 	return cfg, nodes, cfg.Check()
+}
+
+// HSMNodes selects the nodes of the hardware state manager that boot from this site's boot server.
+// A key is a role of HSM, such as Compute, or a role and a subrole, such as Application/UAN. Its
+// value has the attributes of these nodes, such as _ignition; those of a subrole win.
+type HSMNodes map[string]map[string]string
+
+func (f *File) checkHSMNodes(wrong *faults) {
+	if f.HSMNodes != nil && (len(f.HSMNodes) == 0 || f.Gateway == "") {
+		wrong.add("hsmNodes needs a gateway and at least one role, such as Compute: {_ignition: compute.butane}")
+	}
+	for _, role := range slices.Sorted(maps.Keys(f.HSMNodes)) {
+		if parts := strings.Split(role, "/"); len(parts) > 2 || slices.Contains(parts, "") {
+			wrong.add("hsmNodes names %q: want a role such as Compute, or Application/UAN", role)
+		}
+	}
+}
+
+// HSMNodes returns the nodes that [File.HSMNodes] selects, for [bootsrv.Config]. Load the nodes
+// before the server starts. The error is Invalid if the site file lacks the key.
+func (s *Site) HSMNodes(log *slog.Logger) (*hsmnodes.Nodes, error) {
+	roles := s.File.HSMNodes
+	if roles == nil {
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.HSMNodes", "",
+			"the site file has no hsmNodes: name the roles that boot from here")
+	}
+	return hsmnodes.New(hsmnodes.Config{
+		URL: s.File.Gateway + "/apis/smd/hsm/v2", Tokens: s.tokens, Log: log,
+		Overlay: func(c hsmnodes.Component, n *bootsrv.Node) (selected bool) {
+			n.Attributes = map[string]string{}
+			for _, key := range []string{c.Role, c.Role + "/" + c.SubRole} {
+				attributes, listed := roles[key]
+				maps.Copy(n.Attributes, attributes)
+				selected = selected || listed
+			}
+			return selected
+		},
+	}), nil
 }

@@ -64,6 +64,7 @@ type File struct {
 	Poll        Duration        `json:"poll,omitzero"`    // how often a wait looks
 	Keep        Duration        `json:"keep,omitzero"`    // how long servers of jobs keep the records of ended runs. Default: 2160h
 	Maintenance Maintenance     `json:"maintenance,omitzero"`
+	HSMNodes    HSMNodes        `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
 }
 
 // S3 is a bucket. The keys for the bucket are the credential "s3".
@@ -152,7 +153,8 @@ type Site struct {
 	// first command to a BMC. OnOverride may be nil.
 	OnOverride func(o power.Override)
 
-	exec *sshrun.Runner
+	exec   *sshrun.Runner
+	tokens lifecycle.TokenSource // for the gateway
 }
 
 // Load reads a site file, and returns the site with its transports. Load makes no connection.
@@ -240,6 +242,7 @@ func (f *File) check() error {
 		wrong.add("credentials is missing: want a JSON file with the secrets for gateway, BMCs or s3")
 	}
 	f.checkInventory(&wrong)
+	f.checkHSMNodes(&wrong)
 	f.Maintenance.checkPlugins(&wrong)
 	switch {
 	case f.Backups != "" && f.S3 != nil, f.Backups == "" && f.S3 == nil && f.Gateway != "":
@@ -311,6 +314,7 @@ func (f File) assemble() *Site {
 func (s *Site) addCrayServices(secrets lifecycle.Credentials) {
 	f := s.File
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, Credentials: secrets, Name: "token"})
+	s.tokens = tokens
 	nodes := map[string]csm.Override{}
 	for name, n := range f.Nodes {
 		nodes[name] = csm.Override{Addr: n.Addr, BMC: n.BMC, Goss: n.Goss}

@@ -29,7 +29,6 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -222,8 +221,6 @@ func TestS3WrongCredentials(t *testing.T) {
 		requireKind(t, lifecycle.Unauthenticated, s.Delete(bounded(t), "k"))
 		_, err = s.Sweep(bounded(t), time.Hour)
 		requireKind(t, lifecycle.Unauthenticated, err)
-		_, err = s.Probe(bounded(t))
-		requireKind(t, lifecycle.Unauthenticated, err)
 	}
 	cfg := g.config(t)
 	cfg.Bucket = "another"
@@ -376,18 +373,10 @@ func TestS3StreamOf1GiB(t *testing.T) {
 	require.EqualValues(t, size, objects[0].Size)
 }
 
-func TestS3Probe(t *testing.T) {
-	for version, secure := range map[string]bool{"": false, "TLS 1.3": true} {
+func TestS3CheckStore(t *testing.T) {
+	for _, secure := range []bool{false, true} {
 		g := startGatewayWith(t, secure)
-		report, err := g.store(t).Probe(bounded(t))
-		t.Logf("\n%s", report)
-		require.NoError(t, err)
-		want := s3store.Report{
-			Endpoint: g.url, Bucket: s3Bucket, TLS: version, Exposure: s3store.Private, Versioning: "off", IfNoneMatch: s3store.Honoured,
-			IfNoneMatchUpload: s3store.Honoured, ContentMD5: s3store.Honoured, CRC32: s3store.Honoured,
-		}
-		require.Empty(t, cmp.Diff(want, report, cmpopts.IgnoreFields(s3store.Report{}, "Checks", "Skew")))
-		require.Less(t, report.Skew.Abs(), 5*time.Second)
+		require.NoError(t, backup.CheckStore(bounded(t), g.store(t)))
 		require.Empty(t, g.files(t), "it leaves nothing behind")
 	}
 }
@@ -456,9 +445,7 @@ func TestS3PublicBucket(t *testing.T) {
 		err := s.Put(bounded(t), "secrets", strings.NewReader("x"))
 		requireKind(t, lifecycle.Precondition, err)
 		require.ErrorContains(t, err, public.why)
-		report, err := s.Probe(bounded(t))
-		requireKind(t, lifecycle.Precondition, err)
-		require.Equal(t, s3store.Public, report.Exposure)
+		requireKind(t, lifecycle.Precondition, backup.CheckStore(bounded(t), s))
 		require.Empty(t, g.files(t))
 		public.undo()
 		require.NoError(t, s.Put(bounded(t), "secrets", strings.NewReader("x")))

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/alecthomas/kong"
+	"github.com/google/renameio/v2"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
 )
@@ -62,7 +63,7 @@ func (f *flags) serve(ctx context.Context, out, log io.Writer) error {
 	}
 	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nCtrl-C ends it.\n", filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig"))
 	if f.ReadyFile != "" {
-		err = writeWhole(f.ReadyFile, l.SiteFile()+"\n")
+		err = renameio.WriteFile(f.ReadyFile, []byte(l.SiteFile()+"\n"), 0o600)
 	}
 	if err == nil {
 		<-ctx.Done()
@@ -71,12 +72,4 @@ func (f *flags) serve(ctx context.Context, out, log io.Writer) error {
 		err = closed
 	}
 	return err
-}
-
-// writeWhole writes a file so that nobody reads half of it.
-func writeWhole(path, text string) error {
-	if err := os.WriteFile(path+".tmp", []byte(text), 0o600); err != nil {
-		return err
-	}
-	return os.Rename(path+".tmp", path)
 }

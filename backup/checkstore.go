@@ -1,0 +1,39 @@
+package backup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// CheckStore tests a store before a node's files depend on it: CheckStore puts a small object under
+// "lifecycle-check/", reads the object back, and deletes it.
+//
+// Errors: those of the store, such as Precondition for a public bucket; Unavailable if the store
+// returns other bytes than it was given.
+func CheckStore(ctx context.Context, store Store) error {
+	text := rand.Text()
+	key := "lifecycle-check/" + text
+	err := store.Put(ctx, key, strings.NewReader(text))
+	if err == nil {
+		err = errors.Join(compareObject(ctx, store, key, text), store.Delete(ctx, key))
+	}
+	return lifecycle.Wrap(err, "backup.CheckStore", "")
+}
+
+func compareObject(ctx context.Context, store Store, key, want string) error {
+	body, err := store.Get(ctx, key)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	got, err := io.ReadAll(io.LimitReader(body, int64(len(want))+1))
+	if err == nil && string(got) != want {
+		err = lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store changed an object: do not use this store")
+	}
+	return err
+}
