@@ -1,0 +1,170 @@
+package ncn_test
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+var update = flag.Bool("update", false, "rewrite testdata/plans.txt")
+
+// planVariant is a state of the site or the node that changes the steps of some operations.
+type planVariant struct {
+	name  string
+	ops   string // separated by spaces
+	setUp func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) []ncn.Option
+}
+
+func planVariants() []planVariant {
+	type setUp = func(*testing.T, *fakes.Cluster, *ncn.Site, string) []ncn.Option
+	with := func(opts ...ncn.Option) setUp {
+		return func(*testing.T, *fakes.Cluster, *ncn.Site, string) []ncn.Option { return opts }
+	}
+	without := func(remove func(*ncn.Site)) setUp {
+		return func(_ *testing.T, _ *fakes.Cluster, s *ncn.Site, _ string) []ncn.Option { remove(s); return nil }
+	}
+	all := func(steps ...setUp) setUp {
+		return func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) (opts []ncn.Option) {
+			for _, step := range steps {
+				opts = append(opts, step(t, w, s, node)...)
+			}
+			return opts
+		}
+	}
+	drain := func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) []ncn.Option {
+		if roleByName(node) != ncn.Storage {
+			require.NoError(t, kube.Drain(t.Context(), w.Kube(), node, kube.WithPolicy(kube.Policy{EmptyDir: true})))
+			time.Sleep(10 * time.Minute) // until its volumes are detached
+		}
+		return nil
+	}
+	leaveEtcd := func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) []ncn.Option {
+		if roleByName(node) == ncn.Master {
+			require.NoError(t, ncn.PrepareEtcd(t.Context(), s.Host(node)))
+		}
+		return nil
+	}
+	wipe := func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) []ncn.Option {
+		require.NoError(t, ncn.Wipe(t.Context(), s.Host(node), roleByName(node)))
+		return nil
+	}
+	arm := func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) []ncn.Option {
+		armByHand(t, w, node)
+		return nil
+	}
+	turnOff := func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) []ncn.Option {
+		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine(node).BMC()}))
+		return nil
+	}
+	backUp := func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) []ncn.Option {
+		require.NoError(t, ncn.Backup(t.Context(), s.Host(node)))
+		return nil
+	}
+	docs := func(t *testing.T, _ *fakes.Cluster, _ *ncn.Site, _ string) []ncn.Option {
+		return []ncn.Option{ncn.DocsPackage(docsPackage(t))}
+	}
+	setNewImage := func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) []ncn.Option {
+		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), ncn.Image("boot-images", unnamedImage)))
+		return nil
+	}
+	noBMC := without(func(s *ncn.Site) { s.Power = nil })
+	noBSS := without(func(s *ncn.Site) { s.BSS, s.Etcd = nil, nil })
+	newImage, allowErase := with(ncn.Image("boot-images", unnamedImage)), with(ncn.Erasing())
+	const restarts = "reboot maintain power-on power-off power-cycle"
+	return []planVariant{
+		{"in service", "rebuild backup wipe drain uncordon disarm validate pre-rebuild post-rebuild post-rebuild-kube " +
+			"etcd-prepare post-upgrade " + restarts, with()},
+		{"backed up", "restore", backUp},
+		{"image in boot-images", "rebuild boot-parameters", newImage},
+		{"documentation", "rebuild post-rebuild", docs},
+		{"destroy OSDs", "rebuild", with(ncn.DestroyOSDs())},
+		{"no CFS, CPS and checks", "rebuild reboot pre-rebuild post-rebuild-kube validate",
+			without(func(s *ncn.Site) { s.CFS, s.CPS, s.Checks = nil, nil, nil })},
+		{"drained", "power-off power-cycle", drain},
+		{"drained, out of etcd", "wipe", all(drain, leaveEtcd)},
+		{"drained, set to boot-images", "wipe", all(drain, leaveEtcd, setNewImage)},
+		{"forced", "power-off power-cycle", with(ncn.Force("fire"))},
+		{"off", "rebuild validate " + restarts, all(drain, turnOff)},
+		{"armed", restarts, all(drain, arm)},
+		{"armed, erasing allowed", "reboot", all(drain, arm, allowErase)},
+		{"wiped", "rebuild " + restarts, all(drain, leaveEtcd, wipe)},
+		{"wiped for boot-images", "reboot", all(drain, leaveEtcd, setNewImage, wipe)},
+		{"wiped and off", "reboot", all(drain, leaveEtcd, wipe, turnOff, allowErase)},
+		{"no BMC", "rebuild " + restarts, all(drain, noBMC)},
+		{"no BSS", "rebuild drain " + restarts, all(drain, noBSS)},
+		{"no BMC, no BSS", "reboot maintain", all(noBMC, noBSS)},
+		{"off, no BSS", "reboot power-on", all(drain, turnOff, noBSS)},
+	}
+}
+
+// forEachPlan plans every variant of every operation for a node of each role, and for ncn-m001.
+func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lifecycle.Plan, err error)) {
+	verbs := map[string]ncn.Verb{
+		"rebuild": ncn.Rebuild, "backup": ncn.Backup, "wipe": ncn.Wipe, "drain": ncn.Drain, "uncordon": ncn.Uncordon,
+		"disarm": ncn.Disarm, "validate": ncn.Validate, "pre-rebuild": ncn.PreRebuild, "post-rebuild": ncn.PostRebuild,
+		"post-rebuild-kube": ncn.PostRebuildKube, "etcd-prepare": ncn.PrepareEtcd, "post-upgrade": ncn.PostUpgrade,
+		"reboot": ncn.Reboot, "maintain": ncn.Maintain, "power-on": ncn.PowerOn, "power-off": ncn.PowerOff,
+		"power-cycle": ncn.PowerCycle, "restore": ncn.Restore, "boot-parameters": ncn.SetBootParameters,
+	}
+	for _, v := range planVariants() {
+		for op := range strings.FieldsSeq(v.ops) {
+			nodes := []string{"ncn-w002", "ncn-m002", "ncn-s002"}
+			if v.name == "backed up" || v.name == "in service" && op == "rebuild" {
+				nodes = append(nodes, "ncn-m001")
+			}
+			for _, node := range nodes {
+				synctest.Test(t, func(t *testing.T) {
+					w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 4})
+					s := w.Site()
+					opts := append(v.setUp(t, w, s, node), roleByName(node))
+					p, err := ncn.Plan(t.Context(), verbs[op], s.Host(node), opts...)
+					visit(fmt.Sprintf("%s %s: %s", op, node, v.name), w, p, err)
+				})
+			}
+		}
+	}
+}
+
+// The steps of all plans are in testdata/plans.txt. A run resumes only with the steps that it began
+// with, so a change of that file breaks the open runs of existing journals.
+func TestPlansMatchGoldenFile(t *testing.T) {
+	var b strings.Builder
+	list := func(prefix string, steps []lifecycle.Step) {
+		for _, s := range steps {
+			fmt.Fprintf(&b, "\t%s%s %s", prefix, s.ID, s.Effect)
+			if s.Temporary {
+				b.WriteString(" temporary")
+			}
+			b.WriteString("\n")
+		}
+	}
+	forEachPlan(t, func(title string, _ *fakes.Cluster, p *lifecycle.Plan, err error) {
+		if err != nil {
+			fmt.Fprintf(&b, "%s: refused (%s)\n", title, lifecycle.KindOf(err))
+			return
+		}
+		fmt.Fprintf(&b, "%s: %s\n", title, p.Kind)
+		list("", p.Steps)
+		list("finally ", p.Finally)
+	})
+	const golden = "testdata/plans.txt"
+	if *update {
+		require.NoError(t, os.WriteFile(golden, []byte(b.String()), 0o600))
+	}
+	want, err := os.ReadFile(golden)
+	require.NoError(t, err)
+	require.Empty(t, cmp.Diff(string(want), b.String()), "if the change is intended, run this test with -update")
+}
