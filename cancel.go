@@ -13,16 +13,11 @@ const ActionCancel = "cancel"
 
 // Cancel ends an open run: its Finally steps run, and it ends [CanceledBy]. When another process drives the run, Cancel returns
 // nil once the request is durable, and the run ends at its next safe point. When nobody drives the run, Cancel ends it here.
-// While another run holds the target, the error is a [Conflict] with a [Held]. When the planner cannot make the run's steps, the
-// run stays [Open]. In both cases the request stays, and ends the run when somebody resumes it. A journal without [Requests] is
-// [Invalid].
+// While another run holds the target, the error is a [Conflict] with a [LockedError]. When the planner cannot make the run's steps, the
+// run stays [Open]. In both cases the request stays, and ends the run when somebody resumes it.
 func Cancel(ctx context.Context, id string, planner Planner, because string, opts ...Option) error {
 	const op = "lifecycle.Cancel"
 	c := NewConfig(opts...)
-	requests, ok := c.Journal.(Requests)
-	if !ok {
-		return Errorf(Invalid, op, "", "the journal takes no requests: use one that implements lifecycle.Requests")
-	}
 	status, err := StatusOf(ctx, c.Journal, id)
 	if err != nil {
 		return Wrap(err, op, "")
@@ -30,11 +25,11 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 	if status.State != Open {
 		return Errorf(Precondition, op, status.Target, "run %s has ended %s", id, status.State)
 	}
-	if err := requests.Ask(ctx, id, Request{Action: ActionCancel, Actor: c.Actor, Because: because, Time: c.Now().UTC()}); err != nil {
+	if err := c.Journal.Signal(ctx, id, Request{Action: ActionCancel, Actor: c.Actor, Because: because, Time: c.Now().UTC()}); err != nil {
 		return Wrap(err, op, status.Target)
 	}
 	err = Resume(ctx, id, planner, opts...)
-	var held *Held
+	var held *LockedError
 	switch {
 	case errors.As(err, &held) && held.Run == id, StateOf(err) == CanceledBy:
 		return nil
@@ -54,16 +49,14 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 	return err
 }
 
-// Asked returns the requests to a run, oldest first. A journal that takes no requests has none. Temporary failures of the journal
-// are retried for 10 seconds.
-func Asked(ctx context.Context, j Journal, run string) (asked []Request, err error) {
-	if requests, ok := j.(Requests); ok {
-		err = readJournal(ctx, func(ctx context.Context) (err error) {
-			asked, err = requests.Asked(ctx, run)
-			return err
-		})
-	}
-	return asked, err
+// Signals returns the requests to a run, oldest first. Temporary failures of the journal are retried
+// for 10 seconds.
+func Signals(ctx context.Context, j Journal, run string) (requests []Request, err error) {
+	err = readJournal(ctx, func(ctx context.Context) (err error) {
+		requests, err = j.Signals(ctx, run)
+		return err
+	})
+	return requests, err
 }
 
 // readJournal retries temporary failures for 10 seconds. A run that stopped for one would keep its target blocked.

@@ -140,15 +140,15 @@ func KindOf(err error) Kind {
 	return Internal
 }
 
-// Held is the cause of a [Conflict] when another driver holds the resource, such as a node.
-type Held struct {
+// LockedError is the cause of a [Conflict] when another driver holds the resource, such as a node.
+type LockedError struct {
 	Resource string // what is held, as the holder named it
 	Run      string // the run for which it is held
 	Owner    string // the holder: user, host and process
 }
 
 // Error names the holder.
-func (h *Held) Error() string {
+func (h *LockedError) Error() string {
 	if h.Owner == "" {
 		return fmt.Sprintf("%s is held for run %s", h.Resource, h.Run)
 	}

@@ -32,15 +32,16 @@ func InDryRun(ctx context.Context) bool {
 	return on
 }
 
-// StillDriving reads the journal, and returns a [Conflict] when another driver has taken the run over. Steps call StillDriving
-// right before an effect on a target that cannot keep a marker, such as a BMC. Temporary failures of the journal are retried for
-// 10 seconds; a step that fails for one then stops its run, which can be resumed. Outside a run StillDriving returns nil.
-func StillDriving(ctx context.Context) error {
+// CheckLease returns a [Conflict] when this driver has lost the run's lease. Steps call CheckLease
+// right before an effect on a target that cannot keep a marker, such as a BMC. Temporary failures
+// of the journal are retried for 10 seconds; a step that fails for one then stops its run, which
+// can be resumed. Outside a run CheckLease returns nil.
+func CheckLease(ctx context.Context) error {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {
 		return nil
 	}
-	return d.stillDriving(ctx)
+	return d.checkLease(ctx)
 }
 
 // SafePoint returns an error when the run was canceled or asked to stop. A step that may wait for hours before its effect, such

@@ -16,7 +16,7 @@ const JournalVersion = 1
 // Implementations are safe for concurrent use, and pass journaltest.Run.
 type Journal interface {
 	// Acquire makes owner the one driver of target, on behalf of run, with an epoch higher than any that the target had before.
-	// While somebody else drives the target, or another run of the target is unfinished, the error is a Conflict with a [Held] in
+	// While somebody else drives the target, or another run of the target is unfinished, the error is a Conflict with a [LockedError] in
 	// its chain, which names that run. A refused attempt never causes the refusal of another attempt. An implementation that
 	// cannot tell in time who drives the target returns Unavailable.
 	Acquire(ctx context.Context, target, run, owner string) (Lease, error)
@@ -28,8 +28,29 @@ type Journal interface {
 	Release(ctx context.Context, lease Lease) error
 	// Records returns the records of run in the order of writing, or NotFound. Damage is an error that names the place.
 	Records(ctx context.Context, run string) ([]Record, error)
-	// Runs returns the identifiers of all runs, oldest first.
-	Runs(ctx context.Context) ([]string, error)
+	// Holds returns nil only if Append would accept the lease now. A lease that was released, has
+	// expired or was superseded is a Conflict. Holds reads no records.
+	Holds(ctx context.Context, lease Lease) error
+
+	// Find returns the runs that match q, newest first: by the time of the first record, and then by
+	// ID. For a Target, the runs that locked it are ordered by epoch instead, because clocks can be
+	// wrong. Find sees every Append that has returned, so it must not answer from a cache. A damaged
+	// run is no error of Find, and is not left out: see [Head.Err].
+	Find(ctx context.Context, q Query) ([]Head, error)
+	// Remove removes an ended run and its requests, which frees its ID. A run that is driven, or has
+	// changed since Find returned h, is a Conflict. An open run is Precondition. See [Prune].
+	Remove(ctx context.Context, h Head) error
+
+	// Signal records a request to the driver of run durably, such as to cancel, and needs no lease.
+	// An unknown run is NotFound. The driver reads requests between steps, and at each [SafePoint].
+	Signal(ctx context.Context, run string, req Request) error
+	// Signals returns the requests to run, oldest first.
+	Signals(ctx context.Context, run string) ([]Request, error)
+
+	// Wait returns when run has a new record or request. For the run "", Wait returns when a run has
+	// opened or lost its driver. seen is the result of the previous call, or 0 at first, and has no
+	// other meaning. Wait may return early, so callers read the journal again after each call.
+	Wait(ctx context.Context, run string, seen int64) (now int64, err error)
 }
 
 // Lease is the right to drive one target for one run.
@@ -38,15 +59,6 @@ type Lease struct {
 	Run    string
 	Owner  string
 	Epoch  int64 // grows with each Acquire of the target; 1 is the first
-}
-
-// Requests is an optional second interface of a [Journal]. Through Requests, other programs send requests, such as to cancel, to
-// the driver of a run. The driver reads them between steps, and where a step calls [SafePoint].
-type Requests interface {
-	// Ask records a request about run durably; the run must exist.
-	Ask(ctx context.Context, run string, req Request) error
-	// Asked returns the requests about run, oldest first.
-	Asked(ctx context.Context, run string) ([]Request, error)
 }
 
 // Request asks the driver of a run to do something.

@@ -111,14 +111,27 @@ type noJournal struct{}
 func (noJournal) Acquire(_ context.Context, target, run, owner string) (Lease, error) {
 	return Lease{Target: target, Run: run, Owner: owner, Epoch: 1}, nil
 }
-func (noJournal) Append(context.Context, Lease, Record) error { return nil }
-func (noJournal) Release(context.Context, Lease) error        { return nil }
+func (noJournal) Append(context.Context, Lease, Record) error        { return nil }
+func (noJournal) Release(context.Context, Lease) error               { return nil }
+func (noJournal) Holds(context.Context, Lease) error                 { return nil }
+func (noJournal) Find(context.Context, Query) ([]Head, error)        { return nil, nil }
+func (noJournal) Signals(context.Context, string) ([]Request, error) { return nil, nil }
 func (noJournal) Records(_ context.Context, run string) ([]Record, error) {
-	return nil, Errorf(NotFound, "lifecycle.Records", "", "run %s: there is no journal", run)
+	return nil, errNoJournal(run)
 }
-func (noJournal) Runs(context.Context) ([]string, error) { return nil, nil }
+func (noJournal) Remove(_ context.Context, h Head) error                { return errNoJournal(h.Run) }
+func (noJournal) Signal(_ context.Context, run string, _ Request) error { return errNoJournal(run) }
 
-// DefaultOwner names this process, for the Owner of a [Lease] and of [Held]: "root@ncn-m002 pid 4711".
+func (noJournal) Wait(ctx context.Context, _ string, seen int64) (int64, error) {
+	<-ctx.Done()
+	return seen, Wrap(ctx.Err(), "lifecycle.Journal", "")
+}
+
+func errNoJournal(run string) error {
+	return Errorf(NotFound, "lifecycle.Journal", "", "run %s: there is no journal", run)
+}
+
+// DefaultOwner names this process, for the Owner of a [Lease] and of [LockedError]: "root@ncn-m002 pid 4711".
 func DefaultOwner() string {
 	name := fmt.Sprintf("uid %d", os.Getuid())
 	if u, err := user.Current(); err == nil && u.Username != "" {

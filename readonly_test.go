@@ -13,13 +13,9 @@ import (
 )
 
 func TestPlanThatOnlyReadsTakesNoLock(t *testing.T) {
-	type pruner interface {
-		lifecycle.Journal
-		Prune(context.Context, time.Time) ([]string, error)
-	}
 	plan := func(id string, effect lifecycle.Effect, during func()) *lifecycle.Plan {
 		return &lifecycle.Plan{ID: id, Kind: string(effect), Target: "ncn-w001", Steps: []lifecycle.Step{
-			{ID: "step", Effect: effect, Do: func(ctx context.Context) error { during(); return lifecycle.StillDriving(ctx) }},
+			{ID: "step", Effect: effect, Do: func(ctx context.Context) error { during(); return lifecycle.CheckLease(ctx) }},
 		}}
 	}
 	idle := func() {}
@@ -28,7 +24,7 @@ func TestPlanThatOnlyReadsTakesNoLock(t *testing.T) {
 	}
 	stop := make(chan struct{})
 	close(stop)
-	for name, j := range map[string]pruner{"memory": &journal.Memory{}, "directory": journal.NewDir(t.TempDir())} {
+	for name, j := range map[string]lifecycle.Journal{"memory": &journal.Memory{}, "directory": journal.NewDir(t.TempDir())} {
 		t.Run(name, func(t *testing.T) {
 			ctx, in := t.Context(), lifecycle.WithJournal(j)
 			require.NoError(t, lifecycle.Run(ctx, plan("r1", lifecycle.Read, func() {
@@ -44,12 +40,12 @@ func TestPlanThatOnlyReadsTakesNoLock(t *testing.T) {
 
 				exclusive, cleaning := plan("x1", lifecycle.Read, idle), plan("x2", lifecycle.Read, idle)
 				exclusive.Exclusive = true
-				cleaning.Finally = []lifecycle.Step{{ID: "clean", Effect: lifecycle.Idempotent, Do: lifecycle.StillDriving}}
+				cleaning.Finally = []lifecycle.Step{{ID: "clean", Effect: lifecycle.Idempotent, Do: lifecycle.CheckLease}}
 				require.ErrorIs(t, lifecycle.Run(ctx, exclusive, in), lifecycle.Conflict)
 				require.ErrorIs(t, lifecycle.Run(ctx, cleaning, in), lifecycle.Conflict)
 			}), in))
 
-			pruned, err := j.Prune(ctx, time.Now().Add(time.Hour))
+			pruned, err := lifecycle.Prune(ctx, j, time.Now().Add(time.Hour))
 			require.NoError(t, err)
 			require.ElementsMatch(t, []string{"r1", "w1"}, pruned)
 		})

@@ -14,7 +14,7 @@ import (
 // the effect happened, and repeats the step only if not. Without a Done function no check is possible: an [Idempotent] step is
 // then repeated, and a [OneShot] step ends the run as [Undecided].
 //
-// A run that has ended is [Precondition]; a run that another driver holds is [Conflict] with a [Held].
+// A run that has ended is [Precondition]; a run that another driver holds is [Conflict] with a [LockedError].
 func Resume(ctx context.Context, id string, planner Planner, opts ...Option) error {
 	return continueRun(ctx, "lifecycle.Resume", id, planner, false, opts)
 }
@@ -73,7 +73,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 		}
 		var asked []Request
 		if err == nil {
-			asked, err = Asked(ctx, c.Journal, id)
+			asked, err = Signals(ctx, c.Journal, id)
 		}
 		next = Record{Type: RecordRetry, Asked: len(asked)}
 		records = append(records, next)
@@ -90,12 +90,12 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 
 // notSuperseded refuses to retry a run when a later run has changed the target. The retry could undo the later run's changes.
 func notSuperseded(ctx context.Context, j Journal, target string, last Record) error {
-	runs, err := j.Runs(ctx)
+	heads, err := j.Find(ctx, Query{Target: target})
 	if err != nil {
 		return err
 	}
-	for _, id := range runs {
-		records, err := j.Records(ctx, id)
+	for _, h := range heads {
+		records, err := j.Records(ctx, h.Run)
 		if errors.Is(err, NotFound) { // pruned meanwhile
 			continue
 		}
@@ -103,8 +103,8 @@ func notSuperseded(ctx context.Context, j Journal, target string, last Record) e
 			return err
 		}
 		changed := func(r Record) bool { return r.Type == RecordIntent && r.Epoch > last.Epoch }
-		if id != last.Run && records[0].Plan != nil && records[0].Plan.Target == target && slices.ContainsFunc(records, changed) {
-			return Errorf(Precondition, "", "", "run %s has changed %s since: make a new plan", id, target)
+		if h.Run != last.Run && slices.ContainsFunc(records, changed) {
+			return Errorf(Precondition, "", "", "run %s has changed %s since: make a new plan", h.Run, target)
 		}
 	}
 	return nil

@@ -103,7 +103,7 @@ type driver struct {
 	ending        error             // after a resume: why the run was ending early
 	oldRequests   int               // requests that are older than the last retry
 	current       int               // of the step under way, from 1
-	journalSilent atomic.Bool       // StillDriving failed during this step, because the journal did not answer
+	journalSilent atomic.Bool       // CheckLease failed during this step, because the journal did not answer
 	remark        atomic.Value      // the text of the step's last Remark
 }
 
@@ -181,7 +181,7 @@ func (d *driver) safePoint(ctx context.Context) error {
 	if err := d.observers.Err(); err != nil {
 		return err
 	}
-	asked, err := Asked(ctx, d.Journal, d.plan.ID)
+	asked, err := Signals(ctx, d.Journal, d.plan.ID)
 	if err != nil {
 		return stopped{err}
 	}
@@ -459,26 +459,13 @@ func (d *driver) release(ctx context.Context) error {
 	return d.Journal.Release(ctx, d.lease)
 }
 
-func (d *driver) stillDriving(ctx context.Context) error {
-	var records []Record
-	err := readJournal(ctx, func(ctx context.Context) (err error) {
-		records, err = d.Journal.Records(ctx, d.plan.ID)
-		return err
-	})
-	if errors.Is(err, NotFound) {
-		return nil // there is no journal
+func (d *driver) checkLease(ctx context.Context) error {
+	err := readJournal(ctx, func(ctx context.Context) error { return d.Journal.Holds(ctx, d.lease) })
+	// After ctx has ended, the step ended the call itself: after another error, or at its timeout.
+	if err != nil && KindOf(err) != Conflict && ctx.Err() == nil {
+		d.journalSilent.Store(true)
 	}
-	if err != nil {
-		if ctx.Err() == nil { // else the step ended the call itself, after another error or at its timeout
-			d.journalSilent.Store(true)
-		}
-		return err
-	}
-	if last := records[len(records)-1]; last.Epoch > d.lease.Epoch {
-		return Errorf(Conflict, "lifecycle.StillDriving", d.plan.Target, "another driver has taken run %s over (epoch %d, ours is %d): "+
-			"leave the run to that driver", d.plan.ID, last.Epoch, d.lease.Epoch)
-	}
-	return nil
+	return err
 }
 
 func (d *driver) emit(e Event) {

@@ -43,11 +43,16 @@ func (j *troubled) Records(ctx context.Context, run string) ([]lifecycle.Record,
 	return j.Journal.Records(ctx, run)
 }
 
-func (j *troubled) Ask(ctx context.Context, run string, req lifecycle.Request) error {
-	return j.Journal.(lifecycle.Requests).Ask(ctx, run, req)
+func (j *troubled) Holds(ctx context.Context, lease lifecycle.Lease) error {
+	if j.records != nil {
+		if err := j.records(lease.Run); err != nil {
+			return err
+		}
+	}
+	return j.Journal.Holds(ctx, lease)
 }
 
-func (j *troubled) Asked(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *troubled) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	if j.canceled {
 		return []lifecycle.Request{{Action: lifecycle.ActionCancel, Actor: "rollout", Because: "too late"}}, nil
 	}
@@ -56,7 +61,7 @@ func (j *troubled) Asked(ctx context.Context, run string) ([]lifecycle.Request, 
 			return nil, err
 		}
 	}
-	return j.Journal.(lifecycle.Requests).Asked(ctx, run)
+	return j.Journal.Signals(ctx, run)
 }
 
 func lastRecord(t *testing.T, j lifecycle.Journal, run string) lifecycle.Record {
@@ -153,7 +158,7 @@ func TestResumeDoesNotRepeatFinally(t *testing.T) {
 }
 
 // One failed read of the journal is retried; a long outage stops the run, which can be resumed.
-func TestStillDrivingRetries(t *testing.T) {
+func TestCheckLeaseRetries(t *testing.T) {
 	for name, c := range map[string]struct {
 		away  time.Duration
 		state lifecycle.State
@@ -173,7 +178,7 @@ func TestStillDrivingRetries(t *testing.T) {
 						}
 						return nil
 					}
-					if err := lifecycle.StillDriving(ctx); err != nil {
+					if err := lifecycle.CheckLease(ctx); err != nil {
 						s.fail["do b"] = errors.New("the step does not say why: " + err.Error())
 					}
 				}
@@ -191,12 +196,12 @@ func TestStillDrivingRetries(t *testing.T) {
 }
 
 // A step that reaches its timeout while it reads the journal has failed; its run does not stay open.
-func TestTimeoutDuringStillDriving(t *testing.T) {
+func TestTimeoutDuringCheckLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &troubled{Journal: journal.NewMemory()}
 		step := lifecycle.Step{ID: "a", Effect: lifecycle.Idempotent, Timeout: time.Second, Do: func(ctx context.Context) error {
 			j.records = func(string) error { <-ctx.Done(); return ctx.Err() }
-			err := lifecycle.StillDriving(ctx)
+			err := lifecycle.CheckLease(ctx)
 			j.records = nil
 			return err
 		}}
@@ -258,7 +263,7 @@ func TestCancelWhileAnotherRunHolds(t *testing.T) {
 		s, j := newScript(), journal.NewMemory()
 		crash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
 		in := &troubled{Journal: j, acquire: func(string, string) error {
-			return lifecycle.Errorf(lifecycle.Conflict, "test", "", "%w", &lifecycle.Held{Resource: "node", Run: holder, Owner: "other"})
+			return lifecycle.Errorf(lifecycle.Conflict, "test", "", "%w", &lifecycle.LockedError{Resource: "node", Run: holder, Owner: "other"})
 		}}
 		err := lifecycle.Cancel(t.Context(), "run-1", planner(s), "no more", lifecycle.WithJournal(in))
 		require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
@@ -271,10 +276,10 @@ type endedMeanwhile struct {
 	before, after func()
 }
 
-func (j endedMeanwhile) Ask(ctx context.Context, run string, req lifecycle.Request) error {
+func (j endedMeanwhile) Signal(ctx context.Context, run string, req lifecycle.Request) error {
 	j.before()
 	defer j.after()
-	return j.troubled.Ask(ctx, run, req)
+	return j.troubled.Signal(ctx, run, req)
 }
 
 // Cancel tells the state of a run that its own driver ends at the same time.
@@ -335,7 +340,7 @@ func TestRetry(t *testing.T) {
 		"failed": func(s *script, _ *journal.Memory) { s.fail["before c"] = fault(lifecycle.Precondition) },
 		"canceled": func(s *script, j *journal.Memory) {
 			s.on["do b"] = func(ctx context.Context) {
-				require.NoError(t, j.Ask(ctx, "run-1", lifecycle.Request{Action: lifecycle.ActionCancel}))
+				require.NoError(t, j.Signal(ctx, "run-1", lifecycle.Request{Action: lifecycle.ActionCancel}))
 			}
 		},
 	} {

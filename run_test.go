@@ -456,21 +456,21 @@ func TestWaitWithinTheCallersTime(t *testing.T) {
 	})
 }
 
-func TestStillDriving(t *testing.T) {
+func TestCheckLease(t *testing.T) {
 	s, j := newScript(), journal.NewMemory()
 	first, second := j.Controller("first"), j.Controller("second")
 	s.on["do b"] = func(ctx context.Context) {
-		require.NoError(t, lifecycle.StillDriving(ctx))
+		require.NoError(t, lifecycle.CheckLease(ctx))
 		first.Expire()
 		s.on["do b"] = nil
 		s.fail["do b"] = nil
 		require.NoError(t, lifecycle.Resume(context.WithoutCancel(t.Context()), "run-1", planner(s), lifecycle.WithJournal(second)))
-		s.fail["do b"] = lifecycle.StillDriving(ctx)
+		s.fail["do b"] = lifecycle.CheckLease(ctx)
 	}
 	err := lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(first))
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "the run is the other driver's")
-	require.NoError(t, lifecycle.StillDriving(t.Context()), "outside a run there is nothing to lose")
+	require.NoError(t, lifecycle.CheckLease(t.Context()), "outside a run there is nothing to lose")
 }
 
 func TestInsert(t *testing.T) {

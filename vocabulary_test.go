@@ -149,5 +149,5 @@ func TestSecretRedactsQuotedForms(t *testing.T) {
 }
 
 func TestHeldWithoutAnOwner(t *testing.T) {
-	require.Equal(t, "ncn-w001 is held for run r", (&lifecycle.Held{Resource: "ncn-w001", Run: "r"}).Error())
+	require.Equal(t, "ncn-w001 is held for run r", (&lifecycle.LockedError{Resource: "ncn-w001", Run: "r"}).Error())
 }

@@ -42,7 +42,7 @@ func (st *step) reboot(ctx context.Context) (begun bool, err error) {
 			grouped = true
 			continue
 		}
-		if err := lifecycle.StillDriving(ctx); err != nil {
+		if err := lifecycle.CheckLease(ctx); err != nil {
 			return false, err
 		}
 		err = st.Boot.Start(ctx, st.bootName(), st.UpgradeTemplateID, idle)

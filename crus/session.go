@@ -260,6 +260,6 @@ func exclusive(ctx context.Context, jobs *rollout.Jobs, spec Spec) error {
 	if len(open) == 0 { // damaged records are ignored
 		return nil
 	}
-	held := &lifecycle.Held{Resource: "the group " + group, Run: open[0].Run, Owner: cmp.Or(open[0].Actor, "a session")}
+	held := &lifecycle.LockedError{Resource: "the group " + group, Run: open[0].Run, Owner: cmp.Or(open[0].Actor, "a session")}
 	return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w: wait for that session to end, or delete it", held)
 }

@@ -135,7 +135,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			}()
 			first := make(chan error)
 			go func() { first <- run(t, w, s) }()
-			var held *lifecycle.Held
+			var held *lifecycle.LockedError
 			require.ErrorAs(t, <-second, &held)
 			require.NoError(t, <-first)
 			upgraded(t, c)
@@ -388,7 +388,7 @@ func TestNodeOfAnotherSession(t *testing.T) {
 // silentJournal cannot list its runs.
 type silentJournal struct{ lifecycle.Journal }
 
-func (silentJournal) Runs(context.Context) ([]string, error) {
+func (silentJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.Head, error) {
 	return nil, lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "the disk does not answer")
 }
 
@@ -405,11 +405,10 @@ func TestUnknownSessions(t *testing.T) {
 // slowJournal takes a second to answer which runs there are.
 type slowJournal struct {
 	lifecycle.Journal
-	lifecycle.Requests
 }
 
-func (j slowJournal) Runs(ctx context.Context) ([]string, error) {
-	runs, err := j.Journal.Runs(ctx)
+func (j slowJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	runs, err := j.Journal.Find(ctx, q)
 	time.Sleep(time.Second)
 	return runs, err
 }
@@ -438,10 +437,10 @@ func TestSharedGroup(t *testing.T) {
 				second.StartingLabel, second.UpgradingLabel = "others", "upgrading-others"
 				ends := make(chan error, 2)
 				for i, s := range []crus.Session{first, second} {
-					go func() { ends <- begin[i](t.Context(), s, slowJournal{w.Journal(), w.Journal()}) }()
+					go func() { ends <- begin[i](t.Context(), s, slowJournal{w.Journal()}) }()
 				}
 				refused := errors.Join(<-ends, <-ends)
-				var held *lifecycle.Held
+				var held *lifecycle.LockedError
 				require.ErrorAs(t, refused, &held)
 				require.Equal(t, "the group failed", held.Resource)
 				jobs, err := (&rollout.Jobs{Journal: w.Journal()}).List(t.Context(), nil)
@@ -531,7 +530,7 @@ func TestSessions(t *testing.T) {
 		require.Equal(t, crus.Status{APIVersion: "1.0.0", Kind: "ComputeUpgradeSession", Spec: spec, Messages: []string{}, State: crus.Created, UpgradeID: made.UpgradeID}, made)
 
 		_, err = p.Create(ctx, crus.Spec{StartingLabel: "other", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 1, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"})
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held, "defect 14: sessions that share a group exclude each other")
 		require.Equal(t, made.UpgradeID, held.Run)
 

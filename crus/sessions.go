@@ -30,7 +30,7 @@ func (s *Sessions) Make(_ context.Context, job rollout.Job) (*rollout.Rollout, e
 }
 
 // Create begins a session. A wrong Spec is [lifecycle.Invalid] with [FieldErrors], see [Session.Rollout]. While an unfinished session
-// uses one of the groups, the error is a [lifecycle.Conflict] with a [lifecycle.Held] that names that session. The options are those of
+// uses one of the groups, the error is a [lifecycle.Conflict] with a [lifecycle.LockedError] that names that session. The options are those of
 // [rollout.Jobs.Create]. The status is that of the beginning, with the state [Created].
 func (s *Sessions) Create(ctx context.Context, spec Spec, opts ...lifecycle.Option) (Status, error) {
 	const op = "crus.Sessions.Create"

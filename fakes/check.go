@@ -111,24 +111,22 @@ type runSeen struct {
 
 // runs returns all runs, or those for one node.
 func (c *Cluster) runs(node string) []runSeen {
-	ids, _ := c.watched.Runs(context.Background())
+	heads, _ := c.watched.Find(context.Background(), lifecycle.Query{Target: node})
 	var all []runSeen
-	for _, id := range ids {
-		last, known := c.seen[id]
-		if known && node != "" && last.Target != node {
+	for _, h := range slices.Backward(heads) {
+		last := c.seen[h.Run]
+		if h.Err != nil || h.Kind == "" {
 			continue
 		}
-		records, err := c.watched.Records(context.Background(), id)
-		if err != nil || records[0].Plan == nil {
-			continue
-		}
-		if len(records) != len(last.records) {
+		if h.Rev != int64(len(last.records)) {
+			records, err := c.watched.Records(context.Background(), h.Run)
+			if err != nil {
+				continue
+			}
 			last = runSeen{lifecycle.Summarize(records), records}
-			c.seen[id] = last
+			c.seen[h.Run] = last
 		}
-		if node == "" || last.Target == node {
-			all = append(all, last)
-		}
+		all = append(all, last)
 	}
 	return all
 }

@@ -1,7 +1,6 @@
 package journal
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -19,13 +18,15 @@ import (
 )
 
 // Dir is a [lifecycle.Journal] of plain files in one directory, for one machine. A Dir needs no cluster, and people can read the
-// files with cat. Dir implements [lifecycle.Requests] too.
+// files with cat.
 //
 //	runs/<run>.jsonl      the records, one a line: CRC-32C of the JSON in 8 hex digits, a space, the JSON
 //	requests/<run>.jsonl  the requests to the run, in the same format
 //	targets/<target>/     driver: the last driver, its run and its epoch
 //	                      lock: locked with flock(2) while somebody drives the target
 //	                      door: locked for a moment by each process that acquires the target
+//	index/                empty files: open/<run>, targets/<target>/<run>, kinds/<kind>/<time>-<run>
+//	                      complete: exists when the index has all runs
 //
 // A run that only reads has a target of its own here; see [lifecycle.PlanRecord.LeaseTarget].
 //
@@ -38,11 +39,13 @@ import (
 // When the directory is removed or replaced while a Dir is in use, Append and Acquire refuse with [lifecycle.Precondition], so
 // that a run stops before its next effect. Put the directory back and resume, or restart the program to use the new directory.
 //
-// Only the last run of a target can be open, so Acquire reads no other run. Runs and Prune read all runs. To move a journal, copy
-// the whole directory.
+// Only the last run of a target can be open, so Acquire reads no other run. To move a journal, copy
+// the whole directory. After changing runs/ by hand, stop all programs and remove index/: Find then
+// reads all runs, until the next Acquire has built the index again.
 //
 // The directory must be on a local file system, because flock and fsync are unreliable on network file systems such as NFS.
-// Records, Runs and Asked also work on a read-only directory. Files have mode 0600, directories 0700.
+// Records, Find, Signals and Wait write nothing, and work on a read-only directory.
+// Files have mode 0600, directories 0700.
 //
 // Besides what [lifecycle.Journal] says, errors have the Kinds [lifecycle.Invalid] for names that cannot be names of files, for
 // an empty path, and for a run that belongs to another target; [lifecycle.Denied] where the file system refuses permission;
@@ -60,10 +63,7 @@ type Dir struct {
 	home file                 // the directory at the first Acquire, kept open to notice a replacement
 }
 
-var (
-	_ lifecycle.Journal  = (*Dir)(nil)
-	_ lifecycle.Requests = (*Dir)(nil)
-)
+var _ lifecycle.Journal = (*Dir)(nil)
 
 // NewDir returns the journal in the directory path, and does no I/O. The first write creates missing directories. With an empty
 // path, every call is [lifecycle.Invalid].
@@ -79,6 +79,8 @@ type dirLease struct {
 	size   int64 // bytes of file, all of them whole records
 	rev    int64 // of the last record
 	broken error // an Append failed, and may have written a record
+
+	listedOpen bool // this lease has made the entry in index/open durable
 }
 
 // dirDriver is the content of a target's driver file.
@@ -101,6 +103,9 @@ func (j *Dir) acquire(ctx context.Context, target, run, owner string) (_ lifecyc
 		return lifecycle.Lease{}, err
 	}
 	if err := j.openHome(target); err != nil {
+		return lifecycle.Lease{}, err
+	}
+	if err := j.ensureIndex(ctx); err != nil {
 		return lifecycle.Lease{}, err
 	}
 	door, err := j.enter(ctx, target)
@@ -328,6 +333,32 @@ func (j *Dir) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.R
 }
 
 func (j *Dir) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+	return j.withLease(ctx, lease, func(l *dirLease) error {
+		rec, line, err := encodeRecord(lease, l.rev+1, rec)
+		if err != nil {
+			return err
+		}
+		if err := j.indexRecord(l, rec); err != nil {
+			return j.ioError(fmt.Sprintf("the %s record was not written", rec.Type), err)
+		}
+		if err := j.write(l, rec, line); err != nil {
+			return err
+		}
+		if !l.listedOpen {
+			_ = j.fs.Remove(j.openEntry(l.Run)) // readers skip a stale entry
+		}
+		return nil
+	})
+}
+
+// Holds returns nil if Append would accept the lease now, as [lifecycle.Journal] says.
+func (j *Dir) Holds(ctx context.Context, lease lifecycle.Lease) error {
+	err := j.withLease(ctx, lease, func(*dirLease) error { return nil })
+	return lifecycle.Wrap(err, "journal.Holds", targetHost(lease.Target))
+}
+
+// withLease calls f if the lease is valid. The lease cannot be released during the call.
+func (j *Dir) withLease(ctx context.Context, lease lifecycle.Lease, f func(*dirLease) error) error {
 	if err := cmp.Or(j.check(), ctx.Err()); err != nil {
 		return err
 	}
@@ -350,11 +381,7 @@ func (j *Dir) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.R
 	if err := j.checkEpoch(lease); err != nil {
 		return err
 	}
-	rec, line, err := encodeRecord(lease, l.rev+1, rec)
-	if err != nil {
-		return err
-	}
-	return j.write(l, rec, line)
+	return f(l)
 }
 
 // checkEpoch reads the driver file again, and so detects another driver even if somebody has removed the lock files.
@@ -464,7 +491,7 @@ func (j *Dir) records(ctx context.Context, run string) ([]lifecycle.Record, erro
 	return recs, err
 }
 
-// readRun returns no records for a run that was never begun.
+// readRun returns no records for a run that was never begun, and the sound ones of a damaged run.
 func (j *Dir) readRun(run string) ([]lifecycle.Record, int64, error) {
 	data, err := j.readFile(j.runFile(run))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -474,62 +501,6 @@ func (j *Dir) readRun(run string) ([]lifecycle.Record, int64, error) {
 		return nil, 0, j.ioError("the records cannot be read", err)
 	}
 	return parseRecords(j.runFile(run), run, data)
-}
-
-// Runs returns all runs by the time in their first record and then by name. A run whose first record is damaged comes
-// first; Records says what is wrong with it.
-func (j *Dir) Runs(ctx context.Context) ([]string, error) {
-	runs, err := j.runs(ctx)
-	return runs, lifecycle.Wrap(err, "journal.Runs", "")
-}
-
-func (j *Dir) runs(ctx context.Context) ([]string, error) {
-	if err := cmp.Or(j.check(), ctx.Err()); err != nil {
-		return nil, err
-	}
-	names, err := j.runNames()
-	if err != nil {
-		return nil, err
-	}
-	var starts []runStart
-	for _, run := range names {
-		begun, at, err := j.startOf(run)
-		if err != nil {
-			return nil, err
-		}
-		if begun {
-			starts = append(starts, runStart{run, at})
-		}
-	}
-	return oldestFirst(starts), nil
-}
-
-// startOf returns the time of the run's first record, and whether there is one.
-func (j *Dir) startOf(run string) (begun bool, at time.Time, err error) {
-	file, err := j.fs.Open(j.runFile(run), os.O_RDONLY)
-	if errors.Is(err, fs.ErrNotExist) { // pruned in the meantime
-		return false, time.Time{}, nil
-	}
-	if err != nil {
-		return false, time.Time{}, j.ioError("the runs cannot be read", err)
-	}
-	defer file.Close()
-	r := bufio.NewReader(file)
-	line, err := r.ReadBytes('\n')
-	if err == nil {
-		_, err = r.Peek(1)
-	}
-	if err != nil && !errors.Is(err, io.EOF) {
-		return false, time.Time{}, j.ioError("the runs cannot be read", err)
-	}
-	recs, size, damage := parseRecords(j.runFile(run), run, line)
-	switch {
-	case len(recs) > 0:
-		return true, recs[0].Time, nil
-	case damage == nil && size == 0 && errors.Is(err, io.EOF):
-		return false, time.Time{}, nil // empty, or one torn line
-	}
-	return true, time.Time{}, nil
 }
 
 func (j *Dir) runNames() ([]string, error) {

@@ -14,16 +14,16 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// askTimeout limits the wait for another process that is writing a request about the same run, which usually takes milliseconds.
-const askTimeout = 10 * time.Second
+// signalTimeout limits the wait for another process that is writing a request about the same run, which usually takes milliseconds.
+const signalTimeout = 10 * time.Second
 
-// Ask records a request about run durably, as [lifecycle.Requests] says, and needs no lease. An unknown run is
+// Signal records a request about run durably, as [lifecycle.Journal] says, and needs no lease. An unknown run is
 // [lifecycle.NotFound].
-func (j *Dir) Ask(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.Wrap(j.ask(ctx, run, req), "journal.Ask", "")
+func (j *Dir) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+	return lifecycle.Wrap(j.signal(ctx, run, req), "journal.Signal", "")
 }
 
-func (j *Dir) ask(ctx context.Context, run string, req lifecycle.Request) error {
+func (j *Dir) signal(ctx context.Context, run string, req lifecycle.Request) error {
 	if err := cmp.Or(j.check(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return err
 	}
@@ -49,10 +49,10 @@ func (j *Dir) ask(ctx context.Context, run string, req lifecycle.Request) error 
 
 func (j *Dir) lockRequests(ctx context.Context, run string) (file, error) {
 	name := j.requestFile(run)
-	file, err := j.waitForLock(ctx, name, os.O_RDWR|os.O_APPEND, askTimeout)
+	file, err := j.waitForLock(ctx, name, os.O_RDWR|os.O_APPEND, signalTimeout)
 	if errors.Is(err, errFileLocked) {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "nothing was asked: another process has been writing to %s for %v: find "+
-			"it with fuser and end it", name, askTimeout)
+			"it with fuser and end it", name, signalTimeout)
 	}
 	return file, j.ioError("nothing was asked", err)
 }
@@ -86,13 +86,13 @@ func (j *Dir) errRequestInDoubt(run string, err error) error {
 		j.requestFile(run), err)
 }
 
-// Asked returns the requests about run, oldest first.
-func (j *Dir) Asked(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	reqs, err := j.asked(ctx, run)
-	return reqs, lifecycle.Wrap(err, "journal.Asked", "")
+// Signals returns the requests about run, oldest first.
+func (j *Dir) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+	reqs, err := j.signals(ctx, run)
+	return reqs, lifecycle.Wrap(err, "journal.Signals", "")
 }
 
-func (j *Dir) asked(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *Dir) signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	if err := cmp.Or(j.check(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}

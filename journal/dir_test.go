@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -54,14 +55,14 @@ func TestDirWithoutPath(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
 		_, err = j.Records(t.Context(), "r1")
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
-		_, err = j.Runs(t.Context())
+		_, err = j.Find(t.Context(), lifecycle.Query{})
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
 		require.ErrorIs(t, j.Append(t.Context(), lifecycle.Lease{}, lifecycle.Record{}), lifecycle.Invalid, name)
-		require.ErrorIs(t, j.Ask(t.Context(), "r1", lifecycle.Request{}), lifecycle.Invalid, name)
+		require.ErrorIs(t, j.Signal(t.Context(), "r1", lifecycle.Request{}), lifecycle.Invalid, name)
 	}
 	dir := filepath.Join(t.TempDir(), "new")
 	j := journal.NewDir(dir)
-	runs, err := j.Runs(t.Context())
+	runs, err := j.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err)
 	require.Empty(t, runs)
 	require.NoDirExists(t, dir, "reading must create nothing")
@@ -72,7 +73,7 @@ func TestDirFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "journal")
 	j, lease := begin(t, journal.OSFS(), dir)
 	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
-	require.NoError(t, j.Ask(t.Context(), "r1", lifecycle.Request{Action: "cancel", Actor: "bob", Time: noon}))
+	require.NoError(t, j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel", Actor: "bob", Time: noon}))
 
 	require.Equal(t, `c240dba2 {"v":1,"run":"r1","rev":1,"epoch":1,"time":"2026-03-01T12:00:00Z","type":"plan",`+
 		`"plan":{"kind":"test","target":"ncn-w001","steps":null}}
@@ -137,7 +138,7 @@ func TestDirTornFirstRecord(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), []byte(data[:cut]), 0o600))
 		_, err := j.Records(t.Context(), "r1")
 		require.ErrorIs(t, err, lifecycle.NotFound)
-		runs, err := j.Runs(t.Context())
+		runs, err := j.Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)
 		require.Empty(t, runs)
 		lease, err := j.Acquire(t.Context(), host, "r2", owner)
@@ -203,9 +204,9 @@ func TestDirDamage(t *testing.T) {
 	lease, err := j.Acquire(t.Context(), "ncn-w002", "r3", owner)
 	require.NoError(t, err, "damage in one run stops no other target")
 	require.NoError(t, j.Append(t.Context(), lease, intent("other")))
-	runs, err := j.Runs(t.Context())
+	runs, err := j.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err, "damage in one run must not hide the others")
-	require.Equal(t, []string{"r1", "r3"}, runs)
+	require.Equal(t, []string{"r3", "r1"}, runIDs(runs))
 }
 
 // Malformed lines with a correct checksum are refused.
@@ -315,7 +316,7 @@ func TestDirSyncs(t *testing.T) {
 	j, lease := begin(t, disk, dir)
 	require.Empty(t, disk.unsynced())
 	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
-	require.NoError(t, j.Ask(t.Context(), "r1", lifecycle.Request{Action: "cancel"}))
+	require.NoError(t, j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel"}))
 	require.Empty(t, disk.unsynced())
 	for _, path := range []string{filepath.Dir(dir), dir, filepath.Join(dir, "runs"), filepath.Join(dir, "runs", "r1.jsonl")} {
 		require.Contains(t, disk.syncs, path)
@@ -363,12 +364,12 @@ func TestDirNotJSON(t *testing.T) {
 	rec := plan(host)
 	rec.Plan.Facts = json.RawMessage("{")
 	require.ErrorIs(t, j.Append(t.Context(), lease, rec), lifecycle.Invalid)
-	require.ErrorIs(t, j.Ask(t.Context(), "r1", lifecycle.Request{Time: noon.AddDate(10_000, 0, 0)}), lifecycle.Invalid)
+	require.ErrorIs(t, j.Signal(t.Context(), "r1", lifecycle.Request{Time: noon.AddDate(10_000, 0, 0)}), lifecycle.Invalid)
 	require.NoError(t, j.Append(t.Context(), lease, intent("x")))
 	require.Equal(t, []string{"", "x"}, steps(t, j))
 }
 
-// While another process holds the file, Ask waits no longer than the caller's deadline and its own timeout.
+// While another process holds the file, Signal waits no longer than the caller's deadline and its own timeout.
 func TestDirAskWaits(t *testing.T) {
 	dir := t.TempDir()
 	j, _ := begin(t, journal.OSFS(), dir)
@@ -379,15 +380,15 @@ func TestDirAskWaits(t *testing.T) {
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		require.ErrorIs(t, j.Ask(ctx, "r1", lifecycle.Request{}), lifecycle.Timeout)
+		require.ErrorIs(t, j.Signal(ctx, "r1", lifecycle.Request{}), lifecycle.Timeout)
 		require.Equal(t, time.Second, time.Since(start))
 
-		err := j.Ask(t.Context(), "r1", lifecycle.Request{})
+		err := j.Signal(t.Context(), "r1", lifecycle.Request{})
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 		require.ErrorContains(t, err, "requests/r1.jsonl for 10s: find it")
 	})
 	require.NoError(t, other.Close())
-	require.NoError(t, j.Ask(t.Context(), "r1", lifecycle.Request{}))
+	require.NoError(t, j.Signal(t.Context(), "r1", lifecycle.Request{}))
 }
 
 // When any file operation fails in Acquire, nothing stays locked and no epoch is used twice.
@@ -427,15 +428,15 @@ func TestDirReadOnly(t *testing.T) {
 	disk.fail(func(f *faults) { f.readOnly = syscall.EROFS })
 	j := journal.NewDirOn(disk, dir)
 	require.Equal(t, []string{""}, steps(t, j))
-	runs, err := j.Runs(t.Context())
+	runs, err := j.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err)
-	require.Equal(t, []string{"r1"}, runs)
-	reqs, err := j.Asked(t.Context(), "r1")
+	require.Equal(t, []string{"r1"}, runIDs(runs))
+	reqs, err := j.Signals(t.Context(), "r1")
 	require.NoError(t, err)
 	require.Empty(t, reqs)
 	_, err = j.Acquire(t.Context(), "ncn-w002", "r2", owner)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
-	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(j.Ask(t.Context(), "r1", lifecycle.Request{})))
+	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(j.Signal(t.Context(), "r1", lifecycle.Request{})))
 	disk.fail(func(f *faults) { f.readOnly = syscall.EACCES })
 	_, err = j.Acquire(t.Context(), "ncn-w002", "r2", owner)
 	require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
@@ -568,24 +569,27 @@ func TestDirPruneFails(t *testing.T) {
 			rec := plan(host)
 			rec.Time = noon.AddDate(0, 0, i)
 			require.NoError(t, j.Append(t.Context(), lease, rec))
-			require.NoError(t, j.Ask(t.Context(), run, lifecycle.Request{Action: "cancel"}))
+			require.NoError(t, j.Signal(t.Context(), run, lifecycle.Request{Action: "cancel"}))
 			end := lifecycle.Record{Type: lifecycle.RecordEnd, Time: rec.Time, State: lifecycle.Done}
 			require.NoError(t, j.Append(t.Context(), lease, end))
 			require.NoError(t, j.Release(t.Context(), lease))
 		}
 		disk.fail(func(f *faults) { f.countdown = n })
-		first, err := j.Prune(t.Context(), noon.AddDate(1, 0, 0))
+		first, err := lifecycle.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
 		fired := disk.fired()
-		require.Equal(t, fired, err != nil, "call %d: %v", n, err)
+		// Only the cleanup after a removal may fail silently: it leaves a stale index entry.
+		at := disk.faults.firedAt
+		cleanup := err == nil && (at == filepath.Join(dir, "runs") && len(first) > 0 || strings.Contains(at, "/index/"))
+		require.Equal(t, fired && !cleanup, err != nil, "call %d at %s: %v", n, at, err)
 		disk.fail(func(f *faults) {})
-		left, err := j.Runs(t.Context())
+		left, err := j.Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)
-		for _, run := range left {
+		for _, run := range runIDs(left) {
 			recs, err := j.Records(t.Context(), run)
 			require.NoError(t, err)
 			require.Len(t, recs, 2, "call %d: %s", n, run)
 		}
-		second, err := j.Prune(t.Context(), noon.AddDate(1, 0, 0))
+		second, err := lifecycle.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
 		require.NoError(t, err)
 		require.Equal(t, []string{"r1", "r2"}, append(first, second...), "call %d", n)
 		asked, err := os.ReadDir(filepath.Join(dir, "requests"))
@@ -614,7 +618,7 @@ func TestDirPruneDamage(t *testing.T) {
 	text := []byte(read(t, dir, "runs/r2.jsonl"))
 	text[len(text)-3] ^= 1
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r2.jsonl"), text, 0o600))
-	pruned, err := j.Prune(t.Context(), noon.AddDate(1, 0, 0))
+	pruned, err := lifecycle.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
 	require.ErrorContains(t, err, "r2.jsonl, line 2")
 	require.Equal(t, []string{"r1"}, pruned)
 }
@@ -624,7 +628,7 @@ func TestDirTornRequest(t *testing.T) {
 	disk := newFaultFS()
 	j, _ := begin(t, disk, dir)
 	ask := func(actor string) error {
-		return j.Ask(t.Context(), "r1", lifecycle.Request{Action: "cancel", Actor: actor})
+		return j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel", Actor: actor})
 	}
 	require.NoError(t, ask("a"))
 	disk.fail(func(f *faults) { f.write, f.writeAt = syscall.ENOSPC, 9 })
@@ -633,7 +637,7 @@ func TestDirTornRequest(t *testing.T) {
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(ask("c")))
 	disk.fail(func(f *faults) {})
 	require.NoError(t, ask("d"))
-	reqs, err := j.Asked(t.Context(), "r1")
+	reqs, err := j.Signals(t.Context(), "r1")
 	require.NoError(t, err)
 	require.Len(t, reqs, 2)
 	require.Equal(t, "d", reqs[1].Actor)
@@ -641,7 +645,7 @@ func TestDirTornRequest(t *testing.T) {
 	data := []byte(read(t, dir, "requests/r1.jsonl"))
 	data[20] ^= 1
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "requests", "r1.jsonl"), data, 0o600))
-	_, err = j.Asked(t.Context(), "r1")
+	_, err = j.Signals(t.Context(), "r1")
 	require.ErrorContains(t, err, "requests/r1.jsonl, line 1, at byte 0: ")
 	require.ErrorContains(t, ask("e"), "requests/r1.jsonl, line 1, at byte 0: ")
 }
@@ -669,7 +673,7 @@ func TestDirKilledProcess(t *testing.T) {
 
 	j := journal.NewDir(dir)
 	_, err = j.Acquire(ctx, host, "r1", owner)
-	var held *lifecycle.Held
+	var held *lifecycle.LockedError
 	require.ErrorAs(t, err, &held)
 	require.Contains(t, held.Owner, fmt.Sprintf(" pid %d", child.Process.Pid))
 	require.Equal(t, "r1", held.Run)
@@ -850,6 +854,7 @@ type faults struct {
 	readOnly      error // of whatever would change something
 	countdown     int   // the n-th call of anything fails with EIO
 	fired         bool
+	firedAt       string
 }
 
 // faultFS is the real file system with faults, and records which files have unsynced data.
@@ -886,7 +891,7 @@ func (f *faultFS) unsynced() []string {
 func (f *faultFS) call(name string, changes bool) error {
 	if f.faults.countdown > 0 {
 		if f.faults.countdown--; f.faults.countdown == 0 {
-			f.faults.fired = true
+			f.faults.fired, f.faults.firedAt = true, name
 			return &fs.PathError{Op: "fault", Path: name, Err: syscall.EIO}
 		}
 	}

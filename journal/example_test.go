@@ -30,7 +30,7 @@ func ExampleNewDir() {
 
 	second := journal.NewDir(filepath.Join(dir, "lifecycle"))
 	_, err = second.Acquire(ctx, "ncn-w001", "rebuild-2", "bob@ncn-m001 pid 8")
-	var held *lifecycle.Held
+	var held *lifecycle.LockedError
 	if errors.Is(err, lifecycle.Conflict) && errors.As(err, &held) {
 		fmt.Println(held)
 	}

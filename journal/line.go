@@ -8,9 +8,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"slices"
 	"strings"
-	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -200,7 +198,7 @@ func runFinished(recs []lifecycle.Record) bool {
 
 // errDriven refuses a resource that owner drives for run.
 func errDriven(resource, run, owner string) error {
-	held := &lifecycle.Held{Resource: resource, Run: run, Owner: owner}
+	held := &lifecycle.LockedError{Resource: resource, Run: run, Owner: owner}
 	return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w: wait for that process to end, or cancel its run", held)
 }
 
@@ -209,7 +207,7 @@ func errUnfinished(target, run, owner string, recs []lifecycle.Record) error {
 	if owner == "" {
 		owner = recs[len(recs)-1].Actor
 	}
-	held := &lifecycle.Held{Resource: target, Run: run, Owner: cmp.Or(owner, "an unknown driver")}
+	held := &lifecycle.LockedError{Resource: target, Run: run, Owner: cmp.Or(owner, "an unknown driver")}
 	return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w, which is unfinished: resume or cancel that run first", held)
 }
 
@@ -254,25 +252,4 @@ func checkAcquire(ctx context.Context, target, run, owner string) error {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "a lease needs an owner: DefaultOwner gives one")
 	}
 	return ctx.Err()
-}
-
-// runStart is a run and the time of its first record.
-type runStart struct {
-	run  string
-	time time.Time
-}
-
-// oldestFirst returns the names in the order that [lifecycle.Journal.Runs] promises.
-func oldestFirst(starts []runStart) []string {
-	slices.SortFunc(starts, func(a, b runStart) int {
-		if c := a.time.Compare(b.time); c != 0 {
-			return c
-		}
-		return strings.Compare(a.run, b.run)
-	})
-	runs := make([]string, len(starts))
-	for i, s := range starts {
-		runs[i] = s.run
-	}
-	return runs
 }

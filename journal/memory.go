@@ -5,14 +5,13 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
 
-// Memory is a [lifecycle.Journal] in memory, for tests and for runs that need not outlive the program. Memory implements
-// [lifecycle.Requests] too. Records are encoded and decoded as in a [Dir]. Do not change the data that a returned record points
-// to.
+// Memory is a [lifecycle.Journal] in memory, for tests and for runs that need not outlive the
+// program. Records are encoded and decoded as in a [Dir]. Do not change the data that a returned
+// record points to.
 //
 // Several controllers can share a Memory, as processes share a database: see [Memory.Controller]. Memory's own methods act as one
 // more controller.
@@ -26,12 +25,14 @@ type Memory struct {
 	runs    map[string]*memRun
 	targets map[string]memTarget
 	hook    func(before bool, lease lifecycle.Lease, rec lifecycle.Record) error
+
+	versions map[string]int64         // by run, and "" for the set of open runs; see Wait
+	waiters  map[chan struct{}]string // the run that each call of Wait waits for
 }
 
 type memRun struct {
 	target   string
 	rev      int64
-	start    time.Time          // of the first record
 	records  []lifecycle.Record // each decoded from the line that a Dir would write
 	requests []byte             // lines
 }
@@ -50,10 +51,8 @@ type Controller struct {
 }
 
 var (
-	_ lifecycle.Journal  = (*Memory)(nil)
-	_ lifecycle.Requests = (*Memory)(nil)
-	_ lifecycle.Journal  = (*Controller)(nil)
-	_ lifecycle.Requests = (*Controller)(nil)
+	_ lifecycle.Journal = (*Memory)(nil)
+	_ lifecycle.Journal = (*Controller)(nil)
 )
 
 // NewMemory returns an empty journal.
@@ -94,6 +93,7 @@ func (c *Controller) dropLocks() {
 	for name, t := range c.store.targets {
 		if t.by == c {
 			c.store.targets[name] = memTarget{last: t.last}
+			c.store.notify("")
 		}
 	}
 }
@@ -146,6 +146,7 @@ func (c *Controller) enter() (*Memory, error) {
 	}
 	if m.runs == nil {
 		m.runs, m.targets = make(map[string]*memRun), make(map[string]memTarget)
+		m.versions, m.waiters = make(map[string]int64), make(map[chan struct{}]string)
 	}
 	return m, nil
 }
@@ -212,9 +213,11 @@ func (c *Controller) write(lease lifecycle.Lease, rec lifecycle.Record) (lifecyc
 	}
 	r := m.runs[lease.Run]
 	r.rev = rec.Rev
+	wasOpen := !runFinished(r.records)
 	r.records = append(r.records, kept)
-	if r.rev == 1 {
-		r.start = rec.Time
+	m.notify(lease.Run)
+	if !wasOpen {
+		m.notify("")
 	}
 	return rec, nil
 }
@@ -236,6 +239,9 @@ func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 	defer m.mu.Unlock()
 	if m.targets[lease.Target] == (memTarget{c, lease}) {
 		m.targets[lease.Target] = memTarget{last: lease}
+		if !runFinished(m.runs[lease.Run].records) {
+			m.notify("")
+		}
 	}
 	return nil
 }
@@ -247,15 +253,15 @@ func (c *Controller) Records(ctx context.Context, run string) ([]lifecycle.Recor
 }
 
 func (c *Controller) records(ctx context.Context, run string) ([]lifecycle.Record, error) {
-	r, err := c.find(ctx, run)
+	r, err := c.copyRun(ctx, run)
 	if err != nil {
 		return nil, err
 	}
 	return slices.Clone(r.records), nil
 }
 
-// find returns a copy of a run that has records.
-func (c *Controller) find(ctx context.Context, run string) (memRun, error) {
+// copyRun returns a copy of a run that has records.
+func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
 	if err := cmp.Or(lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return memRun{}, err
 	}
@@ -271,36 +277,123 @@ func (c *Controller) find(ctx context.Context, run string) (memRun, error) {
 	return *r, nil
 }
 
-// Runs returns all runs by the time in their first record and then by name.
-func (c *Controller) Runs(ctx context.Context) ([]string, error) {
-	if err := ctx.Err(); err != nil {
-		return nil, lifecycle.Wrap(err, "journal.Runs", "")
+// Holds returns nil if Append would accept the lease now, as [lifecycle.Journal] says.
+func (c *Controller) Holds(ctx context.Context, lease lifecycle.Lease) error {
+	err := c.withStore(ctx.Err(), func(m *Memory) error {
+		if m.targets[lease.Target] != (memTarget{c, lease}) {
+			return errLeaseLost(lease)
+		}
+		return nil
+	})
+	return lifecycle.Wrap(err, "journal.Holds", targetHost(lease.Target))
+}
+
+// withStore calls f with the store locked, unless the call's arguments were refused.
+func (c *Controller) withStore(refusal error, f func(*Memory) error) error {
+	if refusal != nil {
+		return refusal
 	}
 	m, err := c.enter()
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "journal.Runs", "")
+		return err
 	}
 	defer m.mu.Unlock()
-	var starts []runStart
-	for name, r := range m.runs {
-		if r.rev > 0 {
-			starts = append(starts, runStart{name, r.start})
+	return f(m)
+}
+
+// Find returns the runs that match q, as [lifecycle.Journal] says.
+func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.Head, err error) {
+	err = c.withStore(checkQuery(ctx, q), func(m *Memory) error {
+		var matches []lifecycle.Head
+		var after lifecycle.Head
+		for run, r := range m.runs {
+			if r.rev == 0 {
+				continue
+			}
+			h := summarizeRun(r.records)
+			if run == q.After {
+				after = h
+			}
+			if !q.Matches(h) {
+				continue
+			}
+			if last := m.targets[r.target].last; h.State == lifecycle.Open && last.Run == run {
+				h.Owner = last.Owner
+			}
+			matches = append(matches, h)
+		}
+		if after.Run != q.After {
+			return errNoRun(q.After)
+		}
+		heads = selectPage(matches, q, after)
+		return nil
+	})
+	return heads, lifecycle.Wrap(err, "journal.Find", "")
+}
+
+// Remove removes an ended run, as [lifecycle.Journal] says.
+func (c *Controller) Remove(ctx context.Context, h lifecycle.Head) error {
+	err := c.withStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
+		r := m.runs[h.Run]
+		if r == nil {
+			return errNoRun(h.Run)
+		}
+		if t := m.targets[r.target]; t.by != nil && t.last.Run == h.Run {
+			return errDriven("run "+h.Run, h.Run, t.last.Owner)
+		}
+		if err := checkRemovable(h, r.records); err != nil {
+			return err
+		}
+		delete(m.runs, h.Run)
+		m.notify(h.Run)
+		delete(m.versions, h.Run)
+		return nil
+	})
+	return lifecycle.Wrap(err, "journal.Remove", "")
+}
+
+// Wait waits for a change, as [lifecycle.Journal] says, and does not poll.
+func (c *Controller) Wait(ctx context.Context, run string, seen int64) (int64, error) {
+	now, changed := seen, make(chan struct{})
+	err := c.withStore(checkWait(ctx, run), func(m *Memory) error {
+		if m.versions[run] == seen {
+			m.waiters[changed] = run
+			m.mu.Unlock()
+			select {
+			case <-changed:
+			case <-ctx.Done():
+			}
+			m.mu.Lock()
+			delete(m.waiters, changed)
+		}
+		now = m.versions[run]
+		return ctx.Err()
+	})
+	return now, lifecycle.Wrap(err, "journal.Wait", "")
+}
+
+// notify ends the calls of Wait for run. The caller holds the store's lock.
+func (m *Memory) notify(run string) {
+	m.versions[run]++
+	for changed, awaited := range m.waiters {
+		if awaited == run {
+			close(changed)
+			delete(m.waiters, changed)
 		}
 	}
-	return oldestFirst(starts), nil
 }
 
-// Ask records a request about run, as [lifecycle.Requests] says. An unknown run is [lifecycle.NotFound].
-func (c *Controller) Ask(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.Wrap(c.ask(ctx, run, req), "journal.Ask", "")
+// Signal records a request about run, as [lifecycle.Journal] says. An unknown run is [lifecycle.NotFound].
+func (c *Controller) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+	return lifecycle.Wrap(c.signal(ctx, run, req), "journal.Signal", "")
 }
 
-func (c *Controller) ask(ctx context.Context, run string, req lifecycle.Request) error {
+func (c *Controller) signal(ctx context.Context, run string, req lifecycle.Request) error {
 	line, err := encodeRequest(run, req)
 	if err != nil {
 		return err
 	}
-	if _, err := c.find(ctx, run); err != nil {
+	if _, err := c.copyRun(ctx, run); err != nil {
 		return err
 	}
 	m, err := c.enter()
@@ -309,18 +402,22 @@ func (c *Controller) ask(ctx context.Context, run string, req lifecycle.Request)
 	}
 	defer m.mu.Unlock()
 	r := m.runs[run]
+	if r == nil { // removed meanwhile
+		return errNoRun(run)
+	}
 	r.requests = append(r.requests, line...)
+	m.notify(run)
 	return nil
 }
 
-// Asked returns the requests about run, oldest first.
-func (c *Controller) Asked(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	reqs, err := c.asked(ctx, run)
-	return reqs, lifecycle.Wrap(err, "journal.Asked", "")
+// Signals returns the requests about run, oldest first.
+func (c *Controller) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+	reqs, err := c.signals(ctx, run)
+	return reqs, lifecycle.Wrap(err, "journal.Signals", "")
 }
 
-func (c *Controller) asked(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	r, err := c.find(ctx, run)
+func (c *Controller) signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+	r, err := c.copyRun(ctx, run)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, nil
 	}
@@ -357,15 +454,30 @@ func (m *Memory) Records(ctx context.Context, run string) ([]lifecycle.Record, e
 	return m.own().Records(ctx, run)
 }
 
-// Runs is [Controller.Runs] of the journal's own controller.
-func (m *Memory) Runs(ctx context.Context) ([]string, error) { return m.own().Runs(ctx) }
-
-// Ask is [Controller.Ask] of the journal's own controller.
-func (m *Memory) Ask(ctx context.Context, run string, req lifecycle.Request) error {
-	return m.own().Ask(ctx, run, req)
+// Holds is [Controller.Holds] of the journal's own controller.
+func (m *Memory) Holds(ctx context.Context, lease lifecycle.Lease) error {
+	return m.own().Holds(ctx, lease)
 }
 
-// Asked is [Controller.Asked] of the journal's own controller.
-func (m *Memory) Asked(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	return m.own().Asked(ctx, run)
+// Find is [Controller.Find] of the journal's own controller.
+func (m *Memory) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	return m.own().Find(ctx, q)
+}
+
+// Remove is [Controller.Remove] of the journal's own controller.
+func (m *Memory) Remove(ctx context.Context, h lifecycle.Head) error { return m.own().Remove(ctx, h) }
+
+// Wait is [Controller.Wait] of the journal's own controller.
+func (m *Memory) Wait(ctx context.Context, run string, seen int64) (int64, error) {
+	return m.own().Wait(ctx, run, seen)
+}
+
+// Signal is [Controller.Signal] of the journal's own controller.
+func (m *Memory) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+	return m.own().Signal(ctx, run, req)
+}
+
+// Signals is [Controller.Signals] of the journal's own controller.
+func (m *Memory) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+	return m.own().Signals(ctx, run)
 }

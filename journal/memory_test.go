@@ -28,8 +28,8 @@ func TestMemoryItself(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEmpty(t, lease.Owner)
 	require.NoError(t, m.Append(t.Context(), lease, plan(host)))
-	require.NoError(t, m.Ask(t.Context(), "r1", lifecycle.Request{Action: "cancel"}))
-	reqs, err := m.Asked(t.Context(), "r1")
+	require.NoError(t, m.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel"}))
+	reqs, err := m.Signals(t.Context(), "r1")
 	require.NoError(t, err)
 	require.Len(t, reqs, 1)
 	_, err = m.Controller("other").Acquire(t.Context(), host, "r1", "")
@@ -38,9 +38,9 @@ func TestMemoryItself(t *testing.T) {
 	lease, err = m.Controller("other").Acquire(t.Context(), host, "r1", "")
 	require.NoError(t, err)
 	require.Equal(t, lifecycle.Lease{Target: host, Run: "r1", Owner: "other", Epoch: 2}, lease)
-	runs, err := m.Runs(t.Context())
+	runs, err := m.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err)
-	require.Equal(t, []string{"r1"}, runs)
+	require.Equal(t, []string{"r1"}, runIDs(runs))
 	require.Equal(t, []string{""}, steps(t, &m))
 }
 
@@ -56,10 +56,10 @@ func TestMemoryKill(t *testing.T) {
 	require.ErrorIs(t, c.Release(t.Context(), lease), lifecycle.Unavailable)
 	_, err = c.Records(t.Context(), "r1")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	_, err = c.Runs(t.Context())
+	_, err = c.Find(t.Context(), lifecycle.Query{})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.ErrorIs(t, c.Ask(t.Context(), "r1", lifecycle.Request{}), lifecycle.Unavailable)
-	_, err = c.Asked(t.Context(), "r1")
+	require.ErrorIs(t, c.Signal(t.Context(), "r1", lifecycle.Request{}), lifecycle.Unavailable)
+	_, err = c.Signals(t.Context(), "r1")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 

@@ -327,7 +327,7 @@ func TestFencedDriverStops(t *testing.T) {
 		c := newToy().add(web(2)...)
 		c.before = func(verb, _ string) error {
 			if verb == "evict" {
-				return lifecycle.Errorf(lifecycle.Conflict, "lifecycle.StillDriving", here, "another driver has taken run r over")
+				return lifecycle.Errorf(lifecycle.Conflict, "lifecycle.CheckLease", here, "another driver has taken run r over")
 			}
 			return nil
 		}

@@ -72,7 +72,7 @@ func (t Task) step(do func(ctx context.Context) error) lifecycle.Step {
 	}
 	return lifecycle.Step{ID: t.Action.Plugin, Summary: summary, Effect: lifecycle.Idempotent, Timeout: actionTimeout,
 		Do: func(ctx context.Context) error {
-			if err := lifecycle.StillDriving(ctx); err != nil {
+			if err := lifecycle.CheckLease(ctx); err != nil {
 				return err
 			}
 			return do(ctx)

@@ -65,7 +65,7 @@ func read(j rollout.Job) (m job, err error) {
 
 // Create makes a session durable, and returns its ID. A session that makes no sense is [lifecycle.Invalid], an unknown host
 // [lifecycle.NotFound]. While another session has one of the hosts at the same time, the error is a [lifecycle.Conflict] with a
-// [lifecycle.Held] that names that session. The options are those of [rollout.Jobs.Create].
+// [lifecycle.LockedError] that names that session. The options are those of [rollout.Jobs.Create].
 func (s *Service) Create(ctx context.Context, m Session, opts ...lifecycle.Option) (string, error) {
 	const op = "maintenance.Create"
 	if err := s.checkSession(ctx, &m); err != nil {
@@ -120,7 +120,7 @@ func (s *Service) exclusive(ctx context.Context, m Session) error {
 		return i >= 0
 	})
 	if len(others) > 0 {
-		held := &lifecycle.Held{Resource: host, Run: others[0].Run, Owner: others[0].Actor}
+		held := &lifecycle.LockedError{Resource: host, Run: others[0].Run, Owner: others[0].Actor}
 		return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w: wait for that session to end, or delete it", held)
 	}
 	if lifecycle.KindOf(err).Temporary() {

@@ -247,7 +247,7 @@ func TestSecondSessionForTheSameTime(t *testing.T) {
 		refused := func(by string) {
 			t.Helper()
 			for _, err := range []error{m.Check(ctx, session), func() error { _, err := m.Create(ctx, session); return err }()} {
-				var held *lifecycle.Held
+				var held *lifecycle.LockedError
 				require.ErrorAs(t, err, &held)
 				require.ErrorIs(t, err, lifecycle.Conflict)
 				require.Equal(t, "ncn-w002 "+by, held.Resource+" "+held.Run)

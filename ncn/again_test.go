@@ -26,7 +26,7 @@ func rebuildCanceledAfter(t *testing.T, w *fakes.Cluster, host string, role ncn.
 	}
 	err = site.Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
-			_ = w.Journal().Ask(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: time.Now()})
+			_ = w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: time.Now()})
 		}
 	}))
 	require.Error(t, err)

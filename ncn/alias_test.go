@@ -38,7 +38,7 @@ func TestAliasIsLockedByTheRunOfTheNode(t *testing.T) {
 				second = ncn.Wipe(t.Context(), site.Host("ncn-w001-nmn"), ncn.Worker)
 			}
 		})))
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		require.ErrorAs(t, second, &held)
 		require.Equal(t, p.ID, held.Run)
 	})

@@ -36,7 +36,7 @@ func command(name string, args ...string) lifecycle.Command {
 
 // changeNode runs a command that changes the node, unless another driver has taken the run over (I6).
 func (w *work) changeNode(ctx context.Context, name string, args ...string) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	_, err := w.site.Exec.Run(ctx, w.facts.Node, command(name, args...))

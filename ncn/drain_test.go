@@ -185,7 +185,7 @@ func TestDrainRefused(t *testing.T) {
 				require.ErrorContains(t, err, tt.says)
 				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
 				require.Empty(t, w.Calls())
-				runs, err := w.Journal().Runs(t.Context())
+				runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
 				require.NoError(t, err)
 				require.Empty(t, runs)
 			})
@@ -202,9 +202,9 @@ func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 		require.NoError(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001"), ncn.Draining(ncn.DrainArgs{Policy: kube.Policy{
 			EmptyDir: true, Namespaces: map[string]kube.Rule{"user": {Action: kube.Delete, Because: because}},
 		}})))
-		runs, err := w.Journal().Runs(t.Context())
+		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)
-		records, err := w.Journal().Records(t.Context(), runs[0])
+		records, err := w.Journal().Records(t.Context(), runs[0].Run)
 		require.NoError(t, err)
 		require.Contains(t, string(records[0].Plan.Args), because)
 	})

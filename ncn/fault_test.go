@@ -270,6 +270,13 @@ func (j *oneRead) Records(ctx context.Context, run string) ([]lifecycle.Record, 
 	return j.Memory.Records(ctx, run)
 }
 
+func (j *oneRead) Holds(ctx context.Context, lease lifecycle.Lease) error {
+	if j.reads.Add(1) == j.fails.Load() {
+		return lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "etcd: leader changed")
+	}
+	return j.Memory.Holds(ctx, lease)
+}
+
 // A rebuild gets over one failed read of the journal, whichever it is (I12).
 func TestRebuildOutlivesOneFailedRead(t *testing.T) {
 	for read, total := int64(2), int64(2); read <= total; read++ { // the first is of the target's new run, and refuses

@@ -61,14 +61,14 @@ func fenced(s *Site) *Site {
 type fencedBSS struct{ bss.API }
 
 func (f fencedBSS) Patch(ctx context.Context, p bss.Patch) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.API.Patch(ctx, p)
 }
 
 func (f fencedBSS) Put(ctx context.Context, e bss.Entry) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.API.Put(ctx, e)
@@ -85,14 +85,14 @@ func (f fencedBSS) Lock(ctx context.Context, host string) (unlock func(), err er
 type fencedPower struct{ power.Controller }
 
 func (f fencedPower) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.Controller.Do(ctx, b, a)
 }
 
 func (f fencedPower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.Controller.SetBoot(ctx, b, boot)
@@ -119,7 +119,7 @@ type fencedSealer struct {
 type fencedStore struct{ backup.Store }
 
 func (f fencedStore) Put(ctx context.Context, key string, r io.Reader) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.Store.Put(ctx, key, &fencedReader{ctx: ctx, r: r})
@@ -136,7 +136,7 @@ type fencedReader struct {
 func (f *fencedReader) Read(p []byte) (int, error) {
 	n, err := f.r.Read(p)
 	if errors.Is(err, io.EOF) || time.Since(f.looked) > time.Second {
-		if lost := lifecycle.StillDriving(f.ctx); lost != nil {
+		if lost := lifecycle.CheckLease(f.ctx); lost != nil {
 			return 0, lost
 		}
 		f.looked = time.Now()
@@ -145,7 +145,7 @@ func (f *fencedReader) Read(p []byte) (int, error) {
 }
 
 func (f fencedStore) Delete(ctx context.Context, key string) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.Store.Delete(ctx, key)
@@ -154,42 +154,42 @@ func (f fencedStore) Delete(ctx context.Context, key string) error {
 type fencedKube struct{ kube.API }
 
 func (f fencedKube) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return kube.Node{}, err
 	}
 	return f.API.PatchNode(ctx, name, p)
 }
 
 func (f fencedKube) DeleteNode(ctx context.Context, name, uid string) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.API.DeleteNode(ctx, name, uid)
 }
 
 func (f fencedKube) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.API.CreateObject(ctx, q, manifest)
 }
 
 func (f fencedKube) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.API.DeleteObject(ctx, q, uid)
 }
 
 func (f fencedKube) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.API.Evict(ctx, p, grace)
 }
 
 func (f fencedKube) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.API.DeletePod(ctx, p, grace)
@@ -206,14 +206,14 @@ func (f fencedKube) Slots() chan struct{} {
 type fencedEtcd struct{ etcd.Cluster }
 
 func (f fencedEtcd) Add(ctx context.Context, peer string) (etcd.Member, error) {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return etcd.Member{}, err
 	}
 	return f.Cluster.Add(ctx, peer)
 }
 
 func (f fencedEtcd) Remove(ctx context.Context, id uint64) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.Cluster.Remove(ctx, id)
@@ -223,7 +223,7 @@ func (f fencedEtcd) Remove(ctx context.Context, id uint64) error {
 type fencedRunner struct{ lifecycle.Runner }
 
 func (f fencedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return lifecycle.Result{}, err
 	}
 	return f.Runner.Run(ctx, node, cmd)
@@ -232,7 +232,7 @@ func (f fencedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycl
 type fencedCPS struct{ services.Projection }
 
 func (f fencedCPS) Project(ctx context.Context, node string) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	return f.Projection.Project(ctx, node)

@@ -165,23 +165,23 @@ func stepOf(s lifecycle.Status, id string) lifecycle.StepStatus {
 
 // ownRuns returns the records of the runs that locked the node, oldest first.
 func (w *work) ownRuns(ctx context.Context) ([][]lifecycle.Record, error) {
-	ids, err := w.site.Journal.Runs(ctx)
+	heads, err := w.site.Journal.Find(ctx, lifecycle.Query{Target: w.facts.Node.Name})
 	if err != nil {
 		return nil, err
 	}
 	var all [][]lifecycle.Record
-	for _, id := range ids {
-		records, err := w.site.Journal.Records(ctx, id)
+	for _, h := range slices.Backward(heads) {
+		if h.ReadOnly || !strings.HasPrefix(h.Kind, "ncn.") {
+			continue
+		}
+		records, err := w.site.Journal.Records(ctx, h.Run)
 		if lifecycle.KindOf(err).Temporary() {
 			return nil, err
 		}
-		if err != nil || len(records) == 0 || records[0].Plan == nil || records[0].Plan.Target != w.facts.Node.Name ||
-			records[0].Plan.ReadOnly || !strings.HasPrefix(records[0].Plan.Kind, "ncn.") {
-			continue
+		if err == nil {
+			all = append(all, records)
 		}
-		all = append(all, records)
 	}
-	slices.SortStableFunc(all, func(a, b []lifecycle.Record) int { return cmp.Compare(a[0].Epoch, b[0].Epoch) }) // a clock may have been wrong
 	return all, nil
 }
 

@@ -187,7 +187,7 @@ func (b bootWaiter) storeHostKey(ctx context.Context, id identity) error {
 			return lifecycle.Errorf(lifecycle.Invalid, "ncn.Site", b.facts.Node.Name,
 				"Site.Exec does not report or does not store host keys; %s", verifyKeyAdvice)
 		}
-		if err := lifecycle.StillDriving(ctx); err != nil {
+		if err := lifecycle.CheckLease(ctx); err != nil {
 			return err
 		}
 		if err := keeper.KeepHostKeys(ctx, b.facts.Node, []string{id.HostKey}); err != nil {

@@ -94,9 +94,9 @@ func (s *keyScene) fingerprint() string {
 }
 
 func (s *keyScene) lastRun() string {
-	runs, err := s.Journal().Runs(s.t.Context())
+	runs, err := s.Journal().Find(s.t.Context(), lifecycle.Query{})
 	require.NoError(s.t, err)
-	return runs[len(runs)-1]
+	return runs[0].Run
 }
 
 // remark returns the journal's message for the step host-key of the last run.
@@ -206,7 +206,7 @@ func TestNewHostKey(t *testing.T) {
 			return nil
 		}
 		s.before("boot-script", func() {
-			require.NoError(t, s.Journal().Ask(t.Context(), s.lastRun(), lifecycle.Request{Action: lifecycle.ActionCancel}))
+			require.NoError(t, s.Journal().Signal(t.Context(), s.lastRun(), lifecycle.Request{Action: lifecycle.ActionCancel}))
 		})
 		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
 		require.Equal(t, []string{s.machine.AuthorizedKey()}, s.stored)

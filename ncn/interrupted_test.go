@@ -33,7 +33,7 @@ func cancelVerbAfter(t *testing.T, w *fakes.Cluster, step string, verb ncn.Verb,
 	require.NoError(t, err)
 	err = w.Site().Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
-			require.NoError(t, w.Journal().Ask(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Time: time.Now()}))
+			require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Time: time.Now()}))
 		}
 	}))
 	time.Sleep(time.Hour)

@@ -28,7 +28,7 @@ func TestJobs(t *testing.T) {
 		second, err := ncn.Job(ctx, site, ncn.Reboot, []string{"ncn-w003"}, policy)
 		require.NoError(t, err)
 		_, err = ncn.Jobs(site).Create(ctx, second)
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held, "another job is open for workers")
 		require.Equal(t, id, held.Run)
 

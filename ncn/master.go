@@ -69,7 +69,7 @@ func (w *work) promote(ctx context.Context) error {
 	for _, m := range masters {
 		err := w.checkCandidate(ctx, m)
 		if err == nil {
-			err = lifecycle.StillDriving(ctx)
+			err = lifecycle.CheckLease(ctx)
 		}
 		if err == nil {
 			lifecycle.Notify(ctx, "the promotion of "+m.Name, "it becomes the first master")

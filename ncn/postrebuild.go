@@ -107,7 +107,7 @@ func (w *work) installDocs(ctx context.Context) error {
 
 // tryDocs sends the package once. why is the reason if the package was not installed.
 func (w *work) tryDocs(ctx context.Context) (why string, err error) {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return "", err
 	}
 	f, err := os.Open(w.args.Docs)

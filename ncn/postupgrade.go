@@ -104,7 +104,7 @@ func (w *work) changeLocked(ctx context.Context, name string, args ...string) er
 	err := lifecycle.Wait(ctx, "the other run on "+node, w.site.pollInterval(), roomTimeout, func(ctx context.Context) (bool, string, error) {
 		var err error
 		lease, err = w.site.Journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
-		if errors.As(err, new(*lifecycle.Held)) {
+		if errors.As(err, new(*lifecycle.LockedError)) {
 			return false, err.Error(), lifecycle.SafePoint(ctx)
 		}
 		return err == nil, "", err

@@ -25,7 +25,7 @@ func TestCanceledRebuildKeepsTheHostKey(t *testing.T) {
 				require.NoError(t, err)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
 					if e.Type == lifecycle.EventStep && e.Step == step {
-						require.NoError(t, w.Journal().Ask(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Because: "wrong rack"}))
+						require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Because: "wrong rack"}))
 					}
 				}))
 				require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err))
@@ -153,7 +153,7 @@ func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 				require.NoError(t, err)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
 					if e.Type == lifecycle.EventStep && e.Step == step {
-						require.NoError(t, w.Journal().Ask(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Because: "wrong rack"}))
+						require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Because: "wrong rack"}))
 					}
 				}))
 				require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err))

@@ -278,7 +278,7 @@ func TestSecondDriverIsRefused(t *testing.T) {
 			return nil
 		}, nil)
 		require.NoError(t, rebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first), lifecycle.WithOwner("first")))
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		require.ErrorAs(t, other, &held)
 		require.Equal(t, "first", held.Owner)
 		require.ErrorIs(t, other, lifecycle.Conflict)

@@ -65,7 +65,7 @@ func (w *work) restoreStep() lifecycle.Step {
 		Before: w.mayRestore,
 		Do: func(ctx context.Context) error {
 			m, err := backup.Restore(ctx, w.site.Backups, w.facts.Backup, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
-				if err := cmp.Or(lifecycle.StillDriving(ctx), w.inTheWay(m, had)); err != nil {
+				if err := cmp.Or(lifecycle.CheckLease(ctx), w.inTheWay(m, had)); err != nil {
 					return err
 				}
 				lifecycle.Notify(ctx, "the files of "+w.facts.Node.Name, effects(m, had))

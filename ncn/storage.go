@@ -124,7 +124,7 @@ func (s *Site) runCeph(ctx context.Context, except, name string, args ...string)
 	}
 	err = lifecycle.Errorf(lifecycle.Precondition, "ncn.ceph", except, "there is no other storage node that could answer for Ceph")
 	for _, n := range nodes {
-		if err := lifecycle.StillDriving(ctx); err != nil {
+		if err := lifecycle.CheckLease(ctx); err != nil {
 			return "", err
 		}
 		out, failed := s.Exec.Run(ctx, n, command(name, args...))

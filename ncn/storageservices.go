@@ -42,7 +42,7 @@ func (s storageServices) step(id, offer, summary string, do func(context.Context
 }
 
 func (s storageServices) run(ctx context.Context, on lifecycle.Node, cmd lifecycle.Command) ([]byte, error) {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return nil, err
 	}
 	out, err := s.site.Exec.Run(ctx, on, cmd)

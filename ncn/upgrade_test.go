@@ -124,7 +124,7 @@ func TestPostUpgradeLocksItsNode(t *testing.T) {
 		require.NoError(t, err)
 		locked, waited := map[string]int{}, false
 		w.OnCall(func(c fakes.Call) error {
-			var held *lifecycle.Held
+			var held *lifecycle.LockedError
 			if c.Name == "ncn.csm-script" && errors.As(ncn.Reboot(t.Context(), w.Site().Host("ncn-m001")), &held) {
 				locked[held.Run]++
 			}

@@ -518,7 +518,7 @@ func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.GossRead && asked.IsZero() {
 				asked = time.Now()
-				return w.Journal().Ask(t.Context(), c.By.Run, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: asked})
+				return w.Journal().Signal(t.Context(), c.By.Run, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "ops", Time: asked})
 			}
 			return nil
 		}, nil)

@@ -67,12 +67,10 @@ func TestVerbs(t *testing.T) {
 		require.NoError(t, ncn.Restore(t.Context(), host))
 		require.Equal(t, keys, readFile(t, w, "/root/.ssh/authorized_keys"))
 
-		runs, err := w.Journal().Runs(t.Context())
+		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)
 		var kinds []string
-		for _, id := range runs {
-			s, err := lifecycle.StatusOf(t.Context(), w.Journal(), id)
-			require.NoError(t, err)
+		for _, s := range runs {
 			require.Equal(t, lifecycle.Done, s.State)
 			kinds = append(kinds, strings.TrimPrefix(s.Kind, "ncn."))
 		}
@@ -289,7 +287,7 @@ func TestDryRun(t *testing.T) {
 		require.Equal(t, lifecycle.AtItsTurn, got["restore"])
 		require.Equal(t, lifecycle.WouldDo, got["disarm"], "the node is armed before")
 		require.Empty(t, w.Calls())
-		runs, err := w.Journal().Runs(t.Context())
+		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)
 		require.Empty(t, runs)
 	})

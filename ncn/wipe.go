@@ -146,14 +146,14 @@ func (w *work) noNewDisk(ctx context.Context) error {
 
 // wipe starts the erasing on the node, and waits until it has ended.
 func (w *work) wipe(ctx context.Context) error {
-	if err := lifecycle.StillDriving(ctx); err != nil {
+	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
 	digest, err := w.sameDisks(ctx)
 	if err != nil {
 		return err
 	}
-	if err := lifecycle.StillDriving(ctx); err != nil { // again: this process may have been paused, and another one may have ended the run
+	if err := lifecycle.CheckLease(ctx); err != nil { // again: this process may have been paused, and another one may have ended the run
 		return err
 	}
 	return w.start(ctx, w.token(ctx), w.input(digest, w.facts.Victims))

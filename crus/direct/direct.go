@@ -28,7 +28,7 @@ type Config struct {
 	BMC func(ctx context.Context, xname string) (power.BMC, error)
 	// Images are the boot templates, by the name that a session's UpgradeTemplateID has.
 	Images map[string]Image
-	// Journal keeps the reboots. It must implement [lifecycle.Requests], and may be that of the sessions.
+	// Journal keeps the reboots. It may be that of the sessions.
 	Journal     lifecycle.Journal
 	BootTimeout time.Duration // Default: [DefaultBootTimeout]
 }

@@ -133,7 +133,7 @@ func (c *Client) waitIdle(ctx context.Context, xname string) error {
 	if err != nil {
 		return err
 	}
-	return lifecycle.StillDriving(ctx)
+	return lifecycle.CheckLease(ctx)
 }
 
 func (c *Client) bootTimeout() time.Duration {

@@ -19,34 +19,31 @@ type labJournal struct {
 
 func openJournal(ctx context.Context, dir string) *labJournal {
 	j := &labJournal{Dir: journal.NewDir(dir)}
-	runs, err := j.Dir.Runs(ctx)
-	if err != nil {
-		return j // the verdict tells
-	}
-	for _, run := range runs {
-		if records, err := j.Records(ctx, run); err == nil && records[len(records)-1].Type == lifecycle.RecordEnd {
-			j.before = append(j.before, run)
+	heads, _ := j.Dir.Find(ctx, lifecycle.Query{}) // the verdict reports a failure
+	for _, h := range heads {
+		if h.State != lifecycle.Open {
+			j.before = append(j.before, h.Run)
 		}
 	}
 	return j
 }
 
-// Runs implements [lifecycle.Journal].
-func (j *labJournal) Runs(ctx context.Context) ([]string, error) {
-	runs, err := j.Dir.Runs(ctx)
-	return slices.DeleteFunc(runs, func(run string) bool { return slices.Contains(j.before, run) }), err
+// Find implements [lifecycle.Journal].
+func (j *labJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	heads, err := j.Dir.Find(ctx, q)
+	return slices.DeleteFunc(heads, func(h lifecycle.Head) bool { return slices.Contains(j.before, h.Run) }), err
 }
 
 // unreadable returns a breach of I14 for each run whose records cannot be read.
 func (j *labJournal) unreadable(ctx context.Context) []fakes.Breach {
-	runs, err := j.Runs(ctx)
+	heads, err := j.Find(ctx, lifecycle.Query{})
 	if err != nil {
 		return []fakes.Breach{damage(err)}
 	}
 	var all []fakes.Breach
-	for _, run := range runs {
-		if _, err := j.Records(ctx, run); err != nil {
-			all = append(all, damage(err))
+	for _, h := range heads {
+		if h.Err != nil {
+			all = append(all, damage(h.Err))
 		}
 	}
 	return all

@@ -103,7 +103,7 @@ func TestExitCodes(t *testing.T) {
 	in := func(state lifecycle.State, err error) error {
 		return lifecycle.Wrap(&lifecycle.StateError{Run: "r", State: state, Err: err}, "op", "ncn-w001")
 	}
-	held := lifecycle.Errorf(lifecycle.Conflict, "op", "ncn-w001", "%w: wait", &lifecycle.Held{Resource: "ncn-w001", Run: "r", Owner: "me"})
+	held := lifecycle.Errorf(lifecycle.Conflict, "op", "ncn-w001", "%w: wait", &lifecycle.LockedError{Resource: "ncn-w001", Run: "r", Owner: "me"})
 	for name, c := range map[string]struct {
 		err  error
 		want int

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -25,7 +24,7 @@ func (c *cancelCmd) Run(ctx context.Context, a *app) error {
 	if err != nil {
 		return failed(what, err, a.command("status"))
 	}
-	if before.Kind == rollout.RunKind {
+	if lifecycle.IsJob(before.Kind) {
 		return failed(what, refuse("", "the run is a rollout"), a.command("jobs", "cancel", c.ID, "--because", c.Because))
 	}
 	show := a.progress(before.Target)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -134,7 +135,10 @@ func (a *app) names(ctx context.Context, arg string) (names []string) {
 			names = append(names, n.Name)
 		}
 	case "run":
-		names, _ = s.Journal.Runs(ctx)
+		heads, _ := s.Journal.Find(ctx, lifecycle.Query{})
+		for _, h := range slices.Backward(heads) {
+			names = append(names, h.Run)
+		}
 	case "rollout", "job", "session":
 		jobs, _ := s.Jobs().List(ctx, nil)
 		for _, j := range jobs {

@@ -116,7 +116,7 @@ func servicesOf(s *site.Site, nodes []lifecycle.Node) []trial {
 			return err
 		}},
 		{What: "journal", Field: "journal", try: func(ctx context.Context) error {
-			_, err := s.Journal.Runs(ctx)
+			_, err := s.Journal.Find(ctx, lifecycle.Query{Open: true})
 			return err
 		}},
 	}

@@ -54,13 +54,13 @@ func find(ctx context.Context, s *site.Site, what string) ([]lifecycle.Record, e
 	if !errors.Is(err, lifecycle.NotFound) && !errors.Is(err, lifecycle.Invalid) {
 		return records, err
 	}
-	runs, err := s.Journal.Runs(ctx)
+	runs, err := s.Journal.Find(ctx, lifecycle.Query{Target: what})
 	if err != nil {
 		return nil, err
 	}
 	var found []lifecycle.Record
-	for i := len(runs) - 1; i >= 0; i-- {
-		records, err := s.Journal.Records(ctx, runs[i])
+	for _, h := range runs {
+		records, err := s.Journal.Records(ctx, h.Run)
 		status := lifecycle.Summarize(records)
 		if err != nil || status.Target != what {
 			continue
@@ -111,7 +111,7 @@ func (a *app) explain(records []lifecycle.Record, in lifecycle.Status) (explanat
 	for _, step := range status.Steps {
 		e.take(step)
 	}
-	if status.Kind == rollout.RunKind {
+	if lifecycle.IsJob(status.Kind) {
 		e.takeHosts(status)
 		var args struct{ Job rollout.Job }
 		_ = json.Unmarshal(records[0].Plan.Args, &args)

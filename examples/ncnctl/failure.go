@@ -81,7 +81,7 @@ func exitCode(err error) int {
 		return exitOK
 	case state == lifecycle.Undecided, state == lifecycle.NeedsHuman:
 		return exitPerson
-	case errors.As(err, new(*lifecycle.Held)):
+	case errors.As(err, new(*lifecycle.LockedError)):
 		return exitHeld
 	case unchanged(err):
 		return exitRefused
@@ -111,7 +111,7 @@ func unchanged(err error) bool {
 func verdict(err error) string {
 	state := lifecycle.StateOf(err)
 	switch {
-	case errors.As(err, new(*lifecycle.Held)):
+	case errors.As(err, new(*lifecycle.LockedError)):
 		return "somebody else has the node"
 	case unchanged(err):
 		return "refused"
@@ -131,7 +131,7 @@ func verdict(err error) string {
 
 // nextAfter returns the commands that the user can type after an error.
 func (a *app) nextAfter(err error) []string {
-	var held *lifecycle.Held
+	var held *lifecycle.LockedError
 	var state *lifecycle.StateError
 	var stuck *kube.StuckError
 	var here *ncn.HereError

@@ -231,10 +231,10 @@ func TestClosedOutputAndHangup(t *testing.T) {
 
 func (r *rig) status() lifecycle.Status {
 	j := journal.NewDir(filepath.Join(r.dir, "journal"))
-	runs, err := j.Runs(r.Context())
+	runs, err := j.Find(r.Context(), lifecycle.Query{})
 	require.NoError(r, err)
 	require.Len(r, runs, 1)
-	s, err := lifecycle.StatusOf(r.Context(), j, runs[0])
+	s, err := lifecycle.StatusOf(r.Context(), j, runs[0].Run)
 	require.NoError(r, err)
 	return s
 }

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -257,9 +256,10 @@ func standing(n lab.Node) string {
 // latest is "latest NAME [KIND]": it puts the ID of the latest run, of a kind, into the variable NAME.
 func latest(ts *testscript.TestScript, _ bool, args []string) {
 	journal := journal.NewDir(ts.MkAbs("journal"))
-	runs, err := journal.Runs(context.Background())
+	runs, err := journal.Find(context.Background(), lifecycle.Query{})
 	ts.Check(err)
-	for _, id := range slices.Backward(runs) {
+	for _, h := range runs {
+		id := h.Run
 		status, err := lifecycle.StatusOf(context.Background(), journal, id)
 		ts.Check(err)
 		if len(args) == 1 || status.Kind == args[1] {

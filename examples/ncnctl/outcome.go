@@ -67,7 +67,7 @@ func (o *outcome) journaled(ctx context.Context, s *site.Site, run string, err e
 	}
 	o.Run, o.Seconds = run, status.Last.Sub(status.Began).Seconds()
 	o.Done, o.Total = count(status)
-	if !errors.As(err, new(*lifecycle.Held)) {
+	if !errors.As(err, new(*lifecycle.LockedError)) {
 		o.Result = string(status.State)
 	}
 }

@@ -64,7 +64,7 @@ func (a *app) progress(hosts ...string) *progress {
 
 // bar returns the line that an event belongs to. For an event of another host or rollout, bar adds a line.
 func (p *progress) bar(e lifecycle.Event) *bar {
-	begins := e.Type == lifecycle.EventPlan && e.Summary == rollout.RunKind
+	begins := e.Type == lifecycle.EventPlan && lifecycle.IsJob(e.Summary)
 	for _, b := range p.bars {
 		if b.rollout && b.run == e.Run || !b.rollout && !begins && b.host == e.Target {
 			return b

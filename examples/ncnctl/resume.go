@@ -30,7 +30,7 @@ func (c *resumeCmd) Run(ctx context.Context, a *app) error {
 		if err != nil {
 			return failed("resume "+c.ID, err, a.command("status"))
 		}
-		if status.Kind == rollout.RunKind {
+		if lifecycle.IsJob(status.Kind) {
 			return failed("resume "+c.ID, refuse("", "the run is a rollout"), a.command("rollout", "resume", c.ID))
 		}
 		return c.resume(ctx, a, s, []lifecycle.Status{status})
@@ -55,10 +55,10 @@ func (c *resumeCmd) Run(ctx context.Context, a *app) error {
 func rolloutsOf(open []lifecycle.Status) (rollouts, others []lifecycle.Status) {
 	for _, status := range open {
 		hasIt := func(r lifecycle.Status) bool {
-			return r.Kind == rollout.RunKind && status.Run == rollout.RunID(r.Run, status.Target)
+			return lifecycle.IsJob(r.Kind) && status.Run == rollout.RunID(r.Run, status.Target)
 		}
 		switch {
-		case status.Kind == rollout.RunKind:
+		case lifecycle.IsJob(status.Kind):
 			rollouts = append(rollouts, status)
 		case !slices.ContainsFunc(open, hasIt):
 			others = append(others, status)

@@ -118,4 +118,4 @@ func (a *app) driveRollout(ctx context.Context, s *site.Site, id string) error {
 }
 
 // isHeld reports whether an error says that another process has the run or the node.
-func isHeld(err error) bool { return errors.As(err, new(*lifecycle.Held)) }
+func isHeld(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }

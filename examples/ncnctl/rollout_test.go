@@ -99,7 +99,7 @@ func TestRolloutBars(t *testing.T) {
 		e.Time, e.Run, e.Target, e.Total = at, run, target, 3
 		p.observe(e)
 	}
-	event("r", "rollout-r", lifecycle.Event{Type: lifecycle.EventPlan, Summary: rollout.RunKind})
+	event("r", "rollout-r", lifecycle.Event{Type: lifecycle.EventPlan, Summary: "job/rollout"})
 	for _, host := range []string{"ncn-w002", "ncn-w003"} {
 		event("r", "rollout-r", lifecycle.Event{Type: lifecycle.EventStep, Step: host, Index: 2})
 		event("r-"+host, host, lifecycle.Event{Type: lifecycle.EventPlan, Summary: "ncn.rebuild"})

@@ -117,7 +117,7 @@ func viewRollout(ctx context.Context, s *site.Site, id string, before *rolloutVi
 		Message: status.Message, Paused: state.Paused, Canceled: state.Canceled, Halted: state.Halted, Policy: policy,
 		Asked: []asked{}, Waits: []string{}, Ready: []string{}, job: status.Job,
 	}
-	requests, err := lifecycle.Asked(ctx, s.Journal, id)
+	requests, err := lifecycle.Signals(ctx, s.Journal, id)
 	if err != nil {
 		return nil, err
 	}

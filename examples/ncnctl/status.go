@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
-	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 type statusCmd struct {
@@ -37,13 +37,14 @@ type summary struct {
 }
 
 func (a *app) showRuns(ctx context.Context, s *site.Site) error {
-	runs, err := s.Journal.Runs(ctx)
+	runs, err := s.Journal.Find(ctx, lifecycle.Query{})
 	if err != nil {
 		return err
 	}
 	list := []summary{}
 	rows := [][]string{{"RUN", "NODE", "KIND", "STATE", "STEPS", "BEGAN", "ACTOR"}}
-	for _, id := range runs {
+	for _, h := range slices.Backward(runs) {
+		id := h.Run
 		status, err := lifecycle.StatusOf(ctx, s.Journal, id)
 		one := summary{Status: status}
 		if err != nil {
@@ -52,7 +53,7 @@ func (a *app) showRuns(ctx context.Context, s *site.Site) error {
 		one.Done, one.Total = count(status)
 		list = append(list, one)
 		node, steps := one.Target, fmt.Sprintf("%d/%d", one.Done, one.Total)
-		if one.Kind == rollout.RunKind {
+		if lifecycle.IsJob(one.Kind) {
 			node, steps = "", steps+" hosts"
 		}
 		rows = append(rows, []string{
@@ -76,7 +77,7 @@ func (a *app) showRun(ctx context.Context, s *site.Site, id string) error {
 	if err != nil {
 		return err
 	}
-	if status.Kind == rollout.RunKind {
+	if lifecycle.IsJob(status.Kind) {
 		v, err := viewRollout(ctx, s, id, nil)
 		if err != nil {
 			return err

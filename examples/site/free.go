@@ -2,6 +2,7 @@ package site
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -42,7 +43,7 @@ func free(ctx context.Context, j lifecycle.Journal, open []lifecycle.Status, wai
 		}
 	}
 	if by, ok := waiting[node]; ok {
-		return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w: hold or skip it there first, or cancel that run", &lifecycle.Held{Resource: node, Run: by.Run, Owner: by.Actor})
+		return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w: hold or skip it there first, or cancel that run", &lifecycle.LockedError{Resource: node, Run: by.Run, Owner: by.Actor})
 	}
 	return nil
 }
@@ -50,12 +51,13 @@ func free(ctx context.Context, j lifecycle.Journal, open []lifecycle.Status, wai
 // OpenRuns returns the runs that have not ended, oldest first. OpenRuns leaves out runs that cannot be read, and calls
 // unreadable for each of them unless unreadable is nil.
 func OpenRuns(ctx context.Context, j lifecycle.Journal, unreadable func(id string, err error)) ([]lifecycle.Status, error) {
-	runs, err := j.Runs(ctx)
+	runs, err := j.Find(ctx, lifecycle.Query{Open: true})
 	if err != nil {
 		return nil, err
 	}
 	var open []lifecycle.Status
-	for _, id := range runs {
+	for _, h := range slices.Backward(runs) {
+		id := h.Run
 		switch status, err := lifecycle.StatusOf(ctx, j, id); {
 		case err != nil && unreadable != nil:
 			unreadable(id, err)
@@ -71,7 +73,7 @@ func OpenRuns(ctx context.Context, j lifecycle.Journal, unreadable func(id strin
 func Waiting(ctx context.Context, j lifecycle.Journal, open []lifecycle.Status) (map[string]lifecycle.Status, error) {
 	in := map[string]lifecycle.Status{}
 	for _, status := range open {
-		if status.Kind != rollout.RunKind || status.ReadOnly {
+		if !lifecycle.IsJob(status.Kind) || status.ReadOnly {
 			continue
 		}
 		policy, state, err := rollout.Load(ctx, j, status.Run)

@@ -81,7 +81,7 @@ func (j *Jobs) Order(ctx context.Context, o Order) (string, error) {
 		return "", err
 	}
 	for _, status := range open {
-		if status.Kind == rollout.RunKind && status.Target == o.target() {
+		if lifecycle.IsJob(status.Kind) && status.Target == o.target() {
 			return j.join(ctx, status.Run)
 		}
 	}
@@ -94,7 +94,7 @@ func (j *Jobs) Order(ctx context.Context, o Order) (string, error) {
 	var refused error
 	err = lifecycle.Wait(ctx, "the process that has just ended the same order", 50*time.Millisecond, 10*time.Second, func(context.Context) (bool, string, error) {
 		id, refused = j.Create(ctx, job)
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		if errors.As(refused, &held) {
 			return false, held.Error(), nil
 		}

@@ -23,11 +23,10 @@ import (
 // slowJournal takes a second to answer which runs there are.
 type slowJournal struct {
 	lifecycle.Journal
-	lifecycle.Requests
 }
 
-func (j slowJournal) Runs(ctx context.Context) ([]string, error) {
-	runs, err := j.Journal.Runs(ctx)
+func (j slowJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	runs, err := j.Journal.Find(ctx, q)
 	time.Sleep(time.Second)
 	return runs, err
 }
@@ -38,7 +37,7 @@ func TestOrdersAtTheSameTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 		n := w.Site()
-		n.Journal = slowJournal{w.Journal(), w.Journal()}
+		n.Journal = slowJournal{w.Journal()}
 		order := func(o site.Order) <-chan error {
 			ended := make(chan error, 1)
 			go func() {
@@ -51,7 +50,7 @@ func TestOrdersAtTheSameTime(t *testing.T) {
 		job := verb
 		job.Job = true
 		first, second := order(verb), order(job)
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		require.ErrorAs(t, errors.Join(<-first, <-second), &held)
 
 		verb.Hosts = []string{"ncn-w002"}

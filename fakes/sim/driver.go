@@ -226,7 +226,7 @@ func (s *sim) release(g *gate) {
 	if s.step%s.CheckEvery == 0 {
 		s.check()
 	}
-	if g.p.lapsed && g.op == journalOps+"records" {
+	if g.p.lapsed && g.op == journalOps+"holds" {
 		s.follow(g, arrived)
 	}
 }
@@ -234,7 +234,7 @@ func (s *sim) release(g *gate) {
 // twins returns g and all indistinguishable reads of the journal, which come from different goroutines. They pass together,
 // because their order is random.
 func (s *sim) twins(g *gate) []*gate {
-	if g.op != journalOps+"records" {
+	if g.op != journalOps+"records" && g.op != journalOps+"holds" {
 		return []*gate{g}
 	}
 	var all []*gate
@@ -253,7 +253,7 @@ func (s *sim) arrivals() int {
 	return s.seq
 }
 
-// follow lets the writes after a read of the journal pass, before another controller can take over. The package documentation
+// follow lets the writes after a check of the lease pass, before another controller can take over. The package documentation
 // explains why a controller is not stopped in between.
 func (s *sim) follow(look *gate, arrived int) {
 	for _, g := range slices.Clone(s.waiting()) {
@@ -287,9 +287,10 @@ func (s *sim) breach(invariant, format string, args ...any) {
 func (s *sim) judge() {
 	s.check()
 	ctx := context.Background()
-	runs, _ := s.w.Journal().Runs(ctx)
+	runs, _ := s.w.Journal().Find(ctx, lifecycle.Query{})
 	done := map[string]bool{} // by target
-	for _, id := range runs {
+	for _, h := range slices.Backward(runs) {
+		id := h.Run
 		status, err := lifecycle.StatusOf(ctx, s.w.Journal(), id)
 		if err != nil {
 			s.breach("I12", "the journal of run %s cannot be read: %v", id, err)
@@ -386,12 +387,10 @@ func (s *sim) why(run string) string {
 
 func (s *sim) whoWaits() string {
 	ctx := context.Background()
-	runs, _ := s.w.Journal().Runs(ctx)
+	runs, _ := s.w.Journal().Find(ctx, lifecycle.Query{Open: true})
 	var open []string
-	for _, id := range runs {
-		if status, err := lifecycle.StatusOf(ctx, s.w.Journal(), id); err == nil && status.State == lifecycle.Open {
-			open = append(open, fmt.Sprintf("%s of %s (%s)", id, status.Target, s.why(id)))
-		}
+	for _, h := range slices.Backward(runs) {
+		open = append(open, fmt.Sprintf("%s of %s (%s)", h.Run, h.Target, s.why(h.Run)))
 	}
 	if len(open) == 0 {
 		return "no run is open, and a process has not returned"

@@ -18,12 +18,12 @@ func ExampleCheck() {
 			sim.Check(t, sim.Config{
 				Seed: seed, Layout: fakes.Layout{Workers: 1}, MaxFaults: 3, Faults: []sim.Kind{sim.Crash, sim.CrashAfter},
 				Work: func(ctx context.Context, p *sim.Process) error {
-					runs, err := p.Journal.Runs(ctx)
+					runs, err := p.Journal.Find(ctx, lifecycle.Query{})
 					if err != nil {
 						return err
 					}
 					if len(runs) > 0 { // what was begun is brought to its end
-						err := lifecycle.Resume(ctx, runs[0], ncn.Planner(p.Site), p.Options()...)
+						err := lifecycle.Resume(ctx, runs[0].Run, ncn.Planner(p.Site), p.Options()...)
 						if errors.Is(err, lifecycle.Precondition) {
 							return nil // it has ended
 						}

@@ -157,23 +157,34 @@ func (j gatedJournal) Records(ctx context.Context, run string) (records []lifecy
 	return records, err
 }
 
-func (j gatedJournal) Runs(ctx context.Context) (runs []string, err error) {
-	err = j.call(ctx, "runs", "", "", "", "", func() error {
-		runs, err = j.p.mem.Runs(ctx)
+func (j gatedJournal) Holds(ctx context.Context, lease lifecycle.Lease) error {
+	return j.call(ctx, "holds", "", lease.Run, "", "", func() error { return j.p.mem.Holds(ctx, lease) })
+}
+
+func (j gatedJournal) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.Head, err error) {
+	err = j.call(ctx, "find", q.Target, "", q.Kind, "", func() error {
+		heads, err = j.p.mem.Find(ctx, q)
 		return err
 	})
-	return runs, err
+	return heads, err
 }
 
-// Ask implements [lifecycle.Requests].
-func (j gatedJournal) Ask(ctx context.Context, run string, req lifecycle.Request) error {
-	return j.call(ctx, "ask", "", run, req.Action, "", func() error { return j.p.mem.Ask(ctx, run, req) })
+func (j gatedJournal) Remove(ctx context.Context, h lifecycle.Head) error {
+	return j.call(ctx, "remove", h.Target, h.Run, "", "", func() error { return j.p.mem.Remove(ctx, h) })
 }
 
-// Asked implements [lifecycle.Requests].
-func (j gatedJournal) Asked(ctx context.Context, run string) (asked []lifecycle.Request, err error) {
-	err = j.call(ctx, "asked", "", run, "", "", func() error {
-		asked, err = j.p.mem.Asked(ctx, run)
+// Wait has no gate: it tells nothing, and the read that follows waits at a gate.
+func (j gatedJournal) Wait(ctx context.Context, run string, seen int64) (int64, error) {
+	return j.p.mem.Wait(ctx, run, seen)
+}
+
+func (j gatedJournal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+	return j.call(ctx, "signal", "", run, req.Action, "", func() error { return j.p.mem.Signal(ctx, run, req) })
+}
+
+func (j gatedJournal) Signals(ctx context.Context, run string) (asked []lifecycle.Request, err error) {
+	err = j.call(ctx, "signals", "", run, "", "", func() error {
+		asked, err = j.p.mem.Signals(ctx, run)
 		return err
 	})
 	return asked, err

@@ -211,7 +211,7 @@ func suits(k Kind, g *gate) bool {
 	case AcquireHeld:
 		return g.op == "journal.acquire"
 	case JournalRead:
-		return g.op == "journal.records" || g.op == "journal.asked"
+		return g.op == "journal.records" || g.op == "journal.signals" || g.op == "journal.holds"
 	case Panic: // not for the records by which a rollout starts its hosts
 		return g.op == "journal.append" && strings.HasPrefix(g.name, string(lifecycle.RecordIntent)) && !strings.HasPrefix(g.host, "rollout-")
 	case Refuse, LoseReply, Hang, Slow:
@@ -253,7 +253,7 @@ func (s *sim) inflict(f *Fault, g *gate) verdict {
 	case JournalLost:
 		return verdict{lost: lifecycle.Errorf(lifecycle.Unknown, "journal.Append", g.host, "the record was written, and the reply was lost (injected fault)")}
 	case AcquireHeld:
-		held := &lifecycle.Held{Resource: g.host, Run: "another", Owner: "another"}
+		held := &lifecycle.LockedError{Resource: g.host, Run: "another", Owner: "another"}
 		return verdict{err: lifecycle.Errorf(lifecycle.Conflict, "journal.Acquire", g.host, "%w (injected fault)", held)}
 	case JournalRead:
 		return verdict{err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Records", g.host, "no answer (injected fault)")}

@@ -258,14 +258,11 @@ func mountLast(m *fakes.Machine) string {
 // cancel requests the cancellation of a node's open run.
 func (s *sim) cancel(m *fakes.Machine) string {
 	ctx := context.Background()
-	runs, _ := s.w.Journal().Runs(ctx)
-	for _, id := range runs {
-		status, err := lifecycle.StatusOf(ctx, s.w.Journal(), id)
-		if err != nil || status.Target != m.Name() || status.State != lifecycle.Open {
-			continue
-		}
+	runs, _ := s.w.Journal().Find(ctx, lifecycle.Query{Target: m.Name(), Open: true})
+	if len(runs) > 0 {
+		id := runs[len(runs)-1].Run
 		req := lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "administrator", Because: "in a hurry", Time: time.Now()}
-		if err := s.w.Journal().Ask(ctx, id, req); err != nil {
+		if err := s.w.Journal().Signal(ctx, id, req); err != nil {
 			return err.Error()
 		}
 		return "run " + id

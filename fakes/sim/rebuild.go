@@ -93,7 +93,7 @@ func (t *task) drive(ctx context.Context) error {
 
 // isTemporary reports whether to try again later.
 func isTemporary(err error) bool {
-	var held *lifecycle.Held
+	var held *lifecycle.LockedError
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unavailable, lifecycle.Unknown, lifecycle.Timeout, lifecycle.Precondition: // Precondition: the run has ended in the meantime
 		return true
@@ -113,22 +113,15 @@ func (t *task) begin(ctx context.Context) error {
 
 // latest returns the host's open or else latest run, and the number of ended runs.
 func (t *task) latest(ctx context.Context) (id string, state lifecycle.State, ended int, err error) {
-	runs, err := t.p.Journal.Runs(ctx)
+	runs, err := t.p.Journal.Find(ctx, lifecycle.Query{Target: t.host})
 	if err != nil {
 		return "", "", 0, err
 	}
-	for _, run := range runs {
-		status, err := lifecycle.StatusOf(ctx, t.p.Journal, run)
-		if err != nil {
-			return "", "", 0, err
-		}
-		if status.Target != t.host {
-			continue
-		}
+	for _, h := range slices.Backward(runs) {
 		if state != lifecycle.Open {
-			id, state = run, status.State
+			id, state = h.Run, h.State
 		}
-		if status.State != lifecycle.Open {
+		if h.State != lifecycle.Open {
 			ended++
 		}
 	}

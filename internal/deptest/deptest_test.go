@@ -34,7 +34,7 @@ func TestArrows(t *testing.T) {
 		"":                     {"internal/guard"},
 		"job/rollout":          {"", "internal/guard"},
 		"journal":              {""},
-		"journal/journaltest":  {"", "job/rollout"},
+		"journal/journaltest":  {""},
 		"power":                {""},
 		"power/powertest":      {"", "power"},
 		"power/ipmi":           {"", "power", "internal/bmcaddr"},

@@ -20,8 +20,8 @@ const (
 
 // Control pauses, resumes and cancels a rollout, and holds or skips its hosts, also while another process drives the rollout. A
 // request is durable when the method returns, and takes effect within one [Rollout.Poll], or when the rollout is resumed. Every
-// method needs a reason, for the records. A missing reason is [lifecycle.Invalid], and so is a journal that does not implement
-// [lifecycle.Requests]. An unknown rollout is [lifecycle.NotFound], and a rollout that has ended is [lifecycle.Precondition].
+// method needs a reason, for the records. A missing reason is [lifecycle.Invalid].
+// An unknown rollout is [lifecycle.NotFound], and a rollout that has ended is [lifecycle.Precondition].
 //
 // A Control is a plain value.
 type Control struct {
@@ -65,12 +65,9 @@ func (c Control) Skip(ctx context.Context, host, because string) error {
 
 func (c Control) ask(ctx context.Context, action, host, because string) error {
 	const op = "rollout.Control"
-	requests, ok := c.Journal.(lifecycle.Requests)
 	switch {
 	case c.Journal == nil:
 		return lifecycle.Errorf(lifecycle.Invalid, op, host, "the Control has no Journal: set it")
-	case !ok:
-		return lifecycle.Errorf(lifecycle.Invalid, op, host, "the journal takes no requests: use one that implements lifecycle.Requests")
 	case strings.TrimSpace(because) == "":
 		return lifecycle.Errorf(lifecycle.Invalid, op, host, "the reason is empty: give one, for the records")
 	}
@@ -84,7 +81,7 @@ func (c Control) ask(ctx context.Context, action, host, because string) error {
 	if host != "" {
 		action += " " + host
 	}
-	return lifecycle.Wrap(requests.Ask(ctx, c.Rollout, lifecycle.Request{Action: action, Actor: c.Actor, Because: because, Time: now().UTC()}), op, host)
+	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout, lifecycle.Request{Action: action, Actor: c.Actor, Because: because, Time: now().UTC()}), op, host)
 }
 
 // check refuses a request that can have no effect.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -35,8 +36,12 @@ func ExampleRollout_around() {
 	if err := r.Run(context.Background(), lifecycle.WithJournal(j)); err != nil {
 		fmt.Println(err)
 	}
-	runs, _ := j.Runs(context.Background())
-	fmt.Println(runs)
+	runs, _ := j.Find(context.Background(), lifecycle.Query{})
+	var ids []string
+	for _, h := range slices.Backward(runs) {
+		ids = append(ids, h.Run)
+	}
+	fmt.Println(ids)
 	// Output:
 	// silence alarms
 	// rebuild ncn-w001

@@ -56,7 +56,7 @@ func (d *driver) launch(ctx context.Context, i int, resume bool) {
 }
 
 func (d *driver) newHostRun(name string, plan func(context.Context) (*lifecycle.Plan, error)) *hostRun {
-	return &hostRun{d: d, name: name, id: RunID(d.rollout.ID, name), plan: plan, journal: &hostJournal{Journal: d.Journal, rollout: d.lease, since: time.Now()}}
+	return &hostRun{d: d, name: name, id: RunID(d.rollout.ID, name), plan: plan, journal: &hostJournal{Journal: d.Journal, rollout: d.lease}}
 }
 
 // stopHost cancels a host's run at its next safe point; its Finally steps run.
@@ -169,7 +169,7 @@ func (h *hostRun) options() []lifecycle.Option {
 }
 
 // isHeld reports whether another driver still holds the host: of the same rollout, or of another run.
-func (h *hostRun) isHeld(err error) bool { return errors.As(err, new(*lifecycle.Held)) }
+func (h *hostRun) isHeld(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }
 
 // heldByAnother returns the error with which another run's lock refuses this run, or nil.
 func (h *hostRun) heldByAnother(ctx context.Context) error {
@@ -189,7 +189,7 @@ func (h *hostRun) heldByAnother(ctx context.Context) error {
 
 // begun reports whether the host's own run is open while another driver holds the host.
 func (h *hostRun) begun(err error) bool {
-	var held *lifecycle.Held
+	var held *lifecycle.LockedError
 	return errors.As(err, &held) && (held.Run == h.id || h.mustRun)
 }
 
@@ -225,21 +225,16 @@ func (h *hostRun) pause(ctx context.Context, attempt int) {
 type hostJournal struct {
 	lifecycle.Journal
 	rollout lifecycle.Lease
-	since   time.Time // when this process was last known to drive the rollout
 
 	mu   sync.Mutex
 	asks []lifecycle.Request
 }
 
-// leaseTime is less than any lease lasts: within it, no other process takes a rollout over.
-const leaseTime = 5 * time.Second
-
-// Append refuses to begin a run when another process has taken the rollout over: nobody would drive the run to its end.
+// Append refuses to begin a run when the rollout has lost its lease: nobody would drive the run to its end.
 func (j *hostJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	if rec.Type == lifecycle.RecordPlan && time.Since(j.since) > leaseTime {
-		records, err := j.Records(ctx, j.rollout.Run)
-		if err == nil && records[len(records)-1].Epoch > j.rollout.Epoch {
-			return lifecycle.Errorf(lifecycle.Conflict, "rollout", "", "another process drives rollout %s", j.rollout.Run)
+	if rec.Type == lifecycle.RecordPlan {
+		if err := j.Holds(ctx, j.rollout); errors.Is(err, lifecycle.Conflict) {
+			return err
 		}
 	}
 	return j.Journal.Append(ctx, lease, rec)
@@ -262,22 +257,11 @@ func (j *hostJournal) stopped() error {
 	return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled by %s: %s", j.asks[0].Actor, j.asks[0].Because)
 }
 
-// Ask passes the request on to the journal.
-func (j *hostJournal) Ask(ctx context.Context, run string, req lifecycle.Request) error {
-	if requests, ok := j.Journal.(lifecycle.Requests); ok {
-		return requests.Ask(ctx, run, req)
-	}
-	return lifecycle.Errorf(lifecycle.Invalid, "journal.Ask", "", "the journal takes no requests")
-}
-
-// Asked returns the journal's requests, and the rollout's.
-func (j *hostJournal) Asked(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	var asked []lifecycle.Request
-	if requests, ok := j.Journal.(lifecycle.Requests); ok {
-		var err error
-		if asked, err = requests.Asked(ctx, run); err != nil {
-			return nil, err
-		}
+// Signals returns the journal's requests, and the rollout's.
+func (j *hostJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+	asked, err := j.Journal.Signals(ctx, run)
+	if err != nil {
+		return nil, err
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()

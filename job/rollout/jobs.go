@@ -28,7 +28,7 @@ type Job struct {
 // [Jobs.Serve] on the same journal drives the job: the process that created the job at once, others within Poll. Methods of Jobs
 // are safe for concurrent use.
 type Jobs struct {
-	// Journal keeps the jobs. Journal must implement [lifecycle.Requests].
+	// Journal keeps the jobs.
 	Journal lifecycle.Journal
 	// Make makes the rollout of a job. The rollout's Hosts, Policy and Target are stored when the job is created. Its functions
 	// are used by each process that drives the job. Make returns [lifecycle.NotFound] for an unknown kind, which another process
@@ -38,12 +38,11 @@ type Jobs struct {
 	Options []lifecycle.Option
 	// Poll is the polling interval of Serve and Watch. Default: [DefaultPoll].
 	Poll time.Duration
-	// Keep is the time for which Serve keeps the records of ended runs, if the journal can be pruned. Default: for ever.
+	// Keep is the time for which Serve keeps the records of ended runs. Default: for ever.
 	Keep time.Duration
 
-	once     sync.Once
-	wake     chan struct{}
-	hostRuns sync.Map // IDs of runs that are no rollouts, and need not be read again
+	once sync.Once
+	wake chan struct{}
 }
 
 // woken returns the channel that wakes Serve when this process has created or reopened a job.
@@ -68,7 +67,7 @@ type Status struct {
 }
 
 // Create makes a job durable, and returns its ID. While another unfinished job has the same Target, the error is a
-// [lifecycle.Conflict] with a [lifecycle.Held] that names that job. When both an ID and an error are returned, the job may exist:
+// [lifecycle.Conflict] with a [lifecycle.LockedError] that names that job. When both an ID and an error are returned, the job may exist:
 // check with [Jobs.Get]. The options apply to the record of the creation, such as [lifecycle.WithActor].
 func (j *Jobs) Create(ctx context.Context, job Job, opts ...lifecycle.Option) (string, error) {
 	const op = "rollout.Jobs.Create"
@@ -94,7 +93,7 @@ func (j *Jobs) Lock(ctx context.Context, name string) (release func(), err error
 	var lease lifecycle.Lease
 	var refused error
 	err = lifecycle.Wait(ctx, "the lock "+name, 50*time.Millisecond, 2*time.Minute, func(ctx context.Context) (bool, string, error) {
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		lease, refused = j.Journal.Acquire(ctx, name, name, lifecycle.NewConfig(j.Options...).Owner)
 		if errors.As(refused, &held) {
 			return false, held.Error(), nil
@@ -109,9 +108,6 @@ func (j *Jobs) Lock(ctx context.Context, name string) (release func(), err error
 }
 
 func (j *Jobs) make(ctx context.Context, job Job) (*Rollout, error) {
-	if _, ok := j.Journal.(lifecycle.Requests); !ok {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the journal takes no requests: use one that implements lifecycle.Requests")
-	}
 	if j.Make == nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "Jobs.Make is nil: set the function that makes a rollout of a job")
 	}
@@ -190,24 +186,19 @@ func notDeleted(id string, asked []lifecycle.Request) error {
 // List returns the jobs for which match returns true, oldest first; nil matches all. Jobs that cannot be read are left out, and
 // named in the error.
 func (j *Jobs) List(ctx context.Context, match func(Status) bool) ([]Status, error) {
-	all, damaged, err := j.list(ctx, match)
+	all, damaged, err := j.list(ctx, false, match)
 	return all, lifecycle.Wrap(cmp.Or(err, damaged), "rollout.Jobs.List", "")
 }
 
-func (j *Jobs) list(ctx context.Context, match func(Status) bool) (all []Status, damaged, err error) {
-	runs, err := j.Journal.Runs(ctx)
+func (j *Jobs) list(ctx context.Context, onlyOpen bool, match func(Status) bool) (all []Status, damaged, err error) {
+	heads, err := j.Journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: onlyOpen})
 	if err != nil {
 		return nil, nil, err
 	}
-	for _, id := range runs {
-		if _, known := j.hostRuns.Load(id); known {
-			continue
-		}
-		s, err := j.get(ctx, id)
+	for _, h := range slices.Backward(heads) {
+		s, err := j.get(ctx, h.Run)
 		switch {
 		case errors.Is(err, lifecycle.NotFound): // deleted or pruned
-		case errors.Is(err, lifecycle.Invalid):
-			j.hostRuns.Store(id, true)
 		case err != nil:
 			damaged = errors.Join(damaged, err)
 		case match == nil || match(s):
@@ -323,7 +314,7 @@ func (j *Jobs) Retry(ctx context.Context, id string) error {
 
 // reopen reopens a rollout that has ended. Older requests to cancel are then ignored.
 func (d *driver) reopen(ctx context.Context) error {
-	asked, err := lifecycle.Asked(ctx, d.Journal, d.rollout.ID)
+	asked, err := lifecycle.Signals(ctx, d.Journal, d.rollout.ID)
 	if err == nil {
 		err = notDeleted(d.rollout.ID, asked)
 	}
@@ -346,7 +337,7 @@ func (j *Jobs) hold(ctx context.Context, id string, may func(Status) error, f fu
 	d := (&Rollout{ID: id}).driver(j.options())
 	// The process that ended the job may not have released it yet.
 	err = lifecycle.Wait(ctx, "the process that drove job "+id, time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		d.lease, err = d.Journal.Acquire(ctx, was.Target, id, d.Owner)
 		if was.State != lifecycle.Open && errors.As(err, &held) && held.Run == id {
 			return false, held.Error(), nil
@@ -381,12 +372,12 @@ func (j *Jobs) Delete(ctx context.Context, id, actor, because string) error {
 		return lifecycle.Wrap(err, op, "")
 	}
 	now := lifecycle.NewConfig(j.Options...).Now().UTC()
-	return lifecycle.Wrap(j.Journal.(lifecycle.Requests).Ask(ctx, id,
+	return lifecycle.Wrap(j.Journal.Signal(ctx, id,
 		lifecycle.Request{Action: ActionForget, Actor: actor, Because: because, Time: now}), op, "")
 }
 
 // Run drives a job in this process until the job has ended, and returns what [Rollout.Run] returns. While another process
-// drives the job, the error is a [lifecycle.Conflict] with a [lifecycle.Held].
+// drives the job, the error is a [lifecycle.Conflict] with a [lifecycle.LockedError].
 func (j *Jobs) Run(ctx context.Context, id string) error {
 	job, err := j.get(ctx, id)
 	if err == nil {
@@ -477,7 +468,7 @@ type server struct {
 
 // look starts driving open jobs.
 func (s *server) look(ctx context.Context) error {
-	open, damaged, err := s.list(ctx, func(j Status) bool { return j.State == lifecycle.Open })
+	open, damaged, err := s.list(ctx, true, func(j Status) bool { return j.State == lifecycle.Open })
 	if ctx.Err() != nil { // every job would be reported as unreadable
 		return ctx.Err()
 	}
@@ -516,7 +507,7 @@ func (s *server) drive(ctx context.Context, job Status) {
 	}()
 	err := s.run(ctx, job)
 	switch {
-	case err == nil, ctx.Err() != nil, lifecycle.StateOf(err) != "", errors.As(err, new(*lifecycle.Held)):
+	case err == nil, ctx.Err() != nil, lifecycle.StateOf(err) != "", errors.As(err, new(*lifecycle.LockedError)):
 	case s.isNews(job.Run, err):
 		s.tell(job, err)
 	}
@@ -540,16 +531,13 @@ func (s *server) tell(job Status, err error) {
 // pruneEvery is how often a journal is pruned, which reads all of it.
 const pruneEvery = time.Hour
 
-// prune removes old jobs and runs from a journal that can be pruned.
+// prune removes old jobs and runs.
 func (s *server) prune(ctx context.Context) error {
-	p, ok := s.Journal.(interface {
-		Prune(ctx context.Context, before time.Time) ([]string, error)
-	})
 	now := s.config.Now()
-	if s.Keep <= 0 || !ok || now.Sub(s.pruned) < pruneEvery && !s.pruned.After(now) {
+	if s.Keep <= 0 || now.Sub(s.pruned) < pruneEvery && !s.pruned.After(now) {
 		return nil
 	}
 	s.pruned = now
-	_, err := p.Prune(ctx, now.Add(-s.Keep))
+	_, err := lifecycle.Prune(ctx, s.Journal, now.Add(-s.Keep))
 	return err
 }

@@ -145,7 +145,7 @@ func TestJobs(t *testing.T) {
 		require.NoError(t, err)
 
 		_, err = p.Create(ctx, flashThree)
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held, "one job at a time")
 		require.Equal(t, id, held.Run)
 		_, err = p.Create(ctx, rollout.Job{Kind: "other"})
@@ -461,27 +461,39 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 	})
 }
 
-// pruned counts how often a journal is pruned.
+// pruned counts the listings of all runs, which only pruning needs.
 type pruned struct {
 	*journal.Memory
-	before []time.Time
+	scans int
 }
 
-func (p *pruned) Prune(_ context.Context, before time.Time) ([]string, error) {
-	p.before = append(p.before, before)
-	return nil, nil
+func (p *pruned) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	if q == (lifecycle.Query{}) {
+		p.scans++
+	}
+	return p.Memory.Find(ctx, q)
 }
 
 // A server prunes its journal once an hour, which reads all of it.
 func TestServePrunes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		j := &pruned{Memory: journal.NewMemory()}
+		for id, age := range map[string]time.Duration{"old": 25 * time.Hour, "recent": 21 * time.Hour} {
+			lease, err := j.Acquire(t.Context(), id, id, "test")
+			require.NoError(t, err)
+			at, plan := time.Now().Add(-age), &lifecycle.PlanRecord{Kind: "job/test", Target: id}
+			require.NoError(t, j.Append(t.Context(), lease, lifecycle.Record{Type: lifecycle.RecordPlan, Time: at, Plan: plan}))
+			require.NoError(t, j.Append(t.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, Time: at, State: lifecycle.Done}))
+			require.NoError(t, j.Release(t.Context(), lease))
+		}
 		ctx, cancel := context.WithTimeout(t.Context(), 150*time.Minute)
 		defer cancel()
-		began := time.Now()
-		j := &pruned{Memory: journal.NewMemory()}
 		require.NoError(t, (&rollout.Jobs{Journal: j, Keep: 24 * time.Hour}).Serve(ctx))
-		require.Len(t, j.before, 3)
-		require.Equal(t, began.Add(-24*time.Hour), j.before[0])
+		require.Equal(t, 3, j.scans)
+		left, err := j.Find(t.Context(), lifecycle.Query{})
+		require.NoError(t, err)
+		require.Len(t, left, 1)
+		require.Equal(t, "recent", left[0].Run)
 	})
 }
 
@@ -512,9 +524,9 @@ type interrupting struct {
 	stop context.CancelFunc
 }
 
-func (j interrupting) Runs(context.Context) ([]string, error) {
+func (j interrupting) Find(context.Context, lifecycle.Query) ([]lifecycle.Head, error) {
 	j.stop()
-	return []string{"rollout-1", "rollout-2"}, nil
+	return []lifecycle.Head{{Run: "rollout-1"}, {Run: "rollout-2"}}, nil
 }
 
 func (interrupting) Records(ctx context.Context, _ string) ([]lifecycle.Record, error) {
@@ -642,8 +654,8 @@ func (c counted) Records(ctx context.Context, run string) ([]lifecycle.Record, e
 	return c.Memory.Records(ctx, run)
 }
 
-// TestListReadsHostRunsOnce: Serve lists the jobs at each poll, and a journal may have thousands of ended runs of hosts.
-func TestListReadsHostRunsOnce(t *testing.T) {
+// TestListReadsNoHostRuns: Serve lists the jobs at each poll, and a journal may have thousands of ended runs of hosts.
+func TestListReadsNoHostRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newShop()
 		p := s.process(t.Context())
@@ -658,12 +670,7 @@ func TestListReadsHostRunsOnce(t *testing.T) {
 			require.NoError(t, err)
 			require.Len(t, all, 1)
 		}
-		require.Greater(t, len(store.read), 1)
-		for run, reads := range store.read {
-			if run != id {
-				require.Equal(t, 1, reads, run)
-			}
-		}
+		require.Equal(t, map[string]int{id: 3}, store.read)
 	})
 }
 

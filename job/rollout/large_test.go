@@ -105,9 +105,9 @@ func (j timedJournal) Records(ctx context.Context, run string) ([]lifecycle.Reco
 	return j.Controller.Records(ctx, run)
 }
 
-func (j timedJournal) Asked(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j timedJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	defer j.timed()()
-	return j.Controller.Asked(ctx, run)
+	return j.Controller.Signals(ctx, run)
 }
 
 // watchHeap measures the heap until the returned function is called, which returns the maximum in bytes.

@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// RunKind is the kind of a rollout's own run. Its target is "rollout-" and the ID, and its steps are the hosts.
-const RunKind = "rollout"
+// runKind returns the plan kind of a rollout's own run, whose steps are the hosts.
+func runKind(job Job) string { return lifecycle.JobKindPrefix + cmp.Or(job.Kind, "rollout") }
 
 // DefaultPoll is the polling interval of a rollout that sets none.
 const DefaultPoll = 10 * time.Second
@@ -28,7 +28,8 @@ const DefaultPoll = 10 * time.Second
 const pollTimeout = 30 * time.Second
 
 // Rollout runs a plan on each of many hosts, under a [Policy]. Each host is planned when its turn comes, and has its own run: see
-// [RunID]. The rollout itself is a run too, of [RunKind]: [lifecycle.StatusOf] and [Load] return its state, and [Control] pauses,
+// [RunID]. The rollout itself is a run too, of the kind "job/" and its Job.Kind (default: "job/rollout"):
+// [lifecycle.StatusOf] and [Load] return its state, and [Control] pauses,
 // resumes and cancels it, and holds or skips hosts. Before and After run once, before the first and after the last host.
 //
 // While another run has a host whose turn has come, the rollout waits, and its observers are told which run that is.
@@ -97,7 +98,7 @@ type Rollout struct {
 //   - another state: Before did not succeed, and ended in that state.
 //
 // A rollout that cannot run is refused by kind: [lifecycle.Invalid] for a wrong policy or list of hosts,
-// [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a [lifecycle.Held] while another driver
+// [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a [lifecycle.LockedError] while another driver
 // holds it.
 //
 // Observers are told of the rollout, whose steps are the hosts, with [BeforeAll] before and [AfterAll] after them, and of
@@ -194,7 +195,7 @@ func (a args) plan(id, target string) (*lifecycle.PlanRecord, error) {
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "rollout", "", "the policy cannot be written as JSON: %w", err)
 	}
-	p := &lifecycle.PlanRecord{Kind: RunKind, Target: cmp.Or(target, "rollout-"+id), Args: text}
+	p := &lifecycle.PlanRecord{Kind: runKind(a.Job), Target: cmp.Or(target, "rollout-"+id), Args: text}
 	if a.Before {
 		p.Steps = append(p.Steps, lifecycle.StepRecord{ID: BeforeAll, Effect: lifecycle.Idempotent})
 	}
@@ -365,7 +366,7 @@ func (d *driver) place(host int) int {
 
 // drive runs the rest of the rollout.
 func (d *driver) drive(ctx context.Context, op string) error {
-	d.emit(lifecycle.Event{Type: lifecycle.EventPlan, Summary: RunKind})
+	d.emit(lifecycle.Event{Type: lifecycle.EventPlan, Summary: runKind(d.rollout.Job)})
 	d.takeRequests(ctx) // a request to cancel must take effect before any further step
 	state, err := d.all(ctx)
 	if d.stopped == nil {
@@ -786,7 +787,7 @@ func (d *driver) takeRequests(ctx context.Context) {
 		return
 	default:
 	}
-	asked, err := lifecycle.Asked(ctx, d.Journal, d.rollout.ID)
+	asked, err := lifecycle.Signals(ctx, d.Journal, d.rollout.ID)
 	if err != nil {
 		d.stop(err)
 		return

@@ -33,7 +33,7 @@ func TestRolloutRuns(t *testing.T) {
 		status, err := lifecycle.StatusOf(t.Context(), j, "r1")
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.Done, status.State)
-		require.Equal(t, "rollout", status.Kind)
+		require.Equal(t, "job/rollout", status.Kind)
 		require.Equal(t, "ops", status.Actor)
 		require.Len(t, status.Steps, 10)
 		for _, s := range status.Steps {
@@ -77,7 +77,7 @@ func TestRolloutRefuses(t *testing.T) {
 	} {
 		j := journal.NewMemory()
 		require.ErrorIs(t, r.Run(t.Context(), lifecycle.WithJournal(j)), lifecycle.Invalid, name)
-		runs, err := j.Runs(t.Context())
+		runs, err := j.Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)
 		require.Empty(t, runs, name)
 	}
@@ -436,7 +436,7 @@ func TestRolloutIsHeld(t *testing.T) {
 		ended := f.run(t, f.rollout(rollout.Policy{Width: 2}, names(3)), lifecycle.WithJournal(j.Controller("first")))
 		time.Sleep(time.Minute)
 		err := f.rollout(rollout.Policy{}, names(3)).Run(t.Context(), lifecycle.WithJournal(j.Controller("second")))
-		var held *lifecycle.Held
+		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held)
 		require.ErrorIs(t, err, lifecycle.Conflict)
 		require.NoError(t, ended())
@@ -658,7 +658,7 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 					if target != "w001" || !time.Now().Before(free) {
 						return nil
 					}
-					return lifecycle.Errorf(lifecycle.Conflict, "test", "", "%w", &lifecycle.Held{Resource: target, Run: "other", Owner: "other"})
+					return lifecycle.Errorf(lifecycle.Conflict, "test", "", "%w", &lifecycle.LockedError{Resource: target, Run: "other", Owner: "other"})
 				}}))
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 				_, state, err := rollout.Load(t.Context(), j, "r1")
@@ -783,13 +783,13 @@ func (j *troubled) Records(ctx context.Context, run string) ([]lifecycle.Record,
 	return j.Memory.Records(ctx, run)
 }
 
-func (j *troubled) Asked(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *troubled) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	if j.records != nil {
 		if err := j.records(run); err != nil {
 			return nil, err
 		}
 	}
-	return j.Memory.Asked(ctx, run)
+	return j.Memory.Signals(ctx, run)
 }
 
 func (j *troubled) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {

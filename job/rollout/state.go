@@ -29,7 +29,7 @@ func load(ctx context.Context, j lifecycle.Journal, id string) (s Status, asked 
 	if err != nil {
 		return s, nil, err
 	}
-	if asked, err = lifecycle.Asked(ctx, j, id); err != nil {
+	if asked, err = lifecycle.Signals(ctx, j, id); err != nil {
 		return s, nil, err
 	}
 	s = Status{Status: lifecycle.Summarize(records), Job: a.Job, Policy: a.Policy, Hosts: a.state()}
@@ -50,7 +50,7 @@ func argsOf(records []lifecycle.Record) (args, error) {
 	for _, rec := range records { // Jobs.Update may have changed the plan
 		plan = cmp.Or(rec.Plan, plan)
 	}
-	if plan == nil || plan.Kind != RunKind {
+	if plan == nil || !lifecycle.IsJob(plan.Kind) {
 		return a, lifecycle.Errorf(lifecycle.Invalid, op, "", "run %s is not a rollout: use another ID", records[0].Run)
 	}
 	if err := json.Unmarshal(plan.Args, &a); err != nil {

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // Store opens and breaks the journals under test. Its functions are called by one goroutine at a time.
@@ -26,13 +25,8 @@ type Store struct {
 	Expire func(j lifecycle.Journal)
 }
 
-// pruner is an optional interface of a journal: see [journal.Dir.Prune].
-type pruner interface {
-	Prune(ctx context.Context, before time.Time) (runs []string, err error)
-}
-
-// Run tests an implementation of [lifecycle.Journal], and also of [lifecycle.Requests] and [journal.Dir.Prune] where the journals
-// have these methods. Run calls run once for each test, with the test's name, and start for a new empty store.
+// Run tests an implementation of [lifecycle.Journal]. Run calls run once for each test, with the
+// test's name, and start for a new empty store.
 func Run(run func(name string, f func(TB)), start func(TB) Store) {
 	parts := []struct {
 		name string
@@ -42,7 +36,13 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 		{"append and read", (*journalSuite).appendAndRead},
 		{"callers may change returned records", (*journalSuite).copies},
 		{"large record", (*journalSuite).largeRecord},
-		{"oldest run first", (*journalSuite).oldestFirst},
+		{"newest run first", (*journalSuite).newestFirst},
+		{"find by target, kind and state", (*journalSuite).findFilters},
+		{"find orders a target by epoch", (*journalSuite).findByEpoch},
+		{"find follows the state of a run", (*journalSuite).findState},
+		{"find in pages", (*journalSuite).findPages},
+		{"remove", (*journalSuite).remove},
+		{"wait", (*journalSuite).wait},
 		{"names", (*journalSuite).names},
 		{"held", (*journalSuite).held},
 		{"unfinished run", (*journalSuite).unfinished},
@@ -89,19 +89,16 @@ var noon = time.Date(2026, 3, 1, 12, 0, 0, 123456789, time.UTC)
 
 func (s *journalSuite) empty() {
 	j := s.store.Open()
-	runs, err := j.Runs(s.ctx)
-	s.ok(err)
-	s.same("runs of an empty journal", runs, []string(nil))
-	_, err = j.Records(s.ctx, "r1")
+	s.expectRuns(j, lifecycle.Query{})
+	_, err := j.Records(s.ctx, "r1")
 	s.kind(err, lifecycle.NotFound)
 
 	lease := s.acquire(j, target, "r1", alice)
 	s.same("first epoch", lease, lifecycle.Lease{Target: target, Run: "r1", Owner: alice, Epoch: 1})
 	_, err = j.Records(s.ctx, "r1")
 	s.kind(err, lifecycle.NotFound)
-	runs, err = j.Runs(s.ctx)
-	s.ok(err)
-	s.same("runs before the first record", runs, []string(nil))
+	s.expectRuns(j, lifecycle.Query{})
+	s.expectRuns(j, lifecycle.Query{Open: true})
 }
 
 func (s *journalSuite) appendAndRead() {
@@ -117,9 +114,7 @@ func (s *journalSuite) appendAndRead() {
 	}
 	for name, j := range map[string]lifecycle.Journal{"writer": j, "another process": s.store.Open()} {
 		s.same("records for the "+name, s.records(j, "r1"), want)
-		runs, err := j.Runs(s.ctx)
-		s.ok(err)
-		s.same("runs for the "+name, runs, []string{"r1"})
+		s.expectRuns(j, lifecycle.Query{}, "r1")
 	}
 }
 
@@ -163,16 +158,15 @@ func (s *journalSuite) largeRecord() {
 	s.same("facts", s.records(s.store.Open(), "r1")[0].Plan.Facts, rec.Plan.Facts)
 }
 
-func (s *journalSuite) oldestFirst() {
+func (s *journalSuite) newestFirst() {
 	j := s.store.Open()
 	for i, run := range []string{"c", "b2", "b1", "a"} {
 		rec := plan(target)
 		rec.Time = noon.Add(time.Duration(i+1) / 2 * time.Hour) // b2 and b1 at the same time
 		s.finished(j, fmt.Sprintf("node-%d", i), run, rec)
 	}
-	runs, err := s.store.Open().Runs(s.ctx)
-	s.ok(err)
-	s.same("runs by time and then name", runs, []string{"c", "b1", "b2", "a"})
+	s.expectRuns(s.store.Open(), lifecycle.Query{}, "a", "b2", "b1", "c")
+	s.expectRuns(s.store.Open(), lifecycle.Query{Kind: "test"}, "a", "b2", "b1", "c")
 }
 
 func (s *journalSuite) names() {
@@ -198,7 +192,7 @@ func (s *journalSuite) names() {
 func (s *journalSuite) held() {
 	j := s.store.Open()
 	lease := s.acquire(j, target, "r1", alice)
-	want := lifecycle.Held{Resource: target, Run: "r1", Owner: alice}
+	want := lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice}
 	for _, other := range []lifecycle.Journal{s.store.Open(), j} {
 		for _, run := range []string{"r1", "r2"} {
 			_, err := other.Acquire(s.ctx, target, run, bob)
@@ -217,7 +211,7 @@ func (s *journalSuite) unfinished() {
 	s.ok(j.Release(s.ctx, lease))
 
 	_, err := other.Acquire(s.ctx, target, "r2", bob)
-	s.heldBy(err, lifecycle.Held{Resource: target, Run: "r1", Owner: alice})
+	s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
 	if err != nil && !strings.Contains(err.Error(), "resume or cancel") {
 		s.Errorf("the error does not say what to do: %v", err)
 	}
@@ -239,7 +233,7 @@ func (s *journalSuite) retried() {
 		s.append(j, lease, last)
 		s.ok(j.Release(s.ctx, lease))
 		_, err := j.Acquire(s.ctx, target, "r2", bob)
-		s.heldBy(err, lifecycle.Held{Resource: target, Run: "r1", Owner: alice})
+		s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
 		lease = s.acquire(j, target, "r1", alice)
 	}
 }
@@ -288,7 +282,7 @@ func (s *journalSuite) oldLease() {
 
 	s.ok(j.Release(s.ctx, old)) // superseded: must not release the new lease
 	_, err := s.store.Open().Acquire(s.ctx, target, "r1", bob)
-	s.heldBy(err, lifecycle.Held{Resource: target, Run: "r1", Owner: alice})
+	s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
 	s.append(j, lease, end(lifecycle.Done))
 }
 
@@ -351,7 +345,7 @@ func (s *journalSuite) crash() {
 	s.store.Crash(j)
 
 	_, err := other.Acquire(s.ctx, target, "r2", bob)
-	s.heldBy(err, lifecycle.Held{Resource: target, Run: "r1", Owner: alice})
+	s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
 	taken := s.acquire(other, target, "r1", bob)
 	s.same("lease of the successor", taken, lifecycle.Lease{Target: target, Run: "r1", Owner: bob, Epoch: 2})
 	s.append(other, lease, end(lifecycle.Failed), lifecycle.Conflict)
@@ -376,7 +370,7 @@ func (s *journalSuite) expire() {
 	s.append(j, old, end(lifecycle.Failed), lifecycle.Conflict)
 	s.ok(j.Release(s.ctx, old))
 	_, err := j.Acquire(s.ctx, target, "r1", alice)
-	s.heldBy(err, lifecycle.Held{Resource: target, Run: "r1", Owner: bob})
+	s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: bob})
 	s.append(other, taken, end(lifecycle.Done))
 	s.same("records", len(s.records(j, "r1")), 2)
 }
@@ -409,7 +403,11 @@ func (s *journalSuite) canceled() {
 	s.kind(err, lifecycle.Canceled)
 	_, err = j.Records(ctx, "r1")
 	s.kind(err, lifecycle.Canceled)
-	_, err = j.Runs(ctx)
+	s.kind(j.Holds(ctx, lease), lifecycle.Canceled)
+	s.kind(j.Remove(ctx, lifecycle.Head{Run: "r1"}), lifecycle.Canceled)
+	_, err = j.Wait(ctx, "r1", 0)
+	s.kind(err, lifecycle.Canceled)
+	_, err = j.Find(ctx, lifecycle.Query{})
 	s.kind(err, lifecycle.Canceled)
 	s.same("records after a canceled append", len(s.records(j, "r1")), 1)
 	s.same("epoch after a canceled acquire", s.acquire(j, "ncn-w002", "r2", alice).Epoch, int64(1))
@@ -511,45 +509,36 @@ func (s *journalSuite) uniqueEpochs() {
 }
 
 func (s *journalSuite) requests() {
-	j, other := s.store.Open(), s.store.Open()
-	driver, ok := j.(lifecycle.Requests)
-	if !ok {
-		return
-	}
-	asker := other.(lifecycle.Requests)
-	s.kind(asker.Ask(s.ctx, "r1", lifecycle.Request{Action: "cancel"}), lifecycle.NotFound)
-	s.kind(asker.Ask(s.ctx, "../r1", lifecycle.Request{Action: "cancel"}), lifecycle.Invalid)
+	j, asker := s.store.Open(), s.store.Open()
+	s.kind(asker.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"}), lifecycle.NotFound)
+	s.kind(asker.Signal(s.ctx, "../r1", lifecycle.Request{Action: "cancel"}), lifecycle.Invalid)
 	s.append(j, s.acquire(j, target, "r1", alice), plan(target))
-	s.asked(driver, "r1", nil)
+	s.asked(j, "r1", nil)
 	want := []lifecycle.Request{
 		{Action: "cancel", Actor: "bob", Because: "lunch\n<&>", Time: noon},
 		{Action: "cancel", Actor: "carol", Time: noon.Add(-time.Hour)},
 	}
 	for _, req := range want {
-		s.ok(asker.Ask(s.ctx, "r1", req))
+		s.ok(asker.Signal(s.ctx, "r1", req))
 	}
-	s.asked(driver, "r1", want)
-	s.asked(s.store.Open().(lifecycle.Requests), "r1", want)
+	s.asked(j, "r1", want)
+	s.asked(s.store.Open(), "r1", want)
 
 	var wg sync.WaitGroup
 	for range 4 {
-		asker := s.store.Open().(lifecycle.Requests)
+		asker := s.store.Open()
 		wg.Go(func() {
-			if err := asker.Ask(s.ctx, "r1", want[0]); err != nil {
+			if err := asker.Signal(s.ctx, "r1", want[0]); err != nil {
 				s.Errorf("ask: %v", err)
 			}
 		})
 	}
 	wg.Wait()
-	s.asked(driver, "r1", append(want, want[0], want[0], want[0], want[0]))
+	s.asked(j, "r1", append(want, want[0], want[0], want[0], want[0]))
 }
 
 func (s *journalSuite) prune() {
 	j := s.store.Open()
-	p, ok := j.(pruner)
-	if !ok {
-		return
-	}
 	day := func(n int) time.Time { return noon.AddDate(0, 0, n).In(time.FixedZone("", 3600)) }
 	// begin writes a run's plan, and its end unless it stays open.
 	begin := func(on int, run, target, kind string, state lifecycle.State) lifecycle.Lease {
@@ -565,32 +554,28 @@ func (s *journalSuite) prune() {
 	}
 	prune := func(before int, want ...string) {
 		s.Helper()
-		got, err := p.Prune(s.ctx, day(before))
+		got, err := lifecycle.Prune(s.ctx, j, day(before))
 		s.ok(err)
 		slices.Sort(got)
 		s.same(fmt.Sprintf("runs pruned before day %d", before), got, want)
 	}
 	prune(100)
-	begin(0, "old-rollout", "rollout-1", rollout.RunKind, lifecycle.Failed)
+	begin(0, "old-rollout", "rollout-1", "job/test", lifecycle.Failed)
 	begin(1, "w1-first", target, "rebuild", lifecycle.Failed)
 	begin(2, "w1-drain", target, "drain", lifecycle.Done) // the last of its kind
 	begin(3, "w1-second", target, "rebuild", lifecycle.Done)
 	begin(3, "w2-failed", "ncn-w002", "rebuild", lifecycle.Failed) // and no later run is done
-	open := begin(4, "rollout", "rollout-2", rollout.RunKind, lifecycle.Open)
+	open := begin(4, "rollout", "rollout-2", "job/test", lifecycle.Open)
 	begin(5, "w1-third", target, "rebuild", lifecycle.Done) // may belong to the open rollout
 	begin(6, "w1-fourth", target, "rebuild", lifecycle.Done)
-	if r, ok := j.(lifecycle.Requests); ok {
-		s.ok(r.Ask(s.ctx, "w1-first", lifecycle.Request{Action: "cancel"}))
-	}
+	s.ok(j.Signal(s.ctx, "w1-first", lifecycle.Request{Action: "cancel"}))
 
 	prune(0)
 	prune(1, "old-rollout")
 	prune(100, "w1-first", "w1-second")
 	_, err := s.store.Open().Records(s.ctx, "w1-first")
 	s.kind(err, lifecycle.NotFound)
-	runs, err := s.store.Open().Runs(s.ctx)
-	s.ok(err)
-	s.same("runs that are left", runs, []string{"w1-drain", "w2-failed", "rollout", "w1-third", "w1-fourth"})
+	s.expectRuns(s.store.Open(), lifecycle.Query{}, "w1-fourth", "w1-third", "rollout", "w2-failed", "w1-drain")
 
 	last := end(lifecycle.Done)
 	last.Time = day(7)
@@ -606,14 +591,12 @@ func (s *journalSuite) prune() {
 		s.Errorf("epoch %d after epoch %d", lease.Epoch, driven.Epoch)
 	}
 	s.append(j, lease, plan(target))
-	if r, ok := j.(lifecycle.Requests); ok {
-		s.asked(r, "w1-first", nil)
-	}
+	s.asked(j, "w1-first", nil)
 }
 
-func (s *journalSuite) asked(r lifecycle.Requests, run string, want []lifecycle.Request) {
+func (s *journalSuite) asked(r lifecycle.Journal, run string, want []lifecycle.Request) {
 	s.Helper()
-	got, err := r.Asked(s.ctx, run)
+	got, err := r.Signals(s.ctx, run)
 	s.ok(err)
 	s.same("requests", got, want)
 }
@@ -645,14 +628,17 @@ func (s *journalSuite) acquire(j lifecycle.Journal, target, run, owner string) l
 	return lease
 }
 
-// append appends rec, and expects the error's kind where one is given.
+// append appends rec, and expects the error's kind where one is given. Holds must agree.
 func (s *journalSuite) append(j lifecycle.Journal, lease lifecycle.Lease, rec lifecycle.Record, want ...lifecycle.Kind) {
 	s.Helper()
+	holds := j.Holds(s.ctx, lease)
 	err := j.Append(s.ctx, lease, rec)
 	if len(want) > 0 {
+		s.kind(holds, want[0])
 		s.kind(err, want[0])
 		return
 	}
+	s.ok(holds)
 	s.ok(err)
 }
 
@@ -684,12 +670,12 @@ func (s *journalSuite) kind(err error, want lifecycle.Kind) {
 	}
 }
 
-func (s *journalSuite) heldBy(err error, want lifecycle.Held) {
+func (s *journalSuite) heldBy(err error, want lifecycle.LockedError) {
 	s.Helper()
 	s.kind(err, lifecycle.Conflict)
-	var held *lifecycle.Held
+	var held *lifecycle.LockedError
 	if !errors.As(err, &held) {
-		s.Fatalf("no *Held in %v", err)
+		s.Fatalf("no *LockedError in %v", err)
 	}
 	s.same("holder", *held, want)
 }

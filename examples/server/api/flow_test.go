@@ -48,11 +48,11 @@ func rebuildByCurl(t *testing.T, name string) {
 	require.True(t, ok)
 	require.False(t, kube.Unschedulable)
 	require.Empty(t, l.Verdict())
-	runs, err := r.site.Journal.Runs(t.Context())
+	runs, err := r.site.Journal.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err)
 	require.Len(t, runs, 22, "a job and the run of its node for each request")
 	for _, run := range runs {
-		status, err := lifecycle.StatusOf(t.Context(), r.site.Journal, run)
+		status, err := lifecycle.StatusOf(t.Context(), r.site.Journal, run.Run)
 		require.NoError(t, err)
 		require.Equal(t, "admin-client", status.Actor, "the token's subject")
 	}

@@ -51,7 +51,7 @@ func (r *rig) change(name, host, body string) change {
 		return c
 	}
 	ctx, world := context.Background(), r.lab.Cluster()
-	runs, _ := r.site.Journal.Runs(ctx)
+	runs, _ := r.site.Journal.Find(ctx, lifecycle.Query{})
 	calls := len(world.Calls())
 	c := change{before: world.Snapshot(host), was: r.node(host), steps: map[string]lifecycle.Outcome{}}
 	verb, path, _ := strings.Cut(name, " ")
@@ -62,10 +62,10 @@ func (r *rig) change(name, host, body string) change {
 			c.calls = append(c.calls, call)
 		}
 	}
-	all, _ := r.site.Journal.Runs(ctx)
-	for _, id := range all {
-		records, err := r.site.Journal.Records(ctx, id)
-		if err != nil || slices.Contains(runs, id) || records[0].Plan.Target != host {
+	all, _ := r.site.Journal.Find(ctx, lifecycle.Query{})
+	for _, h := range slices.Backward(all) {
+		records, err := r.site.Journal.Records(ctx, h.Run)
+		if err != nil || slices.ContainsFunc(runs, func(old lifecycle.Head) bool { return old.Run == h.Run }) || records[0].Plan.Target != host {
 			continue
 		}
 		c.args = string(records[0].Plan.Args)

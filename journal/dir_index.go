@@ -1,0 +1,325 @@
+package journal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// The index consists of empty files. An entry is durable before the record that needs it, and is
+// removed only after the run has ended or is gone. A crash can therefore leave a stale entry, but
+// never a run without its entries. Readers check each entry against the run.
+
+// entryTime begins the entries of a kind, so that their names sort by time.
+const entryTime = "20060102T150405.000000000Z-"
+
+func (j *Dir) indexPath(names ...string) string {
+	return filepath.Join(j.path, "index", filepath.Join(names...))
+}
+
+// unknownKey lists the runs that any query may concern: those whose plan was unreadable when they
+// were indexed, and those whose kind or target cannot be the name of a directory.
+const unknownKey = "%"
+
+// indexKey returns the directory name for a kind or target.
+func indexKey(name string) string {
+	key := url.PathEscape(name)
+	if strings.Trim(key, ".") == "" || len(key) > 255 {
+		return unknownKey
+	}
+	return key
+}
+
+func kindEntryName(h lifecycle.Head) string { return h.Began.UTC().Format(entryTime) + h.Run }
+
+func (j *Dir) openEntry(run string) string { return j.indexPath("open", run) }
+
+// indexEntries returns the files that list the run.
+func (j *Dir) indexEntries(h lifecycle.Head) []string {
+	entries := []string{
+		j.indexPath("kinds", indexKey(h.Kind), kindEntryName(h)),
+		j.indexPath("targets", indexKey(h.Target), h.Run),
+	}
+	if h.State == lifecycle.Open {
+		entries = append(entries, j.openEntry(h.Run))
+	}
+	return entries
+}
+
+// createEntries creates empty files below the index directory, durably.
+func (j *Dir) createEntries(names []string) error {
+	dirs := map[string]bool{}
+	for _, name := range names {
+		dir := filepath.Dir(name)
+		if err := j.mkdirAll(dir); err != nil {
+			return err
+		}
+		// The process that made a directory may have died before it synced the parent.
+		dirs[dir], dirs[filepath.Dir(dir)] = true, true
+		file, err := j.fs.Open(name, os.O_WRONLY|os.O_CREATE)
+		if err == nil {
+			err = file.Close()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for dir := range dirs {
+		if err := j.syncDir(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// indexRecord creates the entries that the run needs once rec is written.
+func (j *Dir) indexRecord(l *dirLease, rec lifecycle.Record) error {
+	h := summarizeRun([]lifecycle.Record{rec})
+	var entries []string
+	switch {
+	case rec.Rev == 1:
+		entries = j.indexEntries(h)
+	case h.State == lifecycle.Open && !l.listedOpen:
+		entries = []string{j.openEntry(h.Run)}
+	}
+	if err := j.createEntries(entries); err != nil {
+		return err
+	}
+	l.listedOpen = h.State == lifecycle.Open
+	return nil
+}
+
+func (j *Dir) hasIndex() (bool, error) {
+	file, err := j.fs.Open(j.indexPath("complete"), os.O_RDONLY)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, j.ioError("the index cannot be read", err)
+	}
+	return true, j.ioError("the index cannot be read", file.Close())
+}
+
+// ensureIndex indexes a directory that has no complete index. Several processes may do so at once.
+func (j *Dir) ensureIndex(ctx context.Context) error {
+	if indexed, err := j.hasIndex(); indexed || err != nil {
+		return err
+	}
+	runs, err := j.runNames()
+	if err != nil {
+		return err
+	}
+	heads, err := j.readHeads(ctx, runs, lifecycle.Query{}, 0)
+	if err != nil {
+		return err
+	}
+	var entries []string
+	for _, h := range heads {
+		entries = append(entries, j.indexEntries(h)...)
+	}
+	if err = j.createEntries(entries); err == nil {
+		err = j.createEntries([]string{j.indexPath("complete")})
+	}
+	return j.ioError("nothing was started", err)
+}
+
+// Find returns the runs that match q, as [lifecycle.Journal] says. With Open or Target, Find reads
+// only the open runs, or those of the target. With Kind, Find stops reading at the limit.
+func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	heads, err := j.find(ctx, q)
+	return heads, lifecycle.Wrap(err, "journal.Find", "")
+}
+
+func (j *Dir) find(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, err error) {
+	if err := cmp.Or(j.check(), checkQuery(ctx, q)); err != nil {
+		return nil, err
+	}
+	var after lifecycle.Head
+	if q.After != "" {
+		if after, err = j.readHead(q.After); err != nil {
+			return nil, err
+		}
+	}
+	indexed, err := j.hasIndex()
+	if err != nil {
+		return nil, err
+	}
+	var runs []string
+	limit := 0
+	switch {
+	case !indexed || q == lifecycle.Query{}:
+		runs, err = j.runNames()
+	case q.Open:
+		runs, err = j.listIndex("open", ".")
+	case q.Target != "":
+		runs, err = j.listIndex("targets", indexKey(q.Target), unknownKey)
+	default:
+		runs, err = j.listByKind(q.Kind, after)
+		limit = q.Limit
+	}
+	if err != nil {
+		return nil, err
+	}
+	heads, err := j.readHeads(ctx, runs, q, limit)
+	if err != nil {
+		return nil, err
+	}
+	return selectPage(heads, q, after), nil
+}
+
+// listIndex returns the names in the given subdirectories of a part of the index.
+func (j *Dir) listIndex(part string, keys ...string) (all []string, err error) {
+	for _, key := range keys {
+		names, err := j.fs.ReadDir(j.indexPath(part, key))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, j.ioError("the index cannot be read", err)
+		}
+		all = append(all, names...)
+	}
+	return all, nil
+}
+
+// listByKind returns the runs of a kind that follow after, newest first.
+func (j *Dir) listByKind(kind string, after lifecycle.Head) ([]string, error) {
+	keys, err := j.listIndex("kinds", ".")
+	if err != nil {
+		return nil, err
+	}
+	byKey := lifecycle.Query{Kind: kind}
+	keys = slices.DeleteFunc(keys, func(key string) bool {
+		name, _ := url.PathUnescape(key)
+		return key != unknownKey && !byKey.Matches(lifecycle.Head{Kind: name})
+	})
+	entries, err := j.listIndex("kinds", keys...)
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(entries)
+	if after.Run != "" {
+		end, _ := slices.BinarySearch(entries, kindEntryName(after))
+		entries = entries[:end]
+	}
+	var runs []string
+	for _, entry := range slices.Backward(entries) {
+		runs = append(runs, entry[min(len(entry), len(entryTime)):])
+	}
+	return runs, nil
+}
+
+// readHeads returns the runs that exist and match q, and stops after limit of them unless it is 0.
+func (j *Dir) readHeads(ctx context.Context, runs []string, q lifecycle.Query, limit int) ([]lifecycle.Head, error) {
+	var heads []lifecycle.Head
+	seen := map[string]bool{}
+	for _, run := range runs {
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		if seen[run] || lifecycle.CheckRunID(run) != nil {
+			continue
+		}
+		seen[run] = true
+		h, err := j.readHead(run)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return nil, err
+		}
+		if err == nil && q.Matches(h) {
+			if heads = append(heads, h); len(heads) == limit {
+				break
+			}
+		}
+	}
+	return heads, nil
+}
+
+// readHead reports damage in the head, and failures of the file system as an error.
+func (j *Dir) readHead(run string) (lifecycle.Head, error) {
+	recs, _, err := j.readRun(run)
+	if kind := lifecycle.KindOf(err); kind == lifecycle.Internal || kind == lifecycle.Precondition {
+		h := lifecycle.Head{Run: run}
+		if len(recs) > 0 {
+			h = summarizeRun(recs)
+		}
+		h.State, h.Ended, h.Err = lifecycle.Open, time.Time{}, err
+		return h, nil
+	}
+	if err != nil {
+		return lifecycle.Head{}, err
+	}
+	if len(recs) == 0 {
+		return lifecycle.Head{}, errNoRun(run)
+	}
+	h := summarizeRun(recs)
+	if plan := recs[0].Plan; h.State == lifecycle.Open && plan != nil {
+		if last, _ := j.lastDriver(plan.LeaseTarget()); last.Run == run { // Acquire reports a damaged driver file
+			h.Owner = last.Owner
+		}
+	}
+	return h, nil
+}
+
+// Remove removes an ended run, as [lifecycle.Journal] says. After a crash, the run has either all
+// its records or none.
+func (j *Dir) Remove(ctx context.Context, h lifecycle.Head) error {
+	return lifecycle.Wrap(j.remove(ctx, h), "journal.Remove", "")
+}
+
+func (j *Dir) remove(ctx context.Context, h lifecycle.Head) error {
+	recs, err := j.records(ctx, h.Run)
+	if err != nil {
+		return err
+	}
+	if recs[0].Plan == nil {
+		return lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", j.runFile(h.Run), damaged("it has no plan"))
+	}
+	// Nobody can continue the run during the removal, because Acquire needs the door.
+	door, err := j.enter(ctx, recs[0].Plan.LeaseTarget())
+	if err != nil {
+		return err
+	}
+	defer door.Close()
+	file, err := j.fs.OpenLocked(j.runFile(h.Run), os.O_RDWR)
+	if errors.Is(err, errFileLocked) {
+		return errDriven("run "+h.Run, h.Run, "")
+	}
+	if err != nil {
+		return j.ioError("the run was kept", err)
+	}
+	defer file.Close()
+	if recs, _, err = j.readRun(h.Run); err == nil {
+		err = checkRemovable(h, recs)
+	}
+	if err != nil {
+		return err
+	}
+	// Remove the requests first: otherwise the next run of that name would receive them.
+	if err = j.fs.Remove(j.requestFile(h.Run)); err == nil {
+		err = j.syncDir(filepath.Dir(j.requestFile(h.Run)))
+	}
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		err = j.fs.Remove(j.runFile(h.Run))
+	}
+	if err == nil {
+		j.removeEntries(summarizeRun(recs))
+	}
+	return j.ioError("the run was kept", err)
+}
+
+// removeEntries removes a run from the index, once the run cannot come back after a crash. Errors
+// are ignored, because readers skip stale entries.
+func (j *Dir) removeEntries(h lifecycle.Head) {
+	if j.syncDir(filepath.Join(j.path, "runs")) != nil {
+		return
+	}
+	for _, name := range append(j.indexEntries(h), j.openEntry(h.Run)) {
+		_ = j.fs.Remove(name)
+	}
+}

@@ -1,0 +1,146 @@
+package journal_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+func runIDs(heads []lifecycle.Head) (ids []string) {
+	for _, h := range heads {
+		ids = append(ids, h.Run)
+	}
+	return ids
+}
+
+func find(t *testing.T, j lifecycle.Journal, q lifecycle.Query) []lifecycle.Head {
+	t.Helper()
+	heads, err := j.Find(t.Context(), q)
+	require.NoError(t, err)
+	return heads
+}
+
+// findAndCount returns the runs that a new process finds, and the number of run files that it opens.
+func findAndCount(t *testing.T, dir string, q lifecycle.Query) (ids []string, opened int) {
+	t.Helper()
+	disk := newFaultFS()
+	disk.fail(func(f *faults) { f.readOnly = syscall.EROFS })
+	ids = runIDs(find(t, journal.NewDirOn(disk, dir), q))
+	for _, name := range disk.opened {
+		if strings.HasSuffix(name, ".jsonl") {
+			opened++
+		}
+	}
+	return ids, opened
+}
+
+func TestDirFindReadsOnlyItsResults(t *testing.T) {
+	dir := t.TempDir()
+	oldRuns(t, dir, 10)
+	j, _ := begin(t, journal.OSFS(), dir)
+	check := func(onlyResults bool) {
+		for q, want := range map[lifecycle.Query][]string{
+			{Open: true}:             {"r1"},
+			{Target: "node-3"}:       {"old-3"},
+			{Kind: "test", Limit: 2}: {"r1", "old-9"},
+			{Limit: 1}:               {"r1"},
+			{Kind: "job/"}:           nil,
+		} {
+			ids, opened := findAndCount(t, dir, q)
+			require.Equal(t, want, ids, "%+v", q)
+			require.Equal(t, onlyResults, opened == len(want), "%+v opened %d runs", q, opened)
+		}
+	}
+	check(true)
+
+	// A directory without an index gives the same answers, and the next Acquire indexes it.
+	require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
+	check(false)
+	_, err := j.Acquire(t.Context(), "another", "r2", owner)
+	require.NoError(t, err)
+	check(true)
+}
+
+// Whichever file operation fails, every query finds a run exactly when its records say so.
+func TestDirIndexSurvivesFaults(t *testing.T) {
+	records := []lifecycle.Record{plan(host), {Type: lifecycle.RecordEnd, State: lifecycle.Failed}, {Type: lifecycle.RecordRetry}}
+	for n := 1; ; n++ {
+		dir, disk := t.TempDir(), newFaultFS()
+		disk.noSync = true
+		j := journal.NewDirOn(disk, dir)
+		endRun(t, j, "another", "old")
+		require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
+		disk.fail(func(f *faults) { f.countdown = n })
+		lease, err := j.Acquire(t.Context(), host, "r1", owner)
+		for _, rec := range records {
+			if err == nil {
+				err = j.Append(t.Context(), lease, rec)
+			}
+		}
+		j.Die()
+
+		next := journal.NewDir(dir)
+		recs, _ := next.Records(t.Context(), "r1")
+		begun, at := min(len(recs), 1), fmt.Sprintf("call %d, %d records", n, len(recs))
+		require.Len(t, find(t, next, lifecycle.Query{Open: true}), len(recs)%2, at)
+		require.Len(t, find(t, next, lifecycle.Query{Target: host}), begun, at)
+		require.Len(t, find(t, next, lifecycle.Query{Kind: "test"}), begun+1, at)
+		if !disk.fired() {
+			require.Len(t, recs, 3)
+			require.Empty(t, disk.unsynced())
+			return
+		}
+	}
+}
+
+// A damaged run counts as open in every query that may concern it, also after a new indexing.
+func TestDirFindReportsDamage(t *testing.T) {
+	for name, damage := range map[string]func(string) string{
+		"first record": func(text string) string { return "x" + text },
+		"last record":  func(text string) string { return text + "x\n" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			j, _ := begin(t, journal.OSFS(), dir)
+			text := damage(read(t, dir, "runs/r1.jsonl"))
+			require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), []byte(text), 0o600))
+			for range 2 {
+				for _, q := range []lifecycle.Query{{}, {Open: true}, {Target: host}, {Kind: "test"}, {Kind: "test", Open: true}} {
+					heads := find(t, j, q)
+					require.Equal(t, []string{"r1"}, runIDs(heads), "%+v", q)
+					require.Equal(t, lifecycle.Open, heads[0].State)
+					require.ErrorIs(t, heads[0].Err, lifecycle.Internal)
+					require.ErrorIs(t, j.Remove(t.Context(), heads[0]), lifecycle.Internal)
+				}
+				require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
+				lease, err := j.Acquire(t.Context(), "another", "r2", owner)
+				require.NoError(t, err)
+				require.NoError(t, j.Release(t.Context(), lease))
+			}
+		})
+	}
+}
+
+// The death of a driver changes no file, so Wait must return by itself.
+func TestDirWaitReturnsWithoutAChange(t *testing.T) {
+	j, _ := begin(t, journal.OSFS(), t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		seen, err := j.Wait(t.Context(), "", 0)
+		require.NoError(t, err)
+		start := time.Now()
+		now, err := j.Wait(t.Context(), "", seen)
+		require.NoError(t, err)
+		require.Equal(t, seen, now)
+		require.Equal(t, 5*time.Second, time.Since(start))
+	})
+}

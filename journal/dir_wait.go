@@ -1,0 +1,71 @@
+package journal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"hash/crc32"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+const (
+	waitInterval = 100 * time.Millisecond
+	waitLimit    = 5 * time.Second
+)
+
+// Wait waits for a change, as [lifecycle.Journal] says. Wait polls every 100 ms, and reads no run.
+// The death of a driver changes no file, so Wait always returns after 5 seconds.
+func (j *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
+	now, err := j.wait(ctx, run, seen)
+	return now, lifecycle.Wrap(err, "journal.Wait", "")
+}
+
+func (j *Dir) wait(ctx context.Context, run string, seen int64) (int64, error) {
+	if err := cmp.Or(j.check(), checkWait(ctx, run)); err != nil {
+		return seen, err
+	}
+	for range waitLimit / waitInterval {
+		now, err := j.readVersion(run)
+		if err != nil {
+			return seen, err
+		}
+		if now != seen {
+			return now, nil
+		}
+		select {
+		case <-ctx.Done():
+			return seen, ctx.Err()
+		case <-time.After(waitInterval):
+		}
+	}
+	return seen, nil
+}
+
+// readVersion returns the size of a run's files, or a checksum of the open runs' names for "".
+func (j *Dir) readVersion(run string) (version int64, err error) {
+	if run == "" {
+		names, err := j.listIndex("open", ".")
+		return int64(crc32.ChecksumIEEE([]byte(strings.Join(names, "/")))), err
+	}
+	for _, name := range []string{j.runFile(run), j.requestFile(run)} {
+		info, err := os.Stat(name)
+		if err == nil {
+			version += info.Size()
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return 0, j.ioError("the run cannot be read", err)
+		}
+	}
+	return version, nil
+}
+
+func checkWait(ctx context.Context, run string) error {
+	if run == "" {
+		return ctx.Err()
+	}
+	return cmp.Or(lifecycle.CheckRunID(run), ctx.Err())
+}

@@ -1,0 +1,63 @@
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+)
+
+// Prune removes old runs and their requests, and returns the IDs of the removed runs, oldest first.
+// A run is removed when it ended before the given time, no open run began before that end, and a
+// later run of the same kind on the same target is done. A job needs no later run. Prune reads all
+// runs.
+//
+// A damaged run counts as open. Prune then removes what it can, and returns that run's error too.
+func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, err error) {
+	const op = "lifecycle.Prune"
+	heads, err := j.Find(ctx, Query{})
+	if err != nil {
+		return nil, Wrap(err, op, "")
+	}
+	for _, h := range selectExpired(heads, before) {
+		switch err := j.Remove(ctx, h); {
+		case err == nil:
+			removed = append(removed, h.Run)
+		case !errors.Is(err, Conflict) && !errors.Is(err, NotFound): // continued or removed meanwhile
+			return removed, Wrap(err, op, "")
+		}
+	}
+	var damage error
+	for _, h := range heads {
+		damage = cmp.Or(damage, h.Err)
+	}
+	return removed, Wrap(damage, op, "")
+}
+
+// selectExpired returns the runs that ended before the given time and are no longer needed.
+//
+// Runs that ended after an open run began are needed: they may belong to the hosts of an open job,
+// which would start those hosts again without them. Of each target and kind, the last successful
+// run and all later ones are needed too: the next rebuild, for example, restores the labels that a
+// failed rebuild recorded. Jobs are exempt from the second rule, because each has its own target.
+func selectExpired(heads []Head, before time.Time) []Head {
+	type series struct{ target, kind string }
+	lastDone := map[series]time.Time{}
+	for _, h := range heads {
+		if h.State == Open && h.Began.Before(before) {
+			before = h.Began
+		}
+		if s := (series{h.Target, h.Kind}); h.State == Done && h.Began.After(lastDone[s]) {
+			lastDone[s] = h.Began
+		}
+	}
+	var expired []Head
+	for _, h := range slices.Backward(heads) {
+		superseded := h.Began.Before(lastDone[series{h.Target, h.Kind}]) || IsJob(h.Kind)
+		if h.State != Open && superseded && h.Ended.Before(before) {
+			expired = append(expired, h)
+		}
+	}
+	return expired
+}

@@ -1,0 +1,62 @@
+package lifecycle
+
+import (
+	"strings"
+	"time"
+)
+
+// JobKindPrefix begins the plan kind of a job's own run, such as "job/crus". The steps of that run
+// are the job's hosts, and each host has a run of its own.
+const JobKindPrefix = "job/"
+
+// IsJob reports whether a plan kind is that of a job's own run.
+func IsJob(kind string) bool { return strings.HasPrefix(kind, JobKindPrefix) }
+
+// Query selects runs for [Journal.Find]. A run must match every field that is set. The zero Query
+// selects all runs, and is the only one whose cost grows with every run in the journal.
+type Query struct {
+	// Target is the target of the plan, also for runs that only read.
+	Target string
+	// Kind is the kind of the plan. A Kind that ends in "/" is a prefix: [JobKindPrefix] selects
+	// all jobs.
+	Kind string
+	// Open selects the runs that have not ended.
+	Open bool
+	// Limit is the maximum number of results. Default: no limit. A negative Limit is [Invalid].
+	Limit int
+	// After is the last run of the previous page. A run that does not exist is [NotFound].
+	After string
+}
+
+// Matches reports whether the run has the query's Target, Kind and Open. A run whose plan cannot be
+// read matches any Target and Kind.
+func (q Query) Matches(h Head) bool {
+	if q.Open && h.State != Open {
+		return false
+	}
+	if h.Err != nil && h.Kind == "" {
+		return true
+	}
+	isPrefix := q.Kind == "" || strings.HasSuffix(q.Kind, "/")
+	return (q.Target == "" || q.Target == h.Target) &&
+		(q.Kind == h.Kind || isPrefix && strings.HasPrefix(h.Kind, q.Kind))
+}
+
+// Head is the summary of a run that [Journal.Find] returns.
+type Head struct {
+	Run      string
+	Target   string // of the first plan record
+	Kind     string // of the first plan record
+	ReadOnly bool   // see [PlanRecord.ReadOnly]
+	Owner    string // the last driver of an open run, which may have died; empty when unknown
+	State    State
+	Epoch    int64     // of the first record
+	Rev      int64     // of the last record
+	Began    time.Time // of the first record
+	Ended    time.Time // zero while the run is open
+
+	// Err is the error of [Journal.Records] for a run that is damaged, or has a newer format. The
+	// State of such a run is [Open], because nothing proves its end. The other fields are set as
+	// far as the records can be read.
+	Err error `json:"-"`
+}
