@@ -35,6 +35,7 @@ linters:
           list-mode: strict
           files:
             - "!**/*_test.go"
+            - "**/job/*.go"
             - "**/rollout/*.go"
             - "**/journal/*.go"
             - "**/bss/*.go"

@@ -107,9 +107,7 @@ func Summarize(records []Record) Status {
 	index, steps := map[string]int{}, 0
 	for _, r := range records {
 		s.Last, s.Epoch = r.Time, max(s.Epoch, r.Epoch)
-		switch r.Type {
-		case RecordPlan:
-			s.State, s.Message = Open, "" // a plan after the end: the run was about to continue
+		if r.Plan != nil {
 			if s.Run == "" {
 				s.Run, s.Kind, s.Target, s.Actor, s.Began = r.Run, r.Plan.Kind, r.Plan.Target, r.Actor, r.Time
 				s.ReadOnly = r.Plan.ReadOnly
@@ -126,6 +124,8 @@ func Summarize(records []Record) Status {
 				index[step.ID] = len(s.Steps)
 				s.Steps = append(s.Steps, status)
 			}
+		}
+		switch r.Type {
 		case RecordIntent, RecordResult:
 			if i, ok := index[r.Step]; ok {
 				step := &s.Steps[i]

@@ -92,7 +92,7 @@ func ExampleDryRun() {
 	}
 	// Output:
 	// open: in place already ()
-	// enter: refused (visit.Enter: hall: nobody is at home)
+	// enter: refused (hall: nobody is at home)
 }
 
 // Programs decide by an error's kind; people read the message.
@@ -102,7 +102,7 @@ func ExampleError() {
 	fmt.Println(err)
 	// Output:
 	// true 404
-	// site.Node: ncn-w009: the inventory has no such node; look at its spelling
+	// ncn-w009: the inventory has no such node; look at its spelling
 }
 
 // Printing a secret shows a placeholder.

@@ -94,10 +94,10 @@ type Record struct {
 	Actor   string     `json:"actor,omitempty"`   // on whose behalf
 	Request string     `json:"request,omitempty"` // the caller's request ID
 
-	Plan    *PlanRecord `json:"plan,omitempty"`    // of a plan
+	Plan    *PlanRecord `json:"plan,omitempty"`    // of a plan; of the retry of a rollout that is changed
 	Step    string      `json:"step,omitempty"`    // of an intent and a result
 	Outcome Outcome     `json:"outcome,omitempty"` // of a result
-	State   State       `json:"state,omitempty"`   // of an end
+	State   State       `json:"state,omitempty"`   // of an end; of a rollout's failed host
 	Kind    Kind        `json:"kind,omitempty"`    // of the error, where there is one
 	Message string      `json:"message,omitempty"` // the error's text, a person's reason, or a Remark
 	Asked   int         `json:"asked,omitempty"`   // of a retry: number of older requests, which are ignored
@@ -128,6 +128,7 @@ type StepRecord struct {
 	ID      string          `json:"id"`
 	Summary string          `json:"summary"`
 	Effect  Effect          `json:"effect"`
+	Help    string          `json:"help,omitempty"`
 	Args    json.RawMessage `json:"args,omitempty"`
 }
 

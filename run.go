@@ -42,6 +42,22 @@ func (e *StateError) Error() string {
 // Unwrap returns the cause.
 func (e *StateError) Unwrap() error { return e.Err }
 
+// Cause returns the text of err without the run's ID and state, which [StateError] adds.
+func Cause(err error) string {
+	for e := err; ; {
+		switch outer := e.(type) { //nolint:errorlint // only the outer layers are taken off
+		case *Error:
+			if e = outer.Err; outer.Step != "" || e == nil {
+				return outer.Error()
+			}
+		case *StateError:
+			return Cause(outer.Err)
+		default:
+			return e.Error()
+		}
+	}
+}
+
 // StateOf returns the state in err's [StateError]: [Done] for nil, "" when there is none.
 func StateOf(err error) State {
 	if err == nil {
@@ -507,7 +523,7 @@ func (p *Plan) record() *PlanRecord {
 	list := func(steps []Step) []StepRecord {
 		var out []StepRecord
 		for _, s := range steps {
-			out = append(out, StepRecord{ID: s.ID, Summary: s.Summary, Effect: s.Effect, Args: compact(s.Args)})
+			out = append(out, StepRecord{ID: s.ID, Summary: s.Summary, Effect: s.Effect, Help: s.Help, Args: compact(s.Args)})
 		}
 		return out
 	}

@@ -22,7 +22,7 @@ func TestErrorUnwrapsToCauseAndKind(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF)
 	var e *lifecycle.Error
 	require.ErrorAs(t, err, &e)
-	require.Equal(t, "op: ncn-w001: missing: EOF", e.Error())
+	require.Equal(t, "ncn-w001: missing: EOF", e.Error())
 	require.NoError(t, lifecycle.Wrap(nil, "op", ""))
 }
 
@@ -46,7 +46,7 @@ func TestErrorNamesTheNodeOnce(t *testing.T) {
 	err = lifecycle.Wrap(err, "ncn.Drain", "ncn-w001")
 	require.EqualError(t, err, "ncn-w001: run r1 failed: one pod is left")
 	err = lifecycle.Wrap(lifecycle.Errorf(lifecycle.Timeout, "a", "ncn-w002", "b"), "c", "ncn-w001")
-	require.EqualError(t, err, "c: ncn-w001: a: ncn-w002: b", "another node is still named")
+	require.EqualError(t, err, "ncn-w001: ncn-w002: b", "another node is still named")
 }
 
 func TestHTTPStatus(t *testing.T) {

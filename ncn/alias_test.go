@@ -90,7 +90,8 @@ func TestRolloutRefusesAliases(t *testing.T) {
 		}
 		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(w.Journal())))
 		require.Equal(t, 2, w.Machine("ncn-w001").Generation(), "rebuilt once")
-		_, state, err := rollout.Load(t.Context(), w.Journal(), "r1")
+		loaded, err := rollout.Load(t.Context(), w.Journal(), "r1")
+		state := loaded.Hosts
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.OutcomeFailed, state.Hosts[1].Outcome)
 		require.Contains(t, state.Hosts[1].Message, "ncn-w001")

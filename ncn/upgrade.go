@@ -277,7 +277,8 @@ func (s *Site) skipped(ctx context.Context, upgrade string, ofClass func(host st
 	if isNil(s.Journal) {
 		return nil
 	}
-	_, state, _ := rollout.Load(ctx, s.Journal, upgrade) // unreadable: the post-upgrade looks at the images
+	loaded, _ := rollout.Load(ctx, s.Journal, upgrade) // unreadable: the post-upgrade looks at the images
+	state := loaded.Hosts
 	for _, h := range state.Hosts {
 		if h.Outcome == lifecycle.OutcomeSkipped && ofClass(h.Host) {
 			hosts = append(hosts, h.Host)

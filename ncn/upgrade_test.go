@@ -103,7 +103,8 @@ func TestUpgrade(t *testing.T) {
 		require.NoError(t, r.Run(t.Context()))
 		requireUpgraded(t, w)
 
-		_, state, err := rollout.Load(t.Context(), w.Journal(), r.ID)
+		loaded, err := rollout.Load(t.Context(), w.Journal(), r.ID)
+		state := loaded.Hosts
 		require.NoError(t, err)
 		for i, h := range state.Hosts {
 			for _, earlier := range state.Hosts[:i] {

@@ -32,6 +32,7 @@ func packages(t *testing.T) map[string]deptest.Package {
 func TestArrows(t *testing.T) {
 	arrows := map[string][]string{
 		"":                     {"internal/guard"},
+		"job":                  {"", "job/rollout", "journal", "internal/guard"},
 		"job/rollout":          {"", "internal/guard"},
 		"journal":              {""},
 		"journal/journaltest":  {""},

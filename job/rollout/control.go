@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 const (
 	ActionPause  = "pause"
 	ActionResume = "resume"
+	ActionForget = "forget"
 	ActionHold   = "hold"
 	ActionUnhold = "unhold"
 	ActionSkip   = "skip"
@@ -45,6 +45,12 @@ func (c Control) Resume(ctx context.Context, because string) error {
 // two steps, or where a step waits before its effect ([lifecycle.SafePoint]), and their Finally steps run.
 func (c Control) Cancel(ctx context.Context, because string) error {
 	return c.ask(ctx, lifecycle.ActionCancel, "", because)
+}
+
+// Delete cancels the rollout, and hides it from [Load] once it has ended. Its records stay. A
+// rollout that has ended can be deleted too.
+func (c Control) Delete(ctx context.Context, because string) error {
+	return c.ask(ctx, ActionForget, "", because)
 }
 
 // Hold keeps a host that has not begun from being started, until [Control.Unhold] or [Control.Skip]. A host that has begun
@@ -86,25 +92,19 @@ func (c Control) ask(ctx context.Context, action, host, because string) error {
 
 // check refuses a request that can have no effect.
 func (c Control) check(ctx context.Context, action, host string) error {
-	records, err := c.Journal.Records(ctx, c.Rollout)
+	s, err := Load(ctx, c.Journal, c.Rollout)
 	if err != nil {
 		return err
 	}
-	a, err := argsOf(records)
-	if err != nil {
-		return err
-	}
-	if end := records[len(records)-1]; end.Type == lifecycle.RecordEnd {
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "rollout %s has ended %s", c.Rollout, end.State)
-	}
-	perHost := action == ActionHold || action == ActionUnhold || action == ActionSkip
-	if perHost && !slices.Contains(a.Hosts, host) {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "the rollout %s has no host %q", c.Rollout, host)
-	}
-	s := a.state()
-	s.replay(records)
-	if perHost && action != ActionUnhold && !s.Hosts[s.index()[host]].waits() {
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "the host has begun or ended already: cancel its run %s-%s instead", c.Rollout, host)
+	i, known := s.Hosts.index()[host]
+	switch perHost := action == ActionHold || action == ActionUnhold || action == ActionSkip; {
+	case action == ActionForget:
+	case s.State != lifecycle.Open:
+		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
+	case perHost && !known:
+		return lifecycle.NotFound.Errorf("job %s has no host %q", c.Rollout, host)
+	case perHost && action != ActionUnhold && !s.Hosts.Hosts[i].waits():
+		return lifecycle.Precondition.Errorf("job %s has begun or ended this host already", c.Rollout)
 	}
 	return nil
 }

@@ -35,6 +35,7 @@ type HostState struct {
 	Ended    time.Time
 	Attempts int               // number of starts
 	Outcome  lifecycle.Outcome // empty until the host has ended
+	State    lifecycle.State   // of its run, when it failed; Refused if the host could not be planned
 	Kind     lifecycle.Kind    // of the error, when it failed
 	Message  string            // the error, or who skipped the host and why
 	Late     bool              // the host exceeded its deadline and was told to stop

@@ -5,12 +5,10 @@
 //	r := &rollout.Rollout{Hosts: hosts, Policy: rollout.Policy{Width: 5, Canary: 1}, Plan: plan, Planner: planner}
 //	err := r.Run(ctx, lifecycle.WithJournal(journal))
 //
-// A host is any name with a plan: a node, a group of nodes that boot together, an action between two groups. Package ncn makes
-// a rollout of each of its verbs.
+// A host is any name with a plan: a node, a group of nodes that boot together, an action between two groups.
 //
 // The rollout is a run of its own in the journal. A rollout that was killed continues when it is run again with the same ID.
 // [Control] pauses, resumes or cancels a rollout, and holds or skips its hosts. [Rollout.Preview] computes the schedule.
 //
-// [Jobs] are rollouts that outlive the program that created them: any process that serves the same journal drives them, and a
-// failed job can be retried from the step that failed.
+// Programs use this package through package job, which admits rollouts and lets them outlive a process.
 package rollout

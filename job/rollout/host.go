@@ -21,15 +21,13 @@ const (
 // hostReleaseTimeout limits the wait until an earlier driver of the rollout has released a host.
 const hostReleaseTimeout = 10 * time.Minute
 
-// hostRun is the current run of one host, or of Before or After.
+// hostRun is the current run of one host.
 type hostRun struct {
 	d       *driver // only its constant fields are used
 	name    string
 	id      string
-	plan    func(context.Context) (*lifecycle.Plan, error)
 	rev     int64 // the last record of the run when the rollout started the host
-	isHost  bool  // and no run around those of the hosts
-	mustRun bool  // retry temporary failures of Plan, and wait for other runs on the target
+	isBegun bool  // the run is open, and must end
 	journal *hostJournal
 }
 
@@ -43,8 +41,10 @@ type hostResult struct {
 // launch starts or resumes the run of a host.
 func (d *driver) launch(ctx context.Context, i int, resume bool) {
 	name := d.state.Hosts[i].Host
-	h := d.newHostRun(name, func(ctx context.Context) (*lifecycle.Plan, error) { return d.rollout.Plan(ctx, name) })
-	h.isHost, h.rev = true, d.state.Hosts[i].rev
+	h := &hostRun{
+		d: d, name: name, id: RunID(d.rollout.ID, name), rev: d.state.Hosts[i].rev,
+		journal: &hostJournal{Journal: d.Journal, rollout: d.lease},
+	}
 	d.running[i] = h
 	if d.state.Canceled != "" {
 		h.journal.stop("rollout "+d.rollout.ID, "canceled "+d.state.Canceled)
@@ -53,10 +53,6 @@ func (d *driver) launch(ctx context.Context, i int, resume bool) {
 		err, open := h.drive(ctx, resume)
 		d.results <- hostResult{i, err, open}
 	}()
-}
-
-func (d *driver) newHostRun(name string, plan func(context.Context) (*lifecycle.Plan, error)) *hostRun {
-	return &hostRun{d: d, name: name, id: RunID(d.rollout.ID, name), plan: plan, journal: &hostJournal{Journal: d.Journal, rollout: d.lease}}
 }
 
 // stopHost cancels a host's run at its next safe point; its Finally steps run.
@@ -114,17 +110,17 @@ func (h *hostRun) drive(ctx context.Context, resume bool) (err error, open bool)
 func (h *hostRun) begin(ctx context.Context) (again bool, err error) {
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
-	p, err := h.plan(planning)
+	p, err := h.d.rollout.Plan(planning, h.name)
 	if err != nil {
 		if held := h.heldByAnother(ctx); held != nil { // that run may be why the host cannot be planned
 			return false, held
 		}
-		return h.mustRun && lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, "rollout.Plan", h.name)
+		return false, lifecycle.Wrap(err, "rollout.Plan", h.name)
 	}
 	if p == nil {
 		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout.Plan", h.name, "Rollout.Plan returned no plan")
 	}
-	if h.isHost && p.Target != h.name { // an alias: the rollout may also contain the host's real name
+	if p.Target != h.name { // an alias: the rollout may also contain the host's real name
 		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout.Plan", h.name, "the plan is for %s: use the name %s in Rollout.Hosts", p.Target, p.Target)
 	}
 	p.ID = h.id
@@ -156,7 +152,7 @@ func (h *hostRun) continueRun(ctx context.Context) (again bool, err error) {
 		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout", h.name, "run %s was interrupted, and the rollout has no Planner: resume that run "+
 			"by itself", h.id)
 	}
-	h.mustRun = true // the run is open, and must end
+	h.isBegun = true
 	err = take(ctx, h.id, h.d.rollout.Planner, h.options()...)
 	return lifecycle.KindOf(err).Temporary(), err
 }
@@ -173,7 +169,7 @@ func (h *hostRun) isHeld(err error) bool { return errors.As(err, new(*lifecycle.
 
 // heldByAnother returns the error with which another run's lock refuses this run, or nil.
 func (h *hostRun) heldByAnother(ctx context.Context) error {
-	if !h.isHost || h.d.rollout.ReadOnly {
+	if h.d.rollout.ReadOnly {
 		return nil
 	}
 	// The run's own ID would tie the run to the host's lock, which a plan that only reads avoids.
@@ -190,7 +186,7 @@ func (h *hostRun) heldByAnother(ctx context.Context) error {
 // begun reports whether the host's own run is open while another driver holds the host.
 func (h *hostRun) begun(err error) bool {
 	var held *lifecycle.LockedError
-	return errors.As(err, &held) && (held.Run == h.id || h.mustRun)
+	return errors.As(err, &held) && (held.Run == h.id || h.isBegun)
 }
 
 // isOpen reports whether the run is open, or may be.

@@ -3,7 +3,6 @@ package rollout
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -13,16 +12,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
-
-// ActionForget is the [lifecycle.Request] that cancels a job, and hides the job from [Jobs] once it has ended. The job's records stay.
-const ActionForget = "forget"
-
-// Job is the data of a rollout that the journal keeps. [Jobs.Make] makes the rollout from a Job, in any process.
-type Job struct {
-	Kind   string            `json:"kind,omitempty"` // "rebuild-workers"
-	Args   json.RawMessage   `json:"args,omitempty"`
-	Labels map[string]string `json:"labels,omitempty"`
-}
 
 // Jobs manages rollouts that outlive the program that created them. [Jobs.Create] makes a job durable. Any process that calls
 // [Jobs.Serve] on the same journal drives the job: the process that created the job at once, others within Poll. Methods of Jobs
@@ -56,14 +45,6 @@ func (j *Jobs) wakeServe() {
 	case j.woken() <- struct{}{}:
 	default:
 	}
-}
-
-// Status is the state of a job.
-type Status struct {
-	lifecycle.Status
-	Job    Job
-	Policy Policy
-	Hosts  State
 }
 
 // Create makes a job durable, and returns its ID. While another unfinished job has the same Target, the error is a
@@ -151,12 +132,9 @@ func (j *Jobs) WaitsFor(ctx context.Context, s Status) string {
 		r, why = &Rollout{}, []string{"only another program can drive the job: " + err.Error()}
 	}
 	r.ID = s.Run
-	state := s.Hosts
-	state.Hosts = slices.Clone(state.Hosts)
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	r.LookOut(ctx, &state)
-	for _, b := range Decide(s.Policy, state, lifecycle.NewConfig(j.Options...).Now()).Why {
+	for _, b := range r.Blocks(ctx, s, lifecycle.NewConfig(j.Options...).Now()) {
 		if b.Rule != "width" && b.Rule != "serial" {
 			why = append(why, b.String())
 		}
@@ -164,23 +142,12 @@ func (j *Jobs) WaitsFor(ctx context.Context, s Status) string {
 	return strings.Join(why, "; ")
 }
 
-// RunID returns the ID of one host's run in a rollout.
-func RunID(rollout, host string) string { return rollout + "-" + host }
-
 func (j *Jobs) get(ctx context.Context, id string) (Status, error) {
 	s, asked, err := load(ctx, j.Journal, id)
 	if err != nil || s.State == lifecycle.Open {
 		return s, err
 	}
 	return s, notDeleted(id, asked)
-}
-
-// notDeleted returns an error if somebody has deleted the job.
-func notDeleted(id string, asked []lifecycle.Request) error {
-	if slices.ContainsFunc(asked, func(r lifecycle.Request) bool { return r.Action == ActionForget }) {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "job %s was deleted: list the jobs to see those that exist", id)
-	}
-	return nil
 }
 
 // List returns the jobs for which match returns true, oldest first; nil matches all. Jobs that cannot be read are left out, and
@@ -414,21 +381,12 @@ func (j *Jobs) unmade(ctx context.Context, job Status, why error) (*Rollout, err
 			begun.add(h.Host)
 		}
 	}
-	anything := job.Hosts.LastStarted > 0
-	for _, step := range job.Steps {
-		switch {
-		case step.ID == BeforeAll && step.Begun, step.ID == AfterAll && step.Outcome == "" && anything:
-			begun.add(step.ID)
-		case step.ID == BeforeAll:
-			anything = anything || step.Outcome != ""
-		}
-	}
 	if begun.n > 0 {
 		return nil, lifecycle.Errorf(lifecycle.KindOf(why), "", "", "job %s is canceled, but runs of it are unfinished: %s; to end them, start a program that "+
 			"drives jobs of the kind %q: %w", job.Run, begun.String(), job.Job.Kind, why)
 	}
 	never := func(context.Context) (*lifecycle.Plan, error) { return nil, why }
-	return &Rollout{Plan: func(ctx context.Context, _ string) (*lifecycle.Plan, error) { return never(ctx) }, Before: never, After: never, Poll: j.Poll}, nil
+	return &Rollout{Plan: func(ctx context.Context, _ string) (*lifecycle.Plan, error) { return never(ctx) }, Poll: j.Poll}, nil
 }
 
 // Serve drives every unfinished job that no other process drives, until ctx ends or the [lifecycle.WithStop] of Options is

@@ -263,9 +263,9 @@ func TestRolloutRefusesJournals(t *testing.T) {
 	step := lifecycle.Step{ID: "a", Effect: lifecycle.Read, Do: func(context.Context) error { return nil }}
 	require.NoError(t, lifecycle.Run(ctx, &lifecycle.Plan{ID: "r1", Kind: "toy", Target: "x", Steps: []lifecycle.Step{step}}, lifecycle.WithJournal(j)))
 	require.ErrorIs(t, f.rollout(rollout.Policy{}, names(1)).Run(ctx, lifecycle.WithJournal(j)), lifecycle.Invalid)
-	_, _, err := rollout.Load(ctx, j, "r1")
+	_, err := rollout.Load(ctx, j, "r1")
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, _, err = rollout.Load(ctx, j, "r2")
+	_, err = rollout.Load(ctx, j, "r2")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	require.ErrorIs(t, rollout.Control{Rollout: "r1"}.Pause(ctx, "x"), lifecycle.Invalid)
 	require.ErrorIs(t, rollout.Control{Rollout: "r1", Journal: struct{ lifecycle.Journal }{j}}.Pause(ctx, "x"), lifecycle.Invalid)

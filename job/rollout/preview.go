@@ -9,15 +9,13 @@ import (
 
 // Schedule is the expected course of a rollout, if every host takes its expected time and none fails.
 type Schedule struct {
-	Before string     // [BeforeAll] if the rollout has that run, which is assumed to take no time
-	After  string     // [AfterAll], in the same way
-	Hosts  []Slot     // in the order in which they are started
-	Waves  []WaveSlot // waves with at least one started host
-	Start  time.Time
-	End    time.Time // end of the last host, or time at which the rollout halts
-	Worst  Moment    // the first moment with the most unavailable hosts
-	Left   []string  // hosts that are not started
-	Why    string    // the reason; empty when all hosts are started
+	Hosts []Slot     // in the order in which they are started
+	Waves []WaveSlot // waves with at least one started host
+	Start time.Time
+	End   time.Time // end of the last host, or time at which the rollout halts
+	Worst Moment    // the first moment with the most unavailable hosts
+	Left  []string  // hosts that are not started
+	Why   string    // the reason; empty when all hosts are started
 }
 
 // Slot is the time of one host's run. Waves count from 1.
@@ -69,20 +67,7 @@ func (r *Rollout) Preview(durations func(host string) time.Duration, start time.
 	p.state.setOut(out, p.index)
 	p.waves = make([]WaveSlot, p.rules.waves)
 	p.run()
-	if len(p.Hosts) > 0 {
-		p.hooks(a)
-	}
 	return p.Schedule, nil
-}
-
-// hooks sets the schedule's Before and After.
-func (s *Schedule) hooks(a args) {
-	if a.Before {
-		s.Before = BeforeAll
-	}
-	if a.After {
-		s.After = AfterAll
-	}
 }
 
 // preview is a simulated rollout.

@@ -30,14 +30,14 @@ const pollTimeout = 30 * time.Second
 // Rollout runs a plan on each of many hosts, under a [Policy]. Each host is planned when its turn comes, and has its own run: see
 // [RunID]. The rollout itself is a run too, of the kind "job/" and its Job.Kind (default: "job/rollout"):
 // [lifecycle.StatusOf] and [Load] return its state, and [Control] pauses,
-// resumes and cancels it, and holds or skips hosts. Before and After run once, before the first and after the last host.
+// resumes and cancels it, and holds or skips hosts.
 //
 // While another run has a host whose turn has come, the rollout waits, and its observers are told which run that is.
 //
 // A Rollout must not be copied or changed while it runs. Its functions are called by several goroutines at once, except
 // Out and Health, which one goroutine calls.
 //
-// [Rollout.Preview] computes the schedule. [lifecycle.DryRun] checks the plan of one host, or that of Before or After.
+// [Rollout.Preview] computes the schedule. [lifecycle.DryRun] checks the plan of one host.
 type Rollout struct {
 	// ID of the rollout's run: unique, and usable as a file name. When it is empty, Run chooses one and sets ID.
 	ID string
@@ -47,7 +47,7 @@ type Rollout struct {
 	// ReadOnly declares that the hosts' plans only read, so that the rollout claims no host; see
 	// [lifecycle.Status]. A plan that writes still locks its host.
 	ReadOnly bool
-	// Job is set by [Jobs].
+	// Job is set by package job.
 	Job Job
 	// Hosts are the hosts in their order, and Policy limits how they run. A resumed rollout takes both from the journal.
 	Policy Policy
@@ -56,21 +56,9 @@ type Rollout struct {
 	// Hosts, else the host fails as [lifecycle.Invalid]. Otherwise a host with two names in Hosts could run twice. The plan's ID
 	// is replaced by that of the host's run.
 	Plan func(ctx context.Context, host string) (*lifecycle.Plan, error)
-	// Planner makes the steps of an interrupted run again, of a host, of Before or of After. Without Planner, an interrupted run
+	// Planner makes the steps of a host's interrupted run again. Without Planner, an interrupted run
 	// keeps the rollout open.
 	Planner lifecycle.Planner
-	// Before makes the plan of a run that happens once, right before the first host is started. The run's ID is RunID(ID,
-	// [BeforeAll]). Unless the run ends [lifecycle.Done], no host is started, After does not run, and the rollout ends in the
-	// same state: the run's own Finally steps must undo its changes. Planning may take [lifecycle.DefaultStepTimeout]. nil:
-	// no such run.
-	Before func(ctx context.Context) (*lifecycle.Plan, error)
-	// After makes the plan of a run that happens once, after the last host: RunID(ID, [AfterAll]). The run also happens when
-	// hosts failed and when the rollout was halted or canceled, but not when neither Before nor a host was begun. To cancel
-	// After, cancel its own run. Unless the run ends [lifecycle.Done], the rollout ends [lifecycle.NeedsHuman]. nil: no such
-	// run.
-	//
-	// A rollout that was begun with Before or After must be resumed with them.
-	After func(ctx context.Context) (*lifecycle.Plan, error)
 	// Group returns the group of a host, such as its rack. nil puts all hosts into one group.
 	Group func(host string) string
 	// Out returns the hosts that are already out of service, and who took them out. A host that Out returns while this rollout is
@@ -93,16 +81,13 @@ type Rollout struct {
 // Otherwise it carries a [lifecycle.StateError] with the state:
 //   - [lifecycle.Failed]: the policy halted the rollout, and the error says why;
 //   - [lifecycle.CanceledBy]: somebody canceled the rollout;
-//   - [lifecycle.Open]: the rollout was stopped, or lost its journal or its lease; run it again to resume;
-//   - [lifecycle.NeedsHuman]: After did not succeed;
-//   - another state: Before did not succeed, and ended in that state.
+//   - [lifecycle.Open]: the rollout was stopped, or lost its journal or its lease; run it again to resume.
 //
 // A rollout that cannot run is refused by kind: [lifecycle.Invalid] for a wrong policy or list of hosts,
 // [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a [lifecycle.LockedError] while another driver
 // holds it.
 //
-// Observers are told of the rollout, whose steps are the hosts, with [BeforeAll] before and [AfterAll] after them, and of
-// every run; one event at a time.
+// Observers are told of the rollout, whose steps are the hosts, and of every run; one event at a time.
 func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	const op = "rollout.Run"
 	if r.Plan == nil {
@@ -144,15 +129,13 @@ type args struct {
 	Policy Policy   `json:"policy"`
 	Hosts  []string `json:"hosts"`
 	Groups []string `json:"groups,omitempty"` // by host; empty when all are in one group
-	Before bool     `json:"before,omitempty"` // the rollout has Before
-	After  bool     `json:"after,omitempty"`
 	Job    Job      `json:"job,omitzero"`
 }
 
 // args checks the rollout, and sorts its hosts into the order of their start.
 func (r *Rollout) args() (args, error) {
 	const op = "rollout"
-	a := args{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Before: r.Before != nil, After: r.After != nil, Job: r.Job}
+	a := args{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
 	if len(a.Hosts) == 0 {
 		return a, lifecycle.Errorf(lifecycle.Invalid, op, "", "no hosts are selected: name at least one; an empty selection never means all")
 	}
@@ -162,8 +145,8 @@ func (r *Rollout) args() (args, error) {
 			return a, lifecycle.Errorf(lifecycle.Invalid, op, "", "Rollout.Hosts has a duplicate or empty name: %q", h)
 		}
 		seen[h] = true
-		if h == BeforeAll || h == AfterAll {
-			return a, lifecycle.Errorf(lifecycle.Invalid, op, h, "the name is reserved for the runs of Before and After: rename the host")
+		if err := lifecycle.CheckRunID(RunID(r.ID, h)); err != nil {
+			return a, err
 		}
 	}
 	if err := r.Policy.Check(); err != nil {
@@ -196,14 +179,8 @@ func (a args) plan(id, target string) (*lifecycle.PlanRecord, error) {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "rollout", "", "the policy cannot be written as JSON: %w", err)
 	}
 	p := &lifecycle.PlanRecord{Kind: runKind(a.Job), Target: cmp.Or(target, "rollout-"+id), Args: text}
-	if a.Before {
-		p.Steps = append(p.Steps, lifecycle.StepRecord{ID: BeforeAll, Effect: lifecycle.Idempotent})
-	}
 	for _, h := range a.Hosts {
 		p.Steps = append(p.Steps, lifecycle.StepRecord{ID: h, Effect: lifecycle.Idempotent})
-	}
-	if a.After {
-		p.Finally = append(p.Finally, lifecycle.StepRecord{ID: AfterAll, Effect: lifecycle.Idempotent})
 	}
 	return p, nil
 }
@@ -224,15 +201,12 @@ type driver struct {
 	lifecycle.Config
 	rollout     *Rollout
 	lease       lifecycle.Lease
-	steps       int // number of steps of the rollout's own run
 	rules       *rules
 	state       State
 	index       map[string]int
 	open        []int // hosts that an earlier driver began
 	seen        int   // number of requests that were handled
 	oldRequests int   // number of requests before the last retry, which no longer cancel the rollout
-	before      hook
-	after       hook
 
 	telling   sync.Mutex // one event at a time
 	observers *guard.Observers[lifecycle.Event]
@@ -251,11 +225,6 @@ func (d *driver) begin(ctx context.Context) error {
 	a, err := d.rollout.args()
 	if err != nil {
 		return err
-	}
-	for _, h := range append([]string{BeforeAll, AfterAll}, a.Hosts...) {
-		if err := lifecycle.CheckRunID(RunID(d.rollout.ID, h)); err != nil {
-			return err
-		}
 	}
 	if err := d.prepare(a, a.state()); err != nil {
 		return err
@@ -330,14 +299,10 @@ func (d *driver) replay(records []lifecycle.Record) error {
 			d.open = append(d.open, i)
 		}
 	}
-	if err := d.prepare(a, s); err != nil {
-		return err
-	}
-	return errors.Join(d.before.replay(records), d.after.replay(records))
+	return d.prepare(a, s)
 }
 
 func (d *driver) acquire(ctx context.Context, plan *lifecycle.PlanRecord) (err error) {
-	d.steps = len(plan.Steps) + len(plan.Finally)
 	d.lease, err = d.Journal.Acquire(ctx, plan.Target, d.rollout.ID, d.Owner)
 	return err
 }
@@ -346,8 +311,6 @@ func (d *driver) prepare(a args, s State) (err error) {
 	if d.rules, err = newRules(a.Policy, s.Hosts); err != nil {
 		return err
 	}
-	d.before = hook{name: BeforeAll, index: 1, plan: d.rollout.Before, wanted: a.Before}
-	d.after = hook{name: AfterAll, index: d.place(len(s.Hosts)), plan: d.rollout.After, wanted: a.After}
 	if d.rollout.Health == nil {
 		s.Healthy = d.rules.waves
 	}
@@ -356,19 +319,11 @@ func (d *driver) prepare(a args, s State) (err error) {
 	return nil
 }
 
-// place returns the index of a host among the steps of the rollout, from 1.
-func (d *driver) place(host int) int {
-	if d.before.wanted {
-		host++
-	}
-	return host + 1
-}
-
 // drive runs the rest of the rollout.
 func (d *driver) drive(ctx context.Context, op string) error {
 	d.emit(lifecycle.Event{Type: lifecycle.EventPlan, Summary: runKind(d.rollout.Job)})
 	d.takeRequests(ctx) // a request to cancel must take effect before any further step
-	state, err := d.all(ctx)
+	state, err := d.runHosts(ctx)
 	if d.stopped == nil {
 		d.recordEnd(ctx, state, err)
 	}
@@ -393,27 +348,21 @@ func (d *driver) drive(ctx context.Context, op string) error {
 	return &lifecycle.Error{Op: op, Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err}}
 }
 
-// all runs Before, the hosts and After to their ends, and returns the rollout's final state unless the rollout was stopped.
-func (d *driver) all(ctx context.Context) (lifecycle.State, error) {
-	if d.stopped == nil && d.before.open() {
-		d.runBefore(ctx)
-	}
+// runHosts runs the hosts to their ends, and returns the rollout's final state unless it was stopped.
+func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	for _, i := range d.open {
 		if d.stopped == nil {
 			d.launch(ctx, i, true)
 		}
 	}
-	state := cmp.Or(d.after.hosts, lifecycle.Open)
-	for state == lifecycle.Open && d.stopped == nil && d.before.failed() == nil {
+	state := lifecycle.Open
+	for state == lifecycle.Open && d.stopped == nil {
 		state = d.turn(ctx)
 	}
-	switch {
-	case d.stopped != nil:
+	if d.stopped != nil {
 		return lifecycle.Open, d.stopped
-	case d.before.failed() != nil:
-		return d.before.state, d.before.failed()
 	}
-	return d.runAfter(ctx, state, d.outcome(state))
+	return state, d.outcome(state)
 }
 
 // turn makes one decision, acts on it, and waits for the next event. turn returns [lifecycle.Open] until the hosts have ended.
@@ -427,7 +376,7 @@ func (d *driver) turn(ctx context.Context) lifecycle.State {
 		again = d.act(ctx, next)
 	}
 	switch {
-	case d.stopped != nil, d.before.failed() != nil:
+	case d.stopped != nil:
 		return lifecycle.Open
 	case next.Done:
 		return next.State
@@ -449,14 +398,6 @@ func (d *driver) act(ctx context.Context, next Decision) bool {
 		i := d.index[host]
 		d.state.Hosts[i].Late = true
 		d.stopHost(i, "rollout "+d.rollout.ID, fmt.Sprintf("the host ran longer than %v", d.rules.HostDeadline))
-	}
-	if len(next.Start) > 0 && d.before.waits() { // Before starts only when a host could start
-		d.runBefore(ctx)
-		if d.stopped == nil && d.before.failed() == nil { // Before may have taken hours: check again before the first start
-			d.takeRequests(ctx)
-			d.lookOut(ctx)
-		}
-		return d.stopped == nil && d.before.failed() == nil
 	}
 	for _, host := range next.Start {
 		if closed, _ := d.rules.closed(d.Now()); closed { // writing the records of other starts may have taken long
@@ -497,7 +438,7 @@ func (d *driver) start(ctx context.Context, i int) bool {
 	}
 	h.Started, d.state.LastStarted = d.Now(), i+1
 	h.Attempts++
-	d.emit(lifecycle.Event{Type: lifecycle.EventStep, Step: h.Host, Index: d.place(i)})
+	d.emit(lifecycle.Event{Type: lifecycle.EventStep, Step: h.Host, Index: i + 1})
 	d.launch(ctx, i, h.Attempts > 1)
 	return true
 }
@@ -526,8 +467,15 @@ func (d *driver) lookOut(ctx context.Context) {
 	}
 }
 
-// LookOut calls Out, and stores its answer in a state of this rollout for [Decide].
-func (r *Rollout) LookOut(ctx context.Context, s *State) { r.lookOut(ctx, s, s.index()) }
+// Blocks returns the reasons why a recorded rollout starts no further host now. Blocks calls Out.
+func (r *Rollout) Blocks(ctx context.Context, s Status, now time.Time) []Block {
+	state := s.Hosts
+	state.Hosts = slices.Clone(state.Hosts)
+	if state.anyWaits() {
+		r.lookOut(ctx, &state, state.index())
+	}
+	return Decide(s.Policy, state, now).Why
+}
 
 func (r *Rollout) lookOut(ctx context.Context, s *State, index map[string]int) {
 	if r.Out == nil {
@@ -646,7 +594,10 @@ func (d *driver) ended(ctx context.Context, res hostResult) {
 	delete(d.failures, res.host)
 	if err := res.err; err != nil {
 		d.failures[res.host] = err
-		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), err.Error()
+		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), lifecycle.Cause(err)
+		if rec.State = lifecycle.StateOf(err); rec.State == "" && h.rev == 0 { // the host has no run
+			rec.State = lifecycle.Refused
+		}
 	} else if h.Late {
 		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.Timeout
 		rec.Message = fmt.Sprintf("the host was done, but ran longer than %v", d.rules.HostDeadline)
@@ -662,11 +613,11 @@ func (d *driver) result(ctx context.Context, rec lifecycle.Record) {
 	}
 	i := d.index[rec.Step]
 	d.state.Hosts[i].end(rec, d.Now())
-	d.emit(lifecycle.Event{Type: lifecycle.EventResult, Step: rec.Step, Index: d.place(i), Outcome: rec.Outcome, Detail: rec.Message})
+	d.emit(lifecycle.Event{Type: lifecycle.EventResult, Step: rec.Step, Index: i + 1, Outcome: rec.Outcome, Detail: rec.Message})
 }
 
 func (h *HostState) end(rec lifecycle.Record, now time.Time) {
-	h.Ended, h.Outcome, h.Kind, h.Message = now, rec.Outcome, rec.Kind, rec.Message
+	h.Ended, h.Outcome, h.State, h.Kind, h.Message = now, rec.Outcome, rec.State, rec.Kind, rec.Message
 }
 
 func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
@@ -685,7 +636,7 @@ func (d *driver) outcome(state lifecycle.State) error {
 	case lifecycle.CanceledBy:
 		return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled %s; %s", d.state.Canceled, d.summary())
 	default:
-		text := fmt.Sprintf("%s; %s; repair the failed hosts, and retry the rollout", d.state.Halted, d.summary())
+		text := fmt.Sprintf("%s; halted: %s", d.summary(), d.state.Halted)
 		return &lifecycle.Error{Op: "rollout", Kind: d.failureKind(), Err: &haltedError{text, d.failures}}
 	}
 }
@@ -718,7 +669,7 @@ func (d *driver) failureKind() lifecycle.Kind {
 	return lifecycle.Precondition
 }
 
-// summary counts the hosts by outcome, and tells why the first ones failed.
+// summary tells why the first hosts failed, and counts the hosts by outcome.
 func (d *driver) summary() string {
 	var done, skipped, left int
 	var failed list
@@ -727,7 +678,7 @@ func (d *driver) summary() string {
 		case "":
 			left++
 		case lifecycle.OutcomeFailed:
-			failed.add(h.Host + " (" + h.Message + ")")
+			failed.add(h.Host + ": " + h.Message)
 		case lifecycle.OutcomeSkipped:
 			skipped++
 		default:
@@ -736,7 +687,7 @@ func (d *driver) summary() string {
 	}
 	text := fmt.Sprintf("of %d hosts %d are done, %d failed, %d were skipped, %d are left", len(d.state.Hosts), done, failed.n, skipped, left)
 	if failed.n > 0 {
-		text += "; failed: " + failed.String()
+		text = failed.String() + "; " + text
 	}
 	return text
 }
@@ -752,7 +703,7 @@ func (d *driver) tell(why []Block) {
 }
 
 func (d *driver) emit(e lifecycle.Event) {
-	e.Time, e.Run, e.Target, e.Total = d.Now(), d.rollout.ID, d.lease.Target, d.steps
+	e.Time, e.Run, e.Target, e.Total = d.Now(), d.rollout.ID, d.lease.Target, len(d.state.Hosts)
 	d.observe(e)
 }
 

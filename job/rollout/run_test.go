@@ -169,7 +169,8 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		time.Sleep(5 * time.Hour)
 		require.Equal(t, 6, f.begun())
 		require.True(t, f.said("1 held, to unhold or skip: w003 (held by ops: its DIMM is replaced)"))
-		p, state, err := rollout.Load(ctx, j, "r1")
+		loaded, err := rollout.Load(ctx, j, "r1")
+		p, state := loaded.Policy, loaded.Hosts
 		require.NoError(t, err)
 		require.Equal(t, 2, p.Width)
 		require.Equal(t, "by ops: its DIMM is replaced", state.Hosts[2].Held)
@@ -366,7 +367,8 @@ func TestRolloutStaggerAndDeadline(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.CanceledBy, status.State)
 		require.Equal(t, 1, f.tidied["w002"])
-		_, state, err := rollout.Load(t.Context(), j, "r1")
+		loaded, err := rollout.Load(t.Context(), j, "r1")
+		state := loaded.Hosts
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.OutcomeFailed, state.Hosts[1].Outcome)
 		require.Contains(t, state.Hosts[1].Message, "canceled by rollout r1: the host ran longer than 40m0s")
@@ -543,7 +545,8 @@ func TestRolloutKills(t *testing.T) {
 			for _, h := range hosts {
 				require.Equal(t, 1, min(f.tidied[h], 1), "killed at %d", kill)
 			}
-			_, state, err := rollout.Load(t.Context(), j, "r1")
+			loaded, err := rollout.Load(t.Context(), j, "r1")
+			state := loaded.Hosts
 			require.NoError(t, err)
 			for _, h := range state.Hosts {
 				require.Equal(t, lifecycle.OutcomeDone, h.Outcome, "killed at %d", kill)
@@ -661,7 +664,8 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 					return lifecycle.Errorf(lifecycle.Conflict, "test", "", "%w", &lifecycle.LockedError{Resource: target, Run: "other", Owner: "other"})
 				}}))
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
-				_, state, err := rollout.Load(t.Context(), j, "r1")
+				loaded, err := rollout.Load(t.Context(), j, "r1")
+				state := loaded.Hosts
 				require.NoError(t, err)
 				require.NotEqual(t, lifecycle.OutcomeFailed, state.Hosts[0].Outcome)
 			})
@@ -728,7 +732,8 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 			return out(ctx)
 		}
 		require.NoError(t, f.run(t, r, lifecycle.WithJournal(j))())
-		_, state, err := rollout.Load(t.Context(), j, "r1")
+		loaded, err := rollout.Load(t.Context(), j, "r1")
+		state := loaded.Hosts
 		require.NoError(t, err)
 		require.Contains(t, state.Hosts[0].Message, "panicked: a bug")
 		require.Contains(t, state.Hosts[1].Message, "panicked: another bug")

@@ -11,12 +11,46 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Load returns the policy and the state of a rollout, from its records and requests. Only the driver knows the hosts that are out
-// and the answer of Health: the returned State lacks them. An unknown rollout is [lifecycle.NotFound], and a run of another kind
-// [lifecycle.Invalid].
-func Load(ctx context.Context, j lifecycle.Journal, id string) (Policy, State, error) {
-	s, _, err := load(ctx, j, id)
-	return s.Policy, s.Hosts, lifecycle.Wrap(err, "rollout.Load", "")
+// Job is the request from which package job makes a rollout again, in any process.
+type Job struct {
+	Kind   string            `json:"kind,omitempty"`
+	Args   json.RawMessage   `json:"args,omitempty"`  // the spec
+	Facts  json.RawMessage   `json:"facts,omitempty"` // read from the cluster at the submission
+	Labels map[string]string `json:"labels,omitempty"`
+	Claims []string          `json:"claims,omitempty"`
+}
+
+// Status is the recorded state of a rollout. Its Steps are the hosts.
+type Status struct {
+	lifecycle.Status
+	Job     Job
+	Request string // ID of the request that began the rollout
+	Policy  Policy
+	Hosts   State
+
+	rev int // number of records
+}
+
+// RunID returns the ID of one host's run in a rollout.
+func RunID(rollout, host string) string { return rollout + "-" + host }
+
+// Load returns the state of a rollout, from its records and requests. The hosts that are out and the
+// answer of Health are missing, because only the driver knows them. An unknown rollout, and a deleted
+// one that has ended, are [lifecycle.NotFound]. A run that is no rollout is [lifecycle.Invalid].
+func Load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
+	s, requests, err := load(ctx, j, id)
+	if err == nil && s.State != lifecycle.Open {
+		err = notDeleted(id, requests)
+	}
+	return s, lifecycle.Wrap(err, "rollout.Load", "")
+}
+
+// notDeleted returns an error if somebody has deleted the rollout.
+func notDeleted(id string, requests []lifecycle.Request) error {
+	if slices.ContainsFunc(requests, func(r lifecycle.Request) bool { return r.Action == ActionForget }) {
+		return lifecycle.NotFound.Errorf("job %s was deleted", id)
+	}
+	return nil
 }
 
 // load returns a rollout and its requests.
@@ -25,14 +59,22 @@ func load(ctx context.Context, j lifecycle.Journal, id string) (s Status, asked 
 	if err != nil {
 		return s, nil, err
 	}
-	a, err := argsOf(records)
-	if err != nil {
-		return s, nil, err
-	}
 	if asked, err = lifecycle.Signals(ctx, j, id); err != nil {
 		return s, nil, err
 	}
-	s = Status{Status: lifecycle.Summarize(records), Job: a.Job, Policy: a.Policy, Hosts: a.state()}
+	s, err = summarize(records, asked)
+	return s, asked, err
+}
+
+func summarize(records []lifecycle.Record, asked []lifecycle.Request) (Status, error) {
+	a, err := argsOf(records)
+	if err != nil {
+		return Status{}, err
+	}
+	s := Status{
+		Status: lifecycle.Summarize(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
+		Hosts: a.state(), rev: len(records),
+	}
 	s.Hosts.replay(records)
 	index := s.Hosts.index()
 	for i, req := range asked {
@@ -40,14 +82,14 @@ func load(ctx context.Context, j lifecycle.Journal, id string) (s Status, asked 
 			s.Hosts.takeRequest(req, index)
 		}
 	}
-	return s, asked, nil
+	return s, nil
 }
 
 func argsOf(records []lifecycle.Record) (args, error) {
 	const op = "rollout"
 	var a args
 	plan := records[0].Plan
-	for _, rec := range records { // Jobs.Update may have changed the plan
+	for _, rec := range records { // Reopen may have changed the plan
 		plan = cmp.Or(rec.Plan, plan)
 	}
 	if plan == nil || !lifecycle.IsJob(plan.Kind) {

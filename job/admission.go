@@ -1,0 +1,198 @@
+package job
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// demand is the part of a job or a single run that the admission rule looks at.
+type demand struct {
+	id     string
+	claims []string
+	hosts  []string // that its runs will lock
+	start  time.Time
+}
+
+// demandOf returns the demand of a job that has not begun.
+func demandOf(r *rollout.Rollout) demand {
+	if r.ReadOnly {
+		return demand{id: r.ID}
+	}
+	return demand{id: r.ID, claims: r.Job.Claims, hosts: r.Hosts, start: r.Policy.NotBefore}
+}
+
+// remainingDemand returns the demand of a recorded job.
+func remainingDemand(s rollout.Status) demand {
+	d := demand{id: s.Run, start: s.Policy.NotBefore}
+	if s.ReadOnly {
+		return d
+	}
+	released := map[string]bool{}
+	for _, h := range s.Hosts.Hosts {
+		isSetAside := h.Started.IsZero() && (h.Held != "" || s.Hosts.Canceled != "")
+		if released[h.Host] = h.Outcome != "" || isSetAside; !released[h.Host] {
+			d.hosts = append(d.hosts, h.Host)
+		}
+	}
+	d.claims = slices.DeleteFunc(slices.Clone(s.Job.Claims), func(name string) bool { return released[name] })
+	return d
+}
+
+// openWork is the open jobs and runs of a journal at one moment.
+type openWork struct {
+	jobs []rollout.Status
+	runs []lifecycle.Head
+}
+
+// readOpenWork leaves damaged jobs out: nobody can drive them, and their open runs still count.
+func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
+	var w openWork
+	heads, err := j.Find(ctx, lifecycle.Query{Open: true})
+	if err != nil {
+		return w, err
+	}
+	for _, head := range heads {
+		if !lifecycle.IsJob(head.Kind) {
+			w.runs = append(w.runs, head)
+			continue
+		}
+		switch s, err := rollout.Load(ctx, j, head.Run); {
+		case err == nil && s.State == lifecycle.Open:
+			w.jobs = append(w.jobs, s)
+		case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
+			return w, cmp.Or(err, ctx.Err())
+		}
+	}
+	return w, nil
+}
+
+// findEqual returns the ID of a job with that spec that will go on, or "".
+func (w openWork) findEqual(kind string, spec json.RawMessage) string {
+	for _, s := range w.jobs {
+		if s.Job.Kind == kind && bytes.Equal(s.Job.Args, spec) && s.Hosts.Canceled == "" {
+			return s.Run
+		}
+	}
+	return ""
+}
+
+// admit is the admission rule.
+func (w openWork) admit(d demand, now time.Time) error {
+	startOf := func(d demand) time.Time { return slices.MaxFunc([]time.Time{d.start, now}, time.Time.Compare) }
+	claims := setOf(d.claims)
+	for _, s := range w.jobs {
+		other := remainingDemand(s)
+		i := slices.IndexFunc(other.claims, func(name string) bool { return claims[name] })
+		if i >= 0 && other.id != d.id && startOf(other).Equal(startOf(d)) {
+			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
+			return lifecycle.Conflict.Errorf("%w; wait for that job, or cancel it", locked)
+		}
+	}
+	if d.start.After(now) {
+		return nil
+	}
+	hosts := setOf(d.hosts)
+	for _, run := range w.runs {
+		isOwn := run.Run == d.id || run.Run == rollout.RunID(d.id, run.Target)
+		if isOwn || run.ReadOnly || !hosts[run.Target] && !claims[run.Target] {
+			continue
+		}
+		locked := &lifecycle.LockedError{Resource: run.Target, Run: run.Run, Owner: run.Owner}
+		return lifecycle.Conflict.Errorf("%w; wait for that run, or continue or cancel it", locked)
+	}
+	return nil
+}
+
+func setOf(names []string) map[string]bool {
+	set := make(map[string]bool, len(names))
+	for _, name := range names {
+		set[name] = true
+	}
+	return set
+}
+
+// admit applies the admission rule to the journal as it is now.
+func admit(ctx context.Context, c lifecycle.Config, d demand) error {
+	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
+		open, err := readOpenWork(ctx, c.Journal)
+		if err == nil {
+			err = open.admit(d, c.Now())
+		}
+		return err == nil, "", err
+	})
+}
+
+func (s *Service) admitFunc(d demand) func(context.Context) error {
+	return func(ctx context.Context) error { return admit(ctx, s.config(), d) }
+}
+
+const (
+	admissionLock    = "job_admission" // no name of a host has an underscore
+	admissionTimeout = 2 * time.Minute
+)
+
+// lockAdmission admits one request at a time, in all processes, so that equal requests join each
+// other, and rivals do not both withdraw. Safety does not depend on the lock.
+func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) {
+	select {
+	case s.admitting <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	var lease lifecycle.Lease
+	var refusal error
+	const what, interval = "another program to submit its job", 50 * time.Millisecond
+	err = lifecycle.Wait(ctx, what, interval, admissionTimeout, func(ctx context.Context) (bool, string, error) {
+		lease, refusal = s.journal.Acquire(ctx, admissionLock, admissionLock, s.config().Owner)
+		if locked, ok := errors.AsType[*lifecycle.LockedError](refusal); ok {
+			return false, locked.Owner, nil
+		}
+		return true, "", nil
+	})
+	if err = cmp.Or(err, refusal); err != nil {
+		<-s.admitting
+		return nil, err
+	}
+	return func() {
+		// An error must not make a job look as if it had been refused. The lock ends with the process.
+		_ = s.journal.Release(context.WithoutCancel(ctx), lease)
+		<-s.admitting
+	}, nil
+}
+
+// RunPlan is [lifecycle.Run] under the admission rule, for a single run that belongs to no job. If
+// an open job claims the plan's target, the run ends [lifecycle.Refused] before its first step, and
+// the error is a [lifecycle.Conflict] with a [lifecycle.LockedError]. A plan that only reads is
+// always admitted.
+func RunPlan(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error {
+	isWrite := func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read }
+	if p == nil || !p.Exclusive && !slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), isWrite) {
+		return lifecycle.Run(ctx, p, opts...)
+	}
+	config, isAdmitted := lifecycle.NewConfig(opts...), false
+	guarded := *p
+	guarded.Steps = slices.Clone(p.Steps)
+	for i, step := range p.Steps { // any step may be the first that is not in place already
+		guarded.Steps[i].Before = func(ctx context.Context) error {
+			if !isAdmitted {
+				if err := admit(ctx, config, demand{id: p.ID, claims: []string{p.Target}}); err != nil {
+					return err
+				}
+				isAdmitted = true
+			}
+			if step.Before == nil {
+				return nil
+			}
+			return step.Before(ctx)
+		}
+	}
+	return lifecycle.Run(ctx, &guarded, opts...)
+}

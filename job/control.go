@@ -1,0 +1,182 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// A control is durable when its method returns, and takes effect within one polling interval of the
+// process that drives the job. An unknown job is NotFound, and a missing reason is Invalid.
+
+func (s *Service) control(id string) rollout.Control {
+	c := s.config()
+	return rollout.Control{Rollout: id, Journal: s.journal, Actor: c.Actor, Now: c.Now}
+}
+
+// Pause keeps a job from starting further hosts, until [Service.Resume]. Running hosts go on. A job
+// that has ended is [lifecycle.Precondition].
+func (s *Service) Pause(ctx context.Context, id, reason string) error {
+	return lifecycle.Wrap(s.control(id).Pause(ctx, reason), "job.Pause", "")
+}
+
+// Resume ends a pause. A job that has ended is [lifecycle.Precondition].
+func (s *Service) Resume(ctx context.Context, id string) error {
+	return lifecycle.Wrap(s.control(id).Resume(ctx, "resumed"), "job.Resume", "")
+}
+
+// Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other requests
+// may have the host meanwhile. A host that has begun is [lifecycle.Precondition].
+func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
+	return lifecycle.Wrap(s.control(id).Hold(ctx, host, reason), "job.Hold", "")
+}
+
+// Unhold lets a job start a held host. While another request has the host, the error is a
+// [lifecycle.Conflict].
+func (s *Service) Unhold(ctx context.Context, id, host string) error {
+	return lifecycle.Wrap(s.unhold(ctx, id, host), "job.Unhold", "")
+}
+
+func (s *Service) unhold(ctx context.Context, id, host string) error {
+	unlock, err := s.lockAdmission(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	job, err := rollout.Load(ctx, s.journal, id)
+	if err != nil {
+		return err
+	}
+	if slices.Contains(job.Job.Claims, host) {
+		if err := admit(ctx, s.config(), demand{id: id, claims: []string{host}, start: job.Policy.NotBefore}); err != nil {
+			return err
+		}
+	}
+	return s.control(id).Unhold(ctx, host, "released")
+}
+
+// Skip leaves a host out of a job. A host that has begun is [lifecycle.Precondition]. To skip a
+// failed host, call [Service.Retry] first, while no process serves the job.
+func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
+	return lifecycle.Wrap(s.control(id).Skip(ctx, host, reason), "job.Skip", "")
+}
+
+// Cancel ends a job, or a single run. No further host starts. Running hosts stop at their next safe
+// point, and their final steps run. If no process drives the job, it ends at the next
+// [Service.Drive] or [Service.Serve]. A job that has ended is [lifecycle.Precondition].
+func (s *Service) Cancel(ctx context.Context, id, reason string) error {
+	return lifecycle.Wrap(s.cancel(ctx, id, reason), "job.Cancel", "")
+}
+
+func (s *Service) cancel(ctx context.Context, id, reason string) error {
+	status, err := s.get(ctx, id)
+	switch {
+	case err != nil:
+		return err
+	case !status.isSingleRun:
+		return s.control(id).Cancel(ctx, reason)
+	case status.State != lifecycle.Open:
+		return lifecycle.Precondition.Errorf("run %s has ended %s", id, status.State)
+	}
+	c := s.config()
+	return s.journal.Signal(ctx, id, lifecycle.Request{
+		Action: lifecycle.ActionCancel, Actor: c.Actor, Because: reason, Time: c.Now().UTC(),
+	})
+}
+
+// Delete cancels a job, and hides the job once it has ended. Its records stay in the journal.
+func (s *Service) Delete(ctx context.Context, id, reason string) error {
+	return lifecycle.Wrap(s.control(id).Delete(ctx, reason), "job.Delete", "")
+}
+
+// Retry opens a job again that failed or was canceled. Failed hosts continue at the step that
+// failed (see [lifecycle.Retry]), and the remaining hosts follow.
+//
+// Errors: Precondition (the job is open or done), Conflict (see Admission), NotFound.
+func (s *Service) Retry(ctx context.Context, id string) error {
+	return lifecycle.Wrap(s.reopen(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+		if old.State == lifecycle.Open || old.State == lifecycle.Done {
+			return nil, lifecycle.Precondition.Errorf("job %s is %s, so there is nothing to retry", id, old.State)
+		}
+		return nil, nil
+	}), "job.Retry", "")
+}
+
+// Update gives a job that failed or was canceled a new spec of the same kind, and then does as
+// [Service.Retry]. Hosts that have begun must stay in the job.
+//
+// Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
+// that has begun is missing), NotFound, and those of [Service.Submit].
+func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
+	return lifecycle.Wrap(s.reopen(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+		req, err := newRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
+		switch {
+		case err != nil:
+			return nil, err
+		case req.kind != old.Job.Kind:
+			return nil, lifecycle.Invalid.Errorf("job %s is of the kind %q, not %q", id, old.Job.Kind, req.kind)
+		case old.State == lifecycle.Open:
+			return nil, lifecycle.Conflict.Errorf("job %s has not ended; wait for its end, or cancel it", id)
+		case old.State == lifecycle.Done:
+			return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
+		}
+		r, err := s.resolve(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		kind, _ := s.findKind(req.kind) // resolve has found it
+		return r, kind.checkUpdate(statusOf(old), r.Job.Args)
+	}), "job.Update", "")
+}
+
+// reopen opens an ended job again, with the rollout that replace returns, or unchanged for nil.
+func (s *Service) reopen(ctx context.Context, id string, replace func(rollout.Status) (*rollout.Rollout, error)) error {
+	old, err := rollout.Load(ctx, s.journal, id)
+	if err != nil {
+		return err
+	}
+	r, err := replace(old)
+	if err != nil {
+		return err
+	}
+	unlock, err := s.lockAdmission(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	defer s.wakeServe()
+	return rollout.Reopen(ctx, old, r, func(ctx context.Context, reopened rollout.Status) error {
+		return admit(ctx, s.config(), remainingDemand(reopened))
+	}, s.runOptions()...)
+}
+
+// Continue removes whatever keeps a job from going on: Continue retries a job that has ended, ends
+// a pause, and releases held hosts. An open job that nothing holds back stays as it is. Call
+// [Service.Drive] afterwards, or leave the job to [Service.Serve].
+//
+// Errors: Precondition (the job is done; a single run has ended), Conflict, NotFound.
+func (s *Service) Continue(ctx context.Context, id string) error {
+	status, err := s.get(ctx, id)
+	switch {
+	case err != nil, status.State == lifecycle.Open:
+	case status.isSingleRun:
+		err = lifecycle.Precondition.Errorf("run %s has ended %s; request the operation again", id, status.State)
+	default:
+		err = s.Retry(ctx, id)
+	}
+	for _, h := range status.Hosts {
+		if err == nil && h.State == Held {
+			err = s.unhold(ctx, id, h.Name)
+		}
+	}
+	if err == nil && status.Paused != "" {
+		err = s.Resume(ctx, id)
+	}
+	return lifecycle.Wrap(err, "job.Continue", "")
+}
+
+// isOtherRun reports whether rollout.Load has found a run that is no job.
+func isOtherRun(err error) bool { return errors.Is(err, lifecycle.Invalid) }

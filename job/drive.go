@@ -1,0 +1,113 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// Drive runs a job or a single run in this process until it has ended. The result is that of
+// [rollout.Rollout.Run]: nil for a job that is done, and otherwise an error with a
+// [lifecycle.StateError]. A job that had ended before has the same result.
+//
+// Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound
+// (the job, or its kind).
+func (s *Service) Drive(ctx context.Context, id string) error {
+	return lifecycle.Wrap(s.drive(ctx, id), "job.Drive", "")
+}
+
+func (s *Service) drive(ctx context.Context, id string) error {
+	j, err := rollout.Load(ctx, s.journal, id)
+	switch {
+	case isOtherRun(err):
+		err = s.driveRun(ctx, id)
+	case err != nil:
+		return err
+	case j.State == lifecycle.Open:
+		err = s.driveJob(ctx, j)
+	default:
+		return resultOf(statusOf(j))
+	}
+	if errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == "" { // another driver may have ended it
+		if status, unread := s.get(ctx, id); unread == nil && status.State != lifecycle.Open {
+			return resultOf(status)
+		}
+	}
+	return err
+}
+
+// resultOf returns the result of Drive for a job that has ended.
+func resultOf(s Status) error {
+	if s.State == lifecycle.Done {
+		return nil
+	}
+	cause := &lifecycle.StateError{Run: s.ID, State: s.State, Err: errors.New(s.Message)}
+	return &lifecycle.Error{Kind: lifecycle.KindOf(s.Err()), Err: cause}
+}
+
+func (s *Service) driveRun(ctx context.Context, id string) error {
+	run, err := lifecycle.StatusOf(ctx, s.journal, id)
+	if err != nil {
+		return err
+	}
+	if parent, ok := cutHost(id, run.Target); ok && s.isRollout(ctx, parent) {
+		return lifecycle.Invalid.Errorf("run %s belongs to job %s; continue that job", id, parent)
+	}
+	name, _, _ := strings.Cut(run.Kind, ".")
+	kind, err := s.findKind(name)
+	if err != nil || kind.planner == nil {
+		return lifecycle.NotFound.Errorf("this program has no steps for a %s run; use the program that began it", run.Kind)
+	}
+	return lifecycle.Resume(ctx, id, kind.planner, s.runOptions()...)
+}
+
+func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
+	r, err := s.rebuild(j)
+	if err != nil && j.Hosts.Canceled != "" {
+		r, err = s.rolloutToCancel(ctx, j, err)
+	}
+	if err != nil {
+		return err
+	}
+	opts := s.runOptions()
+	if s.config().Actor == "" { // a server acts on behalf of the submitter
+		opts = append(opts, lifecycle.WithActor(j.Actor), lifecycle.WithRequestID(j.Request))
+	}
+	return r.Run(ctx, opts...)
+}
+
+// rebuild makes the rollout of a recorded job.
+func (s *Service) rebuild(j rollout.Status) (*rollout.Rollout, error) {
+	kind, err := s.findKind(j.Job.Kind)
+	if err != nil {
+		return nil, err
+	}
+	return kind.build(j.Run, j.Job)
+}
+
+// rolloutToCancel returns a rollout that can only end a canceled job, whose own rollout cannot be
+// made because of cause. Open runs of hosts need their steps, so they are an error.
+func (s *Service) rolloutToCancel(ctx context.Context, j rollout.Status, cause error) (*rollout.Rollout, error) {
+	var unfinished []string
+	for _, h := range statusOf(j).Hosts {
+		if h.State != Running {
+			continue
+		}
+		run, err := lifecycle.StatusOf(ctx, s.journal, h.Run)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return nil, err
+		}
+		if err == nil && run.State == lifecycle.Open {
+			unfinished = append(unfinished, h.Name)
+		}
+	}
+	if len(unfinished) > 0 {
+		return nil, lifecycle.KindOf(cause).Errorf("job %s is canceled, but its runs on %s are unfinished; "+
+			"start a program that drives jobs of the kind %q: %w", j.Run, strings.Join(unfinished, ", "), j.Job.Kind, cause)
+	}
+	refuse := func(context.Context, string) (*lifecycle.Plan, error) { return nil, cause }
+	return &rollout.Rollout{ID: j.Run, Plan: refuse, Poll: s.Poll}, nil
+}

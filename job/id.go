@@ -1,0 +1,21 @@
+package job
+
+import (
+	"crypto/rand"
+	"fmt"
+	"time"
+)
+
+func newID(now time.Time) string {
+	var b [4]byte
+	_, _ = rand.Read(b[:]) // never fails
+	return fmt.Sprintf("%s-%x", now.UTC().Format("20060102t150405"), b)
+}
+
+// NewUUID returns a random UUID (RFC 9562, version 4), for the NewID of a [Definition].
+func NewUUID() string {
+	var b [16]byte
+	_, _ = rand.Read(b[:]) // never fails
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}

@@ -1,0 +1,155 @@
+package job
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// Spec is a request as data. The journal keeps a Spec as JSON, so it must contain no secrets.
+type Spec interface {
+	// JobKind returns the name of the spec's [Kind], such as "ncn". The zero value returns it too.
+	JobKind() string
+}
+
+// Definition describes a kind of job with specs of the type S. F is the type of the facts that are
+// read from the cluster once, when a job is submitted; use struct{} for none. S and F must survive
+// a round trip through JSON. Numbers in fields of the type any come back as [json.Number].
+type Definition[S Spec, F any] struct {
+	// Resolve checks a spec against the cluster, and returns the facts. Resolve may normalize the
+	// spec, for example replace aliases of hosts, and must change nothing else. Optional.
+	Resolve func(ctx context.Context, spec *S) (F, error)
+	// Rollout makes the job's rollout, without I/O. The journal keeps the Hosts, Policy and groups of
+	// the first call. Each process that drives the job calls Rollout again for the functions.
+	// [lifecycle.NotFound] means that only another process can drive the job. Required.
+	Rollout func(id string, spec S, facts F) (*rollout.Rollout, error)
+	// Claims returns the names that no other open job may have. A name that is no host of the rollout
+	// is claimed until the job ends. Default: the hosts.
+	Claims func(spec S, facts F) []string
+	// CheckUpdate may refuse that [Service.Update] gives a job a new spec. Optional.
+	CheckUpdate func(old Status, spec S) error
+	// NewID returns the ID of a new job. Default: the time and a random part.
+	NewID func() string
+	// Planner lets the service continue and cancel single runs whose kind begins with the name of
+	// this kind and a dot, such as "ncn.rebuild". Optional.
+	Planner lifecycle.Planner
+}
+
+// Kind is a kind of job, for [New]. [Define] makes one.
+type Kind struct {
+	name        string
+	resolve     func(ctx context.Context, spec json.RawMessage) (rollout.Job, error)
+	build       func(id string, j rollout.Job) (*rollout.Rollout, error)
+	checkUpdate func(old Status, spec json.RawMessage) error
+	newID       func() string
+	planner     lifecycle.Planner
+}
+
+// Define returns the kind of a definition. A panic in one of its functions becomes an error.
+func Define[S Spec, F any](d Definition[S, F]) Kind {
+	var zero S
+	k := Kind{name: zero.JobKind(), newID: d.NewID, planner: d.Planner}
+	k.resolve = func(ctx context.Context, spec json.RawMessage) (j rollout.Job, err error) {
+		err = guard.Call("Resolve", func() error {
+			j, err = d.resolve(ctx, spec)
+			return err
+		})
+		return j, err
+	}
+	k.build = func(id string, j rollout.Job) (r *rollout.Rollout, err error) {
+		err = guard.Call("Rollout", func() error {
+			r, err = d.build(id, j)
+			return err
+		})
+		return r, err
+	}
+	k.checkUpdate = func(old Status, text json.RawMessage) error {
+		spec, err := decode[S](text)
+		if err != nil || d.CheckUpdate == nil {
+			return err
+		}
+		return guard.Call("CheckUpdate", func() error { return d.CheckUpdate(old, spec) })
+	}
+	return k
+}
+
+func (d Definition[S, F]) resolve(ctx context.Context, text json.RawMessage) (j rollout.Job, err error) {
+	spec, err := decode[S](text)
+	if err != nil {
+		return j, err
+	}
+	var facts F
+	if d.Resolve != nil {
+		if facts, err = d.Resolve(ctx, &spec); err != nil {
+			return j, err
+		}
+	}
+	j.Kind = spec.JobKind()
+	if j.Args, err = encode(spec); err != nil {
+		return j, err
+	}
+	j.Facts, err = encode(facts)
+	return j, err
+}
+
+func (d Definition[S, F]) build(id string, j rollout.Job) (*rollout.Rollout, error) {
+	if d.Rollout == nil {
+		return nil, lifecycle.Invalid.Errorf("the kind %q has no Rollout function; set it", j.Kind)
+	}
+	spec, err := decode[S](j.Args)
+	if err != nil {
+		return nil, err
+	}
+	facts, err := decode[F](j.Facts)
+	if err != nil {
+		return nil, err
+	}
+	r, err := d.Rollout(id, spec, facts)
+	switch {
+	case err != nil:
+		return nil, err
+	case r == nil || r.Plan == nil:
+		return nil, lifecycle.Invalid.Errorf("the kind %q made no rollout, or one without Plan", j.Kind)
+	case r.ReadOnly:
+		j.Claims = nil
+	case d.Claims != nil:
+		j.Claims = d.Claims(spec, facts)
+	default:
+		j.Claims = r.Hosts
+	}
+	r.ID, r.Job = id, j
+	return r, nil
+}
+
+// SpecOf returns the spec of a job. A job of another kind, and a single run, are
+// [lifecycle.NotFound].
+func SpecOf[S Spec](s Status) (S, error) {
+	var zero S
+	if s.Kind != zero.JobKind() || s.Spec == nil {
+		return zero, lifecycle.NotFound.Errorf("there is no %s job %s", zero.JobKind(), s.ID)
+	}
+	return decode[S](s.Spec)
+}
+
+func encode(v any) (json.RawMessage, error) {
+	text, err := json.Marshal(v)
+	if err != nil {
+		return nil, lifecycle.Invalid.Errorf("the request cannot be stored as JSON: %w", err)
+	}
+	return text, nil
+}
+
+// decode refuses unknown fields: a program must not run a job whose options it would ignore.
+func decode[T any](text json.RawMessage) (v T, err error) {
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.UseNumber() // the version 1.10 must not become 1.1
+	d.DisallowUnknownFields()
+	if err := d.Decode(&v); err != nil {
+		return v, lifecycle.Invalid.Errorf("this program cannot read the request: %w", err)
+	}
+	return v, nil
+}

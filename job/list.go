@@ -1,0 +1,146 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Filter selects jobs for [Service.List]. The zero Filter selects all jobs. With Host or Open,
+// single runs are selected too.
+type Filter struct {
+	Kind   string            // the name of a [Kind]
+	Host   string            // open jobs with this host, and ended jobs that had a run on it
+	Open   bool              // only jobs that have not ended
+	Labels map[string]string // jobs that have all of these
+	Limit  int               // the most jobs to return. Default: all
+}
+
+func (f Filter) matches(s Status) bool {
+	for key, want := range f.Labels {
+		if value, ok := s.Labels[key]; !ok || value != want {
+			return false
+		}
+	}
+	return (f.Kind == "" || s.Kind == f.Kind || s.isSingleRun && strings.HasPrefix(s.Kind, f.Kind+".")) &&
+		(!f.Open || s.State == lifecycle.Open) &&
+		(f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host }))
+}
+
+// List returns the selected jobs as [Service.Get] does, open or newest first. Jobs that cannot be
+// read are left out, and named in the error; the other jobs are returned with that error.
+func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
+	queries := []lifecycle.Query{{Kind: lifecycle.JobKindPrefix + f.Kind, Limit: f.Limit}}
+	switch {
+	case f.Open:
+		queries = []lifecycle.Query{{Open: true}}
+	case f.Host != "":
+		queries = []lifecycle.Query{{Open: true}, {Target: f.Host, Limit: f.Limit}}
+	}
+	l := lister{Service: s, filter: f, seen: map[string]bool{}, jobs: []Status{}}
+	for _, q := range queries {
+		if err := l.add(ctx, q); err != nil {
+			return nil, lifecycle.Wrap(err, "job.List", "")
+		}
+	}
+	return l.jobs, lifecycle.Wrap(l.damage, "job.List", "")
+}
+
+// lister is one call of List.
+type lister struct {
+	*Service
+	filter Filter
+	seen   map[string]bool
+	jobs   []Status
+	damage error
+}
+
+// add adds the selected jobs among the results of a query, page by page.
+func (l *lister) add(ctx context.Context, q lifecycle.Query) error {
+	for {
+		heads, err := l.journal.Find(ctx, q)
+		if err != nil {
+			return err
+		}
+		for _, head := range heads {
+			if l.filter.Limit > 0 && len(l.jobs) >= l.filter.Limit {
+				return nil
+			}
+			if err := l.addRun(ctx, head); ctx.Err() != nil {
+				return ctx.Err()
+			} else if !errors.Is(err, lifecycle.NotFound) { // else deleted or pruned
+				l.damage = errors.Join(l.damage, err)
+			}
+		}
+		if q.Limit <= 0 || len(heads) < q.Limit {
+			return nil
+		}
+		q.After = heads[len(heads)-1].Run
+	}
+}
+
+func (l *lister) addRun(ctx context.Context, head lifecycle.Head) error {
+	id := head.Run
+	if parent, ok := cutHost(id, head.Target); ok && (l.seen[parent] || l.isRollout(ctx, parent)) {
+		id = parent
+	}
+	if l.seen[id] {
+		return nil
+	}
+	l.seen[id] = true
+	status, err := l.get(ctx, id)
+	if err == nil && l.filter.matches(status) {
+		l.jobs = append(l.jobs, status)
+	}
+	return err
+}
+
+// cutHost returns the ID of the job that a run on host would belong to; see rollout.RunID.
+func cutHost(run, host string) (job string, ok bool) { return strings.CutSuffix(run, "-"+host) }
+
+func (s *Service) isRollout(ctx context.Context, id string) bool {
+	run, err := lifecycle.StatusOf(ctx, s.journal, id)
+	return err == nil && lifecycle.IsJob(run.Kind)
+}
+
+// Locate returns the job that a person means by a name: the ID of a job or a single run, the ID of
+// one host's run, or a host. For a host, Locate returns the job that is at work on it, or else an
+// open job that has it, or else the last job that had a run on it. host is empty for the ID of a
+// job. An unknown name is [lifecycle.NotFound].
+func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
+	id, host, err = s.locate(ctx, name)
+	return id, host, lifecycle.Wrap(err, "job.Locate", "")
+}
+
+func (s *Service) locate(ctx context.Context, name string) (id, host string, err error) {
+	status, err := s.get(ctx, name)
+	switch {
+	case err == nil && status.isSingleRun:
+		host = status.Hosts[0].Name
+		if parent, ok := cutHost(name, host); ok && s.isRollout(ctx, parent) {
+			return parent, host, nil
+		}
+		return name, host, nil
+	case err == nil:
+		return name, "", nil
+	case !errors.Is(err, lifecycle.NotFound) || lifecycle.CheckRunID(name) != nil:
+		return "", "", err
+	}
+	jobs, err := s.List(ctx, Filter{Host: name, Open: true})
+	if len(jobs) == 0 && err == nil {
+		jobs, err = s.List(ctx, Filter{Host: name, Limit: 1})
+	}
+	if len(jobs) == 0 {
+		if err == nil {
+			err = lifecycle.NotFound.Errorf("there is no job %s, and no job has had a host of that name", name)
+		}
+		return "", "", err
+	}
+	isAtWork := func(j Status) bool {
+		return slices.ContainsFunc(j.Hosts, func(h HostStatus) bool { return h.Name == name && h.State == Running })
+	}
+	return jobs[max(0, slices.IndexFunc(jobs, isAtWork))].ID, name, nil
+}

@@ -1,0 +1,92 @@
+package job
+
+import (
+	"context"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// Preview returns the rollout that [Service.Submit] would record, or the error with which Submit
+// would refuse the spec. Preview records nothing. Use the rollout to plan hosts and to compute a
+// schedule, but do not run it.
+func (s *Service) Preview(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
+	r, err := s.preview(ctx, spec)
+	return r, lifecycle.Wrap(err, "job.Preview", "")
+}
+
+func (s *Service) preview(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
+	req, err := newRequest(spec, nil)
+	if err != nil {
+		return nil, err
+	}
+	r, err := s.resolve(ctx, req)
+	if err == nil {
+		err = r.Check()
+	}
+	if err != nil {
+		return nil, err
+	}
+	open, err := readOpenWork(ctx, s.journal)
+	if err == nil && open.findEqual(r.Job.Kind, r.Job.Args) == "" {
+		err = open.admit(demandOf(r), s.config().Now())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// maxPlanners is the number of hosts that a dry run plans at once.
+const maxPlanners = 8
+
+// DryRun plans each host of a spec as if its turn came now, and changes nothing. The Outcome of each
+// step is its [lifecycle.Verdict]. A host that cannot be planned is [Refused]; see [Status.Err].
+// The errors are those of [Service.Preview].
+func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
+	r, err := s.preview(ctx, spec)
+	if err != nil {
+		return Status{}, lifecycle.Wrap(err, "job.DryRun", "")
+	}
+	status := Status{
+		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.Open, Policy: r.Policy,
+		Hosts: make([]HostStatus, len(r.Hosts)),
+	}
+	var planners sync.WaitGroup
+	for first := range maxPlanners {
+		planners.Go(func() {
+			for i := first; i < len(r.Hosts) && ctx.Err() == nil; i += maxPlanners {
+				status.Hosts[i] = dryRunHost(ctx, r, r.Hosts[i])
+			}
+		})
+	}
+	planners.Wait()
+	return status, lifecycle.Wrap(ctx.Err(), "job.DryRun", "")
+}
+
+func dryRunHost(ctx context.Context, r *rollout.Rollout, name string) HostStatus {
+	h := HostStatus{Name: name, State: Waiting}
+	var forecasts []lifecycle.Forecast
+	err := guard.Call("the planning", func() error {
+		if r.Group != nil {
+			h.Group = r.Group(name)
+		}
+		plan, err := r.Plan(ctx, name)
+		if err == nil {
+			forecasts, err = lifecycle.DryRun(ctx, plan)
+		}
+		return err
+	})
+	if err != nil {
+		h.State, h.Kind, h.Message = Refused, lifecycle.KindOf(err), lifecycle.Cause(err)
+	}
+	for _, f := range forecasts {
+		h.Steps = append(h.Steps, lifecycle.StepStatus{
+			StepRecord: lifecycle.StepRecord{ID: f.Step, Summary: f.Summary, Effect: f.Effect},
+			Outcome:    lifecycle.Outcome(f.Verdict), Message: f.Detail,
+		})
+	}
+	return h
+}

@@ -1,0 +1,125 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+)
+
+// Serve drives every open job that no other process drives, until ctx ends or the channel of
+// [lifecycle.WithStop] is closed, and then returns nil. A job of this process starts at once, others
+// within Poll. Several processes can serve one journal: when one dies, another takes its jobs over.
+// A job that cannot be driven is reported to the observers, and the other jobs go on. Serve returns
+// an error only if it drives nothing, and the journal fails with an error that is not temporary.
+func (s *Service) Serve(ctx context.Context) error {
+	c := s.config()
+	srv := server{
+		Service: s, observers: guard.NewObservers[lifecycle.Event](c.Observers),
+		driving: map[string]bool{}, reported: map[string]string{},
+	}
+	defer srv.running.Wait()
+	ticker := time.NewTicker(s.pollInterval())
+	defer ticker.Stop()
+	for !isClosed(c.Stop) {
+		if err := srv.startOpenJobs(ctx); err != nil && ctx.Err() == nil {
+			return lifecycle.Wrap(err, "job.Serve", "")
+		}
+		select {
+		case <-ticker.C:
+		case <-s.wake:
+		case <-c.Stop:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return nil
+}
+
+func isClosed(stop <-chan struct{}) bool {
+	select {
+	case <-stop:
+		return true
+	default:
+		return false
+	}
+}
+
+// server is one call of Serve.
+type server struct {
+	*Service
+	observers *guard.Observers[lifecycle.Event]
+	running   sync.WaitGroup
+	lastPrune time.Time
+
+	mu       sync.Mutex
+	driving  map[string]bool   // by job
+	reported map[string]string // by job, or "" for the journal: the last reported error
+}
+
+func (s *server) startOpenJobs(ctx context.Context) error {
+	heads, err := s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
+	if ctx.Err() != nil || lifecycle.KindOf(err).Temporary() {
+		return ctx.Err()
+	}
+	s.mu.Lock()
+	for _, head := range heads {
+		if !s.driving[head.Run] {
+			s.driving[head.Run] = true
+			s.running.Go(func() { s.serveJob(ctx, head.Run) })
+		}
+	}
+	isIdle := len(s.driving) == 0
+	s.mu.Unlock()
+	if err != nil && isIdle { // a busy server would return only after its jobs, hours later
+		return err
+	}
+	s.report("", errors.Join(err, s.prune(ctx)))
+	return nil
+}
+
+func (s *server) serveJob(ctx context.Context, id string) {
+	err := s.drive(ctx, id)
+	if ctx.Err() == nil && !isDriven(err, id) {
+		if lifecycle.StateOf(err) != "" { // the job's own events have told its end
+			err = nil
+		}
+		s.report(id, err)
+	}
+	s.mu.Lock()
+	delete(s.driving, id)
+	s.mu.Unlock()
+}
+
+// report tells the observers of an error, unless it is the same as the last one of that job.
+func (s *server) report(id string, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil {
+		delete(s.reported, id)
+		return
+	}
+	if s.reported[id] != err.Error() {
+		s.reported[id] = err.Error()
+		s.observers.Tell(lifecycle.Event{
+			Time: s.config().Now(), Type: lifecycle.EventWait, Run: id,
+			Detail: "this process cannot drive the job: " + err.Error(),
+		})
+	}
+}
+
+// pruneInterval is long because pruning reads every ended run.
+const pruneInterval = time.Hour
+
+func (s *server) prune(ctx context.Context) error {
+	now := s.config().Now()
+	if s.Keep <= 0 || now.Sub(s.lastPrune).Abs() < pruneInterval {
+		return nil
+	}
+	s.lastPrune = now
+	_, err := lifecycle.Prune(ctx, s.journal, now.Add(-s.Keep))
+	return err
+}

@@ -1,0 +1,230 @@
+package job
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// Service admits, drives and shows the jobs of one journal. Make one with [New], and set the fields
+// before the first call. The methods are safe for concurrent use, also by several processes.
+type Service struct {
+	// Poll is the polling interval of Serve and Watch. Default: [rollout.DefaultPoll].
+	Poll time.Duration
+	// Keep is the time for which Serve keeps ended jobs and runs. Default: for ever.
+	Keep time.Duration
+
+	journal   lifecycle.Journal
+	kinds     []Kind
+	options   []lifecycle.Option
+	wake      chan struct{} // tells Serve that this process has opened a job
+	admitting chan struct{} // a send takes the admission lock of this process, a receive frees it
+}
+
+// New returns a service for jobs of these kinds. A nil journal is one in memory: its jobs end with
+// the process. A service shows and cancels jobs of other kinds too. Of two kinds with one name, the
+// first is used.
+func New(j lifecycle.Journal, kinds ...Kind) *Service {
+	if j == nil {
+		j = journal.NewMemory()
+	}
+	return &Service{
+		journal: j, kinds: slices.Clone(kinds), wake: make(chan struct{}, 1), admitting: make(chan struct{}, 1),
+	}
+}
+
+// With returns a service for the same jobs with further options for its records and runs, such as
+// [lifecycle.WithActor], [lifecycle.WithObserver] and [lifecycle.WithStop]. [lifecycle.WithJournal]
+// is ignored.
+func (s *Service) With(opts ...lifecycle.Option) *Service {
+	with := *s
+	with.options = slices.Concat(s.options, opts)
+	return &with
+}
+
+func (s *Service) runOptions() []lifecycle.Option {
+	return append(slices.Clip(s.options), lifecycle.WithJournal(s.journal))
+}
+
+func (s *Service) config() lifecycle.Config { return lifecycle.NewConfig(s.runOptions()...) }
+
+func (s *Service) pollInterval() time.Duration {
+	if s.Poll > 0 {
+		return s.Poll
+	}
+	return rollout.DefaultPoll
+}
+
+func (s *Service) findKind(name string) (Kind, error) {
+	if i := slices.IndexFunc(s.kinds, func(k Kind) bool { return k.name == name }); i >= 0 && name != "" {
+		return s.kinds[i], nil
+	}
+	if name == "" {
+		return Kind{}, lifecycle.NotFound.Errorf("a program began this rollout with code of its own; run that program again")
+	}
+	return Kind{}, lifecycle.NotFound.Errorf("this program is not configured for jobs of the kind %q", name)
+}
+
+// Option changes what [Service.Submit] and [Service.Run] record.
+type Option func(*request)
+
+// WithLabels gives a new job labels, by which [Service.List] can find it.
+func WithLabels(labels map[string]string) Option { return func(r *request) { r.labels = labels } }
+
+// WithID sets the ID of the job. If that job exists with the same kind, it is used, whatever its spec
+// and state. So a program that is started again continues its job. Default: a new ID.
+func WithID(id string) Option { return func(r *request) { r.id = id } }
+
+type request struct {
+	id     string
+	kind   string
+	spec   json.RawMessage
+	labels map[string]string
+}
+
+func newRequest(spec Spec, opts []Option) (r request, err error) {
+	if spec == nil {
+		return r, lifecycle.Invalid.Errorf("the spec is nil")
+	}
+	for _, o := range opts {
+		o(&r)
+	}
+	r.kind = spec.JobKind()
+	r.spec, err = encode(spec)
+	return r, err
+}
+
+// resolve returns the rollout of a new job.
+func (s *Service) resolve(ctx context.Context, req request) (*rollout.Rollout, error) {
+	kind, err := s.findKind(req.kind)
+	if err != nil {
+		return nil, err
+	}
+	j, err := kind.resolve(ctx, req.spec)
+	if err != nil {
+		return nil, err
+	}
+	j.Labels = req.labels
+	switch {
+	case req.id != "":
+	case kind.newID != nil:
+		req.id = kind.newID()
+	default:
+		req.id = newID(s.config().Now())
+	}
+	return kind.build(req.id, j)
+}
+
+// Submit records a job, and returns its ID. A process that calls [Service.Serve] or [Service.Drive]
+// then drives the job. If an open job has an equal spec, Submit returns the ID of that job.
+//
+// Errors: Conflict with a [lifecycle.LockedError] (see Admission in the package's documentation),
+// NotFound (the kind), and those of the kind's Resolve and of the journal. With an error and an ID,
+// the job may exist: check with [Service.Get].
+func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id string, err error) {
+	req, err := newRequest(spec, opts)
+	if err == nil {
+		id, err = s.submit(ctx, req)
+	}
+	return id, lifecycle.Wrap(err, "job.Submit", "")
+}
+
+// Resubmit submits the spec and the labels of an earlier job again, as [Service.Submit] does.
+func (s *Service) Resubmit(ctx context.Context, id string) (newID string, err error) {
+	old, err := rollout.Load(ctx, s.journal, id)
+	if err == nil {
+		newID, err = s.submit(ctx, request{kind: old.Job.Kind, spec: old.Job.Args, labels: old.Job.Labels})
+	}
+	return newID, lifecycle.Wrap(err, "job.Resubmit", "")
+}
+
+func (s *Service) submit(ctx context.Context, req request) (string, error) {
+	if req.id != "" {
+		switch old, err := rollout.Load(ctx, s.journal, req.id); {
+		case err == nil && old.Job.Kind == req.kind:
+			return req.id, nil
+		case err == nil:
+			return "", lifecycle.Conflict.Errorf("job %s is of the kind %q; use another ID", req.id, old.Job.Kind)
+		case !errors.Is(err, lifecycle.NotFound):
+			return "", err
+		}
+	}
+	r, err := s.resolve(ctx, req)
+	if err != nil { // the work of an equal job may be the reason
+		if open, unread := readOpenWork(ctx, s.journal); unread == nil {
+			if twin := open.findEqual(req.kind, req.spec); twin != "" {
+				return twin, nil
+			}
+		}
+		return "", err
+	}
+	unlock, err := s.lockAdmission(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	open, err := readOpenWork(ctx, s.journal)
+	if err != nil {
+		return "", err
+	}
+	if twin := open.findEqual(r.Job.Kind, r.Job.Args); twin != "" {
+		return twin, nil
+	}
+	wanted := demandOf(r)
+	if err := open.admit(wanted, s.config().Now()); err != nil {
+		return "", err
+	}
+	defer s.wakeServe()
+	// A client that hangs up must not leave half a job.
+	err = r.Create(context.WithoutCancel(ctx), s.admitFunc(wanted), s.runOptions()...)
+	if err != nil && lifecycle.StateOf(err) != lifecycle.Open {
+		return "", err
+	}
+	return r.ID, err
+}
+
+// Run is [Service.Submit] and then [Service.Drive]. While another process drives the job, Run waits
+// for the job's end, and takes the job over if that process dies.
+func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
+	id, err := s.Submit(ctx, spec, opts...)
+	for err == nil {
+		if err = s.Drive(ctx, id); !isDriven(err, id) {
+			return err
+		}
+		if err = s.pause(ctx); err != nil {
+			err = lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.Open, Err: err}, "job.Run", "")
+		}
+	}
+	return err
+}
+
+// isDriven reports whether err says that another process drives the job.
+func isDriven(err error, id string) bool {
+	locked, ok := errors.AsType[*lifecycle.LockedError](err)
+	return ok && locked.Run == id && lifecycle.StateOf(err) == ""
+}
+
+// pause waits for one polling interval.
+func (s *Service) pause(ctx context.Context) error {
+	select {
+	case <-time.After(s.pollInterval()):
+		return nil
+	case <-s.config().Stop:
+		return lifecycle.Canceled.Errorf("asked to stop")
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *Service) wakeServe() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,477 @@
+package job_test
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newShop("w2"), t.Context()
+		p := s.server(t)
+		id := p.submit(t, flash("w1", "w2", "w3"), job.WithLabels(map[string]string{"by": "me"}))
+		require.ErrorIs(t, p.Retry(ctx, id), lifecycle.Precondition, "it has not ended")
+
+		failed := p.wait(t, id)
+		require.Equal(t, lifecycle.Failed, failed.State)
+		require.Equal(t, []job.HostState{job.Done, job.Failed, job.Waiting}, hostStates(failed))
+		require.Equal(t, "boot: no DHCP", failed.Hosts[1].Message)
+		require.ErrorIs(t, failed.Err(), lifecycle.Precondition)
+		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(p.Drive(ctx, id)))
+		described, err := p.Describe(ctx, id)
+		require.NoError(t, err)
+		require.Equal(t, "check DHCP", described.Hosts[1].Steps[1].Help)
+
+		s.repair()
+		require.NoError(t, p.Retry(ctx, id))
+		done := p.wait(t, id)
+		require.NoError(t, done.Err())
+		require.Equal(t, []int{1, 2, 1}, []int{done.Hosts[0].Attempts, done.Hosts[1].Attempts, done.Hosts[2].Attempts})
+		require.ErrorIs(t, p.Retry(ctx, id), lifecycle.Precondition, "nothing is left")
+		s.requireFlashedOnce(t, 3)
+
+		again, err := p.Resubmit(ctx, id)
+		require.NoError(t, err)
+		mine, err := p.List(ctx, job.Filter{Labels: map[string]string{"by": "me"}})
+		require.NoError(t, err)
+		require.Len(t, mine, 2)
+		require.NoError(t, p.Delete(ctx, again, "a mistake"))
+		time.Sleep(time.Hour)
+		_, err = p.Get(ctx, again)
+		require.ErrorIs(t, err, lifecycle.NotFound)
+		require.ErrorIs(t, p.Retry(ctx, again), lifecycle.NotFound)
+		all, err := p.List(ctx, job.Filter{})
+		require.NoError(t, err)
+		require.Len(t, all, 1)
+	})
+}
+
+type otherSpec struct{ Explode bool }
+
+func (otherSpec) JobKind() string { return "other" }
+
+func TestSubmitRefuses(t *testing.T) {
+	s := newShop()
+	other := job.Define(job.Definition[otherSpec, struct{}]{
+		Rollout: func(_ string, spec otherSpec, _ struct{}) (*rollout.Rollout, error) {
+			if spec.Explode {
+				panic("a bug")
+			}
+			return nil, nil
+		},
+	})
+	_, err := s.client(t).Submit(t.Context(), otherSpec{})
+	require.ErrorIs(t, err, lifecycle.NotFound)
+	jobs := job.New(s.store, s.kind(), other)
+	for _, spec := range []job.Spec{nil, flash(), flash("w1", "w1"), flash("a/b"), otherSpec{}} {
+		_, err := jobs.Submit(t.Context(), spec)
+		require.ErrorIs(t, err, lifecycle.Invalid, "%v", spec)
+		_, err = jobs.DryRun(t.Context(), spec)
+		require.ErrorIs(t, err, lifecycle.Invalid, "%v", spec)
+	}
+	_, err = jobs.Submit(t.Context(), otherSpec{Explode: true})
+	require.Equal(t, lifecycle.Internal, lifecycle.KindOf(err))
+	heads, err := s.store.Find(t.Context(), lifecycle.Query{})
+	require.NoError(t, err)
+	require.Empty(t, heads)
+}
+
+// olderSpec is flashSpec in a program that does not know the field version.
+type olderSpec struct {
+	Hosts []string `json:"hosts"`
+}
+
+func (olderSpec) JobKind() string { return "flash" }
+
+func TestProgramRefusesAJobWithAnUnknownOption(t *testing.T) {
+	s := newShop()
+	id := s.client(t).submit(t, flashSpec{Hosts: []string{"w1"}, Version: "2"})
+	older := job.Define(job.Definition[olderSpec, struct{}]{
+		Rollout: func(string, olderSpec, struct{}) (*rollout.Rollout, error) { panic("must not be called") },
+	})
+	require.ErrorIs(t, job.New(s.store, older).Drive(t.Context(), id), lifecycle.Invalid)
+}
+
+func TestRunWithoutAJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShop()
+		jobs := job.New(nil, s.kind())
+		for range 2 {
+			require.NoError(t, jobs.Run(t.Context(), flash("w1", "w2"), job.WithID("once")))
+		}
+		s.requireFlashedOnce(t, 2)
+	})
+}
+
+func TestRunWaitsForAnotherDriverAndTakesOver(t *testing.T) {
+	for _, dies := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newShop()
+			p := s.server(t)
+			id := p.submit(t, flash("w1", "w2", "w3"))
+			time.Sleep(time.Minute)
+			if dies {
+				time.AfterFunc(time.Minute, p.kill)
+			}
+			q := s.client(t)
+			requireLockedBy(t, id, q.Drive(t.Context(), id))
+			require.NoError(t, q.Run(t.Context(), flash("w1", "w2", "w3")))
+			s.requireFlashedOnce(t, 3)
+		})
+	}
+}
+
+func TestDryRunChangesNothing(t *testing.T) {
+	s := newShop()
+	p := s.client(t)
+	status, err := p.DryRun(t.Context(), flash("w1", "w2"))
+	require.NoError(t, err)
+	require.NoError(t, status.Err())
+	require.EqualValues(t, lifecycle.WouldDo, status.Hosts[1].Steps[0].Outcome)
+	s.unplanned = true
+	status, err = p.DryRun(t.Context(), flash("w1"))
+	require.NoError(t, err)
+	require.Equal(t, lifecycle.Refused, lifecycle.StateOf(status.Err()))
+	heads, err := s.store.Find(t.Context(), lifecycle.Query{})
+	require.NoError(t, err)
+	require.Empty(t, heads)
+	require.Empty(t, s.flashed)
+}
+
+func TestContinue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newShop(), t.Context()
+		p := s.server(t)
+		id := p.submit(t, flash("w1", "w2", "w3", "w4"))
+		time.Sleep(time.Minute)
+		require.NoError(t, p.Hold(ctx, id, "w4", "DIMM"))
+		require.NoError(t, p.Pause(ctx, id, "lunch"))
+		require.NoError(t, p.Cancel(ctx, id, "not now"))
+		canceled := p.wait(t, id)
+		require.ErrorIs(t, canceled.Err(), lifecycle.Canceled)
+		require.NoError(t, p.Continue(ctx, id))
+		require.Equal(t, lifecycle.Done, p.wait(t, id).State)
+		s.requireFlashedOnce(t, 4)
+		require.ErrorIs(t, p.Continue(ctx, id), lifecycle.Precondition)
+	})
+}
+
+func TestUpdateKeepsHostsThatHaveBegun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newShop("w2"), t.Context()
+		p := s.server(t)
+		id := p.submit(t, flash("w1", "w2", "w3"))
+		require.ErrorIs(t, p.Update(ctx, id, flash("w1", "w2")), lifecycle.Conflict, "it is open")
+		p.wait(t, id)
+		s.repair()
+		require.ErrorIs(t, p.Update(ctx, id, flash("w2", "w3")), lifecycle.Precondition, "w1 has begun")
+		require.NoError(t, p.Update(ctx, id, flash("w1", "w2", "w4")))
+		_, err := p.Submit(ctx, flash("w4"))
+		requireLockedBy(t, id, err)
+		done := p.wait(t, id)
+		require.NoError(t, done.Err())
+		spec, err := job.SpecOf[flashSpec](done)
+		require.NoError(t, err)
+		require.Equal(t, flash("w1", "w2", "w4"), spec)
+		require.Equal(t, "w4", done.Hosts[2].Name)
+		s.requireFlashedOnce(t, 3)
+	})
+}
+
+// After a crash before or after any write, another process takes over, and each one-shot effect
+// happens once.
+func TestJobsKilledAnywhere(t *testing.T) {
+	scene := func(kill int, before bool) (writes int) {
+		synctest.Test(t, func(t *testing.T) {
+			s, ctx := newShop("w2"), t.Context()
+			var mu sync.Mutex
+			alive := map[string]process{}
+			start := func() process {
+				p := s.server(t)
+				mu.Lock()
+				defer mu.Unlock()
+				alive[p.name] = p
+				return p
+			}
+			s.store.OnAppend(func(now bool, lease lifecycle.Lease, _ lifecycle.Record) error {
+				mu.Lock()
+				if now {
+					writes++
+				}
+				p, hit := alive[lease.Owner]
+				if hit = hit && writes == kill && now == before; hit {
+					delete(alive, lease.Owner)
+				}
+				mu.Unlock()
+				if hit {
+					p.kill()
+					start()
+				}
+				return nil
+			})
+			start()
+			viewer := s.client(t)
+			// ask calls f in new processes until the wanted number of jobs is open or done.
+			ask := func(want int, f func(process) error) (newest string) {
+				for range 5 {
+					err := f(start())
+					all, unread := viewer.List(ctx, job.Filter{})
+					require.NoError(t, unread)
+					if len(all) == want && all[0].State != lifecycle.Failed {
+						return all[0].ID
+					}
+					require.Error(t, err)
+					time.Sleep(time.Second)
+				}
+				require.FailNow(t, "it did not happen")
+				return ""
+			}
+			id := ask(1, func(p process) error { _, err := p.Submit(ctx, flash("w1", "w2", "w3")); return err })
+			require.Equal(t, lifecycle.Failed, viewer.wait(t, id).State)
+			s.repair()
+			ask(1, func(p process) error { return p.Retry(ctx, id) })
+			require.NoError(t, viewer.wait(t, id).Err(), "killed at %d, before: %v", kill, before)
+			again := ask(2, func(p process) error { _, err := p.Resubmit(ctx, id); return err })
+			require.Equal(t, lifecycle.Done, viewer.wait(t, again).State)
+			s.requireFlashedOnce(t, 6)
+		})
+		return writes
+	}
+	total := scene(0, true)
+	require.Greater(t, total, 50)
+	for kill := 1; kill <= total; kill++ {
+		scene(kill, true)
+		scene(kill, false)
+	}
+}
+
+func TestSkipAfterRetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, ctx := newShop("w1").client(t), t.Context()
+		id := p.submit(t, flash("w1"))
+		require.Error(t, p.Drive(ctx, id))
+		require.NoError(t, p.Retry(ctx, id))
+		require.NoError(t, p.Skip(ctx, id, "w1", "it is broken"))
+		require.NoError(t, p.Drive(ctx, id))
+		require.Equal(t, []job.HostState{job.Skipped}, hostStates(p.wait(t, id)))
+	})
+}
+
+// A host whose run somebody retried by itself is tried again by the job's own retry.
+func TestRetryAfterHostWasRetriedAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newShop("w1"), t.Context()
+		p := s.server(t)
+		id := p.submit(t, flash("w1"))
+		run := p.wait(t, id).Hosts[0].Run
+		require.ErrorContains(t, lifecycle.Retry(ctx, run, s.planner, lifecycle.WithJournal(s.store)), "no DHCP")
+		s.repair()
+		require.NoError(t, p.Retry(ctx, id))
+		require.Equal(t, lifecycle.Done, p.wait(t, id).State)
+	})
+}
+
+// A failed host is not tried again only because its job was interrupted, even if the first attempt
+// could not be planned.
+func TestInterruptedRetryIsNoRetry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newShop("w1"), t.Context()
+		s.unplanned = true
+		p := s.server(t)
+		id := p.submit(t, flash("w1"))
+		require.Equal(t, []job.HostState{job.Refused}, hostStates(p.wait(t, id)))
+		s.locked(func() { s.unplanned = false })
+		s.store.OnAppend(func(before bool, _ lifecycle.Lease, rec lifecycle.Record) error {
+			if before && rec.Run == id && rec.Type == lifecycle.RecordResult {
+				p.kill()
+			}
+			return nil
+		})
+		require.NoError(t, p.Retry(ctx, id))
+		time.Sleep(time.Hour)
+		s.store.OnAppend(nil)
+		require.Equal(t, []job.HostState{job.Failed}, hostStates(s.server(t).wait(t, id)))
+		records, err := s.store.Records(ctx, rollout.RunID(id, "w1"))
+		require.NoError(t, err)
+		for _, rec := range records {
+			require.NotEqual(t, lifecycle.RecordRetry, rec.Type)
+		}
+	})
+}
+
+// Hosts in the middle of a run need a process that knows the kind.
+func TestJobOfUnknownKindEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newShop(), t.Context()
+		owner := s.client(t)
+		told := make(chan string, 100)
+		stranger := job.New(s.store.Controller("stranger")).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventWait {
+				told <- e.Detail
+			}
+		}))
+		go func() { _ = stranger.Serve(ctx) }()
+
+		id := owner.submit(t, flash("w1", "w2", "w3"))
+		time.Sleep(time.Hour)
+		require.Len(t, told, 1, "a reason is told once")
+		status, err := stranger.Describe(ctx, id)
+		require.NoError(t, err)
+		require.Contains(t, status.WaitsFor, `"flash"`)
+		require.ErrorIs(t, stranger.Drive(ctx, id), lifecycle.NotFound)
+		require.NoError(t, stranger.Cancel(ctx, id, "nobody knows it"))
+		require.ErrorIs(t, owner.wait(t, id).Err(), lifecycle.Canceled)
+
+		id = owner.submit(t, flash("w1", "w2", "w3"))
+		q := s.server(t)
+		time.Sleep(2 * time.Minute) // w1 and w2 boot
+		q.kill()
+		require.NoError(t, stranger.Cancel(ctx, id, "nobody knows it"))
+		time.Sleep(time.Hour)
+		err = stranger.Drive(ctx, id)
+		require.ErrorIs(t, err, lifecycle.NotFound)
+		require.ErrorContains(t, err, "w1, w2")
+		require.ErrorIs(t, s.server(t).wait(t, id).Err(), lifecycle.Canceled)
+	})
+}
+
+func TestServePrunes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newShop().client(t)
+		p.Keep = 24 * time.Hour
+		go func() { _ = p.Serve(t.Context()) }()
+		id := p.submit(t, flash("w1"))
+		time.Sleep(23 * time.Hour)
+		require.NoError(t, p.wait(t, id).Err())
+		time.Sleep(3 * time.Hour)
+		_, err := p.Get(t.Context(), id)
+		require.ErrorIs(t, err, lifecycle.NotFound)
+	})
+}
+
+func TestServeActsForTheSubmitter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShop()
+		id, err := s.client(t).With(lifecycle.WithActor("ann"), lifecycle.WithRequestID("r7")).Submit(t.Context(), flash("w1"))
+		require.NoError(t, err)
+		records, err := s.store.Records(t.Context(), s.server(t).wait(t, id).Hosts[0].Run)
+		require.NoError(t, err)
+		require.Equal(t, []string{"ann", "r7"}, []string{records[1].Actor, records[1].Request})
+	})
+}
+
+func TestServeInterruptedReportsNothing(t *testing.T) {
+	s := newShop()
+	s.client(t).submit(t, flash("w1"))
+	ctx, stop := context.WithCancel(t.Context())
+	jobs := job.New(&hookedJournal{Journal: s.store, afterFind: stop}, s.kind())
+	require.NoError(t, jobs.With(lifecycle.WithObserver(func(e lifecycle.Event) { t.Error(e) })).Serve(ctx))
+}
+
+// A host that its own failed run left cordoned was taken out by nobody else: a retry begins with it.
+func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShop("a")
+		var out []lifecycle.Outage
+		s.out = func(context.Context) ([]lifecycle.Outage, error) { return out, nil }
+		p := s.client(t)
+		id := p.submit(t, flash("a", "b"))
+		require.Error(t, p.Drive(t.Context(), id))
+		s.repair()
+		out = []lifecycle.Outage{{Host: "a", By: rollout.RunID(id, "a"), Why: "cordoned"}}
+		began := time.Now()
+		require.NoError(t, p.Retry(t.Context(), id))
+		require.NoError(t, p.Drive(t.Context(), id))
+		require.Less(t, time.Since(began), time.Hour)
+	})
+}
+
+// A job that somebody retries while it is deleted is canceled.
+func TestJobRetriedWhileItIsDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newShop(), t.Context()
+		p := s.server(t)
+		id := p.submit(t, flash("w1", "w2", "w3"))
+		require.NoError(t, p.Cancel(ctx, id, "not now"))
+		p.wait(t, id)
+		j := &hookedJournal{Journal: s.store.Controller("other"), afterRecords: func() { require.NoError(t, p.Retry(ctx, id)) }}
+		require.NoError(t, job.New(j).Delete(ctx, id, "a mistake"))
+		time.Sleep(24 * time.Hour)
+		require.NotContains(t, s.flashed, rollout.RunID(id, "w2")) // w1 may begin at once, w2 a second later
+		_, err := p.Get(ctx, id)
+		require.ErrorIs(t, err, lifecycle.NotFound)
+	})
+}
+
+func TestDescribeAnswersWhileTheClusterIsSilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShop()
+		s.out = func(ctx context.Context) ([]lifecycle.Outage, error) { <-ctx.Done(); return nil, ctx.Err() }
+		p, began := s.client(t), time.Now()
+		status, err := p.Describe(t.Context(), p.submit(t, flash("w1")))
+		require.NoError(t, err)
+		require.Contains(t, status.WaitsFor, "unknown")
+		require.Less(t, time.Since(began), 10*time.Second)
+	})
+}
+
+func TestSingleRunIsShownContinuedAndCanceled(t *testing.T) {
+	for _, want := range []job.HostState{job.Done, job.Canceled} {
+		synctest.Test(t, func(t *testing.T) {
+			s, ctx := newShop(), t.Context()
+			interrupted, cancel := context.WithTimeout(ctx, time.Minute)
+			defer cancel()
+			require.Equal(t, lifecycle.Open, lifecycle.StateOf(job.RunPlan(interrupted, s.plan("w1"), lifecycle.WithJournal(s.store))))
+			p := s.client(t)
+			id, host, err := p.Locate(ctx, "w1")
+			require.NoError(t, err)
+			require.Equal(t, []string{"single-run", "w1"}, []string{id, host})
+			if want == job.Canceled {
+				require.NoError(t, p.Cancel(ctx, id, "not now"))
+			}
+			require.NoError(t, p.Continue(ctx, id))
+			require.EqualValues(t, want, lifecycle.StateOf(p.Drive(ctx, id)))
+			require.Equal(t, []job.HostState{want}, hostStates(p.wait(t, id)))
+		})
+	}
+}
+
+func TestListAndLocate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, ctx := newShop().client(t), t.Context()
+		require.NoError(t, p.Run(ctx, flash("w1", "w2"), job.WithID("a"), job.WithLabels(map[string]string{"k": "v"})))
+		require.NoError(t, p.Run(ctx, flash("w2", "w3"), job.WithID("b")))
+		p.submit(t, flash("w3", "w4"), job.WithID("c"))
+		for want, f := range map[string]job.Filter{
+			"c b a": {}, "c b": {Limit: 2}, "c": {Open: true}, "b a": {Host: "w2"}, "b": {Host: "w2", Limit: 1},
+			"a": {Labels: map[string]string{"k": "v"}, Limit: 1}, "": {Kind: "other"},
+		} {
+			all, err := p.List(ctx, f)
+			require.NoError(t, err)
+			var ids []string
+			for _, s := range all {
+				ids = append(ids, s.ID)
+			}
+			require.Equal(t, want, strings.Join(ids, " "), "%+v", f)
+		}
+		for name, want := range map[string]string{"a": "a ", "a-w2": "a w2", "w1": "a w1", "w2": "b w2", "w3": "c w3", "w4": "c w4"} {
+			id, host, err := p.Locate(ctx, name)
+			require.NoError(t, err)
+			require.Equal(t, want, id+" "+host)
+		}
+		for _, name := range []string{"w5", "", "../x"} {
+			_, _, err := p.Locate(ctx, name)
+			require.ErrorIs(t, err, lifecycle.NotFound)
+		}
+	})
+}

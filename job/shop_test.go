@@ -1,0 +1,207 @@
+package job_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// flashSpec asks to flash hosts, which is one-shot, and to boot them, which takes 5 minutes.
+type flashSpec struct {
+	Hosts    []string  `json:"hosts"`
+	Version  string    `json:"version,omitempty"`
+	Groups   []string  `json:"groups,omitempty"` // further claims
+	Start    time.Time `json:"start,omitzero"`
+	ReadOnly bool      `json:"readOnly,omitempty"`
+	NoClaims bool      `json:"noClaims,omitempty"`
+}
+
+func (flashSpec) JobKind() string { return "flash" }
+
+func flash(hosts ...string) flashSpec { return flashSpec{Hosts: hosts} }
+
+// shop is a simulated site with one journal.
+type shop struct {
+	mu        sync.Mutex
+	store     *journal.Memory
+	flashed   map[string]int  // by run
+	broken    map[string]bool // hosts that do not boot
+	processes int
+	unplanned bool // no host can be planned
+	out       func(context.Context) ([]lifecycle.Outage, error)
+}
+
+func newShop(broken ...string) *shop {
+	s := &shop{store: journal.NewMemory(), flashed: map[string]int{}, broken: map[string]bool{}}
+	for _, h := range broken {
+		s.broken[h] = true
+	}
+	return s
+}
+
+func (s *shop) locked(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f()
+}
+
+func (s *shop) repair() { s.locked(func() { clear(s.broken); s.unplanned = false }) }
+
+func (s *shop) plan(host string) *lifecycle.Plan {
+	args, _ := json.Marshal(host)
+	run := func(ctx context.Context) string { e, _ := lifecycle.ExecutionFrom(ctx); return e.Run }
+	flash := lifecycle.Step{
+		ID: "flash", Effect: lifecycle.OneShot,
+		Done: func(ctx context.Context) (done bool, _ error) {
+			s.locked(func() { done = s.flashed[run(ctx)] > 0 })
+			return done, nil
+		},
+		Do: func(ctx context.Context) error { s.locked(func() { s.flashed[run(ctx)]++ }); return nil },
+	}
+	boot := lifecycle.Step{ID: "boot", Effect: lifecycle.Idempotent, Help: "check DHCP", Do: func(ctx context.Context) error {
+		var broken bool
+		if s.locked(func() { broken = s.broken[host] }); broken {
+			return lifecycle.Precondition.Errorf("no DHCP")
+		}
+		select {
+		case <-time.After(5 * time.Minute):
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}}
+	tidy := lifecycle.Step{ID: "tidy", Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }}
+	return &lifecycle.Plan{
+		ID: "single-run", Kind: "flash.host", Target: host, Args: args,
+		Steps: []lifecycle.Step{flash, boot}, Finally: []lifecycle.Step{tidy},
+	}
+}
+
+func (s *shop) planner(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
+	var host string
+	err := json.Unmarshal(args, &host)
+	return s.plan(host), err
+}
+
+func (s *shop) kind() job.Kind {
+	return job.Define(job.Definition[flashSpec, struct{}]{
+		Planner: s.planner,
+		Claims: func(spec flashSpec, _ struct{}) []string {
+			if spec.NoClaims {
+				return nil
+			}
+			return append(spec.Groups, spec.Hosts...)
+		},
+		Rollout: func(_ string, spec flashSpec, _ struct{}) (*rollout.Rollout, error) {
+			return &rollout.Rollout{
+				Hosts: spec.Hosts, ReadOnly: spec.ReadOnly, Planner: s.planner, Out: s.out,
+				Policy: rollout.Policy{Width: 2, Stagger: time.Second, NotBefore: spec.Start},
+				Plan: func(_ context.Context, host string) (p *lifecycle.Plan, err error) {
+					s.locked(func() {
+						if p = s.plan(host); s.unplanned {
+							p, err = nil, lifecycle.Precondition.Errorf("no plan")
+						}
+					})
+					return p, err
+				},
+			}, nil
+		},
+	})
+}
+
+// process is a simulated process that uses the journal until it is killed.
+type process struct {
+	*job.Service
+	name string
+	ctx  context.Context
+	kill func()
+}
+
+// client returns a process that drives nothing by itself.
+func (s *shop) client(t *testing.T) process {
+	var name string
+	s.locked(func() { s.processes++; name = fmt.Sprintf("p%d", s.processes) })
+	c := s.store.Controller(name)
+	ctx, cancel := context.WithCancel(t.Context())
+	return process{job.New(c, s.kind()).With(lifecycle.WithOwner(name)), name, ctx, func() { c.Kill(); cancel() }}
+}
+
+func (s *shop) server(t *testing.T) process {
+	p := s.client(t)
+	go func() { _ = p.Serve(p.ctx) }()
+	return p
+}
+
+func (p process) submit(t *testing.T, spec job.Spec, opts ...job.Option) string {
+	t.Helper()
+	id, err := p.Submit(t.Context(), spec, opts...)
+	require.NoError(t, err)
+	return id
+}
+
+func (p process) wait(t *testing.T, id string) job.Status {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
+	defer cancel()
+	status, err := p.Wait(ctx, id)
+	require.NoError(t, err)
+	return status
+}
+
+func (s *shop) requireFlashedOnce(t *testing.T, runs int) {
+	t.Helper()
+	s.locked(func() {
+		require.Len(t, s.flashed, runs)
+		for run, n := range s.flashed {
+			require.Equal(t, 1, n, run)
+		}
+	})
+}
+
+func hostStates(s job.Status) (states []job.HostState) {
+	for _, h := range s.Hosts {
+		states = append(states, h.State)
+	}
+	return states
+}
+
+func requireLockedBy(t *testing.T, id string, err error) {
+	t.Helper()
+	require.ErrorIs(t, err, lifecycle.Conflict)
+	var locked *lifecycle.LockedError
+	require.ErrorAs(t, err, &locked)
+	require.Equal(t, id, locked.Run)
+}
+
+// hookedJournal calls afterRead once, right after the next read of a run or of the open runs.
+type hookedJournal struct {
+	lifecycle.Journal
+	afterRecords, afterFind func()
+}
+
+func callOnce(f *func()) {
+	if act := *f; act != nil {
+		*f = nil
+		act()
+	}
+}
+
+func (j *hookedJournal) Records(ctx context.Context, id string) ([]lifecycle.Record, error) {
+	defer callOnce(&j.afterRecords)
+	return j.Journal.Records(ctx, id)
+}
+
+func (j *hookedJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	defer callOnce(&j.afterFind)
+	return j.Journal.Find(ctx, q)
+}

@@ -1,0 +1,269 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// Status is the state of a job of any kind. A single run is shown as a job with one host, the kind
+// of its plan, and no Spec.
+type Status struct {
+	ID      string            `json:"id,omitempty"` // a dry run has none
+	Kind    string            `json:"kind"`
+	Spec    json.RawMessage   `json:"spec,omitempty"` // see [SpecOf]
+	Facts   json.RawMessage   `json:"-"`              // see [Definition]
+	Labels  map[string]string `json:"labels,omitempty"`
+	State   lifecycle.State   `json:"state"`
+	Message string            `json:"message,omitempty"` // how the job ended
+	Actor   string            `json:"actor,omitempty"`   // on whose behalf it was submitted
+	Began   time.Time         `json:"began,omitzero"`
+	Last    time.Time         `json:"last,omitzero"` // of the last record
+	Policy  rollout.Policy    `json:"policy,omitzero"`
+
+	Paused   string `json:"paused,omitempty"`   // by whom and why
+	Canceled string `json:"canceled,omitempty"` // by whom and why
+	Halted   string `json:"halted,omitempty"`   // why the policy starts no further host
+
+	// Driver is the process that last drove an open job; it may have died.
+	// WaitsFor tells why an open job starts no further host, unless running hosts are the only
+	// reason. Only [Service.Describe] sets these two.
+	Driver   string `json:"driver,omitempty"`
+	WaitsFor string `json:"waitsFor,omitempty"`
+
+	Hosts []HostStatus `json:"hosts"` // in the order in which they start
+
+	isSingleRun bool
+}
+
+// HostStatus is the state of a job on one host.
+type HostStatus struct {
+	Name     string         `json:"host"`
+	Group    string         `json:"group,omitempty"`
+	Run      string         `json:"run,omitempty"` // ID of the host's run, once the host was started
+	State    HostState      `json:"state"`
+	Kind     lifecycle.Kind `json:"errorKind,omitempty"` // of its failure
+	Message  string         `json:"message,omitempty"`   // the failure, or who held or skipped the host
+	Attempts int            `json:"attempts,omitempty"`
+	Started  time.Time      `json:"started,omitzero"`
+	Ended    time.Time      `json:"ended,omitzero"`
+	// Steps are those of the host's run. Only [Service.Describe] and [Service.DryRun] set them.
+	Steps []lifecycle.StepStatus `json:"steps,omitempty"`
+}
+
+// HostState is the progress of a job on one host.
+type HostState string
+
+// The states of a host. From Done on, they are the final states of a run; see [lifecycle.State].
+const (
+	Waiting    HostState = "waiting"
+	Held       HostState = "held"
+	Running    HostState = "running" // begun, also while no process drives the job
+	Skipped    HostState = "skipped"
+	Done       HostState = "done"
+	Refused    HostState = "refused" // nothing was changed
+	Failed     HostState = "failed"
+	Canceled   HostState = "canceled"
+	Unknown    HostState = "unknown"
+	NeedsHuman HostState = "needs-human"
+)
+
+// IsFailure reports whether the host has ended without being done or skipped.
+func (s HostState) IsFailure() bool {
+	return !slices.Contains([]HostState{Waiting, Held, Running, Skipped, Done}, s)
+}
+
+// Err returns the failure of the first failed host, also if the policy accepts it, or else the
+// reason why the job has ended without being done. The error has a [lifecycle.StateError] with the
+// state of that host or of the job. Err returns nil for all other jobs.
+func (s Status) Err() error {
+	for _, h := range s.Hosts {
+		if h.State.IsFailure() {
+			cause := &lifecycle.StateError{Run: s.ID, State: lifecycle.State(h.State), Err: errors.New(h.Message)}
+			return &lifecycle.Error{Host: h.Name, Kind: cmp.Or(h.Kind, lifecycle.Internal), Err: cause}
+		}
+	}
+	if s.State == lifecycle.Open || s.State == lifecycle.Done {
+		return nil
+	}
+	kind := lifecycle.Precondition
+	if s.Canceled != "" {
+		kind = lifecycle.Canceled
+	}
+	return &lifecycle.Error{Kind: kind, Err: &lifecycle.StateError{Run: s.ID, State: s.State, Err: errors.New(s.Message)}}
+}
+
+func statusOf(j rollout.Status) Status {
+	s := Status{
+		ID: j.Run, Kind: j.Job.Kind, Spec: j.Job.Args, Facts: j.Job.Facts, Labels: j.Job.Labels,
+		State: j.State, Message: j.Message, Actor: j.Actor, Began: j.Began, Last: j.Last, Policy: j.Policy,
+		Paused: j.Hosts.Paused, Canceled: j.Hosts.Canceled, Halted: j.Hosts.Halted,
+		Hosts: make([]HostStatus, len(j.Hosts.Hosts)),
+	}
+	for i, h := range j.Hosts.Hosts {
+		s.Hosts[i] = HostStatus{
+			Name: h.Host, Group: h.Group, State: hostStateOf(h), Kind: h.Kind, Message: cmp.Or(h.Message, h.Held),
+			Attempts: h.Attempts, Started: h.Started, Ended: h.Ended,
+		}
+		if h.Attempts > 0 {
+			s.Hosts[i].Run = rollout.RunID(j.Run, h.Host)
+		}
+	}
+	return s
+}
+
+func hostStateOf(h rollout.HostState) HostState {
+	switch {
+	case h.Outcome == lifecycle.OutcomeFailed:
+		return cmp.Or(HostState(h.State), Failed)
+	case h.Outcome != "":
+		return HostState(h.Outcome)
+	case !h.Started.IsZero():
+		return Running
+	case h.Held != "":
+		return Held
+	}
+	return Waiting
+}
+
+// Get returns the state of a job or a single run, without the steps of its hosts. An unknown ID,
+// and a deleted job that has ended, are [lifecycle.NotFound].
+func (s *Service) Get(ctx context.Context, id string) (Status, error) {
+	status, err := s.get(ctx, id)
+	return status, lifecycle.Wrap(err, "job.Get", "")
+}
+
+func (s *Service) get(ctx context.Context, id string) (Status, error) {
+	if lifecycle.CheckRunID(id) != nil {
+		return Status{}, lifecycle.NotFound.Errorf("there is no job %.80q", id)
+	}
+	j, err := rollout.Load(ctx, s.journal, id)
+	if isOtherRun(err) {
+		return s.getRun(ctx, id)
+	}
+	return statusOf(j), err
+}
+
+func (s *Service) getRun(ctx context.Context, id string) (Status, error) {
+	records, err := s.journal.Records(ctx, id)
+	if err != nil {
+		return Status{}, err
+	}
+	run := lifecycle.Summarize(records)
+	host := HostStatus{Name: run.Target, Run: id, State: Running, Attempts: 1, Started: run.Began}
+	if run.State != lifecycle.Open {
+		host.State, host.Kind, host.Message, host.Ended = HostState(run.State), records[len(records)-1].Kind, run.Message, run.Last
+	}
+	return Status{
+		ID: id, Kind: run.Kind, State: run.State, Message: run.Message, Actor: run.Actor, Began: run.Began, Last: run.Last,
+		Hosts: []HostStatus{host}, isSingleRun: true,
+	}, nil
+}
+
+// Describe is [Service.Get] with the steps of each host, Driver and WaitsFor. Describe reads one run
+// for each started host, and asks the cluster for at most 5 seconds which hosts are out of service.
+func (s *Service) Describe(ctx context.Context, id string) (Status, error) {
+	status, err := s.describe(ctx, id)
+	return status, lifecycle.Wrap(err, "job.Describe", "")
+}
+
+func (s *Service) describe(ctx context.Context, id string) (Status, error) {
+	status, err := s.get(ctx, id)
+	if err != nil {
+		return status, err
+	}
+	for i, h := range status.Hosts {
+		if h.Run == "" {
+			continue
+		}
+		run, err := lifecycle.StatusOf(ctx, s.journal, h.Run)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused at planning has no run
+			return status, lifecycle.Wrap(err, "", h.Name)
+		}
+		status.Hosts[i].Steps = run.Steps
+		if err != nil && h.State == Running {
+			status.Hosts[i].Message = "is being planned, or waits until another run leaves the host"
+		}
+	}
+	if status.State != lifecycle.Open {
+		return status, nil
+	}
+	heads, err := s.journal.Find(ctx, lifecycle.Query{Open: true})
+	if i := slices.IndexFunc(heads, func(h lifecycle.Head) bool { return h.Run == id }); i >= 0 {
+		status.Driver = heads[i].Owner
+	}
+	if err == nil && !status.isSingleRun {
+		status.WaitsFor, err = s.explainWait(ctx, id)
+	}
+	return status, err
+}
+
+func (s *Service) explainWait(ctx context.Context, id string) (string, error) {
+	j, err := rollout.Load(ctx, s.journal, id)
+	if err != nil || j.State != lifecycle.Open {
+		return "", err
+	}
+	if j.Hosts.Canceled != "" {
+		return "canceled " + j.Hosts.Canceled + ": ends at the next safe point", nil
+	}
+	var reasons []string
+	r, err := s.rebuild(j)
+	if err != nil {
+		r, reasons = &rollout.Rollout{ID: id}, []string{"only another program can drive the job: " + err.Error()}
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for _, b := range r.Blocks(ctx, j, s.config().Now()) {
+		if b.Rule != "width" && b.Rule != "serial" {
+			reasons = append(reasons, b.String())
+		}
+	}
+	return strings.Join(reasons, "; "), nil
+}
+
+// Watch calls f with the result of [Service.Get] now and after each change of the job, until the
+// job has ended or f returns an error. The steps of hosts are no changes of the job. Temporary
+// failures of the journal are retried until ctx ends.
+func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) error {
+	var last Status
+	var seen int64
+	for {
+		status, err := s.get(ctx, id)
+		if err == nil && !isUnchanged(last, status) {
+			if last, err = status, f(status); err != nil || status.State != lifecycle.Open {
+				return lifecycle.Wrap(err, "job.Watch", "")
+			}
+		}
+		if err == nil {
+			seen, err = s.journal.Wait(ctx, id, seen)
+		}
+		if lifecycle.KindOf(err).Temporary() && ctx.Err() == nil {
+			err = s.pause(ctx)
+		}
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return lifecycle.Wrap(err, "job.Watch", "")
+		}
+	}
+}
+
+func isUnchanged(a, b Status) bool {
+	isSameHost := func(x, y HostStatus) bool { return x.State == y.State }
+	return a.State == b.State && a.Last.Equal(b.Last) && a.Paused == b.Paused && a.Canceled == b.Canceled &&
+		slices.EqualFunc(a.Hosts, b.Hosts, isSameHost)
+}
+
+// Wait returns the state of a job once it has ended; see [Status.Err]. Wait does not drive the job.
+func (s *Service) Wait(ctx context.Context, id string) (last Status, err error) {
+	err = s.Watch(ctx, id, func(status Status) error {
+		last = status
+		return nil
+	})
+	return last, err
+}
