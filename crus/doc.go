@@ -8,7 +8,7 @@
 //	}
 //	err := crus.Run(ctx, s, lifecycle.WithJournal(journal))
 //
-// [Run] returns when the session has ended. [Sessions] is the service of the Compute Rolling Upgrade Service (CRUS): sessions
+// [Run] returns when the session has ended. [Kind] and [Summarize] give the Compute Rolling Upgrade Service (CRUS): sessions
 // that outlive the program that asked for them, with the original's states and messages.
 //
 // # What holds

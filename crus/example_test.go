@@ -33,24 +33,3 @@ func ExampleRun() {
 	// <nil> []
 	// cos-2.5
 }
-
-// The steps of a session, and when each would begin, before anything is done.
-func ExampleSession_Rollout() {
-	session, _ := exampleSession()
-	r, err := session.Rollout(context.Background())
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	night := time.Date(2026, 12, 17, 22, 0, 0, 0, time.UTC)
-	schedule, err := r.Preview(func(string) time.Duration { return 25 * time.Minute }, night)
-	for _, step := range schedule.Hosts {
-		fmt.Println(step.Host, step.Start.Format("15:04"))
-	}
-	fmt.Println("ends", schedule.End.Format("15:04"), err)
-	// Output:
-	// to-upgrade.0 22:00
-	// to-upgrade.1 22:25
-	// to-upgrade.2 22:50
-	// ends 23:15 <nil>
-}

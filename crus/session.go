@@ -3,7 +3,6 @@ package crus
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,10 +10,11 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// JobKind is the kind of a session among [rollout.Jobs].
+// JobKind is the kind of a session among the jobs of a [job.Service].
 const JobKind = "crus"
 
 // The deadlines of a session that sets none.
@@ -48,62 +48,50 @@ type Session struct {
 	Poll         time.Duration // polling interval. Default: [rollout.DefaultPoll]
 }
 
-// Run takes the nodes of the starting group through the upgrade, and returns when the session has ended. The error is nil when
-// every step was tried, also when nodes failed: those are in the failed group. Otherwise the errors are those of
-// [rollout.Rollout.Run], and those of [Session.Rollout].
+// Run upgrades the nodes of a session, and returns when the session has ended. The errors are those
+// of [job.Service.Run]. Nodes that failed are in the failed group.
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
-	jobs := &rollout.Jobs{Journal: lifecycle.NewConfig(opts...).Journal}
-	r, err := s.resumed(ctx, jobs)
-	if errors.Is(err, lifecycle.NotFound) {
-		a, release, err := s.reserve(ctx, jobs)
-		if err != nil {
-			return lifecycle.Wrap(err, "crus.Run", "")
-		}
-		r = s.rollout(a)
-		// The journal has the session before the first event.
-		r.Options = []lifecycle.Option{lifecycle.WithObserver(func(lifecycle.Event) { release() })}
-		defer release()
-		return r.Run(ctx, opts...)
+	var config lifecycle.Config // without the defaults, so that Journal can be nil
+	for _, o := range opts {
+		o(&config)
 	}
-	if err != nil {
-		return lifecycle.Wrap(err, "crus.Run", "")
-	}
-	return r.Run(ctx, opts...)
+	return job.New(config.Journal, Kind(s)).With(opts...).Run(ctx, s.Spec, job.WithID(s.ID))
 }
 
-// resumed returns the rollout of a session that the journal knows, or NotFound.
-func (s Session) resumed(ctx context.Context, jobs *rollout.Jobs) (*rollout.Rollout, error) {
-	if s.ID == "" {
-		return nil, lifecycle.NotFound
-	}
-	was, err := jobs.Get(ctx, s.ID)
-	if err != nil {
-		return nil, err
-	}
-	return s.from(was.Job)
-}
-
-// Rollout reads the groups, and returns the rollout of a new session: to preview it, or to run it. Its hosts are the steps. A
-// wrong Spec is [lifecycle.Invalid] with [FieldErrors]: groups and the template must exist, the starting group must have nodes,
-// and the other two must be empty.
-func (s Session) Rollout(ctx context.Context) (*rollout.Rollout, error) {
-	a, err := s.look(ctx)
-	if err != nil {
-		return nil, lifecycle.Wrap(err, "crus.Rollout", "")
-	}
-	return s.rollout(a), nil
-}
-
-// jobArgs is what the journal keeps of a session.
+// jobArgs is what the journal keeps beside the Spec.
 type jobArgs struct {
-	Spec  Spec     `json:"spec"`
 	Unit  int      `json:"unit"`
 	Nodes []string `json:"nodes"`
 }
 
+// JobKind returns [JobKind].
+func (Spec) JobKind() string { return JobKind }
+
+// Kind returns the kind of job whose specs are [Spec], with the transports and times of template. A
+// job claims its nodes and its groups. A wrong Spec is [lifecycle.Invalid] with [FieldErrors].
+func Kind(template Session) job.Kind {
+	return job.Define(job.Definition[Spec, jobArgs]{
+		NewID: job.NewUUID,
+		Resolve: func(ctx context.Context, spec *Spec) (jobArgs, error) {
+			s := template
+			s.Spec = *spec
+			return s.look(ctx)
+		},
+		Rollout: func(id string, spec Spec, a jobArgs) (*rollout.Rollout, error) {
+			s := template
+			s.ID, s.Spec = id, spec
+			return s.rollout(a), nil
+		},
+		Claims: func(s Spec, a jobArgs) []string {
+			const group = "the group "
+			return append([]string{group + s.StartingLabel, group + s.UpgradingLabel, group + s.FailedLabel}, a.Nodes...)
+		},
+	})
+}
+
 // look checks the session against the site, and returns its nodes.
 func (s Session) look(ctx context.Context) (jobArgs, error) {
-	a := jobArgs{Spec: s.Spec, Unit: min(cmp.Or(max(0, s.Unit), s.UpgradeStepSize), s.UpgradeStepSize)}
+	a := jobArgs{Unit: min(cmp.Or(max(0, s.Unit), s.UpgradeStepSize), s.UpgradeStepSize)}
 	for name, missing := range map[string]bool{"Groups": s.Groups == nil, "Boot": s.Boot == nil, "WLM": s.WLM == nil} {
 		if missing {
 			return a, lifecycle.Errorf(lifecycle.Invalid, "", "", "the session has no %s: set it", name)
@@ -154,39 +142,9 @@ func (s Session) look(ctx context.Context) (jobArgs, error) {
 	return a, wrong.err()
 }
 
-// from returns the rollout of a session that was created before.
-func (s Session) from(job rollout.Job) (*rollout.Rollout, error) {
-	a, err := parseJob(job)
-	if err != nil {
-		return nil, err
-	}
-	s.Spec = a.Spec
-	return s.rollout(a), nil
-}
-
-func parseJob(job rollout.Job) (a jobArgs, err error) {
-	if job.Kind != JobKind {
-		return a, lifecycle.Errorf(lifecycle.NotFound, "crus", "", "a job of the kind %q is no session", job.Kind)
-	}
-	if err := json.Unmarshal(job.Args, &a); err != nil || a.Unit < 1 {
-		return a, lifecycle.Errorf(lifecycle.Internal, "crus", "", "the record of the session is damaged: %s", job.Args)
-	}
-	return a, nil
-}
-
-// StepNodes returns the xnames of the nodes of each step of a session, in the order of the hosts of its job.
-func StepNodes(job rollout.Job) ([][]string, error) {
-	a, err := parseJob(job)
-	if err != nil {
-		return nil, lifecycle.Wrap(err, "crus.StepNodes", "")
-	}
-	return slices.Collect(slices.Chunk(a.Nodes, a.Unit)), nil
-}
-
 // rollout makes the rollout of a session. Its steps are called by the starting group and a number, since no two unfinished
 // sessions have the same.
 func (s Session) rollout(a jobArgs) *rollout.Rollout {
-	s.ID = cmp.Or(s.ID, newID())
 	s.DrainTimeout = cmp.Or(s.DrainTimeout, DefaultDrainTimeout)
 	s.BootTimeout = cmp.Or(s.BootTimeout, DefaultBootTimeout)
 	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, DefaultReadyTimeout)
@@ -194,13 +152,12 @@ func (s Session) rollout(a jobArgs) *rollout.Rollout {
 	if s.Budget == (rollout.Budget{}) {
 		s.Budget.Total.Percent = 100
 	}
-	text, _ := json.Marshal(a) // strings and numbers
-	r := &rollout.Rollout{ID: s.ID, Target: "crus-" + s.StartingLabel, Job: rollout.Job{Kind: JobKind, Args: text}, Poll: s.Poll,
+	r := &rollout.Rollout{ID: s.ID, Poll: s.Poll,
 		Policy: rollout.Policy{Width: s.UpgradeStepSize / a.Unit, Budget: s.Budget, Windows: s.Windows, NotBefore: s.NotBefore}}
 	steps := map[string]stepArgs{}
 	for nodes := range slices.Chunk(a.Nodes, a.Unit) {
 		step := stepArgs{Number: len(steps), Nodes: nodes}
-		host := fmt.Sprintf("%s.%d", a.Spec.StartingLabel, step.Number)
+		host := fmt.Sprintf("%s.%d", s.StartingLabel, step.Number)
 		steps[host] = step
 		r.Hosts = append(r.Hosts, host)
 	}
@@ -217,49 +174,4 @@ func (s Session) rollout(a jobArgs) *rollout.Rollout {
 		return s.plan("replaced", step), nil
 	}
 	return r
-}
-
-// newID returns a random UUID (RFC 9562, version 4).
-func newID() string {
-	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
-}
-
-// reserve returns the nodes of a new session. No other session can be created until release is called. reserve refuses a session
-// that shares a group with another unfinished one.
-func (s Session) reserve(ctx context.Context, jobs *rollout.Jobs) (a jobArgs, release func(), err error) {
-	if release, err = jobs.Lock(ctx, "crus-creation"); err != nil {
-		return a, nil, err
-	}
-	if err = exclusive(ctx, jobs, s.Spec); err == nil {
-		a, err = s.look(ctx)
-	}
-	if err != nil {
-		release()
-	}
-	return a, release, err
-}
-
-// exclusive refuses a session that shares a group with another unfinished one.
-func exclusive(ctx context.Context, jobs *rollout.Jobs, spec Spec) error {
-	var group string
-	open, err := jobs.List(ctx, func(j rollout.Status) bool {
-		var a jobArgs
-		if j.Job.Kind != JobKind || j.State != lifecycle.Open || json.Unmarshal(j.Job.Args, &a) != nil {
-			return false
-		}
-		shared := spec.shares(a.Spec)
-		group = cmp.Or(group, shared)
-		return shared != ""
-	})
-	if lifecycle.KindOf(err).Temporary() {
-		return err
-	}
-	if len(open) == 0 { // damaged records are ignored
-		return nil
-	}
-	held := &lifecycle.LockedError{Resource: "the group " + group, Run: open[0].Run, Owner: cmp.Or(open[0].Actor, "a session")}
-	return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w: wait for that session to end, or delete it", held)
 }

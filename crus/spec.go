@@ -100,13 +100,3 @@ func (s Spec) check(wrong FieldErrors) {
 		wrong.add("workload_manager_type", "want slurm")
 	}
 }
-
-// shares returns a group that both sessions use, or "".
-func (s Spec) shares(other Spec) string {
-	for _, label := range []string{s.StartingLabel, s.UpgradingLabel, s.FailedLabel} {
-		if label == other.StartingLabel || label == other.UpgradingLabel || label == other.FailedLabel {
-			return label
-		}
-	}
-	return ""
-}

@@ -2,11 +2,10 @@ package crus
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 // The states of a session.
@@ -20,7 +19,7 @@ const (
 // The values that are the same for every session.
 const (
 	APIVersion = "1.0.0"
-	Kind       = "ComputeUpgradeSession"
+	APIKind    = "ComputeUpgradeSession"
 )
 
 // Status is a session as the CRUS API shows it.
@@ -34,15 +33,13 @@ type Status struct {
 	UpgradeID string   `json:"upgrade_id"`
 }
 
-// Summarize returns the status of a session from the records of its job and of its steps, in the order of the job's hosts. Messages
-// have the words of the original CRUS, and name the nodes that failed. Summarize is a pure function.
-func Summarize(job rollout.Status, steps []lifecycle.Status) Status {
-	var a jobArgs
-	_ = json.Unmarshal(job.Job.Args, &a) // a damaged record shows an empty Spec
-	s := Status{APIVersion: APIVersion, Kind: Kind, Spec: a.Spec, UpgradeID: job.Run, State: Created, Messages: []string{}}
+// Summarize returns a session in the form of the CRUS API, from the result of [job.Service.Describe].
+func Summarize(j job.Status) Status {
+	spec, _ := job.SpecOf[Spec](j) // a damaged record shows an empty Spec
+	s := Status{APIVersion: APIVersion, Kind: APIKind, Spec: spec, UpgradeID: j.ID, State: Created, Messages: []string{}}
 	say := func(format string, args ...any) { s.Messages = append(s.Messages, fmt.Sprintf(format, args...)) }
-	for i, host := range job.Hosts.Hosts {
-		if host.Outcome == lifecycle.OutcomeSkipped {
+	for i, host := range j.Hosts {
+		if host.State == job.Skipped {
 			say("Step %d was %s", i, host.Message)
 		}
 		if host.Attempts == 0 {
@@ -50,7 +47,7 @@ func Summarize(job rollout.Status, steps []lifecycle.Status) Status {
 		}
 		s.State = Updating
 		parts := map[string]lifecycle.StepStatus{}
-		for _, part := range steps[i].Steps {
+		for _, part := range host.Steps {
 			parts[part.ID] = part
 		}
 		sayDrain(i, parts[partDrain], say)
@@ -59,21 +56,21 @@ func Summarize(job rollout.Status, steps []lifecycle.Status) Status {
 			say("Processing step %d in stage CLEANUP failed - %s", i, last.Message)
 		}
 	}
-	if job.Hosts.Canceled != "" {
+	if j.Canceled != "" {
 		s.State = Deleting
 	}
-	if job.State == lifecycle.Open {
+	if j.State == lifecycle.Open {
 		return s
 	}
 	s.State, s.Completed = Ready, true
 	switch {
-	case job.State == lifecycle.Done:
-		say("No nodes in step %d: moving to CLEANUP", len(job.Hosts.Hosts))
+	case j.State == lifecycle.Done:
+		say("No nodes in step %d: moving to CLEANUP", len(j.Hosts))
 		say("Upgrade Session Completed")
-	case job.Hosts.Canceled != "":
-		say("Upgrade session canceled %s", job.Hosts.Canceled)
+	case j.Canceled != "":
+		say("Upgrade session canceled %s", j.Canceled)
 	default:
-		say("Upgrade session halted: %s", cmp.Or(job.Hosts.Halted, job.Message))
+		say("Upgrade session halted: %s", cmp.Or(j.Halted, j.Message))
 	}
 	return s
 }

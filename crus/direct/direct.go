@@ -3,15 +3,13 @@ package direct
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -43,7 +41,7 @@ type Image struct {
 // Client is a [crus.Boot]. A Client is safe for concurrent use.
 type Client struct {
 	cfg  Config
-	jobs *rollout.Jobs
+	jobs *job.Service
 	stop chan struct{}
 	asks chan struct{} // a slot for each call of WLM
 
@@ -58,7 +56,8 @@ var _ crus.Boot = (*Client)(nil)
 // New returns a client. New does no I/O.
 func New(cfg Config) *Client {
 	c := &Client{cfg: cfg, stop: make(chan struct{}), asks: make(chan struct{}, 8), driven: map[string]bool{}}
-	c.jobs = &rollout.Jobs{Journal: cfg.Journal, Make: c.make, Options: []lifecycle.Option{lifecycle.WithStop(c.stop)}}
+	kind := job.Define(job.Definition[rebootArgs, struct{}]{Rollout: c.make})
+	c.jobs = job.New(cfg.Journal, kind).With(lifecycle.WithStop(c.stop))
 	return c
 }
 
@@ -106,11 +105,7 @@ func (c *Client) start(ctx context.Context, name, template string, xnames []stri
 	if err != nil {
 		return err
 	}
-	if _, err = c.jobs.Get(ctx, name); errors.Is(err, lifecycle.NotFound) {
-		args, _ := json.Marshal(rebootArgs{name, image, xnames}) // strings
-		_, err = c.jobs.Create(ctx, rollout.Job{Kind: rebootKind, Args: args})
-	}
-	if err != nil && !errors.Is(err, lifecycle.Conflict) { // another process has just created it
+	if _, err := c.jobs.Submit(ctx, rebootArgs{name, image, xnames}, job.WithID(name)); err != nil {
 		return err
 	}
 	c.drive(name)
@@ -126,7 +121,7 @@ func (c *Client) drive(name string) {
 	}
 	c.driven[name] = true
 	c.driving.Go(func() {
-		_ = c.jobs.Run(context.Background(), name) // the journal has what became of each node
+		_ = c.jobs.Drive(context.Background(), name) // the journal has what became of each node
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.driven, name)
@@ -136,20 +131,20 @@ func (c *Client) drive(name string) {
 // Look implements [crus.Boot]. A reboot that nobody drives, because its process died, is continued.
 func (c *Client) Look(ctx context.Context, name string) (crus.Reboot, error) {
 	s, err := c.jobs.Get(ctx, name)
-	if err == nil && s.Job.Kind != rebootKind {
+	if err == nil && s.Kind != rebootKind {
 		err = lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is no reboot", name)
 	}
 	if err != nil {
 		return crus.Reboot{}, lifecycle.Wrap(err, "direct.Look", "")
 	}
 	r := crus.Reboot{Since: s.Began, Ended: s.State != lifecycle.Open, Failed: map[string]string{}}
-	for _, h := range s.Hosts.Hosts {
-		switch h.Outcome {
-		case "":
-		case lifecycle.OutcomeDone:
-			r.Booted = append(r.Booted, h.Host)
+	for _, h := range s.Hosts {
+		switch h.State {
+		case job.Waiting, job.Running:
+		case job.Done:
+			r.Booted = append(r.Booted, h.Name)
 		default:
-			r.Failed[h.Host] = cmp.Or(h.Message, string(h.Outcome))
+			r.Failed[h.Name] = cmp.Or(h.Message, string(h.State))
 		}
 	}
 	if !r.Ended {

@@ -31,6 +31,9 @@ type rebootArgs struct {
 	Nodes []string `json:"nodes"`
 }
 
+// JobKind implements job.Spec.
+func (rebootArgs) JobKind() string { return rebootKind }
+
 // nodeFacts is what the plan of a node found out.
 type nodeFacts struct {
 	BMC     power.BMC `json:"bmc"`
@@ -38,16 +41,10 @@ type nodeFacts struct {
 }
 
 // make returns the rollout that reboots all nodes at once.
-func (c *Client) make(_ context.Context, job rollout.Job) (*rollout.Rollout, error) {
-	var a rebootArgs
-	if job.Kind != rebootKind {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "direct", "", "a job of the kind %q is no reboot", job.Kind)
-	}
-	if err := json.Unmarshal(job.Args, &a); err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Internal, "direct", "", "the record of the reboot is damaged: %w", err)
-	}
+func (c *Client) make(_ string, a rebootArgs, _ struct{}) (*rollout.Rollout, error) {
 	return &rollout.Rollout{
-		ID: a.Name, Hosts: a.Nodes, Poll: poll,
+		ReadOnly: true, // claims nothing: the session has the nodes
+		Hosts:    a.Nodes, Poll: poll,
 		Policy: rollout.Policy{Width: len(a.Nodes), Budget: rollout.Budget{Total: rollout.Amount{Percent: 100}}},
 		Plan: func(ctx context.Context, xname string) (*lifecycle.Plan, error) {
 			bmc, err := c.cfg.BMC(ctx, xname)
