@@ -19,14 +19,19 @@ func Out(api Nodes) func(context.Context) ([]lifecycle.Outage, error) {
 		if err != nil {
 			return nil, lifecycle.Wrap(err, op, "")
 		}
-		var list []lifecycle.Outage
-		for _, n := range nodes {
-			if o, out := outage(n); out {
-				list = append(list, o)
-			}
-		}
-		return list, nil
+		return Outages(nodes), nil
 	}
+}
+
+// Outages returns the nodes that are cordoned or not ready, as [Out] describes them.
+func Outages(nodes []Node) []lifecycle.Outage {
+	var list []lifecycle.Outage
+	for _, n := range nodes {
+		if o, out := outage(n); out {
+			list = append(list, o)
+		}
+	}
+	return list
 }
 
 func outage(n Node) (o lifecycle.Outage, out bool) {

@@ -155,12 +155,12 @@ func (s *Site) out(ctx context.Context) ([]lifecycle.Outage, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, err := kube.Out(s.Kube)(ctx)
-	if err != nil {
-		return nil, err
+	out, inKube := kube.Outages(known), make(map[string]bool, len(known))
+	for _, k := range known {
+		inKube[k.Name] = true
 	}
 	for _, n := range all {
-		if n.Role != lifecycle.Storage && !slices.ContainsFunc(known, func(k kube.Node) bool { return k.Name == n.Name }) {
+		if n.Role != lifecycle.Storage && !inKube[n.Name] {
 			out = append(out, lifecycle.Outage{Host: n.Name, Why: "not in Kubernetes"})
 		}
 	}

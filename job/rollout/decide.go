@@ -221,6 +221,17 @@ func (r *rules) endState(s *State, halted string) lifecycle.State {
 	return lifecycle.Done
 }
 
+// dependsOnOut reports whether the decision needs a current answer of [Rollout.Out], which lists the
+// whole cluster. A rollout that is full, paused or waits for its time starts no host in any case.
+func (d *Decision) dependsOnOut() bool {
+	if len(d.Start) > 0 || d.AskHealth || d.Blocked || d.Halt != "" {
+		return true
+	}
+	return len(d.Why) > 0 && !slices.ContainsFunc(d.Why, func(b Block) bool {
+		return slices.Contains([]string{"width", "paused", "halted", "not-before", "window"}, b.Rule)
+	})
+}
+
 func (d *Decision) block(b Block) { d.Why = append(d.Why, b) }
 
 func (d *Decision) until(t time.Time) { d.WaitUntil = earlier(d.WaitUntil, t) }

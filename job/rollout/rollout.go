@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 )
 
 // runKind returns the plan kind of a rollout's own run, whose steps are the hosts.
@@ -62,8 +63,8 @@ type Rollout struct {
 	// Group returns the group of a host, such as its rack. nil puts all hosts into one group.
 	Group func(host string) string
 	// Out returns the hosts that are already out of service, and who took them out. A host that Out returns while this rollout is
-	// running it counts once. Out is called before every decision and every Poll. While Out fails, no host is started. nil: no
-	// host is out.
+	// running it counts once. Out is called before every start, and every Poll unless the rollout
+	// is full, paused or waits for its time. While Out fails, no host is started. nil: no host is out.
 	Out func(ctx context.Context) ([]lifecycle.Outage, error)
 	// Health returns nil when the next wave may begin. Health is called between waves, every Poll. nil: waves follow at once.
 	Health func(ctx context.Context) error
@@ -323,7 +324,7 @@ func (d *driver) prepare(a args, s State) (err error) {
 func (d *driver) drive(ctx context.Context, op string) error {
 	d.emit(lifecycle.Event{Type: lifecycle.EventPlan, Summary: runKind(d.rollout.Job)})
 	d.takeRequests(ctx) // a request to cancel must take effect before any further step
-	state, err := d.runHosts(ctx)
+	state, err := d.runHosts(jobscope.New(ctx))
 	if d.stopped == nil {
 		d.recordEnd(ctx, state, err)
 	}
@@ -368,11 +369,16 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 // turn makes one decision, acts on it, and waits for the next event. turn returns [lifecycle.Open] until the hosts have ended.
 func (d *driver) turn(ctx context.Context) lifecycle.State {
 	d.takeRequests(ctx)
-	d.lookOut(ctx)
 	d.state.noLaterThan(d.Now())
 	var next Decision
+	outIsFresh := d.rollout.Out == nil
 	for again := true; again && d.stopped == nil; {
 		next = d.rules.decide(&d.state, d.Now())
+		if !outIsFresh && next.dependsOnOut() {
+			d.lookOut(ctx)
+			outIsFresh = true
+			continue
+		}
 		again = d.act(ctx, next)
 	}
 	switch {

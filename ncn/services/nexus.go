@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -106,6 +107,10 @@ func checkImage(image string) error {
 // the run's observers. At least one worker must remain, unless w.Node is the site's only worker. Eight nodes pull at a time,
 // and each pull may take ten minutes. PullImages can safely be repeated.
 //
+// In a job, a worker pulls once for each of its boots, not once for each host of the job. If Nexus
+// runs on w.Node and is thus about to move, all workers pull again, because a kubelet may have
+// removed unused images.
+//
 // Errors: Invalid (nil transport, no image, malformed image reference), Precondition (no other worker can take Nexus) and
 // NotFound (the inventory does not know a worker) are returned before the first pull. A failed pull does not stop the others.
 // The final error names the node, the image and the reason of each failed pull.
@@ -127,20 +132,60 @@ func pullImages(ctx context.Context, w Worker, images []string) error {
 			return err
 		}
 	}
-	workers, err := otherWorkers(ctx, w)
+	others, err := otherWorkers(ctx, w)
 	if err != nil {
 		return err
+	}
+	log := jobscope.Value[pullLog](ctx)
+	if others, err = log.selectMissing(ctx, w, others, images); err != nil {
+		return err
+	}
+	workers := make([]lifecycle.Node, len(others))
+	for i, n := range others {
+		if workers[i], err = w.Inventory.Node(ctx, n.Name); err != nil {
+			return fmt.Errorf("worker %s of the cluster is not in the inventory; add it: %w", n.Name, err)
+		}
 	}
 	failed := pullAll(ctx, w.Exec, workers, images)
 	if ctx.Err() != nil {
 		return fmt.Errorf("stopped while pulling the images of Nexus: %w", ctx.Err())
 	}
-	return multierror.Append(nil, failed...).ErrorOrNil()
+	for i, n := range others {
+		if len(failed[i]) == 0 {
+			log.done.Store(newPullKey(n, images), true)
+		}
+	}
+	return multierror.Append(nil, slices.Concat(failed...)...).ErrorOrNil()
 }
 
-// pullAll pulls on several nodes at a time, and returns the errors in the order of the nodes. pullAll notifies observers from
+// pullLog has the successful pulls of one job.
+type pullLog struct{ done sync.Map } // by pullKey
+
+type pullKey struct{ node, uid, boot, images string }
+
+func newPullKey(n kube.Node, images []string) pullKey {
+	return pullKey{n.Name, n.UID, n.BootID, strings.Join(images, " ")}
+}
+
+// selectMissing returns the workers that must pull the images before w.Node is drained.
+func (l *pullLog) selectMissing(ctx context.Context, w Worker, workers []kube.Node, images []string) ([]kube.Node, error) {
+	missing := slices.DeleteFunc(slices.Clone(workers), func(n kube.Node) bool {
+		_, pulled := l.done.Load(newPullKey(n, images))
+		return pulled
+	})
+	if len(missing) == len(workers) {
+		return workers, nil
+	}
+	nexus, err := w.API.Pods(ctx, kube.PodQuery{Namespace: nexusSpace, Node: w.Node.Name, Labels: "app=nexus"})
+	if len(nexus.Pods) > 0 {
+		return workers, err
+	}
+	return missing, err
+}
+
+// pullAll pulls on several nodes at a time, and returns the errors of each node. pullAll notifies observers from
 // the caller's goroutine, as they require.
-func pullAll(ctx context.Context, exec lifecycle.Runner, nodes []lifecycle.Node, images []string) []error {
+func pullAll(ctx context.Context, exec lifecycle.Runner, nodes []lifecycle.Node, images []string) [][]error {
 	var (
 		pulling sync.WaitGroup
 		failed  = make([][]error, len(nodes))
@@ -165,17 +210,17 @@ func pullAll(ctx context.Context, exec lifecycle.Runner, nodes []lifecycle.Node,
 	for what := range told {
 		lifecycle.Notify(ctx, "the images of Nexus", what)
 	}
-	return slices.Concat(failed...)
+	return failed
 }
 
 // otherWorkers returns the workers that could take Nexus while w.Node is away.
-func otherWorkers(ctx context.Context, w Worker) ([]lifecycle.Node, error) {
+func otherWorkers(ctx context.Context, w Worker) ([]kube.Node, error) {
 	nodes, err := w.API.Nodes(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var (
-		workers []lifecycle.Node
+		workers []kube.Node
 		unfit   []string
 	)
 	for _, n := range nodes {
@@ -186,11 +231,7 @@ func otherWorkers(ctx context.Context, w Worker) ([]lifecycle.Node, error) {
 			unfit = append(unfit, n.Name+" "+why)
 			continue
 		}
-		node, err := w.Inventory.Node(ctx, n.Name)
-		if err != nil {
-			return nil, fmt.Errorf("worker %s of the cluster is not in the inventory; add it: %w", n.Name, err)
-		}
-		workers = append(workers, node)
+		workers = append(workers, n)
 	}
 	if len(workers) == 0 {
 		alone, err := onlyWorker(ctx, w)

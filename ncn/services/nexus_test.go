@@ -2,6 +2,8 @@ package services_test
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -13,6 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
@@ -175,6 +179,43 @@ func TestPullImagesBounds(t *testing.T) {
 		require.EqualValues(t, 8, most.Load())
 		require.Len(t, s.pulled, 19)
 	})
+}
+
+// In a job, a worker pulls again only after a failure, a boot, or before Nexus moves.
+func TestPullImagesOncePerJob(t *testing.T) {
+	s, w := newWorkerSite()
+	job, images := jobscope.New(t.Context()), []string{workerImage}
+	pull := func(ctx context.Context) []string {
+		clear(s.pulled)
+		require.NoError(t, services.PullImages(ctx, w.Worker, images))
+		return slices.Sorted(maps.Keys(s.pulled))
+	}
+	all := pull(t.Context())
+	require.Greater(t, len(all), 1)
+	require.Equal(t, all, pull(t.Context()), "outside a job")
+
+	s.run = func(_ context.Context, node lifecycle.Node, _ lifecycle.Command) error {
+		if node.Name == "ncn-w002" {
+			return lifecycle.Unavailable
+		}
+		return nil
+	}
+	require.Error(t, services.PullImages(job, w.Worker, images))
+	s.run = nil
+	require.Equal(t, []string{"ncn-w002"}, pull(job), "after a failure")
+	require.Empty(t, pull(job))
+
+	s.nodes[slices.IndexFunc(s.nodes, func(n kube.Node) bool { return n.Name == "ncn-w002" })].BootID = "another"
+	require.Equal(t, []string{"ncn-w002"}, pull(job), "after a boot")
+	images = append(images, workerSidecar)
+	require.Equal(t, all, pull(job), "another list of images")
+
+	nexus := workerPod("nexus", "nexus-1", "ncn-w002", nil)
+	nexus.Labels = map[string]string{"app": "nexus"}
+	s.pods = append(s.pods, nexus)
+	require.Empty(t, pull(job), "Nexus stays where it is")
+	s.pods[len(s.pods)-1].Node = w.Node.Name
+	require.Equal(t, all, pull(job), "Nexus is about to move")
 }
 
 func TestPullImagesCanceled(t *testing.T) {

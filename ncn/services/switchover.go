@@ -155,18 +155,22 @@ func (c pgCluster) candidates(nodes map[string]kube.Node) []pgMember {
 	return all // an administrator's cordon may last for weeks
 }
 
+// listPostgresAndNodes returns the clusters, and the nodes of their members.
 func listPostgresAndNodes(ctx context.Context, api kube.API) ([]pgCluster, map[string]kube.Node, error) {
 	clusters, err := listPostgres(ctx, api)
 	if err != nil || len(clusters) == 0 {
 		return nil, nil, err
 	}
-	list, err := api.Nodes(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
 	nodes := map[string]kube.Node{}
-	for _, n := range list {
-		nodes[n.Name] = n
+	for _, c := range clusters {
+		for _, m := range c.members {
+			if _, known := nodes[m.node]; known || m.node == "" {
+				continue
+			}
+			if nodes[m.node], err = api.Node(ctx, m.node); err != nil && !errors.Is(err, lifecycle.NotFound) {
+				return nil, nil, err
+			}
+		}
 	}
 	return clusters, nodes, nil
 }

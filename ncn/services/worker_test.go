@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -75,8 +76,8 @@ func (s *workerSite) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, err
 		}
 		switch q.Labels {
 		case "":
-		case "application=spilo":
-			if p.Labels["application"] != "spilo" {
+		case "application=spilo", "app=nexus":
+			if key, value, _ := strings.Cut(q.Labels, "="); p.Labels[key] != value {
 				continue
 			}
 		default:

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -27,6 +29,9 @@ func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 // CanSpare returns a [Blocker] unless the other nodes can do without the node. A node that serves
 // nothing can always be spared, so that its own fault never forbids its repair.
 func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
+	if node.Role == lifecycle.Worker && c.isLastSpareInService(ctx, node) {
+		return nil
+	}
 	peers, err := c.listPeers(ctx, node)
 	if err != nil {
 		return err
@@ -48,6 +53,27 @@ func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
 	return c.canSpareWorker(ctx, node, peers, nodes)
 }
 
+// lastSpare names the worker that the job last found in service.
+type lastSpare struct{ name atomic.Value }
+
+// isLastSpareInService passes the gate of a worker without listing all nodes. Only the name of the
+// other worker is remembered: all evidence is new. After false, the full check decides.
+func (c Cluster) isLastSpareInService(ctx context.Context, node lifecycle.Node) bool {
+	name, _ := jobscope.Value[lastSpare](ctx).name.Load().(string)
+	if name == "" || name == node.Name {
+		return false
+	}
+	if own, err := c.Kube.Node(ctx, node.Name); err != nil && !errors.Is(err, lifecycle.NotFound) || isControlPlane(own) {
+		return false
+	}
+	peer, err := c.Inventory.Node(ctx, name)
+	if err != nil || peer.Role != lifecycle.Worker || peer.Name != name {
+		return false
+	}
+	n, err := c.Kube.Node(ctx, name)
+	return err == nil && c.findOutage(ctx, peer, n) == ""
+}
+
 // canSpareWorker requires another worker in service. The pods of the only worker have to wait.
 func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node) error {
 	if isControlPlane(nodes[node.Name]) {
@@ -60,6 +86,7 @@ func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers 
 	for _, peer := range peers {
 		why := c.findOutage(ctx, peer, nodes[peer.Name])
 		if why == "" {
+			jobscope.Value[lastSpare](ctx).name.Store(peer.Name)
 			return nil
 		}
 		outages = append(outages, peer.Name+": "+why)
