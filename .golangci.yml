@@ -55,6 +55,8 @@ linters:
             - github.com/ncnkit/lifecycle
             - github.com/hashicorp/go-multierror
             - github.com/hashicorp/go-retryablehttp
+            - github.com/google/renameio/v2
+            - golang.org/x/time/rate
             - github.com/klauspost/compress/zstd # the format of a backup, not a transport
         no-testing:
           files: ["!**/*_test.go", "!**/fakes/sim/*.go"]

@@ -1,8 +1,6 @@
 package bootsrv_test
 
 import (
-	"fmt"
-	"math/rand/v2"
 	"net/netip"
 	"sync"
 	"testing"
@@ -11,66 +9,6 @@ import (
 
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
-
-func TestCacheKeepsWhatIsUsed(t *testing.T) {
-	c := bootsrv.NewCache(10, 100)
-	for i := range 10 {
-		c.Put(fmt.Sprint("old", i), "x", 100)
-	}
-	require.Equal(t, "x", c.Get("old3"))
-	for i := range 9 {
-		c.Put(fmt.Sprint("new", i), "x", 100)
-		require.True(t, c.Check())
-	}
-	require.Equal(t, "x", c.Get("old3"), "it was used")
-	require.Empty(t, c.Get("old0"))
-	for i := range 9 {
-		require.Equal(t, "x", c.Get(fmt.Sprint("new", i)), i)
-	}
-	c.Drop("old3")
-	require.Empty(t, c.Get("old3"))
-	c.Put("new1", "y", 100)
-	require.Equal(t, "y", c.Get("new1"))
-	c.Put("new1", "whale", 1<<20)
-	require.Empty(t, c.Get("new1"), "neither the old one nor what does not fit")
-	require.True(t, c.Check())
-}
-
-func TestCacheStaysInItsBound(t *testing.T) {
-	c := bootsrv.NewCache(50, 1000)
-	rnd := rand.New(rand.NewPCG(1, 2))
-	for range 20_000 {
-		name := fmt.Sprint(rnd.IntN(200))
-		switch rnd.IntN(4) {
-		case 0:
-			c.Put(name, name, rnd.Int64N(4000))
-		case 1:
-			c.Drop(name)
-		default:
-			if got := c.Get(name); got != "" {
-				require.Equal(t, name, got)
-			}
-		}
-	}
-	require.True(t, c.Check())
-}
-
-func TestCacheIsSafeForConcurrentUse(t *testing.T) {
-	c := bootsrv.NewCache(20, 100)
-	var all sync.WaitGroup
-	for g := range 4 {
-		all.Go(func() {
-			for i := range 2_000 {
-				name := fmt.Sprint((i*7 + g) % 40)
-				if c.Get(name) == "" {
-					c.Put(name, name, 100)
-				}
-			}
-		})
-	}
-	all.Wait()
-	require.True(t, c.Check())
-}
 
 func TestKnownForgetsTheOlderHalf(t *testing.T) {
 	k := bootsrv.NewKnown(10)

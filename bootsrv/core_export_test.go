@@ -26,7 +26,7 @@ func Route(hr *http.Request) Routed {
 }
 
 // Printable, InSyntax and FileTag are what refusals and ETags are made with.
-func Printable(s string) string                      { return printable(s) }
+func Printable(s string) string                      { return oneLine(s) }
 func InSyntax(e Endpoint, s string) (string, string) { return inSyntax(e, s) }
 func FileTag(version string) string                  { return fileTag(version) }
 
@@ -48,37 +48,6 @@ func (l Limiter) Clients() (n int) {
 		n += len(l.l.shards[i].n)
 	}
 	return n
-}
-
-// Cache is the cache, with names for keys and texts for values.
-type Cache struct{ c *cache }
-
-// NewCache returns one that holds so many values of so many bytes.
-func NewCache(values, bytes int64) Cache { return Cache{newCache(values * (bytes + itemOverhead))} }
-
-// Get returns what is kept under name, or "".
-func (c Cache) Get(name string) string {
-	value, _ := c.c.get(&cacheKey{name: name}).(string)
-	return value
-}
-
-// Put keeps value, and calls it so many bytes.
-func (c Cache) Put(name, value string, bytes int64) { c.c.put(&cacheKey{name: name}, value, bytes) }
-
-// Drop forgets what is under name.
-func (c Cache) Drop(name string) { c.c.drop(&cacheKey{name: name}) }
-
-// Check reports whether the cache's books are right: it is within its bound, and its parts agree.
-func (c Cache) Check() bool {
-	var bytes int64
-	for e := c.c.queue.Front(); e != nil; e = e.Next() {
-		it := e.Value.(*item)
-		bytes += it.cost
-		if it.place != e || c.c.items[it.key] != it {
-			return false
-		}
-	}
-	return bytes == c.c.bytes && bytes <= c.c.max && c.c.queue.Len() == len(c.c.items)
 }
 
 // Known is the memory of valid contents.

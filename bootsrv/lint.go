@@ -347,7 +347,7 @@ func lintExit(script []byte) (severe bool, text string) {
 	case len(words) == 2 && words[0] == "exit" && words[1] == "0":
 		return false, ""
 	case len(words) == 2 && words[0] == "exit" && isToken(rune(words[1][0])):
-		return true, "ends with " + printable(last) + ": only exit 0 tells a switch that it is done"
+		return true, "ends with " + oneLine(last) + ": only exit 0 tells a switch that it is done"
 	}
 	return false, "does not end with exit 0: its last command decides whether a switch runs it again"
 }

@@ -44,11 +44,12 @@ func (s *Server) made(ctx context.Context, r *request, f *smallFile, node *Node,
 			}
 		}
 	}
-	if have, _ := s.cache.get(&key).(*made); have != nil {
+	if have, _ := s.cache.Get(key).(*made); have != nil {
 		return &have.body, have.err
 	}
-	value, err := s.makings.do(ctx, &key, func(context.Context) (any, error) {
-		return s.make(&key, f, node), nil
+	missing := key // a copy, so that a hit allocates nothing
+	value, err := s.flights.Do(ctx, key, func(context.Context) (any, error) {
+		return s.make(&missing, f, node), nil
 	})
 	if err != nil {
 		return nil, err
@@ -74,12 +75,12 @@ func (s *Server) make(key *cacheKey, f *smallFile, node *Node) *made {
 	if err != nil {
 		m := &made{err: err}
 		if lifecycle.KindOf(err) == lifecycle.Precondition {
-			s.cache.put(key, m, 0)
+			s.cache.Put(*key, m, 0)
 		}
 		return m
 	}
 	m := &made{body: *b}
-	s.cache.put(key, m, int64(len(b.data)))
+	s.cache.Put(*key, m, int64(len(b.data)))
 	return m
 }
 

@@ -7,10 +7,11 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/cache"
+	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
 // The package types, which are also the names of the directories below clientpkgs.
@@ -138,15 +139,17 @@ type listing struct {
 // list returns a listing that is at most a second old. Concurrent calls share one request to the Content.
 func (s *Server) list(ctx context.Context, dir string) ([]string, error) {
 	key := cacheKey{kind: listingOf, name: dir}
-	if have, _ := s.cache.get(&key).(*listing); have != nil && time.Since(have.at) < listFresh {
+	if have, _ := s.cache.Get(key).(*listing); have != nil && time.Since(have.at) < listFresh {
 		return have.names, nil
 	}
-	value, err := s.makings.do(ctx, &key, func(ctx context.Context) (any, error) {
+	ctx, cancel := context.WithTimeout(ctx, openWithin) // List may be stuck in a system call
+	defer cancel()
+	value, err := s.flights.Do(ctx, key, func(ctx context.Context) (any, error) {
 		ctx, cancel := context.WithTimeout(ctx, openWithin)
 		defer cancel()
 		names, err := s.cfg.Content.List(ctx, dir)
 		if err == nil {
-			s.cache.put(&key, &listing{names, time.Now()}, int64(64*len(names)))
+			s.cache.Put(key, &listing{names, time.Now()}, int64(64*len(names)))
 		}
 		return names, err
 	})
@@ -357,115 +360,54 @@ const (
 	tarFailsFor = 30 * time.Second // before a failed conversion is tried again
 )
 
-// packages runs the conversions to tars. The zero value is ready to use, and safe for concurrent use.
+// packages runs the conversions to tars, and is safe for concurrent use.
 type packages struct {
-	mu     sync.Mutex
-	tars   map[string]*conversion // by name; running conversions and failed ones
-	busy   int
-	closed bool
-	life   context.Context // of conversions, which outlive the requests; set by the first conversion
-	stop   context.CancelFunc
-	all    sync.WaitGroup
+	conversions *cache.Group[string, struct{}] // by the name of the tar
+	failures    *cache.LRU[string, failedConversion]
+	life        context.Context // of conversions, which outlive the requests
+	stop        context.CancelFunc
 }
 
-// conversion is a running or ended conversion, for which several clients may wait.
-type conversion struct {
-	done chan struct{}
-	at   time.Time // when it was done
-	err  error
+type failedConversion struct {
+	err error
+	at  time.Time
 }
 
-func (f *conversion) ended() bool {
-	select {
-	case <-f.done:
-		return true
-	default:
-		return false
+func newPackages() packages {
+	life, stop := context.WithCancel(context.Background())
+	return packages{
+		conversions: &cache.Group[string, struct{}]{Limit: tarsAtOnce},
+		failures:    cache.NewLRU[string, failedConversion](1 << 20), life: life, stop: stop,
 	}
 }
 
-// make starts the conversion to a tar, or joins a running one, and waits for the end. The conversion goes on when the client
-// gives up.
-func (p *packages) make(ctx context.Context, tar string, convert func(context.Context) error) error {
-	f, err := p.start(tar, convert)
-	if err != nil {
-		return err
+// make starts the conversion to a tar, or joins a running one, and waits for the end. The
+// conversion goes on when the client gives up.
+func (p packages) make(ctx context.Context, tar string, convert func(context.Context) error) error {
+	if failed := p.failures.Get(tar); time.Since(failed.at) < tarFailsFor {
+		return failed.err
 	}
-	timer := time.NewTimer(tarWait)
-	defer timer.Stop()
-	select {
-	case <-f.done:
-		return f.err
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the conversion of an rpm into %s takes longer: ask again", tar)
-	}
-}
-
-func (p *packages) start(tar string, convert func(context.Context) error) (*conversion, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	f := p.tars[tar]
-	if f != nil && (!f.ended() || f.err != nil && time.Since(f.at) < tarFailsFor) {
-		return f, nil
-	}
-	if p.closed {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server is closing: ask another one")
-	}
-	if p.busy >= tarsAtOnce {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%d rpms are being converted, as many as may be: ask again", p.busy)
-	}
-	if p.stop == nil {
-		p.life, p.stop = context.WithCancel(context.Background())
-		p.tars = map[string]*conversion{}
-	}
-	f = &conversion{done: make(chan struct{})}
-	p.tars[tar] = f
-	p.busy++
-	p.all.Go(func() { p.run(tar, f, convert) })
-	return f, nil
-}
-
-func (p *packages) run(tar string, f *conversion, convert func(context.Context) error) {
-	ctx, cancel := context.WithTimeout(p.life, tarWithin)
+	wait, cancel := context.WithTimeout(ctx, tarWait)
 	defer cancel()
-	f.err = contained(ctx, convert)
-	f.at = time.Now()
-	p.mu.Lock()
-	p.busy--
-	if f.err == nil {
-		delete(p.tars, tar) // from now on, requests find the file
-	}
-	p.mu.Unlock()
-	close(f.done)
-}
-
-// contained calls convert, and returns a panic as an error. net/http recovers panics only in its own goroutines, and a hostile
-// rpm must not end the server.
-func contained(ctx context.Context, convert func(context.Context) error) (err error) {
-	defer func() {
-		if broken := recover(); broken != nil {
-			err = lifecycle.Errorf(lifecycle.Internal, "", "", "the converter broke: report it with the rpm: %v", broken)
+	_, err := p.conversions.Do(wait, tar, func(context.Context) (none struct{}, err error) {
+		if p.life.Err() != nil {
+			return none, lifecycle.Unavailable.Errorf("the server is closing: ask another one")
 		}
-	}()
-	return convert(ctx)
+		ctx, cancel := context.WithTimeout(p.life, tarWithin)
+		defer cancel()
+		if err = guard.Call("the converter", func() error { return convert(ctx) }); err != nil {
+			p.failures.Put(tar, failedConversion{err, time.Now()}, 0)
+		}
+		return none, err
+	})
+	if err != nil && wait.Err() != nil && ctx.Err() == nil {
+		return lifecycle.Unavailable.Errorf("the conversion of an rpm into %s takes longer: ask again", tar)
+	}
+	return err
 }
 
 // close cancels the running conversions, and waits for their end.
-func (p *packages) close(ctx context.Context) error {
-	p.mu.Lock()
-	if p.stop != nil {
-		p.stop()
-	}
-	p.closed = true
-	p.mu.Unlock()
-	done := make(chan struct{})
-	go func() { p.all.Wait(); close(done) }()
-	select {
-	case <-done:
-		return nil
-	case <-ctx.Done():
-		return lifecycle.Wrap(ctx.Err(), "bootsrv.Server.Close", "")
-	}
+func (p packages) close(ctx context.Context) error {
+	p.stop()
+	return p.conversions.Wait(ctx)
 }

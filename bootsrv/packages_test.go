@@ -403,12 +403,12 @@ func (b *brokenList) List(ctx context.Context, dir string) ([]string, error) {
 	return b.memContent.List(ctx, dir)
 }
 
-// A listing that panicked, which net/http survives, is made again for who asks next.
+// After a listing has panicked, the next request lists again.
 func TestDownloadListPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := &brokenList{memContent: &memContent{files: map[string]string{"clientpkgs/rpm/tool-1-1.x86_64.rpm": "one"}}, on: true}
 		s := bootsrv.New(bootsrv.Config{Content: held})
-		require.Panics(t, func() { query(t, s, "GET", "http://head/install/client/download/tool", "") })
+		require.Equal(t, 503, query(t, s, "GET", "http://head/install/client/download/tool", "").Code)
 		held.on = false
 		require.Equal(t, "one", query(t, s, "GET", "http://head/install/client/download/tool", "").Body.String())
 	})

@@ -2,14 +2,18 @@ package bootsrv
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
+	"maps"
 	"net/http"
 	"net/netip"
 	"sync"
 	"time"
 	"unicode/utf8"
+
+	"golang.org/x/time/rate"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -32,7 +36,7 @@ func (s *Server) password(ctx context.Context, r *request) (*reply, error) {
 	if err != nil {
 		return nil, err
 	}
-	if wait := s.guesses.take(r.from, time.Now(), s.cfg.Limits.PasswordRate, s.cfg.Limits.PasswordAll); wait > 0 {
+	if wait := s.guesses.take(r.from, s.cfg.Limits.PasswordRate, s.cfg.Limits.PasswordAll); wait > 0 {
 		return nil, tooFast(http.StatusTooManyRequests, wait, "too many passwords were tried: wait and try again")
 	}
 	ctx, cancel := context.WithTimeout(ctx, passwordWithin)
@@ -94,30 +98,8 @@ func parseGuess(data []byte) (guess lifecycle.Secret, ok bool) {
 // use. The memory is limited, because the total rate is limited, and a client is removed when its bucket is full again.
 type guesses struct {
 	mu   sync.Mutex
-	all  bucket
-	from map[netip.Addr]bucket
-}
-
-// bucket is a number of remaining guesses, which grows with time.
-type bucket struct {
-	left float64
-	at   time.Time
-}
-
-// filled returns the bucket at the time now. The bucket gets perMinute guesses each minute, and holds at most most.
-func (b bucket) filled(now time.Time, most, perMinute int) bucket {
-	if b.at.IsZero() {
-		return bucket{float64(most), now}
-	}
-	return bucket{min(float64(most), b.left+now.Sub(b.at).Minutes()*float64(perMinute)), now}
-}
-
-// wait returns the time until a guess is available.
-func (b bucket) wait(perMinute int) time.Duration {
-	if b.left > 1-1e-6 { // tolerates rounding errors after a wait of the returned time
-		return 0
-	}
-	return time.Duration((1 - b.left) / float64(perMinute) * float64(time.Minute))
+	all  *rate.Limiter
+	from map[netip.Addr]*rate.Limiter
 }
 
 // perClient is the number of guesses per minute that a client gets after its first ones. The number is low, so that a few
@@ -125,24 +107,22 @@ func (b bucket) wait(perMinute int) time.Duration {
 const perClient = 1
 
 // take counts a guess and returns 0, or returns how long the client must wait.
-func (g *guesses) take(from netip.Addr, now time.Time, inARow, perAll int) time.Duration {
+func (g *guesses) take(from netip.Addr, inARow, perAll int) time.Duration {
 	from = network(from)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	own, all := g.from[from].filled(now, inARow, perClient), g.all.filled(now, perAll, perAll)
-	if wait := max(own.wait(perClient), all.wait(perAll)); wait > 0 {
-		return wait // not counted, because the password was not checked
-	}
-	for addr, b := range g.from {
-		if b.filled(now, inARow, perClient).left > float64(inARow)-1e-6 {
-			delete(g.from, addr)
-		}
-	}
+	now := time.Now()
 	if g.from == nil {
-		g.from = map[netip.Addr]bucket{}
+		g.from, g.all = map[netip.Addr]*rate.Limiter{}, rate.NewLimiter(rate.Limit(perAll)/60, perAll)
 	}
-	own.left--
-	all.left--
-	g.from[from], g.all = own, all
+	own := cmp.Or(g.from[from], rate.NewLimiter(perClient/60.0, inARow))
+	forClient, forAll := own.ReserveN(now, 1), g.all.ReserveN(now, 1)
+	if wait := max(forClient.DelayFrom(now), forAll.DelayFrom(now)); wait > 0 {
+		forClient.CancelAt(now) // not counted, because the password was not checked
+		forAll.CancelAt(now)
+		return wait
+	}
+	maps.DeleteFunc(g.from, func(_ netip.Addr, l *rate.Limiter) bool { return l.TokensAt(now) >= float64(inARow) })
+	g.from[from] = own
 	return 0
 }

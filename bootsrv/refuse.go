@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 const maxReason = 512 // bytes of a reason, for the client and the audit
@@ -78,7 +78,7 @@ func (s *Server) refuse(w http.ResponseWriter, r *request, status int, err error
 				"client", r.from, "error", err)
 		}
 	}
-	media, text := inSyntax(r.endpoint, printable(reason))
+	media, text := inSyntax(r.endpoint, oneLine(reason))
 	slow := s.deadline(w)
 	slow.extend()
 	defer slow.lift()
@@ -110,19 +110,8 @@ func cause(err error) string {
 	return err.Error()
 }
 
-// printable returns text as one line without control characters, of about 512 bytes at most.
-func printable(text string) string {
-	text = strings.Map(func(c rune) rune {
-		if c == unicode.ReplacementChar || !unicode.IsPrint(c) {
-			return ' '
-		}
-		return c
-	}, text)
-	if len(text) > maxReason {
-		text = strings.ToValidUTF8(text[:maxReason], "") + "…"
-	}
-	return text
-}
+// oneLine returns text as one line without control characters.
+func oneLine(text string) string { return printable.Line(text, maxReason) }
 
 // inSyntax formats a reason in the syntax of the endpoint's files, because many clients run or parse the answer without
 // checking the status.

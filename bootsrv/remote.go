@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
 const (
@@ -32,8 +33,8 @@ type remote struct {
 	limits  Limits
 	check   func(*smallFile) error // returns an error for an invalid config
 	log     *slog.Logger
-	cache   *cache // of *remoteConfig, by URL
-	makings makings
+	cache   *cache.LRU[string, *remoteConfig] // by URL
+	flights cache.Group[string, *remoteConfig]
 	turns   chan struct{}
 }
 
@@ -51,7 +52,8 @@ type remoteConfig struct {
 func newRemote(sources map[string]Source, l Limits, check func(*smallFile) error, log *slog.Logger) *remote {
 	return &remote{
 		sources: sources, limits: l, check: check, log: log,
-		cache: newCache(max(l.CacheBytes/4, l.RenderBytes+itemOverhead)), turns: make(chan struct{}, remoteFetches),
+		cache: cache.NewLRU[string, *remoteConfig](max(l.CacheBytes/4, l.RenderBytes+cache.ItemOverhead)),
+		turns: make(chan struct{}, remoteFetches),
 	}
 }
 
@@ -61,14 +63,13 @@ func newRemote(sources map[string]Source, l Limits, check func(*smallFile) error
 // administrator must solve (a malformed URL, a denied host, a wrong digest), so that a booting node retries and does not give
 // up.
 func (c *remote) get(ctx context.Context, raw string) (f *smallFile, note string, err error) {
-	key := cacheKey{name: raw}
-	have, _ := c.cache.get(&key).(*remoteConfig)
+	have := c.cache.Get(raw)
 	if have == nil {
 		have = &remoteConfig{}
 	}
 	err = have.err
 	if c.due(have) {
-		have, err = c.renew(ctx, &key, have)
+		have, err = c.renew(ctx, raw, have)
 	}
 	switch {
 	case err == nil:
@@ -95,27 +96,25 @@ func (c *remote) serves(have *remoteConfig) bool {
 // renew fetches a config, or joins a running fetch, and returns the new state. If the old config can be used, renew waits only
 // for a short time. If the last fetch failed too, renew fetches in the background and returns at once, because the source may
 // hang.
-func (c *remote) renew(ctx context.Context, key *cacheKey, have *remoteConfig) (*remoteConfig, error) {
-	t, err := c.target(key.name)
+func (c *remote) renew(ctx context.Context, raw string, have *remoteConfig) (*remoteConfig, error) {
+	t, err := c.target(raw)
 	if err != nil {
 		return have, err
 	}
-	fetch := func(ctx context.Context) (*remoteConfig, error) {
-		value, err := c.makings.do(ctx, key, func(ctx context.Context) (any, error) { return c.fetch(ctx, key, t, have), nil })
-		got, _ := value.(*remoteConfig)
-		return got, err
-	}
+	fetch := func(ctx context.Context) (*remoteConfig, error) { return c.fetch(ctx, t, have), nil }
 	patience := 2 * c.limits.RemoteWithin // includes the wait for a free slot
 	if c.serves(have) {
 		patience = compareWithin
 		if have.err != nil {
 			if have.renewing.CompareAndSwap(false, true) {
-				go func() { _, _ = fetch(context.WithoutCancel(ctx)) }()
+				go func() { _, _ = c.flights.Do(context.WithoutCancel(ctx), raw, fetch) }()
 			}
 			return have, have.err
 		}
 	}
-	got, err := within(ctx, patience, fetch)
+	wait, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	got, err := c.flights.Do(wait, raw, fetch)
 	if err != nil {
 		return have, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "a remote config did not come within %s: look at its source: %w", patience, err)
 	}
@@ -123,8 +122,8 @@ func (c *remote) renew(ctx context.Context, key *cacheKey, have *remoteConfig) (
 }
 
 // fetch waits for a free slot, fetches the config, and caches the result.
-func (c *remote) fetch(ctx context.Context, key *cacheKey, t remoteTarget, have *remoteConfig) *remoteConfig {
-	if now, _ := c.cache.get(key).(*remoteConfig); now != nil && now != have {
+func (c *remote) fetch(ctx context.Context, t remoteTarget, have *remoteConfig) *remoteConfig {
+	if now := c.cache.Get(t.raw); now != nil && now != have {
 		return now // another request has renewed the config
 	}
 	c.turns <- struct{}{}
@@ -140,7 +139,7 @@ func (c *remote) fetch(ctx context.Context, key *cacheKey, t remoteTarget, have 
 	if got.file != nil {
 		bytes = got.file.size
 	}
-	c.cache.put(key, got, bytes)
+	c.cache.Put(t.raw, got, bytes)
 	return got
 }
 

@@ -362,7 +362,7 @@ func TestRemoteKinds(t *testing.T) {
 	} {
 		get := remoteOf(&script{err: lifecycle.Errorf(from, "test", "", "because")}, bootsrv.Limits{})
 		err := get.fails(t, remoteURL, to)
-		require.ErrorContains(t, err, "the config https://configs.test/node.ign: test: because")
+		require.ErrorContains(t, err, "the config https://configs.test/node.ign: because")
 	}
 	for _, url := range []string{
 		"", "node.ign", "https:///node.ign", "gopher://configs.test/", remoteURL + "#sha256=12", remoteURL + "#md5=" + strings.Repeat("0", 64),

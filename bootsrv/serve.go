@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
 // maxValid is the size of Server.valid, in digests of 32 bytes.
@@ -30,8 +31,8 @@ type Server struct {
 
 	conns         connections
 	bodies, files *limiter
-	cache         *cache
-	makings       makings
+	cache         *cache.LRU[cacheKey, any]
+	flights       cache.Group[cacheKey, any]
 	scratch       sync.Pool // *[]byte, buffers for templates
 	valid         known     // valid Ignition configs
 	remote        *remote
@@ -55,7 +56,9 @@ func New(cfg Config) *Server {
 		conns:      connections{limit: newLimiter(l.Connections, l.connectionsPerClient())},
 		bodies:     newLimiter(l.Concurrent, l.PerClient),
 		files:      newLimiter(l.Transfers, l.PerClient),
-		cache:      newCache(l.CacheBytes),
+		cache:      cache.NewLRU[cacheKey, any](l.CacheBytes),
+		flights:    cache.Group[cacheKey, any]{Limit: l.Concurrent + l.Transfers}, // a hung read keeps a thread
+		packages:   newPackages(),
 		valid:      known{size: maxValid},
 	}
 	if s.log == nil {
@@ -103,7 +106,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	}
 	if err := s.serve(w, r, &f); err != nil {
 		left := hasLeft(hr) // before the answer: a client may hang up as soon as it has read the refusal
-		f.Status, f.Note = statusOf(err), printable(err.Error())
+		f.Status, f.Note = statusOf(err), oneLine(err.Error())
 		f.Bytes = s.refuse(w, r, f.Status, err) // also if the client has left: without a written answer, net/http sends an empty 200
 		if left {
 			f.Status, f.Note = statusGone, "the client left"

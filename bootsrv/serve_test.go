@@ -629,7 +629,7 @@ func TestOneReadForAllWhoWait(t *testing.T) {
 			synctest.Wait()
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		ask(ctx, 200) // who reads, for the others too
+		ask(ctx, 503) // starts the read, which goes on for the others
 		ask(ctx, 503)
 		for range 20 {
 			ask(t.Context(), 200)
@@ -919,7 +919,7 @@ func TestMethodNotAllowed(t *testing.T) {
 func TestRefusalsInTheClientsOwnSyntax(t *testing.T) {
 	hostile := "it's\x00 $(reboot)\r\nreboot\x1b[2J\u202e `x` \\ \"q\" é\xff"
 	reason := bootsrv.Printable(hostile)
-	require.Equal(t, "it's  $(reboot)  reboot [2J  `x` \\ \"q\" é ", reason)
+	require.Equal(t, "it's $(reboot) reboot [2J `x` \\ \"q\" é", reason)
 	for _, e := range []bootsrv.Endpoint{bootsrv.Kickstart, bootsrv.ZTP} {
 		_, text := bootsrv.InSyntax(e, reason)
 		require.Equal(t, "# "+reason+"\n", text)
@@ -931,7 +931,7 @@ func TestRefusalsInTheClientsOwnSyntax(t *testing.T) {
 	for _, e := range []bootsrv.Endpoint{bootsrv.Password, bootsrv.Repo} {
 		media, text := bootsrv.InSyntax(e, reason)
 		require.Equal(t, "application/json", media)
-		require.JSONEq(t, `{"success":false,"message":"it's  $(reboot)  reboot [2J  `+"`x`"+` \\ \"q\" é "}`, text)
+		require.JSONEq(t, `{"success":false,"message":"it's $(reboot) reboot [2J `+"`x`"+` \\ \"q\" é"}`, text)
 	}
 	_, text := bootsrv.InSyntax(bootsrv.Download, reason)
 	require.Equal(t, reason+"\n", text)

@@ -46,7 +46,7 @@ func (s *Server) smallFile(ctx context.Context, name string) (*smallFile, *File,
 
 // fileUpTo returns the cached file of that name, or nil for a raw file of more than most bytes.
 func (s *Server) fileUpTo(ctx context.Context, name string, most int64) (*smallFile, error) {
-	have, _ := s.cache.get(&cacheKey{kind: fileOf, name: name}).(*smallFile)
+	have, _ := s.cache.Get(cacheKey{kind: fileOf, name: name}).(*smallFile)
 	now := int64(time.Since(s.began))
 	if have != nil {
 		last := have.checked.Load()
@@ -62,20 +62,19 @@ func (s *Server) reload(ctx context.Context, name string, have *smallFile, most 
 	key := cacheKey{kind: fileOf, name: name}
 	flight := key
 	flight.version = strconv.FormatInt(most, 10) // calls with another limit must not share the result
-	look := func(ctx context.Context) (*smallFile, error) {
-		value, err := s.makings.do(ctx, &flight, func(ctx context.Context) (any, error) {
-			ctx, cancel := context.WithTimeout(ctx, openWithin)
-			defer cancel()
-			return s.load(ctx, &key, have, most)
-		})
-		f, _ := value.(*smallFile)
-		return f, err
+	patience := openWithin                       // a hanging open(2) does not end with its context
+	if have != nil {
+		patience = compareWithin
 	}
-	if have == nil {
-		return look(ctx)
-	}
-	f, err := within(ctx, compareWithin, look) // needed because a hanging open(2) does not end with ctx
-	if kind := lifecycle.KindOf(err); kind == lifecycle.Timeout || kind == lifecycle.Canceled {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	value, err := s.flights.Do(ctx, flight, func(ctx context.Context) (any, error) {
+		ctx, cancel := context.WithTimeout(ctx, openWithin)
+		defer cancel()
+		return s.load(ctx, &key, have, most)
+	})
+	f, _ := value.(*smallFile)
+	if have != nil && (err != nil && ctx.Err() != nil || lifecycle.KindOf(err) == lifecycle.Unavailable) {
 		return have, nil
 	}
 	return f, err
@@ -91,7 +90,7 @@ func (s *Server) load(ctx context.Context, key *cacheKey, have *smallFile, most 
 	kind := lifecycle.KindOf(err)
 	switch {
 	case f == nil && (err == nil || kind == lifecycle.NotFound || kind == lifecycle.Precondition):
-		s.cache.drop(key) // otherwise, all requests between two checks would still get the old file
+		s.cache.Remove(*key) // otherwise, all requests between two checks would still get the old file
 	case err != nil && have != nil:
 		s.log.Warn("a stored file cannot be read, the one in memory is served", "name", key.name, "error", err)
 		return have, nil
@@ -130,7 +129,7 @@ func (s *Server) read(ctx context.Context, key *cacheKey, have *smallFile, most 
 	if err := f.parse(data, isTemplate); err != nil {
 		return nil, err
 	}
-	s.cache.put(key, f, f.size)
+	s.cache.Put(*key, f, f.size)
 	return f, nil
 }
 

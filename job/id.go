@@ -3,14 +3,7 @@ package job
 import (
 	"crypto/rand"
 	"fmt"
-	"time"
 )
-
-func newID(now time.Time) string {
-	var b [4]byte
-	_, _ = rand.Read(b[:]) // never fails
-	return fmt.Sprintf("%s-%x", now.UTC().Format("20060102t150405"), b)
-}
 
 // NewUUID returns a random UUID (RFC 9562, version 4), for the NewID of a [Definition].
 func NewUUID() string {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -116,7 +117,7 @@ func (s *Service) resolve(ctx context.Context, req request) (*rollout.Rollout, e
 	case kind.newID != nil:
 		req.id = kind.newID()
 	default:
-		req.id = newID(s.config().Now())
+		req.id = randid.New(s.config().Now())
 	}
 	return kind.build(req.id, j)
 }

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/google/renameio/v2"
+
 	"github.com/ncnkit/lifecycle"
 )
 
@@ -103,15 +105,13 @@ func writeProgram(from io.Reader, file string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(file), ".part-")
+	f, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)), renameio.WithStaticPermissions(0o700))
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(f.Name()) }()
-	_, err = io.Copy(f, from)
-	err = errors.Join(err, f.Chmod(0o700), f.Sync(), f.Close())
-	if err != nil {
+	defer func() { _ = f.Cleanup() }()
+	if _, err := io.Copy(f, from); err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), file)
+	return f.CloseAtomicallyReplace()
 }

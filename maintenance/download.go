@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/renameio/v2"
+
 	"github.com/ncnkit/lifecycle"
 )
 
@@ -115,26 +117,20 @@ func (t sessionRun) fetch(ctx context.Context, d download) error {
 	if _, err := os.Stat(filepath.Join(folder, d.name)); err == nil {
 		return nil
 	}
-	f, err := os.CreateTemp(folder, ".part-")
+	f, err := renameio.TempFile(folder, filepath.Join(folder, d.name))
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(f.Name()) }()
+	defer func() { _ = f.Cleanup() }()
 	sum := sha256.New()
 	err = t.Source.Copy(ctx, d.url, io.MultiWriter(f, sum), downloadLimit)
-	if err == nil {
-		err = f.Sync()
-	}
-	if closed := f.Close(); err == nil {
-		err = closed
-	}
 	if got := hex.EncodeToString(sum.Sum(nil)); err == nil && d.sha256 != "" && got != d.sha256 {
 		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the content has the SHA-256 %s, and the session wants %s: see who changed it", got, d.sha256)
 	}
 	if err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), filepath.Join(folder, d.name))
+	return f.CloseAtomicallyReplace()
 }
 
 // tidy removes the folders of sessions that were deleted and have ended.

@@ -2,8 +2,6 @@ package ncn
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"fmt"
 	"reflect"
 	"slices"
@@ -14,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
@@ -196,9 +195,7 @@ func (s *Site) newID() string {
 	if s.NewID != nil {
 		return s.NewID()
 	}
-	b := make([]byte, 4)
-	_, _ = rand.Read(b) // never fails
-	return s.now().Format("20060102t150405") + "-" + hex.EncodeToString(b)
+	return randid.New(s.now())
 }
 
 func or(d, def time.Duration) time.Duration {

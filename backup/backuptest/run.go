@@ -5,13 +5,11 @@ import (
 	"fmt"
 
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/conformance"
 )
 
-// TB is the part of testing.TB that the suite uses.
-type TB interface {
-	Helper()
-	Errorf(format string, args ...any)
-}
+// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
+type TB = conformance.TB
 
 // Config configures the suite. The zero Config is valid.
 type Config struct {

@@ -17,7 +17,10 @@ import (
 )
 
 // findings keeps what the suite reports.
-type findings struct{ all []string }
+type findings struct {
+	backuptest.TB // nil: the suite calls only Helper and Errorf
+	all           []string
+}
 
 func (*findings) Helper() {}
 func (f *findings) Errorf(format string, args ...any) {

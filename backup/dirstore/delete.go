@@ -6,6 +6,7 @@ import (
 	"path"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/atomicfile"
 )
 
 // Delete removes the object under key, durably. Directories that become empty stay.
@@ -41,5 +42,5 @@ func (s *Store) remove(ctx context.Context, key string) error {
 	if err != nil {
 		return err
 	}
-	return syncDir(root, path.Dir(key))
+	return atomicfile.SyncDir(root, path.Dir(key))
 }

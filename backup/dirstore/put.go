@@ -2,22 +2,15 @@ package dirstore
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
-	"io/fs"
 	"os"
-	"path"
-	"syscall"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/atomicfile"
 )
 
-const (
-	tempDir = ".tmp" // no key begins with a dot
-	tempAge = 24 * time.Hour
-)
+const tempDir = ".tmp" // no key begins with a dot
 
 // Put stores the data of r under key. The object is written to a temporary file, synced, and linked to its name, which fails if
 // the name exists. Temporary files that are left after a crash are removed after a day.
@@ -37,40 +30,17 @@ func (s *Store) put(ctx context.Context, key string, r io.Reader) error {
 		return err
 	}
 	defer root.Close()
-	if _, err := root.Lstat(key); err == nil { // saves a useless write; the link below decides
-		return taken(key)
-	}
-	sweep(root)
-	temp, err := s.spool(ctx, root, r)
-	if err != nil {
+	err = atomicfile.Create(root, key, tempDir+"/", 0o600, func(f *os.File) error {
+		_, err := io.Copy(s.file(f), &input{ctx, r})
 		return err
+	})
+	switch {
+	case errors.Is(err, atomicfile.ErrExists):
+		return lifecycle.Conflict.Errorf("the object %s exists, and objects are never replaced: use another key", key)
+	case errors.Is(err, atomicfile.ErrParentIsFile):
+		return lifecycle.Conflict.Errorf("a parent of the key %s is an object: use another key", key)
 	}
-	defer root.Remove(temp)
-	return publish(root, temp, key)
-}
-
-func taken(key string) error {
-	return lifecycle.Errorf(lifecycle.Conflict, "", "", "the object %s exists, and objects are never replaced: use another key", key)
-}
-
-// spool writes r to a temporary file and syncs it. After a failure, the file is removed at once.
-func (s *Store) spool(ctx context.Context, root *os.Root, r io.Reader) (string, error) {
-	if err := root.MkdirAll(tempDir, 0o700); err != nil {
-		return "", err
-	}
-	name := path.Join(tempDir, rand.Text())
-	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return "", err
-	}
-	_, err = io.Copy(s.file(f), &input{ctx, r})
-	if err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return "", errors.Join(err, root.Remove(name))
-	}
-	return name, nil
+	return err
 }
 
 // input reads the caller's data, and keeps the caller's errors apart from those of the disk.
@@ -89,50 +59,4 @@ func (in *input) Read(p []byte) (int, error) {
 		err = lifecycle.Errorf(lifecycle.KindOf(err), "", "", "nothing was stored: %w", err)
 	}
 	return n, err
-}
-
-// publish links a synced file to its name, and syncs the directory.
-func publish(root *os.Root, temp, key string) error {
-	dir := path.Dir(key)
-	err := root.MkdirAll(dir, 0o700)
-	if err == nil {
-		err = root.Link(temp, key)
-	}
-	switch {
-	case errors.Is(err, fs.ErrExist):
-		return taken(key)
-	case errors.Is(err, syscall.ENOTDIR):
-		return lifecycle.Errorf(lifecycle.Conflict, "", "", "a parent of the key %s is an object: use another key", key)
-	case err != nil:
-		return err
-	}
-	for err == nil {
-		err = syncDir(root, dir)
-		if dir == "." {
-			break
-		}
-		dir = path.Dir(dir)
-	}
-	if err != nil {
-		return errors.Join(err, root.Remove(key)) // all or nothing
-	}
-	return nil
-}
-
-func syncDir(root *os.Root, dir string) error {
-	f, err := root.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
-
-// sweep removes old temporary files. Errors are ignored, because left files do no harm.
-func sweep(root *os.Root) {
-	temps, _ := fs.ReadDir(root.FS(), tempDir)
-	for _, temp := range temps {
-		if info, err := temp.Info(); err == nil && time.Since(info.ModTime()) > tempAge {
-			_ = root.Remove(path.Join(tempDir, temp.Name()))
-		}
-	}
 }

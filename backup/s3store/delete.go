@@ -6,6 +6,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // Delete removes the object under key. In a bucket with versioning, the object is only hidden, and the bucket's rules decide when
@@ -22,7 +23,7 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 }
 
 func (s *Store) remove(ctx context.Context, full string) error {
-	_, err := call(ctx, s, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
+	_, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
 		return s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
 	})
 	if lifecycle.KindOf(err) == lifecycle.NotFound {

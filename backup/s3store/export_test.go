@@ -3,7 +3,7 @@ package s3store
 import "time"
 
 // Hurry makes s pause for at most d between two attempts at a request.
-func Hurry(s *Store, d time.Duration) { s.backoff = d }
+func Hurry(s *Store, d time.Duration) { s.client.MaxBackoff = d }
 
 // OnAlloc tells f of all memory that s takes for the content of objects.
 func OnAlloc(s *Store, f func(bytes int64)) {

@@ -10,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 const lookAgain = 10 * time.Minute
@@ -66,14 +67,13 @@ func hidden(err error) bool {
 	case lifecycle.Denied, lifecycle.NotFound, lifecycle.Conflict:
 		return true
 	case lifecycle.Invalid: // MethodNotAllowed, NotImplemented; but not a bucket that is not there, or elsewhere
-		_, known := byCode[code(err)]
-		return statusOf(err) >= 400 && !known
+		return s3client.Status(err) >= 400 && !s3client.IsKnownCode(s3client.Code(err))
 	}
-	return statusOf(err) == 200 // another answer than that to the question
+	return s3client.Status(err) == 200 // another answer than that to the question
 }
 
 func (s *Store) accessBlock(ctx context.Context) (types.PublicAccessBlockConfiguration, error) {
-	out, err := call(ctx, s, func(ctx context.Context) (*s3.GetPublicAccessBlockOutput, error) {
+	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.GetPublicAccessBlockOutput, error) {
 		return s.client.GetPublicAccessBlock(ctx, &s3.GetPublicAccessBlockInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
@@ -86,11 +86,11 @@ func (s *Store) accessBlock(ctx context.Context) (types.PublicAccessBlockConfigu
 }
 
 func (s *Store) checkPolicy(ctx context.Context) error {
-	out, err := call(ctx, s, func(ctx context.Context) (*s3.GetBucketPolicyStatusOutput, error) {
+	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.GetBucketPolicyStatusOutput, error) {
 		return s.client.GetBucketPolicyStatus(ctx, &s3.GetBucketPolicyStatusInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
-	case code(err) == "NoSuchBucketPolicy", err != nil && hidden(err):
+	case s3client.Code(err) == "NoSuchBucketPolicy", err != nil && hidden(err):
 		return nil
 	case err == nil && out.PolicyStatus != nil && aws.ToBool(out.PolicyStatus.IsPublic):
 		return s.refusePublic("by its policy")
@@ -99,7 +99,7 @@ func (s *Store) checkPolicy(ctx context.Context) error {
 }
 
 func (s *Store) checkACL(ctx context.Context) error {
-	out, err := call(ctx, s, func(ctx context.Context) (*s3.GetBucketAclOutput, error) {
+	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.GetBucketAclOutput, error) {
 		return s.client.GetBucketAcl(ctx, &s3.GetBucketAclInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {

@@ -7,6 +7,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // Get opens the object under key. Close it after use. If the connection breaks, reading ends with an error, never with io.EOF,
@@ -27,7 +28,7 @@ func (s *Store) get(ctx context.Context, key string) (io.ReadCloser, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	out, err := call(ctx, s, func(ctx context.Context) (*s3.GetObjectOutput, error) {
+	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.GetObjectOutput, error) {
 		return s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
 	})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // List returns the objects whose keys start with prefix, in key order (ListObjectsV2, page by page). Objects of other programs
@@ -38,7 +39,7 @@ func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error
 	in := s3.ListObjectsV2Input{Bucket: &s.cfg.Bucket, Prefix: aws.String(s.under(prefix)), EncodingType: types.EncodingTypeUrl}
 	var objects []backup.Object
 	for {
-		page, err := call(ctx, s, func(ctx context.Context) (*s3.ListObjectsV2Output, error) {
+		page, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.ListObjectsV2Output, error) {
 			return s.client.ListObjectsV2(ctx, &in)
 		})
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // Put stores the data of r under key, in one request if it fits into one part, and otherwise as a multipart upload. An existing
@@ -63,7 +64,7 @@ const marker = "lifecycle-put"
 
 // head returns an object's marker, or a NotFound error.
 func (s *Store) head(ctx context.Context, full string) (string, error) {
-	out, err := call(ctx, s, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
+	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
 		return s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
 	})
 	if err != nil {
@@ -97,7 +98,7 @@ func (s *Store) putWhole(ctx context.Context, full string, data []byte) error {
 // create stores an object in one request, unless the key exists.
 func (s *Store) create(ctx context.Context, full string, data []byte, mark string) error {
 	return conditional(func(none *string) error {
-		_, err := call(ctx, s, func(ctx context.Context) (*s3.PutObjectOutput, error) {
+		_, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.PutObjectOutput, error) {
 			return s.client.PutObject(ctx, &s3.PutObjectInput{
 				Bucket: &s.cfg.Bucket, Key: &full, Body: bytes.NewReader(data), ContentMD5: s.digest(data),
 				ContentLength: aws.Int64(int64(len(data))), ContentType: aws.String(contentType),
@@ -128,7 +129,7 @@ func contentMD5(data []byte) *string {
 // remembered, because a server may support the header for objects but not for uploads.
 func conditional(request func(ifNoneMatch *string) error) error {
 	err := request(aws.String("*"))
-	if code(err) == "NotImplemented" {
+	if s3client.Code(err) == "NotImplemented" {
 		err = request(nil)
 	}
 	return err

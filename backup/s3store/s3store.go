@@ -3,20 +3,15 @@ package s3store
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
-	"net/url"
-	"regexp"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/aws/retry"
-	"github.com/aws/aws-sdk-go-v2/service/s3"
-	smithyhttp "github.com/aws/smithy-go/transport/http"
-
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // Config configures a [Store].
@@ -54,7 +49,6 @@ const (
 	minPart, maxPart = 5 << 20, 1 << 30 // bytes; the lower limit is that of S3
 	maxParts         = 10_000           // of S3
 	maxKey           = 1024             // bytes; of S3
-	userAgent        = "ncnkit-lifecycle"
 )
 
 // Store is a [backup.Store] in a bucket, safe for concurrent use, by several processes too.
@@ -66,12 +60,10 @@ const (
 // failed; Canceled or Timeout when the context ended. Requests are retried a few times before they fail. The server's error is a
 // [ServerError] in the chain.
 type Store struct {
-	cfg     Config
-	err     error // error in cfg, returned by every call
-	client  *s3.Client
-	keys    *keyring
-	backoff time.Duration // longest pause between two attempts at a request
-	alloc   func(int64) []byte
+	cfg    Config
+	err    error // error in cfg, returned by every call
+	client *s3client.Client
+	alloc  func(int64) []byte
 
 	exposed struct { // last result of the check for public access
 		sync.Mutex
@@ -83,79 +75,49 @@ var _ backup.Store = (*Store)(nil)
 
 // New returns a store, and does no I/O. With an invalid Config, every call returns Invalid.
 func New(cfg Config) *Store {
-	cfg.Region = cmp.Or(cfg.Region, "us-east-1")
 	cfg.Timeout = cmp.Or(cfg.Timeout, time.Minute)
 	cfg.PartSize = cmp.Or(cfg.PartSize, 8<<20)
 	cfg.Concurrency = cmp.Or(cfg.Concurrency, 2)
 	cfg.MaxObject = cmp.Or(cfg.MaxObject, cfg.PartSize*maxParts)
-	s := &Store{
-		cfg: cfg, err: cfg.check(), backoff: 5 * time.Second,
-		alloc: func(n int64) []byte { return make([]byte, n) },
+	client := s3client.Config{
+		Endpoint: cfg.Endpoint, Region: cfg.Region, Bucket: cfg.Bucket, Owner: cfg.Owner, PathStyle: cfg.PathStyle,
+		PlainHTTP: cfg.PlainHTTP, Credentials: cfg.Credentials, HTTP: cfg.HTTP, Timeout: cfg.Timeout,
+		Attempts: 4, MaxBackoff: 5 * time.Second, // all bodies are in memory, so each request can be repeated
 	}
-	hc := guarded(cfg)
-	s.keys = newKeyring(cfg, hc, s.retryer())
-	s.client = s3.New(s3.Options{
-		AppID: userAgent, Region: cfg.Region, Credentials: s.keys, HTTPClient: hc, Retryer: s.retryer(),
-		UsePathStyle: cfg.PathStyle, DisableMultiRegionAccessPoints: true,
-		// Older Ceph RGW and MinIO, and proxies, break on the checksums in trailers that newer clients send unasked.
-		RequestChecksumCalculation: aws.RequestChecksumCalculationWhenRequired,
-		ResponseChecksumValidation: aws.ResponseChecksumValidationWhenRequired,
-	}, func(o *s3.Options) {
-		if cfg.Endpoint != "" {
-			o.BaseEndpoint = &cfg.Endpoint
-		}
-		if cfg.Owner != "" {
-			o.APIOptions = append(o.APIOptions, smithyhttp.SetHeaderValue("X-Amz-Expected-Bucket-Owner", cfg.Owner))
-		}
-	})
+	s := &Store{cfg: cfg, client: s3client.New(client), alloc: func(n int64) []byte { return make([]byte, n) }}
+	if err := cmp.Or(client.Check(), cfg.check()); err != nil {
+		s.err = lifecycle.Invalid.Errorf("s3store.Config: %w", err)
+	}
+	if cfg.WebIdentity != nil {
+		s.client.FetchKeys = cfg.assume(s.client.Options())
+	}
 	return s
 }
 
-var bucketName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]$`)
+// ServerError is an error answer of the server, with the fields Status (of HTTP), Code (such as
+// "AccessDenied"), Message (the server's words, without secrets) and RequestID.
+type ServerError = s3client.ServerError
 
 // check returns errors without URLs, which may contain passwords.
 func (cfg Config) check() error {
 	switch {
-	case !bucketName.MatchString(cfg.Bucket):
-		return invalid("Bucket %.100q is not the name of a bucket", cfg.Bucket)
 	case cfg.Prefix != "" && backup.CheckKey(cfg.Prefix) != nil:
-		return invalid("Prefix %.100q is not the beginning of a key: want parts of letters, digits, '.', '_', '-' between slashes",
+		return fmt.Errorf("Prefix %.100q is not the beginning of a key: want parts of letters, digits, '.', '_', '-' between slashes",
 			cfg.Prefix)
 	case (cfg.Credentials == nil) == (cfg.WebIdentity == nil):
-		return invalid("set either Credentials or WebIdentity, not both")
+		return fmt.Errorf("set either Credentials or WebIdentity, not both")
 	case cfg.WebIdentity != nil && (cfg.WebIdentity.Tokens == nil || cfg.WebIdentity.RoleARN == ""):
-		return invalid("WebIdentity lacks Tokens or RoleARN")
+		return fmt.Errorf("WebIdentity lacks Tokens or RoleARN")
 	case cfg.PartSize < minPart || cfg.PartSize > maxPart:
-		return invalid("PartSize is %d: want %d to %d bytes", cfg.PartSize, minPart, maxPart)
+		return fmt.Errorf("PartSize is %d: want %d to %d bytes", cfg.PartSize, minPart, maxPart)
 	case cfg.Concurrency < 1 || cfg.Concurrency > 64:
-		return invalid("Concurrency is %d: want 1 to 64", cfg.Concurrency)
+		return fmt.Errorf("Concurrency is %d: want 1 to 64", cfg.Concurrency)
 	case cfg.MaxObject < 0 || cfg.MaxObject > cfg.PartSize*maxParts:
-		return invalid("MaxObject is %d: %d parts of %d bytes are less; raise PartSize", cfg.MaxObject, maxParts, cfg.PartSize)
-	case cfg.Timeout < 0:
-		return invalid("Timeout is negative")
-	}
-	if err := checkURL("Endpoint", cfg.Endpoint, cfg.PlainHTTP); err != nil || cfg.WebIdentity == nil {
-		return err
-	}
-	return checkURL("WebIdentity.Endpoint", cfg.WebIdentity.Endpoint, cfg.PlainHTTP)
-}
-
-func checkURL(name, text string, plain bool) error {
-	u, err := url.Parse(text)
-	switch {
-	case text == "":
-		return nil
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return invalid("%s is not of the form https://host[:port]", name)
-	case u.Scheme == "http" && !plain:
-		return invalid("%s is http://, over which archives with secrets can be read on the way: use https://, "+
-			"or accept it with PlainHTTP", name)
+		return fmt.Errorf("MaxObject is %d: %d parts of %d bytes are less; raise PartSize", cfg.MaxObject, maxParts, cfg.PartSize)
+	case cfg.WebIdentity != nil:
+		return s3client.CheckURL("WebIdentity.Endpoint", cfg.WebIdentity.Endpoint, cfg.PlainHTTP)
 	}
 	return nil
-}
-
-func invalid(format string, args ...any) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "s3store.Config: "+format, args...)
 }
 
 // key returns the full key of an object in the bucket.
@@ -190,21 +152,6 @@ func (s *Store) over(full string) (string, bool) {
 	}
 	return key, ok && backup.CheckKey(key) == nil
 }
-
-// retryer limits the number of retries. All bodies are in memory, so that each request can be repeated.
-func (s *Store) retryer() aws.Retryer {
-	return retry.NewStandard(func(o *retry.StandardOptions) {
-		o.MaxAttempts = maxAttempts
-		o.Retryables = append([]retry.IsErrorRetryable{retry.IsErrorRetryableFunc(repeatable)}, o.Retryables...)
-		jitter := retry.NewExponentialJitterBackoff(5 * time.Second)
-		o.Backoff = retry.BackoffDelayerFunc(func(attempt int, err error) (time.Duration, error) {
-			d, err := jitter.BackoffDelay(attempt, err)
-			return min(d, s.backoff), err
-		})
-	})
-}
-
-const maxAttempts = 4
 
 // fresh returns a context for cleaning up after ctx has ended.
 func fresh(ctx context.Context) (context.Context, context.CancelFunc) {

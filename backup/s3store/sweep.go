@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // backups is the prefix for Sweep if Config.Prefix is empty, because other programs may use the bucket.
@@ -70,7 +71,7 @@ func (s *Store) uploads(ctx context.Context) ([]types.MultipartUpload, time.Time
 	in := s3.ListMultipartUploadsInput{Bucket: &s.cfg.Bucket, Prefix: &prefix, EncodingType: types.EncodingTypeUrl}
 	var all []types.MultipartUpload
 	for {
-		page, err := call(ctx, s, func(ctx context.Context) (*s3.ListMultipartUploadsOutput, error) {
+		page, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.ListMultipartUploadsOutput, error) {
 			return s.client.ListMultipartUploads(ctx, &in)
 		})
 		if err != nil {

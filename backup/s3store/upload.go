@@ -13,6 +13,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // upload is a running multipart upload.
@@ -40,7 +41,7 @@ func (s *Store) putParts(ctx context.Context, full string, first part, in *parts
 }
 
 func (u *upload) begin(ctx context.Context) error {
-	out, err := call(ctx, u.s, func(ctx context.Context) (*s3.CreateMultipartUploadOutput, error) {
+	out, err := s3client.Call(ctx, u.s.client, func(ctx context.Context) (*s3.CreateMultipartUploadOutput, error) {
 		return u.s.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
 			Bucket: &u.s.cfg.Bucket, Key: &u.full, ContentType: aws.String(contentType), Metadata: map[string]string{marker: u.mark},
 		})
@@ -83,7 +84,7 @@ func (u *upload) send(ctx context.Context, p part) error {
 
 func (u *upload) sendPart(ctx context.Context, p part) error {
 	md5 := u.s.digest(p.data)
-	out, err := call(ctx, u.s, func(ctx context.Context) (*s3.UploadPartOutput, error) {
+	out, err := s3client.Call(ctx, u.s.client, func(ctx context.Context) (*s3.UploadPartOutput, error) {
 		return u.s.client.UploadPart(ctx, &s3.UploadPartInput{
 			Bucket: &u.s.cfg.Bucket, Key: &u.full, UploadId: &u.id, PartNumber: &p.number,
 			Body: bytes.NewReader(p.data), ContentLength: aws.Int64(int64(len(p.data))), ContentMD5: md5,
@@ -105,7 +106,7 @@ func (u *upload) sendPart(ctx context.Context, p part) error {
 func (u *upload) complete(ctx context.Context) error {
 	slices.SortFunc(u.done, func(a, b types.CompletedPart) int { return cmp.Compare(*a.PartNumber, *b.PartNumber) })
 	err := conditional(func(none *string) error {
-		_, err := call(ctx, u.s, func(ctx context.Context) (*s3.CompleteMultipartUploadOutput, error) {
+		_, err := s3client.Call(ctx, u.s.client, func(ctx context.Context) (*s3.CompleteMultipartUploadOutput, error) {
 			return u.s.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
 				Bucket: &u.s.cfg.Bucket, Key: &u.full, UploadId: &u.id, IfNoneMatch: none,
 				MultipartUpload: &types.CompletedMultipartUpload{Parts: u.done},
@@ -134,10 +135,10 @@ func (u *upload) abandoned(ctx context.Context, err error) error {
 
 // abort removes an upload and its parts. A missing upload is no error.
 func (s *Store) abort(ctx context.Context, full, id string) error {
-	_, err := call(ctx, s, func(ctx context.Context) (*s3.AbortMultipartUploadOutput, error) {
+	_, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.AbortMultipartUploadOutput, error) {
 		return s.client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &s.cfg.Bucket, Key: &full, UploadId: &id})
 	})
-	if code(err) == "NoSuchUpload" || lifecycle.KindOf(err) == lifecycle.NotFound {
+	if s3client.Code(err) == "NoSuchUpload" || lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil
 	}
 	return err

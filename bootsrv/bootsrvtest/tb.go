@@ -7,12 +7,9 @@
 //	}
 package bootsrvtest
 
-import "context"
+import (
+	"github.com/ncnkit/lifecycle/internal/conformance"
+)
 
-// TB is the part of testing.TB that the suites need. Fatalf does not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
+// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
+type TB = conformance.TB

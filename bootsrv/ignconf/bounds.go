@@ -58,7 +58,7 @@ func (c *Compiler) boundedYAML(data []byte) error {
 	case err == io.EOF:
 		return errors.New("it is empty")
 	case err != nil:
-		return errors.New(printable(err.Error()))
+		return errors.New(oneLine(err.Error()))
 	}
 	if err := dec.Decode(new(yaml.Node)); err != io.EOF {
 		return errors.New("it holds more than one YAML document, or something behind the first")

@@ -22,7 +22,7 @@ storage:
 	fmt.Println(err)
 	// Output:
 	// {"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/hostname","contents":{"compression":"","source":"data:,n0001"}}]}} <nil>
-	// ignconf.Compile: hostname.butane is refused: line 5, column 13, storage.files.0.path: path not absolute
+	// hostname.butane is refused: line 5, column 13, storage.files.0.path: path not absolute
 }
 
 func ExampleCompiler_Report() {

@@ -60,7 +60,7 @@ func (c *Compiler) Report(name string, data []byte) ([]string, error) {
 
 func (c *Compiler) compile(op, name string, data []byte) ([]byte, []string, error) {
 	invalid := func(err error) error {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%s is refused: %w", printable(path.Base(name)), err)
+		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%s is refused: %w", oneLine(path.Base(name)), err)
 	}
 	if c == nil || c.cfg.Bytes == 0 {
 		return nil, nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "make a Compiler with ignconf.New")

@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"unicode"
 
 	ignerrors "github.com/coreos/ignition/v2/config/shared/errors"
 	"github.com/coreos/vcontext/report"
+
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // findings returns the entries of a report that are not fatal.
@@ -34,12 +35,12 @@ func finding(e report.Entry) string {
 		for _, part := range e.Context.Path {
 			path = append(path, fmt.Sprint(part))
 		}
-		where = append(where, printable(strings.Join(path, ".")))
+		where = append(where, oneLine(strings.Join(path, ".")))
 	}
 	if len(where) == 0 {
-		return printable(e.Message)
+		return oneLine(e.Message)
 	}
-	return strings.Join(where, ", ") + ": " + printable(e.Message)
+	return strings.Join(where, ", ") + ": " + oneLine(e.Message)
 }
 
 // fatal returns an error with the first fatal entries of a parser's report, or else err. fatal returns nil if there are
@@ -69,7 +70,7 @@ func fatal(r report.Report, err error) error {
 	case errors.Is(err, ignerrors.ErrEmpty):
 		return errors.New("it is empty")
 	}
-	return errors.New(printable(err.Error()))
+	return errors.New(oneLine(err.Error()))
 }
 
 // These match the values, possibly secrets, that the parsers of YAML and of systemd units quote in their errors.
@@ -78,14 +79,9 @@ var (
 	garbage = regexp.MustCompile(`(found garbage after section name).*`)
 )
 
-// printable returns a parser's message as one line of about 300 bytes at most, without the quoted values.
-func printable(text string) string {
-	text = garbage.ReplaceAllString(value.ReplaceAllString(text, "a value"), "$1")
-	text = strings.Join(strings.FieldsFunc(text, func(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }), " ")
-	if len(text) > 300 {
-		text = strings.ToValidUTF8(text[:300], "") + "…"
-	}
-	return text
+// oneLine returns a parser's message as one line of about 300 bytes at most, without the quoted values.
+func oneLine(text string) string {
+	return printable.Line(garbage.ReplaceAllString(value.ReplaceAllString(text, "a value"), "$1"), 300)
 }
 
 // version returns the field ignition.version of a valid config.

@@ -16,6 +16,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // Keep stores the output of write under name, unless the object exists. The request has the header If-None-Match, so that the
@@ -109,10 +110,10 @@ func (c *Content) store(ctx context.Context, key string, file io.ReadSeeker, sum
 		return err
 	}
 	err := put(aws.String("*"))
-	if statusOf(err) == http.StatusNotImplemented {
+	if s3client.Status(err) == http.StatusNotImplemented {
 		err = put(nil)
 	}
-	switch statusOf(err) {
+	switch s3client.Status(err) {
 	case http.StatusPreconditionFailed, http.StatusConflict:
 		// Another server has stored the object, or an earlier try of this request has.
 		there, look := c.exists(ctx, key)

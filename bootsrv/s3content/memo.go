@@ -1,128 +1,89 @@
 package s3content
 
 import (
-	"container/list"
 	"context"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
-// memo caches answers of the store by name for a time. Concurrent calls for a name share one request. A memo is safe for
-// concurrent use.
+// memo caches answers of the store by name for Config.CheckEvery. Concurrent calls for a name share
+// one request. A memo is safe for concurrent use.
 type memo[T any] struct {
-	every, within time.Duration
-	most          int64 // bytes
-	turns         chan struct{}
-	ask           func(ctx context.Context, name string, last T) (T, error) // last is the cached value, or the zero T
-	size          func(T) int64
+	cfg   Config
+	slots chan struct{}
+	ask   func(ctx context.Context, name string, last T) (T, error) // last is the cached value, or zero
+	size  func(T) int64
 
-	mu     sync.Mutex
-	byName map[string]*answer[T]
-	recent *list.List // of *answer[T], the most recently used first
-	held   int64
+	answers *cache.LRU[string, answer[T]]
+	flights cache.Group[request, answer[T]]
+	writes  atomic.Int64 // calls of forget
+}
+
+// request keeps callers from sharing an answer that is older than their own write.
+type request struct {
+	name   string
+	writes int64
 }
 
 type answer[T any] struct {
-	name   string
-	value  T
-	err    error
-	at     time.Time     // zero before the first answer
-	asking chan struct{} // closed at the end of the running request; nil if there is none
-	place  *list.Element
+	value T
+	err   error
+	at    time.Time
 }
 
-func newMemo[T any](cfg Config, turns chan struct{}, ask func(context.Context, string, T) (T, error), size func(T) int64) *memo[T] {
-	return &memo[T]{
-		every: cfg.CheckEvery, within: cfg.Timeout, most: cfg.CacheBytes, turns: turns, ask: ask, size: size,
-		byName: map[string]*answer[T]{}, recent: list.New(),
-	}
+func newMemo[T any](
+	cfg Config, slots chan struct{}, ask func(context.Context, string, T) (T, error), size func(T) int64,
+) *memo[T] {
+	return &memo[T]{cfg: cfg, slots: slots, ask: ask, size: size, answers: cache.NewLRU[string, answer[T]](cfg.CacheBytes)}
 }
 
 // get returns the cached answer if it is recent enough, and otherwise asks the store.
-func (m *memo[T]) get(ctx context.Context, name string) (T, error) {
-	var none T
+func (m *memo[T]) get(ctx context.Context, name string) (none T, err error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}
-	m.mu.Lock()
-	a := m.byName[name]
-	if a == nil {
-		a = &answer[T]{name: name}
-		a.place = m.recent.PushFront(a)
-		m.byName[name] = a
-		m.trim()
+	a := m.answers.Get(name)
+	if time.Since(a.at) >= m.cfg.CheckEvery {
+		r := request{name, m.writes.Load()}
+		a, err = m.flights.Do(ctx, r, func(ctx context.Context) (answer[T], error) { return m.renew(ctx, r), nil })
+		if err != nil {
+			return none, err
+		}
 	}
-	m.recent.MoveToFront(a.place)
-	if !a.at.IsZero() && time.Since(a.at) < m.every {
-		defer m.mu.Unlock()
-		return a.value, a.err
-	}
-	if a.asking == nil {
-		a.asking = make(chan struct{})
-		go m.renew(context.WithoutCancel(ctx), a, a.asking)
-	}
-	asking := a.asking
-	m.mu.Unlock()
-	select {
-	case <-asking:
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		return a.value, a.err
-	case <-ctx.Done():
-		return none, ctx.Err()
-	}
+	return a.value, a.err
 }
 
-// renew asks the store, and caches the answer. ctx must not end with the first caller, because others may wait for the answer.
-// The time limit includes the wait for a free slot.
-func (m *memo[T]) renew(ctx context.Context, a *answer[T], asking chan struct{}) {
-	ctx, cancel := context.WithTimeout(ctx, m.within)
+// renew asks the store, and caches the answer. The time limit includes the wait for a free slot.
+func (m *memo[T]) renew(ctx context.Context, r request) (a answer[T]) {
+	last := m.answers.Get(r.name)
+	if time.Since(last.at) < m.cfg.CheckEvery { // another request has just ended
+		return last
+	}
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
-	var value T
-	var err error
 	select {
-	case m.turns <- struct{}{}:
-		m.mu.Lock()
-		last := a.value
-		m.mu.Unlock()
-		value, err = m.ask(ctx, a.name, last)
-		<-m.turns
+	case m.slots <- struct{}{}:
+		defer func() { <-m.slots }()
+		a.value, a.err = m.ask(ctx, r.name, last.value)
 	case <-ctx.Done():
-		err = lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store is too slow for what is asked of it: look at it, and at who asks")
+		a.err = lifecycle.Unavailable.Errorf("the store is too slow for its requests: look at the store and the clients")
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
-		value = a.value // kept, so that an unchanged value need not be fetched again
+	if a.err != nil && lifecycle.KindOf(a.err) != lifecycle.NotFound {
+		a.value = last.value // so that an unchanged value need not be fetched again
 	}
-	if m.byName[a.name] == a { // otherwise the answer was removed in the meantime
-		m.held += m.size(value) - m.size(a.value)
+	a.at = time.Now()
+	m.answers.Put(r.name, a, m.size(a.value)+int64(len(r.name)))
+	if m.writes.Load() != r.writes {
+		m.answers.Remove(r.name)
 	}
-	a.value, a.err, a.at, a.asking = value, err, time.Now(), nil
-	m.trim()
-	close(asking)
+	return a
 }
 
 // forget removes the answer for a name, so that the next get asks the store.
 func (m *memo[T]) forget(name string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if a := m.byName[name]; a != nil {
-		m.drop(a)
-	}
-}
-
-func (m *memo[T]) drop(a *answer[T]) {
-	m.recent.Remove(a.place)
-	delete(m.byName, a.name)
-	m.held -= m.size(a.value)
-}
-
-// trim removes the least recently used answers until the limits hold, but keeps at least one.
-func (m *memo[T]) trim() {
-	for m.recent.Len() > 1 && (m.held > m.most || len(m.byName) > maxNames) {
-		m.drop(m.recent.Back().Value.(*answer[T]))
-	}
+	m.writes.Add(1)
+	m.answers.Remove(name)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
 	"io"
 	"net/http"
 	"strconv"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // object has the cached data of an object.
@@ -82,7 +82,7 @@ func (c *Content) look(ctx context.Context, name string, last *object) (*object,
 	}
 	out, err := call(ctx, c, func(ctx context.Context) (*s3.GetObjectOutput, error) { return c.client.GetObject(ctx, in) })
 	switch {
-	case statusOf(err) == http.StatusNotModified && last != nil:
+	case s3client.Status(err) == http.StatusNotModified && last != nil:
 		return last, nil
 	case err != nil && lifecycle.KindOf(err) == lifecycle.NotFound:
 		return nil, notThere(name)
@@ -124,13 +124,8 @@ type stream struct {
 
 	body   io.ReadCloser // nil when there is none
 	at     int64         // position of body
-	of     context.Context
-	cancel context.CancelCauseFunc
-	idle   *time.Timer
-	failed int // failed reads since the last data
+	failed int           // failed reads since the last data
 }
-
-var errStalled = errors.New("nothing came for too long")
 
 // Seek sets the position of the next Read, without a request.
 func (s *stream) Seek(offset int64, whence int) (int64, error) {
@@ -178,13 +173,8 @@ func (s *stream) read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	s.idle.Reset(s.c.cfg.Timeout)
-	defer s.idle.Stop()
 	n, err := s.body.Read(p[:min(int64(len(p)), s.size-s.pos)])
-	switch {
-	case err != nil && context.Cause(s.of) == errStalled:
-		err = errStalled
-	case n == 0 && err == io.EOF:
+	if n == 0 && err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
 	return n, err
@@ -192,25 +182,21 @@ func (s *stream) read(p []byte) (int, error) {
 
 // reopen requests the object from the current position on.
 func (s *stream) reopen() error {
-	ctx, cancel := context.WithCancelCause(s.ctx)
-	idle := time.AfterFunc(s.c.cfg.Timeout, func() { cancel(errStalled) })
-	out, err := call(ctx, s.c, func(ctx context.Context) (*s3.GetObjectOutput, error) {
+	out, err := call(s.ctx, s.c, func(ctx context.Context) (*s3.GetObjectOutput, error) {
 		return s.c.client.GetObject(ctx, &s3.GetObjectInput{
 			Bucket: &s.c.cfg.Bucket, Key: &s.key, IfMatch: s.tag(), Range: aws.String(rangeFrom(s.pos)),
 		})
 	})
-	idle.Stop()
 	if err == nil {
 		err = s.checked(out)
 	}
 	if err != nil {
-		cancel(nil)
 		if out != nil && out.Body != nil {
 			_ = out.Body.Close()
 		}
 		return err
 	}
-	s.body, s.at, s.of, s.cancel, s.idle = out.Body, s.pos, ctx, cancel, idle
+	s.body, s.at = out.Body, s.pos
 	return nil
 }
 
@@ -238,8 +224,6 @@ func (s *stream) drop() {
 	if s.body == nil {
 		return
 	}
-	s.idle.Stop()
-	s.cancel(nil) // before Close, which might read the rest
 	_ = s.body.Close()
 	s.body = nil
 }

@@ -2,22 +2,17 @@ package s3content
 
 import (
 	"cmp"
-	"context"
+	"errors"
+	"fmt"
 	"io/fs"
 	"net/http"
-	"net/url"
 	"path"
-	"regexp"
 	"strings"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/aws"
-	"github.com/aws/aws-sdk-go-v2/aws/retry"
-	"github.com/aws/aws-sdk-go-v2/service/s3"
-	smithyhttp "github.com/aws/smithy-go/transport/http"
-
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 // Config configures the access to a bucket, and the cache.
@@ -42,9 +37,7 @@ type Config struct {
 const (
 	small       = 1 << 20 // bytes; larger objects are not kept in memory
 	maxKey      = 1024    // bytes; of S3
-	maxNames    = 4096    // cached answers, including those for missing objects
 	together    = 64      // concurrent requests of the cache
-	userAgent   = "ncnkit-lifecycle"
 	maxAttempts = 3
 )
 
@@ -57,8 +50,7 @@ const (
 type Content struct {
 	cfg     Config
 	err     error // the problem of a bad cfg; all methods return it
-	client  *s3.Client
-	keys    *aws.CredentialsCache
+	client  *s3client.Client
 	objects *memo[*object]
 	lists   *memo[[]string]
 }
@@ -70,11 +62,18 @@ var (
 
 // New returns a content, and does no I/O; the first use reports a bad Config as Invalid.
 func New(cfg Config) *Content {
-	cfg.Region = cmp.Or(cfg.Region, "us-east-1")
 	cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)
 	cfg.CheckEvery = cmp.Or(cfg.CheckEvery, time.Second)
 	cfg.CacheBytes = cmp.Or(cfg.CacheBytes, 32<<20)
-	c := &Content{cfg: cfg, err: cfg.check(), keys: aws.NewCredentialsCache(aws.CredentialsProviderFunc(cfg.credentials))}
+	client := s3client.Config{
+		Endpoint: cfg.Endpoint, Region: cfg.Region, Bucket: cfg.Bucket, Owner: cfg.Owner, PathStyle: cfg.PathStyle,
+		PlainHTTP: cfg.PlainHTTP, Credentials: cfg.Credentials, HTTP: withOwnTransport(cfg.HTTP), Timeout: cfg.Timeout,
+		Attempts: maxAttempts, MaxBackoff: time.Second,
+	}
+	c := &Content{cfg: cfg, client: s3client.New(client)}
+	if err := cmp.Or(client.Check(), cfg.check()); err != nil {
+		c.err = lifecycle.Invalid.Errorf("s3content.Config: %w", err)
+	}
 	turns := make(chan struct{}, together)
 	c.objects = newMemo(cfg, turns, c.look, func(o *object) int64 {
 		if o == nil {
@@ -83,87 +82,29 @@ func New(cfg Config) *Content {
 		return int64(len(o.data))
 	})
 	c.lists = newMemo(cfg, turns, c.listing, func(names []string) int64 { return int64(32 * len(names)) })
-	c.client = s3.New(s3.Options{
-		AppID: userAgent, Region: cfg.Region, Credentials: c.keys, HTTPClient: client(cfg.HTTP), Retryer: retryer(),
-		UsePathStyle: cfg.PathStyle, DisableMultiRegionAccessPoints: true,
-		// Older versions of Ceph RGW and MinIO, and some proxies, fail with the default checksums of newer clients.
-		RequestChecksumCalculation: aws.RequestChecksumCalculationWhenRequired,
-		ResponseChecksumValidation: aws.ResponseChecksumValidationWhenRequired,
-	}, func(o *s3.Options) {
-		if cfg.Endpoint != "" {
-			o.BaseEndpoint = &cfg.Endpoint
-		}
-		if cfg.Owner != "" {
-			o.APIOptions = append(o.APIOptions, smithyhttp.SetHeaderValue("X-Amz-Expected-Bucket-Owner", cfg.Owner))
-		}
-	})
 	return c
 }
 
-func retryer() aws.Retryer {
-	return retry.NewStandard(func(o *retry.StandardOptions) {
-		o.MaxAttempts, o.MaxBackoff = maxAttempts, time.Second
-	})
-}
-
-// client returns a copy of hc without a total time limit, which would break long transfers, and without redirects, because a
-// signature is valid for one host only.
-func client(hc *http.Client) *http.Client {
-	own := http.Client{}
-	if hc != nil {
-		own = *hc
-	}
+// withOwnTransport returns a copy of hc whose default transport uses no proxy, and keeps enough
+// connections for the cache.
+func withOwnTransport(hc *http.Client) *http.Client {
+	own := *cmp.Or(hc, &http.Client{})
 	if own.Transport == nil {
 		own.Transport = &http.Transport{MaxIdleConnsPerHost: together, IdleConnTimeout: time.Minute, TLSHandshakeTimeout: 10 * time.Second}
 	}
-	own.Timeout = 0
-	own.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &own
 }
 
-var bucketName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]$`)
-
-func invalid(format string, args ...any) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "s3content.Config: "+format, args...)
-}
-
-// check returns an Invalid error for a bad Config. The error does not quote the URL, which may have a password.
 func (cfg Config) check() error {
-	u, err := url.Parse(cfg.Endpoint)
 	switch {
-	case !bucketName.MatchString(cfg.Bucket):
-		return invalid("Bucket %.100q is not the name of a bucket", cfg.Bucket)
 	case cfg.Prefix != "" && !visible(cfg.Prefix):
-		return invalid("Prefix %.100q is not a name, without a slash at its end", cfg.Prefix)
+		return fmt.Errorf("Prefix %.100q is not a name, without a slash at its end", cfg.Prefix)
 	case cfg.Credentials == nil:
-		return invalid("Credentials are missing")
-	case cfg.Timeout < 0 || cfg.CheckEvery < 0 || cfg.CacheBytes < 0:
-		return invalid("Timeout, CheckEvery or CacheBytes is negative")
-	case cfg.Endpoint == "":
-		return nil
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return invalid("Endpoint is not of the form https://host[:port]")
-	case u.Scheme == "http" && !cfg.PlainHTTP:
-		return invalid("Endpoint is http://, over which anybody can change what nodes run: use https://, or accept it with PlainHTTP")
+		return errors.New("Credentials are missing")
+	case cfg.CheckEvery < 0 || cfg.CacheBytes < 0:
+		return errors.New("CheckEvery or CacheBytes is negative")
 	}
 	return nil
-}
-
-const credentialName = "s3"
-
-// credentials returns the credentials with an expiry of 5 minutes, so that rotated ones are noticed.
-func (cfg Config) credentials(ctx context.Context) (aws.Credentials, error) {
-	got, err := cfg.Credentials.Credential(ctx, credentialName)
-	if err != nil {
-		return aws.Credentials{}, lifecycle.Errorf(lifecycle.Unavailable, "", "", "no credentials %q for the store: %w", credentialName, err)
-	}
-	if got.Username == "" || got.Password.IsZero() {
-		return aws.Credentials{}, lifecycle.Errorf(lifecycle.Unavailable, "", "",
-			"the credentials %q lack the access key ID (user name) or the secret key (password): put them in", credentialName)
-	}
-	return aws.Credentials{
-		AccessKeyID: got.Username, SecretAccessKey: got.Password.Reveal(), Source: userAgent, CanExpire: true, Expires: time.Now().Add(5 * time.Minute),
-	}, nil
 }
 
 // visible reports whether a file of this name may be served. Like [bootsrv.Dir], Content does not serve names that begin with a

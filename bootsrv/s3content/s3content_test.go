@@ -309,7 +309,7 @@ func TestStoreFails(t *testing.T) {
 		kind   lifecycle.Kind
 		text   string
 	}{
-		"denied": {func(w http.ResponseWriter, _ *http.Request, _ string) bool { fail(w, 403, "AccessDenied"); return true }, lifecycle.Unavailable, "403 AccessDenied (request request-1); check the credentials"},
+		"denied": {func(w http.ResponseWriter, _ *http.Request, _ string) bool { fail(w, 403, "AccessDenied"); return true }, lifecycle.Unavailable, "403 AccessDenied: [redacted] (request request-1); check the credentials"},
 		"bad keys": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
 			fail(w, 403, "SignatureDoesNotMatch")
 			return true
@@ -325,7 +325,7 @@ func TestStoreFails(t *testing.T) {
 			fail(w, 400, "\n<x>'&lt;"+strings.Repeat("x", 900))
 			return true
 		}, lifecycle.Unavailable, "look at the store"},
-		"hangs": {func(_ http.ResponseWriter, r *http.Request, _ string) bool { <-r.Context().Done(); return true }, lifecycle.Timeout, "did not answer in time"},
+		"hangs": {func(_ http.ResponseWriter, r *http.Request, _ string) bool { <-r.Context().Done(); return true }, lifecycle.Timeout, "waiting for the store"},
 		"cut": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
 			w.Header().Set("Content-Length", "100")
 			_, _ = w.Write([]byte("x"))

@@ -10,15 +10,11 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/internal/conformance"
 )
 
-// TB is the part of testing.TB that the suite uses. Fatalf does not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
+// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
+type TB = conformance.TB
 
 // Check is one test of a [bss.API].
 type Check struct {

@@ -9,15 +9,11 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/conformance"
 )
 
-// TB is the part of testing.TB that the suite needs. Fatalf does not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
+// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
+type TB = conformance.TB
 
 // Nodes are the machines of the members, by the names of the members.
 type Nodes interface {

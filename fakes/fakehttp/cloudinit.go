@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"strings"
 
+	"sigs.k8s.io/yaml"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 )
@@ -115,9 +117,10 @@ func (s *server) userData(w http.ResponseWriter, r *http.Request) {
 		if name := own.MetaData["local-hostname"]; merged["local-hostname"] == nil && name != nil {
 			merged["local-hostname"] = name
 		}
-		text = "#cloud-config\n" + toYAML(merged)
+		body, err := yaml.Marshal(merged) // go-yaml version 2, as in the real service
+		text = "#cloud-config\n" + string(body)
 		v.Fetched(xname, "user-data")
-		return nil
+		return err
 	})
 	if err != nil {
 		fault(w, err)

@@ -106,7 +106,7 @@ func TestCPSBodies(t *testing.T) {
 	one := `{"node":"ncn-w001","podname":"` + found[0].Pod + `","cpspods":[` + container("cray-cps-cm") + "," + container("cray-cps-pm") + "," + container("istio-proxy") + `]}`
 	two := `{"node":"ncn-w002","podname":"NA","cpspods":[]}`
 	unknown := func(node string) string {
-		return `{"type":"about:blank","title":"Not Found","detail":"fakes.CPS: ` + node + `: there is no worker node ` + node + `","status":404}`
+		return `{"type":"about:blank","title":"Not Found","detail":"` + node + `: there is no worker node ` + node + `","status":404}`
 	}
 	for _, tt := range []struct {
 		method, query, body string

@@ -6,10 +6,9 @@ import (
 	"mime"
 	"net/http"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // StatusError is the cause of an error for which the service itself, or a gateway before it, answered.
@@ -123,16 +122,5 @@ func clean(s string, secrets []lifecycle.Secret) string {
 	for _, secret := range secrets {
 		s = secret.Redact(s)
 	}
-	s = strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) || r == utf8.RuneError {
-			return ' '
-		}
-		return r
-	}, s)
-	s = strings.Join(strings.Fields(s), " ")
-	const most = 300
-	if len(s) > most {
-		s = strings.ToValidUTF8(s[:most], "") + "…"
-	}
-	return s
+	return printable.Line(s, 300)
 }

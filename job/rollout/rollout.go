@@ -3,8 +3,6 @@ package rollout
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/randid"
 )
 
 // runKind returns the plan kind of a rollout's own run, whose steps are the hosts.
@@ -113,16 +112,10 @@ func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 func (r *Rollout) driver(opts []lifecycle.Option) *driver {
 	c := lifecycle.NewConfig(slices.Concat(r.Options, opts)...)
 	if r.ID == "" {
-		r.ID = newID(c.Now())
+		r.ID = "rollout-" + randid.New(c.Now())
 	}
 	return &driver{Config: c, observers: guard.NewObservers[lifecycle.Event](c.Observers), rollout: r,
 		results: make(chan hostResult), stopHosts: make(chan struct{})}
-}
-
-func newID(now time.Time) string {
-	b := make([]byte, 4)
-	_, _ = rand.Read(b) // never fails
-	return "rollout-" + now.UTC().Format("20060102t150405") + "-" + hex.EncodeToString(b)
 }
 
 // args is the part of a rollout that the journal keeps. A resumed rollout uses the kept args, not the program's.

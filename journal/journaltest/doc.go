@@ -16,9 +16,9 @@
 // Next: [Run] and [Store].
 package journaltest
 
-// TB is what a suite needs of a *testing.T. Fatalf must not return, as that of testing does not.
-type TB interface {
-	Helper()
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
+import (
+	"github.com/ncnkit/lifecycle/internal/conformance"
+)
+
+// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
+type TB = conformance.TB

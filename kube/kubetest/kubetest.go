@@ -9,16 +9,12 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/conformance"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// TB is the part of testing.TB that the suite uses. Fatalf does not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
+// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
+type TB = conformance.TB
 
 // Harness is the API under test, with functions for actions that the API lacks.
 type Harness struct {

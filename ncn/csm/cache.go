@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
 // defaultKeep is how long a [Cache] keeps a credential.
@@ -24,7 +25,7 @@ type Cache struct {
 	keep   time.Duration
 
 	mu    sync.Mutex
-	names map[string]*kept[lifecycle.Credential]
+	names map[string]*cache.Value[lifecycle.Credential]
 }
 
 var (
@@ -38,7 +39,7 @@ func NewCache(source lifecycle.Credentials, keep time.Duration) *Cache {
 	if keep == 0 {
 		keep = defaultKeep
 	}
-	return &Cache{source: source, keep: keep, names: map[string]*kept[lifecycle.Credential]{}}
+	return &Cache{source: source, keep: keep, names: map[string]*cache.Value[lifecycle.Credential]{}}
 }
 
 // Credential returns the credential of that name from the cache, or else from the source. Its errors are those of the source,
@@ -55,7 +56,7 @@ func (c *Cache) find(ctx context.Context, name string) (none lifecycle.Credentia
 	case c.keep < 0:
 		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "a cache cannot keep anything for %v: give a positive time", c.keep)
 	}
-	return c.entry(name).get(ctx, false, "another caller's question", func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
+	return c.entry(name).Get(ctx, false, "another caller's question", func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
 		asked := time.Now()
 		cred, err := c.source.Credential(ctx, name)
 		return cred, asked.Add(c.keep), err
@@ -63,7 +64,7 @@ func (c *Cache) find(ctx context.Context, name string) (none lifecycle.Credentia
 }
 
 // entry returns the cache entry of a name. When entry adds one, it removes expired entries that are not in use.
-func (c *Cache) entry(name string) *kept[lifecycle.Credential] {
+func (c *Cache) entry(name string) *cache.Value[lifecycle.Credential] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := c.names[name]
@@ -71,11 +72,11 @@ func (c *Cache) entry(name string) *kept[lifecycle.Credential] {
 		return k
 	}
 	for other, old := range c.names {
-		if _, _, ok := old.current(); !ok && len(old.turn) == 0 {
+		if old.IsIdle() {
 			delete(c.names, other)
 		}
 	}
-	k = newKept[lifecycle.Credential]()
+	k = cache.NewValue[lifecycle.Credential]()
 	c.names[name] = k
 	return k
 }
@@ -90,6 +91,6 @@ func (c *Cache) Forget(name string) {
 	k := c.names[name]
 	c.mu.Unlock()
 	if k != nil {
-		k.drop()
+		k.Drop()
 	}
 }

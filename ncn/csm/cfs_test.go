@@ -104,7 +104,9 @@ func TestComponentVersions(t *testing.T) {
 					continue
 				}
 				require.Equal(t, services.Component{}, got)
-				require.ErrorContains(t, err, "csm.CFS.Component")
+				var e *lifecycle.Error
+				require.ErrorAs(t, err, &e)
+				require.Equal(t, "csm.CFS.Component", e.Op)
 				require.ErrorContains(t, err, tt.wantWords)
 			}
 			require.Equal(t, tt.asked, asked)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/cache"
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
@@ -33,7 +34,7 @@ const inventoryAge = 30 * time.Second
 type Inventory struct {
 	http  *httpx.Client
 	nodes map[string]Override
-	kept  *kept[*known]
+	kept  *cache.Value[*known]
 }
 
 // known is one answer of SLS, never changed.
@@ -50,7 +51,7 @@ func NewInventory(cfg Config) *Inventory {
 	return &Inventory{
 		http:  cfg.client("SLS", "/apis/sls", 8<<20),
 		nodes: maps.Clone(cfg.Nodes),
-		kept:  newKept[*known](),
+		kept:  cache.NewValue[*known](),
 	}
 }
 
@@ -84,7 +85,7 @@ func (i *Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 }
 
 func (i *Inventory) current(ctx context.Context) (*known, error) {
-	return i.kept.get(ctx, false, "SLS to answer another caller", i.fetch)
+	return i.kept.Get(ctx, false, "SLS to answer another caller", i.fetch)
 }
 
 func (i *Inventory) fetch(ctx context.Context) (*known, time.Time, error) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/cache"
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
@@ -32,7 +33,7 @@ type Tokens struct {
 	cfg  TokensConfig
 	http *httpx.Client
 
-	kept *kept[lifecycle.Secret]
+	kept *cache.Value[lifecycle.Secret]
 }
 
 var _ lifecycle.TokenSource = (*Tokens)(nil)
@@ -43,7 +44,7 @@ func NewTokens(cfg TokensConfig) *Tokens {
 		cfg: cfg,
 		http: httpx.New(httpx.Config{Service: "Keycloak", URL: under(cfg.Gateway, "/keycloak"), HTTP: cfg.HTTP,
 			Timeout: cfg.Timeout, MaxBytes: 1 << 20}),
-		kept: newKept[lifecycle.Secret](),
+		kept: cache.NewValue[lifecycle.Secret](),
 	}
 }
 
@@ -51,7 +52,7 @@ func NewTokens(cfg TokensConfig) *Tokens {
 // arrived after the call began. Its errors are Invalid, Unauthenticated (wrong client or secret), Denied, Unavailable, Canceled
 // and Timeout, and those of the credentials.
 func (t *Tokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
-	token, err := t.kept.get(ctx, fresh, "a token", t.fetch)
+	token, err := t.kept.Get(ctx, fresh, "a token", t.fetch)
 	return token, lifecycle.Wrap(err, "csm.Tokens.Token", "")
 }
 

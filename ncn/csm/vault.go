@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/cache"
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
@@ -132,7 +133,7 @@ type VaultLoginConfig struct {
 type VaultLogin struct {
 	cfg  VaultLoginConfig
 	http *httpx.Client
-	kept *kept[lifecycle.Secret]
+	kept *cache.Value[lifecycle.Secret]
 }
 
 var _ lifecycle.TokenSource = (*VaultLogin)(nil)
@@ -142,7 +143,7 @@ func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
 	return &VaultLogin{
 		cfg:  cfg,
 		http: httpx.New(httpx.Config{Service: "Vault", URL: under(cfg.URL, "/v1"), HTTP: cfg.HTTP, Timeout: cfg.Timeout, MaxBytes: 1 << 20}),
-		kept: newKept[lifecycle.Secret](),
+		kept: cache.NewValue[lifecycle.Secret](),
 	}
 }
 
@@ -150,7 +151,7 @@ func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
 // arrived after the call began. Kinds: Unauthenticated when Vault refuses the login; Invalid, Unavailable, Canceled, Timeout,
 // and those of the JWT.
 func (l *VaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
-	token, err := l.kept.get(ctx, fresh, "a login to Vault", l.login)
+	token, err := l.kept.Get(ctx, fresh, "a login to Vault", l.login)
 	return token, lifecycle.Wrap(err, "csm.VaultLogin.Token", "")
 }
 

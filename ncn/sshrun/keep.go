@@ -17,9 +17,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
+	"github.com/google/renameio/v2"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 // KeepHostKeys implements [lifecycle.HostKeyKeeper]. KeepHostKeys rewrites [Config.KnownHosts] so that keys are the only plain
@@ -79,24 +81,22 @@ func (r *Runner) rewrite(ctx context.Context, p peer, keys []ssh.PublicKey) erro
 	}
 	defer unlock()
 
-	mode := fs.FileMode(0o600)
 	old, err := os.ReadFile(file)
-	if err == nil {
-		if info, err := os.Stat(file); err == nil {
-			mode = info.Mode().Perm()
-		}
-	} else if !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
-	temp, err := writeBeside(file, replaceHost(old, p.lines(), keys), mode)
+	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)), renameio.WithExistingPermissions())
+	if err == nil {
+		defer func() { _ = temp.Cleanup() }()
+		_, err = temp.Write(replaceHost(old, p.lines(), keys))
+	}
 	if err != nil {
 		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is as it was", err)
 	}
-	defer func() { _ = os.Remove(temp) }() // fails after the rename
-	if err := proveKept(temp, p, keys); err != nil {
+	if err := proveKept(temp.Name(), p, keys); err != nil {
 		return err
 	}
-	if err := os.Rename(temp, file); err != nil {
+	if err := temp.CloseAtomicallyReplace(); err != nil {
 		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is as it was", err)
 	}
 	return syncDir(p, filepath.Dir(file))
@@ -120,20 +120,6 @@ func proveKept(file string, p peer, keys []ssh.PublicKey) error {
 		}
 	}
 	return nil
-}
-
-func writeBeside(file string, text []byte, mode fs.FileMode) (temp string, err error) {
-	f, err := os.CreateTemp(filepath.Dir(file), ".known_hosts-*")
-	if err != nil {
-		return "", err
-	}
-	_, err = f.Write(text)
-	err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close())
-	if err != nil {
-		_ = os.Remove(f.Name())
-		return "", err
-	}
-	return f.Name(), nil
 }
 
 func syncDir(p peer, dir string) error {

@@ -4,7 +4,7 @@ import (
 	"net"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/bmcaddr"
+	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -15,7 +15,7 @@ func Decode(flags []byte, invalid bool) power.Boot { return decode(flags, invali
 func Encode(b power.Boot) ([]byte, error) { return encode(b) }
 
 // Address joins host and port.
-func Address(host string, port int) (string, error) { return bmcaddr.Join(host, port) }
+func Address(host string, port int) (string, error) { return bmcpeer.Join(host, port) }
 
 // Accept feeds packets to a session before, during and after its setup, and reports whether the last was taken.
 func Accept(sent, received [][]byte) (taken bool, err error) {

@@ -1,14 +1,13 @@
 package ipmi
 
 import (
-	"context"
-	"sync"
+	"fmt"
 	"time"
 
 	"github.com/bougou/go-ipmi/pkg/types"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/bmcaddr"
+	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -50,26 +49,22 @@ type Controller struct {
 	cfg Config
 	bad error // why cfg cannot be used
 
-	mu    sync.Mutex
-	peers map[string]*peer
+	peers bmcpeer.Table[peerState]
 }
 
 var _ power.Controller = (*Controller)(nil)
 
-// peer is the remembered state of one BMC. turn guards the fields after it.
-type peer struct {
-	addr string        // host:port
-	turn chan struct{} // capacity 1
+type peer = bmcpeer.Peer[peerState]
 
-	suite    int // the cipher suite that worked last, or 0
-	spoiled  int // number of operations in a row whose session was refused in RAKP message 4
-	credName string
-	cred     lifecycle.Credential
+// peerState is the remembered state of one BMC.
+type peerState struct {
+	suite   int // the cipher suite that worked last, or 0
+	spoiled int // number of operations in a row whose session was refused in RAKP message 4
 }
 
 // New returns a Controller, and does no I/O; for an invalid Config, every operation returns Invalid.
 func New(cfg Config) *Controller {
-	c := &Controller{peers: make(map[string]*peer)}
+	c := &Controller{}
 	if len(cfg.CipherSuites) == 0 {
 		cfg.CipherSuites = []int{17, 3}
 	}
@@ -117,64 +112,12 @@ var privileges = map[Privilege]types.PrivilegeLevel{
 	Administrator: types.PrivilegeLevelAdministrator,
 }
 
-// peer returns the remembered state of the BMC.
-func (c *Controller) peer(op string, bmc power.BMC) (*peer, error) {
-	if c.bad != nil {
-		return nil, c.bad
-	}
-	addr, err := bmcaddr.Join(bmc.Host, c.cfg.Port)
-	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	p, ok := c.peers[addr]
-	if !ok {
-		p = &peer{addr: addr, turn: make(chan struct{}, 1)}
-		c.peers[addr] = p
-	}
-	return p, nil
-}
-
-// acquire waits for this operation's turn at the BMC.
-func (p *peer) acquire(ctx context.Context) error {
-	select {
-	case p.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (p *peer) release() { <-p.turn }
-
-// credentialName returns the name of a BMC's credential in Config.Credentials.
-func credentialName(bmc power.BMC) string { return "bmc/" + bmc.String() }
-
-// credential returns the BMC's user name and password. With fresh set, it looks them up again.
-func (c *Controller) credential(
-	ctx context.Context, op string, bmc power.BMC, p *peer, fresh bool,
-) (lifecycle.Credential, error) {
-	name := credentialName(bmc)
-	if p.credName == name && !fresh {
-		return p.cred, nil
-	}
-	cred, err := c.cfg.Credentials.Credential(ctx, name)
-	if err != nil {
-		kind := lifecycle.KindOf(err)
-		if kind == lifecycle.Internal || kind == lifecycle.Timeout || kind == lifecycle.Unknown {
-			kind = lifecycle.Unavailable // nothing has been sent to the BMC
-		}
-		return cred, lifecycle.Errorf(kind, op, bmc.String(), "get the credential %s: %w", name, err)
-	}
+func checkCredential(name string, c lifecycle.Credential) error {
 	switch {
-	case len(cred.Username) > maxUsername:
-		return cred, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(),
-			"the user name of %s has more than %d bytes", name, maxUsername)
-	case len(cred.Password.Reveal()) > maxPassword:
-		return cred, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(),
-			"the password of %s has more than %d bytes, which IPMI does not know", name, maxPassword)
+	case len(c.Username) > maxUsername:
+		return fmt.Errorf("the user name of %s has more than %d bytes", name, maxUsername)
+	case len(c.Password.Reveal()) > maxPassword:
+		return fmt.Errorf("the password of %s has more than %d bytes, which IPMI does not know", name, maxPassword)
 	}
-	p.credName, p.cred = name, cred
-	return cred, nil
+	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/bmcaddr"
+	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 )
 
 // Suites is the result of [Probe].
@@ -54,7 +54,7 @@ const (
 // Kinds: Invalid for a malformed address, Unavailable when the BMC answers neither query, Canceled.
 func Probe(ctx context.Context, addr string) (Suites, error) {
 	const op = "ipmi.Probe"
-	target, err := bmcaddr.Join(addr, defaultPort)
+	target, err := bmcpeer.Join(addr, defaultPort)
 	if err != nil {
 		return Suites{}, lifecycle.Errorf(lifecycle.Invalid, op, addr, "%w", err)
 	}

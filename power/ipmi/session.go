@@ -12,6 +12,7 @@ import (
 	"github.com/bougou/go-ipmi/pkg/types"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -27,14 +28,14 @@ type session struct {
 
 // within runs f in a session with the BMC, after earlier operations on the BMC.
 func (c *Controller) within(ctx context.Context, op string, bmc power.BMC, f func(context.Context, *session) error) error {
-	p, err := c.peer(op, bmc)
+	if c.bad != nil {
+		return c.bad
+	}
+	p, err := c.peers.Acquire(ctx, op, bmc, c.cfg.Port)
 	if err != nil {
 		return err
 	}
-	if err := p.acquire(ctx); err != nil {
-		return ended(err, op, bmc, "wait for the end of another operation on this BMC")
-	}
-	defer p.release()
+	defer p.Release()
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -42,7 +43,7 @@ func (c *Controller) within(ctx context.Context, op string, bmc power.BMC, f fun
 	s, err := c.login(ctx, op, bmc, p)
 	if err != nil {
 		if caller.Err() != nil {
-			return ended(caller.Err(), op, bmc, "open a session")
+			return bmcpeer.Interrupted(caller.Err(), op, bmc, "open a session")
 		}
 		return err
 	}
@@ -50,75 +51,46 @@ func (c *Controller) within(ctx context.Context, op string, bmc power.BMC, f fun
 	return f(ctx, s)
 }
 
-// ended returns the error for a context that ended before a command was sent.
-func ended(err error, op string, bmc power.BMC, what string) error {
-	kind := lifecycle.Unavailable
-	if errors.Is(err, context.Canceled) {
-		kind = lifecycle.Canceled
-	}
-	return lifecycle.Errorf(kind, op, bmc.String(), "no time left to %s: %w", what, err)
-}
-
-// login opens a session with the cached credential. When the BMC refuses it, login looks for a newer one. A credential that was
-// just looked up is looked up again only if the source is a lifecycle.Forgetter: any other source would return the same one.
+// login opens a session with the cached credential, or with a newer one if the BMC refuses that.
 func (c *Controller) login(ctx context.Context, op string, bmc power.BMC, p *peer) (*session, error) {
-	known := p.credName != ""
-	cred, err := c.credential(ctx, op, bmc, p, false)
-	if err != nil {
+	if err := p.Login.Load(ctx, c.cfg.Credentials, op, bmc, checkCredential); err != nil {
 		return nil, err
 	}
-	s, err := c.open(ctx, op, bmc, p, cred)
-	if lifecycle.KindOf(err) != lifecycle.Unauthenticated {
+	s, err := c.open(ctx, op, bmc, p, p.Login.Credential)
+	if lifecycle.KindOf(err) != lifecycle.Unauthenticated || !p.Login.Renew(ctx) {
 		return s, err
 	}
-	p.credName = "" // do not use the refused credential again
-	if !c.forget(bmc) && !known {
-		return nil, err
-	}
-	newer, credErr := c.credential(ctx, op, bmc, p, true)
-	if credErr != nil || newer == cred {
-		return nil, err // one more refusal, and the BMC may lock the user out
-	}
-	s, err = c.open(ctx, op, bmc, p, newer)
+	s, err = c.open(ctx, op, bmc, p, p.Login.Credential)
 	if lifecycle.KindOf(err) == lifecycle.Unauthenticated {
-		p.credName = ""
+		p.Login.Drop()
 	}
 	return s, err
-}
-
-// forget clears the BMC's credential in the cache of Config.Credentials, and reports whether there is such a cache.
-func (c *Controller) forget(bmc power.BMC) bool {
-	f, ok := c.cfg.Credentials.(lifecycle.Forgetter)
-	if ok {
-		f.Forget(credentialName(bmc))
-	}
-	return ok
 }
 
 // open opens a session with the suite that worked last, or the first that the BMC accepts.
 func (c *Controller) open(ctx context.Context, op string, bmc power.BMC, p *peer, cred lifecycle.Credential) (*session, error) {
 	suites := c.cfg.CipherSuites
-	if p.suite != 0 {
-		suites = slices.Concat([]int{p.suite}, slices.DeleteFunc(slices.Clone(suites), func(id int) bool { return id == p.suite }))
+	if p.State.suite != 0 {
+		suites = slices.Concat([]int{p.State.suite}, slices.DeleteFunc(slices.Clone(suites), func(id int) bool { return id == p.State.suite }))
 	}
 	var last error
-	again := p.spoiled == 0
+	again := p.State.spoiled == 0
 	for _, d := range retryTimeouts {
 		for _, suite := range suites {
-			s, err := c.connect(ctx, op, bmc, p.addr, cred, suite, d)
+			s, err := c.connect(ctx, op, bmc, p.Addr, cred, suite, d)
 			if again && errors.Is(err, errStale) && ctx.Err() == nil {
 				again = false // a BMC may count more attempts as wrong passwords, and lock the user out
-				s, err = c.connect(ctx, op, bmc, p.addr, cred, suite, d)
+				s, err = c.connect(ctx, op, bmc, p.Addr, cred, suite, d)
 			}
 			switch {
 			case err == nil:
-				p.suite, p.spoiled = suite, 0
+				p.State.suite, p.State.spoiled = suite, 0
 				return s, nil
 			case errors.Is(err, errSuite):
 				last = err
 				continue // the BMC does not support this suite
 			case errors.Is(err, errStale):
-				if p.spoiled++; p.spoiled > 1 { // this is no fault of the network: the caller must not retry
+				if p.State.spoiled++; p.State.spoiled > 1 { // this is no fault of the network: the caller must not retry
 					err = lifecycle.Errorf(lifecycle.Denied, op, bmc.String(), "each session is refused in the last step of its setup: %w", err)
 				}
 				return nil, err

@@ -7,16 +7,12 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/conformance"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// TB is the part of *testing.T that the suite uses.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
+// TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
+type TB = conformance.TB
 
 // Harness is the subject of [Run]: a Controller, and a BMC whose machine may be turned off and on. The other fields declare known
 // differences of the BMC.

@@ -9,9 +9,9 @@ import (
 	"net/url"
 	"path"
 	"strings"
-	"unicode"
 
-	"github.com/ncnkit/lifecycle/internal/bmcaddr"
+	"github.com/ncnkit/lifecycle/internal/bmcpeer"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 const (
@@ -144,7 +144,7 @@ func local(link, addr string) (string, error) {
 	if u.Scheme == "" && u.Host == "" {
 		return u.EscapedPath(), nil
 	}
-	host, err := bmcaddr.Join(u.Host, defaultPort)
+	host, err := bmcpeer.Join(u.Host, defaultPort)
 	if u.Scheme != "https" || err != nil || host != addr {
 		return "", elsewhere
 	}
@@ -158,20 +158,4 @@ func inside(p string) bool {
 }
 
 // line shortens text from a BMC to one printable line.
-func line(s string) string {
-	const most = 300
-	if len(s) > 8*most {
-		s = s[:8*most] // what follows is cut anyway
-	}
-	s = strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) || r == unicode.ReplacementChar {
-			return ' '
-		}
-		return r
-	}, s)
-	s = strings.Join(strings.Fields(s), " ")
-	if len(s) > most {
-		s = strings.ToValidUTF8(s[:most], "") + "…"
-	}
-	return s
-}
+func line(s string) string { return printable.Line(s, 300) }

@@ -2,14 +2,12 @@ package redfish
 
 import (
 	"cmp"
-	"context"
 	"crypto/x509"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/bmcaddr"
+	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -65,25 +63,19 @@ type Controller struct {
 	cfg Config
 	bad error // why cfg cannot be used
 
-	mu     sync.Mutex
-	closed bool
-	peers  map[string]*peer
+	peers bmcpeer.Table[peer]
 }
 
 var _ power.Controller = (*Controller)(nil)
 
-// peer is the remembered state of one BMC. turn guards the fields after it.
+// peer is the remembered state of one BMC.
 type peer struct {
-	addr string        // host:port
-	turn chan struct{} // capacity 1
-
+	addr      string // host:port
 	name      string // the BMC's name; a change resets all fields below
 	client    *http.Client
 	transport *http.Transport // nil where the caller brought a RoundTripper
 
-	credName string
-	cred     lifecycle.Credential
-	auth     Auth // the method that worked, or ""
+	auth Auth // the method that worked, or ""
 
 	system   string // path of the machine
 	systems  string // path of the collection
@@ -97,7 +89,7 @@ func New(cfg Config) *Controller {
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, defaultMaxBody)
 	cfg.Idle = cmp.Or(cfg.Idle, defaultIdle)
-	return &Controller{cfg: cfg, bad: cfg.check(), peers: make(map[string]*peer)}
+	return &Controller{cfg: cfg, bad: cfg.check()}
 }
 
 func (cfg Config) check() error {
@@ -149,62 +141,9 @@ func (cfg Config) checkHTTP(invalid func(string, ...any) error) error {
 // Close waits for running operations, at most for Config.Timeout, and closes the connections. Later operations return Invalid.
 // Close returns nil; a second Close does nothing.
 func (c *Controller) Close() error {
-	c.mu.Lock()
-	c.closed = true
-	peers := c.peers
-	c.peers = nil
-	c.mu.Unlock()
-	for _, p := range peers {
-		p.turn <- struct{}{}
-		p.hangUp()
-		p.release()
-	}
+	c.peers.Close((*peer).hangUp)
 	return nil
 }
-
-// peer returns the remembered state of the BMC.
-func (c *Controller) peer(op string, bmc power.BMC) (*peer, error) {
-	if c.bad != nil {
-		return nil, c.bad
-	}
-	addr, err := bmcaddr.Join(bmc.Host, c.cfg.Port)
-	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		return nil, errClosed(op, bmc)
-	}
-	p, ok := c.peers[addr]
-	if !ok {
-		p = &peer{addr: addr, turn: make(chan struct{}, 1)}
-		c.peers[addr] = p
-	}
-	return p, nil
-}
-
-func (c *Controller) isClosed() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.closed
-}
-
-func errClosed(op string, bmc power.BMC) error {
-	return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the redfish.Controller is closed: make another with redfish.New(…)")
-}
-
-// acquire waits for this operation's turn at the BMC.
-func (p *peer) acquire(ctx context.Context) error {
-	select {
-	case p.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (p *peer) release() { <-p.turn }
 
 // hangUp closes the connections.
 func (p *peer) hangUp() {
@@ -214,11 +153,11 @@ func (p *peer) hangUp() {
 }
 
 // as sets the name of p, and resets its state if the name has changed.
-func (p *peer) as(name string, cfg Config) {
+func (p *peer) as(name, addr string, cfg Config) {
 	if p.client != nil && p.name == name {
 		return
 	}
 	p.hangUp()
-	*p = peer{addr: p.addr, turn: p.turn, name: name}
+	*p = peer{addr: addr, name: name}
 	p.connect(cfg)
 }

@@ -2,11 +2,12 @@ package redfish
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -19,11 +20,11 @@ const (
 // talk is one operation on one BMC, used by one goroutine, which holds the peer's turn.
 type talk struct {
 	*peer
-	cfg Config
-	op  string
-	bmc power.BMC
+	cred *bmcpeer.Login
+	cfg  Config
+	op   string
+	bmc  power.BMC
 
-	known   bool   // the credential was cached
 	renewed bool   // after a 401
 	token   string // of the session, "" for none
 	session string // its path
@@ -31,27 +32,21 @@ type talk struct {
 
 // within runs f after earlier operations on the BMC.
 func (c *Controller) within(ctx context.Context, op string, bmc power.BMC, f func(context.Context, *talk) error) error {
-	p, err := c.peer(op, bmc)
+	if c.bad != nil {
+		return c.bad
+	}
+	p, err := c.peers.Acquire(ctx, op, bmc, c.cfg.Port)
 	if err != nil {
 		return err
 	}
-	if err := ctx.Err(); err != nil {
-		return ended(err, op, bmc, "ask the BMC")
-	}
-	if err := p.acquire(ctx); err != nil {
-		return ended(err, op, bmc, "wait for the end of another operation on this BMC")
-	}
-	defer p.release()
-	if c.isClosed() {
-		return errClosed(op, bmc)
-	}
-	p.as(bmc.String(), c.cfg)
+	defer p.Release()
+	p.State.as(bmc.String(), p.Addr, c.cfg)
 	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 
-	t := &talk{peer: p, cfg: c.cfg, op: op, bmc: bmc, known: p.credName != ""}
-	if err := t.credential(ctx, false); err != nil {
+	t := &talk{peer: &p.State, cred: &p.Login, cfg: c.cfg, op: op, bmc: bmc}
+	if err := t.cred.Load(ctx, c.cfg.Credentials, op, bmc, checkCredential); err != nil {
 		return err
 	}
 	defer t.logout(ctx)
@@ -62,40 +57,14 @@ func (c *Controller) within(ctx context.Context, op string, bmc power.BMC, f fun
 	return err
 }
 
-// ended returns the error for a context that ended before anything was sent.
-func ended(err error, op string, bmc power.BMC, what string) error {
-	kind := lifecycle.Unavailable
-	if errors.Is(err, context.Canceled) {
-		kind = lifecycle.Canceled
-	}
-	return lifecycle.Errorf(kind, op, bmc.String(), "no time left to %s: %w", what, err)
-}
-
 func (t *talk) errorf(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.Errorf(kind, t.op, t.bmc.String(), format, args...)
 }
 
-// credentialName returns the name of the BMC's credential in Config.Credentials.
-func (t *talk) credentialName() string { return "bmc/" + t.bmc.String() }
-
-// credential sets the user name and password. With fresh set, it looks them up again.
-func (t *talk) credential(ctx context.Context, fresh bool) error {
-	name := t.credentialName()
-	if t.credName == name && !fresh {
-		return nil
+func checkCredential(name string, c lifecycle.Credential) error {
+	if c.Username == "" || len(c.Username) > maxName || strings.ContainsAny(c.Username, ":\x00\r\n") {
+		return fmt.Errorf("the user name of %s is empty, too long, or has a character that HTTP does not take", name)
 	}
-	cred, err := t.cfg.Credentials.Credential(ctx, name)
-	if err != nil {
-		kind := lifecycle.KindOf(err)
-		if kind == lifecycle.Internal || kind == lifecycle.Timeout || kind == lifecycle.Unknown {
-			kind = lifecycle.Unavailable // nothing has been sent to the BMC
-		}
-		return t.errorf(kind, "get the credential %s: %w", name, err)
-	}
-	if cred.Username == "" || len(cred.Username) > maxName || strings.ContainsAny(cred.Username, ":\x00\r\n") {
-		return t.errorf(lifecycle.Invalid, "the user name of %s is empty, too long, or has a character that HTTP does not take", name)
-	}
-	t.credName, t.cred = name, cred
 	return nil
 }
 
@@ -171,28 +140,17 @@ func (t *talk) relogin(ctx context.Context, refused error) error {
 	return t.login(ctx)
 }
 
-// newer looks up a newer password. A password that was just looked up is looked up again only if the source is a
-// lifecycle.Forgetter: any other source would return the same one.
+// newer looks up a newer password, and returns refused if there is none.
 func (t *talk) newer(ctx context.Context, refused error) error {
-	old := t.cred
-	t.credName = "" // do not use the refused credential again
-	f, forgets := t.cfg.Credentials.(lifecycle.Forgetter)
-	if forgets {
-		f.Forget(t.credentialName())
+	if t.cred.Renew(ctx) {
+		return nil
 	}
-	if !t.known && !forgets || t.credential(ctx, true) != nil {
-		return refused
-	}
-	if t.cred == old {
-		t.credName = ""
-		return refused
-	}
-	return nil
+	return refused
 }
 
 // stranger returns the error for a refused user or password.
 func (t *talk) stranger(a answer) error {
-	t.credName = ""
+	t.cred.Drop()
 	return t.errorf(lifecycle.Unauthenticated, "the BMC at %s does not know user %q, or not with this password%s: check the credential bmc/%s",
 		t.addr, t.cred.Username, t.says(a), t.bmc)
 }

@@ -1,4 +1,4 @@
-package s3store
+package s3client
 
 import (
 	"context"
@@ -9,9 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// guarded returns the caller's client with three changes. A request without progress ends. Redirects are not followed, because a
+// withWatchdog returns the caller's client with three changes. A request without progress ends. Redirects are not followed, because a
 // signature is valid for one host only. There is no limit for the whole request, because uploads may take long.
-func guarded(cfg Config) *http.Client {
+func withWatchdog(cfg Config) *http.Client {
 	own := http.Client{}
 	if cfg.HTTP != nil {
 		own = *cfg.HTTP

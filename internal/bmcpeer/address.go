@@ -1,5 +1,4 @@
-// Package bmcaddr reads the addresses of BMCs as users write them.
-package bmcaddr
+package bmcpeer
 
 import (
 	"net"

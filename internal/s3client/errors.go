@@ -1,4 +1,4 @@
-package s3store
+package s3client
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
@@ -16,6 +15,7 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // ServerError is an error answer of the server.
@@ -47,16 +47,16 @@ type verdict struct {
 }
 
 var (
-	badKeys   = verdict{lifecycle.Unauthenticated, "check the access key ID and the secret key, or the token"}
+	badKeys   = verdict{lifecycle.Unauthenticated, "check the credentials: the access key ID and the secret key, or the token"}
 	damaged   = verdict{lifecycle.Unavailable, "the data was damaged on the way, several times: check the network and proxies"}
-	busy      = verdict{lifecycle.Unavailable, "try again later"}
+	busy      = verdict{lifecycle.Unavailable, "try again later, or look at the store"}
 	full      = verdict{lifecycle.Unavailable, "remove old backups, or raise the quota"}
 	exists    = verdict{lifecycle.Conflict, "the key exists, or another process is writing it"}
 	noBucket  = verdict{lifecycle.Invalid, "make the bucket, private, or correct Config.Bucket"}
 	elsewhere = verdict{lifecycle.Invalid, "correct Config.Region or Config.Endpoint: the bucket is elsewhere"}
 	notThere  = verdict{lifecycle.NotFound, "check the key"}
-	notYours  = verdict{lifecycle.Denied, "give these credentials the right on the bucket; without s3:ListBucket, missing objects are denied as well"}
-	strange   = verdict{lifecycle.Invalid, "the server does not support the request: check its version and configuration"}
+	notYours  = verdict{lifecycle.Denied, "check the credentials and their rights; without s3:ListBucket, missing objects are denied as well"}
+	strange   = verdict{lifecycle.Invalid, "the server does not support the request: look at the store's version and configuration"}
 )
 
 // byCode maps the error codes of servers to kinds and advice (S3 API reference, "Error responses"; STS, "Common errors"; what
@@ -70,7 +70,7 @@ var byCode = map[string]verdict{
 	"AccessDenied": notYours, "AllAccessDisabled": notYours, "AccountProblem": notYours,
 	"InvalidAccessKeyId": badKeys, "XAdminUserNotFound": badKeys, "SignatureDoesNotMatch": badKeys, "InvalidSecurity": badKeys,
 	"InvalidToken": badKeys, "ExpiredToken": badKeys, "ExpiredTokenException": badKeys, "TokenRefreshRequired": badKeys,
-	"InvalidClientTokenId": badKeys, "InvalidIdentityToken": badKeys, "IDPRejectedClaim": badKeys,
+	"InvalidClientTokenId": badKeys, "InvalidIdentityToken": badKeys, "IDPRejectedClaim": badKeys, "AuthFailure": badKeys,
 	"RequestTimeTooSkewed": {lifecycle.Unauthenticated, "set the clocks: this machine's and the store's differ too much"},
 
 	"PreconditionFailed": exists, "ConditionalRequestConflict": exists, "OperationAborted": exists,
@@ -107,16 +107,16 @@ func byStatus(status int) verdict {
 	return busy
 }
 
-// failed adds a kind and the next thing to do to an error of the client, and removes URLs and secrets.
-func failed(ctx context.Context, err error, secrets []string) error {
+// Classify adds a kind and the next thing to do to an error of the client, and removes URLs and secrets.
+func Classify(ctx context.Context, err error, secrets ...string) error {
 	var known *lifecycle.Error
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &known): // of the credentials, or of the watch
-		return known
 	case ctx.Err() != nil:
 		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for the store: %w", ctx.Err())
+	case errors.As(err, &known): // of the watchdog
+		return known
 	}
 	if answer := serverError(err, secrets); answer != nil {
 		v, ok := byCode[answer.Code]
@@ -144,24 +144,21 @@ func serverError(err error, secrets []string) *ServerError {
 	if resp.HTTPStatusCode() < 300 && errors.As(err, &broken) {
 		return nil // an answer that was cut
 	}
+	clean := func(text string, limit int) string {
+		for _, secret := range secrets {
+			text = lifecycle.NewSecret(secret).Redact(text)
+		}
+		return printable.Line(text, limit)
+	}
 	answer := &ServerError{Status: resp.HTTPStatusCode()}
 	if errors.As(err, &api) {
-		answer.Code, answer.Message = clean(api.ErrorCode(), secrets), clean(api.ErrorMessage(), secrets)
+		answer.Code, answer.Message = clean(api.ErrorCode(), 80), clean(api.ErrorMessage(), 300)
 	}
 	var request *awshttp.ResponseError
 	if errors.As(err, &request) {
-		answer.RequestID = clean(request.ServiceRequestID(), secrets)
+		answer.RequestID = clean(request.ServiceRequestID(), 80)
 	}
 	return answer
-}
-
-// clean removes secrets and line breaks from a server's text, and shortens it.
-func clean(text string, secrets []string) string {
-	for _, secret := range secrets {
-		text = lifecycle.NewSecret(secret).Redact(text)
-	}
-	text = strings.Join(strings.Fields(strings.ToValidUTF8(text, "?")), " ")
-	return text[:min(len(text), 300)]
 }
 
 // bare unwraps an error of the transport, because the outer errors contain the URL.
@@ -181,8 +178,8 @@ func bare(err error) error {
 	return err
 }
 
-// code returns the server's error code.
-func code(err error) string {
+// Code returns the server's error code.
+func Code(err error) string {
 	var answer *ServerError
 	if errors.As(err, &answer) {
 		return answer.Code
@@ -190,7 +187,8 @@ func code(err error) string {
 	return ""
 }
 
-func statusOf(err error) int {
+// Status returns the HTTP status of an error answer, or 0.
+func Status(err error) int {
 	var answer *ServerError
 	if errors.As(err, &answer) {
 		return answer.Status
@@ -198,8 +196,8 @@ func statusOf(err error) int {
 	return 0
 }
 
-// repeatable reports more errors as retryable than the client does: damaged bodies and truncated answers.
-func repeatable(err error) aws.Ternary {
+// isRetryable reports more errors as retryable than the client does: damaged bodies and truncated answers.
+func isRetryable(err error) aws.Ternary {
 	var certificate *tls.CertificateVerificationError
 	if errors.As(err, &certificate) {
 		return aws.FalseTernary
@@ -221,17 +219,5 @@ func repeatable(err error) aws.Ternary {
 	return aws.UnknownTernary
 }
 
-// call makes one request, and repeats it with new credentials if the server refuses the old ones.
-func call[T any](ctx context.Context, s *Store, request func(context.Context) (T, error)) (T, error) {
-	used := s.keys.generation(ctx)
-	out, err := request(ctx)
-	err = failed(ctx, err, s.keys.secrets())
-	if lifecycle.KindOf(err) == lifecycle.Unauthenticated && statusOf(err) != 0 {
-		// The request may have been the first to look up credentials.
-		if s.keys.renew(ctx, max(used, 1)) {
-			out, err = request(ctx)
-			err = failed(ctx, err, s.keys.secrets())
-		}
-	}
-	return out, err
-}
+// IsKnownCode reports whether Classify has a rule for an error code.
+func IsKnownCode(code string) bool { return byCode[code] != verdict{} }

@@ -1,4 +1,0 @@
-package fakehttp
-
-// ToYAML is toYAML, for tests.
-var ToYAML = toYAML

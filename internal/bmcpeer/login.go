@@ -1,0 +1,65 @@
+package bmcpeer
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// Login is the credential of a BMC, which is kept for as long as the BMC accepts it.
+type Login struct {
+	lifecycle.Credential
+
+	source    lifecycle.Credentials
+	check     Check
+	name      string
+	valid     bool
+	wasCached bool // at the last Load
+}
+
+// Check returns an error if the protocol cannot carry a credential.
+type Check func(name string, c lifecycle.Credential) error
+
+// Load begins an operation: it looks up the credential "bmc/<name>", unless that is cached. Errors:
+// Invalid for an error of check, and those of the source.
+func (l *Login) Load(ctx context.Context, source lifecycle.Credentials, op string, bmc power.BMC, check Check) error {
+	name := "bmc/" + bmc.String()
+	if l.wasCached = l.valid && l.name == name; l.wasCached {
+		return nil
+	}
+	*l = Login{source: source, check: check, name: name}
+	return lifecycle.Wrap(l.lookUp(ctx), op, bmc.String())
+}
+
+func (l *Login) lookUp(ctx context.Context) error {
+	c, err := l.source.Credential(ctx, l.name)
+	if err != nil {
+		kind := lifecycle.KindOf(err)
+		if kind == lifecycle.Internal || kind == lifecycle.Timeout || kind == lifecycle.Unknown {
+			kind = lifecycle.Unavailable // nothing has been sent to the BMC
+		}
+		return kind.Errorf("get the credential %s: %w", l.name, err)
+	}
+	if err := l.check(l.name, c); err != nil {
+		return lifecycle.Invalid.Errorf("%w", err)
+	}
+	l.Credential, l.valid = c, true
+	return nil
+}
+
+// Drop keeps later operations from using a refused credential.
+func (l *Login) Drop() { l.valid = false }
+
+// Renew drops a refused credential, and reports whether it found a different one. Sending the same
+// one again could lock the user out. A credential that this operation has looked up is looked up
+// again only if the source is a cache.
+func (l *Login) Renew(ctx context.Context) bool {
+	refused := l.Credential
+	f, isCache := l.source.(lifecycle.Forgetter)
+	if isCache {
+		f.Forget(l.name)
+	}
+	l.valid = (l.wasCached || isCache) && l.lookUp(ctx) == nil && l.Credential != refused
+	return l.valid
+}

@@ -1,0 +1,77 @@
+// Package bmcpeer has what the IPMI and Redfish controllers remember of each BMC: its address, its
+// credential, and a lock, because BMCs have few sessions.
+package bmcpeer
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// Table has a [Peer] for each address. The zero Table is ready, and safe for concurrent use.
+type Table[S any] struct {
+	peers  sync.Map // address -> *Peer[S]
+	closed atomic.Bool
+}
+
+// Peer is one BMC. Only the caller that has acquired the Peer may use it.
+type Peer[S any] struct {
+	Addr  string // host:port
+	Login Login
+	State S // of the protocol
+
+	lock chan struct{}
+}
+
+// Acquire waits for the end of earlier operations on the BMC. port is the default port. Errors:
+// Invalid for a bad address or a closed table, and those of [Interrupted].
+func (t *Table[S]) Acquire(ctx context.Context, op string, bmc power.BMC, port int) (*Peer[S], error) {
+	addr, err := Join(bmc.Host, port)
+	if err != nil {
+		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, Interrupted(err, op, bmc, "ask the BMC")
+	}
+	found, _ := t.peers.LoadOrStore(addr, &Peer[S]{Addr: addr, lock: make(chan struct{}, 1)})
+	p := found.(*Peer[S])
+	select {
+	case p.lock <- struct{}{}:
+	case <-ctx.Done():
+		return nil, Interrupted(ctx.Err(), op, bmc, "wait for the end of another operation on this BMC")
+	}
+	if t.closed.Load() {
+		p.Release()
+		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the controller is closed: make a new one")
+	}
+	return p, nil
+}
+
+// Release lets the next operation begin.
+func (p *Peer[S]) Release() { <-p.lock }
+
+// Close refuses further operations, waits for running ones, and calls disconnect for each BMC.
+func (t *Table[S]) Close(disconnect func(*S)) {
+	t.closed.Store(true)
+	for _, found := range t.peers.Range {
+		p := found.(*Peer[S])
+		p.lock <- struct{}{}
+		disconnect(&p.State)
+		p.Login = Login{}
+		p.Release()
+	}
+}
+
+// Interrupted returns the error for a context that ended before a command was sent: Canceled, or
+// else Unavailable.
+func Interrupted(err error, op string, bmc power.BMC, action string) error {
+	kind := lifecycle.Unavailable
+	if errors.Is(err, context.Canceled) {
+		kind = lifecycle.Canceled
+	}
+	return lifecycle.Errorf(kind, op, bmc.String(), "no time left to %s: %w", action, err)
+}

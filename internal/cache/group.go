@@ -1,0 +1,89 @@
+// Package cache keeps fetched values, and lets concurrent callers share one fetch. [LRU] bounds
+// memory, [Group] shares fetches by key, and [Value] keeps one secret until it expires.
+package cache
+
+import (
+	"context"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+)
+
+// Group runs one fetch at a time for each key. The zero Group is ready, and safe for concurrent use.
+//
+// Unlike singleflight.Group, a Group keeps no memory for callers that have given up. Anybody can
+// call a boot server, and a read from a dead NFS server never ends.
+type Group[K comparable, V any] struct {
+	Limit int // of running fetches; 0 means no limit
+
+	mu      sync.Mutex
+	flights map[K]*flight[V]
+}
+
+type flight[V any] struct {
+	done  chan struct{}
+	value V
+	err   error
+}
+
+// Do starts fetch, or joins the running fetch of key, and waits for the result or the end of ctx.
+// The fetch goes on when ctx ends, because other callers may wait. Errors: those of fetch and ctx;
+// Unavailable at the limit; Internal if fetch panics.
+func (g *Group[K, V]) Do(ctx context.Context, key K, fetch func(context.Context) (V, error)) (none V, err error) {
+	f := g.join(ctx, key, fetch)
+	if f == nil {
+		return none, lifecycle.Unavailable.Errorf("%d other files are being read or made: ask again", g.Limit)
+	}
+	select {
+	case <-f.done:
+		return f.value, f.err
+	case <-ctx.Done():
+		return none, ctx.Err()
+	}
+}
+
+// join returns nil at the limit.
+func (g *Group[K, V]) join(ctx context.Context, key K, fetch func(context.Context) (V, error)) *flight[V] {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if f := g.flights[key]; f != nil || g.Limit > 0 && len(g.flights) >= g.Limit {
+		return f
+	}
+	if g.flights == nil {
+		g.flights = map[K]*flight[V]{}
+	}
+	f := &flight[V]{done: make(chan struct{})}
+	g.flights[key] = f
+	go func() {
+		f.err = guard.Call("a fetch", func() (err error) {
+			f.value, err = fetch(context.WithoutCancel(ctx))
+			return err
+		})
+		g.mu.Lock()
+		delete(g.flights, key)
+		g.mu.Unlock()
+		close(f.done)
+	}()
+	return f
+}
+
+// Wait waits until no fetch runs, or returns the error of ctx.
+func (g *Group[K, V]) Wait(ctx context.Context) error {
+	for {
+		var running *flight[V]
+		g.mu.Lock()
+		for _, running = range g.flights {
+			break
+		}
+		g.mu.Unlock()
+		if running == nil {
+			return nil
+		}
+		select {
+		case <-running.done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,96 @@
+package cache
+
+import (
+	"container/list"
+	"sync"
+	"sync/atomic"
+)
+
+// ItemOverhead is the approximate memory of an entry without its content, in bytes.
+const ItemOverhead = 600
+
+// LRU keeps values up to a total number of bytes. When full, it removes the oldest value that was
+// not used since the last check (the clock algorithm). Readers only set a mark, so they do not wait
+// for each other. An LRU is safe for concurrent use.
+type LRU[K comparable, V any] struct {
+	max int64
+
+	mu    sync.RWMutex
+	items map[K]*item[K, V]
+	queue *list.List // of *item, the oldest in front
+	bytes int64
+}
+
+type item[K comparable, V any] struct {
+	key   K
+	value V
+	cost  int64 // bytes
+	place *list.Element
+	used  atomic.Bool
+}
+
+// NewLRU returns a cache of at most limit bytes.
+func NewLRU[K comparable, V any](limit int64) *LRU[K, V] {
+	return &LRU[K, V]{max: limit, items: map[K]*item[K, V]{}, queue: list.New()}
+}
+
+// Get returns the value under key, or the zero V.
+func (c *LRU[K, V]) Get(key K) (value V) {
+	c.mu.RLock()
+	it := c.items[key]
+	c.mu.RUnlock()
+	if it == nil {
+		return value
+	}
+	if !it.used.Load() { // an unnecessary write would invalidate the cache lines of other CPUs
+		it.used.Store(true)
+	}
+	return it.value
+}
+
+// Put stores a value of the given size under key, and replaces an existing value. A value larger than the whole cache is not
+// stored.
+func (c *LRU[K, V]) Put(key K, value V, bytes int64) {
+	it := &item[K, V]{key: key, value: value, cost: bytes + ItemOverhead}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if old := c.items[key]; old != nil {
+		c.remove(old)
+	}
+	if it.cost > c.max {
+		return
+	}
+	for c.bytes+it.cost > c.max {
+		c.evict()
+	}
+	it.place = c.queue.PushBack(it)
+	c.items[key] = it
+	c.bytes += it.cost
+}
+
+// Remove removes the value under key.
+func (c *LRU[K, V]) Remove(key K) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if it := c.items[key]; it != nil {
+		c.remove(it)
+	}
+}
+
+// evict removes one item. The loop ends, because evict clears the mark of each item that it skips.
+func (c *LRU[K, V]) evict() {
+	for {
+		it := c.queue.Front().Value.(*item[K, V])
+		if !it.used.Swap(false) {
+			c.remove(it)
+			return
+		}
+		c.queue.MoveToBack(it.place)
+	}
+}
+
+func (c *LRU[K, V]) remove(it *item[K, V]) {
+	c.queue.Remove(it.place)
+	delete(c.items, it.key)
+	c.bytes -= it.cost
+}

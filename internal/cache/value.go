@@ -1,0 +1,88 @@
+package cache
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Value caches one value until the value expires, and fetches the value on demand. A Value is safe
+// for concurrent use; a call during a fetch waits for its value.
+type Value[T any] struct {
+	turn chan struct{} // held while it is fetched
+
+	mu      sync.Mutex
+	value   T
+	until   time.Time
+	fetched int // counts the values
+	dropped int // counts the calls of Drop
+}
+
+// NewValue returns an empty Value.
+func NewValue[T any]() *Value[T] { return &Value[T]{turn: make(chan struct{}, 1)} }
+
+// Get returns the cached value, or fetches one. With fresh set, Get returns only a value that arrived after the call began.
+// fetch also returns when its value expires.
+func (v *Value[T]) Get(ctx context.Context, fresh bool, what string, fetch func(context.Context) (T, time.Time, error)) (T, error) {
+	value, count, ok := v.current()
+	if ok && !fresh {
+		return value, nil
+	}
+	var none T
+	select {
+	case v.turn <- struct{}{}:
+		defer func() { <-v.turn }()
+	case <-ctx.Done():
+		return none, lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for %s: %w", what, ctx.Err())
+	}
+	value, now, ok := v.current()
+	if ok && (!fresh || now != count) { // somebody fetched one while we waited
+		return value, nil
+	}
+	dropped := v.drops()
+	value, until, err := fetch(ctx)
+	if err != nil {
+		return none, err
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.fetched++
+	if v.dropped == dropped { // otherwise this may be the value that Drop was to remove
+		v.value, v.until = value, until
+	}
+	return value, nil
+}
+
+// current returns the value, the number of values fetched so far, and whether the value is still valid.
+func (v *Value[T]) current() (value T, fetched int, ok bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if !time.Now().Before(v.until) {
+		v.value = value // an expired secret should not stay in memory
+		return value, v.fetched, false
+	}
+	return v.value, v.fetched, true
+}
+
+func (v *Value[T]) drops() int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.dropped
+}
+
+// Drop removes the value, and keeps a fetch in progress from being cached.
+func (v *Value[T]) Drop() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	var none T
+	v.value, v.until = none, time.Time{}
+	v.dropped++
+}
+
+// IsIdle reports whether there is neither a valid value nor a fetch.
+func (v *Value[T]) IsIdle() bool {
+	_, _, ok := v.current()
+	return !ok && len(v.turn) == 0
+}

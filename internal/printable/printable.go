@@ -1,0 +1,27 @@
+// Package printable makes text from nodes, BMCs and services safe for terminals, logs and errors.
+package printable
+
+import (
+	"strings"
+	"unicode"
+)
+
+const ellipsis = "…"
+
+// Line returns text as one line of valid UTF-8. Each run of spaces and unprintable characters
+// becomes one space. A line of more than limit bytes is cut to limit, including a final "…".
+// Redact secrets first, so that no half of one is left.
+func Line(text string, limit int) string {
+	var line []byte
+	for word := range strings.FieldsFuncSeq(text, isSeparator) {
+		if len(line) > 0 {
+			line = append(line, ' ')
+		}
+		if line = append(line, word[:min(len(word), limit+1)]...); len(line) > limit {
+			return strings.ToValidUTF8(string(line[:max(limit-len(ellipsis), 0)]), "") + ellipsis
+		}
+	}
+	return string(line)
+}
+
+func isSeparator(r rune) bool { return r == ' ' || r == unicode.ReplacementChar || !unicode.IsPrint(r) }

@@ -1,0 +1,23 @@
+package printable_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/internal/printable"
+)
+
+func TestLine(t *testing.T) {
+	for text, want := range map[string]string{
+		"":                      "",
+		" a \r\n\tb\n":          "a b",
+		"\x1b[2Ja\u202eb\xffc":  "[2Ja b c",
+		"0123456789":            "0123456789",
+		"0123456789a":           "0123456…",
+		"éééééé":                "ééé…",
+		"a                   b": "a b",
+	} {
+		require.Equal(t, want, printable.Line(text, 10), "%q", text)
+	}
+}
