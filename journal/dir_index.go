@@ -41,6 +41,14 @@ func indexKey(name string) string {
 
 func kindEntryName(h lifecycle.Head) string { return h.Began.UTC().Format(entryTime) + h.Run }
 
+func runOfKindEntry(entry string) string { return entry[min(len(entry), len(entryTime)):] }
+
+// isKindEntryOf tells a run's entry from a stale one of an earlier run with the same ID. Without a
+// readable first record, the ID must suffice.
+func isKindEntryOf(entry string, h lifecycle.Head) bool {
+	return runOfKindEntry(entry) == h.Run && (h.Rev == 0 || entry == kindEntryName(h))
+}
+
 func (j *Dir) openEntry(run string) string { return j.indexPath("open", run) }
 
 // indexEntries returns the files that list the run.
@@ -118,7 +126,7 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	heads, err := j.readHeads(ctx, runs, lifecycle.Query{}, 0)
+	heads, err := j.readHeads(ctx, runs, lifecycle.Query{})
 	if err != nil {
 		return err
 	}
@@ -154,7 +162,6 @@ func (j *Dir) find(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, 
 		return nil, err
 	}
 	var runs []string
-	limit := 0
 	switch {
 	case !indexed || q == lifecycle.Query{}:
 		runs, err = j.runNames()
@@ -163,13 +170,12 @@ func (j *Dir) find(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, 
 	case q.Target != "":
 		runs, err = j.listIndex("targets", indexKey(q.Target), unknownKey)
 	default:
-		runs, err = j.listByKind(q.Kind, after)
-		limit = q.Limit
+		return j.findByKind(ctx, q, after)
 	}
 	if err != nil {
 		return nil, err
 	}
-	heads, err := j.readHeads(ctx, runs, q, limit)
+	heads, err := j.readHeads(ctx, runs, q)
 	if err != nil {
 		return nil, err
 	}
@@ -188,53 +194,66 @@ func (j *Dir) listIndex(part string, keys ...string) (all []string, err error) {
 	return all, nil
 }
 
-// listByKind returns the runs of a kind that follow after, newest first.
-func (j *Dir) listByKind(kind string, after lifecycle.Head) ([]string, error) {
+// listKind returns the entries of a kind, or of all kinds with that prefix, newest first.
+func (j *Dir) listKind(kind string) ([]string, error) {
 	keys, err := j.listIndex("kinds", ".")
 	if err != nil {
 		return nil, err
 	}
-	byKey := lifecycle.Query{Kind: kind}
 	keys = slices.DeleteFunc(keys, func(key string) bool {
 		name, _ := url.PathUnescape(key)
-		return key != unknownKey && !byKey.Matches(lifecycle.Head{Kind: name})
+		return key != unknownKey && !lifecycle.Query{Kind: kind}.Matches(lifecycle.Head{Kind: name})
 	})
 	entries, err := j.listIndex("kinds", keys...)
+	slices.Sort(entries)
+	slices.Reverse(entries)
+	return slices.Compact(entries), err
+}
+
+// findByKind reads runs in the order of the index, and stops at the limit.
+func (j *Dir) findByKind(ctx context.Context, q lifecycle.Query, after lifecycle.Head) ([]lifecycle.Head, error) {
+	entries, err := j.listKind(q.Kind)
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(entries)
-	if after.Run != "" {
-		end, _ := slices.BinarySearch(entries, kindEntryName(after))
-		entries = entries[:end]
+	if q.After != "" {
+		cursor := kindEntryName(after)
+		if i := slices.IndexFunc(entries, func(entry string) bool { return isKindEntryOf(entry, after) }); i >= 0 {
+			cursor = entries[i] // a damaged run may have lost its time
+		}
+		entries = slices.DeleteFunc(entries, func(entry string) bool { return entry >= cursor })
 	}
-	var runs []string
-	for _, entry := range slices.Backward(entries) {
-		runs = append(runs, entry[min(len(entry), len(entryTime)):])
+	var heads []lifecycle.Head
+	for _, entry := range entries {
+		found, err := j.readHeads(ctx, []string{runOfKindEntry(entry)}, q)
+		if err != nil {
+			return nil, err
+		}
+		if len(found) > 0 && isKindEntryOf(entry, found[0]) {
+			if heads = append(heads, found[0]); len(heads) == q.Limit {
+				break
+			}
+		}
 	}
-	return runs, nil
+	return heads, nil
 }
 
-// readHeads returns the runs that exist and match q, and stops after limit of them unless it is 0.
-func (j *Dir) readHeads(ctx context.Context, runs []string, q lifecycle.Query, limit int) ([]lifecycle.Head, error) {
+// readHeads returns the runs that exist and match q.
+func (j *Dir) readHeads(ctx context.Context, runs []string, q lifecycle.Query) ([]lifecycle.Head, error) {
 	var heads []lifecycle.Head
-	seen := map[string]bool{}
-	for _, run := range runs {
+	for _, run := range slices.Compact(slices.Sorted(slices.Values(runs))) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		if seen[run] || lifecycle.CheckRunID(run) != nil {
+		if lifecycle.CheckRunID(run) != nil {
 			continue
 		}
-		seen[run] = true
 		h, err := j.readHead(run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return nil, err
 		}
 		if err == nil && q.Matches(h) {
-			if heads = append(heads, h); len(heads) == limit {
-				break
-			}
+			heads = append(heads, h)
 		}
 	}
 	return heads, nil

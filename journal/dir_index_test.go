@@ -131,6 +131,20 @@ func TestDirFindReportsDamage(t *testing.T) {
 	}
 }
 
+// Pages list each run once, despite a damaged run and a stale entry.
+func TestDirPagesSurviveDamage(t *testing.T) {
+	dir := t.TempDir()
+	oldRuns(t, dir, 4)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "old-2.jsonl"), []byte("damaged\n"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "index/kinds/test/20200101T000000.000000000Z-old-3"), nil, 0o600))
+	j, q := journal.NewDir(dir), lifecycle.Query{Kind: "test", Limit: 2}
+	for _, page := range [][]string{{"old-3", "old-2"}, {"old-1", "old-0"}} {
+		require.Equal(t, page, runIDs(find(t, j, q)))
+		q.After = page[1]
+	}
+	require.Empty(t, find(t, j, q))
+}
+
 // The death of a driver changes no file, so Wait must return by itself.
 func TestDirWaitReturnsWithoutAChange(t *testing.T) {
 	j, _ := begin(t, journal.OSFS(), t.TempDir())
