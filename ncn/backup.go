@@ -185,8 +185,10 @@ func (w *work) backupStep() lifecycle.Step {
 			if err != nil {
 				return err
 			}
-			_, err = backup.Verify(ctx, w.site.Backups, w.facts.Backup, w.backupOptions()...)
-			return err
+			if _, err = backup.Verify(ctx, w.site.Backups, w.facts.Backup, w.backupOptions()...); err != nil {
+				return err
+			}
+			return w.site.removeOldBackups(ctx, w.facts.Node, w.facts.Backup, w.facts.LostBy)
 		},
 	}
 }

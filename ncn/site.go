@@ -34,6 +34,12 @@ type Site struct {
 	// without its key is noticed only by the restore, after the wipe. [Site.BackupOptionsOf] returns all options for a node.
 	BackupOptions []backup.Option
 
+	// Retain selects the backups of a node that stay after a step has made and verified a new one: see
+	// [backup.Retain]. The new backup always stays. Nothing is removed while an erased node lacks its
+	// files, nor without a Journal, which knows such nodes. A failed removal fails the step. Snapshots
+	// of etcd are never removed. Default: all backups stay.
+	Retain *backup.Keep
+
 	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyFirstBoot]. A resumed
 	// run keeps the source of its plan.
 	HostKeys HostKeySource

@@ -208,7 +208,7 @@ func TestInvalidConfig(t *testing.T) {
 			disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 			_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix, info, writeTar)
 			requireKind(t, lifecycle.Invalid, err)
-			require.ErrorContains(t, err, "agecrypt.Config.Recipients")
+			require.ErrorContains(t, err, "Recipients")
 			require.NotContains(t, err.Error(), private[16:])
 			objects, err := disk.List(t.Context(), "")
 			require.NoError(t, err)

@@ -25,7 +25,7 @@ func Fingerprint(recipient string) string {
 
 // Seal returns a writer that encrypts into w. Errors: Invalid for missing, malformed or incompatible recipients.
 func (s *Store) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
-	recipients, sealing, err := s.recipients()
+	recipients, sealing, err := parseRecipients(s.cfg.Recipients)
 	if err != nil {
 		return nil, backup.Sealing{}, lifecycle.Wrap(err, "agecrypt.Seal", "")
 	}
@@ -33,26 +33,32 @@ func (s *Store) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sea
 	return out, sealing, lifecycle.Wrap(err, "agecrypt.Seal", "")
 }
 
-func (s *Store) recipients() ([]age.Recipient, backup.Sealing, error) {
+// CheckRecipients returns the Invalid error with which [Store.Seal] would refuse these public keys.
+func CheckRecipients(recipients []string) error {
+	_, _, err := parseRecipients(recipients)
+	return lifecycle.Wrap(err, "agecrypt.CheckRecipients", "")
+}
+
+func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, error) {
 	sealing := backup.Sealing{Algorithm: Algorithm}
-	if len(s.cfg.Recipients) == 0 {
+	if len(recipients) == 0 {
 		return nil, sealing, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"agecrypt.Config.Recipients is empty: add the public keys that may open the backup")
+			"Recipients is empty: add the public keys that may open the backup")
 	}
 	var all []age.Recipient
-	for i, text := range s.cfg.Recipients {
+	for i, text := range recipients {
 		parsed, err := age.ParseRecipients(strings.NewReader(text))
 		if err != nil || len(parsed) != 1 || strings.TrimSpace(text) != text {
 			// Show neither the text nor age's error, because the text may be a private key by mistake.
 			return nil, sealing, lifecycle.Errorf(lifecycle.Invalid, "", "",
-				`agecrypt.Config.Recipients[%d] is not a public key of age: want "age1…" or "age1pq1…", as age-keygen prints it`, i)
+				`Recipients[%d] is not a public key of age: want "age1…" or "age1pq1…", as age-keygen prints it`, i)
 		}
 		all = append(all, parsed...)
 		sealing.Recipients = append(sealing.Recipients, Fingerprint(text))
 	}
 	if _, err := age.Encrypt(io.Discard, all...); err != nil {
 		return nil, sealing, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"agecrypt.Config.Recipients do not go together: name hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)
+			"Recipients do not go together: name hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)
 	}
 	return all, sealing, nil
 }

@@ -24,6 +24,7 @@
 //	id_ed25519         the key that may log in on every node; mode 0600
 //	known_hosts        the nodes' host keys
 //	kubeconfig         with which programs, and kubectl, reach the Kubernetes API; it holds a token; mode 0600
+//	service-account-token   logs in to Vault, at the gateway's address, with the role "lab"; mode 0600
 //	wire.jsonl         what was seen on the wire, one [Event] a line, in order
 //	docs-csm-latest.noarch.rpm   a documentation package to install
 //	journal/ backups/  what programs keep there

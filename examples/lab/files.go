@@ -28,30 +28,32 @@ import (
 
 // The files in the lab's directory.
 const (
-	siteFile        = "site.yaml"
-	serverFile      = "server.yaml"
-	credentialsFile = "credentials.json"
-	keyFile         = "id_ed25519"
-	knownHostsFile  = "known_hosts"
-	kubeconfigFile  = "kubeconfig"
-	wireFile        = "wire.jsonl"
-	docsFile        = "docs-csm-latest.noarch.rpm" // a documentation package, without files
-	journalDir      = "journal"
-	backupsDir      = "backups"
+	siteFile           = "site.yaml"
+	serverFile         = "server.yaml"
+	credentialsFile    = "credentials.json"
+	keyFile            = "id_ed25519"
+	knownHostsFile     = "known_hosts"
+	kubeconfigFile     = "kubeconfig"
+	serviceAccountFile = "service-account-token"
+	wireFile           = "wire.jsonl"
+	docsFile           = "docs-csm-latest.noarch.rpm" // a documentation package, without files
+	journalDir         = "journal"
+	backupsDir         = "backups"
 )
 
 // files has the addresses, keys and passwords that writeFiles writes for programs.
 type files struct {
-	gateway    string
-	issuer     *issuer
-	kubeconfig []byte
-	etcd       []string // client URLs
-	kubeToken  lifecycle.Secret
-	key        ssh.PublicKey
-	ssh        map[string]string   // node -> address
-	bmcs       map[string]string   // node -> address
-	pins       map[string][]string // xname of a BMC -> fingerprints of its certificate
-	secrets    map[string]login    // by the name under which programs ask for them
+	gateway        string
+	issuer         *issuer
+	kubeconfig     []byte
+	etcd           []string // client URLs
+	kubeToken      lifecycle.Secret
+	serviceAccount lifecycle.Secret // logs in to Vault
+	key            ssh.PublicKey
+	ssh            map[string]string   // node -> address
+	bmcs           map[string]string   // node -> address
+	pins           map[string][]string // xname of a BMC -> fingerprints of its certificate
+	secrets        map[string]login    // by the name under which programs ask for them
 }
 
 // login is a credential as csm.CredentialsFile reads it.
@@ -150,6 +152,7 @@ func (l *Lab) writeFiles(f files) error {
 		replace(filepath.Join(l.dir, knownHostsFile), known),
 		replace(filepath.Join(l.dir, credentialsFile), append(credentials, '\n')),
 		replace(filepath.Join(l.dir, kubeconfigFile), f.kubeconfig),
+		replace(filepath.Join(l.dir, serviceAccountFile), []byte(f.serviceAccount.Reveal())),
 		replace(filepath.Join(l.dir, docsFile), fakes.RPM("docs-csm", "1.5.12", "1", "noarch")),
 		replace(l.ServerFile(), f.issuer.serverFile()),
 		replace(l.SiteFile(), text),

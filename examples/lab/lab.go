@@ -99,7 +99,8 @@ func (l *Lab) start(ctx context.Context) error {
 		return err
 	}
 	l.closers = append(l.closers, l.wire.close, func() error { l.work.Wait(); return nil })
-	f := files{key: signer.PublicKey(), secrets: map[string]login{}}
+	f := files{key: signer.PublicKey(), secrets: map[string]login{}, serviceAccount: lifecycle.NewSecret(random(16))}
+	l.world.Secret(f.serviceAccount.Reveal())
 	for _, serve := range []func() error{
 		func() error { return l.serveSSH(&f) },
 		func() error { return l.serveBMCs(&f) },
@@ -215,6 +216,7 @@ const portTries = 20
 func (l *Lab) serveBMC(f *files, n lifecycle.Node) error {
 	cred := f.secrets["bmc/"+n.BMC]
 	bmc, password := power.BMC{Name: n.BMC}, lifecycle.NewSecret(cred.Password)
+	l.world.SetBMCCredential(n.Name, lifecycle.Credential{Username: cred.Username, Password: password}) // Vault, SCSD
 	ipmi, err := fakebmc.Serve(fakebmc.Config{
 		Addr: loopback, BMC: bmc, Backend: l.world.Power(), Username: cred.Username, Password: password,
 		OnWire: func(e fakebmc.Event) { l.wire.ipmi(n.Name, e) },
@@ -253,6 +255,7 @@ func (l *Lab) serveHTTP(ctx context.Context, f *files, sls []byte) error {
 	services := fakehttp.New(fakehttp.Config{
 		Cluster: l.world, SLS: sls, OnWire: l.wire.http,
 		ClientID: cred.Username, ClientSecret: lifecycle.NewSecret(cred.Password), RequireToken: true,
+		VaultRole: "lab", VaultJWT: f.serviceAccount,
 	})
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", loopback)
 	if err != nil {

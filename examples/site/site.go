@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -25,7 +24,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/backup/s3store"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
@@ -65,6 +63,16 @@ type File struct {
 	Keep        Duration        `json:"keep,omitzero"`    // how long servers of jobs keep the records of ended runs. Default: 2160h
 	Maintenance Maintenance     `json:"maintenance,omitzero"`
 	HSMNodes    HSMNodes        `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
+
+	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
+	// source is asked only if one lacks the name. The names are "token" (client and secret for the
+	// gateway), "bmc/<xname>", "s3", "age", "switch-admin", and those of package etcdv3.
+	Secrets map[string]Secret `json:"secrets,omitempty"` // by the credential's name
+	Vault   *Vault            `json:"vault,omitempty"`   // for BMCs
+	SCSD    bool              `json:"scsd,omitempty"`    // ask SCSD at the gateway for BMCs
+
+	Retain  *Retain  `json:"retain,omitempty"`  // Default: all backups stay
+	Encrypt *Encrypt `json:"encrypt,omitempty"` // Default: backups are not encrypted
 }
 
 // S3 is a bucket. The keys for the bucket are the credential "s3".
@@ -174,7 +182,11 @@ func Load(path string) (*Site, error) {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.Load", "", "%s: %w", path, err)
 	}
 	dir := filepath.Dir(path)
-	for _, p := range []*string{&f.Credentials, &f.Kubeconfig, &f.SSH.Key, &f.SSH.KnownHosts, &f.Backups, &f.Journal, &f.Maintenance.Folder} {
+	paths := []*string{&f.Credentials, &f.Kubeconfig, &f.SSH.Key, &f.SSH.KnownHosts, &f.Backups, &f.Journal, &f.Maintenance.Folder}
+	if f.Vault != nil {
+		paths = append(paths, &f.Vault.Token, &f.Vault.JWT)
+	}
+	for _, p := range paths {
 		if *p != "" && !filepath.IsAbs(*p) {
 			*p = filepath.Join(dir, *p)
 		}
@@ -232,24 +244,17 @@ func (f *File) check() error {
 			wrong.add("%s is missing: want %s", field.name, field.want)
 		}
 	}
-	if u, err := url.Parse(f.Gateway); f.Gateway != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
+	if f.Gateway != "" && !isHTTPURL(f.Gateway) {
 		wrong.add("gateway is %q: want a URL such as https://api-gw.example", f.Gateway)
 	}
 	if f.Gateway == "" && (f.Slurm != "" || f.BMCs.Locks != nil) {
 		wrong.add("gateway is missing: slurm and bmcs.locks need the base URL of the API gateway")
 	}
-	if f.Credentials == "" && (f.hasBMCs() || f.S3 != nil) {
-		wrong.add("credentials is missing: want a JSON file with the secrets for gateway, BMCs or s3")
-	}
+	f.checkCredentials(&wrong)
 	f.checkInventory(&wrong)
 	f.checkHSMNodes(&wrong)
 	f.Maintenance.checkPlugins(&wrong)
-	switch {
-	case f.Backups != "" && f.S3 != nil, f.Backups == "" && f.S3 == nil && f.Gateway != "":
-		wrong.add("give either backups, a directory, or s3, a bucket")
-	case f.S3 != nil && f.S3.Bucket == "":
-		wrong.add("s3.bucket is missing: want the bucket's name")
-	}
+	f.checkBackups(&wrong)
 	for _, p := range f.BMCs.Protocols {
 		if p != IPMI && p != Redfish {
 			wrong.add("bmcs.protocols names %q: want %s or %s", p, IPMI, Redfish)
@@ -271,14 +276,13 @@ func (f File) assemble() *Site {
 		User: cmp.Or(f.SSH.User, "root"), Sudo: f.SSH.Sudo, KeyFile: f.SSH.Key, KnownHosts: f.SSH.KnownHosts,
 		Timeout: f.SSH.Timeout.Duration,
 	})
-	var secrets lifecycle.Credentials
-	if f.Credentials != "" {
-		secrets = csm.NewCredentialsFile(f.Credentials)
-	}
+	api := kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig})
+	secrets, tokens := f.newCredentials(api)
+	s.tokens = tokens
 	s.NCN = &ncn.Site{
 		Exec:     s.exec,
 		HostKeys: f.SSH.HostKeys,
-		Kube:     kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig}),
+		Kube:     api,
 		// The switches' password, "switch-admin", is needed by one suite of tests.
 		Credentials:   secrets,
 		Journal:       s.Journal,
@@ -286,16 +290,7 @@ func (f File) assemble() *Site {
 		Settle:        f.Settle.Duration,
 		Poll:          f.Poll.Duration,
 	}
-	if f.Backups != "" {
-		s.NCN.Backups = dirstore.New(dirstore.Config{Dir: f.Backups})
-	}
-	if b := f.S3; b != nil {
-		s.S3 = s3store.New(s3store.Config{
-			Endpoint: b.Endpoint, Region: b.Region, Bucket: b.Bucket, Prefix: b.Prefix, PathStyle: b.PathStyle, PlainHTTP: b.PlainHTTP,
-			Credentials: secrets,
-		})
-		s.NCN.Backups = s.S3
-	}
+	s.addBackups(secrets)
 	if len(f.Etcd) > 0 { // https URLs need the credentials etcdv3.ClientCredential and etcdv3.CACredential
 		s.NCN.Etcd = etcdv3.New(etcdv3.Config{Endpoints: f.Etcd, Credentials: secrets})
 	}
@@ -305,16 +300,14 @@ func (f File) assemble() *Site {
 	if f.Gateway == "" {
 		s.NCN.Inventory = f.newInventory(s.NCN.Kube)
 	} else {
-		s.addCrayServices(secrets)
+		s.addCrayServices()
 	}
 	return s
 }
 
 // addCrayServices makes the transports that go through the gateway.
-func (s *Site) addCrayServices(secrets lifecycle.Credentials) {
-	f := s.File
-	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, Credentials: secrets, Name: "token"})
-	s.tokens = tokens
+func (s *Site) addCrayServices() {
+	f, tokens := s.File, s.tokens
 	nodes := map[string]csm.Override{}
 	for name, n := range f.Nodes {
 		nodes[name] = csm.Override{Addr: n.Addr, BMC: n.BMC, Goss: n.Goss}

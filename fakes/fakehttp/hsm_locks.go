@@ -15,6 +15,7 @@ func (s *server) routeHSM(mux *http.ServeMux) {
 	mux.HandleFunc("POST /hsm/v2/locks/lock", s.changeLocks(true))
 	mux.HandleFunc("POST /hsm/v2/locks/unlock", s.changeLocks(false))
 	mux.HandleFunc("POST /hsm/v2/locks/service/reservations/check", s.checkReservations)
+	mux.HandleFunc("GET /hsm/v2/Inventory/EthernetInterfaces", s.ethernetInterfaces)
 	s.routeGroups(mux)
 }
 

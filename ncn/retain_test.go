@@ -1,0 +1,34 @@
+package ncn_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Workers: 2})
+		before := readFile(t, w, "/root/.ssh/id_rsa")
+		_ = rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "")
+		site := w.Site()
+		site.Retain = &backup.Keep{Last: 1}
+		backUp := func() int {
+			time.Sleep(time.Minute)
+			require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
+			all, err := backup.List(t.Context(), site.Backups, "ncn-w001")
+			require.NoError(t, err)
+			return len(all)
+		}
+		require.Equal(t, 2, backUp())
+		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
+		require.Equal(t, before, readFile(t, w, "/root/.ssh/id_rsa"))
+		require.Equal(t, 1, backUp())
+	})
+}
