@@ -35,14 +35,19 @@ func Latest(ctx context.Context, store Store, host string) (Summary, error) {
 	return all[0], nil
 }
 
-func list(ctx context.Context, store Store, host string) ([]Summary, error) {
+// listObjects returns the objects of all backups of host.
+func listObjects(ctx context.Context, store Store, host string) ([]Object, error) {
 	if store == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the backup.Store is nil: set one, such as dirstore.New(…)")
+		return nil, lifecycle.Invalid.Errorf("the backup.Store is nil: set one, such as dirstore.New(…)")
 	}
 	if err := lifecycle.CheckName(host); err != nil {
 		return nil, err
 	}
-	objects, err := store.List(ctx, root+"/"+host+"/")
+	return store.List(ctx, root+"/"+host+"/")
+}
+
+func list(ctx context.Context, store Store, host string) ([]Summary, error) {
+	objects, err := listObjects(ctx, store, host)
 	if err != nil {
 		return nil, err
 	}

@@ -128,13 +128,7 @@ func (f found) modified() time.Time {
 
 // survey finds and verifies all backups of host, newest first. Other objects are ignored.
 func survey(ctx context.Context, store Store, host string, o options) ([]found, error) {
-	if store == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the backup.Store is nil: set one, such as dirstore.New(…)")
-	}
-	if err := lifecycle.CheckName(host); err != nil {
-		return nil, err
-	}
-	objects, err := store.List(ctx, root+"/"+host+"/")
+	objects, err := listObjects(ctx, store, host)
 	if err != nil {
 		return nil, err
 	}

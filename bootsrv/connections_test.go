@@ -2,6 +2,7 @@ package bootsrv_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -196,5 +197,31 @@ func TestRequestsThatBypassTheHandlerHoldNoConnection(t *testing.T) {
 			_, err = io.ReadAll(conn)
 			require.NoError(t, err, head)
 		})
+	}
+}
+
+func TestServeEndsWithItsContextOrListener(t *testing.T) {
+	for _, listenerFails := range []bool{false, true} {
+		var heard auditLog
+		s := bootsrv.New(bootsrv.Config{Content: coreFiles(), Audit: heard.add})
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		require.NoError(t, err)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		ended := make(chan error)
+		go func() { ended <- s.Serve(ctx, listener) }()
+		client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+		resp, err := client.Get("http://" + listener.Addr().String() + "/kickstart/raw.ks")
+		require.NoError(t, err)
+		require.NoError(t, resp.Body.Close())
+		if listenerFails {
+			require.NoError(t, listener.Close())
+			require.ErrorIs(t, <-ended, net.ErrClosed)
+		} else {
+			cancel()
+			require.NoError(t, <-ended)
+			require.Error(t, listener.Close(), "Serve has closed it")
+		}
+		require.Len(t, heard.all(), 1, "the audit is complete")
 	}
 }

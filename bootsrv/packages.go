@@ -24,7 +24,6 @@ const (
 // The architectures, as rpm names them.
 const (
 	archX86 = "x86_64"
-	archARM = "aarch64"
 )
 
 // packageType returns the package type that the client asked for, or else the one of the file name's ending. Default: rpm.

@@ -3,6 +3,7 @@ module github.com/ncnkit/lifecycle/examples
 go 1.26.0
 
 require (
+	filippo.io/age v1.3.2
 	github.com/alecthomas/kong v1.17.0
 	github.com/coreos/go-oidc/v3 v3.22.0
 	github.com/getkin/kin-openapi v0.154.0
@@ -19,6 +20,8 @@ require (
 	golang.org/x/term v0.47.0
 	sigs.k8s.io/yaml v1.6.0
 )
+
+require filippo.io/hpke v0.4.0 // indirect
 
 require (
 	github.com/aws/aws-sdk-go-v2 v1.47.6 // indirect

@@ -15,9 +15,10 @@ import (
 
 const lookAgain = 10 * time.Minute
 
-// ready checks the bucket before the first Put, and again every ten minutes. A bucket that can be seen to be public is refused,
-// because backups contain keys and tokens; one whose access cannot be read is accepted. ready also removes uploads of killed processes, which take
-// space but appear in no listing.
+// ready checks the bucket before the first Put, and again every ten minutes. A bucket that can be
+// seen to be public is refused, because backups contain keys and tokens; one whose access cannot be
+// read is accepted. ready also removes uploads of killed processes, which take space but appear in
+// no listing.
 func (s *Store) ready(ctx context.Context) error {
 	s.exposed.Lock()
 	recent := !s.exposed.looked.IsZero() && time.Since(s.exposed.looked) < lookAgain
@@ -61,7 +62,8 @@ func (s *Store) checkPrivate(ctx context.Context) error {
 	return s.checkACL(ctx)
 }
 
-// hidden reports whether an error means that the server does not support or permit the query, and not that the server is failing.
+// hidden reports whether an error means that the server does not support or permit the query, and
+// not that the server is failing.
 func hidden(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.NotFound, lifecycle.Conflict:

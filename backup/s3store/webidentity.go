@@ -16,12 +16,14 @@ import (
 // first.
 func (cfg Config) assume(o s3.Options) func(context.Context, bool) (aws.Credentials, error) {
 	web := *cfg.WebIdentity
-	client := sts.New(sts.Options{AppID: o.AppID, Region: o.Region, HTTPClient: o.HTTPClient, Retryer: o.Retryer, Credentials: aws.AnonymousCredentials{}},
-		func(o *sts.Options) {
-			if endpoint := cmp.Or(web.Endpoint, cfg.Endpoint); endpoint != "" {
-				o.BaseEndpoint = &endpoint
-			}
-		})
+	endpoint := o.BaseEndpoint
+	if web.Endpoint != "" {
+		endpoint = &web.Endpoint
+	}
+	client := sts.New(sts.Options{
+		AppID: o.AppID, Region: o.Region, HTTPClient: o.HTTPClient, Retryer: o.Retryer,
+		Credentials: aws.AnonymousCredentials{}, BaseEndpoint: endpoint,
+	})
 	return func(ctx context.Context, fresh bool) (aws.Credentials, error) {
 		got, err := web.trade(ctx, client, fresh)
 		if !fresh && lifecycle.KindOf(err) == lifecycle.Unauthenticated {

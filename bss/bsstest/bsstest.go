@@ -48,24 +48,8 @@ func WithFetch(fetch func(ctx context.Context, host, endpoint string) error) Opt
 func API(tb TB, open func(tb TB) bss.API, opts ...Option) {
 	tb.Helper()
 	for _, c := range Checks() {
-		c.Run(named{tb, c.Name}, open(tb), opts...)
+		c.Run(conformance.Named(tb, c.Name), open(tb), opts...)
 	}
-}
-
-// named adds the check's name to its messages.
-type named struct {
-	TB
-	name string
-}
-
-func (n named) Errorf(format string, args ...any) {
-	n.Helper()
-	n.TB.Errorf("%s: %s", n.name, fmt.Sprintf(format, args...))
-}
-
-func (n named) Fatalf(format string, args ...any) {
-	n.Helper()
-	n.TB.Fatalf("%s: %s", n.name, fmt.Sprintf(format, args...))
 }
 
 // Checks returns the checks in a fixed order.

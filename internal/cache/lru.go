@@ -48,8 +48,8 @@ func (c *LRU[K, V]) Get(key K) (value V) {
 	return it.value
 }
 
-// Put stores a value of the given size under key, and replaces an existing value. A value larger than the whole cache is not
-// stored.
+// Put stores a value of the given size under key, and replaces an existing value. A value larger
+// than the whole cache is not stored.
 func (c *LRU[K, V]) Put(key K, value V, bytes int64) {
 	it := &item[K, V]{key: key, value: value, cost: bytes + ItemOverhead}
 	c.mu.Lock()

@@ -23,8 +23,8 @@ type Value[T any] struct {
 // NewValue returns an empty Value.
 func NewValue[T any]() *Value[T] { return &Value[T]{turn: make(chan struct{}, 1)} }
 
-// Get returns the cached value, or fetches one. With fresh set, Get returns only a value that arrived after the call began.
-// fetch also returns when its value expires.
+// Get returns the cached value, or fetches one. With fresh set, Get returns only a value that
+// arrived after the call began. fetch also returns when its value expires.
 func (v *Value[T]) Get(ctx context.Context, fresh bool, what string, fetch func(context.Context) (T, time.Time, error)) (T, error) {
 	value, count, ok := v.current()
 	if ok && !fresh {

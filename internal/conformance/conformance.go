@@ -1,7 +1,10 @@
 // Package conformance has what the exported conformance suites share.
 package conformance
 
-import "context"
+import (
+	"context"
+	"fmt"
+)
 
 // TB is the part of testing.TB that the suites use, so that they need not link package testing.
 // Fatalf does not return.
@@ -10,4 +13,22 @@ type TB interface {
 	Context() context.Context
 	Errorf(format string, args ...any)
 	Fatalf(format string, args ...any)
+}
+
+// Named returns a TB that adds the name of a check to its messages.
+func Named(tb TB, name string) TB { return named{tb, name} }
+
+type named struct {
+	TB
+	name string
+}
+
+func (n named) Errorf(format string, args ...any) {
+	n.Helper()
+	n.TB.Errorf("%s: %s", n.name, fmt.Sprintf(format, args...))
+}
+
+func (n named) Fatalf(format string, args ...any) {
+	n.Helper()
+	n.TB.Fatalf("%s: %s", n.name, fmt.Sprintf(format, args...))
 }

@@ -55,27 +55,11 @@ func (c Check) Run(tb TB, h Harness) {
 	tb.Helper()
 	h.Namespace = cmp.Or(h.Namespace, "kubetest")
 	h.Wait, h.Poll = cmp.Or(h.Wait, 10*time.Second), cmp.Or(h.Poll, 10*time.Millisecond)
-	c.run(&suite{named{tb, c.Name}, h, fmt.Sprintf("t%d", added.Add(1))})
+	c.run(&suite{conformance.Named(tb, c.Name), h, fmt.Sprintf("t%d", added.Add(1))})
 }
 
 // added makes the names of objects unique within the process.
 var added atomic.Int64
-
-// named adds the check's name to its messages.
-type named struct {
-	TB
-	name string
-}
-
-func (n named) Errorf(format string, args ...any) {
-	n.Helper()
-	n.TB.Errorf("%s: %s", n.name, fmt.Sprintf(format, args...))
-}
-
-func (n named) Fatalf(format string, args ...any) {
-	n.Helper()
-	n.TB.Fatalf("%s: %s", n.name, fmt.Sprintf(format, args...))
-}
 
 // Checks returns the checks in a fixed order.
 func Checks() []Check {

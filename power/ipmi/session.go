@@ -70,8 +70,8 @@ func (c *Controller) login(ctx context.Context, op string, bmc power.BMC, p *pee
 // open opens a session with the suite that worked last, or the first that the BMC accepts.
 func (c *Controller) open(ctx context.Context, op string, bmc power.BMC, p *peer, cred lifecycle.Credential) (*session, error) {
 	suites := c.cfg.CipherSuites
-	if p.State.suite != 0 {
-		suites = slices.Concat([]int{p.State.suite}, slices.DeleteFunc(slices.Clone(suites), func(id int) bool { return id == p.State.suite }))
+	if last := p.State.suite; last != 0 {
+		suites = slices.Concat([]int{last}, slices.DeleteFunc(slices.Clone(suites), func(id int) bool { return id == last }))
 	}
 	var last error
 	again := p.State.spoiled == 0
