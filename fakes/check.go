@@ -255,9 +255,9 @@ func (c *Cluster) looked(m *Machine) {
 
 // planFacts has the facts of a run that the checks need. All plans that erase disks have these fields.
 type planFacts struct {
-	Victims []struct {
+	WipeTargets []struct {
 		ID string `json:"id"`
-	} `json:"victims"`
+	} `json:"wipeTargets"`
 	System []struct { // disks of the running system, whose tables a storage node's wipe erases
 		ID string `json:"id"`
 	} `json:"system"`
@@ -289,7 +289,7 @@ func (c *Cluster) erasing(m *Machine, d *Device) {
 		return
 	}
 	victims := map[string]bool{}
-	for _, v := range facts.Victims {
+	for _, v := range facts.WipeTargets {
 		victims[v.ID] = true
 	}
 	for _, v := range facts.System {

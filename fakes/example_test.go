@@ -19,7 +19,7 @@ func ExampleNewCluster() {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 			w.LoseReply(fakes.PowerSet.On("ncn-w002"))
-			plan, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w002"), ncn.Worker)
+			plan, err := w.Site().Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -94,7 +94,7 @@ func TestMutantFsyncSkipped(t *testing.T) {
 				}
 				return nil
 			})
-			p, err := ncn.Plan(ctx, ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker)
+			p, err := w.Site().Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
 			require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(j)))
 			j.Die()

@@ -5,7 +5,7 @@
 //	jobs := &rollout.Jobs{Journal: site.Journal}
 //	service := &maintenance.Service{Site: site, Jobs: jobs, Plugins: map[string]maintenance.Plugin{
 //		"esw_upgrade": maintenance.Command(script, check),
-//		"reboot":      maintenance.Verb(ncn.Reboot),
+//		"reboot":      maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}),
 //	}}
 //	jobs.Make = service.Make
 //	go jobs.Serve(ctx)

@@ -88,7 +88,7 @@ func TestSessionWaitsForAHostThatItsPluginRestarts(t *testing.T) {
 
 func TestSessionRebootsAllMasters(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		plugins := map[string]maintenance.Plugin{"reboot": maintenance.Verb(ncn.Reboot)}
+		plugins := map[string]maintenance.Plugin{"reboot": maintenance.Operation(ncn.Spec{Op: ncn.OpReboot})}
 		down, err := runSession(t, w, w.Site(), plugins, "ncn-m002", "ncn-m003", "ncn-m001")
 		require.NoError(t, err)
 		require.Equal(t, 1, down)
@@ -121,7 +121,7 @@ func TestSessionAsksTheGateBeforeEachAction(t *testing.T) {
 
 func TestSessionWithVerbsThatHaveGatesOfTheirOwn(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		plugins := map[string]maintenance.Plugin{"cycle": maintenance.Verb(ncn.PowerCycle), "promote": maintenance.Verb(ncn.PreRebuild)}
+		plugins := map[string]maintenance.Plugin{"cycle": maintenance.Operation(ncn.Spec{Op: ncn.OpPowerCycle}), "promote": maintenance.Operation(ncn.Spec{Op: ncn.OpPreRebuild})}
 		down, err := runSession(t, w, w.Site(), plugins, "ncn-m001", "ncn-m002")
 		require.NoError(t, err)
 		require.Equal(t, 1, down)

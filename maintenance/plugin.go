@@ -14,13 +14,13 @@ import (
 )
 
 // Plugin gives an action its steps, which become part of the host's run. A step must not call a verb of package ncn: the run holds
-// the host already. Use [Verb] for that.
+// the host already. Use [Operation] for that.
 type Plugin struct {
 	// Steps makes the steps of one action, without I/O. Steps makes the same steps again when the session is continued. Their IDs
 	// must differ from those of other plug-ins: begin with Task.Action.Plugin.
 	Steps func(t Task) ([]lifecycle.Step, error)
 
-	verb    ncn.Verb
+	spec    ncn.Spec
 	options []ncn.Option
 	onHost  bool // it cannot be a pre or post action
 }
@@ -37,11 +37,10 @@ type Task struct {
 // actionTimeout bounds an action that works on a host: firmware may take long.
 const actionTimeout = time.Hour
 
-// Verb returns a plug-in that does to a host what a verb of package ncn does, such as [ncn.Reboot] or [ncn.Rebuild]. The verb's own
-// steps say what may be repeated. A verb that drains and returns the host, as these two do,
-// takes the place of the workflow's verb.
-func Verb(verb ncn.Verb, opts ...ncn.Option) Plugin {
-	return Plugin{verb: verb, options: opts, onHost: true}
+// Operation returns a plug-in that does an operation of package ncn to a host, such as [ncn.OpReboot] or [ncn.OpRebuild]. The session
+// sets spec.Hosts. An operation that drains and returns the host, as these two do, takes the place of the workflow's operation.
+func Operation(spec ncn.Spec, opts ...ncn.Option) Plugin {
+	return Plugin{spec: spec, options: opts, onHost: true}
 }
 
 // lines returns the entries of a dictionary as key=value.

@@ -241,7 +241,7 @@ func TestPluginNamedLikeAStep(t *testing.T) {
 		inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
 			content := archive{"plugins/" + name, program}.pack(t)
 			m := s.service(ctx, s.Journal())
-			m.Workflows = map[string]maintenance.Workflow{"rebuild": {Verb: ncn.Rebuild, Options: []ncn.Option{ncn.Worker}}}
+			m.Workflows = map[string]maintenance.Workflow{"rebuild": {Spec: ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}}}
 			m.Source, m.Folder, m.ArchivePlugins = packed(content), t.TempDir(), true
 			for _, workflow := range []string{"default", "rebuild"} {
 				session := parse(t, twoHosts)

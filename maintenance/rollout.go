@@ -28,7 +28,7 @@ func (s *Service) Make(_ context.Context, j rollout.Job) (*rollout.Rollout, erro
 		Policy: rollout.Policy{Width: s.Width, Serial: true, After: map[string][]string{Post: {Host}}, NotBefore: m.Session.At.Time},
 	}
 	if s.Site.Kube != nil {
-		r.Out = ncn.Rollout(s.Site, ncn.Maintain, nil).Out
+		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return s.Site.OutFor(ctx, ncn.OpMaintain) }
 	}
 	return r, nil
 }
@@ -173,16 +173,15 @@ const factsKey = "maintenance"
 // planHost reads what the verbs need to know of a host, and makes the plan of its run. The run has the kind and the facts of the verb
 // that drains the host: package ncn looks for those in the journal when the host is rebuilt the next time.
 func (t sessionRun) planHost(ctx context.Context, name string) (*lifecycle.Plan, error) {
-	host := t.Site.Host(name)
 	var base *lifecycle.Plan
 	more := map[string]*lifecycle.Plan{}
 	kept := verbs{More: map[string]verbPlan{}}
 	for _, a := range t.Session.actions(Host) {
 		plugin := t.Plugins[a.Plugin]
-		if plugin.verb == nil {
+		if plugin.spec.Op == "" {
 			continue
 		}
-		p, err := ncn.Plan(ctx, plugin.verb, host, plugin.options...)
+		p, err := t.planOperation(ctx, name, plugin.spec, plugin.options)
 		switch {
 		case err != nil:
 			return nil, err
@@ -194,7 +193,7 @@ func (t sessionRun) planHost(ctx context.Context, name string) (*lifecycle.Plan,
 	}
 	if base == nil {
 		var err error
-		if base, err = t.planWorkflow(ctx, host); err != nil {
+		if base, err = t.planWorkflow(ctx, name); err != nil {
 			return nil, err
 		}
 	}
@@ -243,17 +242,25 @@ func (t sessionRun) workflow() Workflow {
 	if w, ok := t.Workflows[t.Session.Workflow]; ok {
 		return w
 	}
-	return Workflow{Verb: ncn.Maintain}
+	return Workflow{Spec: ncn.Spec{Op: ncn.OpMaintain}}
 }
 
-// planWorkflow plans the workflow's verb. A drain alone would not return the host to service.
-func (t sessionRun) planWorkflow(ctx context.Context, host ncn.Host) (*lifecycle.Plan, error) {
+// planWorkflow plans the workflow's operation. A drain alone would not return the host to service.
+func (t sessionRun) planWorkflow(ctx context.Context, host string) (*lifecycle.Plan, error) {
 	w := t.workflow()
-	p, err := ncn.Plan(ctx, w.Verb, host, w.Options...)
-	if err == nil && p.Kind == "ncn.drain" {
-		return ncn.Plan(ctx, ncn.Maintain, host, w.Options...)
+	if w.Spec.Op == ncn.OpDrain {
+		w.Spec.Op = ncn.OpMaintain
 	}
-	return p, err
+	return t.planOperation(ctx, host, w.Spec, w.Options)
+}
+
+func (t sessionRun) planOperation(ctx context.Context, host string, spec ncn.Spec, opts []ncn.Option) (*lifecycle.Plan, error) {
+	spec.Hosts = []string{host}
+	plans, err := t.Site.Plan(ctx, spec, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return plans[0], nil
 }
 
 // Steps of the verbs that take a host out of service, and return it.

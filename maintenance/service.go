@@ -39,9 +39,9 @@ type Service struct {
 }
 
 // Workflow is how hosts are maintained: by the plan of a verb. The host's actions follow the verb's step "may-go-down", or come first
-// where there is no such step. For [ncn.Drain], which returns no host to service, [ncn.Maintain] runs.
+// where there is no such step. For [ncn.OpDrain], which returns no host to service, [ncn.Maintain] runs.
 type Workflow struct {
-	Verb    ncn.Verb
+	Spec    ncn.Spec
 	Options []ncn.Option
 }
 

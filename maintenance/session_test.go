@@ -113,7 +113,7 @@ func (s *shop) service(ctx context.Context, j lifecycle.Journal, opts ...lifecyc
 	jobs := &rollout.Jobs{Journal: j, Options: opts}
 	m := &maintenance.Service{Site: site, Jobs: jobs, Plugins: map[string]maintenance.Plugin{
 		"prepare": s.note(), "esw_upgrade": s.note(), "os_upgrade": s.note(), "finalize": s.note(), "update_fw": s.note(),
-		"reboot": maintenance.Verb(ncn.Reboot), "rebuild": maintenance.Verb(ncn.Rebuild, ncn.Worker),
+		"reboot": maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}), "rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
 	}}
 	jobs.Make = m.Make
 	go func() { _ = jobs.Serve(ctx) }()
@@ -498,7 +498,7 @@ func FuzzMerge(f *testing.F) {
 func TestSessionOfAnotherProgram(t *testing.T) {
 	inBubble(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
 		owner := s.service(ctx, s.Journal())
-		owner.Workflows = map[string]maintenance.Workflow{"gentle": {Verb: ncn.Drain}}
+		owner.Workflows = map[string]maintenance.Workflow{"gentle": {Spec: ncn.Spec{Op: ncn.OpDrain}}}
 		owner.Source, owner.Folder = mirror{}, t.TempDir()
 		for name, change := range map[string]func(*maintenance.Session){
 			"plug-in": func(m *maintenance.Session) {

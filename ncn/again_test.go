@@ -19,7 +19,7 @@ import (
 func rebuildCanceledAfter(t *testing.T, w *fakes.Cluster, host string, role ncn.Role, step string) error {
 	t.Helper()
 	site := w.Site()
-	p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host(host), role)
+	p, err := site.Host(host).Plan(t.Context(), ncn.OpRebuild, role)
 	require.NoError(t, err)
 	if step == "" {
 		w.Fail(fakes.Exec.Command("ncn.restore"), lifecycle.Denied)
@@ -65,7 +65,7 @@ func TestSecondRebuildRestoresTheFirstBackup(t *testing.T) {
 			require.Empty(t, w.Check())
 
 			// The node has its files again: the next rebuild makes a backup of its own.
-			p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host(c.host), c.role)
+			p, err := w.Site().Host(c.host).Plan(t.Context(), ncn.OpRebuild, c.role)
 			require.NoError(t, err)
 			require.Contains(t, summaryOf(p, "backup"), "copy ")
 		})
@@ -89,14 +89,14 @@ func TestRebuildRefusesWhenTheOnlyFilesAreUnreadable(t *testing.T) {
 		_ = rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "")
 		first, err := backup.Latest(t.Context(), w.Backups(), "ncn-w001")
 		require.NoError(t, err)
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, host, ncn.Worker)
+		p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.Contains(t, summaryOf(p, "backup"), "keep "+first.Prefix)
 
 		require.NoError(t, backup.Remove(t.Context(), w.Backups(), first.Prefix))
 		err = ncn.Rebuild(t.Context(), host, ncn.Worker)
 		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
-		require.ErrorContains(t, err, "ncn.FromBackup")
+		require.ErrorContains(t, err, "operation restore")
 
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		latest, err := backup.Latest(t.Context(), w.Backups(), "ncn-w001")
@@ -165,9 +165,9 @@ func TestRestoreIgnoresABackupFromTheFuture(t *testing.T) {
 	})
 }
 
-// A reboot that [ncn.Erasing] permitted has erased the files too: neither a rebuild nor a restore takes a later backup for theirs.
+// A reboot that [ncn.AllowErase] permitted has erased the files too: neither a rebuild nor a restore takes a later backup for theirs.
 func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
-	for name, verb := range map[string]ncn.Verb{"rebuild": ncn.Rebuild, "restore": ncn.Restore} {
+	for name, verb := range map[string]verb{"rebuild": ncn.Rebuild, "restore": ncn.Restore} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
@@ -176,7 +176,7 @@ func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
 				require.NoError(t, ncn.Backup(t.Context(), host))
 				w.AllowArmed("ncn-w001")
 				require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
-				require.NoError(t, ncn.Reboot(t.Context(), emptied(t, w, host), ncn.Erasing()))
+				require.NoError(t, ncn.Reboot(t.Context(), emptied(t, w, host), ncn.AllowErase()))
 				require.NoError(t, ncn.Backup(t.Context(), host))
 
 				require.NoError(t, verb(t.Context(), host, ncn.Worker))
@@ -258,7 +258,7 @@ func TestRebuildOfANodeThatKeptItsSystemMakesANewBackup(t *testing.T) {
 		_ = rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "power-off")
 		require.NoError(t, power.TurnOn(t.Context(), w.Power(), power.BMC{Host: w.Machine("ncn-w001").BMC()}))
 		time.Sleep(time.Hour)
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker)
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.Contains(t, summaryOf(p, "backup"), "copy ")
 	})

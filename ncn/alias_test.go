@@ -30,7 +30,7 @@ func siteWithAliases(w *fakes.Cluster) *ncn.Site {
 func TestAliasIsLockedByTheRunOfTheNode(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		site := siteWithAliases(w)
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker)
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		var second error
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
@@ -49,7 +49,7 @@ func TestPlanHasTheInventorysName(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		site := siteWithAliases(w)
 		var hooked string
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001-nmn"), ncn.Worker, ncn.Before("drain", func(host string) []lifecycle.Step {
+		p, err := site.Host("ncn-w001-nmn").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Before("drain", func(host string) []lifecycle.Step {
 			hooked = host
 			return nil
 		}))
@@ -85,7 +85,7 @@ func TestRolloutRefusesAliases(t *testing.T) {
 		r := rollout.Rollout{
 			ID: "r1", Hosts: []string{"ncn-w001", "ncn-w001-nmn"}, Policy: rollout.Policy{Width: 1, Budget: rollout.Budget{Total: rollout.Amount{Count: 2}}},
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
-				return ncn.Plan(ctx, ncn.Rebuild, site.Host(h), ncn.Worker)
+				return site.Host(h).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			},
 		}
 		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(w.Journal())))

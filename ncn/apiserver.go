@@ -25,7 +25,7 @@ func apiServerStep(w *work) lifecycle.Step {
 				return err
 			}
 			return w.site.waitOffer(ctx, node, "secrets", "its API server cannot read secrets: restore /"+encryptionKeys+
-				" (ncn.Restore) or copy it from another master, then call ncn.PostRebuildKube")
+				" (operation restore) or copy it from another master, then run the operation post-rebuild-kube")
 		},
 	}
 }

@@ -27,9 +27,7 @@ func TestUpgradeKeepsEncryptionKeys(t *testing.T) {
 	for name, link := range map[string]string{"relative link": "d857.yaml", "absolute link": encryptionDir + "d857.yaml"} {
 		withAllRoles(t, name, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			masters := encryptSecrets(t, w, link)
-			r, err := ncn.Upgrade(t.Context(), s, masters, ncn.Image("boot-images", unnamedImage))
-			require.NoError(t, err)
-			require.NoError(t, r.Run(t.Context()))
+			require.NoError(t, ncn.Upgrade(t.Context(), s, masters, ncn.Image("boot-images", unnamedImage)))
 			for _, m := range masters {
 				current, err := w.Machine(m).Lstat(encryptionDir + "current.yaml")
 				require.NoError(t, err)
@@ -45,10 +43,10 @@ func TestAPIServerMustReadSecrets(t *testing.T) {
 	const node = "ncn-m003"
 	withAllRoles(t, "separate verbs", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		encryptSecrets(t, w, "d857.yaml")
-		for _, verb := range []ncn.Verb{ncn.Backup, ncn.Drain, ncn.PrepareEtcd, ncn.Wipe, ncn.Reboot} {
+		for _, verb := range []verb{ncn.Backup, ncn.Drain, ncn.PrepareEtcd, ncn.Wipe, ncn.Reboot} {
 			require.NoError(t, verb(t.Context(), s.Host(node), ncn.Master))
 		}
-		require.ErrorContains(t, ncn.PostRebuildKube(t.Context(), s.Host(node)), "ncn.Restore")
+		require.ErrorContains(t, ncn.PostRebuildKube(t.Context(), s.Host(node)), "operation restore")
 		require.NoError(t, ncn.Restore(t.Context(), s.Host(node)))
 		require.True(t, w.Machine(node).ReadsSecrets())
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), s.Host(node)))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"io/fs"
 	"path"
 	"regexp"
 	"slices"
@@ -30,7 +29,7 @@ import (
 // Errors: Invalid, NotFound (unknown node), Precondition (another machine answers; a required file is missing; the archive could
 // not be restored, or was damaged in the store), Denied, Unavailable.
 func Backup(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Backup", "ncn.backup", h, opts)
+	return h.run(ctx, "ncn.Backup", OpBackup, opts)
 }
 
 // contents lists the files of a node to back up.
@@ -91,20 +90,6 @@ func (w *work) paths() []string {
 	}
 	slices.Sort(paths) // a directory comes before what is beneath it
 	return paths
-}
-
-// checkPaths refuses paths that would back up nothing, or the whole node.
-func (w *work) checkPaths() error {
-	const op = "ncn.Backup"
-	if len(w.paths()) == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, w.facts.Node.Name, "no path is named for a %s; name some with Paths", w.args.Role)
-	}
-	for _, p := range w.args.Paths {
-		if p := path.Join(".", strings.TrimLeft(p, "/")); p == "." || !fs.ValidPath(p) {
-			return lifecycle.Errorf(lifecycle.Invalid, op, w.facts.Node.Name, "%q is no file or directory of the node; name paths beneath /", p)
-		}
-	}
-	return nil
 }
 
 func (w *work) identifyStep() lifecycle.Step {

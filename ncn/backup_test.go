@@ -193,7 +193,7 @@ func TestSiteBackupOptions(t *testing.T) {
 		require.NoError(t, m.Put("/opt/site/shared", link))
 		all := func(opts ...backup.Option) error {
 			site.BackupOptions = opts
-			p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker, ncn.Paths("opt/site"))
+			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Paths("opt/site"))
 			require.NoError(t, err)
 			return lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 		}

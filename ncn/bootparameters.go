@@ -16,7 +16,7 @@ import (
 // Errors: Invalid, NotFound, Precondition (the image does not fit the [Wipe] of a storage node), Conflict (another program keeps
 // overwriting the change), Unavailable.
 func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.SetBootParameters", "ncn.boot-parameters", h, opts)
+	return h.run(ctx, "ncn.SetBootParameters", OpSetBootParameters, opts)
 }
 
 func (w *work) bootParametersStep() lifecycle.Step {
@@ -28,13 +28,7 @@ func (w *work) bootParametersStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "boot-parameters", Effect: lifecycle.Idempotent, Summary: summary,
 		Done: func(ctx context.Context) (bool, error) {
-			if w.args.Image == nil && len(w.args.GlobalData) == 0 {
-				if w.verb == "ncn.boot-parameters" {
-					return false, lifecycle.Errorf(lifecycle.Invalid, "ncn.SetBootParameters", node.Name, "neither an image nor global data is given")
-				}
-				return true, nil
-			}
-			return false, nil
+			return w.args.Image == nil && len(w.args.GlobalData) == 0, nil
 		},
 		Before: func(ctx context.Context) error {
 			e, err := w.site.BSS.Get(ctx, node.XName)
@@ -77,17 +71,7 @@ func (w *work) setGlobal(ctx context.Context) error {
 	})
 }
 
-// wantedImage returns the expected metal.server on the command line of the rebooted node, without scheme, host and signature,
-// which the boot script service adds. Empty means unknown.
-func (w *work) wantedImage() string {
-	switch {
-	case w.args.Image != nil:
-		return imagePath(w.args.Image.Server(""))
-	case w.facts.Previous != nil:
-		return bootImage(w.facts.Previous.Params)
-	}
-	return ""
-}
+func (w *work) wantedImage() string { return w.facts.nextImage(w.args.Image) }
 
 // bootImage returns the image on a kernel command line.
 func bootImage(params string) string {

@@ -25,7 +25,7 @@ type bootWaiter struct {
 func newBootWaiter(w *work) bootWaiter {
 	b := bootWaiter{site: w.site, facts: &w.facts, seen: &w.seen, timeout: w.bootTimeout(), fetchedScript: w.fetchedBootScript}
 	if w.facts.Previous != nil {
-		b.image, b.installs = w.wantedImage(), w.installs() || w.args.Erase
+		b.image, b.installs = w.wantedImage(), w.installs() || w.args.AllowErase
 	}
 	return b
 }
@@ -128,7 +128,7 @@ func (b bootWaiter) checkSystem(_ context.Context, id identity) error {
 	if id.Wiped != "" && b.installs {
 		advice := ", perhaps because it was disarmed: check metal.no-wipe, and rebuild it again"
 		if b.facts.Node.Role == lifecycle.Storage {
-			advice = ": reboot it again (ncn.Reboot)"
+			advice = ": reboot it again (operation reboot)"
 		}
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.Reboot", b.facts.Node.Name,
 			"the node booted its old system instead of a new installation%s", advice)

@@ -18,7 +18,7 @@ type Images interface {
 }
 
 // CanReturn returns nil if the node could boot a new system now, and changes nothing. [Image] names
-// the image; other options are ignored. Default: the image that the node is set to boot.
+// the image, and is the only option. Default: the image that the node is set to boot.
 //
 //   - The image exists, and fits the node's role.
 //   - The BMC is not locked, accepts the login, and has a boot override.
@@ -34,15 +34,20 @@ type Images interface {
 func CanReturn(ctx context.Context, h Host, opts ...Option) error {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	return lifecycle.Wrap(canRebuild(ctx, h, newRequest(opts).args.Image), "ncn.CanReturn", h.Name)
+	o := newOptions(opts)
+	err := o.onlyField("Image", func(s *Spec) { s.Image = nil })
+	if err == nil {
+		err = canRebuild(ctx, h, o.spec.Image)
+	}
+	return lifecycle.Wrap(err, "ncn.CanReturn", h.Name)
 }
 
 func canRebuild(ctx context.Context, h Host, image *bss.Image) error {
 	if h.site == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "ncn.Site", "", "the host belongs to no site; take it from Site.Host")
 	}
-	w := &work{site: fenced(h.site), needs: disks | viaBSS | viaPower | viaKube, args: Args{Image: image}}
-	err := need("ncn.Site", "", append((w.needs&^viaKube).transports(w.site), transport{"Inventory", w.site.Inventory})...)
+	w := &work{site: fenced(h.site), needs: disks | byBSS | byPower | byKube, args: Spec{Image: image}}
+	err := need("ncn.Site", "", append((w.needs&^byKube).transports(w.site), transport{"Inventory", w.site.Inventory})...)
 	if err != nil {
 		return err
 	}
@@ -62,14 +67,14 @@ func (w *work) canReturn(ctx context.Context) error {
 	if succeeded(ctx, "wipe") {
 		return nil
 	}
-	if w.needs.has(viaPower) {
+	if w.needs.has(byPower) {
 		if err := power.Permitted(ctx, w.site.Power, w.bmc()); err != nil {
 			return err
 		}
 	}
 	// A node of a site with BSS tries the network first, also when an action restarts it.
 	boots := w.needs.has(disks) || w.needs.has(nextBoot) || w.needs.has(goesDown) && w.verb != "ncn.power-off"
-	if !boots || !w.needs.has(viaBSS) {
+	if !boots || !w.needs.has(byBSS) {
 		return nil
 	}
 	boot, err := w.networkBoot(ctx)
@@ -80,7 +85,7 @@ func (w *work) canReturn(ctx context.Context) error {
 	if !erases {
 		id, unreachable := w.site.inspect(ctx, w.facts.Node, nil)
 		boot.Down = unreachable != nil
-		erases = w.args.Erase && bss.Armed(boot.Entry) && id.Wiped == ""
+		erases = w.args.AllowErase && bss.Armed(boot.Entry) && id.Wiped == ""
 		if !erases && (boot.Down || id.Wiped != "") {
 			if err := boot.CheckImage(ctx); errors.Is(err, lifecycle.Precondition) {
 				return err
@@ -100,7 +105,7 @@ func (w *work) canReturn(ctx context.Context) error {
 // networkBoot returns the node's next boot, with the image that the plan sets.
 func (w *work) networkBoot(ctx context.Context) (b gate.NetworkBoot, err error) {
 	s := w.site
-	b = gate.NetworkBoot{Node: w.facts.Node, BSS: s.BSS, Head: s.requestURLs, Offers: s.offers, RunningImage: s.runs}
+	b = gate.NetworkBoot{Node: w.facts.Node, BSS: s.BSS, Head: s.requestURLs, Offers: s.offers, RunningImage: s.runningImage}
 	// A plan is not refused for a pod that another node's drain is moving: its steps wait for the pod.
 	if _, running := lifecycle.ExecutionFrom(ctx); running || w.verb == "" { // CanReturn has no verb
 		b.Kube = s.Kube
@@ -163,7 +168,7 @@ func (p part) ifCanReturn() part {
 // afterBMCCheck puts a check of the BMC before a part of one step. Both steps have the same
 // preconditions, so that a refused plan writes nothing to the BMC.
 func (p part) afterBMCCheck(id string) part {
-	return part{p.needs | viaPower, func(w *work) []lifecycle.Step {
+	return part{p.needs | byPower, func(w *work) []lifecycle.Step {
 		check, next := w.bmcCheckStep(), p.steps(w)[0]
 		check.ID, check.Before = id, next.Before
 		return []lifecycle.Step{check, next}

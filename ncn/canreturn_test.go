@@ -58,16 +58,16 @@ func stopBalancers(w *fakes.Cluster, except string) {
 
 func TestNothingIsErasedThatCannotReturn(t *testing.T) {
 	for verb, v := range map[string]struct {
-		verb ncn.Verb
+		op   ncn.Op
 		node string
 		opts []ncn.Option
 	}{
-		"rebuild worker":  {ncn.Rebuild, "ncn-w002", []ncn.Option{ncn.Worker}},
-		"rebuild master":  {ncn.Rebuild, "ncn-m003", []ncn.Option{ncn.Master}},
-		"rebuild storage": {ncn.Rebuild, "ncn-s002", []ncn.Option{ncn.Storage}},
-		"destroy OSDs":    {ncn.Rebuild, "ncn-s002", []ncn.Option{ncn.Storage, ncn.DestroyOSDs()}},
-		"wipe worker":     {ncn.Wipe, "ncn-w002", []ncn.Option{ncn.Worker}},
-		"wipe storage":    {ncn.Wipe, "ncn-s002", []ncn.Option{ncn.Storage}},
+		"rebuild worker":  {ncn.OpRebuild, "ncn-w002", []ncn.Option{ncn.Worker}},
+		"rebuild master":  {ncn.OpRebuild, "ncn-m003", []ncn.Option{ncn.Master}},
+		"rebuild storage": {ncn.OpRebuild, "ncn-s002", []ncn.Option{ncn.Storage}},
+		"destroy OSDs":    {ncn.OpRebuild, "ncn-s002", []ncn.Option{ncn.Storage, ncn.DestroyOSDs()}},
+		"wipe worker":     {ncn.OpWipe, "ncn-w002", []ncn.Option{ncn.Worker}},
+		"wipe storage":    {ncn.OpWipe, "ncn-s002", []ncn.Option{ncn.Storage}},
 	} {
 		override := fakes.PowerSetBoot.On(v.node).Times(1000)
 		for says, spoil := range map[string]func(*fakes.Cluster){
@@ -80,7 +80,7 @@ func TestNothingIsErasedThatCannotReturn(t *testing.T) {
 				if verb == "wipe worker" {
 					require.NoError(t, ncn.Drain(t.Context(), s.Host(v.node)))
 				}
-				p, err := ncn.Plan(t.Context(), v.verb, s.Host(v.node), v.opts...)
+				p, err := s.Host(v.node).Plan(t.Context(), v.op, v.opts...)
 				require.NoError(t, err)
 				spoil(w)
 				require.ErrorContains(t, s.Run(t.Context(), p), says)
@@ -111,7 +111,7 @@ func TestCanReturn(t *testing.T) {
 		w.RemoveBootImage("boot-images/" + unnamedImage)
 		for _, image := range []ncn.Option{ncn.Image("ncn-images/k8s", "0.1.1100"), ncn.Image("boot-images", unnamedImage)} {
 			require.ErrorIs(t, ncn.CanReturn(t.Context(), s.Host("ncn-w001"), image), lifecycle.Precondition)
-			_, err := ncn.Plan(t.Context(), ncn.Rebuild, s.Host("ncn-w001"), ncn.Worker, image)
+			_, err := s.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, image)
 			require.ErrorIs(t, err, lifecycle.Precondition)
 		}
 	})
@@ -181,7 +181,7 @@ func TestRebootWithErasingNeedsTheSources(t *testing.T) {
 		w.AllowArmed(node)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, node)))
 		require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine(node).XName()))
-		p, err := ncn.Plan(t.Context(), ncn.Reboot, s.Host(node), ncn.Erasing())
+		p, err := s.Host(node).Plan(t.Context(), ncn.OpReboot, ncn.AllowErase())
 		require.NoError(t, err)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, "ncn-s001")))
 		require.ErrorIs(t, s.Run(t.Context(), p), lifecycle.Precondition)
@@ -205,7 +205,7 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 				w.OnCall(func(fakes.Call) error { return errors.New("killed") }, nil)
 				return errors.New("killed")
 			})
-			p, err := ncn.Plan(ctx, ncn.Rebuild, s.Host(node), ncn.Worker)
+			p, err := s.Host(node).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
 			require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
 			w.OnCall(nil, nil)

@@ -23,14 +23,14 @@ type Disk struct {
 
 // selection lists what a wipe would do to a machine's disks.
 type selection struct {
-	Victims []Disk   `json:"victims"`          // disks to erase
-	Kept    []Disk   `json:"kept,omitempty"`   // disks for the OSDs of a storage node
-	System  []Disk   `json:"system,omitempty"` // disks of the running system, which the armed node erases at its next boot
-	Umounts []string `json:"umounts,omitempty"`
-	Groups  []string `json:"groups,omitempty"` // volume groups
-	Arrays  []string `json:"arrays,omitempty"` // MD arrays
-	Crypts  []string `json:"crypts,omitempty"` // LUKS containers, by their open devices
-	Media   []string `json:"media,omitempty"`  // USB sticks that CSM was installed from: are ejected
+	WipeTargets []Disk   `json:"wipeTargets"`      // disks to erase
+	Kept        []Disk   `json:"kept,omitempty"`   // disks for the OSDs of a storage node
+	System      []Disk   `json:"system,omitempty"` // disks of the running system, which the armed node erases at its next boot
+	Umounts     []string `json:"umounts,omitempty"`
+	Groups      []string `json:"groups,omitempty"` // volume groups
+	Arrays      []string `json:"arrays,omitempty"` // MD arrays
+	Crypts      []string `json:"crypts,omitempty"` // LUKS containers, by their open devices
+	Media       []string `json:"media,omitempty"`  // USB sticks that CSM was installed from: are ejected
 }
 
 // device is a block device as lsblk prints it, with what a probe found on it.
@@ -232,11 +232,11 @@ func choose(devices []device, role lifecycle.Role) (selection, error) {
 		if err := s.apart(); err != nil {
 			return s, err
 		}
-	} else if len(s.Victims) == 0 {
+	} else if len(s.WipeTargets) == 0 {
 		return s, refuseDisk("no disk would be erased: every one is missing, on USB, read-only or carries the running system")
 	}
 	byID := func(a, b Disk) int { return strings.Compare(a.ID, b.ID) }
-	slices.SortFunc(s.Victims, byID)
+	slices.SortFunc(s.WipeTargets, byID)
 	slices.SortFunc(s.System, byID)
 	slices.SortFunc(s.Kept, byID)
 	for _, list := range []*[]string{&s.Umounts, &s.Groups, &s.Arrays, &s.Crypts} { // one may lie over several disks
@@ -332,7 +332,7 @@ func (s *selection) add(own installation, d *device, disk Disk) error {
 	if refused != nil {
 		return refused
 	}
-	s.Victims = append(s.Victims, disk)
+	s.WipeTargets = append(s.WipeTargets, disk)
 	return nil
 }
 
@@ -416,7 +416,7 @@ func (s selection) compare(now selection) error {
 		what     string
 		was, now []string
 	}{
-		{"disk to erase", ids(s.Victims), ids(now.Victims)},
+		{"disk to erase", ids(s.WipeTargets), ids(now.WipeTargets)},
 		{"disk of the running system", ids(s.System), ids(now.System)},
 		{"disk for OSDs", ids(s.Kept), ids(now.Kept)},
 		{"mount", s.Umounts, now.Umounts},

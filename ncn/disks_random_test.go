@@ -126,9 +126,9 @@ func TestRandomMachines(t *testing.T) {
 				continue
 			}
 			require.NoError(t, err, "seed %d", seed)
-			require.ElementsMatch(t, want["victim"], ids(got.Victims), "seed %d", seed)
+			require.ElementsMatch(t, want["victim"], ids(got.WipeTargets), "seed %d", seed)
 			require.ElementsMatch(t, want["system"], ids(got.System), "seed %d", seed)
-			for _, v := range got.Victims {
+			for _, v := range got.WipeTargets {
 				at := slices.IndexFunc(disks, func(d randomDisk) bool { return d.id == v.ID })
 				require.Equal(t, disks[at].tree["name"], v.Name, "seed %d", seed)
 			}

@@ -15,17 +15,19 @@
 //	err = ncn.Validate(ctx, site.Host("ncn-w001"))
 //	err = ncn.PostUpgrade(ctx, site.Host("ncn-m001"))  // once, when all nodes run the new image
 //
-// [Rebuild] does all of these except the last. Every verb has the type [Verb], and can be planned, run on many nodes, or kept as
-// a job:
+// [Rebuild] does all of these except the last. A verb is short for a [Spec] of one node. A Spec is data, and can be planned, or run
+// on many nodes as a job:
 //
-//	plan, err := ncn.Plan(ctx, ncn.Reboot, site.Host("ncn-w001"))           // what it would do; nothing is changed
-//	r := ncn.Rollout(site, ncn.Rebuild, hosts, ncn.Worker)                  // many nodes, under r.Policy
-//	job, err := ncn.Job(ctx, site, ncn.Reboot, hosts, policy)               // the same, to outlive this program: see Jobs
-//	err = site.Resume(ctx, run)                                             // after a crash
+//	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker}
+//	plans, err := site.Plan(ctx, spec)                           // the steps; nothing is changed
+//	forecast, err := site.Preflight(ctx, spec)                   // disks, images, refusals; nothing is changed
+//	err = job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)   // under spec.Policy; outlives this program
+//
+// [Site.Resume] continues an interrupted verb, and [Site.NodeStates] tells what failed runs have left undone.
 //
 // A storage node needs only [SetBootParameters], [Wipe], [Reboot], [Restore], [PostRebuild] and [Validate], in this order.
 //
-// [Upgrade] returns a rollout that rebuilds all nodes of a cluster with new images, in the order that their roles require.
+// [Upgrade] rebuilds all nodes of a cluster with new images, in the order that their roles require.
 //
 // [Before] and [After] insert the caller's own steps.
 //

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -30,7 +31,7 @@ type DrainArgs struct {
 // Errors: Invalid (the role, the policy), Precondition (a pod may not be evicted: named, nothing changed), Timeout (wraps a
 // [kube.StuckError]), Denied, Unavailable.
 func Drain(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Drain", "ncn.drain", h, opts)
+	return h.run(ctx, "ncn.Drain", OpDrain, opts)
 }
 
 // PredictDrain tells what a drain would do with each pod of the node, and what would block the drain now. PredictDrain changes
@@ -47,8 +48,11 @@ func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction
 	if err != nil {
 		return nil, refused(err, op, h.Name)
 	}
-	w := &work{site: h.site, args: newRequest(opts).args}
-	if _, err := w.args.procedure("ncn.drain", node); err != nil {
+	o := newOptions(opts)
+	o.spec.Op = OpDrain
+	w := &work{site: h.site, args: o.spec}
+	err = o.onlyField("Draining and a role", func(s *Spec) { s.Op, s.Role, s.Drain = "", "", nil })
+	if err := cmp.Or(err, checkProcedure(h.site, o.spec, node)); err != nil {
 		return nil, refused(err, op, node.Name)
 	}
 	p, err := kube.Predict(ctx, h.site.Kube, node.Name, w.drainOptions()...)
@@ -59,7 +63,7 @@ func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction
 // outside a run. An administrator's cordon is a Precondition error: ask that person to uncordon the node. So is the cordon of a run
 // that has not ended, or that Site.Journal does not have.
 func Uncordon(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Uncordon", "ncn.uncordon", h, opts)
+	return h.run(ctx, "ncn.Uncordon", OpUncordon, opts)
 }
 
 func (w *work) drainStep() lifecycle.Step {
@@ -355,7 +359,7 @@ func (w *work) keepOut(ctx context.Context) error {
 	}
 	why := "it was erased, and its files are not restored; rebuild it"
 	if succeeded(ctx, "restore") {
-		why = "it has not rejoined; repair it, and call ncn.PostRebuildKube"
+		why = "it has not rejoined; repair it, and run the operation post-rebuild-kube"
 	}
 	lifecycle.Remark(ctx, node+" stays cordoned: "+why)
 	if n.UID == w.facts.Kube.UID { // the Node from before the erasing
@@ -397,9 +401,6 @@ func (w *work) mayBeErased(ctx context.Context) bool {
 
 // drainable refuses at planning what the drain would refuse.
 func (w *work) drainable(ctx context.Context) error {
-	if w.args.Drain != nil && w.args.Drain.Seconds < 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, "ncn.plan", "", "the drain has %d seconds; give a positive number", w.args.Drain.Seconds)
-	}
 	if err := w.outage().gate.CheckEvictable(ctx, w.facts.Node); !gate.IsTemporary(err) {
 		return err
 	}

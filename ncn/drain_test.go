@@ -116,8 +116,8 @@ func contains(s string, all ...string) bool {
 func TestRolloutErrorHasTheCause(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		never(k, "ncn-w001")
-		drain := ncn.Draining(ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120})
-		err := ncn.Rollout(w.Site(), ncn.Drain, []string{"ncn-w001"}, drain).Run(t.Context(), lifecycle.WithJournal(w.Journal()))
+		drain := &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}
+		err := jobsOf(w.Site()).Run(t.Context(), ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Drain: drain})
 		var stuck *kube.StuckError
 		require.ErrorAs(t, err, &stuck)
 		require.Equal(t, "ncn-w001", stuck.Node)
@@ -131,7 +131,7 @@ func TestCancelWhileWaitingForRoom(t *testing.T) {
 		k.Cordon("ncn-w002", "ops")
 		k.Cordon("ncn-w003", "ops")
 		site := w.Site()
-		p, err := ncn.Plan(t.Context(), ncn.Drain, site.Host("ncn-w001"))
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpDrain)
 		require.NoError(t, err)
 		ended := make(chan error, 1)
 		stop := make(chan struct{})
@@ -222,7 +222,7 @@ func TestAdministratorsCordonStays(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "kubectl uncordon ncn-w001")
 
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, host, ncn.Worker)
+		p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
 		after := kubeNode(t, k, "ncn-w001")
@@ -258,7 +258,7 @@ func TestUncordonAfterADrainOutsideARun(t *testing.T) {
 // A cordon that an administrator made after the plan would be lost with the Node: the rebuild ends before anything is erased.
 func TestCordonAfterThePlan(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker)
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		k.Cordon("ncn-w001", "ops")
 		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
@@ -274,7 +274,7 @@ func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		site := w.Site()
 		run := func() error {
-			p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker)
+			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
 			return lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 		}
@@ -309,7 +309,7 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-				p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker)
+				p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
 				tt.fault(w)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
@@ -326,7 +326,7 @@ func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 		k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "user", Name: "operator", Replicas: 1, On: []string{"ncn-w001"}, ToleratesCordon: true})
 		k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "user", Name: "ballast", Replicas: 60, On: slices.Repeat([]string{"ncn-w002", "ncn-w003"}, 30)})
 		time.Sleep(time.Minute)
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker)
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
 		evicted := 0
@@ -348,7 +348,7 @@ func TestWipeNamesWhoCameAfterTheDrain(t *testing.T) {
 				return nil
 			}}}
 		})
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker, debugged)
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, debugged)
 		require.NoError(t, err)
 		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -367,7 +367,7 @@ func TestDrainsDoNotWaitForEachOther(t *testing.T) {
 		errs := make([]error, 2)
 		for i, name := range []string{"ncn-w001", "ncn-w002"} {
 			wg.Go(func() {
-				p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host(name), ncn.Worker)
+				p, err := site.Host(name).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				if err == nil {
 					err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 				}
@@ -429,7 +429,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 				tt.spoil(w, k)
-				p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker)
+				p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 				require.ErrorContains(t, err, tt.says)
@@ -446,7 +446,7 @@ func TestRebuildOfARemovedNode(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		k.StopKubelet("ncn-w001")
 		k.RemoveNode("ncn-w001")
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker)
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
 		ready, why := kubeNode(t, k, "ncn-w001").Ready()

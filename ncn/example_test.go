@@ -10,6 +10,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -19,7 +21,7 @@ func ExampleRebuild() {
 	w := quick(fakes.Layout{Workers: 1})
 	site := impatient(w.Site())
 
-	plan, err := ncn.Plan(ctx, ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+	plan, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -63,12 +65,27 @@ func ExampleRebuild() {
 	// installations: 2
 }
 
+// A request is data. A job service runs it, and refuses what the operation would ignore.
+func ExampleKind() {
+	ctx := context.Background()
+	site := impatient(quick(fakes.Layout{Workers: 3}).Site())
+	jobs := job.New(site.Journal, ncn.Kind(site))
+
+	spec := ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{Width: 2}}
+	fmt.Println(jobs.Run(ctx, spec))
+	spec.DestroyOSDs = true
+	fmt.Println(jobs.Run(ctx, spec))
+	// Output:
+	// <nil>
+	// refused, nothing was changed: the operation backup does not use destroyOSDs; leave it out
+}
+
 // A run that was stopped goes on where it stopped, in this process or another.
 func ExamplePlanner() {
 	ctx := context.Background()
 	w := quick(fakes.Layout{Workers: 1})
 	site := impatient(w.Site())
-	plan, _ := ncn.Plan(ctx, ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker)
+	plan, _ := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker)
 
 	stop := make(chan struct{})
 	close(stop) // as Ctrl-C does

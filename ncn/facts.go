@@ -47,43 +47,46 @@ type Facts struct {
 
 	Docs *DocsFile `json:"docs,omitempty"` // the package to install
 
-	Fetched  int64  `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
-	Previous *Boots `json:"previous,omitempty"` // the old boot parameters, for restoring them by hand
+	InUpgrade bool     `json:"inUpgrade,omitempty"` // the rebuild is part of an upgrade
+	Skipped   []string `json:"skipped,omitempty"`   // nodes that an upgrade left out, so that its post-upgrade changes nothing
+
+	Fetched  int64       `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
+	Previous *BootParams `json:"previous,omitempty"` // the old boot parameters, for restoring them by hand
 }
 
-// Boots are the boot parameters of a node.
-type Boots struct {
+// erasedAtBoot returns the disks on which the next boot installs the system, or destroys OSDs.
+func (f Facts) erasedAtBoot() []Disk {
+	if f.OSDs != nil {
+		return slices.Concat(f.System, f.Kept)
+	}
+	return f.System
+}
+
+// nextImage returns the expected metal.server on the command line of the rebooted node, without
+// scheme, host and signature, which the boot script service adds. Empty means unknown. wanted is the
+// image of the spec, or nil.
+func (f Facts) nextImage(wanted *bss.Image) string {
+	switch {
+	case wanted != nil:
+		return imagePath(wanted.Server(""))
+	case f.Previous != nil:
+		return bootImage(f.Previous.Params)
+	}
+	return ""
+}
+
+// BootParams are the boot parameters of a node.
+type BootParams struct {
 	Params string `json:"params"`
 	Kernel string `json:"kernel"`
 	Initrd string `json:"initrd"`
-}
-
-// Args are the arguments of a verb. The journal keeps them as JSON.
-type Args struct {
-	Role  lifecycle.Role `json:"role,omitempty"`
-	Image *bss.Image     `json:"image,omitempty"` // default: the image that the node is set to boot
-	// StorageImage is the image of storage nodes in an upgrade; Image is that of the other nodes.
-	StorageImage *bss.Image     `json:"storageImage,omitempty"`
-	GlobalData   map[string]any `json:"globalData,omitempty"` // by dotted key, under Global's meta-data
-	Paths        []string       `json:"paths,omitempty"`      // further paths to back up, relative to /
-	Destroy      bool           `json:"destroyOSDs,omitempty"`
-	Backup       string         `json:"backup,omitempty"`   // the backup to restore; default: the latest
-	Erase        bool           `json:"erase,omitempty"`    // a reboot may erase an armed node without a recorded wipe
-	Force        string         `json:"force,omitempty"`    // the reason for cutting the power without the gate
-	Drain        *DrainArgs     `json:"drain,omitempty"`    // default: evict all pods, and delete emptyDir data
-	Docs         string         `json:"docs,omitempty"`     // file of a documentation package to install, if any
-	Validate     *ValidateArgs  `json:"validate,omitempty"` // default: the suites of the role, for up to an hour
-
-	Skipped     []string `json:"skipped,omitempty"`     // nodes that an upgrade left out, so that its post-upgrade changes nothing
-	BootSeconds int      `json:"bootSeconds,omitempty"` // limit of each wait for a boot; 0 means 30 minutes
 }
 
 // gather reads the facts that the plan needs, and writes nothing.
 func (w *work) gather(ctx context.Context, run string) error {
 	w.facts.Planned, w.facts.Plan, w.facts.Optional = w.site.now(), run, w.optional()
 	if w.needs.has(disks) || w.needs.has(factRestart) && w.verb != "ncn.power-on" {
-		host, _ := os.Hostname()
-		if err := notHere(host, w.facts.Node.Name); err != nil {
+		if err := checkNotSelf(w.facts.Node.Name); err != nil {
 			return err
 		}
 	}
@@ -106,7 +109,7 @@ func (w *work) gather(ctx context.Context, run string) error {
 			return err
 		}
 		w.facts.UUID, w.facts.Boot, w.facts.Installed, wipedBy = id.UUID, id.Boot, id.Installed, id.Wiped
-		w.inspected = id
+		w.facts.RunningImage, w.inspected = bootImage(id.CmdLine), id
 	}
 	if w.needs.has(disks) {
 		if w.facts.Node.XName == "" {
@@ -121,7 +124,7 @@ func (w *work) gather(ctx context.Context, run string) error {
 			return err
 		}
 	}
-	if w.args.Destroy {
+	if w.args.DestroyOSDs {
 		if err := w.gatherOSDs(ctx); err != nil {
 			return err
 		}
@@ -155,9 +158,6 @@ func (w *work) gather(ctx context.Context, run string) error {
 	case w.needs.has(oldBackup):
 		return w.gatherBackup(ctx)
 	case w.needs.has(newBackup):
-		if err := w.checkPaths(); err != nil {
-			return err
-		}
 		w.facts.Backup = backup.Prefix(w.facts.Node.Name, w.facts.Planned, run)
 		return w.keepFiles(ctx, wipedBy)
 	case w.needs.has(disks):
@@ -169,11 +169,12 @@ func (w *work) gather(ctx context.Context, run string) error {
 // keepFiles has a rebuild keep the older backup of a node whose files were erased and not restored: a new one would lack them.
 // wipedBy is the run that has wiped the running system, which still has its files.
 func (w *work) keepFiles(ctx context.Context, wipedBy string) error {
-	had, err := w.filesOf(ctx)
+	runs, err := w.site.runsOf(ctx, w.facts.Node.Name)
+	had := filesHistory(runs)
 	if w.verb == "ncn.wipe" && w.needs.has(newBackup) { // its backup becomes the latest, and must not have less
 		w.args.Paths = slices.Compact(slices.Sorted(slices.Values(slices.Concat(w.args.Paths, had.paths))))
 	}
-	survived := had.lostBy == wipedBy || had.boot == w.facts.Boot || had.installed != "" && had.installed == w.facts.Installed
+	survived := had.areOn(identity{Wiped: wipedBy, Boot: w.facts.Boot, Installed: w.facts.Installed})
 	if err != nil || had.lostBy == "" || had.backup == "" || survived {
 		return err
 	}
@@ -184,25 +185,26 @@ func (w *work) keepFiles(ctx context.Context, wipedBy string) error {
 	w.facts.Backup = had.backup
 	if _, err = backup.Verify(ctx, w.site.Backups, had.backup, w.backupOptions()...); err != nil {
 		err = lifecycle.Errorf(lifecycle.KindOf(err), "ncn.Backup", w.facts.Node.Name,
-			"run %s erased the node and did not restore its files, and their backup cannot be read: restore another backup first (ncn.Restore with ncn.FromBackup): %w",
+			"run %s erased the node and did not restore its files, and their backup cannot be read: restore another backup first (operation restore): %w",
 			had.lostBy, err)
 	}
 	return err
 }
 
-// notHere refuses to turn off or erase the machine that this program runs on, because the run could not finish.
-func notHere(host, node string) error {
+// checkNotSelf refuses to turn off or erase the machine that this program runs on, because the run could not finish.
+func checkNotSelf(node string) error {
+	host, _ := os.Hostname()
 	host, _, _ = strings.Cut(host, ".")
 	if short, _, _ := strings.Cut(node, "."); !strings.EqualFold(host, short) {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "", "%w", &HereError{node})
+	return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "", "%w", &SelfTargetError{node})
 }
 
-// HereError is the refusal to turn off or erase the node that this program runs on.
-type HereError struct{ Node string }
+// SelfTargetError is the refusal to turn off or erase the node that this program runs on.
+type SelfTargetError struct{ Node string }
 
-func (e *HereError) Error() string {
+func (e *SelfTargetError) Error() string {
 	return "this program runs on " + e.Node + " itself: run it on another node"
 }
 
@@ -212,7 +214,7 @@ func (w *work) gatherBoot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.facts.Previous = &Boots{Params: entry.Params, Kernel: entry.Kernel, Initrd: entry.Initrd}
+	w.facts.Previous = &BootParams{Params: entry.Params, Kernel: entry.Kernel, Initrd: entry.Initrd}
 	if next := entry; w.args.Image != nil { // the step that sets the image comes after the wipe
 		if err := bss.SetImage(&next, w.facts.Node.Role, *w.args.Image); err != nil {
 			return err
@@ -227,10 +229,10 @@ func (w *work) gatherBoot(ctx context.Context) error {
 	if err := w.keepsDisksAtBoot(ctx); err != nil {
 		return err
 	}
-	if bss.Armed(entry) && w.inspected.Wiped == "" && !w.args.Erase {
+	if bss.Armed(entry) && w.inspected.Wiped == "" && !w.args.AllowErase {
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
 			"metal.no-wipe is not 1, so that this boot would erase the node's disks, and the node shows no wipe; to keep them, disarm it; "+
-				"if it was wiped and does not answer since, permit the erasing (ncn.Erasing, or reboot --erase)")
+				"if it was wiped and does not answer since, allow the erasing (allowErase)")
 	}
 	return nil
 }
@@ -247,7 +249,8 @@ func (w *work) gatherBackup(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		had, err := w.filesOf(ctx)
+		runs, err := w.site.runsOf(ctx, name)
+		had := filesHistory(runs)
 		tomorrow := w.facts.Planned.AddDate(0, 0, 1) // a later time is that of a wrong clock
 		if i := slices.IndexFunc(all, func(b backup.Summary) bool { return !had.blank[b.Prefix] && b.Time.Before(tomorrow) }); i >= 0 {
 			latest = all[i]

@@ -283,7 +283,7 @@ func TestRebuildOutlivesOneFailedRead(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 			site := w.Site()
-			p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker)
+			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
 			j := &oneRead{Memory: w.Journal()}
 			j.fails.Store(read)

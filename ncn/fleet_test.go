@@ -31,7 +31,7 @@ func TestFleet(t *testing.T) {
 			slots <- struct{}{}
 			wg.Go(func() {
 				defer func() { <-slots }()
-				p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host(fmt.Sprintf("ncn-w%03d", i+1)), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+				p, err := site.Host(fmt.Sprintf("ncn-w%03d", i+1)).Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 				if err == nil {
 					err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 				}

@@ -69,12 +69,16 @@ func (h Host) resolve(ctx context.Context) (lifecycle.Node, error) {
 }
 
 func (h Host) askGate(ctx context.Context, op string, opts []Option, ask func(gate.Cluster, lifecycle.Node) error) error {
+	o := newOptions(opts)
 	node, err := h.resolve(ctx)
+	if err == nil {
+		err = o.onlyField("Draining", func(s *Spec) { s.Drain = nil })
+	}
 	if err == nil {
 		err = need("", "", gateNeeds(h.site, node.Role).transports(h.site)...)
 	}
 	if err == nil {
-		err = ask(fenced(h.site).newGate(newRequest(opts).args.Drain), node)
+		err = ask(fenced(h.site).newGate(o.spec.Drain), node)
 	}
 	return lifecycle.Wrap(err, op, h.Name)
 }
@@ -82,9 +86,9 @@ func (h Host) askGate(ctx context.Context, op string, opts []Option, ask func(ga
 // gateNeeds returns the transports of the gates. At a site with BSS, etcd runs outside Kubernetes.
 func gateNeeds(s *Site, role lifecycle.Role) needs {
 	if role == lifecycle.Master && !isNil(s.BSS) {
-		return viaKube | viaEtcd
+		return byKube | byEtcd
 	}
-	return viaKube
+	return byKube
 }
 
 // newGate returns the gates of a fenced site. drain may be nil.

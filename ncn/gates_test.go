@@ -44,7 +44,7 @@ func armByHand(t *testing.T, w *fakes.Cluster, node string) {
 }
 
 // stopVerbAfter returns a run that is open after the step.
-func stopVerbAfter(t *testing.T, step string, verb ncn.Verb, h ncn.Host, opts ...ncn.Option) (run string) {
+func stopVerbAfter(t *testing.T, step string, verb verb, h ncn.Host, opts ...ncn.Option) (run string) {
 	t.Helper()
 	stop := make(chan struct{})
 	err := verb(t.Context(), h, append(opts, ncn.RunWith(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
@@ -93,16 +93,11 @@ func lowest(w *fakes.Cluster, measure func() int, f func()) int {
 	}
 }
 
+// verb is the type of functions such as ncn.Reboot.
+type verb = func(context.Context, ncn.Host, ...ncn.Option) error
+
 func runRebootJob(ctx context.Context, site *ncn.Site, width int, hosts ...string) error {
-	job, err := ncn.Job(ctx, site, ncn.Reboot, hosts, rollout.Policy{Width: width})
-	if err != nil {
-		return err
-	}
-	id, err := ncn.Jobs(site).Create(ctx, job)
-	if err != nil {
-		return err
-	}
-	return ncn.Jobs(site).Run(ctx, id)
+	return jobsOf(site).Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{Width: width}})
 }
 
 func TestRebootJobDrainsBeforeItCutsPower(t *testing.T) {
@@ -189,7 +184,7 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 
 // The cluster changes while a run is interrupted behind its gate.
 func TestGateIsAskedAgainAfterAResume(t *testing.T) {
-	for _, verb := range []ncn.Verb{ncn.Reboot, ncn.Rebuild} {
+	for _, verb := range []verb{ncn.Reboot, ncn.Rebuild} {
 		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			boot := w.Machine(node).BootID()
 			step := "may-go-down"
@@ -242,7 +237,7 @@ func TestWipeRefusesTheLastWorkerWithItsPods(t *testing.T) {
 
 func TestAWipedMasterIsNotPromoted(t *testing.T) {
 	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		for _, verb := range []ncn.Verb{ncn.Backup, ncn.PrepareEtcd, ncn.Wipe} {
+		for _, verb := range []verb{ncn.Backup, ncn.PrepareEtcd, ncn.Wipe} {
 			require.NoError(t, verb(t.Context(), s.Host(node), ncn.Master))
 		}
 		require.NoError(t, ncn.PreRebuild(t.Context(), s.Host("ncn-m001")))
@@ -293,7 +288,7 @@ func TestRebuildWaitsForVolumes(t *testing.T) {
 }
 
 func TestUnhealthyNodeStaysCordoned(t *testing.T) {
-	for _, verb := range []ncn.Verb{ncn.Reboot, ncn.Maintain, ncn.Rebuild} {
+	for op, verb := range map[ncn.Op]verb{ncn.OpReboot: ncn.Reboot, ncn.OpMaintain: ncn.Maintain, ncn.OpRebuild: ncn.Rebuild} {
 		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			fault := errors.New("a GPU is missing")
 			s.HealthCommand = "nvidia-smi"
@@ -302,7 +297,8 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 			require.ErrorIs(t, verb(t.Context(), s.Host(node), roleByName(node)), lifecycle.Timeout)
 			require.True(t, isCordoned(w, node))
 			fault = nil
-			require.NoError(t, ncn.Rollout(s, verb, []string{node}, roleByName(node)).Run(t.Context()))
+			again := ncn.Spec{Op: op, Hosts: []string{node}, Role: roleByName(node), Policy: rollout.Policy{Width: 1}}
+			require.NoError(t, jobsOf(s).Run(t.Context(), again))
 			require.False(t, isCordoned(w, node))
 		}, aWorker, aMaster)
 	}
@@ -321,7 +317,7 @@ func TestSilentKubeletIsNotBack(t *testing.T) {
 func TestPowerOffAsksTheGate(t *testing.T) {
 	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		turnOff(t, w, neighbourOf(node))
-		for _, verb := range []ncn.Verb{ncn.PowerOff, ncn.PowerCycle} {
+		for _, verb := range []verb{ncn.PowerOff, ncn.PowerCycle} {
 			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)
 		}
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node), ncn.Force("why not")), lifecycle.Invalid)
@@ -340,7 +336,7 @@ func TestPowerOffAsksTheGate(t *testing.T) {
 func TestCanceledRebuildCordonsAnUnhealthyNode(t *testing.T) {
 	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		s.HealthCommand = "false"
-		_, err := cancelVerbAfter(t, w, "restore", ncn.Rebuild, s.Host(node), ncn.Worker)
+		_, err := cancelVerbAfter(t, w, "restore", ncn.OpRebuild, s.Host(node), ncn.Worker)
 		require.ErrorIs(t, err, lifecycle.Canceled)
 		require.True(t, isCordoned(w, node))
 	}, aWorker)
@@ -352,7 +348,7 @@ func TestAnotherMachineLeavesAHalfRebuiltMasterAlone(t *testing.T) {
 			run := stopVerbAfter(t, step, ncn.Rebuild, s.Host(node), ncn.Master)
 			other := w.Site()
 			other.Journal = journal.NewMemory()
-			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node), ncn.Erasing())))
+			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node), ncn.AllowErase())))
 			require.NoError(t, s.Resume(t.Context(), run))
 		}, aMaster)
 	}

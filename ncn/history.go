@@ -15,27 +15,20 @@ import (
 
 // past is the state of a node before earlier runs that have not restored it.
 type past struct {
-	kube  kube.Memory // the node in Kubernetes when the latest of these runs was planned
-	naked bool        // that run removed the Node, and has not restored its state
-	had   bool        // the node projected content
+	kube        kube.Memory // the node in Kubernetes when the latest of these runs was planned
+	nodeDeleted bool        // that run removed the Node, and has not restored its state
+	had         bool        // the node projected content
 }
 
-// history reads earlier runs for the node from Site.Journal. A rebuild or post-rebuild that is done has restored the state, so
+// kubeHistory reads a node's earlier runs. A rebuild or post-rebuild that is done has restored the state, so
 // runs before it do not count. Unreadable runs are ignored.
-func (w *work) history(ctx context.Context) (past, error) {
+func kubeHistory(runs [][]lifecycle.Record) past {
 	var p past
-	if isNil(w.site.Journal) {
-		return p, nil
-	}
-	runs, err := w.ownRuns(ctx)
-	if err != nil {
-		return p, err
-	}
 	for _, records := range runs {
 		s := lifecycle.Summarize(records)
 		switch {
 		case s.Kind == "ncn.post-rebuild-kube" && s.State == lifecycle.Done:
-			p.naked, p.had = false, false
+			p.nodeDeleted, p.had = false, false
 			continue
 		case s.Kind == "ncn.rebuild" && s.State == lifecycle.Done:
 			p = past{}
@@ -46,15 +39,15 @@ func (w *work) history(ctx context.Context) (past, error) {
 		if json.Unmarshal(records[0].Plan.Facts, &f) != nil {
 			continue
 		}
-		if !p.naked {
+		if !p.nodeDeleted {
 			p.kube = f.Kube
 		}
 		if s.State != lifecycle.Done || s.Kind == "ncn.pre-rebuild" {
 			p.had = p.had || f.Projections.Had
-			p.naked = p.naked || removed(s)
+			p.nodeDeleted = p.nodeDeleted || removed(s)
 		}
 	}
-	return p, nil
+	return p
 }
 
 // removed reports whether the run may have removed the Node.
@@ -74,19 +67,17 @@ type files struct {
 	blank     map[string]bool // backups of the node without its files
 }
 
-// filesOf reads from Site.Journal which backup has the node's files.
-func (w *work) filesOf(ctx context.Context) (files, error) {
+// areOn reports whether the system that answers is the one from before the erasing.
+func (f files) areOn(id identity) bool {
+	return f.lostBy == id.Wiped || f.boot == id.Boot && id.Boot != "" || f.installed != "" && f.installed == id.Installed
+}
+
+// filesHistory reads from a node's runs which backup has the node's files.
+func filesHistory(runs [][]lifecycle.Record) files {
 	p := files{blank: map[string]bool{}}
-	if isNil(w.site.Journal) {
-		return p, nil
-	}
-	runs, err := w.ownRuns(ctx)
-	if err != nil {
-		return p, err
-	}
 	for _, records := range runs {
 		var f Facts
-		var args Args
+		var args Spec
 		if json.Unmarshal(records[0].Plan.Facts, &f) != nil || json.Unmarshal(records[0].Plan.Args, &args) != nil {
 			continue
 		}
@@ -114,15 +105,12 @@ func (w *work) filesOf(ctx context.Context) (files, error) {
 			delete(p.blank, f.Backup)
 		}
 	}
-	return p, nil
+	return p
 }
 
 // wipedFor reads from Site.Journal the image for which the node was wiped. The image is empty if a run has seen the new system since.
 func (w *work) wipedFor(ctx context.Context) (image string, err error) {
-	if isNil(w.site.Journal) {
-		return "", nil
-	}
-	runs, err := w.ownRuns(ctx)
+	runs, err := w.site.runsOf(ctx, w.facts.Node.Name)
 	for _, records := range runs {
 		var then work
 		switch s, plan := lifecycle.Summarize(records), records[0].Plan; {
@@ -147,7 +135,7 @@ func erased(s lifecycle.Status) bool {
 	})
 }
 
-// bootedArmed reports whether the run may have booted the node while it was armed. Without an earlier wipe, [Erasing] has permitted that.
+// bootedArmed reports whether the run may have booted the node while it was armed. Without an earlier wipe, [AllowErase] has permitted that.
 func bootedArmed(s lifecycle.Status, f Facts) bool {
 	return s.Kind == "ncn.reboot" && tried(stepOf(s, "power-on")) && f.Previous != nil && bss.Armed(bss.Entry{Params: f.Previous.Params})
 }
@@ -163,9 +151,12 @@ func stepOf(s lifecycle.Status, id string) lifecycle.StepStatus {
 	return lifecycle.StepStatus{}
 }
 
-// ownRuns returns the records of the runs that locked the node, oldest first.
-func (w *work) ownRuns(ctx context.Context) ([][]lifecycle.Record, error) {
-	heads, err := w.site.Journal.Find(ctx, lifecycle.Query{Target: w.facts.Node.Name})
+// runsOf returns the records of the runs that locked the node, oldest first.
+func (s *Site) runsOf(ctx context.Context, node string) ([][]lifecycle.Record, error) {
+	if isNil(s.Journal) {
+		return nil, nil
+	}
+	heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node})
 	if err != nil {
 		return nil, err
 	}
@@ -174,7 +165,7 @@ func (w *work) ownRuns(ctx context.Context) ([][]lifecycle.Record, error) {
 		if h.ReadOnly || !strings.HasPrefix(h.Kind, "ncn.") {
 			continue
 		}
-		records, err := w.site.Journal.Records(ctx, h.Run)
+		records, err := s.Journal.Records(ctx, h.Run)
 		if lifecycle.KindOf(err).Temporary() {
 			return nil, err
 		}

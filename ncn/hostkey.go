@@ -74,7 +74,7 @@ func planHostKeyChange(ctx context.Context, w *work) (*HostKeyChange, error) {
 	}
 	change := HostKeyChange{Old: fingerprint(id.HostKey), UUID: id.UUID}
 	if !answers && !isNil(w.site.Journal) {
-		runs, err := w.ownRuns(ctx)
+		runs, err := w.site.runsOf(ctx, node.Name)
 		if err != nil {
 			return nil, err
 		}

@@ -144,7 +144,7 @@ func TestRebuildWithoutPhoneHome(t *testing.T) {
 }
 
 func TestRebootRefusesAChangedHostKey(t *testing.T) {
-	for name, opts := range map[string][]ncn.Option{"plain": nil, "Erasing, but not armed": {ncn.Erasing()}} {
+	for name, opts := range map[string][]ncn.Option{"plain": nil, "Erasing, but not armed": {ncn.AllowErase()}} {
 		runKeyScene(t, name, "ncn-w002", false, func(t *testing.T, s *keyScene) {
 			s.before("boot", s.mismatchKey)
 			began := time.Now()
@@ -246,7 +246,7 @@ func TestHostKeyAfterASeparateWipe(t *testing.T) {
 			var opts []ncn.Option
 			if state != "on" {
 				require.NoError(t, power.TurnOff(t.Context(), s.Power(), power.BMC{Host: s.machine.BMC()}))
-				opts = append(opts, ncn.Erasing())
+				opts = append(opts, ncn.AllowErase())
 			}
 			if state == "off, another UUID" {
 				s.report("uuid 1")
@@ -269,7 +269,7 @@ func TestStrictHostKeySources(t *testing.T) {
 		runKeyScene(t, string(source)+" is checked before the erasing", node, false, func(t *testing.T, s *keyScene) {
 			s.site.HostKeys = source
 			require.NoError(t, ncn.Drain(t.Context(), s.host))
-			for _, verb := range []ncn.Verb{ncn.Rebuild, ncn.Wipe} {
+			for _, verb := range []verb{ncn.Rebuild, ncn.Wipe} {
 				err := verb(t.Context(), s.host, ncn.Worker)
 				require.ErrorIs(t, err, want)
 				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))

@@ -28,8 +28,8 @@ func onStorageNode(t *testing.T, name string, test func(*testing.T, *fakes.Clust
 }
 
 // cancelVerbAfter cancels a verb after a step, and returns the run when the node has had time to boot.
-func cancelVerbAfter(t *testing.T, w *fakes.Cluster, step string, verb ncn.Verb, h ncn.Host, opts ...ncn.Option) (run string, err error) {
-	p, err := ncn.Plan(t.Context(), verb, h, opts...)
+func cancelVerbAfter(t *testing.T, w *fakes.Cluster, step string, op ncn.Op, h ncn.Host, opts ...ncn.Option) (run string, err error) {
+	p, err := h.Plan(t.Context(), op, opts...)
 	require.NoError(t, err)
 	err = w.Site().Run(t.Context(), p, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
@@ -64,14 +64,14 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 				}
 				w.AllowArmed(h.Name)
 				require.NoError(t, bss.Arm(t.Context(), w.BSS(), m.XName()))
-				_, err := cancelVerbAfter(t, w, "power-on", ncn.Reboot, h, ncn.Erasing())
+				_, err := cancelVerbAfter(t, w, "power-on", ncn.OpReboot, h, ncn.AllowErase())
 				require.Error(t, err)
 				keepsFile(t, m, "/root/.ssh/id_rsa", func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker)) })
 			})
 		})
 	}
 	onStorageNode(t, "storage", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-		_, err := cancelVerbAfter(t, w, "power-on", ncn.Rebuild, h, ncn.Storage, ncn.DestroyOSDs())
+		_, err := cancelVerbAfter(t, w, "power-on", ncn.OpRebuild, h, ncn.Storage, ncn.DestroyOSDs())
 		require.ErrorContains(t, err, "ceph osd in 0 1")
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		require.NoError(t, w.Machine(h.Name).WriteFile(monitorKeyring, fakes.File{Data: []byte("changed"), Mode: 0o600}))
@@ -110,7 +110,7 @@ func TestWipeBacksUpAStorageNode(t *testing.T) {
 			require.NoError(t, ncn.Backup(t.Context(), h, ncn.Paths("/etc/hostname")))
 			time.Sleep(time.Minute)
 			keepsFile(t, w.Machine(h.Name), name, func() {
-				for _, verb := range []ncn.Verb{ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
+				for _, verb := range []verb{ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
 					require.NoError(t, verb(t.Context(), h, ncn.Storage))
 				}
 			})
@@ -134,7 +134,7 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 		require.ErrorAs(t, ncn.Reboot(t.Context(), h), &run)
 		w.OnCall(nil, nil)
 		require.ErrorContains(t, lifecycle.Retry(t.Context(), run.Run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal())), "booted its old system")
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h, ncn.Erasing()), "booted its old system")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h, ncn.AllowErase()), "booted its old system")
 	})
 }
 
@@ -174,13 +174,13 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 	for _, step := range []string{"wipe", "overlay-reset"} {
 		onStorageNode(t, "by verbs after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			keepsFile(t, w.Machine(h.Name), monitorKeyring, func() {
-				_, err := cancelVerbAfter(t, w, step, ncn.Rebuild, h, ncn.Storage, laterImage())
+				_, err := cancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
 				require.ErrorContains(t, err, "reboot it")
 				if step == "wipe" {
-					require.ErrorContains(t, ncn.Reboot(t.Context(), h), "ncn.SetBootParameters")
+					require.ErrorContains(t, ncn.Reboot(t.Context(), h), "operation boot-parameters")
 					require.NoError(t, ncn.SetBootParameters(t.Context(), h, laterImage()))
 				}
-				for _, verb := range []ncn.Verb{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
+				for _, verb := range []verb{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
 					require.NoError(t, verb(t.Context(), h))
 				}
 			})
@@ -189,7 +189,7 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 	for _, step := range []string{"overlay-reset", "restore"} {
 		onStorageNode(t, "by a retry after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			keepsFile(t, w.Machine(h.Name), monitorKeyring, func() {
-				run, _ := cancelVerbAfter(t, w, step, ncn.Rebuild, h, ncn.Storage, laterImage())
+				run, _ := cancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
 				before := len(w.Calls())
 				require.NoError(t, lifecycle.Retry(t.Context(), run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal())))
 				for _, c := range w.Calls()[before:] {
@@ -204,9 +204,9 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 	for name, try := range map[string]func(*testing.T, *fakes.Cluster, ncn.Host){
 		"an old plan": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			p, err := ncn.Plan(t.Context(), ncn.Reboot, h)
+			p, err := h.Plan(t.Context(), ncn.OpReboot)
 			require.NoError(t, err)
-			for _, verb := range []ncn.Verb{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
+			for _, verb := range []verb{ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
 				require.NoError(t, verb(t.Context(), h))
 			}
 			require.ErrorIs(t, w.Site().Run(t.Context(), p), lifecycle.Precondition)
@@ -217,7 +217,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 			require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Precondition)
 		},
 		"after a canceled reboot": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			_, err := cancelVerbAfter(t, w, "power-on", ncn.Reboot, h)
+			_, err := cancelVerbAfter(t, w, "power-on", ncn.OpReboot, h)
 			require.Error(t, err)
 			require.NoError(t, ncn.Restore(t.Context(), h))
 			turnOff(t, w, h.Name)
@@ -225,7 +225,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 		},
 	} {
 		onStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			_, err := cancelVerbAfter(t, w, "overlay-reset", ncn.Rebuild, h, ncn.Storage, laterImage())
+			_, err := cancelVerbAfter(t, w, "overlay-reset", ncn.OpRebuild, h, ncn.Storage, laterImage())
 			require.Error(t, err)
 			try(t, w, h)
 			_, err = w.Machine(h.Name).ReadFile(monitorKeyring)

@@ -80,7 +80,7 @@ func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Ro
 			path = "ncn-images/ceph"
 		}
 		opts = append(opts, role, ncn.Image(path, "0.1.110"), ncn.DocsPackage(docsPackage(t)))
-		p, err := ncn.Plan(ctx, ncn.Rebuild, site.Host(host), opts...)
+		p, err := site.Host(host).Plan(ctx, ncn.OpRebuild, opts...)
 		require.NoError(t, err)
 
 		k.install(w)
@@ -96,7 +96,7 @@ func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Ro
 		second := lifecycle.WithJournal(w.Journal().Controller("second"))
 		switch err := lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), second); {
 		case errors.Is(err, lifecycle.NotFound): // killed before the plan was durable: nothing has happened
-			p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host(host), opts...)
+			p, err := site.Host(host).Plan(t.Context(), ncn.OpRebuild, opts...)
 			require.NoError(t, err)
 			require.NoError(t, lifecycle.Run(t.Context(), p, second))
 		case errors.Is(err, lifecycle.Precondition):

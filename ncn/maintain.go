@@ -14,12 +14,12 @@ import (
 // Maintain waits until the cluster can spare the node, moves Postgres leaders away, and drains the
 // node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A node that is not
 // back stays cordoned. The node that this program runs on is refused.
-// Options: [Draining], [BootWithin].
+// Options: [Draining], [WithBootTimeout].
 //
 // Errors: Precondition (see [MayGoDown]; a restart would erase the node), Timeout (names the
 // condition), Invalid, NotFound, Unavailable.
 func Maintain(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Maintain", "ncn.maintain", h, opts)
+	return h.run(ctx, "ncn.Maintain", OpMaintain, opts)
 }
 
 // aroundOutage returns a procedure that takes a node out of service, does the parts of p, and
@@ -39,8 +39,8 @@ func aroundOutage(role lifecycle.Role, p procedure) procedure {
 		return s
 	}).ifCanReturn()
 	uncordon := step(inKube, func(w *work) lifecycle.Step { return w.outage().uncordonStep(w.facts.LeftBy) })
-	canSpare, isBack := gateStep(spared, outage.canSpareStep), gateStep(viaExec, outage.isBackStep)
-	lock, unlock := gateStep(viaKube, outage.lockStep), gateStep(viaKube, outage.unlockStep)
+	canSpare, isBack := gateStep(spared, outage.canSpareStep), gateStep(byExec, outage.isBackStep)
+	lock, unlock := gateStep(byKube, outage.lockStep), gateStep(byKube, outage.unlockStep)
 
 	var before, finally []part
 	switch role {

@@ -34,7 +34,7 @@ func (w *work) notFirstMaster(ctx context.Context) error {
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", w.facts.Node.Name, "BSS does not name the first master: set first-master-hostname in the meta-data of Global")
 	}
 	return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", w.facts.Node.Name,
-		"the node is the first master, and would create a new cluster at its boot; promote another master first (ncn.PreRebuild)")
+		"the node is the first master, and would create a new cluster at its boot; promote another master first (operation pre-rebuild)")
 }
 
 func (w *work) firstMaster(ctx context.Context) (string, error) {

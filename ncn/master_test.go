@@ -74,10 +74,10 @@ func TestVerbsOfAMaster(t *testing.T) {
 		w := threeMasters(t)
 		site := w.Site()
 		h := site.Host("ncn-m001")
-		require.ErrorContains(t, ncn.Wipe(t.Context(), h, ncn.Master), "ncn.PrepareEtcd")
+		require.ErrorContains(t, ncn.Wipe(t.Context(), h, ncn.Master), "operation etcd-prepare")
 		for _, step := range []struct {
 			name string
-			verb ncn.Verb
+			verb verb
 			opts []ncn.Option
 		}{
 			{"prepare", ncn.PrepareEtcd, nil},
@@ -111,7 +111,7 @@ func TestWipeRefusesTheFirstMaster(t *testing.T) {
 		require.NoError(t, ncn.PrepareEtcd(t.Context(), h))
 		err := ncn.Wipe(t.Context(), h, ncn.Master)
 		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
-		require.ErrorContains(t, err, "ncn.PreRebuild")
+		require.ErrorContains(t, err, "operation pre-rebuild")
 		require.NoError(t, ncn.PreRebuild(t.Context(), h))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Master))
 	})
@@ -137,7 +137,7 @@ func TestMastersThatAreNeeded(t *testing.T) {
 		before func(t *testing.T, w *fakes.Cluster)
 		says   string
 	}{
-		"reboot the armed first master": {"ncn-m001", func(ctx context.Context, h ncn.Host) error { return ncn.Reboot(ctx, h, ncn.Erasing()) },
+		"reboot the armed first master": {"ncn-m001", func(ctx context.Context, h ncn.Host) error { return ncn.Reboot(ctx, h, ncn.AllowErase()) },
 			func(t *testing.T, w *fakes.Cluster) { armByHand(t, w, "ncn-m001") }, "the node is the first master"},
 		"reboot while one is off":   {"ncn-m002", reboot, func(t *testing.T, w *fakes.Cluster) { turnOff(t, w, "ncn-m003") }, "ncn-m003"},
 		"rebuild while one is off":  {"ncn-m002", rebuild, func(t *testing.T, w *fakes.Cluster) { turnOff(t, w, "ncn-m003") }, "ncn-m003"},
@@ -190,7 +190,7 @@ func TestRebootLooksAtTheMastersAgain(t *testing.T) {
 		w := threeMasters(t)
 		site := w.Site()
 		boot := w.Machine("ncn-m002").BootID()
-		p, err := ncn.Plan(t.Context(), ncn.Reboot, site.Host("ncn-m002"))
+		p, err := site.Host("ncn-m002").Plan(t.Context(), ncn.OpReboot)
 		require.NoError(t, err)
 		turnOff(t, w, "ncn-m003")
 		err = site.Run(t.Context(), p)
@@ -272,7 +272,7 @@ func TestRebootSeesAPromotionThatEndsDuringItsChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeMasters(t)
 		site := w.Site()
-		p, err := ncn.Plan(t.Context(), ncn.Reboot, site.Host("ncn-m002"))
+		p, err := site.Host("ncn-m002").Plan(t.Context(), ncn.OpReboot)
 		require.NoError(t, err)
 		checking, promoted := make(chan struct{}), make(chan error, 1)
 		end := sync.OnceFunc(func() {
@@ -450,7 +450,7 @@ func TestRebootLooksAtEtcdAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeMasters(t)
 		site := w.Site()
-		p, err := ncn.Plan(t.Context(), ncn.Reboot, site.Host("ncn-m002"))
+		p, err := site.Host("ncn-m002").Plan(t.Context(), ncn.OpReboot)
 		require.NoError(t, err)
 		w.Machine("ncn-m003").SetService("etcd.service", false)
 		require.ErrorContains(t, site.Run(t.Context(), p), "ncn-m003")

@@ -26,7 +26,7 @@ import (
 //
 // Errors: Precondition (the node is a storage node; another master or member needs repair), Conflict, Unavailable, Unknown.
 func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.PrepareEtcd", "ncn.etcd-prepare", h, opts)
+	return h.run(ctx, "ncn.PrepareEtcd", OpPrepareEtcd, opts)
 }
 
 // Member is a master's member of etcd at planning. The journal keeps it as JSON.
@@ -202,7 +202,7 @@ func (w *work) outOfEtcd(ctx context.Context) error {
 		if lifecycle.InDryRun(ctx) && w.needs.has(newBackup) {
 			return lifecycle.NotYet
 		}
-		return lifecycle.Errorf(lifecycle.Precondition, "ncn.Wipe", w.facts.Node.Name, "the node is a member of etcd; prepare it first (ncn.PrepareEtcd)")
+		return lifecycle.Errorf(lifecycle.Precondition, "ncn.Wipe", w.facts.Node.Name, "the node is a member of etcd; prepare it first (operation etcd-prepare)")
 	}
 	return err
 }

@@ -14,12 +14,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// DestroyOSDs permits [Rebuild] to destroy the OSDs of a storage node. Ceph moves their data to other nodes first, which takes
-// hours, and is refused when the other nodes cannot hold the data with all copies. Only then is the node armed, right before it is
-// turned on. Until then the OSDs return to service when the run fails. At the end Ceph must have made new OSDs on the node: a
-// service of its orchestrator has to cover the node (ceph orch apply osd --all-available-devices).
-func DestroyOSDs() Option { return option(func(r *request) { r.args.Destroy = true }) }
-
 // moveTimeout is how long Ceph may take to move the data of a node's OSDs.
 const moveTimeout = 24 * time.Hour
 
@@ -304,7 +298,7 @@ func (w *work) turnedOff(ctx context.Context) (bool, error) {
 	off, err := w.seenOff(ctx)
 	if e, _ := lifecycle.ExecutionFrom(ctx); off && w.facts.OSDs != nil && !e.Begun {
 		return false, lifecycle.Errorf(lifecycle.Precondition, "ncn.DestroyOSDs", w.facts.Node.Name,
-			"the node is off, and this run has not turned it off, so that its disks cannot be checked: turn it on, call ncn.PostRebuild, and make a new plan")
+			"the node is off, and this run has not turned it off, so that its disks cannot be checked: turn it on, run the operation post-rebuild, and make a new plan")
 	}
 	return off, err
 }

@@ -22,7 +22,7 @@ func fourStorageNodes(t *testing.T) *fakes.Cluster {
 func TestDestroyOSDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fourStorageNodes(t)
-		plan, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
+		plan, err := w.Site().Host("ncn-s001").Plan(t.Context(), ncn.OpRebuild, ncn.Storage, ncn.DestroyOSDs())
 		require.NoError(t, err)
 		_, err = lifecycle.DryRun(t.Context(), plan)
 		require.NoError(t, err)
@@ -136,7 +136,7 @@ func TestCancelDuringTheMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4, Boot: 5 * time.Hour})
 		site := w.Site()
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
+		p, err := site.Host("ncn-s001").Plan(t.Context(), ncn.OpRebuild, ncn.Storage, ncn.DestroyOSDs())
 		require.NoError(t, err)
 		ended := make(chan error, 1)
 		go func() { ended <- site.Run(t.Context(), p) }()
@@ -197,7 +197,7 @@ func TestDestroyOSDsForgetsOnce(t *testing.T) {
 		first := w.Journal().Controller("first")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		p, err := ncn.Plan(ctx, ncn.Rebuild, w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
+		p, err := w.Site().Host("ncn-s001").Plan(ctx, ncn.OpRebuild, ncn.Storage, ncn.DestroyOSDs())
 		require.NoError(t, err)
 		var returned bool
 		w.OnCall(func(c fakes.Call) error {

@@ -42,7 +42,7 @@ func TestChoose(t *testing.T) {
 	require.NoError(t, err)
 	s, err := choose(devices, lifecycle.Worker)
 	require.NoError(t, err)
-	require.Equal(t, []Disk{{ID: "wwn-eui.0025385", Size: 1920383410176, Model: "MZQL2", Name: "/dev/nvme0n1"}}, s.Victims)
+	require.Equal(t, []Disk{{ID: "wwn-eui.0025385", Size: 1920383410176, Model: "MZQL2", Name: "/dev/nvme0n1"}}, s.WipeTargets)
 	require.Equal(t, []Disk{{ID: "wwn-0x5002538e1", Size: 480103981056, Model: "SAMSUNG MZ7LH480", Name: "/dev/sda"}}, s.System)
 	require.Equal(t, []string{"/var/lib/containerd"}, s.Umounts)
 	require.Equal(t, []string{"metal-vg0"}, s.Groups)
@@ -147,7 +147,7 @@ func FuzzParseDisks(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for _, v := range s.Victims {
+		for _, v := range s.WipeTargets {
 			if v.ID == "" || fmt.Sprint(s.compare(s)) != "<nil>" {
 				t.Fatalf("chose %+v", s)
 			}

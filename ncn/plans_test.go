@@ -82,7 +82,7 @@ func planVariants() []planVariant {
 	}
 	noBMC := without(func(s *ncn.Site) { s.Power = nil })
 	noBSS := without(func(s *ncn.Site) { s.BSS, s.Etcd = nil, nil })
-	newImage, allowErase := with(ncn.Image("boot-images", unnamedImage)), with(ncn.Erasing())
+	newImage, allowErase := with(ncn.Image("boot-images", unnamedImage)), with(ncn.AllowErase())
 	const restarts = "reboot maintain power-on power-off power-cycle"
 	return []planVariant{
 		{"in service", "rebuild backup wipe drain uncordon disarm validate pre-rebuild post-rebuild post-rebuild-kube " +
@@ -112,13 +112,6 @@ func planVariants() []planVariant {
 
 // forEachPlan plans every variant of every operation for a node of each role, and for ncn-m001.
 func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lifecycle.Plan, err error)) {
-	verbs := map[string]ncn.Verb{
-		"rebuild": ncn.Rebuild, "backup": ncn.Backup, "wipe": ncn.Wipe, "drain": ncn.Drain, "uncordon": ncn.Uncordon,
-		"disarm": ncn.Disarm, "validate": ncn.Validate, "pre-rebuild": ncn.PreRebuild, "post-rebuild": ncn.PostRebuild,
-		"post-rebuild-kube": ncn.PostRebuildKube, "etcd-prepare": ncn.PrepareEtcd, "post-upgrade": ncn.PostUpgrade,
-		"reboot": ncn.Reboot, "maintain": ncn.Maintain, "power-on": ncn.PowerOn, "power-off": ncn.PowerOff,
-		"power-cycle": ncn.PowerCycle, "restore": ncn.Restore, "boot-parameters": ncn.SetBootParameters,
-	}
 	for _, v := range planVariants() {
 		for op := range strings.FieldsSeq(v.ops) {
 			nodes := []string{"ncn-w002", "ncn-m002", "ncn-s002"}
@@ -130,7 +123,7 @@ func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lif
 					w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 4})
 					s := w.Site()
 					opts := append(v.setUp(t, w, s, node), roleByName(node))
-					p, err := ncn.Plan(t.Context(), verbs[op], s.Host(node), opts...)
+					p, err := s.Host(node).Plan(t.Context(), ncn.Op(op), opts...)
 					visit(fmt.Sprintf("%s %s: %s", op, node, v.name), w, p, err)
 				})
 			}

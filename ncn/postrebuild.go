@@ -16,10 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/rpmfile"
 )
 
-// DocsPackage names the rpm package with the site's documentation that [PostRebuild] and [Rebuild] install: a file on the machine
-// that runs the program, such as /root/docs-csm-latest.noarch.rpm. A resumed run needs the same file at the same path.
-func DocsPackage(path string) Option { return option(func(r *request) { r.args.Docs = path }) }
-
 // DocsFile is the documentation package at planning. The journal keeps it as JSON.
 type DocsFile struct {
 	Name   string `json:"name"`   // "docs-csm"
@@ -38,7 +34,7 @@ type DocsFile struct {
 // Errors: Invalid (no such file, or no rpm package), NotFound, Precondition (the file has changed since planning), Conflict
 // (another program keeps overwriting metal.no-wipe), Unavailable, and Timeout when rpm failed every time.
 func PostRebuild(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.PostRebuild", "ncn.post-rebuild", h, opts)
+	return h.run(ctx, "ncn.PostRebuild", OpPostRebuild, opts)
 }
 
 const (

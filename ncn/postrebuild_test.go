@@ -154,7 +154,7 @@ func TestPostRebuildInstallsWhatWasPlanned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		file := docsPackage(t)
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker, ncn.DocsPackage(file))
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.DocsPackage(file))
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(file, fakes.RPM("docs-csm", "1.5.13", "1", "noarch"), 0o600))
 		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
@@ -182,7 +182,7 @@ func TestRebuildInstallsDocs(t *testing.T) {
 		host := w.Site().Host("ncn-w001")
 		docs := ncn.DocsPackage(docsPackage(t))
 		require.NoError(t, ncn.PostRebuild(t.Context(), host, docs))
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, host, ncn.Worker, docs)
+		p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker, docs)
 		require.NoError(t, err)
 		forecast, err := lifecycle.DryRun(t.Context(), p)
 		require.NoError(t, err)

@@ -21,7 +21,7 @@ import (
 // Errors: Precondition (the wrong role), NotFound (the node is not in Kubernetes), Timeout (names the condition that does not
 // hold), Denied, Unavailable.
 func PostRebuildKube(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.PostRebuildKube", "ncn.post-rebuild-kube", h, opts)
+	return h.run(ctx, "ncn.PostRebuildKube", OpPostRebuildKube, opts)
 }
 
 // uncordonLeftStep undoes the cordon that an ended run left.
@@ -126,10 +126,11 @@ func (w *work) memory() kube.Memory {
 
 // gatherBefore finds the node's state before its last rebuild.
 func (w *work) gatherBefore(ctx context.Context) error {
-	before, err := w.history(ctx)
+	runs, err := w.site.runsOf(ctx, w.facts.Node.Name)
 	if err != nil {
 		return err
 	}
+	before := kubeHistory(runs)
 	w.facts.Kube, w.facts.Projections = before.kube, services.Projections{Node: w.facts.Node.Name, Had: before.had}
 	n, err := w.site.Kube.Node(ctx, w.facts.Node.Name)
 	if errors.Is(err, lifecycle.NotFound) {

@@ -22,7 +22,7 @@ import (
 // Errors: Precondition (the node is a worker; different images; a script is not installed), Internal (a script failed), Timeout,
 // Unavailable.
 func PostUpgrade(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.PostUpgrade", "ncn.post-upgrade", h, opts)
+	return h.run(ctx, "ncn.PostUpgrade", OpPostUpgrade, opts)
 }
 
 const scriptTimeout = 2 * time.Hour // to apply the networking manifests takes long
@@ -30,7 +30,7 @@ const scriptTimeout = 2 * time.Hour // to apply the networking manifests takes l
 func (w *work) leftOutStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "left-out", Effect: lifecycle.Read,
-		Summary: "nothing: " + strings.Join(w.args.Skipped, ", ") + " was skipped, and its upgrade will include the post-upgrade",
+		Summary: "nothing: " + strings.Join(w.facts.Skipped, ", ") + " was skipped, and its upgrade will include the post-upgrade",
 		Do:      func(context.Context) error { return nil },
 	}
 }
@@ -53,7 +53,7 @@ func (w *work) sameImage(ctx context.Context) error {
 		if (n.Role == lifecycle.Storage) != storage {
 			continue
 		}
-		image, err := w.site.runs(ctx, n)
+		image, err := w.site.runningImage(ctx, n)
 		if err == nil && image == "" {
 			err = lifecycle.Errorf(lifecycle.Precondition, "ncn.PostUpgrade", n.Name, "the node's image is unknown, because it booted from its disk; reboot it")
 		}

@@ -2,7 +2,6 @@ package ncn
 
 import (
 	"context"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -12,33 +11,26 @@ import (
 //
 // Errors: Precondition, Invalid, NotFound, Denied, Timeout, Unavailable.
 func PowerOn(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.PowerOn", "ncn.power-on", h, opts)
+	return h.run(ctx, "ncn.PowerOn", OpPowerOn, opts)
 }
 
 // PowerOff shuts a node down, and cuts its power if it is still on after 5 minutes. PowerOff refuses
 // a node that has evictable pods (call [Drain] first), or that the cluster cannot spare, unless
 // [Force] is given. Errors are those of [PowerOn].
 func PowerOff(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.PowerOff", "ncn.power-off", h, opts)
+	return h.run(ctx, "ncn.PowerOff", OpPowerOff, opts)
 }
 
 // PowerCycle is [PowerOff] and then [PowerOn].
 func PowerCycle(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.PowerCycle", "ncn.power-cycle", h, opts)
-}
-
-// Force makes [PowerOff] and [PowerCycle] cut the power at once, without asking Kubernetes, etcd or
-// Ceph: pods end uncleanly, and a quorum may be lost. The journal keeps the reason. An empty reason
-// forces nothing. Other verbs refuse the option.
-func Force(reason string) Option {
-	return option(func(r *request) { r.args.Force = strings.TrimSpace(reason) })
+	return h.run(ctx, "ncn.PowerCycle", OpPowerCycle, opts)
 }
 
 // powerProcedure returns the procedure of a power verb. gated is false for a node that is off, and
 // with Force.
 func powerProcedure(verb string, role lifecycle.Role, gated bool) procedure {
-	off := step(viaPower|viaExec|factRestart, (*work).powerOffStep).ifCanReturn()
-	on := step(viaPower|viaExec|factRestart, (*work).powerOnStep)
+	off := step(byPower|byExec|factRestart, (*work).powerOffStep).ifCanReturn()
+	on := step(byPower|byExec|factRestart, (*work).powerOnStep)
 	p := procedure{verb: verb, roles: []lifecycle.Role{role}}
 	switch verb {
 	case "ncn.power-on":
@@ -47,7 +39,7 @@ func powerProcedure(verb string, role lifecycle.Role, gated bool) procedure {
 	case "ncn.power-off":
 		p.steps = []part{off}
 	default:
-		p.steps, p.finally = []part{off, on}, []part{step(viaPower, (*work).powerOnAtEnd)}
+		p.steps, p.finally = []part{off, on}, []part{step(byPower, (*work).powerOnAtEnd)}
 	}
 	if gated {
 		p = behindGate(role, p)
@@ -60,8 +52,8 @@ func powerProcedure(verb string, role lifecycle.Role, gated bool) procedure {
 func behindGate(role lifecycle.Role, p procedure) procedure {
 	before := []part{gateStep(goesDown, outage.mayGoDownStep)}
 	if role != lifecycle.Worker {
-		before = append(before, gateStep(viaKube, outage.lockStep))
-		p.finally = append(p.finally, gateStep(viaKube, outage.unlockStep))
+		before = append(before, gateStep(byKube, outage.lockStep))
+		p.finally = append(p.finally, gateStep(byKube, outage.unlockStep))
 	}
 	p.steps = append(before, p.steps...)
 	return p

@@ -22,7 +22,7 @@ import (
 //
 // Errors: Precondition, Timeout (names the condition that does not hold), NotFound (a missing config map), Denied, Unavailable.
 func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.PreRebuild", "ncn.pre-rebuild", h, opts)
+	return h.run(ctx, "ncn.PreRebuild", OpPreRebuild, opts)
 }
 
 func (w *work) worker() services.Worker {
@@ -111,11 +111,12 @@ func (w *work) remember(ctx context.Context) error {
 	if !w.needs.has(returns) {
 		return nil
 	}
-	before, err := w.history(ctx)
+	runs, err := w.site.runsOf(ctx, w.facts.Node.Name)
 	if err != nil {
 		return err
 	}
-	if before.naked {
+	before := kubeHistory(runs)
+	if before.nodeDeleted {
 		w.facts.Kube = withBefore(m, before.kube)
 	}
 	w.facts.Projections.Had = before.had
@@ -154,4 +155,4 @@ func takesCordonOver(kind, endedKind string) bool {
 	return endedKind != "" && (!restartsInPlace(kind) || restartsInPlace(endedKind))
 }
 
-func restartsInPlace(kind string) bool { return kind == "ncn.reboot" || kind == "ncn.maintain" }
+func restartsInPlace(kind string) bool { return opOfKind(kind).restartsInPlace() }

@@ -12,12 +12,12 @@ type needs uint
 
 const (
 	// Transports of the site.
-	viaExec needs = 1 << iota
-	viaPower
-	viaBSS
-	viaKube
-	viaBackups
-	viaEtcd
+	byExec needs = 1 << iota
+	byPower
+	byBSS
+	byKube
+	byBackups
+	byEtcd
 
 	// Optional transports: see optional.
 	mayCFS
@@ -45,21 +45,21 @@ const (
 )
 
 const (
-	machine   = factMachine | viaExec                      // the machine that answers
-	disks     = factDisks | machine                        // which disks are erased
-	nextBoot  = factBoot | viaBSS | viaPower | viaExec     // what the node boots
-	newBackup = factNewBackup | viaBackups | viaExec       // where the files go
-	oldBackup = factOldBackup | viaBackups | viaExec       // which backup is restored
-	inKube    = factNode | viaKube                         // what the node has in Kubernetes
-	pods      = factPods | inKube                          // which pods must go
-	returns   = factReturn | inKube                        // what must come back to the node in Kubernetes
-	atWork    = viaKube | mayCFS | mayCPS                  // the services on the node
-	coverage  = factServices | returns | viaExec | atWork  // which images and projections the other workers must take over
-	earlier   = factPast | viaKube                         // what earlier runs saw of the node in Kubernetes
-	quorum    = factQuorum | viaEtcd | viaBSS | viaKube    // the node's member of etcd, and the other masters
-	spared    = factSpared | viaKube                       // the cluster must be able to do without the node
-	goesDown  = factEmpty | spared | viaExec               // the node loses its power or its disks
-	promotion = factPromotion | viaBSS | viaExec | viaKube // the node may be the first master: another is promoted
+	machine   = factMachine | byExec                     // the machine that answers
+	disks     = factDisks | machine                      // which disks are erased
+	nextBoot  = factBoot | byBSS | byPower | byExec      // what the node boots
+	newBackup = factNewBackup | byBackups | byExec       // where the files go
+	oldBackup = factOldBackup | byBackups | byExec       // which backup is restored
+	inKube    = factNode | byKube                        // what the node has in Kubernetes
+	pods      = factPods | inKube                        // which pods must go
+	returns   = factReturn | inKube                      // what must come back to the node in Kubernetes
+	atWork    = byKube | mayCFS | mayCPS                 // the services on the node
+	coverage  = factServices | returns | byExec | atWork // which images and projections the other workers must take over
+	earlier   = factPast | byKube                        // what earlier runs saw of the node in Kubernetes
+	quorum    = factQuorum | byEtcd | byBSS | byKube     // the node's member of etcd, and the other masters
+	spared    = factSpared | byKube                      // the cluster must be able to do without the node
+	goesDown  = factEmpty | spared | byExec              // the node loses its power or its disks
+	promotion = factPromotion | byBSS | byExec | byKube  // the node may be the first master: another is promoted
 )
 
 func (n needs) has(all needs) bool { return n&all == all }
@@ -74,12 +74,12 @@ func (n needs) transports(s *Site) []transport {
 		needs
 		transport
 	}{
-		{viaExec, transport{"Exec", s.Exec}},
-		{viaPower, transport{"Power", s.Power}},
-		{viaBSS, transport{"BSS", s.BSS}},
-		{viaBackups, transport{"Backups", s.Backups}},
-		{viaKube, transport{"Kube", s.Kube}},
-		{viaEtcd, transport{"Etcd", s.Etcd}},
+		{byExec, transport{"Exec", s.Exec}},
+		{byPower, transport{"Power", s.Power}},
+		{byBSS, transport{"BSS", s.BSS}},
+		{byBackups, transport{"Backups", s.Backups}},
+		{byKube, transport{"Kube", s.Kube}},
+		{byEtcd, transport{"Etcd", s.Etcd}},
 		{mayCFS, transport{"CFS", s.CFS}},
 		{mayCPS, transport{"CPS", s.CPS}},
 		{mayChecks, transport{"Checks", s.Checks}},
@@ -148,35 +148,35 @@ func procedures() []procedure {
 
 	identify := step(machine, (*work).identifyStep)
 	save := step(newBackup, (*work).backupStep)
-	restore := part{viaBackups | viaExec, (*work).restoreSteps}
-	arm := step(viaBSS, (*work).armStep)
-	disarm := step(viaBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm") })
-	setBoot := step(viaBSS, (*work).bootParametersStep)
+	restore := part{byBackups | byExec, (*work).restoreSteps}
+	arm := step(byBSS, (*work).armStep)
+	disarm := step(byBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm") })
+	setBoot := step(byBSS, (*work).bootParametersStep)
 	bootDevice := step(nextBoot, (*work).bootDeviceStep).ifCanReturn()
 	powerOff := step(nextBoot, (*work).powerOffStep).ifCanReturn()
 	powerOn := step(nextBoot, (*work).powerOnStep)
 	comeUp := part{nextBoot, (*work).bootSteps}
-	keepKey := part{viaExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).finalSteps() }}
+	keepKey := part{byExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).finalSteps() }}
 	docs := part{factDocs, (*work).docsSteps}
 	validate := part{mayChecks, (*work).validateSteps}
-	rejoin := step(viaKube, (*work).rejoinStep)
+	rejoin := step(byKube, (*work).rejoinStep)
 	services := part{atWork, (*work).postRebuildSteps}
-	uncordon := step(viaKube, (*work).uncordonLeftStep)
+	uncordon := step(byKube, (*work).uncordonLeftStep)
 	// In a rebuild, each step checks the assumptions of the plan again.
 	emptyNode := step(pods|factDatabases, (*work).drainStep).ifCanReturn()
 	erase := step(disks|nextBoot, (*work).wipeStep).ifCanReturn()
 	powerOffArmed := step(nextBoot, func(w *work) lifecycle.Step { return w.whileArmed(w.powerOffStep()) })
 	remove := step(returns, (*work).removeStep)
-	atEnd := []part{step(viaBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm-at-last") }), keepKey, step(inKube, (*work).uncordonAtLast)}
+	atEnd := []part{step(byBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm-at-last") }), keepKey, step(inKube, (*work).uncordonAtLast)}
 
-	clearBMC := step(viaPower, (*work).bmcAtEnd)
+	clearBMC := step(byPower, (*work).bmcAtEnd)
 	atEnd = append(atEnd, clearBMC)
 
 	// The gates.
 	canSpare := gateStep(spared, outage.canSpareStep)
 	mayGoDown := gateStep(goesDown, outage.mayGoDownStep)
-	isBack := gateStep(viaExec|viaKube, outage.isBackStep)
-	lock, unlock := gateStep(viaKube, outage.lockStep), gateStep(viaKube, outage.unlockStep)
+	isBack := gateStep(byExec|byKube, outage.isBackStep)
+	lock, unlock := gateStep(byKube, outage.lockStep), gateStep(byKube, outage.unlockStep)
 
 	// Masters only.
 	lockToPromote := step(promotion, func(w *work) lifecycle.Step {
@@ -184,42 +184,42 @@ func procedures() []procedure {
 		s.Done = w.promoteStep().Done
 		return s
 	})
-	apiServer := step(viaExec, apiServerStep)
+	apiServer := step(byExec, apiServerStep)
 	promote := step(promotion, (*work).promoteStep)
-	snapshot := step(quorum|viaBackups, (*work).snapshotStep)
+	snapshot := step(quorum|byBackups, (*work).snapshotStep)
 	leave := step(quorum|machine, (*work).leaveStep)
 	join := step(quorum, (*work).joinStep)
 	member := gateStep(quorum, outage.memberStep)
-	audiences := step(viaExec, (*work).audiencesStep)
+	audiences := step(byExec, (*work).audiencesStep)
 
 	// Storage nodes only.
-	cephReady := step(goesDown|viaBSS, (*work).cephReadyStep)
-	cephStop := part{viaExec, (*work).cephStopSteps}
+	cephReady := step(goesDown|byBSS, (*work).cephReadyStep)
+	cephStop := part{byExec, (*work).cephStopSteps}
 	replace := step(disks|nextBoot, (*work).replaceStep).ifCanReturn()
-	overlay := part{viaBSS, (*work).overlaySteps}
-	keepOverlay := step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep") })
-	cephReturn := part{viaExec, (*work).cephReturnSteps}
-	storageServices := part{viaExec, storageServiceSteps}
-	checkBMC := step(viaPower, (*work).bmcCheckStep).ifCanReturn()
-	cephAtEnd := step(viaExec, (*work).cephAtEnd)
+	overlay := part{byBSS, (*work).overlaySteps}
+	keepOverlay := step(byBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep") })
+	cephReturn := part{byExec, (*work).cephReturnSteps}
+	storageServices := part{byExec, storageServiceSteps}
+	checkBMC := step(byPower, (*work).bmcCheckStep).ifCanReturn()
+	cephAtEnd := step(byExec, (*work).cephAtEnd)
 	keeping := func(p part) part { return p.when(func(w *work) bool { return w.facts.OSDs == nil }) }
 	destroying := func(n needs, f func(*work) lifecycle.Step) part {
 		return step(n, f).when(func(w *work) bool { return w.facts.OSDs != nil })
 	}
-	drainOSDs := destroying(viaExec|disks, (*work).drainOSDsStep)
-	armOff := destroying(viaBSS, (*work).armOffStep)
-	disarmOSDs := destroying(viaBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm") })
-	disarmOSDsAtLast := destroying(viaBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm-at-last") })
-	purgeOSDs := destroying(viaExec, (*work).purgeOSDsStep)
-	forgetOSDs := destroying(viaExec, (*work).forgetOSDsStep)
-	osdsAtEnd := destroying(viaExec, (*work).osdsAtEnd)
+	drainOSDs := destroying(byExec|disks, (*work).drainOSDsStep)
+	armOff := destroying(byBSS, (*work).armOffStep)
+	disarmOSDs := destroying(byBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm") })
+	disarmOSDsAtLast := destroying(byBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm-at-last") })
+	purgeOSDs := destroying(byExec, (*work).purgeOSDsStep)
+	forgetOSDs := destroying(byExec, (*work).forgetOSDsStep)
+	osdsAtEnd := destroying(byExec, (*work).osdsAtEnd)
 
-	complete := func(p part) part { return p.when(func(w *work) bool { return len(w.args.Skipped) == 0 }) }
-	leftOut := step(0, (*work).leftOutStep).when(func(w *work) bool { return len(w.args.Skipped) > 0 })
+	complete := func(p part) part { return p.when(func(w *work) bool { return len(w.facts.Skipped) == 0 }) }
+	leftOut := step(0, (*work).leftOutStep).when(func(w *work) bool { return len(w.facts.Skipped) > 0 })
 
 	all := []procedure{
 		{verb: "ncn.backup", roles: every, steps: []part{identify, save}},
-		{verb: "ncn.restore", roles: masters, steps: []part{identify, {oldBackup, nil}, restore, step(viaExec, loadKeysStep)}},
+		{verb: "ncn.restore", roles: masters, steps: []part{identify, {oldBackup, nil}, restore, step(byExec, loadKeysStep)}},
 		{verb: "ncn.restore", roles: every[1:], steps: []part{identify, {oldBackup, nil}, restore}},
 		{verb: "ncn.boot-parameters", roles: every, steps: []part{setBoot}},
 		{verb: "ncn.disarm", roles: every, steps: []part{disarm}},
@@ -227,11 +227,11 @@ func procedures() []procedure {
 		{verb: "ncn.post-rebuild", roles: every[2:], steps: []part{docs, disarm, keepOverlay, cephReturn, storageServices, isBack}},
 		{verb: "ncn.validate", roles: every, steps: []part{{0, (*work).validateSteps}}}, // its transports depend on the suites
 
-		{verb: "ncn.etcd-prepare", roles: masters, steps: []part{identify, canSpare, lock, snapshot, leave, step(viaExec, (*work).stopEtcdStep), join}, finally: []part{unlock}},
+		{verb: "ncn.etcd-prepare", roles: masters, steps: []part{identify, canSpare, lock, snapshot, leave, step(byExec, (*work).stopEtcdStep), join}, finally: []part{unlock}},
 		{verb: "ncn.etcd-prepare", roles: workers, steps: []part{step(0, (*work).noMemberStep)}},
 
 		{verb: "ncn.drain", roles: workers, steps: []part{step(pods|spared, (*work).drainStep)}},
-		{verb: "ncn.drain", roles: masters, steps: []part{step(pods|spared|viaExec, (*work).drainStep)}},
+		{verb: "ncn.drain", roles: masters, steps: []part{step(pods|spared|byExec, (*work).drainStep)}},
 		{verb: "ncn.uncordon", roles: inCluster, steps: []part{step(inKube, (*work).uncordonStep)}},
 		{verb: "ncn.pre-rebuild", roles: workers, steps: []part{{coverage, (*work).preRebuildSteps}}},
 		{verb: "ncn.pre-rebuild", roles: masters, steps: []part{lockToPromote, promote}, finally: []part{unlock}},
@@ -239,10 +239,10 @@ func procedures() []procedure {
 		{verb: "ncn.post-rebuild-kube", roles: masters, steps: []part{{earlier, nil}, rejoin, audiences, apiServer, isBack, uncordon}},
 
 		{verb: "ncn.post-upgrade", roles: masters, steps: []part{
-			leftOut, complete(step(viaExec, (*work).sameImageStep)), complete(part{viaExec, (*work).postUpgradeSteps}),
+			leftOut, complete(step(byExec, (*work).sameImageStep)), complete(part{byExec, (*work).postUpgradeSteps}),
 		}},
 		{verb: "ncn.post-upgrade", roles: every[2:], steps: []part{
-			leftOut, complete(step(viaExec, (*work).sameImageStep)), complete(step(viaExec, (*work).monitoringStep)), complete(step(viaBSS, (*work).preloadStep)),
+			leftOut, complete(step(byExec, (*work).sameImageStep)), complete(step(byExec, (*work).monitoringStep)), complete(step(byBSS, (*work).preloadStep)),
 		}},
 
 		{verb: "ncn.wipe", roles: workers, steps: []part{identify, mayGoDown, step(disks, (*work).wipeStep).ifCanReturn().afterBMCCheck("bmc-check"), arm}, finally: []part{clearBMC}},
@@ -261,11 +261,11 @@ func procedures() []procedure {
 		{
 			verb: "ncn.rebuild", roles: every[2:],
 			steps: []part{
-				identify, cephReady, checkBMC, lock, drainOSDs, cephStop, save, keeping(replace.afterBMCCheck("bmc-recheck")), setBoot, keeping(overlay),
+				identify, {byBSS, (*work).keepOSDsSteps}, cephReady, checkBMC, lock, drainOSDs, cephStop, save, keeping(replace.afterBMCCheck("bmc-recheck")), setBoot, keeping(overlay),
 				bootDevice, powerOff, armOff, powerOn, comeUp, disarmOSDs, keepOverlay, purgeOSDs, restore, forgetOSDs, cephReturn, storageServices, docs, validate, isBack,
 			},
 			finally: []part{
-				disarmOSDsAtLast, step(viaBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep-at-last") }), keepKey, osdsAtEnd, cephAtEnd, clearBMC, unlock,
+				disarmOSDsAtLast, step(byBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep-at-last") }), keepKey, osdsAtEnd, cephAtEnd, clearBMC, unlock,
 			},
 		},
 		{
@@ -305,7 +305,7 @@ func procedureOf(verb string, role lifecycle.Role) (procedure, error) {
 		return procedure{}, lifecycle.Errorf(lifecycle.NotFound, "ncn.plan", "", "there is no plan of the kind %q here; resume with the program that began it", verb)
 	}
 	slices.Sort(roles)
-	return procedure{}, lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "", "the node is a %s node, and %s is for %s", role, verb, strings.Join(roles, " and "))
+	return procedure{}, lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "", "the node is a %s node, and the operation %s is for %s", role, opOfKind(verb), strings.Join(roles, " and "))
 }
 
 // selectProcedure returns the variant of p for the node's state at planning, and sets w.needs. It
@@ -320,7 +320,7 @@ func (w *work) selectProcedure(p procedure) (procedure, error) {
 	}
 	w.needs = p.needs()
 	if w.needs.has(factRestart) && !w.facts.NoBSS {
-		w.needs |= viaBSS
+		w.needs |= byBSS
 	}
 	if w.needs.has(spared) || w.verb == "ncn.reboot" {
 		w.needs |= gateNeeds(w.site, role)

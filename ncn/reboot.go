@@ -26,7 +26,7 @@ import (
 // it has evictable pods.
 //
 // An armed node (metal.no-wipe is 0 or missing) erases itself at its next boot. Reboot refuses an armed node without a recorded
-// [Wipe], unless [Erasing] permits the reboot. An armed storage node is always refused, because its boot would destroy its OSDs. So is a
+// [Wipe], unless [AllowErase] permits the reboot. An armed storage node is always refused, because its boot would destroy its OSDs. So is a
 // node that was armed after the reboot was planned.
 //
 // A node that is set to boot another image is refused, unless this boot installs the image: otherwise the new kernel would start with the
@@ -44,7 +44,7 @@ import (
 // Errors: Invalid, NotFound, Precondition (the node is armed; another machine answers; another image was booted; the master is
 // needed), Timeout (names the condition), Unavailable.
 func Reboot(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Reboot", "ncn.reboot", h, opts)
+	return h.run(ctx, "ncn.Reboot", OpReboot, opts)
 }
 
 // seen is the state of the node right before this driver turned it off, because the node may have rebooted since planning. A
@@ -205,7 +205,7 @@ func (w *work) fetchedBootScript(ctx context.Context) (bool, error) {
 }
 
 func (w *work) bootTimeout() time.Duration {
-	return or(time.Duration(w.args.BootSeconds)*time.Second, bootTimeout)
+	return or(time.Duration(w.args.BootTimeoutSeconds)*time.Second, bootTimeout)
 }
 
 // waitBootScript also turns the node on again if it went off, up to twice: a slow BMC may execute a repeated off command after

@@ -21,7 +21,7 @@ func TestCanceledRebuildKeepsTheHostKey(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 				site := w.Site()
-				p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker)
+				p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
 					if e.Type == lifecycle.EventStep && e.Step == step {
@@ -40,11 +40,11 @@ func TestBootWithin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := fakes.NewCluster(t, fakes.Layout{Workers: 1, POST: 3 * time.Minute}).Site()
 		began := time.Now()
-		err := ncn.Reboot(t.Context(), site.Host("ncn-w001"), ncn.BootWithin(2*time.Minute))
+		err := ncn.Reboot(t.Context(), site.Host("ncn-w001"), ncn.WithBootTimeout(2*time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "to fetch its boot script")
 		require.Less(t, time.Since(began), 4*time.Minute)
-		require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-w001"), ncn.BootWithin(10*time.Minute)))
+		require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-w001"), ncn.WithBootTimeout(10*time.Minute)))
 	})
 }
 
@@ -64,7 +64,7 @@ func TestCanceledRebuildThatNobodyDrove(t *testing.T) {
 			cancel()
 			return errKilled
 		})
-		p, err := ncn.Plan(ctx, ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker)
+		p, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
 		w.Journal().OnAppend(nil)
@@ -81,7 +81,7 @@ func TestUnplannedBootIsNotThePlannedOne(t *testing.T) {
 		bmc := power.BMC{Host: w.Machine("ncn-w001").BMC()}
 		before := w.Machine("ncn-w001").BootID()
 		began := time.Now()
-		p, err := ncn.Plan(t.Context(), ncn.Reboot, w.Site().Host("ncn-w001"))
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpReboot)
 		require.NoError(t, err)
 		require.NoError(t, power.SetBoot(t.Context(), w.Power(), bmc, power.Boot{Device: power.PXE, EFI: true}))
 		require.NoError(t, power.Cycle(t.Context(), w.Power(), bmc))
@@ -136,7 +136,7 @@ func TestRebootRefusesAnotherImage(t *testing.T) {
 			require.NoError(t, ncn.SetBootParameters(t.Context(), host, image))
 			err := ncn.Reboot(t.Context(), host)
 			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
-			require.ErrorContains(t, err, "ncn.Rebuild")
+			require.ErrorContains(t, err, "operation rebuild")
 		}
 	})
 }
@@ -149,7 +149,7 @@ func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				host := w.Site().Host("ncn-w001")
 				require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
-				p, err := ncn.Plan(t.Context(), ncn.Reboot, host)
+				p, err := host.Plan(t.Context(), ncn.OpReboot)
 				require.NoError(t, err)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
 					if e.Type == lifecycle.EventStep && e.Step == step {

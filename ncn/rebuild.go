@@ -26,7 +26,7 @@ import (
 //
 // The option [Role] is required.
 func Rebuild(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Rebuild", "ncn.rebuild", h, opts)
+	return h.run(ctx, "ncn.Rebuild", OpRebuild, opts)
 }
 
 // whileArmed makes a step refuse a node that was disarmed since the wipe, because the node would boot without its erased disks.

@@ -16,7 +16,7 @@ import (
 
 // rebuild plans and runs the rebuild of ncn-w001. What between does happens between the two.
 func rebuild(ctx context.Context, w *fakes.Cluster, site *ncn.Site, between func(), opts ...lifecycle.Option) error {
-	p, err := ncn.Plan(ctx, ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+	p, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 	if err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func TestRefusals(t *testing.T) {
 		},
 		"an unknown host": {
 			call: func(ctx context.Context, _ *fakes.Cluster, s *ncn.Site) error {
-				_, err := ncn.Plan(ctx, ncn.Rebuild, s.Host("ncn-w099"), ncn.Worker)
+				_, err := s.Host("ncn-w099").Plan(ctx, ncn.OpRebuild, ncn.Worker)
 				return err
 			},
 			kind: lifecycle.NotFound, says: []string{"ncn-w099"},
@@ -184,7 +184,7 @@ func TestRefusals(t *testing.T) {
 		},
 		"a name that is none": {
 			call: func(ctx context.Context, _ *fakes.Cluster, s *ncn.Site) error {
-				_, err := ncn.Plan(ctx, ncn.Rebuild, s.Host("ncn-w001; rm -rf /"), ncn.Worker)
+				_, err := s.Host("ncn-w001; rm -rf /").Plan(ctx, ncn.OpRebuild, ncn.Worker)
 				return err
 			},
 			kind: lifecycle.Invalid, says: []string{"RFC 1123"},
@@ -195,7 +195,7 @@ func TestRefusals(t *testing.T) {
 		},
 		"a master given as a worker": {
 			call: func(ctx context.Context, _ *fakes.Cluster, s *ncn.Site) error {
-				_, err := ncn.Plan(ctx, ncn.Rebuild, s.Host("ncn-m001"), ncn.Worker)
+				_, err := s.Host("ncn-m001").Plan(ctx, ncn.OpRebuild, ncn.Worker)
 				return err
 			},
 			kind: lifecycle.Precondition, says: []string{"the node has the role master in the inventory, not worker"},
@@ -269,7 +269,7 @@ func TestSecondDriverIsRefused(t *testing.T) {
 		var other error
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && other == nil {
-				p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker)
+				p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				if err != nil {
 					return err
 				}

@@ -68,11 +68,11 @@ func (w *work) gatherRestart(ctx context.Context) error {
 // rebootProcedure returns the procedure of Reboot for a node in that state.
 func rebootProcedure(role lifecycle.Role, r restart) procedure {
 	p := procedure{verb: "ncn.reboot", roles: []lifecycle.Role{role}}
-	off, on := step(viaPower|factRestart, (*work).powerOffStep), step(viaPower, (*work).powerOnStep)
-	comeUp := part{viaExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).steps() }}
+	off, on := step(byPower|factRestart, (*work).powerOffStep), step(byPower, (*work).powerOnStep)
+	comeUp := part{byExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).steps() }}
 	switch {
 	case r.NoBMC:
-		p.steps = []part{{viaExec, (*work).rebootCommandSteps}, comeUp}
+		p.steps = []part{{byExec, (*work).rebootCommandSteps}, comeUp}
 	case r.NoBSS:
 		p.steps = []part{off, on, comeUp}
 	default:
@@ -81,7 +81,7 @@ func rebootProcedure(role lifecycle.Role, r restart) procedure {
 	if r.isInService() || r.NoBMC {
 		p.steps = append(p.steps, step(mayCFS, (*work).configuredStep).when(func(w *work) bool { return w.counts("CFS") }))
 		if !r.NoBMC {
-			p.finally = []part{step(viaPower, (*work).powerOnAtEnd)}
+			p.finally = []part{step(byPower, (*work).powerOnAtEnd)}
 		}
 		return aroundOutage(role, p)
 	}
@@ -96,12 +96,12 @@ func rebootProcedure(role lifecycle.Role, r restart) procedure {
 
 // withInstallation adds the parts for a boot from the network that may install a new system.
 func withInstallation(role lifecycle.Role, p procedure) procedure {
-	keepKey := part{viaExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).finalSteps() }}
+	keepKey := part{byExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).finalSteps() }}
 	if role == lifecycle.Storage {
 		// A canceled rebuild has taken the reset back. Only a node that answered is known to run the
 		// wiped system still.
-		resetAgain := part{viaBSS, (*work).overlaySteps}.when(func(w *work) bool { return w.facts.WipedFor != "" && w.facts.Boot != "" })
-		keepInstalled := step(viaBSS, func(w *work) lifecycle.Step { return onceTurnedOn(w.overlayKeepStep("overlay-keep-at-last")) }).
+		resetAgain := part{byBSS, (*work).overlaySteps}.when(func(w *work) bool { return w.facts.WipedFor != "" && w.facts.Boot != "" })
+		keepInstalled := step(byBSS, func(w *work) lifecycle.Step { return onceTurnedOn(w.overlayKeepStep("overlay-keep-at-last")) }).
 			when(func(w *work) bool {
 				return w.facts.WipedFor != "" || bss.ParseParams(w.facts.Previous.Params).Has(resetOverlay)
 			})
@@ -109,9 +109,9 @@ func withInstallation(role lifecycle.Role, p procedure) procedure {
 		return p
 	}
 	if role == lifecycle.Master {
-		p.steps = append(p.steps, gateStep(viaEtcd, outage.memberStep))
+		p.steps = append(p.steps, gateStep(byEtcd, outage.memberStep))
 	}
-	disarm := step(viaBSS, func(w *work) lifecycle.Step { return onceTurnedOn(w.disarmStep("disarm-at-last")) })
+	disarm := step(byBSS, func(w *work) lifecycle.Step { return onceTurnedOn(w.disarmStep("disarm-at-last")) })
 	p.finally = []part{disarm.when(func(w *work) bool { return w.facts.Armed }), keepKey}
 	return p
 }
@@ -219,9 +219,9 @@ func (w *work) checkKeepsSystem(ctx context.Context) error {
 	case err != nil:
 		return err
 	case bss.Armed(e):
-		return refuse("the node is armed (metal.no-wipe is not 1), and would erase its disks at its next boot; disarm it (ncn.Disarm)")
+		return refuse("the node is armed (metal.no-wipe is not 1), and would erase its disks at its next boot; disarm it (operation disarm)")
 	case resetsOverlay(e.Params):
-		return refuse("its next boot would empty its file systems, because %s is set; remove the parameter (ncn.PostRebuild does)", resetOverlay)
+		return refuse("its next boot would empty its file systems, because %s is set; remove the parameter (operation post-rebuild does)", resetOverlay)
 	case w.facts.Boot != "" && liveDirOf(e.Params) != w.facts.LiveDir:
 		return refuse("its next boot would start a new system without its files, because %s has changed in BSS; "+
 			"set it back to %q, or rebuild the node", liveDir, w.facts.LiveDir)
@@ -230,7 +230,7 @@ func (w *work) checkKeepsSystem(ctx context.Context) error {
 	// Until its first reboot, a node names the installer as its source (docs-csm, ncn_kernel.md).
 	if fromInstaller := strings.Trim(runs, "/") == node.Name; runs != boots && runs != "" && boots != "" && !fromInstaller {
 		return refuse("the node has the system of %s, and this boot would start it with the kernel of %s; "+
-			"install the new image (ncn.Rebuild), or set the old one (ncn.SetBootParameters)", runs, boots)
+			"install the new image (operation rebuild), or set the old one (operation boot-parameters)", runs, boots)
 	}
 	return nil
 }

@@ -86,7 +86,7 @@ func TestIgnoredRebootCommandIsNoSuccess(t *testing.T) {
 func TestCanceledRebootReturnsTheNode(t *testing.T) {
 	for _, step := range []string{"drain", "power-off", "power-on"} {
 		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-			_, err := cancelVerbAfter(t, w, step, ncn.Reboot, s.Host(node))
+			_, err := cancelVerbAfter(t, w, step, ncn.OpReboot, s.Host(node))
 			require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err), "%v", err)
 			require.NoError(t, ncn.IsBack(t.Context(), s.Host(node)))
 			require.False(t, isCordoned(w, node))
@@ -119,7 +119,7 @@ func TestKilledRebootBootsOnce(t *testing.T) {
 					return nil
 				})
 				s, boots := newSite(w), map[string]bool{}
-				p, err := ncn.Plan(ctx, ncn.Reboot, s.Host(node))
+				p, err := s.Host(node).Plan(ctx, ncn.OpReboot)
 				require.NoError(t, err)
 				boots[w.Machine(node).BootID()] = true
 				lowest(w, func() int { boots[w.Machine(node).BootID()] = true; return 0 }, func() {
@@ -167,7 +167,7 @@ func TestRebootDoesNotResetTheOverlay(t *testing.T) {
 			e.Params = p.String()
 			return err
 		}))
-		for _, verb := range []ncn.Verb{ncn.Reboot, ncn.Maintain, ncn.PowerCycle} {
+		for _, verb := range []verb{ncn.Reboot, ncn.Maintain, ncn.PowerCycle} {
 			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)
 		}
 		require.NoError(t, ncn.PostRebuild(t.Context(), s.Host(node)))
@@ -233,8 +233,8 @@ func TestRebootRefusesThisMachineUnderItsFullName(t *testing.T) {
 	require.NoError(t, err)
 	node := lifecycle.Node{Name: strings.ToLower(here) + ".example.com", Role: lifecycle.Worker, XName: "x1c0s1b0n0"}
 	w := fakes.New(fakes.Layout{Nodes: []lifecycle.Node{node}})
-	_, err = ncn.Plan(t.Context(), ncn.Reboot, plainSite(w).Host(node.Name))
-	require.ErrorAs(t, err, new(*ncn.HereError))
+	_, err = plainSite(w).Host(node.Name).Plan(t.Context(), ncn.OpReboot)
+	require.ErrorAs(t, err, new(*ncn.SelfTargetError))
 }
 
 func TestRebootThatEndsDuringTheShutdownTurnsTheNodeOn(t *testing.T) {
@@ -248,7 +248,7 @@ func TestRebootThatEndsDuringTheShutdownTurnsTheNodeOn(t *testing.T) {
 				}
 				return nil
 			})
-			p, err := ncn.Plan(ctx, ncn.Reboot, s.Host(node))
+			p, err := s.Host(node).Plan(ctx, ncn.OpReboot)
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.Open, lifecycle.StateOf(s.Run(ctx, p)))
 			if canceled {
@@ -267,7 +267,7 @@ func TestRebootThatEndsDuringTheShutdownTurnsTheNodeOn(t *testing.T) {
 func TestRebootPlannedWhileOffRefusesARunningNode(t *testing.T) {
 	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		turnOff(t, w, node)
-		p, err := ncn.Plan(t.Context(), ncn.Reboot, s.Host(node))
+		p, err := s.Host(node).Plan(t.Context(), ncn.OpReboot)
 		require.NoError(t, err)
 		turnOn(t, w, node)
 		time.Sleep(time.Hour)
@@ -278,7 +278,7 @@ func TestRebootPlannedWhileOffRefusesARunningNode(t *testing.T) {
 func TestRestartsRefuseTheKernelOfAnotherImage(t *testing.T) {
 	onEach(t, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), ncn.Image("ncn-images/k8s", "0.1.110")))
-		for _, verb := range []ncn.Verb{ncn.Maintain, ncn.PowerCycle} {
+		for _, verb := range []verb{ncn.Maintain, ncn.PowerCycle} {
 			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)
 		}
 	}, aMaster)

@@ -29,7 +29,7 @@ import (
 // has a file where the node has a directory; nothing was changed), Denied, Unavailable, and Unknown or Conflict after an
 // interruption: then call Restore again.
 func Restore(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Restore", "ncn.restore", h, opts)
+	return h.run(ctx, "ncn.Restore", OpRestore, opts)
 }
 
 // restoreSteps also activate the restored link of ncn-m001 to the site's network.

@@ -36,7 +36,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 				mu.Lock()
 				begun[h] = time.Now()
 				mu.Unlock()
-				return ncn.Plan(ctx, ncn.Rebuild, site.Host(h), ncn.Worker)
+				return site.Host(h).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			},
 			Planner: ncn.Planner(site),
 		}

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -102,33 +103,92 @@ func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result
 // Hosts returns the named nodes in the given order, with their names in the inventory. An empty list is Invalid, and never means
 // all nodes. Duplicates are Invalid too, also under two names of the same node. An unknown name is NotFound.
 func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
-	hosts, err := s.hosts(ctx, names)
+	nodes, err := s.findNodes(ctx, names)
+	var hosts []Host
+	for _, node := range nodes {
+		hosts = append(hosts, s.Host(node.Name))
+	}
 	return hosts, refused(err, "ncn.Hosts", "")
 }
 
-func (s *Site) hosts(ctx context.Context, names []string) ([]Host, error) {
-	const op = "ncn.Site"
-	if err := need(op, "", transport{"Inventory", s.Inventory}); err != nil {
+// checkHostNames refuses an empty selection (I10).
+func checkHostNames(names []string) error {
+	if len(names) == 0 {
+		return lifecycle.Invalid.Errorf("no host is named; name each host: an empty list never means all")
+	}
+	seen := map[string]bool{}
+	for _, name := range names {
+		if seen[name] {
+			return lifecycle.Invalid.Errorf("%s is named twice", name)
+		}
+		seen[name] = true
+	}
+	return nil
+}
+
+func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node, error) {
+	if err := cmp.Or(s.need(viaInventory), checkHostNames(names)); err != nil {
 		return nil, err
 	}
-	if len(names) == 0 {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "no host is named; name each host: an empty list never means all")
-	}
-	var hosts []Host
-	for i, name := range names {
-		if slices.Contains(names[:i], name) {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "%s is named twice", name)
-		}
+	var nodes []lifecycle.Node
+	givenAs := map[string]string{}
+	for _, name := range names {
 		node, err := s.node(ctx, name)
 		if err != nil {
 			return nil, err
 		}
-		if at := slices.Index(hosts, s.Host(node.Name)); at >= 0 {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "%s and %s are the same node; name it once", name, names[at])
+		if other, seen := givenAs[node.Name]; seen {
+			return nil, lifecycle.Invalid.Errorf("%s and %s are the same node; name it once", name, other)
 		}
-		hosts = append(hosts, s.Host(node.Name))
+		nodes, givenAs[node.Name] = append(nodes, node), name
 	}
-	return hosts, nil
+	return nodes, nil
+}
+
+// runningImage returns the image that a node runs, from its kernel command line.
+func (s *Site) runningImage(ctx context.Context, n lifecycle.Node) (string, error) {
+	if err := s.need(viaExec); err != nil {
+		return "", err
+	}
+	id, err := s.inspect(ctx, n, nil)
+	return bootImage(id.CmdLine), explainExec(err, n.Name)
+}
+
+func (h Host) checkSite() error {
+	if h.site == nil {
+		return lifecycle.Invalid.Errorf("the host belongs to no site; take it from Site.Host")
+	}
+	return h.site.need(viaInventory)
+}
+
+// Names of the fields of Site that an operation may need.
+const (
+	viaInventory = "Inventory"
+	viaExec      = "Exec"
+	viaPower     = "Power"
+	viaBSS       = "BSS"
+	viaKube      = "Kube"
+	viaEtcd      = "Etcd"
+	viaBackups   = "Backups"
+	viaJournal   = "Journal"
+)
+
+// need refuses a site in which one of these fields is nil, and names all missing ones.
+func (s *Site) need(fields ...string) error {
+	if s == nil {
+		return lifecycle.Invalid.Errorf("the site is nil")
+	}
+	var missing []string
+	for _, field := range fields {
+		name := "Site." + field
+		if isNil(reflect.ValueOf(s).Elem().FieldByName(field).Interface()) && !slices.Contains(missing, name) {
+			missing = append(missing, name)
+		}
+	}
+	if len(missing) > 0 {
+		return lifecycle.Invalid.Errorf("%s is nil; set it", strings.Join(missing, " and "))
+	}
+	return nil
 }
 
 // node returns the node with a name or alias. From here on, only the inventory's name is used, for the lock, the backup and the
@@ -172,16 +232,13 @@ func (s *Site) out(ctx context.Context) ([]lifecycle.Outage, error) {
 	return out, nil
 }
 
-// outFor is Out for a rollout of a verb. A run that fails may leave its node cordoned, and a verb that
-// repairs such a node may start it.
-func (s *Site) outFor(ctx context.Context, verb Verb) ([]lifecycle.Outage, error) {
+// OutFor is [Site.Out] for a rollout of an operation. A run that fails may leave its node cordoned. If
+// the operation repairs such a node, its outage has no owner, so that the rollout may start the node.
+func (s *Site) OutFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
 	out, err := s.Out(ctx)
 	for i, o := range out {
-		ended := s.endedKind(ctx, o.By)
-		if ended != "ncn.rebuild" && !restartsInPlace(ended) {
-			continue
-		}
-		if kind, _ := kindOf(ctx, verb, s.Host(o.Host)); kind == "ncn.rebuild" || restartsInPlace(kind) && restartsInPlace(ended) {
+		ended := opOfKind(s.endedKind(ctx, o.By))
+		if ended.restartsInPlace() && op.returnsNode() || ended == OpRebuild && op.isOneOf(OpRebuild, OpUpgrade) {
 			out[i].By, out[i].Why = "", fmt.Sprintf("%s by run %s, which has ended", o.Why, o.By)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -38,10 +39,10 @@ func (w *work) gatherWipe(ctx context.Context) error {
 	case !old && strings.HasPrefix(wipedFor, oldImages):
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
 			"the wipe has erased the partition tables for %s, and %s may not boot without them; finish with an image in ncn-images, "+
-				"then upgrade with ncn.Rebuild", wipedFor, w.wantedImage())
+				"then upgrade with a rebuild", wipedFor, w.wantedImage())
 	case old && w.verb == "ncn.reboot" && strings.HasPrefix(wipedFor, newImages):
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "",
-			"the node was wiped for an image in boot-images, and %s would not be installed; set %s (ncn.SetBootParameters)", w.wantedImage(), wipedFor)
+			"the node was wiped for an image in boot-images, and %s would not be installed; set %s (operation boot-parameters)", w.wantedImage(), wipedFor)
 	}
 	return nil
 }
@@ -59,12 +60,12 @@ func (w *work) keepsDisksAtBoot(ctx context.Context) error {
 		return err
 	case storage:
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", w.facts.Node.Name,
-			"its next boot would destroy its OSDs, because metal.no-wipe is not 1: disarm it (ncn.Disarm)")
+			"its next boot would destroy its OSDs, because metal.no-wipe is not 1: disarm it (operation disarm)")
 	case bss.Armed(bss.Entry{Params: w.facts.Previous.Params}):
 		return nil
 	}
 	return lifecycle.Errorf(lifecycle.Precondition, "ncn.Reboot", w.facts.Node.Name,
-		"somebody armed the node after the plan was made, so that this boot would erase its disks: disarm it (ncn.Disarm), or make a new plan")
+		"somebody armed the node after the plan was made, so that this boot would erase its disks: disarm it (operation disarm), or make a new plan")
 }
 
 // keepsOSDs refuses to reinstall a storage node whose next boot might destroy its OSDs.
@@ -244,7 +245,7 @@ func (w *work) stillWiped(ctx context.Context) error {
 	id, err := w.site.inspect(ctx, w.facts.Node, nil)
 	if err == nil && (id.Wiped == "" || id.Ceph != "") {
 		err = lifecycle.Errorf(lifecycle.Precondition, "ncn.Reboot", w.facts.Node.Name,
-			"the node is installed or runs Ceph again, and this boot would empty its file systems; call ncn.PostRebuild, and make a new plan")
+			"the node is installed or runs Ceph again, and this boot would empty its file systems; run the operation post-rebuild, and make a new plan")
 	}
 	return explainExec(err, w.facts.Node.Name)
 }
@@ -343,11 +344,42 @@ func (w *work) cephAtEnd() lifecycle.Step {
 func (w *work) startCeph(ctx context.Context) error {
 	id, err := w.site.inspect(ctx, w.facts.Node, nil)
 	if err != nil || w.systemMayBeGone(ctx) || id.Wiped == w.token(ctx) {
-		advice := "reboot it, restore its files, and call ncn.PostRebuild"
+		advice := "reboot it, restore its files, and run the operation post-rebuild"
 		if osds := w.facts.OSDs; osds != nil && len(osds.In) > 0 && !succeeded(ctx, "osds-purge") {
 			advice += "; if its OSDs have survived, run: ceph osd in " + strings.Join(osds.list(osds.In), " ")
 		}
 		return lifecycle.Errorf(lifecycle.Precondition, "ncn.Rebuild", w.facts.Node.Name, "its OSDs are down, and its installation may be gone; %s", advice)
 	}
 	return w.cephService(ctx, "enable")
+}
+
+// keepOSDsSteps removes the settings from BSS with which a storage node makes a new Ceph cluster at its boot, and erases the disks of this
+// one. The installation of the whole cluster may have left them. A rebuild refuses a node that has them.
+func (w *work) keepOSDsSteps() []lifecycle.Step {
+	if !w.facts.InUpgrade {
+		return nil
+	}
+	site, host := w.site, w.facts.Node.Name
+	return []lifecycle.Step{{
+		ID: "keep-osds", Effect: lifecycle.Idempotent, Summary: "let " + host + " join the existing Ceph cluster when it boots",
+		Do: func(ctx context.Context) error {
+			node, err := site.Inventory.Node(ctx, host)
+			if err != nil {
+				return err
+			}
+			err = bss.Update(ctx, site.BSS, bss.Global, func(e *bss.Entry) error { return bss.SetMeta(e, "wipe-ceph-osds", "no") })
+			if err != nil {
+				return err
+			}
+			return bss.Update(ctx, site.BSS, node.XName, func(e *bss.Entry) error {
+				value, _ := bss.GetUser(*e, "runcmd")
+				commands, _ := value.([]any)
+				rest := slices.DeleteFunc(slices.Clone(commands), func(c any) bool { return strings.Contains(fmt.Sprint(c), bootstrapCeph) })
+				if len(rest) == len(commands) {
+					return nil
+				}
+				return bss.SetUser(e, "runcmd", rest)
+			})
+		},
+	}}
 }

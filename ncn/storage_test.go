@@ -178,7 +178,7 @@ func TestSecondRebootAfterAWipe(t *testing.T) {
 			e.Params = p.String()
 			return err
 		}))
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "ncn.PostRebuild")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "operation post-rebuild")
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
 		require.Equal(t, 2, w.Machine("ncn-s001").Generation())
@@ -190,7 +190,7 @@ func noCall(t *testing.T, w *fakes.Cluster, name string) {
 	require.Zero(t, count(w, fakes.Exec, name), name)
 }
 
-// I7: neither a wipe before nor ncn.Erasing permits the boot of a storage node that would erase its OSDs.
+// I7: neither a wipe before nor ncn.AllowErase permits the boot of a storage node that would erase its OSDs.
 func TestRebootOfAnArmedStorageNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeStorageNodes(t)
@@ -198,7 +198,7 @@ func TestRebootOfAnArmedStorageNode(t *testing.T) {
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		w.AllowArmed("ncn-s001")
 		require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine("ncn-s001").XName()))
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h, ncn.Erasing()), "destroy its OSDs")
+		require.ErrorContains(t, ncn.Reboot(t.Context(), h, ncn.AllowErase()), "destroy its OSDs")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 	})
 }
@@ -267,13 +267,13 @@ func TestRebootStorageNodes(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(t, ncn.Rollout(w.Site(), ncn.Reboot, []string{"ncn-s001", "ncn-s002", "ncn-s003"}).Run(t.Context()))
+		require.NoError(t, runRebootJob(t.Context(), w.Site(), 1, "ncn-s001", "ncn-s002", "ncn-s003"))
 	})
 }
 
 // A wipe that is refused after Ceph was stopped starts it again; a retry does not erase behind its back.
 func TestRefusedWipeOfAStorageNode(t *testing.T) {
-	for name, verb := range map[string]ncn.Verb{"wipe": ncn.Wipe, "rebuild": ncn.Rebuild} {
+	for name, verb := range map[string]verb{"wipe": ncn.Wipe, "rebuild": ncn.Rebuild} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := threeStorageNodes(t)

@@ -53,7 +53,7 @@ func (s storageServices) startBalancer(ctx context.Context) error {
 	if _, err := s.run(ctx, s.node, command("ncn.s3-balancer")); err != nil {
 		return err
 	}
-	return s.site.waitOffer(ctx, s.node, gate.S3Balancer, "see systemctl status haproxy keepalived, then call ncn.PostRebuild")
+	return s.site.waitOffer(ctx, s.node, gate.S3Balancer, "see systemctl status haproxy keepalived, then run the operation post-rebuild")
 }
 
 func (s storageServices) copyAdminConf(ctx context.Context) error {
@@ -63,7 +63,7 @@ func (s storageServices) copyAdminConf(ctx context.Context) error {
 		if _, err := s.run(ctx, s.node, install); err != nil {
 			return err
 		}
-		return s.site.waitOffer(ctx, s.node, gate.AdminConf, "check /etc/kubernetes/admin.conf, then call ncn.PostRebuild")
+		return s.site.waitOffer(ctx, s.node, gate.AdminConf, "check /etc/kubernetes/admin.conf, then run the operation post-rebuild")
 	})
 }
 
@@ -74,7 +74,7 @@ func (s storageServices) joinSpire(ctx context.Context) error {
 	}
 	keys := strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' })
 	return s.onMaster(ctx, command("ncn.spire-join", append([]string{s.node.Name}, counted(keys)...)...), func([]byte) error {
-		return s.site.waitOffer(ctx, s.node, "spire-agent", "see systemctl status spire-agent, then call ncn.PostRebuild")
+		return s.site.waitOffer(ctx, s.node, "spire-agent", "see systemctl status spire-agent, then run the operation post-rebuild")
 	})
 }
 

@@ -18,12 +18,20 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
 
 var nineNodes = []string{"ncn-m001", "ncn-m002", "ncn-m003", "ncn-w001", "ncn-w002", "ncn-w003", "ncn-s001", "ncn-s002", "ncn-s003"}
+
+func upgradeSpec(hosts ...string) ncn.Spec {
+	return ncn.Spec{
+		Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
+		StorageImage: &bss.Image{Path: "ncn-images/ceph", Version: "0.1.113"},
+	}
+}
 
 var newImages = []ncn.Option{ncn.Image("ncn-images/k8s", "0.1.110"), ncn.StorageImage("ncn-images/ceph", "0.1.113")}
 
@@ -57,24 +65,21 @@ func TestUpgradeWithANodeSetAside(t *testing.T) {
 	for _, c := range []struct{ host, how string }{{"ncn-w002", "hold"}, {"ncn-s002", "hold"}, {"ncn-w002", "cordon"}, {"ncn-w002", "skip"}} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
-			site := w.Site()
-			jobs := ncn.Jobs(site)
-			r, err := ncn.Upgrade(t.Context(), site, nineNodes, append(newImages, ncn.Under(rollout.Policy{Width: 2}))...)
+			jobs, spec := jobsOf(w.Site()), upgradeSpec(nineNodes...)
+			spec.Policy.Width = 2
+			id, err := jobs.Submit(t.Context(), spec)
 			require.NoError(t, err)
-			id, err := jobs.Create(t.Context(), r.Job)
-			require.NoError(t, err)
-			control := jobs.Control(id, "ops")
 			switch c.how {
 			case "hold":
-				require.NoError(t, control.Hold(t.Context(), c.host, "in use"))
-				time.AfterFunc(10*time.Hour, func() { _ = control.Unhold(t.Context(), c.host, "free") })
+				require.NoError(t, jobs.Hold(t.Context(), id, c.host, "in use"))
+				time.AfterFunc(10*time.Hour, func() { _ = jobs.Unhold(t.Context(), id, c.host) })
 			case "cordon":
 				w.TakeOut("admin", "in use", c.host)
 				time.AfterFunc(10*time.Hour, func() { w.Return(c.host) })
 			case "skip":
-				require.NoError(t, control.Skip(t.Context(), c.host, "broken"))
+				require.NoError(t, jobs.Skip(t.Context(), id, c.host, "broken"))
 			}
-			require.NoError(t, jobs.Run(t.Context(), id), "%s %s", c.how, c.host)
+			require.NoError(t, jobs.Drive(t.Context(), id), "%s %s", c.how, c.host)
 			if c.how != "skip" {
 				requireUpgraded(t, w)
 				return
@@ -96,14 +101,16 @@ func TestUpgrade(t *testing.T) {
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), s001, func(e *bss.Entry) error {
 			return bss.SetUser(e, "runcmd", []any{"true", "/srv/cray/scripts/common/storage-ceph-cloudinit.sh"})
 		}))
-		r, err := ncn.Upgrade(t.Context(), w.Site(), nineNodes, append(newImages, ncn.Under(rollout.Policy{Width: 2}))...)
+		jobs, spec := jobsOf(w.Site()), upgradeSpec(nineNodes...)
+		spec.Policy.Width = 2
+		r, err := jobs.Preview(t.Context(), spec)
 		require.NoError(t, err)
 		require.Equal(t, []string{"ncn-s001", "ncn-s002", "ncn-s003", "post-storage", "ncn-m002", "ncn-m003",
 			"ncn-w001", "ncn-w002", "ncn-w003", "ncn-m001", "post-kubernetes"}, r.Hosts)
-		require.NoError(t, r.Run(t.Context()))
+		require.NoError(t, jobs.Run(t.Context(), spec, job.WithID("upgrade")))
 		requireUpgraded(t, w)
 
-		loaded, err := rollout.Load(t.Context(), w.Journal(), r.ID)
+		loaded, err := rollout.Load(t.Context(), w.Journal(), "upgrade")
 		state := loaded.Hosts
 		require.NoError(t, err)
 		for i, h := range state.Hosts {
@@ -121,8 +128,6 @@ func TestUpgrade(t *testing.T) {
 func TestPostUpgradeLocksItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 3})
-		r, err := ncn.Upgrade(t.Context(), w.Site(), nineNodes[:3], newImages[0])
-		require.NoError(t, err)
 		locked, waited := map[string]int{}, false
 		w.OnCall(func(c fakes.Call) error {
 			var held *lifecycle.LockedError
@@ -131,16 +136,17 @@ func TestPostUpgradeLocksItsNode(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.NoError(t, r.Run(t.Context(), lifecycle.WithObserver(func(e lifecycle.Event) {
+		jobs := jobsOf(w.Site()).With(lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventStep && e.Step == "coredns" {
 				other, err := w.Journal().Acquire(t.Context(), "ncn-m001", "other", "ops")
 				assert.NoError(t, err)
 				time.AfterFunc(30*time.Minute, func() { _ = w.Journal().Release(t.Context(), other) })
 			}
 			waited = waited || e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "other")
-		})))
+		}))
+		require.NoError(t, jobs.Run(t.Context(), upgradeSpec(nineNodes[:3]...), job.WithID("upgrade")))
 		require.True(t, waited)
-		require.Equal(t, map[string]int{rollout.RunID(r.ID, ncn.PostKubernetes) + "-on-ncn-m001": 3}, locked)
+		require.Equal(t, map[string]int{rollout.RunID("upgrade", ncn.PostKubernetes) + "-on-ncn-m001": 3}, locked)
 	})
 }
 
@@ -149,12 +155,11 @@ func TestUpgradeInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2})
 		hosts := []string{"ncn-w001", "ncn-m001", "ncn-w002", "ncn-m002", "ncn-m003"}
-		image := newImages[0]
-		r, err := ncn.Upgrade(t.Context(), w.Site(), hosts[:1], image)
+		r, err := jobsOf(w.Site()).Preview(t.Context(), upgradeSpec(hosts[0]))
 		require.NoError(t, err)
 		require.Equal(t, hosts[:1], r.Hosts)
-		require.NoError(t, r.Run(t.Context()))
-		r, err = ncn.Upgrade(t.Context(), w.Site(), hosts[1:], image)
+		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts[:1], newImages[0]))
+		r, err = jobsOf(w.Site()).Preview(t.Context(), upgradeSpec(hosts[1:]...))
 		require.NoError(t, err)
 		require.Equal(t, []string{"ncn-m002", "ncn-m003", "ncn-w002", "ncn-m001", "post-kubernetes"}, r.Hosts)
 	})
@@ -174,18 +179,17 @@ func TestUpgradeRefused(t *testing.T) {
 		kind  lifecycle.Kind
 		want  string
 	}{
-		"no host":                {nil, newImages, lifecycle.Invalid, "an empty list never means all"},
-		"unknown host":           {[]string{"ncn-w009"}, newImages, lifecycle.NotFound, "ncn-w009"},
-		"this host":              {[]string{"ncn-m002", here}, newImages, lifecycle.Precondition, "run it on another node"},
-		"storage without image":  {[]string{"ncn-m002", "ncn-s001"}, newImages[:1], lifecycle.Invalid, "ncn.StorageImage"},
-		"masters without image":  {[]string{"ncn-m002", "ncn-s001"}, newImages[1:], lifecycle.Invalid, "ncn.Image"},
-		"image without version":  {[]string{"ncn-m002"}, []ncn.Option{ncn.Image("ncn-images/k8s", "")}, lifecycle.Invalid, "version"},
-		"another role":           {[]string{"ncn-m002"}, []ncn.Option{ncn.Worker}, lifecycle.Precondition, "ncn-m002: the node has the role master"},
-		"OSDs of a master":       {[]string{"ncn-m002", "ncn-s001"}, append([]ncn.Option{ncn.DestroyOSDs()}, newImages...), lifecycle.Invalid, "only the rebuild of a storage node"},
-		"groups of the caller's": {[]string{"ncn-m002"}, []ncn.Option{ncn.Under(rollout.Policy{PerGroup: 3})}, lifecycle.Invalid, "set Width"},
+		"no host":               {nil, newImages, lifecycle.Invalid, "an empty list never means all"},
+		"unknown host":          {[]string{"ncn-w009"}, newImages, lifecycle.NotFound, "ncn-w009"},
+		"this host":             {[]string{"ncn-m002", here}, newImages, lifecycle.Precondition, "run it on another node"},
+		"storage without image": {[]string{"ncn-m002", "ncn-s001"}, newImages[:1], lifecycle.Invalid, "(storageImage)"},
+		"masters without image": {[]string{"ncn-m002", "ncn-s001"}, newImages[1:], lifecycle.Invalid, "(image)"},
+		"image without version": {[]string{"ncn-m002"}, []ncn.Option{ncn.Image("ncn-images/k8s", "")}, lifecycle.Invalid, "version"},
+		"another role":          {[]string{"ncn-m002"}, []ncn.Option{ncn.Worker}, lifecycle.Precondition, "ncn-m002: the node has the role master"},
+		"OSDs of a master":      {[]string{"ncn-m002", "ncn-s001"}, append([]ncn.Option{ncn.DestroyOSDs()}, newImages...), lifecycle.Invalid, "only the rebuild of a storage node"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := ncn.Upgrade(context.Background(), w.Site(), c.hosts, c.opts...)
+			err := ncn.Upgrade(context.Background(), w.Site(), c.hosts, c.opts...)
 			require.ErrorIs(t, err, c.kind)
 			require.ErrorContains(t, err, c.want)
 			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
@@ -193,34 +197,46 @@ func TestUpgradeRefused(t *testing.T) {
 	}
 	site := w.Site()
 	site.Etcd = nil
-	_, err = ncn.Upgrade(context.Background(), site, []string{"ncn-m002"})
-	require.ErrorContains(t, err, "Site.Etcd is nil")
+	require.ErrorContains(t, ncn.Upgrade(t.Context(), site, []string{"ncn-m002"}), "Site.Etcd is nil")
+	spec := upgradeSpec("ncn-m002")
+	spec.Policy.PerGroup = 3
+	require.ErrorIs(t, spec.Check(), lifecycle.Invalid, "an upgrade has its own groups")
 }
 
 // The forecast tells the versions, how many masters and storage nodes may fail, and which nodes would be refused.
-func TestForesee(t *testing.T) {
+func TestPreflight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
-		r, err := ncn.Upgrade(t.Context(), w.Site(), nineNodes, newImages...)
-		require.NoError(t, err)
-		f, err := ncn.Foresee(t.Context(), w.Site(), r)
+		f, err := w.Site().Preflight(t.Context(), upgradeSpec(nineNodes...))
 		require.NoError(t, err)
 		require.Equal(t, &ncn.Tolerance{Now: 1, Worst: 0}, f.Etcd)
 		require.Equal(t, &ncn.Tolerance{Now: 1, Worst: 0}, f.Ceph)
 		require.Len(t, f.Nodes, 9)
-		require.Equal(t, ncn.NodeForecast{Node: "ncn-s001", Role: lifecycle.Storage, Runs: booted(t, w, "ncn-s001"), Boots: "ncn-images/ceph/0.1.113"}, f.Nodes[0])
-		require.Equal(t, ncn.NodeForecast{Node: "ncn-m002", Role: lifecycle.Master, Kubelet: "v1.32.9", APIServer: "v1.32.9",
-			Runs: booted(t, w, "ncn-m002"), Boots: "ncn-images/k8s/0.1.110"}, f.Nodes[3])
+		storage, master := f.Nodes[0], f.Nodes[3]
+		require.Equal(t, ncn.NodeForecast{
+			Node: "ncn-s001", Role: lifecycle.Storage, XName: w.Machine("ncn-s001").XName(), Runs: booted(t, w, "ncn-s001"),
+			Boots: "ncn-images/ceph/0.1.113", ErasesAtBoot: storage.ErasesAtBoot, Keeps: storage.Keeps,
+		}, storage)
+		require.Len(t, storage.ErasesAtBoot, 2)
+		require.NotEmpty(t, storage.Keeps)
+		require.Equal(t, ncn.NodeForecast{
+			Node: "ncn-m002", Role: lifecycle.Master, XName: w.Machine("ncn-m002").XName(), Kubelet: "v1.32.9", APIServer: "v1.32.9",
+			Runs: booted(t, w, "ncn-m002"), Boots: "ncn-images/k8s/0.1.110", Erases: master.Erases, ErasesAtBoot: master.ErasesAtBoot,
+			Drains: true,
+		}, master)
+		require.Len(t, master.Erases, 1)
+		require.Len(t, master.ErasesAtBoot, 2)
 
 		for _, host := range []string{"ncn-m003", "ncn-s002"} {
 			require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine(host).BMC()}))
 		}
 		time.Sleep(time.Hour)
-		f, err = ncn.Foresee(t.Context(), w.Site(), r)
+		f, err = w.Site().Preflight(t.Context(), upgradeSpec(nineNodes...))
 		require.NoError(t, err)
 		require.Equal(t, &ncn.Tolerance{Now: 0, Worst: -1}, f.Etcd)
 		require.Equal(t, &ncn.Tolerance{Now: 0, Worst: -1}, f.Ceph)
 		require.Contains(t, f.Nodes[3].Refused, "ncn-m003")
+		require.ErrorIs(t, f.Nodes[3].Err, lifecycle.Precondition)
 	})
 }
 
@@ -246,13 +262,8 @@ func upgradeKilledAt(t *testing.T, at int) (k *killer, end string) {
 		w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
 		run := func(ctx context.Context, j lifecycle.Journal) error {
 			site := w.Site()
-			site.Journal, site.NewID = j, func() string { return "plan" }
-			r, err := ncn.Upgrade(ctx, site, nineNodes, newImages...)
-			if err != nil {
-				return err
-			}
-			r.ID = "upgrade"
-			return r.Run(ctx)
+			site.Journal = j
+			return jobsOf(site).Run(ctx, upgradeSpec(nineNodes...), job.WithID("upgrade"))
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -283,13 +294,11 @@ func TestUpgradeWithSteps(t *testing.T) {
 		var done []string
 		own := []ncn.Option{ncn.Before("drain", hook(&done, "own")), ncn.After("ceph-return", hook(&done, "ceph"))}
 		hosts := []string{"ncn-w001", "ncn-s001"}
-		r, err := ncn.Upgrade(t.Context(), w.Site(), hosts, append(own, newImages...)...)
-		require.NoError(t, err)
-		require.NoError(t, r.Run(t.Context()))
+		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts, append(own, newImages...)...))
 		require.Equal(t, []string{"ceph ncn-s001", "own ncn-w001"}, done)
 
-		_, err = ncn.Upgrade(t.Context(), w.Site(), hosts, ncn.Before("drian", hook(&done, "own")))
+		err := ncn.Upgrade(t.Context(), w.Site(), hosts, ncn.Before("drian", hook(&done, "own")))
 		require.ErrorIs(t, err, lifecycle.Invalid)
-		require.ErrorContains(t, err, `no rebuild has a step "drian"`)
+		require.ErrorContains(t, err, `no operation has a step "drian"`)
 	})
 }

@@ -26,13 +26,24 @@ type ValidateArgs struct {
 	Once bool `json:"once,omitempty"`
 }
 
-// Validating configures a validation. A [Rebuild] ends with a validation if the site has Checks, or if this option is given.
-func Validating(v ValidateArgs) Option { return option(func(r *request) { r.args.Validate = &v }) }
-
-// Reporting calls f with the result of a validation, whether the tests passed or not. For a resumed run, give the option to
-// [Planner] again.
-func Reporting(f func(*Report)) Option {
-	return option(func(r *request) { r.report = append(r.report, f) })
+// check accepts a nil a.
+func (a *ValidateArgs) check() error {
+	if a == nil {
+		return nil
+	}
+	if a.Seconds < 0 || a.Once && a.Seconds > 0 {
+		return lifecycle.Invalid.Errorf("validate has seconds %d and once %v: set a positive number of seconds, or once, not both",
+			a.Seconds, a.Once)
+	}
+	for i, name := range a.Suites {
+		switch {
+		case !suiteName.MatchString(name):
+			return lifecycle.Invalid.Errorf("%.100q is not the name of a suite: want one such as ncn-healthcheck-worker", name)
+		case slices.Contains(a.Suites[:i], name):
+			return lifecycle.Invalid.Errorf("the suite %s is named twice", name)
+		}
+	}
+	return nil
 }
 
 // Report is the result of a validation.
@@ -151,7 +162,7 @@ func (e *StaleError) Error() string {
 // suite; a malformed name), NotFound (the node has no such suite), Internal (the answer is not from goss, or no test was run),
 // Denied.
 func Validate(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Validate", "ncn.validate", h, opts)
+	return h.run(ctx, "ncn.Validate", OpValidate, opts)
 }
 
 // SwitchAdmin is the name of the switch administrator's password in Site.Credentials. Without it, the tests that need it fail.
@@ -206,21 +217,11 @@ func (w *work) checkValidate() error {
 	if !w.validates() {
 		return nil
 	}
-	a := w.validateArgs()
-	if a.Seconds < 0 || a.Once && a.Seconds > 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "ValidateArgs has Seconds %d and Once %v: set a positive number of Seconds, or Once, not both", a.Seconds, a.Once)
-	}
 	suites := w.suites()
 	if len(suites) == 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "Site.Checks and Site.Exec are nil; set one of them")
 	}
-	for i, name := range suites {
-		switch {
-		case !suiteName.MatchString(name):
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "%.100q is not the name of a suite: want one such as ncn-healthcheck-worker", name)
-		case slices.Contains(suites[:i], name):
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "the suite %s is named twice", name)
-		}
+	for _, name := range suites {
 		leads := transport{"Checks", w.site.Checks}
 		if strings.HasPrefix(name, upgradeSuites) {
 			leads = transport{"Exec", w.site.Exec}
@@ -430,7 +431,7 @@ func (w *work) runSuite(ctx context.Context, suite string) (Answer, error) {
 
 // switchPassword returns the password for a worker's tests of the switches (CASMINST-6734).
 func (w *work) switchPassword(ctx context.Context) (lifecycle.Secret, error) {
-	if w.args.Role != lifecycle.Worker || w.site.Credentials == nil {
+	if w.args.Role != Worker || w.site.Credentials == nil {
 		return lifecycle.Secret{}, nil
 	}
 	c, err := w.site.Credentials.Credential(ctx, SwitchAdmin)

@@ -285,7 +285,7 @@ func TestValidateErrors(t *testing.T) {
 		"an empty name":              {nil, []ncn.Option{named("")}, lifecycle.Invalid, "is not the name of a suite"},
 		"a name twice":               {nil, []ncn.Option{named("ncn-smoke-tests", "ncn-smoke-tests")}, lifecycle.Invalid, "named twice"},
 		"a time before now":          {nil, []ncn.Option{ncn.Validating(ncn.ValidateArgs{Seconds: -1})}, lifecycle.Invalid, "positive"},
-		"once, for a minute":         {nil, []ncn.Option{ncn.Validating(ncn.ValidateArgs{Seconds: 60, Once: true})}, lifecycle.Invalid, "or Once"},
+		"once, for a minute":         {nil, []ncn.Option{ncn.Validating(ncn.ValidateArgs{Seconds: 60, Once: true})}, lifecycle.Invalid, "or once"},
 		"no transport":               {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks, s.Exec = nil, nil }, nil, lifecycle.Invalid, "Site.Checks and Site.Exec are nil"},
 		"no transport to a suite":    {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = nil }, []ncn.Option{named("ncn-smoke-tests")}, lifecycle.Invalid, "Site.Checks is nil"},
 		"no way to an upgrade suite": {func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = nil }, []ncn.Option{named("ncn-upgrade-tests-worker")}, lifecycle.Invalid, "Site.Exec is nil"},
@@ -478,7 +478,7 @@ func TestRebuildValidates(t *testing.T) {
 				}
 				var reports int
 				opts := append(c.opts, ncn.Reporting(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) }))
-				p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), append(opts, ncn.Worker)...)
+				p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.Worker)...)
 				require.NoError(t, err)
 				last := p.Steps[slices.Index(ids(p), "is-back")-1]
 				require.Equal(t, c.want, last.Summary)

@@ -90,9 +90,9 @@ func TestRebootOfAWipedNodeThatIsOff(t *testing.T) {
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: n.BMC}))
 		err = ncn.Reboot(t.Context(), host)
 		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.ErrorContains(t, err, "ncn.Erasing")
+		require.ErrorContains(t, err, "allowErase")
 		require.Equal(t, 1, m.Generation())
-		require.NoError(t, ncn.Reboot(t.Context(), host, ncn.Erasing()))
+		require.NoError(t, ncn.Reboot(t.Context(), host, ncn.AllowErase()))
 		require.Equal(t, 2, m.Generation())
 	})
 }
@@ -154,7 +154,7 @@ func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 			site, m := w.Site(), w.Machine("ncn-w001")
-			p, err := ncn.Plan(t.Context(), ncn.Reboot, site.Host("ncn-w001"))
+			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpReboot)
 			require.NoError(t, err)
 			w.AllowArmed("ncn-w001")
 			w.OnCall(nil, func(c fakes.Call) error {
@@ -272,7 +272,7 @@ func TestDryRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.Confine()
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 		require.NoError(t, err)
 		forecast, err := lifecycle.DryRun(t.Context(), p)
 		require.NoError(t, err)
@@ -307,7 +307,7 @@ func TestWithOwnStep(t *testing.T) {
 			}}
 		})
 		stop := make(chan struct{})
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker, flash)
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, flash)
 		require.NoError(t, err)
 		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventResult && e.Step == "wipe" {

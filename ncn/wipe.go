@@ -42,12 +42,12 @@ import (
 // Internal (the erasing stopped; the error names the place and the erased disks), Unknown (the erasing began, and its result is
 // not known, for example because the node was rebooted; or another machine answers now: find the right machine by its console).
 func Wipe(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Wipe", "ncn.wipe", h, opts)
+	return h.run(ctx, "ncn.Wipe", OpWipe, opts)
 }
 
 func (w *work) wipeStep() lifecycle.Step {
 	var names []string
-	for _, d := range w.facts.Victims {
+	for _, d := range w.facts.WipeTargets {
 		names = append(names, fmt.Sprintf("%s (%s, %s)", d.ID, d.Name, size(d.Size)))
 	}
 	return lifecycle.Step{
@@ -111,8 +111,8 @@ func (w *work) sameDisks(ctx context.Context) (digest string, err error) {
 	if err := w.facts.compare(now); err != nil {
 		return "", err
 	}
-	for i, d := range now.Victims { // use the kernel's current names; both lists are in the order of IDs
-		w.facts.Victims[i].Name = d.Name
+	for i, d := range now.WipeTargets { // use the kernel's current names; both lists are in the order of IDs
+		w.facts.WipeTargets[i].Name = d.Name
 	}
 	for i, d := range now.System {
 		w.facts.System[i].Name = d.Name
@@ -141,7 +141,7 @@ func (w *work) noNewDisk(ctx context.Context) error {
 	if err != nil || node.Role == lifecycle.Storage { // its boot uses only the two smallest disks, which choose has checked
 		return err
 	}
-	return selection{Victims: w.facts.Victims, System: w.facts.System}.compare(selection{Victims: now.Victims, System: now.System})
+	return selection{WipeTargets: w.facts.WipeTargets, System: w.facts.System}.compare(selection{WipeTargets: now.WipeTargets, System: now.System})
 }
 
 // wipe starts the erasing on the node, and waits until it has ended.
@@ -156,7 +156,7 @@ func (w *work) wipe(ctx context.Context) error {
 	if err := lifecycle.CheckLease(ctx); err != nil { // again: this process may have been paused, and another one may have ended the run
 		return err
 	}
-	return w.start(ctx, w.token(ctx), w.input(digest, w.facts.Victims))
+	return w.start(ctx, w.token(ctx), w.input(digest, w.facts.WipeTargets))
 }
 
 // token identifies this wipe on the node. token is derived from the run, so that a later driver of the run finds it.
@@ -307,7 +307,7 @@ func (w *work) blank(ctx context.Context) (bool, error) {
 			blank[d.ID] = devices[i].signature == "" && len(devices[i].Children) == 0
 		}
 	}
-	for _, v := range w.facts.Victims {
+	for _, v := range w.facts.WipeTargets {
 		if !blank[v.ID] {
 			return false, lifecycle.Errorf(lifecycle.Precondition, "ncn.Wipe", w.facts.Node.Name,
 				"the node was rebooted since the plan was made, and %s is not erased; make a new plan", v.ID)
@@ -463,5 +463,5 @@ func onceTurnedOn(s lifecycle.Step) lifecycle.Step {
 
 // Disarm sets metal.no-wipe=1, so that the node keeps its disks at its next boot.
 func Disarm(ctx context.Context, h Host, opts ...Option) error {
-	return do(ctx, "ncn.Disarm", "ncn.disarm", h, opts)
+	return h.run(ctx, "ncn.Disarm", OpDisarm, opts)
 }

@@ -52,11 +52,11 @@ func TestLockedBMC(t *testing.T) {
 	_, s := start(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
 	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`
 	require.Equal(t, http.StatusNoContent, call(t, s, http.MethodPost, "/lab/lock", lock, nil))
-	_, err := ncn.Plan(t.Context(), ncn.Rebuild, s.NCN.Host("ncn-w001"), ncn.Worker)
+	_, err := s.NCN.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.ErrorContains(t, err, "locked")
 	require.Equal(t, http.StatusNoContent, call(t, s, http.MethodDelete, "/lab/lock", lock, nil))
-	_, err = ncn.Plan(t.Context(), ncn.Rebuild, s.NCN.Host("ncn-w001"), ncn.Worker)
+	_, err = s.NCN.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 	require.NoError(t, err)
 }
 

@@ -97,7 +97,7 @@ func nodeOf(t *testing.T, s *site.Site, name string) lab.Node {
 }
 
 func rebuild(ctx context.Context, s *site.Site, node string, opts ...lifecycle.Option) (*lifecycle.Plan, error) {
-	p, err := ncn.Plan(ctx, ncn.Rebuild, s.NCN.Host(node), ncn.Worker)
+	p, err := s.NCN.Host(node).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 	if err != nil {
 		return nil, err
 	}
@@ -646,7 +646,7 @@ func TestVerdictOnErasingWithoutABackup(t *testing.T) {
 	for _, array := range facts.Arrays {
 		lines = append(lines, "array "+array)
 	}
-	for _, disk := range facts.Victims {
+	for _, disk := range facts.WipeTargets {
 		lines = append(lines, "disk "+disk.Name)
 	}
 	lines = append(lines, "digest "+hex.EncodeToString(digest[:])) // the last line, as ncn.Wipe writes it

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -34,22 +35,17 @@ func reboot(ctx context.Context, siteFile string, nodes []string, opts ...lifecy
 		return err
 	}
 	defer s.Close()
-	s.NCN.Observe = func(e lifecycle.Event) { fmt.Println(e.Target, e.Type, e.Step, e.Detail) }
-	jobs := ncn.Jobs(s.NCN)
-	jobs.Options = append(jobs.Options, opts...)
+	show := lifecycle.WithObserver(func(e lifecycle.Event) { fmt.Println(e.Target, e.Type, e.Step, e.Detail) })
+	jobs := job.New(s.NCN.Journal, ncn.Kind(s.NCN)).With(append(opts, show, lifecycle.WithActor(s.NCN.Actor))...)
+	labels := map[string]string{"program": "reboot"}
 	if len(nodes) > 0 {
-		job, err := ncn.Job(ctx, s.NCN, ncn.Reboot, nodes, rollout.Policy{Width: 2})
-		if err != nil {
-			return err
-		}
-		if _, err := jobs.Create(ctx, job); err != nil {
-			return err
-		}
+		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: nodes, Policy: rollout.Policy{Width: 2}}
+		return jobs.Run(ctx, spec, job.WithLabels(labels))
 	}
-	open, err := jobs.List(ctx, func(j rollout.Status) bool { return j.State == lifecycle.Open && j.Job.Kind == "ncn.reboot" })
-	for _, job := range open {
+	open, err := jobs.List(ctx, job.Filter{Open: true, Labels: labels})
+	for _, j := range open {
 		if err == nil {
-			err = jobs.Run(ctx, job.Run)
+			err = jobs.Drive(ctx, j.ID)
 		}
 	}
 	return err

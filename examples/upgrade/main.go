@@ -16,7 +16,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -30,25 +32,29 @@ func main() {
 		log.Fatal(err)
 	}
 	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	r := upgrade(s.NCN, silencer(os.Args[2]), os.Args[4], os.Args[5], os.Args[6:])
-	r.ID = os.Args[3]
-	err = r.Run(ctx, stop, lifecycle.WithObserver(func(e lifecycle.Event) { log.Print(e) }))
+	jobs := newJobs(s.NCN, silencer(os.Args[2])).With(stop, lifecycle.WithObserver(func(e lifecycle.Event) { log.Print(e) }))
+	err = jobs.Run(ctx, upgrade(os.Args[4], os.Args[5], os.Args[6:]), job.WithID(os.Args[3]))
 	done()
 	if err = errors.Join(err, s.Close()); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func upgrade(s *ncn.Site, silence func(ctx context.Context, node string) error, path, version string, nodes []string) *rollout.Rollout {
+func upgrade(path, version string, nodes []string) ncn.Spec {
+	return ncn.Spec{
+		Op: ncn.OpRebuild, Hosts: nodes, Role: ncn.Worker, Image: &bss.Image{Path: path, Version: version},
+		Policy: rollout.Policy{Width: 2, Canary: 1},
+	}
+}
+
+func newJobs(s *ncn.Site, silence func(ctx context.Context, node string) error) *job.Service {
 	own := func(node string) []lifecycle.Step {
 		return []lifecycle.Step{{
 			ID: "silence", Effect: lifecycle.Idempotent, Summary: "silence the alerts of " + node,
 			Do: func(ctx context.Context) error { return silence(ctx, node) },
 		}}
 	}
-	r := ncn.Rollout(s, ncn.Rebuild, nodes, ncn.Worker, ncn.Image(path, version), ncn.Before("drain", own))
-	r.Policy = rollout.Policy{Width: 2, Canary: 1}
-	return r
+	return job.New(s.Journal, ncn.Kind(s, ncn.Before("drain", own)))
 }
 
 // silencer asks an Alertmanager to be silent about a node for two hours.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 // The half hour of each rebuild passes in milliseconds, and faults are armed for the calls that they hit.
@@ -28,11 +29,11 @@ func TestUpgradeWithFaults(t *testing.T) {
 			return nil
 		}
 		nodes := []string{"ncn-w001", "ncn-w002", "ncn-w003"}
-		err := upgrade(w.Site(), silence, "ncn-images/k8s", "0.2.99", nodes).Run(t.Context())
+		err := newJobs(w.Site(), silence).Run(t.Context(), upgrade("ncn-images/k8s", "0.2.99", nodes))
 		require.ErrorContains(t, err, "Alertmanager restarts", "the canary failed, and no other node was begun")
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 
-		require.NoError(t, upgrade(w.Site(), silence, "ncn-images/k8s", "0.2.99", nodes).Run(t.Context()))
+		require.NoError(t, newJobs(w.Site(), silence).Run(t.Context(), upgrade("ncn-images/k8s", "0.2.99", nodes)))
 		for _, node := range nodes {
 			require.Equal(t, 2, w.Machine(node).Generation(), node)
 		}
@@ -55,9 +56,9 @@ func TestUpgradeKilled(t *testing.T) {
 				}
 				return nil
 			}
-			r := upgrade(w.Site(), silence, "ncn-images/k8s", "0.2.99", nodes)
-			r.ID = "upgrade-1"
-			err := r.Run(ctx, lifecycle.WithJournal(process))
+			site := w.Site()
+			site.Journal = process
+			err := newJobs(site, silence).Run(ctx, upgrade("ncn-images/k8s", "0.2.99", nodes), job.WithID("upgrade-1"))
 			require.Equal(t, life == 1, err != nil, err)
 			cancel()
 		}

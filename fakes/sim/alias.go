@@ -34,7 +34,7 @@ func (s *sim) useAlias(f *Fault, host string) {
 			case errors.Is(err, lifecycle.NotFound) && round > 0, err == nil && status.State != lifecycle.Open:
 				return nil
 			case errors.Is(err, lifecycle.NotFound):
-				if plan, err := ncn.Plan(ctx, ncn.Rebuild, p.Site.Host(host+aliasSuffix), ncn.Worker); err == nil {
+				if plan, err := p.Site.Host(host+aliasSuffix).Plan(ctx, ncn.OpRebuild, ncn.Worker); err == nil {
 					plan.ID = id
 					_ = lifecycle.Run(ctx, plan, p.Options()...) // the journal has the result
 				}

@@ -29,7 +29,7 @@ func ExampleCheck() {
 						}
 						return err
 					}
-					plan, err := ncn.Plan(ctx, ncn.Rebuild, p.Site.Host("ncn-w001"), ncn.Worker)
+					plan, err := p.Site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker)
 					if err != nil {
 						return err
 					}

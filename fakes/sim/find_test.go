@@ -111,7 +111,7 @@ func TestKilledReachNothing(t *testing.T) {
 	kills := 0
 	for seed := range uint64(50 / scale) {
 		r := sim.Run(t, sim.Config{
-			Seed: seed, Layout: fakes.Layout{Workers: 2}, MaxFaults: 4, Faults: []sim.Kind{sim.Crash, sim.CrashAfter}, Work: sim.Rebuilds(2),
+			Seed: seed, Layout: fakes.Layout{Workers: 2}, MaxFaults: 4, Faults: []sim.Kind{sim.Crash, sim.CrashAfter}, Work: sim.Rebuilds(2, ncn.Spec{}),
 		})
 		dead := map[string]int{}
 		for _, f := range r.Faults {

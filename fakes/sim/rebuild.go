@@ -12,12 +12,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Rebuilds returns a [Work] that rebuilds every worker of the layout, width at a time. Like ncnctl, the Work resumes open runs.
-// After a failed run, the Work sometimes tries again, like an operator.
-func Rebuilds(width int, opts ...ncn.Option) Work {
+// Rebuilds returns a [Work] that rebuilds every worker of the layout in single runs, width at a time.
+// The Work sets Op, Hosts and Role of the spec; opts are those of [ncn.Site.Plan]. Like ncnctl, the
+// Work resumes open runs. After a failed run, the Work sometimes tries again, like an operator.
+func Rebuilds(width int, spec ncn.Spec, opts ...ncn.Option) Work {
 	return Plans(width, func(ctx context.Context, p *Process, host string) (*lifecycle.Plan, error) {
-		return ncn.Plan(ctx, ncn.Rebuild, p.Site.Host(host), append(slices.Clip(opts), ncn.Worker)...)
+		return planRebuild(ctx, p.Site, host, spec, opts)
 	}, func(p *Process) lifecycle.Planner { return ncn.Planner(p.Site, opts...) })
+}
+
+func planRebuild(ctx context.Context, site *ncn.Site, host string, spec ncn.Spec, opts []ncn.Option) (*lifecycle.Plan, error) {
+	spec.Op, spec.Hosts, spec.Role = ncn.OpRebuild, []string{host}, ncn.Worker
+	plans, err := site.Plan(ctx, spec, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return plans[0], nil
 }
 
 // Plans returns a [Work] that makes and runs a plan for every worker of the layout, width at a time. planner returns the

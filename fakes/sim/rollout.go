@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -13,8 +12,8 @@ import (
 const rolloutID = "rollout"
 
 // Rollout returns a [Work] that rebuilds every worker of the layout as one [rollout.Rollout] under the policy, and resumes the
-// rollout until it has ended. Nodes that do not answer count as out of service.
-func Rollout(policy rollout.Policy, opts ...ncn.Option) Work {
+// rollout until it has ended. Nodes that do not answer count as out of service. The spec and opts are as for [Rebuilds].
+func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 	return func(ctx context.Context, p *Process) error {
 		p.s.mu.Lock()
 		p.deadline = policy.HostDeadline
@@ -25,7 +24,7 @@ func Rollout(policy rollout.Policy, opts ...ncn.Option) Work {
 				Plan: func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 					site := *p.Site // the plan must have the run's ID, which is part of the backup's name
 					site.NewID = func() string { return rolloutID + "-" + host }
-					return ncn.Plan(ctx, ncn.Rebuild, site.Host(host), append(slices.Clip(opts), ncn.Worker)...)
+					return planRebuild(ctx, &site, host, spec, opts)
 				},
 			}
 			err := r.Run(ctx, p.Options()...)

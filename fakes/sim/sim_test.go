@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/sim"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -45,12 +46,12 @@ func scenario(seed uint64) sim.Config {
 	}
 	cfg := sim.Config{Seed: seed, Layout: fakes.Layout{Workers: workers}, MaxFaults: 1 + rng.IntN(6)}
 	width := 1 + rng.IntN(workers)
-	image := ncn.Image("ncn-images/k8s", "0.1.110")
+	image := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	switch rng.IntN(8) {
 	case 0:
 		cfg.Work, cfg.Horizon = verbs(width), 20*workers
 	case 1:
-		cfg.Work = sim.Rebuilds(width)
+		cfg.Work = sim.Rebuilds(width, ncn.Spec{})
 	case 2:
 		cfg.Bound = 2 * rollout.DefaultOutDeadline // a rollout may wait that long for a node that is down
 		cfg.Work = sim.Rollout(rollout.Policy{Width: width, Budget: rollout.Budget{Total: rollout.Amount{Count: workers}}}, image)
@@ -165,7 +166,7 @@ func fleet(seed uint64) sim.Config {
 	}
 	return sim.Config{
 		Seed: seed, Layout: fakes.Layout{Workers: workers}, MaxFaults: 1 + rng.IntN(8), Bound: 2 * rollout.DefaultOutDeadline,
-		Work: sim.Rollout(policy, ncn.Image("ncn-images/k8s", "0.1.110")),
+		Work: sim.Rollout(policy, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}),
 	}
 }
 
@@ -195,11 +196,12 @@ func upgrade(seed uint64) sim.Config {
 	cfg := sim.Config{
 		Seed: seed, Layout: fakes.Layout{Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2)}, MaxFaults: 1 + rng.IntN(6),
 	}
-	opts := []ncn.Option{ncn.Image("ncn-images/k8s", "0.1.110"), ncn.Under(rollout.Policy{Width: 1 + rng.IntN(2), OutDeadline: time.Hour})}
+	spec := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
+	spec.Policy = rollout.Policy{Width: 1 + rng.IntN(2), OutDeadline: time.Hour}
 	if cfg.Layout.Storage > 0 {
-		opts = append(opts, ncn.StorageImage("ncn-images/ceph", "0.1.113"))
+		spec.StorageImage = &bss.Image{Path: "ncn-images/ceph", Version: "0.1.113"}
 	}
-	cfg.Work = sim.Upgrade(opts...)
+	cfg.Work = sim.Upgrade(spec)
 	if rng.IntN(3) > 0 {
 		cfg.Faults = []sim.Kind{sim.Crash, sim.CrashAfter, sim.JournalFull, sim.JournalLost, sim.JournalRead, sim.AcquireHeld, sim.StopAtEnd}
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/sim"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -21,7 +22,7 @@ func TestSpeed(t *testing.T) {
 	start := time.Now()
 	calls := 0
 	for i := range n {
-		r := sim.Run(t, sim.Config{Seed: uint64(i), Layout: fakes.Layout{Workers: 1}, Work: sim.Rebuilds(1, ncn.Image("ncn-images/k8s", "0.1.110"))})
+		r := sim.Run(t, sim.Config{Seed: uint64(i), Layout: fakes.Layout{Workers: 1}, Work: sim.Rebuilds(1, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}})})
 		require.Empty(t, r.Breaches)
 		require.Len(t, r.Ends, 1)
 		require.Equal(t, lifecycle.Done, r.Ends[0].State)

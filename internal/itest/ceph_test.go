@@ -297,7 +297,7 @@ func TestCeph(t *testing.T) {
 	require.Empty(t, w.Check())
 
 	l.down(3)
-	reboot, err := ncn.Plan(ctx, ncn.Reboot, site.Host("ncn-s001"))
+	reboot, err := site.Host("ncn-s001").Plan(ctx, ncn.OpReboot)
 	require.NoError(t, err)
 	steps, err := lifecycle.DryRun(ctx, reboot)
 	require.NoError(t, err)

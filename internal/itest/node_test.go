@@ -363,7 +363,7 @@ func (n *node) disk(t *testing.T, name string) loop {
 func (n *node) wipe(t *testing.T, planned ...func()) error {
 	t.Helper()
 	n.runs++
-	p, err := ncn.Plan(bounded(t), ncn.Wipe, n.site.Host("ncn-w001"), ncn.Worker)
+	p, err := n.site.Host("ncn-w001").Plan(bounded(t), ncn.OpWipe, ncn.Worker)
 	if err != nil {
 		return err
 	}

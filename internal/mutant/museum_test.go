@@ -91,7 +91,7 @@ var museum = []exhibit{
 	{"no-fence", "kured, CEO PR#1663: a controller that was paused past its lease acts when it wakes", "I6", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
 		first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host(node), ncn.Worker)
+		p, err := site.Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		onIntent(w, "power-off", func() {
 			w.Journal().OnAppend(nil)
@@ -122,7 +122,7 @@ var museum = []exhibit{
 	}},
 	{"cancel-mid-wipe", "a wipe that is interrupted half-way; argo terminates the pod of the step", "I14", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host(node), ncn.Worker)
+		p, err := site.Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		other := w.Journal().Controller("other")
 		w.OnCall(nil, func(c fakes.Call) error {
@@ -224,7 +224,7 @@ var elsewhere = map[string]string{
 
 // plain is a rebuild; how it ends does not matter, only what it breaks.
 func plain(t *testing.T, w *fakes.Cluster) {
-	p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host(node), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
+	p, err := w.Site().Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 	if err == nil {
 		_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 	}
@@ -253,7 +253,7 @@ func killed(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, meanwhile f
 		}
 		return nil
 	})
-	p, err := ncn.Plan(ctx, ncn.Rebuild, site.Host(node), ncn.Worker)
+	p, err := site.Host(node).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 	require.NoError(t, err)
 	require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
 	w.OnCall(nil, nil)

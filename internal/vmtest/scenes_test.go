@@ -224,7 +224,7 @@ func (l *lab) killedWhileErasing() {
 		}
 		return nil
 	}
-	p, err := ncn.Plan(ctx, ncn.Rebuild, l.host(), ncn.Worker)
+	p, err := l.host().Plan(ctx, ncn.OpRebuild, ncn.Worker)
 	require.NoError(l.t, err)
 	l.OnCall(nil, killed)
 	require.Error(l.t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))

@@ -63,7 +63,7 @@ func cannotReturn(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.Errorf(kind, "ncn.CanReturn", "", format, args...)
 }
 
-const setAnotherImage = "set another image (ncn.Image, ncn.SetBootParameters)"
+const setAnotherImage = "give another image, or set one (operation boot-parameters)"
 
 // CheckImage returns Precondition for an image that does not exist, or is for another role.
 //
@@ -220,7 +220,7 @@ func (b NetworkBoot) checkBalancer(ctx context.Context) error {
 		}
 	}
 	return cmp.Or(ctx.Err(), cannotReturn(lifecycle.Precondition,
-		"no other storage node serves the S3 address, from which the node boots: start haproxy and keepalived on one (ncn.PostRebuild)"))
+		"no other storage node serves the S3 address, from which the node boots: start haproxy and keepalived on one (operation post-rebuild)"))
 }
 
 // checkSources checks the nodes from which a new master or worker copies files (node-images,

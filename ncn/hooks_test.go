@@ -44,9 +44,8 @@ func TestHooks(t *testing.T) {
 		opts := []ncn.Option{
 			ncn.Before("drain", hook(&done, "b1", "b2")), ncn.After("key-pods", hook(&done, "a1", "a2")),
 			ncn.Before("drain", hook(&done, "b3")), ncn.After("key-pods", hook(&done, "a3")), ncn.After("key-pods", nil),
-			ncn.DocsPackage(docsPackage(t)),
 		}
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), append(opts, ncn.Worker)...)
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.Worker, ncn.DocsPackage(docsPackage(t)))...)
 		require.NoError(t, err)
 		all := ids(p)
 		drain, pods := slices.Index(all, "drain"), slices.Index(all, "key-pods")
@@ -79,7 +78,7 @@ func TestHookThatFails(t *testing.T) {
 			return []lifecycle.Step{{ID: "jobs", Effect: lifecycle.Read, Do: func(context.Context) error { return errors.New("a job runs") }}}
 		})
 		before := w.Machine("ncn-w001").BootID()
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker, broken)
+		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, broken)
 		require.NoError(t, err)
 		require.ErrorContains(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())), "a job runs")
 		require.Equal(t, before, w.Machine("ncn-w001").BootID())
@@ -90,15 +89,6 @@ func TestHookThatFails(t *testing.T) {
 	})
 }
 
-// A verb that was made of two has no single plan.
-func TestPlanOfTwoVerbs(t *testing.T) {
-	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-	_, err := ncn.Plan(t.Context(), func(ctx context.Context, h ncn.Host, opts ...ncn.Option) error {
-		return errors.Join(ncn.Drain(ctx, h, opts...), ncn.Reboot(ctx, h, opts...))
-	}, w.Site().Host("ncn-w001"))
-	require.ErrorIs(t, err, lifecycle.Invalid)
-}
-
 // A partition of the system's disk that is somebody else's refuses the rebuild: the armed boot would erase it.
 func TestForeignPartitionOfASystemDisk(t *testing.T) {
 	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
@@ -106,7 +96,7 @@ func TestForeignPartitionOfASystemDisk(t *testing.T) {
 		d[0].Children = append(d[0].Children, &fakes.Device{Name: "/dev/sda9", Type: "part", Size: 1 << 38, Signature: "ceph_bluestore"})
 		return d
 	})
-	_, err := ncn.Plan(t.Context(), ncn.Rebuild, w.Site().Host("ncn-w001"), ncn.Worker)
+	_, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	require.ErrorContains(t, err, "ceph_bluestore")
 }
@@ -116,7 +106,7 @@ func TestRetryOfADisarmedRebuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 		site := w.Site()
-		p, err := ncn.Plan(t.Context(), ncn.Rebuild, site.Host("ncn-w001"), ncn.Worker)
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		w.Fail(fakes.PowerSetBoot.On("ncn-w001").After(triedOverrides), lifecycle.Denied)
 		require.Error(t, site.Run(t.Context(), p))

@@ -1,0 +1,243 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"regexp"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// Kind returns the kind of job that runs a [Spec] on the site:
+//
+//	jobs := job.New(site.Journal, ncn.Kind(site))
+//	err := jobs.Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts})
+//
+// Give the service the site's journal. Observers and the actor are those of [job.Service.With]. The
+// options [Before], [After] and [Reporting] apply to every job; other options refuse each job.
+//
+// Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
+// validates. Only one master or storage node can be out of service, so their width is 1.
+//
+// A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of [Site.OutFor] as
+// unavailable, and waits for a node that somebody else has cordoned. A job of one node without a
+// policy does not, and so behaves like the verb. After each wave of a job that takes nodes down and
+// returns them, the finished nodes must pass [IsBack].
+func Kind(site *Site, opts ...Option) job.Kind { return newKind(site, newOptions(opts)) }
+
+func newKind(site *Site, o options) job.Kind {
+	o.hooks.shared = true
+	return job.Define(job.Definition[Spec, jobFacts]{
+		Resolve: func(ctx context.Context, spec *Spec) (jobFacts, error) {
+			if err := o.onlyHooks(); err != nil {
+				return jobFacts{}, refused(err, "ncn.Kind", "")
+			}
+			b, err := resolve(ctx, site, *spec, o.hooks)
+			if err == nil && b.checksHealth() {
+				err = site.need(viaJournal)
+			}
+			*spec = b.spec
+			return jobFacts{b.members}, refused(err, "ncn.Kind", "")
+		},
+		Rollout: func(id string, spec Spec, facts jobFacts) (*rollout.Rollout, error) {
+			if err := cmp.Or(site.need(viaInventory), o.onlyHooks()); err != nil {
+				return nil, err
+			}
+			return batch{site: site, spec: spec, members: facts.Members, hooks: o.hooks, job: id}.rollout(), nil
+		},
+		Claims: func(spec Spec, facts jobFacts) []string {
+			if spec.Op.isRepair() {
+				return nil
+			}
+			return hostsOf(facts.Members)
+		},
+		Planner: site.replanner(o),
+	})
+}
+
+// jobFacts are read when a job is submitted. The journal keeps them as JSON.
+type jobFacts struct {
+	Members []member `json:"members"`
+}
+
+// member is one host of a job: a node, or a post-upgrade.
+type member struct {
+	Host  string         `json:"host"`
+	Role  lifecycle.Role `json:"role"`
+	Group string         `json:"group"`
+	// Post marks the post-upgrade for the nodes of the role.
+	Post bool `json:"post,omitempty"`
+}
+
+func hostsOf(members []member) []string {
+	hosts := make([]string, len(members))
+	for i, m := range members {
+		hosts[i] = m.Host
+	}
+	return hosts
+}
+
+// batch is a spec that was checked against the inventory.
+type batch struct {
+	site    *Site
+	spec    Spec     // with the inventory's names
+	members []member // in the order of their runs
+	hooks   hooks
+	job     string // ID; empty outside a job
+}
+
+// resolve refuses a spec that could never run.
+func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error) {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	h.shared = h.shared || spec.Op == OpUpgrade
+	if err := cmp.Or(spec.Check(), h.checkFit(spec.Op)); err != nil {
+		return batch{}, err
+	}
+	nodes, err := site.findNodes(ctx, spec.Hosts)
+	if err != nil {
+		return batch{}, err
+	}
+	if spec, err = withInventoryNames(spec, nodes); err != nil {
+		return batch{}, err
+	}
+	b := batch{site: site, spec: spec, hooks: h}
+	for _, node := range nodes {
+		if err := b.checkNode(node, nodes[0]); err != nil {
+			return batch{}, lifecycle.Wrap(err, "", node.Name)
+		}
+		b.members = append(b.members, member{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
+	}
+	if spec.Op == OpUpgrade {
+		b.members, err = orderUpgrade(ctx, site, spec, nodes)
+	}
+	return b, err
+}
+
+// withInventoryNames replaces aliases. nodes are those of spec.Hosts.
+func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
+	given, expected := spec.Hosts, spec.ExpectedDisks
+	spec.Hosts, spec.ExpectedDisks = nil, map[string][]string{}
+	for i, node := range nodes {
+		spec.Hosts = append(spec.Hosts, node.Name)
+		for _, name := range []string{given[i], node.Name} {
+			if ids, ok := expected[name]; ok {
+				spec.ExpectedDisks[node.Name] = ids
+			}
+		}
+	}
+	if len(spec.ExpectedDisks) != len(expected) {
+		return spec, lifecycle.Invalid.Errorf("expectedDisks has a name that is none of the hosts, or a node twice")
+	}
+	return spec, nil
+}
+
+func (b batch) checkNode(node, first lifecycle.Node) error {
+	op, isStorage := b.spec.Op, node.Role == lifecycle.Storage
+	if err := checkProcedure(b.site, b.spec, node); err != nil {
+		return err
+	}
+	switch {
+	case op == OpUpgrade:
+	case b.spec.Policy.Width > 1 && op.needsSpareCapacity() && b.spec.Force == "" && node.Role != lifecycle.Worker:
+		return lifecycle.Invalid.Errorf("the width is %d, and one %s at a time can be out of service: set it to 1",
+			b.spec.Policy.Width, node.Role)
+	case b.spec.Image != nil && isStorage != (first.Role == lifecycle.Storage):
+		return lifecycle.Invalid.Errorf("the node is a %s node, and cannot boot the image of the %s node %s; "+
+			"make a job for each role, or an upgrade", node.Role, first.Role, first.Name)
+	}
+	if op.returnsNode() || op.isOneOf(OpWipe, OpPowerOff, OpPowerCycle) {
+		return checkNotSelf(node.Name)
+	}
+	return nil
+}
+
+var cabinetPattern = regexp.MustCompile(`^x\d+`)
+
+// cabinetOf returns x3000 of x3000c0s2b0n0.
+func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
+
+// plan makes the plan of one member, and returns the facts that it has read, also after a refusal.
+func (b batch) plan(ctx context.Context, m member) (*lifecycle.Plan, Facts, error) {
+	id := b.site.newID
+	if b.job != "" {
+		id = func() string { return rollout.RunID(b.job, m.Host) }
+	}
+	if m.Post {
+		p, err := b.planPostUpgrade(ctx, m, id())
+		return p, Facts{}, err
+	}
+	planner := newPlanner(b.site, b.spec, b.hooks)
+	p, err := planner.plan(ctx, m.Host, id())
+	return p, planner.facts, err
+}
+
+func (b batch) rollout() *rollout.Rollout {
+	op, byHost := b.spec.Op, map[string]member{}
+	for _, m := range b.members {
+		byHost[m.Host] = m
+	}
+	r := &rollout.Rollout{
+		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, Poll: b.site.Poll,
+		Group: func(host string) string { return byHost[host].Group },
+		Plan: func(ctx context.Context, host string) (*lifecycle.Plan, error) {
+			p, _, err := b.plan(ctx, byHost[host])
+			return p, refused(err, "ncn.Plan", host)
+		},
+		Planner: b.site.replanner(options{hooks: b.hooks}),
+	}
+	if op == OpUpgrade {
+		r.Policy = upgradePolicy(r.Policy)
+	}
+	// Other operations find their nodes cordoned or off, and would wait for them for ever.
+	if (op.returnsNode() || op == OpDrain) && (len(b.members) > 1 || b.spec.hasPolicy()) {
+		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return b.site.OutFor(ctx, op) }
+	}
+	if b.checksHealth() {
+		r.Health = b.healthCheck(byHost)
+	}
+	return r
+}
+
+func (b batch) checksHealth() bool {
+	hasWaves := b.spec.Policy.Canary > 0 || b.spec.Policy.Waves != rollout.Waves{}
+	return hasWaves && (b.spec.Op.returnsNode() || b.spec.Op == OpPowerCycle)
+}
+
+// healthCheck returns the check between two waves: the nodes that were finished since the last
+// check that passed must be back.
+func (b batch) healthCheck(byHost map[string]member) func(context.Context) error {
+	passed := map[string]bool{}
+	return func(ctx context.Context) error {
+		done, err := b.hostsWithOutcome(ctx, lifecycle.OutcomeDone)
+		if err != nil {
+			return err
+		}
+		done = slices.DeleteFunc(done, func(host string) bool { return passed[host] || byHost[host].Post })
+		errs := mapParallel(done, func(host string) error { return IsBack(ctx, b.site.Host(host)) })
+		if err := cmp.Or(errs...); err != nil {
+			return err
+		}
+		for _, host := range done {
+			passed[host] = true
+		}
+		return nil
+	}
+}
+
+// hostsWithOutcome reads the job from Site.Journal.
+func (b batch) hostsWithOutcome(ctx context.Context, outcome lifecycle.Outcome) (hosts []string, err error) {
+	if err := b.site.need(viaJournal); err != nil {
+		return nil, err
+	}
+	status, err := rollout.Load(ctx, b.site.Journal, b.job)
+	for _, h := range status.Hosts.Hosts {
+		if h.Outcome == outcome {
+			hosts = append(hosts, h.Host)
+		}
+	}
+	return hosts, err
+}

@@ -1,0 +1,176 @@
+package ncn_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func jobsOf(site *ncn.Site, opts ...ncn.Option) *job.Service {
+	return job.New(site.Journal, ncn.Kind(site, opts...))
+}
+
+// A job is driven by a process that did not create it, with the spec that it was created with.
+func TestJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 3, Masters: 1})
+		site := w.Site()
+		ctx, policy := t.Context(), rollout.Policy{Width: 2, PerGroup: 1}
+		id, err := jobsOf(site).Submit(ctx, ncn.Spec{
+			Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker, Policy: policy,
+			Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
+		})
+		require.NoError(t, err)
+		_, err = jobsOf(siteWithAliases(w)).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w003", "ncn-w002-nmn"}})
+		var held *lifecycle.LockedError
+		require.ErrorAs(t, err, &held, "another job claims ncn-w002")
+		require.Equal(t, id, held.Run)
+
+		other := jobsOf(w.Site())
+		serving, stop := context.WithCancel(ctx)
+		served := make(chan error)
+		go func() { served <- other.Serve(serving) }()
+		watching, cancel := context.WithTimeout(ctx, 24*time.Hour)
+		defer cancel()
+		last, err := other.Wait(watching, id)
+		require.NoError(t, err)
+		stop()
+		require.NoError(t, <-served)
+		require.Equal(t, lifecycle.Done, last.State, last.Message)
+		require.Equal(t, policy, last.Policy)
+		require.Equal(t, "x3000", last.Hosts[0].Group)
+		require.False(t, last.Hosts[1].Started.Before(last.Hosts[0].Ended), "one of a cabinet at a time")
+		require.Equal(t, 2, w.Machine("ncn-w002").Generation())
+		params, err := site.BSS.Get(ctx, "x3000c0s3b0n0")
+		require.NoError(t, err)
+		require.Contains(t, params.Kernel, "0.1.110")
+
+		again, err := other.Resubmit(ctx, id)
+		require.NoError(t, err)
+		require.NoError(t, other.Drive(ctx, again))
+		require.Equal(t, 3, w.Machine("ncn-w001").Generation())
+	})
+}
+
+// A job that could never run is refused before it is made.
+func TestJobRefused(t *testing.T) {
+	w := fakes.New(fakes.Layout{Workers: 1, Masters: 1, Storage: 3})
+	worker, master := []string{"ncn-w001"}, []string{"ncn-m001"}
+	image := &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
+	noBSS := w.Site()
+	noBSS.BSS = nil
+	for name, c := range map[string]struct {
+		jobs *job.Service
+		spec ncn.Spec
+		want lifecycle.Kind
+	}{
+		"two masters at a time": {nil, ncn.Spec{Op: ncn.OpReboot, Hosts: master, Policy: rollout.Policy{Width: 2}}, lifecycle.Invalid},
+		"no role":               {nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: worker}, lifecycle.Invalid},
+		"another role":          {nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: master, Role: ncn.Worker}, lifecycle.Precondition},
+		"unknown node":          {nil, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w009"}}, lifecycle.NotFound},
+		"unknown operation":     {nil, ncn.Spec{Op: "format", Hosts: worker}, lifecycle.Invalid},
+		"drain of storage":      {nil, ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-s001"}}, lifecycle.Precondition},
+		"empty image":           {nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker, Image: &bss.Image{}}, lifecycle.Invalid},
+		"one image for two classes": {
+			nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-s001"}, Role: ncn.AnyRole, Image: image}, lifecycle.Invalid,
+		},
+		"disks of another node": {
+			nil, ncn.Spec{Op: ncn.OpWipe, Hosts: worker, Role: ncn.Worker, ExpectedDisks: map[string][]string{"ncn-w002": {}}}, lifecycle.Invalid,
+		},
+		"rebuild without BSS": {jobsOf(noBSS), ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker}, lifecycle.Invalid},
+		"upgrade without BSS": {jobsOf(noBSS), upgradeSpec(worker...), lifecycle.Invalid},
+		"image for the kind":  {jobsOf(w.Site(), newImages[0]), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid},
+		"unknown step":        {jobsOf(w.Site(), ncn.Before("drian", nil)), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := cmp.Or(c.jobs, jobsOf(w.Site())).Submit(t.Context(), c.spec)
+			require.ErrorIs(t, err, c.want)
+			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+		})
+	}
+}
+
+func TestVerbIsRefusedWhileAJobClaimsItsHost(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		site, ctx := siteWithAliases(w), t.Context()
+		id, err := jobsOf(site).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
+		require.NoError(t, err)
+
+		err = ncn.Rebuild(ctx, site.Host("ncn-w001-nmn"), ncn.Worker)
+		var locked *lifecycle.LockedError
+		require.ErrorAs(t, err, &locked)
+		require.Equal(t, id, locked.Run)
+		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+		require.Empty(t, w.Calls())
+
+		armByHand(t, w, "ncn-w001")
+		require.NoError(t, ncn.Disarm(ctx, site.Host("ncn-w001")), "a repair claims nothing")
+		require.False(t, armed(t, w, "ncn-w001"))
+		require.NoError(t, jobsOf(site).Run(ctx, ncn.Spec{Op: ncn.OpUncordon, Hosts: []string{"ncn-w001", "ncn-w002"}}))
+		require.NoError(t, jobsOf(site).Drive(ctx, id))
+		require.NoError(t, ncn.Backup(ctx, site.Host("ncn-w001")))
+	})
+}
+
+func TestNextWaveWaitsUntilFinishedNodesAreBack(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		site := w.Site()
+		site.HealthCommand = "nvidia-smi"
+		var isBroken atomic.Bool
+		w.HandleCommand("site.health", func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
+			if isBroken.Load() && m.Name() == "ncn-w001" {
+				return errors.New("a GPU is missing")
+			}
+			return nil
+		})
+		jobs := jobsOf(site).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventEnd && e.Target == "ncn-w001" {
+				isBroken.Store(true)
+			}
+		}))
+		boot := w.Machine("ncn-w002").BootID()
+		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{Canary: 1}}
+		require.ErrorContains(t, jobs.Run(t.Context(), spec, job.WithID("waves")), "health command")
+		require.Equal(t, boot, w.Machine("ncn-w002").BootID())
+
+		isBroken.Store(false)
+		require.NoError(t, jobs.Retry(t.Context(), "waves"))
+		require.NoError(t, jobs.Drive(t.Context(), "waves"))
+		require.NotEqual(t, boot, w.Machine("ncn-w002").BootID())
+	})
+}
+
+func TestOtherDisksThanTheConfirmedOnesAreRefused(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker}
+		forecast, err := w.Site().Preflight(t.Context(), spec)
+		require.NoError(t, err)
+		spec.ExpectedDisks = forecast.ExpectedDisks()
+		w.Machine("ncn-w002").Disks(func(d []*fakes.Device) []*fakes.Device {
+			return append(d, &fakes.Device{Name: "/dev/sdx", Type: "disk", Size: 1 << 40, WWN: "0x5000000000000001"})
+		})
+		err = jobsOf(w.Site()).Run(t.Context(), spec)
+		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorContains(t, err, "wwn-0x5000000000000001")
+		require.Equal(t, 2, w.Machine("ncn-w001").Generation())
+		require.Equal(t, 1, w.Machine("ncn-w002").Generation())
+
+		delete(spec.ExpectedDisks, "ncn-w002")
+		_, err = w.Site().Plan(t.Context(), spec)
+		require.ErrorIs(t, err, lifecycle.Precondition, "no disk of ncn-w002 is confirmed")
+	})
+}

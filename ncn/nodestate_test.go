@@ -1,0 +1,73 @@
+package ncn_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+func repairsOf(t *testing.T, site *ncn.Site, host string) (ops []ncn.Op) {
+	t.Helper()
+	states, err := site.NodeStates(t.Context(), host)
+	require.NoError(t, err)
+	for _, p := range states[0].Problems {
+		ops = append(ops, p.Repair)
+	}
+	return ops
+}
+
+func TestNodeStatesOfAHealthyCluster(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		w.Fail(fakes.PowerState.On("ncn-w002"), lifecycle.Unavailable)
+		states, err := w.Site().NodeStates(t.Context())
+		require.NoError(t, err)
+		require.Len(t, states, 9)
+		for _, s := range states {
+			require.Empty(t, s.Problems, s.Node)
+			require.Equal(t, booted(t, w, s.Node), s.Runs)
+			require.Equal(t, s.Runs, s.Boots)
+			require.Equal(t, s.Role != lifecycle.Storage, s.Kubernetes == "ready", s.Node)
+			require.Equal(t, s.Node == "ncn-w002", s.Errors["power"] != "", s.Node)
+			require.Equal(t, s.Node != "ncn-w002", s.Power == power.On, s.Node)
+		}
+		require.Empty(t, w.Calls())
+	})
+}
+
+// Wherever a rebuild was canceled, the repairs that NodeStates names return the node with its files.
+func TestNodeStatesNameTheRepairs(t *testing.T) {
+	verbs := map[ncn.Op]verb{
+		ncn.OpRebuild: ncn.Rebuild, ncn.OpReboot: ncn.Reboot, ncn.OpRestore: ncn.Restore, ncn.OpUncordon: ncn.Uncordon,
+		ncn.OpPostRebuild: ncn.PostRebuild, ncn.OpPostRebuildKube: ncn.PostRebuildKube, ncn.OpPowerOn: ncn.PowerOn,
+	}
+	for _, c := range []struct{ host, step string }{
+		{"ncn-w001", "wipe"}, {"ncn-w001", "power-off"}, {"ncn-w001", "remove"}, {"ncn-w001", "boot"}, {"ncn-w001", "rejoin"},
+		{"ncn-s001", "wipe"}, {"ncn-s001", "boot"}, {"ncn-s001", "restore"},
+	} {
+		t.Run(c.host+" "+c.step, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+				site, role := w.Site(), roleByName(c.host)
+				keys, _ := w.Machine(c.host).ReadFile("/root/.ssh/authorized_keys")
+				_, err := cancelVerbAfter(t, w, c.step, ncn.OpRebuild, site.Host(c.host), role)
+				require.Error(t, err)
+				repairs := repairsOf(t, site, c.host)
+				require.NotEmpty(t, repairs)
+				for round := 0; len(repairs) > 0; round++ {
+					require.Less(t, round, 5, "%v", repairs)
+					require.NoError(t, verbs[repairs[0]](t.Context(), site.Host(c.host), role), "%v", repairs)
+					repairs = repairsOf(t, site, c.host)
+				}
+				require.NoError(t, ncn.IsBack(t.Context(), site.Host(c.host)))
+				require.False(t, isCordoned(w, c.host))
+				if role == ncn.Worker {
+					require.Equal(t, string(keys), readFile(t, w, "/root/.ssh/authorized_keys"))
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,130 @@
+package ncn
+
+import (
+	"slices"
+	"strings"
+)
+
+// Op names an operation on nodes. Each Op has a function with its full description, such as
+// [Rebuild] for OpRebuild.
+type Op string
+
+// The operations. [Op.Summary] describes each in one line.
+const (
+	OpRebuild           Op = "rebuild"
+	OpReboot            Op = "reboot"
+	OpUpgrade           Op = "upgrade"
+	OpMaintain          Op = "maintain"
+	OpBackup            Op = "backup"
+	OpRestore           Op = "restore"
+	OpWipe              Op = "wipe"
+	OpDrain             Op = "drain"
+	OpUncordon          Op = "uncordon"
+	OpDisarm            Op = "disarm"
+	OpValidate          Op = "validate"
+	OpPreRebuild        Op = "pre-rebuild"
+	OpPostRebuild       Op = "post-rebuild"
+	OpPostRebuildKube   Op = "post-rebuild-kube"
+	OpPrepareEtcd       Op = "etcd-prepare"
+	OpSetBootParameters Op = "boot-parameters"
+	OpPostUpgrade       Op = "post-upgrade"
+	OpPowerOn           Op = "power-on"
+	OpPowerOff          Op = "power-off"
+	OpPowerCycle        Op = "power-cycle"
+)
+
+type opInfo struct {
+	op      Op
+	summary string
+	fields  string // JSON names of the fields of Spec that only some operations use
+}
+
+func opTable() []opInfo {
+	const rebuild = "image globalData paths destroyOSDs drain docs validate bootTimeoutSeconds expectedDisks"
+	return []opInfo{
+		{OpRebuild, "back up, erase and reinstall nodes, and return them to service", rebuild},
+		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain bootTimeoutSeconds"},
+		{OpUpgrade, "rebuild nodes of all roles with new images, in a safe order", rebuild + " storageImage"},
+		{OpMaintain, "take nodes out of service, and return them", "drain bootTimeoutSeconds"},
+		{OpBackup, "copy the irreplaceable files of nodes to the backup store", "paths"},
+		{OpRestore, "put the files of a backup back", "backup"},
+		{OpWipe, "erase the disks of drained nodes, so that the next boot installs them", "paths drain expectedDisks"},
+		{OpDrain, "cordon nodes, and evict their pods", "drain"},
+		{OpUncordon, "undo the cordon that an ended run has left", ""},
+		{OpDisarm, "set metal.no-wipe=1, so that nodes keep their disks at their next boot", ""},
+		{OpValidate, "run the test suites of nodes", "validate"},
+		{OpPreRebuild, "prepare the cluster's services to do without a worker or master", ""},
+		{OpPostRebuild, "disarm rebuilt nodes, and return storage nodes to Ceph", "docs bootTimeoutSeconds"},
+		{OpPostRebuildKube, "return rebuilt workers and masters to Kubernetes", "bootTimeoutSeconds"},
+		{OpPrepareEtcd, "replace a master's member of etcd by one that starts at the next boot", ""},
+		{OpSetBootParameters, "set the image that nodes boot next, and global data", "image globalData"},
+		{OpPostUpgrade, "finish an upgrade, once for the masters or the storage nodes", ""},
+		{OpPowerOn, "turn nodes on", ""},
+		{OpPowerOff, "shut drained nodes down", "force drain"},
+		{OpPowerCycle, "turn drained nodes off and on", "force drain"},
+	}
+}
+
+// info returns the zero opInfo for an unknown operation.
+func (o Op) info() opInfo {
+	for _, info := range opTable() {
+		if info.op == o {
+			return info
+		}
+	}
+	return opInfo{}
+}
+
+// Ops returns all operations.
+func Ops() []Op {
+	var ops []Op
+	for _, info := range opTable() {
+		ops = append(ops, info.op)
+	}
+	return ops
+}
+
+// Summary describes the operation in one line. An unknown operation has the summary "".
+func (o Op) Summary() string { return o.info().summary }
+
+// Kind returns the kind of the operation's plans and runs, such as "ncn.rebuild". An upgrade has
+// no runs of its own kind: it consists of rebuilds and post-upgrades.
+func (o Op) Kind() string { return kindPrefix + string(o) }
+
+const kindPrefix = "ncn."
+
+// opOfKind returns the operation of a run's kind, or "" for a run of another package.
+func opOfKind(kind string) Op {
+	if name, ok := strings.CutPrefix(kind, kindPrefix); ok && Op(name).Summary() != "" {
+		return Op(name)
+	}
+	return ""
+}
+
+// Uses reports whether the operation uses the field of [Spec] with that JSON name.
+func (o Op) Uses(field string) bool {
+	return slices.Contains(strings.Fields("op hosts role policy "+o.info().fields), field)
+}
+
+// Erases reports whether the operation erases disks, and so requires [Spec.Role]. A reboot erases
+// only an armed node: see [NodeForecast.Armed].
+func (o Op) Erases() bool { return o.isOneOf(OpRebuild, OpUpgrade, OpWipe) }
+
+// Disrupts reports whether the operation erases disks, overwrites files, evicts pods, removes a
+// member of etcd or cuts power. Interactive programs should ask a person first.
+func (o Op) Disrupts() bool { return o == OpRestore || o.needsSpareCapacity() }
+
+// needsSpareCapacity reports whether the cluster must be able to do without the node.
+func (o Op) needsSpareCapacity() bool {
+	return o.returnsNode() || o.isOneOf(OpWipe, OpDrain, OpPrepareEtcd, OpPowerOff, OpPowerCycle)
+}
+
+// returnsNode reports whether the operation takes a node out of service, and returns it.
+func (o Op) returnsNode() bool { return o.isOneOf(OpRebuild, OpUpgrade) || o.restartsInPlace() }
+
+func (o Op) restartsInPlace() bool { return o.isOneOf(OpReboot, OpMaintain) }
+
+// isRepair reports whether the operation undoes what other runs have left, and so claims no node.
+func (o Op) isRepair() bool { return o.isOneOf(OpDisarm, OpUncordon) }
+
+func (o Op) isOneOf(ops ...Op) bool { return slices.Contains(ops, o) }

@@ -1,0 +1,139 @@
+package ncn
+
+import (
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+)
+
+// Option changes what a verb does. Most options set a field of [Spec], and the roles are options
+// too. [Before], [After], [Reporting] and [RunWith] carry functions, which a Spec cannot hold. An
+// option that a call would ignore is refused as Invalid.
+type Option interface{ apply(o *options) }
+
+type options struct {
+	spec  Spec
+	hooks hooks
+	run   []lifecycle.Option
+}
+
+type optionFunc func(*options)
+
+func (f optionFunc) apply(o *options) { f(o) }
+
+func newOptions(opts []Option) options {
+	var all options
+	for _, o := range opts {
+		if o != nil {
+			o.apply(&all)
+		}
+	}
+	return all
+}
+
+// onlyHooks refuses options for a call that has its Spec already, and starts no run.
+func (o options) onlyHooks() error {
+	if !reflect.ValueOf(o.spec).IsZero() || len(o.run) > 0 {
+		return lifecycle.Invalid.Errorf("this call takes only the options Before, After and Reporting")
+	}
+	return nil
+}
+
+// onlyField refuses all options except the one for a field of Spec, which unset clears.
+func (o options) onlyField(option string, unset func(*Spec)) error {
+	if unset(&o.spec); !reflect.ValueOf(o).IsZero() {
+		return lifecycle.Invalid.Errorf("this call takes only the option %s", option)
+	}
+	return nil
+}
+
+// Role is the expected role of nodes: a node with another role is refused. Operations that erase
+// require a Role. A Role is also an [Option].
+type Role lifecycle.Role
+
+// The roles.
+const (
+	Master  = Role(lifecycle.Master)
+	Worker  = Role(lifecycle.Worker)
+	Storage = Role(lifecycle.Storage)
+	// AnyRole accepts the role that the inventory has for each node.
+	AnyRole Role = "any"
+)
+
+func (r Role) apply(o *options) { o.spec.Role = r }
+
+// Image sets the image that the node boots. Default: the image that the node is set to boot.
+func Image(path, version string) Option {
+	return optionFunc(func(o *options) { o.spec.Image = &bss.Image{Path: path, Version: version} })
+}
+
+// StorageImage sets the image that storage nodes boot in an [Upgrade].
+func StorageImage(path, version string) Option {
+	return optionFunc(func(o *options) { o.spec.StorageImage = &bss.Image{Path: path, Version: version} })
+}
+
+// GlobalData writes values into the meta-data of Global in BSS, which all nodes share, by dotted
+// key, together with the boot parameters.
+func GlobalData(values map[string]any) Option {
+	return optionFunc(func(o *options) { o.spec.GlobalData = values })
+}
+
+// Paths adds paths, relative to /, to a backup.
+func Paths(paths ...string) Option {
+	return optionFunc(func(o *options) { o.spec.Paths = append(o.spec.Paths, paths...) })
+}
+
+// DestroyOSDs permits [Rebuild] to destroy the OSDs of a storage node. Ceph moves their data to other
+// nodes first, which takes hours, and is refused when the other nodes cannot hold the data with all
+// copies. Only then is the node armed, right before it is turned on. Until then the OSDs return to
+// service when the run fails. At the end Ceph must have made new OSDs on the node: a service of its
+// orchestrator has to cover the node (ceph orch apply osd --all-available-devices).
+func DestroyOSDs() Option { return optionFunc(func(o *options) { o.spec.DestroyOSDs = true }) }
+
+// FromBackup names the backup to restore by its prefix in the store. Default: the latest that has
+// the node's files; see [Restore].
+func FromBackup(prefix string) Option { return optionFunc(func(o *options) { o.spec.Backup = prefix }) }
+
+// AllowErase permits [Reboot] to boot an armed master or worker that shows no recorded wipe, and so
+// to erase it. A node that crashed or was turned off after its wipe cannot show the record.
+func AllowErase() Option { return optionFunc(func(o *options) { o.spec.AllowErase = true }) }
+
+// Force makes [PowerOff] and [PowerCycle] cut the power at once, without asking Kubernetes, etcd or
+// Ceph: pods end uncleanly, and a quorum may be lost. The journal keeps the reason. An empty reason
+// forces nothing.
+func Force(reason string) Option {
+	return optionFunc(func(o *options) { o.spec.Force = strings.TrimSpace(reason) })
+}
+
+// Draining configures the drain. Default: evict all pods within 15 minutes, and delete their
+// emptyDir data, which most pods of an NCN have.
+func Draining(d DrainArgs) Option { return optionFunc(func(o *options) { o.spec.Drain = &d }) }
+
+// DocsPackage names the rpm package with the site's documentation that [PostRebuild] and [Rebuild]
+// install: a file on the machine that runs the program, such as /root/docs-csm-latest.noarch.rpm. A
+// resumed run needs the same file at the same path.
+func DocsPackage(path string) Option { return optionFunc(func(o *options) { o.spec.Docs = path }) }
+
+// Validating configures a validation. A [Rebuild] ends with a validation if the site has Checks, or
+// if this option is given.
+func Validating(v ValidateArgs) Option { return optionFunc(func(o *options) { o.spec.Validate = &v }) }
+
+// WithBootTimeout limits the waits of a boot, rounded up to seconds: until the node has fetched its
+// boot script, is up, and is back. Default: 30 minutes each.
+func WithBootTimeout(d time.Duration) Option {
+	return optionFunc(func(o *options) { o.spec.BootTimeoutSeconds = int((d + time.Second - 1) / time.Second) })
+}
+
+// Reporting calls f with the result of a validation, whether the tests passed or not. For a resumed
+// run, give the option again.
+func Reporting(f func(*Report)) Option {
+	return optionFunc(func(o *options) { o.hooks.report = append(o.hooks.report, f) })
+}
+
+// RunWith passes options to the run of a verb or of [Site.Resume].
+func RunWith(opts ...lifecycle.Option) Option {
+	return optionFunc(func(o *options) { o.run = append(o.run, opts...) })
+}

@@ -1,0 +1,210 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Forecast is what a [Spec] means for the cluster. Etcd and Ceph are set for operations that take
+// masters or storage nodes out of service and return them; Etcd only at a site with Etcd and BSS.
+type Forecast struct {
+	Op    Op             `json:"op"`
+	Nodes []NodeForecast `json:"nodes"` // in the order of their runs
+	Etcd  *Tolerance     `json:"etcd,omitempty"`
+	Ceph  *Tolerance     `json:"ceph,omitempty"`
+}
+
+// Tolerance is how many more masters or storage nodes may fail, at least: now, and at the worst
+// moment of a job. Below 0 there is no quorum, or data cannot be reached.
+type Tolerance struct {
+	Now   int `json:"now"`
+	Worst int `json:"worst"`
+}
+
+// NodeForecast is what a [Spec] would do to a node if its turn came now. Unknown values are empty.
+// A node that is refused has the values that were read before the refusal.
+type NodeForecast struct {
+	Node      string         `json:"node"`
+	Role      lifecycle.Role `json:"role"`
+	XName     string         `json:"xname,omitempty"`
+	Kubelet   string         `json:"kubelet,omitempty"`   // version
+	APIServer string         `json:"apiServer,omitempty"` // version, of a master
+	Runs      string         `json:"runs,omitempty"`      // image
+	Boots     string         `json:"boots,omitempty"`     // image
+
+	Erases       []Disk `json:"erases,omitempty"`       // while the node runs
+	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
+	Keeps        []Disk `json:"keeps,omitempty"`        // the disks of a storage node's OSDs
+	OSDs         []int  `json:"osds,omitempty"`         // that are destroyed
+	// Armed reports that the node is armed already, so that its reboot erases all its disks.
+	Armed bool `json:"armed,omitempty"`
+	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
+	Drains bool `json:"drains,omitempty"`
+	// Backup is the prefix of the existing backup that the plan restores, if any.
+	Backup string `json:"backup,omitempty"`
+
+	// Err tells why the node would be refused. Refused is its cause, as text.
+	Err     error  `json:"-"`
+	Refused string `json:"refused,omitempty"`
+}
+
+// ExpectedDisks returns the value of [Spec.ExpectedDisks] that permits erasing exactly the disks of
+// this forecast. It is nil for an operation that erases nothing.
+func (f *Forecast) ExpectedDisks() map[string][]string {
+	if !f.Op.Erases() {
+		return nil
+	}
+	disks := map[string][]string{}
+	for _, n := range f.Nodes {
+		disks[n.Node] = diskIDs(n.Erases, n.ErasesAtBoot)
+	}
+	return disks
+}
+
+// Preflight plans all nodes of a spec, and changes nothing.
+//
+// Errors: Invalid, NotFound and Precondition (the spec could never run), Unavailable and others of
+// the inventory, Kubernetes, etcd and Ceph. The refusal of a single node is in its forecast.
+func (s *Site) Preflight(ctx context.Context, spec Spec) (*Forecast, error) {
+	f, err := s.preflight(ctx, spec)
+	return f, refused(err, "ncn.Preflight", "")
+}
+
+func (s *Site) preflight(ctx context.Context, spec Spec) (*Forecast, error) {
+	b, err := resolve(ctx, s, spec, hooks{})
+	if err != nil {
+		return nil, err
+	}
+	nodes := slices.DeleteFunc(b.members, func(m member) bool { return m.Post })
+	f := &Forecast{Op: spec.Op, Nodes: mapParallel(nodes, func(m member) NodeForecast { return b.forecast(ctx, m) })}
+	if !spec.Op.returnsNode() {
+		return f, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	byRole := map[lifecycle.Role][]string{}
+	for _, m := range nodes {
+		byRole[m.Role] = append(byRole[m.Role], m.Host)
+	}
+	err = s.kubeVersions(ctx, f.Nodes)
+	if masters := byRole[lifecycle.Master]; err == nil && masters != nil && s.need(viaEtcd, viaBSS) == nil {
+		f.Etcd, err = s.etcdTolerance(ctx, masters)
+	}
+	if storage := byRole[lifecycle.Storage]; err == nil && storage != nil {
+		f.Ceph, err = s.cephTolerance(ctx, storage)
+	}
+	return f, err
+}
+
+func (b batch) forecast(ctx context.Context, m member) NodeForecast {
+	var p *lifecycle.Plan
+	var facts Facts
+	err := guard.Call("the planning", func() (err error) {
+		p, facts, err = b.plan(ctx, m)
+		return err
+	})
+	f := NodeForecast{
+		Node: m.Host, Role: m.Role, XName: facts.Node.XName, Runs: facts.RunningImage, Armed: facts.Armed,
+		Boots:  facts.nextImage(b.spec.forNode(facts.Node).Image),
+		Erases: facts.WipeTargets, ErasesAtBoot: facts.erasedAtBoot(), Keeps: facts.Kept,
+		Drains: p != nil && slices.Contains(stepIDs(p.Steps), "drain"),
+	}
+	if facts.OSDs != nil {
+		f.Keeps, f.OSDs = nil, facts.OSDs.All
+	}
+	if b.spec.Op == OpRestore || facts.LostBy != "" && b.spec.Op.Erases() {
+		f.Backup = facts.Backup
+	}
+	if err != nil {
+		f.Err, f.Refused = refused(err, "ncn.Preflight", m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")
+	}
+	return f
+}
+
+// mapParallel calls f for each item, at most 16 at a time, and returns the results in order.
+func mapParallel[T, R any](items []T, f func(T) R) []R {
+	results := make([]R, len(items))
+	slots := make(chan struct{}, 16)
+	var wg sync.WaitGroup
+	for i, item := range items {
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			results[i] = f(item)
+		})
+	}
+	wg.Wait()
+	return results
+}
+
+// kubeVersions fills in the versions of Kubernetes.
+func (s *Site) kubeVersions(ctx context.Context, nodes []NodeForecast) error {
+	all, err := s.Kube.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	servers, err := s.Kube.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Labels: "component=kube-apiserver"})
+	if err != nil {
+		return err
+	}
+	for i := range nodes {
+		f := &nodes[i]
+		if at := slices.IndexFunc(all, func(n kube.Node) bool { return n.Name == f.Node }); at >= 0 {
+			f.Kubelet = all[at].Kubelet
+		}
+		for _, pod := range servers.Pods {
+			if pod.Node == f.Node && len(pod.Containers) > 0 {
+				image := pod.Containers[0].Image
+				f.APIServer = image[strings.LastIndexByte(image, ':')+1:]
+			}
+		}
+	}
+	return nil
+}
+
+func (s *Site) etcdTolerance(ctx context.Context, masters []string) (*Tolerance, error) {
+	peers, err := (&work{site: s}).peers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	members, err := s.Etcd.Members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var out []etcd.Member
+	for _, name := range masters {
+		m, err := etcd.Find(members, name, peers[name])
+		if errors.Is(err, lifecycle.NotFound) {
+			m, err = etcd.Member{Name: name, Peer: peers[name]}, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, m)
+	}
+	now, while := etcd.Forecast(members, out)
+	return &Tolerance{now, slices.Min(while)}, nil
+}
+
+// cephTolerance asks Ceph whether it can do without each of the nodes. While one node is out, Ceph may need all others.
+func (s *Site) cephTolerance(ctx context.Context, storage []string) (*Tolerance, error) {
+	now := 1
+	for _, name := range storage {
+		status, err := s.cephStatus(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		if !status.OKToStop {
+			now = 0
+		}
+	}
+	return &Tolerance{now, now - 1}, nil
+}

@@ -1,0 +1,185 @@
+package ncn
+
+import (
+	"cmp"
+	"io/fs"
+	"path"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// Spec is a request as data. The same value is planned ([Site.Plan]), run as a job ([Kind]), kept in
+// the journal and sent over HTTP. The Args of each run are the Spec of its node.
+//
+// A field that Op does not use is refused: see [Op.Uses]. Most fields have an [Option] for the verbs,
+// which describes them in full.
+type Spec struct {
+	Op Op `json:"op"`
+	// Hosts are names or aliases of nodes. An empty list is Invalid, and never means all nodes.
+	Hosts []string `json:"hosts"`
+	// Role is the role that every host must have. Operations that erase require it: see [AnyRole].
+	Role Role `json:"role,omitempty"`
+
+	// Image is the image that the nodes boot; in an upgrade, that of masters and workers. Default: the
+	// image that each node is set to boot.
+	Image *bss.Image `json:"image,omitempty"`
+	// StorageImage is the image of storage nodes in an upgrade.
+	StorageImage *bss.Image `json:"storageImage,omitempty"`
+	// GlobalData are values for the meta-data of Global in BSS, by dotted key.
+	GlobalData map[string]any `json:"globalData,omitempty"`
+	// Paths are further files and directories to back up, relative to /.
+	Paths []string `json:"paths,omitempty"`
+	// DestroyOSDs permits the rebuild of a storage node to destroy its OSDs.
+	DestroyOSDs bool `json:"destroyOSDs,omitempty"`
+	// Backup is the prefix of the backup to restore. Default: the latest that has the node's files.
+	Backup string `json:"backup,omitempty"`
+	// AllowErase permits the reboot of an armed node that shows no recorded wipe.
+	AllowErase bool `json:"allowErase,omitempty"`
+	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph.
+	Force string `json:"force,omitempty"`
+	// Drain tells which pods are evicted, and which may stay on a node that goes down. Default: evict
+	// all pods within 15 minutes, and delete their emptyDir data.
+	Drain *DrainArgs `json:"drain,omitempty"`
+	// Docs is the path of an rpm package with documentation, on the machine that drives the runs.
+	Docs string `json:"docs,omitempty"`
+	// Validate configures the validation. Default: the suites of the role, for up to an hour.
+	Validate *ValidateArgs `json:"validate,omitempty"`
+	// BootTimeoutSeconds limits each wait for a boot. Default: 30 minutes.
+	BootTimeoutSeconds int `json:"bootTimeoutSeconds,omitempty"`
+
+	// ExpectedDisks has, by host, the IDs of the disks that a person agreed to erase: see
+	// [Forecast.ExpectedDisks]. Unless the map is empty, a host is refused if its plan would erase
+	// other disks, or if it has no entry.
+	ExpectedDisks map[string][]string `json:"expectedDisks,omitempty"`
+	// Policy limits how a job goes through the hosts. Its groups are the nodes' cabinets, such as
+	// x3000; an upgrade sets its own groups. Default: one host at a time, and halt at a failure.
+	Policy rollout.Policy `json:"policy,omitzero"`
+}
+
+// JobKind returns "ncn".
+func (Spec) JobKind() string { return "ncn" }
+
+// Check refuses a malformed spec as Invalid, without I/O. Errors name fields as JSON does.
+func (s Spec) Check() error {
+	if s.Op.Summary() == "" {
+		return lifecycle.Invalid.Errorf("unknown operation %.50q; use one of %v", s.Op, Ops())
+	}
+	value := reflect.ValueOf(s)
+	for i := range value.NumField() {
+		name, _, _ := strings.Cut(value.Type().Field(i).Tag.Get("json"), ",")
+		if isSet(value.Field(i)) && !s.Op.Uses(name) {
+			return lifecycle.Invalid.Errorf("the operation %s does not use %s; leave it out", s.Op, name)
+		}
+	}
+	return cmp.Or(checkHostNames(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.check(), s.checkPolicy())
+}
+
+// isSet treats empty lists and maps as missing, as JSON does.
+func isSet(field reflect.Value) bool {
+	if kind := field.Kind(); kind == reflect.Slice || kind == reflect.Map {
+		return field.Len() > 0
+	}
+	return !field.IsZero()
+}
+
+func (s Spec) hasPolicy() bool { return !reflect.ValueOf(s.Policy).IsZero() }
+
+func (s Spec) checkValues() error {
+	switch {
+	case !slices.Contains([]Role{"", AnyRole, Master, Worker, Storage}, s.Role):
+		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage or any", s.Role)
+	case s.Role == "" && s.Op.Erases():
+		return lifecycle.Invalid.Errorf("the operation %s erases disks; give the role that you expect the nodes to have", s.Op)
+	case s.Op == OpSetBootParameters && s.Image == nil && len(s.GlobalData) == 0:
+		return lifecycle.Invalid.Errorf("neither an image nor global data is given")
+	case s.Force != "" && strings.TrimSpace(s.Force) == "":
+		return lifecycle.Invalid.Errorf("force is blank; give a reason")
+	case s.BootTimeoutSeconds < 0:
+		return lifecycle.Invalid.Errorf("bootTimeoutSeconds is %d; give a positive number", s.BootTimeoutSeconds)
+	case s.Drain != nil && s.Drain.Seconds < 0:
+		return lifecycle.Invalid.Errorf("the drain has %d seconds; give a positive number", s.Drain.Seconds)
+	case s.Backup != "" && len(s.Hosts) > 1:
+		return lifecycle.Invalid.Errorf("a backup belongs to one node; name one host, or no backup")
+	}
+	for _, p := range s.Paths {
+		if clean := path.Join(".", strings.TrimLeft(p, "/")); clean == "." || !fs.ValidPath(clean) {
+			return lifecycle.Invalid.Errorf("%q is no file or directory of the node; name paths beneath /", clean)
+		}
+	}
+	return nil
+}
+
+func (s Spec) checkImages() error {
+	for _, image := range []*bss.Image{s.Image, s.StorageImage} {
+		if image == nil {
+			continue
+		}
+		if err := image.Check(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s Spec) checkPolicy() error {
+	p := s.Policy
+	if s.Op == OpUpgrade && (p.Serial || len(p.After) > 0 || p.PerGroup != 0 || len(p.GroupWidth) > 0) {
+		return lifecycle.Invalid.Errorf("an upgrade has its own order; leave serial, after, perGroup and groupWidth " +
+			"out of the policy, and set width")
+	}
+	return p.Check()
+}
+
+// checkNode refuses a node for which the spec has no meaning.
+func (s Spec) checkNode(node lifecycle.Node) error {
+	switch {
+	case s.Role != "" && s.Role != AnyRole && Role(node.Role) != s.Role:
+		return lifecycle.Precondition.Errorf("the node has the role %s in the inventory, not %s: use that role, or another node",
+			node.Role, s.Role)
+	case s.DestroyOSDs && node.Role != lifecycle.Storage:
+		return lifecycle.Invalid.Errorf("only the rebuild of a storage node destroys OSDs; leave destroyOSDs out")
+	case s.Op == OpWipe && len(s.Paths) > 0 && node.Role != lifecycle.Storage:
+		return lifecycle.Invalid.Errorf("only the wipe of a storage node makes a backup; back the paths up first (operation backup)")
+	}
+	return nil
+}
+
+// forNode returns the spec of one node's run.
+func (s Spec) forNode(node lifecycle.Node) Spec {
+	s.Hosts, s.Role, s.Policy = []string{node.Name}, Role(node.Role), rollout.Policy{}
+	if len(s.ExpectedDisks) > 0 {
+		s.ExpectedDisks = map[string][]string{node.Name: s.ExpectedDisks[node.Name]}
+	}
+	if s.Op == OpUpgrade {
+		if node.Role == lifecycle.Storage {
+			s.Image = s.StorageImage
+		}
+		s.Op, s.StorageImage = OpRebuild, nil
+	}
+	return s
+}
+
+// checkExpectedDisks refuses a plan that would erase other disks than the confirmed ones.
+func (s Spec) checkExpectedDisks(f Facts) error {
+	expected := slices.Sorted(slices.Values(s.ExpectedDisks[f.Node.Name]))
+	if erased := diskIDs(f.WipeTargets, f.erasedAtBoot()); len(s.ExpectedDisks) > 0 && !slices.Equal(erased, expected) {
+		return lifecycle.Precondition.Errorf("the plan would erase the disks %v, but %v were confirmed; look at a new plan",
+			erased, expected)
+	}
+	return nil
+}
+
+// diskIDs returns the sorted IDs of the disks.
+func diskIDs(lists ...[]Disk) []string {
+	ids := []string{}
+	for _, d := range slices.Concat(lists...) {
+		ids = append(ids, d.ID)
+	}
+	slices.Sort(ids)
+	return ids
+}

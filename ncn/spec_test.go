@@ -1,0 +1,122 @@
+package ncn_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func TestPlanNeverExecutes(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		planned := 0
+		for _, op := range ncn.Ops() {
+			for _, host := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
+				spec := ncn.Spec{Op: op, Hosts: []string{host}, Role: ncn.AnyRole}
+				plans, _ := w.Site().Plan(t.Context(), spec)
+				_, _ = w.Site().Preflight(t.Context(), spec)
+				planned += len(plans)
+			}
+		}
+		require.Greater(t, planned, 2*len(ncn.Ops()))
+		require.Empty(t, w.Calls())
+		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
+		require.NoError(t, err)
+		require.Empty(t, runs)
+	})
+}
+
+// Each field of a spec is refused, unless the operation is listed for it. A listed field reaches the run.
+func TestOptionsAreAppliedOrRefused(t *testing.T) {
+	const rebuilds = "rebuild upgrade "
+	fields := map[string]struct{ value, ops string }{
+		"image":              {`{"path":"ncn-images/k8s","version":"0.1.110"}`, rebuilds + "boot-parameters"},
+		"storageImage":       {`{"path":"ncn-images/ceph","version":"0.1.113"}`, "upgrade"},
+		"globalData":         {`{"mtu":1376}`, rebuilds + "boot-parameters"},
+		"paths":              {`["opt/site"]`, rebuilds + "backup wipe"},
+		"destroyOSDs":        {`true`, rebuilds},
+		"backup":             {`"a/prefix"`, "restore"},
+		"allowErase":         {`true`, "reboot"},
+		"force":              {`"fire"`, "power-off power-cycle"},
+		"drain":              {`{"seconds":60}`, rebuilds + "reboot maintain wipe drain power-off power-cycle"},
+		"docs":               {`"docs.rpm"`, rebuilds + "post-rebuild"},
+		"validate":           {`{"once":true}`, rebuilds + "validate"},
+		"bootTimeoutSeconds": {`60`, rebuilds + "reboot maintain post-rebuild post-rebuild-kube"},
+		"expectedDisks":      {`{"ncn-w001":["wwn-1"]}`, rebuilds + "wipe"},
+	}
+	require.Equal(t, reflect.TypeFor[ncn.Spec]().NumField(), len(fields)+len([]string{"op", "hosts", "role", "policy"}))
+	for _, op := range ncn.Ops() {
+		for name, field := range fields {
+			var spec ncn.Spec
+			text := fmt.Sprintf(`{"op":%q,"hosts":["ncn-w001"],"role":"any",%q:%s}`, op, name, field.value)
+			require.NoError(t, json.Unmarshal([]byte(text), &spec))
+			if err := spec.Check(); slices.Contains(strings.Fields(field.ops), string(op)) {
+				require.NoError(t, err, text)
+			} else {
+				require.ErrorIs(t, err, lifecycle.Invalid, text)
+				require.ErrorContains(t, err, name)
+			}
+		}
+	}
+
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		site, ctx := w.Site(), t.Context()
+		worker, run := site.Host("ncn-w001"), ncn.RunWith(lifecycle.WithActor("ops"))
+		reboot := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{worker.Name}}
+		later := reboot
+		later.Policy.NotBefore = time.Now().Add(6 * time.Hour)
+		second := func(_ any, err error) error { return err }
+		for name, err := range map[string]error{
+			"StorageImage in Rebuild": ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, newImages[1]),
+			"Image in Reboot":         ncn.Reboot(ctx, worker, newImages[0]),
+			"Paths in Wipe":           ncn.Wipe(ctx, worker, ncn.Worker, ncn.Paths("opt/site")),
+			"Reporting in Reboot":     ncn.Reboot(ctx, worker, ncn.Reporting(func(*ncn.Report) {})),
+			"RunWith in Host.Plan":    second(worker.Plan(ctx, ncn.OpReboot, run)),
+			"RunWith in Site.Plan":    second(site.Plan(ctx, reboot, run)),
+			"Role in Site.Plan":       second(site.Plan(ctx, reboot, ncn.Master)),
+			"Policy in Site.Plan":     second(site.Plan(ctx, later)),
+			"RunWith in Kind":         jobsOf(site, run).Run(ctx, reboot),
+			"Image in Planner":        second(ncn.Planner(site, newImages[0])(ctx, "ncn.reboot", []byte("{}"), []byte("{}"))),
+			"Image in MayGoDown":      ncn.MayGoDown(ctx, worker, newImages[0]),
+			"Image in PredictDrain":   second(ncn.PredictDrain(ctx, worker, newImages[0])),
+			"Force in CanReturn":      ncn.CanReturn(ctx, worker, ncn.Force("fire")),
+		} {
+			require.ErrorIs(t, err, lifecycle.Invalid, name)
+		}
+		require.Empty(t, w.Calls())
+
+		require.NoError(t, jobsOf(site).Run(ctx, later))
+		require.True(t, time.Now().After(later.Policy.NotBefore))
+	})
+}
+
+// A verb and a job of the same request give their runs the same arguments.
+func TestWrappedVerbKeepsItsOptions(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		site, data := w.Site(), map[string]any{"version": json.Number("1.10"), "mtu": 1376}
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, newImages[0], ncn.GlobalData(data))
+		require.NoError(t, err)
+		var spec ncn.Spec
+		decoder := json.NewDecoder(bytes.NewReader(p.Args))
+		decoder.UseNumber()
+		require.NoError(t, decoder.Decode(&spec))
+
+		require.NoError(t, jobsOf(site).Run(t.Context(), spec, job.WithID("job")))
+		require.Equal(t, "ncn-images/k8s/0.1.110", booted(t, w, "ncn-w001"))
+		records, err := w.Journal().Records(t.Context(), rollout.RunID("job", "ncn-w001"))
+		require.NoError(t, err)
+		require.Equal(t, string(p.Args), string(records[0].Plan.Args))
+	})
+}
