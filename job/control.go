@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -89,7 +90,20 @@ func (s *Service) cancel(ctx context.Context, id, reason string) error {
 
 // Delete cancels a job, and hides the job once it has ended. Its records stay in the journal.
 func (s *Service) Delete(ctx context.Context, id, reason string) error {
-	return lifecycle.Wrap(s.control(id).Delete(ctx, reason), "job.Delete", "")
+	err := s.control(id).Delete(ctx, reason)
+	if err == nil {
+		err = s.cleanUp(ctx)
+	}
+	return lifecycle.Wrap(err, "job.Delete", "")
+}
+
+func (s *Service) cleanUp(ctx context.Context) (err error) {
+	for _, k := range s.kinds {
+		if k.cleanUp != nil {
+			err = errors.Join(err, guard.Call("CleanUp", func() error { return k.cleanUp(ctx, s) }))
+		}
+	}
+	return err
 }
 
 // Retry opens a job again that failed or was canceled. Failed hosts continue at the step that

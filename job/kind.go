@@ -32,6 +32,9 @@ type Definition[S Spec, F any] struct {
 	Claims func(spec S, facts F) []string
 	// CheckUpdate may refuse that [Service.Update] gives a job a new spec. Optional.
 	CheckUpdate func(old Status, spec S) error
+	// CleanUp removes things outside the journal that belong to jobs which no longer exist. The service
+	// calls CleanUp after [Service.Delete], and once an hour in [Service.Serve]. Optional.
+	CleanUp func(context.Context, *Service) error
 	// NewID returns the ID of a new job. Default: the time and a random part.
 	NewID func() string
 	// Planner lets the service continue and cancel single runs whose kind begins with the name of
@@ -45,6 +48,7 @@ type Kind struct {
 	resolve     func(ctx context.Context, spec json.RawMessage) (rollout.Job, error)
 	build       func(id string, j rollout.Job) (*rollout.Rollout, error)
 	checkUpdate func(old Status, spec json.RawMessage) error
+	cleanUp     func(context.Context, *Service) error
 	newID       func() string
 	planner     lifecycle.Planner
 }
@@ -52,7 +56,7 @@ type Kind struct {
 // Define returns the kind of a definition. A panic in one of its functions becomes an error.
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
-	k := Kind{name: zero.JobKind(), newID: d.NewID, planner: d.Planner}
+	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, planner: d.Planner}
 	k.resolve = func(ctx context.Context, spec json.RawMessage) (j rollout.Job, err error) {
 		err = guard.Call("Resolve", func() error {
 			j, err = d.resolve(ctx, spec)

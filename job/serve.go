@@ -114,12 +114,14 @@ func (s *server) report(id string, err error) {
 // pruneInterval is long because pruning reads every ended run.
 const pruneInterval = time.Hour
 
-func (s *server) prune(ctx context.Context) error {
+func (s *server) prune(ctx context.Context) (err error) {
 	now := s.config().Now()
-	if s.Keep <= 0 || now.Sub(s.lastPrune).Abs() < pruneInterval {
+	if now.Sub(s.lastPrune).Abs() < pruneInterval {
 		return nil
 	}
 	s.lastPrune = now
-	_, err := lifecycle.Prune(ctx, s.journal, now.Add(-s.Keep))
-	return err
+	if s.Keep > 0 {
+		_, err = lifecycle.Prune(ctx, s.journal, now.Add(-s.Keep))
+	}
+	return errors.Join(err, s.cleanUp(ctx))
 }

@@ -62,6 +62,12 @@ func (s *Service) pollInterval() time.Duration {
 	return rollout.DefaultPoll
 }
 
+// Accepts reports whether the service has the kind of a spec.
+func (s *Service) Accepts(spec Spec) bool {
+	_, err := s.findKind(spec.JobKind())
+	return err == nil
+}
+
 func (s *Service) findKind(name string) (Kind, error) {
 	if i := slices.IndexFunc(s.kinds, func(k Kind) bool { return k.name == name }); i >= 0 && name != "" {
 		return s.kinds[i], nil

@@ -23,8 +23,8 @@ const programsFolder = ".plugins"
 const programLimit = 256 << 20 // bytes of each program
 
 // canBring reports whether the session can bring a plug-in of that name: in an archive whose content is pinned.
-func (s *Service) canBring(m Session, plugin string) bool {
-	return s.ArchivePlugins && lifecycle.CheckName(plugin) == nil && slices.ContainsFunc(m.Download, func(text string) bool {
+func (c Config) canBring(m Session, plugin string) bool {
+	return c.ArchivePlugins && lifecycle.CheckName(plugin) == nil && slices.ContainsFunc(m.Download, func(text string) bool {
 		d, err := parseDownload(text)
 		return err == nil && d.isPinnedArchive()
 	})

@@ -37,7 +37,7 @@ const (
 //
 // The script may restart its host, and goes on when the connection or the controller is lost. The
 // host records each attempt in /var/lib/lifecycle/maintenance, which must survive a restart. A
-// resumed run reads that record: only [Service.Continue] runs the script again. The outcomes:
+// resumed run reads that record: only a retry of the job runs the script again. The outcomes:
 //
 //   - Status 0 is a success. A shell script that calls reboot, shutdown or `systemctl reboot` by these
 //     names has that status also if the restart ends the script.

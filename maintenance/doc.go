@@ -1,23 +1,22 @@
-// Package maintenance runs maintenance sessions. A session takes hosts out of service one after the other, runs the caller's
-// plug-ins on them, such as a firmware update, and returns them to service. Sessions have the form of OpenStack Fenix's
-// maintenance API.
+// Package maintenance runs maintenance sessions. A session takes hosts out of service one after the
+// other, runs the caller's plug-ins on them, such as a firmware update, and returns them to service.
+// A [Session] has the form of OpenStack Fenix's maintenance API, and is the spec of a job:
 //
-//	jobs := &rollout.Jobs{Journal: site.Journal}
-//	service := &maintenance.Service{Site: site, Jobs: jobs, Plugins: map[string]maintenance.Plugin{
-//		"esw_upgrade": maintenance.Command(script, check),
-//		"reboot":      maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}),
-//	}}
-//	jobs.Make = service.Make
-//	go jobs.Serve(ctx)
-//	id, err := service.Create(ctx, session)
+//	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{
+//		Site: site,
+//		Plugins: map[string]maintenance.Plugin{
+//			"esw_upgrade": maintenance.Command(script, check),
+//			"reboot":      maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}),
+//		},
+//	}))
+//	err := jobs.Run(ctx, session)
 //
-// A session is a job of package rollout: any process that serves the journal drives it, and it survives restarts. Before the
-// first host come the downloads and the actions of type "pre", after the last host those of type "post". Actions of one type run
-// in the alphabetical order of their plug-ins.
+// Before the first host come the downloads and the actions of type "pre", after the last host those
+// of type "post". Actions of one type run in the alphabetical order of their plug-ins.
 //
 // The workflow "default" is [ncn.Maintain]: a host is drained, gets its actions, and is uncordoned when
 // it is back. An action may restart its host, if the restart begins, or is scheduled with shutdown(8),
 // within 30 seconds (6 times Site.Poll) after the action ends. The gate "may go down" is asked before
 // each action. A host that works is uncordoned also when the session fails or is canceled. The first
-// failure ends the session, and [Service.Continue] goes on at the step that failed.
+// failure ends the session, and [job.Service.Retry] goes on at the step that failed.
 package maintenance

@@ -11,12 +11,14 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/google/renameio/v2"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 // Source fetches the content of a URL. bootsrv.URLSource does, from the hosts that it is allowed to ask.
@@ -47,7 +49,7 @@ func parseDownload(text string) (d download, err error) {
 		return invalid("is not a URL of the form https://host/file")
 	}
 	if u.User != nil {
-		return invalid("has a password, which the journal would keep: give the credentials to Service.Source")
+		return invalid("has a password, which the journal would keep: give the credentials to Config.Source")
 	}
 	d.name = path.Base("/" + u.Path)
 	if d.name == "/" || strings.HasPrefix(d.name, ".") || strings.ContainsAny(d.name, "\x00\\") || len(d.name) > 200 {
@@ -66,9 +68,9 @@ func parseDownload(text string) (d download, err error) {
 	return d, nil
 }
 
-func (s *Service) checkDownloads(list []string) error {
-	if len(list) > 0 && (s.Source == nil || s.Folder == "") {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "this service takes no downloads: set Service.Source and Service.Folder")
+func (c Config) checkDownloads(list []string) error {
+	if len(list) > 0 && (c.Source == nil || c.Folder == "") {
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "this program takes no downloads; configure a folder and a source for them")
 	}
 	seen := map[string]bool{}
 	for _, text := range list {
@@ -84,10 +86,10 @@ func (s *Service) checkDownloads(list []string) error {
 	return nil
 }
 
-// folderPrefix begins the names of the sessions' folders: nothing else in Service.Folder is touched.
+// folderPrefix begins the names of the sessions' folders: nothing else in Config.Folder is touched.
 const folderPrefix = "maintenance-"
 
-func (s *Service) folder(session string) string { return filepath.Join(s.Folder, folderPrefix+session) }
+func (c Config) folder(session string) string { return filepath.Join(c.Folder, folderPrefix+session) }
 
 func (t sessionRun) downloadStep() lifecycle.Step {
 	return lifecycle.Step{
@@ -133,23 +135,25 @@ func (t sessionRun) fetch(ctx context.Context, d download) error {
 	return f.CloseAtomicallyReplace()
 }
 
-// tidy removes the folders of sessions that were deleted and have ended.
-func (s *Service) tidy(ctx context.Context) error {
-	if s.Folder == "" {
+// removeDownloads removes the folders of sessions that no longer exist.
+func (c Config) removeDownloads(ctx context.Context, jobs *job.Service) error {
+	if c.Folder == "" {
 		return nil
 	}
-	entries, err := os.ReadDir(s.Folder)
+	entries, err := os.ReadDir(c.Folder)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, e := range entries {
-		id, ours := strings.CutPrefix(e.Name(), folderPrefix)
-		if !ours || !isID(id) {
+		match := sessionFolder.FindStringSubmatch(e.Name())
+		if match == nil {
 			continue
 		}
-		if _, gone := s.Jobs.Get(ctx, id); errors.Is(gone, lifecycle.NotFound) {
-			err = errors.Join(err, os.RemoveAll(s.folder(id)))
+		if _, gone := jobs.Get(ctx, match[1]); errors.Is(gone, lifecycle.NotFound) {
+			err = errors.Join(err, os.RemoveAll(c.folder(match[1])))
 		}
 	}
 	return err
 }
+
+var sessionFolder = regexp.MustCompile(`^` + folderPrefix + `([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)

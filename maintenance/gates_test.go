@@ -12,7 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -21,16 +21,13 @@ import (
 // runSession runs a session of width 1 with all the plug-ins, and returns the largest number of
 // machines that were down at once, during the session or right after it.
 func runSession(t *testing.T, w *fakes.Cluster, site *ncn.Site, plugins map[string]maintenance.Plugin, hosts ...string) (mostDown int, err error) {
-	s := &maintenance.Service{Site: site, Jobs: &rollout.Jobs{Journal: site.Journal}, Plugins: plugins}
-	s.Jobs.Make = s.Make
+	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{Site: site, Plugins: plugins}))
 	m := maintenance.Session{Hosts: hosts, State: "MAINTENANCE", Workflow: "default", At: maintenance.Time{Time: time.Now()}}
 	for name := range plugins {
 		m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.Host})
 	}
-	id, err := s.Create(t.Context(), m)
-	require.NoError(t, err)
 	done := make(chan error, 1)
-	go func() { err := s.Jobs.Run(t.Context(), id); time.Sleep(time.Minute); done <- err }()
+	go func() { err := jobs.Run(t.Context(), m); time.Sleep(time.Minute); done <- err }()
 	for {
 		select {
 		case err := <-done:
@@ -119,12 +116,50 @@ func TestSessionAsksTheGateBeforeEachAction(t *testing.T) {
 	})
 }
 
-func TestSessionWithVerbsThatHaveGatesOfTheirOwn(t *testing.T) {
+func TestSessionWithRebootAndRebuildIsRefusedOrDone(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		plugins := map[string]maintenance.Plugin{"cycle": maintenance.Operation(ncn.Spec{Op: ncn.OpPowerCycle}), "promote": maintenance.Operation(ncn.Spec{Op: ncn.OpPreRebuild})}
-		down, err := runSession(t, w, w.Site(), plugins, "ncn-m001", "ncn-m002")
+		down, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{
+			"reboot":  maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}),
+			"rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
+		}, "ncn-w001")
+		require.ErrorIs(t, err, lifecycle.Invalid)
+		require.Zero(t, down)
+	})
+}
+
+// Actions must run between the gates, which only three operations have.
+func TestSessionRefusesOperationsWithoutGates(t *testing.T) {
+	inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
+		for _, op := range ncn.Ops() {
+			m, spec := s.service(canceled(), s.Journal()), ncn.Spec{Op: op, Role: ncn.Worker}
+			m.Workflows, m.Plugins["op"] = map[string]ncn.Spec{"op": spec}, maintenance.Operation(spec)
+			for _, change := range []string{`{"workflow": "op"}`, `{"actions": [{"plugin": "op", "type": "host"}]}`} {
+				session := parse(t, twoHosts)
+				require.NoError(t, session.Merge([]byte(change)))
+				if _, err := m.jobs().Preview(ctx, session); op == ncn.OpMaintain || op == ncn.OpReboot || op == ncn.OpRebuild {
+					require.NoError(t, err, op)
+				} else {
+					require.ErrorIs(t, err, lifecycle.Invalid, op)
+				}
+			}
+		}
+	})
+}
+
+func TestSessionOfWidthTwoOnMasters(t *testing.T) {
+	inBubble(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
+		m, session := s.service(ctx, s.Journal()), parse(t, twoHosts)
+		m.Width, session.Hosts = 2, []string{"ncn-m002", "ncn-m003"}
+		require.NoError(t, m.jobs().Run(ctx, session))
+	})
+}
+
+// The gates look their own steps up by ID, also steps that a worker's run does not have.
+func TestPluginNamesDoNotSteerTheGates(t *testing.T) {
+	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+		nothing := pluginOf(func(context.Context, string) error { return nil })
+		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"lock": nothing, "patch": nothing}, "ncn-w001")
 		require.NoError(t, err)
-		require.Equal(t, 1, down)
 	})
 }
 

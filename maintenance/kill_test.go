@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
@@ -25,12 +26,13 @@ func TestKilledAnywhere(t *testing.T) {
 			var mu sync.Mutex
 			alive := map[string]func(){} // by the name of the process
 			started := 0
-			start := func() *maintenance.Service {
+			start := func() *service {
 				started++
 				name := fmt.Sprint("p", started)
 				ctx, cancel := context.WithCancel(ctx)
 				c := s.Journal().Controller(name)
 				m := s.service(ctx, c, lifecycle.WithOwner(name))
+				m.jobs() // serves
 				alive[name] = func() { c.Kill(); cancel() }
 				return m
 			}
@@ -49,7 +51,7 @@ func TestKilledAnywhere(t *testing.T) {
 			})
 			viewer := s.service(canceled(), s.Journal().Controller("viewer"))
 			// ask has a new process do it, until it is so.
-			ask := func(do func(*maintenance.Service) error, isSo func() bool) {
+			ask := func(do func(*service) error, isSo func() bool) {
 				for range 5 {
 					mu.Lock()
 					m := start()
@@ -65,21 +67,21 @@ func TestKilledAnywhere(t *testing.T) {
 			}
 			session := parse(t, twoHosts)
 			session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.Host})
-			var ids []string
-			ask(func(m *maintenance.Service) error { _, err := m.Create(ctx, session); return err }, func() bool {
+			var all []job.Status
+			ask(func(m *service) error { _, err := m.jobs().Submit(ctx, session); return err }, func() bool {
 				var err error
-				ids, err = viewer.List(ctx)
-				return err == nil && len(ids) == 1
+				all, err = viewer.jobs().List(ctx, job.Filter{})
+				return err == nil && len(all) == 1
 			})
-			require.Equal(t, "MAINTENANCE_FAILED", wait(t, viewer, ids[0]))
+			require.Equal(t, "MAINTENANCE_FAILED", wait(t, viewer, all[0].ID))
 			s.inService(t)
 			did := s.mend()
-			ask(func(m *maintenance.Service) error { return m.Continue(ctx, ids[0]) }, func() bool {
-				state, err := viewer.Get(ctx, ids[0])
+			ask(func(m *service) error { return m.jobs().Retry(ctx, all[0].ID) }, func() bool {
+				state, err := viewer.state(ctx, all[0].ID)
 				return err == nil && state != "MAINTENANCE_FAILED"
 			})
-			state := wait(t, viewer, ids[0])
-			d, err := viewer.Detail(ctx, ids[0])
+			state := wait(t, viewer, all[0].ID)
+			d, err := viewer.jobs().Describe(ctx, all[0].ID)
 			require.NoError(t, err)
 			require.Equal(t, "MAINTENANCE_DONE", state, "killed at %d, before: %v: %s", kill, before, d.Message)
 			s.inService(t)
@@ -111,7 +113,7 @@ func TestLargeSession(t *testing.T) {
 	inBubble(t, fakes.Layout{Workers: *hosts}, func(ctx context.Context, t *testing.T, s *shop) {
 		m := s.service(ctx, s.Journal())
 		m.Width = 50
-		id, err := m.Create(ctx, parse(t, twoHosts))
+		id, err := m.jobs().Submit(ctx, parse(t, twoHosts))
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
 		require.Len(t, s.mend(), *hosts+2)

@@ -29,13 +29,13 @@ func TestMutants(t *testing.T) {
 				session.Hosts = []string{"ncn-w001"}
 				session.Actions = append(session.Actions, maintenance.Action{Plugin: "count", Type: maintenance.Host})
 				s.broken["os_upgrade ncn-w001"] = true
-				id, err := m.Create(ctx, session)
+				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
 				require.Equal(t, "MAINTENANCE_FAILED", wait(t, m, id))
 				out, err := m.Site.Out(ctx)
 				require.NoError(t, err)
 				s.mend()
-				require.NoError(t, m.Continue(ctx, id))
+				require.NoError(t, m.jobs().Retry(ctx, id))
 				wait(t, m, id) // a host that is cordoned is not begun again
 				require.Equal(t, want, [2]int{len(out), runs})
 			})

@@ -13,16 +13,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Plugin gives an action its steps, which become part of the host's run. A step must not call a verb of package ncn: the run holds
-// the host already. Use [Operation] for that.
+// Plugin gives an action its steps, which become part of the host's run. A step must not call a verb
+// of package ncn, because the run holds the host already: use [Operation].
 type Plugin struct {
-	// Steps makes the steps of one action, without I/O. Steps makes the same steps again when the session is continued. Their IDs
-	// must differ from those of other plug-ins: begin with Task.Action.Plugin.
+	// Steps makes the steps of one action, without I/O, and makes the same steps again when the
+	// session is continued. Their IDs must differ from those of other plug-ins: begin with
+	// Task.Action.Plugin. In the run, each ID has the prefix "action-".
 	Steps func(t Task) ([]lifecycle.Step, error)
 
-	spec    ncn.Spec
-	options []ncn.Option
-	onHost  bool // it cannot be a pre or post action
+	operation *ncn.Spec
+	onHost    bool // it cannot be a pre or post action
 }
 
 // Task is one action in its place.
@@ -37,11 +37,11 @@ type Task struct {
 // actionTimeout bounds an action that works on a host: firmware may take long.
 const actionTimeout = time.Hour
 
-// Operation returns a plug-in that does an operation of package ncn to a host, such as [ncn.OpReboot] or [ncn.OpRebuild]. The session
-// sets spec.Hosts. An operation that drains and returns the host, as these two do, takes the place of the workflow's operation.
-func Operation(spec ncn.Spec, opts ...ncn.Option) Plugin {
-	return Plugin{spec: spec, options: opts, onHost: true}
-}
+// Operation returns a plug-in that reboots or rebuilds the host. The spec has no hosts, and the Op
+// [ncn.OpReboot] or [ncn.OpRebuild]. The operation takes the place of the workflow: actions with an
+// earlier name run before the reboot or the erasing, and the others afterwards. A session can have
+// one such plug-in.
+func Operation(spec ncn.Spec) Plugin { return Plugin{operation: &spec, onHost: true} }
 
 // lines returns the entries of a dictionary as key=value.
 func lines(entries map[string]any) ([]string, error) {

@@ -81,7 +81,7 @@ func TestNumbersInMetadata(t *testing.T) {
 		m.Plugins["os_upgrade"] = maintenance.Command("install", "")
 		session := parse(t, twoHosts)
 		require.NoError(t, session.Merge([]byte(`{"actions": [{"plugin": "os_upgrade", "type": "host", "metadata": {"version": 1.10, "volume": 9007199254740993}}]}`)))
-		id, err := m.Create(ctx, session)
+		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
 		require.Equal(t, []string{"version=1.10", "volume=9007199254740993"}, got)
@@ -154,7 +154,7 @@ func TestPinnedDownload(t *testing.T) {
 		} {
 			session := parse(t, twoHosts)
 			session.Download = []string{url + "#sha256=" + pin}
-			id, err := m.Create(ctx, session)
+			id, err := m.jobs().Submit(ctx, session)
 			require.NoError(t, err)
 			require.Equal(t, want, wait(t, m, id))
 			files, err := os.ReadDir(filepath.Join(m.Folder, "maintenance-"+id))
@@ -165,7 +165,7 @@ func TestPinnedDownload(t *testing.T) {
 		for _, bad := range []string{"sw.tar.gz", "https://example.org/", "https://me:secret@example.org/a", "https://example.org/a#sha256=12", "file:///etc/shadow"} {
 			session := parse(t, twoHosts)
 			session.Download = []string{bad}
-			_, err := m.Create(ctx, session)
+			_, err := m.jobs().Submit(ctx, session)
 			require.ErrorIs(t, err, lifecycle.Invalid, bad)
 			require.NotContains(t, err.Error(), "secret")
 		}
@@ -219,7 +219,7 @@ func TestPluginFromAnArchive(t *testing.T) {
 				if tt.pin {
 					session.Download[0] += fmt.Sprintf("#sha256=%x", sha256.Sum256(content))
 				}
-				id, err := m.Create(ctx, session)
+				id, err := m.jobs().Submit(ctx, session)
 				if tt.refused != "" {
 					require.ErrorContains(t, err, tt.refused)
 					return
@@ -241,14 +241,14 @@ func TestPluginNamedLikeAStep(t *testing.T) {
 		inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
 			content := archive{"plugins/" + name, program}.pack(t)
 			m := s.service(ctx, s.Journal())
-			m.Workflows = map[string]maintenance.Workflow{"rebuild": {Spec: ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}}}
+			m.Workflows = map[string]ncn.Spec{"rebuild": {Op: ncn.OpRebuild, Role: ncn.Worker}}
 			m.Source, m.Folder, m.ArchivePlugins = packed(content), t.TempDir(), true
 			for _, workflow := range []string{"default", "rebuild"} {
 				session := parse(t, twoHosts)
 				session.Workflow, session.Hosts = workflow, []string{"ncn-w001"}
 				session.Actions = []maintenance.Action{{Plugin: name, Type: maintenance.Pre}, {Plugin: name, Type: maintenance.Host}}
 				session.Download = []string{fmt.Sprintf("https://example.org/plugins1.tar.gz#sha256=%x", sha256.Sum256(content))}
-				id, err := m.Create(ctx, session)
+				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
 				require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id), "%s in %s", name, workflow)
 			}

@@ -11,48 +11,47 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Make makes the rollout of a session, for [rollout.Jobs.Make], which calls Make for jobs of the kind [JobKind]. Another kind is
-// [lifecycle.NotFound], and so is a session whose plug-ins, workflow or downloads this Service does not have: another process may
-// have them.
-func (s *Service) Make(_ context.Context, j rollout.Job) (*rollout.Rollout, error) {
-	m, err := read(j)
-	if err == nil {
-		err = s.checkRegistered(m.Session)
+// rollout makes the rollout of a session.
+func (c Config) rollout(id string, m Session, f facts) (*rollout.Rollout, error) {
+	if err := c.checkRegistered(m); err != nil {
+		return nil, err
 	}
-	if err != nil {
-		return nil, lifecycle.Wrap(err, "maintenance.Make", "")
-	}
-	t := sessionRun{s, m}
+	t := sessionRun{c, id, m}
 	r := &rollout.Rollout{
-		ID: m.ID, Hosts: t.rolloutHosts(), Group: t.kindOf, Plan: t.plan, Planner: t.planAgain, Poll: s.Site.Poll,
-		Policy: rollout.Policy{Width: s.Width, Serial: true, After: map[string][]string{Post: {Host}}, NotBefore: m.Session.At.Time},
+		Hosts: t.rolloutHosts(), Group: t.kindOf, Plan: t.plan, Planner: t.planAgain, Poll: c.Site.Poll,
+		Policy: rollout.Policy{Width: c.Width, Serial: true, After: map[string][]string{Post: {Host}}, NotBefore: m.At.Time},
 	}
-	if s.Site.Kube != nil {
-		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return s.Site.OutFor(ctx, ncn.OpMaintain) }
+	if f.Masters > 1 {
+		r.Policy.Width = 1
+	}
+	if c.Site.Kube != nil {
+		spec, _ := c.operationOf(m)
+		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return c.Site.OutFor(ctx, spec.Op) }
 	}
 	return r, nil
 }
 
-// checkRegistered returns an error that names what the service lacks for a session.
-func (s *Service) checkRegistered(m Session) error {
+// checkRegistered returns an error that names what this program lacks for a session.
+func (c Config) checkRegistered(m Session) error {
 	for _, a := range m.Actions {
-		if _, known := s.Plugins[a.Plugin]; !known && !s.canBring(m, a.Plugin) {
-			return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program has no plug-in %q: register it in Service.Plugins", a.Plugin)
+		if _, known := c.Plugins[a.Plugin]; !known && !c.canBring(m, a.Plugin) {
+			return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program has no plug-in %q", a.Plugin)
 		}
 	}
-	if _, known := s.Workflows[m.Workflow]; !known && m.Workflow != defaultWorkflow {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program has no workflow %q: register it in Service.Workflows", m.Workflow)
+	if _, known := c.Workflows[m.Workflow]; !known && m.Workflow != defaultWorkflow {
+		return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program has no workflow %q", m.Workflow)
 	}
-	if len(m.Download) > 0 && s.Source == nil {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program fetches no downloads: set Service.Source")
+	if len(m.Download) > 0 && c.Source == nil {
+		return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program fetches no downloads")
 	}
 	return nil
 }
 
 // sessionRun is the rollout of a session. Its hosts are the pre actions, the hosts of the session, and the post actions.
 type sessionRun struct {
-	*Service
-	job
+	Config
+	ID      string
+	Session Session
 }
 
 // hostFor returns the name under which the pre or post actions are a host of the rollout. The session's ID makes it unique.
@@ -92,7 +91,11 @@ const actionsKind = "maintenance.actions"
 // planAgain makes the plan of a run that was interrupted, or that failed and is continued. The session's metadata may be new.
 func (t sessionRun) planAgain(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
 	if kind != actionsKind {
-		return t.planHostAgain(ctx, kind, args, facts)
+		p, err := ncn.Planner(t.Site)(ctx, kind, args, facts)
+		if err != nil {
+			return nil, err
+		}
+		return p, t.insertActions(p)
 	}
 	var which string
 	if err := json.Unmarshal(args, &which); err != nil {
@@ -108,162 +111,48 @@ func (t sessionRun) planActions(kind string) (*lifecycle.Plan, error) {
 	if kind == Pre && len(t.Session.Download) > 0 {
 		p.Steps = append(p.Steps, t.downloadStep())
 	}
-	taken := idsOf(p.Steps)
 	for _, a := range t.Session.actions(kind) {
 		steps, err := t.steps(a, ncn.Host{})
 		if err != nil {
 			return nil, err
 		}
-		p.Steps = append(p.Steps, taken.renameDuplicates(steps)...)
+		p.Steps = append(p.Steps, steps...)
 	}
 	return p, nil
 }
 
-// ids are those of the steps that are not a plug-in's.
-type ids map[string]bool
-
-func idsOf(lists ...[]lifecycle.Step) ids {
-	all := ids{}
-	for _, s := range slices.Concat(lists...) {
-		all[s.ID] = true
-	}
-	return all
-}
-
-// renameDuplicates renames the steps of a plug-in that have the ID of another step, such as "drain".
-func (taken ids) renameDuplicates(steps []lifecycle.Step) []lifecycle.Step {
-	for i, s := range steps {
-		if taken[s.ID] {
-			steps[i].ID = "action-" + s.ID
-		}
-	}
-	return steps
-}
-
-// steps returns those of an action whose plug-in is no verb.
+// steps returns the steps of an action whose plug-in is no operation. Their prefix keeps them apart
+// from the steps of package ncn, which looks some of those up by ID.
 func (t sessionRun) steps(a Action, host ncn.Host) ([]lifecycle.Step, error) {
 	p, known := t.plugin(a.Plugin)
 	if !known || p.Steps == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "maintenance.Make", host.Name, "this program has no plug-in %q: register it in Service.Plugins, "+
-			"and continue the session", a.Plugin)
+		return nil, lifecycle.Invalid.Errorf("this program has no plug-in %q; add it, and continue the session", a.Plugin)
 	}
 	task := Task{Session: t.ID, Host: host, Action: a, Metadata: t.Session.Metadata}
 	if len(t.Session.Download) > 0 {
 		task.Folder = t.folder(t.ID)
 	}
-	return p.Steps(task)
+	steps, err := p.Steps(task)
+	steps = slices.Clone(steps)
+	for i := range steps {
+		steps[i].ID = "action-" + steps[i].ID
+	}
+	return steps, err
 }
 
-// verbPlan is what the journal keeps of the plan of a verb that is part of a host's run.
-type verbPlan struct {
-	Kind  string          `json:"kind"`
-	Args  json.RawMessage `json:"args"`
-	Facts json.RawMessage `json:"facts"`
-}
-
-// verbs is kept in the facts of a host's run, beside those of the verb that the run is built on.
-type verbs struct {
-	Base string              `json:"base"` // the plug-in of that verb; empty for the workflow's
-	More map[string]verbPlan `json:"more"` // by plug-in
-}
-
-// factsKey is where the facts of a host's run have the verbs.
-const factsKey = "maintenance"
-
-// planHost reads what the verbs need to know of a host, and makes the plan of its run. The run has the kind and the facts of the verb
-// that drains the host: package ncn looks for those in the journal when the host is rebuilt the next time.
+// planHost makes the plan of the session's operation for a host, with the actions in it. The run has
+// the kind and the facts of that operation: package ncn looks for those at the host's next rebuild.
 func (t sessionRun) planHost(ctx context.Context, name string) (*lifecycle.Plan, error) {
-	var base *lifecycle.Plan
-	more := map[string]*lifecycle.Plan{}
-	kept := verbs{More: map[string]verbPlan{}}
-	for _, a := range t.Session.actions(Host) {
-		plugin := t.Plugins[a.Plugin]
-		if plugin.spec.Op == "" {
-			continue
-		}
-		p, err := t.planOperation(ctx, name, plugin.spec, plugin.options)
-		switch {
-		case err != nil:
-			return nil, err
-		case base == nil && returnsHost(p):
-			base, kept.Base = p, a.Plugin
-		default:
-			more[a.Plugin], kept.More[a.Plugin] = p, verbPlan{p.Kind, p.Args, p.Facts}
-		}
-	}
-	if base == nil {
-		var err error
-		if base, err = t.planWorkflow(ctx, name); err != nil {
-			return nil, err
-		}
-	}
-	facts := map[string]json.RawMessage{}
-	err := json.Unmarshal(base.Facts, &facts)
-	if err == nil {
-		facts[factsKey], err = json.Marshal(kept)
-	}
-	if err == nil {
-		base.Facts, err = json.Marshal(facts)
-	}
-	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Internal, "maintenance.Make", name, "the facts cannot be written as JSON: %w", err)
-	}
-	return t.assemble(base, kept.Base, more)
-}
-
-func (t sessionRun) planHostAgain(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
-	var all map[string]json.RawMessage
-	var kept verbs
-	err := json.Unmarshal(facts, &all)
-	if err == nil {
-		err = json.Unmarshal(all[factsKey], &kept)
-	}
-	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Internal, "maintenance.Make", "", "the record of the run is damaged: %w", err)
-	}
-	opts := t.workflow().Options
-	if kept.Base != "" {
-		opts = t.Plugins[kept.Base].options
-	}
-	base, err := ncn.Planner(t.Site, opts...)(ctx, kind, args, facts)
+	spec, _ := t.operationOf(t.Session)
+	spec.Hosts = []string{name}
+	plans, err := t.Site.Plan(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
-	more := map[string]*lifecycle.Plan{}
-	for name, v := range kept.More {
-		if more[name], err = ncn.Planner(t.Site, t.Plugins[name].options...)(ctx, v.Kind, v.Args, v.Facts); err != nil {
-			return nil, err
-		}
-	}
-	return t.assemble(base, kept.Base, more)
+	return plans[0], t.insertActions(plans[0])
 }
 
-func (t sessionRun) workflow() Workflow {
-	if w, ok := t.Workflows[t.Session.Workflow]; ok {
-		return w
-	}
-	return Workflow{Spec: ncn.Spec{Op: ncn.OpMaintain}}
-}
-
-// planWorkflow plans the workflow's operation. A drain alone would not return the host to service.
-func (t sessionRun) planWorkflow(ctx context.Context, host string) (*lifecycle.Plan, error) {
-	w := t.workflow()
-	if w.Spec.Op == ncn.OpDrain {
-		w.Spec.Op = ncn.OpMaintain
-	}
-	return t.planOperation(ctx, host, w.Spec, w.Options)
-}
-
-func (t sessionRun) planOperation(ctx context.Context, host string, spec ncn.Spec, opts []ncn.Option) (*lifecycle.Plan, error) {
-	spec.Hosts = []string{host}
-	plans, err := t.Site.Plan(ctx, spec, opts...)
-	if err != nil {
-		return nil, err
-	}
-	return plans[0], nil
-}
-
-// Steps of the verbs that take a host out of service, and return it.
+// Steps of the operations that take a host out of service, and return it.
 const (
 	drainStep     = "drain"
 	mayGoDownStep = "may-go-down"
@@ -271,21 +160,15 @@ const (
 	uncordonStep  = "uncordon"
 )
 
-// returnsHost reports whether a plan takes its host out of service, and returns it.
-func returnsHost(p *lifecycle.Plan) bool {
-	return indexOf(p, mayGoDownStep) >= 0 && indexOf(p, isBackStep) >= 0
-}
-
-// assemble puts the host's actions into the plan of a verb: those before the plug-in base right after
-// the gate "may go down", the others right before the gate "is back".
-func (t sessionRun) assemble(p *lifecycle.Plan, base string, more map[string]*lifecycle.Plan) (*lifecycle.Plan, error) {
-	host := t.Site.Host(p.Target)
-	all := [][]lifecycle.Step{p.Steps, p.Finally}
-	for _, verb := range more {
-		all = append(all, verb.Steps, verb.Finally)
+// insertActions puts the host's actions between the gates of a plan: those before the operation's own
+// plug-in right after "may go down", and the others right before "is back".
+func (t sessionRun) insertActions(p *lifecycle.Plan) error {
+	if indexOf(p, mayGoDownStep) < 0 || indexOf(p, isBackStep) < 0 {
+		return lifecycle.Precondition.Errorf("the host is off, wiped or armed; return it to service first")
 	}
-	taken := idsOf(all...)
-	var first, last, finally []lifecycle.Step
+	host := t.Site.Host(p.Target)
+	spec, operation := t.operationOf(t.Session)
+	var first, last []lifecycle.Step
 	restarter := "" // the last plug-in, if it may have restarted the host
 	waitForHost := func() {
 		if restarter != "" {
@@ -296,44 +179,26 @@ func (t sessionRun) assemble(p *lifecycle.Plan, base string, more map[string]*li
 		if t.Plugins[a.Plugin].onHost {
 			waitForHost()
 		}
-		if a.Plugin == base {
+		if a.Plugin == operation {
 			first, last = last, nil
-			continue
-		}
-		if verb := more[a.Plugin]; verb != nil {
-			last, finally = append(last, withoutOutageSteps(p, verb.Steps)...), append(finally, withoutOutageSteps(p, verb.Finally)...)
-			if verb.Kind == "ncn.power-cycle" {
-				restarter = a.Plugin
-			}
 			continue
 		}
 		steps, err := t.steps(a, host)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		last, restarter = append(last, guardSteps(p, taken.renameDuplicates(steps))...), a.Plugin
+		last, restarter = append(last, guardSteps(p, steps)...), a.Plugin
 	}
-	if base == "" {
-		if p.Kind != "ncn.maintain" {
+	if operation == "" {
+		if spec.Op != ncn.OpMaintain {
 			waitForHost()
 		}
 		first, last = last, nil
 	}
 	keepCordonIfUnknown(p, slices.Concat(first, last))
-	if len(last) > 0 {
-		p.Steps = slices.Insert(p.Steps, indexOf(p, isBackStep), last...)
-	}
+	p.Steps = slices.Insert(p.Steps, indexOf(p, isBackStep), last...)
 	p.Steps = slices.Insert(p.Steps, indexOf(p, mayGoDownStep)+1, first...)
-	p.Finally = append(finally, p.Finally...)
-	return p, nil
-}
-
-// withoutOutageSteps leaves out the steps around an outage that p has too.
-func withoutOutageSteps(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
-	has := idsOf(p.Steps, p.Finally)
-	return slices.DeleteFunc(steps, func(s lifecycle.Step) bool {
-		return has[s.ID] && slices.Contains([]string{"lock", drainStep, mayGoDownStep, isBackStep, uncordonStep, "unlock"}, s.ID)
-	})
+	return nil
 }
 
 // keepCordonIfUnknown keeps the host cordoned after an action with an unknown outcome, which may

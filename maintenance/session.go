@@ -7,12 +7,14 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"net/url"
 	"reflect"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // Session is what is asked for: the body of Fenix's POST /v1/maintenance/. The journal keeps it, so it must hold no secrets.
@@ -22,7 +24,7 @@ type Session struct {
 	Hosts    []string       `json:"hosts"`
 	State    string         `json:"state"`          // "MAINTENANCE"
 	At       Time           `json:"maintenance_at"` // when the session begins; in the past means at once
-	Workflow string         `json:"workflow"`       // "default", or one of [Service.Workflows]
+	Workflow string         `json:"workflow"`       // "default", or one of [Config.Workflows]
 	Metadata map[string]any `json:"metadata"`       // for the plug-ins, which get numbers as json.Number
 	// Download lists URLs of files that are fetched before the first action. A fragment pins the content: "#sha256=" and 64
 	// hexadecimal digits.
@@ -32,7 +34,7 @@ type Session struct {
 
 // Action runs one plug-in.
 type Action struct {
-	Plugin   string         `json:"plugin"` // a name in [Service.Plugins], or of a program in an archive: see [Service.ArchivePlugins]
+	Plugin   string         `json:"plugin"` // a name in [Config.Plugins], or of a program in an archive: see [Config.ArchivePlugins]
 	Type     string         `json:"type"`   // [Pre], [Host] or [Post]
 	Metadata map[string]any `json:"metadata,omitempty"`
 }
@@ -102,6 +104,18 @@ func (s *Session) Merge(body []byte) error {
 	return nil
 }
 
+// Redacted returns the session without the queries of its download URLs, which may be signatures.
+func (s Session) Redacted() Session {
+	s.Download = slices.Clone(s.Download)
+	for i, text := range s.Download {
+		if u, err := url.Parse(text); err == nil && u.RawQuery != "" {
+			u.RawQuery = "hidden"
+			s.Download[i] = u.String()
+		}
+	}
+	return s
+}
+
 // decoder returns a decoder that keeps numbers in metadata as they are written: the version 1.10 must not become 1.1.
 func decoder(text []byte) *json.Decoder {
 	d := json.NewDecoder(bytes.NewReader(text))
@@ -127,28 +141,26 @@ func (s *Session) actions(kind string) []Action {
 	return all
 }
 
-// checkSession checks a session, and gives its hosts the names that the inventory has for them.
-func (s *Service) checkSession(ctx context.Context, m *Session) error {
-	invalid := func(format string, args ...any) error {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", format, args...)
-	}
-	_, registered := s.Workflows[m.Workflow]
+// checkSession checks a session, without I/O.
+func (c Config) checkSession(m Session) error {
+	invalid := lifecycle.Invalid.Errorf
+	_, registered := c.Workflows[m.Workflow]
 	switch {
 	case m.Hosts == nil:
 		return invalid("hosts is missing: list the hosts, or give an empty list for all workers")
-	case m.State != stateWaiting:
-		return invalid("state is %.40q: want %s", m.State, stateWaiting)
+	case m.State != StateWaiting:
+		return invalid("state is %.40q: want %s", m.State, StateWaiting)
 	case m.At.IsZero():
 		return invalid("maintenance_at is missing: give the time at which the session begins")
 	case m.Workflow != defaultWorkflow && !registered:
 		return invalid("there is no workflow %.40q: want %q", m.Workflow, defaultWorkflow)
 	}
 	for i, a := range m.Actions {
-		p, known := s.Plugins[a.Plugin]
+		p, known := c.Plugins[a.Plugin]
 		same := func(b Action) bool { return b.Plugin == a.Plugin && b.Type == a.Type }
 		switch {
-		case !known && !s.canBring(*m, a.Plugin):
-			names := strings.Join(slices.Sorted(maps.Keys(s.Plugins)), ", ")
+		case !known && !c.canBring(m, a.Plugin):
+			names := strings.Join(slices.Sorted(maps.Keys(c.Plugins)), ", ")
 			return invalid("there is no plug-in %.40q; known plug-ins: %s", a.Plugin, cmp.Or(names, "none"))
 		case a.Type != Pre && a.Type != Host && a.Type != Post:
 			return invalid("the action %s has the type %.40q: want pre, host or post", a.Plugin, a.Type)
@@ -158,51 +170,75 @@ func (s *Service) checkSession(ctx context.Context, m *Session) error {
 			return invalid("the plug-in %s is named twice for the type %s: name it once", a.Plugin, a.Type)
 		}
 	}
-	if err := s.checkDownloads(m.Download); err != nil {
-		return err
-	}
-	hosts, err := s.hosts(ctx, m.Hosts)
-	m.Hosts = hosts
-	return err
+	return cmp.Or(c.checkOperations(m), c.checkDownloads(m.Download))
 }
 
-// hosts returns the inventory's names of the hosts, and those of all workers for an empty list.
-func (s *Service) hosts(ctx context.Context, names []string) ([]string, error) {
-	var hosts []string
-	if len(names) == 0 {
-		nodes, err := s.Site.Inventory.Nodes(ctx)
-		for _, n := range nodes {
-			if n.Role == lifecycle.Worker {
-				hosts = append(hosts, n.Name)
-			}
-		}
-		if err == nil && len(hosts) == 0 {
-			err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the inventory has no workers: name the hosts")
-		}
-		return hosts, err
+// checkOperations requires that one operation takes each host out of service, and returns it. All
+// actions run inside that operation, between its gates.
+func (c Config) checkOperations(m Session) error {
+	spec, plugin := c.operationOf(m)
+	if !slices.Contains([]ncn.Op{ncn.OpMaintain, ncn.OpReboot, ncn.OpRebuild}, spec.Op) {
+		return lifecycle.Invalid.Errorf("%s has the operation %q; a session needs maintain, reboot or rebuild",
+			cmp.Or(plugin, m.Workflow), spec.Op)
 	}
+	if workflow, ok := c.Workflows[m.Workflow]; ok && plugin != "" && workflow.Op != ncn.OpMaintain {
+		return lifecycle.Invalid.Errorf("both the workflow %s and the plug-in %s restart the host; name one", m.Workflow, plugin)
+	}
+	for _, a := range m.Actions {
+		if c.Plugins[a.Plugin].operation != nil && a.Plugin != plugin {
+			return lifecycle.Invalid.Errorf("both the plug-ins %s and %s restart the host; name one", plugin, a.Plugin)
+		}
+	}
+	return nil
+}
+
+// operationOf returns the operation on which the run of each host is built, and the plug-in that
+// names it, or "" for the workflow's.
+func (c Config) operationOf(m Session) (spec ncn.Spec, plugin string) {
+	for _, a := range m.actions(Host) {
+		if op := c.Plugins[a.Plugin].operation; op != nil {
+			return *op, a.Plugin
+		}
+	}
+	if workflow, ok := c.Workflows[m.Workflow]; ok {
+		return workflow, ""
+	}
+	return ncn.Spec{Op: ncn.OpMaintain}, ""
+}
+
+// findNodes returns the named nodes, or all workers for an empty list.
+func (c Config) findNodes(ctx context.Context, names []string) ([]lifecycle.Node, error) {
+	if len(names) == 0 {
+		nodes, err := c.Site.Inventory.Nodes(ctx)
+		nodes = slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool { return n.Role != lifecycle.Worker })
+		if err == nil && len(nodes) == 0 {
+			err = lifecycle.Precondition.Errorf("the inventory has no workers; name the hosts")
+		}
+		return nodes, err
+	}
+	var nodes []lifecycle.Node
 	seen := map[string]string{}
 	for _, name := range names {
-		n, err := s.node(ctx, name)
+		n, err := c.node(ctx, name)
 		switch other, twice := seen[n.Name]; {
 		case err != nil:
 			return nil, err
 		case n.Role == lifecycle.Storage:
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", n.Name, "it is a storage node, which cannot be drained: name workers and masters")
+			return nil, lifecycle.Invalid.Errorf("%s is a storage node, which cannot be drained; name workers and masters", n.Name)
 		case twice:
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", n.Name, "%s and %s are the same host: name it once", other, name)
+			return nil, lifecycle.Invalid.Errorf("%s and %s are the same host; name it once", other, name)
 		}
 		seen[n.Name] = name
-		hosts = append(hosts, n.Name)
+		nodes = append(nodes, n)
 	}
-	return hosts, nil
+	return nodes, nil
 }
 
 // node looks a host up. Only the inventory decides which names mean a host: the first label of another cluster's host can be the name
 // of one of ours.
-func (s *Service) node(ctx context.Context, name string) (lifecycle.Node, error) {
+func (c Config) node(ctx context.Context, name string) (lifecycle.Node, error) {
 	if lifecycle.CheckName(name) != nil {
 		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not the name of a host: want a DNS name such as ncn-w001", name)
 	}
-	return s.Site.Inventory.Node(ctx, name)
+	return c.Site.Inventory.Node(ctx, name)
 }

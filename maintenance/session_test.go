@@ -2,7 +2,6 @@ package maintenance_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -106,18 +106,43 @@ func (d domain) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	return d.Inventory.Node(ctx, strings.TrimSuffix(name, ".opnfvlf.org"))
 }
 
-// service returns what a process has, and serves its sessions until ctx ends.
-func (s *shop) service(ctx context.Context, j lifecycle.Journal, opts ...lifecycle.Option) *maintenance.Service {
+// service is the sessions of one process. Tests may change Config until the first call.
+type service struct {
+	maintenance.Config
+	jobs func() *job.Service
+}
+
+// service returns a process that serves sessions, from its first call until ctx ends.
+func (s *shop) service(ctx context.Context, j lifecycle.Journal, opts ...lifecycle.Option) *service {
 	site := s.Site()
 	site.Journal, site.Inventory = j, domain{site.Inventory}
-	jobs := &rollout.Jobs{Journal: j, Options: opts}
-	m := &maintenance.Service{Site: site, Jobs: jobs, Plugins: map[string]maintenance.Plugin{
+	m := &service{Config: maintenance.Config{Site: site, Plugins: map[string]maintenance.Plugin{
 		"prepare": s.note(), "esw_upgrade": s.note(), "os_upgrade": s.note(), "finalize": s.note(), "update_fw": s.note(),
-		"reboot": maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}), "rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
-	}}
-	jobs.Make = m.Make
-	go func() { _ = jobs.Serve(ctx) }()
+		"reboot":  maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}),
+		"rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
+	}}}
+	m.jobs = sync.OnceValue(func() *job.Service {
+		jobs := job.New(j, maintenance.Kind(m.Config)).With(opts...)
+		go func() { _ = jobs.Serve(ctx) }()
+		return jobs
+	})
 	return m
+}
+
+func (m *service) state(ctx context.Context, id string) (string, error) {
+	status, err := m.jobs().Get(ctx, id)
+	return maintenance.StateOf(status), err
+}
+
+// update merges a JSON object into a session, as PUT does.
+func (m *service) update(t *testing.T, id, change string) error {
+	t.Helper()
+	status, err := m.jobs().Get(t.Context(), id)
+	require.NoError(t, err)
+	session, err := job.SpecOf[maintenance.Session](status)
+	require.NoError(t, err)
+	require.NoError(t, session.Merge([]byte(change)))
+	return m.jobs().Update(t.Context(), id, session)
 }
 
 // mirror is a source that has every file: the content is the URL.
@@ -128,14 +153,13 @@ func (mirror) Copy(_ context.Context, url string, w io.Writer, _ int64) error {
 	return err
 }
 
-func wait(t *testing.T, s *maintenance.Service, id string) string {
+func wait(t *testing.T, m *service, id string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Hour)
 	defer cancel()
-	require.NoError(t, s.Jobs.Watch(ctx, id, func(rollout.Status) error { return nil }))
-	state, err := s.Get(ctx, id)
+	status, err := m.jobs().Wait(ctx, id)
 	require.NoError(t, err)
-	return state
+	return maintenance.StateOf(status)
 }
 
 // inService fails when a host is cordoned.
@@ -169,36 +193,36 @@ func TestDocumentedSession(t *testing.T) {
 		m := s.service(ctx, s.Journal())
 		m.Source, m.Folder = mirror{}, t.TempDir()
 		s.broken["os_upgrade overcloud-novacompute-2"] = true
-		id, err := m.Create(ctx, parse(t, seedBody))
+		id, err := m.jobs().Submit(ctx, parse(t, seedBody))
 		require.NoError(t, err)
 		require.Regexp(t, `^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`, id)
-		state, err := m.Get(ctx, id)
+		state, err := m.state(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE", state)
-		require.ErrorIs(t, m.Continue(ctx, id), lifecycle.Conflict, "it runs")
+		require.ErrorIs(t, m.jobs().Retry(ctx, id), lifecycle.Precondition, "it runs")
 
 		require.Equal(t, "MAINTENANCE_FAILED", wait(t, m, id))
 		s.inService(t)
-		d, err := m.Detail(ctx, id)
+		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
 		require.Contains(t, d.Message, "no power")
-		require.Equal(t, "overcloud-novacompute-2", d.Parts[2].Host)
-		require.Contains(t, d.Parts[2].Message, "no power")
+		require.Equal(t, "overcloud-novacompute-2", d.Hosts[2].Name)
+		require.Contains(t, d.Hosts[2].Message, "no power")
 		require.Equal(t, []string{"prepare", "esw_upgrade overcloud-novacompute-1", "os_upgrade overcloud-novacompute-1", "esw_upgrade overcloud-novacompute-2"}, s.mend())
 		fetched, err := os.ReadFile(filepath.Join(m.Folder, "maintenance-"+id, "ESW1.tar.gz"))
 		require.NoError(t, err)
 		require.Equal(t, "https://my.sw.upgrades.com/ESW1.tar.gz", string(fetched))
 
-		require.NoError(t, m.Continue(ctx, id))
+		require.NoError(t, m.jobs().Retry(ctx, id))
 		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
 		s.inService(t)
 		require.Equal(t, []string{"os_upgrade overcloud-novacompute-2", "esw_upgrade overcloud-novacompute-3", "os_upgrade overcloud-novacompute-3", "finalize"}, s.mend())
 
-		ids, err := m.List(ctx)
+		ids, err := m.jobs().List(ctx, job.Filter{})
 		require.NoError(t, err)
-		require.Equal(t, []string{id}, ids)
-		require.NoError(t, m.Delete(ctx, id, "me", "over"))
-		_, err = m.Get(ctx, id)
+		require.Len(t, ids, 1)
+		require.NoError(t, m.jobs().Delete(ctx, id, "over"))
+		_, err = m.state(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		left, err := os.ReadDir(m.Folder)
 		require.NoError(t, err)
@@ -216,23 +240,25 @@ func TestDeleteWhileItRuns(t *testing.T) {
 		session := parse(t, twoHosts)
 		session.At.Time = time.Now().Add(time.Hour)
 		session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.Host})
-		id, err := m.Create(ctx, session)
+		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		time.Sleep(time.Hour - time.Minute)
 		require.Empty(t, s.mend())
-		d, err := m.Detail(ctx, id)
+		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
-		require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, d.Session.Hosts, "the workers were discovered")
-		require.Contains(t, d.Message, "2026-03-01T09:00:00Z")
-		require.ErrorIs(t, m.Update(ctx, id, func(*maintenance.Session) error { return nil }), lifecycle.Conflict)
+		stored, err := job.SpecOf[maintenance.Session](d)
+		require.NoError(t, err)
+		require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, stored.Hosts, "the workers were discovered")
+		require.Contains(t, d.WaitsFor, "2026-03-01T09:00:00Z")
+		require.ErrorIs(t, m.update(t, id, `{}`), lifecycle.Conflict)
 
 		time.Sleep(3 * time.Minute)
-		state, err := m.Get(ctx, id)
+		state, err := m.state(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "START_MAINTENANCE", state)
-		require.NoError(t, m.Delete(ctx, id, "me", "the wrong day"))
+		require.NoError(t, m.jobs().Delete(ctx, id, "the wrong day"))
 		time.Sleep(time.Hour)
-		_, err = m.Get(ctx, id)
+		_, err = m.state(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001"}, s.mend())
 		s.inService(t)
@@ -246,33 +272,39 @@ func TestSecondSessionForTheSameTime(t *testing.T) {
 		session := parse(t, twoHosts)
 		refused := func(by string) {
 			t.Helper()
-			for _, err := range []error{m.Check(ctx, session), func() error { _, err := m.Create(ctx, session); return err }()} {
+			_, previewed := m.jobs().Preview(ctx, session)
+			_, submitted := m.jobs().Submit(ctx, session)
+			for _, err := range []error{previewed, submitted} {
 				var held *lifecycle.LockedError
 				require.ErrorAs(t, err, &held)
 				require.ErrorIs(t, err, lifecycle.Conflict)
 				require.Equal(t, "ncn-w002 "+by, held.Resource+" "+held.Run)
 			}
 		}
-		now, err := m.Create(ctx, session)
+		now, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
+		again, err := m.jobs().Submit(ctx, session)
+		require.NoError(t, err)
+		require.Equal(t, now, again)
 		session.Hosts = []string{"ncn-w002"}
 		refused(now)
 
 		session.At.Time = time.Now().Add(48 * time.Hour)
-		later, err := m.Create(ctx, session)
+		later, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
+		session.Actions = nil
 		refused(later)
 		session.At.Time = session.At.Add(-24 * time.Hour)
-		_, err = m.Create(ctx, session)
+		_, err = m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
-		require.NoError(t, m.Delete(ctx, later, "me", "the wrong day"))
+		require.NoError(t, m.jobs().Delete(ctx, later, "the wrong day"))
 		session.At.Time = session.At.Add(24 * time.Hour)
-		_, err = m.Create(ctx, session)
+		_, err = m.jobs().Submit(ctx, session)
 		require.NoError(t, err, "the deleted session keeps no host")
 
 		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, now))
 		session.At.Time = time.Now()
-		_, err = m.Create(ctx, session)
+		_, err = m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 	})
 }
@@ -282,12 +314,12 @@ func TestHostThatIsOut(t *testing.T) {
 	inBubble(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
 		m := s.service(ctx, s.Journal())
 		s.TakeOut("ops", "a broken DIMM", "ncn-w002")
-		id, err := m.Create(ctx, parse(t, twoHosts))
+		id, err := m.jobs().Submit(ctx, parse(t, twoHosts))
 		require.NoError(t, err)
 		time.Sleep(time.Hour)
-		d, err := m.Detail(ctx, id)
+		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
-		require.Contains(t, d.Message, "ncn-w002 (cordoned by")
+		require.Contains(t, d.WaitsFor, "ncn-w002 (cordoned by")
 		require.Empty(t, s.mend())
 		s.Return("ncn-w002")
 		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
@@ -300,7 +332,7 @@ func TestHostOfAnotherRun(t *testing.T) {
 		m := s.service(ctx, s.Journal())
 		other, err := s.Journal().Acquire(ctx, "ncn-w002", "rebuild", "ops")
 		require.NoError(t, err)
-		id, err := m.Create(ctx, parse(t, twoHosts))
+		id, err := m.jobs().Submit(ctx, parse(t, twoHosts))
 		require.NoError(t, err)
 		time.Sleep(3 * time.Hour)
 		require.NotContains(t, s.mend(), "os_upgrade ncn-w002")
@@ -316,13 +348,13 @@ func TestPostActionsWaitForAllHosts(t *testing.T) {
 		m := s.service(ctx, s.Journal())
 		m.Width = 2
 		s.TakeOut("ops", "a broken DIMM", "ncn-w002")
-		id, err := m.Create(ctx, parse(t, twoHosts))
+		id, err := m.jobs().Submit(ctx, parse(t, twoHosts))
 		require.NoError(t, err)
 		time.Sleep(5 * time.Hour)
-		d, err := m.Detail(ctx, id)
+		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
-		require.Equal(t, "START_MAINTENANCE", d.State, d.Message)
-		require.Contains(t, d.Message, "ncn-w002 (cordoned by")
+		require.Equal(t, "START_MAINTENANCE", maintenance.StateOf(d), d.Message)
+		require.Contains(t, d.WaitsFor, "ncn-w002 (cordoned by")
 		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w003", "os_upgrade ncn-w004"}, s.mend())
 		s.Return("ncn-w002")
 		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
@@ -337,12 +369,12 @@ func TestOwnCordonIsNoReasonToWait(t *testing.T) {
 		session := parse(t, twoHosts)
 		session.At.Time = time.Now().Add(time.Hour)
 		session.Actions = nil
-		id, err := m.Create(ctx, session)
+		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		require.NoError(t, kube.Cordon(ctx, s.Kube(), "ncn-w001", kube.WithOwner(rollout.RunID(id, "ncn-w001"))))
-		d, err := m.Detail(ctx, id)
+		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
-		require.Equal(t, "the rollout begins at 2026-03-01T09:00:00Z", d.Message)
+		require.Equal(t, "the rollout begins at 2026-03-01T09:00:00Z", d.WaitsFor)
 	})
 }
 
@@ -355,10 +387,10 @@ func TestVerbs(t *testing.T) {
 				session := parse(t, twoHosts)
 				session.Actions = []maintenance.Action{{Plugin: verb, Type: maintenance.Host}, {Plugin: "esw_upgrade", Type: maintenance.Host}, {Plugin: "update_fw", Type: maintenance.Host}}
 				boot := s.Machine("ncn-w002").BootID()
-				id, err := m.Create(ctx, session)
+				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
 				state := wait(t, m, id)
-				d, err := m.Detail(ctx, id)
+				d, err := m.jobs().Describe(ctx, id)
 				require.NoError(t, err)
 				require.Equal(t, "MAINTENANCE_DONE", state, d.Message)
 				require.NotEqual(t, boot, s.Machine("ncn-w002").BootID())
@@ -377,16 +409,14 @@ func TestUpdate(t *testing.T) {
 		session := parse(t, twoHosts)
 		session.Hosts = []string{"ncn-w002"}
 		s.broken["os_upgrade ncn-w002"] = true
-		id, err := m.Create(ctx, session)
+		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_FAILED", wait(t, m, id))
-		put := func(body string) error {
-			return m.Update(ctx, id, func(s *maintenance.Session) error { return s.Merge([]byte(body)) })
-		}
+		put := func(body string) error { return m.update(t, id, body) }
 		require.ErrorIs(t, put(`{"actions": []}`), lifecycle.Precondition)
 		require.ErrorIs(t, put(`{"hosts": ["ncn-w001"]}`), lifecycle.Precondition, "ncn-w002 has begun")
 		require.ErrorIs(t, put(`{"hosts": ["ncn-w009"]}`), lifecycle.NotFound)
-		state, err := m.Get(ctx, id)
+		state, err := m.state(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_FAILED", state)
 		s.mend()
@@ -403,25 +433,23 @@ func TestUpdateWithAHostOfAnotherSession(t *testing.T) {
 		session := parse(t, twoHosts)
 		session.Hosts = []string{"ncn-w001", "ncn-w002"}
 		s.broken["os_upgrade ncn-w001"] = true
-		first, err := m.Create(ctx, session)
+		first, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_FAILED", wait(t, m, first))
 		for _, host := range []string{"ncn-w002", "ncn-w003"} {
 			session.Hosts = []string{host}
-			other, err := m.Create(ctx, session)
+			other, err := m.jobs().Submit(ctx, session)
 			require.NoError(t, err)
-			err = m.Update(ctx, first, func(s *maintenance.Session) error {
-				return s.Merge([]byte(`{"hosts": ["ncn-w001", "ncn-w002", "ncn-w003"]}`))
-			})
+			err = m.update(t, first, `{"hosts": ["ncn-w001", "ncn-w002", "ncn-w003"]}`)
 			require.ErrorIs(t, err, lifecycle.Conflict)
 			require.ErrorContains(t, err, other)
 			if host == "ncn-w002" {
-				require.ErrorIs(t, m.Continue(ctx, first), lifecycle.Conflict)
+				require.ErrorIs(t, m.jobs().Retry(ctx, first), lifecycle.Conflict)
 			}
 			require.Equal(t, "MAINTENANCE_DONE", wait(t, m, other))
 		}
 		s.mend()
-		require.NoError(t, m.Continue(ctx, first))
+		require.NoError(t, m.jobs().Retry(ctx, first))
 		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, first))
 	})
 }
@@ -455,14 +483,14 @@ func TestRefusals(t *testing.T) {
 			session := parse(t, twoHosts)
 			err := session.Merge([]byte(change))
 			if err == nil {
-				_, err = m.Create(ctx, session)
+				_, err = m.jobs().Submit(ctx, session)
 			}
 			require.ErrorContains(t, err, want, change)
 		}
-		ids, err := m.List(ctx)
+		ids, err := m.jobs().List(ctx, job.Filter{})
 		require.NoError(t, err)
 		require.Empty(t, ids)
-		_, err = m.Get(ctx, "../x")
+		_, err = m.state(ctx, "../x")
 		require.ErrorIs(t, err, lifecycle.NotFound)
 	})
 }
@@ -472,25 +500,23 @@ func FuzzMerge(f *testing.F) {
 	f.Add([]byte(twoHosts))
 	f.Add([]byte(`{"maintenance_at": "9999-12-31T23:59:59-12:00", "metadata": {"a": [null]}}`))
 	c := fakes.New(fakes.Layout{Workers: 2})
-	jobs := &rollout.Jobs{Journal: c.Journal()}
-	m := &maintenance.Service{Site: c.Site(), Jobs: jobs, Source: mirror{}, Folder: f.TempDir(), Plugins: map[string]maintenance.Plugin{"prepare": {}}}
-	jobs.Make = m.Make
+	jobs := job.New(c.Journal(), maintenance.Kind(maintenance.Config{
+		Site: c.Site(), Source: mirror{}, Folder: f.TempDir(), Plugins: map[string]maintenance.Plugin{"prepare": {}},
+	}))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		s := parse(t, twoHosts)
 		s.Actions = nil
 		if s.Merge(body) != nil {
 			return
 		}
-		id, err := m.Create(t.Context(), s)
+		id, err := jobs.Submit(t.Context(), s)
 		if err != nil {
 			return
 		}
-		d, err := m.Detail(t.Context(), id)
+		d, err := jobs.Describe(t.Context(), id)
 		require.NoError(t, err)
-		again, err := json.Marshal(d.Session)
-		require.NoError(t, err)
-		require.NoError(t, s.Merge(again), "what is shown can be sent back")
-		require.NoError(t, m.Delete(t.Context(), id, "me", "the next session may have the same hosts and time"))
+		require.NoError(t, s.Merge(d.Spec), "what is shown can be sent back")
+		require.NoError(t, jobs.Delete(t.Context(), id, "the next session may have the same hosts and time"))
 	})
 }
 
@@ -498,7 +524,7 @@ func FuzzMerge(f *testing.F) {
 func TestSessionOfAnotherProgram(t *testing.T) {
 	inBubble(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
 		owner := s.service(ctx, s.Journal())
-		owner.Workflows = map[string]maintenance.Workflow{"gentle": {Spec: ncn.Spec{Op: ncn.OpDrain}}}
+		owner.Workflows = map[string]ncn.Spec{"gentle": {Op: ncn.OpMaintain}}
 		owner.Source, owner.Folder = mirror{}, t.TempDir()
 		for name, change := range map[string]func(*maintenance.Session){
 			"plug-in": func(m *maintenance.Session) {
@@ -509,12 +535,9 @@ func TestSessionOfAnotherProgram(t *testing.T) {
 		} {
 			session := parse(t, `{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2018-02-28 06:06:03", "workflow": "default", "actions": []}`)
 			change(&session)
-			id, err := owner.Create(ctx, session)
+			id, err := owner.jobs().Submit(ctx, session)
 			require.NoError(t, err)
-			job, err := owner.Jobs.Get(ctx, id)
-			require.NoError(t, err)
-			stranger := &maintenance.Service{Site: owner.Site, Jobs: owner.Jobs}
-			_, err = stranger.Make(ctx, job.Job)
+			err = job.New(s.Journal(), maintenance.Kind(maintenance.Config{Site: owner.Site})).Drive(ctx, id)
 			require.ErrorIs(t, err, lifecycle.NotFound, name)
 			require.ErrorContains(t, err, name)
 			require.Equal(t, "MAINTENANCE_DONE", wait(t, owner, id))

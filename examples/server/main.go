@@ -8,7 +8,7 @@
 //
 //	curl --user ID:SECRET --data grant_type=client_credentials URL
 //
-// flow.sh sends the requests that rebuild a node. The site file says which plug-ins maintenance sessions have, so that "ncnctl jobs
+// flow.sh sends the requests that rebuild a node. The site file says which plug-ins maintenance sessions have, so that "ncnctl
 // serve" drives them too.
 package main
 

@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 const asServer = "LIFECYCLE_TEST_SERVER"
@@ -96,9 +96,9 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	c := client{t, url, token(t, dir, string(text))}
 	var jobs []string
 	for i := range nodes {
-		var job api.Job
-		require.Equal(t, 202, c.send("POST", "/ncn/rebuild", fmt.Sprintf(`{"hosts":["ncn-w%03d"]}`, i+1), &job))
-		jobs = append(jobs, job.ID)
+		var status job.Status
+		require.Equal(t, 202, c.send("POST", "/ncn/rebuild", fmt.Sprintf(`{"hosts":["ncn-w%03d"]}`, i+1), &status))
+		jobs = append(jobs, status.ID)
 	}
 	for end := time.Now().Add(patience); installed(l) == 0; time.Sleep(time.Millisecond) {
 		require.True(t, time.Now().Before(end), "no node was installed")
@@ -111,13 +111,13 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	cmd, c.url, log = start(t, file)
 	for _, id := range jobs {
 		for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-			var job api.Job
-			require.Equal(t, 200, c.send("GET", "/ncn/rebuild/"+id, "", &job))
-			if job.State == "done" {
+			var status job.Status
+			require.Equal(t, 200, c.send("GET", "/ncn/rebuild/"+id, "", &status))
+			if status.State == "done" {
 				break
 			}
-			require.Equal(t, "open", job.State, job)
-			require.True(t, time.Now().Before(end), "the job does not end: %v", job)
+			require.EqualValues(t, "open", status.State, status)
+			require.True(t, time.Now().Before(end), "the job does not end: %v", status)
 		}
 	}
 	for _, n := range l.Nodes()[1:] {

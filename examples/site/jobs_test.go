@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -41,28 +42,23 @@ func TestJobsOfOtherPrograms(t *testing.T) {
 	}
 
 	library := load().NCN
-	job, err := ncn.Job(ctx, library, ncn.Reboot, []string{"ncn-w001"}, rollout.Policy{Width: 1})
-	require.NoError(t, err)
-	add(ncn.Jobs(library).Create(ctx, job))
+	add(job.New(library.Journal, ncn.Kind(library)).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}))
 
 	server := load().Jobs()
-	order, err := site.Order{Verb: "backup", Hosts: []string{"ncn-w002"}, Actor: "alice"}.Record()
-	require.NoError(t, err)
-	add(server.Create(ctx, order))
-	add(server.Sessions.Create(ctx, maintenance.Session{Hosts: []string{"ncn-w003"}, State: "MAINTENANCE", Workflow: "default",
+	add(server.Submit(ctx, ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w002"}}))
+	add(server.Submit(ctx, maintenance.Session{Hosts: []string{"ncn-w003"}, State: "MAINTENANCE", Workflow: "default",
 		At: maintenance.Time{Time: time.Now()}, Actions: []maintenance.Action{{Plugin: "reboot", Type: maintenance.Host}}}))
-	upgrade, err := server.Upgrades.Create(ctx, crus.Spec{StartingLabel: "nodes-to-upgrade", UpgradingLabel: "nodes-currently-upgrading",
-		FailedLabel: "nodes-that-failed", UpgradeStepSize: 40, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm"})
-	add(upgrade.UpgradeID, err)
+	add(server.Submit(ctx, crus.Spec{StartingLabel: "nodes-to-upgrade", UpgradingLabel: "nodes-currently-upgrading",
+		FailedLabel: "nodes-that-failed", UpgradeStepSize: 40, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm"}))
 
 	third := load().Jobs()
 	serving, stop := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() { ended <- third.Serve(serving) }()
 	for _, id := range ids {
-		var last rollout.Status
-		require.NoError(t, third.Watch(ctx, id, func(s rollout.Status) error { last = s; return nil }))
-		require.Equal(t, lifecycle.Done, last.State, "%s %s", last.Job.Kind, last.Message)
+		last, err := third.Wait(ctx, id)
+		require.NoError(t, err)
+		require.Equal(t, lifecycle.Done, last.State, "%s %s", last.Kind, last.Message)
 	}
 	stop()
 	require.NoError(t, <-ended)
@@ -78,11 +74,9 @@ func TestSessionRebuildsAMaster(t *testing.T) {
 	s, err := site.Load(l.SiteFile())
 	require.NoError(t, err)
 	defer s.Close()
-	jobs := s.Jobs()
-	id, err := jobs.Sessions.Create(t.Context(), maintenance.Session{Hosts: []string{"ncn-m002", "ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
+	err = s.Jobs().Run(t.Context(), maintenance.Session{Hosts: []string{"ncn-m002", "ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
 		At: maintenance.Time{Time: time.Now()}, Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.Host}}})
 	require.NoError(t, err)
-	require.NoError(t, jobs.Run(t.Context(), id))
 	require.Equal(t, 2, l.Cluster().Machine("ncn-m002").Generation())
 	require.Equal(t, 2, l.Cluster().Machine("ncn-w001").Generation())
 	require.Empty(t, l.Verdict())

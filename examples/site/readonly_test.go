@@ -23,13 +23,13 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 		const node = "ncn-w002"
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
 		n := w.Site()
-		jobs := site.NewJobs(n, crus.Session{}, maintenance.Service{})
+		jobs := site.NewJobs(n, crus.Session{}, maintenance.Config{})
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- jobs.Serve(ctx) }()
 		defer func() { stop(); <-ended }()
-		begin := func(verb string) string {
-			id, err := jobs.Order(ctx, site.Order{Verb: verb, Hosts: []string{node}})
+		begin := func(verb ncn.Op) string {
+			id, err := jobs.Submit(ctx, ncn.Spec{Op: verb, Role: ncn.Worker, Hosts: []string{node}})
 			require.NoError(t, err, verb)
 			return rollout.RunID(id, node)
 		}
@@ -61,14 +61,14 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 func TestRebootJobsTogetherLeaveAWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-		jobs := site.NewJobs(w.Site(), crus.Session{}, maintenance.Service{})
+		jobs := site.NewJobs(w.Site(), crus.Session{}, maintenance.Config{})
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- jobs.Serve(ctx) }()
 		defer func() { stop(); <-ended }()
 		var ids []string
 		for _, m := range w.Machines() {
-			id, err := jobs.Order(ctx, site.Order{Verb: "reboot", Hosts: []string{m.Name()}})
+			id, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{m.Name()}})
 			require.NoError(t, err)
 			ids = append(ids, id)
 		}

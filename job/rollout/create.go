@@ -120,5 +120,5 @@ func (r *Rollout) replacePlan(old Status) (*lifecycle.PlanRecord, error) {
 	if r.ReadOnly != old.ReadOnly {
 		return nil, lifecycle.Invalid.Errorf("job %s cannot change between reading and writing; submit a new one", old.Run)
 	}
-	return a.plan(old.Run, old.Target)
+	return a.plan(old.Run)
 }

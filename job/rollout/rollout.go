@@ -41,9 +41,6 @@ const pollTimeout = 30 * time.Second
 type Rollout struct {
 	// ID of the rollout's run: unique, and usable as a file name. When it is empty, Run chooses one and sets ID.
 	ID string
-	// Target excludes other rollouts: only one unfinished rollout may have a given Target, such as "workers". Empty: none is
-	// excluded.
-	Target string
 	// ReadOnly declares that the hosts' plans only read, so that the rollout claims no host; see
 	// [lifecycle.Status]. A plan that writes still locks its host.
 	ReadOnly bool
@@ -167,12 +164,12 @@ func (r *Rollout) args() (args, error) {
 }
 
 // plan returns the journal's plan record for the rollout.
-func (a args) plan(id, target string) (*lifecycle.PlanRecord, error) {
+func (a args) plan(id string) (*lifecycle.PlanRecord, error) {
 	text, err := json.Marshal(a)
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "rollout", "", "the policy cannot be written as JSON: %w", err)
 	}
-	p := &lifecycle.PlanRecord{Kind: runKind(a.Job), Target: cmp.Or(target, "rollout-"+id), Args: text}
+	p := &lifecycle.PlanRecord{Kind: runKind(a.Job), Target: "rollout-" + id, Args: text}
 	for _, h := range a.Hosts {
 		p.Steps = append(p.Steps, lifecycle.StepRecord{ID: h, Effect: lifecycle.Idempotent})
 	}
@@ -223,7 +220,7 @@ func (d *driver) begin(ctx context.Context) error {
 	if err := d.prepare(a, a.state()); err != nil {
 		return err
 	}
-	plan, err := a.plan(d.rollout.ID, d.rollout.Target)
+	plan, err := a.plan(d.rollout.ID)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -38,10 +39,7 @@ func RunID(rollout, host string) string { return rollout + "-" + host }
 // answer of Health are missing, because only the driver knows them. An unknown rollout, and a deleted
 // one that has ended, are [lifecycle.NotFound]. A run that is no rollout is [lifecycle.Invalid].
 func Load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
-	s, requests, err := load(ctx, j, id)
-	if err == nil && s.State != lifecycle.Open {
-		err = notDeleted(id, requests)
-	}
+	s, err := load(ctx, j, id)
 	return s, lifecycle.Wrap(err, "rollout.Load", "")
 }
 
@@ -53,17 +51,23 @@ func notDeleted(id string, requests []lifecycle.Request) error {
 	return nil
 }
 
-// load returns a rollout and its requests.
-func load(ctx context.Context, j lifecycle.Journal, id string) (s Status, asked []lifecycle.Request, err error) {
+func load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
 	records, err := j.Records(ctx, id)
+	if errors.Is(err, lifecycle.NotFound) {
+		return Status{}, lifecycle.NotFound.Errorf("there is no job %s", id)
+	}
 	if err != nil {
-		return s, nil, err
+		return Status{}, err
 	}
-	if asked, err = lifecycle.Signals(ctx, j, id); err != nil {
-		return s, nil, err
+	requests, err := lifecycle.Signals(ctx, j, id)
+	if err != nil {
+		return Status{}, err
 	}
-	s, err = summarize(records, asked)
-	return s, asked, err
+	s, err := summarize(records, requests)
+	if err == nil && s.State != lifecycle.Open {
+		err = notDeleted(id, requests)
+	}
+	return s, err
 }
 
 func summarize(records []lifecycle.Record, asked []lifecycle.Request) (Status, error) {

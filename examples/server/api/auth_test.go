@@ -51,7 +51,7 @@ func newIssuer(t testing.TB) *issuer {
 	n := i.world.Site()
 	i.server = api.New(api.Config{
 		Site:   n,
-		Jobs:   site.NewJobs(n, crus.Session{Groups: i.world.Groups(), Boot: i.world.BOS(), WLM: i.world.Slurm()}, maintenance.Service{}),
+		Jobs:   site.NewJobs(n, crus.Session{Groups: i.world.Groups(), Boot: i.world.BOS(), WLM: i.world.Slurm()}, maintenance.Config{}),
 		Tokens: api.Tokens{Issuer: "https://idp.test", Audience: "lifecycle", Keys: web.URL, URL: "https://idp.test/token"},
 		Log:    slog.New(slog.NewTextHandler(i.log, nil)),
 	})
@@ -197,7 +197,7 @@ func (p pipe) Addr() net.Addr { return &net.UnixAddr{} }
 func TestBodyThatDoesNotCome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := fakes.New(fakes.Layout{Workers: 1}).Site()
-		s := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Service{})})
+		s := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{})})
 		client, server := net.Pipe()
 		defer client.Close()
 		connections := make(pipe, 1)

@@ -3,9 +3,11 @@ package api
 import (
 	"errors"
 	"net/http"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 // crus is the API of the Compute Rolling Upgrade Service. Where its document is silent:
@@ -56,17 +58,48 @@ func (s *Session) UnmarshalJSON(text []byte) (err error) {
 }
 
 func (s *Server) createUpgrade(c *Call, in Session) (crus.Status, error) {
-	return s.Jobs.Upgrades.Create(c.Context(), in.Spec, c.record()...)
+	id, err := s.jobs(c).Submit(c.Context(), in.Spec)
+	if err != nil {
+		return crus.Status{}, err
+	}
+	return s.describeUpgrade(c, id)
 }
 
 func (s *Server) listUpgrades(c *Call, _ None) ([]crus.Status, error) {
-	return s.Jobs.Upgrades.List(c.Context())
+	jobs, damage := s.Jobs.List(c.Context(), job.Filter{Kind: crus.Spec{}.JobKind()})
+	all := []crus.Status{}
+	for _, j := range slices.Backward(jobs) {
+		switch status, err := s.describeUpgrade(c, j.ID); {
+		case err == nil:
+			all = append(all, status)
+		case !errors.Is(err, lifecycle.NotFound): // else it was deleted meanwhile
+			damage = errors.Join(damage, err)
+		}
+	}
+	return all, damage
 }
 
 func (s *Server) getUpgrade(c *Call, _ None) (crus.Status, error) {
-	return s.Jobs.Upgrades.Get(c.Context(), c.PathValue("upgrade_id"))
+	return s.describeUpgrade(c, c.PathValue("upgrade_id"))
 }
 
+func (s *Server) describeUpgrade(c *Call, id string) (crus.Status, error) {
+	status, err := s.Jobs.Describe(c.Context(), id)
+	if err == nil {
+		_, err = job.SpecOf[crus.Spec](status)
+	}
+	if err != nil {
+		return crus.Status{}, err
+	}
+	return crus.Summarize(status), nil
+}
+
+// deleteUpgrade answers with the status of a moment before.
 func (s *Server) deleteUpgrade(c *Call, _ None) (crus.Status, error) {
-	return s.Jobs.Upgrades.Delete(c.Context(), c.PathValue("upgrade_id"), c.Actor)
+	status, err := s.getUpgrade(c, None{})
+	if err != nil {
+		return status, err
+	}
+	status.State = crus.Deleting
+	return status, s.jobs(c).Delete(c.Context(), status.UpgradeID, "the session was deleted")
 }

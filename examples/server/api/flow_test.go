@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -14,11 +15,18 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"net/http/httptest"
+
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -93,9 +101,8 @@ func TestNodeThatWaitsInARollout(t *testing.T) {
 	require.Equal(t, 200, r.send(r.admin, "POST", "/ncn/ncn-w001/reboot", "").code)
 
 	r.lab.Cluster().TakeOut("ops", "a broken DIMM", "ncn-w003") // the rollout waits for it
-	job, err := ncn.Job(t.Context(), r.site.NCN, ncn.Reboot, []string{"ncn-w001"}, rollout.Policy{Width: 1})
-	require.NoError(t, err)
-	id, err := ncn.Jobs(r.site.NCN).Create(t.Context(), job)
+	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, Policy: rollout.Policy{Width: 1}}
+	id, err := r.site.Jobs().Submit(t.Context(), spec)
 	require.NoError(t, err)
 	for _, verb := range []string{"reboot", "wipe"} {
 		answer := r.send(r.admin, "POST", "/ncn/ncn-w001/"+verb, "")
@@ -114,27 +121,26 @@ func TestJobThatWaits(t *testing.T) {
 	r.lab.Cluster().TakeOut("ops", "a broken DIMM", "ncn-w003")
 	created := r.send(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w001","ncn-w002"]}`)
 	require.Equal(t, 202, created.code, created.body)
-	job := created.header.Get("Location")
-	message := func() string {
-		var j api.Job
-		answer := r.send(r.read, "GET", job, "")
+	location := created.header.Get("Location")
+	waitsFor := func() string {
+		var status job.Status
+		answer := r.send(r.read, "GET", location, "")
 		require.Equal(t, 200, answer.code, answer.body)
-		require.NoError(t, json.Unmarshal([]byte(answer.body), &j))
-		return j.Message
+		require.NoError(t, json.Unmarshal([]byte(answer.body), &status))
+		return status.WaitsFor
 	}
-	require.Contains(t, message(), "ncn-w003 (cordoned by")
-	require.Equal(t, 200, r.send(r.admin, "POST", job+"/pause", "").code)
-	require.Contains(t, message(), "paused by admin-client")
+	require.Contains(t, waitsFor(), "ncn-w003 (cordoned by")
+	require.Equal(t, 200, r.send(r.admin, "POST", location+"/pause", "").code)
+	require.Contains(t, waitsFor(), "paused by admin-client")
 }
 
 // A job that is run again is refused while another operation has one of its nodes, and its record names who asked for it.
 func TestRerunOfAJob(t *testing.T) {
 	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	body := `{"hosts":["ncn-w001"]}`
-	order := site.Order{Verb: "reboot", Hosts: []string{"ncn-w001"}, Job: true, Actor: "alice"}
-	first, err := r.site.Jobs().Order(t.Context(), order)
+	first, err := r.site.Jobs(lifecycle.WithActor("alice")).Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 	require.NoError(t, err)
-	require.NoError(t, r.site.Jobs().Watch(t.Context(), first, func(rollout.Status) error { return nil }))
+	require.NoError(t, r.site.Jobs().Watch(t.Context(), first, func(job.Status) error { return nil }))
 
 	rerun := func() reply { return r.send(r.admin, "POST", "/ncn/reboot/"+first+"/rerun", "") }
 	rebuild := r.send(r.admin, "POST", "/ncn/rebuild", body)
@@ -143,19 +149,19 @@ func TestRerunOfAJob(t *testing.T) {
 	refused := rerun()
 	require.Equal(t, 400, refused.code, refused.body)
 	require.Contains(t, refused.body, other)
-	require.NoError(t, r.site.Jobs().Watch(t.Context(), other, func(rollout.Status) error { return nil }))
+	require.NoError(t, r.site.Jobs().Watch(t.Context(), other, func(job.Status) error { return nil }))
 
 	accepted := rerun()
 	require.Equal(t, 202, accepted.code, accepted.body)
 	again := path.Base(accepted.header.Get("Location"))
 	require.NotEqual(t, first, again)
-	require.NoError(t, r.site.Jobs().Watch(t.Context(), again, func(rollout.Status) error { return nil }))
+	require.NoError(t, r.site.Jobs().Watch(t.Context(), again, func(job.Status) error { return nil }))
 	status, err := lifecycle.StatusOf(t.Context(), r.site.Journal, rollout.RunID(again, "ncn-w001"))
 	require.NoError(t, err)
 	require.Equal(t, "admin-client", status.Actor)
 }
 
-// A maintenance session whose request is repeated is refused, and a failed one is continued by a PUT without a body.
+// A maintenance session whose request is repeated is joined, and a failed one is continued by a PUT without a body.
 func TestRepeatedSession(t *testing.T) {
 	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	const body = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","actions":[{"plugin":"os_upgrade","type":"host"}]}`
@@ -168,8 +174,10 @@ func TestRepeatedSession(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal([]byte(first.body), &s))
 	second := r.send(r.admin, "POST", "/v1/maintenance/", body)
-	require.Equal(t, 409, second.code, second.body)
-	require.Contains(t, second.body, s.ID)
+	require.Equal(t, first, reply{second.code, second.body, first.header})
+	other := r.send(r.admin, "POST", "/v1/maintenance/", strings.Replace(body, "os_upgrade", "esw_upgrade", 1))
+	require.Equal(t, 409, other.code, other.body)
+	require.Contains(t, other.body, s.ID)
 
 	r.lab.Cluster().Return("ncn-w002")
 	session := &session{id: s.ID}
@@ -179,4 +187,46 @@ func TestRepeatedSession(t *testing.T) {
 	require.Equal(t, 200, continued.code, continued.body)
 	r.sessionEnded(t, session)
 	require.Equal(t, []string{"MAINTENANCE_FAILED", "MAINTENANCE_DONE"}, session.states)
+}
+
+func TestRebuildJobInstallsTheDocumentation(t *testing.T) {
+	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
+	rpm := fakes.RPM("docs-csm", "1.5.0", "1", "noarch")
+	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "docs-csm.rpm"), rpm, 0o600))
+	newRig(t, l, nil).jobOf(t, "rebuild", "ncn-w001")
+	_, installed := l.Cluster().Machine("ncn-w001").Package("docs-csm")
+	require.True(t, installed)
+}
+
+func TestRebootJobWithAnImageIsRefusedOrDone(t *testing.T) {
+	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
+	answer := r.send(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w002"],"imageId":"ncn-images/k8s/0.1.110"}`)
+	require.Equal(t, 400, answer.code, answer.body)
+	require.JSONEq(t, `{"jobs": []}`, r.send(r.read, "GET", "/ncn/reboot", "").body)
+}
+
+// The query of a download's URL may be a signature.
+func TestSessionDetailHidesSignatures(t *testing.T) {
+	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
+	code, detail := later(t, r, `{"download": ["https://example.org/a?signature=canary"]}`)
+	require.Equal(t, 200, code)
+	text, err := json.Marshal(detail)
+	require.NoError(t, err)
+	require.Contains(t, string(text), "example.org/a")
+	require.NotContains(t, string(text), "canary")
+}
+
+func TestLibraryDrivesJobsOfTheServer(t *testing.T) {
+	i := newIssuer(t)
+	c := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+	n := c.Site()
+	server := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{}), Tokens: i.server.Tokens})
+	req, w := httptest.NewRequest(http.MethodPost, "/ncn/ncn-w001/backup", nil), httptest.NewRecorder()
+	req.Header.Set("Authorization", "Bearer "+i.admin(t))
+	req.Header.Set("Prefer", "respond-async")
+	server.Handler().ServeHTTP(w, req)
+	require.Equal(t, 202, w.Code, "%s", w.Body)
+	require.NoError(t, job.New(n.Journal, ncn.Kind(n)).Drive(t.Context(), path.Base(w.Header().Get("Location"))))
+	_, err := backup.Latest(t.Context(), n.Backups, "ncn-w001")
+	require.NoError(t, err)
 }

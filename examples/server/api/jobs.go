@@ -2,43 +2,27 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"errors"
+	"net/http"
+	"slices"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func isJob(job rollout.Job, kind string) bool {
-	o, err := site.ParseOrder(job)
-	return err == nil && (kind == "" || o.Job && o.Verb == kind)
+// jobs returns the jobs, with the sender and the ID of the request for their records.
+func (s *Server) jobs(c *Call) *job.Service {
+	return s.Jobs.With(lifecycle.WithActor(c.Actor), lifecycle.WithRequestID(c.ID))
 }
 
-// start writes a request to the journal, and returns the ID of its job. If an open job does the same already, start returns the
-// ID of that job.
-func (s *Server) start(c *Call, o site.Order) (string, error) {
-	hosts, err := s.Site.Hosts(c.Context(), o.Hosts...)
-	if err != nil {
-		return "", err
-	}
-	o.Hosts = nil
-	for _, h := range hosts {
-		o.Hosts = append(o.Hosts, h.Name)
-	}
-	o.Actor, o.Request = c.Actor, c.ID
-	s.creating.Lock()
-	defer s.creating.Unlock()
-	return s.Jobs.Order(context.WithoutCancel(c.Context()), o) // a client that hangs up leaves no half of a record
-}
-
-// do runs a verb on the node that the path names. do waits for the end of the job and returns "ok", unless the client prefers
-// an answer at once.
-func (s *Server) do(c *Call, o site.Order) (string, error) {
-	o.Hosts = []string{c.PathValue("hostname")}
-	id, err := s.start(c, o)
+// runOnNode runs an operation on the node that the path names. The reply is "ok" when the job has
+// ended, unless the client prefers an answer at once.
+func (s *Server) runOnNode(c *Call, spec ncn.Spec) (string, error) {
+	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
+	id, err := s.jobs(c).Submit(c.Context(), spec)
 	if err != nil {
 		return "", err
 	}
@@ -47,170 +31,141 @@ func (s *Server) do(c *Call, o site.Order) (string, error) {
 		c.Accepted("/operations/" + id)
 		return "accepted", nil
 	}
-	return "ok", s.finish(c.Context(), id)
-}
-
-// lookEvery is how often a request that waits looks at its job's records.
-const lookEvery = 50 * time.Millisecond
-
-// finish waits until a job has ended, and returns why it failed.
-func (s *Server) finish(ctx context.Context, id string) error {
-	ticker := time.NewTicker(lookEvery)
-	defer ticker.Stop()
-	for {
-		j, err := s.Jobs.Get(ctx, id)
-		if err == nil && j.State != lifecycle.Open {
-			return s.failure(ctx, j)
-		}
-		switch {
-		case errors.Is(err, lifecycle.NotFound): // an unknown job, but no unknown node
-			return lifecycle.Errorf(lifecycle.Internal, "", "", "operation %s was canceled and deleted: look at the node", id)
-		case err != nil && !lifecycle.KindOf(err).Temporary():
-			return err
-		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the operation continues, and GET /operations/%s tells its end: %w", id, ctx.Err())
-		}
+	status, err := s.Jobs.Wait(c.Context(), id)
+	switch {
+	case c.Context().Err() != nil:
+		return "", lifecycle.Unavailable.Errorf("the operation continues, and GET /operations/%s tells its end", id)
+	case errors.Is(err, lifecycle.NotFound): // an unknown job, but no unknown node
+		return "", lifecycle.Internal.Errorf("operation %s was canceled and deleted; look at the node", id)
+	case err != nil:
+		return "", err
 	}
+	return "ok", asServerError(status.Err())
 }
 
-// failure returns why a job failed: the error of the first node that failed. failure returns nil when the job is done and no
-// node failed. When a node refused the site's credentials, the kind is Internal, so that the caller does not take the error for
-// one about the caller's token.
-func (s *Server) failure(ctx context.Context, j rollout.Status) error {
-	for _, h := range j.Hosts.Hosts {
-		if h.Outcome != lifecycle.OutcomeFailed {
-			continue
+// asServerError hides that a node has refused the site's credentials: a client would take 401 and
+// 403 for answers about its own token.
+func asServerError(err error) error {
+	if kind := lifecycle.KindOf(err); kind == lifecycle.Unauthenticated || kind == lifecycle.Denied {
+		return lifecycle.Internal.Errorf("%s", err.Error())
+	}
+	return err
+}
+
+// JobRequest asks for a job over several nodes.
+type JobRequest struct {
+	Hosts  []string          `json:"hosts"`
+	DryRun bool              `json:"dryRun,omitempty"` // answer what would be done, and change nothing
+	Labels map[string]string `json:"labels,omitempty"`
+	// Image is a path and a version, such as ncn-images/k8s/0.1.110. Default: as the node has it.
+	Image string `json:"imageId,omitempty"`
+
+	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800
+	DestroyOSDs bool   `json:"destroyOSDs,omitempty"`          // of storage nodes, when Ceph has moved their data
+}
+
+func (s *Server) createJob(op ncn.Op) Handler {
+	return Handle(func(c *Call, in JobRequest) (_ job.Status, err error) {
+		spec := ncn.Spec{
+			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image), DestroyOSDs: in.DestroyOSDs,
+			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{Width: 1},
 		}
-		kind, message := h.Kind, h.Message
-		if kind == lifecycle.Unauthenticated || kind == lifecycle.Denied {
-			kind = lifecycle.Internal
-		}
-		run, _ := lifecycle.StatusOf(ctx, s.Site.Journal, rollout.RunID(j.Run, h.Host)) // a node whose plan was refused has none
-		for _, step := range run.Steps {
-			if step.Outcome == lifecycle.OutcomeFailed {
-				message = step.ID + ": " + step.Message
-				break
+		if op == ncn.OpRebuild {
+			if spec.Docs, err = newestDocs(s.Docs); err != nil {
+				return job.Status{}, err
 			}
 		}
-		return &lifecycle.Error{Kind: kind, Err: errors.New(message)}
-	}
-	if j.State == lifecycle.Done {
-		return nil
-	}
-	return lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %s", j.State, j.Message)
-}
-
-// Job is the present state of a job.
-type Job struct {
-	ID      string            `json:"id,omitempty"` // a dry run has none
-	Kind    string            `json:"kind"`
-	State   string            `json:"state"`
-	Message string            `json:"message,omitempty"` // how it ended, or why no further node starts
-	Labels  map[string]string `json:"labels,omitempty"`
-	Began   time.Time         `json:"began,omitzero"`
-	Last    time.Time         `json:"last,omitzero"`
-	Hosts   []JobHost         `json:"hosts"`
-}
-
-// JobHost is the present state of a job on one node.
-type JobHost struct {
-	Host    string    `json:"host"`
-	State   string    `json:"state"` // "waiting", "running" or an outcome
-	Message string    `json:"message,omitempty"`
-	Steps   []JobStep `json:"steps,omitempty"`
-}
-
-// JobStep is one step of a node's run.
-type JobStep struct {
-	ID      string `json:"id"`
-	Summary string `json:"summary"`
-	Outcome string `json:"outcome,omitempty"`
-	Message string `json:"message,omitempty"`
-}
-
-func view(s rollout.Status) Job {
-	j := Job{
-		ID: s.Run, Kind: strings.TrimPrefix(s.Job.Kind, site.OrderKind), State: string(s.State), Message: s.Message, Labels: s.Job.Labels,
-		Began: s.Began, Last: s.Last, Hosts: []JobHost{},
-	}
-	for _, h := range s.Hosts.Hosts {
-		state := string(h.Outcome)
-		if state == "" {
-			state = "running"
-			if h.Started.IsZero() {
-				state = "waiting"
-			}
+		if in.DryRun {
+			status, err := s.Jobs.DryRun(c.Context(), spec)
+			err = cmp.Or(err, asServerError(status.Err()))
+			c.Code, status.State, status.Labels = http.StatusOK, "dry run", in.Labels
+			return status, err
 		}
-		j.Hosts = append(j.Hosts, JobHost{Host: h.Host, State: state, Message: h.Message})
-	}
-	return j
+		return s.submit(c, "/ncn/"+string(op), spec, job.WithLabels(in.Labels))
+	})
 }
 
-// job returns the job with this ID, with the steps of each node. The job must be of this kind, unless kind is "".
-func (s *Server) job(ctx context.Context, kind, id string) (Job, error) {
-	status, err := s.Jobs.Get(ctx, id)
-	if err == nil && !isJob(status.Job, kind) || errors.Is(err, lifecycle.Invalid) {
-		err = lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no %s %s", cmp.Or(kind, "such")+" job", id)
-	}
+// submit answers 202, with the job's address below path.
+func (s *Server) submit(c *Call, path string, spec ncn.Spec, opts ...job.Option) (job.Status, error) {
+	id, err := s.jobs(c).Submit(c.Context(), spec, opts...)
 	if err != nil {
-		return Job{}, err
+		return job.Status{}, err
 	}
-	j := view(status)
-	for i, h := range j.Hosts {
-		run, err := lifecycle.StatusOf(ctx, s.Site.Journal, rollout.RunID(id, h.Host))
-		if errors.Is(err, lifecycle.NotFound) {
-			if h.State == "running" {
-				j.Hosts[i].Message = "is being planned, or waits until another run leaves the node"
-			}
-			continue
-		}
+	c.Accepted(path + "/" + id)
+	return s.Jobs.Describe(c.Context(), id)
+}
+
+// JobList has the jobs that were not deleted, newest first.
+type JobList struct {
+	Jobs []job.Status `json:"jobs"`
+}
+
+// hasOp reports whether a job is an operation on nodes: that one, or any for "".
+func hasOp(status job.Status, op ncn.Op) bool {
+	spec, err := job.SpecOf[ncn.Spec](status)
+	return err == nil && (op == "" || spec.Op == op)
+}
+
+func (s *Server) listJobs(op ncn.Op) Handler {
+	return Handle(func(c *Call, _ None) (JobList, error) {
+		all, err := s.Jobs.List(c.Context(), job.Filter{Kind: ncn.Spec{}.JobKind()})
+		return JobList{slices.DeleteFunc(all, func(j job.Status) bool { return !hasOp(j, op) })}, err
+	})
+}
+
+// findJob returns the ID in the path, if it names a job with that operation.
+func (s *Server) findJob(c *Call, op ncn.Op) (string, error) {
+	id := c.PathValue("id")
+	if op != "" {
+		id = c.PathValue(string(op) + "_job_id")
+	}
+	status, err := s.Jobs.Get(c.Context(), id)
+	if err == nil && !hasOp(status, op) {
+		err = lifecycle.NotFound.Errorf("job %s is of another kind", id)
+	}
+	return id, err
+}
+
+func (s *Server) getJob(op ncn.Op) Handler {
+	return Handle(func(c *Call, _ None) (job.Status, error) {
+		id, err := s.findJob(c, op)
 		if err != nil {
-			return Job{}, err
+			return job.Status{}, err
 		}
-		for _, step := range run.Steps {
-			outcome := string(step.Outcome)
-			if step.Begun {
-				outcome = "begun"
-			}
-			j.Hosts[i].Steps = append(j.Hosts[i].Steps, JobStep{ID: step.ID, Summary: step.Summary, Outcome: outcome, Message: step.Message})
-		}
-	}
-	return j, nil
+		return s.Jobs.Describe(c.Context(), id)
+	})
 }
 
-// dryRun returns the steps that a job would take on each node, as far as they can be foreseen now.
-func (s *Server) dryRun(c *Call, o site.Order) (Job, error) {
-	c.Code = 200
-	hosts, err := s.Site.Hosts(c.Context(), o.Hosts...)
-	if err != nil {
-		return Job{}, err
-	}
-	job, err := o.Record()
-	if err != nil {
-		return Job{}, err
-	}
-	r, err := s.Jobs.Make(c.Context(), job)
-	if err != nil {
-		return Job{}, err
-	}
-	j := Job{Kind: o.Verb, State: "dry run", Labels: o.Labels, Hosts: []JobHost{}}
-	for _, h := range hosts {
-		p, err := r.Plan(c.Context(), h.Name)
+func (s *Server) deleteJob(op ncn.Op) Handler {
+	return Handle(func(c *Call, _ None) (string, error) {
+		id, err := s.findJob(c, op)
 		if err != nil {
-			return Job{}, err
+			return "", err
 		}
-		steps, err := lifecycle.DryRun(c.Context(), p)
+		return "ok", s.jobs(c).Delete(c.Context(), id, "deleted over HTTP")
+	})
+}
+
+func (s *Server) controlJob(op ncn.Op) Handler {
+	return Handle(func(c *Call, _ None) (string, error) {
+		id, err := s.findJob(c, op)
 		if err != nil {
-			return Job{}, err
+			return "", err
 		}
-		host := JobHost{Host: h.Name, State: "waiting"}
-		for _, f := range steps {
-			host.Steps = append(host.Steps, JobStep{ID: f.Step, Summary: f.Summary, Outcome: string(f.Verdict), Message: f.Detail})
+		switch ctx, jobs, action := c.Context(), s.jobs(c), c.PathValue("action"); action {
+		case "retry":
+			err = jobs.Retry(ctx, id)
+		case "rerun":
+			if id, err = jobs.Resubmit(ctx, id); err == nil {
+				c.Accepted("/ncn/" + string(op) + "/" + id)
+			}
+		case "pause":
+			err = jobs.Pause(ctx, id, "asked over HTTP")
+		case "resume":
+			err = jobs.Resume(ctx, id)
+		default:
+			err = lifecycle.NotFound.Errorf("a job has no action %.40q; use retry, rerun, pause or resume", action)
 		}
-		j.Hosts = append(j.Hosts, host)
-	}
-	return j, nil
+		return "ok", err
+	})
 }

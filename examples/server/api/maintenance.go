@@ -3,9 +3,11 @@ package api
 import (
 	"encoding/json"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
@@ -13,7 +15,7 @@ import (
 //   - PUT continues a failed session at the step that failed. Fields in the body replace those of the session before that. The body
 //     may be missing.
 //   - A session that runs, or waits for its time, cannot be changed: 409. Errors in the body are 422.
-//   - While a session has a host, a second one for that host at the same time is 409.
+//   - While a session has a host, another one for that host at the same time is 409. An equal one joins it.
 //   - GET /v1/maintenance/{session_id}/detail has the steps of each host.
 func (s *Server) maintenance() Contract {
 	return Contract{
@@ -49,23 +51,50 @@ type SessionState struct {
 	State string `json:"state"`
 }
 
+// SessionDetail is a session, and the state of its job with the steps of each host.
+type SessionDetail struct {
+	ID      string              `json:"session_id"`
+	State   string              `json:"state"`
+	Session maintenance.Session `json:"session"`
+	Job     job.Status          `json:"job"`
+}
+
 func (s *Server) createSession(c *Call, in maintenance.Session) (SessionID, error) {
-	id, err := s.Jobs.Sessions.Create(c.Context(), in, c.record()...)
+	id, err := s.jobs(c).Submit(c.Context(), in)
 	return SessionID{id}, err
 }
 
 func (s *Server) listSessions(c *Call, _ None) (SessionIDs, error) {
-	ids, err := s.Jobs.Sessions.List(c.Context())
+	all, err := s.Jobs.List(c.Context(), job.Filter{Kind: maintenance.Session{}.JobKind()})
+	ids := []string{}
+	for _, status := range slices.Backward(all) {
+		ids = append(ids, status.ID)
+	}
 	return SessionIDs{ids}, err
 }
 
-func (s *Server) getSession(c *Call, _ None) (SessionState, error) {
-	state, err := s.Jobs.Sessions.Get(c.Context(), c.PathValue("session_id"))
-	return SessionState{state}, err
+// findSession returns the session that the path names.
+func (s *Server) findSession(c *Call) (job.Status, maintenance.Session, error) {
+	status, err := s.Jobs.Get(c.Context(), c.PathValue("session_id"))
+	if err != nil {
+		return status, maintenance.Session{}, err
+	}
+	session, err := job.SpecOf[maintenance.Session](status)
+	return status, session, err
 }
 
-func (s *Server) sessionDetail(c *Call, _ None) (maintenance.Detail, error) {
-	return s.Jobs.Sessions.Detail(c.Context(), c.PathValue("session_id"))
+func (s *Server) getSession(c *Call, _ None) (SessionState, error) {
+	status, _, err := s.findSession(c)
+	return SessionState{maintenance.StateOf(status)}, err
+}
+
+func (s *Server) sessionDetail(c *Call, _ None) (SessionDetail, error) {
+	status, session, err := s.findSession(c)
+	if err == nil {
+		status, err = s.Jobs.Describe(c.Context(), status.ID)
+	}
+	status.Spec = nil // it has the whole URLs of downloads
+	return SessionDetail{status.ID, maintenance.StateOf(status), session.Redacted(), status}, err
 }
 
 // optional returns a handler for requests whose body may be missing, which means {}.
@@ -83,20 +112,24 @@ func optional[In, Out any](f func(*Call, In) (Out, error)) Handler {
 }
 
 func (s *Server) updateSession(c *Call, change map[string]any) (SessionState, error) {
-	id := c.PathValue("session_id")
-	err := s.Jobs.Sessions.Update(c.Context(), id, func(m *maintenance.Session) error {
-		body, err := json.Marshal(change)
-		if err != nil {
-			return err
-		}
-		return m.Merge(body)
-	})
+	status, session, err := s.findSession(c)
 	if err != nil {
+		return SessionState{}, err
+	}
+	body, _ := json.Marshal(change) // it was JSON before
+	if err := session.Merge(body); err != nil {
+		return SessionState{}, err
+	}
+	if err := s.jobs(c).Update(c.Context(), status.ID, session); err != nil {
 		return SessionState{}, err
 	}
 	return s.getSession(c, None{})
 }
 
 func (s *Server) deleteSession(c *Call, _ None) (None, error) {
-	return None{}, s.Jobs.Sessions.Delete(c.Context(), c.PathValue("session_id"), c.Actor, "deleted over HTTP")
+	status, _, err := s.findSession(c)
+	if err != nil {
+		return None{}, err
+	}
+	return None{}, s.jobs(c).Delete(c.Context(), status.ID, "deleted over HTTP")
 }

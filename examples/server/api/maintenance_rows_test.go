@@ -15,6 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
@@ -51,8 +53,8 @@ func (n *notes) breaks(what string) {
 	n.broken = what
 }
 
-func (n *notes) service(folder string) maintenance.Service {
-	return maintenance.Service{Source: n, Folder: folder, Plugins: map[string]maintenance.Plugin{
+func (n *notes) service(folder string) maintenance.Config {
+	return maintenance.Config{Source: n, Folder: folder, Plugins: map[string]maintenance.Plugin{
 		"prepare": n.plugin(), "esw_upgrade": n.plugin(), "os_upgrade": n.plugin(), "finalize": n.plugin(),
 	}}
 }
@@ -72,7 +74,7 @@ type session struct {
 	continued, deleted, gone reply
 	states                   []string
 	did                      []string
-	failed, done             maintenance.Detail
+	failed, done             api.SessionDetail
 	detail                   string // the last one, as it was sent
 	files                    []string
 }
@@ -116,7 +118,7 @@ func (r *rig) session(t require.TestingT) session {
 }
 
 // sessionEnded waits until the session has ended, and notes its state.
-func (r *rig) sessionEnded(t require.TestingT, s *session) (d maintenance.Detail) {
+func (r *rig) sessionEnded(t require.TestingT, s *session) (d api.SessionDetail) {
 	var now struct{ State string }
 	require.Eventually(t, func() bool {
 		got := r.send(r.read, "GET", "/v1/maintenance/"+s.id, "")
@@ -134,7 +136,7 @@ func lived(f func(t require.TestingT, s session)) check {
 }
 
 // later creates a session for the year 2999 with a change to its body, and returns the answer and the detail.
-func later(t require.TestingT, r *rig, change string) (int, maintenance.Detail) {
+func later(t require.TestingT, r *rig, change string) (int, api.SessionDetail) {
 	var m maintenance.Session
 	require.NoError(t, m.Merge([]byte(`{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2999-01-01 00:00:00", "workflow": "default"}`)))
 	require.NoError(t, m.Merge([]byte(change)))
@@ -144,7 +146,7 @@ func later(t require.TestingT, r *rig, change string) (int, maintenance.Detail) 
 	var id struct {
 		ID string `json:"session_id"`
 	}
-	var d maintenance.Detail
+	var d api.SessionDetail
 	if answer.code == 200 {
 		require.NoError(t, json.Unmarshal([]byte(answer.body), &id), answer.body)
 		require.NoError(t, json.Unmarshal([]byte(r.send(r.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "").body), &d))
@@ -208,7 +210,7 @@ func maintenanceRows() map[string]check {
 		"request | maintenance_at": func(t require.TestingT, r *rig) {
 			_, d := later(t, r, `{}`)
 			require.Equal(t, "MAINTENANCE", d.State)
-			require.Contains(t, d.Message, "2999")
+			require.Contains(t, d.Job.WaitsFor, "2999")
 		},
 		"request | workflow": refused(`{"workflow": "vnf"}`),
 		"request | metadata": did("prepare Queens <nil>"),
@@ -229,10 +231,10 @@ func maintenanceRows() map[string]check {
 		}),
 		"responses and future | state": lived(func(t require.TestingT, s session) { require.Equal(t, "MAINTENANCE_DONE", s.states[2]) }),
 		"responses and future | detail of the steps run": lived(func(t require.TestingT, s session) {
-			at := slices.IndexFunc(s.failed.Parts, func(p maintenance.Part) bool { return p.Host == "ncn-w002" })
-			require.Equal(t, lifecycle.OutcomeFailed, s.failed.Parts[at].Outcome)
-			require.Contains(t, s.failed.Parts[at].Message, "os_upgrade ncn-w002 is broken")
-			require.Equal(t, lifecycle.OutcomeDone, s.failed.Parts[at].Steps[0].Outcome)
+			at := slices.IndexFunc(s.failed.Job.Hosts, func(h job.HostStatus) bool { return h.Name == "ncn-w002" })
+			require.Equal(t, job.Failed, s.failed.Job.Hosts[at].State)
+			require.Contains(t, s.failed.Job.Hosts[at].Message, "os_upgrade ncn-w002 is broken")
+			require.Equal(t, lifecycle.OutcomeDone, s.failed.Job.Hosts[at].Steps[0].Outcome)
 		}),
 		"responses and future | kept in a database": func(t require.TestingT, r *rig) {
 			s := r.session(t)

@@ -13,8 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 const image = `{"image":{"path":"ncn-images/k8s","version":"0.2.99"}}`
@@ -188,22 +188,22 @@ func wholeFlow(host string) check {
 }
 
 // ended waits for the job of a reply, and returns it.
-func (r *rig) ended(t require.TestingT, answer reply) api.Job {
+func (r *rig) ended(t require.TestingT, answer reply) job.Status {
 	require.Equal(t, 202, answer.code, answer.body)
 	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-		var job api.Job
+		var status job.Status
 		now := r.send(r.read, "GET", answer.header.Get("Location"), "")
 		require.Equal(t, 200, now.code, now.body)
-		require.NoError(t, json.Unmarshal([]byte(now.body), &job))
-		if job.State != string(lifecycle.Open) {
-			return job
+		require.NoError(t, json.Unmarshal([]byte(now.body), &status))
+		if status.State != lifecycle.Open {
+			return status
 		}
 		require.True(t, time.Now().Before(end), "the job did not end: %s", now.body)
 	}
 }
 
 // jobOf creates a job for a node, once, and waits for its end.
-func (r *rig) jobOf(t require.TestingT, kind, host string) api.Job {
+func (r *rig) jobOf(t require.TestingT, kind, host string) job.Status {
 	key := "job " + kind
 	c, ok := r.changes[key]
 	if !ok {
@@ -214,10 +214,10 @@ func (r *rig) jobOf(t require.TestingT, kind, host string) api.Job {
 		}
 		r.changes[key] = c
 	}
-	job := r.ended(t, c.reply)
-	require.Equal(t, string(lifecycle.Done), job.State, job.Message)
+	status := r.ended(t, c.reply)
+	require.Equal(t, lifecycle.Done, status.State, status.Message)
 	require.NotEqual(t, c.was.BootID, r.node(host).BootID)
-	return job
+	return status
 }
 
 func jobRows(kind, host string) map[string]check {
@@ -228,12 +228,12 @@ func jobRows(kind, host string) map[string]check {
 			require.Equal(t, kind == "rebuild", r.node(host).Generation == 2)
 		},
 		where + "GET " + path + "/{id}": func(t require.TestingT, r *rig) {
-			job := r.jobOf(t, kind, host)
-			require.Equal(t, "test", job.Labels["for"])
-			require.Len(t, job.Hosts, 1)
-			require.Equal(t, host, job.Hosts[0].Host)
-			require.Equal(t, "done", job.Hosts[0].State)
-			require.NotEmpty(t, job.Hosts[0].Steps)
+			status := r.jobOf(t, kind, host)
+			require.Equal(t, "test", status.Labels["for"])
+			require.Len(t, status.Hosts, 1)
+			require.Equal(t, host, status.Hosts[0].Name)
+			require.Equal(t, job.Done, status.Hosts[0].State)
+			require.NotEmpty(t, status.Hosts[0].Steps)
 		},
 		where + "DELETE " + path + "/{id}": func(t require.TestingT, r *rig) {
 			r.jobOf(t, kind, host)
@@ -303,8 +303,8 @@ func ncnRows() map[string]check {
 	}
 	upgraded := func(kind string) check {
 		return func(t require.TestingT, r *rig) {
-			job := r.ended(t, r.send(r.admin, "POST", "/ncn/"+kind+"/post-upgrade", ""))
-			require.Equal(t, string(lifecycle.Done), job.State, job.Message)
+			status := r.ended(t, r.send(r.admin, "POST", "/ncn/"+kind+"/post-upgrade", ""))
+			require.Equal(t, lifecycle.Done, status.State, status.Message)
 			world := r.lab.Cluster()
 			if kind == "storage" {
 				require.Equal(t, []string{"node-exporter", "alertmanager"}, world.CephServices())

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/json"
 	"maps"
 	"net/http"
 	"reflect"
@@ -12,6 +13,7 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
@@ -87,6 +89,8 @@ func response(code int, media string, body reflect.Type) object {
 func content(media string, body reflect.Type) object {
 	schema, err := jsonschema.ForType(body, &jsonschema.ForOptions{TypeSchemas: map[reflect.Type]*jsonschema.Schema{
 		reflect.TypeFor[maintenance.Time](): {Type: "string"},
+		reflect.TypeFor[json.RawMessage]():  {Type: "object"},
+		reflect.TypeFor[rollout.Amount]():   {Types: []string{"integer", "string"}},
 	}})
 	if err != nil {
 		panic(err) // a type that no JSON can have is a fault of the program, which each test of the document finds

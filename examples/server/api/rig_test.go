@@ -70,7 +70,7 @@ func newRig(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *rig
 	r := &rig{lab: l, site: s, folder: t.TempDir()}
 	stop, ended := make(chan struct{}), make(chan error, 1)
 	server := api.New(api.Config{
-		Site: s.NCN, Jobs: site.NewJobs(s.NCN, s.Compute, r.notes.service(r.folder), lifecycle.WithStop(stop)),
+		Site: s.NCN, Jobs: site.NewJobs(s.NCN, s.Compute, r.notes.service(r.folder)).With(lifecycle.WithStop(stop)),
 		Tokens: file.Tokens, Docs: filepath.Dir(l.SiteFile()), GlobalData: map[string]any{"upgrade": "2026-12"},
 		Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})

@@ -112,11 +112,6 @@ type Call struct {
 	prefix string
 }
 
-// record returns the options with which a run's records name the sender and the ID of the request.
-func (c *Call) record() []lifecycle.Option {
-	return []lifecycle.Option{lifecycle.WithActor(c.Actor), lifecycle.WithRequestID(c.ID)}
-}
-
 // Accepted makes the reply a 202, whose Location is the path under which the client can ask for the end of the job.
 func (c *Call) Accepted(path string) {
 	c.Code = http.StatusAccepted

@@ -23,14 +23,15 @@ import (
 	"github.com/coreos/go-oidc/v3/oidc"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // Config configures a [Server]. GlobalData and Docs may be empty.
 type Config struct {
 	Site       *ncn.Site
-	Jobs       *site.Jobs // of that site
+	Jobs       *job.Service // of that site
 	Tokens     Tokens
 	GlobalData map[string]any // is written with boot parameters, see [ncn.GlobalData]
 	Docs       string         // folder with docs-csm packages, of which the newest is installed on a node that was rebuilt
@@ -41,7 +42,6 @@ type Config struct {
 type Server struct {
 	Config
 	verifier *oidc.IDTokenVerifier
-	creating sync.Mutex // a request that joins a job finds its record
 }
 
 // New returns a server. New does no I/O.
@@ -55,7 +55,7 @@ func New(cfg Config) *Server {
 // Contracts returns the contracts of the APIs that the server serves.
 func (s *Server) Contracts() []Contract {
 	all := []Contract{s.ncn(), s.maintenance()}
-	if s.Jobs.Upgrades != nil {
+	if s.Jobs.Accepts(crus.Spec{}) {
 		all = append(all, s.crus())
 	}
 	return all

@@ -1,0 +1,90 @@
+package maintenance_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+func newJobs(site *ncn.Site) *job.Service {
+	rebuild := maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker})
+	config := maintenance.Config{Site: site, Plugins: map[string]maintenance.Plugin{"rebuild": rebuild}}
+	return job.New(site.Journal, ncn.Kind(site), maintenance.Kind(config))
+}
+
+// A second rebuild of a node that waits in an open job is refused, or joins that job.
+func TestOneAdmissionRule(t *testing.T) {
+	hosts := []string{"ncn-w001"}
+	specs := map[string]job.Spec{
+		"job":     ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker},
+		"upgrade": ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.Worker},
+		"REST":    ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{Width: 1}},
+		"session": maintenance.Session{
+			Hosts: hosts, State: maintenance.StateWaiting, At: maintenance.Time{Time: time.Unix(1, 0)}, Workflow: "default",
+			Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.Host}},
+		},
+	}
+	for first := range specs {
+		t.Run(first, func(t *testing.T) {
+			inBubble(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
+				id, err := newJobs(s.Site()).Submit(ctx, specs[first])
+				require.NoError(t, err)
+				for second, spec := range specs {
+					other, err := newJobs(s.Site()).Submit(ctx, spec)
+					if second == first {
+						require.NoError(t, err)
+						require.Equal(t, id, other)
+					} else {
+						require.ErrorIs(t, err, lifecycle.Conflict, second)
+					}
+				}
+				require.ErrorIs(t, ncn.Rebuild(ctx, s.Site().Host(hosts[0]), ncn.Worker), lifecycle.Conflict)
+				require.NoError(t, newJobs(s.Site()).Drive(ctx, id))
+				require.Equal(t, 2, s.Machine(hosts[0]).Generation())
+			})
+		})
+	}
+}
+
+// A canceled rebuild leaves an erased node cordoned, and here also off. After a reboot, a new rebuild
+// takes that cordon over, and returns the node to service. A rolling reboot waits for the uncordon.
+func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
+	inBubble(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
+		jobs, hosts, rolling := newJobs(s.Site()), []string{"ncn-w001"}, rollout.Policy{Width: 1}
+		isCordoned := func() bool { node, _ := s.Kubernetes().Node(hosts[0]); return node.Unschedulable }
+		run := func(spec ncn.Spec, id string) lifecycle.State {
+			ctx, stop := context.WithTimeout(ctx, 10*time.Hour)
+			defer stop()
+			return lifecycle.StateOf(jobs.Run(ctx, spec, job.WithID(id)))
+		}
+		var canceled error
+		cancel := sync.OnceFunc(func() { canceled = jobs.Cancel(ctx, "first", "a mistake") })
+		s.OnCall(func(c fakes.Call) error {
+			if c.By.Step == "power-off" {
+				cancel()
+			}
+			return nil
+		}, nil)
+		rebuild := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker, Policy: rolling}
+		require.Equal(t, lifecycle.CanceledBy, run(rebuild, "first"))
+		require.NoError(t, canceled)
+		require.True(t, isCordoned())
+
+		require.Equal(t, lifecycle.Open, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rolling}, "waits"))
+		require.NoError(t, jobs.Cancel(ctx, "waits", "rebuild it"))
+		require.Equal(t, lifecycle.Done, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, "on"))
+		require.True(t, isCordoned())
+		require.Equal(t, lifecycle.Done, run(rebuild, "second"))
+		require.False(t, isCordoned())
+	})
+}
