@@ -87,7 +87,7 @@ func TestArrows(t *testing.T) {
 		"internal/clustertest": {},
 		"internal/guard":       {},
 		"internal/jobscope":    {},
-		"internal/scaletest":   {},
+		"internal/scaletest":   {"", "job/rollout", "journal"},
 		"internal/mutant":      {},
 		"internal/deptest":     {},
 		"internal/rpmfile":     {},

@@ -1,0 +1,84 @@
+package scaletest_test
+
+import (
+	"flag"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+var large = flag.Bool("scale.large", false, "also rebuild 100 and 1,000 workers, which takes minutes")
+
+// hostCost is the cost of a job, divided by the number of its hosts.
+type hostCost struct {
+	Calls     float64 // to the cluster, of all transports
+	Commands  float64 // over SSH
+	Records   float64 // and heads, read from the journal
+	NodeLists float64
+	Objects   float64 // Nodes and pods in lists
+}
+
+func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: workers})
+		s := w.Site()
+		j, k := &countedJournal{Journal: s.Journal}, &countedKube{API: s.Kube}
+		s.Journal, s.Kube = j, k
+		var calls, commands atomic.Int64
+		w.OnCall(func(c fakes.Call) error {
+			if calls.Add(1); c.Op == fakes.Exec {
+				commands.Add(1)
+			}
+			return nil
+		}, nil)
+		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: workerNames(workers), Role: ncn.Worker}
+		spec.Policy.Width = width
+		require.NoError(t, job.New(j, ncn.Kind(s)).Run(t.Context(), spec))
+		perHost := func(n *atomic.Int64) float64 { return float64(n.Load()) / float64(workers) }
+		cost = hostCost{perHost(&calls), perHost(&commands), perHost(&j.items), perHost(&k.nodeLists), perHost(&k.objects)}
+	})
+	return cost
+}
+
+func TestRebuildJobIsLinear(t *testing.T) {
+	few, many := measureRebuild(t, 15, 3), measureRebuild(t, 60, 3)
+	assert.LessOrEqual(t, many.Records, few.Records*1.25+10, "records read per host, of 60 and of 15 hosts")
+	assert.LessOrEqual(t, many.Commands, few.Commands*1.25, "SSH commands per host")
+	assert.LessOrEqual(t, many.Calls, few.Calls*1.25, "calls per host")
+	assert.LessOrEqual(t, many.NodeLists, 3.0, "lists of all Nodes per host")
+}
+
+func TestRebuildOfAThousandWorkers(t *testing.T) {
+	if !*large {
+		t.Skip("needs -scale.large")
+	}
+	few, many := measureRebuild(t, 100, 10), measureRebuild(t, 1000, 10)
+	t.Logf("per host of 100: %+.1f", few)
+	t.Logf("per host of 1,000: %+.1f", many)
+	require.LessOrEqual(t, many.Calls, few.Calls*1.5)
+}
+
+// A session that waits for its time can start no host, whatever Kubernetes says.
+func TestWaitingSessionDoesNotListAllNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := fakes.NewCluster(t, fakes.Layout{Workers: 3}).Site()
+		k := &countedKube{API: s.Kube}
+		s.Kube = k
+		jobs := job.New(s.Journal, maintenance.Kind(maintenance.Config{Site: s}))
+		require.NoError(t, jobs.Run(t.Context(), newSession(time.Now().Add(24*time.Hour))))
+		require.LessOrEqual(t, k.nodeLists.Load(), int64(50), "lists of all Nodes")
+	})
+}
+
+func newSession(at time.Time) maintenance.Session {
+	return maintenance.Session{Hosts: workerNames(1), State: "MAINTENANCE", At: maintenance.Time{Time: at}, Workflow: "default"}
+}

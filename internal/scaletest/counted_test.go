@@ -1,0 +1,56 @@
+package scaletest_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// countedJournal counts the records and heads that a journal hands out.
+type countedJournal struct {
+	lifecycle.Journal
+	items atomic.Int64
+}
+
+func (c *countedJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+	records, err := c.Journal.Records(ctx, run)
+	c.items.Add(int64(len(records)))
+	return records, err
+}
+
+func (c *countedJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	heads, err := c.Journal.Find(ctx, q)
+	c.items.Add(int64(len(heads)))
+	return heads, err
+}
+
+// countedKube counts the lists of all Nodes, and the Nodes and pods in all lists.
+type countedKube struct {
+	kube.API
+	nodeLists, objects atomic.Int64
+}
+
+func (c *countedKube) Nodes(ctx context.Context) ([]kube.Node, error) {
+	nodes, err := c.API.Nodes(ctx)
+	c.nodeLists.Add(1)
+	c.objects.Add(int64(len(nodes)))
+	return nodes, err
+}
+
+func (c *countedKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	list, err := c.API.Pods(ctx, q)
+	c.objects.Add(int64(len(list.Pods)))
+	return list, err
+}
+
+func workerNames(n int) (hosts []string) {
+	for i := range n {
+		hosts = append(hosts, fmt.Sprintf("ncn-w%03d", i+1))
+	}
+	return hosts
+}
+
+func errOf[T any](_ T, err error) error { return err }
