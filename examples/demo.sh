@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The demo: a cluster on loopback, all its nodes upgraded, the program killed in the middle and resumed. "demo.sh quick" rebuilds
+# The demo: a cluster on loopback, all its nodes upgraded, the program killed in the middle and continued. "demo.sh quick" rebuilds
 # three workers instead. With BSS and SLS set to dumps of a real system, or LIFECYCLE_SHARED to a folder that has them, the cluster is that one.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -57,34 +57,30 @@ least() { grep '"what":"tolerates"' "$dir/lab/wire.jsonl" | grep -o "\"$1\":[0-9
 
 three_workers() {
   say 'what a drain of ncn-w002 would do'
-  ctl drain ncn-w002 --predict
+  ctl drain ncn-w002 --dry-run
   say 'rebuilding three workers'
-  "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" rebuild ncn-w001 ncn-w002 ncn-w003 --image $image \
-    --docs "$docs" --confirm ncn-w001 --confirm ncn-w002 --confirm ncn-w003 &
+  "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" rebuild 'ncn-w[001-003]' --image $image --docs "$docs" --confirm lab:3 &
   run=$!
   kill_while_off ncn-w002
-  ctl status
-  say 'ncnctl resume'
-  ctl resume
-  say 'ncnctl rebuild ncn-w003, which had not been begun'
-  ctl rebuild ncn-w003 --image $image --docs "$docs" --confirm ncn-w003
+  ctl jobs
+  say 'ncnctl continue ncn-w002'
+  ctl continue ncn-w002
 }
 
 whole_cluster() {
   local nodes
-  mapfile -t nodes < <(ctl nodes | awk '/^ncn-/ { print $1 }')
-  local upgrade=(upgrade "${nodes[@]}" --image $image --storage-image ncn-images/ceph:0.1.113 --docs "$docs" --width 2)
-  say "what an upgrade of ${#nodes[@]} nodes would do"
+  nodes=$(ctl nodes | grep -c '^ncn-')
+  local upgrade=(upgrade --all --image $image --storage-image ncn-images/ceph:0.1.113 --docs "$docs" --width 2)
+  say "what an upgrade of $nodes nodes would do"
   ctl "${upgrade[@]}" --dry-run
   say 'upgrading them, two workers at once'
-  "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "${upgrade[@]}" --confirm-count ${#nodes[@]} --confirm-cluster lab &
+  "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "${upgrade[@]}" --confirm "lab:$nodes" &
   run=$!
   kill_while_off ncn-m002
-  say 'ncnctl rollout resume'
-  ctl rollout resume "$(ctl jobs list | awk '/^rollout-/ { print $1 }')"
+  say 'ncnctl continue ncn-m002'
+  ctl continue ncn-m002
   say 'what the nodes run'
-  ctl "${upgrade[@]}" --dry-run | sed -n '/^NODE .* RUNS /,/^$/p' |
-    awk '{ print } /^ncn-/ && $5 != $6 { old = 1 } END { exit old }'
+  ctl nodes | awk '{ print } /^ncn-/ && $5 !~ /k8s\/0.1.110$|ceph\/0.1.113$/ { old = 1 } END { exit old }'
   say 'how many more nodes might have failed at the worst moment'
   printf '%6d  masters, before etcd had lost its quorum\n%6d  storage nodes, before Ceph had fallen below its minimum\n' "$(least masters)" "$(least storage)"
 }
@@ -92,7 +88,7 @@ whole_cluster() {
 if [ "${1:-}" = quick ]; then three_workers; else whole_cluster; fi
 
 say 'what was done'
-ctl status
+ctl jobs
 
 say 'what the lab saw on the wire'
 while IFS='|' read -r what pattern; do
@@ -113,5 +109,5 @@ installations of an operating system|"what":"installed"
 EOF
 
 say 'the invariants'
-ctl check
+"$dir/bin/lab" check --dir "$dir/lab"
 echo "the demo took $((SECONDS - began)) s after compilation"

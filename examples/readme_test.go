@@ -91,7 +91,7 @@ func (s shell) command(ctx context.Context, line string) *exec.Cmd {
 	return cmd
 }
 
-var question = regexp.MustCompile(`next: .*( --confirm-count \d+ --confirm-cluster \S+)\n`)
+var question = regexp.MustCompile(`next: .*( --confirm \S+)\n`)
 
 // run runs a command to its end. One that asks is run again with the answer.
 func (s shell) run(line string) {
@@ -156,7 +156,7 @@ func TestREADME(t *testing.T) {
 	served := 0
 	for _, line := range commandsIn(t, string(text)) {
 		switch {
-		case strings.Contains(line, "./lab/cmd/lab"):
+		case strings.Contains(line, "./lab/cmd/lab --dir"):
 			defer s.start(line+" --speed 300", "The lab is up")()
 			served++
 		case strings.Contains(line, "./server"):

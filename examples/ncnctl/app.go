@@ -17,15 +17,16 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
-	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// app has what all commands need: the flags, the three streams, and the channel that tells runs to stop.
+// app has what all commands need: the flags, the three streams, the site, and the signal to stop.
 type app struct {
 	globals
-	args   []string // as they were typed
+	name   string     // of the command
+	args   []string   // as they were typed
+	site   *site.Site // nil until a command needs it
 	stdin  io.Reader
 	stdout io.Writer
 	stderr *console
@@ -36,11 +37,14 @@ type app struct {
 
 	unread  chan struct{}   // receives when nobody reads stdout or stderr any more
 	stop    <-chan struct{} // closed by the first signal, or by unread
-	driving atomic.Int32    // how many runs are under way, which can stop between two steps
+	driving atomic.Bool     // a job runs in this process, and can stop between two steps
 }
 
 func newApp(g globals, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) *app {
 	g.Actor = cmp.Or(g.Actor, osUser(), "unknown user")
+	if g.JSON {
+		g.Output = "json"
+	}
 	unread := make(chan struct{}, 1)
 	return &app{
 		globals: g,
@@ -56,7 +60,7 @@ func newApp(g globals, args []string, stdin io.Reader, stdout, stderr io.Writer,
 	}
 }
 
-// colored reports whether the flags and the environment allow colours (https://no-color.org).
+// colored reports whether the flags and the environment allow colors (https://no-color.org).
 func colored(noColor bool, env func(string) string) bool {
 	return !noColor && env("NO_COLOR") == "" && env("TERM") != "dumb"
 }
@@ -92,8 +96,8 @@ func (o output) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// watchSignals handles signals and closed pipes. The first SIGINT, SIGTERM, SIGHUP or closed pipe stops the runs at their next
-// safe point, or ends the command at once when no run is under way. A later SIGINT or SIGTERM interrupts the runs.
+// watchSignals handles signals and closed pipes. The first of them stops jobs at their next safe
+// point, or ends the command at once when no job runs. A later SIGINT or SIGTERM interrupts jobs.
 func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 	ctx, option, done := lifecycle.StopOnInterrupt(ctx)
 	signaled, stop := lifecycle.NewConfig(option).Stop, make(chan struct{})
@@ -108,7 +112,7 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 			return
 		}
 		close(stop)
-		if a.driving.Load() > 0 {
+		if a.driving.Load() {
 			a.say("stopping at the next safe point; Ctrl-C again interrupts the running step")
 			return
 		}
@@ -121,61 +125,40 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// stopped reports whether the user asked to stop.
-func (a *app) stopped() bool {
-	select {
-	case <-a.stop:
-		return true
-	default:
-		return false
-	}
-}
-
 // say writes a line for the user to standard error.
 func (a *app) say(format string, args ...any) {
 	fmt.Fprintf(a.stderr, format+"\n", args...)
 }
 
-// open loads the site file.
-func (a *app) open() (*site.Site, error) {
+// openSite loads the site file, once.
+func (a *app) openSite() (*site.Site, error) {
+	if a.site != nil {
+		return a.site, nil
+	}
 	s, err := site.Load(a.Site)
 	if err != nil {
-		return nil, failed("read the site file", err, "ncnctl --site FILE …; for a cluster to try things on, see examples/lab/cmd/lab")
+		return nil, failed("read the site file", err, "ncnctl --site FILE …   # to try things: examples/lab/cmd/lab")
 	}
 	s.NCN.Actor = a.Actor
 	s.OnOverride = func(o power.Override) {
-		a.say("%s: %s is sent in spite of this: %s; the reason in the site file: %s", o.BMC, o.Write, o.Against, o.Because)
+		a.say("%s: %s is sent in spite of this: %s; the reason in the site file: %s",
+			o.BMC, o.Write, clean(o.Against), o.Because)
 	}
+	a.site = s
 	return s, nil
 }
 
-// drive returns the options with which this program runs and resumes plans: the journal records the run, show displays the run,
-// and Ctrl-C stops the run.
-func (a *app) drive(s *site.Site, show *progress) []lifecycle.Option {
-	show.ended = func(id string) (n int) {
-		_, state, _ := rollout.Load(context.Background(), s.Journal, id) // where it cannot be read, the count begins at 0
-		for _, h := range state.Hosts {
-			if h.Outcome != "" {
-				n++
-			}
-		}
-		return n
-	}
-	return []lifecycle.Option{
-		lifecycle.WithJournal(s.Journal), lifecycle.WithObserver(show.observe), lifecycle.WithActor(a.Actor), lifecycle.WithStop(a.stop),
+func (a *app) closeSite() {
+	if a.site != nil {
+		a.site.Close()
 	}
 }
 
-// hosts returns the hosts with these names. hosts returns an error when there is no such host, or when another run or rollout
-// has one of them.
-func hosts(ctx context.Context, s *site.Site, names []string) ([]ncn.Host, error) {
-	list, err := s.NCN.Hosts(ctx, names...)
+// openJobs returns the jobs of the site, on behalf of the user.
+func (a *app) openJobs() (*job.Service, error) {
+	s, err := a.openSite()
 	if err != nil {
 		return nil, err
 	}
-	var free []string
-	for _, h := range list {
-		free = append(free, h.Name)
-	}
-	return list, site.Free(ctx, s.Journal, free...)
+	return s.Jobs(lifecycle.WithActor(a.Actor), lifecycle.WithStop(a.stop)), nil
 }

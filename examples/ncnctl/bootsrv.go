@@ -91,11 +91,10 @@ func (c *bootContent) load(ctx context.Context, a *app, password string) (bootsr
 	case c.Nodes != "":
 		return cfg, func(ctx context.Context) error { return files.Run(ctx, 2*time.Second) }, files.Load(ctx)
 	case c.HSM:
-		s, err := a.open()
+		s, err := a.openSite()
 		if err != nil {
 			return cfg, nil, err
 		}
-		defer s.Close()
 		nodes, err := s.HSMNodes(cfg.Log)
 		if err != nil {
 			return cfg, nil, err

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -10,20 +9,20 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/examples/site"
-	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/job"
 )
 
 type completionCmd struct {
 	Shell string `arg:"" help:"bash, zsh or fish." enum:"bash,zsh,fish"`
 }
 
-// shells has the completion script of each shell. The scripts ask this program at every completion, so that the nodes and runs
-// are always the present ones.
+// shells has the completion script of each shell. The scripts ask this program at every completion,
+// so that the nodes and jobs are always the present ones.
 var shells = map[string]string{
-	"bash": `_ncnctl() { local IFS=$'\n'; COMPREPLY=($("${COMP_WORDS[0]}" complete -- "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null)); }
+	"bash": `_ncnctl() {
+    local IFS=$'\n'
+    COMPREPLY=($("${COMP_WORDS[0]}" complete -- "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null))
+}
 complete -o default -F _ncnctl ncnctl
 `,
 	"zsh": `#compdef ncnctl
@@ -32,7 +31,8 @@ compdef _ncnctl ncnctl
 `,
 	"fish": `function _ncnctl
     set -l words (commandline -opc)
-    $words[1] complete -- $words[2..-1] (commandline -ct) 2>/dev/null | string match -r '.+'; or __fish_complete_path (commandline -ct)
+    $words[1] complete -- $words[2..-1] (commandline -ct) 2>/dev/null | string match -r '.+'
+    or __fish_complete_path (commandline -ct)
 end
 complete -c ncnctl -f -a '(_ncnctl)'
 `,
@@ -76,7 +76,9 @@ func (a *app) candidates(ctx context.Context, node *kong.Node, before []string, 
 			continue
 		}
 		if strings.HasPrefix(word, "-") {
-			at := slices.IndexFunc(flags, func(f *kong.Flag) bool { return word == "--"+f.Name || f.Short != 0 && word == "-"+string(f.Short) })
+			at := slices.IndexFunc(flags, func(f *kong.Flag) bool {
+				return word == "--"+f.Name || f.Short != 0 && word == "-"+string(f.Short)
+			})
 			if at >= 0 && !flags[at].IsBool() {
 				value = flags[at]
 			}
@@ -95,7 +97,7 @@ func (a *app) candidates(ctx context.Context, node *kong.Node, before []string, 
 	case value != nil && value.Enum != "":
 		return value.EnumSlice()
 	case value != nil:
-		return a.names(ctx, value.Name)
+		return a.listNames(ctx, value.Name)
 	case strings.HasPrefix(last, "-"):
 		for _, f := range flags {
 			if !f.Hidden {
@@ -114,38 +116,31 @@ func (a *app) candidates(ctx context.Context, node *kong.Node, before []string, 
 		if arg.Enum != "" {
 			return arg.EnumSlice()
 		}
-		words = append(words, a.names(ctx, arg.Name)...)
+		words = append(words, a.listNames(ctx, arg.Name)...)
 	}
 	return words
 }
 
-// names returns the names of the nodes, or the IDs of the runs, for an argument or a flag that takes one of them.
-func (a *app) names(ctx context.Context, arg string) (names []string) {
-	s, err := site.Load(cmp.Or(a.Site, defaultSite))
+// listNames returns the nodes, and the latest jobs, for an argument or a flag that takes them.
+func (a *app) listNames(ctx context.Context, arg string) (names []string) {
+	if !slices.Contains([]string{"host", "confirm", "job"}, arg) {
+		return nil
+	}
+	jobs, err := a.openJobs()
 	if err != nil {
 		return nil
 	}
-	defer s.Close()
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // somebody waits at the prompt
 	defer cancel()
-	switch arg {
-	case "host", "hosts", "confirm", "node":
-		nodes, _ := s.NCN.Inventory.Nodes(ctx)
-		for _, n := range nodes {
-			names = append(names, n.Name)
+	if arg == "job" {
+		latest, _ := jobs.List(ctx, job.Filter{Limit: 50})
+		for _, j := range latest {
+			names = append(names, j.ID)
 		}
-	case "run":
-		heads, _ := s.Journal.Find(ctx, lifecycle.Query{})
-		for _, h := range slices.Backward(heads) {
-			names = append(names, h.Run)
-		}
-	case "rollout", "job", "session":
-		jobs, _ := s.Jobs().List(ctx, nil)
-		for _, j := range jobs {
-			if isSession := j.Job.Kind == crus.JobKind || j.Job.Kind == maintenance.JobKind; isSession || arg != "session" {
-				names = append(names, j.Run)
-			}
-		}
+	}
+	nodes, _ := a.site.NCN.Inventory.Nodes(ctx)
+	for _, n := range nodes {
+		names = append(names, n.Name)
 	}
 	return names
 }

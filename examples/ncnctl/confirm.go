@@ -10,69 +10,41 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// confirmation has the flag --confirm, for commands that ask before they act.
-type confirmation struct {
-	Confirm []string `help:"Confirm this node, instead of typing its name. Repeat the flag for each node." placeholder:"NAME"`
+// confirmFlag is the flag of the commands that ask before they act.
+type confirmFlag struct {
+	Confirm []string `sep:"none" placeholder:"HOSTS" help:"Do not ask. Give the names of all nodes, or CLUSTER:COUNT."`
 }
 
-// check returns an error if --confirm names a node that the command is not for. Such a name is a typing error, and the names of
-// the nodes may have the same error.
-func (c confirmation) check(hosts []string) error {
-	for _, name := range c.Confirm {
-		if !slices.Contains(hosts, name) {
-			return refuse("", "--confirm names %s, which is none of the nodes to act on (%s)", name, strings.Join(hosts, ", "))
+// confirm returns an error unless the user names all hosts, or the cluster and the number of hosts.
+func (a *app) confirm(ctx context.Context, flag confirmFlag, hosts []string) error {
+	total := fmt.Sprintf("%s:%d", a.site.File.Cluster, len(hosts))
+	question, wanted := "the cluster's name and the number of nodes, as CLUSTER:COUNT,", total
+	if len(hosts) == 1 {
+		question, wanted = "the node's name", hosts[0]
+	}
+	answers := flag.Confirm
+	if len(answers) == 0 {
+		if !isTerminal(a.stdin) {
+			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal to ask on")
+			return failed("", err, a.retype("--confirm", wanted))
 		}
+		fmt.Fprintf(a.stderr, "Type %s to continue: ", question)
+		typed, err := a.readLine(ctx)
+		if err != nil {
+			return failed("", lifecycle.Precondition.Errorf("the command was not confirmed: %w", err), a.retype())
+		}
+		answers = []string{typed}
 	}
-	return nil
-}
-
-func refuse(host, format string, args ...any) error {
-	return &lifecycle.Error{Op: "ncnctl", Host: host, Kind: lifecycle.Precondition, Err: &lifecycle.StateError{
-		State: lifecycle.Refused, Err: fmt.Errorf(format, args...),
-	}}
-}
-
-// ask shows the cluster, the node, and what the plan destroys. ask returns an error unless the user names the node. hosts are
-// all nodes of the command.
-func (a *app) ask(ctx context.Context, cluster, verb string, hosts []string, c confirmation, p *lifecycle.Plan) error {
-	v, err := viewOf(p)
-	if err != nil {
-		return err
-	}
-	a.say("Cluster: %s", clean(cluster))
-	what := fmt.Sprintf("%s %s (%s)", verb, v.Node, strings.TrimSuffix(string(v.Role)+", "+v.XName, ", "))
-	if v.has("boot-device") {
-		what += ", image: " + v.boots()
-	}
-	a.say("%s", clean(what))
-	v.losses(a.stderr)
-	return a.askName(ctx, verb+" "+v.Node, v.Node, hosts, c)
-}
-
-// askName returns an error unless the user names the node, with --confirm or at the terminal.
-func (a *app) askName(ctx context.Context, what, node string, hosts []string, c confirmation) error {
-	switch {
-	case slices.Contains(c.Confirm, node):
+	named, _ := lifecycle.ExpandHosts(answers...) // a malformed list names no host
+	if slices.Equal(answers, []string{total}) || sameNames(named, hosts) {
 		return nil
-	case !isTerminal(a.stdin):
-		again := slices.Clone(a.args)
-		for _, h := range hosts {
-			if !slices.Contains(c.Confirm, h) {
-				again = append(again, "--confirm", h)
-			}
-		}
-		err := refuse(node, "%s was not confirmed, and there is no terminal to ask on", node)
-		return failed(what, err, words(append([]string{"ncnctl"}, again...)))
 	}
-	fmt.Fprintf(a.stderr, "Type the node's name to continue: ")
-	typed, err := a.readLine(ctx)
-	switch {
-	case err != nil:
-		return refuse(node, "the node's name was not typed: %w", err)
-	case typed != node:
-		return refuse(node, "%q was typed, and the node is %s", typed, node)
-	}
-	return nil
+	return lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
+		strings.Join(answers, ","), abbreviate(hosts), total)
+}
+
+func sameNames(a, b []string) bool {
+	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }
 
 // readLine reads a line of standard input, unless ctx ends first.
@@ -82,7 +54,7 @@ func (a *app) readLine(ctx context.Context) (string, error) {
 		err  error
 	}
 	answers := make(chan answer, 1)
-	go func() { // it ends with the process at the latest: a read of a terminal cannot be called off
+	go func() { // ends with the process at the latest: a read of a terminal cannot be canceled
 		line, err := a.lines.ReadString('\n')
 		answers <- answer{line, err}
 	}()

@@ -3,12 +3,15 @@ package main
 import (
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"sync"
+
+	"golang.org/x/term"
 )
 
-// console writes to standard error. Lines from Write stay. Below them are the lines from draw, which the next draw replaces. A
-// console is safe for concurrent use.
+// console writes to standard error. Lines from Write stay. Below them are the lines from draw,
+// which the next draw replaces. A console is safe for concurrent use.
 type console struct {
 	w io.Writer
 
@@ -26,8 +29,16 @@ func (c *console) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// draw replaces the drawn lines.
+// draw replaces the drawn lines. Each is cut to the terminal's width, so that erase finds them all.
 func (c *console) draw(lines []string) {
+	width := c.columns()
+	for i, line := range lines {
+		if runes := []rune(clean(line)); len(runes) >= width {
+			lines[i] = string(runes[:max(0, width-2)]) + "…"
+		} else {
+			lines[i] = string(runes)
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.erase()
@@ -52,4 +63,14 @@ func (c *console) paint() {
 	if len(c.drawn) > 0 {
 		fmt.Fprintln(c.w, strings.Join(c.drawn, "\n"))
 	}
+}
+
+func (c *console) columns() int {
+	out, _ := c.w.(output)
+	if f, ok := out.Writer.(*os.File); ok {
+		if w, _, err := term.GetSize(int(f.Fd())); err == nil && w > 0 {
+			return w
+		}
+	}
+	return 80
 }

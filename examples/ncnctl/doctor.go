@@ -3,10 +3,12 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -17,137 +19,150 @@ import (
 	"github.com/ncnkit/lifecycle/power/ipmi"
 )
 
+// askTimeout limits each request of a command that changes nothing.
+const askTimeout = 30 * time.Second
+
 type doctorCmd struct {
-	Site doctorSiteCmd `cmd:"" default:"1" help:"Check all services, nodes and BMCs with the credentials and host keys of the site file."`
-	BMC  doctorBMCCmd  `cmd:"" name:"bmc" help:"Find BMCs that accept logins without a password (cipher suite 0)."`
-	S3   doctorS3Cmd   `cmd:"" name:"s3" help:"Test the site's S3 service with a small object."`
+	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
+	Write   bool `help:"Also write, read and delete a small object in the backup store."`
 }
 
-type doctorSiteCmd struct{}
-
-// trial is one check of the site, with its result.
-type trial struct {
-	What  string `json:"what"` // "boot parameters"
+// check is one question to the site, with its answer.
+type check struct {
+	What  string `json:"what"`
 	Node  string `json:"node,omitempty"`
-	Field string `json:"field"` // of the site file, where it is set right
-	Found string `json:"found"` // "good", or the kind of the error
+	Field string `json:"field,omitempty"` // of the site file, where a failure is corrected
+	Found string `json:"found"`           // "good", or the kind of the error; of a gate: yes, no or unknown
 	Why   string `json:"why,omitempty"`
-	try   func(context.Context) error
+	run   func(context.Context) error
 }
 
-// Run makes all trials at the same time. The trials change nothing.
-func (*doctorSiteCmd) Run(ctx context.Context, a *app) error {
-	s, err := a.open()
-	if err != nil {
-		return err
+// Run makes all checks, and asks the gates for each node. A gate that says no is no error.
+func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
+	nodes, inventoryErr := s.NCN.Inventory.Nodes(ctx)
+	inventory := check{What: "inventory", Field: "gateway, credentials"}
+	if inventory.run = func(context.Context) error { return inventoryErr }; s.File.Gateway == "" {
+		inventory.Field = "kubeconfig, nodes"
 	}
-	defer s.Close()
-	nodes, unknown := s.NCN.Inventory.Nodes(ctx)
-	source := "gateway, credentials"
-	if s.File.Gateway == "" {
-		source = "kubeconfig, nodes"
-	}
-	trials := []trial{{What: "inventory", Field: source, try: func(context.Context) error { return unknown }}}
-	trials = append(trials, servicesOf(s, nodes)...)
-	for _, n := range nodes {
-		trials = append(trials,
-			trial{What: "ssh", Node: n.Name, Field: "ssh, nodes", try: func(ctx context.Context) error { return logIn(ctx, s, n) }})
-		if n.BMC == "" {
-			continue
-		}
-		trials = append(trials,
-			trial{What: "bmc", Node: n.Name, Field: "credentials, bmcs, nodes", try: func(ctx context.Context) error {
-				_, err := s.NCN.Power.State(ctx, bmcOf(n))
-				if err == nil {
-					err = power.Permitted(ctx, s.NCN.Power, bmcOf(n))
-				}
-				return err
-			}})
-	}
-	broken := 0
-	rows := [][]string{{"WHAT", "NODE", "FOUND", "SITE FILE", "WHY"}}
-	trials = atOnce(trials, func(t trial) trial {
-		ctx, cancel := context.WithTimeout(ctx, askTimeout)
-		defer cancel()
-		t.Found = "good"
-		if err := t.try(ctx); err != nil {
-			t.Found, t.Why = string(lifecycle.KindOf(err)), reason(err)
-		}
-		return t
+	checks := slices.Concat([]check{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
+	runChecks(ctx, checks, func(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") })
+	gates := listGates(s.NCN, nodes)
+	runChecks(ctx, gates, func(kind lifecycle.Kind) string {
+		return cmp.Or(map[lifecycle.Kind]string{"": "yes", lifecycle.Precondition: "no"}[kind], "unknown")
 	})
-	for _, t := range trials {
-		field := "-"
-		if t.Why != "" {
-			broken++
-			field = t.Field
+
+	failures := 0
+	rows := [][]string{{"WHAT", "NODE", "FOUND", "SITE FILE", "WHY"}}
+	for _, c := range checks {
+		field := ""
+		if c.Why != "" {
+			field, failures = c.Field, failures+1
 		}
-		rows = append(rows, []string{t.What, cmp.Or(t.Node, "-"), t.Found, field, cmp.Or(t.Why, "-")})
+		rows = append(rows, []string{c.What, c.Node, c.Found, field, c.Why})
 	}
-	gates := askGates(ctx, s.NCN, nodes)
-	if a.Output != "table" {
-		err = a.data(map[string]any{"cluster": s.File.Cluster, "trials": trials, "gates": slices.Concat(gates...)})
-	} else {
-		table(a.stdout, rows, a.states)
-		a.showGates(gates)
-	}
-	if err != nil || broken == 0 {
+	err := a.print(map[string]any{"cluster": s.File.Cluster, "checks": checks, "gates": gates}, func() {
+		a.printTable(rows)
+		a.printGates(gates, len(nodes))
+	})
+	if err != nil || failures == 0 {
 		return err
 	}
-	return failed("doctor", fmt.Errorf("%d of %d checks failed; the table names the fields of the site file to correct", broken, len(trials)), a.command("doctor"))
+	err = fmt.Errorf("%d of %d checks failed; the table names the keys of the site file", failures, len(checks))
+	return failed("", err, a.retype())
 }
 
-// servicesOf returns the trials of the site's services.
-func servicesOf(s *site.Site, nodes []lifecycle.Node) []trial {
-	list := []trial{
-		{What: "boot parameters", Field: "gateway, credentials", try: func(ctx context.Context) error {
-			_, err := s.NCN.BSS.Get(ctx, bss.Global)
-			return err
-		}},
-		{What: "projection", Field: "gateway, credentials", try: func(ctx context.Context) error {
-			_, err := s.NCN.CPS.Projectors(ctx)
-			return err
-		}},
-		{What: "kubernetes", Field: "kubeconfig", try: func(ctx context.Context) error {
-			_, err := s.NCN.Kube.Nodes(ctx)
-			return err
-		}},
-		{What: "backups", Field: "backups, s3", try: func(ctx context.Context) error {
-			_, err := s.NCN.Backups.List(ctx, "ncn-backups/doctor/")
-			return err
-		}},
-		{What: "journal", Field: "journal", try: func(ctx context.Context) error {
-			_, err := s.Journal.Find(ctx, lifecycle.Query{Open: true})
-			return err
-		}},
+// runChecks runs checks at the same time, and fills in their answers.
+func runChecks(ctx context.Context, checks []check, verdict func(lifecycle.Kind) string) {
+	var group errgroup.Group
+	group.SetLimit(32)
+	for i := range checks {
+		group.Go(func() error {
+			ctx, cancel := context.WithTimeout(ctx, askTimeout)
+			defer cancel()
+			err := checks[i].run(ctx)
+			if checks[i].Found = verdict(lifecycle.KindOf(err)); err != nil {
+				checks[i].Why = cause(err, checks[i].Node)
+			}
+			return nil
+		})
 	}
-	absent := map[string]bool{"boot parameters": s.NCN.BSS == nil, "projection": s.NCN.CPS == nil, "backups": s.NCN.Backups == nil}
-	list = slices.DeleteFunc(list, func(t trial) bool { return absent[t.What] })
-	if s.NCN.Etcd != nil {
-		list = append(list, trial{What: "etcd", Field: "etcd, credentials", try: func(ctx context.Context) error {
-			_, err := s.NCN.Etcd.Members(ctx)
-			return err
-		}})
-	}
-	for _, n := range nodes {
-		if n.Role == lifecycle.Worker && s.NCN.CFS != nil {
-			return append(list, trial{What: "configuration", Field: "gateway, credentials", try: func(ctx context.Context) error {
-				_, err := s.NCN.CFS.Component(ctx, n.XName)
-				return err
-			}})
+	_ = group.Wait() // the errors are in the checks
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (checks []check) {
+	add := func(isConfigured bool, what, field string, run func(context.Context) error) {
+		if isConfigured {
+			checks = append(checks, check{What: what, Field: field, run: run})
 		}
 	}
-	return list
+	n, worker := s.NCN, slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Worker })
+	add(n.BSS != nil, "boot parameters", "gateway, credentials", func(ctx context.Context) error {
+		return errorOf(n.BSS.Get(ctx, bss.Global))
+	})
+	add(n.CPS != nil, "projection", "gateway, credentials", func(ctx context.Context) error {
+		return errorOf(n.CPS.Projectors(ctx))
+	})
+	add(n.CFS != nil && worker >= 0, "configuration", "gateway, credentials", func(ctx context.Context) error {
+		return errorOf(n.CFS.Component(ctx, nodes[worker].XName))
+	})
+	add(true, "kubernetes", "kubeconfig", func(ctx context.Context) error { return errorOf(n.Kube.Nodes(ctx)) })
+	add(n.Etcd != nil, "etcd", "etcd, credentials", func(ctx context.Context) error {
+		return errorOf(n.Etcd.Members(ctx))
+	})
+	add(n.Backups != nil, "backups", "backups, s3", func(ctx context.Context) error {
+		if c.Write {
+			return backup.CheckStore(ctx, n.Backups)
+		}
+		return errorOf(n.Backups.List(ctx, "ncn-backups/doctor/"))
+	})
+	add(true, "journal", "journal", func(ctx context.Context) error {
+		return errorOf(s.Journal.Find(ctx, lifecycle.Query{Open: true}))
+	})
+	return checks
 }
 
-// logIn logs in on a node and runs a command. logIn returns an error if the node refuses the login, shows an unknown host key,
-// or has another xname than in the inventory.
-func logIn(ctx context.Context, s *site.Site, n lifecycle.Node) error {
-	if n.XName == "" {
-		return checkPlainLogin(ctx, s, n)
+func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks []check) {
+	for _, n := range nodes {
+		add := func(isConfigured bool, what, field string, run func(context.Context) error) {
+			if isConfigured {
+				checks = append(checks, check{What: what, Node: n.Name, Field: field, run: run})
+			}
+		}
+		add(n.XName != "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkLogin(ctx, s, n) })
+		add(n.XName == "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkPlainLogin(ctx, s, n) })
+		add(n.BMC != "", "bmc", "credentials, bmcs, nodes", func(ctx context.Context) error {
+			if _, err := s.NCN.Power.State(ctx, bmcOf(n)); err != nil {
+				return err
+			}
+			return power.Permitted(ctx, s.NCN.Power, bmcOf(n))
+		})
+		add(n.BMC != "" && c.Ciphers, "ciphers", "", func(ctx context.Context) error {
+			suites, err := ipmi.Probe(ctx, n.BMC) // sends no password
+			if err == nil && suites.Zero {
+				return lifecycle.Denied.Errorf("the BMC accepts cipher suite 0: disable it with the vendor's tool")
+			}
+			return err
+		})
 	}
+	return checks
+}
+
+// bmcOf returns the BMC of a node. The node x3000c0s7b0n0, for example, has the BMC x3000c0s7b0.
+func bmcOf(n lifecycle.Node) power.BMC {
+	name := n.BMC
+	if at := strings.LastIndexByte(n.XName, 'n'); at > 0 {
+		name = n.XName[:at]
+	}
+	return power.BMC{Name: name, Host: n.BMC}
+}
+
+// checkLogin checks the login, the host key, and that the machine has the xname of the inventory.
+func checkLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error {
 	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncn.inspect", Script: ncn.Scripts()["ncn.inspect"]})
 	if err == nil && !strings.Contains("\n"+string(out.Stdout), "\nxname "+n.XName+"\n") {
-		err = lifecycle.Errorf(lifecycle.Precondition, "", n.Name, "another machine answers; the inventory has %s here", n.XName)
+		return lifecycle.Precondition.Errorf("another machine answers; the inventory has %s here", n.XName)
 	}
 	return err
 }
@@ -161,78 +176,48 @@ func checkPlainLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error 
 	}
 	boot, unprivileged, _ := strings.Cut(string(out.Stdout), "\n")
 	if unprivileged != "" {
-		return lifecycle.Errorf(lifecycle.Denied, "", n.Name, "commands do not run as root: set ssh.sudo")
+		return lifecycle.Denied.Errorf("commands do not run as root: set ssh.sudo")
 	}
 	known, err := s.NCN.Kube.Node(ctx, n.Name)
 	if err == nil && known.BootID != boot {
-		err = lifecycle.Errorf(lifecycle.Precondition, "", n.Name, "Kubernetes has another boot ID: check the address and the kubelet")
+		return lifecycle.Precondition.Errorf("Kubernetes has another boot ID: check the address and the kubelet")
 	}
 	return err
 }
 
-type doctorBMCCmd struct {
-	Hosts []string `arg:"" optional:"" help:"Names of the nodes. Default: all."`
+// listGates returns the same gates for each node. Only a site with BSS boots from the network.
+func listGates(s *ncn.Site, nodes []lifecycle.Node) (gates []check) {
+	for _, n := range nodes {
+		h := s.Host(n.Name)
+		add := func(what string, run func(context.Context) error) {
+			gates = append(gates, check{What: what, Node: n.Name, run: run})
+		}
+		add("may go down", func(ctx context.Context) error { return ncn.MayGoDown(ctx, h) })
+		if s.BSS != nil {
+			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h) })
+		}
+		add("is back", func(ctx context.Context) error { return ncn.IsBack(ctx, h) })
+	}
+	return gates
 }
 
-// finding is the result of the check of one BMC.
-type finding struct {
-	Node  string `json:"node"`
-	BMC   string `json:"bmc"`
-	Open  bool   `json:"open"` // to anybody who knows a user's name
-	Found string `json:"found"`
-}
-
-// Run asks all BMCs at the same time. Run sends no password.
-func (c *doctorBMCCmd) Run(ctx context.Context, a *app) error {
-	s, err := a.open()
-	if err != nil {
-		return err
+// printGates prints a row for each node, and the reasons below the table.
+func (a *app) printGates(gates []check, nodes int) {
+	if nodes == 0 {
+		return
 	}
-	defer s.Close()
-	nodes, err := nodesOf(ctx, s, c.Hosts)
-	if err != nil {
-		return failed("doctor bmc", err)
-	}
-	all := atOnce(nodes, func(n lifecycle.Node) finding {
-		if n.BMC == "" {
-			return finding{Node: n.Name, Found: noBMC}
+	rows := [][]string{{"NODE"}}
+	for ofNode := range slices.Chunk(gates, len(gates)/nodes) {
+		head, row := []string{"NODE"}, []string{ofNode[0].Node}
+		for _, g := range ofNode {
+			head, row = append(head, strings.ToUpper(g.What)), append(row, g.Found)
 		}
-		suites, err := ipmi.Probe(ctx, n.BMC)
-		if err != nil {
-			return finding{Node: n.Name, BMC: n.BMC, Found: reason(err)}
-		}
-		return finding{Node: n.Name, BMC: n.BMC, Open: suites.Zero, Found: suites.String()}
-	})
-	rows := [][]string{{"NODE", "BMC", "FINDING"}}
-	var open []string
-	for _, f := range all {
-		if f.Open {
-			open = append(open, f.Node)
-		}
-		rows = append(rows, []string{f.Node, f.BMC, f.Found})
+		rows[0] = head
+		rows = append(rows, row)
 	}
-	if a.Output != "table" {
-		err = a.data(map[string]any{"cluster": s.File.Cluster, "bmcs": all})
-	} else {
-		table(a.stdout, rows, nil)
+	fmt.Fprintln(a.stdout)
+	a.printTable(rows)
+	for _, g := range gates {
+		printField(a.stdout, g.Node+", "+g.What, g.Why)
 	}
-	if len(open) > 0 {
-		err = errors.Join(err, fmt.Errorf("the BMCs of %s accept cipher suite 0: disable it in their own tool", strings.Join(open, ", ")))
-	}
-	return failed("doctor bmc", err)
-}
-
-type doctorS3Cmd struct{}
-
-// Run tries the functions of the S3 service that backups need.
-func (*doctorS3Cmd) Run(ctx context.Context, a *app) error {
-	s, err := a.openWithBackups()
-	if err != nil {
-		return err
-	}
-	defer s.Close()
-	if s.S3 == nil {
-		return failed("doctor s3", refuse("", "the site file has no s3: backups are kept in the directory %s", s.File.Backups))
-	}
-	return failed("doctor s3", backup.CheckStore(ctx, s.S3))
 }

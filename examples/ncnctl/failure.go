@@ -3,28 +3,39 @@ package main
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"strings"
 
-	"github.com/hashicorp/go-multierror"
-
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// failure is an error with the command that failed, the commands to type next, and the exit code.
+// The exit codes; doc.go explains them.
+const (
+	exitOK      = 0
+	exitFailed  = 1
+	exitUsage   = 2
+	exitRefused = 3
+	exitPerson  = 4
+	exitHeld    = 5
+	exitPartly  = 6
+)
+
+// failure is an error with what the user needs to go on.
 type failure struct {
-	what string   // what failed: "rebuild ncn-w001"
-	err  error    // why
-	next []string // what to type next; none: it follows from err
-	code int      // the exit code; 0: it follows from err
+	what   string // that failed; default: the name of the command
+	err    error
+	result string   // how it ended; default: from err
+	hints  []string // what to check
+	next   []string // commands to type; default: from err
+	code   int      // default: from err
 }
 
-func (f *failure) Error() string { return f.what + ": " + f.err.Error() }
+func (f *failure) Error() string { return f.err.Error() }
 
 func (f *failure) Unwrap() error { return f.err }
 
-// failed adds to an error what the program was doing, and the commands to type next. failed returns nil when err is nil.
+// failed adds to an error what failed, and the commands to type next. failed returns nil for nil.
 func failed(what string, err error, next ...string) error {
 	if err == nil {
 		return nil
@@ -32,50 +43,50 @@ func failed(what string, err error, next ...string) error {
 	return &failure{what: what, err: err, next: next}
 }
 
-// report prints an error for the user, and returns the exit code.
+// report prints an error, cause first, and returns the exit code.
 func (a *app) report(err error) int {
 	if err == nil {
 		return exitOK
 	}
-	var f *failure
-	if !errors.As(err, &f) {
-		f = &failure{err: err}
+	f := &failure{err: err}
+	errors.As(err, &f)
+	a.say("ncnctl: %s", clean(cause(f.err, "")))
+	a.say("%s: %s", clean(cmp.Or(f.what, a.name)), cmp.Or(f.result, describeResult(f.err)))
+	if len(f.next) == 0 {
+		f.next = []string{a.nextAfter(f.err)}
 	}
-	if f.what != "" {
-		a.say("ncnctl: %s: %s", clean(f.what), verdict(f.err))
-	} else {
-		a.say("ncnctl: %s", verdict(f.err))
-	}
-	why, pods := stuckReason(f.err)
-	if host := hostOf(f.err); !strings.Contains(f.what+why, host) { // a command for many hosts
-		why = host + ": " + why
-	}
-	a.say("reason: %s", clean(why))
-	for _, pod := range pods {
-		a.say("left: %s", clean(pod))
-	}
-	if unchanged(f.err) && f.code != exitPartly {
-		a.say("nothing was changed")
-	}
-	next := f.next
-	if inner := (*failure)(nil); len(next) == 0 && errors.As(f.err, &inner) {
-		next = inner.next
-	}
-	if len(next) == 0 {
-		next = a.nextAfter(f.err)
-	}
-	for _, n := range next {
-		a.say("next: %s", n)
-	}
-	if f.code != 0 {
-		return f.code
-	}
-	return exitCode(f.err)
+	a.printAdvice(f)
+	return cmp.Or(f.code, exitCode(f.err))
 }
 
-// exitCode returns the exit code for an error of the library.
+func (a *app) printAdvice(f *failure) {
+	for _, hint := range f.hints {
+		printField(a.stderr, "hint", hint)
+	}
+	for _, command := range f.next {
+		a.say("next: %s", command)
+	}
+}
+
+// cause returns the text of an error as one line, without the state of its run. The line begins with
+// the error's host, unless that is the known one.
+func cause(err error, known string) string {
+	host := ""
+	for e, rest := (*lifecycle.Error)(nil), err; host == "" && errors.As(rest, &e); rest = e.Err {
+		host = e.Host
+	}
+	text := lifecycle.Cause(err)
+	if host != "" {
+		text = strings.TrimPrefix(strings.ReplaceAll(text, ": "+host+": ", ": "), host+": ")
+	}
+	if host != "" && host != known {
+		text = host + ": " + text
+	}
+	return strings.ReplaceAll(strings.TrimSpace(text), "\n", "; ")
+}
+
 func exitCode(err error) int {
-	state, kind := lifecycle.StateOf(err), lifecycle.KindOf(err)
+	state := lifecycle.StateOf(err)
 	switch {
 	case err == nil:
 		return exitOK
@@ -83,71 +94,52 @@ func exitCode(err error) int {
 		return exitPerson
 	case errors.As(err, new(*lifecycle.LockedError)):
 		return exitHeld
-	case unchanged(err):
+	case state == lifecycle.Refused:
 		return exitRefused
-	case state == "" && kind == lifecycle.Unknown:
+	case state != "":
+		return exitFailed
+	}
+	switch lifecycle.KindOf(err) { // no run was begun
+	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound,
+		lifecycle.Precondition, lifecycle.Conflict:
+		return exitRefused
+	case lifecycle.Unknown:
 		return exitPerson
 	}
 	return exitFailed
 }
 
-// unchanged reports whether the error says that nothing was changed: the run was refused, or none was begun.
-func unchanged(err error) bool {
-	switch lifecycle.StateOf(err) {
-	case lifecycle.Refused:
-		return true
-	case "":
-	default:
-		return false
-	}
-	switch lifecycle.KindOf(err) {
-	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound, lifecycle.Precondition, lifecycle.Conflict:
-		return true
-	}
-	return false
-}
-
-// verdict says in a few words how a command with this error ended.
-func verdict(err error) string {
-	state := lifecycle.StateOf(err)
-	switch {
-	case errors.As(err, new(*lifecycle.LockedError)):
-		return "somebody else has the node"
-	case unchanged(err):
-		return "refused"
-	case state == lifecycle.Open:
-		return "stopped, and can be resumed"
-	case state == lifecycle.CanceledBy:
-		return "canceled"
-	case state == "" && lifecycle.KindOf(err) == lifecycle.Canceled:
+// describeResult says in a few words how a command with this error ended.
+func describeResult(err error) string {
+	switch code := exitCode(err); {
+	case code == exitRefused, code == exitHeld:
+		return "refused, nothing was changed"
+	case code == exitPerson:
+		return "a person must check the node"
+	case lifecycle.KindOf(err) == lifecycle.Canceled:
 		return "stopped"
-	case state == lifecycle.NeedsHuman:
-		return "a person is needed"
-	case state == lifecycle.Undecided, lifecycle.KindOf(err) == lifecycle.Unknown:
-		return "the outcome is unknown"
 	}
 	return "failed"
 }
 
-// nextAfter returns the commands that the user can type after an error.
-func (a *app) nextAfter(err error) []string {
-	var held *lifecycle.LockedError
-	var state *lifecycle.StateError
-	var stuck *kube.StuckError
-	var here *ncn.HereError
+// nextAfter returns the command that helps most after an error that brings no advice of its own.
+func (a *app) nextAfter(err error) string {
+	var locked *lifecycle.LockedError
 	switch {
-	case errors.As(err, &here):
-		return []string{a.elsewhere(here.Node)}
-	case errors.As(err, &stuck):
-		return []string{a.command("drain", stuck.Node, "--predict")}
-	case errors.As(err, &held) && held.Run != "":
-		return []string{a.command("explain", held.Run)}
-	case errors.As(err, &state) && state.Run != "" && state.State == lifecycle.Open:
-		return []string{a.command("resume", state.Run)}
-	case errors.As(err, &state) && state.Run != "" && state.State != lifecycle.Refused:
-		return []string{a.command("explain", state.Run)}
+	case errors.As(err, new(*ncn.SelfTargetError)):
+		return "ssh ANOTHER-NODE " + a.retype()
+	case errors.As(err, &locked) && locked.Run != "":
+		return a.command("show", locked.Run)
 	}
-	return []string{a.command("explain", slug(string(lifecycle.KindOf(err))))}
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Invalid:
+		return fmt.Sprintf("ncnctl %s --help", a.name)
+	case lifecycle.NotFound, lifecycle.Conflict:
+		return a.command("nodes")
+	case lifecycle.Canceled:
+		return a.retype()
+	}
+	return a.command("doctor")
 }
 
 // command returns a command line of this program with these arguments, for the same site.
@@ -159,77 +151,20 @@ func (a *app) command(args ...string) string {
 	return words(append(list, args...))
 }
 
+// retype returns the command line that the user typed, with further arguments.
+func (a *app) retype(more ...string) string {
+	return words(append(append([]string{"ncnctl"}, a.args...), more...))
+}
+
 // words joins words to one line that can be copied into a shell.
 func words(list []string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:=,@+"
 	var quoted []string
 	for _, w := range list {
-		quoted = append(quoted, quote(w))
+		if w == "" || strings.Trim(w, plain) != "" {
+			w = "'" + strings.ReplaceAll(clean(w), "'", `'\''`) + "'"
+		}
+		quoted = append(quoted, w)
 	}
 	return strings.Join(quoted, " ")
-}
-
-// quote quotes a word so that the word can be copied into a shell.
-func quote(w string) string {
-	if w != "" && strings.Trim(w, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:=,@+") == "" {
-		return w
-	}
-	return "'" + strings.ReplaceAll(clean(w), "'", `'\''`) + "'"
-}
-
-func slug(s string) string { return strings.ReplaceAll(s, " ", "-") }
-
-// hostOf returns the host that an error is about, or "".
-func hostOf(err error) string {
-	var e *lifecycle.Error
-	for errors.As(err, &e) {
-		if e.Host != "" {
-			return e.Host
-		}
-		err = e.Err
-	}
-	return ""
-}
-
-// reason returns the text of an error without the names of the library's operations.
-func reason(err error) string { return reasonOn("", err) }
-
-// reasonOn is like reason, and names each host other than host.
-func reasonOn(host string, err error) string {
-	switch e := err.(type) { //nolint:errorlint // each layer is taken off on purpose
-	case *failure:
-		return reasonOn(host, e.err)
-	case *lifecycle.StateError:
-		return reasonOn(host, e.Err)
-	case *lifecycle.Error:
-		prefix := ""
-		if e.Step != "" {
-			prefix = "step " + e.Step + ": "
-		}
-		if host != "" && e.Host != "" && e.Host != host {
-			prefix += e.Host + ": "
-		}
-		if e.Err == nil {
-			return prefix + string(e.Kind)
-		}
-		return prefix + reasonOn(cmp.Or(e.Host, host), e.Err)
-	case *multierror.Error:
-		return reasonsOn(host, e.Errors)
-	case interface{ Unwrap() []error }:
-		var texts []string
-		for _, one := range e.Unwrap() {
-			texts = append(texts, one.Error())
-		}
-		if strings.Join(texts, "\n") == err.Error() { // of errors.Join; any other has words of its own
-			return reasonsOn(host, e.Unwrap())
-		}
-	}
-	return err.Error()
-}
-
-func reasonsOn(host string, errs []error) string {
-	var all []string
-	for _, one := range errs {
-		all = append(all, reasonOn(host, one))
-	}
-	return strings.Join(all, "; and then: ")
 }

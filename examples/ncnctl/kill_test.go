@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -169,18 +170,17 @@ func (r *rig) killAndResume(at moment) bool {
 	_ = cmd.Process.Kill() // an error means that it has just ended
 	killed := <-ended != nil
 
-	var before lifecycle.Status
-	if killed {
-		before = r.status()
-		require.Equal(r, lifecycle.Open, before.State)
-	}
-	resumed := r.ncnctl("resume")
-	if killed {
-		require.Contains(r, resumed, before.Run+"  32/32", "resume says what it did")
-		require.Greater(r, r.status().Epoch, before.Epoch)
+	isOpen := r.jobState() == lifecycle.Open
+	require.True(r, killed || !isOpen, "a command that succeeded left its job open")
+	if isOpen {
+		before := r.status()
+		require.Regexp(r, victim+` +done `, r.ncnctl("continue", victim), "continue says what it did")
+		if before.State == lifecycle.Open {
+			require.Greater(r, r.status().Epoch, before.Epoch)
+		}
 	}
 	r.checkEnd()
-	return killed
+	return isOpen
 }
 
 // A closed pipe and a closed terminal stop a rebuild at its next safe point, and it can be resumed. Under nohup(1), a closed
@@ -196,7 +196,7 @@ func TestClosedOutputAndHangup(t *testing.T) {
 		cmd.Stdout, cmd.Stderr = writer, writer
 		require.NoError(t, cmd.Start())
 		require.NoError(t, writer.Close())
-		for lines := bufio.NewScanner(reader); !strings.Contains(lines.Text(), " run "); {
+		for lines := bufio.NewScanner(reader); !strings.Contains(lines.Text(), victim+" begins"); {
 			require.True(t, lines.Scan(), "the run did not begin")
 		}
 		require.NoError(t, hangUp(cmd, reader))
@@ -221,22 +221,33 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	// A child process ignores SIGHUP if this process does, as under nohup(1), and does not if this process handles SIGHUP.
 	defer signal.Reset(syscall.SIGHUP)
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
-	require.Equal(t, exitFailed, run(closeTerminal, "resume"))
+	require.Equal(t, exitFailed, run(closeTerminal, "continue", victim))
 	checkStopped()
 
 	signal.Ignore(syscall.SIGHUP)
-	require.Equal(t, exitOK, run(closeTerminal, "resume"))
+	require.Equal(t, exitOK, run(closeTerminal, "continue", victim))
 	r.checkEnd()
 }
 
+// status returns the state of the victim's run, or the zero Status before its first record.
 func (r *rig) status() lifecycle.Status {
 	j := journal.NewDir(filepath.Join(r.dir, "journal"))
-	runs, err := j.Find(r.Context(), lifecycle.Query{})
+	runs, err := j.Find(r.Context(), lifecycle.Query{Target: victim})
 	require.NoError(r, err)
+	if len(runs) == 0 {
+		return lifecycle.Status{}
+	}
 	require.Len(r, runs, 1)
 	s, err := lifecycle.StatusOf(r.Context(), j, runs[0].Run)
 	require.NoError(r, err)
 	return s
+}
+
+func (r *rig) jobState() lifecycle.State {
+	jobs, err := job.New(journal.NewDir(filepath.Join(r.dir, "journal"))).List(r.Context(), job.Filter{})
+	require.NoError(r, err)
+	require.Len(r, jobs, 1)
+	return jobs[0].State
 }
 
 // checkEnd checks that the node was rebuilt, once, and that no invariant was broken.
@@ -252,7 +263,8 @@ func (r *rig) checkEnd() {
 		require.True(r, n.Finished, n.Name)
 	}
 	r.checkOneErase()
-	require.Contains(r, r.ncnctl("check"), "no invariant was broken")
+	require.Equal(r, lifecycle.Done, r.jobState())
+	require.Empty(r, r.lab.Verdict())
 }
 
 // checkOneErase looks at what the erasing has said on the node, and at what came over the wire.

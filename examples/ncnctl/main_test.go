@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"flag"
@@ -18,12 +19,13 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+	"github.com/stretchr/testify/require"
 	"sigs.k8s.io/yaml"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -90,33 +92,17 @@ func TestScripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"scrub": scrub, "await": await, "fault": fault, "door": door, "untouched": untouched, "node": node, "latest": latest,
+			"invariants": checkInvariants, "await": await, "fault": fault, "door": door, "untouched": untouched, "node": node, "latest": latest,
 			"fetch": fetch, "hold": hold, "release": release, "plainsite": plainSite,
 		},
 	})
 }
 
-var scrubs = []struct {
-	pattern *regexp.Regexp
-	by      string
-}{
-	{regexp.MustCompile(`\d{8}T\d{6}Z-`), "20260101T000000Z-"},
-	{regexp.MustCompile(`\d{8}t\d{6}-[0-9a-f]{8}`), "20260101t000000-00000000"},
-	{regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\dZ`), "2026-01-01 00:00:00Z"},
-	{regexp.MustCompile(`(?m)^\d\d:\d\d:\d\d `), "CLOCK "},
-	{regexp.MustCompile(`\d+\.\ds *`), "1.0s  "},
-	{regexp.MustCompile(`TIME {2,3}(RESULT|WHAT)\n`), "TIME  $1\n"}, // as wide as the longest time
-	{regexp.MustCompile(`"seconds": [0-9.]+`), `"seconds": 1`},
-	{regexp.MustCompile(` for \S+\n`), " for ACTOR\n"},
-}
-
-// scrub is "scrub FROM TO": FROM (stdout, stderr, a file) without what differs from run to run.
-func scrub(ts *testscript.TestScript, _ bool, args []string) {
-	text := ts.ReadFile(args[0])
-	for _, s := range scrubs {
-		text = s.pattern.ReplaceAllString(text, s.by)
+// checkInvariants is "invariants": no invariant of the library may have been broken in the lab.
+func checkInvariants(ts *testscript.TestScript, _ bool, _ []string) {
+	if breaches := ts.Value(labKey{}).(*lab.Lab).Verdict(); len(breaches) > 0 {
+		ts.Fatalf("broken invariants: %v", breaches)
 	}
-	ts.Check(os.WriteFile(ts.MkAbs(args[1]), []byte(text), 0o600))
 }
 
 // await is "await PATTERN": it waits until a journal of the lab has a match.
@@ -253,19 +239,36 @@ func standing(n lab.Node) string {
 	return fmt.Sprintf("%d disarmed", n.Generation)
 }
 
-// latest is "latest NAME [KIND]": it puts the ID of the latest run, of a kind, into the variable NAME.
+// latest is "latest NAME": it puts the ID of the newest job into the variable NAME.
 func latest(ts *testscript.TestScript, _ bool, args []string) {
-	journal := journal.NewDir(ts.MkAbs("journal"))
-	runs, err := journal.Find(context.Background(), lifecycle.Query{})
+	jobs, err := job.New(journal.NewDir(ts.MkAbs("journal"))).List(context.Background(), job.Filter{Limit: 1})
 	ts.Check(err)
-	for _, h := range runs {
-		id := h.Run
-		status, err := lifecycle.StatusOf(context.Background(), journal, id)
-		ts.Check(err)
-		if len(args) == 1 || status.Kind == args[1] {
-			ts.Setenv(args[0], id)
-			return
-		}
+	if len(jobs) == 0 {
+		ts.Fatalf("there is no job")
 	}
-	ts.Fatalf("there is no such run")
+	ts.Setenv(args[0], jobs[0].ID)
+}
+
+// startLab starts a lab that ends with the test.
+func startLab(t *testing.T, cfg lab.Config) *lab.Lab {
+	cfg.Dir, cfg.Speed = filepath.Join(t.TempDir(), "lab"), cmp.Or(cfg.Speed, 1000)
+	l, err := lab.Start(context.Background(), cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, l.Close()) })
+	return l
+}
+
+func loadSite(t *testing.T, l *lab.Lab) *site.Site {
+	s, err := site.Load(l.SiteFile())
+	require.NoError(t, err)
+	t.Cleanup(func() { s.Close() })
+	return s
+}
+
+// runOn runs a command line in this process, and returns its exit code, stdout and stderr.
+func runOn(l *lab.Lab, args ...string) (code int, out, said string) {
+	var stdout, stderr watched
+	args = append([]string{"--site", l.SiteFile()}, args...)
+	code = run(context.Background(), args, strings.NewReader(""), &stdout, &stderr, noEnv)
+	return code, stdout.String(), stderr.String()
 }

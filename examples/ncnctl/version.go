@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"runtime"
 	"runtime/debug"
 )
@@ -19,7 +18,9 @@ type version struct {
 
 // Run prints the version.
 func (*versionCmd) Run(a *app) error {
-	v := version{Version: "unknown", Lifecycle: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	v := version{
+		Version: "unknown", Lifecycle: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
+	}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		v.Version = info.Main.Version
 		for _, dep := range info.Deps {
@@ -33,9 +34,7 @@ func (*versionCmd) Run(a *app) error {
 			}
 		}
 	}
-	if a.Output != "table" {
-		return a.data(v)
-	}
-	_, err := fmt.Fprintf(a.stdout, "ncnctl %s, lifecycle %s, %s %s %s\n", v.Version, v.Lifecycle, v.Go, v.Platform, v.Revision)
-	return err
+	return a.print(v, func() {
+		printLine(a.stdout, "ncnctl %s, lifecycle %s, %s %s %s", v.Version, v.Lifecycle, v.Go, v.Platform, v.Revision)
+	})
 }

@@ -65,8 +65,8 @@ func (c *cluster) rebootWithControlPlaneLabel(t *testing.T) {
 func (c *cluster) rebootKilledAndResumed(t *testing.T) {
 	n1 := c.guests[0]
 	boots := n1.countBoots(t)
-	out := c.killNcnctlWhen(t, "reboot n1 n2"+confirm, "n1 to boot", func() bool { return n1.countBoots(t) > boots })
-	resume := "rollout resume " + regexp.MustCompile(`rollout-\w+-\w+`).FindString(out)
+	c.killNcnctlWhen(t, "reboot n1 n2"+confirm, "n1 to boot", func() bool { return n1.countBoots(t) > boots })
+	const resume = "continue n2" // a host stands for its open job
 	c.killNcnctlWhen(t, resume, "the drain of n2", func() bool {
 		n, _ := c.kube.Node(t.Context(), "n2")
 		return n.Unschedulable
@@ -76,17 +76,16 @@ func (c *cluster) rebootKilledAndResumed(t *testing.T) {
 
 // The script calls reboot and returns. ncnctl is killed while the script runs on the second guest.
 func (c *cluster) runScriptThatReboots(t *testing.T) {
-	c.writeFile(t, "session.yaml", "{hosts: [n1, n2], actions: [{plugin: patch, type: host}]}")
-	id := regexp.MustCompile(`(?m)^[-0-9a-f]{36}$`).FindString(c.runNcnctl(t, "maintenance create session.yaml"+confirm))
-	c.killNcnctlWhen(t, "rollout resume "+id, "the script on n2", func() bool {
+	id := regexp.MustCompile(`(?m)^[-0-9a-f]{36}$`).FindString(c.runNcnctl(t, "maintain n1 n2 --plugin patch --detach"+confirm))
+	c.killNcnctlWhen(t, "continue "+id, "the script on n2", func() bool {
 		return strings.Contains(readFile(t, c.guests[1].qemu.log), "patched by root")
 	})
-	c.runNcnctl(t, "rollout resume "+id)
-	detail := c.runNcnctl(t, "maintenance detail "+id)
-	require.Contains(t, detail, "MAINTENANCE_DONE")
+	c.runNcnctl(t, "continue "+id)
+	require.Contains(t, c.runNcnctl(t, "show "+id), "maintenance, done; 2 done")
+	logs := c.runNcnctl(t, "logs "+id)
 	for _, g := range c.guests {
 		require.Equal(t, g.Name+" patched by root", c.runOn(t, g, "cat /etc/patched"), "the script ran once")
-		require.Contains(t, detail, g.Name+" patched by root")
+		require.Contains(t, logs, g.Name+" patched by root")
 	}
 }
 
@@ -100,13 +99,12 @@ func (c *cluster) runNcnctl(t *testing.T, args string) string {
 	return out
 }
 
-func (c *cluster) killNcnctlWhen(t *testing.T, args, what string, holds func() bool) (output string) {
+func (c *cluster) killNcnctlWhen(t *testing.T, args, what string, holds func() bool) {
 	p := c.start(t, *ncnctl, strings.Fields(args)...)
 	waitFor(t, what, func() bool { return p.hasEnded() || holds() })
 	p.kill()
 	t.Logf("ncnctl %s\n%s", args, readFile(t, p.log))
 	require.False(t, p.cmd.ProcessState.Exited(), "ncnctl ended before the kill")
-	return readFile(t, p.log)
 }
 
 // countBoots counts the kernel's greetings on the serial console.

@@ -1,6 +1,7 @@
 // Lab runs a fake cluster on loopback, to try ncnctl and other programs on, until Ctrl-C.
 //
 //	go run ./lab/cmd/lab --dir /tmp/lab
+//	go run ./lab/cmd/lab check --dir /tmp/lab    # was an invariant of the library broken?
 package main
 
 import (
@@ -33,10 +34,18 @@ type flags struct {
 }
 
 func main() {
-	var f flags
-	kong.Parse(&f, kong.Description("Runs a cluster on loopback to try things on."))
+	var commands struct {
+		Serve flags      `cmd:"" default:"withargs" help:"Run the lab until Ctrl-C. This is the default command."`
+		Check checkFlags `cmd:"" help:"Ask a running lab whether an invariant of the library was broken."`
+	}
+	parsed := kong.Parse(&commands, kong.Description("Runs a cluster on loopback to try things on."))
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := f.serve(ctx, os.Stdout, os.Stderr)
+	var err error
+	if parsed.Command() == "check" {
+		err = commands.Check.check(ctx, os.Stdout)
+	} else {
+		err = commands.Serve.serve(ctx, os.Stdout, os.Stderr)
+	}
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "lab:", err)
@@ -58,7 +67,7 @@ func (f *flags) serve(ctx context.Context, out, log io.Writer) error {
 		return err
 	}
 	fmt.Fprintf(out, "The lab is up. In another terminal:\n")
-	for _, command := range []string{"nodes", "plan ncn-w001", "drain ncn-w001 --predict", "rebuild ncn-w001", "status", "check"} {
+	for _, command := range []string{"nodes", "rebuild ncn-w001 --dry-run", "rebuild ncn-w001", "jobs", "logs ncn-w001"} {
 		fmt.Fprintf(out, "  ncnctl --site %s %s\n", l.SiteFile(), command)
 	}
 	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nCtrl-C ends it.\n", filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig"))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
@@ -40,8 +41,17 @@ func TestLab(t *testing.T) {
 	nodes, err := s.NCN.Inventory.Nodes(ctx)
 	require.NoError(t, err)
 	require.Len(t, nodes, 1)
+
+	check := checkFlags{Dir: f.Dir}
+	require.NoError(t, check.check(ctx, io.Discard))
+	require.NoError(t, bss.Arm(ctx, s.NCN.BSS, nodes[0].XName))
+	var verdict bytes.Buffer
+	require.Error(t, check.check(ctx, &verdict), "the node was left armed")
+	require.Contains(t, verdict.String(), "I7")
+
 	interrupt()
 	require.NoError(t, <-ended)
+	require.Error(t, check.check(t.Context(), io.Discard), "the lab has ended")
 	ready, err := os.ReadFile(f.ReadyFile)
 	require.NoError(t, err)
 	require.Equal(t, filepath.Join(f.Dir, "site.yaml"), strings.TrimSpace(string(ready)))

@@ -1,0 +1,128 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// maxAdvised is the number of failed hosts that get advice of their own.
+const maxAdvised = 3
+
+// jobFailure returns the error of a command that leaves a job in this state, with advice and exit
+// code. driveErr is the result of driving the job here, if this process did.
+func (a *app) jobFailure(ctx context.Context, s job.Status, driveErr error) error {
+	f := &failure{what: "job " + s.ID, err: s.Err(), result: stateName(s), hints: listHints(s), next: a.nextForJob(s)}
+	if s.State == lifecycle.Open {
+		f.err, f.result = driveErr, "stopped, and can be continued"
+	} else {
+		a.addNodeAdvice(ctx, s, f)
+	}
+	if f.err == nil { // an operation such as a drain succeeds, and leaves the node out of service
+		a.printAdvice(f)
+		return nil
+	}
+	if stuck := (*kube.StuckError)(nil); errors.As(driveErr, &stuck) {
+		f.next = append(f.next, a.command("drain", stuck.Node, "--dry-run"))
+	}
+	switch {
+	case needsPerson(s):
+		f.code, f.result = exitPerson, "a person must check the node"
+	case countState(s, job.Done) > 0:
+		f.code, f.result = exitPartly, f.result+"; "+countHosts(s)
+	case s.State != lifecycle.Open && countState(s, job.Refused) == len(listFailed(s)) && exitCode(f.err) != exitFailed:
+		f.result = "" // all hosts that were tried were refused: the error says so
+	default:
+		f.code = exitFailed
+	}
+	return f
+}
+
+func needsPerson(s job.Status) bool {
+	return countState(s, job.NeedsHuman)+countState(s, job.Unknown) > 0
+}
+
+func listFailed(s job.Status) []job.HostStatus {
+	return slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return !h.State.IsFailure() })
+}
+
+// listHints returns the help of the steps that failed.
+func listHints(s job.Status) (hints []string) {
+	for _, h := range s.Hosts {
+		for _, step := range h.Steps {
+			hint := step.ID + ": " + step.Help
+			if step.Outcome == lifecycle.OutcomeFailed && step.Help != "" && !slices.Contains(hints, hint) {
+				hints = append(hints, hint)
+			}
+		}
+	}
+	return hints
+}
+
+// nextForJob returns the commands that make sense in a job's state.
+func (a *app) nextForJob(s job.Status) []string {
+	next := []string{}
+	for i, h := range listFailed(s) {
+		if i < maxAdvised && len(h.Steps) > 0 {
+			next = append(next, a.command("logs", h.Run))
+		}
+	}
+	isSingleRun := s.Spec == nil // cannot be reopened
+	switch {
+	case s.State == lifecycle.Open:
+		next = append(next, a.command("continue", s.ID))
+	case s.State != lifecycle.Done && !isSingleRun:
+		next = append(next, a.command("continue", s.ID)+"   # once the cause is corrected")
+	case s.Err() != nil && len(next) == 0:
+		next = append(next, a.command("show", s.ID))
+	}
+	return next
+}
+
+// addNodeAdvice adds what an ended job has left on its nodes. Each node is asked, so addNodeAdvice
+// does that only for failed hosts, and after the operations that leave nodes out of service.
+func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *failure) {
+	spec, err := job.SpecOf[ncn.Spec](s)
+	if err != nil {
+		return
+	}
+	var hosts []string
+	for _, h := range s.Hosts {
+		isLeftOut := h.State == job.Done && (spec.Op == ncn.OpDrain || spec.Op == ncn.OpWipe)
+		if (isLeftOut || h.State.IsFailure() && h.State != job.Refused) && slices.Contains(spec.Hosts, h.Name) {
+			hosts = append(hosts, h.Name)
+		}
+	}
+	if len(hosts) == 0 {
+		return
+	}
+	states, _ := a.site.NCN.NodeStates(ctx, hosts[:min(len(hosts), maxAdvised)]...) // advice is optional
+	for _, n := range states {
+		for _, p := range n.Problems {
+			f.hints = append(f.hints, n.Node+": "+p.What)
+		}
+		f.next = append(f.next, a.listRepairs(n)...)
+	}
+}
+
+// listRepairs returns the commands that repair the problems of a node.
+func (a *app) listRepairs(n ncn.NodeState) (commands []string) {
+	for _, p := range n.Problems {
+		if p.Repair == "" {
+			continue
+		}
+		args := append(opCommand(p.Repair), n.Node)
+		if p.Backup != "" && p.Repair == ncn.OpRestore {
+			args = append(args, "--from", p.Backup)
+		}
+		if command := a.command(args...); !slices.Contains(commands, command) {
+			commands = append(commands, command)
+		}
+	}
+	return commands
+}

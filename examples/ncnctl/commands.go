@@ -1,0 +1,127 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/alecthomas/kong"
+)
+
+const defaultSite = "site.yaml"
+
+// globals has the flags that every command takes.
+type globals struct {
+	Site    string        `help:"Site file, which describes the cluster." placeholder:"FILE" default:"site.yaml"`
+	Output  string        `help:"Output format: table, json or yaml." short:"o" enum:"table,json,yaml" default:"table"`
+	JSON    bool          `help:"Short for -o json."`
+	Actor   string        `help:"Your name in the records. Default: the current user." placeholder:"NAME"`
+	NoColor bool          `help:"Print no colors. The environment variable NO_COLOR does the same."`
+	Quiet   bool          `help:"Print no progress, only waits of more than 30s." short:"q"`
+	Timeout time.Duration `help:"Interrupt the command after this time. Its job stays open." placeholder:"TIME"`
+}
+
+// commands is the command line's grammar.
+type commands struct {
+	globals
+
+	Rebuild  rebuildCmd  `cmd:"" group:"Start a job:" help:"Erase and reinstall nodes, and restore their files."`
+	Reboot   rebootCmd   `cmd:"" group:"Start a job:" help:"Drain and reboot nodes, and return them to service."`
+	Upgrade  upgradeCmd  `cmd:"" group:"Start a job:" help:"Rebuild nodes of all roles with new images, in order."`
+	Maintain maintainCmd `cmd:"" group:"Start a job:" help:"Drain nodes, run plug-ins, and return them to service."`
+	Crus     crusCmd     `cmd:"" group:"Start a job:" help:"Upgrade compute nodes a few at a time."`
+
+	Jobs     jobsCmd     `cmd:"" group:"Follow and control jobs:" help:"List the jobs, newest first."`
+	Show     showCmd     `cmd:"" group:"Follow and control jobs:" help:"Show a job or a host, and what to do next."`
+	Logs     logsCmd     `cmd:"" group:"Follow and control jobs:" help:"Show times, outcomes and output of steps."`
+	Continue continueCmd `cmd:"" group:"Follow and control jobs:" help:"Go on after a stop, a pause or a failure."`
+	Pause    pauseCmd    `cmd:"" group:"Follow and control jobs:" help:"Start no further hosts, or hold some back."`
+	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Leave hosts out of a job."`
+	Cancel   cancelCmd   `cmd:"" group:"Follow and control jobs:" help:"End a job at its next safe point."`
+	Serve    serveCmd    `cmd:"" group:"Follow and control jobs:" help:"Run all jobs that no other process runs."`
+
+	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
+	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
+	Power    powerCmd    `cmd:"" group:"Single steps:" help:"Turn nodes on or off."`
+	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or disarm."`
+
+	Doctor     doctorCmd     `cmd:"" help:"Check services, credentials, host keys, BMCs and gates."`
+	Nodes      nodesCmd      `cmd:"" help:"List role, power, image and state of the nodes."`
+	Backups    backupsCmd    `cmd:"" help:"List, verify or unpack the backups of a node."`
+	Bootsrv    bootsrvCmd    `cmd:"" help:"Serve nodes that boot: kickstart, ZTP, Ignition, installers, packages."`
+	Version    versionCmd    `cmd:"" help:"Print the version."`
+	Completion completionCmd `cmd:"" help:"Print a shell's completion script: source <(ncnctl completion bash)."`
+	Complete   completeCmd   `cmd:"" hidden:""`
+}
+
+// run carries out the command line, and returns the exit code.
+func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) int {
+	var grammar commands
+	exited := false
+	parser, err := newParser(&grammar, kong.Writers(stdout, stderr), kong.Exit(func(int) { exited = true }))
+	if err != nil {
+		fmt.Fprintf(stderr, "ncnctl: %v\n", err)
+		return exitFailed
+	}
+	if len(args) == 0 {
+		args = []string{"--help"}
+	}
+	parsed, err := parser.Parse(args)
+	switch {
+	case exited: // the help was printed
+		return exitOK
+	case err != nil:
+		fmt.Fprintf(stderr, "ncnctl: %s\nnext: %s\n", clean(err.Error()), helpCommand(err))
+		return exitUsage
+	}
+
+	timed := ctx
+	if grammar.Timeout > 0 {
+		var cancel context.CancelFunc
+		timed, cancel = context.WithTimeout(ctx, grammar.Timeout)
+		defer cancel()
+	}
+	a := newApp(grammar.globals, args, stdin, stdout, stderr, env)
+	defer a.closeSite()
+	a.name = parsed.Selected().Path()
+	ctx, done := a.watchSignals(timed)
+	defer done()
+	parsed.BindTo(ctx, (*context.Context)(nil))
+	// A command gets the site and its jobs by naming them as parameters of its method Run.
+	if err = errors.Join(parsed.BindToProvider(a.openSite), parsed.BindToProvider(a.openJobs)); err == nil {
+		err = parsed.Run(a, parser.Model.Node)
+	}
+	if err != nil && errors.Is(timed.Err(), context.DeadlineExceeded) {
+		a.say("the time of --timeout %v is over", grammar.Timeout)
+	}
+	return a.report(err)
+}
+
+func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
+	return kong.New(grammar, append(opts,
+		kong.Name("ncnctl"),
+		kong.Description("Takes the nodes of a cluster through maintenance."),
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
+		kong.Vars{"steps": strings.Join(stepNames(), ",")},
+	)...)
+}
+
+// helpCommand returns the command that prints the help for the command that was used wrongly.
+func helpCommand(err error) string {
+	var parse *kong.ParseError
+	if errors.As(err, &parse) && parse.Context != nil && parse.Context.Selected() != nil {
+		return "ncnctl " + parse.Context.Selected().Path() + " --help"
+	}
+	return "ncnctl --help"
+}
+
+// examples formats command lines, without the program's name, for the help of a command.
+func examples(lines ...string) string {
+	return "Examples:\n\n    ncnctl " + strings.Join(lines, "\n    ncnctl ")
+}
+
+// stopHelp ends the help of every command that runs a job.
+const stopHelp = "\n\nCtrl-C or a closed pipe (| head) stops the job. To go on: ncnctl continue"

@@ -1,0 +1,201 @@
+package main
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// jobArg is the argument of every command about one job.
+type jobArg struct {
+	Job string `arg:"" help:"ID of a job, or a host, which stands for its open job or else its newest."`
+}
+
+// locate returns the job's ID, and the host if the argument names a host or a host's run.
+func (j jobArg) locate(ctx context.Context, a *app, jobs *job.Service) (id, host string, err error) {
+	id, host, err = jobs.Locate(ctx, j.Job)
+	return id, host, failed("", err, a.command("jobs"))
+}
+
+// hostArgs is the argument of the commands that can be limited to some hosts of a job.
+type hostArgs struct {
+	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Hosts of the job, or ranges."`
+}
+
+// controlHosts sends one request for each host. After a refusal, the other requests are still sent.
+func (a *app) controlHosts(id string, lists []string, send func(host string) error) error {
+	hosts, err := lifecycle.ExpandHosts(lists...)
+	if err != nil {
+		return err
+	}
+	var refusals []error
+	for _, host := range hosts {
+		if err := send(host); err != nil {
+			refusals = append(refusals, lifecycle.Wrap(err, "", host))
+			continue
+		}
+		a.say("%s %s: requested", a.name, clean(host))
+	}
+	if len(refusals) == 0 {
+		return nil
+	}
+	f := &failure{err: errors.Join(refusals...), next: []string{a.command("show", id)}}
+	if len(refusals) < len(hosts) {
+		f.code, f.result = exitPartly, "partly done"
+	}
+	return f
+}
+
+type continueCmd struct {
+	jobArg
+	hostArgs
+	confirmFlag
+	Detach bool `help:"Return at once. The job runs in ncnctl serve."`
+}
+
+// Help says what the command does in each state.
+func (*continueCmd) Help() string {
+	return "A failed or canceled job is reopened, a pause ends, and held hosts are released. With hosts, only " +
+		"these are released. The job then runs here, unless another process runs it.\n\n" +
+		examples("continue ncn-w001", "continue ID --detach") + stopHelp
+}
+
+// Run continues the job. The user confirmed the job when it began.
+func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
+	id, _, err := c.locate(ctx, a, jobs)
+	if err != nil {
+		return err
+	}
+	before, err := jobs.Get(ctx, id)
+	if err != nil {
+		return err
+	}
+	if before.State != lifecycle.Open && before.Err() != nil && id != c.Job { // a host's newest job may be weeks old
+		printField(a.stderr, "Cluster", a.site.File.Cluster)
+		printLine(a.stderr, "Reopen job %s (%s; %d hosts: %s), which ended %s at %s", id, kindName(before),
+			len(before.Hosts), abbreviate(hostNames(before)), before.State, formatTime(before.Last))
+		if err := a.confirm(ctx, c.confirmFlag, hostNames(before)); err != nil {
+			return err
+		}
+	}
+	if len(c.Hosts) > 0 {
+		err = a.controlHosts(id, c.Hosts, func(host string) error { return jobs.Unhold(ctx, id, host) })
+	} else {
+		err = failed("", jobs.Continue(ctx, id), a.command("show", id))
+	}
+	switch {
+	case err != nil:
+		return err
+	case c.Detach:
+		return a.detach(id)
+	}
+	err = a.drive(ctx, jobs, id)
+	wasBlocked := before.State != lifecycle.Open || before.Paused != "" || countState(before, job.Held) > 0
+	switch {
+	case !isDrivenElsewhere(err, id):
+		return a.finish(ctx, jobs, id, err)
+	case !wasBlocked:
+		return failed("", err, a.command("show", id, "--watch"))
+	}
+	a.say("another process runs the job, and continues it\nnext: %s", a.command("show", id, "--watch"))
+	return nil
+}
+
+// reasonFlag is the flag with the reason of a request.
+type reasonFlag struct {
+	Because string `required:"" placeholder:"TEXT" help:"Reason, for the records."`
+}
+
+type pauseCmd struct {
+	jobArg
+	hostArgs
+	reasonFlag
+}
+
+// Help shows examples.
+func (*pauseCmd) Help() string {
+	return "Running hosts go on to their end. With hosts, only these are held back.\n\n" +
+		examples("pause ID --because 'a storm'", "pause ID ncn-w004 --because 'in use until noon'")
+}
+
+// Run pauses the job, or holds hosts.
+func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
+	id, _, err := c.locate(ctx, a, jobs)
+	if err != nil {
+		return err
+	}
+	if len(c.Hosts) > 0 {
+		return a.controlHosts(id, c.Hosts, func(host string) error { return jobs.Hold(ctx, id, host, c.Because) })
+	}
+	if err := jobs.Pause(ctx, id, c.Because); err != nil {
+		return failed("", err, a.command("show", id))
+	}
+	a.say("job %s starts no further host; running hosts go on\nnext: %s", id, a.command("continue", id))
+	return nil
+}
+
+type skipCmd struct {
+	jobArg
+	hostArgs
+	reasonFlag
+}
+
+// Help shows examples.
+func (*skipCmd) Help() string {
+	return examples("skip ncn-w003 --because 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --because 'in use'")
+}
+
+// Run makes the job go on without some hosts.
+func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
+	id, host, err := c.locate(ctx, a, jobs)
+	if err != nil {
+		return err
+	}
+	hosts := c.Hosts
+	if host != "" {
+		hosts = append([]string{host}, hosts...)
+	}
+	if len(hosts) == 0 {
+		return lifecycle.Invalid.Errorf("name the hosts of job %s to skip", id)
+	}
+	return a.controlHosts(id, hosts, func(host string) error { return jobs.Skip(ctx, id, host, c.Because) })
+}
+
+type cancelCmd struct {
+	jobArg
+	reasonFlag
+}
+
+// Help says what a cancellation leaves.
+func (*cancelCmd) Help() string {
+	return "The whole job ends, also when a host is named. The final steps of running hosts still run, for example " +
+		"to disarm a node. Other steps are not undone.\n\n" + examples("cancel ID --because 'wrong rack'")
+}
+
+// Run cancels the job, and ends it here unless another process runs it.
+func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
+	id, _, err := c.locate(ctx, a, jobs)
+	if err != nil {
+		return err
+	}
+	if err := jobs.Cancel(ctx, id, c.Because); err != nil {
+		return failed("", err, a.command("show", id))
+	}
+	err = a.drive(ctx, jobs, id)
+	if isDrivenElsewhere(err, id) {
+		a.say("another process runs job %s, and ends it at its next safe point", id)
+		a.say("next: %s", a.command("show", id, "--watch"))
+		return nil
+	}
+	status, getErr := jobs.Describe(ctx, id)
+	switch {
+	case getErr == nil && status.State == lifecycle.Done:
+		err := lifecycle.Precondition.Errorf("job %s was done before it could be canceled", id)
+		return failed("", err, a.command("show", id))
+	case getErr != nil || status.State != lifecycle.CanceledBy || needsPerson(status):
+		return a.finish(ctx, jobs, id, err)
+	}
+	return a.print(status, func() { a.printJob(status) })
+}

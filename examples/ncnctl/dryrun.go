@@ -1,0 +1,105 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// dryRun prints the consequences of a request, its schedule, and the verdict on each step. dryRun
+// returns an error if a host or a step would be refused.
+func (a *app) dryRun(ctx context.Context, jobs *job.Service, plan *rollout.Rollout, r review, each time.Duration) error {
+	schedule, err := computeSchedule(ctx, plan, each)
+	if err != nil {
+		return err
+	}
+	status, err := jobs.DryRun(ctx, r.spec)
+	if err != nil {
+		return cmp.Or(r.refusal, err)
+	}
+	data := map[string]any{"cluster": a.site.File.Cluster, "forecast": r.forecast, "schedule": schedule, "job": status}
+	err = a.print(data, func() {
+		a.printReview(a.stdout, plan, r)
+		if len(plan.Hosts) > 1 || len(schedule.Left) > 0 {
+			a.printSchedule(schedule)
+		}
+		a.printVerdicts(status)
+	})
+	return cmp.Or(err, r.refusal, findRefusal(status))
+}
+
+// computeSchedule assumes that the hosts that are out of service now stay so.
+func computeSchedule(ctx context.Context, r *rollout.Rollout, each time.Duration) (rollout.Schedule, error) {
+	var out []lifecycle.Outage
+	if r.Out != nil {
+		var err error
+		if out, err = r.Out(ctx); err != nil {
+			return rollout.Schedule{}, err
+		}
+	}
+	start := time.Now()
+	if r.Policy.NotBefore.After(start) {
+		start = r.Policy.NotBefore
+	}
+	return r.Preview(func(string) time.Duration { return each }, start.UTC(), out...)
+}
+
+func (a *app) printSchedule(s rollout.Schedule) {
+	rows := [][]string{{"HOST", "GROUP", "WAVE", "BEGINS", "ENDS"}}
+	for _, h := range s.Hosts {
+		rows = append(rows, []string{h.Host, h.Group, strconv.Itoa(h.Wave), formatTime(h.Start), formatTime(h.End)})
+	}
+	fmt.Fprintln(a.stdout)
+	a.printTable(rows)
+	if len(s.Left) > 0 {
+		printLine(a.stdout, "Not started: %s: %s", abbreviate(s.Left), s.Why)
+		return
+	}
+	printLine(a.stdout, "Takes %v; at most %d unavailable, first at %s",
+		s.End.Sub(s.Start).Round(time.Second), len(s.Worst.Hosts), formatTime(s.Worst.Time))
+}
+
+// printVerdicts prints all steps of a single host. Of several hosts, it prints only the refusals.
+func (a *app) printVerdicts(status job.Status) {
+	rows := [][]string{{"HOST", "STEP", "VERDICT", "WHAT"}}
+	for _, h := range status.Hosts {
+		if len(h.Steps) == 0 && h.Message != "" {
+			rows = append(rows, []string{h.Name, "", string(h.State), h.Message})
+		}
+		for _, step := range h.Steps {
+			if len(status.Hosts) == 1 || wouldFail(step) {
+				rows = append(rows, []string{h.Name, step.ID, string(step.Outcome), cmp.Or(step.Message, step.Summary)})
+			}
+		}
+	}
+	fmt.Fprintln(a.stdout)
+	if len(rows) == 1 {
+		fmt.Fprintln(a.stdout, "No step would be refused now. --json lists all steps.")
+		return
+	}
+	a.printTable(rows)
+}
+
+func wouldFail(step lifecycle.StepStatus) bool {
+	return string(step.Outcome) == string(lifecycle.WouldFail)
+}
+
+func findRefusal(status job.Status) error {
+	for _, h := range status.Hosts {
+		for _, step := range h.Steps {
+			if wouldFail(step) {
+				return lifecycle.Precondition.Errorf("%s: %s: %s", h.Name, step.ID, step.Message)
+			}
+		}
+		if h.State == job.Refused {
+			return lifecycle.Precondition.Errorf("%s: %s", h.Name, h.Message)
+		}
+	}
+	return nil
+}

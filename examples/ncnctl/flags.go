@@ -1,0 +1,81 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/examples/site"
+)
+
+// selection has the argument and the flags that select nodes.
+type selection struct {
+	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Nodes, or ranges such as ncn-w[001-003]."`
+	All   bool     `help:"Select all nodes, or all of one --role."`
+	Role  string   `enum:",master,worker,storage" default:"" placeholder:"ROLE" help:"master, worker or storage."`
+}
+
+// Validate refuses an empty selection, as an unset shell variable makes one. Package kong calls it.
+func (sel *selection) Validate() error {
+	if sel.All == (len(sel.Hosts) > 0) {
+		return errors.New("name the nodes, or give --all, but not both")
+	}
+	return nil
+}
+
+// resolve returns the names of the selected nodes.
+func (sel *selection) resolve(ctx context.Context, s *site.Site) ([]string, error) {
+	if !sel.All {
+		return lifecycle.ExpandHosts(sel.Hosts...)
+	}
+	nodes, err := s.NCN.Inventory.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var hosts []string
+	for _, n := range nodes {
+		if sel.Role == "" || string(n.Role) == sel.Role {
+			hosts = append(hosts, n.Name)
+		}
+	}
+	if len(hosts) == 0 {
+		return nil, lifecycle.NotFound.Errorf("--all selects no node of the inventory")
+	}
+	return hosts, nil
+}
+
+// image is the value of a flag that names an image as PATH:VERSION.
+type image struct{ value *bss.Image }
+
+// UnmarshalText reads a name such as ncn-images/k8s:0.1.110.
+func (i *image) UnmarshalText(text []byte) error {
+	name := string(text)
+	at := strings.LastIndexByte(name, ':')
+	if at < 1 || at == len(name)-1 {
+		return fmt.Errorf("%q is not an image: want PATH:VERSION, such as ncn-images/k8s:0.1.110", name)
+	}
+	i.value = &bss.Image{Path: name[:at], Version: name[at+1:]}
+	return nil
+}
+
+// parseValues reads each value as JSON, or else as text. Numbers stay as they were written.
+func parseValues(texts map[string]string) map[string]any {
+	if len(texts) == 0 {
+		return nil
+	}
+	values := map[string]any{}
+	for key, text := range texts {
+		var value any
+		dec := json.NewDecoder(strings.NewReader(text))
+		dec.UseNumber()
+		if !json.Valid([]byte(text)) || dec.Decode(&value) != nil {
+			value = text
+		}
+		values[key] = value
+	}
+	return values
+}

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// printForecast prints what a request does to each node, and which data is lost.
+func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
+	printLine(w, "%s: %s", spec.Op, spec.Op.Summary())
+	for _, n := range f.Nodes {
+		printLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
+		printField(w, "  Runs", n.Runs)
+		printField(w, "  Boots", n.Boots)
+		printDisks(w, "Erased at once, with all data", n.Erases)
+		printDisks(w, "Erased by the node itself at its next boot", n.ErasesAtBoot)
+		printDisks(w, "Kept", n.Keeps)
+		if len(n.OSDs) > 0 {
+			printLine(w, "  Destroyed: the OSDs %v", n.OSDs)
+		}
+		printField(w, "  Overwritten with the files of", n.Backup)
+		if n.Armed && !spec.Op.Erases() {
+			printLine(w, "  WARNING: %s is armed: its next boot erases its disks. To keep them, disarm it first.", n.Node)
+		}
+		printField(w, "  Would be refused", n.Refused)
+	}
+	if slices.ContainsFunc(f.Nodes, func(n ncn.NodeForecast) bool { return n.Drains }) {
+		printEvictions(w, spec.Drain)
+	}
+	if spec.Force != "" {
+		printLine(w, "WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
+	}
+	printTolerance(w, "etcd tolerates failures of masters", f.Etcd)
+	printTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
+}
+
+func printDisks(w io.Writer, heading string, disks []ncn.Disk) {
+	if len(disks) == 0 {
+		return
+	}
+	fmt.Fprintf(w, "  %s:\n", heading)
+	var rows [][]string
+	for _, d := range disks {
+		rows = append(rows, []string{"    " + d.ID, formatBytes(d.Size), d.Model, "now " + d.Name})
+	}
+	table(w, rows, nil)
+}
+
+func printTolerance(w io.Writer, what string, t *ncn.Tolerance) {
+	if t != nil {
+		printLine(w, "%s: %d now, %d at the worst moment", what, t.Now, t.Worst)
+	}
+}
+
+// printStuckPods warns of the pods whose disruption budgets never allow an eviction.
+func printStuckPods(ctx context.Context, w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast) {
+	for _, n := range f.Nodes {
+		if !n.Drains {
+			continue
+		}
+		prediction, err := predictDrain(ctx, s.Host(n.Node), spec.Drain)
+		if err != nil {
+			continue // the dry run of the drain has the error
+		}
+		for _, pod := range prediction.Blocked() {
+			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetView) bool { return b.Never }) {
+				printLine(w, "WARNING: the drain of %s could never evict %s: %s", n.Node, pod.Pod, pod.Why)
+			}
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+type logsCmd struct {
+	jobArg
+	Step string `arg:"" optional:"" help:"Only this step."`
+	Host string `help:"Only this host of the job."`
+}
+
+// Help shows examples.
+func (*logsCmd) Help() string {
+	return examples("logs ncn-w001", "logs ncn-w001 drain", "logs ID --host ncn-w002")
+}
+
+// logEntry is one attempt at one step.
+type logEntry struct {
+	Host    string    `json:"host"`
+	Step    string    `json:"step"`
+	Summary string    `json:"summary"`
+	Started time.Time `json:"started"`
+	Ended   time.Time `json:"ended,omitzero"`
+	Outcome string    `json:"outcome"`           // "begun" while there is no result
+	Message string    `json:"message,omitempty"` // the error or a remark, then lines of kept output
+}
+
+// Run prints every attempt at the steps, host by host.
+func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+	id, host, err := c.locate(ctx, a, jobs)
+	if err != nil {
+		return err
+	}
+	status, err := jobs.Describe(ctx, id)
+	if err != nil {
+		return err
+	}
+	entries := []logEntry{}
+	host = cmp.Or(c.Host, host)
+	for _, h := range status.Hosts {
+		if host != "" && h.Name != host || h.Run == "" {
+			continue
+		}
+		records, err := s.Journal.Records(ctx, h.Run)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused has no run
+			return err
+		}
+		entries = append(entries, listAttempts(h, records)...)
+	}
+	entries = slices.DeleteFunc(entries, func(e logEntry) bool { return c.Step != "" && e.Step != c.Step })
+	if len(entries) == 0 && (c.Step != "" || c.Host != "") {
+		err := lifecycle.NotFound.Errorf("job %s has no record of %s", id, joinNonEmpty(" on ", c.Step, host))
+		return failed("", err, a.command("show", id))
+	}
+	return a.print(map[string]any{"id": id, "steps": entries}, func() { a.printLog(entries) })
+}
+
+// listAttempts pairs the intents of a run with their results. A step that only reads has no intent,
+// and starts with the record before its result.
+func listAttempts(h job.HostStatus, records []lifecycle.Record) (entries []logEntry) {
+	summaries := map[string]string{}
+	for _, step := range h.Steps {
+		summaries[step.ID] = step.Summary
+	}
+	var previous time.Time
+	for _, r := range records {
+		entry := logEntry{Host: h.Name, Step: r.Step, Summary: summaries[r.Step], Started: r.Time, Outcome: "begun"}
+		switch last := len(entries) - 1; r.Type {
+		case lifecycle.RecordIntent:
+			entries = append(entries, entry)
+		case lifecycle.RecordResult:
+			entry.Started, entry.Ended, entry.Outcome, entry.Message = previous, r.Time, string(r.Outcome), r.Message
+			if last >= 0 && entries[last].Step == r.Step && entries[last].Ended.IsZero() {
+				entry.Started, entries = entries[last].Started, entries[:last]
+			}
+			entries = append(entries, entry)
+		}
+		previous = r.Time
+	}
+	return entries
+}
+
+func (a *app) printLog(entries []logEntry) {
+	if len(entries) == 0 {
+		a.say("no step has begun")
+	}
+	for _, e := range entries {
+		outcome := e.Outcome
+		if !e.Ended.IsZero() {
+			outcome += ", " + formatDuration(e.Ended.Sub(e.Started))
+		}
+		printLine(a.stdout, "%s %s %s: %s: %s", formatTime(e.Started), e.Host, e.Step, outcome, e.Summary)
+		for line := range strings.Lines(e.Message) {
+			fmt.Fprintln(a.stdout, "  | "+clean(strings.TrimSuffix(line, "\n")))
+		}
+	}
+}

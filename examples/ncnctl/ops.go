@@ -1,0 +1,219 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// nodeJob has the argument and the flags of every command that submits an [ncn.Spec].
+type nodeJob struct {
+	selection
+	jobFlags
+}
+
+// submit completes a spec with the selected nodes, and submits it.
+func (c *nodeJob) submit(ctx context.Context, a *app, spec ncn.Spec) error {
+	s, err := a.openSite()
+	if err != nil {
+		return err
+	}
+	if spec.Hosts, err = c.resolve(ctx, s); err != nil {
+		return err
+	}
+	if spec.Role = ncn.Role(c.Role); c.Role == "" && spec.Op.Erases() {
+		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
+	}
+	return a.submit(ctx, c.jobFlags, spec, func() (review, error) {
+		if !spec.Op.Disrupts() && !c.DryRun {
+			return review{spec: spec}, nil
+		}
+		forecast, err := s.NCN.Preflight(ctx, spec)
+		if err != nil {
+			return review{}, err
+		}
+		spec.ExpectedDisks = forecast.ExpectedDisks()
+		r := review{spec: spec, forecast: forecast, describe: func(w io.Writer) {
+			printForecast(w, spec, forecast)
+			if c.DryRun {
+				printStuckPods(ctx, w, s.NCN, spec, forecast)
+			}
+		}}
+		for _, n := range forecast.Nodes {
+			r.hosts, r.refusal = append(r.hosts, n.Node), cmp.Or(r.refusal, n.Err)
+		}
+		return r, nil
+	})
+}
+
+// rollingJob adds the flags of the commands that drain many nodes under a policy.
+type rollingJob struct {
+	nodeJob
+	Drain  drainFlags  `embed:"" group:"Draining:" prefix:"drain-"`
+	Policy policyFlags `embed:"" group:"Policy:"`
+}
+
+func (c *rollingJob) submit(ctx context.Context, a *app, spec ncn.Spec) (err error) {
+	if spec.Drain, err = c.Drain.args(); err != nil {
+		return err
+	}
+	spec.Policy = c.Policy.policy()
+	return c.nodeJob.submit(ctx, a, spec)
+}
+
+// installFlags has the flags of the commands that install nodes.
+type installFlags struct {
+	Image image  `placeholder:"PATH:VERSION" help:"Image to boot. Default: the one that each node is set to boot."`
+	Docs  string `type:"existingfile" placeholder:"FILE" help:"Documentation package (rpm) to install afterwards."`
+}
+
+type rebuildCmd struct {
+	rollingJob
+	installFlags
+}
+
+// Help shows examples.
+func (*rebuildCmd) Help() string {
+	return examples(
+		"rebuild ncn-w001 --dry-run",
+		"rebuild ncn-w001 --image ncn-images/k8s:0.1.110",
+		"rebuild --all --role worker --width 2 --canary 1",
+	) + stopHelp
+}
+
+// Run rebuilds the nodes.
+func (c *rebuildCmd) Run(ctx context.Context, a *app) error {
+	return c.submit(ctx, a, ncn.Spec{Op: ncn.OpRebuild, Image: c.Image.value, Docs: c.Docs})
+}
+
+type upgradeCmd struct {
+	rollingJob
+	installFlags
+	StorageImage image `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
+}
+
+// Help shows examples.
+func (*upgradeCmd) Help() string {
+	return "Storage nodes come first, then masters, one at a time. --width is for the workers.\n\n" + examples(
+		"upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113",
+		"upgrade --all --dry-run --duration 40m",
+	) + stopHelp
+}
+
+// Run upgrades the nodes.
+func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
+	spec := ncn.Spec{Op: ncn.OpUpgrade, Image: c.Image.value, StorageImage: c.StorageImage.value, Docs: c.Docs}
+	return c.submit(ctx, a, spec)
+}
+
+type rebootCmd struct {
+	rollingJob
+	Erase bool `help:"Boot an armed node without a recorded wipe. The node erases its disks."`
+}
+
+// Help shows examples.
+func (*rebootCmd) Help() string {
+	return "A node that is off or wiped is only booted.\n\n" + examples(
+		"reboot 'ncn-w[001-003]'",
+		"reboot --all --role worker --window 'Sat 01:00-05:00' --detach",
+	) + stopHelp
+}
+
+// Run reboots the nodes.
+func (c *rebootCmd) Run(ctx context.Context, a *app) error {
+	return c.submit(ctx, a, ncn.Spec{Op: ncn.OpReboot, AllowErase: c.Erase})
+}
+
+type uncordonCmd struct{ nodeJob }
+
+// Run uncordons the nodes.
+func (c *uncordonCmd) Run(ctx context.Context, a *app) error {
+	return c.submit(ctx, a, ncn.Spec{Op: ncn.OpUncordon})
+}
+
+type powerCmd struct {
+	Action string `arg:"" enum:"on,off,cycle" help:"on, off or cycle."`
+	nodeJob
+	Force string `placeholder:"REASON" help:"Cut the power at once, although pods run or the cluster needs the node."`
+}
+
+// Help shows examples.
+func (*powerCmd) Help() string {
+	return "Drain a node before turning it off. ncnctl nodes shows which nodes are on.\n\n" + examples(
+		"power off ncn-w001",
+		"power cycle ncn-w001 --force 'the kernel hangs'",
+	) + stopHelp
+}
+
+var powerOps = map[string]ncn.Op{"on": ncn.OpPowerOn, "off": ncn.OpPowerOff, "cycle": ncn.OpPowerCycle}
+
+// Run switches the nodes.
+func (c *powerCmd) Run(ctx context.Context, a *app) error {
+	return c.submit(ctx, a, ncn.Spec{Op: powerOps[c.Action], Force: c.Force})
+}
+
+type stepCmd struct {
+	Name string `arg:"" enum:"${steps}" help:"Name of the step."`
+	nodeJob
+	Path   []string          `help:"backup: further path to back up, relative to /. May be repeated."`
+	From   string            `placeholder:"BACKUP" help:"restore: the backup to restore. Default: the latest."`
+	Image  image             `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
+	Global map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: meta-data of Global in BSS."`
+	Suite  []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
+	For    time.Duration     `placeholder:"TIME" help:"validate: how long failed tests are repeated. Default: 1h."`
+	Once   bool              `help:"validate: run the tests once."`
+}
+
+// Help lists the steps.
+func (*stepCmd) Help() string {
+	var rows [][]string
+	for _, name := range stepNames() {
+		rows = append(rows, []string{"    " + name, ncn.Op(name).Summary()})
+	}
+	var list strings.Builder
+	table(&list, rows, nil)
+	return "Steps:\n\n" + list.String() + "\n" + examples(
+		"step backup --all",
+		"step boot-parameters ncn-w001 --image ncn-images/k8s:0.1.110",
+	) + stopHelp
+}
+
+// Run runs the step. The library refuses a flag that the step does not use.
+func (c *stepCmd) Run(ctx context.Context, a *app) error {
+	spec := ncn.Spec{
+		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value, GlobalData: parseValues(c.Global),
+	}
+	if len(c.Suite) > 0 || c.For != 0 || c.Once {
+		spec.Validate = &ncn.ValidateArgs{Suites: c.Suite, Seconds: int(c.For.Seconds()), Once: c.Once}
+	}
+	return c.submit(ctx, a, spec)
+}
+
+// opCommand returns the words of the command that runs an operation.
+func opCommand(op ncn.Op) []string {
+	for action, powerOp := range powerOps {
+		if op == powerOp {
+			return []string{"power", action}
+		}
+	}
+	own := []ncn.Op{ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon}
+	if slices.Contains(own, op) {
+		return []string{string(op)}
+	}
+	return []string{"step", string(op)}
+}
+
+// stepNames returns the operations that have no command of their own.
+func stepNames() (names []string) {
+	for _, op := range ncn.Ops() {
+		if opCommand(op)[0] == "step" {
+			names = append(names, string(op))
+		}
+	}
+	return names
+}

@@ -1,0 +1,180 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"sigs.k8s.io/yaml"
+)
+
+// The library's advice names its own options. These patterns find such advice.
+var (
+	ruleDelete        = regexp.MustCompile(`give (the namespace|namespace \S+) the rule delete with a reason`)
+	missingTransports = regexp.MustCompile(`Site\.\w+( and Site\.\w+)* is nil; set it`)
+)
+
+// translateAdvice replaces the names of the library's options with flags and keys of the site file.
+func translateAdvice(s string) string {
+	s = ruleDelete.ReplaceAllString(s, "give --drain-delete NAMESPACE=BECAUSE (drain: --delete)")
+	return missingTransports.ReplaceAllStringFunc(s, func(match string) string {
+		return "this needs " + strings.NewReplacer(
+			"Site.BSS", "gateway", "Site.Checks", "gateway", "Site.Power", "nodes.NAME.bmc",
+			"Site.Backups", "backups", "Site.Etcd", "etcd", "Site.Credentials", "credentials",
+			"is nil; set it", "in the site file",
+		).Replace(match)
+	})
+}
+
+// clean prepares a text of the library for one line of output. The text may come from a node or a
+// service, so clean replaces all characters that could control a terminal.
+func clean(s string) string {
+	return strings.Map(func(r rune) rune {
+		switch {
+		case r == '\n' || r == '\t':
+			return ' '
+		case !unicode.IsPrint(r):
+			return '\uFFFD'
+		}
+		return r
+	}, translateAdvice(s))
+}
+
+// table prints rows with aligned columns. The first row is the head.
+func table(w io.Writer, rows [][]string, paint func(row, col int, cell string) string) {
+	var widths []int
+	for _, row := range rows {
+		for i, cell := range row {
+			if i == len(widths) {
+				widths = append(widths, 0)
+			}
+			row[i] = clean(cell)
+			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]))
+		}
+	}
+	for r, row := range rows {
+		var b strings.Builder
+		for i, cell := range row {
+			pad := ""
+			if i < len(row)-1 {
+				pad = strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+2)
+			}
+			if paint != nil {
+				cell = paint(r, i, cell)
+			}
+			b.WriteString(cell + pad)
+		}
+		fmt.Fprintln(w, strings.TrimRight(b.String(), " "))
+	}
+}
+
+// states colors the cells that have a state, unless the user wants no colors.
+func (a *app) states(row, _ int, cell string) string {
+	code := ""
+	switch cell {
+	case "done", "found", "good":
+		code = "32"
+	case "open", "running", "paused", "held", "canceled", "skipped", "begun":
+		code = "33"
+	case "failed", "refused", "unknown", "needs-human", "damaged", "unusable":
+		code = "31"
+	}
+	if !a.color || row == 0 || code == "" {
+		return cell
+	}
+	return "\x1b[" + code + "m" + cell + "\x1b[0m"
+}
+
+// print writes a command's result: data as JSON or YAML, or else the text for people.
+func (a *app) print(data any, text func()) error {
+	switch a.Output {
+	case "yaml":
+		out, err := yaml.Marshal(data)
+		if err == nil {
+			_, err = a.stdout.Write(out)
+		}
+		return err
+	case "json":
+		enc := json.NewEncoder(a.stdout)
+		enc.SetIndent("", "  ")
+		enc.SetEscapeHTML(false)
+		return enc.Encode(data)
+	}
+	text()
+	return nil
+}
+
+// printTable writes a table to standard output, with "-" in empty cells.
+func (a *app) printTable(rows [][]string) {
+	for _, row := range rows {
+		for i := range row {
+			row[i] = cmp.Or(row[i], "-")
+		}
+	}
+	table(a.stdout, rows, a.states)
+}
+
+// printLine writes one cleaned line.
+func printLine(w io.Writer, format string, args ...any) {
+	fmt.Fprintln(w, clean(fmt.Sprintf(format, args...)))
+}
+
+// printField writes "name: value", unless the value is empty.
+func printField(w io.Writer, name, value string) {
+	if value != "" {
+		printLine(w, "%s: %s", name, value)
+	}
+}
+
+// joinNonEmpty joins the parts that are not empty.
+func joinNonEmpty(sep string, parts ...string) string {
+	return strings.Join(slices.DeleteFunc(parts, func(p string) bool { return p == "" }), sep)
+}
+
+func firstLine(s string) string {
+	line, _, _ := strings.Cut(s, "\n")
+	return line
+}
+
+// abbreviate returns the first names, and the number of the others.
+func abbreviate(names []string) string {
+	const most = 4
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+}
+
+func formatTime(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.UTC().Format("2006-01-02 15:04:05Z")
+}
+
+func formatDuration(d time.Duration) string {
+	if d < time.Minute {
+		return fmt.Sprintf("%.1fs", d.Seconds())
+	}
+	return d.Round(time.Second).String()
+}
+
+// formatBytes returns a size in powers of ten, like the sizes that are printed on disks.
+func formatBytes(n int64) string {
+	switch {
+	case n >= 1e12:
+		return fmt.Sprintf("%.1f TB", float64(n)/1e12)
+	case n >= 1e9:
+		return fmt.Sprintf("%.1f GB", float64(n)/1e9)
+	case n >= 1e6:
+		return fmt.Sprintf("%.1f MB", float64(n)/1e6)
+	}
+	return fmt.Sprintf("%d bytes", n)
+}

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// policyFlags has the common fields of a [rollout.Policy]. Programs can set the others.
+type policyFlags struct {
+	Width          int            `placeholder:"N" help:"Number of nodes that run at once. Default: 1."`
+	MaxUnavailable rollout.Amount `placeholder:"N|N%" help:"Limit for nodes out, also by others. Default: the width."`
+	Canary         int            `placeholder:"N" help:"Number of nodes that must succeed before the others start."`
+	Wave           rollout.Amount `placeholder:"N|N%" help:"Size of the first wave. Default: no waves."`
+	WaveGrowth     float64        `placeholder:"F" help:"Growth of the waves: 2 doubles each wave."`
+	Soak           time.Duration  `placeholder:"TIME" help:"Pause after the canaries and between waves, such as 10m."`
+	Budget         rollout.Amount `placeholder:"N|N%" help:"Nodes that may fail before the job halts. Default: 0."`
+	Window         []window       `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
+	NotBefore      time.Time      `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
+}
+
+func (f policyFlags) policy() rollout.Policy {
+	p := rollout.Policy{
+		Width: f.Width, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary, NotBefore: f.NotBefore,
+		Waves:  rollout.Waves{First: f.Wave, Growth: f.WaveGrowth, Soak: f.Soak},
+		Budget: rollout.Budget{Total: f.Budget},
+	}
+	for _, w := range f.Window {
+		p.Windows = append(p.Windows, w.Window)
+	}
+	return p
+}
+
+// window is a [rollout.Window] as people type it: "Mon-Fri,Sun 22:00-05:00 Europe/Zurich".
+type window struct{ rollout.Window }
+
+var days = []string{"Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"}
+
+// UnmarshalText reads a window. The library checks the times and the zone.
+func (w *window) UnmarshalText(text []byte) error {
+	fail := fmt.Errorf("%q is no window: want one such as Mon-Fri 22:00-05:00 Europe/Zurich", text)
+	fields := strings.Fields(string(text))
+	var got rollout.Window
+	if len(fields) > 1 && !strings.Contains(fields[0], ":") {
+		var ok bool
+		if got.Days, ok = parseDays(fields[0]); !ok {
+			return fail
+		}
+		fields = fields[1:]
+	}
+	if len(fields) == 0 || len(fields) > 2 {
+		return fail
+	}
+	var ok bool
+	if got.Start, got.End, ok = strings.Cut(fields[0], "-"); !ok {
+		return fail
+	}
+	if len(fields) == 2 {
+		got.Location = fields[1]
+	}
+	w.Window = got
+	return nil
+}
+
+// parseDays reads "Mon-Fri,Sun".
+func parseDays(text string) ([]time.Weekday, bool) {
+	var list []time.Weekday
+	for part := range strings.SplitSeq(text, ",") {
+		first, last, isRange := strings.Cut(part, "-")
+		if !isRange {
+			last = first
+		}
+		from, to := slices.Index(days, first), slices.Index(days, last)
+		if from < 0 || to < 0 {
+			return nil, false
+		}
+		for d := from; ; d = (d + 1) % len(days) {
+			list = append(list, time.Weekday(d))
+			if d == to {
+				break
+			}
+		}
+	}
+	return list, true
+}
+
+// formatWindow returns a window in the form that people type.
+func formatWindow(w rollout.Window) string {
+	var list []string
+	for _, d := range w.Days {
+		list = append(list, days[d])
+	}
+	return strings.TrimSpace(fmt.Sprintf("%s %s-%s %s", strings.Join(list, ","), w.Start, w.End, w.Location))
+}
+
+// describePolicy says what a policy means for this number of hosts.
+func describePolicy(p rollout.Policy, hosts int) string {
+	parts := []string{fmt.Sprintf("%d at once", max(1, p.Width))}
+	add := func(isSet bool, format string, args ...any) {
+		if isSet {
+			parts = append(parts, fmt.Sprintf(format, args...))
+		}
+	}
+	var unset rollout.Amount
+	add(p.MaxUnavailable != unset, "at most %d unavailable", p.MaxUnavailable.Of(hosts))
+	add(p.Budget.Total == unset, "halts at the first failure")
+	add(p.Budget.Total != unset, "%s may fail", p.Budget.Total)
+	add(p.Canary > 0, "canaries: %d", p.Canary)
+	add(p.Waves.First != unset, "first wave: %s", p.Waves.First)
+	add(p.Waves.Soak > 0, "%v between waves", p.Waves.Soak)
+	for _, w := range p.Windows {
+		add(true, "starts only %s", formatWindow(w))
+	}
+	add(!p.NotBefore.IsZero(), "not before %s", formatTime(p.NotBefore))
+	return strings.Join(parts, "; ")
+}

@@ -1,0 +1,227 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+type showCmd struct {
+	jobArg
+	Watch bool `short:"w" help:"Follow the job until it ends, and end with its exit code."`
+}
+
+// Help shows examples.
+func (*showCmd) Help() string {
+	return "For a host, the node's present state is shown too.\n\n" + examples("show ncn-w001", "show ID --watch")
+}
+
+// Run shows a job, or a host with its job.
+func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+	id, host, err := c.locate(ctx, a, jobs)
+	if err == nil && c.Watch {
+		return a.watch(ctx, jobs, id)
+	}
+	var view struct {
+		*job.Status
+		Node *ncn.NodeState `json:"node,omitempty"`
+		Next []string       `json:"next"`
+	}
+	if errors.Is(err, lifecycle.NotFound) && !c.Watch { // a node may have had no job yet
+		host = c.Job
+	}
+	if host != "" { // the host of a job may be no node
+		if states, _ := s.NCN.NodeStates(ctx, host); len(states) == 1 {
+			view.Node = &states[0]
+		}
+	}
+	if err != nil && view.Node == nil {
+		return err
+	}
+	view.Next = []string{}
+	if id != "" {
+		status, err := jobs.Describe(ctx, id)
+		if err != nil {
+			return err
+		}
+		view.Status, view.Next = &status, a.nextForJob(status)
+	}
+	if view.Node != nil && (id == "" || view.State != lifecycle.Open) { // an open job repairs its node itself
+		view.Next = append(view.Next, a.listRepairs(*view.Node)...)
+	}
+	return a.print(view, func() {
+		if view.Node != nil {
+			a.printNode(*view.Node)
+		}
+		if view.Status != nil {
+			a.printJob(*view.Status)
+			a.printSteps(*view.Status, host)
+		}
+		for _, command := range view.Next {
+			fmt.Fprintln(a.stdout, "next:", command)
+		}
+	})
+}
+
+// watch follows a job that another process drives.
+func (a *app) watch(ctx context.Context, jobs *job.Service, id string) error {
+	ticker := time.NewTicker(cmp.Or(jobs.Poll, rollout.DefaultPoll))
+	defer ticker.Stop()
+	shown := map[string]string{}
+	for {
+		status, err := jobs.Describe(ctx, id)
+		switch {
+		case ctx.Err() != nil: // the status may be incomplete
+			err = lifecycle.KindOf(ctx.Err()).Errorf("only the watch was stopped, not job %s", id)
+			return failed("", err, a.command("show", id, "--watch"))
+		case err != nil:
+			return failed("", err, a.command("show", id, "--watch"))
+		}
+		a.printChanges(shown, status)
+		if status.State != lifecycle.Open {
+			return a.finish(ctx, jobs, id, nil)
+		}
+		select {
+		case <-ctx.Done():
+		case <-ticker.C:
+		}
+	}
+}
+
+// printChanges prints the lines of a status that differ from those shown before, and records them.
+func (a *app) printChanges(shown map[string]string, status job.Status) {
+	update := func(name, text string) {
+		if text != shown[name] && text != "" && !a.Quiet {
+			printLine(a.stderr, "%s %s %s", time.Now().Format(time.TimeOnly), name, text)
+		}
+		shown[name] = text
+	}
+	for _, h := range status.Hosts {
+		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", string(h.State), countSteps(h)), describeHost(h)))
+	}
+	update("no new host starts:", status.WaitsFor)
+}
+
+// printJob prints a job with one row for each host.
+func (a *app) printJob(s job.Status) {
+	printLine(a.stdout, "Job %s: %s, %s; %s", s.ID, kindName(s), stateName(s), countHosts(s))
+	printLine(a.stdout, "Began %s for %s, last record %s", formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Last))
+	printField(a.stdout, "Last driver", s.Driver)
+	printField(a.stdout, "Paused", s.Paused)
+	printField(a.stdout, "Canceled", s.Canceled)
+	if countState(s, job.Waiting) > 0 {
+		printField(a.stdout, "Halted", s.Halted)
+	}
+	printField(a.stdout, "No new host starts", s.WaitsFor)
+	fmt.Fprintln(a.stdout)
+	rows := [][]string{{"HOST", "STATE", "TRIES", "STEPS", "TIME", "WHAT"}}
+	for _, h := range s.Hosts {
+		elapsed := ""
+		if !h.Started.IsZero() && !h.Ended.IsZero() {
+			elapsed = formatDuration(h.Ended.Sub(h.Started))
+		}
+		rows = append(rows, []string{
+			h.Name, string(h.State), strconv.Itoa(h.Attempts), countSteps(h), elapsed, describeHost(h),
+		})
+	}
+	a.printTable(rows)
+}
+
+// printSteps prints the steps of the named or the only host, and what to check after failures.
+func (a *app) printSteps(s job.Status, host string) {
+	for _, h := range s.Hosts {
+		if len(h.Steps) == 0 || h.Name != host && len(s.Hosts) > 1 {
+			continue
+		}
+		rows := [][]string{{"#", "STEP", "STATE", "WHAT"}}
+		for i, step := range h.Steps {
+			state := string(step.Outcome)
+			if step.Begun {
+				state = "begun"
+			}
+			what := firstLine(cmp.Or(step.Message, step.Summary))
+			rows = append(rows, []string{strconv.Itoa(i + 1), step.ID, state, what})
+		}
+		fmt.Fprintln(a.stdout)
+		a.printTable(rows)
+	}
+	for _, hint := range listHints(s) {
+		printField(a.stdout, "hint", hint)
+	}
+}
+
+// kindName returns the operation of a job on nodes, and the kind of any other job.
+func kindName(s job.Status) string {
+	if spec, err := job.SpecOf[ncn.Spec](s); err == nil {
+		return string(spec.Op)
+	}
+	return strings.TrimPrefix(s.Kind, ncn.Spec{}.JobKind()+".") // a single run has the kind of its plan
+}
+
+func stateName(s job.Status) string {
+	if s.State == lifecycle.Open && s.Paused != "" {
+		return "paused"
+	}
+	return string(s.State)
+}
+
+func hostNames(s job.Status) (names []string) {
+	for _, h := range s.Hosts {
+		names = append(names, h.Name)
+	}
+	return names
+}
+
+func countState(s job.Status, state job.HostState) (n int) {
+	for _, h := range s.Hosts {
+		if h.State == state {
+			n++
+		}
+	}
+	return n
+}
+
+// countHosts returns a text such as "2 done, 1 waiting".
+func countHosts(s job.Status) string {
+	var states []job.HostState
+	var parts []string
+	for _, h := range s.Hosts {
+		if !slices.Contains(states, h.State) {
+			states, parts = append(states, h.State), append(parts, fmt.Sprint(countState(s, h.State), " ", h.State))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// countSteps returns a text such as "7/32", or "" for a host without a run.
+func countSteps(h job.HostStatus) string {
+	if len(h.Steps) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d/%d", len(h.Steps)-len(listUnfinished(h)), len(h.Steps))
+}
+
+func listUnfinished(h job.HostStatus) []lifecycle.StepStatus {
+	return slices.DeleteFunc(slices.Clone(h.Steps), func(s lifecycle.StepStatus) bool {
+		return s.Outcome != "" && s.Outcome != lifecycle.OutcomeFailed
+	})
+}
+
+// describeHost returns the step at which a running host is, or else the host's message.
+func describeHost(h job.HostStatus) string {
+	if left := listUnfinished(h); h.State == job.Running && len(left) > 0 {
+		return left[0].ID + ": " + left[0].Summary
+	}
+	return strings.Replace(firstLine(h.Message), h.Name+": ", "", 1)
+}

@@ -1,0 +1,121 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// jobFlags has the flags of every command that makes a job.
+type jobFlags struct {
+	confirmFlag
+	DryRun   bool              `xor:"detach" help:"Show what would happen, and change nothing."`
+	Duration time.Duration     `default:"1h" help:"Time that each host takes, for the schedule of --dry-run."`
+	Detach   bool              `xor:"detach" help:"Print the job's ID and return. The job runs in ncnctl serve."`
+	Label    map[string]string `placeholder:"KEY=VALUE" help:"Label of the job. May be repeated."`
+}
+
+// review is what the user sees of a request before the request becomes a job.
+type review struct {
+	spec     job.Spec        // to submit; may have what the user saw, such as the disks
+	hosts    []string        // to confirm; none: the command asks nothing
+	describe func(io.Writer) // prints the consequences
+	forecast any             // the consequences as data, for --dry-run
+	refusal  error           // why a host would be refused now
+	recheck  func() error    // optional: called between the confirmation and the submission
+}
+
+// submit is the way of every request: preview, confirm, submit, run. inspect is called once the
+// service has accepted the spec.
+func (a *app) submit(ctx context.Context, flags jobFlags, spec job.Spec, inspect func() (review, error)) error {
+	jobs, err := a.openJobs()
+	if err != nil {
+		return err
+	}
+	preview, err := jobs.Preview(ctx, spec)
+	if err != nil {
+		return err
+	}
+	r, err := inspect()
+	switch {
+	case err != nil:
+		return err
+	case flags.DryRun:
+		return a.dryRun(ctx, jobs, preview, r, flags.Duration)
+	case r.refusal != nil:
+		return r.refusal
+	case len(r.hosts) > 0:
+		a.printReview(a.stderr, preview, r)
+		if err := a.confirm(ctx, flags.confirmFlag, r.hosts); err != nil {
+			return err
+		}
+	}
+	if r.recheck != nil {
+		if err := r.recheck(); err != nil {
+			return err
+		}
+	}
+	id, err := jobs.Submit(ctx, r.spec, job.WithLabels(flags.Label))
+	if err != nil {
+		return err
+	}
+	if flags.Detach {
+		return a.detach(id)
+	}
+	err = a.drive(ctx, jobs, id)
+	if isDrivenElsewhere(err, id) { // a server was quicker
+		return a.watch(ctx, jobs, id)
+	}
+	return a.finish(ctx, jobs, id, err)
+}
+
+func (a *app) printReview(w io.Writer, preview *rollout.Rollout, r review) {
+	printField(w, "Cluster", a.site.File.Cluster)
+	r.describe(w)
+	if len(preview.Hosts) > 1 {
+		printLine(w, "%d nodes; order: %s", len(r.hosts), abbreviate(preview.Hosts))
+	}
+	if len(preview.Hosts) > 1 || len(preview.Policy.Windows) > 0 || !preview.Policy.NotBefore.IsZero() {
+		printField(w, "Policy", describePolicy(preview.Policy, len(preview.Hosts)))
+	}
+}
+
+// detach prints the ID of a job that is left to a server.
+func (a *app) detach(id string) error {
+	a.say("the job runs in ncnctl serve or in the server; to follow it: %s", a.command("show", id, "--watch"))
+	return a.print(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
+}
+
+// drive runs a job in this process, with live progress, until the job ends or the user stops it.
+func (a *app) drive(ctx context.Context, jobs *job.Service, id string) error {
+	p := a.startProgress(ctx, jobs)
+	defer p.close()
+	return jobs.With(lifecycle.WithObserver(p.observe)).Drive(ctx, id)
+}
+
+func isDrivenElsewhere(err error, id string) bool {
+	var locked *lifecycle.LockedError
+	return errors.As(err, &locked) && locked.Run == id && lifecycle.StateOf(err) == ""
+}
+
+// finish prints the state in which drive left a job, and returns the command's error.
+func (a *app) finish(ctx context.Context, jobs *job.Service, id string, driveErr error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout) // also after Ctrl-C
+	defer cancel()
+	status, err := jobs.Describe(ctx, id)
+	if err != nil {
+		err = errors.Join(driveErr, err)
+		return &failure{what: "job " + id, err: err, result: "the state is unknown", code: exitFailed,
+			next: []string{a.command("show", id)}}
+	}
+	if err := a.print(status, func() { a.printJob(status) }); err != nil && driveErr == nil {
+		return err
+	}
+	return a.jobFailure(ctx, status, driveErr)
+}

@@ -1,0 +1,78 @@
+package main
+
+import (
+	"io"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+type writerFunc func(text string)
+
+func (f writerFunc) Write(p []byte) (int, error) {
+	f(string(p))
+	return len(p), nil
+}
+
+// runMeanwhile is runOn, and calls meanwhile while the user reads what to confirm.
+func runMeanwhile(t *testing.T, l *lab.Lab, meanwhile func(), args ...string) (code int, said string) {
+	var all watched
+	var once sync.Once
+	stderr := writerFunc(func(text string) {
+		_, _ = all.Write([]byte(text))
+		if strings.HasPrefix(text, "Cluster: ") {
+			once.Do(meanwhile)
+		}
+	})
+	args = append([]string{"--site", l.SiteFile()}, args...)
+	return run(t.Context(), args, strings.NewReader(""), io.Discard, stderr, noEnv), all.String()
+}
+
+func TestNodeTakenDuringConfirmation(t *testing.T) {
+	l := startLab(t, lab.Config{Workers: 2})
+	code, said := runMeanwhile(t, l, func() {
+		_, err := loadSite(t, l).Jobs().Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
+		require.NoError(t, err)
+	}, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
+	require.Equal(t, exitHeld, code, said)
+	require.Empty(t, l.Cluster().Calls())
+}
+
+// The job keeps the disks that the user saw, so that the library refuses any others.
+func TestConfirmedDisksAreInTheSpec(t *testing.T) {
+	l := startLab(t, lab.Config{Workers: 3})
+	code, id, said := runOn(l, "rebuild", "ncn-w[001-002]", "--confirm", "lab:2", "--detach")
+	require.Equal(t, exitOK, code, said)
+	status, err := loadSite(t, l).Jobs().Get(t.Context(), strings.TrimSpace(id))
+	require.NoError(t, err)
+	spec, err := job.SpecOf[ncn.Spec](status)
+	require.NoError(t, err)
+	require.Len(t, spec.ExpectedDisks, 2)
+	for _, disks := range spec.ExpectedDisks {
+		require.Len(t, disks, 3)
+		for _, disk := range disks {
+			require.Contains(t, said, disk)
+		}
+	}
+}
+
+// The command line continues a single run that a program began with a verb.
+func TestContinueSingleRun(t *testing.T) {
+	l := startLab(t, lab.Config{Workers: 2})
+	stopped := make(chan struct{})
+	close(stopped)
+	err := ncn.Reboot(t.Context(), loadSite(t, l).NCN.Host("ncn-w001"), ncn.RunWith(lifecycle.WithStop(stopped)))
+	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), err)
+	code, _, said := runOn(l, "reboot", "ncn-w001", "--confirm", "ncn-w001")
+	require.Equal(t, exitHeld, code, said)
+	code, out, said := runOn(l, "continue", "ncn-w001")
+	require.Equal(t, exitOK, code, said)
+	require.Regexp(t, `reboot, done; 1 done`, out)
+}
