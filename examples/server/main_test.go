@@ -36,13 +36,13 @@ func TestMain(m *testing.M) {
 }
 
 type client struct {
-	t     *testing.T
+	t     testing.TB
 	url   string
 	token string
 }
 
 // start runs the server as a process of its own. The channel has the rest of its log when the server has ended.
-func start(t *testing.T, file string) (*exec.Cmd, string, <-chan string) {
+func start(t testing.TB, file string) (*exec.Cmd, string, <-chan string) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
 	cmd.Env = append(os.Environ(), asServer+"="+file)
 	out, err := cmd.StderrPipe()
@@ -140,7 +140,7 @@ func installed(l *lab.Lab) int {
 	return all
 }
 
-func token(t *testing.T, dir, config string) string {
+func token(t testing.TB, dir, config string) string {
 	url := regexp.MustCompile(`url: (\S+)`).FindStringSubmatch(config)[1]
 	text, err := os.ReadFile(filepath.Join(dir, "credentials.json"))
 	require.NoError(t, err)

@@ -43,7 +43,7 @@ func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: workerNames(workers), Role: ncn.Worker}
 		spec.Policy.Width = width
 		require.NoError(t, job.New(j, ncn.Kind(s)).Run(t.Context(), spec))
-		perHost := func(n *atomic.Int64) float64 { return float64(n.Load()) / float64(workers) }
+		perHost := func(n *atomic.Int64) float64 { return float64(n.Load()*10/int64(workers)) / 10 }
 		cost = hostCost{perHost(&calls), perHost(&commands), perHost(&j.items), perHost(&k.nodeLists), perHost(&k.objects)}
 	})
 	return cost
@@ -62,8 +62,8 @@ func TestRebuildOfAThousandWorkers(t *testing.T) {
 		t.Skip("needs -scale.large")
 	}
 	few, many := measureRebuild(t, 100, 10), measureRebuild(t, 1000, 10)
-	t.Logf("per host of 100: %+.1f", few)
-	t.Logf("per host of 1,000: %+.1f", many)
+	t.Logf("per host of 100: %+v", few)
+	t.Logf("per host of 1,000: %+v", many)
 	require.LessOrEqual(t, many.Calls, few.Calls*1.5)
 }
 

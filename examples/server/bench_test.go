@@ -1,0 +1,49 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/internal/scaletest"
+)
+
+// BenchmarkAgedJournal creates maintenance sessions for later days. Each session stays open and
+// slows the next POST, so compare equal numbers of requests: -benchtime 20x.
+func BenchmarkAgedJournal(b *testing.B) {
+	for _, endedRuns := range []int{0, 20_000} {
+		b.Run(fmt.Sprintf("post/ended=%d", endedRuns), func(b *testing.B) {
+			dir := filepath.Join(b.TempDir(), "lab")
+			l, err := lab.Start(b.Context(), lab.Config{Dir: dir})
+			require.NoError(b, err)
+			defer l.Close()
+			require.NoError(b, scaletest.AgeSiteFile(b.Context(), l.SiteFile(), endedRuns))
+			text, err := os.ReadFile(l.ServerFile())
+			require.NoError(b, err)
+			config := strings.Replace(string(text), "127.0.0.1:8080", "127.0.0.1:0", 1)
+			require.NoError(b, os.WriteFile(l.ServerFile(), []byte(config), 0o600))
+			cmd, url, _ := start(b, l.ServerFile())
+			defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
+
+			c := client{b, strings.TrimSuffix(url, "/apis/nls/v1"), token(b, dir, config)}
+			at := time.Now()
+			post := func() {
+				at = at.AddDate(0, 0, 1)
+				const session = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","workflow":"default","maintenance_at":%q}`
+				var answer any
+				status := c.send("POST", "/v1/maintenance", fmt.Sprintf(session, at.Format(time.RFC3339)), &answer)
+				require.Equal(b, 200, status, "%v", answer)
+			}
+			post() // the server fetches the keys of the token's issuer
+			for b.Loop() {
+				post()
+			}
+		})
+	}
+}
