@@ -439,7 +439,7 @@ func TestWait(t *testing.T) {
 		}))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "waited 1m0s for the node to answer; last seen: unavailable here")
-		require.Equal(t, []string{"b: the node to answer: it is booting", "b: the node to answer: test: unavailable here"}, waited)
+		require.Equal(t, []string{"b: the node to answer: it is booting", "b: the node to answer: unavailable here"}, waited)
 	})
 }
 

@@ -624,7 +624,7 @@ func TestVerdictOnErasingWithoutABackup(t *testing.T) {
 	var facts struct {
 		Node                    lifecycle.Node
 		UUID, Boot              string
-		Victims                 []ncn.Disk
+		WipeTargets             []ncn.Disk
 		Umounts, Groups, Arrays []string
 	}
 	require.NoError(t, json.Unmarshal(plan.Facts, &facts))
