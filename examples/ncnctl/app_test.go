@@ -133,7 +133,7 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.Refused, Err: step}
 	require.Equal(t, exitRefused, a.report(lifecycle.Wrap(refusal, "lifecycle.Run", "ncn-w001")))
 	require.Equal(t, "ncnctl: ncn-w001: wipe: a disk is mounted; nobody answers\uFFFD[2J\n"+
-		"rebuild: refused, nothing was changed\nnext: ncnctl doctor\n", said.String())
+		"rebuild: refused, nothing was changed\nnext: ncnctl show ncn-w001\n", said.String())
 }
 
 func TestWords(t *testing.T) {

@@ -71,11 +71,7 @@ func (a *app) printAdvice(f *failure) {
 // cause returns the text of an error as one line, without the state of its run. The line begins with
 // the error's host, unless that is the known one.
 func cause(err error, known string) string {
-	host := ""
-	for e, rest := (*lifecycle.Error)(nil), err; host == "" && errors.As(rest, &e); rest = e.Err {
-		host = e.Host
-	}
-	text := lifecycle.Cause(err)
+	text, host := lifecycle.Cause(err), hostOf(err)
 	if host != "" {
 		text = strings.TrimPrefix(strings.ReplaceAll(text, ": "+host+": ", ": "), host+": ")
 	}
@@ -83,6 +79,16 @@ func cause(err error, known string) string {
 		text = host + ": " + text
 	}
 	return strings.ReplaceAll(strings.TrimSpace(text), "\n", "; ")
+}
+
+// hostOf returns the host that an error is about, or "".
+func hostOf(err error) string {
+	for e := (*lifecycle.Error)(nil); errors.As(err, &e); err = e.Err {
+		if e.Host != "" {
+			return e.Host
+		}
+	}
+	return ""
 }
 
 func exitCode(err error) int {
@@ -130,6 +136,8 @@ func (a *app) nextAfter(err error) string {
 		return "ssh ANOTHER-NODE " + a.retype()
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.command("show", locked.Run)
+	case errors.Is(err, lifecycle.Precondition) && hostOf(err) != "":
+		return a.command("show", hostOf(err))
 	}
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid:

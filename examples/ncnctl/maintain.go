@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
 	"os"
 	"strings"
 	"time"
@@ -20,7 +19,7 @@ type maintainCmd struct {
 	selection
 	jobFlags
 	Plugin    []string          `placeholder:"NAME" help:"Plug-in to run on each node. May be repeated."`
-	Set       map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Metadata for the plug-ins."`
+	Set       map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Metadata for the actions of --plugin."`
 	NotBefore time.Time         `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
 	File      string            `short:"f" placeholder:"FILE" help:"Session as YAML or JSON; - is standard input."`
 }
@@ -43,6 +42,8 @@ func (c *maintainCmd) Validate() error {
 	switch {
 	case c.Role != "" && !c.All:
 		return errors.New("--role needs --all")
+	case len(c.Set) > 0 && len(c.Plugin) == 0:
+		return errors.New("--set needs --plugin")
 	case c.File != "" && !c.All:
 		return nil
 	}
@@ -67,7 +68,9 @@ func (c *maintainCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 }
 
 func (c *maintainCmd) buildSession(ctx context.Context, a *app, s *site.Site) (maintenance.Session, error) {
-	session := maintenance.Session{State: "MAINTENANCE", Workflow: "default", At: maintenance.Time{Time: time.Now()}}
+	session := maintenance.Session{
+		State: "MAINTENANCE", Workflow: "default", At: maintenance.Time{Time: time.Now()}, Metadata: map[string]any{},
+	}
 	if c.File != "" {
 		if err := readSession(a.stdin, c.File, &session); err != nil {
 			return session, err
@@ -81,12 +84,9 @@ func (c *maintainCmd) buildSession(ctx context.Context, a *app, s *site.Site) (m
 		return session, lifecycle.Invalid.Errorf("the session has no hosts: name them, or give --all")
 	}
 	for _, plugin := range c.Plugin {
-		session.Actions = append(session.Actions, maintenance.Action{Plugin: plugin, Type: maintenance.Host})
+		action := maintenance.Action{Plugin: plugin, Type: maintenance.Host, Metadata: parseValues(c.Set)}
+		session.Actions = append(session.Actions, action)
 	}
-	if session.Metadata == nil {
-		session.Metadata = map[string]any{}
-	}
-	maps.Copy(session.Metadata, parseValues(c.Set))
 	if !c.NotBefore.IsZero() {
 		session.At.Time = c.NotBefore
 	}

@@ -23,6 +23,7 @@ var (
 
 // translateAdvice replaces the names of the library's options with flags and keys of the site file.
 func translateAdvice(s string) string {
+	s = strings.ReplaceAll(s, "(allowErase)", "(reboot --erase)")
 	s = ruleDelete.ReplaceAllString(s, "give --drain-delete NAMESPACE=BECAUSE (drain: --delete)")
 	return missingTransports.ReplaceAllStringFunc(s, func(match string) string {
 		return "this needs " + strings.NewReplacer(

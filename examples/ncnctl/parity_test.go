@@ -214,7 +214,13 @@ func requestOverHTTP(t *testing.T, l *lab.Lab, s *site.Site, c scenario) outcome
 	server.Handler().ServeHTTP(reply, req)
 	t.Log(reply.Code, reply.Body)
 	if reply.Code != http.StatusAccepted {
-		return map[int]outcome{200: done, 400: refused, 422: refused, 409: locked}[reply.Code]
+		// The API has only 400 for a refusal. The message of a conflict names the open job.
+		open, err := s.Jobs().List(ctx, job.Filter{Open: true})
+		require.NoError(t, err)
+		if reply.Code == http.StatusBadRequest && len(open) > 0 && strings.Contains(reply.Body.String(), open[0].ID) {
+			return locked
+		}
+		return map[int]outcome{http.StatusOK: done, http.StatusBadRequest: refused}[reply.Code]
 	}
 	var status job.Status
 	require.NoError(t, json.Unmarshal(reply.Body.Bytes(), &status))

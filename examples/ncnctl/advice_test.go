@@ -1,0 +1,54 @@
+package main
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// A job of any kind has an exit code and a next command in every state but success.
+func TestExitCodeAndAdviceOfAJob(t *testing.T) {
+	for _, c := range []struct {
+		state lifecycle.State
+		hosts []job.HostState
+		code  int
+		next  string
+	}{
+		{lifecycle.Done, []job.HostState{job.Done, job.Skipped}, exitOK, ""},
+		{lifecycle.Done, []job.HostState{job.Done, job.Failed}, exitPartly, "logs j-b"},
+		{lifecycle.Failed, []job.HostState{job.Refused, job.Waiting}, exitRefused, "continue j"},
+		{lifecycle.Failed, []job.HostState{job.Refused, job.Failed}, exitFailed, "continue j"},
+		{lifecycle.Failed, []job.HostState{job.Done, job.Refused}, exitPartly, "continue j"},
+		{lifecycle.Failed, []job.HostState{job.Done, job.NeedsHuman}, exitPerson, "logs j-b"},
+		{lifecycle.Failed, []job.HostState{job.Failed, job.Unknown}, exitPerson, "logs j-b"},
+		{lifecycle.Failed, []job.HostState{job.Waiting, job.Waiting}, exitFailed, "continue j"},
+		{lifecycle.CanceledBy, []job.HostState{job.Canceled, job.Waiting}, exitFailed, "continue j"},
+		{lifecycle.Open, []job.HostState{job.Running, job.Waiting}, exitFailed, "continue j"},
+		{lifecycle.Open, []job.HostState{job.Done, job.Running}, exitPartly, "continue j"},
+	} {
+		status := job.Status{ID: "j", Kind: "firmware", Spec: []byte("{}"), State: c.state}
+		for i, state := range c.hosts {
+			h := job.HostStatus{Name: "ab"[i : i+1], Run: "j-" + "ab"[i:i+1], State: state}
+			if state.IsFailure() {
+				step := lifecycle.StepRecord{ID: "flash", Help: "check the console"}
+				h.Steps = []lifecycle.StepStatus{{StepRecord: step, Outcome: lifecycle.OutcomeFailed}}
+			}
+			status.Hosts = append(status.Hosts, h)
+		}
+		var said watched
+		a := newApp(globals{}, nil, strings.NewReader(""), io.Discard, &said, noEnv)
+		require.Equal(t, c.code, a.report(a.jobFailure(t.Context(), status, errors.New("stopped"))), c)
+		if c.next == "" {
+			require.Empty(t, said.String())
+			continue
+		}
+		require.Contains(t, said.String(), "next: ncnctl "+c.next, c)
+		require.Equal(t, min(1, len(listFailed(status))), strings.Count(said.String(), "hint: flash: check the console"), c)
+	}
+}
