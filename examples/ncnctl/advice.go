@@ -78,10 +78,41 @@ func (a *app) nextForJob(s job.Status) []string {
 		next = append(next, a.command("continue", s.ID))
 	case s.State != lifecycle.Done && !isSingleRun:
 		next = append(next, a.command("continue", s.ID)+"   # once the cause is corrected")
-	case s.Err() != nil && len(next) == 0:
+	}
+	if anew := listAnewArgs(s); anew != nil {
+		next = append(next, a.command(anew...)+"   # or plan anew; add the job's other flags")
+	}
+	if s.Err() != nil && len(next) == 0 {
 		next = append(next, a.command("show", s.ID))
 	}
 	return next
+}
+
+// listAnewArgs returns the arguments of a new job for the nodes that an ended job has left. The
+// result is nil while continuing may help: the job is not done, and no node has failed twice.
+func listAnewArgs(s job.Status) []string {
+	spec, err := job.SpecOf[ncn.Spec](s)
+	isStuck := func(h job.HostStatus) bool { return h.Attempts > 1 || s.State == lifecycle.Done }
+	if err != nil || s.State == lifecycle.Open || !slices.ContainsFunc(listFailed(s), isStuck) {
+		return nil
+	}
+	var hosts []string
+	for _, h := range s.Hosts {
+		if h.State != job.Done && h.State != job.Skipped && slices.Contains(spec.Hosts, h.Name) {
+			hosts = append(hosts, h.Name)
+		}
+	}
+	if len(hosts) == 0 {
+		return nil
+	}
+	args := append(opCommand(spec.Op), hosts...)
+	if spec.Image != nil {
+		args = append(args, "--image", spec.Image.Path+":"+spec.Image.Version)
+	}
+	if spec.StorageImage != nil {
+		args = append(args, "--storage-image", spec.StorageImage.Path+":"+spec.StorageImage.Version)
+	}
+	return args
 }
 
 // addNodeAdvice adds what an ended job has left on its nodes. Each node is asked, so addNodeAdvice

@@ -55,7 +55,8 @@ func (c *bootInitCmd) Run(a *app) error {
 		return failed("bootsrv init", err)
 	}
 	root, nodes := filepath.Join(c.Dir, "root"), filepath.Join(c.Dir, "nodes")
-	fmt.Fprintln(a.stdout, "Serve it: ", words([]string{"ncnctl", "bootsrv", "serve", "--root", root, "--nodes", nodes}))
+	serve := words([]string{"ncnctl", "bootsrv", "serve", "--root", root, "--nodes", nodes})
+	fmt.Fprintln(a.stdout, "Serve it: ", serve)
 	fmt.Fprintln(a.stdout, "Ask it:    curl http://127.0.0.1:8080/kickstart/node.ks")
 	fmt.Fprintf(a.stdout, "Then write your nodes into %s/nodes.yaml, and serve them with --listen :80\n", nodes)
 	return nil
@@ -63,18 +64,21 @@ func (c *bootInitCmd) Run(a *app) error {
 
 // bootContent has the flags that serve and lint share.
 type bootContent struct {
-	Root    string         `help:"Directory with kickstarts/, clientpkgs/, ignition/ and install/, or s3://BUCKET[/PREFIX], which several head nodes can share." required:"" placeholder:"DIR"`
-	Nodes   string         `help:"Directory of YAML files with nodes and groups. Default: serve only files that are the same for all nodes." type:"existingdir" xor:"nodes" placeholder:"DIR"`
-	HSM     bool           `name:"hsm" help:"Take the nodes from HSM, as hsmNodes in the site file selects them." xor:"nodes"`
-	Sources []string       `name:"source" help:"Host from which configs may be fetched, over https and from git. .example.com stands for all hosts of that domain. May be repeated." placeholder:"HOST"`
-	Private []netip.Prefix `name:"source-private" help:"Private network from which configs may be fetched. May be repeated." placeholder:"CIDR"`
-	BaseURL string         `name:"base-url" help:"URL under which nodes reach this server. Default: from the node's request." placeholder:"URL"`
+	Root    string `required:"" placeholder:"DIR" help:"Files to serve: a directory, or s3://BUCKET[/PREFIX]."`
+	Nodes   string `type:"existingdir" xor:"nodes" placeholder:"DIR" help:"YAML files with nodes and groups."`
+	HSM     bool   `name:"hsm" xor:"nodes" help:"Take the nodes from HSM, as hsmNodes in the site file selects them."`
+	BaseURL string `name:"base-url" placeholder:"URL" help:"URL of this server. Default: from the node's request."`
+
+	Sources []string       `name:"source" placeholder:"HOST" help:"Host that configs may come from, or .DOMAIN."`
+	Private []netip.Prefix `name:"source-private" placeholder:"CIDR" help:"Private network that configs may come from."`
 	Convert bool           `help:"Serve rpm packages also as tar archives."`
 }
 
 // load returns the configuration of the boot server with its nodes loaded, and a function that
 // keeps the nodes up to date until its context ends. password is a file with a hash, or "".
-func (c *bootContent) load(ctx context.Context, a *app, password string) (bootsrv.Config, func(context.Context) error, error) {
+func (c *bootContent) load(ctx context.Context, a *app, password string) (
+	bootsrv.Config, func(context.Context) error, error,
+) {
 	b := site.Boot{Nodes: c.Nodes, Sources: c.Sources, Private: c.Private, Password: password}
 	cfg, files, err := b.Config(ctx, slog.New(slog.NewTextHandler(a.stderr, nil)))
 	if err != nil {
@@ -112,7 +116,8 @@ func (c *bootContent) openRoot(a *app) (bootsrv.Content, error) {
 	where, isBucket := strings.CutPrefix(c.Root, "s3://")
 	if !isBucket {
 		if info, err := os.Stat(c.Root); err != nil || !info.IsDir() {
-			return nil, lifecycle.Invalid.Errorf("--root: there is no directory %s: ncnctl bootsrv init DIR writes an example", c.Root)
+			return nil, lifecycle.Invalid.Errorf(
+				"--root: there is no directory %s: ncnctl bootsrv init DIR writes an example", c.Root)
 		}
 		return bootsrv.NewDir(c.Root), nil
 	}
@@ -130,22 +135,27 @@ func (c *bootContent) openRoot(a *app) (bootsrv.Content, error) {
 
 type bootServeCmd struct {
 	bootContent
-	Listen       string         `help:"Address to listen on, such as :80 for all addresses of this machine. Nodes cannot reach the default, ${default}." default:"127.0.0.1:8080" placeholder:"ADDR"`
-	TLSCert      string         `name:"tls-cert" help:"Certificate file, including the intermediate certificates." type:"existingfile" and:"tls" placeholder:"FILE"`
-	TLSKey       string         `name:"tls-key" help:"Key file of the certificate." type:"existingfile" and:"tls" placeholder:"FILE"`
-	Allow        []netip.Prefix `help:"Network whose clients are served. May be repeated. Default: all clients." placeholder:"CIDR"`
-	Proxy        []netip.Prefix `help:"Network of trusted proxies, whose X-Forwarded-For header is used. May be repeated." placeholder:"CIDR"`
-	PasswordHash string         `name:"password-hash" help:"File with the password hash for /install/password. ncnctl bootsrv hash makes one." type:"existingfile" placeholder:"FILE"`
-	Concurrent   int            `help:"Maximum number of requests at a time. Further requests get 503 and Retry-After." placeholder:"N"`
-	Audit        string         `help:"Audit file: each request is appended as a line of JSON." type:"path" placeholder:"FILE"`
-	Warm         bool           `help:"Prepare the configs of all nodes at the start."`
-	ReadyFile    string         `help:"File that receives the server's URL when the server is ready." type:"path" placeholder:"FILE"`
+	Listen string `default:"127.0.0.1:8080" help:"Address such as :80. Nodes cannot reach the default, ${default}."`
+
+	TLSCert string `name:"tls-cert" type:"existingfile" and:"tls" placeholder:"FILE" help:"Certificate chain."`
+	TLSKey  string `name:"tls-key" type:"existingfile" and:"tls" placeholder:"FILE" help:"Key of the certificate."`
+
+	Allow []netip.Prefix `placeholder:"CIDR" help:"Network whose clients are served. May be repeated. Default: all."`
+	Proxy []netip.Prefix `placeholder:"CIDR" help:"Network of proxies whose X-Forwarded-For header is trusted."`
+
+	PasswordHash string `type:"existingfile" placeholder:"FILE" help:"From ncnctl bootsrv hash, for /install/password."`
+	Concurrent   int    `placeholder:"N" help:"Maximum number of requests at a time. Further requests get 503."`
+	Audit        string `type:"path" placeholder:"FILE" help:"File that receives each request as a line of JSON."`
+	Warm         bool   `help:"Prepare the configs of all nodes at the start."`
+	ReadyFile    string `type:"path" placeholder:"FILE" help:"File that receives the server's URL once it is ready."`
 }
 
 // Help shows what a file with nodes looks like.
 func (*bootServeCmd) Help() string {
 	nodes, _ := bootExample.ReadFile("bootsrv_example/nodes/nodes.yaml")
-	return "Nodes are described in YAML files, which are read again when they change:\n\n    " +
+	return "--root has the folders kickstarts/, clientpkgs/, ignition/ and install/. Without nodes, only files that " +
+		"are the same for all nodes are served.\n\n" +
+		"Nodes are described in YAML files, which are read again when they change:\n\n    " +
 		strings.ReplaceAll(strings.TrimSpace(string(nodes)), "\n", "\n    ") +
 		"\n\nFor a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL."
 }
@@ -207,7 +217,8 @@ func (c *bootServeCmd) listen(ctx context.Context, a *app) (net.Listener, error)
 		if err != nil {
 			return nil, errors.Join(lifecycle.Invalid.Errorf("--tls-cert, --tls-key: %w", err), listener.Close())
 		}
-		listener = tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12})
+		config := &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12}
+		listener = tls.NewListener(listener, config)
 		url = "https://" + listener.Addr().String()
 	}
 	fmt.Fprintf(a.stdout, "Serving %s at %s\nCtrl-C ends it.\n", c.Root, url)
@@ -224,7 +235,7 @@ func (c *bootServeCmd) listen(ctx context.Context, a *app) (net.Listener, error)
 
 type bootLintCmd struct {
 	bootContent
-	Node string `arg:"" optional:"" help:"Show which files and configs this node would get, and why. Default: check all nodes."`
+	Node string `arg:"" optional:"" help:"Show what this node would get, and why. Default: check all nodes."`
 	Body string `help:"With a node: print only the file that is served under this path." placeholder:"PATH"`
 }
 
@@ -270,9 +281,11 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 		return err
 	}
 	if c.Body != "" {
-		i := slices.IndexFunc(e.Served, func(s bootsrv.Served) bool { return s.Path == c.Body && s.Status == http.StatusOK })
+		i := slices.IndexFunc(e.Served, func(s bootsrv.Served) bool {
+			return s.Path == c.Body && s.Status == http.StatusOK
+		})
 		if i < 0 {
-			return lifecycle.Invalid.Errorf("%s gets nothing under %s: leave --body out to see the paths", c.Node, c.Body)
+			return lifecycle.Invalid.Errorf("%s gets nothing under %s: omit --body to list paths", c.Node, c.Body)
 		}
 		_, err := a.stdout.Write(e.Served[i].Body)
 		return err
@@ -286,7 +299,7 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 	rows := [][]string{{"PATH", "STATUS", "BYTES", "FROM", "NOTE"}}
 	for _, s := range e.Served {
 		size := strconv.FormatInt(s.Bytes, 10)
-		rows = append(rows, []string{clean(s.Path), strconv.Itoa(s.Status), size, cmp.Or(clean(s.Source), "-"), clean(s.Note)})
+		rows = append(rows, []string{s.Path, strconv.Itoa(s.Status), size, cmp.Or(s.Source, "-"), s.Note})
 	}
 	table(a.stdout, rows, nil)
 	if cfg.Nodes, err = bootsrv.NewIndex([]bootsrv.Node{*n}); err != nil {

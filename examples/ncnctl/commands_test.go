@@ -46,7 +46,10 @@ func TestProgramIsSmall(t *testing.T) {
 	for _, file := range listSources(t) {
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
-		lines += strings.Count(string(text), "\n")
+		for line := range strings.Lines(string(text)) { // longer lines are no saving
+			lines++
+			require.LessOrEqual(t, len([]rune(strings.ReplaceAll(line, "\t", "    "))), 120+len("\n"), "%s: %s", file, line)
+		}
 	}
 	require.LessOrEqual(t, lines, 4600)
 }

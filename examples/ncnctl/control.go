@@ -24,6 +24,14 @@ type hostArgs struct {
 	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Hosts of the job, or ranges."`
 }
 
+// including returns the lists of hosts, after the host that named the job, if a host did.
+func (h hostArgs) including(host string) []string {
+	if host == "" {
+		return h.Hosts
+	}
+	return append([]string{host}, h.Hosts...)
+}
+
 // controlHosts sends one request for each host. After a refusal, the other requests are still sent.
 func (a *app) controlHosts(id string, lists []string, send func(host string) error) error {
 	hosts, err := lifecycle.ExpandHosts(lists...)
@@ -64,7 +72,7 @@ func (*continueCmd) Help() string {
 
 // Run continues the job. The user confirmed the job when it began.
 func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
-	id, _, err := c.locate(ctx, a, jobs)
+	id, host, err := c.locate(ctx, a, jobs)
 	if err != nil {
 		return err
 	}
@@ -81,9 +89,9 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		}
 	}
 	if len(c.Hosts) > 0 {
-		err = a.controlHosts(id, c.Hosts, func(host string) error { return jobs.Unhold(ctx, id, host) })
-	} else {
-		err = failed("", jobs.Continue(ctx, id), a.command("show", id))
+		err = a.controlHosts(id, c.including(host), func(h string) error { return jobs.Unhold(ctx, id, h) })
+	} else if err = failed("", jobs.Continue(ctx, id), a.command("show", id)); err == nil {
+		printField(a.stderr, "The pause has ended; it was requested", before.Paused)
 	}
 	switch {
 	case err != nil:
@@ -122,12 +130,12 @@ func (*pauseCmd) Help() string {
 
 // Run pauses the job, or holds hosts.
 func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
-	id, _, err := c.locate(ctx, a, jobs)
+	id, host, err := c.locate(ctx, a, jobs)
 	if err != nil {
 		return err
 	}
 	if len(c.Hosts) > 0 {
-		return a.controlHosts(id, c.Hosts, func(host string) error { return jobs.Hold(ctx, id, host, c.Because) })
+		return a.controlHosts(id, c.including(host), func(h string) error { return jobs.Hold(ctx, id, h, c.Because) })
 	}
 	if err := jobs.Pause(ctx, id, c.Because); err != nil {
 		return failed("", err, a.command("show", id))
@@ -153,10 +161,7 @@ func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err != nil {
 		return err
 	}
-	hosts := c.Hosts
-	if host != "" {
-		hosts = append([]string{host}, hosts...)
-	}
+	hosts := c.including(host)
 	if len(hosts) == 0 {
 		return lifecycle.Invalid.Errorf("name the hosts of job %s to skip", id)
 	}

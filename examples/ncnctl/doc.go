@@ -57,9 +57,9 @@
 // # Ctrl-C
 //
 // The first Ctrl-C, SIGTERM or SIGHUP stops the job at the next safe point, between two steps. So
-// does a closed pipe, as in "ncnctl rebuild … | head". A signal more than a second later interrupts
-// the running step. The job stays open, and "ncnctl continue" goes on with it. So does a server:
-// pause or cancel the job to prevent that.
+// does a closed pipe, as in "ncnctl rebuild … | head". A signal more than a second later
+// interrupts the running step. The job stays open, and "ncnctl continue" goes on with it. So does
+// a server: pause or cancel the job to prevent that.
 //
 // # Exit codes
 //

@@ -14,8 +14,8 @@ import (
 
 // dryRun prints the consequences of a request, its schedule, and the verdict on each step. dryRun
 // returns an error if a host or a step would be refused.
-func (a *app) dryRun(ctx context.Context, jobs *job.Service, plan *rollout.Rollout, r review, each time.Duration) error {
-	schedule, err := computeSchedule(ctx, plan, each)
+func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout, r review, each time.Duration) error {
+	schedule, err := computeSchedule(ctx, p, each)
 	if err != nil {
 		return err
 	}
@@ -25,8 +25,8 @@ func (a *app) dryRun(ctx context.Context, jobs *job.Service, plan *rollout.Rollo
 	}
 	data := map[string]any{"cluster": a.site.File.Cluster, "forecast": r.forecast, "schedule": schedule, "job": status}
 	err = a.print(data, func() {
-		a.printReview(a.stdout, plan, r)
-		if len(plan.Hosts) > 1 || len(schedule.Left) > 0 {
+		a.printReview(a.stdout, p, r)
+		if len(p.Hosts) > 1 || len(schedule.Left) > 0 {
 			a.printSchedule(schedule)
 		}
 		a.printVerdicts(status)

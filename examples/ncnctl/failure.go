@@ -68,8 +68,8 @@ func (a *app) printAdvice(f *failure) {
 	}
 }
 
-// cause returns the text of an error as one line, without the state of its run. The line begins with
-// the error's host, unless that is the known one.
+// cause returns the text of an error as one line, without the state of its run. The line begins
+// with the error's host, unless that is the known one.
 func cause(err error, known string) string {
 	text, host := lifecycle.Cause(err), hostOf(err)
 	if host != "" {

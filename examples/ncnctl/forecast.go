@@ -25,7 +25,7 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 		}
 		printField(w, "  Overwritten with the files of", n.Backup)
 		if n.Armed && !spec.Op.Erases() {
-			printLine(w, "  WARNING: %s is armed: its next boot erases its disks. To keep them, disarm it first.", n.Node)
+			printLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
 		}
 		printField(w, "  Would be refused", n.Refused)
 	}

@@ -59,7 +59,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	return a.print(map[string]any{"cluster": s.File.Cluster, "nodes": views}, func() { a.printTable(rows) })
 }
 
-// describeOddities returns in a few words what is unusual about a node. "show HOST" has the details.
+// describeOddities returns what is unusual about a node. "show HOST" has the details.
 func describeOddities(n ncn.NodeState) string {
 	var notes []string
 	if n.Boots != "" && n.Boots != n.Runs {

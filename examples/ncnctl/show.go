@@ -116,7 +116,8 @@ func (a *app) printChanges(shown map[string]string, status job.Status) {
 // printJob prints a job with one row for each host.
 func (a *app) printJob(s job.Status) {
 	printLine(a.stdout, "Job %s: %s, %s; %s", s.ID, kindName(s), stateName(s), countHosts(s))
-	printLine(a.stdout, "Began %s for %s, last record %s", formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Last))
+	printLine(a.stdout, "Began %s for %s, last record %s",
+		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Last))
 	printField(a.stdout, "Last driver", s.Driver)
 	printField(a.stdout, "Paused", s.Paused)
 	printField(a.stdout, "Canceled", s.Canceled)
