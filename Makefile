@@ -97,7 +97,7 @@ bench:
 	$(GO) test -count=1 -cpu 1 -v -run TestSpeed ./fakes/sim -sim.seeds=1000 | grep rebuilds
 	$(GO) test -count=1 -v -run 'TestFleet' ./ncn | grep -E 'time'
 	$(GO) test -count=1 -v -run 'TestRolloutLarge' ./job/rollout | grep makespan
-	$(GO) test -count=1 -v -run 'TestMakespan|TestTenThousand' ./crus | grep -E 'makespan|heap'
+	$(GO) test -count=1 -v -run 'TestCost|TestTenThousand' ./crus | grep -E 'makespan|heap'
 	$(GO) test -run '^$$' -bench . -benchtime 1s ./journal ./internal/scaletest
 	cd examples && $(GO) test -p 1 -run '^$$' -bench AgedJournal -benchtime 20x ./server ./ncnctl
 	$(GO) test -count=1 -v -run TestRebuildOfAThousandWorkers ./internal/scaletest -timeout 60m -scale.large | grep -E 'per host|FAIL|panic'

@@ -42,6 +42,9 @@ type Step struct {
 	// Temporary marks an effect that a Finally step undoes, such as a drain. [Retry] does such a step again, unless all other
 	// steps are done.
 	Temporary bool
+	// Commits marks the point of no return, such as a reboot. Once this step has begun, a request to
+	// cancel no longer ends the run. The run can still be stopped, and its steps can fail.
+	Commits bool
 }
 
 // DefaultStepTimeout is the timeout of a step whose Timeout is 0.

@@ -197,6 +197,9 @@ func (d *driver) safePoint(ctx context.Context) error {
 	if err := d.observers.Err(); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(d.plan.Steps, d.hasCommitted) {
+		return nil
+	}
 	asked, err := Signals(ctx, d.Journal, d.plan.ID)
 	if err != nil {
 		return stopped{err}
@@ -207,6 +210,10 @@ func (d *driver) safePoint(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (d *driver) hasCommitted(s Step) bool {
+	return s.Commits && (d.intents[s.ID] || d.results[s.ID].Outcome != "")
 }
 
 // step executes one step and records its result.

@@ -1,33 +1,49 @@
-// Package crus upgrades compute nodes a few at a time, while the others run jobs. A step drains its nodes in the workload
-// manager, reboots them into the image of a boot template, and returns each to service once its reboot is proven.
+// Package crus upgrades compute nodes while the others run jobs. A session drains nodes in the
+// workload manager, reboots them into the image of a boot template, and returns each to service
+// once its boot is proven.
 //
-//	s := crus.Session{
-//		Spec: crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
-//			UpgradeStepSize: 30, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"},
-//		Groups: hsm.New(…), Boot: bos.New(…), WLM: slurm.New(…),
-//	}
-//	err := crus.Run(ctx, s, lifecycle.WithJournal(journal))
+//	err := crus.Run(ctx, crus.Session{
+//		Spec: crus.Spec{Partition: "batch", UpgradeTemplateID: "rocky-9.6", UpgradeStepSize: 30,
+//			Order: crus.AsFree, WorkloadManagerType: "slurm"},
+//		WLM: slurm.New(…), Boot: direct.New(…),
+//	}, lifecycle.WithJournal(journal))
 //
-// [Run] returns when the session has ended. [Kind] and [Summarize] give the Compute Rolling Upgrade Service (CRUS): sessions
-// that outlive the program that asked for them, with the original's states and messages.
+// [Run] returns when the session has ended. For sessions that outlive the program that asked for
+// them, register [Kind] with a [job.Service]; [Summarize] shows them as the Compute Rolling Upgrade
+// Service (CRUS) did.
 //
 // # What holds
 //
-//   - No job is ended: nodes are rebooted only when the workload manager says, right before, that they are drained and idle.
-//   - At most UpgradeStepSize nodes are out of service at a time.
-//   - A node is upgraded when the boot service says so and the workload manager has seen the node boot since.
-//   - When a session has completed, each node of the starting group is upgraded or is in the failed group. A canceled or halted
-//     session leaves the nodes alone that it had not begun.
-//   - Nodes that an administrator drained are upgraded, and stay drained.
-//   - The nodes are those of the starting group when the session was created; later changes of the group have no effect.
+//   - A reboot is requested only when the workload manager says, right before, that the node is
+//     drained and has no job. If somebody resumes the node afterwards, the session drains it again,
+//     withdraws the reboot if a job has begun, and reports that. A boot service can be faster than
+//     the withdrawal: see docs/slurm.md.
+//   - At most UpgradeStepSize nodes boot at a time. See [Order] for the nodes that drain.
+//   - A node is upgraded when the boot service says so, the node has registered with a new boot
+//     time, [Session.Image] and [Session.Health] agree, and the node takes jobs. A drain that
+//     somebody sets after the boot is a failure.
+//   - The session halts when MaxFailed nodes have failed. Nodes that boot then go on.
+//   - A node that fails after it was touched stays out of service, and its reboot is withdrawn. Any
+//     other node that is not upgraded returns to its earlier state.
+//   - A node that was drained or down is upgraded, and stays drained with its reason, unless the
+//     reason is that of a failed upgrade.
+//   - An outage of a service of up to an hour fails no node, and counts towards no timeout.
+//   - The nodes are those that were selected when the session was created.
 //
-// A session can be canceled while jobs are waited for, and between steps; nodes that boot are waited for. To upgrade the nodes
-// that failed, create a session that starts with the failed group.
+// # The record of a node
+//
+// Each node is a host of the job, and has a run of its own. The results of its steps are durable:
+// record (state and reason before the drain), drain (the last boot time), reboot (requested), boot
+// (proven), verify, resume, cleanup. Another process continues from there after a crash.
+//
+// Pause and cancel take effect until a node's reboot begins: a node that drains returns to service,
+// and a node that boots is finished. [job.Service.Continue] tries the failed nodes of a halted
+// session again. After a session that has completed, create a new one for them.
 //
 // # Transports
 //
-// [Groups], [Boot] and [WLM] are small interfaces. Packages crus/hsm, crus/bos and crus/slurm implement them for the Hardware
-// State Manager, the Boot Orchestration Service (version 2) and Slurm; package crus/direct boots nodes through their BMCs where there
-// is no such service. Package crustest checks other implementations, and
-// package fakes has them in memory.
+// [Groups], [Boot] and [WLM] are small interfaces. Packages crus/hsm, crus/bos and crus/slurm
+// implement them for the Hardware State Manager, the Boot Orchestration Service (version 2) and
+// Slurm. Package crus/direct boots nodes by a site's commands or through their BMCs. Package
+// crustest checks other implementations, and package fakes has them in memory.
 package crus

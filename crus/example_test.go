@@ -11,7 +11,7 @@ import (
 
 // exampleSession is a session on a cluster in memory, whose nodes boot within milliseconds.
 func exampleSession() (crus.Session, *fakes.Compute) {
-	world := fakes.New(fakes.Layout{Compute: 5, POST: time.Millisecond, Boot: time.Millisecond})
+	world := fakes.New(fakes.Layout{Compute: 5, POST: time.Millisecond, Boot: time.Millisecond, Pace: 10_000})
 	compute := world.Compute()
 	compute.CreateGroup("to-upgrade", compute.Nodes()...)
 	compute.CreateGroup("upgrading")
@@ -20,7 +20,7 @@ func exampleSession() (crus.Session, *fakes.Compute) {
 	return crus.Session{
 		Spec: crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 			UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"},
-		Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm(), Poll: time.Millisecond,
+		Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm(), Poll: time.Millisecond, Settle: time.Millisecond,
 	}, compute
 }
 

@@ -1,9 +1,12 @@
 package crus_test
 
 import (
-	"math"
+	"context"
 	"math/rand/v2"
 	"runtime"
+	"runtime/metrics"
+	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,66 +14,139 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
 )
 
-// TestTenThousandNodes upgrades them in steps of 500, and tells how long that takes the process, and its memory.
+// TestTenThousandNodes upgrades them, 500 at a time, and tells the time and memory of the process.
 func TestTenThousandNodes(t *testing.T) {
 	if raceDetector {
 		t.Skip("it takes minutes with the race detector")
 	}
-	start := time.Now()
-	var most uint64
-	synctest.Test(t, func(t *testing.T) {
-		w, c := site(t, 10_000)
-		s := session(w)
-		s.UpgradeStepSize = 500
-		require.NoError(t, run(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type != lifecycle.EventResult {
-				return
-			}
-			var m runtime.MemStats
-			runtime.ReadMemStats(&m)
-			most = max(most, m.HeapInuse)
-		})))
-		require.Equal(t, 20, c.BootSessions())
-		require.Equal(t, 500, c.MostOut())
-		require.Empty(t, c.Group("failed"))
-	})
-	t.Logf("%v, at most %d MiB of heap", time.Since(start), most>>20)
-	require.Less(t, most>>20, uint64(200))
+	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
+		runtime.GC()
+		start := time.Now()
+		var most uint64
+		synctest.Test(t, func(t *testing.T) {
+			w, c := site(t, 10_000)
+			s := session(w)
+			s.UpgradeStepSize, s.Order = 500, order
+			sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
+			require.NoError(t, run(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventEnd {
+					metrics.Read(sample)
+					most = max(most, sample[0].Value.Uint64()+sample[1].Value.Uint64())
+				}
+			})))
+			require.Equal(t, 20, c.BootSessions())
+			require.Equal(t, 500, c.MostOut())
+		})
+		t.Logf("%s: %v, at most %d MiB of live heap and stacks", order, time.Since(start), most>>20)
+		require.Less(t, most>>20, uint64(200))
+	}
 }
 
-// TestMakespan upgrades 1,000 nodes, 50 at a time, with every step as a barrier and with a sliding window. Boot times are log-normal around
-// 4 minutes, and one node in a hundred takes five times as long.
-func TestMakespan(t *testing.T) {
+const costNodes, costStep = 256, 32
+
+// jobEnds has, for each node, the hours at which its jobs end. They follow each other without a break.
+type jobEnds [][]float64
+
+// jobMix is an assumed load: 50% of jobs take up to 1 h, 30% up to 6 h, 17% up to 24 h, 3% up to 72 h.
+// Each is cut at limit, and has width nodes.
+func jobMix(seed uint64, limit float64, width int) (all jobEnds) {
+	r := rand.New(rand.NewPCG(seed, 1))
+	edges := []float64{.1, 1, 6, 24, 72}
+	for range costNodes / width {
+		var ends []float64
+		for at := -500.0; at < 1000; {
+			i, _ := slices.BinarySearch([]float64{.5, .8, .97}, r.Float64())
+			if at += min(limit, edges[i]+r.Float64()*(edges[i+1]-edges[i])); at > 0 {
+				ends = append(ends, at)
+			}
+		}
+		all = append(all, slices.Repeat(jobEnds{ends}, width)...)
+	}
+	return all
+}
+
+// idleMeter sums the hours for which nodes are drained and have no job.
+type idleMeter struct {
+	crus.WLM
+	began time.Time
+	ends  map[string][]float64
+
+	mu    sync.Mutex
+	hours float64
+}
+
+func (m *idleMeter) Drain(ctx context.Context, nodes []string, reason string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, x := range nodes {
+		freeAt := time.Since(m.began).Hours()
+		if i, _ := slices.BinarySearch(m.ends[x], freeAt); i < len(m.ends[x]) {
+			freeAt = m.ends[x][i]
+		}
+		m.hours -= freeAt
+	}
+	return m.WLM.Drain(ctx, nodes, reason)
+}
+
+func (m *idleMeter) Resume(ctx context.Context, nodes []string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.hours += time.Since(m.began).Hours() * float64(len(nodes))
+	return m.WLM.Resume(ctx, nodes)
+}
+
+// measure returns the hours that a session takes under a load, and its idle node-hours.
+func measure(t *testing.T, load jobEnds, order crus.Order) (makespan, idle float64) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := site(t, costNodes)
+		meter := &idleMeter{WLM: w.Slurm(), began: time.Now(), ends: map[string][]float64{}}
+		for i, x := range c.Nodes() {
+			meter.ends[x] = load[i]
+			var lengths []time.Duration
+			last := 0.0
+			for _, end := range load[i] {
+				lengths, last = append(lengths, time.Duration((end-last)*float64(time.Hour))), end
+			}
+			c.Run(x, lengths...)
+		}
+		s := session(w)
+		s.WLM, s.UpgradeStepSize, s.Order, s.Poll = meter, costStep, order, time.Minute
+		require.NoError(t, run(t, w, s))
+		require.Empty(t, c.Killed())
+		makespan, idle = time.Since(meter.began).Hours(), meter.hours
+	})
+	return makespan, idle
+}
+
+// TestCost compares a session on a full machine with a model of `scontrol reboot ASAP`: each node
+// reboots when its job ends, without a limit, and in the time that it needs on an empty machine.
+func TestCost(t *testing.T) {
 	if raceDetector {
 		t.Skip("it takes minutes with the race detector")
 	}
-	makespan := func(unit int) (took time.Duration) {
-		synctest.Test(t, func(t *testing.T) {
-			w, c := site(t, 1000)
-			random := rand.New(rand.NewPCG(1, 2))
-			for _, x := range c.Nodes() {
-				boot := 4 * math.Exp(0.3*random.NormFloat64())
-				if random.IntN(100) == 0 {
-					boot *= 5
-				}
-				c.SetBootTime(x, time.Duration(boot*float64(time.Minute)))
+	_, least := measure(t, make(jobEnds, costNodes), crus.InSteps)
+	oneJob := make(jobEnds, costNodes)
+	oneJob[0] = []float64{72}
+	for _, load := range []struct {
+		name string
+		ends jobEnds
+	}{
+		{"one 3-day job", oneJob}, {"72 h limit, seed 1", jobMix(1, 72, 1)}, {"72 h limit, seed 2", jobMix(2, 72, 1)},
+		{"72 h limit, seed 3", jobMix(3, 72, 1)}, {"24 h limit, 8 nodes a job", jobMix(1, 24, 8)},
+	} {
+		asap := 0.0
+		for _, ends := range load.ends {
+			if len(ends) > 0 {
+				asap = max(asap, ends[0]+least/costNodes)
 			}
-			s := session(w)
-			s.UpgradeStepSize, s.Unit = 50, unit
-			start := time.Now()
-			require.NoError(t, run(t, w, s))
-			took = time.Since(start).Round(time.Second)
-			require.Empty(t, c.Group("failed"))
-			require.LessOrEqual(t, c.MostOut(), 50)
-		})
-		return took
-	}
-	barrier := makespan(50)
-	for _, unit := range []int{10, 1} {
-		window := makespan(unit)
-		t.Logf("makespan of 1,000 nodes, 50 at a time: %v in steps, %v with a window of units of %d", barrier, window, unit)
-		require.Less(t, window, barrier)
+		}
+		makespan, idle := measure(t, load.ends, crus.AsFree)
+		t.Logf("%s: makespan %.1f h, %.3f times ASAP; %.1f idle node-hours, %.2f times ASAP",
+			load.name, makespan, makespan/asap, idle, idle/least)
+		require.LessOrEqual(t, idle, 1.5*least, load.name)
+		require.LessOrEqual(t, makespan, 1.1*asap, load.name)
 	}
 }

@@ -2,179 +2,183 @@ package crus
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
 
-// bootName is the name of the step's reboot, by which it is found again.
-func (st *step) bootName() string { return fmt.Sprintf("crus-%s-%d", st.args.Session, st.args.Number) }
+const (
+	bootTimeJitter = 3 * time.Second // between two reports of one boot
+	maxClockSkew   = 5 * time.Minute // munge accepts no more
+)
 
-// begun reports whether the reboot was begun, perhaps by a process that died before it could record that.
-func (st *step) begun(ctx context.Context) (begun bool, err error) {
-	err = st.try(ctx, "the boot service", func(ctx context.Context) error {
-		_, err := st.Boot.Look(ctx, st.bootName())
-		begun = err == nil
-		if errors.Is(err, lifecycle.NotFound) {
-			return nil
-		}
-		return err
+// raceWarning reports what no check can prevent: see docs/slurm.md.
+const raceWarning = "somebody resumed the node during its reboot, so a job may have been killed"
+
+func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {
+	id := recall[bootRequest](ctx, stepDrain).ID
+	return query(ctx, n.batcher, "status "+id, n.name, func(nodes []string) ([]BootStatus, error) {
+		return n.Boot.Status(ctx, id, nodes)
 	})
-	return begun, err
 }
 
-// reboot begins to reboot the nodes. Each is seen to be drained and idle right before. begun is false when none is.
-func (st *step) reboot(ctx context.Context) (begun bool, err error) {
-	grouped := false
-	for since := time.Now(); ; {
-		idle, err := st.quiesce(ctx)
-		if err != nil || len(idle) == 0 {
-			return false, err
-		}
-		if !grouped { // which takes a while for many nodes: look again after that
-			err := st.try(ctx, "the group "+st.UpgradingLabel, func(ctx context.Context) error { return st.Groups.Add(ctx, st.UpgradingLabel, idle) })
-			if err != nil {
-				return false, err
-			}
-			grouped = true
-			continue
-		}
-		if err := lifecycle.CheckLease(ctx); err != nil {
-			return false, err
-		}
-		err = st.Boot.Start(ctx, st.bootName(), st.UpgradeTemplateID, idle)
-		if kind := lifecycle.KindOf(err); !kind.Temporary() && kind != lifecycle.Unknown || time.Since(since) > serviceTimeout {
-			return err == nil, err
-		}
-		lifecycle.Notify(ctx, "the boot service", err.Error())
-		select {
-		case <-time.After(st.Poll):
-		case <-ctx.Done():
-		}
-	}
+// hasRebooted reports whether the node has started since its turn came.
+func hasRebooted(ctx context.Context, state Node) bool {
+	return state.Booted.After(recall[bootRequest](ctx, stepDrain).LastBoot.Add(bootTimeJitter)) &&
+		state.Booted.After(lifecycle.LastRecord(ctx, stepDrain).Time.Add(-maxClockSkew))
 }
 
-// comeBack waits until each node is in service again or has failed.
-func (st *step) comeBack(ctx context.Context) error {
-	left, err := st.notFailed(ctx)
-	if err != nil {
+func (n *nodeRun) reboot(ctx context.Context) error {
+	n.scheduler.report(n.name, booting)
+	if err := n.changeGroup(ctx, n.UpgradingLabel, true); err != nil {
 		return err
 	}
-	began := time.Now()
-	var ended time.Time // since when the reboot has ended and every service answers
-	return st.wait(ctx, "the nodes to come back", st.BootTimeout+st.ReadyTimeout+serviceTimeout, func(ctx context.Context) (bool, string, error) {
-		if len(left) == 0 {
-			return true, "", nil
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	mayBeRequested := execution.Begun
+	return n.wait(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
+		if mayBeRequested {
+			if status, err := n.readBootStatus(ctx); err != nil || status.State != BootNone {
+				return "", err
+			}
 		}
-		r, err := st.Boot.Look(ctx, st.bootName())
-		var nodes []Node
-		if err == nil {
-			nodes, err = st.WLM.Nodes(ctx, left)
-		}
+		state, err := n.read(ctx)
 		if err != nil {
-			ended = time.Time{}
-			return false, "", err
+			return "", err
 		}
-		if r.Ended && ended.IsZero() {
-			ended = time.Now()
+		if !mayBeRequested && hasRebooted(ctx, state) { // that boot would be taken for the proof of ours
+			return "", fail(lifecycle.Conflict, "somebody else has rebooted the node meanwhile: upgrade it again")
 		}
-		late := r.Ended && time.Since(ended) >= st.ReadyTimeout || !r.Ended && time.Since(began) >= st.BootTimeout
-		v := st.judge(r, nodes, late)
-		if err := st.act(ctx, v); err != nil {
-			return false, "", err
-		}
-		left = names(v.left)
-		return len(left) == 0, some(v.why), nil
+		why, err := n.requestReboot(ctx, state, waited)
+		mayBeRequested = mayBeRequested || why == ""
+		return why, err
 	})
 }
 
-// verdict sorts the nodes of a step. Those in no list are in service again.
-type verdict struct {
-	booted    []Node   // to be returned to service
-	undrained []string // to be drained again
-	failed    []Node   // by the word of the boot service
-	late      []Node
-	left      []Node   // to be looked at again
-	why       []string // the same, for people
+// requestReboot calls Boot.Start if the node, whose state was just read, is drained and idle.
+func (n *nodeRun) requestReboot(ctx context.Context, state Node, waited time.Duration) (why string, err error) {
+	if _, ending := n.scheduler.state(); ending != nil && !state.Idle {
+		return "", failure{ending}
+	}
+	if why, err := n.awaitIdle(ctx, state, waited); why != "" || err != nil {
+		return why, err
+	}
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return "", failure{err}
+	}
+	id := recall[bootRequest](ctx, stepDrain).ID
+	return "", failIfRefused(n.batcher.change(ctx, "start "+id, n.name, func(nodes []string) error {
+		return n.Boot.Start(ctx, id, n.UpgradeTemplateID, nodes)
+	}))
 }
 
-// judge decides about each node, and changes none.
-func (st *step) judge(r Reboot, nodes []Node, late bool) (v verdict) {
-	isBooted := map[string]bool{}
-	for _, x := range r.Booted {
-		isBooted[x] = true
-	}
-	for _, n := range nodes {
-		why, failed := r.Failed[n.XName]
-		booted, proven := isBooted[n.XName], n.Ready && !n.Booted.IsZero() && !n.Booted.Before(r.Since)
-		gone := r.Ended && !booted // left out, or rebooted by somebody else since
+// awaitBoot waits until the boot service has finished the node, and the node has registered with a
+// new boot time. The node is usually down then: Slurm returns no node to service by default.
+func (n *nodeRun) awaitBoot(ctx context.Context) error {
+	n.scheduler.report(n.name, booting)
+	var doneFrom time.Duration
+	err := n.wait(ctx, "the boot", func(ctx context.Context, waited time.Duration) (string, error) {
+		state, unread := n.read(ctx)
+		if unread == nil { // also while the boot service is silent
+			if err := n.guardReboot(ctx, state); err != nil {
+				return "", err
+			}
+		}
+		status, err := n.readBootStatus(ctx)
 		switch {
-		case failed:
-			st.why[n.XName] = why
-			v.failed = append(v.failed, n)
-			continue
-		case proven && !st.isOurs(n) && (booted || gone && !n.Drained):
-			if st.isFree(n.XName) {
-				continue
+		case unread != nil:
+			return "", unread
+		case err != nil:
+			return "", err
+		case status.State == BootFailed, status.State == BootSkipped:
+			return "", fail(lifecycle.Precondition, "boot %s: %s", status.State, status.Message)
+		case status.State != BootDone && waited >= n.BootTimeout:
+			return "", fail(lifecycle.Timeout, "not booted within %v: %s", n.BootTimeout, status.Message)
+		case status.State == BootNone: // withdrawn together with another node
+			if state, err = n.read(ctx); err == nil {
+				_, err = n.requestReboot(ctx, state, 0)
 			}
-		case proven && booted:
-			v.booted = append(v.booted, n)
-		case gone:
-			st.why[n.XName] = "the boot service left it out"
-			if r.Why != "" {
-				st.why[n.XName] = r.Why
-			}
-			v.failed = append(v.failed, n)
-			continue
-		case late:
-			st.why[n.XName] = "not back in time: " + n.State
-			v.late = append(v.late, n)
-			continue
-		case !booted && !n.Drained: // a workload manager that is killed can lose a drain
-			v.undrained = append(v.undrained, n.XName)
+			doneFrom = waited
+			return "the reboot is requested again", err
+		case status.State != BootDone:
+			doneFrom = waited
+			return "boot service: " + status.Message, nil
+		case hasRebooted(ctx, state) && state.Invalid:
+			return "", fail(lifecycle.Precondition, "registered with less hardware than is configured: %s", state.State)
+		case hasRebooted(ctx, state) && state.Responding:
+			lifecycle.Remark(ctx, "booted at "+state.Booted.Format(time.RFC3339))
+			return "", nil
+		case waited-doneFrom >= n.ReadyTimeout:
+			return "", fail(lifecycle.Timeout, "not registered after a new boot within %v: %s", n.ReadyTimeout, state.State)
 		}
-		v.left, v.why = append(v.left, n), append(v.why, n.XName+" ("+n.State+")")
+		return "not registered after a new boot yet", nil
+	})
+	if n.wasResumed {
+		lifecycle.Remark(ctx, "booted, but "+raceWarning)
 	}
-	return v
+	return err
 }
 
-// isFree reports whether the node has been in service for so long that the workload manager does not forget it.
-func (st *step) isFree(xname string) bool {
-	if st.free[xname].IsZero() {
-		st.free[xname] = time.Now()
+// guardReboot drains a node again that has lost its drain, and gives the reboot up if a job has begun.
+func (n *nodeRun) guardReboot(ctx context.Context, state Node) error {
+	var err error
+	if !state.Drained {
+		if !n.wasResumed {
+			lifecycle.Notify(ctx, "the boot", raceWarning)
+		}
+		n.wasResumed, n.drainedSince = true, time.Time{}
+		err = n.sendDrain(ctx, n.drainReason(ctx))
 	}
-	return time.Since(st.free[xname]) >= saveTime
+	if state.Busy && !state.Booted.IsZero() && !hasRebooted(ctx, state) {
+		return fail(lifecycle.Conflict, "the reboot is given up, because a job has begun: %s", raceWarning)
+	}
+	return err
 }
 
-// act carries a verdict out. Nodes go to the failed group last: a step that is killed before that comes to the same verdict again.
-func (st *step) act(ctx context.Context, v verdict) error {
-	if err := st.resume(ctx, v.booted); err != nil {
-		return err
+// verify runs the site's checks while the node is still drained.
+func (n *nodeRun) verify(ctx context.Context) error {
+	n.scheduler.report(n.name, booting)
+	if n.Image == nil && n.Health == nil {
+		return nil
 	}
-	if len(v.undrained) > 0 {
-		if err := st.WLM.Drain(ctx, v.undrained, reasonDrain+st.args.Session); err != nil {
-			return err
-		}
-	}
-	for _, f := range []struct {
-		reason string
-		nodes  []Node
-	}{{reasonFailed, v.failed}, {reasonLate, v.late}} {
-		if len(f.nodes) == 0 {
-			continue
-		}
-		free := names(slices.DeleteFunc(slices.Clone(f.nodes), func(n Node) bool { return n.Drained && !st.isOurs(n) })) // an administrator's drain stays
-		if len(free) > 0 {
-			if err := st.WLM.Fail(ctx, free, f.reason+st.args.Session); err != nil {
-				return err
+	return lifecycle.Wait(ctx, "the checks", n.Poll, n.ReadyTimeout, func(ctx context.Context) (bool, string, error) {
+		if n.Image != nil {
+			image, err := n.Image(ctx, n.name)
+			if err != nil {
+				return false, "", lifecycle.KindOf(err).Errorf("the running image is unknown: %w", err)
+			}
+			if image != n.UpgradeTemplateID {
+				return false, "", lifecycle.Precondition.Errorf("runs the image %.80q, not %q", image, n.UpgradeTemplateID)
 			}
 		}
-		if err := st.Groups.Add(ctx, st.FailedLabel, names(f.nodes)); err != nil {
-			return err
+		if n.Health != nil {
+			if err := n.Health(ctx, n.name); err != nil {
+				return false, "", lifecycle.KindOf(err).Errorf("the health check failed: %w", err)
+			}
 		}
+		return true, "", nil
+	})
+}
+
+// withdraw cancels the reboot, and reports whether the node may have been touched.
+func (n *nodeRun) withdraw(ctx context.Context) (isTouched bool, err error) {
+	id := recall[bootRequest](ctx, stepDrain).ID
+	err = n.converge(ctx, "the reboot to be withdrawn", func(ctx context.Context) (string, error) {
+		err := n.batcher.change(ctx, "cancel "+id, n.name, func(nodes []string) error {
+			return n.Boot.Cancel(ctx, id, nodes)
+		})
+		if err != nil {
+			return "", err
+		}
+		status, err := n.readBootStatus(ctx)
+		if status.State == BootRunning {
+			return "boot service: " + status.Message, nil
+		}
+		isTouched = isTouched || status.State == BootDone || status.State == BootFailed
+		return "", err
+	})
+	if err != nil {
+		return true, lifecycle.KindOf(err).Errorf("the node may still be rebooted; withdraw the request %s "+
+			"before you resume the node: %w", id, err)
 	}
-	return nil
+	return isTouched, nil
 }

@@ -3,10 +3,12 @@ package crus
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -14,164 +16,253 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// JobKind is the kind of a session among the jobs of a [job.Service].
+// JobKind is the kind of a session in a [job.Service].
 const JobKind = "crus"
 
-// The deadlines of a session that sets none.
+// The times of a session that sets none.
 const (
 	DefaultDrainTimeout = 7 * 24 * time.Hour
 	DefaultBootTimeout  = 2 * time.Hour
-	DefaultReadyTimeout = 10 * time.Minute
+	DefaultReadyTimeout = 30 * time.Minute
+	DefaultSettle       = 7 * time.Second // slurmctld saves its state within 5 seconds
 )
 
 // Session is a rolling upgrade: a [Spec], and the transports.
 type Session struct {
-	// ID is a UUID. Default: a new one. [Run] resumes the session of that ID, where the journal has one.
+	// ID is a UUID. Default: a new one. [Run] resumes the session of that ID, if the journal has one.
 	ID string
 	Spec
-	Groups Groups
+	Groups Groups // needed only for a Spec with labels
 	Boot   Boot
 	WLM    WLM
 
-	// Unit is the number of nodes that boot together. Default: UpgradeStepSize, and each step ends before the next begins. With a
-	// smaller Unit the next nodes are drained as soon as others are back, and UpgradeStepSize bounds how many are out.
-	Unit int
-	// Budget is the number of steps that may have failed nodes before the session halts. Default: all. Steps have Unit nodes.
-	Budget rollout.Budget
-	// Windows and NotBefore say when a step may begin. Default: at any time.
+	// Image returns the name of the image that a node runs. After the boot, any other name than
+	// UpgradeTemplateID fails the node. Default: the word of Boot counts.
+	Image func(ctx context.Context, node string) (string, error)
+	// Health checks a node after its boot, while the node is still drained. An error fails the node;
+	// Unavailable and Timeout are retried for ReadyTimeout, as for Image. Default: no check.
+	Health func(ctx context.Context, node string) error
+
+	// Windows and NotBefore say when nodes may be drained. Default: at any time.
 	Windows   []rollout.Window
 	NotBefore time.Time
 
-	DrainTimeout time.Duration // for jobs to end; nodes that still run some are not rebooted, and count as failed
-	BootTimeout  time.Duration // for the boot service to end
-	ReadyTimeout time.Duration // from there until the workload manager has the nodes back
+	DrainTimeout time.Duration // for a node's jobs to end; after that the node fails, and stays in service
+	BootTimeout  time.Duration // for the boot service to finish a node
+	ReadyTimeout time.Duration // from there until the node has registered with the workload manager
+	Settle       time.Duration // how long a drain or resume must hold, because a killed WLM loses recent changes
 	Poll         time.Duration // polling interval. Default: [rollout.DefaultPoll]
 }
 
-// Run upgrades the nodes of a session, and returns when the session has ended. The errors are those
-// of [job.Service.Run]. Nodes that failed are in the failed group.
+// NodesError lists the nodes that failed, in the error of [Run].
+type NodesError struct {
+	Failed []job.HostStatus
+	Err    error // why the session ended early, or else the failure of the first node
+}
+
+// Error names the first nodes and their failures.
+func (e *NodesError) Error() string {
+	if lifecycle.StateOf(e.Err) == lifecycle.Open {
+		return fmt.Sprintf("%d nodes failed; %v", len(e.Failed), e.Err)
+	}
+	return fmt.Sprintf("%d nodes failed: %s", len(e.Failed), describeFailures(e.Failed))
+}
+
+// Unwrap returns Err.
+func (e *NodesError) Unwrap() error { return e.Err }
+
+// Run upgrades the nodes of a session, and returns when the session has ended. Without a journal
+// the session cannot be resumed. The error is nil only if no node failed; else it has a
+// [NodesError]. A wrong Spec is [lifecycle.Invalid] with [FieldErrors]. Other errors are those of
+// [job.Service.Run].
 func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
+	const op = "crus.Run"
 	var config lifecycle.Config // without the defaults, so that Journal can be nil
 	for _, o := range opts {
 		o(&config)
 	}
-	return job.New(config.Journal, Kind(s)).With(opts...).Run(ctx, s.Spec, job.WithID(s.ID))
+	jobs := job.New(config.Journal, Kind(s)).With(opts...)
+	jobs.Poll = s.Poll
+	id, err := jobs.Submit(ctx, s.Spec, job.WithID(s.ID))
+	if err != nil {
+		return lifecycle.Wrap(err, op, "")
+	}
+	err = jobs.Run(ctx, s.Spec, job.WithID(id))
+	status, unread := jobs.Get(ctx, id)
+	if failed := filter(status.Hosts, hasFailed); len(failed) > 0 {
+		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err())}
+	}
+	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), op, "")
 }
 
-// jobArgs is what the journal keeps beside the Spec.
-type jobArgs struct {
-	Unit  int      `json:"unit"`
+// facts is what the journal keeps beside the Spec.
+type facts struct {
 	Nodes []string `json:"nodes"`
 }
 
-// JobKind returns [JobKind].
-func (Spec) JobKind() string { return JobKind }
-
-// Kind returns the kind of job whose specs are [Spec], with the transports and times of template. A
-// job claims its nodes and its groups. A wrong Spec is [lifecycle.Invalid] with [FieldErrors].
+// Kind returns the kind of job whose specs are [Spec], with the transports and times of template.
+// The hosts of such a job are its nodes. A job claims its nodes and its groups.
+//
+// A job is refused as [lifecycle.Invalid] with [FieldErrors] unless the groups exist, the starting
+// group has nodes, the other two are empty, the workload manager knows all nodes, and the template
+// can boot them.
 func Kind(template Session) job.Kind {
-	return job.Define(job.Definition[Spec, jobArgs]{
+	return job.Define(job.Definition[Spec, facts]{
 		NewID: job.NewUUID,
-		Resolve: func(ctx context.Context, spec *Spec) (jobArgs, error) {
+		Resolve: func(ctx context.Context, spec *Spec) (facts, error) {
 			s := template
 			s.Spec = *spec
-			return s.look(ctx)
+			nodes, err := s.resolve(ctx)
+			return facts{nodes}, err
 		},
-		Rollout: func(id string, spec Spec, a jobArgs) (*rollout.Rollout, error) {
+		Rollout: func(id string, spec Spec, f facts) (*rollout.Rollout, error) {
 			s := template
 			s.ID, s.Spec = id, spec
-			return s.rollout(a), nil
+			if name := s.missingTransport(); name != "" {
+				return nil, lifecycle.NotFound.Errorf("this program has no %s for compute nodes", name)
+			}
+			return s.rollout(f.Nodes), nil
 		},
-		Claims: func(s Spec, a jobArgs) []string {
-			const group = "the group "
-			return append([]string{group + s.StartingLabel, group + s.UpgradingLabel, group + s.FailedLabel}, a.Nodes...)
+		Claims: func(spec Spec, f facts) (claims []string) {
+			for _, l := range spec.labels() {
+				if l.label != "" {
+					claims = append(claims, "the group "+l.label)
+				}
+			}
+			return append(claims, f.Nodes...)
 		},
 	})
 }
 
-// look checks the session against the site, and returns its nodes.
-func (s Session) look(ctx context.Context) (jobArgs, error) {
-	a := jobArgs{Unit: min(cmp.Or(max(0, s.Unit), s.UpgradeStepSize), s.UpgradeStepSize)}
-	for name, missing := range map[string]bool{"Groups": s.Groups == nil, "Boot": s.Boot == nil, "WLM": s.WLM == nil} {
-		if missing {
-			return a, lifecycle.Errorf(lifecycle.Invalid, "", "", "the session has no %s: set it", name)
+func (s Session) missingTransport() string {
+	switch {
+	case s.WLM == nil:
+		return "WLM"
+	case s.Boot == nil:
+		return "Boot"
+	case s.Groups == nil && s.usesGroups():
+		return "Groups"
+	}
+	return ""
+}
+
+// resolve checks the session against the site, and returns its nodes.
+func (s Session) resolve(ctx context.Context) ([]string, error) {
+	wrong := FieldErrors{}
+	if s.check(wrong); s.Image != nil && s.UpgradeTemplateID == "" {
+		wrong.add("upgrade_template_id", "want the name of the image that the nodes must run")
+	}
+	if len(wrong) > 0 {
+		return nil, wrong.err()
+	}
+	if name := s.missingTransport(); name != "" {
+		return nil, lifecycle.Invalid.Errorf("the session has no %s: set it", name)
+	}
+	field, nodes, err := s.selectNodes(ctx, wrong)
+	if err != nil {
+		return nil, err
+	}
+	states, err := s.WLM.Nodes(ctx, nodes)
+	if err != nil {
+		return nil, err
+	}
+	var unknown []string
+	for _, n := range states {
+		if n.State == "" {
+			unknown = append(unknown, n.Name)
 		}
 	}
-	wrong := FieldErrors{}
-	if s.check(wrong); len(wrong) > 0 {
-		return a, wrong.err()
+	if len(unknown) > 0 {
+		wrong.add(field, fmt.Sprintf("the workload manager does not know %s: leave them out", abbreviate(unknown)))
 	}
-	for _, g := range []struct{ field, label string }{
-		{"starting_label", s.StartingLabel}, {"upgrading_label", s.UpgradingLabel}, {"failed_label", s.FailedLabel},
-	} {
+	switch err := s.Boot.Check(ctx, s.UpgradeTemplateID, nodes); lifecycle.KindOf(err) {
+	case "":
+	case lifecycle.NotFound:
+		wrong.add("upgrade_template_id", fmt.Sprintf("there is no boot template %q: create it", s.UpgradeTemplateID))
+	case lifecycle.Invalid:
+		wrong.add("upgrade_template_id", err.Error())
+	default:
+		return nil, err
+	}
+	return nodes, wrong.err()
+}
+
+// selectNodes returns the nodes of the Spec, and the field that selects them.
+func (s Session) selectNodes(ctx context.Context, wrong FieldErrors) (field string, nodes []string, err error) {
+	switch {
+	case s.Nodes != "":
+		if nodes, err = lifecycle.ExpandHosts(s.Nodes); err != nil {
+			wrong.add("nodes", err.Error())
+		}
+		return "nodes", nodes, nil
+	case s.Partition != "":
+		if nodes, err = s.WLM.Partition(ctx, s.Partition); errors.Is(err, lifecycle.NotFound) {
+			wrong.add("partition", err.Error())
+			err = nil
+		}
+		return "partition", nodes, err
+	}
+	for _, g := range s.labels() {
 		members, err := s.Groups.Members(ctx, g.label)
-		starting := g.label == s.StartingLabel
+		isStarting := g.label == s.StartingLabel
 		switch {
 		case errors.Is(err, lifecycle.NotFound):
 			wrong.add(g.field, fmt.Sprintf("there is no group %s: create it", g.label))
 		case err != nil:
-			return a, err
-		case starting && len(members) == 0:
+			return "", nil, err
+		case isStarting && len(members) == 0:
 			wrong.add(g.field, fmt.Sprintf("the group %s has no nodes: add those to upgrade", g.label))
-		case !starting && len(members) > 0:
+		case !isStarting && len(members) > 0:
 			wrong.add(g.field, fmt.Sprintf("the group %s has %d nodes: empty it", g.label, len(members)))
-		case starting:
-			a.Nodes = members
+		case isStarting:
+			nodes = members
 		}
 	}
-	if err := s.Boot.Template(ctx, s.UpgradeTemplateID); errors.Is(err, lifecycle.NotFound) {
-		wrong.add("upgrade_template_id", fmt.Sprintf("there is no boot template %s: create it", s.UpgradeTemplateID))
-	} else if err != nil {
-		return a, err
-	}
-	if len(a.Nodes) > 0 {
-		nodes, err := s.WLM.Nodes(ctx, a.Nodes)
-		if err != nil {
-			return a, err
-		}
-		var unknown []string
-		for _, n := range nodes {
-			if n.State == "" {
-				unknown = append(unknown, n.XName)
-			}
-		}
-		if len(unknown) > 0 {
-			wrong.add("starting_label", fmt.Sprintf("the workload manager does not know %s: take them out of the group %s", some(unknown), s.StartingLabel))
-		}
-	}
-	return a, wrong.err()
+	return "starting_label", nodes, nil
 }
 
-// rollout makes the rollout of a session. Its steps are called by the starting group and a number, since no two unfinished
-// sessions have the same.
-func (s Session) rollout(a jobArgs) *rollout.Rollout {
+// driver is what the runs of a session's nodes share in one process.
+type driver struct {
+	Session
+	scheduler *scheduler
+	batcher   *batcher
+	requestID string // for Boot; new in each driver, so that a retried node gets a new reboot
+}
+
+func (s Session) rollout(nodes []string) *rollout.Rollout {
 	s.DrainTimeout = cmp.Or(s.DrainTimeout, DefaultDrainTimeout)
 	s.BootTimeout = cmp.Or(s.BootTimeout, DefaultBootTimeout)
 	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, DefaultReadyTimeout)
+	s.Settle = cmp.Or(s.Settle, DefaultSettle)
 	s.Poll = cmp.Or(s.Poll, rollout.DefaultPoll)
-	if s.Budget == (rollout.Budget{}) {
-		s.Budget.Total.Percent = 100
+	d := &driver{
+		Session: s, scheduler: newScheduler(s, nodes), batcher: newBatcher(min(s.Poll/10, maxLinger)),
+		requestID: "crus-" + strings.ToLower(rand.Text()[:12]),
 	}
-	r := &rollout.Rollout{ID: s.ID, Poll: s.Poll,
-		Policy: rollout.Policy{Width: s.UpgradeStepSize / a.Unit, Budget: s.Budget, Windows: s.Windows, NotBefore: s.NotBefore}}
-	steps := map[string]stepArgs{}
-	for nodes := range slices.Chunk(a.Nodes, a.Unit) {
-		step := stepArgs{Number: len(steps), Nodes: nodes}
-		host := fmt.Sprintf("%s.%d", s.StartingLabel, step.Number)
-		steps[host] = step
-		r.Hosts = append(r.Hosts, host)
+	policy := rollout.Policy{Width: s.UpgradeStepSize, Windows: s.Windows, NotBefore: s.NotBefore}
+	policy.Budget.Total.Count = s.maxFailed() - 1
+	if s.Order == AsFree {
+		policy.Width += cmp.Or(s.MaxDraining, len(nodes))
+	} else {
+		policy.Waves.First.Count = s.UpgradeStepSize
 	}
-	r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
-		step := steps[host]
-		step.Session = r.ID
-		return s.plan(host, step), nil
+	return &rollout.Rollout{
+		Hosts: slices.Clone(nodes), Policy: policy, Poll: s.Poll, Admit: d.scheduler.admit,
+		Plan: func(_ context.Context, name string) (*lifecycle.Plan, error) { return d.plan(name), nil },
+		Planner: func(_ context.Context, kind string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
+			var name string
+			if err := json.Unmarshal(args, &name); err != nil || kind != nodeKind {
+				return nil, lifecycle.Invalid.Errorf("a run of the kind %q is no upgrade of a compute node", kind)
+			}
+			return d.plan(name), nil
+		},
 	}
-	r.Planner = func(_ context.Context, kind string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
-		var step stepArgs
-		if err := json.Unmarshal(args, &step); err != nil || kind != stepKind {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "crus", "", "a run of the kind %q is no step of a session", kind)
-		}
-		return s.plan("replaced", step), nil
+}
+
+// abbreviate joins the first few of a list.
+func abbreviate(list []string) string {
+	if len(list) <= 4 {
+		return strings.Join(list, ", ")
 	}
-	return r
+	return fmt.Sprintf("%s and %d more", strings.Join(list[:3], ", "), len(list)-3)
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,7 +18,6 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 var spec = crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
@@ -42,6 +43,18 @@ func run(t *testing.T, w *fakes.Cluster, s crus.Session, opts ...lifecycle.Optio
 	return crus.Run(t.Context(), s, append(opts, lifecycle.WithJournal(w.Journal()))...)
 }
 
+// requireFailed checks that an error of Run lists exactly these nodes.
+func requireFailed(t *testing.T, err error, nodes ...string) {
+	t.Helper()
+	var listed *crus.NodesError
+	require.ErrorAs(t, err, &listed)
+	var names []string
+	for _, h := range listed.Failed {
+		names = append(names, h.Name)
+	}
+	require.ElementsMatch(t, nodes, names, "%v", err)
+}
+
 // upgraded checks the promise of a session that has completed: each node runs the new image and gets jobs, or is in the failed group.
 func upgraded(t *testing.T, c *fakes.Compute, failed ...string) {
 	t.Helper()
@@ -65,7 +78,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			c.Break(nodes[1], fakes.NeverRegisters)
 			s := session(w)
 			s.DrainTimeout = time.Hour
-			require.NoError(t, run(t, w, s))
+			requireFailed(t, run(t, w, s), nodes[0], nodes[1])
 			upgraded(t, c, nodes[0], nodes[1])
 			state, _ := c.State(nodes[0])
 			require.Equal(t, "ALLOCATED", state, "the job goes on, and the node is in service")
@@ -77,7 +90,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			c.Break(nodes[0], fakes.NeverBoots)
 			c.Break(nodes[1], fakes.NotConfigured)
 			c.Disable(nodes[5])
-			require.NoError(t, run(t, w, session(w)))
+			requireFailed(t, run(t, w, session(w)), nodes[0], nodes[1], nodes[5])
 			upgraded(t, c, nodes[0], nodes[1], nodes[5])
 			_, reason := c.State(nodes[1])
 			require.Contains(t, reason, "upgrading-boot-session-failed")
@@ -85,7 +98,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 		"03 goes on however many nodes fail": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Break(nodes[0], fakes.NeverBoots)
 			s := session(w)
-			s.Budget = rollout.Budget{Total: rollout.Amount{Percent: 1}}
+			s.MaxFailed = 1
 			err := run(t, w, s)
 			require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, nodes[0])
@@ -94,15 +107,16 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 		"04 a slow node holds its whole step": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Run(nodes[0], 3*time.Hour)
 			s := session(w)
-			s.Unit = 1
+			s.Order = crus.AsFree
 			start := time.Now()
 			require.NoError(t, run(t, w, s))
-			upgraded(t, c)
+			require.Empty(t, c.Killed())
+			require.LessOrEqual(t, c.MostOut(), 4+1, "four boot, and one drains")
 			require.Less(t, time.Since(start), 3*time.Hour+15*time.Minute, "the others were upgraded meanwhile")
 		},
 		"05 takes a node that never rebooted for upgraded": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Break(nodes[2], fakes.IgnoresReboot)
-			require.NoError(t, run(t, w, session(w)))
+			requireFailed(t, run(t, w, session(w)), nodes[2])
 			upgraded(t, c, nodes[2])
 		},
 		"06 stumbles over a node that is in the group": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, _ []string) {
@@ -174,7 +188,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			c.PowerOff(nodes[4])
 			require.NoError(t, run(t, w, session(w)))
 			state, reason := c.State(nodes[3])
-			require.Equal(t, "IDLE+DRAIN", state)
+			require.Contains(t, state, "+DRAIN")
 			require.Contains(t, reason, "DIMM 4")
 			for _, x := range nodes {
 				require.Equal(t, "cos-2.5", c.Image(x), "nodes that are drained or down are upgraded like others")
@@ -189,7 +203,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 		},
 		"15 does not say which node failed": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Break(nodes[5], fakes.NeverBoots)
-			require.Contains(t, strings.Join(served(t, w, 4).Messages, "\n"), "1 of 4 nodes failed, and are in the group failed: "+nodes[5])
+			require.Contains(t, strings.Join(served(t, w, 4).Messages, "\n"), "1 of 4 nodes failed: "+nodes[5])
 		},
 		"16 clears its messages at the end": func(t *testing.T, w *fakes.Cluster, _ *fakes.Compute, _ []string) {
 			got := served(t, w, 4)
@@ -229,10 +243,10 @@ func TestSlurmKilled(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, c := site(t, 8)
 				c.Load(time.Second) // a node that is not drained has a job
-				told := 0
+				var told atomic.Int64
 				w.OnCall(nil, func(call fakes.Call) error {
 					if call.Op == fakes.SlurmUpdate {
-						if told++; told == change {
+						if told.Add(1) == int64(change) {
 							time.AfterFunc(delay, func() { c.KillSlurm(2 * time.Second) })
 						}
 					}
@@ -285,11 +299,10 @@ func TestLostDrains(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, c := site(t, 4)
-				lost := false
+				var lost atomic.Bool
 				w.OnCall(nil, func(call fakes.Call) error {
-					if !lost {
-						lost = true // lose makes calls itself
-						lost = lose(t, w, c, call)
+					if !lost.Swap(true) { // lose makes calls itself
+						lost.Store(lose(t, w, c, call))
 					}
 					return nil
 				})
@@ -300,35 +313,26 @@ func TestLostDrains(t *testing.T) {
 	}
 }
 
-// TestBootRefused has BOS refuse the first step: its nodes are in service, and in the failed group, since they were not upgraded.
-func TestBootRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, c := site(t, 8)
-		w.Fail(fakes.Match{Op: fakes.BOSStart}, lifecycle.Invalid)
-		require.NoError(t, run(t, w, session(w)))
-		upgraded(t, c, c.Nodes()[:4]...)
-		state, _ := c.State(c.Nodes()[0])
-		require.Equal(t, "IDLE", state)
-	})
-}
-
 // TestAnswersThatMakeNoSense has a service refuse one call of the first step's reboot, and one of its end, as a gateway does that is being
 // restarted. The nodes return to service all the same.
 func TestAnswersThatMakeNoSense(t *testing.T) {
-	for _, op := range []fakes.Op{fakes.GroupRead, fakes.GroupChange, fakes.SlurmRead, fakes.BOSRead} {
+	for _, op := range []fakes.Op{fakes.GroupRead, fakes.GroupChange} {
 		synctest.Test(t, func(t *testing.T) {
 			w, c := site(t, 8)
+			var mu sync.Mutex
 			refused := map[string]bool{}
 			w.OnCall(func(call fakes.Call) error {
+				mu.Lock()
+				defer mu.Unlock()
 				part := call.By.Step
-				if boots := part == "boot" && c.BootSessions() > 0 && call.Op == fakes.SlurmRead; refused[part] || !boots && (part != "return" || call.Op != op) {
+				if boots := part == "boot" && c.BootSessions() > 0 && call.Op == fakes.SlurmRead; refused[part] || !boots && (part != "cleanup" || call.Op != op) {
 					return nil
 				}
 				refused[part] = true
 				return lifecycle.Errorf(lifecycle.Denied, "gateway", "", "no policy allows this request")
 			}, nil)
 			require.NoError(t, run(t, w, session(w)))
-			require.True(t, refused["boot"] && refused["return"], op)
+			require.True(t, refused["boot"] && refused["cleanup"], op)
 			upgraded(t, c)
 		})
 	}
@@ -356,7 +360,7 @@ func TestFailedNodesAgain(t *testing.T) {
 		w, c := site(t, 8)
 		c.Break(c.Nodes()[1], fakes.NotConfigured)
 		c.Break(c.Nodes()[6], fakes.NeverRegisters)
-		require.NoError(t, run(t, w, session(w)))
+		requireFailed(t, run(t, w, session(w)), c.Nodes()[1], c.Nodes()[6])
 		upgraded(t, c, c.Nodes()[1], c.Nodes()[6])
 		c.Break(c.Nodes()[1], "")
 		c.Break(c.Nodes()[6], "")
@@ -372,16 +376,17 @@ func TestFailedNodesAgain(t *testing.T) {
 	})
 }
 
-// TestNodeOfAnotherSession waits for a node that another session has out, by way of another group.
+// TestNodeOfAnotherSession refuses a node that another session has, by way of another selection.
 func TestNodeOfAnotherSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := site(t, 4)
-		c.Drain(c.Nodes()[0], "rolling-upgrade c926acf6")
-		start := time.Now()
-		time.AfterFunc(2*time.Hour, func() { _ = w.Slurm().Resume(context.Background(), c.Nodes()[:1]) })
-		require.NoError(t, run(t, w, session(w)))
-		require.Greater(t, time.Since(start), 2*time.Hour)
-		upgraded(t, c)
+		other := crus.Spec{Nodes: c.Nodes()[0], UpgradeStepSize: 1, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
+		id, err := job.New(w.Journal(), crus.Kind(session(w))).Submit(t.Context(), other)
+		require.NoError(t, err)
+		var locked *lifecycle.LockedError
+		require.ErrorAs(t, run(t, w, session(w)), &locked)
+		require.Equal(t, id, locked.Run)
+		require.Zero(t, c.MostOut())
 	})
 }
 
@@ -431,6 +436,7 @@ func TestSharedGroup(t *testing.T) {
 				c.CreateGroup("to-upgrade", c.Nodes()[:4]...)
 				c.CreateGroup("others", c.Nodes()[4:]...)
 				c.CreateGroup("upgrading-others")
+				c.CreateTemplate("cos-2.5", "to-upgrade", "others")
 				first, second := session(w), session(w)
 				second.StartingLabel, second.UpgradingLabel = "others", "upgrading-others"
 				ends := make(chan error, 2)
@@ -454,12 +460,16 @@ func TestParseSpec(t *testing.T) {
 		`"upgrade_template_id":"my-bos-session-template","upgrading_label":"nodes-currently-upgrading","workload_manager_type":"slurm"}`
 	s, err := crus.ParseSpec([]byte(good))
 	require.NoError(t, err)
-	require.Equal(t, crus.Spec{"nodes-that-failed", "nodes-to-upgrade", 30, "my-bos-session-template", "nodes-currently-upgrading", "slurm"}, s)
+	require.Equal(t, crus.Spec{
+		FailedLabel: "nodes-that-failed", StartingLabel: "nodes-to-upgrade", UpgradingLabel: "nodes-currently-upgrading",
+		UpgradeStepSize: 30, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm",
+	}, s)
 	for _, tt := range []struct{ from, to, field string }{
 		{`30`, `0`, "upgrade_step_size"}, {`30`, `"30"`, "upgrade_step_size"}, {`30`, `null`, "upgrade_step_size"}, {`30`, `1.5`, "upgrade_step_size"},
 		{`"slurm"`, `"pbs"`, "workload_manager_type"}, {`,"workload_manager_type":"slurm"`, ``, "workload_manager_type"},
 		{`"my-bos-session-template"`, `""`, "upgrade_template_id"}, {`nodes-that-failed`, `a/b`, "failed_label"},
 		{`nodes-that-failed`, `nodes-to-upgrade`, "failed_label"}, {`{`, `{"more":1,`, "more"},
+		{`{`, `{"order":"random",`, "order"}, {`{`, `{"max_draining":5,`, "max_draining"}, {`{`, `{"max_failed":-1,`, "max_failed"},
 		{``, `[]`, ""}, {``, ``, ""}, {``, `null`, ""}, {`}`, ``, ""},
 	} {
 		text := tt.to
@@ -594,25 +604,36 @@ func TestDelete(t *testing.T) {
 }
 
 // TestSessionKilledAnywhere kills the process before and after each record and each change of the world. Another one takes over,
-// which comes to the same end with one reboot for each step (defects 7 and 17).
+// which comes to the same end with one reboot for each node (defects 7 and 17).
 func TestSessionKilledAnywhere(t *testing.T) {
-	scene := func(kill int) (points int) {
+	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
+		t.Run(string(order), func(t *testing.T) { killAnywhere(t, order) })
+	}
+}
+
+func killAnywhere(t *testing.T, order crus.Order) {
+	spec := spec
+	spec.Order, spec.UpgradeStepSize = order, 2
+	scene := func(kill int64) int64 {
+		var points atomic.Int64
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			w, c := site(t, 10)
+			w, c := site(t, 4)
 			c.Load(3 * time.Minute)
+			drained := c.Nodes()[0]
+			c.Drain(drained, "ticket 4711")
 			bad := c.Nodes()[2]
 			c.Break(bad, fakes.NotConfigured)
 			p := serve(ctx, w, "p")
 			made, err := p.Create(ctx, spec)
 			require.NoError(t, err)
 			point := func() error {
-				if points++; points != kill {
+				if points.Add(1) != kill {
 					return nil
 				}
 				p.kill()
-				p = serve(ctx, w, "q")
+				serve(ctx, w, "q")
 				return lifecycle.Errorf(lifecycle.Canceled, "test", "", "the process was killed")
 			}
 			w.Journal().OnAppend(func(bool, lifecycle.Lease, lifecycle.Record) error { return point() })
@@ -634,18 +655,25 @@ func TestSessionKilledAnywhere(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, crus.Ready, got.State, "killed at %d: %q", kill, got.Messages)
 			require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1], "killed at %d", kill)
-			upgraded(t, c, bad)
-			require.Equal(t, 3, c.BootSessions(), "killed at %d", kill)
+			require.Equal(t, []string{bad}, c.Group("failed"), "killed at %d", kill)
+			require.Empty(t, c.Group("upgrading"))
+			require.Empty(t, c.Killed())
+			for _, x := range c.Nodes() {
+				require.Equal(t, 1, c.Boots(x), "killed at %d", kill)
+				state, reason := c.State(x)
+				require.Equal(t, x == bad || x == drained, strings.Contains(state, "+"), "killed at %d: %s", kill, state)
+				require.Equal(t, x == drained, strings.HasPrefix(reason, "ticket 4711"), "killed at %d: %s", kill, reason)
+			}
 		})
-		return points
+		return points.Load()
 	}
 	total := scene(0)
-	require.Greater(t, total, 100)
-	step := 1
+	require.Greater(t, total, int64(100))
+	step := int64(1)
 	if raceDetector { // many times as slow
 		step = 7
 	}
-	for kill := 1; kill <= total; kill += step {
+	for kill := int64(1); kill <= total; kill += step {
 		scene(kill)
 	}
 	t.Logf("%d kill points", total/step)

@@ -2,6 +2,7 @@ package crus
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"maps"
 	"regexp"
@@ -11,15 +12,43 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Spec is a session as the CRUS API has it.
+// Spec is the request for a session: the six fields of the CRUS API, and optional further ones.
+// Select the nodes by exactly one of StartingLabel, Nodes and Partition. StartingLabel needs the two
+// other labels, and the other selections take none.
 type Spec struct {
 	FailedLabel         string `json:"failed_label"`          // group that receives the nodes that fail; empty at first
 	StartingLabel       string `json:"starting_label"`        // group of the nodes to upgrade
-	UpgradeStepSize     int    `json:"upgrade_step_size"`     // how many nodes are upgraded at a time, at most
-	UpgradeTemplateID   string `json:"upgrade_template_id"`   // name of the boot template
-	UpgradingLabel      string `json:"upgrading_label"`       // group of the nodes that are being upgraded; empty at first
+	UpgradeStepSize     int    `json:"upgrade_step_size"`     // how many nodes boot at a time, at most
+	UpgradeTemplateID   string `json:"upgrade_template_id"`   // name of the boot template or image
+	UpgradingLabel      string `json:"upgrading_label"`       // group of the nodes that boot; empty at first
 	WorkloadManagerType string `json:"workload_manager_type"` // "slurm"
+
+	Nodes     string `json:"nodes,omitempty"`     // a host list: "cn[001-128],gpu1"
+	Partition string `json:"partition,omitempty"` // a partition of the workload manager
+	Order     Order  `json:"order,omitempty"`     // Default: InSteps
+	// MaxDraining limits the drained nodes that wait for their jobs in the order AsFree. Default: all.
+	MaxDraining int `json:"max_draining,omitempty"`
+	// MaxFailed is the number of failed nodes at which the session halts. Default: UpgradeStepSize.
+	MaxFailed int `json:"max_failed,omitempty"`
 }
+
+// Order is the order in which a session takes its nodes.
+type Order string
+
+// The orders.
+const (
+	// InSteps drains UpgradeStepSize nodes, reboots them together when all are idle, and then begins
+	// the next step. One long job keeps the other nodes of its step idle.
+	InSteps Order = "steps"
+	// AsFree drains the nodes that run jobs, and reboots each when its jobs have ended. Idle nodes
+	// stay in service until they can boot.
+	AsFree Order = "as-free"
+)
+
+// JobKind returns [JobKind].
+func (Spec) JobKind() string { return JobKind }
+
+func (s Spec) maxFailed() int { return cmp.Or(s.MaxFailed, s.UpgradeStepSize) }
 
 // FieldErrors says what is wrong with a [Spec], by the JSON names of its fields. Its error is a [lifecycle.Invalid].
 type FieldErrors map[string][]string
@@ -56,13 +85,12 @@ func ParseSpec(text []byte) (Spec, error) {
 	for name, field := range map[string]any{
 		"failed_label": &s.FailedLabel, "starting_label": &s.StartingLabel, "upgrade_step_size": &s.UpgradeStepSize,
 		"upgrade_template_id": &s.UpgradeTemplateID, "upgrading_label": &s.UpgradingLabel, "workload_manager_type": &s.WorkloadManagerType,
+		"nodes": &s.Nodes, "partition": &s.Partition, "order": &s.Order,
+		"max_draining": &s.MaxDraining, "max_failed": &s.MaxFailed,
 	} {
 		value, ok := fields[name]
 		delete(fields, name)
-		switch {
-		case !ok:
-			wrong.add(name, "the field is required")
-		case bytes.Equal(value, []byte("null")), json.Unmarshal(value, field) != nil:
+		if ok && (bytes.Equal(value, []byte("null")) || json.Unmarshal(value, field) != nil) {
 			wrong.add(name, "the value has the wrong type")
 		}
 	}
@@ -76,27 +104,48 @@ func ParseSpec(text []byte) (Spec, error) {
 }
 
 // groupLabel matches the labels of groups in HSM.
-var groupLabel = regexp.MustCompile(`^[a-z0-9_.-]{1,120}$`)
+var groupLabel = regexp.MustCompile(`^[a-z0-9_:.-]{1,120}$`)
+
+type labelField struct{ field, label string }
+
+func (s Spec) labels() []labelField {
+	return []labelField{
+		{"starting_label", s.StartingLabel}, {"upgrading_label", s.UpgradingLabel}, {"failed_label", s.FailedLabel},
+	}
+}
+
+func (s Spec) usesGroups() bool { return s.Nodes == "" && s.Partition == "" }
 
 func (s Spec) check(wrong FieldErrors) {
-	labels := map[string]string{}
-	for _, l := range []struct{ field, label string }{
-		{"starting_label", s.StartingLabel}, {"upgrading_label", s.UpgradingLabel}, {"failed_label", s.FailedLabel},
-	} {
-		if !groupLabel.MatchString(l.label) {
-			wrong.add(l.field, "want the label of a group: 1 to 120 of a-z 0-9 _ . -")
-		} else if other := labels[l.label]; other != "" {
-			wrong.add(l.field, "want another group than "+other)
+	fields := map[string]string{} // by label
+	for _, l := range s.labels() {
+		switch {
+		case !s.usesGroups():
+			if l.label != "" {
+				wrong.add(l.field, "want no group together with nodes or partition")
+			}
+		case !groupLabel.MatchString(l.label):
+			wrong.add(l.field, "want the label of a group: 1 to 120 of a-z 0-9 _ : . -")
+		case fields[l.label] != "":
+			wrong.add(l.field, "want another group than "+fields[l.label])
 		}
-		labels[l.label] = l.field
+		fields[l.label] = l.field
 	}
-	if s.UpgradeStepSize < 1 {
-		wrong.add("upgrade_step_size", "want at least 1")
-	}
-	if s.UpgradeTemplateID == "" {
-		wrong.add("upgrade_template_id", "want the name of a boot template")
-	}
-	if s.WorkloadManagerType != "slurm" {
-		wrong.add("workload_manager_type", "want slurm")
+	for _, rule := range []struct {
+		isBroken       bool
+		field, problem string
+	}{
+		{s.Nodes != "" && s.Partition != "", "partition", "want nodes or partition, not both"},
+		{s.UpgradeStepSize < 1, "upgrade_step_size", "want at least 1"},
+		{s.UpgradeTemplateID == "" && s.usesGroups(), "upgrade_template_id", "want the name of a boot template"},
+		{s.WorkloadManagerType != "slurm", "workload_manager_type", "want slurm"},
+		{s.Order != "" && s.Order != InSteps && s.Order != AsFree, "order", "want steps or as-free"},
+		{s.MaxDraining < 0, "max_draining", "want at least 1"},
+		{s.MaxDraining > 0 && s.Order != AsFree, "max_draining", "want the order as-free: a step drains all its nodes"},
+		{s.MaxFailed < 0, "max_failed", "want at least 1"},
+	} {
+		if rule.isBroken {
+			wrong.add(rule.field, rule.problem)
+		}
 	}
 }

@@ -3,6 +3,7 @@ package crus
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
@@ -33,27 +34,21 @@ type Status struct {
 	UpgradeID string   `json:"upgrade_id"`
 }
 
-// Summarize returns a session in the form of the CRUS API, from the result of [job.Service.Describe].
+// Summarize returns a session in the form of the CRUS API, from the result of
+// [job.Service.Describe]. The messages name the nodes that failed; in the order [InSteps] they have
+// the words of the original CRUS. A job of another kind has an empty Spec.
 func Summarize(j job.Status) Status {
-	spec, _ := job.SpecOf[Spec](j) // a damaged record shows an empty Spec
+	spec, _ := job.SpecOf[Spec](j)
 	s := Status{APIVersion: APIVersion, Kind: APIKind, Spec: spec, UpgradeID: j.ID, State: Created, Messages: []string{}}
-	say := func(format string, args ...any) { s.Messages = append(s.Messages, fmt.Sprintf(format, args...)) }
-	for i, host := range j.Hosts {
-		if host.State == job.Skipped {
-			say("Step %d was %s", i, host.Message)
-		}
-		if host.Attempts == 0 {
-			continue
-		}
+	steps := slices.Collect(slices.Chunk(j.Hosts, max(1, spec.UpgradeStepSize)))
+	if slices.ContainsFunc(j.Hosts, hasStarted) {
 		s.State = Updating
-		parts := map[string]lifecycle.StepStatus{}
-		for _, part := range host.Steps {
-			parts[part.ID] = part
-		}
-		sayDrain(i, parts[partDrain], say)
-		sayBoot(i, parts[partBoot], say)
-		if last := parts[partReturn]; last.Outcome == lifecycle.OutcomeFailed {
-			say("Processing step %d in stage CLEANUP failed - %s", i, last.Message)
+		if spec.Order == AsFree {
+			s.reportNodes(j.Hosts)
+		} else {
+			for i, nodes := range steps {
+				s.reportStep(i, nodes)
+			}
 		}
 	}
 	if j.Canceled != "" {
@@ -65,40 +60,74 @@ func Summarize(j job.Status) Status {
 	s.State, s.Completed = Ready, true
 	switch {
 	case j.State == lifecycle.Done:
-		say("No nodes in step %d: moving to CLEANUP", len(j.Hosts))
-		say("Upgrade Session Completed")
+		if spec.Order != AsFree {
+			s.addMessage("No nodes in step %d: moving to CLEANUP", len(steps))
+		}
+		s.addMessage("Upgrade Session Completed")
 	case j.Canceled != "":
-		say("Upgrade session canceled %s", j.Canceled)
+		s.addMessage("Upgrade session canceled %s", j.Canceled)
 	default:
-		say("Upgrade session halted: %s", cmp.Or(j.Halted, j.Message))
+		s.addMessage("Upgrade session halted: %s", cmp.Or(j.Halted, j.Message))
 	}
 	return s
 }
 
-type sayFunc func(format string, args ...any)
+func (s *Status) addMessage(format string, args ...any) {
+	s.Messages = append(s.Messages, fmt.Sprintf(format, args...))
+}
 
-func sayDrain(i int, p lifecycle.StepStatus, say sayFunc) {
-	if p.Begun || p.Outcome != "" {
-		say("Quiesce requested in step %d: moving to QUIESCING", i)
-	}
-	switch p.Outcome {
-	case lifecycle.OutcomeDone:
-		say("All nodes quiesced in step %d: moving to QUIESCED", i)
-	case lifecycle.OutcomeFailed:
-		say("Processing step %d in stage QUIESCING failed - %s", i, p.Message)
+func (s *Status) reportNodes(nodes []job.HostStatus) {
+	count := func(is func(job.HostStatus) bool) int { return len(filter(nodes, is)) }
+	booting := count(func(h job.HostStatus) bool { return isRunning(h) && hasBegunReboot(h) })
+	s.addMessage("Of %d nodes, %d are upgraded, %d booting, %d draining, %d failed",
+		len(nodes), count(isDone), booting, count(isRunning)-booting, count(hasFailed))
+	for _, h := range filter(nodes, hasFailed) {
+		s.addMessage("Node %s failed - %s", h.Name, h.Message)
 	}
 }
 
-func sayBoot(i int, p lifecycle.StepStatus, say sayFunc) {
-	if p.Begun || p.Outcome != "" {
-		say("Began the boot session for step %d: moving to BOOTING", i)
+func (s *Status) reportStep(i int, nodes []job.HostStatus) {
+	if !slices.ContainsFunc(nodes, hasStarted) {
+		return
 	}
-	switch p.Outcome {
-	case lifecycle.OutcomeDone:
-		say("The boot session for step %d completed: moving to BOOTED", i)
-		say("Step %d boot session succeeded: moving to WLM_WAITING", i)
-		say("All WLM returned to ready in step %d: advancing to step %d and moving to STARTING", i, i+1)
-	case lifecycle.OutcomeFailed:
-		say("Processing step %d in stage BOOTING failed - %s", i, p.Message)
+	s.addMessage("Quiesce requested in step %d: moving to QUIESCING", i)
+	stage := "QUIESCING"
+	if slices.ContainsFunc(nodes, hasBegunReboot) {
+		stage = "BOOTING"
+		s.addMessage("All nodes quiesced in step %d: moving to QUIESCED", i)
+		s.addMessage("Began the boot session for step %d: moving to BOOTING", i)
 	}
+	switch failed := filter(nodes, hasFailed); {
+	case slices.ContainsFunc(nodes, isRunning):
+	case len(failed) > 0:
+		s.addMessage("Processing step %d in stage %s failed - %d of %d nodes failed: %s",
+			i, stage, len(failed), len(nodes), describeFailures(failed))
+	case slices.ContainsFunc(nodes, isDone):
+		s.addMessage("The boot session for step %d completed: moving to BOOTED", i)
+		s.addMessage("Step %d boot session succeeded: moving to WLM_WAITING", i)
+		s.addMessage("All WLM returned to ready in step %d: advancing to step %d and moving to STARTING", i, i+1)
+	}
+}
+
+func hasStarted(h job.HostStatus) bool { return h.Attempts > 0 }
+func isRunning(h job.HostStatus) bool  { return h.State == job.Running }
+func isDone(h job.HostStatus) bool     { return h.State == job.Done }
+func hasFailed(h job.HostStatus) bool  { return h.State.IsFailure() && h.State != job.Canceled }
+
+func hasBegunReboot(h job.HostStatus) bool {
+	return slices.ContainsFunc(h.Steps, func(s lifecycle.StepStatus) bool {
+		return s.ID == stepReboot && (s.Begun || s.Outcome != "")
+	})
+}
+
+func filter(nodes []job.HostStatus, keep func(job.HostStatus) bool) []job.HostStatus {
+	return slices.DeleteFunc(slices.Clone(nodes), func(h job.HostStatus) bool { return !keep(h) })
+}
+
+func describeFailures(nodes []job.HostStatus) string {
+	texts := make([]string, len(nodes))
+	for i, h := range nodes {
+		texts[i] = h.Name + " (" + h.Message + ")"
+	}
+	return abbreviate(texts)
 }

@@ -5,55 +5,87 @@ import (
 	"time"
 )
 
-// Groups are named groups of nodes. Implementations are safe for concurrent use. An unknown group is a
-// [github.com/ncnkit/lifecycle.NotFound].
+// Groups are named groups of nodes. Implementations are safe for concurrent use. An unknown group
+// is a [github.com/ncnkit/lifecycle.NotFound].
 type Groups interface {
-	// Members returns the xnames of the nodes in the group.
+	// Members returns the nodes in the group.
 	Members(ctx context.Context, label string) ([]string, error)
 	// Add puts nodes into the group. Nodes that are in it already are no error.
-	Add(ctx context.Context, label string, xnames []string) error
+	Add(ctx context.Context, label string, nodes []string) error
 	// Remove takes nodes out of the group. Nodes that are not in it are no error.
-	Remove(ctx context.Context, label string, xnames []string) error
+	Remove(ctx context.Context, label string, nodes []string) error
 }
 
 // Boot reboots nodes into the image of a template. Implementations are safe for concurrent use.
+//
+// The caller chooses the id of a request: at most 40 of a-z, 0-9 and -. Several calls of Start may
+// share an id. A node is identified with its request, so that another process finds it again.
 type Boot interface {
-	// Template returns nil when there is a template of that name, else a [github.com/ncnkit/lifecycle.NotFound].
-	Template(ctx context.Context, name string) error
-	// Start begins to reboot exactly these nodes. When a reboot of that name exists, Start does nothing, and returns nil.
-	Start(ctx context.Context, name, template string, xnames []string) error
-	// Look returns where a reboot stands; an unknown one is a [github.com/ncnkit/lifecycle.NotFound].
-	Look(ctx context.Context, name string) (Reboot, error)
+	// Check returns nil if the template can boot all of these nodes, and changes nothing. An unknown
+	// template is NotFound, and one that is unfit is Invalid.
+	Check(ctx context.Context, template string, nodes []string) error
+	// Start requests the reboot of exactly these nodes, whose status is [BootNone].
+	Start(ctx context.Context, id, template string, nodes []string) error
+	// Status returns the progress of the request, in the order of the nodes.
+	Status(ctx context.Context, id string, nodes []string) ([]BootStatus, error)
+	// Cancel withdraws the request, so that nothing further happens to the nodes. Other nodes of the
+	// request that were not touched yet may return to [BootNone]. A request that is unknown or has
+	// ended is no error.
+	Cancel(ctx context.Context, id string, nodes []string) error
 }
 
-// Reboot is where a reboot of several nodes stands. A Reboot is a plain value.
-type Reboot struct {
-	Since  time.Time         // when it was begun
-	Ended  bool              // nothing more happens to its nodes
-	Booted []string          // xnames of nodes that run the template's image and are configured
-	Failed map[string]string // by xname: why a node could not be booted or configured
-	Why    string            // the reboot as a whole failed, for this reason
+// BootState is the progress of a node's reboot.
+type BootState string
+
+// The states of a reboot.
+const (
+	BootNone    BootState = ""        // no reboot is requested; Start may be called
+	BootRunning BootState = "running" // the request is queued or under way
+	BootDone    BootState = "done"    // the boot service has done its part without an error
+	BootSkipped BootState = "skipped" // the boot service left the node out, and has not touched it
+	BootFailed  BootState = "failed"  // the node may be off, or run any image
+)
+
+// BootStatus is the progress of a node's reboot, a plain value.
+type BootStatus struct {
+	State   BootState
+	Message string // for people: what happens now, or what failed
 }
 
-// WLM is a workload manager. Each call is for many nodes. Implementations are safe for concurrent use.
+// WLM is a workload manager. Each call is for many nodes. Implementations are safe for concurrent
+// use.
 type WLM interface {
-	// Nodes returns the nodes in the order of the xnames.
-	Nodes(ctx context.Context, xnames []string) ([]Node, error)
+	// Partition returns the nodes of a partition. An unknown or empty partition is NotFound.
+	Partition(ctx context.Context, name string) ([]string, error)
+	// Nodes returns the states of the nodes, in their order.
+	Nodes(ctx context.Context, nodes []string) ([]Node, error)
 	// Drain keeps new jobs from the nodes; running jobs go on. The reason replaces an earlier one.
-	Drain(ctx context.Context, xnames []string, reason string) error
-	// Resume returns nodes to service. Nodes that are in service are no error.
-	Resume(ctx context.Context, xnames []string) error
-	// Fail takes nodes out of service that need a person.
-	Fail(ctx context.Context, xnames []string, reason string) error
+	Drain(ctx context.Context, nodes []string, reason string) error
+	// Resume returns drained and down nodes to service. Nodes that are in service are no error.
+	Resume(ctx context.Context, nodes []string) error
+	// Fail drains nodes that need a person.
+	Fail(ctx context.Context, nodes []string, reason string) error
 }
 
-// Node is a node as the workload manager sees it. A Node is a plain value.
+// Node is a node as the workload manager sees it, a plain value. A node can be neither Idle nor
+// Busy, for example right after a restart of the workload manager.
 type Node struct {
-	XName   string
-	State   string    // in the workload manager's words; empty means that it does not know the node
-	Idle    bool      // no job runs there, also when the node is down
-	Ready   bool      // the node answers, and would get jobs unless it is drained
-	Drained bool      // the node gets no new jobs
-	Reason  string    // why it is drained
-	Booted  time.Time // when its operating system started, to within a few seconds; zero when that is not known
+	Name  string
+	State string // in the workload manager's words; empty for an unknown node
+
+	Busy       bool // a job is on the node: running, suspended or in its epilog
+	Idle       bool // no job is on the node, and the workload manager is not about to reboot it
+	Responding bool // the node has registered, and answers
+	Down       bool // the node gets no jobs until it is resumed, even if it answers
+	Invalid    bool // the node has registered with less hardware than is configured
+	Rebooting  bool // the workload manager has a reboot of its own pending or under way
+	PoweringUp bool // the node is started for a job, which a drain would requeue
+
+	Drained    bool      // the node gets no new jobs
+	Reason     string    // why the node is drained or down
+	ReasonTime time.Time // when Reason was set, by the clock of Booted
+	Booted     time.Time // when its operating system started, to within 2 seconds; zero if unknown
 }
+
+// TakesJobs reports whether the workload manager would start a job on the node.
+func (n Node) TakesJobs() bool { return n.Responding && !n.Down && !n.Invalid && !n.Drained }

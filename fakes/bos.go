@@ -1,10 +1,11 @@
 package fakes
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
@@ -12,8 +13,9 @@ import (
 
 // Operations on the boot orchestration service. Call.Host is empty, because each operation is for many nodes.
 const (
-	BOSRead  Op = "bos.read"
-	BOSStart Op = "bos.start"
+	BOSRead   Op = "bos.read"
+	BOSStart  Op = "bos.start"
+	BOSChange Op = "bos.change" // deletes a session, or disables a component
 )
 
 // BOSSession is a session in the form of version 2 of the API, for HTTP servers. A BOSSession is a plain value.
@@ -54,16 +56,17 @@ type bosSession struct {
 // bosTime is BOS's format of times, without a time zone.
 const bosTime = "2006-01-02T15:04:05"
 
-// BootTemplate returns the groups of a template, for HTTP servers.
-func (c *Cluster) BootTemplate(ctx context.Context, name string) (groups []string, err error) {
+// BootTemplate returns the groups of a template, and "Valid" or its fault, for HTTP servers.
+func (c *Cluster) BootTemplate(ctx context.Context, name string) (groups []string, verdict string, err error) {
 	err = c.do(ctx, Call{Op: BOSRead}, func(*Call) error {
 		var ok bool
+		verdict = cmp.Or(c.compute.invalid[name], "Valid")
 		if groups, ok = c.compute.templates[name]; !ok {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.BOS", "", "Session template '%s' does not exist", name)
 		}
 		return nil
 	})
-	return groups, err
+	return groups, verdict, err
 }
 
 // StartBoot creates a session that reboots nodes, for HTTP servers. An existing session of that name is a Conflict.
@@ -74,13 +77,16 @@ func (c *Cluster) StartBoot(ctx context.Context, name, template, limit string) (
 		if _, ok := w.templates[template]; !ok {
 			return lifecycle.Errorf(lifecycle.Invalid, "fakes.BOS", "", "Session Template Name invalid: %s", template)
 		}
+		if why := w.invalid[template]; why != "" {
+			return lifecycle.Invalid.Errorf("%s", why)
+		}
 		if w.sessions[name] != nil {
 			return lifecycle.Errorf(lifecycle.Conflict, "fakes.BOS", "", "Session '%s' already exists", name)
 		}
 		b := &bosSession{BOSSession: BOSSession{Name: name, Operation: "reboot", Template: template, Limit: limit}}
 		b.Status.Start, b.Status.Status = c.now().UTC().Format(bosTime), "pending"
 		w.sessions[name], s = b, b.BOSSession
-		c.schedule(c.paced(bosPoll), func() { c.setUp(b) })
+		c.schedule(max(0, w.stalled.Sub(c.now()))+c.paced(bosPoll), func() { c.setUp(b) })
 		return nil
 	})
 	return s, err
@@ -89,13 +95,20 @@ func (c *Cluster) StartBoot(ctx context.Context, name, template, limit string) (
 // setUp selects the session's nodes: those of the template that match the limit and are enabled in HSM.
 func (c *Cluster) setUp(b *bosSession) {
 	w := c.compute
-	limit := strings.Split(b.Limit, ",")
+	if w.sessions[b.Name] != b { // deleted
+		return
+	}
+	isWanted := map[string]bool{}
+	for word := range strings.SplitSeq(b.Limit, ",") {
+		for _, x := range append([]string{word}, w.groups[word]...) {
+			isWanted[x] = true
+		}
+	}
 	var xnames []string
 	for _, label := range w.templates[b.Template] {
 		for _, x := range w.groups[label] {
 			n := w.byID[x]
-			limited := b.Limit != "" && !slices.ContainsFunc(limit, func(l string) bool { return l == x || slices.Contains(w.groups[l], x) })
-			if n == nil || limited || n.fault == lockedOut || slices.Contains(xnames, x) {
+			if n == nil || b.Limit != "" && !isWanted[x] || n.fault == lockedOut || n.bos.Session == b.Name {
 				continue
 			}
 			xnames, b.nodes = append(xnames, x), append(b.nodes, n)
@@ -131,9 +144,12 @@ func (b *bosSession) end(c *Cluster, why *string) {
 
 // reboot simulates BOS's reboot of one node.
 func (n *computeNode) reboot(b *bosSession) {
+	if n.bos.Session != b.Name || !n.bos.Enabled {
+		return
+	}
 	ours := func(f func()) func() {
 		return func() {
-			if n.bos.Session == b.Name {
+			if n.bos.Session == b.Name && n.bos.Enabled {
 				f()
 			}
 		}
@@ -149,8 +165,11 @@ func (n *computeNode) reboot(b *bosSession) {
 		n.c.schedule(layout.POST+n.bootTime, ours(func() { end("stable", "") }))
 		return
 	}
-	n.c.schedule(n.c.paced(computeShutdown), ours(func() {
-		n.stop()
+	n.c.schedule(n.c.paced(computeShutdown), func() {
+		n.stop() // a shutdown cannot be called back
+		if n.bos.Session != b.Name || !n.bos.Enabled {
+			return
+		}
 		boots := n.boots
 		tell("powering_on", "power_on_called")
 		if n.fault == NeverBoots {
@@ -180,25 +199,55 @@ func (n *computeNode) reboot(b *bosSession) {
 				}))
 			})
 		})
-	}))
+	})
 }
 
-// BootSession returns a session, and the components whose last session it is, for HTTP servers.
-func (c *Cluster) BootSession(ctx context.Context, name string) (s BOSSession, nodes []BOSComponent, err error) {
+// ListBootSessions returns all sessions, by name, for HTTP servers.
+func (c *Cluster) ListBootSessions(ctx context.Context) (all []BOSSession, err error) {
 	err = c.do(ctx, Call{Op: BOSRead}, func(*Call) error {
-		b := c.compute.sessions[name]
-		if b == nil {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.BOS", "", "Session '%s' does not exist", name)
+		for _, name := range slices.Sorted(maps.Keys(c.compute.sessions)) {
+			all = append(all, c.compute.sessions[name].BOSSession)
 		}
-		s = b.BOSSession
-		for _, n := range b.nodes {
-			if n.bos.Session == name {
-				nodes = append(nodes, n.bos)
+		return nil
+	})
+	return all, err
+}
+
+// DeleteBootSession removes the record of a session. BOS goes on with the nodes that it has begun
+// (delete_v2_session in src/bos/server/controllers/v2/sessions.py).
+func (c *Cluster) DeleteBootSession(ctx context.Context, name string) error {
+	return c.do(ctx, Call{Op: BOSChange, Writes: true, Detail: name}, func(*Call) error {
+		if c.compute.sessions[name] == nil {
+			return lifecycle.NotFound.Errorf("Session '%s' does not exist", name)
+		}
+		delete(c.compute.sessions, name)
+		return nil
+	})
+}
+
+// BootComponents returns the components of those nodes that exist, for HTTP servers.
+func (c *Cluster) BootComponents(ctx context.Context, xnames []string) (all []BOSComponent, err error) {
+	err = c.do(ctx, Call{Op: BOSRead}, func(*Call) error {
+		for _, x := range xnames {
+			if n := c.compute.byID[x]; n != nil {
+				all = append(all, n.bos)
 			}
 		}
 		return nil
 	})
-	return s, nodes, err
+	return all, err
+}
+
+// DisableBootComponent makes BOS leave a node alone, and sets the component's error, for HTTP servers.
+func (c *Cluster) DisableBootComponent(ctx context.Context, xname, why string) error {
+	return c.do(ctx, Call{Op: BOSChange, Writes: true, Detail: xname}, func(*Call) error {
+		n := c.compute.byID[xname]
+		if n == nil {
+			return c.compute.unknownNode(xname)
+		}
+		n.bos.Enabled, n.bos.Error = false, why
+		return nil
+	})
 }
 
 // BOS returns the cluster's boot orchestration service, which is safe for concurrent use. A reboot takes the times in [Layout],
@@ -207,43 +256,93 @@ func (c *Cluster) BOS() crus.Boot { return bosFace{c} }
 
 type bosFace struct{ c *Cluster }
 
-// Template implements [crus.Boot].
-func (f bosFace) Template(ctx context.Context, name string) error {
-	_, err := f.c.BootTemplate(ctx, name)
-	return err
+// Check implements [crus.Boot].
+func (f bosFace) Check(ctx context.Context, template string, xnames []string) error {
+	groups, verdict, err := f.c.BootTemplate(ctx, template)
+	if err != nil {
+		return err
+	}
+	if verdict != "Valid" {
+		return lifecycle.Invalid.Errorf("%s", verdict)
+	}
+	covered := map[string]bool{}
+	for _, label := range groups {
+		for _, x := range f.c.Compute().Group(label) {
+			covered[x] = true
+		}
+	}
+	if i := slices.IndexFunc(xnames, func(x string) bool { return !covered[x] }); i >= 0 {
+		return lifecycle.Invalid.Errorf("the template %s does not cover %s", template, xnames[i])
+	}
+	return nil
 }
 
 // Start implements [crus.Boot].
-func (f bosFace) Start(ctx context.Context, name, template string, xnames []string) error {
+func (f bosFace) Start(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.BOS", "", "no nodes are selected")
 	}
-	_, err := f.c.StartBoot(ctx, name, template, strings.Join(xnames, ","))
+	_, err := f.c.StartBoot(ctx, id+"-"+uuidOf(xnames)[:8], template, strings.Join(xnames, ","))
 	if lifecycle.KindOf(err) == lifecycle.Conflict {
 		return nil
 	}
 	return err
 }
 
-// Look implements [crus.Boot].
-func (f bosFace) Look(ctx context.Context, name string) (crus.Reboot, error) {
-	s, nodes, err := f.c.BootSession(ctx, name)
-	if err != nil {
-		return crus.Reboot{}, err
-	}
-	r := crus.Reboot{Ended: s.Status.Status == "complete", Failed: map[string]string{}}
-	r.Since, _ = time.Parse(bosTime, s.Status.Start)
-	if s.Status.Error != nil {
-		r.Why = *s.Status.Error
-	}
-	for _, n := range nodes {
-		switch {
-		case n.Enabled:
-		case n.Status.Status == "stable":
-			r.Booted = append(r.Booted, n.ID)
-		default:
-			r.Failed[n.ID] = n.Status.Status + ": " + n.Error
+// sessionOf returns the session of a request that has the node in its limit, or nil.
+func (w *computeWorld) sessionOf(id, xname string) *bosSession {
+	for name, b := range w.sessions {
+		if strings.HasPrefix(name, id+"-") && strings.Contains(","+b.Limit+",", ","+xname+",") {
+			return b
 		}
 	}
-	return r, nil
+	return nil
+}
+
+// Status implements [crus.Boot].
+func (f bosFace) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
+	all := make([]crus.BootStatus, len(xnames))
+	return all, f.c.do(ctx, Call{Op: BOSRead}, func(*Call) error {
+		for i, x := range xnames {
+			all[i].State, all[i].Message = f.c.compute.bootStatus(id, cmp.Or(f.c.compute.byID[x], &computeNode{xname: x}))
+		}
+		return nil
+	})
+}
+
+func (w *computeWorld) bootStatus(id string, n *computeNode) (crus.BootState, string) {
+	switch {
+	case !strings.HasPrefix(n.bos.Session, id+"-"):
+	case n.bos.Enabled:
+		return crus.BootRunning, n.bos.Status.Status
+	case n.bos.Error == "":
+		return crus.BootDone, ""
+	default:
+		return crus.BootFailed, n.bos.Error
+	}
+	switch b := w.sessionOf(id, n.xname); {
+	case b == nil:
+		return crus.BootNone, "no session"
+	case b.Status.Status == "pending":
+		return crus.BootRunning, "pending"
+	case slices.Contains(b.nodes, n):
+		return crus.BootFailed, "taken over by " + n.bos.Session
+	}
+	return crus.BootSkipped, "left out"
+}
+
+// Cancel implements [crus.Boot].
+func (f bosFace) Cancel(ctx context.Context, id string, xnames []string) error {
+	return f.c.do(ctx, Call{Op: BOSChange, Writes: true}, func(*Call) error {
+		w := f.c.compute
+		for _, x := range xnames {
+			if b := w.sessionOf(id, x); b != nil && b.Status.Status == "pending" {
+				delete(w.sessions, b.Name)
+			}
+			if n := w.byID[x]; n != nil && n.bos.Enabled && strings.HasPrefix(n.bos.Session, id+"-") {
+				n.bos.Enabled, n.bos.Error = false, "the reboot was withdrawn"
+			}
+		}
+		return nil
+	})
 }

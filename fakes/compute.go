@@ -25,6 +25,8 @@ type computeWorld struct {
 	groups    map[string][]string // label -> xnames
 	templates map[string][]string // name -> labels of the template's groups
 	sessions  map[string]*bosSession
+	invalid   map[string]string // by template: what BOS finds wrong
+	stalled   time.Time         // the operators of BOS do not run until this time
 
 	load   time.Duration // duration of the jobs that run on all available nodes
 	killed []string      // jobs killed by a reboot
@@ -73,7 +75,7 @@ const (
 
 func newCompute(c *Cluster, count int) *computeWorld {
 	w := &computeWorld{byID: map[string]*computeNode{}, byName: map[string]*computeNode{}, groups: map[string][]string{},
-		templates: map[string][]string{}, sessions: map[string]*bosSession{}}
+		templates: map[string][]string{}, sessions: map[string]*bosSession{}, invalid: map[string]string{}}
 	for i := range count {
 		n := &computeNode{c: c, nid: i + 1, up: true, since: c.now().Add(-24 * time.Hour).Truncate(time.Second), image: "the first image",
 			xname: fmt.Sprintf("x%dc%ds%db%dn%d", 1000+i/256, i/32%8, i/4%8, i/2%2, i%2)}
@@ -104,7 +106,7 @@ func (n *computeNode) start(since time.Time) {
 	n.up, n.since = true, since.Truncate(time.Second)
 	n.boots++
 	if n.fault != NeverRegisters {
-		n.register()
+		n.registerAfterBoot()
 	}
 }
 
@@ -181,6 +183,16 @@ func (w *Compute) Group(label string) (xnames []string) {
 // CreateTemplate creates a session template in BOS for the nodes of these groups.
 func (w *Compute) CreateTemplate(name string, groups ...string) {
 	w.with(func(all *computeWorld) { all.templates[name] = groups })
+}
+
+// BreakTemplate makes BOS call a template invalid, and refuse sessions with it.
+func (w *Compute) BreakTemplate(name, why string) {
+	w.with(func(all *computeWorld) { all.invalid[name] = why })
+}
+
+// StallBOS stops the operators of BOS for a time: new sessions stay pending.
+func (w *Compute) StallBOS(d time.Duration) {
+	w.with(func(all *computeWorld) { all.stalled = w.c.now().Add(d) })
 }
 
 // BootSessions returns the number of sessions in BOS.

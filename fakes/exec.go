@@ -111,7 +111,7 @@ func (e *exitError) Error() string { return "exit status " + strconv.Itoa(e.stat
 func writes(name string) bool {
 	switch name {
 	case "ncn.inspect", "ncn.disks", "ncn.wipe-look", "ncn.backup", "ncn.sums", "ncn.docs-look", "ncn.validate", "ncn.ceph-look", "ncn.ceph-key",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.offers", "ncn.admin-conf", "ncn.public-keys", scontrolShow:
+		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.offers", "ncn.admin-conf", "ncn.public-keys", scontrolShow, squeueJobs:
 		return false
 	}
 	return true
@@ -171,6 +171,10 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 		m.setService(cephTarget, cmd.Args[0] == "enable")
 	case "ncn.authorize":
 		m.authorize(cmd.Args[0])
+	case squeueJobs:
+		if status := c.squeue(cmd.Args[0], stdout, stderr); status != 0 {
+			return &exitError{status}
+		}
 	case scontrolShow, scontrolUpdate:
 		if status := c.scontrol(cmd.Args, stdout, stderr); status != 0 {
 			return &exitError{status}

@@ -1,6 +1,7 @@
 package fakes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -22,17 +23,19 @@ const (
 const (
 	scontrolShow   = "slurm.show"
 	scontrolUpdate = "slurm.update"
+	squeueJobs     = "slurm.jobs"
 )
 
 // slurmNode is slurmctld's record of a node.
 type slurmNode struct {
 	job     string
-	unknown bool      // slurmctld was restarted, and the node has not registered since
-	down    bool      // for longer than SlurmdTimeout
-	silent  bool      // NOT_RESPONDING
-	drained string    // "DRAIN" or "FAIL"
-	reason  string    // with its author and time
-	booted  time.Time // BootTime
+	queue   []time.Duration // lengths of the jobs that follow without a break
+	unknown bool            // slurmctld was restarted, and the node has not registered since
+	down    bool            // for longer than SlurmdTimeout
+	silent  bool            // NOT_RESPONDING
+	drained string          // "DRAIN" or "FAIL"
+	reason  string          // with its author and time
+	booted  time.Time       // BootTime
 	pings   int
 
 	changed time.Time // last change of drained and reason
@@ -83,21 +86,32 @@ func (n *computeNode) register() {
 	s := &n.slurm
 	s.pings++
 	s.booted = n.since.Add(time.Duration(s.pings%2) * time.Second)
-	if s.down && s.drained == "" {
-		s.reason = ""
-	}
-	s.unknown, s.down, s.silent = false, false, false
+	s.unknown, s.silent = false, false
 	n.begin()
+}
+
+// registerAfterBoot sets the node down, as slurmctld does with its default ReturnToService=0
+// (validate_node_specs in src/slurmctld/node_mgr.c).
+func (n *computeNode) registerAfterBoot() {
+	s := &n.slurm
+	if s.down = true; s.reason == "" || strings.HasPrefix(s.reason, "Not responding") {
+		s.reason = n.c.signed("Node unexpectedly rebooted")
+	}
+	n.register()
 }
 
 // begin starts the next job if there is one and the node is available.
 func (n *computeNode) begin() {
 	w, s := n.c.compute, &n.slurm
-	if w.load == 0 || !n.up || s.state() != "IDLE" {
+	if w.load == 0 && len(s.queue) == 0 || !n.up || s.state() != "IDLE" || s.job != "" {
+		s.queue = nil
 		return
 	}
 	s.pings++
 	job, length := fmt.Sprintf("%s-%d", n.name, s.pings), w.load
+	if len(s.queue) > 0 {
+		length, s.queue = s.queue[0], s.queue[1:]
+	}
 	s.job = job
 	n.c.schedule(length, func() {
 		if s.job == job {
@@ -108,7 +122,7 @@ func (n *computeNode) begin() {
 }
 
 func (c *Cluster) signed(reason string) string {
-	return fmt.Sprintf("%s [root@%s]", reason, c.now().UTC().Format("2006-01-02T15:04:05"))
+	return fmt.Sprintf("%s [root@%s]", reason, cmp.Or(c.playing, c.now()).UTC().Format(bosTime))
 }
 
 // set changes the drain state and reason of a node.
@@ -193,7 +207,7 @@ func (n *computeNode) line() string {
 	return text
 }
 
-// Scontrol simulates the command scontrol, version 22.05: `-o show node LIST` and `update NodeName=LIST State=… Reason=…`,
+// Scontrol simulates the command scontrol, version 22.05: `--version`, `-a -o show node [LIST]` and `update NodeName=LIST State=… Reason=…`,
 // where LIST has names separated by commas. SSH servers use Scontrol.
 func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
@@ -204,7 +218,14 @@ func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int)
 
 func (c *Cluster) scontrol(args []string, stdout, stderr io.Writer) (status int) {
 	w := c.compute
-	show := len(args) == 4 && slices.Equal(args[:3], []string{"-o", "show", "node"})
+	if slices.Equal(args, []string{"--version"}) {
+		fmt.Fprintln(stdout, "slurm-wlm 22.05.8")
+		return 0
+	}
+	if len(args) > 0 && args[0] == "-a" { // no partition is hidden
+		args = args[1:]
+	}
+	show := (len(args) == 3 || len(args) == 4) && slices.Equal(args[:3], []string{"-o", "show", "node"})
 	update := len(args) >= 3 && args[0] == "update" && strings.HasPrefix(args[1], "NodeName=")
 	switch {
 	case !show && !update:
@@ -216,6 +237,11 @@ func (c *Cluster) scontrol(args []string, stdout, stderr io.Writer) (status int)
 	case c.now().Before(w.absent):
 		fmt.Fprintln(stderr, "slurm_update error: Unable to contact slurm controller (connect failure)")
 		return 1
+	case show && len(args) == 3:
+		for _, n := range w.nodes {
+			fmt.Fprintln(stdout, n.line())
+		}
+		return 0
 	case show:
 		for name := range strings.SplitSeq(args[3], ",") {
 			if n := w.byName[name]; n != nil {
@@ -251,16 +277,42 @@ func (c *Cluster) scontrol(args []string, stdout, stderr io.Writer) (status int)
 	return 0
 }
 
+// Squeue simulates `squeue --format=%N --nodelist=LIST` for jobs in any state. SSH servers use Squeue.
+func (m *Machine) Squeue(list string, stdout, stderr io.Writer) (status int) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.c.advance()
+	return m.c.squeue(list, stdout, stderr)
+}
+
+func (c *Cluster) squeue(list string, stdout, stderr io.Writer) (status int) {
+	if c.now().Before(c.compute.absent) {
+		fmt.Fprintln(stderr, "slurm_load_jobs error: Unable to contact slurm controller (connect failure)")
+		return 1
+	}
+	for name := range strings.SplitSeq(list, ",") {
+		if n := c.compute.byName[name]; n != nil && n.slurm.job != "" {
+			fmt.Fprintln(stdout, name)
+		}
+	}
+	return 0
+}
+
 // Slurm returns the cluster's workload manager, which is safe for concurrent use.
 //
-// The fake has the observed behavior of Slurm 22.05.8: drains survive a reboot; a resumed node does not respond for a moment;
+// The fake has the observed behavior of Slurm 22.05.8 with its defaults: a node is down after a reboot, and keeps its drain;
+// a resumed node does not respond for a moment;
 // an update of several nodes changes the possible ones; a killed slurmctld loses the last changes.
 func (c *Cluster) Slurm() crus.WLM { return slurmFace{c} }
 
 type slurmFace struct{ c *Cluster }
 
 func (f slurmFace) call(ctx context.Context, op Op, xnames []string, effect func(*computeNode) string) error {
-	return f.c.do(ctx, Call{Op: op, Writes: op == SlurmUpdate, Detail: strings.Join(xnames, ",")}, func(*Call) error {
+	call := Call{Op: op, Writes: op == SlurmUpdate}
+	if call.Writes {
+		call.Detail = strings.Join(xnames, ",")
+	}
+	return f.c.do(ctx, call, func(*Call) error {
 		w := f.c.compute
 		if f.c.now().Before(w.absent) {
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Slurm", "", "Unable to contact slurm controller (connect failure)")
@@ -283,16 +335,30 @@ func (f slurmFace) call(ctx context.Context, op Op, xnames []string, effect func
 	})
 }
 
+// Partition implements [crus.WLM]. All nodes are in the partition batch.
+func (f slurmFace) Partition(ctx context.Context, name string) ([]string, error) {
+	if err := f.call(ctx, SlurmRead, nil, nil); err != nil {
+		return nil, err
+	}
+	if name != "batch" {
+		return nil, lifecycle.NotFound.Errorf("no node is in the partition %q", name)
+	}
+	return f.c.Compute().Nodes(), nil
+}
+
 // Nodes implements [crus.WLM].
 func (f slurmFace) Nodes(ctx context.Context, xnames []string) ([]crus.Node, error) {
-	var nodes []crus.Node
+	nodes := make([]crus.Node, 0, len(xnames))
 	err := f.call(ctx, SlurmRead, xnames, func(n *computeNode) string {
 		s := &n.slurm
-		node := crus.Node{XName: n.xname}
+		node := crus.Node{Name: n.xname}
 		if n.name != "" {
-			reason, _, _ := strings.Cut(s.reason, " [")
-			node = crus.Node{XName: n.xname, State: s.state(), Idle: s.job == "" && !s.unknown, Ready: !s.unknown && !s.down && !s.silent,
-				Drained: s.drained != "", Reason: reason, Booted: s.booted}
+			node = crus.Node{Name: n.xname, State: s.state(), Busy: s.job != "", Idle: s.job == "" && !s.unknown,
+				Responding: !s.unknown && !s.silent, Down: s.down, Drained: s.drained != "", Booted: s.booted}
+		}
+		if reason, stamp, ok := strings.Cut(s.reason, " [root@"); ok {
+			node.Reason = reason
+			node.ReasonTime, _ = time.Parse(bosTime+"]", stamp)
 		}
 		nodes = append(nodes, node)
 		return ""
@@ -330,14 +396,17 @@ func (w *Compute) Load(length time.Duration) {
 	})
 }
 
-// Run starts a job on a free node.
-func (w *Compute) Run(xname string, length time.Duration) {
+// Run starts jobs on a free node, one after the other, as long as the node is available.
+func (w *Compute) Run(xname string, lengths ...time.Duration) {
 	w.node(xname, func(n *computeNode) {
-		load := n.c.compute.load
-		n.c.compute.load = length
+		n.slurm.queue = lengths
 		n.begin()
-		n.c.compute.load = load
 	})
+}
+
+// SetDown sets an idle node down on behalf of an administrator.
+func (w *Compute) SetDown(xname, reason string) {
+	w.node(xname, func(n *computeNode) { n.update("DOWN", reason) })
 }
 
 // Drain drains a node on behalf of an administrator.

@@ -1,17 +1,24 @@
 // Package bos implements crus.Boot: it reboots compute nodes through the Boot Orchestration Service (Cray-HPE/bos, API version 2).
 //
-//	boot := bos.New(bos.Config{URL: "https://api-gw-service-nmn.local/apis/bos", Tokens: tokens})
+//	boot := bos.New(bos.Config{URL: "https://api-gw-service-nmn.local/apis/bos", Tokens: tokens, Inventory: hsm.New(…)})
 //
 // A session of BOS that is "complete" is one in which nothing more happens: nodes may have failed, been left out because they are
 // locked or disabled in HSM, or been taken over by another session. So each node is asked for.
+//
+// The sessions of a request are named after its ID. A component keeps the name of its last session, also when that session
+// was deleted; deleting a session does not stop its reboots.
 package bos
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,19 +33,33 @@ type Config struct {
 	HTTP    *http.Client          // CA bundle, proxy, tracing; nil means a plain client
 	Tokens  lifecycle.TokenSource // nil means that no token is sent
 	Timeout time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
+
+	// Inventory resolves the groups and roles of templates. nil: such a template is taken to cover all nodes.
+	Inventory Inventory
+	// SkipValidation accepts templates that BOS does not call valid. Its answer does not tell warnings from errors.
+	SkipValidation bool
+}
+
+// Inventory has the groups and roles of nodes. Package crus/hsm implements it.
+type Inventory interface {
+	Members(ctx context.Context, label string) ([]string, error)
+	RoleMembers(ctx context.Context, role string) ([]string, error)
 }
 
 // Client is the [crus.Boot] of BOS. A Client is safe for concurrent use.
 //
-// The kinds of its errors: NotFound for an unknown template or session; Invalid for a template that BOS refuses to boot; Unknown when
+// The kinds of its errors: NotFound for an unknown template; Invalid for a template that BOS refuses to boot; Unknown when
 // the answer to Start was lost; Unauthenticated, Denied, Unavailable, Canceled and Timeout.
-type Client struct{ http *httpx.Client }
+type Client struct {
+	http *httpx.Client
+	cfg  Config
+}
 
 var _ crus.Boot = (*Client)(nil)
 
 // New returns a client. New does no I/O; the first use reports a bad Config as Invalid.
 func New(cfg Config) *Client {
-	return &Client{httpx.New(httpx.Config{Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20})}
+	return &Client{httpx.New(httpx.Config{Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20}), cfg}
 }
 
 // get reads from BOS. Only BOS itself can say that something does not exist: a gateway may have no route to BOS while it starts.
@@ -51,21 +72,82 @@ func (c *Client) get(ctx context.Context, path string, query url.Values, out any
 	return err
 }
 
-// Template implements [crus.Boot].
-func (c *Client) Template(ctx context.Context, name string) error {
-	var template struct{}
-	return lifecycle.Wrap(c.get(ctx, "/v2/sessiontemplates/"+url.PathEscape(name), nil, &template), "bos.Template", "")
+// Check implements [crus.Boot].
+func (c *Client) Check(ctx context.Context, template string, xnames []string) error {
+	return lifecycle.Wrap(c.check(ctx, template, xnames), "bos.Check", "")
+}
+
+type bootSet struct {
+	Nodes  []string `json:"node_list"`
+	Groups []string `json:"node_groups"`
+	Roles  []string `json:"node_roles_groups"`
+}
+
+func (c *Client) check(ctx context.Context, name string, xnames []string) error {
+	if name == "" {
+		return lifecycle.Invalid.Errorf("BOS needs the name of a template")
+	}
+	var template struct {
+		Sets map[string]bootSet `json:"boot_sets"`
+	}
+	if err := c.get(ctx, "/v2/sessiontemplates/"+url.PathEscape(name), nil, &template); err != nil {
+		return err
+	}
+	if !c.cfg.SkipValidation {
+		var verdict string // with status 200, valid or not
+		if err := c.get(ctx, "/v2/sessiontemplatesvalid/"+url.PathEscape(name), nil, &verdict); err != nil {
+			return err
+		}
+		if verdict != "Valid" {
+			return lifecycle.Invalid.Errorf("BOS finds fault with the template %s: %.500q", name, verdict)
+		}
+	}
+	covered := map[string]bool{}
+	for _, set := range template.Sets {
+		if c.cfg.Inventory == nil && len(set.Groups)+len(set.Roles) > 0 {
+			return nil
+		}
+		nodes, err := c.resolve(ctx, set)
+		if err != nil {
+			return err
+		}
+		for _, x := range nodes {
+			covered[x] = true
+		}
+	}
+	if missing := slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return covered[x] }); len(missing) > 0 {
+		return lifecycle.Invalid.Errorf("the template %s does not cover %d of the nodes, such as %s: add them to a boot set",
+			name, len(missing), missing[0])
+	}
+	return nil
+}
+
+// resolve returns the nodes of a boot set. Like BOS, resolve ignores unknown groups.
+func (c *Client) resolve(ctx context.Context, set bootSet) ([]string, error) {
+	nodes := set.Nodes
+	for i, name := range slices.Concat(set.Groups, set.Roles) {
+		find := c.cfg.Inventory.RoleMembers
+		if i < len(set.Groups) {
+			find = c.cfg.Inventory.Members
+		}
+		members, err := find(ctx, name)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return nil, err
+		}
+		nodes = append(nodes, members...)
+	}
+	return nodes, nil
 }
 
 // xname matches nodes. BOS takes other words in a limit as groups, roles and operators.
 var xname = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 
 // Start implements [crus.Boot]. The session is limited to the nodes.
-func (c *Client) Start(ctx context.Context, name, template string, xnames []string) error {
-	return lifecycle.Wrap(c.start(ctx, name, template, xnames), "bos.Start", "")
+func (c *Client) Start(ctx context.Context, id, template string, xnames []string) error {
+	return lifecycle.Wrap(c.start(ctx, id, template, xnames), "bos.Start", "")
 }
 
-func (c *Client) start(ctx context.Context, name, template string, xnames []string) error {
+func (c *Client) start(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "no nodes are selected: BOS would reboot all of the template %s", template)
 	}
@@ -74,11 +156,13 @@ func (c *Client) start(ctx context.Context, name, template string, xnames []stri
 			return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.64q is not the xname of a node", x)
 		}
 	}
+	limit := strings.Join(slices.Sorted(slices.Values(xnames)), ",")
+	name := fmt.Sprintf("%s-%.5x", id, sha256.Sum256([]byte(limit)))
 	var session struct{} // older versions of BOS replace a session of that name, and reboot its nodes again
 	if err := c.get(ctx, "/v2/sessions/"+url.PathEscape(name), nil, &session); !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}
-	body := map[string]string{"name": name, "operation": "reboot", "template_name": template, "limit": strings.Join(xnames, ",")}
+	body := map[string]string{"name": name, "operation": "reboot", "template_name": template, "limit": limit}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPost, Path: "/v2/sessions", JSON: body}, nil)
 	var status *httpx.StatusError
 	if errors.As(err, &status) && status.Status == http.StatusConflict { // a session of that name exists
@@ -87,49 +171,136 @@ func (c *Client) start(ctx context.Context, name, template string, xnames []stri
 	return err
 }
 
-// Look implements [crus.Boot].
-func (c *Client) Look(ctx context.Context, name string) (crus.Reboot, error) {
-	r, err := c.look(ctx, name)
-	return r, lifecycle.Wrap(err, "bos.Look", "")
-}
-
-func (c *Client) look(ctx context.Context, name string) (crus.Reboot, error) {
-	var session struct {
-		Status struct {
-			Status string `json:"status"`
-			Start  string `json:"start_time"`
-			Error  string `json:"error"`
-		} `json:"status"`
-	}
-	if err := c.get(ctx, "/v2/sessions/"+url.PathEscape(name), nil, &session); err != nil {
-		return crus.Reboot{}, err
-	}
-	since, err := time.Parse("2006-01-02T15:04:05", session.Status.Start) // BOS writes no zone; its clock has UTC
-	if err != nil {
-		return crus.Reboot{}, lifecycle.Errorf(lifecycle.Internal, "", "", "the start_time of the BOS session %s cannot be read: %.64q", name, session.Status.Start)
-	}
-	r := crus.Reboot{Since: since, Ended: session.Status.Status == "complete", Why: session.Status.Error, Failed: map[string]string{}}
-	var components []component
-	if err := c.get(ctx, "/v2/components", url.Values{"session": {name}}, &components); err != nil {
-		return crus.Reboot{}, err
-	}
-	for _, n := range components {
-		switch {
-		case n.Enabled: // BOS works on it, also when it says "stable": that is so before it has begun
-		case n.Status.Status == "stable":
-			r.Booted = append(r.Booted, n.ID)
-		default:
-			r.Failed[n.ID] = strings.TrimSpace(n.Status.Status + ": " + n.Error)
-		}
-	}
-	return r, nil
-}
+// withdrawn is the error that Cancel gives a component. Without it, a component that is disabled
+// before BOS has begun would look like one that has booted.
+const withdrawn = "the reboot was withdrawn"
 
 type component struct {
 	ID      string `json:"id"`
-	Enabled bool   `json:"enabled"`
+	Enabled bool   `json:"enabled"` // BOS works on it, also while its status is "stable"
 	Error   string `json:"error"`
+	Session string `json:"session"`
 	Status  struct {
 		Status string `json:"status"`
 	} `json:"status"`
+}
+
+type session struct {
+	Name       string `json:"name"`
+	Limit      string `json:"limit"`
+	Components string `json:"components"` // those of Limit that BOS has accepted
+	Status     struct {
+		Status string `json:"status"`
+		Error  string `json:"error"`
+	} `json:"status"`
+}
+
+func belongsTo(session, id string) bool { return strings.HasPrefix(session, id+"-") }
+
+// maxIDs keeps a request within the 4 KiB that uWSGI accepts by default.
+const maxIDs = 100
+
+func (c *Client) readComponents(ctx context.Context, xnames []string) (map[string]component, error) {
+	byID := map[string]component{}
+	for ids := range slices.Chunk(xnames, maxIDs) {
+		var list []component
+		if err := c.get(ctx, "/v2/components", url.Values{"ids": {strings.Join(ids, ",")}}, &list); err != nil {
+			return nil, err
+		}
+		for _, n := range list {
+			byID[n.ID] = n
+		}
+	}
+	return byID, nil
+}
+
+// readSessions returns the sessions of a request, by the nodes of their limits.
+func (c *Client) readSessions(ctx context.Context, id string, query url.Values) (map[string]session, error) {
+	var all []session
+	err := c.get(ctx, "/v2/sessions", query, &all)
+	byNode := map[string]session{}
+	for _, s := range all {
+		for x := range strings.SplitSeq(s.Limit, ",") {
+			if belongsTo(s.Name, id) && byNode[x].Status.Status != "pending" {
+				byNode[x] = s
+			}
+		}
+	}
+	return byNode, err
+}
+
+// Status implements [crus.Boot]. BOS calls a node stable only if the node reports the boot artifacts
+// of the template, so [crus.BootDone] proves the image.
+func (c *Client) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
+	components, err := c.readComponents(ctx, xnames)
+	var sessions map[string]session
+	if err == nil && slices.ContainsFunc(xnames, func(x string) bool { return !belongsTo(components[x].Session, id) }) {
+		if sessions, err = c.readSessions(ctx, id, nil); err == nil {
+			components, err = c.readComponents(ctx, xnames) // BOS may have set a session up in between
+		}
+	}
+	if err != nil {
+		return nil, lifecycle.Wrap(err, "bos.Status", "")
+	}
+	all := make([]crus.BootStatus, len(xnames))
+	for i, x := range xnames {
+		all[i].State, all[i].Message = statusOf(id, components[x], sessions[x])
+	}
+	return all, nil
+}
+
+func statusOf(id string, n component, s session) (crus.BootState, string) {
+	isOurs := belongsTo(n.Session, id)
+	switch {
+	case isOurs && n.Enabled:
+		return crus.BootRunning, n.Status.Status
+	case isOurs && n.Status.Status == "stable" && n.Error != withdrawn:
+		return crus.BootDone, ""
+	case isOurs:
+		return crus.BootFailed, cmp.Or(n.Error, n.Status.Status)
+	case s.Name == "":
+		return crus.BootNone, "BOS has no session for the node"
+	case s.Status.Status == "pending":
+		return crus.BootRunning, "the session " + s.Name + " is pending"
+	case n.Enabled || n.ID != "" && slices.Contains(strings.Split(s.Components, ","), n.ID):
+		return crus.BootFailed, fmt.Sprintf("the session %q has taken the node over", n.Session)
+	}
+	return crus.BootSkipped, cmp.Or(s.Status.Error, "BOS left the node out: is it locked or disabled in HSM?")
+}
+
+// Cancel implements [crus.Boot]. It deletes the pending sessions that have one of the nodes, and
+// disables the components on which BOS works. A power command that BOS has sent is not undone.
+func (c *Client) Cancel(ctx context.Context, id string, xnames []string) error {
+	return lifecycle.Wrap(c.cancel(ctx, id, xnames), "bos.Cancel", "")
+}
+
+func (c *Client) cancel(ctx context.Context, id string, xnames []string) error {
+	pending, err := c.readSessions(ctx, id, url.Values{"status": {"pending"}})
+	if err != nil {
+		return err
+	}
+	isDeleted := map[string]bool{"": true}
+	for _, x := range xnames {
+		if name := pending[x].Name; !isDeleted[name] {
+			isDeleted[name] = true
+			r := httpx.Request{Method: http.MethodDelete, Path: "/v2/sessions/" + url.PathEscape(name), Repeatable: true}
+			if _, err := c.http.Do(ctx, r, nil); err != nil && !errors.Is(err, lifecycle.NotFound) {
+				return err
+			}
+		}
+	}
+	components, err := c.readComponents(ctx, xnames)
+	if err != nil {
+		return err
+	}
+	for _, x := range xnames {
+		if n := components[x]; n.Enabled && belongsTo(n.Session, id) {
+			r := httpx.Request{Method: http.MethodPatch, Path: "/v2/components/" + url.PathEscape(x), Repeatable: true,
+				JSON: map[string]any{"enabled": false, "error": withdrawn}}
+			if _, err := c.http.Do(ctx, r, nil); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

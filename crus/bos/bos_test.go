@@ -41,6 +41,6 @@ func TestStartAfterALostAnswer(t *testing.T) {
 func TestGatewayWithoutRoute(t *testing.T) {
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
-	_, err := bos.New(bos.Config{URL: web.URL}).Look(t.Context(), "s1")
+	_, err := bos.New(bos.Config{URL: web.URL}).Status(t.Context(), "s1", []string{"x1000c0s0b0n0"})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }

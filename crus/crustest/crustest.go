@@ -88,20 +88,22 @@ func WLM(tb TB, w crus.WLM, s Site) {
 				err = lifecycle.Errorf(lifecycle.Internal, "", "", "want %d nodes, got %d", len(xnames), len(nodes))
 			}
 			for i, n := range nodes {
-				if n.XName != xnames[i] {
-					return false, "", lifecycle.Errorf(lifecycle.Internal, "", "", "want the order of the xnames, got %s in the place of %s", n.XName, xnames[i])
+				if n.Name != xnames[i] {
+					return false, "", lifecycle.Errorf(lifecycle.Internal, "", "", "want the order of the xnames, got %s in the place of %s", n.Name, xnames[i])
 				}
 			}
 			return !slices.ContainsFunc(nodes, func(n crus.Node) bool { return !as(n) }), fmt.Sprintf("%+v", nodes), err
 		})
 		fatal(tb, what, err)
 	}
-	free := func(n crus.Node) bool { return n.Ready && n.Idle && !n.Drained && n.Reason == "" && !n.Booted.IsZero() }
+	free := func(n crus.Node) bool { return n.TakesJobs() && n.Idle && n.Reason == "" && !n.Booted.IsZero() }
 	a, b := s.Nodes[0], s.Nodes[1]
 	both, turned := []string{a, b}, []string{b, a}
 	soon("at first", both, free)
 	fatal(tb, "drain", w.Drain(ctx, both, "crustest one"))
-	soon("drain", turned, func(n crus.Node) bool { return n.Ready && n.Idle && n.Drained && n.Reason == "crustest one" })
+	soon("drain", turned, func(n crus.Node) bool {
+		return n.Responding && n.Idle && n.Drained && n.Reason == "crustest one" && n.ReasonTime.After(n.Booted)
+	})
 	fatal(tb, "drain again", w.Drain(ctx, []string{a}, "crustest two"))
 	soon("drain again", []string{a}, func(n crus.Node) bool { return n.Drained && n.Reason == "crustest two" })
 	fatal(tb, "resume one", w.Resume(ctx, []string{b}))
@@ -121,6 +123,9 @@ func WLM(tb TB, w crus.WLM, s Site) {
 		tb.Errorf("an unknown node: want it without a State, and not idle, got %+v", nodes)
 	}
 	wantKind(tb, "drain an unknown node", w.Drain(ctx, []string{unknown}, "crustest"), lifecycle.NotFound)
+	if _, err = w.Partition(ctx, "no-such-partition"); err == nil {
+		tb.Errorf("an unknown partition: want an error")
+	}
 	nodes, err = w.Nodes(ctx, nil)
 	if err != nil || len(nodes) != 0 || w.Drain(ctx, nil, "crustest") != nil {
 		tb.Errorf("no nodes: want nothing to be done, got %v, %v", nodes, err)
@@ -129,37 +134,42 @@ func WLM(tb TB, w crus.WLM, s Site) {
 }
 
 // Boot checks an implementation of [crus.Boot]. Two of the nodes are rebooted, and no other.
+// Drain them first.
 func Boot(tb TB, b crus.Boot, s Site) {
 	tb.Helper()
 	ctx := tb.Context()
-	fatal(tb, "a template", b.Template(ctx, s.Template))
-	wantKind(tb, "an unknown template", b.Template(ctx, "no-such-template"), lifecycle.NotFound)
-	name := fmt.Sprintf("crustest-%d", time.Now().UnixNano())
-	_, err := b.Look(ctx, name)
-	wantKind(tb, "an unknown reboot", err, lifecycle.NotFound)
-	wantKind(tb, "reboot no nodes", b.Start(ctx, name, s.Template, nil), lifecycle.Invalid)
-	_, err = b.Look(ctx, name)
-	wantKind(tb, "reboot no nodes, and look", err, lifecycle.NotFound)
+	fatal(tb, "a template", b.Check(ctx, s.Template, s.Nodes))
+	wantKind(tb, "an unknown template", b.Check(ctx, "no-such-template", s.Nodes), lifecycle.NotFound)
+	id, three := fmt.Sprintf("crustest-%d", time.Now().UnixNano()), s.Nodes[:3]
+	states := func(id string) (all []crus.BootState) {
+		tb.Helper()
+		statuses, err := b.Status(ctx, id, three)
+		fatal(tb, "status", err)
+		for _, status := range statuses {
+			all = append(all, status.State)
+		}
+		return all
+	}
+	want := func(what, id string, wanted ...crus.BootState) {
+		tb.Helper()
+		if got := states(id); !slices.Equal(got, wanted) {
+			tb.Errorf("%s: want the states %q, got %q", what, wanted, got)
+		}
+	}
+	fatal(tb, "cancel an unknown request", b.Cancel(ctx, id, three))
+	wantKind(tb, "reboot no nodes", b.Start(ctx, id, s.Template, nil), lifecycle.Invalid)
+	want("at first", id, crus.BootNone, crus.BootNone, crus.BootNone)
 
-	two := slices.Sorted(slices.Values(s.Nodes[:2]))
-	fatal(tb, "start", b.Start(ctx, name, s.Template, two))
-	fatal(tb, "start again, with other nodes", b.Start(ctx, name, s.Template, s.Nodes[2:3]))
-	began, err := b.Look(ctx, name)
-	fatal(tb, "look", err)
-	if began.Ended || len(began.Booted) > 0 || time.Since(began.Since).Abs() > time.Minute {
-		tb.Errorf("look at the beginning: want a reboot that began now, and no node that has booted, got %+v", began)
+	fatal(tb, "start", b.Start(ctx, id, s.Template, three[:1]))
+	fatal(tb, "start another node", b.Start(ctx, id, s.Template, three[1:2]))
+	if got := states(id); slices.Contains(got[:2], crus.BootNone) {
+		tb.Errorf("right after the start: want the request to be known, got %q", got)
 	}
-	var r crus.Reboot
-	fatal(tb, "the reboot", lifecycle.Wait(ctx, "the reboot", s.Poll, s.Timeout, func(ctx context.Context) (_ bool, _ string, err error) {
-		r, err = b.Look(ctx, name)
-		return r.Ended, fmt.Sprintf("%+v", r), err
+	fatal(tb, "the reboot", lifecycle.Wait(ctx, "the reboot", s.Poll, s.Timeout, func(context.Context) (bool, string, error) {
+		return !slices.Contains(states(id), crus.BootRunning), "running", nil
 	}))
-	slices.Sort(r.Booted)
-	if !slices.Equal(r.Booted, two) || len(r.Failed) > 0 || !r.Since.Equal(began.Since) {
-		tb.Errorf("the reboot has ended: want %v booted, got %+v", two, r)
-	}
-	fatal(tb, "start after the end", b.Start(ctx, name, s.Template, two))
-	if r, err = b.Look(ctx, name); err != nil || !r.Ended {
-		tb.Errorf("start after the end: want nothing to happen, got %+v, %v", r, err)
-	}
+	want("after the reboot", id, crus.BootDone, crus.BootDone, crus.BootNone)
+	want("another request", id+"0", crus.BootNone, crus.BootNone, crus.BootNone)
+	fatal(tb, "cancel after the end", b.Cancel(ctx, id, three))
+	want("cancel after the end", id, crus.BootDone, crus.BootDone, crus.BootNone)
 }

@@ -1,34 +1,41 @@
 package direct
 
 import (
-	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"sync"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// DefaultBootTimeout is how long a node may take to fetch its boot script after it was turned on.
-const DefaultBootTimeout = 20 * time.Minute
-
-// Config says what nodes boot, and how they are reached. All fields but the last are required.
+// Config says how nodes are rebooted. Set Command, Power, or both.
 type Config struct {
-	BSS   bss.API
-	Power power.Controller
-	// WLM is that of the sessions. A node is turned off only while it is drained and idle.
-	WLM crus.WLM
-	// BMC returns the BMC of a node. Each node needs one of its own.
-	BMC func(ctx context.Context, xname string) (power.BMC, error)
-	// Images are the boot templates, by the name that a session's UpgradeTemplateID has.
+	// BSS gets the image of each node. If BSS records fetches, a node has booted only once it has
+	// fetched its boot script. Default: the image is chosen by Command, or stays the same.
+	BSS bss.API
+	// Images are the boot templates for BSS, by the name in a session's UpgradeTemplateID.
 	Images map[string]Image
-	// Journal keeps the reboots. It may be that of the sessions.
-	Journal     lifecycle.Journal
-	BootTimeout time.Duration // Default: [DefaultBootTimeout]
+
+	// Command selects the image, and without Power also reboots the node. It need not wait for the
+	// boot, but must not defer the reboot: nothing can withdraw it. See [Shell].
+	Command func(ctx context.Context, node, image string) error
+
+	// Power turns nodes off and on, with a network boot if their BMCs have a boot override. Power
+	// needs BMC and WLM.
+	Power power.Controller
+	// BMC returns the BMC of a node. Each node needs one of its own.
+	BMC func(ctx context.Context, node string) (power.BMC, error)
+	// WLM is that of the sessions. Right before Command and the power-off, it must show the node
+	// drained and idle.
+	WLM crus.WLM
+
+	// Journal keeps the reboots; use that of the sessions. Default: memory.
+	Journal lifecycle.Journal
 }
 
 // Image is what a node boots, a plain value. The kernel command line replaces that of the node.
@@ -38,119 +45,155 @@ type Image struct {
 	Params string `json:"params"`
 }
 
+// maxCalls limits the concurrent calls of Command, and those of WLM.
+const maxCalls = 8
+
 // Client is a [crus.Boot]. A Client is safe for concurrent use.
 type Client struct {
-	cfg  Config
-	jobs *job.Service
-	stop chan struct{}
-	asks chan struct{} // a slot for each call of WLM
-
-	mu      sync.Mutex
-	driven  map[string]bool // reboots that this process drives
-	closed  bool
-	driving sync.WaitGroup
+	cfg   Config
+	slots chan struct{} // a send takes a slot for a call, a receive frees it
 }
 
 var _ crus.Boot = (*Client)(nil)
 
 // New returns a client. New does no I/O.
 func New(cfg Config) *Client {
-	c := &Client{cfg: cfg, stop: make(chan struct{}), asks: make(chan struct{}, 8), driven: map[string]bool{}}
-	kind := job.Define(job.Definition[rebootArgs, struct{}]{Rollout: c.make})
-	c.jobs = job.New(cfg.Journal, kind).With(lifecycle.WithStop(c.stop))
-	return c
-}
-
-// Close stops the reboots that this client drives where another one can continue them, and returns when they have stopped.
-func (c *Client) Close() {
-	c.mu.Lock()
-	if !c.closed {
-		c.closed = true
-		close(c.stop)
+	if cfg.Journal == nil {
+		cfg.Journal = journal.NewMemory()
 	}
-	c.mu.Unlock()
-	c.driving.Wait()
+	return &Client{cfg: cfg, slots: make(chan struct{}, maxCalls)}
 }
 
-// Template implements [crus.Boot].
-func (c *Client) Template(_ context.Context, name string) error {
-	_, err := c.image(name)
-	return lifecycle.Wrap(err, "direct.Template", "")
+// Check implements [crus.Boot]. Without BSS, any template is accepted.
+func (c *Client) Check(ctx context.Context, template string, nodes []string) error {
+	err := c.checkConfig(template)
+	for _, node := range nodes {
+		if err == nil && c.cfg.Power != nil {
+			_, err = c.cfg.BMC(ctx, node)
+			if errors.Is(err, lifecycle.NotFound) {
+				err = lifecycle.Invalid.Errorf("%s has no BMC: %w", node, err)
+			}
+		}
+	}
+	return lifecycle.Wrap(err, "direct.Check", "")
 }
 
-func (c *Client) image(name string) (Image, error) {
-	image, ok := c.cfg.Images[name]
+func (c *Client) checkConfig(template string) error {
+	image, ok := c.cfg.Images[template]
 	switch {
+	case c.cfg.Command == nil && c.cfg.Power == nil:
+		return lifecycle.Invalid.Errorf("nothing can reboot a node: set Command or Power")
+	case c.cfg.Power != nil && (c.cfg.BMC == nil || c.cfg.WLM == nil):
+		return lifecycle.Invalid.Errorf("Power needs BMC and WLM: set them")
+	case c.cfg.BSS == nil && len(c.cfg.Images) > 0:
+		return lifecycle.Invalid.Errorf("Images need a boot script service: set BSS")
+	case c.cfg.BSS == nil:
+		return nil
 	case !ok:
-		return image, lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no image %q: add it to Config.Images", name)
+		return lifecycle.NotFound.Errorf("there is no image %q: add it to Images", template)
 	case image.Kernel == "" || image.Initrd == "" || image.Params == "":
-		return image, lifecycle.Errorf(lifecycle.Invalid, "", "", "the image %s lacks its kernel, initrd or kernel command line: set all three", name)
+		return lifecycle.Invalid.Errorf("the image %s lacks its kernel, initrd or kernel command line: set all three", template)
 	}
-	return image, nil
-}
-
-// Start implements [crus.Boot].
-func (c *Client) Start(ctx context.Context, name, template string, xnames []string) error {
-	return lifecycle.Wrap(c.start(ctx, name, template, xnames), "direct.Start", "")
-}
-
-func (c *Client) start(ctx context.Context, name, template string, xnames []string) error {
-	if c.cfg.BSS == nil || c.cfg.Power == nil || c.cfg.BMC == nil || c.cfg.WLM == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "set BSS, Power, BMC and WLM of direct.Config")
-	}
-	if len(xnames) == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "no nodes are selected")
-	}
-	image, err := c.image(template)
-	if err != nil {
-		return err
-	}
-	if _, err := c.jobs.Submit(ctx, rebootArgs{name, image, xnames}, job.WithID(name)); err != nil {
-		return err
-	}
-	c.drive(name)
 	return nil
 }
 
-// drive takes a reboot to its end in the background, unless this or another process does. [Client.Look] tries again.
-func (c *Client) drive(name string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed || c.driven[name] {
-		return
+func runID(id, node string) string { return id + "-" + node }
+
+// Start implements [crus.Boot]. Start returns when the commands have run and the nodes are on again.
+// [Client.Status] tells which nodes have failed.
+func (c *Client) Start(ctx context.Context, id, template string, nodes []string) error {
+	const op = "direct.Start"
+	if len(nodes) == 0 {
+		return lifecycle.Errorf(lifecycle.Invalid, op, "", "no nodes are selected")
 	}
-	c.driven[name] = true
-	c.driving.Go(func() {
-		_ = c.jobs.Drive(context.Background(), name) // the journal has what became of each node
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.driven, name)
-	})
+	if err := c.checkConfig(template); err != nil {
+		return lifecycle.Wrap(err, op, "")
+	}
+	errs := make([]error, len(nodes))
+	var runs sync.WaitGroup
+	for i, node := range nodes {
+		runs.Go(func() {
+			err := c.reboot(ctx, runID(id, node), rebootArgs{Node: node, Template: template})
+			if state := lifecycle.StateOf(err); state == "" || state == lifecycle.Open {
+				errs[i] = lifecycle.Errorf(lifecycle.Unavailable, op, node, "%w", err)
+			}
+		})
+	}
+	runs.Wait()
+	return errors.Join(errs...)
 }
 
-// Look implements [crus.Boot]. A reboot that nobody drives, because its process died, is continued.
-func (c *Client) Look(ctx context.Context, name string) (crus.Reboot, error) {
-	s, err := c.jobs.Get(ctx, name)
-	if err == nil && s.Kind != rebootKind {
-		err = lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is no reboot", name)
+// reboot begins or continues the run of a node.
+func (c *Client) reboot(ctx context.Context, run string, args rebootArgs) error {
+	status, err := lifecycle.StatusOf(ctx, c.cfg.Journal, run)
+	switch {
+	case err == nil && status.State == lifecycle.Open:
+		return lifecycle.Resume(ctx, run, c.replan, lifecycle.WithJournal(c.cfg.Journal))
+	case !errors.Is(err, lifecycle.NotFound):
+		return err
 	}
-	if err != nil {
-		return crus.Reboot{}, lifecycle.Wrap(err, "direct.Look", "")
-	}
-	r := crus.Reboot{Since: s.Began, Ended: s.State != lifecycle.Open, Failed: map[string]string{}}
-	for _, h := range s.Hosts {
-		switch h.State {
-		case job.Waiting, job.Running:
-		case job.Done:
-			r.Booted = append(r.Booted, h.Name)
-		default:
-			r.Failed[h.Name] = cmp.Or(h.Message, string(h.State))
+	if c.cfg.BSS != nil {
+		args.LastFetch, err = c.cfg.BSS.LastFetch(ctx, args.Node, bss.BootScript)
+		if args.HasHistory = err == nil; err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return err
 		}
 	}
-	if !r.Ended {
-		c.drive(name)
-	} else if s.State != lifecycle.Done {
-		r.Why = s.Message
+	plan := c.plan(args)
+	plan.ID = run
+	return lifecycle.Run(ctx, plan, lifecycle.WithJournal(c.cfg.Journal))
+}
+
+// Status implements [crus.Boot]. A reboot that was interrupted is [crus.BootNone]: Start continues it.
+func (c *Client) Status(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
+	all := make([]crus.BootStatus, len(nodes))
+	for i, node := range nodes {
+		records, err := c.cfg.Journal.Records(ctx, runID(id, node))
+		if err == nil {
+			all[i], err = c.statusOf(ctx, records)
+		}
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return nil, lifecycle.Wrap(err, "direct.Status", node)
+		}
 	}
-	return r, nil
+	return all, nil
+}
+
+func (c *Client) statusOf(ctx context.Context, records []lifecycle.Record) (crus.BootStatus, error) {
+	run := lifecycle.Summarize(records)
+	last := run.Steps[len(run.Steps)-1]
+	switch {
+	case run.State == lifecycle.Open:
+		return crus.BootStatus{Message: "the reboot was interrupted"}, nil
+	case run.State == lifecycle.Refused:
+		return crus.BootStatus{State: crus.BootSkipped, Message: run.Message}, nil
+	case run.State == lifecycle.Undecided && last.Outcome != "": // only the node can tell whether the command has run
+	case run.State != lifecycle.Done:
+		return crus.BootStatus{State: crus.BootFailed, Message: run.Message}, nil
+	}
+	var args rebootArgs
+	if err := json.Unmarshal(records[0].Plan.Args, &args); err != nil || !args.HasHistory || c.cfg.BSS == nil {
+		return crus.BootStatus{State: crus.BootDone}, err
+	}
+	fetched, err := c.cfg.BSS.LastFetch(ctx, args.Node, bss.BootScript)
+	if fetched == args.LastFetch {
+		if signals, _ := c.cfg.Journal.Signals(ctx, run.Run); len(signals) > 0 {
+			return crus.BootStatus{State: crus.BootFailed, Message: "given up before the boot script was fetched"}, err
+		}
+		return crus.BootStatus{State: crus.BootRunning, Message: "the boot script is not fetched yet"}, err
+	}
+	return crus.BootStatus{State: crus.BootDone}, err
+}
+
+// Cancel implements [crus.Boot]. It ends interrupted reboots; nothing else is ever pending.
+func (c *Client) Cancel(ctx context.Context, id string, nodes []string) error {
+	for _, node := range nodes {
+		err := lifecycle.Cancel(ctx, runID(id, node), c.replan, "withdrawn", lifecycle.WithJournal(c.cfg.Journal))
+		if errors.Is(err, lifecycle.Precondition) { // the run has ended: only Status still waits for the node
+			err = c.cfg.Journal.Signal(ctx, runID(id, node), lifecycle.Request{Action: lifecycle.ActionCancel})
+		}
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return lifecycle.Wrap(err, "direct.Cancel", node)
+		}
+	}
+	return nil
 }

@@ -2,7 +2,7 @@ package direct_test
 
 import (
 	"context"
-	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/crustest"
 	"github.com/ncnkit/lifecycle/crus/direct"
+	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -44,10 +45,9 @@ func TestConformance(t *testing.T) {
 		w, _ := site(t, 4)
 		require.NoError(t, w.Slurm().Drain(t.Context(), w.Compute().Nodes(), "test"))
 		b := direct.New(config(w))
-		defer b.Close()
 		crustest.Boot(t, b, crustest.Site{Nodes: w.Compute().Nodes(), Template: "cos", Poll: time.Second, Timeout: time.Hour})
 		require.Zero(t, w.Compute().Boots(w.Compute().Nodes()[2]), "it was not selected")
-		require.ErrorIs(t, b.Template(t.Context(), "half"), lifecycle.Invalid)
+		require.ErrorIs(t, b.Check(t.Context(), "half", nil), lifecycle.Invalid)
 	})
 }
 
@@ -62,9 +62,9 @@ func TestSession(t *testing.T) {
 		c.Break(nodes[4], fakes.NeverRegisters)
 		c.Break(nodes[8], fakes.IgnoresReboot)
 		b := direct.New(config(w))
-		defer b.Close()
 		s.Boot = b
-		require.NoError(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())))
+		s.MaxFailed = 4
+		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
 		require.Equal(t, []string{nodes[1], nodes[4], nodes[8]}, c.Group("failed"))
 		require.Empty(t, c.Killed())
 		require.LessOrEqual(t, c.MostOut(), 3)
@@ -83,55 +83,57 @@ func TestManagementNodeIsRefused(t *testing.T) {
 		require.NoError(t, w.Slurm().Drain(t.Context(), nodes, "test"))
 		require.NoError(t, w.BSS().Put(t.Context(), bss.Entry{Hosts: nodes[:1], Kernel: "k", Initrd: "i", Params: "metal.no-wipe=1"}))
 		b := direct.New(config(w))
-		defer b.Close()
 		require.NoError(t, b.Start(t.Context(), "r1", "cos", nodes))
 		time.Sleep(time.Hour)
-		r, err := b.Look(t.Context(), "r1")
+		got, err := b.Status(t.Context(), "r1", nodes)
 		require.NoError(t, err)
-		require.True(t, r.Ended)
-		require.Equal(t, nodes[1:], r.Booted)
-		require.Contains(t, r.Failed[nodes[0]], "management node")
+		require.Equal(t, crus.BootDone, got[1].State)
+		require.Contains(t, got[0].Message, "management node")
 		require.Zero(t, w.Compute().Boots(nodes[0]))
 	})
 }
 
-// Wherever the process dies, another one that looks takes the reboot to its end, and each node boots once.
+// Wherever the process dies, another one takes the session to its end, and each node boots once.
 func TestKilledAnywhere(t *testing.T) {
 	scene := func(kill int64) int64 {
 		var points atomic.Int64
 		synctest.Test(t, func(t *testing.T) {
-			w, _ := site(t, 2)
-			nodes := w.Compute().Nodes()
-			require.NoError(t, w.Slurm().Drain(t.Context(), nodes, "test"))
-			first := w.Journal().Controller("first")
+			w, s := site(t, 2)
+			s.ID = "0b8a6f2e-5a0d-4f0e-8a51-6a0a3e6f3b11"
+			var commands atomic.Int64
 			cfg := config(w)
-			cfg.Journal = first
-			b := direct.New(cfg)
-			w.Journal().OnAppend(func(bool, lifecycle.Lease, lifecycle.Record) error {
+			cfg.Command = func(context.Context, string, string) error { commands.Add(1); return nil }
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			first := w.Journal().Controller("first")
+			isInCommand := false
+			w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
 				if points.Add(1) == kill {
 					first.Kill()
+					cancel()
 				}
 				return nil
 			})
-			err := b.Start(t.Context(), "r1", "cos", nodes)
-			time.Sleep(time.Minute)
-			b.Close()
-			cfg.Journal = w.Journal().Controller("second")
-			b = direct.New(cfg)
-			defer b.Close()
-			if _, unknown := b.Look(t.Context(), "r1"); unknown != nil {
-				require.ErrorIs(t, unknown, lifecycle.NotFound)
-				require.Error(t, err)
-				require.NoError(t, b.Start(t.Context(), "r1", "cos", nodes))
+			cfg.Journal = first
+			s.Boot = direct.New(cfg)
+			_ = crus.Run(ctx, s, lifecycle.WithJournal(first))
+			open, err := w.Journal().Find(t.Context(), lifecycle.Query{Open: true})
+			require.NoError(t, err)
+			for _, head := range open {
+				run, err := lifecycle.StatusOf(t.Context(), w.Journal(), head.Run)
+				require.NoError(t, err)
+				isInCommand = isInCommand || slices.ContainsFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "command" && s.Begun })
 			}
-			var r crus.Reboot
-			require.NoError(t, lifecycle.Wait(t.Context(), "the reboot", time.Minute, 3*time.Hour, func(ctx context.Context) (_ bool, _ string, err error) {
-				r, err = b.Look(ctx, "r1")
-				return r.Ended, fmt.Sprint(r), err
-			}))
-			require.ElementsMatch(t, nodes, r.Booted, "killed at %d: %v", kill, r)
-			time.Sleep(time.Hour) // the systems start
-			for _, x := range nodes {
+			cfg.Journal = w.Journal().Controller("second")
+			s.Boot = direct.New(cfg)
+			err = crus.Run(t.Context(), s, lifecycle.WithJournal(cfg.Journal))
+			require.LessOrEqual(t, commands.Load(), int64(2), "killed at %d", kill)
+			if isInCommand { // nobody knows whether the image was selected
+				require.ErrorAs(t, err, new(*crus.NodesError))
+				return
+			}
+			require.NoError(t, err, "killed at %d", kill)
+			for _, x := range w.Compute().Nodes() {
 				require.Equal(t, 1, w.Compute().Boots(x), "killed at %d", kill)
 			}
 		})
@@ -159,14 +161,13 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 			b := direct.New(cfg)
 			s.Boot = b
 			w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
-				if !before && r.Type == lifecycle.RecordPlan && r.Plan.Kind == "crus.direct.node" {
+				if !before && r.Type == lifecycle.RecordPlan && r.Plan.Kind == "crus.direct" {
 					first.Kill()
 					cancel()
 				}
 				return nil
 			})
 			require.Error(t, crus.Run(ctx, s, lifecycle.WithJournal(first)))
-			b.Close()
 			w.Journal().OnAppend(nil)
 			time.Sleep(20 * time.Minute)
 			require.NoError(t, w.Slurm().Resume(t.Context(), c.Nodes()))
@@ -176,14 +177,71 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 			}
 			cfg.Journal = w.Journal().Controller("second")
 			b = direct.New(cfg)
-			defer b.Close()
 			s.Boot = b
 			err := crus.Run(t.Context(), s, lifecycle.WithJournal(cfg.Journal))
 			require.Empty(t, c.Killed())
-			if jobs < direct.DefaultBootTimeout {
-				require.NoError(t, err)
-				require.Empty(t, c.Group("failed"))
-			}
+			require.NoError(t, err)
 		})
 	}
+}
+
+// noOverride is the BMC of a Cray EX blade; package redfish reports it in the same way.
+type noOverride struct{ power.Controller }
+
+func (noOverride) Boot(context.Context, power.BMC) (power.Boot, error) {
+	return power.Boot{}, lifecycle.Invalid.Errorf("the BMC has no boot override")
+}
+
+func (n noOverride) SetBoot(ctx context.Context, bmc power.BMC, _ power.Boot) error {
+	_, err := n.Boot(ctx, bmc)
+	return err
+}
+
+// noHistory is a boot script service that does not serve /endpoint-history.
+type noHistory struct{ bss.API }
+
+func (noHistory) LastFetch(context.Context, string, string) (int64, error) {
+	return 0, lifecycle.NotFound
+}
+
+func upgradesAll(t *testing.T, change func(*direct.Config)) {
+	synctest.Test(t, func(t *testing.T) {
+		w, s := site(t, 4)
+		cfg := config(w)
+		change(&cfg)
+		s.Boot = direct.New(cfg)
+		require.NoError(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())))
+		for _, x := range w.Compute().Nodes() {
+			require.Equal(t, 1, w.Compute().Boots(x))
+		}
+	})
+}
+
+func TestDirectBootsABlade(t *testing.T) {
+	upgradesAll(t, func(c *direct.Config) { c.Power = noOverride{c.Power} })
+}
+
+func TestDirectBootWithoutFetchHistory(t *testing.T) {
+	upgradesAll(t, func(c *direct.Config) { c.BSS = noHistory{c.BSS} })
+}
+
+func TestDirectBootWithoutBSS(t *testing.T) {
+	upgradesAll(t, func(c *direct.Config) { c.BSS, c.Images = nil, nil })
+	synctest.Test(t, func(t *testing.T) {
+		w, s := site(t, 4)
+		cfg := config(w)
+		cfg.BSS = nil
+		s.Boot = direct.New(cfg)
+		require.ErrorAs(t, crus.Run(t.Context(), s), &crus.FieldErrors{}, "nothing could give the nodes the image")
+		require.Zero(t, w.Compute().MostOut())
+	})
+}
+
+func TestShell(t *testing.T) {
+	shell := direct.Shell{Runner: slurm.Local{}}
+	image, err := shell.Image(`echo "image of $NODE"`)(t.Context(), "n1; $(id)")
+	require.NoError(t, err)
+	require.Equal(t, "image of n1; $(id)", image)
+	require.NoError(t, shell.Command(`test "$NODE $IMAGE" = "n1 new"`)(t.Context(), "n1", "new"))
+	require.ErrorAs(t, shell.Health("false\ntrue")(t.Context(), "n1"), new(*lifecycle.ExitError))
 }

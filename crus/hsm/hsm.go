@@ -111,18 +111,12 @@ func (c *Client) NodeNames(ctx context.Context, xnames []string) ([]string, erro
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if slices.ContainsFunc(xnames, func(x string) bool { return c.nids[x] == "" }) {
-		var answer struct {
-			Components []struct {
-				ID  string
-				NID json.Number
-			}
-		}
-		r := httpx.Request{Method: http.MethodGet, Path: "/State/Components", Query: url.Values{"type": {"Node"}}}
-		if _, err := c.http.Do(ctx, r, &answer); err != nil {
+		all, err := c.listNodes(ctx)
+		if err != nil {
 			return nil, lifecycle.Wrap(err, "hsm.NodeNames", "")
 		}
 		c.nids = map[string]string{}
-		for _, node := range answer.Components {
+		for _, node := range all {
 			if nid, err := node.NID.Int64(); err == nil {
 				c.nids[node.ID] = fmt.Sprintf("nid%06d", nid)
 			}
@@ -133,4 +127,28 @@ func (c *Client) NodeNames(ctx context.Context, xnames []string) ([]string, erro
 		names[i] = c.nids[x]
 	}
 	return names, nil
+}
+
+// RoleMembers returns the nodes of a role, such as Compute, or of a role and subrole, such as
+// Application_UAN.
+func (c *Client) RoleMembers(ctx context.Context, role string) (xnames []string, err error) {
+	all, err := c.listNodes(ctx)
+	for _, node := range all {
+		if role == node.Role || role == node.Role+"_"+node.SubRole {
+			xnames = append(xnames, node.ID)
+		}
+	}
+	return xnames, lifecycle.Wrap(err, "hsm.RoleMembers", "")
+}
+
+type component struct {
+	ID, Role, SubRole string
+	NID               json.Number
+}
+
+func (c *Client) listNodes(ctx context.Context) ([]component, error) {
+	var answer struct{ Components []component }
+	r := httpx.Request{Method: http.MethodGet, Path: "/State/Components", Query: url.Values{"type": {"Node"}}}
+	_, err := c.http.Do(ctx, r, &answer)
+	return answer.Components, err
 }

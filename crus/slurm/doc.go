@@ -4,7 +4,7 @@
 //	wlm := slurm.New(slurm.Config{Names: groups})                         // scontrol on this machine, nodes called nid000001
 //	wlm := slurm.New(slurm.Config{Runner: site.Exec, Node: uan, Names: groups}) // scontrol on the node uan
 //
-// The output is that of Slurm 22.05; options newer than that are not used. The user who runs scontrol must be Slurm's administrator
+// Versions before 22.05 are refused; newer options are not used. The user who runs scontrol and squeue must be Slurm's administrator
 // or operator.
 //
 // # How it reads nodes
@@ -12,6 +12,8 @@
 // A node's start is its BootTime and not its SlurmdStartTime, which moves also when only the daemon is restarted. Slurm computes
 // BootTime from the node's uptime, so that it differs by a second or two from one registration to the next, and is unknown for a
 // moment after a node was resumed.
+//
+// A node with a suspended job has the state IDLE, so the client asks squeue about every idle node.
 //
 // After a slurmctld was killed, a job that ended meanwhile can stay "running", and an upgrade waits for it. `scontrol reconfigure` ends
 // such jobs.

@@ -11,10 +11,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// local runs commands on this machine.
-type local struct{}
+// Local is a [lifecycle.Runner] that runs every command on this machine, whatever the node. It needs
+// Command.Stdout, and ignores Command.Stdin.
+type Local struct{}
 
-func (local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+// Run implements [lifecycle.Runner].
+func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if err := cmd.Check(); err != nil {
 		return lifecycle.Result{}, err
 	}

@@ -12,11 +12,11 @@ import (
 // A line of `scontrol -o show node` has fields whose values may contain blanks. State and BootTime stand before those that people
 // write; of the reason, its author and time mark the end.
 var (
-	nameField   = regexp.MustCompile(`^NodeName=(\S+) `)
-	memoryField = regexp.MustCompile(`\bAllocMem=([1-9]\d*)`)
-	stateField  = regexp.MustCompile(` State=(\S+)`)
-	bootField   = regexp.MustCompile(` BootTime=(\S+)`)
-	reasonField = regexp.MustCompile(` Reason=(.*?) \[[^\[\]]*@[^\[\]]*\]`)
+	nameField       = regexp.MustCompile(`^NodeName=(\S+) `)
+	partitionsField = regexp.MustCompile(` Partitions=(\S+)`)
+	stateField      = regexp.MustCompile(` State=(\S+)`)
+	bootField       = regexp.MustCompile(` BootTime=(\S+)`)
+	reasonField     = regexp.MustCompile(` Reason=(.*?) \[[^\[\]]*@(\d{4}-[\dT:-]+)\]`)
 )
 
 // parse reads one node, and reports false for a line that is none.
@@ -31,28 +31,27 @@ func parse(line string) (name string, n crus.Node, ok bool) {
 	if name == "" || n.State == "" {
 		return "", crus.Node{}, false
 	}
-	n.Reason = field(reasonField)
-	if booted, err := time.Parse("2006-01-02T15:04:05", field(bootField)); err == nil { // else it is None
-		n.Booted = booted
+	n.Booted = parseTime(field(bootField))
+	if found := reasonField.FindStringSubmatch(line); found != nil {
+		n.Reason, n.ReasonTime = found[1], parseTime(found[2])
 	}
-	base, flags := states(n.State)
+	words := strings.Split(n.State, "+") // "IDLE+DRAIN+NOT_RESPONDING"
 	has := func(states ...string) bool {
-		return slices.ContainsFunc(flags, func(flag string) bool { return slices.Contains(states, flag) })
+		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(states, word) })
 	}
-	suspended := base == "IDLE" && field(memoryField) != "" // a suspended job keeps its memory
-	n.Idle = slices.Contains([]string{"IDLE", "DOWN"}, base) && !has("COMPLETING") && !suspended
+	n.Busy = has("ALLOCATED", "MIXED", "COMPLETING")
+	n.Down = has("DOWN")
 	n.Drained = has("DRAIN", "FAIL")
-	n.Ready = slices.Contains([]string{"IDLE", "MIXED", "ALLOCATED"}, base) && !has("NOT_RESPONDING", "INVALID_REG", "REBOOT_ISSUED",
-		"POWERED_DOWN", "POWERING_DOWN", "POWERING_UP", "POWER_DOWN")
+	n.Invalid = has("INVALID_REG")
+	n.PoweringUp = n.Busy && has("POWERED_DOWN", "POWERING_UP")
+	n.Rebooting = has("REBOOT_ISSUED") || has("REBOOT_REQUESTED") && !n.Down
+	n.Idle = has("IDLE", "DOWN") && !n.Busy && !n.Rebooting
+	n.Responding = !has("UNKNOWN", "FUTURE", "NOT_RESPONDING", "REBOOT_ISSUED", "POWERED_DOWN", "POWERING_DOWN", "POWERING_UP")
 	return name, n, true
 }
 
-// states splits "IDLE+DRAIN+NOT_RESPONDING". Before Slurm 21.08 the last is "IDLE*+DRAIN".
-func states(text string) (base string, flags []string) {
-	flags = strings.Split(text, "+")
-	base = strings.TrimRight(flags[0], "*~#!%$@^-")
-	if strings.Contains(flags[0], "*") {
-		flags = append(flags, "NOT_RESPONDING")
-	}
-	return base, flags[1:]
+// parseTime returns the zero time for "None".
+func parseTime(text string) time.Time {
+	t, _ := time.Parse("2006-01-02T15:04:05", text)
+	return t
 }

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -17,15 +18,21 @@ import (
 //go:embed scontrol.sh
 var script string
 
+//go:embed squeue.sh
+var squeueScript string
+
 // The names of the commands, as a [lifecycle.Runner] sees them.
 const (
 	Show   = "slurm.show"   // changes nothing
 	Update = "slurm.update" // changes nodes
+	Jobs   = "slurm.jobs"   // runs squeue
 )
 
 // Scripts returns the programs that this package runs on nodes, by the names of their commands.
 func Scripts() map[string]string {
-	return map[string]string{Show: "# " + Show + "\n" + script, Update: "# " + Update + "\n" + script}
+	return map[string]string{
+		Show: "# " + Show + "\n" + script, Update: "# " + Update + "\n" + script, Jobs: "# " + Jobs + "\n" + squeueScript,
+	}
 }
 
 // Names tells how Slurm calls nodes. Package crus/hsm has one for clusters that name nodes by their NIDs.
@@ -34,28 +41,32 @@ type Names interface {
 	NodeNames(ctx context.Context, xnames []string) ([]string, error)
 }
 
-// Config says where scontrol runs. The zero Config runs it on this machine, for nodes that are called by their xnames.
+// Config says where scontrol runs. The zero Config runs it on this machine, and takes names as they are.
 type Config struct {
 	Runner lifecycle.Runner // default: this machine
 	Node   lifecycle.Node   // where Runner runs it
-	Names  Names            // default: Slurm calls nodes by their xnames
+	Names  Names            // default: the names are Slurm's
 }
 
 // Client is the [crus.WLM] of Slurm. A Client is safe for concurrent use.
 //
 // The kinds of its errors: Denied when the user may not change nodes; NotFound for a change of a node that Slurm does not know;
-// Invalid when there is no scontrol; Unavailable when slurmctld or the node does not answer; Unknown when the answer to a change was
+// Invalid when there is no scontrol, or one before 22.05; Unavailable when slurmctld, munge or the node does not answer;
+// Unknown when the answer to a change was
 // lost; Internal for other refusals of Slurm.
-type Client struct{ cfg Config }
+type Client struct {
+	cfg         Config
+	isSupported atomic.Bool // the version was checked
+}
 
 var _ crus.WLM = (*Client)(nil)
 
 // New returns a client. New does no I/O.
 func New(cfg Config) *Client {
 	if cfg.Runner == nil {
-		cfg.Runner = local{}
+		cfg.Runner = Local{}
 	}
-	return &Client{cfg}
+	return &Client{cfg: cfg}
 }
 
 // callTimeout bounds one scontrol, which gives up after 10 s by itself when slurmctld does not answer.
@@ -70,33 +81,106 @@ func (c *Client) Nodes(ctx context.Context, xnames []string) ([]crus.Node, error
 	return nodes, lifecycle.Wrap(err, "slurm.Nodes", "")
 }
 
-func (c *Client) nodes(ctx context.Context, xnames []string) ([]crus.Node, error) {
-	names, err := c.names(ctx, xnames)
+func (c *Client) nodes(ctx context.Context, ids []string) ([]crus.Node, error) {
+	names, err := c.names(ctx, ids)
 	if err != nil {
 		return nil, err
 	}
 	found := map[string]crus.Node{}
 	for _, list := range lists(names) {
-		out, err := c.scontrol(ctx, Show, "-o", "show", "node", list)
-		if err != nil && !strings.Contains(out, " not found") {
+		out, err := c.show(ctx, list)
+		if err != nil && strings.Contains(out+err.Error(), " not found") { // some versions stop at an unknown node
+			out, err = c.show(ctx)
+		}
+		if err != nil {
 			return nil, err
 		}
 		for line := range strings.Lines(out) {
 			if name, n, ok := parse(line); ok {
 				found[name] = n
-			} else if name, missing := strings.CutSuffix(strings.TrimSpace(line), " not found"); missing {
-				found[strings.TrimPrefix(name, "Node ")] = crus.Node{}
 			}
 		}
 	}
-	nodes := make([]crus.Node, len(xnames))
+	hasJobs, err := c.findJobs(ctx, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !found[name].Idle }))
+	if err != nil {
+		return nil, err
+	}
+	nodes := make([]crus.Node, len(ids))
 	for i, name := range names {
-		n, told := found[name]
-		if !told && name != "" {
-			return nil, lifecycle.Errorf(lifecycle.Internal, "", "", "scontrol told nothing about the node %s: run `scontrol show node %s`", name, name)
-		}
-		n.XName = xnames[i]
+		n := found[name]
+		n.Name, n.Busy, n.Idle = ids[i], n.Busy || hasJobs[name], n.Idle && !hasJobs[name]
 		nodes[i] = n
+	}
+	return nodes, nil
+}
+
+// show returns one line for each node of a list, or for all nodes, also of hidden partitions.
+func (c *Client) show(ctx context.Context, list ...string) (string, error) {
+	if err := c.checkVersion(ctx); err != nil {
+		return "", err
+	}
+	return c.run(ctx, Show, append([]string{"-a", "-o", "show", "node"}, list...)...)
+}
+
+// findJobs returns which of the nodes have a job. A node with a suspended job has the state IDLE.
+func (c *Client) findJobs(ctx context.Context, names []string) (map[string]bool, error) {
+	hasJobs := map[string]bool{}
+	for _, list := range lists(names) {
+		out, err := c.run(ctx, Jobs, list)
+		if err != nil {
+			return nil, err
+		}
+		for hosts := range strings.FieldsSeq(out) {
+			busy, err := lifecycle.ExpandHosts(hosts)
+			if err != nil {
+				return nil, lifecycle.Internal.Errorf("the output of squeue: %w", err)
+			}
+			for _, name := range busy {
+				hasJobs[name] = true
+			}
+		}
+	}
+	return hasJobs, nil
+}
+
+// oldestVersion is the first release whose states this package can read.
+const oldestVersion = "22.05"
+
+var versionField = regexp.MustCompile(`\b\d\d\.\d\d\b`)
+
+func (c *Client) checkVersion(ctx context.Context) error {
+	if c.isSupported.Load() {
+		return nil
+	}
+	out, err := c.run(ctx, Show, "--version")
+	if err != nil {
+		return err
+	}
+	if versionField.FindString(out) < oldestVersion {
+		return lifecycle.Invalid.Errorf("%.60q is not supported: upgrade to Slurm %s or later", strings.TrimSpace(out), oldestVersion)
+	}
+	c.isSupported.Store(true)
+	return nil
+}
+
+// Partition implements [crus.WLM]. With Config.Names the error is Invalid.
+func (c *Client) Partition(ctx context.Context, partition string) (nodes []string, err error) {
+	const op = "slurm.Partition"
+	if c.cfg.Names != nil {
+		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "this site names nodes by xnames: select them by a group")
+	}
+	out, err := c.show(ctx)
+	if err != nil {
+		return nil, lifecycle.Wrap(err, op, "")
+	}
+	for line := range strings.Lines(out) {
+		name, _, ok := parse(line)
+		if found := partitionsField.FindStringSubmatch(line); ok && found != nil && slices.Contains(strings.Split(found[1], ","), partition) {
+			nodes = append(nodes, name)
+		}
+	}
+	if len(nodes) == 0 {
+		return nil, lifecycle.Errorf(lifecycle.NotFound, op, "", "no node is in the partition %q: see sinfo --all", partition)
 	}
 	return nodes, nil
 }
@@ -117,7 +201,7 @@ func (c *Client) names(ctx context.Context, xnames []string) (names []string, er
 	}
 	for _, name := range names {
 		if name != "" && !nodeName.MatchString(name) || strings.EqualFold(name, "all") {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is not the name of a node in Slurm: correct Config.Names", name)
+			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is not the name of a node in Slurm", name)
 		}
 	}
 	return names, nil
@@ -175,18 +259,18 @@ func (c *Client) update(ctx context.Context, xnames []string, change ...string) 
 		return lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has no name in Slurm: correct Config.Names", xnames[i])
 	}
 	for _, list := range lists(names) {
-		if _, err := c.scontrol(ctx, Update, append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
+		if _, err := c.run(ctx, Update, append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *Client) scontrol(ctx context.Context, name string, args ...string) (string, error) {
+func (c *Client) run(ctx context.Context, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var out bytes.Buffer
-	_, err := c.cfg.Runner.Run(ctx, c.cfg.Node, lifecycle.Command{Name: name, Script: Scripts()[name], Args: args, Stdout: &out})
+	_, err := c.cfg.Runner.Run(ctx, c.cfg.Node, lifecycle.Command{Name: name, Script: Scripts()[name], Args: args, Stdout: &out, Reads: name != Update})
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
 		err = &lifecycle.Error{Kind: kindOf(exit, name), Err: err}
@@ -201,17 +285,18 @@ func kindOf(exit *lifecycle.ExitError, name string) lifecycle.Kind {
 		kind lifecycle.Kind
 	}{
 		{"Unable to contact slurm controller", lifecycle.Unavailable},
+		{"Munge", lifecycle.Unavailable}, // munged is being restarted
+		{"authentication error", lifecycle.Unavailable},
 		{"timed out", lifecycle.Unknown},
 		{"missing socket", lifecycle.Unknown}, // slurmctld ended before it answered
 		{"Zero Bytes were transmitted", lifecycle.Unknown},
 		{"Invalid user id", lifecycle.Denied},
 		{"ermission denied", lifecycle.Denied},
-		{"authentication error", lifecycle.Denied},
 		{"Invalid node name", lifecycle.NotFound},
 	} {
 		switch {
 		case !strings.Contains(exit.Stderr, r.text):
-		case r.kind == lifecycle.Unknown && name == Show:
+		case r.kind == lifecycle.Unknown && name != Update:
 			return lifecycle.Unavailable
 		default:
 			return r.kind

@@ -1,10 +1,10 @@
 package slurm_test
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -17,11 +17,20 @@ import (
 
 // said is a node on which scontrol prints that, and ends with status 1 if it is an error.
 type said struct {
-	out, err string
-	asked    [][]string
+	out, err      string
+	version, jobs string // of scontrol --version, and of squeue
+	asked         [][]string
 }
 
 func (s *said) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	switch {
+	case cmd.Args[0] == "--version":
+		_, _ = io.WriteString(cmd.Stdout, cmp.Or(s.version, "slurm-wlm 22.05.8"))
+		return lifecycle.Result{}, nil
+	case cmd.Name == slurm.Jobs:
+		_, _ = io.WriteString(cmd.Stdout, s.jobs)
+		return lifecycle.Result{}, nil
+	}
 	s.asked = append(s.asked, cmd.Args)
 	_, _ = io.WriteString(cmd.Stdout, s.out)
 	if s.err != "" {
@@ -38,25 +47,37 @@ func TestNodes(t *testing.T) {
 		line string
 		want crus.Node
 	}{
-		{head + "State=IDLE" + tail, crus.Node{State: "IDLE", Idle: true, Ready: true, Booted: booted}},
+		{head + "State=IDLE" + tail, crus.Node{State: "IDLE", Idle: true, Responding: true, Booted: booted}},
 		{head + "State=MIXED+DRAIN" + tail + " Reason=a b State=IDLE [root@2026-12-17T20:10:45] Comment=hello State=DOWN [x@y]",
-			crus.Node{State: "MIXED+DRAIN", Ready: true, Drained: true, Reason: "a b State=IDLE", Booted: booted}},
-		{head + "State=IDLE+FAIL" + tail, crus.Node{State: "IDLE+FAIL", Idle: true, Ready: true, Drained: true, Booted: booted}},
-		{head + "State=IDLE+COMPLETING+DRAIN" + tail, crus.Node{State: "IDLE+COMPLETING+DRAIN", Ready: true, Drained: true, Booted: booted}},
-		{head + "State=DOWN+DRAIN+NOT_RESPONDING" + tail, crus.Node{State: "DOWN+DRAIN+NOT_RESPONDING", Idle: true, Drained: true, Booted: booted}},
-		{head + "State=IDLE*+DRAIN" + tail, crus.Node{State: "IDLE*+DRAIN", Idle: true, Drained: true, Booted: booted}},
+			crus.Node{State: "MIXED+DRAIN", Busy: true, ReasonTime: time.Date(2026, 12, 17, 20, 10, 45, 0, time.UTC), Responding: true, Drained: true, Reason: "a b State=IDLE", Booted: booted}},
+		{head + "State=IDLE+FAIL" + tail, crus.Node{State: "IDLE+FAIL", Idle: true, Responding: true, Drained: true, Booted: booted}},
+		{head + "State=IDLE+COMPLETING+DRAIN" + tail, crus.Node{State: "IDLE+COMPLETING+DRAIN", Busy: true, Responding: true, Drained: true, Booted: booted}},
+		{head + "State=DOWN+DRAIN+NOT_RESPONDING" + tail, crus.Node{State: "DOWN+DRAIN+NOT_RESPONDING", Down: true, Idle: true, Drained: true, Booted: booted}},
+		{head + "State=DOWN+DRAIN" + tail, crus.Node{State: "DOWN+DRAIN", Idle: true, Down: true, Responding: true, Drained: true, Booted: booted}},
+		{"NodeName=n1 State=DOWN+REBOOT_ISSUED", crus.Node{State: "DOWN+REBOOT_ISSUED", Down: true, Rebooting: true}},
+		{"NodeName=n1 State=ALLOCATED+POWERING_UP", crus.Node{State: "ALLOCATED+POWERING_UP", Busy: true, PoweringUp: true}},
 		{head + "State=UNKNOWN BootTime=None", crus.Node{State: "UNKNOWN"}},
-		{"Node n1 not found", crus.Node{}},
 	} {
-		tt.want.XName = "n1"
+		tt.want.Name = "n1"
 		s := &said{out: tt.line + "\n"}
-		if strings.HasPrefix(tt.line, "Node n1") {
-			s.err = " "
-		}
 		nodes, err := slurm.New(slurm.Config{Runner: s}).Nodes(t.Context(), []string{"n1"})
 		require.NoError(t, err)
 		require.Equal(t, []crus.Node{tt.want}, nodes, tt.line)
 	}
+}
+
+func TestIdleNodeWithAJob(t *testing.T) {
+	s := &said{out: "NodeName=n1 State=IDLE\nNodeName=n3 State=IDLE\n", jobs: "n[0-2]\n"}
+	nodes, err := slurm.New(slurm.Config{Runner: s}).Nodes(t.Context(), []string{"n1", "n3"})
+	require.NoError(t, err)
+	require.True(t, nodes[0].Busy && !nodes[0].Idle, "%+v", nodes[0])
+	require.True(t, nodes[1].Idle)
+}
+
+func TestOldVersionsAreRefusedByName(t *testing.T) {
+	_, err := slurm.New(slurm.Config{Runner: &said{version: "slurm 21.08.8-2"}}).Nodes(t.Context(), []string{"n1"})
+	require.ErrorIs(t, err, lifecycle.Invalid)
+	require.ErrorContains(t, err, "21.08.8")
 }
 
 func TestErrors(t *testing.T) {
@@ -65,7 +86,7 @@ func TestErrors(t *testing.T) {
 		"slurm_update error: Socket timed out on send/recv operation":                 {lifecycle.Unavailable, lifecycle.Unknown},
 		"slurm_load_partitions error: Unexpected missing socket error":                {lifecycle.Unavailable, lifecycle.Unknown},
 		"slurm_update error: Invalid user id":                                         {lifecycle.Denied, lifecycle.Denied},
-		"slurm_update error: Protocol authentication error":                           {lifecycle.Denied, lifecycle.Denied},
+		"slurm_update error: Protocol authentication error":                           {lifecycle.Unavailable, lifecycle.Unavailable},
 		"slurm_update error: Invalid node name specified":                             {lifecycle.NotFound, lifecycle.NotFound},
 		"something else": {lifecycle.Internal, lifecycle.Internal},
 	} {

@@ -1,22 +1,29 @@
 package fakehttp
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// routeBOS serves the part of the boot orchestration service that reboots nodes (Cray-HPE/bos, version 2 of its API): reading
-// and writing templates, creating and reading sessions, and listing the components of a session.
+// routeBOS serves the part of the boot orchestration service that reboots nodes (Cray-HPE/bos, version 2 of its API): templates
+// and their validation, sessions, and listing and disabling components.
 func (s *server) routeBOS(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v2/sessiontemplates/{name}", s.bootTemplate)
 	mux.HandleFunc("PUT /v2/sessiontemplates/{name}", s.putTemplate)
 	mux.HandleFunc("POST /v2/sessions", s.startBoot)
 	mux.HandleFunc("GET /v2/sessions/{name}", s.bootSession)
+	mux.HandleFunc("GET /v2/sessiontemplatesvalid/{name}", s.validateTemplate)
+	mux.HandleFunc("GET /v2/sessions", s.bootSessions)
+	mux.HandleFunc("DELETE /v2/sessions/{name}", s.deleteBootSession)
+	mux.HandleFunc("PATCH /v2/components/{xname}", s.disableComponent)
 	mux.HandleFunc("GET /v2/components", s.bootComponents)
 }
 
@@ -54,7 +61,7 @@ type bootSet struct {
 }
 
 func (s *server) bootTemplate(w http.ResponseWriter, r *http.Request) {
-	groups, err := s.Cluster.BootTemplate(r.Context(), r.PathValue("name"))
+	groups, _, err := s.Cluster.BootTemplate(r.Context(), r.PathValue("name"))
 	if err != nil {
 		bosFailed(w, err)
 		return
@@ -103,21 +110,56 @@ func (s *server) startBoot(w http.ResponseWriter, r *http.Request) {
 	answerStatus(w, http.StatusCreated, session)
 }
 
-func (s *server) bootSession(w http.ResponseWriter, r *http.Request) {
-	session, _, err := s.Cluster.BootSession(r.Context(), r.PathValue("name"))
+// bosAnswer writes v, or the error.
+func bosAnswer(w http.ResponseWriter, v any, err error) {
 	if err != nil {
 		bosFailed(w, err)
 		return
 	}
-	answerJSON(w, session)
+	answerJSON(w, v)
 }
 
-// bootComponents lists the components of one session; none for an unknown one.
-func (s *server) bootComponents(w http.ResponseWriter, r *http.Request) {
-	_, nodes, err := s.Cluster.BootSession(r.Context(), r.URL.Query().Get("session"))
-	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
+// validateTemplate answers 200 for an invalid template too.
+func (s *server) validateTemplate(w http.ResponseWriter, r *http.Request) {
+	_, verdict, err := s.Cluster.BootTemplate(r.Context(), r.PathValue("name"))
+	bosAnswer(w, verdict, err)
+}
+
+func (s *server) bootSession(w http.ResponseWriter, r *http.Request) {
+	all, err := s.Cluster.ListBootSessions(r.Context())
+	if i := slices.IndexFunc(all, func(b fakes.BOSSession) bool { return b.Name == r.PathValue("name") }); i >= 0 {
+		bosAnswer(w, all[i], err)
+		return
+	}
+	bosFailed(w, cmp.Or(err, lifecycle.NotFound.Errorf("Session '%s' does not exist", r.PathValue("name"))))
+}
+
+func (s *server) bootSessions(w http.ResponseWriter, r *http.Request) {
+	all, err := s.Cluster.ListBootSessions(r.Context())
+	if status := r.URL.Query().Get("status"); status != "" {
+		all = slices.DeleteFunc(all, func(b fakes.BOSSession) bool { return b.Status.Status != status })
+	}
+	bosAnswer(w, append([]fakes.BOSSession{}, all...), err)
+}
+
+func (s *server) deleteBootSession(w http.ResponseWriter, r *http.Request) {
+	if err := s.Cluster.DeleteBootSession(r.Context(), r.PathValue("name")); err != nil {
 		bosFailed(w, err)
 		return
 	}
-	answerJSON(w, append([]fakes.BOSComponent{}, nodes...))
+	w.WriteHeader(http.StatusNoContent)
+}
+
+func (s *server) bootComponents(w http.ResponseWriter, r *http.Request) {
+	nodes, err := s.Cluster.BootComponents(r.Context(), strings.Split(r.URL.Query().Get("ids"), ","))
+	bosAnswer(w, append([]fakes.BOSComponent{}, nodes...), err)
+}
+
+func (s *server) disableComponent(w http.ResponseWriter, r *http.Request) {
+	patch := fakes.BOSComponent{ID: r.PathValue("xname"), Enabled: true}
+	if err := json.NewDecoder(r.Body).Decode(&patch); err != nil || patch.Enabled {
+		bosProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates enabled: false only")
+		return
+	}
+	bosAnswer(w, patch, s.Cluster.DisableBootComponent(r.Context(), patch.ID, patch.Error))
 }

@@ -24,7 +24,7 @@ func computeFaces(w *fakes.Cluster) map[string]crus.Session {
 	groups := hsm.New(hsm.Config{URL: "http://gw.test/apis/smd/hsm/v2", HTTP: client})
 	return map[string]crus.Session{
 		"memory": {Groups: w.Groups(), Boot: w.BOS(), WLM: w.Slurm()},
-		"wire": {Groups: groups, Boot: bos.New(bos.Config{URL: "http://gw.test/apis/bos", HTTP: client}),
+		"wire": {Groups: groups, Boot: bos.New(bos.Config{URL: "http://gw.test/apis/bos", HTTP: client, Inventory: groups}),
 			WLM: slurm.New(slurm.Config{Runner: w.Exec(), Node: lifecycle.Node{Name: "ncn-w001"}, Names: groups})},
 	}
 }
@@ -48,6 +48,7 @@ func TestComputeConforms(t *testing.T) {
 				s := computeFaces(w)[face]
 				crustest.Groups(t, s.Groups, site)
 				crustest.WLM(t, s.WLM, site)
+				require.NoError(t, s.WLM.Drain(t.Context(), site.Nodes, "test"))
 				crustest.Boot(t, s.Boot, site)
 				require.Zero(t, w.Compute().Boots(site.Nodes[2]), "it was not selected")
 			})
@@ -68,7 +69,7 @@ func TestSessionOverTheWire(t *testing.T) {
 		w.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 3})
 		w.LoseReply(fakes.Exec.Command(slurm.Update).Times(2))
 		w.Fail(fakes.Exec.Command(slurm.Show).After(5).Times(9), lifecycle.Unavailable)
-		require.NoError(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())))
+		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
 		require.Equal(t, site.Nodes[1:2], c.Group("failed"))
 		require.Equal(t, 2, c.BootSessions())
 		for _, x := range site.Nodes {

@@ -93,6 +93,11 @@ func command(name string) func(*invocation) int {
 		return rpm
 	case "scontrol":
 		return func(c *invocation) int { return c.sh.m.Scontrol(c.args, c.out, c.err) }
+	case "squeue":
+		return func(c *invocation) int {
+			_, list, _ := strings.Cut(strings.Join(c.args, " "), "--nodelist=")
+			return c.sh.m.Squeue(list, c.out, c.err)
+		}
 	case "systemctl":
 		return systemctl
 	case "setsid":

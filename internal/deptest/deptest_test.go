@@ -64,7 +64,7 @@ func TestArrows(t *testing.T) {
 		"crus/slurm":           {"", "crus"},
 		"crus/bos":             {"", "crus", "internal/httpx"},
 		"crus/hsm":             {"", "crus", "internal/httpx"},
-		"crus/direct":          {"", "job", "job/rollout", "power", "bss", "crus"},
+		"crus/direct":          {"", "journal", "power", "bss", "crus"},
 		"maintenance":          {"", "job", "job/rollout", "ncn", "internal/shell"},
 		"fakes":                {"", "journal", "power", "bss", "backup", "kube", "etcd", "crus", "ncn", "ncn/services", "internal/rpmfile"},
 		"fakes/fakehttp":       {"", "power", "bss", "ncn/services", "fakes"},

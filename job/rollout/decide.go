@@ -41,6 +41,7 @@ type HostState struct {
 	Late     bool              // the host exceeded its deadline and was told to stop
 	Held     string            // by whom and why the host is held; empty when not held
 	Out      *lifecycle.Outage // nil when the host is available
+	Deferred bool              // [Rollout.Admit] does not let the host start now
 
 	rev int64 // the last record of its run when it was started
 }
@@ -512,7 +513,7 @@ func (r *rules) choose(s *State, wave, slots int, d *Decision) {
 			break
 		}
 		h, group := &s.Hosts[i], r.group[i]
-		if !h.waits() || h.setAside() || r.isBarred(i) {
+		if !h.waits() || h.Deferred || h.setAside() || r.isBarred(i) {
 			continue
 		}
 		more := 1

@@ -64,6 +64,10 @@ type Rollout struct {
 	Out func(ctx context.Context) ([]lifecycle.Outage, error)
 	// Health returns nil when the next wave may begin. Health is called between waves, every Poll. nil: waves follow at once.
 	Health func(ctx context.Context) error
+	// Admit is called before every decision, and at least every Poll. It may set Deferred of waiting
+	// hosts, so that later hosts start first, and must change nothing else. A preview does not call
+	// Admit. nil: hosts start in their order.
+	Admit func(ctx context.Context, s *State)
 	// Options apply to every run, before the options of Run: the journal, observers, the actor.
 	Options []lifecycle.Option
 	// Poll is the polling interval for Out, Health and the journal's requests. Default: [DefaultPoll].
@@ -359,6 +363,7 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 // turn makes one decision, acts on it, and waits for the next event. turn returns [lifecycle.Open] until the hosts have ended.
 func (d *driver) turn(ctx context.Context) lifecycle.State {
 	d.takeRequests(ctx)
+	d.admit(ctx)
 	d.state.noLaterThan(d.Now())
 	var next Decision
 	outIsFresh := d.rollout.Out == nil
@@ -380,6 +385,17 @@ func (d *driver) turn(ctx context.Context) lifecycle.State {
 	d.tell(next.Why)
 	d.wait(ctx, next.WaitUntil)
 	return lifecycle.Open
+}
+
+func (d *driver) admit(ctx context.Context) {
+	if d.rollout.Admit == nil || d.stopped != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	if err := guard.Call("Admit", func() error { d.rollout.Admit(ctx, &d.state); return nil }); err != nil {
+		d.stop(err)
+	}
 }
 
 // act carries out a decision, and reports whether to decide again at once.

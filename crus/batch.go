@@ -1,0 +1,82 @@
+package crus
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// maxLinger is the longest time for which a call waits for other nodes to join.
+const maxLinger = 500 * time.Millisecond
+
+// batcher merges the calls of many nodes' runs into one call of a service.
+type batcher struct {
+	linger time.Duration
+
+	mu   sync.Mutex
+	open map[string]*batch // by key: the batches that take further nodes
+}
+
+type batch struct {
+	nodes   []string
+	done    chan struct{} // closed when results and err are set
+	results any
+	err     error
+}
+
+func newBatcher(linger time.Duration) *batcher {
+	return &batcher{linger: linger, open: map[string]*batch{}}
+}
+
+// join adds a node to the batch of a key, and returns the node's index. The first node lingers, and
+// then calls f for all. The call begins after each node has joined, so no answer is stale.
+func (b *batcher) join(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
+	b.mu.Lock()
+	own := b.open[key]
+	if own == nil {
+		own = &batch{done: make(chan struct{}), err: lifecycle.Internal.Errorf("the call %q has panicked", key)}
+		b.open[key] = own
+	}
+	i := len(own.nodes)
+	own.nodes = append(own.nodes, node)
+	b.mu.Unlock()
+	if i > 0 {
+		<-own.done // all runs of a driver end with the same context
+		return own, i
+	}
+	defer close(own.done)
+	sleep(ctx, b.linger)
+	b.mu.Lock()
+	delete(b.open, key)
+	b.mu.Unlock()
+	own.results, own.err = f(own.nodes)
+	return own, i
+}
+
+// change calls f once for all nodes that come with the same key at about the same time.
+func (b *batcher) change(ctx context.Context, key, node string, f func(nodes []string) error) error {
+	own, _ := b.join(ctx, key, node, func(nodes []string) (any, error) { return nil, f(nodes) })
+	return own.err
+}
+
+// query is [batcher.change] for a function with one result for each node.
+func query[T any](ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error)) (v T, err error) {
+	own, i := b.join(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })
+	results, _ := own.results.([]T)
+	switch {
+	case own.err != nil:
+		return v, own.err
+	case len(results) != len(own.nodes):
+		return v, lifecycle.Internal.Errorf("%d answers for %d nodes", len(results), len(own.nodes))
+	}
+	return results[i], nil
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

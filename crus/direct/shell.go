@@ -1,0 +1,49 @@
+package direct
+
+import (
+	"bytes"
+	"context"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Shell turns a site's shell scripts into the functions of [Config] and of crus.Session. The scripts
+// run on one machine, such as the head node, and find the node's name in $NODE. A script fails with
+// an exit status other than 0, and should say why on standard error.
+type Shell struct {
+	Runner lifecycle.Runner
+	Host   lifecycle.Node // where Runner runs the scripts
+}
+
+// Command returns a function for Config.Command. The script finds the template's name in $IMAGE.
+func (s Shell) Command(script string) func(ctx context.Context, node, image string) error {
+	return func(ctx context.Context, node, image string) error {
+		_, err := s.run(ctx, "direct.command", script, node, image)
+		return err
+	}
+}
+
+// Image returns a function for Session.Image. The script prints the name of the running image.
+func (s Shell) Image(script string) func(ctx context.Context, node string) (string, error) {
+	return func(ctx context.Context, node string) (string, error) {
+		return s.run(ctx, "direct.image", script, node, "")
+	}
+}
+
+// Health returns a function for Session.Health.
+func (s Shell) Health(script string) func(ctx context.Context, node string) error {
+	return func(ctx context.Context, node string) error {
+		_, err := s.run(ctx, "direct.health", script, node, "")
+		return err
+	}
+}
+
+func (s Shell) run(ctx context.Context, name, script, node, image string) (string, error) {
+	const preamble = "IFS= read -r NODE\nIFS= read -r IMAGE\nexport NODE IMAGE\nset -e\n"
+	var out bytes.Buffer
+	_, err := s.Runner.Run(ctx, s.Host, lifecycle.Command{
+		Name: name, Script: preamble + script, Args: []string{node, image}, Stdout: &out,
+	})
+	return strings.TrimSpace(out.String()), err
+}

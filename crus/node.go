@@ -1,0 +1,204 @@
+package crus
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+const nodeKind = "crus.node"
+
+// The steps of a node's run. Their records are the node's durable record.
+const (
+	stepRecord  = "record"  // its result is an earlierState
+	stepDrain   = "drain"   // its result is a bootRequest
+	stepReboot  = "reboot"  // its intent means that the reboot may have been requested
+	stepBoot    = "boot"    // its result means that the boot is proven
+	stepVerify  = "verify"  // image and health
+	stepResume  = "resume"  // its result means that the node is upgraded
+	stepCleanUp = "cleanup" // after any outcome
+)
+
+const (
+	// outageTimeout limits the time for which a service may fail without a break.
+	outageTimeout = time.Hour
+	// stepTimeout is only a backstop: each wait has a limit of its own, and a pause has none.
+	stepTimeout = 365 * 24 * time.Hour
+)
+
+// The reasons that the workload manager shows; the ID of the session follows. The original CRUS has
+// the same words.
+const (
+	reasonDrain  = "rolling-upgrade "
+	reasonFailed = "upgrading-boot-session-failed "
+	reasonLate   = "upgrading-time-out-wlm-waiting "
+)
+
+// earlierState is the state of a node before the session changed it.
+type earlierState struct {
+	State  string `json:"state"`
+	Reason string `json:"reason,omitempty"`
+	IsOut  bool   `json:"outOfService,omitempty"`
+}
+
+// bootRequest is what identifies and proves a node's reboot.
+type bootRequest struct {
+	ID       string    `json:"request"`
+	LastBoot time.Time `json:"lastBoot,omitzero"`
+}
+
+// nodeRun takes one node through the upgrade.
+type nodeRun struct {
+	*driver
+	name         string
+	drainedSince time.Time // as far as this process has seen
+	wasResumed   bool      // the node was seen in service after its reboot was requested
+}
+
+func (d *driver) plan(name string) *lifecycle.Plan {
+	n := &nodeRun{driver: d, name: name}
+	// A retry begins anew, with the state that the node has then: so all steps but the last are Temporary.
+	step := func(id string, effect lifecycle.Effect, do func(context.Context) error, summary string) lifecycle.Step {
+		return lifecycle.Step{
+			ID: id, Summary: summary, Effect: effect, Do: do, Timeout: stepTimeout,
+			Temporary: id != stepResume && id != stepCleanUp, Commits: id == stepReboot,
+		}
+	}
+	args, _ := json.Marshal(name) // a string
+	return &lifecycle.Plan{
+		ID: d.ID + "-" + name, Kind: nodeKind, Target: name, Args: args,
+		Steps: []lifecycle.Step{
+			step(stepRecord, lifecycle.Read, n.record, "record the node's state"),
+			step(stepDrain, lifecycle.Idempotent, n.drain, "drain, and wait for jobs to end and for a turn to boot"),
+			step(stepReboot, lifecycle.Idempotent, n.reboot, "request the reboot"),
+			step(stepBoot, lifecycle.Idempotent, n.awaitBoot, "wait until the node has booted and registered"),
+			step(stepVerify, lifecycle.Read, n.verify, "check image and health"),
+			step(stepResume, lifecycle.Idempotent, n.resume, "return the node to service"),
+		},
+		Finally: []lifecycle.Step{
+			step(stepCleanUp, lifecycle.Idempotent, n.cleanUp, "withdraw an unfinished reboot, and update the groups"),
+		},
+	}
+}
+
+// remember makes v the result of the current step.
+func remember(ctx context.Context, v any) {
+	text, _ := json.Marshal(v) // strings, times and booleans
+	lifecycle.Remark(ctx, string(text))
+}
+
+// recall returns what a step has remembered, or the zero value if the step has not succeeded.
+func recall[T any](ctx context.Context, step string) (v T) {
+	_ = json.Unmarshal([]byte(lifecycle.LastRecord(ctx, step).Message), &v)
+	return v
+}
+
+// failure ends a wait. All other errors are outages.
+type failure struct{ error }
+
+func fail(kind lifecycle.Kind, format string, args ...any) error {
+	return failure{kind.Errorf(format, args...)}
+}
+
+// failIfRefused makes a service's refusal of a change a failure.
+func failIfRefused(err error) error {
+	if kind := lifecycle.KindOf(err); err == nil || kind.Temporary() || kind == lifecycle.Unknown {
+		return err
+	}
+	return failure{err}
+}
+
+// condition returns why a wait goes on, or "" to end it. waited does not include outages.
+type condition func(ctx context.Context, waited time.Duration) (why string, err error)
+
+// wait calls cond in each polling interval. All nodes poll at the same moments, so that their calls
+// merge. An error that is no [failure] is no fault of the node, and is retried for outageTimeout.
+func (n *nodeRun) wait(ctx context.Context, what string, cond condition) error {
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	var waited, outage time.Duration
+	for told := ""; ; {
+		began := time.Now()
+		if execution.Step != stepCleanUp {
+			if err := lifecycle.SafePoint(ctx); err != nil {
+				return err
+			}
+		}
+		why, err := cond(ctx, waited)
+		if f, ok := errors.AsType[failure](err); ok {
+			return f.error
+		}
+		switch {
+		case err == nil && why == "":
+			return nil
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil && outage >= outageTimeout:
+			return lifecycle.Unavailable.Errorf("no answer for %v while waiting for %s: %w", outageTimeout, what, err)
+		case err != nil:
+			why = err.Error()
+		}
+		if why != told {
+			told = why
+			lifecycle.Notify(ctx, what, why)
+		}
+		now := time.Now()
+		sleep(ctx, now.Truncate(n.Poll).Add(n.Poll).Sub(now))
+		if outage += time.Since(began); err == nil {
+			waited, outage = waited+time.Since(began), 0
+		}
+	}
+}
+
+// read returns the node's present state in the workload manager.
+func (n *nodeRun) read(ctx context.Context) (Node, error) {
+	state, err := query(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
+		return n.WLM.Nodes(ctx, nodes)
+	})
+	if err == nil && state.State == "" {
+		err = fail(lifecycle.NotFound, "the workload manager no longer knows the node")
+	}
+	return state, err
+}
+
+func (n *nodeRun) sendDrain(ctx context.Context, reason string) error {
+	return n.batcher.change(ctx, "drain "+reason, n.name, func(nodes []string) error {
+		return n.WLM.Drain(ctx, nodes, reason)
+	})
+}
+
+func (n *nodeRun) sendResume(ctx context.Context) error {
+	return n.batcher.change(ctx, "resume", n.name, func(nodes []string) error { return n.WLM.Resume(ctx, nodes) })
+}
+
+// hasOurDrain reports whether the drain of this session still stands. A drain of somebody else
+// replaces the reason; Slurm itself only appends to it.
+func (n *nodeRun) hasOurDrain(state Node) bool {
+	return state.Drained && strings.Contains(state.Reason, reasonDrain+n.ID)
+}
+
+// isFailureMark reports whether a reason says that an upgrade of the node has failed.
+func isFailureMark(reason string) bool {
+	return strings.HasPrefix(reason, reasonFailed) || strings.HasPrefix(reason, reasonLate)
+}
+
+// changeGroup adds the node to a group, or removes it. An empty label is ignored.
+func (n *nodeRun) changeGroup(ctx context.Context, label string, isMember bool) error {
+	if label == "" {
+		return nil
+	}
+	key, change := "remove "+label, n.Groups.Remove
+	if isMember {
+		key, change = "add "+label, n.Groups.Add
+	}
+	return n.wait(ctx, "the group "+label, func(ctx context.Context, _ time.Duration) (string, error) {
+		err := n.batcher.change(ctx, key, n.name, func(nodes []string) error { return change(ctx, label, nodes) })
+		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) {
+			err = failure{err}
+		}
+		return "", err
+	})
+}

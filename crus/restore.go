@@ -1,0 +1,126 @@
+package crus
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// converge calls fix until it has had nothing to do for the time Settle.
+func (n *nodeRun) converge(ctx context.Context, what string, fix func(context.Context) (string, error)) error {
+	var since time.Time
+	return n.wait(ctx, what, func(ctx context.Context, waited time.Duration) (string, error) {
+		why, err := fix(ctx)
+		switch {
+		case err == nil && why != "" && waited >= n.ReadyTimeout:
+			return "", fail(lifecycle.Timeout, "waited %v for %s; last seen: %s", n.ReadyTimeout, what, why)
+		case err != nil || why != "":
+			since = time.Time{}
+			return why, err
+		case since.IsZero():
+			since = time.Now()
+		}
+		if time.Since(since) < n.Settle {
+			return "confirming", nil
+		}
+		return "", nil
+	})
+}
+
+// resume returns an upgraded node to its earlier state, and confirms that.
+func (n *nodeRun) resume(ctx context.Context) error {
+	n.scheduler.report(n.name, booting)
+	earlier := recall[earlierState](ctx, stepRecord)
+	hadFailed := earlier.IsOut && isFailureMark(earlier.Reason) // this upgrade is the repair
+	staysOut := earlier.IsOut && !hadFailed
+	return n.converge(ctx, "the node to take jobs", func(ctx context.Context) (string, error) {
+		state, err := n.read(ctx)
+		switch {
+		case err != nil:
+			return "", err
+		case n.hasOurDrain(state), hadFailed && state.Drained && isFailureMark(state.Reason):
+			status, err := n.readBootStatus(ctx) // the boot may have been proven days ago, before a crash
+			if err != nil {
+				return "", err
+			}
+			if status.State != BootDone {
+				return "", fail(lifecycle.Conflict, "the boot service no longer confirms the boot: %s", status.Message)
+			}
+			return "resuming", n.sendResume(ctx)
+		case !state.Drained && staysOut:
+			return "draining as before", n.sendDrain(ctx, n.drainReason(ctx))
+		case state.TakesJobs():
+			return "", nil
+		case !state.Drained || state.Booted.IsZero():
+			return state.State, nil
+		case !staysOut && state.Reason != earlier.Reason && !state.ReasonTime.Before(state.Booted):
+			return "", fail(lifecycle.Precondition, "drained after the boot: %s", state.Reason)
+		}
+		lifecycle.Remark(ctx, "stays out of service: "+state.Reason)
+		return "", nil
+	})
+}
+
+// cleanUp ends the run, however far it came. A node that was not touched returns to its earlier
+// state, and a node whose reboot went wrong stays out of service.
+func (n *nodeRun) cleanUp(ctx context.Context) (err error) {
+	isUpgraded := lifecycle.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
+	isRequested := lifecycle.LastRecord(ctx, stepReboot).Type != ""
+	isTouched, cause := false, firstFailure(ctx)
+	if isRequested {
+		n.scheduler.report(n.name, booting)
+	}
+	if isRequested && !isUpgraded {
+		isTouched, err = n.withdraw(ctx)
+	}
+	if !isUpgraded {
+		err = errors.Join(err, n.restore(ctx, isTouched, cause))
+	}
+	if isRequested { // first, because the two groups may exclude each other
+		err = errors.Join(err, n.changeGroup(ctx, n.UpgradingLabel, false))
+	}
+	if isUpgraded || isTouched || cause != lifecycle.Canceled { // an earlier attempt may have failed
+		err = errors.Join(err, n.changeGroup(ctx, n.FailedLabel, !isUpgraded))
+	}
+	return err
+}
+
+// firstFailure returns the kind of the step that failed. Without one, the run was canceled.
+func firstFailure(ctx context.Context) lifecycle.Kind {
+	for _, step := range []string{stepDrain, stepReboot, stepBoot, stepVerify, stepResume} {
+		if r := lifecycle.LastRecord(ctx, step); r.Outcome == lifecycle.OutcomeFailed {
+			return r.Kind
+		}
+	}
+	return lifecycle.Canceled
+}
+
+// restore gives a node that is not upgraded its final state. The drains of others are kept.
+func (n *nodeRun) restore(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
+	earlier := recall[earlierState](ctx, stepRecord)
+	mark := reasonFailed + n.ID
+	if cause == lifecycle.Timeout {
+		mark = reasonLate + n.ID
+	}
+	isRequested := lifecycle.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
+	return n.converge(ctx, "the node's final state", func(ctx context.Context) (string, error) {
+		state, err := n.read(ctx)
+		// Somebody may have deleted the boot service's records.
+		isTouched = isTouched || isRequested && hasRebooted(ctx, state)
+		switch {
+		case err != nil:
+			return "", err
+		case earlier.IsOut && !state.Drained && !state.Down:
+			return "draining as before", n.sendDrain(ctx, n.drainReason(ctx))
+		case isTouched && (n.hasOurDrain(state) || !state.Drained):
+			return "marking as failed", n.batcher.change(ctx, "fail "+mark, n.name, func(nodes []string) error {
+				return n.WLM.Fail(ctx, nodes, mark)
+			})
+		case n.hasOurDrain(state):
+			return "resuming", n.sendResume(ctx)
+		}
+		return "", nil
+	})
+}

@@ -1,0 +1,161 @@
+package crus
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// phase is what the scheduler knows of a node.
+type phase int
+
+const (
+	inactive phase = iota // not started, or ended
+	starting              // started, and not known to run jobs
+	draining              // waits for its jobs
+	drained               // waits for its turn to boot
+	booting               // from its turn until the rollout has its result
+	phases
+)
+
+// scheduler decides which nodes are drained and which boot. Its state is not durable: after a
+// restart, each run reports its phase again before the drain of any node has settled.
+type scheduler struct {
+	Session
+	nodes []string
+	index map[string]int
+
+	isBusy []bool // by node, as of readAt; only admit uses these two
+	readAt time.Time
+
+	mu       sync.Mutex
+	phase    []phase // by node
+	count    [phases]int
+	isPaused bool
+	ending   error // why no further node may boot
+}
+
+func newScheduler(s Session, nodes []string) *scheduler {
+	sc := &scheduler{
+		Session: s, nodes: nodes, index: make(map[string]int, len(nodes)),
+		isBusy: make([]bool, len(nodes)), phase: make([]phase, len(nodes)),
+	}
+	for i, name := range nodes {
+		sc.index[name] = i
+	}
+	return sc
+}
+
+// admit is [rollout.Rollout.Admit]. In the order InSteps, the rollout's waves choose the nodes.
+func (sc *scheduler) admit(ctx context.Context, s *rollout.State) {
+	if isWaiting := sc.update(s); !isWaiting || sc.Order != AsFree {
+		return
+	}
+	sc.findBusy(ctx, s)
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	toBoot := sc.UpgradeStepSize - sc.count[starting] - sc.count[drained] - sc.count[booting]
+	toDrain := cmp.Or(sc.MaxDraining, len(sc.nodes)) - sc.count[draining]
+	for i := range s.Hosts {
+		h := &s.Hosts[i]
+		if h.Outcome != "" || !h.Started.IsZero() || h.Held != "" {
+			continue
+		}
+		capacity, next := &toBoot, starting
+		if sc.isBusy[i] {
+			capacity, next = &toDrain, draining
+		}
+		if h.Deferred = *capacity <= 0; !h.Deferred {
+			*capacity--
+			sc.move(i, next)
+		}
+	}
+}
+
+// update frees the places of nodes that have ended, and counts their failures at the same moment, so
+// that no node boots in the place of the one that exhausts the budget. update reports whether nodes
+// wait to be started.
+func (sc *scheduler) update(s *rollout.State) (isWaiting bool) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	failed := 0
+	for i := range s.Hosts {
+		switch h := &s.Hosts[i]; {
+		case h.Outcome == lifecycle.OutcomeFailed:
+			failed++
+			sc.move(i, inactive)
+		case h.Outcome != "" || h.Started.IsZero():
+			isWaiting = isWaiting || h.Outcome == ""
+			sc.move(i, inactive)
+		case sc.phase[i] == inactive:
+			sc.move(i, starting)
+		}
+	}
+	sc.isPaused = s.Paused != ""
+	switch {
+	case s.Canceled != "":
+		sc.ending = lifecycle.Canceled.Errorf("not rebooted: the session was canceled %s", s.Canceled)
+	case s.Halted != "" || failed >= sc.maxFailed():
+		sc.ending = lifecycle.Canceled.Errorf("not rebooted: the session has halted")
+	}
+	return isWaiting && !sc.isPaused && sc.ending == nil
+}
+
+// findBusy asks, once in a polling interval, which of the waiting nodes run jobs. During an
+// outage the last answer counts: the runs of the nodes wait for its end, and report it.
+func (sc *scheduler) findBusy(ctx context.Context, s *rollout.State) {
+	if time.Since(sc.readAt) < sc.Poll {
+		return
+	}
+	var waiting []string
+	for i := range s.Hosts {
+		if h := &s.Hosts[i]; h.Outcome == "" && h.Started.IsZero() {
+			waiting = append(waiting, h.Host)
+		}
+	}
+	states, _ := sc.WLM.Nodes(ctx, waiting)
+	for _, n := range states {
+		sc.isBusy[sc.index[n.Name]] = n.Busy
+	}
+	sc.readAt = time.Now()
+}
+
+// move needs the lock.
+func (sc *scheduler) move(i int, to phase) {
+	sc.count[sc.phase[i]]--
+	sc.count[to]++
+	sc.phase[i] = to
+}
+
+func (sc *scheduler) report(node string, p phase) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	sc.move(sc.index[node], p)
+}
+
+// state returns whether the session is paused, and why it ends.
+func (sc *scheduler) state() (isPaused bool, ending error) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	return sc.isPaused, sc.ending
+}
+
+// takeTurn lets a drained node boot, or returns why the node must wait.
+func (sc *scheduler) takeTurn(node string) (waitsFor string) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	switch {
+	case sc.isPaused || sc.ending != nil:
+		return "the session boots no further node"
+	case sc.count[booting] >= sc.UpgradeStepSize:
+		return "idle; the limit of booting nodes is reached"
+	case sc.Order != AsFree && sc.count[starting]+sc.count[draining] > 0:
+		return "idle; other nodes of the step are not"
+	}
+	sc.move(sc.index[node], booting)
+	return ""
+}

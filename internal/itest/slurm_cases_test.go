@@ -1,0 +1,262 @@
+package itest_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/crus/direct"
+	"github.com/ncnkit/lifecycle/crus/slurm"
+)
+
+// Things happen to nodeA; nodeB is the control.
+const nodeA, nodeB = "gpu-a01", "cn2"
+
+// slurmCase is a session for two nodes of a real Slurm.
+type slurmCase struct {
+	*slurmLab
+	session crus.Session
+}
+
+func startCase(t *testing.T, conf ...string) *slurmCase {
+	t.Parallel()
+	l := startSlurm(t, []string{nodeA, nodeB}, conf...)
+	return &slurmCase{l, crus.Session{
+		Spec: crus.Spec{Partition: "batch", Order: crus.AsFree, UpgradeStepSize: 2, WorkloadManagerType: "slurm"},
+		Boot: l, WLM: slurm.New(slurm.Config{Runner: l}), Poll: time.Second, Settle: time.Second,
+	}}
+}
+
+// upgrade runs the session, and checks that exactly these nodes fail and that no job is killed.
+func (c *slurmCase) upgrade(wantFailed ...string) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), 4*time.Minute)
+	defer cancel()
+	err := crus.Run(ctx, c.session)
+	var failed []string
+	if listed, ok := errors.AsType[*crus.NodesError](err); ok {
+		for _, h := range listed.Failed {
+			failed = append(failed, h.Name)
+		}
+	} else {
+		require.NoError(c.t, err, "%s%s", c.show(nodeA), c.show(nodeB))
+	}
+	require.Equal(c.t, wantFailed, failed, "%v", err)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	require.Empty(c.t, c.killed)
+}
+
+func (c *slurmCase) update(change string) { c.sh("scontrol update NodeName=" + nodeA + " " + change) }
+
+func (c *slurmCase) requireInService() {
+	require.NotRegexp(c.t, ` State=\S*(DRAIN|FAIL|DOWN)\S* Threads`, c.show(nodeA))
+}
+
+func (c *slurmCase) requireDrainedFor(reason string) {
+	require.Regexp(c.t, `\+DRAIN.* Reason=`+reason, c.show(nodeA))
+}
+
+// onA limits a hook of the lab to nodeA.
+func onA(f func()) func(string) {
+	return func(node string) {
+		if node == nodeA {
+			f()
+		}
+	}
+}
+
+// A boot often takes longer than SlurmdTimeout (default 300 s). ReturnToService is 0 by default.
+func TestBoot(t *testing.T) {
+	t.Parallel()
+	for _, value := range []string{"0", "1", "2"} {
+		t.Run("ReturnToService"+value, func(t *testing.T) { // nodeB boots quickly, nodeA slowly
+			c := startCase(t, "ReturnToService="+value, "SlurmdTimeout=20")
+			c.whileOff = onA(func() { c.await(nodeA, "State=DOWN") })
+			c.upgrade()
+			c.requireInService()
+		})
+	}
+}
+
+func TestRunningJobAndEpilog(t *testing.T) {
+	c := startCase(t, "Epilog=@/epilog")
+	c.runJob(nodeA, 4)
+	c.upgrade()
+	c.requireInService()
+}
+
+// A node with a suspended job is IDLE. Its AllocMem is 0 unless Slurm counts memory.
+func TestSuspendedJob(t *testing.T) {
+	t.Parallel()
+	for name, conf := range map[string][]string{
+		"CR_Core": nil, "CR_Core_Memory": {"SelectTypeParameters=CR_Core_Memory"},
+		"linear": {"SelectType=select/linear", "SelectTypeParameters="},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := startCase(t, conf...)
+			c.runJob(nodeA, 300)
+			defer c.cancelJobs(nodeA)
+			c.sh("scontrol suspend $(squeue -h -o %i)")
+			c.session.DrainTimeout = 10 * time.Second
+			c.upgrade(nodeA)
+			c.requireInService()
+		})
+	}
+}
+
+func TestAdminSetNodeDown(t *testing.T) {
+	t.Parallel()
+	for _, value := range []string{"0", "2"} {
+		t.Run("ReturnToService"+value, func(t *testing.T) {
+			c := startCase(t, "ReturnToService="+value)
+			c.update("State=DOWN Reason='bad DIMM, ticket 4711'")
+			c.upgrade()
+			c.requireDrainedFor("bad DIMM, ticket 4711")
+		})
+	}
+}
+
+func TestAdminDrain(t *testing.T) {
+	t.Parallel()
+	for name, reason := range map[string]string{
+		"plain": "ticket 4711", "lines": "ticket 4711\nState=IDLE second line", "keys": "ticket 4711 job=42 State=IDLE [me@site]",
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := startCase(t)
+			c.update("State=DRAIN Reason='" + reason + "'")
+			c.upgrade()
+			c.requireDrainedFor("ticket 4711")
+		})
+	}
+}
+
+func TestAdminDrainsDuringBoot(t *testing.T) {
+	c := startCase(t)
+	c.whileOff = onA(func() { c.update("State=DRAIN Reason='ticket 4711'") })
+	c.upgrade()
+	c.requireDrainedFor("ticket 4711")
+}
+
+func TestCommentLooksLikeFields(t *testing.T) {
+	c := startCase(t)
+	c.update("Comment='at the last fault: State=MIXED AllocMem=64000'")
+	c.upgrade()
+}
+
+func TestHiddenPartition(t *testing.T) {
+	c := startCase(t, "PartitionName=batch Nodes=ALL Default=YES Hidden=YES")
+	c.upgrade()
+	c.requireInService()
+}
+
+func TestMaintenanceReservation(t *testing.T) {
+	c := startCase(t)
+	c.sh("scontrol create reservation StartTime=now Duration=60 Users=root Flags=MAINT,IGNORE_JOBS Nodes=ALL")
+	c.await(nodeA, "MAINT")
+	c.upgrade()
+	c.requireInService()
+}
+
+// BOS turns a node off some polls after its session was created. Meanwhile somebody resumes the node,
+// and a job begins before the session looks again.
+func TestResumedBeforePowerOff(t *testing.T) {
+	c := startCase(t)
+	wlm := &pausableWLM{WLM: c.session.WLM}
+	c.session.WLM = wlm
+	c.beforeOff = onA(func() {
+		wlm.mu.Lock()
+		c.update("State=RESUME")
+		c.runJob(nodeA, 300)
+		wlm.mu.Unlock()
+		c.await(nodeA, "upgrading-boot-session-failed")
+	})
+	defer c.cancelJobs(nodeA)
+	c.upgrade(nodeA)
+	require.NotEmpty(t, c.jobsOn(nodeA))
+}
+
+// pausableWLM answers nothing while mu is locked.
+type pausableWLM struct {
+	crus.WLM
+	mu sync.Mutex
+}
+
+func (w *pausableWLM) Nodes(ctx context.Context, nodes []string) ([]crus.Node, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.WLM.Nodes(ctx, nodes)
+}
+
+// The drain of `scontrol reboot ASAP` ends by itself when the node registers.
+func TestRebootASAPPending(t *testing.T) {
+	c := startCase(t)
+	c.runJob(nodeA, 6)
+	c.sh("scontrol reboot ASAP nextstate=RESUME " + nodeA)
+	c.upgrade()
+	c.requireInService()
+}
+
+// Without ASAP, Slurm reboots the node as soon as the session's drain has emptied it.
+func TestRebootPending(t *testing.T) {
+	c := startCase(t)
+	c.runJob(nodeA, 6)
+	c.sh("scontrol reboot " + nodeA)
+	c.upgrade()
+	c.requireInService()
+}
+
+// The node comes back with less memory than Slurm expects.
+func TestInvalidRegistration(t *testing.T) {
+	c := startCase(t, "SlurmdParameters=")
+	c.session.Settle = 0 // slurmctld is killed
+	c.whileOff = onA(func() {
+		c.conf = strings.Replace(c.conf, "RealMemory=100", "RealMemory=90000000", 1)
+		c.restartController()
+	})
+	c.upgrade(nodeA)
+}
+
+func TestRetryOfFailedNode(t *testing.T) {
+	c := startCase(t)
+	c.update("State=FAIL Reason='upgrading-time-out-wlm-waiting 1234'")
+	c.upgrade()
+	c.requireInService()
+}
+
+func TestUnknownNodeInList(t *testing.T) {
+	c := startCase(t)
+	nodes, err := c.session.WLM.Nodes(t.Context(), []string{nodeA, "gone7", nodeB})
+	require.NoError(t, err)
+	require.Empty(t, nodes[1].State)
+	require.NotEmpty(t, nodes[2].State)
+}
+
+// munged is away while the session waits for a job.
+func TestMungeRestart(t *testing.T) {
+	c := startCase(t)
+	c.runJob(nodeA, 20)
+	c.running.Go(func() {
+		c.await(nodeA, "DRAIN")
+		assert.NoError(t, os.Rename(c.path("munge.socket"), c.path("away")))
+		time.Sleep(7 * time.Second)
+		assert.NoError(t, os.Rename(c.path("away"), c.path("munge.socket")))
+	})
+	c.upgrade()
+}
+
+// A checker like NHC keeps a reason that it did not write, so only its exit status tells.
+func TestHealthCheckFailsOnNewImage(t *testing.T) {
+	c := startCase(t)
+	c.session.Health = direct.Shell{Runner: c}.Health(`test "$NODE" != ` + nodeA)
+	c.upgrade(nodeA)
+	require.Contains(t, c.show(nodeA), "+FAIL")
+}

@@ -1,0 +1,286 @@
+package itest_test
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+)
+
+// slurmPorts counts the ports of all labs. They are below those of outgoing connections, which
+// could take the port of a slurmd while it is off.
+var slurmPorts atomic.Int32
+
+func nextSlurmPort() int32 { return 12_000 + slurmPorts.Add(1) }
+
+// slurmLab is a slurmctld with a slurmd for each node, all on this machine, with Slurm's defaults
+// where they work here. The lab is a lifecycle.Runner and a crus.Boot: a slurmd that is started with
+// -b says that its machine has just booted.
+type slurmLab struct {
+	t     *testing.T
+	dir   string
+	conf  string
+	ctld  *process
+	life  int               // of slurmctld
+	names map[string]string // Slurm's names by xname, where they differ
+	calls atomic.Int64      // of scontrol and squeue
+
+	broken    string            // a node that does not come back
+	beforeOff func(node string) // while a reboot can still be withdrawn
+	whileOff  func(node string)
+
+	mu       sync.Mutex
+	slurmds  map[string]*process
+	statuses map[string]crus.BootState // by request and node
+	boots    int
+	killed   []string // jobs that were on a node when it was turned off
+	running  sync.WaitGroup
+}
+
+// startSlurm starts a lab, and waits for its nodes. In the lines for slurm.conf, @ is the lab's folder.
+func startSlurm(t *testing.T, names []string, lines ...string) *slurmLab {
+	t.Helper()
+	for _, name := range names {
+		lines = append(lines, fmt.Sprintf("NodeName=%s NodeHostname=localhost NodeAddr=127.0.0.1 Port=%d CPUs=1 RealMemory=100", name, nextSlurmPort()))
+	}
+	l := startSlurmctld(t, lines...)
+	for _, name := range names {
+		require.NoError(t, os.Mkdir(l.path(name), 0o700))
+		l.startNode(name)
+	}
+	l.running.Go(func() { l.serveRebootProgram(names) })
+	t.Cleanup(l.running.Wait)
+	for _, name := range names {
+		l.await(name, "State=IDLE ")
+	}
+	return l
+}
+
+// startSlurmctld starts a slurmctld whose nodes do not run. Later lines replace earlier ones.
+func startSlurmctld(t *testing.T, lines ...string) *slurmLab {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "slurm") // short enough for sockets
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	l := &slurmLab{t: t, dir: dir, names: map[string]string{}, slurmds: map[string]*process{}, statuses: map[string]crus.BootState{}}
+	require.NoError(t, os.Mkdir(l.path("jobs"), 0o700))
+	l.write("munge.key", rand.Text()+rand.Text())
+	l.write("cgroup.conf", "CgroupPlugin=autodetect\n")
+	l.write("reboot", "#!/bin/sh\ntouch @/reboot.$LAB_NODE\n")
+	l.write("epilog", "#!/bin/sh\nf=@/jobs/$SLURMD_NODENAME.epilog\necho $$ >$f\nsleep 8\nrm $f\n")
+	defaults := strings.Fields(fmt.Sprintf(`ClusterName=itest SlurmctldHost=localhost(127.0.0.1) SlurmctldPort=%d SlurmUser=root
+		AuthInfo=socket=@/munge.socket StateSaveLocation=@ SlurmdSpoolDir=@/%%n SlurmctldPidFile=@/slurmctld.pid SlurmdPidFile=@/%%n.pid
+		ProctrackType=proctrack/linuxproc MpiDefault=none MailProg=/bin/true RebootProgram=@/reboot SlurmdParameters=config_overrides
+		SelectType=select/cons_tres SelectTypeParameters=CR_Core SchedulerParameters=sched_interval=1,batch_sched_delay=0`, nextSlurmPort()))
+	byKey := map[string]string{"PartitionName": "PartitionName=batch Nodes=ALL Default=YES"}
+	for _, line := range append(defaults, lines...) {
+		key, value, _ := strings.Cut(line, "=")
+		if byKey[key] = line; key == "NodeName" {
+			l.conf += line + "\n"
+		}
+		if key == "NodeName" || value == "" {
+			delete(byKey, key)
+		}
+	}
+	for _, line := range byKey {
+		l.conf += line + "\n"
+	}
+	start(t, l.path("munged.log"), program(t, "munged", "munge"), "--foreground", "--force", "--key-file="+l.path("munge.key"),
+		"--socket="+l.path("munge.socket"), "--pid-file="+l.path("munged.pid"), "--seed-file="+l.path("munge.seed"))
+	l.eventually("munged", func() bool { _, err := os.Stat(l.path("munge.socket")); return err == nil })
+	l.restartController()
+	return l
+}
+
+func (l *slurmLab) path(name string) string { return filepath.Join(l.dir, name) }
+
+func (l *slurmLab) write(name, text string) {
+	require.NoError(l.t, os.WriteFile(l.path(name)+".new", []byte(strings.ReplaceAll(text, "@", l.dir)), 0o700))
+	require.NoError(l.t, os.Rename(l.path(name)+".new", l.path(name)))
+}
+
+// eventually has time for a machine on which many labs start at once.
+func (l *slurmLab) eventually(what string, holds func() bool) {
+	require.Eventually(l.t, holds, 2*time.Minute, 300*time.Millisecond, what)
+}
+
+// restartController kills slurmctld, and gives the jobs of the next one other numbers: it would use
+// the last ones again, and a slurmd refuses those.
+func (l *slurmLab) restartController() {
+	if l.ctld != nil {
+		_ = l.ctld.cmd.Process.Kill()
+		<-l.ctld.ended
+	}
+	l.life++
+	l.write("slurm.conf", fmt.Sprintf("%sFirstJobId=%d\n", l.conf, l.life*10_000))
+	l.ctld = start(l.t, l.path("slurmctld.log"), program(l.t, "slurmctld", "slurmctld"), "-D", "-f", l.path("slurm.conf"))
+}
+
+func (l *slurmLab) startNode(name string, flags ...string) {
+	args := append([]string{"LAB_NODE=" + name, program(l.t, "slurmd", "slurmd"), "-D", "-N", name, "-f", l.path("slurm.conf")}, flags...)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.slurmds[name] = start(l.t, l.path(name+".log"), "env", args...)
+}
+
+func (l *slurmLab) command(ctx context.Context, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Dir, cmd.Env = l.dir, append(os.Environ(), "SLURM_CONF="+l.path("slurm.conf"))
+	return cmd
+}
+
+// sh runs an administrator's command, which must succeed.
+func (l *slurmLab) sh(script string) {
+	if out, err := l.command(l.t.Context(), "sh", "-c", script).CombinedOutput(); err != nil {
+		l.t.Errorf("%s: %v: %s", script, err, out)
+	}
+}
+
+func (l *slurmLab) show(node string) string {
+	out, _ := l.command(l.t.Context(), "scontrol", "-a", "-o", "show", "node", node).Output()
+	return string(out)
+}
+
+func (l *slurmLab) await(node, text string) {
+	l.eventually(node+" "+text, func() bool { return strings.Contains(l.show(node), text) })
+}
+
+// Run implements lifecycle.Runner.
+func (l *slurmLab) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	l.calls.Add(1)
+	cmd := l.command(ctx, "sh", "-c", c.Script)
+	var stderr strings.Builder
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(strings.Join(c.Args, "\n")+"\n"), c.Stdout, &stderr
+	err := cmd.Run()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
+		err = &lifecycle.ExitError{Command: c.Name, Status: exit.ExitCode(), Stderr: stderr.String()}
+	}
+	return lifecycle.Result{}, err
+}
+
+// submit queues a job of some seconds, which ends early when the test does. While the job runs, a
+// file says where.
+func (l *slurmLab) submit(ctx context.Context, seconds int, flags ...string) error {
+	cmd := l.command(ctx, "sbatch", append([]string{"-p", "batch", "-o", "/dev/null"}, flags...)...)
+	cmd.Stdin = strings.NewReader(fmt.Sprintf("#!/bin/sh\nf=%[1]s/jobs/$SLURMD_NODENAME.$SLURM_JOB_ID\necho $$ >$f\n"+
+		"for i in $(seq %[2]d); do [ -f $f ] || exit; sleep 1; done\nrm $f\necho >>%[1]s/done\n", l.dir, seconds))
+	return cmd.Run()
+}
+
+// runJob returns when a job runs on the node.
+func (l *slurmLab) runJob(node string, seconds int) {
+	require.NoError(l.t, l.submit(l.t.Context(), seconds, "-w", node))
+	l.eventually("a job on "+node, func() bool { return len(l.jobsOn(node)) > 0 })
+}
+
+// cancelJobs leaves no process of a job behind.
+func (l *slurmLab) cancelJobs(node string) {
+	l.sh("scancel -u root")
+	l.eventually("the end of the jobs", func() bool { return len(l.jobsOn(node)) == 0 })
+}
+
+// jobsOn returns the jobs whose processes exist on a node.
+func (l *slurmLab) jobsOn(name string) (jobs []string) {
+	files, _ := filepath.Glob(l.path("jobs/" + name + ".*"))
+	for _, f := range files {
+		pid, err := os.ReadFile(f)
+		if err != nil {
+			continue
+		}
+		if _, err := os.Stat("/proc/" + strings.TrimSpace(string(pid))); err == nil {
+			jobs = append(jobs, filepath.Base(f))
+		}
+	}
+	return jobs
+}
+
+func (l *slurmLab) reboot(name string) {
+	l.mu.Lock()
+	l.killed = append(l.killed, l.jobsOn(name)...)
+	l.boots++
+	slurmd := l.slurmds[name]
+	l.mu.Unlock()
+	_ = slurmd.cmd.Process.Kill()
+	<-slurmd.ended
+	if l.whileOff != nil {
+		l.whileOff(name)
+	}
+	time.Sleep(3 * time.Second) // the firmware
+	if name != l.broken && l.t.Context().Err() == nil {
+		l.startNode(name, "-b")
+	}
+}
+
+// serveRebootProgram reboots the nodes on which Slurm has run its RebootProgram.
+func (l *slurmLab) serveRebootProgram(names []string) {
+	for ; l.t.Context().Err() == nil; time.Sleep(200 * time.Millisecond) {
+		for _, name := range names {
+			if os.Remove(l.path("reboot."+name)) == nil {
+				l.running.Go(func() { l.reboot(name) })
+			}
+		}
+	}
+}
+
+// Check implements crus.Boot.
+func (l *slurmLab) Check(context.Context, string, []string) error { return nil }
+
+// changeStatus reports whether the status was from.
+func (l *slurmLab) changeStatus(key string, from, to crus.BootState) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.statuses[key] != from {
+		return false
+	}
+	l.statuses[key] = to
+	return true
+}
+
+// Start implements crus.Boot.
+func (l *slurmLab) Start(_ context.Context, id, _ string, nodes []string) error {
+	for _, node := range nodes {
+		l.changeStatus(id+node, crus.BootNone, crus.BootRunning)
+		l.running.Go(func() {
+			if l.beforeOff != nil {
+				l.beforeOff(node)
+			}
+			if l.changeStatus(id+node, crus.BootRunning, crus.BootRunning) { // not withdrawn
+				l.reboot(cmp.Or(l.names[node], node))
+				l.changeStatus(id+node, crus.BootRunning, crus.BootDone)
+			}
+		})
+	}
+	return nil
+}
+
+// Status implements crus.Boot.
+func (l *slurmLab) Status(_ context.Context, id string, nodes []string) (all []crus.BootStatus, _ error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, node := range nodes {
+		all = append(all, crus.BootStatus{State: l.statuses[id+node]})
+	}
+	return all, nil
+}
+
+// Cancel implements crus.Boot.
+func (l *slurmLab) Cancel(_ context.Context, id string, nodes []string) error {
+	for _, node := range nodes {
+		l.changeStatus(id+node, crus.BootRunning, crus.BootFailed)
+	}
+	return nil
+}
