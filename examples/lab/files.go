@@ -176,6 +176,7 @@ func (l *Lab) siteFile(f files) site.File {
 		Kubeconfig:  kubeconfigFile,
 		Etcd:        f.etcd,
 		Slurm:       l.nodes[len(l.nodes)-1].Name,
+		Compute:     site.Compute{Settle: site.Duration{Duration: time.Millisecond}}, // its slurmctld is never killed
 		SSH:         site.SSH{User: "root", Key: keyFile, KnownHosts: knownHostsFile},
 		Backups:     backupsDir,
 		Journal:     journalDir,

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"io"
 
@@ -9,45 +10,69 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-// crusCmd has the flags of the original CRUS's command line.
+// crusCmd has the flags of the original CRUS's command line, and those of sites without HSM.
 type crusCmd struct {
-	StartingLabel     string `required:"" placeholder:"GROUP" help:"Group of the nodes to upgrade."`
-	UpgradingLabel    string `required:"" placeholder:"GROUP" help:"Empty group for the nodes being upgraded."`
-	FailedLabel       string `required:"" placeholder:"GROUP" help:"Empty group for the nodes that fail."`
-	UpgradeStepSize   int    `required:"" placeholder:"N" help:"Maximum number of nodes that are upgraded at a time."`
-	UpgradeTemplateID string `required:"" placeholder:"NAME" help:"Name of the boot template."`
+	Nodes          string `xor:"nodes" required:"" placeholder:"LIST" help:"Nodes to upgrade, such as cn[001-128]."`
+	Partition      string `xor:"nodes" required:"" placeholder:"NAME" help:"Slurm partition to upgrade."`
+	StartingLabel  string `xor:"nodes" required:"" placeholder:"GROUP" help:"HSM group to upgrade."`
+	UpgradingLabel string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that boot."`
+	FailedLabel    string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that fail."`
+
+	Image       string `aliases:"upgrade-template-id" placeholder:"NAME" help:"Image, or BOS template, to boot."`
+	MaxBooting  int    `aliases:"upgrade-step-size" required:"" placeholder:"N" help:"Nodes that boot at a time."`
+	MaxDraining int    `placeholder:"N" help:"Drained nodes that wait for their jobs at a time. Default: all."`
+	MaxFailed   int    `placeholder:"N" help:"Halt when so many nodes have failed. Default: --max-booting."`
+	Order       string `enum:"as-free,steps" default:"as-free" help:"as-free: each node when its jobs have ended; steps: group after group."`
 	jobFlags
 }
 
-// Help shows an example.
+// Help shows examples.
 func (*crusCmd) Help() string {
-	return examples("crus --starting-label old --upgrading-label upgrading --failed-label failed "+
-		"--upgrade-step-size 30 --upgrade-template-id cos-2.5") + stopHelp
+	return examples("crus --partition batch --max-booting 30",
+		"crus --starting-label old --upgrading-label upgrading --failed-label failed --image cos-2.5 --max-booting 30") +
+		stopHelp
 }
 
-// Run upgrades the compute nodes of a group.
+// Run upgrades compute nodes.
 func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if s.Compute.WLM == nil {
-		return lifecycle.Invalid.Errorf("the site file has no slurm: name the node that runs scontrol")
+		return lifecycle.Invalid.Errorf("the site file has no compute nodes: set compute.reboot, or slurm for BOS")
 	}
 	spec := crus.Spec{
+		Nodes: c.Nodes, Partition: c.Partition,
 		StartingLabel: c.StartingLabel, UpgradingLabel: c.UpgradingLabel, FailedLabel: c.FailedLabel,
-		UpgradeStepSize: c.UpgradeStepSize, UpgradeTemplateID: c.UpgradeTemplateID, WorkloadManagerType: "slurm",
+		UpgradeTemplateID: c.Image, UpgradeStepSize: c.MaxBooting, WorkloadManagerType: "slurm",
+		Order: crus.Order(c.Order), MaxDraining: c.MaxDraining, MaxFailed: c.MaxFailed,
+	}
+	selectNodes := func() ([]string, error) {
+		preview, err := s.Jobs().Preview(ctx, spec)
+		if err != nil {
+			return nil, err
+		}
+		return preview.Hosts, nil
 	}
 	return a.submit(ctx, c.jobFlags, spec, func() (review, error) {
-		nodes, err := s.Compute.Groups.Members(ctx, c.StartingLabel)
-		describe := func(w io.Writer) {
-			printLine(w, "Reboot %d compute nodes of the group %s into %s, at most %d at a time: %s",
-				len(nodes), c.StartingLabel, c.UpgradeTemplateID, c.UpgradeStepSize, abbreviate(nodes))
-			printLine(w, "Each is drained in Slurm first, and rebooted when its jobs have ended.")
-		}
+		nodes, err := selectNodes()
 		recheck := func() error {
-			now, err := s.Compute.Groups.Members(ctx, c.StartingLabel)
+			now, err := selectNodes()
 			if err == nil && !sameNames(now, nodes) {
-				return lifecycle.Conflict.Errorf("the group %s has changed since it was shown", c.StartingLabel)
+				return lifecycle.Conflict.Errorf("the selected nodes have changed since they were shown")
 			}
 			return err
 		}
-		return review{spec: spec, hosts: nodes, describe: describe, recheck: recheck}, err
+		describe := func(w io.Writer) { c.describe(w, nodes) }
+		return review{spec: spec, hosts: nodes, describe: describe, recheck: recheck, hasOwnPolicy: true}, err
 	})
+}
+
+func (c *crusCmd) describe(w io.Writer, nodes []string) {
+	printLine(w, "Reboot %d compute nodes into %s, at most %d at a time: %s",
+		len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, abbreviate(nodes))
+	if crus.Order(c.Order) == crus.AsFree {
+		printLine(w, "Up to %d nodes with jobs are drained at once. Each is rebooted when its jobs have ended.",
+			cmp.Or(c.MaxDraining, len(nodes)))
+	} else {
+		printLine(w, "Each step is drained, and rebooted when all its jobs have ended.")
+	}
+	printLine(w, "The upgrade halts when %d nodes have failed.", cmp.Or(c.MaxFailed, c.MaxBooting))
 }

@@ -29,6 +29,8 @@ type review struct {
 	forecast any             // the consequences as data, for --dry-run
 	refusal  error           // why a host would be refused now
 	recheck  func() error    // optional: called between the confirmation and the submission
+
+	hasOwnPolicy bool // describe tells the order and the limits
 }
 
 // submit is the way of every request: preview, confirm, submit, run. inspect is called once the
@@ -77,7 +79,9 @@ func (a *app) submit(ctx context.Context, flags jobFlags, spec job.Spec, inspect
 
 func (a *app) printReview(w io.Writer, preview *rollout.Rollout, r review) {
 	printField(w, "Cluster", a.site.File.Cluster)
-	r.describe(w)
+	if r.describe(w); r.hasOwnPolicy {
+		return
+	}
 	if len(preview.Hosts) > 1 {
 		printLine(w, "%d nodes; order: %s", len(r.hosts), abbreviate(preview.Hosts))
 	}

@@ -19,6 +19,7 @@ const (
 
 func (f *File) checkInventory(wrong *faults) {
 	switch {
+	case f.isComputeOnly():
 	case f.Inventory == "" && f.Gateway == "": // without BSS, nothing would notice an armed CSM node
 		wrong.add("gateway is missing: want its base URL, or inventory: %s for a cluster without Cray services", FromKubernetes)
 	case f.Inventory != "" && f.Gateway != "":
@@ -46,6 +47,9 @@ func (f *File) checkInventory(wrong *faults) {
 // newInventory returns the inventory of a site without a gateway.
 func (f *File) newInventory(api kube.Nodes) lifecycle.Inventory {
 	var list lifecycle.StaticInventory
+	if f.isComputeOnly() {
+		return list
+	}
 	byName := map[string]lifecycle.Node{}
 	for _, name := range slices.Sorted(maps.Keys(f.Nodes)) {
 		n := f.Nodes[name]

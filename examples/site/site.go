@@ -27,9 +27,6 @@ import (
 	"github.com/ncnkit/lifecycle/backup/s3store"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/crus/bos"
-	"github.com/ncnkit/lifecycle/crus/hsm"
-	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
@@ -43,13 +40,14 @@ import (
 
 // File is the content of a site file. Relative paths in a site file start at the directory of the site file.
 // A cluster without Cray services needs only cluster, inventory, kubeconfig, ssh and journal.
+// A Slurm cluster without management nodes needs only cluster, journal and compute.
 type File struct {
 	Cluster     string          `json:"cluster"`         // shown before anything is changed
 	Gateway     string          `json:"gateway"`         // base URL of the API gateway of Cray services
 	Credentials string          `json:"credentials"`     // JSON file: name -> username and password; mode 0600
 	Kubeconfig  string          `json:"kubeconfig"`      // of the Kubernetes cluster that masters and workers are nodes of
 	Etcd        []string        `json:"etcd,omitempty"`  // client URLs of the masters' etcd; needed for masters with a gateway
-	Slurm       string          `json:"slurm,omitempty"` // node that runs scontrol; needed to upgrade compute nodes
+	Slurm       string          `json:"slurm,omitempty"` // node that runs scontrol; needed for BOS. Default: this machine
 	SSH         SSH             `json:"ssh"`
 	Backups     string          `json:"backups"`      // directory; not with s3
 	S3          *S3             `json:"s3,omitempty"` // where backups are kept instead
@@ -62,6 +60,7 @@ type File struct {
 	Poll        Duration        `json:"poll,omitzero"`    // how often a wait looks
 	Keep        Duration        `json:"keep,omitzero"`    // how long servers of jobs keep the records of ended runs. Default: 2160h
 	Maintenance Maintenance     `json:"maintenance,omitzero"`
+	Compute     Compute         `json:"compute,omitzero"`
 	HSMNodes    HSMNodes        `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
 
 	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
@@ -240,19 +239,21 @@ func (f *File) check() error {
 		{"ssh.knownHosts", f.SSH.KnownHosts, "a known_hosts file"},
 		{"journal", f.Journal, "a directory"},
 	} {
-		if field.value == "" {
+		isOptional := f.isComputeOnly() && (field.name == "kubeconfig" || strings.HasPrefix(field.name, "ssh.") && f.Slurm == "")
+		if field.value == "" && !isOptional {
 			wrong.add("%s is missing: want %s", field.name, field.want)
 		}
 	}
 	if f.Gateway != "" && !isHTTPURL(f.Gateway) {
 		wrong.add("gateway is %q: want a URL such as https://api-gw.example", f.Gateway)
 	}
-	if f.Gateway == "" && (f.Slurm != "" || f.BMCs.Locks != nil) {
-		wrong.add("gateway is missing: slurm and bmcs.locks need the base URL of the API gateway")
+	if f.Gateway == "" && f.BMCs.Locks != nil {
+		wrong.add("gateway is missing: bmcs.locks needs the base URL of the API gateway")
 	}
 	f.checkCredentials(&wrong)
 	f.checkInventory(&wrong)
 	f.checkHSMNodes(&wrong)
+	f.checkCompute(&wrong)
 	f.Maintenance.checkPlugins(&wrong)
 	f.checkBackups(&wrong)
 	for _, p := range f.BMCs.Protocols {
@@ -302,6 +303,7 @@ func (f File) assemble() *Site {
 	} else {
 		s.addCrayServices()
 	}
+	s.addCompute()
 	return s
 }
 
@@ -320,15 +322,6 @@ func (s *Site) addCrayServices() {
 	s.NCN.CPS = csm.NewCPS(services)
 	s.NCN.IMS = csm.NewIMS(services)
 	s.NCN.Checks = csm.NewGoss(services)
-	if f.Slurm != "" {
-		groups := hsm.New(hsm.Config{URL: f.Gateway + "/apis/smd/hsm/v2", Tokens: tokens})
-		s.Compute = crus.Session{
-			Groups: groups,
-			Boot:   bos.New(bos.Config{URL: f.Gateway + "/apis/bos", Tokens: tokens}),
-			WLM:    slurm.New(slurm.Config{Runner: s.exec, Node: lifecycle.Node{Name: f.Slurm, Addr: f.Nodes[f.Slurm].Addr}, Names: groups}),
-			Poll:   f.Poll.Duration,
-		}
-	}
 }
 
 // controller returns the controller for the site's BMCs. With several protocols, the controller tries the next protocol when

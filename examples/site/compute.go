@@ -1,0 +1,113 @@
+package site
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/crus/bos"
+	"github.com/ncnkit/lifecycle/crus/direct"
+	"github.com/ncnkit/lifecycle/crus/hsm"
+	"github.com/ncnkit/lifecycle/crus/slurm"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// Compute says how compute nodes are booted and checked; see docs/slurm.md. The scripts run where
+// scontrol runs, with the node's name in $NODE. Without Reboot and Power, BOS boots the nodes.
+type Compute struct {
+	Reboot string `json:"reboot,omitempty"` // script that selects $IMAGE and, without Power, reboots
+	Power  bool   `json:"power,omitempty"`  // turn nodes off and on through nodes.<name>.bmc
+	// Images are written to BSS before Reboot and Power. They need the gateway.
+	Images map[string]direct.Image `json:"images,omitempty"`
+
+	Image  string `json:"image,omitempty"`  // script that prints the name of the running image
+	Health string `json:"health,omitempty"` // script that fails for a node that must not take jobs
+
+	SkipValidation bool `json:"skipValidation,omitempty"` // accept templates about which BOS warns
+
+	// See crus.Session for these times and their defaults.
+	DrainTimeout Duration `json:"drainTimeout,omitzero"`
+	BootTimeout  Duration `json:"bootTimeout,omitzero"`
+	ReadyTimeout Duration `json:"readyTimeout,omitzero"`
+	Settle       Duration `json:"settle,omitzero"`
+}
+
+func (c Compute) isDirect() bool { return c.Reboot != "" || c.Power }
+
+// isComputeOnly reports whether the file describes a Slurm cluster without management nodes.
+func (f *File) isComputeOnly() bool {
+	return f.Gateway == "" && f.Inventory == "" && f.Compute.isDirect()
+}
+
+func (f *File) checkCompute(wrong *faults) {
+	c := f.Compute
+	if !c.isDirect() && f.Gateway == "" && f.Slurm+c.Image+c.Health != "" {
+		wrong.add("compute.reboot is missing: want a script that reboots $NODE, or compute.power, or a gateway with BOS")
+	}
+	if len(c.Images) > 0 && (f.Gateway == "" || !c.isDirect()) {
+		wrong.add("compute.images needs a gateway with BSS, and compute.power or compute.reboot")
+	}
+	if c.Power && !f.hasBMCs() {
+		wrong.add("compute.power needs the address of each BMC: set nodes.<name>.bmc")
+	}
+	if min(c.DrainTimeout.Duration, c.BootTimeout.Duration, c.ReadyTimeout.Duration, c.Settle.Duration) < 0 {
+		wrong.add("compute has a negative time: want one such as 30m")
+	}
+}
+
+// addCompute makes the transports for upgrades of compute nodes, if the file asks for them.
+func (s *Site) addCompute() {
+	f, c := s.File, s.File.Compute
+	if f.Slurm == "" && !c.isDirect() {
+		return
+	}
+	shell := direct.Shell{Runner: slurm.Local{}}
+	if f.Slurm != "" {
+		shell = direct.Shell{Runner: s.exec, Host: lifecycle.Node{Name: f.Slurm, Addr: f.Nodes[f.Slurm].Addr}}
+	}
+	s.Compute = crus.Session{
+		Poll: f.Poll.Duration, Settle: c.Settle.Duration,
+		DrainTimeout: c.DrainTimeout.Duration, BootTimeout: c.BootTimeout.Duration, ReadyTimeout: c.ReadyTimeout.Duration,
+	}
+	wlm := slurm.Config{Runner: shell.Runner, Node: shell.Host}
+	if f.Gateway != "" {
+		groups := hsm.New(hsm.Config{URL: f.Gateway + "/apis/smd/hsm/v2", Tokens: s.tokens})
+		s.Compute.Groups, wlm.Names = groups, groups
+		s.Compute.Boot = bos.New(bos.Config{
+			URL: f.Gateway + "/apis/bos", Tokens: s.tokens, Inventory: groups, SkipValidation: c.SkipValidation,
+		})
+	}
+	s.Compute.WLM = slurm.New(wlm)
+	if c.isDirect() {
+		s.Compute.Boot = s.newDirectBoot(shell)
+	}
+	if c.Image != "" {
+		s.Compute.Image = shell.Image(c.Image)
+	}
+	if c.Health != "" {
+		s.Compute.Health = shell.Health(c.Health)
+	}
+}
+
+func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
+	c := s.File.Compute
+	cfg := direct.Config{WLM: s.Compute.WLM, Journal: s.Journal, Images: c.Images, BMC: s.File.findBMC}
+	if c.Reboot != "" {
+		cfg.Command = shell.Command(c.Reboot)
+	}
+	if c.Power {
+		cfg.Power = s.NCN.Power
+	}
+	if len(c.Images) > 0 {
+		cfg.BSS = s.NCN.BSS
+	}
+	return direct.New(cfg)
+}
+
+// findBMC returns the BMC of a compute node. Its credential is "bmc/<node>".
+func (f *File) findBMC(_ context.Context, node string) (power.BMC, error) {
+	if f.Nodes[node].BMC == "" {
+		return power.BMC{}, lifecycle.NotFound.Errorf("set nodes.%s.bmc in the site file", node)
+	}
+	return power.BMC{Name: node, Host: f.Nodes[node].BMC}, nil
+}
