@@ -35,7 +35,7 @@
 //	    kubeclient/ the real API
 //	etcd/       members of the bare-metal etcd cluster; quorum arithmetic
 //	    etcdv3/     the real cluster
-//	crus/       rolling upgrade of compute nodes, in steps that a workload manager drains
+//	crus/       rolling upgrade of compute nodes, which a workload manager drains
 //	    slurm/ bos/ hsm/   Slurm; boots through BOS; groups of HSM
 //	    direct/            boots through BMCs, for sites without BOS
 //	ncn/        operations on one management node (wipe, reboot, rebuild), also as plans

@@ -393,3 +393,20 @@ func TestRetryOfASupersededRun(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	require.ErrorContains(t, err, "run-2 has changed node since")
 }
+
+func TestCancelEndsARunOnlyBeforeItCommits(t *testing.T) {
+	for canceledIn, want := range map[string]lifecycle.State{"drain": lifecycle.CanceledBy, "reboot": lifecycle.Done} {
+		j := journal.NewMemory()
+		p := &lifecycle.Plan{ID: "run", Kind: "toy", Target: "n1"}
+		for _, id := range []string{"drain", "reboot", "resume"} {
+			do := func(ctx context.Context) error {
+				if id == canceledIn {
+					require.NoError(t, j.Signal(ctx, p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "me"}))
+				}
+				return lifecycle.SafePoint(ctx)
+			}
+			p.Steps = append(p.Steps, lifecycle.Step{ID: id, Effect: lifecycle.Idempotent, Do: do, Commits: id == "reboot"})
+		}
+		require.Equal(t, want, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j))), canceledIn)
+	}
+}

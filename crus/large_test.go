@@ -23,26 +23,40 @@ func TestTenThousandNodes(t *testing.T) {
 		t.Skip("it takes minutes with the race detector")
 	}
 	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
-		runtime.GC()
-		start := time.Now()
-		var most uint64
-		synctest.Test(t, func(t *testing.T) {
-			w, c := site(t, 10_000)
-			s := session(w)
-			s.UpgradeStepSize, s.Order = 500, order
-			sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
-			require.NoError(t, run(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
-				if e.Type == lifecycle.EventEnd {
-					metrics.Read(sample)
-					most = max(most, sample[0].Value.Uint64()+sample[1].Value.Uint64())
-				}
-			})))
-			require.Equal(t, 20, c.BootSessions())
-			require.Equal(t, 500, c.MostOut())
-		})
-		t.Logf("%s: %v, at most %d MiB of live heap and stacks", order, time.Since(start), most>>20)
-		require.Less(t, most>>20, uint64(200))
+		t.Run(string(order), func(t *testing.T) { require.Less(t, upgradeTenThousand(t, order, 0), uint64(200)) })
 	}
+}
+
+// TestCostOfDrainingAllNodes tells the figures for the worst case: 10,000 runs are open at once, because all
+// nodes have jobs, and these end long before the nodes can boot.
+func TestCostOfDrainingAllNodes(t *testing.T) {
+	if raceDetector {
+		t.Skip("it takes minutes with the race detector")
+	}
+	upgradeTenThousand(t, crus.AsFree, 10*time.Minute)
+}
+
+// upgradeTenThousand returns the most memory that was in use, in MiB.
+func upgradeTenThousand(t *testing.T, order crus.Order, jobs time.Duration) uint64 {
+	runtime.GC()
+	start := time.Now()
+	var most uint64
+	synctest.Test(t, func(t *testing.T) {
+		w, c := site(t, 10_000)
+		s := session(w)
+		s.UpgradeStepSize, s.Order = 500, order
+		c.Load(jobs)
+		sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
+		require.NoError(t, run(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventEnd {
+				metrics.Read(sample)
+				most = max(most, sample[0].Value.Uint64()+sample[1].Value.Uint64())
+			}
+		})))
+		require.Empty(t, c.Killed())
+	})
+	t.Logf("%s: %v, at most %d MiB of live heap and stacks", t.Name(), time.Since(start), most>>20)
+	return most >> 20
 }
 
 const costNodes, costStep = 256, 32

@@ -61,11 +61,15 @@ type nodeRun struct {
 
 func (d *driver) plan(name string) *lifecycle.Plan {
 	n := &nodeRun{driver: d, name: name}
+	help := map[string]string{
+		stepBoot:    "check the node's console, and its slurmd",
+		stepCleanUp: "make sure that no reboot is pending, before you resume the node",
+	}
 	// A retry begins anew, with the state that the node has then: so all steps but the last are Temporary.
 	step := func(id string, effect lifecycle.Effect, do func(context.Context) error, summary string) lifecycle.Step {
 		return lifecycle.Step{
 			ID: id, Summary: summary, Effect: effect, Do: do, Timeout: stepTimeout,
-			Temporary: id != stepResume && id != stepCleanUp, Commits: id == stepReboot,
+			Temporary: id != stepResume && id != stepCleanUp, Commits: id == stepReboot, Help: help[id],
 		}
 	}
 	args, _ := json.Marshal(name) // a string
@@ -145,8 +149,11 @@ func (n *nodeRun) wait(ctx context.Context, what string, cond condition) error {
 			told = why
 			lifecycle.Notify(ctx, what, why)
 		}
-		now := time.Now()
-		sleep(ctx, now.Truncate(n.Poll).Add(n.Poll).Sub(now))
+		now, interval := time.Now(), n.Poll
+		if execution.Step == stepDrain {
+			interval = n.scheduler.drainInterval()
+		}
+		sleep(ctx, now.Truncate(interval).Add(interval).Sub(now))
 		if outage += time.Since(began); err == nil {
 			waited, outage = waited+time.Since(began), 0
 		}

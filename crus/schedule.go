@@ -137,6 +137,14 @@ func (sc *scheduler) report(node string, p phase) {
 	sc.move(sc.index[node], p)
 }
 
+// drainInterval is the polling interval of the nodes that wait for their jobs or their turn. It grows
+// to 6 times Poll with their number, because each poll of each node reads the journal.
+func (sc *scheduler) drainInterval() time.Duration {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	return sc.Poll * time.Duration(min(6, 1+(sc.count[draining]+sc.count[drained])/1000))
+}
+
 // state returns whether the session is paused, and why it ends.
 func (sc *scheduler) state() (isPaused bool, ending error) {
 	sc.mu.Lock()

@@ -58,14 +58,17 @@ type Session struct {
 type NodesError struct {
 	Failed []job.HostStatus
 	Err    error // why the session ended early, or else the failure of the first node
+
+	isComplete bool // the session has tried all nodes
 }
 
 // Error names the first nodes and their failures.
 func (e *NodesError) Error() string {
-	if lifecycle.StateOf(e.Err) == lifecycle.Open {
-		return fmt.Sprintf("%d nodes failed; %v", len(e.Failed), e.Err)
+	text := fmt.Sprintf("%d nodes failed: %s", len(e.Failed), describeFailures(e.Failed))
+	if !e.isComplete {
+		text += fmt.Sprintf("; the session has stopped early, in the state %s", lifecycle.StateOf(e.Err))
 	}
-	return fmt.Sprintf("%d nodes failed: %s", len(e.Failed), describeFailures(e.Failed))
+	return text
 }
 
 // Unwrap returns Err.
@@ -90,7 +93,7 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	err = jobs.Run(ctx, s.Spec, job.WithID(id))
 	status, unread := jobs.Get(ctx, id)
 	if failed := filter(status.Hosts, hasFailed); len(failed) > 0 {
-		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err())}
+		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err()), isComplete: err == nil}
 	}
 	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), op, "")
 }

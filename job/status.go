@@ -84,8 +84,9 @@ func (s HostState) IsFailure() bool {
 // reason why the job has ended without being done. The error has a [lifecycle.StateError] with the
 // state of that host or of the job. Err returns nil for all other jobs.
 func (s Status) Err() error {
+	hasCause := slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State.IsFailure() && h.State != Canceled })
 	for _, h := range s.Hosts {
-		if h.State.IsFailure() {
+		if h.State.IsFailure() && (h.State != Canceled || !hasCause) { // a failure can cancel other hosts
 			cause := &lifecycle.StateError{Run: s.ID, State: lifecycle.State(h.State), Err: errors.New(h.Message)}
 			return &lifecycle.Error{Host: h.Name, Kind: cmp.Or(h.Kind, lifecycle.Internal), Err: cause}
 		}

@@ -7,7 +7,7 @@
 //	ncnctl reboot HOST…             drain, shut down, boot, return to service
 //	ncnctl upgrade HOST…            rebuild nodes of all roles with new images, in the right order
 //	ncnctl maintain HOST… --plugin NAME    drain, run plug-ins, return to service
-//	ncnctl crus --starting-label GROUP …   upgrade compute nodes a few at a time
+//	ncnctl crus --partition NAME …         upgrade compute nodes a few at a time
 //	ncnctl drain|uncordon HOST…
 //	ncnctl power on|off|cycle HOST…
 //	ncnctl step NAME HOST…          one part of a rebuild, such as backup, restore or disarm

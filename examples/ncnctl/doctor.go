@@ -107,7 +107,7 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	add(n.CFS != nil && worker >= 0, "configuration", "gateway, credentials", func(ctx context.Context) error {
 		return errorOf(n.CFS.Component(ctx, nodes[worker].XName))
 	})
-	add(true, "kubernetes", "kubeconfig", func(ctx context.Context) error { return errorOf(n.Kube.Nodes(ctx)) })
+	add(s.File.Kubeconfig != "", "kubernetes", "kubeconfig", func(ctx context.Context) error { return errorOf(n.Kube.Nodes(ctx)) })
 	add(n.Etcd != nil, "etcd", "etcd, credentials", func(ctx context.Context) error {
 		return errorOf(n.Etcd.Members(ctx))
 	})

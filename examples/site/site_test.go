@@ -31,7 +31,7 @@ func TestFieldErrors(t *testing.T) {
 		"no Cray services":   {cray, "inventory: kubernetes\n", ""},
 		"gateway forgotten":  {cray, "", "gateway is missing"},
 		"BMC, no secrets":    {cray, "nodes: {a: {bmc: b}}\n", "credentials is missing"},
-		"slurm, no gateway":  {cray, "slurm: a\n", "gateway is missing"},
+		"slurm, no gateway":  {cray, "slurm: a\n", "compute.reboot is missing"},
 		"unknown inventory":  {cray, "inventory: dns\n", `inventory is "dns"`},
 		"no nodes":           {cray, "inventory: file\n", "nodes is missing"},
 		"no role":            {cray, "inventory: file\nnodes: {a.b: {}}\n", `nodes.a.b.role is ""`},

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -259,4 +261,38 @@ func TestHealthCheckFailsOnNewImage(t *testing.T) {
 	c.session.Health = direct.Shell{Runner: c}.Health(`test "$NODE" != ` + nodeA)
 	c.upgrade(nodeA)
 	require.Contains(t, c.show(nodeA), "+FAIL")
+}
+
+// One command and the site file of docs/slurm.md reboot all nodes of a Slurm that runs jobs.
+func TestNcnctlRebootsAllNodes(t *testing.T) {
+	t.Parallel()
+	ncnctl := filepath.Join(t.TempDir(), "ncnctl")
+	out, err := exec.Command("go", "-C", "../../examples", "build", "-o", ncnctl, "./ncnctl").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	nodes := []string{nodeA, nodeB, "cn3"}
+	l := startSlurm(t, nodes)
+	l.write("site.yaml", `cluster: hpc
+journal: journal
+poll: 1s
+compute:
+  reboot: scontrol reboot "$NODE"
+  health: touch "healthy.$NODE"
+`)
+	l.runJob(nodeA, 20)
+	l.runJob(nodeB, 10)
+	require.NoError(t, l.submit(t.Context(), 1, "-w", nodeA)) // runs after the reboot
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	defer cancel()
+	out, err = l.command(ctx, ncnctl, "--site", "site.yaml", "crus", "--partition", "batch", "--max-booting", "2",
+		"--confirm", "hpc:3").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	l.eventually("all three jobs", func() bool { done, _ := os.ReadFile(l.path("done")); return len(done) == 3 })
+	for _, node := range nodes {
+		require.FileExists(t, l.path("healthy."+node))
+		l.await(node, "State=IDLE ")
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	require.Equal(t, len(nodes), l.boots)
+	require.Empty(t, l.killed)
 }

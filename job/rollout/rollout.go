@@ -674,7 +674,7 @@ func (e *haltedError) Unwrap() []error {
 // failureKind returns the kind of the first host's failure, or [lifecycle.Precondition] when no host failed.
 func (d *driver) failureKind() lifecycle.Kind {
 	for i := range d.state.Hosts {
-		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" {
+		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" && h.Kind != lifecycle.Canceled {
 			return h.Kind
 		}
 	}
