@@ -464,6 +464,9 @@ func TestParseSpec(t *testing.T) {
 		FailedLabel: "nodes-that-failed", StartingLabel: "nodes-to-upgrade", UpgradingLabel: "nodes-currently-upgrading",
 		UpgradeStepSize: 30, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm",
 	}, s)
+	s, err = crus.ParseSpec([]byte(strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,`, 1)))
+	require.NoError(t, err)
+	require.Equal(t, []any{crus.AsFree, 90, 5}, []any{s.Order, s.MaxDraining, s.MaxFailed})
 	for _, tt := range []struct{ from, to, field string }{
 		{`30`, `0`, "upgrade_step_size"}, {`30`, `"30"`, "upgrade_step_size"}, {`30`, `null`, "upgrade_step_size"}, {`30`, `1.5`, "upgrade_step_size"},
 		{`"slurm"`, `"pbs"`, "workload_manager_type"}, {`,"workload_manager_type":"slurm"`, ``, "workload_manager_type"},
