@@ -108,6 +108,9 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return errorOf(n.CFS.Component(ctx, nodes[worker].XName))
 	})
 	add(s.File.Kubeconfig != "", "kubernetes", "kubeconfig", func(ctx context.Context) error { return errorOf(n.Kube.Nodes(ctx)) })
+	add(s.Compute.WLM != nil && s.File.Gateway == "", "slurm", "slurm", func(ctx context.Context) error {
+		return errorOf(s.Compute.WLM.Nodes(ctx, []string{"ncnctl-doctor"})) // an unknown node is no error
+	})
 	add(n.Etcd != nil, "etcd", "etcd, credentials", func(ctx context.Context) error {
 		return errorOf(n.Etcd.Members(ctx))
 	})
