@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -41,6 +42,7 @@ func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, 
 // which would start those hosts again without them. Of each target and kind, the last successful
 // run and all later ones are needed too: the next rebuild, for example, restores the labels that a
 // failed rebuild recorded. Jobs are exempt from the second rule, because each has its own target.
+// The runs of a job stay as long as the job, whose retry needs them.
 func selectExpired(heads []Head, before time.Time) []Head {
 	type series struct{ target, kind string }
 	lastDone := map[series]time.Time{}
@@ -52,10 +54,14 @@ func selectExpired(heads []Head, before time.Time) []Head {
 			lastDone[s] = h.Began
 		}
 	}
+	keptJobs := map[string]bool{}
+	for _, h := range heads {
+		keptJobs[h.Run] = IsJob(h.Kind) && (h.State == Open || !h.Ended.Before(before))
+	}
 	var expired []Head
 	for _, h := range slices.Backward(heads) {
 		superseded := h.Began.Before(lastDone[series{h.Target, h.Kind}]) || IsJob(h.Kind)
-		if h.State != Open && superseded && h.Ended.Before(before) {
+		if h.State != Open && superseded && h.Ended.Before(before) && !keptJobs[strings.TrimSuffix(h.Run, "-"+h.Target)] {
 			expired = append(expired, h)
 		}
 	}

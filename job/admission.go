@@ -48,11 +48,11 @@ func remainingDemand(s rollout.Status) demand {
 
 // openWork is the open jobs and runs of a journal at one moment.
 type openWork struct {
-	jobs []rollout.Status
-	runs []lifecycle.Head
+	jobs   []rollout.Status
+	runs   []lifecycle.Head
+	damage error // of a job whose claims are unknown; its driver may still be at work
 }
 
-// readOpenWork leaves damaged jobs out: nobody can drive them, and their open runs still count.
 func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
 	var w openWork
 	heads, err := j.Find(ctx, lifecycle.Query{Open: true})
@@ -69,6 +69,9 @@ func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
 			w.jobs = append(w.jobs, s)
 		case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
 			return w, cmp.Or(err, ctx.Err())
+		case err != nil && !errors.Is(err, lifecycle.NotFound):
+			w.damage = lifecycle.Precondition.Errorf("job %s may have the same hosts, and cannot be read; "+
+				"stop its program, and move its record out of the journal: %w", head.Run, err)
 		}
 	}
 	return w, nil
@@ -86,12 +89,15 @@ func (w openWork) findEqual(kind string, spec json.RawMessage) string {
 
 // admit is the admission rule.
 func (w openWork) admit(d demand, now time.Time) error {
+	if w.damage != nil && len(d.claims) > 0 {
+		return w.damage
+	}
 	startOf := func(d demand) time.Time { return slices.MaxFunc([]time.Time{d.start, now}, time.Time.Compare) }
 	claims := setOf(d.claims)
 	for _, s := range w.jobs {
 		other := remainingDemand(s)
 		i := slices.IndexFunc(other.claims, func(name string) bool { return claims[name] })
-		if i >= 0 && other.id != d.id && startOf(other).Equal(startOf(d)) {
+		if i >= 0 && other.id != d.id && rollout.RunID(other.id, other.claims[i]) != d.id && startOf(other).Equal(startOf(d)) {
 			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
 			return lifecycle.Conflict.Errorf("%w; wait for that job, or cancel it", locked)
 		}
@@ -130,17 +136,13 @@ func admit(ctx context.Context, c lifecycle.Config, d demand) error {
 	})
 }
 
-func (s *Service) admitFunc(d demand) func(context.Context) error {
-	return func(ctx context.Context) error { return admit(ctx, s.config(), d) }
-}
-
 const (
 	admissionLock    = "job_admission" // no name of a host has an underscore
 	admissionTimeout = 2 * time.Minute
 )
 
 // lockAdmission admits one request at a time, in all processes, so that equal requests join each
-// other, and rivals do not both withdraw. Safety does not depend on the lock.
+// other, and rivals are refused at once. Safety does not depend on the lock.
 func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) {
 	select {
 	case s.admitting <- struct{}{}:
@@ -166,33 +168,4 @@ func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) 
 		_ = s.journal.Release(context.WithoutCancel(ctx), lease)
 		<-s.admitting
 	}, nil
-}
-
-// RunPlan is [lifecycle.Run] under the admission rule, for a single run that belongs to no job. If
-// an open job claims the plan's target, the run ends [lifecycle.Refused] before its first step, and
-// the error is a [lifecycle.Conflict] with a [lifecycle.LockedError]. A plan that only reads is
-// always admitted.
-func RunPlan(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error {
-	isWrite := func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read }
-	if p == nil || !p.Exclusive && !slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), isWrite) {
-		return lifecycle.Run(ctx, p, opts...)
-	}
-	config, isAdmitted := lifecycle.NewConfig(opts...), false
-	guarded := *p
-	guarded.Steps = slices.Clone(p.Steps)
-	for i, step := range p.Steps { // any step may be the first that is not in place already
-		guarded.Steps[i].Before = func(ctx context.Context) error {
-			if !isAdmitted {
-				if err := admit(ctx, config, demand{id: p.ID, claims: []string{p.Target}}); err != nil {
-					return err
-				}
-				isAdmitted = true
-			}
-			if step.Before == nil {
-				return nil
-			}
-			return step.Before(ctx)
-		}
-	}
-	return lifecycle.Run(ctx, &guarded, opts...)
 }

@@ -118,9 +118,8 @@ func TestSingleRunsAndJobsExcludeEachOther(t *testing.T) {
 				time.Sleep(time.Minute)
 			}}
 			id, err := job.New(j, s.kind()).Submit(t.Context(), flash("w1"))
-			requireLockedBy(t, "single-run", err)
-			require.Empty(t, id)
-			s.server(t)
+			require.NoError(t, err)
+			require.ErrorContains(t, s.server(t).wait(t, id).Err(), "single-run")
 			require.NoError(t, <-ran)
 			time.Sleep(time.Hour)
 			s.requireFlashedOnce(t, 1)

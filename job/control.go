@@ -38,25 +38,25 @@ func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
 // Unhold lets a job start a held host. While another request has the host, the error is a
 // [lifecycle.Conflict].
 func (s *Service) Unhold(ctx context.Context, id, host string) error {
-	return lifecycle.Wrap(s.unhold(ctx, id, host), "job.Unhold", "")
+	err := s.admitHosts(ctx, id, host)
+	if err == nil {
+		err = s.control(id).Unhold(ctx, host, "released")
+	}
+	return lifecycle.Wrap(err, "job.Unhold", "")
 }
 
-func (s *Service) unhold(ctx context.Context, id, host string) error {
-	unlock, err := s.lockAdmission(ctx)
-	if err != nil {
-		return err
+// admitHosts applies the admission rule to hosts that a job is about to claim again.
+func (s *Service) admitHosts(ctx context.Context, id string, hosts ...string) error {
+	if len(hosts) == 0 {
+		return nil
 	}
-	defer unlock()
 	job, err := rollout.Load(ctx, s.journal, id)
 	if err != nil {
 		return err
 	}
-	if slices.Contains(job.Job.Claims, host) {
-		if err := admit(ctx, s.config(), demand{id: id, claims: []string{host}, start: job.Policy.NotBefore}); err != nil {
-			return err
-		}
-	}
-	return s.control(id).Unhold(ctx, host, "released")
+	wanted := setOf(hosts)
+	claims := slices.DeleteFunc(job.Job.Claims, func(name string) bool { return !wanted[name] })
+	return admit(ctx, s.config(), demand{id: id, claims: claims, start: job.Policy.NotBefore})
 }
 
 // Skip leaves a host out of a job. A host that has begun is [lifecycle.Precondition]. To skip a
@@ -67,7 +67,7 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 
 // Cancel ends a job, or a single run. No further host starts. Running hosts stop at their next safe
 // point, and their final steps run. If no process drives the job, it ends at the next
-// [Service.Drive] or [Service.Serve]. A job that has ended is [lifecycle.Precondition].
+// [Service.Drive] or [Service.Serve]; Serve leaves single runs alone. A job that has ended is [lifecycle.Precondition].
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.cancel(ctx, id, reason), "job.Cancel", "")
 }
@@ -120,7 +120,7 @@ func (s *Service) Retry(ctx context.Context, id string) error {
 }
 
 // Update gives a job that failed or was canceled a new spec of the same kind, and then does as
-// [Service.Retry]. Hosts that have begun must stay in the job.
+// [Service.Retry]. Hosts that have begun must stay in the job; see also [Definition].CheckUpdate.
 //
 // Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
 // that has begun is missing), NotFound, and those of [Service.Submit].
@@ -162,7 +162,7 @@ func (s *Service) reopen(ctx context.Context, id string, replace func(rollout.St
 	}
 	defer unlock()
 	defer s.wakeServe()
-	return rollout.Reopen(ctx, old, r, func(ctx context.Context, reopened rollout.Status) error {
+	return rollout.Reopen(ctx, old, r, func(reopened rollout.Status) error {
 		return admit(ctx, s.config(), remainingDemand(reopened))
 	}, s.runOptions()...)
 }
@@ -173,23 +173,36 @@ func (s *Service) reopen(ctx context.Context, id string, replace func(rollout.St
 //
 // Errors: Precondition (the job is done; a single run has ended), Conflict, NotFound.
 func (s *Service) Continue(ctx context.Context, id string) error {
+	return lifecycle.Wrap(s.continueJob(ctx, id), "job.Continue", "")
+}
+
+func (s *Service) continueJob(ctx context.Context, id string) error {
 	status, err := s.get(ctx, id)
-	switch {
-	case err != nil, status.State == lifecycle.Open:
-	case status.isSingleRun:
-		err = lifecycle.Precondition.Errorf("run %s has ended %s; request the operation again", id, status.State)
-	default:
+	if err != nil {
+		return err
+	}
+	if status.isSingleRun && status.State != lifecycle.Open {
+		return lifecycle.Precondition.Errorf("run %s has ended %s; request the operation again", id, status.State)
+	}
+	var held []string
+	for _, h := range status.Hosts {
+		if h.State == Held {
+			held = append(held, h.Name)
+		}
+	}
+	err = s.admitHosts(ctx, id, held...) // before anything is written
+	if err == nil && status.State != lifecycle.Open {
 		err = s.Retry(ctx, id)
 	}
-	for _, h := range status.Hosts {
-		if err == nil && h.State == Held {
-			err = s.unhold(ctx, id, h.Name)
+	for _, host := range held {
+		if err == nil {
+			err = s.control(id).Unhold(ctx, host, "released")
 		}
 	}
 	if err == nil && status.Paused != "" {
 		err = s.Resume(ctx, id)
 	}
-	return lifecycle.Wrap(err, "job.Continue", "")
+	return err
 }
 
 // isOtherRun reports whether rollout.Load has found a run that is no job.

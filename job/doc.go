@@ -17,10 +17,11 @@
 //     that names the job. A host with an open run is refused in the same way.
 //   - The claim on a host ends when the job has finished with that host, or holds it back. A canceled
 //     job keeps only the hosts that it has begun.
-//   - A job with a start time claims from that time on. Two jobs conflict only if they start together.
+//   - A job with a start time claims from that time on. Submit refuses it only for a rival with the
+//     same start. If a rival has one of its claims when that time comes, the job halts.
 //   - A job that only reads claims nothing, and is always admitted.
 //
 // The rule applies to [Service.Submit], to controls that take hosts up again, and to single runs
-// ([RunPlan]), in all processes that share the journal. Each of these writes its record first, and
-// then looks for rivals again, so two rivals never both go ahead.
+// ([RunPlan]), in all processes that share the journal. The driver applies the rule once more right
+// before the first change, when its own record is durable. So two rivals never both go ahead.
 package job

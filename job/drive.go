@@ -61,7 +61,7 @@ func (s *Service) driveRun(ctx context.Context, id string) error {
 	if err != nil || kind.planner == nil {
 		return lifecycle.NotFound.Errorf("this program has no steps for a %s run; use the program that began it", run.Kind)
 	}
-	return lifecycle.Resume(ctx, id, kind.planner, s.runOptions()...)
+	return ResumePlan(ctx, id, kind.planner, s.runOptions()...)
 }
 
 func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
@@ -71,6 +71,13 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 	}
 	if err != nil {
 		return err
+	}
+	r.Confirm = func(ctx context.Context) error {
+		now, err := rollout.Load(ctx, s.journal, j.Run)
+		if err != nil {
+			return err
+		}
+		return admit(ctx, s.config(), remainingDemand(now))
 	}
 	opts := s.runOptions()
 	if s.config().Actor == "" { // a server acts on behalf of the submitter

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
@@ -30,7 +31,8 @@ type Definition[S Spec, F any] struct {
 	// Claims returns the names that no other open job may have. A name that is no host of the rollout
 	// is claimed until the job ends. Default: the hosts.
 	Claims func(spec S, facts F) []string
-	// CheckUpdate may refuse that [Service.Update] gives a job a new spec. Optional.
+	// CheckUpdate may refuse that [Service.Update] gives a job a new spec. The runs that hosts have
+	// begun continue with their old steps and arguments. Default: refuse once a host has begun.
 	CheckUpdate func(old Status, spec S) error
 	// CleanUp removes things outside the journal that belong to jobs which no longer exist. The service
 	// calls CleanUp after [Service.Delete], and once an hour in [Service.Serve]. Optional.
@@ -73,6 +75,10 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 	}
 	k.checkUpdate = func(old Status, text json.RawMessage) error {
 		spec, err := decode[S](text)
+		hasBegun := slices.ContainsFunc(old.Hosts, func(h HostStatus) bool { return h.Attempts > 0 })
+		if err == nil && d.CheckUpdate == nil && hasBegun {
+			err = lifecycle.Precondition.Errorf("job %s has begun, and cannot be changed; submit a new one", old.ID)
+		}
 		if err != nil || d.CheckUpdate == nil {
 			return err
 		}

@@ -31,7 +31,7 @@ func (f Filter) matches(s Status) bool {
 }
 
 // List returns the selected jobs as [Service.Get] does, open or newest first. Jobs that cannot be
-// read are left out, and named in the error; the other jobs are returned with that error.
+// read are left out, and named in the error; only with that error is the result not nil.
 func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	queries := []lifecycle.Query{{Kind: lifecycle.JobKindPrefix + f.Kind, Limit: f.Limit}}
 	switch {
@@ -130,7 +130,7 @@ func (s *Service) locate(ctx context.Context, name string) (id, host string, err
 		return "", "", err
 	}
 	jobs, err := s.List(ctx, Filter{Host: name, Open: true})
-	if len(jobs) == 0 && err == nil {
+	if len(jobs) == 0 && jobs != nil {
 		jobs, err = s.List(ctx, Filter{Host: name, Limit: 1})
 	}
 	if len(jobs) == 0 {

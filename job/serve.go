@@ -62,8 +62,12 @@ type server struct {
 
 func (s *server) startOpenJobs(ctx context.Context) error {
 	heads, err := s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
-	if ctx.Err() != nil || lifecycle.KindOf(err).Temporary() {
+	if ctx.Err() != nil {
 		return ctx.Err()
+	}
+	if lifecycle.KindOf(err).Temporary() {
+		s.report("", err)
+		return nil
 	}
 	s.mu.Lock()
 	for _, head := range heads {
@@ -104,9 +108,13 @@ func (s *server) report(id string, err error) {
 	}
 	if s.reported[id] != err.Error() {
 		s.reported[id] = err.Error()
+		what := "this process cannot drive the job: "
+		if id == "" {
+			what = "the journal fails: "
+		}
 		s.observers.Tell(lifecycle.Event{
 			Time: s.config().Now(), Type: lifecycle.EventWait, Run: id,
-			Detail: "this process cannot drive the job: " + err.Error(),
+			Detail: what + err.Error(),
 		})
 	}
 }

@@ -85,7 +85,8 @@ type Option func(*request)
 func WithLabels(labels map[string]string) Option { return func(r *request) { r.labels = labels } }
 
 // WithID sets the ID of the job. If that job exists with the same kind, it is used, whatever its spec
-// and state. So a program that is started again continues its job. Default: a new ID.
+// and state. So a program that is started again continues its job. A request with an ID joins
+// no other job. Default: a new ID.
 func WithID(id string) Option { return func(r *request) { r.id = id } }
 
 type request struct {
@@ -164,7 +165,7 @@ func (s *Service) submit(ctx context.Context, req request) (string, error) {
 	}
 	r, err := s.resolve(ctx, req)
 	if err != nil { // the work of an equal job may be the reason
-		if open, unread := readOpenWork(ctx, s.journal); unread == nil {
+		if open, unread := readOpenWork(ctx, s.journal); unread == nil && req.id == "" {
 			if twin := open.findEqual(req.kind, req.spec); twin != "" {
 				return twin, nil
 			}
@@ -180,16 +181,15 @@ func (s *Service) submit(ctx context.Context, req request) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if twin := open.findEqual(r.Job.Kind, r.Job.Args); twin != "" {
+	if twin := open.findEqual(r.Job.Kind, r.Job.Args); twin != "" && (req.id == "" || req.id == twin) {
 		return twin, nil
 	}
-	wanted := demandOf(r)
-	if err := open.admit(wanted, s.config().Now()); err != nil {
+	if err := open.admit(demandOf(r), s.config().Now()); err != nil {
 		return "", err
 	}
 	defer s.wakeServe()
 	// A client that hangs up must not leave half a job.
-	err = r.Create(context.WithoutCancel(ctx), s.admitFunc(wanted), s.runOptions()...)
+	err = r.Create(context.WithoutCancel(ctx), s.runOptions()...)
 	if err != nil && lifecycle.StateOf(err) != lifecycle.Open {
 		return "", err
 	}

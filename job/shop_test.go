@@ -93,9 +93,11 @@ func (s *shop) planner(_ context.Context, _ string, args, _ json.RawMessage) (*l
 	return s.plan(host), err
 }
 
-func (s *shop) kind() job.Kind {
-	return job.Define(job.Definition[flashSpec, struct{}]{
-		Planner: s.planner,
+func (s *shop) kind() job.Kind { return job.Define(s.definition()) }
+
+func (s *shop) definition() job.Definition[flashSpec, struct{}] {
+	return job.Definition[flashSpec, struct{}]{
+		Planner: s.planner, CheckUpdate: func(job.Status, flashSpec) error { return nil },
 		Claims: func(spec flashSpec, _ struct{}) []string {
 			if spec.NoClaims {
 				return nil
@@ -116,7 +118,7 @@ func (s *shop) kind() job.Kind {
 				},
 			}, nil
 		},
-	})
+	}
 }
 
 // process is a simulated process that uses the journal until it is killed.

@@ -88,3 +88,14 @@ func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 		require.False(t, isCordoned())
 	})
 }
+
+func TestSessionThatCannotRunIsRefused(t *testing.T) {
+	site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2}).Site()
+	for _, workflow := range []ncn.Spec{{Op: ncn.OpReboot, Policy: rollout.Policy{Canary: 1}}, {Op: ncn.OpRebuild, Role: ncn.Worker}} {
+		jobs := job.New(nil, maintenance.Kind(maintenance.Config{Site: site, Workflows: map[string]ncn.Spec{"own": workflow}}))
+		session := parse(t, twoHosts)
+		session.Workflow, session.Hosts, session.Actions = "own", []string{"ncn-w001", "ncn-m002"}, nil
+		_, err := jobs.Submit(t.Context(), session)
+		require.ErrorIs(t, err, lifecycle.Invalid, workflow.Op)
+	}
+}

@@ -2,6 +2,7 @@ package maintenance
 
 import (
 	"context"
+	"reflect"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -113,13 +114,19 @@ func (c Config) resolve(ctx context.Context, m *Session) (f facts, err error) {
 	if err != nil {
 		return f, err
 	}
+	spec, _ := c.operationOf(*m)
 	m.Hosts = nil
 	for _, n := range nodes {
+		if spec.Role != "" && spec.Role != ncn.AnyRole && spec.Role != ncn.Role(n.Role) {
+			return f, lifecycle.Invalid.Errorf("%s is a %s, and the session's %s is for the role %s", n.Name, n.Role, spec.Op, spec.Role)
+		}
 		if m.Hosts = append(m.Hosts, n.Name); n.Role == lifecycle.Master {
 			f.Masters++
 		}
 	}
-	spec, _ := c.operationOf(*m)
+	if !reflect.ValueOf(spec.Policy).IsZero() {
+		return f, lifecycle.Invalid.Errorf("the session's %s has a policy; leave it out, and set the width", spec.Op)
+	}
 	spec.Hosts = m.Hosts
 	return f, spec.Check()
 }

@@ -49,6 +49,9 @@ func (d *driver) launch(ctx context.Context, i int, resume bool) {
 	if d.state.Canceled != "" {
 		h.journal.stop("rollout "+d.rollout.ID, "canceled "+d.state.Canceled)
 	}
+	if held := d.state.Hosts[i].Held; held != "" {
+		h.journal.stop("rollout "+d.rollout.ID, "held "+held)
+	}
 	go func() {
 		err, open := h.drive(ctx, resume)
 		d.results <- hostResult{i, err, open}
@@ -108,6 +111,9 @@ func (h *hostRun) drive(ctx context.Context, resume bool) (err error, open bool)
 
 // begin plans and runs the host. again means that err is a temporary error of the journal.
 func (h *hostRun) begin(ctx context.Context) (again bool, err error) {
+	if why := h.journal.stopped(); why != nil {
+		return false, &lifecycle.StateError{Run: h.id, State: lifecycle.CanceledBy, Err: why}
+	}
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
 	p, err := h.d.rollout.Plan(planning, h.name)
@@ -135,9 +141,6 @@ func (h *hostRun) continueRun(ctx context.Context) (again bool, err error) {
 	take := lifecycle.Resume
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
-		if why := h.journal.stopped(); why != nil {
-			return false, &lifecycle.StateError{Run: h.id, State: lifecycle.CanceledBy, Err: why}
-		}
 		return h.begin(ctx)
 	case err != nil:
 		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, "rollout", h.name)

@@ -68,6 +68,9 @@ type Rollout struct {
 	// hosts, so that later hosts start first, and must change nothing else. A preview does not call
 	// Admit. nil: hosts start in their order.
 	Admit func(ctx context.Context, s *State)
+	// Confirm is called right before the first host starts, and again after a retry and after a hold has
+	// ended. An error halts the rollout; a temporary one stops it. Package job sets Confirm.
+	Confirm func(ctx context.Context) error
 	// Options apply to every run, before the options of Run: the journal, observers, the actor.
 	Options []lifecycle.Option
 	// Poll is the polling interval for Out, Health and the journal's requests. Default: [DefaultPoll].
@@ -201,6 +204,7 @@ type driver struct {
 	index       map[string]int
 	open        []int // hosts that an earlier driver began
 	seen        int   // number of requests that were handled
+	isConfirmed bool  // Confirm has passed
 	oldRequests int   // number of requests before the last retry, which no longer cancel the rollout
 
 	telling   sync.Mutex // one event at a time
@@ -288,6 +292,9 @@ func (d *driver) replay(records []lifecycle.Record) error {
 	s := a.state()
 	s.replay(records)
 	d.oldRequests = oldRequests(records)
+	for _, rec := range records {
+		d.isConfirmed = rec.Type == lifecycle.RecordIntent || d.isConfirmed && rec.Type != lifecycle.RecordRetry
+	}
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.runs() {
 			h.Since = d.Now()
@@ -371,6 +378,7 @@ func (d *driver) turn(ctx context.Context) lifecycle.State {
 		next = d.rules.decide(&d.state, d.Now())
 		if !outIsFresh && next.dependsOnOut() {
 			d.lookOut(ctx)
+			d.takeRequests(ctx) // Out may have taken long
 			outIsFresh = true
 			continue
 		}
@@ -411,16 +419,39 @@ func (d *driver) act(ctx context.Context, next Decision) bool {
 		d.state.Hosts[i].Late = true
 		d.stopHost(i, "rollout "+d.rollout.ID, fmt.Sprintf("the host ran longer than %v", d.rules.HostDeadline))
 	}
+	if len(next.Start) > 0 && !d.confirm(ctx) {
+		return d.stopped == nil
+	}
 	for _, host := range next.Start {
 		if closed, _ := d.rules.closed(d.Now()); closed { // writing the records of other starts may have taken long
 			return true
 		}
+		seen := d.seen
 		if !d.start(ctx, d.index[host]) {
 			return false
+		}
+		if d.seen != seen { // a new request may forbid the other starts
+			return d.stopped == nil
 		}
 	}
 	changed := next.AskHealth && d.askHealth(ctx, now)
 	return changed || len(next.Start)+len(next.Stop) > 0
+}
+
+// confirm calls Confirm if that is due, and reports whether hosts may start.
+func (d *driver) confirm(ctx context.Context) bool {
+	if d.isConfirmed || d.rollout.Confirm == nil {
+		return true
+	}
+	switch err := guard.Call("Confirm", func() error { return d.rollout.Confirm(ctx) }); {
+	case err == nil:
+		d.isConfirmed = true
+	case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
+		d.stop(err)
+	default:
+		d.halt(ctx, err.Error())
+	}
+	return d.isConfirmed
 }
 
 // halt records that the rollout halted, so that no further host starts after a resume either.
@@ -447,6 +478,11 @@ func (d *driver) start(ctx context.Context, i int) bool {
 	}
 	if !d.append(ctx, lifecycle.Record{Type: lifecycle.RecordIntent, Step: h.Host, HostRev: h.rev}) {
 		return false
+	}
+	// Until the intent was durable, a request to hold or cancel could give the host to a rival.
+	d.takeRequests(ctx)
+	if !h.waits() { // skipped
+		return true
 	}
 	h.Started, d.state.LastStarted = d.Now(), i+1
 	h.Attempts++
@@ -776,6 +812,8 @@ func (d *driver) take(ctx context.Context, req lifecycle.Request) {
 		for i := range d.running {
 			d.stopHost(i, req.Actor, req.Because)
 		}
+	case action == ActionUnhold:
+		d.isConfirmed = false
 	case action == ActionSkip && s.Hosts[i].waits():
 		d.result(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + byWhom(req)})
 	}

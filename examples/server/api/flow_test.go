@@ -3,6 +3,7 @@ package api_test
 import (
 	"context"
 	"encoding/json"
+	"io/fs"
 	"net/http"
 	"os"
 	"os/exec"
@@ -229,4 +230,27 @@ func TestLibraryDrivesJobsOfTheServer(t *testing.T) {
 	require.NoError(t, job.New(n.Journal, ncn.Kind(n)).Drive(t.Context(), path.Base(w.Header().Get("Location"))))
 	_, err := backup.Latest(t.Context(), n.Backups, "ncn-w001")
 	require.NoError(t, err)
+}
+
+func TestDamagedJobLeavesTheListsReadable(t *testing.T) {
+	l := startLab(t, lab.Config{})
+	r := newRig(t, l, nil)
+	require.Equal(t, 200, r.send(r.admin, "POST", "/ncn/ncn-w001/backup", "").code)
+	damaged := 0
+	require.NoError(t, filepath.WalkDir(filepath.Dir(l.SiteFile()), func(name string, _ fs.DirEntry, _ error) error {
+		if strings.Contains(name, "/runs/") && strings.HasSuffix(name, ".jsonl") && !strings.Contains(name, "ncn-w001") {
+			if data, _ := os.ReadFile(name); len(data) > 50 {
+				data[40] ^= 1
+				damaged++
+				return os.WriteFile(name, data, 0o600)
+			}
+		}
+		return nil
+	}))
+	require.Equal(t, 1, damaged)
+	for _, path := range []string{"/ncn/rebuild", "/ncn/reboot", "/v1/maintenance"} {
+		if got := r.send(r.read, "GET", path, ""); got.code != 200 {
+			t.Errorf("%s: %d %s", path, got.code, got.body)
+		}
+	}
 }

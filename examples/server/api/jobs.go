@@ -100,6 +100,16 @@ type JobList struct {
 	Jobs []job.Status `json:"jobs"`
 }
 
+// list returns the jobs of a spec's kind, newest first. Damaged jobs are logged, and left out.
+func (s *Server) list(c *Call, kind job.Spec) ([]job.Status, error) {
+	all, err := s.Jobs.List(c.Context(), job.Filter{Kind: kind.JobKind()})
+	if err != nil && all != nil {
+		s.Log.ErrorContext(c.Context(), "damaged jobs", "id", c.ID, "error", err)
+		err = nil
+	}
+	return all, err
+}
+
 // hasOp reports whether a job is an operation on nodes: that one, or any for "".
 func hasOp(status job.Status, op ncn.Op) bool {
 	spec, err := job.SpecOf[ncn.Spec](status)
@@ -108,7 +118,7 @@ func hasOp(status job.Status, op ncn.Op) bool {
 
 func (s *Server) listJobs(op ncn.Op) Handler {
 	return Handle(func(c *Call, _ None) (JobList, error) {
-		all, err := s.Jobs.List(c.Context(), job.Filter{Kind: ncn.Spec{}.JobKind()})
+		all, err := s.list(c, ncn.Spec{})
 		return JobList{slices.DeleteFunc(all, func(j job.Status) bool { return !hasOp(j, op) })}, err
 	})
 }

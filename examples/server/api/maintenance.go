@@ -65,7 +65,7 @@ func (s *Server) createSession(c *Call, in maintenance.Session) (SessionID, erro
 }
 
 func (s *Server) listSessions(c *Call, _ None) (SessionIDs, error) {
-	all, err := s.Jobs.List(c.Context(), job.Filter{Kind: maintenance.Session{}.JobKind()})
+	all, err := s.list(c, maintenance.Session{})
 	ids := []string{}
 	for _, status := range slices.Backward(all) {
 		ids = append(ids, status.ID)

@@ -1,0 +1,304 @@
+package job_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+func inShop(t *testing.T, f func(t *testing.T, ctx context.Context, s *shop, p process)) {
+	synctest.Test(t, func(t *testing.T) { s := newShop(); f(t, t.Context(), s, s.client(t)) })
+}
+
+func (s *shop) flashes() (runs []string) {
+	s.locked(func() {
+		for run := range s.flashed {
+			runs = append(runs, run)
+		}
+	})
+	return runs
+}
+
+func TestDriverLeavesAHostThatAControlHasJustFreed(t *testing.T) {
+	for _, control := range []string{"hold", "cancel"} {
+		t.Run(control, func(t *testing.T) {
+			inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+				s.out = func(ctx context.Context) ([]lifecycle.Outage, error) {
+					ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+					defer cancel()
+					<-ctx.Done()
+					return nil, nil
+				}
+				first := p.submit(t, flash("a"), job.WithID("first"))
+				s.server(t)
+				time.Sleep(time.Second) // the driver asks the cluster who is out
+				if control == "hold" {
+					require.NoError(t, p.Hold(ctx, first, "a", "somebody else does it"))
+				} else {
+					require.NoError(t, p.Cancel(ctx, first, "wrong version"))
+				}
+				_, err := p.Submit(ctx, flashSpec{Hosts: []string{"a"}, Version: "2"}, job.WithID("second"))
+				time.Sleep(time.Hour)
+				require.Len(t, s.flashes(), 1, "second Submit: %v", err)
+			})
+		})
+	}
+}
+
+func TestResumedSingleRunIsAdmittedAgain(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+		interrupted, cancel := context.WithCancel(ctx)
+		defer cancel()
+		err := job.RunPlan(interrupted, s.plan("a"), lifecycle.WithJournal(s.store), lifecycle.WithObserver(func(lifecycle.Event) { cancel() }))
+		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		id := p.submit(t, flashSpec{Hosts: []string{"a"}, Start: time.Now().Add(time.Minute)}, job.WithID("job"))
+		time.Sleep(time.Hour)
+		requireLockedBy(t, id, p.Drive(ctx, "single-run"))
+		require.NoError(t, p.Drive(ctx, id))
+		require.Equal(t, []string{"job-a"}, s.flashes())
+	})
+}
+
+func TestUnholdAndASingleRunDoNotBothGoAhead(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+		id := p.submit(t, flash("a"))
+		require.NoError(t, p.Hold(ctx, id, "a", "later"))
+		single := make(chan error, 1)
+		j := &hookedJournal{Journal: s.store}
+		j.afterFind = func() {
+			go func() { single <- job.RunPlan(ctx, s.plan("a"), lifecycle.WithJournal(s.store)) }()
+			time.Sleep(time.Second)
+		}
+		require.NoError(t, job.New(j, s.kind()).Unhold(ctx, id, "a"))
+		require.Error(t, p.Drive(ctx, id))
+		require.NoError(t, <-single)
+		require.Equal(t, []string{"single-run"}, s.flashes())
+	})
+}
+
+type faultyJournal struct {
+	lifecycle.Journal
+	before, after func(lifecycle.Record)
+	find          error
+}
+
+func (j *faultyJournal) Append(ctx context.Context, l lifecycle.Lease, r lifecycle.Record) error {
+	j.before(r)
+	defer j.after(r)
+	return j.Journal.Append(ctx, l, r)
+}
+
+func (j *faultyJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	if j.find != nil {
+		return nil, j.find
+	}
+	return j.Journal.Find(ctx, q)
+}
+
+func TestRetryWhoseClientHangsUpYieldsToARival(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+		id := p.submit(t, flash("a"), job.WithID("job"))
+		require.NoError(t, p.Cancel(ctx, id, "not now"))
+		require.Error(t, p.Drive(ctx, id))
+		request, hangUp := context.WithCancel(ctx)
+		defer hangUp()
+		j := &faultyJournal{Journal: s.store}
+		j.before = func(r lifecycle.Record) {
+			if r.Type == lifecycle.RecordRetry {
+				go func() { _ = job.RunPlan(ctx, s.plan("a"), lifecycle.WithJournal(s.store)) }()
+				time.Sleep(time.Second)
+			}
+		}
+		j.after = func(lifecycle.Record) { hangUp() }
+		require.NoError(t, job.New(j, s.kind()).Retry(request, id))
+		s.server(t)
+		time.Sleep(time.Hour)
+		require.Len(t, s.flashes(), 1)
+	})
+}
+
+func TestScheduledJobHaltsIfARivalHasItsClaim(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+		first := p.submit(t, flashSpec{Hosts: []string{"a"}, Groups: []string{"upgrading"}})
+		second := p.submit(t, flashSpec{Hosts: []string{"b"}, Groups: []string{"upgrading"}, Start: time.Now().Add(time.Second)})
+		s.server(t)
+		require.ErrorContains(t, p.wait(t, second).Err(), first)
+		require.NoError(t, p.wait(t, first).Err())
+		require.Len(t, s.flashes(), 1)
+		require.NoError(t, p.Continue(ctx, second))
+		require.NoError(t, p.wait(t, second).Err())
+	})
+}
+
+func TestRefusedContinueChangesNothing(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+		id := p.submit(t, flash("a", "b"))
+		require.NoError(t, p.Hold(ctx, id, "b", "later"))
+		require.NoError(t, p.Cancel(ctx, id, "not now"))
+		require.Error(t, p.Drive(ctx, id))
+		p.submit(t, flash("b"))
+		require.ErrorIs(t, p.Continue(ctx, id), lifecycle.Conflict)
+		status, _ := p.Get(ctx, id)
+		require.NotEqual(t, lifecycle.Open, status.State)
+	})
+}
+
+func TestServeReportsAFailingJournal(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+		p.submit(t, flash("a"))
+		var events atomic.Int32
+		day, cancel := context.WithTimeout(ctx, 24*time.Hour)
+		defer cancel()
+		j := &faultyJournal{Journal: s.store, find: lifecycle.Unavailable.Errorf("input/output error")}
+		err := job.New(j, s.kind()).With(lifecycle.WithObserver(func(lifecycle.Event) { events.Add(1) })).Serve(day)
+		require.True(t, err != nil || events.Load() > 0, "24 hours without a word")
+	})
+}
+
+func flipBit(t *testing.T, name string) {
+	data, err := os.ReadFile(name)
+	require.NoError(t, err)
+	data[len(data)-5] ^= 1
+	require.NoError(t, os.WriteFile(name, data, 0o600))
+}
+
+func TestLocateIgnoresADamagedJob(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, _ process) {
+		dir := t.TempDir()
+		jobs := job.New(journal.NewDir(dir), s.kind())
+		require.NoError(t, jobs.Run(ctx, flash("a"), job.WithID("good")))
+		_, err := jobs.Submit(ctx, flash("b"), job.WithID("bad"))
+		require.NoError(t, err)
+		flipBit(t, filepath.Join(dir, "runs", "bad.jsonl"))
+		id, _, err := jobs.Locate(ctx, "a")
+		require.NoError(t, err)
+		require.Equal(t, "good", id)
+	})
+}
+
+// The driver of a job never reads its records again, so a damaged job goes on.
+func TestDamagedJobKeepsItsHosts(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, _ process) {
+		dir := t.TempDir()
+		jobs := job.New(journal.NewDir(dir), s.kind())
+		done := make(chan error)
+		go func() { done <- jobs.Run(ctx, flash("a", "b", "c"), job.WithID("first")) }()
+		time.Sleep(time.Minute)
+		flipBit(t, filepath.Join(dir, "runs", "first.jsonl"))
+		second := job.New(journal.NewDir(dir), s.kind()).Run(ctx, flash("c"), job.WithID("second"))
+		require.ErrorIs(t, second, lifecycle.Precondition)
+		<-done
+		require.Len(t, s.flashes(), 3)
+	})
+}
+
+func TestPruneKeepsTheRunsOfAJob(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+		s.broken["b"] = true
+		require.Error(t, p.Run(ctx, flash("a", "b"), job.WithID("old"))) // b fails at once, the job 5 minutes later
+		s.repair()
+		cut := time.Now().Add(-time.Minute)
+		time.Sleep(time.Hour)
+		require.NoError(t, p.Run(ctx, flash("b"), job.WithID("new")))
+		_, err := lifecycle.Prune(ctx, s.store, cut)
+		require.NoError(t, err)
+		require.NoError(t, p.Retry(ctx, "old"))
+		require.ErrorIs(t, p.Drive(ctx, "old"), lifecycle.Precondition, "a later job has changed b")
+	})
+}
+
+func TestRivalsOnADirectory(t *testing.T) {
+	for round := range 10 {
+		s, dir := newShop(), t.TempDir()
+		var wg sync.WaitGroup
+		var ok atomic.Int32
+		for i := range 6 {
+			wg.Go(func() {
+				_, err := job.New(journal.NewDir(dir), s.kind()).Submit(t.Context(), flashSpec{Hosts: []string{"a"}, Version: fmt.Sprint(i)})
+				if err == nil {
+					ok.Add(1)
+				} else if lifecycle.KindOf(err) != lifecycle.Conflict {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		require.EqualValues(t, 1, ok.Load(), round)
+		require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
+		_, err := job.New(journal.NewDir(dir), s.kind()).Submit(t.Context(), flash("a"))
+		require.ErrorIs(t, err, lifecycle.Conflict)
+	}
+}
+
+func TestIndexAgreesWithAScan(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, _ process) {
+		dir := t.TempDir()
+		j := journal.NewDir(dir)
+		jobs := job.New(j, s.kind())
+		check := func() {
+			all, err := j.Find(ctx, lifecycle.Query{})
+			require.NoError(t, err)
+			for _, q := range []lifecycle.Query{{Open: true}, {Target: "a"}, {Kind: "job/"}, {Kind: "flash.host"}} {
+				var want []lifecycle.Head
+				for _, h := range all {
+					if q.Matches(h) {
+						want = append(want, h)
+					}
+				}
+				got, err := j.Find(ctx, q)
+				require.NoError(t, err)
+				require.ElementsMatch(t, want, got)
+			}
+		}
+		for i := range 6 {
+			id := fmt.Sprint("j", i)
+			s.locked(func() { s.broken["a"] = true })
+			require.Error(t, jobs.Run(ctx, flash("a", "b"), job.WithID(id)))
+			check()
+			s.repair()
+			require.NoError(t, jobs.Retry(ctx, id))
+			check()
+			short, cancel := context.WithTimeout(ctx, time.Minute)
+			require.Error(t, jobs.Drive(short, id))
+			cancel()
+			if i%2 == 0 {
+				require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
+			}
+			check()
+			require.NoError(t, jobs.Drive(ctx, id))
+			_, err := lifecycle.Prune(ctx, j, time.Now().Add(-20*time.Minute))
+			require.NoError(t, err)
+			check()
+		}
+	})
+}
+
+// A program that is started again must find its job under its ID.
+func TestRequestWithAnIDJoinsNoOtherJob(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, _ *shop, p process) {
+		requireLockedBy(t, p.submit(t, flash("a")), p.Run(ctx, flash("a"), job.WithID("change-17")))
+	})
+}
+
+func TestUpdateOfABegunJobNeedsTheConsentOfItsKind(t *testing.T) {
+	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+		s.broken["a"] = true
+		require.Error(t, p.Run(ctx, flash("a"), job.WithID("j")))
+		definition := s.definition()
+		definition.CheckUpdate = nil
+		err := job.New(s.store, job.Define(definition)).Update(ctx, "j", flashSpec{Hosts: []string{"a"}, Version: "2"})
+		require.ErrorIs(t, err, lifecycle.Precondition)
+	})
+}
