@@ -33,6 +33,11 @@
 //
 // [Scripts] returns all programs that run on nodes. They are constant, and read their arguments from standard input.
 //
+// # Where the steps are
+//
+// worker.go, master.go and storage.go list the steps of each role, top to bottom, and restart.go those of reboots. The steps
+// themselves are in the packages beneath internal: disk, boot, ceph, controlplane, kubenode, files, goss, docs and gate.
+//
 // # Gates
 //
 // Every verb that takes a node down asks [MayGoDown] at planning, and again right before the effect,

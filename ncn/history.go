@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
 // past is the state of a node before earlier runs that have not restored it.
@@ -57,8 +58,8 @@ func removed(s lifecycle.Status) bool {
 	})
 }
 
-// files tells which backup has the files of a node.
-type files struct {
+// backupHistory tells which backup has the files of a node.
+type backupHistory struct {
 	backup    string          // the latest from before the erasing
 	lostBy    string          // the run that erased the node, if no run has restored the files since
 	boot      string          // the boot of the node before that erasing
@@ -67,14 +68,15 @@ type files struct {
 	blank     map[string]bool // backups of the node without its files
 }
 
-// areOn reports whether the system that answers is the one from before the erasing.
-func (f files) areOn(id identity) bool {
-	return f.lostBy == id.Wiped || f.boot == id.Boot && id.Boot != "" || f.installed != "" && f.installed == id.Installed
+// areLost reports whether the files are only in the backup. The system from before the erasing still has them.
+func (h backupHistory) areLost(id machine.Identity) bool {
+	isOldSystem := h.lostBy == id.Wiped || h.boot != "" && h.boot == id.Boot || h.installed != "" && h.installed == id.Installed
+	return h.lostBy != "" && h.backup != "" && !isOldSystem
 }
 
 // filesHistory reads from a node's runs which backup has the node's files.
-func filesHistory(runs [][]lifecycle.Record) files {
-	p := files{blank: map[string]bool{}}
+func filesHistory(runs [][]lifecycle.Record) backupHistory {
+	p := backupHistory{blank: map[string]bool{}}
 	for _, records := range runs {
 		var f Facts
 		var args Spec
@@ -108,19 +110,19 @@ func filesHistory(runs [][]lifecycle.Record) files {
 	return p
 }
 
-// wipedFor reads from Site.Journal the image for which the node was wiped. The image is empty if a run has seen the new system since.
-func (w *work) wipedFor(ctx context.Context) (image string, err error) {
-	runs, err := w.site.runsOf(ctx, w.facts.Node.Name)
+// wipeHistory returns the image for which the node was wiped. The image is empty if a run has seen the new system since.
+func wipeHistory(runs [][]lifecycle.Record) (image string) {
 	for _, records := range runs {
-		var then work
+		var spec Spec
+		var f Facts
 		switch s, plan := lifecycle.Summarize(records), records[0].Plan; {
 		case stepOf(s, "boot").Outcome == lifecycle.OutcomeDone, s.Kind == "ncn.post-rebuild" && s.State == lifecycle.Done:
 			image = ""
-		case erased(s) && json.Unmarshal(plan.Args, &then.args) == nil && json.Unmarshal(plan.Facts, &then.facts) == nil:
-			image = then.wantedImage()
+		case erased(s) && json.Unmarshal(plan.Args, &spec) == nil && json.Unmarshal(plan.Facts, &f) == nil:
+			image = f.nextImage(spec.Image)
 		}
 	}
-	return image, err
+	return image
 }
 
 // erased reports whether the run may have erased the node. After a wipe that failed, the node still has its files, unless the
@@ -197,29 +199,4 @@ func added(has, had map[string]string) map[string]string {
 	}
 	maps.Copy(all, has)
 	return all
-}
-
-// counts reports whether the plan uses an optional transport, which the site had at planning.
-func (w *work) counts(transport string) bool { return slices.Contains(w.facts.Optional, transport) }
-
-// optional lists the optional transports that the site has.
-func (w *work) optional() []string {
-	var names []string
-	for _, t := range (w.needs & optional).transports(w.site) {
-		if !isNil(t.value) {
-			names = append(names, t.name)
-		}
-	}
-	return names
-}
-
-// needOptional refuses if a transport that the plan uses is missing, and names it.
-func (w *work) needOptional(op string) error {
-	var all []transport
-	for _, t := range (w.needs & optional).transports(w.site) {
-		if w.counts(t.name) {
-			all = append(all, t)
-		}
-	}
-	return need(op, w.facts.Node.Name, all...)
 }

@@ -1,117 +1,218 @@
 package ncn
 
 import (
-	"context"
-	"slices"
-	"strings"
-
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// listOthers returns the nodes of a role, except one.
-func (s *Site) listOthers(ctx context.Context, role lifecycle.Role, except string) ([]lifecycle.Node, error) {
-	nodes, err := s.Inventory.Nodes(ctx)
-	return slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool { return n.Role != role || n.Name == except }), err
-}
+// m001 is the only node with a link to the site's network.
+const m001 = files.M001
 
-// notFirstMaster refuses the first master, which would create a new cluster at its boot. A plan that promotes another master
-// first is accepted at planning.
-func (w *work) notFirstMaster(ctx context.Context) error {
-	first, err := w.firstMaster(ctx)
-	if err != nil || first != w.facts.Node.Name && first != "" {
-		return err
-	}
-	if w.needs.has(promotion) {
-		if _, running := lifecycle.ExecutionFrom(ctx); !running {
-			return nil
+// masterProcedure returns the procedures of masters. Restarts are in restart.go, and procedures that
+// several roles share in procedure.go.
+func (p *planner) masterProcedure() procedure {
+	switch r := p.reader; p.spec.Op {
+	case OpRebuild:
+		return procedure{
+			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
+			optional: []string{viaChecks},
+			reads: []step.Check{
+				r.checkNotSelf, r.readDocs, r.readIdentity, r.selectDisks, r.readKubeNode, r.recallKubeNode,
+				r.readMember, r.readBootParams, r.planBackup, r.keepOlderBackup, r.planHostKey,
+			},
+			runbook: runbookOf(p.newMaster, master.rebuild),
 		}
-		if lifecycle.InDryRun(ctx) {
-			return lifecycle.NotYet
+	case OpPreRebuild:
+		return procedure{needs: []string{viaExec, viaBSS, viaKube}, runbook: runbookOf(p.newMaster, master.preRebuild)}
+	case OpDrain:
+		return procedure{
+			needs:   p.site.gateNeeds(lifecycle.Master),
+			reads:   []step.Check{r.readKubeNode},
+			runbook: runbookOf(p.newNode, node.drainOnly),
 		}
+	case OpPrepareEtcd:
+		return procedure{
+			needs:   []string{viaExec, viaBSS, viaBackups, viaKube, viaEtcd},
+			reads:   []step.Check{r.readIdentity, r.readMember},
+			runbook: runbookOf(p.newMaster, master.prepareEtcd),
+		}
+	case OpWipe:
+		return procedure{
+			needs: []string{viaExec, viaPower, viaBSS, viaKube, viaEtcd},
+			reads: []step.Check{
+				r.checkNotSelf, r.readIdentity, r.selectDisks, r.readMember, r.recallLostFiles, r.planHostKey,
+			},
+			runbook: runbookOf(p.newMaster, master.wipe),
+		}
+	case OpPostRebuildKube:
+		return procedure{
+			needs:   []string{viaExec, viaKube},
+			reads:   []step.Check{r.recallBeforeRebuild},
+			runbook: runbookOf(p.newMaster, master.postRebuildKube),
+		}
+	case OpPostUpgrade:
+		return procedure{needs: []string{viaExec}, runbook: runbookOf(p.newMaster, master.postUpgrade)}
 	}
-	if first == "" {
-		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", w.facts.Node.Name, "BSS does not name the first master: set first-master-hostname in the meta-data of Global")
-	}
-	return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", w.facts.Node.Name,
-		"the node is the first master, and would create a new cluster at its boot; promote another master first (operation pre-rebuild)")
+	return procedure{}
 }
 
-func (w *work) firstMaster(ctx context.Context) (string, error) {
-	e, err := w.site.BSS.Get(ctx, bss.Global)
-	first, _ := bss.GetMeta(e, "first-master-hostname")
-	name, _ := first.(string)
-	return name, err
+// master has the runbooks of a master.
+type master struct {
+	node     node
+	etcd     controlplane.Etcd
+	first    controlplane.FirstMaster
+	snapshot files.Backup // of etcd
+	class    nodeClass
 }
 
-// promoteStep makes another master the first master, if the node is the first master.
-func (w *work) promoteStep() lifecycle.Step {
-	node := w.facts.Node.Name
-	return lifecycle.Step{
-		ID: "first-master", Effect: lifecycle.Idempotent, Timeout: settleTimeout,
-		Summary: "if " + node + " is the first master, promote another one",
-		Done: func(ctx context.Context) (bool, error) {
-			first, err := w.firstMaster(ctx)
-			return err == nil && first != "" && first != node, err
+func (p *planner) newMaster() master {
+	s, f, n := p.site, p.facts, p.newNode()
+	return master{
+		node: n,
+		etcd: controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd},
+		first: controlplane.FirstMaster{
+			BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, CheckInService: n.outage.Cluster.CheckInService,
 		},
-		Do: w.promote,
-	}
-}
-
-// promote tries to promote the other masters, one after the other. The promotion's script always ends with status 0, so our
-// script checks the files that it writes.
-func (w *work) promote(ctx context.Context) error {
-	masters, err := w.site.listOthers(ctx, lifecycle.Master, w.facts.Node.Name)
-	if err != nil {
-		return err
-	}
-	var refusals []string
-	for _, m := range masters {
-		err := w.checkCandidate(ctx, m)
-		if err == nil {
-			err = lifecycle.CheckLease(ctx)
-		}
-		if err == nil {
-			lifecycle.Notify(ctx, "the promotion of "+m.Name, "it becomes the first master")
-			_, err = w.site.Exec.Run(ctx, m, command("ncn.promote"))
-		}
-		if err == nil {
-			return bss.Update(ctx, w.site.BSS, bss.Global, func(e *bss.Entry) error { return bss.SetMeta(e, "first-master-hostname", m.Name) })
-		}
-		if ctx.Err() != nil {
-			return err
-		}
-		refusals = append(refusals, err.Error())
-	}
-	return lifecycle.Errorf(lifecycle.Precondition, "ncn.PreRebuild", w.facts.Node.Name,
-		"no other master could be promoted; repair one of them first: %s", strings.Join(refusals, "; "))
-}
-
-// checkCandidate refuses to promote a master that is out of service, or armed: a first master that is
-// installed anew creates a new cluster.
-func (w *work) checkCandidate(ctx context.Context, master lifecycle.Node) error {
-	e, err := w.site.BSS.Get(ctx, master.XName)
-	if err != nil {
-		return err
-	}
-	if bss.Armed(e) || resetsOverlay(e.Params) {
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "the master %s would be installed anew at its next boot", master.Name)
-	}
-	return w.outage().gate.CheckInService(ctx, master)
-}
-
-// audiencesStep lets the API server of a rebuilt master accept the tokens of Istio. Images of CSM 1.3 and later do so already.
-func (w *work) audiencesStep() lifecycle.Step {
-	return lifecycle.Step{
-		ID: "api-audiences", Effect: lifecycle.Idempotent, Summary: "let the API server of " + w.facts.Node.Name + " accept Istio's tokens",
-		Before: func(ctx context.Context) error {
-			if lifecycle.InDryRun(ctx) {
-				return lifecycle.NotYet
-			}
-			return w.identify(ctx)
+		snapshot: files.Backup{
+			Store: s.Backups, Options: s.BackupOptions, Prefix: backup.Prefix("etcd", f.Planned, f.Plan),
+			Info: backup.Info{Host: "etcd", Run: f.Plan, Created: f.Planned},
 		},
-		Do: func(ctx context.Context) error {
-			return w.changeNode(ctx, "ncn.api-audiences")
-		},
+		class: p.newNodeClass(),
 	}
+}
+
+func (m master) rebuild() (r runbook) {
+	n, outage := m.node, m.node.drain.Outage
+	isErasable := step.All(m.first.CheckIsOther, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
+		n.files.Verify, n.drain.CheckCordoned, outage.Recheck)
+	mayLeave := step.All(n.returns.CanReinstall, step.EndDryRun, isErasable) // leaving makes the node's data worthless
+	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, m.etcd.CheckLeft, isErasable)
+	mayBoot := step.All(step.EndDryRun, m.first.CheckIsOther)
+	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, mayBoot, n.disks.CheckNoneAdded,
+		n.drain.CheckCordoned, outage.Recheck)
+	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
+
+	// Prepare, while the node serves.
+	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.do(outage.CanSpareStep())
+	r.do(outage.LockStep())
+	r.do(m.first.PromoteStep())
+	r.do(n.files.SaveStep())
+	r.do(m.etcd.SnapshotStep(m.snapshot))
+	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
+
+	// Take the node out, and erase it.
+	r.do(n.drain.Step(n.returns.CanReinstall))
+	r.do(outage.MayGoDownStep())
+	r.do(n.bmc.CheckStep("bmc-recheck", mayLeave))
+	r.do(m.etcd.LeaveStep(mayLeave))
+	r.do(n.disks.WipeStep(mayErase))
+
+	// Install the new system.
+	r.do(n.params.SetStep())
+	r.do(n.params.ArmStep())
+	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
+	r.do(n.restart.CutPowerStep(mayTurnOff))
+	r.do(n.kube.RemoveStep())
+	r.do(m.etcd.JoinStep())
+	r.do(n.restart.NetworkPowerOnStep(mayBoot))
+	r.do(n.restart.BootScriptStep())
+	r.do(n.restart.WaitSteps()...)
+	r.do(n.params.DisarmStep("disarm"))
+
+	// Return the node to service.
+	r.do(outage.MemberStep())
+	r.do(n.files.RestoreSteps()...)
+	r.do(controlplane.APIServerStep(n.machine))
+	r.do(n.kube.RejoinStep())
+	r.do(controlplane.AudiencesStep(n.machine))
+	r.do(n.docs.Steps()...)
+	n.addValidation(&r)
+	r.do(outage.IsBackStep())
+
+	r.atEnd(n.params.DisarmStep("disarm-at-last"))
+	r.atEnd(n.restart.HostKeyAtEndSteps()...)
+	r.atEnd(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
+	r.atEnd(n.bmc.AtEndStep())
+	r.atEnd(m.etcd.AtEndStep(outage.Cluster, n.disks.MayHaveErased))
+	r.atEnd(outage.UnlockStep())
+	return r
+}
+
+func (m master) preRebuild() (r runbook) {
+	lock, promote := m.node.outage.LockStep(), m.first.PromoteStep()
+	lock.Done = promote.Done // without a promotion, no lock is needed
+	r.do(lock)
+	r.do(promote)
+	r.atEnd(m.node.outage.UnlockStep())
+	return r
+}
+
+func (m master) prepareEtcd() (r runbook) {
+	n := m.node
+	r.checkAtPlanning(n.outage.CouldSpare)
+
+	r.do(n.machine.IdentifyStep())
+	r.do(n.outage.CanSpareStep())
+	r.do(n.outage.LockStep())
+	r.do(m.etcd.SnapshotStep(m.snapshot))
+	r.do(m.etcd.LeaveStep(step.All(n.outage.CanSpare, n.machine.CheckSameBoot)))
+	r.do(m.etcd.StopStep())
+	r.do(m.etcd.JoinStep())
+
+	r.atEnd(n.outage.UnlockStep())
+	return r
+}
+
+func (m master) wipe() (r runbook) {
+	n := m.node
+	isPrepared := step.All(m.etcd.CheckLeft, m.first.CheckIsOther) // the node stays armed: anybody may boot it
+	mayErase := step.All(n.returns.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
+		n.outage.Recheck)
+	r.checkAtPlanning(isPrepared, n.outage.CouldGoDown, n.returns.CanReinstall)
+
+	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.do(n.outage.MayGoDownStep())
+	r.do(n.outage.LockStep())
+	r.do(n.bmc.CheckStep("bmc-check", mayErase))
+	r.do(n.disks.WipeStep(mayErase))
+	r.do(n.params.ArmStep())
+
+	r.atEnd(n.bmc.AtEndStep())
+	r.atEnd(n.outage.UnlockStep())
+	return r
+}
+
+func (m master) postRebuildKube() (r runbook) {
+	n := m.node
+	r.do(n.kube.RejoinStep())
+	r.do(controlplane.AudiencesStep(n.machine))
+	r.do(controlplane.APIServerStep(n.machine))
+	r.do(n.outage.IsBackStep())
+	r.do(n.kube.UncordonLeftStep())
+	return r
+}
+
+// postUpgrade runs CSM's scripts. The documentation package has them in a folder for the release, or
+// since CSM 1.3 in a common folder.
+func (m master) postUpgrade() (r runbook) {
+	if len(m.class.skipped) > 0 {
+		r.do(m.class.leftOutStep())
+		return r
+	}
+	inDocs := func(script string) []string {
+		const folder = "/usr/share/doc/csm/upgrade/"
+		return []string{folder + "scripts/k8s/" + script, folder + "1.2/scripts/k8s/" + script}
+	}
+	r.do(m.class.sameImageStep())
+	r.do(m.class.scriptStep("networking", "apply the networking manifests",
+		"Check the pods of weave and multus.", "/srv/cray/scripts/common/apply-networking-manifests.sh"))
+	r.do(m.class.scriptStep("coredns", "spread the pods of CoreDNS over the nodes",
+		"Check the pods of CoreDNS.", inDocs("apply-coredns-pod-affinity.sh")...))
+	r.do(m.class.scriptStep("control-plane", "upgrade the control plane of Kubernetes",
+		"Check the output of kubeadm on the master.", inDocs("upgrade_control_plane.sh")...))
+	return r
 }

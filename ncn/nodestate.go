@@ -8,6 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -82,7 +84,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 			o.state.Errors["kubernetes"] = kubeErr.Error()
 		case isOut:
 			o.state.Kubernetes, o.state.CordonedBy = cmp.Or(outage.Why, "out of service"), outage.By
-			o.hasLeftCordon = s.endedKind(ctx, outage.By) != ""
+			o.hasLeftCordon = s.hasEnded(ctx, outage.By)
 		default:
 			o.state.Kubernetes = "ready"
 		}
@@ -101,7 +103,7 @@ func askBriefly(ctx context.Context, ask func(context.Context) error) error {
 // observation is the state of a node, with the evidence for its problems.
 type observation struct {
 	state         NodeState
-	id            identity // zero if the node does not answer
+	id            machine.Identity // zero if the node does not answer
 	resetsOverlay bool
 	hasLeftCordon bool // of a run that has ended
 	runs          [][]lifecycle.Record
@@ -120,23 +122,20 @@ func (s *Site) observe(ctx context.Context, node lifecycle.Node) observation {
 		}
 	}
 	ask("power", s.need(viaPower) == nil && node.BMC != "", func(ctx context.Context) (err error) {
-		o.state.Power, err = s.Power.State(ctx, power.BMC{Name: bmcName(node), Host: node.BMC})
+		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.machine(node)}.Address())
 		return err
 	})
 	ask("bss", s.need(viaBSS) == nil && node.XName != "", func(ctx context.Context) error {
 		e, err := s.BSS.Get(ctx, node.XName)
 		if err == nil {
-			o.state.Armed, o.state.Boots, o.resetsOverlay = bss.Armed(e), bootImage(e.Params), resetsOverlay(e.Params)
+			o.state.Armed, o.state.Boots, o.resetsOverlay = bss.Armed(e), boot.ImageOf(e.Params), boot.ResetsOverlay(e.Params)
 		}
 		return err
 	})
 	ask("node", s.need(viaExec) == nil && o.state.Power != power.Off, func(ctx context.Context) error {
-		id, err := s.inspect(ctx, node, nil)
+		id, err := s.machine(node).Identify(ctx)
 		if err == nil {
-			err = checkIdentity(&Facts{Node: node}, id)
-		}
-		if err == nil {
-			o.id, o.state.Runs = id, bootImage(id.CmdLine)
+			o.id, o.state.Runs = id, boot.ImageOf(id.CmdLine)
 		}
 		return err
 	})
@@ -152,16 +151,16 @@ func (s *Site) observe(ctx context.Context, node lifecycle.Node) observation {
 
 // problems trusts the node's own answer, and reads from its runs only what the node cannot tell.
 func (o observation) problems() []Problem {
-	files, isStorage := filesHistory(o.runs), o.state.Role == lifecycle.Storage
+	had, isStorage := filesHistory(o.runs), o.state.Role == lifecycle.Storage
 	isWiped := o.id.Wiped != "" && o.id.Ceph == ""
-	lacksFiles := files.lostBy != "" && files.backup != "" && !files.areOn(o.id)
+	lacksFiles := had.areLost(o.id)
 	switch {
 	case isWiped && (isStorage || o.state.Armed):
-		return []Problem{{"its disks are erased, and its next boot installs it", OpReboot, files.backup}}
+		return []Problem{{"its disks are erased, and its next boot installs it", OpReboot, had.backup}}
 	case isWiped:
-		return []Problem{{"its disks are erased, and it is not armed for an installation", OpRebuild, files.backup}}
+		return []Problem{{"its disks are erased, and it is not armed for an installation", OpRebuild, had.backup}}
 	case lacksFiles && o.id.Boot == "":
-		return []Problem{{"its disks may be erased, and it does not answer", OpReboot, files.backup}}
+		return []Problem{{"its disks may be erased, and it does not answer", OpReboot, had.backup}}
 	}
 	var all []Problem
 	add := func(holds bool, p Problem) {
@@ -171,7 +170,7 @@ func (o observation) problems() []Problem {
 	}
 	lacksNode := kubeHistory(o.runs).nodeDeleted
 	add(o.state.Armed, Problem{"it is armed: its next boot erases its disks", OpDisarm, ""})
-	add(lacksFiles, Problem{"it was erased, and its files are not restored", OpRestore, files.backup})
+	add(lacksFiles, Problem{"it was erased, and its files are not restored", OpRestore, had.backup})
 	add(o.resetsOverlay, Problem{"its next boot empties its file systems", OpPostRebuild, ""})
 	add(isStorage && len(o.runs) > 0 && o.id.Boot != "" && o.id.Ceph == "", Problem{"Ceph does not run on it", OpPostRebuild, ""})
 	add(o.state.Power == power.Off && len(o.runs) > 0, Problem{"it is off", OpPowerOn, ""})

@@ -124,6 +124,11 @@ func (o Op) returnsNode() bool { return o.isOneOf(OpRebuild, OpUpgrade) || o.res
 
 func (o Op) restartsInPlace() bool { return o.isOneOf(OpReboot, OpMaintain) }
 
+// restarts reports whether the operation's procedure depends on the node's power and boot state.
+func (o Op) restarts() bool {
+	return o.restartsInPlace() || o.isOneOf(OpPowerOn, OpPowerOff, OpPowerCycle)
+}
+
 // isRepair reports whether the operation undoes what other runs have left, and so claims no node.
 func (o Op) isRepair() bool { return o.isOneOf(OpDisarm, OpUncordon) }
 

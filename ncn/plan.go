@@ -5,11 +5,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // Plan returns the plan of each host of a spec, in the order of their runs, and changes nothing. Show
@@ -43,157 +43,159 @@ func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycl
 	return plans, nil
 }
 
-// work is a plan in the making, with everything that its steps need.
-type work struct {
-	verb   string
-	needs  needs // of its procedure
-	site   *Site
-	run    string
-	args   Spec
-	facts  Facts
-	hooks  hooks
-	report []func(*Report)
-	seen   seen
-
-	inspected identity // the answer at planning; zero without one, and after a resume
-}
-
-func newPlanner(site *Site, spec Spec, h hooks) *work {
-	return &work{verb: spec.Op.Kind(), site: fenced(site), args: spec, hooks: h, report: h.report}
-}
-
-// checkProcedure refuses a node for which the spec has no procedure, and a site that lacks a transport.
-func checkProcedure(site *Site, spec Spec, node lifecycle.Node) error {
-	w := newPlanner(site, spec.forNode(node), hooks{})
-	w.facts.Node = node
-	w.facts.NoBMC, w.facts.NoBSS = w.site.Power == nil || node.BMC == "", w.site.BSS == nil
-	p, err := procedureOf(w.verb, node.Role)
-	if err = cmp.Or(spec.checkNode(node), err); err == nil {
-		_, err = w.selectProcedure(p)
-	}
-	return err
-}
-
-// allStepIDs returns the steps of all operations.
-func allStepIDs() []string {
-	var ids []string
-	for _, p := range append(procedures(), rebootProcedure(lifecycle.Worker, restart{NoBMC: true})) {
-		for _, osds := range []*OSDs{nil, {}} {
-			facts := Facts{
-				Node: lifecycle.Node{Name: m001, Role: p.roles[0]}, Docs: &DocsFile{}, Etcd: &Member{}, HostKey: &HostKeyChange{},
-				OSDs: osds, InUpgrade: true, Optional: []string{"CFS", "CPS", "Checks"},
-			}
-			steps, _ := p.make(&work{verb: p.verb, needs: p.needs(), site: &Site{}, facts: facts})
-			ids = append(ids, stepIDs(steps)...)
-		}
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
-}
-
-func (w *work) plan(ctx context.Context, name, id string) (*lifecycle.Plan, error) {
-	ctx, cancel := context.WithTimeout(ctx, planTimeout)
-	defer cancel()
-	var err error
-	if w.facts.Node, err = w.site.node(ctx, name); err != nil {
-		return nil, err
-	}
-	if err := w.args.checkNode(w.facts.Node); err != nil {
-		return nil, err
-	}
-	w.run, w.facts.InUpgrade, w.args = id, w.args.Op == OpUpgrade, w.args.forNode(w.facts.Node)
-	w.verb = w.args.Op.Kind()
-	procedure, err := procedureOf(w.verb, w.facts.Node.Role)
-	if err != nil {
-		return nil, err
-	}
-	if procedure.needs().has(factRestart) {
-		if err := w.gatherRestart(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if procedure, err = w.selectProcedure(procedure); err != nil {
-		return nil, err
-	}
-	if err := w.gather(ctx, w.run); err != nil {
-		return nil, err
-	}
-	if err := w.args.checkExpectedDisks(w.facts); err != nil {
-		return nil, err
-	}
-	if err := w.checkOutage(ctx); err != nil {
-		return nil, err
-	}
-	if err := w.canReturn(ctx); err != nil {
-		return nil, err
-	}
-	if w.facts.HostKey, err = planHostKeyChange(ctx, w); err != nil {
-		return nil, err
-	}
-	args, err := json.Marshal(w.args)
-	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "ncn.plan", "", "the arguments: %w", err)
-	}
-	facts, err := json.Marshal(w.facts)
-	if err != nil {
-		return nil, fmt.Errorf("the facts: %w", err)
-	}
-	p := &lifecycle.Plan{ID: w.run, Kind: w.verb, Target: w.facts.Node.Name, Args: args, Facts: facts}
-	p.Exclusive = w.verb == "ncn.backup" // a backup during a wipe or restore would be incomplete
-	p.Steps, p.Finally = procedure.make(w)
-	if err := w.hooks.insertInto(p); err != nil {
-		return nil, err
-	}
-	return p, nil
-}
-
 // Planner returns a planner that makes the steps of this package's plans again from the journal, for
 // [lifecycle.Resume]. Give the options [Before], [After] and [Reporting] of the plan; the planner
 // refuses others. The planner reads nothing from the node or the site's services.
 func Planner(site *Site, opts ...Option) lifecycle.Planner { return site.replanner(newOptions(opts)) }
 
+const planTimeout = 10 * time.Minute
+
+// planner makes the plan of one node: it reads the facts (read.go), and hands them to the runbook of
+// the node's role (worker.go, master.go, storage.go, restart.go).
+type planner struct {
+	site   *Site // fenced
+	spec   Spec
+	hooks  hooks
+	facts  Facts
+	reader *reader // fills in facts
+}
+
+func newPlanner(site *Site, spec Spec, h hooks) *planner {
+	p := &planner{site: fenced(site), spec: spec, hooks: h}
+	p.reader = &reader{site: p.site, spec: &p.spec, facts: &p.facts}
+	return p
+}
+
+func (p *planner) findNode(ctx context.Context, name string) error {
+	node, err := p.site.node(ctx, name)
+	if err != nil {
+		return err
+	}
+	return p.setNode(node)
+}
+
+// setNode narrows the spec to one node.
+func (p *planner) setNode(node lifecycle.Node) error {
+	err := p.spec.checkNode(node)
+	p.facts.Node, p.facts.InUpgrade, p.spec = node, p.spec.Op == OpUpgrade, p.spec.forNode(node)
+	if p.spec.Op.restarts() {
+		p.facts.NoBMC, p.facts.NoBSS = p.site.Power == nil || node.BMC == "", p.site.BSS == nil
+	}
+	return err
+}
+
+// usableProcedure refuses a site that lacks a transport for the procedure.
+func (p *planner) usableProcedure() (procedure, error) {
+	proc, err := p.procedure()
+	if err != nil {
+		return proc, err
+	}
+	return proc, p.site.need(slices.Concat(proc.needs, p.facts.Optional)...)
+}
+
+// checkProcedure refuses, without I/O, a node on which the site cannot run the spec.
+func checkProcedure(site *Site, spec Spec, node lifecycle.Node) error {
+	p := newPlanner(site, spec, hooks{})
+	if err := p.setNode(node); err != nil {
+		return err
+	}
+	_, err := p.usableProcedure()
+	return err
+}
+
+// plan reads the facts, refuses what the steps would refuse, and returns the plan with that ID.
+func (p *planner) plan(ctx context.Context, host, id string) (*lifecycle.Plan, error) {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	if err := p.findNode(ctx, host); err != nil {
+		return nil, err
+	}
+	if p.spec.Op.restarts() {
+		if err := p.reader.readRestartState(ctx); err != nil {
+			return nil, err
+		}
+	}
+	proc, err := p.usableProcedure()
+	if err != nil {
+		return nil, err
+	}
+	p.facts.Planned, p.facts.Plan = p.site.now(), id
+	p.facts.Optional = slices.DeleteFunc(proc.optional, func(field string) bool { return p.site.need(field) != nil })
+	if err := step.All(proc.reads...)(ctx); err != nil {
+		return nil, err
+	}
+	if err := p.spec.checkExpectedDisks(p.facts); err != nil {
+		return nil, err
+	}
+	r := proc.runbook()
+	if err := step.All(r.checks...)(ctx); err != nil {
+		return nil, err
+	}
+	args, badArgs := json.Marshal(p.spec)
+	facts, badFacts := json.Marshal(p.facts)
+	if err := cmp.Or(badArgs, badFacts); err != nil {
+		return nil, lifecycle.Invalid.Errorf("the plan cannot be stored as JSON: %w", err)
+	}
+	return p.assemble(r, args, facts)
+}
+
+func (p *planner) assemble(r runbook, args, facts json.RawMessage) (*lifecycle.Plan, error) {
+	plan := &lifecycle.Plan{
+		ID: p.facts.Plan, Kind: p.spec.Op.Kind(), Target: p.facts.Node.Name, Args: args, Facts: facts,
+		Steps: r.steps, Finally: r.finally,
+		Exclusive: p.spec.Op == OpBackup, // a backup during a wipe or restore would be incomplete
+	}
+	if err := p.hooks.insertInto(plan); err != nil {
+		return nil, err
+	}
+	return plan, nil
+}
+
 func (s *Site) replanner(o options) lifecycle.Planner {
 	o.hooks.shared = true // lifecycle.Resume compares the steps
 	return func(_ context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
-		const op = "ncn.Planner"
 		if err := cmp.Or(s.need(), o.onlyHooks()); err != nil {
 			return nil, err
 		}
-		w := newPlanner(s, Spec{}, o.hooks)
-		w.verb = kind
+		if op := opOfKind(kind); op == "" || op == OpUpgrade {
+			return nil, lifecycle.NotFound.Errorf(
+				"there is no plan of the kind %q here; resume with the program that began it", kind)
+		}
+		p := newPlanner(s, Spec{}, o.hooks)
 		decoder := json.NewDecoder(bytes.NewReader(args))
 		decoder.UseNumber() // the version 1.10 in GlobalData must not become 1.1
-		if err := decoder.Decode(&w.args); err != nil {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the arguments in the journal: %w", err)
+		if err := cmp.Or(decoder.Decode(&p.spec), json.Unmarshal(facts, &p.facts)); err != nil {
+			return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
 		}
-		if err := json.Unmarshal(facts, &w.facts); err != nil {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the facts in the journal: %w", err)
-		}
-		procedure, err := procedureOf(kind, w.facts.Node.Role)
+		p.spec.Op = opOfKind(kind)
+		proc, err := p.usableProcedure()
 		if err != nil {
 			return nil, err
 		}
-		if procedure, err = w.selectProcedure(procedure); err != nil {
-			return nil, err
-		}
-		if err := w.needOptional(op); err != nil {
-			return nil, err
-		}
-		p := &lifecycle.Plan{Kind: kind, Target: w.facts.Node.Name, Args: args, Facts: facts}
-		p.Steps, p.Finally = procedure.make(w)
-		return p, o.hooks.insertInto(p)
+		return p.assemble(proc.runbook(), args, facts)
 	}
 }
 
-// Timeouts of steps.
-const (
-	planTimeout   = 10 * time.Minute
-	wipeTimeout   = 30 * time.Minute
-	backupTimeout = 30 * time.Minute
-	powerTimeout  = 10 * time.Minute
-	bootTimeout   = 30 * time.Minute
-	drainTimeout  = 15 * time.Minute
-	roomTimeout   = time.Hour // until another worker can take pods: the time of the longest rebuild
-	settleTimeout = 20 * time.Minute
-	undoTimeout   = 30 * time.Second
-)
+// allStepIDs returns the steps that any plan can have.
+func allStepIDs() []string {
+	var ids []string
+	for _, op := range Ops() {
+		for _, role := range allRoles() {
+			for _, facts := range []Facts{{}, {OSDs: &OSDs{}, restartState: restartState{NoBMC: true}, Skipped: []string{""}}} {
+				facts.Node, facts.InUpgrade = lifecycle.Node{Name: m001, Role: role}, true
+				facts.Docs, facts.Etcd, facts.HostKey = &DocsFile{}, &Member{}, &HostKeyChange{}
+				facts.Optional = []string{viaCFS, viaCPS, viaChecks}
+				if role == lifecycle.Storage {
+					facts.Node.Name = "ncn-s001"
+				}
+				p := newPlanner(&Site{}, Spec{Op: op}, hooks{})
+				p.facts = facts
+				if proc, err := p.procedure(); err == nil {
+					ids = append(ids, stepIDs(proc.runbook().steps)...)
+				}
+			}
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -129,6 +130,19 @@ func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lif
 			}
 		}
 	}
+}
+
+func TestEveryStepHasHelp(t *testing.T) {
+	forEachPlan(t, func(title string, _ *fakes.Cluster, p *lifecycle.Plan, err error) {
+		if err != nil {
+			return
+		}
+		for _, s := range slices.Concat(p.Steps, p.Finally) {
+			if s.Help == "" && !strings.HasPrefix(s.Summary, "nothing: ") {
+				t.Errorf("%s: the step %s has no Help", title, s.ID)
+			}
+		}
+	})
 }
 
 // The steps of all plans are in testdata/plans.txt. A run resumes only with the steps that it began

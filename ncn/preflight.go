@@ -2,15 +2,14 @@ package ncn
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 )
 
 // Forecast is what a [Spec] means for the cluster. Etcd and Ceph are set for operations that take
@@ -98,8 +97,8 @@ func (s *Site) preflight(ctx context.Context, spec Spec) (*Forecast, error) {
 	if masters := byRole[lifecycle.Master]; err == nil && masters != nil && s.need(viaEtcd, viaBSS) == nil {
 		f.Etcd, err = s.etcdTolerance(ctx, masters)
 	}
-	if storage := byRole[lifecycle.Storage]; err == nil && storage != nil {
-		f.Ceph, err = s.cephTolerance(ctx, storage)
+	if hosts := byRole[lifecycle.Storage]; err == nil && hosts != nil {
+		f.Ceph, err = s.cephTolerance(ctx, hosts)
 	}
 	return f, err
 }
@@ -171,34 +170,18 @@ func (s *Site) kubeVersions(ctx context.Context, nodes []NodeForecast) error {
 }
 
 func (s *Site) etcdTolerance(ctx context.Context, masters []string) (*Tolerance, error) {
-	peers, err := (&work{site: s}).peers(ctx)
+	now, worst, err := controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory}.Tolerance(ctx, masters)
 	if err != nil {
 		return nil, err
 	}
-	members, err := s.Etcd.Members(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var out []etcd.Member
-	for _, name := range masters {
-		m, err := etcd.Find(members, name, peers[name])
-		if errors.Is(err, lifecycle.NotFound) {
-			m, err = etcd.Member{Name: name, Peer: peers[name]}, nil
-		}
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, m)
-	}
-	now, while := etcd.Forecast(members, out)
-	return &Tolerance{now, slices.Min(while)}, nil
+	return &Tolerance{now, worst}, nil
 }
 
 // cephTolerance asks Ceph whether it can do without each of the nodes. While one node is out, Ceph may need all others.
-func (s *Site) cephTolerance(ctx context.Context, storage []string) (*Tolerance, error) {
+func (s *Site) cephTolerance(ctx context.Context, hosts []string) (*Tolerance, error) {
 	now := 1
-	for _, name := range storage {
-		status, err := s.cephStatus(ctx, name)
+	for _, name := range hosts {
+		status, err := s.ceph().HostStatus(ctx, name)
 		if err != nil {
 			return nil, err
 		}

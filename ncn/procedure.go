@@ -1,329 +1,170 @@
 package ncn
 
 import (
-	"slices"
+	"context"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// needs is a set of transports and facts.
-type needs uint
-
-const (
-	// Transports of the site.
-	byExec needs = 1 << iota
-	byPower
-	byBSS
-	byKube
-	byBackups
-	byEtcd
-
-	// Optional transports: see optional.
-	mayCFS
-	mayCPS
-	mayChecks
-
-	// Facts that planning reads. Below, each is combined with the transports through which it is read.
-	factMachine
-	factDisks
-	factBoot
-	factNewBackup
-	factOldBackup
-	factNode
-	factPods
-	factReturn
-	factPast
-	factServices
-	factDocs
-	factQuorum
-	factPromotion
-	factSpared
-	factEmpty
-	factRestart
-	factDatabases
-)
-
-const (
-	machine   = factMachine | byExec                     // the machine that answers
-	disks     = factDisks | machine                      // which disks are erased
-	nextBoot  = factBoot | byBSS | byPower | byExec      // what the node boots
-	newBackup = factNewBackup | byBackups | byExec       // where the files go
-	oldBackup = factOldBackup | byBackups | byExec       // which backup is restored
-	inKube    = factNode | byKube                        // what the node has in Kubernetes
-	pods      = factPods | inKube                        // which pods must go
-	returns   = factReturn | inKube                      // what must come back to the node in Kubernetes
-	atWork    = byKube | mayCFS | mayCPS                 // the services on the node
-	coverage  = factServices | returns | byExec | atWork // which images and projections the other workers must take over
-	earlier   = factPast | byKube                        // what earlier runs saw of the node in Kubernetes
-	quorum    = factQuorum | byEtcd | byBSS | byKube     // the node's member of etcd, and the other masters
-	spared    = factSpared | byKube                      // the cluster must be able to do without the node
-	goesDown  = factEmpty | spared | byExec              // the node loses its power or its disks
-	promotion = factPromotion | byBSS | byExec | byKube  // the node may be the first master: another is promoted
-)
-
-func (n needs) has(all needs) bool { return n&all == all }
-
-// optional are the transports that a plan does without if the site lacks them.
-const optional = mayCFS | mayCPS | mayChecks
-
-// transports returns the transports in n, by name.
-func (n needs) transports(s *Site) []transport {
-	var all []transport
-	for _, t := range []struct {
-		needs
-		transport
-	}{
-		{byExec, transport{"Exec", s.Exec}},
-		{byPower, transport{"Power", s.Power}},
-		{byBSS, transport{"BSS", s.BSS}},
-		{byBackups, transport{"Backups", s.Backups}},
-		{byKube, transport{"Kube", s.Kube}},
-		{byEtcd, transport{"Etcd", s.Etcd}},
-		{mayCFS, transport{"CFS", s.CFS}},
-		{mayCPS, transport{"CPS", s.CPS}},
-		{mayChecks, transport{"Checks", s.Checks}},
-	} {
-		if n.has(t.needs) {
-			all = append(all, t.transport)
-		}
-	}
-	return all
-}
-
-// part is one or several steps of a plan, with their needs.
-type part struct {
-	needs needs
-	steps func(*work) []lifecycle.Step
-}
-
-func step(n needs, f func(*work) lifecycle.Step) part {
-	return part{n, func(w *work) []lifecycle.Step { return []lifecycle.Step{f(w)} }}
-}
-
-// when returns the part for plans in which a condition holds; in others it has no steps.
-func (p part) when(holds func(*work) bool) part {
-	steps := p.steps
-	p.steps = func(w *work) []lifecycle.Step {
-		if !holds(w) {
-			return nil
-		}
-		return steps(w)
-	}
-	return p
-}
-
-// procedure is the list of parts of a verb, for nodes of some roles.
+// procedure is how an operation is done on one node.
 type procedure struct {
-	verb    string // the kind of its plans, which is in the journal
-	roles   []lifecycle.Role
-	steps   []part
-	finally []part
+	needs    []string       // fields of Site
+	optional []string       // fields of Site whose steps are left out if they are nil
+	reads    []step.Check   // fill in the facts at planning, in this order
+	runbook  func() runbook // makes the steps from the facts, without I/O
 }
 
-func (p procedure) needs() needs {
-	var all needs
-	for _, part := range slices.Concat(p.steps, p.finally) {
-		all |= part.needs
-	}
-	return all
+// runbook lists the steps of a plan.
+type runbook struct {
+	checks  []step.Check // refuse at planning what the steps would refuse
+	steps   []lifecycle.Step
+	finally []lifecycle.Step
 }
 
-func (p procedure) make(w *work) (steps, finally []lifecycle.Step) {
-	all := func(parts []part) (steps []lifecycle.Step) {
-		for _, part := range parts {
-			if part.steps != nil { // a part without steps only adds needs
-				steps = append(steps, part.steps(w)...)
-			}
-		}
-		return steps
-	}
-	return all(p.steps), all(p.finally)
+func (r *runbook) checkAtPlanning(checks ...step.Check) { r.checks = append(r.checks, checks...) }
+func (r *runbook) do(steps ...lifecycle.Step)           { r.steps = append(r.steps, steps...) }
+func (r *runbook) atEnd(steps ...lifecycle.Step)        { r.finally = append(r.finally, steps...) }
+
+// runbookOf makes the parts of a node only when the runbook is wanted, and so after the reads.
+func runbookOf[T any](parts func() T, write func(T) runbook) func() runbook {
+	return func() runbook { return write(parts()) }
 }
 
-// procedures returns the plans of all verbs.
-func procedures() []procedure {
-	every := []lifecycle.Role{lifecycle.Master, lifecycle.Worker, lifecycle.Storage}
-	masters, workers, inCluster := every[:1], every[1:2], every[:2]
-
-	identify := step(machine, (*work).identifyStep)
-	save := step(newBackup, (*work).backupStep)
-	restore := part{byBackups | byExec, (*work).restoreSteps}
-	arm := step(byBSS, (*work).armStep)
-	disarm := step(byBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm") })
-	setBoot := step(byBSS, (*work).bootParametersStep)
-	bootDevice := step(nextBoot, (*work).bootDeviceStep).ifCanReturn()
-	powerOff := step(nextBoot, (*work).powerOffStep).ifCanReturn()
-	powerOn := step(nextBoot, (*work).powerOnStep)
-	comeUp := part{nextBoot, (*work).bootSteps}
-	keepKey := part{byExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).finalSteps() }}
-	docs := part{factDocs, (*work).docsSteps}
-	validate := part{mayChecks, (*work).validateSteps}
-	rejoin := step(byKube, (*work).rejoinStep)
-	services := part{atWork, (*work).postRebuildSteps}
-	uncordon := step(byKube, (*work).uncordonLeftStep)
-	// In a rebuild, each step checks the assumptions of the plan again.
-	emptyNode := step(pods|factDatabases, (*work).drainStep).ifCanReturn()
-	erase := step(disks|nextBoot, (*work).wipeStep).ifCanReturn()
-	powerOffArmed := step(nextBoot, func(w *work) lifecycle.Step { return w.whileArmed(w.powerOffStep()) })
-	remove := step(returns, (*work).removeStep)
-	atEnd := []part{step(byBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm-at-last") }), keepKey, step(inKube, (*work).uncordonAtLast)}
-
-	clearBMC := step(byPower, (*work).bmcAtEnd)
-	atEnd = append(atEnd, clearBMC)
-
-	// The gates.
-	canSpare := gateStep(spared, outage.canSpareStep)
-	mayGoDown := gateStep(goesDown, outage.mayGoDownStep)
-	isBack := gateStep(byExec|byKube, outage.isBackStep)
-	lock, unlock := gateStep(byKube, outage.lockStep), gateStep(byKube, outage.unlockStep)
-
-	// Masters only.
-	lockToPromote := step(promotion, func(w *work) lifecycle.Step {
-		s := w.outage().lockStep()
-		s.Done = w.promoteStep().Done
-		return s
-	})
-	apiServer := step(byExec, apiServerStep)
-	promote := step(promotion, (*work).promoteStep)
-	snapshot := step(quorum|byBackups, (*work).snapshotStep)
-	leave := step(quorum|machine, (*work).leaveStep)
-	join := step(quorum, (*work).joinStep)
-	member := gateStep(quorum, outage.memberStep)
-	audiences := step(byExec, (*work).audiencesStep)
-
-	// Storage nodes only.
-	cephReady := step(goesDown|byBSS, (*work).cephReadyStep)
-	cephStop := part{byExec, (*work).cephStopSteps}
-	replace := step(disks|nextBoot, (*work).replaceStep).ifCanReturn()
-	overlay := part{byBSS, (*work).overlaySteps}
-	keepOverlay := step(byBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep") })
-	cephReturn := part{byExec, (*work).cephReturnSteps}
-	storageServices := part{byExec, storageServiceSteps}
-	checkBMC := step(byPower, (*work).bmcCheckStep).ifCanReturn()
-	cephAtEnd := step(byExec, (*work).cephAtEnd)
-	keeping := func(p part) part { return p.when(func(w *work) bool { return w.facts.OSDs == nil }) }
-	destroying := func(n needs, f func(*work) lifecycle.Step) part {
-		return step(n, f).when(func(w *work) bool { return w.facts.OSDs != nil })
-	}
-	drainOSDs := destroying(byExec|disks, (*work).drainOSDsStep)
-	armOff := destroying(byBSS, (*work).armOffStep)
-	disarmOSDs := destroying(byBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm") })
-	disarmOSDsAtLast := destroying(byBSS, func(w *work) lifecycle.Step { return w.disarmStep("disarm-at-last") })
-	purgeOSDs := destroying(byExec, (*work).purgeOSDsStep)
-	forgetOSDs := destroying(byExec, (*work).forgetOSDsStep)
-	osdsAtEnd := destroying(byExec, (*work).osdsAtEnd)
-
-	complete := func(p part) part { return p.when(func(w *work) bool { return len(w.facts.Skipped) == 0 }) }
-	leftOut := step(0, (*work).leftOutStep).when(func(w *work) bool { return len(w.facts.Skipped) > 0 })
-
-	all := []procedure{
-		{verb: "ncn.backup", roles: every, steps: []part{identify, save}},
-		{verb: "ncn.restore", roles: masters, steps: []part{identify, {oldBackup, nil}, restore, step(byExec, loadKeysStep)}},
-		{verb: "ncn.restore", roles: every[1:], steps: []part{identify, {oldBackup, nil}, restore}},
-		{verb: "ncn.boot-parameters", roles: every, steps: []part{setBoot}},
-		{verb: "ncn.disarm", roles: every, steps: []part{disarm}},
-		{verb: "ncn.post-rebuild", roles: inCluster, steps: []part{docs, disarm, keepOverlay}},
-		{verb: "ncn.post-rebuild", roles: every[2:], steps: []part{docs, disarm, keepOverlay, cephReturn, storageServices, isBack}},
-		{verb: "ncn.validate", roles: every, steps: []part{{0, (*work).validateSteps}}}, // its transports depend on the suites
-
-		{verb: "ncn.etcd-prepare", roles: masters, steps: []part{identify, canSpare, lock, snapshot, leave, step(byExec, (*work).stopEtcdStep), join}, finally: []part{unlock}},
-		{verb: "ncn.etcd-prepare", roles: workers, steps: []part{step(0, (*work).noMemberStep)}},
-
-		{verb: "ncn.drain", roles: workers, steps: []part{step(pods|spared, (*work).drainStep)}},
-		{verb: "ncn.drain", roles: masters, steps: []part{step(pods|spared|byExec, (*work).drainStep)}},
-		{verb: "ncn.uncordon", roles: inCluster, steps: []part{step(inKube, (*work).uncordonStep)}},
-		{verb: "ncn.pre-rebuild", roles: workers, steps: []part{{coverage, (*work).preRebuildSteps}}},
-		{verb: "ncn.pre-rebuild", roles: masters, steps: []part{lockToPromote, promote}, finally: []part{unlock}},
-		{verb: "ncn.post-rebuild-kube", roles: workers, steps: []part{{earlier, nil}, rejoin, services, isBack, uncordon}},
-		{verb: "ncn.post-rebuild-kube", roles: masters, steps: []part{{earlier, nil}, rejoin, audiences, apiServer, isBack, uncordon}},
-
-		{verb: "ncn.post-upgrade", roles: masters, steps: []part{
-			leftOut, complete(step(byExec, (*work).sameImageStep)), complete(part{byExec, (*work).postUpgradeSteps}),
-		}},
-		{verb: "ncn.post-upgrade", roles: every[2:], steps: []part{
-			leftOut, complete(step(byExec, (*work).sameImageStep)), complete(step(byExec, (*work).monitoringStep)), complete(step(byBSS, (*work).preloadStep)),
-		}},
-
-		{verb: "ncn.wipe", roles: workers, steps: []part{identify, mayGoDown, step(disks, (*work).wipeStep).ifCanReturn().afterBMCCheck("bmc-check"), arm}, finally: []part{clearBMC}},
-		{verb: "ncn.wipe", roles: masters, steps: []part{identify, mayGoDown, lock, step(disks|quorum, (*work).wipeStep).ifCanReturn().afterBMCCheck("bmc-check"), arm}, finally: []part{clearBMC, unlock}},
-		{verb: "ncn.wipe", roles: every[2:], steps: []part{identify, cephReady, checkBMC, lock, cephStop, save, replace, overlay}, finally: []part{cephAtEnd, clearBMC, unlock}},
-
-		{
-			verb: "ncn.rebuild", roles: workers,
-			steps: []part{
-				identify, {coverage, (*work).preRebuildSteps}, save, checkBMC, emptyNode, mayGoDown, erase.afterBMCCheck("bmc-recheck"), setBoot, arm,
-				bootDevice, powerOffArmed, remove, powerOn, comeUp,
-				disarm, rejoin, restore, services, docs, validate, isBack,
-			},
-			finally: atEnd,
-		},
-		{
-			verb: "ncn.rebuild", roles: every[2:],
-			steps: []part{
-				identify, {byBSS, (*work).keepOSDsSteps}, cephReady, checkBMC, lock, drainOSDs, cephStop, save, keeping(replace.afterBMCCheck("bmc-recheck")), setBoot, keeping(overlay),
-				bootDevice, powerOff, armOff, powerOn, comeUp, disarmOSDs, keepOverlay, purgeOSDs, restore, forgetOSDs, cephReturn, storageServices, docs, validate, isBack,
-			},
-			finally: []part{
-				disarmOSDsAtLast, step(byBSS, func(w *work) lifecycle.Step { return w.overlayKeepStep("overlay-keep-at-last") }), keepKey, osdsAtEnd, cephAtEnd, clearBMC, unlock,
-			},
-		},
-		{
-			verb: "ncn.rebuild", roles: masters,
-			steps: []part{
-				identify, canSpare, lock, promote, save, snapshot, checkBMC, emptyNode, mayGoDown, leave.ifCanReturn().afterBMCCheck("bmc-recheck"), erase, setBoot, arm,
-				bootDevice, powerOffArmed, remove, join, powerOn, comeUp,
-				disarm, member, restore, apiServer, rejoin, audiences, docs, validate, isBack,
-			},
-			finally: append(slices.Clone(atEnd), step(quorum, (*work).memberAtEnd), unlock),
-		},
-	}
-	for _, role := range every { // selectProcedure replaces these, which are for nodes in service
-		all = append(all, aroundOutage(role, procedure{verb: "ncn.maintain"}), rebootProcedure(role, restart{}))
-		for _, verb := range []string{"ncn.power-on", "ncn.power-off", "ncn.power-cycle"} {
-			all = append(all, powerProcedure(verb, role, true))
-		}
-	}
-	return all
+func allRoles() []lifecycle.Role {
+	return []lifecycle.Role{lifecycle.Master, lifecycle.Storage, lifecycle.Worker}
 }
 
-// procedureOf returns the verb's procedure for a role.
-func procedureOf(verb string, role lifecycle.Role) (procedure, error) {
+// procedure returns the procedure of the spec's operation for the node.
+func (p *planner) procedure() (procedure, error) {
+	if proc := p.procedureFor(p.facts.Node.Role); proc.runbook != nil {
+		return proc, nil
+	}
 	var roles []string
-	for _, p := range procedures() {
-		if p.verb != verb {
-			continue
-		}
-		if slices.Contains(p.roles, role) {
-			return p, nil
-		}
-		for _, r := range p.roles {
-			roles = append(roles, string(r)+"s")
+	for _, role := range allRoles() {
+		if p.procedureFor(role).runbook != nil {
+			roles = append(roles, string(role)+"s")
 		}
 	}
-	if roles == nil {
-		return procedure{}, lifecycle.Errorf(lifecycle.NotFound, "ncn.plan", "", "there is no plan of the kind %q here; resume with the program that began it", verb)
-	}
-	slices.Sort(roles)
-	return procedure{}, lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", "", "the node is a %s node, and the operation %s is for %s", role, opOfKind(verb), strings.Join(roles, " and "))
+	return procedure{}, lifecycle.Precondition.Errorf("the node is a %s node, and the operation %s is for %s",
+		p.facts.Node.Role, p.spec.Op, strings.Join(roles, " and "))
 }
 
-// selectProcedure returns the variant of p for the node's state at planning, and sets w.needs. It
-// refuses a site that lacks a transport.
-func (w *work) selectProcedure(p procedure) (procedure, error) {
-	role := w.facts.Node.Role
-	switch w.verb {
-	case "ncn.reboot":
-		p = rebootProcedure(role, w.facts.restart)
-	case "ncn.power-off", "ncn.power-cycle":
-		p = powerProcedure(w.verb, role, !w.facts.Off && w.args.Force == "")
+// procedureFor returns the zero procedure if the operation is not for the role.
+func (p *planner) procedureFor(role lifecycle.Role) procedure {
+	byRole := map[lifecycle.Role]func() procedure{
+		lifecycle.Worker: p.workerProcedure, lifecycle.Master: p.masterProcedure, lifecycle.Storage: p.storageProcedure,
 	}
-	w.needs = p.needs()
-	if w.needs.has(factRestart) && !w.facts.NoBSS {
-		w.needs |= byBSS
+	if byRole[role] == nil {
+		return procedure{}
 	}
-	if w.needs.has(spared) || w.verb == "ncn.reboot" {
-		w.needs |= gateNeeds(w.site, role)
+	if proc := byRole[role](); proc.runbook != nil {
+		return proc
 	}
-	return p, need("ncn.Site", "", (w.needs &^ optional).transports(w.site)...)
+	if p.spec.Op.restarts() {
+		return p.restartProcedure()
+	}
+	return p.commonProcedure(role)
+}
+
+// commonProcedure returns the procedures that several roles share, unless a role has its own.
+func (p *planner) commonProcedure(role lifecycle.Role) procedure {
+	switch op, r, inKube := p.spec.Op, p.reader, role != lifecycle.Storage; {
+	case op == OpBackup:
+		return procedure{
+			needs:   []string{viaExec, viaBackups},
+			reads:   []step.Check{r.readIdentity, r.planBackup},
+			runbook: runbookOf(p.newNode, node.backUp),
+		}
+	case op == OpRestore:
+		return procedure{
+			needs:   []string{viaExec, viaBackups},
+			reads:   []step.Check{r.readIdentity, r.selectBackup},
+			runbook: runbookOf(p.newNode, node.restore),
+		}
+	case op == OpSetBootParameters:
+		return procedure{needs: []string{viaBSS}, runbook: runbookOf(p.newNode, node.setBootParameters)}
+	case op == OpDisarm:
+		return procedure{needs: []string{viaBSS}, runbook: runbookOf(p.newNode, node.disarm)}
+	case op == OpValidate: // its transports depend on the suites
+		return procedure{
+			optional: []string{viaChecks},
+			reads:    []step.Check{r.checkPoweredOn},
+			runbook:  runbookOf(p.newNode, node.validate),
+		}
+	case op == OpPostRebuild && inKube:
+		return procedure{
+			needs:   []string{viaBSS},
+			reads:   []step.Check{r.readDocs},
+			runbook: runbookOf(p.newNode, node.postRebuild),
+		}
+	case op == OpUncordon && inKube:
+		return procedure{needs: []string{viaKube}, runbook: runbookOf(p.newNode, node.uncordon)}
+	}
+	return procedure{}
+}
+
+func (n node) backUp() (r runbook) {
+	r.do(n.machine.IdentifyStep())
+	r.do(n.files.BackupStep())
+	return r
+}
+
+func (n node) restore() (r runbook) {
+	r.do(n.machine.IdentifyStep())
+	r.do(n.files.RestoreSteps()...)
+	if n.machine.Node.Role == lifecycle.Master {
+		r.do(controlplane.LoadKeysStep(n.machine))
+	}
+	return r
+}
+
+func (n node) setBootParameters() (r runbook) {
+	r.do(n.params.SetStep())
+	return r
+}
+
+func (n node) disarm() (r runbook) {
+	r.do(n.params.DisarmStep("disarm"))
+	return r
+}
+
+func (n node) validate() (r runbook) {
+	n.addValidation(&r)
+	return r
+}
+
+// addValidation adds no step to a rebuild without tests.
+func (n node) addValidation(r *runbook) {
+	if n.tests != nil {
+		r.checkAtPlanning(n.tests.CheckTransports)
+		r.do(n.tests.Step())
+	}
+}
+
+func (n node) postRebuild() (r runbook) {
+	r.do(n.docs.Steps()...)
+	r.do(n.params.DisarmStep("disarm"))
+	r.do(n.params.KeepOverlayStep("overlay-keep"))
+	return r
+}
+
+func (n node) drainOnly() (r runbook) {
+	r.checkAtPlanning(n.drain.Outage.CouldEvict, n.drain.Outage.CouldSpare)
+	r.do(n.drain.Step())
+	return r
+}
+
+func (n node) uncordon() (r runbook) {
+	r.do(n.kube.UncordonStep())
+	return r
+}
+
+// noOpStep tells a person that there is nothing to do.
+func noOpStep(id, why string) lifecycle.Step {
+	return lifecycle.Step{
+		ID: id, Effect: lifecycle.Read, Summary: "nothing: " + why, Do: func(context.Context) error { return nil },
+	}
 }

@@ -1,248 +1,311 @@
 package ncn
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// shutdownTimeout is how long a system may take to shut down before its power is cut (docs-csm,
-// operations/node_management/Reboot_NCNs.md).
-const shutdownTimeout = 5 * time.Minute
-
-// restart has the facts that select the procedure of a reboot or a power verb.
-type restart struct {
-	Off   bool `json:"off,omitempty"`
-	Wiped bool `json:"wiped,omitempty"` // the running system has lost its disks
-	Armed bool `json:"armed,omitempty"`
-	NoBMC bool `json:"noBMC,omitempty"` // the node restarts by a command
-	NoBSS bool `json:"noBSS,omitempty"` // the node boots by its own boot order
-
-	LiveDir      string `json:"liveDir,omitempty"` // rd.live.dir of the running system
-	RunningImage string `json:"runningImage,omitempty"`
-}
-
-func (r restart) isInService() bool { return !r.Off && !r.Wiped && !r.Armed }
-
-// gatherRestart asks a node that is to be restarted for its state and identity. The node need not
-// answer if it has a BMC.
-func (w *work) gatherRestart(ctx context.Context) error {
-	f := &w.facts
-	if err := need("ncn.Site", "", transport{"Exec", w.site.Exec}); err != nil {
-		return err
+// restartProcedure returns the procedures of all roles that restart a node without erasing it first.
+// They depend on the state that readRestartState has found.
+func (p *planner) restartProcedure() procedure {
+	f, op, r := p.facts, p.spec.Op, p.reader
+	proc := procedure{needs: []string{viaExec}, reads: []step.Check{r.checkNotSelf}}
+	if op != OpMaintain && (op != OpReboot || !f.NoBMC) {
+		proc.needs = append(proc.needs, viaPower)
 	}
-	f.NoBMC, f.NoBSS = w.site.Power == nil || f.Node.BMC == "", w.site.BSS == nil
-	if w.verb == "ncn.reboot" && !f.NoBMC && !f.NoBSS {
-		e, err := w.site.BSS.Get(ctx, f.Node.XName)
-		if err != nil {
-			return err
-		}
-		f.Armed = bss.Armed(e)
+	if !f.NoBSS {
+		proc.needs = append(proc.needs, viaBSS)
 	}
-	id, err := w.site.inspect(ctx, f.Node, nil)
-	if err == nil {
-		err = checkIdentity(f, id)
+	if op.restartsInPlace() || op != OpPowerOn && !f.Off && p.spec.Force == "" {
+		proc.needs = append(proc.needs, p.site.gateNeeds(f.Node.Role)...)
+	}
+	isTakenOut := op == OpMaintain || op == OpReboot && (f.isInService() || f.NoBMC)
+	if isTakenOut && f.Node.Role != lifecycle.Storage {
+		proc.reads = append(proc.reads, r.readKubeNode)
+	}
+	if op == OpReboot && !f.NoBMC && !f.NoBSS {
+		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.recallWipe, r.planHostKey)
 	}
 	switch {
-	case err == nil:
-		f.UUID, f.Boot, f.Installed, f.Wiped = id.UUID, id.Boot, id.Installed, id.Wiped != "" && id.Ceph == ""
-		f.LiveDir, f.RunningImage, w.inspected = liveDirOf(id.CmdLine), bootImage(id.CmdLine), id
-		return nil
-	case w.args.Force != "" || w.verb == "ncn.power-on":
-		return nil
-	case errors.Is(err, lifecycle.Unavailable) && w.verb == "ncn.maintain":
-		return nil // an action may repair the node from outside
-	case errors.Is(err, lifecycle.Unavailable) && !f.NoBMC:
-		f.Off, err = w.is(w.bmc(), power.Off)(ctx)
-		return err
-	}
-	return explainExec(err, f.Node.Name)
-}
-
-// rebootProcedure returns the procedure of Reboot for a node in that state.
-func rebootProcedure(role lifecycle.Role, r restart) procedure {
-	p := procedure{verb: "ncn.reboot", roles: []lifecycle.Role{role}}
-	off, on := step(byPower|factRestart, (*work).powerOffStep), step(byPower, (*work).powerOnStep)
-	comeUp := part{byExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).steps() }}
-	switch {
-	case r.NoBMC:
-		p.steps = []part{{byExec, (*work).rebootCommandSteps}, comeUp}
-	case r.NoBSS:
-		p.steps = []part{off, on, comeUp}
+	case op == OpMaintain:
+		proc.runbook = runbookOf(p.newRestarter, restarter.maintain)
+	case op == OpReboot && isTakenOut:
+		proc.optional, proc.runbook = []string{viaCFS}, runbookOf(p.newRestarter, restarter.rebootInService)
+	case op == OpReboot:
+		proc.runbook = runbookOf(p.newRestarter, restarter.rebootOutOfService)
+	case op == OpPowerOn:
+		proc.reads, proc.runbook = nil, runbookOf(p.newRestarter, restarter.powerOn)
+	case op == OpPowerOff:
+		proc.runbook = runbookOf(p.newRestarter, restarter.powerOff)
 	default:
-		p.steps = []part{step(nextBoot, (*work).bootDeviceStep).ifCanReturn(), off.ifCanReturn(), on, {nextBoot, (*work).bootSteps}}
+		proc.runbook = runbookOf(p.newRestarter, restarter.powerCycle)
 	}
-	if r.isInService() || r.NoBMC {
-		p.steps = append(p.steps, step(mayCFS, (*work).configuredStep).when(func(w *work) bool { return w.counts("CFS") }))
-		if !r.NoBMC {
-			p.finally = []part{step(byPower, (*work).powerOnAtEnd)}
-		}
-		return aroundOutage(role, p)
-	}
-	if !r.NoBSS {
-		p = withInstallation(role, p)
-	}
-	if !r.Off && !r.Wiped {
-		p = behindGate(role, p)
-	}
-	return p
+	return proc
 }
 
-// withInstallation adds the parts for a boot from the network that may install a new system.
-func withInstallation(role lifecycle.Role, p procedure) procedure {
-	keepKey := part{byExec, func(w *work) []lifecycle.Step { return newBootWaiter(w).finalSteps() }}
-	if role == lifecycle.Storage {
-		// A canceled rebuild has taken the reset back. Only a node that answered is known to run the
-		// wiped system still.
-		resetAgain := part{byBSS, (*work).overlaySteps}.when(func(w *work) bool { return w.facts.WipedFor != "" && w.facts.Boot != "" })
-		keepInstalled := step(byBSS, func(w *work) lifecycle.Step { return onceTurnedOn(w.overlayKeepStep("overlay-keep-at-last")) }).
-			when(func(w *work) bool {
-				return w.facts.WipedFor != "" || bss.ParseParams(w.facts.Previous.Params).Has(resetOverlay)
-			})
-		p.steps, p.finally = append([]part{resetAgain}, p.steps...), []part{keepKey, keepInstalled}
-		return p
-	}
-	if role == lifecycle.Master {
-		p.steps = append(p.steps, gateStep(byEtcd, outage.memberStep))
-	}
-	disarm := step(byBSS, func(w *work) lifecycle.Step { return onceTurnedOn(w.disarmStep("disarm-at-last")) })
-	p.finally = []part{disarm.when(func(w *work) bool { return w.facts.Armed }), keepKey}
-	return p
+// restarter has the runbooks that restart a node.
+type restarter struct {
+	node    node
+	role    lifecycle.Role
+	state   restartState
+	force   string     // the reason for skipping the gate, or ""
+	mayBoot step.Check // checks the boot parameters before the power-off, and again before the power-on
+
+	// Of a storage node after its wipe.
+	storage          storage
+	runsWipedSystem  bool // it has answered with the system from before the wipe
+	mayResetOverlays bool // its boot parameters have, or will have, rd.live.overlay.reset
 }
 
-// rebootCommandSteps restart a node without a BMC. The command names the boot that it ends, so a
-// repeated command does nothing. That boot may be later than the plan's.
-func (w *work) rebootCommandSteps() []lifecycle.Step {
-	node := w.facts.Node
-	return []lifecycle.Step{
-		{
-			ID: "boot-id", Effect: lifecycle.Read, Summary: "record the boot ID of " + node.Name,
-			Before: w.identify,
-			Do: func(ctx context.Context) error {
-				id, err := w.site.inspect(ctx, node, nil)
-				lifecycle.Remark(ctx, id.Boot) // exactly as recordedBoot reads it
-				return explainExec(err, node.Name)
-			},
-		},
-		{
-			ID: "reboot", Effect: lifecycle.Idempotent, Timeout: w.bootTimeout() + powerTimeout,
-			Summary: "have " + node.Name + " shut down and boot again",
-			Done: func(ctx context.Context) (bool, error) {
-				if lifecycle.InDryRun(ctx) {
-					return false, nil
-				}
-				id, err := w.site.inspect(ctx, node, nil)
-				if err != nil {
-					return false, asTemporary(err)
-				}
-				return id.Boot != recordedBoot(ctx), nil
-			},
-			Before: w.mayTurnOff,
-			Do: func(ctx context.Context) error {
-				err := w.changeNode(ctx, "ncn.reboot", recordedBoot(ctx))
-				var exit *lifecycle.ExitError
-				if errors.Is(err, lifecycle.Unknown) || errors.As(err, &exit) && exit.Status > 128 {
-					return ctx.Err() // the shutdown ends the session; the step "boot" verifies the effect
-				}
-				return err
-			},
-		},
+func (p *planner) newRestarter() restarter {
+	f := p.facts
+	s := restarter{node: p.newNode(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
+	if s.role == lifecycle.Storage {
+		s.storage, s.runsWipedSystem = p.newStorage(), f.WipedFor != "" && f.Boot != ""
+		s.mayResetOverlays = f.WipedFor != "" || f.Previous != nil && boot.HasOverlayReset(f.Previous.Params)
 	}
+	installs := f.installs(p.spec.Op)
+	switch wasArmed := f.Previous != nil && bss.Armed(bss.Entry{Params: f.Previous.Params}); {
+	case installs && s.role == lifecycle.Storage:
+		s.mayBoot = s.storage.mayInstall
+	case installs && s.role == lifecycle.Master:
+		s.mayBoot = p.newMaster().first.CheckIsOther
+	case !installs || !wasArmed: // else a worker is meant to erase itself
+		s.mayBoot = s.node.params.CheckKeepsSystem
+	}
+	return s
 }
 
-// recordedBoot returns the boot that the step "reboot" ends, or "" in a plan without that step.
-func recordedBoot(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
-
-// powerOnAtEnd turns a node on that a canceled or failed reboot would leave off. BSS may depend on
-// that very node: if BSS does not answer, the node boots from its disks.
-func (w *work) powerOnAtEnd() lifecycle.Step {
-	return lifecycle.Step{
-		ID: "power-on-at-end", Effect: lifecycle.Idempotent, Timeout: powerTimeout,
-		Summary: "turn " + w.facts.Node.Name + " on, if this run has left it off",
-		Done: func(ctx context.Context) (bool, error) {
-			if lifecycle.LastRecord(ctx, "power-off").Type == "" || succeeded(ctx, "power-on") {
-				return true, nil
-			}
-			return w.staysOn(ctx)
-		},
-		Do: w.onBMC(func(ctx context.Context, opts ...power.Option) error {
-			err := w.checkKeepsSystem(ctx)
-			if lifecycle.KindOf(err).Temporary() {
-				err = power.SetBoot(ctx, w.site.Power, w.bmc(), power.Boot{Device: power.Disk, EFI: true}, opts...)
-			}
-			if err != nil {
-				return err
-			}
-			return power.TurnOn(ctx, w.site.Power, w.bmc(), opts...)
-		}),
-	}
+func (s restarter) maintain() (r runbook) {
+	outage := s.outage()
+	r.checkAtPlanning(s.mayBoot)
+	s.takeOut(&r, s.node.returns.CanBoot)
+	r.do(outage.IsBackStep())
+	s.putBackAtEnd(&r)
+	return r
 }
 
-// staysOn reports whether the node is on, and no shutdown of this run is under way.
-func (w *work) staysOn(ctx context.Context) (on bool, err error) {
-	kind := lifecycle.LastRecord(ctx, "power-off").Kind
-	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied
-	began := time.Now()
-	what := w.facts.Node.Name + " to finish its shutdown"
-	err = lifecycle.Wait(ctx, what, w.site.pollInterval(), powerTimeout, func(ctx context.Context) (bool, string, error) {
-		if on, err = w.is(w.bmc(), power.On)(ctx); err != nil || !on || succeeded(ctx, "power-off") {
-			return true, "", err
-		}
-		id, silent := w.site.inspect(ctx, w.facts.Node, nil)
-		isUp := silent == nil && !id.Stopping
-		return isUp && (refused || time.Since(began) > shutdownTimeout), "the node is still on", nil
-	})
-	return on, err
-}
+// rebootInService drains the node first. A node without a BMC has no other way, whatever its state.
+func (s restarter) rebootInService() (r runbook) {
+	n, outage := s.node, s.outage()
+	canReturn := n.returns.CanBoot
+	if !s.state.NoBMC {
+		canReturn = step.All(n.bmc.CheckPermitted, n.returns.CanBoot)
+	}
+	mayTurnOff := step.All(s.mayBoot, s.checkNoDiskAdded, s.checkCordoned, outage.Recheck)
+	r.checkAtPlanning(s.mayBoot)
+	if n.services.UsesCFS {
+		r.checkAtPlanning(n.services.CheckConfigurable)
+	}
+	if s.state.isInService() {
+		r.checkAtPlanning(outage.CheckHealthCommand)
+	}
 
-// checkKeepsSystem refuses a node whose next boot from the network would erase its disks or files,
-// or start its system with the kernel of another image.
-func (w *work) checkKeepsSystem(ctx context.Context) error {
-	node := w.facts.Node
-	refuse := func(format string, args ...any) error {
-		return lifecycle.Errorf(lifecycle.Precondition, "ncn.plan", node.Name, format, args...)
-	}
-	if w.facts.NoBSS {
-		if w.facts.Wiped {
-			return refuse("the node is wiped, and only a boot from the network installs it; use a site with BSS and BMCs")
-		}
-		return nil
-	}
-	e, err := w.site.BSS.Get(ctx, node.XName)
+	s.takeOut(&r, canReturn)
 	switch {
-	case err != nil:
-		return err
-	case bss.Armed(e):
-		return refuse("the node is armed (metal.no-wipe is not 1), and would erase its disks at its next boot; disarm it (operation disarm)")
-	case resetsOverlay(e.Params):
-		return refuse("its next boot would empty its file systems, because %s is set; remove the parameter (operation post-rebuild does)", resetOverlay)
-	case w.facts.Boot != "" && liveDirOf(e.Params) != w.facts.LiveDir:
-		return refuse("its next boot would start a new system without its files, because %s has changed in BSS; "+
-			"set it back to %q, or rebuild the node", liveDir, w.facts.LiveDir)
+	case s.state.NoBMC:
+		r.do(n.restart.CommandSteps(mayTurnOff)...)
+	case s.state.NoBSS:
+		r.do(n.restart.ShutdownStep(mayTurnOff))
+		r.do(n.restart.PowerOnStep(s.mayBoot))
+	default:
+		r.do(n.bmc.NetworkBootStep(canReturn))
+		r.do(n.restart.ShutdownStep(canReturn, mayTurnOff))
+		r.do(n.restart.PowerOnAfterShutdownStep(s.mayBoot))
+		r.do(n.restart.BootScriptStep())
 	}
-	runs, boots := w.facts.RunningImage, bootImage(e.Params)
-	// Until its first reboot, a node names the installer as its source (docs-csm, ncn_kernel.md).
-	if fromInstaller := strings.Trim(runs, "/") == node.Name; runs != boots && runs != "" && boots != "" && !fromInstaller {
-		return refuse("the node has the system of %s, and this boot would start it with the kernel of %s; "+
-			"install the new image (operation rebuild), or set the old one (operation boot-parameters)", runs, boots)
+	r.do(n.restart.WaitSteps()...)
+	if n.services.UsesCFS {
+		r.do(n.services.ConfiguredStep())
+	}
+	r.do(outage.IsBackStep())
+
+	if !s.state.NoBMC {
+		r.atEnd(n.restart.PowerOnAtEndStep(n.params.CheckKeepsSystem))
+	}
+	s.putBackAtEnd(&r)
+	return r
+}
+
+// rebootOutOfService boots a node that is wiped, off or armed. That boot may install a new system.
+func (s restarter) rebootOutOfService() (r runbook) {
+	n, isRunning := s.node, !s.state.Off && !s.state.Wiped
+	canReturn := step.All(n.bmc.CheckPermitted, n.returns.CanBoot)
+	mayTurnOff := step.All(s.mayBoot, s.checkWasOn, s.checkNoDiskAdded, n.outage.Recheck)
+	if isRunning {
+		r.checkAtPlanning(s.mayBoot, n.outage.CouldGoDown, canReturn)
+		s.passGate(&r)
+	} else {
+		r.checkAtPlanning(s.mayBoot, n.outage.CheckNotInUse, canReturn)
+	}
+	if s.state.NoBSS { // the node is off
+		r.do(s.powerOffStep(mayTurnOff))
+		r.do(n.restart.PowerOnStep(s.mayBoot))
+		r.do(n.restart.WaitSteps()...)
+		return r
+	}
+
+	if s.runsWipedSystem { // a canceled rebuild has taken the reset back
+		r.do(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
+	}
+	r.do(n.bmc.NetworkBootStep(canReturn))
+	r.do(s.powerOffStep(canReturn, mayTurnOff))
+	r.do(n.restart.NetworkPowerOnStep(s.mayBoot))
+	r.do(n.restart.BootScriptStep())
+	r.do(n.restart.WaitSteps()...)
+	if s.role == lifecycle.Master {
+		r.do(n.outage.MemberStep())
+	}
+
+	if s.state.Armed {
+		r.atEnd(skipUnlessTurnedOn(n.params.DisarmStep("disarm-at-last")))
+	}
+	r.atEnd(n.restart.HostKeyAtEndSteps()...)
+	if s.mayResetOverlays {
+		r.atEnd(skipUnlessTurnedOn(n.params.KeepOverlayStep("overlay-keep-at-last")))
+	}
+	if isRunning {
+		s.unlockAtEnd(&r)
+	}
+	return r
+}
+
+func (s restarter) powerOn() (r runbook) {
+	r.checkAtPlanning(s.mayBoot, s.node.bmc.CheckPermitted)
+	r.do(s.node.restart.PowerOnStep(s.mayBoot))
+	return r
+}
+
+func (s restarter) powerOff() (r runbook) {
+	n := s.node
+	if s.force != "" || s.state.Off {
+		r.checkAtPlanning(n.bmc.CheckPermitted)
+		r.do(s.powerOffStep(n.bmc.CheckPermitted, s.checkWasOn))
+		return r
+	}
+	r.checkAtPlanning(n.outage.MayGoDown, n.bmc.CheckPermitted) // no blocker is waited for: a person wants the answer
+	s.passGate(&r)
+	r.do(s.powerOffStep(n.bmc.CheckPermitted, n.outage.Recheck))
+	s.unlockAtEnd(&r)
+	return r
+}
+
+func (s restarter) powerCycle() (r runbook) {
+	n, isGated := s.node, s.force == "" && !s.state.Off
+	if isGated {
+		r.checkAtPlanning(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckPermitted, n.returns.CanBoot)
+		s.passGate(&r)
+		r.do(s.powerOffStep(n.bmc.CheckPermitted, n.returns.CanBoot, s.mayBoot, n.outage.Recheck))
+	} else {
+		r.checkAtPlanning(s.mayBoot, n.bmc.CheckPermitted)
+		r.do(s.powerOffStep(n.bmc.CheckPermitted, s.mayBoot, s.checkWasOn))
+	}
+	r.do(n.restart.PowerOnStep(s.mayBoot))
+
+	r.atEnd(n.restart.PowerOnAtEndStep(n.params.CheckKeepsSystem))
+	if isGated {
+		s.unlockAtEnd(&r)
+	}
+	return r
+}
+
+// outage returns the outage of takeOut. A storage node has no pods to drain.
+func (s restarter) outage() gate.Outage {
+	if s.role == lifecycle.Storage {
+		return s.node.outage
+	}
+	return s.node.drain.Outage
+}
+
+// takeOut takes the node out of service.
+func (s restarter) takeOut(r *runbook, canReturn step.Check) {
+	n, outage := s.node, s.outage()
+	r.do(outage.CanSpareStep())
+	if s.role != lifecycle.Worker {
+		r.do(outage.LockStep())
+	}
+	if s.role != lifecycle.Storage {
+		drain := n.drain.Step()
+		drain.Temporary = true
+		if n.kube.LeftBy != "" {
+			drain.Done = nil // only a run with an effect has its final steps, which undo that cordon
+		}
+		r.checkAtPlanning(outage.CouldEvict)
+		r.do(drain)
+	}
+	r.checkAtPlanning(outage.CouldGoDown, canReturn)
+	r.do(outage.MayGoDownStep(canReturn, n.params.CheckKeepsSystem))
+}
+
+// putBackAtEnd undoes takeOut.
+func (s restarter) putBackAtEnd(r *runbook) {
+	if s.role != lifecycle.Storage {
+		r.atEnd(s.outage().UncordonStep(s.node.kube.LeftBy))
+	}
+	s.unlockAtEnd(r)
+}
+
+// passGate waits until the node may go down. Nothing drains the node.
+func (s restarter) passGate(r *runbook) {
+	r.do(s.node.outage.MayGoDownStep())
+	if s.role != lifecycle.Worker {
+		r.do(s.node.outage.LockStep())
+	}
+}
+
+func (s restarter) unlockAtEnd(r *runbook) {
+	if s.role != lifecycle.Worker {
+		r.atEnd(s.node.outage.UnlockStep())
+	}
+}
+
+// powerOffStep lets the system shut down, unless that is forced or the system is lost anyway.
+func (s restarter) powerOffStep(before ...step.Check) lifecycle.Step {
+	if s.force == "" && !s.state.Wiped && !s.state.Armed {
+		return s.node.restart.ShutdownStep(before...)
+	}
+	off := s.node.restart.CutPowerStep(before...)
+	if s.force != "" {
+		off.Summary += "; forced: " + s.force
+	}
+	return off
+}
+
+// checkWasOn refuses to turn off a node that somebody has turned on since planning: the plan has no gate.
+func (s restarter) checkWasOn(context.Context) error {
+	if s.state.Off {
+		return lifecycle.Precondition.Errorf("the node was off at planning, and is on now; make a new plan")
 	}
 	return nil
 }
 
-// resetsOverlay reads the parameter as dracut's getargbool does.
-func resetsOverlay(params string) bool {
-	value, set := bss.ParseParams(params).Get(resetOverlay)
-	return set && value != "0" && value != "no" && value != "off"
+func (s restarter) checkNoDiskAdded(ctx context.Context) error {
+	if !s.runsWipedSystem {
+		return nil
+	}
+	return s.node.disks.CheckNoneAdded(ctx)
 }
 
-// liveDirOf returns the directory of the image and its overlay, with the default of dracut.
-func liveDirOf(params string) string {
-	dir, _ := bss.ParseParams(params).Get(liveDir)
-	return cmp.Or(dir, "LiveOS")
+func (s restarter) checkCordoned(ctx context.Context) error {
+	if s.role == lifecycle.Storage {
+		return nil
+	}
+	return s.node.drain.CheckCordoned(ctx)
+}
+
+// skipUnlessTurnedOn skips a Finally step of a reboot that has not tried to turn the node on. Such a node stays as [Wipe] has left it.
+func skipUnlessTurnedOn(s lifecycle.Step) lifecycle.Step {
+	done := s.Done
+	s.Done = func(ctx context.Context) (bool, error) {
+		if !lifecycle.InDryRun(ctx) && !step.Tried(ctx, "power-on") {
+			return true, nil
+		}
+		return done(ctx)
+	}
+	return s
 }

@@ -1,138 +1,19 @@
-package ncn
+package ncn_test
 
 import (
-	"os"
 	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // The scripts are POSIX shell, as the shell of this machine reads it.
 func TestScriptsParse(t *testing.T) {
-	for name, script := range Scripts() {
+	for name, script := range ncn.Scripts() {
 		require.NotEmpty(t, script, name)
 		out, err := exec.CommandContext(t.Context(), "/bin/sh", "-n", "-c", script).CombinedOutput()
 		require.NoError(t, err, "%s: %s", name, out)
-	}
-}
-
-// The disks that are erased are compared with those that were judged: both scripts list them in the same way.
-func TestWipeListsDisksAsDisksScript(t *testing.T) {
-	_, listing, ok := strings.Cut(Scripts()["ncn.disks"], "\nset -eu\n")
-	require.True(t, ok)
-	require.Contains(t, Scripts()["ncn.wipe-start"], "\n"+listing+"}\n")
-}
-
-// The output of real tools can be parsed: those of this machine, if it is a Linux with util-linux.
-func TestDisksScriptOnThisMachine(t *testing.T) {
-	if _, err := exec.LookPath("lsblk"); err != nil {
-		t.Skip("this machine has no lsblk")
-	}
-	out, err := exec.CommandContext(t.Context(), "/bin/sh", "-c", Scripts()["ncn.disks"]).Output()
-	require.NoError(t, err)
-	devices, err := parseDisks(out)
-	require.NoError(t, err, "%s", out)
-	for _, d := range devices {
-		require.NotEmpty(t, d.Name)
-		require.NotEmpty(t, d.Type)
-	}
-}
-
-func writeBeneath(t *testing.T, root string, files map[string]string) {
-	t.Helper()
-	for name, text := range files {
-		require.NoError(t, os.MkdirAll(filepath.Dir(root+name), 0o700))
-		require.NoError(t, os.WriteFile(root+name, []byte(text), 0o700))
-	}
-}
-
-// runBeneath runs a script with another root directory, and returns its output.
-func runBeneath(t *testing.T, root, script, stdin string) string {
-	t.Helper()
-	var beneath []string
-	for _, dir := range []string{"/root/", "/etc/", "/sys/", "/proc/", "/run/", "/var/"} {
-		beneath = append(beneath, dir, root+dir)
-	}
-	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", strings.NewReplacer(beneath...).Replace(Scripts()[script]))
-	cmd.Env = []string{"PATH=" + root + "/bin:/usr/bin:/bin"}
-	cmd.Stdin = strings.NewReader(stdin)
-	out, err := cmd.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	return string(out)
-}
-
-func TestInspectScript(t *testing.T) {
-	const enabled, status, result = "/run/cloud-init/enabled", "/run/cloud-init/status.json", "/run/cloud-init/result.json"
-	type files = map[string]string
-	finished, running := identity{CloudInit: "finished"}, identity{CloudInit: "running"}
-	stopping := identity{CloudInit: "finished", Stopping: true}
-	for _, tt := range []struct {
-		name  string
-		files files
-		want  identity
-	}{
-		{"stock Linux", nil, finished},
-		{"CSM", files{"/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u"},
-			identity{XName: "x", UUID: "u", Installed: "7.000000000", CloudInit: "finished"}},
-		{"cloud-init has not started", files{enabled: ""}, running},
-		{"cloud-init has disabled itself and still runs", files{status: "", "/etc/cloud/cloud-init.disabled": ""}, running},
-		{"cloud-init has finished", files{enabled: "", status: "", result: ""}, finished},
-		{"cloud-init is disabled", files{"/run/cloud-init/disabled": ""}, finished},
-		{"log of an earlier boot", files{enabled: "", "/var/log/cloud-init-output.log": "The system is finally up"}, running},
-		{"scheduled shutdown", files{"/run/systemd/shutdown/scheduled": ""}, stopping},
-		{"shutdown", files{"/bin/systemctl": "#!/bin/sh\n[ $1 != is-system-running ] || echo stopping\nexit 1\n"}, stopping},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			root := t.TempDir()
-			writeBeneath(t, root, files{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
-			writeBeneath(t, root, tt.files)
-			for name := range tt.files {
-				require.NoError(t, os.Chtimes(root+name, time.Time{}, time.Unix(7, 0)))
-			}
-			got, err := parseIdentity([]byte(runBeneath(t, root, "ncn.inspect", "")))
-			require.NoError(t, err)
-			tt.want.Boot, tt.want.CmdLine = "b", "c"
-			require.Equal(t, tt.want, got)
-
-			var facts Facts
-			require.NoError(t, checkIdentity(&facts, got))
-			facts.Node.XName = "x"
-			require.Equal(t, tt.name == "CSM", checkIdentity(&facts, got) == nil)
-		})
-	}
-}
-
-// Scripts that change a text file keep its last line, also when no newline ends it, as after an edit by hand.
-func TestScriptsKeepLastLineWithoutNewline(t *testing.T) {
-	for _, tt := range []struct{ script, dir, file, stdin, was, want string }{
-		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa ONE\nssh-rsa TWO", "ssh-rsa ONE\nssh-rsa TWO\nssh-rsa CEPH ceph\n"},
-		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa CEPH ceph", "ssh-rsa CEPH ceph"},
-		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa ONE\n", "ssh-rsa ONE\nssh-rsa CEPH ceph\n"},
-		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "", "ssh-rsa CEPH ceph\n"},
-		{
-			"ncn.api-audiences", "/etc/kubernetes/manifests", "kube-apiserver.yaml", "",
-			"    - --tls-private-key-file=/x\n  volumes: []", "    - --tls-private-key-file=/x\n    - --api-audiences=api,istio-ca\n  volumes: []\n",
-		},
-		{
-			"ncn.etcd-restart", "/etc/systemd/system", "etcd.service", "x\nu\nb\nrun-1\n",
-			"ExecStart=etcd --initial-cluster-state new\nWantedBy=multi-user.target", "ExecStart=etcd --initial-cluster-state existing\nWantedBy=multi-user.target\n",
-		},
-	} {
-		t.Run(tt.script, func(t *testing.T) {
-			root := t.TempDir()
-			file := filepath.Join(root, tt.dir, tt.file)
-			writeBeneath(t, root, map[string]string{
-				tt.dir + "/" + tt.file: tt.was, "/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u", "/proc/sys/kernel/random/boot_id": "b",
-				"/bin/systemctl": "#!/bin/sh\n",
-			})
-			runBeneath(t, root, tt.script, tt.stdin)
-			got, err := os.ReadFile(file)
-			require.NoError(t, err)
-			require.Equal(t, tt.want, string(got))
-		})
 	}
 }

@@ -15,6 +15,11 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+	"github.com/ncnkit/lifecycle/ncn/internal/fence"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -78,6 +83,27 @@ type Site struct {
 	// NewID returns a new run ID. Default: the time and a random part. Now is the wall clock. Default: time.Now.
 	NewID func() string
 	Now   func() time.Time
+}
+
+// Images is the Image Management Service (IMS), which has a record of each image in boot-images.
+type Images interface {
+	// ImageName returns the name of an image. An unknown image, or one without files, is NotFound.
+	ImageName(ctx context.Context, id string) (string, error)
+}
+
+// BackupOptionsOf returns the options with which this package makes, verifies and restores the backups of a node: those of its
+// role, and [Site.BackupOptions]. Use them for [backup.Verify], [backup.Extract] and [backup.Retain] too. If the inventory no
+// longer has the node, set the known fields: without a role, archives of every role are accepted.
+func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
+	return slices.Concat(files.OptionsOf(node), s.BackupOptions)
+}
+
+// Scripts returns all programs that this package runs on nodes, by the names of their commands, for audits, and for servers that
+// permit only known commands.
+func Scripts() map[string]string {
+	all := machine.Scripts()
+	all["ncn.pull-image"] = services.PullImageScript()
+	return all
 }
 
 // Host is one node of one site, the subject of every verb.
@@ -145,15 +171,6 @@ func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node,
 	return nodes, nil
 }
 
-// runningImage returns the image that a node runs, from its kernel command line.
-func (s *Site) runningImage(ctx context.Context, n lifecycle.Node) (string, error) {
-	if err := s.need(viaExec); err != nil {
-		return "", err
-	}
-	id, err := s.inspect(ctx, n, nil)
-	return bootImage(id.CmdLine), explainExec(err, n.Name)
-}
-
 func (h Host) checkSite() error {
 	if h.site == nil {
 		return lifecycle.Invalid.Errorf("the host belongs to no site; take it from Site.Host")
@@ -171,6 +188,9 @@ const (
 	viaEtcd      = "Etcd"
 	viaBackups   = "Backups"
 	viaJournal   = "Journal"
+	viaCFS       = "CFS"
+	viaCPS       = "CPS"
+	viaChecks    = "Checks"
 )
 
 // need refuses a site in which one of these fields is nil, and names all missing ones.
@@ -178,10 +198,13 @@ func (s *Site) need(fields ...string) error {
 	if s == nil {
 		return lifecycle.Invalid.Errorf("the site is nil")
 	}
+	values := map[string]any{
+		viaInventory: s.Inventory, viaExec: s.Exec, viaPower: s.Power, viaBSS: s.BSS, viaKube: s.Kube, viaEtcd: s.Etcd,
+		viaBackups: s.Backups, viaJournal: s.Journal, viaCFS: s.CFS, viaCPS: s.CPS, viaChecks: s.Checks,
+	}
 	var missing []string
 	for _, field := range fields {
-		name := "Site." + field
-		if isNil(reflect.ValueOf(s).Elem().FieldByName(field).Interface()) && !slices.Contains(missing, name) {
+		if name := "Site." + field; isNil(values[field]) && !slices.Contains(missing, name) {
 			missing = append(missing, name)
 		}
 	}
@@ -204,8 +227,8 @@ func (s *Site) node(ctx context.Context, name string) (lifecycle.Node, error) {
 // Out returns the masters and workers that are cordoned, not ready or not in Kubernetes, for the Out of a [rollout.Rollout].
 func (s *Site) Out(ctx context.Context) ([]lifecycle.Outage, error) {
 	const op = "ncn.Out"
-	if err := need(op, "", transport{"Inventory", s.Inventory}, transport{"Kube", s.Kube}); err != nil {
-		return nil, err
+	if err := s.need(viaInventory, viaKube); err != nil {
+		return nil, lifecycle.Wrap(err, op, "")
 	}
 	out, err := s.out(ctx)
 	return out, lifecycle.Wrap(err, op, "")
@@ -245,7 +268,7 @@ func (s *Site) OutFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
 	return out, err
 }
 
-func (s *Site) pollInterval() time.Duration { return or(s.Poll, 5*time.Second) }
+func (s *Site) pollInterval() time.Duration { return cmp.Or(max(s.Poll, 0), step.DefaultPoll) }
 
 func (s *Site) now() time.Time {
 	if s.Now != nil {
@@ -261,31 +284,33 @@ func (s *Site) newID() string {
 	return randid.New(s.now())
 }
 
-func or(d, def time.Duration) time.Duration {
-	if d > 0 {
-		return d
-	}
-	return def
+// fenced returns the site for the steps of a run (I6). A nil pointer in a field becomes nil.
+func fenced(s *Site) *Site {
+	f := *s
+	f.Exec, f.CFS, f.IMS = wrap(f.Exec, nil), wrap(f.CFS, nil), wrap(f.IMS, nil)
+	f.Checks, f.Credentials = wrap(f.Checks, nil), wrap(f.Credentials, nil)
+	f.BSS, f.Power, f.Backups = wrap(f.BSS, fence.BSS), wrap(f.Power, fence.Power), wrap(f.Backups, fence.Store)
+	f.Kube, f.Etcd, f.CPS = wrap(f.Kube, fence.Kube), wrap(f.Etcd, fence.Etcd), wrap(f.CPS, fence.CPS)
+	f.Settle = max(f.Settle, 0)
+	return &f
 }
 
-type transport struct {
-	name  string
-	value any
+// wrap returns nil for a missing transport, and else the transport in its wrapper, if there is one.
+func wrap[T any](transport T, wrapper func(T) T) (wrapped T) {
+	switch {
+	case isNil(transport):
+		return wrapped
+	case wrapper == nil:
+		return transport
+	}
+	return wrapper(transport)
 }
 
-// need refuses a site without the given transports, and names the missing ones.
-func need(op, host string, all ...transport) error {
-	var missing []string
-	for _, t := range all {
-		if isNil(t.value) {
-			missing = append(missing, "Site."+t.name)
-		}
-	}
-	if len(missing) > 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, host, "%s is nil; set it", strings.Join(missing, " and "))
-	}
-	return nil
+func (s *Site) machine(node lifecycle.Node) machine.Machine {
+	return machine.Machine{Node: node, Exec: s.Exec, Poll: max(s.Poll, 0)}
 }
+
+func (s *Site) ceph() ceph.Client { return ceph.Client{Inventory: s.Inventory, Exec: s.Exec} }
 
 // isNil reports whether v is nil or contains a nil pointer.
 func isNil(v any) bool {

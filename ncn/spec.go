@@ -94,7 +94,8 @@ func (s Spec) checkValues() error {
 	case !slices.Contains([]Role{"", AnyRole, Master, Worker, Storage}, s.Role):
 		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage or any", s.Role)
 	case s.Role == "" && s.Op.Erases():
-		return lifecycle.Invalid.Errorf("the operation %s erases disks; give the role that you expect the nodes to have", s.Op)
+		return lifecycle.Invalid.Errorf(
+			"the operation %s erases disks; give the role that you expect the nodes to have", s.Op)
 	case s.Op == OpSetBootParameters && s.Image == nil && len(s.GlobalData) == 0:
 		return lifecycle.Invalid.Errorf("neither an image nor global data is given")
 	case s.Force != "" && strings.TrimSpace(s.Force) == "":
@@ -139,12 +140,14 @@ func (s Spec) checkPolicy() error {
 func (s Spec) checkNode(node lifecycle.Node) error {
 	switch {
 	case s.Role != "" && s.Role != AnyRole && Role(node.Role) != s.Role:
-		return lifecycle.Precondition.Errorf("the node has the role %s in the inventory, not %s: use that role, or another node",
+		return lifecycle.Precondition.Errorf(
+			"the node has the role %s in the inventory, not %s: use that role, or another node",
 			node.Role, s.Role)
 	case s.DestroyOSDs && node.Role != lifecycle.Storage:
 		return lifecycle.Invalid.Errorf("only the rebuild of a storage node destroys OSDs; leave destroyOSDs out")
 	case s.Op == OpWipe && len(s.Paths) > 0 && node.Role != lifecycle.Storage:
-		return lifecycle.Invalid.Errorf("only the wipe of a storage node makes a backup; back the paths up first (operation backup)")
+		return lifecycle.Invalid.Errorf(
+			"only the wipe of a storage node makes a backup; back the paths up first (operation backup)")
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 )
 
 // The hosts of an [Upgrade] that are not nodes. Each runs [PostUpgrade] for one class of nodes.
@@ -72,10 +73,10 @@ func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.
 		}
 		groups[group] = append(groups[group], member{Host: n.Name, Role: n.Role, Group: group})
 	}
-	switch storage := len(groups[storageGroup]); {
-	case spec.Image == nil && spec.StorageImage != nil && storage < len(nodes):
+	switch count := len(groups[storageGroup]); {
+	case spec.Image == nil && spec.StorageImage != nil && count < len(nodes):
 		return nil, lifecycle.Invalid.Errorf("masters and workers would keep their image: give theirs too (image)")
-	case spec.Image != nil && spec.StorageImage == nil && storage > 0:
+	case spec.Image != nil && spec.StorageImage == nil && count > 0:
 		return nil, lifecycle.Invalid.Errorf("storage nodes would keep their image: give theirs too (storageImage)")
 	}
 	for _, post := range []member{
@@ -110,15 +111,15 @@ func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.R
 		var image string
 		switch wanted := spec.forNode(n).Image; {
 		case !slices.Contains(spec.Hosts, n.Name):
-			image, _ = site.runningImage(ctx, n) // a node that does not answer counts as different
+			image, _ = boot.RunningImage(ctx, site.machine(n)) // a node that does not answer counts as different
 		case wanted != nil:
-			image, upgraded = imagePath(wanted.Server("")), true
+			image, upgraded = boot.ImagePath(wanted.Server("")), true
 		default:
 			e, err := site.BSS.Get(ctx, n.XName)
 			if err != nil {
 				return false, err
 			}
-			image, upgraded = bootImage(e.Params), true
+			image, upgraded = boot.ImageOf(e.Params), true
 		}
 		images[image] = true
 	}

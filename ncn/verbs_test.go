@@ -179,12 +179,15 @@ type crossed struct {
 func (c crossed) State(ctx context.Context, _ power.BMC) (power.State, error) {
 	return c.Controller.State(ctx, c.other)
 }
+
 func (c crossed) Do(ctx context.Context, _ power.BMC, a power.Action) error {
 	return c.Controller.Do(ctx, c.other, a)
 }
+
 func (c crossed) Boot(ctx context.Context, _ power.BMC) (power.Boot, error) {
 	return c.Controller.Boot(ctx, c.other)
 }
+
 func (c crossed) SetBoot(ctx context.Context, _ power.BMC, b power.Boot) error {
 	return c.Controller.SetBoot(ctx, c.other, b)
 }

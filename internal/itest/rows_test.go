@@ -26,7 +26,7 @@ var rows = map[string][]string{
 		"internal/itest.TestSSHDTrust", "internal/itest.TestSSHDKeepHostKeys", "internal/itest.TestSSHDHostCertificates"},
 	"13 the right key, the wrong machine": {"ncn.TestRefusals: right key, wrong xname", "internal/itest.TestScriptWipeRefuses",
 		"internal/itest.TestWipeRefusesLoopDevices: in another machine by now", "internal/itest.TestWipeRefusesLoopDevices: in another machine in the last moment"},
-	"14 disks are renamed, appear, have no identity": {"ncn.TestRandomMachines", "ncn.TestCompare", "ncn.TestRefusals: a disk without an identity",
+	"14 disks are renamed, appear, have no identity": {"ncn/internal/disk.TestRandomMachines", "ncn/internal/disk.TestCompare", "ncn.TestRefusals: a disk without an identity",
 		"internal/itest.TestWipeFollowsRenamedDisks", "internal/itest.TestWipeRefusesLoopDevices: appeared after the plan",
 		"internal/itest.TestWipeRefusesLoopDevices: appeared in the last moment", "internal/itest.TestWipeRefusesLoopDevices: without identity"},
 	"15 lsblk knows of no file system where there is one": {"internal/itest.TestDisksAreProbed", "internal/itest.TestWipeRefusesLoopDevices: of a Ceph OSD",

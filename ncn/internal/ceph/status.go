@@ -1,4 +1,3 @@
-// Package ceph reads the answers of a Ceph cluster about one of its hosts.
 package ceph
 
 import "strings"
@@ -14,8 +13,8 @@ type HostStatus struct {
 	Summary  string // one line for people
 }
 
-// ParseHostStatus reads the output of the script ceph-look.sh. Missing lines count as false.
-func ParseHostStatus(out string) HostStatus {
+// parseHostStatus reads the output of the script ceph-look.sh. Missing lines count as false.
+func parseHostStatus(out string) HostStatus {
 	hasLine := func(word string) bool { return strings.Contains(out, "\n"+word+"\n") }
 	health, rest, _ := strings.Cut(out, "\nosds")
 	osds, _, _ := strings.Cut(rest, "\n")

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -37,13 +38,6 @@ type NetworkBoot struct {
 	// Offers reports whether a node has a file or service that other nodes need to boot.
 	Offers func(ctx context.Context, node lifecycle.Node, what string) (bool, error)
 }
-
-// The files and services that a node offers.
-const (
-	AdminConf  = "admin.conf"
-	CephConf   = "ceph.conf"
-	S3Balancer = "s3-balancer" // haproxy and keepalived, which hold the S3 address
-)
 
 // CanReturn refuses a boot that cannot succeed (I16), and changes nothing. No check depends on the
 // health of the node itself. [CheckBMC] and [TryBootOverride] check the node's BMC.
@@ -215,7 +209,7 @@ func (b NetworkBoot) checkBalancer(ctx context.Context) error {
 		if n.Role != lifecycle.Storage {
 			continue
 		}
-		if ok, _ := b.Offers(ctx, n, S3Balancer); ok {
+		if ok, _ := b.Offers(ctx, n, machine.S3Balancer); ok {
 			return nil
 		}
 	}
@@ -234,9 +228,9 @@ func (b NetworkBoot) checkSources(ctx context.Context) error {
 		return err
 	}
 	first, _ := bss.GetMeta(global, "first-master-hostname")
-	sources := map[string]string{fmt.Sprint(first): AdminConf, "ncn-s001": CephConf}
+	sources := map[string]string{fmt.Sprint(first): machine.AdminConf, "ncn-s001": machine.CephConf}
 	if strings.HasPrefix(b.Entry.Kernel, "s3://boot-images/") { // later images also wait for this master
-		sources["ncn-m002"] = AdminConf
+		sources["ncn-m002"] = machine.AdminConf
 	}
 	for _, n := range b.otherNodes() {
 		file, needed := sources[n.Name]

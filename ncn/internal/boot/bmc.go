@@ -1,0 +1,116 @@
+package boot
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// BMC is the management controller of a node.
+type BMC struct {
+	Power   power.Controller
+	Machine machine.Machine // its Exec may be nil
+}
+
+// Address returns the BMC's address, and its xname: x3000c0s7b0 for the node x3000c0s7b0n0.
+func (b BMC) Address() power.BMC {
+	node := b.Machine.Node
+	if i := strings.LastIndexByte(node.XName, 'n'); i > 0 {
+		return power.BMC{Name: node.XName[:i], Host: node.BMC}
+	}
+	return power.BMC{Name: node.BMC, Host: node.BMC}
+}
+
+// options report the progress of an operation to the run's observers.
+func (b BMC) options(ctx context.Context) []power.Option {
+	opts := []power.Option{power.WithProgress(func(what, why string) { lifecycle.Notify(ctx, what, why) })}
+	if poll := b.Machine.Poll; poll > 0 {
+		opts = append(opts, power.WithPoll(poll, poll))
+	}
+	return opts
+}
+
+// Reports reports whether the BMC gives that power state.
+func (b BMC) Reports(ctx context.Context, want power.State) (bool, error) {
+	got, err := b.Power.State(ctx, b.Address())
+	return err == nil && got == want, err
+}
+
+// IsOff proves that the node is off, so that none of its pods can be running, whatever Kubernetes
+// reports. The BMC must report the node off before and after the node did not answer.
+func (b BMC) IsOff(ctx context.Context) (bool, error) {
+	if off, err := b.Reports(ctx, power.Off); !off || b.Machine.Exec == nil {
+		return false, err
+	}
+	if _, err := b.Machine.Inspect(ctx); !errors.Is(err, lifecycle.Unavailable) {
+		return false, nil // some machine has answered
+	}
+	return b.Reports(ctx, power.Off)
+}
+
+// CheckPermitted refuses a BMC that is locked.
+func (b BMC) CheckPermitted(ctx context.Context) error {
+	return power.Permitted(ctx, b.Power, b.Address())
+}
+
+func (b BMC) turnOn(ctx context.Context) error {
+	return power.TurnOn(ctx, b.Power, b.Address(), b.options(ctx)...)
+}
+
+func (b BMC) bootOnceFrom(ctx context.Context, device power.Device) error {
+	return power.SetBoot(ctx, b.Power, b.Address(), power.Boot{Device: device, EFI: true}, b.options(ctx)...)
+}
+
+// CheckStep tries a boot override, and undoes it. Give the step the checks of the step after it, so
+// that a refused plan writes nothing to the BMC. id is "bmc-check" or "bmc-recheck".
+func (b BMC) CheckStep(id string, before step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: id, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		Summary: "check that the BMC of " + b.Machine.Node.Name + " accepts a network boot, and undo that",
+		Help:    "If the reason names the BMC, check that its account may control the machine.",
+		Before:  before,
+		Do: func(ctx context.Context) error {
+			return gate.TryBootOverride(ctx, b.Power, b.Address(), b.options(ctx)...)
+		},
+	}
+}
+
+// AtEndStep clears the boot override of an interrupted CheckStep.
+func (b BMC) AtEndStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "bmc-at-end", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		Summary: "if the check of the BMC was interrupted, clear its boot override",
+		Help:    "Clear the boot override of the node's BMC.",
+		Done: func(ctx context.Context) (bool, error) {
+			undone := func(id string) bool { return !step.Tried(ctx, id) || step.Succeeded(ctx, id) }
+			return undone("bmc-check") && undone("bmc-recheck"), nil
+		},
+		Do: func(ctx context.Context) error {
+			if err := gate.ClearBootOverride(ctx, b.Power, b.Address()); err != nil {
+				lifecycle.Remark(ctx, "the node may boot from the network once: "+err.Error())
+			}
+			return nil
+		},
+	}
+}
+
+// NetworkBootStep sets the node to boot from the network once.
+func (b BMC) NetworkBootStep(before step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "boot-device", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		Summary: "boot " + b.Machine.Node.Name + " from the network, once",
+		Help:    "Check that the BMC answers, and that its account may control the machine.",
+		Done: func(ctx context.Context) (bool, error) {
+			got, err := b.Power.Boot(ctx, b.Address())
+			return err == nil && got == power.Boot{Device: power.PXE, EFI: true}, err
+		},
+		Before: before,
+		Do:     func(ctx context.Context) error { return b.bootOnceFrom(ctx, power.PXE) },
+	}
+}

@@ -1,0 +1,122 @@
+package boot
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Return applies the gate "can return" (I16) to a node. Once the run has wiped the node, a boot is its
+// only way back, and all checks pass.
+type Return struct {
+	Params    Params
+	BMC       BMC
+	Inventory lifecycle.Inventory
+	Kube      kube.API // may be nil
+	// ImageName returns the name of an image in IMS. nil means that the site has no IMS.
+	ImageName func(ctx context.Context, id string) (string, error)
+	// Installs tells that the boot installs a system. AllowErase permits that without a wipe.
+	Installs, AllowErase bool
+	// ChecksPods checks the pods of the boot services outside a run too. A plan is not refused for a
+	// pod that another node's drain is moving: its steps wait for the pod.
+	ChecksPods bool
+}
+
+// CanReinstall refuses to erase a node that could not boot the new system.
+func (r Return) CanReinstall(ctx context.Context) error {
+	if step.Succeeded(ctx, "wipe") {
+		return nil
+	}
+	if err := r.BMC.CheckPermitted(ctx); err != nil {
+		return err
+	}
+	next, err := r.readNextBoot(ctx)
+	if err == nil && r.Params.Image != nil {
+		err = bss.SetImage(&next.Entry, next.Node.Role, *r.Params.Image)
+	}
+	if err != nil {
+		return err
+	}
+	return r.canInstall(ctx, next)
+}
+
+func (r Return) canInstall(ctx context.Context, next gate.NetworkBoot) error {
+	isRunning := r.Params.Machine.BootID != "" && !step.Tried(ctx, "power-off")
+	if err := gate.CheckBMC(ctx, r.BMC.Power, r.BMC.Address(), isRunning); err != nil {
+		return err
+	}
+	return gate.CanReturn(ctx, next)
+}
+
+// CanBoot refuses to restart a node that could not boot: at a site with BSS, a node tries the network
+// first, however it is restarted. A node that is erased or off is refused only for a wrong image,
+// unless the caller asks to erase it.
+func (r Return) CanBoot(ctx context.Context) error {
+	if r.Params.BSS == nil || step.Succeeded(ctx, "wipe") {
+		return nil
+	}
+	next, err := r.readNextBoot(ctx)
+	if err != nil {
+		return err
+	}
+	id, unreachable := r.Params.Machine.Inspect(ctx)
+	next.Down = unreachable != nil
+	switch {
+	case r.AllowErase && bss.Armed(next.Entry) && id.Wiped == "":
+		return r.canInstall(ctx, next)
+	case !next.Down && id.Wiped == "":
+		return gate.CanReturn(ctx, next)
+	}
+	if err := next.CheckImage(ctx); errors.Is(err, lifecycle.Precondition) {
+		return err
+	}
+	return nil
+}
+
+func (r Return) readNextBoot(ctx context.Context) (b gate.NetworkBoot, err error) {
+	m := r.Params.Machine
+	b = gate.NetworkBoot{
+		Node: m.Node, BSS: r.Params.BSS, Installs: r.Installs, ImageName: r.imageName,
+		Head: func(ctx context.Context, from lifecycle.Node, urls []string) ([]string, error) {
+			out, err := m.Exec.Run(ctx, from, machine.Command("ncn.http-status", machine.Counted(urls)...))
+			return strings.Fields(string(out.Stdout)), err
+		},
+		Offers: func(ctx context.Context, node lifecycle.Node, what string) (bool, error) {
+			return m.Peer(node).Offers(ctx, what)
+		},
+		RunningImage: func(ctx context.Context, node lifecycle.Node) (string, error) {
+			return RunningImage(ctx, m.Peer(node))
+		},
+	}
+	if _, isRunning := lifecycle.ExecutionFrom(ctx); isRunning || r.ChecksPods {
+		b.Kube = r.Kube
+	}
+	if b.Nodes, err = r.Inventory.Nodes(ctx); err != nil {
+		return b, err
+	}
+	b.Entry, err = b.BSS.Get(ctx, m.Node.XName)
+	return b, err
+}
+
+func (r Return) imageName(ctx context.Context, id string) (string, error) {
+	switch {
+	case r.ImageName != nil:
+		return r.ImageName(ctx, id)
+	case r.Installs:
+		return "", lifecycle.Invalid.Errorf("Site.IMS is nil; set it")
+	}
+	return "", nil
+}
+
+// RunningImage returns the image that a machine runs, from its kernel command line.
+func RunningImage(ctx context.Context, m machine.Machine) (string, error) {
+	id, err := m.Inspect(ctx)
+	return ImageOf(id.CmdLine), err
+}

@@ -1,0 +1,144 @@
+package boot
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// The sources of a new host key: see ncn.HostKeySource.
+const (
+	HostKeyFirstBoot = "first-boot"
+	HostKeyAnnounced = "announced"
+	HostKeyCA        = "ca"
+)
+
+// HostKeyChange is the part of a plan that permits a new host key. If the node does not answer at
+// planning, Old and UUID come from earlier runs in the journal, and may be empty.
+type HostKeyChange struct {
+	Source string `json:"source"`
+	Old    string `json:"old,omitempty"`  // SHA-256 fingerprint of the old key
+	UUID   string `json:"uuid,omitempty"` // DMI UUID that the machine with the new key must report
+}
+
+const verifyKeyAdvice = "compare the key with the node's console, and add it to the known hosts if it matches"
+
+// CheckHostKeySource refuses a source that does not vouch for the key with which the node gave id.
+func CheckHostKeySource(ctx context.Context, source string, api bss.API, m machine.Machine, id machine.Identity) error {
+	refuse := func(problem, advice string) error {
+		return lifecycle.Precondition.Errorf(
+			"%s, so the key of a new installation would be refused; %s, or use the host key source %s", problem, advice, HostKeyFirstBoot)
+	}
+	if source == HostKeyCA && !id.Certified {
+		return refuse("the node has shown no host certificate of a trusted CA", "have its key signed at the first boot")
+	}
+	if source != HostKeyAnnounced {
+		return nil
+	}
+	keys, err := announcedKeys(ctx, api, m.Node)
+	if err != nil {
+		return err
+	}
+	if len(keys) > 0 && id.Boot != "" {
+		cmd := machine.Command("ncn.inspect")
+		cmd.HostKeys = keys
+		_, err = m.InspectWith(ctx, cmd)
+	}
+	if len(keys) == 0 || errors.Is(err, lifecycle.Denied) {
+		return refuse("the node has not announced its current host key to BSS", "have the first boot post the key to /phone-home")
+	}
+	return err
+}
+
+func announcedKeys(ctx context.Context, api bss.API, node lifecycle.Node) (keys []string, err error) {
+	e, err := api.Get(ctx, node.XName)
+	for _, k := range []string{e.CloudInit.PhoneHome.ED25519, e.CloudInit.PhoneHome.ECDSA, e.CloudInit.PhoneHome.RSA} {
+		if k = strings.TrimSpace(k); k != "" {
+			keys = append(keys, k)
+		}
+	}
+	return keys, err
+}
+
+// commandForNewKey returns the inspection of a machine with an unknown host key, or says why no
+// such key is acceptable yet. Call it only after the run's power-on.
+func (r *Restart) commandForNewKey(ctx context.Context) (cmd lifecycle.Command, why string, err error) {
+	if !step.Succeeded(ctx, "boot-script") {
+		if fetched, err := r.fetchedBootScript(ctx); err != nil || !fetched {
+			return cmd, "a new host key, but the node has not fetched its boot script", err
+		}
+	}
+	cmd = machine.Command("ncn.inspect")
+	switch r.HostKey.Source {
+	case HostKeyFirstBoot:
+		cmd.AcceptUnknownHost = true
+	case HostKeyAnnounced:
+		if cmd.HostKeys, err = announcedKeys(ctx, r.BSS, r.Machine.Node); len(cmd.HostKeys) == 0 {
+			why = "no announced host key yet"
+		}
+	default:
+		why = "no host certificate of a trusted CA yet"
+	}
+	return cmd, why, err
+}
+
+// checkMachine refuses another machine than the plan's.
+func (r *Restart) checkMachine(id machine.Identity) error {
+	if err := r.Machine.Match(id); err != nil || !id.NewKey {
+		return err
+	}
+	if want := r.expectedUUID(); want != "" && id.UUID != want {
+		return lifecycle.Precondition.Errorf(
+			"the machine with the new host key %s has the DMI UUID %q, and the node had %s; if the board was replaced, %s",
+			Fingerprint(id.HostKey), id.UUID, want, verifyKeyAdvice)
+	}
+	return nil
+}
+
+func (r *Restart) expectedUUID() string { return cmp.Or(r.seen.uuid, r.HostKey.UUID) }
+
+// storeHostKey stores the key of the connection that reported id, and records both fingerprints.
+func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
+	remark := fmt.Sprintf("host key %s, was %s", cmp.Or(Fingerprint(id.HostKey), "unknown"), cmp.Or(r.HostKey.Old, "unknown"))
+	if r.expectedUUID() == "" {
+		remark += "; the DMI UUID was not compared, because no run has seen the node before"
+	}
+	if id.NewKey {
+		keeper, ok := r.Machine.Exec.(lifecycle.HostKeyKeeper)
+		if !ok || id.HostKey == "" {
+			return lifecycle.Invalid.Errorf(
+				"Site.Exec does not report or does not store host keys; %s", verifyKeyAdvice)
+		}
+		if err := lifecycle.CheckLease(ctx); err != nil {
+			return err
+		}
+		if err := keeper.KeepHostKeys(ctx, r.Machine.Node, []string{id.HostKey}); err != nil {
+			return err
+		}
+	}
+	lifecycle.Remark(ctx, remark)
+	return nil
+}
+
+// Fingerprint returns what ssh-keygen -l prints for a key in authorized_keys form, or "" for no key.
+func Fingerprint(key string) string {
+	fields := strings.Fields(key)
+	if len(fields) < 2 {
+		return ""
+	}
+	blob, err := base64.StdEncoding.DecodeString(fields[1])
+	if err != nil {
+		return ""
+	}
+	sum := sha256.Sum256(blob)
+	return "SHA256:" + base64.RawStdEncoding.EncodeToString(sum[:])
+}

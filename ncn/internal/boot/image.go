@@ -1,0 +1,58 @@
+// Package boot sets what a node boots, restarts the node, and verifies the boot: parameters in BSS,
+// the BMC, the gate "can return" (I16), and the host key of a new installation.
+package boot
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/bss"
+)
+
+// How a storage node is reinstalled depends on the next image. Images of CSM 1.2 create the system's
+// arrays again if they find no partition table. Later images need the arrays, and reset the system's
+// overlay if a kernel parameter is set.
+const (
+	OldImages = "ncn-images/"  // CSM 1.2
+	NewImages = "boot-images/" // CSM 1.3 and later
+)
+
+const (
+	resetOverlay = "rd.live.overlay.reset"
+	liveDir      = "rd.live.dir"
+)
+
+// ImageOf returns the image on a kernel command line.
+func ImageOf(params string) string {
+	server, _ := bss.ParseParams(params).Get("metal.server")
+	return ImagePath(server)
+}
+
+// ImagePath returns a metal.server without scheme, host and signature.
+func ImagePath(server string) string {
+	_, rest, found := strings.Cut(server, "://")
+	if !found {
+		return server
+	}
+	rest, _, _ = strings.Cut(rest, "?")
+	if strings.HasPrefix(server, "s3://") {
+		return rest
+	}
+	_, path, _ := strings.Cut(rest, "/")
+	return path
+}
+
+// ResetsOverlay reads the parameter as dracut's getargbool does.
+func ResetsOverlay(params string) bool {
+	value, set := bss.ParseParams(params).Get(resetOverlay)
+	return set && value != "0" && value != "no" && value != "off"
+}
+
+// LiveDirOf returns the directory of the image and its overlay, with the default of dracut.
+func LiveDirOf(params string) string {
+	dir, _ := bss.ParseParams(params).Get(liveDir)
+	return cmp.Or(dir, "LiveOS")
+}
+
+// HasOverlayReset reports whether the parameter is there at all, with any value.
+func HasOverlayReset(params string) bool { return bss.ParseParams(params).Has(resetOverlay) }

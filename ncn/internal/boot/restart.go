@@ -1,0 +1,234 @@
+package boot
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// shutdownTimeout is how long a system may take to shut down before its power is cut (docs-csm,
+// operations/node_management/Reboot_NCNs.md).
+const shutdownTimeout = 5 * time.Minute
+
+// Restart turns a node off and on, and waits for its boot. A boot that installs nothing needs only
+// Machine and Timeout for the wait.
+type Restart struct {
+	Machine machine.Machine
+	BMC     BMC
+	BSS     bss.API
+	Settle  time.Duration // minimum time between off and on
+	Timeout time.Duration // of each wait
+
+	LastFetch int64          // of the boot script at planning, in Unix seconds
+	Image     string         // expected image; empty means any
+	Installs  bool           // the wiped system must not start again
+	HostKey   *HostKeyChange // nil if the node must keep its host key
+
+	seen seen
+}
+
+// seen is the state of the node right before this driver turned it off, because the node may have rebooted since planning. A
+// driver that takes the run over after the power-on knows only the facts of the plan.
+type seen struct {
+	uuid, boot string
+	fetched    *int64 // when it last fetched its boot script
+}
+
+// ShutdownStep asks the system to shut down, and cuts the power after 5 minutes.
+func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
+	s := r.CutPowerStep(before...)
+	s.Do = func(ctx context.Context) error {
+		return r.turnOff(ctx, power.WithSoftFirst(shutdownTimeout), power.WithTimeout(shutdownTimeout+2*time.Minute))
+	}
+	return s
+}
+
+// CutPowerStep turns the node off at once.
+func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "power-off", Effect: lifecycle.Idempotent, Timeout: shutdownTimeout + step.PowerTimeout,
+		Summary: "turn " + r.Machine.Node.Name + " off, and check that it is off",
+		Help:    "Check the node's power state and console, and the address of its BMC.",
+		Done:    r.BMC.IsOff,
+		Before:  step.All(before...),
+		Do:      func(ctx context.Context) error { return r.turnOff(ctx) },
+	}
+}
+
+// turnOff turns the node off, and, if its UUID is known, verifies that it no longer answers. If the node still answers after
+// three tries, the BMC belongs to another machine, which turnOff turns on again.
+func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
+	bmc := r.BMC.Address()
+	if id, err := r.Machine.Inspect(ctx); err == nil && id.XName == r.Machine.Node.XName {
+		r.seen.uuid, r.seen.boot = id.UUID, id.Boot
+	}
+	opts = append(append(r.BMC.options(ctx), power.WithSettle(r.Settle)), opts...)
+	for range 3 { // a BMC may report off too early
+		if err := power.TurnOff(ctx, r.BMC.Power, bmc, opts...); err != nil {
+			return err
+		}
+		if !r.answers(ctx) {
+			return nil
+		}
+	}
+	err := lifecycle.Precondition.Errorf(
+		"the BMC at %s belongs to another machine, which was turned off and is turned on again: the BMC reports off, but the node still answers; correct the BMC's address", bmc.Host)
+	// Even if this run is canceled, the other machine must not stay off.
+	return errors.Join(err, power.TurnOn(context.WithoutCancel(ctx), r.BMC.Power, bmc, opts...))
+}
+
+// answers reports whether the node's machine answers now, by its UUID. For an unknown UUID it returns false.
+func (r *Restart) answers(ctx context.Context) bool {
+	uuid := cmp.Or(r.Machine.UUID, r.seen.uuid)
+	if uuid == "" {
+		return false
+	}
+	id, err := r.Machine.Inspect(ctx)
+	return err == nil && id.UUID == uuid
+}
+
+// CheckImageGeneration refuses an image for which it is unknown how a storage node is reinstalled.
+func (r *Restart) CheckImageGeneration(context.Context) error {
+	if strings.HasPrefix(r.Image, OldImages) || strings.HasPrefix(r.Image, NewImages) {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf(
+		"the generation of the image %q is unknown: want an image in ncn-images or boot-images", r.Image)
+}
+
+// PowerOnStep turns the node on.
+func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		Summary: "turn " + r.Machine.Node.Name + " on, and check that it is on",
+		Help:    "The node may be off. Check its BMC.",
+		Done:    func(ctx context.Context) (bool, error) { return r.BMC.Reports(ctx, power.On) },
+		Before:  before,
+		Do:      r.BMC.turnOn,
+	}
+}
+
+// NetworkPowerOnStep is PowerOnStep for a boot from the network, which BootScriptStep verifies.
+func (r *Restart) NetworkPowerOnStep(before step.Check) lifecycle.Step {
+	s := r.PowerOnStep(before)
+	s.Do = r.turnOnFromNetwork
+	return s
+}
+
+// PowerOnAfterShutdownStep is NetworkPowerOnStep, and sets the boot override again first: a BMC may
+// drop the override during a long shutdown.
+func (r *Restart) PowerOnAfterShutdownStep(before step.Check) lifecycle.Step {
+	s := r.PowerOnStep(before)
+	s.Do = func(ctx context.Context) error {
+		if err := r.BMC.bootOnceFrom(ctx, power.PXE); err != nil {
+			return err
+		}
+		return r.turnOnFromNetwork(ctx)
+	}
+	return s
+}
+
+func (r *Restart) turnOnFromNetwork(ctx context.Context) error {
+	last, err := r.BSS.LastFetch(ctx, r.Machine.Node.XName, bss.BootScript)
+	if err != nil {
+		return err
+	}
+	r.seen.fetched = &last
+	return r.BMC.turnOn(ctx)
+}
+
+// CommandSteps restart a node without a BMC. The command names the boot that it ends, so a
+// repeated command does nothing. That boot may be later than the plan's.
+func (r *Restart) CommandSteps(before step.Check) []lifecycle.Step {
+	node := r.Machine.Node
+	return []lifecycle.Step{
+		{
+			ID: "boot-id", Effect: lifecycle.Read, Summary: "record the boot ID of " + node.Name,
+			Help:   "Check that the node answers over SSH.",
+			Before: r.Machine.CheckIdentity,
+			Do: func(ctx context.Context) error {
+				id, err := r.Machine.Inspect(ctx)
+				lifecycle.Remark(ctx, id.Boot) // exactly as recordedBoot reads it
+				return err
+			},
+		},
+		{
+			ID: "reboot", Effect: lifecycle.Idempotent, Timeout: r.Timeout + step.PowerTimeout,
+			Summary: "have " + node.Name + " shut down and boot again",
+			Help:    "Check the node's console. Without a BMC, nothing can end a shutdown that hangs.",
+			Done: func(ctx context.Context) (bool, error) {
+				if lifecycle.InDryRun(ctx) {
+					return false, nil
+				}
+				id, err := r.Machine.Inspect(ctx)
+				if err != nil {
+					return false, step.AsTemporary(err)
+				}
+				return id.Boot != recordedBoot(ctx), nil
+			},
+			Before: before,
+			Do: func(ctx context.Context) error {
+				err := r.Machine.Change(ctx, "ncn.reboot", recordedBoot(ctx))
+				var exit *lifecycle.ExitError
+				if errors.Is(err, lifecycle.Unknown) || errors.As(err, &exit) && exit.Status > 128 {
+					return ctx.Err() // the shutdown ends the session; the step "boot" verifies the effect
+				}
+				return err
+			},
+		},
+	}
+}
+
+// recordedBoot returns the boot that the step "reboot" ends, or "" in a plan without that step.
+func recordedBoot(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
+
+// PowerOnAtEndStep turns a node on that a canceled or failed reboot would leave off. BSS may depend
+// on that very node: if keepsSystem gets no answer, the node boots from its disks.
+func (r *Restart) PowerOnAtEndStep(keepsSystem step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "power-on-at-end", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		Summary: "turn " + r.Machine.Node.Name + " on, if this run has left it off",
+		Help:    "The node may be off. Correct what the reason names, then run the operation power-on.",
+		Done: func(ctx context.Context) (bool, error) {
+			if !step.Tried(ctx, "power-off") || step.Succeeded(ctx, "power-on") {
+				return true, nil
+			}
+			return r.staysOn(ctx)
+		},
+		Do: func(ctx context.Context) error {
+			err := keepsSystem(ctx)
+			if lifecycle.KindOf(err).Temporary() {
+				err = r.BMC.bootOnceFrom(ctx, power.Disk)
+			}
+			if err != nil {
+				return err
+			}
+			return r.BMC.turnOn(ctx)
+		},
+	}
+}
+
+// staysOn reports whether the node is on, and no shutdown of this run is under way.
+func (r *Restart) staysOn(ctx context.Context) (on bool, err error) {
+	kind := lifecycle.LastRecord(ctx, "power-off").Kind
+	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied
+	began := time.Now()
+	what := r.Machine.Node.Name + " to finish its shutdown"
+	err = lifecycle.Wait(ctx, what, r.Machine.Interval(), step.PowerTimeout, func(ctx context.Context) (bool, string, error) {
+		if on, err = r.BMC.Reports(ctx, power.On); err != nil || !on || step.Succeeded(ctx, "power-off") {
+			return true, "", err
+		}
+		id, silent := r.Machine.Inspect(ctx)
+		isUp := silent == nil && !id.Stopping
+		return isUp && (refused || time.Since(began) > shutdownTimeout), "the node is still on", nil
+	})
+	return on, err
+}

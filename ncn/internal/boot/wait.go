@@ -1,0 +1,164 @@
+package boot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// BootScriptStep waits until the node has fetched its boot script.
+func (r *Restart) BootScriptStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "boot-script", Effect: lifecycle.Idempotent, Timeout: r.Timeout,
+		Summary: "wait until " + r.Machine.Node.Name + " has fetched its boot script, and keep it on",
+		Help:    "Check the network boot on the node's console, and the boot order.",
+		Done:    r.fetchedBootScript,
+		Do:      r.waitBootScript,
+	}
+}
+
+func (r *Restart) fetchedBootScript(ctx context.Context) (bool, error) {
+	last, err := r.BSS.LastFetch(ctx, r.Machine.Node.XName, bss.BootScript)
+	if r.seen.fetched != nil {
+		return last != *r.seen.fetched, err
+	}
+	return last != r.LastFetch, err
+}
+
+// waitBootScript also turns the node on again if it went off, up to twice: a slow BMC may execute a repeated off command after
+// the on command.
+func (r *Restart) waitBootScript(ctx context.Context) error {
+	again := 0
+	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.Interval(), r.Timeout, func(ctx context.Context) (bool, string, error) {
+		if fetched, err := r.fetchedBootScript(ctx); fetched || err != nil {
+			return fetched, "", err
+		}
+		state, err := r.BMC.Power.State(ctx, r.BMC.Address())
+		if err != nil {
+			return false, "", step.AsTemporary(err)
+		}
+		if state == power.On || again == 2 {
+			return false, "not fetched since the node was turned on", nil
+		}
+		again++
+		return false, "the node was off again", r.BMC.turnOn(ctx)
+	})
+}
+
+// WaitSteps returns the step "boot", and "host-key" if the boot installs a system.
+func (r *Restart) WaitSteps() []lifecycle.Step {
+	node := r.Machine.Node.Name
+	boot := lifecycle.Step{
+		ID: "boot", Effect: lifecycle.Read, Timeout: r.Timeout,
+		Summary: "wait until " + node + " is up on a new boot, and cloud-init has finished",
+		Help:    "Check the node's console.",
+		Do:      func(ctx context.Context) error { return r.waitThen(ctx, r.Timeout, r.checkSystem) },
+	}
+	if r.HostKey == nil {
+		return []lifecycle.Step{boot}
+	}
+	return []lifecycle.Step{boot, {
+		ID: "host-key", Effect: lifecycle.Idempotent,
+		Summary: "identify " + node + ", and keep its new host key",
+		Help:    "Compare the host key with the node's console.",
+		Do:      func(ctx context.Context) error { return r.waitThen(ctx, r.Timeout, r.storeHostKey) },
+	}}
+}
+
+// HostKeyAtEndSteps returns the step that stores the new host key if the run ends while the node boots.
+// Only this run can accept that key.
+func (r *Restart) HostKeyAtEndSteps() []lifecycle.Step {
+	if r.HostKey == nil {
+		return nil
+	}
+	return []lifecycle.Step{{
+		ID: "host-key-at-end", Effect: lifecycle.Idempotent, Timeout: 2 * r.Timeout,
+		Summary: "if " + r.Machine.Node.Name + " is still booting, wait for it, and keep its host key",
+		Help:    "Check the node's console. Nobody can log in until its new host key is known.",
+		Do: func(ctx context.Context) error {
+			if !step.Succeeded(ctx, "power-on") || step.Succeeded(ctx, "host-key") {
+				return nil
+			}
+			if !step.Failed(ctx, "boot-script", "boot", "host-key") {
+				return r.waitThen(ctx, 2*r.Timeout, r.storeHostKey) // for the boot script, and for the boot
+			}
+			// The run has waited already, and reports the problem. A repair needs the key, even if
+			// cloud-init never finishes.
+			if id, why, err := r.inspectNewBoot(ctx); err == nil && why == "" && r.checkMachine(id) == nil {
+				_ = r.storeHostKey(ctx, id)
+			}
+			return nil
+		},
+	}}
+}
+
+// waitThen waits until the plan's machine has finished a new boot, and calls use with its answer.
+func (r *Restart) waitThen(ctx context.Context, timeout time.Duration, use func(context.Context, machine.Identity) error) error {
+	what := r.Machine.Node.Name + " to be up on a new boot"
+	return lifecycle.Wait(ctx, what, r.Machine.Interval(), timeout, func(ctx context.Context) (bool, string, error) {
+		id, why, err := r.inspectNewBoot(ctx)
+		if err != nil || why != "" {
+			return false, why, err
+		}
+		if id.CloudInit != "finished" { // it writes the xname, and may replace the host key
+			return false, "cloud-init is running", nil
+		}
+		if err := r.checkMachine(id); err != nil {
+			return false, "", err
+		}
+		return true, "", use(ctx, id)
+	})
+}
+
+// inspectNewBoot reads the identity of a node on a new boot, or says why that is not possible yet.
+func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why string, err error) {
+	id, err = r.Machine.InspectWith(ctx, machine.Command("ncn.inspect"))
+	if errors.Is(err, lifecycle.Denied) {
+		if r.HostKey == nil {
+			return id, "", fmt.Errorf("the host key changed, although this boot installs nothing: %w; %s", err, verifyKeyAdvice)
+		}
+		var cmd lifecycle.Command
+		if cmd, why, err = r.commandForNewKey(ctx); err != nil || why != "" {
+			return id, why, err
+		}
+		id, err = r.Machine.InspectWith(ctx, cmd)
+		id.NewKey = true
+	}
+	switch {
+	case errors.Is(err, lifecycle.Denied) && r.HostKey.Source == HostKeyAnnounced:
+		return id, "the host key is not the announced one", nil
+	case errors.Is(err, lifecycle.Unauthenticated):
+		return id, "login not possible yet", nil
+	case errors.Is(err, lifecycle.Unavailable), errors.Is(err, lifecycle.Unknown):
+		return id, "no answer", nil
+	case errors.As(err, new(*lifecycle.ExitError)):
+		return id, "not ready for commands", nil
+	case err == nil && (id.Boot == r.Machine.BootID || id.Boot == r.seen.boot || id.Boot == recordedBoot(ctx)):
+		return id, "still on the old boot", nil
+	}
+	return id, "", err
+}
+
+// checkSystem refuses another system than the planned one.
+func (r *Restart) checkSystem(_ context.Context, id machine.Identity) error {
+	if id.Wiped != "" && r.Installs {
+		advice := ", perhaps because it was disarmed: check metal.no-wipe, and rebuild it again"
+		if r.Machine.Node.Role == lifecycle.Storage {
+			advice = ": reboot it again (operation reboot)"
+		}
+		return lifecycle.Precondition.Errorf(
+			"the node booted its old system instead of a new installation%s", advice)
+	}
+	if image := ImageOf(id.CmdLine); r.Image != "" && image != r.Image {
+		return lifecycle.Precondition.Errorf(
+			"the node booted %s, but the plan has %s; check its boot order and boot parameters", image, r.Image)
+	}
+	return nil
+}

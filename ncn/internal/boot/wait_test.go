@@ -1,0 +1,49 @@
+package boot
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// cannedRunner gives its answers in order. An empty answer means that the node is down.
+type cannedRunner struct{ answers []string }
+
+func (r *cannedRunner) Run(context.Context, lifecycle.Node, lifecycle.Command) (lifecycle.Result, error) {
+	answer := r.answers[0]
+	r.answers = r.answers[1:]
+	if answer == "" {
+		return lifecycle.Result{}, lifecycle.Unavailable
+	}
+	return lifecycle.Result{Stdout: []byte(answer)}, nil
+}
+
+func TestBootWaitNeedsOnlyARunner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		runner := &cannedRunner{[]string{
+			"boot old\ncloud-init finished", "", "boot new\ncloud-init running", "boot new\ncloud-init finished",
+		}}
+		b := &Restart{Machine: machine.Machine{Exec: runner, BootID: "old"}, Timeout: time.Hour}
+		require.Len(t, b.WaitSteps(), 1)
+		require.Empty(t, b.HostKeyAtEndSteps())
+		require.NoError(t, b.WaitSteps()[0].Do(t.Context()))
+		require.Empty(t, runner.answers)
+	})
+}
+
+func TestImagePath(t *testing.T) {
+	for server, want := range map[string]string{
+		"http://rgw-vip.nmn/ncn-images/k8s/0.1.109":                   "ncn-images/k8s/0.1.109",
+		"s3://boot-images/aaaa/rootfs":                                "boot-images/aaaa/rootfs",
+		"http://127.0.0.1:9000/boot-images/aaaa/rootfs?X-Amz-Date=20": "boot-images/aaaa/rootfs",
+		"": "",
+	} {
+		require.Equal(t, want, ImagePath(server))
+	}
+}

@@ -1,0 +1,84 @@
+// Package ceph is a client of the Ceph cluster of the storage nodes, and has the steps that take a
+// storage node out of Ceph and return it.
+package ceph
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// Client runs administrative commands about a host on the first other storage node that can. A host
+// that is being installed lacks the keys, or has a new host key.
+type Client struct {
+	Inventory lifecycle.Inventory
+	Exec      lifecycle.Runner
+}
+
+func (c Client) run(ctx context.Context, host, script string, args ...string) (string, error) {
+	nodes, err := c.Inventory.Nodes(ctx)
+	if err != nil {
+		return "", err
+	}
+	err = lifecycle.Precondition.Errorf("there is no other storage node that could answer for Ceph")
+	for _, n := range nodes {
+		if n.Role != lifecycle.Storage || n.Name == host {
+			continue
+		}
+		if err := lifecycle.CheckLease(ctx); err != nil {
+			return "", err
+		}
+		var out lifecycle.Result
+		if out, err = (machine.Machine{Node: n, Exec: c.Exec}).Run(ctx, machine.Command(script, args...)); err == nil {
+			return string(out.Stdout), nil
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return "", err
+}
+
+// HostStatus returns the health of the cluster, and the state of a host's daemons.
+func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error) {
+	out, err := c.run(ctx, host, "ncn.ceph-look", host)
+	return parseHostStatus(out), err
+}
+
+// changeNoOut sets or unsets the flag that keeps Ceph from replacing the host's OSDs.
+func (c Client) changeNoOut(ctx context.Context, host, action string) error {
+	_, err := c.run(ctx, host, "ncn.ceph-noout", action, host)
+	return err
+}
+
+// changeOSDs marks OSDs of the host "in" or "out", or purges them.
+func (c Client) changeOSDs(ctx context.Context, host, action string, osds []int) error {
+	if len(osds) == 0 {
+		return nil
+	}
+	_, err := c.run(ctx, host, "ncn.ceph-osd", append([]string{action}, formatIDs(osds)...)...)
+	return err
+}
+
+// whyNotEmpty returns "" if OSDs of the host are safe to destroy.
+func (c Client) whyNotEmpty(ctx context.Context, host string, osds []int) (string, error) {
+	if len(osds) == 0 {
+		return "", nil
+	}
+	answer, err := c.run(ctx, host, "ncn.ceph-empty", formatIDs(osds)...)
+	if answer = strings.TrimSpace(answer); answer == "empty" {
+		return "", err
+	}
+	return cmp.Or(answer, "ceph osd safe-to-destroy failed without a message"), err
+}
+
+func formatIDs(osds []int) (args []string) {
+	for _, osd := range osds {
+		args = append(args, strconv.Itoa(osd))
+	}
+	return args
+}

@@ -1,0 +1,143 @@
+package ceph
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Destroyer has the steps of a rebuild that destroys Host.Destroyed. The node's armed boot erases them.
+type Destroyer struct {
+	Host  Host
+	Wiper disk.Wiper
+	// IsOff proves that the node is off.
+	IsOff func(context.Context) (bool, error)
+}
+
+// CheckUnchanged refuses unless the disks have the OSDs that the plan names.
+func (d Destroyer) CheckUnchanged(ctx context.Context) error {
+	if err := step.All(d.Host.Machine.CheckSameBoot, d.Wiper.CheckUnchanged)(ctx); err != nil {
+		return err
+	}
+	osds, err := d.Host.osdsOnDisks(ctx, d.Wiper.Selection.Kept, d.Host.Destroyed.FSID)
+	if err == nil && !slices.Equal(osds, d.Host.Destroyed.All) {
+		err = lifecycle.Precondition.Errorf("the disks have the OSDs %v, and had %v when the plan was made; make a new plan", osds, d.Host.Destroyed.All)
+	}
+	return err
+}
+
+// CheckEmpty refuses while Ceph has data on the OSDs that would be lost.
+func (d Destroyer) CheckEmpty(ctx context.Context) error {
+	if lifecycle.InDryRun(ctx) {
+		return lifecycle.NotYet
+	}
+	why, err := d.Host.Client.whyNotEmpty(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
+	switch {
+	case err != nil || why == "":
+	case strings.Contains(why, "EAGAIN"): // Ceph has yet to notice that the OSDs were stopped: the step asks again
+		err = lifecycle.Unavailable.Errorf("Ceph cannot tell whether its OSDs are empty (%s)", why)
+	default:
+		err = lifecycle.Precondition.Errorf("its OSDs are needed again (%s); make a new plan", why)
+	}
+	return err
+}
+
+// DrainStep has Ceph move the data of the OSDs to other nodes.
+func (d Destroyer) DrainStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "osds-drain", Effect: lifecycle.Idempotent, Timeout: moveTimeout,
+		Summary: "have Ceph move the data of " + d.Host.Destroyed.String() + " to other nodes",
+		Help:    "Run ceph status and ceph osd df. The OSDs return to service when the run ends.",
+		Before:  d.CheckUnchanged,
+		Do: func(ctx context.Context) error {
+			if err := d.Host.Client.changeOSDs(ctx, d.Host.Machine.Node.Name, "out", d.Host.Destroyed.All); err != nil {
+				return err
+			}
+			what := "Ceph to move the data of " + d.Host.Destroyed.String() + " to other nodes"
+			return lifecycle.Wait(ctx, what, 6*d.Host.Machine.Interval(), moveTimeout, func(ctx context.Context) (bool, string, error) {
+				why, err := d.Host.Client.whyNotEmpty(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
+				if err == nil && why != "" {
+					err = lifecycle.SafePoint(ctx)
+				}
+				return err == nil && why == "", why, err
+			})
+		},
+	}
+}
+
+// IsTurnedOff is the Done function of the power-off. It refuses a node that was off before this run
+// turned it off: its disks cannot be compared with the plan, and the armed boot would erase any disk.
+func (d Destroyer) IsTurnedOff(ctx context.Context) (bool, error) {
+	off, err := d.IsOff(ctx)
+	if off && !step.WasBegun(ctx) {
+		return false, lifecycle.Precondition.Errorf("the node is off, and this run has not turned it off, so that its " +
+			"disks cannot be checked: turn it on, run the operation post-rebuild, and make a new plan")
+	}
+	return off, err
+}
+
+// CheckOff refuses to arm a node that is on: no boot but that of this run may destroy the OSDs.
+func (d Destroyer) CheckOff(ctx context.Context) error {
+	off, err := d.IsOff(ctx)
+	if err == nil && !off {
+		err = lifecycle.Precondition.Errorf("the node is on again, and was not armed; make a new plan")
+	}
+	return err
+}
+
+// PurgeStep has Ceph forget the OSDs, once they are seen to be gone.
+func (d Destroyer) PurgeStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "osds-purge", Effect: lifecycle.Idempotent, Summary: "have Ceph forget " + d.Host.Destroyed.String(),
+		Help: "Check the node's console: its boot must have erased the OSDs.",
+		Before: func(ctx context.Context) error {
+			if lifecycle.InDryRun(ctx) {
+				return lifecycle.NotYet
+			}
+			if err := d.Host.Machine.CheckIdentity(ctx); err != nil {
+				return err
+			}
+			volumes, err := d.Host.volumeTags(ctx)
+			for name, tags := range volumes {
+				if osd, ok := osdOf(tags, d.Host.Destroyed.FSID); ok && err == nil && slices.Contains(d.Host.Destroyed.All, osd) {
+					err = lifecycle.Precondition.Errorf("its boot did not erase osd.%d on %s; look at its console", osd, name)
+				}
+			}
+			return err
+		},
+		Do: func(ctx context.Context) error {
+			return d.Host.Client.changeOSDs(ctx, d.Host.Machine.Node.Name, "purge", d.Host.Destroyed.All)
+		},
+	}
+}
+
+// ForgetStep removes from the restored files what belongs to the destroyed OSDs. It is a step of its own: once Ceph makes new
+// OSDs, which get the same numbers, these have their files in the same place.
+func (d Destroyer) ForgetStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "osds-forget", Effect: lifecycle.Idempotent, Summary: "remove the restored files of " + d.Host.Destroyed.String(),
+		Help:   "Remove the directories of these OSDs beneath /var/lib/ceph on the node.",
+		Before: d.Host.Machine.CheckIdentity,
+		Do: func(ctx context.Context) error {
+			return d.Host.Machine.Change(ctx, "ncn.osds-forget", append([]string{d.Host.Destroyed.FSID}, formatIDs(d.Host.Destroyed.All)...)...)
+		},
+	}
+}
+
+// AtEndStep has Ceph use the OSDs again that this run took out of service and did not destroy.
+func (d Destroyer) AtEndStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "osds-at-end", Effect: lifecycle.Idempotent, Summary: "have Ceph use " + d.Host.Destroyed.String() + " again if they were not destroyed",
+		Help: "Run ceph osd in for the OSDs of the node.",
+		Do: func(ctx context.Context) error {
+			if !step.Tried(ctx, "osds-drain") || d.Host.systemMayBeGone(ctx) {
+				return nil
+			}
+			return d.Host.Client.changeOSDs(ctx, d.Host.Machine.Node.Name, "in", d.Host.Destroyed.In)
+		},
+	}
+}

@@ -1,0 +1,187 @@
+package ceph
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Host is a storage node in the Ceph cluster.
+type Host struct {
+	Client  Client
+	Machine machine.Machine
+	// Destroyed are the OSDs that the plan destroys, or nil.
+	Destroyed *OSDs
+	// Reinstalls tells that the plan boots a new system before it returns the node to Ceph.
+	Reinstalls bool
+}
+
+// StopSteps stop Ceph on the node, so that its files do not change during the backup.
+func (h Host) StopSteps(mayGoDown step.Check) []lifecycle.Step {
+	node := h.Machine.Node.Name
+	return []lifecycle.Step{
+		{
+			ID: "ceph-noout", Effect: lifecycle.Idempotent, Summary: "keep Ceph from replacing the OSDs of " + node,
+			Help: "Check that the other storage nodes answer, and run ceph health detail.",
+			Do:   func(ctx context.Context) error { return h.Client.changeNoOut(ctx, node, "set") },
+		},
+		{
+			ID: "ceph-stop", Effect: lifecycle.Idempotent, Summary: "stop Ceph on " + node,
+			Help:   "If another storage node has failed, repair that one first.",
+			Before: step.All(h.Machine.CheckSameBoot, mayGoDown), // another node may have failed since the step ceph-ready
+			Do:     func(ctx context.Context) error { return h.Machine.Change(ctx, "ncn.ceph-service", "disable") },
+		},
+	}
+}
+
+// CheckStopped refuses if Ceph on the node was started again. In a retry, the Finally steps have done that.
+func (h Host) CheckStopped(ctx context.Context) error {
+	id, err := h.Machine.Inspect(ctx)
+	if err != nil {
+		return err
+	}
+	status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
+	if err == nil && (id.Ceph != "" || !status.NoOut) {
+		err = lifecycle.Precondition.Errorf("Ceph on the node was started again; make a new plan")
+	}
+	return err
+}
+
+func (h Host) waitFor(ctx context.Context, what string, ok func(status HostStatus) bool) error {
+	return lifecycle.Wait(ctx, what, 2*h.Machine.Interval(), step.SettleTimeout, func(ctx context.Context) (bool, string, error) {
+		status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
+		return err == nil && ok(status), status.Summary, err
+	})
+}
+
+// shows returns a Done function for a step whose effect Ceph's health shows.
+func (h Host) shows(ok func(status HostStatus) bool) func(context.Context) (bool, error) {
+	return func(ctx context.Context) (bool, error) {
+		status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
+		return err == nil && ok(status), err
+	}
+}
+
+func isHealthy(status HostStatus) bool { return status.Healthy }
+
+// daemonsRun reports whether the node's monitor and OSDs run; after a rebuild that destroyed the OSDs, as many new ones.
+func (h Host) daemonsRun(status HostStatus) bool {
+	return status.Up && (h.Destroyed == nil || status.OSDs >= len(h.Destroyed.All))
+}
+
+// ReturnSteps start the Ceph daemons of a node that was reinstalled and has its files again.
+func (h Host) ReturnSteps() []lifecycle.Step {
+	node := h.Machine.Node.Name
+	return []lifecycle.Step{
+		{
+			ID: "ceph-return", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "add " + node + " to Ceph again, and deploy its daemons",
+			Help: "Run ceph orch ps and ceph health detail, then the operation post-rebuild.",
+			Done: func(ctx context.Context) (bool, error) {
+				if h.Reinstalls && !step.WasBegun(ctx) {
+					return false, nil // the new system has no daemons, even if the node has neither a monitor nor OSDs
+				}
+				return h.shows(h.daemonsRun)(ctx)
+			},
+			Before: h.Machine.CheckIdentity,
+			Do: func(ctx context.Context) error {
+				key, err := h.Client.run(ctx, node, "ncn.ceph-key")
+				if err != nil {
+					return err
+				}
+				if err := h.Machine.Change(ctx, "ncn.authorize", strings.TrimSpace(key)); err != nil {
+					return err
+				}
+				if _, err = h.Client.run(ctx, node, "ncn.ceph-return", node); err != nil {
+					return err
+				}
+				return h.waitFor(ctx, "the monitor and OSDs of "+node+" to run", h.daemonsRun)
+			},
+		},
+		h.clearNoOutStep(),
+		{
+			ID: "ceph-healthy", Effect: lifecycle.Read, Timeout: step.SettleTimeout, Summary: "wait until Ceph is healthy",
+			Help: "Run ceph health detail.",
+			Do:   func(ctx context.Context) error { return h.waitFor(ctx, "Ceph to be healthy", isHealthy) },
+		},
+	}
+}
+
+func (h Host) clearNoOutStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "ceph-noout-clear", Effect: lifecycle.Idempotent, Summary: "let Ceph replace the OSDs of " + h.Machine.Node.Name + " when they are missing",
+		Help: "Run ceph osd unset-group noout for the node.",
+		Done: h.shows(func(status HostStatus) bool { return !status.NoOut }),
+		Do: func(ctx context.Context) error {
+			return h.Client.changeNoOut(ctx, h.Machine.Node.Name, "unset")
+		},
+	}
+}
+
+// AtEndStep handles a node on which this run has stopped Ceph. If the node was not erased, Ceph is started again; otherwise the
+// run ends NeedsHuman. In both cases the flag noout is removed.
+func (h Host) AtEndStep() lifecycle.Step {
+	node := h.Machine.Node.Name
+	return lifecycle.Step{
+		ID: "ceph-at-end", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		Summary: "start Ceph on " + node + " if it was not erased, and let Ceph replace missing OSDs",
+		Help:    "The node's OSDs are down. The reason says how to start them.",
+		Do: func(ctx context.Context) error {
+			if !step.Tried(ctx, "ceph-noout") || step.Succeeded(ctx, "ceph-noout-clear") {
+				return nil
+			}
+			var err error
+			if step.Tried(ctx, "ceph-stop") && !step.Succeeded(ctx, "ceph-return") {
+				err = h.startCeph(ctx)
+			}
+			return errors.Join(err, h.Client.changeNoOut(ctx, node, "unset"))
+		},
+	}
+}
+
+// AfterWipeStep is AtEndStep for a plan that is meant to leave a wiped node out of Ceph.
+func (h Host) AfterWipeStep() lifecycle.Step {
+	s := h.AtEndStep()
+	undo := s.Do
+	s.Do = func(ctx context.Context) error {
+		if step.Succeeded(ctx, "wipe") {
+			return nil
+		}
+		return undo(ctx)
+	}
+	return s
+}
+
+func (h Host) startCeph(ctx context.Context) error {
+	id, err := h.Machine.Inspect(ctx)
+	if err != nil || h.systemMayBeGone(ctx) || id.Wiped == disk.Token(ctx) {
+		advice := "reboot it, restore its files, and run the operation post-rebuild"
+		if osds := h.Destroyed; osds != nil && len(osds.In) > 0 && !step.Succeeded(ctx, "osds-purge") {
+			advice += "; if its OSDs have survived, run: ceph osd in " + strings.Join(formatIDs(osds.In), " ")
+		}
+		return lifecycle.Precondition.Errorf("its OSDs are down, and its installation may be gone; %s", advice)
+	}
+	return h.Machine.Change(ctx, "ncn.ceph-service", "enable")
+}
+
+// systemMayBeGone reports whether the node's installation may be gone.
+func (h Host) systemMayBeGone(ctx context.Context) bool {
+	return step.Succeeded(ctx, "wipe") || h.Destroyed != nil && step.Tried(ctx, "power-on")
+}
+
+// CheckStillWiped refuses the overlay reset of a reboot if somebody has brought the node back since its wipe.
+func (h Host) CheckStillWiped(ctx context.Context) error {
+	if step.Succeeded(ctx, "power-off") {
+		return nil
+	}
+	id, err := h.Machine.Inspect(ctx)
+	if err == nil && (id.Wiped == "" || id.Ceph != "") {
+		err = lifecycle.Precondition.Errorf("the node is installed or runs Ceph again, and this boot would empty its " +
+			"file systems; run the operation post-rebuild, and make a new plan")
+	}
+	return err
+}

@@ -1,0 +1,205 @@
+package ceph
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// moveTimeout is how long Ceph may take to move the data of a node's OSDs.
+const moveTimeout = 24 * time.Hour
+
+// OSDs are the OSDs of a node when the plan was made.
+type OSDs struct {
+	FSID string `json:"fsid"` // of the Ceph cluster
+	All  []int  `json:"all"`
+	In   []int  `json:"in,omitempty"` // those that Ceph gave data to
+}
+
+func (o *OSDs) String() string { return "osd." + strings.Join(formatIDs(o.All), ", osd.") }
+
+// ReadOSDs finds the OSDs on the disks that are to be erased, and refuses those that Ceph cannot spare.
+func (h Host) ReadOSDs(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
+	answer, err := h.Client.run(ctx, h.Machine.Node.Name, "ncn.ceph-osds")
+	if err != nil {
+		return nil, err
+	}
+	c, err := parseCephOSDs(answer)
+	if err != nil {
+		return nil, err
+	}
+	all, err := h.osdsOnDisks(ctx, disks, c.fsid)
+	if err != nil {
+		return nil, err
+	}
+	in, err := c.spare(h.Machine.Node.Name, all)
+	return &OSDs{FSID: c.fsid, All: all, In: in}, err
+}
+
+// osdsOnDisks returns the OSDs on the disks that are erased. It refuses anything else on them.
+func (h Host) osdsOnDisks(ctx context.Context, disks []disk.Disk, fsid string) ([]int, error) {
+	devices, _, err := disk.List(ctx, h.Machine)
+	if err != nil {
+		return nil, err
+	}
+	tags, err := h.volumeTags(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return osdsOn(devices, disks, tags, fsid)
+}
+
+// volumeTags returns the tags of the node's logical volumes, by their devices.
+func (h Host) volumeTags(ctx context.Context) (map[string]string, error) {
+	out, err := h.Machine.Run(ctx, machine.Command("ncn.osds"))
+	tags := map[string]string{}
+	for line := range strings.Lines(string(out.Stdout)) {
+		name, list, _ := strings.Cut(strings.TrimSpace(line), " ")
+		tags[name] = list
+	}
+	return tags, err
+}
+
+var osdTag = regexp.MustCompile(`(?:^|,)ceph\.osd_id=([0-9]+)(?:,|$)`)
+
+// osdOf returns the OSD to which a volume with these tags belongs, if it is one of this Ceph cluster.
+func osdOf(tags, fsid string) (osd int, ok bool) {
+	id := osdTag.FindStringSubmatch(tags)
+	if id == nil || !slices.Contains(strings.Split(tags, ","), "ceph.cluster_fsid="+fsid) {
+		return 0, false
+	}
+	osd, err := strconv.Atoi(id[1])
+	return osd, err == nil
+}
+
+func osdsOn(devices []disk.Device, disks []disk.Disk, tags map[string]string, fsid string) (osds []int, err error) {
+	refuse := func(d *disk.Device, why string) {
+		if err == nil {
+			err = lifecycle.Precondition.Errorf("%s %s; find its owner, or take the disk out of this node", d.Name, why)
+		}
+	}
+	for i := range devices {
+		named, unnamed := devices[i].Disk()
+		if unnamed != nil || !slices.ContainsFunc(disks, func(d disk.Disk) bool { return d.ID == named.ID }) {
+			continue
+		}
+		devices[i].Walk(func(d *disk.Device) {
+			osd, isOSD := osdOf(tags[d.Name], fsid)
+			switch {
+			case d.Mountpoint != "":
+				refuse(d, "is mounted at "+d.Mountpoint)
+			case isOSD:
+				osds = append(osds, osd)
+			case d.Type == "lvm":
+				refuse(d, "is no OSD of this Ceph cluster")
+			case d.Type == "crypt" || d.Signature == "":
+			case d.Signature != "LVM2_member":
+				refuse(d, fmt.Sprintf("carries %q, which is not of Ceph", d.Signature))
+			case len(d.Children) == 0 && !slices.Equal(d.Owner, []string{"-"}):
+				refuse(d, "belongs to a volume group whose volumes are not active")
+			}
+		})
+	}
+	slices.Sort(osds)
+	return slices.Compact(osds), err
+}
+
+// cephOSDs is what ceph-osds.sh prints.
+type cephOSDs struct {
+	fsid string
+	tree struct {
+		Nodes []cephNode `json:"nodes"`
+	}
+	pools []struct {
+		Name string `json:"pool_name"`
+		Size int    `json:"size"`
+	}
+}
+
+// cephNode is a host or an OSD.
+type cephNode struct {
+	ID       int     `json:"id"`
+	Name     string  `json:"name"`
+	Type     string  `json:"type"`
+	Children []int   `json:"children"`
+	Status   string  `json:"status"`
+	Weight   float64 `json:"reweight"` // 0 is out
+	Size     int64   `json:"kb"`       // 0 for one that is out
+	Used     int64   `json:"kb_used"`
+}
+
+func parseCephOSDs(answer string) (c cephOSDs, err error) {
+	fsid, lists, _ := strings.Cut(answer, "\n")
+	c.fsid = strings.TrimSpace(fsid)
+	dec := json.NewDecoder(strings.NewReader(lists))
+	if err = dec.Decode(&c.tree); err == nil {
+		err = dec.Decode(&c.pools)
+	}
+	if err != nil || c.fsid == "" {
+		err = lifecycle.Precondition.Errorf("the list of Ceph's OSDs cannot be read: %w", err)
+	}
+	return c, err
+}
+
+// fullest is how full Ceph lets its OSDs become before it warns.
+const fullest = 0.85
+
+// spare returns which of a node's OSDs have data, and refuses when the other nodes cannot take the data.
+func (c cephOSDs) spare(node string, osds []int) (in []int, err error) {
+	refuse := func(format string, args ...any) ([]int, error) {
+		return nil, lifecycle.Precondition.Errorf(format, args...)
+	}
+	byID := map[int]cephNode{}
+	for _, n := range c.tree.Nodes {
+		byID[n.ID] = n
+	}
+	hosts, size, used := 0, int64(0), int64(0) // of the other nodes; size and used in KiB
+	for _, host := range c.tree.Nodes {
+		if host.Type != "host" {
+			continue
+		}
+		takes := false
+		for _, id := range host.Children {
+			osd, here, planned := byID[id], host.Name == node, slices.Contains(osds, id)
+			used += osd.Used
+			switch {
+			case here && !planned:
+				return refuse("Ceph has osd.%d on it, and none of its disks has that OSD; purge the OSD if its disk is gone", id)
+			case !here && planned:
+				return refuse("it has a disk of osd.%d, which is on %s for Ceph; correct its place (ceph osd crush)", id, host.Name)
+			case here && osd.Weight > 0:
+				in = append(in, id)
+			case !here && osd.Status == "up" && osd.Weight > 0:
+				takes = true
+				size += osd.Size
+			}
+		}
+		if takes {
+			hosts++
+		}
+	}
+	slices.Sort(in)
+	if len(in) == 0 {
+		return nil, nil
+	}
+	for _, pool := range c.pools {
+		if pool.Size > hosts {
+			return refuse("Ceph cannot spare its OSDs: the pool %s has %d copies on as many nodes, and %d other nodes have OSDs in service; add a storage node first", pool.Name, pool.Size, hosts)
+		}
+	}
+	if float64(used) > fullest*float64(size) {
+		return refuse("Ceph cannot spare its OSDs: %s are stored, and the other nodes have %s; add disks or delete data first", humanKiB(used), humanKiB(size))
+	}
+	return in, nil
+}
+
+func humanKiB(kib int64) string { return disk.FormatSize(kib << 10) }

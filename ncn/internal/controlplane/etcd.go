@@ -1,0 +1,323 @@
+// Package controlplane keeps the control plane whole while a master is out (I1): the master's
+// member of etcd, the first master, and the API server.
+package controlplane
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Member is a master's member of etcd at planning. The journal keeps it as JSON.
+type Member struct {
+	Peer string `json:"peer"`         // peer URL
+	ID   string `json:"id,omitempty"` // hexadecimal; empty if the member had left or never started
+	// Tolerance is the number of further members that could fail at planning, and Lowest the number until the node is back.
+	Tolerance int `json:"tolerance"`
+	Lowest    int `json:"lowest"`
+}
+
+// Etcd is the masters' etcd, and one master's member of it.
+type Etcd struct {
+	Cluster   etcd.Cluster
+	BSS       bss.API
+	Inventory lifecycle.Inventory
+	Machine   machine.Machine
+	Member    *Member // at planning; see ReadMember
+}
+
+func (e Etcd) member() etcd.Member {
+	m := etcd.Member{Name: e.Machine.Node.Name, Peer: e.Member.Peer}
+	m.ID, _ = strconv.ParseUint(e.Member.ID, 16, 64)
+	return m
+}
+
+// ReadMember returns the node's member, and refuses if etcd cannot do without the node.
+func (e Etcd) ReadMember(ctx context.Context) (*Member, error) {
+	name := e.Machine.Node.Name
+	peers, err := e.peers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	members, own, err := e.findMembers(ctx, peers, name)
+	if err != nil {
+		return nil, err
+	}
+	now, while := etcd.Forecast(members, own)
+	m := &Member{Peer: peers[name], Tolerance: now, Lowest: while[0]}
+	if own[0].Name != "" && own[0].ID != 0 {
+		m.ID = strconv.FormatUint(own[0].ID, 16)
+	}
+	return m, etcd.MayLeave(members, own[0])
+}
+
+// Tolerance returns how many members may fail now, and at least while the masters are out in turn.
+func (e Etcd) Tolerance(ctx context.Context, masters []string) (now, worst int, err error) {
+	peers, err := e.peers(ctx)
+	if err != nil {
+		return 0, 0, err
+	}
+	members, out, err := e.findMembers(ctx, peers, masters...)
+	if err != nil {
+		return 0, 0, err
+	}
+	now, while := etcd.Forecast(members, out)
+	return now, slices.Min(while), nil
+}
+
+// findMembers returns all members, and those of the masters. A master that has left gets the ID 0.
+func (e Etcd) findMembers(ctx context.Context, peers map[string]string, masters ...string) (all, found []etcd.Member, err error) {
+	if all, err = e.Cluster.Members(ctx); err != nil {
+		return nil, nil, err
+	}
+	for _, name := range masters {
+		m, err := etcd.Find(all, name, peers[name])
+		if errors.Is(err, lifecycle.NotFound) {
+			m = etcd.Member{Name: name, Peer: peers[name]}
+		} else if err != nil {
+			return nil, nil, err
+		}
+		found = append(found, m)
+	}
+	return all, found, nil
+}
+
+// peers returns the peer URLs of all masters, by name. A master that boots expects exactly these members.
+func (e Etcd) peers(ctx context.Context) (map[string]string, error) {
+	global, err := e.BSS.Get(ctx, bss.Global)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := e.Inventory.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	records, _ := bss.GetMeta(global, "host_records")
+	all, _ := records.([]any)
+	peers := map[string]string{}
+	for _, n := range nodes {
+		if n.Role != lifecycle.Master {
+			continue
+		}
+		at := slices.IndexFunc(all, func(r any) bool {
+			record, _ := r.(map[string]any)
+			aliases, _ := record["aliases"].([]any)
+			return slices.Contains(aliases, any(n.Name+".nmn"))
+		})
+		if at < 0 {
+			return nil, lifecycle.Precondition.Errorf("BSS has no address for %s.nmn: add it to host_records in the meta-data of Global", n.Name)
+		}
+		peers[n.Name] = fmt.Sprintf("https://%v:2380", all[at].(map[string]any)["ip"])
+	}
+	return peers, nil
+}
+
+// SnapshotStep saves a snapshot of all keys of etcd as the backup to.
+func (e Etcd) SnapshotStep(to files.Backup) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "etcd-snapshot", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout,
+		Summary: "keep a snapshot of etcd in " + to.Prefix,
+		Help:    "Check the masters' etcd, and the backup store.",
+		Done:    to.IsComplete,
+		Do: func(ctx context.Context) error {
+			write := func(ctx context.Context, out io.Writer) ([]string, error) {
+				return nil, e.snapshot(ctx, out, to.Info.Created)
+			}
+			if _, err := backup.Create(ctx, to.Store, to.Prefix, to.Info, write, to.Options...); err != nil {
+				return err
+			}
+			return to.Verify(ctx)
+		},
+	}
+}
+
+// snapshot writes a tar archive with a complete snapshot. A tar header contains the size, so the snapshot is first written to a
+// temporary file, which is already unlinked.
+func (e Etcd) snapshot(ctx context.Context, out io.Writer, created time.Time) error {
+	f, err := os.CreateTemp("", "etcd-snapshot-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	if err := os.Remove(f.Name()); err != nil {
+		return err
+	}
+	if err := e.Cluster.Snapshot(ctx, f); err != nil {
+		return err
+	}
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	size, err := etcd.CheckSnapshot(f)
+	if err != nil {
+		return err
+	}
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	archive := tar.NewWriter(out)
+	if err := archive.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: "etcd-snapshot.db", Mode: 0o600, Size: size, ModTime: created}); err != nil {
+		return err
+	}
+	if _, err := io.Copy(archive, f); err != nil {
+		return err
+	}
+	return archive.Close()
+}
+
+// LeaveStep removes the node from etcd. This makes the node's data worthless, so all checks for the erasing are made before.
+func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "etcd-leave", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		Summary: fmt.Sprintf("take %s out of etcd, which tolerates %d more failures now, and %d until the node is back",
+			e.Machine.Node.Name, e.Member.Tolerance, e.Member.Lowest),
+		Done: func(ctx context.Context) (bool, error) {
+			if e.Member.ID == "" {
+				return true, nil
+			}
+			members, err := e.Cluster.Members(ctx)
+			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.ID == e.member().ID }), err
+		},
+		Help:   "Repair the master or the member of etcd that the reason names.",
+		Before: before,
+		Do:     func(ctx context.Context) error { return etcd.Leave(ctx, e.Cluster, e.member()) },
+	}
+}
+
+// CheckLeft refuses to erase a voting member of etcd.
+func (e Etcd) CheckLeft(ctx context.Context) error {
+	members, err := e.Cluster.Members(ctx)
+	if err != nil {
+		return err
+	}
+	m, err := etcd.Find(members, e.Machine.Node.Name, e.Member.Peer)
+	switch {
+	case errors.Is(err, lifecycle.NotFound):
+		return nil
+	case err == nil && m.Name != "":
+		return lifecycle.Precondition.Errorf("the node is a member of etcd; prepare it first (operation etcd-prepare)")
+	}
+	return err
+}
+
+// StopStep stops etcd on a node that has left the cluster.
+func (e Etcd) StopStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "etcd-stop", Effect: lifecycle.Idempotent, Summary: "stop etcd on " + e.Machine.Node.Name,
+		Help:   "Run systemctl stop etcd on the node.",
+		Before: e.Machine.CheckSameBoot,
+		Do: func(ctx context.Context) error {
+			return e.Machine.Change(ctx, "ncn.etcd-stop")
+		},
+	}
+}
+
+// JoinStep adds the node as a new member.
+func (e Etcd) JoinStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "etcd-join", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		Summary: "add " + e.Machine.Node.Name + " to etcd as a new member, which starts when the node boots",
+		Help:    "Correct the members of etcd or the masters in BSS, which must be the same.",
+		Done: func(ctx context.Context) (bool, error) {
+			members, err := e.Cluster.Members(ctx)
+			old := e.member()
+			return err == nil && slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Peer == old.Peer && m.ID != old.ID }), err
+		},
+		Do: func(ctx context.Context) error {
+			old := e.member()
+			if _, err := etcd.Join(ctx, e.Cluster, old.Peer, old.ID); err != nil {
+				return err
+			}
+			return e.checkMembers(ctx)
+		},
+	}
+}
+
+// checkMembers refuses if the members of etcd differ from BSS's list of masters, because the etcd of a booting master would then exit
+// at once.
+func (e Etcd) checkMembers(ctx context.Context) error {
+	peers, err := e.peers(ctx)
+	if err != nil {
+		return err
+	}
+	members, err := e.Cluster.Members(ctx)
+	if err != nil {
+		return err
+	}
+	var want, got []string
+	for _, peer := range peers {
+		want = append(want, peer)
+	}
+	for _, m := range members {
+		got = append(got, m.Peer)
+	}
+	slices.Sort(want)
+	slices.Sort(got)
+	if !slices.Equal(want, got) {
+		return lifecycle.Precondition.Errorf(
+			"the members of etcd are %s, and BSS has the masters %s; a master that boots joins only if both are the same: correct the wrong one",
+			strings.Join(got, ", "), strings.Join(want, ", "))
+	}
+	return nil
+}
+
+// AtEndStep handles a master that this run removed from etcd and that is not back. A master that was not erased joins again,
+// without its old data. If the node is not a healthy member within 2 minutes, the run ends NeedsHuman.
+func (e Etcd) AtEndStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
+	node := e.Machine.Node.Name
+	return lifecycle.Step{
+		ID: "etcd-at-end", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "if " + node + " has left etcd and was not erased, have it join again",
+		Help: "Rebuild the node. No other master may fail until then.",
+		Do: func(ctx context.Context) error {
+			if !step.Tried(ctx, "etcd-leave") {
+				return nil
+			}
+			members, err := e.Cluster.Members(ctx)
+			if err != nil {
+				return err
+			}
+			m, err := etcd.Find(members, node, e.Member.Peer)
+			if err != nil && !errors.Is(err, lifecycle.NotFound) || m.Name != "" {
+				return err
+			}
+			if !mayBeErased(ctx) {
+				if err := e.joinAgain(ctx); err != nil {
+					return err
+				}
+			}
+			if err := gates.WaitMember(ctx, e.Machine.Node, 2*time.Minute); err != nil {
+				return lifecycle.Precondition.Errorf("the node has left etcd, and is not back, so that no other master may fail; rebuild the node again: %w", err)
+			}
+			return nil
+		},
+	}
+}
+
+// joinAgain starts etcd on a node that still runs its old system.
+func (e Etcd) joinAgain(ctx context.Context) error {
+	if err := e.Machine.CheckSameBoot(ctx); err != nil {
+		return err
+	}
+	old := e.member()
+	if _, err := etcd.Join(ctx, e.Cluster, old.Peer, old.ID); err != nil {
+		return err
+	}
+	return e.Machine.Change(ctx, "ncn.etcd-restart", e.Machine.Node.XName, e.Machine.UUID, e.Machine.BootID, disk.Token(ctx))
+}

@@ -1,0 +1,150 @@
+package disk
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// randomDisk is one disk of a random machine, and what a wipe must make of it, decided by its ID alone.
+type randomDisk struct {
+	tree map[string]any // as lsblk prints it; names are given later
+	sigs []string       // of the disk, and of what is on it
+	id   string
+	tell string // what disks.sh adds about what is on the disk
+	want string // victim, system, skip or refuse
+}
+
+// randomMachine draws disks: what each of them is for is known before any has a name.
+func randomMachine(r *rand.Rand) []randomDisk {
+	var disks []randomDisk
+	for i := range 1 + r.IntN(6) {
+		wwn := fmt.Sprintf("0x5000c500%06x", r.IntN(1<<20)*16+i)
+		d := randomDisk{id: "wwn-" + wwn, sigs: []string{"gpt"}, want: "victim", tree: map[string]any{
+			"type": "disk", "size": 480103981056, "tran": "sata", "wwn": wwn, "serial": "S", "model": "M", "ro": false, "mountpoint": nil,
+		}}
+		part := map[string]any{"type": "part", "size": 1 << 30, "mountpoint": nil}
+		switch r.IntN(13) {
+		case 0:
+			d.tree["tran"], d.want = "usb", "skip"
+		case 1:
+			d.tree["ro"], d.want = true, "skip"
+		case 2:
+			d.tree["size"], d.want = 0, "skip"
+		case 3, 4:
+			part["mountpoint"], d.want = []string{"/", "/run/initramfs/live", "/metal/recovery"}[r.IntN(3)], "system"
+		case 5:
+			part["mountpoint"] = []string{"/var/lib/containerd", "/var/lib/kubelet"}[r.IntN(2)]
+		case 6:
+			d.sigs[0] = ""
+		case 7:
+			if r.IntN(4) == 0 {
+				part["mountpoint"], d.want = "/srv/data", "refuse"
+			}
+		case 8:
+			if r.IntN(4) == 0 {
+				d.sigs[0], d.want = "zfs_member", "refuse"
+			}
+		case 9:
+			if r.IntN(4) == 0 {
+				d.tree["wwn"], d.tree["serial"], d.want = nil, nil, "refuse"
+			}
+		case 10:
+			if r.IntN(4) == 0 {
+				part["type"], d.want = "mpath", "refuse"
+			}
+		case 11:
+			if r.IntN(4) == 0 {
+				d.tree["tran"], d.want = []string{"fc", "fcoe", "iscsi"}[r.IntN(3)], "refuse"
+			}
+		case 12:
+			d.tree["wwn"], d.tree["serial"], d.id = nil, wwn, "serial-"+wwn
+		}
+		if r.IntN(3) > 0 || part["mountpoint"] != nil || part["type"] != "part" {
+			d.tree["children"] = []any{part}
+			kind := r.IntN(5)
+			d.sigs = append(d.sigs, []string{"", "xfs", "ext4", "LVM2_member", "linux_raid_member"}[kind])
+			d.tell = []string{"", "label %s CONLIB", "label %s K8SLET", "owner %s -", "owner %s MD_NAME=any:AUX"}[kind]
+			if kind > 0 && d.want == "victim" && part["mountpoint"] == nil && r.IntN(8) == 0 {
+				d.tell = []string{"", "label %s HOME", "", "owner %s ceph-1 used -", "owner %s MD_NAME=other:data"}[kind]
+				d.want = "refuse"
+			}
+		}
+		disks = append(disks, d)
+	}
+	return disks
+}
+
+// printed gives the disks names in the order that the kernel happened to find them in, and prints what disks.sh would.
+func printed(t *testing.T, r *rand.Rand, disks []randomDisk) []byte {
+	t.Helper()
+	var list []any
+	var signatures strings.Builder
+	for i, at := range r.Perm(len(disks)) {
+		d := disks[at]
+		name := fmt.Sprintf("/dev/sd%c", 'a'+i)
+		d.tree["name"] = name
+		fmt.Fprintf(&signatures, "signature %s %s\n", name, d.sigs[0])
+		if children, ok := d.tree["children"].([]any); ok {
+			children[0].(map[string]any)["name"] = name + "1"
+			fmt.Fprintf(&signatures, "signature %s %s\n", name+"1", d.sigs[1])
+			if d.tell != "" {
+				fmt.Fprintf(&signatures, d.tell+"\n", name+"1")
+			}
+		}
+		list = append(list, d.tree)
+	}
+	text, err := json.Marshal(map[string]any{"blockdevices": list})
+	require.NoError(t, err)
+	return append(append(text, '\n'), signatures.String()...)
+}
+
+// Whatever the kernel calls them and in whatever order, the disks that are erased are those that their IDs say, all of
+// them and no other; one that must not be erased refuses all (reliability, row 14).
+func TestRandomMachines(t *testing.T) {
+	for seed := range uint64(1000) {
+		r := rand.New(rand.NewPCG(seed, 14))
+		disks := randomMachine(r)
+		want := map[string][]string{}
+		for _, d := range disks {
+			want[d.want] = append(want[d.want], d.id)
+		}
+		var first Selection
+		for round := range 3 {
+			devices, err := parseDisks(printed(t, r, disks))
+			require.NoError(t, err, "seed %d", seed)
+			got, err := Select(devices, lifecycle.Worker)
+			if len(want["refuse"]) > 0 || len(want["victim"]) == 0 {
+				require.ErrorIs(t, err, lifecycle.Precondition, "seed %d", seed)
+				continue
+			}
+			require.NoError(t, err, "seed %d", seed)
+			require.ElementsMatch(t, want["victim"], ids(got.WipeTargets), "seed %d", seed)
+			require.ElementsMatch(t, want["system"], ids(got.System), "seed %d", seed)
+			for _, v := range got.WipeTargets {
+				at := slices.IndexFunc(disks, func(d randomDisk) bool { return d.id == v.ID })
+				require.Equal(t, disks[at].tree["name"], v.Name, "seed %d", seed)
+			}
+			if round == 0 {
+				first = got
+				continue
+			}
+			require.NoError(t, first.compare(got), "seed %d", seed)
+		}
+	}
+}
+
+func ids(disks []Disk) []string {
+	var all []string
+	for _, d := range disks {
+		all = append(all, d.ID)
+	}
+	return all
+}

@@ -1,0 +1,447 @@
+// Package disk selects the disks that a wipe erases (I3), and erases them once (I5).
+package disk
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// Disk identifies a disk by an ID that does not change when devices are renumbered.
+type Disk struct {
+	ID    string `json:"id"` // "wwn-…", or "serial-…" for a disk without a WWN
+	Size  int64  `json:"size"`
+	Model string `json:"model,omitempty"`
+	Name  string `json:"name"` // the kernel's name at the time, for people only: it may change
+}
+
+// FormatSize returns "480.1 GB".
+func FormatSize(bytes int64) string { return fmt.Sprintf("%.1f GB", float64(bytes)/1e9) }
+
+// Selection lists what a wipe would do to a machine's disks.
+type Selection struct {
+	WipeTargets []Disk   `json:"wipeTargets"`      // disks to erase
+	Kept        []Disk   `json:"kept,omitempty"`   // disks for the OSDs of a storage node
+	System      []Disk   `json:"system,omitempty"` // disks of the running system, which the armed node erases at its next boot
+	Umounts     []string `json:"umounts,omitempty"`
+	Groups      []string `json:"groups,omitempty"` // volume groups
+	Arrays      []string `json:"arrays,omitempty"` // MD arrays
+	Crypts      []string `json:"crypts,omitempty"` // LUKS containers, by their open devices
+	Media       []string `json:"media,omitempty"`  // USB sticks that CSM was installed from: are ejected
+}
+
+// Device is a block device as lsblk prints it, with what a probe found on it.
+type Device struct {
+	Name       string   `json:"name"`
+	Type       string   `json:"type"`
+	Size       int64    `json:"size"`
+	Tran       string   `json:"tran"`
+	WWN        string   `json:"wwn"`
+	Serial     string   `json:"serial"`
+	Model      string   `json:"model"`
+	RO         bool     `json:"ro"`
+	Mountpoint string   `json:"mountpoint"`
+	Children   []Device `json:"children"`
+
+	Signature string   `json:"-"` // signature that a probe found, or "unreadable"
+	Owner     []string `json:"-"` // volume group or array of a member; "-" for none, nil for unknown
+	label     string
+	transport string // of an NVMe disk
+	overlay   string // mount point of an overlay whose upper directory is on this device
+}
+
+// List returns the machine's block devices, and the digest of the listing.
+func List(ctx context.Context, m machine.Machine) (devices []Device, digest string, err error) {
+	out, err := m.Run(ctx, machine.Command("ncn.disks"))
+	if err != nil {
+		return nil, "", err
+	}
+	devices, err = parseDisks(out.Stdout)
+	return devices, fmt.Sprintf("%x", sha256.Sum256(out.Stdout)), err
+}
+
+// parseDisks parses the output of disks.sh: lsblk's JSON, and lines with more properties.
+func parseDisks(out []byte) ([]Device, error) {
+	fail := func(format string, args ...any) ([]Device, error) {
+		return nil, lifecycle.Precondition.Errorf("the list of disks cannot be read: "+format, args...)
+	}
+	dec := json.NewDecoder(bytes.NewReader(out))
+	var list struct {
+		Blockdevices []Device `json:"blockdevices"`
+	}
+	if err := dec.Decode(&list); err != nil {
+		return fail("%w", err)
+	}
+	told := map[string]map[string]string{"signature": {}, "label": {}, "owner": {}, "transport": {}, "overlay": {}}
+	for line := range bytes.Lines(out[dec.InputOffset():]) {
+		fields := strings.Fields(string(line))
+		if len(fields) == 0 {
+			continue
+		}
+		if len(fields) < 2 || told[fields[0]] == nil {
+			return fail("unexpected line %q", line)
+		}
+		told[fields[0]][fields[1]] = strings.Join(fields[2:], " ")
+	}
+	var missing string
+	for i := range list.Blockdevices {
+		list.Blockdevices[i].Walk(func(d *Device) {
+			var ok bool
+			if d.Signature, ok = told["signature"][d.Name]; !ok {
+				missing = d.Name
+			}
+			d.label, d.transport = told["label"][d.Name], told["transport"][d.Name]
+			d.Owner = strings.Fields(told["owner"][d.Name])
+			for at, upper := range told["overlay"] {
+				if d.Mountpoint != "" && strings.HasPrefix(upper, d.Mountpoint+"/") {
+					d.overlay = at
+				}
+			}
+		})
+	}
+	if missing != "" {
+		return fail("no probe of %s", missing)
+	}
+	return list.Blockdevices, nil
+}
+
+// Walk visits the device, and all devices on it.
+func (d *Device) Walk(visit func(*Device)) {
+	visit(d)
+	for i := range d.Children {
+		d.Children[i].Walk(visit)
+	}
+}
+
+// Disk returns the stable ID of a disk, or refuses a disk without one.
+func (d *Device) Disk() (Disk, error) {
+	var id string
+	switch {
+	case d.WWN != "":
+		id = "wwn-" + d.WWN
+	case d.Serial != "":
+		id = "serial-" + d.Serial
+	default:
+		return Disk{}, refuse("%s has neither a WWN nor a serial number, so that it cannot be identified", d.Name)
+	}
+	return Disk{ID: id, Size: d.Size, Model: d.Model, Name: d.Name}, nil
+}
+
+func refuse(format string, args ...any) error {
+	return lifecycle.Precondition.Errorf(format, args...)
+}
+
+// installation lists what a node's own installation has on the disks that a wipe erases.
+type installation struct {
+	mounts   []string // in the order in which a wipe unmounts them
+	services []string // use the mounts
+	group    string   // a volume group besides those of all roles
+	crypt    string   // the open device of a LUKS container, and the container's label
+}
+
+func installationOf(role lifecycle.Role) installation {
+	if role == lifecycle.Master {
+		return installation{
+			mounts:   []string{"/var/lib/etcd", "/run/lib-etcd", "/var/lib/sdu"},        // the first is an overlay, which keeps the second busy
+			services: []string{"etcd.service", "kubelet.service", "containerd.service"}, // the pods of DaemonSets keep /run/lib-etcd in use
+			group:    "etcdvg0",
+			crypt:    "ETCDLVM",
+		}
+	}
+	if role == lifecycle.Storage {
+		return installation{mounts: []string{"/var/lib/containers", "/var/lib/ceph", "/etc/ceph"}, services: []string{"ceph.target"}}
+	}
+	return installation{
+		// CSM 1.2 to 1.5 have an overlay at /var/lib/containerd, which keeps /run/lib-containerd busy.
+		mounts:   []string{"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd", "/var/lib/sdu"},
+		services: []string{"kubelet.service", "containerd.service"},
+	}
+}
+
+// owns reports whether a volume group belongs to the node's own installation.
+func (i installation) owns(group string) bool {
+	return strings.HasPrefix(group, "metal") || group == i.group && group != ""
+}
+
+var (
+	// systemMounts are the mount points of a system that runs from its disks (dracut-metal-mdsquash).
+	systemMounts = []string{"/", "/run/initramfs", "/metal/recovery"}
+	// cephDevices are volumes of the Ceph cluster that pods have mounted. lsblk lists them as disks, but they are not in the
+	// machine.
+	cephDevices = "/dev/rbd"
+	// networks are the transports of disks outside the machine, which an armed boot would erase too.
+	networks = []string{"fc", "fcoe", "iscsi"}
+	// mediumMounts are where the first installation has its USB stick mounted, in the order in which a wipe unmounts them.
+	mediumMounts = []string{"/mnt/rootfs", "/mnt/sqfs", "/mnt/livecd", "/mnt/pitdata"}
+	// knownSignatures are the signatures of a node's own installation; those in fileSystems also need a label of ourLabels.
+	knownSignatures = []string{"", "gpt", "dos", "gpt dos", "PMBR", "LVM2_member", "linux_raid_member", "xfs", "ext4", "vfat", "vfat dos"}
+	fileSystems     = []string{"xfs", "ext4", "vfat", "vfat dos"}
+	ourLabels       = []string{"BOOTRAID", "SQFSRAID", "ROOTRAID", "CRAYS3CACHE", "CONRUN", "CONLIB", "K8SLET", "CRAYSDU"}
+	// ourArrays are the names of the system's arrays, as their members have them.
+	ourArrays = []string{"BOOT", "SQFS", "ROOT", "AUX"}
+)
+
+// Select decides which devices a wipe would erase, or refuses. Select is a pure function. Select runs when planning, and again
+// right before the erasing, and both selections must be equal.
+func Select(devices []Device, role lifecycle.Role) (Selection, error) {
+	own := installationOf(role)
+	var s Selection
+	names := map[string]string{} // by ID
+	for i := range devices {
+		d := &devices[i]
+		if role == lifecycle.Master {
+			s.addMedium(d)
+		}
+		if d.Type != "disk" || d.Tran == "usb" || d.RO || d.Size == 0 || strings.HasPrefix(d.Name, cephDevices) {
+			continue
+		}
+		if slices.Contains(networks, d.Tran) {
+			return s, refuse("%s is reached over a storage network (%s), and other machines may use it; disconnect it from this node first", d.Name, d.Tran)
+		}
+		if d.Tran == "nvme" && !local(d.transport) {
+			return s, refuse("%s is an NVMe disk whose transport is %q, not pcie, and other machines may use it; disconnect it from this node first", d.Name, d.transport)
+		}
+		disk, err := d.Disk()
+		if err != nil {
+			return s, err
+		}
+		if other, twice := names[disk.ID]; twice {
+			return s, refuse("%s and %s have the same ID, %s: they are two paths to one disk, or a disk and its clone; remove one of them", other, disk.Name, disk.ID)
+		}
+		names[disk.ID] = disk.Name
+		if d.carriesSystem() {
+			if err := d.ownThroughout(own, disk); err != nil {
+				return s, err
+			}
+			s.System = append(s.System, disk)
+			if role == lifecycle.Storage {
+				s.release(own, d)
+			}
+			continue
+		}
+		if role == lifecycle.Storage {
+			s.Kept = append(s.Kept, disk)
+			continue
+		}
+		if err := s.add(own, d, disk); err != nil {
+			return s, err
+		}
+	}
+	if role == lifecycle.Storage {
+		if err := s.apart(); err != nil {
+			return s, err
+		}
+	} else if len(s.WipeTargets) == 0 {
+		return s, refuse("no disk would be erased: every one is missing, on USB, read-only or carries the running system")
+	}
+	byID := func(a, b Disk) int { return strings.Compare(a.ID, b.ID) }
+	slices.SortFunc(s.WipeTargets, byID)
+	slices.SortFunc(s.System, byID)
+	slices.SortFunc(s.Kept, byID)
+	for _, list := range []*[]string{&s.Umounts, &s.Groups, &s.Arrays, &s.Crypts} { // one may lie over several disks
+		slices.Sort(*list)
+		*list = slices.Compact(*list)
+	}
+	order := slices.Concat(mediumMounts, own.mounts)
+	slices.SortFunc(s.Umounts, func(a, b string) int { return slices.Index(order, a) - slices.Index(order, b) })
+	return s, nil
+}
+
+// addMedium has a USB stick ejected that CSM was installed from: a boot from the stick would begin another installation.
+func (s *Selection) addMedium(d *Device) {
+	if d.Tran != "usb" && d.Type != "loop" { // an image on the stick is mounted, too
+		return
+	}
+	before := len(s.Umounts)
+	d.Walk(func(part *Device) {
+		if slices.Contains(mediumMounts, part.Mountpoint) {
+			s.Umounts = append(s.Umounts, part.Mountpoint)
+		}
+	})
+	if d.Tran == "usb" && len(s.Umounts) > before {
+		s.Media = append(s.Media, d.Name)
+	}
+}
+
+// release adds the volumes of a storage node's own installation, which are on the disks of the running system.
+func (s *Selection) release(own installation, d *Device) {
+	d.Walk(func(part *Device) {
+		for _, at := range own.mounts {
+			if part.Mountpoint == at || strings.HasPrefix(part.Mountpoint, at+"/") {
+				s.Umounts = append(s.Umounts, at)
+				s.Groups = append(s.Groups, groupOf(part.Name))
+			}
+		}
+	})
+}
+
+// apart refuses a storage node whose next boot might install the system on the disk of an OSD: the boot uses the two smallest
+// disks.
+func (s *Selection) apart() error {
+	if len(s.System) != 2 {
+		return refuse("%d disks carry the running system, and want 2", len(s.System))
+	}
+	for _, osd := range s.Kept {
+		for _, system := range s.System {
+			if osd.Size <= system.Size {
+				return refuse("%s is not larger than %s, which carries the running system: the next boot might install the system on it", osd.Name, system.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// local reports whether every path to an NVMe disk is inside the machine.
+func local(transport string) bool {
+	paths := strings.Fields(transport)
+	return len(paths) > 0 && !slices.ContainsFunc(paths, func(path string) bool { return path != "pcie" })
+}
+
+func (d *Device) carriesSystem() bool {
+	found := false
+	d.Walk(func(d *Device) {
+		for _, at := range systemMounts {
+			if d.Mountpoint == at || at != "/" && strings.HasPrefix(d.Mountpoint, at+"/") {
+				found = true
+			}
+		}
+	})
+	return found
+}
+
+// ownThroughout refuses a disk of the running system that may also have foreign data, which the armed boot would erase too.
+func (d *Device) ownThroughout(own installation, disk Disk) (refused error) {
+	d.Walk(func(part *Device) {
+		if why := part.foreign(own); why != "" && refused == nil {
+			refused = refuse("%s (%s) %s; find its owner, or take the disk out of this node", part.Name, disk.ID, why)
+		}
+	})
+	return refused
+}
+
+// add selects a disk for erasing, unless its content forbids that.
+func (s *Selection) add(own installation, d *Device, disk Disk) error {
+	var refused error
+	d.Walk(func(part *Device) {
+		if refused != nil {
+			return
+		}
+		refused = s.stack(own, disk, part)
+	})
+	if refused != nil {
+		return refused
+	}
+	s.WipeTargets = append(s.WipeTargets, disk)
+	return nil
+}
+
+// stack checks one device on a disk.
+func (s *Selection) stack(own installation, disk Disk, d *Device) error {
+	if d.Mountpoint != "" && !slices.Contains(own.mounts, d.Mountpoint) {
+		return refuse("%s (%s) is mounted at %s, which does not belong to this node's installation; unmount it, or take the disk out", d.Name, disk.ID, d.Mountpoint)
+	}
+	if why := d.foreign(own); why != "" {
+		return refuse("%s (%s) %s; find its owner, or take the disk out of this node", d.Name, disk.ID, why)
+	}
+	if d.Signature == "LVM2_member" && len(d.Owner) > 0 && d.Owner[0] != "-" {
+		s.Groups = append(s.Groups, d.Owner[0])
+	}
+	if d.Mountpoint != "" {
+		s.Umounts = append(s.Umounts, d.Mountpoint)
+	}
+	if d.overlay != "" {
+		s.Umounts = append(s.Umounts, d.overlay)
+	}
+	switch {
+	case d.Type == "disk" || d.Type == "part":
+	case strings.HasPrefix(d.Type, "raid"):
+		s.Arrays = append(s.Arrays, d.Name)
+	case d.Type == "lvm":
+		group := groupOf(d.Name)
+		if !own.owns(group) {
+			return refuse("%s (%s) belongs to the volume group %s, which is not of this node's own installation", d.Name, disk.ID, group)
+		}
+		s.Groups = append(s.Groups, group)
+	case d.Type == "crypt" && path.Base(d.Name) == own.crypt:
+		s.Crypts = append(s.Crypts, d.Name)
+	default:
+		return refuse("%s (%s) is held by a device of type %s", d.Name, disk.ID, d.Type)
+	}
+	return nil
+}
+
+// foreign returns why the device's content may not belong to this node's own installation, or "" if it does, or if there is none.
+func (d *Device) foreign(own installation) string {
+	switch {
+	case d.Signature == "crypto_LUKS" && d.label == own.crypt && own.crypt != "":
+		return ""
+	case d.Signature == "unreadable":
+		return "cannot be read"
+	case !slices.Contains(knownSignatures, d.Signature):
+		return fmt.Sprintf("carries %q, which is not of this node's own installation", d.Signature)
+	case d.Signature == "LVM2_member" && len(d.Owner) == 0:
+		return "belongs to an unknown volume group (see pvs)"
+	case d.Signature == "LVM2_member" && d.Owner[0] != "-" && !own.owns(d.Owner[0]):
+		return fmt.Sprintf("belongs to the volume group %s, which is not of this node's own installation", d.Owner[0])
+	case d.Signature == "linux_raid_member" && len(d.Children) == 0: // the content of a running array is checked itself
+		name := strings.TrimPrefix(strings.TrimPrefix(strings.Join(d.Owner, " "), "MD_NAME="), "any:")
+		if !slices.Contains(ourArrays, name) {
+			return fmt.Sprintf("belongs to an array that is not running, and is not of this node's own installation (its name is %q)", name)
+		}
+	case slices.Contains(fileSystems, d.Signature) && d.Type != "lvm" && d.Mountpoint == "" && !slices.Contains(ourLabels, d.label):
+		return fmt.Sprintf("has a file system (%s, label %q) that is not of this node's own installation", d.Signature, d.label)
+	}
+	return ""
+}
+
+// groupOf returns the volume group in the name of a mapped device: "/dev/mapper/metalvg0-CONLIB" is of metalvg0. In such
+// names a hyphen of the group itself is doubled (lvm(8), "Naming").
+func groupOf(name string) string {
+	base := strings.ReplaceAll(path.Base(name), "--", "\x00")
+	group, _, _ := strings.Cut(base, "-")
+	return strings.ReplaceAll(group, "\x00", "-")
+}
+
+// compare returns an error for the first difference between the planned selection and the current one.
+func (s Selection) compare(now Selection) error {
+	ids := func(disks []Disk) []string {
+		var list []string
+		for _, d := range disks {
+			list = append(list, d.ID)
+		}
+		return list
+	}
+	for _, c := range []struct {
+		what     string
+		was, now []string
+	}{
+		{"disk to erase", ids(s.WipeTargets), ids(now.WipeTargets)},
+		{"disk of the running system", ids(s.System), ids(now.System)},
+		{"disk for OSDs", ids(s.Kept), ids(now.Kept)},
+		{"mount", s.Umounts, now.Umounts},
+		{"volume group", s.Groups, now.Groups},
+		{"array", s.Arrays, now.Arrays},
+		{"LUKS container", s.Crypts, now.Crypts},
+		{"USB stick", s.Media, now.Media},
+	} {
+		for _, v := range c.now {
+			if !slices.Contains(c.was, v) {
+				return refuse("the %s %s appeared since the plan was made; make a new plan", c.what, v)
+			}
+		}
+		for _, v := range c.was {
+			if !slices.Contains(c.now, v) {
+				return refuse("the %s %s has disappeared since the plan was made; make a new plan", c.what, v)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,365 @@
+package disk
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+const wipeTimeout = 30 * time.Minute
+
+// Wiper erases the selected disks of a machine.
+type Wiper struct {
+	Machine   machine.Machine
+	Selection Selection // at planning
+	// ErasesTables also erases the partition tables of a storage node's system disks.
+	ErasesTables bool
+}
+
+// WipeStep erases the disks once all checks in before have passed.
+func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
+	var names []string
+	for _, d := range w.Selection.WipeTargets {
+		names = append(names, fmt.Sprintf("%s (%s, %s)", d.ID, d.Name, FormatSize(d.Size)))
+	}
+	summary := "erase " + strings.Join(names, ", ")
+	if w.Machine.Node.Role == lifecycle.Storage {
+		summary = "remove the volumes of " + w.Machine.Node.Name + "'s own installation, and keep its OSDs"
+	}
+	if w.ErasesTables {
+		summary += "; erase the partition tables of the system's disks"
+	}
+	return lifecycle.Step{
+		ID: "wipe", Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary,
+		Help: "If a disk is mounted, foreign or new: correct that, and make a new plan.",
+		Done: w.isWiped, Before: before, Do: w.wipe,
+	}
+}
+
+// CheckUnchanged refuses if the disks would now be selected otherwise than at planning.
+func (w Wiper) CheckUnchanged(ctx context.Context) error {
+	_, err := w.sameDisks(ctx)
+	return err
+}
+
+// sameDisks lists the disks, selects again, and refuses if the selection differs from the plan. sameDisks returns the digest of
+// the checked listing.
+func (w Wiper) sameDisks(ctx context.Context) (digest string, err error) {
+	devices, digest, err := List(ctx, w.Machine)
+	if err != nil {
+		return "", err
+	}
+	now, err := Select(devices, w.Machine.Node.Role)
+	if err != nil {
+		return "", err
+	}
+	if err := w.Selection.compare(now); err != nil {
+		return "", err
+	}
+	for i, d := range now.WipeTargets { // use the kernel's current names; both lists are in the order of IDs
+		w.Selection.WipeTargets[i].Name = d.Name
+	}
+	for i, d := range now.System {
+		w.Selection.System[i].Name = d.Name
+	}
+	return digest, nil
+}
+
+// CheckNoneAdded refuses a disk that was added after the wipe, because the armed boot would erase it too. A node that does not answer for
+// two minutes is turned off unchecked, and the step's record says so: the node has no other way back.
+func (w Wiper) CheckNoneAdded(ctx context.Context) error {
+	node := w.Machine.Node
+	var devices []Device
+	err := lifecycle.Wait(ctx, node.Name+" to list its disks", w.Machine.Interval(), 2*time.Minute, func(ctx context.Context) (bool, string, error) {
+		var err error
+		devices, _, err = List(ctx, w.Machine)
+		return err == nil, "", err
+	})
+	if errors.Is(err, lifecycle.Timeout) && ctx.Err() == nil {
+		lifecycle.Remark(ctx, node.Name+" did not answer, so it was not checked for disks that were added after the wipe: its boot may erase them too")
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	now, err := Select(devices, w.Machine.Node.Role)
+	if err != nil || node.Role == lifecycle.Storage { // its boot uses only the two smallest disks, which Select has checked
+		return err
+	}
+	return Selection{WipeTargets: w.Selection.WipeTargets, System: w.Selection.System}.compare(Selection{WipeTargets: now.WipeTargets, System: now.System})
+}
+
+// wipe starts the erasing on the node, and waits until it has ended.
+func (w Wiper) wipe(ctx context.Context) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	digest, err := w.sameDisks(ctx)
+	if err != nil {
+		return err
+	}
+	if err := lifecycle.CheckLease(ctx); err != nil { // again: this process may have been paused, and another one may have ended the run
+		return err
+	}
+	return w.start(ctx, Token(ctx), w.input(digest, w.Selection.WipeTargets))
+}
+
+// Token identifies the run's wipe on the node, so that a later driver of the run finds it.
+func Token(ctx context.Context) string {
+	return step.RunID(ctx)
+}
+
+// MayHaveErased reports whether this run's wipe has begun to write on the node's disks. A node that cannot be asked may be erased.
+func (w Wiper) MayHaveErased(ctx context.Context) bool {
+	l, err := w.readStatus(ctx, Token(ctx))
+	stopped := l.state == "absent" || l.state == "refused" || l.state == "failed"
+	return err != nil || l.boot != w.Machine.BootID || l.writes || !stopped
+}
+
+func (w Wiper) start(ctx context.Context, token, input string) error {
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	cmd := machine.Command("ncn.wipe-start", token, fmt.Sprint(e.Epoch))
+	cmd.Stdin = strings.NewReader(input)
+	out, err := w.Machine.Run(ctx, cmd)
+	if err != nil {
+		return err
+	}
+	switch answer := strings.TrimSpace(string(out.Stdout)); answer {
+	case "started", "already":
+	case "stale":
+		return lifecycle.Conflict.Errorf("a later driver of this run has marked the node; leave the node to that driver")
+	default:
+		return lifecycle.Unknown.Errorf("the node answered %q", answer)
+	}
+	return w.outcomeUnknown(w.waitEnd(ctx, token))
+}
+
+// outcomeUnknown returns the error for an erasing that was started and can no longer be observed.
+func (w Wiper) outcomeUnknown(err error) error {
+	if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied {
+		return err
+	}
+	return lifecycle.Unknown.Errorf("the erasing was started, and its result is unknown: %w", err)
+}
+
+// input returns the standard input of wipe-start.sh.
+func (w Wiper) input(digest string, victims []Disk) string {
+	var b strings.Builder
+	line := func(tag, value string) { fmt.Fprintf(&b, "%s %s\n", tag, value) }
+	line("xname", w.Machine.Node.XName)
+	line("uuid", w.Machine.UUID)
+	line("boot", w.Machine.BootID)
+	for _, unit := range installationOf(w.Machine.Node.Role).services {
+		line("service", unit)
+	}
+	for _, v := range w.Selection.Umounts {
+		line("umount", v)
+	}
+	for _, v := range w.Selection.Groups {
+		line("group", v)
+	}
+	for _, v := range w.Selection.Arrays {
+		line("array", v)
+	}
+	for _, v := range w.Selection.Crypts {
+		line("crypt", v)
+	}
+	for _, v := range w.Selection.Media {
+		line("medium", v)
+	}
+	if w.ErasesTables {
+		for _, d := range w.Selection.System {
+			line("table", d.Name)
+		}
+	}
+	for _, d := range victims {
+		line("disk", d.Name)
+	}
+	line("digest", digest) // the last line: without it the node refuses, so that an incomplete list erases nothing
+	return b.String()
+}
+
+// waitEnd waits until the erasing has ended, and returns its error.
+func (w Wiper) waitEnd(ctx context.Context, token string) error {
+	dead, look := false, w.statusPoller(token)
+	return lifecycle.Wait(ctx, "the erasing on "+w.Machine.Node.Name, cmp.Or(w.Machine.Poll, time.Second), wipeTimeout, func(ctx context.Context) (bool, string, error) {
+		l, err := look(ctx)
+		if err != nil {
+			return false, "", err
+		}
+		switch {
+		case l.state == "done":
+			return true, "", nil
+		case l.state == "refused":
+			return false, "", lifecycle.Precondition.Errorf("the node refused, and erased nothing: %s", l.detail)
+		case l.state == "failed":
+			return false, "", lifecycle.Internal.Errorf("the erasing stopped: %s; %s; look at %s on the node", l.detail, l.erasedDisks(), "/run/lifecycle/wipe/"+token)
+		case l.state == "absent" && l.boot != w.Machine.BootID:
+			return false, "", lifecycle.Unknown.Errorf("the node was rebooted while it was being erased")
+		case l.state != "absent" && !l.alive && dead:
+			return false, "", lifecycle.Unknown.Errorf("the erasing died: %s; look at %s on the node", l.detail, "/run/lifecycle/wipe/"+token)
+		}
+		dead = !l.alive // a process that has just begun may not be visible yet
+		return false, l.detail, nil
+	})
+}
+
+// isWiped reports whether the wipe of this run has happened.
+func (w Wiper) isWiped(ctx context.Context) (bool, error) {
+	if lifecycle.InDryRun(ctx) {
+		return false, nil
+	}
+	token := Token(ctx)
+	look, err := w.waitStatus(ctx, token)
+	switch {
+	case err != nil:
+		return false, err
+	case look.state == "absent" && look.boot == w.Machine.BootID:
+		return false, nil
+	case look.state == "absent" && w.Machine.Node.Role == lifecycle.Storage:
+		return false, lifecycle.Precondition.Errorf("the node was rebooted since the plan was made; make a new plan")
+	case look.state == "absent":
+		return w.areBlank(ctx)
+	}
+	if err := w.waitEnd(ctx, token); err != nil {
+		return false, err
+	}
+	return true, nil
+}
+
+// waitStatus retries until the node answers, because the erasing may go on behind a broken connection. If the step had begun, a
+// missing token counts only when it is missing twice, with a pause in between, because the start command may still have been on
+// its way.
+func (w Wiper) waitStatus(ctx context.Context, token string) (l wipeStatus, err error) {
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	absent, look := 0, w.statusPoller(token)
+	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to tell how far its erasing has come", w.Machine.Interval(), wipeTimeout, func(ctx context.Context) (bool, string, error) {
+		if l, err = look(ctx); err != nil {
+			return false, "", err
+		}
+		if l.state == "absent" {
+			absent++
+		}
+		return l.state != "absent" || absent == 2 || !e.Begun, "no erasing has been found", nil
+	})
+	return l, err
+}
+
+// areBlank decides whether the wipe has happened on a node that was rebooted since planning, and so has no token: it has if all
+// selected disks are empty.
+func (w Wiper) areBlank(ctx context.Context) (bool, error) {
+	devices, _, err := List(ctx, w.Machine)
+	if err != nil {
+		return false, err
+	}
+	blank := map[string]bool{}
+	for i := range devices {
+		if d, err := devices[i].Disk(); err == nil {
+			blank[d.ID] = devices[i].Signature == "" && len(devices[i].Children) == 0
+		}
+	}
+	for _, v := range w.Selection.WipeTargets {
+		if !blank[v.ID] {
+			return false, lifecycle.Precondition.Errorf(
+				"the node was rebooted since the plan was made, and %s is not erased; make a new plan", v.ID)
+		}
+	}
+	return true, nil
+}
+
+// wipeStatus is the progress of the erasing.
+type wipeStatus struct {
+	xname  string
+	uuid   string
+	boot   string
+	state  string // absent, running, refused, failed, done
+	detail string
+	erased []string // disks, by their names on this boot
+	writes bool     // the first write may have happened
+	alive  bool
+}
+
+// erasedDisks lists the disks that a stopped erasing has erased.
+func (l wipeStatus) erasedDisks() string {
+	if len(l.erased) == 0 {
+		return "no disk was erased"
+	}
+	return "erased before that: " + strings.Join(l.erased, ", ")
+}
+
+// refusalTime is the time for a wrong machine to report that it refused the wipe. It compares its identity before anything else.
+const refusalTime = 5 * time.Second
+
+// statusPoller returns readStatus for one wait. The wait ends when another machine has answered for refusalTime.
+func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, error) {
+	var since time.Time
+	return func(ctx context.Context) (wipeStatus, error) {
+		l, err := w.readStatus(ctx, token)
+		if err == nil {
+			since = time.Time{}
+		}
+		if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied { // Denied: wrong host key
+			return l, err
+		}
+		if since.IsZero() {
+			since = time.Now()
+		}
+		if time.Since(since) < refusalTime {
+			err = lifecycle.Unavailable.Errorf("%w", err)
+		}
+		return l, err
+	}
+}
+
+func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error) {
+	m := w.Machine
+	out, err := m.Run(ctx, machine.Command("ncn.wipe-look", token))
+	if err != nil {
+		return wipeStatus{}, step.AsTemporary(err)
+	}
+	l := parseWipeStatus(out.Stdout)
+	switch {
+	case l.state == "refused", l.xname == m.Node.XName && l.uuid == m.UUID:
+		return l, nil // the right machine, or one that has refused this wipe
+	case l.xname == "" || l.uuid == "":
+		return wipeStatus{}, lifecycle.Unavailable.Errorf("the machine does not tell its xname and UUID")
+	}
+	return wipeStatus{}, lifecycle.Conflict.Errorf(
+		"another machine answers as %s: it is %s with UUID %s, and the plan is for %s with UUID %s; "+
+			"find the right one by its console, and look there at /run/lifecycle/wipe/%s before anything else is done to it",
+		m.Node.Name, l.xname, l.uuid, m.Node.XName, m.UUID, token)
+}
+
+func parseWipeStatus(out []byte) wipeStatus {
+	l := wipeStatus{state: "running", detail: "beginning"}
+	for line := range bytes.Lines(out) {
+		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
+		switch tag {
+		case "xname":
+			l.xname = value
+		case "uuid":
+			l.uuid = value
+		case "boot":
+			l.boot = value
+		case "alive":
+			l.alive = true
+		case "absent", "done", "refused", "failed":
+			l.state, l.detail = tag, value
+		case "erasing", "erased":
+			l.writes = true
+			l.detail = strings.TrimSpace(tag + " " + value)
+			if tag == "erased" {
+				l.erased = append(l.erased, value)
+			}
+		}
+	}
+	return l
+}

@@ -1,0 +1,220 @@
+// Package fence wraps transports whose targets cannot detect an old driver. Right before each write,
+// the wrapper checks the run's lease (I6). So a driver that was paused and replaced in the meantime
+// changes nothing when it continues.
+package fence
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// BSS fences the boot script service.
+func BSS(api bss.API) bss.API { return fencedBSS{api} }
+
+// Power fences the BMCs.
+func Power(c power.Controller) power.Controller { return fencedPower{c} }
+
+// Kube fences Kubernetes.
+func Kube(api kube.API) kube.API { return fencedKube{api} }
+
+// Etcd fences the members of etcd.
+func Etcd(c etcd.Cluster) etcd.Cluster { return fencedEtcd{c} }
+
+// CPS fences the content projection service.
+func CPS(p services.Projection) services.Projection { return fencedCPS{p} }
+
+// Runner fences commands that do not check the driver's marker on the node themselves.
+func Runner(r lifecycle.Runner) lifecycle.Runner { return fencedRunner{r} }
+
+// NewReader fences a stream.
+func NewReader(ctx context.Context, r io.Reader) io.Reader { return &fencedReader{ctx: ctx, r: r} }
+
+type fencedBSS struct{ bss.API }
+
+func (f fencedBSS) Patch(ctx context.Context, p bss.Patch) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.Patch(ctx, p)
+}
+
+func (f fencedBSS) Put(ctx context.Context, e bss.Entry) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.Put(ctx, e)
+}
+
+// Lock implements [bss.Locker] where the service's client does.
+func (f fencedBSS) Lock(ctx context.Context, host string) (unlock func(), err error) {
+	if l, ok := f.API.(bss.Locker); ok {
+		return l.Lock(ctx, host)
+	}
+	return func() {}, nil
+}
+
+type fencedPower struct{ power.Controller }
+
+func (f fencedPower) Do(ctx context.Context, b power.BMC, a power.Action) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.Controller.Do(ctx, b, a)
+}
+
+func (f fencedPower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.Controller.SetBoot(ctx, b, boot)
+}
+
+// Permitted implements [power.Permitter] where the controller does.
+func (f fencedPower) Permitted(ctx context.Context, b power.BMC) error {
+	return power.Permitted(ctx, f.Controller, b)
+}
+
+// Store fences a backup store, and keeps the methods of a store that encrypts. Without them, archives would be stored unencrypted.
+func Store(s backup.Store) backup.Store {
+	if sealer, ok := s.(backup.Sealer); ok {
+		return fencedSealer{fencedStore{s}, sealer}
+	}
+	return fencedStore{s}
+}
+
+type fencedSealer struct {
+	fencedStore
+	backup.Sealer
+}
+
+type fencedStore struct{ backup.Store }
+
+func (f fencedStore) Put(ctx context.Context, key string, r io.Reader) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.Store.Put(ctx, key, NewReader(ctx, r))
+}
+
+// fencedReader returns an error when its driver was replaced in the meantime. It checks at the end of the stream, so that an
+// object is not stored, and once per second, so that a driver that continues in the middle soon stops.
+type fencedReader struct {
+	ctx    context.Context
+	r      io.Reader
+	looked time.Time
+}
+
+func (f *fencedReader) Read(p []byte) (int, error) {
+	n, err := f.r.Read(p)
+	if errors.Is(err, io.EOF) || time.Since(f.looked) > time.Second {
+		if lost := lifecycle.CheckLease(f.ctx); lost != nil {
+			return 0, lost
+		}
+		f.looked = time.Now()
+	}
+	return n, err
+}
+
+func (f fencedStore) Delete(ctx context.Context, key string) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.Store.Delete(ctx, key)
+}
+
+type fencedKube struct{ kube.API }
+
+func (f fencedKube) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return kube.Node{}, err
+	}
+	return f.API.PatchNode(ctx, name, p)
+}
+
+func (f fencedKube) DeleteNode(ctx context.Context, name, uid string) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.DeleteNode(ctx, name, uid)
+}
+
+func (f fencedKube) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.CreateObject(ctx, q, manifest)
+}
+
+func (f fencedKube) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.DeleteObject(ctx, q, uid)
+}
+
+func (f fencedKube) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.Evict(ctx, p, grace)
+}
+
+func (f fencedKube) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.API.DeletePod(ctx, p, grace)
+}
+
+// Slots implements [kube.Limiter] where the API does.
+func (f fencedKube) Slots() chan struct{} {
+	if l, ok := f.API.(kube.Limiter); ok {
+		return l.Slots()
+	}
+	return nil
+}
+
+type fencedEtcd struct{ etcd.Cluster }
+
+func (f fencedEtcd) Add(ctx context.Context, peer string) (etcd.Member, error) {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return etcd.Member{}, err
+	}
+	return f.Cluster.Add(ctx, peer)
+}
+
+func (f fencedEtcd) Remove(ctx context.Context, id uint64) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.Cluster.Remove(ctx, id)
+}
+
+type fencedRunner struct{ lifecycle.Runner }
+
+func (f fencedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return lifecycle.Result{}, err
+	}
+	return f.Runner.Run(ctx, node, cmd)
+}
+
+type fencedCPS struct{ services.Projection }
+
+func (f fencedCPS) Project(ctx context.Context, node string) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.Projection.Project(ctx, node)
+}

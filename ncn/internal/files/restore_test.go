@@ -1,0 +1,511 @@
+package files
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// shellRunner runs commands in a shell of this machine, as the SSH server of a node does.
+type shellRunner struct {
+	shell []string
+	path  string // PATH; "" is that of the test
+	kill  int    // kills the shell after so many bytes of a restore's standard input; 0: never
+	end   int    // ends a restore's standard input after so many bytes; 0: where it ends
+}
+
+var errKilledShell = errors.New("the shell was killed")
+
+func (r shellRunner) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	cmd := exec.CommandContext(ctx, r.shell[0], append(r.shell[1:], "-c", c.Script)...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if r.path != "" {
+		cmd.Env = append(os.Environ(), "PATH="+r.path)
+	}
+	var stdout, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if c.Stdout != nil {
+		cmd.Stdout = c.Stdout
+	}
+	stdin, err := cmd.StdinPipe()
+	if err != nil {
+		return lifecycle.Result{}, err
+	}
+	if err := cmd.Start(); err != nil {
+		return lifecycle.Result{}, err
+	}
+	var args strings.Builder
+	for _, a := range c.Args {
+		args.WriteString(a + "\n")
+	}
+	in := io.Reader(strings.NewReader(args.String()))
+	if c.Stdin != nil {
+		in = io.MultiReader(in, c.Stdin)
+	}
+	if limit := max(r.kill, r.end); limit > 0 && c.Name == "ncn.restore" {
+		in = io.LimitReader(in, int64(limit))
+	}
+	n, sent := io.Copy(stdin, in)
+	killed := r.kill > 0 && n == int64(r.kill)
+	if killed {
+		time.Sleep(time.Duration(rand.IntN(3000)) * time.Microsecond) // it is somewhere, or has come to the end of its input
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
+	}
+	_ = stdin.Close()
+	err = cmd.Wait()
+	var exit *exec.ExitError
+	switch {
+	case killed:
+		err = errKilledShell
+	case errors.As(err, &exit):
+		err = &lifecycle.ExitError{Command: c.Name, Status: exit.ExitCode(), Stderr: stderr.String()}
+	case err == nil && !errors.Is(sent, syscall.EPIPE):
+		err = sent
+	}
+	return lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes()}, err
+}
+
+// toolbox is a shell and the programs that it finds.
+type toolbox struct {
+	name  string
+	shell []string
+	path  string
+}
+
+// toolboxes are those that this machine has: its own, and busybox.
+func toolboxes(t *testing.T) []toolbox {
+	t.Helper()
+	all := []toolbox{{"sh", []string{"/bin/sh"}, ""}}
+	if busybox, err := exec.LookPath("busybox"); err == nil {
+		bin := t.TempDir()
+		out, err := exec.CommandContext(t.Context(), busybox, "--install", "-s", bin).CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		all = append(all, toolbox{"busybox", []string{busybox, "sh"}, bin})
+	} else {
+		t.Log("SKIPPED busybox: it is not installed")
+	}
+	return all
+}
+
+// tree is a directory that is backed up and restored.
+type tree struct{ dir string }
+
+func (tr tree) at(name string) string { return filepath.Join(tr.dir, name) }
+
+// put makes a file, a directory ("name/") or a symbolic link ("-> target").
+func (tr tree) put(t *testing.T, name, content string, mode uint32, owner int) {
+	t.Helper()
+	at := tr.at(name)
+	target, link := strings.CutPrefix(content, "-> ")
+	switch {
+	case strings.HasSuffix(name, "/"):
+		require.NoError(t, os.MkdirAll(at, 0o700))
+	case link:
+		require.NoError(t, os.Symlink(target, at))
+	default:
+		require.NoError(t, os.WriteFile(at, []byte(content), 0o600))
+	}
+	require.NoError(t, os.Lchown(at, owner, owner))
+	if !link {
+		require.NoError(t, syscall.Chmod(at, mode))
+		old := time.Unix(1_500_000_000+int64(len(content)), 0)
+		require.NoError(t, os.Chtimes(at, old, old))
+	}
+}
+
+// state is what is known of a path, by its name.
+type state map[string]string
+
+// look describes everything in the tree but the directories in which a restore unpacks, which only their owner may enter.
+func (tr tree) look(t *testing.T) (all state, left int) {
+	t.Helper()
+	all = state{}
+	require.NoError(t, filepath.WalkDir(tr.dir, func(name string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		info, err := os.Lstat(name)
+		if err != nil {
+			return err
+		}
+		if strings.HasPrefix(d.Name(), ".lifecycle-restore-") {
+			left++
+			require.Equal(t, fs.FileMode(0o700), info.Mode().Perm())
+			return fs.SkipDir
+		}
+		stat, _ := info.Sys().(*syscall.Stat_t)
+		text := fmt.Sprintf("%o %d:%d", stat.Mode, stat.Uid, stat.Gid)
+		switch {
+		case info.Mode().IsRegular():
+			content, err := os.ReadFile(name)
+			if err != nil {
+				return err
+			}
+			text += fmt.Sprintf(" %d %d %.100q", info.ModTime().UnixNano(), len(content), content)
+		case info.Mode()&fs.ModeSymlink != 0:
+			target, err := os.Readlink(name)
+			if err != nil {
+				return err
+			}
+			text += " -> " + target
+		}
+		rel, _ := filepath.Rel(tr.dir, name)
+		all[rel] = text
+		return nil
+	}))
+	return all, left
+}
+
+// restoring is a backup of a tree, which is restored with the real scripts.
+type restoring struct {
+	tree
+	backup   Backup
+	box      toolbox
+	was, now state // as it was backed up, and as it is before the restore
+	damage   func(t *testing.T)
+}
+
+func startRestoring(t *testing.T, box toolbox) *restoring {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("SKIPPED a restore in a real shell: the scripts are root's")
+	}
+	dir, err := os.MkdirTemp("/dev/shm", "lifecycle-") // in memory: the script waits until all is on the disk
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
+	tr := tree{dir}
+	linkOwner := 5
+	if box.name == "busybox" {
+		linkOwner = 0 // its tar gives symbolic links no other owner
+	}
+	for _, f := range []struct {
+		name, content string
+		mode          uint32
+		owner         int
+	}{
+		{"ssh/", "", 0o700, 0},
+		{"ssh/authorized_keys", strings.Repeat("ssh-ed25519 GOOD admin\n", 400), 0o600, 0},
+		{"ssh/id_ed25519", "the key\n", 0o400, 0},
+		{"ssh/config", strings.Repeat("Host *\n", 100), 0o644, 0},
+		{"ssh/known", "-> config", 0o777, linkOwner},
+		{"ssh/was a link ", "-> elsewhere", 0o777, 0},
+		{"ssh/-rf", "looks like an option", 0o600, 0},
+		{"above", "a file", 0o600, 0},
+		{"ssh/above", "-> ../above", 0o777, 0}, // where it is unpacked, it leads to the file that it replaces
+		{"ceph/", "", 0o2750, 167},
+		{"ceph/keyring", "[mon.]\n", 0o600, 167},
+		{"ceph/osd/", "", 0o755, 167},
+		{"ceph/osd/" + strings.Repeat("long", 40), "long name", 0o640, 3_000_000},
+		{"ceph/osd/$(reboot) `x` 中文", "odd", 0o640, 167},
+		{"ceph/osd/empty/", "", 0o1777, 0},
+		{"ceph/osd/private/", "", 0o700, 0},
+		{"new/", "", 0o750, 12},
+		{"new/deep/", "", 0o700, 12},
+		{"new/deep/file", "deep", 0o600, 12},
+		{"was a link to a directory/", "", 0o700, 0},
+		{"was a link to a directory/file", "in it", 0o600, 0},
+	} {
+		tr.put(t, f.name, f.content, f.mode, f.owner)
+	}
+	require.NoError(t, os.Link(tr.at("ssh/config"), tr.at("ssh/hard")))
+	was, _ := tr.look(t)
+
+	node := lifecycle.Node{Name: "ncn-w001", XName: "x3000c0s7b0n0"}
+	created := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	prefix := backup.Prefix(node.Name, created, "run-1")
+	r := &restoring{tree: tr, box: box, was: was}
+	r.backup = Backup{
+		Machine: machine.Machine{Node: node, Exec: r.runner(0)}, Store: dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: prefix,
+		Options: append(OptionsOf(node), backup.LinksTo(tr.at("ssh"))),
+	}
+	r.backUp(t)
+
+	r.damage = func(t *testing.T) {
+		t.Helper()
+		entries, err := os.ReadDir(tr.dir)
+		require.NoError(t, err)
+		for _, e := range entries {
+			require.NoError(t, os.RemoveAll(tr.at(e.Name())))
+		}
+		tr.put(t, "ssh/", "", 0o755, 7)
+		tr.put(t, "ssh/authorized_keys", strings.Repeat("ssh-ed25519 OLD admin\n", 300), 0o600, 0)
+		tr.put(t, "ssh/config", "other", 0o600, 0)
+		tr.put(t, "ssh/was a link ", "a file", 0o600, 0)
+		tr.put(t, "ssh/above", "a file", 0o600, 0)
+		tr.put(t, "ssh/came later", "stays", 0o600, 0)
+		tr.put(t, "ceph/", "", 0o700, 0)
+		tr.put(t, "ceph/osd/", "", 0o2755, 167)
+		tr.put(t, "was a link to a directory", "-> ssh", 0o777, 0)
+		r.now, _ = tr.look(t)
+	}
+	return r
+}
+
+func (r *restoring) backUp(t *testing.T) {
+	t.Helper()
+	node := r.backup.Machine.Node
+	_, err := backup.Create(t.Context(), r.backup.Store, r.backup.Prefix, backup.Info{Host: node.Name, XName: node.XName, Run: "run-1"},
+		func(ctx context.Context, tar io.Writer) ([]string, error) {
+			_, err := r.backup.Machine.Exec.Run(ctx, node, backupCommand([]string{strings.TrimPrefix(r.dir, "/")}, tar))
+			return nil, err
+		}, r.backup.Options...)
+	require.NoError(t, err)
+}
+
+func (r *restoring) runner(kill int) shellRunner {
+	return shellRunner{r.box.shell, r.box.path, kill, 0}
+}
+
+func (r *restoring) restore(ctx context.Context, runner lifecycle.Runner) error {
+	b := r.backup
+	b.Machine.Exec = runner
+	return b.restoreStep().Do(ctx)
+}
+
+// requireOldOrNew fails when something is neither as it was before the restore nor as it is after it. A directory that gets
+// another mode and another owner may meanwhile have fewer permissions than before and after.
+func (r *restoring) requireOldOrNew(t *testing.T, where string) {
+	t.Helper()
+	is, _ := r.look(t)
+	for name := range r.now {
+		if _, there := is[name]; !there {
+			require.Contains(t, []string{"was a link to a directory", "ssh/above"}, name, "%s: it is gone", where)
+		}
+	}
+	for name, text := range is {
+		old, wanted := r.now[name], r.was[name]
+		if text == old || text == wanted {
+			continue
+		}
+		mode, dir := permissions(text)
+		before, _ := permissions(old)
+		after, _ := permissions(wanted)
+		require.True(t, dir && old != "" && wanted != "" && mode&^before == 0 && mode&^after == 0,
+			"%s: %s is neither the old nor the new one:\n%s\nold: %s\nnew: %s", where, name, text, old, wanted)
+	}
+}
+
+func permissions(text string) (mode uint64, dir bool) {
+	first, _, _ := strings.Cut(text, " ")
+	all, _ := strconv.ParseUint(first, 8, 32)
+	return all & 0o777, all&0o170000 == 0o040000
+}
+
+// requireRestored fails when a restore has not ended as it should, or has left something.
+func (r *restoring) requireRestored(t *testing.T, where string) {
+	t.Helper()
+	is, left := r.look(t)
+	require.Zero(t, left, "%s: directories of a restore", where)
+	want := maps.Clone(r.was)
+	want["ssh/came later"] = r.now["ssh/came later"]
+	require.Empty(t, cmp.Diff(want, is), where)
+	one, err := os.Stat(r.at("ssh/config"))
+	require.NoError(t, err)
+	two, err := os.Stat(r.at("ssh/hard"))
+	require.NoError(t, err)
+	require.True(t, os.SameFile(one, two), "%s: the hard link", where)
+}
+
+// Killed at any byte of what it is sent, a restore leaves every file as it was, or as it is in the backup. The next restore
+// ends where an undisturbed one does.
+func TestRestoreKilledAtAnyByte(t *testing.T) {
+	for _, box := range toolboxes(t) {
+		t.Run(box.name, func(t *testing.T) {
+			r := startRestoring(t, box)
+			counting := &countingRunner{Runner: r.runner(0)}
+			r.damage(t)
+			require.NoError(t, r.restore(t.Context(), counting))
+			r.requireRestored(t, "undisturbed")
+			seed := uint64(time.Now().UnixNano())
+			t.Logf("%d bytes, seed %d", counting.n, seed)
+			chance := rand.New(rand.NewPCG(seed, 0))
+			for i := range 200 {
+				at := 1 + chance.IntN(counting.n)
+				where := fmt.Sprintf("killed after %d of %d bytes", at, counting.n)
+				r.damage(t)
+				err := r.restore(t.Context(), r.runner(at))
+				require.ErrorIs(t, err, errKilledShell, where)
+				r.requireOldOrNew(t, where)
+				if i%20 == 0 {
+					require.NoError(t, r.restore(t.Context(), r.runner(0)), where)
+					r.requireRestored(t, where)
+				}
+			}
+		})
+	}
+}
+
+// countingRunner counts what a restore is sent.
+type countingRunner struct {
+	lifecycle.Runner
+	n, args int // bytes of all, and of the arguments
+}
+
+func (r *countingRunner) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if c.Name != "ncn.restore" {
+		return r.Runner.Run(ctx, node, c)
+	}
+	for _, a := range c.Args {
+		r.n += len(a) + 1
+	}
+	r.args = r.n
+	c.Stdin = io.TeeReader(c.Stdin, r)
+	return r.Runner.Run(ctx, node, c)
+}
+
+func (r *countingRunner) Write(p []byte) (int, error) {
+	r.n += len(p)
+	return len(p), nil
+}
+
+// Killed before any of the commands that it runs, a restore leaves what it leaves when it is killed at any byte.
+func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
+	r := startRestoring(t, toolbox{"sh", []string{"/bin/sh"}, ""})
+	for k := 1; ; k++ {
+		where := fmt.Sprintf("killed before command %d", k)
+		bin := t.TempDir()
+		for _, name := range []string{"rm", "mkdir", "tar", "sync", "mv", "chmod", "chown"} {
+			tool, err := exec.LookPath(name)
+			require.NoError(t, err)
+			script := fmt.Sprintf("#!/bin/sh\necho >>%[1]s/ran\n[ \"$(wc -l <%[1]s/ran)\" -ne %[2]d ] || { kill -9 $PPID; exit; }\nexec %[3]s \"$@\"\n", bin, k, tool)
+			require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(script), 0o700))
+		}
+		r.damage(t)
+		runner := r.runner(0)
+		runner.path = bin + ":" + os.Getenv("PATH")
+		err := r.restore(t.Context(), runner)
+		r.requireOldOrNew(t, where)
+		if err == nil {
+			require.Greater(t, k, 20, "commands were to be killed")
+			r.requireRestored(t, where)
+			return
+		}
+		if k%5 == 0 {
+			require.NoError(t, r.restore(t.Context(), r.runner(0)), where)
+			r.requireRestored(t, where)
+		}
+	}
+}
+
+// An archive that arrives in part changes nothing, wherever it ends: tar takes one that ends between two files for whole.
+func TestRestoreOfAPartChangesNothing(t *testing.T) {
+	for _, box := range toolboxes(t) {
+		t.Run(box.name, func(t *testing.T) {
+			r := startRestoring(t, box)
+			r.damage(t)
+			counting := &countingRunner{Runner: r.runner(0)}
+			require.NoError(t, r.restore(t.Context(), counting))
+			r.damage(t)
+			const blocks = 4 // of the end marker and the list of steps, which are there or not
+			for at := counting.args + 512; at < counting.n-blocks*512; at += 512 {
+				runner := r.runner(0)
+				runner.end = at
+				require.Error(t, r.restore(t.Context(), runner))
+				is, left := r.look(t)
+				require.Empty(t, cmp.Diff(r.now, is), "after %d of %d bytes", at, counting.n)
+				require.Zero(t, left)
+			}
+		})
+	}
+}
+
+// changingStore gives another archive from the second reading on.
+type changingStore struct {
+	backup.Store
+	other []byte
+	gets  int
+}
+
+func (s *changingStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+	if strings.HasSuffix(key, ".tar.zst") {
+		if s.gets++; s.gets > 1 {
+			return io.NopCloser(bytes.NewReader(s.other)), nil
+		}
+	}
+	return s.Store.Get(ctx, key)
+}
+
+// An archive that changes after it was verified changes nothing on the node.
+func TestRestoreOfAnArchiveThatChanged(t *testing.T) {
+	r := startRestoring(t, toolbox{"sh", []string{"/bin/sh"}, ""})
+	good := r.backup.Store
+	evil := strings.Replace(strings.Repeat("ssh-ed25519 GOOD admin\n", 400), "GOOD", "EVIL", 1)
+	r.put(t, "ssh/authorized_keys", evil, 0o600, 0)
+	r.backup.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
+	r.backUp(t)
+	objects, err := r.backup.Store.List(t.Context(), r.backup.Prefix)
+	require.NoError(t, err)
+	body, err := r.backup.Store.Get(t.Context(), objects[0].Key)
+	require.NoError(t, err)
+	defer body.Close()
+	other, err := io.ReadAll(body)
+	require.NoError(t, err)
+
+	r.damage(t)
+	r.backup.Store = &changingStore{Store: good, other: other}
+	err = r.restore(t.Context(), r.runner(0))
+	require.ErrorIs(t, err, lifecycle.Conflict)
+	require.ErrorContains(t, err, "the archive changed while it was restored")
+	is, left := r.look(t)
+	require.Empty(t, cmp.Diff(r.now, is))
+	require.Zero(t, left)
+}
+
+// A restore into more directories than fit into the arguments of one command succeeds.
+func TestRestoreIntoManyDirectories(t *testing.T) {
+	const dirs, limit = 200, 128 << 10 // bytes of arguments, the least that Linux has
+	small := []string{"/bin/sh", "-c", `ulimit -s 512 && exec /bin/sh "$@"`, "sh"}
+	r := startRestoring(t, toolbox{"sh", small, ""})
+	long := strings.Repeat(strings.Repeat("d", 200)+"/", 4)
+	require.Greater(t, dirs*len(long), limit)
+	for i := range dirs {
+		r.put(t, fmt.Sprintf("%s%d/", long, i), "", 0o750, 3)
+		r.put(t, fmt.Sprintf("%s%d/file", long, i), "good", 0o640, 3)
+	}
+	r.backup.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
+	r.backUp(t)
+	want, _ := r.look(t)
+	for i := range dirs {
+		r.put(t, fmt.Sprintf("%s%d/file", long, i), "changed", 0o600, 0)
+	}
+	require.NoError(t, r.restore(t.Context(), r.runner(0)))
+	is, left := r.look(t)
+	require.Empty(t, cmp.Diff(want, is))
+	require.Zero(t, left)
+}
+
+// GNU tar would read \t in a path that is asked for as a tab.
+func TestBackupOfPathWithBackslash(t *testing.T) {
+	for _, box := range toolboxes(t) {
+		file := filepath.Join(t.TempDir(), `with\tbackslash`)
+		require.NoError(t, os.WriteFile(file, nil, 0o600))
+		var out bytes.Buffer
+		_, err := shellRunner{box.shell, box.path, 0, 0}.Run(t.Context(), lifecycle.Node{}, backupCommand([]string{file[1:]}, &out))
+		require.NoError(t, err, box.name)
+		entries, err := backup.Check(t.Context(), &out)
+		require.NoError(t, err, box.name)
+		require.Len(t, entries, 1, box.name)
+		require.Equal(t, file[1:], entries[0].Path, box.name)
+	}
+}

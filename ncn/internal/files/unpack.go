@@ -1,0 +1,209 @@
+package files
+
+import (
+	"archive/tar"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/ncn/internal/fence"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// unpackName is the beginning of the names of directories in which restore.sh unpacks files. backup.sh skips these directories.
+const unpackName = ".lifecycle-restore-"
+
+// unpack sends the files of an archive to the node. No file on the node changes before files was read to its end without an
+// error, which proves that the archive agrees with the manifest.
+func (f Backup) unpack(ctx context.Context, files io.Reader, m backup.Manifest) error {
+	there, err := f.find(ctx, directories(m))
+	if err != nil {
+		return err
+	}
+	u := newUnpacking(m, there)
+	r, sent := io.Pipe()
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		sent.CloseWithError(guard.Call("the packing", func() error { return u.pack(sent, fence.NewReader(ctx, files)) }))
+	})
+	defer wg.Wait()
+	defer func() { _ = r.Close() }()
+	_, err = f.Machine.Run(ctx, restoreCommand(u.args(), r))
+	return err
+}
+
+// directories returns the directories in a manifest, and their parents. The parents end in "/.", so that a symbolic link to a
+// directory counts as a directory.
+func directories(m backup.Manifest) []string {
+	var all []string
+	listed := map[string]bool{".": true}
+	for _, e := range m.Entries {
+		if e.Type == backup.Dir && !listed[e.Path] {
+			listed[e.Path] = true
+			all = append(all, e.Path)
+		}
+	}
+	for _, e := range m.Entries {
+		for dir := path.Dir(e.Path); !listed[dir]; dir = path.Dir(dir) {
+			listed[dir] = true
+			all = append(all, dir+"/.")
+		}
+	}
+	return all
+}
+
+// unpacking tells where restore.sh unpacks each entry of an archive, and the steps after that.
+type unpacking struct {
+	name  string
+	stay  []string          // directories that the node has
+	uses  []string          // those of them in which something is unpacked
+	above []string          // directories that are made, and that the archive does not list, where they are unpacked
+	at    map[string]string // where an entry is unpacked, by its path; a directory that stays has no such place
+	steps []string
+}
+
+// newUnpacking decides from the directories that exist on the node. A missing directory is unpacked in its nearest existing
+// parent, and renamed with its content.
+func newUnpacking(m backup.Manifest, there map[string]found) *unpacking {
+	u := &unpacking{name: unpackName + rand.Text(), stay: []string{"."}, at: map[string]string{}}
+	stays := map[string]bool{".": true}
+	unlisted := map[string]bool{}
+	dirs := directories(m)
+	slices.Sort(dirs) // a directory comes before what is in it
+	for _, dir := range dirs {
+		name, above := strings.CutSuffix(dir, "/.")
+		unlisted[name] = above
+		if there[dir].isDir() && stays[path.Dir(name)] {
+			stays[name] = true
+			u.stay = append(u.stay, name)
+		}
+	}
+	var moves, last []string
+	done := map[string]bool{}
+	for _, e := range m.Entries {
+		if stays[e.Path] {
+			narrow, rest := adjust(e, there[e.Path])
+			u.steps, last = append(u.steps, narrow...), append(last, rest...)
+			continue
+		}
+		top := e.Path
+		for !stays[path.Dir(top)] {
+			top = path.Dir(top)
+		}
+		beside := path.Dir(top)
+		place := func(p string) string { return path.Join(beside, u.name, strings.TrimPrefix(p, beside+"/")) }
+		u.at[e.Path] = place(e.Path)
+		for dir := path.Dir(e.Path); dir != beside && unlisted[dir]; dir = path.Dir(dir) {
+			u.above = append(u.above, place(dir))
+		}
+		if done[top] {
+			continue
+		}
+		done[top] = true
+		u.uses = append(u.uses, beside)
+		if _, other := there[top]; other { // a file or a link is where a directory is to be
+			moves = append(moves, "remove", "/"+top)
+		}
+		moves = append(moves, "move", "/"+top)
+	}
+	u.steps = slices.Concat(u.steps, moves, last)
+	if len(u.uses) == 0 { // the list of steps needs one
+		u.uses = []string{u.stay[len(u.stay)-1]}
+	}
+	for _, list := range []*[]string{&u.uses, &u.above} {
+		slices.Sort(*list)
+		*list = slices.Compact(*list)
+	}
+	return u
+}
+
+// adjust returns the steps that set the mode and owner of a directory. The steps in narrow only remove permissions, and run
+// before files are moved into the directory, so that the directory never has more permissions than before or afterwards.
+func adjust(e backup.Entry, has found) (narrow, rest []string) {
+	var mode, uid, gid int
+	_, _ = fmt.Sscanf(has.what, "%x:%d:%d", &mode, &uid, &gid)
+	mode &= 0o7777
+	chmod := func(to int) []string { // five digits: with fewer, GNU chmod keeps the set-group-ID bit
+		if to == mode {
+			return nil
+		}
+		mode = to
+		return []string{fmt.Sprintf("mode %05o", to), "/" + e.Path}
+	}
+	narrow = chmod(mode & int(e.Mode))
+	if uid != e.UID || gid != e.GID {
+		rest = append(rest, fmt.Sprintf("owner %d:%d", e.UID, e.GID), "/"+e.Path)
+	}
+	return narrow, append(rest, chmod(int(e.Mode))...)
+}
+
+func (u *unpacking) args() []string {
+	return slices.Concat([]string{u.name}, machine.Counted(u.stay), machine.Counted(u.uses))
+}
+
+// pack writes the archive for restore.sh: the entries of r with the names under which they are unpacked, and then, only if r
+// ended without an error, the list of steps.
+func (u *unpacking) pack(w io.Writer, r io.Reader) error {
+	in, out := tar.NewReader(r), tar.NewWriter(w)
+	for _, dir := range u.above {
+		if err := out.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", Mode: 0o755, ModTime: time.Now(), Format: tar.FormatGNU}); err != nil {
+			return err
+		}
+	}
+	for {
+		h, err := in.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err == nil {
+			err = u.entry(out, h, in)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if _, err := io.Copy(io.Discard, r); err != nil {
+		return err
+	}
+	list := strings.Join(u.steps, "\n") + "\n"
+	h := &tar.Header{Typeflag: tar.TypeReg, Name: path.Join(u.uses[0], u.name, u.name), Mode: 0o600, Size: int64(len(list)), ModTime: time.Now(), Format: tar.FormatGNU}
+	if err := out.WriteHeader(h); err != nil {
+		return err
+	}
+	if _, err := io.WriteString(out, list); err != nil {
+		return err
+	}
+	return out.Close()
+}
+
+// entry writes one entry in a form that every tar supports: busybox ignores the names in pax headers.
+func (u *unpacking) entry(out *tar.Writer, h *tar.Header, content io.Reader) error {
+	at, moved := u.at[path.Clean(h.Name)]
+	if !moved {
+		return nil
+	}
+	to := &tar.Header{
+		Typeflag: h.Typeflag, Name: at, Linkname: h.Linkname, Size: h.Size, Mode: h.Mode, Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime,
+		Format: tar.FormatGNU,
+	}
+	switch h.Typeflag {
+	case tar.TypeDir:
+		to.Name += "/"
+	case tar.TypeLink:
+		to.Linkname = u.at[path.Clean(h.Linkname)]
+	}
+	if err := out.WriteHeader(to); err != nil {
+		return err
+	}
+	_, err := io.Copy(out, content)
+	return err
+}

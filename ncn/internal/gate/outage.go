@@ -1,0 +1,269 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// IDs of the steps that other steps ask about.
+const (
+	stepLock      = "lock"
+	stepMayGoDown = "may-go-down"
+	stepIsBack    = "is-back"
+)
+
+const (
+	detachTimeout  = 10 * time.Minute // Kubernetes detaches by force after 6 minutes
+	recheckTimeout = time.Minute      // for temporary blockers right before an effect
+)
+
+// Outage makes the steps and checks that take one node out of service, and return it.
+type Outage struct {
+	Cluster     Cluster
+	Node        lifecycle.Node
+	BackTimeout time.Duration
+	drains      bool
+}
+
+// NewOutage returns the outage of a plan that finds the node empty, or refuses.
+func NewOutage(c Cluster, node lifecycle.Node, backTimeout time.Duration) Outage {
+	c.KeepsControlPlane = true
+	return Outage{Cluster: c, Node: node, BackTimeout: backTimeout}
+}
+
+// WithDrain returns the outage of a plan that empties the node by itself.
+func (o Outage) WithDrain() Outage {
+	o.drains, o.Cluster.KeepsControlPlane = true, false
+	return o
+}
+
+// CanSpare is [Cluster.CanSpare] for the node.
+func (o Outage) CanSpare(ctx context.Context) error { return o.Cluster.CanSpare(ctx, o.Node) }
+
+// MayGoDown is [Cluster.MayGoDown] for the node.
+func (o Outage) MayGoDown(ctx context.Context) error { return o.Cluster.MayGoDown(ctx, o.Node) }
+
+// CheckNotInUse is [Cluster.CheckNotInUse] for the node.
+func (o Outage) CheckNotInUse(ctx context.Context) error { return o.Cluster.CheckNotInUse(ctx, o.Node) }
+
+// CouldSpare is CanSpare for blockers that need a person. A run waits for the others.
+func (o Outage) CouldSpare(ctx context.Context) error { return ignoreTemporary(o.CanSpare(ctx)) }
+
+// CouldEvict is [Cluster.CheckEvictable] for blockers that need a person.
+func (o Outage) CouldEvict(ctx context.Context) error {
+	return ignoreTemporary(o.Cluster.CheckEvictable(ctx, o.Node))
+}
+
+// CouldGoDown is MayGoDown for blockers that need a person. Pods are none if the plan drains.
+func (o Outage) CouldGoDown(ctx context.Context) error {
+	if o.drains {
+		return o.CouldSpare(ctx)
+	}
+	return ignoreTemporary(o.MayGoDown(ctx))
+}
+
+func ignoreTemporary(err error) error {
+	if IsTemporary(err) {
+		return nil
+	}
+	return err
+}
+
+// CheckHealthCommand refuses a node that lacks the site's health command. Other failures of the
+// command may be the reason for the outage.
+func (o Outage) CheckHealthCommand(ctx context.Context) error {
+	if o.Cluster.CheckHealth == nil {
+		return nil
+	}
+	const notFound = 127
+	if exit, ok := errors.AsType[*lifecycle.ExitError](o.Cluster.CheckHealth(ctx, o.Node)); ok && exit.Status == notFound {
+		return lifecycle.Invalid.Errorf("the node lacks the site's health command; correct or install it: %w", exit)
+	}
+	return nil
+}
+
+// WaitForCapacity waits until the cluster can do without the node, whatever the blocker.
+func (o Outage) WaitForCapacity(ctx context.Context) error {
+	return lifecycle.Wait(ctx, o.Capacity(), o.Cluster.Poll, step.CapacityTimeout, func(ctx context.Context) (bool, string, error) {
+		err := o.CanSpare(ctx)
+		if errors.As(err, new(*Blocker)) {
+			return false, err.Error(), lifecycle.SafePoint(ctx)
+		}
+		return err == nil, "", err
+	})
+}
+
+// Capacity names what WaitForCapacity waits for.
+func (o Outage) Capacity() string {
+	if o.Node.Role == lifecycle.Master {
+		return "every other master to be in service before " + o.Node.Name + " is drained"
+	}
+	return "another worker to take the pods of " + o.Node.Name
+}
+
+// await waits for a gate. The run can be stopped or canceled meanwhile.
+func (o Outage) await(ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error) error {
+	o.Cluster.Interruptible = true
+	return o.Cluster.Wait(ctx, what, timeout, func(ctx context.Context) error { return check(ctx, o.Node) })
+}
+
+// CanSpareStep waits until the other nodes of the role, etcd and Ceph can do without the node.
+func (o Outage) CanSpareStep() lifecycle.Step {
+	timeout := step.SettleTimeout
+	if o.Node.Role == lifecycle.Worker {
+		timeout = step.CapacityTimeout
+	}
+	return lifecycle.Step{
+		ID: "can-spare", Effect: lifecycle.Read, Timeout: timeout + time.Minute,
+		Summary: "wait until the cluster can do without " + o.Node.Name,
+		Help:    "Bring back the node that the reason names.",
+		Before: func(ctx context.Context) error {
+			if lifecycle.InDryRun(ctx) { // shows what the run would wait for
+				return o.Cluster.MayBegin(ctx, o.Node)
+			}
+			return nil
+		},
+		Do: func(ctx context.Context) error {
+			return o.await(ctx, "the cluster to be able to do without "+o.Node.Name, timeout, o.Cluster.MayBegin)
+		},
+	}
+}
+
+// MayGoDownStep waits for the gate, after the checks in before.
+func (o Outage) MayGoDownStep(before ...step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: stepMayGoDown, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
+		Summary: "wait until " + o.Node.Name + " has no pods and no volumes, and can be spared",
+		Help:    "Evict the pods that the reason names, or find out why their volumes are still attached.",
+		Before:  step.All(before...),
+		Do: func(ctx context.Context) error {
+			return o.await(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.checkMayGoDown)
+		},
+	}
+}
+
+// checkMayGoDown is the gate for a run, which must still hold the lock that it took.
+func (o Outage) checkMayGoDown(ctx context.Context, node lifecycle.Node) error {
+	if err := o.Cluster.MayGoDown(ctx, node); err != nil || !step.Succeeded(ctx, stepLock) || step.Succeeded(ctx, "wipe") {
+		return err
+	}
+	held, err := o.Cluster.HoldsLock(ctx, node)
+	if err == nil && !held {
+		return &Blocker{Reason: "somebody has removed the lock of this run; make a new plan"}
+	}
+	return err
+}
+
+// Recheck asks the gate again right before an effect, because the run may have been interrupted.
+func (o Outage) Recheck(ctx context.Context) error {
+	if lifecycle.InDryRun(ctx) {
+		if o.drains {
+			return lifecycle.NotYet
+		}
+		return o.Cluster.MayGoDown(ctx, o.Node)
+	}
+	var last error
+	err := o.Cluster.Wait(ctx, o.Node.Name+" to be ready to go down", recheckTimeout, func(ctx context.Context) error {
+		err := o.checkMayGoDown(ctx, o.Node)
+		if ctx.Err() == nil {
+			last = err
+		}
+		return err
+	})
+	if errors.Is(err, lifecycle.Timeout) && IsTemporary(last) {
+		err = last // the run would retry a Timeout
+	}
+	return err
+}
+
+// LockStep takes the Lease of the node's role.
+func (o Outage) LockStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: stepLock, Effect: lifecycle.Idempotent, Temporary: true,
+		Summary: "keep other runs from taking a " + string(o.Node.Role) + " node down",
+		Help:    "Another run has a node of this role out of service. Wait for that run, or cancel it.",
+		Before:  func(ctx context.Context) error { return o.Cluster.CheckLock(ctx, o.Node) },
+		Do: func(ctx context.Context) error {
+			return o.Cluster.Wait(ctx, "Kubernetes, to take the lock", 5*time.Minute, func(ctx context.Context) error {
+				return o.Cluster.Lock(ctx, o.Node)
+			})
+		},
+	}
+}
+
+// UnlockStep releases the Lease.
+func (o Outage) UnlockStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "unlock", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + time.Minute,
+		Summary: "let other runs take a " + string(o.Node.Role) + " node down",
+		Help:    "The next run with this journal takes the Lease over.",
+		Do: func(ctx context.Context) error {
+			return o.Cluster.Wait(ctx, "Kubernetes, to release the lock", step.SettleTimeout, func(ctx context.Context) error {
+				return o.Cluster.Unlock(ctx, o.Node)
+			})
+		},
+	}
+}
+
+// IsBackStep waits for new evidence that the node works (I17).
+func (o Outage) IsBackStep() lifecycle.Step {
+	o.Cluster.Interruptible = true
+	return lifecycle.Step{
+		ID: stepIsBack, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
+		Summary: "wait until " + o.Node.Name + " is up, and healthy in the cluster",
+		Help:    "The node stays cordoned. Repair it, then run the operation uncordon.",
+		Do:      func(ctx context.Context) error { return o.Cluster.WaitBack(ctx, o.Node, o.BackTimeout) },
+	}
+}
+
+// MemberStep waits until a master is healthy in etcd.
+func (o Outage) MemberStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "etcd-member", Effect: lifecycle.Read, Timeout: step.BootTimeout,
+		Summary: "wait until " + o.Node.Name + " is healthy in etcd",
+		Help:    "Check the log of etcd on the node.",
+		Do:      func(ctx context.Context) error { return o.Cluster.WaitMember(ctx, o.Node, step.BootTimeout) },
+	}
+}
+
+// UncordonStep undoes the run's cordon, however the run ends, unless the node is not back (I17).
+// leftBy is the failed run whose cordon this run takes over, or "".
+func (o Outage) UncordonStep(leftBy string) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "uncordon", Effect: lifecycle.Idempotent, Timeout: o.BackTimeout + step.SettleTimeout + time.Minute,
+		Summary: "undo this run's cordon of " + o.Node.Name + ", if the node is back",
+		Help:    "Check Kubernetes, then run the operation uncordon.",
+		Do: func(ctx context.Context) error {
+			if !o.MayTakePods(ctx) {
+				lifecycle.Remark(ctx, o.Node.Name+" stays cordoned, because it is not back; repair the node, and uncordon it")
+				return ctx.Err()
+			}
+			opts := []kube.Option{kube.WithTimeout(step.SettleTimeout), kube.WithPoll(o.Cluster.Poll)}
+			err := kube.Uncordon(ctx, o.Cluster.Kube, o.Node.Name, opts...)
+			if err == nil && leftBy != "" && step.Succeeded(ctx, stepIsBack) {
+				err = kube.Uncordon(ctx, o.Cluster.Kube, o.Node.Name, append(opts, kube.WithOwner(leftBy))...)
+			}
+			return err
+		},
+	}
+}
+
+// MayTakePods reports, at the end of a run, whether the node never went down, or is back.
+func (o Outage) MayTakePods(ctx context.Context) bool {
+	switch {
+	case step.Succeeded(ctx, stepIsBack), !step.Succeeded(ctx, stepMayGoDown):
+		return true
+	case step.Failed(ctx, "power-on", "boot-script", "boot", "configured", stepIsBack): // the run has waited already
+		return false
+	}
+	timeout := o.BackTimeout
+	if step.Succeeded(ctx, "boot") || step.Tried(ctx, stepIsBack) { // no boot is left to wait for
+		timeout = min(timeout, 2*time.Minute)
+	}
+	return o.Cluster.WaitBack(ctx, o.Node, timeout) == nil
+}

@@ -1,0 +1,270 @@
+package goss
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// SwitchAdmin is the name of the switch administrator's password in the credentials.
+const SwitchAdmin = "switch-admin"
+
+const (
+	upgradeSuites = "ncn-upgrade-tests-"
+	gossCache     = 6 * time.Second // goss serve keeps an answer for 5 s by default
+	validatePoll  = 30 * time.Second
+	suiteTimeout  = 15 * time.Minute // of one answer
+)
+
+// Validator runs test suites on a node until they pass.
+type Validator struct {
+	Machine machine.Machine // its Exec may be nil
+	// Checks asks the node's goss server. Checks may be nil.
+	Checks interface {
+		Check(ctx context.Context, node lifecycle.Node, suite string) (Answer, error)
+	}
+	Credentials lifecycle.Credentials // may be nil
+	Suites      []string              // default: those of the node's role that have a transport
+	Window      time.Duration         // in which failed suites are retried; 0 runs each once
+	Report      []func(*Report)
+}
+
+func (c Validator) suites() []string {
+	if len(c.Suites) > 0 {
+		return c.Suites
+	}
+	var names []string
+	if c.Checks != nil {
+		names = append(names, "ncn-healthcheck-"+string(c.Machine.Node.Role))
+	}
+	if c.Machine.Exec != nil {
+		names = append(names, upgradeSuites+string(c.Machine.Node.Role))
+	}
+	return names
+}
+
+// CheckTransports refuses suites that cannot be run.
+func (c Validator) CheckTransports(context.Context) error {
+	if len(c.suites()) == 0 {
+		return lifecycle.Invalid.Errorf("Site.Checks and Site.Exec are nil; set one of them")
+	}
+	for _, name := range c.suites() {
+		switch overSSH := strings.HasPrefix(name, upgradeSuites); {
+		case overSSH && c.Machine.Exec == nil:
+			return lifecycle.Invalid.Errorf("Site.Exec is nil; set it")
+		case !overSSH && c.Checks == nil:
+			return lifecycle.Invalid.Errorf("Site.Checks is nil; set it")
+		}
+	}
+	return nil
+}
+
+// Step returns the step "validate".
+func (c Validator) Step() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "validate", Effect: lifecycle.Read, Timeout: c.Window + suiteTimeout,
+		Summary: "run the tests of " + c.Machine.Node.Name + " until they pass: " + strings.Join(c.suites(), ", "),
+		Help:    "Repair what the failed tests name, then run the operation validate.",
+		Do:      c.validate,
+	}
+}
+
+func (c Validator) validate(ctx context.Context) error {
+	if err := c.CheckTransports(ctx); err != nil { // the run may have been resumed with another Site
+		return err
+	}
+	v := &validation{config: c, before: map[string]Answer{}, report: Report{Host: c.Machine.Node.Name}}
+	for _, name := range c.suites() {
+		unanswered := lifecycle.Unavailable.Errorf("no answer yet")
+		v.report.Suites = append(v.report.Suites, Suite{Name: name, Tests: []Test{}, Err: unanswered})
+	}
+	err := v.run(ctx)
+	for i := range v.report.Suites {
+		if s := &v.report.Suites[i]; s.Err != nil {
+			s.Problem = s.Err.Error()
+		}
+	}
+	for _, tell := range c.Report {
+		tell(&v.report)
+	}
+	return err
+}
+
+// validation is a running validation.
+type validation struct {
+	config Validator
+	before map[string]Answer // by suite: time of the first request, and start of the tests in the last answer
+	report Report
+}
+
+func (v *validation) run(ctx context.Context) error {
+	window := v.config.Window
+	var err error
+	if window == 0 {
+		err = lifecycle.Wait(ctx, v.report.Host+" to run its tests anew", time.Second, gossCache, func(ctx context.Context) (bool, string, error) {
+			_, why, err := v.runFailedSuites(ctx)
+			return !slices.ContainsFunc(v.report.Suites, Suite.stale), why, err
+		})
+	} else {
+		err = lifecycle.Wait(ctx, v.report.Host+" to pass its tests", cmp.Or(v.config.Machine.Poll, validatePoll), window, v.runFailedSuites)
+	}
+	if err != nil && (lifecycle.KindOf(err) != lifecycle.Timeout || ctx.Err() != nil) {
+		return err
+	}
+	if v.report.Passed() {
+		return nil
+	}
+	return lifecycle.Wrap(&lifecycle.Error{Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.report, For: window}}, "ncn.Validate", v.report.Host)
+}
+
+// runFailedSuites runs the suites that have not passed yet.
+func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, err error) {
+	for i := range v.report.Suites {
+		s := &v.report.Suites[i]
+		if s.Asked > 0 && (s.passed() || v.config.Window == 0 && !s.stale()) {
+			continue
+		}
+		if err := lifecycle.SafePoint(ctx); err != nil {
+			return false, "", err
+		}
+		if err := v.ask(ctx, s); err != nil {
+			return false, "", err
+		}
+	}
+	why = v.why()
+	return why == "", why, nil
+}
+
+// ask runs one suite. A returned error is final; temporary ones are stored in s.
+func (v *validation) ask(ctx context.Context, s *Suite) error {
+	within, cancel := context.WithTimeout(ctx, suiteTimeout)
+	defer cancel()
+	if s.Asked == 0 { // a node that does not answer takes minutes
+		lifecycle.Notify(ctx, "the suite "+s.Name, "")
+	}
+	answer, err := v.answer(within, s.Name)
+	if err == nil {
+		err = answer.check()
+	}
+	if err != nil && ctx.Err() != nil {
+		return err // keep the earlier result
+	}
+	s.Asked++
+	if err != nil {
+		s.Err, s.Tests = err, []Test{}
+		if isTemporary(err) {
+			return nil
+		}
+		return err
+	}
+	s.Err, s.Tests = v.stale(s.Name, answer), answer.Tests
+	return nil
+}
+
+// isTemporary reports whether the error may disappear when the node has finished starting: its services and the packages with the
+// tests come late.
+func isTemporary(err error) bool {
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Unknown:
+		return true
+	}
+	return errors.As(err, new(*lifecycle.ExitError))
+}
+
+// stale refuses an answer that is older than the first request, or that is the same run of the tests as the answer before.
+// Answers younger than the first request may come from a cache.
+func (v *validation) stale(suite string, a Answer) error {
+	before, asked := v.before[suite]
+	if !asked || a.Asked.Before(before.Asked) { // the node's clock was set back
+		before.Asked = a.Asked
+	}
+	since := before.Asked
+	if a.Started.Equal(before.Started) {
+		since = a.Asked
+	}
+	v.before[suite] = Answer{Asked: before.Asked, Started: a.Started}
+	if a.Started.IsZero() || !a.Started.Before(since) {
+		return nil
+	}
+	return &StaleError{Suite: suite, Started: a.Started, Since: since}
+}
+
+// why describes the failing suites in one line, or returns "".
+func (v *validation) why() string {
+	for _, s := range v.report.Suites {
+		if s.Err != nil {
+			return s.Name + ": " + s.Err.Error()
+		}
+	}
+	failed := v.report.Failed()
+	switch len(failed) {
+	case 0:
+		return ""
+	case 1:
+		return failed[0].Title + ": " + failed[0].Message
+	}
+	return fmt.Sprintf("%s: %s; and %d more", failed[0].Title, failed[0].Message, len(failed)-1)
+}
+
+func (v *validation) answer(ctx context.Context, suite string) (Answer, error) {
+	if strings.HasPrefix(suite, upgradeSuites) {
+		return v.runSuite(ctx, suite)
+	}
+	return v.config.Checks.Check(ctx, v.config.Machine.Node, suite)
+}
+
+// runSuite runs a suite over SSH, where nothing is cached.
+func (v *validation) runSuite(ctx context.Context, suite string) (Answer, error) {
+	password, err := v.switchPassword(ctx)
+	if err != nil {
+		return Answer{}, err
+	}
+	cmd := machine.Command("ncn.validate", suite)
+	cmd.Stdin = strings.NewReader(password.Reveal() + "\n")
+	out, err := v.config.Machine.Run(ctx, cmd)
+	var exit *lifecycle.ExitError
+	if errors.As(err, &exit) {
+		clean := *exit
+		clean.Stderr = hide(clean.Stderr, password)
+		return Answer{}, fmt.Errorf("the suite cannot be run: %w", &clean)
+	}
+	if err != nil {
+		return Answer{}, err
+	}
+	a, err := Parse(out.Stdout, password)
+	if err != nil {
+		return Answer{}, fmt.Errorf("%w; it wrote %q", err, printable.Line(hide(string(out.Stderr), password), maxMessage))
+	}
+	return a, nil
+}
+
+// switchPassword returns the password for a worker's tests of the switches (CASMINST-6734).
+func (v *validation) switchPassword(ctx context.Context) (lifecycle.Secret, error) {
+	if v.config.Machine.Node.Role != lifecycle.Worker || v.config.Credentials == nil {
+		return lifecycle.Secret{}, nil
+	}
+	c, err := v.config.Credentials.Credential(ctx, SwitchAdmin)
+	if errors.Is(err, lifecycle.NotFound) {
+		return lifecycle.Secret{}, nil
+	}
+	if err == nil && strings.ContainsAny(c.Password.Reveal(), "\n\x00") {
+		err = lifecycle.Invalid.Errorf("the password of %s contains a newline or NUL; correct it", SwitchAdmin)
+	}
+	return c.Password, err
+}
+
+// hide removes secrets from a program's output.
+func hide(s string, secrets ...lifecycle.Secret) string {
+	for _, secret := range secrets {
+		s = secret.Redact(s)
+	}
+	return s
+}

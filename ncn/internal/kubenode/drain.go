@@ -1,0 +1,174 @@
+package kubenode
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/ncn/services"
+)
+
+// Drain evicts the pods of a node.
+type Drain struct {
+	Node     Node
+	Outage   gate.Outage
+	Policy   kube.Policy
+	Timeout  time.Duration
+	Services Services
+	// GoesDown tells that the node loses its power afterwards. Postgres leaders then move away first,
+	// and pods that no kubelet can end go down with the node.
+	GoesDown bool
+	// RemovesNode tells that the Node object is deleted afterwards, and its cordon with it.
+	RemovesNode bool
+}
+
+// Step cordons the node and evicts its pods, after the checks in before.
+func (d Drain) Step(before ...step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "drain", Effect: lifecycle.Idempotent,
+		Timeout: 3*step.SettleTimeout + step.CapacityTimeout + d.Timeout + time.Minute,
+		Summary: "cordon " + d.Outage.Node.Name + ", and evict its pods",
+		Help:    "Check the pods and disruption budgets that the reason names. A drain that fails undoes its cordon.",
+		Done: func(ctx context.Context) (bool, error) {
+			return d.holds(ctx, func(p *kube.Prediction) bool { return p.Cordoned && p.Empty() })
+		},
+		Before: step.All(step.All(before...), d.Outage.CouldSpare, d.Outage.CouldEvict),
+		Do:     d.drain,
+	}
+}
+
+// Predict tells what the drain would do now.
+func (d Drain) Predict(ctx context.Context) (*kube.Prediction, error) {
+	return kube.Predict(ctx, d.Node.API, d.Outage.Node.Name, d.options()...)
+}
+
+func (d Drain) options() []kube.Option {
+	opts := d.Node.options(kube.WithPolicy(d.Policy), kube.WithTimeout(d.Timeout))
+	if d.GoesDown {
+		opts = append(opts, kube.SkipStrandedPods())
+	}
+	if d.Node.IsOff != nil {
+		opts = append(opts, kube.WithProof(d.Node.IsOff))
+	}
+	return opts
+}
+
+// drain cordons the node while another worker can take its pods, and evicts them. After a failure it uncordons the node.
+func (d Drain) drain(ctx context.Context) error {
+	node := d.Outage.Node.Name
+	err := d.recheckDatabases(ctx)
+	if err == nil {
+		err = d.cordon(ctx)
+	}
+	if err == nil && d.GoesDown {
+		err = services.MovePostgresLeaders(ctx, d.Services.worker(), d.Services.options()...)
+	}
+	if err == nil {
+		err = kube.Drain(ctx, d.Node.API, node, d.options()...)
+	}
+	if err == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
+	defer cancel()
+	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.options()...))
+}
+
+// recheckDatabases repeats the checks from before the backup, because that may be long ago, and other nodes may have been drained
+// since. Once the node's own drain has begun, the checks are skipped: the drain itself may make them fail.
+func (d Drain) recheckDatabases(ctx context.Context) error {
+	if !d.GoesDown {
+		return nil
+	}
+	n, err := d.Node.API.Node(ctx, d.Outage.Node.Name)
+	if err != nil {
+		return err
+	}
+	ready, _ := n.Ready() // a node that is not ready serves no database
+	if kube.CordonedBy(n) == step.RunID(ctx) || !ready {
+		return nil
+	}
+	if err := services.EtcdPods(ctx, d.Node.API, d.Services.options()...); err != nil {
+		return err
+	}
+	return services.Postgres(ctx, d.Node.API, d.Services.options()...)
+}
+
+// cordon cordons the node. Two workers that are drained at the same time must not wait for each other for ever. So if no worker
+// is left to take the pods, cordon uncordons the node again, and waits. The node whose name comes first tries again first.
+func (d Drain) cordon(ctx context.Context) error {
+	for {
+		if err := d.Outage.WaitForCapacity(ctx); err != nil {
+			return err
+		}
+		if err := kube.Cordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.options()...); err != nil {
+			return err
+		}
+		if err := d.checkNoForeignCordon(ctx); err != nil {
+			return err
+		}
+		if err := d.Outage.CanSpare(ctx); !errors.As(err, new(*gate.Blocker)) {
+			return err
+		}
+		nodes, err := d.Node.API.Nodes(ctx)
+		if err != nil {
+			return err
+		}
+		if err := kube.Uncordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.options()...); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(nodes, func(n kube.Node) bool { return kube.CordonedBy(n) != "" && n.Name < d.Outage.Node.Name }) {
+			lifecycle.Notify(ctx, d.Outage.Capacity(), "another node is drained first")
+			if err := step.Sleep(ctx, 2*d.Node.Machine.Interval()); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// checkNoForeignCordon refuses if somebody else has cordoned the node since planning: the cordon would be lost with the Node object.
+func (d Drain) checkNoForeignCordon(ctx context.Context) error {
+	if !d.RemovesNode {
+		return nil
+	}
+	n, err := d.Node.API.Node(ctx, d.Outage.Node.Name)
+	by := kube.CordonedBy(n)
+	if err == nil && n.Unschedulable && by != step.RunID(ctx) && (by == "" || by != d.Node.LeftBy) && !d.Node.Memory.Cordoned {
+		err = lifecycle.Precondition.Errorf(
+			"somebody cordoned the node after the plan was made, and the cordon would be lost; ask why, and make a new plan")
+	}
+	return err
+}
+
+// holds tests the current prediction. A node that was not in Kubernetes at planning may still be missing.
+func (d Drain) holds(ctx context.Context, test func(*kube.Prediction) bool) (bool, error) {
+	p, err := d.Predict(ctx)
+	switch {
+	case errors.Is(err, lifecycle.NotFound) && d.Node.Memory.UID == "":
+		return true, nil
+	case errors.Is(err, lifecycle.NotFound):
+		return false, lifecycle.Precondition.Errorf("the node was in Kubernetes when the plan was made, and is not any more; " +
+			"check that this is the right cluster, and make a new plan")
+	case err != nil || !test(p):
+		return false, err
+	}
+	return true, d.checkNoForeignCordon(ctx)
+}
+
+// CheckCordoned refuses a node that somebody has uncordoned since its drain.
+func (d Drain) CheckCordoned(ctx context.Context) error {
+	if lifecycle.InDryRun(ctx) {
+		return nil
+	}
+	cordoned, err := d.holds(ctx, func(p *kube.Prediction) bool { return p.Cordoned })
+	if err == nil && !cordoned {
+		err = lifecycle.Precondition.Errorf(
+			"the node was drained, but is no longer cordoned: find out who uses it, and make a new plan")
+	}
+	return err
+}

@@ -1,0 +1,218 @@
+// Package kubenode takes a master or worker out of Kubernetes, and returns it: drain, cordons, the
+// removal of the Node object, and the services that run on workers.
+package kubenode
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+const undoTimeout = 30 * time.Second
+
+// Node is a node in Kubernetes.
+type Node struct {
+	API     kube.API
+	Machine machine.Machine // its Exec may be nil
+	Memory  kube.Memory     // the node's state to restore; without a UID if it was not in Kubernetes
+	LeftBy  string          // the ended run whose cordon this plan takes over, or ""
+	// HasEnded reports whether a run is known to have ended.
+	HasEnded func(ctx context.Context, run string) bool
+	// IsOff proves that the node is off. nil means that no proof is possible.
+	IsOff func(context.Context) (bool, error)
+}
+
+func (n Node) options(more ...kube.Option) []kube.Option {
+	if n.Machine.Poll > 0 {
+		return append(more, kube.WithPoll(n.Machine.Poll))
+	}
+	return more
+}
+
+// memory returns Memory, always with the node's name.
+func (n Node) memory() kube.Memory {
+	m := n.Memory
+	m.Node = n.Machine.Node.Name
+	return m
+}
+
+// RemoveStep deletes the Node object, while the machine is proven to be off.
+func (n Node) RemoveStep() lifecycle.Step {
+	name := n.Machine.Node.Name
+	return lifecycle.Step{
+		ID: "remove", Effect: lifecycle.Idempotent, Summary: "remove " + name + " from Kubernetes, while it is off",
+		Help: "Check that the BMC reports the node off, and that no machine answers at its address.",
+		Done: func(ctx context.Context) (bool, error) {
+			if n.Memory.UID == "" {
+				return true, nil
+			}
+			now, err := n.API.Node(ctx, name)
+			if errors.Is(err, lifecycle.NotFound) {
+				return true, nil
+			}
+			return err == nil && now.UID != n.Memory.UID, err
+		},
+		Do: func(ctx context.Context) error {
+			return kube.Remove(ctx, n.API, n.Memory, n.options(kube.WithTimeout(step.SettleTimeout), kube.WithProof(n.IsOff))...)
+		},
+	}
+}
+
+// RejoinStep waits for the node, and restores its Memory.
+func (n Node) RejoinStep() lifecycle.Step {
+	node := n.Machine.Node.Name
+	return lifecycle.Step{
+		ID: "rejoin", Effect: lifecycle.Idempotent, Timeout: step.BootTimeout,
+		Summary: "wait until " + node + " is back in Kubernetes and ready, and restore its labels and taints",
+		Help:    "Check the node's kubelet, then run the operation post-rebuild-kube.",
+		Done: func(ctx context.Context) (bool, error) {
+			if lifecycle.InDryRun(ctx) {
+				return false, nil
+			}
+			ok, _, err := kube.Rejoined(ctx, n.API, n.memory())
+			return ok, err
+		},
+		Do: func(ctx context.Context) error {
+			return kube.Rejoin(ctx, n.API, n.memory(), n.options(kube.WithTimeout(step.BootTimeout))...)
+		},
+	}
+}
+
+// UncordonStep undoes the cordon of an ended run, and refuses other cordons (I8).
+func (n Node) UncordonStep() lifecycle.Step {
+	name := n.Machine.Node.Name
+	return lifecycle.Step{
+		ID: "uncordon", Effect: lifecycle.Idempotent, Summary: "put " + name + " back into service",
+		Help: "Only the cordon of a run that has ended is undone. An administrator's cordon is kept.",
+		Done: func(ctx context.Context) (bool, error) {
+			now, err := n.API.Node(ctx, name)
+			return err == nil && !now.Unschedulable, err
+		},
+		Before: n.mayUncordon,
+		Do:     func(ctx context.Context) error { return kube.Uncordon(ctx, n.API, name, kube.AnyOwner()) },
+	}
+}
+
+func (n Node) mayUncordon(ctx context.Context) error {
+	name := n.Machine.Node.Name
+	now, err := n.API.Node(ctx, name)
+	if err != nil || !now.Unschedulable {
+		return err
+	}
+	if n.Machine.Exec != nil {
+		if id, err := n.Machine.Inspect(ctx); err == nil && id.Wiped != "" {
+			return lifecycle.Precondition.Errorf("the node is wiped, and cannot run pods; rebuild it")
+		}
+	}
+	by := kube.CordonedBy(now)
+	switch {
+	case n.HasEnded(ctx, by), kube.CordonedOutsideRun(now):
+		return nil
+	case by == "":
+		return lifecycle.Precondition.Errorf(
+			"somebody else cordoned the node; ask that person to uncordon it: kubectl uncordon %s", name)
+	}
+	return lifecycle.Precondition.Errorf("%s cordoned the node, and may not have ended: resume or cancel that run, "+
+		"or, if there is no such run, kubectl uncordon %s", by, name)
+}
+
+// UncordonLeftStep undoes the cordon of an ended run, and keeps other cordons.
+func (n Node) UncordonLeftStep() lifecycle.Step {
+	name := n.Machine.Node.Name
+	return lifecycle.Step{
+		ID: "uncordon", Effect: lifecycle.Idempotent, Summary: "put " + name + " back into service",
+		Help: "Check Kubernetes, then run the operation uncordon.",
+		Do: func(ctx context.Context) error {
+			now, err := n.API.Node(ctx, name)
+			if err != nil || !n.HasEnded(ctx, kube.CordonedBy(now)) {
+				return err
+			}
+			return kube.Uncordon(ctx, n.API, name, n.options(kube.AnyOwner())...)
+		},
+	}
+}
+
+// UncordonAfterRebuildStep undoes this run's cordon, unless the node is half erased, half installed
+// or not back: such a node must get no new pods.
+func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.Context) bool) lifecycle.Step {
+	name := n.Machine.Node.Name
+	return lifecycle.Step{
+		ID: "uncordon", Effect: lifecycle.Idempotent, Timeout: 2*step.BootTimeout + o.BackTimeout,
+		Summary: "undo this run's cordon of " + name,
+		Help:    "If the node was erased and its files are not restored, keep it out of service, and rebuild it.",
+		Do: func(ctx context.Context) error {
+			isWiped := step.Succeeded(ctx, "wipe")
+			if isWiped && (!step.Succeeded(ctx, "restore") || !step.Succeeded(ctx, "rejoin")) {
+				return n.keepCordoned(ctx)
+			}
+			if isWiped && !o.MayTakePods(ctx) { // the new Node has registered without a cordon
+				lifecycle.Remark(ctx, name+" is cordoned, because it is not back; repair the node, and uncordon it")
+				return kube.Cordon(ctx, n.API, name, n.options()...)
+			}
+			return lifecycle.Wait(ctx, "Kubernetes, to take the cordon of "+name+" back", n.Machine.Interval(), step.SettleTimeout,
+				func(ctx context.Context) (bool, string, error) { return true, "", n.uncordon(ctx, mayBeErased) })
+		},
+	}
+}
+
+// keepCordoned cordons a node that was erased and not restored, and puts its labels and taints back. If the node was turned on, its new
+// system may register itself in Kubernetes after the run was canceled or has failed.
+func (n Node) keepCordoned(ctx context.Context) error {
+	node, timeout := n.Machine.Node.Name, step.BootTimeout
+	if !step.Tried(ctx, "power-on") {
+		timeout = undoTimeout
+	}
+	var now kube.Node
+	err := lifecycle.Wait(ctx, node+" to register in Kubernetes, so that it can be cordoned", n.Machine.Interval(), timeout,
+		func(ctx context.Context) (bool, string, error) {
+			err := kube.Cordon(ctx, n.API, node, n.options()...)
+			if err == nil {
+				now, err = n.API.Node(ctx, node)
+			}
+			if errors.Is(err, lifecycle.NotFound) {
+				return false, "it is not registered", nil
+			}
+			return err == nil, "", err
+		})
+	if err != nil {
+		return lifecycle.KindOf(err).Errorf(
+			"the node is half installed, and could not be cordoned; keep it out of service, or rebuild it: %w", err)
+	}
+	why := "it was erased, and its files are not restored; rebuild it"
+	if step.Succeeded(ctx, "restore") {
+		why = "it has not rejoined; repair it, and run the operation post-rebuild-kube"
+	}
+	lifecycle.Remark(ctx, node+" stays cordoned: "+why)
+	if now.UID == n.Memory.UID { // the Node from before the erasing
+		return nil
+	}
+	failed := step.Failed(ctx, "boot-script", "boot", "host-key", "rejoin")
+	if failed { // the run has waited for the node, and says what is wrong with it
+		timeout = time.Minute
+	}
+	err = kube.Rejoin(ctx, n.API, n.memory(), n.options(kube.WithTimeout(timeout))...)
+	if failed && ctx.Err() == nil {
+		return nil
+	}
+	return err
+}
+
+func (n Node) uncordon(ctx context.Context, mayBeErased func(context.Context) bool) error {
+	name := n.Machine.Node.Name
+	switch now, err := n.API.Node(ctx, name); {
+	case errors.Is(err, lifecycle.NotFound):
+		return nil
+	case err != nil:
+		return err
+	case now.UID == n.Memory.UID && kube.CordonedBy(now) == step.RunID(ctx) && mayBeErased(ctx):
+		lifecycle.Remark(ctx, name+" stays cordoned: the erasing began, and the node has not come back; rebuild it")
+		return nil
+	}
+	return kube.Uncordon(ctx, n.API, name, n.options()...)
+}

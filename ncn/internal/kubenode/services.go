@@ -1,0 +1,165 @@
+package kubenode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/go-multierror"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/fence"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+	"github.com/ncnkit/lifecycle/ncn/services"
+)
+
+// Services are the services of the cluster that depend on a node.
+type Services struct {
+	API       kube.API
+	Machine   machine.Machine
+	Inventory lifecycle.Inventory
+	CFS       services.Configuration
+	CPS       services.Projection
+	// The plan has steps for CFS and CPS only if the site had them at planning.
+	UsesCFS, UsesCPS bool
+
+	Images      []string // that the other workers must have
+	Projections services.Projections
+}
+
+func (s Services) worker() services.Worker {
+	return services.Worker{API: s.API, Exec: fence.Runner(s.Machine.Exec), Inventory: s.Inventory, Node: s.Machine.Node}
+}
+
+func (s Services) options() []services.Option {
+	return []services.Option{services.WithPoll(s.Machine.Poll), services.Without(s.Machine.Node.Name)}
+}
+
+// BeforeDrainSteps returns the checks before the drain of a worker.
+func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
+	node := s.Machine.Node
+	opts := s.options()
+	steps := []lifecycle.Step{
+		{
+			ID: "nexus-images", Effect: lifecycle.Idempotent, Timeout: 2*step.CapacityTimeout + time.Minute,
+			Summary: fmt.Sprintf("pull %d images on the other workers, so that Nexus can start on any", len(s.Images)),
+			Help:    "Check the container runtime of the worker that the reason names, and the registry.",
+			Do: func(ctx context.Context) error {
+				if err := o.WaitForCapacity(ctx); err != nil {
+					return err
+				}
+				return s.pullImages(ctx)
+			},
+		},
+		{
+			ID: "etcd-pods", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+			Summary: "wait until the pods of every etcd run",
+			Help:    "Check the pod that the reason names.",
+			Do:      func(ctx context.Context) error { return services.EtcdPods(ctx, s.API, opts...) },
+		},
+		{
+			ID: "postgres", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+			Summary: "wait until every Postgres is healthy: its leader, its members, their lag",
+			Help:    "Check the cluster that the reason names with patronictl list.",
+			Do:      func(ctx context.Context) error { return services.Postgres(ctx, s.API, opts...) },
+		},
+	}
+	if s.UsesCFS {
+		steps = append(steps, lifecycle.Step{
+			ID: "configuration", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+			Summary: "wait until the configuration of " + node.Name + " has settled",
+			Help:    "Check the node with cray cfs components describe, and configure it again.",
+			Do:      func(ctx context.Context) error { return services.Configured(ctx, s.CFS, node.XName, opts...) },
+		})
+	}
+	return steps
+}
+
+// pullImages retries when a worker did not answer, or showed an unknown host key. Such a worker may be in a rebuild itself: it is
+// skipped once Kubernetes reports it as not ready, and answers after its rebuild.
+func (s Services) pullImages(ctx context.Context) error {
+	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.Interval(), step.CapacityTimeout, func(ctx context.Context) (bool, string, error) {
+		err := services.PullImages(ctx, s.worker(), s.Images)
+		if err != nil && unanswered(err) {
+			return false, err.Error(), nil
+		}
+		return err == nil, "", err
+	})
+}
+
+// unanswered reports whether all errors mean that nodes were not reached.
+func unanswered(err error) bool {
+	temporary := []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Unknown, lifecycle.Denied}
+	var all *multierror.Error
+	if !errors.As(err, &all) {
+		return lifecycle.KindOf(err) == lifecycle.Unavailable
+	}
+	return !slices.ContainsFunc(all.Errors, func(err error) bool { return !slices.Contains(temporary, lifecycle.KindOf(err)) })
+}
+
+// AfterReturnSteps returns the steps for a worker that has come back.
+func (s Services) AfterReturnSteps() []lifecycle.Step {
+	node := s.Machine.Node
+	opts := s.options()
+	var steps []lifecycle.Step
+	if s.UsesCPS {
+		summary := "nothing: " + node.Name + " projected no content"
+		if s.Projections.Had {
+			summary = "let " + node.Name + " project content again"
+		}
+		steps = append(steps, lifecycle.Step{
+			ID: "projection", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: summary,
+			Help: "Check the pods of CPS, then run the operation post-rebuild-kube.",
+			Done: func(ctx context.Context) (bool, error) {
+				if lifecycle.InDryRun(ctx) && s.Projections.Had {
+					return false, nil
+				}
+				ok, _, err := services.Projected(ctx, s.CPS, s.Projections)
+				if errors.Is(err, lifecycle.NotFound) {
+					return false, nil // right after its boot the service may not know the node
+				}
+				return ok, err
+			},
+			Do: func(ctx context.Context) error {
+				return services.Project(ctx, s.CPS, s.Projections, opts...)
+			},
+		})
+	}
+	if s.UsesCFS {
+		steps = append(steps, s.ConfiguredStep())
+	}
+	return append(steps, lifecycle.Step{
+		ID: "key-pods", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+		Summary: "wait until the key pods of " + node.Name + " have started",
+		Help:    "Check the pod that the reason names, then run the operation post-rebuild-kube.",
+		Do:      func(ctx context.Context) error { return services.KeyPods(ctx, s.API, node.Name, opts...) },
+	})
+}
+
+// ConfiguredStep waits until CFS has configured a node that has booted.
+func (s Services) ConfiguredStep() lifecycle.Step {
+	node := s.Machine.Node
+	return lifecycle.Step{
+		ID: "configured", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+		Summary: "wait until " + node.Name + " is configured",
+		Help:    "Check the log of the CFS session, and configure the node again.",
+		Do: func(ctx context.Context) error {
+			return services.Reconfigured(ctx, s.CFS, node.XName, s.options()...)
+		},
+	}
+}
+
+// CheckConfigurable refuses a node that CFS would not configure after a reboot (docs-csm, Reboot_NCNs.md).
+func (s Services) CheckConfigurable(ctx context.Context) error {
+	xname := s.Machine.Node.XName
+	if _, _, err := services.ConfiguredNow(ctx, s.CFS, xname); errors.Is(err, lifecycle.Precondition) {
+		return fmt.Errorf("%w; a boot configures the node again only after: "+
+			"cray cfs components update %s --enabled false --error-count 0", err, xname)
+	}
+	return nil
+}

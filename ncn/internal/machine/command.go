@@ -1,0 +1,35 @@
+package machine
+
+import (
+	"embed"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// scripts are the programs that run on nodes. Each is constant, and reads its arguments from standard input. The command ncn.wipe-start
+// runs scripts/wipe-start.sh.
+//
+//go:embed scripts/*.sh
+var scripts embed.FS
+
+// Scripts returns all scripts, by the names of their commands.
+func Scripts() map[string]string {
+	all := map[string]string{}
+	files, _ := scripts.ReadDir("scripts") // never fails
+	for _, f := range files {
+		name := "ncn." + strings.TrimSuffix(f.Name(), ".sh")
+		all[name] = Command(name).Script
+	}
+	return all
+}
+
+// Command returns the command of a script, such as "ncn.inspect".
+func Command(name string, args ...string) lifecycle.Command {
+	script, _ := scripts.ReadFile("scripts/" + strings.TrimPrefix(name, "ncn.") + ".sh") // a runner refuses a command without a script
+	return lifecycle.Command{Name: name, Script: string(script), Args: args}
+}
+
+// Counted prefixes a list of arguments with its length, as the scripts expect.
+func Counted(list []string) []string { return append([]string{strconv.Itoa(len(list))}, list...) }

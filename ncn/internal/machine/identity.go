@@ -1,0 +1,122 @@
+package machine
+
+import (
+	"bytes"
+	"context"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Identity is a machine's own report of its identity.
+type Identity struct {
+	XName     string // /etc/cray/xname; empty outside CSM
+	UUID      string // DMI product UUID; empty on a machine without DMI
+	Boot      string // the kernel's boot ID
+	CmdLine   string
+	Installed string // modification time of /etc/cray/xname, which differs for each installation
+	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
+	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
+	Etcd      string // "stopped" if the node has a systemd unit for etcd that does not run; else empty
+	Ceph      string // "running" while daemons of Ceph run; else empty
+	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
+
+	// Of the connection that carried the report.
+	HostKey   string // in authorized_keys form
+	Certified bool   // a trusted CA has signed HostKey
+	NewKey    bool   // the runner does not trust HostKey yet
+}
+
+// Inspect asks whichever machine answers for its identity.
+func (m Machine) Inspect(ctx context.Context) (Identity, error) {
+	id, err := m.InspectWith(ctx, Command("ncn.inspect"))
+	return id, m.explain(err)
+}
+
+// InspectWith is Inspect with the caller's choice of host keys in cmd, and adds no advice to errors.
+func (m Machine) InspectWith(ctx context.Context, cmd lifecycle.Command) (Identity, error) {
+	out, err := m.Exec.Run(ctx, m.Node, cmd)
+	if err != nil {
+		return Identity{}, err
+	}
+	id, err := parseIdentity(out.Stdout)
+	id.HostKey, id.Certified = out.HostKey, out.HostCertified
+	return id, err
+}
+
+func parseIdentity(out []byte) (Identity, error) {
+	var id Identity
+	var system string
+	fields := map[string]*string{
+		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &id.CmdLine,
+		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph, "system": &system,
+		"etcd": &id.Etcd,
+	}
+	for line := range bytes.Lines(out) {
+		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
+		if f, ok := fields[tag]; ok {
+			*f = strings.TrimSpace(value)
+		}
+	}
+	id.Stopping = system == "stopping"
+	if id.Boot == "" {
+		return id, lifecycle.Precondition.Errorf(
+			"the machine does not report its boot ID; check /proc/sys/kernel/random/boot_id on it")
+	}
+	return id, nil
+}
+
+// Match refuses another machine than the plan's. The runner has checked the host key; Match compares two more
+// identities, which are independent of it and of each other (I2). A node without an xname in the
+// inventory needs neither, and cannot be erased.
+func (m Machine) Match(id Identity) error {
+	switch {
+	case m.Node.XName != "" && (id.XName == "" || id.UUID == ""):
+		return lifecycle.Precondition.Errorf(
+			"the machine does not report its xname and UUID; check /etc/cray/xname and /sys/class/dmi/id/product_uuid on it")
+	case m.Node.XName != "" && id.XName != m.Node.XName:
+		return lifecycle.Precondition.Errorf(
+			"the machine that answers as %s says that it is %s, and the inventory has %s; look for a swapped cable or a reused address",
+			m.Node.Name, id.XName, m.Node.XName)
+	case m.UUID != "" && id.UUID != m.UUID:
+		return lifecycle.Precondition.Errorf(
+			"the machine's DMI UUID is %s, and the plan has %s; if the board was replaced, make a new plan", id.UUID, m.UUID)
+	}
+	return nil
+}
+
+// Identify is Inspect and Match.
+func (m Machine) Identify(ctx context.Context) (Identity, error) {
+	id, err := m.Inspect(ctx)
+	if err == nil {
+		err = m.Match(id)
+	}
+	return id, err
+}
+
+// CheckIdentity refuses if another machine than the plan's answers.
+func (m Machine) CheckIdentity(ctx context.Context) error {
+	_, err := m.Identify(ctx)
+	return err
+}
+
+// CheckSameBoot is CheckIdentity for steps before the plan's own reboot: the node must not have
+// rebooted since planning.
+func (m Machine) CheckSameBoot(ctx context.Context) error {
+	id, err := m.Identify(ctx)
+	if err == nil && id.Boot != m.BootID {
+		return lifecycle.Precondition.Errorf("the node was rebooted since the plan was made; make a new plan")
+	}
+	return err
+}
+
+// IdentifyStep makes CheckSameBoot, and then the further checks.
+func (m Machine) IdentifyStep(further ...step.Check) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "identify", Effect: lifecycle.Read,
+		Summary: "check that the machine that answers is " + m.Node.XName + ", as it was when the plan was made",
+		Help:    "If another machine answers, look for a swapped cable or a reused address.",
+		Do:      step.All(m.CheckSameBoot, step.All(further...)),
+	}
+}

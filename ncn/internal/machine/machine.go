@@ -1,0 +1,85 @@
+// Package machine runs scripts on a node, and checks that the right machine answers (I2).
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Machine is a node, and the machine that answered for it at planning.
+type Machine struct {
+	Node lifecycle.Node
+	Exec lifecycle.Runner
+	// UUID is the DMI UUID, and BootID the kernel's boot ID. Both are empty if planning did not ask.
+	UUID, BootID string
+	// Poll is the site's polling interval; 0 means the default of each wait.
+	Poll time.Duration
+}
+
+// Interval returns the polling interval of most waits.
+func (m Machine) Interval() time.Duration { return cmp.Or(m.Poll, step.DefaultPoll) }
+
+// Peer returns another node that the same runner reaches.
+func (m Machine) Peer(node lifecycle.Node) Machine {
+	return Machine{Node: node, Exec: m.Exec, Poll: m.Poll}
+}
+
+// Run runs a command, and adds advice to its error.
+func (m Machine) Run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+	out, err := m.Exec.Run(ctx, m.Node, cmd)
+	return out, m.explain(err)
+}
+
+func (m Machine) explain(err error) error {
+	switch {
+	case errors.As(err, new(*lifecycle.ExitError)):
+		return fmt.Errorf("a command on %s failed: %w", m.Node.Name, err)
+	case errors.Is(err, lifecycle.Denied):
+		return fmt.Errorf("%w; compare the host key with the machine's console before trusting it", err)
+	}
+	return err
+}
+
+// RunFenced is Run unless another driver has taken the run over (I6).
+func (m Machine) RunFenced(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return lifecycle.Result{}, err
+	}
+	return m.Run(ctx, cmd)
+}
+
+// Change is RunFenced for a script whose output does not matter.
+func (m Machine) Change(ctx context.Context, script string, args ...string) error {
+	_, err := m.RunFenced(ctx, Command(script, args...))
+	return err
+}
+
+// The files and services of offers.sh that other nodes need.
+const (
+	AdminConf  = "admin.conf"
+	CephConf   = "ceph.conf"
+	S3Balancer = "s3-balancer" // haproxy and keepalived, which hold the S3 address
+)
+
+// Offers reports whether the node has one of the files and services of offers.sh.
+func (m Machine) Offers(ctx context.Context, what string) (bool, error) {
+	out, err := m.Run(ctx, Command("ncn.offers", what))
+	return err == nil && strings.TrimSpace(string(out.Stdout)) == "yes", err
+}
+
+// WaitOffer waits until a service that was just started works. A kubelet needs up to 5 minutes to
+// start a container that has crashed.
+func (m Machine) WaitOffer(ctx context.Context, what, advice string) error {
+	return lifecycle.Wait(ctx, what+" on "+m.Node.Name, m.Interval(), 10*time.Minute,
+		func(ctx context.Context) (bool, string, error) {
+			ok, err := m.Offers(ctx, what)
+			return ok, advice, err
+		})
+}

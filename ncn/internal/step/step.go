@@ -1,0 +1,98 @@
+// Package step has what the steps of all operations share: lists of checks, questions about the
+// records of the current run, and timeouts.
+package step
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Timeouts of steps, and the default polling interval.
+const (
+	BackupTimeout   = 30 * time.Minute
+	PowerTimeout    = 10 * time.Minute
+	BootTimeout     = 30 * time.Minute
+	SettleTimeout   = 20 * time.Minute
+	CapacityTimeout = time.Hour // until another worker can take pods: the time of the longest rebuild
+	DefaultPoll     = 5 * time.Second
+)
+
+// Check is a precondition. It changes nothing on the cluster.
+type Check = func(context.Context) error
+
+// All returns a check that makes the checks in order, up to the first refusal. It skips nil checks.
+func All(checks ...Check) Check {
+	return func(ctx context.Context) error {
+		for _, check := range checks {
+			if check == nil {
+				continue
+			}
+			if err := check(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// EndDryRun is a check that ends a list in a dry run, because the rest depends on earlier steps.
+func EndDryRun(ctx context.Context) error {
+	if lifecycle.InDryRun(ctx) {
+		return lifecycle.NotYet
+	}
+	return nil
+}
+
+// RunID returns the ID of the current run, or "" at planning.
+func RunID(ctx context.Context) string {
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	return e.Run
+}
+
+// WasBegun reports whether the current step has an intent without a result.
+func WasBegun(ctx context.Context) bool {
+	e, _ := lifecycle.ExecutionFrom(ctx)
+	return e.Begun
+}
+
+// Tried reports whether a step of this run has any record.
+func Tried(ctx context.Context, id string) bool { return lifecycle.LastRecord(ctx, id).Type != "" }
+
+// Succeeded reports whether a step of this run is done.
+func Succeeded(ctx context.Context, step string) bool {
+	o := lifecycle.LastRecord(ctx, step).Outcome
+	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound
+}
+
+// Failed reports whether one of the steps has failed by itself, and not because the run was canceled.
+func Failed(ctx context.Context, steps ...string) bool {
+	return slices.ContainsFunc(steps, func(step string) bool {
+		r := lifecycle.LastRecord(ctx, step)
+		return r.Outcome == lifecycle.OutcomeFailed && r.Kind != lifecycle.Canceled
+	})
+}
+
+// Sleep waits for d, or until ctx ends.
+func Sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// AsTemporary makes the error of a read temporary, so that the read is retried. A broken connection or a failed command tells
+// nothing about an effect.
+func AsTemporary(err error) error {
+	if errors.Is(err, lifecycle.Denied) {
+		return err
+	}
+	return lifecycle.Unavailable.Errorf("%w", err)
+}

@@ -1,0 +1,117 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/disk"
+	"github.com/ncnkit/lifecycle/ncn/internal/docs"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/goss"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// node has the parts that the runbooks of all roles work with. Each part has only its own transports
+// and facts. A part whose transports the procedure does not need must not be used.
+type node struct {
+	machine  machine.Machine
+	outage   gate.Outage // for a plan without a drain; drain.Outage is for the others
+	kube     kubenode.Node
+	drain    kubenode.Drain
+	services kubenode.Services
+	files    files.Backup
+	disks    disk.Wiper
+	params   boot.Params
+	bmc      boot.BMC
+	restart  *boot.Restart
+	returns  boot.Return
+	docs     docs.Installer
+	tests    *goss.Validator // nil if the plan runs no tests
+}
+
+// newNode wires the parts to the site and the facts, without I/O.
+func (p *planner) newNode() node {
+	s, f := p.site, p.facts
+	m, reinstalls, installs := f.machine(s), p.spec.Op == OpRebuild, f.installs(p.spec.Op)
+	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, step.BootTimeout)
+	n := node{
+		machine:  m,
+		outage:   gate.NewOutage(s.newGate(p.spec.Drain), f.Node, bootTimeout),
+		kube:     kubenode.Node{API: s.Kube, Machine: m, Memory: f.Kube, LeftBy: f.LeftBy, HasEnded: s.hasEnded},
+		services: p.newServices(),
+		files:    p.newBackup(),
+		disks:    disk.Wiper{Machine: m, Selection: f.Selection},
+		params:   p.newParams(),
+		bmc:      boot.BMC{Power: s.Power, Machine: m},
+		docs:     docs.Installer{Machine: m, Path: p.spec.Docs, File: f.Docs, Reinstalls: reinstalls},
+		tests:    p.newValidator(),
+	}
+	if s.Power != nil && (f.Node.BMC != "" || reinstalls) {
+		n.kube.IsOff = n.bmc.IsOff
+	}
+	n.drain = kubenode.Drain{
+		Node: n.kube, Outage: n.outage.WithDrain(), Services: n.services,
+		Policy: p.spec.Drain.policy(), Timeout: p.spec.Drain.timeout(),
+		GoesDown: p.spec.Op.returnsNode(), RemovesNode: reinstalls,
+	}
+	n.restart = &boot.Restart{
+		Machine: m, BMC: n.bmc, BSS: s.BSS, Settle: cmp.Or(s.Settle, 5*time.Second), Timeout: bootTimeout,
+		LastFetch: f.Fetched, Image: f.nextImage(p.spec.Image), HostKey: f.HostKey,
+		Installs: f.Previous != nil && (installs || p.spec.AllowErase),
+	}
+	n.returns = boot.Return{
+		Params: n.params, BMC: n.bmc, Inventory: s.Inventory, Kube: s.Kube,
+		Installs: installs, AllowErase: p.spec.AllowErase && !f.NoBMC,
+	}
+	if s.IMS != nil {
+		n.returns.ImageName = s.IMS.ImageName
+	}
+	return n
+}
+
+func (p *planner) newServices() kubenode.Services {
+	return kubenode.Services{
+		API: p.site.Kube, Machine: p.facts.machine(p.site), Inventory: p.site.Inventory,
+		CFS: p.site.CFS, CPS: p.site.CPS, UsesCFS: p.facts.uses(viaCFS), UsesCPS: p.facts.uses(viaCPS),
+		Images: p.facts.Images, Projections: p.facts.Projections,
+	}
+}
+
+func (p *planner) newBackup() files.Backup {
+	s, f := p.site, p.facts
+	return files.Backup{
+		Machine: p.facts.machine(p.site), Store: s.Backups, Options: s.BackupOptionsOf(f.Node),
+		Prefix: f.Backup, Paths: p.spec.Paths, LostBy: f.LostBy, IsNew: p.spec.Op != OpRestore,
+		Info:  backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned},
+		Prune: func(ctx context.Context) error { return s.removeOldBackups(ctx, f.Node, f.Backup, f.LostBy) },
+	}
+}
+
+func (p *planner) newParams() boot.Params {
+	f := p.facts
+	params := boot.Params{
+		Machine: p.facts.machine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData, Arms: p.spec.Op == OpRebuild,
+		Running: boot.System{Wiped: f.Wiped, LiveDir: f.LiveDir, RunningImage: f.RunningImage},
+	}
+	if !f.NoBSS {
+		params.BSS = p.site.BSS
+	}
+	return params
+}
+
+func (p *planner) newValidator() *goss.Validator {
+	if p.spec.Op != OpValidate && p.spec.Validate == nil && !p.facts.uses(viaChecks) {
+		return nil
+	}
+	args := cmp.Or(p.spec.Validate, &ValidateArgs{})
+	return &goss.Validator{
+		Machine: p.facts.machine(p.site), Checks: p.site.Checks, Credentials: p.site.Credentials,
+		Suites: args.Suites, Window: args.window(), Report: p.hooks.report,
+	}
+}

@@ -1,0 +1,136 @@
+package ncn
+
+import (
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// workerProcedure returns the procedures of workers. Restarts are in restart.go, and procedures that
+// several roles share in procedure.go.
+func (p *planner) workerProcedure() procedure {
+	switch r := p.reader; p.spec.Op {
+	case OpRebuild:
+		return procedure{
+			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
+			optional: []string{viaCFS, viaCPS, viaChecks},
+			reads: []step.Check{
+				r.checkNotSelf, r.readDocs, r.readIdentity, r.selectDisks, r.readKubeNode, r.recallKubeNode,
+				r.readServices, r.readBootParams, r.planBackup, r.keepOlderBackup, r.planHostKey,
+			},
+			runbook: runbookOf(p.newWorker, worker.rebuild),
+		}
+	case OpPreRebuild:
+		return procedure{
+			needs:    []string{viaExec, viaKube},
+			optional: []string{viaCFS, viaCPS},
+			reads:    []step.Check{r.readKubeNode, r.recallKubeNode, r.readServices},
+			runbook:  runbookOf(p.newWorker, worker.preRebuild),
+		}
+	case OpDrain:
+		return procedure{
+			needs:   []string{viaKube},
+			reads:   []step.Check{r.readKubeNode},
+			runbook: runbookOf(p.newNode, node.drainOnly),
+		}
+	case OpPrepareEtcd:
+		return procedure{runbook: runbookOf(p.newWorker, worker.prepareEtcd)}
+	case OpWipe:
+		return procedure{
+			needs:   []string{viaExec, viaPower, viaBSS, viaKube},
+			reads:   []step.Check{r.checkNotSelf, r.readIdentity, r.selectDisks, r.recallLostFiles, r.planHostKey},
+			runbook: runbookOf(p.newWorker, worker.wipe),
+		}
+	case OpPostRebuildKube:
+		return procedure{
+			needs:    []string{viaExec, viaKube},
+			optional: []string{viaCFS, viaCPS},
+			reads:    []step.Check{r.recallBeforeRebuild},
+			runbook:  runbookOf(p.newWorker, worker.postRebuildKube),
+		}
+	}
+	return procedure{}
+}
+
+// worker has the runbooks of a worker, which needs no parts besides those of every node.
+type worker struct{ node node }
+
+func (p *planner) newWorker() worker { return worker{p.newNode()} }
+
+func (w worker) rebuild() (r runbook) {
+	n, outage := w.node, w.node.drain.Outage
+	mayErase := step.All(n.returns.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
+		step.EndDryRun, n.files.Verify, n.drain.CheckCordoned, outage.Recheck)
+	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, n.disks.CheckNoneAdded,
+		n.drain.CheckCordoned, outage.Recheck)
+	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
+
+	// Prepare, while the node serves.
+	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.do(n.services.BeforeDrainSteps(outage)...)
+	r.do(n.files.SaveStep())
+	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
+
+	// Take the node out, and erase it.
+	r.do(n.drain.Step(n.returns.CanReinstall))
+	r.do(outage.MayGoDownStep())
+	r.do(n.bmc.CheckStep("bmc-recheck", mayErase))
+	r.do(n.disks.WipeStep(mayErase))
+
+	// Install the new system.
+	r.do(n.params.SetStep())
+	r.do(n.params.ArmStep())
+	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
+	r.do(n.restart.CutPowerStep(mayTurnOff))
+	r.do(n.kube.RemoveStep())
+	r.do(n.restart.NetworkPowerOnStep(nil))
+	r.do(n.restart.BootScriptStep())
+	r.do(n.restart.WaitSteps()...)
+	r.do(n.params.DisarmStep("disarm"))
+
+	// Return the node to service.
+	r.do(n.kube.RejoinStep())
+	r.do(n.files.RestoreSteps()...)
+	r.do(n.services.AfterReturnSteps()...)
+	r.do(n.docs.Steps()...)
+	n.addValidation(&r)
+	r.do(outage.IsBackStep())
+
+	r.atEnd(n.params.DisarmStep("disarm-at-last"))
+	r.atEnd(n.restart.HostKeyAtEndSteps()...)
+	r.atEnd(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
+	r.atEnd(n.bmc.AtEndStep())
+	return r
+}
+
+func (w worker) preRebuild() (r runbook) {
+	r.do(w.node.services.BeforeDrainSteps(w.node.outage)...)
+	return r
+}
+
+func (w worker) prepareEtcd() (r runbook) {
+	r.do(noOpStep("etcd-member", w.node.machine.Node.Name+" is a worker, and no member of etcd"))
+	return r
+}
+
+func (w worker) wipe() (r runbook) {
+	n := w.node
+	mayErase := step.All(n.returns.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged, n.outage.Recheck)
+	r.checkAtPlanning(n.outage.CouldGoDown, n.returns.CanReinstall)
+
+	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.do(n.outage.MayGoDownStep())
+	r.do(n.bmc.CheckStep("bmc-check", mayErase))
+	r.do(n.disks.WipeStep(mayErase))
+	r.do(n.params.ArmStep())
+
+	r.atEnd(n.bmc.AtEndStep())
+	return r
+}
+
+func (w worker) postRebuildKube() (r runbook) {
+	n := w.node
+	r.do(n.kube.RejoinStep())
+	r.do(n.services.AfterReturnSteps()...)
+	r.do(n.outage.IsBackStep())
+	r.do(n.kube.UncordonLeftStep())
+	return r
+}
