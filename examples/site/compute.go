@@ -2,6 +2,7 @@ package site
 
 import (
 	"context"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
@@ -46,6 +47,9 @@ func (f *File) checkCompute(wrong *faults) {
 	}
 	if len(c.Images) > 0 && (f.Gateway == "" || !c.isDirect()) {
 		wrong.add("compute.images needs a gateway with BSS, and compute.power or compute.reboot")
+	}
+	if f.isComputeOnly() && f.Health != "" { // else a wrong indentation would turn the check off
+		wrong.add("health checks only management nodes: move it to compute.health")
 	}
 	if c.Power && !f.hasBMCs() {
 		wrong.add("compute.power needs the address of each BMC: set nodes.<name>.bmc")
@@ -101,7 +105,22 @@ func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 	if len(c.Images) > 0 {
 		cfg.BSS = s.NCN.BSS
 	}
+	if len(c.Images) == 0 && c.Image == "" && !strings.Contains(c.Reboot, "IMAGE") {
+		return rebootOnly{direct.New(cfg)}
+	}
 	return direct.New(cfg)
+}
+
+// rebootOnly is the Boot of a site that neither selects nor checks images.
+type rebootOnly struct{ crus.Boot }
+
+// Check refuses any image, because the nodes would count as upgraded with their old one.
+func (b rebootOnly) Check(ctx context.Context, image string, nodes []string) error {
+	if image != "" {
+		return lifecycle.Invalid.Errorf("nothing would select or check the image %s: "+
+			"use $IMAGE in compute.reboot, or set compute.image", image)
+	}
+	return b.Boot.Check(ctx, image, nodes)
 }
 
 // findBMC returns the BMC of a compute node. Its credential is "bmc/<node>".

@@ -11,16 +11,21 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-func TestComputeNodesWithoutCrayServices(t *testing.T) {
-	load := func(text string) (*site.Site, error) {
-		path := filepath.Join(t.TempDir(), "site.yaml")
-		require.NoError(t, os.WriteFile(path, []byte("cluster: hpc\njournal: journal\n"+text), 0o600))
-		return site.Load(path)
+func loadCompute(t *testing.T, text string) (*site.Site, error) {
+	path := filepath.Join(t.TempDir(), "site.yaml")
+	require.NoError(t, os.WriteFile(path, []byte("cluster: hpc\njournal: journal\n"+text), 0o600))
+	s, err := site.Load(path)
+	if err == nil {
+		t.Cleanup(func() { s.Close() })
 	}
-	s, err := load("credentials: bmcs.json\nnodes: {cn1: {bmc: cn1-bmc}}\ncompute: {power: true, image: echo new-$NODE}\n")
+	return s, err
+}
+
+func TestComputeNodesWithoutCrayServices(t *testing.T) {
+	s, err := loadCompute(t, "credentials: bmcs.json\nnodes: {cn1: {bmc: a}, GPU_1: {bmc: b}}\n"+
+		"compute: {power: true, image: echo new-$NODE}\n")
 	require.NoError(t, err)
-	defer s.Close()
-	require.NoError(t, s.Compute.Boot.Check(t.Context(), "new", []string{"cn1"}))
+	require.NoError(t, s.Compute.Boot.Check(t.Context(), "new", []string{"cn1", "GPU_1"}))
 	require.ErrorIs(t, s.Compute.Boot.Check(t.Context(), "new", []string{"cn2"}), lifecycle.Invalid, "it has no BMC")
 	image, err := s.Compute.Image(t.Context(), "cn1")
 	require.NoError(t, err)
@@ -29,9 +34,23 @@ func TestComputeNodesWithoutCrayServices(t *testing.T) {
 	for text, field := range map[string]string{
 		"compute: {power: true}\n":                         "compute.power",
 		"compute: {reboot: x, images: {a: {kernel: k}}}\n": "compute.images",
+		"compute: {reboot: x}\nhealth: nhc\n":              "compute.health",
 		"slurm: head\ncompute: {reboot: x}\n":              "ssh.key",
 	} {
-		_, err := load(text)
+		_, err := loadCompute(t, text)
 		require.ErrorContains(t, err, field)
+	}
+}
+
+func TestImageThatNothingSelectsOrChecksIsRefused(t *testing.T) {
+	for compute, want := range map[string]lifecycle.Kind{
+		`{reboot: scontrol reboot $NODE}`:                  lifecycle.Invalid,
+		`{reboot: scontrol reboot $NODE, image: cat name}`: "",
+		`{reboot: provision $NODE $IMAGE}`:                 "",
+	} {
+		s, err := loadCompute(t, "compute: "+compute)
+		require.NoError(t, err)
+		require.Equal(t, want, lifecycle.KindOf(s.Compute.Boot.Check(t.Context(), "new", []string{"cn1"})), compute)
+		require.NoError(t, s.Compute.Boot.Check(t.Context(), "", []string{"cn1"}), "a plain reboot")
 	}
 }

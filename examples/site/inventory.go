@@ -19,7 +19,8 @@ const (
 
 func (f *File) checkInventory(wrong *faults) {
 	switch {
-	case f.isComputeOnly():
+	case f.isComputeOnly(): // nodes has only BMCs, by the names in Slurm
+		return
 	case f.Inventory == "" && f.Gateway == "": // without BSS, nothing would notice an armed CSM node
 		wrong.add("gateway is missing: want its base URL, or inventory: %s for a cluster without Cray services", FromKubernetes)
 	case f.Inventory != "" && f.Gateway != "":
