@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -76,6 +77,9 @@ func (a *app) nextForJob(s job.Status) []string {
 	switch {
 	case s.State == lifecycle.Open:
 		next = append(next, a.command("continue", s.ID))
+		if s.Kind == crus.JobKind && countState(s, job.Running) > 0 {
+			next = append(next, a.command("cancel", s.ID, "--because", "TEXT")+"   # or return drained nodes to service")
+		}
 	case s.State != lifecycle.Done && !isSingleRun:
 		next = append(next, a.command("continue", s.ID)+"   # once the cause is corrected")
 	}

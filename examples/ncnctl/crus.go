@@ -3,7 +3,9 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
@@ -12,13 +14,13 @@ import (
 
 // crusCmd has the flags of the original CRUS's command line, and those of sites without HSM.
 type crusCmd struct {
-	Nodes          string `xor:"nodes" required:"" placeholder:"LIST" help:"Nodes to upgrade, such as cn[001-128]."`
-	Partition      string `xor:"nodes" required:"" placeholder:"NAME" help:"Slurm partition to upgrade."`
+	Nodes          string `xor:"nodes" required:"" placeholder:"LIST" help:"Nodes to upgrade, such as cn[001-128]. With a gateway: xnames."`
+	Partition      string `xor:"nodes" required:"" placeholder:"NAME" help:"Slurm partition to upgrade. Not with a gateway."`
 	StartingLabel  string `xor:"nodes" required:"" placeholder:"GROUP" help:"HSM group to upgrade."`
 	UpgradingLabel string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that boot."`
 	FailedLabel    string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that fail."`
 
-	Image       string `aliases:"upgrade-template-id" placeholder:"NAME" help:"Image, or BOS template, to boot."`
+	Image       string `aliases:"upgrade-template-id" placeholder:"NAME" help:"BOS template, or image for the site's scripts."`
 	MaxBooting  int    `aliases:"upgrade-step-size" required:"" placeholder:"N" help:"Nodes that boot at a time."`
 	MaxDraining int    `placeholder:"N" help:"Drained nodes that wait for their jobs at a time. Default: all."`
 	MaxFailed   int    `placeholder:"N" help:"Halt when so many nodes have failed. Default: --max-booting."`
@@ -30,7 +32,8 @@ type crusCmd struct {
 func (*crusCmd) Help() string {
 	return examples("crus --partition batch --max-booting 30",
 		"crus --starting-label old --upgrading-label upgrading --failed-label failed --image cos-2.5 --max-booting 30") +
-		stopHelp
+		stopHelp + "\n\nA stopped job leaves its nodes drained. To return them to service: ncnctl cancel" +
+		"\n\nThe site file needs the key compute, or a gateway and the key slurm. See docs/slurm.md."
 }
 
 // Run upgrades compute nodes.
@@ -51,7 +54,7 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 		return preview.Hosts, nil
 	}
-	return a.submit(ctx, c.jobFlags, spec, func() (review, error) {
+	err := a.submit(ctx, c.jobFlags, spec, func() (review, error) {
 		nodes, err := selectNodes()
 		recheck := func() error {
 			now, err := selectNodes()
@@ -61,8 +64,23 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 			return err
 		}
 		describe := func(w io.Writer) { c.describe(w, nodes) }
-		return review{spec: spec, hosts: nodes, describe: describe, recheck: recheck, hasOwnPolicy: true}, err
+		return review{spec: spec, hosts: nodes, describe: describe, recheck: recheck, width: c.MaxBooting}, err
 	})
+	return nameFlags(err)
+}
+
+// nameFlags replaces the JSON names in an error about a spec with the names of the flags.
+func nameFlags(err error) error {
+	fields, ok := errors.AsType[crus.FieldErrors](err)
+	if !ok {
+		return err
+	}
+	renamed := map[string]string{"upgrade_step_size": "max-booting", "upgrade_template_id": "image"}
+	flags := crus.FieldErrors{}
+	for field, problems := range fields {
+		flags["--"+cmp.Or(renamed[field], strings.ReplaceAll(field, "_", "-"))] = problems
+	}
+	return lifecycle.Invalid.Errorf("%w", flags)
 }
 
 func (c *crusCmd) describe(w io.Writer, nodes []string) {
@@ -74,5 +92,8 @@ func (c *crusCmd) describe(w io.Writer, nodes []string) {
 	} else {
 		printLine(w, "Each step is drained, and rebooted when all its jobs have ended.")
 	}
-	printLine(w, "The upgrade halts when %d nodes have failed.", cmp.Or(c.MaxFailed, c.MaxBooting))
+	printLine(w, "Failed nodes at which the upgrade halts: %d", cmp.Or(c.MaxFailed, c.MaxBooting))
+	if c.DryRun {
+		printLine(w, "The schedule leaves out the time that nodes are drained and wait for their jobs.")
+	}
 }

@@ -15,6 +15,7 @@ import (
 // dryRun prints the consequences of a request, its schedule, and the verdict on each step. dryRun
 // returns an error if a host or a step would be refused.
 func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout, r review, each time.Duration) error {
+	p.Policy.Width = cmp.Or(r.width, p.Policy.Width)
 	schedule, err := computeSchedule(ctx, p, each)
 	if err != nil {
 		return err

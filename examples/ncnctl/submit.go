@@ -30,7 +30,9 @@ type review struct {
 	refusal  error           // why a host would be refused now
 	recheck  func() error    // optional: called between the confirmation and the submission
 
-	hasOwnPolicy bool // describe tells the order and the limits
+	// width is the number of hosts at a time, if the job's policy does not tell it. describe then
+	// prints the order and the limits.
+	width int
 }
 
 // submit is the way of every request: preview, confirm, submit, run. inspect is called once the
@@ -79,7 +81,7 @@ func (a *app) submit(ctx context.Context, flags jobFlags, spec job.Spec, inspect
 
 func (a *app) printReview(w io.Writer, preview *rollout.Rollout, r review) {
 	printField(w, "Cluster", a.site.File.Cluster)
-	if r.describe(w); r.hasOwnPolicy {
+	if r.describe(w); r.width > 0 {
 		return
 	}
 	if len(preview.Hosts) > 1 {

@@ -1,0 +1,18 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+func TestStoppedComputeUpgradeSaysHowToReturnDrainedNodes(t *testing.T) {
+	hosts := []job.HostStatus{{Name: "cn1", State: job.Running}}
+	next := new(app).nextForJob(job.Status{ID: "j", Kind: crus.JobKind, State: lifecycle.Open, Hosts: hosts})
+	require.Contains(t, strings.Join(next, "\n"), "ncnctl cancel j --because")
+}
