@@ -38,7 +38,8 @@ import (
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-// File is the content of a site file. Relative paths in a site file start at the directory of the site file.
+// File is the content of a site file. Relative paths in a site file start at the directory of the site file,
+// and paths that begin with ~/ at the user's home directory.
 // A cluster without Cray services needs only cluster, inventory, kubeconfig, ssh and journal.
 // A Slurm cluster without management nodes needs only cluster, journal and compute.
 type File struct {
@@ -186,7 +187,13 @@ func Load(path string) (*Site, error) {
 		paths = append(paths, &f.Vault.Token, &f.Vault.JWT)
 	}
 	for _, p := range paths {
-		if *p != "" && !filepath.IsAbs(*p) {
+		if rest, isInHome := strings.CutPrefix(*p, "~/"); isInHome {
+			home, err := os.UserHomeDir()
+			if err != nil {
+				return nil, lifecycle.Invalid.Errorf("%s: %s: %w", path, *p, err)
+			}
+			*p = filepath.Join(home, rest)
+		} else if *p != "" && !filepath.IsAbs(*p) {
 			*p = filepath.Join(dir, *p)
 		}
 	}

@@ -80,3 +80,20 @@ func TestFieldErrors(t *testing.T) {
 		})
 	}
 }
+
+func TestPathsMayBeginAtTheHomeDirectory(t *testing.T) {
+	home, dir := t.TempDir(), t.TempDir()
+	t.Setenv("HOME", home)
+	file := filepath.Join(dir, "site.yaml")
+	text := strings.NewReplacer("key: id", "key: ~/.ssh/id", "backups: backups", "backups: ~backups").Replace(good)
+	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
+	s, err := site.Load(file)
+	require.NoError(t, err)
+	require.NoError(t, s.Close())
+	require.Equal(t, filepath.Join(home, ".ssh/id"), s.File.SSH.Key)
+	require.Equal(t, filepath.Join(dir, "~backups"), s.File.Backups)
+
+	t.Setenv("HOME", "")
+	_, err = site.Load(file)
+	require.ErrorIs(t, err, lifecycle.Invalid)
+}
