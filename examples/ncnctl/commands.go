@@ -127,4 +127,4 @@ func examples(lines ...string) string {
 }
 
 // stopHelp ends the help of every command that runs a job.
-const stopHelp = "\n\nCtrl-C or a closed pipe (| head) stops the job. To go on: ncnctl continue"
+const stopHelp = "\n\nCtrl-C or a closed pipe (| head) stops the job. To go on: ncnctl continue JOB"

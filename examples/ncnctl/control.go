@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -105,7 +106,10 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	case !isDrivenElsewhere(err, id):
 		return a.finish(ctx, jobs, id, err)
 	case !wasBlocked:
-		return failed("", err, a.command("show", id, "--watch"))
+		var locked *lifecycle.LockedError
+		errors.As(err, &locked)
+		err = lifecycle.Conflict.Errorf("job %s is run by %s already", id, cmp.Or(locked.Owner, "another process"))
+		return &failure{err: err, code: exitHeld, next: []string{a.command("show", id, "--watch")}}
 	}
 	a.say("another process runs the job, and continues it\nnext: %s", a.command("show", id, "--watch"))
 	return nil
@@ -124,7 +128,8 @@ type pauseCmd struct {
 
 // Help shows examples.
 func (*pauseCmd) Help() string {
-	return "Running hosts go on to their end. With hosts, only these are held back.\n\n" +
+	return "The whole job pauses, also when a host stands for it. Running hosts go on to their end. With hosts " +
+		"after the job, only these are held back.\n\n" +
 		examples("pause ID --because 'a storm'", "pause ID ncn-w004 --because 'in use until noon'")
 }
 

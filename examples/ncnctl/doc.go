@@ -37,6 +37,9 @@
 //	ncnctl version
 //	ncnctl completion bash|zsh|fish
 //
+// The commands pause, skip and cancel need a reason, --because TEXT. The command doctor fails if a
+// check fails or a node is not back.
+//
 // The site file describes the cluster (--site, default site.yaml; see package site). Data goes to
 // standard output as a table, as JSON (--json) or as YAML (-o yaml). Progress, questions and errors
 // go to standard error. An error gives the cause first, and ends with a "next:" command.

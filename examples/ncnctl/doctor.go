@@ -22,6 +22,9 @@ import (
 // askTimeout limits each request of a command that changes nothing.
 const askTimeout = 30 * time.Second
 
+// gateIsBack is the one gate that a healthy cluster passes for every node.
+const gateIsBack = "is back"
+
 type doctorCmd struct {
 	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
 	Write   bool `help:"Also write, read and delete a small object in the backup store."`
@@ -32,12 +35,18 @@ type check struct {
 	What  string `json:"what"`
 	Node  string `json:"node,omitempty"`
 	Field string `json:"field,omitempty"` // of the site file, where a failure is corrected
-	Found string `json:"found"`           // "good", or the kind of the error; of a gate: yes, no or unknown
+	Found string `json:"found"`           // "good", "down", or the kind of the error; of a gate: yes, no or unknown
 	Why   string `json:"why,omitempty"`
 	run   func(context.Context) error
 }
 
-// Run makes all checks, and asks the gates for each node. A gate that says no is no error.
+// Help says what the exit code means.
+func (*doctorCmd) Help() string {
+	return "The exit code is 1 if a check fails, or a node is not back. The other gates may say no in a healthy " +
+		"cluster: its only master may never go down."
+}
+
+// Run makes all checks, and asks the gates for each node.
 func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	nodes, inventoryErr := s.NCN.Inventory.Nodes(ctx)
 	inventory := check{What: "inventory", Field: "gateway, credentials"}
@@ -46,6 +55,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 	checks := slices.Concat([]check{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
 	runChecks(ctx, checks, func(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") })
+	markDownNodes(ctx, s, nodes, checks)
 	gates := listGates(s.NCN, nodes)
 	runChecks(ctx, gates, func(kind lifecycle.Kind) string {
 		return cmp.Or(map[lifecycle.Kind]string{"": "yes", lifecycle.Precondition: "no"}[kind], "unknown")
@@ -55,7 +65,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	rows := [][]string{{"WHAT", "NODE", "FOUND", "SITE FILE", "WHY"}}
 	for _, c := range checks {
 		field := ""
-		if c.Why != "" {
+		if c.Found != "good" && c.Found != "down" {
 			field, failures = c.Field, failures+1
 		}
 		rows = append(rows, []string{c.What, c.Node, c.Found, field, c.Why})
@@ -64,11 +74,54 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		a.printTable(rows)
 		a.printGates(gates, len(nodes))
 	})
-	if err != nil || failures == 0 {
+	if err != nil {
 		return err
 	}
-	err = fmt.Errorf("%d of %d checks failed; the table names the keys of the site file", failures, len(checks))
-	return failed("", err, a.retype())
+	if failures > 0 {
+		err = fmt.Errorf("%d of %d checks failed; the table names the keys of the site file", failures, len(checks))
+		return failed("", err, a.retype()+"   # once the cause is corrected")
+	}
+	var notBack, next []string
+	for _, c := range slices.Concat(checks, gates) {
+		if (c.Found == "down" || c.What == gateIsBack && c.Found != "yes") && !slices.Contains(notBack, c.Node) {
+			notBack, next = append(notBack, c.Node), append(next, a.command("show", c.Node))
+		}
+	}
+	if len(notBack) == 0 {
+		return nil
+	}
+	err = fmt.Errorf("%d of %d nodes are not back: %s", len(notBack), len(nodes), abbreviate(notBack))
+	return failed("", err, next[:min(len(next), maxAdvised)]...)
+}
+
+// markDownNodes finds the unanswered logins that are no fault of the site file: the node is down.
+func markDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, checks []check) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	for i, c := range checks {
+		if kind := lifecycle.Kind(c.Found); c.What != "ssh" || kind != lifecycle.Unavailable && kind != lifecycle.Timeout {
+			continue
+		}
+		at := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Name == c.Node })
+		if why := explainDown(ctx, s, nodes[at]); why != "" {
+			checks[i].Found, checks[i].Field, checks[i].Why = "down", "", why
+		}
+	}
+}
+
+// explainDown returns the evidence of the BMC or of Kubernetes that a node is down, or "".
+func explainDown(ctx context.Context, s *site.Site, n lifecycle.Node) string {
+	if n.BMC != "" {
+		if state, err := s.NCN.Power.State(ctx, bmcOf(n)); err == nil && state == power.Off {
+			return "the node is off"
+		}
+	}
+	if known, err := s.NCN.Kube.Node(ctx, n.Name); err == nil {
+		if isReady, _ := known.Ready(); !isReady {
+			return "the node does not answer, and is not ready in Kubernetes"
+		}
+	}
+	return ""
 }
 
 // runChecks runs checks at the same time, and fills in their answers.
@@ -199,7 +252,7 @@ func listGates(s *ncn.Site, nodes []lifecycle.Node) (gates []check) {
 		if s.BSS != nil {
 			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h) })
 		}
-		add("is back", func(ctx context.Context) error { return ncn.IsBack(ctx, h) })
+		add(gateIsBack, func(ctx context.Context) error { return ncn.IsBack(ctx, h) })
 	}
 	return gates
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -21,8 +22,11 @@ type selection struct {
 
 // Validate refuses an empty selection, as an unset shell variable makes one. Package kong calls it.
 func (sel *selection) Validate() error {
-	if sel.All == (len(sel.Hosts) > 0) {
+	switch {
+	case sel.All && len(sel.Hosts) > 0:
 		return errors.New("name the nodes, or give --all, but not both")
+	case !sel.All && len(sel.Hosts) == 0:
+		return errors.New("name the nodes, or give --all; for the nodes of one role: --all --role ROLE")
 	}
 	return nil
 }
@@ -51,9 +55,15 @@ func (sel *selection) resolve(ctx context.Context, s *site.Site) ([]string, erro
 // image is the value of a flag that names an image as PATH:VERSION.
 type image struct{ value *bss.Image }
 
-// UnmarshalText reads a name such as ncn-images/k8s:0.1.110.
+// UnmarshalText reads a name such as ncn-images/k8s:0.1.110, or ncn-images/k8s/0.1.110, which is
+// how "ncnctl nodes" shows it.
 func (i *image) UnmarshalText(text []byte) error {
 	name := string(text)
+	dir, version := path.Split(name)
+	if shown := (bss.Image{Path: strings.TrimSuffix(dir, "/"), Version: version}); shown.Check() == nil {
+		i.value = &shown
+		return nil
+	}
 	at := strings.LastIndexByte(name, ':')
 	if at < 1 || at == len(name)-1 {
 		return fmt.Errorf("%q is not an image: want PATH:VERSION, such as ncn-images/k8s:0.1.110", name)

@@ -141,7 +141,11 @@ func (b *bar) update(e lifecycle.Event) string {
 			outcome = "was in place already"
 		}
 		b.text, b.wait = e.Step+": "+outcome, ""
-		return joinNonEmpty(": ", step, outcome, e.Detail) + ", " + formatDuration(e.Time.Sub(b.stepStart))
+		line := joinNonEmpty(": ", step, outcome, e.Detail)
+		if b.stepStart.IsZero() { // another process has begun the step
+			return line
+		}
+		return line + ", " + formatDuration(e.Time.Sub(b.stepStart))
 	}
 	return b.text
 }

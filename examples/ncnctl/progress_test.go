@@ -117,3 +117,11 @@ func TestQuietTellsLongWaits(t *testing.T) {
 	p.close()
 	require.Regexp(t, `^\S+ ncn-w001 1/1 validate: waits for another suite\n$`, out.String())
 }
+
+// A continued run may report the result of a step that another process has begun.
+func TestResultOfAStepBegunElsewhereHasNoDuration(t *testing.T) {
+	line := new(bar).update(lifecycle.Event{
+		Type: lifecycle.EventResult, Time: time.Now(), Index: 6, Total: 12, Step: "boot", Outcome: lifecycle.OutcomeDone,
+	})
+	require.Equal(t, "6/12 boot: done", line)
+}

@@ -1,0 +1,20 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/bss"
+)
+
+func TestImageFlagTakesTheNamesThatAreShown(t *testing.T) {
+	for _, name := range []string{"ncn-images/k8s:0.1.110", "ncn-images/k8s/0.1.110"} {
+		var flag image
+		require.NoError(t, flag.UnmarshalText([]byte(name)))
+		require.Equal(t, &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}, flag.value)
+	}
+	for _, name := range []string{"", "k8s", "ncn-images/k8s", "ncn-images/k8s/", "ncn-images/k8s:", ":1"} {
+		require.Error(t, new(image).UnmarshalText([]byte(name)), name)
+	}
+}
