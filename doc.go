@@ -24,7 +24,7 @@
 //	lifecycle   shared types, and the run of one plan
 //	job/        admits, runs and shows every request; jobs outlive the program
 //	    rollout/    the scheduler: many hosts under a policy; preview
-//	journal/    where runs are kept: a directory, memory;  journaltest/ checks others
+//	journal/    where runs are kept and found: a directory, memory;  journaltest/ checks others
 //	power/      verified power transitions and boot device
 //	    ipmi/ redfish/   over IPMI, over Redfish
 //	bss/        boot parameters, cloud-init data, endpoint history; its HTTP client
@@ -38,13 +38,13 @@
 //	crus/       rolling upgrade of compute nodes, which a workload manager drains
 //	    slurm/ bos/ hsm/   Slurm; boots through BOS; groups of HSM
 //	    direct/            boots through BMCs, for sites without BOS
-//	ncn/        operations on one management node (wipe, reboot, rebuild), also as plans
+//	ncn/        operations on management nodes (wipe, reboot, rebuild): as calls, plans and jobs
 //	    services/   checks of the cluster's services around the rebuild of a worker
 //	    internal/   gate: may a node go down, can it return, is it back; ceph: its status
 //	    sshrun/     runs commands on nodes
 //	    csm/        the site's HTTP services: SLS inventory, CFS, CPS, goss, HSM locks, tokens; credentials in a file, in SCSD,
 //	                in Vault
-//	maintenance/ maintenance sessions: workflows, action plug-ins
+//	maintenance/ maintenance sessions, a kind of job: workflows, action plug-ins
 //	bootsrv/    http.Handler for nodes that boot: kickstart, ZTP, Ignition, installers, client packages
 //	    ignconf/ rpmtar/        Ignition and Butane checked and translated; rpm packages as tar
 //	    gitsource/ s3content/   configs from git; files from an S3 bucket
@@ -55,10 +55,11 @@
 //	    sim/        the simulator: seeded schedules, crashes, faults
 //	power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/, etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
 //	            what every implementation of an interface must do
-//	examples/   a module of its own: the lab (the cluster on loopback), the command line ncnctl, a job of reboots
+//	examples/   a module of its own: the lab (the cluster on loopback), the command line ncnctl, a REST server
 //	internal/   plumbing; itest (real software), vmtest (a virtual node) and bench (peers) are modules of their own
 //
-// Arrows: lifecycle <- {rollout, journal, power, bss, backup, kube, etcd} <- ncn <- maintenance; lifecycle <- bootsrv; rollout <- crus;
+// Arrows: lifecycle <- {job/rollout, journal} <- job <- {ncn, crus}; lifecycle <- {power, bss, backup,
+// kube, etcd} <- ncn <- maintenance; lifecycle <- bootsrv;
 // fakes imports the cores, and nothing imports fakes. Only packages at the second level know a wire or a vendor.
 //
 // # What holds

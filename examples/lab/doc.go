@@ -56,8 +56,8 @@
 //
 // # What it does not imitate
 //
-// For the limits of the simulation see fakessh, fakehttp, fakebmc and fakekube of this module. The etcd of the masters and object
-// stores are not there; backups are files. Host keys and hardware are the same in every lab of the same layout, so nothing here
+// For the limits of the simulation see fakessh, fakehttp, fakebmc and fakekube of this module. Object stores
+// are not there; backups are files. Host keys and hardware are the same in every lab of the same layout, so nothing here
 // is safe to be reached from elsewhere. One clock runs everything: [Config.Speed] divides the times of machines and of what
 // Kubernetes, CFS and CPS do by themselves, not those of programs, and the BMC still forgets its boot flags after 60 real
 // seconds.
