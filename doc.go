@@ -40,7 +40,7 @@
 //	    direct/            boots through BMCs, for sites without BOS
 //	ncn/        operations on management nodes (wipe, reboot, rebuild): as calls, plans and jobs
 //	    services/   checks of the cluster's services around the rebuild of a worker
-//	    internal/   gate: may a node go down, can it return, is it back; ceph: its status
+//	    internal/   the gates, and the steps by subject: disk, boot, ceph, controlplane, files, …
 //	    sshrun/     runs commands on nodes
 //	    csm/        the site's HTTP services: SLS inventory, CFS, CPS, goss, HSM locks, tokens; credentials in a file, in SCSD,
 //	                in Vault

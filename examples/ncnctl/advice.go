@@ -78,7 +78,8 @@ func (a *app) nextForJob(s job.Status) []string {
 	case s.State == lifecycle.Open:
 		next = append(next, a.command("continue", s.ID))
 		if s.Kind == crus.JobKind && countState(s, job.Running) > 0 {
-			next = append(next, a.command("cancel", s.ID, "--because", "TEXT")+"   # or return drained nodes to service")
+			cancel := a.command("cancel", s.ID, "--because", "TEXT")
+			next = append(next, cancel+"   # or return drained nodes to service")
 		}
 	case s.State != lifecycle.Done && !isSingleRun:
 		next = append(next, a.command("continue", s.ID)+"   # once the cause is corrected")

@@ -99,7 +99,8 @@ func markDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, ch
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	for i, c := range checks {
-		if kind := lifecycle.Kind(c.Found); c.What != "ssh" || kind != lifecycle.Unavailable && kind != lifecycle.Timeout {
+		kind := lifecycle.Kind(c.Found)
+		if c.What != "ssh" || kind != lifecycle.Unavailable && kind != lifecycle.Timeout {
 			continue
 		}
 		at := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Name == c.Node })
@@ -160,7 +161,9 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	add(n.CFS != nil && worker >= 0, "configuration", "gateway, credentials", func(ctx context.Context) error {
 		return errorOf(n.CFS.Component(ctx, nodes[worker].XName))
 	})
-	add(s.File.Kubeconfig != "", "kubernetes", "kubeconfig", func(ctx context.Context) error { return errorOf(n.Kube.Nodes(ctx)) })
+	add(s.File.Kubeconfig != "", "kubernetes", "kubeconfig", func(ctx context.Context) error {
+		return errorOf(n.Kube.Nodes(ctx))
+	})
 	add(s.Compute.WLM != nil && s.File.Gateway == "", "slurm", "slurm", func(ctx context.Context) error {
 		return errorOf(s.Compute.WLM.Nodes(ctx, []string{"ncnctl-doctor"})) // an unknown node is no error
 	})
