@@ -2,6 +2,7 @@ package crus
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -50,7 +51,11 @@ func (n *nodeRun) drain(ctx context.Context) error {
 		}
 		n.scheduler.report(n.name, drained)
 		sleep(ctx, n.batcher.linger) // the other nodes report too, so that a step boots together
-		remember(ctx, bootRequest{ID: n.requestID, LastBoot: state.Booted})
+		request := bootRequest{ID: n.requestID, LastBoot: state.Booted}
+		if !n.hasOurDrain(state) {
+			request.Earlier = earlierState{State: state.State, Reason: state.Reason, IsOut: true}
+		}
+		remember(ctx, request)
 		return n.scheduler.takeTurn(n.name), nil
 	})
 }
@@ -62,7 +67,11 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 	} else if n.drainedSince.IsZero() {
 		n.drainedSince = time.Now()
 	}
+	plainReason, _, wasRebootedBySlurm := strings.Cut(state.Reason, " : reboot issued")
 	switch {
+	case state.IsDrainedBySession() && !n.hasOurDrain(state): // which may resume the node during our reboot
+		return "", fail(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
+			"if that session is gone, resume the node and upgrade it again", state.Reason)
 	case !state.Idle && waited >= n.DrainTimeout:
 		return "", fail(lifecycle.Timeout, "not idle within %v, and not rebooted: %s", n.DrainTimeout, state.State)
 	case state.PoweringUp && !state.Drained:
@@ -78,6 +87,8 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 		return "draining", failIfRefused(err)
 	case !state.Idle:
 		return "not idle: " + state.State, nil
+	case wasRebootedBySlurm: // at the next "scontrol reboot", Slurm 22.05 would replace the whole reason
+		return "draining", failIfRefused(n.sendDrain(ctx, plainReason))
 	case time.Since(n.drainedSince) < n.Settle:
 		return "draining", nil
 	case time.Since(state.Booted) < 2*bootTimeJitter: // else the next boot could not be told from the last
@@ -86,9 +97,9 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 	return "", nil
 }
 
-// drainReason keeps the reason of a node that was out of service before.
+// drainReason keeps the reason of a node that was out of service when its turn came.
 func (n *nodeRun) drainReason(ctx context.Context) string {
-	if earlier := recall[earlierState](ctx, stepRecord); earlier.IsOut && earlier.Reason != "" {
+	if earlier := recall[bootRequest](ctx, stepDrain).Earlier; earlier.IsOut && earlier.Reason != "" {
 		return earlier.Reason
 	}
 	return reasonDrain + n.ID

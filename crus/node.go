@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"regexp"
 	"strings"
 	"time"
 
@@ -49,6 +50,9 @@ type earlierState struct {
 type bootRequest struct {
 	ID       string    `json:"request"`
 	LastBoot time.Time `json:"lastBoot,omitzero"`
+	// Earlier is the state to restore. It is that of the node's turn, because the drain may have
+	// taken days, in which an administrator may have drained or resumed the node.
+	Earlier earlierState `json:"earlier,omitzero"`
 }
 
 // nodeRun takes one node through the upgrade.
@@ -184,12 +188,24 @@ func (n *nodeRun) sendResume(ctx context.Context) error {
 // hasOurDrain reports whether the drain of this session still stands. A drain of somebody else
 // replaces the reason; Slurm itself only appends to it.
 func (n *nodeRun) hasOurDrain(state Node) bool {
-	return state.Drained && strings.Contains(state.Reason, reasonDrain+n.ID)
+	return state.Drained && trimAppended(state.Reason) == reasonDrain+n.ID
 }
+
+// trimAppended returns a reason without what Slurm has appended, such as " : reboot issued".
+func trimAppended(reason string) string {
+	reason, _, _ = strings.Cut(reason, " : ")
+	return reason
+}
+
+// A reason with any further words is an administrator's.
+var (
+	sessionDrain = regexp.MustCompile(`^` + reasonDrain + `[0-9a-fA-F-]{36}$`)
+	failureMark  = regexp.MustCompile(`^(` + reasonFailed + `|` + reasonLate + `)[\w.-]+$`)
+)
 
 // isFailureMark reports whether a reason says that an upgrade of the node has failed.
 func isFailureMark(reason string) bool {
-	return strings.HasPrefix(reason, reasonFailed) || strings.HasPrefix(reason, reasonLate)
+	return failureMark.MatchString(trimAppended(reason))
 }
 
 // changeGroup adds the node to a group, or removes it. An empty label is ignored.

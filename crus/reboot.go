@@ -36,26 +36,32 @@ func (n *nodeRun) reboot(ctx context.Context) error {
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	mayBeRequested := execution.Begun
 	return n.wait(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
+		var status BootStatus
+		var err error
 		if mayBeRequested {
-			if status, err := n.readBootStatus(ctx); err != nil || status.State != BootNone {
+			if status, err = n.readBootStatus(ctx); err != nil || !needsStart(status) {
 				return "", err
 			}
 		}
-		state, err := n.read(ctx)
-		if err != nil {
-			return "", err
-		}
-		if !mayBeRequested && hasRebooted(ctx, state) { // that boot would be taken for the proof of ours
-			return "", fail(lifecycle.Conflict, "somebody else has rebooted the node meanwhile: upgrade it again")
-		}
-		why, err := n.requestReboot(ctx, state, waited)
+		why, err := n.requestReboot(ctx, status, waited)
 		mayBeRequested = mayBeRequested || why == ""
 		return why, err
 	})
 }
 
-// requestReboot calls Boot.Start if the node, whose state was just read, is drained and idle.
-func (n *nodeRun) requestReboot(ctx context.Context, state Node, waited time.Duration) (why string, err error) {
+func needsStart(status BootStatus) bool {
+	return status.State == BootNone || status.State == BootPartial
+}
+
+// requestReboot calls Boot.Start if the node is drained and idle.
+func (n *nodeRun) requestReboot(ctx context.Context, status BootStatus, waited time.Duration) (why string, err error) {
+	state, err := n.read(ctx)
+	if err != nil {
+		return "", err
+	}
+	if status.State == BootNone && hasRebooted(ctx, state) { // that boot would be taken for the proof of ours
+		return "", fail(lifecycle.Conflict, "somebody else has rebooted the node meanwhile: upgrade it again")
+	}
 	if _, ending := n.scheduler.state(); ending != nil && !state.Idle {
 		return "", failure{ending}
 	}
@@ -93,10 +99,10 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 			return "", fail(lifecycle.Precondition, "boot %s: %s", status.State, status.Message)
 		case status.State != BootDone && waited >= n.BootTimeout:
 			return "", fail(lifecycle.Timeout, "not booted within %v: %s", n.BootTimeout, status.Message)
-		case status.State == BootNone: // withdrawn together with another node
-			if state, err = n.read(ctx); err == nil {
-				_, err = n.requestReboot(ctx, state, 0)
-			}
+		case status.State == BootRunning && state.Busy: // also after a boot, BOS may turn the node off again
+			return "", failForJob()
+		case needsStart(status): // withdrawn together with another node
+			_, err = n.requestReboot(ctx, status, 0)
 			doneFrom = waited
 			return "the reboot is requested again", err
 		case status.State != BootDone:
@@ -129,9 +135,13 @@ func (n *nodeRun) guardReboot(ctx context.Context, state Node) error {
 		err = n.sendDrain(ctx, n.drainReason(ctx))
 	}
 	if state.Busy && !state.Booted.IsZero() && !hasRebooted(ctx, state) {
-		return fail(lifecycle.Conflict, "the reboot is given up, because a job has begun: %s", raceWarning)
+		return failForJob()
 	}
 	return err
+}
+
+func failForJob() error {
+	return fail(lifecycle.Conflict, "the reboot is given up, because a job has begun: %s", raceWarning)
 }
 
 // verify runs the site's checks while the node is still drained.
@@ -159,10 +169,15 @@ func (n *nodeRun) verify(ctx context.Context) error {
 	})
 }
 
+// withdrawalSettles is how long a withdrawal must hold, in multiples of Settle. BOS still sets up a
+// deleted session that it had read before.
+const withdrawalSettles = 15
+
 // withdraw cancels the reboot, and reports whether the node may have been touched.
 func (n *nodeRun) withdraw(ctx context.Context) (isTouched bool, err error) {
 	id := recall[bootRequest](ctx, stepDrain).ID
-	err = n.converge(ctx, "the reboot to be withdrawn", func(ctx context.Context) (string, error) {
+	settle := withdrawalSettles * n.Settle
+	err = n.converge(ctx, "the reboot to be withdrawn", settle, func(ctx context.Context) (string, error) {
 		err := n.batcher.change(ctx, "cancel "+id, n.name, func(nodes []string) error {
 			return n.Boot.Cancel(ctx, id, nodes)
 		})

@@ -8,8 +8,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// converge calls fix until it has had nothing to do for the time Settle.
-func (n *nodeRun) converge(ctx context.Context, what string, fix func(context.Context) (string, error)) error {
+// converge calls fix until it has had nothing to do for the time settle.
+func (n *nodeRun) converge(
+	ctx context.Context, what string, settle time.Duration, fix func(context.Context) (string, error),
+) error {
 	var since time.Time
 	return n.wait(ctx, what, func(ctx context.Context, waited time.Duration) (string, error) {
 		why, err := fix(ctx)
@@ -22,7 +24,7 @@ func (n *nodeRun) converge(ctx context.Context, what string, fix func(context.Co
 		case since.IsZero():
 			since = time.Now()
 		}
-		if time.Since(since) < n.Settle {
+		if time.Since(since) < settle {
 			return "confirming", nil
 		}
 		return "", nil
@@ -32,10 +34,10 @@ func (n *nodeRun) converge(ctx context.Context, what string, fix func(context.Co
 // resume returns an upgraded node to its earlier state, and confirms that.
 func (n *nodeRun) resume(ctx context.Context) error {
 	n.scheduler.report(n.name, booting)
-	earlier := recall[earlierState](ctx, stepRecord)
+	earlier := recall[bootRequest](ctx, stepDrain).Earlier
 	hadFailed := earlier.IsOut && isFailureMark(earlier.Reason) // this upgrade is the repair
 	staysOut := earlier.IsOut && !hadFailed
-	return n.converge(ctx, "the node to take jobs", func(ctx context.Context) (string, error) {
+	return n.converge(ctx, "the node to take jobs", n.Settle, func(ctx context.Context) (string, error) {
 		state, err := n.read(ctx)
 		switch {
 		case err != nil:
@@ -89,7 +91,7 @@ func (n *nodeRun) cleanUp(ctx context.Context) (err error) {
 
 // firstFailure returns the kind of the step that failed. Without one, the run was canceled.
 func firstFailure(ctx context.Context) lifecycle.Kind {
-	for _, step := range []string{stepDrain, stepReboot, stepBoot, stepVerify, stepResume} {
+	for _, step := range []string{stepRecord, stepDrain, stepReboot, stepBoot, stepVerify, stepResume} {
 		if r := lifecycle.LastRecord(ctx, step); r.Outcome == lifecycle.OutcomeFailed {
 			return r.Kind
 		}
@@ -99,13 +101,13 @@ func firstFailure(ctx context.Context) lifecycle.Kind {
 
 // restore gives a node that is not upgraded its final state. The drains of others are kept.
 func (n *nodeRun) restore(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
-	earlier := recall[earlierState](ctx, stepRecord)
+	earlier := recall[bootRequest](ctx, stepDrain).Earlier
 	mark := reasonFailed + n.ID
 	if cause == lifecycle.Timeout {
 		mark = reasonLate + n.ID
 	}
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
-	return n.converge(ctx, "the node's final state", func(ctx context.Context) (string, error) {
+	return n.converge(ctx, "the node's final state", n.Settle, func(ctx context.Context) (string, error) {
 		state, err := n.read(ctx)
 		// Somebody may have deleted the boot service's records.
 		isTouched = isTouched || isRequested && hasRebooted(ctx, state)

@@ -24,7 +24,8 @@ type Boot interface {
 	// Check returns nil if the template can boot all of these nodes, and changes nothing. An unknown
 	// template is NotFound, and one that is unfit is Invalid.
 	Check(ctx context.Context, template string, nodes []string) error
-	// Start requests the reboot of exactly these nodes, whose status is [BootNone].
+	// Start requests the reboot of exactly these nodes, whose status is [BootNone] or
+	// [BootPartial].
 	Start(ctx context.Context, id, template string, nodes []string) error
 	// Status returns the progress of the request, in the order of the nodes.
 	Status(ctx context.Context, id string, nodes []string) ([]BootStatus, error)
@@ -40,6 +41,7 @@ type BootState string
 // The states of a reboot.
 const (
 	BootNone    BootState = ""        // no reboot is requested; Start may be called
+	BootPartial BootState = "partial" // interrupted after the node was touched; Start continues
 	BootRunning BootState = "running" // the request is queued or under way
 	BootDone    BootState = "done"    // the boot service has done its part without an error
 	BootSkipped BootState = "skipped" // the boot service left the node out, and has not touched it
@@ -85,6 +87,11 @@ type Node struct {
 	Reason     string    // why the node is drained or down
 	ReasonTime time.Time // when Reason was set, by the clock of Booted
 	Booted     time.Time // when its operating system started, to within 2 seconds; zero if unknown
+}
+
+// IsDrainedBySession reports whether the node has the drain of a session, and not that of a person.
+func (n Node) IsDrainedBySession() bool {
+	return n.Drained && sessionDrain.MatchString(trimAppended(n.Reason))
 }
 
 // TakesJobs reports whether the workload manager would start a job on the node.

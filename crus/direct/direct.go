@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"sync"
 
 	"github.com/ncnkit/lifecycle"
@@ -22,7 +23,8 @@ type Config struct {
 	Images map[string]Image
 
 	// Command selects the image, and without Power also reboots the node. It need not wait for the
-	// boot, but must not defer the reboot: nothing can withdraw it. See [Shell].
+	// boot, but must not defer the reboot: nothing can withdraw it. It must keep the reason of the
+	// node's drain. See [Shell].
 	Command func(ctx context.Context, node, image string) error
 
 	// Power turns nodes off and on, with a network boot if their BMCs have a boot override. Power
@@ -143,7 +145,8 @@ func (c *Client) reboot(ctx context.Context, run string, args rebootArgs) error 
 	return lifecycle.Run(ctx, plan, lifecycle.WithJournal(c.cfg.Journal))
 }
 
-// Status implements [crus.Boot]. A reboot that was interrupted is [crus.BootNone]: Start continues it.
+// Status implements [crus.Boot]. A reboot that was interrupted is [crus.BootNone], or
+// [crus.BootPartial] once it may have reached the node: Start continues it.
 func (c *Client) Status(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
 	all := make([]crus.BootStatus, len(nodes))
 	for i, node := range nodes {
@@ -162,6 +165,8 @@ func (c *Client) statusOf(ctx context.Context, records []lifecycle.Record) (crus
 	run := lifecycle.Summarize(records)
 	last := run.Steps[len(run.Steps)-1]
 	switch {
+	case run.State == lifecycle.Open && slices.ContainsFunc(run.Steps, mayHaveRebooted):
+		return crus.BootStatus{State: crus.BootPartial, Message: "the reboot was interrupted"}, nil
 	case run.State == lifecycle.Open:
 		return crus.BootStatus{Message: "the reboot was interrupted"}, nil
 	case run.State == lifecycle.Refused:
@@ -182,6 +187,10 @@ func (c *Client) statusOf(ctx context.Context, records []lifecycle.Record) (crus
 		return crus.BootStatus{State: crus.BootRunning, Message: "the boot script is not fetched yet"}, err
 	}
 	return crus.BootStatus{State: crus.BootDone}, err
+}
+
+func mayHaveRebooted(s lifecycle.StepStatus) bool {
+	return (s.ID == stepCommand || s.ID == stepPowerOff) && (s.Begun || s.Outcome != "")
 }
 
 // Cancel implements [crus.Boot]. It ends interrupted reboots; nothing else is ever pending.

@@ -245,3 +245,20 @@ func TestShell(t *testing.T) {
 	require.NoError(t, shell.Command(`test "$NODE $IMAGE" = "n1 new"`)(t.Context(), "n1", "new"))
 	require.ErrorAs(t, shell.Health("false\ntrue")(t.Context(), "n1"), new(*lifecycle.ExitError))
 }
+
+// "scontrol reboot reason=…" replaces the reason of every node before its boot.
+func TestReplacedReasonDoesNotDrainTheWholeMachine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, s := site(t, 9)
+		cfg := config(w)
+		cfg.Command = func(ctx context.Context, node, _ string) error {
+			return w.Slurm().Drain(ctx, []string{node}, "new kernel")
+		}
+		s.Boot = direct.New(cfg)
+		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
+		for i, x := range w.Compute().Nodes() {
+			state, _ := w.Compute().State(x)
+			require.Equal(t, i >= s.UpgradeStepSize, state == "IDLE", x)
+		}
+	})
+}

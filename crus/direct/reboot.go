@@ -9,10 +9,17 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/power"
 )
 
 const runKind = "crus.direct"
+
+// The steps that take a node down.
+const (
+	stepCommand  = "command"
+	stepPowerOff = "power-off"
+)
 
 // shutdownTime is what the operating system gets before it is turned off.
 const shutdownTime = 2 * time.Minute
@@ -46,14 +53,11 @@ func (c *Client) plan(a rebootArgs) *lifecycle.Plan {
 	}
 	if c.cfg.Command != nil {
 		p.Steps = append(p.Steps, lifecycle.Step{
-			ID: "command", Summary: "run the site's command", Effect: lifecycle.OneShot, Timeout: time.Hour,
+			ID: stepCommand, Summary: "run the site's command", Effect: lifecycle.OneShot, Timeout: time.Hour,
 			Do: func(ctx context.Context) error {
 				c.slots <- struct{}{}
 				defer func() { <-c.slots }()
-				if err := c.checkIdle(ctx, a.Node); err != nil {
-					return err
-				}
-				return c.cfg.Command(ctx, a.Node, a.Template)
+				return c.runCommand(ctx, a)
 			},
 		})
 	}
@@ -82,10 +86,10 @@ func (c *Client) powerSteps(node string) []lifecycle.Step {
 				}
 				return power.SetBoot(ctx, c.cfg.Power, bmc, power.Boot{Device: power.PXE, EFI: true})
 			})},
-		{ID: "power-off", Summary: "shut the node down", Effect: lifecycle.Idempotent,
+		{ID: stepPowerOff, Summary: "shut the node down", Effect: lifecycle.Idempotent,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
 				c.slots <- struct{}{}
-				err := c.checkIdle(ctx, node)
+				_, err := c.checkIdle(ctx, node)
 				<-c.slots
 				if err != nil {
 					return err
@@ -97,13 +101,31 @@ func (c *Client) powerSteps(node string) []lifecycle.Step {
 	}
 }
 
-// checkIdle refuses a node that somebody has resumed since the session looked.
-func (c *Client) checkIdle(ctx context.Context, node string) error {
+// runCommand fails if the command replaces the reason of the session's drain. The session would take
+// that for an administrator's drain, and so leave every node out of service without an error.
+func (c *Client) runCommand(ctx context.Context, a rebootArgs) error {
+	before, err := c.checkIdle(ctx, a.Node)
+	if err != nil {
+		return err
+	}
+	if err := c.cfg.Command(ctx, a.Node, a.Template); err != nil || !before.IsDrainedBySession() {
+		return err
+	}
+	after, _ := c.cfg.WLM.Nodes(ctx, []string{a.Node}) // an outage is no fault of the node
+	if len(after) == 1 && after[0].Drained && !after[0].IsDrainedBySession() {
+		return lifecycle.Precondition.Errorf("the reason of the drain became %q while the command ran: "+
+			"the command must set no reason; resume the node by hand", after[0].Reason)
+	}
+	return nil
+}
+
+// checkIdle returns a node's state, and refuses a node that somebody has resumed since the session looked.
+func (c *Client) checkIdle(ctx context.Context, node string) (state crus.Node, err error) {
 	if c.cfg.WLM == nil {
-		return nil
+		return state, nil
 	}
 	const what, interval, timeout = "the node to be drained and idle", 5 * time.Second, 8 * time.Minute
-	err := lifecycle.Wait(ctx, what, interval, timeout, func(ctx context.Context) (bool, string, error) {
+	err = lifecycle.Wait(ctx, what, interval, timeout, func(ctx context.Context) (bool, string, error) {
 		nodes, err := c.cfg.WLM.Nodes(ctx, []string{node})
 		switch {
 		case err != nil || len(nodes) != 1:
@@ -111,12 +133,13 @@ func (c *Client) checkIdle(ctx context.Context, node string) error {
 		case nodes[0].Busy || !nodes[0].Drained:
 			return false, "", lifecycle.Precondition.Errorf("somebody has resumed the node: %s", nodes[0].State)
 		}
-		return nodes[0].Idle, nodes[0].State, nil
+		state = nodes[0]
+		return state.Idle, state.State, nil
 	})
 	if err != nil {
-		return lifecycle.Precondition.Errorf("not rebooted: %w", err)
+		return state, lifecycle.Precondition.Errorf("not rebooted: %w", err)
 	}
-	return lifecycle.CheckLease(ctx)
+	return state, lifecycle.CheckLease(ctx)
 }
 
 // setImage refuses management nodes, whose disks depend on their boot parameters.
