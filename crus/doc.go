@@ -26,15 +26,17 @@
 //   - A node that fails after it was touched stays out of service, and its reboot is withdrawn. Any
 //     other node that is not upgraded returns to its earlier state.
 //   - A node that was drained or down is upgraded, and stays drained with its reason, unless the
-//     reason is that of a failed upgrade.
+//     reason is exactly that of a failed upgrade. What counts is its state when its turn comes.
+//   - A node that another session has drained fails, and is not touched.
 //   - An outage of a service of up to an hour fails no node, and counts towards no timeout.
 //   - The nodes are those that were selected when the session was created.
 //
 // # The record of a node
 //
 // Each node is a host of the job, and has a run of its own. The results of its steps are durable:
-// record (state and reason before the drain), drain (the last boot time), reboot (requested), boot
-// (proven), verify, resume, cleanup. Another process continues from there after a crash.
+// record (state and reason before the drain), drain (the same at its turn, and the last boot time),
+// reboot (requested), boot (proven), verify, resume, cleanup. Another process continues from there
+// after a crash.
 //
 // Pause and cancel take effect until a node's reboot begins: a node that drains returns to service,
 // and a node that boots is finished. [job.Service.Continue] tries the failed nodes of a halted
