@@ -4,15 +4,17 @@ package fakes
 const (
 	cloudInitOff     = "/etc/cloud/cloud-init.disabled"
 	cloudInitEnabled = "/run/cloud-init/enabled"
+	cloudInitStatus  = "/run/cloud-init/status.json"
 	cloudInitResult  = "/run/cloud-init/result.json"
 )
 
+// startCloudInit simulates the first stage. CSM runs that stage on later boots too, and no other
+// (cloud-init-oneshot.service; metal-provision, net-init.sh).
 func (m *Machine) startCloudInit() {
-	if m.files[cloudInitOff] != nil {
-		m.write("/run/cloud-init/disabled", "", 0o644)
-		return
+	m.write(cloudInitStatus, "{}\n", 0o644)
+	if m.files[cloudInitOff] == nil {
+		m.write(cloudInitEnabled, "", 0o644)
 	}
-	m.write(cloudInitEnabled, "", 0o644)
 }
 
 func (m *Machine) runsCloudInit() bool {

@@ -205,7 +205,7 @@ func (m *Machine) inspect(w io.Writer) {
 		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), f.ModTime.Unix(), f.ModTime.Nanosecond())
 	}
 	fmt.Fprintf(w, "uuid %s\nboot %s\ncmdline %s\n", m.uuid, m.bootID, m.cmdline)
-	if !m.runsCloudInit() {
+	if m.files[cloudInitStatus] == nil || m.files[cloudInitResult] != nil {
 		fmt.Fprintln(w, "cloud-init finished")
 	} else {
 		fmt.Fprintln(w, "cloud-init running")
@@ -213,8 +213,10 @@ func (m *Machine) inspect(w io.Writer) {
 	if m.files["/run/systemd/shutdown/scheduled"] != nil {
 		fmt.Fprintln(w, "system stopping")
 	}
-	if m.files["/etc/systemd/system/"+etcdUnit] != nil && m.disabled[etcdUnit] {
+	if hasUnit := m.files["/etc/systemd/system/"+etcdUnit] != nil; hasUnit && m.disabled[etcdUnit] {
 		fmt.Fprintln(w, "etcd stopped")
+	} else if hasUnit {
+		fmt.Fprintln(w, "etcd running")
 	}
 	if mark, err := m.readFile(wipedMark); err == nil {
 		fmt.Fprintf(w, "wiped %s", mark)

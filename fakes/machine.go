@@ -185,6 +185,10 @@ func (m *Machine) load(boot int) {
 	if !m.boot.Persistent {
 		m.boot = power.Boot{Device: power.DeviceNone}
 	}
+	if device == power.Disk { // install_grub2 leaves these out (metal-provision, metal-lib.sh)
+		isMetal := func(param string) bool { return strings.HasPrefix(param, "metal.") }
+		m.cmdline = strings.Join(slices.DeleteFunc(strings.Fields(m.cmdline), isMetal), " ")
+	}
 	if device != power.PXE && m.hasSystem() {
 		m.start(m.cmdline)
 		m.finish()

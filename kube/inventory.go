@@ -10,8 +10,7 @@ import (
 // Inventory is a [lifecycle.Inventory] of the nodes that Kubernetes knows, under their full names.
 // Every call asks the API server, and returns its errors.
 //
-// A node with the label node-role.kubernetes.io/control-plane is a master, and so is a node with
-// that label's older name, node-role.kubernetes.io/master. Other nodes are workers. The address for
+// A node for which [Node.IsControlPlane] holds is a master. Other nodes are workers. The address for
 // SSH is [Node.Address].
 type Inventory struct {
 	API Nodes
@@ -52,12 +51,25 @@ func (i Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 
 func (i Inventory) convertNode(n Node) lifecycle.Node {
 	role := lifecycle.Worker
-	for _, label := range []string{"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"} {
-		if _, ok := n.Labels[label]; ok {
-			role = lifecycle.Master
-		}
+	if n.IsControlPlane() {
+		role = lifecycle.Master
 	}
 	node := i.Overrides[n.Name]
 	node.Name, node.Role, node.Addr = n.Name, cmp.Or(node.Role, role), cmp.Or(node.Addr, n.Address)
 	return node
+}
+
+// IsControlPlane reports whether the node has the label node-role.kubernetes.io/control-plane, that
+// label's name before 1.24 (master), or [Node.HasEtcdRole].
+func (n Node) IsControlPlane() bool {
+	_, current := n.Labels["node-role.kubernetes.io/control-plane"]
+	_, before124 := n.Labels["node-role.kubernetes.io/master"]
+	return current || before124 || n.HasEtcdRole()
+}
+
+// HasEtcdRole reports whether the node has the label node-role.kubernetes.io/etcd, which k3s and RKE2
+// give to each member of etcd (docs.k3s.io/installation/server-roles).
+func (n Node) HasEtcdRole() bool {
+	_, ok := n.Labels["node-role.kubernetes.io/etcd"]
+	return ok
 }

@@ -87,8 +87,9 @@ type restartState struct {
 	NoBMC bool `json:"noBMC,omitempty"` // the node restarts by a command
 	NoBSS bool `json:"noBSS,omitempty"` // the node boots by its own boot order
 
-	Wiped        bool   `json:"wiped,omitempty"`   // the running system has lost its disks
-	LiveDir      string `json:"liveDir,omitempty"` // rd.live.dir of the running system
+	FromDisk     bool   `json:"fromDisk,omitempty"` // the running system names no image
+	Wiped        bool   `json:"wiped,omitempty"`    // the running system has lost its disks
+	LiveDir      string `json:"liveDir,omitempty"`  // rd.live.dir of the running system
 	RunningImage string `json:"runningImage,omitempty"`
 }
 

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -80,7 +82,7 @@ func IsBack(ctx context.Context, h Host) error {
 }
 
 // WaitUntilUp waits until the node answers, is not shutting down, and has stayed on one boot for 6
-// times [Site.Poll]. Call WaitUntilUp after a command that may restart the node.
+// times [Site.Settle]. Call WaitUntilUp after a command that may restart the node.
 //
 // Errors: Timeout (after 30 minutes), Invalid, NotFound.
 func (h Host) WaitUntilUp(ctx context.Context) error {
@@ -127,21 +129,27 @@ func (s *Site) gateNeeds(role lifecycle.Role) []string {
 // newGate returns the gates of a fenced site. drain may be nil.
 func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
-		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, Ceph: s.ceph().HostStatus, Poll: s.pollInterval(),
+		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, Poll: s.pollInterval(), Steady: 6 * s.settleTime(),
 		Drain:    []kube.Option{kube.WithPolicy(drain.policy()), kube.WithPoll(s.Poll), kube.SkipStrandedPods()},
 		HasEnded: s.hasEnded,
 	}
+	g.Ceph = func(ctx context.Context, host string) (ceph.HostStatus, error) {
+		return withProbeTimeout(ctx, func(ctx context.Context) (ceph.HostStatus, error) { return s.ceph().HostStatus(ctx, host) })
+	}
 	if s.Exec != nil {
 		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {
-			id, err := s.machine(node).Identify(ctx)
+			id, err := withProbeTimeout(ctx, s.machine(node).Identify)
 			return gate.Machine{
-				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "", EtcdStopped: id.Etcd != "",
+				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
+				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped",
 			}, err
 		}
 	}
 	if s.HealthCommand != "" {
 		g.CheckHealth = func(ctx context.Context, node lifecycle.Node) error {
-			out, err := s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, Reads: true})
+			out, err := withProbeTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
+				return s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, Reads: true})
+			})
 			if err != nil && len(out.Stdout) > 0 {
 				return fmt.Errorf("%s: %w", printable.Line(string(out.Stdout), 500), err)
 			}
@@ -149,6 +157,19 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 		}
 	}
 	return g
+}
+
+// probeTimeout limits one question to a node, so that a node that hangs counts as one without an answer.
+const probeTimeout = 2 * time.Minute
+
+func withProbeTimeout[T any](ctx context.Context, probe func(context.Context) (T, error)) (T, error) {
+	limited, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	answer, err := probe(limited)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		err = lifecycle.Unavailable.Errorf("no answer within %v", probeTimeout)
+	}
+	return answer, err
 }
 
 // endedKind returns the kind of a run that has ended according to Site.Journal, or "".
@@ -164,3 +185,8 @@ func (s *Site) endedKind(ctx context.Context, run string) string {
 }
 
 func (s *Site) hasEnded(ctx context.Context, run string) bool { return s.endedKind(ctx, run) != "" }
+
+func (s *Site) hasUnknownOutcome(ctx context.Context, run string) bool {
+	status, err := lifecycle.StatusOf(ctx, s.Journal, run)
+	return err != nil || status.State == lifecycle.Undecided && opOfKind(status.Kind).restartsInPlace()
+}

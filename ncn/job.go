@@ -104,6 +104,9 @@ func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error)
 	if spec, err = withInventoryNames(spec, nodes); err != nil {
 		return batch{}, err
 	}
+	if err := checkDrainIsUsed(spec, nodes); err != nil {
+		return batch{}, err
+	}
 	b := batch{site: site, spec: spec, hooks: h}
 	for _, node := range nodes {
 		if err := b.checkNode(node, nodes[0]); err != nil {
@@ -115,6 +118,14 @@ func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error)
 		b.members, err = orderUpgrade(ctx, site, spec, nodes)
 	}
 	return b, err
+}
+
+// checkDrainIsUsed refuses a drain policy that none of the nodes uses.
+func checkDrainIsUsed(spec Spec, nodes []lifecycle.Node) error {
+	if spec.Drain != nil && !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Role != lifecycle.Storage }) {
+		return lifecycle.Invalid.Errorf("storage nodes have no pods; leave drain out")
+	}
+	return nil
 }
 
 // withInventoryNames replaces aliases. nodes are those of spec.Hosts.

@@ -52,6 +52,9 @@ func (p *planner) newNode() node {
 		docs:     docs.Installer{Machine: m, Path: p.spec.Docs, File: f.Docs, Reinstalls: reinstalls},
 		tests:    p.newValidator(),
 	}
+	if s.Exec != nil {
+		n.kube.IsBack = func(ctx context.Context) error { return n.outage.Cluster.IsBack(ctx, f.Node) }
+	}
 	if s.Power != nil && (f.Node.BMC != "" || reinstalls) {
 		n.kube.IsOff = n.bmc.IsOff
 	}
@@ -61,9 +64,15 @@ func (p *planner) newNode() node {
 		GoesDown: p.spec.Op.returnsNode(), RemovesNode: reinstalls,
 	}
 	n.restart = &boot.Restart{
-		Machine: m, BMC: n.bmc, BSS: s.BSS, Settle: cmp.Or(s.Settle, 5*time.Second), Timeout: bootTimeout,
+		Machine: m, BMC: n.bmc, BSS: s.BSS, Settle: s.settleTime(), Timeout: bootTimeout,
 		LastFetch: f.Fetched, Image: f.nextImage(p.spec.Image), HostKey: f.HostKey,
 		Installs: f.Previous != nil && (installs || p.spec.AllowErase),
+	}
+	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
+		n.restart.MayCutPower = n.drain.Outage.CanSpare
+	}
+	if f.FromDisk && f.isInService() && p.spec.Op == OpReboot {
+		n.restart.Image = ""
 	}
 	n.returns = boot.Return{
 		Params: n.params, BMC: n.bmc, Inventory: s.Inventory, Kube: s.Kube,
@@ -89,7 +98,7 @@ func (p *planner) newBackup() files.Backup {
 		Machine: p.facts.machine(p.site), Store: s.Backups, Options: s.BackupOptionsOf(f.Node),
 		Prefix: f.Backup, Paths: p.spec.Paths, LostBy: f.LostBy, IsNew: p.spec.Op != OpRestore,
 		Info:  backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned},
-		Prune: func(ctx context.Context) error { return s.removeOldBackups(ctx, f.Node, f.Backup, f.LostBy) },
+		Prune: func(ctx context.Context) error { return s.removeOldBackups(ctx, f) },
 	}
 }
 

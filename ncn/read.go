@@ -103,6 +103,7 @@ func (r *reader) readRestartState(ctx context.Context) error {
 	case err == nil:
 		id := r.inspected
 		f.Wiped, f.LiveDir = id.Wiped != "" && id.Ceph == "", boot.LiveDirOf(id.CmdLine)
+		f.FromDisk = f.RunningImage == ""
 		return nil
 	case r.spec.Force != "" || op == OpPowerOn:
 		return nil

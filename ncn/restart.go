@@ -113,6 +113,9 @@ func (s restarter) rebootInService() (r runbook) {
 	case s.state.NoBSS:
 		r.do(n.restart.ShutdownStep(mayTurnOff))
 		r.do(n.restart.PowerOnStep(s.mayBoot))
+	case s.state.FromDisk: // BSS may name the kernel of another image than the installed one
+		r.do(n.restart.ShutdownStep(canReturn, mayTurnOff))
+		r.do(n.restart.DiskPowerOnStep(s.mayBoot))
 	default:
 		r.do(n.bmc.NetworkBootStep(canReturn))
 		r.do(n.restart.ShutdownStep(canReturn, mayTurnOff))

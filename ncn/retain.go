@@ -3,23 +3,32 @@ package ncn
 import (
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// removeOldBackups applies [Site.Retain] after the new backup at the prefix verified was read back.
-// lostBy is the run that erased the node and did not restore its files, or "". A backup of such a
-// node lacks the files, so it must not displace the older ones (I18).
-func (s *Site) removeOldBackups(ctx context.Context, node lifecycle.Node, verified, lostBy string) error {
-	if s.Retain == nil || lostBy != "" || isNil(s.Journal) {
+// removeOldBackups applies [Site.Retain] after the plan's new backup was read back. A node that was
+// erased and not restored lacks its files, so its backups must not displace the older ones (I18).
+// Another journal may hide that erasing, so the last backup before the installation always stays.
+func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
+	if s.Retain == nil || f.LostBy != "" || isNil(s.Journal) {
 		return nil
 	}
-	keep := *s.Retain
-	keep.Prefixes = slices.DeleteFunc(append([]string{verified}, keep.Prefixes...), func(prefix string) bool {
+	node, keep := f.Node, *s.Retain
+	keep.Prefixes = slices.DeleteFunc(append([]string{f.Backup}, keep.Prefixes...), func(prefix string) bool {
 		return !strings.Contains(prefix, "/"+node.Name+"/") // of another node
 	})
+	all, err := backup.List(ctx, s.Backups, node.Name)
+	if err != nil {
+		return err
+	}
+	installed, _ := strconv.ParseFloat(f.Installed, 64) // Unix time; unknown outside CSM
+	if i := slices.IndexFunc(all, func(b backup.Summary) bool { return float64(b.Time.Unix()) < installed }); i >= 0 {
+		keep.Prefixes = append(keep.Prefixes, all[i].Prefix)
+	}
 	if _, err := backup.Retain(ctx, s.Backups, node.Name, keep, s.BackupOptionsOf(node)...); err != nil {
 		return lifecycle.KindOf(err).Errorf("the new backup is good, but older ones could not be removed: %w", err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -29,6 +30,23 @@ func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 		require.Equal(t, 2, backUp())
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
 		require.Equal(t, before, readFile(t, w, "/root/.ssh/id_rsa"))
-		require.Equal(t, 1, backUp())
+		require.Equal(t, 2, backUp(), "the new one, and the last one before the installation")
+	})
+}
+
+func TestRetainWithAnotherJournalKeepsTheFilesOfAnErasedNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Workers: 2})
+		_ = rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "")
+		other := w.Site()
+		good, err := backup.Latest(t.Context(), other.Backups, "ncn-w001")
+		require.NoError(t, err)
+		other.Journal, other.Retain = journal.NewMemory(), &backup.Keep{Last: 1}
+		for range 2 {
+			time.Sleep(time.Minute)
+			require.NoError(t, ncn.Backup(t.Context(), other.Host("ncn-w001")))
+		}
+		_, err = backup.Verify(t.Context(), other.Backups, good.Prefix)
+		require.NoError(t, err)
 	})
 }

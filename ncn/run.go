@@ -25,7 +25,7 @@ func (s *Site) Resume(ctx context.Context, run string, opts ...Option) error {
 	o := newOptions(opts)
 	runOptions := append(s.runOptions(), o.run...)
 	o.run = nil
-	return lifecycle.Resume(ctx, run, s.replanner(o), runOptions...)
+	return job.ResumePlan(ctx, run, s.replanner(o), runOptions...)
 }
 
 // runOptions returns the options for every run of the site.

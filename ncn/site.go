@@ -62,7 +62,7 @@ type Site struct {
 	Checks Checks
 
 	// HealthCommand is a shell command that runs on a node as the last part of [IsBack], until it ends
-	// with status 0. The command must change nothing. Its name for fakes is "site.health". Default: none.
+	// with status 0, within 2 minutes. The command must change nothing. Its name for fakes is "site.health". Default: none.
 	HealthCommand string
 
 	// Credentials contains secrets for the verbs: see [SwitchAdmin]. nil is allowed.
@@ -76,8 +76,9 @@ type Site struct {
 	// Actor names the person or program on whose behalf the verbs act, for the records.
 	Actor string
 
-	// Settle is the minimum time between turning a node off and on. Default: 5 s. Poll is the polling interval of waits for a
-	// node. Default: 5 s for most waits.
+	// Settle is the time that machines need to act. A node stays off for that long, and counts as back
+	// only after it has stayed up for 6 times as long. Default: 5 s. Poll is the polling interval of
+	// waits for a node. Default: 5 s for most waits.
 	Settle, Poll time.Duration
 
 	// NewID returns a new run ID. Default: the time and a random part. Now is the wall clock. Default: time.Now.
@@ -261,12 +262,17 @@ func (s *Site) OutFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
 	out, err := s.Out(ctx)
 	for i, o := range out {
 		ended := opOfKind(s.endedKind(ctx, o.By))
+		if ended != "" && s.hasUnknownOutcome(ctx, o.By) { // its action may still be running
+			continue
+		}
 		if ended.restartsInPlace() && op.returnsNode() || ended == OpRebuild && op.isOneOf(OpRebuild, OpUpgrade) {
 			out[i].By, out[i].Why = "", fmt.Sprintf("%s by run %s, which has ended", o.Why, o.By)
 		}
 	}
 	return out, err
 }
+
+func (s *Site) settleTime() time.Duration { return cmp.Or(max(s.Settle, 0), 5*time.Second) }
 
 func (s *Site) pollInterval() time.Duration { return cmp.Or(max(s.Poll, 0), step.DefaultPoll) }
 

@@ -3,6 +3,7 @@ package ncn
 import (
 	"cmp"
 	"io/fs"
+	"maps"
 	"path"
 	"reflect"
 	"slices"
@@ -100,12 +101,20 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("neither an image nor global data is given")
 	case s.Force != "" && strings.TrimSpace(s.Force) == "":
 		return lifecycle.Invalid.Errorf("force is blank; give a reason")
+	case s.Force != "" && s.Drain != nil:
+		return lifecycle.Invalid.Errorf("force ignores all pods; leave drain out")
 	case s.BootTimeoutSeconds < 0:
 		return lifecycle.Invalid.Errorf("bootTimeoutSeconds is %d; give a positive number", s.BootTimeoutSeconds)
 	case s.Drain != nil && s.Drain.Seconds < 0:
 		return lifecycle.Invalid.Errorf("the drain has %d seconds; give a positive number", s.Drain.Seconds)
 	case s.Backup != "" && len(s.Hosts) > 1:
 		return lifecycle.Invalid.Errorf("a backup belongs to one node; name one host, or no backup")
+	}
+	var global bss.Entry
+	for _, key := range slices.Sorted(maps.Keys(s.GlobalData)) {
+		if err := bss.SetMeta(&global, key, s.GlobalData[key]); err != nil {
+			return lifecycle.Invalid.Errorf("globalData: %s", err.Error())
+		}
 	}
 	for _, p := range s.Paths {
 		if clean := path.Join(".", strings.TrimLeft(p, "/")); clean == "." || !fs.ValidPath(clean) {

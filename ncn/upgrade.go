@@ -41,6 +41,9 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 	}
 	o := newOptions(opts)
 	o.spec.Op, o.spec.Hosts, o.spec.Role = OpUpgrade, hosts, cmp.Or(o.spec.Role, AnyRole)
+	if asked := lifecycle.NewConfig(o.run...).Journal; asked != lifecycle.NewConfig().Journal {
+		return refused(lifecycle.Invalid.Errorf("an upgrade uses Site.Journal; set that instead of WithJournal"), "ncn.Upgrade", "")
+	}
 	jobs := job.New(site.Journal, newKind(site, options{hooks: o.hooks}))
 	jobs.Poll = site.Poll
 	return lifecycle.Wrap(jobs.With(append(site.runOptions(), o.run...)...).Run(ctx, o.spec), "ncn.Upgrade", "")

@@ -203,6 +203,7 @@ func plainSite(ts *testscript.TestScript, _ bool, args []string) {
 	}
 	text, err := yaml.Marshal(site.File{
 		Cluster: f.Cluster, Kubeconfig: f.Kubeconfig, SSH: f.SSH, Journal: f.Journal, Nodes: f.Nodes, Poll: f.Poll,
+		Settle: f.Settle,
 	})
 	ts.Check(err)
 	for _, file := range args {

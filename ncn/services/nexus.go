@@ -224,7 +224,7 @@ func otherWorkers(ctx context.Context, w Worker) ([]kube.Node, error) {
 		unfit   []string
 	)
 	for _, n := range nodes {
-		if n.Name == w.Node.Name || controlPlane(n) {
+		if n.Name == w.Node.Name || n.IsControlPlane() {
 			continue
 		}
 		if why := unfitFor(n); why != "" {
@@ -256,12 +256,6 @@ func onlyWorker(ctx context.Context, w Worker) (bool, error) {
 		return n.Role == lifecycle.Worker && n.Name != w.Node.Name
 	})
 	return err == nil && !others, err
-}
-
-func controlPlane(n kube.Node) bool {
-	_, now := n.Labels["node-role.kubernetes.io/control-plane"]
-	_, before := n.Labels["node-role.kubernetes.io/master"]
-	return now || before
 }
 
 func unfitFor(n kube.Node) (why string) {

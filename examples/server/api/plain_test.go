@@ -26,6 +26,7 @@ func TestRoutesWithoutCrayServices(t *testing.T) {
 	}
 	text, err := yaml.Marshal(site.File{
 		Cluster: f.Cluster, Inventory: site.FromKubernetes, Kubeconfig: f.Kubeconfig, SSH: f.SSH, Journal: f.Journal, Nodes: f.Nodes, Poll: f.Poll,
+		Settle: f.Settle,
 	})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))

@@ -3,7 +3,7 @@ inventory: kubernetes
 kubeconfig: kubeconfig
 ssh: {user: ops, sudo: true, key: id, knownHosts: known_hosts, timeout: 1m}
 journal: journal
-poll: 2s
+settle: 2s
 health: systemctl is-active containerd
 maintenance:
   plugins:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -27,6 +28,9 @@ type Restart struct {
 	Settle  time.Duration // minimum time between off and on
 	Timeout time.Duration // of each wait
 
+	// MayCutPower is asked if the system has ignored the request to shut down, and still serves.
+	MayCutPower step.Check
+
 	LastFetch int64          // of the boot script at planning, in Unix seconds
 	Image     string         // expected image; empty means any
 	Installs  bool           // the wiped system must not start again
@@ -45,8 +49,18 @@ type seen struct {
 // ShutdownStep asks the system to shut down, and cuts the power after 5 minutes.
 func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s := r.CutPowerStep(before...)
+	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes"
 	s.Do = func(ctx context.Context) error {
-		return r.turnOff(ctx, power.WithSoftFirst(shutdownTimeout), power.WithTimeout(shutdownTimeout+2*time.Minute))
+		err := r.turnOff(ctx, power.WithSoftOnly(), power.WithTimeout(shutdownTimeout))
+		if kind := lifecycle.KindOf(err); ctx.Err() != nil || !kind.Temporary() && kind != lifecycle.Invalid {
+			return err // Invalid: the BMC cannot ask for a shutdown
+		}
+		if id, err := r.Machine.Inspect(ctx); err == nil && !id.Stopping {
+			if err := r.MayCutPower(ctx); err != nil {
+				return fmt.Errorf("the node has not shut down, and its power is not cut: %w", err)
+			}
+		}
+		return r.turnOff(ctx)
 	}
 	return s
 }
@@ -136,8 +150,25 @@ func (r *Restart) PowerOnAfterShutdownStep(before step.Check) lifecycle.Step {
 	return s
 }
 
+// DiskPowerOnStep is PowerOnStep for a boot from the node's disks.
+func (r *Restart) DiskPowerOnStep(before step.Check) lifecycle.Step {
+	s := r.PowerOnStep(before)
+	s.Summary += "; it boots from its disks, as it did last time"
+	s.Do = func(ctx context.Context) error {
+		if err := r.BMC.bootOnceFrom(ctx, power.Disk); err != nil {
+			return err
+		}
+		return r.BMC.turnOn(ctx)
+	}
+	return s
+}
+
 func (r *Restart) turnOnFromNetwork(ctx context.Context) error {
-	last, err := r.BSS.LastFetch(ctx, r.Machine.Node.XName, bss.BootScript)
+	var last int64
+	err := lifecycle.Wait(ctx, "BSS", r.Machine.Interval(), shutdownTimeout, func(ctx context.Context) (_ bool, _ string, err error) {
+		last, err = r.BSS.LastFetch(ctx, r.Machine.Node.XName, bss.BootScript)
+		return err == nil, "", err
+	})
 	if err != nil {
 		return err
 	}

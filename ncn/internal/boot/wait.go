@@ -57,13 +57,14 @@ func (r *Restart) WaitSteps() []lifecycle.Step {
 	node := r.Machine.Node.Name
 	boot := lifecycle.Step{
 		ID: "boot", Effect: lifecycle.Read, Timeout: r.Timeout,
-		Summary: "wait until " + node + " is up on a new boot, and cloud-init has finished",
+		Summary: "wait until " + node + " is up on a new boot",
 		Help:    "Check the node's console.",
 		Do:      func(ctx context.Context) error { return r.waitThen(ctx, r.Timeout, r.checkSystem) },
 	}
 	if r.HostKey == nil {
 		return []lifecycle.Step{boot}
 	}
+	boot.Summary += ", and cloud-init has finished"
 	return []lifecycle.Step{boot, {
 		ID: "host-key", Effect: lifecycle.Idempotent,
 		Summary: "identify " + node + ", and keep its new host key",
@@ -107,7 +108,9 @@ func (r *Restart) waitThen(ctx context.Context, timeout time.Duration, use func(
 		if err != nil || why != "" {
 			return false, why, err
 		}
-		if id.CloudInit != "finished" { // it writes the xname, and may replace the host key
+		// The first boot writes the xname, and may replace the host key. On later boots of a CSM node,
+		// cloud-init looks as if it never finished.
+		if r.HostKey != nil && id.Wiped == "" && id.CloudInit != "finished" {
 			return false, "cloud-init is running", nil
 		}
 		if err := r.checkMachine(id); err != nil {

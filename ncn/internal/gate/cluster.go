@@ -35,6 +35,9 @@ type Cluster struct {
 	Drain []kube.Option
 	// Poll is the polling interval of waits.
 	Poll time.Duration
+	// Steady is the time for which a node must stay on one boot. A restart that a script or a BMC has
+	// accepted may begin seconds later.
+	Steady time.Duration
 }
 
 // Machine is a node's own report of its state.
@@ -43,6 +46,7 @@ type Machine struct {
 	Stopping    bool // a shutdown has begun, or is scheduled
 	Wiped       bool // the running system has lost its disks
 	RunsCeph    bool
+	EtcdRuns    bool // a systemd unit for etcd runs
 	EtcdStopped bool // a systemd unit for etcd exists, and does not run
 }
 

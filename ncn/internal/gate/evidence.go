@@ -73,7 +73,7 @@ func (c Cluster) checkMember(ctx context.Context, master lifecycle.Node, n kube.
 }
 
 // listMembers returns the members of etcd. Without Cluster.Etcd, each master and each other Node of
-// the control plane stands for a member. Such a member is healthy while the Node and the static pods
+// the control plane stands for a member, or only those with the role etcd, if any. Such a member is healthy while the Node and the static pods
 // of its control plane are ready (kubeadm labels them tier=control-plane), and while the systemd
 // unit of etcd runs, if the node has one.
 func (c Cluster) listMembers(ctx context.Context, masters []lifecycle.Node, nodes map[string]kube.Node) ([]etcd.Member, error) {
@@ -84,9 +84,12 @@ func (c Cluster) listMembers(ctx context.Context, masters []lifecycle.Node, node
 	if err != nil {
 		return nil, err
 	}
-	names := slices.DeleteFunc(slices.Collect(maps.Keys(nodes)), func(name string) bool { return !isControlPlane(nodes[name]) })
+	names := slices.DeleteFunc(slices.Collect(maps.Keys(nodes)), func(name string) bool { return !nodes[name].IsControlPlane() })
 	for _, m := range masters {
 		names = append(names, m.Name)
+	}
+	if hasRole := func(name string) bool { return nodes[name].HasEtcdRole() }; slices.ContainsFunc(names, hasRole) {
+		names = slices.DeleteFunc(names, func(name string) bool { return !hasRole(name) })
 	}
 	slices.Sort(names)
 	var members []etcd.Member
@@ -116,8 +119,59 @@ func findMember(members []etcd.Member, name string) etcd.Member {
 	return etcd.Member{Why: "no started member has its name"}
 }
 
-func isControlPlane(n kube.Node) bool {
-	_, current := n.Labels["node-role.kubernetes.io/control-plane"]
-	_, before124 := n.Labels["node-role.kubernetes.io/master"]
-	return current || before124
+// checkSameNode refuses a master or worker whose machine is not the one behind its Node. A drain of
+// that Node would leave the machine's pods running. A machine that does not answer, or is wiped,
+// runs no pods.
+func (c Cluster) checkSameNode(ctx context.Context, node lifecycle.Node) error {
+	if c.Inspect == nil || node.Role == lifecycle.Storage {
+		return nil
+	}
+	m, unreachable := c.Inspect(ctx, node)
+	if unreachable != nil || m.Wiped {
+		return ctx.Err()
+	}
+	if m.EtcdRuns && node.Role == lifecycle.Worker {
+		return blockf("etcd runs on the node; give it the role master in the inventory")
+	}
+	own, err := c.Kube.Node(ctx, node.Name)
+	isMissing := errors.Is(err, lifecycle.NotFound)
+	if err != nil && !isMissing || err == nil && own.BootID == m.BootID {
+		return err
+	}
+	all, err := c.Kube.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(all, func(n kube.Node) bool { return n.BootID == m.BootID }); i >= 0 && all[i].Name != node.Name {
+		return blockf("the machine that answers is the Node %s; correct the name or the address in the inventory", all[i].Name)
+	}
+	if ready, _ := own.Ready(); ready {
+		return delayf("%s; if that lasts, the address or the kubeconfig is wrong", staleKubelet)
+	}
+	return c.checkSameCluster(ctx, all)
 }
+
+// checkSameCluster requires that one machine of the inventory is behind one of the Nodes. Otherwise a
+// missing or silent Node proves nothing. Without any ready Node, no pod can be drained either.
+func (c Cluster) checkSameCluster(ctx context.Context, all []kube.Node) error {
+	ready := slices.DeleteFunc(slices.Clone(all), func(n kube.Node) bool { ok, _ := n.Ready(); return !ok })
+	for _, n := range ready[:min(len(ready), maxWitnesses)] {
+		peer, err := c.Inventory.Node(ctx, n.Name)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return err
+		}
+		if err != nil {
+			continue
+		}
+		if m, err := c.Inspect(ctx, peer); err == nil && m.BootID == n.BootID {
+			return nil
+		}
+	}
+	if len(ready) == 0 {
+		return nil
+	}
+	return delayf("Kubernetes knows neither this machine nor another one of the inventory; check the kubeconfig")
+}
+
+// maxWitnesses is the number of other nodes that checkSameCluster tries.
+const maxWitnesses = 10

@@ -9,10 +9,6 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// steadyPolls is the number of polling intervals for which a node must stay on one boot. A restart
-// that a script or a BMC has accepted may begin seconds later.
-const steadyPolls = 6
-
 // IsBack returns a [Blocker] unless the node works now: the machine answers, Kubernetes has it ready
 // on this boot, etcd or Ceph is healthy with it, and the site's health command passes. Cordons are
 // ignored. After an action on the node, call WaitBack instead.
@@ -24,14 +20,14 @@ func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
 	return c.checkServing(ctx, node, m)
 }
 
-// WaitUp waits until the node answers, and has stayed on one boot for some polling intervals.
+// WaitUp waits until the node answers, and has stayed on one boot for the time Steady.
 func (c Cluster) WaitUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
 	return c.Wait(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
 		if _, err := boot.observe(ctx, c, node); err != nil {
 			return err
 		}
-		return boot.checkSteady(c.Poll)
+		return boot.checkSteady(c.Steady)
 	})
 }
 
@@ -45,7 +41,7 @@ func (c Cluster) WaitBack(ctx context.Context, node lifecycle.Node, timeout time
 			err = boot.checkHeartbeat(ctx, c.Kube, node.Name)
 		}
 		if err == nil {
-			err = boot.checkSteady(c.Poll)
+			err = boot.checkSteady(c.Steady)
 		}
 		if err != nil {
 			return err
@@ -74,9 +70,9 @@ func (b *bootWatch) observe(ctx context.Context, c Cluster, node lifecycle.Node)
 	return m, nil
 }
 
-func (b *bootWatch) checkSteady(poll time.Duration) error {
-	if time.Since(b.since) < steadyPolls*poll {
-		return delayf("the node answers, and must stay up for %v", steadyPolls*poll)
+func (b *bootWatch) checkSteady(steady time.Duration) error {
+	if time.Since(b.since) < steady {
+		return delayf("the node answers, and must stay up for %v", steady)
 	}
 	return nil
 }

@@ -1,8 +1,10 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -29,6 +31,14 @@ func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 // CanSpare returns a [Blocker] unless the other nodes can do without the node. A node that serves
 // nothing can always be spared, so that its own fault never forbids its repair.
 func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
+	sameNode := c.checkSameNode(ctx, node)
+	if sameNode != nil && !IsTemporary(sameNode) {
+		return sameNode
+	}
+	return cmp.Or(c.canSpare(ctx, node), sameNode)
+}
+
+func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
 	if node.Role == lifecycle.Worker && c.isLastSpareInService(ctx, node) {
 		return nil
 	}
@@ -63,7 +73,7 @@ func (c Cluster) isLastSpareInService(ctx context.Context, node lifecycle.Node) 
 	if name == "" || name == node.Name {
 		return false
 	}
-	if own, err := c.Kube.Node(ctx, node.Name); err != nil && !errors.Is(err, lifecycle.NotFound) || isControlPlane(own) {
+	if own, err := c.Kube.Node(ctx, node.Name); err != nil && !errors.Is(err, lifecycle.NotFound) || own.IsControlPlane() {
 		return false
 	}
 	peer, err := c.Inventory.Node(ctx, name)
@@ -76,7 +86,7 @@ func (c Cluster) isLastSpareInService(ctx context.Context, node lifecycle.Node) 
 
 // canSpareWorker requires another worker in service. The pods of the only worker have to wait.
 func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node) error {
-	if isControlPlane(nodes[node.Name]) {
+	if nodes[node.Name].IsControlPlane() {
 		return blockf("Kubernetes has the node in its control plane; give it the role master in the inventory")
 	}
 	if ready, _ := nodes[node.Name].Ready(); !ready || len(peers) == 0 {
@@ -99,6 +109,12 @@ func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers 
 
 // canSpareMaster requires every other master in service, and a quorum without the node.
 func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node) error {
+	for _, name := range slices.Sorted(maps.Keys(nodes)) {
+		isListed := name == node.Name || slices.ContainsFunc(peers, func(n lifecycle.Node) bool { return n.Name == name })
+		if c.Etcd == nil && nodes[name].IsControlPlane() && !isListed { // its Node alone may be stale
+			return blockf("Kubernetes has %s in its control plane; add it to the inventory as a master", name)
+		}
+	}
 	members, err := c.listMembers(ctx, append(slices.Clip(peers), node), nodes)
 	if err != nil {
 		return err
@@ -120,7 +136,7 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 		if why != "" {
 			return blockf("the master %s is not in service (%s), and etcd needs the others; bring it back first", peer.Name, why)
 		}
-		if m := findMember(members, peer.Name); m.Name == "" {
+		if m := findMember(members, peer.Name); m.Name == "" && c.Etcd != nil {
 			return blockf("the master %s is no member of etcd, or its member has not started; bring it back first", peer.Name)
 		}
 	}
@@ -213,12 +229,18 @@ func (c Cluster) checkEmpty(ctx context.Context, node lifecycle.Node) error {
 	if len(pods) > 0 {
 		return blockf("pods run on the node (%s); drain it first", joinFirst(pods))
 	}
-	volumes, err := kube.AttachedVolumes(ctx, c.Kube, node.Name, c.Drain...)
-	if err != nil || len(volumes) == 0 {
+	n, err := c.Kube.Node(ctx, node.Name)
+	if ready, _ := n.Ready(); err != nil || !ready { // it gets no pods, serves none, and unmounts nothing
 		return err
 	}
-	n, err := c.Kube.Node(ctx, node.Name)
-	if ready, _ := n.Ready(); err != nil || !ready { // only a working kubelet unmounts volumes
+	if !n.Unschedulable && node.Role == lifecycle.Worker && !c.isWiped(ctx, node) {
+		return blockf("the node is not cordoned, and may get a pod at any moment; drain it first")
+	}
+	if blocked := p.Blocked(); len(blocked) > 0 {
+		return delayf("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod, blocked[0].Why)
+	}
+	volumes, err := kube.AttachedVolumes(ctx, c.Kube, node.Name, c.Drain...)
+	if err != nil || len(volumes) == 0 {
 		return err
 	}
 	return delayf("volumes are still attached (%s); see kubectl get volumeattachments", joinFirst(volumes))
@@ -252,6 +274,9 @@ func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error 
 	}
 	if err := p.Err(); err != nil {
 		return err
+	}
+	if i := slices.IndexFunc(p.Blocked(), func(f kube.PodForecast) bool { return len(f.Budgets) > 1 }); i >= 0 {
+		return blockf("the pod %s can never be evicted: %s", p.Blocked()[i].Pod, p.Blocked()[i].Why)
 	}
 	for _, f := range p.Blocked() {
 		if slices.ContainsFunc(f.Budgets, func(b kube.BudgetView) bool { return b.Allowed == 0 }) {

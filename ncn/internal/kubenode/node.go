@@ -5,6 +5,7 @@ package kubenode
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -24,6 +25,8 @@ type Node struct {
 	LeftBy  string          // the ended run whose cordon this plan takes over, or ""
 	// HasEnded reports whether a run is known to have ended.
 	HasEnded func(ctx context.Context, run string) bool
+	// IsBack is the gate of that name. nil means that the machine cannot be asked.
+	IsBack step.Check
 	// IsOff proves that the node is off. nil means that no proof is possible.
 	IsOff func(context.Context) (bool, error)
 }
@@ -57,6 +60,15 @@ func (n Node) RemoveStep() lifecycle.Step {
 				return true, nil
 			}
 			return err == nil && now.UID != n.Memory.UID, err
+		},
+		Before: func(ctx context.Context) error {
+			if lifecycle.InDryRun(ctx) {
+				return lifecycle.NotYet
+			}
+			if _, err := n.Machine.Inspect(ctx); err == nil || errors.Is(err, lifecycle.Denied) {
+				return lifecycle.Precondition.Errorf("somebody has turned the node on; its Node is not removed")
+			}
+			return nil
 		},
 		Do: func(ctx context.Context) error {
 			return kube.Remove(ctx, n.API, n.Memory, n.options(kube.WithTimeout(step.SettleTimeout), kube.WithProof(n.IsOff))...)
@@ -113,6 +125,9 @@ func (n Node) mayUncordon(ctx context.Context) error {
 	by := kube.CordonedBy(now)
 	switch {
 	case n.HasEnded(ctx, by), kube.CordonedOutsideRun(now):
+		if err := step.All(n.IsBack)(ctx); err != nil {
+			return fmt.Errorf("the node is not back: %w; repair it, or overrule this with kubectl uncordon %s", err, name)
+		}
 		return nil
 	case by == "":
 		return lifecycle.Precondition.Errorf(

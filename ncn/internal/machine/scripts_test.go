@@ -58,6 +58,7 @@ func TestInspectScript(t *testing.T) {
 		{"cloud-init has disabled itself and still runs", files{status: "", "/etc/cloud/cloud-init.disabled": ""}, running},
 		{"cloud-init has finished", files{enabled: "", status: "", result: ""}, finished},
 		{"cloud-init is disabled", files{"/run/cloud-init/disabled": ""}, finished},
+		{"later boot of CSM", files{status: "", "/run/cloud-init/disabled": ""}, finished},
 		{"log of an earlier boot", files{enabled: "", "/var/log/cloud-init-output.log": "The system is finally up"}, running},
 		{"scheduled shutdown", files{"/run/systemd/shutdown/scheduled": ""}, stopping},
 		{"shutdown", files{"/bin/systemctl": "#!/bin/sh\n[ $1 != is-system-running ] || echo stopping\nexit 1\n"}, stopping},

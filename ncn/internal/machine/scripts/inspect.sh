@@ -12,8 +12,10 @@ printf 'boot %s\n' "$(cat /proc/sys/kernel/random/boot_id)"
 printf 'cmdline %s\n' "$(cat /proc/cmdline)"
 # The generator of cloud-init writes "enabled", the first stage status.json, and the last stage
 # result.json (cloudinit/cmd/status.py). "cloud-init status" would say "disabled" too early, because
-# CSM disables cloud-init during the last stage.
-if { [ -e /run/cloud-init/enabled ] || [ -e /run/cloud-init/status.json ]; } && [ ! -e /run/cloud-init/result.json ]; then
+# CSM disables cloud-init during the last stage. On later boots CSM runs only the first stage
+# (cloud-init-oneshot.service), and only newer generators write "disabled".
+if { [ -e /run/cloud-init/enabled ] || [ -e /run/cloud-init/status.json ]; } &&
+  [ ! -e /run/cloud-init/result.json ] && [ ! -e /run/cloud-init/disabled ]; then
   printf 'cloud-init running\n'
 else
   printf 'cloud-init finished\n'
@@ -22,8 +24,12 @@ if [ -e /run/systemd/shutdown/scheduled ] || [ "$(systemctl is-system-running 2>
   printf 'system stopping\n'
 fi
 # Kubespray and CSM run etcd by this unit, which Kubernetes knows nothing about.
-if [ -f /etc/systemd/system/etcd.service ] && ! systemctl is-active --quiet etcd.service 2>/dev/null; then
-  printf 'etcd stopped\n'
+if [ -f /etc/systemd/system/etcd.service ]; then
+  if systemctl is-active --quiet etcd.service 2>/dev/null; then
+    printf 'etcd running\n'
+  else
+    printf 'etcd stopped\n'
+  fi
 fi
 if [ -e /var/lib/lifecycle/wiped ]; then
   printf 'wiped %s\n' "$(cat /var/lib/lifecycle/wiped)"

@@ -1,0 +1,294 @@
+package ncn_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+type execFunc func(context.Context, lifecycle.Node, lifecycle.Command) (lifecycle.Result, error)
+
+func (f execFunc) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	return f(ctx, n, c)
+}
+
+// siteFile returns an inventory without xnames. change may rename a node, or drop it with "".
+func siteFile(w *fakes.Cluster, change func(name string) string) (inventory lifecycle.StaticInventory) {
+	all, _ := w.Nodes(context.Background())
+	for _, n := range all {
+		if name := change(n.Name); name != "" {
+			inventory = append(inventory, lifecycle.Node{Name: name, Role: n.Role})
+		}
+	}
+	return inventory
+}
+
+func cutPower(w *fakes.Cluster, node string) {
+	_ = power.TurnOff(context.Background(), w.Power(), power.BMC{Host: w.Machine(node).BMC()})
+}
+
+func requireNothingChanged(t *testing.T, w *fakes.Cluster, err error) {
+	t.Helper()
+	require.ErrorIs(t, err, lifecycle.Precondition)
+	require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+	require.Empty(t, w.Calls())
+}
+
+// The machine that goes down must be the one behind the Node that is drained.
+func TestGateRefusesAMachineOfAnotherNode(t *testing.T) {
+	for name, machine := range map[string]string{aWorker: "ncn-w003", aWorker + ".example.com": aWorker} {
+		onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, _ string) {
+			s := plainSite(w)
+			s.Inventory = siteFile(w, func(n string) string { return strings.Replace(n, aWorker, name, 1) })
+			s.Exec = execFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+				if n.Name == name {
+					n.Name = machine
+				}
+				return w.Exec().Run(ctx, n, c)
+			})
+			requireNothingChanged(t, w, ncn.Reboot(t.Context(), s.Host(name)))
+		}, name)
+	}
+}
+
+// The kubeconfig is that of a smaller test system, whose nodes have the same names.
+func TestWipeWithTheWrongKubeconfig(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		other := fakes.New(fakes.Layout{Masters: 3, Workers: 2, Storage: 3})
+		require.NoError(t, kube.Drain(t.Context(), other.Kube(), aWorker, kube.WithPolicy(kube.Policy{EmptyDir: true})))
+		for _, m := range other.Machines() {
+			other.Kubernetes().ChangeNode(m.Name(), func(n *kube.Node) { n.BootID = "another " + n.BootID })
+		}
+		s.Kube = other.Kube()
+		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Wipe(t.Context(), s.Host(node), ncn.Worker)))
+		require.Empty(t, w.Calls())
+	}, aWorker, "ncn-w003")
+}
+
+func TestGateRefusesWhileAMasterIsMissingInTheInventory(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+		s := plainSite(w)
+		s.Inventory = siteFile(w, func(n string) string { return strings.TrimPrefix(n, neighbourOf(node)) })
+		requireNothingChanged(t, w, ncn.Reboot(t.Context(), s.Host(node)))
+	}, aMaster)
+}
+
+// k3s and RKE2 give a dedicated member of etcd only this label.
+func TestNodesWithTheRoleEtcdKeepTheirQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 5})
+		members := []string{"ncn-w001", "ncn-w002", "ncn-w003"}
+		for _, name := range members {
+			w.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Labels["node-role.kubernetes.io/etcd"] = "true" })
+		}
+		s := plainSite(w)
+		s.Inventory = kube.Inventory{API: w.Kube()}
+		require.ErrorIs(t, runRebootJob(t.Context(), s, 3, members...), lifecycle.Invalid)
+		require.NoError(t, ncn.MayGoDown(t.Context(), s.Host(members[0])))
+		require.NoError(t, ncn.MayGoDown(t.Context(), s.Host("ncn-m001")))
+		cutPower(w, members[1])
+		require.ErrorIs(t, ncn.MayGoDown(t.Context(), s.Host(members[0])), lifecycle.Precondition)
+	})
+}
+
+// Kubespray permits etcd on a worker, and no label shows that.
+func TestGateRefusesAWorkerThatRunsEtcd(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+		require.NoError(t, w.Machine(node).Put("/etc/systemd/system/etcd.service", fakes.File{Mode: 0o644}))
+		requireNothingChanged(t, w, ncn.Reboot(t.Context(), plainSite(w).Host(node)))
+	}, aWorker)
+}
+
+// A command that hangs, on the node or on another one, forbids no reboot.
+func TestProbesHaveADeadline(t *testing.T) {
+	for name, hangs := range map[string]func(node, command string, call int) bool{
+		"health at planning": func(_, command string, call int) bool { return command == "site.health" && call == 1 },
+		"health afterwards":  func(_, command string, call int) bool { return command == "site.health" && call == 2 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+				calls := map[string]int{}
+				s.HealthCommand = "nvidia-smi"
+				s.Exec = execFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+					if calls[c.Name]++; hangs(n.Name, c.Name, calls[c.Name]) {
+						<-ctx.Done()
+					}
+					if c.Name == "site.health" {
+						return lifecycle.Result{}, ctx.Err()
+					}
+					return w.Exec().Run(ctx, n, c)
+				})
+				require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+			}, aWorker)
+		})
+	}
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		s.Exec = execFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+			if n.Name == "ncn-w001" {
+				<-ctx.Done()
+			}
+			return w.Exec().Run(ctx, n, c)
+		})
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+	}, aWorker)
+}
+
+func TestHardCutAsksTheGateAgain(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		w.Machine(node).IgnoreShutdown()
+		boot, isFirst := w.Machine(node).BootID(), true
+		w.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.PowerSet && c.Host == node && isFirst {
+				isFirst = false
+				time.AfterFunc(time.Minute, func() { cutPower(w, neighbourOf(node)) })
+			}
+			return nil
+		}, nil)
+		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Precondition)
+		require.True(t, w.Machine(node).Up())
+		require.Equal(t, boot, w.Machine(node).BootID())
+	}, aMaster, aStorage)
+}
+
+func TestUncordonAsksIsBack(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		require.NoError(t, ncn.Drain(t.Context(), s.Host(node)))
+		s.HealthCommand = "nvidia-smi"
+		w.HandleCommand("site.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+			return errors.New("a GPU is missing")
+		})
+		require.ErrorIs(t, ncn.Uncordon(t.Context(), s.Host(node)), lifecycle.Precondition)
+		s.HealthCommand = ""
+		require.NoError(t, ncn.PowerOff(t.Context(), s.Host(node)))
+		require.ErrorIs(t, ncn.Uncordon(t.Context(), s.Host(node)), lifecycle.Precondition)
+		require.True(t, isCordoned(w, node))
+	}, aWorker)
+}
+
+func TestEmptyWorkerWithoutACordonMayNotGoDown(t *testing.T) {
+	onEach(t, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) {
+		require.NoError(t, ncn.Drain(t.Context(), s.Host(node)))
+		require.NoError(t, ncn.Uncordon(t.Context(), s.Host(node)))
+		require.ErrorIs(t, ncn.PowerOff(t.Context(), s.Host(node)), lifecycle.Precondition)
+		require.ErrorIs(t, ncn.Wipe(t.Context(), s.Host(node), ncn.Worker), lifecycle.Precondition)
+	}, aWorker)
+}
+
+func TestBudgetProtectsPodsThatTolerateTheCordon(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		run, boot := stopVerbAfter(t, "drain", ncn.Reboot, s.Host(node)), w.Machine(node).BootID()
+		w.Kubernetes().AddWorkload(fakes.Workload{
+			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node, node}, ToleratesCordon: true,
+		})
+		w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: "web"}, Selector: &kube.Selector{}, MinAvailable: "1"})
+		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Timeout)
+		require.Equal(t, boot, w.Machine(node).BootID())
+	}, aWorker)
+}
+
+func TestOverlappingBudgetsAreRefusedAtPlanning(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		w.Kubernetes().AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node}})
+		for _, name := range []string{"a", "b"} {
+			w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: name}, Selector: &kube.Selector{}, MinAvailable: "1"})
+		}
+		requireNothingChanged(t, w, ncn.Reboot(t.Context(), s.Host(node)))
+	}, aWorker)
+}
+
+// The BMC accepts a reset, and obeys 15 s later.
+func TestShortPollDoesNotShortenIsBack(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		s.Poll = time.Second
+		boot := w.Machine(node).BootID()
+		time.AfterFunc(15*time.Second, w.Machine(node).Reboot)
+		require.NoError(t, s.Host(node).WaitUntilUp(t.Context()))
+		require.NotEqual(t, boot, w.Machine(node).BootID())
+	}, aWorker)
+}
+
+func TestRebootOutlivesOneLostReadOfBSS(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		isFirst := true
+		w.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.BSSHistory && c.By.Step == "power-on" && isFirst {
+				isFirst = false
+				return lifecycle.Unavailable
+			}
+			return nil
+		}, nil)
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+		require.False(t, isFirst)
+	}, aMaster)
+}
+
+func TestRollingRebootLeavesARunningActionAlone(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		lost := lifecycle.Step{ID: "flash", Effect: lifecycle.OneShot, Do: func(context.Context) error { return lifecycle.Unknown }}
+		plan, err := s.Host(node).Plan(t.Context(), ncn.OpMaintain, ncn.After("may-go-down", func(string) []lifecycle.Step { return []lifecycle.Step{lost} }))
+		require.NoError(t, err)
+		plan.Finally = nil // as a maintenance session keeps the cordon
+		require.Equal(t, lifecycle.Undecided, lifecycle.StateOf(s.Run(t.Context(), plan)))
+		boot := w.Machine(node).BootID()
+		require.Error(t, runRebootJob(t.Context(), s, 1, node))
+		require.Equal(t, boot, w.Machine(node).BootID())
+	}, aWorker)
+}
+
+// The command line of a boot from disk names no image, so the kernel of BSS may be a foreign one.
+func TestNodeThatBootedFromDiskGetsNoForeignKernel(t *testing.T) {
+	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		m := w.Machine(node)
+		require.NoError(t, power.SetBoot(t.Context(), w.Power(), power.BMC{Host: m.BMC()}, power.Boot{Device: power.Disk, EFI: true}))
+		m.Reboot()
+		time.Sleep(time.Hour)
+		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), ncn.Image("ncn-images/k8s", "0.1.110")))
+		boot := m.BootID()
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
+		require.NotEqual(t, boot, m.BootID())
+		cmdline, err := m.ReadFile("/proc/cmdline")
+		require.NoError(t, err)
+		require.NotContains(t, string(cmdline), "0.1.110")
+	}, aWorker)
+}
+
+func TestRebuildKeepsTheNodeOfAMachineThatSomebodyTurnedOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+		s := w.Site()
+		run := stopVerbAfter(t, "power-off", ncn.Rebuild, s.Host(aWorker), ncn.Worker)
+		require.NoError(t, power.TurnOn(t.Context(), w.Power(), power.BMC{Host: w.Machine(aWorker).BMC()}))
+		time.Sleep(20 * time.Minute)
+		require.Error(t, s.Resume(t.Context(), run))
+		_, exists := w.Kubernetes().Node(aWorker)
+		require.True(t, exists)
+	})
+}
+
+func TestOptionsWithoutAUseAreRefusedBeforeAnyChange(t *testing.T) {
+	w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+	workers, drain := []string{aWorker}, &ncn.DrainArgs{Seconds: 5}
+	for _, spec := range []ncn.Spec{
+		{Op: ncn.OpReboot, Hosts: []string{aStorage}, Drain: drain},
+		{Op: ncn.OpPowerOff, Hosts: workers, Force: "fire", Drain: drain},
+		{Op: ncn.OpRebuild, Hosts: workers, Role: ncn.Worker, GlobalData: map[string]any{"a..b": 1}},
+		{Op: ncn.OpRebuild, Hosts: workers, Role: ncn.Worker, GlobalData: map[string]any{"a": 1, "a.b": 2}},
+	} {
+		_, err := jobsOf(w.Site()).Submit(t.Context(), spec)
+		require.ErrorIs(t, err, lifecycle.Invalid, "%+v", spec)
+	}
+	err := ncn.Upgrade(t.Context(), w.Site(), workers, ncn.RunWith(lifecycle.WithJournal(w.Journal())))
+	require.ErrorIs(t, err, lifecycle.Invalid)
+}
