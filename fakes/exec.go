@@ -205,7 +205,7 @@ func (m *Machine) inspect(w io.Writer) {
 		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), f.ModTime.Unix(), f.ModTime.Nanosecond())
 	}
 	fmt.Fprintf(w, "uuid %s\nboot %s\ncmdline %s\n", m.uuid, m.bootID, m.cmdline)
-	if m.files[cloudInitStatus] == nil || m.files[cloudInitResult] != nil {
+	if !m.runsCloudInit() {
 		fmt.Fprintln(w, "cloud-init finished")
 	} else {
 		fmt.Fprintln(w, "cloud-init running")

@@ -24,7 +24,8 @@ type Definition[S Spec, F any] struct {
 	// Resolve checks a spec against the cluster, and returns the facts. Resolve may normalize the
 	// spec, for example replace aliases of hosts, and must change nothing else. Optional.
 	Resolve func(ctx context.Context, spec *S) (F, error)
-	// Rollout makes the job's rollout, without I/O. The journal keeps the Hosts, Policy and groups of
+	// Rollout makes the job's rollout, with Plan and Planner, without I/O.
+	// The journal keeps the Hosts, Policy and groups of
 	// the first call. Each process that drives the job calls Rollout again for the functions.
 	// [lifecycle.NotFound] means that only another process can drive the job. Required.
 	Rollout func(id string, spec S, facts F) (*rollout.Rollout, error)
@@ -122,8 +123,8 @@ func (d Definition[S, F]) build(id string, j rollout.Job) (*rollout.Rollout, err
 	switch {
 	case err != nil:
 		return nil, err
-	case r == nil || r.Plan == nil:
-		return nil, lifecycle.Invalid.Errorf("the kind %q made no rollout, or one without Plan", j.Kind)
+	case r == nil || r.Plan == nil || r.Planner == nil:
+		return nil, lifecycle.Invalid.Errorf("the kind %q made no rollout, or one without Plan or Planner", j.Kind)
 	case r.ReadOnly:
 		j.Claims = nil
 	case d.Claims != nil:

@@ -1,9 +1,11 @@
 package job
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"reflect"
 	"slices"
 	"time"
 
@@ -84,8 +86,9 @@ type Option func(*request)
 // WithLabels gives a new job labels, by which [Service.List] can find it.
 func WithLabels(labels map[string]string) Option { return func(r *request) { r.labels = labels } }
 
-// WithID sets the ID of the job. If that job exists with the same kind, it is used, whatever its spec
-// and state. So a program that is started again continues its job. A request with an ID joins
+// WithID sets the ID of the job. If that job exists with an equal spec, it is used, whatever its
+// state; with another spec, the error is a [lifecycle.Conflict].
+// So a program that is started again continues its job. A request with an ID joins
 // no other job. Default: a new ID.
 func WithID(id string) Option { return func(r *request) { r.id = id } }
 
@@ -97,7 +100,7 @@ type request struct {
 }
 
 func newRequest(spec Spec, opts []Option) (r request, err error) {
-	if spec == nil {
+	if v := reflect.ValueOf(spec); spec == nil || v.Kind() == reflect.Pointer && v.IsNil() {
 		return r, lifecycle.Invalid.Errorf("the spec is nil")
 	}
 	for _, o := range opts {
@@ -155,10 +158,10 @@ func (s *Service) Resubmit(ctx context.Context, id string) (newID string, err er
 func (s *Service) submit(ctx context.Context, req request) (string, error) {
 	if req.id != "" {
 		switch old, err := rollout.Load(ctx, s.journal, req.id); {
-		case err == nil && old.Job.Kind == req.kind:
+		case err == nil && s.hasSpec(ctx, old.Job, req):
 			return req.id, nil
 		case err == nil:
-			return "", lifecycle.Conflict.Errorf("job %s is of the kind %q; use another ID", req.id, old.Job.Kind)
+			return "", lifecycle.Conflict.Errorf("job %s exists with another spec; use another ID", req.id)
 		case !errors.Is(err, lifecycle.NotFound):
 			return "", err
 		}
@@ -194,6 +197,15 @@ func (s *Service) submit(ctx context.Context, req request) (string, error) {
 		return "", err
 	}
 	return r.ID, err
+}
+
+// hasSpec reports whether a job was made from an equal request.
+func (s *Service) hasSpec(ctx context.Context, j rollout.Job, req request) bool {
+	if j.Kind != req.kind || bytes.Equal(j.Args, req.spec) {
+		return j.Kind == req.kind
+	}
+	r, err := s.resolve(ctx, req) // the job has the normalized spec
+	return err == nil && bytes.Equal(j.Args, r.Job.Args)
 }
 
 // Run is [Service.Submit] and then [Service.Drive]. While another process drives the job, Run waits

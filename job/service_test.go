@@ -73,7 +73,7 @@ func TestSubmitRefuses(t *testing.T) {
 	_, err := s.client(t).Submit(t.Context(), otherSpec{})
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	jobs := job.New(s.store, s.kind(), other)
-	for _, spec := range []job.Spec{nil, flash(), flash("w1", "w1"), flash("a/b"), otherSpec{}} {
+	for _, spec := range []job.Spec{nil, (*flashSpec)(nil), flash(), flash("w1", "w1"), flash("a/b"), otherSpec{}} {
 		_, err := jobs.Submit(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid, "%v", spec)
 		_, err = jobs.DryRun(t.Context(), spec)
@@ -110,6 +110,7 @@ func TestRunWithoutAJournal(t *testing.T) {
 			require.NoError(t, jobs.Run(t.Context(), flash("w1", "w2"), job.WithID("once")))
 		}
 		s.requireFlashedOnce(t, 2)
+		require.ErrorIs(t, jobs.Run(t.Context(), flash("w3"), job.WithID("once")), lifecycle.Conflict)
 	})
 }
 

@@ -55,9 +55,11 @@ func TestFaultsGotOver(t *testing.T) {
 		},
 		"the connection is cut during the restore": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.restore")) },
 		"the node does not let us in right after its boot": func(w *fakes.Cluster) {
-			w.Fail(fakes.Exec.Command("ncn.inspect").After(5).Times(3), lifecycle.Unauthenticated)
+			onFirstAnswers(w, func() error { return lifecycle.Unauthenticated })
 		},
-		"the node hangs when asked after its boot": func(w *fakes.Cluster) { w.Slow(fakes.Exec.Command("ncn.inspect").After(5), time.Minute) },
+		"the node hangs when asked after its boot": func(w *fakes.Cluster) {
+			onFirstAnswers(w, func() error { time.Sleep(time.Minute); return nil })
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			end := func(arm func(*fakes.Cluster)) (snapshot string) {
@@ -291,4 +293,16 @@ func TestRebuildOutlivesOneFailedRead(t *testing.T) {
 			total = j.reads.Load()
 		})
 	}
+}
+
+// onFirstAnswers calls fault before the first three inspections of the step "boot".
+func onFirstAnswers(w *fakes.Cluster, fault func() error) {
+	calls := 0
+	w.OnCall(func(c fakes.Call) error {
+		if c.Name == "ncn.inspect" && c.By.Step == "boot" && calls < 3 {
+			calls++
+			return fault()
+		}
+		return nil
+	}, nil)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -256,7 +257,7 @@ func TestHostKeyAfterASeparateWipe(t *testing.T) {
 				require.NoError(t, ncn.Reboot(t.Context(), s.host, opts...))
 				s.requireNewKey(old)
 			}
-			require.NoError(t, ncn.Uncordon(t.Context(), s.host))
+			require.NoError(t, kube.Uncordon(t.Context(), s.Kube(), s.host.Name, kube.AnyOwner()))
 		})
 	}
 }

@@ -108,9 +108,7 @@ func (r *Restart) waitThen(ctx context.Context, timeout time.Duration, use func(
 		if err != nil || why != "" {
 			return false, why, err
 		}
-		// The first boot writes the xname, and may replace the host key. On later boots of a CSM node,
-		// cloud-init looks as if it never finished.
-		if r.HostKey != nil && id.Wiped == "" && id.CloudInit != "finished" {
+		if r.HostKey != nil && id.CloudInit != "finished" { // it writes the xname, and may replace the host key
 			return false, "cloud-init is running", nil
 		}
 		if err := r.checkMachine(id); err != nil {

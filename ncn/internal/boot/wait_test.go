@@ -26,9 +26,7 @@ func (r *cannedRunner) Run(context.Context, lifecycle.Node, lifecycle.Command) (
 
 func TestBootWaitNeedsOnlyARunner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		runner := &cannedRunner{[]string{
-			"boot old\ncloud-init finished", "", "boot new\ncloud-init running", "boot new\ncloud-init finished",
-		}}
+		runner := &cannedRunner{[]string{"boot old\ncloud-init finished", "", "boot new\ncloud-init running"}}
 		b := &Restart{Machine: machine.Machine{Exec: runner, BootID: "old"}, Timeout: time.Hour}
 		require.Len(t, b.WaitSteps(), 1)
 		require.Empty(t, b.HostKeyAtEndSteps())

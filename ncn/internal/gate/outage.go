@@ -19,7 +19,7 @@ const (
 
 const (
 	detachTimeout  = 10 * time.Minute // Kubernetes detaches by force after 6 minutes
-	recheckTimeout = time.Minute      // for temporary blockers right before an effect
+	recheckTimeout = 3 * time.Minute  // for temporary blockers right before an effect; outlasts a probe
 )
 
 // Outage makes the steps and checks that take one node out of service, and return it.

@@ -16,7 +16,7 @@ type Identity struct {
 	Boot      string // the kernel's boot ID
 	CmdLine   string
 	Installed string // modification time of /etc/cray/xname, which differs for each installation
-	CloudInit string // "running" or "finished"; reliable only on the first boot of an installation
+	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
 	Etcd      string // "running" or "stopped" if the node has a systemd unit for etcd; else empty
 	Ceph      string // "running" while daemons of Ceph run; else empty

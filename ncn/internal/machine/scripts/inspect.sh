@@ -13,9 +13,9 @@ printf 'cmdline %s\n' "$(cat /proc/cmdline)"
 # The generator of cloud-init writes "enabled", the first stage status.json, and the last stage
 # result.json (cloudinit/cmd/status.py). "cloud-init status" would say "disabled" too early, because
 # CSM disables cloud-init during the last stage. On later boots CSM runs only the first stage
-# (cloud-init-oneshot.service), and only newer generators write "disabled".
-if { [ -e /run/cloud-init/enabled ] || [ -e /run/cloud-init/status.json ]; } &&
-  [ ! -e /run/cloud-init/result.json ] && [ ! -e /run/cloud-init/disabled ]; then
+# (cloud-init-oneshot.service), which leaves status.json and no result.
+if { [ -e /run/cloud-init/enabled ] || { [ -e /run/cloud-init/status.json ] && [ ! -e /etc/cloud/cloud-init.disabled ]; }; } &&
+  [ ! -e /run/cloud-init/result.json ]; then
   printf 'cloud-init running\n'
 else
   printf 'cloud-init finished\n'
