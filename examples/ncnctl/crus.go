@@ -14,17 +14,18 @@ import (
 
 // crusCmd has the flags of the original CRUS's command line, and those of sites without HSM.
 type crusCmd struct {
-	Nodes          string `xor:"nodes" required:"" placeholder:"LIST" help:"Nodes to upgrade, such as cn[001-128]. With a gateway: xnames."`
-	Partition      string `xor:"nodes" required:"" placeholder:"NAME" help:"Slurm partition to upgrade. Not with a gateway."`
-	StartingLabel  string `xor:"nodes" required:"" placeholder:"GROUP" help:"HSM group to upgrade."`
+	Nodes         string `xor:"nodes" required:"" placeholder:"LIST" help:"Nodes to upgrade, such as cn[001-128]."`
+	Partition     string `xor:"nodes" required:"" placeholder:"NAME" help:"Slurm partition to upgrade."`
+	StartingLabel string `xor:"nodes" required:"" placeholder:"GROUP" help:"HSM group to upgrade."`
+
 	UpgradingLabel string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that boot."`
 	FailedLabel    string `placeholder:"GROUP" help:"With --starting-label: empty group for the nodes that fail."`
 
-	Image       string `aliases:"upgrade-template-id" placeholder:"NAME" help:"BOS template, or image for the site's scripts."`
+	Image       string `aliases:"upgrade-template-id" placeholder:"NAME" help:"Image, or BOS template, to boot."`
 	MaxBooting  int    `aliases:"upgrade-step-size" required:"" placeholder:"N" help:"Nodes that boot at a time."`
 	MaxDraining int    `placeholder:"N" help:"Drained nodes that wait for their jobs at a time. Default: all."`
 	MaxFailed   int    `placeholder:"N" help:"Halt when so many nodes have failed. Default: --max-booting."`
-	Order       string `enum:"as-free,steps" default:"as-free" help:"as-free: each node when its jobs have ended; steps: group after group."`
+	Order       string `enum:"as-free,steps" default:"as-free" help:"Boot each node when it is free, or in steps."`
 	jobFlags
 }
 
