@@ -244,6 +244,7 @@ func TestShell(t *testing.T) {
 	require.Equal(t, "image of n1; $(id)", image)
 	require.NoError(t, shell.Command(`test "$NODE $IMAGE" = "n1 new"`)(t.Context(), "n1", "new"))
 	require.ErrorAs(t, shell.Health("false\ntrue")(t.Context(), "n1"), new(*lifecycle.ExitError))
+	require.ErrorIs(t, shell.Health("exit 255")(t.Context(), "n1"), lifecycle.Unavailable, "sshd starts after slurmd")
 }
 
 // "scontrol reboot reason=…" replaces the reason of every node before its boot.

@@ -3,6 +3,7 @@ package direct
 import (
 	"bytes"
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -10,7 +11,8 @@ import (
 
 // Shell turns a site's shell scripts into the functions of [Config] and of crus.Session. The scripts
 // run on one machine, such as the head node, and find the node's name in $NODE. A script fails with
-// an exit status other than 0, and should say why on standard error.
+// an exit status other than 0, and should say why on standard error. For Image and Health, the status
+// 255 of ssh is Unavailable, which a session retries.
 type Shell struct {
 	Runner lifecycle.Runner
 	Host   lifecycle.Node // where Runner runs the scripts
@@ -27,16 +29,28 @@ func (s Shell) Command(script string) func(ctx context.Context, node, image stri
 // Image returns a function for Session.Image. The script prints the name of the running image.
 func (s Shell) Image(script string) func(ctx context.Context, node string) (string, error) {
 	return func(ctx context.Context, node string) (string, error) {
-		return s.run(ctx, "direct.image", script, node, "")
+		return s.check(ctx, "direct.image", script, node)
 	}
 }
 
 // Health returns a function for Session.Health.
 func (s Shell) Health(script string) func(ctx context.Context, node string) error {
 	return func(ctx context.Context, node string) error {
-		_, err := s.run(ctx, "direct.health", script, node, "")
+		_, err := s.check(ctx, "direct.health", script, node)
 		return err
 	}
+}
+
+// sshFailed is the exit status of an ssh that has not reached the node.
+const sshFailed = 255
+
+// check runs a script that may be repeated: a node can register before its sshd listens.
+func (s Shell) check(ctx context.Context, name, script, node string) (string, error) {
+	out, err := s.run(ctx, name, script, node, "")
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == sshFailed {
+		err = lifecycle.Unavailable.Errorf("%w", exit)
+	}
+	return out, err
 }
 
 func (s Shell) run(ctx context.Context, name, script, node, image string) (string, error) {

@@ -12,7 +12,7 @@ import (
 )
 
 // Local is a [lifecycle.Runner] that runs every command on this machine, whatever the node. It needs
-// Command.Stdout, and ignores Command.Stdin.
+// Command.Stdout, and ignores Command.Stdin. Commands have no terminal.
 type Local struct{}
 
 // Run implements [lifecycle.Runner].
@@ -25,6 +25,7 @@ func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (
 	sh.Stdin = strings.NewReader(strings.Join(cmd.Args, "\n") + "\n")
 	sh.Stdout, sh.Stderr = cmd.Stdout, &stderr
 	sh.WaitDelay = 5 * time.Second // scontrol may hang, and keep the output open when the shell is killed
+	isolate(sh)
 	err := sh.Run()
 	var exit *exec.ExitError
 	switch {
