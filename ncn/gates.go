@@ -4,13 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -130,15 +129,12 @@ func (s *Site) gateNeeds(role lifecycle.Role) []string {
 func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
 		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, Poll: s.pollInterval(), Steady: 6 * s.settleTime(),
-		Drain:    []kube.Option{kube.WithPolicy(drain.policy()), kube.WithPoll(s.Poll), kube.SkipStrandedPods()},
-		HasEnded: s.hasEnded,
-	}
-	g.Ceph = func(ctx context.Context, host string) (ceph.HostStatus, error) {
-		return withProbeTimeout(ctx, func(ctx context.Context) (ceph.HostStatus, error) { return s.ceph().HostStatus(ctx, host) })
+		Drain: []kube.Option{kube.WithPolicy(drain.policy()), kube.WithPoll(s.Poll), kube.SkipStrandedPods()},
+		Ceph:  s.ceph().HostStatus, HasEnded: s.hasEnded,
 	}
 	if s.Exec != nil {
 		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {
-			id, err := withProbeTimeout(ctx, s.machine(node).Identify)
+			id, err := s.machine(node).Identify(ctx)
 			return gate.Machine{
 				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
 				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped",
@@ -147,7 +143,7 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	}
 	if s.HealthCommand != "" {
 		g.CheckHealth = func(ctx context.Context, node lifecycle.Node) error {
-			out, err := withProbeTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
+			out, err := machine.Probe(ctx, func(ctx context.Context) (lifecycle.Result, error) {
 				return s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, Reads: true})
 			})
 			if err != nil && len(out.Stdout) > 0 {
@@ -157,19 +153,6 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 		}
 	}
 	return g
-}
-
-// probeTimeout limits one question to a node, so that a node that hangs counts as one without an answer.
-const probeTimeout = 2 * time.Minute
-
-func withProbeTimeout[T any](ctx context.Context, probe func(context.Context) (T, error)) (T, error) {
-	limited, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	answer, err := probe(limited)
-	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = lifecycle.Unavailable.Errorf("no answer within %v", probeTimeout)
-	}
-	return answer, err
 }
 
 // endedKind returns the kind of a run that has ended according to Site.Journal, or "".

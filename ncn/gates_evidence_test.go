@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -261,6 +262,20 @@ func TestNodeThatBootedFromDiskGetsNoForeignKernel(t *testing.T) {
 		cmdline, err := m.ReadFile("/proc/cmdline")
 		require.NoError(t, err)
 		require.NotContains(t, string(cmdline), "0.1.110")
+
+		var last string // a canceled reboot turns the node on again in the same way
+		w.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.PowerSet && c.Detail == "on" {
+				last = c.By.Step
+				override, err := w.Power().Boot(t.Context(), power.BMC{Host: m.BMC()})
+				assert.NoError(t, err) //nolint:testifylint // in a callback
+				assert.Equal(t, power.Disk, override.Device)
+			}
+			return nil
+		}, nil)
+		_, err = cancelVerbAfter(t, w, "power-off", ncn.OpReboot, s.Host(node))
+		require.Error(t, err)
+		require.Equal(t, "power-on-at-end", last)
 	}, aWorker)
 }
 

@@ -72,7 +72,7 @@ func (p *planner) newNode() node {
 		n.restart.MayCutPower = n.drain.Outage.CanSpare
 	}
 	if f.FromDisk && f.isInService() && p.spec.Op == OpReboot {
-		n.restart.Image = ""
+		n.restart.Image, n.restart.FromDisk = "", true
 	}
 	n.returns = boot.Return{
 		Params: n.params, BMC: n.bmc, Inventory: s.Inventory, Kube: s.Kube,

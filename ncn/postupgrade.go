@@ -52,7 +52,7 @@ func (c nodeClass) sameImage(ctx context.Context) error {
 		image, err := boot.RunningImage(ctx, c.machine.Peer(n))
 		if err == nil && image == "" {
 			err = lifecycle.Precondition.Errorf(
-				"the image of %s is unknown, because it booted from its disk; drain it, and power-cycle it", n.Name)
+				"the image of %s is unknown, because it booted from its disk; drain it, power it off, and reboot it", n.Name)
 		}
 		if err != nil {
 			return err

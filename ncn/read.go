@@ -292,7 +292,7 @@ func (r *reader) keepOlderPaths(context.Context) error {
 	return nil
 }
 
-// keepOlderBackup makes no new backup of a node that has lost its files: it would lack them (I18).
+// keepOlderBackup makes no new backup of a node that has lost its files: it would lack them.
 func (r *reader) keepOlderBackup(ctx context.Context) error {
 	if r.facts.LostBy == "" {
 		return nil

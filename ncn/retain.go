@@ -11,7 +11,7 @@ import (
 )
 
 // removeOldBackups applies [Site.Retain] after the plan's new backup was read back. A node that was
-// erased and not restored lacks its files, so its backups must not displace the older ones (I18).
+// erased and not restored lacks its files, so its backups must not displace the older ones.
 // Another journal may hide that erasing, so the last backup before the installation always stays.
 func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
 	if s.Retain == nil || f.LostBy != "" || isNil(s.Journal) {

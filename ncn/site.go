@@ -41,7 +41,8 @@ type Site struct {
 	BackupOptions []backup.Option
 
 	// Retain selects the backups of a node that stay after a step has made and verified a new one: see
-	// [backup.Retain]. The new backup always stays. Nothing is removed while an erased node lacks its
+	// [backup.Retain]. The new backup always stays, and so does the last one before the node was installed.
+	// Nothing is removed while an erased node lacks its
 	// files, nor without a Journal, which knows such nodes. A failed removal fails the step. Snapshots
 	// of etcd are never removed. Default: all backups stay.
 	Retain *backup.Keep

@@ -139,7 +139,7 @@ func TestPostUpgradeLocksItsNode(t *testing.T) {
 		jobs := jobsOf(w.Site()).With(lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventStep && e.Step == "coredns" {
 				other, err := w.Journal().Acquire(t.Context(), "ncn-m001", "other", "ops")
-				assert.NoError(t, err)
+				assert.NoError(t, err) //nolint:testifylint // not the goroutine of the test
 				time.AfterFunc(30*time.Minute, func() { _ = w.Journal().Release(t.Context(), other) })
 			}
 			waited = waited || e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "other")

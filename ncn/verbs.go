@@ -28,11 +28,13 @@ func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 
 // Reboot restarts a node. A node in service is taken out and returned as by [Maintain]: the cluster
 // must be able to spare the node, its Postgres leaders move away, and its pods are evicted. Its BMC
-// then asks the system to shut down, cuts the power if that takes more than 5 minutes, and turns the
-// node on. Reboot returns when the node is back on a new boot, configured by CFS, and uncordoned. A
+// then asks the system to shut down, cuts the power after 5 minutes if the cluster can still spare the
+// node, and turns the node on.
+// Reboot returns when the node is back on a new boot, configured by CFS, and uncordoned. A
 // node that is not back stays cordoned. Source: docs-csm, operations/node_management/Reboot_NCNs.md.
 //
-// With Site.BSS and a BMC, the node boots once from the network, and otherwise by its own boot order.
+// With Site.BSS and a BMC, the node boots once from the network, or from disk if it did so last time.
+// Otherwise it boots by its own boot order.
 // Without a BMC, the node restarts by "systemctl reboot", and nothing can end a shutdown that hangs.
 //
 // A node that is wiped or off is only set to boot from the network, and turned off and on. Reboot then
@@ -121,7 +123,7 @@ func Drain(ctx context.Context, h Host, opts ...Option) error {
 
 // Uncordon returns a node to service that this module has cordoned and left so, for example after [Drain], or after [kube.Drain]
 // outside a run. An administrator's cordon is a Precondition error: ask that person to uncordon the node. So is the cordon of a run
-// that has not ended, or that Site.Journal does not have.
+// that has not ended, or that Site.Journal does not have. With Site.Exec, the node must pass [IsBack].
 func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 	return h.run(ctx, "ncn.Uncordon", OpUncordon, opts)
 }

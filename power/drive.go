@@ -44,6 +44,12 @@ func drive(ctx context.Context, op string, ctl Controller, bmc BMC, target State
 			}
 			// Send nothing while the state is unknown: the machine may be in the target state.
 			if seen != "" && len(rungs) > 0 && !time.Now().Before(due) {
+				if o.soft == softFirst && o.mayForce != nil && rungs[0].action == ActionOff {
+					if err := o.mayForce(ctx); err != nil {
+						return err
+					}
+					o.mayForce = nil
+				}
 				had, err := w.send(ctx, rungs[0].action)
 				switch {
 				case err != nil && rungs[0].action == ActionSoftOff && len(rungs) > 1 && lifecycle.KindOf(err) == lifecycle.Invalid:

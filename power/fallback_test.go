@@ -164,7 +164,7 @@ func both(a, b hook) hook {
 func TestFallbackError(t *testing.T) {
 	p := newPair(on(), always(false, lifecycle.Unavailable, powertest.State), always(false, lifecycle.Unauthenticated, powertest.State))
 	_, err := p.chain.State(t.Context(), node)
-	require.EqualError(t, err, "power.State: x3000c0s7b0: power_test.through 1: test: unavailable of State; power_test.through 2: test: unauthenticated of State")
+	require.EqualError(t, err, "x3000c0s7b0: power_test.through 1: unavailable of State; power_test.through 2: unauthenticated of State")
 	var all *multierror.Error
 	require.ErrorAs(t, err, &all)
 	require.Len(t, all.Errors, 2)

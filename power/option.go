@@ -1,6 +1,9 @@
 package power
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 // Defaults of the options. The quiet interval must be longer than a BMC needs to show the effect of a command.
 const (
@@ -25,6 +28,7 @@ type options struct {
 	native     bool
 	soft       softness
 	grace      time.Duration
+	mayForce   func(context.Context) error
 	progress   func(waitingFor, why string)
 }
 
@@ -83,6 +87,12 @@ func WithNative() Option { return func(o *options) { o.native = true } }
 // is still on after grace.
 func WithSoftFirst(grace time.Duration) Option {
 	return func(o *options) { o.soft, o.grace = softFirst, grace }
+}
+
+// WithForceCheck makes [WithSoftFirst] call check right before it turns the machine off hard. An error
+// of check ends the verb, and the machine stays on.
+func WithForceCheck(check func(context.Context) error) Option {
+	return func(o *options) { o.mayForce = check }
 }
 
 // WithSoftOnly makes [TurnOff] and [Cycle] ask the operating system to shut down, and never use force: a machine that does

@@ -91,7 +91,7 @@ func TestVerbs(t *testing.T) {
 			sent: acts(power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn), state: power.On, atMost: 30 * time.Second},
 		{name: "unreachable for a while", machine: off(), hook: fail(powertest.State, 4, false, lifecycle.Unavailable), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute},
 		{name: "never reachable: nothing is sent", machine: off(), hook: fail(powertest.State, many, false, lifecycle.Unavailable), do: turnOn, kind: lifecycle.Timeout,
-			message: "it never reported its state, commands sent: 0: test: the State failed as told", atMost: 2 * time.Minute},
+			message: "it never reported its state, commands sent: 0: the State failed as told", atMost: 2 * time.Minute},
 		{name: "one question hangs", machine: off(), hook: hang(powertest.State, 1), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute},
 		{name: "wrong password ends at once", machine: off(), hook: fail(powertest.State, many, false, lifecycle.Unauthenticated), do: turnOn, kind: lifecycle.Unauthenticated, atMost: time.Nanosecond},
 		{name: "refused for now, then accepted", machine: on(), hook: fail(powertest.Do, 1, false, lifecycle.Precondition), do: turnOff, sent: acts(power.ActionOff, power.ActionOff), state: power.Off, atMost: 40 * time.Second},
@@ -471,7 +471,7 @@ func TestSuiteFinds(t *testing.T) {
 		as         func(*powertest.Machine) power.Controller
 	}{
 		{"deaf", "the machine is not on within 10s after on", &powertest.Machine{Hook: ignore(many)}, itself},
-		{"mute", "State: test: the State failed as told", &powertest.Machine{Hook: fail(powertest.State, many, false, lifecycle.Unavailable)}, itself},
+		{"mute", "State: the State failed as told", &powertest.Machine{Hook: fail(powertest.State, many, false, lifecycle.Unavailable)}, itself},
 		{"forgetful", "Boot = no override, want pxe, UEFI, persistent", &powertest.Machine{Keep: func(power.Boot) power.Boot { return power.Boot{} }}, itself},
 		{"loses UEFI", "Boot = pxe, legacy, persistent, want pxe, UEFI, persistent", &powertest.Machine{Keep: func(b power.Boot) power.Boot { b.EFI = false; return b }}, itself},
 		{"no session left", "goroutines asking 20 times each", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return &jealous{Machine: m} }},

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
@@ -295,6 +296,9 @@ func startNode(t *testing.T) *node {
 	for _, pod := range n.world.Kubernetes().Pods() {
 		n.world.Kubernetes().RemovePod(pod.Ref())
 	}
+	bootID, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	require.NoError(t, err)
+	n.world.Kubernetes().ChangeNode("ncn-w001", func(node *kube.Node) { node.BootID = strings.TrimSpace(string(bootID)) })
 	n.site.Inventory, n.site.Exec = n, withFakeS3{n.exec, n.world.Exec()}
 	n.site.Poll = 20 * time.Millisecond
 	n.site.Journal = nil

@@ -148,7 +148,9 @@ func TestAnswers(t *testing.T) {
 				require.Error(t, err, name)
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%s: %v", name, err)
 				require.ErrorContains(t, err, tt.say, name)
-				require.ErrorContains(t, err, "kubeclient.", name)
+				var failure *lifecycle.Error
+				require.ErrorAs(t, err, &failure)
+				require.Contains(t, failure.Op, "kubeclient.", name)
 			}
 		})
 	}

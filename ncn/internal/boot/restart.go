@@ -33,6 +33,7 @@ type Restart struct {
 
 	LastFetch int64          // of the boot script at planning, in Unix seconds
 	Image     string         // expected image; empty means any
+	FromDisk  bool           // the node must boot from its disks again
 	Installs  bool           // the wiped system must not start again
 	HostKey   *HostKeyChange // nil if the node must keep its host key
 
@@ -51,18 +52,21 @@ func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s := r.CutPowerStep(before...)
 	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes"
 	s.Do = func(ctx context.Context) error {
-		err := r.turnOff(ctx, power.WithSoftOnly(), power.WithTimeout(shutdownTimeout))
-		if kind := lifecycle.KindOf(err); ctx.Err() != nil || !kind.Temporary() && kind != lifecycle.Invalid {
-			return err // Invalid: the BMC cannot ask for a shutdown
-		}
-		if id, err := r.Machine.Inspect(ctx); err == nil && !id.Stopping {
-			if err := r.MayCutPower(ctx); err != nil {
-				return fmt.Errorf("the node has not shut down, and its power is not cut: %w", err)
-			}
-		}
-		return r.turnOff(ctx)
+		timeout := shutdownTimeout + 3*machine.ProbeTimeout // for the check, and for the cut
+		return r.turnOff(ctx, power.WithSoftFirst(shutdownTimeout), power.WithForceCheck(r.checkMayCut), power.WithTimeout(timeout))
 	}
 	return s
+}
+
+// checkMayCut asks the gate again for a system that has ignored the request to shut down.
+func (r *Restart) checkMayCut(ctx context.Context) error {
+	if id, silent := r.Machine.Inspect(ctx); silent != nil || id.Stopping {
+		return ctx.Err()
+	}
+	if err := r.MayCutPower(ctx); err != nil {
+		return fmt.Errorf("the node has not shut down, and its power is not cut: %w", err)
+	}
+	return nil
 }
 
 // CutPowerStep turns the node off at once.
@@ -236,7 +240,7 @@ func (r *Restart) PowerOnAtEndStep(keepsSystem step.Check) lifecycle.Step {
 		},
 		Do: func(ctx context.Context) error {
 			err := keepsSystem(ctx)
-			if lifecycle.KindOf(err).Temporary() {
+			if lifecycle.KindOf(err).Temporary() || err == nil && r.FromDisk {
 				err = r.BMC.bootOnceFrom(ctx, power.Disk)
 			}
 			if err != nil {

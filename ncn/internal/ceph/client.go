@@ -19,6 +19,8 @@ type Client struct {
 	Exec      lifecycle.Runner
 }
 
+const statusScript = "ncn.ceph-look"
+
 func (c Client) run(ctx context.Context, host, script string, args ...string) (string, error) {
 	nodes, err := c.Inventory.Nodes(ctx)
 	if err != nil {
@@ -32,8 +34,16 @@ func (c Client) run(ctx context.Context, host, script string, args ...string) (s
 		if err := lifecycle.CheckLease(ctx); err != nil {
 			return "", err
 		}
+		ask := func(ctx context.Context) (lifecycle.Result, error) {
+			return machine.Machine{Node: n, Exec: c.Exec}.Run(ctx, machine.Command(script, args...))
+		}
 		var out lifecycle.Result
-		if out, err = (machine.Machine{Node: n, Exec: c.Exec}).Run(ctx, machine.Command(script, args...)); err == nil {
+		if script == statusScript {
+			out, err = machine.Probe(ctx, ask)
+		} else {
+			out, err = ask(ctx)
+		}
+		if err == nil {
 			return string(out.Stdout), nil
 		}
 		if ctx.Err() != nil {
@@ -45,7 +55,7 @@ func (c Client) run(ctx context.Context, host, script string, args ...string) (s
 
 // HostStatus returns the health of the cluster, and the state of a host's daemons.
 func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error) {
-	out, err := c.run(ctx, host, "ncn.ceph-look", host)
+	out, err := c.run(ctx, host, statusScript, host)
 	return parseHostStatus(out), err
 }
 

@@ -155,7 +155,8 @@ func (c Cluster) checkSameNode(ctx context.Context, node lifecycle.Node) error {
 // missing or silent Node proves nothing. Without any ready Node, no pod can be drained either.
 func (c Cluster) checkSameCluster(ctx context.Context, all []kube.Node) error {
 	ready := slices.DeleteFunc(slices.Clone(all), func(n kube.Node) bool { ok, _ := n.Ready(); return !ok })
-	for _, n := range ready[:min(len(ready), maxWitnesses)] {
+	asked := 0
+	for _, n := range ready {
 		peer, err := c.Inventory.Node(ctx, n.Name)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return err
@@ -165,6 +166,9 @@ func (c Cluster) checkSameCluster(ctx context.Context, all []kube.Node) error {
 		}
 		if m, err := c.Inspect(ctx, peer); err == nil && m.BootID == n.BootID {
 			return nil
+		}
+		if asked++; asked == maxWitnesses {
+			break
 		}
 	}
 	if len(ready) == 0 {

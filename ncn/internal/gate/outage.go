@@ -263,7 +263,7 @@ func (o Outage) MayTakePods(ctx context.Context) bool {
 	}
 	timeout := o.BackTimeout
 	if step.Succeeded(ctx, "boot") || step.Tried(ctx, stepIsBack) { // no boot is left to wait for
-		timeout = min(timeout, 2*time.Minute)
+		timeout = min(timeout, 90*time.Second+o.Cluster.Steady)
 	}
 	return o.Cluster.WaitBack(ctx, o.Node, timeout) == nil
 }

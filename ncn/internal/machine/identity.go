@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -36,13 +37,27 @@ func (m Machine) Inspect(ctx context.Context) (Identity, error) {
 
 // InspectWith is Inspect with the caller's choice of host keys in cmd, and adds no advice to errors.
 func (m Machine) InspectWith(ctx context.Context, cmd lifecycle.Command) (Identity, error) {
-	out, err := m.Exec.Run(ctx, m.Node, cmd)
+	out, err := Probe(ctx, func(ctx context.Context) (lifecycle.Result, error) { return m.Exec.Run(ctx, m.Node, cmd) })
 	if err != nil {
 		return Identity{}, err
 	}
 	id, err := parseIdentity(out.Stdout)
 	id.HostKey, id.Certified = out.HostKey, out.HostCertified
 	return id, err
+}
+
+// ProbeTimeout limits one question to a node.
+const ProbeTimeout = 2 * time.Minute
+
+// Probe asks a node something that changes nothing. A node that hangs counts as one without an answer.
+func Probe[T any](ctx context.Context, ask func(context.Context) (T, error)) (T, error) {
+	limited, cancel := context.WithTimeout(ctx, ProbeTimeout)
+	defer cancel()
+	answer, err := ask(limited)
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		err = lifecycle.Unavailable.Errorf("no answer within %v", ProbeTimeout)
+	}
+	return answer, err
 }
 
 func parseIdentity(out []byte) (Identity, error) {
