@@ -190,7 +190,9 @@ func (s shell) compile(readme string) {
 	paths := map[string]string{"context": "context", "errors": "errors", "time": "time"}
 	for line := range strings.Lines(string(out)) {
 		name, path, _ := strings.Cut(strings.TrimSpace(line), " ")
-		paths[name] = path
+		if !strings.Contains(path, "/internal/") {
+			paths[name] = path
+		}
 	}
 	imports := map[string]bool{"context": true, "csm": true, "hsm": true, "ncn": true}
 	var functions bytes.Buffer

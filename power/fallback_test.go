@@ -264,7 +264,7 @@ func ExampleFallback() {
 	state, err := ctl.State(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"})
 	fmt.Println(state, err)
 	// Output:
-	// x3000c0s7b0: State not served by powertest.Machine 1: redfish.State: x3000c0s7b0: the BMC answers 503
+	// x3000c0s7b0: State not served by powertest.Machine 1: x3000c0s7b0: the BMC answers 503
 	// x3000c0s7b0: State served by powertest.Machine 2
 	// on <nil>
 }
