@@ -94,7 +94,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	if err = errors.Join(parsed.BindToProvider(a.openSite), parsed.BindToProvider(a.openJobs)); err == nil {
 		err = parsed.Run(a, parser.Model.Node)
 	}
-	if joined, ok := err.(interface{ Unwrap() []error }); ok && len(joined.Unwrap()) == 1 { //nolint:errorlint // kong's
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && len(joined.Unwrap()) == 1 { // kong's
 		err = joined.Unwrap()[0]
 	}
 	if err != nil && errors.Is(timed.Err(), context.DeadlineExceeded) {

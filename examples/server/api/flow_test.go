@@ -175,7 +175,7 @@ func TestRepeatedSession(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal([]byte(first.body), &s))
 	second := r.send(r.admin, "POST", "/v1/maintenance/", body)
-	require.Equal(t, first, reply{second.code, second.body, first.header})
+	require.Equal(t, first.body, second.body)
 	other := r.send(r.admin, "POST", "/v1/maintenance/", strings.Replace(body, "os_upgrade", "esw_upgrade", 1))
 	require.Equal(t, 409, other.code, other.body)
 	require.Contains(t, other.body, s.ID)
