@@ -13,7 +13,9 @@ func (n *nodeRun) record(ctx context.Context) error {
 		state, err := n.read(ctx)
 		// The drain of "scontrol reboot ASAP" ends by itself.
 		isOut := (state.Drained || state.Down) && !state.Rebooting && !n.hasOurDrain(state)
-		remember(ctx, earlierState{State: state.State, Reason: state.Reason, IsOut: isOut})
+		remember(ctx, earlierState{
+			State: state.State, Reason: state.Reason, IsOut: isOut, IsOnlyDown: state.Down && !state.Drained,
+		})
 		return "", err
 	})
 }
@@ -38,9 +40,6 @@ func (n *nodeRun) drain(ctx context.Context) error {
 			}
 			return "the session is paused", err
 		}
-		if state.Idle {
-			busyFrom = waited
-		}
 		if why, err := n.awaitIdle(ctx, state, waited-busyFrom); why != "" || err != nil {
 			phase := draining
 			if state.Idle {
@@ -49,6 +48,7 @@ func (n *nodeRun) drain(ctx context.Context) error {
 			n.scheduler.report(n.name, phase)
 			return why, err
 		}
+		busyFrom = waited
 		n.scheduler.report(n.name, drained)
 		sleep(ctx, n.batcher.linger) // the other nodes report too, so that a step boots together
 		request := bootRequest{ID: n.requestID, LastBoot: state.Booted}
@@ -72,8 +72,8 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 	case state.IsDrainedBySession() && !n.hasOurDrain(state): // which may resume the node during our reboot
 		return "", fail(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
 			"if that session is gone, resume the node and upgrade it again", state.Reason)
-	case !state.Idle && waited >= n.DrainTimeout:
-		return "", fail(lifecycle.Timeout, "not idle within %v, and not rebooted: %s", n.DrainTimeout, state.State)
+	case (!state.Idle || !state.Drained) && waited >= n.DrainTimeout:
+		return "", fail(lifecycle.Timeout, "not drained and idle within %v, and not rebooted: %s", n.DrainTimeout, state.State)
 	case state.PoweringUp && !state.Drained:
 		return "the node powers up for a job", nil
 	case !state.Drained:

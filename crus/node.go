@@ -44,6 +44,8 @@ type earlierState struct {
 	State  string `json:"state"`
 	Reason string `json:"reason,omitempty"`
 	IsOut  bool   `json:"outOfService,omitempty"`
+	// IsOnlyDown means down and not drained. Such a node may return to service by itself.
+	IsOnlyDown bool `json:"onlyDown,omitempty"`
 }
 
 // bootRequest is what identifies and proves a node's reboot.

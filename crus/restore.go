@@ -102,6 +102,7 @@ func firstFailure(ctx context.Context) lifecycle.Kind {
 // restore gives a node that is not upgraded its final state. The drains of others are kept.
 func (n *nodeRun) restore(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
 	earlier := recall[bootRequest](ctx, stepDrain).Earlier
+	first := recall[earlierState](ctx, stepRecord)
 	mark := reasonFailed + n.ID
 	if cause == lifecycle.Timeout {
 		mark = reasonLate + n.ID
@@ -122,6 +123,10 @@ func (n *nodeRun) restore(ctx context.Context, isTouched bool, cause lifecycle.K
 			})
 		case n.hasOurDrain(state):
 			return "resuming", n.sendResume(ctx)
+		case !isTouched && first.IsOnlyDown && state.Down && state.Drained && state.Reason == first.Reason:
+			return "removing the drain", n.batcher.change(ctx, "undrain", n.name, func(nodes []string) error {
+				return n.WLM.Undrain(ctx, nodes)
+			})
 		}
 		return "", nil
 	})

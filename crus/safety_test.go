@@ -254,6 +254,42 @@ func TestNodeThatWasDownStaysOut(t *testing.T) {
 	})
 }
 
+// With a drain left on it, Slurm's ReturnToService would not bring the node back.
+func TestUntouchedNodeThatWasDownLosesTheDrain(t *testing.T) {
+	play(t, 2, 2, func(t *testing.T, c *scene) {
+		c.Load(time.Hour)
+		x := c.nodes[0]
+		c.SetDown(x, "ticket 4711")
+		jobs, id := c.serve()
+		time.Sleep(10 * time.Minute)
+		require.NoError(t, jobs.Cancel(t.Context(), id, "not today"))
+		time.Sleep(10 * time.Minute)
+		state, reason := c.State(x)
+		require.Equal(t, "DOWN", state)
+		require.Contains(t, reason, "ticket 4711")
+	})
+}
+
+// A site's cron job resumes each idle node that is drained.
+func TestDrainThatNeverHoldsEndsTheWait(t *testing.T) {
+	play(t, 1, 1, func(t *testing.T, c *scene) {
+		c.s.DrainTimeout = time.Hour
+		c.s.WLM = resumingWLM{c.s.WLM}
+		ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
+		defer cancel()
+		err := crus.Run(ctx, c.s)
+		requireFailed(t, err, c.nodes...)
+		require.Zero(t, c.Boots(c.nodes[0]))
+	})
+}
+
+// resumingWLM removes each drain at once.
+type resumingWLM struct{ crus.WLM }
+
+func (w resumingWLM) Drain(ctx context.Context, nodes []string, reason string) error {
+	return errors.Join(w.WLM.Drain(ctx, nodes, reason), w.Resume(ctx, nodes))
+}
+
 // An administrator reboots a node into another template, and resumes it, while the others still boot.
 func TestOtherImageIsNoSuccess(t *testing.T) {
 	play(t, 2, 2, func(t *testing.T, c *scene) {

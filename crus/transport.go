@@ -65,6 +65,8 @@ type WLM interface {
 	Drain(ctx context.Context, nodes []string, reason string) error
 	// Resume returns drained and down nodes to service. Nodes that are in service are no error.
 	Resume(ctx context.Context, nodes []string) error
+	// Undrain removes the drain of nodes. A node that is down stays down.
+	Undrain(ctx context.Context, nodes []string) error
 	// Fail drains nodes that need a person.
 	Fail(ctx context.Context, nodes []string, reason string) error
 }

@@ -160,6 +160,16 @@ func (n *computeNode) update(state, reason string) string {
 			n.set(state, n.c.signed(reason))
 		}
 		return ""
+	case "UNDRAIN": // update_node in src/slurmctld/node_mgr.c
+		switch {
+		case s.drained != "DRAIN":
+		case s.down:
+			n.set("", s.reason)
+		default:
+			n.set("", "")
+			n.begin()
+		}
+		return ""
 	case "RESUME":
 		if s.drained == "" && !s.down {
 			return "slurm_update error: Invalid node state specified"
@@ -379,6 +389,11 @@ func (f slurmFace) Resume(ctx context.Context, xnames []string) error {
 		}
 		return n.update("RESUME", "")
 	})
+}
+
+// Undrain implements [crus.WLM].
+func (f slurmFace) Undrain(ctx context.Context, xnames []string) error {
+	return f.call(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.update("UNDRAIN", "") })
 }
 
 // Fail implements [crus.WLM].

@@ -232,6 +232,11 @@ func (c *Client) Drain(ctx context.Context, xnames []string, reason string) erro
 	return lifecycle.Wrap(c.update(ctx, xnames, "State=DRAIN", "Reason="+reason), "slurm.Drain", "")
 }
 
+// Undrain implements [crus.WLM].
+func (c *Client) Undrain(ctx context.Context, xnames []string) error {
+	return lifecycle.Wrap(c.update(ctx, xnames, "State=UNDRAIN"), "slurm.Undrain", "")
+}
+
 // Fail implements [crus.WLM].
 func (c *Client) Fail(ctx context.Context, xnames []string, reason string) error {
 	return lifecycle.Wrap(c.update(ctx, xnames, "State=FAIL", "Reason="+reason), "slurm.Fail", "")

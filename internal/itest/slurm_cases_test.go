@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/direct"
 	"github.com/ncnkit/lifecycle/crus/slurm"
@@ -126,6 +127,19 @@ func TestAdminSetNodeDown(t *testing.T) {
 		})
 	}
 }
+
+func TestUntouchedNodeStaysDown(t *testing.T) {
+	c := startCase(t)
+	c.update("State=DOWN Reason='ticket 4711'")
+	c.session.Boot = refusingBoot{c.session.Boot}
+	require.Error(t, crus.Run(t.Context(), c.session))
+	require.Regexp(t, ` State=DOWN .* Reason=ticket 4711`, c.show(nodeA))
+}
+
+// refusingBoot reboots no node.
+type refusingBoot struct{ crus.Boot }
+
+func (refusingBoot) Start(context.Context, string, string, []string) error { return lifecycle.Denied }
 
 func TestAdminDrain(t *testing.T) {
 	t.Parallel()
@@ -248,9 +262,9 @@ func TestMungeRestart(t *testing.T) {
 	c.runJob(nodeA, 20)
 	c.running.Go(func() {
 		c.await(nodeA, "DRAIN")
-		assert.NoError(t, os.Rename(c.path("munge.socket"), c.path("away")))
+		err := os.Rename(c.path("munge.socket"), c.path("away"))
 		time.Sleep(7 * time.Second)
-		assert.NoError(t, os.Rename(c.path("away"), c.path("munge.socket")))
+		assert.NoError(t, errors.Join(err, os.Rename(c.path("away"), c.path("munge.socket"))))
 	})
 	c.upgrade()
 }

@@ -47,7 +47,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	wlm := slurm.New(slurm.Config{Runner: l, Names: groups})
 	crustest.WLM(t, wlm, crustest.Site{Nodes: xnames, Poll: 100 * time.Millisecond, Timeout: 20 * time.Second})
 
-	ctx, stop := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, stop := context.WithTimeout(t.Context(), 8*time.Minute) // the withdrawal alone is watched for 105 s
 	defer stop()
 	submitting, stopJobs := context.WithCancel(ctx)
 	var load sync.WaitGroup
