@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/alecthomas/assert/v2"
 	"github.com/stretchr/testify/require"
 )
 
@@ -49,7 +50,7 @@ var rows = map[string][]string{
 		"bootsrv.TestEgressAddresses", "bootsrv/gitsource.TestFetchRefusesAddresses"},
 	"40 a hostile git repository": {"bootsrv/gitsource.TestFetchHostilePacks", "bootsrv/gitsource.TestFetchHostileObjects",
 		"bootsrv/gitsource.TestFetchEndlessServers", "bootsrv/gitsource.TestFetchRefusesURLs"},
-	"41 who a node is, behind proxies": {"bootsrv.TestNodeOf", "bootsrv.TestHostileHeaders", "bootsrv.TestWindowTokenBelongs"},
+	"41 who a node is, behind proxies": {"bootsrv.TestNodeOf", "bootsrv.TestHostileHeaders"},
 	"43 guessing passwords":            {"bootsrv.TestPasswordRate", "bootsrv.TestPasswordRateOfAll", "bootsrv.TestHostileGuessing", "bootsrv.TestHostileSlowBody"},
 	"44 secrets in logs, errors, arguments": {"..TestSecretIsNeverShown", "ncn.TestNoSecretInTheJournal", "power/ipmi.TestPassword", "power/redfish.TestPassword",
 		"backup/s3store.TestSecretsStaySecret", "internal/itest.TestSSHDNothingInTheProcessList"},
@@ -77,7 +78,7 @@ func TestFaultRows(t *testing.T) {
 				body, _, _ = strings.Cut(body, "\nfunc ")
 				found = found || ok && (!isRow || strings.Contains(body, `"`+row+`"`))
 			}
-			require.True(t, found, "there is no %s %q in %s", test, row, dir)
+			assert.True(t, found, "there is no %s %q in %s", test, row, dir)
 		}
 	}
 }

@@ -51,7 +51,7 @@ var (
 	damaged   = verdict{lifecycle.Unavailable, "the data was damaged on the way, several times: check the network and proxies"}
 	busy      = verdict{lifecycle.Unavailable, "try again later, or look at the store"}
 	full      = verdict{lifecycle.Unavailable, "remove old backups, or raise the quota"}
-	exists    = verdict{lifecycle.Conflict, "the key exists, or another process is writing it"}
+	exists    = verdict{lifecycle.Conflict, "another process has written or changed the object"}
 	noBucket  = verdict{lifecycle.Invalid, "make the bucket, private, or correct Config.Bucket"}
 	elsewhere = verdict{lifecycle.Invalid, "correct Config.Region or Config.Endpoint: the bucket is elsewhere"}
 	notThere  = verdict{lifecycle.NotFound, "check the key"}
