@@ -26,7 +26,7 @@
 //   - A node that fails after it was touched stays out of service, and its reboot is withdrawn. Any
 //     other node that is not upgraded returns to its earlier state.
 //   - A node that was drained or down is upgraded, and stays drained with its reason, unless the
-//     reason is exactly that of a failed upgrade. What counts is its state when its turn comes.
+//     reason is exactly that of a failed upgrade. Its state at its turn counts.
 //   - A node that another session has drained fails, and is not touched.
 //   - An outage of a service of up to an hour fails no node, and counts towards no timeout.
 //   - The nodes are those that were selected when the session was created.

@@ -7,9 +7,8 @@ import (
 	"strings"
 )
 
-// Join returns "host:port" of "host" or "host:port", with port as the default. What cannot be an
-// address is refused before anything is sent: a name with other characters than those of host
-// names, a port that is none.
+// Join returns "host:port" of "host" or "host:port", with port as the default. A malformed host name
+// or port is refused before anything is sent.
 func Join(host string, port int) (string, error) {
 	h, p, err := net.SplitHostPort(host)
 	if err != nil {
