@@ -401,9 +401,9 @@ func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
 func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx := newShop(), t.Context()
+		id := s.client(t).submit(t, flash("w1", "w2", "w3"))
+		require.NoError(t, s.client(t).Cancel(ctx, id, "not now")) // before any host can begin
 		p := s.server(t)
-		id := p.submit(t, flash("w1", "w2", "w3"))
-		require.NoError(t, p.Cancel(ctx, id, "not now"))
 		p.wait(t, id)
 		j := &hookedJournal{Journal: s.store.Controller("other"), afterRecords: func() { require.NoError(t, p.Retry(ctx, id)) }}
 		require.NoError(t, job.New(j).Delete(ctx, id, "a mistake"))
