@@ -82,13 +82,21 @@ func (s HostState) IsFailure() bool {
 
 // Err returns the failure of the first failed host, also if the policy accepts it, or else the
 // reason why the job has ended without being done. The error has a [lifecycle.StateError] with the
-// state of that host or of the job. Err returns nil for all other jobs.
+// state of that host or of the job. Of a dry run, Err also returns the first step that would be
+// refused. Err returns nil for all other jobs.
 func (s Status) Err() error {
 	hasCause := slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State.IsFailure() && h.State != Canceled })
 	for _, h := range s.Hosts {
 		if h.State.IsFailure() && (h.State != Canceled || !hasCause) { // a failure can cancel other hosts
 			cause := &lifecycle.StateError{Run: s.ID, State: lifecycle.State(h.State), Err: errors.New(h.Message)}
 			return &lifecycle.Error{Host: h.Name, Kind: cmp.Or(h.Kind, lifecycle.Internal), Err: cause}
+		}
+	}
+	for _, h := range s.Hosts {
+		for _, step := range h.Steps {
+			if step.Outcome == lifecycle.Outcome(lifecycle.WouldFail) {
+				return lifecycle.Errorf(lifecycle.Precondition, "", h.Name, "%s: %s", step.ID, step.Message)
+			}
 		}
 	}
 	if s.State == lifecycle.Open || s.State == lifecycle.Done {

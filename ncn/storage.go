@@ -58,7 +58,6 @@ type storage struct {
 	firstBoot ceph.FirstBoot
 	class     nodeClass
 	liveDir   string // of the new system
-	inUpgrade bool
 }
 
 func (p *planner) newStorage() storage {
@@ -71,10 +70,10 @@ func (p *planner) newStorage() storage {
 		},
 		firstBoot: ceph.FirstBoot{
 			BSS: p.site.BSS, Node: f.Node, GlobalData: p.spec.GlobalData, DestroysOSDs: f.OSDs != nil,
+			CorrectsBSS: f.InUpgrade,
 		},
-		class:     p.newNodeClass(),
-		liveDir:   f.Plan,
-		inUpgrade: f.InUpgrade,
+		class:   p.newNodeClass(),
+		liveDir: f.Plan,
 	}
 }
 
@@ -113,7 +112,7 @@ func (s storage) rebuild() (r runbook) {
 
 	// Prepare, and take the node out of Ceph.
 	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
-	if s.inUpgrade {
+	if s.firstBoot.CorrectsBSS {
 		r.do(s.firstBoot.KeepOSDsStep())
 	}
 	r.do(s.cephReadyStep())

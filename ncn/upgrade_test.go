@@ -107,6 +107,9 @@ func TestUpgrade(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []string{"ncn-s001", "ncn-s002", "ncn-s003", "post-storage", "ncn-m002", "ncn-m003",
 			"ncn-w001", "ncn-w002", "ncn-w003", "ncn-m001", "post-kubernetes"}, r.Hosts)
+		forecast, err := jobs.DryRun(t.Context(), spec)
+		require.NoError(t, err)
+		require.NoError(t, forecast.Err(), "the upgrade corrects BSS itself")
 		require.NoError(t, jobs.Run(t.Context(), spec, job.WithID("upgrade")))
 		requireUpgraded(t, w)
 

@@ -91,16 +91,10 @@ func wouldFail(step lifecycle.StepStatus) bool {
 	return string(step.Outcome) == string(lifecycle.WouldFail)
 }
 
+// findRefusal gives all refusals one kind, and so one exit code.
 func findRefusal(status job.Status) error {
-	for _, h := range status.Hosts {
-		for _, step := range h.Steps {
-			if wouldFail(step) {
-				return lifecycle.Precondition.Errorf("%s: %s: %s", h.Name, step.ID, step.Message)
-			}
-		}
-		if h.State == job.Refused {
-			return lifecycle.Precondition.Errorf("%s: %s", h.Name, h.Message)
-		}
+	if err := status.Err(); err != nil {
+		return lifecycle.Precondition.Errorf("%s", err.Error())
 	}
 	return nil
 }

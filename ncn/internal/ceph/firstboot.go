@@ -25,6 +25,8 @@ type FirstBoot struct {
 	GlobalData map[string]any
 	// DestroysOSDs permits the plan's own step "arm".
 	DestroysOSDs bool
+	// CorrectsBSS means that the plan begins with [FirstBoot.KeepOSDsStep].
+	CorrectsBSS bool
 }
 
 // CheckNotArmed refuses a node whose next boot would erase all its disks.
@@ -46,6 +48,12 @@ func (f FirstBoot) CheckKeepsOSDs(ctx context.Context) error {
 	if err := f.CheckNotArmed(ctx); err != nil {
 		return err
 	}
+	if erase, set := f.GlobalData["wipe-ceph-osds"]; set && erase != "no" {
+		return refuse("the global data would set wipe-ceph-osds to %v: leave it out", erase)
+	}
+	if f.CorrectsBSS && lifecycle.InDryRun(ctx) {
+		return nil
+	}
 	e, err := f.BSS.Get(ctx, f.Node.XName)
 	if err != nil {
 		return err
@@ -59,9 +67,6 @@ func (f FirstBoot) CheckKeepsOSDs(ctx context.Context) error {
 	}
 	if erase, _ := bss.GetMeta(global, "wipe-ceph-osds"); erase != "no" {
 		return refuse("wipe-ceph-osds is %v in the meta-data of Global: set it to \"no\"", erase)
-	}
-	if erase, set := f.GlobalData["wipe-ceph-osds"]; set && erase != "no" {
-		return refuse("the global data would set wipe-ceph-osds to %v: leave it out", erase)
 	}
 	return nil
 }
