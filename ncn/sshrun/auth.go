@@ -1,66 +1,177 @@
 package sshrun
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"net"
 	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/crypto/ssh/agent"
 
 	"github.com/ncnkit/lifecycle"
-	"golang.org/x/crypto/ssh"
 )
 
-// identity returns the login name and the private keys. identity reads the keys again for each connection, because keys rotate.
-func (r *Runner) identity(ctx context.Context, p peer) (user string, signers []ssh.Signer, err error) {
-	user, signers = r.cfg.User, append(signers, r.cfg.Signers...)
+var errEncrypted = errors.New("the key is encrypted: set Config.Passphrase, or add the key to the SSH agent")
+
+// identity is the user and the keys of one login.
+type identity struct {
+	user    string
+	signers []ssh.Signer // in the order in which they are offered
+	agent   net.Conn     // nil without an agent
+}
+
+// close ends the connection to the agent, which its keys need until the handshake is over.
+func (id *identity) close() {
+	if id.agent != nil {
+		_ = id.agent.Close()
+	}
+}
+
+// loadIdentity reads the keys again for each connection, because keys rotate. The caller closes the
+// identity, also after an error.
+func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
+	id.user, id.signers = cmp.Or(r.cfg.User, "root"), slices.Clone(r.cfg.Signers)
+	agentKeys, agentErr := id.listAgentKeys(ctx, r.cfg.AgentSocket)
 	if r.cfg.KeyFile != "" {
-		pem, err := os.ReadFile(r.cfg.KeyFile)
+		signer, err := r.readKeyFile(agentKeys)
 		if err != nil {
-			return "", nil, p.errorf(lifecycle.Invalid, "private key: %w", err)
+			return p.errorf(lifecycle.Invalid, "private key %s: %w", r.cfg.KeyFile, errors.Join(err, agentErr))
 		}
-		signer, err := r.parseKey(pem)
-		if err != nil {
-			return "", nil, p.errorf(lifecycle.Invalid, "private key %s: %w", r.cfg.KeyFile, err)
-		}
-		signers = append(signers, signer)
+		id.signers = append(id.signers, signer)
 	}
 	if r.cfg.Credentials != nil {
 		cred, err := r.cfg.Credentials.Credential(ctx, r.cfg.Credential)
 		if err != nil {
-			return "", nil, p.errorf(lifecycle.KindOf(err), "credential %q: %w", r.cfg.Credential, err)
+			return p.errorf(lifecycle.KindOf(err), "credential %q: %w", r.cfg.Credential, err)
 		}
 		signer, err := r.parseKey([]byte(cred.Password.Reveal()))
 		if err != nil {
-			return "", nil, p.errorf(lifecycle.Invalid, "credential %q: %w", r.cfg.Credential, err)
+			return p.errorf(lifecycle.Invalid, "credential %q: %w", r.cfg.Credential, err)
 		}
-		signers = append(signers, signer)
-		if user == "" {
-			user = cred.Username
+		id.user, id.signers = cmp.Or(r.cfg.User, cred.Username, "root"), append(id.signers, signer)
+	}
+	// The agent's keys come last: sshd ends the connection after six refused keys (MaxAuthTries).
+	for _, signer := range agentKeys {
+		if findSigner(id.signers, signer.PublicKey()) == nil {
+			id.signers = append(id.signers, signer)
 		}
 	}
-	if len(signers) == 0 {
-		return "", nil, p.errorf(lifecycle.Invalid, "no key to log in with: set Config.Signers, KeyFile or Credentials")
+	if len(id.signers) == 0 {
+		return p.errorf(lifecycle.Invalid, "no key to log in with: %w",
+			cmp.Or(agentErr, errors.New("set Config.Signers, KeyFile, Credentials or AgentSocket")))
 	}
-	if user == "" {
-		user = "root"
+	// Like OpenSSH, ignore an unusable certificate that nobody asked for.
+	switch {
+	case r.cfg.CertificateFile != "":
+		if err := id.addCertificate(r.cfg.CertificateFile); err != nil {
+			return p.errorf(lifecycle.Invalid, "certificate %s: %w", r.cfg.CertificateFile, err)
+		}
+	case r.cfg.KeyFile != "":
+		_ = id.addCertificate(strings.TrimSuffix(r.cfg.KeyFile, ".pub") + "-cert.pub")
 	}
-	return user, signers, nil
+	return nil
+}
+
+// listAgentKeys connects to the agent, if there is a socket, and returns its keys and certificates.
+func (id *identity) listAgentKeys(ctx context.Context, socket string) (keys []ssh.Signer, err error) {
+	if socket == "" {
+		return nil, nil
+	}
+	if id.agent, err = (&net.Dialer{}).DialContext(ctx, "unix", socket); err != nil {
+		return nil, fmt.Errorf("the SSH agent cannot be reached: %w", err)
+	}
+	defer context.AfterFunc(ctx, id.close)()
+	if keys, err = agent.NewClient(id.agent).Signers(); err != nil {
+		return nil, fmt.Errorf("the SSH agent at %s does not list its keys: %w", socket, err)
+	}
+	if len(keys) == 0 {
+		return nil, fmt.Errorf("the SSH agent at %s has no keys: run ssh-add", socket)
+	}
+	return keys, nil
+}
+
+// readKeyFile returns the key of Config.KeyFile. If the file cannot sign, because it is encrypted,
+// public or of a hardware token, the agent's copy of the key does.
+func (r *Runner) readKeyFile(agentKeys []ssh.Signer) (ssh.Signer, error) {
+	pem, err := os.ReadFile(r.cfg.KeyFile)
+	if err != nil {
+		return nil, err
+	}
+	signer, err := r.parseKey(pem)
+	if err == nil {
+		return signer, nil
+	}
+	public, _ := readPublicKey(strings.TrimSuffix(r.cfg.KeyFile, ".pub") + ".pub")
+	if _, err := ssh.ParsePrivateKey(pem); public == nil {
+		if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](err); ok {
+			public = encrypted.PublicKey
+		}
+	}
+	if signer := findSigner(agentKeys, public); signer != nil {
+		return signer, nil
+	}
+	return nil, err
 }
 
 // parseKey parses a private key. parseKey does not wrap the parsers' errors, which may quote the key.
 func (r *Runner) parseKey(pem []byte) (ssh.Signer, error) {
-	var signer ssh.Signer
-	var err error
-	if r.cfg.Passphrase.IsZero() {
-		signer, err = ssh.ParsePrivateKey(pem)
-	} else {
+	signer, err := ssh.ParsePrivateKey(pem)
+	if errors.As(err, new(*ssh.PassphraseMissingError)) {
+		if r.cfg.Passphrase.IsZero() {
+			return nil, errEncrypted
+		}
 		signer, err = ssh.ParsePrivateKeyWithPassphrase(pem, []byte(r.cfg.Passphrase.Reveal()))
 	}
-	var missing *ssh.PassphraseMissingError
-	switch {
-	case errors.As(err, &missing):
-		return nil, errors.New("the key is encrypted: set Config.Passphrase")
-	case err != nil:
+	if err != nil {
 		return nil, errors.New("not a private key in PEM form, or another passphrase than Config.Passphrase")
 	}
 	return signer, nil
+}
+
+// addCertificate offers the user certificate in a file before all keys.
+func (id *identity) addCertificate(path string) error {
+	key, err := readPublicKey(path)
+	if err != nil {
+		return err
+	}
+	cert, ok := key.(*ssh.Certificate)
+	if !ok || cert.CertType != ssh.UserCert {
+		return errors.New("the file holds no user certificate: make one with ssh-keygen -s")
+	}
+	signer := findSigner(id.signers, cert.Key)
+	if signer == nil {
+		return fmt.Errorf("the certified key %s is none of the login's keys", ssh.FingerprintSHA256(cert.Key))
+	}
+	if signer, err = ssh.NewCertSigner(cert, signer); err != nil {
+		return err
+	}
+	id.signers = slices.Insert(id.signers, 0, signer)
+	return nil
+}
+
+func readPublicKey(path string) (ssh.PublicKey, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	key, _, _, _, err := ssh.ParseAuthorizedKey(text)
+	if err != nil {
+		return nil, errors.New("the file holds no public key") // err may quote a private one
+	}
+	return key, nil
+}
+
+// findSigner returns the signer of a public key, or nil. The key may be nil.
+func findSigner(signers []ssh.Signer, key ssh.PublicKey) ssh.Signer {
+	for _, signer := range signers {
+		if key != nil && sameKey(signer.PublicKey(), key) {
+			return signer
+		}
+	}
+	return nil
 }

@@ -12,8 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 var (
@@ -217,21 +218,27 @@ func (r *Runner) limit(ctx context.Context) (context.Context, context.CancelFunc
 // dialOnce gets the keys, and then makes a connection; each within the time-out.
 func (r *Runner) dialOnce(ctx context.Context, p peer, tr *trust) (*conn, error) {
 	asking, cancel := r.limit(ctx)
-	user, signers, err := r.identity(asking, p)
+	id := &identity{}
+	defer id.close()
+	err := r.loadIdentity(asking, p, id)
 	cancel()
 	if err != nil {
 		return nil, err
 	}
 	dialing, cancel := r.limit(ctx)
 	defer cancel()
+	defer context.AfterFunc(dialing, id.close)() // an agent may wait for a person
 	transport, err := r.cfg.Dial(dialing, "tcp", p.address())
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, p.ended(ctx, "connecting")
 		}
+		if lifecycle.KindOf(err) == lifecycle.Invalid {
+			return nil, p.errorf(lifecycle.Invalid, "%w", err)
+		}
 		return nil, p.errorf(lifecycle.Unavailable, "%w; nothing was run: is the node up, and does sshd listen there?", err)
 	}
-	c, err := r.handshake(dialing, p, tr, transport, user, signers)
+	c, err := r.handshake(dialing, p, tr, transport, id)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, p.ended(ctx, "connecting")
@@ -242,7 +249,7 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *trust) (*conn, error)
 }
 
 // handshake authenticates both sides, and starts the connection's keep-alives.
-func (r *Runner) handshake(ctx context.Context, p peer, tr *trust, transport net.Conn, user string, signers []ssh.Signer) (*conn, error) {
+func (r *Runner) handshake(ctx context.Context, p peer, tr *trust, transport net.Conn, id *identity) (*conn, error) {
 	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), dead: make(chan struct{}), known: tr.isDefault()}
 	var refused error
 	checkKey := func(_ string, _ net.Addr, key ssh.PublicKey) error {
@@ -259,8 +266,8 @@ func (r *Runner) handshake(ctx context.Context, p peer, tr *trust, transport net
 	}
 	config := &ssh.ClientConfig{
 		Config: ssh.Config{Ciphers: r.cfg.Ciphers},
-		User:   user,
-		Auth:   []ssh.AuthMethod{ssh.PublicKeys(signers...)},
+		User:   id.user,
+		Auth:   []ssh.AuthMethod{ssh.PublicKeys(id.signers...)},
 
 		HostKeyCallback:   checkKey,
 		HostKeyAlgorithms: tr.algorithms(),
@@ -276,7 +283,7 @@ func (r *Runner) handshake(ctx context.Context, p peer, tr *trust, transport net
 	case refused != nil:
 		return nil, refused
 	case err != nil:
-		return nil, r.explain(ctx, p, user, c.key != nil, err)
+		return nil, r.explain(ctx, p, id.user, c.key != nil, err)
 	}
 	c.client = ssh.NewClient(sc, chans, reqs)
 	end.over.Store(c.client)

@@ -22,6 +22,9 @@
 //   - A command is never sent twice. When the outcome of a command is unknown, the error is [lifecycle.Unknown].
 //   - When a node stops answering, Run returns: after three missed keep-alives, or when the context ends.
 //
+// The files of OpenSSH work unchanged: known_hosts, keys, and a certificate beside its key. [Config]
+// also takes an agent and jump hosts. ssh_config is not read.
+//
 // One connection is kept per node, and at most [Config.MaxSessions] commands use it at a time.
 //
 // See also: [Runner.Run] for the kinds of errors, and [Runner.KeepHostKeys] for nodes that were reinstalled. Package

@@ -2,17 +2,14 @@ package sshrun
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
-	"net"
-	"os"
 	"slices"
-	"strings"
+
+	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
-	"golang.org/x/crypto/ssh"
-	"golang.org/x/crypto/ssh/knownhosts"
 )
 
 // keyOverride is one command's exception to the configured trust.
@@ -27,15 +24,10 @@ func (o keyOverride) isDefault() bool { return len(o.pins) == 0 && !o.acceptUnkn
 type trust struct {
 	keyOverride
 	peer  peer
-	cas   []ssh.PublicKey       // of Config
-	file  string                // known_hosts; "" when there is none
-	known ssh.HostKeyCallback   // of the file; nil when there is none
-	want  []knownhosts.KnownKey // what the file has for the peer
-	isCA  map[int]bool          // the file's lines that are marked @cert-authority
+	cas   []ssh.PublicKey // of Config
+	file  string          // known_hosts; "" when there is none
+	known knownHosts      // of the file
 }
-
-// anywhere returns a placeholder for the remote address, which package knownhosts ignores when there is a name.
-func anywhere() net.Addr { return &net.TCPAddr{IP: net.IPv4zero} }
 
 // trustFor reads the known_hosts file again each time, because other programs change the file.
 func (r *Runner) trustFor(p peer, override keyOverride) (*trust, error) {
@@ -46,40 +38,29 @@ func (r *Runner) trustFor(p peer, override keyOverride) (*trust, error) {
 	if t.file == "" && len(t.cas) == 0 {
 		return nil, p.errorf(lifecycle.Invalid, "no host can be trusted: set Config.KnownHosts or HostCAs")
 	}
-	if t.file == "" {
-		return t, nil
-	}
-	known, err := knownhosts.New(t.file)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return t, nil
-	case err != nil:
-		return nil, p.errorf(lifecycle.Invalid, "known hosts: %w; correct the file", err)
-	}
-	t.known = known
-	for _, name := range p.names() {
-		var key *knownhosts.KeyError
-		if errors.As(known(name, anywhere(), noKey{}), &key) && len(key.Want) > 0 {
-			t.want = key.Want
-			break
-		}
-	}
-	if len(t.want) > 0 {
-		text, _ := os.ReadFile(t.file)
-		t.isCA = map[int]bool{}
-		for i, line := range strings.Split(string(text), "\n") {
-			t.isCA[i+1] = strings.HasPrefix(strings.TrimLeft(line, " \t"), "@cert-authority")
-		}
+	var err error
+	if t.known, err = readKnownHosts(t.file); err != nil {
+		return nil, p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
 	return t, nil
 }
 
-// noKey is a key that no file has. Checking noKey returns an error with the keys that the file has.
-type noKey struct{}
+// authorities returns the keys that may certify the peer under an address.
+func (t *trust) authorities(address string) []ssh.PublicKey {
+	keys := slices.Clone(t.cas)
+	for _, entry := range t.known.lookup(markerCA, address) {
+		keys = append(keys, entry.key)
+	}
+	return keys
+}
 
-func (noKey) Type() string                        { return "none" }
-func (noKey) Marshal() []byte                     { return []byte("none") }
-func (noKey) Verify([]byte, *ssh.Signature) error { return errors.New("sshrun: no key") }
+// algorithmsOf returns the signature algorithms of a key, without those that use SHA-1.
+func algorithmsOf(key ssh.PublicKey) []string {
+	if key.Type() == ssh.KeyAlgoRSA {
+		return []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}
+	}
+	return []string{key.Type()}
+}
 
 func certificateAlgorithms() []string {
 	return []string{
@@ -91,25 +72,16 @@ func certificateAlgorithms() []string {
 // algorithms returns the host key algorithms, those of known keys first, so that a server with several keys sends a known one.
 // The other algorithms follow, so that the error for a server with an unknown key can name the key.
 func (t *trust) algorithms() []string {
-	certs := len(t.pins) == 0 && len(t.cas) > 0
-	keys := slices.Clone(t.pins)
-	for _, known := range t.want {
-		if t.isCA[known.Line] {
-			certs = true
-		} else {
-			keys = append(keys, known.Key)
-		}
-	}
 	var all []string
-	if certs {
-		all = append(all, certificateAlgorithms()...)
+	hasCA := func(address string) bool { return len(t.authorities(address)) > 0 }
+	if len(t.pins) == 0 && slices.ContainsFunc(t.peer.lookupNames(), hasCA) {
+		all = certificateAlgorithms()
 	}
-	for _, key := range keys {
-		if key.Type() == ssh.KeyAlgoRSA {
-			all = append(all, ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256)
-		} else {
-			all = append(all, key.Type())
-		}
+	for _, key := range t.pins {
+		all = append(all, algorithmsOf(key)...)
+	}
+	for _, entry := range t.known.keysOf(t.peer) {
+		all = append(all, algorithmsOf(entry.key)...)
 	}
 	for _, algo := range ssh.SupportedAlgorithms().HostKeys {
 		if !slices.Contains(certificateAlgorithms(), algo) {
@@ -127,14 +99,12 @@ func (t *trust) algorithms() []string {
 
 // check returns a Denied error unless key is accepted for the peer.
 func (t *trust) check(key ssh.PublicKey) error {
-	err := t.checkTrusted(key)
-	if t.acceptUnknown && !errors.As(err, new(*knownhosts.RevokedError)) {
+	if line := t.known.revocation(key); line > 0 {
+		return t.deny(plainKey(key), "%s:%d has revoked the key or its CA; find out who answers there", t.file, line)
+	}
+	if t.acceptUnknown {
 		return nil
 	}
-	return err
-}
-
-func (t *trust) checkTrusted(key ssh.PublicKey) error {
 	if len(t.pins) > 0 {
 		if slices.ContainsFunc(t.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, key) }) {
 			return nil
@@ -156,57 +126,38 @@ func (t *trust) checkTrusted(key ssh.PublicKey) error {
 	return t.checkPlain(key)
 }
 
+// checkCertificate requires a valid host certificate for one of the peer's names, by a CA that is
+// trusted for that name.
 func (t *trust) checkCertificate(cert *ssh.Certificate) error {
-	if t.known != nil {
-		for _, key := range []ssh.PublicKey{cert.Key, cert.SignatureKey} {
-			if err := t.known(t.peer.address(), anywhere(), key); errors.As(err, new(*knownhosts.RevokedError)) {
-				return err
-			}
+	if cert.CertType != ssh.HostCert {
+		return errors.New("it is no host certificate")
+	}
+	var first error
+	for _, address := range t.peer.lookupNames() {
+		if !slices.ContainsFunc(t.authorities(address), func(ca ssh.PublicKey) bool { return sameKey(ca, cert.SignatureKey) }) {
+			continue
 		}
-	}
-	checker := ssh.CertChecker{IsHostAuthority: func(ca ssh.PublicKey, _ string) bool {
-		return slices.ContainsFunc(t.cas, func(known ssh.PublicKey) bool { return sameKey(known, ca) })
-	}}
-	checks := []ssh.HostKeyCallback{checker.CheckHostKey}
-	if t.known != nil {
-		checks = append(checks, t.known)
-	}
-	var first error // other than "no authorities for hostname"
-	for _, name := range t.peer.names() {
-		for _, check := range checks {
-			err := check(name, anywhere(), cert)
-			if err == nil {
-				return nil
-			}
-			if first == nil && !strings.Contains(err.Error(), "no authorities for hostname") {
-				first = err
-			}
+		principal := splitHost(address).host
+		matches := func(pattern string) bool { return wildcardMatch(pattern, principal) }
+		if i := slices.IndexFunc(cert.ValidPrincipals, matches); i >= 0 {
+			principal = cert.ValidPrincipals[i] // CheckCert knows no wildcards
 		}
+		err := new(ssh.CertChecker).CheckCert(principal, cert)
+		if err == nil {
+			return nil
+		}
+		first = cmp.Or(first, err)
 	}
-	if first == nil {
-		return errors.New("no trusted authority signed it")
-	}
-	return first
+	return cmp.Or(first, errors.New("no trusted authority signed it"))
 }
 
 func (t *trust) checkPlain(key ssh.PublicKey) error {
-	if t.known != nil {
-		for _, name := range t.peer.names() {
-			err := t.known(name, anywhere(), key)
-			var mismatch *knownhosts.KeyError
-			var revoked *knownhosts.RevokedError
-			switch {
-			case err == nil:
-				return nil
-			case errors.As(err, &revoked):
-				return t.deny(key, "%w (%s:%d); this key must not be used any more: find out who answers there",
-					err, revoked.Revoked.Filename, revoked.Revoked.Line)
-			case errors.As(err, &mismatch) && len(mismatch.Want) > 0:
-				known := mismatch.Want[0]
-				return t.deny(key, "%w: %s:%d has %s; another machine answers there, or the node was installed again and its new "+
-					"key was not kept", err, known.Filename, known.Line, ssh.FingerprintSHA256(known.Key))
-			}
-		}
+	switch want := t.known.keysOf(t.peer); {
+	case want.contains(key):
+		return nil
+	case len(want) > 0:
+		return t.deny(key, "key mismatch: %s:%d has %s; another machine answers there, or the node was installed again "+
+			"and its new key was not kept", t.file, want[0].line, ssh.FingerprintSHA256(want[0].key))
 	}
 	where := "add a host certificate"
 	if t.file != "" {
@@ -234,12 +185,17 @@ func shortType(key ssh.PublicKey) string {
 
 func sameKey(a, b ssh.PublicKey) bool { return bytes.Equal(a.Marshal(), b.Marshal()) }
 
+// plainKey returns a key, or the key of a certificate.
+func plainKey(key ssh.PublicKey) ssh.PublicKey {
+	if cert, ok := key.(*ssh.Certificate); ok {
+		return cert.Key
+	}
+	return key
+}
+
 // formatKey returns a key, or the key of a certificate, in authorized_keys form.
 func formatKey(key ssh.PublicKey) string {
-	if cert, ok := key.(*ssh.Certificate); ok {
-		key = cert.Key
-	}
-	return string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(key)))
+	return string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(plainKey(key))))
 }
 
 // parseKeys parses host keys in authorized_keys form (sshd(8), AUTHORIZED_KEYS FILE FORMAT).

@@ -8,11 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
 // certify returns a host certificate for principal, signed by ca.
@@ -68,6 +69,14 @@ func TestHostKeys(t *testing.T) {
 		"revoked CA in file":        {[]ssh.Signer{certify(t, host, ca, "ncn-w001")}, func(s *server) string { return named(s, "@cert-authority ", ca) + "@revoked * " + line(ca) }, nil, "revoked"},
 		"revoked certified key":     {[]ssh.Signer{certify(t, host, ca, "ncn-w001")}, func(*server) string { return "@revoked * " + line(host) }, []ssh.PublicKey{ca.PublicKey()}, "revoked"},
 		"no certificate at all":     {[]ssh.Signer{host}, none, []ssh.PublicKey{ca.PublicKey()}, "the host is unknown"},
+		"damaged line of the node":  {[]ssh.Signer{host}, func(s *server) string { return strings.Replace(at(s, host), "AAAA", "AA=A", 1) }, nil, "the host is unknown"},
+		"unknown marker":            {[]ssh.Signer{host}, func(s *server) string { return "@trusted " + at(s, host) }, nil, "the host is unknown"},
+		"key of a CA as a host key": {[]ssh.Signer{host}, func(s *server) string { return named(s, "@cert-authority ", host) }, nil, "the host is unknown"},
+		"host key as a CA":          {[]ssh.Signer{certify(t, host, ca, "ncn-w001")}, func(s *server) string { return named(s, "", ca) }, []ssh.PublicKey{other.PublicKey()}, "certificate is not accepted"},
+		"CA of other hosts":         {[]ssh.Signer{certify(t, host, ca, "ncn-w001")}, func(*server) string { return "@cert-authority ncn-m* " + line(ca) }, []ssh.PublicKey{other.PublicKey()}, "certificate is not accepted"},
+		"the port decides":          {[]ssh.Signer{host}, func(s *server) string { return "ncn-w001 " + line(host) + at(s, other) }, nil, "mismatch"},
+		"CA, but a known key":       {[]ssh.Signer{host}, func(s *server) string { return named(s, "@cert-authority ", ca) + at(s, host) }, nil, ""},
+		"certificate, wildcards":    {[]ssh.Signer{certify(t, host, ca, "ncn-w*")}, func(*server) string { return "@cert-authority * " + line(ca) }, nil, ""},
 		"expired, but key is known": {[]ssh.Signer{certify(t, host, ca, "ncn-w001", func(c *ssh.Certificate) { c.ValidBefore = 1 })}, func(s *server) string { return at(s, host) }, []ssh.PublicKey{ca.PublicKey()}, ""},
 	}
 	for name, tt := range tests {

@@ -19,14 +19,13 @@ import (
 
 	"github.com/google/renameio/v2"
 	"golang.org/x/crypto/ssh"
-	"golang.org/x/crypto/ssh/knownhosts"
 
 	"github.com/ncnkit/lifecycle"
 )
 
 // KeepHostKeys implements [lifecycle.HostKeyKeeper]. KeepHostKeys rewrites [Config.KnownHosts] so that keys are the only plain
 // host keys of the node's name and address. Other lines for the node are removed, including hashed ones. Other names on a
-// shared line stay, and so do lines marked @cert-authority or @revoked. A wildcard that covers the node gets an exception for
+// shared line stay, as do lines marked @cert-authority or @revoked. A wildcard that covers the node gets an exception for
 // the node. KeepHostKeys replaces the file atomically, under a lock that other processes with this package respect. Later
 // commands use a new connection to the node.
 //
@@ -85,16 +84,17 @@ func (r *Runner) rewrite(ctx context.Context, p peer, keys []ssh.PublicKey) erro
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
+	text := replaceHost(old, p.lines(), keys)
+	if err := proveKept(parseKnownHosts(text), p, keys); err != nil {
+		return err
+	}
 	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)), renameio.WithExistingPermissions())
 	if err == nil {
 		defer func() { _ = temp.Cleanup() }()
-		_, err = temp.Write(replaceHost(old, p.lines(), keys))
+		_, err = temp.Write(text)
 	}
 	if err != nil {
 		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is as it was", err)
-	}
-	if err := proveKept(temp.Name(), p, keys); err != nil {
-		return err
 	}
 	if err := temp.CloseAtomicallyReplace(); err != nil {
 		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is as it was", err)
@@ -103,19 +103,14 @@ func (r *Runner) rewrite(ctx context.Context, p peer, keys []ssh.PublicKey) erro
 }
 
 // proveKept checks that the new file accepts keys for the peer, before the new file replaces the old one.
-func proveKept(file string, p peer, keys []ssh.PublicKey) error {
-	known, err := knownhosts.New(file)
-	if err != nil {
-		return p.errorf(lifecycle.Invalid, "known hosts: %w; correct the file, it is as it was", err)
-	}
-	for _, name := range p.names() {
-		for _, key := range keys {
-			err := known(name, anywhere(), key)
-			if errors.As(err, new(*knownhosts.RevokedError)) {
-				return p.errorf(lifecycle.Denied, "%s: %w; the file is as it was", ssh.FingerprintSHA256(key), err)
-			}
-			if err != nil {
-				return p.errorf(lifecycle.Internal, "known hosts: %w for %s after rewriting; the file is as it was", err, name)
+func proveKept(known knownHosts, p peer, keys []ssh.PublicKey) error {
+	for _, key := range keys {
+		if known.revocation(key) > 0 {
+			return p.errorf(lifecycle.Denied, "the key %s is revoked; the file is as it was", ssh.FingerprintSHA256(key))
+		}
+		for _, name := range p.names() {
+			if !known.lookup("", name).contains(key) {
+				return p.errorf(lifecycle.Invalid, "a known_hosts file cannot hold the name %q; the file is as it was", name)
 			}
 		}
 	}
@@ -207,7 +202,9 @@ func withoutHosts(line string, names []string) (string, bool) {
 // hostPort is the host and port of a known_hosts pattern.
 type hostPort struct{ host, port string }
 
+// splitHost ignores case, as OpenSSH does (match.c).
 func splitHost(pattern string) hostPort {
+	pattern = strings.ToLower(pattern)
 	host, port, err := net.SplitHostPort(pattern)
 	if err != nil {
 		return hostPort{pattern, "22"}
@@ -221,7 +218,7 @@ func patternsMatch(patterns []string, name string) bool {
 	for _, pattern := range patterns {
 		positive, negated := strings.CutPrefix(pattern, "!")
 		want, have := splitHost(positive), splitHost(name)
-		if positive == "" || want.port != have.port || !wildcardMatch(want.host, have.host) {
+		if positive == "" || !wildcardMatch(want.port, have.port) || !wildcardMatch(want.host, have.host) {
 			continue
 		}
 		if negated {

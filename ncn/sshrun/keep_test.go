@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
 func TestReplaceHost(t *testing.T) {
@@ -37,6 +38,7 @@ func TestReplaceHost(t *testing.T) {
 		"similar names":      {"ncn-w0011,xncn-w001 " + a + "\n", "ncn-w0011,xncn-w001 " + a + "\n" + kept},
 		"other port":         {"[ncn-w001]:2222 " + a + "\n", "[ncn-w001]:2222 " + a + "\n" + kept},
 		"port written out":   {"[ncn-w001]:22 " + a + "\n", kept},
+		"upper case":         {"NCN-W001 " + a + "\n", kept},
 		"tabs":               {"\tncn-w001\t" + a + "\n", kept},
 		"malformed":          {"ncn-w002\nnonsense here\n", "ncn-w002\nnonsense here\n" + kept},
 	}
@@ -53,7 +55,7 @@ func TestReplaceHost(t *testing.T) {
 	})
 }
 
-// FuzzReplaceHost holds the promise against the parser that connections use: the kept key is the only plain one of the
+// FuzzReplaceHost holds the promise against the parser of x/crypto: the kept key is the only plain one of the
 // node's names, and nothing changes for another host.
 func FuzzReplaceHost(f *testing.F) {
 	a := strings.TrimSpace(line(key(f, "a")))
@@ -133,14 +135,13 @@ func TestKeepHostKeysRefuses(t *testing.T) {
 		keys   []string
 		kind   lifecycle.Kind
 	}{
-		"no key":         {"", node, nil, lifecycle.Invalid},
-		"nonsense":       {"", node, []string{"ssh-ed25519 nonsense"}, lifecycle.Invalid},
-		"two in one":     {"", node, []string{a + b}, lifecycle.Invalid},
-		"options":        {"", node, []string{"no-pty " + a}, lifecycle.Invalid},
-		"hostile name":   {"", lifecycle.Node{Name: "x\n* " + a}, []string{a}, lifecycle.Invalid},
-		"hostile zone":   {"", lifecycle.Node{Name: "x", Addr: "[fe80::1%e\n* " + a + "]:22"}, []string{a}, lifecycle.Invalid},
-		"malformed file": {"what is this\n", node, []string{a}, lifecycle.Invalid},
-		"revoked":        {"@revoked * " + a, node, []string{b, a}, lifecycle.Denied},
+		"no key":       {"", node, nil, lifecycle.Invalid},
+		"nonsense":     {"", node, []string{"ssh-ed25519 nonsense"}, lifecycle.Invalid},
+		"two in one":   {"", node, []string{a + b}, lifecycle.Invalid},
+		"options":      {"", node, []string{"no-pty " + a}, lifecycle.Invalid},
+		"hostile name": {"", lifecycle.Node{Name: "x\n* " + a}, []string{a}, lifecycle.Invalid},
+		"hostile zone": {"", lifecycle.Node{Name: "x", Addr: "[fe80::1%e\n* " + a + "]:22"}, []string{a}, lifecycle.Invalid},
+		"revoked":      {"@revoked * " + a, node, []string{b, a}, lifecycle.Denied},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -9,8 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ncnkit/lifecycle"
 	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 // peer is the checked name and address of a node, for one call.
@@ -55,9 +56,19 @@ func (p peer) address() string { return net.JoinHostPort(p.host, p.port) }
 // mistake) do not share a connection.
 func (p peer) key() string { return p.name + " " + p.address() }
 
-// names are the addresses under which the peer's host keys are looked up, in this order.
+// names are the addresses under which the peer's host keys are kept.
 func (p peer) names() []string {
-	return slices.Compact([]string{net.JoinHostPort(p.name, p.port), p.address()})
+	return slices.Compact([]string{strings.ToLower(net.JoinHostPort(p.name, p.port)), strings.ToLower(p.address())})
+}
+
+// lookupNames adds the names without their port, which OpenSSH tries last (sshconnect.c).
+func (p peer) lookupNames() []string {
+	portless := p
+	portless.port = "22"
+	if p == portless {
+		return p.names()
+	}
+	return append(p.names(), portless.names()...)
 }
 
 // lines returns the names in the form of a known_hosts file.

@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/shell"
-	"golang.org/x/crypto/ssh"
 )
 
 // Run implements [lifecycle.Runner]. Run sends cmd.Script unchanged as the exec request (RFC 4254, section 6.5), and the node's
@@ -17,7 +18,8 @@ import (
 //
 // The kinds of errors:
 //
-//   - [lifecycle.Invalid]: the command, the node or the configuration; nothing was run.
+//   - [lifecycle.Invalid]: the command, the node or the configuration, which includes a jump host that is not trusted or
+//     refuses us; nothing was run.
 //   - [lifecycle.Denied]: Run does not accept the host's key. [lifecycle.Unauthenticated]: the host does not accept the login.
 //     Nothing was run.
 //   - [lifecycle.Unavailable]: the node was not reached, or its SSH server did not start the command. Nothing was run.

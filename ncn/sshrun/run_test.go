@@ -19,10 +19,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
 // client returns a Runner that knows the server's first host key.
@@ -122,7 +123,11 @@ func TestInvalid(t *testing.T) {
 		"no trust":          {sshrun.Config{Signers: []ssh.Signer{us}}, node, cmd("x")},
 		"missing key file":  {with(func(c *sshrun.Config) { c.KeyFile = known + ".none" }), node, cmd("x")},
 		"bad key file":      {with(func(c *sshrun.Config) { c.KeyFile = bad }), node, cmd("x")},
-		"bad known hosts":   {with(func(c *sshrun.Config) { c.KnownHosts = bad }), node, cmd("x")},
+		"bad known hosts":   {with(func(c *sshrun.Config) { c.KnownHosts = t.TempDir() }), node, cmd("x")},
+		"bad certificate":   {with(func(c *sshrun.Config) { c.CertificateFile = bad }), node, cmd("x")},
+		"no agent":          {sshrun.Config{AgentSocket: bad, KnownHosts: known}, node, cmd("x")},
+		"bad jump host":     {with(func(c *sshrun.Config) { c.ProxyJump = "-oProxyCommand=x" }), node, cmd("x")},
+		"empty jump host":   {with(func(c *sshrun.Config) { c.ProxyJump = "a,ops@" }), node, cmd("x")},
 		"no script":         {good, node, cmd("")},
 		"newline":           {good, node, cmd("x", "a\nb")},
 		"hostile name":      {good, lifecycle.Node{Name: "; rm -rf /"}, cmd("x")},

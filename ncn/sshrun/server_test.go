@@ -15,10 +15,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -70,6 +71,7 @@ type server struct {
 	session  func(ch ssh.Channel, script string, in *request)
 	accept   func(n int, offered ssh.NewChannel) bool // nil: all
 	mute     bool                                     // leaves global requests unanswered
+	forwards bool                                     // as a jump host
 	wrap     func(net.Conn) net.Conn
 
 	mu    sync.Mutex
@@ -77,6 +79,7 @@ type server struct {
 	dials int
 	ended int // connections that have ended
 	auths int
+	user  string // of the last login
 	conns []net.Conn
 	wg    sync.WaitGroup
 }
@@ -139,8 +142,9 @@ func (s *server) serve(c net.Conn) {
 	s.dials++
 	s.mu.Unlock()
 	defer func() { _ = c.Close() }()
-	config := &ssh.ServerConfig{PublicKeyCallback: func(_ ssh.ConnMetadata, k ssh.PublicKey) (*ssh.Permissions, error) {
+	config := &ssh.ServerConfig{PublicKeyCallback: func(m ssh.ConnMetadata, k ssh.PublicKey) (*ssh.Permissions, error) {
 		s.mu.Lock()
+		s.user = m.User()
 		s.auths++
 		s.mu.Unlock()
 		if string(k.Marshal()) != string(s.us.Marshal()) {
@@ -166,6 +170,10 @@ func (s *server) serve(c net.Conn) {
 	n := 0
 	for offered := range channels {
 		n++
+		if offered.ChannelType() == "direct-tcpip" {
+			s.wg.Go(func() { s.forward(offered) })
+			continue
+		}
 		if s.accept != nil && !s.accept(n, offered) {
 			_ = offered.Reject(ssh.ConnectionFailed, "open failed")
 			continue
@@ -176,6 +184,32 @@ func (s *server) serve(c net.Conn) {
 		}
 		s.wg.Go(func() { s.converse(c, ch, reqs) })
 	}
+}
+
+// forward plays a jump host.
+func (s *server) forward(offered ssh.NewChannel) {
+	var to struct {
+		Host string
+		Port uint32
+		Rest []byte `ssh:"rest"`
+	}
+	if ssh.Unmarshal(offered.ExtraData(), &to) != nil || !s.forwards {
+		_ = offered.Reject(ssh.Prohibited, "open failed")
+		return
+	}
+	c, err := net.Dial("tcp", net.JoinHostPort(to.Host, fmt.Sprint(to.Port)))
+	if err != nil {
+		_ = offered.Reject(ssh.ConnectionFailed, "connection refused")
+		return
+	}
+	defer c.Close()
+	ch, reqs, err := offered.Accept()
+	if err != nil {
+		return
+	}
+	s.wg.Go(func() { ssh.DiscardRequests(reqs) })
+	s.wg.Go(func() { _, _ = io.Copy(ch, c); _ = ch.Close() })
+	_, _ = io.Copy(c, ch)
 }
 
 func (s *server) converse(c net.Conn, ch ssh.Channel, reqs <-chan *ssh.Request) {

@@ -6,23 +6,31 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
 )
 
-// Config configures the login, the trusted hosts and the connections. At least one of Signers, KeyFile and Credentials is
-// required.
+// Config configures the login, the trusted hosts and the connections. At least one of Signers, KeyFile, Credentials and
+// AgentSocket is required; their keys are offered in this order.
 type Config struct {
 	// User is the login name; empty means root, unless Credentials gives one.
 	User string
 	// Sudo runs each script as root, with `sudo -n -H sh -c SCRIPT`. The user needs a NOPASSWD rule
 	// without requiretty. A refusal by sudo is a [lifecycle.ExitError] with sudo's message.
 	Sudo bool
-	// Signers are keys to log in with: parsed keys, or those of an agent.
+	// Signers are parsed keys to log in with.
 	Signers []ssh.Signer
 	// KeyFile is the path of a private key in PEM form. KeyFile is read for each new connection, so it may be replaced.
+	// For a key that the agent holds, the file may be encrypted, or be the public key (*.pub).
 	KeyFile string
-	// Passphrase opens KeyFile and the key from Credentials; the zero Secret means that they are not encrypted.
+	// CertificateFile is the path of a user certificate for one of the keys, read for each new
+	// connection and offered first. Default: KeyFile with the suffix "-cert.pub", if that is usable.
+	CertificateFile string
+	// AgentSocket is the path of an SSH agent's socket, usually the value of $SSH_AUTH_SOCK. An agent
+	// that does not answer is ignored if there is another key. The agent is never forwarded.
+	AgentSocket string
+	// Passphrase opens KeyFile and the key from Credentials, if they are encrypted.
 	Passphrase lifecycle.Secret
 	// Credentials has a private key under the name Credential: the password is the key in PEM form, and the user name is used
 	// when User is empty. Each new connection reads the credential again. If the node refuses the key and Credentials is a
@@ -32,7 +40,9 @@ type Config struct {
 	Credential string
 
 	// KnownHosts is the path of a known_hosts file (sshd(8), SSH_KNOWN_HOSTS FILE FORMAT). A node's key is accepted if the file
-	// has the key for the node's name or, if the name is not in the file, for the node's address.
+	// has the key for the node's name or, if the name is not in the file, for the node's address. As in
+	// OpenSSH, case is ignored, unreadable lines are skipped, and a line without a port counts for any
+	// port that has no line of its own.
 	KnownHosts string
 	// HostCAs are keys whose host certificates are trusted for the node's name and address.
 	HostCAs []ssh.PublicKey
@@ -49,14 +59,20 @@ type Config struct {
 	MaxSessions int
 	// Ciphers in order of preference; nil means AES-GCM first, which is twice as fast as the default on current CPUs.
 	Ciphers []string
-	// Dial opens the transport; nil means TCP. Tests and jump hosts set it.
+	// ProxyJump names jump hosts as ssh -J does: "[user@]host[:port]", several with commas between
+	// them, the nearest first. Defaults: User, and port 22. Jump hosts get the same keys as nodes, and
+	// must be trusted in the same way. All nodes share one connection to a jump host. Do not name a
+	// node that is to be rebuilt: no node can be reached while it is down, or has an unknown key.
+	ProxyJump string
+	// Dial opens the transport to a node, or to the first jump host; nil means TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Runner is a [lifecycle.Runner] and [lifecycle.HostKeyKeeper] over SSH (RFC 4251 to 4254). A Runner is safe for concurrent use.
 // Make it with [New], and call Close when done.
 type Runner struct {
-	cfg Config
+	cfg  Config
+	jump *jumpHost // nil without Config.ProxyJump
 
 	keeping chan struct{}      // held while known_hosts is being rewritten
 	base    context.Context    // ends with Close
@@ -100,6 +116,10 @@ func New(cfg Config) *Runner {
 		cfg.Dial = (&net.Dialer{}).DialContext
 	}
 	r := &Runner{cfg: cfg, keeping: make(chan struct{}, 1), targets: map[string]*target{}}
+	if cfg.ProxyJump != "" {
+		r.jump = newJumpHost(cfg)
+		r.cfg.Dial = r.jump.dial
+	}
 	r.base, r.stop = context.WithCancel(context.Background())
 	return r
 }
@@ -122,5 +142,8 @@ func (r *Runner) Close() error {
 		c.close(errRunnerClosed)
 	}
 	r.wg.Wait()
+	if r.jump != nil {
+		return r.jump.Close()
+	}
 	return nil
 }

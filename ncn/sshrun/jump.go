@@ -1,0 +1,98 @@
+package sshrun
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// jumpHost is the last host of Config.ProxyJump. Its Runner goes through the hosts before it.
+type jumpHost struct {
+	*Runner
+	peer peer
+	err  error // why the host's name is unusable
+}
+
+func newJumpHost(cfg Config) *jumpHost {
+	comma := strings.LastIndexByte(cfg.ProxyJump, ',')
+	spec := strings.TrimSpace(cfg.ProxyJump[comma+1:])
+	cfg.ProxyJump, cfg.Port = cfg.ProxyJump[:max(comma, 0)], 0
+	address := strings.TrimPrefix(spec, "ssh://")
+	if at := strings.LastIndexByte(address, '@'); at >= 0 {
+		cfg.User, address = address[:at], address[at+1:]
+	}
+	j := &jumpHost{Runner: New(cfg)}
+	var err error
+	j.peer, err = j.peerOf("", lifecycle.Node{Name: "jump", Addr: address})
+	j.peer.name = j.peer.host
+	if err != nil || address == "" {
+		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: want [user@]host[:port]", spec)
+	}
+	return j
+}
+
+// dial connects to an address from the jump host (RFC 4254, section 7.2). A refusal by the jump
+// host is Invalid, so that callers do not take it for the answer of the node.
+func (j *jumpHost) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	if j.err != nil {
+		return nil, j.err
+	}
+	if !j.begin() {
+		return nil, errRunnerClosed
+	}
+	defer j.wg.Done()
+	transport, err := j.forward(ctx, network, address)
+	refusal, refused := errors.AsType[*ssh.OpenChannelError](err)
+	switch kind := lifecycle.KindOf(err); {
+	case err == nil:
+		return transport, nil
+	case refused && refusal.Reason == ssh.Prohibited:
+		return nil, lifecycle.Invalid.Errorf("jump host %s does not forward to %s: %w; see AllowTcpForwarding and "+
+			"PermitOpen in its sshd_config", j.peer.name, address, err)
+	case kind == lifecycle.Denied || kind == lifecycle.Unauthenticated || kind == lifecycle.Invalid:
+		return nil, lifecycle.Invalid.Errorf("jump host %s", err.Error())
+	}
+	return nil, fmt.Errorf("through the jump host %s: %s", j.peer.name, err.Error())
+}
+
+// forward opens a channel to an address, and replaces a dead connection to the jump host.
+func (j *jumpHost) forward(ctx context.Context, network, address string) (net.Conn, error) {
+	for {
+		c, fresh, err := j.connect(ctx, j.peer, keyOverride{})
+		if err != nil {
+			return nil, err
+		}
+		channel, err := c.client.DialContext(ctx, network, address)
+		if err == nil {
+			return j.relay(c, channel), nil
+		}
+		c.leave()
+		if fresh || ctx.Err() != nil || errors.As(err, new(*ssh.OpenChannelError)) {
+			return nil, err
+		}
+		j.drop(j.target(j.peer), c)
+	}
+}
+
+// relay puts a pipe before a channel. Closing the pipe ends reads and writes at once; closing the
+// channel ends them only when the jump host has answered.
+func (j *jumpHost) relay(c *conn, channel net.Conn) net.Conn {
+	near, far := net.Pipe()
+	j.wg.Go(func() {
+		_, _ = io.Copy(far, channel)
+		_ = far.Close()
+	})
+	j.wg.Go(func() {
+		defer c.leave()
+		_, _ = io.Copy(channel, far)
+		_ = channel.Close()
+	})
+	return near
+}

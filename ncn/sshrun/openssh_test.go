@@ -1,0 +1,226 @@
+package sshrun_test
+
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/pem"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/crypto/ssh/agent"
+	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
+)
+
+func writeFile(t *testing.T, dir, name, text string) string {
+	t.Helper()
+	path := filepath.Join(dir, name)
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+func userCertificate(t *testing.T, seed string) *ssh.Certificate {
+	t.Helper()
+	cert := &ssh.Certificate{
+		Key: key(t, seed).PublicKey(), CertType: ssh.UserCert, ValidPrincipals: []string{"root"},
+		ValidBefore: ssh.CertTimeInfinity,
+	}
+	require.NoError(t, cert.SignCert(rand.Reader, key(t, "ca")))
+	return cert
+}
+
+// runOnce runs a command with a new Runner.
+func runOnce(t *testing.T, cfg sshrun.Config, node lifecycle.Node) error {
+	t.Helper()
+	r := sshrun.New(cfg)
+	_, err := r.Run(deadline(t), node, cmd("x"))
+	require.NoError(t, r.Close())
+	return err
+}
+
+// OpenSSH 9.2 logs in with such files; TestSSHDFilesOfOpenSSH in internal/itest asks the real one.
+func TestFilesThatOpenSSHTakes(t *testing.T) {
+	host := line(key(t, "host"))
+	cert := userCertificate(t, "us")
+	for name, tt := range map[string]struct {
+		known       string // PORT is the server's. Default: a line for the server
+		before      string // lines before known
+		certificate string // beside the key
+		admits      ssh.PublicKey
+		passphrase  string
+	}{
+		"control":                     {},
+		"damaged line":                {before: "other.example ssh-ed25519 AAAAC3Nza=192.0.2.9\n"},
+		"key of protocol 1":           {before: "old.example 1024 35 1234567890\n"},
+		"unknown key type":            {before: "new.example ssh-mldsa65 AAAAC3NzaC1tbGRzYTY1\n"},
+		"unknown marker":              {before: "@future * " + host},
+		"damaged hash and patterns":   {before: "|1|x " + host + "[a,! " + host},
+		"long line":                   {before: strings.Repeat("a,", 50_000) + "b " + host},
+		"comment of several words":    {known: "[127.0.0.1]:PORT " + strings.TrimSpace(host) + " added by ops in May"},
+		"carriage returns":            {known: "\r\n[127.0.0.1]:PORT " + strings.TrimSpace(host) + "\r\n"},
+		"upper case":                  {known: "[NCN-W001]:PORT " + host},
+		"no port":                     {known: "127.0.0.1 " + host},
+		"any port":                    {known: "[127.0.0.*]:* " + host},
+		"certificate beside the key":  {certificate: string(ssh.MarshalAuthorizedKey(cert)), admits: cert},
+		"certificate that is refused": {certificate: string(ssh.MarshalAuthorizedKey(cert))},
+		"certificate of an older key": {certificate: string(ssh.MarshalAuthorizedKey(userCertificate(t, "old")))},
+		"damaged certificate":         {certificate: "garbage"},
+		"needless passphrase":         {passphrase: "example"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := (&server{session: echo, us: tt.admits}).listen(t)
+			_, port, _ := strings.Cut(s.addr, ":")
+			known := strings.Replace(cmp.Or(tt.known, "[127.0.0.1]:PORT "+host), "]:PORT", "]:"+port, 1)
+			dir := t.TempDir()
+			cfg := sshrun.Config{
+				KeyFile: writeFile(t, dir, "id", pemOf(t, "us")), Passphrase: lifecycle.NewSecret(tt.passphrase),
+				KnownHosts: writeFile(t, dir, "known_hosts", tt.before+known),
+			}
+			if tt.certificate != "" {
+				writeFile(t, dir, "id-cert.pub", tt.certificate)
+			}
+			require.NoError(t, runOnce(t, cfg, s.node()))
+		})
+	}
+}
+
+// Root's file at a CSM site may hold output of pdsh (docs-csm, ncn-common.sh). New keys are kept too.
+func TestKnownHostsWithAStrayLine(t *testing.T) {
+	const stray = "pdsh@ncn-m001: ncn-w009: ssh exited with exit code 255\n"
+	s := (&server{session: echo}).listen(t)
+	file := writeFile(t, t.TempDir(), "known_hosts", stray)
+	r := s.client(t, func(c *sshrun.Config) { c.KnownHosts = file })
+	_, err := r.Run(deadline(t), s.node(), cmd("x"))
+	require.NoError(t, err)
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Contains(t, string(text), stray)
+}
+
+// serveAgent returns the socket of an agent with the keys of these seeds.
+func serveAgent(t *testing.T, seeds ...string) string {
+	t.Helper()
+	keys := agent.NewKeyring()
+	for _, seed := range seeds {
+		sum := sha256.Sum256([]byte(seed))
+		require.NoError(t, keys.Add(agent.AddedKey{PrivateKey: ed25519Key(sum[:])}))
+	}
+	dir, err := os.MkdirTemp("", "agent") // the path of a socket has about 100 bytes
+	require.NoError(t, err)
+	l, err := net.Listen("unix", filepath.Join(dir, "s"))
+	require.NoError(t, err)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			wg.Go(func() { _ = agent.ServeAgent(keys, c); _ = c.Close() })
+		}
+	})
+	t.Cleanup(func() { _ = l.Close(); wg.Wait(); _ = os.RemoveAll(dir) })
+	return l.Addr().String()
+}
+
+func TestAgent(t *testing.T) {
+	dir := t.TempDir()
+	sum := sha256.Sum256([]byte("us"))
+	block, err := ssh.MarshalPrivateKeyWithPassphrase(ed25519Key(sum[:]), "", []byte("example"))
+	require.NoError(t, err)
+	encrypted := writeFile(t, dir, "encrypted", string(pem.EncodeToMemory(block)))
+	cert := userCertificate(t, "us")
+	certFile := writeFile(t, dir, "cert", string(ssh.MarshalAuthorizedKey(cert)))
+	many := serveAgent(t, "1", "2", "3", "4", "5", "6", "7", "us") // more than MaxAuthTries
+	for name, tt := range map[string]struct {
+		cfg    sshrun.Config
+		admits ssh.PublicKey
+		kind   lifecycle.Kind
+	}{
+		"agent alone":            {cfg: sshrun.Config{AgentSocket: serveAgent(t, "other", "us")}},
+		"encrypted file selects": {cfg: sshrun.Config{AgentSocket: many, KeyFile: encrypted}},
+		"public key selects":     {cfg: sshrun.Config{AgentSocket: many, KeyFile: writeFile(t, dir, "id.pub", line(key(t, "us")))}},
+		"certificate":            {cfg: sshrun.Config{AgentSocket: many, CertificateFile: certFile}, admits: cert},
+		"dead agent, good file":  {cfg: sshrun.Config{AgentSocket: dir + "/gone", KeyFile: writeFile(t, dir, "plain", pemOf(t, "us"))}},
+		"empty agent":            {cfg: sshrun.Config{AgentSocket: serveAgent(t)}, kind: lifecycle.Invalid},
+		"wrong key":              {cfg: sshrun.Config{AgentSocket: serveAgent(t, "other")}, kind: lifecycle.Unauthenticated},
+		"certificate of no key": {
+			cfg: sshrun.Config{AgentSocket: serveAgent(t, "other"), CertificateFile: certFile}, kind: lifecycle.Invalid,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := (&server{session: echo, us: tt.admits}).listen(t)
+			tt.cfg.KnownHosts = knownHostsOf(t, s)
+			err := runOnce(t, tt.cfg, s.node())
+			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+		})
+	}
+}
+
+func knownHostsOf(t *testing.T, servers ...*server) string {
+	t.Helper()
+	var text strings.Builder
+	for _, s := range servers {
+		text.WriteString(knownhosts.Line([]string{s.addr}, s.hostKeys[0].PublicKey()) + "\n")
+	}
+	return writeFile(t, t.TempDir(), "known_hosts", text.String())
+}
+
+func TestProxyJump(t *testing.T) {
+	first := (&server{forwards: true, hostKeys: []ssh.Signer{key(t, "first")}}).listen(t)
+	second := (&server{forwards: true, hostKeys: []ssh.Signer{key(t, "second")}}).listen(t)
+	a, b := (&server{session: echo}).listen(t), (&server{session: echo}).listen(t)
+	r := sshrun.New(sshrun.Config{
+		Signers: []ssh.Signer{key(t, "us")}, KnownHosts: knownHostsOf(t, first, second, a, b),
+		ProxyJump: "ops@" + first.addr + "," + second.addr,
+	})
+	defer r.Close()
+	for _, s := range []*server{a, b} {
+		result, err := r.Run(deadline(t), s.node(), cmd("x", "data"))
+		require.NoError(t, err)
+		require.Equal(t, "data\n", string(result.Stdout))
+	}
+	for s, user := range map[*server]string{first: "ops", second: "root", a: "root"} {
+		dials, _, _ := s.count()
+		require.Equal(t, 1, dials)
+		require.Equal(t, user, s.user)
+	}
+
+	_, err := r.Run(deadline(t), lifecycle.Node{Name: "ncn-w009", Addr: "127.0.0.1:1"}, cmd("x"))
+	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+
+	first.cutAll()
+	_, err = r.Run(deadline(t), a.node(), cmd("x"))
+	require.NoError(t, err, "a lost connection to a jump host is replaced")
+}
+
+func TestProxyJumpRefuses(t *testing.T) {
+	node := (&server{session: echo}).listen(t)
+	open := (&server{forwards: true, hostKeys: []ssh.Signer{key(t, "jump")}}).listen(t)
+	closed := (&server{}).listen(t)
+	locked := (&server{forwards: true, us: key(t, "other").PublicKey()}).listen(t)
+	for name, tt := range map[string]struct {
+		jump  string
+		known []*server
+		kind  lifecycle.Kind
+	}{
+		"unknown jump host": {open.addr, []*server{node}, lifecycle.Invalid},
+		"unknown node":      {open.addr, []*server{open}, lifecycle.Denied},
+		"no forwarding":     {closed.addr, []*server{closed, node}, lifecycle.Invalid},
+		"no login":          {locked.addr, []*server{locked, node}, lifecycle.Invalid},
+		"jump host is down": {"127.0.0.1:1", []*server{node}, lifecycle.Unavailable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := sshrun.Config{Signers: []ssh.Signer{key(t, "us")}, KnownHosts: knownHostsOf(t, tt.known...), ProxyJump: tt.jump}
+			err := runOnce(t, cfg, node.node())
+			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+			_, auths, _ := node.count()
+			require.Zero(t, auths)
+		})
+	}
+}
