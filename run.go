@@ -223,7 +223,7 @@ func (d *driver) step(ctx context.Context, s Step) error {
 	d.remark.Store("")
 	var outcome Outcome
 	err := guard.Call("the step", func() (err error) {
-		outcome, err = d.attempt(ctx, s)
+		outcome, err = d.attemptAndRecover(ctx, s)
 		return err
 	})
 	var stop stopped
@@ -297,6 +297,25 @@ func (d *driver) abandon(ctx context.Context, s Step, cause error) error {
 		return err
 	}
 	return cause
+}
+
+// attemptAndRecover attempts a step until it succeeds, or [Step.Recover] gives up.
+func (d *driver) attemptAndRecover(ctx context.Context, s Step) (Outcome, error) {
+	for {
+		outcome, err := d.attempt(ctx, s)
+		isTemporary := KindOf(err).Temporary() || KindOf(err) == Unknown
+		if s.Recover == nil || !isTemporary || errors.As(err, new(stopped)) || ctx.Err() != nil || d.journalSilent.Load() {
+			return outcome, err
+		}
+		switch again, gaveUp := s.Recover(d.contextOf(ctx, s)); {
+		case KindOf(gaveUp) == Canceled && !errors.As(gaveUp, new(stopped)):
+			return "", followed(err, gaveUp) // the step has failed by itself
+		case gaveUp != nil:
+			return "", stopped{gaveUp}
+		case !again:
+			return "", err
+		}
+	}
 }
 
 // attempt skips a step that is in place already; else it checks the precondition, records the intent and makes the change.
@@ -387,11 +406,14 @@ func (d *driver) retryCheck(ctx context.Context, s Step, check func(context.Cont
 }
 
 func (d *driver) within(parent context.Context, s Step) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(d.contextOf(parent, s), cmp.Or(s.Timeout, DefaultStepTimeout))
+}
+
+func (d *driver) contextOf(parent context.Context, s Step) context.Context {
 	ctx := context.WithValue(parent, driverKey{}, d)
-	ctx = context.WithValue(ctx, executionKey{}, Execution{
+	return context.WithValue(ctx, executionKey{}, Execution{
 		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor, Request: d.Request,
 	})
-	return context.WithTimeout(ctx, cmp.Or(s.Timeout, DefaultStepTimeout))
 }
 
 // end runs the Finally steps and records the run's state.

@@ -65,15 +65,11 @@ func imageKey(kind, path string) string {
 func fetchKey(xname, endpoint string) string { return xname + "/" + endpoint }
 
 // install adds the node to the hardware inventory, and writes the entry of a newly installed node.
-func (s *bssStore) install(n lifecycle.Node, params string) {
+func (s *bssStore) install(n lifecycle.Node, params string, image bss.Image) {
 	s.hsm.add(n)
-	family := "k8s"
-	if n.Role == lifecycle.Storage {
-		family = "ceph"
-	}
 	s.put(n.XName, BootParams{
 		Params: params,
-		Kernel: "s3://ncn-images/" + family + "/0.1.109/kernel", Initrd: "s3://ncn-images/" + family + "/0.1.109/initrd",
+		Kernel: image.Kernel(), Initrd: image.Initrd(),
 		CloudInit: CloudInit{
 			MetaData: map[string]any{"local-hostname": n.Name, "shasta-role": "ncn-" + string(n.Role), "xname": n.XName},
 			UserData: map[string]any{"hostname": n.Name},

@@ -1,6 +1,7 @@
 package fakes
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -28,9 +29,8 @@ type Layout struct {
 	// Nodes are further nodes with their own names, for example from a site's inventory.
 	Nodes []lifecycle.Node
 
-	// CSM16 gives workers the disks of CSM 1.6: containerd's file system is mounted at /var/lib/containerd. In CSM 1.2 to 1.5,
-	// the default, it is mounted at /run/lib-containerd, below an overlay at /var/lib/containerd.
-	CSM16 bool
+	// Release is the release of CSM that the cluster plays. Default: CSM12.
+	Release Release
 
 	// PhoneHome makes each node announce its host key to BSS at the end of its first boot, as a site
 	// can arrange in runcmd. The images of CSM 1.2 to 1.6 announce nothing.
@@ -113,6 +113,7 @@ func New(layout Layout) *Cluster {
 	def(&layout.Boot, 4*time.Minute)
 	def(&layout.Erase, 2*time.Second)
 	def(&layout.PowerDelay, 3*time.Second)
+	layout.Release = cmp.Or(layout.Release, CSM12)
 	if layout.Pace == 0 {
 		layout.Pace = max(1, float64(4*time.Minute)/float64(layout.Boot))
 	}
@@ -141,6 +142,7 @@ func New(layout Layout) *Cluster {
 		seen:     map[string]runSeen{},
 	}
 	c.watched = c.journal
+	c.addReleaseImages()
 	c.bss = newBSSStore(c.now)
 	nodes := slices.Clone(layout.Nodes)
 	slot := 0

@@ -157,7 +157,7 @@ func (m *Machine) layOutContainers(disk *Device) {
 		{Name: disk.Name + "2", Type: "part", Size: 693_153_497_088, Signature: "xfs", Label: "CONLIB", Mount: "/run/lib-containerd", Overlay: "/var/lib/containerd"},
 		{Name: disk.Name + "3", Type: "part", Size: 192_037_781_504, Signature: "xfs", Label: "K8SLET", Mount: "/var/lib/kubelet"},
 	}
-	if m.c.layout.CSM16 {
+	if m.c.Release() >= CSM16 {
 		disk.Children[1].Mount, disk.Children[1].Overlay = "/var/lib/containerd", ""
 	}
 }

@@ -88,11 +88,11 @@ func TestDisksAreThoseOfRealNodes(t *testing.T) {
 
 // Containerd's file system is busy below its overlay in CSM 1.2 to 1.5. In CSM 1.6 there is no overlay.
 func TestContainerdMounts(t *testing.T) {
-	old := fakes.New(fakes.Layout{Workers: 1}).Machine("ncn-w001")
+	old := fakes.New(fakes.Layout{Workers: 1, Release: fakes.CSM14}).Machine("ncn-w001")
 	require.ErrorContains(t, old.Unmount("/run/lib-containerd"), "target is busy")
 	require.NoError(t, old.Unmount("/var/lib/containerd"))
 	require.NoError(t, old.Unmount("/run/lib-containerd"))
-	now := fakes.New(fakes.Layout{Workers: 1, CSM16: true}).Machine("ncn-w001")
+	now := fakes.New(fakes.Layout{Workers: 1, Release: fakes.CSM16}).Machine("ncn-w001")
 	require.ErrorContains(t, now.Unmount("/run/lib-containerd"), "not mounted")
 	require.NoError(t, now.Unmount("/var/lib/containerd"))
 }

@@ -100,6 +100,19 @@ func (e *Etcd) Start(node string) error {
 	return nil
 }
 
+// replace removes the member with the node's peer URL, if there is one, and adds a new one. Without a
+// quorum of the other members, nothing changes.
+func (e *Etcd) replace(node string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	n := e.nodes[node]
+	if n == nil || n.data != 0 || e.connected() <= len(e.nodes)/2 {
+		return
+	}
+	e.members = slices.DeleteFunc(slices.Clone(e.members), func(m etcd.Member) bool { return m.Peer == n.peer })
+	e.members = append(e.members, etcd.Member{ID: e.newID(), Peer: n.peer})
+}
+
 // Stop ends the process on a node, like power-off.
 func (e *Etcd) Stop(node string) error {
 	return e.change(node, func(n *etcdNode) { n.running, n.paused = false, false })

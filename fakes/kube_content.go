@@ -85,10 +85,15 @@ func (k *kubeWorld) addServices(n int) {
 		Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"}, Containers: []kube.Container{{
 			Name: "etcd", Image: "artifactory.algol60.net/csm-docker/stable/quay.io/coreos/etcd:v3.5.0"}}})
 	budget(kube.Budget{MaxUnavailable: "1"}, "cray-bos-etcd", labels)
-	k.addObject(k.table("etcd.database.coreos.com", "etcdclusters"), kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
-		"spec":   json.RawMessage(fmt.Sprintf(`{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n)),
-		"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
-	})
+	if k.c.Release() < CSM16 {
+		k.addObject(k.table("etcd.database.coreos.com", "etcdclusters"), kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
+			"spec":   json.RawMessage(fmt.Sprintf(`{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n)),
+			"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
+		})
+	}
+	if k.c.Release() > CSM12 {
+		k.addHooks()
+	}
 
 	k.addPatroni(services, "cray-smd-postgres", n)
 

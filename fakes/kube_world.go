@@ -63,6 +63,7 @@ func newKubeWorld(c *Cluster) *kubeWorld {
 		{"storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", false, nil},
 		{"acid.zalan.do", "v1", "postgresqls", "postgresql", true, []string{"pg"}},
 		{"etcd.database.coreos.com", "v1beta2", "etcdclusters", "EtcdCluster", true, []string{"etcd"}},
+		{"cray-nls.hpe.com", "v1", "hooks", "Hook", true, nil},
 	} {
 		k.addTable(r)
 	}

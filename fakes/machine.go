@@ -77,25 +77,20 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	m := &Machine{c: c, node: n, uuid: uuidOf("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
 	m.disks = newDisks(n)
 	m.layOutDisks()
-	m.image = firstImage
-	if n.Role == lifecycle.Storage {
-		m.image = strings.Replace(firstImage, "k8s", "ceph", 1)
-	}
+	image := c.Release().firstImage(n.Role)
+	m.image = image.Server("")
 	m.generation = 1
 	m.keys = []string{m.authorizedKey()}
 	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m
 	params := fmt.Sprintf("console=tty0 ip=mgmt0:dhcp ip=hsn0:auto6 rd.luks metal.server=%s metal.no-wipe=1 root=live:LABEL=SQFSRAID "+
 		"rd.live.overlay=LABEL=ROOTRAID hostname=%s append nosplash quiet", m.image, n.Name)
-	c.bss.install(n, params)
+	c.bss.install(n, params, image)
 	c.addComponent(m)
 	c.addLock(m)
 	c.addLogin(m)
 	m.start(params)
 	m.finish()
 }
-
-// firstImage is the initial image of masters and workers.
-const firstImage = "http://rgw-vip.nmn/ncn-images/k8s/0.1.109"
 
 // Name returns the node's name.
 func (m *Machine) Name() string { return m.node.Name }
@@ -287,6 +282,7 @@ func (m *Machine) start(cmdline string) {
 		m.write("/etc/cray/xname", m.xname+"\n", 0o644)
 		m.write("/etc/hostname", m.node.Name+"\n", 0o644)
 		m.masterFiles()
+		m.replaceEtcdMember()
 		m.storageFiles()
 		m.serviceFiles()
 		m.write("/root/.ssh/authorized_keys", fmt.Sprintf("ssh-ed25519 AAAA-of-generation-%d root\n", m.generation), 0o600)

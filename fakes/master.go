@@ -21,8 +21,8 @@ const (
 )
 
 // Etcd returns the etcd cluster of the masters. A member runs while its node is up, and loses its data with the node's disk.
-// After an installation, a master must first join etcd as a new member, which an administrator or a program has to add. Only
-// then does the master join Kubernetes.
+// After an installation, a master must first join etcd as a new member. Before [CSM16], an administrator or a program
+// has to add that member. Only then does the master join Kubernetes.
 func (c *Cluster) Etcd() etcd.Cluster { return etcdFace{c} }
 
 type etcdFace struct{ c *Cluster }

@@ -34,7 +34,7 @@ func (m *Machine) serviceFiles() {
 	case lifecycle.Master:
 		m.write(adminConf, kubeconfig, 0o600)
 		m.write(spireScript, "fake-spire-join\n", 0o755)
-		if m.c.layout.CSM16 || strings.Contains(m.image, "/boot-images/") {
+		if strings.Contains(m.image, "/boot-images/") {
 			m.write(encryptionDir+"default.yaml", "resources: [{resources: [secrets], providers: [{identity: {}}]}]\n", 0o400)
 			m.files[encryptionDir+"current.yaml"] = &File{Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.c.now()}
 		}

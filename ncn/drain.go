@@ -11,7 +11,7 @@ import (
 // DrainArgs configures the drain of a node. The journal keeps it as JSON.
 type DrainArgs struct {
 	kube.Policy
-	// Seconds limits the time of the drain. Default: 15 minutes.
+	// Seconds limits the time of the drain. Default: [Timeouts.Drain].
 	Seconds int `json:"seconds,omitempty"`
 }
 
@@ -23,9 +23,9 @@ func (d *DrainArgs) policy() kube.Policy {
 	return d.Policy
 }
 
-func (d *DrainArgs) timeout() time.Duration {
+func (d *DrainArgs) timeout(ofSite time.Duration) time.Duration {
 	if d == nil || d.Seconds <= 0 {
-		return 15 * time.Minute
+		return cmp.Or(max(ofSite, 0), 15*time.Minute)
 	}
 	return time.Duration(d.Seconds) * time.Second
 }

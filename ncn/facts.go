@@ -48,6 +48,8 @@ type Facts struct {
 
 	WipedFor string `json:"wipedFor,omitempty"` // the image for which a storage node was wiped, until the node has booted
 
+	Commands CommandNames `json:"commands,omitzero"` // of the site
+
 	Docs *DocsFile `json:"docs,omitempty"` // the package to install
 
 	InUpgrade bool     `json:"inUpgrade,omitempty"` // the rebuild is part of an upgrade

@@ -10,7 +10,6 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
-	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // MayGoDown returns nil if work that takes the node down could begin now, and changes nothing. The
@@ -83,17 +82,17 @@ func IsBack(ctx context.Context, h Host) error {
 // WaitUntilUp waits until the node answers, is not shutting down, and has stayed on one boot for 6
 // times [Site.Settle]. Call WaitUntilUp after a command that may restart the node.
 //
-// Errors: Timeout (after 30 minutes), Invalid, NotFound.
+// Errors: Timeout (after [Timeouts.Boot]), Invalid, NotFound.
 func (h Host) WaitUntilUp(ctx context.Context) error {
 	node, err := h.resolve(ctx)
 	if err != nil && lifecycle.KindOf(err).Temporary() { // the inventory may run on the node
-		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), step.BootTimeout, func(ctx context.Context) (bool, string, error) {
+		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), h.site.Timeouts.boot(), func(ctx context.Context) (bool, string, error) {
 			node, err = h.resolve(ctx)
 			return err == nil, "", err
 		})
 	}
 	if err == nil {
-		err = fenced(h.site).newGate(nil).WaitUp(ctx, node, step.BootTimeout)
+		err = fenced(h.site).newGate(nil).WaitUp(ctx, node, h.site.Timeouts.boot())
 	}
 	return lifecycle.Wrap(err, "ncn.WaitUntilUp", h.Name)
 }
@@ -130,7 +129,7 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
 		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, Poll: s.pollInterval(), Steady: 6 * s.settleTime(),
 		Drain: []kube.Option{kube.WithPolicy(drain.policy()), kube.WithPoll(s.Poll), kube.SkipStrandedPods()},
-		Ceph:  s.ceph().HostStatus, HasEnded: s.hasEnded,
+		Ceph:  s.ceph().HostStatus, HasEnded: s.hasEnded, Timeouts: s.Timeouts.ofSteps(),
 	}
 	if s.Exec != nil {
 		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {

@@ -14,7 +14,6 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/goss"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
-	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // node has the parts that the runbooks of all roles work with. Each part has only its own transports
@@ -39,7 +38,7 @@ type node struct {
 func (p *planner) newNode() node {
 	s, f := p.site, p.facts
 	m, reinstalls, installs := f.machine(s), p.spec.Op == OpRebuild, f.installs(p.spec.Op)
-	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, step.BootTimeout)
+	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, s.Timeouts.boot())
 	n := node{
 		machine:  m,
 		outage:   gate.NewOutage(s.newGate(p.spec.Drain), f.Node, bootTimeout),
@@ -60,7 +59,7 @@ func (p *planner) newNode() node {
 	}
 	n.drain = kubenode.Drain{
 		Node: n.kube, Outage: n.outage.WithDrain(), Services: n.services,
-		Policy: p.spec.Drain.policy(), Timeout: p.spec.Drain.timeout(),
+		Policy: p.spec.Drain.policy(), Timeout: p.spec.Drain.timeout(s.Timeouts.Drain),
 		GoesDown: p.spec.Op.returnsNode(), RemovesNode: reinstalls,
 	}
 	n.restart = &boot.Restart{
@@ -121,6 +120,6 @@ func (p *planner) newValidator() *goss.Validator {
 	args := cmp.Or(p.spec.Validate, &ValidateArgs{})
 	return &goss.Validator{
 		Machine: p.facts.machine(p.site), Checks: p.site.Checks, Credentials: p.site.Credentials,
-		Suites: args.Suites, Window: args.window(), Report: p.hooks.report,
+		Suites: args.Suites, Window: args.window(p.site.Timeouts.Validation), Report: p.hooks.report,
 	}
 }

@@ -122,7 +122,7 @@ func DocsPackage(path string) Option { return optionFunc(func(o *options) { o.sp
 func Validating(v ValidateArgs) Option { return optionFunc(func(o *options) { o.spec.Validate = &v }) }
 
 // WithBootTimeout limits the waits of a boot, rounded up to seconds: until the node has fetched its
-// boot script, is up, and is back. Default: 30 minutes each.
+// boot script, is up, and is back. Default: [Timeouts.Boot].
 func WithBootTimeout(d time.Duration) Option {
 	return optionFunc(func(o *options) { o.spec.BootTimeoutSeconds = int((d + time.Second - 1) / time.Second) })
 }

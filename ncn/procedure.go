@@ -40,7 +40,7 @@ func allRoles() []lifecycle.Role {
 // procedure returns the procedure of the spec's operation for the node.
 func (p *planner) procedure() (procedure, error) {
 	if proc := p.procedureFor(p.facts.Node.Role); proc.runbook != nil {
-		return proc, nil
+		return p.extend(proc), nil
 	}
 	var roles []string
 	for _, role := range allRoles() {

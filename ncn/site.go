@@ -66,6 +66,14 @@ type Site struct {
 	// with status 0, within 2 minutes. The command must change nothing. Its name for fakes is "site.health". Default: none.
 	HealthCommand string
 
+	// BeforeNode are the site's own commands before a node is taken out of service by a rebuild, a
+	// reboot or a maintenance, after the checks. AfterNode are those for a node that is back, before its
+	// cordon is undone. The commands run in their order. Default: none.
+	BeforeNode, AfterNode []NodeCommand
+
+	// Timeouts limit the waits of runs.
+	Timeouts Timeouts
+
 	// Credentials contains secrets for the verbs: see [SwitchAdmin]. nil is allowed.
 	Credentials lifecycle.Credentials
 
@@ -314,7 +322,7 @@ func wrap[T any](transport T, wrapper func(T) T) (wrapped T) {
 }
 
 func (s *Site) machine(node lifecycle.Node) machine.Machine {
-	return machine.Machine{Node: node, Exec: s.Exec, Poll: max(s.Poll, 0)}
+	return machine.Machine{Node: node, Exec: s.Exec, Poll: max(s.Poll, 0), Timeouts: s.Timeouts.ofSteps()}
 }
 
 func (s *Site) ceph() ceph.Client { return ceph.Client{Inventory: s.Inventory, Exec: s.Exec} }

@@ -50,7 +50,7 @@ type Spec struct {
 	Docs string `json:"docs,omitempty"`
 	// Validate configures the validation. Default: the suites of the role, for up to an hour.
 	Validate *ValidateArgs `json:"validate,omitempty"`
-	// BootTimeoutSeconds limits each wait for a boot. Default: 30 minutes.
+	// BootTimeoutSeconds limits each wait for a boot. Default: [Timeouts.Boot].
 	BootTimeoutSeconds int `json:"bootTimeoutSeconds,omitempty"`
 
 	// ExpectedDisks has, by host, the IDs of the disks that a person agreed to erase: see

@@ -17,7 +17,7 @@ type ValidateArgs struct {
 	// ncn-healthcheck-ROLE and ncn-upgrade-tests-ROLE for the node's role, if the site has the transport for them. The suites
 	// ncn-healthcheck-ROLE-single test the whole cluster, and run only if they are named.
 	Suites []string `json:"suites,omitempty"`
-	// Seconds limits the time in which failed suites are retried. Default: one hour, as in CSM's worker workflow.
+	// Seconds limits the time in which failed suites are retried. Default: [Timeouts.Validation].
 	Seconds int `json:"seconds,omitempty"`
 	// Once runs every suite once, without retries. An answer from the cache of goss is asked for again when the cache has expired, at
 	// most 6 s later.
@@ -49,11 +49,11 @@ func (a *ValidateArgs) check() error {
 var suiteName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,99}$`)
 
 // window returns the time in which failed suites are retried.
-func (a ValidateArgs) window() time.Duration {
+func (a ValidateArgs) window(ofSite time.Duration) time.Duration {
 	if a.Once {
 		return 0
 	}
-	return cmp.Or(time.Duration(a.Seconds)*time.Second, time.Hour)
+	return cmp.Or(time.Duration(a.Seconds)*time.Second, max(ofSite, 0), time.Hour)
 }
 
 // SwitchAdmin is the name of the switch administrator's password in Site.Credentials. Without it, the tests that need it fail.

@@ -161,10 +161,10 @@ func TestWipeRefusesTheLastNode(t *testing.T) {
 
 // The disks of workers are unmounted and erased, those of CSM 1.2 to 1.5 and those of 1.6.
 func TestWipeWorkersOfEachRelease(t *testing.T) {
-	for release, csm16 := range map[string]bool{"1.2 to 1.5": false, "1.6": true} {
-		t.Run(release, func(t *testing.T) {
+	for _, release := range []fakes.Release{fakes.CSM14, fakes.CSM16} {
+		t.Run(string(release), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1, CSM16: csm16})
+				w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Release: release})
 				require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
 				require.Empty(t, signaturesOf(w)["/dev/sdc"])
 				require.NotContains(t, signaturesOf(w), "/dev/sdc1")

@@ -53,7 +53,7 @@ func (l *Lab) makeWorld() (sls []byte, err error) {
 	layout := fakes.Layout{
 		POST: l.cfg.scaled(90 * time.Second), Boot: l.cfg.scaled(4 * time.Minute),
 		Erase: l.cfg.scaled(2 * time.Second), PowerDelay: l.cfg.scaled(3 * time.Second), Pace: l.cfg.Speed,
-		Masters: l.cfg.Masters, Workers: l.cfg.Workers, Storage: l.cfg.Storage, Compute: 40,
+		Masters: l.cfg.Masters, Workers: l.cfg.Workers, Storage: l.cfg.Storage, Compute: 40, Release: fakes.CSM12,
 	}
 	if l.cfg.SLS != "" {
 		if sls, err = readDump(l.cfg.SLS); err != nil {

@@ -11,13 +11,14 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 // routeCFS serves the components of config-framework-service, in versions 2 and 3 of its API.
 func (s *server) routeCFS(mux *http.ServeMux) {
 	versions := []int{2}
-	if !s.CFSv2Only {
+	if s.Cluster.Release() >= fakes.CSM16 {
 		versions = append(versions, 3)
 	}
 	for _, version := range versions {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -26,23 +27,26 @@ const xname, desired = "x3000c0s2b0n0", "management-23.11" // of ncn-w001 in a c
 // TestConfigurationConforms tells one story to face 1, and to the client over both versions of the wire.
 func TestConfigurationConforms(t *testing.T) {
 	type face func(t *testing.T, w *fakes.Cluster) services.Configuration
-	wire := func(cfg fakehttp.Config, version int) face {
+	wire := func(version int) face {
 		return func(t *testing.T, w *fakes.Cluster) services.Configuration {
-			cfg.Cluster = w
-			server := serve(t, cfg)
+			server := serve(t, fakehttp.Config{Cluster: w})
 			return csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: version})
 		}
 	}
 	for name, face := range map[string]face{
 		"face 1":        func(_ *testing.T, w *fakes.Cluster) services.Configuration { return w.CFS() },
-		"v2":            wire(fakehttp.Config{}, 2),
-		"v3":            wire(fakehttp.Config{}, 3),
-		"asked":         wire(fakehttp.Config{}, 0),
-		"asked, old":    wire(fakehttp.Config{CFSv2Only: true}, 0),
-		"v2 of the old": wire(fakehttp.Config{CFSv2Only: true}, 2),
+		"v2":            wire(2),
+		"v3":            wire(3),
+		"asked":         wire(0),
+		"asked, old":    wire(0),
+		"v2 of the old": wire(2),
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1})
+			layout := fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM16}
+			if strings.HasSuffix(name, "old") {
+				layout.Release = fakes.CSM14
+			}
+			w := fakes.NewCluster(t, layout)
 			cfs := face(t, w)
 			for _, want := range []services.Component{
 				{Status: services.FullyConfigured, Enabled: true, Desired: desired}, // in the beginning
@@ -83,7 +87,8 @@ func TestConfigurationConforms(t *testing.T) {
 func TestConfigurationIsAskedOnceForItsVersion(t *testing.T) {
 	var mu sync.Mutex
 	var seen []string
-	server := serve(t, fakehttp.Config{CFSv2Only: true, OnWire: func(e fakehttp.Event) {
+	old := fakes.New(fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM14})
+	server := serve(t, fakehttp.Config{Cluster: old, OnWire: func(e fakehttp.Event) {
 		mu.Lock()
 		defer mu.Unlock()
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Status))
@@ -107,7 +112,7 @@ func TestConfigurationIsAskedOnceForItsVersion(t *testing.T) {
 
 // TestCFSBodies pins the form of what is answered to the API document (api/openapi.yaml).
 func TestCFSBodies(t *testing.T) {
-	w := fakes.New(fakes.Layout{Masters: 1, Workers: 3})
+	w := fakes.New(fakes.Layout{Masters: 1, Workers: 3, Release: fakes.CSM16})
 	w.SetComponent("x3000c0s3b0n0", services.Component{Status: services.Configuring, Enabled: true, Desired: "other", Errors: 1})
 	w.SetComponent("x3000c0s4b0n0", services.Component{Status: services.FailedConfig, Desired: desired, Errors: 3})
 	h := fakehttp.New(fakehttp.Config{Cluster: w})
@@ -159,7 +164,7 @@ func TestCFSBodies(t *testing.T) {
 
 // TestCFSPages walks through all components with what each page says of the next.
 func TestCFSPages(t *testing.T) {
-	h := fakehttp.New(fakehttp.Config{Cluster: fakes.New(fakes.Layout{Workers: 5})})
+	h := fakehttp.New(fakehttp.Config{Cluster: fakes.New(fakes.Layout{Workers: 5, Release: fakes.CSM16})})
 	query, seen := "limit=2", []string{}
 	for range 10 {
 		var page struct {
@@ -185,7 +190,7 @@ func TestCFSPages(t *testing.T) {
 }
 
 func ExampleNew_configuration() {
-	world := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
+	world := fakes.New(fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM16})
 	server := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: world}))
 	defer server.Close()
 

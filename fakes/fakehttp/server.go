@@ -38,9 +38,6 @@ type Config struct {
 	// processor. Race must be safe for concurrent use.
 	Race func()
 
-	// CFSv2Only simulates an older CFS without version 3 of its API.
-	CFSv2Only bool
-
 	// SLS is the hardware in SLS, in the form of its JSON answers; nil means the cluster's own nodes.
 	SLS []byte
 

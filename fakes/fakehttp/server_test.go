@@ -27,7 +27,7 @@ const parameters = "/boot/v1/bootparameters"
 func serve(t *testing.T, cfg fakehttp.Config) *httptest.Server {
 	t.Helper()
 	if cfg.Cluster == nil {
-		cfg.Cluster = fakes.New(fakes.Layout{Masters: 1, Workers: 1})
+		cfg.Cluster = fakes.New(fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM16})
 	}
 	server := httptest.NewServer(fakehttp.New(cfg))
 	t.Cleanup(server.Close)

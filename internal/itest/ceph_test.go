@@ -281,7 +281,7 @@ func (n cephNodes) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Com
 // Storage nodes are upgraded, and rebuilt with new OSDs, while a real Ceph is asked. The nodes themselves are fakes.
 func TestCeph(t *testing.T) {
 	l := startCeph(t)
-	w := fakes.New(fakes.Layout{Masters: 1, Storage: 4, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
+	w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := w.Site()
 	exec := site.Exec
 	site.Exec, site.Poll, site.Settle = cephNodes{exec, exec.(lifecycle.HostKeyKeeper), l}, 50*time.Millisecond, time.Millisecond

@@ -260,7 +260,7 @@ func startNode(t *testing.T) *node {
 	root(t)
 	loopDevices(t)
 	dir := t.TempDir()
-	n := &node{images: dir + "/images", world: fakes.New(fakes.Layout{Workers: 1})}
+	n := &node{images: dir + "/images", world: fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 1})}
 	bin, actual := dir+"/bin", dir+"/real"
 	for _, d := range []string{n.images, bin, actual, dir + "/etc", dir + "/dev"} {
 		require.NoError(t, os.Mkdir(d, 0o755))

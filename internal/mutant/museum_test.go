@@ -265,7 +265,7 @@ func (e exhibit) breaches(t *testing.T, name string) (list []fakes.Breach) {
 	mutant.Set(name)
 	defer mutant.Set("")
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Workers: 2, Storage: 4, Erase: 10 * time.Second})
+		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 2, Storage: 4, Erase: 10 * time.Second})
 		e.scene(t, w)
 		list = w.Check()
 	})

@@ -31,9 +31,9 @@ type virtualNode struct {
 }
 
 var (
-	worker  = virtualNode{"ncn-w003", lifecycle.Worker, "k8s", []string{"2G", "2G", "4G"}, fakes.Layout{Masters: 1, Workers: 2}}
-	master  = virtualNode{"ncn-m003", lifecycle.Master, "k8s", []string{"2G", "2G", "2G"}, fakes.Layout{Masters: 2}}
-	storage = virtualNode{"ncn-s003", lifecycle.Storage, "ceph", []string{"2G", "2G", "2100M", "2100M"}, fakes.Layout{Masters: 1, Storage: 2}}
+	worker  = virtualNode{"ncn-w003", lifecycle.Worker, "k8s", []string{"2G", "2G", "4G"}, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2}}
+	master  = virtualNode{"ncn-m003", lifecycle.Master, "k8s", []string{"2G", "2G", "2G"}, fakes.Layout{Release: fakes.CSM12, Masters: 2}}
+	storage = virtualNode{"ncn-s003", lifecycle.Storage, "ceph", []string{"2G", "2G", "2100M", "2100M"}, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 2}}
 )
 
 // machine is a virtual machine with the disks of a small node, and the chassis behind its BMC: a [power.Controller] for

@@ -26,7 +26,13 @@ func Configured(ctx context.Context, cfs Configuration, xname string, opts ...Op
 
 func configured(ctx context.Context, cfs Configuration, xname string, o options) error {
 	return until(ctx, o, "the configuration of "+xname, configurationHint(xname),
-		func(ctx context.Context) (bool, string, error) { return configuredNow(ctx, cfs, xname) })
+		func(ctx context.Context) (bool, string, error) {
+			ok, why, err := configuredNow(ctx, cfs, xname)
+			if err == nil && !ok {
+				err = lifecycle.SafePoint(ctx) // the wait may take hours
+			}
+			return ok, why, err
+		})
 }
 
 // ConfiguredNow reports whether the configuration service (CFS) leaves a node alone, and why not. CFS configures a node that
@@ -84,7 +90,7 @@ func reconfigured(ctx context.Context, cfs Configuration, xname string, o option
 				return false, "", err
 			case !settled:
 				since = time.Time{}
-				return false, why, nil
+				return false, why, lifecycle.SafePoint(ctx)
 			case why == nothingToConfigure:
 				return true, "", nil
 			case since.IsZero():

@@ -53,7 +53,7 @@ func (h Host) CheckStopped(ctx context.Context) error {
 }
 
 func (h Host) waitFor(ctx context.Context, what string, ok func(status HostStatus) bool) error {
-	return lifecycle.Wait(ctx, what, 2*h.Machine.Interval(), step.SettleTimeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, what, 2*h.Machine.Interval(), h.Machine.Timeouts.ForServices(), func(ctx context.Context) (bool, string, error) {
 		status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
 		return err == nil && ok(status), status.Summary, err
 	})
@@ -79,8 +79,9 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 	node := h.Machine.Node.Name
 	return []lifecycle.Step{
 		{
-			ID: "ceph-return", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "add " + node + " to Ceph again, and deploy its daemons",
-			Help: "Run ceph orch ps and ceph health detail, then the operation post-rebuild.",
+			ID: "ceph-return", Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
+			Summary: "add " + node + " to Ceph again, and deploy its daemons",
+			Help:    "Run ceph orch ps and ceph health detail, then the operation post-rebuild.",
 			Done: func(ctx context.Context) (bool, error) {
 				if h.Reinstalls && !step.WasBegun(ctx) {
 					return false, nil // the new system has no daemons, even if the node has neither a monitor nor OSDs
@@ -104,9 +105,10 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 		},
 		h.clearNoOutStep(),
 		{
-			ID: "ceph-healthy", Effect: lifecycle.Read, Timeout: step.SettleTimeout, Summary: "wait until Ceph is healthy",
-			Help: "Run ceph health detail.",
-			Do:   func(ctx context.Context) error { return h.waitFor(ctx, "Ceph to be healthy", isHealthy) },
+			ID: "ceph-healthy", Effect: lifecycle.Read, Timeout: h.Machine.Timeouts.ForServices(),
+			Summary: "wait until Ceph is healthy",
+			Help:    "Run ceph health detail.",
+			Do:      func(ctx context.Context) error { return h.waitFor(ctx, "Ceph to be healthy", isHealthy) },
 		},
 	}
 }

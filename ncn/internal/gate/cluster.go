@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // Cluster has the sources of evidence for the gates "may go down" and "is back".
@@ -34,7 +35,8 @@ type Cluster struct {
 	// Drain tells which pods may stay on a node.
 	Drain []kube.Option
 	// Poll is the polling interval of waits.
-	Poll time.Duration
+	Poll     time.Duration
+	Timeouts step.Timeouts
 	// Steady is the time for which a node must stay on one boot. A restart that a script or a BMC has
 	// accepted may begin seconds later.
 	Steady time.Duration

@@ -89,7 +89,7 @@ func (o Outage) CheckHealthCommand(ctx context.Context) error {
 
 // WaitForCapacity waits until the cluster can do without the node, whatever the blocker.
 func (o Outage) WaitForCapacity(ctx context.Context) error {
-	return lifecycle.Wait(ctx, o.Capacity(), o.Cluster.Poll, step.CapacityTimeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, o.Capacity(), o.Cluster.Poll, o.Cluster.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
 		err := o.CanSpare(ctx)
 		if errors.As(err, new(*Blocker)) {
 			return false, err.Error(), lifecycle.SafePoint(ctx)
@@ -114,9 +114,9 @@ func (o Outage) await(ctx context.Context, what string, timeout time.Duration, c
 
 // CanSpareStep waits until the other nodes of the role, etcd and Ceph can do without the node.
 func (o Outage) CanSpareStep() lifecycle.Step {
-	timeout := step.SettleTimeout
+	timeout := o.Cluster.Timeouts.ForServices()
 	if o.Node.Role == lifecycle.Worker {
-		timeout = step.CapacityTimeout
+		timeout = o.Cluster.Timeouts.ForCapacity()
 	}
 	return lifecycle.Step{
 		ID: "can-spare", Effect: lifecycle.Read, Timeout: timeout + time.Minute,
@@ -224,10 +224,12 @@ func (o Outage) IsBackStep() lifecycle.Step {
 // MemberStep waits until a master is healthy in etcd.
 func (o Outage) MemberStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "etcd-member", Effect: lifecycle.Read, Timeout: step.BootTimeout,
+		ID: "etcd-member", Effect: lifecycle.Read, Timeout: max(o.BackTimeout, step.BootTimeout),
 		Summary: "wait until " + o.Node.Name + " is healthy in etcd",
 		Help:    "Check the log of etcd on the node.",
-		Do:      func(ctx context.Context) error { return o.Cluster.WaitMember(ctx, o.Node, step.BootTimeout) },
+		Do: func(ctx context.Context) error {
+			return o.Cluster.WaitMember(ctx, o.Node, max(o.BackTimeout, step.BootTimeout))
+		},
 	}
 }
 

@@ -29,9 +29,10 @@ type Drain struct {
 
 // Step cordons the node and evicts its pods, after the checks in before.
 func (d Drain) Step(before ...step.Check) lifecycle.Step {
+	limits := d.Node.Machine.Timeouts
 	return lifecycle.Step{
 		ID: "drain", Effect: lifecycle.Idempotent,
-		Timeout: 3*step.SettleTimeout + step.CapacityTimeout + d.Timeout + time.Minute,
+		Timeout: 3*limits.ForServices() + limits.ForCapacity() + d.Timeout + time.Minute,
 		Summary: "cordon " + d.Outage.Node.Name + ", and evict its pods",
 		Help:    "Check the pods and disruption budgets that the reason names. A drain that fails undoes its cordon.",
 		Done: func(ctx context.Context) (bool, error) {

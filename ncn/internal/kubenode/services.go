@@ -14,7 +14,6 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/fence"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
-	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
@@ -37,8 +36,18 @@ func (s Services) worker() services.Worker {
 }
 
 func (s Services) options() []services.Option {
-	return []services.Option{services.WithPoll(s.Machine.Poll), services.Without(s.Machine.Node.Name)}
+	m := s.Machine
+	return []services.Option{
+		services.WithPoll(m.Poll), services.WithTimeout(m.Timeouts.Services), services.Without(m.Node.Name),
+	}
 }
+
+func (s Services) cfsOptions() []services.Option {
+	return append(s.options(), services.WithTimeout(s.Machine.Timeouts.ForConfiguration()))
+}
+
+// stepTimeout outlasts one wait for a service.
+func (s Services) stepTimeout() time.Duration { return s.Machine.Timeouts.ForServices() + time.Minute }
 
 // BeforeDrainSteps returns the checks before the drain of a worker.
 func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
@@ -46,7 +55,7 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 	opts := s.options()
 	steps := []lifecycle.Step{
 		{
-			ID: "nexus-images", Effect: lifecycle.Idempotent, Timeout: 2*step.CapacityTimeout + time.Minute,
+			ID: "nexus-images", Effect: lifecycle.Idempotent, Timeout: 2*s.Machine.Timeouts.ForCapacity() + time.Minute,
 			Summary: fmt.Sprintf("pull %d images on the other workers, so that Nexus can start on any", len(s.Images)),
 			Help:    "Check the container runtime of the worker that the reason names, and the registry.",
 			Do: func(ctx context.Context) error {
@@ -57,13 +66,13 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 			},
 		},
 		{
-			ID: "etcd-pods", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+			ID: "etcd-pods", Effect: lifecycle.Read, Timeout: s.stepTimeout(),
 			Summary: "wait until the pods of every etcd run",
 			Help:    "Check the pod that the reason names.",
 			Do:      func(ctx context.Context) error { return services.EtcdPods(ctx, s.API, opts...) },
 		},
 		{
-			ID: "postgres", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+			ID: "postgres", Effect: lifecycle.Read, Timeout: s.stepTimeout(),
 			Summary: "wait until every Postgres is healthy: its leader, its members, their lag",
 			Help:    "Check the cluster that the reason names with patronictl list.",
 			Do:      func(ctx context.Context) error { return services.Postgres(ctx, s.API, opts...) },
@@ -71,10 +80,10 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 	}
 	if s.UsesCFS {
 		steps = append(steps, lifecycle.Step{
-			ID: "configuration", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+			ID: "configuration", Effect: lifecycle.Read, Timeout: s.Machine.Timeouts.ForConfiguration() + time.Minute,
 			Summary: "wait until the configuration of " + node.Name + " has settled",
 			Help:    "Check the node with cray cfs components describe, and configure it again.",
-			Do:      func(ctx context.Context) error { return services.Configured(ctx, s.CFS, node.XName, opts...) },
+			Do:      func(ctx context.Context) error { return services.Configured(ctx, s.CFS, node.XName, s.cfsOptions()...) },
 		})
 	}
 	return steps
@@ -83,7 +92,7 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 // pullImages retries when a worker did not answer, or showed an unknown host key. Such a worker may be in a rebuild itself: it is
 // skipped once Kubernetes reports it as not ready, and answers after its rebuild.
 func (s Services) pullImages(ctx context.Context) error {
-	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.Interval(), step.CapacityTimeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.Interval(), s.Machine.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
 		err := services.PullImages(ctx, s.worker(), s.Images)
 		if err != nil && unanswered(err) {
 			return false, err.Error(), nil
@@ -113,7 +122,7 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 			summary = "let " + node.Name + " project content again"
 		}
 		steps = append(steps, lifecycle.Step{
-			ID: "projection", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: summary,
+			ID: "projection", Effect: lifecycle.Idempotent, Timeout: s.stepTimeout(), Summary: summary,
 			Help: "Check the pods of CPS, then run the operation post-rebuild-kube.",
 			Done: func(ctx context.Context) (bool, error) {
 				if lifecycle.InDryRun(ctx) && s.Projections.Had {
@@ -134,7 +143,7 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 		steps = append(steps, s.ConfiguredStep())
 	}
 	return append(steps, lifecycle.Step{
-		ID: "key-pods", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+		ID: "key-pods", Effect: lifecycle.Read, Timeout: s.stepTimeout(),
 		Summary: "wait until the key pods of " + node.Name + " have started",
 		Help:    "Check the pod that the reason names, then run the operation post-rebuild-kube.",
 		Do:      func(ctx context.Context) error { return services.KeyPods(ctx, s.API, node.Name, opts...) },
@@ -145,11 +154,11 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 func (s Services) ConfiguredStep() lifecycle.Step {
 	node := s.Machine.Node
 	return lifecycle.Step{
-		ID: "configured", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
+		ID: "configured", Effect: lifecycle.Read, Timeout: s.Machine.Timeouts.ForConfiguration() + time.Minute,
 		Summary: "wait until " + node.Name + " is configured",
 		Help:    "Check the log of the CFS session, and configure the node again.",
 		Do: func(ctx context.Context) error {
-			return services.Reconfigured(ctx, s.CFS, node.XName, s.options()...)
+			return services.Reconfigured(ctx, s.CFS, node.XName, s.cfsOptions()...)
 		},
 	}
 }

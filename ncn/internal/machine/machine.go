@@ -20,7 +20,8 @@ type Machine struct {
 	// UUID is the DMI UUID, and BootID the kernel's boot ID. Both are empty if planning did not ask.
 	UUID, BootID string
 	// Poll is the site's polling interval; 0 means the default of each wait.
-	Poll time.Duration
+	Poll     time.Duration
+	Timeouts step.Timeouts
 }
 
 // Interval returns the polling interval of most waits.
@@ -28,7 +29,7 @@ func (m Machine) Interval() time.Duration { return cmp.Or(m.Poll, step.DefaultPo
 
 // Peer returns another node that the same runner reaches.
 func (m Machine) Peer(node lifecycle.Node) Machine {
-	return Machine{Node: node, Exec: m.Exec, Poll: m.Poll}
+	return Machine{Node: node, Exec: m.Exec, Poll: m.Poll, Timeouts: m.Timeouts}
 }
 
 // Run runs a command, and adds advice to its error.

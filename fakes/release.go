@@ -1,0 +1,109 @@
+package fakes
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Release is the release of CSM that a cluster plays. The sources are repositories of
+// github.com/Cray-HPE, in the branches release/1.2 to 1.6.
+//
+//	                     1.2                 1.4          1.6          source
+//	images               ncn-images/k8s/V    ID in IMS    ID in IMS    docs-csm, prerequisites.sh
+//	ports of the health  8994, 9000, 9001    8997         8997         csm-testing, start-goss-servers.sh
+//	checks                                                             and goss-servers.cfg
+//	API of CFS           v2                  v2           v2, v3       docs-csm, api/cfs.md
+//	adds the etcd member the caller          the caller   the node     docs-csm, pull 4053
+//	EtcdCluster objects  yes                 yes          no           docs-csm, ncn-upgrade-master-nodes.sh
+//	Hook objects         no                  yes          yes          docs-csm, workflows/ncn/hooks
+//	containerd's disk    below an overlay    the same     mounted      dracut-metal-dmk8s
+//
+// In all releases, a reinstalled master lacks the package docs-csm (docs-csm, pull 2662).
+type Release string
+
+// The releases. They compare in their order.
+const (
+	CSM12 Release = "1.2"
+	CSM14 Release = "1.4"
+	CSM16 Release = "1.6"
+)
+
+// Images returns the images that the nodes of a new cluster run: that of masters and workers, and
+// that of storage nodes.
+func (r Release) Images() (kubernetes, storage bss.Image) { return r.images(0) }
+
+// NextImages returns newer images of the same release, which are uploaded already.
+func (r Release) NextImages() (kubernetes, storage bss.Image) { return r.images(1) }
+
+func (r Release) images(patch int) (kubernetes, storage bss.Image) {
+	if r == CSM12 {
+		version := []string{"0.1.109", "0.1.110"}[patch]
+		return bss.Image{Path: "ncn-images/k8s", Version: version}, bss.Image{Path: "ncn-images/ceph", Version: version}
+	}
+	id := []string{"0-0000-4000-8000-000000000001", "0-0000-4000-8000-000000000002"}[patch]
+	return bss.Image{Path: "boot-images", Version: "c0ffee0" + id}, bss.Image{Path: "boot-images", Version: "cef0000" + id}
+}
+
+// firstImage returns the image that a node of a new cluster runs.
+func (r Release) firstImage(role lifecycle.Role) bss.Image {
+	kubernetes, storage := r.Images()
+	if role == lifecycle.Storage {
+		return storage
+	}
+	return kubernetes
+}
+
+// addReleaseImages registers the release's images in IMS, under the names that prerequisites.sh gives them.
+func (c *Cluster) addReleaseImages() {
+	for patch, version := range map[Release][]string{CSM14: {"0.4.41", "0.4.42"}, CSM16: {"6.1.94", "6.1.95"}}[c.Release()] {
+		kubernetes, storage := c.Release().images(patch)
+		c.bootImages["boot-images/"+kubernetes.Version] = "secure-kubernetes-" + version + "-x86_64.squashfs"
+		c.bootImages["boot-images/"+storage.Version] = "secure-storage-ceph-" + version + "-x86_64.squashfs"
+	}
+}
+
+// Release returns the release that the cluster plays.
+func (c *Cluster) Release() Release { return c.layout.Release }
+
+// LockManagementNodes locks all nodes and their BMCs in HSM, as the last step of an installation
+// does in all releases (docs-csm, Lock_and_Unlock_Management_Nodes.md).
+func (c *Cluster) LockManagementNodes() {
+	for _, m := range c.Machines() {
+		c.LockBMC(m.Name(), "installer", "management node")
+		c.LockBMC(m.XName(), "installer", "management node")
+	}
+}
+
+// addHooks adds some of the Hook objects of CSM's own workflow for workers.
+func (k *kubeWorld) addHooks() {
+	hooks := map[string]string{
+		"move-critical-singleton-pods": "before-all", "ensure-pg-pods-are-healthy": "before-each",
+		"wait-for-cfs-after-rebuild": "after-each", "cos-prechecks-for-worker-reboots": "before-each",
+	}
+	if k.c.Release() == CSM14 {
+		delete(hooks, "cos-prechecks-for-worker-reboots")
+		hooks["check-dvs-services"] = "before-each"
+	}
+	for _, name := range slices.Sorted(maps.Keys(hooks)) {
+		meta := kube.Meta{Namespace: "argo", Name: name, Labels: map[string]string{hooks[name]: "true"}}
+		k.addObject(k.table("cray-nls.hpe.com", "hooks"), meta, map[string]json.RawMessage{
+			"spec": json.RawMessage(`{"scriptContent":"true","templateRefName":"ssh-template"}`),
+		})
+	}
+}
+
+// replaceEtcdMember simulates the first boot of an erased master since CSM 1.5, which removes the
+// member with its address, and adds itself.
+func (m *Machine) replaceEtcdMember() {
+	if m.c.Release() < CSM16 || m.node.Role != lifecycle.Master ||
+		!strings.Contains(m.image, "/boot-images/") || !strings.Contains(m.cmdline, "metal.no-wipe=0") {
+		return
+	}
+	m.c.etcd.replace(m.node.Name)
+}

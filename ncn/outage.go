@@ -1,0 +1,67 @@
+package ncn
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// outlastOutages makes the steps wait for a service that is down, once the node is erased. A run that
+// ended then would leave the node without a system.
+func (p *planner) outlastOutages(r runbook) {
+	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
+		for i := range steps {
+			steps[i].Recover = p.awaitServices
+		}
+	}
+}
+
+// awaitServices reports whether a service was down, and answers again.
+func (p *planner) awaitServices(ctx context.Context) (bool, error) {
+	if !step.Succeeded(ctx, "wipe") && !step.Tried(ctx, "arm") || p.probeServices(ctx) == nil {
+		return false, nil
+	}
+	interval, timeout := 6*p.site.pollInterval(), p.site.Timeouts.outage()
+	err := lifecycle.Wait(ctx, "the end of an outage", interval, timeout, func(ctx context.Context) (bool, string, error) {
+		if err := lifecycle.SafePoint(ctx); err != nil {
+			return false, "", err
+		}
+		return true, "", p.probeServices(ctx)
+	})
+	return err == nil, err
+}
+
+// probeServices returns Unavailable for the first service of the site that does not answer. The node
+// and its BMC are no services: their faults need a person.
+func (p *planner) probeServices(ctx context.Context) error {
+	s, node := p.site, p.facts.Node
+	for _, probe := range []struct {
+		name   string
+		isUsed bool
+		ask    func(context.Context) (any, error)
+	}{
+		{"BSS", s.BSS != nil, func(ctx context.Context) (any, error) { return s.BSS.Get(ctx, bss.Global) }},
+		{"the inventory", true, func(ctx context.Context) (any, error) { return s.Inventory.Node(ctx, node.Name) }},
+		{"Kubernetes", s.Kube != nil, func(ctx context.Context) (any, error) { return s.Kube.Node(ctx, node.Name) }},
+		{"etcd", p.facts.Etcd != nil, func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) }},
+		{"CFS", p.facts.uses(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
+		{"the backup store", p.facts.Backup != "", func(ctx context.Context) (any, error) {
+			return s.Backups.List(ctx, p.facts.Backup)
+		}},
+	} {
+		if !probe.isUsed {
+			continue
+		}
+		within, cancel := context.WithTimeout(ctx, time.Minute)
+		_, err := probe.ask(within)
+		cancel()
+		if lifecycle.KindOf(err).Temporary() {
+			return step.AsTemporary(fmt.Errorf("%s does not answer: %w", probe.name, err))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,38 @@
+package ncn
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// Timeouts limit the waits of a site. Values of 0 or less select the default. A limit in a [Spec]
+// wins over the site's. A resumed run has the limits of the site that resumes it.
+type Timeouts struct {
+	// Boot limits each wait for a node that boots: until it has fetched its boot script, is up, and is
+	// back. Default: 30 minutes.
+	Boot time.Duration
+	// Drain limits the eviction of a node's pods. Default: 15 minutes.
+	Drain time.Duration
+	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
+	Capacity time.Duration
+	// Services limits each wait for Postgres, etcd pods, key pods, projection and Ceph. Default: 15
+	// minutes, and 20 for Ceph.
+	Services time.Duration
+	// Configuration limits each wait for CFS. Default: 4 hours.
+	Configuration time.Duration
+	// Validation is the time in which failed tests are retried. Default: 1 hour.
+	Validation time.Duration
+	// Outage limits the wait for BSS, Kubernetes, etcd, CFS or the backup store, when one of them stops
+	// answering after a node was erased. The run then stops, and stays open. Default: 24 hours.
+	Outage time.Duration
+}
+
+func (t Timeouts) boot() time.Duration { return cmp.Or(max(t.Boot, 0), step.BootTimeout) }
+
+func (t Timeouts) outage() time.Duration { return cmp.Or(max(t.Outage, 0), 24*time.Hour) }
+
+func (t Timeouts) ofSteps() step.Timeouts {
+	return step.Timeouts{Capacity: t.Capacity, Services: t.Services, Configuration: t.Configuration}
+}
