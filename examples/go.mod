@@ -5,10 +5,8 @@ go 1.26.0
 require (
 	filippo.io/age v1.3.2
 	github.com/alecthomas/kong v1.17.0
-	github.com/coreos/go-oidc/v3 v3.22.0
 	github.com/getkin/kin-openapi v0.154.0
 	github.com/go-jose/go-jose/v4 v4.1.9
-	github.com/google/jsonschema-go v0.4.3
 	github.com/google/rpmpack v0.7.1
 	github.com/ncnkit/lifecycle v0.1.0
 	github.com/rogpeppe/go-internal v1.16.0

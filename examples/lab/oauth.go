@@ -86,7 +86,7 @@ site: %s
 listen: 127.0.0.1:8080
 docs: .
 tokens:
-  issuer: %[2]s
+  issuers: ["%[2]s"]
   audience: %[3]s
   keys: %[2]s/oauth/keys
   url: %[2]s/oauth/token

@@ -23,6 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/examples/server/bearer"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
@@ -197,11 +198,16 @@ func readEffects(t *testing.T, l *lab.Lab, s *site.Site, before []lab.Node) effe
 
 // requestOverHTTP starts a server, sends the request, and waits for the job that it makes.
 func requestOverHTTP(t *testing.T, l *lab.Lab, s *site.Site, c scenario) outcome {
-	var config struct{ Tokens api.Tokens }
+	var config struct {
+		Tokens struct {
+			bearer.Config
+			URL string
+		}
+	}
 	text, err := os.ReadFile(l.ServerFile())
 	require.NoError(t, err)
 	require.NoError(t, yaml.Unmarshal(text, &config))
-	server := api.New(api.Config{Site: s.NCN, Jobs: s.Jobs(), Tokens: config.Tokens})
+	server := api.New(api.Config{Site: s.NCN, Jobs: s.Jobs(), Authorize: bearer.New(config.Tokens.Config).Authorize})
 	ctx, stop := context.WithCancel(t.Context())
 	var serving sync.WaitGroup
 	defer serving.Wait()

@@ -14,33 +14,21 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"log"
 	"log/slog"
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"sync"
 	"time"
-
-	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/site"
 )
-
-// config is the content of the server's file. Relative paths in the file start at the directory of the file.
-type config struct {
-	Site       string         `json:"site"`
-	Listen     string         `json:"listen"` // a gateway in front of it ends TLS
-	Tokens     api.Tokens     `json:"tokens"`
-	GlobalData map[string]any `json:"globalData,omitempty"`
-	Docs       string         `json:"docs,omitempty"`
-	Boot       *site.Boot     `json:"boot,omitempty"` // nil: nodes that boot are not served
-}
 
 func main() {
 	if len(os.Args) != 2 {
@@ -52,33 +40,6 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-}
-
-func load(path string) (c config, err error) {
-	text, err := os.ReadFile(path)
-	if err == nil {
-		err = yaml.UnmarshalStrict(text, &c)
-	}
-	if err != nil {
-		return c, lifecycle.Errorf(lifecycle.Invalid, "server", "", "%s: %w", path, err)
-	}
-	for _, v := range []struct{ name, value string }{
-		{"site", c.Site}, {"listen", c.Listen}, {"tokens.issuer", c.Tokens.Issuer}, {"tokens.audience", c.Tokens.Audience}, {"tokens.keys", c.Tokens.Keys},
-	} {
-		if v.value == "" {
-			return c, lifecycle.Errorf(lifecycle.Invalid, "server", "", "%s: %s is missing", path, v.name)
-		}
-	}
-	paths := []*string{&c.Site, &c.Docs}
-	if c.Boot != nil {
-		paths = append(paths, &c.Boot.Root, &c.Boot.Nodes, &c.Boot.Password)
-	}
-	for _, p := range paths {
-		if *p != "" && !filepath.IsAbs(*p) {
-			*p = filepath.Join(filepath.Dir(path), *p)
-		}
-	}
-	return c, nil
 }
 
 // serve serves until somebody interrupts the program. Jobs then stop at their next safe point, and continue when the server is
@@ -99,8 +60,17 @@ func serve(ctx context.Context, path string, stop lifecycle.Option) error {
 			logs.Info("job", "run", e.Run, "event", e.String())
 		}
 	})
+	tokens, err := c.Tokens.newVerifier(logs)
+	if err != nil {
+		return err
+	}
+	tlsConfig, err := c.TLS.load(logs)
+	if err != nil {
+		return err
+	}
 	s := api.New(api.Config{
-		Site: place.NCN, Jobs: place.Jobs(stop, tell), Tokens: c.Tokens, GlobalData: c.GlobalData, Docs: c.Docs, Log: logs,
+		Site: place.NCN, Jobs: place.Jobs(stop, tell), Authorize: tokens.Authorize, TokenURL: c.Tokens.URL,
+		BasePath: c.BasePath, GlobalData: c.GlobalData, Docs: c.Docs, Log: logs,
 	})
 	if err := s.Check(ctx); errors.Is(err, lifecycle.Invalid) {
 		return err
@@ -118,7 +88,7 @@ func serve(ctx context.Context, path string, stop lifecycle.Option) error {
 		}
 	})
 	api := &http.Server{
-		Addr: c.Listen, Handler: s.Handler(),
+		Addr: c.Listen, Handler: s.Handler(), TLSConfig: tlsConfig,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10,
 	}
 	if err := web.listen(api); err != nil {
@@ -155,6 +125,11 @@ func (l *listeners) listen(srv *http.Server) error {
 	if err != nil {
 		return lifecycle.Errorf(lifecycle.Unavailable, "server", "", "listen on %s: %w", srv.Addr, err)
 	}
+	scheme := "http"
+	if srv.TLSConfig != nil {
+		scheme, listener = "https", tls.NewListener(listener, srv.TLSConfig)
+	}
+	srv.ErrorLog = slog.NewLogLogger(l.log.Handler(), slog.LevelInfo)
 	srv.BaseContext = func(net.Listener) context.Context { return l.ctx }
 	l.work.Go(func() {
 		if err := srv.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
@@ -162,7 +137,7 @@ func (l *listeners) listen(srv *http.Server) error {
 		}
 	})
 	l.atEnd(srv.Shutdown)
-	l.log.Info("serving", "url", "http://"+listener.Addr().String())
+	l.log.Info("serving", "url", scheme+"://"+listener.Addr().String())
 	return nil
 }
 
@@ -188,5 +163,14 @@ func (l *listeners) boot(b site.Boot) error {
 	l.work.Go(func() { _ = nodes.Run(l.ctx, 2*time.Second) }) // reads files again that change, until ctx ends
 	server := bootsrv.New(cfg)
 	l.atEnd(server.Close)
-	return l.listen(server.HTTPServer(b.Listen))
+	srv, document := server.HTTPServer(b.Listen), api.BootOpenAPI()
+	// A ServeMux would clean and decode paths that bootsrv must see as they were sent.
+	srv.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet && r.URL.Path == "/openapi.json" {
+			document.ServeHTTP(w, r)
+			return
+		}
+		server.ServeHTTP(w, r)
+	})
+	return l.listen(srv)
 }

@@ -25,6 +25,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/examples/server/bearer"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -50,12 +51,16 @@ func newIssuer(t testing.TB) *issuer {
 	i.world = fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1, Compute: 1})
 	n := i.world.Site()
 	i.server = api.New(api.Config{
-		Site:   n,
-		Jobs:   site.NewJobs(n, crus.Session{Groups: i.world.Groups(), Boot: i.world.BOS(), WLM: i.world.Slurm()}, maintenance.Config{}),
-		Tokens: api.Tokens{Issuer: "https://idp.test", Audience: "lifecycle", Keys: web.URL, URL: "https://idp.test/token"},
-		Log:    slog.New(slog.NewTextHandler(i.log, nil)),
+		Site:      n,
+		Jobs:      site.NewJobs(n, crus.Session{Groups: i.world.Groups(), Boot: i.world.BOS(), WLM: i.world.Slurm()}, maintenance.Config{}),
+		Authorize: trustKeysAt(web.URL), TokenURL: "https://idp.test/token",
+		Log: slog.New(slog.NewTextHandler(i.log, nil)),
 	})
 	return i
+}
+
+func trustKeysAt(url string) api.Authorizer {
+	return bearer.New(bearer.Config{Issuers: []string{"https://idp.test"}, Audience: "lifecycle", Keys: url}).Authorize
 }
 
 type claims struct {
@@ -172,7 +177,7 @@ func TestSessionsNameWhoAsked(t *testing.T) {
 // A token that cannot be checked is not the client's fault.
 func TestIssuerIsAway(t *testing.T) {
 	i := newIssuer(t)
-	s := api.New(api.Config{Site: i.server.Site, Jobs: i.server.Jobs, Tokens: api.Tokens{Issuer: "https://idp.test", Audience: "lifecycle", Keys: "http://127.0.0.1:1/"}})
+	s := api.New(api.Config{Site: i.server.Site, Jobs: i.server.Jobs, Authorize: trustKeysAt("http://127.0.0.1:1/")})
 	req := httptest.NewRequest(http.MethodGet, "/ncn/reboot", nil)
 	req.Header.Set("Authorization", "Bearer "+i.admin(t))
 	w := httptest.NewRecorder()

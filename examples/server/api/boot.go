@@ -2,33 +2,66 @@ package api
 
 import (
 	"net/http"
+	"reflect"
 
 	"github.com/ncnkit/lifecycle"
 )
 
-// bootTime returns the contract of the boot-time endpoints, for the OpenAPI document only: package bootsrv serves the
-// endpoints.
+// BootOpenAPI returns a handler that answers with the OpenAPI document of the boot-time endpoints.
+// Package bootsrv serves these endpoints, on a listener of their own.
+func BootOpenAPI() http.Handler {
+	return serveDocument(func() object { return describeContracts("lifecycle boot-time endpoints", "/", bootTime()) })
+}
+
+// file stands for a reply that is a file of any type.
+type file struct{}
+
+var fileType = reflect.TypeFor[file]()
+
+// PasswordRequest is the body of POST /install/password.
+type PasswordRequest struct {
+	Password string `json:"admin_pass"`
+}
+
+// InstallResult is the reply of /install/password and /install/repo.
+type InstallResult struct {
+	Success bool           `json:"success"`
+	Data    map[string]any `json:"data,omitempty"`
+}
+
 func bootTime() Contract {
-	const ok = http.StatusOK
-	get := func(path, summary string) Route {
-		return Route{Method: "GET", Path: path, Code: ok, Summary: summary}
+	get := func(id, path, summary string, parameters ...parameter) Route {
+		return Route{id, "GET", path, nil, http.StatusOK, summary, Handler{reply: fileType, parameters: parameters}}
 	}
 	const download = "/install/client/download/"
+	types := stringSchema("rpm", "deb", "tar", "tgz", "tar.gz")
+	arches := stringSchema("x86_64", "amd64", "aarch64", "arm64", "aarm64")
+	pkg, arch := parameter{"pkg", "The packaging system.", types}, parameter{"arch", "The architecture.", arches}
+	pkgType, pkgArch := parameter{"pkgtype", pkg.description, types}, parameter{"pkgarch", arch.description, arches}
+	result := reflect.TypeFor[InstallResult]()
 	return Contract{
-		Title: "Boot-time endpoints, on a listener of their own", Prefix: "/api/v1",
-		Codes: map[lifecycle.Kind]int{lifecycle.Invalid: 400, lifecycle.Denied: 403, lifecycle.NotFound: 404, lifecycle.Unavailable: 503},
+		Title: "Boot", Description: "Files for nodes that boot.", Prefix: "/api/v1",
+		Codes: map[lifecycle.Kind]int{
+			lifecycle.Invalid: 400, lifecycle.Denied: 403, lifecycle.NotFound: 404, lifecycle.Unavailable: 503,
+		},
+		Problem: func(code int, err error) (int, any) { return code, err.Error() }, ProblemType: "*/*",
 		Routes: []Route{
-			get("/kickstart/{name}", "A kickstart file"),
-			get("/ztp/script", "The ZTP script of the node that asks"),
-			get("/ignition/bin", "The Ignition binary"),
-			get("/ignition/{uid}", "The Ignition config of a node"),
-			get("/install/head/scyld-install", "A script that joins a head node"),
-			{Method: "POST", Path: "/install/password", Code: ok, Summary: "Check the password of the database"},
-			get("/install/repo", "The repository configuration for another head node"),
-			get("/install/client/installer", "A script that installs the client packages"),
-			get(download+"{pkgname}", "A client package"),
-			get(download+"{pkgtype}/{pkgname}", "A client package of that type"),
-			get(download+"{pkgtype}/{pkgarch}/{pkgname}", "A client package of that type and architecture"),
+			get("getKickstart", "/kickstart/{name}", "Get a kickstart file"),
+			get("getZTPScript", "/ztp/script", "Get the ZTP script of the node that asks"),
+			get("getIgnitionBinary", "/ignition/bin", "Get the Ignition binary", arch),
+			get("getIgnitionConfig", "/ignition/{uid}", "Get the Ignition config of a node"),
+			get("getHeadInstaller", "/install/head/scyld-install", "Get a script that joins a head node"),
+			{"checkPassword", "POST", "/install/password", nil, http.StatusOK, "Check the password of the database",
+				Handler{request: reflect.TypeFor[PasswordRequest](), reply: result, otherCode: http.StatusUnauthorized}},
+			{"getRepository", "GET", "/install/repo", nil, http.StatusOK,
+				"Get the repository configuration for another head node", Handler{reply: result}},
+			get("getClientInstaller", "/install/client/installer", "Get a script that installs the client packages",
+				parameter{"cpu", arch.description, arches}, pkg,
+				parameter{"os", "rhel, debian, cumulus or sonic, also with a version: rhel8.", stringSchema()}),
+			get("getPackage", download+"{pkgname}", "Get a client package", pkg, arch),
+			get("getPackageOfType", download+"{pkgtype}/{pkgname}", "Get a client package of a type", pkgType, arch),
+			get("getPackageOfTypeAndArch", download+"{pkgtype}/{pkgarch}/{pkgname}",
+				"Get a client package of a type and an architecture", pkgType, pkgArch),
 		},
 	}
 }

@@ -16,17 +16,21 @@ import (
 //   - GET needs the scope read or admin, everything else admin.
 func (s *Server) crus() Contract {
 	return Contract{
-		Title: "Compute rolling upgrades", Prefix: "/apis/crus",
+		Title: "CRUS", Description: "Rolling upgrades of compute nodes.", Prefix: "/apis/crus",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Precondition: 422, lifecycle.Conflict: 422,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Problem: crusProblem, ProblemType: "application/problem+json",
 		Routes: []Route{
-			{"POST", "/session", admin, http.StatusCreated, "Create a session", Handle(s.createUpgrade)},
-			{"GET", "/session", reader, http.StatusOK, "List sessions", Handle(s.listUpgrades)},
-			{"GET", "/session/{upgrade_id}", reader, http.StatusOK, "Retrieve session details by id", Handle(s.getUpgrade)},
-			{"DELETE", "/session/{upgrade_id}", admin, http.StatusOK, "Delete session by id", Handle(s.deleteUpgrade)},
+			{"createCrusSession", "POST", "/session", admin, http.StatusCreated,
+				"Create a session", Handle(s.createUpgrade)},
+			{"listCrusSessions", "GET", "/session", reader, http.StatusOK,
+				"List sessions", Handle(s.listUpgrades)},
+			{"getCrusSession", "GET", "/session/{upgrade_id}", reader, http.StatusOK,
+				"Retrieve session details by id", Handle(s.getUpgrade)},
+			{"deleteCrusSession", "DELETE", "/session/{upgrade_id}", admin, http.StatusOK,
+				"Delete session by id", Handle(s.deleteUpgrade)},
 		},
 	}
 }

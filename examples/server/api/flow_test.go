@@ -221,7 +221,7 @@ func TestLibraryDrivesJobsOfTheServer(t *testing.T) {
 	i := newIssuer(t)
 	c := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	n := c.Site()
-	server := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{}), Tokens: i.server.Tokens})
+	server := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize})
 	req, w := httptest.NewRequest(http.MethodPost, "/ncn/ncn-w001/backup", nil), httptest.NewRecorder()
 	req.Header.Set("Authorization", "Bearer "+i.admin(t))
 	req.Header.Set("Prefer", "respond-async")

@@ -15,7 +15,7 @@ import (
 
 // jobs returns the jobs, with the sender and the ID of the request for their records.
 func (s *Server) jobs(c *Call) *job.Service {
-	return s.Jobs.With(lifecycle.WithActor(c.Actor), lifecycle.WithRequestID(c.ID))
+	return s.Jobs.With(lifecycle.WithActor(c.Caller.Name), lifecycle.WithRequestID(c.ID))
 }
 
 // runOnNode runs an operation on the node that the path names. The reply is "ok" when the job has
@@ -34,7 +34,7 @@ func (s *Server) runOnNode(c *Call, spec ncn.Spec) (string, error) {
 	status, err := s.Jobs.Wait(c.Context(), id)
 	switch {
 	case c.Context().Err() != nil:
-		return "", lifecycle.Unavailable.Errorf("the operation continues, and GET /operations/%s tells its end", id)
+		return "", lifecycle.Unavailable.Errorf("the operation continues, and GET %s/operations/%s tells its end", c.prefix, id)
 	case errors.Is(err, lifecycle.NotFound): // an unknown job, but no unknown node
 		return "", lifecycle.Internal.Errorf("operation %s was canceled and deleted; look at the node", id)
 	case err != nil:
@@ -78,11 +78,11 @@ func (s *Server) createJob(op ncn.Op) Handler {
 		if in.DryRun {
 			status, err := s.Jobs.DryRun(c.Context(), spec)
 			err = cmp.Or(err, asServerError(status.Err()))
-			c.Code, status.State, status.Labels = http.StatusOK, "dry run", in.Labels
+			c.Code, status.State, status.Labels = http.StatusOK, dryRunState, in.Labels
 			return status, err
 		}
 		return s.submit(c, "/ncn/"+string(op), spec, job.WithLabels(in.Labels))
-	})
+	}).alsoAnswers(http.StatusOK)
 }
 
 // submit answers 202, with the job's address below path.
@@ -177,5 +177,6 @@ func (s *Server) controlJob(op ncn.Op) Handler {
 			err = lifecycle.NotFound.Errorf("a job has no action %.40q; use retry, rerun, pause or resume", action)
 		}
 		return "ok", err
-	})
+	}).alsoAnswers(http.StatusAccepted).with(
+		parameter{"action", "Only rerun makes a new job, and answers 202.", stringSchema("retry", "rerun", "pause", "resume")})
 }

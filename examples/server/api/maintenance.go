@@ -16,21 +16,28 @@ import (
 //     may be missing.
 //   - A session that runs, or waits for its time, cannot be changed: 409. Errors in the body are 422.
 //   - While a session has a host, another one for that host at the same time is 409. An equal one joins it.
-//   - GET /v1/maintenance/{session_id}/detail has the steps of each host.
+//   - GET /v1/maintenance/{session_id}/detail has the steps of each host. Only the scope admin
+//     sees the metadata of the session and of its actions.
 func (s *Server) maintenance() Contract {
 	return Contract{
-		Title: "Maintenance sessions",
+		Title: "Maintenance", Description: "Sessions that run plug-ins on hosts.",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 422, lifecycle.Precondition: 422, lifecycle.Conflict: 409,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Routes: []Route{
-			{"POST", "/v1/maintenance", admin, 200, "Create maintenance session", Handle(s.createSession)},
-			{"GET", "/v1/maintenance", reader, 200, "Get maintenance sessions", Handle(s.listSessions)},
-			{"GET", "/v1/maintenance/{session_id}", reader, 200, "Get maintenance session", Handle(s.getSession)},
-			{"GET", "/v1/maintenance/{session_id}/detail", reader, 200, "Get the steps of a maintenance session", Handle(s.sessionDetail)},
-			{"PUT", "/v1/maintenance/{session_id}", admin, 200, "Update and continue a failed maintenance session", optional(s.updateSession)},
-			{"DELETE", "/v1/maintenance/{session_id}", admin, 200, "Delete maintenance session", Handle(s.deleteSession)},
+			{"createMaintenance", "POST", "/v1/maintenance", admin, 200,
+				"Create maintenance session", Handle(s.createSession)},
+			{"listMaintenances", "GET", "/v1/maintenance", reader, 200,
+				"Get maintenance sessions", Handle(s.listSessions)},
+			{"getMaintenance", "GET", "/v1/maintenance/{session_id}", reader, 200,
+				"Get maintenance session", Handle(s.getSession)},
+			{"getMaintenanceDetail", "GET", "/v1/maintenance/{session_id}/detail", reader, 200,
+				"Get the steps of a maintenance session", Handle(s.sessionDetail)},
+			{"updateMaintenance", "PUT", "/v1/maintenance/{session_id}", admin, 200,
+				"Update and continue a failed maintenance session", optional(s.updateSession)},
+			{"deleteMaintenance", "DELETE", "/v1/maintenance/{session_id}", admin, 200,
+				"Delete maintenance session", Handle(s.deleteSession)},
 		},
 	}
 }
@@ -45,8 +52,7 @@ type SessionIDs struct {
 	IDs []string `json:"session_id"`
 }
 
-// SessionState is where a session stands: MAINTENANCE, START_MAINTENANCE, MAINTENANCE_COMPLETE, MAINTENANCE_DONE or
-// MAINTENANCE_FAILED.
+// SessionState is where a session stands: a result of [maintenance.StateOf].
 type SessionState struct {
 	State string `json:"state"`
 }
@@ -93,7 +99,13 @@ func (s *Server) sessionDetail(c *Call, _ None) (SessionDetail, error) {
 	if err == nil {
 		status, err = s.Jobs.Describe(c.Context(), status.ID)
 	}
-	status.Spec = nil // it has the whole URLs of downloads
+	status.Spec = nil // has the metadata, and the whole URLs of downloads
+	if !c.Caller.hasScope(Admin) {
+		session.Metadata = nil
+		for i := range session.Actions {
+			session.Actions[i].Metadata = nil
+		}
+	}
 	return SessionDetail{status.ID, maintenance.StateOf(status), session.Redacted(), status}, err
 }
 

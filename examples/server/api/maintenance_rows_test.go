@@ -125,7 +125,7 @@ func (r *rig) sessionEnded(t require.TestingT, s *session) (d api.SessionDetail)
 		return json.Unmarshal([]byte(got.body), &now) == nil && (now.State == "MAINTENANCE_DONE" || now.State == "MAINTENANCE_FAILED")
 	}, time.Minute, 10*time.Millisecond)
 	s.states = append(s.states, now.State)
-	s.detail = r.send(r.read, "GET", "/v1/maintenance/"+s.id+"/detail", "").body
+	s.detail = r.send(r.admin, "GET", "/v1/maintenance/"+s.id+"/detail", "").body
 	require.NoError(t, json.Unmarshal([]byte(s.detail), &d))
 	return d
 }

@@ -13,11 +13,6 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-var (
-	admin  = []string{"admin"}
-	reader = []string{"admin", "read"}
-)
-
 // ncn is the NCN lifecycle API. Where its document is silent or contradicts itself:
 //   - The inventory says which role a node has. An unknown node is 404.
 //   - A storage node has no member of etcd: 400.
@@ -27,39 +22,65 @@ var (
 //     node is off, reboot it first.
 func (s *Server) ncn() Contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
+	nodeClass := parameter{"type", "The class of nodes.", stringSchema("kubernetes", "master", "worker", "storage")}
 	return Contract{
-		Title: "NCN lifecycle", Prefix: "/apis/nls/v1",
+		Title: "NCN", Description: "The lifecycle of management nodes.", Prefix: "/apis/nls/v1",
 		Codes: map[lifecycle.Kind]int{
 			lifecycle.Invalid: 400, lifecycle.Precondition: 400, lifecycle.Conflict: 400,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Routes: []Route{
-			{"PUT", "/etcd/{hostname}/prepare", admin, ok, "Prepare baremetal etcd for a master node to rejoin", s.operation(ncn.OpPrepareEtcd)},
-			{"POST", "/kubernetes/{hostname}/pre-rebuild", admin, ok, "Kubernetes node pre rebuild action", s.operation(ncn.OpPreRebuild)},
-			{"POST", "/kubernetes/{hostname}/drain", admin, ok, "Drain a Kubernetes node", s.operation(ncn.OpDrain)},
-			{"POST", "/kubernetes/{hostname}/post-rebuild", admin, ok, "Kubernetes node post rebuild action", s.operation(ncn.OpPostRebuildKube)},
-			{"POST", "/ncn/{hostname}/backup", admin, ok, "Create a NCN backup", s.operation(ncn.OpBackup)},
-			{"POST", "/ncn/{hostname}/wipe", admin, ok, "Perform disk wipe on a NCN", s.operation(ncn.OpWipe)},
-			{"PUT", "/ncn/{hostname}/boot-parameters", admin, ok, "Set boot parameters before reboot a NCN", later(s.setBootParameters)},
-			{"POST", "/ncn/{hostname}/reboot", admin, ok, "Perform reboot on a NCN", s.operation(ncn.OpReboot)},
-			{"POST", "/ncn/{hostname}/restore", admin, ok, "Restore a NCN backup", s.operation(ncn.OpRestore)},
-			{"POST", "/ncn/{hostname}/post-rebuild", admin, ok, "Perform post rebuild action on a NCN", later(s.postRebuild)},
-			{"POST", "/ncn/{hostname}/validate", reader, ok, "Perform validation on a NCN", s.operation(ncn.OpValidate)},
-			{"POST", "/ncn/{type}/post-upgrade", admin, accepted, "Perform post upgrade actions", Handle(s.postUpgrade)},
+			{"prepareEtcd", "PUT", "/etcd/{hostname}/prepare", admin, ok,
+				"Prepare baremetal etcd for a master node to rejoin", s.operation(ncn.OpPrepareEtcd)},
+			{"preRebuildKubernetes", "POST", "/kubernetes/{hostname}/pre-rebuild", admin, ok,
+				"Kubernetes node pre rebuild action", s.operation(ncn.OpPreRebuild)},
+			{"drainNode", "POST", "/kubernetes/{hostname}/drain", admin, ok,
+				"Drain a Kubernetes node", s.operation(ncn.OpDrain)},
+			{"postRebuildKubernetes", "POST", "/kubernetes/{hostname}/post-rebuild", admin, ok,
+				"Kubernetes node post rebuild action", s.operation(ncn.OpPostRebuildKube)},
+			{"backupNode", "POST", "/ncn/{hostname}/backup", admin, ok,
+				"Create a NCN backup", s.operation(ncn.OpBackup)},
+			{"wipeNode", "POST", "/ncn/{hostname}/wipe", admin, ok,
+				"Perform disk wipe on a NCN", s.operation(ncn.OpWipe)},
+			{"setBootParameters", "PUT", "/ncn/{hostname}/boot-parameters", admin, ok,
+				"Set boot parameters before reboot a NCN", later(s.setBootParameters)},
+			{"rebootNode", "POST", "/ncn/{hostname}/reboot", admin, ok,
+				"Perform reboot on a NCN", s.operation(ncn.OpReboot)},
+			{"restoreNode", "POST", "/ncn/{hostname}/restore", admin, ok,
+				"Restore a NCN backup", s.operation(ncn.OpRestore)},
+			{"postRebuildNode", "POST", "/ncn/{hostname}/post-rebuild", admin, ok,
+				"Perform post rebuild action on a NCN", later(s.postRebuild)},
+			{"validateNode", "POST", "/ncn/{hostname}/validate", reader, ok,
+				"Perform validation on a NCN", s.operation(ncn.OpValidate)},
+			{"postUpgrade", "POST", "/ncn/{type}/post-upgrade", admin, accepted,
+				"Perform post upgrade actions", Handle(s.postUpgrade).with(nodeClass)},
 
-			{"POST", "/ncn/reboot", admin, accepted, "Reboot nodes", s.createJob(ncn.OpReboot)},
-			{"GET", "/ncn/reboot", reader, ok, "List reboot jobs", s.listJobs(ncn.OpReboot)},
-			{"GET", "/ncn/reboot/{reboot_job_id}", reader, ok, "Get status of a reboot job", s.getJob(ncn.OpReboot)},
-			{"DELETE", "/ncn/reboot/{reboot_job_id}", admin, ok, "Delete a reboot job", s.deleteJob(ncn.OpReboot)},
-			{"POST", "/ncn/reboot/{reboot_job_id}/{action}", admin, ok, "Retry, rerun, pause or resume a reboot job", s.controlJob(ncn.OpReboot)},
-			{"POST", "/ncn/rebuild", admin, accepted, "Rebuild nodes", s.createJob(ncn.OpRebuild)},
-			{"GET", "/ncn/rebuild", reader, ok, "List rebuild jobs", s.listJobs(ncn.OpRebuild)},
-			{"GET", "/ncn/rebuild/{rebuild_job_id}", reader, ok, "Get status of a rebuild job", s.getJob(ncn.OpRebuild)},
-			{"DELETE", "/ncn/rebuild/{rebuild_job_id}", admin, ok, "Delete a rebuild job. A node that it has erased stays cordoned until a new rebuild job ends", s.deleteJob(ncn.OpRebuild)},
-			{"POST", "/ncn/rebuild/{rebuild_job_id}/{action}", admin, ok, "Retry, rerun, pause or resume a rebuild job", s.controlJob(ncn.OpRebuild)},
+			{"createRebootJob", "POST", "/ncn/reboot", admin, accepted,
+				"Reboot nodes", s.createJob(ncn.OpReboot)},
+			{"listRebootJobs", "GET", "/ncn/reboot", reader, ok,
+				"List reboot jobs", s.listJobs(ncn.OpReboot)},
+			{"getRebootJob", "GET", "/ncn/reboot/{reboot_job_id}", reader, ok,
+				"Get status of a reboot job", s.getJob(ncn.OpReboot)},
+			{"deleteRebootJob", "DELETE", "/ncn/reboot/{reboot_job_id}", admin, ok,
+				"Delete a reboot job", s.deleteJob(ncn.OpReboot)},
+			{"controlRebootJob", "POST", "/ncn/reboot/{reboot_job_id}/{action}", admin, ok,
+				"Retry, rerun, pause or resume a reboot job", s.controlJob(ncn.OpReboot)},
+			{"createRebuildJob", "POST", "/ncn/rebuild", admin, accepted,
+				"Rebuild nodes", s.createJob(ncn.OpRebuild)},
+			{"listRebuildJobs", "GET", "/ncn/rebuild", reader, ok,
+				"List rebuild jobs", s.listJobs(ncn.OpRebuild)},
+			{"getRebuildJob", "GET", "/ncn/rebuild/{rebuild_job_id}", reader, ok,
+				"Get status of a rebuild job", s.getJob(ncn.OpRebuild)},
+			{"deleteRebuildJob", "DELETE", "/ncn/rebuild/{rebuild_job_id}", admin, ok,
+				"Delete a rebuild job. A node that it has erased stays cordoned until a new rebuild job ends",
+				s.deleteJob(ncn.OpRebuild)},
+			{"controlRebuildJob", "POST", "/ncn/rebuild/{rebuild_job_id}/{action}", admin, ok,
+				"Retry, rerun, pause or resume a rebuild job", s.controlJob(ncn.OpRebuild)},
 
-			{"GET", "/operations/{id}", reader, ok, "Get status of an operation that was answered with 202", s.getJob("")},
-			{"DELETE", "/operations/{id}", admin, ok, "Cancel an operation", s.deleteJob("")},
+			{"getOperation", "GET", "/operations/{id}", reader, ok,
+				"Get status of an operation that was answered with 202", s.getJob("")},
+			{"cancelOperation", "DELETE", "/operations/{id}", admin, ok,
+				"Cancel an operation", s.deleteJob("")},
 		},
 	}
 }
@@ -77,7 +98,7 @@ type ImageObject struct {
 
 func later[In any](f func(*Call, In) (string, error)) Handler {
 	h := Handle(f)
-	h.later = true
+	h.later, h.otherCode = true, http.StatusAccepted
 	return h
 }
 

@@ -1,99 +1,141 @@
 package api
 
 import (
-	"encoding/json"
+	"cmp"
 	"maps"
 	"net/http"
-	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
+
 	"strings"
 
-	"github.com/google/jsonschema-go/jsonschema"
-
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/maintenance"
 )
 
 type object = map[string]any
 
-// openAPI describes the contracts in OpenAPI 3.1, by the Go types that the handlers use.
-func (s *Server) openAPI() any {
-	paths := object{}
-	for _, c := range append(s.Contracts(), bootTime()) {
+// securityScheme has the name that the NCN lifecycle API gave it.
+const securityScheme = "OAuth2Application"
+
+// openAPI describes the server's routes.
+func (s *Server) openAPI() object {
+	document := describeContracts("lifecycle", cmp.Or(s.BasePath, "/"), s.Contracts()...)
+	scheme := object{"type": "http", "scheme": "bearer"}
+	if s.TokenURL != "" {
+		scheme = object{"type": "oauth2", "flows": object{"clientCredentials": object{
+			"tokenUrl": s.TokenURL,
+			"scopes": object{
+				Admin: "Grants read and write access to administrative information", Read: "Grants read access",
+			},
+		}}}
+	}
+	document["components"].(object)["securitySchemes"] = object{securityScheme: scheme}
+	return document
+}
+
+// describeContracts returns an OpenAPI document, by the Go types that the handlers use. The version
+// is 3.0, because several generators of clients cannot read 3.1.
+func describeContracts(title, server string, contracts ...Contract) object {
+	paths, named := map[string]object{}, schemas{}
+	var tags []object
+	for _, c := range contracts {
+		description := c.Description
+		if c.Prefix != "" {
+			description += " Also served below " + c.Prefix + "."
+		}
+		tags = append(tags, object{"name": c.Title, "description": description})
 		for _, r := range c.Routes {
-			item, ok := paths[r.Path].(object)
-			if !ok {
-				item = object{"servers": []object{{"url": "/"}, {"url": "/" + strings.TrimPrefix(c.Prefix, "/")}}}
-				paths[r.Path] = item
+			if paths[r.Path] == nil {
+				paths[r.Path] = object{}
 			}
-			item[strings.ToLower(r.Method)] = c.operation(r)
+			paths[r.Path][strings.ToLower(r.Method)] = c.describeRoute(r, named)
 		}
 	}
+	license := object{"name": "Apache-2.0", "url": "https://www.apache.org/licenses/LICENSE-2.0"}
 	return object{
-		"openapi": "3.1.0",
-		"info":    object{"title": "lifecycle", "version": "1.0.0", "license": object{"name": "Apache-2.0", "identifier": "Apache-2.0"}},
-		"paths":   paths,
-		"components": object{"securitySchemes": object{"OAuth2Application": object{
-			"type": "oauth2",
-			"flows": object{"clientCredentials": object{"tokenUrl": s.Tokens.URL, "scopes": object{
-				"admin": "Grants read and write access to administrative information", "read": "Grants read access",
-			}}},
-		}}},
+		"openapi": "3.0.3", "info": object{"title": title, "version": "1.0.0", "license": license},
+		"servers": []object{{"url": server}}, "tags": tags, "paths": paths, "components": object{"schemas": named},
 	}
 }
 
-var parameter = regexp.MustCompile(`\{(\w+)\}`)
-
-func (c *Contract) operation(r Route) object {
-	op := object{"summary": r.Summary, "tags": []string{c.Title}}
-	var parameters []object
-	for _, m := range parameter.FindAllStringSubmatch(r.Path, -1) {
-		parameters = append(parameters, object{"name": m[1], "in": "path", "required": true, "schema": object{"type": "string"}})
+func (c *Contract) describeRoute(r Route, named schemas) object {
+	security := []object{}
+	for _, scope := range r.Scopes {
+		security = append(security, object{securityScheme: []string{scope}})
 	}
-	if parameters != nil {
-		op["parameters"] = parameters
+	op := object{
+		"operationId": r.ID, "summary": r.Summary, "tags": []string{c.Title}, "security": security,
+		"parameters": describeParameters(r), "responses": c.describeResponses(r, named),
 	}
-	if r.Handler.request != nil {
-		op["requestBody"] = object{"required": !r.Handler.optional, "content": content("application/json", r.Handler.request)}
-	}
-	responses := object{strconv.Itoa(r.Code): response(r.Code, "application/json", r.Handler.reply)}
-	if r.Handler.later {
-		responses["202"] = response(202, "application/json", r.Handler.reply)
-	}
-	_, problem := c.problem(lifecycle.Internal)
-	for _, code := range append(slices.Collect(maps.Values(c.Codes)), http.StatusInternalServerError) {
-		responses[strconv.Itoa(code)] = response(code, c.problemType(), reflect.TypeOf(problem))
-	}
-	op["responses"] = responses
-	if len(r.Scopes) > 0 {
-		var either []object
-		for _, scope := range r.Scopes {
-			either = append(either, object{"OAuth2Application": []string{scope}})
-		}
-		op["security"] = either
+	if h := r.Handler; h.request != nil {
+		op["requestBody"] = object{"required": !h.optional, "content": content("application/json", named.of(h.request))}
 	}
 	return op
 }
 
-func response(code int, media string, body reflect.Type) object {
-	r := object{"description": http.StatusText(code)}
-	if body != nil {
-		r["content"] = content(media, body)
-	}
-	return r
+// parameter is a parameter of a route, in the path or in the query.
+type parameter struct {
+	name, description string
+	schema            object
 }
 
-func content(media string, body reflect.Type) object {
-	schema, err := jsonschema.ForType(body, &jsonschema.ForOptions{TypeSchemas: map[reflect.Type]*jsonschema.Schema{
-		reflect.TypeFor[maintenance.Time](): {Type: "string"},
-		reflect.TypeFor[json.RawMessage]():  {Type: "object"},
-		reflect.TypeFor[rollout.Amount]():   {Types: []string{"integer", "string"}},
-	}})
-	if err != nil {
-		panic(err) // a type that no JSON can have is a fault of the program, which each test of the document finds
+var pathParameter = regexp.MustCompile(`\{(\w+)\}`)
+
+func describeParameters(r Route) []object {
+	all, declared := []object{}, slices.Clone(r.Handler.parameters)
+	add := func(in string, p parameter) {
+		all = append(all, object{
+			"name": p.name, "in": in, "required": in == "path", "description": p.description, "schema": p.schema,
+		})
 	}
-	return object{media: object{"schema": schema}}
+	for _, match := range pathParameter.FindAllStringSubmatch(r.Path, -1) {
+		p := parameter{name: match[1], schema: stringSchema()}
+		if i := slices.IndexFunc(declared, func(d parameter) bool { return d.name == p.name }); i >= 0 {
+			p = declared[i]
+			declared = slices.Delete(declared, i, i+1)
+		}
+		add("path", p)
+	}
+	for _, p := range declared {
+		add("query", p)
+	}
+	if r.Handler.later {
+		add("header", parameter{"Prefer", "Answer at once, with 202.", stringSchema("respond-async")})
+	}
+	if len(r.Scopes) > 0 {
+		add("header", parameter{"X-Request-Id", "Names the request in logs and in the journal.", stringSchema()})
+	}
+	return all
+}
+
+func (c *Contract) describeResponses(r Route, named schemas) object {
+	all := object{}
+	for _, code := range []int{r.Code, cmp.Or(r.Handler.otherCode, r.Code)} {
+		response, headers := object{"description": http.StatusText(code)}, object{}
+		if r.Handler.reply == fileType {
+			response["content"] = content("*/*", object{"type": "string", "format": "binary"})
+		} else if r.Handler.reply != nil {
+			response["content"] = content("application/json", named.of(r.Handler.reply))
+		}
+		if len(r.Scopes) > 0 {
+			headers["X-Request-Id"] = object{"description": "The ID of the request.", "schema": stringSchema()}
+		}
+		if code == http.StatusAccepted {
+			headers["Location"] = object{"description": "The path that tells the job's state.", "schema": stringSchema()}
+		}
+		response["headers"] = headers
+		all[strconv.Itoa(code)] = response
+	}
+	_, problem := c.problem(lifecycle.Internal)
+	for _, code := range append(slices.Collect(maps.Values(c.Codes)), http.StatusInternalServerError) {
+		all[strconv.Itoa(code)] = object{
+			"description": http.StatusText(code), "content": content(c.problemType(), named.ofValue(problem)),
+		}
+	}
+	return all
+}
+
+func content(mediaType string, schema object) object {
+	return object{mediaType: object{"schema": schema}}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/examples/server/bearer"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
 )
@@ -63,7 +64,10 @@ func newRig(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *rig
 	text, err := os.ReadFile(l.ServerFile())
 	require.NoError(t, err)
 	var file struct {
-		Tokens api.Tokens `json:"tokens"`
+		Tokens struct {
+			bearer.Config
+			URL string
+		}
 	}
 	require.NoError(t, yaml.Unmarshal(text, &file))
 	s.NCN.Inventory = compute{s.NCN.Inventory}
@@ -71,11 +75,12 @@ func newRig(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *rig
 	stop, ended := make(chan struct{}), make(chan error, 1)
 	server := api.New(api.Config{
 		Site: s.NCN, Jobs: site.NewJobs(s.NCN, s.Compute, r.notes.service(r.folder)).With(lifecycle.WithStop(stop)),
-		Tokens: file.Tokens, Docs: filepath.Dir(l.SiteFile()), GlobalData: map[string]any{"upgrade": "2026-12"},
+		Authorize: bearer.New(file.Tokens.Config).Authorize, TokenURL: file.Tokens.URL,
+		Docs: filepath.Dir(l.SiteFile()), GlobalData: map[string]any{"upgrade": "2026-12"},
 		Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	go func() { ended <- server.Serve(t.Context()) }()
-	h := server.Handler()
+	h := checkAgainstOpenAPI(t, server.Handler())
 	if wrap != nil {
 		h = wrap(h)
 	}

@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"cmp"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"io"
@@ -13,17 +14,16 @@ import (
 	"runtime/debug"
 	"time"
 
-	"crypto/rand"
-
 	"github.com/ncnkit/lifecycle"
 )
 
 // Contract describes one of the APIs that the server replaces. The router, the OpenAPI document and the tests are made from the
 // contracts.
 type Contract struct {
-	Title  string
-	Prefix string                 // the routes are served under it as well: the path at the site's gateway
-	Codes  map[lifecycle.Kind]int // status codes of errors; other kinds are 500
+	Title       string
+	Description string
+	Prefix      string                 // the routes are served under it as well: the path at the site's gateway
+	Codes       map[lifecycle.Kind]int // status codes of errors; other kinds are 500
 	// Problem makes the body of an error, and may choose another code than that of Codes. Default: a [ResponseError].
 	Problem     func(code int, err error) (int, any)
 	ProblemType string // content type of an error. Default: application/json
@@ -32,6 +32,7 @@ type Contract struct {
 
 // Route is one operation of a contract.
 type Route struct {
+	ID      string // the operationId: the name of the method in a generated client
 	Method  string
 	Path    string   // in the form of [http.ServeMux]
 	Scopes  []string // one of them is required; none: everybody may call
@@ -45,7 +46,21 @@ type Handler struct {
 	request, reply reflect.Type // nil: no body
 	later          bool         // answers 202 to a client that sends "Prefer: respond-async"
 	optional       bool         // a missing body means {}
+	otherCode      int          // a second code whose body is the reply; 0 means none
+	parameters     []parameter  // those that are not in the route's path are in the query
 	call           func(*Call) (any, error)
+}
+
+// with documents parameters.
+func (h Handler) with(parameters ...parameter) Handler {
+	h.parameters = parameters
+	return h
+}
+
+// alsoAnswers documents a second code of success.
+func (h Handler) alsoAnswers(code int) Handler {
+	h.otherCode = code
+	return h
 }
 
 // None is the type for requests and replies without a body.
@@ -101,13 +116,13 @@ func decode(r *http.Request, in any) error {
 	return nil
 }
 
-// Call is one request whose token was accepted, and the head of its reply.
+// Call is one authorized request, and the head of its reply.
 type Call struct {
 	*http.Request
-	ID    string // of the request, for logs and records
-	Actor string // the token's subject
-	Reply http.Header
-	Code  int
+	ID     string // of the request, for logs and records
+	Caller Caller
+	Reply  http.Header
+	Code   int
 
 	prefix string
 }
@@ -142,7 +157,7 @@ func (s *Server) handler(c Contract, r Route, prefix string) http.Handler {
 		if req.ContentLength != 0 { // else net/http waits for ever for a body that does not come, before it sends the answer
 			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyWithin)) // net/http removes it when the body has been read
 		}
-		call := &Call{Request: req, ID: req.Header.Get("X-Request-Id"), Reply: w.Header(), Code: r.Code, prefix: prefix}
+		call := &Call{Request: req, ID: req.Header.Get("X-Request-Id"), Reply: w.Header(), Code: r.Code, prefix: s.BasePath + prefix}
 		if !goodID.MatchString(call.ID) {
 			call.ID = rand.Text()
 		}
@@ -158,7 +173,7 @@ func (s *Server) handler(c Contract, r Route, prefix string) http.Handler {
 				level = slog.LevelError
 			}
 		}
-		s.Log.Log(req.Context(), level, "request", "id", call.ID, "method", r.Method, "route", prefix+r.Path, "actor", call.Actor,
+		s.Log.Log(req.Context(), level, "request", "id", call.ID, "method", r.Method, "route", prefix+r.Path, "actor", call.Caller.Name,
 			"code", call.Code, "took", time.Since(began), "error", why)
 		write(w, call.Code, reply)
 	})
@@ -172,7 +187,7 @@ func (s *Server) answer(r Route, call *Call) (reply any, err error) {
 		}
 	}()
 	if len(r.Scopes) > 0 {
-		if call.Actor, err = s.authorize(call.Request, r.Scopes); err != nil {
+		if call.Caller, err = s.authorize(call.Request, r.Scopes); err != nil {
 			if errors.Is(err, lifecycle.Unauthenticated) {
 				call.Reply.Set("WWW-Authenticate", "Bearer")
 			}

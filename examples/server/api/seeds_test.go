@@ -205,7 +205,7 @@ type document struct {
 func (r *rig) document(t require.TestingT) document {
 	answer := r.send("", "GET", "/openapi.json", "")
 	var d document
-	require.NoError(t, json.Unmarshal([]byte(answer.body), &d))
+	require.NoError(t, json.Unmarshal(inlineSchemas(t, answer.body), &d))
 	return d
 }
 

@@ -1,8 +1,10 @@
 // Package api serves the library over HTTP, with the routes, codes and bodies of the APIs that it replaces.
 //
-//	s := api.New(api.Config{Site: site.NCN, Jobs: site.Jobs(), Tokens: tokens, Log: log})
+//	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: authorize, BasePath: "/lifecycle"})
 //	go s.Serve(ctx) // drives the jobs
-//	err := http.ListenAndServe(addr, s.Handler())
+//	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", s.Handler()))
+//
+// The package imports no transport: the caller brings the site, and an [Authorizer].
 //
 // Each API is a [Contract]: a table of routes in a file of its own. A handler decodes the request, calls one function of the
 // library, and encodes its result.
@@ -16,11 +18,10 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"path"
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/coreos/go-oidc/v3/oidc"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
@@ -28,11 +29,15 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Config configures a [Server]. GlobalData and Docs may be empty.
+// Config configures a [Server]. Site, Jobs and Authorize are required.
 type Config struct {
-	Site       *ncn.Site
-	Jobs       *job.Service // of that site
-	Tokens     Tokens
+	Site      *ncn.Site
+	Jobs      *job.Service // of that site
+	Authorize Authorizer   // nil refuses every caller
+	// BasePath is the path below which clients reach the handler, such as "/lifecycle". The handler
+	// gets its requests without BasePath, from [http.StripPrefix] or from a gateway.
+	BasePath   string
+	TokenURL   string         // where clients get an OAuth2 token, for /openapi.json
 	GlobalData map[string]any // is written with boot parameters, see [ncn.GlobalData]
 	Docs       string         // folder with docs-csm packages, of which the newest is installed on a node that was rebuilt
 	Log        *slog.Logger   // nil means discard
@@ -41,7 +46,6 @@ type Config struct {
 // Server serves the contracts. A Server is safe for concurrent use.
 type Server struct {
 	Config
-	verifier *oidc.IDTokenVerifier
 }
 
 // New returns a server. New does no I/O.
@@ -49,7 +53,8 @@ func New(cfg Config) *Server {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Server{Config: cfg, verifier: cfg.Tokens.verifier()}
+	cfg.BasePath = strings.TrimSuffix(path.Join("/", cfg.BasePath), "/")
+	return &Server{Config: cfg}
 }
 
 // Contracts returns the contracts of the APIs that the server serves.
@@ -83,12 +88,19 @@ func (s *Server) Handler() http.Handler {
 		}
 		write(w, http.StatusOK, "ok")
 	})
-	document := sync.OnceValue(s.openAPI)
-	mux.HandleFunc("GET /openapi.json", func(w http.ResponseWriter, _ *http.Request) { write(w, http.StatusOK, document()) })
+	mux.Handle("GET /openapi.json", serveDocument(s.openAPI))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		write(w, http.StatusNotFound, ResponseError{Message: "there is no such route: see /openapi.json"})
 	})
 	return withoutSlash(mux)
+}
+
+func serveDocument(describe func() object) http.Handler {
+	document := sync.OnceValue(describe)
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		write(w, http.StatusOK, document())
+	})
 }
 
 // withoutSlash removes a slash at the end of a request's path.

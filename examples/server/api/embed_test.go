@@ -1,0 +1,105 @@
+package api_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// embedded is the API below /lifecycle of another service, for a cluster in memory.
+type embedded struct {
+	*api.Server
+	world   *fakes.Cluster
+	handler http.Handler
+}
+
+// tokenIsScope takes the bearer token for the name of a scope.
+func tokenIsScope(r *http.Request) (api.Caller, error) {
+	scope, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
+	if !ok {
+		return api.Caller{}, lifecycle.Unauthenticated.Errorf("the token is missing")
+	}
+	return api.Caller{Name: "alice", Scopes: []string{scope}}, nil
+}
+
+func embed(t *testing.T, layout fakes.Layout, plugins map[string]maintenance.Plugin) embedded {
+	world := fakes.NewCluster(t, layout)
+	site := world.Site()
+	jobs := job.New(site.Journal, ncn.Kind(site), maintenance.Kind(maintenance.Config{Site: site, Plugins: plugins}),
+		crus.Kind(crus.Session{Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm()}))
+	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: tokenIsScope, BasePath: "/lifecycle/"})
+	mux := http.NewServeMux()
+	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", checkAgainstOpenAPI(t, s.Handler())))
+	return embedded{s, world, mux}
+}
+
+func (e embedded) send(scope, method, path, body string) *httptest.ResponseRecorder {
+	r, w := httptest.NewRequest(method, path, strings.NewReader(body)), httptest.NewRecorder()
+	r.Header.Set("Authorization", "Bearer "+scope)
+	r.Header.Set("Prefer", "respond-async")
+	e.handler.ServeHTTP(w, r)
+	return w
+}
+
+func TestLocationBelowAPrefix(t *testing.T) {
+	e := embed(t, fakes.Layout{Workers: 3}, nil)
+	for path, body := range map[string]string{
+		"/lifecycle/ncn/reboot":              `{"hosts":["ncn-w001"]}`,
+		"/lifecycle/apis/nls/v1/ncn/rebuild": `{"hosts":["ncn-w002"]}`,
+		"/lifecycle/ncn/ncn-w003/backup":     ``,
+	} {
+		reply := e.send(api.Admin, "POST", path, body)
+		require.Equal(t, 202, reply.Code, reply.Body)
+		location := reply.Header().Get("Location")
+		require.Equal(t, 200, e.send(api.Admin, "GET", location, "").Code, location)
+	}
+}
+
+func TestServerWithoutAuthorizerRefusesEverybody(t *testing.T) {
+	e := embed(t, fakes.Layout{Workers: 1}, nil)
+	e.Authorize = nil
+	require.Equal(t, 401, e.send(api.Admin, "GET", "/lifecycle/ncn/reboot", "").Code)
+}
+
+func TestReaderSeesNoPluginMetadata(t *testing.T) {
+	plugin := (&notes{}).plugin()
+	e := embed(t, fakes.Layout{Workers: 2}, map[string]maintenance.Plugin{"flash": plugin})
+	created := e.send(api.Admin, "POST", "/lifecycle/v1/maintenance", `{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
+		"maintenance_at": "2999-01-01 00:00:00", "workflow": "default", "metadata": {"a": "canary"},
+		"actions": [{"plugin": "flash", "type": "host", "metadata": {"b": "canary"}}]}`)
+	require.Equal(t, 200, created.Code, created.Body)
+	id := strings.Split(created.Body.String(), `"`)[3]
+	for _, c := range e.Contracts() {
+		for _, r := range c.Routes {
+			reply := e.send(api.Read, r.Method, "/lifecycle"+pathValue.ReplaceAllString(r.Path, id), "")
+			assert.NotContains(t, reply.Body.String(), "canary", r.ID)
+		}
+	}
+	detail := "/lifecycle/v1/maintenance/" + id + "/detail"
+	require.Contains(t, e.send(api.Read, "GET", detail, "").Body.String(), "flash")
+	require.Equal(t, 2, strings.Count(e.send(api.Admin, "GET", detail, "").Body.String(), "canary"))
+}
+
+// A service that embeds the API gets no client of Kubernetes, etcd, S3, SSH or BMCs from it.
+func TestAPIImportsNoTransport(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", ".").Output()
+	require.NoError(t, err)
+	require.Subset(t, []string{
+		"github.com/ncnkit/lifecycle", "github.com/ncnkit/lifecycle/examples",
+		"github.com/hashicorp/errwrap", "github.com/hashicorp/go-cleanhttp", "github.com/hashicorp/go-multierror",
+		"github.com/hashicorp/go-retryablehttp", "github.com/klauspost/compress", "github.com/google/renameio/v2",
+	}, strings.Fields(string(out)))
+}

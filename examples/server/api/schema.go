@@ -1,0 +1,170 @@
+package api
+
+import (
+	"cmp"
+	"encoding/json"
+	"path"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/maintenance"
+)
+
+// schemas are the named schemas of an OpenAPI document.
+type schemas map[string]object
+
+// dryRunState is the state in the reply to a dry run.
+const dryRunState lifecycle.State = "dry run"
+
+// enums are the values of string types.
+var enums = map[reflect.Type][]any{
+	reflect.TypeFor[lifecycle.State](): {
+		lifecycle.Open, lifecycle.Done, lifecycle.Refused, lifecycle.Failed, lifecycle.CanceledBy,
+		lifecycle.Undecided, lifecycle.NeedsHuman, dryRunState,
+	},
+	reflect.TypeFor[lifecycle.Outcome](): { // the steps of a dry run have verdicts
+		lifecycle.OutcomeDone, lifecycle.OutcomeFound, lifecycle.OutcomeSkipped, lifecycle.OutcomeFailed,
+		lifecycle.WouldDo, lifecycle.InPlace, lifecycle.AtItsTurn, lifecycle.WouldFail,
+	},
+	reflect.TypeFor[lifecycle.Effect](): {lifecycle.Read, lifecycle.Idempotent, lifecycle.OneShot},
+	reflect.TypeFor[lifecycle.Kind](): {
+		lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound, lifecycle.Precondition,
+		lifecycle.Conflict, lifecycle.Unknown, lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Canceled,
+		lifecycle.Internal,
+	},
+	reflect.TypeFor[job.HostState](): {
+		job.Waiting, job.Held, job.Running, job.Skipped, job.Done, job.Refused, job.Failed, job.Canceled,
+		job.Unknown, job.NeedsHuman,
+	},
+	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},
+}
+
+var sessionStates = []any{
+	maintenance.StateWaiting, maintenance.StateStarted, maintenance.StateComplete, maintenance.StateDone,
+	maintenance.StateFailed,
+}
+
+// fieldEnums are the values of fields of the type string, by schema and field.
+var fieldEnums = map[string][]any{
+	"CrusSession.workload_manager_type": {"slurm"},
+	"CrusStatus.workload_manager_type":  {"slurm"},
+	"CrusStatus.state":                  {crus.Created, crus.Updating, crus.Deleting, crus.Ready},
+	"MaintenanceSession.state":          {maintenance.StateWaiting},
+	"MaintenanceAction.type":            {maintenance.Pre, maintenance.Host, maintenance.Post},
+	"SessionState.state":                sessionStates,
+	"SessionDetail.state":               sessionStates,
+}
+
+// optionalFields may be missing in a request, although their tags lack omitempty.
+var optionalFields = map[string][]string{
+	"CrusSession":        {"starting_label", "upgrading_label", "failed_label", "upgrade_template_id"},
+	"MaintenanceSession": {"metadata", "download", "actions"},
+}
+
+func stringSchema(values ...any) object {
+	if len(values) == 0 {
+		return object{"type": "string"}
+	}
+	return object{"type": "string", "enum": values}
+}
+
+// schemaName returns the name of a type in the document, such as JobStatus for [job.Status].
+func schemaName(t reflect.Type) string {
+	switch t {
+	case reflect.TypeFor[Session]():
+		return "CrusSession"
+	case reflect.TypeFor[lifecycle.Kind]():
+		return "ErrorKind"
+	}
+	pkg := path.Base(t.PkgPath())
+	if pkg == "api" || pkg == "lifecycle" {
+		return t.Name()
+	}
+	return strings.ToUpper(pkg[:1]) + pkg[1:] + t.Name()
+}
+
+func (s schemas) ofValue(v any) object { return s.of(reflect.TypeOf(v)) }
+
+// of returns the schema of a type's JSON. Structs and enums are added to s, and referred to.
+func (s schemas) of(t reflect.Type) object {
+	switch t {
+	case reflect.TypeFor[time.Time]():
+		return object{"type": "string", "format": "date-time"}
+	case reflect.TypeFor[time.Duration]():
+		return object{"type": "integer", "format": "int64", "description": "Nanoseconds."}
+	case reflect.TypeFor[maintenance.Time]():
+		return object{"type": "string", "description": "2018-02-28 06:06:03, which is UTC, or RFC 3339."}
+	case reflect.TypeFor[rollout.Amount]():
+		return object{"type": "string", "description": "A number of hosts, a percentage, or both: 3,25%."}
+	case reflect.TypeFor[json.RawMessage]():
+		return object{"type": "object", "additionalProperties": true}
+	}
+	switch kind := t.Kind(); {
+	case kind == reflect.Struct || enums[t] != nil:
+		return s.refer(t)
+	case kind == reflect.Pointer:
+		return s.of(t.Elem())
+	case kind == reflect.Slice:
+		return object{"type": "array", "items": s.of(t.Elem())}
+	case kind == reflect.Map && t.Elem().Kind() == reflect.Interface:
+		return object{"type": "object", "additionalProperties": true}
+	case kind == reflect.Map:
+		return object{"type": "object", "additionalProperties": s.of(t.Elem())}
+	case kind == reflect.String:
+		return stringSchema()
+	case kind == reflect.Bool:
+		return object{"type": "boolean"}
+	case kind == reflect.Float64:
+		return object{"type": "number", "format": "double"}
+	case kind == reflect.Uint16:
+		return object{"type": "integer", "minimum": 0, "maximum": 65535}
+	case kind >= reflect.Int && kind <= reflect.Uint64:
+		return object{"type": "integer"}
+	}
+	return object{}
+}
+
+func (s schemas) refer(t reflect.Type) object {
+	name := schemaName(t)
+	if values := enums[t]; values != nil {
+		s[name] = stringSchema(values...)
+	} else if s[name] == nil {
+		s[name] = object{"type": "object"}
+		s.addFields(name, t)
+	}
+	return object{"$ref": "#/components/schemas/" + name}
+}
+
+// addFields gives a named schema the fields of a struct, also those of embedded structs.
+func (s schemas) addFields(name string, t reflect.Type) {
+	properties, required := object{}, []string{}
+	for _, f := range reflect.VisibleFields(t) {
+		key, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if !f.IsExported() || key == "-" || f.Anonymous && key == "" {
+			continue
+		}
+		key = cmp.Or(key, f.Name)
+		schema := s.of(f.Type)
+		if values := fieldEnums[name+"."+key]; values != nil {
+			schema = stringSchema(values...)
+		}
+		isOptional := slices.Contains(optionalFields[name], key)
+		if isOptional && f.Type.Kind() != reflect.String {
+			schema["nullable"] = true
+		}
+		if !isOptional && !strings.Contains(options, "omit") {
+			required = append(required, key)
+		}
+		properties[key] = schema
+	}
+	s[name]["properties"] = properties
+	if len(required) > 0 {
+		s[name]["required"] = required
+	}
+}

@@ -1,0 +1,167 @@
+package bearer_test
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/examples/server/bearer"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const realm = "https://gateway.example/keycloak/realms/shasta"
+
+type object = map[string]any
+
+// issuer signs tokens, and serves its key without a network.
+type issuer struct {
+	key     jose.JSONWebKey
+	isDown  bool
+	fetches atomic.Int64
+}
+
+func newIssuer() *issuer {
+	_, private, _ := ed25519.GenerateKey(nil)
+	return &issuer{key: jose.JSONWebKey{Key: private, KeyID: rand.Text(), Use: "sig"}}
+}
+
+func (i *issuer) RoundTrip(*http.Request) (*http.Response, error) {
+	if i.fetches.Add(1); i.isDown {
+		return nil, errors.New("connection refused")
+	}
+	w := httptest.NewRecorder()
+	unknown := object{"kty": "OKP", "crv": "Ed448", "x": "AA"}
+	err := json.NewEncoder(w).Encode(object{"keys": []any{unknown, i.key.Public()}})
+	return w.Result(), err
+}
+
+func (i *issuer) newVerifier(c bearer.Config) *bearer.Verifier {
+	c.Issuers, c.Audience = []string{"https://other-name.example", realm}, "shasta"
+	c.Keys, c.Client = realm+"/certs", &http.Client{Transport: i}
+	return bearer.New(c)
+}
+
+func (i *issuer) newRequest(t *testing.T, claims object) *http.Request {
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: i.key}, nil)
+	require.NoError(t, err)
+	all := object{"iss": realm, "aud": []string{"shasta", "account"}, "sub": "someone", "exp": time.Now().Add(time.Hour).Unix()}
+	maps.Copy(all, claims)
+	token, err := jwt.Signed(signer).Claims(all).Serialize()
+	require.NoError(t, err)
+	r := httptest.NewRequest(http.MethodGet, "/ncn/rebuild", nil)
+	r.Header.Set("Authorization", "Bearer "+token)
+	return r
+}
+
+func kindOf(_ api.Caller, err error) lifecycle.Kind { return lifecycle.KindOf(err) }
+
+// The claims are those of keycloak_setup.py in CSM's keycloak-installer.
+func TestServerAcceptsTheTokenOfCSM(t *testing.T) {
+	i, site := newIssuer(), fakes.NewCluster(t, fakes.Layout{Workers: 1}).Site()
+	tokens := i.newVerifier(bearer.Config{Claims: []string{"scope", "resource_access.shasta.roles"}})
+	server := api.New(api.Config{Site: site, Jobs: job.New(site.Journal, ncn.Kind(site)), Authorize: tokens.Authorize})
+	status := func(scope, role string) int {
+		w := httptest.NewRecorder()
+		server.Handler().ServeHTTP(w, i.newRequest(t, object{
+			"azp": "admin-client", "scope": scope, "resource_access": object{"shasta": object{"roles": []string{role}}},
+		}))
+		return w.Code
+	}
+	require.Equal(t, http.StatusOK, status("admin", "none"), "the scope of the seed")
+	require.Equal(t, http.StatusForbidden, status("profile email", "user"), "a user of CSM")
+	require.Equal(t, http.StatusOK, status("profile email", "admin"), "an administrator of CSM")
+}
+
+func TestOnlyConfiguredClaimsGrantScopes(t *testing.T) {
+	roles := func(client, role string) object {
+		return object{"resource_access": object{client: object{"roles": []any{1, role}}}}
+	}
+	csm := []string{"resource_access.shasta.roles"}
+	for name, c := range map[string]struct {
+		config bearer.Config
+		claims object
+		want   []string
+	}{
+		"roles by default":       {bearer.Config{}, roles("shasta", "admin"), nil},
+		"role of another client": {bearer.Config{Claims: csm}, roles("grafana", "admin"), nil},
+		"scope, not configured":  {bearer.Config{Claims: csm}, object{"scope": "admin"}, nil},
+		"users may read":         {bearer.Config{Claims: csm, Read: "user"}, roles("shasta", "user"), []string{api.Read}},
+		"replaced value":         {bearer.Config{Admin: "ops"}, object{"scope": "admin"}, nil},
+		"name with dots": {
+			bearer.Config{Claims: []string{"https://example.org/roles"}, Admin: "ops"},
+			object{"https://example.org/roles": []string{"ops"}}, []string{api.Admin},
+		},
+	} {
+		i := newIssuer()
+		caller, err := i.newVerifier(c.config).Authorize(i.newRequest(t, c.claims))
+		require.NoError(t, err, name)
+		assert.Equal(t, api.Caller{Name: "someone", Scopes: c.want}, caller, name)
+	}
+}
+
+func TestTokenThatIsNotValidYetIsRefused(t *testing.T) {
+	i := newIssuer()
+	early := i.newRequest(t, object{"nbf": time.Now().Add(time.Hour).Unix()})
+	require.Equal(t, lifecycle.Unauthenticated, kindOf(i.newVerifier(bearer.Config{}).Authorize(early)))
+}
+
+func TestForgedTokensDoNotCauseAFetchEach(t *testing.T) {
+	for isDown, want := range map[bool]lifecycle.Kind{false: lifecycle.Unauthenticated, true: lifecycle.Unavailable} {
+		synctest.Test(t, func(t *testing.T) {
+			i := newIssuer()
+			i.isDown = isDown
+			v := i.newVerifier(bearer.Config{})
+			for range 60 {
+				sameID := newIssuer()
+				sameID.key.KeyID = i.key.KeyID
+				var requests sync.WaitGroup
+				for _, forger := range []*issuer{newIssuer(), sameID} {
+					r := forger.newRequest(t, nil)
+					requests.Go(func() { assert.Equal(t, want, kindOf(v.Authorize(r))) })
+				}
+				requests.Wait()
+				time.Sleep(time.Second)
+			}
+			require.EqualValues(t, 6, i.fetches.Load(), "fetches in a minute")
+		})
+	}
+}
+
+func TestKeysFollowTheIssuer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		i := newIssuer()
+		v := i.newVerifier(bearer.Config{})
+		require.Empty(t, kindOf(v.Authorize(i.newRequest(t, nil))))
+
+		i.key = newIssuer().key
+		time.Sleep(10 * time.Second)
+		token := i.newRequest(t, nil)
+		require.Empty(t, kindOf(v.Authorize(token)), "a new key")
+
+		i.isDown = true
+		time.Sleep(10 * time.Minute)
+		require.Empty(t, kindOf(v.Authorize(token)), "Keycloak's node is being rebuilt")
+
+		i.isDown, i.key = false, newIssuer().key
+		time.Sleep(10 * time.Second)
+		require.Equal(t, lifecycle.Unauthenticated, kindOf(v.Authorize(token)), "a withdrawn key")
+	})
+}

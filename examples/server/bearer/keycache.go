@@ -1,0 +1,129 @@
+package bearer
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+const (
+	maxKeyAge        = 5 * time.Minute  // a key that the issuer has withdrawn is accepted this long
+	minFetchInterval = 10 * time.Second // bounds the requests that forged tokens can cause
+	fetchTimeout     = 5 * time.Second
+	maxKeySetBytes   = 1 << 20
+)
+
+// keyCache has the issuer's public keys. The key set of go-oidc fetches them for every token with a
+// wrong signature, and never drops a withdrawn key.
+type keyCache struct {
+	url    string
+	client *http.Client
+	log    *slog.Logger
+
+	current atomic.Pointer[keySet] // nil before the first successful fetch
+
+	fetching    sync.Mutex
+	lastAttempt time.Time
+	lastErr     error
+}
+
+type keySet struct {
+	keys    []jose.JSONWebKey
+	fetched time.Time
+}
+
+// verify returns the payload of a token that one of the keys has signed.
+func (c *keyCache) verify(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
+	// One request renews old keys. The others do not wait for the issuer.
+	if set := c.current.Load(); set != nil && time.Since(set.fetched) > maxKeyAge && c.fetching.TryLock() {
+		c.refresh(ctx)
+		c.fetching.Unlock()
+	}
+	if payload, ok := c.current.Load().verify(token); ok {
+		return payload, nil
+	}
+	c.fetching.Lock()
+	c.refresh(ctx)
+	isUnreachable := c.lastErr != nil
+	c.fetching.Unlock()
+	if payload, ok := c.current.Load().verify(token); ok {
+		return payload, nil
+	}
+	if isUnreachable {
+		return nil, lifecycle.Unavailable.Errorf("the issuer's keys cannot be fetched to check the token; try again later")
+	}
+	return nil, lifecycle.Unauthenticated.Errorf("no key of the issuer has signed the bearer token")
+}
+
+func (s *keySet) verify(token *jose.JSONWebSignature) (payload []byte, ok bool) {
+	if s == nil {
+		return nil, false
+	}
+	id := token.Signatures[0].Header.KeyID // the compact form has one signature
+	for _, key := range s.keys {
+		if id != "" && id != key.KeyID {
+			continue
+		}
+		if payload, err := token.Verify(key); err == nil {
+			return payload, true
+		}
+	}
+	return nil, false
+}
+
+// refresh fetches the keys, unless the last attempt is recent. The caller holds c.fetching.
+func (c *keyCache) refresh(ctx context.Context) {
+	if time.Since(c.lastAttempt) < minFetchInterval {
+		return
+	}
+	// A client that hangs up must not make the attempt fail for everybody.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
+	defer cancel()
+	keys, err := c.fetch(ctx)
+	c.lastAttempt, c.lastErr = time.Now(), err
+	if err != nil {
+		c.log.ErrorContext(ctx, "the issuer's keys cannot be fetched", "error", err)
+		return
+	}
+	c.current.Store(&keySet{keys, c.lastAttempt})
+}
+
+func (c *keyCache) fetch(ctx context.Context) (keys []jose.JSONWebKey, err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s answers %s", c.url, resp.Status)
+	}
+	var set struct{ Keys []json.RawMessage }
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxKeySetBytes)).Decode(&set); err != nil {
+		return nil, fmt.Errorf("%s answers no key set: %w", c.url, err)
+	}
+	if set.Keys == nil {
+		return nil, errors.New(c.url + " answers no key set")
+	}
+	for _, text := range set.Keys {
+		var key jose.JSONWebKey // RFC 7517, section 5: keys of unknown types are ignored
+		if json.Unmarshal(text, &key) == nil && key.IsPublic() && key.Use != "enc" {
+			keys = append(keys, key)
+		}
+	}
+	return keys, nil
+}

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/server/bearer"
+	"github.com/ncnkit/lifecycle/examples/site"
+)
+
+// config is the content of the server's file. Relative paths start at the directory of the file.
+type config struct {
+	Site   string    `json:"site"`
+	Listen string    `json:"listen"`
+	TLS    *tlsFiles `json:"tls,omitempty"`
+	// PlainHTTP permits an address other than loopback without TLS, for a gateway that ends TLS.
+	PlainHTTP  bool           `json:"plainHTTP,omitempty"`
+	BasePath   string         `json:"basePath,omitempty"` // the prefix that a gateway removes
+	Tokens     tokenConfig    `json:"tokens"`
+	GlobalData map[string]any `json:"globalData,omitempty"`
+	Docs       string         `json:"docs,omitempty"`
+	Boot       *site.Boot     `json:"boot,omitempty"` // nil: nodes that boot are not served
+}
+
+type tokenConfig struct {
+	bearer.Config
+	URL string `json:"url,omitempty"` // where clients get a token, for /openapi.json
+	CA  string `json:"ca,omitempty"`  // PEM file with the CAs of the keys' URL. Default: the system's
+}
+
+func load(path string) (c config, err error) {
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = yaml.UnmarshalStrict(text, &c)
+	}
+	if err == nil {
+		err = c.check()
+	}
+	if err != nil {
+		return c, lifecycle.Invalid.Errorf("%s: %w", path, err)
+	}
+	paths := []*string{&c.Site, &c.Docs, &c.Tokens.CA}
+	if c.TLS != nil {
+		paths = append(paths, &c.TLS.Cert, &c.TLS.Key)
+	}
+	if c.Boot != nil {
+		paths = append(paths, &c.Boot.Root, &c.Boot.Nodes, &c.Boot.Password)
+	}
+	for _, p := range paths {
+		if *p != "" && !filepath.IsAbs(*p) {
+			*p = filepath.Join(filepath.Dir(path), *p)
+		}
+	}
+	return c, nil
+}
+
+func (c config) check() error {
+	for _, rule := range []struct {
+		isBroken bool
+		problem  string
+	}{
+		{c.Site == "", "site is missing"},
+		{c.Listen == "", "listen is missing"},
+		{len(c.Tokens.Issuers) == 0, "tokens.issuers is missing"},
+		{c.Tokens.Audience == "", "tokens.audience is missing"},
+		{c.Tokens.Keys == "", "tokens.keys is missing"},
+		{c.TLS != nil && (c.TLS.Cert == "" || c.TLS.Key == ""), "tls needs cert and key"},
+		{c.TLS != nil && c.PlainHTTP, "set tls or plainHTTP, not both"},
+		{c.TLS == nil && !c.PlainHTTP && !isLoopback(c.Listen),
+			"tokens would reach " + c.Listen + " unencrypted; set tls, or plainHTTP if a gateway ends TLS"},
+	} {
+		if rule.isBroken {
+			return errors.New(rule.problem)
+		}
+	}
+	return nil
+}
+
+func isLoopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+func (t tokenConfig) newVerifier(log *slog.Logger) (*bearer.Verifier, error) {
+	t.Log = log
+	if t.CA != "" {
+		text, err := os.ReadFile(t.CA)
+		if err != nil {
+			return nil, lifecycle.Invalid.Errorf("tokens.ca: %w", err)
+		}
+		roots := x509.NewCertPool()
+		if !roots.AppendCertsFromPEM(text) {
+			return nil, lifecycle.Invalid.Errorf("tokens.ca: %s has no certificate in PEM", t.CA)
+		}
+		t.Client = &http.Client{Transport: &http.Transport{
+			Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots},
+		}}
+	}
+	return bearer.New(t.Config), nil
+}

@@ -1,0 +1,145 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"log/slog"
+	"math/big"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+func writeFile(t *testing.T, dir, name, text string) string {
+	path := filepath.Join(dir, name)
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+func encodePEM(kind string, der []byte) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+}
+
+// writeCertificate writes a self-signed certificate for loopback, and its key.
+func writeCertificate(t *testing.T, dir string) (*tlsFiles, *x509.Certificate) {
+	public, private, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{{127, 0, 0, 1}},
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	require.NoError(t, err)
+	cert, err := x509.ParseCertificate(der)
+	require.NoError(t, err)
+	key, err := x509.MarshalPKCS8PrivateKey(private)
+	require.NoError(t, err)
+	return &tlsFiles{
+		Cert: writeFile(t, dir, "tls.crt", encodePEM("CERTIFICATE", der)),
+		Key:  writeFile(t, dir, "tls.key", encodePEM("PRIVATE KEY", key)),
+	}, cert
+}
+
+func TestTokensLeaveTheMachineUnencryptedOnlyOnRequest(t *testing.T) {
+	for text, isValid := range map[string]bool{
+		`listen: "127.0.0.1:80"`:                                 true,
+		`listen: "[::1]:80"`:                                     true,
+		`listen: ":80"`:                                          false,
+		`listen: "192.0.2.1:80"`:                                 false,
+		`listen: ":80", plainHTTP: true`:                         true,
+		`listen: ":80", tls: {cert: c, key: k}`:                  true,
+		`listen: ":80", tls: {cert: c}`:                          false,
+		`listen: ":80", tls: {cert: c, key: k}, plainHTTP: true`: false,
+	} {
+		file := "{site: s, tokens: {issuers: [i], audience: a, keys: k}, " + text + "}"
+		if _, err := load(writeFile(t, t.TempDir(), "server.yaml", file)); isValid {
+			assert.NoError(t, err, text)
+		} else {
+			assert.ErrorIs(t, err, lifecycle.Invalid, text)
+		}
+	}
+}
+
+func TestRenewedCertificateIsServed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		files, first := writeCertificate(t, dir)
+		config, err := files.load(slog.New(slog.DiscardHandler))
+		require.NoError(t, err)
+		servedLater := func() []byte {
+			time.Sleep(certificateReloadInterval)
+			cert, err := config.GetCertificate(nil)
+			require.NoError(t, err)
+			return cert.Certificate[0]
+		}
+		writeFile(t, dir, "tls.key", "half written")
+		require.Equal(t, first.Raw, servedLater())
+		_, renewed := writeCertificate(t, dir)
+		require.Equal(t, renewed.Raw, servedLater())
+	})
+}
+
+// The program speaks TLS, and fetches the keys of CSM's tokens from behind a private CA.
+func TestServerWithTLSAndAPrivateCA(t *testing.T) {
+	public, private, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	key, err := jose.JSONWebKey{Key: public}.MarshalJSON()
+	require.NoError(t, err)
+	keycloak := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"keys": [%s]}`, key)
+	}))
+	defer keycloak.Close()
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: private}, nil)
+	require.NoError(t, err)
+	token, err := jwt.Signed(signer).Claims(map[string]any{
+		"iss": "realm", "aud": "shasta", "exp": time.Now().Add(time.Hour).Unix(),
+		"resource_access": map[string]any{"shasta": map[string]any{"roles": []string{"admin"}}},
+	}).Serialize()
+	require.NoError(t, err)
+
+	dir := t.TempDir()
+	_, cert := writeCertificate(t, dir)
+	writeFile(t, dir, "ca.crt", encodePEM("CERTIFICATE", keycloak.Certificate().Raw))
+	writeFile(t, dir, "site.yaml", `{cluster: c, inventory: file, nodes: {n1: {role: worker, addr: n1}},
+  kubeconfig: k, ssh: {key: k, knownHosts: k}, journal: journal}`)
+	cmd, url, log := start(t, writeFile(t, dir, "server.yaml", `{site: site.yaml, listen: "127.0.0.1:0",
+  tls: {cert: tls.crt, key: tls.key},
+  tokens: {issuers: [realm], audience: shasta, keys: "`+keycloak.URL+`", ca: ca.crt,
+    claims: [resource_access.shasta.roles]}}`))
+	defer func() { _ = cmd.Process.Kill(); <-log; _ = cmd.Wait() }()
+
+	roots := x509.NewCertPool()
+	roots.AddCert(cert)
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}
+	defer client.CloseIdleConnections()
+	get := func(url string) int {
+		req, err := http.NewRequest(http.MethodGet, url, nil)
+		require.NoError(t, err)
+		req.Header.Set("Authorization", "Bearer "+token)
+		resp, err := client.Do(req)
+		if err != nil {
+			return 0
+		}
+		resp.Body.Close()
+		return resp.StatusCode
+	}
+	require.True(t, strings.HasPrefix(url, "https://"), url)
+	assert.Equal(t, http.StatusOK, get(url+"/ncn/rebuild"))
+	assert.NotEqual(t, http.StatusOK, get(strings.Replace(url, "https", "http", 1)+"/healthz"))
+}
