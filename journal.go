@@ -53,6 +53,14 @@ type Journal interface {
 	Wait(ctx context.Context, run string, seen int64) (now int64, err error)
 }
 
+// JournalOutageError is in the chain of an error of a journal that does not answer for now. A step
+// or a planning that fails with a JournalOutageError says nothing about its target: the run stays
+// open, and a rollout tries the host again.
+type JournalOutageError struct{ Err error }
+
+// Error tells why the journal does not answer.
+func (e *JournalOutageError) Error() string { return "the journal does not answer: " + e.Err.Error() }
+
 // Lease is the right to drive one target for one run.
 type Lease struct {
 	Target string

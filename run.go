@@ -233,7 +233,7 @@ func (d *driver) step(ctx context.Context, s Step) error {
 	if err != nil && ctx.Err() != nil {
 		return stopped{Errorf(Canceled, "lifecycle.Step", "", "interrupted in step %s: %w", s.ID, err)}
 	}
-	if err != nil && d.journalSilent.Load() {
+	if err != nil && (d.journalSilent.Load() || errors.As(err, new(*JournalOutageError))) {
 		return stopped{Errorf(Unavailable, "lifecycle.Step", "", "the journal did not answer in step %s: %w", s.ID, err)}
 	}
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: outcome, Message: d.remark.Load().(string)}

@@ -410,3 +410,12 @@ func TestCancelEndsARunOnlyBeforeItCommits(t *testing.T) {
 		require.Equal(t, want, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j))), canceledIn)
 	}
 }
+
+// A step that reads the journal during an outage says nothing about its target.
+func TestJournalOutageInAStepLeavesTheRunOpen(t *testing.T) {
+	s, j := newScript(), journal.NewMemory()
+	s.fail["before c"] = lifecycle.Internal.Errorf("%w", &lifecycle.JournalOutageError{Err: errors.New("no quorum")})
+	require.Equal(t, lifecycle.Open, lifecycle.StateOf(lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j))))
+	clear(s.fail)
+	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j)))
+}

@@ -117,6 +117,9 @@ func (h *hostRun) begin(ctx context.Context) (again bool, err error) {
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
 	p, err := h.d.rollout.Plan(planning, h.name)
+	if outage, ok := errors.AsType[*lifecycle.JournalOutageError](err); ok { // without the state Refused
+		return true, lifecycle.Errorf(lifecycle.Unavailable, "rollout.Plan", h.name, "%w", outage)
+	}
 	if err != nil {
 		if held := h.heldByAnother(ctx); held != nil { // that run may be why the host cannot be planned
 			return false, held

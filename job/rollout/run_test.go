@@ -805,3 +805,20 @@ func (j *troubled) Acquire(ctx context.Context, target, run, owner string) (life
 	}
 	return j.Memory.Acquire(ctx, target, run, owner)
 }
+
+func TestHostIsPlannedAgainAfterAJournalOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet()
+		r := f.rollout(rollout.Policy{}, names(1))
+		plan, isDown := r.Plan, true
+		r.Plan = func(ctx context.Context, host string) (*lifecycle.Plan, error) {
+			if isDown {
+				isDown = false
+				return nil, &lifecycle.StateError{State: lifecycle.Refused, Err: &lifecycle.JournalOutageError{Err: errors.New("no quorum")}}
+			}
+			return plan(ctx, host)
+		}
+		require.NoError(t, f.run(t, r, lifecycle.WithJournal(journal.NewMemory()))())
+		f.checkOnce(t, names(1))
+	})
+}
