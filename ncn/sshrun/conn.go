@@ -155,7 +155,7 @@ func (r *Runner) connect(ctx context.Context, p peer, override keyOverride) (c *
 	if c != nil && override.isDefault() && c.isKnown() && c.enter() {
 		return c, false, nil
 	}
-	tr, err := r.trustFor(p, override)
+	tr, err := r.trustFor(ctx, p, override)
 	if err != nil {
 		return nil, false, err
 	}

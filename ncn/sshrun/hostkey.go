@@ -3,6 +3,7 @@ package sshrun
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -23,14 +24,15 @@ func (o keyOverride) isDefault() bool { return len(o.pins) == 0 && !o.acceptUnkn
 // trust decides whether to accept a peer's host key.
 type trust struct {
 	keyOverride
-	peer  peer
-	cas   []ssh.PublicKey // of Config
-	file  string          // known_hosts; "" when there is none
-	known knownHosts      // of the file
+	peer   peer
+	cas    []ssh.PublicKey // of Config
+	file   string          // known_hosts; "" when there is none
+	known  knownHosts      // of the file
+	shared []ssh.PublicKey // of Config.SharedKeys; they replace the plain keys of the file
 }
 
 // trustFor reads the known_hosts file again each time, because other programs change the file.
-func (r *Runner) trustFor(p peer, override keyOverride) (*trust, error) {
+func (r *Runner) trustFor(ctx context.Context, p peer, override keyOverride) (*trust, error) {
 	t := &trust{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
 	if len(t.pins) > 0 {
 		return t, nil
@@ -42,7 +44,8 @@ func (r *Runner) trustFor(p peer, override keyOverride) (*trust, error) {
 	if t.known, err = readKnownHosts(t.file); err != nil {
 		return nil, p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
-	return t, nil
+	t.shared, err = r.readSharedKeys(ctx, p)
+	return t, err
 }
 
 // authorities returns the keys that may certify the peer under an address.
@@ -77,7 +80,7 @@ func (t *trust) algorithms() []string {
 	if len(t.pins) == 0 && slices.ContainsFunc(t.peer.lookupNames(), hasCA) {
 		all = certificateAlgorithms()
 	}
-	for _, key := range t.pins {
+	for _, key := range slices.Concat(t.pins, t.shared) {
 		all = append(all, algorithmsOf(key)...)
 	}
 	for _, entry := range t.known.keysOf(t.peer) {
@@ -153,6 +156,8 @@ func (t *trust) checkCertificate(cert *ssh.Certificate) error {
 
 func (t *trust) checkPlain(key ssh.PublicKey) error {
 	switch want := t.known.keysOf(t.peer); {
+	case len(t.shared) > 0:
+		return t.checkShared(key)
 	case want.contains(key):
 		return nil
 	case len(want) > 0:

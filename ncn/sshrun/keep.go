@@ -27,7 +27,7 @@ import (
 // host keys of the node's name and address. Other lines for the node are removed, including hashed ones. Other names on a
 // shared line stay, as do lines marked @cert-authority or @revoked. A wildcard that covers the node gets an exception for
 // the node. KeepHostKeys replaces the file atomically, under a lock that other processes with this package respect. Later
-// commands use a new connection to the node.
+// commands use a new connection to the node. With [Config.SharedKeys], the keys go there instead.
 //
 // Errors are [lifecycle.Invalid] for keys or a file that cannot be read, [lifecycle.Denied] for a key that the file marks as
 // revoked, [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends while the lock is held elsewhere; in all these cases the
@@ -43,7 +43,7 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 		return err
 	case len(parsed) == 0:
 		return p.errorf(lifecycle.Invalid, "no key is given; a node without a known key could not be reached any more")
-	case r.cfg.KnownHosts == "":
+	case r.cfg.KnownHosts == "" && r.cfg.SharedKeys == nil:
 		return p.errorf(lifecycle.Invalid, "there is no file to keep keys in: set Config.KnownHosts")
 	}
 	select {
@@ -52,7 +52,11 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	case <-ctx.Done():
 		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another KeepHostKeys: %w; the file is as it was", context.Cause(ctx))
 	}
-	if err := r.rewrite(ctx, p, parsed); err != nil {
+	keep := r.rewrite
+	if r.cfg.SharedKeys != nil {
+		keep = r.keepSharedKeys
+	}
+	if err := keep(ctx, p, parsed); err != nil {
 		return err
 	}
 	t := r.target(p)

@@ -44,6 +44,10 @@ type Config struct {
 	// OpenSSH, case is ignored, unreadable lines are skipped, and a line without a port counts for any
 	// port that has no line of its own.
 	KnownHosts string
+	// SharedKeys gets the keys of reinstalled nodes instead of KnownHosts, so that other controllers
+	// accept them too. A node's keys there replace its plain keys in KnownHosts. Each new connection
+	// reads SharedKeys; if that fails, the error is [lifecycle.Internal]. Default: none.
+	SharedKeys HostKeyStore
 	// HostCAs are keys whose host certificates are trusted for the node's name and address.
 	HostCAs []ssh.PublicKey
 

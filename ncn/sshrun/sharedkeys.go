@@ -1,0 +1,64 @@
+package sshrun
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// HostKeyStore keeps host keys for several machines, in authorized_keys form. A journal of package
+// etcdjournal is one.
+type HostKeyStore interface {
+	lifecycle.HostKeyKeeper
+	// HostKeys returns the keys of the last KeepHostKeys for the node, or none.
+	HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error)
+}
+
+// readSharedKeys returns the peer's keys in Config.SharedKeys. The error for a store that does not
+// answer is not Unavailable, because callers would take the node for down.
+func (r *Runner) readSharedKeys(ctx context.Context, p peer) ([]ssh.PublicKey, error) {
+	if r.cfg.SharedKeys == nil {
+		return nil, nil
+	}
+	lines, err := r.cfg.SharedKeys.HostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.address()})
+	if err == nil {
+		return parseKeys(p, lines)
+	}
+	if ctx.Err() != nil {
+		return nil, p.ended(ctx, "reading the shared host keys")
+	}
+	cause := errors.New(err.Error()) // without its kind
+	if outage, ok := errors.AsType[*lifecycle.JournalOutageError](err); ok {
+		cause = outage
+	}
+	return nil, p.errorf(lifecycle.Internal, "the shared host keys cannot be read, and nothing was run: %w", cause)
+}
+
+// keepSharedKeys stores keys that the known_hosts file does not revoke.
+func (r *Runner) keepSharedKeys(ctx context.Context, p peer, keys []ssh.PublicKey) error {
+	known, err := readKnownHosts(r.cfg.KnownHosts)
+	if err != nil {
+		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
+	}
+	var lines []string
+	for _, key := range keys {
+		if known.revocation(key) > 0 {
+			return p.errorf(lifecycle.Denied, "the key %s is revoked, and was not kept", ssh.FingerprintSHA256(key))
+		}
+		lines = append(lines, formatKey(key))
+	}
+	err = r.cfg.SharedKeys.KeepHostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.address()}, lines)
+	return lifecycle.Wrap(err, p.op, p.name)
+}
+
+func (t *trust) checkShared(key ssh.PublicKey) error {
+	if slices.ContainsFunc(t.shared, func(shared ssh.PublicKey) bool { return sameKey(shared, key) }) {
+		return nil
+	}
+	return t.deny(key, "key mismatch: the shared host keys have %s; another machine answers there, or the node was "+
+		"installed by hand: then replace its shared key", ssh.FingerprintSHA256(t.shared[0]))
+}

@@ -1,0 +1,59 @@
+package sshrun_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
+)
+
+type keyStore struct {
+	keys map[string][]string
+	err  error
+}
+
+func (s *keyStore) HostKeys(_ context.Context, node lifecycle.Node) ([]string, error) {
+	return s.keys[node.Name], s.err
+}
+
+func (s *keyStore) KeepHostKeys(_ context.Context, node lifecycle.Node, keys []string) error {
+	s.keys[node.Name] = keys
+	return nil
+}
+
+func TestSharedKeys(t *testing.T) {
+	old, installed, revoked := key(t, "old"), rsaKey(t), key(t, "revoked")
+	before := (&server{hostKeys: []ssh.Signer{old}, session: echo}).listen(t)
+	after := (&server{hostKeys: []ssh.Signer{key(t, "other type"), installed}, session: echo}).listen(t)
+	file := filepath.Join(t.TempDir(), "known_hosts")
+	require.NoError(t, os.WriteFile(file, []byte("ncn-w001 "+line(old)+"@revoked * "+line(revoked)), 0o400))
+	store := &keyStore{keys: map[string][]string{}}
+	newController := func() *sshrun.Runner {
+		r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{key(t, "us")}, KnownHosts: file, SharedKeys: store})
+		t.Cleanup(func() { _ = r.Close() })
+		return r
+	}
+	logIn := func(s *server) error {
+		_, err := newController().Run(deadline(t), s.node(), cmd("true"))
+		return err
+	}
+
+	require.NoError(t, logIn(before))
+	require.ErrorIs(t, logIn(after), lifecycle.Denied)
+	require.ErrorIs(t, newController().KeepHostKeys(t.Context(), after.node(), []string{line(revoked)}), lifecycle.Denied)
+	require.NoError(t, newController().KeepHostKeys(t.Context(), after.node(), []string{line(installed)}))
+	require.NoError(t, logIn(after))
+	require.ErrorIs(t, logIn(before), lifecycle.Denied, "the key in the file no longer counts")
+
+	store.err = lifecycle.Unavailable.Errorf("%w", &lifecycle.JournalOutageError{Err: errors.New("no quorum")})
+	err := logIn(before)
+	require.ErrorAs(t, err, new(*lifecycle.JournalOutageError))
+	require.NotErrorIs(t, err, lifecycle.Unavailable, "the node is not down")
+}
