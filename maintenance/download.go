@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -12,6 +13,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -91,48 +93,160 @@ const folderPrefix = "maintenance-"
 
 func (c Config) folder(session string) string { return filepath.Join(c.Folder, folderPrefix+session) }
 
+const downloadStepID = "download"
+
 func (t sessionRun) downloadStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "download", Effect: lifecycle.Idempotent, Timeout: downloadTimeout, Summary: "fetch what the session downloads",
+		ID: downloadStepID, Effect: lifecycle.Idempotent, Timeout: downloadTimeout, Summary: "fetch what the session downloads",
 		Do: func(ctx context.Context) error {
-			for _, text := range t.Session.Download {
-				d, err := parseDownload(text)
-				if err != nil {
-					return err
-				}
-				lifecycle.Notify(ctx, "the download of "+d.name, "")
-				if err := t.fetch(ctx, d); err != nil {
-					return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%s: %w", d.name, err)
-				}
-			}
-			return t.unpack()
+			sums, err := t.fetchAll(ctx, func(d download) (string, error) { return d.sha256, nil })
+			lifecycle.Remark(ctx, sums)
+			t.local.isComplete = err == nil // no other step of the session runs yet
+			return err
 		},
 	}
 }
 
-// fetch puts a file into the session's folder, whole or not at all.
-func (t sessionRun) fetch(ctx context.Context, d download) error {
-	folder := t.folder(t.ID)
-	if err := os.MkdirAll(folder, 0o700); err != nil {
-		return err
+// folderState tells whether this process has the downloads of a session.
+type folderState struct {
+	fetching   chan struct{} // a send takes the lock, a receive frees it
+	isComplete bool
+}
+
+// fetchAll completes the session's folder, and returns the sums as "name#sha256=hex", with spaces
+// between them. wantSum returns the SHA-256 that a file must have, or "" for any.
+func (t sessionRun) fetchAll(ctx context.Context, wantSum func(download) (string, error)) (string, error) {
+	var sums []string
+	for _, text := range t.Session.Download {
+		d, err := parseDownload(text)
+		if err == nil {
+			d.sha256, err = wantSum(d)
+		}
+		if err == nil {
+			d.sha256, err = t.fetch(ctx, d)
+		}
+		if err != nil {
+			return "", lifecycle.KindOf(err).Errorf("%s: %w", d.name, err)
+		}
+		sums = append(sums, d.sumPrefix()+d.sha256)
 	}
-	if _, err := os.Stat(filepath.Join(folder, d.name)); err == nil {
+	return strings.Join(sums, " "), t.unpack()
+}
+
+func (d download) sumPrefix() string { return url.PathEscape(d.name) + "#sha256=" }
+
+// withDownloads makes a step complete the session's folder first, because another controller may
+// have run the download step.
+func (t sessionRun) withDownloads(s lifecycle.Step) lifecycle.Step {
+	timeout := cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout)
+	wrap := func(f func(context.Context) error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			if err := t.restoreFolder(ctx); err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			return f(ctx)
+		}
+	}
+	if s.Before == nil { // fetch before the intent is recorded
+		s.Before = func(context.Context) error { return nil }
+	}
+	s.Timeout, s.Before, s.Do = timeout+downloadTimeout, wrap(s.Before), wrap(s.Do)
+	if check := s.Done; check != nil {
+		s.Done = func(ctx context.Context) (done bool, err error) {
+			err = wrap(func(ctx context.Context) (err error) {
+				done, err = check(ctx)
+				return err
+			})(ctx)
+			return done, err
+		}
+	}
+	return s
+}
+
+// restoreFolder fetches the files that this process lacks, with the content that the download step got.
+func (t sessionRun) restoreFolder(ctx context.Context) error {
+	select {
+	case t.local.fetching <- struct{}{}:
+		defer func() { <-t.local.fetching }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if t.local.isComplete || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	f, err := renameio.TempFile(folder, filepath.Join(folder, d.name))
+	recorded, err := t.readSums(ctx)
 	if err != nil {
 		return err
+	}
+	_, err = t.fetchAll(ctx, func(d download) (string, error) {
+		for _, entry := range recorded {
+			if sum, ok := strings.CutPrefix(entry, d.sumPrefix()); ok {
+				return sum, nil
+			}
+		}
+		if d.sha256 == "" {
+			return "", lifecycle.Precondition.Errorf("Site.Journal has no SHA-256 of the first download; pin it in the URL")
+		}
+		return d.sha256, nil
+	})
+	t.local.isComplete = err == nil
+	return err
+}
+
+// readSums returns the sums that the session's last download step has recorded.
+func (t sessionRun) readSums(ctx context.Context) ([]string, error) {
+	if t.Site.Journal == nil {
+		return nil, nil
+	}
+	heads, err := t.Site.Journal.Find(ctx, lifecycle.Query{Target: t.hostFor(Pre), Limit: 1})
+	if err != nil || len(heads) == 0 {
+		return nil, err
+	}
+	run, err := lifecycle.StatusOf(ctx, t.Site.Journal, heads[0].Run)
+	if i := slices.IndexFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == downloadStepID }); i >= 0 {
+		return strings.Fields(run.Steps[i].Message), nil
+	}
+	return nil, err
+}
+
+// fetch puts a file into the session's folder, whole or not at all, and returns its SHA-256.
+func (t sessionRun) fetch(ctx context.Context, d download) (string, error) {
+	folder := t.folder(t.ID)
+	if err := os.MkdirAll(folder, 0o700); err != nil {
+		return "", err
+	}
+	if got, err := hashFile(filepath.Join(folder, d.name)); err == nil && got == cmp.Or(d.sha256, got) {
+		return got, nil
+	}
+	lifecycle.Notify(ctx, "the download of "+d.name, "")
+	f, err := renameio.TempFile(folder, filepath.Join(folder, d.name))
+	if err != nil {
+		return "", err
 	}
 	defer func() { _ = f.Cleanup() }()
 	sum := sha256.New()
-	err = t.Source.Copy(ctx, d.url, io.MultiWriter(f, sum), downloadLimit)
-	if got := hex.EncodeToString(sum.Sum(nil)); err == nil && d.sha256 != "" && got != d.sha256 {
-		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the content has the SHA-256 %s, and the session wants %s: see who changed it", got, d.sha256)
+	if err := t.Source.Copy(ctx, d.url, io.MultiWriter(f, sum), downloadLimit); err != nil {
+		return "", err
 	}
+	got := hex.EncodeToString(sum.Sum(nil))
+	if got != cmp.Or(d.sha256, got) {
+		return "", lifecycle.Precondition.Errorf(
+			"the content has the SHA-256 %s, and the session wants %s: see who changed it", got, d.sha256)
+	}
+	return got, f.CloseAtomicallyReplace()
+}
+
+func hashFile(path string) (string, error) {
+	f, err := os.Open(path)
 	if err != nil {
-		return err
+		return "", err
 	}
-	return f.CloseAtomicallyReplace()
+	defer f.Close()
+	sum := sha256.New()
+	_, err = io.Copy(sum, f)
+	return hex.EncodeToString(sum.Sum(nil)), err
 }
 
 // removeDownloads removes the folders of sessions that no longer exist.

@@ -23,7 +23,8 @@ type Config struct {
 	// count too. A session with several masters has the width 1. Default: 1.
 	Width int
 	// Source fetches downloads into a folder of the session, in Folder. That folder is removed after
-	// the session is deleted or pruned. Processes that serve the same journal must share Folder.
+	// the session is deleted or pruned. A process that takes a session over fetches the files
+	// again, and refuses other content than Site.Journal has recorded.
 	// Default: downloads are refused.
 	Source Source
 	Folder string

@@ -16,7 +16,7 @@ func (c Config) rollout(id string, m Session, f facts) (*rollout.Rollout, error)
 	if err := c.checkRegistered(m); err != nil {
 		return nil, err
 	}
-	t := sessionRun{c, id, m}
+	t := sessionRun{c, id, m, &folderState{fetching: make(chan struct{}, 1)}}
 	r := &rollout.Rollout{
 		Hosts: t.rolloutHosts(), Group: t.kindOf, Plan: t.plan, Planner: t.planAgain, Poll: c.Site.Poll,
 		Policy: rollout.Policy{Width: c.Width, Serial: true, After: map[string][]string{Post: {Host}}, NotBefore: m.At.Time},
@@ -52,6 +52,7 @@ type sessionRun struct {
 	Config
 	ID      string
 	Session Session
+	local   *folderState
 }
 
 // hostFor returns the name under which the pre or post actions are a host of the rollout. The session's ID makes it unique.
@@ -136,6 +137,9 @@ func (t sessionRun) steps(a Action, host ncn.Host) ([]lifecycle.Step, error) {
 	steps = slices.Clone(steps)
 	for i := range steps {
 		steps[i].ID = "action-" + steps[i].ID
+		if len(t.Session.Download) > 0 && steps[i].Do != nil {
+			steps[i] = t.withDownloads(steps[i])
+		}
 	}
 	return steps, err
 }
