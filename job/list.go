@@ -30,8 +30,8 @@ func (f Filter) matches(s Status) bool {
 		(f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host }))
 }
 
-// List returns the selected jobs as [Service.Get] does, open or newest first. Jobs that cannot be
-// read are left out, and named in the error; only with that error is the result not nil.
+// List returns the selected jobs as [Service.Get] does, with Driver, open or newest first.
+// Jobs that cannot be read are left out, and named in the error; only with that error is the result not nil.
 func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	queries := []lifecycle.Query{{Kind: lifecycle.JobKindPrefix + f.Kind, Limit: f.Limit}}
 	switch {
@@ -46,7 +46,28 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 			return nil, lifecycle.Wrap(err, "job.List", "")
 		}
 	}
+	if err := s.setDrivers(ctx, l.jobs); err != nil {
+		return nil, lifecycle.Wrap(err, "job.List", "")
+	}
 	return l.jobs, lifecycle.Wrap(l.damage, "job.List", "")
+}
+
+// setDrivers sets the Driver of open jobs.
+func (s *Service) setDrivers(ctx context.Context, jobs []Status) error {
+	if !slices.ContainsFunc(jobs, func(j Status) bool { return j.State == lifecycle.Open }) {
+		return nil
+	}
+	heads, err := s.journal.Find(ctx, lifecycle.Query{Open: true})
+	owners := map[string]string{}
+	for _, h := range heads {
+		owners[h.Run] = h.Owner
+	}
+	for i := range jobs {
+		if jobs[i].State == lifecycle.Open {
+			jobs[i].Driver = owners[jobs[i].ID]
+		}
+	}
+	return err
 }
 
 // lister is one call of List.

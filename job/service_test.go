@@ -132,6 +132,24 @@ func TestRunWaitsForAnotherDriverAndTakesOver(t *testing.T) {
 	}
 }
 
+func TestListNamesTheDriver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newShop().client(t)
+		id := p.submit(t, flash("w1"))
+		listDriver := func() string {
+			jobs, err := p.List(t.Context(), job.Filter{})
+			require.NoError(t, err)
+			return jobs[0].Driver
+		}
+		ended := make(chan error)
+		go func() { ended <- p.With(lifecycle.WithOwner("controller-2")).Drive(t.Context(), id) }()
+		synctest.Wait()
+		require.Equal(t, "controller-2", listDriver())
+		require.NoError(t, <-ended)
+		require.Empty(t, listDriver())
+	})
+}
+
 func TestDryRunChangesNothing(t *testing.T) {
 	s := newShop()
 	p := s.client(t)

@@ -34,7 +34,7 @@ type Status struct {
 
 	// Driver is the process that last drove an open job; it may have died.
 	// WaitsFor tells why an open job starts no further host, unless running hosts are the only
-	// reason. Only [Service.Describe] sets these two.
+	// reason. [Service.Describe] sets both, and [Service.List] sets Driver.
 	Driver   string `json:"driver,omitempty"`
 	WaitsFor string `json:"waitsFor,omitempty"`
 

@@ -29,7 +29,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 			a.say("no jobs")
 			return
 		}
-		rows := [][]string{{"JOB", "KIND", "STATE", "HOSTS", "PROGRESS", "BEGAN", "ACTOR", "LABELS"}}
+		rows := [][]string{{"JOB", "KIND", "STATE", "HOSTS", "PROGRESS", "BEGAN", "ACTOR", "DRIVER", "LABELS"}}
 		for _, j := range list {
 			var labels []string
 			for _, key := range slices.Sorted(maps.Keys(j.Labels)) {
@@ -37,7 +37,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 			}
 			rows = append(rows, []string{
 				j.ID, kindName(j), stateName(j), abbreviate(hostNames(j)), countHosts(j), formatTime(j.Began), j.Actor,
-				strings.Join(labels, " "),
+				j.Driver, strings.Join(labels, " "),
 			})
 		}
 		a.printTable(rows)
