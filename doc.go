@@ -25,6 +25,7 @@
 //	job/        admits, runs and shows every request; jobs outlive the program
 //	    rollout/    the scheduler: many hosts under a policy; preview
 //	journal/    where runs are kept and found: a directory, memory;  journaltest/ checks others
+//	    etcdjournal/   in etcd, for several controllers
 //	power/      verified power transitions and boot device
 //	    ipmi/ redfish/   over IPMI, over Redfish
 //	bss/        boot parameters, cloud-init data, endpoint history; its HTTP client

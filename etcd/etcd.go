@@ -32,6 +32,7 @@ type Member struct {
 	ID      uint64 // usually above 2^53, so some programs cannot read it as a JSON number
 	Name    string // of its node; empty until the member has started for the first time
 	Peer    string // peer URL; several are separated by commas, as etcdctl writes them
+	Client  string // client URLs, likewise; empty if unknown
 	Learner bool   // does not vote
 	Healthy bool   // the member answers, agrees with the leader, and has no alarm
 	Why     string // the reason why Healthy is false

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 // Dir is a [lifecycle.Journal] of plain files in one directory, for one machine. A Dir needs no cluster, and people can read the
@@ -95,11 +96,11 @@ type dirDriver struct {
 // Acquire makes owner the driver of target, as [lifecycle.Journal] says. The epoch is durable when it returns.
 func (j *Dir) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	lease, err := j.acquire(ctx, target, run, owner)
-	return lease, lifecycle.Wrap(err, "journal.Acquire", targetHost(target))
+	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetHost(target))
 }
 
 func (j *Dir) acquire(ctx context.Context, target, run, owner string) (_ lifecycle.Lease, err error) {
-	if err := cmp.Or(j.check(), checkAcquire(ctx, target, run, owner)); err != nil {
+	if err := cmp.Or(j.check(), contract.CheckAcquire(ctx, target, run, owner)); err != nil {
 		return lifecycle.Lease{}, err
 	}
 	if err := j.openHome(target); err != nil {
@@ -210,7 +211,7 @@ func (j *Dir) waitForLock(ctx context.Context, name string, flag int, timeout ti
 func (j *Dir) lockTarget(l *dirLease, last dirDriver) error {
 	file, err := j.fs.OpenLocked(j.targetFile(l.Target, "lock"), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
-		return errDriven(l.Target, last.Run, last.Owner)
+		return contract.DrivenError(l.Target, last.Run, last.Owner)
 	}
 	if err != nil {
 		return j.ioError("nothing was started", err)
@@ -228,8 +229,8 @@ func (j *Dir) checkLastRun(l *dirLease, last dirDriver) error {
 	if err != nil {
 		return err
 	}
-	if !runFinished(recs) {
-		return errUnfinished(l.Target, last.Run, last.Owner, recs)
+	if !contract.IsFinished(recs) {
+		return contract.UnfinishedError(l.Target, last.Run, cmp.Or(last.Owner, recs[len(recs)-1].Actor))
 	}
 	return nil
 }
@@ -243,7 +244,7 @@ func (j *Dir) openRun(l *dirLease, last dirDriver) error {
 		if last.Run == l.Run {
 			owner = last.Owner
 		}
-		return errDriven("run "+l.Run, l.Run, owner)
+		return contract.DrivenError("run "+l.Run, l.Run, owner)
 	}
 	if err != nil {
 		return j.ioError("nothing was started", err)
@@ -259,7 +260,7 @@ func (j *Dir) openRun(l *dirLease, last dirDriver) error {
 	}
 	if len(recs) > 0 {
 		if plan := recs[0].Plan; plan != nil && plan.LeaseTarget() != l.Target {
-			return errOtherTarget(l.Run, plan.LeaseTarget(), l.Target)
+			return contract.OtherTargetError(l.Run, plan.LeaseTarget(), l.Target)
 		}
 		l.Epoch = recs[len(recs)-1].Epoch
 	}
@@ -329,7 +330,7 @@ func (j *Dir) lastDriver(target string) (who dirDriver, err error) {
 // removes the partial record, and the error is [lifecycle.Unavailable]. When the removal or fsync fails, the error is
 // [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume the run.
 func (j *Dir) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(j.append(ctx, lease, rec), "journal.Append", targetHost(lease.Target))
+	return lifecycle.Wrap(j.append(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
 }
 
 func (j *Dir) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
@@ -354,7 +355,7 @@ func (j *Dir) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.R
 // Holds returns nil if Append would accept the lease now, as [lifecycle.Journal] says.
 func (j *Dir) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	err := j.withLease(ctx, lease, func(*dirLease) error { return nil })
-	return lifecycle.Wrap(err, "journal.Holds", targetHost(lease.Target))
+	return lifecycle.Wrap(err, "journal.Holds", contract.TargetHost(lease.Target))
 }
 
 // withLease calls f if the lease is valid. The lease cannot be released during the call.
@@ -364,12 +365,12 @@ func (j *Dir) withLease(ctx context.Context, lease lifecycle.Lease, f func(*dirL
 	}
 	l := j.lookup(lease)
 	if l == nil {
-		return errLeaseLost(lease)
+		return contract.LeaseLostError(lease)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.file == nil { // released in the meantime
-		return errLeaseLost(lease)
+		return contract.LeaseLostError(lease)
 	}
 	if l.broken != nil {
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "nothing was written, because an earlier record of run %s may be incomplete (%v): "+
@@ -391,7 +392,7 @@ func (j *Dir) checkEpoch(lease lifecycle.Lease) error {
 		return err
 	}
 	if who.Run != lease.Run || who.Epoch != lease.Epoch {
-		return errLeaseLost(lease)
+		return contract.LeaseLostError(lease)
 	}
 	return nil
 }
@@ -446,7 +447,7 @@ func (j *Dir) Release(_ context.Context, lease lifecycle.Lease) error {
 	}
 	delete(j.held, lease.Run)
 	j.mu.Unlock()
-	return lifecycle.Wrap(j.ioError("the lock ends with this process", l.close()), "journal.Release", targetHost(lease.Target))
+	return lifecycle.Wrap(j.ioError("the lock ends with this process", l.close()), "journal.Release", contract.TargetHost(lease.Target))
 }
 
 // close closes the lease's files, and the target's lock last.
@@ -486,7 +487,7 @@ func (j *Dir) records(ctx context.Context, run string) ([]lifecycle.Record, erro
 	}
 	recs, _, err := j.readRun(run)
 	if err == nil && len(recs) == 0 {
-		err = errNoRun(run)
+		err = contract.NoRunError(run)
 	}
 	return recs, err
 }

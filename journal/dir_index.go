@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 // The index consists of empty files. An entry is durable before the record that needs it, and is
@@ -91,7 +92,7 @@ func (j *Dir) createEntries(names []string) error {
 
 // indexRecord creates the entries that the run needs once rec is written.
 func (j *Dir) indexRecord(l *dirLease, rec lifecycle.Record) error {
-	h := summarizeRun([]lifecycle.Record{rec})
+	h := contract.Summarize([]lifecycle.Record{rec})
 	var entries []string
 	switch {
 	case rec.Rev == 1:
@@ -148,7 +149,7 @@ func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, er
 }
 
 func (j *Dir) find(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, err error) {
-	if err := cmp.Or(j.check(), checkQuery(ctx, q)); err != nil {
+	if err := cmp.Or(j.check(), contract.CheckQuery(ctx, q)); err != nil {
 		return nil, err
 	}
 	var after lifecycle.Head
@@ -179,7 +180,7 @@ func (j *Dir) find(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, 
 	if err != nil {
 		return nil, err
 	}
-	return selectPage(heads, q, after), nil
+	return contract.SelectPage(heads, q, after), nil
 }
 
 // listIndex returns the names in the given subdirectories of a part of the index.
@@ -265,7 +266,7 @@ func (j *Dir) readHead(run string) (lifecycle.Head, error) {
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Internal || kind == lifecycle.Precondition {
 		h := lifecycle.Head{Run: run}
 		if len(recs) > 0 {
-			h = summarizeRun(recs)
+			h = contract.Summarize(recs)
 		}
 		h.State, h.Ended, h.Err = lifecycle.Open, time.Time{}, err
 		return h, nil
@@ -274,9 +275,9 @@ func (j *Dir) readHead(run string) (lifecycle.Head, error) {
 		return lifecycle.Head{}, err
 	}
 	if len(recs) == 0 {
-		return lifecycle.Head{}, errNoRun(run)
+		return lifecycle.Head{}, contract.NoRunError(run)
 	}
-	h := summarizeRun(recs)
+	h := contract.Summarize(recs)
 	if plan := recs[0].Plan; h.State == lifecycle.Open && plan != nil {
 		if last, _ := j.lastDriver(plan.LeaseTarget()); last.Run == run { // Acquire reports a damaged driver file
 			h.Owner = last.Owner
@@ -307,7 +308,7 @@ func (j *Dir) remove(ctx context.Context, h lifecycle.Head) error {
 	defer door.Close()
 	file, err := j.fs.OpenLocked(j.runFile(h.Run), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
-		return errDriven("run "+h.Run, h.Run, "")
+		return contract.DrivenError("run "+h.Run, h.Run, "")
 	}
 	if err != nil {
 		return j.ioError("the run was kept", err)
@@ -327,7 +328,7 @@ func (j *Dir) remove(ctx context.Context, h lifecycle.Head) error {
 		err = j.fs.Remove(j.runFile(h.Run))
 	}
 	if err == nil {
-		j.removeEntries(summarizeRun(recs))
+		j.removeEntries(contract.Summarize(recs))
 	}
 	return j.ioError("the run was kept", err)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 // signalTimeout limits the wait for another process that is writing a request about the same run, which usually takes milliseconds.
@@ -34,7 +35,7 @@ func (j *Dir) signal(ctx context.Context, run string, req lifecycle.Request) err
 	if recs, _, err := j.readRun(run); err != nil {
 		return err
 	} else if len(recs) == 0 {
-		return errNoRun(run)
+		return contract.NoRunError(run)
 	}
 	if err := j.makeDirs("requests"); err != nil {
 		return err

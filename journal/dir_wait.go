@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 const (
@@ -26,7 +27,7 @@ func (j *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 }
 
 func (j *Dir) wait(ctx context.Context, run string, seen int64) (int64, error) {
-	if err := cmp.Or(j.check(), checkWait(ctx, run)); err != nil {
+	if err := cmp.Or(j.check(), contract.CheckWait(ctx, run)); err != nil {
 		return seen, err
 	}
 	for range waitLimit / waitInterval {
@@ -61,11 +62,4 @@ func (j *Dir) readVersion(run string) (version int64, err error) {
 		}
 	}
 	return version, nil
-}
-
-func checkWait(ctx context.Context, run string) error {
-	if run == "" {
-		return ctx.Err()
-	}
-	return cmp.Or(lifecycle.CheckRunID(run), ctx.Err())
 }

@@ -2,17 +2,13 @@ package journal
 
 import (
 	"bytes"
-	"cmp"
-	"context"
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
 	"io"
-	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 // A journal file is a sequence of lines. A line is the CRC-32C of its JSON in eight hex digits, a space, the JSON, and a newline.
@@ -105,8 +101,7 @@ func decodeLine(payload []byte, v any) error {
 		return damaged("the JSON is malformed: %v", err)
 	}
 	if head.Version > lifecycle.JournalVersion {
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "written by a newer version of this library (format %d, this one reads up to "+
-			"%d): nothing was changed; use the newer program", head.Version, lifecycle.JournalVersion)
+		return contract.NewerFormatError(head.Version)
 	}
 	if head.Version < 1 {
 		return damaged("format %d never existed", head.Version)
@@ -187,69 +182,10 @@ func parseRequests(file, run string, data []byte) ([]lifecycle.Request, int64, e
 	return reqs, size, err
 }
 
-// runFinished reports whether a run has ended. A run that is being retried after its end has not.
-func runFinished(recs []lifecycle.Record) bool {
+// checkRemovable refuses to remove a run that has no records, has changed since h was read, or is open.
+func checkRemovable(h lifecycle.Head, recs []lifecycle.Record) error {
 	if len(recs) == 0 {
-		return true // acquired, but never begun
+		return contract.NoRunError(h.Run)
 	}
-	last := recs[len(recs)-1]
-	return last.Type == lifecycle.RecordEnd && last.State != lifecycle.Open
-}
-
-// errDriven refuses a resource that owner drives for run.
-func errDriven(resource, run, owner string) error {
-	held := &lifecycle.LockedError{Resource: resource, Run: run, Owner: owner}
-	return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w: wait for that process to end, or cancel its run", held)
-}
-
-// errUnfinished refuses a target that has another, unfinished run, last driven by owner.
-func errUnfinished(target, run, owner string, recs []lifecycle.Record) error {
-	if owner == "" {
-		owner = recs[len(recs)-1].Actor
-	}
-	held := &lifecycle.LockedError{Resource: target, Run: run, Owner: cmp.Or(owner, "an unknown driver")}
-	return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w, which is unfinished: resume or cancel that run first", held)
-}
-
-func errLeaseLost(lease lifecycle.Lease) error {
-	return lifecycle.Errorf(lifecycle.Conflict, "", "", "the lease of run %s (epoch %d) is not valid: it was released or superseded, or another journal "+
-		"issued it; nothing was written: stop, and resume the run to drive it again", lease.Run, lease.Epoch)
-}
-
-func errOtherTarget(run, has, asked string) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "run %s belongs to target %s, not %s: use a new name for this run", run, has, asked)
-}
-
-func errNoRun(run string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no run %s: list the runs to see their names", run)
-}
-
-func checkTargetName(target string) error {
-	bad := func(r rune) bool { return r == '/' || r == '\\' || r == utf8.RuneError || unicode.IsControl(r) }
-	if strings.Trim(target, ".") != "" && len(target) <= 200 && !strings.ContainsFunc(target, bad) {
-		return nil
-	}
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is not the name of a target: want 1 to 200 bytes without slashes and control "+
-		"characters, and not only dots", target)
-}
-
-// targetHost returns the Host of an error about target, or "" for a target that would garble the message.
-func targetHost(target string) string {
-	if checkTargetName(target) != nil {
-		return ""
-	}
-	return target
-}
-
-func checkAcquire(ctx context.Context, target, run, owner string) error {
-	if err := checkTargetName(target); err != nil {
-		return err
-	}
-	if err := lifecycle.CheckRunID(run); err != nil {
-		return err
-	}
-	if owner == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "a lease needs an owner: DefaultOwner gives one")
-	}
-	return ctx.Err()
+	return contract.CheckRemovable(h, contract.Summarize(recs))
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
 // Memory is a [lifecycle.Journal] in memory, for tests and for runs that need not outlive the
@@ -101,11 +102,11 @@ func (c *Controller) dropLocks() {
 // Acquire makes owner the driver of target, as [lifecycle.Journal] says.
 func (c *Controller) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	lease, err := c.acquire(ctx, target, run, cmp.Or(owner, c.owner))
-	return lease, lifecycle.Wrap(err, "journal.Acquire", targetHost(target))
+	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetHost(target))
 }
 
 func (c *Controller) acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
-	if err := checkAcquire(ctx, target, run, owner); err != nil {
+	if err := contract.CheckAcquire(ctx, target, run, owner); err != nil {
 		return lifecycle.Lease{}, err
 	}
 	m, err := c.enter()
@@ -115,10 +116,10 @@ func (c *Controller) acquire(ctx context.Context, target, run, owner string) (li
 	defer m.mu.Unlock()
 	t := m.targets[target]
 	if t.by != nil {
-		return lifecycle.Lease{}, errDriven(target, t.last.Run, t.last.Owner)
+		return lifecycle.Lease{}, contract.DrivenError(target, t.last.Run, t.last.Owner)
 	}
-	if last := m.runs[t.last.Run]; last != nil && t.last.Run != run && !runFinished(last.records) {
-		return lifecycle.Lease{}, errUnfinished(target, t.last.Run, t.last.Owner, last.records)
+	if last := m.runs[t.last.Run]; last != nil && t.last.Run != run && !contract.IsFinished(last.records) {
+		return lifecycle.Lease{}, contract.UnfinishedError(target, t.last.Run, t.last.Owner)
 	}
 	r := m.runs[run]
 	if r == nil {
@@ -126,7 +127,7 @@ func (c *Controller) acquire(ctx context.Context, target, run, owner string) (li
 		m.runs[run] = r
 	}
 	if r.target != target {
-		return lifecycle.Lease{}, errOtherTarget(run, r.target, target)
+		return lifecycle.Lease{}, contract.OtherTargetError(run, r.target, target)
 	}
 	lease := lifecycle.Lease{Target: target, Run: run, Owner: owner, Epoch: t.last.Epoch + 1}
 	m.targets[target] = memTarget{c, lease}
@@ -153,7 +154,7 @@ func (c *Controller) enter() (*Memory, error) {
 
 // Append writes rec after the run's last record, as [lifecycle.Journal] says.
 func (c *Controller) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(c.append(ctx, lease, rec), "journal.Append", targetHost(lease.Target))
+	return lifecycle.Wrap(c.append(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
 }
 
 func (c *Controller) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
@@ -213,7 +214,7 @@ func (c *Controller) write(lease lifecycle.Lease, rec lifecycle.Record) (lifecyc
 	}
 	r := m.runs[lease.Run]
 	r.rev = rec.Rev
-	wasOpen := !runFinished(r.records)
+	wasOpen := !contract.IsFinished(r.records)
 	r.records = append(r.records, kept)
 	m.notify(lease.Run)
 	if !wasOpen {
@@ -225,7 +226,7 @@ func (c *Controller) write(lease lifecycle.Lease, rec lifecycle.Record) (lifecyc
 // encode checks the lease and returns rec with its line. The caller holds the store's lock.
 func (c *Controller) encode(lease lifecycle.Lease, rec lifecycle.Record) (lifecycle.Record, []byte, error) {
 	if c.store.targets[lease.Target] != (memTarget{c, lease}) {
-		return rec, nil, errLeaseLost(lease)
+		return rec, nil, contract.LeaseLostError(lease)
 	}
 	return encodeRecord(lease, c.store.runs[lease.Run].rev+1, rec)
 }
@@ -234,12 +235,12 @@ func (c *Controller) encode(lease lifecycle.Lease, rec lifecycle.Record) (lifecy
 func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 	m, err := c.enter()
 	if err != nil {
-		return lifecycle.Wrap(err, "journal.Release", targetHost(lease.Target))
+		return lifecycle.Wrap(err, "journal.Release", contract.TargetHost(lease.Target))
 	}
 	defer m.mu.Unlock()
 	if m.targets[lease.Target] == (memTarget{c, lease}) {
 		m.targets[lease.Target] = memTarget{last: lease}
-		if !runFinished(m.runs[lease.Run].records) {
+		if !contract.IsFinished(m.runs[lease.Run].records) {
 			m.notify("")
 		}
 	}
@@ -272,7 +273,7 @@ func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
 	defer m.mu.Unlock()
 	r := m.runs[run]
 	if r == nil || r.rev == 0 {
-		return memRun{}, errNoRun(run)
+		return memRun{}, contract.NoRunError(run)
 	}
 	return *r, nil
 }
@@ -281,11 +282,11 @@ func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
 func (c *Controller) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	err := c.withStore(ctx.Err(), func(m *Memory) error {
 		if m.targets[lease.Target] != (memTarget{c, lease}) {
-			return errLeaseLost(lease)
+			return contract.LeaseLostError(lease)
 		}
 		return nil
 	})
-	return lifecycle.Wrap(err, "journal.Holds", targetHost(lease.Target))
+	return lifecycle.Wrap(err, "journal.Holds", contract.TargetHost(lease.Target))
 }
 
 // withStore calls f with the store locked, unless the call's arguments were refused.
@@ -303,14 +304,14 @@ func (c *Controller) withStore(refusal error, f func(*Memory) error) error {
 
 // Find returns the runs that match q, as [lifecycle.Journal] says.
 func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.Head, err error) {
-	err = c.withStore(checkQuery(ctx, q), func(m *Memory) error {
+	err = c.withStore(contract.CheckQuery(ctx, q), func(m *Memory) error {
 		var matches []lifecycle.Head
 		var after lifecycle.Head
 		for run, r := range m.runs {
 			if r.rev == 0 {
 				continue
 			}
-			h := summarizeRun(r.records)
+			h := contract.Summarize(r.records)
 			if run == q.After {
 				after = h
 			}
@@ -323,9 +324,9 @@ func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifec
 			matches = append(matches, h)
 		}
 		if after.Run != q.After {
-			return errNoRun(q.After)
+			return contract.NoRunError(q.After)
 		}
-		heads = selectPage(matches, q, after)
+		heads = contract.SelectPage(matches, q, after)
 		return nil
 	})
 	return heads, lifecycle.Wrap(err, "journal.Find", "")
@@ -336,10 +337,10 @@ func (c *Controller) Remove(ctx context.Context, h lifecycle.Head) error {
 	err := c.withStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
 		r := m.runs[h.Run]
 		if r == nil {
-			return errNoRun(h.Run)
+			return contract.NoRunError(h.Run)
 		}
 		if t := m.targets[r.target]; t.by != nil && t.last.Run == h.Run {
-			return errDriven("run "+h.Run, h.Run, t.last.Owner)
+			return contract.DrivenError("run "+h.Run, h.Run, t.last.Owner)
 		}
 		if err := checkRemovable(h, r.records); err != nil {
 			return err
@@ -355,7 +356,7 @@ func (c *Controller) Remove(ctx context.Context, h lifecycle.Head) error {
 // Wait waits for a change, as [lifecycle.Journal] says, and does not poll.
 func (c *Controller) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, changed := seen, make(chan struct{})
-	err := c.withStore(checkWait(ctx, run), func(m *Memory) error {
+	err := c.withStore(contract.CheckWait(ctx, run), func(m *Memory) error {
 		if m.versions[run] == seen {
 			m.waiters[changed] = run
 			m.mu.Unlock()
@@ -403,7 +404,7 @@ func (c *Controller) signal(ctx context.Context, run string, req lifecycle.Reque
 	defer m.mu.Unlock()
 	r := m.runs[run]
 	if r == nil { // removed meanwhile
-		return errNoRun(run)
+		return contract.NoRunError(run)
 	}
 	r.requests = append(r.requests, line...)
 	m.notify(run)

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/etcdconn"
 )
 
 // view is the cluster as its members see it.
@@ -36,7 +37,7 @@ type answer struct {
 
 // look asks every endpoint, and then the client URLs of members that none of them has led to.
 func (c *Client) look(ctx context.Context) (view, error) {
-	secure, err := c.tls(ctx)
+	secure, err := c.login().TLS(ctx, c.cfg.Endpoints)
 	if err != nil {
 		return view{}, err
 	}
@@ -138,8 +139,8 @@ func (c *Client) with(ctx context.Context, endpoint string, secure *tls.Config, 
 	call, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	err = f(call, client)
-	if err != nil && ctx.Err() == nil && (call.Err() != nil || code(err) == codes.DeadlineExceeded) { // gRPC's timer may be the first
+	if err != nil && ctx.Err() == nil && (call.Err() != nil || etcdconn.Code(err) == codes.DeadlineExceeded) { // gRPC's timer may be the first
 		return lifecycle.Errorf(lifecycle.Timeout, "", "", "no answer in %v", c.cfg.Timeout)
 	}
-	return explained(err)
+	return c.login().Explain(err)
 }

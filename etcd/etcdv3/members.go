@@ -48,5 +48,8 @@ func (v view) trouble(m *etcdserverpb.Member) string {
 }
 
 func plain(m *etcdserverpb.Member) etcd.Member {
-	return etcd.Member{ID: m.ID, Name: m.Name, Peer: strings.Join(m.PeerURLs, ","), Learner: m.IsLearner}
+	return etcd.Member{
+		ID: m.ID, Name: m.Name, Learner: m.IsLearner,
+		Peer: strings.Join(m.PeerURLs, ","), Client: strings.Join(m.ClientURLs, ","),
+	}
 }

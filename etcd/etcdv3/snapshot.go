@@ -41,7 +41,7 @@ func (c *Client) snapshot(ctx context.Context, w io.Writer) error {
 	if err != nil && errors.Is(context.Cause(ctx), silent) {
 		return silent
 	}
-	return explained(err)
+	return c.login().Explain(err)
 }
 
 // attended is a reader whose timer runs while a Read waits.

@@ -31,28 +31,30 @@ func packages(t *testing.T) map[string]deptest.Package {
 // The arrows of the map: each package imports only those that its row names, of this module.
 func TestArrows(t *testing.T) {
 	arrows := map[string][]string{
-		"":                    {"internal/guard"},
-		"job":                 {"", "job/rollout", "journal", "internal/guard", "internal/randid"},
-		"job/rollout":         {"", "internal/guard", "internal/jobscope", "internal/randid"},
-		"journal":             {""},
-		"journal/journaltest": {"", "internal/conformance"},
-		"power":               {""},
-		"power/powertest":     {"", "power", "internal/conformance"},
-		"power/ipmi":          {"", "power", "internal/bmcpeer"},
-		"power/redfish":       {"", "power", "internal/bmcpeer", "internal/printable"},
-		"bss":                 {"", "internal/httpx"},
-		"bss/bsstest":         {"", "bss", "internal/conformance"},
-		"backup":              {"", "internal/guard"},
-		"backup/backuptest":   {"", "backup", "internal/conformance"},
-		"backup/dirstore":     {"", "backup", "internal/atomicfile"},
-		"backup/s3store":      {"", "backup", "internal/s3client"},
-		"backup/agecrypt":     {"", "backup"},
-		"kube":                {"", "internal/guard"},
-		"kube/kubetest":       {"", "kube", "internal/conformance"},
-		"kube/kubeclient":     {"", "kube"},
-		"etcd":                {""},
-		"etcd/etcdtest":       {"", "etcd", "internal/conformance"},
-		"etcd/etcdv3":         {"", "etcd"},
+		"":                          {"internal/guard"},
+		"job":                       {"", "job/rollout", "journal", "internal/guard", "internal/randid"},
+		"job/rollout":               {"", "internal/guard", "internal/jobscope", "internal/randid"},
+		"journal":                   {"", "journal/internal/contract"},
+		"journal/internal/contract": {""},
+		"journal/etcdjournal":       {"", "etcd", "internal/etcdconn", "journal/internal/contract"},
+		"journal/journaltest":       {"", "internal/conformance"},
+		"power":                     {""},
+		"power/powertest":           {"", "power", "internal/conformance"},
+		"power/ipmi":                {"", "power", "internal/bmcpeer"},
+		"power/redfish":             {"", "power", "internal/bmcpeer", "internal/printable"},
+		"bss":                       {"", "internal/httpx"},
+		"bss/bsstest":               {"", "bss", "internal/conformance"},
+		"backup":                    {"", "internal/guard"},
+		"backup/backuptest":         {"", "backup", "internal/conformance"},
+		"backup/dirstore":           {"", "backup", "internal/atomicfile"},
+		"backup/s3store":            {"", "backup", "internal/s3client"},
+		"backup/agecrypt":           {"", "backup"},
+		"kube":                      {"", "internal/guard"},
+		"kube/kubetest":             {"", "kube", "internal/conformance"},
+		"kube/kubeclient":           {"", "kube"},
+		"etcd":                      {""},
+		"etcd/etcdtest":             {"", "etcd", "internal/conformance"},
+		"etcd/etcdv3":               {"", "etcd", "internal/etcdconn"},
 		"ncn": {
 			"", "backup", "bss", "etcd", "internal/guard", "internal/printable", "internal/randid", "job", "job/rollout", "kube", "ncn/services", "power",
 			"ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/controlplane", "ncn/internal/disk",
@@ -117,6 +119,7 @@ func TestArrows(t *testing.T) {
 		"bootsrv/yamlnodes":    {"", "bootsrv"},
 		"bootsrv/passhash":     {"", "bootsrv"},
 		"internal/httpx":       {"", "internal/printable"},
+		"internal/etcdconn":    {""},
 		"internal/shell":       {},
 		"internal/clustertest": {},
 		"internal/guard":       {},
@@ -151,7 +154,7 @@ func TestForbiddenReach(t *testing.T) {
 	for name, p := range packages(t) {
 		for what, why := range map[string]string{
 			"k8s.io":                      "only kube/kubeclient and fakes/fakekube may reach the Kubernetes client",
-			"go.etcd.io":                  "only etcd/etcdv3 and its fake may reach the etcd client",
+			"go.etcd.io":                  "only etcd/etcdv3, its fake and journal/etcdjournal may reach the etcd client",
 			"github.com/aws":              "only backup/s3store and bootsrv/s3content may reach the AWS SDK",
 			"github.com/coreos":           "only bootsrv/ignconf may reach Ignition, and etcd/etcdv3 what etcd needs",
 			"github.com/go-git":           "only bootsrv/gitsource may reach git",
@@ -176,12 +179,12 @@ var exempt = map[string][]string{
 	"golang.org/x/crypto/ssh":     {"ncn/sshrun", "fakes/fakessh", "bootsrv/gitsource"},
 	"mvdan.cc/sh/v3":              {"fakes/fakessh"},
 	"github.com/aws":              {"internal/s3client", "backup/s3store", "bootsrv/s3content", "bootsrv/ignconf"}, // Ignition reads ARNs
-	"github.com/coreos":           {"bootsrv/ignconf", "etcd/etcdv3"},                                              // etcd's client has its versions and its journal from there
+	"github.com/coreos":           {"bootsrv/ignconf", "etcd/etcdv3", "journal/etcdjournal", "internal/etcdconn"},  // etcd's client has its versions and its journal from there
 	"github.com/go-git":           {"bootsrv/gitsource"},
 	"github.com/stretchr/testify": {"bootsrv/ignconf"}, // packages of Butane link it
 	"github.com/sassoftware":      {"bootsrv/rpmtar"},
 	"k8s.io":                      {"kube/kubeclient", "fakes/fakekube"},
-	"go.etcd.io":                  {"etcd/etcdv3", "fakes/fakeetcd"},
+	"go.etcd.io":                  {"etcd/etcdv3", "journal/etcdjournal", "internal/etcdconn", "fakes/fakeetcd"},
 }
 
 // The third-party packages behind each package, as they were last looked at. Run with -update after a look.

@@ -88,19 +88,19 @@ type etcdNode struct {
 
 // etcdNodes are the machines of a cluster of real members.
 type etcdNodes struct {
-	t       *testing.T
-	binary  string
-	certs   string // folder
-	nodes   []*etcdNode
-	cluster *etcdv3.Client
+	t          *testing.T
+	binary     string
+	flags      []string
+	certs      string // folder
+	client, ca lifecycle.Credential
+	nodes      []*etcdNode
+	cluster    *etcdv3.Client
 }
 
 // TestEtcd runs package etcd against three real members, each a process of its own.
 func TestEtcd(t *testing.T) {
-	binary := filepath.Join(t.TempDir(), "etcdmember")
-	out, err := exec.Command("go", "build", "-o", binary, "./etcdmember").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	e := startEtcd(t, binary)
+	e := startEtcd(t, build(t, "./etcdmember"), []string{"ncn-m001", "ncn-m002", "ncn-m003"},
+		"--heartbeat-interval", "300", "--election-timeout", "3000") // a machine under load is a normal machine
 	for _, test := range []struct {
 		name string
 		run  func(*testing.T, *etcdNodes)
@@ -117,17 +117,18 @@ func TestEtcd(t *testing.T) {
 	}
 }
 
-func startEtcd(t *testing.T, binary string) *etcdNodes {
+// startEtcd starts a new cluster, whose members get further flags.
+func startEtcd(t *testing.T, binary string, names []string, flags ...string) *etcdNodes {
 	t.Helper()
 	dir := t.TempDir()
-	e := &etcdNodes{t: t, binary: binary, certs: dir}
+	e := &etcdNodes{t: t, binary: binary, flags: flags, certs: dir}
 	ca := newAuthority(t)
 	cert, key := ca.issue("server", false)
 	for file, text := range map[string]string{"ca.crt": ca.pem, "server.crt": cert, "server.key": key} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
 	}
 	var endpoints []string
-	for _, name := range []string{"ncn-m001", "ncn-m002", "ncn-m003"} {
+	for _, name := range names {
 		n := &etcdNode{name: name, dir: filepath.Join(dir, name), peer: "http://127.0.0.1:" + freePort(t, "tcp"),
 			https: "https://127.0.0.1:" + freePort(t, "tcp"), http: "http://127.0.0.1:" + freePort(t, "tcp")}
 		e.nodes, endpoints = append(e.nodes, n), append(endpoints, n.https)
@@ -136,10 +137,11 @@ func startEtcd(t *testing.T, binary string) *etcdNodes {
 		e.start(n, "new")
 	}
 	cert, key = ca.issue("client", false)
-	e.cluster = etcdv3.New(etcdv3.Config{Endpoints: endpoints, Credentials: secrets{
-		etcdv3.ClientCredential: {Username: cert, Password: lifecycle.NewSecret(key)},
-		etcdv3.CACredential:     {Password: lifecycle.NewSecret(ca.pem)},
-	}})
+	e.client = lifecycle.Credential{Username: cert, Password: lifecycle.NewSecret(key)}
+	e.ca = lifecycle.Credential{Password: lifecycle.NewSecret(ca.pem)}
+	e.cluster = etcdv3.New(etcdv3.Config{
+		Endpoints: endpoints, Credentials: secrets{etcdv3.ClientCredential: e.client, etcdv3.CACredential: e.ca},
+	})
 	return e
 }
 
@@ -149,13 +151,14 @@ func (e *etcdNodes) start(n *etcdNode, state string) {
 	for _, node := range e.nodes {
 		all = append(all, node.name+"="+node.peer)
 	}
-	n.process = start(e.t, n.dir+".log", e.binary, "--name", n.name, "--data-dir", n.dir,
+	n.process = start(e.t, n.dir+".log", e.binary, append([]string{
+		"--name", n.name, "--data-dir", n.dir,
 		"--listen-peer-urls", n.peer, "--initial-advertise-peer-urls", n.peer,
-		"--listen-client-urls", n.https+","+n.http, "--advertise-client-urls", n.https,
+		"--listen-client-urls", n.https + "," + n.http, "--advertise-client-urls", n.https,
 		"--initial-cluster", strings.Join(all, ","), "--initial-cluster-state", state,
-		"--client-cert-auth", "--trusted-ca-file", e.certs+"/ca.crt", "--cert-file", e.certs+"/server.crt", "--key-file", e.certs+"/server.key",
-		"--heartbeat-interval", "300", "--election-timeout", "3000", // a machine under load is a normal machine
-		"--unsafe-no-fsync") // no machine loses its power here
+		"--client-cert-auth", "--trusted-ca-file", e.certs + "/ca.crt", "--cert-file", e.certs + "/server.crt", "--key-file", e.certs + "/server.key",
+		"--unsafe-no-fsync", // no machine loses its power here
+	}, e.flags...)...)
 }
 
 func (e *etcdNodes) node(name string) *etcdNode {
@@ -185,15 +188,15 @@ func (e *etcdNodes) Resume(name string) error {
 	return e.node(name).process.cmd.Process.Signal(syscall.SIGCONT)
 }
 
-// healthy waits until all three members are healthy.
+// healthy waits until all members are healthy.
 func (e *etcdNodes) healthy() []etcd.Member {
 	e.t.Helper()
 	var members []etcd.Member
 	require.Eventually(e.t, func() bool {
 		var err error
 		members, err = e.cluster.Members(e.t.Context())
-		return err == nil && len(members) == 3 && etcd.Tolerance(members) == 1
-	}, time.Minute, time.Second, "three healthy members")
+		return err == nil && len(members) == len(e.nodes) && etcd.Tolerance(members) == len(e.nodes)/2
+	}, time.Minute, 200*time.Millisecond, "healthy members")
 	return members
 }
 

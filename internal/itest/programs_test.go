@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,6 +43,15 @@ func program(t *testing.T, name, pkg string) string {
 	}
 	t.Fatalf("%s is missing: run `bash internal/itest/install.sh` from the root of the repository", name)
 	return ""
+}
+
+// build compiles a command, and returns its path.
+func build(t *testing.T, pkg string) string {
+	t.Helper()
+	binary := filepath.Join(t.TempDir(), filepath.Base(pkg))
+	out, err := exec.Command("go", "build", "-o", binary, pkg).CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return binary
 }
 
 // root refuses a user who may not do what these tests do, and a machine on which they must not be done.

@@ -1,44 +1,34 @@
-package journal
+package contract
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
 
-// summarizeRun returns the head of a run, without its Owner. recs must not be empty.
-func summarizeRun(recs []lifecycle.Record) lifecycle.Head {
+// Summarize returns the head of a run, without its Owner. recs must not be empty.
+func Summarize(recs []lifecycle.Record) lifecycle.Head {
 	first, last := &recs[0], &recs[len(recs)-1]
 	h := lifecycle.Head{Run: first.Run, State: lifecycle.Open, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time}
 	if p := first.Plan; p != nil {
 		h.Target, h.Kind, h.ReadOnly = p.Target, p.Kind, p.ReadOnly
 	}
-	if runFinished(recs) {
+	if IsFinished(recs) {
 		h.State, h.Ended = last.State, last.Time
 	}
 	return h
 }
 
-func checkQuery(ctx context.Context, q lifecycle.Query) error {
-	if q.Limit < 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the limit %d is negative: use 0 for no limit", q.Limit)
-	}
-	if q.After != "" {
-		return cmp.Or(lifecycle.CheckRunID(q.After), ctx.Err())
-	}
-	return ctx.Err()
-}
-
+// compareNewestFirst is the order of Find.
 func compareNewestFirst(a, b lifecycle.Head) int {
 	return cmp.Or(b.Began.Compare(a.Began), strings.Compare(b.Run, a.Run))
 }
 
-// selectPage sorts the heads that match q, and applies After and Limit. after is the head of
+// SelectPage sorts the heads that match q, and applies After and Limit. after is the head of
 // q.After, which may no longer match.
-func selectPage(heads []lifecycle.Head, q lifecycle.Query, after lifecycle.Head) []lifecycle.Head {
+func SelectPage(heads []lifecycle.Head, q lifecycle.Query, after lifecycle.Head) []lifecycle.Head {
 	isCursor := func(h lifecycle.Head) bool { return h.Run == q.After }
 	if q.After != "" && !slices.ContainsFunc(heads, isCursor) {
 		heads = append(heads, after)
@@ -66,12 +56,8 @@ func sortByEpoch(heads []lifecycle.Head) {
 	}
 }
 
-// checkRemovable refuses to remove a run that has changed since h was read, or is open.
-func checkRemovable(h lifecycle.Head, recs []lifecycle.Record) error {
-	if len(recs) == 0 {
-		return errNoRun(h.Run)
-	}
-	now := summarizeRun(recs)
+// CheckRemovable refuses to remove a run that has changed since h was read, or is open.
+func CheckRemovable(h, now lifecycle.Head) error {
 	if now.Rev != h.Rev || now.Epoch != h.Epoch || !now.Began.Equal(h.Began) {
 		return lifecycle.Errorf(lifecycle.Conflict, "", "", "run %s has changed, and was kept: read it again", h.Run)
 	}
@@ -79,4 +65,13 @@ func checkRemovable(h lifecycle.Head, recs []lifecycle.Record) error {
 		return lifecycle.Errorf(lifecycle.Precondition, "", "", "run %s is open: resume or cancel it first", h.Run)
 	}
 	return nil
+}
+
+// IsFinished reports whether a run has ended. A run that is being retried after its end has not.
+func IsFinished(recs []lifecycle.Record) bool {
+	if len(recs) == 0 {
+		return true // acquired, but never begun
+	}
+	last := recs[len(recs)-1]
+	return last.Type == lifecycle.RecordEnd && last.State != lifecycle.Open
 }

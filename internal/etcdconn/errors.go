@@ -1,4 +1,4 @@
-package etcdv3
+package etcdconn
 
 import (
 	"errors"
@@ -27,9 +27,9 @@ var kinds = []struct {
 	{rpctypes.ErrInvalidAuthToken, lifecycle.Unauthenticated},
 }
 
-// explained gives an error of the client its kind. A connection error is Unavailable; after a write, the caller must treat it as
+// Explain gives an error of the client its kind. A connection error is Unavailable; after a write, the caller must treat it as
 // Unknown.
-func explained(err error) error {
+func (l Login) Explain(err error) error {
 	if err == nil || lifecycle.KindOf(err) != lifecycle.Internal {
 		return err
 	}
@@ -44,16 +44,17 @@ func explained(err error) error {
 	}
 	switch {
 	case strings.Contains(text, "x509: "):
-		return lifecycle.Errorf(lifecycle.Denied, "", "", "the server's certificate is not accepted; check the credential %q and the endpoint's name: %s", CACredential, text)
+		return lifecycle.Errorf(lifecycle.Denied, "", "", "the server's certificate is not accepted; check the credential %q and the endpoint's name: %s", l.CA, text)
 	case strings.Contains(text, "remote error: tls: "):
-		return lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "the server does not accept the credential %q: %s", ClientCredential, text)
-	case code(err) == codes.Unavailable || code(err) == codes.DeadlineExceeded || code(err) == codes.Canceled:
+		return lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "the server does not accept the credential %q: %s", l.Client, text)
+	case Code(err) == codes.Unavailable || Code(err) == codes.DeadlineExceeded || Code(err) == codes.Canceled:
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s", text)
 	}
 	return err
 }
 
-func code(err error) codes.Code {
+// Code returns the gRPC code of an error of the client.
+func Code(err error) codes.Code {
 	if e := (rpctypes.EtcdError{}); errors.As(err, &e) {
 		return e.Code()
 	}

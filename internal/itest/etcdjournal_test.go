@@ -1,0 +1,431 @@
+package itest_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal/etcdjournal"
+	"github.com/ncnkit/lifecycle/journal/journaltest"
+)
+
+// startJournalEtcd starts healthy members whose names are not those of nodes.
+func startJournalEtcd(t *testing.T, binary string, members int, flags ...string) *etcdNodes {
+	t.Helper()
+	e := startEtcd(t, binary, []string{"etcd-1", "etcd-2", "etcd-3"}[:members], flags...)
+	e.healthy()
+	return e
+}
+
+// journalConfig returns the configuration of a new empty journal, over TLS. Its times are so long
+// that only a test ends them.
+func (e *etcdNodes) journalConfig() etcdjournal.Config {
+	cfg := etcdjournal.Config{
+		Prefix: "/" + rand.Text() + "/", Lease: 20 * time.Second, Timeout: time.Minute,
+		Credentials: secrets{etcdjournal.ClientCredential: e.client, etcdjournal.CACredential: e.ca},
+	}
+	for _, n := range e.nodes {
+		cfg.Endpoints = append(cfg.Endpoints, n.https)
+	}
+	return cfg
+}
+
+func openJournal(t *testing.T, cfg etcdjournal.Config) *etcdjournal.Journal {
+	t.Helper()
+	j := etcdjournal.New(cfg)
+	t.Cleanup(func() { require.NoError(t, j.Close()) })
+	return j
+}
+
+// dial returns a client of the first member, as etcdctl is one.
+func (e *etcdNodes) dial(t *testing.T) *clientv3.Client {
+	t.Helper()
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{e.nodes[0].http}, Logger: zap.NewNop()})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// expireLeases ends the leases of all drivers of a journal.
+func (e *etcdNodes) expireLeases(t *testing.T, cfg etcdjournal.Config) {
+	t.Helper()
+	c := e.dial(t)
+	locks, err := c.Get(bounded(t), cfg.Prefix+"live/target/", clientv3.WithPrefix())
+	require.NoError(t, err)
+	require.Len(t, locks.Kvs, 1)
+	_, err = c.Revoke(bounded(t), clientv3.LeaseID(locks.Kvs[0].Lease))
+	require.NoError(t, err)
+}
+
+func planRecord(target string, facts ...byte) lifecycle.Record {
+	return lifecycle.Record{Type: lifecycle.RecordPlan, Plan: &lifecycle.PlanRecord{Kind: "test", Target: target, Facts: facts}}
+}
+
+// beginRun acquires a target for the run of the same name, and writes the plan.
+func beginRun(t *testing.T, j lifecycle.Journal, name string) lifecycle.Lease {
+	t.Helper()
+	lease, err := j.Acquire(t.Context(), name, name, "first")
+	require.NoError(t, err)
+	require.NoError(t, j.Append(t.Context(), lease, planRecord(name)))
+	return lease
+}
+
+func countRecords(t *testing.T, j lifecycle.Journal, run string) int {
+	t.Helper()
+	records, err := j.Records(t.Context(), run)
+	require.NoError(t, err)
+	return len(records)
+}
+
+func TestEtcdJournal(t *testing.T) {
+	binary := build(t, "./etcdmember")
+	e := startJournalEtcd(t, binary, 3)
+	for _, test := range []struct {
+		name string
+		run  func(*testing.T, *etcdNodes)
+	}{
+		{"conformance", journalConforms},
+		{"a write whose answer is lost happens once", lostAnswers},
+		{"an unknown outcome ends the lease", unknownOutcome},
+		{"a failed release is repeated", failedRelease},
+		{"a process gets a new lease after an expiry", newSession},
+		{"large plans", largePlans},
+		{"damage", damagedKeys},
+		{"host keys", sharedHostKeys},
+		{"a wrong certificate is no outage", wrongCertificate},
+		{"members", journalMembers},
+		{"no append fails while a member hangs", memberHangs},
+	} {
+		t.Run(test.name, func(t *testing.T) { test.run(t, e) })
+	}
+	t.Run("a full quota", func(t *testing.T) { fullQuota(t, startJournalEtcd(t, binary, 1, "--quota-backend-bytes", "2000000")) })
+}
+
+func journalConforms(t *testing.T, e *etcdNodes) {
+	run := func(name string, f func(journaltest.TB)) { t.Run(name, func(t *testing.T) { f(t) }) }
+	journaltest.Run(run, func(tb journaltest.TB) journaltest.Store {
+		t, cfg := tb.(*testing.T), e.journalConfig()
+		return journaltest.Store{
+			Open: func() lifecycle.Journal { return openJournal(t, cfg) },
+			// Close ends the lease at once. TestControllers kills processes.
+			Crash:  func(j lifecycle.Journal) { require.NoError(t, j.(*etcdjournal.Journal).Close()) },
+			Expire: func(lifecycle.Journal) { e.expireLeases(t, cfg) },
+		}
+	})
+}
+
+// etcdRelay stands between a journal and one member.
+type etcdRelay struct {
+	url    string
+	marker atomic.Pointer[string] // the connection that next sends this text gets no further answers
+	isDown atomic.Bool
+	conns  sync.Map
+}
+
+func startEtcdRelay(t *testing.T, member *etcdNode) *etcdRelay {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	r := &etcdRelay{url: "http://" + listener.Addr().String()}
+	t.Cleanup(func() { _ = listener.Close(); r.cut() })
+	go func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			go r.serve(client, strings.TrimPrefix(member.http, "http://"))
+		}
+	}()
+	return r
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+func (r *etcdRelay) serve(client net.Conn, addr string) {
+	defer client.Close()
+	r.conns.Store(client, true)
+	server, err := net.Dial("tcp", addr)
+	if err != nil {
+		return
+	}
+	defer server.Close()
+	if r.isDown.Load() {
+		return
+	}
+	var isMuted atomic.Bool
+	go func() {
+		_, _ = io.Copy(writerFunc(func(p []byte) (int, error) {
+			if isMuted.Load() {
+				return len(p), nil
+			}
+			return client.Write(p)
+		}), server)
+	}()
+	_, _ = io.Copy(writerFunc(func(p []byte) (int, error) {
+		if marker := r.marker.Load(); marker != nil && bytes.Contains(p, []byte(*marker)) {
+			r.marker.Store(nil)
+			isMuted.Store(true)
+		}
+		return server.Write(p)
+	}), client)
+}
+
+// cut closes all connections.
+func (r *etcdRelay) cut() {
+	for conn := range r.conns.Range {
+		_ = conn.(net.Conn).Close()
+	}
+}
+
+// loseAnswer calls write, whose request has the marker, and calls then once etcd has applied it.
+func (r *etcdRelay) loseAnswer(t *testing.T, marker string, write func() error, isApplied func() bool, then func()) error {
+	t.Helper()
+	r.marker.Store(&marker)
+	result := make(chan error, 1)
+	go func() { result <- write() }()
+	soon(t, "the write", isApplied)
+	require.Nil(t, r.marker.Load(), "the answer was not lost")
+	then()
+	return <-result
+}
+
+// openRelayed returns one journal behind a relay, and one with a direct connection.
+func openRelayed(t *testing.T, e *etcdNodes) (r *etcdRelay, relayed, direct *etcdjournal.Journal) {
+	t.Helper()
+	cfg, r := e.journalConfig(), startEtcdRelay(t, e.nodes[0])
+	direct = openJournal(t, cfg)
+	cfg.Endpoints = []string{r.url}
+	return r, openJournal(t, cfg), direct
+}
+
+func lostAnswers(t *testing.T, e *etcdNodes) {
+	r, j, other := openRelayed(t, e)
+	ctx := bounded(t)
+	require.NoError(t, other.Release(ctx, beginRun(t, other, "r1")))
+	head := func() lifecycle.Head {
+		heads, _ := other.Find(ctx, lifecycle.Query{})
+		return append(heads, lifecycle.Head{})[0]
+	}
+
+	var lease lifecycle.Lease
+	require.NoError(t, r.loseAnswer(t, "second", func() (err error) {
+		lease, err = j.Acquire(ctx, "r1", "r1", "second")
+		return err
+	}, func() bool { return head().Owner == "second" }, r.cut))
+	require.EqualValues(t, 2, lease.Epoch)
+
+	intent := lifecycle.Record{Type: lifecycle.RecordIntent, Step: "wipe"}
+	require.NoError(t, r.loseAnswer(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
+		func() bool { return head().Rev == 2 }, r.cut))
+	require.NoError(t, j.Append(ctx, lease, intent))
+	require.Equal(t, 3, countRecords(t, other, "r1"))
+
+	countRequests := func() int { requests, _ := other.Signals(ctx, "r1"); return len(requests) }
+	require.NoError(t, r.loseAnswer(t, "lunch", func() error { return j.Signal(ctx, "r1", lifecycle.Request{Because: "lunch"}) },
+		func() bool { return countRequests() > 0 }, r.cut))
+	require.Equal(t, 1, countRequests())
+}
+
+func unknownOutcome(t *testing.T, e *etcdNodes) {
+	r, j, other := openRelayed(t, e)
+	lease, intent := beginRun(t, j, "r1"), lifecycle.Record{Type: lifecycle.RecordIntent, Step: "wipe"}
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	err := r.loseAnswer(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
+		func() bool { records, _ := other.Records(ctx, "r1"); return len(records) == 2 }, interrupt)
+	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
+	r.cut()
+
+	require.ErrorIs(t, j.Holds(t.Context(), lease), lifecycle.Conflict)
+	require.ErrorIs(t, j.Append(t.Context(), lease, intent), lifecycle.Conflict)
+	require.NoError(t, j.Release(t.Context(), lease))
+	lease, err = j.Acquire(t.Context(), "r1", "r1", "first")
+	require.NoError(t, err)
+	require.NoError(t, j.Append(t.Context(), lease, intent))
+	require.Equal(t, 3, countRecords(t, other, "r1"))
+}
+
+func failedRelease(t *testing.T, e *etcdNodes) {
+	cfg, r := e.journalConfig(), startEtcdRelay(t, e.nodes[0])
+	other := openJournal(t, cfg)
+	cfg.Endpoints, cfg.Timeout = []string{r.url}, 3*time.Second
+	j := openJournal(t, cfg)
+	released, kept := beginRun(t, j, "r1"), beginRun(t, j, "r2")
+
+	r.isDown.Store(true)
+	r.cut()
+	var outage error
+	var wg sync.WaitGroup
+	wg.Go(func() { outage = j.Holds(t.Context(), kept) })
+	require.NoError(t, j.Release(t.Context(), released))
+	wg.Wait()
+	require.ErrorIs(t, outage, lifecycle.Unavailable)
+	require.ErrorAs(t, outage, new(*lifecycle.JournalOutageError))
+	_, err := other.Acquire(t.Context(), "r1", "r1", "second")
+	require.ErrorIs(t, err, lifecycle.Conflict)
+
+	r.isDown.Store(false)
+	soon(t, "the release", func() bool { _, err := other.Acquire(t.Context(), "r1", "r1", "second"); return err == nil })
+	require.NoError(t, j.Holds(t.Context(), kept), "the lease of the process has not expired")
+}
+
+func newSession(t *testing.T, e *etcdNodes) {
+	cfg := e.journalConfig()
+	j := openJournal(t, cfg)
+	old := beginRun(t, j, "r1")
+	e.expireLeases(t, cfg)
+	require.ErrorIs(t, j.Holds(t.Context(), old), lifecycle.Conflict)
+	lease, err := j.Acquire(t.Context(), "r1", "r1", "first")
+	require.NoError(t, err)
+	require.NoError(t, j.Release(t.Context(), old))
+	require.NoError(t, j.Holds(t.Context(), lease))
+}
+
+// randomFacts returns JSON of about that size, which hardly compresses.
+func randomFacts(size int) []byte {
+	noise := make([]byte, size*3/4)
+	_, _ = rand.Read(noise)
+	text, _ := json.Marshal(noise)
+	return text
+}
+
+func hostNames(n int) []string {
+	hosts := make([]string, n)
+	for i := range hosts {
+		hosts[i] = fmt.Sprintf("nid%06d", i+1)
+	}
+	return hosts
+}
+
+func largePlans(t *testing.T, e *etcdNodes) {
+	j := openJournal(t, e.journalConfig())
+	r := &rollout.Rollout{ID: "large", Hosts: hostNames(50_000)}
+	require.NoError(t, r.Create(t.Context(), lifecycle.WithJournal(j)))
+	status, err := rollout.Load(t.Context(), j, r.ID)
+	require.NoError(t, err)
+	require.Len(t, status.Hosts.Hosts, len(r.Hosts))
+
+	lease, err := j.Acquire(t.Context(), "r1", "r1", "first")
+	require.NoError(t, err)
+	for _, size := range []int{2_300_000, 4_000_000} { // refused by the server, and by the client
+		err = j.Append(t.Context(), lease, planRecord("r1", randomFacts(size)...))
+		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
+	}
+	require.NoError(t, j.Append(t.Context(), lease, planRecord("r1")))
+}
+
+func damagedKeys(t *testing.T, e *etcdNodes) {
+	cfg, c, ctx := e.journalConfig(), e.dial(t), bounded(t)
+	j := openJournal(t, cfg)
+	lease := beginRun(t, j, "r1")
+	require.NoError(t, j.Append(ctx, lease, lifecycle.Record{Type: lifecycle.RecordResume}))
+	first := cfg.Prefix + "run/r1/record/0000000001"
+	for value, kind := range map[string]lifecycle.Kind{
+		`{`: lifecycle.Internal, `{"v":1,"run":"r1","rev":1,"new":1}`: lifecycle.Internal, `{"v":99}`: lifecycle.Precondition,
+	} {
+		_, putRecord := c.Put(ctx, first, value)
+		_, putHead := c.Put(ctx, cfg.Prefix+"live/open/r1", value)
+		require.NoError(t, errors.Join(putRecord, putHead))
+		_, err := j.Records(ctx, "r1")
+		require.ErrorIs(t, err, kind)
+		require.ErrorContains(t, err, first)
+		for _, q := range []lifecycle.Query{{}, {Open: true}, {Target: "r1"}} {
+			heads, err := j.Find(ctx, q)
+			require.NoError(t, err)
+			require.Len(t, heads, 1)
+			require.Equal(t, "r1", heads[0].Run)
+			require.ErrorIs(t, heads[0].Err, kind)
+		}
+	}
+	_, err := c.Delete(ctx, first)
+	require.NoError(t, err)
+	_, err = j.Records(ctx, "r1")
+	require.ErrorIs(t, err, lifecycle.Internal)
+
+	_, err = c.Delete(ctx, cfg.Prefix+"run/r1/record/0000000002") // as after the restore of a snapshot
+	require.NoError(t, err)
+	require.ErrorIs(t, j.Append(ctx, lease, lifecycle.Record{Type: lifecycle.RecordResume}), lifecycle.Conflict)
+}
+
+func sharedHostKeys(t *testing.T, e *etcdNodes) {
+	cfg, node := e.journalConfig(), lifecycle.Node{Name: "ncn-w001"}
+	j, other := openJournal(t, cfg), openJournal(t, cfg)
+	for _, want := range [][]string{nil, {"ssh-ed25519 AAAA", "ssh-rsa BBBB"}, {"ssh-ed25519 CCCC"}} {
+		if want != nil {
+			require.NoError(t, j.KeepHostKeys(t.Context(), node, want))
+		}
+		keys, err := other.HostKeys(t.Context(), node)
+		require.NoError(t, err)
+		require.Equal(t, want, keys)
+	}
+}
+
+func wrongCertificate(t *testing.T, e *etcdNodes) {
+	cfg := e.journalConfig()
+	cfg.Credentials.(secrets)[etcdjournal.CACredential] = lifecycle.Credential{Password: lifecycle.NewSecret(newAuthority(t).pem)}
+	_, err := openJournal(t, cfg).Find(t.Context(), lifecycle.Query{})
+	require.ErrorIs(t, err, lifecycle.Denied)
+	require.ErrorContains(t, err, etcdjournal.CACredential)
+}
+
+func journalMembers(t *testing.T, e *etcdNodes) {
+	want := e.healthy()
+	for i := range want {
+		want[i].Healthy = false
+		require.Equal(t, e.node(want[i].Name).https, want[i].Client)
+	}
+	members, err := openJournal(t, e.journalConfig()).Members(t.Context())
+	require.NoError(t, err)
+	require.ElementsMatch(t, want, members)
+}
+
+func memberHangs(t *testing.T, e *etcdNodes) {
+	j := openJournal(t, e.journalConfig())
+	lease := beginRun(t, j, "r1")
+	require.NoError(t, e.Pause("etcd-3"))
+	defer func() { require.NoError(t, e.Resume("etcd-3")) }()
+	for range len(e.nodes) { // the client takes the members in turn
+		require.NoError(t, j.Append(t.Context(), lease, lifecycle.Record{Type: lifecycle.RecordResume}))
+	}
+	require.Equal(t, 1+len(e.nodes), countRecords(t, j, "r1"))
+}
+
+func fullQuota(t *testing.T, e *etcdNodes) {
+	j, ctx := openJournal(t, e.journalConfig()), bounded(t)
+	lease, err := beginRun(t, j, "r1"), error(nil)
+	for err == nil {
+		err = j.Append(ctx, lease, planRecord("r1", randomFacts(50_000)...))
+	}
+	require.ErrorAs(t, err, new(*lifecycle.JournalOutageError))
+	require.ErrorContains(t, err, "quota")
+	_, err = j.Acquire(ctx, "r2", "r2", "first")
+	require.ErrorIs(t, err, lifecycle.Unavailable)
+
+	require.Greater(t, countRecords(t, j, "r1"), 10, "reading still works")
+	heads, err := j.Find(ctx, lifecycle.Query{})
+	require.NoError(t, err)
+	require.Len(t, heads, 1)
+	size, quota, err := j.Usage(ctx)
+	require.NoError(t, err)
+	require.EqualValues(t, 2_000_000, quota)
+	require.Greater(t, size, quota/2)
+}

@@ -1,0 +1,237 @@
+package etcdjournal
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
+)
+
+// lock is a lease that this process holds.
+type lock struct {
+	lifecycle.Lease
+	nonce    string      // the value of both lock keys; a revision could recur after a restore
+	isBroken atomic.Bool // the outcome of an Append is unknown
+
+	appending sync.Mutex
+	head      lifecycle.Head // zero before the first record
+}
+
+// Acquire makes owner the driver of target, as [lifecycle.Journal] says.
+func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+	const op = "etcdjournal.Acquire"
+	if err := contract.CheckAcquire(ctx, target, run, owner); err != nil {
+		return lifecycle.Lease{}, lifecycle.Wrap(err, op, contract.TargetHost(target))
+	}
+	l := &lock{Lease: lifecycle.Lease{Target: target, Run: run, Owner: owner}, nonce: rand.Text()}
+	j.mu.Lock()
+	j.nonces[l.nonce] = true
+	j.mu.Unlock()
+
+	err := j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryAcquire(ctx, c, l) })
+
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if err != nil {
+		delete(j.nonces, l.nonce)
+		return lifecycle.Lease{}, lifecycle.Wrap(err, op, target)
+	}
+	j.held[l.Lease] = l
+	return l.Lease, nil
+}
+
+// tryAcquire is one attempt, which sets the epoch and the head of l.
+func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *lock) error {
+	now, err := j.readLockState(ctx, c, l.Target, l.Run)
+	if err != nil {
+		return err
+	}
+	l.head = now.run.Head
+	if now.targetNonce == l.nonce { // the answer to an earlier attempt was lost
+		l.Epoch = now.last.Epoch
+		return nil
+	}
+	if err := j.checkFree(ctx, c, l, now); err != nil {
+		return err
+	}
+	session, err := j.openSession(ctx, c)
+	if err != nil {
+		return err
+	}
+	l.Epoch = now.last.Epoch + 1
+	ops, err := j.lockOps(l, session)
+	if err != nil {
+		return err
+	}
+	isUnchanged := func(key string, rev int64) clientv3.Cmp { return clientv3.Compare(clientv3.ModRevision(key), "=", rev) }
+	resp, err := c.Txn(ctx).If(
+		isUnchanged(j.keys.target(l.Target), now.targetRev), isUnchanged(j.keys.head(l.Run), now.headRev),
+		isAbsent(j.keys.runLock(l.Run)),
+	).Then(ops...).Commit()
+	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		j.forgetSession(session)
+		return errRepeat
+	}
+	if err == nil && !resp.Succeeded {
+		return errRepeat
+	}
+	return err
+}
+
+// lockState is what etcd has about a target and a run, at one revision.
+type lockState struct {
+	last               lifecycle.Lease // of the target
+	run                storedHead      // zero for a run without records
+	targetNonce        string
+	isRunLocked        bool
+	targetRev, headRev int64
+}
+
+func (j *Journal) readLockState(ctx context.Context, c *clientv3.Client, target, run string) (s lockState, err error) {
+	kvs, err := getAll(ctx, c,
+		j.keys.target(target), j.keys.targetLock(target), j.keys.runLock(run), j.keys.head(run), j.keys.open(run))
+	if err != nil {
+		return s, err
+	}
+	last, targetLock, runLock, head, open := kvs[0], kvs[1], kvs[2], kvs[3], kvs[4]
+	s = lockState{
+		targetNonce: string(targetLock.GetValue()), isRunLocked: runLock != nil,
+		targetRev: last.GetModRevision(), headRev: head.GetModRevision(),
+	}
+	var stored storedTarget
+	if last != nil {
+		err = decode(last, &stored)
+	}
+	s.last = stored.Last
+	if head != nil && err == nil {
+		err = decode(cmp.Or(open, head), &s.run)
+	}
+	return s, err
+}
+
+// getAll reads keys at one revision, for a write that follows. A missing key is nil.
+func getAll(ctx context.Context, c *clientv3.Client, keys ...string) ([]*mvccpb.KeyValue, error) {
+	var gets []clientv3.Op
+	for _, key := range keys {
+		gets = append(gets, clientv3.OpGet(key))
+	}
+	resp, err := c.Txn(ctx).Then(gets...).Commit()
+	if err != nil {
+		return nil, err
+	}
+	kvs := make([]*mvccpb.KeyValue, len(keys))
+	for i, r := range resp.Responses {
+		if found := r.GetResponseRange().GetKvs(); len(found) > 0 {
+			kvs[i] = found[0]
+		}
+	}
+	return kvs, nil
+}
+
+// checkFree refuses a target that is driven or has another open run, and a run of another target.
+func (j *Journal) checkFree(ctx context.Context, c *clientv3.Client, l *lock, now lockState) error {
+	if now.targetNonce != "" {
+		return contract.DrivenError(l.Target, now.last.Run, now.last.Owner)
+	}
+	if now.last.Run != "" && now.last.Run != l.Run {
+		open, err := c.Get(ctx, j.keys.open(now.last.Run))
+		if err != nil {
+			return err
+		}
+		for _, kv := range open.Kvs { // after Remove, another target may have a run with that ID
+			var other storedHead
+			if decode(kv, &other) != nil || other.Lock == l.Target {
+				return contract.UnfinishedError(l.Target, now.last.Run, now.last.Owner)
+			}
+		}
+	}
+	if now.headRev != 0 && now.run.Lock != l.Target {
+		return contract.OtherTargetError(l.Run, now.run.Lock, l.Target)
+	}
+	if now.isRunLocked {
+		return contract.DrivenError("run "+l.Run, l.Run, "")
+	}
+	return nil
+}
+
+// lockOps returns the writes that make l the driver.
+func (j *Journal) lockOps(l *lock, session clientv3.LeaseID) ([]clientv3.Op, error) {
+	last, err := encode(storedTarget{lifecycle.JournalVersion, l.Lease})
+	ops := []clientv3.Op{
+		clientv3.OpPut(j.keys.target(l.Target), last),
+		clientv3.OpPut(j.keys.targetLock(l.Target), l.nonce, clientv3.WithLease(session)),
+		clientv3.OpPut(j.keys.runLock(l.Run), l.nonce, clientv3.WithLease(session)),
+	}
+	if err != nil || l.head.State != lifecycle.Open {
+		return ops, err
+	}
+	l.head.Owner = l.Owner
+	head, err := encode(storedHead{lifecycle.JournalVersion, l.head, l.Target})
+	return append(ops, clientv3.OpPut(j.keys.open(l.Run), head)), err
+}
+
+// findLock returns the lock of a lease that this process may still hold.
+func (j *Journal) findLock(ctx context.Context, lease lifecycle.Lease) (*lock, error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	l := j.held[lease]
+	if l == nil || l.isBroken.Load() {
+		return nil, cmp.Or(ctx.Err(), contract.LeaseLostError(lease))
+	}
+	return l, ctx.Err()
+}
+
+// Holds asks a quorum of etcd whether the lease is valid, as [lifecycle.Journal] says.
+func (j *Journal) Holds(ctx context.Context, lease lifecycle.Lease) error {
+	l, err := j.findLock(ctx, lease)
+	if err == nil {
+		err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+			asked := time.Now()
+			resp, err := c.Get(ctx, j.keys.targetLock(lease.Target))
+			switch {
+			case err != nil:
+				return err
+			case len(resp.Kvs) == 0 || string(resp.Kvs[0].Value) != l.nonce:
+				return contract.LeaseLostError(lease)
+			case time.Since(asked) > j.cfg.Lease/2: // the process may have been paused with the answer in its buffer
+				return context.DeadlineExceeded
+			}
+			return nil
+		})
+	}
+	return lifecycle.Wrap(err, "etcdjournal.Holds", contract.TargetHost(lease.Target))
+}
+
+// Release gives the target up, also when ctx is canceled. If etcd does not answer, Release returns
+// nil, and the journal frees the target as soon as etcd answers again.
+func (j *Journal) Release(ctx context.Context, lease lifecycle.Lease) error {
+	j.mu.Lock()
+	l := j.held[lease]
+	if l != nil {
+		delete(j.held, lease)
+		delete(j.nonces, l.nonce)
+	}
+	j.mu.Unlock()
+	if l == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.cfg.Lease)
+	defer cancel()
+	_, _, err := j.commit(ctx, clientv3.OpTxn(nil, []clientv3.Op{
+		deleteLock(l.nonce, j.keys.targetLock(l.Target)), deleteLock(l.nonce, j.keys.runLock(l.Run)),
+	}, nil))
+	if lifecycle.KindOf(err).Temporary() {
+		return nil
+	}
+	return lifecycle.Wrap(err, "etcdjournal.Release", lease.Target)
+}

@@ -1,0 +1,46 @@
+package etcdjournal
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+)
+
+// Members returns the members of the journal's etcd, without their health. Package ncn calls Members
+// to refuse plans that would take a member down, so a wrapper of the journal must pass it on.
+func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error) {
+	err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+		list, err := c.MemberList(ctx)
+		if err != nil {
+			return err
+		}
+		for _, m := range list.Members {
+			members = append(members, etcd.Member{
+				ID: m.ID, Name: m.Name, Learner: m.IsLearner,
+				Peer: strings.Join(m.PeerURLs, ","), Client: strings.Join(m.ClientURLs, ","),
+			})
+		}
+		return nil
+	})
+	return members, lifecycle.Wrap(err, "etcdjournal.Members", "")
+}
+
+// defaultQuota is the default of etcd's --quota-backend-bytes.
+const defaultQuota = 2 << 30
+
+// Usage returns the size of one member's database, and its quota, in bytes. etcd before 3.6 does not
+// tell its quota: Usage then returns etcd's default of 2 GiB.
+func (j *Journal) Usage(ctx context.Context) (size, quota int64, err error) {
+	err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+		status, err := etcdserverpb.NewMaintenanceClient(c.ActiveConnection()).Status(ctx, &etcdserverpb.StatusRequest{})
+		size, quota = status.GetDbSize(), cmp.Or(status.GetDbSizeQuota(), defaultQuota)
+		return err
+	})
+	return size, quota, lifecycle.Wrap(err, "etcdjournal.Usage", "")
+}

@@ -1,0 +1,117 @@
+package etcdjournal
+
+import (
+	"context"
+	"slices"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
+)
+
+// pageSize is the maximum number of summaries in one answer of etcd.
+const pageSize = 5000
+
+// Find returns the runs that match q, as [lifecycle.Journal] says.
+func (j *Journal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	heads, err := j.find(ctx, q)
+	return heads, lifecycle.Wrap(err, "etcdjournal.Find", "")
+}
+
+func (j *Journal) find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+	if err := contract.CheckQuery(ctx, q); err != nil {
+		return nil, err
+	}
+	var after lifecycle.Head
+	if q.After != "" {
+		resp, err := j.get(ctx, j.keys.head(q.After))
+		if err != nil {
+			return nil, err
+		}
+		if len(resp.Kvs) == 0 {
+			return nil, contract.NoRunError(q.After)
+		}
+		if after = decodeHead(resp.Kvs[0]); after.Err != nil {
+			return nil, after.Err
+		}
+	}
+	if !q.Open && q.Target == "" { // this index has the order of the result
+		index := j.keys.byKind(q.Kind)
+		if q.After == "" {
+			return j.scan(ctx, index, "", q.Limit)
+		}
+		return j.scan(ctx, index, orderKey(after)+"\x00", q.Limit)
+	}
+	index := j.keys.byTarget(q.Target)
+	if q.Open {
+		index = j.keys.open("")
+	}
+	heads, err := j.scan(ctx, index, "", 0)
+	if err != nil {
+		return nil, err
+	}
+	heads = slices.DeleteFunc(heads, func(h lifecycle.Head) bool { return !q.Matches(h) })
+	return contract.SelectPage(heads, q, after), nil
+}
+
+// scan returns the summaries of an index, from the key index+from on. A limit of 0 means all.
+func (j *Journal) scan(ctx context.Context, index, from string, limit int) ([]lifecycle.Head, error) {
+	var heads []lifecycle.Head
+	for next := index + from; next != "" && (limit == 0 || len(heads) < limit); {
+		size := pageSize
+		if limit > 0 {
+			size = min(size, limit-len(heads))
+		}
+		err := j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+			resp, err := c.Get(ctx, next, clientv3.WithRange(clientv3.GetPrefixRangeEnd(index)), clientv3.WithLimit(int64(size)))
+			if err != nil {
+				return err
+			}
+			page := decodeHeads(resp)
+			if index != j.keys.open("") {
+				if err := j.refreshOpenRuns(ctx, c, page, resp.Header.Revision); err != nil {
+					return err
+				}
+			}
+			heads, next = append(heads, page...), ""
+			if resp.More {
+				next = string(resp.Kvs[len(resp.Kvs)-1].Key) + "\x00"
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return heads, nil
+}
+
+func decodeHeads(resp *clientv3.GetResponse) []lifecycle.Head {
+	heads := make([]lifecycle.Head, len(resp.Kvs))
+	for i, kv := range resp.Kvs {
+		heads[i] = decodeHead(kv)
+	}
+	return heads
+}
+
+// refreshOpenRuns replaces the summaries of open runs, which an index has as of their opening.
+func (j *Journal) refreshOpenRuns(ctx context.Context, c *clientv3.Client, heads []lifecycle.Head, revision int64) error {
+	if !slices.ContainsFunc(heads, func(h lifecycle.Head) bool { return h.State == lifecycle.Open }) {
+		return nil
+	}
+	resp, err := c.Get(ctx, j.keys.open(""), clientv3.WithPrefix(), clientv3.WithRev(revision))
+	if err != nil {
+		return err
+	}
+	open := map[string]lifecycle.Head{}
+	for _, h := range decodeHeads(resp) {
+		open[h.Run] = h
+	}
+	for i, h := range heads {
+		if fresh, ok := open[h.Run]; ok {
+			heads[i] = fresh
+		}
+	}
+	return nil
+}

@@ -1,0 +1,30 @@
+package etcdjournal
+
+import (
+	"context"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// KeepHostKeys replaces the SSH host keys of a node for all controllers. With [Journal.HostKeys], it
+// makes the journal a store for sshrun.Config.SharedKeys. The keys have the authorized_keys form.
+func (j *Journal) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
+	err := lifecycle.CheckName(node.Name)
+	if err == nil {
+		_, _, err = j.commit(ctx, clientv3.OpTxn(nil,
+			[]clientv3.Op{clientv3.OpPut(j.keys.hostKeys(node.Name), strings.Join(keys, "\n"))}, nil))
+	}
+	return lifecycle.Wrap(err, "etcdjournal.KeepHostKeys", node.Name)
+}
+
+// HostKeys returns the keys of the last [Journal.KeepHostKeys] for the node, or none.
+func (j *Journal) HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error) {
+	resp, err := j.get(ctx, j.keys.hostKeys(node.Name))
+	if err != nil || len(resp.Kvs) == 0 {
+		return nil, lifecycle.Wrap(err, "etcdjournal.HostKeys", node.Name)
+	}
+	return strings.FieldsFunc(string(resp.Kvs[0].Value), func(r rune) bool { return r == '\n' }), nil
+}

@@ -1,0 +1,269 @@
+package etcdjournal
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/etcdconn"
+)
+
+// Names of the secrets in [Config.Credentials].
+const (
+	ClientCredential = "journal-client" // Username is the client certificate, Password its key, both as PEM
+	CACredential     = "journal-ca"     // Password is the certificate of the servers' CA, as PEM
+)
+
+// Defaults of [Config].
+const (
+	DefaultPrefix  = "/lifecycle/"
+	DefaultLease   = 15 * time.Second
+	DefaultTimeout = 15 * time.Second
+)
+
+// Config configures a [Journal].
+type Config struct {
+	// Endpoints are the client URLs of all members: either all https://, or all http://. Required.
+	Endpoints []string
+	// Credentials are needed for https. The client certificate is read for each new connection, so
+	// it may rotate. The CA is read once.
+	Credentials lifecycle.Credentials
+	// Prefix begins all keys, and must end in "/". Each managed cluster needs its own, and none may
+	// begin with another. Default: [DefaultPrefix].
+	Prefix string
+	// Lease is the time, in whole seconds, after which a silent process loses its runs. etcd raises it
+	// to 1.5 election timeouts. Default: [DefaultLease].
+	Lease time.Duration
+	// Timeout limits the retries of one request. Default: [DefaultTimeout].
+	Timeout time.Duration
+}
+
+// Check refuses a wrong configuration as [lifecycle.Invalid], without I/O.
+func (c Config) Check() error {
+	isNotHTTP := func(endpoint string) bool { return !strings.HasPrefix(endpoint, "http://") }
+	isNotHTTPS := func(endpoint string) bool { return !etcdconn.IsSecure(endpoint) }
+	switch {
+	case len(c.Endpoints) == 0 || slices.ContainsFunc(c.Endpoints, isNotHTTP) && slices.ContainsFunc(c.Endpoints, isNotHTTPS):
+		return lifecycle.Invalid.Errorf(
+			"the endpoints are %q: want URLs with one scheme, such as https://etcd-1.example:2379", c.Endpoints)
+	case c.Prefix != "" && !strings.HasSuffix(c.Prefix, "/"):
+		return lifecycle.Invalid.Errorf("the prefix is %q: want one that ends in /", c.Prefix)
+	case c.Lease < 0 || c.Lease%time.Second != 0:
+		return lifecycle.Invalid.Errorf("the lease is %v: want whole seconds, such as 15s", c.Lease)
+	case c.Timeout < 0:
+		return lifecycle.Invalid.Errorf("the timeout is %v: want a time such as 15s", c.Timeout)
+	}
+	return nil
+}
+
+// Journal is a [lifecycle.Journal] in etcd. A Journal is safe for concurrent use. Make one for each
+// process with [New], and call Close when done.
+type Journal struct {
+	cfg   Config
+	keys  keyspace
+	login etcdconn.Login
+
+	base       context.Context // ends with Close
+	stop       context.CancelFunc
+	background sync.WaitGroup
+
+	mu      sync.Mutex
+	client  *clientv3.Client          // nil before the first request
+	session clientv3.LeaseID          // of all locks of this process; 0 before the first, and after its expiry
+	held    map[lifecycle.Lease]*lock // until Release
+	nonces  map[string]bool           // of the locks that are held or being acquired
+}
+
+var _ lifecycle.Journal = (*Journal)(nil)
+
+// New returns a Journal, and does no I/O. Each call reports a wrong cfg: see [Config.Check].
+func New(cfg Config) *Journal {
+	cfg.Endpoints = slices.Clone(cfg.Endpoints)
+	cfg.Prefix = cmp.Or(cfg.Prefix, DefaultPrefix)
+	cfg.Lease, cfg.Timeout = cmp.Or(cfg.Lease, DefaultLease), cmp.Or(cfg.Timeout, DefaultTimeout)
+	j := &Journal{
+		cfg: cfg, keys: keyspace(cfg.Prefix), held: map[lifecycle.Lease]*lock{}, nonces: map[string]bool{},
+		login: etcdconn.Login{Credentials: cfg.Credentials, Client: ClientCredential, CA: CACredential},
+	}
+	j.base, j.stop = context.WithCancel(context.Background())
+	return j
+}
+
+// Close releases all targets, and closes the connections. If etcd does not answer within a second,
+// the targets are free when the lease expires. Later calls are [lifecycle.Invalid].
+func (j *Journal) Close() error {
+	j.mu.Lock()
+	j.stop()
+	client, session := j.client, j.session
+	j.client = nil
+	j.mu.Unlock()
+	j.background.Wait()
+	if client == nil {
+		return nil
+	}
+	if session != 0 {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		_, _ = client.Revoke(ctx, session)
+	}
+	return lifecycle.Wrap(client.Close(), "etcdjournal.Close", "")
+}
+
+// connect returns the client, and makes it at the first call.
+func (j *Journal) connect(ctx context.Context) (*clientv3.Client, error) {
+	j.mu.Lock()
+	client := j.client
+	j.mu.Unlock()
+	if client != nil {
+		return client, nil
+	}
+	cfg, err := j.newClientConfig(ctx) // without the lock, because Credentials may be slow
+	if err != nil {
+		return nil, err
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.base.Err() != nil {
+		return nil, lifecycle.Invalid.Errorf("the journal is closed")
+	}
+	if j.client == nil {
+		if j.client, err = clientv3.New(cfg); err != nil {
+			return nil, lifecycle.Invalid.Errorf("%w", err)
+		}
+		j.background.Go(func() { j.repeat(j.renewSession) })
+		j.background.Go(func() { j.repeat(j.removeStrayLocks) })
+	}
+	return j.client, nil
+}
+
+func (j *Journal) newClientConfig(ctx context.Context) (cfg clientv3.Config, err error) {
+	if err := j.cfg.Check(); err != nil {
+		return cfg, err
+	}
+	cfg = etcdconn.NewConfig(j.cfg.Endpoints...)
+	cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = 10*time.Second, 5*time.Second
+	// gRPC would wait up to 2 minutes after an outage, and so lose the lease.
+	reconnect := backoff.Config{BaseDelay: j.cfg.Lease / 20, Multiplier: 1}
+	cfg.DialOptions = append(cfg.DialOptions,
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 5 * time.Second}))
+	if cfg.TLS, err = j.login.TLS(ctx, j.cfg.Endpoints); cfg.TLS == nil {
+		return cfg, err
+	}
+	cfg.TLS.GetClientCertificate = func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		now, err := j.login.TLS(info.Context(), j.cfg.Endpoints)
+		if err != nil {
+			return nil, err
+		}
+		return &now.Certificates[0], nil
+	}
+	return cfg, nil
+}
+
+const retryInterval = 100 * time.Millisecond
+
+// errRepeat makes retry repeat an attempt whose reads are out of date.
+var errRepeat = errors.New("the keys changed during each attempt")
+
+// retry calls attempt until it succeeds, fails for good, or Timeout has passed. The first attempt
+// is short, so that a member that hangs does not cost the lease. Later ones get more time.
+func (j *Journal) retry(ctx context.Context, attempt func(context.Context, *clientv3.Client) error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	client, err := j.connect(ctx)
+	if err != nil {
+		return err
+	}
+	deadline, limit := time.Now().Add(j.cfg.Timeout), j.cfg.Lease/6
+	for {
+		within, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), min(limit, j.cfg.Timeout))
+		err := attempt(within, client)
+		cancel()
+		switch {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case j.base.Err() != nil:
+			return lifecycle.Invalid.Errorf("the journal is closed")
+		case errors.Is(err, context.DeadlineExceeded) || etcdconn.Code(err) == codes.DeadlineExceeded:
+			limit, err = 2*limit, errors.New("no member answered in time")
+		case !j.isTemporary(err):
+			return j.explain(err)
+		}
+		if time.Now().After(deadline) {
+			return outageError("etcd at %s: %v; check it with etcdctl endpoint health", strings.Join(j.cfg.Endpoints, ","), err)
+		}
+		select {
+		case <-time.After(retryInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// isTemporary reports whether another attempt may succeed.
+func (j *Journal) isTemporary(err error) bool {
+	if errors.As(err, new(*lifecycle.Error)) { // a refusal by this package
+		return false
+	}
+	if errors.Is(err, rpctypes.ErrCompacted) || errors.Is(err, rpctypes.ErrTooManyRequests) {
+		return true
+	}
+	// The code Unknown covers errRepeat, and a proposal that was dropped during an election.
+	return etcdconn.Code(err) == codes.Unknown || lifecycle.KindOf(j.login.Explain(err)).Temporary()
+}
+
+func (j *Journal) explain(err error) error {
+	switch {
+	case errors.Is(err, rpctypes.ErrNoSpace):
+		return outageError("the quota of etcd is full; compact and defragment it, then run etcdctl alarm disarm")
+	case errors.Is(err, rpctypes.ErrRequestTooLarge) || etcdconn.Code(err) == codes.ResourceExhausted:
+		return lifecycle.Invalid.Errorf("the request is too large for etcd; split the job: %v", err)
+	}
+	return j.login.Explain(err)
+}
+
+// get is one linearizable read. Reads use no transaction, which some versions of etcd refuse when
+// the quota is full.
+func (j *Journal) get(ctx context.Context, key string, opts ...clientv3.OpOption) (resp *clientv3.GetResponse, err error) {
+	err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+		resp, err = c.Get(ctx, key, opts...)
+		return err
+	})
+	return resp, err
+}
+
+// commit retries a transaction that may be applied twice. isUncertain reports that an attempt may
+// have been applied without an answer, or may still be.
+func (j *Journal) commit(ctx context.Context, txn clientv3.Op) (resp *clientv3.TxnResponse, isUncertain bool, err error) {
+	err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+		result, err := c.Do(ctx, txn)
+		if err == nil {
+			resp = result.Txn()
+			return nil
+		}
+		// Even a write that fails for the quota may have been applied.
+		refusals := []lifecycle.Kind{lifecycle.Invalid, lifecycle.Denied, lifecycle.Unauthenticated}
+		isUncertain = isUncertain || j.isTemporary(err) || !slices.Contains(refusals, lifecycle.KindOf(j.explain(err)))
+		return err
+	})
+	return resp, isUncertain, err
+}
+
+func outageError(format string, args ...any) error {
+	return lifecycle.Unavailable.Errorf("%w", &lifecycle.JournalOutageError{Err: fmt.Errorf(format, args...)})
+}

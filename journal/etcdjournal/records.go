@@ -1,0 +1,117 @@
+package etcdjournal
+
+import (
+	"context"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
+)
+
+// Append writes rec after the run's last record, as [lifecycle.Journal] says.
+func (j *Journal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+	return lifecycle.Wrap(j.append(ctx, lease, rec), "etcdjournal.Append", contract.TargetHost(lease.Target))
+}
+
+func (j *Journal) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+	l, err := j.findLock(ctx, lease)
+	if err != nil {
+		return err
+	}
+	l.appending.Lock()
+	defer l.appending.Unlock()
+	if l.isBroken.Load() {
+		return contract.LeaseLostError(lease)
+	}
+	rec.Version, rec.Run, rec.Rev, rec.Epoch = lifecycle.JournalVersion, l.Run, l.head.Rev+1, l.Epoch
+	value, err := encode(rec)
+	if err != nil {
+		return err
+	}
+	key, head := j.keys.record(l.Run, rec.Rev), nextHead(l, rec)
+	ops, err := j.headOps(l, head)
+	if err != nil {
+		return err
+	}
+	conditions := []clientv3.Cmp{hasNonce(j.keys.targetLock(l.Target), l.nonce), isAbsent(key)}
+	if rec.Rev > 1 { // a restored snapshot may have the lock, and lack the last records
+		conditions = append(conditions, exists(j.keys.record(l.Run, rec.Rev-1)))
+	}
+	resp, isUncertain, err := j.commit(ctx,
+		clientv3.OpTxn(conditions, append(ops, clientv3.OpPut(key, value)), []clientv3.Op{clientv3.OpGet(key)}))
+	if err != nil && isUncertain {
+		l.isBroken.Store(true)
+		return lifecycle.Unknown.Errorf("the %s record may have been written: %w", rec.Type, err)
+	}
+	if err != nil {
+		return err
+	}
+	if !resp.Succeeded {
+		// The value has the epoch, so an equal one comes from an earlier attempt of this call.
+		if found := resp.Responses[0].GetResponseRange().GetKvs(); len(found) == 0 || string(found[0].Value) != value {
+			l.isBroken.Store(true)
+			return contract.LeaseLostError(lease)
+		}
+	}
+	l.head = head
+	return nil
+}
+
+// nextHead returns the summary of a run after one more record.
+func nextHead(l *lock, rec lifecycle.Record) lifecycle.Head {
+	last := contract.Summarize([]lifecycle.Record{rec})
+	head := l.head
+	if rec.Rev == 1 {
+		head = last
+	}
+	head.State, head.Rev, head.Ended, head.Owner = last.State, last.Rev, last.Ended, ""
+	if head.State == lifecycle.Open {
+		head.Owner = l.Owner
+	}
+	return head
+}
+
+// headOps returns the writes of a run's new summary. While the run stays open, only one key changes.
+func (j *Journal) headOps(l *lock, head lifecycle.Head) ([]clientv3.Op, error) {
+	value, err := encode(storedHead{lifecycle.JournalVersion, head, l.Target})
+	ops := []clientv3.Op{clientv3.OpDelete(j.keys.open(l.Run))}
+	if head.State == lifecycle.Open {
+		ops[0] = clientv3.OpPut(j.keys.open(l.Run), value)
+	}
+	if head.State != lifecycle.Open || l.head.State != lifecycle.Open {
+		for _, key := range j.keys.summaries(head) {
+			ops = append(ops, clientv3.OpPut(key, value))
+		}
+	}
+	return ops, err
+}
+
+// Records returns the records of run, as [lifecycle.Journal] says.
+func (j *Journal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+	recs, err := j.records(ctx, run)
+	return recs, lifecycle.Wrap(err, "etcdjournal.Records", "")
+}
+
+func (j *Journal) records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+	if err := lifecycle.CheckRunID(run); err != nil {
+		return nil, err
+	}
+	resp, err := j.get(ctx, j.keys.records(run), clientv3.WithPrefix())
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.Kvs) == 0 {
+		return nil, contract.NoRunError(run)
+	}
+	recs := make([]lifecycle.Record, len(resp.Kvs))
+	for i, kv := range resp.Kvs {
+		if err := decode(kv, &recs[i]); err != nil {
+			return nil, err
+		}
+		if rec := &recs[i]; rec.Run != run || rec.Rev != int64(i+1) {
+			return nil, damageError(kv, "record %d of run %s stands in the place of record %d", rec.Rev, rec.Run, i+1)
+		}
+	}
+	return recs, nil
+}

@@ -1,0 +1,50 @@
+package etcdjournal
+
+import (
+	"cmp"
+	"context"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
+)
+
+// Remove removes an ended run, as [lifecycle.Journal] says. etcd reuses the space after its next
+// compaction. If an answer of etcd is lost, Remove may remove the run and return NotFound.
+func (j *Journal) Remove(ctx context.Context, h lifecycle.Head) error {
+	err := lifecycle.CheckRunID(h.Run)
+	if err == nil {
+		err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemove(ctx, c, h) })
+	}
+	return lifecycle.Wrap(err, "etcdjournal.Remove", "")
+}
+
+func (j *Journal) tryRemove(ctx context.Context, c *clientv3.Client, h lifecycle.Head) error {
+	kvs, err := getAll(ctx, c, j.keys.head(h.Run), j.keys.open(h.Run), j.keys.runLock(h.Run))
+	if err != nil {
+		return err
+	}
+	head, open, runLock := kvs[0], kvs[1], kvs[2]
+	if head == nil {
+		return contract.NoRunError(h.Run)
+	}
+	now := decodeHead(cmp.Or(open, head))
+	if runLock != nil {
+		return contract.DrivenError("run "+h.Run, h.Run, now.Owner)
+	}
+	if err := cmp.Or(now.Err, contract.CheckRemovable(h, now)); err != nil {
+		return err
+	}
+	ops := []clientv3.Op{clientv3.OpDelete(j.keys.run(h.Run), clientv3.WithPrefix())}
+	for _, key := range j.keys.summaries(now) {
+		ops = append(ops, clientv3.OpDelete(key))
+	}
+	resp, err := c.Txn(ctx).If(
+		clientv3.Compare(clientv3.ModRevision(j.keys.head(h.Run)), "=", head.ModRevision), isAbsent(j.keys.runLock(h.Run)),
+	).Then(ops...).Commit()
+	if err == nil && !resp.Succeeded {
+		return errRepeat
+	}
+	return err
+}

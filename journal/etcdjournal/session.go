@@ -1,0 +1,114 @@
+package etcdjournal
+
+import (
+	"context"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// The session is the one etcd lease of a process. It ends only when etcd says so: etcd extends all
+// leases when its quorum returns, and concurrency.Session would have given up by then.
+
+// openSession returns the session, and asks for a new one if there is none.
+func (j *Journal) openSession(ctx context.Context, c *clientv3.Client) (clientv3.LeaseID, error) {
+	if id := j.currentSession(); id != 0 {
+		return id, nil
+	}
+	granted, err := c.Grant(ctx, int64(j.cfg.Lease/time.Second))
+	if err != nil {
+		return 0, err
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.session == 0 { // else the new lease stays unused, and expires
+		j.session = granted.ID
+	}
+	return j.session, nil
+}
+
+func (j *Journal) currentSession() clientv3.LeaseID {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.session
+}
+
+func (j *Journal) forgetSession(id clientv3.LeaseID) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.session == id {
+		j.session = 0
+	}
+}
+
+// repeat runs a task four times in each lease time, until Close. The next round retries a failure.
+func (j *Journal) repeat(task func(context.Context, *clientv3.Client, clientv3.LeaseID) error) {
+	ticker := time.NewTicker(j.cfg.Lease / 4)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-j.base.Done():
+			return
+		case <-ticker.C:
+		}
+		if id := j.currentSession(); id != 0 {
+			ctx, cancel := context.WithTimeout(j.base, j.cfg.Lease)
+			_ = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error { return task(ctx, c, id) })
+			cancel()
+		}
+	}
+}
+
+// renewSession does not use KeepAliveOnce, which retries without a pause while there is no leader.
+func (j *Journal) renewSession(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
+	stream, err := etcdserverpb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)
+	if err != nil {
+		return err
+	}
+	_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: int64(id)}) // Recv returns the cause of a failure
+	renewed, err := stream.Recv()
+	if err == nil && renewed.TTL <= 0 {
+		j.forgetSession(id)
+	}
+	return err
+}
+
+// removeStrayLocks removes the locks of this session that nobody holds: those of a Release that
+// failed, and of an Acquire that was applied after it had failed. They would last as long as the
+// process.
+func (j *Journal) removeStrayLocks(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
+	for _, prefix := range []string{j.keys.runLock(""), j.keys.targetLock("")} {
+		locks, err := c.Get(ctx, prefix, clientv3.WithPrefix())
+		if err != nil {
+			return err
+		}
+		for _, kv := range locks.Kvs {
+			if nonce := string(kv.Value); kv.Lease == int64(id) && !j.isInUse(nonce) {
+				if _, err := c.Do(ctx, deleteLock(nonce, string(kv.Key))); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (j *Journal) isInUse(nonce string) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.nonces[nonce]
+}
+
+func hasNonce(key, nonce string) clientv3.Cmp {
+	return clientv3.Compare(clientv3.Value(key), "=", nonce)
+}
+
+func isAbsent(key string) clientv3.Cmp { return clientv3.Compare(clientv3.CreateRevision(key), "=", 0) }
+
+func exists(key string) clientv3.Cmp { return clientv3.Compare(clientv3.CreateRevision(key), ">", 0) }
+
+// deleteLock deletes a key, unless another driver has it by now.
+func deleteLock(nonce, key string) clientv3.Op {
+	return clientv3.OpTxn([]clientv3.Cmp{hasNonce(key, nonce)}, []clientv3.Op{clientv3.OpDelete(key)}, nil)
+}

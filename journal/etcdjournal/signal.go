@@ -1,0 +1,61 @@
+package etcdjournal
+
+import (
+	"context"
+	"crypto/rand"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
+)
+
+// Signal records a request to the driver of run, as [lifecycle.Journal] says.
+func (j *Journal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+	return lifecycle.Wrap(j.signal(ctx, run, req), "etcdjournal.Signal", "")
+}
+
+func (j *Journal) signal(ctx context.Context, run string, req lifecycle.Request) error {
+	if err := lifecycle.CheckRunID(run); err != nil {
+		return err
+	}
+	value, err := encode(storedRequest{lifecycle.JournalVersion, req})
+	if err != nil {
+		return err
+	}
+	put := clientv3.OpPut(j.keys.requests(run)+rand.Text(), value) // a second put keeps the create revision
+	resp, isUncertain, err := j.commit(ctx,
+		clientv3.OpTxn([]clientv3.Cmp{exists(j.keys.head(run))}, []clientv3.Op{put}, nil))
+	switch {
+	case err != nil && isUncertain:
+		return lifecycle.Unknown.Errorf("the request may have been recorded: %w", err)
+	case err == nil && !resp.Succeeded:
+		return contract.NoRunError(run)
+	}
+	return err
+}
+
+// Signals returns the requests to run, oldest first.
+func (j *Journal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+	requests, err := j.signals(ctx, run)
+	return requests, lifecycle.Wrap(err, "etcdjournal.Signals", "")
+}
+
+func (j *Journal) signals(ctx context.Context, run string) (requests []lifecycle.Request, err error) {
+	if err := lifecycle.CheckRunID(run); err != nil {
+		return nil, err
+	}
+	resp, err := j.get(ctx, j.keys.requests(run),
+		clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
+	if err != nil {
+		return nil, err
+	}
+	for _, kv := range resp.Kvs {
+		var stored storedRequest
+		if err := decode(kv, &stored); err != nil {
+			return nil, err
+		}
+		requests = append(requests, stored.Request)
+	}
+	return requests, nil
+}

@@ -1,0 +1,106 @@
+package etcdjournal
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"fmt"
+	"io"
+	"path"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
+)
+
+// storedHead is the summary of a run.
+type storedHead struct {
+	Version int            `json:"v"`
+	Head    lifecycle.Head `json:"head"`
+	Lock    string         `json:"lock"` // the target that the run's drivers acquire
+}
+
+// storedTarget is the last lease of a target.
+type storedTarget struct {
+	Version int             `json:"v"`
+	Last    lifecycle.Lease `json:"last"`
+}
+
+type storedRequest struct {
+	Version int `json:"v"`
+	lifecycle.Request
+}
+
+// Values above compressAbove bytes are compressed. etcd accepts 1.5 MiB, and the plan of a job takes
+// 100 to 200 bytes for each host.
+const (
+	compressAbove = 64 << 10
+	gzipMagic     = "\x1f\x8b"
+)
+
+func encode(v any) (string, error) {
+	var text, packed bytes.Buffer
+	enc := json.NewEncoder(&text)
+	enc.SetEscapeHTML(false)
+	if err := enc.Encode(v); err != nil {
+		return "", lifecycle.Invalid.Errorf("the value cannot be written as JSON: %w", err)
+	}
+	if text.Len() <= compressAbove {
+		return text.String(), nil
+	}
+	w := gzip.NewWriter(&packed)
+	_, _ = w.Write(text.Bytes()) // a Buffer does not fail
+	err := w.Close()
+	return packed.String(), err
+}
+
+// decode reads a value into v. A newer format and unknown fields are errors.
+func decode(kv *mvccpb.KeyValue, v any) error {
+	text, err := decompress(kv.Value)
+	var format struct {
+		Version int `json:"v"`
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &format)
+	}
+	switch {
+	case err != nil:
+		return damageError(kv, "%v", err)
+	case format.Version > lifecycle.JournalVersion:
+		return lifecycle.Precondition.Errorf("etcd key %s: %w", kv.Key, contract.NewerFormatError(format.Version))
+	case format.Version < 1:
+		return damageError(kv, "format %d never existed", format.Version)
+	}
+	dec := json.NewDecoder(bytes.NewReader(text))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(v); err != nil {
+		return damageError(kv, "%v", err)
+	}
+	return nil
+}
+
+func decompress(value []byte) ([]byte, error) {
+	if !bytes.HasPrefix(value, []byte(gzipMagic)) {
+		return value, nil
+	}
+	r, err := gzip.NewReader(bytes.NewReader(value))
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(r)
+}
+
+// decodeHead returns a summary that cannot be read as an open run with an Err.
+func decodeHead(kv *mvccpb.KeyValue) lifecycle.Head {
+	var stored storedHead
+	if err := decode(kv, &stored); err != nil {
+		return lifecycle.Head{Run: path.Base(string(kv.Key)), State: lifecycle.Open, Err: err}
+	}
+	return stored.Head
+}
+
+func damageError(kv *mvccpb.KeyValue, format string, args ...any) error {
+	return lifecycle.Internal.Errorf("etcd key %s is damaged: %s; put it back from a snapshot",
+		kv.Key, fmt.Sprintf(format, args...))
+}

@@ -1,0 +1,84 @@
+package etcdjournal
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal/internal/contract"
+)
+
+// Wait waits for a change with a watch, as [lifecycle.Journal] says. Wait returns after one lease
+// time at the latest, because a watch on a member that hangs stays silent.
+func (j *Journal) Wait(ctx context.Context, run string, seen int64) (int64, error) {
+	now, err := j.wait(ctx, run, seen)
+	if err != nil {
+		now = seen
+	}
+	return now, lifecycle.Wrap(err, "etcdjournal.Wait", "")
+}
+
+func (j *Journal) wait(ctx context.Context, run string, seen int64) (int64, error) {
+	if err := contract.CheckWait(ctx, run); err != nil {
+		return 0, err
+	}
+	watching, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), j.cfg.Lease)
+	defer cancel()
+	prefix, readVersion := j.keys.run(run), j.countKeys
+	if run == "" {
+		prefix, readVersion = j.keys.live(), j.hashKeys
+	}
+	for {
+		version, revision, err := readVersion(ctx, prefix)
+		if err != nil || version != seen || watching.Err() != nil {
+			return version, err
+		}
+		if err := j.waitForWrite(watching, prefix, revision); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// countKeys is the version of a run, whose keys only grow in number.
+func (j *Journal) countKeys(ctx context.Context, prefix string) (version, revision int64, err error) {
+	resp, err := j.get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err != nil {
+		return 0, 0, err
+	}
+	return resp.Count, resp.Header.Revision, nil
+}
+
+// hashKeys is the version of the open runs and their drivers.
+func (j *Journal) hashKeys(ctx context.Context, prefix string) (version, revision int64, err error) {
+	resp, err := j.get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	if err != nil {
+		return 0, 0, err
+	}
+	sum := crc32.NewIEEE()
+	for _, kv := range resp.Kvs {
+		_, _ = fmt.Fprintln(sum, string(kv.Key), kv.CreateRevision)
+	}
+	return int64(sum.Sum32()), resp.Header.Revision, nil
+}
+
+// waitForWrite returns after the first write since revision, or when ctx ends. A watch that fails,
+// for a compaction or a lost leader, counts as a write.
+func (j *Journal) waitForWrite(ctx context.Context, prefix string, revision int64) error {
+	client, err := j.connect(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if resp := <-client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(revision+1)); len(resp.Events) == 0 {
+		select {
+		case <-ctx.Done():
+		case <-time.After(retryInterval):
+		}
+	}
+	return nil
+}

@@ -1,0 +1,64 @@
+// Package contract has the rules that all implementations of [lifecycle.Journal] share: the checks of
+// arguments, the summary and order of runs, and the errors.
+package contract
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// checkTargetName refuses a name that cannot be part of a path or a key.
+func checkTargetName(target string) error {
+	bad := func(r rune) bool { return r == '/' || r == '\\' || r == utf8.RuneError || unicode.IsControl(r) }
+	if strings.Trim(target, ".") != "" && len(target) <= 200 && !strings.ContainsFunc(target, bad) {
+		return nil
+	}
+	return lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is not the name of a target: want 1 to 200 bytes without slashes and control "+
+		"characters, and not only dots", target)
+}
+
+// TargetHost returns the Host of an error about target, or "" for a target that would garble the message.
+func TargetHost(target string) string {
+	if checkTargetName(target) != nil {
+		return ""
+	}
+	return target
+}
+
+// CheckAcquire checks the arguments of Acquire.
+func CheckAcquire(ctx context.Context, target, run, owner string) error {
+	if err := checkTargetName(target); err != nil {
+		return err
+	}
+	if err := lifecycle.CheckRunID(run); err != nil {
+		return err
+	}
+	if owner == "" {
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "a lease needs an owner: DefaultOwner gives one")
+	}
+	return ctx.Err()
+}
+
+// CheckQuery checks the arguments of Find.
+func CheckQuery(ctx context.Context, q lifecycle.Query) error {
+	if q.Limit < 0 {
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the limit %d is negative: use 0 for no limit", q.Limit)
+	}
+	if q.After != "" {
+		return cmp.Or(lifecycle.CheckRunID(q.After), ctx.Err())
+	}
+	return ctx.Err()
+}
+
+// CheckWait checks the arguments of Wait.
+func CheckWait(ctx context.Context, run string) error {
+	if run == "" {
+		return ctx.Err()
+	}
+	return cmp.Or(lifecycle.CheckRunID(run), ctx.Err())
+}
