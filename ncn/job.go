@@ -104,7 +104,7 @@ func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error)
 	if spec, err = withInventoryNames(spec, nodes); err != nil {
 		return batch{}, err
 	}
-	if err := checkDrainIsUsed(spec, nodes); err != nil {
+	if err := cmp.Or(checkDrainIsUsed(spec, nodes), site.checkNotJournalMember(ctx, spec.Op, nodes...)); err != nil {
 		return batch{}, err
 	}
 	b := batch{site: site, spec: spec, hooks: h}

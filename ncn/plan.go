@@ -110,6 +110,9 @@ func (p *planner) plan(ctx context.Context, host, id string) (*lifecycle.Plan, e
 	if err := p.findNode(ctx, host); err != nil {
 		return nil, err
 	}
+	if err := p.site.checkNotJournalMember(ctx, p.spec.Op, p.facts.Node); err != nil {
+		return nil, err
+	}
 	if p.spec.Op.restarts() {
 		if err := p.reader.readRestartState(ctx); err != nil {
 			return nil, err

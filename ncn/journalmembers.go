@@ -1,0 +1,100 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+)
+
+// etcdJournal is a journal that is kept in etcd, as package etcdjournal does.
+type etcdJournal interface {
+	Members(ctx context.Context) ([]etcd.Member, error)
+}
+
+// checkNotJournalMember refuses to take down a member of the journal's own etcd. If a second member
+// failed meanwhile, the steps that bring the quorum back would need a record, which needs the quorum.
+func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
+	journal, isEtcd := s.Journal.(etcdJournal)
+	if !isEtcd || !op.needsSpareCapacity() || op == OpDrain {
+		return nil
+	}
+	members, err := journal.Members(ctx)
+	if err != nil {
+		return err
+	}
+	var memberHosts []string
+	for _, m := range members {
+		memberHosts = append(memberHosts, hostsOfMember(ctx, m)...)
+	}
+	isMemberHost := func(host string) bool { return slices.Contains(memberHosts, host) }
+	for _, node := range nodes {
+		if node.Role == lifecycle.Master && s.hasEtcdMember(ctx, members) ||
+			slices.ContainsFunc(namesOfHost(ctx, node.Name, node.Addr), isMemberHost) {
+			return lifecycle.Errorf(lifecycle.Precondition, "", node.Name, "the journal's own etcd has a member on this node, "+
+				"so a run could not finish after a second failure; keep the journal in an etcd outside the managed nodes, "+
+				"or stop the other controllers and run this operation with a journal directory")
+		}
+	}
+	return nil
+}
+
+// hasEtcdMember reports whether the masters' etcd has one of the members. A cluster that does not
+// answer is not the journal's, which has just answered.
+func (s *Site) hasEtcdMember(ctx context.Context, members []etcd.Member) bool {
+	if isNil(s.Etcd) {
+		return false
+	}
+	masters, _ := s.Etcd.Members(ctx)
+	return slices.ContainsFunc(masters, func(master etcd.Member) bool {
+		return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.ID == master.ID })
+	})
+}
+
+func hostsOfMember(ctx context.Context, m etcd.Member) []string {
+	var addrs []string
+	for text := range strings.SplitSeq(m.Peer+","+m.Client, ",") {
+		if u, err := url.Parse(text); err == nil && u.Host != "" {
+			addrs = append(addrs, u.Host)
+		}
+	}
+	return namesOfHost(ctx, m.Name, addrs...)
+}
+
+// namesOfHost returns the short names and the IP addresses of a machine. Each of addrs is "host",
+// "host:port", or "" for name. Loopback addresses are left out, because every machine has them.
+func namesOfHost(ctx context.Context, name string, addrs ...string) []string {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	names := []string{shortName(name)}
+	for _, addr := range addrs {
+		if host, _, err := net.SplitHostPort(addr); err == nil {
+			addr = host
+		}
+		addr = cmp.Or(strings.Trim(addr, "[]"), name)
+		ip, err := netip.ParseAddr(addr)
+		ips := []netip.Addr{ip}
+		if err != nil {
+			names = append(names, shortName(addr))
+			ips, _ = net.DefaultResolver.LookupNetIP(ctx, "ip", addr) // an unknown host is compared by name
+		}
+		for _, ip := range ips {
+			if !ip.IsLoopback() {
+				names = append(names, ip.Unmap().String())
+			}
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" || name == "localhost" })
+}
+
+func shortName(host string) string {
+	short, _, _ := strings.Cut(strings.ToLower(host), ".")
+	return short
+}

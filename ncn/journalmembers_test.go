@@ -1,0 +1,75 @@
+package ncn_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+type journalInEtcd struct {
+	lifecycle.Journal
+	member etcd.Member
+	err    error
+}
+
+func (j journalInEtcd) Members(context.Context) ([]etcd.Member, error) {
+	return []etcd.Member{j.member}, j.err
+}
+
+func TestMemberOfTheJournalsEtcdIsNotTakenDown(t *testing.T) {
+	ctx, site := t.Context(), fakes.New(fakes.Layout{Masters: 3, Workers: 3}).Site()
+	memory := site.Journal
+	masters, err := site.Etcd.Members(ctx)
+	require.NoError(t, err)
+	nodes, err := site.Inventory.Nodes(ctx)
+	require.NoError(t, err)
+	for i, n := range nodes {
+		nodes[i].Addr = "127.0.0.1:22"
+		if n.Name == "ncn-w002" {
+			nodes[i].Addr = "192.0.2.2"
+		}
+	}
+	site.Inventory = lifecycle.StaticInventory(nodes)
+
+	const elsewhere, loopback = "https://192.0.2.99:2380", "http://127.0.0.1:2380"
+	for name, tt := range map[string]struct {
+		member         etcd.Member
+		refused, other string
+	}{
+		"the masters' etcd": {etcd.Member{ID: masters[0].ID, Name: "a", Peer: elsewhere}, "ncn-m002", "ncn-w001"},
+		"by name":           {etcd.Member{Name: "NCN-W002.nmn", Peer: elsewhere}, "ncn-w002", "ncn-m002"},
+		"by peer URL":       {etcd.Member{Name: "a", Peer: elsewhere + ",https://192.0.2.2:2380"}, "ncn-w002", "ncn-w001"},
+		"by client URL":     {etcd.Member{Name: "a", Peer: loopback, Client: "https://192.0.2.2"}, "ncn-w002", "ncn-w001"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			site.Journal = journalInEtcd{Journal: memory, member: tt.member}
+			for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpPowerOff, ncn.OpRebuild} {
+				spec, opts := ncn.Spec{Op: op, Hosts: []string{tt.other, tt.refused}}, []ncn.Option{}
+				if op.Erases() {
+					spec.Role, opts = ncn.AnyRole, append(opts, ncn.AnyRole)
+				}
+				_, submitted := job.New(site.Journal, ncn.Kind(site)).Submit(ctx, spec)
+				_, planned := site.Host(tt.refused).Plan(ctx, op, opts...)
+				for _, err := range []error{submitted, planned} {
+					require.ErrorIs(t, err, lifecycle.Precondition, op)
+					require.Regexp(t, tt.refused+".*journal", err.Error())
+				}
+			}
+			_, err := site.Host(tt.refused).Plan(ctx, ncn.OpBackup)
+			require.NoError(t, err)
+			_, err = site.Host(tt.other).Plan(ctx, ncn.OpReboot)
+			require.NoError(t, err)
+		})
+	}
+
+	site.Journal = journalInEtcd{Journal: memory, err: lifecycle.Unavailable}
+	_, err = site.Host("ncn-w001").Plan(ctx, ncn.OpReboot)
+	require.ErrorIs(t, err, lifecycle.Unavailable)
+}
