@@ -49,7 +49,7 @@ sim: mutants
 
 ## itest: real processes and real servers
 itest:
-	cd examples && $(GO) test -count=1 -run TestKill -v ./ncnctl -kills 30 | grep -vE '^=== (RUN|PAUSE|CONT)'
+	cd examples && $(GO) test -count=1 -run 'TestKill|TestDayOne' -v ./ncnctl -kills 30 -upgrades | grep -vE '^=== (RUN|PAUSE|CONT)'
 	bash internal/itest/install.sh
 	cd internal/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
 

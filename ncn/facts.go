@@ -36,6 +36,8 @@ type Facts struct {
 
 	Backup string `json:"backup,omitempty"` // prefix in the store, for the new backup or the one to restore
 	LostBy string `json:"lostBy,omitempty"` // the earlier run that erased the node and did not restore its files
+	// SitePaths are the Site.BackupPaths of the node's role, for a new backup.
+	SitePaths []string `json:"sitePaths,omitempty"`
 
 	Kube        kube.Memory          `json:"kube,omitzero"`        // the node in Kubernetes; zero if it is not there
 	LeftBy      string               `json:"leftBy,omitempty"`     // the ended run whose cordon the node has

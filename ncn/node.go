@@ -3,6 +3,7 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle/backup"
@@ -95,7 +96,7 @@ func (p *planner) newBackup() files.Backup {
 	s, f := p.site, p.facts
 	return files.Backup{
 		Machine: p.facts.machine(p.site), Store: s.Backups, Options: s.BackupOptionsOf(f.Node),
-		Prefix: f.Backup, Paths: p.spec.Paths, LostBy: f.LostBy, IsNew: p.spec.Op != OpRestore,
+		Prefix: f.Backup, Paths: slices.Concat(p.spec.Paths, f.SitePaths), LostBy: f.LostBy, IsNew: p.spec.Op != OpRestore,
 		Info:  backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned},
 		Prune: func(ctx context.Context) error { return s.removeOldBackups(ctx, f) },
 	}

@@ -108,6 +108,9 @@ func (b batch) forecast(ctx context.Context, m member) NodeForecast {
 	var facts Facts
 	err := guard.Call("the planning", func() (err error) {
 		p, facts, err = b.plan(ctx, m)
+		if err == nil && facts.Backup != "" { // a run would find an unusable store only at its backup
+			_, err = b.site.Backups.List(ctx, facts.Backup+"/")
+		}
 		return err
 	})
 	f := NodeForecast{

@@ -271,8 +271,12 @@ func (r *reader) recallWipe(ctx context.Context) error {
 	return nil
 }
 
-// planBackup names the new backup.
+// planBackup names the new backup, and adds the site's paths.
 func (r *reader) planBackup(ctx context.Context) error {
+	r.facts.SitePaths = r.site.BackupPaths[r.facts.Node.Role]
+	if err := checkPaths(r.facts.SitePaths); err != nil {
+		return err
+	}
 	r.facts.Backup = backup.Prefix(r.facts.Node.Name, r.facts.Planned, r.facts.Plan)
 	return r.recallLostFiles(ctx)
 }

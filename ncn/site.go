@@ -35,6 +35,10 @@ type Site struct {
 	Etcd      etcd.Cluster        // the bare-metal etcd cluster of the masters
 	Backups   backup.Store        // stores the files of nodes
 
+	// BackupPaths are, by role, further files and directories that every backup of a node has, as
+	// with [Paths]. A resumed run keeps the paths of its plan.
+	BackupPaths map[lifecycle.Role][]string
+
 	// BackupOptions are this site's options for making, verifying and restoring backups, in addition to those of the roles: for
 	// example to accept set-ID files ([backup.AllowSetID]) or larger archives. With [backup.AcceptSealed], an encrypted backup
 	// without its key is noticed only by the restore, after the wipe. [Site.BackupOptionsOf] returns all options for a node.

@@ -116,7 +116,11 @@ func (s Spec) checkValues() error {
 			return lifecycle.Invalid.Errorf("globalData: %s", err.Error())
 		}
 	}
-	for _, p := range s.Paths {
+	return checkPaths(s.Paths)
+}
+
+func checkPaths(paths []string) error {
+	for _, p := range paths {
 		if clean := path.Join(".", strings.TrimLeft(p, "/")); clean == "." || !fs.ValidPath(clean) {
 			return lifecycle.Invalid.Errorf("%q is no file or directory of the node; name paths beneath /", clean)
 		}

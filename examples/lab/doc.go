@@ -33,6 +33,15 @@
 // directory replaces the files that are missing or no longer true; the client key stays, wire.jsonl begins anew, and
 // journal/ and backups/ are left alone: a run that was open stays open, though its node is a new one.
 //
+// # A stock site
+//
+// With [Config.Stock], the lab keeps access as a CSM site does after its installation. The gateway
+// has a certificate of a private CA, etcd requires a client certificate, and all management nodes are
+// locked in HSM. Kubernetes Secrets have the client secret, etcd's certificates and the keys of the
+// bucket config-data, whose objects are the files in backups/. Vault and SCSD have the passwords of
+// the BMCs. The directory master/ has the files that a program finds on a master. site.yaml is the
+// file of "ncnctl init csm" after [Lab.Redirect], and does not use credentials.json.
+//
 // # The control endpoint
 //
 // Under these paths, the gateway lets programs look at the lab and change the lab, without a token. The gateway listens on
@@ -56,8 +65,8 @@
 //
 // # What it does not imitate
 //
-// For the limits of the simulation see fakessh, fakehttp, fakebmc and fakekube of this module. Object stores
-// are not there; backups are files. Host keys and hardware are the same in every lab of the same layout, so nothing here
+// For the limits of the simulation see fakessh, fakehttp, fakebmc and fakekube of this module. S3 has no
+// multipart uploads and no policies. Host keys and hardware are the same in every lab of the same layout, so nothing here
 // is safe to be reached from elsewhere. One clock runs everything: [Config.Speed] divides the times of machines and of what
 // Kubernetes, CFS and CPS do by themselves, not those of programs, and the BMC still forgets its boot flags after 60 real
 // seconds.

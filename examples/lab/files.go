@@ -44,6 +44,8 @@ const (
 // files has the addresses, keys and passwords that writeFiles writes for programs.
 type files struct {
 	gateway        string
+	handler        http.Handler // of the gateway
+	stock          *stock       // nil unless Config.Stock
 	issuer         *issuer
 	kubeconfig     []byte
 	etcd           []string // client URLs
@@ -87,22 +89,19 @@ func (l *Lab) openDir(ctx context.Context) error {
 
 // served reports whether a lab already serves this directory: served asks the gateway that the present site file names.
 func (l *Lab) served(ctx context.Context) (gateway string, ok bool) {
-	text, err := os.ReadFile(l.SiteFile())
+	s, err := site.Load(l.SiteFile())
 	if err != nil {
 		return "", false
 	}
-	var f site.File
-	if yaml.Unmarshal(text, &f) != nil {
-		return "", false
-	}
+	defer s.Close()
+	f := s.File
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, f.Gateway+"/lab/", nil)
 	if err != nil {
 		return "", false
 	}
-	transport := &http.Transport{DisableKeepAlives: true}
-	resp, err := transport.RoundTrip(req)
+	resp, err := s.HTTP.Do(req)
 	if err != nil {
 		return "", false
 	}
@@ -144,6 +143,9 @@ func (l *Lab) writeFiles(f files) error {
 		return err
 	}
 	text, err := yaml.Marshal(l.siteFile(f))
+	if l.cfg.Stock {
+		text, err = l.writeMasterFiles(known)
+	}
 	if err != nil {
 		return err
 	}
@@ -161,10 +163,6 @@ func (l *Lab) writeFiles(f files) error {
 
 // siteFile leaves paths relative, so that the directory can be moved.
 func (l *Lab) siteFile(f files) site.File {
-	nodes := map[string]site.Node{}
-	for _, n := range l.nodes {
-		nodes[n.Name] = site.Node{Addr: f.ssh[n.Name], BMC: f.bmcs[n.Name], Goss: f.gateway + "/goss/" + n.Name}
-	}
 	bmcs := site.BMCs{Locks: &site.Locks{}}
 	if l.cfg.Redfish {
 		bmcs.Protocols, bmcs.Pins = []site.Protocol{site.Redfish, site.IPMI}, f.pins
@@ -181,10 +179,19 @@ func (l *Lab) siteFile(f files) site.File {
 		Backups:     backupsDir,
 		Journal:     journalDir,
 		BMCs:        bmcs,
-		Nodes:       nodes,
+		Nodes:       l.addresses(),
 		Settle:      site.Duration{Duration: l.cfg.patience(10 * time.Second)},
 		Poll:        site.Duration{Duration: l.cfg.patience(20 * time.Second)},
 	}
+}
+
+// addresses returns where SSH, the BMC and the health checks of each node listen.
+func (l *Lab) addresses() map[string]site.Node {
+	f, nodes := l.files, map[string]site.Node{}
+	for _, n := range l.nodes {
+		nodes[n.Name] = site.Node{Addr: f.ssh[n.Name], BMC: f.bmcs[n.Name], Goss: f.gateway + "/goss/" + n.Name}
+	}
+	return nodes
 }
 
 // patience divides a waiting time of programs by the lab's speed. The result is at least 20 ms, so that programs do not flood

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
@@ -37,6 +38,14 @@ type Config struct {
 	// Masters, Workers and Storage are how many nodes there are when there is no SLS; none at all means three of each.
 	Masters, Workers, Storage int
 
+	// Nodes are further nodes with names of their own. Each needs a name, a role and an xname.
+	Nodes []lifecycle.Node
+
+	// Release is the release of CSM that the lab plays. Default: 1.2, whose images have short names.
+	Release fakes.Release
+	// Stock keeps access as a CSM site does after its installation: see the package's documentation.
+	Stock bool
+
 	Redfish bool // the BMCs speak Redfish too, over TLS on the TCP port of the same number, and the site file prefers it
 
 	Speed float64      // how many times faster than real machines these are; 0 means 100, 1 is as slow as they are
@@ -51,6 +60,7 @@ type Lab struct {
 	nodes   []lifecycle.Node
 	wire    *recorder
 	journal *labJournal
+	files   files
 
 	base     context.Context // ends with Close; waits inside the gateway are under it
 	cancel   context.CancelFunc
@@ -98,15 +108,17 @@ func (l *Lab) start(ctx context.Context) error {
 	if l.wire, err = newRecorder(filepath.Join(l.dir, wireFile), l.world, l.cfg.Log); err != nil {
 		return err
 	}
-	l.closers = append(l.closers, l.wire.close, func() error { l.work.Wait(); return nil })
-	f := files{key: signer.PublicKey(), secrets: map[string]login{}, serviceAccount: lifecycle.NewSecret(random(16))}
+	l.closers = append(l.closers, l.wire.close, func() error { l.handlers.Wait(); l.work.Wait(); return nil })
+	l.files = files{key: signer.PublicKey(), secrets: map[string]login{}, serviceAccount: lifecycle.NewSecret(random(16))}
+	f := &l.files
 	l.world.Secret(f.serviceAccount.Reveal())
 	for _, serve := range []func() error{
-		func() error { return l.serveSSH(&f) },
-		func() error { return l.serveBMCs(&f) },
-		func() error { return l.serveHTTP(ctx, &f, sls) },
-		func() error { return l.serveKube(ctx, &f) },
-		func() error { return l.serveEtcd(&f) },
+		func() error { return l.serveSSH(f) },
+		func() error { return l.serveBMCs(f) },
+		func() error { return l.serveHTTP(ctx, f, sls) },
+		func() error { return l.serveKube(ctx, f) },
+		func() error { return l.serveEtcd(f) },
+		func() error { return l.serveStock(ctx, f) },
 	} {
 		if err := serve(); err != nil {
 			return err
@@ -116,7 +128,7 @@ func (l *Lab) start(ctx context.Context) error {
 		l.world.Secret(s.Password)
 	}
 	l.world.Secret(f.kubeToken.Reveal())
-	if err := l.writeFiles(f); err != nil {
+	if err := l.writeFiles(*f); err != nil {
 		return err
 	}
 	l.work.Go(l.tick)
@@ -241,7 +253,11 @@ func (l *Lab) serveBMC(f *files, n lifecycle.Node) error {
 }
 
 func (l *Lab) serveEtcd(f *files) error {
-	srv, err := fakeetcd.Serve(l.world)
+	serve := fakeetcd.Serve
+	if l.cfg.Stock {
+		serve = f.serveSecureEtcd
+	}
+	srv, err := serve(l.world)
 	if err != nil {
 		return err
 	}
@@ -257,28 +273,39 @@ func (l *Lab) serveHTTP(ctx context.Context, f *files, sls []byte) error {
 		ClientID: cred.Username, ClientSecret: lifecycle.NewSecret(cred.Password), RequireToken: true,
 		VaultRole: "lab", VaultJWT: f.serviceAccount,
 	})
+	mux := http.NewServeMux()
+	url, err := l.listen(ctx, mux, nil)
+	if err != nil {
+		return err
+	}
+	if f.issuer, err = newIssuer(url, cred); err != nil {
+		return err
+	}
+	mux.Handle("/", l.gateway(services, f.issuer))
+	f.gateway, f.handler, f.secrets["token"] = url, mux, cred
+	return nil
+}
+
+// listen serves HTTP on loopback until Close, over TLS unless secure is nil, and returns the URL.
+func (l *Lab) listen(ctx context.Context, handler http.Handler, secure *tls.Config) (url string, err error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", loopback)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "listen on loopback: %w", err)
-	}
-	f.gateway = "http://" + listener.Addr().String()
-	if f.issuer, err = newIssuer(f.gateway, cred); err != nil {
-		return errors.Join(err, listener.Close())
+		return "", lifecycle.Errorf(lifecycle.Unavailable, "", "", "listen on loopback: %w", err)
 	}
 	srv := &http.Server{
-		Handler:           l.counted(l.gateway(services, f.issuer)),
+		Handler:           l.counted(handler),
 		BaseContext:       func(net.Listener) context.Context { return l.base },
 		ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog:          slog.NewLogLogger(l.cfg.Log.Handler(), slog.LevelDebug),
+		TLSConfig:         secure,
 	}
-	l.work.Go(func() { _ = srv.Serve(listener) })
-	l.closers = append(l.closers, func() error {
-		err := srv.Close()
-		l.handlers.Wait()
-		return err
-	})
-	f.secrets["token"] = cred
-	return nil
+	l.closers = append(l.closers, srv.Close)
+	if secure == nil {
+		l.work.Go(func() { _ = srv.Serve(listener) })
+		return "http://" + listener.Addr().String(), nil
+	}
+	l.work.Go(func() { _ = srv.ServeTLS(listener, "", "") })
+	return "https://" + listener.Addr().String(), nil
 }
 
 // counted counts the requests that next is answering, so that Close can wait for them. After Close, counted answers 503.

@@ -34,6 +34,7 @@ const (
 	HTTP    Face = "http"
 	IPMI    Face = "ipmi"
 	Redfish Face = "redfish"
+	S3      Face = "s3"
 	// Kubernetes is the Kubernetes API. The lab records a watch when the watch begins, and records no lists.
 	Kubernetes Face = "kubernetes"
 	World      Face = "world"   // not seen on the wire: the state of a machine changed
@@ -60,7 +61,7 @@ type Event struct {
 	What string    `json:"what"`
 
 	SSH     *SSHDetail     `json:"ssh,omitempty"`
-	HTTP    *HTTPDetail    `json:"http,omitempty"` // also of Kubernetes
+	HTTP    *HTTPDetail    `json:"http,omitempty"` // also of Kubernetes and S3
 	IPMI    *IPMIDetail    `json:"ipmi,omitempty"`
 	Redfish *RedfishDetail `json:"redfish,omitempty"`
 	World   *WorldDetail   `json:"world,omitempty"`

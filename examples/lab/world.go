@@ -2,10 +2,12 @@ package lab
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"log/slog"
 	"math"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -19,15 +21,18 @@ func (c *Config) check() error {
 	if c.Speed == 0 {
 		c.Speed = 100
 	}
+	c.Release = cmp.Or(c.Release, fakes.CSM12)
 	invalid := func(format string, args ...any) error {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", format, args...)
 	}
-	counted := c.Masters != 0 || c.Workers != 0 || c.Storage != 0
+	counted := c.Masters != 0 || c.Workers != 0 || c.Storage != 0 || len(c.Nodes) > 0
 	switch {
 	case c.Dir == "":
 		return invalid("Config.Dir is empty: name a directory for the site file and what belongs to it")
 	case c.Speed < 0 || math.IsNaN(c.Speed) || math.IsInf(c.Speed, 0):
 		return invalid("the speed is %v: want how many times faster than real machines, 100 say", c.Speed)
+	case c.Release != fakes.CSM12 && c.Release != fakes.CSM14 && c.Release != fakes.CSM16:
+		return invalid("the release is %q: want 1.2, 1.4 or 1.6", c.Release)
 	case c.Masters < 0 || c.Workers < 0 || c.Storage < 0:
 		return invalid("there cannot be fewer than no nodes of a role")
 	case c.BSS != "" && c.SLS == "":
@@ -53,7 +58,11 @@ func (l *Lab) makeWorld() (sls []byte, err error) {
 	layout := fakes.Layout{
 		POST: l.cfg.scaled(90 * time.Second), Boot: l.cfg.scaled(4 * time.Minute),
 		Erase: l.cfg.scaled(2 * time.Second), PowerDelay: l.cfg.scaled(3 * time.Second), Pace: l.cfg.Speed,
-		Masters: l.cfg.Masters, Workers: l.cfg.Workers, Storage: l.cfg.Storage, Compute: 40, Release: fakes.CSM12,
+		Masters: l.cfg.Masters, Workers: l.cfg.Workers, Storage: l.cfg.Storage, Compute: 40, Release: l.cfg.Release,
+	}
+	for _, n := range l.cfg.Nodes {
+		n.BMC = strings.TrimSuffix(n.XName, "n0")
+		layout.Nodes = append(layout.Nodes, n)
 	}
 	if l.cfg.SLS != "" {
 		if sls, err = readDump(l.cfg.SLS); err != nil {

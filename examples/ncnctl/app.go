@@ -137,7 +137,11 @@ func (a *app) openSite() (*site.Site, error) {
 	}
 	s, err := site.Load(a.Site)
 	if err != nil {
-		return nil, failed("read the site file", err, "ncnctl --site FILE …   # to try things: examples/lab/cmd/lab")
+		next := []string{a.retype() + "   # once the file is corrected"}
+		if _, statErr := os.Stat(a.Site); statErr != nil {
+			next = []string{a.command("init", "--help"), "ncnctl --site FILE …   # to try things: examples/lab/cmd/lab"}
+		}
+		return nil, failed("read the site file", err, next...)
 	}
 	s.NCN.Actor = a.Actor
 	s.OnOverride = func(o power.Override) {

@@ -30,6 +30,7 @@
 //
 // These commands change no node:
 //
+//	ncnctl init csm|kubernetes|slurm    write a commented site file
 //	ncnctl doctor                   check services, credentials, host keys, BMCs and gates
 //	ncnctl nodes                    list role, power, image and state of the nodes
 //	ncnctl backups HOST             list, verify or unpack backups
@@ -40,7 +41,7 @@
 // The commands pause, skip and cancel need a reason, --because TEXT. The command doctor fails if a
 // check fails or a node is not back.
 //
-// The site file describes the cluster (--site, default site.yaml; see package site). Data goes to
+// The site file describes the cluster (--site, default site.yaml; see docs/site-file.md). Data goes to
 // standard output as a table, as JSON (--json) or as YAML (-o yaml). Progress, questions and errors
 // go to standard error. An error gives the cause first, and ends with a "next:" command.
 //

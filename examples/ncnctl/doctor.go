@@ -25,6 +25,9 @@ const askTimeout = 30 * time.Second
 // gateIsBack is the one gate that a healthy cluster passes for every node.
 const gateIsBack = "is back"
 
+// gatewayKeys are the keys of the site file that every service behind the gateway depends on.
+const gatewayKeys = "gateway, ca, secrets"
+
 type doctorCmd struct {
 	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
 	Write   bool `help:"Also write, read and delete a small object in the backup store."`
@@ -49,7 +52,7 @@ func (*doctorCmd) Help() string {
 // Run makes all checks, and asks the gates for each node.
 func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	nodes, inventoryErr := s.NCN.Inventory.Nodes(ctx)
-	inventory := check{What: "inventory", Field: "gateway, credentials"}
+	inventory := check{What: "inventory", Field: gatewayKeys}
 	if inventory.run = func(context.Context) error { return inventoryErr }; s.File.Gateway == "" {
 		inventory.Field = "kubeconfig, nodes"
 	}
@@ -152,29 +155,32 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		}
 	}
 	n, worker := s.NCN, slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Worker })
-	add(n.BSS != nil, "boot parameters", "gateway, credentials", func(ctx context.Context) error {
+	add(n.BSS != nil, "boot parameters", gatewayKeys, func(ctx context.Context) error {
 		return errorOf(n.BSS.Get(ctx, bss.Global))
 	})
-	add(n.CPS != nil, "projection", "gateway, credentials", func(ctx context.Context) error {
+	add(n.CPS != nil, "projection", gatewayKeys, func(ctx context.Context) error {
 		return errorOf(n.CPS.Projectors(ctx))
 	})
-	add(n.CFS != nil && worker >= 0, "configuration", "gateway, credentials", func(ctx context.Context) error {
+	add(n.CFS != nil && worker >= 0, "configuration", gatewayKeys, func(ctx context.Context) error {
 		return errorOf(n.CFS.Component(ctx, nodes[worker].XName))
 	})
-	add(s.File.Kubeconfig != "", "kubernetes", "kubeconfig", func(ctx context.Context) error {
+	add(s.File.HasKubernetes(), "kubernetes", "kubeconfig", func(ctx context.Context) error {
 		return errorOf(n.Kube.Nodes(ctx))
 	})
 	add(s.Compute.WLM != nil && s.File.Gateway == "", "slurm", "slurm", func(ctx context.Context) error {
 		return errorOf(s.Compute.WLM.Nodes(ctx, []string{"ncnctl-doctor"})) // an unknown node is no error
 	})
-	add(n.Etcd != nil, "etcd", "etcd, credentials", func(ctx context.Context) error {
+	add(n.Etcd != nil, "etcd", "etcd, secrets", func(ctx context.Context) error {
 		return errorOf(n.Etcd.Members(ctx))
 	})
-	add(n.Backups != nil, "backups", "backups, s3", func(ctx context.Context) error {
+	add(n.Backups != nil, "backups", "backups, s3, secrets", func(ctx context.Context) error {
 		if c.Write {
 			return backup.CheckStore(ctx, n.Backups)
 		}
 		return errorOf(n.Backups.List(ctx, "ncn-backups/doctor/"))
+	})
+	add(s.File.Encrypt != nil, "backup key", "encrypt, secrets", func(ctx context.Context) error {
+		return errorOf(n.Credentials.Credential(ctx, "age"))
 	})
 	add(true, "journal", "journal", func(ctx context.Context) error {
 		return errorOf(s.Journal.Find(ctx, lifecycle.Query{Open: true}))
@@ -191,7 +197,7 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 		}
 		add(n.XName != "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkLogin(ctx, s, n) })
 		add(n.XName == "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkPlainLogin(ctx, s, n) })
-		add(n.BMC != "", "bmc", "credentials, bmcs, nodes", func(ctx context.Context) error {
+		add(n.BMC != "", "bmc", "bmcs, nodes, secrets", func(ctx context.Context) error {
 			if _, err := s.NCN.Power.State(ctx, bmcOf(n)); err != nil {
 				return err
 			}

@@ -24,6 +24,8 @@ var (
 // translateAdvice replaces the names of the library's options with flags and keys of the site file.
 func translateAdvice(s string) string {
 	s = strings.ReplaceAll(s, "(allowErase)", "(reboot --erase)")
+	s = strings.ReplaceAll(s, "give the HTTP client the site's CA", "set ca in the site file")
+	s = strings.ReplaceAll(s, "power.Allow", "the site file's bmcs.locks.allow")
 	s = ruleDelete.ReplaceAllString(s, "give --drain-delete NAMESPACE=BECAUSE (drain: --delete)")
 	return missingTransports.ReplaceAllStringFunc(s, func(match string) string {
 		return "this needs " + strings.NewReplacer(

@@ -8,6 +8,27 @@ import (
 	"github.com/ncnkit/lifecycle/backup/s3store"
 )
 
+// S3 is a bucket. Its keys are the credential "s3", unless RoleARN is set.
+type S3 struct {
+	Endpoint  string `json:"endpoint,omitempty"` // base URL. Default: AWS
+	Region    string `json:"region,omitempty"`
+	Bucket    string `json:"bucket"`
+	Prefix    string `json:"prefix,omitempty"`
+	PathStyle bool   `json:"pathStyle,omitempty"`
+	PlainHTTP bool   `json:"plainHTTP,omitempty"`
+	Owner     string `json:"owner,omitempty"`   // account that must own the bucket
+	RoleARN   string `json:"roleARN,omitempty"` // role that the gateway's token assumes
+	STS       string `json:"sts,omitempty"`     // with roleARN: base URL of STS. Default: endpoint
+}
+
+// Archive says what a backup has besides the files of the node's role. Paths are those of the node.
+type Archive struct {
+	Paths      map[lifecycle.Role][]string `json:"paths,omitempty"`      // see ncn.Site.BackupPaths
+	Require    []string                    `json:"require,omitempty"`    // see [backup.Require]
+	LinksTo    []string                    `json:"linksTo,omitempty"`    // see [backup.LinksTo]
+	AllowSetID []string                    `json:"allowSetID,omitempty"` // see [backup.AllowSetID]
+}
+
 // Retain selects the backups of a node that stay after a new one was verified. A backup stays if
 // either field selects it, and the newest good one always does: see ncn.Site.Retain.
 type Retain struct {
@@ -27,6 +48,13 @@ func (f *File) checkBackups(wrong *faults) {
 		wrong.add("give either backups, a directory, or s3, a bucket")
 	case f.S3 != nil && f.S3.Bucket == "":
 		wrong.add("s3.bucket is missing: want the bucket's name")
+	case f.S3 != nil && f.S3.RoleARN != "" && f.Gateway == "":
+		wrong.add("gateway is missing: s3.roleARN needs its tokens")
+	case f.S3 != nil && f.S3.RoleARN == "" && f.S3.STS != "":
+		wrong.add("s3.sts is used only with s3.roleARN: remove it")
+	}
+	for role := range f.Archive.Paths {
+		checkRole(wrong, "archive.paths", role)
 	}
 	if r := f.Retain; r != nil && (r.Last < 0 || r.Within.Duration < 0 || *r == Retain{}) {
 		wrong.add("retain needs a positive last or within, such as {last: 5, within: 720h}")
@@ -38,17 +66,31 @@ func (f *File) checkBackups(wrong *faults) {
 	}
 }
 
+func checkRole(wrong *faults, key string, role lifecycle.Role) {
+	if role != lifecycle.Master && role != lifecycle.Worker && role != lifecycle.Storage {
+		wrong.add("%s names the role %q: want master, worker or storage", key, role)
+	}
+}
+
 // addBackups makes the store of backups, if the file names one.
 func (s *Site) addBackups(secrets lifecycle.Credentials) {
-	f := s.File
+	f, a := s.File, s.File.Archive
+	s.NCN.BackupPaths = a.Paths
+	s.NCN.BackupOptions = []backup.Option{
+		backup.Require(a.Require...), backup.LinksTo(a.LinksTo...), backup.AllowSetID(a.AllowSetID...),
+	}
 	if f.Backups != "" {
 		s.NCN.Backups = dirstore.New(dirstore.Config{Dir: f.Backups})
 	}
 	if b := f.S3; b != nil {
-		s.S3 = s3store.New(s3store.Config{
+		cfg := s3store.Config{
 			Endpoint: b.Endpoint, Region: b.Region, Bucket: b.Bucket, Prefix: b.Prefix, PathStyle: b.PathStyle,
-			PlainHTTP: b.PlainHTTP, Credentials: secrets,
-		})
+			PlainHTTP: b.PlainHTTP, Owner: b.Owner, HTTP: s.HTTP, Credentials: secrets,
+		}
+		if b.RoleARN != "" {
+			cfg.Credentials, cfg.WebIdentity = nil, &s3store.WebIdentity{Tokens: s.tokens, RoleARN: b.RoleARN, Endpoint: b.STS}
+		}
+		s.S3 = s3store.New(cfg)
 		s.NCN.Backups = s.S3
 	}
 	if e := f.Encrypt; e != nil {

@@ -79,7 +79,7 @@ func (s *Site) HSMNodes(log *slog.Logger) (*hsmnodes.Nodes, error) {
 			"the site file has no hsmNodes: name the roles that boot from here")
 	}
 	return hsmnodes.New(hsmnodes.Config{
-		URL: s.File.Gateway + "/apis/smd/hsm/v2", Tokens: s.tokens, Log: log,
+		URL: s.File.Gateway + "/apis/smd/hsm/v2", HTTP: s.HTTP, Tokens: s.tokens, Log: log,
 		Overlay: func(c hsmnodes.Component, n *bootsrv.Node) (selected bool) {
 			n.Attributes = map[string]string{}
 			for _, key := range []string{c.Role, c.Role + "/" + c.SubRole} {

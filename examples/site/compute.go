@@ -75,10 +75,11 @@ func (s *Site) addCompute() {
 	}
 	wlm := slurm.Config{Runner: shell.Runner, Node: shell.Host}
 	if f.Gateway != "" {
-		groups := hsm.New(hsm.Config{URL: f.Gateway + "/apis/smd/hsm/v2", Tokens: s.tokens})
+		groups := hsm.New(hsm.Config{URL: f.Gateway + "/apis/smd/hsm/v2", HTTP: s.HTTP, Tokens: s.tokens})
 		s.Compute.Groups, wlm.Names = groups, groups
 		s.Compute.Boot = bos.New(bos.Config{
-			URL: f.Gateway + "/apis/bos", Tokens: s.tokens, Inventory: groups, SkipValidation: c.SkipValidation,
+			URL: f.Gateway + "/apis/bos", HTTP: s.HTTP, Tokens: s.tokens, Inventory: groups,
+			SkipValidation: c.SkipValidation,
 		})
 	}
 	s.Compute.WLM = slurm.New(wlm)

@@ -2,12 +2,15 @@ package site
 
 import (
 	"cmp"
+	"context"
 	"maps"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -22,12 +25,14 @@ type Secret struct {
 	Username    string `json:"username,omitempty"`    // instead of usernameKey, if the Secret has none
 }
 
-// Vault has the credentials of the BMCs: see [csm.Vault]. Set either Role or Token.
+// Vault has the credentials of the BMCs: see [csm.Vault]. Without Role and Token, Vault's
+// token is the password of the credential "vault".
 type Vault struct {
 	URL   string `json:"url"`             // such as http://cray-vault.vault:8200
 	Path  string `json:"path,omitempty"`  // in a key-value store of version 1. Default: secret/hms-creds
 	Token string `json:"token,omitempty"` // file with a token of Vault, such as that of a Vault agent
 	Role  string `json:"role,omitempty"`  // for the Kubernetes auth method
+	Mount string `json:"mount,omitempty"` // with role: path of the auth method. Default: kubernetes
 	JWT   string `json:"jwt,omitempty"`   // with role: file with a service account's token. Default: the pod's
 }
 
@@ -50,10 +55,10 @@ func (f *File) checkCredentials(wrong *faults) {
 	case v == nil:
 	case !isHTTPURL(v.URL):
 		wrong.add("vault.url is missing or malformed: want a URL such as http://cray-vault.vault:8200")
-	case (v.Role == "") == (v.Token == ""):
+	case v.Role != "" && v.Token != "":
 		wrong.add("vault needs either role, for a service account, or token, a file")
-	case v.JWT != "" && v.Role == "":
-		wrong.add("vault.jwt is used only with vault.role: remove it")
+	case v.JWT+v.Mount != "" && v.Role == "":
+		wrong.add("vault.jwt and vault.mount are used only with vault.role: remove them")
 	}
 	if f.SCSD && f.Gateway == "" {
 		wrong.add("gateway is missing: scsd needs the base URL of the API gateway")
@@ -61,10 +66,19 @@ func (f *File) checkCredentials(wrong *faults) {
 	if f.Credentials != "" {
 		return
 	}
+	hasSecureEtcd := slices.ContainsFunc(f.Etcd, func(u string) bool { return strings.HasPrefix(u, "https://") })
 	for _, c := range []struct {
 		name, user string
 		needed     bool
-	}{{"token", "gateway", f.Gateway != ""}, {"s3", "s3", f.S3 != nil}, {"age", "encrypt", f.Encrypt != nil}} {
+	}{
+		{"token", "gateway", f.Gateway != ""},
+		{"s3", "s3", f.S3 != nil && f.S3.RoleARN == ""},
+		{"age", "encrypt", f.Encrypt != nil},
+		{"vault", "vault without role and token", f.Vault != nil && f.Vault.Role+f.Vault.Token == ""},
+		{f.SSH.Credential, "ssh.credential", f.SSH.Credential != ""},
+		{etcdv3.ClientCredential, "etcd", hasSecureEtcd},
+		{etcdv3.CACredential, "etcd", hasSecureEtcd},
+	} {
 		if _, listed := f.Secrets[c.name]; c.needed && !listed {
 			wrong.add("credentials is missing: %s needs the credential %q in a JSON file, or in secrets", c.user, c.name)
 		}
@@ -78,8 +92,8 @@ func (f *File) checkCredentials(wrong *faults) {
 }
 
 // newCredentials returns the sources of credentials as one, or nil if there are none, and the
-// tokens for the gateway.
-func (f *File) newCredentials(api kube.Objects) (lifecycle.Credentials, lifecycle.TokenSource) {
+// tokens for the gateway. Answers from the network are cached for a minute.
+func (f *File) newCredentials(api kube.Objects, client *http.Client) (lifecycle.Credentials, lifecycle.TokenSource) {
 	var chain csm.Chain
 	if f.Credentials != "" {
 		chain = append(chain, csm.NewCredentialsFile(f.Credentials))
@@ -91,21 +105,42 @@ func (f *File) newCredentials(api kube.Objects) (lifecycle.Credentials, lifecycl
 				Namespace: s.Namespace, Name: s.Name, Username: s.UsernameKey, Password: s.PasswordKey, User: s.Username,
 			}
 		}
-		chain = append(chain, kube.NewSecretCredentials(api, refs))
+		chain = append(chain, csm.NewCache(kube.NewSecretCredentials(api, refs), 0))
 	}
-	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, Credentials: joinSources(chain), Name: "token"})
+	own := joinSources(chain)
+	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, HTTP: client, Credentials: own, Name: "token"})
 	if v := f.Vault; v != nil {
-		var login lifecycle.TokenSource = csm.NewTokenFile(v.Token)
-		if v.Role != "" {
-			jwt := csm.NewTokenFile(cmp.Or(v.JWT, csm.ServiceAccountToken))
-			login = csm.NewVaultLogin(csm.VaultLoginConfig{URL: v.URL, Role: v.Role, JWT: jwt})
-		}
-		chain = append(chain, csm.NewVault(csm.VaultConfig{URL: v.URL, Path: v.Path, Tokens: login}))
+		vault := csm.NewVault(csm.VaultConfig{URL: v.URL, HTTP: client, Path: v.Path, Tokens: v.newLogin(own, client)})
+		chain = append(chain, csm.NewCache(vault, 0))
 	}
 	if f.SCSD {
-		chain = append(chain, csm.NewSCSD(csm.Config{Gateway: f.Gateway, Tokens: tokens}))
+		chain = append(chain, csm.NewCache(csm.NewSCSD(csm.Config{Gateway: f.Gateway, HTTP: client, Tokens: tokens}), 0))
 	}
 	return joinSources(chain), tokens
+}
+
+// newLogin returns the source of Vault's tokens.
+func (v *Vault) newLogin(secrets lifecycle.Credentials, client *http.Client) lifecycle.TokenSource {
+	switch {
+	case v.Token != "":
+		return csm.NewTokenFile(v.Token)
+	case v.Role != "":
+		jwt := csm.NewTokenFile(cmp.Or(v.JWT, csm.ServiceAccountToken))
+		return csm.NewVaultLogin(csm.VaultLoginConfig{URL: v.URL, HTTP: client, Mount: v.Mount, Role: v.Role, JWT: jwt})
+	}
+	return vaultToken{secrets}
+}
+
+// vaultToken takes Vault's token from the credential "vault".
+type vaultToken struct{ secrets lifecycle.Credentials }
+
+// Token implements [lifecycle.TokenSource].
+func (v vaultToken) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
+	if cache, ok := v.secrets.(lifecycle.Forgetter); ok && fresh {
+		cache.Forget("vault")
+	}
+	c, err := v.secrets.Credential(ctx, "vault")
+	return c.Password, err
 }
 
 // joinSources returns nil for no source, and a single source as it is, for its shorter errors.

@@ -2,7 +2,9 @@ package site
 
 import (
 	"cmp"
+	"crypto/tls"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -37,7 +39,7 @@ func NewJobs(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *jo
 
 // Jobs returns the jobs of the site's journal. Their records and runs get the options.
 func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
-	jobs := NewJobs(s.NCN, s.Compute, s.File.Maintenance.config())
+	jobs := NewJobs(s.NCN, s.Compute, s.File.Maintenance.config(s.tls))
 	jobs.Keep = cmp.Or(s.File.Keep.Duration, DefaultKeep)
 	return jobs.With(opts...)
 }
@@ -49,8 +51,10 @@ type Maintenance struct {
 	Programs map[string][]string `json:"programs,omitempty"` // by plug-in: a program and its arguments, see maintenance.Program
 	Folder   string              `json:"folder,omitempty"`   // for downloads; without it there are none
 	From     []string            `json:"from,omitempty"`     // hosts that downloads may come from; .example.com is all below it
+	Private  []netip.Prefix      `json:"private,omitempty"`  // addresses of such hosts that are not public
 
-	ArchivePlugins bool `json:"archivePlugins,omitempty"` // see maintenance.Config
+	Workflows      map[string]ncn.Spec `json:"workflows,omitempty"`      // besides "default": see maintenance.Config
+	ArchivePlugins bool                `json:"archivePlugins,omitempty"` // see maintenance.Config
 }
 
 // Script is a plug-in that runs on the host: see [maintenance.Command].
@@ -70,10 +74,13 @@ func (m Maintenance) checkPlugins(wrong *faults) {
 	}
 }
 
-func (m Maintenance) config() maintenance.Config {
-	s := maintenance.Config{Width: m.Width, Folder: m.Folder, ArchivePlugins: m.ArchivePlugins, Plugins: map[string]maintenance.Plugin{}}
+func (m Maintenance) config(trust *tls.Config) maintenance.Config {
+	s := maintenance.Config{
+		Width: m.Width, Folder: m.Folder, Workflows: m.Workflows, ArchivePlugins: m.ArchivePlugins,
+		Plugins: map[string]maintenance.Plugin{},
+	}
 	if m.Folder != "" {
-		s.Source = bootsrv.NewURLSource(bootsrv.URLConfig{Egress: bootsrv.Egress{Hosts: m.From}})
+		s.Source = bootsrv.NewURLSource(bootsrv.URLConfig{Egress: bootsrv.Egress{Hosts: m.From, Private: m.Private}, TLS: trust})
 	}
 	for name, script := range m.Plugins {
 		s.Plugins[name] = maintenance.Command(script.Run, script.Check)

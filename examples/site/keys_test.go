@@ -1,9 +1,11 @@
 package site_test
 
 import (
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,16 +14,20 @@ import (
 
 	"filippo.io/age"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/crypto/ssh/agent"
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
-	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -29,8 +35,13 @@ const worker = "ncn-w001"
 
 type logins map[string]map[string]string
 
-func startLab(t *testing.T) *lab.Lab {
-	l, err := lab.Start(t.Context(), lab.Config{Dir: t.TempDir(), Workers: 2, Speed: 1000})
+func startLab(t *testing.T) *lab.Lab { return start(t, lab.Config{}) }
+
+func startStockLab(t *testing.T) *lab.Lab { return start(t, lab.Config{Stock: true, Masters: 1}) }
+
+func start(t *testing.T, cfg lab.Config) *lab.Lab {
+	cfg.Dir, cfg.Workers, cfg.Speed = t.TempDir(), 2, 1000
+	l, err := lab.Start(t.Context(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	return l
@@ -101,14 +112,105 @@ scsd: true
 secrets: {token: {namespace: default, name: admin-client-auth, usernameKey: client-id, passwordKey: client-secret}}`
 	require.ErrorIs(t, askBMC(t, loadWith(t, l, keys)), lifecycle.NotFound)
 	editCredentials(t, l, func(all logins) {
-		text, err := json.Marshal(map[string]any{
-			"apiVersion": "v1", "kind": "Secret", "metadata": map[string]string{"namespace": "default", "name": "admin-client-auth"},
-			"data": map[string][]byte{"client-id": []byte(all["token"]["username"]), "client-secret": []byte(all["token"]["password"])},
-		})
-		require.NoError(t, err)
-		require.NoError(t, l.Cluster().Kubernetes().SetObject(kube.Object{JSON: text}))
+		data := map[string]string{"client-id": all["token"]["username"], "client-secret": all["token"]["password"]}
+		require.NoError(t, l.SetSecret("default", "admin-client-auth", data))
 	})
 	require.NoError(t, askBMC(t, loadWith(t, l, keys)))
+}
+
+func TestVaultTokenComesFromACredential(t *testing.T) {
+	l := startLab(t)
+	s := loadWith(t, l, "vault: {url: $GATEWAY}")
+	editCredentials(t, l, func(all logins) {
+		maps.DeleteFunc(all, func(name string, _ map[string]string) bool { return name != "token" })
+		all["vault"] = map[string]string{"password": "expired"}
+	})
+	require.ErrorIs(t, askBMC(t, s), lifecycle.Denied)
+
+	jwt := csm.NewTokenFile(filepath.Join(filepath.Dir(l.SiteFile()), "service-account-token"))
+	token, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: s.File.Gateway, Role: "lab", JWT: jwt}).Token(t.Context(), false)
+	require.NoError(t, err)
+	editCredentials(t, l, func(all logins) { all["vault"]["password"] = token.Reveal() })
+	require.NoError(t, askBMC(t, s))
+}
+
+// Each client of a service behind the gateway needs the CA.
+func TestPrivateCAReachesEveryClient(t *testing.T) {
+	l, ctx := startStockLab(t), t.Context()
+	const keys = `slurm: ncn-w002
+hsmNodes: {Compute: {}}
+scsd: false
+vault: {url: $GATEWAY, role: lab, jwt: service-account-token}`
+	s := loadWith(t, l, keys)
+	require.NoError(t, askBMC(t, s))
+	_, err := s.NCN.BSS.Get(ctx, bss.Global)
+	require.NoError(t, err)
+	members, err := s.Compute.Groups.Members(ctx, "nodes-to-upgrade")
+	require.NoError(t, err)
+	require.NoError(t, s.Compute.Boot.Check(ctx, "my-bos-session-template", members))
+	nodes, err := s.HSMNodes(nil)
+	require.NoError(t, err)
+	require.NoError(t, nodes.Load(ctx))
+
+	require.ErrorAs(t, askBMC(t, loadWith(t, l, keys+"\nca: ''")), new(x509.UnknownAuthorityError))
+}
+
+func TestBucketTakesKeysOrARole(t *testing.T) {
+	l := startStockLab(t)
+	s := loadWith(t, l, "")
+	require.NoError(t, backup.CheckStore(t.Context(), s.NCN.Backups))
+	keys, err := s.NCN.Credentials.Credential(t.Context(), "s3")
+	require.NoError(t, err)
+
+	data := map[string]string{"access_key": keys.Username, "secret_key": "wrong"}
+	require.NoError(t, l.SetSecret("default", "config-data-s3-credentials", data))
+	bucket := "s3: {endpoint: '" + s.File.S3.Endpoint + "', plainHTTP: true, pathStyle: true, bucket: config-data, roleARN: '%s'}"
+	for role, works := range map[string]bool{"": false, lab.RoleARN: true, lab.RoleARN + "2": false} {
+		err := backup.CheckStore(t.Context(), loadWith(t, l, fmt.Sprintf(bucket, role)).NCN.Backups)
+		require.Equal(t, works, err == nil, "role %q: %v", role, err)
+	}
+}
+
+func TestSSHKeyComesFromAnAgent(t *testing.T) {
+	l := startLab(t)
+	text, err := os.ReadFile(filepath.Join(filepath.Dir(l.SiteFile()), "id_ed25519"))
+	require.NoError(t, err)
+	key, err := ssh.ParseRawPrivateKey(text)
+	require.NoError(t, err)
+	keyring := agent.NewKeyring()
+	require.NoError(t, keyring.Add(agent.AddedKey{PrivateKey: key}))
+	t.Chdir(t.TempDir()) // the path of a socket must be short
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "unix", "agent")
+	require.NoError(t, err)
+	defer listener.Close()
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			go func() { _ = agent.ServeAgent(keyring, conn) }()
+		}
+	}()
+	t.Setenv("SSH_AUTH_SOCK", "agent")
+	s := loadWith(t, l, "ssh: {agent: true, knownHosts: known_hosts}")
+	require.NoError(t, ncn.Backup(t.Context(), s.NCN.Host(worker)))
+}
+
+func TestRebuildKeepsThePathsOfTheSite(t *testing.T) {
+	l := start(t, lab.Config{Masters: 1, Storage: 1})
+	node := l.Cluster().Machine(worker)
+	require.NoError(t, node.Put("/opt/site/motd", fakes.File{Mode: 0o644, Data: []byte("welcome")}))
+	require.NoError(t, node.Put("/opt/other", fakes.File{Mode: 0o644}))
+
+	s := loadWith(t, l, "archive: {paths: {worker: [/opt/typo]}, require: [/opt/typo]}")
+	require.Error(t, ncn.Backup(t.Context(), s.NCN.Host(worker)))
+	s = loadWith(t, l, "archive: {paths: {worker: [/]}}")
+	require.ErrorIs(t, ncn.Backup(t.Context(), s.NCN.Host(worker)), lifecycle.Invalid)
+
+	s = loadWith(t, l, "archive: {paths: {worker: [/opt/site], master: [/opt/other]}}")
+	require.NoError(t, ncn.Rebuild(t.Context(), s.NCN.Host(worker), ncn.Worker))
+	text, err := node.ReadFile("/opt/site/motd")
+	require.NoError(t, err)
+	require.Equal(t, "welcome", string(text))
+	_, err = node.ReadFile("/opt/other")
+	require.Error(t, err)
 }
 
 func prefixesOf(t *testing.T, s *site.Site) (prefixes []string) {
@@ -164,4 +266,26 @@ func TestBootNodesComeFromHSM(t *testing.T) {
 	nodes, err = loadWith(t, l, "hsmNodes: {Compute/UAN: {}, Application: {}}").HSMNodes(nil)
 	require.NoError(t, err)
 	require.ErrorIs(t, nodes.Load(t.Context()), lifecycle.Precondition, "no node has these roles")
+}
+
+func TestCommandsRunBeforeAndAfterANode(t *testing.T) {
+	l := start(t, lab.Config{Masters: 1})
+	s := loadWith(t, l, `beforeNode:
+  - {name: announce, host: ncn-m001, run: 'echo "$NODE" >/etc/announced'}
+  - {name: other-role, roles: [storage], run: exit 1}
+afterNode:
+  - {name: stamp, run: ': >/etc/stamped'}`)
+	require.NoError(t, ncn.Reboot(t.Context(), s.NCN.Host(worker)))
+	text, err := l.Cluster().Machine("ncn-m001").ReadFile("/etc/announced")
+	require.NoError(t, err)
+	require.Equal(t, worker+"\n", string(text))
+	_, err = l.Cluster().Machine(worker).ReadFile("/etc/stamped")
+	require.NoError(t, err)
+}
+
+func TestTimeoutsReachTheLibrary(t *testing.T) {
+	s := loadWith(t, startLab(t),
+		"timeouts: {boot: 1ns, drain: 2ns, capacity: 3ns, services: 4ns, configuration: 5ns, validation: 6ns, outage: 7ns}")
+	want := ncn.Timeouts{Boot: 1, Drain: 2, Capacity: 3, Services: 4, Configuration: 5, Validation: 6, Outage: 7}
+	require.Equal(t, want, s.NCN.Timeouts)
 }

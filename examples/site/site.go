@@ -8,13 +8,13 @@ package site
 
 import (
 	"bytes"
-	"cmp"
-	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -34,21 +34,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/ncnkit/lifecycle/power"
-	"github.com/ncnkit/lifecycle/power/ipmi"
-	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-// File is the content of a site file. Relative paths in a site file start at the directory of the site file,
-// and paths that begin with ~/ at the user's home directory.
+// File is the content of a site file; docs/site-file.md describes every key. Relative paths start at the
+// directory of the site file, and paths that begin with ~/ at the user's home directory.
 // A cluster without Cray services needs only cluster, inventory, kubeconfig, ssh and journal.
 // A Slurm cluster without management nodes needs only cluster, journal and compute.
 type File struct {
-	Cluster     string          `json:"cluster"`         // shown before anything is changed
-	Gateway     string          `json:"gateway"`         // base URL of the API gateway of Cray services
-	Credentials string          `json:"credentials"`     // JSON file: name -> username and password; mode 0600
-	Kubeconfig  string          `json:"kubeconfig"`      // of the Kubernetes cluster that masters and workers are nodes of
-	Etcd        []string        `json:"etcd,omitempty"`  // client URLs of the masters' etcd; needed for masters with a gateway
-	Slurm       string          `json:"slurm,omitempty"` // node that runs scontrol; needed for BOS. Default: this machine
+	Cluster     string          `json:"cluster"`               // shown before anything is changed
+	Gateway     string          `json:"gateway"`               // base URL of the API gateway of Cray services
+	CA          string          `json:"ca,omitempty"`          // PEM file with authorities that are trusted besides the system's
+	Credentials string          `json:"credentials"`           // JSON file: name -> username and password; mode 0600
+	Kubeconfig  string          `json:"kubeconfig"`            // of the Kubernetes cluster that masters and workers are nodes of
+	KubeContext string          `json:"kubeContext,omitempty"` // Default: the kubeconfig's current context
+	InCluster   bool            `json:"inCluster,omitempty"`   // use the pod's service account instead of kubeconfig
+	Etcd        []string        `json:"etcd,omitempty"`        // client URLs of the masters' etcd; needed for masters with a gateway
+	Slurm       string          `json:"slurm,omitempty"`       // node that runs scontrol; needed for BOS. Default: this machine
 	SSH         SSH             `json:"ssh"`
 	Backups     string          `json:"backups"`      // directory; not with s3
 	S3          *S3             `json:"s3,omitempty"` // where backups are kept instead
@@ -64,67 +65,20 @@ type File struct {
 	Compute     Compute         `json:"compute,omitzero"`
 	HSMNodes    HSMNodes        `json:"hsmNodes,omitempty"` // for ncnctl bootsrv serve --hsm
 
+	Timeouts   Timeouts  `json:"timeouts,omitzero"`
+	BeforeNode []Command `json:"beforeNode,omitempty"` // before a node is taken out of service
+	AfterNode  []Command `json:"afterNode,omitempty"`  // when it is back
+
 	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
 	// source is asked only if one lacks the name. The names are "token" (client and secret for the
-	// gateway), "bmc/<xname>", "s3", "age", "switch-admin", and those of package etcdv3.
+	// gateway), "bmc/<xname>", "s3", "age", "vault", "switch-admin", and those of package etcdv3.
 	Secrets map[string]Secret `json:"secrets,omitempty"` // by the credential's name
 	Vault   *Vault            `json:"vault,omitempty"`   // for BMCs
 	SCSD    bool              `json:"scsd,omitempty"`    // ask SCSD at the gateway for BMCs
 
+	Archive Archive  `json:"archive,omitzero"`
 	Retain  *Retain  `json:"retain,omitempty"`  // Default: all backups stay
 	Encrypt *Encrypt `json:"encrypt,omitempty"` // Default: backups are not encrypted
-}
-
-// S3 is a bucket. The keys for the bucket are the credential "s3".
-type S3 struct {
-	Endpoint  string `json:"endpoint,omitempty"` // base URL; empty is AWS
-	Region    string `json:"region,omitempty"`
-	Bucket    string `json:"bucket"`
-	Prefix    string `json:"prefix,omitempty"`
-	PathStyle bool   `json:"pathStyle,omitempty"`
-	PlainHTTP bool   `json:"plainHTTP,omitempty"`
-}
-
-// SSH says how programs log in on nodes.
-type SSH struct {
-	User       string   `json:"user"`             // Default: root
-	Sudo       bool     `json:"sudo,omitempty"`   // run all commands under sudo -n
-	Key        string   `json:"key"`              // private key file
-	KnownHosts string   `json:"knownHosts"`       // known_hosts file
-	Timeout    Duration `json:"timeout,omitzero"` // of a login. Default: 10s
-	// HostKeys is the source of a reinstalled node's host key: first-boot (default), announced, or ca,
-	// which needs a @cert-authority line in KnownHosts.
-	HostKeys ncn.HostKeySource `json:"hostKeys,omitempty"`
-}
-
-// BMCs says how programs reach the BMCs, and whether they respect the locks in HSM.
-type BMCs struct {
-	Protocols []Protocol          `json:"protocols,omitempty"` // in the order in which they are tried; ipmi alone when empty
-	Pins      map[string][]string `json:"pins,omitempty"`      // of Redfish: xname -> SHA-256 fingerprints of its certificate
-	Locks     *Locks              `json:"locks,omitempty"`     // HSM is asked before each command; nobody is without this
-}
-
-// Protocol is a protocol that BMCs speak.
-type Protocol string
-
-// The protocols.
-const (
-	IPMI    Protocol = "ipmi"
-	Redfish Protocol = "redfish"
-)
-
-// Locks names the cases in which a BMC gets a command although HSM has locked the BMC, cannot be asked, or does not know the
-// BMC. Each case needs a reason, which [Site.OnOverride] gets.
-type Locks struct {
-	AllowLocked   string    `json:"allowLocked,omitempty"`  // the reason for sending commands to locked BMCs
-	AllowUnasked  string    `json:"allowUnasked,omitempty"` // the reason for sending commands while HSM cannot be asked
-	AllowUnlisted *Unlisted `json:"allowUnlisted,omitempty"`
-}
-
-// Unlisted are BMCs that HSM does not know.
-type Unlisted struct {
-	Because string   `json:"because"`
-	BMCs    []string `json:"bmcs"` // xnames
 }
 
 // Node overrides what the inventory says of one node.
@@ -156,6 +110,7 @@ type Site struct {
 	Compute crus.Session // transports for upgrades of compute nodes
 	Journal *journal.Dir
 	S3      *s3store.Store // nil unless backups are kept in a bucket
+	HTTP    *http.Client   // trusts File.CA
 
 	// OnOverride is called for each command that a BMC gets by one of the exceptions in [Locks]. Set OnOverride before the
 	// first command to a BMC. OnOverride may be nil.
@@ -163,6 +118,7 @@ type Site struct {
 
 	exec   *sshrun.Runner
 	tokens lifecycle.TokenSource // for the gateway
+	tls    *tls.Config           // of HTTP
 }
 
 // Load reads a site file, and returns the site with its transports. Load makes no connection.
@@ -174,30 +130,45 @@ func Load(path string) (*Site, error) {
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.Load", "", "the site file: %w", err)
 	}
+	s, err := load(text, filepath.Dir(path))
+	if err != nil {
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.Load", "", "%s: %w", path, err)
+	}
+	return s, nil
+}
+
+func load(text []byte, dir string) (*Site, error) {
 	var f File
 	if err := f.read(text); err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.Load", "", "%s: %w", path, err)
+		return nil, err
 	}
 	if err := f.check(); err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.Load", "", "%s: %w", path, err)
+		return nil, err
 	}
-	dir := filepath.Dir(path)
-	paths := []*string{&f.Credentials, &f.Kubeconfig, &f.SSH.Key, &f.SSH.KnownHosts, &f.Backups, &f.Journal, &f.Maintenance.Folder}
-	if f.Vault != nil {
-		paths = append(paths, &f.Vault.Token, &f.Vault.JWT)
-	}
-	for _, p := range paths {
+	for _, p := range f.Paths() {
 		if rest, isInHome := strings.CutPrefix(*p, "~/"); isInHome {
 			home, err := os.UserHomeDir()
 			if err != nil {
-				return nil, lifecycle.Invalid.Errorf("%s: %s: %w", path, *p, err)
+				return nil, fmt.Errorf("%s: %w", *p, err)
 			}
 			*p = filepath.Join(home, rest)
 		} else if *p != "" && !filepath.IsAbs(*p) {
 			*p = filepath.Join(dir, *p)
 		}
 	}
-	return f.assemble(), nil
+	return f.assemble()
+}
+
+// Paths returns the fields that name files and directories of this machine.
+func (f *File) Paths() []*string {
+	paths := []*string{
+		&f.CA, &f.Credentials, &f.Kubeconfig, &f.SSH.Key, &f.SSH.Certificate, &f.SSH.KnownHosts, &f.BMCs.CA,
+		&f.Backups, &f.Journal, &f.Maintenance.Folder,
+	}
+	if f.Vault != nil {
+		paths = append(paths, &f.Vault.Token, &f.Vault.JWT)
+	}
+	return paths
 }
 
 // read reads the file field by field, so that every error names its field.
@@ -239,17 +210,17 @@ func (f faults) err() error {
 
 func (f *File) check() error {
 	var wrong faults
-	for _, field := range []struct{ name, value, want string }{
-		{"cluster", f.Cluster, "the cluster's name"},
-		{"kubeconfig", f.Kubeconfig, "a file"},
-		{"ssh.key", f.SSH.Key, "a private key file"},
-		{"ssh.knownHosts", f.SSH.KnownHosts, "a known_hosts file"},
-		{"journal", f.Journal, "a directory"},
-	} {
-		isOptional := f.isComputeOnly() && (field.name == "kubeconfig" || strings.HasPrefix(field.name, "ssh.") && f.Slurm == "")
-		if field.value == "" && !isOptional {
-			wrong.add("%s is missing: want %s", field.name, field.want)
-		}
+	if f.Cluster == "" {
+		wrong.add("cluster is missing: want the cluster's name")
+	}
+	if f.Journal == "" {
+		wrong.add("journal is missing: want a directory")
+	}
+	if !f.HasKubernetes() && !f.isComputeOnly() {
+		wrong.add("kubeconfig is missing: want a file, or inCluster: true")
+	}
+	if f.InCluster && f.Kubeconfig+f.KubeContext != "" {
+		wrong.add("inCluster uses the pod's service account: remove kubeconfig and kubeContext")
 	}
 	if f.Gateway != "" && !isHTTPURL(f.Gateway) {
 		wrong.add("gateway is %q: want a URL such as https://api-gw.example", f.Gateway)
@@ -263,30 +234,28 @@ func (f *File) check() error {
 	f.checkCompute(&wrong)
 	f.Maintenance.checkPlugins(&wrong)
 	f.checkBackups(&wrong)
-	for _, p := range f.BMCs.Protocols {
-		if p != IPMI && p != Redfish {
-			wrong.add("bmcs.protocols names %q: want %s or %s", p, IPMI, Redfish)
-		}
-	}
-	if err := f.SSH.HostKeys.Check(); err != nil {
-		wrong.add("ssh.hostKeys: %v", err)
-	}
+	f.BMCs.check(&wrong)
+	f.checkSSH(&wrong)
+	f.checkProcedure(&wrong)
 	if f.Keep.Duration < 0 {
 		wrong.add("keep is %v: want a time such as 2160h", f.Keep)
 	}
 	return wrong.err()
 }
 
+// HasKubernetes reports whether the file names a Kubernetes cluster.
+func (f *File) HasKubernetes() bool { return f.Kubeconfig != "" || f.InCluster }
+
 // assemble makes the transports that the file names. The others stay nil.
-func (f File) assemble() *Site {
+func (f File) assemble() (*Site, error) {
 	s := &Site{File: f, Journal: journal.NewDir(f.Journal)}
-	s.exec = sshrun.New(sshrun.Config{
-		User: cmp.Or(f.SSH.User, "root"), Sudo: f.SSH.Sudo, KeyFile: f.SSH.Key, KnownHosts: f.SSH.KnownHosts,
-		Timeout: f.SSH.Timeout.Duration,
-	})
-	api := kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig})
-	secrets, tokens := f.newCredentials(api)
-	s.tokens = tokens
+	bmcRoots, err := s.loadAuthorities()
+	if err != nil {
+		return nil, err
+	}
+	api := kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig, Context: f.KubeContext, InCluster: f.InCluster})
+	secrets, tokens := f.newCredentials(api, s.HTTP)
+	s.tokens, s.exec = tokens, f.SSH.newRunner(secrets)
 	s.NCN = &ncn.Site{
 		Exec:     s.exec,
 		HostKeys: f.SSH.HostKeys,
@@ -295,6 +264,9 @@ func (f File) assemble() *Site {
 		Credentials:   secrets,
 		Journal:       s.Journal,
 		HealthCommand: f.Health,
+		BeforeNode:    convertCommands(f.BeforeNode),
+		AfterNode:     convertCommands(f.AfterNode),
+		Timeouts:      f.Timeouts.convert(),
 		Settle:        f.Settle.Duration,
 		Poll:          f.Poll.Duration,
 	}
@@ -303,7 +275,7 @@ func (f File) assemble() *Site {
 		s.NCN.Etcd = etcdv3.New(etcdv3.Config{Endpoints: f.Etcd, Credentials: secrets})
 	}
 	if f.hasBMCs() {
-		s.NCN.Power = f.BMCs.controller(secrets)
+		s.NCN.Power = f.BMCs.newController(secrets, bmcRoots)
 	}
 	if f.Gateway == "" {
 		s.NCN.Inventory = f.newInventory(s.NCN.Kube)
@@ -311,7 +283,7 @@ func (f File) assemble() *Site {
 		s.addCrayServices()
 	}
 	s.addCompute()
-	return s
+	return s, nil
 }
 
 // addCrayServices makes the transports that go through the gateway.
@@ -321,59 +293,18 @@ func (s *Site) addCrayServices() {
 	for name, n := range f.Nodes {
 		nodes[name] = csm.Override{Addr: n.Addr, BMC: n.BMC, Goss: n.Goss}
 	}
-	services := csm.Config{Gateway: f.Gateway, Tokens: tokens, Nodes: nodes}
+	services := csm.Config{Gateway: f.Gateway, HTTP: s.HTTP, Tokens: tokens, Nodes: nodes, DeputyKeys: s.NCN.Credentials}
 	s.NCN.Inventory = csm.NewInventory(services)
 	s.NCN.Power = s.guard(s.NCN.Power, csm.NewLocks(services))
-	s.NCN.BSS = bss.New(bss.Config{URL: f.Gateway + "/apis/bss", Tokens: tokens})
+	s.NCN.BSS = bss.New(bss.Config{URL: f.Gateway + "/apis/bss", HTTP: s.HTTP, Tokens: tokens})
 	s.NCN.CFS = csm.NewCFS(services)
 	s.NCN.CPS = csm.NewCPS(services)
 	s.NCN.IMS = csm.NewIMS(services)
 	s.NCN.Checks = csm.NewGoss(services)
 }
 
-// controller returns the controller for the site's BMCs. With several protocols, the controller tries the next protocol when
-// one does not serve.
-func (b BMCs) controller(secrets lifecycle.Credentials) power.Controller {
-	var all []power.Controller
-	for _, p := range b.Protocols {
-		if p == Redfish {
-			all = append(all, redfish.New(redfish.Config{Credentials: secrets, Pins: b.Pins}))
-		} else {
-			all = append(all, ipmi.New(ipmi.Config{Credentials: secrets}))
-		}
-	}
-	switch len(all) {
-	case 0:
-		return ipmi.New(ipmi.Config{Credentials: secrets})
-	case 1:
-		return all[0]
-	}
-	return power.Fallback(all...)
+// Close closes the connections of the site.
+func (s *Site) Close() error {
+	s.HTTP.CloseIdleConnections()
+	return errors.Join(s.exec.Close())
 }
-
-// guard returns a controller that asks locks before each command, if the site file says so. Otherwise guard returns ctl.
-func (s *Site) guard(ctl power.Controller, locks power.Locks) power.Controller {
-	l := s.File.BMCs.Locks
-	if l == nil {
-		return ctl
-	}
-	opts := []power.GuardOption{power.OnOverride(func(_ context.Context, o power.Override) error {
-		if s.OnOverride != nil {
-			s.OnOverride(o)
-		}
-		return nil
-	})}
-	if l.AllowLocked != "" {
-		opts = append(opts, power.AllowLocked(l.AllowLocked))
-	}
-	if l.AllowUnasked != "" {
-		opts = append(opts, power.AllowUnasked(l.AllowUnasked))
-	}
-	if u := l.AllowUnlisted; u != nil {
-		opts = append(opts, power.AllowUnlisted(u.Because, u.BMCs...))
-	}
-	return power.Guard(ctl, locks, opts...)
-}
-
-// Close closes the SSH connections of the site.
-func (s *Site) Close() error { return errors.Join(s.exec.Close()) }

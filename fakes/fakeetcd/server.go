@@ -12,6 +12,7 @@ package fakeetcd
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"slices"
@@ -21,6 +22,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
 	"github.com/ncnkit/lifecycle"
@@ -46,7 +48,14 @@ type node struct {
 }
 
 // Serve listens on loopback, with a port for each master.
-func Serve(world *fakes.Cluster) (*Server, error) {
+func Serve(world *fakes.Cluster) (*Server, error) { return serve(world, "http://") }
+
+// ServeTLS is [Serve] over TLS. The members of a real cluster require a client certificate.
+func ServeTLS(world *fakes.Cluster, config *tls.Config) (*Server, error) {
+	return serve(world, "https://", grpc.Creds(credentials.NewTLS(config)))
+}
+
+func serve(world *fakes.Cluster, scheme string, opts ...grpc.ServerOption) (*Server, error) {
 	s := &Server{cluster: world.Etcd()}
 	nodes, err := world.Nodes(context.Background())
 	if err != nil {
@@ -60,7 +69,7 @@ func Serve(world *fakes.Cluster) (*Server, error) {
 		if err != nil {
 			return nil, errors.Join(lifecycle.Errorf(lifecycle.Unavailable, "fakeetcd.Serve", n.Name, "%w", err), s.Close())
 		}
-		served := &node{s: s, name: n.Name, url: "http://" + l.Addr().String(), grpc: grpc.NewServer()}
+		served := &node{s: s, name: n.Name, url: scheme + l.Addr().String(), grpc: grpc.NewServer(opts...)}
 		pb.RegisterKVServer(served.grpc, served)
 		pb.RegisterClusterServer(served.grpc, served)
 		pb.RegisterMaintenanceServer(served.grpc, served)

@@ -16,10 +16,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/httpx"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

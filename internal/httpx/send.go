@@ -3,6 +3,7 @@ package httpx
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-retryablehttp"
+
 	"github.com/ncnkit/lifecycle"
 )
 
@@ -142,6 +144,8 @@ func (c *Client) failed(ctx context.Context, r Request, seen *attempt, err error
 		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for the answer to %s: %w", c.describe(r), err)
 	case errors.Is(err, errTooLarge):
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s: %w: check that the URL leads to %s", c.describe(r), err, c.cfg.Service)
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s: %w: give the HTTP client the site's CA", c.describe(r), err)
 	}
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s: no answer (%w): check that %s is up and can be reached from here",
 		c.describe(r), err, c.cfg.Service)

@@ -29,7 +29,7 @@ func (f *checkFlags) check(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := s.HTTP.Do(req)
 	if err != nil {
 		return fmt.Errorf("the lab does not answer: %w", err)
 	}

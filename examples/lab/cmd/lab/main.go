@@ -18,19 +18,22 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/fakes"
 )
 
 type flags struct {
-	Dir       string  `help:"Directory for the lab's files." required:"" type:"path" placeholder:"DIR"`
-	BSS       string  `name:"bss" help:"Dump of a site's boot parameters; needs --sls." type:"existingfile" placeholder:"FILE"`
-	SLS       string  `name:"sls" help:"Dump of a site's management nodes." type:"existingfile" placeholder:"FILE"`
-	Masters   int     `help:"Number of masters. Default: three nodes of each role." placeholder:"N"`
-	Workers   int     `help:"Number of workers." placeholder:"N"`
-	Storage   int     `help:"Number of storage nodes." placeholder:"N"`
-	Redfish   bool    `help:"Use BMCs that also speak Redfish. Programs then try Redfish before IPMI."`
-	Speed     float64 `help:"Speed of the lab's machines, compared with real ones." default:"100"`
-	ReadyFile string  `help:"File that receives the path of the site file when the lab is ready." type:"path" placeholder:"FILE"`
-	Verbose   bool    `help:"Log what happens to the machines." short:"v"`
+	Dir       string        `help:"Directory for the lab's files." required:"" type:"path" placeholder:"DIR"`
+	BSS       string        `name:"bss" help:"Dump of a site's boot parameters; needs --sls." type:"existingfile" placeholder:"FILE"`
+	SLS       string        `name:"sls" help:"Dump of a site's management nodes." type:"existingfile" placeholder:"FILE"`
+	Masters   int           `help:"Number of masters. Default: three nodes of each role." placeholder:"N"`
+	Workers   int           `help:"Number of workers." placeholder:"N"`
+	Storage   int           `help:"Number of storage nodes." placeholder:"N"`
+	Redfish   bool          `help:"Use BMCs that also speak Redfish. Programs then try Redfish before IPMI."`
+	Release   fakes.Release `help:"Release of CSM: 1.2, 1.4 or 1.6." default:"1.2"`
+	Stock     bool          `help:"Keep access as CSM does: TLS from a private CA, Secrets, SCSD, S3 and locked BMCs."`
+	Speed     float64       `help:"Speed of the lab's machines, compared with real ones." default:"100"`
+	ReadyFile string        `help:"File that receives the path of the site file when the lab is ready." type:"path" placeholder:"FILE"`
+	Verbose   bool          `help:"Log what happens to the machines." short:"v"`
 }
 
 func main() {
@@ -60,7 +63,8 @@ func (f *flags) serve(ctx context.Context, out, log io.Writer) error {
 		level = slog.LevelInfo
 	}
 	l, err := lab.Start(ctx, lab.Config{
-		Dir: f.Dir, BSS: f.BSS, SLS: f.SLS, Masters: f.Masters, Workers: f.Workers, Storage: f.Storage, Redfish: f.Redfish, Speed: f.Speed,
+		Dir: f.Dir, BSS: f.BSS, SLS: f.SLS, Masters: f.Masters, Workers: f.Workers, Storage: f.Storage,
+		Release: f.Release, Stock: f.Stock, Redfish: f.Redfish, Speed: f.Speed,
 		Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level})),
 	})
 	if err != nil {
@@ -70,6 +74,9 @@ func (f *flags) serve(ctx context.Context, out, log io.Writer) error {
 	for _, command := range []string{"nodes", "rebuild ncn-w001 --dry-run", "rebuild ncn-w001", "jobs", "logs ncn-w001"} {
 		fmt.Fprintf(out, "  ncnctl --site %s %s\n", l.SiteFile(), command)
 	}
+	kubernetes, storage := l.Cluster().Release().NextImages()
+	fmt.Fprintf(out, "  ncnctl --site %s upgrade --all --image %s:%s --storage-image %s:%s\n",
+		l.SiteFile(), kubernetes.Path, kubernetes.Version, storage.Path, storage.Version)
 	fmt.Fprintf(out, "  kubectl --kubeconfig %s get nodes\nCtrl-C ends it.\n", filepath.Join(filepath.Dir(l.SiteFile()), "kubeconfig"))
 	if f.ReadyFile != "" {
 		err = renameio.WriteFile(f.ReadyFile, []byte(l.SiteFile()+"\n"), 0o600)

@@ -1,0 +1,176 @@
+package lab
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/xml"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+)
+
+// bucketName is the bucket in which CSM keeps its own backups.
+const bucketName = "config-data"
+
+// RoleARN is the role that a token of the gateway can assume at the S3 of a stock lab.
+const RoleARN = "arn:aws:iam:::role/lab"
+
+// bucket serves a store as one private bucket, in path style, as the API reference of Amazon S3
+// describes it. It also answers AssumeRoleWithWebIdentity of STS.
+type bucket struct {
+	store      backup.Store
+	gateway    http.Handler // knows which tokens are valid
+	user, role login
+}
+
+func newBucket(store backup.Store, gateway http.Handler) *bucket {
+	return &bucket{store, gateway, login{random(10), random(20)}, login{random(10), random(20)}}
+}
+
+func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	name, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	query := r.URL.Query()
+	query.Del("x-id") // names the operation, for logs
+	switch {
+	case name == "" && r.PostFormValue("Action") == "AssumeRoleWithWebIdentity":
+		b.assumeRole(w, r)
+	case r.Header.Get("Authorization") == "":
+		refuseS3(w, http.StatusForbidden, "AccessDenied")
+	case !isSignedBy(r, b.user) && !isSignedBy(r, b.role):
+		refuseS3(w, http.StatusForbidden, "SignatureDoesNotMatch")
+	case name != bucketName:
+		refuseS3(w, http.StatusNotFound, "NoSuchBucket")
+	case key == "" && query.Has("list-type"):
+		b.list(w, r)
+	case key == "" || len(query) > 0:
+		refuseS3(w, http.StatusNotImplemented, "NotImplemented")
+	default:
+		switch err := b.serveObject(w, r, key); lifecycle.KindOf(err) {
+		case "":
+		case lifecycle.NotFound:
+			refuseS3(w, http.StatusNotFound, "NoSuchKey")
+		case lifecycle.Conflict:
+			refuseS3(w, http.StatusPreconditionFailed, "PreconditionFailed")
+		default:
+			refuseS3(w, http.StatusInternalServerError, "InternalError")
+		}
+	}
+}
+
+func (b *bucket) serveObject(w http.ResponseWriter, r *http.Request, key string) error {
+	switch r.Method {
+	case http.MethodPut:
+		return b.store.Put(r.Context(), key, r.Body)
+	case http.MethodDelete:
+		err := b.store.Delete(r.Context(), key)
+		if err == nil {
+			w.WriteHeader(http.StatusNoContent)
+		}
+		return err
+	}
+	object, err := b.store.Get(r.Context(), key)
+	if err != nil {
+		return err
+	}
+	defer object.Close()
+	data, err := io.ReadAll(object)
+	if err == nil {
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
+	}
+	return err
+}
+
+func (b *bucket) list(w http.ResponseWriter, r *http.Request) {
+	objects, err := b.store.List(r.Context(), r.URL.Query().Get("prefix"))
+	if err != nil {
+		refuseS3(w, http.StatusInternalServerError, "InternalError")
+		return
+	}
+	type entry struct {
+		Key          string
+		Size         int64
+		LastModified time.Time
+	}
+	var result struct {
+		XMLName  xml.Name `xml:"ListBucketResult"`
+		Contents []entry
+	}
+	for _, o := range objects {
+		result.Contents = append(result.Contents, entry{o.Key, o.Size, o.Modified.UTC()})
+	}
+	_ = xml.NewEncoder(w).Encode(result)
+}
+
+func (b *bucket) assumeRole(w http.ResponseWriter, r *http.Request) {
+	probe, answer := httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/apis/sls/", nil), httptest.NewRecorder()
+	probe.Header.Set("Authorization", "Bearer "+r.PostFormValue("WebIdentityToken"))
+	b.gateway.ServeHTTP(answer, probe)
+	if answer.Code == http.StatusUnauthorized || answer.Code == http.StatusForbidden || r.PostFormValue("RoleArn") != RoleARN {
+		w.WriteHeader(http.StatusForbidden)
+		fmt.Fprint(w, "<ErrorResponse><Error><Code>AccessDenied</Code></Error></ErrorResponse>")
+		return
+	}
+	fmt.Fprintf(w, "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>"+
+		"<AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey><SessionToken>lab</SessionToken>"+
+		"</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>",
+		b.role.Username, b.role.Password)
+}
+
+func refuseS3(w http.ResponseWriter, status int, code string) {
+	w.Header().Set("Content-Type", "application/xml")
+	w.WriteHeader(status)
+	fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
+}
+
+var signatureV4 = regexp.MustCompile(`^AWS4-HMAC-SHA256 Credential=([^/]+)/([^,]+), ?SignedHeaders=([^,]+), ?Signature=(\w+)$`)
+
+// isSignedBy verifies a request's Signature Version 4, but neither its time nor the hash of its body.
+func isSignedBy(r *http.Request, keys login) bool {
+	match := signatureV4.FindStringSubmatch(r.Header.Get("Authorization"))
+	if match == nil || match[1] != keys.Username {
+		return false
+	}
+	scope, signedHeaders, signature := match[2], match[3], match[4]
+	headers := r.Header.Clone()
+	headers.Set("Host", r.Host)
+	headers.Set("Content-Length", strconv.FormatInt(r.ContentLength, 10))
+	canonical := []string{r.Method, r.URL.EscapedPath(), strings.ReplaceAll(r.URL.Query().Encode(), "+", "%20")}
+	for name := range strings.SplitSeq(signedHeaders, ";") {
+		canonical = append(canonical, name+":"+strings.Join(headers.Values(name), ","))
+	}
+	canonical = append(canonical, "", signedHeaders, headers.Get("X-Amz-Content-Sha256"))
+	toSign := fmt.Sprintf("AWS4-HMAC-SHA256\n%s\n%s\n%x",
+		headers.Get("X-Amz-Date"), scope, sha256.Sum256([]byte(strings.Join(canonical, "\n"))))
+	key := []byte("AWS4" + keys.Password)
+	for _, part := range append(strings.Split(scope, "/"), toSign) {
+		mac := hmac.New(sha256.New, key)
+		mac.Write([]byte(part))
+		key = mac.Sum(nil)
+	}
+	return hmac.Equal([]byte(hex.EncodeToString(key)), []byte(signature))
+}
+
+// s3 records the requests to next, each before the client has its answer.
+func (r *recorder) s3(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		answer := httptest.NewRecorder()
+		next.ServeHTTP(answer, req)
+		detail := &HTTPDetail{Method: req.Method, Path: req.URL.RequestURI(), Status: answer.Code}
+		r.record(Event{Face: S3, What: "request", HTTP: detail})
+		for name, values := range answer.Header() {
+			w.Header()[name] = values
+		}
+		w.WriteHeader(answer.Code)
+		_, _ = answer.Body.WriteTo(w)
+	})
+}

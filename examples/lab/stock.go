@@ -1,0 +1,175 @@
+package lab
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"net/url"
+	"os"
+	"path/filepath"
+	"time"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/fakeetcd"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// The sources named in this file are in github.com/Cray-HPE: docs-csm (release/1.2, 1.4 and 1.6),
+// and node-images (lts/csm-1.2).
+
+// masterDir stands for the root directory of a master.
+const masterDir = "master"
+
+// stock has what a lab serves only with [Config.Stock].
+type stock struct {
+	gateway, s3 string // URLs
+	platformCA  *authority
+}
+
+// serveSecureEtcd serves etcd with a CA of its own, as kubeadm sets it up.
+func (f *files) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, error) {
+	ca, err := newAuthority("etcd")
+	if err != nil {
+		return nil, err
+	}
+	world.Secret(ca.keyPEM)
+	// docs-csm, operations/kubernetes/Cert_Renewal_for_Kubernetes_and_Bare_Metal_EtcD.md
+	data := map[string]string{"ca.crt": ca.rootPEM, "tls.crt": ca.leafPEM, "tls.key": ca.keyPEM}
+	if err := setSecret(world, "kube-system", "kube-etcdbackup-etcd", data); err != nil {
+		return nil, err
+	}
+	config := ca.serverConfig()
+	config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
+	config.ClientCAs.AddCert(ca.root)
+	return fakeetcd.ServeTLS(world, config)
+}
+
+// serveStock serves the gateway over TLS and S3, creates their Secrets, and locks all nodes.
+func (l *Lab) serveStock(ctx context.Context, f *files) (err error) {
+	if !l.cfg.Stock {
+		return nil
+	}
+	s := &stock{}
+	if s.platformCA, err = newAuthority("platform"); err != nil {
+		return err
+	}
+	if s.gateway, err = l.listen(ctx, f.handler, s.platformCA.serverConfig()); err != nil {
+		return err
+	}
+	bucket := newBucket(dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}), f.handler)
+	l.world.Secret(bucket.user.Password)
+	// Over HTTP, as CSM mounts the bucket: docs-csm, operations/utility_storage/Troubleshoot_S3FS_Mounts.md
+	if s.s3, err = l.listen(ctx, l.wire.s3(bucket), nil); err != nil {
+		return err
+	}
+	f.stock = s
+	l.world.LockManagementNodes()
+	client := f.secrets["token"]
+	return errors.Join(
+		// docs-csm, operations/security_and_authentication/Retrieve_an_Authentication_Token.md
+		l.SetSecret("default", "admin-client-auth", map[string]string{
+			"client-id": client.Username, "client-secret": client.Password,
+		}),
+		// node-images, the role ceph-rgw-users: a Secret for each user of RGW
+		l.SetSecret("default", "config-data-s3-credentials", map[string]string{
+			"access_key": bucket.user.Username, "secret_key": bucket.user.Password, "http_s3_endpoint": s.s3,
+		}),
+	)
+}
+
+// SetSecret creates or replaces a Secret in the lab's Kubernetes, as an administrator does.
+func (l *Lab) SetSecret(namespace, name string, data map[string]string) error {
+	return setSecret(l.world, namespace, name, data)
+}
+
+func setSecret(world *fakes.Cluster, namespace, name string, data map[string]string) error {
+	encoded := map[string][]byte{}
+	for key, value := range data {
+		encoded[key] = []byte(value)
+	}
+	text, err := json.Marshal(map[string]any{
+		"apiVersion": "v1", "kind": "Secret", "metadata": map[string]string{"namespace": namespace, "name": name},
+		"data": encoded,
+	})
+	if err != nil {
+		return err
+	}
+	return world.Kubernetes().SetObject(kube.Object{JSON: text})
+}
+
+// writeMasterFiles writes the files that a program finds on a master, and returns a site file.
+func (l *Lab) writeMasterFiles(knownHosts []byte) ([]byte, error) {
+	key, err := os.ReadFile(filepath.Join(l.dir, keyFile))
+	if err != nil {
+		return nil, err
+	}
+	for path, data := range map[string][]byte{
+		// docs-csm, operations/security_and_authentication/PKI_Certificate_Authority_CA.md
+		"etc/pki/trust/anchors/platform-ca-certs.crt": []byte(l.files.stock.platformCA.rootPEM),
+		"etc/kubernetes/admin.conf":                   l.files.kubeconfig,
+		// docs-csm, operations/CSM_product_management/Configure_the_root_Password_and_SSH_Keys_in_Vault.md
+		"root/.ssh/id_rsa":      key,
+		"root/.ssh/known_hosts": knownHosts,
+	} {
+		path = filepath.Join(l.dir, masterDir, path)
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			return nil, unwritable(err)
+		}
+		if err := replace(path, data); err != nil {
+			return nil, err
+		}
+	}
+	text, err := site.Template("csm", "lab")
+	if err != nil {
+		return nil, err
+	}
+	return l.Redirect(text)
+}
+
+// Redirect returns a site file for a real CSM site with the addresses of the lab, which needs
+// [Config.Stock]. Redirect replaces the hosts in URLs, sets the nodes' addresses, moves absolute paths
+// below master/, and adapts poll and settle to the lab's speed. All other keys stay; comments do not.
+func (l *Lab) Redirect(siteFile []byte) ([]byte, error) {
+	var f site.File
+	if err := yaml.UnmarshalStrict(siteFile, &f); err != nil {
+		return nil, lifecycle.Invalid.Errorf("the site file: %w", err)
+	}
+	if !l.cfg.Stock || len(f.Etcd) == 0 {
+		return nil, lifecycle.Invalid.Errorf("only a stock lab can redirect a site file, and only one for CSM")
+	}
+	f.Gateway = replaceHost(f.Gateway, l.files.stock.gateway)
+	if f.S3 != nil {
+		f.S3.Endpoint = replaceHost(f.S3.Endpoint, l.files.stock.s3)
+	}
+	member := f.Etcd[0]
+	f.Etcd = nil
+	for _, endpoint := range l.files.etcd {
+		f.Etcd = append(f.Etcd, replaceHost(member, endpoint))
+	}
+	for _, path := range f.Paths() {
+		if filepath.IsAbs(*path) {
+			*path = filepath.Join(l.dir, masterDir, *path)
+		}
+	}
+	f.Nodes = l.addresses()
+	f.Settle.Duration, f.Poll.Duration = l.cfg.patience(10*time.Second), l.cfg.patience(20*time.Second)
+	return yaml.Marshal(f)
+}
+
+// replaceHost returns a URL with the host and port of another one. A malformed URL stays.
+func replaceHost(original, other string) string {
+	u, err := url.Parse(original)
+	o, otherErr := url.Parse(other)
+	if err != nil || otherErr != nil {
+		return original
+	}
+	u.Host = o.Host
+	return u.String()
+}

@@ -1,0 +1,29 @@
+package main
+
+import (
+	"cmp"
+
+	"github.com/ncnkit/lifecycle/examples/site"
+)
+
+type initCmd struct {
+	Kind    string `arg:"" optional:"" enum:"csm,kubernetes,slurm" default:"csm" help:"csm, kubernetes or slurm."`
+	Cluster string `placeholder:"NAME" help:"Name of the cluster, which confirmations ask for. Default: the kind."`
+}
+
+// Help shows examples.
+func (*initCmd) Help() string {
+	return "The file is that of --site. An existing file is never replaced.\n\n" + examples(
+		"init csm --cluster eniac",
+		"init slurm --site /etc/ncnctl/site.yaml",
+	)
+}
+
+// Run writes the site file.
+func (c *initCmd) Run(a *app) error {
+	if err := site.Create(a.Site, c.Kind, cmp.Or(c.Cluster, c.Kind)); err != nil {
+		return failed("", err, a.command("init", "--help"))
+	}
+	a.say("wrote %s; read its comments\nnext: %s", a.Site, a.command("doctor"))
+	return nil
+}

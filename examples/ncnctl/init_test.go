@@ -1,0 +1,138 @@
+package main
+
+import (
+	"flag"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// initStockLab starts a stock lab whose site file is that of "ncnctl init", with the lab's addresses.
+func initStockLab(t *testing.T, cfg lab.Config) *lab.Lab {
+	cfg.Stock = true
+	l := startLab(t, cfg)
+	for _, name := range []string{"site.yaml", "credentials.json", "id_ed25519", "known_hosts", "kubeconfig"} {
+		require.NoError(t, os.Remove(filepath.Join(filepath.Dir(l.SiteFile()), name)))
+	}
+	requireExit(t, l, exitOK, "init", "--cluster", "eniac")
+	text, err := os.ReadFile(l.SiteFile())
+	require.NoError(t, err)
+	text, err = l.Redirect(text)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
+	return l
+}
+
+// requireExit runs a command line, and returns all of its output.
+func requireExit(t *testing.T, l *lab.Lab, want int, args ...string) string {
+	t.Helper()
+	code, out, said := runOn(l, args...)
+	require.Equal(t, want, code, "%v\n%s\n%s", args, out, said)
+	return out + said
+}
+
+var runsUpgrades = flag.Bool("upgrades", false, "upgrade a lab of each release; without it, end after the dry run")
+
+func TestDayOneAtACSMSite(t *testing.T) {
+	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16} {
+		t.Run(string(release), func(t *testing.T) {
+			t.Parallel()
+			l := initStockLab(t, lab.Config{Release: release, Masters: 3, Workers: 3, Storage: 3})
+			requireExit(t, l, exitOK, "doctor", "--write")
+			kubernetes, storage := release.NextImages()
+			upgrade := []string{
+				"upgrade", "--all", "-q",
+				"--image", kubernetes.Path + ":" + kubernetes.Version, "--storage-image", storage.Path + ":" + storage.Version,
+			}
+			requireExit(t, l, exitOK, append(upgrade, "--dry-run")...)
+			if !*runsUpgrades {
+				return
+			}
+			requireExit(t, l, exitOK, append(upgrade, "--confirm", "eniac:9")...)
+			for _, n := range l.Nodes() {
+				want := kubernetes
+				if strings.HasPrefix(n.Name, "ncn-s") {
+					want = storage
+				}
+				assert.Contains(t, n.Image, want.Path+"/"+want.Version, n.Name)
+				assert.Equal(t, "2 disarmed", standing(n), n.Name)
+			}
+			require.Empty(t, l.Verdict())
+		})
+	}
+}
+
+// Without a means of access, doctor and a dry run name it, and no node changes.
+func TestMissingAccessIsNamed(t *testing.T) {
+	removeSecret := func(namespace, name string) func(*testing.T, *lab.Lab) {
+		return func(_ *testing.T, l *lab.Lab) {
+			query := kube.ObjectQuery{Version: "v1", Resource: "secrets", Namespace: namespace, Name: name}
+			l.Cluster().Kubernetes().RemoveObjects(query)
+		}
+	}
+	for named, remove := range map[string]func(*testing.T, *lab.Lab){
+		"admin-client-auth":          removeSecret("default", "admin-client-auth"),
+		"config-data-s3-credentials": removeSecret("default", "config-data-s3-credentials"),
+		"kube-etcdbackup-etcd":       removeSecret("kube-system", "kube-etcdbackup-etcd"),
+		"x3000c0s1b0":                func(_ *testing.T, l *lab.Lab) { l.Cluster().UnlistBMC("ncn-m001") },
+		"SCSD":                       func(_ *testing.T, l *lab.Lab) { l.Cluster().SetBMCCredential("ncn-m001", lifecycle.Credential{}) },
+		"bmcs.locks.allowLocked":     func(t *testing.T, l *lab.Lab) { editSiteFile(t, l, "allowLocked:", "allowUnasked:") },
+		"set ca in the site file": func(t *testing.T, l *lab.Lab) {
+			editSiteFile(t, l, "\nca: ", "\n#ca: ")
+		},
+	} {
+		t.Run(named, func(t *testing.T) {
+			t.Parallel()
+			l := initStockLab(t, lab.Config{Masters: 3, Workers: 2, Storage: 1})
+			remove(t, l)
+			for _, args := range [][]string{{"doctor"}, {"rebuild", "ncn-m001", "--dry-run"}} {
+				code, out, said := runOn(l, args...)
+				assert.NotEqual(t, exitOK, code, args)
+				assert.Contains(t, strings.Join(strings.Fields(out+said), " "), named, args)
+			}
+			require.Empty(t, l.Cluster().Calls())
+		})
+	}
+}
+
+// The BMC of ncn-m001 is often unknown to HSM and SCSD. The lines of the site file for that case work.
+func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
+	l := initStockLab(t, lab.Config{Masters: 3, Workers: 2, Storage: 1})
+	login, err := l.Cluster().BMCCredential(t.Context(), "x3000c0s1b0")
+	require.NoError(t, err)
+	l.Cluster().UnlistBMC("ncn-m001")
+	requireExit(t, l, exitFailed, "doctor")
+
+	data := map[string]string{"username": login.Username, "password": login.Password.Reveal()}
+	require.NoError(t, l.SetSecret("default", "ncn-m001-bmc", data))
+	text, err := site.Template("csm", "eniac")
+	require.NoError(t, err)
+	text, err = l.Redirect(regexp.MustCompile(`(?m)^  ( *)#(\w.*\(m001\))$`).ReplaceAll(text, []byte("  $1$2")))
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
+	requireExit(t, l, exitOK, "rebuild", "ncn-m001", "--dry-run")
+}
+
+func editSiteFile(t *testing.T, l *lab.Lab, old, with string) {
+	text, err := os.ReadFile(l.SiteFile())
+	require.NoError(t, err)
+	require.Contains(t, string(text), old)
+	require.NoError(t, os.WriteFile(l.SiteFile(), []byte(strings.Replace(string(text), old, with, 1)), 0o600))
+}
+
+func TestInitKeepsAnExistingFile(t *testing.T) {
+	l := startLab(t, lab.Config{Workers: 1})
+	requireExit(t, l, exitRefused, "init", "slurm")
+	requireExit(t, l, exitOK, "nodes")
+}

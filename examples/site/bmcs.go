@@ -1,0 +1,110 @@
+package site
+
+import (
+	"context"
+	"crypto/x509"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/ipmi"
+	"github.com/ncnkit/lifecycle/power/redfish"
+)
+
+// BMCs says how programs reach the BMCs, and whether they respect the locks in HSM. The keys of Pins
+// and Systems are the xnames of BMCs; without a gateway their addresses, or the names of compute nodes.
+type BMCs struct {
+	Protocols []Protocol `json:"protocols,omitempty"` // in the order in which they are tried. Default: ipmi
+	Timeout   Duration   `json:"timeout,omitzero"`    // of one operation. Default: 10s for IPMI, 20s for Redfish
+	Locks     *Locks     `json:"locks,omitempty"`     // ask HSM before each command. Default: locks are ignored
+
+	CipherSuites []int          `json:"cipherSuites,omitempty"` // IPMI. Default: 17, 3
+	Privilege    ipmi.Privilege `json:"privilege,omitempty"`    // IPMI. Default: administrator
+
+	CA      string              `json:"ca,omitempty"`      // Redfish: PEM file with the only trusted authorities
+	Pins    map[string][]string `json:"pins,omitempty"`    // Redfish: SHA-256 fingerprints of a BMC's certificate
+	Systems map[string]string   `json:"systems,omitempty"` // Redfish: UUID, serial number or Id of the machine
+	Auth    redfish.Auth        `json:"auth,omitempty"`    // Redfish: basic or session. Default: as the BMC offers
+}
+
+// Protocol is a protocol that BMCs speak.
+type Protocol string
+
+// The protocols.
+const (
+	IPMI    Protocol = "ipmi"
+	Redfish Protocol = "redfish"
+)
+
+// Locks names the cases in which a BMC gets a command although HSM has locked the BMC, cannot be asked, or does not know the
+// BMC. Each case needs a reason, which [Site.OnOverride] gets.
+type Locks struct {
+	AllowLocked   string    `json:"allowLocked,omitempty"`  // the reason for sending commands to locked BMCs
+	AllowUnasked  string    `json:"allowUnasked,omitempty"` // the reason for sending commands while HSM cannot be asked
+	AllowUnlisted *Unlisted `json:"allowUnlisted,omitempty"`
+}
+
+// Unlisted are BMCs that HSM does not know.
+type Unlisted struct {
+	Because string   `json:"because"`
+	BMCs    []string `json:"bmcs"` // xnames
+}
+
+func (b BMCs) check(wrong *faults) {
+	hasRedfish := false
+	for _, p := range b.Protocols {
+		if p != IPMI && p != Redfish {
+			wrong.add("bmcs.protocols names %q: want %s or %s", p, IPMI, Redfish)
+		}
+		hasRedfish = hasRedfish || p == Redfish
+	}
+	if !hasRedfish && (b.CA != "" || len(b.Pins)+len(b.Systems) > 0 || b.Auth != "") {
+		wrong.add("bmcs.ca, pins, systems and auth are for Redfish: add %s to bmcs.protocols", Redfish)
+	}
+}
+
+// newController returns a controller that tries the protocols in their order.
+func (b BMCs) newController(secrets lifecycle.Credentials, roots *x509.CertPool) power.Controller {
+	byProtocol := map[Protocol]power.Controller{
+		IPMI: ipmi.New(ipmi.Config{
+			Credentials: secrets, CipherSuites: b.CipherSuites, Privilege: b.Privilege, Timeout: b.Timeout.Duration,
+		}),
+		Redfish: redfish.New(redfish.Config{
+			Credentials: secrets, Roots: roots, Pins: b.Pins, Systems: b.Systems, Auth: b.Auth, Timeout: b.Timeout.Duration,
+		}),
+	}
+	var all []power.Controller
+	for _, p := range b.Protocols {
+		all = append(all, byProtocol[p])
+	}
+	switch len(all) {
+	case 0:
+		return byProtocol[IPMI]
+	case 1:
+		return all[0]
+	}
+	return power.Fallback(all...)
+}
+
+// guard returns a controller that asks locks before each command, if the site file says so. Otherwise guard returns ctl.
+func (s *Site) guard(ctl power.Controller, locks power.Locks) power.Controller {
+	l := s.File.BMCs.Locks
+	if l == nil {
+		return ctl
+	}
+	opts := []power.GuardOption{power.OnOverride(func(_ context.Context, o power.Override) error {
+		if s.OnOverride != nil {
+			s.OnOverride(o)
+		}
+		return nil
+	})}
+	if l.AllowLocked != "" {
+		opts = append(opts, power.AllowLocked(l.AllowLocked))
+	}
+	if l.AllowUnasked != "" {
+		opts = append(opts, power.AllowUnasked(l.AllowUnasked))
+	}
+	if u := l.AllowUnlisted; u != nil {
+		opts = append(opts, power.AllowUnlisted(u.Because, u.BMCs...))
+	}
+	return power.Guard(ctl, locks, opts...)
+}

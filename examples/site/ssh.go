@@ -1,0 +1,58 @@
+package site
+
+import (
+	"os"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
+)
+
+// SSH says how programs log in on nodes. Set at least one of Key, Agent and Credential.
+type SSH struct {
+	User        string   `json:"user"`                  // Default: the user name of Credential, or root
+	Sudo        bool     `json:"sudo,omitempty"`        // run all commands under sudo -n
+	Key         string   `json:"key"`                   // private key file
+	Certificate string   `json:"certificate,omitempty"` // of Key. Default: Key + "-cert.pub", if that exists
+	Agent       bool     `json:"agent,omitempty"`       // use the keys of the agent at $SSH_AUTH_SOCK
+	Credential  string   `json:"credential,omitempty"`  // name of a credential whose password is a private key
+	KnownHosts  string   `json:"knownHosts"`            // known_hosts file
+	ProxyJump   string   `json:"proxyJump,omitempty"`   // jump hosts, as for ssh -J
+	Port        int      `json:"port,omitempty"`        // for addresses without one. Default: 22
+	Timeout     Duration `json:"timeout,omitzero"`      // of a login. Default: 10s
+	// HostKeys is the source of a reinstalled node's host key: first-boot (default), announced, or ca,
+	// which needs a @cert-authority line in KnownHosts.
+	HostKeys ncn.HostKeySource `json:"hostKeys,omitempty"`
+}
+
+func (f *File) checkSSH(wrong *faults) {
+	if err := f.SSH.HostKeys.Check(); err != nil {
+		wrong.add("ssh.hostKeys: %v", err)
+	}
+	if f.isComputeOnly() && f.Slurm == "" {
+		return
+	}
+	if f.SSH.Key+f.SSH.Credential == "" && !f.SSH.Agent {
+		wrong.add("ssh.key is missing: want a private key file, or ssh.agent, or ssh.credential")
+	}
+	if f.SSH.KnownHosts == "" {
+		wrong.add("ssh.knownHosts is missing: want a known_hosts file")
+	}
+	if f.SSH.Agent && f.SSH.Key+f.SSH.Credential+os.Getenv("SSH_AUTH_SOCK") == "" {
+		wrong.add("ssh.agent is set, but SSH_AUTH_SOCK is not: start ssh-agent, or set ssh.key")
+	}
+}
+
+func (s SSH) newRunner(secrets lifecycle.Credentials) *sshrun.Runner {
+	cfg := sshrun.Config{
+		User: s.User, Sudo: s.Sudo, KeyFile: s.Key, CertificateFile: s.Certificate, KnownHosts: s.KnownHosts,
+		ProxyJump: s.ProxyJump, Port: s.Port, Timeout: s.Timeout.Duration,
+	}
+	if s.Agent {
+		cfg.AgentSocket = os.Getenv("SSH_AUTH_SOCK")
+	}
+	if s.Credential != "" {
+		cfg.Credentials, cfg.Credential = secrets, s.Credential
+	}
+	return sshrun.New(cfg)
+}

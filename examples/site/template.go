@@ -1,0 +1,53 @@
+package site
+
+import (
+	"bytes"
+	"embed"
+	"errors"
+	"io/fs"
+	"os"
+	"regexp"
+	"strconv"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// In a template, "# " begins a comment, and "#" without a space disables an optional key.
+//
+//go:embed templates
+var templates embed.FS
+
+var clusterName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+
+// Template returns a commented site file with the defaults of a kind of cluster: "csm", "kubernetes"
+// or "slurm". Another kind, or a cluster's name that is not one word, is Invalid.
+func Template(kind, cluster string) ([]byte, error) {
+	text, err := templates.ReadFile("templates/" + kind + ".yaml")
+	if err != nil {
+		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: want csm, kubernetes or slurm", kind)
+	}
+	if !clusterName.MatchString(cluster) {
+		return nil, lifecycle.Invalid.Errorf("%q is no name of a cluster: use letters, digits, '.', '_' and '-'", cluster)
+	}
+	return bytes.Replace(text, []byte("$CLUSTER"), []byte(strconv.Quote(cluster)), 1), nil
+}
+
+// Create writes a [Template] to a new file. An existing file is a Conflict, and stays unchanged.
+func Create(path, kind, cluster string) error {
+	text, err := Template(kind, cluster)
+	if err != nil {
+		return err
+	}
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return lifecycle.Conflict.Errorf("%s exists: remove it, or name another file", path)
+	}
+	if err != nil {
+		return lifecycle.Invalid.Errorf("%w", err)
+	}
+	_, err = file.Write(text)
+	if err = errors.Join(err, file.Close()); err != nil {
+		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(path)))
+	}
+	return nil
+}

@@ -1,0 +1,92 @@
+package site_test
+
+import (
+	"encoding"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"sigs.k8s.io/yaml"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/site"
+)
+
+// A template loads as it is, and with all of its optional keys.
+func TestTemplatesLoad(t *testing.T) {
+	l := startStockLab(t)
+	optional := regexp.MustCompile(`(?m)^(?:( *)#([^ \n])|#(  ))`)
+	for _, kind := range []string{"csm", "kubernetes", "slurm"} {
+		text, err := site.Template(kind, "007")
+		require.NoError(t, err)
+		all := optional.ReplaceAll(text, []byte("$1$2$3"))
+		require.NotEqual(t, text, all)
+		for _, text := range [][]byte{text, all} {
+			if kind == "csm" { // this machine lacks the CA
+				text, err = l.Redirect(text)
+				require.NoError(t, err)
+			}
+			path := filepath.Join(t.TempDir(), "site.yaml")
+			require.NoError(t, os.WriteFile(path, text, 0o600))
+			s, err := site.Load(path)
+			require.NoError(t, err, kind)
+			require.Equal(t, "007", s.File.Cluster)
+			require.NoError(t, s.Close())
+		}
+	}
+}
+
+func TestCreateNeverReplacesAFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "site.yaml")
+	require.ErrorIs(t, site.Create(path, "pbs", "a"), lifecycle.Invalid)
+	require.ErrorIs(t, site.Create(path, "slurm", "a\nb: c"), lifecycle.Invalid)
+	require.NoFileExists(t, path)
+	require.NoError(t, site.Create(path, "slurm", "first"))
+	require.ErrorIs(t, site.Create(path, "slurm", "second"), lifecycle.Conflict)
+	text, err := os.ReadFile(path)
+	require.NoError(t, err)
+	var f site.File
+	require.NoError(t, yaml.Unmarshal(text, &f))
+	require.Equal(t, "first", f.Cluster)
+}
+
+// listKeys returns the dotted keys of a value in the site file. NAME stands for a key of a map.
+func listKeys(key string, t reflect.Type) (keys []string) {
+	switch {
+	case t.Kind() == reflect.Pointer:
+		return listKeys(key, t.Elem())
+	case t.Kind() == reflect.Slice && isSection(t.Elem()):
+		return listKeys(key+"[]", t.Elem())
+	case t.Kind() == reflect.Map && isSection(t.Elem()):
+		return listKeys(key+".NAME", t.Elem())
+	case !isSection(t):
+		return []string{key}
+	}
+	for i := range t.NumField() {
+		name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
+		keys = append(keys, listKeys(strings.TrimPrefix(key+"."+name, "."), t.Field(i).Type)...)
+	}
+	return keys
+}
+
+// isSection reports whether package site defines the keys of a type.
+func isSection(t reflect.Type) bool {
+	return t.Kind() == reflect.Struct && t.PkgPath() == reflect.TypeFor[site.File]().PkgPath() &&
+		!t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
+}
+
+func TestReferenceHasEveryKey(t *testing.T) {
+	text, err := os.ReadFile("../../docs/site-file.md")
+	require.NoError(t, err)
+	reference, _, _ := strings.Cut(string(text), "\n## Names of credentials")
+	var documented []string
+	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(reference, -1) {
+		documented = append(documented, row[1])
+	}
+	require.ElementsMatch(t, listKeys("", reflect.TypeFor[site.File]()), documented,
+		"A has the keys of site.File, and B the rows of docs/site-file.md")
+}

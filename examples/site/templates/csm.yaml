@@ -1,0 +1,74 @@
+# Site file for ncnctl on a master of a CSM 1.2 to 1.6 system, run as root. Check it: ncnctl doctor
+# The values are CSM's defaults. Remove the "#" in front of an optional key to use it.
+# docs/site-file.md describes every key. Relative paths start at the directory of this file.
+
+# Confirmations ask for this name.
+cluster: $CLUSTER
+
+# Records of all jobs. A rebuild of this machine erases them: copy this file and the journal to
+# another master, and rebuild this machine from there.
+journal: journal
+
+gateway: https://api-gw-service-nmn.local
+ca: /etc/pki/trust/anchors/platform-ca-certs.crt
+kubeconfig: /etc/kubernetes/admin.conf
+
+# All masters. Their certificates name the host and its address, but not NAME.nmn.
+etcd: ["https://ncn-m001:2379", "https://ncn-m002:2379", "https://ncn-m003:2379"]
+
+ssh:
+  key: /root/.ssh/id_rsa
+  knownHosts: /root/.ssh/known_hosts
+
+# Kubernetes Secrets, by the name of the credential. This file contains no secret.
+secrets:
+  token: {namespace: default, name: admin-client-auth, usernameKey: client-id, passwordKey: client-secret}
+  s3: {namespace: default, name: config-data-s3-credentials, usernameKey: access_key, passwordKey: secret_key}
+  etcd-client: {namespace: kube-system, name: kube-etcdbackup-etcd, usernameKey: tls.crt, passwordKey: tls.key}
+  etcd-ca: {namespace: kube-system, name: kube-etcdbackup-etcd, username: ca, passwordKey: ca.crt}
+  # Older releases test a rebuilt worker's BGP sessions with the password of the switches. Create it:
+  #   kubectl create secret generic switch-admin --from-file=password=FILE
+  switch-admin: {namespace: default, name: switch-admin, username: admin}
+  # The BMC of ncn-m001 is often on the site's network, and unknown to HSM and SCSD. If doctor says so,
+  # create a Secret with the keys username and password, and use the three keys marked (m001).
+  #bmc/x3000c0s1b0: {namespace: default, name: ncn-m001-bmc}   # (m001)
+  #vault: {namespace: vault, name: cray-vault-unseal-keys, username: root, passwordKey: vault-root}
+  #age: {namespace: default, name: backup-key, username: age}
+
+# The passwords of the BMCs come from SCSD.
+scsd: true
+# Vault has them too. It needs secrets.vault, and the address from: kubectl -n vault get service cray-vault
+#vault: {url: "http://10.0.0.1:8200"}
+
+bmcs:
+  locks:
+    # A reservation, such as that of a firmware update, still refuses every command.
+    allowLocked: CSM keeps all management nodes locked against its power and firmware services
+    #allowUnlisted: {because: it is on the site's network, bmcs: [x3000c0s1b0]}   # (m001)
+
+#nodes:
+#  ncn-m001: {bmc: 192.0.2.10}   # (m001)
+
+# Backups of nodes and snapshots of etcd. The certificate of RGW does not name rgw-vip.nmn, so CSM
+# itself uses HTTP. Backups contain keys: set encrypt to protect them on the network and in the bucket.
+s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: config-data}
+
+# A key from age-keygen. The private key is secrets.age; keep a copy outside the cluster.
+#encrypt: {recipients: [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]}
+#retain: {last: 5, within: 720h}
+
+# Further files that a rebuild keeps, by role.
+#archive:
+#  paths: {master: [/root/bin], worker: [/etc/motd]}
+
+# The limits of waits; these are the defaults. docs/site-file.md has more.
+#timeouts: {boot: 30m, drain: 15m, configuration: 4h, validation: 1h}
+
+# Your own commands for each node. They must be harmless when they run twice.
+#beforeNode:
+#  - {name: announce, host: ncn-m002, run: 'logger "maintenance of $NODE begins"'}
+#afterNode:
+#  - {name: mounts, roles: [worker], run: mountpoint /lus}
+
+# For ncnctl crus: a node on which scontrol runs.
+#slurm: uan01

@@ -1,0 +1,42 @@
+package site
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net/http"
+	"os"
+)
+
+// loadAuthorities makes the site's HTTP client, and returns the authorities for Redfish: those of
+// bmcs.ca, or else the same as the client's. nil stands for the system's authorities.
+func (s *Site) loadAuthorities() (bmcRoots *x509.CertPool, err error) {
+	s.tls = &tls.Config{MinVersion: tls.VersionTLS12}
+	if s.File.CA != "" {
+		if s.tls.RootCAs, err = x509.SystemCertPool(); err != nil {
+			s.tls.RootCAs = x509.NewCertPool()
+		}
+		if err := addCertificates(s.tls.RootCAs, s.File.CA); err != nil {
+			return nil, fmt.Errorf("ca: %w", err)
+		}
+	}
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.TLSClientConfig = s.tls.Clone()
+	s.HTTP = &http.Client{Transport: transport}
+	if s.File.BMCs.CA == "" {
+		return s.tls.RootCAs, nil
+	}
+	bmcRoots = x509.NewCertPool()
+	if err := addCertificates(bmcRoots, s.File.BMCs.CA); err != nil {
+		return nil, fmt.Errorf("bmcs.ca: %w", err)
+	}
+	return bmcRoots, nil
+}
+
+func addCertificates(pool *x509.CertPool, path string) error {
+	text, err := os.ReadFile(path)
+	if err == nil && !pool.AppendCertsFromPEM(text) {
+		return fmt.Errorf("%s has no certificate: want a PEM file", path)
+	}
+	return err
+}
