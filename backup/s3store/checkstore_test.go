@@ -21,7 +21,7 @@ func TestCheckStore(t *testing.T) {
 	}{
 		{"good", dialect{}, "", nil, "", 0},
 		{"no bucket", dialect{}, "PutObject", answer(404, "NoSuchBucket"), lifecycle.Invalid, 0},
-		{"public", dialect{policy: "public"}, "", nil, lifecycle.Precondition, 0},
+		{"public", dialect{policy: "public", unsigned: 200}, "", nil, lifecycle.Precondition, 0},
 		{"read only", dialect{}, "PutObject", answer(403, "AccessDenied"), lifecycle.Denied, 0},
 		{"write only", dialect{}, "GetObject", answer(403, "AccessDenied"), lifecycle.Denied, 0},
 		{"no deletes", dialect{}, "DeleteObject", answer(403, "AccessDenied"), lifecycle.Denied, 1},

@@ -16,7 +16,14 @@
 // Large archives are uploaded in parts, with memory for only a few parts. A failed or canceled upload is aborted at once, the
 // upload of a killed process after a day. Objects are never replaced: Put checks whether the key exists, and writes with
 // If-None-Match. Each object is marked with the Put that wrote it, so that Put can find out after a lost answer whether the
-// object was stored. Put refuses a bucket that it can see to be public. Not every server tells: see the table.
+// object was stored.
+//
+// # Public buckets
+//
+// Put refuses a public bucket. Before the first Put into a top-level folder, and again after ten minutes, the store writes a
+// harmless object ("public-access-probe~…") beside the key, tries to read it without credentials, and deletes it. A successful
+// read means public, and a denied one private, whatever the server says about its policy. A bucket whose ACL grants anything to
+// AllUsers or AuthenticatedUsers is refused too. The probe cannot see access that is open only to other networks.
 //
 // # Dialects
 //
@@ -25,8 +32,7 @@
 //	If-None-Match, object   yes   newer releases  yes           yes            the key is checked first; the header is sent, unless the server refuses it
 //	If-None-Match, upload   yes   newest          newer         yes            the same; without the header, two simultaneous Puts succeed, and the later object stays
 //	uploads by prefix       yes   yes             exact key     yes            Sweep finds none on MinIO, which removes them itself after a while
-//	public or not           yes   yes             policy only   policy, ACL    a bucket whose access cannot be read is accepted: check it yourself
 //
-// The versitygw column is tested. The other columns are from the documentation and issues of those projects (ceph/ceph pull
+// versitygw and Ceph RGW 16.2 are tested. The rest is from the documentation and issues of those projects (ceph/ceph pull
 // request 64830, minio/minio issue 20989), and vary by release.
 package s3store

@@ -2,6 +2,8 @@ package s3store
 
 import (
 	"context"
+	"crypto/rand"
+	"maps"
 	"strings"
 	"time"
 
@@ -15,26 +17,27 @@ import (
 
 const lookAgain = 10 * time.Minute
 
-// ready checks the bucket before the first Put, and again every ten minutes. A bucket that can be
-// seen to be public is refused, because backups contain keys and tokens; one whose access cannot be
-// read is accepted. ready also removes uploads of killed processes, which take space but appear in
-// no listing.
-func (s *Store) ready(ctx context.Context) error {
-	s.exposed.Lock()
-	recent := !s.exposed.looked.IsZero() && time.Since(s.exposed.looked) < lookAgain
-	s.exposed.Unlock()
+// ready checks the bucket before the first Put into a top-level folder, and again every ten minutes.
+// A public bucket is refused, because backups contain keys and tokens. ready also removes uploads
+// of killed processes, which take space but appear in no listing.
+func (s *Store) ready(ctx context.Context, key string) error {
+	folder := key[:strings.IndexByte(key, '/')+1]
+	s.checked.Lock()
+	maps.DeleteFunc(s.checked.at, func(_ string, at time.Time) bool { return time.Since(at) >= lookAgain })
+	_, recent := s.checked.at[folder]
+	s.checked.Unlock()
 	if recent {
 		return nil
 	}
-	if err := s.checkPrivate(ctx); err != nil {
+	if err := s.checkPrivate(ctx, key); err != nil {
 		return err
 	}
 	brief, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	_, _ = s.sweep(brief, abandonedAge)
-	s.exposed.Lock()
-	s.exposed.looked = time.Now()
-	s.exposed.Unlock()
+	s.checked.Lock()
+	s.checked.at[folder] = time.Now()
+	s.checked.Unlock()
 	return nil
 }
 
@@ -44,22 +47,67 @@ func (s *Store) refusePublic(why string) error {
 		s.cfg.Bucket, why)
 }
 
-// checkPrivate reads GetPublicAccessBlock, GetBucketPolicyStatus and GetBucketAcl, which decide who
-// may read the bucket. A request that the server does not support or permit is skipped.
-func (s *Store) checkPrivate(ctx context.Context) error {
+// checkPrivate refuses a bucket in which anybody could read key. An unsigned read decides, because
+// servers misjudge their own policies: Ceph RGW 16 calls a policy for one user public, and stores
+// RestrictPublicBuckets without obeying it. The server's judgment counts only if the read is
+// inconclusive. The ACL shows what no unsigned read can: grants to every account of the service.
+func (s *Store) checkPrivate(ctx context.Context, key string) error {
 	block, err := s.accessBlock(ctx)
+	if err == nil && !aws.ToBool(block.IgnorePublicAcls) {
+		err = s.checkACL(ctx)
+	}
 	if err != nil {
 		return err
 	}
-	if !aws.ToBool(block.RestrictPublicBuckets) {
-		if err := s.checkPolicy(ctx); err != nil {
-			return err
-		}
+	if denied, err := s.probeUnsignedRead(ctx, key); denied || err != nil {
+		return err
 	}
-	if aws.ToBool(block.IgnorePublicAcls) {
-		return nil
+	return s.checkPolicy(ctx)
+}
+
+// probeName begins the name of a probe. backup.CheckKey refuses the "~", so no listing shows a
+// probe that could not be deleted.
+const probeName = "public-access-probe~"
+
+// probeUnsignedRead writes a harmless object beside key, reads it without credentials, and deletes
+// it. A missing object would prove nothing: without the right to list, it is denied to everybody.
+// The result is inconclusive (false, nil) if the probe may not be written, or if the server does
+// not find the bucket without credentials, as for a tenant of RGW.
+func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool, err error) {
+	probe := s.under(key[:strings.LastIndexByte(key, '/')+1] + probeName + rand.Text())
+	if len(probe) > maxKey {
+		return false, nil
 	}
-	return s.checkACL(ctx)
+	defer func() {
+		ctx, cancel := fresh(ctx)
+		defer cancel()
+		_, _ = s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
+			return s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.cfg.Bucket, Key: &probe})
+		})
+	}()
+	switch err := s.putWhole(ctx, probe, []byte("This object may be deleted.\n")); lifecycle.KindOf(err) {
+	case "":
+	case lifecycle.Denied:
+		return false, nil
+	case lifecycle.Unknown: // of the probe; the caller's object is surely not stored
+		return false, lifecycle.Unavailable.Errorf("cannot check whether the bucket is public: %s", err.Error())
+	default:
+		return false, err
+	}
+	unsigned := func(o *s3.Options) { o.Credentials = nil }
+	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.cfg.Bucket, Key: &probe}, unsigned)
+	if err == nil {
+		_ = out.Body.Close()
+		return false, s.refusePublic("an object could be read without credentials")
+	}
+	err = s3client.Classify(ctx, err)
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Denied, lifecycle.Unauthenticated:
+		return true, nil
+	case lifecycle.NotFound, lifecycle.Invalid:
+		return false, nil
+	}
+	return false, err
 }
 
 // hidden reports whether an error means that the server does not support or permit the query, and

@@ -19,9 +19,9 @@ import (
 
 // Put stores the data of r under key, in one request if it fits into one part, and otherwise as a multipart upload. An existing
 // key is refused before anything is read, and again by the server when the object is complete. On a server that ignores
-// If-None-Match (see [Store.Probe]), two simultaneous Puts of one key may both succeed; then the later object stays.
+// If-None-Match, two simultaneous Puts of one key may both succeed; then the later object stays.
 //
-// A bucket that can be seen to be public is refused; the check is repeated every ten minutes. Failed and canceled uploads are
+// A public bucket is refused before anything is read from r: see the package documentation. Failed and canceled uploads are
 // aborted. Uploads of killed processes are removed by a Put after a day.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	return lifecycle.Wrap(s.put(ctx, key, r), "s3store.Put", "")
@@ -38,7 +38,7 @@ func (s *Store) put(ctx context.Context, key string, r io.Reader) error {
 	if err := ctx.Err(); err != nil {
 		return notStored(err)
 	}
-	if err := s.ready(ctx); err != nil {
+	if err := s.ready(ctx, key); err != nil {
 		return err
 	}
 	if err := s.absent(ctx, full); err != nil {

@@ -65,9 +65,9 @@ type Store struct {
 	client *s3client.Client
 	alloc  func(int64) []byte
 
-	exposed struct { // last result of the check for public access
+	checked struct { // when each top-level folder was last found private
 		sync.Mutex
-		looked time.Time
+		at map[string]time.Time
 	}
 }
 
@@ -85,6 +85,7 @@ func New(cfg Config) *Store {
 		Attempts: 4, MaxBackoff: 5 * time.Second, // all bodies are in memory, so each request can be repeated
 	}
 	s := &Store{cfg: cfg, client: s3client.New(client), alloc: func(n int64) []byte { return make([]byte, n) }}
+	s.checked.at = map[string]time.Time{}
 	if err := cmp.Or(client.Check(), cfg.check()); err != nil {
 		s.err = lifecycle.Invalid.Errorf("s3store.Config: %w", err)
 	}

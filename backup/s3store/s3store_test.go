@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/backuptest"
 	"github.com/ncnkit/lifecycle/backup/s3store"
 )
@@ -136,7 +137,7 @@ func TestRow27NoTrailers(t *testing.T) {
 				require.Equal(t, secure, r.Header.Get("Content-Md5") != "")
 			}
 		}
-		require.Equal(t, 4, bodies)
+		require.Equal(t, 5, bodies, "a probe, an object, and three parts")
 	}
 }
 
@@ -496,14 +497,19 @@ func TestPublicBucketIsRefused(t *testing.T) {
 		kind lifecycle.Kind
 	}{
 		{"private", dialect{}, ""},
-		{"by policy", dialect{policy: "public"}, lifecycle.Precondition},
+		{"by policy", dialect{policy: "public", unsigned: 200}, lifecycle.Precondition},
+		{"by a hidden policy", dialect{policy: "denied", acl: "denied", block: "denied", unsigned: 200}, lifecycle.Precondition},
+		{"by policy, of a tenant", dialect{policy: "public", unsigned: 404}, lifecycle.Precondition},
+		{"private, of a tenant", dialect{policy: "private", unsigned: 404}, ""},
+		{"the unsigned read fails", dialect{unsigned: 503}, lifecycle.Unavailable},
 		{"by ACL", dialect{acl: "public"}, lifecycle.Precondition},
 		{"by ACL, the rest is hidden", dialect{policy: "denied", acl: "public", block: "unknown"}, lifecycle.Precondition},
 		{"blocked", dialect{policy: "public", acl: "public", block: "all"}, ""},
 		{"private policy", dialect{policy: "private"}, ""},
 		{"denied", dialect{policy: "denied", acl: "denied", block: "denied"}, ""},
 		{"unknown", dialect{policy: "unknown", acl: "unknown", block: "unknown"}, ""},
-		{"failing", dialect{policy: "failing"}, lifecycle.Unavailable},
+		{"failing", dialect{acl: "failing"}, lifecycle.Unavailable},
+		{"failing, of a tenant", dialect{policy: "failing", unsigned: 404}, lifecycle.Unavailable},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s, srv := store(t, tt.d)
@@ -520,10 +526,44 @@ func TestPublicBucketIsRefused(t *testing.T) {
 			if tt.kind == "" {
 				require.Equal(t, 1, srv.count("GetPublicAccessBlock"), "it is looked at once")
 			}
+			objects, _ := srv.left()
+			require.Zero(t, objects, "no probe is left")
 			_, err := s.Get(t.Context(), "k")
 			require.ErrorIs(t, err, lifecycle.NotFound, "a restore works from anywhere")
 		})
 	}
+}
+
+// The answers are those of Ceph RGW 16.2.15, which TestRGW in internal/itest asks too.
+func TestWhoCanReadABucketOfRGW(t *testing.T) {
+	for name, tt := range map[string]struct {
+		d    dialect
+		kind lifecycle.Kind
+	}{
+		"one user, called public":      {dialect{policy: "public"}, ""},
+		"everybody":                    {dialect{policy: "public", unsigned: 200}, lifecycle.Precondition},
+		"everybody, despite the block": {dialect{policy: "public", block: "all", unsigned: 200}, lifecycle.Precondition},
+		"everybody, in that folder":    {dialect{policy: "public", unsigned: 200, publicPrefix: "site/a/a/"}, lifecycle.Precondition},
+		"everybody, in another folder": {dialect{policy: "public", unsigned: 200, publicPrefix: "images/"}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, _ := store(t, tt.d)
+			_ = backup.CheckStore(t.Context(), s) // its verdict is about its own folder
+			err := s.Put(t.Context(), "a/b", strings.NewReader("secret"))
+			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+		})
+	}
+}
+
+func TestProbeThatCannotBeDeletedIsNotListed(t *testing.T) {
+	s, srv := store(t, dialect{})
+	srv.fail("DeleteProbe", answer(403, "AccessDenied"))
+	require.NoError(t, s.Put(t.Context(), "a/b", strings.NewReader("secret")))
+	objects, _ := srv.left()
+	require.Equal(t, 2, objects)
+	listed, err := s.List(t.Context(), "")
+	require.NoError(t, err)
+	require.Len(t, listed, 1)
 }
 
 func TestSweep(t *testing.T) {

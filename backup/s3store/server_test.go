@@ -30,6 +30,8 @@ type dialect struct {
 	oddETag             bool   // not the MD5, as with encryption
 	noETag              bool   // of parts
 	policy, acl, block  string // "public", "private", "none", "denied", "unknown", "failing"; block also "all"
+	unsigned            int    // status of an unsigned read of an object; 0 means 403
+	publicPrefix        string // of the keys that an unsigned read gets
 	page                int    // entries of a listing; 0 means 1000
 	skew                time.Duration
 }
@@ -109,6 +111,8 @@ func operation(r *http.Request, key string) string {
 	switch {
 	case r.URL.Path == "/":
 		return "AssumeRole"
+	case strings.Contains(key, "~"): // apart, so that faults and counts are about the caller's objects
+		return strings.ToUpper(r.Method[:1]) + strings.ToLower(r.Method[1:]) + "Probe"
 	case key == "" && q.Has("policyStatus"):
 		return "GetBucketPolicyStatus"
 	case key == "" && q.Has("acl"):
@@ -207,6 +211,16 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, op, key string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if r.Header.Get("Authorization") == "" && op != "AssumeRole" {
+		if _, exists := s.objects[key]; exists && s.unsigned == 200 && strings.HasPrefix(key, s.publicPrefix) {
+			s.get(w, key)
+		} else if s.unsigned > 200 {
+			refuse(w, s.unsigned, "")
+		} else {
+			refuse(w, 403, "AccessDenied")
+		}
+		return
+	}
 	if s.known != nil && op != "AssumeRole" && !s.known(accessKey(r)) {
 		refuse(w, 403, "InvalidAccessKeyId")
 		return
@@ -218,7 +232,7 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, op, key string) {
 	if !s.intact(w, r, body) {
 		return
 	}
-	switch op {
+	switch strings.Replace(op, "Probe", "Object", 1) {
 	case "GetBucketPolicyStatus", "GetBucketAcl", "GetPublicAccessBlock", "GetBucketVersioning":
 		s.config(w, op)
 	case "ListObjectsV2":

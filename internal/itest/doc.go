@@ -1,5 +1,5 @@
 // Package itest runs this module's transports against real programs: Debian's OpenSSH server, OpenIPMI's simulated BMC,
-// ipmitool, FreeIPMI, versitygw, kubectl, etcd, rpm, Slurm, Ceph, and the kernel's loop devices. It is a module of its own, so that
+// ipmitool, FreeIPMI, versitygw, kubectl, etcd, rpm, Slurm, Ceph with radosgw, and the kernel's loop devices. It is a module of its own, so that
 // nothing that only these tests need reaches a user's build.
 //
 //	bash internal/itest/install.sh

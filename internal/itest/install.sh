@@ -22,7 +22,8 @@ slurmd slurmd
 ceph-common ceph
 ceph-mon ceph-mon
 ceph-mgr-cephadm ceph-mgr
-ceph-osd ceph-osd'
+ceph-osd ceph-osd
+radosgw radosgw'
 
 rm -f "$record"
 

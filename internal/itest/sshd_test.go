@@ -11,6 +11,7 @@ import (
 	"io"
 	mathrand "math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -515,4 +516,43 @@ type counter struct {
 func (c *counter) Write(p []byte) (int, error) {
 	c.n += int64(len(p))
 	return c.w.Write(p)
+}
+
+// The real ssh and the Runner log in with the same files: an encrypted key that ssh-agent holds,
+// its certificate, a known_hosts with stray lines and without ports, and a jump host.
+func TestSSHDFilesOfOpenSSH(t *testing.T) {
+	dir := t.TempDir()
+	run := func(name string, args ...string) string {
+		cmd := exec.CommandContext(bounded(t), program(t, name, "openssh-server"), args...)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "SSH_AUTH_SOCK="+dir+"/agent")
+		var stderr strings.Builder
+		cmd.Stderr = &stderr
+		out, err := cmd.Output()
+		require.NoError(t, err, "%s: %s", name, &stderr)
+		return string(out)
+	}
+	run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "ca")
+	run("ssh-keygen", "-q", "-t", "rsa", "-b", "2048", "-N", "", "-f", "id")
+	start(t, dir+"/agent.log", program(t, "ssh-agent", "openssh-server"), "-D", "-a", dir+"/agent")
+	soon(t, "the agent listens", func() bool {
+		log, _ := os.ReadFile(dir + "/agent.log")
+		return strings.Contains(string(log), "Agent pid")
+	})
+	run("ssh-add", "id")
+	run("ssh-keygen", "-q", "-p", "-N", "example", "-f", "id")
+	run("ssh-keygen", "-q", "-s", "ca", "-I", "itest", "-n", "root", "id.pub")
+	jump, node := startSSHD(t, "TrustedUserCAKeys "+dir+"/ca.pub"), startSSHD(t, "TrustedUserCAKeys "+dir+"/ca.pub")
+	known := "pdsh@ncn-m001: ncn-w009: ssh exited with exit code 255\nother ssh-ed25519 AAAAC3Nza=192.0.2.9\n" +
+		"[127.0.0.1]:" + jump.port + " " + line(jump.host.PublicKey()) + "\r\n127.0.0.1 " + line(node.host.PublicKey())
+	config := "IdentityFile id\nUserKnownHostsFile known_hosts\nStrictHostKeyChecking yes\nUpdateHostKeys no\nBatchMode yes\n"
+	require.NoError(t, os.WriteFile(dir+"/known_hosts", []byte(known), 0o600))
+	require.NoError(t, os.WriteFile(dir+"/config", []byte(config), 0o600))
+
+	require.Equal(t, "hello\n", run("ssh", "-F", "config", "-J", "root@127.0.0.1:"+jump.port, "-p", node.port, "root@127.0.0.1", hello.Script))
+	greets(t, node.runner(t, func(c *sshrun.Config) {
+		*c = sshrun.Config{
+			KeyFile: dir + "/id", AgentSocket: dir + "/agent", KnownHosts: dir + "/known_hosts", ProxyJump: "127.0.0.1:" + jump.port,
+		}
+	}), node)
+	soon(t, "both logins went through the jump host", func() bool { return jump.accepted(t) == 2 })
 }

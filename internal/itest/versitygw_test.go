@@ -384,7 +384,10 @@ func TestS3CheckStore(t *testing.T) {
 // signed makes a request to the bucket that package s3store has no use for (AWS Signature Version 4).
 func (g *gateway) signed(t *testing.T, method, query string, header map[string]string, body string) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(bounded(t), method, g.url+"/"+s3Bucket+"?"+query+"=", strings.NewReader(body))
+	if query != "" {
+		query += "="
+	}
+	req, err := http.NewRequestWithContext(bounded(t), method, g.url+"/"+s3Bucket+"?"+query, strings.NewReader(body))
 	require.NoError(t, err)
 	sum := sha256.Sum256([]byte(body))
 	now := time.Now().UTC()
@@ -398,7 +401,7 @@ func (g *gateway) signed(t *testing.T, method, query string, header map[string]s
 		req.Header.Set(name, value)
 	}
 	slices.Sort(names)
-	canonical := method + "\n/" + s3Bucket + "\n" + query + "=\n"
+	canonical := method + "\n/" + s3Bucket + "\n" + query + "\n"
 	for _, name := range names {
 		canonical += name + ":" + all[name] + "\n"
 	}
@@ -431,7 +434,7 @@ func TestS3PublicBucket(t *testing.T) {
 		why        string
 		make, undo func()
 	}{
-		{"by its policy", func() {
+		{"without credentials", func() {
 			g.signed(t, http.MethodPut, "policy", nil, `{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",`+
 				`"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::`+s3Bucket+`/*"]}]}`)
 		}, func() { g.signed(t, http.MethodDelete, "policy", nil, "") }},
