@@ -293,20 +293,27 @@ func asNode(ctx context.Context, n *Node) *request {
 	return r
 }
 
-// LintZTP checks a rendered ZTP script. name is the File of the findings.
+// LintZTP checks a rendered ZTP script. name is the File of the findings. The switch's system is
+// unknown, so a breach of one vendor's rules is a warning: Cisco IOS XE, for example, runs Python
+// without "#!". It is severe only in a script that is marked for Cumulus Linux.
 func LintZTP(name string, script []byte) []Finding {
 	var all []Finding
 	add := func(severe bool, text string) { all = append(all, Finding{Severe: severe, File: name, Text: text}) }
-	if !bytes.HasPrefix(script, []byte("#!")) {
-		add(true, "does not start with #!: no switch runs it")
+	cumulus := bytes.Contains(script, []byte("CUMULUS-AUTOPROVISIONING"))
+	if len(script) == 0 {
+		return []Finding{{Severe: true, File: name, Text: "is empty"}}
 	}
+	if !bytes.HasPrefix(script, []byte("#!")) {
+		add(cumulus, "does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it")
+	}
+	executed := cumulus || bytes.HasPrefix(bytes.TrimPrefix(script, []byte(byteOrderMark)), []byte("#!"))
 	for _, text := range unixText(script) {
-		add(true, text)
+		add(executed, text)
 	}
 	if bytes.IndexByte(script, 0) >= 0 {
 		add(true, "has a NUL byte: it is no script")
 	}
-	if !bytes.Contains(script, []byte("CUMULUS-AUTOPROVISIONING")) {
+	if !cumulus {
 		add(false, "lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it")
 	}
 	if !bytes.HasSuffix(script, []byte("\n")) {
@@ -318,10 +325,12 @@ func LintZTP(name string, script []byte) []Finding {
 	return all
 }
 
+const byteOrderMark = "\xef\xbb\xbf"
+
 // unixText returns the problems of a text that was written on Windows.
 func unixText(text []byte) []string {
 	var all []string
-	if bytes.HasPrefix(text, []byte("\xef\xbb\xbf")) {
+	if bytes.HasPrefix(text, []byte(byteOrderMark)) {
 		all = append(all, "starts with a byte order mark: remove it")
 	}
 	if bytes.Contains(text, []byte("\r\n")) {
@@ -333,7 +342,7 @@ func unixText(text []byte) []string {
 // lintExit checks the end of a shell script. A switch runs the script again unless its exit status is 0.
 func lintExit(script []byte) (severe bool, text string) {
 	first, _, _ := bytes.Cut(script, []byte("\n"))
-	if !bytes.HasSuffix(bytes.TrimRight(first, " \r"), []byte("sh")) {
+	if !bytes.HasPrefix(first, []byte("#!")) || !bytes.HasSuffix(bytes.TrimRight(first, " \r"), []byte("sh")) {
 		return false, "" // not a shell script
 	}
 	last := ""

@@ -24,14 +24,11 @@ func TestLintZTP(t *testing.T) {
 		{"#!/bin/sh\n" + mark + "exit 0;\n# end\n\n", nil},
 		{"#!/usr/bin/env bash\n" + mark + "exit 1\n", []string{"error: f: ends with exit 1: only exit 0 tells a switch that it is done"}},
 		{"#!/usr/bin/python3\n" + mark + "print(1)\n", nil},
-		{mark + "exit 0\n", []string{"error: f: does not start with #!: no switch runs it"}},
-		{"", []string{
-			"error: f: does not start with #!: no switch runs it", "warning: f: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
-			"warning: f: does not end with a line break: is it whole?",
-		}},
+		{mark + "exit 0\n", []string{"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it"}},
+		{"", []string{"error: f: is empty"}},
 		{"#!/usr/bin/perl\n", []string{"warning: f: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it"}},
 		{"#!/bin/sh\r\n# CUMULUS-AUTOPROVISIONING\r\nexit 0\r\n", []string{"error: f: has the line ends of DOS: convert them"}},
-		{"\xef\xbb\xbf#!/usr/bin/perl\n" + mark, []string{"error: f: does not start with #!: no switch runs it", "error: f: starts with a byte order mark: remove it"}},
+		{"\xef\xbb\xbf#!/usr/bin/perl\n" + mark, []string{"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it", "error: f: starts with a byte order mark: remove it"}},
 		{"#!/usr/bin/perl\n" + mark + "\x00\n", []string{"error: f: has a NUL byte: it is no script"}},
 		{"#!/bin/sh\n" + mark + "exit 0", []string{"warning: f: does not end with a line break: is it whole?"}},
 	} {
@@ -40,6 +37,17 @@ func TestLintZTP(t *testing.T) {
 			got = append(got, f.String())
 		}
 		require.Empty(t, cmp.Diff(tt.want, got), "%q", tt.script)
+	}
+}
+
+// Cisco IOS XE runs Python without "#!". Other systems take JSON (SONiC) or a plain configuration.
+func TestZTPScriptInPython(t *testing.T) {
+	for _, script := range []string{
+		"import cli\ncli.configure(['hostname leaf'])\n", "import cli\r\n", `{"ztp": {}}`, "ip ssh\nexit all\n",
+	} {
+		for _, f := range bootsrv.LintZTP("leaf.py", []byte(script)) {
+			require.False(t, f.Severe, f.Text)
+		}
 	}
 }
 
@@ -98,7 +106,7 @@ func TestLint(t *testing.T) {
 		"error: boots by ZTP and has no address to be known by: give it one (no-addr)",
 		"error: names no ZTP script: set its attribute _boot_config to ztp:<script> (empty-script)",
 		"error: kickstarts/none.sh: there is no file kickstarts/none.sh (no-script)",
-		"error: kickstarts/bad.sh: does not start with #!: no switch runs it",
+		"warning: kickstarts/bad.sh: does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it",
 		"warning: kickstarts/bad.sh: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
 		"warning: kickstarts/plain.ign: kickstarts/plain.ign is odd",
 		"warning: kickstarts/node.ign: kickstarts/node.ign is odd",

@@ -159,7 +159,8 @@ func (s *Server) list(ctx context.Context, dir string) ([]string, error) {
 // makeTar converts the rpm for name, and returns the name of the new tar. The tar is stored, so each rpm is converted once.
 func (s *Server) makeTar(ctx context.Context, arch, name string) (string, error) {
 	if !s.converts() {
-		return "", noPackage(typeTar, arch, name)
+		return "", lifecycle.NotFound.Errorf("there is no tar package %s for %s, and this server converts no rpms: "+
+			"put it into clientpkgs/tar, or enable the conversion", name, arch)
 	}
 	keeper, _ := s.cfg.Content.(Keeper)
 	for _, ending := range []string{".tar.gz", ".tgz", ".tar"} {

@@ -2,12 +2,14 @@ package ignconf_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	ignerrors "github.com/coreos/ignition/v2/config/shared/errors"
 	ignition "github.com/coreos/ignition/v2/config/v3_6_experimental"
 	"github.com/stretchr/testify/require"
 
@@ -31,6 +33,11 @@ func whole(t *testing.T, name string, data []byte) {
 		require.True(t, bytes.Equal(data, compiled))
 	}
 	_, report, err := ignition.ParseCompatibleVersion(compiled)
+	if errors.Is(err, ignerrors.ErrUnknownVersion) {
+		warnings, _ := small.Report(name, data)
+		require.NotEmpty(t, warnings, "a newer version is served with a warning")
+		return
+	}
 	require.NoError(t, err)
 	require.False(t, report.IsFatal())
 }

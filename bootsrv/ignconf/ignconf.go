@@ -2,12 +2,16 @@ package ignconf
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
 	"path"
+	"regexp"
 	"strings"
 
 	butane "github.com/coreos/butane/config"
 	"github.com/coreos/butane/config/common"
 	ignition "github.com/coreos/ignition/v2/config"
+	ignerrors "github.com/coreos/ignition/v2/config/shared/errors"
 	"github.com/coreos/vcontext/report"
 
 	"github.com/ncnkit/lifecycle"
@@ -44,9 +48,9 @@ func or(value, preset int) int {
 	return value
 }
 
-// Compile returns the Ignition config for the content of a file. If the file's name ends in ".butane" or ".bu", Compile
-// translates data to compact JSON; otherwise, Compile checks data and returns it unchanged. Errors are Invalid, and name the
-// line and field.
+// Compile returns the Ignition config for the content of a file. Compile translates Butane to
+// compact JSON; it checks Ignition, and returns it unchanged. The package documentation tells which
+// files are Butane. Errors are Invalid, and name the line and field.
 func (c *Compiler) Compile(name string, data []byte) ([]byte, error) {
 	compiled, _, err := c.compile("ignconf.Compile", name, data)
 	return compiled, err
@@ -69,23 +73,30 @@ func (c *Compiler) compile(op, name string, data []byte) ([]byte, []string, erro
 		return nil, nil, invalid(c.tooLarge(len(data)))
 	}
 	var findings []string
-	if isButane(name) {
+	translate := isButane(name, data)
+	if translate {
 		translated, found, err := c.translate(data)
 		if err != nil {
 			return nil, nil, invalid(err)
 		}
 		data, findings = translated, found
 	}
-	found, err := c.check(data, isButane(name))
+	found, err := c.check(data, translate)
 	if err != nil {
+		if butaneVariant.Match(data) {
+			err = fmt.Errorf("%w; the file seems to be Butane: name it *.bu", err)
+		}
 		return nil, nil, invalid(err)
 	}
 	return data, append(findings, found...), nil
 }
 
-func isButane(name string) bool {
+// butaneVariant matches a line that every Butane config has, and no JSON.
+var butaneVariant = regexp.MustCompile(`(?m)^variant *:`)
+
+func isButane(name string, data []byte) bool {
 	ending := strings.ToLower(path.Ext(name))
-	return ending == ".butane" || ending == ".bu"
+	return ending == ".butane" || ending == ".bu" || ending != ".ign" && butaneVariant.Match(data)
 }
 
 // translate turns Butane into Ignition.
@@ -111,6 +122,9 @@ func (c *Compiler) check(data []byte, translated bool) ([]string, error) {
 		return nil, err
 	}
 	_, r, err := ignition.Parse(data)
+	if errors.Is(err, ignerrors.ErrUnknownVersion) && newerVersion.MatchString(version(data)) {
+		r, err = checkNewer(data)
+	}
 	if err := fatal(r, err); err != nil {
 		return nil, err
 	}

@@ -73,14 +73,43 @@ func TestIgnition(t *testing.T) {
 	}
 }
 
+// A node's Ignition may be newer than the server's.
+func TestIgnitionOfTheLatestStableVersion(t *testing.T) {
+	c := ignconf.New(ignconf.Config{})
+	for config, warnings := range map[string]int{
+		`{"ignition":{"version":"3.6.0"}}`:                                      1,
+		`{"ignition":{"version":"3.10.0"},"future":1}`:                          2,
+		fmt.Sprintf(files, "3.7.0-experimental"):                                2,
+		strings.ReplaceAll(fmt.Sprintf(files, "3.7.0"), "data:,a", "oci://a/b"): 2,
+	} {
+		compiled, err := c.Compile("node.ign", []byte(config))
+		require.NoError(t, err, config)
+		require.Equal(t, config, string(compiled))
+		found, err := c.Report("node.ign", []byte(config))
+		require.NoError(t, err)
+		require.Len(t, found, warnings, config)
+	}
+}
+
+func TestButaneIsKnownByItsContent(t *testing.T) {
+	for _, name := range []string{"node.yaml", "node.yml", "node.fcc", "node"} {
+		compiled, err := ignconf.New(ignconf.Config{}).Compile(name, []byte("# a node\nversion: 1.5.0\nvariant: fcos\n"))
+		require.NoError(t, err, name)
+		require.JSONEq(t, `{"ignition":{"version":"3.4.0"}}`, string(compiled))
+	}
+}
+
 func TestRefused(t *testing.T) {
 	for name, test := range map[string]struct{ file, data, want string }{
 		"nothing":             {"a.ign", "", "a.ign is refused: it is empty"},
 		"no JSON":             {"a.ign", "{\n  \"ignition\": {,\n}", "line 2, column 17: invalid character ','"},
 		"a wrong type":        {"a.ign", `{"ignition":{"version":7}}`, "line 1, column 25: json: cannot unmarshal number"},
-		"no version":          {"a.ign", "{}", "ignition.version: it is none that is known: write 3.0.0 to 3.5.0"},
+		"no version":          {"a.ign", "{}", "ignition.version: it is none that is known: write 3.0.0"},
 		"version 2":           {"a.ign", `{"ignition":{"version":"2.3.0"}}`, "ignition.version"},
-		"a version to come":   {"a.ign", `{"ignition":{"version":"3.9.0"}}`, "ignition.version"},
+		"version 4":           {"a.ign", `{"ignition":{"version":"4.0.0"}}`, "ignition.version"},
+		"newer, and wrong":    {"a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.9.0"), "/etc/a", "etc/a"), "line 1, column 61, storage.files.0.path"},
+		"an unknown scheme":   {"a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.5.0"), "data:,a", "oci://a/b"), "contents.source"},
+		"newer Butane":        {"a.bu", "variant: fcos\nversion: 1.7.0\n", "translate it first"},
 		"a relative path":     {"dir/a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.4.0"), "/etc/a", "etc/a"), "a.ign is refused: line 1, column 61, storage.files.0.path: path not absolute"},
 		"two of a kind":       {"a.ign", `{"ignition":{"version":"3.0.0"},"systemd":{"units":[{"name":"a.service"},{"name":"a.service"}]}}`, "systemd.units.1: duplicate entry"},
 		"something behind":    {"a.ign", fmt.Sprintf(files, "3.4.0") + "x", "invalid character 'x'"},

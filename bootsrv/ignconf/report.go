@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/coreos/butane/config/common"
 	ignerrors "github.com/coreos/ignition/v2/config/shared/errors"
 	"github.com/coreos/vcontext/report"
 
@@ -66,7 +67,9 @@ func fatal(r report.Report, err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, ignerrors.ErrUnknownVersion), errors.Is(err, ignerrors.ErrInvalidVersion):
-		return errors.New("ignition.version: it is none that is known: write 3.0.0 to 3.5.0; the versions 1 and 2 are no longer taken")
+		return errors.New("ignition.version: it is none that is known: write 3.0.0 or a later 3.x.0; the versions 1 and 2 are no longer taken")
+	case errors.As(err, new(common.ErrUnknownVersion)):
+		return fmt.Errorf("%s: translate it first with a butane that knows this version, and serve the result", oneLine(err.Error()))
 	case errors.Is(err, ignerrors.ErrEmpty):
 		return errors.New("it is empty")
 	}
