@@ -12,8 +12,8 @@ type BudgetView struct {
 	Healthy  int    `json:"healthy"`  // pods
 	Desired  int    `json:"desired"`  // minimum of healthy pods
 	Expected int    `json:"expected"` // pods
-	// Never reports that the budget allows no disruption even when all its pods are healthy, so that a person must change the
-	// budget.
+	// Never reports that the budget allows no disruption even when all its pods are healthy. A drain waits all the same:
+	// operators such as Longhorn and CloudNativePG lift their budgets when they see the cordon.
 	Never bool `json:"never,omitempty"`
 }
 

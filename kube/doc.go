@@ -40,6 +40,7 @@
 //	accepted                             the pod is waited for; when a live list shows that it does not end, once more
 //	refused because of budgets           asked again, when the budget allows it and after 1 to 5 polls; with the rule
 //	                                     delete the pod is deleted, past its budgets
+//	refused by an admission webhook      asked again after 1 to 5 polls; the pod is never deleted past the webhook
 //	no such pod, or another UID          taken as gone when a watch or a live list says so too
 //	server away or too slow              asked again after 1 to 5 polls
 //	lost (Unknown)                       looked at in a live list; asked again when that shows no effect

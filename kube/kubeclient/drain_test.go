@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -320,4 +324,51 @@ func watchProcess() (peak *usage, stop func()) {
 		}
 	})
 	return peak, func() { cancel(); done.Wait() }
+}
+
+// Operators such as KubeVirt's and Strimzi's deny evictions, each with a status of its own, while
+// they move a pod. The drain waits, names the webhook, and deletes nothing.
+func TestWebhookRefusesEviction(t *testing.T) {
+	const denied = `admission webhook "guard.example" denied the request: the operator moves this pod`
+	for name, tt := range map[string]struct {
+		code    int
+		message string
+	}{
+		"denied, 400": {400, denied},
+		"denied, 403": {403, denied},
+		"denied, 409": {409, denied},
+		"denied, 429": {429, denied},
+		"denied, 500": {500, denied},
+		"unreachable": {500, `Internal error occurred: failed calling webhook "guard.example": EOF`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			world := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+			world.Kubernetes().AddWorkload(workload("db", 1, "ncn-w001"))
+			api := fakekube.New(fakekube.Config{Cluster: world, Token: lifecycle.NewSecret("t0k3n")})
+			defer api.Close()
+			var tries atomic.Int32
+			var named atomic.Bool
+			server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				assert.NotEqual(t, http.MethodDelete, r.Method)
+				if strings.HasSuffix(r.URL.Path, "/eviction") && (tries.Add(1) <= 5 || !named.Load()) {
+					status(tt.code, "", tt.message, nil)(w, r)
+					return
+				}
+				api.ServeHTTP(w, r)
+			}))
+			defer server.Close()
+			s := &apiServer{address: server.Listener.Addr().String(), server: server}
+			policy := kube.Policy{
+				Default: kube.Rule{Action: kube.Skip}, Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Because: "test"}},
+			}
+			require.NoError(t, kube.Drain(t.Context(), s.client(t), "ncn-w001", kube.WithPolicy(policy),
+				kube.WithPoll(10*time.Millisecond), kube.WithTimeout(time.Minute), kube.WithProgress(func(p kube.Progress) {
+					if strings.Contains(p.String(), "guard.example") {
+						named.Store(true)
+					}
+				})))
+			require.Greater(t, tries.Load(), int32(5))
+			require.Empty(t, podsOf(world, "ncn-w001", "default"))
+		})
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 
@@ -20,6 +21,13 @@ import (
 // manyBudgets is in the text of the plain 500 with which the API server refuses an eviction because several disruption budgets
 // cover the pod (pkg/registry/core/pod/storage/eviction.go).
 const manyBudgets = "more than one PodDisruptionBudget"
+
+// The API server marks the results of admission webhooks only in its message; code and reason of a
+// denial are the webhook's own (k8s.io/apiserver, pkg/admission/plugin/webhook/errors).
+var (
+	webhookDenied = regexp.MustCompile(`admission webhook "[^"]*" denied the request`)
+	webhookFailed = regexp.MustCompile(`failed calling (admission )?webhook "`)
+)
 
 // fail returns the error of a failed request, from the server's refusal or the connection's failure. ctx is the caller's context,
 // limited the one with the deadline of the call.
@@ -53,6 +61,12 @@ func (r request) refused(s metav1.Status) error {
 		return r.errorf(lifecycle.Precondition, "%w", &kube.BlockedError{Pod: *r.evicts, Message: s.Message, After: retryAfter(s)})
 	}
 	switch code := int(s.Code); {
+	case r.evicts != nil && webhookDenied.MatchString(s.Message):
+		// Operators deny an eviction while they move the pod themselves. This is no BlockedError,
+		// because a drain may delete a pod past its budgets, but never past its operator.
+		return r.errorf(lifecycle.Unavailable, "a webhook keeps the pod for now: %w", err)
+	case code == http.StatusInternalServerError && webhookFailed.MatchString(s.Message):
+		return r.errorf(lifecycle.Unavailable, "a webhook does not answer, and nothing was changed: %w", err)
 	case code == http.StatusUnauthorized:
 		return r.errorf(lifecycle.Unauthenticated, "the API server does not accept the credentials; renew them: %w", err)
 	case code == http.StatusForbidden && r.evicts != nil && has(s, corev1.NamespaceTerminatingCause):
@@ -81,10 +95,10 @@ func (r request) errorf(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.Errorf(kind, r.op, r.host, "cannot %s: %w", r.about, fmt.Errorf(format, args...))
 }
 
-// denied reports whether the client lacks a right. The refusal because a namespace is being deleted does not count.
+// denied reports whether the client lacks a right. Refusals by a webhook, or in a namespace that is being deleted, do not count.
 func denied(err error) bool {
 	var s apierrors.APIStatus
-	if !errors.As(err, &s) {
+	if !errors.As(err, &s) || webhookDenied.MatchString(s.Status().Message) {
 		return false
 	}
 	code := s.Status().Code

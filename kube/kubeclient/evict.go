@@ -17,7 +17,7 @@ import (
 // Evict asks for the eviction of the pod that has that UID. A nil grace means the pod's own. Evict returns nil when the server
 // accepts the eviction; the pod ends later. NotFound when there is no pod of that name, Conflict when the pod has another UID. A
 // refusal because of disruption budgets is a [kube.BlockedError] of kind Precondition; a refusal because the namespace is being
-// deleted is Unavailable, because the pod is about to end by itself.
+// deleted is Unavailable, because the pod is about to end by itself. So is a refusal by an admission webhook, whatever its status.
 func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	const op = "kubeclient.Evict"
 	where, err := podPath(p, "eviction")

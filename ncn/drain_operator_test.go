@@ -1,0 +1,62 @@
+package ncn_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// An operator lifts a budget that allows nothing only when it sees the cordon, so no verb may wait
+// for the budget before it cordons.
+func TestOperatorLiftsBudget(t *testing.T) {
+	operators := map[string]func(fakes.Kubernetes){
+		"Longhorn removes the budget": func(k fakes.Kubernetes) { k.RemoveBudget("user", "db-never") },
+		"CloudNativePG relabels the primary": func(k fakes.Kubernetes) {
+			for _, p := range k.Pods() {
+				if p.Namespace == "user" {
+					k.ChangePod(p.Ref(), func(p *kube.Pod) { p.Labels = map[string]string{"app": "replica"} })
+				}
+			}
+		},
+	}
+	verbs := map[string]func(context.Context, ncn.Host) error{
+		"drain":   func(ctx context.Context, h ncn.Host) error { return ncn.Drain(ctx, h) },
+		"reboot":  func(ctx context.Context, h ncn.Host) error { return ncn.Reboot(ctx, h) },
+		"rebuild": func(ctx context.Context, h ncn.Host) error { return ncn.Rebuild(ctx, h, ncn.Worker) },
+	}
+	for operator, lift := range operators {
+		for name, verb := range verbs {
+			t.Run(operator+"/"+name, func(t *testing.T) {
+				inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+					never(k, "ncn-w001")
+					time.Sleep(time.Minute)
+					done := make(chan error, 1)
+					go func() { done <- verb(t.Context(), w.Site().Host("ncn-w001")) }()
+					for len(done) == 0 && !kubeNode(t, k, "ncn-w001").Unschedulable {
+						time.Sleep(5 * time.Second)
+					}
+					time.Sleep(time.Minute)
+					require.Empty(t, done, "the drain waits for the budget")
+					lift(k)
+					require.NoError(t, <-done)
+				})
+			})
+		}
+	}
+}
+
+// Rook keeps a blocking budget for as long as an OSD is down.
+func TestLastingBudgetIsNamed(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		never(k, "ncn-w001")
+		time.Sleep(time.Minute)
+		require.ErrorContains(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001")), "budget db-never")
+		require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)
+	})
+}
