@@ -36,7 +36,8 @@ func (o options) ladder(target State) []rung {
 func drive(ctx context.Context, op string, ctl Controller, bmc BMC, target State, o options) error {
 	return within(ctx, op, ctl, bmc, o, func(ctx context.Context, w *wait) error {
 		rungs := o.ladder(target)
-		var due time.Time // when the next command may be sent
+		var due time.Time      // when the next command may be sent
+		var graceEnd time.Time // of a shutdown that the BMC refuses for now
 		for {
 			seen, err := w.look(ctx)
 			if err != nil || seen == target {
@@ -48,9 +49,11 @@ func drive(ctx context.Context, op string, ctl Controller, bmc BMC, target State
 					if err := o.mayForce(ctx); err != nil {
 						return err
 					}
-					o.mayForce = nil
 				}
 				had, err := w.send(ctx, rungs[0].action)
+				if had && rungs[0].action == ActionOff {
+					o.mayForce = nil // after a refusal, time passes, and the check is due again
+				}
 				switch {
 				case err != nil && rungs[0].action == ActionSoftOff && len(rungs) > 1 && lifecycle.KindOf(err) == lifecycle.Invalid:
 					rungs = rungs[1:] // the BMC cannot ask the operating system; force is allowed
@@ -60,6 +63,10 @@ func drive(ctx context.Context, op string, ctl Controller, bmc BMC, target State
 					due = time.Now().Add(rungs[0].wait)
 					rungs = rungs[1:]
 					w.pause = o.first
+				case rungs[0].action == ActionSoftOff && len(rungs) > 1 && graceEnd.IsZero():
+					graceEnd = time.Now().Add(o.grace)
+				case rungs[0].action == ActionSoftOff && len(rungs) > 1 && !time.Now().Before(graceEnd):
+					rungs = rungs[1:]
 				}
 			}
 			if err := w.sleep(ctx, "to be "+string(target)); err != nil {

@@ -149,7 +149,7 @@ func (c *Chain) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
 		return ctl.SetBoot(ctx, bmc, b)
 	}, func(ctx context.Context) outcome {
 		kept, err := c.Boot(ctx, bmc)
-		return seenAs(kept.same(b), err)
+		return seenAs(kept.Matches(b), err)
 	})
 }
 

@@ -43,6 +43,9 @@ type Boot struct {
 	Device     Device
 	EFI        bool // UEFI, not legacy
 	Persistent bool // for all boots, not only the next
+	// FirmwareUnknown is set by [Controller.Boot] if the BMC does not tell the firmware. EFI is then
+	// meaningless: the machine boots with the firmware of its setup. Writes ignore the field.
+	FirmwareUnknown bool
 }
 
 // String names the override in one line: "pxe, UEFI, next boot only".
@@ -51,7 +54,10 @@ func (b Boot) String() string {
 		return "no override"
 	}
 	firmware, scope := "legacy", "next boot only"
-	if b.EFI {
+	switch {
+	case b.FirmwareUnknown:
+		firmware = "unknown firmware"
+	case b.EFI:
 		firmware = "UEFI"
 	}
 	if b.Persistent {
@@ -60,12 +66,11 @@ func (b Boot) String() string {
 	return fmt.Sprintf("%s, %s, %s", b.Device, firmware, scope)
 }
 
-// same reports whether two overrides mean the same boot. Without a device, the other fields are ignored.
-func (b Boot) same(other Boot) bool {
-	if b.Device == DeviceNone && other.Device == DeviceNone {
-		return true
-	}
-	return b == other
+// Matches reports whether b, as read from a BMC, is the wanted override. An unknown firmware matches
+// any. Without a device, the other fields are ignored.
+func (b Boot) Matches(want Boot) bool {
+	return b.Device == want.Device &&
+		(b.Device == DeviceNone || b.Persistent == want.Persistent && (b.FirmwareUnknown || b.EFI == want.EFI))
 }
 
 // BMC identifies a baseboard management controller.
@@ -87,7 +92,8 @@ func (b BMC) String() string {
 // at most one session per BMC, never send a command of Do twice by themselves, and honour the context.
 //
 // Kinds of their errors: Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and Unavailable all promise that the
-// command had no effect. Unknown means that the command was sent, and no answer came.
+// command had no effect. Precondition and Unavailable mean "not now": the verbs repeat on, off and a boot override until their
+// deadline. Unknown means that the command was sent, and no answer came.
 type Controller interface {
 	// State reads the machine's power state.
 	State(ctx context.Context, bmc BMC) (State, error)

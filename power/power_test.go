@@ -356,7 +356,9 @@ func TestSetBoot(t *testing.T) {
 		{name: "not written: an old override proves nothing", want: pxe, hook: fail(powertest.SetBoot, 2, true, lifecycle.Unavailable), writes: 3},
 		{name: "reading fails for a while", want: pxe, hook: fail(powertest.Boot, 2, false, lifecycle.Unavailable), writes: 1},
 		{name: "reading always fails", want: pxe, hook: fail(powertest.Boot, many, false, lifecycle.Unavailable), writes: 3, kind: lifecycle.Unavailable, message: "the Boot failed as told"},
-		{name: "refused", want: pxe, hook: fail(powertest.SetBoot, many, false, lifecycle.Precondition), writes: 1, kind: lifecycle.Precondition},
+		{name: "refused", want: pxe, hook: fail(powertest.SetBoot, many, false, lifecycle.Denied), writes: 1, kind: lifecycle.Denied},
+		{name: "refused for now", want: pxe, hook: fail(powertest.SetBoot, 10, false, lifecycle.Precondition), writes: 11},
+		{name: "refused for ever", want: pxe, hook: fail(powertest.SetBoot, many, false, lifecycle.Precondition), writes: -1, kind: lifecycle.Timeout, message: "the SetBoot failed as told"},
 		{name: "never reachable", want: pxe, hook: fail(powertest.SetBoot, many, false, lifecycle.Unavailable), writes: -1, kind: lifecycle.Timeout},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

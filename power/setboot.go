@@ -8,10 +8,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// SetBoot writes the boot override and reads it back. A nil error means that the BMC keeps the requested device, firmware and
+// SetBoot writes the boot override and reads it back. A nil error means that the BMC keeps the requested device, firmware (if it tells) and
 // persistence. SetBoot writes even if the BMC shows the same override already, because an old override may expire soon (after 60
 // seconds, IPMI v2.0 §28.12).
 //
+// A BMC that refuses for now, as an iLO does during the machine's self-test, is asked until the deadline.
 // If the BMC shows another override, SetBoot writes up to three times, a quiet interval apart. Then the error is Unavailable, and
 // names the override that the BMC keeps. If the BMC made an override for one boot persistent, SetBoot clears it, so that the
 // machine does not boot from the network every time. Kinds: Invalid for a device other than DeviceNone, PXE and Disk; Timeout,
@@ -33,7 +34,7 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 			case err != nil:
 				w.clear(ctx, b, kept)
 				return err
-			case kept.same(b):
+			case kept.Matches(b):
 				return nil
 			case w.sends < maxSends:
 				continue
@@ -68,16 +69,16 @@ func (w *wait) writeBoot(ctx context.Context, b Boot) (kept Boot, err error) {
 	cancel()
 	w.lastErr = err
 	switch {
-	case err != nil && refused(err):
+	case err != nil && final(err):
 		return kept, lifecycle.Wrap(err, w.op, w.bmc.String())
-	case err != nil && lifecycle.KindOf(err) == lifecycle.Unavailable:
+	case notNow(err):
 		return kept, w.sleep(ctx, want) // nothing was written, so reading back would prove nothing
 	}
 	w.sends++
 	w.pause = w.o.first
 	for end := time.Now().Add(w.o.quietOr(bootQuiet)); ; {
 		kept, err = w.readBoot(ctx)
-		if err != nil || kept.same(b) || !time.Now().Before(end) {
+		if err != nil || kept.Matches(b) || !time.Now().Before(end) {
 			return kept, err
 		}
 		if err := w.sleep(ctx, want); err != nil {
@@ -95,13 +96,8 @@ func (w *wait) readBoot(ctx context.Context) (Boot, error) {
 	switch {
 	case err == nil:
 		return kept, nil
-	case refused(err):
+	case final(err):
 		return Boot{}, lifecycle.Wrap(err, w.op, w.bmc.String())
 	}
 	return Boot{}, nil
-}
-
-// refused reports whether the BMC's refusal is final.
-func refused(err error) bool {
-	return final(err) || lifecycle.KindOf(err) == lifecycle.Precondition
 }

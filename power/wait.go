@@ -61,7 +61,7 @@ func (w *wait) send(ctx context.Context, a Action) (had bool, err error) {
 	switch {
 	case err != nil && final(err):
 		return false, lifecycle.Wrap(err, w.op, w.bmc.String())
-	case err != nil && lifecycle.KindOf(err) == lifecycle.Unavailable:
+	case notNow(err):
 		return false, nil
 	}
 	w.sends++
@@ -121,11 +121,11 @@ func final(err error) bool {
 	return false
 }
 
-// effectless reports whether err proves that the command had no effect. After any other error, the command may have taken effect.
-func effectless(err error) bool {
-	switch lifecycle.KindOf(err) {
-	case lifecycle.Unavailable, lifecycle.Precondition:
-		return true
-	}
-	return final(err)
+// notNow reports whether a command was refused because of a state of the machine or BMC that may pass.
+func notNow(err error) bool {
+	kind := lifecycle.KindOf(err)
+	return kind == lifecycle.Unavailable || kind == lifecycle.Precondition
 }
+
+// effectless reports whether err proves that the command had no effect. After any other error, the command may have taken effect.
+func effectless(err error) bool { return notNow(err) || final(err) }

@@ -53,7 +53,7 @@ type Personality struct {
 	NotImplemented []string      // answered 501: ResetTypes, or "Boot"
 	AlreadyIs409   bool          // refuses On if the machine is on, and ForceOff if it is off (Dell)
 
-	ResetTypes    []string // ResetType@Redfish.AllowableValues; nil means all except PowerCycle, which few BMCs have
+	ResetTypes    []string // ResetType@Redfish.AllowableValues; nil means all but PowerCycle and Off. Cray EX: On, ForceOff, Off
 	NoAllowable   bool     // lists no ResetTypes at all
 	HasActionInfo bool     // lists them in an ActionInfo resource (OpenBMC)
 	HasTasks      bool     // answers a reset with 202 and a task monitor
@@ -65,9 +65,31 @@ type Personality struct {
 	WeakETag         bool // sends a weak ETag, but accepts it only without W/ (like some BMCs that want If-Match)
 	WantsSettings    bool // accepts a boot override only in the @Redfish.Settings object; applied at the next reset (ASRock)
 
+	// NoMode neither shows nor takes BootSourceOverrideMode, and boots with UEFI (ironic, release note
+	// redfish-boot-mode-override-not-present-handling).
+	NoMode bool
+	// RejectsTargetNone refuses the BootSourceOverrideTarget "None" (some iLOs).
+	RejectsTargetNone bool
+	// ReadOnlySettings links a settings object that takes no boot override.
+	ReadOnlySettings bool
+	// GPUBoard lists a System before the machine that answers 503 while the machine is off, like the
+	// baseboard of NVIDIA HGX.
+	GPUBoard bool
+	// Busy refuses some requests for a while.
+	Busy Refusal
+
 	SessionOnly bool // does not support basic authentication
 	Sessions    int  // session slots; 0 means 4
 	Systems     int  // number of listed Systems; 0 means 1
+}
+
+// Refusal is a BMC's answer that means "not now". The zero Refusal refuses nothing.
+type Refusal struct {
+	Of        string        // requests whose method or body contains this text: "PATCH", `"On"`
+	For       time.Duration // from the first such request
+	Status    int           // of HTTP
+	MessageID string        // "iLO.2.37.UnableToModifyDuringSystemPOST"
+	ILO4      bool          // spells the property MessageID instead of MessageId
 }
 
 // RedfishServer is one BMC behind TLS on a TCP socket (DMTF DSP0266, Redfish Specification). A RedfishServer is safe for
@@ -85,6 +107,7 @@ type RedfishServer struct {
 	mu       sync.Mutex
 	closed   bool
 	booting  int
+	busyEnd  time.Time             // of Personality.Busy; zero before the first refusal
 	shown    int                   // of Personality.PowerStates
 	due      []dueWrite            // writes with a delayed effect
 	pending  *power.Boot           // in the settings object
@@ -103,10 +126,10 @@ type dueWrite struct {
 	do func(context.Context) error
 }
 
-// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.Roots] and [RedfishServer.Fingerprint]. Kinds of
-// errors: Invalid for a bad RedfishConfig, Unavailable if the address cannot be used.
-func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
-	const op = "fakebmc.ServeRedfish"
+// NewRedfish returns a BMC without a socket. Call its ServeHTTP, for example inside testing/synctest.
+// Errors: Invalid for a bad RedfishConfig.
+func NewRedfish(cfg RedfishConfig) (*RedfishServer, error) {
+	const op = "fakebmc.NewRedfish"
 	if err := cfg.check(op); err != nil {
 		return nil, err
 	}
@@ -114,19 +137,31 @@ func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Internal, op, cfg.BMC.String(), "make a certificate: %w", err)
 	}
-	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", cfg.Addr)
-	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, op, cfg.BMC.String(), "choose another address: %w", err)
-	}
 	s := &RedfishServer{
-		cfg: cfg, addr: l.Addr().String(), cert: cert, done: make(chan struct{}), booting: cfg.Personality.Booting,
+		cfg: cfg, cert: cert, booting: cfg.Personality.Booting,
 		sessions: map[string]string{}, tasks: map[string]bool{}, open: map[net.Conn]struct{}{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s, nil
+}
+
+// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.Roots] and [RedfishServer.Fingerprint]. Kinds of
+// errors: Invalid for a bad RedfishConfig, Unavailable if the address cannot be used.
+func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
+	s, err := NewRedfish(cfg)
+	if err != nil {
+		return nil, err
+	}
+	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", s.cfg.Addr)
+	if err != nil {
+		s.cancel()
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "fakebmc.ServeRedfish", cfg.BMC.String(), "choose another address: %w", err)
+	}
+	s.addr, s.done = l.Addr().String(), make(chan struct{})
 	s.http = &http.Server{
 		Handler: s, ErrorLog: log.New(io.Discard, "", 0), ConnState: s.connState,
 		ReadHeaderTimeout: time.Minute,
-		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{*cert}, MinVersion: tls.VersionTLS12},
+		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{*s.cert}, MinVersion: tls.VersionTLS12},
 	}
 	go func() {
 		defer close(s.done)
@@ -261,6 +296,10 @@ func (s *RedfishServer) Close() error {
 	s.closed = true
 	s.mu.Unlock()
 	s.cancel()
+	if s.http == nil {
+		s.calls.Wait()
+		return nil
+	}
 	err := s.http.Close()
 	s.calls.Wait()
 	<-s.done

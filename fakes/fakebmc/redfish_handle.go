@@ -1,6 +1,7 @@
 package fakebmc
 
 import (
+	"bytes"
 	"context"
 	"crypto/subtle"
 	"encoding/json"
@@ -21,6 +22,7 @@ const (
 	pathSystems  = "/redfish/v1/Systems"
 	pathSystem   = "/redfish/v1/Systems/1"
 	pathSettings = "/redfish/v1/Systems/1/SD"
+	pathBoard    = "/redfish/v1/Systems/HGX_Baseboard_0"
 	pathInfo     = "/redfish/v1/Systems/1/ResetActionInfo"
 	pathReset    = "/redfish/v1/Systems/1/Actions/ComputerSystem.Reset"
 	pathSessions = "/redfish/v1/SessionService/Sessions"
@@ -112,6 +114,9 @@ func (s *RedfishServer) answer(ctx context.Context, e *RedfishEvent, r *http.Req
 		a.header = http.Header{"Retry-After": {"1"}}
 		return a
 	}
+	if a, busy := s.refuseForNow(r); busy {
+		return a
+	}
 	s.settle(ctx)
 	path := strings.TrimSuffix(r.URL.Path, "/")
 	switch {
@@ -140,10 +145,46 @@ func (s *RedfishServer) answer(ctx context.Context, e *RedfishEvent, r *http.Req
 		return s.reset(ctx, e, r)
 	case path == pathSettings && s.cfg.Personality.WantsSettings:
 		return s.settings(ctx, e, r)
+	case path == pathSettings && s.cfg.Personality.ReadOnlySettings && r.Method == http.MethodGet:
+		return reply{body: object{"@odata.id": pathSettings, "Id": "SD", "Boot": object{"BootOrder": []string{"Boot0001"}}}}
+	case path == pathSettings && s.cfg.Personality.ReadOnlySettings:
+		return refuse(http.StatusBadRequest, "PropertyNotWritable", "The property is a read only property.")
+	case path == pathBoard && s.cfg.Personality.GPUBoard:
+		if state, _ := s.cfg.Backend.State(ctx, s.cfg.BMC); state != power.On {
+			return reply{status: http.StatusServiceUnavailable}
+		}
+		return reply{body: object{"@odata.id": pathBoard, "Id": "HGX_Baseboard_0", "PowerState": "On"}}
 	case strings.HasPrefix(path, pathSystems+"/"):
 		return s.system(ctx, e, r, path)
 	}
 	return refuse(http.StatusNotFound, "ResourceMissingAtURI", "The resource at the URI %s was not found.", path)
+}
+
+// refuseForNow plays Personality.Busy.
+func (s *RedfishServer) refuseForNow(r *http.Request) (a reply, busy bool) {
+	refusal := s.cfg.Personality.Busy
+	if refusal.For <= 0 {
+		return a, false
+	}
+	var body []byte
+	if r.Body != nil {
+		body, _ = io.ReadAll(io.LimitReader(r.Body, maxRequest))
+		r.Body = io.NopCloser(bytes.NewReader(body))
+	}
+	if !strings.Contains(r.Method+" "+string(body), refusal.Of) {
+		return a, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.busyEnd.IsZero() {
+		s.busyEnd = time.Now().Add(refusal.For)
+	}
+	property := "MessageId"
+	if refusal.ILO4 {
+		property = "MessageID"
+	}
+	info := []any{object{property: refusal.MessageID}}
+	return reply{status: refusal.Status, body: object{"error": object{"@Message.ExtendedInfo": info}}}, time.Now().Before(s.busyEnd)
 }
 
 func (s *RedfishServer) isBooting() bool {
@@ -222,6 +263,9 @@ func (s *RedfishServer) root() object {
 
 func (s *RedfishServer) systems() object {
 	var members []any
+	if s.cfg.Personality.GPUBoard {
+		members = append(members, object{"@odata.id": pathBoard})
+	}
 	for i := range s.cfg.Personality.Systems {
 		members = append(members, object{"@odata.id": fmt.Sprintf("%s/%d", pathSystems, i+1)})
 	}
@@ -289,6 +333,7 @@ func (s *RedfishServer) logout(name string) reply {
 var resetActions = map[string]power.Action{
 	"On": power.ActionOn, "ForceOn": power.ActionOn, "ForceOff": power.ActionOff, "GracefulShutdown": power.ActionSoftOff,
 	"ForceRestart": power.ActionReset, "PowerCycle": power.ActionCycle,
+	"Off": power.ActionSoftOff, // of Cray EX blades (OpenCHAMI/power-control, transitions.go)
 }
 
 func (s *RedfishServer) resetTypes() []string {

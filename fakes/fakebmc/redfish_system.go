@@ -55,7 +55,7 @@ func (s *RedfishServer) showSystem(ctx context.Context) reply {
 		"UUID": s.cfg.UUID, "SerialNumber": s.cfg.Serial, "PowerState": s.claim(state), "Boot": s.boot(kept),
 		"Actions": object{"#ComputerSystem.Reset": s.resetAction()},
 	}
-	if s.cfg.Personality.WantsSettings {
+	if s.cfg.Personality.WantsSettings || s.cfg.Personality.ReadOnlySettings {
 		body["@Redfish.Settings"] = object{"SettingsObject": object{"@odata.id": pathSettings}}
 	}
 	a := reply{body: body}
@@ -129,6 +129,9 @@ func (s *RedfishServer) boot(b power.Boot) object {
 	if b.EFI || s.cfg.Personality.RejectsMode {
 		out["BootSourceOverrideMode"] = "UEFI"
 	}
+	if s.cfg.Personality.NoMode {
+		delete(out, "BootSourceOverrideMode")
+	}
 	return out
 }
 
@@ -171,9 +174,11 @@ func (s *RedfishServer) patchBoot(ctx context.Context, e *RedfishEvent, r *http.
 	switch {
 	case mode != nil && p.RejectsMode:
 		return refuse(http.StatusBadRequest, "PropertyNotWritable", "The property BootSourceOverrideMode is a read only property and cannot be assigned a value.")
+	case mode != nil && p.NoMode:
+		return refuse(http.StatusBadRequest, "PropertyUnknown", "The property BootSourceOverrideMode is not in the list of valid properties.")
 	case mode == nil && p.WantsMode && enabled != nil && *enabled != "Disabled":
 		return refuse(http.StatusBadRequest, "PropertyMissing", "The property BootSourceOverrideMode is a required property.")
-	case target != nil && targets[*target] == "":
+	case target != nil && (targets[*target] == "" || *target == "None" && p.RejectsTargetNone):
 		return refuse(http.StatusBadRequest, "PropertyValueNotInList", "The BootSourceOverrideTarget is not in the list.")
 	}
 	b, err := s.nextBoot(ctx)
@@ -190,7 +195,7 @@ func (s *RedfishServer) patchBoot(ctx context.Context, e *RedfishEvent, r *http.
 	if mode != nil {
 		b.EFI = *mode == "UEFI"
 	}
-	b.EFI, b.Persistent = b.EFI || p.RejectsMode, b.Persistent || p.OnceIsContinuous
+	b.EFI, b.Persistent = b.EFI || p.RejectsMode || p.NoMode, b.Persistent || p.OnceIsContinuous
 	if off {
 		b = power.Boot{Device: power.DeviceNone}
 	}

@@ -228,7 +228,7 @@ func (s suite) bootRoundTrip(want power.Boot) {
 			s.Errorf("Boot after SetBoot(%v): %v", want, err)
 			return
 		}
-		if got == want || got.Device == power.DeviceNone && want.Device == power.DeviceNone {
+		if got.Matches(want) {
 			return
 		}
 		if time.Now().After(end) {

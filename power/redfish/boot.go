@@ -2,6 +2,7 @@ package redfish
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -32,46 +33,57 @@ func (c *Controller) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error
 // boot finds the override for the next boot. The settings object is read first if it has accepted an override before; otherwise
 // only if the System has none.
 func (t *talk) boot(ctx context.Context, m resource) (power.Boot, error) {
-	own, ok := decode(m.object)
-	settings := settingsOf(m)
-	if settings == "" || !t.settings && own.Device != power.DeviceNone {
-		if !ok {
-			return own, t.errorf(lifecycle.Invalid, "the BMC at %s has no boot override: use another transport", t.addr)
+	shown := m.object.object("Boot")
+	own, _ := decode(shown)
+	if settings := settingsOf(m); settings != "" && (t.settings || own.Device == power.DeviceNone) {
+		pending, err := t.linked(ctx, settings)
+		if err != nil && !isAbsent(err) {
+			return own, err
 		}
-		return own, nil
+		shown = overlay(shown, pending.object.object("Boot"))
 	}
-	pending, err := t.linked(ctx, settings)
-	kind := lifecycle.KindOf(err)
-	switch {
-	case kind == lifecycle.NotFound || kind == lifecycle.Invalid:
-	case err != nil:
-		return own, err
-	default:
-		if waiting, has := decode(pending.object); has {
-			return waiting, nil
-		}
-	}
+	kept, ok := decode(shown)
 	if !ok {
-		return own, t.errorf(lifecycle.Invalid, "the BMC at %s has no boot override: use another transport", t.addr)
+		return kept, t.errorf(lifecycle.Invalid, "the BMC at %s has no boot override: use another transport", t.addr)
 	}
-	return own, nil
+	return kept, nil
+}
+
+// overlay applies a settings object, which may list only the properties that are about to change.
+func overlay(current, pending object) object {
+	next := object{}
+	maps.Copy(next, current)
+	for name, value := range pending {
+		if value != nil || current[name] == nil {
+			next[name] = value
+		}
+	}
+	return next
+}
+
+// isAbsent reports whether a read failed because the BMC lacks the resource that it links to.
+func isAbsent(err error) bool {
+	kind := lifecycle.KindOf(err)
+	return kind == lifecycle.NotFound || kind == lifecycle.Invalid
 }
 
 func settingsOf(m resource) string {
 	return m.object.object("@Redfish.Settings").object("SettingsObject").text("@odata.id")
 }
 
-// decode reads an override; ok is false if there is none.
-func decode(o object) (b power.Boot, ok bool) {
-	none := power.Boot{Device: power.DeviceNone}
-	boot := o.object("Boot")
-	_, has := boot["BootSourceOverrideTarget"]
+// decode reads the property Boot; ok is false if that does not tell whether there is an override.
+func decode(boot object) (b power.Boot, ok bool) {
+	_, hasTarget := boot["BootSourceOverrideTarget"]
+	_, hasEnabled := boot["BootSourceOverrideEnabled"]
 	target, enabled := boot.text("BootSourceOverrideTarget"), boot.text("BootSourceOverrideEnabled")
 	if target == "" || target == "None" || enabled != "Once" && enabled != "Continuous" {
-		return none, has
+		return power.Boot{Device: power.DeviceNone}, hasTarget && (hasEnabled || target == "None")
 	}
-	b = power.Boot{Device: power.Device(strings.ToLower(line(target))), EFI: boot.text("BootSourceOverrideMode") == "UEFI",
-		Persistent: enabled == "Continuous"}
+	mode := boot.text("BootSourceOverrideMode")
+	b = power.Boot{
+		Device: power.Device(strings.ToLower(line(target))), Persistent: enabled == "Continuous",
+		EFI: mode == "UEFI", FirmwareUnknown: mode == "",
+	}
 	for device, word := range targets {
 		if word == target {
 			b.Device = device
@@ -173,7 +185,7 @@ func (t *talk) ladder(ctx context.Context, m resource, b power.Boot) error {
 			default:
 				return err
 			}
-			if t.shows(ctx, p, b) {
+			if t.shows(ctx, m, p, b) {
 				t.settings = p.settings
 				return nil
 			}
@@ -187,10 +199,10 @@ func (t *talk) ladder(ctx context.Context, m resource, b power.Boot) error {
 }
 
 // shows reports whether the override can be read back.
-func (t *talk) shows(ctx context.Context, p place, b power.Boot) bool {
+func (t *talk) shows(ctx context.Context, m resource, p place, b power.Boot) bool {
 	r, err := t.resource(ctx, p.path)
-	kept, ok := decode(r.object)
-	return err == nil && ok && (kept == b || kept.Device == power.DeviceNone && b.Device == power.DeviceNone)
+	kept, ok := decode(overlay(m.object.object("Boot"), r.object.object("Boot")))
+	return err == nil && ok && kept.Matches(b)
 }
 
 // patch writes an override, with an ETag if the BMC requires one (DSP0266, ETags).
@@ -215,5 +227,6 @@ func (t *talk) patch(ctx context.Context, path string, o override) error {
 }
 
 func insists(a answer) bool {
-	return a.status == http.StatusPreconditionFailed || a.status == http.StatusPreconditionRequired
+	return a.status == http.StatusPreconditionFailed || a.status == http.StatusPreconditionRequired ||
+		a.status == http.StatusBadRequest && a.has("PreconditionRequired", "HeaderMissing")
 }

@@ -20,7 +20,7 @@ const taskTimeout = 3 * time.Second
 var resetTypes = map[power.Action][]string{
 	power.ActionOn:      {"On", "ForceOn"},
 	power.ActionOff:     {"ForceOff"},
-	power.ActionSoftOff: {"GracefulShutdown"},
+	power.ActionSoftOff: {"GracefulShutdown", "Off"}, // Cray EX blades, as in OpenCHAMI/power-control
 	power.ActionCycle:   {"PowerCycle"},
 	power.ActionReset:   {"ForceRestart"},
 }
@@ -98,6 +98,9 @@ func (t *talk) resetAction(ctx context.Context, m resource, a power.Action, word
 // actionInfo reads the supported ResetTypes from the ActionInfo resource, which some BMCs use.
 func (t *talk) actionInfo(ctx context.Context, link string) (listed []string, known bool, err error) {
 	info, err := t.linked(ctx, link)
+	if lifecycle.KindOf(err) == lifecycle.NotFound {
+		return nil, false, nil
+	}
 	if err != nil {
 		return nil, false, err
 	}

@@ -26,11 +26,15 @@
 //	BMC                                       what SetBoot does
 //	follows the standard                      PATCH of the System with target, firmware and persistence
 //	refuses BootSourceOverrideMode (HPE)      without it; Boot shows the firmware that the BMC claims
+//	has no BootSourceOverrideMode             without it; Boot sets FirmwareUnknown
+//	refuses the target None (iLO)             clears the override by Disabled alone
 //	wants If-Match (428, 412)                 with the ETag, and without W/ where it takes that only
 //	keeps overrides in @Redfish.Settings      PATCH of that object, which Boot reads (ASRock)
 //	keeps Once as Continuous (sushy-emulator) nothing: power.SetBoot says what is kept, or power.Fallback goes on
 //	has no such target, or 501                nothing: Invalid, so that power.Fallback goes on
 //
-// A reset type that the BMC does not list is Invalid, and is not sent. An override without a firmware mode counts as legacy.
+// A reset type that the BMC does not list is Invalid, and is not sent. An absent property or an empty list means unknown.
+// "Off" is the clean shutdown of a BMC without GracefulShutdown (Cray EX blades). Answers that mean "not now", such as
+// an iLO's during the self-test, are Precondition or Unavailable whatever their status, and the verbs of package power wait.
 // Package fakes/fakebmc simulates BMCs with all these differences.
 package redfish

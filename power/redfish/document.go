@@ -109,19 +109,22 @@ func (o object) text(name string) string {
 	return v
 }
 
-// texts returns the strings in the array of that name; known is false if there is no such array.
+// texts returns the strings in the array of that name; known is false if there are none.
 func (o object) texts(name string) (all []string, known bool) {
-	list, known := o[name].([]any)
+	list, _ := o[name].([]any)
 	for _, v := range list {
 		if s, ok := v.(string); ok {
 			all = append(all, s)
 		}
 	}
-	return all, known
+	return all, len(all) > 0
 }
 
-// objects returns the objects in the array of that name.
+// objects returns the objects in the array of that name. A lone object counts as an array of one.
 func (o object) objects(name string) (all []object) {
+	if lone := o.object(name); lone != nil {
+		return []object{lone}
+	}
 	list, _ := o[name].([]any)
 	for _, v := range list {
 		if m, ok := v.(object); ok {

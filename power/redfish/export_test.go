@@ -11,7 +11,7 @@ func Decode(body []byte) (b power.Boot, state power.State, ok bool) {
 	if err != nil {
 		return b, "", false
 	}
-	b, ok = decode(o)
+	b, ok = decode(o.object("Boot"))
 	return b, stateOf(o), ok
 }
 

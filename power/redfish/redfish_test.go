@@ -146,6 +146,7 @@ func TestConformance(t *testing.T) {
 		{name: "wants the settings object", personality: fakebmc.Personality{WantsSettings: true}},
 		{name: "settings object and If-Match", personality: fakebmc.Personality{WantsSettings: true, WantsIfMatch: true}},
 		{name: "wants the mode", personality: fakebmc.Personality{WantsMode: true}},
+		{name: "no mode", personality: fakebmc.Personality{NoMode: true}},
 		{name: "tasks", personality: fakebmc.Personality{HasTasks: true}},
 		{name: "ActionInfo", personality: fakebmc.Personality{HasActionInfo: true}},
 		{name: "lists no reset types", personality: fakebmc.Personality{NoAllowable: true}},

@@ -2,6 +2,7 @@ package redfish
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
@@ -248,6 +249,9 @@ func advice(kind lifecycle.Kind) string {
 
 // kind returns the error kind of a status, for a read or for a command. Some statuses leave open whether a command was executed.
 func (a answer) kind(command bool) lifecycle.Kind {
+	if kind := a.notNow(); kind != "" {
+		return kind
+	}
 	switch a.status {
 	case http.StatusUnauthorized:
 		return lifecycle.Unauthenticated
@@ -256,7 +260,7 @@ func (a answer) kind(command bool) lifecycle.Kind {
 	case http.StatusNotFound, http.StatusGone:
 		return lifecycle.NotFound
 	case http.StatusConflict:
-		return lifecycle.Precondition // "the current state of the resource": Dell, of a machine that is on already
+		return lifecycle.Precondition // "the current state of the resource": iDRAC 10 for a minute after a power-off
 	case http.StatusPreconditionFailed, http.StatusLocked, http.StatusPreconditionRequired:
 		return lifecycle.Conflict
 	case http.StatusTooManyRequests, http.StatusRequestTimeout:
@@ -274,14 +278,15 @@ func (a answer) kind(command bool) lifecycle.Kind {
 		return lifecycle.Unknown
 	case a.status >= 500:
 		return lifecycle.Unavailable
-	case a.has("InvalidOperationForSystemState", "ChassisPowerStateOnRequired", "ChassisPowerStateOffRequired"):
-		return lifecycle.Precondition
 	}
 	return lifecycle.Invalid
 }
 
 // message is an entry of a Redfish error (DSP0266, Error responses).
 type message struct{ id, text string }
+
+// key returns the ID without its registry and version.
+func (m message) key() string { return m.id[strings.LastIndex(m.id, ".")+1:] }
 
 // messages returns what a BMC says in an error.
 func (a answer) messages() (all []message) {
@@ -291,10 +296,10 @@ func (a answer) messages() (all []message) {
 	}
 	list := o.object("error").objects("@Message.ExtendedInfo")
 	if len(list) == 0 {
-		list = o.objects("@Message.ExtendedInfo") // beside "error" in older firmware
+		list = append(o.objects("@Message.ExtendedInfo"), o.objects("Messages")...) // older firmware
 	}
 	for _, m := range list {
-		all = append(all, message{m.text("MessageId"), m.text("Message")})
+		all = append(all, message{cmp.Or(m.text("MessageId"), m.text("MessageID")), m.text("Message")}) // iLO 4: ID
 	}
 	if e := o.object("error"); len(all) == 0 && (e.text("code") != "" || e.text("message") != "") {
 		all = append(all, message{e.text("code"), e.text("message")})
@@ -305,7 +310,7 @@ func (a answer) messages() (all []message) {
 // has reports whether one of the messages has one of these IDs, in any registry.
 func (a answer) has(ids ...string) bool {
 	for _, m := range a.messages() {
-		if slices.Contains(ids, m.id[strings.LastIndex(m.id, ".")+1:]) {
+		if slices.Contains(ids, m.key()) {
 			return true
 		}
 	}

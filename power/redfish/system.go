@@ -1,10 +1,12 @@
 package redfish
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -65,21 +67,40 @@ func (t *talk) machine(ctx context.Context) (resource, error) {
 	if len(members) == 0 {
 		return resource{}, t.errorf(lifecycle.Unavailable, "the BMC at %s lists no System: wait until it has started, or look at its event log", t.addr)
 	}
+	return t.selectSystem(ctx, members)
+}
+
+// selectSystem finds the machine among the members of Systems. Other members need not answer: a
+// GPU baseboard is a System too, and is silent while the machine is off.
+func (t *talk) selectSystem(ctx context.Context, members []object) (resource, error) {
 	var others []string
-	for _, m := range members[:min(len(members), maxSystems)] {
+	var unread error
+	for i, m := range members[:min(len(members), maxSystems)] {
 		path, err := local(m.text("@odata.id"), t.addr)
 		if err != nil {
 			return resource{}, t.errorf(lifecycle.Invalid, "%w", err)
 		}
-		r, err := t.resource(ctx, path)
-		if err != nil {
-			return resource{}, err
+		limit := t.cfg.Timeout
+		if end, ok := ctx.Deadline(); ok && i < len(members)-1 {
+			limit = time.Until(end) / 2 // leaves time for the members after one that hangs
 		}
-		if len(members) == 1 || t.wanted(r.object) {
+		reading, cancel := context.WithTimeout(ctx, limit)
+		r, err := t.resource(reading, path)
+		cancel()
+		switch {
+		case err == nil && (len(members) == 1 || t.wanted(r.object)):
 			t.system = path
 			return t.checked(r, nil)
+		case err == nil:
+			others = append(others, describe(r.object))
+		case len(members) == 1 || lifecycle.KindOf(err) == lifecycle.Unauthenticated:
+			return resource{}, err
+		default:
+			others, unread = append(others, line(path)+" cannot be read"), cmp.Or(unread, err)
 		}
-		others = append(others, describe(r.object))
+	}
+	if unread != nil && t.cfg.Systems[t.name] != "" {
+		return resource{}, unread // that member may be the machine
 	}
 	return resource{}, t.errorf(lifecycle.Invalid, "the BMC at %s has %d systems: set Config.Systems of %s to the UUID or serial number of one: %s",
 		t.addr, len(members), t.name, strings.Join(others, "; "))

@@ -184,7 +184,7 @@ func (t *talk) login(ctx context.Context) error {
 	case err != nil:
 		return t.unanswered(ctx, "open a session", err)
 	case a.status == http.StatusUnauthorized || a.status == http.StatusForbidden ||
-		a.status == http.StatusBadRequest && !a.full():
+		a.status == http.StatusBadRequest && !a.full() && a.notNow() == "":
 		return t.stranger(a)
 	case a.status < 200 || a.status > 299 || a.full():
 		return t.errorf(lifecycle.Unavailable, "the BMC at %s opens no session (%d)%s: close a session that nobody uses, or wait for one to expire",

@@ -108,7 +108,7 @@ func (b BMC) NetworkBootStep(before step.Check) lifecycle.Step {
 		Help:    "Check that the BMC answers, and that its account may control the machine.",
 		Done: func(ctx context.Context) (bool, error) {
 			got, err := b.Power.Boot(ctx, b.Address())
-			return err == nil && got == power.Boot{Device: power.PXE, EFI: true}, err
+			return err == nil && got.Matches(power.Boot{Device: power.PXE, EFI: true}), err
 		},
 		Before: before,
 		Do:     func(ctx context.Context) error { return b.bootOnceFrom(ctx, power.PXE) },

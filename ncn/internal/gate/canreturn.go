@@ -297,6 +297,7 @@ func TryBootOverride(ctx context.Context, ctl power.Controller, bmc power.BMC, o
 		return fmt.Errorf(unusableBMC, err)
 	}
 	// An interrupted try may have left pxe, and other devices cannot be written.
+	earlier.EFI, earlier.FirmwareUnknown = earlier.EFI || earlier.FirmwareUnknown, false
 	if earlier == pxe || earlier.Device != power.PXE && earlier.Device != power.Disk {
 		earlier = power.Boot{Device: power.DeviceNone}
 	}

@@ -1,0 +1,44 @@
+package redfish
+
+import (
+	"net/http"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// notNowMessages are the refusals that had no effect, and pass with time, by the last part of their
+// message ID. Precondition is about the machine, Unavailable about the BMC. The status does not
+// tell them from final refusals (400) or from failures with an unknown outcome (500).
+var notNowMessages = map[string]lifecycle.Kind{
+	// DMTF's Base registry (DSP8011).
+	"ChassisPowerStateOnRequired":   lifecycle.Precondition,
+	"ChassisPowerStateOffRequired":  lifecycle.Precondition,
+	"ResourceInStandby":             lifecycle.Precondition,
+	"ResourceInUse":                 lifecycle.Precondition,
+	"ServiceShuttingDown":           lifecycle.Unavailable,
+	"ServiceTemporarilyUnavailable": lifecycle.Unavailable,
+
+	// HPE iLO.
+	"InvalidOperationForSystemState": lifecycle.Precondition, // after a power-off; sushy, connector.py
+	"UnableToModifyDuringSystemPOST": lifecycle.Precondition, // ironic, redfish/management.py
+	"ResourceNotReadyRetry":          lifecycle.Unavailable,  // iLO's registry
+
+	// Dell iDRAC.
+	"ActionParameterValueConflict": lifecycle.Precondition, // after a power-off; ironic, redfish/power.py
+	"SYS518":                       lifecycle.Unavailable,  // sushy, connector.py
+	"SWC0700":                      lifecycle.Unavailable,  // also for reads; quadsproject/badfish, issue 129
+	"RAC0508":                      lifecycle.Unavailable,  // microsoft/lisa, pull request 4421
+}
+
+// notNow returns the kind of an answer in notNowMessages, or "".
+func (a answer) notNow() lifecycle.Kind {
+	if a.status == http.StatusUnauthorized || a.status == http.StatusLocked {
+		return "" // a retry could lock the user out; a lock has an owner
+	}
+	for _, m := range a.messages() {
+		if kind := notNowMessages[m.key()]; kind != "" {
+			return kind
+		}
+	}
+	return ""
+}

@@ -1,0 +1,179 @@
+package redfish_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/fakebmc"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/powertest"
+	"github.com/ncnkit/lifecycle/power/redfish"
+)
+
+var pxe = power.Boot{Device: power.PXE, EFI: true}
+
+// vendor is a BMC without a network, for tests in testing/synctest.
+type vendor struct {
+	*fakebmc.RedfishServer
+	bmc   power.BMC
+	hangs string // a path that never answers
+}
+
+func newVendor(t *testing.T, backend power.Controller, bmc power.BMC, p fakebmc.Personality) *vendor {
+	t.Helper()
+	srv, err := fakebmc.NewRedfish(fakebmc.RedfishConfig{
+		BMC: bmc, Backend: backend, Username: user, Password: lifecycle.NewSecret(password), Personality: p,
+	})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, srv.Close()) })
+	return &vendor{RedfishServer: srv, bmc: bmc}
+}
+
+func (v *vendor) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Path == v.hangs {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	w := httptest.NewRecorder()
+	v.ServeHTTP(w, r.Clone(r.Context()))
+	return w.Result(), nil
+}
+
+// client returns a Controller that has not talked to the BMC yet, like that of a new process.
+func (v *vendor) client() power.Controller {
+	return redfish.New(redfish.Config{
+		HTTP: &http.Client{Transport: v}, Systems: map[string]string{v.bmc.Name: v.UUID()}, Credentials: &vault{},
+	})
+}
+
+// withVendor runs f with a running machine behind such a BMC.
+func withVendor(t *testing.T, p fakebmc.Personality, f func(*testing.T, *vendor, *powertest.Machine)) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &powertest.Machine{Initial: power.On}
+		f(t, newVendor(t, m, power.BMC{Name: name, Host: "10.1.0.7"}, p), m)
+	})
+}
+
+func busy(of string, status int, id string) fakebmc.Personality {
+	return fakebmc.Personality{Busy: fakebmc.Refusal{Of: of, For: 90 * time.Second, Status: status, MessageID: id}}
+}
+
+func TestRebuildBehindVendors(t *testing.T) {
+	ilo4 := busy(`"On"`, 400, "iLO.0.10.InvalidOperationForSystemState")
+	ilo4.Busy.ILO4 = true
+	for name, p := range map[string]fakebmc.Personality{
+		"control":                    {},
+		"no firmware mode":           {NoMode: true},
+		"iLO 4 not ready after off":  ilo4,
+		"iLO 5 not ready after off":  busy(`"On"`, 400, "iLO.2.15.InvalidOperationForSystemState"),
+		"iDRAC 9 not ready":          busy(`"On"`, 500, "IDRAC.2.7.SYS518"),
+		"iDRAC 10 conflict":          busy(`"On"`, 409, "Base.1.18.ActionParameterValueConflict"),
+		"iDRAC 10 settings only":     {WantsSettings: true},
+		"settings take no overrides": {ReadOnlySettings: true},
+		"wants If-Match":             {WantsIfMatch: true},
+		"no target None":             {RejectsTargetNone: true},
+		"GPU board":                  {GPUBoard: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				// The invariants of NewCluster cannot see an override that waits in a settings object.
+				w := fakes.New(fakes.Layout{Workers: 3})
+				if !p.WantsSettings {
+					w = fakes.NewCluster(t, fakes.Layout{Workers: 3})
+				}
+				m, site := w.Machine("ncn-w001"), w.Site()
+				site.Power = newVendor(t, w.Power(), power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}, p).client()
+				require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker))
+			})
+		})
+	}
+}
+
+// An iLO takes no override while the machine tests itself, and other BMCs have such times too.
+func TestOverrideWaitsForPOST(t *testing.T) {
+	for _, p := range []fakebmc.Personality{
+		busy("PATCH", 400, "iLO.2.37.UnableToModifyDuringSystemPOST"), busy("PATCH", 400, "Base.1.18.ResourceInStandby"),
+		busy("PATCH", 500, "IDRAC.2.7.SYS518"), busy("PATCH", 409, "Vendor.1.0.Unlisted"), busy("", 400, "IDRAC.1.6.SWC0700"),
+	} {
+		withVendor(t, p, func(t *testing.T, v *vendor, m *powertest.Machine) {
+			require.NoError(t, power.SetBoot(t.Context(), v.client(), v.bmc, pxe), p.Busy.MessageID)
+			kept, err := m.Boot(t.Context(), v.bmc)
+			require.NoError(t, err)
+			require.Equal(t, pxe, kept)
+		})
+	}
+	withVendor(t, busy("PATCH", 400, "Base.1.8.PropertyUnknown"), func(t *testing.T, v *vendor, _ *powertest.Machine) {
+		require.ErrorIs(t, power.SetBoot(t.Context(), v.client(), v.bmc, pxe), lifecycle.Invalid, "other refusals are final")
+	})
+}
+
+// A shutdown that the BMC keeps refusing gives way to force after the grace period, and not before.
+func TestRefusedShutdownIsForced(t *testing.T) {
+	p := busy("GracefulShutdown", 400, "iLO.2.15.InvalidOperationForSystemState")
+	withVendor(t, p, func(t *testing.T, v *vendor, m *powertest.Machine) {
+		began := time.Now()
+		require.NoError(t, power.TurnOff(t.Context(), v.client(), v.bmc, power.WithSoftFirst(time.Minute)))
+		require.Equal(t, acts(power.ActionOff), m.Actions())
+		require.Greater(t, time.Since(began), time.Minute)
+	})
+}
+
+// A new process turns a machine on whose GPU board does not answer.
+func TestSilentGPUBoard(t *testing.T) {
+	for _, hangs := range []string{"", "/redfish/v1/Systems/HGX_Baseboard_0"} {
+		withVendor(t, fakebmc.Personality{GPUBoard: true}, func(t *testing.T, v *vendor, _ *powertest.Machine) {
+			require.NoError(t, power.TurnOff(t.Context(), v.client(), v.bmc))
+			v.hangs = hangs
+			require.NoError(t, power.TurnOn(t.Context(), v.client(), v.bmc))
+		})
+	}
+	withVendor(t, fakebmc.Personality{GPUBoard: true}, func(t *testing.T, v *vendor, _ *powertest.Machine) {
+		v.hangs = "/redfish/v1/Systems/1"
+		_, err := v.client().State(t.Context(), v.bmc)
+		require.ErrorIs(t, err, lifecycle.Unavailable, "the board does not stand in for a silent machine")
+	})
+}
+
+func TestClearWithoutTargetNone(t *testing.T) {
+	withVendor(t, fakebmc.Personality{RejectsTargetNone: true}, func(t *testing.T, v *vendor, _ *powertest.Machine) {
+		require.NoError(t, power.SetBoot(t.Context(), v.client(), v.bmc, pxe))
+		require.NoError(t, power.SetBoot(t.Context(), v.client(), v.bmc, power.Boot{Device: power.DeviceNone}))
+	})
+}
+
+// Cray EX blades call the clean shutdown "Off".
+func TestBladeShutsDownCleanly(t *testing.T) {
+	blade := fakebmc.Personality{ResetTypes: []string{"On", "ForceOff", "Off"}}
+	withVendor(t, blade, func(t *testing.T, v *vendor, m *powertest.Machine) {
+		require.NoError(t, power.TurnOff(t.Context(), v.client(), v.bmc, power.WithSoftFirst(time.Minute)))
+		require.Equal(t, acts(power.ActionSoftOff), m.Actions())
+	})
+}
+
+func TestAbsentPropertyIsUnknown(t *testing.T) {
+	const enabled, target = `"BootSourceOverrideEnabled":"Once"`, `"BootSourceOverrideTarget":"Pxe"`
+	for boot, want := range map[string]bool{
+		enabled + "," + target: true,
+		enabled + "," + target + `,"BootSourceOverrideMode":null`:     true,
+		enabled + "," + target + `,"BootSourceOverrideMode":"Legacy"`: false,
+	} {
+		kept, _, ok := redfish.Decode([]byte(`{"Boot":{` + boot + `}}`))
+		require.True(t, ok, boot)
+		require.Equal(t, want, kept.Matches(pxe), boot)
+	}
+	_, _, ok := redfish.Decode([]byte(`{"Boot":{` + target + `}}`))
+	require.False(t, ok, "the override may or may not be enabled")
+
+	withVendor(t, fakebmc.Personality{ResetTypes: []string{}}, func(t *testing.T, v *vendor, _ *powertest.Machine) {
+		require.ErrorContains(t, v.client().Do(t.Context(), v.bmc, power.ActionOff), "400", "an empty list forbids nothing: the BMC decides")
+	})
+}
