@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/journal/etcdjournal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
@@ -182,8 +183,16 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	add(s.File.Encrypt != nil, "backup key", "encrypt, secrets", func(ctx context.Context) error {
 		return errorOf(n.Credentials.Credential(ctx, "age"))
 	})
-	add(true, "journal", "journal", func(ctx context.Context) error {
+	add(true, "journal", "journal, journalEtcd", func(ctx context.Context) error {
 		return errorOf(s.Journal.Find(ctx, lifecycle.Query{Open: true}))
+	})
+	shared, isEtcd := s.Journal.(*etcdjournal.Journal)
+	add(isEtcd, "journal quota", "keep", func(ctx context.Context) error {
+		size, quota, err := shared.Usage(ctx)
+		if err == nil && size > quota/2 {
+			err = lifecycle.Precondition.Errorf("etcd uses %d of %d MiB; compact and defragment it", size>>20, quota>>20)
+		}
+		return err
 	})
 	return checks
 }

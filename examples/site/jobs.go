@@ -40,6 +40,7 @@ func NewJobs(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *jo
 // Jobs returns the jobs of the site's journal. Their records and runs get the options.
 func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 	jobs := NewJobs(s.NCN, s.Compute, s.File.Maintenance.config(s.tls))
+	jobs.Poll = s.File.servePoll()
 	jobs.Keep = cmp.Or(s.File.Keep.Duration, DefaultKeep)
 	return jobs.With(opts...)
 }

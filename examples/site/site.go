@@ -28,7 +28,6 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -51,9 +50,10 @@ type File struct {
 	Etcd        []string        `json:"etcd,omitempty"`        // client URLs of the masters' etcd; needed for masters with a gateway
 	Slurm       string          `json:"slurm,omitempty"`       // node that runs scontrol; needed for BOS. Default: this machine
 	SSH         SSH             `json:"ssh"`
-	Backups     string          `json:"backups"`      // directory; not with s3
-	S3          *S3             `json:"s3,omitempty"` // where backups are kept instead
-	Journal     string          `json:"journal"`      // directory
+	Backups     string          `json:"backups"`           // directory; not with s3
+	S3          *S3             `json:"s3,omitempty"`      // where backups are kept instead
+	Journal     string          `json:"journal,omitempty"` // directory; not with journalEtcd
+	JournalEtcd *JournalEtcd    `json:"journalEtcd,omitempty"`
 	BMCs        BMCs            `json:"bmcs,omitzero"`
 	Inventory   Inventory       `json:"inventory,omitempty"` // instead of gateway
 	Nodes       map[string]Node `json:"nodes,omitempty"`
@@ -71,7 +71,7 @@ type File struct {
 
 	// A credential is looked up in Credentials, Secrets, Vault and SCSD, in this order. The next
 	// source is asked only if one lacks the name. The names are "token" (client and secret for the
-	// gateway), "bmc/<xname>", "s3", "age", "vault", "switch-admin", and those of package etcdv3.
+	// gateway), "bmc/<xname>", "s3", "age", "vault", "switch-admin", and those of etcdv3 and etcdjournal.
 	Secrets map[string]Secret `json:"secrets,omitempty"` // by the credential's name
 	Vault   *Vault            `json:"vault,omitempty"`   // for BMCs
 	SCSD    bool              `json:"scsd,omitempty"`    // ask SCSD at the gateway for BMCs
@@ -108,7 +108,7 @@ type Site struct {
 	File    File
 	NCN     *ncn.Site
 	Compute crus.Session // transports for upgrades of compute nodes
-	Journal *journal.Dir
+	Journal lifecycle.Journal
 	S3      *s3store.Store // nil unless backups are kept in a bucket
 	HTTP    *http.Client   // trusts File.CA
 
@@ -213,9 +213,7 @@ func (f *File) check() error {
 	if f.Cluster == "" {
 		wrong.add("cluster is missing: want the cluster's name")
 	}
-	if f.Journal == "" {
-		wrong.add("journal is missing: want a directory")
-	}
+	f.checkJournal(&wrong)
 	if !f.HasKubernetes() && !f.isComputeOnly() {
 		wrong.add("kubeconfig is missing: want a file, or inCluster: true")
 	}
@@ -248,14 +246,15 @@ func (f *File) HasKubernetes() bool { return f.Kubeconfig != "" || f.InCluster }
 
 // assemble makes the transports that the file names. The others stay nil.
 func (f File) assemble() (*Site, error) {
-	s := &Site{File: f, Journal: journal.NewDir(f.Journal)}
+	s := &Site{File: f}
 	bmcRoots, err := s.loadAuthorities()
 	if err != nil {
 		return nil, err
 	}
 	api := kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig, Context: f.KubeContext, InCluster: f.InCluster})
 	secrets, tokens := f.newCredentials(api, s.HTTP)
-	s.tokens, s.exec = tokens, f.SSH.newRunner(secrets)
+	journal, hostKeys := f.newJournal(secrets)
+	s.Journal, s.tokens, s.exec = journal, tokens, f.SSH.newRunner(secrets, hostKeys)
 	s.NCN = &ncn.Site{
 		Exec:     s.exec,
 		HostKeys: f.SSH.HostKeys,
@@ -306,5 +305,5 @@ func (s *Site) addCrayServices() {
 // Close closes the connections of the site.
 func (s *Site) Close() error {
 	s.HTTP.CloseIdleConnections()
-	return errors.Join(s.exec.Close())
+	return errors.Join(s.exec.Close(), s.closeJournal())
 }

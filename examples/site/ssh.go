@@ -43,10 +43,10 @@ func (f *File) checkSSH(wrong *faults) {
 	}
 }
 
-func (s SSH) newRunner(secrets lifecycle.Credentials) *sshrun.Runner {
+func (s SSH) newRunner(secrets lifecycle.Credentials, hostKeys sshrun.HostKeyStore) *sshrun.Runner {
 	cfg := sshrun.Config{
 		User: s.User, Sudo: s.Sudo, KeyFile: s.Key, CertificateFile: s.Certificate, KnownHosts: s.KnownHosts,
-		ProxyJump: s.ProxyJump, Port: s.Port, Timeout: s.Timeout.Duration,
+		ProxyJump: s.ProxyJump, Port: s.Port, Timeout: s.Timeout.Duration, SharedKeys: hostKeys,
 	}
 	if s.Agent {
 		cfg.AgentSocket = os.Getenv("SSH_AUTH_SOCK")

@@ -1,0 +1,70 @@
+package site
+
+import (
+	"cmp"
+	"io"
+	"net/url"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/journal/etcdjournal"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
+)
+
+// JournalEtcd is the etcd that several controllers share as their journal: see docs/controllers.md.
+// https URLs need the credentials "journal-client" and "journal-ca".
+type JournalEtcd struct {
+	Endpoints []string `json:"endpoints"`        // client URLs of all members
+	Prefix    string   `json:"prefix,omitempty"` // of all keys. Default: /lifecycle/<cluster>/
+	Lease     Duration `json:"lease,omitzero"`   // after which a silent controller loses its jobs. Default: 15s
+}
+
+func (f *File) journalEtcdConfig(secrets lifecycle.Credentials) etcdjournal.Config {
+	e := f.JournalEtcd
+	return etcdjournal.Config{
+		Endpoints: e.Endpoints, Lease: e.Lease.Duration, Credentials: secrets,
+		Prefix: cmp.Or(e.Prefix, etcdjournal.DefaultPrefix+url.PathEscape(f.Cluster)+"/"),
+	}
+}
+
+func (f *File) checkJournal(wrong *faults) {
+	switch {
+	case f.JournalEtcd == nil && f.Journal == "":
+		wrong.add("journal is missing: want a directory")
+	case f.JournalEtcd == nil:
+	case f.Journal != "":
+		wrong.add("set journal or journalEtcd, not both")
+	default:
+		if err := f.journalEtcdConfig(nil).Check(); err != nil {
+			wrong.add("journalEtcd: %v", err)
+		}
+	}
+}
+
+// newJournal returns the journal, and for etcd also the store of the host keys.
+func (f *File) newJournal(secrets lifecycle.Credentials) (lifecycle.Journal, sshrun.HostKeyStore) {
+	if f.JournalEtcd == nil {
+		return journal.NewDir(f.Journal), nil
+	}
+	j := etcdjournal.New(f.journalEtcdConfig(secrets))
+	return j, j
+}
+
+// servePoll returns the polling interval of jobs. With etcd it is at most half a lease time, so that
+// a takeover takes less than two.
+func (f *File) servePoll() time.Duration {
+	poll := cmp.Or(f.Poll.Duration, rollout.DefaultPoll)
+	if f.JournalEtcd == nil {
+		return poll
+	}
+	return min(poll, cmp.Or(f.JournalEtcd.Lease.Duration, etcdjournal.DefaultLease)/2)
+}
+
+func (s *Site) closeJournal() error {
+	if j, ok := s.Journal.(io.Closer); ok {
+		return j.Close()
+	}
+	return nil
+}
