@@ -10,7 +10,7 @@ TESTFLAGS ?= -v
 # The documents of real systems that some tests read; unset, those tests skip by name.
 export LIFECYCLE_SHARED
 
-.PHONY: demo demo-quick test seeds mutants sim itest vm vm-mutants cluster lint tidy tidy-check bench fuzz
+.PHONY: demo demo-quick page test seeds mutants sim itest vm vm-mutants cluster lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a cluster on loopback, and look at what was left
 demo:
@@ -19,6 +19,10 @@ demo:
 ## demo-quick: rebuild three of its workers only
 demo-quick:
 	@bash examples/demo.sh quick
+
+## page: follow an upgrade of the lab in a browser
+page:
+	@bash examples/server/page.sh
 
 ## test: unit tests, conformance on both faces, kill enumeration, examples; race detector
 test:
@@ -51,6 +55,7 @@ sim: mutants
 itest:
 	cd examples && $(GO) test -count=1 -run 'TestKill|TestDayOne' -v ./ncnctl -kills 30 -upgrades | grep -vE '^=== (RUN|PAUSE|CONT)'
 	bash internal/itest/install.sh
+	cd examples && $(GO) test -count=1 -timeout 30m $(TESTFLAGS) -run 'Redocly|GeneratedClientSends|Chromium|OpensThePage' ./server/api -clients | grep -vE '^=== (RUN|PAUSE|CONT)'
 	cd internal/itest && $(GO) test -count=1 -timeout 40m $(TESTFLAGS) ./... | grep -vE '^=== (RUN|PAUSE|CONT)'
 
 ## vm: rebuild virtual nodes with real disks, BMC and network boot; needs root on Debian, and no KVM (one scene: SCENE=TestWorker/a_rebuild)

@@ -201,6 +201,20 @@ func (s *Service) describe(ctx context.Context, id string) (Status, error) {
 			status.Hosts[i].Message = "is being planned, or waits until another run leaves the host"
 		}
 	}
+	return s.addDriverAndWait(ctx, status)
+}
+
+// Overview is [Service.Describe] without the steps of the hosts, so it reads no host's run.
+func (s *Service) Overview(ctx context.Context, id string) (Status, error) {
+	status, err := s.get(ctx, id)
+	if err == nil {
+		status, err = s.addDriverAndWait(ctx, status)
+	}
+	return status, lifecycle.Wrap(err, "job.Overview", "")
+}
+
+func (s *Service) addDriverAndWait(ctx context.Context, status Status) (Status, error) {
+	id := status.ID
 	if status.State != lifecycle.Open {
 		return status, nil
 	}

@@ -182,13 +182,23 @@ func (s *Site) etcdTolerance(ctx context.Context, masters []string) (*Tolerance,
 
 // cephTolerance asks Ceph whether it can do without each of the nodes. While one node is out, Ceph may need all others.
 func (s *Site) cephTolerance(ctx context.Context, hosts []string) (*Tolerance, error) {
+	type answer struct {
+		okToStop bool
+		err      error
+	}
 	now := 1
-	for _, name := range hosts {
-		status, err := s.ceph().HostStatus(ctx, name)
-		if err != nil {
-			return nil, err
+	for _, a := range mapParallel(hosts, func(name string) (a answer) { // a node that is off delays each answer
+		a.err = guard.Call("the request", func() error {
+			status, err := s.ceph().HostStatus(ctx, name)
+			a.okToStop = status.OKToStop
+			return err
+		})
+		return a
+	}) {
+		if a.err != nil {
+			return nil, a.err
 		}
-		if !status.OKToStop {
+		if !a.okToStop {
 			now = 0
 		}
 	}

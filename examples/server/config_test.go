@@ -141,5 +141,6 @@ func TestServerWithTLSAndAPrivateCA(t *testing.T) {
 	}
 	require.True(t, strings.HasPrefix(url, "https://"), url)
 	assert.Equal(t, http.StatusOK, get(url+"/ncn/rebuild"))
+	assert.Equal(t, http.StatusOK, get(url+"/metrics"))
 	assert.NotEqual(t, http.StatusOK, get(strings.Replace(url, "https", "http", 1)+"/healthz"))
 }

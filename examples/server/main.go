@@ -1,5 +1,5 @@
 // Command server serves the library over HTTP: the NCN lifecycle API, CRUS, maintenance sessions, and, on a listener of its own,
-// what nodes ask for when they boot. Package api has the routes.
+// what nodes ask for when they boot. Package api has the routes, and docs/server.md the settings.
 //
 //	go run ./lab/cmd/lab --dir /tmp/lab
 //	go run ./server /tmp/lab/server.yaml
@@ -24,9 +24,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/examples/server/metrics"
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
@@ -68,8 +73,10 @@ func serve(ctx context.Context, path string, stop lifecycle.Option) error {
 	if err != nil {
 		return err
 	}
+	figures := metrics.New(place.NCN, place.Jobs(), logs)
+	jobs := place.Jobs(stop, tell, lifecycle.WithObserver(figures.Observe))
 	s := api.New(api.Config{
-		Site: place.NCN, Jobs: place.Jobs(stop, tell), Authorize: tokens.Authorize, TokenURL: c.Tokens.URL,
+		Site: place.NCN, Jobs: jobs, Authorize: tokens.Authorize, TokenURL: c.Tokens.URL,
 		BasePath: c.BasePath, GlobalData: c.GlobalData, Docs: c.Docs, Log: logs,
 	})
 	if err := s.Check(ctx); errors.Is(err, lifecycle.Invalid) {
@@ -88,7 +95,7 @@ func serve(ctx context.Context, path string, stop lifecycle.Option) error {
 		}
 	})
 	api := &http.Server{
-		Addr: c.Listen, Handler: s.Handler(), TLSConfig: tlsConfig,
+		Addr: c.Listen, Handler: withMetrics(s.Handler(), figures), TLSConfig: tlsConfig,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10,
 	}
 	if err := web.listen(api); err != nil {
@@ -103,6 +110,17 @@ func serve(ctx context.Context, path string, stop lifecycle.Option) error {
 		return err
 	}
 	return context.Cause(ctx)
+}
+
+// withMetrics adds /metrics, which everybody may get: the metrics name no node and no job.
+func withMetrics(next http.Handler, figures prometheus.Collector) http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(figures, collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	mux.Handle("/", next)
+	return mux
 }
 
 // listeners serve until ctx ends. A listener that fails ends ctx.

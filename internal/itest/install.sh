@@ -9,6 +9,7 @@ export DEBIAN_FRONTEND=noninteractive PATH=$PATH:/usr/sbin:/sbin
 
 # Package and the program of it that is looked for.
 wanted='openssh-server sshd
+chromium chromium
 openipmi ipmi_sim
 ipmitool ipmitool
 freeipmi-tools ipmipower
@@ -88,6 +89,22 @@ for version in 1.20.3 1.34.3; do
     echo "SKIPPED kubernetes-server $version: micromamba is missing, or could not download it"
   fi
 done
+
+# Redocly, a generator of clients and Playwright come from npm; examples/server/api/clients_test.go looks for them in the same place.
+clients=$(dirname "$gateway")/clients
+manifest=../../examples/server/api/testdata/clients
+if ! cmp -s "$manifest/package-lock.json" "$clients/installed.json"; then
+  mkdir -p "$clients"
+  cp "$manifest/package.json" "$manifest/package-lock.json" "$clients"
+  if command -v npm >/dev/null &&
+    try timeout 300 npm ci --prefix "$clients" --engine-strict --ignore-scripts --no-audit --no-fund >/dev/null; then
+    cp "$manifest/package-lock.json" "$clients/installed.json"
+    echo 'itest: installed the clients of the REST API'
+  else
+    echo npm-clients >>"$record"
+    echo 'SKIPPED the clients of the REST API: Node.js 20.19 with npm is missing, or could not download them'
+  fi
+fi
 
 # look fills in missing.
 look() {

@@ -101,12 +101,21 @@ func (s *Server) sessionDetail(c *Call, _ None) (SessionDetail, error) {
 	}
 	status.Spec = nil // has the metadata, and the whole URLs of downloads
 	if !c.Caller.hasScope(Admin) {
-		session.Metadata = nil
-		for i := range session.Actions {
-			session.Actions[i].Metadata = nil
-		}
+		removeMetadata(&session, &status)
 	}
 	return SessionDetail{status.ID, maintenance.StateOf(status), session.Redacted(), status}, err
+}
+
+func removeMetadata(session *maintenance.Session, status *job.Status) {
+	session.Metadata = nil
+	for i := range session.Actions {
+		session.Actions[i].Metadata = nil
+	}
+	for _, h := range status.Hosts {
+		for i := range h.Steps {
+			h.Steps[i].Args = nil // a plug-in may make them of the metadata
+		}
+	}
 }
 
 // optional returns a handler for requests whose body may be missing, which means {}.

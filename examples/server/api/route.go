@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Contract describes one of the APIs that the server replaces. The router, the OpenAPI document and the tests are made from the
+// Contract describes one of the server's APIs. The router, the OpenAPI document and the tests are made from the
 // contracts.
 type Contract struct {
 	Title       string

@@ -25,6 +25,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/internal/cache"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -46,6 +47,8 @@ type Config struct {
 // Server serves the contracts. A Server is safe for concurrent use.
 type Server struct {
 	Config
+	waits     waitReasons
+	tolerance *cache.Value[ClusterTolerance]
 }
 
 // New returns a server. New does no I/O.
@@ -54,7 +57,7 @@ func New(cfg Config) *Server {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	cfg.BasePath = strings.TrimSuffix(path.Join("/", cfg.BasePath), "/")
-	return &Server{Config: cfg}
+	return &Server{Config: cfg, tolerance: cache.NewValue[ClusterTolerance]()}
 }
 
 // Contracts returns the contracts of the APIs that the server serves.
@@ -63,13 +66,16 @@ func (s *Server) Contracts() []Contract {
 	if s.Jobs.Accepts(crus.Spec{}) {
 		all = append(all, s.crus())
 	}
-	return all
+	return append(all, s.progress())
 }
 
 // Serve drives all jobs of the site until ctx ends, also those that other programs created.
-func (s *Server) Serve(ctx context.Context) error { return s.Jobs.Serve(ctx) }
+func (s *Server) Serve(ctx context.Context) error {
+	return s.Jobs.With(lifecycle.WithObserver(s.waits.observe)).Serve(ctx)
+}
 
-// Handler returns the routes of all contracts, and /healthz, /readyz and /openapi.json, which everybody may call.
+// Handler returns the routes of all contracts. Everybody may get /healthz, /readyz, /openapi.json,
+// and the files of the read-only page at /, which has no data of its own.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, c := range s.Contracts() {
@@ -89,6 +95,9 @@ func (s *Server) Handler() http.Handler {
 		write(w, http.StatusOK, "ok")
 	})
 	mux.Handle("GET /openapi.json", serveDocument(s.openAPI))
+	mux.HandleFunc("GET /{$}", servePage("index.html", "text/html"))
+	mux.HandleFunc("GET /page.css", servePage("page.css", "text/css"))
+	mux.HandleFunc("GET /page.js", servePage("page.js", "text/javascript"))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		write(w, http.StatusNotFound, ResponseError{Message: "there is no such route: see /openapi.json"})
 	})
@@ -107,6 +116,8 @@ func serveDocument(describe func() object) http.Handler {
 func withoutSlash(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		w.Header().Set("Cache-Control", "no-store")
 		if path := strings.TrimSuffix(r.URL.Path, "/"); path != "" && path != r.URL.Path {
 			u := *r.URL
 			u.Path, u.RawPath = path, strings.TrimSuffix(u.RawPath, "/")

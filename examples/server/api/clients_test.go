@@ -1,0 +1,287 @@
+package api_test
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"flag"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+var (
+	withClients = flag.Bool("clients", false, "run Redocly, a generated client and Chromium; see internal/itest/install.sh")
+	screenshots = flag.String("screenshots", "", "absolute path of a folder for screenshots of the page")
+)
+
+// workspace is a copy of testdata/clients, with the packages that its package.json names.
+type workspace struct {
+	dir string
+	env []string
+}
+
+func newWorkspace(t *testing.T) *workspace {
+	if !*withClients {
+		t.Skip("needs -clients")
+	}
+	skipIfNotInstalled(t, "npm-clients")
+	cache, err := os.UserCacheDir()
+	require.NoError(t, err)
+	packages := filepath.Join(cache, "ncnkit-lifecycle", "clients", "node_modules")
+	require.DirExists(t, packages, "run `bash internal/itest/install.sh` from the root of the repository")
+	w := &workspace{t.TempDir(), []string{
+		"BASE_PATH=/lifecycle", "REDOCLY_TELEMETRY=off", "REDOCLY_SUPPRESS_UPDATE_NOTICE=true",
+	}}
+	require.NoError(t, os.CopyFS(w.dir, os.DirFS("testdata/clients")))
+	require.NoError(t, os.Symlink(packages, filepath.Join(w.dir, "node_modules")))
+	return w
+}
+
+func skipIfNotInstalled(t *testing.T, name string) {
+	if record, _ := os.ReadFile("../../../internal/itest/.not-installed"); slices.Contains(strings.Fields(string(record)), name) {
+		t.Skipf("SKIPPED %s: install.sh could not download it", name)
+	}
+}
+
+func (w *workspace) addChromium(t *testing.T) {
+	skipIfNotInstalled(t, "chromium")
+	path, err := exec.LookPath("chromium")
+	require.NoError(t, err, "run `bash internal/itest/install.sh` from the root of the repository")
+	w.env = append(w.env, "CHROMIUM="+path)
+}
+
+func (w *workspace) run(t *testing.T, args ...string) bool {
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "node", args...)
+	cmd.Dir, cmd.Env, cmd.WaitDelay = w.dir, append(os.Environ(), w.env...), 10*time.Second
+	out, err := cmd.CombinedOutput()
+	return assert.NoError(t, err, "%s\n%s", args, out)
+}
+
+// saveDocuments writes api.json and boot.json.
+func (w *workspace) saveDocuments(t *testing.T) {
+	for name, h := range map[string]http.Handler{"api": newIssuer(t).server.Handler(), "boot": api.BootOpenAPI()} {
+		_, text := loadOpenAPI(t, h)
+		require.NoError(t, os.WriteFile(filepath.Join(w.dir, name+".json"), []byte(text), 0o600))
+	}
+}
+
+// scenes change the cluster, or let time pass. A script plays one with POST /scene/NAME.
+type scenes map[string]func()
+
+// runAgainstBubble runs a script against a server in a bubble of synctest. The bubble's clock stands
+// still between the script's requests, so what the script sees does not depend on its speed.
+func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*testing.T) (embedded, scenes)) {
+	requests, ended := make(chan func(http.Handler)), make(chan struct{})
+	web := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		in, reply := httptest.NewRequest(r.Method, r.RequestURI, bytes.NewReader(body)), httptest.NewRecorder()
+		in.Header = r.Header
+		answered := make(chan struct{})
+		select {
+		case requests <- func(h http.Handler) { defer close(answered); h.ServeHTTP(reply, in) }:
+			<-answered
+		case <-ended:
+			reply.Code = http.StatusGone
+		}
+		maps.Copy(out.Header(), reply.Header())
+		out.WriteHeader(reply.Code)
+		_, _ = out.Write(reply.Body.Bytes())
+	}))
+	w.env = append(w.env, "ORIGIN="+web.URL)
+	scriptEnded := make(chan struct{})
+	go func() { defer close(scriptEnded); w.run(t, script) }()
+	t.Cleanup(func() { close(ended); <-scriptEnded; web.Close() })
+
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(time.Date(2026, time.March, 3, 8, 0, 0, 0, time.UTC)))
+		e, all := setUp(t)
+		e.drive(t)
+		mux := http.NewServeMux()
+		mux.Handle("/lifecycle/", e.handler)
+		mux.HandleFunc("POST /scene/{name}", func(_ http.ResponseWriter, r *http.Request) { all[r.PathValue("name")]() })
+		for {
+			select {
+			case serve := <-requests:
+				serve(mux)
+				synctest.Wait()
+			case <-scriptEnded:
+				return
+			}
+		}
+	})
+}
+
+func (e embedded) createComputeGroups() {
+	compute := e.world.Compute()
+	compute.CreateGroup("starting", compute.Nodes()...)
+	compute.CreateGroup("upgrading")
+	compute.CreateGroup("failed")
+	compute.CreateTemplate("cos", "starting")
+}
+
+func TestRedoclyFindsNoError(t *testing.T) {
+	w := newWorkspace(t)
+	w.saveDocuments(t)
+	w.run(t, "node_modules/.bin/redocly", "lint", "--extends", "recommended", "api.json", "boot.json")
+}
+
+func TestGeneratedClientSendsTheFlows(t *testing.T) {
+	w := newWorkspace(t)
+	w.saveDocuments(t)
+	for _, name := range []string{"api", "boot"} {
+		require.True(t, w.run(t, "node_modules/.bin/openapi-typescript", name+".json", "--output", name+".ts"))
+	}
+	require.True(t, w.run(t, "node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module", "nodenext", "flows.ts"))
+	w.env = append(w.env, "BOOT_URL="+bootRig(t).url)
+	w.runAgainstBubble(t, "flows.js", func(t *testing.T) (embedded, scenes) {
+		var notes notes
+		layout := fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Compute: 4}
+		e := embed(t, layout, map[string]maintenance.Plugin{"os_upgrade": notes.plugin()})
+		e.createComputeGroups()
+		t.Cleanup(func() {
+			states, err := e.Site.NodeStates(context.Background(), "ncn-m002", "ncn-w001", "ncn-w002")
+			assert.NoError(t, err)
+			for _, node := range states {
+				assert.Contains(t, node.Runs, "0.1.110", node.Node)
+				assert.Equal(t, "ready", node.Kubernetes, node.Node)
+			}
+			for _, node := range e.world.Compute().Nodes() {
+				assert.Equal(t, "cos", e.world.Compute().Image(node))
+			}
+			assert.Equal(t, []string{"os_upgrade ncn-w003 Queens SW1"}, notes.did)
+		})
+		return e, scenes{"minute": func() { time.Sleep(time.Minute) }}
+	})
+}
+
+const hostileHTML = `<img src=x onerror=alert(1)></pre><script>alert(2)</script>`
+
+func TestPageInChromium(t *testing.T) {
+	w := newWorkspace(t)
+	w.addChromium(t)
+	w.env = append(w.env, "SCREENSHOTS="+*screenshots, "HTML="+hostileHTML)
+	w.runAgainstBubble(t, "page.js", setUpPageScenes)
+}
+
+func setUpPageScenes(t *testing.T) (embedded, scenes) {
+	flash := func(ctx context.Context) error {
+		lifecycle.Notify(ctx, "the firmware", hostileHTML)
+		time.Sleep(10 * time.Minute)
+		return lifecycle.Internal.Errorf("%s\n  the second line of the output", hostileHTML)
+	}
+	e := embed(t, fakes.Layout{Masters: 3, Workers: 5, Storage: 3, Compute: 1000}, map[string]maintenance.Plugin{
+		"flash": {Steps: func(maintenance.Task) ([]lifecycle.Step, error) {
+			return []lifecycle.Step{{ID: "flash", Summary: hostileHTML, Effect: lifecycle.Idempotent, Do: flash}}, nil
+		}},
+	})
+	e.Jobs = e.Jobs.With(lifecycle.WithActor("alice"), lifecycle.WithOwner("lifecycle@admin01 pid 4711"))
+	var id string
+	submit := func(spec job.Spec) {
+		var err error
+		id, err = e.Jobs.Submit(t.Context(), spec)
+		require.NoError(t, err)
+	}
+	runUntilStep := func(host int, step string) {
+		for ; ; time.Sleep(30 * time.Second) {
+			status, err := e.Jobs.Get(t.Context(), id)
+			require.NoError(t, err)
+			require.Equal(t, lifecycle.Open, status.State, status.Message)
+			reply := e.send(api.Read, "GET", "/lifecycle/runs/"+status.Hosts[host].Run, "")
+			var run api.RunProgress
+			_ = json.Unmarshal(reply.Body.Bytes(), &run) // the host may have no run yet
+			if slices.ContainsFunc(run.Steps, func(s api.StepProgress) bool { return s.ID == step && s.Current }) {
+				time.Sleep(time.Minute)
+				return
+			}
+		}
+	}
+	runToEnd := func() {
+		_, err := e.Jobs.Wait(t.Context(), id)
+		require.NoError(t, err)
+	}
+	return e, scenes{
+		"master boots": func() {
+			hosts, err := lifecycle.ExpandHosts("ncn-s[001-003]", "ncn-m[001-003]", "ncn-w[001-005]")
+			require.NoError(t, err)
+			submit(ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{Width: 2}})
+			runUntilStep(5, "boot-script")
+		},
+		"upgrade ends": func() {
+			e.world.Fail(fakes.Exec.Command("ncn.wipe-start").On("ncn-w003"), lifecycle.Denied)
+			runToEnd()
+		},
+		"plug-in waits": func() {
+			submit(maintenance.Session{
+				Hosts: []string{"ncn-w001"}, State: maintenance.StateWaiting, At: maintenance.Time{Time: time.Now()},
+				Workflow: "default", Actions: []maintenance.Action{{Plugin: "flash", Type: maintenance.Host}},
+			})
+			runUntilStep(0, "action-flash")
+		},
+		"plug-in fails": runToEnd,
+		"half of the compute nodes": func() {
+			e.createComputeGroups()
+			for _, i := range []int{77, 310} {
+				e.world.Compute().Break(e.world.Compute().Nodes()[i], fakes.NotConfigured)
+			}
+			submit(crus.Spec{
+				StartingLabel: "starting", UpgradingLabel: "upgrading", FailedLabel: "failed",
+				UpgradeStepSize: 100, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm",
+			})
+			runUntilStep(500, "boot")
+		},
+		"all compute nodes": runToEnd,
+	}
+}
+
+// `make page` shows an upgrade of the lab, and a signal ends all that it has started.
+func TestOneCommandOpensThePageOnTheLab(t *testing.T) {
+	w := newWorkspace(t)
+	w.addChromium(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute) // the script compiles three programs
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "../page.sh")
+	cmd.Env, cmd.Stderr = append(os.Environ(), "BROWSER=true"), t.Output()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	out, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	url := ""
+	for lines := bufio.NewScanner(out); !strings.HasPrefix(url, "http://") && lines.Scan(); {
+		url = lines.Text()
+	}
+	if assert.Contains(t, url, "http://") {
+		w.env = append(w.env, "PAGE_URL="+url)
+		w.run(t, "lab.js")
+		assert.NoError(t, cmd.Process.Signal(syscall.SIGTERM)) // a background job ignores SIGINT
+	}
+	_ = cmd.Wait()
+	require.NoError(t, ctx.Err())
+	require.ErrorIs(t, syscall.Kill(-cmd.Process.Pid, 0), syscall.ESRCH, "a process is left")
+}

@@ -1,0 +1,65 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+)
+
+// estimateTimeLeft assumes that each further host takes the median time of the done hosts of its
+// group, or else of the job. Windows, soak times and outages are not counted.
+func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool) {
+	var all []time.Duration
+	byGroup := map[string][]time.Duration{}
+	for _, h := range j.Hosts {
+		if h.State == job.Done {
+			took := h.Ended.Sub(h.Started)
+			all, byGroup[h.Group] = append(all, took), append(byGroup[h.Group], took)
+		}
+	}
+	if all == nil || j.State != lifecycle.Open || j.Paused+j.Halted+j.Canceled != "" {
+		return 0, false
+	}
+	overall, typical := median(all), map[string]time.Duration{}
+	for group, times := range byGroup {
+		typical[group] = median(times)
+	}
+	queues := map[string][]time.Duration{} // the time that each host needs; by group if groups take turns
+	for _, h := range j.Hosts {
+		queue, needs := "", cmp.Or(typical[h.Group], overall)
+		if j.Policy.Serial {
+			queue = h.Group
+		}
+		switch h.State {
+		case job.Running:
+			queues[queue] = slices.Insert(queues[queue], 0, max(0, needs-now.Sub(h.Started)))
+		case job.Waiting:
+			queues[queue] = append(queues[queue], needs)
+		}
+	}
+	for group, queue := range queues {
+		width := max(1, j.Policy.Width)
+		if j.Policy.Serial {
+			width = min(width, cmp.Or(j.Policy.GroupWidth[group], j.Policy.PerGroup, width))
+		}
+		left += makespan(queue, width)
+	}
+	return left, true
+}
+
+func median(times []time.Duration) time.Duration {
+	slices.Sort(times)
+	return times[len(times)/2]
+}
+
+// makespan returns the time in which tasks are done, if they are dealt out in turn to width lanes.
+func makespan(tasks []time.Duration, width int) time.Duration {
+	lanes := make([]time.Duration, max(1, min(width, len(tasks))))
+	for i, task := range tasks {
+		lanes[i%len(lanes)] += task
+	}
+	return slices.Max(lanes)
+}

@@ -1,0 +1,36 @@
+package api_test
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// A service mounts the API below a path of its own, with its own authorization.
+func Example() {
+	site := fakes.New(fakes.Layout{Workers: 2}).Site()
+	server := api.New(api.Config{
+		Site: site, Jobs: job.New(site.Journal, ncn.Kind(site)), BasePath: "/lifecycle",
+		Authorize: func(r *http.Request) (api.Caller, error) {
+			if r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
+				return api.Caller{}, lifecycle.Unauthenticated.Errorf("the client certificate is missing")
+			}
+			subject := r.TLS.VerifiedChains[0][0].Subject
+			return api.Caller{Name: subject.CommonName, Scopes: subject.Organization}, nil
+		},
+	})
+	mux := http.NewServeMux()
+	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", server.Handler()))
+
+	body, reply := strings.NewReader(`{"hosts": ["ncn-w001"]}`), httptest.NewRecorder()
+	mux.ServeHTTP(reply, httptest.NewRequest(http.MethodPost, "/lifecycle/ncn/reboot", body))
+	fmt.Println(reply.Code, reply.Body)
+	// Output: 401 {"message":"the client certificate is missing"}
+}

@@ -1,0 +1,349 @@
+// The read-only page. The URL's fragment is its whole state: #job=ID&host=NAME&state=failed&page=2.
+// Texts from nodes are untrusted, and only ever become text nodes or attribute values.
+
+const ROWS_PER_PAGE = 25;
+const JOB_INTERVAL = 2000; // milliseconds
+const LIST_INTERVAL = 5000;
+const REQUEST_TIMEOUT = 45000;
+const TOKEN_KEY = `token ${location.pathname}`;
+
+// The states of jobs, hosts and steps, in the order of a progress bar. All others are failures.
+const COLORS = {
+  done: 'good', found: 'good', skipped: 'warn', canceled: 'warn', running: 'busy', open: 'busy',
+  paused: 'warn', held: 'warn', waiting: 'idle',
+};
+const colorOf = (state) => COLORS[state] ?? 'bad';
+const hasFailed = (host) => colorOf(host.state) === 'bad';
+const stateOf = (job) => (job.state === 'open' && job.paused ? 'paused' : job.state);
+const byId = (id) => document.getElementById(id);
+
+// Requests
+
+async function get(path) {
+  const token = sessionStorage.getItem(TOKEN_KEY);
+  const reply = await fetch(path, {
+    headers: token ? { Authorization: `Bearer ${token}` } : {},
+    signal: AbortSignal.timeout(REQUEST_TIMEOUT),
+  });
+  if (reply.ok) return reply.json();
+  const body = await reply.json().catch(() => ({}));
+  throw Object.assign(new Error(body.message ?? `The server answers ${reply.status}.`), { status: reply.status });
+}
+
+const endedRuns = new Map(); // by run and time of its end, because a run can be reopened
+
+// getSteps returns no steps for a host without a run. An unreadable run spoils only its own row.
+async function getSteps(host) {
+  const key = `${host.run} ${host.ended}`;
+  if (!host.run || endedRuns.has(key)) return endedRuns.get(key) ?? [];
+  try {
+    const run = await get(`runs/${encodeURIComponent(host.run)}`);
+    if (host.ended && run.state !== 'open') endedRuns.set(key, run.steps);
+    return run.steps;
+  } catch (error) {
+    if (error.status === 500) host.message = error.message;
+    else if (error.status !== 404) throw error;
+    return [];
+  }
+}
+
+// Elements
+
+// el('td.short', {title: 'x'}, 'text', child) leaves out children that are empty or false.
+function el(selector, ...children) {
+  const [tag, ...classes] = selector.split('.');
+  const node = ['svg', 'rect', 'title'].includes(tag)
+    ? document.createElementNS('http://www.w3.org/2000/svg', tag)
+    : document.createElement(tag);
+  if (classes.length) node.classList.add(...classes);
+  for (const child of children.flat(Infinity).filter(Boolean)) {
+    if (child instanceof Node || typeof child === 'string') node.append(child);
+    else for (const [name, value] of Object.entries(child)) node.setAttribute(name, value);
+  }
+  return node;
+}
+
+// patch gives a node the children of another. Unchanged nodes stay, and so do selection and focus.
+function patch(node, wanted) {
+  const children = [...wanted.childNodes];
+  while (node.childNodes.length > children.length) node.lastChild.remove();
+  children.forEach((next, i) => {
+    const old = node.childNodes[i];
+    if (!old) node.append(next);
+    else if (!old.cloneNode().isEqualNode(next.cloneNode())) old.replaceWith(next);
+    else patch(old, next);
+  });
+}
+
+function linkTo(state) {
+  return { href: `#${new URLSearchParams(Object.entries(state).filter(([, value]) => value))}` };
+}
+
+const badge = (state) => el(`span.badge.${colorOf(state)}`, state);
+const notice = (color, label, text) => text && el(`p.notice.${color}`, el('b', `${label}: `), text);
+const figure = (value, label) => el('span', el('b', value), ' ', label);
+const headings = (...names) => el('thead', el('tr', names.map((name) => el('th', name))));
+
+function rect(classes, from, share, title) {
+  return el(`rect.${classes}`, { x: `${100 * from}%`, width: `${100 * share}%`, height: '100%' }, el('title', title));
+}
+
+function formatDuration(milliseconds) {
+  const seconds = Math.max(0, Math.round(milliseconds / 1000));
+  const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3600)];
+  if (hours >= 48) return `${Math.floor(hours / 24)} d ${hours % 24} h`;
+  if (hours) return `${hours} h ${minutes % 60} min`;
+  if (minutes >= 10) return `${minutes} min`;
+  return minutes ? `${minutes} min ${seconds % 60} s` : `${seconds} s`;
+}
+
+const formatTime = (time) => new Date(time).toLocaleString([], { dateStyle: 'medium', timeStyle: 'medium' });
+const formatNumber = (number) => number.toLocaleString('en');
+const sum = (numbers) => numbers.reduce((a, b) => a + b, 0);
+
+// periodOf returns the start and the end of a host or a step, in milliseconds.
+const periodOf = (item, now) => [Date.parse(item.started), item.ended ? Date.parse(item.ended) : now];
+
+function durationOf(item, now) {
+  const [start, end] = periodOf(item, now);
+  return item.started && formatDuration(end - start);
+}
+
+// sortCounts returns pairs of a state and its number of hosts.
+function sortCounts(counts) {
+  const rank = (state) => Object.keys(COLORS).indexOf(state in COLORS ? state : 'canceled');
+  return Object.entries(counts).sort(([a], [b]) => rank(a) - rank(b));
+}
+
+function progressBar(counts) {
+  const total = sum(Object.values(counts));
+  let before = 0;
+  return el('svg.progress', sortCounts(counts).map(([state, count]) => {
+    before += count;
+    return rect(colorOf(state), (before - count) / total, count / total, `${count} ${state}`);
+  }));
+}
+
+// The list of jobs
+
+async function viewJobs() {
+  const [open, newest] = await Promise.all([get('jobs?open=true&limit=1000'), get('jobs')]);
+  const jobs = [...open.jobs, ...newest.jobs.filter((job) => !open.jobs.some((other) => other.id === job.id))];
+  return [
+    el('h1', 'Jobs'),
+    notice('bad', 'Unreadable jobs', open.damage ?? newest.damage),
+    jobs.length === 0 ? el('p.faint', 'There are no jobs.') : el('table.jobs',
+      headings('Job', 'Operation', 'State', 'Nodes', 'Progress', 'Began', 'For'), el('tbody', jobs.map(jobRow))),
+  ];
+}
+
+function jobRow(job) {
+  const others = sum(Object.values(job.counts)) - 1;
+  const counts = sortCounts(job.counts).map(([state, count]) => `${formatNumber(count)} ${state}`);
+  return el('tr',
+    el('td', el('a', linkTo({ job: job.id }), job.id)),
+    el('td', job.operation),
+    el('td', badge(stateOf(job))),
+    el('td', job.firstHost, others > 0 && ` and ${formatNumber(others)} more`),
+    el('td', progressBar(job.counts), el('span.detail', counts.join(', '))),
+    el('td.detail', formatTime(job.began)),
+    el('td.detail', job.actor));
+}
+
+// One job
+
+async function viewJob(place) {
+  const progress = await get(`jobs/${encodeURIComponent(place.job)}`);
+  const { job } = progress;
+  const counts = {};
+  for (const host of job.hosts) counts[host.state] = (counts[host.state] ?? 0) + 1;
+  const selected = job.hosts.filter((host) => !place.state || host.state === place.state);
+  const page = choosePage(selected, place);
+  const hosts = selected.slice((page - 1) * ROWS_PER_PAGE, page * ROWS_PER_PAGE);
+  const steps = await Promise.all(hosts.map(getSteps));
+  const now = Date.parse(job.state === 'open' ? progress.now : job.last);
+  const isLarge = job.hosts.length > ROWS_PER_PAGE;
+  return [
+    jobSummary(progress, counts, now),
+    el('section', jobNotices(progress)),
+    isLarge && [hostMap(job), hostNavigation(place, counts, page, selected.length)],
+    hostTable({ ...place, page: isLarge && page }, hosts, steps, now),
+  ];
+}
+
+// choosePage follows the work, unless the reader has chosen a page or a host.
+function choosePage(hosts, place) {
+  if (place.page > 0) return Math.max(1, Math.min(Math.floor(place.page), Math.ceil(hosts.length / ROWS_PER_PAGE)));
+  const tests = [(host) => host.host === place.host, (host) => host.state === 'running', hasFailed];
+  const index = tests.map((test) => hosts.findIndex(test)).find((i) => i >= 0) ?? 0;
+  return Math.floor(index / ROWS_PER_PAGE) + 1;
+}
+
+function jobSummary({ job, operation, secondsLeft }, counts, now) {
+  const failed = job.hosts.filter(hasFailed).length;
+  const timeLeft = secondsLeft === undefined
+    ? el('span.faint', 'time left: unknown')
+    : figure(`about ${formatDuration(secondsLeft * 1000)}`, 'left');
+  return el('section',
+    el('h1', operation, el('small.faint', job.id), badge(stateOf(job))),
+    el('p.faint', `Began ${formatTime(job.began)}`, job.actor && ` for ${job.actor}`,
+      job.driver && `. Last driver: ${job.driver}`),
+    el('div.figures',
+      figure(`${formatNumber(counts.done ?? 0)} of ${formatNumber(job.hosts.length)}`, 'done'),
+      failed > 0 && figure(formatNumber(failed), 'failed'),
+      figure(formatDuration(now - Date.parse(job.began)), 'elapsed'),
+      job.state === 'open' && timeLeft),
+    progressBar(counts));
+}
+
+function jobNotices({ job, next }) {
+  const failures = job.hosts.filter(hasFailed).slice(0, 3).map((host) =>
+    el('p', el('a', linkTo({ job: job.id, host: host.host }), host.host), ` ${host.state}: `, firstLine(host.message)));
+  return [
+    notice('warn', 'No new node starts', job.waitsFor),
+    job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
+    job.state !== 'done' && failures.length === 0 && notice('bad', 'Result', job.message),
+    failures.length > 0 && el('div.notice.bad', failures),
+    next && el('div.notice.busy.next', el('b', 'Next'), next.map((command) => el('code', command))),
+  ];
+}
+
+const firstLine = (text = '') => text.split('\n')[0];
+
+function hostMap(job) {
+  return el('div.map', job.hosts.map((host) => el(`a.${colorOf(host.state)}`,
+    { title: `${host.host}: ${host.state}`, tabindex: -1 }, linkTo({ job: job.id, host: host.host }))));
+}
+
+function hostNavigation({ job, state }, counts, page, total) {
+  const pages = Math.max(1, Math.ceil(total / ROWS_PER_PAGE));
+  const filter = (name, label) =>
+    el('a', linkTo({ job, state: name }), name === state && { 'aria-current': 'true' }, label);
+  return el('nav',
+    filter(undefined, 'all'),
+    sortCounts(counts).map(([name, count]) => filter(name, `${formatNumber(count)} ${name}`)),
+    el('span.pages',
+      page > 1 && el('a', linkTo({ job, state, page: page - 1 }), 'previous'),
+      el('span.faint', `page ${page} of ${pages}`),
+      page < pages && el('a', linkTo({ job, state, page: page + 1 }), 'next')));
+}
+
+function hostTable(place, hosts, steps, now) {
+  const times = [...hosts, ...steps.flat()].filter((item) => item.started).flatMap((item) => periodOf(item, now));
+  const axis = { start: Math.min(...times), end: Math.max(...times), now };
+  const scale = times.length > 0 && el('div.axis',
+    el('span', new Date(axis.start).toLocaleTimeString()), el('span', new Date(axis.end).toLocaleTimeString()));
+  return el('table.hosts', headings('Node', 'State', 'Time', scale, 'Step'), hosts.map((host, i) => {
+    const isOpen = host.host === place.host;
+    const toggle = linkTo({ ...place, host: !isOpen && host.host });
+    return el('tbody', { 'data-host': host.host },
+      el('tr',
+        el('td.short', el('a', toggle, { 'aria-expanded': isOpen }, host.host)),
+        el('td.short', badge(host.state)),
+        el('td.short.detail', durationOf(host, now)),
+        el('td.wide', timeline(host, steps[i], axis)),
+        el('td.detail', describeHost(host, steps[i]))),
+      isOpen && el('tr', el('td', { colspan: 5 }, stepTable(host, steps[i], now))));
+  }));
+}
+
+const stateOfStep = (step) => (step.current ? 'running' : step.outcome);
+
+// timeline has one bar for each step. The bars of steps that only read are pale.
+function timeline(host, steps, axis) {
+  const span = Math.max(1, axis.end - axis.start);
+  const bar = (item, classes, name) => {
+    const [start, end] = periodOf(item, axis.now);
+    const share = Math.max((end - start) / span, 0.004); // keeps a short step visible
+    return rect(classes, Math.min((start - axis.start) / span, 1 - share), share,
+      `${name}: ${formatDuration(end - start)}`);
+  };
+  const bars = steps.filter((step) => step.started)
+    .sort((a, b) => (colorOf(stateOfStep(a)) !== 'good') - (colorOf(stateOfStep(b)) !== 'good')) // failures on top
+    .map((step) => bar(step, colorOf(stateOfStep(step)) + (step.effect === 'read' ? '.read' : ''), step.id));
+  return el('svg.timeline', bars.length > 0 ? bars : host.started && bar(host, colorOf(host.state), host.state));
+}
+
+const describeWait = (step) => step.waitsFor && el('div.waits', `waits for ${step.waitsFor}`);
+
+function describeHost(host, steps) {
+  const step = steps.find((s) => s.current) ?? (hasFailed(host) && steps.find((s) => s.outcome === 'failed'));
+  if (!step) return firstLine(host.message);
+  return [`${steps.indexOf(step) + 1}/${steps.length} `, el('b', step.id), ': ', step.summary, describeWait(step)];
+}
+
+function stepTable(host, steps, now) {
+  if (steps.length === 0) return el('pre.faint', host.message ?? 'No step has begun.');
+  return el('table.steps', steps.map((step, i) => el('tr', { 'data-step': step.id },
+    el('td.short.detail', `${i + 1}`),
+    el('td.short', step.id),
+    el('td.short', stateOfStep(step) && badge(stateOfStep(step))),
+    el('td.short.detail', durationOf(step, now)),
+    el('td', el('span.detail', step.summary), describeWait(step), step.output && el('pre', step.output),
+      step.outcome === 'failed' && step.help && el('p', el('b', 'Hint: '), step.help)))));
+}
+
+// The fault tolerance
+
+function toleranceBadge(service, noun, tolerance) {
+  if (!tolerance) return null;
+  const { nodes, error } = tolerance;
+  if (error) return el('span.badge.warn', { title: error }, `${service}: tolerance unknown`);
+  if (nodes < 0) return el('span.badge.bad', `${service} has no quorum`);
+  if (nodes === 0) return el('span.badge.warn', `${service} can spare no ${noun}`);
+  return el('span.badge.good', `${service} can spare ${nodes} ${noun}${nodes > 1 ? 's' : ''}`);
+}
+
+async function viewTolerance() {
+  const { etcd, ceph } = await get('tolerance');
+  return [toleranceBadge('etcd', 'master', etcd), toleranceBadge('Ceph', 'storage node', ceph)];
+}
+
+// Polling
+
+// follow keeps an element up to date until the signal is aborted. Old content stays, and is dimmed.
+async function follow(element, view, interval, signal, report) {
+  while (!signal.aborted) {
+    if (!document.hidden) {
+      const [content, error] = await view().then((nodes) => [nodes], (reason) => [null, reason]);
+      if (signal.aborted) return;
+      if (content) patch(element, el('div', content));
+      element.classList.toggle('stale', !content);
+      report?.(error);
+    }
+    await new Promise((resolve) => setTimeout(resolve, interval));
+  }
+}
+
+function showProblem(error) {
+  const needsToken = [401, 403].includes(error?.status);
+  byId('login').hidden = !needsToken;
+  byId('problem').hidden = !error || (error.status === 401 && !sessionStorage.getItem(TOKEN_KEY));
+  if (error) byId('problem').textContent = error.status ? error.message : `No update: ${error.message}`;
+}
+
+let following = new AbortController();
+
+function navigate() {
+  const { token, ...place } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+  if (token) {
+    sessionStorage.setItem(TOKEN_KEY, token);
+    history.replaceState(null, '', linkTo(place).href);
+  }
+  following.abort();
+  following = new AbortController();
+  document.title = place.job ? `${place.job} - lifecycle` : 'lifecycle';
+  const [view, interval] = place.job ? [() => viewJob(place), JOB_INTERVAL] : [viewJobs, LIST_INTERVAL];
+  follow(byId('view'), view, interval, following.signal, showProblem);
+  follow(byId('tolerance'), viewTolerance, LIST_INTERVAL, following.signal);
+}
+
+byId('login').addEventListener('submit', (event) => {
+  event.preventDefault();
+  sessionStorage.setItem(TOKEN_KEY, byId('token').value.trim());
+  event.target.reset();
+  navigate();
+});
+addEventListener('hashchange', navigate);
+document.addEventListener('visibilitychange', navigate);
+navigate();

@@ -1,0 +1,138 @@
+package api
+
+import (
+	"cmp"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const (
+	defaultJobLimit = 50
+	maxJobLimit     = 1000
+)
+
+// progress shows the jobs of all kinds, and changes nothing. The page uses only these routes.
+func (s *Server) progress() Contract {
+	const ok = http.StatusOK
+	limit := object{"type": "integer", "minimum": 1, "maximum": maxJobLimit, "default": defaultJobLimit}
+	return Contract{
+		Title: "Progress", Description: "The state of jobs of all kinds, and of the cluster.",
+		Codes: map[lifecycle.Kind]int{
+			lifecycle.Invalid: 400, lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
+		},
+		Routes: []Route{
+			{"listJobs", "GET", "/jobs", reader, ok, "List jobs, newest first", Handle(s.summarizeJobs).with(
+				parameter{"open", "Only jobs that have not ended.", object{"type": "boolean"}},
+				parameter{"limit", "The maximum number of jobs.", limit})},
+			{"getJob", "GET", "/jobs/{id}", reader, ok, "Get the progress of a job", Handle(s.getProgress)},
+			{"getRun", "GET", "/runs/{id}", reader, ok, "Get the steps of one host's run", Handle(s.getRun)},
+			{"getTolerance", "GET", "/tolerance", reader, ok,
+				"Get the fault tolerance of etcd and Ceph", Handle(s.getTolerance)},
+		},
+	}
+}
+
+// JobSummary is a job without its hosts.
+type JobSummary struct {
+	ID        string                `json:"id"`
+	Operation string                `json:"operation"` // such as "rebuild"; for other jobs, their kind
+	State     lifecycle.State       `json:"state"`
+	Paused    string                `json:"paused,omitempty"` // by whom and why
+	Actor     string                `json:"actor,omitempty"`
+	Began     time.Time             `json:"began"`
+	FirstHost string                `json:"firstHost,omitempty"`
+	Counts    map[job.HostState]int `json:"counts"` // of hosts, by state
+}
+
+// JobSummaries is the reply of GET /jobs.
+type JobSummaries struct {
+	Jobs []JobSummary `json:"jobs"`
+	// Damage names the jobs that are left out, because their records cannot be read.
+	Damage string `json:"damage,omitempty"`
+}
+
+// JobProgress is a job with its hosts. The job has no spec, and its hosts have no steps.
+type JobProgress struct {
+	Job       job.Status `json:"job"`
+	Operation string     `json:"operation"`
+	Now       time.Time  `json:"now"` // by the server's clock
+	// SecondsLeft is an estimate from the hosts that are done. It is missing without such a host, and
+	// while the job is paused, halted or canceled.
+	SecondsLeft *int `json:"secondsLeft,omitempty"`
+	// Next are the commands with which an operator goes on after a failure or a pause.
+	Next []string `json:"next,omitempty"`
+}
+
+func (s *Server) summarizeJobs(c *Call, _ None) (JobSummaries, error) {
+	query := c.URL.Query()
+	open, err := strconv.ParseBool(cmp.Or(query.Get("open"), "false"))
+	if err != nil {
+		return JobSummaries{}, lifecycle.Invalid.Errorf("open is %.40q; want true or false", query.Get("open"))
+	}
+	limit, err := strconv.Atoi(cmp.Or(query.Get("limit"), strconv.Itoa(defaultJobLimit)))
+	if err != nil || limit < 1 || limit > maxJobLimit {
+		return JobSummaries{}, lifecycle.Invalid.Errorf("limit is %.40q; want 1 to %d", query.Get("limit"), maxJobLimit)
+	}
+	all, err := s.Jobs.List(c.Context(), job.Filter{Open: open, Limit: limit})
+	if all == nil {
+		return JobSummaries{}, err
+	}
+	reply := JobSummaries{Jobs: []JobSummary{}}
+	if err != nil {
+		reply.Damage = err.Error()
+	}
+	for _, j := range all {
+		summary := JobSummary{
+			ID: j.ID, Operation: operationOf(j), State: j.State, Paused: j.Paused, Actor: j.Actor, Began: j.Began,
+			Counts: map[job.HostState]int{},
+		}
+		for _, h := range j.Hosts {
+			summary.FirstHost = cmp.Or(summary.FirstHost, h.Name)
+			summary.Counts[h.State]++
+		}
+		reply.Jobs = append(reply.Jobs, summary)
+	}
+	return reply, nil
+}
+
+func operationOf(j job.Status) string {
+	if spec, err := job.SpecOf[ncn.Spec](j); err == nil {
+		return string(spec.Op)
+	}
+	return j.Kind
+}
+
+func (s *Server) getProgress(c *Call, _ None) (JobProgress, error) {
+	j, err := s.Jobs.Overview(c.Context(), c.PathValue("id"))
+	if err != nil {
+		return JobProgress{}, err
+	}
+	p := JobProgress{Job: j, Operation: operationOf(j), Now: time.Now().UTC(), Next: listNextCommands(j)}
+	p.Job.Spec = nil // may have the metadata of plug-ins
+	if left, ok := estimateTimeLeft(j, p.Now); ok {
+		p.SecondsLeft = new(int(left.Round(time.Second).Seconds()))
+	}
+	return p, nil
+}
+
+// maxAdvisedHosts is the number of failed hosts that get a command of their own.
+const maxAdvisedHosts = 3
+
+// listNextCommands leaves the repair of a node to "ncnctl show", which asks the node.
+func listNextCommands(j job.Status) (commands []string) {
+	for _, h := range j.Hosts {
+		if h.State.IsFailure() && h.State != job.Canceled && len(commands) < maxAdvisedHosts {
+			commands = append(commands, "ncnctl show "+h.Name)
+		}
+	}
+	isSingleRun := j.Spec == nil // cannot be reopened
+	if j.State == lifecycle.Open && j.Paused != "" || j.State != lifecycle.Open && j.State != lifecycle.Done && !isSingleRun {
+		commands = append(commands, "ncnctl continue "+j.ID)
+	}
+	return commands
+}

@@ -1,0 +1,118 @@
+package api
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// RunProgress is the run of one host.
+type RunProgress struct {
+	ID    string          `json:"id"`
+	Host  string          `json:"host"`
+	State lifecycle.State `json:"state"`
+	Steps []StepProgress  `json:"steps"`
+}
+
+// StepProgress is the last attempt at a step.
+type StepProgress struct {
+	ID      string            `json:"id"`
+	Summary string            `json:"summary"`
+	Effect  lifecycle.Effect  `json:"effect"`
+	Help    string            `json:"help,omitempty"`    // what to check after a failure
+	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // missing until the step has ended
+	Current bool              `json:"current,omitempty"` // the open run is at this step
+	Started time.Time         `json:"started,omitzero"`
+	Ended   time.Time         `json:"ended,omitzero"`
+	Output  string            `json:"output,omitempty"` // the error or a remark, and the kept output
+	// WaitsFor tells what the current step waits for, and why. The journal does not keep that, so only
+	// the server that drives the job knows it.
+	WaitsFor string `json:"waitsFor,omitempty"`
+}
+
+func (s *Server) getRun(c *Call, _ None) (RunProgress, error) {
+	id := c.PathValue("id")
+	unknown := lifecycle.NotFound.Errorf("there is no run %.80q of a host", id)
+	if lifecycle.CheckRunID(id) != nil || s.Site.Journal == nil {
+		return RunProgress{}, unknown
+	}
+	records, err := s.Site.Journal.Records(c.Context(), id)
+	if err != nil {
+		return RunProgress{}, err
+	}
+	run := lifecycle.Summarize(records)
+	if lifecycle.IsJob(run.Kind) {
+		return RunProgress{}, unknown
+	}
+	reply := RunProgress{ID: id, Host: run.Target, State: run.State, Steps: []StepProgress{}}
+	starts, current := findStartTimes(records), findCurrentStep(run, records)
+	for i, step := range run.Steps {
+		p := StepProgress{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help}
+		switch {
+		case i == current && step.Begun:
+			p.Current, p.Started, p.WaitsFor = true, starts[step.ID], s.waits.find(id, step.ID)
+		case i == current:
+			p.Current, p.Started, p.WaitsFor = true, run.Last, s.waits.find(id, step.ID)
+		case step.Outcome != "":
+			p.Outcome, p.Started, p.Ended, p.Output = step.Outcome, starts[step.ID], step.Time, step.Message
+		}
+		reply.Steps = append(reply.Steps, p)
+	}
+	return reply, nil
+}
+
+// findStartTimes returns, by step, the time of the record before the step's last attempt. A step
+// may wait for long before its own first record.
+func findStartTimes(records []lifecycle.Record) map[string]time.Time {
+	starts, hasIntent := map[string]time.Time{}, map[string]bool{}
+	for i, r := range records {
+		isIntent := r.Type == lifecycle.RecordIntent
+		if i > 0 && (isIntent || r.Type == lifecycle.RecordResult && !hasIntent[r.Step]) {
+			starts[r.Step] = records[i-1].Time
+		}
+		hasIntent[r.Step] = isIntent
+	}
+	return starts
+}
+
+// findCurrentStep returns the index of the step at which an open run is, or -1.
+func findCurrentStep(run lifecycle.Status, records []lifecycle.Record) int {
+	steps, first := 0, 0
+	for _, r := range records {
+		if r.Plan != nil {
+			steps = len(r.Plan.Steps)
+		}
+		switch r.Type {
+		case lifecycle.RecordEnding: // only the Finally steps follow
+			first = steps
+		case lifecycle.RecordRetry:
+			first = 0
+		}
+	}
+	i := slices.IndexFunc(run.Steps[first:], func(s lifecycle.StepStatus) bool { return s.Outcome == "" })
+	if i < 0 || run.State != lifecycle.Open {
+		return -1
+	}
+	return first + i
+}
+
+// waitReasons has the present wait of each run that this process drives.
+type waitReasons struct{ byRun sync.Map }
+
+func (w *waitReasons) observe(e lifecycle.Event) {
+	if e.Type == lifecycle.EventWait && e.Step != "" {
+		w.byRun.Store(e.Run, e)
+	} else {
+		w.byRun.Delete(e.Run)
+	}
+}
+
+func (w *waitReasons) find(run, step string) string {
+	value, _ := w.byRun.Load(run)
+	if e, ok := value.(lifecycle.Event); ok && e.Step == step {
+		return e.Detail
+	}
+	return ""
+}

@@ -1,0 +1,87 @@
+// Follows the scenes of TestPageInChromium. Between two scenes, the server's clock stands still.
+import assert from 'node:assert/strict';
+import { withPage } from './browser.js';
+
+const { ORIGIN, BASE_PATH, SCREENSHOTS, HTML } = process.env;
+const play = (scene) => fetch(`${ORIGIN}/scene/${scene}`, { method: 'POST' });
+
+await withPage(ORIGIN, async (page) => {
+  const see = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
+  const row = (host) => `[data-host="${host}"]`;
+  const shoot = (name) => SCREENSHOTS && page.screenshot({ path: `${SCREENSHOTS}/${name}.png`, fullPage: true });
+  const open = async (operation) => {
+    await page.click('.brand');
+    await page.locator('.jobs tr', { hasText: operation }).getByRole('link').click();
+    await see('h1', operation);
+  };
+  const logIn = async (token) => {
+    await page.fill('#token', token);
+    await page.click('#login button');
+  };
+
+  // The page shows nothing without the scope read.
+  await play('master boots');
+  await page.goto(`${ORIGIN}${BASE_PATH}/`);
+  await logIn('profile');
+  await see('#problem', 'scope');
+  assert.equal(await page.innerText('#view'), '');
+  await logIn('read');
+
+  // An upgrade that runs. From here on the page is never loaded again.
+  await open('upgrade');
+  await see(`${row('ncn-m003')} .waits`, 'ncn-m003');
+  await see('.figures', /5 of 13 done.*about .* left/);
+  await see('#tolerance', /etcd can spare no master.*Ceph can spare 1/);
+  assert.ok(await page.locator(`${row('ncn-m002')} .timeline rect`).count() > 20, 'a bar for each step');
+  await shoot('running');
+  await page.evaluate(() => getSelection().selectAllChildren(document.querySelector('h1 small')));
+
+  // The upgrade fails.
+  await play('upgrade ends');
+  await see('h1 .badge', 'failed');
+  const id = await page.innerText('h1 small');
+  assert.equal(await page.evaluate(() => getSelection().toString()), id, 'an update keeps the selection');
+  assert.deepEqual(await page.locator('.next code').allInnerTexts(), ['ncnctl show ncn-w003', `ncnctl continue ${id}`]);
+  await see('#tolerance', 'etcd can spare 1 master');
+  await page.click('.notice.bad a');
+  await see(`${row('ncn-w003')} [data-step="wipe"]`, /failed.*Hint/);
+  await shoot('failed');
+
+  // HTML in the wait and in the output of a plug-in.
+  await play('plug-in waits');
+  await open('maintenance');
+  await see(`${row('ncn-w001')} .waits`, HTML);
+  await play('plug-in fails');
+  await see('.notice.bad', HTML);
+  await page.click(`${row('ncn-w001')} a`);
+  await see('[data-step="action-flash"] pre', HTML);
+  assert.equal(await page.locator('#view img, #view script').count(), 0);
+  await shoot('html');
+
+  // Of 1,000 nodes, the page asks only for the runs that it shows.
+  await play('half of the compute nodes');
+  const runs = new Set();
+  page.on('request', (request) => request.url().includes('/runs/') && runs.add(request.url()));
+  await open('crus');
+  await see('.figures', /of 1,000 done.*2 failed.*about .* left/);
+  await see('.hosts .badge', 'running');
+  assert.equal(await page.locator('.map a').count(), 1000);
+  assert.ok(runs.size > 0 && runs.size <= 25, `${runs.size} runs were read`);
+  await shoot('thousand');
+  await page.click('nav >> text=2 failed');
+  await see('nav', 'page 1 of 1');
+  assert.deepEqual(await page.locator('.hosts .badge').allInnerTexts(), ['failed', 'failed']);
+  await play('all compute nodes');
+  await see('.figures', '998 of 1,000 done');
+  await page.locator('.map a').last().click();
+  await see('nav', 'page 40 of 40');
+  await see('.steps', 'done');
+  await page.click('.brand');
+  await see('.jobs', '998 done');
+  await shoot('jobs');
+
+  // Old content is marked while the server does not answer.
+  await page.context().setOffline(true);
+  await see('#view.stale', '998 done');
+  await see('#problem', 'No update');
+});

@@ -1,0 +1,57 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// ClusterTolerance tells how many more nodes may fail. A service that the site lacks is missing.
+type ClusterTolerance struct {
+	Etcd *Tolerance `json:"etcd,omitempty"` // masters; below 0, the quorum is lost
+	Ceph *Tolerance `json:"ceph,omitempty"` // storage nodes; 1 means at least 1
+}
+
+// Tolerance has a number of nodes, or the reason why the number is unknown.
+type Tolerance struct {
+	Nodes *int   `json:"nodes,omitempty"`
+	Error string `json:"error,omitempty"`
+}
+
+const (
+	toleranceMaxAge  = 5 * time.Second // bounds the commands that readers can cause on storage nodes
+	toleranceTimeout = 30 * time.Second
+)
+
+func (s *Server) getTolerance(c *Call, _ None) (ClusterTolerance, error) {
+	return s.tolerance.Get(c.Context(), false, "etcd and Ceph", s.askTolerance)
+}
+
+func (s *Server) askTolerance(ctx context.Context) (t ClusterTolerance, expires time.Time, _ error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout) // other callers share the answer
+	defer cancel()
+	var asking sync.WaitGroup
+	if s.Site.Etcd != nil {
+		asking.Go(func() {
+			members, err := s.Site.Etcd.Members(ctx)
+			t.Etcd = newTolerance(etcd.Tolerance(members), err)
+		})
+	}
+	if nodes, err := ncn.CephTolerance(ctx, s.Site); !errors.Is(err, lifecycle.NotFound) {
+		t.Ceph = newTolerance(nodes, err)
+	}
+	asking.Wait()
+	return t, time.Now().Add(toleranceMaxAge), nil
+}
+
+func newTolerance(nodes int, err error) *Tolerance {
+	if err != nil {
+		return &Tolerance{Error: err.Error()}
+	}
+	return &Tolerance{Nodes: &nodes}
+}

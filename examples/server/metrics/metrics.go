@@ -1,0 +1,242 @@
+// Package metrics exports the state of a site's jobs and nodes to Prometheus.
+//
+//	collector := metrics.New(site, jobs, log)
+//	registry.MustRegister(collector)
+//	err := jobs.With(lifecycle.WithObserver(collector.Observe)).Serve(ctx)
+//
+// The gauges are read from the journal and from BSS, so all servers of a site report the same
+// values. The durations are those of the steps that this process has run. No label names a node.
+package metrics
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const (
+	maxAge      = 15 * time.Second // bounds the work that scrapes can cause
+	readTimeout = 8 * time.Second  // Prometheus waits for 10 s
+)
+
+var (
+	jobsDesc = prometheus.NewDesc("lifecycle_jobs",
+		"Jobs in the journal, also deleted ones until they are pruned.", []string{"kind", "state"}, nil)
+	armedDesc = prometheus.NewDesc("lifecycle_nodes_armed",
+		"Management nodes that erase their disks at their next boot.", nil, nil)
+	needPersonDesc = prometheus.NewDesc("lifecycle_runs_needing_person",
+		"Runs that ended needs-human or unknown, and are the last run of their node.", nil, nil)
+	successDesc = prometheus.NewDesc("lifecycle_collector_success",
+		"Whether a gauge could be read. A gauge that could not is missing.", []string{"collector"}, nil)
+)
+
+// Collector is a [prometheus.Collector]. A Collector is safe for concurrent use.
+type Collector struct {
+	site      *ncn.Site
+	jobs      *job.Service
+	log       *slog.Logger
+	durations *prometheus.HistogramVec
+
+	stepStarts sync.Map // by the run of a host: the time at which its current step began
+
+	mu       sync.Mutex
+	gauges   []prometheus.Metric
+	lastRead time.Time
+}
+
+// New returns a collector for a site with an inventory and a journal, and for that journal's jobs.
+// A nil log discards the errors of scrapes. New does no I/O.
+func New(site *ncn.Site, jobs *job.Service, log *slog.Logger) *Collector {
+	return &Collector{
+		site: site, jobs: jobs, log: cmp.Or(log, slog.New(slog.DiscardHandler)),
+		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "lifecycle_step_duration_seconds", Help: "Durations of the steps that this process has run.",
+			Buckets: []float64{1, 5, 15, 60, 180, 600, 1800, 3600, 4 * 3600, 24 * 3600},
+		}, []string{"step", "outcome"}),
+	}
+}
+
+// Observe measures steps; give it to [lifecycle.WithObserver].
+func (c *Collector) Observe(e lifecycle.Event) {
+	start, isHostRun := c.stepStarts.Load(e.Run) // the steps of a job's own run are its hosts
+	switch {
+	case e.Type == lifecycle.EventPlan && !lifecycle.IsJob(e.Summary), e.Type == lifecycle.EventStep && isHostRun:
+		c.stepStarts.Store(e.Run, e.Time)
+	case e.Type == lifecycle.EventResult && isHostRun:
+		c.durations.WithLabelValues(e.Step, string(e.Outcome)).Observe(e.Time.Sub(start.(time.Time)).Seconds())
+	case e.Type == lifecycle.EventEnd:
+		c.stepStarts.Delete(e.Run)
+	}
+}
+
+// Describe implements [prometheus.Collector].
+func (c *Collector) Describe(out chan<- *prometheus.Desc) {
+	c.durations.Describe(out)
+	for _, d := range []*prometheus.Desc{jobsDesc, armedDesc, needPersonDesc, successDesc} {
+		out <- d
+	}
+}
+
+// Collect implements [prometheus.Collector]. The gauges are at most 15 seconds old.
+func (c *Collector) Collect(out chan<- prometheus.Metric) {
+	c.durations.Collect(out)
+	c.mu.Lock()
+	if time.Since(c.lastRead) >= maxAge {
+		c.gauges, c.lastRead = c.readGauges(), time.Now()
+	}
+	gauges := c.gauges
+	c.mu.Unlock()
+	for _, m := range gauges {
+		out <- m
+	}
+}
+
+func newGauge(d *prometheus.Desc, value int, labels ...string) prometheus.Metric {
+	m, err := prometheus.NewConstMetric(d, prometheus.GaugeValue, float64(value), labels...)
+	if err != nil {
+		return prometheus.NewInvalidMetric(d, err)
+	}
+	return m
+}
+
+// readGauges asks all sources at once, so that one that hangs leaves the others their time.
+func (c *Collector) readGauges() (all []prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
+	defer cancel()
+	readers := map[string]func(context.Context) ([]prometheus.Metric, error){
+		"jobs": c.countJobs, "runs_needing_person": c.countRunsNeedingPerson,
+	}
+	if c.site.BSS != nil {
+		readers["nodes_armed"] = c.countArmedNodes
+	}
+	results := make(chan []prometheus.Metric)
+	for name, read := range readers {
+		go func() {
+			gauges, err := read(ctx)
+			success := 1
+			if err != nil {
+				c.log.Warn("a metric cannot be read", "collector", name, "error", err)
+				gauges, success = nil, 0
+			}
+			results <- append(gauges, newGauge(successDesc, success, name))
+		}()
+	}
+	for range readers {
+		all = append(all, <-results...)
+	}
+	return all
+}
+
+func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, err error) {
+	heads, err := c.site.Journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix})
+	counts := map[string]map[lifecycle.State]int{}
+	for _, h := range heads {
+		kind := strings.TrimPrefix(h.Kind, lifecycle.JobKindPrefix)
+		if counts[kind] == nil { // a series that appears only with its first failure defeats increase()
+			counts[kind] = map[lifecycle.State]int{lifecycle.Open: 0, lifecycle.Done: 0, lifecycle.Failed: 0}
+		}
+		counts[kind][h.State]++
+	}
+	for kind, byState := range counts {
+		for state, count := range byState {
+			gauges = append(gauges, newGauge(jobsDesc, count, kind, string(state)))
+		}
+	}
+	return gauges, err
+}
+
+func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, error) {
+	nodes, err := c.site.Inventory.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	count := 0
+	for _, n := range nodes {
+		entry, err := c.site.BSS.Get(ctx, n.XName)
+		if err != nil {
+			return nil, lifecycle.Wrap(err, "", n.Name)
+		}
+		if bss.Armed(entry) {
+			count++
+		}
+	}
+	return []prometheus.Metric{newGauge(armedDesc, count)}, nil
+}
+
+func (c *Collector) countRunsNeedingPerson(ctx context.Context) ([]prometheus.Metric, error) {
+	hosts, err := c.findHosts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	count := 0
+	for host := range hosts {
+		last, err := c.findLastRun(ctx, host)
+		if err != nil {
+			return nil, err
+		}
+		if needsPerson(last.State) {
+			count++
+		}
+	}
+	return []prometheus.Metric{newGauge(needPersonDesc, count)}, nil
+}
+
+func needsPerson(s lifecycle.State) bool {
+	return s == lifecycle.NeedsHuman || s == lifecycle.Undecided
+}
+
+// findHosts returns the management nodes, and those other hosts, such as compute nodes, that need a
+// person in a job that is not done.
+func (c *Collector) findHosts(ctx context.Context) (map[string]bool, error) {
+	hosts := map[string]bool{}
+	nodes, err := c.site.Inventory.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range nodes {
+		hosts[n.Name] = true
+	}
+	heads, err := c.site.Journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix})
+	for _, head := range heads {
+		if head.State == lifecycle.Done {
+			continue
+		}
+		j, err := c.jobs.Get(ctx, head.Run)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) { // else deleted
+			return nil, err
+		}
+		for _, h := range j.Hosts {
+			if needsPerson(lifecycle.State(h.State)) {
+				hosts[h.Name] = true
+			}
+		}
+	}
+	return hosts, err
+}
+
+// findLastRun passes over runs that have changed nothing, because these repair nothing either.
+func (c *Collector) findLastRun(ctx context.Context, host string) (lifecycle.Head, error) {
+	for q := (lifecycle.Query{Target: host, Limit: 4}); ; {
+		heads, err := c.site.Journal.Find(ctx, q)
+		for _, h := range heads {
+			if !h.ReadOnly && h.State != lifecycle.Refused {
+				return h, h.Err
+			}
+			q.After = h.Run
+		}
+		if len(heads) < q.Limit {
+			return lifecycle.Head{}, err
+		}
+	}
+}

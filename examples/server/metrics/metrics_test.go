@@ -1,0 +1,125 @@
+package metrics_test
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/server/metrics"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// scrape returns values by name and label values, without the prefix; of a histogram, the sum.
+func scrape(t *testing.T, c *metrics.Collector) map[string]float64 {
+	registry := prometheus.NewPedanticRegistry()
+	require.NoError(t, registry.Register(c))
+	families, err := registry.Gather()
+	require.NoError(t, err)
+	values := map[string]float64{}
+	for _, family := range families {
+		for _, m := range family.GetMetric() {
+			name := strings.TrimPrefix(family.GetName(), "lifecycle_")
+			for _, label := range m.GetLabel() {
+				name += " " + label.GetValue()
+			}
+			values[name] = m.GetGauge().GetValue() + m.GetHistogram().GetSampleSum()
+		}
+	}
+	return values
+}
+
+// flash is a job of one step, which takes 90 s and ends with an error of the given kind.
+type flash struct {
+	Host  string
+	Fails lifecycle.Kind
+}
+
+func (flash) JobKind() string { return "flash" }
+
+func flashKind() job.Kind {
+	return job.Define(job.Definition[flash, struct{}]{Rollout: func(_ string, f flash, _ struct{}) (*rollout.Rollout, error) {
+		plan := &lifecycle.Plan{ID: "flash", Kind: "flash", Target: f.Host, Steps: []lifecycle.Step{{
+			ID: "write", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
+				if time.Sleep(90 * time.Second); f.Fails != "" {
+					return f.Fails.Errorf("no answer")
+				}
+				return nil
+			},
+		}}}
+		return &rollout.Rollout{
+			Hosts: []string{f.Host},
+			Plan:  func(context.Context, string) (*lifecycle.Plan, error) { return plan, nil },
+			Planner: func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
+				return plan, nil
+			},
+		}, nil
+	}})
+}
+
+func setUp(t *testing.T) (*fakes.Cluster, *job.Service, *metrics.Collector) {
+	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+	site := world.Site()
+	jobs := job.New(site.Journal, ncn.Kind(site), flashKind())
+	c := metrics.New(site, jobs, nil)
+	return world, jobs.With(lifecycle.WithObserver(c.Observe)), c
+}
+
+func TestJobsAndStepsAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, jobs, c := setUp(t)
+		require.NoError(t, jobs.Run(t.Context(), flash{Host: "ncn-w001"}))
+		require.NoError(t, jobs.Run(t.Context(), flash{Host: "ncn-w002"}))
+		_, err := jobs.Submit(t.Context(), flash{Host: "ncn-w003"})
+		require.NoError(t, err)
+		require.Equal(t, map[string]float64{
+			"jobs flash done": 2, "jobs flash open": 1, "jobs flash failed": 0, "step_duration_seconds done write": 180,
+			"nodes_armed": 0, "runs_needing_person": 0,
+			"collector_success jobs": 1, "collector_success nodes_armed": 1, "collector_success runs_needing_person": 1,
+		}, scrape(t, c))
+	})
+}
+
+func TestRunNeedsAPersonUntilItsNodeIsWorkedOnAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, jobs, c := setUp(t)
+		for _, host := range []string{"ncn-w001", "nid000001"} {
+			require.Error(t, jobs.Run(t.Context(), flash{host, lifecycle.Unknown}))
+		}
+		require.Error(t, jobs.Run(t.Context(), flash{"ncn-w002", lifecycle.Internal}))
+		for range 5 {
+			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpValidate, Hosts: []string{"ncn-w001"}}))
+		}
+		assert.EqualValues(t, 2, scrape(t, c)["runs_needing_person"])
+		require.NoError(t, jobs.Run(t.Context(), flash{Host: "nid000001"}))
+		assert.EqualValues(t, 1, scrape(t, c)["runs_needing_person"])
+	})
+}
+
+func TestArmedNodesAreReadFromBSSAndNeverGuessed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		world, jobs, c := setUp(t)
+		world.AllowArmed("ncn-w001")
+		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpDrain, ncn.OpWipe} {
+			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}))
+		}
+		require.EqualValues(t, 1, scrape(t, c)["nodes_armed"])
+
+		world.Hang(fakes.Match{Op: fakes.BSSGet})
+		require.EqualValues(t, 1, scrape(t, c)["nodes_armed"], "a second scrape at once asks nobody")
+		time.Sleep(time.Minute)
+		values := scrape(t, c)
+		assert.NotContains(t, values, "nodes_armed")
+		assert.Subset(t, values, map[string]float64{"collector_success nodes_armed": 0, "collector_success jobs": 1})
+	})
+}
