@@ -45,6 +45,7 @@ func TestAPIServer(t *testing.T) {
 			}
 			t.Run("volumes and heartbeats", s.readNodeState)
 			t.Run("a drain", s.drain)
+			t.Run("the manifest of the server", s.applyServerManifest)
 		})
 	}
 }
