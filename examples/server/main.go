@@ -181,14 +181,5 @@ func (l *listeners) boot(b site.Boot) error {
 	l.work.Go(func() { _ = nodes.Run(l.ctx, 2*time.Second) }) // reads files again that change, until ctx ends
 	server := bootsrv.New(cfg)
 	l.atEnd(server.Close)
-	srv, document := server.HTTPServer(b.Listen), api.BootOpenAPI()
-	// A ServeMux would clean and decode paths that bootsrv must see as they were sent.
-	srv.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet && r.URL.Path == "/openapi.json" {
-			document.ServeHTTP(w, r)
-			return
-		}
-		server.ServeHTTP(w, r)
-	})
-	return l.listen(srv)
+	return l.listen(server.HTTPServer(b.Listen))
 }

@@ -7,10 +7,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// BootOpenAPI returns a handler that answers with the OpenAPI document of the boot-time endpoints.
-// Package bootsrv serves these endpoints, on a listener of their own.
-func BootOpenAPI() http.Handler {
-	return serveDocument(func() object { return describeContracts("lifecycle boot-time endpoints", "/", bootTime()) })
+// bootOpenAPI describes the boot-time endpoints, which package bootsrv serves on another listener.
+func bootOpenAPI() object {
+	host := object{"default": "head", "description": "The host and the port of the boot listener."}
+	server := object{"url": "http://{host}", "variables": object{"host": host}}
+	return describeContracts("lifecycle boot-time endpoints", server, bootTime())
 }
 
 // file stands for a reply that is a file of any type.

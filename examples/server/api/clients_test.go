@@ -34,7 +34,7 @@ import (
 )
 
 var (
-	withClients = flag.Bool("clients", false, "run Redocly, a generated client and Chromium; see internal/itest/install.sh")
+	withClients = flag.Bool("clients", false, "run Redocly, a generated client and Chromium")
 	screenshots = flag.String("screenshots", "", "absolute path of a folder for screenshots of the page")
 )
 
@@ -62,7 +62,8 @@ func newWorkspace(t *testing.T) *workspace {
 }
 
 func skipIfNotInstalled(t *testing.T, name string) {
-	if record, _ := os.ReadFile("../../../internal/itest/.not-installed"); slices.Contains(strings.Fields(string(record)), name) {
+	record, _ := os.ReadFile("../../../internal/itest/.not-installed")
+	if slices.Contains(strings.Fields(string(record)), name) {
 		t.Skipf("SKIPPED %s: install.sh could not download it", name)
 	}
 }
@@ -85,9 +86,10 @@ func (w *workspace) run(t *testing.T, args ...string) bool {
 
 // saveDocuments writes api.json and boot.json.
 func (w *workspace) saveDocuments(t *testing.T) {
-	for name, h := range map[string]http.Handler{"api": newIssuer(t).server.Handler(), "boot": api.BootOpenAPI()} {
-		_, text := loadOpenAPI(t, h)
-		require.NoError(t, os.WriteFile(filepath.Join(w.dir, name+".json"), []byte(text), 0o600))
+	h := newIssuer(t).server.Handler()
+	for name, path := range map[string]string{"api.json": "/openapi.json", "boot.json": "/openapi-boot.json"} {
+		_, text := loadOpenAPI(t, h, path)
+		require.NoError(t, os.WriteFile(filepath.Join(w.dir, name), []byte(text), 0o600))
 	}
 }
 

@@ -34,7 +34,8 @@ func (s *Server) runOnNode(c *Call, spec ncn.Spec) (string, error) {
 	status, err := s.Jobs.Wait(c.Context(), id)
 	switch {
 	case c.Context().Err() != nil:
-		return "", lifecycle.Unavailable.Errorf("the operation continues, and GET %s/operations/%s tells its end", c.prefix, id)
+		return "", lifecycle.Unavailable.Errorf(
+			"the operation continues, and GET %s/operations/%s tells its end", c.prefix, id)
 	case errors.Is(err, lifecycle.NotFound): // an unknown job, but no unknown node
 		return "", lifecycle.Internal.Errorf("operation %s was canceled and deleted; look at the node", id)
 	case err != nil:
@@ -177,6 +178,7 @@ func (s *Server) controlJob(op ncn.Op) Handler {
 			err = lifecycle.NotFound.Errorf("a job has no action %.40q; use retry, rerun, pause or resume", action)
 		}
 		return "ok", err
-	}).alsoAnswers(http.StatusAccepted).with(
-		parameter{"action", "Only rerun makes a new job, and answers 202.", stringSchema("retry", "rerun", "pause", "resume")})
+	}).alsoAnswers(http.StatusAccepted).with(parameter{
+		"action", "Only rerun makes a new job, and answers 202.", stringSchema("retry", "rerun", "pause", "resume"),
+	})
 }

@@ -20,7 +20,7 @@ const securityScheme = "OAuth2Application"
 
 // openAPI describes the server's routes.
 func (s *Server) openAPI() object {
-	document := describeContracts("lifecycle", cmp.Or(s.BasePath, "/"), s.Contracts()...)
+	document := describeContracts("lifecycle", object{"url": cmp.Or(s.BasePath, "/")}, s.Contracts()...)
 	scheme := object{"type": "http", "scheme": "bearer"}
 	if s.TokenURL != "" {
 		scheme = object{"type": "oauth2", "flows": object{"clientCredentials": object{
@@ -36,7 +36,7 @@ func (s *Server) openAPI() object {
 
 // describeContracts returns an OpenAPI document, by the Go types that the handlers use. The version
 // is 3.0, because several generators of clients cannot read 3.1.
-func describeContracts(title, server string, contracts ...Contract) object {
+func describeContracts(title string, server object, contracts ...Contract) object {
 	paths, named := map[string]object{}, schemas{}
 	var tags []object
 	for _, c := range contracts {
@@ -55,7 +55,7 @@ func describeContracts(title, server string, contracts ...Contract) object {
 	license := object{"name": "Apache-2.0", "url": "https://www.apache.org/licenses/LICENSE-2.0"}
 	return object{
 		"openapi": "3.0.3", "info": object{"title": title, "version": "1.0.0", "license": license},
-		"servers": []object{{"url": server}}, "tags": tags, "paths": paths, "components": object{"schemas": named},
+		"servers": []object{server}, "tags": tags, "paths": paths, "components": object{"schemas": named},
 	}
 }
 

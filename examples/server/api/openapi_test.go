@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
-	"strings"
 	"testing"
 
 	"github.com/getkin/kin-openapi/openapi3"
@@ -20,9 +19,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-func loadOpenAPI(t *testing.T, h http.Handler) (doc *openapi3.T, text string) {
+func loadOpenAPI(t *testing.T, h http.Handler, path string) (doc *openapi3.T, text string) {
 	w := httptest.NewRecorder()
-	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/openapi.json", nil))
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 	doc, err := openapi3.NewLoader().LoadFromData(w.Body.Bytes())
 	require.NoError(t, err)
 	return doc, w.Body.String()
@@ -31,7 +30,7 @@ func loadOpenAPI(t *testing.T, h http.Handler) (doc *openapi3.T, text string) {
 // checkAgainstOpenAPI fails the test for each reply, and each accepted request, that differs from
 // the handler's own document.
 func checkAgainstOpenAPI(t *testing.T, h http.Handler) http.Handler {
-	doc, _ := loadOpenAPI(t, h)
+	doc, _ := loadOpenAPI(t, h, "/openapi.json")
 	check := func(what string, content openapi3.Content, mediaType string, body []byte) {
 		var value any
 		if media := content.Get(mediaType); assert.NotNil(t, media, "%s: %s is not documented", what, mediaType) &&
@@ -91,7 +90,7 @@ func inlineSchemas(t require.TestingT, document string) []byte {
 // Each document is valid, and has exactly the routes of its listener.
 func TestOpenAPI(t *testing.T) {
 	server := newIssuer(t).server
-	doc, _ := loadOpenAPI(t, server.Handler())
+	doc, _ := loadOpenAPI(t, server.Handler(), "/openapi.json")
 	require.NoError(t, doc.Validate(t.Context()))
 	var served, described []string
 	for _, c := range server.Contracts() {
@@ -106,15 +105,15 @@ func TestOpenAPI(t *testing.T) {
 	}
 	require.ElementsMatch(t, served, described)
 
-	boot, _ := loadOpenAPI(t, api.BootOpenAPI())
+	boot, _ := loadOpenAPI(t, server.Handler(), "/openapi-boot.json")
 	require.NoError(t, boot.Validate(t.Context()))
 	require.Equal(t, 11, boot.Paths.Len())
 }
 
 func TestOpenAPIServesAGeneratedClient(t *testing.T) {
 	e := embed(t, fakes.Layout{Workers: 3}, nil)
-	doc, text := loadOpenAPI(t, e.Handler())
-	boot, bootText := loadOpenAPI(t, api.BootOpenAPI())
+	doc, text := loadOpenAPI(t, e.Handler(), "/openapi.json")
+	boot, bootText := loadOpenAPI(t, e.Handler(), "/openapi-boot.json")
 	for _, d := range []*openapi3.T{doc, boot} {
 		for path, item := range d.Paths.Map() {
 			for method, op := range item.Operations() {
@@ -124,10 +123,10 @@ func TestOpenAPIServesAGeneratedClient(t *testing.T) {
 		assert.NotEmpty(t, d.Components.Schemas, "named schemas")
 	}
 	for _, word := range []string{"Prefer", "Location", "UPDATING", "MAINTENANCE_DONE"} {
-		assert.True(t, strings.Contains(text, `"`+word+`"`), "the document lacks %s", word)
+		assert.Contains(t, text, `"`+word+`"`)
 	}
 	for _, word := range []string{"cpu", "admin_pass"} {
-		assert.True(t, strings.Contains(bootText, `"`+word+`"`), "the boot listener's document lacks %s", word)
+		assert.Contains(t, bootText, `"`+word+`"`)
 	}
 	assert.Equal(t, "/lifecycle", doc.Servers[0].URL)
 	session := doc.Paths.Find("/v1/maintenance").Post.RequestBody.Value.Content["application/json"].Schema.Value

@@ -130,8 +130,9 @@ func listNextCommands(j job.Status) (commands []string) {
 			commands = append(commands, "ncnctl show "+h.Name)
 		}
 	}
-	isSingleRun := j.Spec == nil // cannot be reopened
-	if j.State == lifecycle.Open && j.Paused != "" || j.State != lifecycle.Open && j.State != lifecycle.Done && !isSingleRun {
+	isPaused := j.State == lifecycle.Open && j.Paused != ""
+	canReopen := j.State != lifecycle.Open && j.State != lifecycle.Done && j.Spec != nil // a single run has no spec
+	if isPaused || canReopen {
 		commands = append(commands, "ncnctl continue "+j.ID)
 	}
 	return commands

@@ -41,7 +41,8 @@ func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 		e.drive(t)
 		hosts, err := lifecycle.ExpandHosts("ncn-m[002-003]", "ncn-w[001-008]")
 		require.NoError(t, err)
-		id, err := e.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{Width: 2}})
+		spec := ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{Width: 2}}
+		id, err := e.Jobs.Submit(t.Context(), spec)
 		require.NoError(t, err)
 		require.Nil(t, read[api.JobProgress](t, e, "/jobs/"+id).SecondsLeft, "no host is done")
 

@@ -157,7 +157,10 @@ func (s *Server) handler(c Contract, r Route, prefix string) http.Handler {
 		if req.ContentLength != 0 { // else net/http waits for ever for a body that does not come, before it sends the answer
 			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyWithin)) // net/http removes it when the body has been read
 		}
-		call := &Call{Request: req, ID: req.Header.Get("X-Request-Id"), Reply: w.Header(), Code: r.Code, prefix: s.BasePath + prefix}
+		call := &Call{
+			Request: req, ID: req.Header.Get("X-Request-Id"), Reply: w.Header(), Code: r.Code,
+			prefix: s.BasePath + prefix,
+		}
 		if !goodID.MatchString(call.ID) {
 			call.ID = rand.Text()
 		}
@@ -173,8 +176,8 @@ func (s *Server) handler(c Contract, r Route, prefix string) http.Handler {
 				level = slog.LevelError
 			}
 		}
-		s.Log.Log(req.Context(), level, "request", "id", call.ID, "method", r.Method, "route", prefix+r.Path, "actor", call.Caller.Name,
-			"code", call.Code, "took", time.Since(began), "error", why)
+		s.Log.Log(req.Context(), level, "request", "id", call.ID, "method", r.Method, "route", prefix+r.Path,
+			"actor", call.Caller.Name, "code", call.Code, "took", time.Since(began), "error", why)
 		write(w, call.Code, reply)
 	})
 }

@@ -75,7 +75,7 @@ func (s *Server) Serve(ctx context.Context) error {
 }
 
 // Handler returns the routes of all contracts. Everybody may get /healthz, /readyz, /openapi.json,
-// and the files of the read-only page at /, which has no data of its own.
+// /openapi-boot.json, and the files of the read-only page at /, which has no data of its own.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, c := range s.Contracts() {
@@ -95,6 +95,7 @@ func (s *Server) Handler() http.Handler {
 		write(w, http.StatusOK, "ok")
 	})
 	mux.Handle("GET /openapi.json", serveDocument(s.openAPI))
+	mux.Handle("GET /openapi-boot.json", serveDocument(bootOpenAPI))
 	mux.HandleFunc("GET /{$}", servePage("index.html", "text/html"))
 	mux.HandleFunc("GET /page.css", servePage("page.css", "text/css"))
 	mux.HandleFunc("GET /page.js", servePage("page.js", "text/javascript"))
@@ -107,7 +108,6 @@ func (s *Server) Handler() http.Handler {
 func serveDocument(describe func() object) http.Handler {
 	document := sync.OnceValue(describe)
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
 		write(w, http.StatusOK, document())
 	})
 }

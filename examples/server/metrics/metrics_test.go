@@ -100,9 +100,9 @@ func TestRunNeedsAPersonUntilItsNodeIsWorkedOnAgain(t *testing.T) {
 		for range 5 {
 			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpValidate, Hosts: []string{"ncn-w001"}}))
 		}
-		assert.EqualValues(t, 2, scrape(t, c)["runs_needing_person"])
+		assert.InDelta(t, 2, scrape(t, c)["runs_needing_person"], 0)
 		require.NoError(t, jobs.Run(t.Context(), flash{Host: "nid000001"}))
-		assert.EqualValues(t, 1, scrape(t, c)["runs_needing_person"])
+		assert.InDelta(t, 1, scrape(t, c)["runs_needing_person"], 0)
 	})
 }
 
@@ -113,10 +113,10 @@ func TestArmedNodesAreReadFromBSSAndNeverGuessed(t *testing.T) {
 		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpDrain, ncn.OpWipe} {
 			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}))
 		}
-		require.EqualValues(t, 1, scrape(t, c)["nodes_armed"])
+		require.InDelta(t, 1, scrape(t, c)["nodes_armed"], 0)
 
 		world.Hang(fakes.Match{Op: fakes.BSSGet})
-		require.EqualValues(t, 1, scrape(t, c)["nodes_armed"], "a second scrape at once asks nobody")
+		require.InDelta(t, 1, scrape(t, c)["nodes_armed"], 0, "a second scrape at once asks nobody")
 		time.Sleep(time.Minute)
 		values := scrape(t, c)
 		assert.NotContains(t, values, "nodes_armed")
