@@ -29,7 +29,7 @@ test:
 	$(GO) test -race -shuffle=on -timeout 20m ./...
 	cd examples && $(GO) test -race -shuffle=on -timeout 20m ./...
 
-## seeds: the rows of the documents that the server replaces: which work, and which are missing
+## seeds: the rows of the documents that the server replaces: which work, which differ on purpose, and which are missing
 seeds:
 	@cd examples && $(GO) test -count=1 -v -run 'TestSeeds$$' ./server/api -seeds | grep -vE '^(===|---|PASS)'
 

@@ -10,11 +10,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -59,12 +61,20 @@ func (n *notes) service(folder string) maintenance.Config {
 	}}
 }
 
-// compute knows the workers by the names in Fenix's document, too.
-type compute struct{ lifecycle.Inventory }
+// The hosts in Fenix's document.
+const (
+	nova1 = "overcloud-novacompute-1.opnfvlf.org"
+	nova2 = "overcloud-novacompute-2.opnfvlf.org"
+	nova3 = "overcloud-novacompute-3.opnfvlf.org"
+)
 
-func (c compute) Node(ctx context.Context, name string) (lifecycle.Node, error) {
-	name = strings.TrimSuffix(strings.Replace(name, "overcloud-novacompute-", "ncn-w00", 1), ".opnfvlf.org")
-	return c.Inventory.Node(ctx, name)
+// startFenixLab starts a cluster whose workers are the hosts in Fenix's document.
+func startFenixLab(t *testing.T) *lab.Lab {
+	cfg := lab.Config{Masters: 1}
+	for i, name := range []string{nova1, nova2, nova3} {
+		cfg.Nodes = append(cfg.Nodes, lifecycle.Node{Name: name, Role: lifecycle.Worker, XName: fmt.Sprintf("x3001c0s%db0n0", i+1)})
+	}
+	return startLab(t, cfg)
 }
 
 // session is the life of the session in Fenix's document: it fails twice, is updated, continued, and deleted.
@@ -90,7 +100,7 @@ func (r *rig) session(t require.TestingT) session {
 	r.lived = s
 	text, err := os.ReadFile("testdata/seeds/002.txt")
 	require.NoError(t, err)
-	r.notes.breaks("os_upgrade ncn-w002")
+	r.notes.breaks("os_upgrade " + nova2)
 	s.created = r.send(r.admin, "POST", "/v1/maintenance/", example.FindString(string(text)))
 	var answer struct {
 		ID string `json:"session_id"`
@@ -175,8 +185,8 @@ func maintenanceRows() map[string]check {
 			plugins = append(plugins, strings.Join(strings.Fields(d)[:2], " "))
 		}
 		require.Equal(t, []string{
-			"prepare Queens", "esw_upgrade ncn-w001", "os_upgrade ncn-w001", "esw_upgrade ncn-w002", "os_upgrade ncn-w002",
-			"esw_upgrade ncn-w003", "os_upgrade ncn-w003", "finalize Rocky",
+			"prepare Queens", "esw_upgrade " + nova1, "os_upgrade " + nova1, "esw_upgrade " + nova2, "os_upgrade " + nova2,
+			"esw_upgrade " + nova3, "os_upgrade " + nova3, "finalize Rocky",
 		}, plugins)
 	}
 	return map[string]check{
@@ -200,11 +210,11 @@ func maintenanceRows() map[string]check {
 			}
 		}),
 		"request | hosts": lived(func(t require.TestingT, s session) {
-			require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, s.done.Session.Hosts)
+			require.Equal(t, []string{nova1, nova2, nova3}, s.done.Session.Hosts)
 		}),
 		"request | hosts empty: discovered": func(t require.TestingT, r *rig) {
 			_, d := later(t, r, `{}`)
-			require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, d.Session.Hosts)
+			require.Equal(t, []string{nova1, nova2, nova3}, d.Session.Hosts)
 		},
 		"request | state": refused(`{"state": "SCALE_IN"}`),
 		"request | maintenance_at": func(t require.TestingT, r *rig) {
@@ -220,9 +230,9 @@ func maintenanceRows() map[string]check {
 		"request | actions":                      lived(order),
 		"request | actions.plugin, alphabetical": lived(order),
 		"request | type pre":                     did("prepare Queens <nil>"),
-		"request | type host":                    did("esw_upgrade ncn-w003 Rocky ESW1"),
+		"request | type host":                    did("esw_upgrade " + nova3 + " Rocky ESW1"),
 		"request | type post":                    did("finalize Rocky <nil>"),
-		"request | actions.metadata":             did("os_upgrade ncn-w001 Queens SW1"),
+		"request | actions.metadata":             did("os_upgrade " + nova1 + " Queens SW1"),
 		"responses and future | session_id": lived(func(t require.TestingT, s session) {
 			require.Regexp(t, `^\{"session_id":"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"\}$`, s.created.body)
 		}),
@@ -231,9 +241,9 @@ func maintenanceRows() map[string]check {
 		}),
 		"responses and future | state": lived(func(t require.TestingT, s session) { require.Equal(t, "MAINTENANCE_DONE", s.states[2]) }),
 		"responses and future | detail of the steps run": lived(func(t require.TestingT, s session) {
-			at := slices.IndexFunc(s.failed.Job.Hosts, func(h job.HostStatus) bool { return h.Name == "ncn-w002" })
+			at := slices.IndexFunc(s.failed.Job.Hosts, func(h job.HostStatus) bool { return h.Name == nova2 })
 			require.Equal(t, job.Failed, s.failed.Job.Hosts[at].State)
-			require.Contains(t, s.failed.Job.Hosts[at].Message, "os_upgrade ncn-w002 is broken")
+			require.Contains(t, s.failed.Job.Hosts[at].Message, "os_upgrade "+nova2+" is broken")
 			require.Equal(t, lifecycle.OutcomeDone, s.failed.Job.Hosts[at].Steps[0].Outcome)
 		}),
 		"responses and future | kept in a database": func(t require.TestingT, r *rig) {

@@ -40,6 +40,7 @@ type change struct {
 	before, after string // [fakes.Cluster.Snapshot]
 	was, is       lab.Node
 	calls         []fakes.Call
+	wire          []lab.Event
 	steps         map[string]lifecycle.Outcome // of the run that the journal has of it
 	args          string                       // of that run
 }
@@ -52,11 +53,11 @@ func (r *rig) change(name, host, body string) change {
 	}
 	ctx, world := context.Background(), r.lab.Cluster()
 	runs, _ := r.site.Journal.Find(ctx, lifecycle.Query{})
-	calls := len(world.Calls())
+	calls, events := len(world.Calls()), len(r.wire())
 	c := change{before: world.Snapshot(host), was: r.node(host), steps: map[string]lifecycle.Outcome{}}
 	verb, path, _ := strings.Cut(name, " ")
 	c.reply = r.send(r.admin, verb, strings.ReplaceAll(path, "{hostname}", host), body)
-	c.after, c.is = world.Snapshot(host), r.node(host)
+	c.after, c.is, c.wire = world.Snapshot(host), r.node(host), r.wire()[events:]
 	for _, call := range world.Calls()[calls:] {
 		if call.Host == host {
 			c.calls = append(c.calls, call)
@@ -348,7 +349,7 @@ func ncnRows() map[string]check {
 
 		drain + " | endpoint":                             did(worker, drain, "drain").and(worker, drain, cordoned),
 		drain + " | pre: is a master (i.e. masters, too)": did(master, drain, "drain").and(master, drain, cordoned),
-		drain + " | pre: quorum after removal":            did(master, drain, "drain").and(master, drain, cordoned),
+		drain + " | pre: quorum after removal":            all(did(master, drain, "drain"), refusedMeanwhile(drain)),
 		drain + " | drain node":                           did(worker, drain, "drain").and(worker, drain, called(fakes.KubeEvict, "")),
 
 		after + " | endpoint": did(worker, after).and(worker, after, func(t require.TestingT, _ *rig, c change) {
@@ -374,7 +375,7 @@ func ncnRows() map[string]check {
 		backups + " | master: SAT file":                  saved(master, "root/.config/sat"),
 		backups + " | m001: ifcfg-lan0":                  saved(first, "etc/sysconfig/network/ifcfg-lan0"),
 		backups + " | worker: ssh keys, authorized_keys": saved(worker, "root/.ssh/authorized_keys"),
-		backups + " | upload to s3":                      saved(worker), // the lab keeps objects in a folder
+		backups + " | upload to s3":                      saved(worker).and(worker, backups, transferredArchive("PUT")),
 		backups + " | storage (no text)":                 saved(storage, "etc/ceph", "var/lib/ceph"),
 
 		boot + " | endpoint": did(worker, boot, "boot-parameters"),
@@ -418,7 +419,7 @@ func ncnRows() map[string]check {
 		reboot + " | power cycle":   did(worker, reboot, "power-off", "power-on").and(worker, reboot, booted),
 
 		restore + " | endpoint":         did(worker, restore).and(worker, restore, keys),
-		restore + " | download from s3": did(worker, restore).and(worker, restore, keys), // the lab keeps objects in a folder
+		restore + " | download from s3": did(worker, restore).and(worker, restore, keys).and(worker, restore, transferredArchive("GET")),
 		restore + " | untar":            did(worker, restore, "restore").and(worker, restore, keys),
 
 		validate + " | endpoint":      did(worker, validate),
@@ -450,10 +451,7 @@ func ncnRows() map[string]check {
 		},
 		upgrade + " | codes 200 400 401 403 404 500": func(t require.TestingT, r *rig) { codes(upgrade, "")(t, r); upgraded("kubernetes")(t, r) },
 
-		"all | credentials: k8s secret, jwt token": func(t require.TestingT, r *rig) {
-			did(worker, boot)(t, r) // its service wants the site's token
-			did(worker, reboot)(t, r)
-		},
+		"all | credentials: k8s secret, jwt token": usedSecrets,
 		"all | utils.ResponseError {message}": func(t require.TestingT, r *rig) {
 			for _, answer := range []reply{r.send("", "GET", "/ncn/reboot", ""), r.send(r.admin, "GET", "/nowhere", ""), r.send(r.admin, "POST", "/ncn/ncn-x9/wipe", "")} {
 				require.GreaterOrEqual(t, answer.code, 400)

@@ -70,7 +70,6 @@ func newRig(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *rig
 		}
 	}
 	require.NoError(t, yaml.Unmarshal(text, &file))
-	s.NCN.Inventory = compute{s.NCN.Inventory}
 	r := &rig{lab: l, site: s, folder: t.TempDir()}
 	stop, ended := make(chan struct{}), make(chan error, 1)
 	server := api.New(api.Config{

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"regexp"
@@ -35,30 +36,40 @@ func checks() map[string]check {
 	return all
 }
 
-// TestSeeds checks each row of the seeds' tables against the server. testdata/missing.txt lists the rows that do not work yet.
+// The verdicts on a row.
+const (
+	works   = "works"
+	differs = "differs"
+	missing = "missing"
+)
+
+// TestSeeds checks each row of the seeds' tables against the server. testdata/missing.txt lists the
+// rows that do not work yet, and testdata/differs.txt those that differ on purpose.
 func TestSeeds(t *testing.T) {
-	r, boot := newRig(t, startLab(t, lab.Config{}), nil), bootRig(t)
+	csm := newRig(t, startLabWithSecrets(t), nil)
 	upgraded := newRig(t, startLab(t, lab.Config{}), nil) // all nodes run the same image
-	rows, missing := lines(t, "testdata/rows.txt"), lines(t, "testdata/missing.txt")
-	checks, works := checks(), map[string][]string{}
+	rigs := map[string]*rig{
+		"000": csm, "001": upgraded, "002": newRig(t, startFenixLab(t), nil), "003": csm, "004": bootRig(t),
+	}
+	rows, lacking, reasons := lines(t, "testdata/rows.txt"), lines(t, "testdata/missing.txt"), readReasons(t)
+	checks, counts := checks(), map[string]int{}
 	for _, row := range rows {
 		seed, name, _ := strings.Cut(row, " | ")
-		on := r
-		if seed == "004" {
-			on = boot
-		}
+		on := rigs[seed]
 		if strings.Contains(row, "post-upgrade") {
 			on = upgraded
 		}
-		err, listed := try(checks[name], on), slices.Contains(missing, row)
-		state := "works  "
-		if err == nil {
-			works[seed] = append(works[seed], row)
-		} else {
-			state = "missing"
+		err, listed := try(checks[name], on), slices.Contains(lacking, row)
+		verdict, reason := works, ""
+		if err != nil {
+			verdict = missing
+		} else if reasons[row] != "" {
+			verdict, reason = differs, "\n        "+reasons[row]
 		}
+		counts["seed "+seed+verdict]++
+		counts["all seeds"+verdict]++
 		if *printSeeds {
-			fmt.Println(state, row)
+			fmt.Printf("%-7s %s%s\n", verdict, row, reason)
 		}
 		switch {
 		case err == nil && listed:
@@ -67,9 +78,9 @@ func TestSeeds(t *testing.T) {
 			t.Errorf("%s\ndoes not work: %v", row, err)
 		}
 	}
-	for _, row := range missing {
+	for _, row := range slices.AppendSeq(lacking, maps.Keys(reasons)) {
 		if !slices.Contains(rows, row) {
-			t.Errorf("testdata/missing.txt has %q, which is no row", row)
+			t.Errorf("testdata/missing.txt or differs.txt has %q, which is no row", row)
 		}
 	}
 	for name := range checks {
@@ -77,18 +88,21 @@ func TestSeeds(t *testing.T) {
 			t.Errorf("the check %q is of no row", name)
 		}
 	}
-	total := 0
-	for _, seed := range []string{"000", "001", "002", "003", "004"} {
-		of := 0
-		for _, row := range rows {
-			if strings.HasPrefix(row, seed) {
-				of++
-			}
-		}
-		total += len(works[seed])
-		fmt.Printf("seed %s: %d of %d rows work\n", seed, len(works[seed]), of)
+	for _, of := range []string{"seed 000", "seed 001", "seed 002", "seed 003", "seed 004", "all seeds"} {
+		same, other, none := counts[of+works], counts[of+differs], counts[of+missing]
+		fmt.Printf("%s: %d of %d rows work as written, %d differ on purpose, %d are missing\n",
+			of, same, same+other+none, other, none)
 	}
-	fmt.Printf("all seeds: %d of %d rows work\n", total, len(rows))
+}
+
+// readReasons returns, by row, why the server differs from the seed.
+func readReasons(t *testing.T) map[string]string {
+	reasons := map[string]string{}
+	for pair := range slices.Chunk(lines(t, "testdata/differs.txt"), 2) {
+		require.True(t, len(pair) == 2 && strings.HasPrefix(pair[1], "  "), "%s has no reason", pair[0])
+		reasons[pair[0]] = strings.TrimSpace(pair[1])
+	}
+	return reasons
 }
 
 // A server that answers "ok" to everything, and does nothing, fulfils no row: the checks look at what became of the cluster.

@@ -1,0 +1,81 @@
+package api_test
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"sigs.k8s.io/yaml"
+
+	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/examples/site"
+)
+
+// startLabWithSecrets starts a lab with the credentials of the seeds' tables: SSH, IPMI and etcd have
+// them in Kubernetes Secrets, and BSS and S3 take the gateway's token.
+func startLabWithSecrets(t *testing.T) *lab.Lab {
+	l := startLab(t, lab.Config{Stock: true})
+	text, err := os.ReadFile(l.SiteFile())
+	require.NoError(t, err)
+	var f site.File
+	require.NoError(t, yaml.Unmarshal(text, &f))
+	move := func(credential, secret, username, password string) {
+		require.NoError(t, l.SetSecret("default", secret, map[string]string{"username": username, "password": password}))
+		f.Secrets[credential] = site.Secret{Namespace: "default", Name: secret}
+	}
+
+	key, err := os.ReadFile(filepath.Join(filepath.Dir(l.SiteFile()), "id_ed25519"))
+	require.NoError(t, err)
+	move("ssh", "root-ssh", "root", string(key))
+	f.SSH.Key, f.SSH.Credential = "", "ssh"
+	for _, m := range l.Cluster().Machines() {
+		bmc := strings.TrimSuffix(m.XName(), "n0")
+		login, err := l.Cluster().BMCCredential(t.Context(), bmc)
+		require.NoError(t, err)
+		move("bmc/"+bmc, m.Name()+"-bmc", login.Username, login.Password.Reveal())
+	}
+	f.SCSD, f.S3.RoleARN = false, lab.RoleARN
+	delete(f.Secrets, "s3")
+
+	text, err = yaml.Marshal(f)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
+	return l
+}
+
+// wire returns what the lab has seen up to now.
+func (r *rig) wire() []lab.Event {
+	events, _ := lab.ReadWire(r.lab.WireFile()) // a check misses its request then
+	return events
+}
+
+// requireRequest fails unless a request whose path contains part was answered with 200.
+func requireRequest(t require.TestingT, events []lab.Event, face lab.Face, method, part string) {
+	require.True(t, slices.ContainsFunc(events, func(e lab.Event) bool {
+		return e.Face == face && e.HTTP.Method == method && strings.Contains(e.HTTP.Path, part) && e.HTTP.Status == 200
+	}), "%s has not answered %s …%s…", face, method, part)
+}
+
+// transferredArchive checks that a request has sent the worker's archive to S3, or has fetched it.
+func transferredArchive(method string) func(require.TestingT, *rig, change) {
+	return func(t require.TestingT, _ *rig, c change) {
+		archives := slices.DeleteFunc(slices.Clone(c.wire), func(e lab.Event) bool {
+			return e.HTTP == nil || !strings.Contains(e.HTTP.Path, "/archive")
+		})
+		requireRequest(t, archives, lab.S3, method, "/config-data/ncn-backups/"+worker+"/")
+	}
+}
+
+// usedSecrets checks that a master was rebuilt with the credentials of [startLabWithSecrets].
+func usedSecrets(t require.TestingT, r *rig) {
+	wholeFlow(master)(t, r)
+	events := r.wire()
+	for _, secret := range []string{"root-ssh", master + "-bmc", "kube-etcdbackup-etcd", "admin-client-auth"} {
+		requireRequest(t, events, lab.Kubernetes, "GET", "/secrets/"+secret)
+	}
+	requireRequest(t, events, lab.HTTP, "PATCH", "/apis/bss/") // refused without a token
+	requireRequest(t, events, lab.S3, "POST", "/")             // trades the token for keys
+}
