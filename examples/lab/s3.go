@@ -68,6 +68,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (b *bucket) serveObject(w http.ResponseWriter, r *http.Request, key string) error {
+	key = strings.ReplaceAll(key, "~", "_") // S3 allows more characters than a store
 	switch r.Method {
 	case http.MethodPut:
 		return b.store.Put(r.Context(), key, r.Body)

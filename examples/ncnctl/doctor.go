@@ -39,7 +39,7 @@ type check struct {
 	What  string `json:"what"`
 	Node  string `json:"node,omitempty"`
 	Field string `json:"field,omitempty"` // of the site file, where a failure is corrected
-	Found string `json:"found"`           // "good", "down", or the kind of the error; of a gate: yes, no or unknown
+	Found string `json:"found"`           // good, down, absent, or the kind of the error; of a gate: yes, no or unknown
 	Why   string `json:"why,omitempty"`
 	run   func(context.Context) error
 }
@@ -58,8 +58,11 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		inventory.Field = "kubeconfig, nodes"
 	}
 	checks := slices.Concat([]check{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
-	runChecks(ctx, checks, func(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") })
+	runChecks(ctx, checks, describeCheck)
 	markDownNodes(ctx, s, nodes, checks)
+	if s.NCN.Checks != nil {
+		checks = append(checks, checkSwitchPassword(ctx, s))
+	}
 	gates := listGates(s.NCN, nodes)
 	runChecks(ctx, gates, func(kind lifecycle.Kind) string {
 		return cmp.Or(map[lifecycle.Kind]string{"": "yes", lifecycle.Precondition: "no"}[kind], "unknown")
@@ -69,7 +72,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	rows := [][]string{{"WHAT", "NODE", "FOUND", "SITE FILE", "WHY"}}
 	for _, c := range checks {
 		field := ""
-		if c.Found != "good" && c.Found != "down" {
+		if !slices.Contains([]string{"good", "down", "absent"}, c.Found) {
 			field, failures = c.Field, failures+1
 		}
 		rows = append(rows, []string{c.What, c.Node, c.Found, field, c.Why})
@@ -97,6 +100,23 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	err = fmt.Errorf("%d of %d nodes are not back: %s", len(notBack), len(nodes), abbreviate(notBack))
 	return failed("", err, next[:min(len(next), maxAdvised)]...)
 }
+
+// checkSwitchPassword looks up the password for a test of rebuilt workers. Its absence is no failure,
+// because the test of later releases gets the password from Vault by itself.
+func checkSwitchPassword(ctx context.Context, s *site.Site) check {
+	checks := []check{{What: "switch password", Field: "secrets", run: func(ctx context.Context) error {
+		return errorOf(s.NCN.Credentials.Credential(ctx, ncn.SwitchAdmin))
+	}}}
+	runChecks(ctx, checks, describeCheck)
+	c := checks[0]
+	if c.Found == string(lifecycle.NotFound) {
+		c.Found, c.Why = "absent", "in older releases of CSM, a rebuilt worker fails its BGP test without the "+
+			"credential "+ncn.SwitchAdmin
+	}
+	return c
+}
+
+func describeCheck(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") }
 
 // markDownNodes finds the unanswered logins that are no fault of the site file: the node is down.
 func markDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, checks []check) {

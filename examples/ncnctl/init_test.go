@@ -2,6 +2,7 @@ package main
 
 import (
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -129,6 +130,34 @@ func editSiteFile(t *testing.T, l *lab.Lab, old, with string) {
 	require.NoError(t, err)
 	require.Contains(t, string(text), old)
 	require.NoError(t, os.WriteFile(l.SiteFile(), []byte(strings.Replace(string(text), old, with, 1)), 0o600))
+}
+
+func TestSwitchPasswordIsReported(t *testing.T) {
+	l := initStockLab(t, lab.Config{Masters: 1, Workers: 1})
+	require.Regexp(t, `switch password +- +absent`, requireExit(t, l, exitOK, "doctor"))
+	require.NoError(t, l.SetSecret("default", "switch-admin", map[string]string{"password": "secret"}))
+	require.Regexp(t, `switch password +- +good`, requireExit(t, l, exitOK, "doctor"))
+}
+
+func TestDayOneOnPlainKubernetes(t *testing.T) {
+	l, home := startLab(t, lab.Config{Masters: 1, Workers: 2}), t.TempDir()
+	f := loadSite(t, l).File
+	t.Setenv("HOME", home)
+	for path, file := range map[string]string{
+		".kube/config": f.Kubeconfig, ".ssh/id_ed25519": f.SSH.Key, ".ssh/known_hosts": f.SSH.KnownHosts,
+	} {
+		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(home, path)), 0o700))
+		require.NoError(t, os.Rename(file, filepath.Join(home, path)))
+	}
+	require.NoError(t, os.Remove(l.SiteFile()))
+	requireExit(t, l, exitOK, "init", "kubernetes")
+	addresses := fmt.Sprintf("\nsettle: %v\npoll: %v\nnodes:\n", f.Settle, f.Poll)
+	for name, n := range f.Nodes {
+		addresses += fmt.Sprintf("  %s: {addr: %q}\n", name, n.Addr)
+	}
+	editSiteFile(t, l, "\n#nodes:\n", addresses)
+	requireExit(t, l, exitOK, "doctor")
+	requireExit(t, l, exitOK, "reboot", "ncn-w001", "--confirm", "ncn-w001")
 }
 
 func TestInitKeepsAnExistingFile(t *testing.T) {

@@ -1,8 +1,11 @@
 package site_test
 
 import (
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -26,6 +29,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/power"
@@ -224,6 +228,10 @@ func prefixesOf(t *testing.T, s *site.Site) (prefixes []string) {
 
 func TestEncryptedBackupsAreRetained(t *testing.T) {
 	l := startLab(t)
+	// The last backup before the installation would stay, so the installation must precede all backups.
+	node := l.Cluster().Machine(worker)
+	xname := fakes.File{Mode: 0o644, Data: []byte(node.XName() + "\n"), ModTime: time.Now().Add(-24 * time.Hour)}
+	require.NoError(t, node.Put("/etc/cray/xname", xname))
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	s := loadWith(t, l, fmt.Sprintf("retain: {last: 1}\nencrypt: {recipients: [%s]}", key.Recipient()))
@@ -288,4 +296,54 @@ func TestTimeoutsReachTheLibrary(t *testing.T) {
 		"timeouts: {boot: 1ns, drain: 2ns, capacity: 3ns, services: 4ns, configuration: 5ns, validation: 6ns, outage: 7ns}")
 	want := ncn.Timeouts{Boot: 1, Drain: 2, Capacity: 3, Services: 4, Configuration: 5, Validation: 6, Outage: 7}
 	require.Equal(t, want, s.NCN.Timeouts)
+}
+
+func TestRedfishTakesAnAuthorityAndASystem(t *testing.T) {
+	l := start(t, lab.Config{Redfish: true})
+	dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // fetches the certificate
+	conn, err := dialer.DialContext(t.Context(), "tcp", loadWith(t, l, "").File.Nodes[worker].BMC)
+	require.NoError(t, err)
+	certificate := &pem.Block{Type: "CERTIFICATE", Bytes: conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Raw}
+	require.NoError(t, conn.Close())
+	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "bmc.pem"), pem.EncodeToMemory(certificate), 0o600))
+	for keys, works := range map[string]bool{
+		"bmcs: {protocols: [redfish]}":                                             false,
+		"bmcs: {protocols: [redfish], ca: bmc.pem}":                                true,
+		"bmcs: {protocols: [redfish]}\nca: bmc.pem":                                true,
+		"bmcs: {protocols: [redfish], ca: bmc.pem, systems: {x3000c0s1b0: other}}": false,
+	} {
+		err := askBMC(t, loadWith(t, l, keys))
+		require.Equal(t, works, err == nil, "%s: %v", keys, err)
+	}
+}
+
+// A wrong value shows that a key reaches its adapter.
+func TestKeysReachTheirAdapters(t *testing.T) {
+	l := startLab(t)
+	const login = "ssh: {key: id_ed25519, knownHosts: known_hosts, %s}"
+	use := func(s *site.Site) error {
+		_, kubeErr := s.NCN.Kube.Nodes(t.Context())
+		return errors.Join(kubeErr, askBMC(t, s), ncn.Backup(t.Context(), s.NCN.Host(worker)))
+	}
+	require.NoError(t, use(loadWith(t, l, fmt.Sprintf(login, ""))))
+	for _, keys := range []string{
+		fmt.Sprintf(login, "certificate: none.pub"),
+		fmt.Sprintf(login, "proxyJump: '127.0.0.1:1'"),
+		"kubeContext: other",
+		"bmcs: {cipherSuites: [0]}",
+		"bmcs: {privilege: king}",
+	} {
+		require.Error(t, use(loadWith(t, l, keys)), keys)
+	}
+}
+
+func TestSiteFileNamesWorkflows(t *testing.T) {
+	l := start(t, lab.Config{Masters: 1})
+	session := maintenance.Session{Hosts: []string{worker}, State: "MAINTENANCE", Workflow: "restart"}
+	require.NoError(t, session.Merge([]byte(`{"maintenance_at": "2020-01-01 00:00:00"}`)))
+	require.ErrorIs(t, loadWith(t, l, "").Jobs().Run(t.Context(), session), lifecycle.Invalid)
+	boot := l.Cluster().Machine(worker).BootID()
+	s := loadWith(t, l, "maintenance: {workflows: {restart: {op: reboot}}}")
+	require.NoError(t, s.Jobs().Run(t.Context(), session))
+	require.NotEqual(t, boot, l.Cluster().Machine(worker).BootID())
 }

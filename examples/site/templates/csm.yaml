@@ -18,6 +18,7 @@ etcd: ["https://ncn-m001:2379", "https://ncn-m002:2379", "https://ncn-m003:2379"
 
 ssh:
   key: /root/.ssh/id_rsa
+  # Needs the keys of all nodes. A rebuild writes the new key of its node there.
   knownHosts: /root/.ssh/known_hosts
 
 # Kubernetes Secrets, by the name of the credential. This file contains no secret.
