@@ -139,7 +139,7 @@ func (a *app) openSite() (*site.Site, error) {
 	if err != nil {
 		next := []string{a.retype() + "   # once the file is corrected"}
 		if _, statErr := os.Stat(a.Site); statErr != nil {
-			next = []string{a.command("init", "--help"), "ncnctl --site FILE …   # to try things: examples/lab/cmd/lab"}
+			next = []string{"ncnctl init --help", "ncnctl --site FILE …   # to try things: examples/lab/cmd/lab"}
 		}
 		return nil, failed("read the site file", err, next...)
 	}

@@ -71,7 +71,7 @@ type bootContent struct {
 
 	Sources []string       `name:"source" placeholder:"HOST" help:"Host that configs may come from, or .DOMAIN."`
 	Private []netip.Prefix `name:"source-private" placeholder:"CIDR" help:"Private network that configs may come from."`
-	Convert bool           `default:"true" negatable:"" help:"Convert an rpm if its tar is missing, and store the tar. Default: on."`
+	Convert bool           `default:"true" negatable:"" help:"Convert and store an rpm whose tar is missing."`
 }
 
 // load returns the configuration of the boot server with its nodes loaded, and a function that

@@ -210,7 +210,7 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	add(isEtcd, "journal quota", "keep", func(ctx context.Context) error {
 		size, quota, err := shared.Usage(ctx)
 		if err == nil && size > quota/2 {
-			err = lifecycle.Precondition.Errorf("etcd uses %d of %d MiB; compact and defragment it", size>>20, quota>>20)
+			err = lifecycle.Precondition.Errorf("etcd uses %d of %d MiB; compact and defragment", size>>20, quota>>20)
 		}
 		return err
 	})

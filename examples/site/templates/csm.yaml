@@ -6,7 +6,7 @@
 cluster: $CLUSTER
 
 # Records of all jobs. A rebuild of this machine erases them: copy this file and the journal to
-# another master, and rebuild this machine from there.
+# another master, and rebuild this machine from there. journalEtcd is for several controllers.
 journal: journal
 
 gateway: https://api-gw-service-nmn.local
