@@ -159,14 +159,16 @@ func load(text []byte, dir string) (*Site, error) {
 	return f.assemble()
 }
 
-// Paths returns the fields that name files and directories of this machine.
-func (f *File) Paths() []*string {
-	paths := []*string{
-		&f.CA, &f.Credentials, &f.Kubeconfig, &f.SSH.Key, &f.SSH.Certificate, &f.SSH.KnownHosts, &f.BMCs.CA,
-		&f.Backups, &f.Journal, &f.Maintenance.Folder,
+// Paths returns the fields that name files and directories of this machine, each under a file name
+// that a copy of the site can use.
+func (f *File) Paths() map[string]*string {
+	paths := map[string]*string{
+		"credentials.json": &f.Credentials, "kubeconfig": &f.Kubeconfig, "ssh_key": &f.SSH.Key,
+		"known_hosts": &f.SSH.KnownHosts, "backups": &f.Backups, "journal": &f.Journal, "downloads": &f.Maintenance.Folder,
+		"ca.pem": &f.CA, "bmc_ca.pem": &f.BMCs.CA, "ssh_key-cert.pub": &f.SSH.Certificate,
 	}
 	if f.Vault != nil {
-		paths = append(paths, &f.Vault.Token, &f.Vault.JWT)
+		paths["vault_token"], paths["vault_jwt"] = &f.Vault.Token, &f.Vault.JWT
 	}
 	return paths
 }
