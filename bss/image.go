@@ -2,18 +2,21 @@ package bss
 
 import (
 	"net/url"
+	"path"
 	"regexp"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
 
-// Image is the boot image of a management node. CSM has stored images in two ways:
+// Image is the boot image of a management node. CSM has stored images in three ways:
 //
 //	             Path                           Version           kernel, initrd                        metal.server
 //	CSM ≤ 1.2    ncn-images/k8s (or …/ceph)     0.1.110           s3://<Path>/<Version>/{kernel,initrd} http://rgw-vip.nmn/<Path>/<Version>
+//	CSM 1.3      boot-images/k8s (or …/ceph)    0.3.49            s3://<Path>/<Version>/{kernel,initrd} s3://<Path>/<Version>/rootfs
 //	CSM ≥ 1.4    boot-images                    the image's UUID  s3://<Path>/<Version>/{kernel,initrd} s3://<Path>/<Version>/rootfs
 //
-// In the older form, k8s is for masters and workers, and ceph for storage. If metal.server has an http address, its host is kept.
+// In the older forms, k8s is for masters and workers, and ceph for storage. If metal.server has an http address, its host is kept.
 type Image struct {
 	Path    string `json:"path"`
 	Version string `json:"version"`
@@ -26,14 +29,14 @@ const (
 )
 
 var (
-	families = map[string]string{"ncn-images/k8s": "k8s", "ncn-images/ceph": "ceph"}
+	families = map[string]string{"ncn-images/k8s": "k8s", "ncn-images/ceph": "ceph", "boot-images/k8s": "k8s", "boot-images/ceph": "ceph"}
 	version  = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,126}[A-Za-z0-9])?$`)
 	dots     = regexp.MustCompile(`\.\.`)
 	imageID  = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 	hostPort = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]{1,5})?$`)
 )
 
-// Check refuses, as Invalid, an image that has neither form. Both parts become part of a kernel command line.
+// Check refuses, as Invalid, an image that has none of these forms. Both parts become part of a kernel command line.
 func (i Image) Check() error {
 	_, older := families[i.Path]
 	switch {
@@ -44,7 +47,7 @@ func (i Image) Check() error {
 	case older:
 		return lifecycle.Errorf(lifecycle.Invalid, "bss.Image", "", "%q is not an image version: want one such as 0.1.110", i.Version)
 	default:
-		return lifecycle.Errorf(lifecycle.Invalid, "bss.Image", "", "%q is not an image path: want ncn-images/k8s, ncn-images/ceph or %s", i.Path, imsPath)
+		return lifecycle.Errorf(lifecycle.Invalid, "bss.Image", "", "%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images", i.Path, imsPath)
 	}
 	return nil
 }
@@ -59,7 +62,7 @@ func (i Image) Initrd() string { return "s3://" + i.Path + "/" + i.Version + "/i
 // address; present may be empty. In the older form, the command line of a running node has the same value. In the newer form, the
 // service replaces the s3 address by a signed http address with the same path.
 func (i Image) Server(present string) string {
-	if i.Path == imsPath {
+	if strings.HasPrefix(i.Path, imsPath) {
 		return "s3://" + i.Path + "/" + i.Version + "/rootfs"
 	}
 	server := defaultServer
@@ -86,7 +89,7 @@ func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 		return lifecycle.Errorf(lifecycle.Invalid, "bss.SetImage", "", "there are no images for the role %q: want master, worker or storage", role)
 	}
 	if family, older := families[img.Path]; older && family != want {
-		return lifecycle.Errorf(lifecycle.Invalid, "bss.SetImage", "", "%s is not for a %s node: want ncn-images/%s", img.Path, role, want)
+		return lifecycle.Errorf(lifecycle.Invalid, "bss.SetImage", "", "%s is not for a %s node: want %s/%s", img.Path, role, path.Dir(img.Path), want)
 	}
 	p := ParseParams(e.Params)
 	present, _ := p.Get(metalServer)

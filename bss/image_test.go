@@ -3,9 +3,10 @@ package bss_test
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/stretchr/testify/require"
 )
 
 const ims = "18b4f77a-a03f-4bf9-b88e-862479e1082e"
@@ -68,4 +69,12 @@ func TestSetImageRefuses(t *testing.T) {
 			require.Equal(t, worker(), e)
 		})
 	}
+}
+
+func TestImageOfCSM13(t *testing.T) {
+	e, image := bss.Entry{Params: "metal.no-wipe=1"}, bss.Image{Path: "boot-images/k8s", Version: "0.3.49"}
+	require.ErrorIs(t, bss.SetImage(&e, lifecycle.Storage, image), lifecycle.Invalid)
+	require.NoError(t, bss.SetImage(&e, lifecycle.Worker, image))
+	require.Contains(t, e.Params, "metal.server=s3://boot-images/k8s/0.3.49/rootfs")
+	require.Equal(t, "s3://boot-images/k8s/0.3.49/kernel", e.Kernel)
 }

@@ -19,7 +19,9 @@ type cephWorld struct {
 	noout    map[string]bool // nodes with the flag noout
 	down     map[string]bool // nodes whose daemons do not run
 	osds     map[int]*cephOSD
-	services []string // deployed services
+	services []string          // deployed services
+	config   map[string]string // options that were set
+	crashes  int               // reports that are not archived
 }
 
 // cephOSD is an OSD in Ceph's list.
@@ -210,6 +212,9 @@ func (c *Cluster) cephHealth() string {
 		}
 		warn("OSD_HOST_DOWN", fmt.Sprintf("%d host%s (%d osds) down", len(hosts), plural, len(osds)), hosts...)
 	}
+	if c.ceph.crashes > 0 {
+		warn("RECENT_CRASH", fmt.Sprintf("%d daemons have recently crashed", c.ceph.crashes))
+	}
 	if len(warnings) == 0 {
 		return "HEALTH_OK\n"
 	}
@@ -262,6 +267,11 @@ func (c *Cluster) cephCommand(args ...string) (stdout, stderr string, status int
 		return c.osdCommand(args[1], args[2:])
 	case line == "cephadm get-pub-key":
 		return cephKey + "\n", "", 0
+	case line == "crash archive-all":
+		c.ceph.crashes = 0
+		return "", "", 0
+	case begins("config "):
+		return c.configCommand(args[1:])
 	case begins("orch "):
 		return c.orchCommand(args[1:])
 	}
@@ -498,6 +508,13 @@ func (c *Cluster) cephScript(name string, args []string, stdout, stderr io.Write
 		c.cephLook(args[0], stdout)
 	case "ncn.ceph-noout":
 		ceph("osd", args[0]+"-group", "noout", args[1])
+	case "ncn.ceph-archive":
+		ceph("crash", "archive-all")
+	case "ncn.ceph-images":
+		for _, option := range cephImageOptions() {
+			out, _ := ceph("config", "get", "mgr", option)
+			_, _ = io.WriteString(stdout, out)
+		}
 	case "ncn.ceph-key":
 		fmt.Fprintln(stdout, cephKey)
 	case "ncn.ceph-osds":
@@ -559,6 +576,9 @@ func (c *Cluster) cephLook(node string, stdout io.Writer) {
 	}
 	if strings.Contains(health, node) {
 		fmt.Fprintln(stdout, "blamed")
+	}
+	if c.ceph.crashes > 0 {
+		fmt.Fprintln(stdout, "crashed")
 	}
 	if c.ceph.noout[node] {
 		fmt.Fprintln(stdout, "noout")

@@ -2,6 +2,7 @@ package fakes
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -10,6 +11,11 @@ import (
 
 // CFSRead is a read of the configuration service. Call.Host is the node, and Call.Name its xname.
 const CFSRead Op = "cfs.read"
+
+// CFSPatch is a change of a node's desired configuration. Call.Detail is the configuration.
+const CFSPatch Op = "cfs.patch"
+
+const firstConfiguration = "management-23.11"
 
 const (
 	reportDelay   = 5 * time.Second  // from the end of cloud-init until the node's state reporter enables its component
@@ -27,7 +33,7 @@ func (c *component) set(now services.Component) { c.before, c.now = c.now, now }
 // addComponent adds a configured node to CFS.
 func (c *Cluster) addComponent(m *Machine) {
 	c.components[m.node.XName] = &component{
-		now:     services.Component{Status: services.FullyConfigured, Enabled: true, Desired: "management-23.11"},
+		now:     services.Component{Status: services.FullyConfigured, Enabled: true, Desired: firstConfiguration},
 		settled: m.generation,
 	}
 }
@@ -56,6 +62,37 @@ func (f cfsFace) Component(ctx context.Context, xname string) (services.Componen
 		return nil
 	})
 	return found, err
+}
+
+// CheckConfiguration implements [services.Configuration].
+func (f cfsFace) CheckConfiguration(ctx context.Context, name string) error {
+	return f.c.do(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
+		if !slices.Contains(f.c.configurations, name) {
+			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", "", "Configuration %s could not be found", name)
+		}
+		return nil
+	})
+}
+
+// SetDesired implements [services.Configuration]. Like CFS, it accepts an unknown configuration.
+func (f cfsFace) SetDesired(ctx context.Context, xname, name string) error {
+	host := f.c.hostOf(xname)
+	return f.c.do(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true}, func(*Call) error {
+		comp := f.c.components[xname]
+		if comp == nil {
+			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
+		}
+		comp.set(services.Component{Status: services.Configuring, Desired: name})
+		comp.settled = 0 // the next boot configures the node
+		return nil
+	})
+}
+
+// AddConfiguration adds a configuration to CFS. A new cluster has management-23.11.
+func (c *Cluster) AddConfiguration(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.configurations = append(c.configurations, name)
 }
 
 // Components returns all components by xname, for HTTP servers. Each call is one [CFSRead] without a host.
@@ -124,6 +161,7 @@ func (m *Machine) reportState() {
 		m.c.schedule(m.c.paced(configureTime), func() {
 			if stands() {
 				now.Status, comp.settled = services.FullyConfigured, generation
+				m.configureProjection()
 				comp.set(now)
 			}
 		})

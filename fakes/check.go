@@ -172,6 +172,10 @@ func (c *Cluster) judge(call Call) {
 	if call.Op == Exec && slices.Contains([]string{pullImage, scontrolUpdate, "ncn.promote", "ncn.spire-join", "ncn.ceph-noout", "ncn.ceph-osd", "ncn.ceph-return", "ncn.csm-script", "ncn.ceph-monitoring"}, call.Name) || call.By.Step == "preload-images" {
 		m = nil // these commands run on, or change, other nodes than the run's
 	}
+	isSitesOwn := strings.HasPrefix(call.Name, "site.") && call.By.Run != "" && call.By.Target != call.Host
+	if isSitesOwn || call.Name == "ncn.ceph-archive" || call.Name == "ncn.docs" && call.By.Step == "first-master" {
+		m = nil // and so do these
+	}
 	if m != nil {
 		m.noteActor(call)
 	}

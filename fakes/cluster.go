@@ -29,7 +29,7 @@ type Layout struct {
 	// Nodes are further nodes with their own names, for example from a site's inventory.
 	Nodes []lifecycle.Node
 
-	// Release is the release of CSM that the cluster plays. Default: CSM12.
+	// Release is the release of CSM that the cluster plays. Default: CSM16.
 	Release Release
 
 	// PhoneHome makes each node announce its host key to BSS at the end of its first boot, as a site
@@ -80,10 +80,11 @@ type Cluster struct {
 	cps      projection
 	goss     gossWorld
 
-	bootImages map[string]string               // path in S3 -> name in IMS
-	components map[string]*component           // of CFS, by xname
-	locks      map[string]*hsmLock             // of HSM, by xname of a BMC or node
-	logins     map[string]lifecycle.Credential // of BMCs, by xname
+	bootImages     map[string]string               // path in S3 -> name in IMS
+	configurations []string                        // of CFS
+	components     map[string]*component           // of CFS, by xname
+	locks          map[string]*hsmLock             // of HSM, by xname of a BMC or node
+	logins         map[string]lifecycle.Credential // of BMCs, by xname
 
 	commands map[string]CommandFunc
 	watched  lifecycle.Journal // journal for the checks; by default the cluster's own
@@ -113,7 +114,7 @@ func New(layout Layout) *Cluster {
 	def(&layout.Boot, 4*time.Minute)
 	def(&layout.Erase, 2*time.Second)
 	def(&layout.PowerDelay, 3*time.Second)
-	layout.Release = cmp.Or(layout.Release, CSM12)
+	layout.Release = cmp.Or(layout.Release, CSM16)
 	if layout.Pace == 0 {
 		layout.Pace = max(1, float64(4*time.Minute)/float64(layout.Boot))
 	}
@@ -131,10 +132,11 @@ func New(layout Layout) *Cluster {
 		cps:      projection{pods: map[string]*services.Projector{}},
 		goss:     gossWorld{failing: map[string]map[string]bool{}, forever: map[string]bool{}, kept: map[string]gossRun{}},
 
-		bootImages: defaultBootImages(),
-		components: map[string]*component{},
-		locks:      map[string]*hsmLock{},
-		logins:     map[string]lifecycle.Credential{},
+		bootImages:     defaultBootImages(),
+		configurations: []string{firstConfiguration},
+		components:     map[string]*component{},
+		locks:          map[string]*hsmLock{},
+		logins:         map[string]lifecycle.Credential{},
 
 		commands: map[string]CommandFunc{},
 		before:   map[string]int{},

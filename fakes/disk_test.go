@@ -57,7 +57,7 @@ func humanSize(bytes int64) string {
 
 // Nodes have the disks of real ones: the tree, types, file systems, labels, mount points, sizes and transports.
 func TestDisksAreThoseOfRealNodes(t *testing.T) {
-	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
+	w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 1, Storage: 1})
 	uuid := regexp.MustCompile(`[0-9a-f]{8}(--[0-9a-f]{4}){3}--[0-9a-f]{12}`)
 	for role, node := range map[string]string{"master": "ncn-m001", "worker": "ncn-w001", "storage": "ncn-s001"} {
 		t.Run(role, func(t *testing.T) {

@@ -111,7 +111,8 @@ func (e *exitError) Error() string { return "exit status " + strconv.Itoa(e.stat
 func writes(name string) bool {
 	switch name {
 	case "ncn.inspect", "ncn.disks", "ncn.wipe-look", "ncn.backup", "ncn.sums", "ncn.docs-look", "ncn.validate", "ncn.ceph-look", "ncn.ceph-key",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.offers", "ncn.admin-conf", "ncn.public-keys", scontrolShow, squeueJobs:
+		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.offers", "ncn.admin-conf", "ncn.public-keys",
+		"ncn.features", "ncn.docs-fetch", "ncn.ceph-images", scontrolShow, squeueJobs:
 		return false
 	}
 	return true
@@ -158,11 +159,13 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 	case "ncn.csm-script":
 		return m.csmScript(cmd.Args[1:], stderr)
 	case "ncn.ceph-look", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "ncn.ceph-monitoring",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd":
+		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-images", "ncn.ceph-archive":
 		return c.cephScript(cmd.Name, cmd.Args, stdout, stderr)
 	case "ncn.http-status", "ncn.offers", "ncn.api-restart", "ncn.s3-balancer", "ncn.admin-conf", "ncn.admin-conf-install",
 		"ncn.public-keys", "ncn.spire-join":
 		return m.serviceScript(cmd.Name, cmd.Args, stdin, stdout, stderr)
+	case "ncn.features", "ncn.worker-prechecks", "ncn.image-cleanup", "ncn.docs-fetch", "ncn.ceph-pull":
+		return m.featureScript(cmd.Name, cmd.Args, stdout, stderr)
 	case "ncn.osds":
 		_, _ = io.WriteString(stdout, m.logicalVolumes())
 	case "ncn.osds-forget":

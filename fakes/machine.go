@@ -60,11 +60,12 @@ type Machine struct {
 	printedFor string
 	wipes      map[string]*wipeProcess // wipes run by a shell, by run and boot
 
-	outage          outageWatch
-	ignoresShutdown bool
-	downSince       time.Time
-	neededKeys      string // of encryption: those that the master had before its reinstallation
-	loadedKeys      string // those that its API server has loaded
+	outage                 outageWatch
+	ignoresShutdown        bool
+	servesDVS, servesISCSI bool
+	downSince              time.Time
+	neededKeys             string // of encryption: those that the master had before its reinstallation
+	loadedKeys             string // those that its API server has loaded
 
 	outside *Outside // hardware that replaces this machine; nil without Connect
 

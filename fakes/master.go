@@ -132,6 +132,19 @@ func (m *Machine) masterFiles() {
 	}
 	m.write("/etc/systemd/system/"+etcdUnit, "[Service]\nExecStart=/usr/bin/etcd --name "+m.node.Name+" --initial-cluster-state new\n", 0o644)
 	m.write(apiManifest, "spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n", 0o600)
+	m.writeCSMScript(csmScripts[0])
+	if m.node.Name == "ncn-m001" && m.generation == 1 {
+		m.write(DocsRPM, string(RPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
+		m.docsFiles()
+	}
+	m.dir(etcdData, 0o700)
+	if m.node.Name == "ncn-m001" && m.generation == 1 {
+		m.write("/etc/sysconfig/network/ifcfg-lan0", "IPADDR='172.30.52.184/20'\n", 0o600)
+	}
+}
+
+// docsFiles writes the scripts of the package docs-csm.
+func (m *Machine) docsFiles() {
 	m.write(promoteScript, `dir=/etc/cray/kubernetes
 mkdir -p "$dir"
 token=$(cat "$dir/token" 2>/dev/null)i
@@ -140,13 +153,13 @@ printf 'key-of-%s\n' "$token" >"$dir/certificate-key"
 printf 'kubeadm join --token %s\n' "$token" >"$dir/join-command"
 printf 'kubeadm join --token %s --control-plane\n' "$token" >"$dir/join-command-control-plane"
 `, 0o755)
-	for _, script := range csmScripts {
-		m.write(script, "mkdir -p /var/log/csm\nprintf 'ran\\n' >/var/log/csm/"+path.Base(script)+"\n", 0o755)
+	for _, script := range csmScripts[1:] {
+		m.writeCSMScript(script)
 	}
-	m.dir(etcdData, 0o700)
-	if m.node.Name == "ncn-m001" && m.generation == 1 {
-		m.write("/etc/sysconfig/network/ifcfg-lan0", "IPADDR='172.30.52.184/20'\n", 0o600)
-	}
+}
+
+func (m *Machine) writeCSMScript(script string) {
+	m.write(script, "mkdir -p /var/log/csm\nprintf 'ran\\n' >/var/log/csm/"+path.Base(script)+"\n", 0o755)
 }
 
 // csmScripts are the scripts that run after an upgrade. Each writes a file of its name in /var/log/csm.

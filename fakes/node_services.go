@@ -40,6 +40,9 @@ func (m *Machine) serviceFiles() {
 		}
 	case lifecycle.Storage:
 		m.write(hostKeyFile, m.authorizedKey()+"\n", 0o644)
+		if m.c.Release() >= CSM16 && strings.Contains(m.image, "/boot-images/") { // metal-provision, node_images_ncn_metal
+			m.write(cleanupScript, "echo 'Nothing to remove.'\nexit 1\n", 0o755)
+		}
 		m.write("/srv/cray/scripts/metal/generate_haproxy_cfg.sh", "echo "+haproxyBackend+"\n", 0o755)
 		m.write("/srv/cray/scripts/metal/generate_keepalived_conf.sh", "echo "+virtualAddress+"\n", 0o755)
 		if m.generation == 1 {

@@ -81,6 +81,9 @@ func (m *Machine) upgrade(data []byte) error {
 		m.packages = map[string]string{}
 	}
 	m.packages[p.Name] = p.NEVRA()
+	if p.Name == "docs-csm" {
+		m.docsFiles()
+	}
 	return nil
 }
 

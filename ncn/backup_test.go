@@ -108,7 +108,7 @@ func TestBackupContents(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Masters: 2, Workers: 1, Storage: 1})
+				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 2, Workers: 1, Storage: 1})
 				site, m := w.Site(), w.Machine(c.node)
 				plant(t, m, merged(c.files, c.other))
 				err := ncn.Backup(t.Context(), site.Host(c.node))
@@ -124,6 +124,9 @@ func TestBackupContents(t *testing.T) {
 				require.NoError(t, err)
 				kept, err := backup.Verify(t.Context(), site.Backups, latest.Prefix, site.BackupOptionsOf(node)...)
 				require.NoError(t, err)
+				if c.node == "ncn-m002" { // only ncn-m001 has the package docs-csm
+					c.absent = slices.Sorted(slices.Values(append(c.absent, fakes.DocsRPM[1:])))
+				}
 				slices.Sort(kept.Absent)
 				require.Equal(t, c.absent, kept.Absent)
 				for _, e := range kept.Entries {
@@ -153,7 +156,7 @@ func merged(all ...files) files {
 // done.
 func TestBackupPaths(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 		site := w.Site()
 		host, m := site.Host("ncn-w001"), w.Machine("ncn-w001")
 		plant(t, m, files{"root/.ssh/id_rsa": "k", "opt/site/a": "a", "srv/b": "b"})
@@ -185,7 +188,7 @@ func TestBackupPaths(t *testing.T) {
 // the wipe and then not put the files back.
 func TestSiteBackupOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 		site, m := w.Site(), w.Machine("ncn-w001")
 		tool := fakes.File{Mode: 0o755 | fs.ModeSetuid, Data: []byte("#!/bin/sh\n"), ModTime: time.Now()}
 		link := fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/srv/shared", ModTime: time.Now()}
@@ -225,7 +228,7 @@ func TestSealedBackups(t *testing.T) {
 	require.NoError(t, err)
 	sealing := agecrypt.Config{Recipients: []string{key.Recipient().String()}}
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 		w.Secret(key.String())
 		site, m := w.Site(), w.Machine("ncn-w001")
 		host := site.Host("ncn-w001")
@@ -256,7 +259,7 @@ func TestSealedBackups(t *testing.T) {
 // Other programs that read backups need BackupOptionsOf: the backup of a storage node contains links to its disks, for example.
 func ExampleSite_BackupOptionsOf() {
 	ctx := context.Background()
-	w := quick(fakes.Layout{Storage: 1})
+	w := quick(fakes.Layout{Release: fakes.CSM12, Storage: 1})
 	site := impatient(w.Site())
 	site.BackupOptions = []backup.Option{backup.AllowSetID("opt/site")}
 	_ = w.Machine("ncn-s001").Put("/etc/ceph/ceph.conf", fakes.File{Mode: 0o644, Data: []byte("[global]\n")})
@@ -282,7 +285,7 @@ func TestPathsOverlap(t *testing.T) {
 	for _, p := range []string{"root/.ssh/authorized_keys", "root"} {
 		t.Run(p, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 				require.NoError(t, ncn.Backup(t.Context(), w.Site().Host("ncn-w001"), ncn.Paths(p)))
 			})
 		})
@@ -310,7 +313,7 @@ func TestBackupOfFilesInUse(t *testing.T) {
 		"tar: root/.ssh/x: File shrank by 4081 bytes; padding with zeros\n",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+			w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 			site := w.Site()
 			site.Exec = tarSays{site.Exec, words}
 			err := ncn.Backup(t.Context(), site.Host("ncn-w001"))

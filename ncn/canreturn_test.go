@@ -25,7 +25,7 @@ const unnamedImage = "aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee" // its name in IMS t
 func withAllRoles(t *testing.T, name string, f func(*testing.T, *fakes.Cluster, *ncn.Site)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 4, Storage: 4})
+			w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 4, Storage: 4})
 			f(t, w, w.Site())
 		})
 	})

@@ -29,7 +29,8 @@
 //
 // [Upgrade] rebuilds all nodes of a cluster with new images, in the order that their roles require.
 //
-// [Before] and [After] insert the caller's own steps.
+// [Before] and [After] insert the caller's own steps, and [Site.BeforeNode] its commands. [CheckPrerequisites] tells
+// what a CSM site lacks, [Waive] lets a run pass a health check, and [Site.Timeouts] limits the waits.
 //
 // [Scripts] returns all programs that run on nodes. They are constant, and read their arguments from standard input.
 //
@@ -37,6 +38,7 @@
 //
 // worker.go, master.go and storage.go list the steps of each role, top to bottom, and restart.go those of reboots. The steps
 // themselves are in the packages beneath internal: disk, boot, ceph, controlplane, kubenode, files, goss, docs and gate.
+// extend.go adds the steps that depend on the site, with those of package platform.
 //
 // # Gates
 //

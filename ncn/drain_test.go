@@ -21,7 +21,7 @@ import (
 // inBubble runs f on a cluster of three of each role.
 func inBubble(t *testing.T, f func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 		f(t, w, w.Kubernetes())
 	})
 }

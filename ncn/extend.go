@@ -2,28 +2,89 @@ package ncn
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 )
 
-// extend adds to a procedure what depends on the site and not on the node's role.
+// extend adds to a procedure what depends on the site: the steps of detected features, CFS, the site's
+// own commands, waivers, and the wait for services that are down.
 func (p *planner) extend(proc procedure) procedure {
-	write := proc.runbook
-	if p.spec.Op.returnsNode() {
+	op, write := p.spec.Op, proc.runbook
+	if op.returnsNode() {
 		proc.reads = append(proc.reads, p.reader.selectCommands)
 	}
+	if p.isCSMOutage() {
+		proc.reads = append(proc.reads, p.detectPlatform)
+		proc.optional = append(proc.optional, viaCFS, viaChecks)
+	}
+	if op == OpWipe {
+		proc.reads = append(proc.reads, p.detectPlatform)
+	}
+	if op == OpPostUpgrade && p.facts.Node.Role == lifecycle.Master && p.site.BSS != nil {
+		proc.reads = append(proc.reads, p.detectCilium)
+	}
+	if p.spec.Configuration != "" {
+		proc.needs = append(proc.needs, viaCFS)
+	}
+	proc.optional = slices.Compact(slices.Sorted(slices.Values(proc.optional)))
 	proc.runbook = func() runbook {
 		r := write()
-		if p.spec.Op.returnsNode() && r.has("is-back") {
+		p.addPlatformSteps(&r)
+		if p.spec.Configuration != "" {
+			r.checkAtPlanning(p.checkConfigurationExists)
+			r.insertBefore([]string{"power-on"}, p.desiredConfigurationStep())
+		}
+		if op.returnsNode() && r.has("is-back") {
 			r.insertBeforeOutage(p.commandSteps("before", p.facts.Commands.Before, p.site.BeforeNode)...)
 			r.do(p.commandSteps("after", p.facts.Commands.After, p.site.AfterNode)...)
 		}
-		if p.spec.Op.Erases() {
+		p.spec.Waive.skipSteps(r)
+		if op.Erases() {
 			p.outlastOutages(r)
 		}
 		return r
 	}
 	return proc
+}
+
+// isCSMOutage reports whether the plan takes a node of a CSM site out of service, and returns it.
+func (p *planner) isCSMOutage() bool {
+	f := p.facts
+	return p.spec.Op == OpRebuild || p.spec.Op == OpReboot && !f.NoBSS && f.isInService()
+}
+
+func (p *planner) addPlatformSteps(r *runbook) {
+	if at := slices.Index(stepIDs(r.steps), "networking"); at >= 0 && p.facts.Platform.Cilium {
+		r.steps[at] = noOpStep("networking", "the cluster uses Cilium, and the manifests may bring Weave back")
+	}
+	restarts := p.isCSMOutage() && (r.has("power-on") || r.has("reboot"))
+	if !restarts && p.spec.Op != OpWipe {
+		return
+	}
+	f, n, csm := p.facts, p.newNode(), p.newPlatform()
+	r.checkAtPlanning(csm.CheckHold, csm.CheckPrerequisites)
+	r.insertBeforeOutage(csm.BeforeOutageSteps()...)
+	if !restarts {
+		return
+	}
+	r.insertBefore([]string{"may-go-down", "power-off"}, csm.AfterDrainSteps()...)
+
+	// CSM does not wait for the storage nodes of 1.2.
+	awaitsCFS := f.Node.Role != lifecycle.Storage || !strings.HasPrefix(csm.Next, boot.OldImages)
+	if f.uses(viaCFS) && awaitsCFS && !r.has("configured") {
+		r.insertBefore([]string{"docs", "validate", "is-back"}, n.services.ConfiguredStep())
+	}
+	finalChecks := []string{"validate", "is-back"}
+	r.insertBefore(finalChecks, csm.AfterBootSteps()...)
+	if f.Platform.DocsOnMaster && !r.has("docs") {
+		r.insertBefore(finalChecks, n.docs.CopyStep(p.site.Inventory))
+	}
+	if p.spec.Op == OpReboot && n.tests != nil { // docs-csm, Reboot_NCNs.md
+		n.tests.Suites = []string{"ncn-healthcheck-" + string(f.Node.Role)}
+		r.insertBefore(finalChecks, n.tests.Step())
+	}
 }
 
 func (r *runbook) has(id string) bool { return slices.Contains(stepIDs(r.steps), id) }

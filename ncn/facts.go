@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/docs"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
@@ -51,6 +52,7 @@ type Facts struct {
 	WipedFor string `json:"wipedFor,omitempty"` // the image for which a storage node was wiped, until the node has booted
 
 	Commands CommandNames `json:"commands,omitzero"` // of the site
+	Platform Features     `json:"platform,omitzero"`
 
 	Docs *DocsFile `json:"docs,omitempty"` // the package to install
 
@@ -70,6 +72,8 @@ type (
 	Member = controlplane.Member
 	// OSDs are the OSDs of a node in the Ceph cluster FSID: All, and those that have data (In).
 	OSDs = ceph.OSDs
+	// Features are the optional parts of CSM that add steps to a plan, such as DVS and ISCSI.
+	Features = platform.Facts
 	// DocsFile is a documentation package: Name, NEVRA and SHA256.
 	DocsFile = docs.File
 	// HostKeyChange permits a new host key: its Source (a [HostKeySource]), the fingerprint of the Old

@@ -34,7 +34,8 @@ func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 //
 //   - The image exists, and fits the node's role.
 //   - The BMC is not locked, accepts the login, and has a boot override.
-//   - BSS, DHCP, TFTP and the S3 address are up, and the S3 address stays up without the node.
+//   - BSS, DHCP, TFTP and the S3 address are up, and the S3 address stays up without the node. So are
+//     iPXE, Nexus, SLS, the database of CFS and the operator of Postgres.
 //   - For a master or worker, the nodes from which its first boot copies files are up: the first
 //     master, ncn-s001, and for an image in boot-images also ncn-m002.
 //
@@ -140,7 +141,7 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 			}, err
 		}
 	}
-	if s.HealthCommand != "" {
+	if s.HealthCommand != "" && !s.isWaived(waiveHealthCommand) {
 		g.CheckHealth = func(ctx context.Context, node lifecycle.Node) error {
 			out, err := machine.Probe(ctx, func(ctx context.Context) (lifecycle.Result, error) {
 				return s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, Reads: true})

@@ -181,6 +181,9 @@ func (b batch) plan(ctx context.Context, m member) (*lifecycle.Plan, Facts, erro
 		p, err := b.planPostUpgrade(ctx, m, id())
 		return p, Facts{}, err
 	}
+	if err := b.checkLaterRoles(ctx, m); err != nil {
+		return nil, Facts{}, err
+	}
 	planner := newPlanner(b.site, b.spec, b.hooks)
 	p, err := planner.plan(ctx, m.Host, id())
 	return p, planner.facts, err
@@ -228,7 +231,8 @@ func (b batch) healthCheck(byHost map[string]member) func(context.Context) error
 			return err
 		}
 		done = slices.DeleteFunc(done, func(host string) bool { return passed[host] || byHost[host].Post })
-		errs := mapParallel(done, func(host string) error { return IsBack(ctx, b.site.Host(host)) })
+		site := b.site.withWaivers(&b.spec.Waive)
+		errs := mapParallel(done, func(host string) error { return IsBack(ctx, site.Host(host)) })
 		if err := cmp.Or(errs...); err != nil {
 			return err
 		}

@@ -117,22 +117,22 @@ func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Ro
 // Killed before or after every durable write and every call into the world, and resumed, a rebuild ends where the one
 // that was not killed ends, and erases at most once (I5, I12).
 func TestKillEnumeration(t *testing.T) {
-	enumerate(t, 27, fakes.Layout{Workers: 2}, "ncn-w001", ncn.Worker)
+	enumerate(t, 27, fakes.Layout{Release: fakes.CSM12, Workers: 2}, "ncn-w001", ncn.Worker)
 }
 
 // The same holds for the first master, and etcd has one member for each master at the end.
 func TestKillEnumerationOfAMaster(t *testing.T) {
-	enumerate(t, 29, fakes.Layout{Masters: 3}, "ncn-m001", ncn.Master)
+	enumerate(t, 31, fakes.Layout{Release: fakes.CSM12, Masters: 3}, "ncn-m001", ncn.Master)
 }
 
 // The same holds for a storage node, which keeps its OSDs.
 func TestKillEnumerationOfAStorageNode(t *testing.T) {
-	enumerate(t, 22, fakes.Layout{Masters: 1, Storage: 3}, "ncn-s001", ncn.Storage)
+	enumerate(t, 22, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 3}, "ncn-s001", ncn.Storage)
 }
 
 // The same holds when the OSDs are destroyed: their data are on other nodes by then.
 func TestKillEnumerationOfDestroyedOSDs(t *testing.T) {
-	enumerate(t, 26, fakes.Layout{Masters: 1, Storage: 4}, "ncn-s001", ncn.Storage, ncn.DestroyOSDs())
+	enumerate(t, 26, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4}, "ncn-s001", ncn.Storage, ncn.DestroyOSDs())
 }
 
 func enumerate(t *testing.T, steps int, layout fakes.Layout, host string, role ncn.Role, opts ...ncn.Option) {

@@ -1,10 +1,13 @@
 package ncn
 
 import (
+	"context"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -75,6 +78,7 @@ func (p *planner) newMaster() master {
 		etcd: controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd},
 		first: controlplane.FirstMaster{
 			BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, CheckInService: n.outage.Cluster.CheckInService,
+			InstallDocs: func(ctx context.Context, on machine.Machine) error { return n.docs.Ensure(ctx, s.Inventory, on) },
 		},
 		snapshot: files.Backup{
 			Store: s.Backups, Options: s.BackupOptions, Prefix: backup.Prefix("etcd", f.Planned, f.Plan),

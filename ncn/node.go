@@ -89,6 +89,7 @@ func (p *planner) newServices() kubenode.Services {
 		API: p.site.Kube, Machine: p.facts.machine(p.site), Inventory: p.site.Inventory,
 		CFS: p.site.CFS, CPS: p.site.CPS, UsesCFS: p.facts.uses(viaCFS), UsesCPS: p.facts.uses(viaCPS),
 		Images: p.facts.Images, Projections: p.facts.Projections,
+		WaivesPostgres: p.site.isWaived(waivePostgres), WaivesCFS: p.site.isWaived(waiveConfiguration),
 	}
 }
 
@@ -122,5 +123,6 @@ func (p *planner) newValidator() *goss.Validator {
 	return &goss.Validator{
 		Machine: p.facts.machine(p.site), Checks: p.site.Checks, Credentials: p.site.Credentials,
 		Suites: args.Suites, Window: args.window(p.site.Timeouts.Validation), Report: p.hooks.report,
+		Waiver: func(title string) string { return p.spec.Waive[waiveTest+title] },
 	}
 }

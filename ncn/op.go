@@ -40,24 +40,25 @@ type opInfo struct {
 }
 
 func opTable() []opInfo {
-	const rebuild = "image globalData paths destroyOSDs drain docs validate bootTimeoutSeconds expectedDisks"
+	const rebuild = "image globalData paths destroyOSDs drain docs validate bootTimeoutSeconds expectedDisks " +
+		"configuration waive"
 	return []opInfo{
 		{OpRebuild, "back up, erase and reinstall nodes, and return them to service", rebuild},
-		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain bootTimeoutSeconds"},
+		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain bootTimeoutSeconds waive"},
 		{OpUpgrade, "rebuild nodes of all roles with new images, in a safe order", rebuild + " storageImage"},
-		{OpMaintain, "take nodes out of service, and return them", "drain bootTimeoutSeconds"},
+		{OpMaintain, "take nodes out of service, and return them", "drain bootTimeoutSeconds waive"},
 		{OpBackup, "copy the irreplaceable files of nodes to the backup store", "paths"},
 		{OpRestore, "put the files of a backup back", "backup"},
-		{OpWipe, "erase the disks of drained nodes, so that the next boot installs them", "paths drain expectedDisks"},
+		{OpWipe, "erase the disks of drained nodes, so that the next boot installs them", "paths drain expectedDisks waive"},
 		{OpDrain, "cordon nodes, and evict their pods", "drain"},
 		{OpUncordon, "undo the cordon that an ended run has left", ""},
 		{OpDisarm, "set metal.no-wipe=1, so that nodes keep their disks at their next boot", ""},
-		{OpValidate, "run the test suites of nodes", "validate"},
-		{OpPreRebuild, "prepare the cluster's services to do without a worker or master", ""},
-		{OpPostRebuild, "disarm rebuilt nodes, and return storage nodes to Ceph", "docs bootTimeoutSeconds"},
-		{OpPostRebuildKube, "return rebuilt workers and masters to Kubernetes", "bootTimeoutSeconds"},
+		{OpValidate, "run the test suites of nodes", "validate waive"},
+		{OpPreRebuild, "prepare the cluster's services to do without a worker or master", "waive"},
+		{OpPostRebuild, "disarm rebuilt nodes, and return storage nodes to Ceph", "docs bootTimeoutSeconds waive"},
+		{OpPostRebuildKube, "return rebuilt workers and masters to Kubernetes", "bootTimeoutSeconds waive"},
 		{OpPrepareEtcd, "replace a master's member of etcd by one that starts at the next boot", ""},
-		{OpSetBootParameters, "set the image that nodes boot next, and global data", "image globalData"},
+		{OpSetBootParameters, "set the image that nodes boot next, and global data", "image globalData configuration"},
 		{OpPostUpgrade, "finish an upgrade, once for the masters or the storage nodes", ""},
 		{OpPowerOn, "turn nodes on", ""},
 		{OpPowerOff, "shut drained nodes down", "force drain"},

@@ -114,7 +114,8 @@ func Draining(d DrainArgs) Option { return optionFunc(func(o *options) { o.spec.
 
 // DocsPackage names the rpm package with the site's documentation that [PostRebuild] and [Rebuild]
 // install: a file on the machine that runs the program, such as /root/docs-csm-latest.noarch.rpm. A
-// resumed run needs the same file at the same path.
+// resumed run needs the same file at the same path. Default: a rebuilt master gets
+// /root/docs-csm-latest.noarch.rpm from a master that has that file.
 func DocsPackage(path string) Option { return optionFunc(func(o *options) { o.spec.Docs = path }) }
 
 // Validating configures a validation. A [Rebuild] ends with a validation if the site has Checks, or

@@ -15,7 +15,7 @@ import (
 )
 
 func fourStorageNodes(t *testing.T) *fakes.Cluster {
-	return fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4})
+	return fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4})
 }
 
 // A full rebuild moves the data of the OSDs away, destroys them, and has new ones at its end.

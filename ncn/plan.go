@@ -58,10 +58,12 @@ type planner struct {
 	hooks  hooks
 	facts  Facts
 	reader *reader // fills in facts
+	width  int     // of the job
 }
 
 func newPlanner(site *Site, spec Spec, h hooks) *planner {
 	p := &planner{site: fenced(site), spec: spec, hooks: h}
+	p.site.waivers, p.width = &p.spec.Waive, spec.Policy.Width
 	p.reader = &reader{site: p.site, spec: &p.spec, facts: &p.facts}
 	return p
 }
@@ -188,6 +190,7 @@ func allStepIDs() []string {
 				facts.Node, facts.InUpgrade = lifecycle.Node{Name: m001, Role: role}, true
 				facts.Docs, facts.Etcd, facts.HostKey = &DocsFile{}, &Member{}, &HostKeyChange{}
 				facts.Optional = []string{viaCFS, viaCPS, viaChecks}
+				facts.Platform = Features{ISCSI: true, Prechecks: true, ImageCleanup: true}
 				if role == lifecycle.Storage {
 					facts.Node.Name = "ncn-s001"
 				}

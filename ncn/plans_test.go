@@ -121,7 +121,7 @@ func forEachPlan(t *testing.T, visit func(title string, w *fakes.Cluster, p *lif
 			}
 			for _, node := range nodes {
 				synctest.Test(t, func(t *testing.T) {
-					w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 4})
+					w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 4})
 					s := w.Site()
 					opts := append(v.setUp(t, w, s, node), roleByName(node))
 					p, err := s.Host(node).Plan(t.Context(), ncn.Op(op), opts...)

@@ -97,6 +97,8 @@ type Site struct {
 	// NewID returns a new run ID. Default: the time and a random part. Now is the wall clock. Default: time.Now.
 	NewID func() string
 	Now   func() time.Time
+
+	waivers *Waivers // of the request that a copy of the site serves
 }
 
 // Images is the Image Management Service (IMS), which has a record of each image in boot-images.
@@ -329,7 +331,9 @@ func (s *Site) machine(node lifecycle.Node) machine.Machine {
 	return machine.Machine{Node: node, Exec: s.Exec, Poll: max(s.Poll, 0), Timeouts: s.Timeouts.ofSteps()}
 }
 
-func (s *Site) ceph() ceph.Client { return ceph.Client{Inventory: s.Inventory, Exec: s.Exec} }
+func (s *Site) ceph() ceph.Client {
+	return ceph.Client{Inventory: s.Inventory, Exec: s.Exec, AcceptsWarnings: s.isWaived(waiveCephHealth)}
+}
 
 // isNil reports whether v is nil or contains a nil pointer.
 func isNil(v any) bool {

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 // Spec is a request as data. The same value is planned ([Site.Plan]), run as a job ([Kind]), kept in
@@ -31,6 +32,9 @@ type Spec struct {
 	Image *bss.Image `json:"image,omitempty"`
 	// StorageImage is the image of storage nodes in an upgrade.
 	StorageImage *bss.Image `json:"storageImage,omitempty"`
+	// Configuration is the CFS configuration that the nodes get with their images. Default: each node
+	// keeps its configuration.
+	Configuration string `json:"configuration,omitempty"`
 	// GlobalData are values for the meta-data of Global in BSS, by dotted key.
 	GlobalData map[string]any `json:"globalData,omitempty"`
 	// Paths are further files and directories to back up, relative to /.
@@ -52,6 +56,8 @@ type Spec struct {
 	Validate *ValidateArgs `json:"validate,omitempty"`
 	// BootTimeoutSeconds limits each wait for a boot. Default: [Timeouts.Boot].
 	BootTimeoutSeconds int `json:"bootTimeoutSeconds,omitempty"`
+	// Waive has the health checks that are not made, each with a reason.
+	Waive Waivers `json:"waive,omitempty"`
 
 	// ExpectedDisks has, by host, the IDs of the disks that a person agreed to erase: see
 	// [Forecast.ExpectedDisks]. Unless the map is empty, a host is refused if its plan would erase
@@ -77,7 +83,8 @@ func (s Spec) Check() error {
 			return lifecycle.Invalid.Errorf("the operation %s does not use %s; leave it out", s.Op, name)
 		}
 	}
-	return cmp.Or(checkHostNames(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.check(), s.checkPolicy())
+	return cmp.Or(checkHostNames(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.check(), s.Waive.check(),
+		s.checkPolicy())
 }
 
 // isSet treats empty lists and maps as missing, as JSON does.
@@ -97,8 +104,10 @@ func (s Spec) checkValues() error {
 	case s.Role == "" && s.Op.Erases():
 		return lifecycle.Invalid.Errorf(
 			"the operation %s erases disks; give the role that you expect the nodes to have", s.Op)
-	case s.Op == OpSetBootParameters && s.Image == nil && len(s.GlobalData) == 0:
+	case s.Op == OpSetBootParameters && s.Image == nil && len(s.GlobalData) == 0 && s.Configuration == "":
 		return lifecycle.Invalid.Errorf("neither an image nor global data is given")
+	case s.Configuration != "" && !services.IsConfigurationName(s.Configuration):
+		return lifecycle.Invalid.Errorf("%.100q is not the name of a CFS configuration", s.Configuration)
 	case s.Force != "" && strings.TrimSpace(s.Force) == "":
 		return lifecycle.Invalid.Errorf("force is blank; give a reason")
 	case s.Force != "" && s.Drain != nil:

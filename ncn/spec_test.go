@@ -54,6 +54,8 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		"docs":               {`"docs.rpm"`, rebuilds + "post-rebuild"},
 		"validate":           {`{"once":true}`, rebuilds + "validate"},
 		"bootTimeoutSeconds": {`60`, rebuilds + "reboot maintain post-rebuild post-rebuild-kube"},
+		"configuration":      {`"management-25.3"`, rebuilds + "boot-parameters"},
+		"waive":              {`{"postgres":"ticket 7"}`, rebuilds + "reboot maintain wipe validate pre-rebuild post-rebuild post-rebuild-kube"},
 		"expectedDisks":      {`{"ncn-w001":["wwn-1"]}`, rebuilds + "wipe"},
 	}
 	require.Equal(t, reflect.TypeFor[ncn.Spec]().NumField(), len(fields)+len([]string{"op", "hosts", "role", "policy"}))

@@ -15,7 +15,7 @@ import (
 )
 
 func threeStorageNodes(t *testing.T) *fakes.Cluster {
-	return fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 3})
+	return fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 3})
 }
 
 func health(w *fakes.Cluster) string {
@@ -453,7 +453,7 @@ func TestFirstBootKeepsTheCluster(t *testing.T) {
 // An image of another role is refused before the node is erased.
 func TestImageOfAnotherRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 3})
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2, Storage: 3})
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/k8s", "0.1.110")), "is not for a")
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, ncn.Image("ncn-images/ceph", "0.1.110")), "is not for a")
 		noCall(t, w, "ncn.wipe-start")

@@ -30,10 +30,13 @@ const (
 // was skipped, and is left out if one still runs another image, or does not answer. The upgrade of
 // the last such node then includes it.
 //
+// Upgrade is a rollout of images with checked prerequisites ([CheckPrerequisites]), and not CSM's release
+// upgrade: it upgrades no charts, no Ceph, and no minor version of Kubernetes beyond the image's.
+//
 // Upgrade takes one node at a time. To take several workers at once, submit a [Spec] with OpUpgrade
 // and a Policy: see [Kind]. Called again after an interruption, Upgrade continues the open job.
 //
-// Errors: Invalid (no host, one image of two), NotFound, Precondition (this program runs on one of
+// Errors: Invalid (no host, one image of two, an unused image), NotFound, Precondition (this program runs on one of
 // the hosts), Conflict (another job claims a host), Unavailable, and those of [Rebuild].
 func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) error {
 	if err := site.need(viaInventory); err != nil {
@@ -81,6 +84,10 @@ func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.
 		return nil, lifecycle.Invalid.Errorf("masters and workers would keep their image: give theirs too (image)")
 	case spec.Image != nil && spec.StorageImage == nil && count > 0:
 		return nil, lifecycle.Invalid.Errorf("storage nodes would keep their image: give theirs too (storageImage)")
+	case spec.Image != nil && count == len(nodes):
+		return nil, lifecycle.Invalid.Errorf("no master or worker is upgraded, so their image is unused: leave it out (image)")
+	case spec.StorageImage != nil && count == 0:
+		return nil, lifecycle.Invalid.Errorf("no storage node is upgraded, so their image is unused: leave it out (storageImage)")
 	}
 	for _, post := range []member{
 		{PostStorage, lifecycle.Storage, PostStorage, true}, {PostKubernetes, lifecycle.Master, PostKubernetes, true},

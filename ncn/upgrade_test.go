@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -27,10 +28,14 @@ import (
 var nineNodes = []string{"ncn-m001", "ncn-m002", "ncn-m003", "ncn-w001", "ncn-w002", "ncn-w003", "ncn-s001", "ncn-s002", "ncn-s003"}
 
 func upgradeSpec(hosts ...string) ncn.Spec {
-	return ncn.Spec{
+	spec := ncn.Spec{
 		Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
 		StorageImage: &bss.Image{Path: "ncn-images/ceph", Version: "0.1.113"},
 	}
+	if !slices.ContainsFunc(hosts, func(host string) bool { return roleByName(host) == ncn.Storage }) {
+		spec.StorageImage = nil
+	}
+	return spec
 }
 
 var newImages = []ncn.Option{ncn.Image("ncn-images/k8s", "0.1.110"), ncn.StorageImage("ncn-images/ceph", "0.1.113")}
@@ -64,7 +69,7 @@ func requireUpgraded(t *testing.T, w *fakes.Cluster) {
 func TestUpgradeWithANodeSetAside(t *testing.T) {
 	for _, c := range []struct{ host, how string }{{"ncn-w002", "hold"}, {"ncn-s002", "hold"}, {"ncn-w002", "cordon"}, {"ncn-w002", "skip"}} {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+			w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 			jobs, spec := jobsOf(w.Site()), upgradeSpec(nineNodes...)
 			spec.Policy.Width = 2
 			id, err := jobs.Submit(t.Context(), spec)
@@ -95,7 +100,7 @@ func TestUpgradeWithANodeSetAside(t *testing.T) {
 // One rollout upgrades all nodes of a cluster, each in its turn.
 func TestUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 		s001 := w.Machine("ncn-s001").XName() // BSS still has what the installation of the cluster needed
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), bss.Global, func(e *bss.Entry) error { return bss.SetMeta(e, "wipe-ceph-osds", "yes") }))
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), s001, func(e *bss.Entry) error {
@@ -130,7 +135,7 @@ func TestUpgrade(t *testing.T) {
 // I6: while a post-upgrade changes a node, no other run can take that node out. The post-upgrade waits for a run that has the node.
 func TestPostUpgradeLocksItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 3})
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3})
 		locked, waited := map[string]int{}, false
 		w.OnCall(func(c fakes.Call) error {
 			var held *lifecycle.LockedError
@@ -156,7 +161,7 @@ func TestPostUpgradeLocksItsNode(t *testing.T) {
 // The nodes that are left out are upgraded later, and the post-upgrade comes with the last of them.
 func TestUpgradeInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2})
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 2})
 		hosts := []string{"ncn-w001", "ncn-m001", "ncn-w002", "ncn-m002", "ncn-m003"}
 		r, err := jobsOf(w.Site()).Preview(t.Context(), upgradeSpec(hosts[0]))
 		require.NoError(t, err)
@@ -173,7 +178,7 @@ func TestUpgradeRefused(t *testing.T) {
 	here, err := os.Hostname()
 	require.NoError(t, err)
 	here, _, _ = strings.Cut(here, ".")
-	w := fakes.New(fakes.Layout{Masters: 3, Storage: 3, Nodes: []lifecycle.Node{
+	w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Storage: 3, Nodes: []lifecycle.Node{
 		{Name: here, Role: lifecycle.Worker, XName: "x3000c0s30b0n0", Addr: here, BMC: here + "-mgmt"},
 	}})
 	for name, c := range map[string]struct {
@@ -209,7 +214,7 @@ func TestUpgradeRefused(t *testing.T) {
 // The forecast tells the versions, how many masters and storage nodes may fail, and which nodes would be refused.
 func TestPreflight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 		f, err := w.Site().Preflight(t.Context(), upgradeSpec(nineNodes...))
 		require.NoError(t, err)
 		require.Equal(t, &ncn.Tolerance{Now: 1, Worst: 0}, f.Etcd)
@@ -262,7 +267,7 @@ var backupTime = regexp.MustCompile(`\d{8}T\d{6}Z`)
 // upgradeKilledAt returns how all nodes stand after an upgrade that was killed at the point.
 func upgradeKilledAt(t *testing.T, at int) (k *killer, end string) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 		run := func(ctx context.Context, j lifecycle.Journal) error {
 			site := w.Site()
 			site.Journal = j
@@ -293,7 +298,7 @@ func upgradeKilledAt(t *testing.T, at int) (k *killer, end string) {
 // Steps of the caller's own stand in the rebuild of every node that has their place; a place that no node has is refused at once.
 func TestUpgradeWithSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2, Storage: 3})
+		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 2, Storage: 3})
 		var done []string
 		own := []ncn.Option{ncn.Before("drain", hook(&done, "own")), ncn.After("ceph-return", hook(&done, "ceph"))}
 		hosts := []string{"ncn-w001", "ncn-s001"}

@@ -43,7 +43,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 	for held, said := range map[string]string{"/dev/sdc": "/dev/sdc3", "/dev/sdd": "/dev/sdd", "/dev/sde": "/dev/sde2", "/dev/sde1": "/dev/sde1"} {
 		t.Run(held, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 				threeDisks(w)
 				m := w.Machine("ncn-w001")
 				disk(w, func(disks []*fakes.Device) []*fakes.Device {

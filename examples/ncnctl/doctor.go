@@ -29,6 +29,9 @@ const gateIsBack = "is back"
 // gatewayKeys are the keys of the site file that every service behind the gateway depends on.
 const gatewayKeys = "gateway, ca, secrets"
 
+// gatePrerequisites tells whether a CSM site has what the upgrade of a node needs.
+const gatePrerequisites = "prerequisites"
+
 type doctorCmd struct {
 	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
 	Write   bool `help:"Also write, read and delete a small object in the backup store."`
@@ -289,6 +292,7 @@ func listGates(s *ncn.Site, nodes []lifecycle.Node) (gates []check) {
 		add("may go down", func(ctx context.Context) error { return ncn.MayGoDown(ctx, h) })
 		if s.BSS != nil {
 			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h) })
+			add(gatePrerequisites, func(ctx context.Context) error { return ncn.CheckPrerequisites(ctx, h) })
 		}
 		add(gateIsBack, func(ctx context.Context) error { return ncn.IsBack(ctx, h) })
 	}

@@ -15,6 +15,7 @@ import (
 type nodeJob struct {
 	selection
 	jobFlags
+	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Go on without a health check, such as postgres."`
 }
 
 // submit completes a spec with the selected nodes, and submits it.
@@ -26,6 +27,7 @@ func (c *nodeJob) submit(ctx context.Context, a *app, spec ncn.Spec) error {
 	if spec.Hosts, err = c.resolve(ctx, s); err != nil {
 		return err
 	}
+	spec.Waive = c.Waive
 	if spec.Role = ncn.Role(c.Role); c.Role == "" && spec.Op.Erases() {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
@@ -70,6 +72,8 @@ func (c *rollingJob) submit(ctx context.Context, a *app, spec ncn.Spec) (err err
 type installFlags struct {
 	Image image  `placeholder:"PATH:VERSION" help:"Image to boot. Default: the one that each node is set to boot."`
 	Docs  string `type:"existingfile" placeholder:"FILE" help:"Documentation package (rpm) to install afterwards."`
+
+	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: each node keeps its own."`
 }
 
 type rebuildCmd struct {
@@ -88,7 +92,8 @@ func (*rebuildCmd) Help() string {
 
 // Run rebuilds the nodes.
 func (c *rebuildCmd) Run(ctx context.Context, a *app) error {
-	return c.submit(ctx, a, ncn.Spec{Op: ncn.OpRebuild, Image: c.Image.value, Docs: c.Docs})
+	spec := ncn.Spec{Op: ncn.OpRebuild, Image: c.Image.value, Docs: c.Docs, Configuration: c.Configuration}
+	return c.submit(ctx, a, spec)
 }
 
 type upgradeCmd struct {
@@ -99,7 +104,8 @@ type upgradeCmd struct {
 
 // Help shows examples.
 func (*upgradeCmd) Help() string {
-	return "Storage nodes come first, then masters, one at a time. --width is for the workers.\n\n" + examples(
+	return "An upgrade rolls out images, after checking their prerequisites. It is not CSM's release upgrade.\n" +
+		"Storage nodes come first, then masters, one at a time. --width is for the workers.\n\n" + examples(
 		"upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113",
 		"upgrade --all --dry-run --duration 40m",
 	) + stopHelp
@@ -107,7 +113,10 @@ func (*upgradeCmd) Help() string {
 
 // Run upgrades the nodes.
 func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
-	spec := ncn.Spec{Op: ncn.OpUpgrade, Image: c.Image.value, StorageImage: c.StorageImage.value, Docs: c.Docs}
+	spec := ncn.Spec{
+		Op: ncn.OpUpgrade, Image: c.Image.value, StorageImage: c.StorageImage.value, Docs: c.Docs,
+		Configuration: c.Configuration,
+	}
 	return c.submit(ctx, a, spec)
 }
 
@@ -167,6 +176,8 @@ type stepCmd struct {
 	Suite  []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
 	For    time.Duration     `placeholder:"TIME" help:"validate: how long failed tests are repeated. Default: 1h."`
 	Once   bool              `help:"validate: run the tests once."`
+
+	Configuration string `placeholder:"NAME" help:"boot-parameters: CFS configuration for the next boot."`
 }
 
 // Help lists the steps.
@@ -187,6 +198,7 @@ func (*stepCmd) Help() string {
 func (c *stepCmd) Run(ctx context.Context, a *app) error {
 	spec := ncn.Spec{
 		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value, GlobalData: parseValues(c.Global),
+		Configuration: c.Configuration,
 	}
 	if len(c.Suite) > 0 || c.For != 0 || c.Once {
 		spec.Validate = &ncn.ValidateArgs{Suites: c.Suite, Seconds: int(c.For.Seconds()), Once: c.Once}

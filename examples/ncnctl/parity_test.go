@@ -87,6 +87,22 @@ var scenarios = []scenario{{
 	spec: ncn.Spec{Op: ncn.OpBackup}, path: "/ncn/ncn-m001/backup", command: "step backup",
 	outcome: done, node: "installation 1, rebooted false, ncn-images/k8s/0.1.109, on, armed false, ready, 1 backups",
 }, {
+	name: "waiver of a quorum check", host: "ncn-w001",
+	verb: func(ctx context.Context, h ncn.Host) error { return ncn.Reboot(ctx, h, ncn.Waive("quorum", "haste")) },
+	spec: ncn.Spec{Op: ncn.OpReboot, Waive: ncn.Waivers{"quorum": "haste"}},
+	path: "/ncn/reboot", body: `{"hosts": ["ncn-w001"], "waive": {"quorum": "haste"}}`,
+	command: "reboot --waive quorum=haste",
+	outcome: refused,
+}, {
+	name: "rebuild with an unknown configuration", host: "ncn-w001",
+	verb: func(ctx context.Context, h ncn.Host) error {
+		return ncn.Rebuild(ctx, h, ncn.Worker, ncn.Configuration("x"))
+	},
+	spec: ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Configuration: "x"},
+	path: "/ncn/rebuild", body: `{"hosts": ["ncn-w001"], "desiredCfsConfig": "x"}`,
+	command: "rebuild --configuration x",
+	outcome: refused,
+}, {
 	name: "reboot with an image", host: "ncn-w001",
 	verb: func(ctx context.Context, h ncn.Host) error {
 		return ncn.Reboot(ctx, h, ncn.Image(newImage.Path, newImage.Version))

@@ -25,6 +25,8 @@ func (s *server) routeCFS(mux *http.ServeMux) {
 		path := fmt.Sprintf("/v%d/components", version)
 		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { s.cfsList(w, r, version) })
 		mux.HandleFunc("GET "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) { s.cfsComponent(w, r, version) })
+		mux.HandleFunc("PATCH "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) { s.cfsPatch(w, r, version) })
+		mux.HandleFunc(fmt.Sprintf("GET /v%d/configurations/{name}", version), s.cfsConfiguration)
 		mux.HandleFunc(path, cfsNotAllowed)
 		mux.HandleFunc(path+"/{xname}", cfsNotAllowed)
 	}
@@ -71,6 +73,35 @@ func (s *server) cfsComponent(w http.ResponseWriter, r *http.Request, version in
 		fault(w, err)
 	default:
 		answerCFS(w, http.StatusOK, cfsData(version, xname, comp, r.URL.Query().Get("state_details") == "true"))
+	}
+}
+
+// cfsPatch is PATCH /components/{id}, for a desired configuration together with enabled=false.
+func (s *server) cfsPatch(w http.ResponseWriter, r *http.Request, version int) {
+	var body map[string]any
+	_ = json.NewDecoder(r.Body).Decode(&body) // a bad body lacks the fields
+	name, ok := body[map[int]string{2: "desiredConfig", 3: "desired_config"}[version]].(string)
+	if enabled, isSet := body["enabled"].(bool); !ok || !isSet || enabled || len(body) != 2 {
+		cfsProblem(w, http.StatusBadRequest, "Bad Request", "the fake only sets a desired configuration, and disables the component")
+		return
+	}
+	if err := s.Cluster.CFS().SetDesired(r.Context(), r.PathValue("xname"), name); err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
+		fault(w, err)
+		return
+	}
+	s.cfsComponent(w, r, version)
+}
+
+// cfsConfiguration is GET /configurations/{id}, without layers.
+func (s *server) cfsConfiguration(w http.ResponseWriter, r *http.Request) {
+	name := r.PathValue("name")
+	switch err := s.Cluster.CFS().CheckConfiguration(r.Context(), name); {
+	case lifecycle.KindOf(err) == lifecycle.NotFound:
+		cfsProblem(w, http.StatusNotFound, "Configuration not found", "Configuration "+name+" could not be found")
+	case err != nil:
+		fault(w, err)
+	default:
+		answerCFS(w, http.StatusOK, map[string]any{"name": name, "layers": []any{}})
 	}
 }
 

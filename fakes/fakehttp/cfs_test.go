@@ -153,7 +153,7 @@ func TestCFSBodies(t *testing.T) {
 		})
 	}
 	for _, path := range []string{"/v3/components", "/v2/components/x3000c0s3b0n0"} {
-		for _, method := range []string{http.MethodDelete, http.MethodPut, http.MethodPatch} {
+		for _, method := range []string{http.MethodDelete, http.MethodPut} {
 			status, _ := ask(h, method, "/apis/cfs"+path, "{}")
 			require.Equal(t, http.StatusMethodNotAllowed, status)
 		}

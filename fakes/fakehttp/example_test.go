@@ -27,5 +27,5 @@ func ExampleNew() {
 	fmt.Println(entry.CloudInit.MetaData["local-hostname"], "boots", entry.Kernel)
 	// Output:
 	// GET /apis/bss/boot/v1/bootparameters?name=x3000c0s4b0n0 200
-	// ncn-w001 boots s3://ncn-images/k8s/0.1.109/kernel
+	// ncn-w001 boots s3://boot-images/c0ffee00-0000-4000-8000-000000000001/kernel
 }

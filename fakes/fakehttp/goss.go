@@ -11,7 +11,8 @@ import (
 )
 
 // Goss serves the goss-servers of all nodes (goss v0.4.10, Cray-HPE/csm-testing's goss-servers.cfg): /SUITE for requests with
-// the host NODE.hmn and any port, and /goss/NODE/SUITE for any host, so that one listener can serve all nodes. New serves the
+// the host NODE.hmn (health checks only at their port of the cluster's release), and
+// /goss/NODE/SUITE for any host, so that one listener can serve all nodes. New serves the
 // latter path too. The handler is safe for concurrent use.
 //
 // The status is 200 if all tests passed, and otherwise 503, both with goss's JSON. If the node is not up, the connection closes
@@ -20,18 +21,29 @@ func Goss(c *fakes.Cluster) http.Handler {
 	mux := http.NewServeMux()
 	routeGoss(mux, c)
 	mux.HandleFunc("/{suite}", func(w http.ResponseWriter, r *http.Request) {
-		host := r.Host
-		if h, _, err := net.SplitHostPort(host); err == nil {
-			host = h
+		host, port, err := net.SplitHostPort(r.Host)
+		if err != nil {
+			host = r.Host
 		}
 		node, ok := strings.CutSuffix(host, ".hmn")
-		if !ok {
+		if want := healthPort(c.Release(), r.PathValue("suite")); !ok || want != "" && port != "" && port != want {
 			http.NotFound(w, r)
 			return
 		}
 		serveGoss(w, r, c, node)
 	})
 	return mux
+}
+
+// healthPort returns the port of a role's health checks, or "" for another suite.
+func healthPort(release fakes.Release, suite string) string {
+	port := map[string]string{
+		"ncn-healthcheck-master": "8994", "ncn-healthcheck-worker": "9000", "ncn-healthcheck-storage": "9001",
+	}[suite]
+	if port != "" && release > fakes.CSM12 {
+		return "8997"
+	}
+	return port
 }
 
 func routeGoss(mux *http.ServeMux, c *fakes.Cluster) {

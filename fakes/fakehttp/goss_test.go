@@ -83,7 +83,9 @@ func TestGossConforms(t *testing.T) {
 				require.NoError(t, err)
 				require.True(t, a.Started.Before(a.Asked), "it is from a cache")
 
-				require.NoError(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-w001")))
+				site := w.Site()
+				site.Checks = nil // the reboot's own validation would fill the cache
+				require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-w001")))
 				a, err = goss.Check(t.Context(), node, suite)
 				require.NoError(t, err)
 				require.False(t, a.Started.Before(a.Asked), "a boot empties the cache")

@@ -67,3 +67,16 @@ func sshKeygen(c *invocation) int {
 	}
 	return 0
 }
+
+// podman is `podman pull IMAGE`.
+func podman(c *invocation) int {
+	if len(c.args) != 2 || c.args[0] != "pull" {
+		return c.drift()
+	}
+	id, err := c.sh.m.PullImage(c.args[1])
+	if err != nil {
+		return c.fail(125, "%v", err)
+	}
+	c.printf("%s\n", id)
+	return 0
+}

@@ -87,6 +87,8 @@ func command(name string) func(*invocation) int {
 		return perl
 	case "crictl":
 		return crictl
+	case "podman":
+		return podman
 	case "goss":
 		return goss
 	case "rpm":

@@ -221,6 +221,9 @@ func (sh *shell) exec(ctx context.Context, args []string) error {
 		call.name = path.Base(call.name)
 	}
 	f := command(call.name)
+	if file, err := sh.m.Stat(call.name); f == nil && err == nil && file.Mode.IsRegular() && file.Mode&0o111 != 0 {
+		f, call.args = shFile, args // the machines' executable files are shell scripts
+	}
 	if f == nil {
 		_, _ = fmt.Fprintf(hc.Stderr, "sh: %s: not found\n", args[0])
 		return interp.ExitStatus(127)

@@ -60,6 +60,7 @@ func TestArrows(t *testing.T) {
 			"ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/controlplane", "ncn/internal/disk",
 			"ncn/internal/docs", "ncn/internal/fence", "ncn/internal/files", "ncn/internal/gate",
 			"ncn/internal/goss", "ncn/internal/kubenode", "ncn/internal/machine", "ncn/internal/step",
+			"ncn/internal/platform",
 		},
 		"ncn/internal/boot": {
 			"", "bss", "kube", "power",
@@ -86,6 +87,10 @@ func TestArrows(t *testing.T) {
 			"ncn/internal/ceph", "ncn/internal/machine", "ncn/internal/step",
 		},
 		"ncn/internal/goss": {"", "internal/printable", "ncn/internal/machine"},
+		"ncn/internal/platform": {
+			"", "bss", "kube", "ncn/services",
+			"ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/docs", "ncn/internal/machine", "ncn/internal/step",
+		},
 		"ncn/internal/kubenode": {
 			"", "kube", "ncn/services",
 			"ncn/internal/fence", "ncn/internal/gate", "ncn/internal/machine", "ncn/internal/step",

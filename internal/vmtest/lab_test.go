@@ -160,6 +160,9 @@ func newLab(t *testing.T, h *home, newCluster func(fakes.Layout) *fakes.Cluster)
 	layout := h.others
 	layout.Nodes, layout.Pace = []lifecycle.Node{l.node}, 20
 	l.Cluster = newCluster(layout)
+	if first := l.Machine("ncn-m001"); first != nil { // the guest has no rpm
+		require.NoError(t, first.Remove(fakes.DocsRPM))
+	}
 	l.machine = l.Machine(h.name)
 	l.exec = sshrun.New(sshrun.Config{Signers: []ssh.Signer{h.us}, KnownHosts: filepath.Join(h.dir, "known_hosts"), Timeout: 20 * time.Second})
 	t.Cleanup(func() { _ = l.exec.Close() })

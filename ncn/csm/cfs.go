@@ -153,3 +153,32 @@ func (a componentV3) component(xname string) (services.Component, error) {
 	}
 	return comp, nil
 }
+
+// CheckConfiguration returns nil if CFS has the configuration (GET /configurations/NAME).
+// Errors: NotFound, and those of [CFS.Component].
+func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
+	const op = "csm.CFS.CheckConfiguration"
+	if !services.IsConfigurationName(name) {
+		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%.100q is not the name of a configuration", name)
+	}
+	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v3/configurations/" + name}, nil)
+	if errors.Is(err, lifecycle.NotFound) {
+		_, err = c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v2/configurations/" + name}, nil)
+	}
+	return lifecycle.Wrap(err, op, "")
+}
+
+// SetDesired sets the desired configuration of a node, and disables the node (PATCH /components/XNAME).
+// The node's next boot enables it. Errors: those of [CFS.Component].
+func (c *CFS) SetDesired(ctx context.Context, xname, name string) error {
+	const op = "csm.CFS.SetDesired"
+	if _, err := c.component(ctx, xname); err != nil { // finds the version
+		return lifecycle.Wrap(err, op, "")
+	}
+	path, body := "/v3/components/", map[string]any{"enabled": false, "desired_config": name}
+	if c.found.Load() == 2 {
+		path, body = "/v2/components/", map[string]any{"enabled": false, "desiredConfig": name}
+	}
+	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: path + xname, JSON: body, Repeatable: true}, nil)
+	return lifecycle.Wrap(err, op, "")
+}

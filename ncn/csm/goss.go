@@ -2,6 +2,7 @@ package csm
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/url"
@@ -110,6 +111,18 @@ func (g *Goss) check(ctx context.Context, node lifecycle.Node, name string) (ncn
 	if err != nil {
 		return ncn.Answer{}, err
 	}
+	a, err := g.get(ctx, node, target)
+	// CSM 1.2 has a port for each role, and another suite at 8997 (csm-testing, start-goss-servers.sh).
+	oldPort := map[string]string{
+		"ncn-healthcheck-master": "8994", "ncn-healthcheck-worker": "9000", "ncn-healthcheck-storage": "9001",
+	}[name]
+	if errors.Is(err, lifecycle.NotFound) && oldPort != "" && g.nodes[node.Name].Goss == "" {
+		return g.get(ctx, node, "http://"+node.Name+".hmn:"+oldPort+"/"+name)
+	}
+	return a, err
+}
+
+func (g *Goss) get(ctx context.Context, node lifecycle.Node, target string) (ncn.Answer, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL of the health checks of %s is none: correct it in Nodes", node.Name)

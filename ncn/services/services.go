@@ -2,13 +2,23 @@ package services
 
 import (
 	"context"
+	"regexp"
 )
 
 // Configuration is the part of the configuration service (CFS) that a rebuild needs.
 type Configuration interface {
 	// Component returns the state of a node's configuration. NotFound: the service does not know the node.
 	Component(ctx context.Context, xname string) (Component, error)
+	// CheckConfiguration returns NotFound if the service has no configuration of that name.
+	CheckConfiguration(ctx context.Context, name string) error
+	// SetDesired sets a node's desired configuration, and disables the node until its next boot.
+	SetDesired(ctx context.Context, xname, name string) error
 }
+
+var configurationName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]{0,254}$`)
+
+// IsConfigurationName reports whether name consists of letters, digits and . _ + -, and so is safe in a path.
+func IsConfigurationName(name string) bool { return configurationName.MatchString(name) }
 
 // Component is the state of a node's configuration.
 type Component struct {

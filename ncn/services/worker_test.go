@@ -102,6 +102,9 @@ func (s *workerSite) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Obje
 	return nil, lifecycle.Errorf(lifecycle.NotFound, "toy", "", "no %s %s/%s", q.Resource, q.Namespace, q.Name)
 }
 
+func (*workerSite) CheckConfiguration(context.Context, string) error { return nil }
+func (*workerSite) SetDesired(context.Context, string, string) error { return nil }
+
 func (s *workerSite) Component(context.Context, string) (services.Component, error) {
 	return s.component()
 }

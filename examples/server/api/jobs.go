@@ -63,6 +63,11 @@ type JobRequest struct {
 
 	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800
 	DestroyOSDs bool   `json:"destroyOSDs,omitempty"`          // of storage nodes, when Ceph has moved their data
+
+	// Configuration is set in CFS together with the image. Default: each node keeps its own.
+	Configuration string `json:"desiredCfsConfig,omitempty"`
+	// Waive has the health checks to go on without, each with a reason: see [ncn.Waivers].
+	Waive map[string]string `json:"waive,omitempty"`
 }
 
 func (s *Server) createJob(op ncn.Op) Handler {
@@ -70,6 +75,7 @@ func (s *Server) createJob(op ncn.Op) Handler {
 		spec := ncn.Spec{
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image), DestroyOSDs: in.DestroyOSDs,
 			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{Width: 1},
+			Configuration: in.Configuration, Waive: in.Waive,
 		}
 		if op == ncn.OpRebuild {
 			if spec.Docs, err = newestDocs(s.Docs); err != nil {

@@ -17,6 +17,8 @@ import (
 type Client struct {
 	Inventory lifecycle.Inventory
 	Exec      lifecycle.Runner
+	// AcceptsWarnings makes HEALTH_WARN count as healthy.
+	AcceptsWarnings bool
 }
 
 const statusScript = "ncn.ceph-look"
@@ -38,7 +40,7 @@ func (c Client) run(ctx context.Context, host, script string, args ...string) (s
 			return machine.Machine{Node: n, Exec: c.Exec}.Run(ctx, machine.Command(script, args...))
 		}
 		var out lifecycle.Result
-		if script == statusScript {
+		if script == statusScript || script == "ncn.ceph-images" {
 			out, err = machine.Probe(ctx, ask)
 		} else {
 			out, err = ask(ctx)
@@ -56,7 +58,9 @@ func (c Client) run(ctx context.Context, host, script string, args ...string) (s
 // HostStatus returns the health of the cluster, and the state of a host's daemons.
 func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error) {
 	out, err := c.run(ctx, host, statusScript, host)
-	return parseHostStatus(out), err
+	status := parseHostStatus(out)
+	status.Healthy = status.Healthy || c.AcceptsWarnings && strings.HasPrefix(out, "health HEALTH_WARN")
+	return status, err
 }
 
 // changeNoOut sets or unsets the flag that keeps Ceph from replacing the host's OSDs.

@@ -67,8 +67,6 @@ func (h Host) shows(ok func(status HostStatus) bool) func(context.Context) (bool
 	}
 }
 
-func isHealthy(status HostStatus) bool { return status.Healthy }
-
 // daemonsRun reports whether the node's monitor and OSDs run; after a rebuild that destroyed the OSDs, as many new ones.
 func (h Host) daemonsRun(status HostStatus) bool {
 	return status.Up && (h.Destroyed == nil || status.OSDs >= len(h.Destroyed.All))
@@ -90,6 +88,9 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 			},
 			Before: h.Machine.CheckIdentity,
 			Do: func(ctx context.Context) error {
+				if err := h.pullImages(ctx); err != nil {
+					return err
+				}
 				key, err := h.Client.run(ctx, node, "ncn.ceph-key")
 				if err != nil {
 					return err
@@ -105,10 +106,10 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 		},
 		h.clearNoOutStep(),
 		{
-			ID: "ceph-healthy", Effect: lifecycle.Read, Timeout: h.Machine.Timeouts.ForServices(),
-			Summary: "wait until Ceph is healthy",
+			ID: "ceph-healthy", Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
+			Summary: "wait until Ceph is healthy, and archive its crash reports",
 			Help:    "Run ceph health detail.",
-			Do:      func(ctx context.Context) error { return h.waitFor(ctx, "Ceph to be healthy", isHealthy) },
+			Do:      h.awaitHealth,
 		},
 	}
 }

@@ -6,6 +6,7 @@ import "strings"
 type HostStatus struct {
 	Healthy  bool   // the cluster reports HEALTH_OK
 	Blamed   bool   // a health check names the host or one of its OSDs
+	Crashed  bool   // Ceph warns of crash reports
 	OKToStop bool   // the cluster stays available without the host
 	NoOut    bool   // the host has the flag noout
 	Up       bool   // the host's monitor and all its OSDs run
@@ -21,6 +22,7 @@ func parseHostStatus(out string) HostStatus {
 	return HostStatus{
 		Healthy:  strings.HasPrefix(out, "health HEALTH_OK"),
 		Blamed:   hasLine("blamed"),
+		Crashed:  hasLine("crashed"),
 		OKToStop: hasLine("stoppable"),
 		NoOut:    hasLine("noout"),
 		Up:       hasLine("up"),

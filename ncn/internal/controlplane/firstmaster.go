@@ -19,6 +19,8 @@ type FirstMaster struct {
 	Machine   machine.Machine
 	// CheckInService refuses a master that does not take work.
 	CheckInService func(context.Context, lifecycle.Node) error
+	// InstallDocs installs the package with the script of the promotion on a master that lacks it.
+	InstallDocs func(context.Context, machine.Machine) error
 }
 
 // CheckIsOther refuses unless another master is the first one.
@@ -70,6 +72,9 @@ func (f FirstMaster) promote(ctx context.Context) error {
 			continue
 		}
 		err := f.checkCandidate(ctx, m)
+		if err == nil {
+			err = f.InstallDocs(ctx, f.Machine.Peer(m))
+		}
 		if err == nil {
 			lifecycle.Notify(ctx, "the promotion of "+m.Name, "it becomes the first master")
 			err = f.Machine.Peer(m).Change(ctx, "ncn.promote")

@@ -3,6 +3,7 @@ package docs
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -42,6 +43,8 @@ type Installer struct {
 	File    *File  // nil if there is no package
 	// Reinstalls tells a dry run that the node loses its packages before this step.
 	Reinstalls bool
+
+	copied []byte // the package of another master, instead of Path
 }
 
 // Steps returns the step that installs the package, if one is named.
@@ -107,9 +110,11 @@ func (i Installer) tryInstall(ctx context.Context) (why string, err error) {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return "", err
 	}
-	f, err := os.Open(i.Path)
-	if err != nil {
-		return "", lifecycle.Invalid.Errorf("the documentation package: %w", err)
+	f := io.NopCloser(bytes.NewReader(i.copied))
+	if i.copied == nil {
+		if f, err = os.Open(i.Path); err != nil {
+			return "", lifecycle.Invalid.Errorf("the documentation package: %w", err)
+		}
 	}
 	defer func() { _ = f.Close() }()
 	cmd := machine.Command("ncn.docs", i.File.Name, i.File.NEVRA, i.File.SHA256)
@@ -152,13 +157,21 @@ func Read(path string) (*File, error) {
 		return fail(err)
 	}
 	defer func() { _ = f.Close() }()
-	sum := sha256.New()
-	p, err := rpmfile.Read(bufio.NewReader(io.TeeReader(f, sum)))
+	file, err := describe(f)
 	if err != nil {
 		return fail(fmt.Errorf("%s: %w", path, err))
 	}
-	if _, err := io.Copy(sum, f); err != nil {
-		return fail(err)
+	return file, nil
+}
+
+func describe(rpm io.Reader) (*File, error) {
+	sum := sha256.New()
+	p, err := rpmfile.Read(bufio.NewReader(io.TeeReader(rpm, sum)))
+	if err != nil {
+		return nil, err
+	}
+	if _, err := io.Copy(sum, rpm); err != nil {
+		return nil, err
 	}
 	return &File{Name: p.Name, NEVRA: p.NEVRA(), SHA256: hex.EncodeToString(sum.Sum(nil))}, nil
 }

@@ -53,7 +53,7 @@ func contentsOf(node lifecycle.Node) contents {
 		c := contents{
 			paths: []string{
 				"root/.config/sat/sat.toml", "root/.config/sat/tokens", "root/.config/sat/s3_access_key",
-				"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", EncryptionKeys,
+				"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", EncryptionKeys, "root/docs-csm-latest.noarch.rpm",
 			},
 			options: []backup.Option{backup.AllowEmpty(), backup.LinksTo("/" + EncryptionKeys)},
 		}

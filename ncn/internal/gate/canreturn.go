@@ -250,20 +250,36 @@ func (b NetworkBoot) checkSources(ctx context.Context) error {
 	return nil
 }
 
-// checkPods requires a ready pod of DHCP and TFTP, if the cluster has them. A pod on the node
-// itself counts until the drain has moved it.
+// checkPods requires a ready pod of each service that the boot needs, if the cluster has that service
+// (docs-csm: move-critical-singleton-pods.yaml, drain-worker.yaml). A pod on the node itself counts
+// until the drain has moved it.
 func (b NetworkBoot) checkPods(ctx context.Context) error {
 	if b.Kube == nil {
 		return nil
 	}
-	for _, service := range []string{"cray-dhcp-kea", "cray-tftp"} {
-		list, err := b.Kube.Pods(ctx, kube.PodQuery{Namespace: "services", Labels: "app.kubernetes.io/name=" + service})
+	type selector struct{ namespace, label, values string }
+	names := "cray-dhcp-kea,cray-tftp"
+	selectors := []selector{{"services", "app.kubernetes.io/instance", "cms-ipxe"}}
+	if b.Installs {
+		names += ",cray-sls,cray-cfs-api-db,postgres-operator"
+		selectors = append(selectors, selector{"nexus", "app", "nexus"})
+	}
+	for _, s := range append(selectors, selector{"services", "app.kubernetes.io/name", names}) {
+		list, err := b.Kube.Pods(ctx, kube.PodQuery{Namespace: s.namespace, Labels: s.label + " in (" + s.values + ")"})
 		if err != nil {
 			return err
 		}
-		serves := func(p kube.Pod) bool { ready, _ := p.Ready(); return ready || p.Node == b.Node.Name }
-		if len(list.Pods) > 0 && !slices.ContainsFunc(list.Pods, serves) {
-			return cannotReturn(lifecycle.Unavailable, "a network boot needs %s, which has no ready pod: see kubectl get pods -n services", service)
+		serves := map[string]bool{}
+		for _, p := range list.Pods {
+			if ready, _ := p.Ready(); !p.Finished() {
+				serves[p.Labels[s.label]] = serves[p.Labels[s.label]] || ready || p.Node == b.Node.Name
+			}
+		}
+		for service := range strings.SplitSeq(s.values, ",") {
+			if ok, exists := serves[service]; exists && !ok {
+				return cannotReturn(lifecycle.Unavailable,
+					"a network boot needs %s, which has no ready pod: see kubectl get pods -n %s", service, s.namespace)
+			}
 		}
 	}
 	return nil

@@ -35,6 +35,8 @@ type Validator struct {
 	Suites      []string              // default: those of the node's role that have a transport
 	Window      time.Duration         // in which failed suites are retried; 0 runs each once
 	Report      []func(*Report)
+	// Waiver returns the reason for ignoring the failure of a test, or "".
+	Waiver func(title string) string
 }
 
 func (c Validator) suites() []string {
@@ -103,6 +105,7 @@ type validation struct {
 	config Validator
 	before map[string]Answer // by suite: time of the first request, and start of the tests in the last answer
 	report Report
+	waived []string // titles
 }
 
 func (v *validation) run(ctx context.Context) error {
@@ -165,8 +168,21 @@ func (v *validation) ask(ctx context.Context, s *Suite) error {
 		}
 		return err
 	}
-	s.Err, s.Tests = v.stale(s.Name, answer), answer.Tests
+	s.Err, s.Tests = v.stale(s.Name, answer), v.waive(ctx, answer.Tests)
 	return nil
+}
+
+// waive reports failed tests that have a waiver as skipped.
+func (v *validation) waive(ctx context.Context, tests []Test) []Test {
+	tests = slices.Clone(tests)
+	for i, t := range tests {
+		if reason := v.config.Waiver(t.Title); reason != "" && t.Failed() {
+			tests[i].Skipped, tests[i].Message = true, "waived ("+printable.Line(reason, maxMessage)+"): "+t.Message
+			v.waived = slices.Compact(slices.Sorted(slices.Values(append(v.waived, t.Title))))
+			lifecycle.Remark(ctx, "failed, and waived: "+strings.Join(v.waived, "; "))
+		}
+	}
+	return tests
 }
 
 // isTemporary reports whether the error may disappear when the node has finished starting: its services and the packages with the

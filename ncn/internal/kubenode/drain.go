@@ -68,6 +68,10 @@ func (d Drain) drain(ctx context.Context) error {
 	}
 	if err == nil && d.GoesDown {
 		err = services.MovePostgresLeaders(ctx, d.Services.worker(), d.Services.options()...)
+		if d.Services.WaivesPostgres && (errors.Is(err, lifecycle.Timeout) || errors.Is(err, lifecycle.Precondition)) {
+			lifecycle.Remark(ctx, "waived: "+err.Error())
+			err = nil
+		}
 	}
 	if err == nil {
 		err = kube.Drain(ctx, d.Node.API, node, d.options()...)
@@ -94,7 +98,7 @@ func (d Drain) recheckDatabases(ctx context.Context) error {
 	if kube.CordonedBy(n) == step.RunID(ctx) || !ready {
 		return nil
 	}
-	if err := services.EtcdPods(ctx, d.Node.API, d.Services.options()...); err != nil {
+	if err := services.EtcdPods(ctx, d.Node.API, d.Services.options()...); err != nil || d.Services.WaivesPostgres {
 		return err
 	}
 	return services.Postgres(ctx, d.Node.API, d.Services.options()...)

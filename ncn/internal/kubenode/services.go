@@ -26,6 +26,8 @@ type Services struct {
 	CPS       services.Projection
 	// The plan has steps for CFS and CPS only if the site had them at planning.
 	UsesCFS, UsesCPS bool
+	// The request has waived these checks.
+	WaivesPostgres, WaivesCFS bool
 
 	Images      []string // that the other workers must have
 	Projections services.Projections
@@ -166,7 +168,7 @@ func (s Services) ConfiguredStep() lifecycle.Step {
 // CheckConfigurable refuses a node that CFS would not configure after a reboot (docs-csm, Reboot_NCNs.md).
 func (s Services) CheckConfigurable(ctx context.Context) error {
 	xname := s.Machine.Node.XName
-	if _, _, err := services.ConfiguredNow(ctx, s.CFS, xname); errors.Is(err, lifecycle.Precondition) {
+	if _, _, err := services.ConfiguredNow(ctx, s.CFS, xname); errors.Is(err, lifecycle.Precondition) && !s.WaivesCFS {
 		return fmt.Errorf("%w; a boot configures the node again only after: "+
 			"cray cfs components update %s --enabled false --error-count 0", err, xname)
 	}

@@ -1,6 +1,6 @@
 # Tells how Ceph is, and how the monitor and the OSDs of a host are: whether Ceph can do without them (stoppable), does not
 # replace the OSDs (noout), which there are (osds), whether all run (up), and whether a health check names
-# them (blamed). Argument: the host. Changes nothing.
+# them (blamed); also whether crash reports cause a warning (crashed). Argument: the host. Changes nothing.
 set -eu
 IFS= read -r host
 health=$(ceph health detail)
@@ -22,6 +22,9 @@ for name in "$host" $osds; do
     ;;
   esac
 done
+case $health in
+*"] RECENT_CRASH: "*) printf 'crashed\n' ;;
+esac
 case $health in
 *"host $host has flags"*noout*) printf 'noout\n' ;;
 esac

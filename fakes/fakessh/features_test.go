@@ -1,0 +1,53 @@
+package fakessh_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes"
+)
+
+// The scripts for the optional parts of CSM do what their simulations do.
+func TestFeatureScriptsAgree(t *testing.T) {
+	l := newLab(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 2})
+	l.world.ProjectByDVS("ncn-w001")
+	l.world.ProjectByISCSI("ncn-w001", "ncn-w002")
+	l.world.Machine("ncn-w002").SetService("sbps-marshal.service", false)
+	l.world.ReportCephCrash()
+	for _, f := range []struct{ node, name, text string }{
+		{"ncn-w001", "/opt/cray/shasta/cne/bin/prechecks_for_worker_reboots", "exit 1\n"},
+		{"ncn-w001", "/opt/cray/shasta/cos/bin/prechecks_for_worker_reboots", "exit 0\n"},
+		{"ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/prereqs.done", ""},
+		{"ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/ncn-m001/state.bak", "[2024-10-24 10:00:00] CSM_SERVICE_UPGRADE\n"},
+	} {
+		require.NoError(t, l.world.Machine(f.node).Put(f.name, fakes.File{Data: []byte(f.text), Mode: 0o755}))
+	}
+	for _, c := range []struct {
+		node, script string
+		args         []string
+		prints       string
+		status       int
+	}{
+		{node: "ncn-w001", script: "ncn.features", prints: "dvs prechecks iscsi-target iscsi-clients"},
+		{node: "ncn-w002", script: "ncn.features", prints: "iscsi-clients"},
+		{node: "ncn-m001", script: "ncn.features", prints: "spire-script docs docs-rpm prepared-1.6.0 services-1.6.0"},
+		{node: "ncn-s001", script: "ncn.features", prints: "image-cleanup"},
+		{node: "ncn-w001", script: "ncn.worker-prechecks", status: 1},
+		{node: "ncn-w002", script: "ncn.worker-prechecks"},
+		{node: "ncn-m001", script: "ncn.docs-fetch"},
+		{node: "ncn-s001", script: "ncn.image-cleanup"},
+		{node: "ncn-s001", script: "ncn.ceph-images"},
+		{node: "ncn-s001", script: "ncn.ceph-pull", args: counted("registry.local/ceph:v1")},
+		{node: "ncn-s001", script: "ncn.ceph-pull", args: counted("no image"), status: 125},
+		{node: "ncn-s001", script: "ncn.ceph-look", args: []string{"ncn-s002"}},
+		{node: "ncn-s001", script: "ncn.ceph-archive"},
+	} {
+		wire := ask(t, l.exec, l.node(t, c.node), c.script, "", c.args...)
+		native := ask(t, l.world.Exec(), l.node(t, c.node), c.script, "", c.args...)
+		require.Equal(t, []int{c.status, c.status}, []int{wire.Status, native.Status}, "%v: %s", c, wire.Stderr)
+		require.ElementsMatch(t, strings.Fields(native.Stdout), strings.Fields(wire.Stdout), c)
+		require.Subset(t, strings.Fields(wire.Stdout), strings.Fields(c.prints), c)
+	}
+}

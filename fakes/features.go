@@ -1,0 +1,126 @@
+package fakes
+
+import (
+	"fmt"
+	"io"
+	"path"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+const (
+	// DocsRPM is where ncn-m001 of a new cluster has the package docs-csm (docs-csm,
+	// ncn-upgrade-master-nodes.sh).
+	DocsRPM = "/root/docs-csm-latest.noarch.rpm"
+
+	dvsModule     = "/sys/module/dvs"
+	marshalUnit   = "sbps-marshal.service"
+	cleanupScript = "/srv/cray/scripts/metal/cleanup-live-images.sh"
+	upgradeState  = "/etc/cray/upgrade/csm/csm-"
+)
+
+// ProjectByDVS makes workers serve compute nodes by DVS, as the product COS arranges: each has the
+// module dvs and a pod of CPS (docs-csm 1.4, check-dvs-services.yaml). After an installation, CFS loads
+// the module again.
+func (c *Cluster) ProjectByDVS(workers ...string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, name := range workers {
+		c.machines[name].servesDVS = true
+		c.machines[name].configureProjection()
+		c.cps.add(name, projectorRunning)
+	}
+}
+
+// ProjectByISCSI makes workers iSCSI targets with one client each (docs-csm, iSCSI_SBPS_Verification.md).
+// After an installation, CFS sets the target up again, without clients.
+func (c *Cluster) ProjectByISCSI(workers ...string) {
+	for _, name := range workers {
+		c.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Labels["iscsi"] = "sbps" })
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, name := range workers {
+		m := c.machines[name]
+		m.servesISCSI = true
+		m.configureProjection()
+		m.write(m.targetDir()+"/dynamic_sessions", "iqn.2023-06.csm.iscsi:x1000c0s0b0n0\n", 0o444)
+	}
+}
+
+// targetDir returns the directory of the worker's iSCSI target in the kernel's configfs.
+func (m *Machine) targetDir() string {
+	return "/sys/kernel/config/target/iscsi/iqn.2023-06.csm.iscsi:" + m.node.Name + "/tpgt_1"
+}
+
+// configureProjection simulates the layers of CFS for DVS and iSCSI.
+func (m *Machine) configureProjection() {
+	if m.servesDVS {
+		m.dir(dvsModule, 0o755)
+	}
+	if m.servesISCSI {
+		m.dir(m.targetDir()+"/lun/lun_0", 0o755)
+		m.write(m.targetDir()+"/dynamic_sessions", "", 0o444)
+	}
+}
+
+// features simulates features.sh.
+func (m *Machine) features(stdout io.Writer) {
+	report := func(feature string, has bool) {
+		if has {
+			fmt.Fprintln(stdout, feature)
+		}
+	}
+	report("dvs", m.files[dvsModule] != nil)
+	report("prechecks", m.findPrechecks() != "")
+	report("image-cleanup", m.files[cleanupScript] != nil)
+	report("spire-script", m.files[spireScript] != nil)
+	report("docs", m.files[promoteScript] != nil)
+	report("docs-rpm", m.files[DocsRPM] != nil)
+	report("iscsi-target", m.files[m.targetDir()+"/lun/lun_0"] != nil && !m.disabled[marshalUnit])
+	report("iscsi-clients", m.fileContains(m.targetDir()+"/dynamic_sessions", "iqn"))
+	for _, name := range m.filesUnder(path.Dir(upgradeState)) {
+		release, file, _ := strings.Cut(strings.TrimPrefix(name, upgradeState), "/")
+		report("prepared-"+release, file == "prereqs.done")
+		report("services-"+release, strings.HasPrefix(path.Base(name), "state") && m.fileContains(name, "CSM_SERVICE_UPGRADE"))
+	}
+}
+
+func (m *Machine) findPrechecks() string {
+	for _, product := range []string{"uss", "cne", "cos"} {
+		if script := "/opt/cray/shasta/" + product + "/bin/prechecks_for_worker_reboots"; m.files[script] != nil {
+			return script
+		}
+	}
+	return ""
+}
+
+// featureScript simulates the scripts for the optional parts of CSM. Prechecks that contain "exit 1" fail.
+func (m *Machine) featureScript(name string, args []string, stdout, stderr io.Writer) error {
+	switch name {
+	case "ncn.features":
+		m.features(stdout)
+	case "ncn.worker-prechecks":
+		if m.fileContains(m.findPrechecks(), "exit 1") {
+			return &exitError{1}
+		}
+	case "ncn.image-cleanup":
+		m.write("/var/log/csm/"+path.Base(cleanupScript), "ran\n", 0o644)
+	case "ncn.docs-fetch":
+		data, err := m.readFile(DocsRPM)
+		if err != nil {
+			fmt.Fprintf(stderr, "cat: %s: No such file or directory\n", DocsRPM)
+			return &exitError{1}
+		}
+		_, _ = stdout.Write(data)
+	case "ncn.ceph-pull":
+		for _, image := range args[1:] {
+			if _, err := m.pull(image); err != nil {
+				fmt.Fprintln(stderr, "Error:", err)
+				return &exitError{125}
+			}
+		}
+	}
+	return nil
+}

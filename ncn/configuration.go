@@ -1,0 +1,52 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Configuration names the CFS configuration that the node gets with its image. The node is disabled in
+// CFS until its boot, so that the old system does not get it. Default: the node keeps its configuration.
+func Configuration(name string) Option {
+	return optionFunc(func(o *options) { o.spec.Configuration = name })
+}
+
+func (p *planner) checkConfigurationExists(ctx context.Context) error {
+	name := p.spec.Configuration
+	if name == "" {
+		return nil
+	}
+	if err := p.site.need(viaCFS); err != nil {
+		return err
+	}
+	err := p.site.CFS.CheckConfiguration(ctx, name)
+	if errors.Is(err, lifecycle.NotFound) {
+		return lifecycle.Precondition.Errorf("CFS has no configuration %s; see cray cfs configurations list", name)
+	}
+	if err == nil {
+		_, err = p.site.CFS.Component(ctx, p.facts.Node.XName)
+	}
+	return err
+}
+
+// desiredConfigurationStep follows docs-csm, set-bss-images-cfs-config.yaml.
+func (p *planner) desiredConfigurationStep() lifecycle.Step {
+	node, name := p.facts.Node, p.spec.Configuration
+	return lifecycle.Step{
+		ID: "desired-configuration", Effect: lifecycle.Idempotent,
+		Summary: "have CFS configure " + node.Name + " with " + name + " after its boot",
+		Help:    "Check the node with cray cfs components describe.",
+		Done: func(ctx context.Context) (bool, error) {
+			c, err := p.site.CFS.Component(ctx, node.XName)
+			return err == nil && c.Desired == name && !c.Enabled, err
+		},
+		Do: func(ctx context.Context) error {
+			if err := lifecycle.CheckLease(ctx); err != nil {
+				return err
+			}
+			return p.site.CFS.SetDesired(ctx, node.XName, name)
+		},
+	}
+}

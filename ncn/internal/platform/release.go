@@ -1,0 +1,174 @@
+package platform
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/docs"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// imageVersion finds the version in the names that CSM gives its images, and that SAT keeps in those
+// of customized images. 0.4.x is of CSM 1.4, 5.x of 1.5, 6.x of 1.6.
+var imageVersion = regexp.MustCompile(`(?:kubernetes|storage-ceph)-(?:0\.)?([1-9])\.\d`)
+
+// readRelease returns 6 for an image of CSM 1.6, and 0 if the image's path and name do not tell.
+func (n Node) readRelease(ctx context.Context, image string) (int, error) {
+	switch parts := strings.Split(image, "/"); {
+	case strings.HasPrefix(image, boot.OldImages):
+		return 2, nil
+	case len(parts) > 3 && strings.HasPrefix(image, boot.NewImages):
+		return 3, nil
+	case len(parts) == 3 && strings.HasPrefix(image, boot.NewImages) && n.ImageName != nil:
+		name, err := n.ImageName(ctx, parts[1])
+		if match := imageVersion.FindStringSubmatch(name); match != nil {
+			return strconv.Atoi(match[1])
+		}
+		if !errors.Is(err, lifecycle.NotFound) {
+			return 0, err
+		}
+	}
+	return 0, nil
+}
+
+// checkReleasePrepared refuses the first image of a newer release, until CSM's scripts have prepared
+// the cluster. They record that since CSM 1.5. Since 1.6, the services come before the nodes.
+func (n Node) checkReleasePrepared(ctx context.Context) error {
+	if n.Next == n.Running {
+		return nil
+	}
+	next, err := n.readRelease(ctx, n.Next)
+	if err != nil || next < 5 {
+		return err
+	}
+	if newest, err := n.readNewestRelease(ctx, next); err != nil || newest == 0 || newest >= next {
+		return err
+	}
+	scripts := "prerequisites.sh"
+	if next >= 6 {
+		scripts += " and csm-upgrade.sh"
+	}
+	prepared, err := n.Machine.FindMaster(ctx, n.Inventory, func(f machine.Features) bool {
+		has := func(mark string) bool {
+			prefix := fmt.Sprintf("%s-1.%d.", mark, next)
+			return slices.ContainsFunc(f, func(s string) bool { return strings.HasPrefix(s, prefix) })
+		}
+		return has("prepared") && (next < 6 || has("services"))
+	})
+	if prepared != nil || err != nil {
+		return err
+	}
+	return lifecycle.Precondition.Errorf("the image is of CSM 1.%d, and the cluster is not prepared for that release; "+
+		"run %s of docs-csm first", next, scripts)
+}
+
+// readNewestRelease returns the newest release that a node runs, and stops at enough.
+func (n Node) readNewestRelease(ctx context.Context, enough int) (newest int, err error) {
+	nodes, err := n.Inventory.Nodes(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for _, node := range nodes {
+		image, _ := boot.RunningImage(ctx, n.Machine.Peer(node)) // a node that does not answer tells nothing
+		release, err := n.readRelease(ctx, image)
+		if newest = max(newest, release); err != nil || newest >= enough {
+			return newest, err
+		}
+	}
+	return newest, ctx.Err()
+}
+
+// checkNoUpgradeMarker refuses a node that would install the interim Kubernetes of the upgrade to CSM 1.7.
+func (n Node) checkNoUpgradeMarker(ctx context.Context) error {
+	const marker = "touch /etc/cray/kubernetes/upgrade"
+	e, err := n.BSS.Get(ctx, n.Machine.Node.XName)
+	if commands, _ := bss.GetUser(e, "runcmd"); strings.Contains(fmt.Sprint(commands), marker) {
+		return lifecycle.Precondition.Errorf("runcmd in BSS has %q, so the node may install an old Kubernetes; "+
+			"finish CSM's release upgrade, up to its cleanup.sh", marker)
+	}
+	return err
+}
+
+// checkEtcdOperator refuses an image whose Kubernetes cannot run the old operator of etcd.
+func (n Node) checkEtcdOperator(ctx context.Context) error {
+	if n.Next == n.Running {
+		return nil
+	}
+	if next, err := n.readRelease(ctx, n.Next); err != nil || next < 5 {
+		return err
+	}
+	clusters, err := n.listObjects(ctx, kube.ObjectQuery{
+		Group: "etcd.database.coreos.com", Version: "v1beta2", Resource: "etcdclusters",
+	})
+	if len(clusters) > 0 {
+		return lifecycle.Precondition.Errorf("%d EtcdCluster objects, such as %s, would stop working with this image; "+
+			"convert them to the chart of Bitnami first", len(clusters), clusters[0].Name)
+	}
+	return err
+}
+
+// checkDocs refuses a master if a promotion or a post-upgrade would lack its script.
+func (n Node) checkDocs(ctx context.Context) error {
+	if n.HasDocsPackage || n.Facts.DocsOnMaster {
+		return nil
+	}
+	if n.InUpgrade {
+		source, err := n.Machine.FindMaster(ctx, n.Inventory, docs.HasPackage)
+		if source != nil {
+			return nil
+		}
+		return cmp.Or(err, lifecycle.Precondition.Errorf("rebuilt masters need the scripts of docs-csm, and %s", docs.Missing))
+	}
+	global, err := n.BSS.Get(ctx, bss.Global)
+	if first, _ := bss.GetMeta(global, "first-master-hostname"); err != nil || first != n.Machine.Node.Name {
+		return err
+	}
+	nodes, err := n.Inventory.Nodes(ctx)
+	for _, peer := range nodes {
+		if peer.Role != lifecycle.Master || peer.Name == n.Machine.Node.Name {
+			continue
+		}
+		if features, _ := n.Machine.Peer(peer).Features(ctx); features.Has(machine.Docs) {
+			return nil
+		}
+	}
+	return cmp.Or(err, ctx.Err(), lifecycle.Precondition.Errorf("the promotion of another master needs docs-csm, and %s", docs.Missing))
+}
+
+// checkSpireScript refuses a storage node that could not join Spire again.
+func (n Node) checkSpireScript(ctx context.Context) error {
+	hasMasters := false
+	master, err := n.Machine.FindMaster(ctx, n.Inventory, func(f machine.Features) bool {
+		hasMasters = true
+		return f.Has(machine.SpireScript)
+	})
+	if master != nil || !hasMasters {
+		return err
+	}
+	return lifecycle.Precondition.Errorf("no master has /opt/cray/platform-utils/spire/fix-spire-on-storage.sh, " +
+		"which joins the node to Spire; install the package platform-utils")
+}
+
+// checkCephImages refuses an image of CSM 1.4 or later while Ceph's images are only in the registries
+// of the storage nodes (docs-csm 1.4, Stage_0_Prerequisites.md).
+func (n Node) checkCephImages(ctx context.Context) error {
+	if !strings.HasPrefix(n.Next, boot.NewImages) || strings.HasPrefix(n.Next, boot.NewImages+"ceph/") {
+		return nil
+	}
+	images, err := n.Ceph.Images(ctx, n.Machine.Node.Name)
+	if at := slices.IndexFunc(images, func(image string) bool { return strings.HasPrefix(image, "localhost") }); at >= 0 {
+		return lifecycle.Precondition.Errorf("Ceph uses the local image %.200s, which the rebuilt node would lack; move the "+
+			"images to Nexus with ceph-upgrade-tool.py and redeploy_monitoring_stack_to_nexus.sh of docs-csm", images[at])
+	}
+	return err
+}

@@ -1,0 +1,198 @@
+package ncn_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// afterInstall changes what CFS reports of a machine that was reinstalled.
+type afterInstall struct {
+	services.Configuration
+	m      *fakes.Machine
+	change func(*services.Component)
+}
+
+func (a afterInstall) Component(ctx context.Context, xname string) (services.Component, error) {
+	c, err := a.Configuration.Component(ctx, xname)
+	if err == nil && xname == a.m.XName() && a.m.Generation() > 1 {
+		a.change(&c)
+	}
+	return c, err
+}
+
+func TestSlowConfiguration(t *testing.T) {
+	for limit, want := range map[time.Duration]lifecycle.Kind{0: "", 10 * time.Minute: lifecycle.Timeout} {
+		onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			until := time.Now().Add(time.Hour)
+			s.Timeouts.Configuration = limit
+			s.CFS = afterInstall{s.CFS, w.Machine("ncn-w002"), func(c *services.Component) {
+				if time.Now().Before(until) {
+					c.Status = services.Configuring
+				}
+			}}
+			require.Equal(t, want, lifecycle.KindOf(ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker)))
+		})
+	}
+}
+
+func failConfiguration(w *fakes.Cluster, s *ncn.Site, node string) {
+	s.CFS = afterInstall{s.CFS, w.Machine(node), func(c *services.Component) {
+		*c = services.Component{Enabled: true, Desired: "management", Status: services.FailedConfig, Errors: 3}
+	}}
+}
+
+func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
+	for _, node := range []string{"ncn-s002", "ncn-m002"} {
+		onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			failConfiguration(w, s, node)
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), roleByName(node)), lifecycle.Precondition)
+			require.Equal(t, 2, w.Machine(node).Generation())
+		})
+	}
+}
+
+func TestSiteLimitsTheWaitForABoot(t *testing.T) {
+	onRelease(t, fakes.CSM16, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site) {
+		s.Timeouts.Boot = time.Minute // the firmware takes 90 s
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host("ncn-w001"), ncn.WithBootTimeout(time.Hour)))
+		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host("ncn-w001")), lifecycle.Timeout)
+	})
+}
+
+func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
+	for check, c := range map[string]struct {
+		node   string
+		op     ncn.Op
+		breaks func(w *fakes.Cluster, s *ncn.Site)
+	}{
+		"ceph-health":     {"ncn-s002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) { w.ReportCephCrash() }},
+		"configuration":   {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, s *ncn.Site) { failConfiguration(w, s, "ncn-w002") }},
+		"test:clock-skew": {"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, _ *ncn.Site) { w.FailTest("ncn-w002", "clock-skew") }},
+		"nexus-images": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
+			w.RefuseImage("registry.local/csm-docker/busybox:1.34")
+		}},
+		"postgres": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
+			require.NoError(t, w.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{"apiVersion": "acid.zalan.do/v1",
+				"kind": "postgresql", "metadata": {"namespace": "services", "name": "lost"}, "spec": {"numberOfInstances": 3}}`)}))
+		}},
+		"health-command": {"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, s *ncn.Site) {
+			s.HealthCommand = "false"
+			w.HandleCommand("site.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+				return errors.New("unhealthy")
+			})
+		}},
+	} {
+		for _, waiver := range []ncn.Option{nil, ncn.Waive(check, "known, ticket 7")} {
+			t.Run(check, func(t *testing.T) {
+				onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+					s.Timeouts = ncn.Timeouts{Services: 3 * time.Minute, Validation: time.Minute, Boot: 6 * time.Minute}
+					c.breaks(w, s)
+					p, err := s.Host(c.node).Plan(t.Context(), c.op, roleByName(c.node), waiver)
+					require.NoError(t, err)
+					if err = s.Run(t.Context(), p); waiver == nil {
+						require.Error(t, err)
+						return
+					}
+					require.NoError(t, err)
+					records, err := s.Journal.Records(t.Context(), p.ID)
+					require.NoError(t, err)
+					require.Contains(t, string(records[0].Plan.Args), "known, ticket 7")
+				})
+			})
+		}
+	}
+}
+
+func TestSafetyChecksCannotBeWaived(t *testing.T) {
+	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		h := s.Host("ncn-s002")
+		for _, check := range []string{"identify", "wipe", "can-spare", "may-go-down", "etcd-pods", "backup", "test:", ""} {
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive(check, "haste")), lifecycle.Invalid, check)
+		}
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", " ")), lifecycle.Invalid)
+
+		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine("ncn-s003").BMC()}))
+		require.Error(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", "haste")))
+		require.True(t, w.Machine("ncn-s002").RunsCeph())
+	})
+}
+
+// startOutageAfterWipe makes the calls to one service fail for a time, from the wipe on.
+func startOutageAfterWipe(w *fakes.Cluster, service string, d time.Duration) {
+	var end atomic.Pointer[time.Time]
+	w.OnCall(func(c fakes.Call) error {
+		if until := end.Load(); until != nil && strings.HasPrefix(string(c.Op), service) && time.Now().Before(*until) {
+			return lifecycle.Unavailable.Errorf("%s is down", service)
+		}
+		if c.Name == "ncn.wipe-start" {
+			end.Store(new(time.Now().Add(d)))
+		}
+		return nil
+	}, nil)
+}
+
+func TestRebuildOutlastsAnOutageAfterTheErasing(t *testing.T) {
+	for _, service := range []string{"bss.", "kube.", "etcd.", "store.", "cfs."} {
+		t.Run(service, func(t *testing.T) {
+			onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+				s.Timeouts.Configuration, s.Poll = 10*time.Minute, 20*time.Second
+				startOutageAfterWipe(w, service, 2*time.Hour)
+				require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-m002"), ncn.Master))
+				require.Equal(t, 2, w.Machine("ncn-m002").Generation())
+			})
+		})
+	}
+}
+
+func TestLongOutageLeavesTheRunOpen(t *testing.T) {
+	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		s.Timeouts.Outage = time.Hour
+		startOutageAfterWipe(w, "bss.", 3*time.Hour)
+		p, err := s.Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
+		require.NoError(t, err)
+		err = s.Run(t.Context(), p)
+		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.ErrorContains(t, err, "BSS")
+
+		time.Sleep(2 * time.Hour)
+		require.NoError(t, s.Resume(t.Context(), p.ID))
+	})
+}
+
+func TestSiteCommandsSurroundTheOutage(t *testing.T) {
+	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		var seen []string
+		w.HandleCommand("site.note", func(on *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
+			seen = append(seen, fmt.Sprint(on.Name(), " ", args[0], " ", w.Machine(args[0]).Generation()))
+			return nil
+		})
+		s.BeforeNode = []ncn.NodeCommand{{Name: "note", Script: "true"}}
+		s.AfterNode = []ncn.NodeCommand{{Name: "note", Script: "true", On: "ncn-m001", Roles: []lifecycle.Role{lifecycle.Worker}}}
+		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-w002"), ncn.Worker))
+		require.NoError(t, ncn.Reboot(t.Context(), s.Host("ncn-s002")))
+		require.Equal(t, []string{"ncn-w002 ncn-w002 1", "ncn-m001 ncn-w002 2", "ncn-s002 ncn-s002 1"}, seen)
+
+		boot := w.Machine("ncn-w001").BootID()
+		s.BeforeNode[0].Name = "not-installed"
+		require.ErrorAs(t, ncn.Reboot(t.Context(), s.Host("ncn-w001")), new(*lifecycle.ExitError))
+		s.BeforeNode[0].On = "ncn-m009"
+		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host("ncn-w001"))))
+		require.Equal(t, boot, w.Machine("ncn-w001").BootID())
+	})
+}

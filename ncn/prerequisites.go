@@ -1,0 +1,97 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/platform"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// CheckPrerequisites returns nil if the CSM site has what the upgrade of the node needs besides the
+// gates, and changes nothing. The error names everything that is missing, with what to do. Plans make
+// the same checks; docs/csm.md lists them. Options: those of [Rebuild] that set a field of [Spec].
+//
+// Errors: Precondition, Invalid (also for a site without BSS), NotFound, Unavailable.
+func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	o := newOptions(opts)
+	o.spec.Op, o.spec.Hosts, o.spec.Role = OpRebuild, []string{h.Name}, cmp.Or(o.spec.Role, AnyRole)
+	err := cmp.Or(h.checkSite(), h.site.need(viaExec, viaBSS, viaKube), o.spec.Check())
+	if len(o.run)+len(o.hooks.insert)+len(o.hooks.report) > 0 {
+		err = lifecycle.Invalid.Errorf("this call starts no run; leave out Before, After, Reporting and RunWith")
+	}
+	if err == nil {
+		p := newPlanner(h.site, o.spec, hooks{})
+		if err = p.checkUpgradePrerequisites(ctx, h.Name); err == nil {
+			err = p.newPlatform().CheckHold(ctx)
+		}
+	}
+	return lifecycle.Wrap(err, "ncn.CheckPrerequisites", h.Name)
+}
+
+// checkUpgradePrerequisites reads only the facts that the prerequisites depend on.
+func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) error {
+	if err := p.findNode(ctx, host); err != nil {
+		return err
+	}
+	p.facts.InUpgrade = true
+	r := p.reader
+	if err := r.readIdentity(ctx); err != nil && !lifecycle.KindOf(err).Temporary() {
+		return err
+	}
+	return step.All(r.readDocs, r.readBootParams, r.selectCommands, p.detectPlatform,
+		p.checkPrerequisites, p.checkConfigurationExists)(ctx)
+}
+
+// checkLaterRoles refuses the first node of an upgrade that would halt at a later role.
+func (b batch) checkLaterRoles(ctx context.Context, first member) error {
+	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] {
+		return nil
+	}
+	checked := []lifecycle.Role{first.Role}
+	for _, m := range b.members {
+		if m.Post || slices.Contains(checked, m.Role) {
+			continue
+		}
+		checked = append(checked, m.Role)
+		err := newPlanner(b.site, b.spec, hooks{}).checkUpgradePrerequisites(ctx, m.Host)
+		if errors.Is(err, lifecycle.Precondition) { // other failures may pass before that node's turn
+			return lifecycle.Precondition.Errorf("the upgrade would halt at %s: %s", m.Host, err.Error())
+		}
+	}
+	return nil
+}
+
+func (p *planner) newPlatform() platform.Node {
+	s, f := p.site, p.facts
+	n := platform.Node{
+		Machine: f.machine(s), Inventory: s.Inventory, Kube: s.Kube, BSS: s.BSS, CPS: s.CPS, Ceph: s.ceph(),
+		IsWaived: s.isWaived, Facts: f.Platform,
+		Erases: p.spec.Op.Erases(), InUpgrade: f.InUpgrade, Width: p.width,
+		Running: f.RunningImage, Next: f.nextImage(p.spec.Image), HasDocsPackage: p.spec.Docs != "",
+		RenewsSessions: slices.Contains(f.Commands.After, platform.CheckISCSISessions),
+	}
+	if s.IMS != nil {
+		n.ImageName = s.IMS.ImageName
+	}
+	return n
+}
+
+func (p *planner) detectPlatform(ctx context.Context) (err error) {
+	p.facts.Platform, err = p.newPlatform().Detect(ctx)
+	return err
+}
+
+func (p *planner) checkPrerequisites(ctx context.Context) error {
+	return p.newPlatform().CheckPrerequisites(ctx)
+}
+
+func (p *planner) detectCilium(ctx context.Context) (err error) {
+	p.facts.Platform.Cilium, err = platform.UsesCilium(ctx, p.site.BSS)
+	return err
+}
