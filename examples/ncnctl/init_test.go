@@ -43,9 +43,12 @@ func requireExit(t *testing.T, l *lab.Lab, want int, args ...string) string {
 	return out + said
 }
 
-var runsUpgrades = flag.Bool("upgrades", false, "upgrade a lab of each release; without it, end after the dry run")
+var runsUpgrades = flag.Bool("upgrades", false, "upgrade all nodes of a lab of each release, as make itest does")
 
 func TestDayOneAtACSMSite(t *testing.T) {
+	if !*runsUpgrades {
+		t.Skip("needs -upgrades")
+	}
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16} {
 		t.Run(string(release), func(t *testing.T) {
 			t.Parallel()
@@ -57,9 +60,6 @@ func TestDayOneAtACSMSite(t *testing.T) {
 				"--image", kubernetes.Path + ":" + kubernetes.Version, "--storage-image", storage.Path + ":" + storage.Version,
 			}
 			requireExit(t, l, exitOK, append(upgrade, "--dry-run")...)
-			if !*runsUpgrades {
-				return
-			}
 			requireExit(t, l, exitOK, append(upgrade, "--confirm", "eniac:9")...)
 			for _, n := range l.Nodes() {
 				want := kubernetes
@@ -109,7 +109,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 
 // The BMC of ncn-m001 is often unknown to HSM and SCSD. The lines of the site file for that case work.
 func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
-	l := initStockLab(t, lab.Config{Masters: 3, Workers: 2, Storage: 1})
+	l := initStockLab(t, lab.Config{Release: fakes.CSM16, Masters: 3, Workers: 2, Storage: 1})
 	login, err := l.Cluster().BMCCredential(t.Context(), "x3000c0s1b0")
 	require.NoError(t, err)
 	l.Cluster().UnlistBMC("ncn-m001")
