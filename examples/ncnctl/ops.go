@@ -15,7 +15,7 @@ import (
 type nodeJob struct {
 	selection
 	jobFlags
-	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Go on without a health check, such as postgres."`
+	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a health check, such as postgres."`
 }
 
 // submit completes a spec with the selected nodes, and submits it.
