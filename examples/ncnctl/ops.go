@@ -73,7 +73,7 @@ type installFlags struct {
 	Image image  `placeholder:"PATH:VERSION" help:"Image to boot. Default: the one that each node is set to boot."`
 	Docs  string `type:"existingfile" placeholder:"FILE" help:"Documentation package (rpm) to install afterwards."`
 
-	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: each node keeps its own."`
+	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: unchanged."`
 }
 
 type rebuildCmd struct {
