@@ -18,6 +18,8 @@
 // of each program that erases stands a guard, which asks the kernel what is behind a device, and refuses everything else.
 // The kernel needs neither a device mapper nor MD: signatures of their members are written as their formats are documented.
 //
+// TestControllers runs three processes of examples/server against the lab, with their journal in three members of etcd.
+//
 // Ceph runs with three monitors and eight OSDs that keep their data in memory. Its orchestrator reaches its hosts through
 // testdata/remoto, which plays them. `go test -run TestRecordCeph -ceph.record=FILE` records the answers for package fakes
 // (fakes/testdata/ceph.txt).
