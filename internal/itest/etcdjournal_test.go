@@ -69,7 +69,11 @@ func (e *etcdNodes) expireLeases(t *testing.T, cfg etcdjournal.Config) {
 	locks, err := c.Get(bounded(t), cfg.Prefix+"live/target/", clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Len(t, locks.Kvs, 1)
-	_, err = c.Revoke(bounded(t), clientv3.LeaseID(locks.Kvs[0].Lease))
+	id := clientv3.LeaseID(locks.Kvs[0].Lease)
+	lease, err := c.TimeToLive(bounded(t), id)
+	require.NoError(t, err)
+	require.Equal(t, cfg.Lease, time.Duration(lease.GrantedTTL)*time.Second, "etcd would end the lease after this time")
+	_, err = c.Revoke(bounded(t), id)
 	require.NoError(t, err)
 }
 
