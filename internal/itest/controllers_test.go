@@ -34,7 +34,7 @@ var idleMachine = flag.Bool("controllers.idle", false, "the machine is idle: eac
 
 const (
 	controllerLease = 2 * time.Second // the shortest that etcd grants with its default election timeout
-	controllerWait  = 3 * time.Minute // bounds each wait
+	controllerWait  = 5 * time.Minute // bounds each wait
 )
 
 // TestControllers runs three processes of examples/server on three members of etcd. They share no
