@@ -43,7 +43,7 @@ type hostKey struct{}
 // A program that waits for ever is found, and the story names what it waited for.
 func TestFindsSilentWait(t *testing.T) {
 	r := sim.Run(t, sim.Config{
-		Layout: fakes.Layout{Workers: 1},
+		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1},
 		Work: plan(lifecycle.Step{Effect: lifecycle.Idempotent, Timeout: 1000 * time.Hour, Do: func(ctx context.Context) error {
 			return lifecycle.Wait(ctx, "the cows to come home", time.Minute, 1000*time.Hour, func(context.Context) (bool, string, error) {
 				return false, "none is in sight", nil
@@ -57,7 +57,7 @@ func TestFindsSilentWait(t *testing.T) {
 // A panic is a breach with a seed, and does not take the test down.
 func TestFindsPanic(t *testing.T) {
 	r := sim.Run(t, sim.Config{
-		Layout: fakes.Layout{Workers: 1},
+		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1},
 		Work: plan(lifecycle.Step{Effect: lifecycle.Read, Do: func(context.Context) error {
 			return errors.New(strings.Repeat("x", -1))
 		}}),
@@ -68,7 +68,7 @@ func TestFindsPanic(t *testing.T) {
 // A step that is not safe to repeat says that it is, and is found: it arms a node and does not answer for it.
 func TestShrink(t *testing.T) {
 	cfg := sim.Config{
-		Layout: fakes.Layout{Workers: 3}, MaxFaults: 8, Horizon: 30,
+		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 3}, MaxFaults: 8, Horizon: 30,
 		Faults: []sim.Kind{sim.Slow, sim.Refuse, sim.AdminParam, sim.ClockStep},
 		Work: plan(lifecycle.Step{Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
 			h := ctx.Value(hostKey{}).(ncn.Host)
@@ -111,7 +111,7 @@ func TestKilledReachNothing(t *testing.T) {
 	kills := 0
 	for seed := range uint64(50 / scale) {
 		r := sim.Run(t, sim.Config{
-			Seed: seed, Layout: fakes.Layout{Workers: 2}, MaxFaults: 4, Faults: []sim.Kind{sim.Crash, sim.CrashAfter}, Work: sim.Rebuilds(2, ncn.Spec{}),
+			Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: 2}, MaxFaults: 4, Faults: []sim.Kind{sim.Crash, sim.CrashAfter}, Work: sim.Rebuilds(2, ncn.Spec{}),
 		})
 		dead := map[string]int{}
 		for _, f := range r.Faults {
@@ -129,7 +129,7 @@ func TestKilledReachNothing(t *testing.T) {
 
 // A Work that gives up is told of.
 func TestGivenUp(t *testing.T) {
-	r := sim.Run(t, sim.Config{Layout: fakes.Layout{Workers: 1}, Work: func(ctx context.Context, p *sim.Process) error {
+	r := sim.Run(t, sim.Config{Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1}, Work: func(ctx context.Context, p *sim.Process) error {
 		return errors.New("not today")
 	}})
 	require.Empty(t, r.Ends)

@@ -44,7 +44,7 @@ func scenario(seed uint64) sim.Config {
 	if rng.IntN(20) == 0 {
 		workers = 5 + rng.IntN(16)
 	}
-	cfg := sim.Config{Seed: seed, Layout: fakes.Layout{Workers: workers}, MaxFaults: 1 + rng.IntN(6)}
+	cfg := sim.Config{Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(6)}
 	width := 1 + rng.IntN(workers)
 	image := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	switch rng.IntN(8) {
@@ -165,7 +165,7 @@ func fleet(seed uint64) sim.Config {
 		policy.HostDeadline = 12 * time.Hour
 	}
 	return sim.Config{
-		Seed: seed, Layout: fakes.Layout{Workers: workers}, MaxFaults: 1 + rng.IntN(8), Bound: 2 * rollout.DefaultOutDeadline,
+		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(8), Bound: 2 * rollout.DefaultOutDeadline,
 		Work: sim.Rollout(policy, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}),
 	}
 }
@@ -194,7 +194,7 @@ func TestFleets(t *testing.T) {
 func upgrade(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 5))
 	cfg := sim.Config{
-		Seed: seed, Layout: fakes.Layout{Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2)}, MaxFaults: 1 + rng.IntN(6),
+		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2)}, MaxFaults: 1 + rng.IntN(6),
 	}
 	spec := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	spec.Policy = rollout.Policy{Width: 1 + rng.IntN(2), OutDeadline: time.Hour}
