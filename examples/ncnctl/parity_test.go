@@ -179,6 +179,9 @@ type effects struct {
 func readEffects(t *testing.T, l *lab.Lab, s *site.Site, before []lab.Node) effects {
 	e := effects{Nodes: map[string]string{}, Calls: map[string]bool{}}
 	for _, call := range l.Cluster().Calls() {
+		if call.Op == fakes.KubeDeleteObject && strings.HasSuffix(call.Detail, "-failover") {
+			continue // a switchover is requested again if Patroni answers between two reads
+		}
 		if call.Op != fakes.Exec {
 			call.Name = "" // the names of pods and backups differ from run to run
 		}
