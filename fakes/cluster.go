@@ -80,6 +80,7 @@ type Cluster struct {
 	cps      projection
 	goss     gossWorld
 
+	unbootable []string                        // paths in S3 of the images that do not boot
 	bootImages map[string]string               // path in S3 -> name in IMS
 	components map[string]*component           // of CFS, by xname
 	locks      map[string]*hsmLock             // of HSM, by xname of a BMC or node

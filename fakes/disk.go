@@ -56,11 +56,8 @@ const (
 // newDisks returns the empty disks of a node: two for the system, followed by those for its role.
 func newDisks(n lifecycle.Node) []*Device {
 	disk := func(letter string, size int64, tran, model string) *Device {
-		id := uuidOf("disk", n.Name, letter)
-		return &Device{
-			Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: tran,
-			WWN: "0x5" + strings.ReplaceAll(id, "-", "")[:15], Serial: "S" + strings.ToUpper(id[:8]), Model: model,
-		}
+		wwn, serial := diskIdentity(n.Name, letter)
+		return &Device{Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: tran, WWN: wwn, Serial: serial, Model: model}
 	}
 	system := func(letter string) *Device { return disk(letter, systemDisk, "sata", "SAMSUNG_MZ7LH480") }
 	switch n.Role {

@@ -18,6 +18,7 @@ const (
 	OutRead       Op = "out.read"
 	PowerState    Op = "power.state"
 	PowerBoot     Op = "power.boot"
+	PowerUUID     Op = "power.uuid"
 	BSSGet        Op = "bss.get"
 	BSSHistory    Op = "bss.history"
 	StoreGet      Op = "store.get"

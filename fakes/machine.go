@@ -190,8 +190,10 @@ func (m *Machine) load(boot int) {
 		m.cmdline = strings.Join(slices.DeleteFunc(strings.Fields(m.cmdline), isMetal), " ")
 	}
 	if device != power.PXE && m.hasSystem() {
-		m.start(m.cmdline)
-		m.finish()
+		if !m.c.isBroken(m.image) {
+			m.start(m.cmdline)
+			m.finish()
+		}
 		return
 	}
 	m.c.bss.fetched(m.node.XName, "bootscript")
@@ -228,6 +230,9 @@ func (m *Machine) runInitramfs(boot int) {
 	if armed || !m.hasSystem() || value(params, "rd.live.overlay.reset") == "1" {
 		m.install(params)
 	}
+	if m.c.isBroken(m.image) || m.c.isBroken(value(params, "metal.server")) {
+		return
+	}
 	m.c.schedule(m.c.layout.Boot/2, func() {
 		if boot != m.boots {
 			return
@@ -263,13 +268,18 @@ func (m *Machine) hasSystem() bool {
 // install simulates the installation by dracut-metal-mdsquash on empty disks.
 func (m *Machine) install(params string) {
 	m.generation++
-	m.neededKeys = cmp.Or(m.encryptionKeys(), m.neededKeys)
+	m.loseSystem()
 	m.image = value(params, "metal.server")
-	m.files, m.images, m.packages = nil, nil, nil
-	m.inactive, m.disabled = nil, nil
 	m.disableComponent()
 	m.layOutDisks()
 	m.layOutVolumes()
+}
+
+// loseSystem drops all state that the system disks hold.
+func (m *Machine) loseSystem() {
+	m.neededKeys = cmp.Or(m.encryptionKeys(), m.neededKeys)
+	m.files, m.images, m.packages = nil, nil, nil
+	m.inactive, m.disabled = nil, nil
 	if m.node.Role == lifecycle.Storage {
 		m.c.setCeph(m.node.Name, false)
 	}

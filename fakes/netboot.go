@@ -49,6 +49,20 @@ func (c *Cluster) RemoveBootImage(image string) {
 	delete(c.bootImages, image)
 }
 
+// BreakBootImage makes an image unbootable, such as "ncn-images/k8s/0.1.110". A node that boots the image fetches its
+// boot script, is installed, and then stays powered on without ever coming up. Running nodes are not affected.
+func (c *Cluster) BreakBootImage(image string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.advance()
+	c.unbootable = append(c.unbootable, image)
+}
+
+// isBroken reports whether the image that an address names is unbootable.
+func (c *Cluster) isBroken(url string) bool {
+	return len(c.unbootable) > 0 && slices.Contains(c.unbootable, imageInURL.FindString(url))
+}
+
 // ImageName returns the name of an image in IMS.
 func (c *Cluster) ImageName(ctx context.Context, id string) (name string, err error) {
 	err = c.do(ctx, Call{Op: IMSRead}, func(*Call) error {

@@ -121,6 +121,18 @@ func (f outsidePower) State(ctx context.Context, b power.BMC) (state power.State
 	return state, err
 }
 
+func (f outsidePower) SystemUUID(ctx context.Context, b power.BMC) (id string, err error) {
+	m := f.behind(b)
+	if m == nil {
+		return f.powerFace.SystemUUID(ctx, b)
+	}
+	err = m.reach(ctx, Call{Op: PowerUUID}, func() (err error) {
+		id, err = power.SystemUUID(ctx, m.outside.Power, b)
+		return err
+	})
+	return id, err
+}
+
 func (f outsidePower) Do(ctx context.Context, b power.BMC, a power.Action) error {
 	m := f.behind(b)
 	if m == nil {

@@ -51,6 +51,15 @@ func (f powerFace) State(ctx context.Context, b power.BMC) (power.State, error) 
 	return state, err
 }
 
+func (f powerFace) SystemUUID(ctx context.Context, b power.BMC) (string, error) {
+	var id string
+	err := f.call(ctx, b, Call{Op: PowerUUID}, func(m *Machine, _ *Call) error {
+		id = m.uuid
+		return nil
+	})
+	return id, err
+}
+
 func (f powerFace) Do(ctx context.Context, b power.BMC, a power.Action) error {
 	switch a {
 	case power.ActionOn, power.ActionOff, power.ActionSoftOff, power.ActionCycle, power.ActionReset:

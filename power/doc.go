@@ -20,5 +20,6 @@
 //
 // The functions are [TurnOn], [TurnOff], [Cycle], [Reset] and [SetBoot]. Each takes a [Controller], the interface of a transport:
 // package power/ipmi for IPMI v2.0, package power/redfish for Redfish. [Fallback] combines several transports, and [Guard]
-// respects the locks of a site. Package power/powertest tests transports. All functions are safe for concurrent use.
+// respects the locks of a site. [SystemUUID] identifies the machine behind a BMC. Package power/powertest tests transports.
+// All functions are safe for concurrent use.
 package power

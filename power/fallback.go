@@ -22,7 +22,7 @@ const (
 // Attempt is one call of a Controller by a [Chain].
 type Attempt struct {
 	BMC        BMC
-	Op         string // "State", "Boot", "SetBoot", or the action of Do: "reset"
+	Op         string // "State", "Boot", "SetBoot", "SystemUUID", or the action of Do: "reset"
 	Controller string // its type, such as "redfish.Controller"; with a number if the Chain has several of that type
 	Err        error  // nil for the Controller that succeeded
 }

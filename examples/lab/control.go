@@ -116,7 +116,7 @@ func (l *Lab) look(n lifecycle.Node) Node {
 // onWire lists the operations that programs call over the network. Backups and known_hosts are not among them, because they are
 // files in the lab.
 var onWire = []fakes.Op{
-	fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.PowerSet, fakes.PowerSetBoot, fakes.Exec,
+	fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.PowerUUID, fakes.PowerSet, fakes.PowerSetBoot, fakes.Exec,
 	fakes.BSSGet, fakes.BSSHistory, fakes.BSSNode, fakes.BSSPatch, fakes.BSSPut, fakes.BSSDelete,
 	fakes.KubeRead, fakes.KubeWatch, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubePatchNode, fakes.KubeDeleteNode,
 	fakes.KubeCreateObject, fakes.KubeDeleteObject,
@@ -129,7 +129,7 @@ var (
 	stale = []fakes.Op{fakes.BSSGet, fakes.KubeRead, fakes.CFSRead}                                                      // there is a state before
 	reads = []fakes.Op{
 		fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.BSSGet, fakes.BSSHistory, fakes.KubeRead, fakes.KubeWatch,
-		fakes.CFSRead, fakes.CPSRead, fakes.GossRead,
+		fakes.PowerUUID, fakes.CFSRead, fakes.CPSRead, fakes.GossRead,
 	}
 )
 

@@ -51,6 +51,8 @@ func (l *Lab) control() http.Handler {
 	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`
 	mux.HandleFunc("POST /lab/lock", door(lock, l.lock))
 	mux.HandleFunc("DELETE /lab/lock", door(lock, l.unlock))
+	mux.HandleFunc("POST /lab/replace", door(`{"node":"ncn-w001","part":"disks"}`, l.replacePart))
+	mux.HandleFunc("POST /lab/break", door(`{"image":"ncn-images/k8s/0.1.110"}`, l.breakImage))
 	return mux
 }
 

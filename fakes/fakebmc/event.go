@@ -14,6 +14,7 @@ const (
 	SessionOpened What = "session opened" // RAKP message 3 was accepted
 	SessionClosed What = "session closed"
 	StatusRead    What = "status read"
+	GUIDRead      What = "system GUID read"
 	Commanded     What = "chassis command"
 	BootWritten   What = "boot option written"
 	BootRead      What = "boot option read"

@@ -26,6 +26,7 @@ func (s *Server) registry() *handlers.Registry {
 	r := handlers.NewRegistry()
 	handlers.RegisterAllHandlers(r)
 	r.RegisterFunc(types.CommandGetChassisStatus, s.handler(s.status))
+	r.RegisterFunc(types.CommandGetSystemGUID, s.handler(s.systemGUID))
 	r.RegisterFunc(types.CommandChassisControl, s.handler(s.control))
 	r.RegisterFunc(types.CommandSetSystemBootOptions, s.handler(s.setBootOption))
 	r.RegisterFunc(types.CommandGetSystemBootOptions, s.handler(s.getBootOption))

@@ -31,7 +31,7 @@ type RedfishConfig struct {
 	Username string
 	Password lifecycle.Secret
 
-	UUID   string // of the System; by default derived from the BMC's name
+	UUID   string // of the System; default: that of Backend, if Backend is a power.Identifier
 	Serial string // of the System; default: "SN-" and the BMC's name
 
 	Personality Personality
@@ -151,11 +151,6 @@ func (c *RedfishConfig) check(op string) error {
 	if c.OnWire == nil {
 		c.OnWire = func(RedfishEvent) {}
 	}
-	if c.UUID == "" {
-		sum := sha256.Sum256([]byte(c.BMC.String()))
-		h := hex.EncodeToString(sum[:16])
-		c.UUID = h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
-	}
 	if c.Serial == "" {
 		c.Serial = "SN-" + c.BMC.String()
 	}
@@ -214,9 +209,6 @@ func (s *RedfishServer) Fingerprint() string {
 	sum := sha256.Sum256(s.cert.Leaf.Raw)
 	return hex.EncodeToString(sum[:])
 }
-
-// UUID returns the UUID of the System.
-func (s *RedfishServer) UUID() string { return s.cfg.UUID }
 
 // Sessions returns how many sessions are open.
 func (s *RedfishServer) Sessions() int {

@@ -50,10 +50,17 @@ func (s *RedfishServer) showSystem(ctx context.Context) reply {
 	if err != nil {
 		return fail(err)
 	}
+	id, err := s.systemUUID(ctx)
+	if err != nil {
+		return fail(err)
+	}
 	body := object{
 		"@odata.id": pathSystem, "@odata.type": "#ComputerSystem.v1_10_0.ComputerSystem", "Id": "1", "Name": s.cfg.BMC.String(),
-		"UUID": s.cfg.UUID, "SerialNumber": s.cfg.Serial, "PowerState": s.claim(state), "Boot": s.boot(kept),
+		"SerialNumber": s.cfg.Serial, "PowerState": s.claim(state), "Boot": s.boot(kept),
 		"Actions": object{"#ComputerSystem.Reset": s.resetAction()},
+	}
+	if id != "" {
+		body["UUID"] = id
 	}
 	if s.cfg.Personality.WantsSettings {
 		body["@Redfish.Settings"] = object{"SettingsObject": object{"@odata.id": pathSettings}}

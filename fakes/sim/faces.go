@@ -53,6 +53,11 @@ func (b bmcs) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	return err
 }
 
+// SystemUUID implements [power.Identifier].
+func (b bmcs) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
+	return power.SystemUUID(ctx, b.Controller, bmc)
+}
+
 // bootScripts is the boot script service for a process.
 type bootScripts struct {
 	bss.API

@@ -122,12 +122,13 @@ func (r *rig) events(kinds ...fakebmc.What) []fakebmc.Event {
 func TestConformance(t *testing.T) {
 	for _, suite := range []int{17, 3} {
 		t.Run(fmt.Sprint("suite ", suite), func(t *testing.T) {
-			r := newRig(t, &powertest.Machine{Delay: 20 * time.Millisecond}, ipmi.Config{CipherSuites: []int{suite}})
+			const uuid = "4c4c4544-004a-3510-8052-b4c04f4e3332"
+			r := newRig(t, &powertest.Machine{UUID: uuid, Delay: 20 * time.Millisecond}, ipmi.Config{CipherSuites: []int{suite}})
 			silent, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 			require.NoError(t, err)
 			defer silent.Close()
 			powertest.Run(t, powertest.Harness{
-				Controller: r.ctl, BMC: r.bmc, Poll: time.Millisecond, Wait: 2 * time.Second,
+				Controller: r.ctl, BMC: r.bmc, UUID: uuid, Poll: time.Millisecond, Wait: 2 * time.Second,
 				Silent: power.BMC{Name: name, Host: silent.LocalAddr().String()},
 			})
 			opened, closed := r.events(fakebmc.SessionOpened), r.events(fakebmc.SessionClosed)

@@ -35,6 +35,7 @@ type Call struct {
 // and no timers.
 type Machine struct {
 	Initial power.State                 // empty means off
+	UUID    string                      // of the machine; empty means none
 	Delay   time.Duration               // from a command to its effect
 	OffFor  time.Duration               // how long ActionCycle leaves the machine off
 	Keep    func(power.Boot) power.Boot // returns the override that the BMC keeps; nil keeps all of it

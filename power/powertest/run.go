@@ -19,6 +19,7 @@ type TB = conformance.TB
 type Harness struct {
 	Controller power.Controller
 	BMC        power.BMC
+	UUID       string        // the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
 	Silent     power.BMC     // an address that does not answer; without Host, this test is left out
 	Wait       time.Duration // time limit for the effect of a command; 0 means 10 s
 	Poll       time.Duration // polling interval; 0 means 10 ms
@@ -49,6 +50,7 @@ func Run(tb TB, h Harness) {
 	s.reset()
 	s.softOff()
 	s.boot()
+	s.systemUUID()
 	s.canceled()
 	s.together()
 	s.verbs()

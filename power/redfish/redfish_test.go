@@ -158,7 +158,8 @@ func TestConformance(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			r := newRig(t, &powertest.Machine{Delay: 10 * time.Millisecond}, tt.personality, func(c *redfish.Config) {
+			const uuid = "4c4c4544-004a-3510-8052-b4c04f4e3332"
+			r := newRig(t, &powertest.Machine{UUID: uuid, Delay: 10 * time.Millisecond}, tt.personality, func(c *redfish.Config) {
 				if tt.change != nil {
 					tt.change(c)
 				}
@@ -167,6 +168,7 @@ func TestConformance(t *testing.T) {
 			require.NoError(t, err)
 			defer silent.Close()
 			h := tt.known
+			h.UUID = uuid
 			h.Controller, h.BMC, h.Poll, h.Wait = r.ctl, r.bmc, time.Millisecond, time.Second
 			if tt.name == "obeys" {
 				h.Silent = power.BMC{Name: name, Host: silent.Addr().String()}

@@ -85,6 +85,11 @@ func (f fencedPower) Permitted(ctx context.Context, b power.BMC) error {
 	return power.Permitted(ctx, f.Controller, b)
 }
 
+// SystemUUID implements [power.Identifier] where the controller does.
+func (f fencedPower) SystemUUID(ctx context.Context, b power.BMC) (string, error) {
+	return power.SystemUUID(ctx, f.Controller, b)
+}
+
 // Store fences a backup store, and keeps the methods of a store that encrypts. Without them, archives would be stored unencrypted.
 func Store(s backup.Store) backup.Store {
 	if sealer, ok := s.(backup.Sealer); ok {

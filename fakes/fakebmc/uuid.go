@@ -1,0 +1,48 @@
+package fakebmc
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"github.com/bougou/go-ipmi/pkg/types"
+
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// systemGUID answers Get System GUID (IPMI v2.0 §22.14) in the byte order of SMBIOS, like AMI MegaRAC and most other
+// BMCs (ipmitool, ipmi_mc.h). If the backend has no UUID, the BMC lacks the command.
+func (s *Server) systemGUID(ctx context.Context, e *Event, _ []byte) ([]byte, error) {
+	e.What = GUIDRead
+	id, err := power.SystemUUID(ctx, s.cfg.Backend, addressed(s.cfg.BMC))
+	if err != nil {
+		return nil, err
+	}
+	if id == "" {
+		return nil, types.CodeInvalidCommand
+	}
+	guid, err := hex.DecodeString(strings.ReplaceAll(id, "-", ""))
+	if err != nil {
+		return nil, err
+	}
+	slices.Reverse(guid[:4])
+	slices.Reverse(guid[4:6])
+	slices.Reverse(guid[6:8])
+	return guid, nil
+}
+
+// systemUUID returns the UUID of the ComputerSystem.
+func (s *RedfishServer) systemUUID(ctx context.Context) (string, error) {
+	if s.cfg.UUID != "" {
+		return s.cfg.UUID, nil
+	}
+	return power.SystemUUID(ctx, s.cfg.Backend, addressed(s.cfg.BMC))
+}
+
+// addressed fills in the Host, which package power requires and a server's configuration may leave out.
+func addressed(b power.BMC) power.BMC {
+	b.Host = cmp.Or(b.Host, b.Name, "localhost")
+	return b
+}

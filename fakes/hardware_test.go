@@ -1,0 +1,64 @@
+package fakes_test
+
+import (
+	"io/fs"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+func TestReplacedBoardHasAnotherUUID(t *testing.T) {
+	w := fakes.New(fakes.Layout{Workers: 1})
+	m := w.Machine("ncn-w001")
+	before := m.UUID()
+	m.ReplaceBoard()
+	after, err := power.SystemUUID(t.Context(), w.Power(), power.BMC{Host: m.BMC()})
+	require.NoError(t, err)
+	require.NotEqual(t, before, after)
+	dmi, err := m.ReadFile("/sys/class/dmi/id/product_uuid")
+	require.NoError(t, err)
+	require.Equal(t, after+"\n", string(dmi))
+}
+
+func TestReplacedDisksAreBlankAndOSDsStay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Storage: 3})
+		m := w.Machine("ncn-s002")
+		system, osd := *m.Device("/dev/sde"), m.List("/dev/sdg")
+		require.ErrorIs(t, m.ReplaceDisks(), lifecycle.Precondition)
+		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: m.BMC()}))
+		require.NoError(t, m.ReplaceDisks())
+
+		require.NotEqual(t, system.WWN, m.Device("/dev/sde").WWN)
+		require.Empty(t, m.Probe("/dev/sde"))
+		require.Equal(t, osd, m.List("/dev/sdg"))
+		_, err := m.ReadFile("/root/.ssh/id_rsa")
+		require.ErrorIs(t, err, fs.ErrNotExist)
+	})
+}
+
+func TestBrokenImageNeverComesUp(t *testing.T) {
+	for _, device := range []power.Device{power.PXE, power.Disk} {
+		synctest.Test(t, func(t *testing.T) {
+			w := fakes.New(fakes.Layout{Workers: 2})
+			m := w.Machine("ncn-w001")
+			bmc := power.BMC{Host: m.BMC()}
+			boot := func() bool {
+				require.NoError(t, power.SetBoot(t.Context(), w.Power(), bmc, power.Boot{Device: device}))
+				require.NoError(t, power.Cycle(t.Context(), w.Power(), bmc))
+				time.Sleep(time.Hour)
+				return m.Up()
+			}
+			w.BreakBootImage("ncn-images/k8s/0.1.110")
+			require.True(t, boot(), "another image is broken")
+			w.BreakBootImage("ncn-images/k8s/0.1.109")
+			require.False(t, boot())
+		})
+	}
+}

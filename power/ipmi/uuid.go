@@ -1,0 +1,45 @@
+package ipmi
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+var _ power.Identifier = (*Controller)(nil)
+
+// SystemUUID sends Get System GUID (IPMI v2.0 §22.14). The result is "" if the BMC lacks this optional command.
+// The bytes are read in the order of SMBIOS, which most BMCs use in spite of the standard (ipmitool, ipmi_mc.h):
+// compare with [power.SameUUID]. Kinds as for [Controller.State].
+func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
+	const op = "ipmi.SystemUUID"
+	var id string
+	err := c.within(ctx, op, bmc, func(within context.Context, s *session) error {
+		err := s.ask(within, func(ctx context.Context) error {
+			answer, err := s.client.GetSystemGUID(ctx)
+			if err == nil {
+				id = formatGUID(answer.GUID)
+			}
+			return err
+		})
+		if code, ok := codeOf(err); ok && code.kind(false) == lifecycle.Invalid {
+			return nil
+		}
+		return asked(op, bmc, "tell its machine's UUID", ctx.Err(), err)
+	})
+	if err != nil {
+		return "", err
+	}
+	return id, nil
+}
+
+// formatGUID returns the text of a GUID whose first three fields are little-endian (DSP0134 §7.2.1).
+func formatGUID(b [16]byte) string {
+	slices.Reverse(b[:4])
+	slices.Reverse(b[4:6])
+	slices.Reverse(b[6:8])
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}

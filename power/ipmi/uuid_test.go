@@ -1,0 +1,19 @@
+package ipmi_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/power/ipmi"
+	"github.com/ncnkit/lifecycle/power/powertest"
+)
+
+func TestSystemUUID(t *testing.T) {
+	for _, want := range []string{"00112233-4455-4677-8899-aabbccddeeff", ""} { // without a UUID, the BMC lacks the command
+		r := newRig(t, &powertest.Machine{UUID: want}, ipmi.Config{})
+		got, err := r.ctl.SystemUUID(t.Context(), r.bmc)
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+	}
+}

@@ -1,0 +1,23 @@
+package redfish
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle/power"
+)
+
+var _ power.Identifier = (*Controller)(nil)
+
+// SystemUUID reads UUID of the machine's ComputerSystem (DMTF DSP0268). The result is "" if the BMC leaves this
+// optional property out. Kinds as for [Controller.State].
+func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
+	var id string
+	err := c.within(ctx, "redfish.SystemUUID", bmc, func(ctx context.Context, t *talk) error {
+		m, err := t.machine(ctx)
+		if err == nil {
+			id = line(m.text("UUID"))
+		}
+		return err
+	})
+	return id, err
+}

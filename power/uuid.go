@@ -1,0 +1,131 @@
+package power
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Identifier is an optional second interface of a [Controller] that can read the UUID of a BMC's machine.
+type Identifier interface {
+	// SystemUUID returns the UUID as the BMC reports it, whether the machine is on or off. The result is "" if the
+	// BMC has no UUID or lacks the command. Kinds of errors are those of [Controller.State].
+	SystemUUID(ctx context.Context, bmc BMC) (string, error)
+}
+
+// SystemUUID returns the UUID of the machine behind bmc, in lower case, such as
+// "4c4c4544-004a-3510-8052-b4c04f4e3332". The UUID belongs to the mainboard, and can be read while the machine is off.
+// BMCs differ in the byte order: compare UUIDs with [SameUUID].
+//
+// The result is "" without an error if ctl is no [Identifier], if the BMC has no UUID, or if the UUID is malformed
+// or a placeholder that many machines share. SystemUUID asks once. Kinds of errors are those of [Controller.State].
+func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
+	if err := check("power.SystemUUID", ctl, bmc); err != nil {
+		return "", err
+	}
+	identifier, ok := ctl.(Identifier)
+	if !ok {
+		return "", nil
+	}
+	text, err := identifier.SystemUUID(ctx, bmc)
+	if err != nil {
+		return "", err
+	}
+	if id, ok := parseUUID(text); ok {
+		return id.String(), nil
+	}
+	return "", nil
+}
+
+// SameUUID reports whether a and b identify the same machine. Each is a result of [SystemUUID], or the SMBIOS UUID
+// in /sys/class/dmi/id/product_uuid. An empty or malformed UUID, or a placeholder, matches nothing, not even itself.
+//
+// Case and byte order are ignored. Firmware uses three orders (ipmitool, ipmi_parse_guid): that of RFC 4122, that of
+// SMBIOS 2.6 with the first three fields reversed, and that of IPMI v2.0 §20.8 with all bytes reversed.
+//
+// A BMC may have a UUID that is unrelated to the SMBIOS UUID. So a mismatch proves another machine only between two
+// UUIDs from the same source.
+func SameUUID(a, b string) bool {
+	x, okX := parseUUID(a)
+	y, okY := parseUUID(b)
+	return okX && okY && x.matches(y)
+}
+
+// SystemUUID implements [Identifier]. A read needs no lookup of the lock.
+func (g *guard) SystemUUID(ctx context.Context, bmc BMC) (string, error) {
+	if err := g.check(bmc); err != nil {
+		return "", err
+	}
+	return SystemUUID(ctx, g.ctl, bmc)
+}
+
+// SystemUUID implements [Identifier]. When a Controller has no UUID, the next one is tried.
+func (c *Chain) SystemUUID(ctx context.Context, bmc BMC) (id string, err error) {
+	const op = "power.SystemUUID"
+	var absent bool
+	err = c.try(ctx, op, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {
+		if id, err = SystemUUID(ctx, ctl, bmc); err == nil && id == "" {
+			absent = true
+			return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the BMC reports no UUID")
+		}
+		return err
+	}, nil)
+	if absent && lifecycle.KindOf(err) == lifecycle.Invalid { // the other Controllers do not support this BMC either
+		return "", nil
+	}
+	return id, err
+}
+
+// uuid holds the bytes of a UUID in the order of its text.
+type uuid [16]byte
+
+// parseUUID reports false for malformed text and for placeholders.
+func parseUUID(text string) (uuid, bool) {
+	raw, err := hex.DecodeString(strings.ReplaceAll(strings.TrimSpace(text), "-", ""))
+	if err != nil || len(raw) != len(uuid{}) {
+		return uuid{}, false
+	}
+	return uuid(raw), !uuid(raw).isPlaceholder()
+}
+
+func (u uuid) String() string {
+	return fmt.Sprintf("%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:])
+}
+
+// isPlaceholder reports whether u is one repeated byte, such as the 00 and FF with which SMBIOS says "not set"
+// (DSP0134 §7.2.1), or a default that board makers leave in their firmware.
+func (u uuid) isPlaceholder() bool {
+	return len(slices.Compact(slices.Clone(u[:]))) == 1 ||
+		u.matches(uuid{0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9}) || // AMI
+		u.matches(uuid{0x12, 0x34, 0x56, 0x78, 0x12, 0x34, 0x56, 0x78, 0x90, 0xab, 0xcd, 0xde, 0xef, 0xaa, 0xbb, 0xcc})
+}
+
+// matches compares two UUIDs, each of which may have been read in the order of SMBIOS or of RFC 4122.
+func (u uuid) matches(other uuid) bool {
+	for _, x := range []uuid{u, u.swapFields()} {
+		for _, y := range []uuid{other, other.swapFields()} {
+			if x == y || x == y.reverse() {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// swapFields converts between the byte orders of RFC 4122 and SMBIOS.
+func (u uuid) swapFields() uuid {
+	slices.Reverse(u[:4])
+	slices.Reverse(u[4:6])
+	slices.Reverse(u[6:8])
+	return u
+}
+
+// reverse converts between the byte orders of RFC 4122 and IPMI.
+func (u uuid) reverse() uuid {
+	slices.Reverse(u[:])
+	return u
+}
