@@ -26,6 +26,7 @@ const (
 	bmcName     = "x3000c0s7b0"
 	bmcUser     = "admin"
 	bmcPassword = "testpass"
+	boardUUID   = "00112233-4455-4677-8899-aabbccddeeff"
 )
 
 // vault is Credentials with one answer.
@@ -69,7 +70,7 @@ type simulator struct {
 	dir string // where its state is: "did" has a line for all that was done to the machine
 }
 
-// startSimulator starts one whose machine is off.
+// startSimulator starts one whose machine is off. Its GUID is boardUUID in the byte order of IPMI v2.0 §20.8.
 func startSimulator(t *testing.T) simulator {
 	t.Helper()
 	bin := program(t, "ipmi_sim", "openipmi")
@@ -93,7 +94,7 @@ startlan 1
   allowed_auths_user none md2 md5 straight
   allowed_auths_operator none md2 md5 straight
   allowed_auths_admin none md2 md5 straight
-  guid a123456789abcdefa123456789abcdef
+  guid ffeeddccbbaa99887746554433221100
 endlan
 chassis_control "`+dir+`/chassis.sh `+dir+`"
 startnow false
@@ -126,7 +127,7 @@ func TestIPMISimulator(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: suites})
 			powertest.Run(t, powertest.Harness{
-				Controller: ctl, BMC: bmc, Wait: 4 * time.Second,
+				Controller: ctl, BMC: bmc, UUID: boardUUID, Wait: 4 * time.Second,
 				Silent:       power.BMC{Name: "silent", Host: silent.LocalAddr().String()},
 				CycleTurnsOn: true, ResetIgnored: true, LosesBoot: true,
 			})
@@ -171,7 +172,7 @@ type fake struct {
 
 func startFake(t *testing.T, initial power.State) *fake {
 	t.Helper()
-	f := &fake{machine: &powertest.Machine{Initial: initial}}
+	f := &fake{machine: &powertest.Machine{Initial: initial, UUID: boardUUID}}
 	var err error
 	f.srv, err = fakebmc.Serve(fakebmc.Config{
 		BMC: power.BMC{Name: bmcName}, Backend: f.machine, Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword),
@@ -221,6 +222,7 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 				return output(t, tool, append(common[:len(common):len(common)], strings.Fields(words)...)...)
 			}
 			require.Regexp(t, `(?m)^System Power +: off$`, ipmitool("chassis status"))
+			require.Regexp(t, `(?m)^System GUID +: `+boardUUID+`$`, ipmitool("mc guid smbios"))
 			require.Equal(t, "Chassis Power Control: Up/On", ipmitool("power on"))
 			require.Equal(t, "Chassis Power is on", ipmitool("power status"))
 			require.Equal(t, "Chassis Power Control: Cycle", ipmitool("power cycle"))
