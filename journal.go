@@ -102,6 +102,7 @@ type Record struct {
 	Message string      `json:"message,omitempty"` // the error's text, a person's reason, or a Remark
 	Asked   int         `json:"asked,omitempty"`   // of a retry: number of older requests, which are ignored
 	HostRev int64       `json:"hostRev,omitempty"` // of a rollout's intent: the last record of the host's run until then
+	HostRun string      `json:"hostRun,omitempty"` // of a rollout's intent: the host's run, unless it is the first
 }
 
 // PlanRecord is a plan as the journal keeps it.

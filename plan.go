@@ -66,6 +66,9 @@ type Plan struct {
 	// Exclusive locks the target although all steps are Read steps. Set it when the target must not
 	// change meanwhile, as during a backup. Default: a plan that only reads takes no lock.
 	Exclusive bool
+	// Lock is locked instead of Target, so that the run can begin while Target has an unfinished run.
+	// The steps must then keep other drivers from Target themselves. Default: Target.
+	Lock string
 }
 
 // Planner makes the steps of a plan again from the kind, arguments and facts in the journal, without I/O. The steps do the I/O.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -61,7 +60,8 @@ func selectExpired(heads []Head, before time.Time) []Head {
 	var expired []Head
 	for _, h := range slices.Backward(heads) {
 		superseded := h.Began.Before(lastDone[series{h.Target, h.Kind}]) || IsJob(h.Kind)
-		if h.State != Open && superseded && h.Ended.Before(before) && !keptJobs[strings.TrimSuffix(h.Run, "-"+h.Target)] {
+		job, _ := JobOfRun(h.Run, h.Target)
+		if h.State != Open && superseded && h.Ended.Before(before) && !keptJobs[job] {
 			expired = append(expired, h)
 		}
 	}

@@ -12,6 +12,18 @@ const JobKindPrefix = "job/"
 // IsJob reports whether a plan kind is that of a job's own run.
 func IsJob(kind string) bool { return strings.HasPrefix(kind, JobKindPrefix) }
 
+// JobOfRun returns the ID of the job to which a run on target would belong. A job's first run on a
+// host has the ID JOB-HOST, and later ones JOB-HOST_2 and so on. A single run may have such an ID too.
+func JobOfRun(run, target string) (job string, ok bool) {
+	if job, ok := strings.CutSuffix(run, "-"+target); ok {
+		return job, true
+	}
+	if job, ok := strings.CutSuffix(strings.TrimRight(run, "0123456789"), "-"+target+"_"); ok {
+		return job, true
+	}
+	return "", false
+}
+
 // Query selects runs for [Journal.Find]. A run must match every field that is set. The zero Query
 // selects all runs, and is the only one whose cost grows with every run in the journal.
 type Query struct {

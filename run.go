@@ -539,6 +539,8 @@ func (p *Plan) record() *PlanRecord {
 	if !writes && !p.Exclusive {
 		sum := sha256.Sum256([]byte(p.ID)) // the ID itself may be too long for a prefix
 		r.ReadOnly, r.Lock = true, fmt.Sprintf("reader-%x", sum[:12])
+	} else {
+		r.Lock = p.Lock
 	}
 	return r
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"reflect"
 	"slices"
 	"time"
 
@@ -26,7 +27,11 @@ func demandOf(r *rollout.Rollout) demand {
 	if r.ReadOnly {
 		return demand{id: r.ID}
 	}
-	return demand{id: r.ID, claims: r.Job.Claims, hosts: r.Hosts, start: r.Policy.NotBefore}
+	d := demand{id: r.ID, claims: r.Job.Claims, start: r.Policy.NotBefore}
+	if !r.Job.IgnoresRuns {
+		d.hosts = r.Hosts
+	}
+	return d
 }
 
 // remainingDemand returns the demand of a recorded job.
@@ -38,7 +43,7 @@ func remainingDemand(s rollout.Status) demand {
 	released := map[string]bool{}
 	for _, h := range s.Hosts.Hosts {
 		isSetAside := h.Started.IsZero() && (h.Held != "" || s.Hosts.Canceled != "")
-		if released[h.Host] = h.Outcome != "" || isSetAside; !released[h.Host] {
+		if released[h.Host] = h.Outcome != "" || isSetAside; !released[h.Host] && !s.Job.IgnoresRuns {
 			d.hosts = append(d.hosts, h.Host)
 		}
 	}
@@ -97,7 +102,7 @@ func (w openWork) admit(d demand, now time.Time) error {
 	for _, s := range w.jobs {
 		other := remainingDemand(s)
 		i := slices.IndexFunc(other.claims, func(name string) bool { return claims[name] })
-		if i >= 0 && other.id != d.id && rollout.RunID(other.id, other.claims[i]) != d.id && startOf(other).Equal(startOf(d)) {
+		if i >= 0 && other.id != d.id && !isRunOf(other.id, d.id, other.claims[i]) && startOf(other).Equal(startOf(d)) {
 			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
 			return lifecycle.Conflict.Errorf("%w; wait for that job, or cancel it", locked)
 		}
@@ -107,7 +112,7 @@ func (w openWork) admit(d demand, now time.Time) error {
 	}
 	hosts := setOf(d.hosts)
 	for _, run := range w.runs {
-		isOwn := run.Run == d.id || run.Run == rollout.RunID(d.id, run.Target)
+		isOwn := run.Run == d.id || isRunOf(d.id, run.Run, run.Target)
 		if isOwn || run.ReadOnly || !hosts[run.Target] && !claims[run.Target] {
 			continue
 		}
@@ -115,6 +120,12 @@ func (w openWork) admit(d demand, now time.Time) error {
 		return lifecycle.Conflict.Errorf("%w; wait for that run, or continue or cancel it", locked)
 	}
 	return nil
+}
+
+// isRunOf reports whether a run on host belongs to the job.
+func isRunOf(job, run, host string) bool {
+	parent, ok := lifecycle.JobOfRun(run, host)
+	return ok && parent == job
 }
 
 func setOf(names []string) map[string]bool {
@@ -140,6 +151,28 @@ const (
 	admissionLock    = "job_admission" // no name of a host has an underscore
 	admissionTimeout = 2 * time.Minute
 )
+
+// checkJournal refuses a kind that reads another journal than the service's. The caller has the
+// admission lock, so the same journal refuses that lock, also behind a wrapper.
+func (s *Service) checkJournal(ctx context.Context, k Kind) error {
+	if k.journal == nil || reflect.ValueOf(k.journal).Comparable() && k.journal == s.journal {
+		return nil
+	}
+	lease, err := k.journal.Acquire(ctx, admissionLock, admissionLock+"_probe", s.config().Owner)
+	if errors.As(err, new(*lifecycle.LockedError)) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	_ = k.journal.Release(ctx, lease)
+	return errOtherJournal(k)
+}
+
+func errOtherJournal(k Kind) error {
+	return lifecycle.Invalid.Errorf("jobs of the kind %q use another journal than this service; "+
+		"give job.New the journal of their site", k.name)
+}
 
 // lockAdmission admits one request at a time, in all processes, so that equal requests join each
 // other, and rivals are refused at once. Safety does not depend on the lock.

@@ -59,15 +59,16 @@ func (s *Service) admitHosts(ctx context.Context, id string, hosts ...string) er
 	return admit(ctx, s.config(), demand{id: id, claims: claims, start: job.Policy.NotBefore})
 }
 
-// Skip leaves a host out of a job. A host that has begun is [lifecycle.Precondition]. To skip a
-// failed host, call [Service.Retry] first, while no process serves the job.
+// Skip leaves out a host that has not begun, or has failed. A failed host stays as its run has left
+// it. If the job has ended, [Service.Continue] then goes on with the other hosts. A host that runs or
+// is done, and a job that is done, are [lifecycle.Precondition].
 func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	return lifecycle.Wrap(s.control(id).Skip(ctx, host, reason), "job.Skip", "")
 }
 
 // Cancel ends a job, or a single run. No further host starts. Running hosts stop at their next safe
 // point, and their final steps run. If no process drives the job, it ends at the next
-// [Service.Drive] or [Service.Serve]; Serve leaves single runs alone. A job that has ended is [lifecycle.Precondition].
+// [Service.Drive] or [Service.Serve]. A job that has ended is [lifecycle.Precondition].
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.cancel(ctx, id, reason), "job.Cancel", "")
 }
@@ -106,8 +107,9 @@ func (s *Service) cleanUp(ctx context.Context) (err error) {
 	return err
 }
 
-// Retry opens a job again that failed or was canceled. Failed hosts continue at the step that
-// failed (see [lifecycle.Retry]), and the remaining hosts follow.
+// Retry opens a job again that failed or was canceled. Failed hosts start again, and the
+// remaining hosts follow. The kind decides whether a failed host gets a new plan, or continues at the
+// step that failed: see [rollout.Rollout.Replan].
 //
 // Errors: Precondition (the job is open or done), Conflict (see Admission), NotFound.
 func (s *Service) Retry(ctx context.Context, id string) error {

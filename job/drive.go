@@ -11,7 +11,8 @@ import (
 
 // Drive runs a job or a single run in this process until it has ended. The result is that of
 // [rollout.Rollout.Run]: nil for a job that is done, and otherwise an error with a
-// [lifecycle.StateError]. A job that had ended before has the same result.
+// [lifecycle.StateError]. A job that had ended before has the same result. A job whose remaining
+// hosts need another driver stays open: see [Status.NeedsHandover].
 //
 // Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound
 // (the job, or its kind).
@@ -53,7 +54,7 @@ func (s *Service) driveRun(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if parent, ok := cutHost(id, run.Target); ok && s.isRollout(ctx, parent) {
+	if parent, ok := lifecycle.JobOfRun(id, run.Target); ok && s.isRollout(ctx, parent) {
 		return lifecycle.Invalid.Errorf("run %s belongs to job %s; continue that job", id, parent)
 	}
 	name, _, _ := strings.Cut(run.Kind, ".")
@@ -71,6 +72,14 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 	}
 	if err != nil {
 		return err
+	}
+	if err := r.CheckHandover(j, s.config().Now()); err != nil { // else a server would write a record at each poll
+		return lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{Run: j.Run, State: lifecycle.Open, Err: err})
+	}
+	if kind, _ := s.findKind(j.Job.Kind); kind.journal != nil {
+		if _, err := kind.journal.Records(ctx, j.Run); errors.Is(err, lifecycle.NotFound) {
+			return errOtherJournal(kind)
+		}
 	}
 	r.Confirm = func(ctx context.Context) error {
 		now, err := rollout.Load(ctx, s.journal, j.Run)

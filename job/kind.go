@@ -43,6 +43,12 @@ type Definition[S Spec, F any] struct {
 	// Planner lets the service continue and cancel single runs whose kind begins with the name of
 	// this kind and a dot, such as "ncn.rebuild". Optional.
 	Planner lifecycle.Planner
+	// Journal is the journal that the kind's plans read. A service with another journal refuses to
+	// submit and to drive the kind's jobs, as [lifecycle.Invalid]. Optional.
+	Journal lifecycle.Journal
+	// IgnoresRuns reports whether a job is admitted although a host that it does not claim has an open
+	// run. Its plans then need a [lifecycle.Plan].Lock. Default: no job is.
+	IgnoresRuns func(spec S) bool
 }
 
 // Kind is a kind of job, for [New]. [Define] makes one.
@@ -54,12 +60,13 @@ type Kind struct {
 	cleanUp     func(context.Context, *Service) error
 	newID       func() string
 	planner     lifecycle.Planner
+	journal     lifecycle.Journal
 }
 
 // Define returns the kind of a definition. A panic in one of its functions becomes an error.
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
-	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, planner: d.Planner}
+	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, planner: d.Planner, journal: d.Journal}
 	k.resolve = func(ctx context.Context, spec json.RawMessage) (j rollout.Job, err error) {
 		err = guard.Call("Resolve", func() error {
 			j, err = d.resolve(ctx, spec)
@@ -132,6 +139,7 @@ func (d Definition[S, F]) build(id string, j rollout.Job) (*rollout.Rollout, err
 	default:
 		j.Claims = r.Hosts
 	}
+	j.IgnoresRuns = d.IgnoresRuns != nil && d.IgnoresRuns(spec)
 	r.ID, r.Job = id, j
 	return r, nil
 }

@@ -84,7 +84,7 @@ func (l *lister) add(ctx context.Context, q lifecycle.Query) error {
 
 func (l *lister) addRun(ctx context.Context, head lifecycle.Head) error {
 	id := head.Run
-	if parent, ok := cutHost(id, head.Target); ok && (l.seen[parent] || l.isRollout(ctx, parent)) {
+	if parent, ok := lifecycle.JobOfRun(id, head.Target); ok && (l.seen[parent] || l.isRollout(ctx, parent)) {
 		id = parent
 	}
 	if l.seen[id] {
@@ -97,9 +97,6 @@ func (l *lister) addRun(ctx context.Context, head lifecycle.Head) error {
 	}
 	return err
 }
-
-// cutHost returns the ID of the job that a run on host would belong to; see rollout.RunID.
-func cutHost(run, host string) (job string, ok bool) { return strings.CutSuffix(run, "-"+host) }
 
 func (s *Service) isRollout(ctx context.Context, id string) bool {
 	run, err := lifecycle.StatusOf(ctx, s.journal, id)
@@ -120,7 +117,7 @@ func (s *Service) locate(ctx context.Context, name string) (id, host string, err
 	switch {
 	case err == nil && status.isSingleRun:
 		host = status.Hosts[0].Name
-		if parent, ok := cutHost(name, host); ok && s.isRollout(ctx, parent) {
+		if parent, ok := lifecycle.JobOfRun(name, host); ok && s.isRollout(ctx, parent) {
 			return parent, host, nil
 		}
 		return name, host, nil

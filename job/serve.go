@@ -3,6 +3,7 @@ package job
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 // Serve drives every open job that no other process drives, until ctx ends or the channel of
 // [lifecycle.WithStop] is closed, and then returns nil. A job of this process starts at once, others
 // within Poll. Several processes can serve one journal: when one dies, another takes its jobs over.
+// Of single runs, Serve ends those that were canceled, and leaves the others alone.
 // A job that cannot be driven is reported to the observers, and the other jobs go on. Serve returns
 // an error only if it drives nothing, and the journal fails with an error that is not temporary.
 func (s *Service) Serve(ctx context.Context) error {
@@ -61,7 +63,7 @@ type server struct {
 }
 
 func (s *server) startOpenJobs(ctx context.Context) error {
-	heads, err := s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
+	heads, err := s.findWork(ctx)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -83,6 +85,35 @@ func (s *server) startOpenJobs(ctx context.Context) error {
 	}
 	s.report("", errors.Join(err, s.prune(ctx)))
 	return nil
+}
+
+// findWork returns the open jobs, and the open single runs that were canceled.
+func (s *server) findWork(ctx context.Context) ([]lifecycle.Head, error) {
+	heads, err := s.journal.Find(ctx, lifecycle.Query{Open: true})
+	isJob := map[string]bool{}
+	for _, h := range heads {
+		isJob[h.Run] = lifecycle.Query{Kind: lifecycle.JobKindPrefix}.Matches(h)
+	}
+	return slices.DeleteFunc(heads, func(h lifecycle.Head) bool {
+		parent, _ := lifecycle.JobOfRun(h.Run, h.Target)
+		return !isJob[h.Run] && (isJob[parent] || !s.isCanceled(ctx, h.Run))
+	}), err
+}
+
+// isCanceled reports whether a run was asked to cancel since its last retry. After an error of the
+// journal, the next poll asks again.
+func (s *server) isCanceled(ctx context.Context, run string) bool {
+	requests, _ := s.journal.Signals(ctx, run)
+	if len(requests) == 0 {
+		return false
+	}
+	records, err := s.journal.Records(ctx, run)
+	old := 0
+	for _, r := range records {
+		old = max(old, r.Asked)
+	}
+	isCancel := func(r lifecycle.Request) bool { return r.Action == lifecycle.ActionCancel }
+	return err == nil && slices.ContainsFunc(requests[min(old, len(requests)):], isCancel)
 }
 
 func (s *server) serveJob(ctx context.Context, id string) {

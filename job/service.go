@@ -180,6 +180,10 @@ func (s *Service) submit(ctx context.Context, req request) (string, error) {
 		return "", err
 	}
 	defer unlock()
+	kind, _ := s.findKind(req.kind) // resolve has found it
+	if err := s.checkJournal(ctx, kind); err != nil {
+		return "", err
+	}
 	open, err := readOpenWork(ctx, s.journal)
 	if err != nil {
 		return "", err

@@ -37,6 +37,9 @@ type Status struct {
 	// reason. Only [Service.Describe] sets these two.
 	Driver   string `json:"driver,omitempty"`
 	WaitsFor string `json:"waitsFor,omitempty"`
+	// NeedsHandover reports that this process must not work on the job's next host, and can do nothing
+	// else for the job: see [rollout.Rollout.CheckDriver]. Only [Service.Describe] sets it.
+	NeedsHandover bool `json:"needsHandover,omitempty"`
 
 	Hosts []HostStatus `json:"hosts"` // in the order in which they start
 
@@ -47,13 +50,18 @@ type Status struct {
 type HostStatus struct {
 	Name     string         `json:"host"`
 	Group    string         `json:"group,omitempty"`
-	Run      string         `json:"run,omitempty"` // ID of the host's run, once the host was started
+	Run      string         `json:"run,omitempty"` // ID of the host's last run, once the host was started
 	State    HostState      `json:"state"`
 	Kind     lifecycle.Kind `json:"errorKind,omitempty"` // of its failure
 	Message  string         `json:"message,omitempty"`   // the failure, or who held or skipped the host
 	Attempts int            `json:"attempts,omitempty"`
 	Started  time.Time      `json:"started,omitzero"`
 	Ended    time.Time      `json:"ended,omitzero"`
+	// EarlierRuns are the IDs of the host's failed runs before Run, oldest first.
+	EarlierRuns []string `json:"earlierRuns,omitempty"`
+	// FailedStep is the first step of Run that failed, also while the host is still running its final
+	// steps. Message then has the step's error. Only [Service.Describe] sets FailedStep.
+	FailedStep string `json:"failedStep,omitempty"`
 	// Steps are those of the host's run. Only [Service.Describe] and [Service.DryRun] set them.
 	Steps []lifecycle.StepStatus `json:"steps,omitempty"`
 }
@@ -119,10 +127,7 @@ func statusOf(j rollout.Status) Status {
 	for i, h := range j.Hosts.Hosts {
 		s.Hosts[i] = HostStatus{
 			Name: h.Host, Group: h.Group, State: hostStateOf(h), Kind: h.Kind, Message: cmp.Or(h.Message, h.Held),
-			Attempts: h.Attempts, Started: h.Started, Ended: h.Ended,
-		}
-		if h.Attempts > 0 {
-			s.Hosts[i].Run = rollout.RunID(j.Run, h.Host)
+			Attempts: h.Attempts, Started: h.Started, Ended: h.Ended, Run: h.Run, EarlierRuns: h.EarlierRuns,
 		}
 	}
 	return s
@@ -196,7 +201,7 @@ func (s *Service) describe(ctx context.Context, id string) (Status, error) {
 		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused at planning has no run
 			return status, lifecycle.Wrap(err, "", h.Name)
 		}
-		status.Hosts[i].Steps = run.Steps
+		status.Hosts[i].setSteps(run.Steps)
 		if err != nil && h.State == Running {
 			status.Hosts[i].Message = "is being planned, or waits until another run leaves the host"
 		}
@@ -209,23 +214,40 @@ func (s *Service) describe(ctx context.Context, id string) (Status, error) {
 		status.Driver = heads[i].Owner
 	}
 	if err == nil && !status.isSingleRun {
-		status.WaitsFor, err = s.explainWait(ctx, id)
+		err = s.explainWait(ctx, &status)
 	}
 	return status, err
 }
 
-func (s *Service) explainWait(ctx context.Context, id string) (string, error) {
-	j, err := rollout.Load(ctx, s.journal, id)
+func (h *HostStatus) setSteps(steps []lifecycle.StepStatus) {
+	h.Steps = steps
+	i := slices.IndexFunc(steps, func(s lifecycle.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
+	if i < 0 {
+		return
+	}
+	if h.FailedStep = steps[i].ID; h.State == Running {
+		h.Message = steps[i].ID + ": " + steps[i].Message
+	}
+}
+
+// explainWait sets WaitsFor and NeedsHandover.
+func (s *Service) explainWait(ctx context.Context, status *Status) error {
+	j, err := rollout.Load(ctx, s.journal, status.ID)
 	if err != nil || j.State != lifecycle.Open {
-		return "", err
+		return err
 	}
 	if j.Hosts.Canceled != "" {
-		return "canceled " + j.Hosts.Canceled + ": ends at the next safe point", nil
+		status.WaitsFor = "canceled " + j.Hosts.Canceled + ": ends at the next safe point"
+		return nil
 	}
 	var reasons []string
 	r, err := s.rebuild(j)
 	if err != nil {
-		r, reasons = &rollout.Rollout{ID: id}, []string{"only another program can drive the job: " + err.Error()}
+		r, reasons = &rollout.Rollout{ID: j.Run}, []string{"only another program can drive the job: " + err.Error()}
+	}
+	if err := r.CheckHandover(j, s.config().Now()); err != nil {
+		status.WaitsFor, status.NeedsHandover = err.Error(), true
+		return nil //nolint:nilerr // the refusal is the answer
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -234,7 +256,8 @@ func (s *Service) explainWait(ctx context.Context, id string) (string, error) {
 			reasons = append(reasons, b.String())
 		}
 	}
-	return strings.Join(reasons, "; "), nil
+	status.WaitsFor = strings.Join(reasons, "; ")
+	return nil
 }
 
 // Watch calls f with the result of [Service.Get] now and after each change of the job, until the

@@ -27,6 +27,7 @@ import (
 //	                      door: locked for a moment by each process that acquires the target
 //	index/                empty files: open/<run>, targets/<target>/<run>, kinds/<kind>/<time>-<run>
 //	                      complete: exists when the index has all runs
+//	moved                 exists once the journal was moved to another place; see [Dir.Move]
 //
 // A run that only reads has a target of its own here; see [lifecycle.PlanRecord.LeaseTarget].
 //
@@ -39,8 +40,8 @@ import (
 // When the directory is removed or replaced while a Dir is in use, Append and Acquire refuse with [lifecycle.Precondition], so
 // that a run stops before its next effect. Put the directory back and resume, or restart the program to use the new directory.
 //
-// Only the last run of a target can be open, so Acquire reads no other run. To move a journal, copy
-// the whole directory. After changing runs/ by hand, stop all programs and remove index/: Find then
+// Only the last run of a target can be open, so Acquire reads no other run. To move a journal, use
+// [Dir.Move]. After changing runs/ by hand, stop all programs and remove index/: Find then
 // reads all runs, until the next Acquire has built the index again.
 //
 // The directory must be on a local file system, because flock and fsync are unreliable on network file systems such as NFS.
@@ -124,6 +125,9 @@ func (j *Dir) acquire(ctx context.Context, target, run, owner string) (_ lifecyc
 		return lifecycle.Lease{}, err
 	}
 	if err := j.lockTarget(l, last); err != nil {
+		return lifecycle.Lease{}, err
+	}
+	if err := j.CheckNotMoved(); err != nil { // with the lock held: Move sees the lock, or this call sees the mark
 		return lifecycle.Lease{}, err
 	}
 	if err := j.checkLastRun(l, last); err != nil {
@@ -272,26 +276,31 @@ func (j *Dir) openRun(l *dirLease, last dirDriver) error {
 	return j.ioError("nothing was started", cmp.Or(file.Sync(), j.syncDir(filepath.Dir(name))))
 }
 
-// raiseEpoch gives the lease the target's next epoch, durably. A new driver file is renamed over the old one, so that a crash
-// never leaves half a file.
+// raiseEpoch gives the lease the target's next epoch, durably.
 func (j *Dir) raiseEpoch(l *dirLease, last dirDriver) error {
 	l.Epoch = max(l.Epoch, last.Epoch) + 1
-	name := j.targetFile(l.Target, "driver")
-	err := j.writeDriver(name+".tmp", dirDriver{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()})
-	if err == nil {
-		err = j.fs.Rename(name+".tmp", name)
-	}
-	if err == nil {
-		err = j.syncDir(filepath.Dir(name))
-	}
+	err := j.replaceFile(j.targetFile(l.Target, "driver"), dirDriver{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()})
 	if err == nil && last.Run == "" { // the process that made the target's directory may have died before syncing it
 		err = j.syncDir(filepath.Join(j.path, "targets"))
 	}
 	return j.ioError("nothing was started", err)
 }
 
-func (j *Dir) writeDriver(name string, who dirDriver) error {
-	text, err := json.Marshal(who)
+// replaceFile makes v the JSON of a file, durably. A new file is renamed over the old one, so that a
+// crash never leaves half a file.
+func (j *Dir) replaceFile(name string, v any) error {
+	err := j.writeJSON(name+".tmp", v)
+	if err == nil {
+		err = j.fs.Rename(name+".tmp", name)
+	}
+	if err == nil {
+		err = j.syncDir(filepath.Dir(name))
+	}
+	return err
+}
+
+func (j *Dir) writeJSON(name string, v any) error {
+	text, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}

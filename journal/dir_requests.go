@@ -44,6 +44,9 @@ func (j *Dir) signal(ctx context.Context, run string, req lifecycle.Request) err
 		return err
 	}
 	defer file.Close()
+	if err := j.CheckNotMoved(); err != nil {
+		return err
+	}
 	return j.writeRequest(file, run, line)
 }
 

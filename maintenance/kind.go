@@ -45,9 +45,17 @@ type facts struct {
 // A wrong session is refused as [lifecycle.Invalid], an unknown host as [lifecycle.NotFound]. Once
 // a host or an action has begun, [job.Service.Update] can change the hosts and the metadata, but not
 // the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
+//
+// When a failed session is continued, each host goes on at the step that failed. Only a host whose
+// rebuild has failed gets a new plan. No action that has succeeded on a host is repeated.
 func Kind(c Config) job.Kind {
+	var journal lifecycle.Journal
+	if c.Site != nil {
+		journal = c.Site.Journal
+	}
 	return job.Define(job.Definition[Session, facts]{
 		Resolve: c.resolve, Rollout: c.rollout, CheckUpdate: checkUpdate, CleanUp: c.removeDownloads, NewID: job.NewUUID,
+		Journal: journal,
 	})
 }
 

@@ -24,8 +24,13 @@ func (c Config) rollout(id string, m Session, f facts) (*rollout.Rollout, error)
 	if f.Masters > 1 {
 		r.Policy.Width = 1
 	}
+	spec, _ := c.operationOf(m)
+	r.CheckDriver = func(host string) error { return c.Site.CheckNotLocal(spec.Op, host) }
+	if spec.Op == ncn.OpRebuild && c.Site.Journal != nil {
+		r.Retries = func(run lifecycle.Status) bool { return !failedInOperation(run) }
+		r.Replan = func(ctx context.Context, host string, _ []string) (*lifecycle.Plan, error) { return t.plan(ctx, host) }
+	}
 	if c.Site.Kube != nil {
-		spec, _ := c.operationOf(m)
 		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return c.Site.OutFor(ctx, spec.Op) }
 	}
 	return r, nil
@@ -135,7 +140,7 @@ func (t sessionRun) steps(a Action, host ncn.Host) ([]lifecycle.Step, error) {
 	steps, err := p.Steps(task)
 	steps = slices.Clone(steps)
 	for i := range steps {
-		steps[i].ID = "action-" + steps[i].ID
+		steps[i].ID = actionPrefix + steps[i].ID
 	}
 	return steps, err
 }
@@ -195,6 +200,7 @@ func (t sessionRun) insertActions(p *lifecycle.Plan) error {
 		}
 		first, last = last, nil
 	}
+	first = t.skipIfDoneEarlier(first) // a new plan follows only a run that has not reached the others
 	keepCordonIfUnknown(p, slices.Concat(first, last))
 	p.Steps = slices.Insert(p.Steps, indexOf(p, isBackStep), last...)
 	p.Steps = slices.Insert(p.Steps, indexOf(p, mayGoDownStep)+1, first...)
@@ -221,7 +227,7 @@ func keepCordonIfUnknown(p *lifecycle.Plan, actions []lifecycle.Step) {
 
 func waitUpStep(host ncn.Host, plugin string) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "up-after-" + plugin, Effect: lifecycle.Read, Timeout: actionTimeout,
+		ID: waitUpPrefix + plugin, Effect: lifecycle.Read, Timeout: actionTimeout,
 		Summary: "wait until " + host.Name + " is up, in case " + plugin + " has restarted it",
 		Do:      host.WaitUntilUp,
 	}

@@ -50,8 +50,10 @@ type Facts struct {
 
 	Docs *DocsFile `json:"docs,omitempty"` // the package to install
 
-	InUpgrade bool     `json:"inUpgrade,omitempty"` // the rebuild is part of an upgrade
-	Skipped   []string `json:"skipped,omitempty"`   // nodes that an upgrade left out, so that its post-upgrade changes nothing
+	InUpgrade bool   `json:"inUpgrade,omitempty"` // the rebuild is part of an upgrade
+	Follows   string `json:"follows,omitempty"`   // the failed run of the same job that this plan replaces
+	UpToDate  bool   `json:"upToDate,omitempty"`  // the job's work is done on the node, so the plan only verifies it
+	HeldBy    string `json:"heldBy,omitempty"`    // of a disarm: the interrupted run that has the node
 
 	Fetched  int64       `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
 	Previous *BootParams `json:"previous,omitempty"` // the old boot parameters, for restoring them by hand

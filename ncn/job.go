@@ -16,11 +16,17 @@ import (
 //	jobs := job.New(site.Journal, ncn.Kind(site))
 //	err := jobs.Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts})
 //
-// Give the service the site's journal. Observers and the actor are those of [job.Service.With]. The
+// The service must have the site's journal. Observers and the actor are those of [job.Service.With]. The
 // options [Before], [After] and [Reporting] apply to every job; other options refuse each job.
 //
 // Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
-// validates. Only one master or storage node can be out of service, so their width is 1.
+// validates. Only one master or storage node can be out of service, so their width is 1. A
+// rebuild of several roles takes them in the order of [Upgrade].
+//
+// When a job is continued, a node that failed or was canceled gets a new plan and a new run. If the
+// node was rebuilt or rebooted meanwhile, runs the right image and has no [Problem], that plan only
+// validates the node. A job that would take down the node of this program does all other nodes, and
+// stays open for a program on another node: see [Site.CheckNotLocal].
 //
 // A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of [Site.OutFor] as
 // unavailable, and waits for a node that somebody else has cordoned. A job of one node without a
@@ -30,6 +36,10 @@ func Kind(site *Site, opts ...Option) job.Kind { return newKind(site, newOptions
 
 func newKind(site *Site, o options) job.Kind {
 	o.hooks.shared = true
+	var journal lifecycle.Journal
+	if site.need(viaJournal) == nil {
+		journal = site.Journal
+	}
 	return job.Define(job.Definition[Spec, jobFacts]{
 		Resolve: func(ctx context.Context, spec *Spec) (jobFacts, error) {
 			if err := o.onlyHooks(); err != nil {
@@ -39,6 +49,9 @@ func newKind(site *Site, o options) job.Kind {
 			if err == nil && b.checksHealth() {
 				err = site.need(viaJournal)
 			}
+			if err == nil && spec.Op == OpDisarm {
+				err = site.checkNotDriven(ctx, b.spec.Hosts)
+			}
 			*spec = b.spec
 			return jobFacts{b.members}, refused(err, "ncn.Kind", "")
 		},
@@ -46,7 +59,7 @@ func newKind(site *Site, o options) job.Kind {
 			if err := cmp.Or(site.need(viaInventory), o.onlyHooks()); err != nil {
 				return nil, err
 			}
-			return batch{site: site, spec: spec, members: facts.Members, hooks: o.hooks, job: id}.rollout(), nil
+			return batch{site: site, spec: spec, members: facts.Members, hooks: o.hooks, job: id, inJob: true}.rollout(), nil
 		},
 		Claims: func(spec Spec, facts jobFacts) []string {
 			if spec.Op.isRepair() {
@@ -54,7 +67,8 @@ func newKind(site *Site, o options) job.Kind {
 			}
 			return hostsOf(facts.Members)
 		},
-		Planner: site.replanner(o),
+		Planner: site.replanner(o), Journal: journal,
+		IgnoresRuns: func(spec Spec) bool { return spec.Op == OpDisarm },
 	})
 }
 
@@ -87,6 +101,7 @@ type batch struct {
 	members []member // in the order of their runs
 	hooks   hooks
 	job     string // ID; empty outside a job
+	inJob   bool   // the plans are for a job, which may not exist yet
 }
 
 // resolve refuses a spec that could never run.
@@ -116,8 +131,16 @@ func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error)
 	}
 	if spec.Op == OpUpgrade {
 		b.members, err = orderUpgrade(ctx, site, spec, nodes)
+		return b, err
 	}
-	return b, err
+	if spec.Op == OpRebuild {
+		orderByRole(b.members)
+	}
+	// As a canary, the local node would keep all others waiting.
+	if i := slices.IndexFunc(b.members, func(m member) bool { return b.checkDriver(m.Host) != nil }); i >= 0 {
+		b.members = slices.Concat(b.members[:i], b.members[i+1:], b.members[i:i+1])
+	}
+	return b, nil
 }
 
 // checkDrainIsUsed refuses a drain policy that none of the nodes uses.
@@ -160,11 +183,10 @@ func (b batch) checkNode(node, first lifecycle.Node) error {
 		return lifecycle.Invalid.Errorf("the node is a %s node, and cannot boot the image of the %s node %s; "+
 			"make a job for each role, or an upgrade", node.Role, first.Role, first.Name)
 	}
-	if op.returnsNode() || op.isOneOf(OpWipe, OpPowerOff, OpPowerCycle) {
-		return checkNotSelf(node.Name)
-	}
 	return nil
 }
+
+func (b batch) checkDriver(host string) error { return b.site.CheckNotLocal(b.spec.Op, host) }
 
 var cabinetPattern = regexp.MustCompile(`^x\d+`)
 
@@ -172,33 +194,49 @@ var cabinetPattern = regexp.MustCompile(`^x\d+`)
 func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
 
 // plan makes the plan of one member, and returns the facts that it has read, also after a refusal.
-func (b batch) plan(ctx context.Context, m member) (*lifecycle.Plan, Facts, error) {
+// earlier has the job's failed runs on the member.
+func (b batch) plan(ctx context.Context, m member, earlier ...string) (*lifecycle.Plan, Facts, error) {
 	id := b.site.newID
 	if b.job != "" {
-		id = func() string { return rollout.RunID(b.job, m.Host) }
+		id = func() string { return rollout.RunID(b.job, m.Host, earlier...) }
 	}
 	if m.Post {
 		p, err := b.planPostUpgrade(ctx, m, id())
 		return p, Facts{}, err
 	}
 	planner := newPlanner(b.site, b.spec, b.hooks)
+	planner.reader.inJob = b.inJob
+	if len(earlier) > 0 {
+		planner.facts.Follows = earlier[len(earlier)-1]
+	}
+	isUpToDate, err := b.isUpToDate(ctx, m.Host, earlier)
+	if err != nil {
+		return nil, Facts{}, err
+	}
+	if planner.facts.UpToDate = isUpToDate; isUpToDate {
+		planner.spec.ExpectedDisks = nil
+	}
 	p, err := planner.plan(ctx, m.Host, id())
 	return p, planner.facts, err
 }
 
 func (b batch) rollout() *rollout.Rollout {
 	op, byHost := b.spec.Op, map[string]member{}
+	var posts []string
 	for _, m := range b.members {
-		byHost[m.Host] = m
+		if byHost[m.Host] = m; m.Post {
+			posts = append(posts, m.Host)
+		}
+	}
+	plan := func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error) {
+		p, _, err := b.plan(ctx, byHost[host], earlier...)
+		return p, refused(err, "ncn.Plan", host)
 	}
 	r := &rollout.Rollout{
 		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, Poll: b.site.Poll,
-		Group: func(host string) string { return byHost[host].Group },
-		Plan: func(ctx context.Context, host string) (*lifecycle.Plan, error) {
-			p, _, err := b.plan(ctx, byHost[host])
-			return p, refused(err, "ncn.Plan", host)
-		},
-		Planner: b.site.replanner(options{hooks: b.hooks}),
+		Group:  func(host string) string { return byHost[host].Group },
+		Plan:   func(ctx context.Context, host string) (*lifecycle.Plan, error) { return plan(ctx, host, nil) },
+		Replan: plan, Planner: b.site.replanner(options{hooks: b.hooks}), Required: posts, CheckDriver: b.checkDriver,
 	}
 	if op == OpUpgrade {
 		r.Policy = upgradePolicy(r.Policy)
@@ -223,7 +261,7 @@ func (b batch) checksHealth() bool {
 func (b batch) healthCheck(byHost map[string]member) func(context.Context) error {
 	passed := map[string]bool{}
 	return func(ctx context.Context) error {
-		done, err := b.hostsWithOutcome(ctx, lifecycle.OutcomeDone)
+		done, err := b.listDoneHosts(ctx)
 		if err != nil {
 			return err
 		}
@@ -239,14 +277,14 @@ func (b batch) healthCheck(byHost map[string]member) func(context.Context) error
 	}
 }
 
-// hostsWithOutcome reads the job from Site.Journal.
-func (b batch) hostsWithOutcome(ctx context.Context, outcome lifecycle.Outcome) (hosts []string, err error) {
+// listDoneHosts reads the job from Site.Journal.
+func (b batch) listDoneHosts(ctx context.Context) (hosts []string, err error) {
 	if err := b.site.need(viaJournal); err != nil {
 		return nil, err
 	}
 	status, err := rollout.Load(ctx, b.site.Journal, b.job)
 	for _, h := range status.Hosts.Hosts {
-		if h.Outcome == outcome {
+		if h.Outcome == lifecycle.OutcomeDone {
 			hosts = append(hosts, h.Host)
 		}
 	}

@@ -199,10 +199,6 @@ func (m master) postRebuildKube() (r runbook) {
 // postUpgrade runs CSM's scripts. The documentation package has them in a folder for the release, or
 // since CSM 1.3 in a common folder.
 func (m master) postUpgrade() (r runbook) {
-	if len(m.class.skipped) > 0 {
-		r.do(m.class.leftOutStep())
-		return r
-	}
 	inDocs := func(script string) []string {
 		const folder = "/usr/share/doc/csm/upgrade/"
 		return []string{folder + "scripts/k8s/" + script, folder + "1.2/scripts/k8s/" + script}

@@ -148,6 +148,8 @@ func (p *planner) assemble(r runbook, args, facts json.RawMessage) (*lifecycle.P
 	if err := p.hooks.insertInto(plan); err != nil {
 		return nil, err
 	}
+	p.guardLocalNode(plan)
+	p.shareWithInterruptedRun(plan)
 	return plan, nil
 }
 
@@ -181,7 +183,7 @@ func allStepIDs() []string {
 	var ids []string
 	for _, op := range Ops() {
 		for _, role := range allRoles() {
-			for _, facts := range []Facts{{}, {OSDs: &OSDs{}, restartState: restartState{NoBMC: true}, Skipped: []string{""}}} {
+			for _, facts := range []Facts{{}, {OSDs: &OSDs{}, restartState: restartState{NoBMC: true}}} {
 				facts.Node, facts.InUpgrade = lifecycle.Node{Name: m001, Role: role}, true
 				facts.Docs, facts.Etcd, facts.HostKey = &DocsFile{}, &Member{}, &HostKeyChange{}
 				facts.Optional = []string{viaCFS, viaCPS, viaChecks}

@@ -20,21 +20,16 @@ type nodeClass struct {
 	machine   machine.Machine
 	inventory lifecycle.Inventory
 	journal   lifecycle.Journal // may be nil
-	skipped   []string          // nodes that the upgrade left out
 }
 
 func (p *planner) newNodeClass() nodeClass {
-	return nodeClass{p.facts.machine(p.site), p.site.Inventory, p.site.Journal, p.facts.Skipped}
-}
-
-func (c nodeClass) leftOutStep() lifecycle.Step {
-	return noOpStep("left-out", strings.Join(c.skipped, ", ")+" was skipped, and its upgrade will include the post-upgrade")
+	return nodeClass{p.facts.machine(p.site), p.site.Inventory, p.site.Journal}
 }
 
 func (c nodeClass) sameImageStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "same-image", Effect: lifecycle.Read, Summary: "check that all nodes of the class run the same image",
-		Help: "Upgrade the other nodes, then retry the job.",
+		Help: "Upgrade the other nodes, then continue the job.",
 		Do:   c.sameImage,
 	}
 }

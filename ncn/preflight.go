@@ -45,6 +45,8 @@ type NodeForecast struct {
 	OSDs         []int  `json:"osds,omitempty"`         // that are destroyed
 	// Armed reports that the node is armed already, so that its reboot erases all its disks.
 	Armed bool `json:"armed,omitempty"`
+	// UpToDate reports that the node of an upgrade runs its image already, and is only validated.
+	UpToDate bool `json:"upToDate,omitempty"`
 	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
 	// Backup is the prefix of the existing backup that the plan restores, if any.
@@ -82,6 +84,7 @@ func (s *Site) preflight(ctx context.Context, spec Spec) (*Forecast, error) {
 	if err != nil {
 		return nil, err
 	}
+	b.inJob = true
 	nodes := slices.DeleteFunc(b.members, func(m member) bool { return m.Post })
 	f := &Forecast{Op: spec.Op, Nodes: mapParallel(nodes, func(m member) NodeForecast { return b.forecast(ctx, m) })}
 	if !spec.Op.returnsNode() {
@@ -114,7 +117,7 @@ func (b batch) forecast(ctx context.Context, m member) NodeForecast {
 		Node: m.Host, Role: m.Role, XName: facts.Node.XName, Runs: facts.RunningImage, Armed: facts.Armed,
 		Boots:  facts.nextImage(b.spec.forNode(facts.Node).Image),
 		Erases: facts.WipeTargets, ErasesAtBoot: facts.erasedAtBoot(), Keeps: facts.Kept,
-		Drains: p != nil && slices.Contains(stepIDs(p.Steps), "drain"),
+		UpToDate: facts.UpToDate, Drains: p != nil && slices.Contains(stepIDs(p.Steps), "drain"),
 	}
 	if facts.OSDs != nil {
 		f.Keeps, f.OSDs = nil, facts.OSDs.All

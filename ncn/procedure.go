@@ -39,6 +39,9 @@ func allRoles() []lifecycle.Role {
 
 // procedure returns the procedure of the spec's operation for the node.
 func (p *planner) procedure() (procedure, error) {
+	if p.facts.UpToDate {
+		return p.upToDateProcedure(), nil
+	}
 	if proc := p.procedureFor(p.facts.Node.Role); proc.runbook != nil {
 		return proc, nil
 	}
@@ -87,7 +90,11 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 	case op == OpSetBootParameters:
 		return procedure{needs: []string{viaBSS}, runbook: runbookOf(p.newNode, node.setBootParameters)}
 	case op == OpDisarm:
-		return procedure{needs: []string{viaBSS}, runbook: runbookOf(p.newNode, node.disarm)}
+		return procedure{
+			needs:   []string{viaBSS},
+			reads:   []step.Check{r.findInterruptedRun},
+			runbook: runbookOf(p.newNode, node.disarm),
+		}
 	case op == OpValidate: // its transports depend on the suites
 		return procedure{
 			optional: []string{viaChecks},

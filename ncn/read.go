@@ -3,7 +3,6 @@ package ncn
 import (
 	"context"
 	"errors"
-	"os"
 	"slices"
 	"strings"
 
@@ -27,31 +26,13 @@ type reader struct {
 	site  *Site
 	spec  *Spec
 	facts *Facts
+	inJob bool // the plan is for a job, which leaves the local node to another driver
 
 	inspected machine.Identity // the node's answer; zero without one
 	files     backupHistory    // set by recallLostFiles
 }
 
 func (r *reader) machine() machine.Machine { return r.facts.machine(r.site) }
-
-func (r *reader) checkNotSelf(context.Context) error { return checkNotSelf(r.facts.Node.Name) }
-
-// checkNotSelf refuses to turn off or erase the machine that this program runs on, because the run could not finish.
-func checkNotSelf(node string) error {
-	host, _ := os.Hostname()
-	host, _, _ = strings.Cut(host, ".")
-	if short, _, _ := strings.Cut(node, "."); !strings.EqualFold(host, short) {
-		return nil
-	}
-	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
-}
-
-// SelfTargetError is the refusal to turn off or erase the node that this program runs on.
-type SelfTargetError struct{ Node string }
-
-func (e *SelfTargetError) Error() string {
-	return "this program runs on " + e.Node + " itself: run it on another node"
-}
 
 // checkPoweredOn refuses a node that its BMC calls off. A BMC that does not answer refuses nothing.
 func (r *reader) checkPoweredOn(ctx context.Context) error {

@@ -56,6 +56,8 @@ type restarter struct {
 	force   string     // the reason for skipping the gate, or ""
 	mayBoot step.Check // checks the boot parameters before the power-off, and again before the power-on
 
+	followsFailure bool // the plan replaces a failed run of its job, and installs no new system
+
 	// Of a storage node after its wipe.
 	storage          storage
 	runsWipedSystem  bool // it has answered with the system from before the wipe
@@ -70,6 +72,7 @@ func (p *planner) newRestarter() restarter {
 		s.mayResetOverlays = f.WipedFor != "" || f.Previous != nil && boot.HasOverlayReset(f.Previous.Params)
 	}
 	installs := f.installs(p.spec.Op)
+	s.followsFailure = f.Follows != "" && !installs
 	switch wasArmed := f.Previous != nil && bss.Armed(bss.Entry{Params: f.Previous.Params}); {
 	case installs && s.role == lifecycle.Storage:
 		s.mayBoot = s.storage.mayInstall
@@ -150,6 +153,7 @@ func (s restarter) rebootOutOfService() (r runbook) {
 		r.do(s.powerOffStep(mayTurnOff))
 		r.do(n.restart.PowerOnStep(s.mayBoot))
 		r.do(n.restart.WaitSteps()...)
+		s.returnToService(&r)
 		return r
 	}
 
@@ -165,6 +169,8 @@ func (s restarter) rebootOutOfService() (r runbook) {
 		r.do(n.outage.MemberStep())
 	}
 
+	s.returnToService(&r)
+
 	if s.state.Armed {
 		r.atEnd(skipUnlessTurnedOn(n.params.DisarmStep("disarm-at-last")))
 	}
@@ -176,6 +182,17 @@ func (s restarter) rebootOutOfService() (r runbook) {
 		s.unlockAtEnd(&r)
 	}
 	return r
+}
+
+// returnToService finishes the work of a failed reboot, which has drained the node and left it off.
+func (s restarter) returnToService(r *runbook) {
+	if !s.followsFailure {
+		return
+	}
+	r.do(s.node.outage.IsBackStep())
+	if s.role != lifecycle.Storage {
+		r.do(s.node.kube.UncordonLeftStep())
+	}
 }
 
 func (s restarter) powerOn() (r runbook) {

@@ -77,6 +77,10 @@ type Site struct {
 	// Actor names the person or program on whose behalf the verbs act, for the records.
 	Actor string
 
+	// LocalNode is the name of the node that this program runs on: see [Site.CheckNotLocal]. Set it
+	// where the host name is another one, as in a container. Default: the host name.
+	LocalNode string
+
 	// Settle is the time that machines need to act. A node stays off for that long, and counts as back
 	// only after it has stayed up for 6 times as long. Default: 5 s. Poll is the polling interval of
 	// waits for a node. Default: 5 s for most waits.

@@ -212,10 +212,6 @@ func (s storage) postRebuild() runbook {
 }
 
 func (s storage) postUpgrade() (r runbook) {
-	if len(s.class.skipped) > 0 {
-		r.do(s.class.leftOutStep())
-		return r
-	}
 	r.do(s.class.sameImageStep())
 	r.do(s.class.monitoringStep())
 	r.do(s.firstBoot.PreloadStep(s.class.inventory))

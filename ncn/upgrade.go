@@ -25,16 +25,19 @@ const (
 //   - ncn-m001, then [PostKubernetes].
 //
 // Nodes of one role keep the order of hosts. [Image] names the image of masters and workers, and
-// [StorageImage] that of storage nodes. Default: the image that each node is set to boot. A
-// post-upgrade waits while a node of its class is held or out. It does nothing if a node of its class
-// was skipped, and is left out if one still runs another image, or does not answer. The upgrade of
-// the last such node then includes it.
+// [StorageImage] that of storage nodes. Default: the image that each node is set to boot. A node
+// that runs its image already, and has no [Problem], is only validated.
+//
+// A post-upgrade waits while a node of its class is held or out. If a node of its class still runs
+// another image at that time, or does not answer, the post-upgrade is left out: the other hosts go
+// on, and the job ends failed. Continue the job once that node is upgraded. An upgrade of only some
+// nodes has no post-upgrade while others run another image; the upgrade of the last node has it.
 //
 // Upgrade takes one node at a time. To take several workers at once, submit a [Spec] with OpUpgrade
 // and a Policy: see [Kind]. Called again after an interruption, Upgrade continues the open job.
 //
-// Errors: Invalid (no host, one image of two), NotFound, Precondition (this program runs on one of
-// the hosts), Conflict (another job claims a host), Unavailable, and those of [Rebuild].
+// Errors: Invalid (no host, one image of two), NotFound, Precondition with a [SelfTargetError] (this
+// program runs on the last host, and the job stays open), Conflict (another job claims a host), Unavailable, and those of [Rebuild].
 func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) error {
 	if err := site.need(viaInventory); err != nil {
 		return refused(err, "ncn.Upgrade", "")
@@ -97,10 +100,25 @@ func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.
 		groups[m001], groups[PostKubernetes]), nil
 }
 
+// orderByRole sorts the members of a rebuild of several roles as an upgrade does.
+func orderByRole(members []member) {
+	if !slices.ContainsFunc(members, func(m member) bool { return m.Role != members[0].Role }) {
+		return
+	}
+	order := []lifecycle.Role{lifecycle.Storage, lifecycle.Master, lifecycle.Worker}
+	rank := func(m member) int {
+		if m.Host == m001 {
+			return len(order)
+		}
+		return slices.Index(order, m.Role)
+	}
+	slices.SortStableFunc(members, func(a, b member) int { return rank(a) - rank(b) })
+}
+
 // sameClass reports whether nodes of two roles boot the same kind of image.
 func sameClass(a, b lifecycle.Role) bool { return (a == lifecycle.Storage) == (b == lifecycle.Storage) }
 
-// completesClass reports whether all nodes of the role's class run one image after the upgrade.
+// completesClass reports whether all nodes of the role's class may run one image after the upgrade.
 func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.Role) (bool, error) {
 	all, err := site.Inventory.Nodes(ctx)
 	if err != nil {
@@ -114,7 +132,9 @@ func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.R
 		var image string
 		switch wanted := spec.forNode(n).Image; {
 		case !slices.Contains(spec.Hosts, n.Name):
-			image, _ = boot.RunningImage(ctx, site.machine(n)) // a node that does not answer counts as different
+			if image, err = boot.RunningImage(ctx, site.machine(n)); err != nil {
+				continue // the post-upgrade asks again
+			}
 		case wanted != nil:
 			image, upgraded = boot.ImagePath(wanted.Server("")), true
 		default:
@@ -129,29 +149,17 @@ func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.R
 	return upgraded && len(images) == 1, nil
 }
 
-// planPostUpgrade plans a post-upgrade on the first node of its role that was not skipped.
+// planPostUpgrade plans a post-upgrade on the first node of its role.
 func (b batch) planPostUpgrade(ctx context.Context, post member, id string) (*lifecycle.Plan, error) {
 	nodes, err := b.site.Inventory.Nodes(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var skipped []string
-	if b.job != "" { // if the job is unreadable, the post-upgrade compares the images
-		skipped, _ = b.hostsWithOutcome(ctx, lifecycle.OutcomeSkipped)
-	}
-	skipped = slices.DeleteFunc(skipped, func(host string) bool {
-		return !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Name == host && sameClass(n.Role, post.Role) })
-	})
-	first := slices.IndexFunc(nodes, func(n lifecycle.Node) bool {
-		return n.Role == post.Role && !slices.Contains(skipped, n.Name)
-	})
+	first := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == post.Role })
 	if first < 0 {
-		return nil, lifecycle.Precondition.Errorf("the cluster has no %s node that was not skipped: skip %s too",
-			post.Role, post.Host)
+		return nil, lifecycle.Precondition.Errorf("the inventory has no %s node; add it", post.Role)
 	}
-	planner := newPlanner(b.site, Spec{Op: OpPostUpgrade}, b.hooks)
-	planner.facts.Skipped = skipped
-	p, err := planner.plan(ctx, nodes[first].Name, id)
+	p, err := newPlanner(b.site, Spec{Op: OpPostUpgrade}, b.hooks).plan(ctx, nodes[first].Name, id)
 	if err == nil {
 		p.Target = post.Host
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -61,6 +60,7 @@ func requireUpgraded(t *testing.T, w *fakes.Cluster) {
 }
 
 // A post-upgrade waits for a node that is held or cordoned, and is left out when a node was skipped.
+// The job is then not done, until that node is upgraded and the job is continued.
 func TestUpgradeWithANodeSetAside(t *testing.T) {
 	for _, c := range []struct{ host, how string }{{"ncn-w002", "hold"}, {"ncn-s002", "hold"}, {"ncn-w002", "cordon"}, {"ncn-w002", "skip"}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -79,15 +79,17 @@ func TestUpgradeWithANodeSetAside(t *testing.T) {
 			case "skip":
 				require.NoError(t, jobs.Skip(t.Context(), id, c.host, "broken"))
 			}
-			require.NoError(t, jobs.Drive(t.Context(), id), "%s %s", c.how, c.host)
-			if c.how != "skip" {
-				requireUpgraded(t, w)
-				return
+			if c.how == "skip" {
+				require.Equal(t, lifecycle.Failed, lifecycle.StateOf(jobs.Drive(t.Context(), id)))
+				states := hostStates(t, jobs, id)
+				require.Equal(t, job.Done, states["ncn-m001"])
+				require.Equal(t, job.Skipped, states[ncn.PostKubernetes])
+				require.Empty(t, w.Machine("ncn-m001").Files("/var/log/csm"))
+				require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(c.host), ncn.Worker, newImages[0]))
+				require.NoError(t, jobs.Continue(t.Context(), id))
 			}
-			post, err := lifecycle.StatusOf(t.Context(), w.Journal(), rollout.RunID(id, ncn.PostKubernetes))
-			require.NoError(t, err)
-			require.Len(t, post.Steps, 1)
-			require.Contains(t, post.Steps[0].Summary, "ncn-w002 was skipped")
+			require.NoError(t, jobs.Drive(t.Context(), id), "%s %s", c.how, c.host)
+			requireUpgraded(t, w)
 		})
 	}
 }
@@ -170,12 +172,7 @@ func TestUpgradeInParts(t *testing.T) {
 
 // An upgrade that could not end is refused before anything is begun.
 func TestUpgradeRefused(t *testing.T) {
-	here, err := os.Hostname()
-	require.NoError(t, err)
-	here, _, _ = strings.Cut(here, ".")
-	w := fakes.New(fakes.Layout{Masters: 3, Storage: 3, Nodes: []lifecycle.Node{
-		{Name: here, Role: lifecycle.Worker, XName: "x3000c0s30b0n0", Addr: here, BMC: here + "-mgmt"},
-	}})
+	w := fakes.New(fakes.Layout{Masters: 3, Storage: 3})
 	for name, c := range map[string]struct {
 		hosts []string
 		opts  []ncn.Option
@@ -184,7 +181,6 @@ func TestUpgradeRefused(t *testing.T) {
 	}{
 		"no host":               {nil, newImages, lifecycle.Invalid, "an empty list never means all"},
 		"unknown host":          {[]string{"ncn-w009"}, newImages, lifecycle.NotFound, "ncn-w009"},
-		"this host":             {[]string{"ncn-m002", here}, newImages, lifecycle.Precondition, "run it on another node"},
 		"storage without image": {[]string{"ncn-m002", "ncn-s001"}, newImages[:1], lifecycle.Invalid, "(storageImage)"},
 		"masters without image": {[]string{"ncn-m002", "ncn-s001"}, newImages[1:], lifecycle.Invalid, "(image)"},
 		"image without version": {[]string{"ncn-m002"}, []ncn.Option{ncn.Image("ncn-images/k8s", "")}, lifecycle.Invalid, "version"},

@@ -18,7 +18,8 @@ const maxAdvised = 3
 // jobFailure returns the error of a command that leaves a job in this state, with advice and exit
 // code. driveErr is the result of driving the job here, if this process did.
 func (a *app) jobFailure(ctx context.Context, s job.Status, driveErr error) error {
-	f := &failure{what: "job " + s.ID, err: s.Err(), result: stateName(s), hints: listHints(s), next: a.nextForJob(s)}
+	f := &failure{what: "job " + s.ID, err: s.Err(), result: stateName(s), hints: listHints(s)}
+	f.next = a.nextForJob(ctx, s)
 	if s.State == lifecycle.Open {
 		f.err, f.result = driveErr, "stopped, and can be continued"
 	} else {
@@ -66,7 +67,10 @@ func listHints(s job.Status) (hints []string) {
 }
 
 // nextForJob returns the commands that make sense in a job's state.
-func (a *app) nextForJob(s job.Status) []string {
+func (a *app) nextForJob(ctx context.Context, s job.Status) []string {
+	if s.NeedsHandover {
+		return []string{a.moveCommand(ctx, s)}
+	}
 	next := []string{}
 	for i, h := range listFailed(s) {
 		if i < maxAdvised && len(h.Steps) > 0 {

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/user"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -18,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -159,6 +161,11 @@ func (a *app) openJobs() (*job.Service, error) {
 	s, err := a.openSite()
 	if err != nil {
 		return nil, err
+	}
+	err = s.Journal.CheckNotMoved()
+	if moved, ok := errors.AsType[*journal.MovedError](err); ok { // its jobs would show a stale state
+		node, dir, _ := strings.Cut(moved.To, ":")
+		return nil, failed("", err, remoteCommand(node, dir, "jobs"))
 	}
 	return s.Jobs(lifecycle.WithActor(a.Actor), lifecycle.WithStop(a.stop)), nil
 }

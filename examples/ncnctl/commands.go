@@ -20,7 +20,7 @@ type globals struct {
 	JSON    bool          `help:"Short for -o json."`
 	Actor   string        `help:"Your name in the records. Default: the current user." placeholder:"NAME"`
 	NoColor bool          `help:"Print no colors. The environment variable NO_COLOR does the same."`
-	Quiet   bool          `help:"Print no progress, only waits of more than 30s." short:"q"`
+	Quiet   bool          `help:"Print no progress, only failures and waits of more than 30s." short:"q"`
 	Timeout time.Duration `help:"Interrupt the command after this time. Its job stays open." placeholder:"TIME"`
 }
 
@@ -42,6 +42,7 @@ type commands struct {
 	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Leave hosts out of a job."`
 	Cancel   cancelCmd   `cmd:"" group:"Follow and control jobs:" help:"End a job at its next safe point."`
 	Serve    serveCmd    `cmd:"" group:"Follow and control jobs:" help:"Run all jobs that no other process runs."`
+	Move     moveCmd     `cmd:"" group:"Follow and control jobs:" help:"Move jobs, journal and backups to another node."`
 
 	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
 	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`

@@ -67,7 +67,8 @@ type continueCmd struct {
 // Help says what the command does in each state.
 func (*continueCmd) Help() string {
 	return "A failed or canceled job is reopened, a pause ends, and held hosts are released. With hosts, only " +
-		"these are released. The job then runs here, unless another process runs it.\n\n" +
+		"these are released. A failed node is planned again; one that somebody has repaired is only validated. " +
+		"The job then runs here, unless another process runs it.\n\n" +
 		examples("continue ncn-w001", "continue ID --detach") + stopHelp
 }
 
@@ -157,7 +158,8 @@ type skipCmd struct {
 
 // Help shows examples.
 func (*skipCmd) Help() string {
-	return examples("skip ncn-w003 --because 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --because 'in use'")
+	return "The hosts must not have begun, or must have failed. A failed host stays as it is.\n\n" +
+		examples("skip ncn-w003 --because 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --because 'in use'")
 }
 
 // Run makes the job go on without some hosts.
@@ -170,7 +172,13 @@ func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if len(hosts) == 0 {
 		return lifecycle.Invalid.Errorf("name the hosts of job %s to skip", id)
 	}
-	return a.controlHosts(id, hosts, func(host string) error { return jobs.Skip(ctx, id, host, c.Because) })
+	if err := a.controlHosts(id, hosts, func(h string) error { return jobs.Skip(ctx, id, h, c.Because) }); err != nil {
+		return err
+	}
+	if status, err := jobs.Get(ctx, id); err == nil && status.State != lifecycle.Open {
+		a.say("next: %s", a.command("continue", id))
+	}
+	return nil
 }
 
 type cancelCmd struct {

@@ -27,6 +27,7 @@
 //	ncnctl skip JOB [HOST…]         leave hosts out
 //	ncnctl cancel JOB               end the job at its next safe point
 //	ncnctl serve                    run all jobs that no other process runs
+//	ncnctl move NODE                move jobs, journal, known hosts and backups to another node
 //
 // These commands change no node:
 //
@@ -50,6 +51,12 @@
 // for the node's name. For several nodes the command asks for CLUSTER:COUNT, such as prod:12.
 // Without a terminal, pass that answer, or the names of all nodes, as --confirm. The job keeps the
 // IDs of the disks that were shown, and refuses a node whose disks have changed since.
+//
+// # The node on which ncnctl runs
+//
+// No job turns off or erases this node. A job does its other nodes, stays open, and prints the
+// command "ncnctl move NODE". The node is known by the host name, or by the environment variable
+// LIFECYCLE_NODE.
 //
 // # Draining
 //

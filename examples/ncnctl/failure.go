@@ -133,7 +133,7 @@ func (a *app) nextAfter(err error) string {
 	var locked *lifecycle.LockedError
 	switch {
 	case errors.As(err, new(*ncn.SelfTargetError)):
-		return "ssh ANOTHER-NODE " + a.retype()
+		return a.command("move", "NODE")
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.command("show", locked.Run)
 	case errors.Is(err, lifecycle.Precondition) && hostOf(err) != "":

@@ -17,6 +17,9 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 		printLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
 		printField(w, "  Runs", n.Runs)
 		printField(w, "  Boots", n.Boots)
+		if n.UpToDate {
+			printLine(w, "  Runs that image already, and is only validated.")
+		}
 		printDisks(w, "Erased at once, with all data", n.Erases)
 		printDisks(w, "Erased by the node itself at its next boot", n.ErasesAtBoot)
 		printDisks(w, "Kept", n.Keeps)

@@ -52,11 +52,13 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 		if host != "" && h.Name != host || h.Run == "" {
 			continue
 		}
-		records, err := s.Journal.Records(ctx, h.Run)
-		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused has no run
-			return err
+		for _, run := range append(h.EarlierRuns, h.Run) {
+			records, err := s.Journal.Records(ctx, run)
+			if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused has no run
+				return err
+			}
+			entries = append(entries, listAttempts(h, records)...)
 		}
-		entries = append(entries, listAttempts(h, records)...)
 	}
 	entries = slices.DeleteFunc(entries, func(e logEntry) bool { return c.Step != "" && e.Step != c.Step })
 	if len(entries) == 0 && (c.Step != "" || c.Host != "") {
@@ -70,7 +72,7 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 // and starts with the record before its result.
 func listAttempts(h job.HostStatus, records []lifecycle.Record) (entries []logEntry) {
 	summaries := map[string]string{}
-	for _, step := range h.Steps {
+	for _, step := range lifecycle.Summarize(records).Steps {
 		summaries[step.ID] = step.Summary
 	}
 	var previous time.Time

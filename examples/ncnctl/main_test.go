@@ -93,7 +93,7 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"invariants": checkInvariants, "await": await, "fault": fault, "door": door, "untouched": untouched, "node": node, "latest": latest,
-			"fetch": fetch, "hold": hold, "release": release, "plainsite": plainSite,
+			"fetch": fetch, "hold": hold, "release": release, "plainsite": plainSite, "download": download,
 		},
 	})
 }
@@ -210,6 +210,18 @@ func plainSite(ts *testscript.TestScript, _ bool, args []string) {
 		text = append(text, ts.ReadFile(file)...)
 	}
 	ts.Check(os.WriteFile(ts.MkAbs("site.yaml"), text, 0o600))
+}
+
+// download is "download NODE DIR TO": it copies the files below a directory of a node.
+func download(ts *testscript.TestScript, _ bool, args []string) {
+	m := ts.Value(labKey{}).(*lab.Lab).Cluster().Machine(args[0])
+	for _, name := range m.Files(args[1]) {
+		if text, err := m.ReadFile(name); err == nil {
+			to := ts.MkAbs(args[2] + strings.TrimPrefix(name, args[1]))
+			ts.Check(os.MkdirAll(filepath.Dir(to), 0o700))
+			ts.Check(os.WriteFile(to, text, 0o600))
+		}
+	}
 }
 
 // untouched checks that nothing in the lab was changed.

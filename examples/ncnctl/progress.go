@@ -39,6 +39,7 @@ type bar struct {
 	isJob        bool
 	index, total int
 	text         string
+	failedStep   string // the first one; the run's final steps follow
 	runStart     time.Time
 	stepStart    time.Time
 
@@ -77,7 +78,13 @@ func (p *progress) observe(e lifecycle.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	b := p.findBar(e)
-	p.printEvent(b, b.update(e), e.Time)
+	line := b.update(e)
+	if !b.isJob && e.Outcome == lifecycle.OutcomeFailed && b.failedStep == "" {
+		b.failedStep = e.Step
+		p.app.say("%s %s", e.Time.Format(time.TimeOnly), clean(b.name+" "+line)) // in every mode
+	} else {
+		p.printEvent(b, line, e.Time)
+	}
 	if e.Type == lifecycle.EventEnd { // the screen has no room for all hosts: the bar moves above the others
 		p.bars = slices.DeleteFunc(p.bars, func(other *bar) bool { return other == b })
 		if p.app.screen && !p.app.Quiet {
@@ -200,6 +207,10 @@ func (b *bar) format(now time.Time) string {
 	if b.isJob {
 		name = "job" // the ID would leave no room for the text
 	}
+	text := b.text
+	if b.failedStep != "" {
+		text = b.failedStep + " FAILED; " + text
+	}
 	return fmt.Sprintf("%-10s [%s%s] %2d/%-2d %5s  %s", name, strings.Repeat("#", full),
-		strings.Repeat(".", cells-full), b.index, b.total, now.Sub(b.runStart).Round(time.Second), b.text)
+		strings.Repeat(".", cells-full), b.index, b.total, now.Sub(b.runStart).Round(time.Second), text)
 }

@@ -125,3 +125,19 @@ func TestResultOfAStepBegunElsewhereHasNoDuration(t *testing.T) {
 	})
 	require.Equal(t, "6/12 boot: done", line)
 }
+
+func TestFailureIsShownWhileTheHostCleansUp(t *testing.T) {
+	for _, quiet := range []bool{false, true} {
+		var out watched
+		a := newApp(globals{Quiet: quiet}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
+		a.screen = true
+		p := a.startProgress(t.Context(), nil)
+		p.observe(lifecycle.Event{Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power"})
+		p.observe(lifecycle.Event{Type: lifecycle.EventStep, Step: "tidy"})
+		p.close()
+		require.Contains(t, out.String(), "flash: failed: no power")
+		require.Equal(t, !quiet, strings.Contains(out.String(), "flash FAILED; tidy"))
+	}
+	h := job.HostStatus{State: job.Running, FailedStep: "flash", Message: "flash: no power", Steps: []lifecycle.StepStatus{{}}}
+	require.Contains(t, describeHost(h), h.Message)
+}

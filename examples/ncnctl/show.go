@@ -55,7 +55,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 		if err != nil {
 			return err
 		}
-		view.Status, view.Next = &status, a.nextForJob(status)
+		view.Status, view.Next = &status, a.nextForJob(ctx, status)
 	}
 	if view.Node != nil && (id == "" || view.State != lifecycle.Open) { // an open job repairs its node itself
 		view.Next = append(view.Next, a.listRepairs(*view.Node)...)
@@ -92,6 +92,9 @@ func (a *app) watch(ctx context.Context, jobs *job.Service, id string) error {
 		if status.State != lifecycle.Open {
 			return a.finish(ctx, jobs, id, nil)
 		}
+		if status.NeedsHandover && countState(status, job.Running) == 0 {
+			return a.finish(ctx, jobs, id, lifecycle.Precondition.Errorf("%s", status.WaitsFor))
+		}
 		select {
 		case <-ctx.Done():
 		case <-ticker.C:
@@ -125,6 +128,10 @@ func (a *app) printJob(s job.Status) {
 		printField(a.stdout, "Halted", s.Halted)
 	}
 	printField(a.stdout, "No new host starts", s.WaitsFor)
+	isPost := func(host string) bool { return host == ncn.PostStorage || host == ncn.PostKubernetes }
+	if kindName(s) == string(ncn.OpUpgrade) && !slices.ContainsFunc(hostNames(s), isPost) {
+		printField(a.stdout, "Post-upgrade", "not part of this job, because other nodes run another image")
+	}
 	fmt.Fprintln(a.stdout)
 	rows := [][]string{{"HOST", "STATE", "TRIES", "STEPS", "TIME", "WHAT"}}
 	for _, h := range s.Hosts {
@@ -219,9 +226,13 @@ func listUnfinished(h job.HostStatus) []lifecycle.StepStatus {
 	})
 }
 
-// describeHost returns the step at which a running host is, or else the host's message.
+// describeHost returns the step at which a running host is, or else the host's message. A failure is
+// shown at once, while the final steps still run.
 func describeHost(h job.HostStatus) string {
-	if left := listUnfinished(h); h.State == job.Running && len(left) > 0 {
+	switch left := listUnfinished(h); {
+	case h.State == job.Running && h.FailedStep != "":
+		return "FAILED, cleans up: " + firstLine(h.Message)
+	case h.State == job.Running && len(left) > 0:
 		return left[0].ID + ": " + left[0].Summary
 	}
 	return strings.Replace(firstLine(h.Message), h.Name+": ", "", 1)

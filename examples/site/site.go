@@ -166,6 +166,7 @@ type Site struct {
 }
 
 // Load reads a site file, and returns the site with its transports. Load makes no connection.
+// The environment variable LIFECYCLE_NODE sets [ncn.Site.LocalNode].
 func Load(path string) (*Site, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -182,11 +183,7 @@ func Load(path string) (*Site, error) {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.Load", "", "%s: %w", path, err)
 	}
 	dir := filepath.Dir(path)
-	paths := []*string{&f.Credentials, &f.Kubeconfig, &f.SSH.Key, &f.SSH.KnownHosts, &f.Backups, &f.Journal, &f.Maintenance.Folder}
-	if f.Vault != nil {
-		paths = append(paths, &f.Vault.Token, &f.Vault.JWT)
-	}
-	for _, p := range paths {
+	for _, p := range f.localPaths() {
 		if rest, isInHome := strings.CutPrefix(*p, "~/"); isInHome {
 			home, err := os.UserHomeDir()
 			if err != nil {
@@ -198,6 +195,19 @@ func Load(path string) (*Site, error) {
 		}
 	}
 	return f.assemble(), nil
+}
+
+// localPaths returns the fields that name files and directories of this machine, by their names in the
+// directory of [Site.Move].
+func (f *File) localPaths() map[string]*string {
+	paths := map[string]*string{
+		"credentials.json": &f.Credentials, "kubeconfig": &f.Kubeconfig, "ssh_key": &f.SSH.Key,
+		"known_hosts": &f.SSH.KnownHosts, "backups": &f.Backups, "journal": &f.Journal, "downloads": &f.Maintenance.Folder,
+	}
+	if f.Vault != nil {
+		paths["vault_token"], paths["vault_jwt"] = &f.Vault.Token, &f.Vault.JWT
+	}
+	return paths
 }
 
 // read reads the file field by field, so that every error names its field.
@@ -294,6 +304,7 @@ func (f File) assemble() *Site {
 		// The switches' password, "switch-admin", is needed by one suite of tests.
 		Credentials:   secrets,
 		Journal:       s.Journal,
+		LocalNode:     os.Getenv("LIFECYCLE_NODE"),
 		HealthCommand: f.Health,
 		Settle:        f.Settle.Duration,
 		Poll:          f.Poll.Duration,

@@ -64,7 +64,8 @@ func (c Control) Unhold(ctx context.Context, host, because string) error {
 	return c.ask(ctx, ActionUnhold, host, because)
 }
 
-// Skip leaves out a host that has not begun. A host that has begun is [lifecycle.Precondition].
+// Skip leaves out a host that has not begun, or has failed. A host that runs or is done is
+// [lifecycle.Precondition]. Skip works after the rollout has failed or was canceled too, for [Reopen].
 func (c Control) Skip(ctx context.Context, host, because string) error {
 	return c.ask(ctx, ActionSkip, host, because)
 }
@@ -99,11 +100,11 @@ func (c Control) check(ctx context.Context, action, host string) error {
 	i, known := s.Hosts.index()[host]
 	switch perHost := action == ActionHold || action == ActionUnhold || action == ActionSkip; {
 	case action == ActionForget:
-	case s.State != lifecycle.Open:
+	case s.State == lifecycle.Done, s.State != lifecycle.Open && action != ActionSkip:
 		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
 	case perHost && !known:
 		return lifecycle.NotFound.Errorf("job %s has no host %q", c.Rollout, host)
-	case perHost && action != ActionUnhold && !s.Hosts.Hosts[i].waits():
+	case action == ActionHold && !s.Hosts.Hosts[i].waits(), action == ActionSkip && !s.Hosts.Hosts[i].canSkip():
 		return lifecycle.Precondition.Errorf("job %s has begun or ended this host already", c.Rollout)
 	}
 	return nil

@@ -30,8 +30,8 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	return lifecycle.Wrap(err, "rollout.Create", "")
 }
 
-// Reopen opens a rollout again that has ended in the state old. Its failed hosts then continue at the
-// step that failed, and older requests to cancel are ignored. A replacement that is not nil gives the
+// Reopen opens a rollout again that has ended in the state old. Its failed hosts then start again (see
+// [Rollout.Replan]), and older requests to cancel are ignored. A replacement that is not nil gives the
 // rollout new hosts, a new policy and a new job; hosts that have begun must stay.
 //
 // admit gets the state that the rollout would have, and can refuse before anything is written. A

@@ -34,6 +34,7 @@ type HostState struct {
 	Since    time.Time // start of the host's deadline; zero means Started
 	Ended    time.Time
 	Attempts int               // number of starts
+	Run      string            // ID of the host's last run, once the host was started
 	Outcome  lifecycle.Outcome // empty until the host has ended
 	State    lifecycle.State   // of its run, when it failed; Refused if the host could not be planned
 	Kind     lifecycle.Kind    // of the error, when it failed
@@ -43,12 +44,26 @@ type HostState struct {
 	Out      *lifecycle.Outage // nil when the host is available
 	Deferred bool              // [Rollout.Admit] does not let the host start now
 
-	rev int64 // the last record of its run when it was started
+	// EarlierRuns are the IDs of the host's runs before Run, oldest first: see [Rollout.Replan].
+	EarlierRuns []string
+
+	rev       int64 // the last record of its run when it was started
+	skips     int   // recorded skips whose requests were not yet read again
+	driverErr error // of [Rollout.CheckDriver]
 }
 
-func (h *HostState) waits() bool    { return h.Outcome == "" && h.Started.IsZero() }
-func (h *HostState) runs() bool     { return h.Outcome == "" && !h.Started.IsZero() }
-func (h *HostState) setAside() bool { return h.Held != "" || h.Out != nil && h.Out.By != "" }
+func (h *HostState) waits() bool   { return h.Outcome == "" && h.Started.IsZero() }
+func (h *HostState) runs() bool    { return h.Outcome == "" && !h.Started.IsZero() }
+func (h *HostState) canSkip() bool { return h.waits() || h.Outcome == lifecycle.OutcomeFailed }
+
+func (h *HostState) setAside() bool {
+	return h.Held != "" || h.driverErr != nil || h.Out != nil && h.Out.By != ""
+}
+
+// isLeftOut reports whether one of [Rollout.Required] was refused or skipped.
+func (h *HostState) isLeftOut() bool {
+	return h.Outcome == lifecycle.OutcomeSkipped && h.State == lifecycle.Refused
+}
 
 // Decision tells what a rollout does next.
 type Decision struct {
@@ -66,7 +81,7 @@ type Decision struct {
 // Block is one reason why no further host is started now.
 type Block struct {
 	// Rule is the rule that blocks: "halted", "paused", "out-unknown", "not-before", "window", "canary", "wave", "soak", "health",
-	// "stagger", "width", "unavailable", "per-group", "serial", "held" or "out".
+	// "stagger", "width", "unavailable", "per-group", "serial", "held", "out" or "driver".
 	Rule   string
 	Have   int       // for "width" and "unavailable": the current number
 	Limit  int       // and the limit
@@ -602,6 +617,8 @@ func (r *rules) blockAside(s *State, d *Decision) {
 		case !h.waits():
 		case h.Held != "":
 			held.add(fmt.Sprintf("%s (held %s)", h.Host, h.Held))
+		case h.driverErr != nil:
+			d.block(Block{Rule: "driver", Detail: h.driverErr.Error()})
 		case h.setAside():
 			out.add(h.Out.String())
 		case r.isBarred(i):

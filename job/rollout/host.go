@@ -3,6 +3,7 @@ package rollout
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,8 +27,9 @@ type hostRun struct {
 	d       *driver // only its constant fields are used
 	name    string
 	id      string
-	rev     int64 // the last record of the run when the rollout started the host
-	isBegun bool  // the run is open, and must end
+	earlier []string // IDs of the host's failed runs
+	rev     int64    // the last record of the run when the rollout started the host
+	isBegun bool     // the run is open, and must end
 	journal *hostJournal
 }
 
@@ -40,9 +42,9 @@ type hostResult struct {
 
 // launch starts or resumes the run of a host.
 func (d *driver) launch(ctx context.Context, i int, resume bool) {
-	name := d.state.Hosts[i].Host
+	host := &d.state.Hosts[i]
 	h := &hostRun{
-		d: d, name: name, id: RunID(d.rollout.ID, name), rev: d.state.Hosts[i].rev,
+		d: d, name: host.Host, id: host.Run, earlier: host.EarlierRuns, rev: host.rev,
 		journal: &hostJournal{Journal: d.Journal, rollout: d.lease},
 	}
 	d.running[i] = h
@@ -116,7 +118,7 @@ func (h *hostRun) begin(ctx context.Context) (again bool, err error) {
 	}
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
-	p, err := h.d.rollout.Plan(planning, h.name)
+	p, err := h.plan(planning)
 	if err != nil {
 		if held := h.heldByAnother(ctx); held != nil { // that run may be why the host cannot be planned
 			return false, held
@@ -132,6 +134,13 @@ func (h *hostRun) begin(ctx context.Context) (again bool, err error) {
 	p.ID = h.id
 	err = lifecycle.Run(ctx, p, h.options()...)
 	return lifecycle.KindOf(err).Temporary(), err
+}
+
+func (h *hostRun) plan(ctx context.Context) (*lifecycle.Plan, error) {
+	if r := h.d.rollout; len(h.earlier) > 0 && r.Replan != nil {
+		return r.Replan(ctx, h.name, slices.Clone(h.earlier))
+	}
+	return h.d.rollout.Plan(ctx, h.name)
 }
 
 // continueRun resumes the host's run, which may have ended, or may not have a plan yet.

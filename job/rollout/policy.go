@@ -14,7 +14,8 @@ type Policy struct {
 	Width int `json:"width,omitempty"`
 	// MaxUnavailable limits the number of unavailable hosts: those that run, and those that [Rollout.Out] names, even if they do
 	// not belong to this rollout. A host that is both counts once. A percentage is of the rollout's hosts. Default: Width, so
-	// that hosts that others took out reduce the number that the rollout runs at once.
+	// that hosts that others took out reduce the number that the rollout runs at once. With the default, a
+	// host that has failed and was then skipped does not count.
 	MaxUnavailable Amount `json:"maxUnavailable,omitzero"`
 	// Canary is the number of hosts, from the first, that must all succeed or be skipped before any other host starts. The
 	// canaries are the first wave. When a canary fails, the rollout halts, whatever the budget.

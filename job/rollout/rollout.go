@@ -53,6 +53,21 @@ type Rollout struct {
 	// Hosts, else the host fails as [lifecycle.Invalid]. Otherwise a host with two names in Hosts could run twice. The plan's ID
 	// is replaced by that of the host's run.
 	Plan func(ctx context.Context, host string) (*lifecycle.Plan, error)
+	// Replan makes a new plan for a host whose run has failed or was canceled, after [Reopen]. earlier
+	// has the IDs of the host's runs, oldest first. The plan gets a new run, so no name in Hosts may
+	// have an underscore: see [lifecycle.JobOfRun]. Default: the old run continues at the step that
+	// failed, as with [lifecycle.Retry].
+	Replan func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error)
+	// Retries reports whether a failed run continues in spite of Replan. Default: no run does.
+	Retries func(failed lifecycle.Status) bool
+	// Required are hosts without which the rollout is not done, such as a final action. When such a
+	// host is refused or skipped, the other hosts go on, and the rollout then ends [lifecycle.Failed].
+	// After [Reopen], the host is tried again.
+	Required []string
+	// CheckDriver returns an error for a host that this process must not work on, such as its own
+	// machine, without I/O. The rollout then does all hosts that need not wait for that host, and
+	// stops open with that error, for another driver. Default: this process may work on all hosts.
+	CheckDriver func(host string) error
 	// Planner makes the steps of a host's interrupted run again. Without Planner, an interrupted run
 	// keeps the rollout open.
 	Planner lifecycle.Planner
@@ -143,6 +158,9 @@ func (r *Rollout) args() (args, error) {
 			return a, lifecycle.Errorf(lifecycle.Invalid, op, "", "Rollout.Hosts has a duplicate or empty name: %q", h)
 		}
 		seen[h] = true
+		if r.Replan != nil && strings.Contains(h, "_") {
+			return a, lifecycle.Invalid.Errorf("the host %q has an underscore, which Rollout.Replan forbids; rename it", h)
+		}
 		if err := lifecycle.CheckRunID(RunID(r.ID, h)); err != nil {
 			return a, err
 		}
@@ -316,6 +334,7 @@ func (d *driver) prepare(a args, s State) (err error) {
 	if d.rollout.Health == nil {
 		s.Healthy = d.rules.waves
 	}
+	d.rollout.markRefusals(&s)
 	d.state, d.running, d.index = s, map[int]*hostRun{}, s.index()
 	d.failures = map[int]error{}
 	return nil
@@ -353,13 +372,18 @@ func (d *driver) drive(ctx context.Context, op string) error {
 // runHosts runs the hosts to their ends, and returns the rollout's final state unless it was stopped.
 func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	for _, i := range d.open {
-		if d.stopped == nil {
+		// A canceled run has only its Finally steps left, which must not wait for another driver.
+		if d.stopped == nil && (d.state.Hosts[i].driverErr == nil || d.state.Canceled != "") {
 			d.launch(ctx, i, true)
 		}
 	}
 	state := lifecycle.Open
 	for state == lifecycle.Open && d.stopped == nil {
 		state = d.turn(ctx)
+	}
+	if why := d.state.leftOut(); why != "" && state == lifecycle.Done && d.stopped == nil {
+		d.halt(ctx, why)
+		state = lifecycle.Failed
 	}
 	if d.stopped != nil {
 		return lifecycle.Open, d.stopped
@@ -389,6 +413,10 @@ func (d *driver) turn(ctx context.Context) lifecycle.State {
 		return lifecycle.Open
 	case next.Done:
 		return next.State
+	}
+	if err := d.rules.checkHandover(&d.state, next); err != nil && len(d.running) == 0 {
+		d.stop(err)
+		return lifecycle.Open
 	}
 	d.tell(next.Why)
 	d.wait(ctx, next.WaitUntil)
@@ -464,8 +492,9 @@ func (d *driver) halt(ctx context.Context, why string) {
 
 func (d *driver) start(ctx context.Context, i int) bool {
 	h := &d.state.Hosts[i]
+	intent := lifecycle.Record{Type: lifecycle.RecordIntent, Run: d.rollout.ID, Step: h.Host}
 	if h.Attempts > 0 {
-		records, err := d.Journal.Records(ctx, RunID(d.rollout.ID, h.Host))
+		records, err := d.Journal.Records(ctx, h.Run)
 		if lifecycle.KindOf(err).Temporary() { // decide again after a poll
 			d.emit(lifecycle.Event{Type: lifecycle.EventWait, Step: h.Host, Detail: err.Error()})
 			return false
@@ -474,9 +503,13 @@ func (d *driver) start(ctx context.Context, i int) bool {
 			d.stop(err)
 			return false
 		}
-		h.rev = int64(len(records))
+		if d.rollout.replans(records) {
+			intent.HostRun = RunID(d.rollout.ID, h.Host, append(slices.Clip(h.EarlierRuns), h.Run)...)
+		} else {
+			intent.HostRev = int64(len(records))
+		}
 	}
-	if !d.append(ctx, lifecycle.Record{Type: lifecycle.RecordIntent, Step: h.Host, HostRev: h.rev}) {
+	if !d.append(ctx, intent) {
 		return false
 	}
 	// Until the intent was durable, a request to hold or cancel could give the host to a rival.
@@ -484,11 +517,18 @@ func (d *driver) start(ctx context.Context, i int) bool {
 	if !h.waits() { // skipped
 		return true
 	}
-	h.Started, d.state.LastStarted = d.Now(), i+1
-	h.Attempts++
+	h.begin(intent, d.Now())
+	d.state.LastStarted = i + 1
 	d.emit(lifecycle.Event{Type: lifecycle.EventStep, Step: h.Host, Index: i + 1})
 	d.launch(ctx, i, h.Attempts > 1)
 	return true
+}
+
+// replans reports whether the host of a run gets a new run.
+func (r *Rollout) replans(records []lifecycle.Record) bool {
+	run := lifecycle.Summarize(records)
+	hasFailed := run.State != lifecycle.Open && run.State != lifecycle.Done
+	return r.Replan != nil && hasFailed && (r.Retries == nil || !r.Retries(run))
 }
 
 // append writes a record of the rollout. If that fails, the rollout stops, and can be resumed.
@@ -511,7 +551,7 @@ func (d *driver) stop(why error) {
 // lookOut asks Out, if a host waits.
 func (d *driver) lookOut(ctx context.Context) {
 	if d.stopped == nil && d.state.anyWaits() {
-		d.rollout.lookOut(ctx, &d.state, d.index)
+		d.rollout.lookOut(ctx, d.rules.Policy, &d.state, d.index)
 	}
 }
 
@@ -519,13 +559,14 @@ func (d *driver) lookOut(ctx context.Context) {
 func (r *Rollout) Blocks(ctx context.Context, s Status, now time.Time) []Block {
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
+	r.markRefusals(&state)
 	if state.anyWaits() {
-		r.lookOut(ctx, &state, state.index())
+		r.lookOut(ctx, s.Policy, &state, state.index())
 	}
 	return Decide(s.Policy, state, now).Why
 }
 
-func (r *Rollout) lookOut(ctx context.Context, s *State, index map[string]int) {
+func (r *Rollout) lookOut(ctx context.Context, p Policy, s *State, index map[string]int) {
 	if r.Out == nil {
 		return
 	}
@@ -543,11 +584,19 @@ func (r *Rollout) lookOut(ctx context.Context, s *State, index map[string]int) {
 	s.OutUnknown = ""
 	out = slices.Clone(out)
 	for i := range out { // a host that an earlier attempt of this rollout took out may be started again
-		if out[i].By == RunID(r.ID, out[i].Host) {
+		if job, ok := lifecycle.JobOfRun(out[i].By, out[i].Host); ok && job == r.ID {
 			out[i].By = ""
 		}
 	}
 	s.setOut(out, index)
+	if p.MaxUnavailable != (Amount{}) {
+		return
+	}
+	for i := range s.Hosts { // else a failed host would keep the only slot, although a person has skipped it
+		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeSkipped && h.Attempts > 0 {
+			h.Out = nil
+		}
+	}
 }
 
 // askHealth calls Health, and reports whether the answer has changed.
@@ -655,6 +704,10 @@ func (d *driver) ended(ctx context.Context, res hostResult) {
 
 // result records the result of a host.
 func (d *driver) result(ctx context.Context, rec lifecycle.Record) {
+	isLeftOut := rec.State == lifecycle.Refused || rec.Outcome == lifecycle.OutcomeSkipped
+	if isLeftOut && slices.Contains(d.rollout.Required, rec.Step) {
+		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.Refused
+	}
 	if err := d.write(ctx, rec); err != nil {
 		d.stop(err)
 		return
@@ -662,6 +715,16 @@ func (d *driver) result(ctx context.Context, rec lifecycle.Record) {
 	i := d.index[rec.Step]
 	d.state.Hosts[i].end(rec, d.Now())
 	d.emit(lifecycle.Event{Type: lifecycle.EventResult, Step: rec.Step, Index: i + 1, Outcome: rec.Outcome, Detail: rec.Message})
+}
+
+// begin applies the intent with which the rollout starts the host.
+func (h *HostState) begin(intent lifecycle.Record, now time.Time) {
+	h.Run = cmp.Or(h.Run, RunID(intent.Run, h.Host))
+	if intent.HostRun != "" && intent.HostRun != h.Run {
+		h.EarlierRuns, h.Run = append(slices.Clip(h.EarlierRuns), h.Run), intent.HostRun
+	}
+	h.Started, h.rev = now, intent.HostRev
+	h.Attempts++
 }
 
 func (h *HostState) end(rec lifecycle.Record, now time.Time) {
@@ -803,6 +866,7 @@ func (d *driver) take(ctx context.Context, req lifecycle.Request) {
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := d.index[host]
 	switch {
+	case s.isRecordedSkip(req, d.index):
 	case !s.takeRequest(req, d.index):
 		if !known || req.Time.After(s.Hosts[i].Started) { // else the request took effect before the host began
 			d.emit(lifecycle.Event{Type: lifecycle.EventWait, Detail: fmt.Sprintf("request %q %s is ignored: the action or host is unknown, or the host has begun",
@@ -814,7 +878,7 @@ func (d *driver) take(ctx context.Context, req lifecycle.Request) {
 		}
 	case action == ActionUnhold:
 		d.isConfirmed = false
-	case action == ActionSkip && s.Hosts[i].waits():
+	case action == ActionSkip && s.Hosts[i].canSkip():
 		d.result(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + byWhom(req)})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -19,6 +20,8 @@ type Job struct {
 	Facts  json.RawMessage   `json:"facts,omitempty"` // read from the cluster at the submission
 	Labels map[string]string `json:"labels,omitempty"`
 	Claims []string          `json:"claims,omitempty"`
+	// IgnoresRuns admits the job although a host that it does not claim has an open run.
+	IgnoresRuns bool `json:"ignoresRuns,omitempty"`
 }
 
 // Status is the recorded state of a rollout. Its Steps are the hosts.
@@ -32,8 +35,13 @@ type Status struct {
 	rev int // number of records
 }
 
-// RunID returns the ID of one host's run in a rollout.
-func RunID(rollout, host string) string { return rollout + "-" + host }
+// RunID returns the ID of a host's run in a rollout: the first, or the one after the earlier runs.
+func RunID(rollout, host string, earlier ...string) string {
+	if len(earlier) == 0 {
+		return rollout + "-" + host
+	}
+	return rollout + "-" + host + "_" + strconv.Itoa(len(earlier)+1)
+}
 
 // Load returns the state of a rollout, from its records and requests. The hosts that are out and the
 // answer of Health are missing, because only the driver knows them. An unknown rollout, and a deleted
@@ -82,8 +90,13 @@ func summarize(records []lifecycle.Record, asked []lifecycle.Request) (Status, e
 	s.Hosts.replay(records)
 	index := s.Hosts.index()
 	for i, req := range asked {
-		if !cancels(req) || i >= oldRequests(records) {
-			s.Hosts.takeRequest(req, index)
+		if cancels(req) && i < oldRequests(records) || s.Hosts.isRecordedSkip(req, index) {
+			continue
+		}
+		s.Hosts.takeRequest(req, index)
+		if at, ok := skippedHost(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next driver records that
+			skip := lifecycle.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + byWhom(req)}
+			s.Hosts.Hosts[at].end(skip, req.Time)
 		}
 	}
 	return s, nil
@@ -157,23 +170,56 @@ func (s *State) replay(records []lifecycle.Record) {
 			s.Halted = rec.Message
 		case !ok:
 		case rec.Type == lifecycle.RecordIntent:
-			s.Hosts[i].Started, s.LastStarted = rec.Time, i+1
-			s.Hosts[i].Attempts++
-			s.Hosts[i].rev = rec.HostRev
+			s.Hosts[i].begin(rec, rec.Time)
+			s.LastStarted = i + 1
 		case rec.Type == lifecycle.RecordResult:
 			s.Hosts[i].end(rec, rec.Time)
+			if rec.Outcome == lifecycle.OutcomeSkipped && rec.Kind == "" { // a refusal has a kind
+				s.Hosts[i].skips++
+			}
 		}
 	}
 }
 
-// retry resets the failed hosts, so that they start again.
+// retry resets the hosts that failed or were left out, so that they start again.
 func (s *State) retry() {
 	s.Halted = ""
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed {
-			*h = HostState{Host: h.Host, Group: h.Group, Attempts: h.Attempts}
+		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed || h.isLeftOut() {
+			*h = HostState{
+				Host: h.Host, Group: h.Group, Attempts: h.Attempts, Run: h.Run, EarlierRuns: h.EarlierRuns, skips: h.skips,
+			}
 		}
 	}
+}
+
+// leftOut tells which required hosts were left out and why, or returns "".
+func (s *State) leftOut() string {
+	var hosts list
+	for i := range s.Hosts {
+		if h := &s.Hosts[i]; h.isLeftOut() {
+			hosts.add(h.Host + " was left out: " + h.Message)
+		}
+	}
+	return hosts.String()
+}
+
+// skippedHost returns the index of the host that a request asks to skip.
+func skippedHost(req lifecycle.Request, index map[string]int) (int, bool) {
+	host, isSkip := strings.CutPrefix(req.Action, ActionSkip+" ")
+	i, known := index[host]
+	return i, isSkip && known
+}
+
+// isRecordedSkip pairs a request with a recorded skip, and reports whether there was one. Such a
+// request must not skip a required host again after a retry.
+func (s *State) isRecordedSkip(req lifecycle.Request, index map[string]int) bool {
+	i, ok := skippedHost(req, index)
+	if !ok || s.Hosts[i].skips == 0 {
+		return false
+	}
+	s.Hosts[i].skips--
+	return true
 }
 
 // oldRequests returns the number of requests before the last retry.
@@ -216,8 +262,8 @@ func (s *State) waits(d Decision, now time.Time) {
 	since(&s.GateSince, d.AskHealth)
 }
 
-// takeRequest applies a request to the state, and reports whether the state changed. Hosts that have begun can be neither held
-// nor skipped.
+// takeRequest applies a request to the state, and reports whether the state changed. Hosts that have begun cannot be held,
+// and can be skipped only after a failure.
 func (s *State) takeRequest(req lifecycle.Request, index map[string]int) bool {
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := index[host]
@@ -233,7 +279,7 @@ func (s *State) takeRequest(req lifecycle.Request, index map[string]int) bool {
 		s.Hosts[i].Held = byWhom(req)
 	case action == ActionUnhold && known:
 		s.Hosts[i].Held = ""
-	case action == ActionSkip && waits:
+	case action == ActionSkip && known && s.Hosts[i].canSkip():
 	case action == ActionSkip && known && s.Hosts[i].Outcome == lifecycle.OutcomeSkipped: // the skip is recorded already
 	default:
 		return false

@@ -22,6 +22,13 @@ func (s *Server) jobs(c *Call) *job.Service {
 // ended, unless the client prefers an answer at once.
 func (s *Server) runOnNode(c *Call, spec ncn.Spec) (string, error) {
 	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
+	hosts, err := s.Site.Hosts(c.Context(), spec.Hosts...)
+	if err == nil { // the job would stay open, and the request would never end
+		err = s.Site.CheckNotLocal(spec.Op, hosts[0].Name)
+	}
+	if err != nil {
+		return "", err
+	}
 	id, err := s.jobs(c).Submit(c.Context(), spec)
 	if err != nil {
 		return "", err
@@ -165,6 +172,10 @@ func (s *Server) controlJob(op ncn.Op) Handler {
 		switch ctx, jobs, action := c.Context(), s.jobs(c), c.PathValue("action"); action {
 		case "retry":
 			err = jobs.Retry(ctx, id)
+		case "continue":
+			err = jobs.Continue(ctx, id)
+		case "skip":
+			err = jobs.Skip(ctx, id, c.Request.URL.Query().Get("host"), "asked over HTTP")
 		case "rerun":
 			if id, err = jobs.Resubmit(ctx, id); err == nil {
 				c.Accepted("/ncn/" + string(op) + "/" + id)
@@ -174,7 +185,8 @@ func (s *Server) controlJob(op ncn.Op) Handler {
 		case "resume":
 			err = jobs.Resume(ctx, id)
 		default:
-			err = lifecycle.NotFound.Errorf("a job has no action %.40q; use retry, rerun, pause or resume", action)
+			err = lifecycle.NotFound.Errorf("a job has no action %.40q; use continue, retry, rerun, pause, resume or skip?host=NAME",
+				action)
 		}
 		return "ok", err
 	})

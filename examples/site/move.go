@@ -1,0 +1,155 @@
+package site
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	_ "embed"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+//go:embed move.sh
+var moveScript string
+
+// MovedSiteFile is the name of the site file in the directory that [Site.Move] makes.
+const MovedSiteFile = "site.yaml"
+
+// Move hands the controller's state over to another node, over SSH: the journal with its jobs, the
+// known hosts, local backups, downloads, credentials and keys. They arrive in the new directory dir,
+// an absolute path, with a site file that names them. Only the SSH user can read that directory.
+//
+// The local files stay, but their journal refuses all work: see [journal.Dir.Move], also for the
+// errors. A move that was interrupted can be repeated.
+func (s *Site) Move(ctx context.Context, node, dir string) error {
+	if !path.IsAbs(dir) || path.Clean(dir) != dir || dir == "/" {
+		return lifecycle.Invalid.Errorf("%q is no absolute path of a new directory; give one such as /var/lib/ncnctl", dir)
+	}
+	hosts, err := s.NCN.Hosts(ctx, node)
+	if err != nil {
+		return err
+	}
+	to := hosts[0]
+	if s.NCN.CheckNotLocal(ncn.OpRebuild, to.Name) != nil {
+		return lifecycle.Invalid.Errorf("this program runs on %s already; name another node", to.Name)
+	}
+	return s.Journal.Move(ctx, to.Name+":"+dir, func(ctx context.Context, began time.Time) error {
+		r, w := io.Pipe()
+		packed := make(chan error, 1)
+		go func() {
+			err := s.File.pack(w, dir+".incoming", began)
+			_ = w.Close() // the script notices an archive without its last member
+			packed <- err
+		}()
+		_, err := to.Exec(ctx, lifecycle.Command{Name: "site.move", Script: moveScript, Args: []string{dir}, Stdin: r})
+		_ = r.Close()
+		if unread := <-packed; unread != nil && !errors.Is(unread, io.ErrClosedPipe) {
+			return lifecycle.Precondition.Errorf("a local file cannot be read: %w", unread)
+		}
+		if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && (exit.Status >= 75 || exit.Status < 0) {
+			return lifecycle.Unknown.Errorf("%w", err) // the script says so, or was killed
+		}
+		return err
+	})
+}
+
+// pack writes the site's local files as a tar archive of the directory dir.
+func (f File) pack(w io.Writer, dir string, began time.Time) error {
+	a := archive{tar: tar.NewWriter(w), dir: strings.TrimPrefix(dir, "/"), time: began}
+	if f.Vault != nil {
+		f.Vault = new(*f.Vault) // its paths are changed
+	}
+	paths := f.localPaths()
+	for _, name := range slices.Sorted(maps.Keys(paths)) {
+		if p := paths[name]; *p != "" {
+			if err := a.addTree(name, *p); err != nil {
+				return err
+			}
+			*p = name
+		}
+	}
+	text, err := yaml.Marshal(f)
+	if err != nil {
+		return err
+	}
+	// The time makes the sums of each move unique.
+	text = fmt.Appendf(nil, "# Moved here at %s.\n%s", began.Format(time.RFC3339Nano), text)
+	if err := a.addText(MovedSiteFile, text); err != nil {
+		return err
+	}
+	return errors.Join(a.addText("SHA256SUMS", bytes.Clone(a.sums)), a.tar.Close())
+}
+
+// archive is a tar archive with the checksums of its files.
+type archive struct {
+	tar  *tar.Writer
+	dir  string
+	time time.Time
+	sums []byte // as sha256sum prints them
+}
+
+// addTree adds a file, or a directory with all that is in it. A missing one is left out.
+func (a *archive) addTree(name, local string) error {
+	if name == "journal/"+journal.MovedFile || name == "journal/index" {
+		return nil
+	}
+	file, err := os.Open(local)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	h := &tar.Header{Name: name, Mode: int64(info.Mode().Perm() & 0o700), ModTime: info.ModTime()}
+	if !info.IsDir() {
+		h.Size = info.Size()
+		return a.addFile(h, file)
+	}
+	h.Typeflag, h.Name = tar.TypeDir, path.Join(a.dir, name)+"/"
+	if err := a.tar.WriteHeader(h); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(local)
+	for _, e := range entries {
+		if err == nil {
+			err = a.addTree(name+"/"+e.Name(), filepath.Join(local, e.Name()))
+		}
+	}
+	return err
+}
+
+func (a *archive) addText(name string, text []byte) error {
+	return a.addFile(&tar.Header{Name: name, Mode: 0o600, ModTime: a.time, Size: int64(len(text))}, bytes.NewReader(text))
+}
+
+func (a *archive) addFile(h *tar.Header, content io.Reader) error {
+	name, sum := h.Name, sha256.New()
+	h.Name = path.Join(a.dir, name)
+	if err := a.tar.WriteHeader(h); err != nil {
+		return err
+	}
+	_, err := io.CopyN(io.MultiWriter(a.tar, sum), content, h.Size)
+	a.sums = fmt.Appendf(a.sums, "%x  %s\n", sum.Sum(nil), name)
+	return err
+}

@@ -1,0 +1,91 @@
+package site_test
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// localShell runs commands with the real sh, tar and sha256sum of this machine.
+type localShell struct {
+	edit       func(archive []byte) []byte
+	loseAnswer bool
+}
+
+func (l localShell) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	archive, _ := io.ReadAll(c.Stdin)
+	if l.edit != nil {
+		archive = l.edit(archive)
+	}
+	cmd := exec.CommandContext(ctx, "sh", "-c", c.Script)
+	cmd.Stdin = io.MultiReader(strings.NewReader(strings.Join(c.Args, "\n")+"\n"), bytes.NewReader(archive))
+	out, err := cmd.CombinedOutput()
+	switch {
+	case err != nil:
+		exit := &lifecycle.ExitError{Status: cmd.ProcessState.ExitCode(), Stderr: string(out)}
+		return lifecycle.Result{}, lifecycle.Internal.Errorf("%w", exit)
+	case l.loseAnswer:
+		return lifecycle.Result{}, lifecycle.Unknown.Errorf("the connection ended")
+	}
+	return lifecycle.Result{}, nil
+}
+
+func TestMoveLeavesOneCopyInUse(t *testing.T) {
+	here, there := t.TempDir(), filepath.Join(t.TempDir(), "new place")
+	write := func(dir, name, text string) {
+		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	write(here, "site.yaml", "{cluster: c, inventory: kubernetes, kubeconfig: k, journal: j, backups: b, ssh: {key: id, knownHosts: kh}}")
+	write(here, "kh", "old keys")
+	write(here, "b/n1/files.tar", "precious")
+	load := func(dir string) *site.Site {
+		s, err := site.Load(filepath.Join(dir, site.MovedSiteFile))
+		require.NoError(t, err)
+		s.NCN.Inventory = fakes.New(fakes.Layout{Masters: 3}).Site().Inventory
+		return s
+	}
+	move := func(from, to string, shell localShell) error {
+		s := load(from)
+		s.NCN.Exec = shell
+		return s.Move(t.Context(), "ncn-m002", to)
+	}
+	for _, edit := range []func([]byte) []byte{
+		func(b []byte) []byte { return b[:1024] },
+		func(b []byte) []byte { return bytes.Replace(b, []byte("precious"), []byte("previous"), 1) },
+	} {
+		require.Error(t, move(here, there, localShell{edit: edit}))
+		require.NoDirExists(t, there)
+		require.NoError(t, load(here).Journal.CheckNotMoved())
+	}
+	require.Error(t, move(here, t.TempDir(), localShell{}), "the directory exists")
+
+	require.ErrorIs(t, move(here, there, localShell{loseAnswer: true}), lifecycle.Unknown)
+	require.ErrorAs(t, load(here).Journal.CheckNotMoved(), new(*journal.MovedError))
+	write(there, "known_hosts", "new keys")
+	require.NoError(t, move(here, there, localShell{}))
+	moved := load(there)
+	require.NoError(t, moved.Journal.CheckNotMoved())
+	for name, want := range map[string]string{moved.File.SSH.KnownHosts: "new keys", moved.File.Backups + "/n1/files.tar": "precious"} {
+		text, err := os.ReadFile(name)
+		require.NoError(t, err)
+		require.Equal(t, want, string(text))
+	}
+
+	third := filepath.Join(t.TempDir(), "third")
+	require.NoError(t, move(there, third, localShell{}))
+	require.NoError(t, move(third, there, localShell{}), "a controller can come back")
+	require.NoError(t, load(there).Journal.CheckNotMoved())
+}

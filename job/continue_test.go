@@ -1,0 +1,105 @@
+package job_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+)
+
+// serviceWith returns a service of the shop whose rollouts are changed by edit.
+func (s *shop) serviceWith(edit func(*rollout.Rollout)) *job.Service {
+	d := s.definition()
+	build := d.Rollout
+	d.Rollout = func(id string, spec flashSpec, facts struct{}) (*rollout.Rollout, error) {
+		r, err := build(id, spec, facts)
+		edit(r)
+		return r, err
+	}
+	return job.New(s.store, job.Define(d))
+}
+
+func TestEachNewPlanHasItsOwnRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newShop("w1"), t.Context()
+		var asked [][]string
+		jobs := s.serviceWith(func(r *rollout.Rollout) {
+			r.Replan = func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error) {
+				asked = append(asked, earlier)
+				return r.Plan(ctx, host)
+			}
+		})
+		again := func() error {
+			require.NoError(t, jobs.Continue(ctx, "j"))
+			return jobs.Drive(ctx, "j")
+		}
+		require.Error(t, jobs.Run(ctx, flash("w1"), job.WithID("j")))
+		s.unplanned = true
+		require.Error(t, again())
+		s.unplanned = false
+		require.Error(t, again())
+		s.repair()
+		require.NoError(t, again())
+		require.Equal(t, [][]string{{"j-w1"}, {"j-w1"}, {"j-w1", "j-w1_2"}}, asked)
+		require.Equal(t, map[string]int{"j-w1": 1, "j-w1_2": 1, "j-w1_3": 1}, s.flashed)
+		all, err := jobs.List(ctx, job.Filter{Host: "w1"})
+		require.NoError(t, err)
+		require.Len(t, all, 1, "no run counts as a single run")
+	})
+}
+
+func TestJobWithoutARequiredHostIsNotDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newShop(), t.Context()
+		jobs := s.serviceWith(func(r *rollout.Rollout) { r.Required = []string{"post"} })
+		id, err := jobs.Submit(ctx, flash("post", "w1"))
+		require.NoError(t, err)
+		require.NoError(t, jobs.Skip(ctx, id, "post", "later"))
+		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(jobs.Drive(ctx, id)))
+		s.requireFlashedOnce(t, 1)
+		require.NoError(t, jobs.Continue(ctx, id))
+		require.NoError(t, jobs.Drive(ctx, id))
+		s.requireFlashedOnce(t, 2)
+	})
+}
+
+func TestFailureIsDescribedWhileFinalStepsRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, tidied := newShop("w1"), make(chan struct{})
+		jobs := s.serviceWith(func(r *rollout.Rollout) {
+			r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
+				p := s.plan(host)
+				p.Finally[0].Do = func(context.Context) error { <-tidied; return nil }
+				return p, nil
+			}
+		})
+		ended := make(chan error)
+		go func() { ended <- jobs.Run(t.Context(), flash("w1"), job.WithID("j")) }()
+		synctest.Wait()
+		status, err := jobs.Describe(t.Context(), "j")
+		close(tidied)
+		require.Error(t, <-ended)
+		require.NoError(t, err)
+		h := status.Hosts[0]
+		require.Equal(t, []string{"running", "boot", "boot: no DHCP"}, []string{string(h.State), h.FailedStep, h.Message})
+	})
+}
+
+func TestServeEndsCanceledSingleRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShop()
+		ctx, die := context.WithTimeout(t.Context(), time.Minute)
+		defer die()
+		require.Equal(t, lifecycle.Open, lifecycle.StateOf(job.RunPlan(ctx, s.plan("w1"), lifecycle.WithJournal(s.store))))
+		p := s.server(t)
+		time.Sleep(time.Hour)
+		require.NoError(t, p.Cancel(t.Context(), "single-run", "a mistake"), "the server has left the run alone")
+		require.Equal(t, lifecycle.CanceledBy, p.wait(t, "single-run").State)
+	})
+}

@@ -1,0 +1,63 @@
+package rollout
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// CheckHandover returns the error of [Rollout.CheckDriver] if a recorded rollout is open, and only
+// another driver can go on with it. CheckHandover does no I/O.
+func (r *Rollout) CheckHandover(s Status, now time.Time) error {
+	if r.CheckDriver == nil || s.State != lifecycle.Open {
+		return nil
+	}
+	state := s.Hosts
+	state.Hosts = slices.Clone(state.Hosts)
+	r.markRefusals(&state)
+	rules, err := newRules(s.Policy, state.Hosts)
+	if err != nil {
+		return nil //nolint:nilerr // any driver reports that
+	}
+	for i := range state.Hosts {
+		state.Hosts[i].Since = now // as in a resumed rollout
+	}
+	return rules.checkHandover(&state, rules.decide(&state, now))
+}
+
+// markRefusals marks the hosts that this process must not work on.
+func (r *Rollout) markRefusals(s *State) {
+	if r.CheckDriver == nil {
+		return
+	}
+	for i := range s.Hosts {
+		s.Hosts[i].driverErr = r.CheckDriver(s.Hosts[i].Host)
+	}
+}
+
+// checkHandover returns the refusal of a host if this process has nothing left to do or to wait for.
+// next is the last decision.
+func (r *rules) checkHandover(s *State, next Decision) (refusal error) {
+	if s.Canceled != "" || next.Done || len(next.Start) > 0 {
+		return nil
+	}
+	var othersWait, blocksOthers bool
+	waitsForCanary := slices.ContainsFunc(next.Why, func(b Block) bool { return b.Rule == "canary" })
+	for i := range s.Hosts {
+		switch h := &s.Hosts[i]; {
+		case h.Outcome != "":
+		case h.driverErr != nil:
+			refusal = h.driverErr
+			blocksOthers = blocksOthers || h.runs() || i < r.Canary && waitsForCanary || h.Out != nil && next.Blocked
+		case h.runs():
+			return nil
+		case !r.isBarred(i):
+			othersWait = true
+		}
+	}
+	if othersWait && !blocksOthers {
+		return nil
+	}
+	return refusal
+}

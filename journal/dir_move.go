@@ -1,0 +1,139 @@
+package journal
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// MovedFile is the file in a journal's directory that marks the journal as moved.
+const MovedFile = "moved"
+
+// MovedError is the cause of each refusal of a journal that was moved. Its Kind is [lifecycle.Precondition].
+type MovedError struct {
+	To   string    `json:"to"`   // as given to [Dir.Move]
+	Time time.Time `json:"time"` // of the first attempt; it identifies the move
+}
+
+// Error names the new place.
+func (e *MovedError) Error() string {
+	return fmt.Sprintf("the journal was moved to %s at %s; work there", e.To, e.Time.Format(time.RFC3339))
+}
+
+// CheckNotMoved returns an error with a [MovedError] if the journal was moved.
+func (j *Dir) CheckNotMoved() error {
+	if err := j.check(); err != nil {
+		return err
+	}
+	name := filepath.Join(j.path, MovedFile)
+	text, err := j.readFile(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return j.ioError("nothing was written", err)
+	}
+	var moved MovedError
+	if err := json.Unmarshal(text, &moved); err != nil {
+		return lifecycle.Internal.Errorf("%s: %w", name, damaged("the JSON is malformed: %v", err))
+	}
+	return lifecycle.Precondition.Errorf("%w", &moved)
+}
+
+// Move hands the journal over to another place, so that at most one copy is in use at any time. Move
+// marks the directory as moved: from then on, Acquire and Signal refuse with a [MovedError]. Move then
+// calls transfer, which must copy the directory without [MovedFile]. It may leave out index/ too.
+//
+// After an error of transfer, the mark is removed again, unless the copy may exist: the error is
+// Unknown, Timeout or Canceled, or an earlier call has set the mark. Call Move again with the same
+// place to finish. transfer then gets the same time, and must not overwrite a complete copy.
+//
+// Errors: Conflict (a program drives a run, or moves the journal), Precondition (the journal was moved
+// to another place), and those of transfer.
+func (j *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
+	return lifecycle.Wrap(j.move(ctx, to, transfer), "journal.Move", "")
+}
+
+func (j *Dir) move(ctx context.Context, to string, transfer func(context.Context, time.Time) error) error {
+	if err := cmp.Or(j.check(), ctx.Err()); err != nil {
+		return err
+	}
+	const lockTarget = "journal_move" // no name of a host has an underscore
+	if err := j.makeDirs(filepath.Join("targets", lockTarget)); err != nil {
+		return err
+	}
+	door, err := j.fs.OpenLocked(j.targetFile(lockTarget, "door"), os.O_RDWR)
+	if errors.Is(err, errFileLocked) {
+		return lifecycle.Conflict.Errorf("another program is moving the journal; wait for its end")
+	}
+	if err != nil {
+		return j.ioError("nothing was moved", err)
+	}
+	defer door.Close()
+
+	name := filepath.Join(j.path, MovedFile)
+	err = j.CheckNotMoved()
+	mark, isRepeated := errors.AsType[*MovedError](err)
+	switch {
+	case err == nil:
+		mark = &MovedError{To: to, Time: time.Now().UTC()}
+		err = j.ioError("nothing was moved", j.replaceFile(name, mark))
+	case isRepeated && mark.To == to:
+		err = nil
+	default:
+		return err
+	}
+	if err == nil {
+		err = j.checkIdle(ctx, lockTarget)
+	}
+	if err == nil {
+		err = transfer(ctx, mark.Time)
+	}
+	switch kind := lifecycle.KindOf(err); {
+	case err == nil:
+		return nil
+	case isRepeated, kind == lifecycle.Unknown, kind == lifecycle.Timeout, kind == lifecycle.Canceled:
+		return lifecycle.Unknown.Errorf("%w; the copy may exist: move the journal to the same place again, "+
+			"or make sure that there is no copy, and remove %s", err, name)
+	}
+	if undo := j.fs.Remove(name); !errors.Is(undo, fs.ErrNotExist) {
+		err = errors.Join(err, j.ioError("the journal stays marked as moved", cmp.Or(undo, j.syncDir(j.path))))
+	}
+	return err
+}
+
+// checkIdle refuses a journal in which a program holds a target, except for the named one.
+func (j *Dir) checkIdle(ctx context.Context, except string) error {
+	targets, err := j.fs.ReadDir(filepath.Join(j.path, "targets"))
+	if err != nil {
+		return j.ioError("nothing was moved", err)
+	}
+	for _, target := range targets {
+		if target == except {
+			continue
+		}
+		if err := j.checkNotDriven(ctx, target); err != nil {
+			return fmt.Errorf("%w; stop that program first", err)
+		}
+	}
+	return nil
+}
+
+func (j *Dir) checkNotDriven(ctx context.Context, target string) error {
+	door, err := j.enter(ctx, target)
+	if err != nil {
+		return err
+	}
+	defer door.Close()
+	last, _ := j.lastDriver(target) // only for the error's text
+	probe := &dirLease{Lease: lifecycle.Lease{Target: target}}
+	return cmp.Or(j.lockTarget(probe, last), probe.close())
+}

@@ -1,0 +1,46 @@
+package journal_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+func TestMovedJournalRefusesWork(t *testing.T) {
+	ctx, dir := t.Context(), t.TempDir()
+	j, other := journal.NewDir(dir), journal.NewDir(dir)
+	var began []time.Time
+	move := func(to string, result error) error {
+		return j.Move(ctx, to, func(_ context.Context, at time.Time) error {
+			_, err := other.Acquire(ctx, "n2", "r2", "other")
+			require.ErrorAs(t, err, new(*journal.MovedError), "no run begins during the transfer")
+			began = append(began, at)
+			return result
+		})
+	}
+	lease, err := other.Acquire(ctx, "n1", "r1", "other")
+	require.NoError(t, err)
+	plan := &lifecycle.PlanRecord{Kind: "test", Target: "n1"}
+	require.NoError(t, other.Append(ctx, lease, lifecycle.Record{Type: lifecycle.RecordPlan, Plan: plan}))
+	require.ErrorAs(t, move("there", nil), new(*lifecycle.LockedError))
+	require.Empty(t, began)
+	require.NoError(t, other.Release(ctx, lease))
+
+	require.ErrorIs(t, move("there", lifecycle.Unavailable.Errorf("no route")), lifecycle.Unavailable)
+	require.NoError(t, other.CheckNotMoved(), "no copy exists")
+
+	require.ErrorIs(t, move("there", lifecycle.Unknown.Errorf("no answer")), lifecycle.Unknown)
+	require.ErrorIs(t, move("there", lifecycle.Unavailable.Errorf("no route")), lifecycle.Unknown)
+	require.ErrorAs(t, move("elsewhere", nil), new(*journal.MovedError), "a copy may exist")
+	require.NoError(t, move("there", nil))
+	require.True(t, began[1].Equal(began[3]))
+
+	_, err = other.Acquire(ctx, "n1", "r1", "other")
+	require.ErrorAs(t, err, new(*journal.MovedError))
+	require.ErrorAs(t, other.Signal(ctx, "r1", lifecycle.Request{Action: lifecycle.ActionCancel}), new(*journal.MovedError))
+}

@@ -1,0 +1,281 @@
+package ncn_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+var threeWorkers = []string{"ncn-w001", "ncn-w002", "ncn-w003"}
+
+func hostStates(t *testing.T, jobs *job.Service, id string) map[string]job.HostState {
+	status, err := jobs.Get(t.Context(), id)
+	require.NoError(t, err)
+	states := map[string]job.HostState{}
+	for _, h := range status.Hosts {
+		states[h.Name] = h.State
+	}
+	return states
+}
+
+func listGenerations(w *fakes.Cluster, hosts ...string) (all []int) {
+	for _, host := range hosts {
+		all = append(all, w.Machine(host).Generation())
+	}
+	return all
+}
+
+// runFailingJob runs the job "job" while one step of one node fails, and then removes the fault.
+func runFailingJob(t *testing.T, w *fakes.Cluster, spec ncn.Spec, node, step string) *job.Service {
+	w.OnCall(func(c fakes.Call) error {
+		if c.Host == node && c.By.Step == step {
+			return lifecycle.Denied.Errorf("refused")
+		}
+		return nil
+	}, nil)
+	jobs := jobsOf(w.Site())
+	require.Equal(t, lifecycle.Failed, lifecycle.StateOf(jobs.Run(t.Context(), spec, job.WithID("job"))))
+	w.OnCall(nil, nil)
+	return jobs
+}
+
+func continueJob(t *testing.T, jobs *job.Service) {
+	t.Helper()
+	require.NoError(t, jobs.Continue(t.Context(), "job"))
+	require.NoError(t, jobs.Drive(t.Context(), "job"))
+}
+
+func TestUpgradeGoesOnAfterItsFailedHostWasRepaired(t *testing.T) {
+	for _, op := range []ncn.Op{ncn.OpUpgrade, ncn.OpRebuild} {
+		inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+			spec := upgradeSpec(threeWorkers...)
+			spec.Op, spec.StorageImage = op, nil
+			jobs := runFailingJob(t, w, spec, "ncn-w001", "power-off")
+			require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, newImages[0]))
+			continueJob(t, jobs)
+			require.Equal(t, []int{2, 2, 2}, listGenerations(w, threeWorkers...), op)
+		})
+	}
+}
+
+// The node runs the right image all the time, which proves no rebuild.
+func TestContinueRebuildsAFailedNodeWithANewPlan(t *testing.T) {
+	for _, step := range []string{"backup", "power-off"} {
+		inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: threeWorkers[:2], Role: ncn.Worker}
+			jobs := runFailingJob(t, w, spec, "ncn-w001", step)
+			continueJob(t, jobs)
+			require.Equal(t, []int{2, 2, 1}, listGenerations(w, threeWorkers...), step)
+			require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)
+
+			status, err := jobs.Get(t.Context(), "job")
+			require.NoError(t, err)
+			require.Equal(t, []string{"job-ncn-w001"}, status.Hosts[0].EarlierRuns)
+			id, host, err := jobs.Locate(t.Context(), status.Hosts[0].Run)
+			require.NoError(t, err)
+			require.Equal(t, []string{"job", "ncn-w001"}, []string{id, host})
+		})
+	}
+}
+
+func TestContinueDoesNotAcceptANodeWithoutItsFiles(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		m := w.Machine("ncn-w001")
+		require.NoError(t, m.Put("/root/.ssh/config", fakes.File{Mode: 0o600, Data: []byte("mine")}))
+		continueJob(t, runFailingJob(t, w, upgradeSpec(m.Name()), m.Name(), "restore"))
+		text, err := m.ReadFile("/root/.ssh/config")
+		require.NoError(t, err)
+		require.Equal(t, "mine", string(text))
+	})
+}
+
+func TestContinueReturnsANodeThatARebootHasLeftOff(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		w.OnCall(func(c fakes.Call) error {
+			if c.Op == fakes.PowerSet && c.Detail == "on" {
+				return lifecycle.Denied.Errorf("refused")
+			}
+			return nil
+		}, nil)
+		jobs := jobsOf(w.Site())
+		require.Error(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers[:2]}, job.WithID("job")))
+		require.False(t, w.Machine("ncn-w001").Up())
+		w.OnCall(nil, nil)
+		continueJob(t, jobs)
+		require.True(t, w.Machine("ncn-w001").Up())
+		require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)
+	})
+}
+
+// The skipped node stays out of service, and does not take the job's only slot.
+func TestFailedHostIsSkipped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Masters: 3, Workers: 4})
+		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: threeWorkers[:2], Role: ncn.Worker}
+		jobs := runFailingJob(t, w, spec, "ncn-w001", "power-off")
+		require.NoError(t, jobs.Skip(t.Context(), "job", "ncn-w001", "its BMC is broken"))
+		require.Equal(t, job.Skipped, hostStates(t, jobs, "job")["ncn-w001"])
+		continueJob(t, jobs)
+		require.Equal(t, []int{1, 2}, listGenerations(w, spec.Hosts...))
+	})
+}
+
+func TestRepeatedUpgradeLeavesUpgradedNodesAlone(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		hosts := []string{"ncn-s001", "ncn-m002", "ncn-w001", "ncn-w002"}
+		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts[:3], newImages...))
+		spec := upgradeSpec(hosts...)
+		forecast, err := w.Site().Preflight(t.Context(), spec)
+		require.NoError(t, err)
+		spec.ExpectedDisks = forecast.ExpectedDisks()
+		require.True(t, forecast.Nodes[0].UpToDate)
+		require.Empty(t, spec.ExpectedDisks["ncn-s001"])
+		require.NoError(t, jobsOf(w.Site()).Run(t.Context(), spec))
+		require.Equal(t, []int{2, 2, 2, 2}, listGenerations(w, hosts...))
+	})
+}
+
+func TestRebuildOfSeveralRolesHasTheOrderOfAnUpgrade(t *testing.T) {
+	w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+	hosts := []string{"ncn-m001", "ncn-w002", "ncn-w001", "ncn-m002", "ncn-s001"}
+	r, err := jobsOf(w.Site()).Preview(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole})
+	require.NoError(t, err)
+	require.Equal(t, []string{"ncn-s001", "ncn-m002", "ncn-w002", "ncn-w001", "ncn-m001"}, r.Hosts)
+}
+
+func TestServiceWithAnotherJournalIsRefused(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		spec, other := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}, journal.NewMemory()
+		_, err := job.New(other, ncn.Kind(w.Site())).Submit(t.Context(), spec)
+		require.ErrorIs(t, err, lifecycle.Invalid)
+
+		id, err := job.New(w.Journal().Controller("wrapper"), ncn.Kind(w.Site())).Submit(t.Context(), spec)
+		require.NoError(t, err)
+		site := w.Site()
+		site.Journal = other
+		require.ErrorIs(t, job.New(w.Journal(), ncn.Kind(site)).Drive(t.Context(), id), lifecycle.Invalid)
+		require.Empty(t, w.Calls())
+	})
+}
+
+func siteOn(w *fakes.Cluster, node string) *ncn.Site {
+	site := w.Site()
+	site.LocalNode = node
+	return site
+}
+
+// interruptAt returns a context that ends, and an option that ends it when a step begins.
+func interruptAt(t *testing.T, step string) (context.Context, lifecycle.Option) {
+	ctx, die := context.WithCancel(t.Context())
+	t.Cleanup(die)
+	return ctx, lifecycle.WithObserver(func(e lifecycle.Event) {
+		if e.Step == step {
+			die()
+		}
+	})
+}
+
+func TestControllerLeavesItsOwnNodeToOthers(t *testing.T) {
+	for name, begun := range map[string]bool{"before the node's run": false, "during the node's run": true} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+				first, own := jobsOf(siteOn(w, "ncn-m002")), jobsOf(siteOn(w, "ncn-m001"))
+				id, err := first.Submit(t.Context(), upgradeSpec("ncn-m001"))
+				require.NoError(t, err)
+				if begun {
+					ctx, dies := interruptAt(t, "drain")
+					require.Equal(t, lifecycle.Open, lifecycle.StateOf(first.With(dies).Drive(ctx, id)))
+				}
+				calls := len(w.Calls())
+				err = own.Drive(t.Context(), id)
+				require.ErrorAs(t, err, new(*ncn.SelfTargetError))
+				require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+				require.Len(t, w.Calls(), calls)
+
+				require.NoError(t, jobsOf(siteOn(w, "ncn-m003")).Drive(t.Context(), id))
+				require.Equal(t, 2, w.Machine("ncn-m001").Generation())
+			})
+		})
+	}
+}
+
+func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
+	reboot := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: rollout.Policy{Canary: 1}}
+	for local, spec := range map[string]ncn.Spec{"ncn-m002": upgradeSpec(nineNodes[:6]...), "ncn-w001": reboot} {
+		synctest.Test(t, func(t *testing.T) {
+			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3})
+			own, boot := jobsOf(siteOn(w, local)), w.Machine(local).BootID()
+			require.ErrorAs(t, own.Run(t.Context(), spec, job.WithID("job")), new(*ncn.SelfTargetError))
+			require.Equal(t, boot, w.Machine(local).BootID())
+			for host, state := range hostStates(t, own, "job") {
+				require.Equal(t, host == local || host == ncn.PostKubernetes, state != job.Done, host)
+			}
+
+			before, err := own.Describe(t.Context(), "job")
+			require.NoError(t, err)
+			require.True(t, before.NeedsHandover)
+			serving, stop := context.WithTimeout(t.Context(), 5*time.Minute)
+			defer stop()
+			require.NoError(t, own.Serve(serving))
+			after, err := own.Get(t.Context(), "job")
+			require.NoError(t, err)
+			require.Equal(t, before.Last, after.Last, "a server writes no records meanwhile")
+
+			require.NoError(t, jobsOf(siteOn(w, "ncn-m003")).Drive(t.Context(), "job"))
+			require.NotEqual(t, boot, w.Machine(local).BootID())
+		})
+	}
+}
+
+func TestRunThatIsResumedOnItsOwnNodeChangesNothingMore(t *testing.T) {
+	for _, step := range []string{"wipe", "power-off"} {
+		inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+			p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
+			require.NoError(t, err)
+			ctx, dies := interruptAt(t, step)
+			require.Equal(t, lifecycle.Open, lifecycle.StateOf(w.Site().Run(ctx, p, dies)))
+			boot := w.Machine("ncn-w001").BootID()
+			require.ErrorAs(t, siteOn(w, "ncn-w001").Resume(t.Context(), p.ID), new(*ncn.SelfTargetError))
+			require.Equal(t, boot, w.Machine("ncn-w001").BootID())
+			require.False(t, armed(t, w, "ncn-w001"))
+		})
+	}
+}
+
+func TestDisarmWorksWhileADeadRunHasTheNode(t *testing.T) {
+	spec := ncn.Spec{Op: ncn.OpDisarm, Hosts: []string{"ncn-w001"}}
+	for _, disarm := range []func(context.Context, *ncn.Site) error{
+		func(ctx context.Context, s *ncn.Site) error { return ncn.Disarm(ctx, s.Host("ncn-w001")) },
+		func(ctx context.Context, s *ncn.Site) error { return jobsOf(s).Run(ctx, spec) },
+	} {
+		inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+			ctx, die := context.WithCancel(t.Context())
+			defer die()
+			var whileDriven atomic.Pointer[error]
+			jobs := jobsOf(w.Site()).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventStep && e.Step == "power-off" {
+					whileDriven.Store(new(disarm(ctx, w.Site())))
+					die()
+				}
+			}))
+			require.Error(t, jobs.Run(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: spec.Hosts, Role: ncn.Worker}))
+			require.ErrorAs(t, *whileDriven.Load(), new(*lifecycle.LockedError))
+			require.True(t, armed(t, w, "ncn-w001"))
+
+			require.NoError(t, disarm(t.Context(), w.Site()))
+			require.False(t, armed(t, w, "ncn-w001"))
+			require.ErrorAs(t, ncn.Backup(t.Context(), w.Site().Host("ncn-w001")), new(*lifecycle.LockedError))
+		})
+	}
+}

@@ -1,0 +1,96 @@
+package ncn
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
+)
+
+// isUpToDate asks the node and the cluster whether the job's work on a node is done, by whomever.
+// earlier has the job's failed runs on the node. The plan of such a node verifies that the node is
+// healthy: an upgraded node is not erased again only because it is not ready for a moment.
+func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (bool, error) {
+	op := b.spec.Op
+	if op != OpUpgrade && (len(earlier) == 0 || !op.isOneOf(OpRebuild, OpReboot)) {
+		return false, nil
+	}
+	node, err := b.site.node(ctx, host)
+	if err != nil {
+		return false, err
+	}
+	now, err := b.site.machine(node).Identify(ctx)
+	if err != nil {
+		return false, nil //nolint:nilerr // the planner deals with a node that does not answer
+	}
+	wanted := b.spec.forNode(node).Image
+	if wanted != nil && boot.ImageOf(now.CmdLine) != boot.ImagePath(wanted.Server("")) {
+		return false, nil
+	}
+	if op != OpUpgrade {
+		// The node had a right image before, so only a new installation or a new boot proves the work.
+		first, err := b.site.factsOf(ctx, earlier[0])
+		was, is := first.Installed, now.Installed
+		if op == OpReboot {
+			was, is = first.Boot, now.Boot
+		}
+		if err != nil || was == "" || was == is {
+			return false, err
+		}
+	}
+	states, err := b.site.NodeStates(ctx, host)
+	if err != nil {
+		return false, err
+	}
+	state := states[0]
+	for _, source := range []string{"node", "bss", "kubernetes", "journal"} {
+		if why := state.Errors[source]; why != "" {
+			return false, lifecycle.Unavailable.Errorf("cannot tell whether the node needs the %s: %s", op, why)
+		}
+	}
+	return len(state.Problems) == 0 && (op == OpReboot || state.Runs != "" && state.Runs == state.Boots), nil
+}
+
+// factsOf returns the facts of a run in Site.Journal, and zero facts if there is no such run.
+func (s *Site) factsOf(ctx context.Context, run string) (f Facts, err error) {
+	if isNil(s.Journal) {
+		return f, nil
+	}
+	records, err := s.Journal.Records(ctx, run)
+	if errors.Is(err, lifecycle.NotFound) {
+		return f, nil
+	}
+	if err == nil && records[0].Plan != nil {
+		err = json.Unmarshal(records[0].Plan.Facts, &f)
+	}
+	return f, err
+}
+
+// upToDateProcedure verifies a node on which the job's work is done. The procedure also applies the
+// parts of the spec that need no new system.
+func (p *planner) upToDateProcedure() procedure {
+	proc := procedure{needs: p.site.gateNeeds(p.facts.Node.Role), reads: []step.Check{p.reader.readDocs}}
+	if p.facts.Follows != "" && p.facts.Node.Role != lifecycle.Storage { // the failed run may not have got so far
+		proc.optional = []string{viaCFS}
+	}
+	if p.spec.Op == OpRebuild {
+		proc.optional = append(proc.optional, viaChecks)
+	}
+	proc.runbook = runbookOf(p.newNode, func(n node) (r runbook) {
+		r.do(noOpStep("up-to-date", p.facts.Node.Name+" needs no further "+string(p.spec.Op)))
+		if len(p.spec.GlobalData) > 0 {
+			r.do(n.params.SetStep())
+		}
+		if n.services.UsesCFS {
+			r.do(n.services.ConfiguredStep())
+		}
+		r.do(n.docs.Steps()...)
+		n.addValidation(&r)
+		r.do(n.outage.IsBackStep())
+		return r
+	})
+	return proc
+}
