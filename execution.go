@@ -46,6 +46,7 @@ func CheckLease(ctx context.Context) error {
 
 // SafePoint returns an error when the run was canceled or asked to stop. A step that may wait for hours before its effect, such
 // as for jobs to end, calls SafePoint now and then, and returns the error. Outside a run SafePoint returns nil.
+// In a Finally step, only a request to cancel counts that was made after the run began to end.
 func SafePoint(ctx context.Context) error {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {

@@ -117,7 +117,7 @@ type driver struct {
 	intents       map[string]bool   // by step: an intent without a result
 	changed       bool              // the target was changed, or may have been
 	ending        error             // after a resume: why the run was ending early
-	oldRequests   int               // requests that are older than the last retry
+	oldRequests   int               // requests that are older than the last retry, or than the Finally steps
 	current       int               // of the step under way, from 1
 	journalSilent atomic.Bool       // CheckLease failed during this step, because the journal did not answer
 	remark        atomic.Value      // the text of the step's last Remark
@@ -401,6 +401,13 @@ func (d *driver) end(ctx context.Context, cause error) (State, error) {
 		return Open, followed(all, err)
 	}
 	if d.changed {
+		if cause != nil && len(d.plan.Finally) > 0 { // only a further request ends the waits of Finally steps
+			asked, err := Signals(ctx, d.Journal, d.plan.ID)
+			if err != nil {
+				return Open, followed(all, err)
+			}
+			d.oldRequests = len(asked)
+		}
 		for i, s := range d.plan.Finally {
 			d.current = len(d.plan.Steps) + i + 1
 			if r, ok := d.results[s.ID]; ok && r.Outcome != OutcomeFailed {

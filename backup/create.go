@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -25,6 +26,8 @@ type Info struct {
 	XName   string // optional
 	Run     string
 	Created time.Time // the zero time means the time in the prefix
+	// Meta is JSON of the caller's own, which the manifest keeps. It must contain no secrets. Default: none.
+	Meta json.RawMessage
 }
 
 // Create makes the backup under prefix from the plain tar that write writes (POSIX.1-2001 pax, ustar or GNU, names relative to
@@ -60,6 +63,9 @@ func create(ctx context.Context, store Store, prefix string, info Info,
 		return Manifest{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
 			"write is nil, or Info does not have the host and run of the prefix %s: correct the call", prefix)
 	}
+	if len(info.Meta) > 0 && !json.Valid(info.Meta) {
+		return Manifest{}, lifecycle.Invalid.Errorf("Info.Meta is not JSON")
+	}
 	if m, found, err := resume(ctx, store, prefix, at, info, o); err != nil || found {
 		return m, err
 	}
@@ -68,7 +74,7 @@ func create(ctx context.Context, store Store, prefix string, info Info,
 	if err != nil {
 		return Manifest{}, err
 	}
-	m.Archive = name
+	m.Archive, m.Meta = name, info.Meta
 	m.Version, m.Host, m.XName, m.Run, m.Created = version(m.Sealed), info.Host, info.XName, info.Run, info.Created.UTC()
 	if info.Created.IsZero() {
 		m.Created = at.time

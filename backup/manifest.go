@@ -47,7 +47,10 @@ type Manifest struct {
 	Sealed        *Sealing  `json:"sealed,omitempty"`  // nil: the archive is not encrypted
 	Absent        []string  `json:"absent,omitempty"`  // requested paths that did not exist
 	Entries       []Entry   `json:"entries,omitempty"` // for a sealed backup, only after it was opened
-	Sum           string    `json:"sum"`               // SHA-256 of the manifest with an empty sum, in hex
+	// Meta is [Info.Meta]. It is not encrypted.
+	Meta json.RawMessage `json:"meta,omitempty"`
+
+	Sum string `json:"sum"` // SHA-256 of the manifest with an empty sum, in hex
 }
 
 // Type is the type of an [Entry].

@@ -13,6 +13,7 @@ type Option func(*options)
 type options struct {
 	limits       Limits
 	allowEmpty   bool
+	allowMissing bool
 	required     []string
 	linksTo      []string
 	setID        []string
@@ -40,6 +41,11 @@ func WithLimits(l Limits) Option {
 // AllowEmpty lets [Create] store an archive without files.
 func AllowEmpty() Option {
 	return func(o *options) { o.allowEmpty = true }
+}
+
+// AllowMissing lets [Create] store whatever exists: it is [AllowEmpty], and overrides every [Require].
+func AllowMissing() Option {
+	return func(o *options) { o.allowEmpty, o.allowMissing = true, true }
 }
 
 // Require makes [Create] fail when write reports one of these paths as absent, or it is a directory without files. A leading slash
@@ -100,6 +106,9 @@ func newOptions(opts []Option) options {
 	var o options
 	for _, opt := range opts {
 		opt(&o)
+	}
+	if o.allowMissing {
+		o.required = nil
 	}
 	if o.limits.Entries == 0 {
 		o.limits.Entries = 1_000_000

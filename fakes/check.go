@@ -152,7 +152,8 @@ func (c *Cluster) checkRecords(s runSeen) {
 		c.breach("I9", "run %s is done, and nobody saw %s go %s", s.Run, s.Target, m.unseen)
 	}
 	before, acted := c.before[s.Run]
-	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.Done && s.Kind == "ncn.rebuild" && acted && m.generation == before {
+	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.Done && s.Kind == "ncn.rebuild" && acted && m.generation == before &&
+		slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "power-on" }) {
 		c.breach("I12", "the rebuild of %s is done, and the node was not installed anew", s.Target)
 	}
 	if len(c.secrets) == 0 {

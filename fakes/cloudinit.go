@@ -1,5 +1,7 @@
 package fakes
 
+import "time"
+
 // The state files of cloud-init (its systemd/cloud-init-generator.tmpl and cloudinit/cmd/status.py).
 const (
 	cloudInitOff     = "/etc/cloud/cloud-init.disabled"
@@ -28,6 +30,7 @@ func (m *Machine) finishCloudInit() {
 		return
 	}
 	m.write(cloudInitOff, "", 0o644)
+	m.files[cloudInitOff].ModTime = m.c.now().Add(-time.Nanosecond) // a fake clock may stand still until the next change
 	m.write("/var/log/cloud-init-output.log", "The system is finally up, after 183.52 seconds\n", 0o640)
 	m.write(cloudInitResult, "{}\n", 0o644)
 	if m.c.layout.PhoneHome {

@@ -3,6 +3,7 @@ package fakes
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -110,7 +111,7 @@ func (e *exitError) Error() string { return "exit status " + strconv.Itoa(e.stat
 // writes reports whether the command of that name changes anything.
 func writes(name string) bool {
 	switch name {
-	case "ncn.inspect", "ncn.disks", "ncn.wipe-look", "ncn.backup", "ncn.sums", "ncn.docs-look", "ncn.validate", "ncn.ceph-look", "ncn.ceph-key",
+	case "ncn.inspect", "ncn.disks", "ncn.wipe-look", "ncn.backup", "ncn.sums", "ncn.changed", "ncn.docs-look", "ncn.validate", "ncn.ceph-look", "ncn.ceph-key",
 		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.offers", "ncn.admin-conf", "ncn.public-keys", scontrolShow, squeueJobs:
 		return false
 	}
@@ -134,6 +135,10 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 		return m.unpack(cmd.Args[0], stdin, stderr)
 	case "ncn.sums":
 		m.sums(cmd.Args[1:], stdout)
+	case "ncn.changed":
+		m.listChanged(cmd.Args[1:], stdout)
+	case "ncn.mark-files":
+		m.write(filesMark, strings.Join(cmd.Args, " ")+"\n", 0o644)
 	case "ncn.docs":
 		return m.docs(cmd.Args, stdin, stdout, stderr)
 	case "ncn.docs-look":
@@ -221,8 +226,21 @@ func (m *Machine) inspect(w io.Writer) {
 	if mark, err := m.readFile(wipedMark); err == nil {
 		fmt.Fprintf(w, "wiped %s", mark)
 	}
+	if mark, err := m.readFile(filesMark); err == nil {
+		fmt.Fprintf(w, "files %s", mark)
+	}
 	if m.runsCeph() {
 		fmt.Fprintln(w, "ceph running")
+	}
+}
+
+// listChanged simulates changed.sh.
+func (m *Machine) listChanged(paths []string, w io.Writer) {
+	since := cmp.Or(m.files[cloudInitOff], m.files["/etc/cray/xname"], &File{})
+	for _, p := range paths {
+		for _, name := range m.findChanged("/"+p, since.ModTime) {
+			fmt.Fprintln(w, name)
+		}
 	}
 }
 
@@ -328,7 +346,7 @@ func (m *Machine) place(step, to, name string, arrived map[string]*File) {
 		from := path.Join(path.Dir(to), name, path.Base(to))
 		for at, f := range arrived {
 			if under(from, at) {
-				m.files[to+at[len(from):]] = f
+				m.files[to+at[len(from):]], m.changed[f] = f, m.c.now()
 			}
 		}
 	case "mode":

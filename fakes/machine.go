@@ -47,9 +47,10 @@ type Machine struct {
 	kubelet    bool   // the kubelet runs, and its node is registered
 	kubelets   int    // counts its ends and beginnings, so that an older timer does nothing
 	files      map[string]*File
-	images     map[string]bool   // of containers
-	packages   map[string]string // installed packages: name -> NEVRA
-	rpmLocks   int               // number of holders of the package database's lock
+	changed    map[*File]time.Time // ctime of the files for which it differs from ModTime
+	images     map[string]bool     // of containers
+	packages   map[string]string   // installed packages: name -> NEVRA
+	rpmLocks   int                 // number of holders of the package database's lock
 	disks      []*Device
 	inactive   []inactiveVolume
 	noTable    []string        // disks of the running system whose partition table was erased
@@ -293,7 +294,7 @@ func (m *Machine) start(cmdline string) {
 	m.cmdline = cmdline
 	m.bootID = uuidOf("boot", m.node.Name, m.generation, m.boots)
 	if m.files == nil {
-		m.files = map[string]*File{}
+		m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
 		m.write("/etc/cray/xname", m.xname+"\n", 0o644)
 		m.write("/etc/hostname", m.node.Name+"\n", 0o644)
 		m.masterFiles()

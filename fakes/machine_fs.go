@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 	"syscall"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -163,6 +165,7 @@ func (m *Machine) Put(name string, f File) error {
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EIO}
 	}
 	m.dir(path.Dir(name), 0o755)
+	m.changed[&f] = m.c.now()
 	m.files[name] = &f
 	return nil
 }
@@ -191,4 +194,19 @@ func (m *Machine) Rename(from, to string) error {
 		m.files[to+name[len(from):]] = f
 	}
 	return nil
+}
+
+// FindChanged returns the files and links at and under dir that were created or changed after a
+// time, as find -cnewer does.
+func (m *Machine) FindChanged(dir string, after time.Time) []string {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.findChanged(dir, after)
+}
+
+func (m *Machine) findChanged(dir string, after time.Time) []string {
+	return slices.DeleteFunc(m.filesUnder(dir), func(name string) bool {
+		f := m.files[name]
+		return f.Mode.IsDir() || !f.ModTime.After(after) && !m.changed[f].After(after)
+	})
 }

@@ -18,7 +18,7 @@ type powerFace struct{ c *Cluster }
 func (c *Cluster) machineOf(b power.BMC) (*Machine, string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, at := range []string{b.Name, b.Host} {
+	for _, at := range []string{b.Host, b.Name} {
 		if m := c.byBMC[at]; m != nil {
 			return m, m.node.Name
 		}

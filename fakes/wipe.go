@@ -14,6 +14,7 @@ import (
 
 const (
 	wipeDir   = "/run/lifecycle/wipe/"
+	filesMark = "/var/lib/lifecycle/files"
 	wipedMark = "/var/lib/lifecycle/wiped"
 )
 
@@ -192,7 +193,7 @@ func (p *wipeProcess) refuse() string {
 	if fmt.Sprintf("%x", sha256.Sum256(m.snapshot())) != strings.Join(p.input["digest"], "\n") {
 		return "the disks are not as they were when they were judged"
 	}
-	if len(p.input["disk"])+len(p.input["group"]) == 0 {
+	if len(p.input["disk"])+len(p.input["group"])+len(p.input["table"]) == 0 {
 		return "no disk is named"
 	}
 	return ""

@@ -67,7 +67,7 @@ func TestSecondRebuildRestoresTheFirstBackup(t *testing.T) {
 			// The node has its files again: the next rebuild makes a backup of its own.
 			p, err := w.Site().Host(c.host).Plan(t.Context(), ncn.OpRebuild, c.role)
 			require.NoError(t, err)
-			require.Contains(t, summaryOf(p, "backup"), "copy ")
+			require.NotContains(t, summaryOf(p, "backup"), "files are in")
 		})
 	}
 }
@@ -81,7 +81,7 @@ func summaryOf(p *lifecycle.Plan, step string) string {
 	return ""
 }
 
-// The summary names the older backup. If it is damaged, the rebuild is refused, until another backup has been restored.
+// The summary names the older backup. If it is gone, the rebuild is refused until the caller chooses.
 func TestRebuildRefusesWhenTheOnlyFilesAreUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 2})
@@ -91,18 +91,13 @@ func TestRebuildRefusesWhenTheOnlyFilesAreUnreadable(t *testing.T) {
 		require.NoError(t, err)
 		p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.Contains(t, summaryOf(p, "backup"), "keep "+first.Prefix)
+		require.Contains(t, summaryOf(p, "backup"), first.Prefix)
 
 		require.NoError(t, backup.Remove(t.Context(), w.Backups(), first.Prefix))
 		err = ncn.Rebuild(t.Context(), host, ncn.Worker)
 		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
-		require.ErrorContains(t, err, "operation restore")
-
-		require.NoError(t, ncn.Backup(t.Context(), host))
-		latest, err := backup.Latest(t.Context(), w.Backups(), "ncn-w001")
-		require.NoError(t, err)
-		require.NoError(t, ncn.Restore(t.Context(), host, ncn.FromBackup(latest.Prefix)))
-		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker))
+		require.ErrorAs(t, err, new(*ncn.BackupChoiceError))
+		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.FromBackup(ncn.CurrentFiles)))
 	})
 }
 
@@ -206,9 +201,9 @@ func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
 	for _, boot := range []time.Duration{33 * time.Minute, 45 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 2, Boot: boot})
-			require.Error(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker))
-			time.Sleep(3 * time.Hour)
-			cordoned(t, w)
+			err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker)
+			require.Equal(t, lifecycle.NeedsHuman, lifecycle.StateOf(err))
+			require.ErrorContains(t, err, out)
 		})
 	}
 	t.Run("removed, and off", func(t *testing.T) {
@@ -260,6 +255,6 @@ func TestRebuildOfANodeThatKeptItsSystemMakesANewBackup(t *testing.T) {
 		time.Sleep(time.Hour)
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.Contains(t, summaryOf(p, "backup"), "copy ")
+		require.NotContains(t, summaryOf(p, "backup"), "files are in")
 	})
 }

@@ -177,7 +177,7 @@ func TestBackupPaths(t *testing.T) {
 		site.BackupOptions = []backup.Option{backup.Require("/nothing")}
 		err = ncn.Backup(t.Context(), host, ncn.Paths("nothing"))
 		require.ErrorContains(t, err, `the required path "nothing" does not exist on the node`)
-		require.NoError(t, ncn.Backup(t.Context(), host), "it is required where it is asked for")
+		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Paths("srv/b")), "it is required where it is asked for")
 	})
 }
 

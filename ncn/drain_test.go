@@ -382,7 +382,7 @@ func TestDrainsDoNotWaitForEachOther(t *testing.T) {
 	})
 }
 
-// PostRebuildKube restores the content projection that PreRebuild has recorded.
+// PostRebuildKube restores the content projection that the backup has recorded.
 func TestPreAndPostRebuild(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		site := w.Site()
@@ -390,6 +390,7 @@ func TestPreAndPostRebuild(t *testing.T) {
 		images := w.Machine("ncn-w002").Images()
 		require.NoError(t, ncn.PreRebuild(t.Context(), host))
 		require.Greater(t, len(w.Machine("ncn-w002").Images()), len(images))
+		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, ncn.Drain(t.Context(), host))
 		w.SetProjector("ncn-w001", "")
 

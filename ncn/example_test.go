@@ -38,10 +38,10 @@ func ExampleRebuild() {
 	// etcd-pods
 	// postgres
 	// configuration
-	// backup
 	// bmc-check
 	// drain
 	// may-go-down
+	// backup
 	// bmc-recheck
 	// wipe
 	// boot-parameters
@@ -61,6 +61,7 @@ func ExampleRebuild() {
 	// key-pods
 	// validate
 	// is-back
+	// finish
 	// error: <nil>
 	// installations: 2
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/docs"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
@@ -34,8 +35,7 @@ type Facts struct {
 	disk.Selection
 	restartState
 
-	Backup string `json:"backup,omitempty"` // prefix in the store, for the new backup or the one to restore
-	LostBy string `json:"lostBy,omitempty"` // the earlier run that erased the node and did not restore its files
+	recoveryState
 
 	Kube        kube.Memory          `json:"kube,omitzero"`        // the node in Kubernetes; zero if it is not there
 	LeftBy      string               `json:"leftBy,omitempty"`     // the ended run whose cordon the node has
@@ -45,8 +45,6 @@ type Facts struct {
 
 	Etcd *Member `json:"etcd,omitempty"` // of a master
 	OSDs *OSDs   `json:"osds,omitempty"` // that are destroyed
-
-	WipedFor string `json:"wipedFor,omitempty"` // the image for which a storage node was wiped, until the node has booted
 
 	Docs *DocsFile `json:"docs,omitempty"` // the package to install
 
@@ -82,12 +80,34 @@ type BootParams struct {
 	Initrd string `json:"initrd"`
 }
 
+// recoveryState tells where the node's files are, and selects the procedure of a rebuild.
+type recoveryState struct {
+	Backup string       `json:"backup,omitempty"` // prefix of the new backup
+	Record files.Record `json:"record,omitzero"`  // in its manifest
+	Newest string       `json:"newest,omitempty"` // prefix of the backup before it
+
+	// Source is what the plan restores: the prefix of a backup, [NoFiles] or [CurrentFiles].
+	Source         string `json:"source,omitempty"`
+	SourceIsChosen bool   `json:"sourceIsChosen,omitempty"` // by the caller
+	LacksFiles     bool   `json:"lacksFiles,omitempty"`     // the node was erased and not restored, or does not answer
+
+	Unreachable bool `json:"unreachable,omitempty"` // the node is rebuilt by its BMC alone
+	Finishes    bool `json:"finishes,omitempty"`    // an earlier run of the job has installed the node
+	HalfBuilt   bool `json:"halfBuilt,omitempty"`   // an earlier rebuild has wiped the node, and is not complete
+
+	RollsBack     bool       `json:"rollsBack,omitempty"`
+	RollbackImage *bss.Image `json:"rollbackImage,omitempty"`
+}
+
 // restartState selects the procedure of a reboot or a power operation.
 type restartState struct {
 	Off   bool `json:"off,omitempty"`
 	Armed bool `json:"armed,omitempty"`
 	NoBMC bool `json:"noBMC,omitempty"` // the node restarts by a command
 	NoBSS bool `json:"noBSS,omitempty"` // the node boots by its own boot order
+
+	// AwaitsInstall tells that the boot installs a wiped storage node, which is never armed.
+	AwaitsInstall bool `json:"awaitsInstall,omitempty"`
 
 	FromDisk     bool   `json:"fromDisk,omitempty"` // the running system names no image
 	Wiped        bool   `json:"wiped,omitempty"`    // the running system has lost its disks
@@ -121,8 +141,7 @@ func (f Facts) nextImage(wanted *bss.Image) string {
 // installs reports whether the node's next boot installs a new system. All other boots that would
 // are refused.
 func (f Facts) installs(op Op) bool {
-	isWipedStorage := f.WipedFor != "" || f.Node.Role == lifecycle.Storage && f.Wiped && f.Previous != nil
-	return op.Erases() || f.Armed || isWipedStorage
+	return op.Erases() || f.Armed || f.AwaitsInstall
 }
 
 // uses reports whether the plan uses an optional transport, which the site had at planning.

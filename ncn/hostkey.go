@@ -3,7 +3,6 @@ package ncn
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
@@ -42,45 +41,29 @@ func (s HostKeySource) Check() error {
 // planHostKey permits a new host key if the plan leads to a new installation. It refuses a plan whose
 // new host key could not be accepted.
 func (r *reader) planHostKey(ctx context.Context) error {
-	if !r.facts.installs(r.spec.Op) {
+	if !r.facts.installs(r.spec.Op) || r.facts.Finishes {
 		return nil
 	}
 	if err := r.site.HostKeys.Check(); err != nil {
 		return err
 	}
-	id, boots := r.inspected, r.facts.Previous != nil
+	id, boots := r.inspected, r.spec.Op != OpWipe
 	if _, keeps := r.site.Exec.(lifecycle.HostKeyKeeper); boots && !keeps && id.HostKey != "" && !id.Certified {
 		return lifecycle.Invalid.Errorf(
 			"Site.Exec could not store the node's new host key; implement lifecycle.HostKeyKeeper")
 	}
 	change := HostKeyChange{Old: boot.Fingerprint(id.HostKey), UUID: id.UUID}
 	if id.Boot == "" {
-		runs, err := r.site.runsOf(ctx, r.facts.Node.Name)
+		last, bmc := r.files.Last, boot.BMC{Power: r.site.Power, Machine: r.machine()}
+		isSameBoard, err := bmc.Identify(ctx, r.site.Inventory, last.UUID)
 		if err != nil {
 			return err
 		}
-		change = recallHostKey(runs)
-		id.Certified = change.Source == boot.HostKeyCA
+		if change.Old, id.Certified = last.HostKey, last.Certified; isSameBoard {
+			change.UUID = last.UUID
+		}
 	}
 	change.Source = string(cmp.Or(r.site.HostKeys, HostKeyFirstBoot))
 	r.facts.HostKey = &change
 	return boot.CheckHostKeySource(ctx, change.Source, r.site.BSS, r.machine(), id)
-}
-
-// recallHostKey returns what the runs of a node, oldest first, last saw of its machine.
-func recallHostKey(runs [][]lifecycle.Record) (last HostKeyChange) {
-	for _, records := range runs {
-		var f Facts
-		if json.Unmarshal(records[0].Plan.Facts, &f) != nil {
-			continue
-		}
-		if f.HostKey != nil {
-			last = *f.HostKey
-			if tried(stepOf(lifecycle.Summarize(records), "power-on")) {
-				last.Old = "" // that run may have replaced the key
-			}
-		}
-		last.UUID = cmp.Or(f.UUID, last.UUID)
-	}
-	return last
 }

@@ -91,7 +91,7 @@ func TestRebuildAfterHalfARestore(t *testing.T) {
 			if c.Name != "ncn.restore" {
 				return nil
 			}
-			require.NoError(t, m.WriteFile(key, fakes.File{Data: []byte("the image's"), Mode: 0o600}))
+			require.NoError(t, m.Remove(key))
 			return lifecycle.Errorf(lifecycle.Denied, "", "", "the restore was killed")
 		})
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Worker, ncn.Paths("/etc/cray")), "the restore was killed")
@@ -175,7 +175,7 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 		onStorageNode(t, "by verbs after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			keepsFile(t, w.Machine(h.Name), monitorKeyring, func() {
 				_, err := cancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
-				require.ErrorContains(t, err, "reboot it")
+				require.ErrorContains(t, err, "rebuild the node")
 				if step == "wipe" {
 					require.ErrorContains(t, ncn.Reboot(t.Context(), h), "operation boot-parameters")
 					require.NoError(t, ncn.SetBootParameters(t.Context(), h, laterImage()))
@@ -212,7 +212,10 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 			require.ErrorIs(t, w.Site().Run(t.Context(), p), lifecycle.Precondition)
 		},
 		"Ceph runs on the old system": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			require.NoError(t, ncn.Restore(t.Context(), h))
+			require.ErrorIs(t, ncn.Restore(t.Context(), h), lifecycle.Precondition)
+			for _, name := range []string{monitorKeyring, "/etc/ceph/ceph.conf"} { // by hand
+				require.NoError(t, w.Machine(h.Name).Put(name, fakes.File{Mode: 0o600}))
+			}
 			w.Machine(h.Name).SetService("ceph.target", true)
 			require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Precondition)
 		},

@@ -133,7 +133,7 @@ func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error)
 		b.members, err = orderUpgrade(ctx, site, spec, nodes)
 		return b, err
 	}
-	if spec.Op == OpRebuild {
+	if spec.Op.Rebuilds() {
 		orderByRole(b.members)
 	}
 	// As a canary, the local node would keep all others waiting.

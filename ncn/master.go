@@ -19,11 +19,8 @@ func (p *planner) masterProcedure() procedure {
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
 			optional: []string{viaChecks},
-			reads: []step.Check{
-				r.checkNotSelf, r.readDocs, r.readIdentity, r.selectDisks, r.readKubeNode, r.recallKubeNode,
-				r.readMember, r.readBootParams, r.planBackup, r.keepOlderBackup, r.planHostKey,
-			},
-			runbook: runbookOf(p.newMaster, master.rebuild),
+			reads:    r.readsToRebuild(r.readKubeNode, r.unlessFinishing(r.readMember)),
+			runbook:  rebuildOf(p, p.newMaster, master.rebuild, master.rebuildUnreachable, master.finishRebuild),
 		}
 	case OpPreRebuild:
 		return procedure{needs: []string{viaExec, viaBSS, viaKube}, runbook: runbookOf(p.newMaster, master.preRebuild)}
@@ -41,16 +38,14 @@ func (p *planner) masterProcedure() procedure {
 		}
 	case OpWipe:
 		return procedure{
-			needs: []string{viaExec, viaPower, viaBSS, viaKube, viaEtcd},
-			reads: []step.Check{
-				r.checkNotSelf, r.readIdentity, r.selectDisks, r.readMember, r.recallLostFiles, r.planHostKey,
-			},
+			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
+			reads:   r.readsToWipe(r.readKubeNode, r.readMember),
 			runbook: runbookOf(p.newMaster, master.wipe),
 		}
 	case OpPostRebuildKube:
 		return procedure{
 			needs:   []string{viaExec, viaKube},
-			reads:   []step.Check{r.recallBeforeRebuild},
+			reads:   []step.Check{r.readStateToReturn},
 			runbook: runbookOf(p.newMaster, master.postRebuildKube),
 		}
 	case OpPostUpgrade:
@@ -87,12 +82,12 @@ func (p *planner) newMaster() master {
 func (m master) rebuild() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
 	isErasable := step.All(m.first.CheckIsOther, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		n.files.Verify, n.drain.CheckCordoned, outage.Recheck)
+		n.files.CheckSaved, n.drain.CheckCordoned, outage.Recheck)
 	mayLeave := step.All(n.returns.CanReinstall, step.EndDryRun, isErasable) // leaving makes the node's data worthless
 	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, m.etcd.CheckLeft, isErasable)
 	mayBoot := step.All(step.EndDryRun, m.first.CheckIsOther)
 	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, mayBoot, n.disks.CheckNoneAdded,
-		n.drain.CheckCordoned, outage.Recheck)
+		n.files.CheckSaved, n.drain.CheckCordoned, outage.Recheck)
 	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
 
 	// Prepare, while the node serves.
@@ -100,13 +95,13 @@ func (m master) rebuild() (r runbook) {
 	r.do(outage.CanSpareStep())
 	r.do(outage.LockStep())
 	r.do(m.first.PromoteStep())
-	r.do(n.files.SaveStep())
 	r.do(m.etcd.SnapshotStep(m.snapshot))
 	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
 
 	// Take the node out, and erase it.
 	r.do(n.drain.Step(n.returns.CanReinstall))
 	r.do(outage.MayGoDownStep())
+	r.do(n.backupBeforeErasing)
 	r.do(n.bmc.CheckStep("bmc-recheck", mayLeave))
 	r.do(m.etcd.LeaveStep(mayLeave))
 	r.do(n.disks.WipeStep(mayErase))
@@ -121,25 +116,74 @@ func (m master) rebuild() (r runbook) {
 	r.do(n.restart.NetworkPowerOnStep(mayBoot))
 	r.do(n.restart.BootScriptStep())
 	r.do(n.restart.WaitSteps()...)
-	r.do(n.params.DisarmStep("disarm"))
+	m.returnToService(&r)
+	m.cleanUp(&r)
+	return r
+}
 
-	// Return the node to service.
-	r.do(outage.MemberStep())
+// rebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
+func (m master) rebuildUnreachable() (r runbook) {
+	n, outage := m.node, m.node.drain.Outage
+	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, m.first.CheckIsOther, n.files.CheckSaved)
+	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
+
+	// Take the node out.
+	r.do(n.identifyByBMCStep())
+	r.do(outage.CanSpareStep())
+	r.do(outage.LockStep())
+	r.do(m.first.PromoteStep())
+	r.do(m.etcd.SnapshotStep(m.snapshot))
+	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
+	r.do(n.drain.Step(n.returns.CanReinstall))
+	r.do(outage.MayGoDownStep())
+	r.do(n.backupBeforeErasing)
+	r.do(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.drain.CheckCordoned, outage.Recheck))
+	r.do(m.etcd.LeaveStep(step.All(mayErase, n.bmc.CheckOff)))
+	r.do(n.kube.RemoveStep())
+
+	// Install the new system.
+	r.do(n.params.SetStep())
+	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
+	r.do(n.armWhileOffStep(mayErase))
+	r.do(m.etcd.JoinStep())
+	r.do(n.restart.NetworkPowerOnStep(step.All(mayErase, n.params.CheckArmed)))
+	r.do(n.restart.BootScriptStep())
+	r.do(n.restart.WaitSteps()...)
+	m.returnToService(&r)
+	m.cleanUp(&r)
+	return r
+}
+
+// finishRebuild is the rest of a rebuild that has installed the node.
+func (m master) finishRebuild() (r runbook) {
+	r.do(m.node.machine.IdentifyStep())
+	m.returnToService(&r)
+	r.do(m.node.kube.UncordonLeftStep())
+	return r
+}
+
+func (m master) returnToService(r *runbook) {
+	n := m.node
+	r.do(n.params.DisarmStep("disarm"))
+	r.do(n.outage.MemberStep())
 	r.do(n.files.RestoreSteps()...)
 	r.do(controlplane.APIServerStep(n.machine))
 	r.do(n.kube.RejoinStep())
 	r.do(controlplane.AudiencesStep(n.machine))
 	r.do(n.docs.Steps()...)
-	n.addValidation(&r)
-	r.do(outage.IsBackStep())
+	n.addValidation(r)
+	r.do(n.outage.IsBackStep())
+	r.do(n.files.FinishStep())
+}
 
+func (m master) cleanUp(r *runbook) {
+	n, outage := m.node, m.node.drain.Outage
 	r.atEnd(n.params.DisarmStep("disarm-at-last"))
 	r.atEnd(n.restart.HostKeyAtEndSteps()...)
 	r.atEnd(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
 	r.atEnd(n.bmc.AtEndStep())
 	r.atEnd(m.etcd.AtEndStep(outage.Cluster, n.disks.MayHaveErased))
 	r.atEnd(outage.UnlockStep())
-	return r
 }
 
 func (m master) preRebuild() (r runbook) {
@@ -171,12 +215,13 @@ func (m master) wipe() (r runbook) {
 	n := m.node
 	isPrepared := step.All(m.etcd.CheckLeft, m.first.CheckIsOther) // the node stays armed: anybody may boot it
 	mayErase := step.All(n.returns.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		n.outage.Recheck)
+		n.outage.Recheck, step.EndDryRun, n.files.CheckSaved)
 	r.checkAtPlanning(isPrepared, n.outage.CouldGoDown, n.returns.CanReinstall)
 
 	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
 	r.do(n.outage.MayGoDownStep())
 	r.do(n.outage.LockStep())
+	r.do(n.backupBeforeErasing)
 	r.do(n.bmc.CheckStep("bmc-check", mayErase))
 	r.do(n.disks.WipeStep(mayErase))
 	r.do(n.params.ArmStep())
@@ -192,6 +237,7 @@ func (m master) postRebuildKube() (r runbook) {
 	r.do(controlplane.AudiencesStep(n.machine))
 	r.do(controlplane.APIServerStep(n.machine))
 	r.do(n.outage.IsBackStep())
+	r.do(n.files.FinishStep())
 	r.do(n.kube.UncordonLeftStep())
 	return r
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
@@ -20,6 +21,7 @@ import (
 // node has the parts that the runbooks of all roles work with. Each part has only its own transports
 // and facts. A part whose transports the procedure does not need must not be used.
 type node struct {
+	state    recoveryState
 	machine  machine.Machine
 	outage   gate.Outage // for a plan without a drain; drain.Outage is for the others
 	kube     kubenode.Node
@@ -33,6 +35,8 @@ type node struct {
 	returns  boot.Return
 	docs     docs.Installer
 	tests    *goss.Validator // nil if the plan runs no tests
+
+	backupBeforeErasing lifecycle.Step
 }
 
 // newNode wires the parts to the site and the facts, without I/O.
@@ -41,6 +45,7 @@ func (p *planner) newNode() node {
 	m, reinstalls, installs := f.machine(s), p.spec.Op == OpRebuild, f.installs(p.spec.Op)
 	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, step.BootTimeout)
 	n := node{
+		state:    f.recoveryState,
 		machine:  m,
 		outage:   gate.NewOutage(s.newGate(p.spec.Drain), f.Node, bootTimeout),
 		kube:     kubenode.Node{API: s.Kube, Machine: m, Memory: f.Kube, LeftBy: f.LeftBy, HasEnded: s.hasEnded},
@@ -51,6 +56,10 @@ func (p *planner) newNode() node {
 		bmc:      boot.BMC{Power: s.Power, Machine: m},
 		docs:     docs.Installer{Machine: m, Path: p.spec.Docs, File: f.Docs, Reinstalls: reinstalls},
 		tests:    p.newValidator(),
+	}
+	n.backupBeforeErasing = n.files.BackupStep(p.checkFilesUnchanged)
+	if f.Finishes {
+		n.kube.Memory.UID = "" // the plan removes no Node
 	}
 	if s.Exec != nil {
 		n.kube.IsBack = func(ctx context.Context) error { return n.outage.Cluster.IsBack(ctx, f.Node) }
@@ -66,7 +75,7 @@ func (p *planner) newNode() node {
 	n.restart = &boot.Restart{
 		Machine: m, BMC: n.bmc, BSS: s.BSS, Settle: s.settleTime(), Timeout: bootTimeout,
 		LastFetch: f.Fetched, Image: f.nextImage(p.spec.Image), HostKey: f.HostKey,
-		Installs: f.Previous != nil && (installs || p.spec.AllowErase),
+		Installs: f.Previous != nil && (installs || p.spec.AllowErase), MustErase: f.Unreachable,
 	}
 	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
 		n.restart.MayCutPower = n.drain.Outage.CanSpare
@@ -76,7 +85,7 @@ func (p *planner) newNode() node {
 	}
 	n.returns = boot.Return{
 		Params: n.params, BMC: n.bmc, Inventory: s.Inventory, Kube: s.Kube,
-		Installs: installs, AllowErase: p.spec.AllowErase && !f.NoBMC,
+		Installs: installs, AllowErase: p.spec.AllowErase && !f.NoBMC, Unreachable: f.Unreachable,
 	}
 	if s.IMS != nil {
 		n.returns.ImageName = s.IMS.ImageName
@@ -88,24 +97,28 @@ func (p *planner) newServices() kubenode.Services {
 	return kubenode.Services{
 		API: p.site.Kube, Machine: p.facts.machine(p.site), Inventory: p.site.Inventory,
 		CFS: p.site.CFS, CPS: p.site.CPS, UsesCFS: p.facts.uses(viaCFS), UsesCPS: p.facts.uses(viaCPS),
-		Images: p.facts.Images, Projections: p.facts.Projections,
+		Images: p.facts.Images, Projections: p.facts.Projections, IsHalfBuilt: p.facts.HalfBuilt,
 	}
 }
 
 func (p *planner) newBackup() files.Backup {
 	s, f := p.site, p.facts
-	return files.Backup{
-		Machine: p.facts.machine(p.site), Store: s.Backups, Options: s.BackupOptionsOf(f.Node),
-		Prefix: f.Backup, Paths: p.spec.Paths, LostBy: f.LostBy, IsNew: p.spec.Op != OpRestore,
+	b := files.Backup{
+		Machine: f.machine(s), Store: s.Backups, Options: s.BackupOptionsOf(f.Node),
+		Prefix: f.Backup, Record: f.Record, Source: f.Source, Installs: f.LacksFiles || p.spec.Op == OpRebuild,
 		Info:  backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned},
 		Prune: func(ctx context.Context) error { return s.removeOldBackups(ctx, f) },
 	}
+	if f.Finishes {
+		b.Prefix = ""
+	}
+	return b
 }
 
 func (p *planner) newParams() boot.Params {
 	f := p.facts
 	params := boot.Params{
-		Machine: p.facts.machine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData, Arms: p.spec.Op == OpRebuild,
+		Machine: p.facts.machine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData, Arms: p.spec.Op == OpRebuild && !f.Finishes,
 		Running: boot.System{Wiped: f.Wiped, LiveDir: f.LiveDir, RunningImage: f.RunningImage},
 	}
 	if !f.NoBSS {

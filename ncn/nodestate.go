@@ -3,12 +3,14 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -34,7 +36,7 @@ type NodeState struct {
 	// Problems are what runs have left undone, in the order of their repairs. While LastRun is open,
 	// continue or cancel that run instead.
 	Problems []Problem `json:"problems,omitempty"`
-	// Errors tells why a source did not answer: "power", "bss", "node", "kubernetes" or "journal".
+	// Errors tells why a source did not answer: "power", "bss", "node", "kubernetes", "backups" or "journal".
 	Errors map[string]string `json:"errors,omitempty"`
 }
 
@@ -43,6 +45,8 @@ type Problem struct {
 	What   string `json:"what"`             // "its files are not restored"
 	Repair Op     `json:"repair"`           // the operation that ends the state
 	Backup string `json:"backup,omitempty"` // prefix of the backup that has the node's files
+	// Unreachable reports that the repair needs [Unreachable].
+	Unreachable bool `json:"unreachable,omitempty"`
 }
 
 // stateTimeout limits each request of NodeStates.
@@ -84,7 +88,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 			o.state.Errors["kubernetes"] = kubeErr.Error()
 		case isOut:
 			o.state.Kubernetes, o.state.CordonedBy = cmp.Or(outage.Why, "out of service"), outage.By
-			o.hasLeftCordon = s.hasEnded(ctx, outage.By)
+			o.hasLeftCordon, o.isMissing = s.hasEnded(ctx, outage.By), outage.Why == notInKubernetes
 		default:
 			o.state.Kubernetes = "ready"
 		}
@@ -106,11 +110,12 @@ type observation struct {
 	id            machine.Identity // zero if the node does not answer
 	resetsOverlay bool
 	hasLeftCordon bool // of a run that has ended
-	runs          [][]lifecycle.Record
+	isMissing     bool // from Kubernetes
+	files         files.State
 }
 
 func (s *Site) observe(ctx context.Context, node lifecycle.Node) observation {
-	o := observation{state: NodeState{
+	o := observation{files: files.State{OnNode: true}, state: NodeState{
 		Node: node.Name, Role: node.Role, XName: node.XName, BMC: node.BMC, Errors: map[string]string{},
 	}}
 	ask := func(source string, applies bool, f func(context.Context) error) {
@@ -139,42 +144,60 @@ func (s *Site) observe(ctx context.Context, node lifecycle.Node) observation {
 		}
 		return err
 	})
-	ask("journal", true, func(ctx context.Context) (err error) {
-		if o.runs, err = s.runsOf(ctx, node.Name); len(o.runs) > 0 {
-			last := lifecycle.Summarize(o.runs[len(o.runs)-1])
-			o.state.LastRun, o.state.LastRunState = last.Run, last.State
+	ask("backups", s.need(viaBackups) == nil, func(ctx context.Context) error {
+		state, err := files.Backup{Machine: s.machine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.ReadState(ctx, o.id)
+		if err == nil {
+			o.files = state
+		}
+		return err
+	})
+	ask("journal", s.need(viaJournal) == nil, func(ctx context.Context) error {
+		heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node.Name})
+		if i := slices.IndexFunc(heads, func(h lifecycle.Head) bool { return !h.ReadOnly && opOfKind(h.Kind) != "" }); i >= 0 {
+			o.state.LastRun, o.state.LastRunState = heads[i].Run, heads[i].State
 		}
 		return err
 	})
 	return o
 }
 
-// problems trusts the node's own answer, and reads from its runs only what the node cannot tell.
 func (o observation) problems() []Problem {
-	had, isStorage := filesHistory(o.runs), o.state.Role == lifecycle.Storage
-	isWiped := o.id.Wiped != "" && o.id.Ceph == ""
-	lacksFiles := had.areLost(o.id)
-	switch {
+	answers, isStorage := o.id.Boot != "", o.state.Role == lifecycle.Storage
+	rebuild := Problem{Repair: OpRebuild, Unreachable: !answers}
+	if !o.files.OnNode {
+		rebuild.Backup = o.files.Source
+	}
+	isHalfBuilt := o.isMissing && len(o.files.Last.Runs) > 0 || slices.Contains(o.files.Last.Runs, o.state.CordonedBy) ||
+		o.state.Armed || o.resetsOverlay
+	switch isWiped := o.id.Wiped != "" && o.id.Ceph == ""; {
 	case isWiped && (isStorage || o.state.Armed):
-		return []Problem{{"its disks are erased, and its next boot installs it", OpReboot, had.backup}}
+		return []Problem{{What: "its disks are erased, and its next boot installs it", Repair: OpReboot, Backup: o.files.Source}}
 	case isWiped:
-		return []Problem{{"its disks are erased, and it is not armed for an installation", OpRebuild, had.backup}}
-	case lacksFiles && o.id.Boot == "":
-		return []Problem{{"its disks may be erased, and it does not answer", OpReboot, had.backup}}
+		rebuild.What = "its disks are erased, and it is not armed for an installation"
+		return []Problem{rebuild}
+	case !answers && isHalfBuilt && o.state.Errors["node"]+string(o.state.Power) != "":
+		rebuild.What = "its disks may be erased, and it does not answer"
+		if o.state.Armed {
+			return []Problem{{What: "it is armed: its next boot erases its disks", Repair: OpDisarm}, rebuild}
+		}
+		return []Problem{rebuild}
 	}
 	var all []Problem
-	add := func(holds bool, p Problem) {
+	add := func(holds bool, what string, repair Op) {
 		if holds {
-			all = append(all, p)
+			all = append(all, Problem{What: what, Repair: repair})
 		}
 	}
-	lacksNode := kubeHistory(o.runs).nodeDeleted
-	add(o.state.Armed, Problem{"it is armed: its next boot erases its disks", OpDisarm, ""})
-	add(lacksFiles, Problem{"it was erased, and its files are not restored", OpRestore, had.backup})
-	add(o.resetsOverlay, Problem{"its next boot empties its file systems", OpPostRebuild, ""})
-	add(isStorage && len(o.runs) > 0 && o.id.Boot != "" && o.id.Ceph == "", Problem{"Ceph does not run on it", OpPostRebuild, ""})
-	add(o.state.Power == power.Off && len(o.runs) > 0, Problem{"it is off", OpPowerOn, ""})
-	add(lacksNode, Problem{"it was removed from Kubernetes, and its return is not finished", OpPostRebuildKube, ""})
-	add(o.hasLeftCordon && !lacksNode, Problem{"a run that has ended left it cordoned", OpUncordon, ""})
+	add(o.state.Armed, "it is armed: its next boot erases its disks", OpDisarm)
+	if answers && !o.files.OnNode {
+		all = append(all, Problem{What: "it was installed, and its files are not restored", Repair: OpRestore, Backup: o.files.Source})
+	}
+	isUnfinished := answers && o.files.IsUnfinished()
+	add(o.resetsOverlay, "its next boot empties its file systems", OpPostRebuild)
+	add(isStorage && answers && o.id.Ceph == "" && len(o.files.Backups) > 0, "Ceph does not run on it", OpPostRebuild)
+	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
+	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
+	add(o.state.Power == power.Off && o.state.LastRun != "", "it is off", OpPowerOn)
+	add(o.hasLeftCordon && !isUnfinished, "a run that has ended left it cordoned", OpUncordon)
 	return all
 }

@@ -11,14 +11,11 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-func repairsOf(t *testing.T, site *ncn.Site, host string) (ops []ncn.Op) {
+func repairsOf(t *testing.T, site *ncn.Site, host string) []ncn.Problem {
 	t.Helper()
 	states, err := site.NodeStates(t.Context(), host)
 	require.NoError(t, err)
-	for _, p := range states[0].Problems {
-		ops = append(ops, p.Repair)
-	}
-	return ops
+	return states[0].Problems
 }
 
 func TestNodeStatesOfAHealthyCluster(t *testing.T) {
@@ -59,7 +56,11 @@ func TestNodeStatesNameTheRepairs(t *testing.T) {
 				require.NotEmpty(t, repairs)
 				for round := 0; len(repairs) > 0; round++ {
 					require.Less(t, round, 5, "%v", repairs)
-					require.NoError(t, verbs[repairs[0]](t.Context(), site.Host(c.host), role), "%v", repairs)
+					opts := []ncn.Option{role}
+					if repairs[0].Unreachable {
+						opts = append(opts, ncn.Unreachable())
+					}
+					require.NoError(t, verbs[repairs[0].Repair](t.Context(), site.Host(c.host), opts...), "%v", repairs)
 					repairs = repairsOf(t, site, c.host)
 				}
 				require.NoError(t, ncn.IsBack(t.Context(), site.Host(c.host)))

@@ -14,6 +14,7 @@ const (
 	OpRebuild           Op = "rebuild"
 	OpReboot            Op = "reboot"
 	OpUpgrade           Op = "upgrade"
+	OpRollback          Op = "rollback"
 	OpMaintain          Op = "maintain"
 	OpBackup            Op = "backup"
 	OpRestore           Op = "restore"
@@ -40,15 +41,17 @@ type opInfo struct {
 }
 
 func opTable() []opInfo {
-	const rebuild = "image globalData paths destroyOSDs drain docs validate bootTimeoutSeconds expectedDisks"
+	const rollback = "paths backup unreachable destroyOSDs drain docs validate bootTimeoutSeconds expectedDisks"
+	const rebuild = rollback + " image globalData"
 	return []opInfo{
 		{OpRebuild, "back up, erase and reinstall nodes, and return them to service", rebuild},
 		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain bootTimeoutSeconds"},
 		{OpUpgrade, "rebuild nodes of all roles with new images, in a safe order", rebuild + " storageImage"},
+		{OpRollback, "rebuild nodes with the images that they ran before", rollback},
 		{OpMaintain, "take nodes out of service, and return them", "drain bootTimeoutSeconds"},
 		{OpBackup, "copy the irreplaceable files of nodes to the backup store", "paths"},
 		{OpRestore, "put the files of a backup back", "backup"},
-		{OpWipe, "erase the disks of drained nodes, so that the next boot installs them", "paths drain expectedDisks"},
+		{OpWipe, "back up and erase drained nodes, so that the next boot installs them", "paths backup drain expectedDisks"},
 		{OpDrain, "cordon nodes, and evict their pods", "drain"},
 		{OpUncordon, "undo the cordon that an ended run has left", ""},
 		{OpDisarm, "set metal.no-wipe=1, so that nodes keep their disks at their next boot", ""},
@@ -87,8 +90,8 @@ func Ops() []Op {
 // Summary describes the operation in one line. An unknown operation has the summary "".
 func (o Op) Summary() string { return o.info().summary }
 
-// Kind returns the kind of the operation's plans and runs, such as "ncn.rebuild". An upgrade has
-// no runs of its own kind: it consists of rebuilds and post-upgrades.
+// Kind returns the kind of the operation's plans and runs, such as "ncn.rebuild". Upgrades and
+// rollbacks have no runs of their own kind: they consist of rebuilds and post-upgrades.
 func (o Op) Kind() string { return kindPrefix + string(o) }
 
 const kindPrefix = "ncn."
@@ -108,7 +111,7 @@ func (o Op) Uses(field string) bool {
 
 // Erases reports whether the operation erases disks, and so requires [Spec.Role]. A reboot erases
 // only an armed node: see [NodeForecast.Armed].
-func (o Op) Erases() bool { return o.isOneOf(OpRebuild, OpUpgrade, OpWipe) }
+func (o Op) Erases() bool { return o.Rebuilds() || o == OpWipe }
 
 // Disrupts reports whether the operation erases disks, overwrites files, evicts pods, removes a
 // member of etcd or cuts power. Interactive programs should ask a person first.
@@ -120,7 +123,10 @@ func (o Op) needsSpareCapacity() bool {
 }
 
 // returnsNode reports whether the operation takes a node out of service, and returns it.
-func (o Op) returnsNode() bool { return o.isOneOf(OpRebuild, OpUpgrade) || o.restartsInPlace() }
+func (o Op) returnsNode() bool { return o.Rebuilds() || o.restartsInPlace() }
+
+// Rebuilds reports whether the operation reinstalls nodes, and returns them to service.
+func (o Op) Rebuilds() bool { return o.isOneOf(OpRebuild, OpUpgrade, OpRollback) }
 
 func (o Op) restartsInPlace() bool { return o.isOneOf(OpReboot, OpMaintain) }
 

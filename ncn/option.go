@@ -93,12 +93,19 @@ func Paths(paths ...string) Option {
 // orchestrator has to cover the node (ceph orch apply osd --all-available-devices).
 func DestroyOSDs() Option { return optionFunc(func(o *options) { o.spec.DestroyOSDs = true }) }
 
-// FromBackup names the backup to restore by its prefix in the store. Default: the latest that has
-// the node's files; see [Restore].
+// Unreachable permits [Rebuild], [Rollback] and [Upgrade] to erase a node that does not answer, or
+// whose host key is unknown. The node gets the files of its last backup, and loses later changes. Its
+// disks cannot be listed, so the armed boot of a master or worker erases all disks except USB disks.
+// A node that does answer is backed up as usual.
+func Unreachable() Option { return optionFunc(func(o *options) { o.spec.Unreachable = true }) }
+
+// FromBackup names the files that a node gets: the prefix of a backup in the store, [CurrentFiles] or
+// [NoFiles]. Default: the node's newest files; see [Restore].
 func FromBackup(prefix string) Option { return optionFunc(func(o *options) { o.spec.Backup = prefix }) }
 
 // AllowErase permits [Reboot] to boot an armed master or worker that shows no recorded wipe, and so
-// to erase it. A node that crashed or was turned off after its wipe cannot show the record.
+// to erase it. A node that crashed or was turned off after its wipe cannot show the record. The
+// option also permits the first boot of a wiped storage node that is off.
 func AllowErase() Option { return optionFunc(func(o *options) { o.spec.AllowErase = true }) }
 
 // Force makes [PowerOff] and [PowerCycle] cut the power at once, without asking Kubernetes, etcd or

@@ -77,6 +77,7 @@ func (p *planner) findNode(ctx context.Context, name string) error {
 // setNode narrows the spec to one node.
 func (p *planner) setNode(node lifecycle.Node) error {
 	err := p.spec.checkNode(node)
+	p.facts.RollsBack = p.spec.Op == OpRollback
 	p.facts.Node, p.facts.InUpgrade, p.spec = node, p.spec.Op == OpUpgrade, p.spec.forNode(node)
 	if p.spec.Op.restarts() {
 		p.facts.NoBMC, p.facts.NoBSS = p.site.Power == nil || node.BMC == "", p.site.BSS == nil
@@ -159,7 +160,7 @@ func (s *Site) replanner(o options) lifecycle.Planner {
 		if err := cmp.Or(s.need(), o.onlyHooks()); err != nil {
 			return nil, err
 		}
-		if op := opOfKind(kind); op == "" || op == OpUpgrade {
+		if op := opOfKind(kind); op == "" || op == OpUpgrade || op == OpRollback {
 			return nil, lifecycle.NotFound.Errorf(
 				"there is no plan of the kind %q here; resume with the program that began it", kind)
 		}
@@ -185,6 +186,7 @@ func allStepIDs() []string {
 		for _, role := range allRoles() {
 			for _, facts := range []Facts{{}, {OSDs: &OSDs{}, restartState: restartState{NoBMC: true}}} {
 				facts.Node, facts.InUpgrade = lifecycle.Node{Name: m001, Role: role}, true
+				facts.Source = "any"
 				facts.Docs, facts.Etcd, facts.HostKey = &DocsFile{}, &Member{}, &HostKeyChange{}
 				facts.Optional = []string{viaCFS, viaCPS, viaChecks}
 				if role == lifecycle.Storage {

@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -49,7 +50,9 @@ type NodeForecast struct {
 	UpToDate bool `json:"upToDate,omitempty"`
 	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
-	// Backup is the prefix of the existing backup that the plan restores, if any.
+	// Unreachable reports that the node does not answer, so that its disks are erased unseen.
+	Unreachable bool `json:"unreachable,omitempty"`
+	// Backup is what the plan restores, unless that is a new backup: see [FromBackup].
 	Backup string `json:"backup,omitempty"`
 
 	// Err tells why the node would be refused. Refused is its cause, as text.
@@ -115,15 +118,15 @@ func (b batch) forecast(ctx context.Context, m member) NodeForecast {
 	})
 	f := NodeForecast{
 		Node: m.Host, Role: m.Role, XName: facts.Node.XName, Runs: facts.RunningImage, Armed: facts.Armed,
-		Boots:  facts.nextImage(b.spec.forNode(facts.Node).Image),
+		Boots:  facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.forNode(facts.Node).Image)),
 		Erases: facts.WipeTargets, ErasesAtBoot: facts.erasedAtBoot(), Keeps: facts.Kept,
 		UpToDate: facts.UpToDate, Drains: p != nil && slices.Contains(stepIDs(p.Steps), "drain"),
 	}
 	if facts.OSDs != nil {
 		f.Keeps, f.OSDs = nil, facts.OSDs.All
 	}
-	if b.spec.Op == OpRestore || facts.LostBy != "" && b.spec.Op.Erases() {
-		f.Backup = facts.Backup
+	if f.Unreachable = facts.Unreachable; facts.Source != facts.Backup {
+		f.Backup = facts.Source
 	}
 	if err != nil {
 		f.Err, f.Refused = refused(err, "ncn.Preflight", m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")

@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -78,13 +79,13 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 	case op == OpBackup:
 		return procedure{
 			needs:   []string{viaExec, viaBackups},
-			reads:   []step.Check{r.readIdentity, r.planBackup},
+			reads:   []step.Check{r.readIdentity, r.readFiles, r.readClusterState, r.planBackup},
 			runbook: runbookOf(p.newNode, node.backUp),
 		}
 	case op == OpRestore:
 		return procedure{
 			needs:   []string{viaExec, viaBackups},
-			reads:   []step.Check{r.readIdentity, r.selectBackup},
+			reads:   []step.Check{r.readIdentity, r.readFiles, r.planRestore},
 			runbook: runbookOf(p.newNode, node.restore),
 		}
 	case op == OpSetBootParameters:
@@ -111,6 +112,45 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 		return procedure{needs: []string{viaKube}, runbook: runbookOf(p.newNode, node.uncordon)}
 	}
 	return procedure{}
+}
+
+// readsToRebuild returns the reads of a rebuild, with those of the node's role in the middle.
+func (r *reader) readsToRebuild(ofRole ...step.Check) []step.Check {
+	return slices.Concat([]step.Check{
+		r.checkNotSelf, r.readDocs, r.readNodeToRebuild, r.selectRollbackImage, r.readBootParams, r.checkFinishes,
+		r.unlessFinishing(r.selectDisks),
+	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
+}
+
+// readsToWipe is readsToRebuild for a wipe.
+func (r *reader) readsToWipe(ofRole ...step.Check) []step.Check {
+	return slices.Concat([]step.Check{r.checkNotSelf, r.readIdentity, r.selectDisks, r.readFiles, r.readBootParams},
+		ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
+}
+
+// rebuildOf selects the runbook of a rebuild by the state of the node.
+func rebuildOf[T any](p *planner, parts func() T, answers, unreachable, finish func(T) runbook) func() runbook {
+	return func() runbook {
+		switch {
+		case p.facts.Unreachable:
+			return unreachable(parts())
+		case p.facts.Finishes:
+			return finish(parts())
+		}
+		return answers(parts())
+	}
+}
+
+// identifyByBMCStep is the first step for a node that does not answer.
+func (n node) identifyByBMCStep() lifecycle.Step {
+	return n.bmc.IdentifyStep(n.returns.Inventory, n.state.Record.UUID)
+}
+
+// armWhileOffStep arms a node whose disks no wipe has checked, after the checks in before.
+func (n node) armWhileOffStep(before ...step.Check) lifecycle.Step {
+	arm := n.params.ArmStep()
+	arm.Before = step.All(step.EndDryRun, step.All(before...), n.bmc.CheckOff)
+	return arm
 }
 
 func (n node) backUp() (r runbook) {

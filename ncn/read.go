@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
@@ -15,13 +14,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/docs"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// reader reads the facts of a plan, or refuses the plan, and changes nothing on the cluster. Methods
-// named recall read Site.Journal.
+// reader reads the facts of a plan, or refuses the plan, and changes nothing on the cluster.
 type reader struct {
 	site  *Site
 	spec  *Spec
@@ -29,7 +28,9 @@ type reader struct {
 	inJob bool // the plan is for a job, which leaves the local node to another driver
 
 	inspected machine.Identity // the node's answer; zero without one
-	files     backupHistory    // set by recallLostFiles
+	files     files.State      // set by readFiles
+
+	hasReadKube, isKubeLost, hasReadCPS bool
 }
 
 func (r *reader) machine() machine.Machine { return r.facts.machine(r.site) }
@@ -103,6 +104,9 @@ func (r *reader) selectDisks(ctx context.Context) error {
 		return lifecycle.Precondition.Errorf(
 			"only a node with an xname and a DMI UUID can be erased; add its xname to the inventory")
 	}
+	if r.facts.Unreachable {
+		return nil
+	}
 	devices, _, err := disk.List(ctx, r.machine())
 	if err != nil {
 		return err
@@ -123,9 +127,12 @@ func (r *reader) readOSDs(ctx context.Context) (err error) {
 }
 
 func (r *reader) readMember(ctx context.Context) (err error) {
-	cluster := controlplane.Etcd{Cluster: r.site.Etcd, BSS: r.site.BSS, Inventory: r.site.Inventory, Machine: r.machine()}
-	r.facts.Etcd, err = cluster.ReadMember(ctx)
+	r.facts.Etcd, err = r.etcd().ReadMember(ctx)
 	return err
+}
+
+func (r *reader) etcd() controlplane.Etcd {
+	return controlplane.Etcd{Cluster: r.site.Etcd, BSS: r.site.BSS, Inventory: r.site.Inventory, Machine: r.machine()}
 }
 
 // readKubeNode reads the node's state in Kubernetes. The node may be missing, if an earlier rebuild
@@ -134,6 +141,7 @@ func (r *reader) readKubeNode(ctx context.Context) (err error) {
 	f := r.facts
 	if f.Kube, err = kube.Remember(ctx, r.site.Kube, f.Node.Name, kube.WithOwner(f.Plan)); err != nil {
 		if errors.Is(err, lifecycle.NotFound) {
+			r.addLostKubeState()
 			return nil
 		}
 		return err
@@ -144,50 +152,31 @@ func (r *reader) readKubeNode(ctx context.Context) (err error) {
 	}
 	// A reboot keeps the cordon of a drain, and that of a half rebuilt node.
 	by := kube.CordonedBy(n)
-	if ended := r.site.endedKind(ctx, by); ended != "" && (!r.spec.Op.restartsInPlace() || opOfKind(ended).restartsInPlace()) {
+	ended := r.site.endedKind(ctx, by)
+	isLeft := ended != "" || by != "" && slices.Contains(r.files.Last.Runs, by) // this journal may lack the run
+	if isLeft && (!r.spec.Op.restartsInPlace() || opOfKind(ended).restartsInPlace()) {
 		f.Kube.Cordoned, f.Kube.CordonedBy, f.LeftBy = false, "", by
 	}
+	r.addLostKubeState()
 	return nil
-}
-
-// recallKubeNode adds the node's earlier state, if a rebuild removed the node and did not bring it back.
-func (r *reader) recallKubeNode(ctx context.Context) error {
-	runs, err := r.site.runsOf(ctx, r.facts.Node.Name)
-	before := kubeHistory(runs)
-	if before.nodeDeleted {
-		r.facts.Kube = withBefore(r.facts.Kube, before.kube)
-	}
-	r.facts.Projections.Had = before.had
-	return err
-}
-
-// recallBeforeRebuild finds the node's state before its last rebuild.
-func (r *reader) recallBeforeRebuild(ctx context.Context) error {
-	runs, err := r.site.runsOf(ctx, r.facts.Node.Name)
-	if err != nil {
-		return err
-	}
-	before := kubeHistory(runs)
-	r.facts.Kube, r.facts.Projections = before.kube, services.Projections{Node: r.facts.Node.Name, Had: before.had}
-	n, err := r.site.Kube.Node(ctx, r.facts.Node.Name)
-	if errors.Is(err, lifecycle.NotFound) {
-		return nil
-	}
-	if err == nil && n.UID == r.facts.Kube.UID {
-		r.facts.Kube.UID = "" // the Node was not removed, and need not register again
-	}
-	return err
 }
 
 // readServices reads which images and projections the other workers must take over.
 func (r *reader) readServices(ctx context.Context) (err error) {
-	f := r.facts
-	if f.Images, err = services.NexusImages(ctx, r.site.Kube); err != nil || !r.facts.uses(viaCPS) {
+	if r.facts.Images, err = services.NexusImages(ctx, r.site.Kube); err != nil {
 		return err
 	}
-	had := f.Projections.Had
+	return r.readProjections(ctx)
+}
+
+func (r *reader) readProjections(ctx context.Context) (err error) {
+	f := r.facts
+	if r.site.CPS == nil || f.Node.Role != lifecycle.Worker {
+		return nil
+	}
 	f.Projections, err = services.RememberProjections(ctx, r.site.CPS, f.Node.Name)
-	f.Projections.Had = f.Projections.Had || had
+	isLost := r.isKubeLost || r.files.IsUnfinished() || r.inspected.Wiped != ""
+	f.Projections.Had, r.hasReadCPS = f.Projections.Had || isLost && r.files.Last.Projects, err == nil
 	return err
 }
 
@@ -222,94 +211,36 @@ func (r *reader) checkMayBootArmed(ctx context.Context) error {
 	return nil
 }
 
-// recallWipe finds out whether a storage node waits for its first boot after a wipe, and refuses an
-// image that does not fit that wipe.
-func (r *reader) recallWipe(ctx context.Context) error {
-	if r.facts.Node.Role != lifecycle.Storage {
+// checkImageFitsWipe refuses an image that a wiped storage node could not install.
+func (r *reader) checkImageFitsWipe(ctx context.Context) error {
+	f := r.facts
+	if f.Node.Role != lifecycle.Storage || r.site.Exec == nil {
 		return nil
 	}
-	runs, err := r.site.runsOf(ctx, r.facts.Node.Name)
-	wipedFor := wipeHistory(runs)
-	if err != nil || wipedFor == "" {
-		return err
+	id, silent := r.inspected, error(nil)
+	if r.spec.Op == OpSetBootParameters {
+		id, silent = r.machine().Inspect(ctx)
 	}
-	if r.site.Exec != nil {
-		if id, err := r.machine().Inspect(ctx); err == nil && id.Wiped == "" {
-			return nil // somebody has booted the node by hand
-		}
+	if r.spec.Op == OpReboot {
+		f.AwaitsInstall = f.Wiped || f.Off && r.spec.AllowErase
 	}
-	r.facts.WipedFor = wipedFor
-	next := r.facts.nextImage(r.spec.Image)
+	if silent != nil || id.Wiped == "" {
+		return ctx.Err()
+	}
+	if r.spec.Op == OpReboot && id.Ceph != "" {
+		return lifecycle.Precondition.Errorf("Ceph runs on a system that was wiped, and may not survive a boot; rebuild the node")
+	}
+	devices, _, err := disk.List(ctx, r.machine())
+	next := f.nextImage(r.spec.Image)
 	switch old := strings.HasPrefix(next, boot.OldImages); {
-	case !old && strings.HasPrefix(wipedFor, boot.OldImages):
-		return lifecycle.Precondition.Errorf(
-			"the wipe has erased the partition tables for %s, and %s may not boot without "+
-				"them; finish with an image in ncn-images, then upgrade with a rebuild", wipedFor, next)
-	case old && r.spec.Op == OpReboot && strings.HasPrefix(wipedFor, boot.NewImages):
+	case err != nil:
+		return err
+	case !old && disk.LacksTables(devices):
+		return lifecycle.Precondition.Errorf("the wipe has erased the partition tables, and %s may not boot without "+
+			"them; finish with an image in ncn-images, then upgrade with a rebuild", next)
+	case old && r.spec.Op == OpReboot && !disk.LacksTables(devices):
 		return lifecycle.Precondition.Errorf("the node was wiped for an image in boot-images, and %s would not be "+
-			"installed; set %s (operation boot-parameters)", next, wipedFor)
+			"installed; set such an image (operation boot-parameters), or rebuild the node", next)
 	}
 	return nil
-}
-
-// planBackup names the new backup.
-func (r *reader) planBackup(ctx context.Context) error {
-	r.facts.Backup = backup.Prefix(r.facts.Node.Name, r.facts.Planned, r.facts.Plan)
-	return r.recallLostFiles(ctx)
-}
-
-// recallLostFiles finds out whether an earlier run erased the node and did not restore its files.
-func (r *reader) recallLostFiles(ctx context.Context) error {
-	runs, err := r.site.runsOf(ctx, r.facts.Node.Name)
-	if r.files = filesHistory(runs); r.files.areLost(r.inspected) {
-		r.facts.LostBy = r.files.lostBy
-	}
-	return err
-}
-
-// keepOlderPaths is for a backup that becomes the latest, and so must not have less than the one before.
-func (r *reader) keepOlderPaths(context.Context) error {
-	r.spec.Paths = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.spec.Paths, r.files.paths))))
-	return nil
-}
-
-// keepOlderBackup makes no new backup of a node that has lost its files: it would lack them.
-func (r *reader) keepOlderBackup(ctx context.Context) error {
-	if r.facts.LostBy == "" {
-		return nil
-	}
-	r.facts.Backup = r.files.backup
-	if _, err := backup.Verify(ctx, r.site.Backups, r.facts.Backup, r.site.BackupOptionsOf(r.facts.Node)...); err != nil {
-		return lifecycle.KindOf(err).Errorf("run %s erased the node and did not restore its files, and their backup "+
-			"cannot be read: restore another backup first (operation restore): %w", r.facts.LostBy, err)
-	}
-	return nil
-}
-
-// selectBackup selects the backup to restore: the named one, which must belong to the node, or the latest that has its files.
-func (r *reader) selectBackup(ctx context.Context) error {
-	name := r.facts.Node.Name
-	all, err := backup.List(ctx, r.site.Backups, name)
-	if err != nil {
-		return err
-	}
-	if r.spec.Backup == "" {
-		latest, err := backup.Latest(ctx, r.site.Backups, name)
-		if err != nil {
-			return err
-		}
-		runs, err := r.site.runsOf(ctx, name)
-		had := filesHistory(runs)
-		tomorrow := r.facts.Planned.AddDate(0, 0, 1) // a later time is that of a wrong clock
-		if i := slices.IndexFunc(all, func(b backup.Summary) bool { return !had.blank[b.Prefix] && b.Time.Before(tomorrow) }); i >= 0 {
-			latest = all[i]
-		}
-		r.facts.Backup = latest.Prefix
-		return err
-	}
-	r.facts.Backup = r.spec.Backup
-	if !slices.ContainsFunc(all, func(b backup.Summary) bool { return b.Prefix == r.facts.Backup }) {
-		err = lifecycle.NotFound.Errorf("%.200s is not a complete backup of %s: name another one", r.facts.Backup, name)
-	}
-	return err
 }

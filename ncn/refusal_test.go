@@ -2,7 +2,6 @@ package ncn_test
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -255,8 +254,8 @@ func TestBackupThatDoesNotReadBack(t *testing.T) {
 		err := rebuild(t.Context(), w, w.Site(), nil)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
-		touched := slices.ContainsFunc(w.Calls(), func(c fakes.Call) bool { return c.Op != fakes.StorePut && c.Op != fakes.StoreDelete })
-		require.False(t, touched, "the node or its boot parameters were changed: %v", w.Calls())
+		requireNotErased(t, w, "ncn-w001")
+		require.False(t, isCordoned(w, "ncn-w001"))
 	})
 }
 

@@ -29,7 +29,7 @@ func (p *planner) restartProcedure() procedure {
 		proc.reads = append(proc.reads, r.readKubeNode)
 	}
 	if op == OpReboot && !f.NoBMC && !f.NoBSS {
-		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.recallWipe, r.planHostKey)
+		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.checkImageFitsWipe, r.planBackupBeforeBoot, r.planHostKey)
 	}
 	switch {
 	case op == OpMaintain:
@@ -68,8 +68,8 @@ func (p *planner) newRestarter() restarter {
 	f := p.facts
 	s := restarter{node: p.newNode(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
 	if s.role == lifecycle.Storage {
-		s.storage, s.runsWipedSystem = p.newStorage(), f.WipedFor != "" && f.Boot != ""
-		s.mayResetOverlays = f.WipedFor != "" || f.Previous != nil && boot.HasOverlayReset(f.Previous.Params)
+		s.storage, s.runsWipedSystem = p.newStorage(), f.AwaitsInstall && f.Boot != ""
+		s.mayResetOverlays = f.AwaitsInstall || f.Previous != nil && boot.HasOverlayReset(f.Previous.Params)
 	}
 	installs := f.installs(p.spec.Op)
 	s.followsFailure = f.Follows != "" && !installs
@@ -159,6 +159,10 @@ func (s restarter) rebootOutOfService() (r runbook) {
 
 	if s.runsWipedSystem { // a canceled rebuild has taken the reset back
 		r.do(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
+	}
+	if n.state.Backup != "" {
+		r.do(n.backupBeforeErasing)
+		mayTurnOff = step.All(mayTurnOff, step.EndDryRun, n.files.CheckSaved)
 	}
 	r.do(n.bmc.NetworkBootStep(canReturn))
 	r.do(s.powerOffStep(canReturn, mayTurnOff))

@@ -30,7 +30,7 @@ func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 		require.Equal(t, 2, backUp())
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
 		require.Equal(t, before, readFile(t, w, "/root/.ssh/id_rsa"))
-		require.Equal(t, 2, backUp(), "the new one, and the last one before the installation")
+		require.Equal(t, 1, backUp())
 	})
 }
 

@@ -41,10 +41,9 @@ type Site struct {
 	BackupOptions []backup.Option
 
 	// Retain selects the backups of a node that stay after a step has made and verified a new one: see
-	// [backup.Retain]. The new backup always stays, and so does the last one before the node was installed.
-	// Nothing is removed while an erased node lacks its
-	// files, nor without a Journal, which knows such nodes. A failed removal fails the step. Snapshots
-	// of etcd are never removed. Default: all backups stay.
+	// [backup.Retain]. The new backup always stays. Nothing is removed unless the new backup has the
+	// node's files: not while a node was installed and never restored. A failed removal fails the step.
+	// Snapshots of etcd are never removed. Default: all backups stay.
 	Retain *backup.Keep
 
 	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyFirstBoot]. A resumed
@@ -240,6 +239,8 @@ func (s *Site) Out(ctx context.Context) ([]lifecycle.Outage, error) {
 	return out, lifecycle.Wrap(err, op, "")
 }
 
+const notInKubernetes = "not in Kubernetes"
+
 func (s *Site) out(ctx context.Context) ([]lifecycle.Outage, error) {
 	all, err := s.Inventory.Nodes(ctx)
 	if err != nil {
@@ -255,7 +256,7 @@ func (s *Site) out(ctx context.Context) ([]lifecycle.Outage, error) {
 	}
 	for _, n := range all {
 		if n.Role != lifecycle.Storage && !inKube[n.Name] {
-			out = append(out, lifecycle.Outage{Host: n.Name, Why: "not in Kubernetes"})
+			out = append(out, lifecycle.Outage{Host: n.Name, Why: notInKubernetes})
 		}
 	}
 	return out, nil
@@ -270,7 +271,7 @@ func (s *Site) OutFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
 		if ended != "" && s.hasUnknownOutcome(ctx, o.By) { // its action may still be running
 			continue
 		}
-		if ended.restartsInPlace() && op.returnsNode() || ended == OpRebuild && op.isOneOf(OpRebuild, OpUpgrade) {
+		if ended.restartsInPlace() && op.returnsNode() || ended == OpRebuild && op.Rebuilds() {
 			out[i].By, out[i].Why = "", fmt.Sprintf("%s by run %s, which has ended", o.Why, o.By)
 		}
 	}

@@ -37,8 +37,11 @@ type Spec struct {
 	Paths []string `json:"paths,omitempty"`
 	// DestroyOSDs permits the rebuild of a storage node to destroy its OSDs.
 	DestroyOSDs bool `json:"destroyOSDs,omitempty"`
-	// Backup is the prefix of the backup to restore. Default: the latest that has the node's files.
+	// Backup names the files that the node gets: the prefix of a backup, [CurrentFiles] or [NoFiles].
+	// Default: the node's newest files.
 	Backup string `json:"backup,omitempty"`
+	// Unreachable permits the rebuild of nodes that do not answer, from their last backups.
+	Unreachable bool `json:"unreachable,omitempty"`
 	// AllowErase permits the reboot of an armed node that shows no recorded wipe.
 	AllowErase bool `json:"allowErase,omitempty"`
 	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph.
@@ -154,9 +157,6 @@ func (s Spec) checkNode(node lifecycle.Node) error {
 			node.Role, s.Role)
 	case s.DestroyOSDs && node.Role != lifecycle.Storage:
 		return lifecycle.Invalid.Errorf("only the rebuild of a storage node destroys OSDs; leave destroyOSDs out")
-	case s.Op == OpWipe && len(s.Paths) > 0 && node.Role != lifecycle.Storage:
-		return lifecycle.Invalid.Errorf(
-			"only the wipe of a storage node makes a backup; back the paths up first (operation backup)")
 	}
 	return nil
 }
@@ -171,7 +171,10 @@ func (s Spec) forNode(node lifecycle.Node) Spec {
 		if node.Role == lifecycle.Storage {
 			s.Image = s.StorageImage
 		}
-		s.Op, s.StorageImage = OpRebuild, nil
+		s.StorageImage = nil
+	}
+	if s.Op.Rebuilds() {
+		s.Op = OpRebuild
 	}
 	return s
 }
@@ -179,6 +182,9 @@ func (s Spec) forNode(node lifecycle.Node) Spec {
 // checkExpectedDisks refuses a plan that would erase other disks than the confirmed ones.
 func (s Spec) checkExpectedDisks(f Facts) error {
 	expected := slices.Sorted(slices.Values(s.ExpectedDisks[f.Node.Name]))
+	if f.Follows != "" && (len(expected) == 0 || f.Unreachable || f.Finishes) {
+		return nil // the job has erased the node already, and one of its plans could not list the disks
+	}
 	if erased := diskIDs(f.WipeTargets, f.erasedAtBoot()); len(s.ExpectedDisks) > 0 && !slices.Equal(erased, expected) {
 		return lifecycle.Precondition.Errorf("the plan would erase the disks %v, but %v were confirmed; look at a new plan",
 			erased, expected)

@@ -40,14 +40,15 @@ func TestPlanNeverExecutes(t *testing.T) {
 
 // Each field of a spec is refused, unless the operation is listed for it. A listed field reaches the run.
 func TestOptionsAreAppliedOrRefused(t *testing.T) {
-	const rebuilds = "rebuild upgrade "
+	const rebuilds = "rebuild upgrade rollback "
 	fields := map[string]struct{ value, ops string }{
-		"image":              {`{"path":"ncn-images/k8s","version":"0.1.110"}`, rebuilds + "boot-parameters"},
+		"image":              {`{"path":"ncn-images/k8s","version":"0.1.110"}`, "rebuild upgrade boot-parameters"},
 		"storageImage":       {`{"path":"ncn-images/ceph","version":"0.1.113"}`, "upgrade"},
-		"globalData":         {`{"mtu":1376}`, rebuilds + "boot-parameters"},
+		"globalData":         {`{"mtu":1376}`, "rebuild upgrade boot-parameters"},
 		"paths":              {`["opt/site"]`, rebuilds + "backup wipe"},
 		"destroyOSDs":        {`true`, rebuilds},
-		"backup":             {`"a/prefix"`, "restore"},
+		"backup":             {`"current"`, rebuilds + "wipe restore"},
+		"unreachable":        {`true`, rebuilds},
 		"allowErase":         {`true`, "reboot"},
 		"force":              {`"fire"`, "power-off power-cycle"},
 		"drain":              {`{"seconds":60}`, rebuilds + "reboot maintain wipe drain power-off power-cycle"},
@@ -81,7 +82,6 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		for name, err := range map[string]error{
 			"StorageImage in Rebuild": ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, newImages[1]),
 			"Image in Reboot":         ncn.Reboot(ctx, worker, newImages[0]),
-			"Paths in Wipe":           ncn.Wipe(ctx, worker, ncn.Worker, ncn.Paths("opt/site")),
 			"Reporting in Reboot":     ncn.Reboot(ctx, worker, ncn.Reporting(func(*ncn.Report) {})),
 			"RunWith in Host.Plan":    second(worker.Plan(ctx, ncn.OpReboot, run)),
 			"RunWith in Site.Plan":    second(site.Plan(ctx, reboot, run)),

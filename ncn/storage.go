@@ -18,25 +18,19 @@ func (p *planner) storageProcedure() procedure {
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaChecks},
-			reads: []step.Check{
-				r.checkNotSelf, r.readDocs, r.readIdentity, r.selectDisks, r.readOSDs, r.readBootParams,
-				r.recallWipe, r.planBackup, r.keepOlderBackup, r.planHostKey,
-			},
-			runbook: runbookOf(p.newStorage, storage.rebuild),
+			reads:    r.readsToRebuild(r.unlessFinishing(r.readOSDs), r.checkImageFitsWipe),
+			runbook:  rebuildOf(p, p.newStorage, storage.rebuild, storage.rebuildUnreachable, storage.finishRebuild),
 		}
 	case OpWipe:
 		return procedure{
-			needs: []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
-			reads: []step.Check{
-				r.checkNotSelf, r.readIdentity, r.selectDisks, r.readBootParams,
-				r.recallWipe, r.planBackup, r.keepOlderPaths, r.keepOlderBackup, r.planHostKey,
-			},
+			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
+			reads:   r.readsToWipe(r.checkImageFitsWipe),
 			runbook: runbookOf(p.newStorage, storage.wipe),
 		}
 	case OpSetBootParameters:
 		proc := p.commonProcedure(lifecycle.Storage)
 		if p.spec.Image != nil {
-			proc.reads = []step.Check{r.recallWipe}
+			proc.reads = []step.Check{r.checkImageFitsWipe}
 		}
 		return proc
 	case OpPostRebuild:
@@ -62,11 +56,12 @@ type storage struct {
 
 func (p *planner) newStorage() storage {
 	f, n := p.facts, p.newNode()
-	n.disks.ErasesTables = strings.HasPrefix(n.restart.Image, boot.OldImages)
+	n.disks.ErasesTables = strings.HasPrefix(n.restart.Image, boot.OldImages) && !f.Unreachable
 	return storage{
 		node: n,
 		ceph: ceph.Host{
 			Client: p.site.ceph(), Machine: n.machine, Destroyed: f.OSDs, Reinstalls: p.spec.Op == OpRebuild,
+			LacksFiles: f.LacksFiles,
 		},
 		firstBoot: ceph.FirstBoot{
 			BSS: p.site.BSS, Node: f.Node, GlobalData: p.spec.GlobalData, DestroysOSDs: f.OSDs != nil,
@@ -86,7 +81,7 @@ func (s storage) mayInstall(ctx context.Context) error {
 func (s storage) isErasable(ctx context.Context) error {
 	n := s.node
 	return step.All(step.EndDryRun, s.ceph.CheckStopped, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		n.files.Verify, n.outage.Recheck)(ctx)
+		n.files.CheckSaved, n.outage.Recheck)(ctx)
 }
 
 func (s storage) cephReadyStep() lifecycle.Step {
@@ -105,9 +100,29 @@ func (s storage) resetOverlaySteps(before ...step.Check) []lifecycle.Step {
 	return []lifecycle.Step{s.node.params.ResetOverlayStep(s.liveDir, before...)}
 }
 
+// wipeStep only makes the checks if an earlier wipe has left nothing to erase.
+func (s storage) wipeStep(before step.Check) lifecycle.Step {
+	if w := s.node.disks; s.node.state.LacksFiles && len(w.Selection.Groups) == 0 && !w.ErasesTables {
+		wipe := noOpStep("wipe", "an earlier wipe has removed the volumes of "+w.Machine.Node.Name)
+		wipe.Before = before
+		return wipe
+	}
+	return s.node.disks.WipeStep(before)
+}
+
+func (s storage) osds() ceph.Destroyer {
+	return ceph.Destroyer{Host: s.ceph, Wiper: s.node.disks, IsOff: s.node.bmc.IsOff}
+}
+
+func (s storage) armStep() lifecycle.Step {
+	arm := s.node.armWhileOffStep(s.osds().CheckEmpty, s.node.files.Verify)
+	arm.Summary = "set metal.no-wipe=0: " + s.node.machine.Node.Name + " destroys " + s.ceph.Destroyed.String() + " at its next boot"
+	return arm
+}
+
 func (s storage) rebuild() (r runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	osds := ceph.Destroyer{Host: s.ceph, Wiper: n.disks, IsOff: n.bmc.IsOff}
+	osds := s.osds()
 	r.checkAtPlanning(n.outage.CouldGoDown, n.returns.CanReinstall)
 
 	// Prepare, and take the node out of Ceph.
@@ -122,26 +137,22 @@ func (s storage) rebuild() (r runbook) {
 		r.do(osds.DrainStep())
 	}
 	r.do(s.ceph.StopSteps(n.outage.Recheck)...)
-	r.do(n.files.SaveStep())
+	r.do(n.backupBeforeErasing)
 
 	if destroysOSDs {
 		// The armed boot erases all disks. The node is armed only while it is off.
 		powerOff := n.restart.CutPowerStep(n.returns.CanReinstall, s.mayInstall,
 			osds.CheckUnchanged, osds.CheckEmpty, s.isErasable)
 		powerOff.Done = osds.IsTurnedOff
-		arm := n.params.ArmStep()
-		arm.Summary = "set metal.no-wipe=0: " + n.machine.Node.Name + " destroys " +
-			s.ceph.Destroyed.String() + " at its next boot"
-		arm.Before = step.All(osds.CheckEmpty, osds.CheckOff)
 		r.do(n.params.SetStep())
 		r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
 		r.do(powerOff)
-		r.do(arm)
+		r.do(s.armStep())
 	} else {
 		// Only the node's own installation is erased. The node is never armed.
 		mayErase := step.All(n.returns.CanReinstall, s.mayInstall, s.isErasable)
 		r.do(n.bmc.CheckStep("bmc-recheck", mayErase))
-		r.do(n.disks.WipeStep(mayErase))
+		r.do(s.wipeStep(mayErase))
 		r.do(n.params.SetStep())
 		r.do(s.resetOverlaySteps()...)
 		r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
@@ -152,36 +163,94 @@ func (s storage) rebuild() (r runbook) {
 	r.do(n.restart.NetworkPowerOnStep(s.mayInstall))
 	r.do(n.restart.BootScriptStep())
 	r.do(n.restart.WaitSteps()...)
+	s.returnToCeph(&r)
+	s.cleanUp(&r)
+	return r
+}
+
+// rebuildUnreachable resets the overlay of the system, and leaves the OSDs alone. Only a plan that
+// destroys them arms the node, and so can install images of CSM 1.5 and later on blank disks.
+func (s storage) rebuildUnreachable() (r runbook) {
+	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
+	mayErase := step.All(n.returns.CanReinstall, s.mayInstall, step.EndDryRun, n.files.CheckSaved)
+	r.checkAtPlanning(n.outage.CouldGoDown, n.returns.CanReinstall)
+
+	// Take the node out of Ceph.
+	r.do(n.identifyByBMCStep())
+	if s.firstBoot.CorrectsBSS {
+		r.do(s.firstBoot.KeepOSDsStep())
+	}
+	r.do(s.cephReadyStep())
+	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
+	r.do(n.outage.LockStep())
+	if destroysOSDs {
+		r.do(s.osds().DrainStep())
+	}
+	r.do(s.ceph.NoOutStep())
+	r.do(n.backupBeforeErasing)
+	r.do(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.outage.Recheck))
+
+	// Install the new system.
+	r.do(n.params.SetStep())
+	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
+	if destroysOSDs {
+		r.do(s.armStep())
+	} else {
+		r.do(s.resetOverlaySteps(mayErase, n.bmc.CheckOff)...)
+	}
+	r.do(n.restart.NetworkPowerOnStep(mayErase))
+	r.do(n.restart.BootScriptStep())
+	waits := n.restart.WaitSteps()
+	if !destroysOSDs {
+		waits[0].Help += " If its system disks are new, rebuild it with destroyOSDs: only an armed boot partitions them."
+	}
+	r.do(waits...)
+	s.returnToCeph(&r)
+	s.cleanUp(&r)
+	return r
+}
+
+// finishRebuild is the rest of a rebuild that has installed the node.
+func (s storage) finishRebuild() (r runbook) {
+	r.do(s.node.machine.IdentifyStep())
+	s.returnToCeph(&r)
+	return r
+}
+
+func (s storage) returnToCeph(r *runbook) {
+	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	if destroysOSDs {
 		r.do(n.params.DisarmStep("disarm"))
-		r.do(n.params.KeepOverlayStep("overlay-keep"))
-		r.do(osds.PurgeStep())
-		r.do(n.files.RestoreSteps()...)
-		r.do(osds.ForgetStep())
-	} else {
-		r.do(n.params.KeepOverlayStep("overlay-keep"))
-		r.do(n.files.RestoreSteps()...)
 	}
-
-	// Return the node to Ceph.
+	r.do(n.params.KeepOverlayStep("overlay-keep"))
+	if isPurged := n.state.Finishes && !n.state.LacksFiles; destroysOSDs && !isPurged {
+		r.do(s.osds().PurgeStep())
+	}
+	r.do(n.files.RestoreSteps()...)
+	if destroysOSDs {
+		r.do(s.osds().ForgetStep())
+	}
 	r.do(s.ceph.ReturnSteps()...)
 	r.do(s.ceph.ServiceSteps()...)
 	r.do(n.docs.Steps()...)
-	n.addValidation(&r)
+	n.addValidation(r)
 	r.do(n.outage.IsBackStep())
+	r.do(n.files.FinishStep())
+}
 
+func (s storage) cleanUp(r *runbook) {
+	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	if destroysOSDs {
 		r.atEnd(n.params.DisarmStep("disarm-at-last"))
 	}
 	r.atEnd(n.params.KeepOverlayStep("overlay-keep-at-last"))
 	r.atEnd(n.restart.HostKeyAtEndSteps()...)
 	if destroysOSDs {
-		r.atEnd(osds.AtEndStep())
+		r.atEnd(s.osds().AtEndStep())
 	}
 	r.atEnd(s.ceph.AtEndStep())
 	r.atEnd(n.bmc.AtEndStep())
 	r.atEnd(n.outage.UnlockStep())
-	return r
 }
 
 func (s storage) wipe() (r runbook) {
@@ -193,8 +262,8 @@ func (s storage) wipe() (r runbook) {
 	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
 	r.do(n.outage.LockStep())
 	r.do(s.ceph.StopSteps(n.outage.Recheck)...)
-	r.do(n.files.SaveStep())
-	r.do(n.disks.WipeStep(step.All(n.returns.CanReinstall, s.mayInstall, s.isErasable)))
+	r.do(n.backupBeforeErasing)
+	r.do(s.wipeStep(step.All(n.returns.CanReinstall, s.mayInstall, s.isErasable)))
 	r.do(s.resetOverlaySteps()...)
 
 	r.atEnd(s.ceph.AfterWipeStep())
@@ -208,6 +277,7 @@ func (s storage) postRebuild() runbook {
 	r.do(s.ceph.ReturnSteps()...)
 	r.do(s.ceph.ServiceSteps()...)
 	r.do(s.node.outage.IsBackStep())
+	r.do(s.node.files.FinishStep())
 	return r
 }
 

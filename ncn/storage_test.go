@@ -398,11 +398,11 @@ func TestImageMustFitTheWipe(t *testing.T) {
 			return bss.SetImage(e, lifecycle.Storage, later)
 		}))
 		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "partition tables")
+		require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Storage), "partition tables")
 		turnOff(t, w, "ncn-s001")
-		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "partition tables")
 
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
-		require.NoError(t, ncn.Reboot(t.Context(), h))
+		require.NoError(t, ncn.Reboot(t.Context(), h, ncn.AllowErase()))
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)))
 	})
 	synctest.Test(t, func(t *testing.T) {

@@ -14,8 +14,11 @@ import (
 //
 // A master is removed from etcd right before its disks are erased, and added again right before it is turned on.
 //
-// If an earlier run in Site.Journal erased the node and did not restore its files, Rebuild makes no new backup. It keeps and restores
-// the one from before the erasing, and refuses if that backup is unreadable: then call [Restore] with another one first.
+// Rebuild begins at any state of the node, with any journal: the node and its backups tell where its
+// files are. A node that answers is always backed up right before the erasing. If the node was
+// installed and never restored, it gets the files of the backup from before that installation. If
+// that is in doubt, Rebuild refuses with a [BackupChoiceError]; see [FromBackup]. A node that does not
+// answer is refused with an [UnreachableError]; see [Unreachable].
 //
 // A storage node gets a new system and keeps its OSDs (see [Wipe]), unless [DestroyOSDs] is given.
 //
@@ -24,6 +27,15 @@ import (
 // The option [Role] is required.
 func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 	return h.run(ctx, "ncn.Rebuild", OpRebuild, opts)
+}
+
+// Rollback is [Rebuild] with the image that the node ran before a rebuild last changed its image. The
+// node's backups name that image. If the new system never came up, add [Unreachable]. A second
+// Rollback does not return to the new image: it is refused once the node runs the earlier one.
+//
+// The option [Role] is required. Errors: Precondition (no earlier image is known), and those of Rebuild.
+func Rollback(ctx context.Context, h Host, opts ...Option) error {
+	return h.run(ctx, "ncn.Rollback", OpRollback, opts)
 }
 
 // Reboot restarts a node. A node in service is taken out and returned as by [Maintain]: the cluster
@@ -47,6 +59,8 @@ func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 //
 // A node that is set to boot another image is refused, unless this boot installs the image: otherwise the new kernel would start with the
 // old system. Call [Rebuild] instead.
+//
+// An armed node that answers is backed up first, if the site has Backups.
 //
 // The first reboot of a storage node after a [Wipe] installs the new system. Any other node with
 // rd.live.overlay.reset is refused, because it would lose its files: [PostRebuild] removes the parameter.
@@ -79,8 +93,7 @@ func Maintain(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // PreRebuild makes sure that the cluster's services can do without a worker: the other workers have Nexus's images, the pods of
-// every etcd run, every Postgres is healthy, and the worker's own configuration is settled. The journal records whether the
-// worker projects content, so that [PostRebuildKube] can restore that.
+// every etcd run, every Postgres is healthy, and the worker's own configuration is settled.
 //
 // If a master is the first master of the cluster, another one is promoted. A storage node is refused (Precondition).
 //
@@ -98,6 +111,9 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 //     etc/sysconfig/network/ifcfg-lan0, its way out of the cluster, which must be there;
 //   - worker: root/.ssh, which must be there;
 //   - storage: etc/ceph and var/lib/ceph, which must be there. Symbolic links from them may lead to /dev.
+//
+// Later backups keep the [Paths] of earlier ones, until a Backup names other paths. The manifest also
+// records the node's labels, taints, content projection and image, for a later rebuild.
 //
 // Missing files are listed in the manifest; only the required ones are an error. [Site.BackupOptions] changes which archives are
 // accepted. Extended attributes, ACLs and sockets are not saved.
@@ -139,7 +155,7 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 	return h.run(ctx, "ncn.PrepareEtcd", OpPrepareEtcd, opts)
 }
 
-// Wipe erases a node's disks and arms the node (metal.no-wipe=0), so that the node erases itself at its next boot: the disks of
+// Wipe makes a [Backup], erases a node's disks and arms the node (metal.no-wipe=0), so that the node erases itself at its next boot: the disks of
 // the running system cannot be erased while it runs. Wipe leaves the node armed: whoever boots the node then erases it.
 //
 // A node with evictable pods is refused: call [Drain] first. So is a node that the cluster cannot spare.
@@ -154,12 +170,12 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 // have left etcd, and must not be the first master: call [PrepareEtcd] and [PreRebuild] first. The USB stick that CSM was
 // installed from is ejected, if the master has it mounted.
 //
-// A storage node is never armed, and the disks of its OSDs are not touched: Wipe stops Ceph on the node, makes a [Backup], and
-// removes only as much of its own installation as the next boot requires. The backup includes the [Paths] of the previous one. Ceph must
+// A storage node is never armed, and the disks of its OSDs are not touched: Wipe stops Ceph on the node before the backup,
+// and removes only as much of its own installation as the next boot requires. Ceph must
 // be healthy apart from the node. [Reboot], [Restore] and [PostRebuild] bring the node back to Ceph.
 //
 // To go from an image in ncn-images to one in boot-images, call [SetBootParameters] before Wipe: the later images need the partition
-// tables, which a wipe for the earlier ones erases. With Site.Journal, the other order is refused.
+// tables, which a wipe for the earlier ones erases. The other order is refused.
 //
 // The erasing runs on the node as a separate process, so that a broken connection neither stops it nor loses its result. A second
 // wipe of the same run on the same boot does nothing.
@@ -185,8 +201,10 @@ func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
 	return h.run(ctx, "ncn.SetBootParameters", OpSetBootParameters, opts)
 }
 
-// Restore restores a node's files from the latest backup, or from the one that [FromBackup] names. A backup that was made after the
-// node had been erased, and before its files were restored, is used only by name. The whole archive is verified before anything is
+// Restore restores a node's files from the latest backup that has them, or from the one that [FromBackup] names.
+// A backup of a node that was installed and never restored lacks them. If somebody has changed files on
+// such a node that Restore would replace, Restore refuses with a [BackupChoiceError]. Changed regular files
+// are copied to a new backup before they are replaced. The whole archive is verified before anything is
 // sent to the node. Files are unpacked next to their places, and renamed when all have arrived, so that after
 // an interruption each file is either the old one or that of the backup. Afterwards the content, mode, owner and link targets on
 // the node are compared with the backup. An event reports the numbers of added and replaced files. Existing directories keep
@@ -195,7 +213,7 @@ func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
 // If a master has encryption keys and its API server cannot read secrets, the server is restarted,
 // and Restore waits up to 10 minutes until the server can.
 //
-// A storage node is refused while Ceph runs on it: its monitor could not start again after its database was replaced.
+// A storage node is refused between its [Wipe] and its boot, and while Ceph runs on it: its monitor could not start again after its database was replaced.
 //
 // Errors: Invalid, NotFound (unknown node or backup), Precondition (another machine answers; Ceph runs; the backup is damaged, or
 // has a file where the node has a directory; nothing was changed), Denied, Unavailable, and Unknown or Conflict after an
@@ -225,7 +243,7 @@ func PostRebuild(ctx context.Context, h Host, opts ...Option) error {
 //
 // A master's API server is restarted if it cannot read secrets. The cordon stays until [IsBack] holds.
 //
-// The earlier state comes from the latest [PreRebuild] or [Rebuild] in Site.Journal. Without one, nothing is restored.
+// The earlier state comes from the node's latest backup. Without one, nothing is restored.
 //
 // Errors: Precondition (the wrong role), NotFound (the node is not in Kubernetes), Timeout (names the condition that does not
 // hold), Denied, Unavailable.

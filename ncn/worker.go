@@ -12,17 +12,14 @@ func (p *planner) workerProcedure() procedure {
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaCFS, viaCPS, viaChecks},
-			reads: []step.Check{
-				r.checkNotSelf, r.readDocs, r.readIdentity, r.selectDisks, r.readKubeNode, r.recallKubeNode,
-				r.readServices, r.readBootParams, r.planBackup, r.keepOlderBackup, r.planHostKey,
-			},
-			runbook: runbookOf(p.newWorker, worker.rebuild),
+			reads:    r.readsToRebuild(r.readKubeNode, r.readServices),
+			runbook:  rebuildOf(p, p.newWorker, worker.rebuild, worker.rebuildUnreachable, worker.finishRebuild),
 		}
 	case OpPreRebuild:
 		return procedure{
 			needs:    []string{viaExec, viaKube},
 			optional: []string{viaCFS, viaCPS},
-			reads:    []step.Check{r.readKubeNode, r.recallKubeNode, r.readServices},
+			reads:    []step.Check{r.readServices},
 			runbook:  runbookOf(p.newWorker, worker.preRebuild),
 		}
 	case OpDrain:
@@ -35,15 +32,15 @@ func (p *planner) workerProcedure() procedure {
 		return procedure{runbook: runbookOf(p.newWorker, worker.prepareEtcd)}
 	case OpWipe:
 		return procedure{
-			needs:   []string{viaExec, viaPower, viaBSS, viaKube},
-			reads:   []step.Check{r.checkNotSelf, r.readIdentity, r.selectDisks, r.recallLostFiles, r.planHostKey},
+			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
+			reads:   r.readsToWipe(r.readKubeNode, r.readProjections),
 			runbook: runbookOf(p.newWorker, worker.wipe),
 		}
 	case OpPostRebuildKube:
 		return procedure{
 			needs:    []string{viaExec, viaKube},
 			optional: []string{viaCFS, viaCPS},
-			reads:    []step.Check{r.recallBeforeRebuild},
+			reads:    []step.Check{r.readStateToReturn},
 			runbook:  runbookOf(p.newWorker, worker.postRebuildKube),
 		}
 	}
@@ -58,20 +55,20 @@ func (p *planner) newWorker() worker { return worker{p.newNode()} }
 func (w worker) rebuild() (r runbook) {
 	n, outage := w.node, w.node.drain.Outage
 	mayErase := step.All(n.returns.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		step.EndDryRun, n.files.Verify, n.drain.CheckCordoned, outage.Recheck)
+		step.EndDryRun, n.files.CheckSaved, n.drain.CheckCordoned, outage.Recheck)
 	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, n.disks.CheckNoneAdded,
-		n.drain.CheckCordoned, outage.Recheck)
+		n.files.CheckSaved, n.drain.CheckCordoned, outage.Recheck)
 	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
 
 	// Prepare, while the node serves.
 	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
 	r.do(n.services.BeforeDrainSteps(outage)...)
-	r.do(n.files.SaveStep())
 	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
 
 	// Take the node out, and erase it.
 	r.do(n.drain.Step(n.returns.CanReinstall))
 	r.do(outage.MayGoDownStep())
+	r.do(n.backupBeforeErasing)
 	r.do(n.bmc.CheckStep("bmc-recheck", mayErase))
 	r.do(n.disks.WipeStep(mayErase))
 
@@ -84,21 +81,64 @@ func (w worker) rebuild() (r runbook) {
 	r.do(n.restart.NetworkPowerOnStep(nil))
 	r.do(n.restart.BootScriptStep())
 	r.do(n.restart.WaitSteps()...)
-	r.do(n.params.DisarmStep("disarm"))
+	w.returnToService(&r)
+	w.cleanUp(&r)
+	return r
+}
 
-	// Return the node to service.
+// rebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
+func (w worker) rebuildUnreachable() (r runbook) {
+	n, outage := w.node, w.node.drain.Outage
+	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, n.files.CheckSaved)
+	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
+
+	// Take the node out.
+	r.do(n.identifyByBMCStep())
+	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
+	r.do(n.drain.Step(n.returns.CanReinstall))
+	r.do(outage.MayGoDownStep())
+	r.do(n.backupBeforeErasing)
+	r.do(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.drain.CheckCordoned, outage.Recheck))
+	r.do(n.kube.RemoveStep())
+
+	// Install the new system.
+	r.do(n.params.SetStep())
+	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
+	r.do(n.armWhileOffStep(mayErase))
+	r.do(n.restart.NetworkPowerOnStep(step.All(mayErase, n.params.CheckArmed)))
+	r.do(n.restart.BootScriptStep())
+	r.do(n.restart.WaitSteps()...)
+	w.returnToService(&r)
+	w.cleanUp(&r)
+	return r
+}
+
+// finishRebuild is the rest of a rebuild that has installed the node.
+func (w worker) finishRebuild() (r runbook) {
+	r.do(w.node.machine.IdentifyStep())
+	w.returnToService(&r)
+	r.do(w.node.kube.UncordonLeftStep())
+	return r
+}
+
+func (w worker) returnToService(r *runbook) {
+	n := w.node
+	r.do(n.params.DisarmStep("disarm"))
 	r.do(n.kube.RejoinStep())
 	r.do(n.files.RestoreSteps()...)
 	r.do(n.services.AfterReturnSteps()...)
 	r.do(n.docs.Steps()...)
-	n.addValidation(&r)
-	r.do(outage.IsBackStep())
+	n.addValidation(r)
+	r.do(n.outage.IsBackStep())
+	r.do(n.files.FinishStep())
+}
 
+func (w worker) cleanUp(r *runbook) {
+	n := w.node
 	r.atEnd(n.params.DisarmStep("disarm-at-last"))
 	r.atEnd(n.restart.HostKeyAtEndSteps()...)
-	r.atEnd(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
+	r.atEnd(n.kube.UncordonAfterRebuildStep(n.drain.Outage, n.disks.MayHaveErased))
 	r.atEnd(n.bmc.AtEndStep())
-	return r
 }
 
 func (w worker) preRebuild() (r runbook) {
@@ -113,11 +153,13 @@ func (w worker) prepareEtcd() (r runbook) {
 
 func (w worker) wipe() (r runbook) {
 	n := w.node
-	mayErase := step.All(n.returns.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged, n.outage.Recheck)
+	mayErase := step.All(n.returns.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged, n.outage.Recheck,
+		step.EndDryRun, n.files.CheckSaved)
 	r.checkAtPlanning(n.outage.CouldGoDown, n.returns.CanReinstall)
 
 	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
 	r.do(n.outage.MayGoDownStep())
+	r.do(n.backupBeforeErasing)
 	r.do(n.bmc.CheckStep("bmc-check", mayErase))
 	r.do(n.disks.WipeStep(mayErase))
 	r.do(n.params.ArmStep())
@@ -131,6 +173,7 @@ func (w worker) postRebuildKube() (r runbook) {
 	r.do(n.kube.RejoinStep())
 	r.do(n.services.AfterReturnSteps()...)
 	r.do(n.outage.IsBackStep())
+	r.do(n.files.FinishStep())
 	r.do(n.kube.UncordonLeftStep())
 	return r
 }

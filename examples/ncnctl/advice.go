@@ -134,7 +134,7 @@ func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *failure) {
 	var hosts []string
 	for _, h := range s.Hosts {
 		isLeftOut := h.State == job.Done && (spec.Op == ncn.OpDrain || spec.Op == ncn.OpWipe)
-		if (isLeftOut || h.State.IsFailure() && h.State != job.Refused) && slices.Contains(spec.Hosts, h.Name) {
+		if (isLeftOut || h.State.IsFailure() && (h.State != job.Refused || spec.Op.Rebuilds())) && slices.Contains(spec.Hosts, h.Name) {
 			hosts = append(hosts, h.Name)
 		}
 	}
@@ -146,7 +146,19 @@ func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *failure) {
 		for _, p := range n.Problems {
 			f.hints = append(f.hints, n.Node+": "+p.What)
 		}
-		f.next = append(f.next, a.listRepairs(n)...)
+		if !spec.Op.Rebuilds() {
+			f.next = append(f.next, a.listRepairs(n)...)
+			continue
+		}
+		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
+		if commands := a.listRecoveries(ctx, spec, host, n); host.State == job.Refused {
+			f.next = append(commands, f.next...) // the job cannot go on before one of them
+		} else {
+			f.next = append(f.next, commands...)
+		}
+		if n.Armed {
+			f.next = slices.Insert(f.next, 0, a.command("step", "disarm", n.Node))
+		}
 	}
 }
 
@@ -157,8 +169,8 @@ func (a *app) listRepairs(n ncn.NodeState) (commands []string) {
 			continue
 		}
 		args := append(opCommand(p.Repair), n.Node)
-		if p.Backup != "" && p.Repair == ncn.OpRestore {
-			args = append(args, "--from", p.Backup)
+		if p.Unreachable {
+			args = append(args, "--unreachable")
 		}
 		if command := a.command(args...); !slices.Contains(commands, command) {
 			commands = append(commands, command)

@@ -15,7 +15,7 @@ import (
 // backupsCmd also works for nodes that are gone.
 type backupsCmd struct {
 	Host   string `arg:"" help:"Name of the node."`
-	From   string `placeholder:"BACKUP" help:"Only this backup. Default: all; for --unpack, the latest."`
+	From   string `placeholder:"BACKUP" help:"Only this backup. Default: all; for --unpack, the one with its files."`
 	Verify bool   `xor:"action" help:"Read the backups completely, and check them."`
 	Unpack string `xor:"action" type:"path" placeholder:"DIR" help:"Rehearse a restore into an empty directory."`
 }
@@ -98,11 +98,10 @@ func (c *backupsCmd) list(ctx context.Context, s *site.Site) ([]backupEntry, err
 func (c *backupsCmd) unpack(ctx context.Context, a *app, s *site.Site) error {
 	prefix := c.From
 	if prefix == "" {
-		latest, err := backup.Latest(ctx, s.NCN.Backups, c.Host)
-		if err != nil {
+		var err error
+		if prefix, err = s.NCN.FindBackup(ctx, c.Host); err != nil {
 			return err
 		}
-		prefix = latest.Prefix
 	}
 	written, err := backup.Extract(ctx, s.NCN.Backups, prefix, c.Unpack, backupOptions(ctx, s, c.Host)...)
 	if err != nil {

@@ -31,6 +31,7 @@ type commands struct {
 	Rebuild  rebuildCmd  `cmd:"" group:"Start a job:" help:"Erase and reinstall nodes, and restore their files."`
 	Reboot   rebootCmd   `cmd:"" group:"Start a job:" help:"Drain and reboot nodes, and return them to service."`
 	Upgrade  upgradeCmd  `cmd:"" group:"Start a job:" help:"Rebuild nodes of all roles with new images, in order."`
+	Rollback rollbackCmd `cmd:"" group:"Start a job:" help:"Rebuild nodes with the images that they ran before."`
 	Maintain maintainCmd `cmd:"" group:"Start a job:" help:"Drain nodes, run plug-ins, and return them to service."`
 	Crus     crusCmd     `cmd:"" group:"Start a job:" help:"Upgrade compute nodes a few at a time."`
 

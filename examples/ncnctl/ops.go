@@ -70,6 +70,8 @@ func (c *rollingJob) submit(ctx context.Context, a *app, spec ncn.Spec) (err err
 type installFlags struct {
 	Image image  `placeholder:"PATH:VERSION" help:"Image to boot. Default: the one that each node is set to boot."`
 	Docs  string `type:"existingfile" placeholder:"FILE" help:"Documentation package (rpm) to install afterwards."`
+
+	Recovery recoveryFlags `embed:"" group:"Recovery:"`
 }
 
 type rebuildCmd struct {
@@ -82,13 +84,16 @@ func (*rebuildCmd) Help() string {
 	return examples(
 		"rebuild ncn-w001 --dry-run",
 		"rebuild ncn-w001 --image ncn-images/k8s:0.1.110",
+		"rebuild ncn-m002 --unreachable",
 		"rebuild --all --role worker --width 2 --canary 1",
 	) + stopHelp
 }
 
 // Run rebuilds the nodes.
 func (c *rebuildCmd) Run(ctx context.Context, a *app) error {
-	return c.submit(ctx, a, ncn.Spec{Op: ncn.OpRebuild, Image: c.Image.value, Docs: c.Docs})
+	spec := c.Recovery.spec(ncn.OpRebuild)
+	spec.Image, spec.Docs = c.Image.value, c.Docs
+	return c.submit(ctx, a, spec)
 }
 
 type upgradeCmd struct {
@@ -107,7 +112,8 @@ func (*upgradeCmd) Help() string {
 
 // Run upgrades the nodes.
 func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
-	spec := ncn.Spec{Op: ncn.OpUpgrade, Image: c.Image.value, StorageImage: c.StorageImage.value, Docs: c.Docs}
+	spec := c.Recovery.spec(ncn.OpUpgrade)
+	spec.Image, spec.StorageImage, spec.Docs = c.Image.value, c.StorageImage.value, c.Docs
 	return c.submit(ctx, a, spec)
 }
 
@@ -160,8 +166,8 @@ func (c *powerCmd) Run(ctx context.Context, a *app) error {
 type stepCmd struct {
 	Name string `arg:"" enum:"${steps}" help:"Name of the step."`
 	nodeJob
-	Path   []string          `help:"backup: further path to back up, relative to /. May be repeated."`
-	From   string            `placeholder:"BACKUP" help:"restore: the backup to restore. Default: the latest."`
+	Path   []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
+	From   string            `placeholder:"BACKUP" help:"restore, wipe: a backup, current or none. Default: the newest files."`
 	Image  image             `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
 	Global map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: meta-data of Global in BSS."`
 	Suite  []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
@@ -201,7 +207,7 @@ func opCommand(op ncn.Op) []string {
 			return []string{"power", action}
 		}
 	}
-	own := []ncn.Op{ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon}
+	own := []ncn.Op{ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpRollback, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon}
 	if slices.Contains(own, op) {
 		return []string{string(op)}
 	}

@@ -200,3 +200,18 @@ func tree(m *fakes.Machine, name string) []string {
 	slices.SortStableFunc(files, func(a, b string) int { return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/")) })
 	return files
 }
+
+// findChanged is `find PATH ( -type f -o -type l ) -cnewer FILE`.
+func findChanged(c *invocation) int {
+	if len(c.args) != 10 || strings.Join(c.args[1:9], " ") != "( -type f -o -type l ) -cnewer" {
+		return c.drift()
+	}
+	since, err := c.sh.m.Stat(c.path(c.args[9]))
+	if err != nil {
+		return c.fail(1, "'%s': %s", c.args[9], reason(err))
+	}
+	for _, name := range c.sh.m.FindChanged(c.path(c.args[0]), since.ModTime) {
+		fmt.Fprintln(c.out, name)
+	}
+	return 0
+}

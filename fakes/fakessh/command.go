@@ -51,6 +51,8 @@ func command(name string) func(*invocation) int {
 		return tail
 	case "head":
 		return head
+	case "find":
+		return findChanged
 	case "stat":
 		return statFile
 	case "readlink":

@@ -16,10 +16,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

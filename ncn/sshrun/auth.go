@@ -5,8 +5,9 @@ import (
 	"errors"
 	"os"
 
-	"github.com/ncnkit/lifecycle"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 // identity returns the login name and the private keys. identity reads the keys again for each connection, because keys rotate.

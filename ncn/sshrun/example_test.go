@@ -10,11 +10,12 @@ import (
 	"path/filepath"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
-	"golang.org/x/crypto/ssh"
 )
 
 // exampleCluster serves a cluster of one worker that lets the returned key in.

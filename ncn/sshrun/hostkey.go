@@ -10,9 +10,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ncnkit/lifecycle"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 // keyOverride is one command's exception to the configured trust.

@@ -8,11 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/knownhosts"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
 // certify returns a host certificate for principal, signed by ca.

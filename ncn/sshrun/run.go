@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/shell"
-	"golang.org/x/crypto/ssh"
 )
 
 // Run implements [lifecycle.Runner]. Run sends cmd.Script unchanged as the exec request (RFC 4254, section 6.5), and the node's

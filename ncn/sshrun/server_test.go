@@ -15,10 +15,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

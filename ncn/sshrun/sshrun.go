@@ -6,8 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 // Config configures the login, the trusted hosts and the connections. At least one of Signers, KeyFile and Credentials is

@@ -69,6 +69,8 @@ type JobRequest struct {
 
 	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800
 	DestroyOSDs bool   `json:"destroyOSDs,omitempty"`          // of storage nodes, when Ceph has moved their data
+	Unreachable bool   `json:"unreachable,omitempty"`          // rebuild nodes that do not answer from their last backups
+	Backup      string `json:"backup,omitempty"`               // the node's files: a backup's prefix, "current" or "none"
 }
 
 func (s *Server) createJob(op ncn.Op) Handler {
@@ -76,8 +78,9 @@ func (s *Server) createJob(op ncn.Op) Handler {
 		spec := ncn.Spec{
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image), DestroyOSDs: in.DestroyOSDs,
 			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{Width: 1},
+			Unreachable: in.Unreachable, Backup: in.Backup,
 		}
-		if op == ncn.OpRebuild {
+		if op.Rebuilds() {
 			if spec.Docs, err = newestDocs(s.Docs); err != nil {
 				return job.Status{}, err
 			}

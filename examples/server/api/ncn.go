@@ -24,7 +24,8 @@ var (
 //   - DELETE needs the scope admin.
 //   - Reboot and rebuild jobs, 501 in the document, work.
 //   - DELETE of a rebuild job that has erased a node leaves the node cordoned. A new rebuild job returns the node to service. If the
-//     node is off, reboot it first.
+//     node does not answer, that job needs "unreachable".
+//   - Rollback jobs are new.
 func (s *Server) ncn() Contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	return Contract{
@@ -57,6 +58,9 @@ func (s *Server) ncn() Contract {
 			{"GET", "/ncn/rebuild/{rebuild_job_id}", reader, ok, "Get status of a rebuild job", s.getJob(ncn.OpRebuild)},
 			{"DELETE", "/ncn/rebuild/{rebuild_job_id}", admin, ok, "Delete a rebuild job. A node that it has erased stays cordoned until a new rebuild job ends", s.deleteJob(ncn.OpRebuild)},
 			{"POST", "/ncn/rebuild/{rebuild_job_id}/{action}", admin, ok, "Continue, retry, rerun, pause or resume a rebuild job, or skip a host", s.controlJob(ncn.OpRebuild)},
+			{"POST", "/ncn/rollback", admin, accepted, "Rebuild nodes with the images that they ran before", s.createJob(ncn.OpRollback)},
+			{"GET", "/ncn/rollback/{rollback_job_id}", reader, ok, "Get status of a rollback job", s.getJob(ncn.OpRollback)},
+			{"POST", "/ncn/rollback/{rollback_job_id}/{action}", admin, ok, "Continue, pause or resume a rollback job, or skip a host", s.controlJob(ncn.OpRollback)},
 
 			{"GET", "/operations/{id}", reader, ok, "Get status of an operation that was answered with 202", s.getJob("")},
 			{"DELETE", "/operations/{id}", admin, ok, "Cancel an operation", s.deleteJob("")},

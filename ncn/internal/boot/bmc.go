@@ -3,6 +3,7 @@ package boot
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -112,5 +113,59 @@ func (b BMC) NetworkBootStep(before step.Check) lifecycle.Step {
 		},
 		Before: before,
 		Do:     func(ctx context.Context) error { return b.bootOnceFrom(ctx, power.PXE) },
+	}
+}
+
+// CheckOff refuses to arm a node that is on: only the boot of this run may erase the node.
+func (b BMC) CheckOff(ctx context.Context) error {
+	off, err := b.IsOff(ctx)
+	if err == nil && !off {
+		err = lifecycle.Precondition.Errorf("the node is on again, and was not armed; make a new plan")
+	}
+	return err
+}
+
+// Identify checks the BMC of a node that does not answer (I2), and reports whether the machine still
+// has the board with the DMI UUID known. An unknown board is accepted as a replacement, unless another
+// node has it. A running machine whose BMC tells no UUID could be any machine, and is refused.
+func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known string) (isSameBoard bool, err error) {
+	node, refuse := b.Machine.Node, lifecycle.Precondition.Errorf
+	all, err := inventory.Nodes(ctx)
+	if err != nil {
+		return false, err
+	}
+	all = slices.DeleteFunc(slices.Clone(all), func(n lifecycle.Node) bool { return n.Name == node.Name })
+	if i := slices.IndexFunc(all, func(n lifecycle.Node) bool { return n.BMC == node.BMC }); i >= 0 {
+		return false, refuse("%s has the same BMC address, %q; correct the inventory", all[i].Name, node.BMC)
+	}
+	uuid, err := power.SystemUUID(ctx, b.Power, b.Address())
+	if err != nil || uuid != "" && power.SameUUID(uuid, known) {
+		return err == nil, err
+	}
+	if off, err := b.Reports(ctx, power.Off); off || err != nil { // no node that works is behind it
+		return false, err
+	}
+	if uuid == "" {
+		return false, refuse("the BMC at %s tells no UUID, and its machine is on; check on the console that this is the node, "+
+			"and turn it off (operation power-off, with force)", node.BMC)
+	}
+	for _, other := range all {
+		if id, err := b.Machine.Peer(other).Inspect(ctx); err == nil && power.SameUUID(uuid, id.UUID) {
+			return false, refuse("the BMC at %s belongs to %s; correct the BMC's address", node.BMC, other.Name)
+		}
+	}
+	return false, ctx.Err()
+}
+
+// IdentifyStep checks that the node still does not answer, and makes Identify again.
+func (b BMC) IdentifyStep(inventory lifecycle.Inventory, known string) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "identify", Effect: lifecycle.Read,
+		Summary: "check that " + b.Machine.Node.Name + " does not answer, and that its BMC belongs to no other node",
+		Help:    "Check the BMC's address in the inventory.",
+		Do: step.All(b.Machine.CheckSilent, func(ctx context.Context) error {
+			_, err := b.Identify(ctx, inventory, known)
+			return err
+		}),
 	}
 }

@@ -24,6 +24,8 @@ type Return struct {
 	ImageName func(ctx context.Context, id string) (string, error)
 	// Installs tells that the boot installs a system. AllowErase permits that without a wipe.
 	Installs, AllowErase bool
+	// Unreachable tells that the node did not answer at planning.
+	Unreachable bool
 	// ChecksPods checks the pods of the boot services outside a run too. A plan is not refused for a
 	// pod that another node's drain is moving: its steps wait for the pod.
 	ChecksPods bool
@@ -83,7 +85,7 @@ func (r Return) CanBoot(ctx context.Context) error {
 func (r Return) readNextBoot(ctx context.Context) (b gate.NetworkBoot, err error) {
 	m := r.Params.Machine
 	b = gate.NetworkBoot{
-		Node: m.Node, BSS: r.Params.BSS, Installs: r.Installs, ImageName: r.imageName,
+		Node: m.Node, BSS: r.Params.BSS, Installs: r.Installs, Down: r.Unreachable, ImageName: r.imageName,
 		Head: func(ctx context.Context, from lifecycle.Node, urls []string) ([]string, error) {
 			out, err := m.Exec.Run(ctx, from, machine.Command("ncn.http-status", machine.Counted(urls)...))
 			return strings.Fields(string(out.Stdout)), err

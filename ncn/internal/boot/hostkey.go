@@ -23,7 +23,7 @@ const (
 )
 
 // HostKeyChange is the part of a plan that permits a new host key. If the node does not answer at
-// planning, Old and UUID come from earlier runs in the journal, and may be empty.
+// planning, Old and UUID come from its last backup. UUID is empty if the BMC reports another board.
 type HostKeyChange struct {
 	Source string `json:"source"`
 	Old    string `json:"old,omitempty"`  // SHA-256 fingerprint of the old key
@@ -110,7 +110,7 @@ func (r *Restart) expectedUUID() string { return cmp.Or(r.seen.uuid, r.HostKey.U
 func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
 	remark := fmt.Sprintf("host key %s, was %s", cmp.Or(Fingerprint(id.HostKey), "unknown"), cmp.Or(r.HostKey.Old, "unknown"))
 	if r.expectedUUID() == "" {
-		remark += "; the DMI UUID was not compared, because no run has seen the node before"
+		remark += "; the DMI UUID was not compared, because the board is new, or no backup names it"
 	}
 	if id.NewKey {
 		keeper, ok := r.Machine.Exec.(lifecycle.HostKeyKeeper)

@@ -35,6 +35,7 @@ type Restart struct {
 	Image     string         // expected image; empty means any
 	FromDisk  bool           // the node must boot from its disks again
 	Installs  bool           // the wiped system must not start again
+	MustErase bool           // no wipe has marked the old system, so the boot's parameters must show that it is gone
 	HostKey   *HostKeyChange // nil if the node must keep its host key
 
 	seen seen

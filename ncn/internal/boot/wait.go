@@ -35,10 +35,14 @@ func (r *Restart) fetchedBootScript(ctx context.Context) (bool, error) {
 // waitBootScript also turns the node on again if it went off, up to twice: a slow BMC may execute a repeated off command after
 // the on command.
 func (r *Restart) waitBootScript(ctx context.Context) error {
-	again := 0
+	again, began := 0, time.Now()
 	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.Interval(), r.Timeout, func(ctx context.Context) (bool, string, error) {
 		if fetched, err := r.fetchedBootScript(ctx); fetched || err != nil {
 			return fetched, "", err
+		}
+		// A cancel disarms the node. A boot that is on its way is left to install the node first.
+		if err := step.CheckInterrupted(ctx); err != nil && time.Since(began) > step.PowerTimeout {
+			return false, "", err
 		}
 		state, err := r.BMC.Power.State(ctx, r.BMC.Address())
 		if err != nil {
@@ -82,7 +86,7 @@ func (r *Restart) HostKeyAtEndSteps() []lifecycle.Step {
 	return []lifecycle.Step{{
 		ID: "host-key-at-end", Effect: lifecycle.Idempotent, Timeout: 2 * r.Timeout,
 		Summary: "if " + r.Machine.Node.Name + " is still booting, wait for it, and keep its host key",
-		Help:    "Check the node's console. Nobody can log in until its new host key is known.",
+		Help:    "Check the node's console. Without its new host key, the node counts as unreachable.",
 		Do: func(ctx context.Context) error {
 			if !step.Succeeded(ctx, "power-on") || step.Succeeded(ctx, "host-key") {
 				return nil
@@ -105,11 +109,14 @@ func (r *Restart) waitThen(ctx context.Context, timeout time.Duration, use func(
 	what := r.Machine.Node.Name + " to be up on a new boot"
 	return lifecycle.Wait(ctx, what, r.Machine.Interval(), timeout, func(ctx context.Context) (bool, string, error) {
 		id, why, err := r.inspectNewBoot(ctx)
-		if err != nil || why != "" {
-			return false, why, err
+		if err == nil && why == "" && r.HostKey != nil && id.CloudInit != "finished" {
+			why = "cloud-init is running" // it writes the xname, and may replace the host key
 		}
-		if r.HostKey != nil && id.CloudInit != "finished" { // it writes the xname, and may replace the host key
-			return false, "cloud-init is running", nil
+		if err != nil {
+			return false, "", err
+		}
+		if why != "" {
+			return false, why, step.CheckInterrupted(ctx)
 		}
 		if err := r.checkMachine(id); err != nil {
 			return false, "", err
@@ -156,6 +163,9 @@ func (r *Restart) checkSystem(_ context.Context, id machine.Identity) error {
 		}
 		return lifecycle.Precondition.Errorf(
 			"the node booted its old system instead of a new installation%s", advice)
+	}
+	if r.MustErase && !bss.Armed(bss.Entry{Params: id.CmdLine}) && !ResetsOverlay(id.CmdLine) {
+		return lifecycle.Precondition.Errorf("the node booted with parameters that keep its old system; rebuild it again")
 	}
 	if image := ImageOf(id.CmdLine); r.Image != "" && image != r.Image {
 		return lifecycle.Precondition.Errorf(

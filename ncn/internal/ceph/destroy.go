@@ -18,13 +18,16 @@ type Destroyer struct {
 	IsOff func(context.Context) (bool, error)
 }
 
-// CheckUnchanged refuses unless the disks have the OSDs that the plan names.
+// CheckUnchanged refuses if the disks have an OSD that the plan does not name.
 func (d Destroyer) CheckUnchanged(ctx context.Context) error {
+	if d.Host.Machine.BootID == "" {
+		return d.Host.Machine.CheckSilent(ctx)
+	}
 	if err := step.All(d.Host.Machine.CheckSameBoot, d.Wiper.CheckUnchanged)(ctx); err != nil {
 		return err
 	}
 	osds, err := d.Host.osdsOnDisks(ctx, d.Wiper.Selection.Kept, d.Host.Destroyed.FSID)
-	if err == nil && !slices.Equal(osds, d.Host.Destroyed.All) {
+	if err == nil && slices.ContainsFunc(osds, func(osd int) bool { return !slices.Contains(d.Host.Destroyed.All, osd) }) {
 		err = lifecycle.Precondition.Errorf("the disks have the OSDs %v, and had %v when the plan was made; make a new plan", osds, d.Host.Destroyed.All)
 	}
 	return err
@@ -80,15 +83,6 @@ func (d Destroyer) IsTurnedOff(ctx context.Context) (bool, error) {
 	return off, err
 }
 
-// CheckOff refuses to arm a node that is on: no boot but that of this run may destroy the OSDs.
-func (d Destroyer) CheckOff(ctx context.Context) error {
-	off, err := d.IsOff(ctx)
-	if err == nil && !off {
-		err = lifecycle.Precondition.Errorf("the node is on again, and was not armed; make a new plan")
-	}
-	return err
-}
-
 // PurgeStep has Ceph forget the OSDs, once they are seen to be gone.
 func (d Destroyer) PurgeStep() lifecycle.Step {
 	return lifecycle.Step{
@@ -120,7 +114,11 @@ func (d Destroyer) PurgeStep() lifecycle.Step {
 func (d Destroyer) ForgetStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-forget", Effect: lifecycle.Idempotent, Summary: "remove the restored files of " + d.Host.Destroyed.String(),
-		Help:   "Remove the directories of these OSDs beneath /var/lib/ceph on the node.",
+		Help: "Remove the directories of these OSDs beneath /var/lib/ceph on the node.",
+		Done: func(ctx context.Context) (bool, error) { // only a plan that finishes another one can find new OSDs
+			status, err := d.Host.Client.HostStatus(ctx, d.Host.Machine.Node.Name)
+			return err == nil && status.OSDs > 0 && !lifecycle.InDryRun(ctx), err
+		},
 		Before: d.Host.Machine.CheckIdentity,
 		Do: func(ctx context.Context) error {
 			return d.Host.Machine.Change(ctx, "ncn.osds-forget", append([]string{d.Host.Destroyed.FSID}, formatIDs(d.Host.Destroyed.All)...)...)

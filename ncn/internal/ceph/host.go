@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -19,17 +18,25 @@ type Host struct {
 	Destroyed *OSDs
 	// Reinstalls tells that the plan boots a new system before it returns the node to Ceph.
 	Reinstalls bool
+	// LacksFiles tells that Ceph could not start on the node as it was at planning.
+	LacksFiles bool
+}
+
+// NoOutStep keeps Ceph from moving the data of the node's OSDs while they are down.
+func (h Host) NoOutStep() lifecycle.Step {
+	node := h.Machine.Node.Name
+	return lifecycle.Step{
+		ID: "ceph-noout", Effect: lifecycle.Idempotent, Summary: "keep Ceph from replacing the OSDs of " + node,
+		Help: "Check that the other storage nodes answer, and run ceph health detail.",
+		Do:   func(ctx context.Context) error { return h.Client.changeNoOut(ctx, node, "set") },
+	}
 }
 
 // StopSteps stop Ceph on the node, so that its files do not change during the backup.
 func (h Host) StopSteps(mayGoDown step.Check) []lifecycle.Step {
 	node := h.Machine.Node.Name
 	return []lifecycle.Step{
-		{
-			ID: "ceph-noout", Effect: lifecycle.Idempotent, Summary: "keep Ceph from replacing the OSDs of " + node,
-			Help: "Check that the other storage nodes answer, and run ceph health detail.",
-			Do:   func(ctx context.Context) error { return h.Client.changeNoOut(ctx, node, "set") },
-		},
+		h.NoOutStep(),
 		{
 			ID: "ceph-stop", Effect: lifecycle.Idempotent, Summary: "stop Ceph on " + node,
 			Help:   "If another storage node has failed, repair that one first.",
@@ -158,8 +165,8 @@ func (h Host) AfterWipeStep() lifecycle.Step {
 
 func (h Host) startCeph(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
-	if err != nil || h.systemMayBeGone(ctx) || id.Wiped == disk.Token(ctx) {
-		advice := "reboot it, restore its files, and run the operation post-rebuild"
+	if err != nil || h.systemMayBeGone(ctx) || id.Wiped != "" || h.LacksFiles {
+		advice := "continue the job, or rebuild the node"
 		if osds := h.Destroyed; osds != nil && len(osds.In) > 0 && !step.Succeeded(ctx, "osds-purge") {
 			advice += "; if its OSDs have survived, run: ceph osd in " + strings.Join(formatIDs(osds.In), " ")
 		}

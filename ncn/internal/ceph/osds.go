@@ -28,6 +28,7 @@ type OSDs struct {
 func (o *OSDs) String() string { return "osd." + strings.Join(formatIDs(o.All), ", osd.") }
 
 // ReadOSDs finds the OSDs on the disks that are to be erased, and refuses those that Ceph cannot spare.
+// Of a node that does not answer, ReadOSDs takes all that Ceph lists.
 func (h Host) ReadOSDs(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 	answer, err := h.Client.run(ctx, h.Machine.Node.Name, "ncn.ceph-osds")
 	if err != nil {
@@ -37,10 +38,19 @@ func (h Host) ReadOSDs(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := h.osdsOnDisks(ctx, disks, c.fsid)
-	if err != nil {
-		return nil, err
+	var all []int
+	if h.Machine.BootID != "" {
+		if all, err = h.osdsOnDisks(ctx, disks, c.fsid); err != nil {
+			return nil, err
+		}
 	}
+	for _, osd := range c.listOSDs(h.Machine.Node.Name) {
+		if h.Machine.BootID == "" || osd.Weight == 0 { // its disk may be erased or replaced
+			all = append(all, osd.ID)
+		}
+	}
+	slices.Sort(all)
+	all = slices.Compact(all)
 	in, err := c.spare(h.Machine.Node.Name, all)
 	return &OSDs{FSID: c.fsid, All: all, In: in}, err
 }
@@ -148,6 +158,13 @@ func parseCephOSDs(answer string) (c cephOSDs, err error) {
 		err = lifecycle.Precondition.Errorf("the list of Ceph's OSDs cannot be read: %w", err)
 	}
 	return c, err
+}
+
+func (c cephOSDs) listOSDs(node string) []cephNode {
+	at := slices.IndexFunc(c.tree.Nodes, func(n cephNode) bool { return n.Type == "host" && n.Name == node })
+	return slices.DeleteFunc(slices.Clone(c.tree.Nodes), func(n cephNode) bool {
+		return at < 0 || !slices.Contains(c.tree.Nodes[at].Children, n.ID)
+	})
 }
 
 // fullest is how full Ceph lets its OSDs become before it warns.

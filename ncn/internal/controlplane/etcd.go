@@ -321,3 +321,9 @@ func (e Etcd) joinAgain(ctx context.Context) error {
 	}
 	return e.Machine.Change(ctx, "ncn.etcd-restart", e.Machine.Node.XName, e.Machine.UUID, e.Machine.BootID, disk.Token(ctx))
 }
+
+// IsHealthy reports whether the node has a healthy member.
+func (e Etcd) IsHealthy(ctx context.Context) (bool, error) {
+	members, err := e.Cluster.Members(ctx)
+	return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == e.Machine.Node.Name && m.Healthy }), err
+}

@@ -445,3 +445,8 @@ func (s Selection) compare(now Selection) error {
 	}
 	return nil
 }
+
+// LacksTables reports whether a disk of the running system has lost its partition table.
+func LacksTables(devices []Device) bool {
+	return slices.ContainsFunc(devices, func(d Device) bool { return d.Type == "disk" && d.carriesSystem() && d.Signature == "" })
+}

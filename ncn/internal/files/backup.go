@@ -2,13 +2,15 @@
 package files
 
 import (
+	"archive/tar"
 	"context"
-	"errors"
+	"encoding/json"
 	"io"
 	"path"
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -16,18 +18,18 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Backup is one backup of a node, which exists or is to be made.
+// Backup makes the backup of a plan, and restores the node's files.
 type Backup struct {
-	Machine machine.Machine
+	Machine machine.Machine // without a BootID, the node does not answer
 	Store   backup.Store
 	Options []backup.Option
-	Prefix  string      // in the store
-	Info    backup.Info // of a new backup
-	Paths   []string    // besides those of the node's role
-	// LostBy is the earlier run that erased the node and did not restore its files, or "".
-	LostBy string
-	// IsNew tells a dry run that the backup does not exist before the plan has made it.
-	IsNew bool
+	Prefix  string      // of the new backup; empty if the plan makes none
+	Info    backup.Info // of the new backup
+	Record  Record      // of the new backup
+	// Source is what the plan restores: Prefix, another backup, None or Current.
+	Source string
+	// Installs tells that the restore is for an installation that lacks its files.
+	Installs bool
 	// Prune removes older backups, once the new one is verified.
 	Prune func(context.Context) error
 }
@@ -81,7 +83,7 @@ func OptionsOf(node lifecycle.Node) []backup.Option { return contentsOf(node).op
 // paths returns the paths to back up, those of the role and the caller's, relative to /.
 func (f Backup) paths() []string {
 	paths := contentsOf(f.Machine.Node).paths
-	for _, p := range f.Paths {
+	for _, p := range f.Record.Paths {
 		if p = path.Join(".", strings.TrimLeft(p, "/")); !slices.Contains(paths, p) {
 			paths = append(paths, p)
 		}
@@ -99,45 +101,67 @@ func (f Backup) Verify(ctx context.Context) error {
 // IsComplete reports whether the backup exists, and can be read.
 func (f Backup) IsComplete(ctx context.Context) (bool, error) {
 	err := f.Verify(ctx)
-	if errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Precondition) {
+	if isUnusable(err) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-func (f Backup) describeLoss() string {
-	return "run " + f.LostBy + " erased " + f.Machine.Node.Name + " and did not restore its files"
+// staleAfter is the age at which the backup of a run is compared with the node again.
+const staleAfter = 10 * time.Minute
+
+// CheckSaved refuses an erasing unless the new backup and the source can be read (I4). If the run was
+// interrupted since its backup, the node's files must not have changed (I18). Otherwise they may, so
+// that a log among them forbids no rebuild.
+func (f Backup) CheckSaved(ctx context.Context) error {
+	m, err := backup.Verify(ctx, f.Store, f.Prefix, f.Options...)
+	if err == nil && f.Source != f.Prefix && f.Source != None {
+		_, err = backup.Verify(ctx, f.Store, f.Source, f.Options...)
+	}
+	now, _ := lifecycle.ExecutionFrom(ctx)
+	made := lifecycle.LastRecord(ctx, "backup")
+	isFresh := made.Epoch == now.Epoch && made.Outcome == lifecycle.OutcomeDone && time.Since(made.Time).Abs() < staleAfter
+	if err != nil || isFresh || isUnopened(m) || f.Machine.BootID == "" {
+		return err
+	}
+	unsaved, err := f.listUnsaved(ctx, m, f.paths())
+	if err != nil && step.Succeeded(ctx, "wipe") { // a wiped node that hangs has no other way back
+		return ctx.Err()
+	}
+	if len(unsaved) > 0 {
+		return lifecycle.Precondition.Errorf("/%s has changed since the backup; make a new plan", unsaved[0])
+	}
+	return err
 }
 
-// SaveStep is BackupStep before an erasing. If the node has lost its files, the step verifies the
-// older backup instead, because a new one would lack them.
-func (f Backup) SaveStep() lifecycle.Step {
-	if f.LostBy == "" {
-		return f.BackupStep()
-	}
-	return lifecycle.Step{
-		ID: "backup", Effect: lifecycle.Read, Timeout: step.BackupTimeout,
-		Summary: "keep " + f.Prefix + ", and make no new backup: " + f.describeLoss(),
-		Help:    "Check the backup store. If the backup is lost, restore another one first (operation restore).",
-		Do:      f.Verify,
-	}
-}
+// isUnopened reports whether a backup is sealed, and its content unknown.
+func isUnopened(m backup.Manifest) bool { return m.Sealed != nil && len(m.Entries) == 0 }
 
-// BackupStep makes the backup, and reads it back.
-func (f Backup) BackupStep() lifecycle.Step {
-	summary := "copy " + strings.Join(f.paths(), ", ") + " to " + f.Prefix + ", and read it back"
-	if f.LostBy != "" {
-		summary += "; a restore uses it only by name: " + f.describeLoss()
+// BackupStep makes the backup after the checks in before, and reads it back.
+func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
+	summary, check := "copy "+strings.Join(f.paths(), ", ")+" to "+f.Prefix+", and read it back", f.Machine.CheckSameBoot
+	if f.Machine.BootID == "" {
+		summary, check = "record the labels and the image of "+f.Machine.Node.Name+" in "+f.Prefix, f.Machine.CheckSilent
+	}
+	switch f.Record.Source {
+	case f.Prefix:
+	case None:
+		summary += "; nothing is restored"
+	case "":
+		summary += "; the node was never restored, so a restore will ask which backup is right"
+	default:
+		summary += "; the node's files are in " + f.Record.Source
 	}
 	return lifecycle.Step{
 		ID: "backup", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup store. No disk is erased before this step has succeeded.",
-		Done: f.IsComplete, Before: f.Machine.CheckSameBoot,
+		Done: f.IsComplete, Before: step.All(check, step.All(before...)),
 		Do: func(ctx context.Context) error {
-			if _, err := backup.Create(ctx, f.Store, f.Prefix, f.Info, f.readFiles, f.Options...); err != nil {
-				return err
+			paths := f.paths()
+			if f.Machine.BootID == "" {
+				paths = nil
 			}
-			if err := f.Verify(ctx); err != nil {
+			if err := f.create(ctx, paths); err != nil {
 				return err
 			}
 			return f.Prune(ctx)
@@ -145,9 +169,29 @@ func (f Backup) BackupStep() lifecycle.Step {
 	}
 }
 
+// create makes the backup, and reads it back. Only a backup that stands for the node's files must
+// have the required ones.
+func (f Backup) create(ctx context.Context, paths []string) (err error) {
+	if f.Info.Meta, err = json.Marshal(f.Record); err != nil {
+		return err
+	}
+	opts := f.Options
+	if f.Record.Source != f.Prefix {
+		opts = append(slices.Clip(opts), backup.AllowMissing())
+	}
+	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.readFiles(ctx, paths, w) }
+	if _, err := backup.Create(ctx, f.Store, f.Prefix, f.Info, write, opts...); err != nil {
+		return err
+	}
+	return f.Verify(ctx)
+}
+
 // readFiles writes a tar archive of the node's files, and returns the paths that the node lacks.
-func (f Backup) readFiles(ctx context.Context, tar io.Writer) ([]string, error) {
-	out, err := f.Machine.Run(ctx, backupCommand(f.paths(), tar))
+func (f Backup) readFiles(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
+	if paths == nil {
+		return nil, tar.NewWriter(w).Close()
+	}
+	out, err := f.Machine.Run(ctx, backupCommand(paths, w))
 	if err != nil && changing.Match(out.Stderr) {
 		err = lifecycle.Precondition.Errorf("files changed while they were read; "+
 			"stop what writes them first (on a storage node: systemctl stop ceph.target): %w", err)
@@ -155,9 +199,9 @@ func (f Backup) readFiles(ctx context.Context, tar io.Writer) ([]string, error) 
 	return absent(out.Stderr), err
 }
 
-func backupCommand(paths []string, tar io.Writer) lifecycle.Command {
+func backupCommand(paths []string, w io.Writer) lifecycle.Command {
 	cmd := machine.Command("ncn.backup", machine.Counted(paths)...)
-	cmd.Stdout = tar
+	cmd.Stdout = w
 	return cmd
 }
 

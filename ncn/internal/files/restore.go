@@ -5,8 +5,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
+	"path"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -18,7 +21,7 @@ import (
 // RestoreSteps put the files back, and activate the restored link of ncn-m001 to the site's network.
 func (f Backup) RestoreSteps() []lifecycle.Step {
 	steps := []lifecycle.Step{f.restoreStep()}
-	if f.Machine.Node.Name == M001 {
+	if f.Machine.Node.Name == M001 && f.hasArchive() {
 		steps = append(steps, lifecycle.Step{
 			ID: "site-network", Effect: lifecycle.Idempotent, Summary: "configure lan0 of " + M001 + " anew (wicked ifreload)",
 			Help: "Run wicked ifreload lan0 on the node.",
@@ -30,51 +33,134 @@ func (f Backup) RestoreSteps() []lifecycle.Step {
 	return steps
 }
 
+func (f Backup) hasArchive() bool { return f.Source != None && f.Source != Current }
+
 func (f Backup) restoreStep() lifecycle.Step {
-	var had map[string]found // before the restore
+	summary := "put the files of " + f.Source + " back"
+	if !f.hasArchive() {
+		summary = "keep the files that " + f.Machine.Node.Name + " has"
+	}
 	return lifecycle.Step{
-		ID: "restore", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout,
-		Summary: "put the files of " + f.Prefix + " back",
-		Help:    "Check the backup and the node's file systems, then run the operation restore.",
-		Done: func(ctx context.Context) (bool, error) {
-			if lifecycle.InDryRun(ctx) && f.IsNew {
-				return false, lifecycle.NotYet
-			}
-			m, err := backup.Verify(ctx, f.Store, f.Prefix, f.Options...)
-			if err != nil || m.Sealed != nil && len(m.Entries) == 0 { // a sealed backup that was not opened: the content is unknown
-				return false, err
-			}
-			had, err = f.find(ctx, paths(m))
-			return err == nil && differs(m, had) == "", err
-		},
-		Before: f.mayRestore,
+		ID: "restore", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
+		Help: "Check the backup and the node's file systems.",
+		Done: f.isRestored, Before: f.mayRestore,
 		Do: func(ctx context.Context) error {
-			m, err := backup.Restore(ctx, f.Store, f.Prefix, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
-				if err := cmp.Or(lifecycle.CheckLease(ctx), f.inTheWay(m, had)); err != nil {
-					return err
-				}
-				lifecycle.Notify(ctx, "the files of "+f.Machine.Node.Name, effects(m, had))
-				return f.unpack(ctx, tar, m)
-			}, f.Options...)
+			id, err := f.Machine.Identify(ctx)
+			if err == nil && f.hasArchive() {
+				err = f.restore(ctx, func(ctx context.Context, m backup.Manifest) error {
+					if err := f.saveReplaced(ctx, m); err != nil {
+						return err
+					}
+					return f.mark(ctx, Restoring)
+				})
+			}
 			if err != nil {
 				return err
 			}
-			now, err := f.find(ctx, paths(m))
-			if err != nil {
-				return err
+			if f.Installs || strings.HasPrefix(id.Files, Returning) {
+				return f.mark(ctx, Returning)
 			}
-			if path := differs(m, now); path != "" {
-				return lifecycle.Internal.Errorf(
-					"after the restore, %s differs from the backup; check the node's file system", path)
-			}
-			return nil
+			return f.mark(ctx, Restored)
 		},
+	}
+}
+
+func (f Backup) mark(ctx context.Context, stage string) error {
+	return f.Machine.Change(ctx, "ncn.mark-files", stage, f.Source)
+}
+
+// isRestored reports whether the node has the files, and knows that.
+func (f Backup) isRestored(ctx context.Context) (bool, error) {
+	if lifecycle.InDryRun(ctx) && f.Prefix != "" {
+		return false, lifecycle.NotYet
+	}
+	id, err := f.Machine.Inspect(ctx)
+	isMarked := !strings.HasPrefix(id.Files, Restoring) && (id.Files != "" || !f.Installs)
+	if err != nil || !f.hasArchive() {
+		return err == nil && isMarked, err
+	}
+	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
+	if err != nil || isUnopened(m) || !isMarked {
+		return false, err
+	}
+	now, err := f.find(ctx, paths(m))
+	return err == nil && differs(m, now) == "", err
+}
+
+// restore calls before when the archive is verified, and nothing is in the way.
+func (f Backup) restore(ctx context.Context, before func(context.Context, backup.Manifest) error) error {
+	m, err := backup.Restore(ctx, f.Store, f.Source, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
+		had, err := f.find(ctx, paths(m))
+		if err := cmp.Or(err, lifecycle.CheckLease(ctx), f.inTheWay(m, had)); err != nil {
+			return err
+		}
+		if err := before(ctx, m); err != nil {
+			return err
+		}
+		lifecycle.Notify(ctx, "the files of "+f.Machine.Node.Name, effects(m, had))
+		if err = f.unpack(ctx, tar, m); errors.Is(err, lifecycle.Unknown) { // I9
+			if now, unseen := f.find(ctx, paths(m)); unseen == nil && differs(m, now) == "" {
+				return nil
+			}
+		}
+		return err
+	}, f.Options...)
+	if err != nil {
+		return err
+	}
+	now, err := f.find(ctx, paths(m))
+	if path := differs(m, now); err == nil && path != "" {
+		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system", path)
+	}
+	return err
+}
+
+// saveReplaced backs up the changed files that a restore of m would replace (I18). Links are left
+// out, because a backup refuses one that leads out of the archive.
+func (f Backup) saveReplaced(ctx context.Context, m backup.Manifest) error {
+	unsaved, err := f.listUnsaved(ctx, m, topPaths(m))
+	if unsaved = overwrittenBy(m, unsaved); err != nil || len(unsaved) == 0 {
+		return err
+	}
+	now, err := f.find(ctx, unsaved)
+	if unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return !now[name].isFile() }); len(unsaved) == 0 {
+		return err
+	}
+	all, err := backup.List(ctx, f.Store, f.Machine.Node.Name)
+	if err != nil {
+		return err
+	}
+	f.Info.Run, f.Record.Source = f.Info.Run+".replaced", f.Source
+	f.Prefix = backup.Prefix(f.Machine.Node.Name, NextTime(all, f.Info.Created), f.Info.Run)
+	lifecycle.Remark(ctx, "the replaced files are in "+f.Prefix)
+	return f.create(ctx, unsaved)
+}
+
+// topPaths returns the entries of a manifest that lie in no other entry.
+func topPaths(m backup.Manifest) []string {
+	all := expected(m)
+	return slices.DeleteFunc(paths(m), func(name string) bool { return name == "." || all[path.Dir(name)] != found{} })
+}
+
+// FinishStep records on the node that its rebuild is complete.
+func (f Backup) FinishStep() lifecycle.Step {
+	return lifecycle.Step{
+		ID: "finish", Effect: lifecycle.Idempotent, Summary: "record on " + f.Machine.Node.Name + " that its rebuild is complete",
+		Help: "Check that /var/lib/lifecycle on the node can be written.",
+		Done: func(ctx context.Context) (bool, error) {
+			if lifecycle.InDryRun(ctx) && f.Installs {
+				return false, nil
+			}
+			id, err := f.Machine.Identify(ctx)
+			return err == nil && !strings.HasPrefix(id.Files, Returning), err
+		},
+		Do: func(ctx context.Context) error { return f.mark(ctx, Restored) },
 	}
 }
 
 // mayRestore refuses another machine than the plan's, and a node on which Ceph runs.
 func (f Backup) mayRestore(ctx context.Context) error {
-	if id, err := f.Machine.Identify(ctx); err != nil || id.Ceph == "" {
+	if id, err := f.Machine.Identify(ctx); err != nil || id.Ceph == "" || !f.hasArchive() {
 		return err
 	}
 	return lifecycle.Precondition.Errorf("Ceph runs on the node, and its monitor could not start again after its files " +
@@ -88,6 +174,8 @@ type found struct {
 }
 
 func (f found) isDir() bool { return strings.HasPrefix(f.what, "4") } // the type is the first digit of the mode: inode(7)
+
+func (f found) isFile() bool { return strings.HasPrefix(f.what, "8") }
 
 // paths returns the paths of all entries of a manifest.
 func paths(m backup.Manifest) []string {
@@ -119,6 +207,17 @@ func (f Backup) find(ctx context.Context, paths []string) (map[string]found, err
 
 // differs returns the first path that differs from the manifest, or "".
 func differs(m backup.Manifest, now map[string]found) string {
+	should := expected(m)
+	for _, e := range m.Entries {
+		if now[e.Path] != should[e.Path] {
+			return e.Path
+		}
+	}
+	return ""
+}
+
+// expected returns what sums.sh prints for the restored entries of a manifest.
+func expected(m backup.Manifest) map[string]found {
 	should := map[string]found{}
 	for _, e := range m.Entries {
 		what := func(kind uint32) string { return fmt.Sprintf("%x:%d:%d", kind|uint32(e.Mode), e.UID, e.GID) }
@@ -132,11 +231,8 @@ func differs(m backup.Manifest, now map[string]found) string {
 		case backup.Link:
 			should[e.Path] = should[e.Link]
 		}
-		if now[e.Path] != should[e.Path] {
-			return e.Path
-		}
 	}
-	return ""
+	return should
 }
 
 // inTheWay refuses a directory on the node where the backup has a file or a link. Its content would be lost.

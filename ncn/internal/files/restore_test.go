@@ -280,7 +280,8 @@ func (r *restoring) runner(kill int) shellRunner {
 func (r *restoring) restore(ctx context.Context, runner lifecycle.Runner) error {
 	b := r.backup
 	b.Machine.Exec = runner
-	return b.restoreStep().Do(ctx)
+	b.Source = b.Prefix
+	return b.restore(ctx, func(context.Context, backup.Manifest) error { return nil })
 }
 
 // requireOldOrNew fails when something is neither as it was before the restore nor as it is after it. A directory that gets

@@ -109,7 +109,11 @@ func (b NetworkBoot) CheckImage(ctx context.Context) error {
 func (b NetworkBoot) requestFiles(ctx context.Context, urls []string) ([]string, error) {
 	var why error
 	asked := 0
-	for _, from := range append([]lifecycle.Node{b.Node}, b.otherNodes()...) {
+	nodes := b.otherNodes()
+	if !b.Down {
+		nodes = slices.Insert(nodes, 0, b.Node)
+	}
+	for _, from := range nodes {
 		statuses, err := b.Head(ctx, from, urls)
 		if err != nil || len(statuses) != len(urls) {
 			why = cmp.Or(why, err, fmt.Errorf("%s answered %q", from.Name, statuses))

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -38,10 +39,20 @@ func (n Node) options(more ...kube.Option) []kube.Option {
 	return more
 }
 
-// memory returns Memory, always with the node's name.
+// rejoinedKey is the annotation of a Node that has got the labels and taints of its predecessor.
+// Annotations are restored last.
+const rejoinedKey = "lifecycle.ncnkit.io/rejoined"
+
+// HasLost reports whether a Node is missing, or has replaced the Node had without getting its labels and taints.
+func HasLost(now, had kube.Memory) bool {
+	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
+}
+
+// memory returns Memory, always with the node's name and rejoinedKey.
 func (n Node) memory() kube.Memory {
 	m := n.Memory
-	m.Node = n.Machine.Node.Name
+	m.Node, m.Annotations = n.Machine.Node.Name, map[string]string{rejoinedKey: "true"}
+	maps.Copy(m.Annotations, n.Memory.Annotations)
 	return m
 }
 
@@ -145,7 +156,7 @@ func (n Node) UncordonLeftStep() lifecycle.Step {
 		Help: "Check Kubernetes, then run the operation uncordon.",
 		Do: func(ctx context.Context) error {
 			now, err := n.API.Node(ctx, name)
-			if err != nil || !n.HasEnded(ctx, kube.CordonedBy(now)) {
+			if by := kube.CordonedBy(now); err != nil || by == "" || by != n.LeftBy && !n.HasEnded(ctx, by) {
 				return err
 			}
 			return kube.Uncordon(ctx, n.API, name, n.options(kube.AnyOwner())...)
@@ -162,7 +173,7 @@ func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.C
 		Summary: "undo this run's cordon of " + name,
 		Help:    "If the node was erased and its files are not restored, keep it out of service, and rebuild it.",
 		Do: func(ctx context.Context) error {
-			isWiped := step.Succeeded(ctx, "wipe")
+			isWiped := step.Succeeded(ctx, "wipe") || step.Tried(ctx, "power-off")
 			if isWiped && (!step.Succeeded(ctx, "restore") || !step.Succeeded(ctx, "rejoin")) {
 				return n.keepCordoned(ctx)
 			}
@@ -180,7 +191,7 @@ func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.C
 // system may register itself in Kubernetes after the run was canceled or has failed.
 func (n Node) keepCordoned(ctx context.Context) error {
 	node, timeout := n.Machine.Node.Name, step.BootTimeout
-	if !step.Tried(ctx, "power-on") {
+	if !n.mayBeBooting(ctx) {
 		timeout = undoTimeout
 	}
 	var now kube.Node
@@ -191,7 +202,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 				now, err = n.API.Node(ctx, node)
 			}
 			if errors.Is(err, lifecycle.NotFound) {
-				return false, "it is not registered", nil
+				return false, "it is not registered; cancel the run to end this wait", step.CheckInterrupted(ctx)
 			}
 			return err == nil, "", err
 		})
@@ -207,15 +218,18 @@ func (n Node) keepCordoned(ctx context.Context) error {
 	if now.UID == n.Memory.UID { // the Node from before the erasing
 		return nil
 	}
-	failed := step.Failed(ctx, "boot-script", "boot", "host-key", "rejoin")
-	if failed { // the run has waited for the node, and says what is wrong with it
-		timeout = time.Minute
+	// Labels and taints need no ready node. The next plan restores what is still missing.
+	_ = kube.Rejoin(ctx, n.API, n.memory(), n.options(kube.WithTimeout(time.Minute))...)
+	return ctx.Err()
+}
+
+// mayBeBooting reports whether the run has turned the node on, and has not waited for it in vain.
+func (n Node) mayBeBooting(ctx context.Context) bool {
+	if !step.Tried(ctx, "power-on") || step.Failed(ctx, "boot-script", "boot", "host-key", "rejoin") {
+		return false
 	}
-	err = kube.Rejoin(ctx, n.API, n.memory(), n.options(kube.WithTimeout(timeout))...)
-	if failed && ctx.Err() == nil {
-		return nil
-	}
-	return err
+	off, _ := n.IsOff(ctx)
+	return !off
 }
 
 func (n Node) uncordon(ctx context.Context, mayBeErased func(context.Context) bool) error {

@@ -27,6 +27,8 @@ type Services struct {
 	CPS       services.Projection
 	// The plan has steps for CFS and CPS only if the site had them at planning.
 	UsesCFS, UsesCPS bool
+	// IsHalfBuilt tells that the node is wiped or not fully installed, so that its configuration does not matter.
+	IsHalfBuilt bool
 
 	Images      []string // that the other workers must have
 	Projections services.Projections
@@ -69,7 +71,7 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 			Do:      func(ctx context.Context) error { return services.Postgres(ctx, s.API, opts...) },
 		},
 	}
-	if s.UsesCFS {
+	if s.UsesCFS && !s.IsHalfBuilt {
 		steps = append(steps, lifecycle.Step{
 			ID: "configuration", Effect: lifecycle.Read, Timeout: step.SettleTimeout,
 			Summary: "wait until the configuration of " + node.Name + " has settled",

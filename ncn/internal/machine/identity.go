@@ -3,6 +3,7 @@ package machine
 import (
 	"bytes"
 	"context"
+	"strconv"
 	"strings"
 	"time"
 
@@ -19,6 +20,7 @@ type Identity struct {
 	Installed string // modification time of /etc/cray/xname, which differs for each installation
 	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
+	Files     string // the stage and the backup that mark-files.sh has recorded; else empty
 	Etcd      string // "running" or "stopped" if the node has a systemd unit for etcd; else empty
 	Ceph      string // "running" while daemons of Ceph run; else empty
 	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
@@ -27,6 +29,29 @@ type Identity struct {
 	HostKey   string // in authorized_keys form
 	Certified bool   // a trusted CA has signed HostKey
 	NewKey    bool   // the runner does not trust HostKey yet
+}
+
+// InstalledAt returns Installed as a time, by the node's clock.
+func (id Identity) InstalledAt() time.Time {
+	seconds, _ := strconv.ParseFloat(id.Installed, 64)
+	return time.Unix(int64(seconds), 0)
+}
+
+// CheckAnswers returns why no installed system answers at the node's address with a known host key.
+func (m Machine) CheckAnswers(ctx context.Context) error {
+	id, err := m.Inspect(ctx)
+	if err == nil && id.XName == "" && m.Node.XName != "" { // its first boot has failed
+		return m.Match(id)
+	}
+	return err
+}
+
+// CheckSilent refuses a node that answers, for a plan that has not backed up the node's files.
+func (m Machine) CheckSilent(ctx context.Context) error {
+	if m.CheckAnswers(ctx) == nil {
+		return lifecycle.Precondition.Errorf("the node answers now, and may have newer files than its backup; make a new plan")
+	}
+	return ctx.Err()
 }
 
 // Inspect asks whichever machine answers for its identity.
@@ -66,7 +91,7 @@ func parseIdentity(out []byte) (Identity, error) {
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &id.CmdLine,
 		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph, "system": &system,
-		"etcd": &id.Etcd,
+		"etcd": &id.Etcd, "files": &id.Files,
 	}
 	for line := range bytes.Lines(out) {
 		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")

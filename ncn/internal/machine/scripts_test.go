@@ -123,3 +123,25 @@ func FuzzParseIdentity(f *testing.F) {
 		}
 	})
 }
+
+// A copy that keeps an old time of modification counts as a change too.
+func TestChangedScript(t *testing.T) {
+	root := t.TempDir()
+	writeBeneath(t, root, map[string]string{"/root/.ssh/copied": "", "/etc/cray/xname": "", "/etc/cloud/cloud-init.disabled": ""})
+	require.NoError(t, os.Chtimes(root+"/root/.ssh/copied", time.Time{}, time.Unix(7, 0)))
+	list := func(firstBootEnded time.Time) string {
+		require.NoError(t, os.Chtimes(root+"/etc/cloud/cloud-init.disabled", time.Time{}, firstBootEnded))
+		return runBeneath(t, root, "ncn.changed", "2\n"+root[1:]+"/root/.ssh\n"+root[1:]+"/absent\n")
+	}
+	require.Equal(t, root+"/root/.ssh/copied\n", list(time.Now().Add(-time.Hour)))
+	require.Empty(t, list(time.Now().Add(time.Hour)))
+}
+
+func TestInspectReportsTheMarkOfTheFiles(t *testing.T) {
+	root := t.TempDir()
+	writeBeneath(t, root, map[string]string{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
+	runBeneath(t, root, "ncn.mark-files", "restored\na/prefix\n")
+	id, err := parseIdentity([]byte(runBeneath(t, root, "ncn.inspect", "")))
+	require.NoError(t, err)
+	require.Equal(t, "restored a/prefix", id.Files)
+}

@@ -76,6 +76,15 @@ func Failed(ctx context.Context, steps ...string) bool {
 	})
 }
 
+// CheckInterrupted returns an error if a person wants a long wait to end: the run was stopped or
+// canceled, or, in a Finally step, canceled once more.
+func CheckInterrupted(ctx context.Context) error {
+	if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) {
+		return err
+	}
+	return nil
+}
+
 // Sleep waits for d, or until ctx ends.
 func Sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)

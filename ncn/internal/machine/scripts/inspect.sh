@@ -34,6 +34,9 @@ fi
 if [ -e /var/lib/lifecycle/wiped ]; then
   printf 'wiped %s\n' "$(cat /var/lib/lifecycle/wiped)"
 fi
+if [ -e /var/lib/lifecycle/files ]; then
+  printf 'files %s\n' "$(cat /var/lib/lifecycle/files)"
+fi
 if systemctl is-active --quiet 'ceph-*@*.service' 2>/dev/null; then # a pattern means the units that run
   printf 'ceph running\n'
 fi

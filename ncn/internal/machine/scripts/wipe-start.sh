@@ -125,7 +125,7 @@ same uuid /sys/class/dmi/id/product_uuid
 same boot /proc/sys/kernel/random/boot_id
 snapshot >"$dir/disks"
 [ "$(sha256sum <"$dir/disks")" = "$(each digest)  -" ] || refuse 'the disks are not as they were when they were judged'
-[ -n "$(each disk)$(each group)" ] || refuse 'no disk is named'
+[ -n "$(each disk)$(each group)$(each table)" ] || refuse 'no disk is named'
 command -v perl >/dev/null || refuse 'perl is not installed, and nothing else here tells whether a disk is in use'
 
 # Stand down what uses the disks: nothing is written to them. A drain leaves the pods of DaemonSets. Their containers outlive

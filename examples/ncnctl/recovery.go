@@ -1,0 +1,92 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// recoveryFlags has the flags that bring a broken node back.
+type recoveryFlags struct {
+	Unreachable bool   `help:"Erase a node that does not answer. It gets the files of its last backup."`
+	From        string `placeholder:"BACKUP" help:"Files for the node: a backup, current or none. Default: its newest."`
+	DestroyOSDs bool   `name:"destroy-osds" help:"Destroy the OSDs of a storage node, after Ceph has moved their data."`
+}
+
+func (f recoveryFlags) spec(op ncn.Op) ncn.Spec {
+	return ncn.Spec{Op: op, Unreachable: f.Unreachable, Backup: f.From, DestroyOSDs: f.DestroyOSDs}
+}
+
+type rollbackCmd struct {
+	rollingJob
+	Recovery recoveryFlags `embed:"" group:"Recovery:"`
+}
+
+// Help shows examples.
+func (*rollbackCmd) Help() string {
+	return "A node's backups name the image that it ran before its last change of image.\n\n" + examples(
+		"rollback ncn-w001 --dry-run",
+		"rollback ncn-w001 --unreachable",
+	) + stopHelp
+}
+
+// Run rebuilds the nodes with their earlier images.
+func (c *rollbackCmd) Run(ctx context.Context, a *app) error {
+	return c.submit(ctx, a, c.Recovery.spec(ncn.OpRollback))
+}
+
+// listDecisions returns the commands that answer a refusal which needs a person's decision.
+// command adds flags to the refused command.
+func listDecisions(err error, command func(flags ...string) string) (next []string) {
+	if errors.As(err, new(*ncn.UnreachableError)) {
+		return []string{command("--unreachable") + "   # if the node cannot be repaired; loses changes since its last backup"}
+	}
+	choice, ok := errors.AsType[*ncn.BackupChoiceError](err)
+	if !ok {
+		return nil
+	}
+	for _, from := range choice.Candidates[:min(len(choice.Candidates), 2)] {
+		next = append(next, command("--from", from))
+	}
+	return next
+}
+
+// listRecoveries returns the commands for a node whose rebuild has failed or was refused, besides
+// continuing the job. The node is planned again, because the journal has a refusal only as text.
+func (a *app) listRecoveries(ctx context.Context, spec ncn.Spec, host job.HostStatus, n ncn.NodeState) []string {
+	if n.Role == "storage" && spec.Op == ncn.OpUpgrade {
+		spec.Image = spec.StorageImage
+	}
+	own := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.Node}, Role: ncn.AnyRole, Image: spec.Image}
+	args := []string{"rebuild", n.Node}
+	if spec.Image != nil {
+		args = append(args, "--image", spec.Image.Path+":"+spec.Image.Version)
+	}
+	if spec.Op == ncn.OpRollback {
+		own.Op, args[0] = spec.Op, "rollback"
+	}
+	if own.DestroyOSDs = spec.DestroyOSDs; own.DestroyOSDs {
+		args = append(args, "--destroy-osds")
+	}
+	if own.Unreachable = spec.Unreachable; own.Unreachable {
+		args = append(args, "--unreachable")
+	}
+	if host.State != job.Refused {
+		if spec.Image == nil || !strings.Contains(n.Boots, spec.Image.Version) {
+			return nil
+		}
+		if args = []string{"rollback", n.Node}; n.Runs == "" {
+			args = append(args, "--unreachable")
+		}
+		return []string{a.command(args...) + "   # or return to the earlier image"}
+	}
+	forecast, err := a.site.NCN.Preflight(ctx, own)
+	if err != nil {
+		return nil
+	}
+	return listDecisions(forecast.Nodes[0].Err, func(flags ...string) string { return a.command(slices.Concat(args, flags)...) })
+}

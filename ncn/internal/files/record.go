@@ -1,0 +1,208 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/ceph"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// Sources of a node's files besides the prefix of a backup.
+const (
+	Current = "current" // the files that the node has now
+	None    = "none"    // the files of a new installation
+)
+
+// The stages that mark-files.sh records on an installation.
+const (
+	Restoring = "restoring" // a restore has begun
+	Returning = "returning" // the installation has its files, and is not back in service
+	Restored  = "restored"
+)
+
+// Record is the metadata in the manifest of each backup. Each record repeats what still holds of the
+// one before it, so the newest one is all that a later run needs.
+type Record struct {
+	// Source is the backup that has the node's files: this one, an older one, or None. An empty Source
+	// means that nobody has decided between the older backup and the files of this one.
+	Source string `json:"source"`
+	// Installation is the last installation that was seen with the node's files.
+	Installation string   `json:"installation,omitempty"`
+	Paths        []string `json:"paths,omitempty"` // besides those of the role
+
+	UUID      string `json:"uuid,omitempty"`      // DMI UUID
+	HostKey   string `json:"hostKey,omitempty"`   // fingerprint
+	Certified bool   `json:"certified,omitempty"` // a host CA had signed the host key
+
+	Image    *bss.Image `json:"image,omitempty"`    // the last one that was seen in service
+	Rollback *bss.Image `json:"rollback,omitempty"` // the one before the last change of the image
+
+	Kube     kube.Memory `json:"kube,omitzero"`
+	Projects bool        `json:"projects,omitempty"` // content, for CPS
+	// Runs are the run that last erased the node, and the run whose cordon it took over.
+	Runs []string   `json:"runs,omitempty"`
+	OSDs *ceph.OSDs `json:"osds,omitempty"` // that the last erasing destroyed
+}
+
+// State tells where the files of a node are (I18).
+type State struct {
+	Backups []backup.Summary // newest first
+	Last    Record           // of the newest backup that can be read
+
+	OnNode bool   // the node answers, and has its files
+	Stage  string // of the node's mark, or ""
+	// Source is the backup that has the files, or None. With a Doubt, Source may be empty.
+	Source string
+	// Doubt tells why Source may be the wrong backup for a node that lacks its files.
+	Doubt string
+	// Overwrites is false if the only Doubt is about files that a restore would leave alone.
+	Overwrites bool
+}
+
+// IsUnfinished reports whether a node that answers still needs the last steps of a rebuild.
+func (s State) IsUnfinished() bool { return !s.OnNode || s.Stage == Returning }
+
+// Newest returns the prefix of the newest backup, or "".
+func (s State) Newest() string {
+	if len(s.Backups) == 0 {
+		return ""
+	}
+	return s.Backups[0].Prefix
+}
+
+// Prefixes returns the prefixes of all backups, newest first.
+func (s State) Prefixes() (all []string) {
+	for _, b := range s.Backups {
+		all = append(all, b.Prefix)
+	}
+	return all
+}
+
+// NextTime returns the time for the prefix of a new backup. The prefixes give the order of the
+// backups, so the time is later than all others, whatever the clocks say.
+func NextTime(all []backup.Summary, now time.Time) time.Time {
+	if len(all) > 0 && now.Before(all[0].Time.Add(time.Second)) {
+		return all[0].Time.Add(time.Second)
+	}
+	return now
+}
+
+// ReadState reads the newest record, and compares it with the node's answer. id is zero for a node
+// that does not answer. ReadState reads no archive: see [Backup.CheckSource].
+func (f Backup) ReadState(ctx context.Context, id machine.Identity) (s State, err error) {
+	if s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name); err != nil {
+		return s, err
+	}
+	if err := f.readLast(ctx, id, &s); err != nil {
+		return s, err
+	}
+	stage, begun, _ := strings.Cut(id.Files, " ")
+	s.Stage, s.Source, s.Overwrites = stage, s.Last.Source, true
+	switch {
+	case id.Boot == "":
+	case f.Machine.Node.Role == lifecycle.Storage && id.Wiped != "" && id.Ceph == "": // its volumes are gone
+	case stage == Restoring:
+		s.Source, s.Doubt = begun, ""
+	default:
+		s.OnNode = stage != "" || len(s.Backups) == 0 || s.Source == None || id.Installed == s.Last.Installation
+	}
+	switch {
+	case len(s.Backups) == 0:
+		s.Doubt = "the node has no backup"
+	case s.Source == "" && s.Doubt == "":
+		s.Doubt = "the newest backup is of an installation that was never restored, and has changed files"
+	}
+	return s, nil
+}
+
+func (f Backup) readLast(ctx context.Context, id machine.Identity, s *State) error {
+	for _, b := range s.Backups {
+		m, err := backup.Load(ctx, f.Store, b.Prefix, f.Options...)
+		if err != nil && !isUnusable(err) {
+			return err
+		}
+		if err == nil && len(m.Meta) == 0 { // made with package backup alone
+			if s.Last.Source = b.Prefix; !m.Created.Before(id.InstalledAt()) {
+				s.Last.Installation = id.Installed
+			}
+			return nil
+		}
+		if err == nil {
+			if err = json.Unmarshal(m.Meta, &s.Last); err == nil {
+				return nil
+			}
+		}
+		s.Last, s.Doubt = Record{}, cmp.Or(s.Doubt, "the manifest of "+b.Prefix+" cannot be read")
+	}
+	return nil
+}
+
+func isUnusable(err error) bool {
+	return errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Precondition)
+}
+
+// CheckSource adds the doubts that only the archive and the files show: the source is damaged, or an
+// installation that lacks its files has got other ones since its first boot.
+func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
+	if s.Doubt != "" || s.Source == None {
+		return s, nil
+	}
+	m, err := backup.Verify(ctx, f.Store, s.Source, f.Options...)
+	if isUnusable(err) || errors.Is(err, lifecycle.Invalid) {
+		s.Doubt = fmt.Sprintf("the backup %s with the node's files cannot be read (%v)", s.Source, err)
+		return s, nil
+	}
+	if err != nil || s.OnNode || f.Machine.BootID == "" {
+		return s, err
+	}
+	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
+	unsaved, err := f.listUnsaved(ctx, m, f.paths())
+	if len(unsaved) > 0 {
+		s.Doubt = fmt.Sprintf("the node was installed after the backup %s and never restored, and /%s has changed since",
+			s.Source, unsaved[0])
+		s.Overwrites = len(overwrittenBy(m, unsaved)) > 0
+	}
+	return s, err
+}
+
+// listUnsaved returns the files beneath roots that have changed since the node's first boot, and
+// that the backup lacks or has with other content.
+func (f Backup) listUnsaved(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
+	var out strings.Builder // the output can exceed the limit of Result
+	cmd := machine.Command("ncn.changed", machine.Counted(roots)...)
+	cmd.Stdout = &out
+	if _, err := f.Machine.Run(ctx, cmd); err != nil {
+		return nil, err
+	}
+	var changed []string
+	for line := range strings.Lines(out.String()) {
+		if name, ok := strings.CutPrefix(line, "/"); ok && !strings.Contains(name, unpackName) {
+			changed = append(changed, strings.TrimSuffix(name, "\n"))
+		}
+	}
+	if len(changed) == 0 {
+		return nil, nil
+	}
+	slices.Sort(changed)
+	now, err := f.find(ctx, changed)
+	saved := expected(m)
+	isSaved := func(name string) bool { return now[name].sum == "" || now[name].sum == saved[name].sum }
+	return slices.DeleteFunc(slices.Compact(changed), isSaved), err
+}
+
+// overwrittenBy returns those of the files that a restore of m would replace.
+func overwrittenBy(m backup.Manifest, names []string) []string {
+	saved := expected(m)
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return saved[name] == found{} })
+}

@@ -1,0 +1,13 @@
+# Prints the files and links that were created or changed after the first boot of this installation.
+# Arguments: how many paths, then the paths, relative to /. Changes nothing.
+set -eu
+since=/etc/cloud/cloud-init.disabled # CSM writes this file at the end of the first boot
+[ -e "$since" ] || since=/etc/cray/xname
+IFS= read -r count
+while [ "$count" -gt 0 ]; do
+  IFS= read -r path
+  count=$((count - 1))
+  if [ -e "/$path" ] || [ -L "/$path" ]; then
+    find "/$path" '(' -type f -o -type l ')' -cnewer "$since"
+  fi
+done

@@ -1,0 +1,448 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// This file reads the state of a node from the node, the cluster and the backup store, so that a
+// plan can begin at any state, with any journal. docs/recovery.md describes the rules.
+
+// Values for [FromBackup] besides the prefix of a backup.
+const (
+	// CurrentFiles declares that the files on the node are the right ones, although the node was
+	// installed and never restored. It is ignored unless a [BackupChoiceError] would be returned.
+	CurrentFiles = files.Current
+	// NoFiles restores nothing. A storage node cannot join Ceph without its files, and is refused.
+	NoFiles = files.None
+)
+
+// UnreachableError refuses the rebuild of a node that does not answer, without [Unreachable].
+type UnreachableError struct {
+	Node string
+	Err  error // of the attempt to inspect the node
+}
+
+func (e *UnreachableError) Error() string {
+	return fmt.Sprintf("%v; to rebuild the node from its last backup, and lose later changes, give consent (unreachable)", e.Err)
+}
+
+// Unwrap returns Err.
+func (e *UnreachableError) Unwrap() error { return e.Err }
+
+// BackupChoiceError refuses a plan because it is unclear which files the node must get. Its kind is
+// Precondition. Give one of the candidates to [FromBackup].
+type BackupChoiceError struct {
+	Node   string
+	Reason string
+	// Candidates are [CurrentFiles] if the node answers, the prefixes of its backups, the likeliest
+	// first, and [NoFiles].
+	Candidates []string
+}
+
+func (e *BackupChoiceError) Error() string {
+	shown := e.Candidates
+	if len(shown) > 6 {
+		shown = append(shown[:5:5], "…")
+	}
+	if len(shown) == 0 {
+		return e.Reason + ", and a storage node needs one; put a copy into the backup store"
+	}
+	return e.Reason + "; choose the files for the node (backup): " + strings.Join(shown, ", ")
+}
+
+// Unwrap returns the kind.
+func (e *BackupChoiceError) Unwrap() error { return lifecycle.Precondition }
+
+// FindBackup returns the prefix of the newest backup that has a node's files. Later backups may lack
+// them: those of a node that was installed and not restored, or did not answer. FindBackup needs only
+// Site.Backups, and so also works for a node that is gone.
+//
+// Errors: NotFound, Invalid, and those of the store.
+func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
+	if err := s.need(viaBackups); err != nil {
+		return "", lifecycle.Wrap(err, "ncn.FindBackup", host)
+	}
+	node := lifecycle.Node{Name: host}
+	state, err := files.Backup{Machine: s.machine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.
+		ReadState(ctx, machine.Identity{})
+	if err == nil && (state.Doubt != "" || state.Source == NoFiles) {
+		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one", cmp.Or(state.Doubt, "the node was rebuilt without files"))
+	}
+	return state.Source, lifecycle.Wrap(err, "ncn.FindBackup", host)
+}
+
+func (r *reader) backups() files.Backup {
+	node := r.facts.Node
+	return files.Backup{
+		Machine: r.machine(), Store: r.site.Backups, Options: r.site.BackupOptionsOf(node),
+		Record: files.Record{Paths: r.spec.Paths},
+	}
+}
+
+// readFiles finds out where the node's files are. At a site without a store, they are on the node.
+func (r *reader) readFiles(ctx context.Context) (err error) {
+	if r.files.OnNode = true; r.site.Backups != nil {
+		r.files, err = r.backups().ReadState(ctx, r.inspected)
+	}
+	return err
+}
+
+// readNodeToRebuild is readIdentity and readFiles for a node that need not answer.
+func (r *reader) readNodeToRebuild(ctx context.Context) error {
+	silent := r.machine().CheckAnswers(ctx)
+	if silent == nil {
+		if err := r.readIdentity(ctx); err != nil {
+			return err
+		}
+	}
+	err := cmp.Or(ctx.Err(), r.readFiles(ctx))
+	if r.facts.HalfBuilt = r.files.IsUnfinished() || r.inspected.Wiped != ""; err != nil || silent == nil {
+		return err
+	}
+	if !r.spec.Unreachable && !r.isLeftDownByLastAttempt(ctx) {
+		return lifecycle.KindOf(silent).Errorf("%w", &UnreachableError{r.facts.Node.Name, silent})
+	}
+	r.facts.Unreachable = true
+	return nil
+}
+
+// isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new
+// installation, and nobody has restored or saved the node since. The job's consent then still holds.
+func (r *reader) isLeftDownByLastAttempt(ctx context.Context) bool {
+	if r.facts.Follows == "" {
+		return false
+	}
+	last, unread := r.site.factsOf(ctx, r.facts.Follows)
+	status, err := lifecycle.StatusOf(ctx, r.site.Journal, r.facts.Follows)
+	tried := func(ids ...string) bool {
+		return slices.ContainsFunc(status.Steps, func(s lifecycle.StepStatus) bool {
+			return slices.Contains(ids, s.ID) && (s.Begun || s.Outcome != "")
+		})
+	}
+	isLastWord := r.files.Newest() == last.Backup || r.files.Newest() == last.Newest
+	return unread == nil && err == nil && isLastWord && (last.Unreachable || tried("wipe", "power-off")) && !tried("restore")
+}
+
+// selectRollbackImage selects the image that the node ran before its image was last changed.
+func (r *reader) selectRollbackImage(context.Context) error {
+	if !r.facts.RollsBack {
+		return nil
+	}
+	to := r.files.Last.Rollback
+	if to == nil {
+		return lifecycle.Precondition.Errorf("no backup of the node names an earlier image; rebuild it with the image that you want")
+	}
+	if r.facts.RunningImage == boot.ImagePath(to.Server("")) && !r.facts.HalfBuilt && r.facts.Follows == "" {
+		return lifecycle.Precondition.Errorf("the node runs its earlier image %s:%s already; to install it again, rebuild the node",
+			to.Path, to.Version)
+	}
+	r.spec.Image, r.facts.RollbackImage = to, to
+	return to.Check()
+}
+
+// checkFinishes decides whether a job's next attempt only finishes the installation of an earlier one.
+func (r *reader) checkFinishes(ctx context.Context) error {
+	f, id, last := r.facts, r.inspected, r.files.Last
+	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
+	if f.Follows == "" || !isInstalled || f.RunningImage != f.nextImage(r.spec.Image) ||
+		f.RunningImage != f.nextImage(nil) || r.spec.DestroyOSDs != (last.OSDs != nil) {
+		return nil
+	}
+	if f.Node.Role == lifecycle.Master {
+		if isMember, err := r.etcd().IsHealthy(ctx); !isMember {
+			return err
+		}
+	}
+	f.Finishes, f.OSDs = true, last.OSDs
+	return nil
+}
+
+// unlessFinishing wraps a read that a plan needs only to erase the node.
+func (r *reader) unlessFinishing(read func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if r.facts.Finishes {
+			return nil
+		}
+		return read(ctx)
+	}
+}
+
+// planBackup plans a backup that no erasing follows. Such a backup is never refused for a doubt.
+func (r *reader) planBackup(ctx context.Context) (err error) {
+	if !r.files.OnNode {
+		r.files, err = r.backups().CheckSource(ctx, r.files)
+	}
+	r.nameBackup()
+	switch {
+	case r.files.OnNode:
+		r.writeRecord(r.facts.Backup)
+	case r.files.Doubt != "":
+		r.writeRecord("")
+	default:
+		r.writeRecord(r.files.Source)
+	}
+	if len(r.spec.Paths) > 0 && r.files.OnNode { // the way to drop a path
+		r.facts.Record.Paths = r.spec.Paths
+	}
+	return err
+}
+
+// planBackupBeforeErasing plans the backup before an erasing, and selects the files for the new system.
+func (r *reader) planBackupBeforeErasing(ctx context.Context) error {
+	f, choice := r.facts, r.spec.Backup
+	if r.nameBackup(); r.files.OnNode && (choice == "" || choice == CurrentFiles || f.Finishes) {
+		f.Source = CurrentFiles
+	} else if err := r.selectSource(ctx, !f.Finishes); err != nil {
+		return err
+	}
+	if f.Source == CurrentFiles && !f.Finishes {
+		f.Source = f.Backup
+	}
+	r.writeRecord(f.Source)
+	if f.Finishes {
+		return nil
+	}
+	f.Record.Runs, f.Record.OSDs = []string{f.Plan}, f.OSDs
+	if f.LeftBy != "" {
+		f.Record.Runs = append(f.Record.Runs, f.LeftBy)
+	}
+	if next := parseImage(f.nextImage(r.spec.Image)); !f.RollsBack && next != nil && f.Record.Image != nil && *next != *f.Record.Image {
+		f.Record.Rollback = f.Record.Image
+	}
+	return nil
+}
+
+// planBackupBeforeBoot plans a backup if a reboot erases a node that answers. The node's files may
+// have changed since its wipe. The wipe of a storage node has removed them.
+func (r *reader) planBackupBeforeBoot(ctx context.Context) error {
+	f := r.facts
+	if !f.installs(OpReboot) || r.site.Backups == nil {
+		return nil
+	}
+	if err := r.readFiles(ctx); err != nil || f.Boot == "" || f.Node.Role == lifecycle.Storage {
+		return err
+	}
+	if err := r.readClusterState(ctx); err != nil {
+		return err
+	}
+	if !r.files.OnNode { // the restore will ask, if the files are in doubt
+		err := r.planBackup(ctx)
+		f.Source, f.SourceIsChosen = f.Backup, f.Record.Source == ""
+		return err
+	}
+	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.Newest() && r.files.Doubt == "" {
+		r.spec.Backup = source // the choice of the wipe
+		defer func() { r.spec.Backup = "" }()
+	}
+	return r.planBackupBeforeErasing(ctx)
+}
+
+// planRestore selects the backup to restore.
+func (r *reader) planRestore(ctx context.Context) error {
+	if len(r.files.Backups) == 0 && r.spec.Backup == "" {
+		return lifecycle.NotFound.Errorf("there is no complete backup of %s: make one", r.facts.Node.Name)
+	}
+	if r.facts.Node.Role == lifecycle.Storage && r.inspected.Wiped != "" {
+		return lifecycle.Precondition.Errorf("the node is wiped, and its next boot would erase the restored files; " +
+			"reboot it first, or rebuild it")
+	}
+	r.facts.LacksFiles, r.facts.Record = !r.files.OnNode, r.files.Last
+	if r.files.OnNode && r.spec.Backup == CurrentFiles {
+		r.facts.Source = CurrentFiles
+		return nil
+	}
+	return r.selectSource(ctx, false)
+}
+
+// selectSource takes the caller's choice, or the one backup that can be meant.
+func (r *reader) selectSource(ctx context.Context, erases bool) (err error) {
+	f, choice := r.facts, r.spec.Backup
+	switch {
+	case choice == NoFiles && f.Node.Role == lifecycle.Storage:
+		return lifecycle.Invalid.Errorf("a storage node cannot join Ceph without its files; name a backup")
+	case choice == NoFiles, slices.Contains(r.files.Prefixes(), choice):
+		if f.Source, f.SourceIsChosen = choice, true; choice != NoFiles && erases {
+			_, err = backup.Verify(ctx, r.site.Backups, choice, r.backups().Options...)
+		}
+		return err
+	case choice != "" && choice != CurrentFiles:
+		return lifecycle.NotFound.Errorf("%.200s is not a complete backup of %s: name another one", choice, f.Node.Name)
+	}
+	if r.files, err = r.backups().CheckSource(ctx, r.files); err != nil {
+		return err
+	}
+	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || r.inspected.Wiped == "")
+	isSpent := f.Follows != "" && slices.Contains(r.files.Last.Runs, f.Follows) // the choice was about the erased system
+	switch {
+	case r.files.Doubt != "" && choice == CurrentFiles && canKeep && !isSpent:
+		f.Source, f.SourceIsChosen = CurrentFiles, true
+	case r.files.Doubt == "", !erases && !r.files.Overwrites:
+		f.Source = r.files.Source
+	default:
+		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{f.Node.Name, r.files.Doubt, r.listCandidates(canKeep)})
+	}
+	return nil
+}
+
+func (r *reader) listCandidates(canKeep bool) (all []string) {
+	if canKeep {
+		all = append(all, CurrentFiles)
+	}
+	prefixes := r.files.Prefixes()
+	if i := slices.Index(prefixes, r.files.Source); i > 0 {
+		prefixes = slices.Concat(prefixes[i:i+1], prefixes[:i], prefixes[i+1:])
+	}
+	if all = append(all, prefixes...); r.facts.Node.Role != lifecycle.Storage {
+		all = append(all, NoFiles)
+	}
+	return all
+}
+
+func (r *reader) nameBackup() {
+	f := r.facts
+	f.Backup = backup.Prefix(f.Node.Name, files.NextTime(r.files.Backups, f.Planned), f.Plan)
+	f.Newest, f.LacksFiles = r.files.Newest(), !r.files.OnNode
+}
+
+// writeRecord updates the last record with all that planning has read.
+func (r *reader) writeRecord(source string) {
+	f, id, record := r.facts, r.inspected, r.files.Last
+	record.Source = source
+	record.Paths = slices.Compact(slices.Sorted(slices.Values(slices.Concat(record.Paths, r.spec.Paths))))
+	if id.Boot != "" {
+		record.UUID, record.HostKey, record.Certified = id.UUID, boot.Fingerprint(id.HostKey), id.Certified
+	}
+	if r.files.OnNode || source == f.Backup {
+		record.Installation = id.Installed
+	}
+	var inBSS *bss.Image
+	if f.Previous != nil {
+		inBSS = parseImage(boot.ImageOf(f.Previous.Params))
+	}
+	if runs := parseImage(f.RunningImage); !r.files.IsUnfinished() && runs != nil {
+		record.Image = runs
+	} else if record.Image == nil || !r.files.IsUnfinished() && r.spec.Image != nil && id.Wiped == "" {
+		record.Image = cmp.Or(inBSS, record.Image) // a boot from disk names no image
+	}
+	if r.hasReadKube {
+		record.Kube = f.Kube
+		if r.isKubeLost {
+			record.Kube.UID = r.files.Last.Kube.UID // stays lost until it is restored
+		}
+	}
+	if r.hasReadCPS {
+		record.Projects = f.Projections.Had
+	}
+	f.Record = record
+}
+
+// parseImage returns the image of a path of [boot.ImageOf], or nil.
+func parseImage(root string) *bss.Image {
+	dir, version := path.Split(strings.TrimSuffix(strings.TrimSuffix(root, "/"), "/rootfs"))
+	if image := (bss.Image{Path: strings.TrimSuffix(dir, "/"), Version: version}); image.Check() == nil {
+		return &image
+	}
+	return nil
+}
+
+// addLostKubeState adds the labels and taints of the last record, if a rebuild has removed the Node
+// and has not restored them.
+func (r *reader) addLostKubeState() {
+	now, had := &r.facts.Kube, r.files.Last.Kube
+	r.hasReadKube = true
+	if r.isKubeLost = kubenode.HasLost(*now, had); !r.isKubeLost {
+		return
+	}
+	now.Node = r.facts.Node.Name
+	now.Labels, now.Annotations = mergeMaps(had.Labels, now.Labels), mergeMaps(had.Annotations, now.Annotations)
+	for _, t := range had.Taints {
+		if !slices.ContainsFunc(now.Taints, func(x kube.Taint) bool { return x.Key == t.Key && x.Effect == t.Effect }) {
+			now.Taints = append(slices.Clip(now.Taints), t)
+		}
+	}
+	if !now.Cordoned {
+		now.Cordoned, now.CordonedBy = had.Cordoned, had.CordonedBy
+	}
+}
+
+func mergeMaps(older, newer map[string]string) map[string]string {
+	all := map[string]string{}
+	maps.Copy(all, older)
+	maps.Copy(all, newer)
+	return all
+}
+
+// readClusterState reads what the cluster knows of the node, for the record of a backup. A backup
+// must also work while the cluster is down: the record then keeps the earlier values.
+func (r *reader) readClusterState(ctx context.Context) error {
+	if r.site.Kube != nil && r.facts.Node.Role != lifecycle.Storage && askBriefly(ctx, r.readKubeNode) == nil {
+		_ = askBriefly(ctx, r.readProjections)
+	}
+	return ctx.Err()
+}
+
+// readStateToReturn reads the labels, taints and projections that an installed node must get back.
+func (r *reader) readStateToReturn(ctx context.Context) error {
+	if err := cmp.Or(r.readFiles(ctx), r.readKubeNode(ctx)); err != nil {
+		return err
+	}
+	r.facts.Kube.UID = "" // this plan removes no Node
+	r.facts.Projections.Node, r.facts.Projections.Had = r.facts.Node.Name, r.files.Last.Projects
+	return nil
+}
+
+// checkFilesUnchanged refuses the backup of a plan whose view of the node's files is out of date.
+func (p *planner) checkFilesUnchanged(ctx context.Context) error {
+	f := p.facts
+	now := reader{site: p.site, spec: &p.spec, facts: &f}
+	var err error
+	if !f.Unreachable {
+		now.inspected, err = now.machine().Identify(ctx)
+	}
+	if err == nil {
+		err = now.readFiles(ctx)
+	}
+	isChecked := f.LacksFiles && !f.SourceIsChosen
+	if err == nil && isChecked {
+		now.files, err = now.backups().CheckSource(ctx, now.files)
+	}
+	if err == nil && (now.files.Newest() != f.Newest || now.files.OnNode == f.LacksFiles || isChecked && now.files.Doubt != "") {
+		err = lifecycle.Precondition.Errorf("the node's files or backups have changed since the plan was made; make a new plan")
+	}
+	return err
+}
+
+// removeOldBackups applies [Site.Retain] after a backup that has the node's files was read back.
+func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
+	if s.Retain == nil || f.Record.Source != f.Backup {
+		return nil
+	}
+	node, keep := f.Node, *s.Retain
+	keep.Prefixes = slices.DeleteFunc(append([]string{f.Backup}, keep.Prefixes...), func(prefix string) bool {
+		return !strings.Contains(prefix, "/"+node.Name+"/") // of another node
+	})
+	latest, err := backup.Latest(ctx, s.Backups, node.Name)
+	if err == nil && latest.Prefix == f.Backup { // a newer record may name an older backup
+		_, err = backup.Retain(ctx, s.Backups, node.Name, keep, append(s.BackupOptionsOf(node), backup.AsOf(latest.Time))...)
+	}
+	if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		return lifecycle.KindOf(err).Errorf("the new backup is good, but older ones could not be removed: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,546 @@
+package ncn_test
+
+import (
+	"cmp"
+	"os"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+const (
+	goodImageID = "11111111-1111-4111-8111-111111111111"
+	badImageID  = "22222222-2222-4222-8222-222222222222"
+	halfAYear   = 180 * 24 * time.Hour
+)
+
+func goodImage() ncn.Option { return ncn.Image("boot-images", goodImageID) }
+
+// patient is a node that something happens to, in a cluster with a storage node to spare.
+type patient struct {
+	*fakes.Cluster
+	t       *testing.T
+	site    *ncn.Site
+	name    string
+	machine *fakes.Machine
+}
+
+func onEachRole(t *testing.T, test func(*testing.T, *patient)) {
+	onPatients(t, test, "ncn-w002", "ncn-m002", "ncn-s002")
+}
+
+func onKubeRoles(t *testing.T, test func(*testing.T, *patient)) {
+	onPatients(t, test, "ncn-w002", "ncn-m002")
+}
+
+func onPatients(t *testing.T, test func(*testing.T, *patient), names ...string) {
+	for _, name := range names {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 4})
+				test(t, &patient{w, t, w.Site(), name, w.Machine(name)})
+			})
+		})
+	}
+}
+
+func (p *patient) isStorage() bool { return roleByName(p.name) == ncn.Storage }
+
+// elsewhere returns the node as a program with another journal sees it.
+func (p *patient) elsewhere() *patient {
+	other := *p
+	other.site = p.Site()
+	other.site.Journal = journal.NewMemory()
+	p.Watch(other.site.Journal, nil)
+	return &other
+}
+
+func (p *patient) try(v verb, opts ...ncn.Option) error {
+	time.Sleep(time.Minute)
+	return v(p.t.Context(), p.site.Host(p.name), append(opts, roleByName(p.name))...)
+}
+
+func (p *patient) do(verbs ...verb) {
+	p.t.Helper()
+	for _, v := range verbs {
+		require.NoError(p.t, p.try(v))
+	}
+}
+
+func (p *patient) cancelRebuildAfter(step string, opts ...ncn.Option) {
+	_, err := cancelVerbAfter(p.t, p.Cluster, step, ncn.OpRebuild, p.site.Host(p.name), append(opts, roleByName(p.name))...)
+	require.Error(p.t, err)
+}
+
+// reinstall erases and boots the node with the separate verbs, and does not restore it.
+func (p *patient) reinstall() {
+	p.t.Helper()
+	if !p.isStorage() {
+		p.do(ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.PrepareEtcd)
+	}
+	p.do(ncn.Wipe, ncn.Reboot)
+}
+
+func (p *patient) die() {
+	cutPower(p.Cluster, p.name)
+	time.Sleep(time.Hour)
+}
+
+func (p *patient) replaceDisks() {
+	p.die()
+	require.NoError(p.t, p.machine.ReplaceDisks())
+}
+
+// file returns a file that the node's backups include.
+func (p *patient) file() string {
+	return map[ncn.Role]string{
+		ncn.Worker: "/root/.ssh/id_rsa", ncn.Master: "/root/.config/sat/sat.toml", ncn.Storage: "/etc/ceph/ceph.client.admin.keyring",
+	}[roleByName(p.name)]
+}
+
+func (p *patient) write(text string) {
+	require.NoError(p.t, p.machine.Put(p.file(), fakes.File{Mode: 0o600, Data: []byte(text)}))
+}
+
+func (p *patient) read() string {
+	text, _ := p.machine.ReadFile(p.file())
+	return string(text)
+}
+
+func (p *patient) runningImage() string {
+	states, err := p.site.NodeStates(p.t.Context(), p.name)
+	require.NoError(p.t, err)
+	return states[0].Runs
+}
+
+func (p *patient) requireInService(text string) {
+	p.t.Helper()
+	require.Equal(p.t, text, p.read())
+	require.NoError(p.t, ncn.IsBack(p.t.Context(), p.site.Host(p.name)))
+	require.Empty(p.t, repairsOf(p.t, p.site, p.name))
+	require.False(p.t, !p.isStorage() && isCordoned(p.Cluster, p.name))
+	masters, storage := p.Tolerance()
+	require.Equal(p.t, []int{1, 1}, []int{masters, storage})
+	require.Empty(p.t, p.Check())
+}
+
+// requireRefused returns the error of a verb that must change nothing.
+func (p *patient) requireRefused(v verb, opts ...ncn.Option) error {
+	p.t.Helper()
+	calls := len(p.Calls())
+	err := p.try(v, opts...)
+	require.Equal(p.t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
+	require.Len(p.t, p.Calls(), calls)
+	return err
+}
+
+func (p *patient) requireChoice(v verb, opts ...ncn.Option) []string {
+	p.t.Helper()
+	var choice *ncn.BackupChoiceError
+	require.ErrorAs(p.t, p.requireRefused(v, opts...), &choice)
+	return choice.Candidates
+}
+
+// backedUp returns the contents of the node's file in all backups.
+func (p *patient) backedUp() (texts []string) {
+	all, err := backup.List(p.t.Context(), p.Backups(), p.name)
+	require.NoError(p.t, err)
+	for _, b := range all {
+		dir := p.t.TempDir()
+		_, err := backup.Extract(p.t.Context(), p.Backups(), b.Prefix, dir, p.site.BackupOptionsOf(lifecycle.Node{})...)
+		require.NoError(p.t, err)
+		text, _ := os.ReadFile(dir + p.file())
+		texts = append(texts, string(text))
+	}
+	return texts
+}
+
+func TestRebuildOfADeadNode(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		require.NoError(t, p.try(ncn.Rebuild, goodImage()))
+		p.replaceDisks()
+		p.machine.ReplaceBoard()
+		require.ErrorAs(t, p.requireRefused(ncn.Rebuild), new(*ncn.UnreachableError))
+		opts := []ncn.Option{ncn.Unreachable()}
+		if p.isStorage() { // only an armed boot partitions blank disks
+			before := osds(p.Cluster)
+			require.ErrorIs(t, p.try(ncn.Rebuild, opts...), lifecycle.Timeout)
+			require.Equal(t, before, osds(p.Cluster))
+			require.Empty(t, p.Check())
+			opts = append(opts, ncn.DestroyOSDs())
+		}
+		require.NoError(t, p.try(ncn.Rebuild, opts...))
+		p.requireInService("mine")
+	})
+}
+
+func TestDeadFirstMasterIsReplaced(t *testing.T) {
+	onPatients(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		p.do(ncn.Backup)
+		p.die()
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.NotEqual(t, p.name, firstMaster(t, p.Cluster))
+		p.requireInService("mine")
+	}, "ncn-m001")
+}
+
+func TestDeadNodeIsArmedOnlyWhileItIsOff(t *testing.T) {
+	onKubeRoles(t, func(t *testing.T, p *patient) {
+		p.do(ncn.Backup)
+		p.OnCall(func(c fakes.Call) error {
+			if c.By.Step == "arm" && c.Writes {
+				require.False(t, p.machine.Up())
+			}
+			if c.Op == fakes.Exec && c.Host == p.name && p.machine.Generation() == 1 { // only sshd is dead
+				return lifecycle.Unavailable
+			}
+			return nil
+		}, nil)
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.Empty(t, p.Check())
+	})
+}
+
+func TestDeadNodeWithoutABackup(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.die()
+		if candidates := p.requireChoice(ncn.Rebuild, ncn.Unreachable()); p.isStorage() {
+			require.Empty(t, candidates)
+			require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.NoFiles)), lifecycle.Invalid)
+			return
+		}
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.NoFiles)))
+		p.requireInService("")
+	})
+}
+
+// I2: with a wrong BMC address, the rebuild of a dead node would cut the power of a healthy one.
+func TestDeadNodeWithTheBMCOfAnotherNode(t *testing.T) {
+	onPatients(t, func(t *testing.T, p *patient) {
+		p.do(ncn.Backup)
+		p.die()
+		nodes, err := p.Nodes(t.Context())
+		require.NoError(t, err)
+		dead := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Name == p.name })
+		other := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Name == "ncn-w003" })
+		nodes[dead].BMC, nodes[other].BMC = nodes[other].BMC, nodes[dead].BMC
+		p.site.Inventory = lifecycle.StaticInventory(nodes)
+		require.ErrorContains(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable()), "ncn-w003")
+		p.site.Power = struct{ power.Controller }{p.site.Power} // tells no UUID
+		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable()), lifecycle.Precondition)
+	}, "ncn-w002")
+}
+
+func TestNodeThatAnswersAgainIsNotErasedUnsaved(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.do(ncn.Backup)
+		p.die()
+		run := stopVerbAfter(t, "backup", ncn.Rebuild, p.site.Host(p.name), roleByName(p.name), ncn.Unreachable())
+		turnOn(t, p.Cluster, p.name)
+		time.Sleep(time.Hour)
+		p.write("newer")
+		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		p.requireInService("newer")
+	})
+}
+
+func TestBackToTheOldImageWhenTheNewOneDoesNotComeUp(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		require.ErrorIs(t, p.requireRefused(ncn.Rollback), lifecycle.Precondition, "it has had one image only")
+		require.NoError(t, p.try(ncn.Rebuild, goodImage()))
+		p.BreakBootImage("boot-images/" + badImageID)
+		began := time.Now()
+		require.ErrorIs(t, p.try(ncn.Rebuild, ncn.Image("boot-images", badImageID)), lifecycle.Timeout)
+		require.Less(t, time.Since(began), 45*time.Minute, "the clean-up does not wait for the boot again")
+
+		p = p.elsewhere()
+		require.NoError(t, p.try(ncn.Rollback, ncn.Unreachable()))
+		p.requireInService("mine")
+		require.Contains(t, p.runningImage(), goodImageID)
+		require.ErrorIs(t, p.requireRefused(ncn.Rollback), lifecycle.Precondition, "it does not return to the bad image")
+	})
+}
+
+func TestRollbackOfANodeInService(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		first := p.runningImage()
+		require.NoError(t, p.try(ncn.Rebuild, goodImage()))
+		p.site.Retain = &backup.Keep{Last: 1}
+		p.do(ncn.Backup, ncn.Rebuild)
+		p.write("newer")
+		p.do(ncn.Rollback)
+		p.requireInService("newer")
+		require.Equal(t, first, p.runningImage())
+	})
+}
+
+func TestRebuildAfterACancelThatLeftTheNodeOff(t *testing.T) {
+	onKubeRoles(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		_, err := p.Kube().PatchNode(t.Context(), p.name, kube.NodePatch{Labels: map[string]*string{"rack": new("7")}})
+		require.NoError(t, err)
+		p.cancelRebuildAfter("remove")
+		require.NoError(t, p.elsewhere().try(ncn.Rebuild, ncn.Unreachable()))
+		p.requireInService("mine")
+		require.Equal(t, "7", kubeNode(t, p.Kubernetes(), p.name).Labels["rack"])
+
+		_, err = p.Kube().PatchNode(t.Context(), p.name, kube.NodePatch{Labels: map[string]*string{"rack": nil}})
+		require.NoError(t, err)
+		p.do(ncn.Rebuild)
+		require.NotContains(t, kubeNode(t, p.Kubernetes(), p.name).Labels, "rack", "a removed label stays away")
+	})
+}
+
+// Restore is left out, because the files come from elsewhere. The node then serves for half a year.
+func TestRebuildOfANodeInServiceKeepsItsFiles(t *testing.T) {
+	onKubeRoles(t, func(t *testing.T, p *patient) {
+		p.write("january")
+		p.reinstall()
+		p.write("january")
+		p.do(ncn.PostRebuild, ncn.PostRebuildKube, ncn.Validate)
+		time.Sleep(halfAYear)
+		p.write("july")
+		candidates := p.requireChoice(ncn.Rebuild)
+		require.Equal(t, ncn.CurrentFiles, candidates[0])
+		require.NoError(t, p.try(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
+		p.requireInService("july")
+
+		require.NoError(t, p.try(ncn.Rebuild, ncn.FromBackup(candidates[1])))
+		p.requireInService("january")
+		require.Equal(t, "july", p.backedUp()[0])
+	})
+}
+
+func TestRestoreRightAfterBackupChangesNothing(t *testing.T) {
+	onKubeRoles(t, func(t *testing.T, p *patient) {
+		p.write("january")
+		p.reinstall()
+		p.do(ncn.PostRebuild, ncn.PostRebuildKube, ncn.Validate)
+		time.Sleep(halfAYear)
+		p.write("july")
+		p.do(ncn.Backup)
+		p.requireChoice(ncn.Restore)
+		require.NoError(t, p.try(ncn.Restore, ncn.FromBackup(ncn.CurrentFiles)))
+		p.do(ncn.Rebuild)
+		p.requireInService("july")
+	})
+}
+
+// I18.
+func TestRestoreSavesTheFilesThatItReplaces(t *testing.T) {
+	onKubeRoles(t, func(t *testing.T, p *patient) {
+		p.write("january")
+		p.do(ncn.Backup)
+		for _, text := range []string{"june", "july"} {
+			p.write(text)
+			p.do(ncn.Restore)
+			require.Equal(t, "january", p.read())
+		}
+		require.Equal(t, []string{"july", "june", "january"}, p.backedUp())
+	})
+}
+
+func TestRestoreFromAnotherMachineCounts(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.write("january")
+		p.reinstall()
+		p.elsewhere().do(ncn.Restore, ncn.PostRebuild)
+		time.Sleep(halfAYear)
+		p.write("july")
+		p.do(ncn.Rebuild)
+		require.Equal(t, "july", p.read())
+	})
+}
+
+func TestRebuildFinishedFromAnotherMachine(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		p.cancelRebuildAfter("boot")
+		p.elsewhere().do(ncn.Rebuild)
+		p.requireInService("mine")
+	})
+}
+
+func TestRebuildWithAnotherJournal(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		p.Fail(fakes.Exec.Command("ncn.restore"), lifecycle.Denied)
+		require.Error(t, p.try(ncn.Rebuild))
+		p.elsewhere().do(ncn.Rebuild)
+		p.requireInService("mine")
+	})
+}
+
+// The reboot installs the node on its blank disks, and nobody learns the new host key.
+func TestRebuildAfterNewDisksUsesTheBackup(t *testing.T) {
+	onKubeRoles(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		p.do(ncn.Backup)
+		p.replaceDisks()
+		require.Error(t, p.try(ncn.Reboot))
+		require.ErrorAs(t, p.requireRefused(ncn.Rebuild), new(*ncn.UnreachableError))
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		p.requireInService("mine")
+	})
+}
+
+func TestWipeErasesNothingThatHasNoBackup(t *testing.T) {
+	for _, editsAfterWipe := range []bool{false, true} {
+		onKubeRoles(t, func(t *testing.T, p *patient) {
+			p.write("january")
+			p.do(ncn.Backup)
+			time.Sleep(halfAYear)
+			p.write("july")
+			if p.do(ncn.Drain, ncn.PrepareEtcd, ncn.Wipe); editsAfterWipe {
+				p.write("august")
+			}
+			want := p.read()
+			p.do(ncn.Reboot, ncn.Restore)
+			require.Equal(t, want, p.read())
+		})
+	}
+}
+
+func TestResumeAfterAnEditErasesNothing(t *testing.T) {
+	for _, step := range []string{"backup", "wipe"} {
+		onKubeRoles(t, func(t *testing.T, p *patient) {
+			run := stopVerbAfter(t, step, ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
+			p.write("today")
+			require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
+			p.do(ncn.Rebuild)
+			p.requireInService("today")
+		})
+	}
+}
+
+func TestStorageNodeCanBeRebuiltAfterAWipeWithoutItsBoot(t *testing.T) {
+	for _, image := range []ncn.Option{goodImage(), nil} {
+		onPatients(t, func(t *testing.T, p *patient) {
+			p.write("mine")
+			p.cancelRebuildAfter("wipe", image)
+			require.ErrorIs(t, p.requireRefused(ncn.Restore), lifecycle.Precondition)
+			require.NoError(t, p.try(ncn.Rebuild, image))
+			p.requireInService("mine")
+		}, "ncn-s002")
+	}
+}
+
+// The node is off, so it cannot register in Kubernetes, and nothing is worth waiting for.
+func TestRefusedPowerOnEndsTheRunSoon(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.Fail(fakes.PowerSet.On(p.name).After(1), lifecycle.Denied)
+		require.ErrorIs(t, p.try(ncn.Rebuild), lifecycle.Denied)
+		calls := slices.DeleteFunc(p.Calls(), func(c fakes.Call) bool { return c.Op != fakes.PowerSet })
+		require.Less(t, time.Since(calls[len(calls)-1].Time), 5*time.Minute)
+	})
+}
+
+// The first cancel ends the wait for the boot, and the second one the waits of the clean-up.
+func TestCancelEndsTheWaitsForABoot(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.BreakBootImage("boot-images/" + badImageID)
+		var booting time.Time
+		p.site.Observe = func(e lifecycle.Event) {
+			if e.Type == lifecycle.EventStep && (e.Step == "boot" || e.Step == "host-key-at-end") {
+				booting = cmp.Or(booting, time.Now())
+				require.NoError(t, p.Journal().Signal(t.Context(), e.Run, lifecycle.Request{Action: lifecycle.ActionCancel}))
+			}
+		}
+		require.ErrorIs(t, p.try(ncn.Rebuild, ncn.Image("boot-images", badImageID)), lifecycle.Canceled)
+		require.Less(t, time.Since(booting), 5*time.Minute)
+	})
+}
+
+// failJobAt runs a job that must fail at a step, and ends the fault.
+func (p *patient) failJobAt(step string, spec ncn.Spec) (*job.Service, string) {
+	p.OnCall(func(c fakes.Call) error {
+		if c.By.Step == step {
+			return lifecycle.Denied
+		}
+		return nil
+	}, nil)
+	defer p.OnCall(nil, nil)
+	jobs := jobsOf(p.site)
+	spec.Hosts, spec.Role = []string{p.name}, ncn.AnyRole
+	id, err := jobs.Submit(p.t.Context(), spec)
+	require.NoError(p.t, err)
+	require.Error(p.t, jobs.Drive(p.t.Context(), id))
+	return jobs, id
+}
+
+func (p *patient) continueJob(jobs *job.Service, id string) error {
+	require.NoError(p.t, jobs.Continue(p.t.Context(), id))
+	return jobs.Drive(p.t.Context(), id)
+}
+
+// The node serves for another week, until the next maintenance window.
+func TestRetryMakesANewBackup(t *testing.T) {
+	for _, step := range []string{"drain", "bmc-recheck"} {
+		onKubeRoles(t, func(t *testing.T, p *patient) {
+			p.write("last week")
+			jobs, id := p.failJobAt(step, ncn.Spec{Op: ncn.OpRebuild})
+			time.Sleep(7 * 24 * time.Hour)
+			p.write("today")
+			require.NoError(t, p.continueJob(jobs, id))
+			p.requireInService("today")
+		})
+	}
+}
+
+func TestRetryAfterAFaultOfTheBMC(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		require.NoError(t, p.continueJob(p.failJobAt("power-off", ncn.Spec{Op: ncn.OpRebuild})))
+		p.requireInService("mine")
+	})
+}
+
+// The failed run has disarmed the node, and may have left it off.
+func TestRetryAfterTheBMCWasRepaired(t *testing.T) {
+	for _, step := range []string{"boot-device", "power-on"} {
+		onEachRole(t, func(t *testing.T, p *patient) {
+			p.write("mine")
+			require.NoError(t, p.continueJob(p.failJobAt(step, ncn.Spec{Op: ncn.OpRebuild})))
+			p.requireInService("mine")
+		})
+	}
+}
+
+func TestContinueDoesNotEraseAnInstalledNodeAgain(t *testing.T) {
+	for _, step := range []string{"restore", "is-back"} {
+		onEachRole(t, func(t *testing.T, p *patient) {
+			p.write("mine")
+			spec := ncn.Spec{Op: ncn.OpRebuild, DestroyOSDs: p.isStorage()}
+			require.NoError(t, p.continueJob(p.failJobAt(step, spec)))
+			p.requireInService("mine")
+			require.Equal(t, 2, p.machine.Generation())
+		})
+	}
+}
+
+// The job's consent does not cover files that the node may have got since its restore.
+func TestContinueAsksBeforeItErasesARestoredNodeUnseen(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		jobs, id := p.failJobAt("is-back", ncn.Spec{Op: ncn.OpRebuild})
+		p.write("newer")
+		p.die()
+		require.Error(t, p.continueJob(jobs, id))
+		require.Equal(t, "newer", p.read())
+	})
+}
