@@ -43,7 +43,7 @@ type commands struct {
 	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Leave hosts out of a job."`
 	Cancel   cancelCmd   `cmd:"" group:"Follow and control jobs:" help:"End a job at its next safe point."`
 	Serve    serveCmd    `cmd:"" group:"Follow and control jobs:" help:"Run all jobs that no other process runs."`
-	Move     moveCmd     `cmd:"" group:"Follow and control jobs:" help:"Move jobs, journal and backups to another node."`
+	Move     moveCmd     `cmd:"" group:"Follow and control jobs:" help:"Move journal and backups to another node."`
 
 	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
 	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`

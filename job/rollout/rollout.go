@@ -414,9 +414,11 @@ func (d *driver) turn(ctx context.Context) lifecycle.State {
 	case next.Done:
 		return next.State
 	}
-	if err := d.rules.checkHandover(&d.state, next); err != nil && len(d.running) == 0 {
-		d.stop(err)
-		return lifecycle.Open
+	if len(d.running) == 0 {
+		if err := d.rules.checkHandover(&d.state, next); err != nil {
+			d.stop(err)
+			return lifecycle.Open
+		}
 	}
 	d.tell(next.Why)
 	d.wait(ctx, next.WaitUntil)

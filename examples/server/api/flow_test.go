@@ -133,6 +133,10 @@ func TestJobThatWaits(t *testing.T) {
 	require.Contains(t, waitsFor(), "ncn-w003 (cordoned by")
 	require.Equal(t, 200, r.send(r.admin, "POST", location+"/pause", "").code)
 	require.Contains(t, waitsFor(), "paused by admin-client")
+	require.Equal(t, 200, r.send(r.admin, "POST", location+"/continue", "").code)
+	require.NotContains(t, waitsFor(), "paused")
+	require.Equal(t, 404, r.send(r.admin, "POST", location+"/skip?host=ncn-w009", "").code)
+	require.Equal(t, 200, r.send(r.admin, "POST", location+"/skip?host=ncn-w001", "").code)
 }
 
 // A job that is run again is refused while another operation has one of its nodes, and its record names who asked for it.
