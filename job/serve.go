@@ -89,6 +89,9 @@ func (s *server) startOpenJobs(ctx context.Context) error {
 
 // findWork returns the open jobs, and the open single runs that were canceled.
 func (s *server) findWork(ctx context.Context) ([]lifecycle.Head, error) {
+	if !slices.ContainsFunc(s.kinds, func(k Kind) bool { return k.planner != nil }) { // no single run can be ended here
+		return s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
+	}
 	heads, err := s.journal.Find(ctx, lifecycle.Query{Open: true})
 	isJob := map[string]bool{}
 	for _, h := range heads {
