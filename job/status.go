@@ -247,7 +247,7 @@ func (s *Service) explainWait(ctx context.Context, status *Status) error {
 	}
 	if err := r.CheckHandover(j, s.config().Now()); err != nil {
 		status.WaitsFor, status.NeedsHandover = err.Error(), true
-		return nil //nolint:nilerr // the refusal is the answer
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
