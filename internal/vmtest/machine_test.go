@@ -36,6 +36,9 @@ var (
 	storage = virtualNode{"ncn-s003", lifecycle.Storage, "ceph", []string{"2G", "2G", "2100M", "2100M"}, fakes.Layout{Masters: 1, Storage: 2}}
 )
 
+// boardUUID is the UUID that DMI and the BMC report.
+const boardUUID = "3f1c0c5e-7d1e-4a4b-9a4e-0000000000a1"
+
 // machine is a virtual machine with the disks of a small node, and the chassis behind its BMC: a [power.Controller] for
 // itself. Its firmware boots from the network, whatever the boot override says: no disk has a boot loader.
 type machine struct {
@@ -46,9 +49,10 @@ type machine struct {
 	bootsFrom string // URL of an iPXE script
 	down      func() // is called when its operating system has ended
 
-	mu   sync.Mutex
-	qemu *qemu // nil when it is off
-	boot power.Boot
+	mu      sync.Mutex
+	qemu    *qemu // nil when it is off
+	boot    power.Boot
+	diskSet int // counts the replacements of the disks; part of their WWNs and serial numbers
 }
 
 func (m *machine) makeDisks() error {
@@ -59,6 +63,15 @@ func (m *machine) makeDisks() error {
 		}
 	}
 	return nil
+}
+
+// replaceDisks turns the machine off, and gives it blank disks with new WWNs and serial numbers.
+func (m *machine) replaceDisks() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.qemu.kill()
+	m.diskSet++
+	return m.makeDisks()
 }
 
 func (m *machine) disk(i int) string { return filepath.Join(m.dir, fmt.Sprintf("disk%d.qcow2", i)) }
@@ -75,7 +88,7 @@ func (m *machine) start(snapshot string) error {
 		return nil
 	}
 	args := []string{
-		"-machine", "q35,usb=off", "-accel", "tcg,tb-size=256", "-cpu", "qemu64", "-smp", "1", "-m", "640", "-uuid", "3f1c0c5e-7d1e-4a4b-9a4e-0000000000a1",
+		"-machine", "q35,usb=off", "-accel", "tcg,tb-size=256", "-cpu", "qemu64", "-smp", "1", "-m", "640", "-uuid", boardUUID,
 		"-nodefaults", "-no-user-config", "-display", "none",
 		"-chardev", "file,id=console,append=on,path=" + filepath.Join(m.dir, "console.log"), "-serial", "chardev:console",
 		"-chardev", "socket,id=monitor,fd=3", "-mon", "chardev=monitor,mode=control",
@@ -84,7 +97,8 @@ func (m *machine) start(snapshot string) error {
 	}
 	for i := range m.disks {
 		args = append(args, "-drive", fmt.Sprintf("if=none,id=disk%d,format=qcow2,cache=unsafe,discard=unmap,file=%s", i, m.disk(i)),
-			"-device", fmt.Sprintf("ide-hd,drive=disk%d,bus=ahci0.%d,serial=SATA%d,wwn=0x5000c500a0b0c00%d,model=SAMSUNG MZ7LH480", i, i, i, i))
+			"-device", fmt.Sprintf("ide-hd,drive=disk%d,bus=ahci0.%d,serial=SATA%d,wwn=0x5000c500a0b0c%03[3]d,model=SAMSUNG MZ7LH480",
+				i, i, 10*m.diskSet+i))
 	}
 	args = append(args, "-drive", "if=none,id=stick,format=qcow2,cache=unsafe,file="+m.disk(len(m.disks)),
 		"-device", "qemu-xhci", "-device", "usb-storage,drive=stick,removable=on,serial=STICK")
@@ -164,6 +178,9 @@ func (m *machine) State(context.Context, power.BMC) (power.State, error) {
 	}
 	return power.Off, nil
 }
+
+// SystemUUID implements [power.Identifier].
+func (m *machine) SystemUUID(context.Context, power.BMC) (string, error) { return boardUUID, nil }
 
 // Do implements [power.Controller].
 func (m *machine) Do(_ context.Context, _ power.BMC, a power.Action) error {

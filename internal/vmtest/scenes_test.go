@@ -27,6 +27,7 @@ func TestWorker(t *testing.T) {
 	play(t, worker,
 		scene{"package fakes has the same disks", (*lab).compareWithFakes},
 		scene{"a rebuild installs the node anew", (*lab).rebuild},
+		scene{"a node with blank disks is rebuilt", (*lab).rebuildOnBlankDisks},
 		scene{"a reset in the middle of the erasing", (*lab).resetWhileErasing},
 		scene{"the network is cut in the middle of the erasing", (*lab).cutWhileErasing},
 		scene{"a run that is killed while the node erases is resumed", (*lab).killedWhileErasing},
