@@ -133,12 +133,31 @@ func rebuildOf[T any](p *planner, parts func() T, answers, unreachable, finish f
 	return func() runbook {
 		switch {
 		case p.facts.Unreachable:
-			return unreachable(parts())
+			return unreachable(parts()).withoutDryRunAfter("power-on")
 		case p.facts.Finishes:
 			return finish(parts())
 		}
 		return answers(parts())
 	}
+}
+
+// withoutDryRunAfter keeps a dry run from asking a node that answers only after a step.
+func (r runbook) withoutDryRunAfter(id string) runbook {
+	later := r.steps[slices.Index(stepIDs(r.steps), id)+1:]
+	for _, steps := range [][]lifecycle.Step{later, r.finally} {
+		for i, s := range steps {
+			steps[i].Before = step.All(step.EndDryRun, s.Before)
+			if s.Done != nil {
+				steps[i].Done = func(ctx context.Context) (bool, error) {
+					if lifecycle.InDryRun(ctx) {
+						return false, nil
+					}
+					return s.Done(ctx)
+				}
+			}
+		}
+	}
+	return r
 }
 
 // identifyByBMCStep is the first step for a node that does not answer.

@@ -182,7 +182,11 @@ func TestRebuildOfADeadNode(t *testing.T) {
 			require.Empty(t, p.Check())
 			opts = append(opts, ncn.DestroyOSDs())
 		}
-		require.NoError(t, p.try(ncn.Rebuild, opts...))
+		plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.AnyRole)...)
+		require.NoError(t, err)
+		_, err = lifecycle.DryRun(t.Context(), plan)
+		require.NoError(t, err)
+		require.NoError(t, p.site.Run(t.Context(), plan))
 		p.requireInService("mine")
 	})
 }

@@ -59,8 +59,10 @@ type commands struct {
 	Complete   completeCmd   `cmd:"" hidden:""`
 }
 
-// run carries out the command line, and returns the exit code.
-func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) int {
+// run carries out the command line, and returns the exit code. Tests replace the site with setUp.
+func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string,
+	setUp ...func(*app),
+) int {
 	var grammar commands
 	exited := false
 	parser, err := newParser(&grammar, kong.Writers(stdout, stderr), kong.Exit(func(int) { exited = true }))
@@ -87,6 +89,9 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		defer cancel()
 	}
 	a := newApp(grammar.globals, args, stdin, stdout, stderr, env)
+	for _, f := range setUp {
+		f(a)
+	}
 	defer a.closeSite()
 	a.name = parsed.Selected().Path()
 	ctx, done := a.watchSignals(timed)

@@ -387,4 +387,9 @@ func (s *Site) guard(ctl power.Controller, locks power.Locks) power.Controller {
 }
 
 // Close closes the SSH connections of the site.
-func (s *Site) Close() error { return errors.Join(s.exec.Close()) }
+func (s *Site) Close() error {
+	if s.exec == nil { // not made by Load
+		return nil
+	}
+	return s.exec.Close()
+}

@@ -1,0 +1,210 @@
+package main
+
+import (
+	"bytes"
+	"flag"
+	"os"
+	"os/signal"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// operator types commands at a cluster in memory, whose waits take no real time.
+type operator struct {
+	*fakes.Cluster
+	t *testing.T
+}
+
+func asOperator(t *testing.T, test func(operator)) {
+	signals := make(chan os.Signal, 1) // the runtime's handling of signals must begin outside the bubble
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(signals)
+	synctest.Test(t, func(t *testing.T) {
+		test(operator{fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 4}), t})
+	})
+}
+
+var nextLine = regexp.MustCompile(`(?m)^next: ncnctl (.*?)(   #.*)?$`)
+
+// enter runs a command, answers its question, and returns its exit code and its next: lines.
+func (o operator) enter(command string) (code int, next []string) {
+	var stdout, stderr bytes.Buffer
+	withSite := func(a *app) {
+		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: o.Site(), Journal: journal.NewDir(o.t.TempDir())}
+	}
+	args := append(strings.Fields(regexp.MustCompile(`'.*'`).ReplaceAllString(command, "text")), "--quiet")
+	code = run(o.t.Context(), args, strings.NewReader(""), &stdout, &stderr, func(string) string { return "" }, withSite)
+	o.t.Logf("$ ncnctl %s\n%s", command, &stderr)
+	for _, m := range nextLine.FindAllStringSubmatch(stderr.String(), -1) {
+		next = append(next, m[1])
+	}
+	if len(next) == 1 && strings.Contains(next[0], "--confirm") && !strings.Contains(command, "--confirm") {
+		return o.enter(next[0])
+	}
+	return code, next
+}
+
+func (o operator) failAt(host, step string) {
+	o.OnCall(func(c fakes.Call) error {
+		if c.By.Target == host && c.By.Step == step {
+			return lifecycle.Internal.Errorf("injected")
+		}
+		return nil
+	}, nil)
+}
+
+func keptFileOf(host string) string {
+	return map[byte]string{'w': "/root/.ssh/id_rsa", 'm': "/root/.config/sat/sat.toml", 's': "/etc/ceph/own.conf"}[host[4]]
+}
+
+func (o operator) write(host, text string) {
+	require.NoError(o.t, o.Machine(host).Put(keptFileOf(host), fakes.File{Mode: 0o600, Data: []byte(text)}))
+}
+
+func (o operator) requireInService(host, text string) {
+	got, _ := o.Machine(host).ReadFile(keptFileOf(host))
+	require.Equal(o.t, text, string(got))
+	require.NoError(o.t, ncn.IsBack(o.t.Context(), o.Site().Host(host)))
+	states, err := o.Site().NodeStates(o.t.Context(), host)
+	require.NoError(o.t, err)
+	require.Empty(o.t, states[0].Problems)
+	require.Empty(o.t, states[0].CordonedBy)
+	require.Empty(o.t, o.Check())
+}
+
+var allSteps = flag.Bool("all-steps", false, "fail every step of a rebuild, and not every eighth")
+
+// Each step of a rebuild fails in turn. After the fault, the operator types only the first next:
+// line that changes something.
+func TestAdviceBringsTheNodeBack(t *testing.T) {
+	const image = "boot-images:11111111-1111-4111-8111-111111111111"
+	for _, c := range []struct{ host, flags string }{
+		{"ncn-w002", ""}, {"ncn-m001", ""}, {"ncn-s002", ""}, {"ncn-s002", "--image " + image}, {"ncn-s002", "--destroy-osds"},
+	} {
+		command := "rebuild " + c.host + " " + c.flags
+		var steps []string // that call anything
+		asOperator(t, func(o operator) {
+			o.OnCall(func(c fakes.Call) error {
+				if c.By.Step != "" && !slices.Contains(steps, c.By.Step) {
+					steps = append(steps, c.By.Step)
+				}
+				return nil
+			}, nil)
+			code, _ := o.enter(command)
+			require.Equal(o.t, exitOK, code)
+		})
+		require.Greater(t, len(steps), 20)
+		for i, step := range steps {
+			if i%8 != 0 && !*allSteps {
+				continue
+			}
+			t.Run(command+" "+step, func(t *testing.T) {
+				asOperator(t, func(o operator) {
+					want := "before"
+					o.write(c.host, want)
+					o.failAt(c.host, step)
+					code, next := o.enter(command)
+					o.OnCall(nil, nil)
+					time.Sleep(time.Hour)
+					if text, _ := o.Machine(c.host).ReadFile(keptFileOf(c.host)); o.Machine(c.host).Up() && string(text) == want {
+						want = "since"
+						o.write(c.host, want)
+					}
+					for typed := 0; code != exitOK || len(next) > 0; typed++ {
+						next = slices.DeleteFunc(next, func(line string) bool { return strings.HasPrefix(line, "logs ") })
+						require.Less(o.t, typed, 2, "commands after the failure")
+						require.NotEmpty(o.t, next)
+						code, next = o.enter(next[0])
+					}
+					o.requireInService(c.host, want)
+					require.Greater(o.t, o.Machine(c.host).Generation(), 1)
+				})
+			})
+		}
+	}
+}
+
+// The commands of each section of docs/recovery.md run on a cluster with the section's symptom.
+func TestRecoveryGuide(t *testing.T) {
+	failJob := func(o operator, step, command string) {
+		o.failAt("ncn-w002", step)
+		code, _ := o.enter(command)
+		require.NotEqual(o.t, exitOK, code)
+		o.OnCall(nil, nil)
+	}
+	die := func(o operator, host string) {
+		require.NoError(o.t, ncn.Backup(o.t.Context(), o.Site().Host(host)))
+		require.NoError(o.t, power.TurnOff(o.t.Context(), o.Power(), power.BMC{Host: o.Machine(host).BMC()}))
+		require.NoError(o.t, o.Machine(host).ReplaceDisks())
+		time.Sleep(time.Hour)
+	}
+	const workers, badImage = "rebuild ncn-w001 ncn-w002 ncn-w003", "ncn-images/k8s/0.1.110"
+	// By the commands of each block: the symptom, and the host that must be in service afterwards.
+	scenes := map[string]func(o operator) (host string){
+		"show logs":               func(o operator) string { failJob(o, "drain", workers); return "ncn-w002" },
+		"continue":                func(o operator) string { failJob(o, "power-on", workers); return "ncn-w002" },
+		"skip continue":           func(o operator) string { failJob(o, "drain", workers); return "ncn-w003" },
+		"show rebuild":            func(o operator) string { failJob(o, "restore", "rebuild ncn-w002"); return "ncn-w002" },
+		"backups rebuild rebuild": func(o operator) string { die(o, "ncn-m002"); return "ncn-m002" },
+		"rebuild":                 func(o operator) string { die(o, "ncn-s002"); return "ncn-s002" },
+		"rollback": func(o operator) string {
+			o.BreakBootImage(badImage)
+			_, next := o.enter("rebuild ncn-w002 --image ncn-images/k8s:0.1.110")
+			require.Contains(o.t, next, "rollback ncn-w002 --unreachable")
+			return "ncn-w002"
+		},
+		"backups rebuild": func(o operator) string {
+			o.write("ncn-w002", "older")
+			failJob(o, "restore", "rebuild ncn-w002")
+			o.write("ncn-w002", "mine")
+			_, next := o.enter("continue ncn-w002")
+			require.Equal(o.t, "rebuild ncn-w002 --from current", next[0])
+			return "ncn-w002"
+		},
+		"move": nil, // needs SSH: testdata has a script for it
+	}
+	guide, err := os.ReadFile("../../docs/recovery.md")
+	require.NoError(t, err)
+	blocks := regexp.MustCompile("(?s)```console\n(.*?)\n```").FindAllStringSubmatch(string(guide), -1)
+	require.Len(t, blocks, len(scenes))
+	for _, block := range blocks {
+		commands := strings.Split(strings.ReplaceAll(block[1], "$ ncnctl ", ""), "\n")
+		var names []string
+		for _, command := range commands {
+			names = append(names, strings.Fields(command)[0])
+		}
+		name := strings.Join(names, " ")
+		require.Contains(t, scenes, name)
+		if scenes[name] == nil {
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			asOperator(t, func(o operator) {
+				for _, host := range []string{"ncn-w002", "ncn-w003", "ncn-m002", "ncn-s002"} {
+					o.write(host, "mine")
+				}
+				host := scenes[name](o)
+				for _, command := range commands {
+					if code, _ := o.enter(command); !strings.HasPrefix(command, "show ") { // its code tells the job's state
+						require.Equal(o.t, exitOK, code, command)
+					}
+				}
+				o.requireInService(host, "mine")
+			})
+		})
+	}
+}
