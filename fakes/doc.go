@@ -39,6 +39,8 @@
 //   - I16, can return: nothing is erased unless the image exists ([Cluster.AddBootImage]), the BMC has
 //     accepted a boot override, and the S3 address and the nodes that a first boot needs are up.
 //   - I17, is back: a run neither uncordons a node nor ends done while the node is down by its action.
+//   - I18, newest files: those of a node that answers are on the node or in a backup, whatever the journal
+//     knows. The recovery model of package sim checks this one.
 //
 // [Machine.Connect] replaces a simulated machine by a virtual machine, or by a node of a hardware lab.
 //

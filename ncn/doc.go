@@ -80,13 +80,19 @@
 // [DestroyOSDs] permits a rebuild to destroy the OSDs, when Ceph has moved their data to other nodes. Only then is a storage node
 // armed, while it is off.
 //
+// # Recovery
+//
+// [Rebuild] begins at any state of a node, with any journal. A mark on the node and the manifest of its
+// newest backup tell where its files are, and the manifest has its labels, taints and earlier image. See
+// [Unreachable], [Rollback], [BackupChoiceError], and docs/recovery.md.
+//
 // # Safety
 //
 // Nothing is erased unless the host key, the xname and the DMI UUID of the machine, read in one connection, agree with the plan.
 // The disks are selected by WWN or serial number when the plan is made. Right before the erasing, they are selected again, and
 // both selections must be equal. The node itself erases only if its list of disks is then still byte for byte the checked one.
 // Busy, foreign and unknown disks refuse the wipe, and so do mounts that are not of the node's own installation; there is no way
-// to force it. Each wipe leaves a token on the node, so that a second execution on the same boot does nothing.
+// to force it. Only [Unreachable] and [AllowErase] let an armed boot erase disks that nobody has listed. Each wipe leaves a token on the node, so that a second execution on the same boot does nothing.
 //
 // A node with metal.no-wipe=0, or without metal.no-wipe, is armed: it erases itself at its next boot. A rebuild sets
 // metal.no-wipe to 1 as soon as the node is back, and again at the end, however the rebuild ends. So does the end of a reboot that has

@@ -548,3 +548,18 @@ func TestContinueAsksBeforeItErasesARestoredNodeUnseen(t *testing.T) {
 		require.Equal(t, "newer", p.read())
 	})
 }
+
+// A crash after the new image was set starts the old system with the new kernel command line.
+func TestUpgradeReinstallsANodeThatHasOnlyBootedTheNewImage(t *testing.T) {
+	onPatients(t, func(t *testing.T, p *patient) {
+		p.do(ncn.Rebuild)
+		require.NoError(t, p.try(ncn.SetBootParameters, goodImage()))
+		p.die()
+		require.NoError(t, power.SetBoot(t.Context(), p.Power(), bmcOfNode(p.Cluster, p.name), power.Boot{Device: power.PXE, EFI: true}))
+		turnOn(t, p.Cluster, p.name)
+		time.Sleep(time.Hour)
+		require.Contains(t, p.runningImage(), goodImageID)
+		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, goodImage()))
+		require.Equal(t, 3, p.machine.Generation())
+	}, "ncn-w002")
+}

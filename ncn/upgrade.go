@@ -26,7 +26,7 @@ const (
 //
 // Nodes of one role keep the order of hosts. [Image] names the image of masters and workers, and
 // [StorageImage] that of storage nodes. Default: the image that each node is set to boot. A node
-// that runs its image already, and has no [Problem], is only validated.
+// that this package has installed with its image, and that has no [Problem], is only validated.
 //
 // A post-upgrade waits while a node of its class is held or out. If a node of its class still runs
 // another image at that time, or does not answer, the post-upgrade is left out: the other hosts go

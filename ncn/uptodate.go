@@ -30,6 +30,9 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 	if wanted != nil && boot.ImageOf(now.CmdLine) != boot.ImagePath(wanted.Server("")) {
 		return false, nil
 	}
+	if op != OpReboot && now.Mark.Image != boot.ImageOf(now.CmdLine) { // only its kernel may be new
+		return false, nil
+	}
 	if op != OpUpgrade {
 		// The node had a right image before, so only a new installation or a new boot proves the work.
 		first, err := b.site.factsOf(ctx, earlier[0])
@@ -46,7 +49,7 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 		return false, err
 	}
 	state := states[0]
-	for _, source := range []string{"node", "bss", "kubernetes", "journal"} {
+	for _, source := range []string{"node", "bss", "kubernetes", "backups"} {
 		if why := state.Errors[source]; why != "" {
 			return false, lifecycle.Unavailable.Errorf("cannot tell whether the node needs the %s: %s", op, why)
 		}

@@ -134,7 +134,8 @@ func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *failure) {
 	var hosts []string
 	for _, h := range s.Hosts {
 		isLeftOut := h.State == job.Done && (spec.Op == ncn.OpDrain || spec.Op == ncn.OpWipe)
-		if (isLeftOut || h.State.IsFailure() && (h.State != job.Refused || spec.Op.Rebuilds())) && slices.Contains(spec.Hosts, h.Name) {
+		needsAdvice := h.State.IsFailure() && (h.State != job.Refused || spec.Op.Rebuilds())
+		if (isLeftOut || needsAdvice) && slices.Contains(spec.Hosts, h.Name) {
 			hosts = append(hosts, h.Name)
 		}
 	}

@@ -76,6 +76,7 @@ func TestArrows(t *testing.T) {
 		},
 		"ncn/internal/fence": {"", "backup", "bss", "etcd", "kube", "ncn/services", "power"},
 		"ncn/internal/files": {
+			"bss", "kube", "ncn/internal/boot", "ncn/internal/ceph",
 			"", "backup", "internal/guard",
 			"ncn/internal/fence", "ncn/internal/machine", "ncn/internal/step",
 		},

@@ -107,13 +107,13 @@ func (f Backup) ReadState(ctx context.Context, id machine.Identity) (s State, er
 	if err := f.readLast(ctx, id, &s); err != nil {
 		return s, err
 	}
-	stage, begun, _ := strings.Cut(id.Files, " ")
+	stage := id.Mark.Stage
 	s.Stage, s.Source, s.Overwrites = stage, s.Last.Source, true
 	switch {
 	case id.Boot == "":
 	case f.Machine.Node.Role == lifecycle.Storage && id.Wiped != "" && id.Ceph == "": // its volumes are gone
 	case stage == Restoring:
-		s.Source, s.Doubt = begun, ""
+		s.Source, s.Doubt = id.Mark.Source, ""
 	default:
 		s.OnNode = stage != "" || len(s.Backups) == 0 || s.Source == None || id.Installed == s.Last.Installation
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -51,22 +52,25 @@ func (f Backup) restoreStep() lifecycle.Step {
 					if err := f.saveReplaced(ctx, m); err != nil {
 						return err
 					}
-					return f.mark(ctx, Restoring)
+					return f.mark(ctx, id, Restoring)
 				})
 			}
 			if err != nil {
 				return err
 			}
-			if f.Installs || strings.HasPrefix(id.Files, Returning) {
-				return f.mark(ctx, Returning)
+			if f.Installs || id.Mark.Stage == Returning {
+				return f.mark(ctx, id, Returning)
 			}
-			return f.mark(ctx, Restored)
+			return f.mark(ctx, id, Restored)
 		},
 	}
 }
 
-func (f Backup) mark(ctx context.Context, stage string) error {
-	return f.Machine.Change(ctx, "ncn.mark-files", stage, f.Source)
+func (f Backup) mark(ctx context.Context, id machine.Identity, stage string) error {
+	if id.Mark.Stage == "" && f.Installs {
+		id.Mark.Image = boot.ImageOf(id.CmdLine)
+	}
+	return f.Machine.Change(ctx, "ncn.mark-files", stage, cmp.Or(f.Source, id.Mark.Source), id.Mark.Image)
 }
 
 // isRestored reports whether the node has the files, and knows that.
@@ -75,7 +79,7 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 		return false, lifecycle.NotYet
 	}
 	id, err := f.Machine.Inspect(ctx)
-	isMarked := !strings.HasPrefix(id.Files, Restoring) && (id.Files != "" || !f.Installs)
+	isMarked := id.Mark.Stage != Restoring && (id.Mark.Stage != "" || !f.Installs)
 	if err != nil || !f.hasArchive() {
 		return err == nil && isMarked, err
 	}
@@ -152,9 +156,15 @@ func (f Backup) FinishStep() lifecycle.Step {
 				return false, nil
 			}
 			id, err := f.Machine.Identify(ctx)
-			return err == nil && !strings.HasPrefix(id.Files, Returning), err
+			return err == nil && id.Mark.Stage != Returning, err
 		},
-		Do: func(ctx context.Context) error { return f.mark(ctx, Restored) },
+		Do: func(ctx context.Context) error {
+			id, err := f.Machine.Identify(ctx)
+			if err != nil {
+				return err
+			}
+			return f.mark(ctx, id, Restored)
+		},
 	}
 }
 

@@ -20,7 +20,7 @@ type Identity struct {
 	Installed string // modification time of /etc/cray/xname, which differs for each installation
 	CloudInit string // "running", or "finished", also if cloud-init is disabled or absent
 	Wiped     string // the run that wiped the node, if the installation from before that wipe still runs; else empty
-	Files     string // the stage and the backup that mark-files.sh has recorded; else empty
+	Mark      Mark
 	Etcd      string // "running" or "stopped" if the node has a systemd unit for etcd; else empty
 	Ceph      string // "running" while daemons of Ceph run; else empty
 	Stopping  bool   // the system is shutting down, or has a shutdown scheduled
@@ -29,6 +29,15 @@ type Identity struct {
 	HostKey   string // in authorized_keys form
 	Certified bool   // a trusted CA has signed HostKey
 	NewKey    bool   // the runner does not trust HostKey yet
+}
+
+// Mark is what mark-files.sh has recorded on an installation. It is zero before the first restore.
+type Mark struct {
+	Stage  string
+	Source string // of the files
+	// Image is the image that was installed, if known. The kernel command line does not prove that: a
+	// boot that keeps the disks starts the old system with the parameters of a new image.
+	Image string
 }
 
 // InstalledAt returns Installed as a time, by the node's clock.
@@ -87,11 +96,11 @@ func Probe[T any](ctx context.Context, ask func(context.Context) (T, error)) (T,
 
 func parseIdentity(out []byte) (Identity, error) {
 	var id Identity
-	var system string
+	var system, mark string
 	fields := map[string]*string{
 		"xname": &id.XName, "uuid": &id.UUID, "boot": &id.Boot, "cmdline": &id.CmdLine,
 		"installed": &id.Installed, "cloud-init": &id.CloudInit, "wiped": &id.Wiped, "ceph": &id.Ceph, "system": &system,
-		"etcd": &id.Etcd, "files": &id.Files,
+		"etcd": &id.Etcd, "files": &mark,
 	}
 	for line := range bytes.Lines(out) {
 		tag, value, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
@@ -99,6 +108,8 @@ func parseIdentity(out []byte) (Identity, error) {
 			*f = strings.TrimSpace(value)
 		}
 	}
+	id.Mark.Stage, mark, _ = strings.Cut(mark, " ")
+	id.Mark.Source, id.Mark.Image, _ = strings.Cut(mark, " ")
 	id.Stopping = system == "stopping"
 	if id.Boot == "" {
 		return id, lifecycle.Precondition.Errorf(

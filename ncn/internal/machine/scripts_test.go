@@ -140,8 +140,8 @@ func TestChangedScript(t *testing.T) {
 func TestInspectReportsTheMarkOfTheFiles(t *testing.T) {
 	root := t.TempDir()
 	writeBeneath(t, root, map[string]string{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
-	runBeneath(t, root, "ncn.mark-files", "restored\na/prefix\n")
+	runBeneath(t, root, "ncn.mark-files", "restored\na/prefix\nan/image\n")
 	id, err := parseIdentity([]byte(runBeneath(t, root, "ncn.inspect", "")))
 	require.NoError(t, err)
-	require.Equal(t, "restored a/prefix", id.Files)
+	require.Equal(t, Mark{Stage: "restored", Source: "a/prefix", Image: "an/image"}, id.Mark)
 }

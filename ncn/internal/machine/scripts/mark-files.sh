@@ -1,11 +1,12 @@
 # Records how far this installation has got its files back. The next installation erases the mark.
-# Arguments: restoring, returning or restored; the backup.
+# Arguments: restoring, returning or restored; the backup; the image that was installed, or an empty line.
 set -eu
 IFS= read -r stage
 IFS= read -r backup
+IFS= read -r image
 mark=/var/lib/lifecycle/files
 mkdir -p "${mark%/*}"
-printf '%s %s\n' "$stage" "$backup" >"$mark.new"
+printf '%s %s %s\n' "$stage" "$backup" "$image" >"$mark.new"
 sync "$mark.new"
 mv -f "$mark.new" "$mark"
 sync "${mark%/*}" /var/lib
