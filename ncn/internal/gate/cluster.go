@@ -55,12 +55,19 @@ type Blocker struct {
 	Reason string
 	// Temporary reports that the reason usually ends without a person, so that a run waits.
 	Temporary bool
+	// Locked names the run that holds the lock of the node's role, if that is the reason.
+	Locked *lifecycle.LockedError
 }
 
 func (b *Blocker) Error() string { return b.Reason }
 
-// Unwrap returns the kind.
-func (b *Blocker) Unwrap() error { return lifecycle.Precondition }
+// Unwrap returns the kind, and Locked.
+func (b *Blocker) Unwrap() []error {
+	if b.Locked != nil {
+		return []error{lifecycle.Precondition, b.Locked}
+	}
+	return []error{lifecycle.Precondition}
+}
 
 func blockf(format string, args ...any) error { return &Blocker{Reason: fmt.Sprintf(format, args...)} }
 

@@ -2,6 +2,7 @@ package gate
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -65,6 +66,9 @@ func (c Cluster) CheckNotInUse(ctx context.Context, node lifecycle.Node) error {
 }
 
 func lockedError(node lifecycle.Node, holder kube.LockHolder) error {
-	return blockf("run %s is at work on %s; wait for its end, or resume or cancel it; "+
-		"if its journal is lost: kubectl delete lease -n %s %s", holder.Owner, holder.Node, kube.LockNamespace, lockName(node))
+	return &Blocker{
+		Reason: fmt.Sprintf("run %s is at work on %s; wait for its end, or resume or cancel it; if its journal is lost: "+
+			"kubectl delete lease -n %s %s", holder.Owner, holder.Node, kube.LockNamespace, lockName(node)),
+		Locked: &lifecycle.LockedError{Resource: lockName(node), Run: holder.Owner},
+	}
 }
