@@ -133,6 +133,12 @@ func CordonedOutsideRun(n Node) bool {
 	return ok && n.Unschedulable && m == mark{owner: defaultOwner}
 }
 
+// CordonedInRun reports whether a step of a run cordoned the node. [CordonedBy] names the owner.
+func CordonedInRun(n Node) bool {
+	m, ok := markOf(n)
+	return ok && n.Unschedulable && m.epoch > 0
+}
+
 // whose names the owner of the node's cordon, for people.
 func whose(n Node) string {
 	if m, ok := markOf(n); ok && m.owner != "" {

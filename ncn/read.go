@@ -154,7 +154,9 @@ func (r *reader) readKubeNode(ctx context.Context) (err error) {
 	by := kube.CordonedBy(n)
 	ended := r.site.endedKind(ctx, by)
 	isLeft := ended != "" || by != "" && slices.Contains(r.files.Last.Runs, by) // this journal may lack the run
-	if isLeft && (!r.spec.Op.restartsInPlace() || opOfKind(ended).restartsInPlace()) {
+	// A new installation does not inherit the cordon of a run, also not from the record of a backup.
+	isVoid := kube.CordonedInRun(n) && (f.installs(r.spec.Op) || r.spec.Op == OpBackup)
+	if isVoid || isLeft && (!r.spec.Op.restartsInPlace() || opOfKind(ended).restartsInPlace()) {
 		f.Kube.Cordoned, f.Kube.CordonedBy, f.LeftBy = false, "", by
 	}
 	r.addLostKubeState()
