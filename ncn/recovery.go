@@ -276,6 +276,8 @@ func (r *reader) selectSource(ctx context.Context, erases bool) (err error) {
 	switch {
 	case choice == NoFiles && f.Node.Role == lifecycle.Storage:
 		return lifecycle.Invalid.Errorf("a storage node cannot join Ceph without its files; name a backup")
+	case choice != CurrentFiles && (erases || !r.files.OnNode) && r.cannotJoinCeph(ctx, choice):
+		return lifecycle.Precondition.Errorf("%s lacks Ceph's files, and the node could not join Ceph; name another backup", choice)
 	case choice == NoFiles, slices.Contains(r.files.Prefixes(), choice):
 		if f.Source, f.SourceIsChosen = choice, true; choice != NoFiles && erases {
 			_, err = backup.Verify(ctx, r.site.Backups, choice, r.backups().Options...)
@@ -287,7 +289,8 @@ func (r *reader) selectSource(ctx context.Context, erases bool) (err error) {
 	if r.files, err = r.backups().CheckSource(ctx, r.files); err != nil {
 		return err
 	}
-	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || r.inspected.Wiped == "")
+	// Only a running Ceph shows that the files of a storage node are complete.
+	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || r.inspected.Wiped == "" && r.inspected.Ceph != "")
 	isSpent := f.Follows != "" && slices.Contains(r.files.Last.Runs, f.Follows) // the choice was about the erased system
 	switch {
 	case r.files.Doubt != "" && choice == CurrentFiles && canKeep && !isSpent:
@@ -295,16 +298,21 @@ func (r *reader) selectSource(ctx context.Context, erases bool) (err error) {
 	case r.files.Doubt == "", !erases && !r.files.Overwrites:
 		f.Source = r.files.Source
 	default:
-		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{f.Node.Name, r.files.Doubt, r.listCandidates(canKeep)})
+		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{f.Node.Name, r.files.Doubt, r.listCandidates(ctx, canKeep)})
 	}
 	return nil
 }
 
-func (r *reader) listCandidates(canKeep bool) (all []string) {
+// cannotJoinCeph reports whether the node is a storage node, and the backup has only a part of its files.
+func (r *reader) cannotJoinCeph(ctx context.Context, prefix string) bool {
+	return r.facts.Node.Role == lifecycle.Storage && r.backups().LacksRequired(ctx, prefix)
+}
+
+func (r *reader) listCandidates(ctx context.Context, canKeep bool) (all []string) {
 	if canKeep {
 		all = append(all, CurrentFiles)
 	}
-	prefixes := r.files.Prefixes()
+	prefixes := slices.DeleteFunc(r.files.Prefixes(), func(prefix string) bool { return r.cannotJoinCeph(ctx, prefix) })
 	if i := slices.Index(prefixes, r.files.Source); i > 0 {
 		prefixes = slices.Concat(prefixes[i:i+1], prefixes[:i], prefixes[i+1:])
 	}
@@ -428,9 +436,10 @@ func (p *planner) checkFilesUnchanged(ctx context.Context) error {
 	return err
 }
 
-// removeOldBackups applies [Site.Retain] after a backup that has the node's files was read back.
+// removeOldBackups applies [Site.Retain] after a backup that has the node's files was read back. The
+// backup of a node that was never restored displaces nothing, even if the caller has chosen its files.
 func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
-	if s.Retain == nil || f.Record.Source != f.Backup {
+	if s.Retain == nil || f.Record.Source != f.Backup || f.LacksFiles {
 		return nil
 	}
 	node, keep := f.Node, *s.Retain

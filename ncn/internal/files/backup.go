@@ -5,6 +5,7 @@ import (
 	"archive/tar"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"path"
 	"regexp"
@@ -36,8 +37,9 @@ type Backup struct {
 
 // contents lists the files of a node to back up.
 type contents struct {
-	paths   []string        // relative to /
-	options []backup.Option // limits and required paths of the archive
+	paths    []string        // relative to /
+	required []string        // paths that a node in service has
+	options  []backup.Option // limits of the archive
 }
 
 // M001 is the only node with a link to the site's network, and has the scripts and credentials of the installation. Another master
@@ -61,24 +63,26 @@ func contentsOf(node lifecycle.Node) contents {
 		}
 		if node.Name == M001 {
 			const lan = "etc/sysconfig/network/ifcfg-lan0"
-			c.paths = append(c.paths, lan)
-			c.options = append(c.options, backup.Require(lan))
+			c.paths, c.required = append(c.paths, lan), []string{lan}
 		}
 		return c
 	case lifecycle.Worker:
-		return contents{[]string{"root/.ssh"}, []backup.Option{backup.Require("root/.ssh")}}
+		return contents{paths: []string{"root/.ssh"}, required: []string{"root/.ssh"}}
 	case lifecycle.Storage:
 		return contents{
-			[]string{"etc/ceph", "var/lib/ceph"},
-			[]backup.Option{backup.Require("etc/ceph", "var/lib/ceph"), backup.LinksTo("/dev", "/etc/ceph", "/var/lib/ceph")},
+			paths: []string{"etc/ceph", "var/lib/ceph"}, required: []string{"etc/ceph", "var/lib/ceph"},
+			options: []backup.Option{backup.LinksTo("/dev", "/etc/ceph", "/var/lib/ceph")},
 		}
 	}
 	// Unknown role: accept the archives of all roles.
-	return contents{options: append(contentsOf(lifecycle.Node{Role: lifecycle.Storage}).options, backup.LinksTo("/"+EncryptionKeys))}
+	return contents{options: append(OptionsOf(lifecycle.Node{Role: lifecycle.Storage}), backup.LinksTo("/"+EncryptionKeys))}
 }
 
 // OptionsOf returns the limits and required paths of the archives of a node's role.
-func OptionsOf(node lifecycle.Node) []backup.Option { return contentsOf(node).options }
+func OptionsOf(node lifecycle.Node) []backup.Option {
+	c := contentsOf(node)
+	return append(c.options, backup.Require(c.required...))
+}
 
 // paths returns the paths to back up, those of the role and the caller's, relative to /.
 func (f Backup) paths() []string {
@@ -180,10 +184,39 @@ func (f Backup) create(ctx context.Context, paths []string) (err error) {
 		opts = append(slices.Clip(opts), backup.AllowMissing())
 	}
 	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.readFiles(ctx, paths, w) }
-	if _, err := backup.Create(ctx, f.Store, f.Prefix, f.Info, write, opts...); err != nil {
+	_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write, opts...)
+	if errors.Is(err, lifecycle.Precondition) && f.wasLeftIncomplete(ctx) {
+		_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write, append(slices.Clip(opts), backup.AllowMissing())...)
+	}
+	if err != nil {
 		return err
 	}
 	return f.Verify(ctx)
+}
+
+// wasLeftIncomplete reports whether the caller has chosen files for the node that lack a required
+// path. That choice must not forbid all later backups. A storage node has no such choice.
+func (f Backup) wasLeftIncomplete(ctx context.Context) bool {
+	id, err := f.Machine.Inspect(ctx)
+	if err != nil || f.Machine.Node.Role == lifecycle.Storage {
+		return false
+	}
+	s, err := f.ReadState(ctx, id)
+	_, restored, _ := strings.Cut(id.Files, " ")
+	return err == nil && (!s.OnNode || restored == Current || f.LacksRequired(ctx, restored) || f.LacksRequired(ctx, s.Source))
+}
+
+// LacksRequired reports whether a source is known to lack a path that the node's role requires.
+func (f Backup) LacksRequired(ctx context.Context, source string) bool {
+	if source == "" || source == None {
+		return source == None
+	}
+	m, err := backup.Load(ctx, f.Store, source, f.Options...)
+	return err == nil && !isUnopened(m) && slices.ContainsFunc(contentsOf(f.Machine.Node).required, func(root string) bool {
+		return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
+			return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
+		})
+	})
 }
 
 // readFiles writes a tar archive of the node's files, and returns the paths that the node lacks.
