@@ -10,6 +10,7 @@ type Execution struct {
 	Step    string
 	Epoch   int64
 	Begun   bool // the step's intent is durable: its effect may have happened
+	Resumed bool // the run was interrupted or has failed, and this driver continues it
 	Actor   string
 	Request string
 }

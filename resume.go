@@ -81,6 +81,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	if err != nil {
 		return errors.Join(Wrap(err, op, was.Target), d.release(ctx))
 	}
+	d.resumed = true
 	d.replay(records)
 	if err := d.append(ctx, next); err != nil {
 		return errors.Join(&Error{Op: op, Host: was.Target, Kind: KindOf(err), Err: &StateError{id, Open, err}}, d.release(ctx))

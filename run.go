@@ -115,6 +115,7 @@ type driver struct {
 	lease         Lease
 	results       map[string]Record // by step: the last result
 	intents       map[string]bool   // by step: an intent without a result
+	resumed       bool              // an earlier driver began the run
 	changed       bool              // the target was changed, or may have been
 	ending        error             // after a resume: why the run was ending early
 	oldRequests   int               // requests that are older than the last retry, or than the Finally steps
@@ -390,6 +391,7 @@ func (d *driver) within(parent context.Context, s Step) (context.Context, contex
 	ctx := context.WithValue(parent, driverKey{}, d)
 	ctx = context.WithValue(ctx, executionKey{}, Execution{
 		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor, Request: d.Request,
+		Resumed: d.resumed,
 	})
 	return context.WithTimeout(ctx, cmp.Or(s.Timeout, DefaultStepTimeout))
 }

@@ -54,3 +54,9 @@ func remember(n Node, o options) Memory {
 	}
 	return m
 }
+
+// SameLabelsAndTaints reports whether [Rejoin] would restore the same labels and taints for both.
+func (m Memory) SameLabelsAndTaints(other Memory) bool {
+	own := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), controlPlaneSets) }
+	return maps.Equal(m.Labels, other.Labels) && slices.Equal(own(m.Taints), own(other.Taints))
+}

@@ -82,12 +82,12 @@ func (p *planner) newMaster() master {
 func (m master) rebuild() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
 	isErasable := step.All(m.first.CheckIsOther, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		n.files.CheckSaved, n.drain.CheckCordoned, outage.Recheck)
+		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
 	mayLeave := step.All(n.returns.CanReinstall, step.EndDryRun, isErasable) // leaving makes the node's data worthless
 	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, m.etcd.CheckLeft, isErasable)
 	mayBoot := step.All(step.EndDryRun, m.first.CheckIsOther)
 	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, mayBoot, n.disks.CheckNoneAdded,
-		n.files.CheckSaved, n.drain.CheckCordoned, outage.Recheck)
+		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
 	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
 
 	// Prepare, while the node serves.
@@ -124,7 +124,7 @@ func (m master) rebuild() (r runbook) {
 // rebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
 func (m master) rebuildUnreachable() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, m.first.CheckIsOther, n.files.CheckSaved)
+	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, m.first.CheckIsOther, n.checkSaved)
 	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
 
 	// Take the node out.
@@ -215,7 +215,7 @@ func (m master) wipe() (r runbook) {
 	n := m.node
 	isPrepared := step.All(m.etcd.CheckLeft, m.first.CheckIsOther) // the node stays armed: anybody may boot it
 	mayErase := step.All(n.returns.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		n.outage.Recheck, step.EndDryRun, n.files.CheckSaved)
+		n.outage.Recheck, step.EndDryRun, n.checkSaved)
 	r.checkAtPlanning(isPrepared, n.outage.CouldGoDown, n.returns.CanReinstall)
 
 	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))

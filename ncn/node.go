@@ -37,6 +37,7 @@ type node struct {
 	tests    *goss.Validator // nil if the plan runs no tests
 
 	backupBeforeErasing lifecycle.Step
+	checkSaved          step.Check // refuses an erasing unless the backup has the files, labels and taints
 }
 
 // newNode wires the parts to the site and the facts, without I/O.
@@ -57,7 +58,8 @@ func (p *planner) newNode() node {
 		docs:     docs.Installer{Machine: m, Path: p.spec.Docs, File: f.Docs, Reinstalls: reinstalls},
 		tests:    p.newValidator(),
 	}
-	n.backupBeforeErasing = n.files.BackupStep(p.checkFilesUnchanged)
+	n.backupBeforeErasing = n.files.BackupStep(p.checkFilesUnchanged, p.checkLabelsUnchanged)
+	n.checkSaved, n.kube.MayRemove = step.All(n.files.CheckSaved, p.checkLabelsUnchanged), p.checkLabelsUnchanged
 	if f.Finishes {
 		n.kube.Memory.UID = "" // the plan removes no Node
 	}

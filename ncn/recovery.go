@@ -436,6 +436,19 @@ func (p *planner) checkFilesUnchanged(ctx context.Context) error {
 	return err
 }
 
+// checkLabelsUnchanged refuses a resumed rebuild that would restore outdated labels or taints.
+func (p *planner) checkLabelsUnchanged(ctx context.Context) error {
+	f := p.facts
+	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || p.spec.Op != OpRebuild || f.Kube.UID == "" {
+		return nil
+	}
+	now := reader{site: p.site, spec: &p.spec, facts: &f, files: files.State{Last: f.Record}}
+	if err := now.readKubeNode(ctx); err != nil || f.Kube.UID != p.facts.Kube.UID || f.Kube.SameLabelsAndTaints(p.facts.Kube) {
+		return err
+	}
+	return lifecycle.Precondition.Errorf("the node's labels or taints have changed since the plan was made; make a new plan")
+}
+
 // removeOldBackups applies [Site.Retain] after a backup that has the node's files was read back. The
 // backup of a node that was never restored displaces nothing, even if the caller has chosen its files.
 func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {

@@ -55,9 +55,9 @@ func (p *planner) newWorker() worker { return worker{p.newNode()} }
 func (w worker) rebuild() (r runbook) {
 	n, outage := w.node, w.node.drain.Outage
 	mayErase := step.All(n.returns.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		step.EndDryRun, n.files.CheckSaved, n.drain.CheckCordoned, outage.Recheck)
+		step.EndDryRun, n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
 	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, n.disks.CheckNoneAdded,
-		n.files.CheckSaved, n.drain.CheckCordoned, outage.Recheck)
+		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
 	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
 
 	// Prepare, while the node serves.
@@ -89,7 +89,7 @@ func (w worker) rebuild() (r runbook) {
 // rebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
 func (w worker) rebuildUnreachable() (r runbook) {
 	n, outage := w.node, w.node.drain.Outage
-	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, n.files.CheckSaved)
+	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, n.checkSaved)
 	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
 
 	// Take the node out.
@@ -154,7 +154,7 @@ func (w worker) prepareEtcd() (r runbook) {
 func (w worker) wipe() (r runbook) {
 	n := w.node
 	mayErase := step.All(n.returns.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged, n.outage.Recheck,
-		step.EndDryRun, n.files.CheckSaved)
+		step.EndDryRun, n.checkSaved)
 	r.checkAtPlanning(n.outage.CouldGoDown, n.returns.CanReinstall)
 
 	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))

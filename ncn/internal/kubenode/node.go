@@ -28,6 +28,8 @@ type Node struct {
 	HasEnded func(ctx context.Context, run string) bool
 	// IsBack is the gate of that name. nil means that the machine cannot be asked.
 	IsBack step.Check
+	// MayRemove refuses to remove a Node that differs from Memory. nil is allowed.
+	MayRemove step.Check
 	// IsOff proves that the node is off. nil means that no proof is possible.
 	IsOff func(context.Context) (bool, error)
 }
@@ -79,7 +81,7 @@ func (n Node) RemoveStep() lifecycle.Step {
 			if _, err := n.Machine.Inspect(ctx); err == nil || errors.Is(err, lifecycle.Denied) {
 				return lifecycle.Precondition.Errorf("somebody has turned the node on; its Node is not removed")
 			}
-			return nil
+			return step.All(n.MayRemove)(ctx)
 		},
 		Do: func(ctx context.Context) error {
 			return kube.Remove(ctx, n.API, n.Memory, n.options(kube.WithTimeout(step.SettleTimeout), kube.WithProof(n.IsOff))...)
