@@ -229,14 +229,19 @@ func (r *reader) planBackupBeforeErasing(ctx context.Context) error {
 }
 
 // planBackupBeforeBoot plans a backup if a reboot erases a node that answers. The node's files may
-// have changed since its wipe. The wipe of a storage node has removed them.
+// have changed since its wipe. The wipe of a storage node has removed them, so only new ones count.
 func (r *reader) planBackupBeforeBoot(ctx context.Context) error {
 	f := r.facts
 	if !f.installs(OpReboot) || r.site.Backups == nil {
 		return nil
 	}
-	if err := r.readFiles(ctx); err != nil || f.Boot == "" || f.Node.Role == lifecycle.Storage {
+	if err := r.readFiles(ctx); err != nil || f.Boot == "" {
 		return err
+	}
+	if f.Node.Role == lifecycle.Storage {
+		if state, err := r.backups().CheckSource(ctx, r.files); err != nil || state.Doubt == "" {
+			return err
+		}
 	}
 	if err := r.readClusterState(ctx); err != nil {
 		return err

@@ -156,7 +156,8 @@ func (s storage) rebuild() (r runbook) {
 		r.do(n.params.SetStep())
 		r.do(s.resetOverlaySteps()...)
 		r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
-		r.do(n.restart.CutPowerStep(n.returns.CanReinstall, s.mayInstall, n.disks.CheckNoneAdded, n.outage.Recheck))
+		r.do(n.restart.CutPowerStep(n.returns.CanReinstall, s.mayInstall, n.disks.CheckNoneAdded, n.outage.Recheck,
+			step.EndDryRun, n.files.CheckSaved))
 	}
 
 	// Install the new system.
