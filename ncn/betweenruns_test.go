@@ -2,6 +2,7 @@ package ncn_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -98,4 +99,15 @@ func TestFileWrittenToAWipedStorageNodeIsSaved(t *testing.T) {
 		p.do(ncn.Reboot)
 		require.Contains(t, p.backedUp(), "today")
 	}, "ncn-s002")
+}
+
+func TestLateResumeRestoresNothingOverAnEdit(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.write("old")
+		run := stopVerbAfter(t, "host-key", ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
+		time.Sleep(halfAYear)
+		p.write("new")
+		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
+		require.Equal(t, "new", p.read())
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -44,7 +45,7 @@ func (f Backup) restoreStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "restore", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup and the node's file systems.",
-		Done: f.isRestored, Before: f.mayRestore,
+		Done: f.isRestored, Before: step.All(f.mayRestore, f.checkStillBlank),
 		Do: func(ctx context.Context) error {
 			id, err := f.Machine.Identify(ctx)
 			if err == nil && f.hasArchive() {
@@ -175,6 +176,26 @@ func (f Backup) mayRestore(ctx context.Context) error {
 	}
 	return lifecycle.Precondition.Errorf("Ceph runs on the node, and its monitor could not start again after its files " +
 		"were replaced; stop Ceph there first (systemctl stop ceph.target)")
+}
+
+// checkStillBlank refuses the restore of a rebuild that is resumed long after its backup, if the restore
+// would replace changed files: people may have taken the node into use. Sooner, the changes are
+// taken for those of the configuration service, as in a run that was not interrupted.
+func (f Backup) checkStillBlank(ctx context.Context) error {
+	now, _ := lifecycle.ExecutionFrom(ctx)
+	saved := lifecycle.LastRecord(ctx, "backup").Time
+	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.hasArchive() {
+		return nil
+	}
+	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
+	if err != nil {
+		return err
+	}
+	unsaved, err := f.listUnsaved(ctx, m, topPaths(m))
+	if unsaved = overwrittenBy(m, unsaved); len(unsaved) > 0 {
+		return lifecycle.Precondition.Errorf("/%s has changed since the node was installed; make a new plan", unsaved[0])
+	}
+	return err
 }
 
 // found is the output of sums.sh for a path.
