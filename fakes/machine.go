@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path"
 	"slices"
 	"sort"
@@ -47,6 +48,7 @@ type Machine struct {
 	kubelet    bool   // the kubelet runs, and its node is registered
 	kubelets   int    // counts its ends and beginnings, so that an older timer does nothing
 	files      map[string]*File
+	cephFiles  map[string]*File    // on volumes that have outlasted an installation, until the new system starts
 	changed    map[*File]time.Time // ctime of the files for which it differs from ModTime
 	images     map[string]bool     // of containers
 	packages   map[string]string   // installed packages: name -> NEVRA
@@ -269,18 +271,35 @@ func (m *Machine) hasSystem() bool {
 // install simulates the installation by dracut-metal-mdsquash on empty disks.
 func (m *Machine) install(params string) {
 	m.generation++
+	kept := m.listCephVolumes()
 	m.loseSystem()
-	m.image = value(params, "metal.server")
+	m.image, m.cephFiles = value(params, "metal.server"), kept
 	m.disableComponent()
 	m.layOutDisks()
 	m.layOutVolumes()
+}
+
+// listCephVolumes returns the files on the volumes of a storage node, if these exist. cloud-init does
+// not format a volume that has the wanted label (cc_disk_setup.py, "skipping formating").
+func (m *Machine) listCephVolumes() map[string]*File {
+	if d := m.device("/dev/md127"); m.node.Role != lifecycle.Storage || d == nil || len(d.Children) == 0 {
+		return nil
+	}
+	if m.files == nil { // the last installation never started
+		return m.cephFiles
+	}
+	kept := map[string]*File{}
+	for _, name := range slices.Concat(m.filesUnder("/etc/ceph"), m.filesUnder("/var/lib/ceph")) {
+		kept[name] = m.files[name]
+	}
+	return kept
 }
 
 // loseSystem drops all state that the system disks hold.
 func (m *Machine) loseSystem() {
 	m.neededKeys = cmp.Or(m.encryptionKeys(), m.neededKeys)
 	m.files, m.images, m.packages = nil, nil, nil
-	m.inactive, m.disabled = nil, nil
+	m.inactive, m.disabled, m.cephFiles = nil, nil, nil
 	if m.node.Role == lifecycle.Storage {
 		m.c.setCeph(m.node.Name, false)
 	}
@@ -297,6 +316,7 @@ func (m *Machine) start(cmdline string) {
 		m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
 		m.write("/etc/cray/xname", m.xname+"\n", 0o644)
 		m.write("/etc/hostname", m.node.Name+"\n", 0o644)
+		maps.Copy(m.files, m.cephFiles)
 		m.masterFiles()
 		m.storageFiles()
 		m.serviceFiles()

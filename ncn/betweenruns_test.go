@@ -111,3 +111,15 @@ func TestLateResumeRestoresNothingOverAnEdit(t *testing.T) {
 		require.Equal(t, "new", p.read())
 	})
 }
+
+func TestDeadStorageNodeKeepsCephFilesThatAreNewerThanItsBackup(t *testing.T) {
+	onPatients(t, func(t *testing.T, p *patient) {
+		p.write("old")
+		p.do(ncn.Backup)
+		p.write("new")
+		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.FromBackup(ncn.NoFiles)), lifecycle.Invalid)
+		p.die()
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		p.requireInService("new")
+	}, "ncn-s002")
+}

@@ -108,8 +108,9 @@ func (p *planner) newBackup() files.Backup {
 	b := files.Backup{
 		Machine: f.machine(s), Store: s.Backups, Options: s.BackupOptionsOf(f.Node),
 		Prefix: f.Backup, Record: f.Record, Source: f.Source, Installs: f.LacksFiles || p.spec.Op == OpRebuild,
-		Info:  backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned},
-		Prune: func(ctx context.Context) error { return s.removeOldBackups(ctx, f) },
+		Info:     backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned},
+		IsChosen: f.SourceIsChosen,
+		Prune:    func(ctx context.Context) error { return s.removeOldBackups(ctx, f) },
 	}
 	if f.Finishes {
 		b.Prefix = ""

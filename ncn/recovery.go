@@ -28,7 +28,8 @@ const (
 	// CurrentFiles declares that the files on the node are the right ones, although the node was
 	// installed and never restored. It is ignored unless a [BackupChoiceError] would be returned.
 	CurrentFiles = files.Current
-	// NoFiles restores nothing. A storage node cannot join Ceph without its files, and is refused.
+	// NoFiles restores nothing. A storage node cannot join Ceph without its files, and is refused,
+	// unless it does not answer and keeps its OSDs: intact system disks then keep these files too.
 	NoFiles = files.None
 )
 
@@ -279,9 +280,9 @@ func (r *reader) planRestore(ctx context.Context) error {
 func (r *reader) selectSource(ctx context.Context, erases bool) (err error) {
 	f, choice := r.facts, r.spec.Backup
 	switch {
-	case choice == NoFiles && f.Node.Role == lifecycle.Storage:
+	case choice == NoFiles && !r.mayRestoreNothing():
 		return lifecycle.Invalid.Errorf("a storage node cannot join Ceph without its files; name a backup")
-	case choice != CurrentFiles && (erases || !r.files.OnNode) && r.cannotJoinCeph(ctx, choice):
+	case choice != CurrentFiles && choice != NoFiles && (erases || !r.files.OnNode) && r.cannotJoinCeph(ctx, choice):
 		return lifecycle.Precondition.Errorf("%s lacks Ceph's files, and the node could not join Ceph; name another backup", choice)
 	case choice == NoFiles, slices.Contains(r.files.Prefixes(), choice):
 		if f.Source, f.SourceIsChosen = choice, true; choice != NoFiles && erases {
@@ -308,6 +309,12 @@ func (r *reader) selectSource(ctx context.Context, erases bool) (err error) {
 	return nil
 }
 
+// mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's
+// files, which stay on its volumes unless a wipe or an armed boot erases these.
+func (r *reader) mayRestoreNothing() bool {
+	return r.facts.Node.Role != lifecycle.Storage || r.facts.Unreachable && !r.spec.DestroyOSDs
+}
+
 // cannotJoinCeph reports whether the node is a storage node, and the backup has only a part of its files.
 func (r *reader) cannotJoinCeph(ctx context.Context, prefix string) bool {
 	return r.facts.Node.Role == lifecycle.Storage && r.backups().LacksRequired(ctx, prefix)
@@ -321,7 +328,7 @@ func (r *reader) listCandidates(ctx context.Context, canKeep bool) (all []string
 	if i := slices.Index(prefixes, r.files.Source); i > 0 {
 		prefixes = slices.Concat(prefixes[i:i+1], prefixes[:i], prefixes[i+1:])
 	}
-	if all = append(all, prefixes...); r.facts.Node.Role != lifecycle.Storage {
+	if all = append(all, prefixes...); r.mayRestoreNothing() {
 		all = append(all, NoFiles)
 	}
 	return all

@@ -222,11 +222,7 @@ func TestDeadNodeIsArmedOnlyWhileItIsOff(t *testing.T) {
 func TestDeadNodeWithoutABackup(t *testing.T) {
 	onEachRole(t, func(t *testing.T, p *patient) {
 		p.die()
-		if candidates := p.requireChoice(ncn.Rebuild, ncn.Unreachable()); p.isStorage() {
-			require.Empty(t, candidates)
-			require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.NoFiles)), lifecycle.Invalid)
-			return
-		}
+		require.Equal(t, []string{ncn.NoFiles}, p.requireChoice(ncn.Rebuild, ncn.Unreachable()))
 		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.NoFiles)))
 		p.requireInService("")
 	})

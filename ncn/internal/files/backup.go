@@ -29,6 +29,8 @@ type Backup struct {
 	Record  Record      // of the new backup
 	// Source is what the plan restores: Prefix, another backup, None or Current.
 	Source string
+	// IsChosen tells that the caller has named Source.
+	IsChosen bool
 	// Installs tells that the restore is for an installation that lacks its files.
 	Installs bool
 	// Prune removes older backups, once the new one is verified.
@@ -202,7 +204,7 @@ func (f Backup) wasLeftIncomplete(ctx context.Context) bool {
 		return false
 	}
 	s, err := f.ReadState(ctx, id)
-	_, restored, _ := strings.Cut(id.Files, " ")
+	restored := id.Mark.Source
 	return err == nil && (!s.OnNode || restored == Current || f.LacksRequired(ctx, restored) || f.LacksRequired(ctx, s.Source))
 }
 

@@ -48,6 +48,15 @@ func (f Backup) restoreStep() lifecycle.Step {
 		Done: f.isRestored, Before: step.All(f.mayRestore, f.checkStillBlank),
 		Do: func(ctx context.Context) error {
 			id, err := f.Machine.Identify(ctx)
+			if err == nil && id.Mark.Stage == "" {
+				var isKept bool
+				if isKept, err = f.hasKeptVolumes(ctx); isKept {
+					lifecycle.Remark(ctx, "Ceph's files have outlasted the installation, and are kept")
+					kept := f
+					kept.Source = Current
+					return kept.mark(ctx, id, Returning)
+				}
+			}
 			if err == nil && f.hasArchive() {
 				err = f.restore(ctx, func(ctx context.Context, m backup.Manifest) error {
 					if err := f.saveReplaced(ctx, m); err != nil {
@@ -67,6 +76,30 @@ func (f Backup) restoreStep() lifecycle.Step {
 	}
 }
 
+// mayKeepVolumes reports whether files that a storage node has kept win over those of the backup.
+func (f Backup) mayKeepVolumes() bool {
+	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.hasArchive() && !f.IsChosen
+}
+
+// hasKeptVolumes reports whether a new installation has the files of Ceph's daemons already, because no
+// wipe has removed their volumes. These files are newer than the backup, and a restore over them
+// would mix two databases of the monitor.
+func (f Backup) hasKeptVolumes(ctx context.Context) (bool, error) {
+	if !f.mayKeepVolumes() {
+		return false, nil
+	}
+	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
+	keyrings := slices.DeleteFunc(paths(m), func(name string) bool {
+		isOfDaemon, _ := path.Match("var/lib/ceph/*/*/keyring", name)
+		return !isOfDaemon
+	})
+	if err != nil || len(keyrings) == 0 {
+		return false, err
+	}
+	now, err := f.find(ctx, keyrings)
+	return len(now) > 0, err
+}
+
 func (f Backup) mark(ctx context.Context, id machine.Identity, stage string) error {
 	if id.Mark.Stage == "" && f.Installs {
 		id.Mark.Image = boot.ImageOf(id.CmdLine)
@@ -81,7 +114,7 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	}
 	id, err := f.Machine.Inspect(ctx)
 	isMarked := id.Mark.Stage != Restoring && (id.Mark.Stage != "" || !f.Installs)
-	if err != nil || !f.hasArchive() {
+	if err != nil || !f.hasArchive() || f.mayKeepVolumes() && id.Mark.Source == Current {
 		return err == nil && isMarked, err
 	}
 	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
