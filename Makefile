@@ -35,7 +35,7 @@ mutants:
 		$(GO) test -count=1 -timeout 30m -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
 		./internal/mutant ./journal ./job/rollout ./maintenance ./fakes/sim
 
-## sim: the mutants, the kill points of a rebuild, seeds of the simulator, a boot storm, without the race detector
+## sim: the mutants, the kill points of a rebuild, seeds of the simulator, sequences of recoveries, a boot storm, without the race detector
 SEEDS ?= 1000
 sim: mutants
 	$(GO) test -count=1 -run 'Kill|Fleet' -v ./ncn | grep -E '^(ok|FAIL|---|panic)|points|time'
@@ -43,6 +43,7 @@ sim: mutants
 	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run TestFleets -sim.fleets=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
 	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run TestUpgrades -sim.upgrades=$$(( $(SEEDS) / 5 )) | grep -vE '^ *(===|--- PASS)'
 	cd examples && $(GO) test -count=1 ./ncnctl -run TestAdviceBringsTheNodeBack -all-steps
+	$(GO) test -count=1 -timeout 30m ./fakes/sim -v -run 'TestRecovery$$' -sim.recoveries=$$(( $(SEEDS) * 2 )) | grep -vE '^ *(===|--- PASS)'
 	$(GO) test -count=1 ./job/rollout -run TestDecide -decide-runs=20000
 	$(GO) test -count=1 -v -run 'Killed|Thousand' ./crus | grep -E '^(ok|FAIL|---|panic)|points|heap'
 	$(GO) test -count=1 -v -run TestStorm ./bootsrv | grep -E '^(ok|FAIL|---|panic)|booted'
