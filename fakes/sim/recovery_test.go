@@ -58,7 +58,8 @@ func TestRecovery(t *testing.T) {
 
 func TestRecoverySequencesReplay(t *testing.T) {
 	for seed := range uint64(3) {
-		require.Equal(t, newSequence(seed+1).play(t).String(), newSequence(seed+1).play(t).String())
+		first := newSequence(seed + 1).play(t)
+		require.Equal(t, first.log, newSequence(seed+1).play(t).log)
 	}
 }
 
