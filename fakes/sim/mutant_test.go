@@ -106,3 +106,16 @@ func search(t *testing.T, first uint64, invariant string) hit {
 	})
 	return lowest
 }
+
+// One of the first sequences of TestRecovery ends with outdated files.
+func TestMutantEditUnnoticed(t *testing.T) {
+	mutant.Set("edit-unnoticed")
+	defer mutant.Set("")
+	for seed := uint64(1); seed <= 300; seed++ {
+		if o := newSequence(seed).play(t); o.rule == "wrong files" {
+			t.Log(o)
+			return
+		}
+	}
+	t.Error("edit-unnoticed survived")
+}

@@ -214,6 +214,7 @@ var elsewhere = map[string]string{
 	"percent-before-minimum":  "rollout.TestMutantsOfDecide",
 	"window-end-starts":       "rollout.TestMutantsOfDecide",
 	"resume-loses-width":      "rollout.TestMutantResumeLosesWidth",
+	"edit-unnoticed":          "sim.TestMutantEditUnnoticed",
 	"host-left-disabled":      "maintenance.TestMutants",
 	"plug-in-run-twice":       "maintenance.TestMutants",
 	"mount-unknown":           "vmtest.TestMutants",
