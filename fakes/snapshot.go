@@ -27,6 +27,10 @@ func (c *Cluster) Snapshot(name string) string {
 	}
 	for _, f := range m.filesUnder("/") {
 		file := m.files[f]
+		if f == filesMark { // its second word is a backup's prefix, which has a time
+			stage, _, _ := strings.Cut(string(file.Data), " ")
+			file = &File{Mode: file.Mode, Data: []byte(stage)}
+		}
 		fmt.Fprintf(&b, "file %s %v %d:%d %.8x %s\n", f, file.Mode, file.UID, file.GID, sha256.Sum256(file.Data), file.Link)
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.packages)) {

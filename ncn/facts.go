@@ -92,6 +92,7 @@ type recoveryState struct {
 	LacksFiles     bool   `json:"lacksFiles,omitempty"`     // the node was erased and not restored, or does not answer
 
 	Unreachable bool `json:"unreachable,omitempty"` // the node is rebuilt by its BMC alone
+	Alive       bool `json:"alive,omitempty"`       // see [UnreachableError]
 	Finishes    bool `json:"finishes,omitempty"`    // an earlier run of the job has installed the node
 	HalfBuilt   bool `json:"halfBuilt,omitempty"`   // an earlier rebuild has wiped the node, and is not complete
 

@@ -167,6 +167,7 @@ func (o observation) problems() []Problem {
 	if !o.files.OnNode {
 		rebuild.Backup = o.files.Source
 	}
+	wasAsked := o.state.Errors["node"] != "" || o.state.Power == power.Off
 	isHalfBuilt := o.isMissing && len(o.files.Last.Runs) > 0 || slices.Contains(o.files.Last.Runs, o.state.CordonedBy) ||
 		o.state.Armed || o.resetsOverlay
 	switch isWiped := o.id.Wiped != "" && o.id.Ceph == ""; {
@@ -175,7 +176,7 @@ func (o observation) problems() []Problem {
 	case isWiped:
 		rebuild.What = "its disks are erased, and it is not armed for an installation"
 		return []Problem{rebuild}
-	case !answers && isHalfBuilt && o.state.Errors["node"]+string(o.state.Power) != "":
+	case !answers && isHalfBuilt && wasAsked:
 		rebuild.What = "its disks may be erased, and it does not answer"
 		if o.state.Armed {
 			return []Problem{{What: "it is armed: its next boot erases its disks", Repair: OpDisarm}, rebuild}

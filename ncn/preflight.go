@@ -52,6 +52,8 @@ type NodeForecast struct {
 	Drains bool `json:"drains,omitempty"`
 	// Unreachable reports that the node does not answer, so that its disks are erased unseen.
 	Unreachable bool `json:"unreachable,omitempty"`
+	// Alive reports that an unreachable node seems to work: see [UnreachableError].
+	Alive bool `json:"alive,omitempty"`
 	// Backup is what the plan restores, unless that is a new backup: see [FromBackup].
 	Backup string `json:"backup,omitempty"`
 
@@ -125,7 +127,7 @@ func (b batch) forecast(ctx context.Context, m member) NodeForecast {
 	if facts.OSDs != nil {
 		f.Keeps, f.OSDs = nil, facts.OSDs.All
 	}
-	if f.Unreachable = facts.Unreachable; facts.Source != facts.Backup {
+	if f.Unreachable, f.Alive = facts.Unreachable, facts.Alive; facts.Source != facts.Backup {
 		f.Backup = facts.Source
 	}
 	if err != nil {

@@ -36,11 +36,18 @@ const (
 // UnreachableError refuses the rebuild of a node that does not answer, without [Unreachable].
 type UnreachableError struct {
 	Node string
-	Err  error // of the attempt to inspect the node
+	// Alive reports that the node's SSH server has refused the login or shown an unknown key, or that the
+	// node may be in service. The fault may then be this program's: repair the access instead.
+	Alive bool
+	Err   error // of the attempt to inspect the node
 }
 
 func (e *UnreachableError) Error() string {
-	return fmt.Sprintf("%v; to rebuild the node from its last backup, and lose later changes, give consent (unreachable)", e.Err)
+	advice := "repair the node"
+	if e.Alive {
+		advice = "the node seems to be alive: repair the access to it"
+	}
+	return fmt.Sprintf("%v; %s, or rebuild it from its last backup (option unreachable), which loses later changes", e.Err, advice)
 }
 
 // Unwrap returns Err.
@@ -85,7 +92,10 @@ func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
 	if err == nil && (state.Doubt != "" || state.Source == NoFiles) {
 		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one", cmp.Or(state.Doubt, "the node was rebuilt without files"))
 	}
-	return state.Source, lifecycle.Wrap(err, "ncn.FindBackup", host)
+	if err != nil {
+		return "", lifecycle.Wrap(err, "ncn.FindBackup", host)
+	}
+	return state.Source, nil
 }
 
 func (r *reader) backups() files.Backup {
@@ -116,16 +126,30 @@ func (r *reader) readNodeToRebuild(ctx context.Context) error {
 	if r.facts.HalfBuilt = r.files.IsUnfinished() || r.inspected.Wiped != ""; err != nil || silent == nil {
 		return err
 	}
-	if !r.spec.Unreachable && !r.isLeftDownByLastAttempt(ctx) {
-		return lifecycle.KindOf(silent).Errorf("%w", &UnreachableError{r.facts.Node.Name, silent})
+	hasSSH := errors.Is(silent, lifecycle.Denied) || errors.Is(silent, lifecycle.Unauthenticated)
+	serves := r.isServing(ctx)
+	if r.facts.Alive = hasSSH || serves; !r.spec.Unreachable && (serves || !r.isLeftDownByLastAttempt(ctx, hasSSH)) {
+		return lifecycle.KindOf(silent).Errorf("%w", &UnreachableError{r.facts.Node.Name, r.facts.Alive, silent})
 	}
 	r.facts.Unreachable = true
 	return nil
 }
 
+// isServing reports whether Kubernetes or Ceph has the node in service, or cannot be asked.
+func (r *reader) isServing(ctx context.Context) bool {
+	if r.facts.Node.Role == lifecycle.Storage {
+		status, err := r.site.ceph().HostStatus(ctx, r.facts.Node.Name)
+		return err != nil || status.Up && status.OSDs > 0
+	}
+	n, err := r.site.Kube.Node(ctx, r.facts.Node.Name)
+	ready, _ := n.Ready()
+	return ready && !n.Unschedulable || err != nil && !errors.Is(err, lifecycle.NotFound)
+}
+
 // isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new
 // installation, and nobody has restored or saved the node since. The job's consent then still holds.
-func (r *reader) isLeftDownByLastAttempt(ctx context.Context) bool {
+// An SSH server that refuses the login must be that of the new installation.
+func (r *reader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) bool {
 	if r.facts.Follows == "" {
 		return false
 	}
@@ -137,7 +161,11 @@ func (r *reader) isLeftDownByLastAttempt(ctx context.Context) bool {
 		})
 	}
 	isLastWord := r.files.Newest() == last.Backup || r.files.Newest() == last.Newest
-	return unread == nil && err == nil && isLastWord && (last.Unreachable || tried("wipe", "power-off")) && !tried("restore")
+	isWiped := slices.ContainsFunc(status.Steps, func(s lifecycle.StepStatus) bool {
+		return s.ID == "wipe" && (s.Outcome == lifecycle.OutcomeDone || s.Outcome == lifecycle.OutcomeFound)
+	})
+	isDown := tried("power-on") || !hasSSH && (last.Unreachable || isWiped || tried("power-off"))
+	return unread == nil && err == nil && isLastWord && isDown && !tried("restore")
 }
 
 // selectRollbackImage selects the image that the node ran before its image was last changed.
@@ -206,10 +234,14 @@ func (r *reader) planBackup(ctx context.Context) (err error) {
 
 // planBackupBeforeErasing plans the backup before an erasing, and selects the files for the new system.
 func (r *reader) planBackupBeforeErasing(ctx context.Context) error {
-	f, choice := r.facts, r.spec.Backup
+	return r.planBackupFor(ctx, r.spec.Backup)
+}
+
+func (r *reader) planBackupFor(ctx context.Context, choice string) error {
+	f := r.facts
 	if r.nameBackup(); r.files.OnNode && (choice == "" || choice == CurrentFiles || f.Finishes) {
 		f.Source = CurrentFiles
-	} else if err := r.selectSource(ctx, !f.Finishes); err != nil {
+	} else if err := r.selectSource(ctx, choice, !f.Finishes); err != nil {
 		return err
 	}
 	if f.Source == CurrentFiles && !f.Finishes {
@@ -253,10 +285,9 @@ func (r *reader) planBackupBeforeBoot(ctx context.Context) error {
 		return err
 	}
 	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.Newest() && r.files.Doubt == "" {
-		r.spec.Backup = source // the choice of the wipe
-		defer func() { r.spec.Backup = "" }()
+		return r.planBackupFor(ctx, source) // the choice of the wipe
 	}
-	return r.planBackupBeforeErasing(ctx)
+	return r.planBackupFor(ctx, "")
 }
 
 // planRestore selects the backup to restore.
@@ -273,12 +304,15 @@ func (r *reader) planRestore(ctx context.Context) error {
 		r.facts.Source = CurrentFiles
 		return nil
 	}
-	return r.selectSource(ctx, false)
+	if r.spec.Backup == "" && r.files.Source == NoFiles {
+		r.files.Doubt = "the node was rebuilt without a backup"
+	}
+	return r.selectSource(ctx, r.spec.Backup, false)
 }
 
 // selectSource takes the caller's choice, or the one backup that can be meant.
-func (r *reader) selectSource(ctx context.Context, erases bool) (err error) {
-	f, choice := r.facts, r.spec.Backup
+func (r *reader) selectSource(ctx context.Context, choice string, erases bool) (err error) {
+	f := r.facts
 	switch {
 	case choice == NoFiles && !r.mayRestoreNothing():
 		return lifecycle.Invalid.Errorf("a storage node cannot join Ceph without its files; name a backup")
@@ -459,24 +493,4 @@ func (p *planner) checkLabelsUnchanged(ctx context.Context) error {
 		return err
 	}
 	return lifecycle.Precondition.Errorf("the node's labels or taints have changed since the plan was made; make a new plan")
-}
-
-// removeOldBackups applies [Site.Retain] after a backup that has the node's files was read back. The
-// backup of a node that was never restored displaces nothing, even if the caller has chosen its files.
-func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
-	if s.Retain == nil || f.Record.Source != f.Backup || f.LacksFiles {
-		return nil
-	}
-	node, keep := f.Node, *s.Retain
-	keep.Prefixes = slices.DeleteFunc(append([]string{f.Backup}, keep.Prefixes...), func(prefix string) bool {
-		return !strings.Contains(prefix, "/"+node.Name+"/") // of another node
-	})
-	latest, err := backup.Latest(ctx, s.Backups, node.Name)
-	if err == nil && latest.Prefix == f.Backup { // a newer record may name an older backup
-		_, err = backup.Retain(ctx, s.Backups, node.Name, keep, append(s.BackupOptionsOf(node), backup.AsOf(latest.Time))...)
-	}
-	if err != nil && !errors.Is(err, lifecycle.NotFound) {
-		return lifecycle.KindOf(err).Errorf("the new backup is good, but older ones could not be removed: %w", err)
-	}
-	return nil
 }

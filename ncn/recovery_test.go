@@ -240,6 +240,8 @@ func TestDeadNodeWithTheBMCOfAnotherNode(t *testing.T) {
 		nodes[dead].BMC, nodes[other].BMC = nodes[other].BMC, nodes[dead].BMC
 		p.site.Inventory = lifecycle.StaticInventory(nodes)
 		require.ErrorContains(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable()), "ncn-w003")
+		p.Fail(fakes.Exec.On("ncn-w003").Times(1000), lifecycle.Denied)
+		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable()), lifecycle.Precondition)
 		p.site.Power = struct{ power.Controller }{p.site.Power} // tells no UUID
 		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.Unreachable()), lifecycle.Precondition)
 	}, "ncn-w002")
@@ -463,7 +465,7 @@ func TestCancelEndsTheWaitsForABoot(t *testing.T) {
 			}
 		}
 		require.ErrorIs(t, p.try(ncn.Rebuild, ncn.Image("boot-images", badImageID)), lifecycle.Canceled)
-		require.Less(t, time.Since(booting), 5*time.Minute)
+		require.Less(t, time.Since(booting), time.Minute)
 	})
 }
 
@@ -558,4 +560,32 @@ func TestUpgradeReinstallsANodeThatHasOnlyBootedTheNewImage(t *testing.T) {
 		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, goodImage()))
 		require.Equal(t, 3, p.machine.Generation())
 	}, "ncn-w002")
+}
+
+// The job has erased nothing, so its consent does not cover a node that it cannot back up now.
+func TestContinueAsksBeforeItErasesALiveNodeUnseen(t *testing.T) {
+	for _, fault := range []lifecycle.Kind{lifecycle.Denied, lifecycle.Unavailable} {
+		onEachRole(t, func(t *testing.T, p *patient) {
+			p.Fail(fakes.Exec.Command("ncn.wipe-start"), lifecycle.Invalid)
+			jobs, id := p.failJobAt("no step", ncn.Spec{Op: ncn.OpRebuild})
+			time.Sleep(time.Hour)
+			p.Fail(fakes.Exec.On(p.name).Times(1000), fault)
+			require.Error(t, p.continueJob(jobs, id))
+			require.Equal(t, 1, p.machine.Generation())
+			var refusal *ncn.UnreachableError
+			require.ErrorAs(t, p.requireRefused(ncn.Rebuild), &refusal)
+			require.True(t, refusal.Alive)
+		})
+	}
+}
+
+func TestContinueAcceptsADeadNodeThatAnotherJobHasRebuilt(t *testing.T) {
+	onEachRole(t, func(t *testing.T, p *patient) {
+		p.do(ncn.Backup)
+		p.die()
+		jobs, id := p.failJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Unreachable: true})
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.continueJob(jobs, id))
+		require.Equal(t, 2, p.machine.Generation())
+	})
 }

@@ -40,7 +40,8 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 		if op == OpReboot {
 			was, is = first.Boot, now.Boot
 		}
-		if err != nil || was == "" || was == is {
+		isNewer := op == OpRebuild && first.Unreachable && now.InstalledAt().After(first.Planned)
+		if err != nil || !isNewer && (was == "" || was == is) {
 			return false, err
 		}
 	}

@@ -30,7 +30,8 @@ type backupEntry struct {
 	Prefix  string    `json:"prefix"`
 	Run     string    `json:"run"`
 	Time    time.Time `json:"time"`
-	Bytes   int64     `json:"bytes"` // of the archive
+	Bytes   int64     `json:"bytes"`             // of the archive
+	Default bool      `json:"default,omitempty"` // has the node's files; newer backups lack them
 	Verdict string    `json:"verdict,omitempty"`
 	Why     string    `json:"why,omitempty"`
 }
@@ -47,10 +48,11 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err != nil {
 		return err
 	}
-	rows := [][]string{{"TIME", "SIZE", "BACKUP", "VERDICT", "WHY"}}
+	rows := [][]string{{"TIME", "SIZE", "BACKUP", "VERDICT", "WHY", "DEFAULT"}}
 	var damage error
 	for _, e := range entries {
-		rows = append(rows, []string{formatTime(e.Time), formatBytes(e.Bytes), e.Prefix, e.Verdict, e.Why})
+		isDefault := map[bool]string{true: "yes"}[e.Default]
+		rows = append(rows, []string{formatTime(e.Time), formatBytes(e.Bytes), e.Prefix, e.Verdict, e.Why, isDefault})
 		if e.Why != "" && damage == nil {
 			damage = lifecycle.Internal.Errorf("backup %s cannot be used: %s", e.Prefix, e.Why)
 		}
@@ -75,11 +77,12 @@ func (c *backupsCmd) list(ctx context.Context, s *site.Site) ([]backupEntry, err
 		opts = backupOptions(ctx, s, c.Host)
 	}
 	entries := []backupEntry{}
+	withFiles, _ := s.NCN.FindBackup(ctx, c.Host) // none is marked if that is unclear
 	for _, b := range all {
 		if c.From != "" && b.Prefix != c.From {
 			continue
 		}
-		e := backupEntry{Prefix: b.Prefix, Run: b.Run, Time: b.Time, Bytes: b.ArchiveBytes}
+		e := backupEntry{Prefix: b.Prefix, Run: b.Run, Time: b.Time, Bytes: b.ArchiveBytes, Default: b.Prefix == withFiles}
 		if c.Verify {
 			switch _, err := backup.Verify(ctx, s.NCN.Backups, b.Prefix, opts...); {
 			case err == nil:

@@ -53,7 +53,7 @@ func (a *app) report(err error) int {
 	a.say("ncnctl: %s", clean(cause(f.err, "")))
 	a.say("%s: %s", clean(cmp.Or(f.what, a.name)), cmp.Or(f.result, describeResult(f.err)))
 	if len(f.next) == 0 {
-		f.next = listDecisions(f.err, a.retype)
+		f.next = a.listDecisions(f.err, a.retype)
 	}
 	if len(f.next) == 0 {
 		f.next = []string{a.nextAfter(f.err)}

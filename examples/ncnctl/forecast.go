@@ -30,10 +30,13 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 		printField(w, "  Gets the files of", n.Backup)
 		switch {
 		case n.Unreachable && n.Role == lifecycle.Storage && len(n.OSDs) == 0:
-			printLine(w, "  WARNING: %s does not answer. Check that both system disks are present, and are its smallest disks: "+
-				"images before CSM 1.5 may otherwise install onto an OSD.", n.Node)
+			printLine(w, "  WARNING: %s does not answer. Check that both system disks are present, and are its "+
+				"smallest disks: images before CSM 1.5 may otherwise install onto an OSD.", n.Node)
 		case n.Unreachable:
 			printLine(w, "  WARNING: %s does not answer. Its boot erases all its disks unseen.", n.Node)
+		}
+		if n.Alive {
+			printLine(w, "  WARNING: %s seems to be alive. Changes since its last backup would be lost.", n.Node)
 		}
 		if n.Armed && !spec.Op.Erases() {
 			printLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)

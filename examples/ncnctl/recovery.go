@@ -41,9 +41,12 @@ func (c *rollbackCmd) Run(ctx context.Context, a *app) error {
 
 // listDecisions returns the commands that answer a refusal which needs a person's decision.
 // command adds flags to the refused command.
-func listDecisions(err error, command func(flags ...string) string) (next []string) {
-	if errors.As(err, new(*ncn.UnreachableError)) {
-		return []string{command("--unreachable") + "   # if the node cannot be repaired; loses changes since its last backup"}
+func (a *app) listDecisions(err error, command func(flags ...string) string) (next []string) {
+	if silent, ok := errors.AsType[*ncn.UnreachableError](err); ok {
+		if silent.Alive {
+			next = append(next, a.command("doctor"))
+		}
+		return append(next, command("--unreachable")+"   # if it cannot be repaired; loses changes since its last backup")
 	}
 	choice, ok := errors.AsType[*ncn.BackupChoiceError](err)
 	if !ok {
@@ -88,5 +91,6 @@ func (a *app) listRecoveries(ctx context.Context, spec ncn.Spec, host job.HostSt
 	if err != nil {
 		return nil
 	}
-	return listDecisions(forecast.Nodes[0].Err, func(flags ...string) string { return a.command(slices.Concat(args, flags)...) })
+	command := func(flags ...string) string { return a.command(slices.Concat(args, flags)...) }
+	return a.listDecisions(forecast.Nodes[0].Err, command)
 }

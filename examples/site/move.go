@@ -49,6 +49,18 @@ func (s *Site) Move(ctx context.Context, node, dir string) error {
 	if s.NCN.CheckNotLocal(ncn.OpRebuild, to.Name) != nil {
 		return lifecycle.Invalid.Errorf("this program runs on %s already; name another node", to.Name)
 	}
+	states, err := s.NCN.NodeStates(ctx, to.Name)
+	if err != nil {
+		return err
+	}
+	for _, source := range []string{"node", "bss"} {
+		if why := states[0].Errors[source]; why != "" {
+			return lifecycle.Precondition.Errorf("cannot tell whether %s keeps its disks (%s); name another node", to.Name, why)
+		}
+	}
+	if problems := states[0].Problems; len(problems) > 0 {
+		return lifecycle.Precondition.Errorf("%s may lose the journal: %s; name another node", to.Name, problems[0].What)
+	}
 	return s.Journal.Move(ctx, to.Name+":"+dir, func(ctx context.Context, began time.Time) error {
 		r, w := io.Pipe()
 		packed := make(chan error, 1)

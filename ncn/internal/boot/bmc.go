@@ -1,6 +1,7 @@
 package boot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -126,8 +127,8 @@ func (b BMC) CheckOff(ctx context.Context) error {
 }
 
 // Identify checks the BMC of a node that does not answer (I2), and reports whether the machine still
-// has the board with the DMI UUID known. An unknown board is accepted as a replacement, unless another
-// node has it. A running machine whose BMC tells no UUID could be any machine, and is refused.
+// has the board with the DMI UUID known. An unknown board is accepted as a replacement if the
+// machine is off, or if all other nodes answer with other UUIDs.
 func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known string) (isSameBoard bool, err error) {
 	node, refuse := b.Machine.Node, lifecycle.Precondition.Errorf
 	all, err := inventory.Nodes(ctx)
@@ -145,16 +146,22 @@ func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known 
 	if off, err := b.Reports(ctx, power.Off); off || err != nil { // no node that works is behind it
 		return false, err
 	}
+	unproven := func(why string) error {
+		return refuse("the machine of the BMC at %s is on, and may be another node, because %s; check its console, "+
+			"and turn it off (operation power-off, with force)", node.BMC, why)
+	}
 	if uuid == "" {
-		return false, refuse("the BMC at %s tells no UUID, and its machine is on; check on the console that this is the node, "+
-			"and turn it off (operation power-off, with force)", node.BMC)
+		return false, unproven("the BMC tells no UUID")
 	}
 	for _, other := range all {
-		if id, err := b.Machine.Peer(other).Inspect(ctx); err == nil && power.SameUUID(uuid, id.UUID) {
+		switch id, err := b.Machine.Peer(other).Inspect(ctx); {
+		case err != nil:
+			return false, cmp.Or(ctx.Err(), unproven("its UUID is unknown, and "+other.Name+" does not answer"))
+		case power.SameUUID(uuid, id.UUID):
 			return false, refuse("the BMC at %s belongs to %s; correct the BMC's address", node.BMC, other.Name)
 		}
 	}
-	return false, ctx.Err()
+	return false, nil
 }
 
 // IdentifyStep checks that the node still does not answer, and makes Identify again.

@@ -302,6 +302,7 @@ func (e Etcd) AtEndStep(gates gate.Cluster, mayBeErased func(context.Context) bo
 					return err
 				}
 			}
+			gates.Interruptible = true
 			if err := gates.WaitMember(ctx, e.Machine.Node, 2*time.Minute); err != nil {
 				return lifecycle.Precondition.Errorf("the node has left etcd, and is not back, so that no other master may fail; rebuild the node again: %w", err)
 			}
