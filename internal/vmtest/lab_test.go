@@ -34,6 +34,8 @@ import (
 const (
 	xname = "x3000c0s7b0n0"
 	host  = "10.0.2.2" // this process, for the virtual machine (QEMU's user network)
+
+	brokenVersion = "9.9.9" // of the image whose root file system does not mount
 )
 
 // boot is what the node tells when it is up.
@@ -206,6 +208,10 @@ func (l *lab) services(url string) http.Handler {
 	})
 	image := func(w http.ResponseWriter, r *http.Request) {
 		file := strings.Replace(r.PathValue("file"), "rootfs", "filesystem.squashfs", 1)
+		if file == "filesystem.squashfs" && r.PathValue("version") == brokenVersion {
+			_, _ = io.WriteString(w, "no file system")
+			return
+		}
 		if file == "filesystem.squashfs" && r.Method == http.MethodGet {
 			l.mu.Lock()
 			l.installing = true

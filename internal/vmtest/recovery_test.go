@@ -1,8 +1,13 @@
 package vmtest_test
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
+
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -18,5 +23,32 @@ func (l *lab) rebuildOnBlankDisks() {
 	require.NoError(l.t, ncn.Rebuild(ctx, l.host(), ncn.Worker, ncn.Unreachable()))
 	l.isRebuilt(before)
 	require.NotEqual(l.t, oldDisks, l.sh(wwns))
+	require.Equal(l.t, "kept", l.sh("cat /root/.ssh/config"))
+}
+
+// rollBackBrokenImage installs an image that does not mount. The operator sees the failure on the console, cancels the
+// rebuild, and rolls the node back.
+func (l *lab) rollBackBrokenImage() {
+	before := l.sh(layout)
+	l.sh("echo kept >/root/.ssh/config")
+	ctx := l.t.Context()
+	p, err := l.host().Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", brokenVersion))
+	require.NoError(l.t, err)
+	ended := make(chan error, 1)
+	go func() { ended <- lifecycle.Run(ctx, p, lifecycle.WithJournal(l.Journal())) }()
+	l.eventually("the new image fails", func() bool {
+		console, _ := os.ReadFile(filepath.Join(l.vm.dir, "console.log"))
+		return len(ended) > 0 || strings.Contains(string(console), "FAILED: the image does not mount")
+	})
+	l.eventually("the rebuild ends", func() bool { // one request ends the wait for the boot, a later one the clean-up's
+		_ = l.Journal().Signal(ctx, p.ID, lifecycle.Request{Action: lifecycle.ActionCancel})
+		return len(ended) > 0
+	})
+	require.ErrorIs(l.t, <-ended, lifecycle.Canceled)
+	l.isDisarmed()
+
+	require.NoError(l.t, ncn.Rollback(ctx, l.host(), ncn.Worker, ncn.Unreachable()))
+	l.isRebuilt(before)
+	require.Contains(l.t, l.sh("cat /proc/cmdline"), "/ncn-images/k8s/0.1.109")
 	require.Equal(l.t, "kept", l.sh("cat /root/.ssh/config"))
 }

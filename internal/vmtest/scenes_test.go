@@ -28,6 +28,7 @@ func TestWorker(t *testing.T) {
 		scene{"package fakes has the same disks", (*lab).compareWithFakes},
 		scene{"a rebuild installs the node anew", (*lab).rebuild},
 		scene{"a node with blank disks is rebuilt", (*lab).rebuildOnBlankDisks},
+		scene{"a node whose new image does not boot is rolled back", (*lab).rollBackBrokenImage},
 		scene{"a reset in the middle of the erasing", (*lab).resetWhileErasing},
 		scene{"the network is cut in the middle of the erasing", (*lab).cutWhileErasing},
 		scene{"a run that is killed while the node erases is resumed", (*lab).killedWhileErasing},
