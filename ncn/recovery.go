@@ -135,7 +135,8 @@ func (r *reader) readNodeToRebuild(ctx context.Context) error {
 	return nil
 }
 
-// isServing reports whether Kubernetes or Ceph has the node in service, or cannot be asked.
+// isServing reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A
+// new Node that no rebuild has completed does not count.
 func (r *reader) isServing(ctx context.Context) bool {
 	if r.facts.Node.Role == lifecycle.Storage {
 		status, err := r.site.ceph().HostStatus(ctx, r.facts.Node.Name)
@@ -143,7 +144,8 @@ func (r *reader) isServing(ctx context.Context) bool {
 	}
 	n, err := r.site.Kube.Node(ctx, r.facts.Node.Name)
 	ready, _ := n.Ready()
-	return ready && !n.Unschedulable || err != nil && !errors.Is(err, lifecycle.NotFound)
+	isNew := kubenode.HasLost(kube.Memory{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
+	return ready && !n.Unschedulable && !isNew || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 
 // isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new
@@ -241,7 +243,7 @@ func (r *reader) planBackupFor(ctx context.Context, choice string) error {
 	f := r.facts
 	if r.nameBackup(); r.files.OnNode && (choice == "" || choice == CurrentFiles || f.Finishes) {
 		f.Source = CurrentFiles
-	} else if err := r.selectSource(ctx, choice, !f.Finishes); err != nil {
+	} else if err := r.newSelector().selectSource(ctx, choice, !f.Finishes); err != nil {
 		return err
 	}
 	if f.Source == CurrentFiles && !f.Finishes {
@@ -307,65 +309,7 @@ func (r *reader) planRestore(ctx context.Context) error {
 	if r.spec.Backup == "" && r.files.Source == NoFiles {
 		r.files.Doubt = "the node was rebuilt without a backup"
 	}
-	return r.selectSource(ctx, r.spec.Backup, false)
-}
-
-// selectSource takes the caller's choice, or the one backup that can be meant.
-func (r *reader) selectSource(ctx context.Context, choice string, erases bool) (err error) {
-	f := r.facts
-	switch {
-	case choice == NoFiles && !r.mayRestoreNothing():
-		return lifecycle.Invalid.Errorf("a storage node cannot join Ceph without its files; name a backup")
-	case choice != CurrentFiles && choice != NoFiles && (erases || !r.files.OnNode) && r.cannotJoinCeph(ctx, choice):
-		return lifecycle.Precondition.Errorf("%s lacks Ceph's files, and the node could not join Ceph; name another backup", choice)
-	case choice == NoFiles, slices.Contains(r.files.Prefixes(), choice):
-		if f.Source, f.SourceIsChosen = choice, true; choice != NoFiles && erases {
-			_, err = backup.Verify(ctx, r.site.Backups, choice, r.backups().Options...)
-		}
-		return err
-	case choice != "" && choice != CurrentFiles:
-		return lifecycle.NotFound.Errorf("%.200s is not a complete backup of %s: name another one", choice, f.Node.Name)
-	}
-	if r.files, err = r.backups().CheckSource(ctx, r.files); err != nil {
-		return err
-	}
-	// Only a running Ceph shows that the files of a storage node are complete.
-	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || r.inspected.Wiped == "" && r.inspected.Ceph != "")
-	isSpent := f.Follows != "" && slices.Contains(r.files.Last.Runs, f.Follows) // the choice was about the erased system
-	switch {
-	case r.files.Doubt != "" && choice == CurrentFiles && canKeep && !isSpent:
-		f.Source, f.SourceIsChosen = CurrentFiles, true
-	case r.files.Doubt == "", !erases && !r.files.Overwrites:
-		f.Source = r.files.Source
-	default:
-		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{f.Node.Name, r.files.Doubt, r.listCandidates(ctx, canKeep)})
-	}
-	return nil
-}
-
-// mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's
-// files, which stay on its volumes unless a wipe or an armed boot erases these.
-func (r *reader) mayRestoreNothing() bool {
-	return r.facts.Node.Role != lifecycle.Storage || r.facts.Unreachable && !r.spec.DestroyOSDs
-}
-
-// cannotJoinCeph reports whether the node is a storage node, and the backup has only a part of its files.
-func (r *reader) cannotJoinCeph(ctx context.Context, prefix string) bool {
-	return r.facts.Node.Role == lifecycle.Storage && r.backups().LacksRequired(ctx, prefix)
-}
-
-func (r *reader) listCandidates(ctx context.Context, canKeep bool) (all []string) {
-	if canKeep {
-		all = append(all, CurrentFiles)
-	}
-	prefixes := slices.DeleteFunc(r.files.Prefixes(), func(prefix string) bool { return r.cannotJoinCeph(ctx, prefix) })
-	if i := slices.Index(prefixes, r.files.Source); i > 0 {
-		prefixes = slices.Concat(prefixes[i:i+1], prefixes[:i], prefixes[i+1:])
-	}
-	if all = append(all, prefixes...); r.mayRestoreNothing() {
-		all = append(all, NoFiles)
-	}
-	return all
+	return r.newSelector().selectSource(ctx, r.spec.Backup, false)
 }
 
 func (r *reader) nameBackup() {

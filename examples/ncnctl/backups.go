@@ -82,7 +82,8 @@ func (c *backupsCmd) list(ctx context.Context, s *site.Site) ([]backupEntry, err
 		if c.From != "" && b.Prefix != c.From {
 			continue
 		}
-		e := backupEntry{Prefix: b.Prefix, Run: b.Run, Time: b.Time, Bytes: b.ArchiveBytes, Default: b.Prefix == withFiles}
+		e := backupEntry{Prefix: b.Prefix, Run: b.Run, Time: b.Time, Bytes: b.ArchiveBytes}
+		e.Default = b.Prefix == withFiles
 		if c.Verify {
 			switch _, err := backup.Verify(ctx, s.NCN.Backups, b.Prefix, opts...); {
 			case err == nil:

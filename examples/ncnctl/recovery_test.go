@@ -109,7 +109,7 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 		})
 		require.Greater(t, len(steps), 20)
 		for i, step := range steps {
-			if i%8 != 0 && !*allSteps {
+			if i%8 != 0 && step != "boot" && !*allSteps {
 				continue
 			}
 			t.Run(command+" "+step, func(t *testing.T) {

@@ -14,10 +14,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/stretchr/testify/require"
 )
 
 // answer is what a caller sees of a command.
@@ -113,7 +114,7 @@ func TestRestoreAgrees(t *testing.T) {
 			put("/root/.ssh/sub/file", fakes.File{Data: []byte("f"), Mode: 0o644})
 			put("/root/.ssh/gone", fakes.File{Mode: fs.ModeDir | 0o700})
 			put("/root/.ssh/gone/file", fakes.File{Data: []byte("g"), Mode: 0o640, GID: 7})
-			want := files(t, m, "/")
+			want := files(t, m, "/root")
 			site.Exec = ends{face.exec, l, t, 0}
 			require.NoError(t, ncn.Backup(deadline(t), site.Host(face.node)))
 
@@ -121,13 +122,14 @@ func TestRestoreAgrees(t *testing.T) {
 			require.NoError(t, m.Remove("/root/.ssh/gone"))
 			put("/root/.ssh/big", fakes.File{Data: []byte("small"), Mode: 0o600})
 			put("/root/.ssh/sub", fakes.File{Mode: fs.ModeDir | 0o755})
-			damaged := files(t, m, "/")
+			damaged := files(t, m, "/root")
 			site.Exec = ends{face.exec, l, t, 100_000}
 			require.Error(t, ncn.Restore(deadline(t), site.Host(face.node)))
-			require.Empty(t, cmp.Diff(damaged, files(t, m, "/")))
+			require.Empty(t, cmp.Diff(damaged, files(t, m, "/root")))
 			site.Exec = ends{face.exec, l, t, 0}
 			require.NoError(t, ncn.Restore(deadline(t), site.Host(face.node)))
-			require.Empty(t, cmp.Diff(want, files(t, m, "/")))
+			require.Empty(t, cmp.Diff(want, files(t, m, "/root")))
+			require.Equal(t, []string{"/var/lib/lifecycle", "/var/lib/lifecycle/files"}, m.Files("/var/lib/lifecycle"))
 		})
 	}
 }

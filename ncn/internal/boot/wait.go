@@ -91,7 +91,7 @@ func (r *Restart) HostKeyAtEndSteps() []lifecycle.Step {
 			if !step.Succeeded(ctx, "power-on") || step.Succeeded(ctx, "host-key") {
 				return nil
 			}
-			if !step.Failed(ctx, "boot-script", "boot", "host-key") {
+			if !step.HasGivenUp(ctx, "boot-script", "boot", "host-key") {
 				return r.waitThen(ctx, 2*r.Timeout, r.storeHostKey) // for the boot script, and for the boot
 			}
 			// The run has waited already, and reports the problem. A repair needs the key, even if

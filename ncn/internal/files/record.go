@@ -168,6 +168,12 @@ func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
 	}
 	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
 	unsaved, err := f.listUnsaved(ctx, m, f.paths())
+	if len(unsaved) > 0 && s.Stage == Restoring && s.Last.Source == s.Source && s.Newest() != s.Source {
+		// The interrupted restore has saved the files that it was going to replace.
+		if saved, unread := backup.Verify(ctx, f.Store, s.Newest(), f.Options...); unread == nil {
+			unsaved, err = f.listUnsaved(ctx, saved, unsaved)
+		}
+	}
 	if len(unsaved) > 0 {
 		s.Doubt = fmt.Sprintf("the node was installed after the backup %s and never restored, and /%s has changed since",
 			s.Source, unsaved[0])

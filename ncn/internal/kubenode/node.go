@@ -227,7 +227,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 
 // mayBeBooting reports whether the run has turned the node on, and has not waited for it in vain.
 func (n Node) mayBeBooting(ctx context.Context) bool {
-	if !step.Tried(ctx, "power-on") || step.Failed(ctx, "boot-script", "boot", "host-key", "rejoin") {
+	if !step.Tried(ctx, "power-on") || step.HasGivenUp(ctx, "boot-script", "boot", "host-key", "rejoin") {
 		return false
 	}
 	off, _ := n.IsOff(ctx)

@@ -76,6 +76,15 @@ func Failed(ctx context.Context, steps ...string) bool {
 	})
 }
 
+// HasGivenUp reports whether one of the steps has waited in vain, or has refused what it saw. After
+// other failures, such as that of a service, a boot may still be on its way.
+func HasGivenUp(ctx context.Context, steps ...string) bool {
+	final := []lifecycle.Kind{lifecycle.Timeout, lifecycle.Precondition, lifecycle.Denied}
+	return slices.ContainsFunc(steps, func(step string) bool {
+		return Failed(ctx, step) && slices.Contains(final, lifecycle.LastRecord(ctx, step).Kind)
+	})
+}
+
 // CheckInterrupted returns an error if a person wants a long wait to end: the run was stopped or
 // canceled, or, in a Finally step, canceled once more.
 func CheckInterrupted(ctx context.Context) error {

@@ -1,0 +1,82 @@
+package ncn
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// sourceSelector decides which files a node gets, and sets Facts.Source.
+type sourceSelector struct {
+	facts        *Facts
+	files        *files.State
+	backups      files.Backup
+	inspected    machine.Identity
+	destroysOSDs bool
+}
+
+func (r *reader) newSelector() sourceSelector {
+	return sourceSelector{r.facts, &r.files, r.backups(), r.inspected, r.spec.DestroyOSDs}
+}
+
+// selectSource takes the caller's choice, or the one backup that can be meant.
+func (s sourceSelector) selectSource(ctx context.Context, choice string, erases bool) (err error) {
+	f := s.facts
+	switch {
+	case choice == NoFiles && !s.mayRestoreNothing():
+		return lifecycle.Invalid.Errorf("a storage node cannot join Ceph without its files; name a backup")
+	case choice != CurrentFiles && choice != NoFiles && (erases || !s.files.OnNode) && s.cannotJoinCeph(ctx, choice):
+		return lifecycle.Precondition.Errorf("%s lacks Ceph's files, and the node could not join Ceph; name another backup", choice)
+	case choice == NoFiles, slices.Contains(s.files.Prefixes(), choice):
+		if f.Source, f.SourceIsChosen = choice, true; choice != NoFiles && erases {
+			_, err = backup.Verify(ctx, s.backups.Store, choice, s.backups.Options...)
+		}
+		return err
+	case choice != "" && choice != CurrentFiles:
+		return lifecycle.NotFound.Errorf("%.200s is not a complete backup of %s: name another one", choice, f.Node.Name)
+	}
+	if *s.files, err = s.backups.CheckSource(ctx, *s.files); err != nil {
+		return err
+	}
+	// Only a running Ceph shows that the files of a storage node are complete.
+	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || s.inspected.Wiped == "" && s.inspected.Ceph != "")
+	isSpent := f.Follows != "" && slices.Contains(s.files.Last.Runs, f.Follows) // the choice was about the erased system
+	switch {
+	case s.files.Doubt != "" && choice == CurrentFiles && canKeep && !isSpent:
+		f.Source, f.SourceIsChosen = CurrentFiles, true
+	case s.files.Doubt == "", !erases && !s.files.Overwrites:
+		f.Source = s.files.Source
+	default:
+		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{f.Node.Name, s.files.Doubt, s.listCandidates(ctx, canKeep)})
+	}
+	return nil
+}
+
+// mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's
+// files, which stay on its volumes unless a wipe or an armed boot erases these.
+func (s sourceSelector) mayRestoreNothing() bool {
+	return s.facts.Node.Role != lifecycle.Storage || s.facts.Unreachable && !s.destroysOSDs
+}
+
+// cannotJoinCeph reports whether the node is a storage node, and the backup has only a part of its files.
+func (s sourceSelector) cannotJoinCeph(ctx context.Context, prefix string) bool {
+	return s.facts.Node.Role == lifecycle.Storage && s.backups.LacksRequired(ctx, prefix)
+}
+
+func (s sourceSelector) listCandidates(ctx context.Context, canKeep bool) (all []string) {
+	if canKeep {
+		all = append(all, CurrentFiles)
+	}
+	prefixes := slices.DeleteFunc(s.files.Prefixes(), func(prefix string) bool { return s.cannotJoinCeph(ctx, prefix) })
+	if i := slices.Index(prefixes, s.files.Source); i > 0 {
+		prefixes = slices.Concat(prefixes[i:i+1], prefixes[:i], prefixes[i+1:])
+	}
+	if all = append(all, prefixes...); s.mayRestoreNothing() {
+		all = append(all, NoFiles)
+	}
+	return all
+}
