@@ -10,6 +10,7 @@ type Execution struct {
 	Step    string
 	Epoch   int64
 	Begun   bool // the step's intent is durable: its effect may have happened
+	Resumed bool // the run was interrupted or has failed, and this driver continues it
 	Actor   string
 	Request string
 }
@@ -46,6 +47,7 @@ func CheckLease(ctx context.Context) error {
 
 // SafePoint returns an error when the run was canceled or asked to stop. A step that may wait for hours before its effect, such
 // as for jobs to end, calls SafePoint now and then, and returns the error. Outside a run SafePoint returns nil.
+// In a Finally step, only a request to cancel counts that was made after the run began to end.
 func SafePoint(ctx context.Context) error {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {

@@ -115,9 +115,10 @@ type driver struct {
 	lease         Lease
 	results       map[string]Record // by step: the last result
 	intents       map[string]bool   // by step: an intent without a result
+	resumed       bool              // an earlier driver began the run
 	changed       bool              // the target was changed, or may have been
 	ending        error             // after a resume: why the run was ending early
-	oldRequests   int               // requests that are older than the last retry
+	oldRequests   int               // requests that are older than the last retry, or than the Finally steps
 	current       int               // of the step under way, from 1
 	journalSilent atomic.Bool       // CheckLease failed during this step, because the journal did not answer
 	remark        atomic.Value      // the text of the step's last Remark
@@ -413,6 +414,7 @@ func (d *driver) contextOf(parent context.Context, s Step) context.Context {
 	ctx := context.WithValue(parent, driverKey{}, d)
 	return context.WithValue(ctx, executionKey{}, Execution{
 		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor, Request: d.Request,
+		Resumed: d.resumed,
 	})
 }
 
@@ -423,6 +425,13 @@ func (d *driver) end(ctx context.Context, cause error) (State, error) {
 		return Open, followed(all, err)
 	}
 	if d.changed {
+		if cause != nil && len(d.plan.Finally) > 0 { // only a further request ends the waits of Finally steps
+			asked, err := Signals(ctx, d.Journal, d.plan.ID)
+			if err != nil {
+				return Open, followed(all, err)
+			}
+			d.oldRequests = len(asked)
+		}
 		for i, s := range d.plan.Finally {
 			d.current = len(d.plan.Steps) + i + 1
 			if r, ok := d.results[s.ID]; ok && r.Outcome != OutcomeFailed {
@@ -561,6 +570,8 @@ func (p *Plan) record() *PlanRecord {
 	if !writes && !p.Exclusive {
 		sum := sha256.Sum256([]byte(p.ID)) // the ID itself may be too long for a prefix
 		r.ReadOnly, r.Lock = true, fmt.Sprintf("reader-%x", sum[:12])
+	} else {
+		r.Lock = p.Lock
 	}
 	return r
 }

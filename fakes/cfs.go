@@ -75,15 +75,18 @@ func (f cfsFace) CheckConfiguration(ctx context.Context, name string) error {
 }
 
 // SetDesired implements [services.Configuration]. Like CFS, it accepts an unknown configuration.
-func (f cfsFace) SetDesired(ctx context.Context, xname, name string) error {
+func (f cfsFace) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	host := f.c.hostOf(xname)
 	return f.c.do(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true}, func(*Call) error {
 		comp := f.c.components[xname]
 		if comp == nil {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
 		}
-		comp.set(services.Component{Status: services.Configuring, Desired: name})
+		comp.set(services.Component{Status: services.Configuring, Desired: name, Enabled: enabled})
 		comp.settled = 0 // the next boot configures the node
+		if m := f.c.byXName[xname]; enabled && m != nil {
+			m.reportState() // CFS's batcher starts a session for each enabled component that is pending
+		}
 		return nil
 	})
 }

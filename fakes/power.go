@@ -18,7 +18,7 @@ type powerFace struct{ c *Cluster }
 func (c *Cluster) machineOf(b power.BMC) (*Machine, string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, at := range []string{b.Name, b.Host} {
+	for _, at := range []string{b.Host, b.Name} {
 		if m := c.byBMC[at]; m != nil {
 			return m, m.node.Name
 		}
@@ -49,6 +49,15 @@ func (f powerFace) State(ctx context.Context, b power.BMC) (power.State, error) 
 		return nil
 	})
 	return state, err
+}
+
+func (f powerFace) SystemUUID(ctx context.Context, b power.BMC) (string, error) {
+	var id string
+	err := f.call(ctx, b, Call{Op: PowerUUID}, func(m *Machine, _ *Call) error {
+		id = m.uuid
+		return nil
+	})
+	return id, err
 }
 
 func (f powerFace) Do(ctx context.Context, b power.BMC, a power.Action) error {

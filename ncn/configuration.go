@@ -31,22 +31,27 @@ func (p *planner) checkConfigurationExists(ctx context.Context) error {
 	return err
 }
 
-// desiredConfigurationStep follows docs-csm, set-bss-images-cfs-config.yaml.
+// desiredConfigurationStep follows docs-csm, set-bss-images-cfs-config.yaml. A node that runs its new
+// system already has no boot ahead, and is configured at once.
 func (p *planner) desiredConfigurationStep() lifecycle.Step {
 	node, name := p.facts.Node, p.spec.Configuration
+	atOnce, when := p.facts.Finishes || p.facts.UpToDate, " after its boot"
+	if atOnce {
+		when = ""
+	}
 	return lifecycle.Step{
 		ID: "desired-configuration", Effect: lifecycle.Idempotent,
-		Summary: "have CFS configure " + node.Name + " with " + name + " after its boot",
+		Summary: "have CFS configure " + node.Name + " with " + name + when,
 		Help:    "Check the node with cray cfs components describe.",
 		Done: func(ctx context.Context) (bool, error) {
 			c, err := p.site.CFS.Component(ctx, node.XName)
-			return err == nil && c.Desired == name && !c.Enabled, err
+			return err == nil && c.Desired == name && c.Enabled == atOnce, err
 		},
 		Do: func(ctx context.Context) error {
 			if err := lifecycle.CheckLease(ctx); err != nil {
 				return err
 			}
-			return p.site.CFS.SetDesired(ctx, node.XName, name)
+			return p.site.CFS.SetDesired(ctx, node.XName, name, atOnce)
 		},
 	}
 }

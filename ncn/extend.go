@@ -12,10 +12,11 @@ import (
 // own commands, waivers, and the wait for services that are down.
 func (p *planner) extend(proc procedure) procedure {
 	op, write := p.spec.Op, proc.runbook
-	if op.returnsNode() {
+	hasOutage := !p.facts.UpToDate || p.isPastBoot()
+	if op.returnsNode() && hasOutage {
 		proc.reads = append(proc.reads, p.reader.selectCommands)
 	}
-	if p.isCSMOutage() {
+	if p.isCSMOutage() && hasOutage {
 		proc.reads = append(proc.reads, p.detectPlatform)
 		proc.optional = append(proc.optional, viaCFS, viaChecks)
 	}
@@ -26,23 +27,20 @@ func (p *planner) extend(proc procedure) procedure {
 		proc.reads = append(proc.reads, p.detectCilium)
 	}
 	if p.spec.Configuration != "" {
-		proc.needs = append(proc.needs, viaCFS)
+		proc.needs, proc.optional = append(proc.needs, viaCFS), append(proc.optional, viaCFS)
 	}
 	proc.optional = slices.Compact(slices.Sorted(slices.Values(proc.optional)))
 	proc.runbook = func() runbook {
 		r := write()
 		p.addPlatformSteps(&r)
-		if p.spec.Configuration != "" {
-			r.checkAtPlanning(p.checkConfigurationExists)
-			r.insertBefore([]string{"power-on"}, p.desiredConfigurationStep())
-		}
-		if op.returnsNode() && r.has("is-back") {
-			r.insertBeforeOutage(p.commandSteps("before", p.facts.Commands.Before, p.site.BeforeNode)...)
-			r.do(p.commandSteps("after", p.facts.Commands.After, p.site.AfterNode)...)
-		}
+		p.addConfigurationStep(&r)
+		p.addCommandSteps(&r)
 		p.spec.Waive.skipSteps(r)
 		if op.Erases() {
 			p.outlastOutages(r)
+		}
+		if p.facts.Unreachable {
+			return r.withoutDryRunAfter("power-on")
 		}
 		return r
 	}
@@ -55,22 +53,32 @@ func (p *planner) isCSMOutage() bool {
 	return p.spec.Op == OpRebuild || p.spec.Op == OpReboot && !f.NoBSS && f.isInService()
 }
 
+// isPastBoot reports whether the node has booted since the job's failed run began, so that only the
+// steps after the boot are left. Unlike a rebuild, a reboot leaves no mark that these were done.
+func (p *planner) isPastBoot() bool {
+	return p.facts.Finishes || p.facts.UpToDate && p.spec.Op == OpReboot
+}
+
 func (p *planner) addPlatformSteps(r *runbook) {
 	if at := slices.Index(stepIDs(r.steps), "networking"); at >= 0 && p.facts.Platform.Cilium {
 		r.steps[at] = noOpStep("networking", "the cluster uses Cilium, and the manifests may bring Weave back")
 	}
 	restarts := p.isCSMOutage() && (r.has("power-on") || r.has("reboot"))
-	if !restarts && p.spec.Op != OpWipe {
-		return
+	if restarts || p.spec.Op == OpWipe {
+		csm := p.newPlatform()
+		r.checkAtPlanning(csm.CheckHold, csm.CheckPrerequisites)
+		r.insertBeforeOutage(csm.BeforeOutageSteps()...)
 	}
-	f, n, csm := p.facts, p.newNode(), p.newPlatform()
-	r.checkAtPlanning(csm.CheckHold, csm.CheckPrerequisites)
-	r.insertBeforeOutage(csm.BeforeOutageSteps()...)
-	if !restarts {
-		return
+	if restarts {
+		r.insertBefore([]string{"may-go-down", "power-off"}, p.newPlatform().AfterDrainSteps()...)
 	}
-	r.insertBefore([]string{"may-go-down", "power-off"}, csm.AfterDrainSteps()...)
+	if restarts || p.isCSMOutage() && p.isPastBoot() {
+		p.addAfterBootSteps(r)
+	}
+}
 
+func (p *planner) addAfterBootSteps(r *runbook) {
+	f, n, csm := p.facts, p.newNode(), p.newPlatform()
 	// CSM does not wait for the storage nodes of 1.2.
 	awaitsCFS := f.Node.Role != lifecycle.Storage || !strings.HasPrefix(csm.Next, boot.OldImages)
 	if f.uses(viaCFS) && awaitsCFS && !r.has("configured") {
@@ -85,6 +93,26 @@ func (p *planner) addPlatformSteps(r *runbook) {
 		n.tests.Suites = []string{"ncn-healthcheck-" + string(f.Node.Role)}
 		r.insertBefore(finalChecks, n.tests.Step())
 	}
+}
+
+func (p *planner) addConfigurationStep(r *runbook) {
+	if p.spec.Configuration == "" {
+		return
+	}
+	r.checkAtPlanning(p.checkConfigurationExists)
+	r.insertBefore([]string{"power-on", "configured", "docs", "validate", "is-back"}, p.desiredConfigurationStep())
+}
+
+// addCommandSteps puts the site's last command before the step "finish", so that a node counts as
+// unfinished until all commands have succeeded.
+func (p *planner) addCommandSteps(r *runbook) {
+	if !r.has("is-back") {
+		return
+	}
+	if !p.isPastBoot() {
+		r.insertBeforeOutage(p.commandSteps("before", p.facts.Commands.Before, p.site.BeforeNode)...)
+	}
+	r.insertBefore([]string{"finish"}, p.commandSteps("after", p.facts.Commands.After, p.site.AfterNode)...)
 }
 
 func (r *runbook) has(id string) bool { return slices.Contains(stepIDs(r.steps), id) }

@@ -20,9 +20,11 @@ func (p *planner) outlastOutages(r runbook) {
 	}
 }
 
-// awaitServices reports whether a service was down, and answers again.
+// awaitServices reports whether a service was down, and answers again. A cancel ends the wait,
+// and in a final step a second one.
 func (p *planner) awaitServices(ctx context.Context) (bool, error) {
-	if !step.Succeeded(ctx, "wipe") && !step.Tried(ctx, "arm") || p.probeServices(ctx) == nil {
+	isErased := p.facts.Finishes || step.Succeeded(ctx, "wipe") || step.Tried(ctx, "arm") || step.Tried(ctx, "overlay-reset")
+	if !isErased || p.probeServices(ctx) == nil {
 		return false, nil
 	}
 	interval, timeout := 6*p.site.pollInterval(), p.site.Timeouts.outage()
@@ -47,7 +49,7 @@ func (p *planner) probeServices(ctx context.Context) error {
 		{"BSS", s.BSS != nil, func(ctx context.Context) (any, error) { return s.BSS.Get(ctx, bss.Global) }},
 		{"the inventory", true, func(ctx context.Context) (any, error) { return s.Inventory.Node(ctx, node.Name) }},
 		{"Kubernetes", s.Kube != nil, func(ctx context.Context) (any, error) { return s.Kube.Node(ctx, node.Name) }},
-		{"etcd", p.facts.Etcd != nil, func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) }},
+		{"etcd", node.Role == lifecycle.Master && s.Etcd != nil, func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) }},
 		{"CFS", p.facts.uses(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
 		{"the backup store", p.facts.Backup != "", func(ctx context.Context) (any, error) {
 			return s.Backups.List(ctx, p.facts.Backup)

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
+	"github.com/ncnkit/lifecycle/ncn/internal/docs"
 	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -41,16 +43,19 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) er
 	}
 	p.facts.InUpgrade = true
 	r := p.reader
-	if err := r.readIdentity(ctx); err != nil && !lifecycle.KindOf(err).Temporary() {
-		return err
+	silent := r.readIdentity(ctx)
+	if silent != nil && !lifecycle.KindOf(silent).Temporary() {
+		return silent
 	}
+	p.facts.HalfBuilt, r.servesSilently = silent != nil || r.inspected.Wiped != "", silent != nil && r.isServing(ctx)
 	return step.All(r.readDocs, r.readBootParams, r.selectCommands, p.detectPlatform,
 		p.checkPrerequisites, p.checkConfigurationExists)(ctx)
 }
 
-// checkLaterRoles refuses the first node of an upgrade that would halt at a later role.
-func (b batch) checkLaterRoles(ctx context.Context, first member) error {
-	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] {
+// checkLaterRoles refuses the first node of an upgrade that would halt at a later role. A node
+// that is half rebuilt is not refused for that.
+func (b batch) checkLaterRoles(ctx context.Context, first member, f Facts) error {
+	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] || f.Platform.IsOut {
 		return nil
 	}
 	checked := []lifecycle.Role{first.Role}
@@ -60,7 +65,10 @@ func (b batch) checkLaterRoles(ctx context.Context, first member) error {
 		}
 		checked = append(checked, m.Role)
 		err := newPlanner(b.site, b.spec, hooks{}).checkUpgradePrerequisites(ctx, m.Host)
-		if errors.Is(err, lifecycle.Precondition) { // other failures may pass before that node's turn
+		if !errors.Is(err, lifecycle.Precondition) { // other failures may pass before that node's turn
+			continue
+		}
+		if isUpToDate, _ := b.isUpToDate(ctx, m.Host, nil); !isUpToDate {
 			return lifecycle.Precondition.Errorf("the upgrade would halt at %s: %s", m.Host, err.Error())
 		}
 	}
@@ -71,10 +79,13 @@ func (p *planner) newPlatform() platform.Node {
 	s, f := p.site, p.facts
 	n := platform.Node{
 		Machine: f.machine(s), Inventory: s.Inventory, Kube: s.Kube, BSS: s.BSS, CPS: s.CPS, Ceph: s.ceph(),
-		IsWaived: s.isWaived, Facts: f.Platform,
+		IsWaived: s.isWaived, Facts: f.Platform, SavedLabels: f.Kube.Labels,
 		Erases: p.spec.Op.Erases(), InUpgrade: f.InUpgrade, Width: p.width,
 		Running: f.RunningImage, Next: f.nextImage(p.spec.Image), HasDocsPackage: p.spec.Docs != "",
 		RenewsSessions: slices.Contains(f.Commands.After, platform.CheckISCSISessions),
+	}
+	if image := f.Record.Image; f.Unreachable && image != nil {
+		n.Running = boot.ImagePath(image.Server(""))
 	}
 	if s.IMS != nil {
 		n.ImageName = s.IMS.ImageName
@@ -83,8 +94,16 @@ func (p *planner) newPlatform() platform.Node {
 }
 
 func (p *planner) detectPlatform(ctx context.Context) (err error) {
-	p.facts.Platform, err = p.newPlatform().Detect(ctx)
-	return err
+	f := &p.facts
+	f.Platform.IsOut = f.HalfBuilt && !p.reader.servesSilently
+	if f.Platform, err = p.newPlatform().Detect(ctx); err != nil {
+		return err
+	}
+	if f.Node.Role == lifecycle.Master && f.LacksFiles && !f.Platform.DocsOnMaster && p.spec.Docs == "" {
+		_, unread := p.newBackup().ReadFile(ctx, docs.PackagePath)
+		f.Platform.DocsOnMaster = unread == nil
+	}
+	return ctx.Err()
 }
 
 func (p *planner) checkPrerequisites(ctx context.Context) error {

@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -39,6 +40,9 @@ func allRoles() []lifecycle.Role {
 
 // procedure returns the procedure of the spec's operation for the node.
 func (p *planner) procedure() (procedure, error) {
+	if p.facts.UpToDate {
+		return p.extend(p.upToDateProcedure()), nil
+	}
 	if proc := p.procedureFor(p.facts.Node.Role); proc.runbook != nil {
 		return p.extend(proc), nil
 	}
@@ -75,19 +79,23 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 	case op == OpBackup:
 		return procedure{
 			needs:   []string{viaExec, viaBackups},
-			reads:   []step.Check{r.readIdentity, r.planBackup},
+			reads:   []step.Check{r.readIdentity, r.readFiles, r.readClusterState, r.planBackup},
 			runbook: runbookOf(p.newNode, node.backUp),
 		}
 	case op == OpRestore:
 		return procedure{
 			needs:   []string{viaExec, viaBackups},
-			reads:   []step.Check{r.readIdentity, r.selectBackup},
+			reads:   []step.Check{r.readIdentity, r.readFiles, r.planRestore},
 			runbook: runbookOf(p.newNode, node.restore),
 		}
 	case op == OpSetBootParameters:
 		return procedure{needs: []string{viaBSS}, runbook: runbookOf(p.newNode, node.setBootParameters)}
 	case op == OpDisarm:
-		return procedure{needs: []string{viaBSS}, runbook: runbookOf(p.newNode, node.disarm)}
+		return procedure{
+			needs:   []string{viaBSS},
+			reads:   []step.Check{r.findInterruptedRun},
+			runbook: runbookOf(p.newNode, node.disarm),
+		}
 	case op == OpValidate: // its transports depend on the suites
 		return procedure{
 			optional: []string{viaChecks},
@@ -104,6 +112,64 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 		return procedure{needs: []string{viaKube}, runbook: runbookOf(p.newNode, node.uncordon)}
 	}
 	return procedure{}
+}
+
+// readsToRebuild returns the reads of a rebuild, with those of the node's role in the middle.
+func (r *reader) readsToRebuild(ofRole ...step.Check) []step.Check {
+	return slices.Concat([]step.Check{
+		r.checkNotSelf, r.readDocs, r.readNodeToRebuild, r.selectRollbackImage, r.readBootParams, r.checkFinishes,
+		r.unlessFinishing(r.selectDisks),
+	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
+}
+
+// readsToWipe is readsToRebuild for a wipe.
+func (r *reader) readsToWipe(ofRole ...step.Check) []step.Check {
+	return slices.Concat([]step.Check{r.checkNotSelf, r.readIdentity, r.selectDisks, r.readFiles, r.readBootParams},
+		ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
+}
+
+// rebuildOf selects the runbook of a rebuild by the state of the node.
+func rebuildOf[T any](p *planner, parts func() T, answers, unreachable, finish func(T) runbook) func() runbook {
+	return func() runbook {
+		switch {
+		case p.facts.Unreachable:
+			return unreachable(parts())
+		case p.facts.Finishes:
+			return finish(parts())
+		}
+		return answers(parts())
+	}
+}
+
+// withoutDryRunAfter keeps a dry run from asking a node that answers only after a step.
+func (r runbook) withoutDryRunAfter(id string) runbook {
+	later := r.steps[slices.Index(stepIDs(r.steps), id)+1:]
+	for _, steps := range [][]lifecycle.Step{later, r.finally} {
+		for i, s := range steps {
+			steps[i].Before = step.All(step.EndDryRun, s.Before)
+			if s.Done != nil {
+				steps[i].Done = func(ctx context.Context) (bool, error) {
+					if lifecycle.InDryRun(ctx) {
+						return false, nil
+					}
+					return s.Done(ctx)
+				}
+			}
+		}
+	}
+	return r
+}
+
+// identifyByBMCStep is the first step for a node that does not answer.
+func (n node) identifyByBMCStep() lifecycle.Step {
+	return n.bmc.IdentifyStep(n.returns.Inventory, n.state.Record.UUID)
+}
+
+// armWhileOffStep arms a node whose disks no wipe has checked, after the checks in before.
+func (n node) armWhileOffStep(before ...step.Check) lifecycle.Step {
+	arm := n.params.ArmStep()
+	arm.Before = step.All(step.EndDryRun, step.All(before...), n.bmc.CheckOff)
+	return arm
 }
 
 func (n node) backUp() (r runbook) {

@@ -29,7 +29,7 @@ func (p *planner) restartProcedure() procedure {
 		proc.reads = append(proc.reads, r.readKubeNode)
 	}
 	if op == OpReboot && !f.NoBMC && !f.NoBSS {
-		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.recallWipe, r.planHostKey)
+		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.checkImageFitsWipe, r.planBackupBeforeBoot, r.planHostKey)
 	}
 	switch {
 	case op == OpMaintain:
@@ -56,6 +56,8 @@ type restarter struct {
 	force   string     // the reason for skipping the gate, or ""
 	mayBoot step.Check // checks the boot parameters before the power-off, and again before the power-on
 
+	followsFailure bool // the plan replaces a failed run of its job, and installs no new system
+
 	// Of a storage node after its wipe.
 	storage          storage
 	runsWipedSystem  bool // it has answered with the system from before the wipe
@@ -66,10 +68,11 @@ func (p *planner) newRestarter() restarter {
 	f := p.facts
 	s := restarter{node: p.newNode(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
 	if s.role == lifecycle.Storage {
-		s.storage, s.runsWipedSystem = p.newStorage(), f.WipedFor != "" && f.Boot != ""
-		s.mayResetOverlays = f.WipedFor != "" || f.Previous != nil && boot.HasOverlayReset(f.Previous.Params)
+		s.storage, s.runsWipedSystem = p.newStorage(), f.AwaitsInstall && f.Boot != ""
+		s.mayResetOverlays = f.AwaitsInstall || f.Previous != nil && boot.HasOverlayReset(f.Previous.Params)
 	}
 	installs := f.installs(p.spec.Op)
+	s.followsFailure = f.Follows != "" && !installs
 	switch wasArmed := f.Previous != nil && bss.Armed(bss.Entry{Params: f.Previous.Params}); {
 	case installs && s.role == lifecycle.Storage:
 		s.mayBoot = s.storage.mayInstall
@@ -150,11 +153,16 @@ func (s restarter) rebootOutOfService() (r runbook) {
 		r.do(s.powerOffStep(mayTurnOff))
 		r.do(n.restart.PowerOnStep(s.mayBoot))
 		r.do(n.restart.WaitSteps()...)
+		s.returnToService(&r)
 		return r
 	}
 
 	if s.runsWipedSystem { // a canceled rebuild has taken the reset back
 		r.do(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
+	}
+	if n.state.Backup != "" {
+		r.do(n.backupBeforeErasing)
+		mayTurnOff = step.All(mayTurnOff, step.EndDryRun, n.files.CheckSaved)
 	}
 	r.do(n.bmc.NetworkBootStep(canReturn))
 	r.do(s.powerOffStep(canReturn, mayTurnOff))
@@ -164,6 +172,8 @@ func (s restarter) rebootOutOfService() (r runbook) {
 	if s.role == lifecycle.Master {
 		r.do(n.outage.MemberStep())
 	}
+
+	s.returnToService(&r)
 
 	if s.state.Armed {
 		r.atEnd(skipUnlessTurnedOn(n.params.DisarmStep("disarm-at-last")))
@@ -176,6 +186,17 @@ func (s restarter) rebootOutOfService() (r runbook) {
 		s.unlockAtEnd(&r)
 	}
 	return r
+}
+
+// returnToService finishes the work of a failed reboot, which has drained the node and left it off.
+func (s restarter) returnToService(r *runbook) {
+	if !s.followsFailure {
+		return
+	}
+	r.do(s.node.outage.IsBackStep())
+	if s.role != lifecycle.Storage {
+		r.do(s.node.kube.UncordonLeftStep())
+	}
 }
 
 func (s restarter) powerOn() (r runbook) {

@@ -36,7 +36,7 @@ type Site struct {
 	Backups   backup.Store        // stores the files of nodes
 
 	// BackupPaths are, by role, further files and directories that every backup of a node has, as
-	// with [Paths]. A resumed run keeps the paths of its plan.
+	// with [Paths]. A resumed run keeps the paths of its plan, and a backup those of the one before.
 	BackupPaths map[lifecycle.Role][]string
 
 	// BackupOptions are this site's options for making, verifying and restoring backups, in addition to those of the roles: for
@@ -45,10 +45,9 @@ type Site struct {
 	BackupOptions []backup.Option
 
 	// Retain selects the backups of a node that stay after a step has made and verified a new one: see
-	// [backup.Retain]. The new backup always stays, and so does the last one before the node was installed.
-	// Nothing is removed while an erased node lacks its
-	// files, nor without a Journal, which knows such nodes. A failed removal fails the step. Snapshots
-	// of etcd are never removed. Default: all backups stay.
+	// [backup.Retain]. The new backup always stays. Nothing is removed unless the new backup has the
+	// node's files: not while a node was installed and never restored. A failed removal fails the step.
+	// Snapshots of etcd are never removed. Default: all backups stay.
 	Retain *backup.Keep
 
 	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyFirstBoot]. A resumed
@@ -88,6 +87,10 @@ type Site struct {
 	Observe lifecycle.Observer
 	// Actor names the person or program on whose behalf the verbs act, for the records.
 	Actor string
+
+	// LocalNode is the name of the node that this program runs on: see [Site.CheckNotLocal]. Set it
+	// where the host name is another one, as in a container. Default: the host name.
+	LocalNode string
 
 	// Settle is the time that machines need to act. A node stays off for that long, and counts as back
 	// only after it has stayed up for 6 times as long. Default: 5 s. Poll is the polling interval of
@@ -250,6 +253,8 @@ func (s *Site) Out(ctx context.Context) ([]lifecycle.Outage, error) {
 	return out, lifecycle.Wrap(err, op, "")
 }
 
+const notInKubernetes = "not in Kubernetes"
+
 func (s *Site) out(ctx context.Context) ([]lifecycle.Outage, error) {
 	all, err := s.Inventory.Nodes(ctx)
 	if err != nil {
@@ -265,7 +270,7 @@ func (s *Site) out(ctx context.Context) ([]lifecycle.Outage, error) {
 	}
 	for _, n := range all {
 		if n.Role != lifecycle.Storage && !inKube[n.Name] {
-			out = append(out, lifecycle.Outage{Host: n.Name, Why: "not in Kubernetes"})
+			out = append(out, lifecycle.Outage{Host: n.Name, Why: notInKubernetes})
 		}
 	}
 	return out, nil
@@ -280,7 +285,7 @@ func (s *Site) OutFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
 		if ended != "" && s.hasUnknownOutcome(ctx, o.By) { // its action may still be running
 			continue
 		}
-		if ended.restartsInPlace() && op.returnsNode() || ended == OpRebuild && op.isOneOf(OpRebuild, OpUpgrade) {
+		if ended.restartsInPlace() && op.returnsNode() || ended == OpRebuild && op.Rebuilds() {
 			out[i].By, out[i].Why = "", fmt.Sprintf("%s by run %s, which has ended", o.Why, o.By)
 		}
 	}

@@ -18,7 +18,8 @@ const maxAdvised = 3
 // jobFailure returns the error of a command that leaves a job in this state, with advice and exit
 // code. driveErr is the result of driving the job here, if this process did.
 func (a *app) jobFailure(ctx context.Context, s job.Status, driveErr error) error {
-	f := &failure{what: "job " + s.ID, err: s.Err(), result: stateName(s), hints: listHints(s), next: a.nextForJob(s)}
+	f := &failure{what: "job " + s.ID, err: s.Err(), result: stateName(s), hints: listHints(s)}
+	f.next = a.nextForJob(ctx, s)
 	if s.State == lifecycle.Open {
 		f.err, f.result = driveErr, "stopped, and can be continued"
 	} else {
@@ -66,7 +67,10 @@ func listHints(s job.Status) (hints []string) {
 }
 
 // nextForJob returns the commands that make sense in a job's state.
-func (a *app) nextForJob(s job.Status) []string {
+func (a *app) nextForJob(ctx context.Context, s job.Status) []string {
+	if s.NeedsHandover {
+		return []string{a.moveCommand(ctx, s)}
+	}
 	next := []string{}
 	for i, h := range listFailed(s) {
 		if i < maxAdvised && len(h.Steps) > 0 {
@@ -130,7 +134,8 @@ func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *failure) {
 	var hosts []string
 	for _, h := range s.Hosts {
 		isLeftOut := h.State == job.Done && (spec.Op == ncn.OpDrain || spec.Op == ncn.OpWipe)
-		if (isLeftOut || h.State.IsFailure() && h.State != job.Refused) && slices.Contains(spec.Hosts, h.Name) {
+		needsAdvice := h.State.IsFailure() && (h.State != job.Refused || spec.Op.Rebuilds())
+		if (isLeftOut || needsAdvice) && slices.Contains(spec.Hosts, h.Name) {
 			hosts = append(hosts, h.Name)
 		}
 	}
@@ -142,7 +147,19 @@ func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *failure) {
 		for _, p := range n.Problems {
 			f.hints = append(f.hints, n.Node+": "+p.What)
 		}
-		f.next = append(f.next, a.listRepairs(n)...)
+		if !spec.Op.Rebuilds() {
+			f.next = append(f.next, a.listRepairs(n)...)
+			continue
+		}
+		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
+		if commands := a.listRecoveries(ctx, spec, host, n); host.State == job.Refused {
+			f.next = append(commands, f.next...) // the job cannot go on before one of them
+		} else {
+			f.next = append(f.next, commands...)
+		}
+		if n.Armed {
+			f.next = slices.Insert(f.next, 0, a.command("step", "disarm", n.Node))
+		}
 	}
 }
 
@@ -153,8 +170,8 @@ func (a *app) listRepairs(n ncn.NodeState) (commands []string) {
 			continue
 		}
 		args := append(opCommand(p.Repair), n.Node)
-		if p.Backup != "" && p.Repair == ncn.OpRestore {
-			args = append(args, "--from", p.Backup)
+		if p.Unreachable {
+			args = append(args, "--unreachable")
 		}
 		if command := a.command(args...); !slices.Contains(commands, command) {
 			commands = append(commands, command)

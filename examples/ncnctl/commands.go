@@ -20,7 +20,7 @@ type globals struct {
 	JSON    bool          `help:"Short for -o json."`
 	Actor   string        `help:"Your name in the records. Default: the current user." placeholder:"NAME"`
 	NoColor bool          `help:"Print no colors. The environment variable NO_COLOR does the same."`
-	Quiet   bool          `help:"Print no progress, only waits of more than 30s." short:"q"`
+	Quiet   bool          `help:"Print no progress, only failures and waits of more than 30s." short:"q"`
 	Timeout time.Duration `help:"Interrupt the command after this time. Its job stays open." placeholder:"TIME"`
 }
 
@@ -31,6 +31,7 @@ type commands struct {
 	Rebuild  rebuildCmd  `cmd:"" group:"Start a job:" help:"Erase and reinstall nodes, and restore their files."`
 	Reboot   rebootCmd   `cmd:"" group:"Start a job:" help:"Drain and reboot nodes, and return them to service."`
 	Upgrade  upgradeCmd  `cmd:"" group:"Start a job:" help:"Rebuild nodes of all roles with new images, in order."`
+	Rollback rollbackCmd `cmd:"" group:"Start a job:" help:"Rebuild nodes with the images that they ran before."`
 	Maintain maintainCmd `cmd:"" group:"Start a job:" help:"Drain nodes, run plug-ins, and return them to service."`
 	Crus     crusCmd     `cmd:"" group:"Start a job:" help:"Upgrade compute nodes a few at a time."`
 
@@ -42,6 +43,7 @@ type commands struct {
 	Skip     skipCmd     `cmd:"" group:"Follow and control jobs:" help:"Leave hosts out of a job."`
 	Cancel   cancelCmd   `cmd:"" group:"Follow and control jobs:" help:"End a job at its next safe point."`
 	Serve    serveCmd    `cmd:"" group:"Follow and control jobs:" help:"Run all jobs that no other process runs."`
+	Move     moveCmd     `cmd:"" group:"Follow and control jobs:" help:"Move journal and backups to another node."`
 
 	Drain    drainCmd    `cmd:"" group:"Single steps:" help:"Cordon nodes and evict their pods."`
 	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
@@ -58,8 +60,10 @@ type commands struct {
 	Complete   completeCmd   `cmd:"" hidden:""`
 }
 
-// run carries out the command line, and returns the exit code.
-func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) int {
+// run carries out the command line, and returns the exit code. Tests replace the site with setUp.
+func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string,
+	setUp ...func(*app),
+) int {
 	var grammar commands
 	exited := false
 	parser, err := newParser(&grammar, kong.Writers(stdout, stderr), kong.Exit(func(int) { exited = true }))
@@ -86,6 +90,9 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		defer cancel()
 	}
 	a := newApp(grammar.globals, args, stdin, stdout, stderr, env)
+	for _, f := range setUp {
+		f(a)
+	}
 	defer a.closeSite()
 	a.name = parsed.Selected().Path()
 	ctx, done := a.watchSignals(timed)

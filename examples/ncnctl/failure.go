@@ -53,6 +53,9 @@ func (a *app) report(err error) int {
 	a.say("ncnctl: %s", clean(cause(f.err, "")))
 	a.say("%s: %s", clean(cmp.Or(f.what, a.name)), cmp.Or(f.result, describeResult(f.err)))
 	if len(f.next) == 0 {
+		f.next = a.listDecisions(f.err, a.retype)
+	}
+	if len(f.next) == 0 {
 		f.next = []string{a.nextAfter(f.err)}
 	}
 	a.printAdvice(f)
@@ -133,7 +136,7 @@ func (a *app) nextAfter(err error) string {
 	var locked *lifecycle.LockedError
 	switch {
 	case errors.As(err, new(*ncn.SelfTargetError)):
-		return "ssh ANOTHER-NODE " + a.retype()
+		return a.command("move", "NODE")
 	case errors.As(err, &locked) && locked.Run != "":
 		return a.command("show", locked.Run)
 	case errors.Is(err, lifecycle.Precondition) && hostOf(err) != "":

@@ -228,10 +228,6 @@ func prefixesOf(t *testing.T, s *site.Site) (prefixes []string) {
 
 func TestEncryptedBackupsAreRetained(t *testing.T) {
 	l := startLab(t)
-	// The last backup before the installation would stay, so the installation must precede all backups.
-	node := l.Cluster().Machine(worker)
-	xname := fakes.File{Mode: 0o644, Data: []byte(node.XName() + "\n"), ModTime: time.Now().Add(-24 * time.Hour)}
-	require.NoError(t, node.Put("/etc/cray/xname", xname))
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	s := loadWith(t, l, fmt.Sprintf("retain: {last: 1}\nencrypt: {recipients: [%s]}", key.Recipient()))

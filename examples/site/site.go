@@ -122,6 +122,7 @@ type Site struct {
 }
 
 // Load reads a site file, and returns the site with its transports. Load makes no connection.
+// The environment variable LIFECYCLE_NODE sets [ncn.Site.LocalNode].
 func Load(path string) (*Site, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -264,6 +265,7 @@ func (f File) assemble() (*Site, error) {
 		// The switches' password, "switch-admin", is needed by one suite of tests.
 		Credentials:   secrets,
 		Journal:       s.Journal,
+		LocalNode:     os.Getenv("LIFECYCLE_NODE"),
 		HealthCommand: f.Health,
 		BeforeNode:    convertCommands(f.BeforeNode),
 		AfterNode:     convertCommands(f.AfterNode),
@@ -306,6 +308,9 @@ func (s *Site) addCrayServices() {
 
 // Close closes the connections of the site.
 func (s *Site) Close() error {
+	if s.exec == nil { // not made by Load
+		return nil
+	}
 	s.HTTP.CloseIdleConnections()
 	return errors.Join(s.exec.Close(), s.closeJournal())
 }

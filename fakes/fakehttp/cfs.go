@@ -76,16 +76,18 @@ func (s *server) cfsComponent(w http.ResponseWriter, r *http.Request, version in
 	}
 }
 
-// cfsPatch is PATCH /components/{id}, for a desired configuration together with enabled=false.
+// cfsPatch is PATCH /components/{id}, for a desired configuration together with enabled.
 func (s *server) cfsPatch(w http.ResponseWriter, r *http.Request, version int) {
 	var body map[string]any
 	_ = json.NewDecoder(r.Body).Decode(&body) // a bad body lacks the fields
 	name, ok := body[map[int]string{2: "desiredConfig", 3: "desired_config"}[version]].(string)
-	if enabled, isSet := body["enabled"].(bool); !ok || !isSet || enabled || len(body) != 2 {
-		cfsProblem(w, http.StatusBadRequest, "Bad Request", "the fake only sets a desired configuration, and disables the component")
+	enabled, isSet := body["enabled"].(bool)
+	if !ok || !isSet || len(body) != 2 {
+		cfsProblem(w, http.StatusBadRequest, "Bad Request", "the fake only sets a desired configuration, together with enabled")
 		return
 	}
-	if err := s.Cluster.CFS().SetDesired(r.Context(), r.PathValue("xname"), name); err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
+	err := s.Cluster.CFS().SetDesired(r.Context(), r.PathValue("xname"), name, enabled)
+	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
 		fault(w, err)
 		return
 	}

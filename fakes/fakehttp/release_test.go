@@ -54,7 +54,7 @@ func TestDesiredConfigurationIsSetInEachVersion(t *testing.T) {
 		w.AddConfiguration("next")
 		require.NoError(t, cfs.CheckConfiguration(t.Context(), "next"))
 
-		require.NoError(t, cfs.SetDesired(t.Context(), xname, "next"))
+		require.NoError(t, cfs.SetDesired(t.Context(), xname, "next", false))
 		got, err := w.CFS().Component(t.Context(), xname)
 		require.NoError(t, err)
 		require.Equal(t, services.Component{Status: services.Configuring, Desired: "next"}, got)

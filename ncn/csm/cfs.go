@@ -168,16 +168,16 @@ func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
 	return lifecycle.Wrap(err, op, "")
 }
 
-// SetDesired sets the desired configuration of a node, and disables the node (PATCH /components/XNAME).
-// The node's next boot enables it. Errors: those of [CFS.Component].
-func (c *CFS) SetDesired(ctx context.Context, xname, name string) error {
+// SetDesired sets the desired configuration of a node, and enables or disables the node (PATCH
+// /components/XNAME). A boot enables it too. Errors: those of [CFS.Component].
+func (c *CFS) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	const op = "csm.CFS.SetDesired"
 	if _, err := c.component(ctx, xname); err != nil { // finds the version
 		return lifecycle.Wrap(err, op, "")
 	}
-	path, body := "/v3/components/", map[string]any{"enabled": false, "desired_config": name}
+	path, body := "/v3/components/", map[string]any{"enabled": enabled, "desired_config": name}
 	if c.found.Load() == 2 {
-		path, body = "/v2/components/", map[string]any{"enabled": false, "desiredConfig": name}
+		path, body = "/v2/components/", map[string]any{"enabled": enabled, "desiredConfig": name}
 	}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: path + xname, JSON: body, Repeatable: true}, nil)
 	return lifecycle.Wrap(err, op, "")

@@ -11,8 +11,9 @@ type Configuration interface {
 	Component(ctx context.Context, xname string) (Component, error)
 	// CheckConfiguration returns NotFound if the service has no configuration of that name.
 	CheckConfiguration(ctx context.Context, name string) error
-	// SetDesired sets a node's desired configuration, and disables the node until its next boot.
-	SetDesired(ctx context.Context, xname, name string) error
+	// SetDesired sets a node's desired configuration. An enabled node is configured at once, and any
+	// other after its next boot.
+	SetDesired(ctx context.Context, xname, name string, enabled bool) error
 }
 
 var configurationName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]{0,254}$`)

@@ -21,6 +21,8 @@ import (
 
 var pxe = power.Boot{Device: power.PXE, EFI: true}
 
+const vendorSerial = "MXQ0123456"
+
 // vendor is a BMC without a network, for tests in testing/synctest.
 type vendor struct {
 	*fakebmc.RedfishServer
@@ -32,6 +34,7 @@ func newVendor(t *testing.T, backend power.Controller, bmc power.BMC, p fakebmc.
 	t.Helper()
 	srv, err := fakebmc.NewRedfish(fakebmc.RedfishConfig{
 		BMC: bmc, Backend: backend, Username: user, Password: lifecycle.NewSecret(password), Personality: p,
+		Serial: vendorSerial,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
@@ -51,7 +54,7 @@ func (v *vendor) RoundTrip(r *http.Request) (*http.Response, error) {
 // client returns a Controller that has not talked to the BMC yet, like that of a new process.
 func (v *vendor) client() power.Controller {
 	return redfish.New(redfish.Config{
-		HTTP: &http.Client{Transport: v}, Systems: map[string]string{v.bmc.Name: v.UUID()}, Credentials: &vault{},
+		HTTP: &http.Client{Transport: v}, Systems: map[string]string{v.bmc.Name: vendorSerial}, Credentials: &vault{},
 	})
 }
 

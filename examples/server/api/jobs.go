@@ -22,6 +22,13 @@ func (s *Server) jobs(c *Call) *job.Service {
 // ended, unless the client prefers an answer at once.
 func (s *Server) runOnNode(c *Call, spec ncn.Spec) (string, error) {
 	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
+	hosts, err := s.Site.Hosts(c.Context(), spec.Hosts...)
+	if err == nil { // the job would stay open, and the request would never end
+		err = s.Site.CheckNotLocal(spec.Op, hosts[0].Name)
+	}
+	if err != nil {
+		return "", err
+	}
 	id, err := s.jobs(c).Submit(c.Context(), spec)
 	if err != nil {
 		return "", err
@@ -63,6 +70,8 @@ type JobRequest struct {
 
 	BootTimeout uint16 `json:"bootTimeoutInSeconds,omitempty"` // of each wait for a boot. Default: 1800
 	DestroyOSDs bool   `json:"destroyOSDs,omitempty"`          // of storage nodes, when Ceph has moved their data
+	Unreachable bool   `json:"unreachable,omitempty"`          // rebuild nodes that do not answer from their last backups
+	Backup      string `json:"backup,omitempty"`               // the node's files: a backup's prefix, "current" or "none"
 
 	// Configuration is set in CFS together with the image. Default: each node keeps its own.
 	Configuration string `json:"desiredCfsConfig,omitempty"`
@@ -76,8 +85,9 @@ func (s *Server) createJob(op ncn.Op) Handler {
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image), DestroyOSDs: in.DestroyOSDs,
 			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{Width: 1},
 			Configuration: in.Configuration, Waive: in.Waive,
+			Unreachable: in.Unreachable, Backup: in.Backup,
 		}
-		if op == ncn.OpRebuild {
+		if op.Rebuilds() {
 			if spec.Docs, err = newestDocs(s.Docs); err != nil {
 				return job.Status{}, err
 			}
@@ -172,6 +182,10 @@ func (s *Server) controlJob(op ncn.Op) Handler {
 		switch ctx, jobs, action := c.Context(), s.jobs(c), c.PathValue("action"); action {
 		case "retry":
 			err = jobs.Retry(ctx, id)
+		case "continue":
+			err = jobs.Continue(ctx, id)
+		case "skip":
+			err = jobs.Skip(ctx, id, c.Request.URL.Query().Get("host"), "asked over HTTP")
 		case "rerun":
 			if id, err = jobs.Resubmit(ctx, id); err == nil {
 				c.Accepted("/ncn/" + string(op) + "/" + id)
@@ -181,10 +195,12 @@ func (s *Server) controlJob(op ncn.Op) Handler {
 		case "resume":
 			err = jobs.Resume(ctx, id)
 		default:
-			err = lifecycle.NotFound.Errorf("a job has no action %.40q; use retry, rerun, pause or resume", action)
+			err = lifecycle.NotFound.Errorf("a job has no action %.40q; use continue, retry, rerun, pause, resume or skip?host=NAME",
+				action)
 		}
 		return "ok", err
 	}).alsoAnswers(http.StatusAccepted).with(parameter{
-		"action", "Only rerun makes a new job, and answers 202.", stringSchema("retry", "rerun", "pause", "resume"),
-	})
+		"action", "Only rerun makes a new job, and answers 202.",
+		stringSchema("continue", "retry", "rerun", "pause", "resume", "skip"),
+	}, parameter{"host", "The host that skip leaves out.", stringSchema()})
 }

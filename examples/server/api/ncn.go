@@ -19,7 +19,8 @@ import (
 //   - DELETE needs the scope admin.
 //   - Reboot and rebuild jobs, 501 in the document, work.
 //   - DELETE of a rebuild job that has erased a node leaves the node cordoned. A new rebuild job returns the node to service. If the
-//     node is off, reboot it first.
+//     node does not answer, that job needs "unreachable".
+//   - Rollback jobs are new.
 func (s *Server) ncn() Contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	nodeClass := parameter{"type", "The class of nodes.", stringSchema("kubernetes", "master", "worker", "storage")}
@@ -64,7 +65,7 @@ func (s *Server) ncn() Contract {
 			{"deleteRebootJob", "DELETE", "/ncn/reboot/{reboot_job_id}", admin, ok,
 				"Delete a reboot job", s.deleteJob(ncn.OpReboot)},
 			{"controlRebootJob", "POST", "/ncn/reboot/{reboot_job_id}/{action}", admin, ok,
-				"Retry, rerun, pause or resume a reboot job", s.controlJob(ncn.OpReboot)},
+				"Continue, retry, rerun, pause or resume a reboot job, or skip a host", s.controlJob(ncn.OpReboot)},
 			{"createRebuildJob", "POST", "/ncn/rebuild", admin, accepted,
 				"Rebuild nodes", s.createJob(ncn.OpRebuild)},
 			{"listRebuildJobs", "GET", "/ncn/rebuild", reader, ok,
@@ -75,7 +76,13 @@ func (s *Server) ncn() Contract {
 				"Delete a rebuild job. A node that it has erased stays cordoned until a new rebuild job ends",
 				s.deleteJob(ncn.OpRebuild)},
 			{"controlRebuildJob", "POST", "/ncn/rebuild/{rebuild_job_id}/{action}", admin, ok,
-				"Retry, rerun, pause or resume a rebuild job", s.controlJob(ncn.OpRebuild)},
+				"Continue, retry, rerun, pause or resume a rebuild job, or skip a host", s.controlJob(ncn.OpRebuild)},
+			{"createRollbackJob", "POST", "/ncn/rollback", admin, accepted,
+				"Rebuild nodes with the images that they ran before", s.createJob(ncn.OpRollback)},
+			{"getRollbackJob", "GET", "/ncn/rollback/{rollback_job_id}", reader, ok,
+				"Get status of a rollback job", s.getJob(ncn.OpRollback)},
+			{"controlRollbackJob", "POST", "/ncn/rollback/{rollback_job_id}/{action}", admin, ok,
+				"Continue, pause or resume a rollback job, or skip a host", s.controlJob(ncn.OpRollback)},
 
 			{"getOperation", "GET", "/operations/{id}", reader, ok,
 				"Get status of an operation that was answered with 202", s.getJob("")},

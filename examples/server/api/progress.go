@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -64,7 +65,7 @@ type JobProgress struct {
 	// SecondsLeft is an estimate from the hosts that are done. It is missing without such a host, and
 	// while the job is paused, halted or canceled.
 	SecondsLeft *int `json:"secondsLeft,omitempty"`
-	// Next are the commands with which an operator goes on after a failure or a pause.
+	// Next are the commands with which an operator goes on after a failure, a pause or at a handover.
 	Next []string `json:"next,omitempty"`
 }
 
@@ -112,7 +113,7 @@ func (s *Server) getProgress(c *Call, _ None) (JobProgress, error) {
 	if err != nil {
 		return JobProgress{}, err
 	}
-	p := JobProgress{Job: j, Operation: operationOf(j), Now: time.Now().UTC(), Next: listNextCommands(j)}
+	p := JobProgress{Job: j, Operation: operationOf(j), Now: time.Now().UTC(), Next: s.listNextCommands(j)}
 	p.Job.Spec = nil // may have the metadata of plug-ins
 	if left, ok := estimateTimeLeft(j, p.Now); ok {
 		p.SecondsLeft = new(int(left.Round(time.Second).Seconds()))
@@ -124,7 +125,12 @@ func (s *Server) getProgress(c *Call, _ None) (JobProgress, error) {
 const maxAdvisedHosts = 3
 
 // listNextCommands leaves the repair of a node to "ncnctl show", which asks the node.
-func listNextCommands(j job.Status) (commands []string) {
+func (s *Server) listNextCommands(j job.Status) (commands []string) {
+	if _, isLocal := s.Site.Journal.(*journal.Dir); j.NeedsHandover && isLocal {
+		return []string{"ncnctl move NODE"}
+	} else if j.NeedsHandover {
+		return []string{"ncnctl continue " + j.ID + "   # on another node"}
+	}
 	for _, h := range j.Hosts {
 		if h.State.IsFailure() && h.State != job.Canceled && len(commands) < maxAdvisedHosts {
 			commands = append(commands, "ncnctl show "+h.Name)

@@ -114,8 +114,8 @@ spec:
       labels: {app: lifecycle}
     spec:
       serviceAccountName: lifecycle
-      # A server that drains its own node evicts itself, and is killed after this time. The other server
-      # then takes its jobs over.
+      # A server whose node the other server drains is killed after this time. The other server then takes
+      # its jobs over.
       terminationGracePeriodSeconds: 60
       affinity:
         podAntiAffinity:
@@ -131,6 +131,8 @@ spec:
         - name: server
           image: lifecycle-server:0.1.0
           args: [/etc/lifecycle/config/server.yaml]
+          # The server leaves the node that it runs on to the other server.
+          env: [{name: LIFECYCLE_NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
           ports: [{name: https, containerPort: 8443}]
           # Not /readyz: the page must answer while the inventory is down.
           readinessProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}}

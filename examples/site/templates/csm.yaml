@@ -5,8 +5,8 @@
 # Confirmations ask for this name.
 cluster: $CLUSTER
 
-# Records of all jobs. A rebuild of this machine erases them: copy this file and the journal to
-# another master, and rebuild this machine from there. journalEtcd is for several controllers.
+# Records of all jobs. A rebuild of this machine would erase them, so ncnctl move hands them
+# to another master, which goes on with the job. journalEtcd is for several controllers.
 journal: journal
 
 gateway: https://api-gw-service-nmn.local

@@ -1,8 +1,10 @@
 package boot
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -112,5 +114,65 @@ func (b BMC) NetworkBootStep(before step.Check) lifecycle.Step {
 		},
 		Before: before,
 		Do:     func(ctx context.Context) error { return b.bootOnceFrom(ctx, power.PXE) },
+	}
+}
+
+// CheckOff refuses to arm a node that is on: only the boot of this run may erase the node.
+func (b BMC) CheckOff(ctx context.Context) error {
+	off, err := b.IsOff(ctx)
+	if err == nil && !off {
+		err = lifecycle.Precondition.Errorf("the node is on again, and was not armed; make a new plan")
+	}
+	return err
+}
+
+// Identify checks the BMC of a node that does not answer (I2), and reports whether the machine still
+// has the board with the DMI UUID known. An unknown board is accepted as a replacement if the
+// machine is off, or if all other nodes answer with other UUIDs.
+func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known string) (isSameBoard bool, err error) {
+	node, refuse := b.Machine.Node, lifecycle.Precondition.Errorf
+	all, err := inventory.Nodes(ctx)
+	if err != nil {
+		return false, err
+	}
+	all = slices.DeleteFunc(slices.Clone(all), func(n lifecycle.Node) bool { return n.Name == node.Name })
+	if i := slices.IndexFunc(all, func(n lifecycle.Node) bool { return n.BMC == node.BMC }); i >= 0 {
+		return false, refuse("%s has the same BMC address, %q; correct the inventory", all[i].Name, node.BMC)
+	}
+	uuid, err := power.SystemUUID(ctx, b.Power, b.Address())
+	if err != nil || uuid != "" && power.SameUUID(uuid, known) {
+		return err == nil, err
+	}
+	if off, err := b.Reports(ctx, power.Off); off || err != nil { // no node that works is behind it
+		return false, err
+	}
+	unproven := func(why string) error {
+		return refuse("the machine of the BMC at %s is on, and may be another node, because %s; check its console, "+
+			"and turn it off (operation power-off, with force)", node.BMC, why)
+	}
+	if uuid == "" {
+		return false, unproven("the BMC tells no UUID")
+	}
+	for _, other := range all {
+		switch id, err := b.Machine.Peer(other).Inspect(ctx); {
+		case err != nil:
+			return false, cmp.Or(ctx.Err(), unproven("its UUID is unknown, and "+other.Name+" does not answer"))
+		case power.SameUUID(uuid, id.UUID):
+			return false, refuse("the BMC at %s belongs to %s; correct the BMC's address", node.BMC, other.Name)
+		}
+	}
+	return false, nil
+}
+
+// IdentifyStep checks that the node still does not answer, and makes Identify again.
+func (b BMC) IdentifyStep(inventory lifecycle.Inventory, known string) lifecycle.Step {
+	return lifecycle.Step{
+		ID: "identify", Effect: lifecycle.Read,
+		Summary: "check that " + b.Machine.Node.Name + " does not answer, and that its BMC belongs to no other node",
+		Help:    "Check the BMC's address in the inventory.",
+		Do: step.All(b.Machine.CheckSilent, func(ctx context.Context) error {
+			_, err := b.Identify(ctx, inventory, known)
+			return err
+		}),
 	}
 }

@@ -302,6 +302,7 @@ func (e Etcd) AtEndStep(gates gate.Cluster, mayBeErased func(context.Context) bo
 					return err
 				}
 			}
+			gates.Interruptible = true
 			if err := gates.WaitMember(ctx, e.Machine.Node, 2*time.Minute); err != nil {
 				return lifecycle.Precondition.Errorf("the node has left etcd, and is not back, so that no other master may fail; rebuild the node again: %w", err)
 			}
@@ -320,4 +321,10 @@ func (e Etcd) joinAgain(ctx context.Context) error {
 		return err
 	}
 	return e.Machine.Change(ctx, "ncn.etcd-restart", e.Machine.Node.XName, e.Machine.UUID, e.Machine.BootID, disk.Token(ctx))
+}
+
+// IsHealthy reports whether the node has a healthy member.
+func (e Etcd) IsHealthy(ctx context.Context) (bool, error) {
+	members, err := e.Cluster.Members(ctx)
+	return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == e.Machine.Node.Name && m.Healthy }), err
 }

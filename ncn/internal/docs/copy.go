@@ -2,6 +2,7 @@ package docs
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -9,6 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
+
+// PackagePath is the place of the package on a master, relative to /.
+const PackagePath = "root/docs-csm-latest.noarch.rpm"
 
 // Missing is the advice for a cluster without the package.
 const Missing = "no master has /root/docs-csm-latest.noarch.rpm: put the package docs-csm there, or name it (docs)"
@@ -36,24 +40,34 @@ func (i Installer) Ensure(ctx context.Context, inventory lifecycle.Inventory, ma
 	if i.File != nil {
 		return i.install(ctx)
 	}
-	source, err := master.FindMaster(ctx, inventory, HasPackage)
-	if source == nil && err == nil {
-		err = lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", master.Node.Name, Missing)
-	}
+	rpm, from, err := i.fetch(ctx, inventory)
 	if err != nil {
 		return err
+	}
+	if i.File, err = describe(bytes.NewReader(rpm)); err != nil {
+		return lifecycle.Precondition.Errorf("the package docs-csm in /root of %s: %w; replace it", from, err)
+	}
+	i.copied = rpm
+	return i.install(ctx)
+}
+
+// fetch reads the package from a master, or else from the backup of a master that has lost it.
+func (i Installer) fetch(ctx context.Context, inventory lifecycle.Inventory) (data []byte, from string, err error) {
+	source, err := i.Machine.FindMaster(ctx, inventory, HasPackage)
+	if source == nil && i.ReadSaved != nil {
+		data, unread := i.ReadSaved(ctx, PackagePath)
+		if !errors.Is(unread, lifecycle.NotFound) {
+			return data, "the backup", unread
+		}
+	}
+	if source == nil {
+		return nil, "", cmp.Or(err, lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", i.Machine.Node.Name, Missing))
 	}
 	var rpm limitedBuffer
 	fetch := machine.Command("ncn.docs-fetch")
 	fetch.Stdout = &rpm
-	if _, err := source.Run(ctx, fetch); err != nil {
-		return err
-	}
-	if i.File, err = describe(bytes.NewReader(rpm.data)); err != nil {
-		return lifecycle.Precondition.Errorf("the package docs-csm in /root of %s: %w; replace it", source.Node.Name, err)
-	}
-	i.copied = rpm.data
-	return i.install(ctx)
+	_, err = source.Run(ctx, fetch)
+	return rpm.data, source.Node.Name, err
 }
 
 // limitedBuffer takes at most maxSize bytes.

@@ -45,6 +45,9 @@ type Installer struct {
 	Reinstalls bool
 
 	copied []byte // the package of another master, instead of Path
+
+	// ReadSaved reads a file from the backup of a node that lacks its files. It may be nil.
+	ReadSaved func(ctx context.Context, name string) ([]byte, error)
 }
 
 // Steps returns the step that installs the package, if one is named.

@@ -28,6 +28,8 @@ type Services struct {
 	UsesCFS, UsesCPS bool
 	// The request has waived these checks.
 	WaivesPostgres, WaivesCFS bool
+	// IsHalfBuilt tells that the node is wiped or not fully installed, so that its configuration does not matter.
+	IsHalfBuilt bool
 
 	Images      []string // that the other workers must have
 	Projections services.Projections
@@ -80,7 +82,7 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 			Do:      func(ctx context.Context) error { return services.Postgres(ctx, s.API, opts...) },
 		},
 	}
-	if s.UsesCFS {
+	if s.UsesCFS && !s.IsHalfBuilt {
 		steps = append(steps, lifecycle.Step{
 			ID: "configuration", Effect: lifecycle.Read, Timeout: s.Machine.Timeouts.ForConfiguration() + time.Minute,
 			Summary: "wait until the configuration of " + node.Name + " has settled",

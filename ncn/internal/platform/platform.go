@@ -33,8 +33,9 @@ type Facts struct {
 	ISCSIClients bool `json:"iscsiClients,omitempty"` // that has sessions, or does not answer
 	Prechecks    bool `json:"prechecks,omitempty"`    // the worker has prechecks_for_worker_reboots
 	ImageCleanup bool `json:"imageCleanup,omitempty"` // the storage node has cleanup-live-images.sh
-	DocsOnMaster bool `json:"docsOnMaster,omitempty"` // a master has the package docs-csm in /root
+	DocsOnMaster bool `json:"docsOnMaster,omitempty"` // a master has docs-csm in /root, or the node's backup has
 	Cilium       bool `json:"cilium,omitempty"`       // the cluster's network is Cilium's
+	IsOut        bool `json:"isOut,omitempty"`        // the node is dead or half rebuilt, and serves nobody
 }
 
 // Node is a node that goes out of service, at a site with BSS.
@@ -49,6 +50,8 @@ type Node struct {
 	ImageName func(ctx context.Context, id string) (string, error)
 	IsWaived  func(check string) bool
 	Facts     Facts
+	// SavedLabels are those of the Node before an unfinished rebuild.
+	SavedLabels map[string]string
 
 	Erases         bool
 	InUpgrade      bool
@@ -58,9 +61,11 @@ type Node struct {
 	RenewsSessions bool   // the site has a command for the iSCSI clients
 }
 
-// Detect reads the facts.
+// Detect reads the facts, given Facts.IsOut. A node that is out has no clients, and none of its scripts
+// is run before the outage.
 func (n Node) Detect(ctx context.Context) (f Facts, err error) {
 	role, answers := n.Machine.Node.Role, n.Machine.BootID != ""
+	f.IsOut = n.Facts.IsOut
 	if role == lifecycle.Master {
 		if n.Erases && !n.HasDocsPackage {
 			source, _ := n.Machine.FindMaster(ctx, n.Inventory, docs.HasPackage) // checkDocs reports a failure
@@ -70,16 +75,20 @@ func (n Node) Detect(ctx context.Context) (f Facts, err error) {
 	}
 	var own machine.Features
 	if answers && (role == lifecycle.Worker || n.Erases) {
-		if own, err = n.Machine.Features(ctx); err != nil {
+		if own, err = n.Machine.Features(ctx); err != nil && !f.IsOut {
 			return f, err
 		}
 	}
 	if role == lifecycle.Storage {
-		return Facts{ImageCleanup: own.Has(machine.ImageCleanup)}, nil
+		f.ImageCleanup = !f.IsOut && own.Has(machine.ImageCleanup)
+		return f, ctx.Err()
 	}
 	labels, err := n.readLabels(ctx)
+	f.ISCSI = labels["iscsi"] == "sbps" || n.SavedLabels["iscsi"] == "sbps" || own.Has(machine.ISCSITarget)
+	if f.IsOut {
+		return f, err
+	}
 	f.DVS, f.Prechecks = own.Has(machine.DVS), own.Has(machine.Prechecks)
-	f.ISCSI = labels["iscsi"] == "sbps" || own.Has(machine.ISCSITarget)
 	f.ISCSIClients = f.ISCSI && (!answers || own.Has(machine.ISCSIClients))
 	return f, err
 }
@@ -124,7 +133,7 @@ func (n Node) CheckPrerequisites(ctx context.Context) (all error) {
 		check   step.Check
 	}{
 		{CheckDVS, n.Facts.DVS, n.couldSpareDVS},
-		{CheckISCSITargets, n.Facts.ISCSI, n.couldSpareTarget},
+		{CheckISCSITargets, n.Facts.ISCSI && !n.Facts.IsOut, n.couldSpareTarget},
 		{CheckISCSISessions, n.Erases && n.Facts.ISCSIClients, n.checkSessions},
 		{CheckHooks, n.Erases && role == lifecycle.Worker, n.checkHooks},
 		{CheckReleaseUpgrade, n.Erases, step.All(n.checkNoUpgradeMarker, n.checkReleasePrepared)},

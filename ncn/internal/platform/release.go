@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/docs"
+	"github.com/ncnkit/lifecycle/ncn/internal/files"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -43,8 +44,9 @@ func (n Node) readRelease(ctx context.Context, image string) (int, error) {
 
 // checkReleasePrepared refuses the first image of a newer release, until CSM's scripts have prepared
 // the cluster. They record that since CSM 1.5. Since 1.6, the services come before the nodes.
+// The scripts run on ncn-m001, and their records are lost with its system.
 func (n Node) checkReleasePrepared(ctx context.Context) error {
-	if n.Next == n.Running {
+	if n.Next == n.Running || n.Facts.IsOut && n.Machine.Node.Name == files.M001 {
 		return nil
 	}
 	next, err := n.readRelease(ctx, n.Next)

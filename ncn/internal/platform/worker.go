@@ -149,7 +149,7 @@ func (n Node) AfterDrainSteps() []lifecycle.Step {
 	if n.Facts.DVS && !n.IsWaived(CheckDVS) {
 		features = append(features, machine.DVS)
 	}
-	if n.Facts.ISCSI && !n.IsWaived(CheckISCSITargets) {
+	if n.Facts.ISCSI && !n.Facts.IsOut && !n.IsWaived(CheckISCSITargets) {
 		features = append(features, machine.ISCSITarget)
 	}
 	if len(features) == 0 {

@@ -1,0 +1,221 @@
+package ncn_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/services"
+)
+
+const nextConfiguration = "management-25.3"
+
+func onEachRoleOfCSM16(t *testing.T, test func(*testing.T, *patient)) {
+	for _, name := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
+		t.Run(name, func(t *testing.T) { onPatient(t, fakes.CSM16, name, test) })
+	}
+}
+
+// addCommands gives the site one command before and one after each node. The result lists their runs.
+func (p *patient) addCommands() (before, after *[]string) {
+	first, before := siteCommand(p.Cluster, "first")
+	last, after := siteCommand(p.Cluster, "last")
+	p.site.BeforeNode, p.site.AfterNode = []ncn.NodeCommand{first}, []ncn.NodeCommand{last}
+	return before, after
+}
+
+func (p *patient) requireConfigured(name string) {
+	p.t.Helper()
+	c, err := p.site.CFS.Component(p.t.Context(), p.machine.XName())
+	require.NoError(p.t, err)
+	require.Equal(p.t, services.Component{Enabled: true, Desired: name, Status: services.FullyConfigured}, c)
+}
+
+func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
+	onEachRoleOfCSM16(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		p.do(ncn.Backup)
+		before, after := p.addCommands()
+		p.AddConfiguration(nextConfiguration)
+		p.die()
+		opts := []ncn.Option{ncn.Unreachable(), ncn.Configuration(nextConfiguration)}
+		plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, append(opts, roleByName(p.name))...)
+		require.NoError(t, err)
+		forecasts, err := lifecycle.DryRun(t.Context(), plan)
+		require.NoError(t, err)
+		for _, f := range forecasts {
+			require.NotEqual(t, lifecycle.WouldFail, f.Verdict, "%+v", f)
+		}
+
+		require.NoError(t, p.try(ncn.Rebuild, opts...))
+		p.requireInService("mine")
+		p.requireConfigured(nextConfiguration)
+		require.Empty(t, *before)
+		require.Len(t, *after, 1)
+	})
+}
+
+func TestFailedCommandLeavesTheNodeUnfinished(t *testing.T) {
+	for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpReboot} {
+		onEachRoleOfCSM16(t, func(t *testing.T, p *patient) {
+			p.write("mine")
+			before, after := p.addCommands()
+			jobs, id := p.failJobAt("after-last", ncn.Spec{Op: op})
+			if op == ncn.OpRebuild {
+				require.NotEmpty(t, repairsOf(t, p.site, p.name))
+			}
+			boot := p.machine.BootID()
+			require.NoError(t, p.continueJob(jobs, id))
+			p.requireInService("mine")
+			require.Equal(t, boot, p.machine.BootID())
+			require.Equal(t, []int{1, 1}, []int{len(*before), len(*after)})
+		})
+	}
+}
+
+func TestContinuedRebootIsValidated(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+		p.site.Timeouts.Validation = time.Minute
+		p.FailTest(p.name, "clock-skew")
+		require.Error(t, p.continueJob(p.failJobAt("validate", ncn.Spec{Op: ncn.OpReboot})))
+	})
+}
+
+func TestFinishingSetsAMissedConfiguration(t *testing.T) {
+	onEachRoleOfCSM16(t, func(t *testing.T, p *patient) {
+		p.AddConfiguration(nextConfiguration)
+		jobs, id := p.failJobAt("restore", ncn.Spec{Op: ncn.OpRebuild, Configuration: nextConfiguration})
+		p.SetComponent(p.machine.XName(), services.Component{Enabled: true, Desired: "old", Status: services.FullyConfigured})
+		require.NoError(t, p.continueJob(jobs, id))
+		p.requireConfigured(nextConfiguration)
+		require.Equal(t, 2, p.machine.Generation())
+	})
+}
+
+func TestUpToDateNodeGetsTheConfigurationAndNoCommands(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+		p.do(ncn.Rebuild)
+		before, after := p.addCommands()
+		p.AddConfiguration(nextConfiguration)
+		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, ncn.Configuration(nextConfiguration)))
+		p.requireConfigured(nextConfiguration)
+		require.Equal(t, 2, p.machine.Generation())
+		require.Empty(t, slices.Concat(*before, *after))
+	})
+}
+
+func TestWorkerThatServesNobodyNeedsNoOtherTargets(t *testing.T) {
+	for name, takeOut := range map[string]func(*patient){"dead": (*patient).die, "half built": (*patient).reinstall} {
+		t.Run(name, func(t *testing.T) {
+			onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+				p.do(ncn.Backup)
+				takeOut(p)
+				p.ProjectByISCSI("ncn-w001", p.name)
+				putFile(t, p.Cluster, p.name, "/opt/cray/shasta/cos/bin/prechecks_for_worker_reboots", "exit 1\n")
+				plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Unreachable())
+				require.NoError(t, err)
+				has := func(id string) bool {
+					return slices.ContainsFunc(plan.Steps, func(s lifecycle.Step) bool { return s.ID == id })
+				}
+				require.Equal(t, []bool{false, false, true}, []bool{has("worker-prechecks"), has("other-servers"), has("iscsi-target")})
+			})
+		})
+	}
+}
+
+func TestDeadMasterGetsTheDocsFromItsBackup(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-m001", func(t *testing.T, p *patient) {
+		p.do(ncn.Backup)
+		p.replaceDisks()
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		for _, master := range []string{"ncn-m001", "ncn-m002"} {
+			_, has := p.Machine(master).Package("docs-csm")
+			require.True(t, has, master)
+		}
+	})
+}
+
+// startOutageOfBSS makes BSS fail for a time, once a step has begun.
+func (p *patient) startOutageOfBSS(step string, d time.Duration) {
+	var end atomic.Pointer[time.Time]
+	p.OnCall(func(c fakes.Call) error {
+		if c.By.Step == step {
+			end.CompareAndSwap(nil, new(time.Now().Add(d)))
+		}
+		if until := end.Load(); until != nil && strings.HasPrefix(string(c.Op), "bss.") && time.Now().Before(*until) {
+			return lifecycle.Unavailable.Errorf("BSS is down")
+		}
+		return nil
+	}, nil)
+}
+
+func TestRebuildOfADeadStorageNodeOutlastsAnOutage(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *patient) {
+		p.do(ncn.Backup)
+		p.die()
+		p.site.Poll = 20 * time.Second
+		p.startOutageOfBSS("boot-script", 2*time.Hour)
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+	})
+}
+
+func TestSecondCancelEndsTheWaitForAService(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+		p.site.Poll, p.site.Timeouts.Outage = 20*time.Second, 24*time.Hour
+		p.startOutageOfBSS("disarm", 24*time.Hour)
+		jobs := jobsOf(p.site)
+		id, err := jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{p.name}})
+		require.NoError(t, err)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		ended := make(chan error, 1)
+		go func() { ended <- jobs.Drive(ctx, id) }()
+		for range 2 {
+			time.Sleep(2 * time.Hour)
+			require.Empty(t, ended)
+			require.NoError(t, jobs.Cancel(t.Context(), id, "BSS stays down"))
+		}
+		time.Sleep(time.Hour)
+		require.Len(t, ended, 1)
+		require.Equal(t, job.NeedsHuman, hostStates(t, jobs, id)[p.name], "the node is still armed")
+	})
+}
+
+func TestPathsOfTheSiteAreInEveryBackup(t *testing.T) {
+	const file = "/opt/site/license"
+	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+		requireFile := func(want string) {
+			t.Helper()
+			got, err := p.machine.ReadFile(file)
+			require.NoError(t, err)
+			require.Equal(t, want, string(got))
+		}
+		p.site.BackupPaths = map[lifecycle.Role][]string{lifecycle.Worker: {"/opt/site"}}
+		putFile(t, p.Cluster, p.name, file, "first")
+		p.do(ncn.Rebuild)
+		requireFile("first")
+
+		putFile(t, p.Cluster, p.name, file, "second")
+		p.do(ncn.PreRebuild, ncn.Drain, ncn.Wipe, ncn.Reboot, ncn.Restore)
+		requireFile("second")
+
+		p.do(ncn.PostRebuildKube)
+		p.reinstall()
+		p.site.BackupPaths[lifecycle.Worker] = []string{"/srv/new"}
+		time.Sleep(time.Hour)
+		require.NoError(t, p.machine.Put("/srv/new/notes", fakes.File{Mode: 0o600, Data: []byte("unsaved")}))
+		p.requireChoice(ncn.Rebuild)
+
+		p.site.BackupPaths[lifecycle.Worker] = []string{"/"}
+		require.ErrorIs(t, p.requireRefused(ncn.Backup), lifecycle.Invalid)
+	})
+}
