@@ -167,7 +167,7 @@ type stepCmd struct {
 	Name string `arg:"" enum:"${steps}" help:"Name of the step."`
 	nodeJob
 	Path   []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
-	From   string            `placeholder:"BACKUP" help:"restore, wipe: a backup, current or none. Default: the newest files."`
+	From   string            `placeholder:"BACKUP" help:"restore, wipe: a backup, current or none. Default: newest."`
 	Image  image             `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
 	Global map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: meta-data of Global in BSS."`
 	Suite  []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
@@ -207,7 +207,9 @@ func opCommand(op ncn.Op) []string {
 			return []string{"power", action}
 		}
 	}
-	own := []ncn.Op{ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpRollback, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon}
+	own := []ncn.Op{
+		ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpRollback, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon,
+	}
 	if slices.Contains(own, op) {
 		return []string{string(op)}
 	}

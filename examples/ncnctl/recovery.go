@@ -46,7 +46,7 @@ func (a *app) listDecisions(err error, command func(flags ...string) string) (ne
 		if silent.Alive {
 			next = append(next, a.command("doctor"))
 		}
-		return append(next, command("--unreachable")+"   # if it cannot be repaired; loses changes since its last backup")
+		return append(next, command("--unreachable")+"   # loses all changes since its last backup")
 	}
 	choice, ok := errors.AsType[*ncn.BackupChoiceError](err)
 	if !ok {

@@ -24,7 +24,10 @@ type localShell struct {
 	loseAnswer bool
 }
 
-func (l localShell) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+func (l localShell) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if c.Name != "site.move" {
+		return fakes.New(fakes.Layout{Masters: 3}).Exec().Run(ctx, node, c)
+	}
 	archive, _ := io.ReadAll(c.Stdin)
 	if l.edit != nil {
 		archive = l.edit(archive)
@@ -59,7 +62,7 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	}
 	move := func(from, to string, shell localShell) error {
 		s := load(from)
-		s.NCN.Exec = shell
+		s.NCN.Exec, s.NCN.Kube = shell, nil
 		return s.Move(t.Context(), "ncn-m002", to)
 	}
 	for _, edit := range []func([]byte) []byte{
