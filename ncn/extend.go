@@ -12,11 +12,11 @@ import (
 // own commands, waivers, and the wait for services that are down.
 func (p *planner) extend(proc procedure) procedure {
 	op, write := p.spec.Op, proc.runbook
-	hasOutage := !p.facts.UpToDate || p.isPastBoot()
+	hasOutage := !p.facts.UpToDate || p.facts.isPastBoot(op)
 	if op.returnsNode() && hasOutage {
 		proc.reads = append(proc.reads, p.reader.selectCommands)
 	}
-	if p.isCSMOutage() && hasOutage {
+	if p.facts.isCSMOutage(op) && hasOutage {
 		proc.reads = append(proc.reads, p.detectPlatform)
 		proc.optional = append(proc.optional, viaCFS, viaChecks)
 	}
@@ -37,7 +37,7 @@ func (p *planner) extend(proc procedure) procedure {
 		p.addCommandSteps(&r)
 		p.spec.Waive.skipSteps(r)
 		if op.Erases() {
-			p.outlastOutages(r)
+			serviceWatch{p.site, p.facts}.outlastOutages(r)
 		}
 		if p.facts.Unreachable {
 			return r.withoutDryRunAfter("power-on")
@@ -48,23 +48,21 @@ func (p *planner) extend(proc procedure) procedure {
 }
 
 // isCSMOutage reports whether the plan takes a node of a CSM site out of service, and returns it.
-func (p *planner) isCSMOutage() bool {
-	f := p.facts
-	return p.spec.Op == OpRebuild || p.spec.Op == OpReboot && !f.NoBSS && f.isInService()
+func (f Facts) isCSMOutage(op Op) bool {
+	return op == OpRebuild || op == OpReboot && !f.NoBSS && f.isInService()
 }
 
 // isPastBoot reports whether the node has booted since the job's failed run began, so that only the
 // steps after the boot are left. Unlike a rebuild, a reboot leaves no mark that these were done.
-func (p *planner) isPastBoot() bool {
-	return p.facts.Finishes || p.facts.UpToDate && p.spec.Op == OpReboot
-}
+func (f Facts) isPastBoot(op Op) bool { return f.Finishes || f.UpToDate && op == OpReboot }
 
 func (p *planner) addPlatformSteps(r *runbook) {
 	if at := slices.Index(stepIDs(r.steps), "networking"); at >= 0 && p.facts.Platform.Cilium {
 		r.steps[at] = noOpStep("networking", "the cluster uses Cilium, and the manifests may bring Weave back")
 	}
-	restarts := p.isCSMOutage() && (r.has("power-on") || r.has("reboot"))
-	if restarts || p.spec.Op == OpWipe {
+	f, op := p.facts, p.spec.Op
+	restarts := f.isCSMOutage(op) && (r.has("power-on") || r.has("reboot"))
+	if restarts || op == OpWipe {
 		csm := p.newPlatform()
 		r.checkAtPlanning(csm.CheckHold, csm.CheckPrerequisites)
 		r.insertBeforeOutage(csm.BeforeOutageSteps()...)
@@ -72,7 +70,7 @@ func (p *planner) addPlatformSteps(r *runbook) {
 	if restarts {
 		r.insertBefore([]string{"may-go-down", "power-off"}, p.newPlatform().AfterDrainSteps()...)
 	}
-	if restarts || p.isCSMOutage() && p.isPastBoot() {
+	if restarts || f.isCSMOutage(op) && f.isPastBoot(op) {
 		p.addAfterBootSteps(r)
 	}
 }
@@ -109,7 +107,7 @@ func (p *planner) addCommandSteps(r *runbook) {
 	if !r.has("is-back") {
 		return
 	}
-	if !p.isPastBoot() {
+	if !p.facts.isPastBoot(p.spec.Op) {
 		r.insertBeforeOutage(p.commandSteps("before", p.facts.Commands.Before, p.site.BeforeNode)...)
 	}
 	r.insertBefore([]string{"finish"}, p.commandSteps("after", p.facts.Commands.After, p.site.AfterNode)...)

@@ -10,37 +10,43 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
+// serviceWatch waits for the services that one plan needs.
+type serviceWatch struct {
+	site  *Site
+	facts Facts
+}
+
 // outlastOutages makes the steps wait for a service that is down, once the node is erased. A run that
 // ended then would leave the node without a system.
-func (p *planner) outlastOutages(r runbook) {
+func (w serviceWatch) outlastOutages(r runbook) {
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
-			steps[i].Recover = p.awaitServices
+			steps[i].Recover = w.awaitServices
 		}
 	}
 }
 
 // awaitServices reports whether a service was down, and answers again. A cancel ends the wait,
 // and in a final step a second one.
-func (p *planner) awaitServices(ctx context.Context) (bool, error) {
-	isErased := p.facts.Finishes || step.Succeeded(ctx, "wipe") || step.Tried(ctx, "arm") || step.Tried(ctx, "overlay-reset")
-	if !isErased || p.probeServices(ctx) == nil {
+func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
+	isErased := w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.Tried(ctx, "arm") || step.Tried(ctx, "overlay-reset")
+	if !isErased || w.probeServices(ctx) == nil {
 		return false, nil
 	}
-	interval, timeout := 6*p.site.pollInterval(), p.site.Timeouts.outage()
+	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outage()
 	err := lifecycle.Wait(ctx, "the end of an outage", interval, timeout, func(ctx context.Context) (bool, string, error) {
 		if err := lifecycle.SafePoint(ctx); err != nil {
 			return false, "", err
 		}
-		return true, "", p.probeServices(ctx)
+		return true, "", w.probeServices(ctx)
 	})
 	return err == nil, err
 }
 
 // probeServices returns Unavailable for the first service of the site that does not answer. The node
 // and its BMC are no services: their faults need a person.
-func (p *planner) probeServices(ctx context.Context) error {
-	s, node := p.site, p.facts.Node
+func (w serviceWatch) probeServices(ctx context.Context) error {
+	s, node := w.site, w.facts.Node
 	for _, probe := range []struct {
 		name   string
 		isUsed bool
@@ -50,9 +56,9 @@ func (p *planner) probeServices(ctx context.Context) error {
 		{"the inventory", true, func(ctx context.Context) (any, error) { return s.Inventory.Node(ctx, node.Name) }},
 		{"Kubernetes", s.Kube != nil, func(ctx context.Context) (any, error) { return s.Kube.Node(ctx, node.Name) }},
 		{"etcd", node.Role == lifecycle.Master && s.Etcd != nil, func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) }},
-		{"CFS", p.facts.uses(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
-		{"the backup store", p.facts.Backup != "", func(ctx context.Context) (any, error) {
-			return s.Backups.List(ctx, p.facts.Backup)
+		{"CFS", w.facts.uses(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
+		{"the backup store", w.facts.Backup != "", func(ctx context.Context) (any, error) {
+			return s.Backups.List(ctx, w.facts.Backup)
 		}},
 	} {
 		if !probe.isUsed {

@@ -102,18 +102,18 @@ func (r *reader) backups() files.Backup {
 	node := r.facts.Node
 	return files.Backup{
 		Machine: r.machine(), Store: r.site.Backups, Options: r.site.BackupOptionsOf(node),
-		Record: files.Record{Paths: r.extraPaths()},
+		Record: files.Record{Paths: r.spec.extraPaths(r.site, node)},
 	}
 }
 
 // extraPaths returns the paths to back up that the request and the site add to those of the role.
-func (r *reader) extraPaths() []string {
-	return slices.Concat(r.spec.Paths, r.site.BackupPaths[r.facts.Node.Role])
+func (s Spec) extraPaths(site *Site, node lifecycle.Node) []string {
+	return slices.Concat(s.Paths, site.BackupPaths[node.Role])
 }
 
 // readFiles finds out where the node's files are. At a site without a store, they are on the node.
 func (r *reader) readFiles(ctx context.Context) (err error) {
-	if err := checkPaths(r.extraPaths()); err != nil {
+	if err := checkPaths(r.spec.extraPaths(r.site, r.facts.Node)); err != nil {
 		return err
 	}
 	if r.files.OnNode = true; r.site.Backups != nil {
@@ -247,7 +247,7 @@ func (r *reader) planBackup(ctx context.Context) (err error) {
 		r.writeRecord(r.files.Source)
 	}
 	if len(r.spec.Paths) > 0 && r.files.OnNode { // the way to drop a path
-		r.facts.Record.Paths = r.extraPaths()
+		r.facts.Record.Paths = r.spec.extraPaths(r.site, r.facts.Node)
 	}
 	return err
 }
@@ -340,7 +340,8 @@ func (r *reader) nameBackup() {
 func (r *reader) writeRecord(source string) {
 	f, id, record := r.facts, r.inspected, r.files.Last
 	record.Source = source
-	record.Paths = slices.Compact(slices.Sorted(slices.Values(slices.Concat(record.Paths, r.extraPaths()))))
+	paths := slices.Concat(record.Paths, r.spec.extraPaths(r.site, f.Node))
+	record.Paths = slices.Compact(slices.Sorted(slices.Values(paths)))
 	if id.Boot != "" {
 		record.UUID, record.HostKey, record.Certified = id.UUID, boot.Fingerprint(id.HostKey), id.Certified
 	}

@@ -90,7 +90,8 @@ func TestArrows(t *testing.T) {
 		"ncn/internal/goss": {"", "internal/printable", "ncn/internal/machine"},
 		"ncn/internal/platform": {
 			"", "bss", "kube", "ncn/services",
-			"ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/docs", "ncn/internal/machine", "ncn/internal/step",
+			"ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/docs", "ncn/internal/files",
+			"ncn/internal/machine", "ncn/internal/step",
 		},
 		"ncn/internal/kubenode": {
 			"", "kube", "ncn/services",
