@@ -36,7 +36,7 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 	}
 	isMemberHost := func(host string) bool { return slices.Contains(memberHosts, host) }
 	for _, node := range nodes {
-		if node.Role == lifecycle.Master && s.hasEtcdMember(ctx, members) ||
+		if node.Role == lifecycle.Master && hasEtcdMember(ctx, s.Etcd, members) ||
 			slices.ContainsFunc(namesOfHost(ctx, node.Name, node.Addr), isMemberHost) {
 			return lifecycle.Errorf(lifecycle.Precondition, "", node.Name, "the journal's own etcd has a member on this node, "+
 				"so a run could not finish after a second failure; keep the journal in an etcd outside the managed nodes, "+
@@ -48,11 +48,11 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 
 // hasEtcdMember reports whether the masters' etcd has one of the members. A cluster that does not
 // answer is not the journal's, which has just answered.
-func (s *Site) hasEtcdMember(ctx context.Context, members []etcd.Member) bool {
-	if isNil(s.Etcd) {
+func hasEtcdMember(ctx context.Context, cluster etcd.Cluster, members []etcd.Member) bool {
+	if isNil(cluster) {
 		return false
 	}
-	masters, _ := s.Etcd.Members(ctx)
+	masters, _ := cluster.Members(ctx)
 	return slices.ContainsFunc(masters, func(master etcd.Member) bool {
 		return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.ID == master.ID })
 	})

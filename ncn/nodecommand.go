@@ -56,13 +56,13 @@ type CommandNames struct {
 
 // selectCommands records the commands for the node, so that a resumed run has the same steps.
 func (r *reader) selectCommands(ctx context.Context) error {
-	before, badBefore := r.site.commandNames(ctx, r.site.BeforeNode, r.facts.Node.Role)
-	after, badAfter := r.site.commandNames(ctx, r.site.AfterNode, r.facts.Node.Role)
+	before, badBefore := commandNames(ctx, r.site, r.site.BeforeNode, r.facts.Node.Role)
+	after, badAfter := commandNames(ctx, r.site, r.site.AfterNode, r.facts.Node.Role)
 	r.facts.Commands = CommandNames{before, after}
 	return cmp.Or(badBefore, badAfter)
 }
 
-func (s *Site) commandNames(ctx context.Context, commands []NodeCommand, role lifecycle.Role) (names []string, err error) {
+func commandNames(ctx context.Context, s *Site, commands []NodeCommand, role lifecycle.Role) (names []string, err error) {
 	for _, c := range commands {
 		if err := c.Check(); err != nil {
 			return nil, err
@@ -106,14 +106,14 @@ func (p *planner) commandSteps(when string, names []string, commands []NodeComma
 					lifecycle.Remark(ctx, "skipped: the node did not answer at planning")
 					return nil
 				}
-				return p.site.runCommand(ctx, c, node)
+				return runCommand(ctx, p.site, c, node)
 			},
 		})
 	}
 	return steps
 }
 
-func (s *Site) runCommand(ctx context.Context, c NodeCommand, node lifecycle.Node) error {
+func runCommand(ctx context.Context, s *Site, c NodeCommand, node lifecycle.Node) error {
 	on, err := s.node(ctx, cmp.Or(c.On, node.Name))
 	if err != nil {
 		return err

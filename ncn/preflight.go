@@ -101,9 +101,9 @@ func (s *Site) preflight(ctx context.Context, spec Spec) (*Forecast, error) {
 	for _, m := range nodes {
 		byRole[m.Role] = append(byRole[m.Role], m.Host)
 	}
-	err = s.kubeVersions(ctx, f.Nodes)
+	err = kubeVersions(ctx, s.Kube, f.Nodes)
 	if masters := byRole[lifecycle.Master]; err == nil && masters != nil && s.need(viaEtcd, viaBSS) == nil {
-		f.Etcd, err = s.etcdTolerance(ctx, masters)
+		f.Etcd, err = etcdTolerance(ctx, s, masters)
 	}
 	if hosts := byRole[lifecycle.Storage]; err == nil && hosts != nil {
 		f.Ceph, err = s.cephTolerance(ctx, hosts)
@@ -156,12 +156,12 @@ func mapParallel[T, R any](items []T, f func(T) R) []R {
 }
 
 // kubeVersions fills in the versions of Kubernetes.
-func (s *Site) kubeVersions(ctx context.Context, nodes []NodeForecast) error {
-	all, err := s.Kube.Nodes(ctx)
+func kubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) error {
+	all, err := api.Nodes(ctx)
 	if err != nil {
 		return err
 	}
-	servers, err := s.Kube.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Labels: "component=kube-apiserver"})
+	servers, err := api.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Labels: "component=kube-apiserver"})
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (s *Site) kubeVersions(ctx context.Context, nodes []NodeForecast) error {
 	return nil
 }
 
-func (s *Site) etcdTolerance(ctx context.Context, masters []string) (*Tolerance, error) {
+func etcdTolerance(ctx context.Context, s *Site, masters []string) (*Tolerance, error) {
 	now, worst, err := controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory}.Tolerance(ctx, masters)
 	if err != nil {
 		return nil, err
