@@ -306,11 +306,12 @@ func startNode(t *testing.T) *node {
 	return n
 }
 
-// withFakeS3 has the fake cluster answer the node's requests for its image.
+// withFakeS3 has the fake cluster answer the node's requests for its image. The files to back up
+// are the fake's too: /root is that of this machine.
 type withFakeS3 struct{ node, fake lifecycle.Runner }
 
 func (r withFakeS3) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-	if c.Name == "ncn.http-status" {
+	if c.Name == "ncn.http-status" || c.Name == "ncn.backup" || c.Name == "ncn.changed" {
 		return r.fake.Run(ctx, node, c)
 	}
 	return r.node.Run(ctx, node, c)
