@@ -49,7 +49,7 @@ func (t sessionRun) skipIfDoneEarlier(steps []lifecycle.Step) []lifecycle.Step {
 // findEarlierSuccess returns the earlier run of the current host in which a step has succeeded, or "".
 func (t sessionRun) findEarlierSuccess(ctx context.Context, step string) (string, error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
-	if e.Run == "" || e.Run == rollout.RunID(t.ID, e.Target) {
+	if e.Run == "" || lifecycle.InDryRun(ctx) || e.Run == rollout.RunID(t.ID, e.Target) {
 		return "", nil
 	}
 	for earlier := []string{}; ; {
