@@ -67,7 +67,17 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 			tb.Helper()
 			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 			defer cancel()
-			part.f(&journalSuite{TB: tb, ctx: ctx, store: start(tb)})
+			// The garbage collector would close the files of a dropped journal, and so end its leases.
+			var opened sync.Map
+			defer opened.Clear()
+			store := start(tb)
+			open := store.Open
+			store.Open = func() lifecycle.Journal {
+				j := open()
+				opened.Store(new(int), j)
+				return j
+			}
+			part.f(&journalSuite{TB: tb, ctx: ctx, store: store})
 		})
 	}
 }
