@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -14,15 +15,15 @@ import (
 
 // BOS of 2022 replaces a session of the same name, and reboots its nodes again. So a session whose answer was lost is not sent again.
 func TestStartAfterALostAnswer(t *testing.T) {
-	sent := 0
+	var sent atomic.Int32
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Method == http.MethodPost:
-			sent++
+			sent.Add(1)
 			panic(http.ErrAbortHandler)
 		case r.URL.Path == "/v2/components":
 			fmt.Fprint(w, `[]`)
-		case sent == 0:
+		case sent.Load() == 0:
 			w.Header().Set("Content-Type", "application/problem+json")
 			w.WriteHeader(http.StatusNotFound)
 			fmt.Fprint(w, `{"title": "Session could not found.", "status": 404}`)
@@ -34,7 +35,7 @@ func TestStartAfterALostAnswer(t *testing.T) {
 	c := bos.New(bos.Config{URL: web.URL})
 	require.ErrorIs(t, c.Start(t.Context(), "s1", "cos", []string{"x1000c0s0b0n0"}), lifecycle.Unknown)
 	require.NoError(t, c.Start(t.Context(), "s1", "cos", []string{"x1000c0s0b0n0"}))
-	require.Equal(t, 1, sent)
+	require.EqualValues(t, 1, sent.Load())
 }
 
 // A gateway that has no route to BOS for a moment does not mean that a session does not exist: its nodes would get jobs while they reboot.
