@@ -156,7 +156,7 @@ func (j *Journal) newClientConfig(ctx context.Context) (cfg clientv3.Config, err
 	cfg = etcdconn.NewConfig(j.cfg.Endpoints...)
 	cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = 10*time.Second, 5*time.Second
 	// gRPC would wait up to 2 minutes after an outage, and so lose the lease.
-	reconnect := backoff.Config{BaseDelay: j.cfg.Lease / 20, Multiplier: 1}
+	reconnect := backoff.Config{BaseDelay: j.cfg.Lease / 20, MaxDelay: j.cfg.Lease / 20, Multiplier: 1}
 	cfg.DialOptions = append(cfg.DialOptions,
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 5 * time.Second}))
 	if cfg.TLS, err = j.login.TLS(ctx, j.cfg.Endpoints); cfg.TLS == nil {

@@ -1,10 +1,12 @@
 package etcdjournal
 
 import (
+	"net"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -48,4 +50,31 @@ func TestOrderKeySortsNewestFirst(t *testing.T) {
 		}
 	}
 	require.True(t, slices.IsSorted(keys), "%q", keys)
+}
+
+// The limit grows with the elapsed time, so a slow machine cannot fail the test.
+func TestReconnectsPauseWhileEtcdIsDown(t *testing.T) {
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	dials := make(chan int, 1)
+	go func() {
+		for count := 0; ; count++ {
+			conn, err := listener.Accept()
+			if err != nil {
+				dials <- count
+				return
+			}
+			_ = conn.Close()
+		}
+	}()
+
+	const lease, slack = time.Second, 10 // slack is for the connections of other processes
+	began := time.Now()
+	j := New(Config{Endpoints: []string{"http://" + listener.Addr().String()}, Lease: lease, Timeout: lease / 2})
+	_, err = j.Find(t.Context(), lifecycle.Query{})
+	assert.ErrorIs(t, err, lifecycle.Unavailable)
+	assert.NoError(t, j.Close())
+	require.NoError(t, listener.Close())
+	count := <-dials
+	require.LessOrEqual(t, count, int(time.Since(began)/(lease/20))+slack)
 }
