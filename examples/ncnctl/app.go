@@ -146,9 +146,12 @@ func (a *app) openSite() (*site.Site, error) {
 		return nil, failed("read the site file", err, next...)
 	}
 	s.NCN.Actor = a.Actor
+	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node
 	s.OnOverride = func(o power.Override) {
-		a.say("%s: %s is sent in spite of this: %s; the reason in the site file: %s",
-			o.BMC, o.Write, clean(o.Against), o.Because)
+		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC, clean(o.Against), o.Because)
+		if _, isRepeated := reported.LoadOrStore(line, true); !isRepeated {
+			a.say("%s", line)
+		}
 	}
 	a.site = s
 	return s, nil

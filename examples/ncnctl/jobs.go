@@ -24,6 +24,9 @@ type jobsCmd struct {
 // Run lists the jobs. If a job cannot be read, Run lists the others and then returns an error.
 func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	list, listErr := c.list(ctx, jobs)
+	if len(list) == 0 && listErr != nil {
+		return listErr
+	}
 	err := a.print(map[string]any{"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...)}, func() {
 		if len(list) == 0 {
 			a.say("no jobs")
