@@ -16,6 +16,8 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"flag"
+	"fmt"
 	"log"
 	"log/slog"
 	"net"
@@ -33,14 +35,20 @@ import (
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/server/metrics"
 	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 func main() {
-	if len(os.Args) != 2 {
-		log.Fatal("usage: server CONFIG.yaml")
+	flag.Usage = func() {
+		fmt.Fprintln(os.Stderr, "Usage: server CONFIG.yaml\n\nServes the REST APIs, a page and metrics, and drives "+
+			"the jobs of one site. docs/server.md has the settings.")
+	}
+	if flag.Parse(); flag.NArg() != 1 {
+		flag.Usage()
+		os.Exit(2)
 	}
 	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	err := serve(ctx, os.Args[1], stop)
+	err := serve(ctx, flag.Arg(0), stop)
 	done()
 	if err != nil {
 		log.Fatal(err)
@@ -60,6 +68,10 @@ func serve(ctx context.Context, path string, stop lifecycle.Option) error {
 	}
 	defer place.Close()
 	logs := slog.New(slog.NewJSONHandler(os.Stderr, nil))
+	place.OnOverride = func(o power.Override) {
+		logs.Info("bmcs.locks permits a command", "bmc", o.BMC.String(), "command", o.Write,
+			"objection", o.Against, "reason", o.Because)
+	}
 	tell := lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Step == "" { // clients see the steps
 			logs.Info("job", "run", e.Run, "event", e.String())

@@ -26,7 +26,8 @@ type Caller struct {
 }
 
 // Authorizer identifies the sender of a request. An error of kind [lifecycle.Unauthenticated] is
-// answered with 401, and one of kind [lifecycle.Denied] with 403. The client sees the error's text.
+// answered with 401, and one of kind [lifecycle.Denied] with 403. The client sees the text of an
+// error that has a kind. Any other error is answered with 500, and its text is only logged.
 // Package bearer has an Authorizer for JWTs.
 //
 // The server has no defense against cross-site requests. If an Authorizer trusts cookies, wrap the
@@ -34,11 +35,15 @@ type Caller struct {
 type Authorizer func(*http.Request) (Caller, error)
 
 // authorize returns the caller, and an error unless the caller has one of the scopes.
-func (s *Server) authorize(r *http.Request, scopes []string) (Caller, error) {
+func (s *Server) authorize(call *Call, scopes []string) (Caller, error) {
 	if s.Authorize == nil {
 		return Caller{}, lifecycle.Unauthenticated.Errorf("the server accepts no caller; set api.Config.Authorize")
 	}
-	caller, err := s.Authorize(r)
+	caller, err := s.Authorize(call.Request)
+	if lifecycle.KindOf(err) == lifecycle.Internal {
+		s.Log.Error("the authorizer failed", "id", call.ID, "error", err)
+		err = call.faultError()
+	}
 	if err != nil {
 		return Caller{}, err
 	}

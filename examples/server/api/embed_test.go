@@ -1,6 +1,8 @@
 package api_test
 
 import (
+	"errors"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
@@ -72,6 +74,26 @@ func TestServerWithoutAuthorizerRefusesEverybody(t *testing.T) {
 	e := embed(t, fakes.Layout{Workers: 1}, nil)
 	e.Authorize = nil
 	require.Equal(t, 401, e.send(api.Admin, "GET", "/lifecycle/ncn/reboot", "").Code)
+}
+
+func TestFaultOfTheAuthorizerIsLoggedAndNotSent(t *testing.T) {
+	e := embed(t, fakes.Layout{Workers: 1}, nil)
+	var log strings.Builder
+	e.Log = slog.New(slog.NewTextHandler(&log, nil))
+	e.Authorize = func(*http.Request) (api.Caller, error) { return api.Caller{}, errors.New("ldap://canary") }
+	reply := e.send(api.Admin, "GET", "/lifecycle/jobs", "")
+	require.Equal(t, 500, reply.Code)
+	require.NotContains(t, reply.Body.String(), "canary")
+	require.Contains(t, log.String(), "canary")
+}
+
+func TestOnlyTheKindsOfTheJobServiceHaveRoutes(t *testing.T) {
+	site := fakes.NewCluster(t, fakes.Layout{Workers: 1}).Site()
+	s := api.New(api.Config{Site: site, Jobs: job.New(site.Journal, ncn.Kind(site)), Authorize: tokenIsScope})
+	document := embedded{handler: s.Handler()}.send("", "GET", "/openapi.json", "").Body.String()
+	require.Contains(t, document, `"/ncn/rebuild"`)
+	require.NotContains(t, document, `"/v1/maintenance"`)
+	require.NotContains(t, document, `"/session"`)
 }
 
 func TestReaderSeesNoPluginMetadata(t *testing.T) {

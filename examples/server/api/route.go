@@ -133,6 +133,11 @@ func (c *Call) Accepted(path string) {
 	c.Reply.Set("Location", c.prefix+path)
 }
 
+// faultError stands for an error whose text is only for the log.
+func (c *Call) faultError() error {
+	return lifecycle.Internal.Errorf("the server has a fault: its log has more under request %s", c.ID)
+}
+
 // ResponseError is the body of an error.
 type ResponseError struct {
 	Message string `json:"message"`
@@ -186,11 +191,11 @@ func (s *Server) answer(r Route, call *Call) (reply any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.Log.Error("panic", "id", call.ID, "panic", p, "stack", string(debug.Stack()))
-			err = lifecycle.Errorf(lifecycle.Internal, "", "", "the server has a fault: its log has more under request %s", call.ID)
+			err = call.faultError()
 		}
 	}()
 	if len(r.Scopes) > 0 {
-		if call.Caller, err = s.authorize(call.Request, r.Scopes); err != nil {
+		if call.Caller, err = s.authorize(call, r.Scopes); err != nil {
 			if errors.Is(err, lifecycle.Unauthenticated) {
 				call.Reply.Set("WWW-Authenticate", "Bearer")
 			}

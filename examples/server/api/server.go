@@ -27,6 +27,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/internal/cache"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -60,9 +61,13 @@ func New(cfg Config) *Server {
 	return &Server{Config: cfg, tolerance: cache.NewValue[ClusterTolerance]()}
 }
 
-// Contracts returns the contracts of the APIs that the server serves.
+// Contracts returns the contracts of the APIs that the server serves. Maintenance sessions and CRUS
+// are served only if Jobs has their kinds.
 func (s *Server) Contracts() []Contract {
-	all := []Contract{s.ncn(), s.maintenance()}
+	all := []Contract{s.ncn()}
+	if s.Jobs.Accepts(maintenance.Session{}) {
+		all = append(all, s.maintenance())
+	}
 	if s.Jobs.Accepts(crus.Spec{}) {
 		all = append(all, s.crus())
 	}
