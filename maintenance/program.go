@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"sync"
 	"syscall"
 	"time"
 
@@ -23,6 +24,9 @@ import (
 // changes nothing and prints {"done": true} when the work is done already: then the program is not run (again). A program that cannot
 // tell always prints {"done": false}, and is run again after an interruption. The key is the same for each attempt.
 //
+// The program is killed when this process dies, loses the run's lease, or cannot confirm the lease
+// for 10 seconds, because another controller may then run the program again.
+//
 // The program gets no environment but PATH. testdata/firmware.py is an example in Python.
 func Program(path string, args ...string) Plugin {
 	return Plugin{Steps: func(t Task) ([]lifecycle.Step, error) {
@@ -35,6 +39,8 @@ func Program(path string, args ...string) Plugin {
 			return nil, err
 		}
 		step := t.step(func(ctx context.Context) error {
+			ctx, stop := whileLeased(ctx)
+			defer stop()
 			_, err := execute(ctx, run, path, args)
 			return err
 		})
@@ -53,6 +59,26 @@ func Program(path string, args ...string) Plugin {
 		}
 		return []lifecycle.Step{step}, nil
 	}}
+}
+
+// whileLeased returns a context that ends when a check of the run's lease fails. The lease is checked
+// once a second, until stop is called.
+func whileLeased(parent context.Context) (ctx context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(parent)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(time.Second):
+			}
+			if err := lifecycle.CheckLease(ctx); err != nil {
+				cancel(err)
+			}
+		}
+	})
+	return ctx, func() { cancel(nil); watcher.Wait() }
 }
 
 // execute runs a program to its end. One that is interrupted is killed, and may have had its effect.
@@ -80,7 +106,7 @@ func executeOnce(ctx context.Context, input []byte, path string, args []string) 
 	case err == nil:
 		return stdout.kept, nil
 	case ctx.Err() != nil:
-		return nil, lifecycle.Errorf(lifecycle.Unknown, "maintenance.Program", "", "%s was killed before it ended: %w", path, ctx.Err())
+		return nil, lifecycle.Errorf(lifecycle.Unknown, "maintenance.Program", "", "%s was killed before it ended: %w", path, context.Cause(ctx))
 	case errors.As(err, &exit):
 		return nil, lifecycle.Errorf(lifecycle.Internal, "maintenance.Program", "", "%s ended with %s: %s", path, exit, tail(stderr.kept))
 	}

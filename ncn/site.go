@@ -135,9 +135,13 @@ type Host struct {
 func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 
 // Exec runs a command on the node. Command.Name identifies the command to fakes and in audits.
+// In a step, Exec first calls [lifecycle.CheckLease], unless the command has Reads.
 func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	const op = "ncn.Exec"
 	node, err := h.resolve(ctx)
+	if err == nil && !cmd.Reads {
+		err = lifecycle.CheckLease(ctx)
+	}
 	if err != nil {
 		return lifecycle.Result{}, lifecycle.Wrap(err, op, h.Name)
 	}
