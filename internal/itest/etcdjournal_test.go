@@ -429,7 +429,7 @@ func fullQuota(t *testing.T, e *etcdNodes) {
 	require.NoError(t, err)
 	require.Len(t, heads, 1)
 	size, quota, err := j.Usage(ctx)
-	require.NoError(t, err)
+	require.ErrorAs(t, err, new(*lifecycle.JournalOutageError))
 	require.EqualValues(t, 2_000_000, quota)
 	require.Greater(t, size, quota/2)
 }

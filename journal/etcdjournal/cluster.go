@@ -35,11 +35,22 @@ func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error
 const defaultQuota = 2 << 30
 
 // Usage returns the size of one member's database, and its quota, in bytes. etcd before 3.6 does not
-// tell its quota: Usage then returns etcd's default of 2 GiB.
+// tell its quota: Usage then returns etcd's default of 2 GiB. While etcd refuses writes for its
+// quota, Usage returns the sizes together with the error of such a write.
 func (j *Journal) Usage(ctx context.Context) (size, quota int64, err error) {
 	err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
-		status, err := etcdserverpb.NewMaintenanceClient(c.ActiveConnection()).Status(ctx, &etcdserverpb.StatusRequest{})
+		server := etcdserverpb.NewMaintenanceClient(c.ActiveConnection())
+		status, err := server.Status(ctx, &etcdserverpb.StatusRequest{})
+		if err != nil {
+			return err
+		}
 		size, quota = status.GetDbSize(), cmp.Or(status.GetDbSizeQuota(), defaultQuota)
+		active, err := server.Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET})
+		for _, alarm := range active.GetAlarms() { // it stays after a defragmentation
+			if alarm.Alarm == etcdserverpb.AlarmType_NOSPACE {
+				return quotaError()
+			}
+		}
 		return err
 	})
 	return size, quota, lifecycle.Wrap(err, "etcdjournal.Usage", "")

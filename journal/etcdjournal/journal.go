@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -39,7 +40,7 @@ type Config struct {
 	// Endpoints are the client URLs of all members: either all https://, or all http://. Required.
 	Endpoints []string
 	// Credentials are needed for https. The client certificate is read for each new connection, so
-	// it may rotate. The CA is read once.
+	// it may rotate. While it cannot be read, the last one is used. The CA is read once.
 	Credentials lifecycle.Credentials
 	// Prefix begins all keys, and must end in "/". Each managed cluster needs its own, and none may
 	// begin with another. Default: [DefaultPrefix].
@@ -149,6 +150,9 @@ func (j *Journal) connect(ctx context.Context) (*clientv3.Client, error) {
 	return j.client, nil
 }
 
+// connectTimeout limits one attempt to connect, with its TLS handshake.
+const connectTimeout = 5 * time.Second
+
 func (j *Journal) newClientConfig(ctx context.Context) (cfg clientv3.Config, err error) {
 	if err := j.cfg.Check(); err != nil {
 		return cfg, err
@@ -158,16 +162,19 @@ func (j *Journal) newClientConfig(ctx context.Context) (cfg clientv3.Config, err
 	// gRPC would wait up to 2 minutes after an outage, and so lose the lease.
 	reconnect := backoff.Config{BaseDelay: j.cfg.Lease / 20, MaxDelay: j.cfg.Lease / 20, Multiplier: 1}
 	cfg.DialOptions = append(cfg.DialOptions,
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 5 * time.Second}))
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: connectTimeout}))
 	if cfg.TLS, err = j.login.TLS(ctx, j.cfg.Endpoints); cfg.TLS == nil {
 		return cfg, err
 	}
-	cfg.TLS.GetClientCertificate = func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		now, err := j.login.TLS(info.Context(), j.cfg.Endpoints)
-		if err != nil {
-			return nil, err
+	var last atomic.Pointer[tls.Certificate]
+	last.Store(&cfg.TLS.Certificates[0])
+	cfg.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		ctx, cancel := context.WithTimeout(j.base, connectTimeout/2)
+		defer cancel()
+		if now, err := j.login.TLS(ctx, j.cfg.Endpoints); err == nil {
+			last.Store(&now.Certificates[0])
 		}
-		return &now.Certificates[0], nil
+		return last.Load(), nil
 	}
 	return cfg, nil
 }
@@ -230,7 +237,7 @@ func (j *Journal) isTemporary(err error) bool {
 func (j *Journal) explain(err error) error {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		return outageError("the quota of etcd is full; compact and defragment it, then run etcdctl alarm disarm")
+		return quotaError()
 	case errors.Is(err, rpctypes.ErrRequestTooLarge) || etcdconn.Code(err) == codes.ResourceExhausted:
 		return lifecycle.Invalid.Errorf("the request is too large for etcd; split the job: %v", err)
 	}
@@ -262,6 +269,10 @@ func (j *Journal) commit(ctx context.Context, txn clientv3.Op) (resp *clientv3.T
 		return err
 	})
 	return resp, isUncertain, err
+}
+
+func quotaError() error {
+	return outageError("the quota of etcd is full; compact and defragment it, then run etcdctl alarm disarm")
 }
 
 func outageError(format string, args ...any) error {

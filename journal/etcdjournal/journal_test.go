@@ -1,9 +1,17 @@
 package etcdjournal
 
 import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"math/big"
 	"net"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -39,6 +47,57 @@ func TestClosedJournalIsRefused(t *testing.T) {
 	require.NoError(t, j.Close())
 	_, err := j.Acquire(t.Context(), "ncn-w001", "r1", "test")
 	require.ErrorIs(t, err, lifecycle.Invalid)
+}
+
+type credentialsFunc func(context.Context, string) (lifecycle.Credential, error)
+
+func (f credentialsFunc) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+	return f(ctx, name)
+}
+
+// newCredentials returns a source with one self-signed certificate, for client and CA.
+func newCredentials(t *testing.T, serial int64) credentialsFunc {
+	public, private, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	template := &x509.Certificate{SerialNumber: big.NewInt(serial)}
+	certDER, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	require.NoError(t, err)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(private)
+	require.NoError(t, err)
+	text := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER})) +
+		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
+	return func(context.Context, string) (lifecycle.Credential, error) {
+		return lifecycle.Credential{Username: text, Password: lifecycle.NewSecret(text)}, nil
+	}
+}
+
+// The certificate may be in a Secret of the managed cluster, whose outage must not stop the journal.
+func TestLastCertificateOutlastsItsSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := newCredentials(t, 1)
+		j := New(Config{Endpoints: []string{"https://etcd-1:2379"}, Credentials: &source})
+		defer j.Close()
+		cfg, err := j.newClientConfig(t.Context())
+		require.NoError(t, err)
+		fails := func(context.Context, string) (lifecycle.Credential, error) {
+			return lifecycle.Credential{}, lifecycle.Unavailable.Errorf("the API server is down")
+		}
+		hangs := func(ctx context.Context, name string) (lifecycle.Credential, error) {
+			<-ctx.Done()
+			return fails(ctx, name)
+		}
+		for _, tt := range []struct {
+			source credentialsFunc
+			serial int64
+		}{{fails, 1}, {newCredentials(t, 2), 2}, {hangs, 2}} {
+			source = tt.source
+			began := time.Now()
+			cert, err := cfg.TLS.GetClientCertificate(&tls.CertificateRequestInfo{})
+			require.NoError(t, err)
+			require.Equal(t, tt.serial, cert.Leaf.SerialNumber.Int64())
+			require.Less(t, time.Since(began), connectTimeout)
+		}
+	})
 }
 
 func TestOrderKeySortsNewestFirst(t *testing.T) {
