@@ -1,6 +1,7 @@
 package main
 
 import (
+	"go/build"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -57,6 +58,13 @@ func TestManifestConfiguresTheServer(t *testing.T) {
 		used[secret.Namespace+"/"+secret.Name] = true
 	}
 	require.Equal(t, used, granted)
+}
+
+// The image has only the program, and the window of a job names a time zone.
+func TestServerBringsItsTimeZones(t *testing.T) {
+	program, err := build.ImportDir(".", 0)
+	require.NoError(t, err)
+	require.Contains(t, program.Imports, "time/tzdata")
 }
 
 func TestDocumentedSettingsLoad(t *testing.T) {

@@ -25,6 +25,7 @@ import (
 	"os"
 	"sync"
 	"time"
+	_ "time/tzdata" // for the windows of jobs: the container image has no zone files
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
