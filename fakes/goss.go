@@ -55,6 +55,18 @@ func gossTests(suite string) []string {
 // switchTest is the test of the switches, which needs their password.
 const switchTest = "bgp-neighbor"
 
+// nodesReadyTest wants the status "Ready" for every line of kubectl get nodes, and so fails for
+// "Ready,SchedulingDisabled" too (csm-testing 1.2 to 1.6, goss-k8s-nodes-ready.yaml).
+const nodesReadyTest = "nodes-ready"
+
+// showsOnlyReady reports whether no node is cordoned, and all nodes besides the asking one are ready.
+func (k *kubeWorld) showsOnlyReady(asking string) bool {
+	return !slices.ContainsFunc(k.nodes.items, func(it *kubeItem) bool {
+		isReady, _ := it.rec.Node.Ready()
+		return it.rec.Node.Unschedulable || !isReady && it.name != asking
+	})
+}
+
 // gossSuites is the directory of the suites on a node.
 const gossSuites = "/opt/cray/tests/install/ncn/suites"
 
@@ -218,7 +230,11 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 			Matcher: gossMatcher{Message: "to equal"}, Start: at, End: at.Add(gossTook), Duration: int64(gossTook)}
 		head := "Command: " + title + ": exit-status:"
 		r.Line, r.Compact = head+" matches expectation: 0", head+" matches expectation: 0"
-		if failing[title] || title == switchTest && password.Reveal() != m.c.goss.password.Reveal() {
+		if title == nodesReadyTest {
+			r.ID = "k8s_nodes_ready"
+		}
+		if failing[title] || title == nodesReadyTest && !m.c.kube.showsOnlyReady(m.node.Name) ||
+			title == switchTest && password.Reveal() != m.c.goss.password.Reveal() {
 			failed++
 			r.Successful, r.Result, r.Matcher.Actual = false, 1, 1
 			r.Line = head + "\nExpected\n    1\nto equal\n    0"

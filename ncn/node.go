@@ -141,7 +141,7 @@ func (p *planner) newValidator() *goss.Validator {
 	args := cmp.Or(p.spec.Validate, &ValidateArgs{})
 	return &goss.Validator{
 		Machine: p.facts.machine(p.site), Checks: p.site.Checks, Credentials: p.site.Credentials,
-		Suites: args.Suites, Window: args.window(p.site.Timeouts.Validation), Report: p.hooks.report,
+		Suites: args.Suites, Window: args.window(p.site.Timeouts.Validation), Report: p.hooks.report, Kube: p.site.Kube,
 		Waiver: func(title string) string { return p.spec.Waive[waiveTest+title] },
 	}
 }

@@ -23,8 +23,9 @@ func TestValidateScript(t *testing.T) {
 	suite := filepath.Join(base, "suites", "ncn-upgrade-tests-worker.yaml")
 	require.NoError(t, os.MkdirAll(filepath.Dir(suite), 0o700))
 	require.NoError(t, os.WriteFile(suite, nil, 0o600))
-	fake := "#!/bin/sh\nprintf '%s\\n' \"$@\" \"$GOSS_BASE\" \"${SW_ADMIN_PASSWORD-unset}\"\nexit \"$(cat " + dir + "/status)\"\n"
+	fake := "#!/bin/sh\nprintf '%s\\n' \"$@\" \"$GOSS_BASE\" \"$TARGET_NCN\" \"${SW_ADMIN_PASSWORD-unset}\"\nexit \"$(cat " + dir + "/status)\"\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "goss"), []byte(fake), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "hostname"), []byte("#!/bin/sh\necho ncn-w001\n"), 0o700))
 	script := strings.ReplaceAll(ncn.Scripts()["ncn.validate"], "/opt/cray/tests/install/ncn", base)
 	run := func(stdin, goss, path string) (out string, status int) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "status"), []byte(goss), 0o600))
@@ -42,7 +43,7 @@ func TestValidateScript(t *testing.T) {
 		return stdout.String(), 0
 	}
 	usual := dir + ":/usr/bin:/bin"
-	args := strings.Join([]string{"-g", suite, "--vars=" + base + "/vars/variables-ncn.yaml", "validate", "--format", "json", base, ""}, "\n")
+	args := strings.Join([]string{"-g", suite, "--vars=" + base + "/vars/variables-ncn.yaml", "validate", "--format", "json", base, "ncn-w001", ""}, "\n")
 	for _, tt := range []struct {
 		name, stdin, goss, path, want string
 		status                        int

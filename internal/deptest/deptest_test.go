@@ -87,7 +87,7 @@ func TestArrows(t *testing.T) {
 			"", "bss", "etcd", "internal/jobscope", "kube", "power",
 			"ncn/internal/ceph", "ncn/internal/machine", "ncn/internal/step",
 		},
-		"ncn/internal/goss": {"", "internal/printable", "ncn/internal/machine"},
+		"ncn/internal/goss": {"", "internal/printable", "kube", "ncn/internal/machine"},
 		"ncn/internal/platform": {
 			"", "bss", "kube", "ncn/services",
 			"ncn/internal/boot", "ncn/internal/ceph", "ncn/internal/docs", "ncn/internal/files",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -32,6 +33,7 @@ type Validator struct {
 		Check(ctx context.Context, node lifecycle.Node, suite string) (Answer, error)
 	}
 	Credentials lifecycle.Credentials // may be nil
+	Kube        kube.API              // may be nil
 	Suites      []string              // default: those of the node's role that have a transport
 	Window      time.Duration         // in which failed suites are retried; 0 runs each once
 	Report      []func(*Report)
@@ -169,7 +171,42 @@ func (v *validation) ask(ctx context.Context, s *Suite) error {
 		return err
 	}
 	s.Err, s.Tests = v.stale(s.Name, answer), v.waive(ctx, answer.Tests)
+	if strings.HasPrefix(s.Name, upgradeSuites) {
+		v.skipNodesReady(ctx, s.Tests)
+	}
 	return nil
+}
+
+// skipNodesReady reports CSM's test of all Nodes as skipped, if this node is ready and Kubernetes
+// explains the failure. That test fails for any cordon, even the one that stays until this validation
+// has passed (csm-testing, goss-k8s-nodes-ready.yaml). The gates judge the other nodes.
+func (v *validation) skipNodesReady(ctx context.Context, tests []Test) {
+	isFailed := func(t Test) bool { return t.Failed() && strings.HasPrefix(t.Resource, "Command: k8s_nodes_ready:") }
+	if v.config.Kube == nil || !slices.ContainsFunc(tests, isFailed) {
+		return
+	}
+	nodes, _ := v.config.Kube.Nodes(ctx) // without an answer, the test stays failed
+	var out []string
+	isSelfReady := false
+	for _, n := range nodes {
+		isReady, _ := n.Ready()
+		isSelfReady = isSelfReady || isReady && n.Name == v.report.Host
+		if !isReady || n.Unschedulable {
+			out = append(out, n.Name)
+		}
+	}
+	if !isSelfReady || len(out) == 0 {
+		return
+	}
+	why := printable.Line(v.report.Host+" is ready; cordoned or not ready: "+strings.Join(out, ", "), maxMessage)
+	for i, t := range tests {
+		if isFailed(t) {
+			tests[i].Skipped, tests[i].Message = true, why
+		}
+	}
+	if len(v.waived) == 0 { // the remark of a waiver matters more
+		lifecycle.Remark(ctx, "the test of all Nodes is skipped: "+why)
+	}
 }
 
 // waive reports failed tests that have a waiver as skipped.

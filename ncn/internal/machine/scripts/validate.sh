@@ -21,11 +21,13 @@ if ! [ -e "$file" ]; then
   exit 69
 fi
 set -- goss -g "$file" --vars="$base/vars/variables-ncn.yaml" validate --format json
+# Without TARGET_NCN, the test of the switches wants the BGP sessions of all workers.
+node=$(hostname)
 # goss ends with 1 when tests failed, and then has said which.
 status=0
 if [ -n "$password" ]; then
-  GOSS_BASE=$base SW_ADMIN_PASSWORD=$password "$@" </dev/null || status=$?
+  GOSS_BASE=$base TARGET_NCN=$node SW_ADMIN_PASSWORD=$password "$@" </dev/null || status=$?
 else
-  GOSS_BASE=$base "$@" </dev/null || status=$?
+  GOSS_BASE=$base TARGET_NCN=$node "$@" </dev/null || status=$?
 fi
 [ "$status" -le 1 ] || exit "$status"
