@@ -13,6 +13,12 @@ func Configuration(name string) Option {
 	return optionFunc(func(o *options) { o.spec.Configuration = name })
 }
 
+// StorageConfiguration names the CFS configuration of storage nodes in an [Upgrade]. Default: that of
+// [Configuration].
+func StorageConfiguration(name string) Option {
+	return optionFunc(func(o *options) { o.spec.StorageConfiguration = name })
+}
+
 func (p *planner) checkConfigurationExists(ctx context.Context) error {
 	name := p.spec.Configuration
 	if name == "" {

@@ -47,7 +47,8 @@ func opTable() []opInfo {
 	return []opInfo{
 		{OpRebuild, "back up, erase and reinstall nodes, and return them to service", rebuild},
 		{OpReboot, "drain and restart nodes, and return them to service", "allowErase drain bootTimeoutSeconds waive"},
-		{OpUpgrade, "rebuild nodes of all roles with new images, in a safe order", rebuild + " storageImage"},
+		{OpUpgrade, "rebuild nodes of all roles with new images, in a safe order",
+			rebuild + " workerImage storageImage storageConfiguration"},
 		{OpRollback, "rebuild nodes with the images that they ran before", rollback},
 		{OpMaintain, "take nodes out of service, and return them", "drain bootTimeoutSeconds waive"},
 		{OpBackup, "copy the irreplaceable files of nodes to the backup store", "paths"},

@@ -70,6 +70,11 @@ func Image(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.Image = &bss.Image{Path: path, Version: version} })
 }
 
+// WorkerImage sets the image that workers boot in an [Upgrade]. Default: that of [Image].
+func WorkerImage(path, version string) Option {
+	return optionFunc(func(o *options) { o.spec.WorkerImage = &bss.Image{Path: path, Version: version} })
+}
+
 // StorageImage sets the image that storage nodes boot in an [Upgrade].
 func StorageImage(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.StorageImage = &bss.Image{Path: path, Version: version} })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,19 +12,19 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/platform"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // nodeClass is all nodes that boot one kind of image: the storage nodes, or masters and workers. It
 // has the steps of a post-upgrade, which runs on one of them.
 type nodeClass struct {
-	machine   machine.Machine
-	inventory lifecycle.Inventory
-	journal   lifecycle.Journal // may be nil
+	machine machine.Machine
+	site    *Site
 }
 
 func (p *planner) newNodeClass() nodeClass {
-	return nodeClass{p.facts.machine(p.site), p.site.Inventory, p.site.Journal}
+	return nodeClass{p.facts.machine(p.site), p.site}
 }
 
 func (c nodeClass) sameImageStep() lifecycle.Step {
@@ -35,11 +36,11 @@ func (c nodeClass) sameImageStep() lifecycle.Step {
 }
 
 func (c nodeClass) sameImage(ctx context.Context) error {
-	nodes, err := c.inventory.Nodes(ctx)
+	nodes, err := c.site.Inventory.Nodes(ctx)
 	if err != nil {
 		return err
 	}
-	byImage := map[string][]string{}
+	images := classImages{}
 	for _, n := range nodes {
 		if !sameClass(n.Role, c.machine.Node.Role) {
 			continue
@@ -52,18 +53,46 @@ func (c nodeClass) sameImage(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		byImage[image] = append(byImage[image], n.Name)
+		key := roleImage{n.Role, image}
+		images[key] = append(images[key], n.Name)
 	}
-	if len(byImage) == 1 {
-		return nil
+	if ok, err := images.haveOneBase(ctx, c.site); ok || err != nil {
+		return err
 	}
 	var all []string
-	for image, names := range byImage {
-		all = append(all, fmt.Sprintf("%s on %s", image, strings.Join(names, ", ")))
+	for key, names := range images {
+		all = append(all, fmt.Sprintf("%s on %s", key.path, strings.Join(names, ", ")))
 	}
 	slices.Sort(all)
 	return lifecycle.Precondition.Errorf(
 		"the nodes run different images: %s; upgrade the others first", strings.Join(all, "; "))
+}
+
+// classImages has the nodes of a class, by role and image.
+type classImages map[roleImage][]string
+
+type roleImage struct {
+	role lifecycle.Role
+	path string
+}
+
+// haveOneBase reports whether each role has one image, and all are made from the same base image.
+func (c classImages) haveOneBase(ctx context.Context, site *Site) (bool, error) {
+	roles, paths, bases := map[lifecycle.Role]bool{}, map[string]bool{}, map[string]bool{}
+	for key := range c {
+		roles[key.role], paths[key.path] = true, true
+	}
+	if len(paths) == 1 || len(roles) != len(c) || site.IMS == nil {
+		return len(paths) == 1, nil
+	}
+	for _, path := range slices.Sorted(maps.Keys(paths)) {
+		base, err := platform.BaseImage(ctx, site.IMS.ImageName, path)
+		if err != nil {
+			return false, err
+		}
+		bases[base] = true
+	}
+	return len(bases) == 1, nil
 }
 
 // scriptStep runs the first of the scripts that the node has.
@@ -92,13 +121,13 @@ func (c nodeClass) monitoringStep() lifecycle.Step {
 func (c nodeClass) changeLocked(ctx context.Context, name string, args ...string) error {
 	node := c.machine.Node.Name
 	e, _ := lifecycle.ExecutionFrom(ctx)
-	if e.Target == node || isNil(c.journal) {
+	if e.Target == node || isNil(c.site.Journal) {
 		return c.machine.Change(ctx, name, args...)
 	}
 	var lease lifecycle.Lease
 	err := lifecycle.Wait(ctx, "the other run on "+node, c.machine.Interval(), step.CapacityTimeout, func(ctx context.Context) (bool, string, error) {
 		var err error
-		lease, err = c.journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
+		lease, err = c.site.Journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
 		if errors.As(err, new(*lifecycle.LockedError)) {
 			return false, err.Error(), lifecycle.SafePoint(ctx)
 		}
@@ -108,6 +137,6 @@ func (c nodeClass) changeLocked(ctx context.Context, name string, args ...string
 		return err
 	}
 	// An error of Release must not make the change look as if it had failed. The lock then ends with this process.
-	defer func() { _ = c.journal.Release(context.WithoutCancel(ctx), lease) }()
+	defer func() { _ = c.site.Journal.Release(context.WithoutCancel(ctx), lease) }()
 	return c.machine.Change(ctx, name, args...)
 }

@@ -30,11 +30,15 @@ type Spec struct {
 	// Image is the image that the nodes boot; in an upgrade, that of masters and workers. Default: the
 	// image that each node is set to boot.
 	Image *bss.Image `json:"image,omitempty"`
+	// WorkerImage is the image of workers in an upgrade. Default: Image.
+	WorkerImage *bss.Image `json:"workerImage,omitempty"`
 	// StorageImage is the image of storage nodes in an upgrade.
 	StorageImage *bss.Image `json:"storageImage,omitempty"`
 	// Configuration is the CFS configuration that the nodes get with their images. Default: each node
 	// keeps its configuration.
 	Configuration string `json:"configuration,omitempty"`
+	// StorageConfiguration is the configuration of storage nodes in an upgrade. Default: Configuration.
+	StorageConfiguration string `json:"storageConfiguration,omitempty"`
 	// GlobalData are values for the meta-data of Global in BSS, by dotted key.
 	GlobalData map[string]any `json:"globalData,omitempty"`
 	// Paths are further files and directories to back up, relative to /.
@@ -111,6 +115,8 @@ func (s Spec) checkValues() error {
 		return lifecycle.Invalid.Errorf("neither an image nor global data is given")
 	case s.Configuration != "" && !services.IsConfigurationName(s.Configuration):
 		return lifecycle.Invalid.Errorf("%.100q is not the name of a CFS configuration", s.Configuration)
+	case s.StorageConfiguration != "" && !services.IsConfigurationName(s.StorageConfiguration):
+		return lifecycle.Invalid.Errorf("%.100q is not the name of a CFS configuration", s.StorageConfiguration)
 	case s.Force != "" && strings.TrimSpace(s.Force) == "":
 		return lifecycle.Invalid.Errorf("force is blank; give a reason")
 	case s.Force != "" && s.Drain != nil:
@@ -141,7 +147,7 @@ func checkPaths(paths []string) error {
 }
 
 func (s Spec) checkImages() error {
-	for _, image := range []*bss.Image{s.Image, s.StorageImage} {
+	for _, image := range []*bss.Image{s.Image, s.WorkerImage, s.StorageImage} {
 		if image == nil {
 			continue
 		}
@@ -174,6 +180,25 @@ func (s Spec) checkNode(node lifecycle.Node) error {
 	return nil
 }
 
+// ImageFor returns the image that the spec gives to nodes of a role, or nil.
+func (s Spec) ImageFor(role lifecycle.Role) *bss.Image {
+	switch {
+	case s.Op == OpUpgrade && role == lifecycle.Storage:
+		return s.StorageImage
+	case role == lifecycle.Worker:
+		return cmp.Or(s.WorkerImage, s.Image)
+	}
+	return s.Image
+}
+
+// ConfigurationFor returns the CFS configuration that the spec gives to nodes of a role, or "".
+func (s Spec) ConfigurationFor(role lifecycle.Role) string {
+	if role == lifecycle.Storage {
+		return cmp.Or(s.StorageConfiguration, s.Configuration)
+	}
+	return s.Configuration
+}
+
 // forNode returns the spec of one node's run.
 func (s Spec) forNode(node lifecycle.Node) Spec {
 	s.Hosts, s.Role, s.Policy = []string{node.Name}, Role(node.Role), rollout.Policy{}
@@ -181,10 +206,8 @@ func (s Spec) forNode(node lifecycle.Node) Spec {
 		s.ExpectedDisks = map[string][]string{node.Name: s.ExpectedDisks[node.Name]}
 	}
 	if s.Op == OpUpgrade {
-		if node.Role == lifecycle.Storage {
-			s.Image = s.StorageImage
-		}
-		s.StorageImage = nil
+		s.Image, s.Configuration = s.ImageFor(node.Role), s.ConfigurationFor(node.Role)
+		s.WorkerImage, s.StorageImage, s.StorageConfiguration = nil, nil, ""
 	}
 	if s.Op.Rebuilds() {
 		s.Op = OpRebuild

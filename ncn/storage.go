@@ -285,6 +285,6 @@ func (s storage) postRebuild() runbook {
 func (s storage) postUpgrade() (r runbook) {
 	r.do(s.class.sameImageStep())
 	r.do(s.class.monitoringStep())
-	r.do(s.firstBoot.PreloadStep(s.class.inventory))
+	r.do(s.firstBoot.PreloadStep(s.class.site.Inventory))
 	return r
 }

@@ -24,14 +24,16 @@ const (
 //   - the workers;
 //   - ncn-m001, then [PostKubernetes].
 //
-// Nodes of one role keep the order of hosts. [Image] names the image of masters and workers, and
-// [StorageImage] that of storage nodes. Default: the image that each node is set to boot. A node
-// that this package has installed with its image, and that has no [Problem], is only validated.
+// Nodes of one role keep the order of hosts. [Image] names the image of masters and workers,
+// [WorkerImage] another one for workers, and [StorageImage] that of storage nodes. Default: the image
+// that each node is set to boot. A node that this package has installed with its image, and that has
+// no [Problem], is only validated.
 //
 // A post-upgrade waits while a node of its class is held or out. If a node of its class still runs
 // another image at that time, or does not answer, the post-upgrade is left out: the other hosts go
 // on, and the job ends failed. Continue the job once that node is upgraded. An upgrade of only some
 // nodes has no post-upgrade while others run another image; the upgrade of the last node has it.
+// The images of masters and workers count as one if their names in IMS show the same base image.
 //
 // Upgrade is a rollout of images with checked prerequisites ([CheckPrerequisites]), and not CSM's release
 // upgrade: it upgrades no charts, no Ceph, and no minor version of Kubernetes beyond the image's.
@@ -83,15 +85,8 @@ func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.
 		}
 		groups[group] = append(groups[group], member{Host: n.Name, Role: n.Role, Group: group})
 	}
-	switch count := len(groups[storageGroup]); {
-	case spec.Image == nil && spec.StorageImage != nil && count < len(nodes):
-		return nil, lifecycle.Invalid.Errorf("masters and workers would keep their image: give theirs too (image)")
-	case spec.Image != nil && spec.StorageImage == nil && count > 0:
-		return nil, lifecycle.Invalid.Errorf("storage nodes would keep their image: give theirs too (storageImage)")
-	case spec.Image != nil && count == len(nodes):
-		return nil, lifecycle.Invalid.Errorf("no master or worker is upgraded, so their image is unused: leave it out (image)")
-	case spec.StorageImage != nil && count == 0:
-		return nil, lifecycle.Invalid.Errorf("no storage node is upgraded, so their image is unused: leave it out (storageImage)")
+	if err := spec.checkImagesFit(nodes); err != nil {
+		return nil, err
 	}
 	for _, post := range []member{
 		{PostStorage, lifecycle.Storage, PostStorage, true}, {PostKubernetes, lifecycle.Master, PostKubernetes, true},
@@ -106,6 +101,30 @@ func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.
 	}
 	return slices.Concat(groups[storageGroup], groups[PostStorage], groups[masterGroup], groups[workerGroup],
 		groups[m001], groups[PostKubernetes]), nil
+}
+
+// checkImagesFit refuses an upgrade that has images for only some of its nodes, or an unused image.
+func (s Spec) checkImagesFit(nodes []lifecycle.Node) error {
+	has := map[lifecycle.Role]bool{}
+	for _, n := range nodes {
+		has[n.Role] = true
+	}
+	usesImage := has[lifecycle.Master] || has[lifecycle.Worker] && s.WorkerImage == nil
+	switch {
+	case cmp.Or(s.Image, s.WorkerImage, s.StorageImage) == nil:
+	case usesImage && s.Image == nil:
+		return lifecycle.Invalid.Errorf("masters or workers would keep their image: give theirs too (image)")
+	case has[lifecycle.Storage] && s.StorageImage == nil:
+		return lifecycle.Invalid.Errorf("storage nodes would keep their image: give theirs too (storageImage)")
+	case !usesImage && s.Image != nil:
+		return lifecycle.Invalid.Errorf("no node gets the image of masters and workers: leave it out (image)")
+	case !has[lifecycle.Worker] && s.WorkerImage != nil:
+		return lifecycle.Invalid.Errorf("no worker is upgraded, so their image is unused: leave it out (workerImage)")
+	case !has[lifecycle.Storage] && s.StorageImage != nil:
+		return lifecycle.Invalid.Errorf(
+			"no storage node is upgraded, so their image is unused: leave it out (storageImage)")
+	}
+	return nil
 }
 
 // orderByRole sorts the members of a rebuild of several roles as an upgrade does.
@@ -132,7 +151,7 @@ func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.R
 	if err != nil {
 		return false, err
 	}
-	images, upgraded := map[string]bool{}, false
+	images, upgraded, isWhole := classImages{}, false, true
 	for _, n := range all {
 		if !sameClass(n.Role, role) {
 			continue
@@ -140,6 +159,7 @@ func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.R
 		var image string
 		switch wanted := spec.forNode(n).Image; {
 		case !slices.Contains(spec.Hosts, n.Name):
+			isWhole = false
 			if image, err = boot.RunningImage(ctx, site.machine(n)); err != nil {
 				continue // the post-upgrade asks again
 			}
@@ -152,9 +172,13 @@ func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.R
 			}
 			image, upgraded = boot.ImageOf(e.Params), true
 		}
-		images[image] = true
+		images[roleImage{n.Role, image}] = nil
 	}
-	return upgraded && len(images) == 1, nil
+	// Two images that were given on purpose must not drop the post-upgrade silently: its run refuses.
+	if !upgraded || isWhole && spec.WorkerImage != nil {
+		return upgraded, nil
+	}
+	return images.haveOneBase(ctx, site)
 }
 
 // planPostUpgrade plans a post-upgrade on the first node of its role.

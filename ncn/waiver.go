@@ -18,6 +18,7 @@ import (
 //	dvs               two other workers serve DVS
 //	health-command    Site.HealthCommand
 //	hooks             the site has no Hook objects of its own
+//	image-role        the name of a new image does not show that it is for another role
 //	iscsi-sessions    the site has a command that renews the sessions of iSCSI clients
 //	iscsi-targets     two other workers are iSCSI targets, and the node becomes one again
 //	key-pods          the node's etcd and speaker pods have started
@@ -42,7 +43,7 @@ func waivableChecks() []string {
 	return []string{
 		waiveCephHealth, waiveConfiguration, platform.CheckDVS, waiveHealthCommand, platform.CheckHooks,
 		platform.CheckISCSISessions, platform.CheckISCSITargets, "key-pods", "nexus-images", waivePostgres,
-		platform.CheckReleaseUpgrade, "worker-prechecks",
+		platform.CheckImageRole, platform.CheckReleaseUpgrade, "worker-prechecks",
 	}
 }
 

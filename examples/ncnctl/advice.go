@@ -114,9 +114,20 @@ func listAnewArgs(s job.Status) []string {
 	if len(hosts) == 0 {
 		return nil
 	}
+	if spec.Op == ncn.OpUpgrade { // it refuses an unused image, and only validates the nodes that are done
+		hosts = nil
+		for _, h := range s.Hosts {
+			if h.State != job.Skipped && slices.Contains(spec.Hosts, h.Name) {
+				hosts = append(hosts, h.Name)
+			}
+		}
+	}
 	args := append(opCommand(spec.Op), hosts...)
 	if spec.Image != nil {
 		args = append(args, "--image", spec.Image.Path+":"+spec.Image.Version)
+	}
+	if spec.WorkerImage != nil {
+		args = append(args, "--worker-image", spec.WorkerImage.Path+":"+spec.WorkerImage.Version)
 	}
 	if spec.StorageImage != nil {
 		args = append(args, "--storage-image", spec.StorageImage.Path+":"+spec.StorageImage.Version)

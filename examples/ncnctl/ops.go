@@ -104,6 +104,9 @@ type upgradeCmd struct {
 	rollingJob
 	installFlags
 	StorageImage image `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
+	WorkerImage  image `placeholder:"PATH:VERSION" help:"Image for workers. Default: that of --image."`
+
+	StorageConfiguration string `placeholder:"NAME" help:"CFS configuration for storage nodes. Default: as for all."`
 }
 
 // Help shows examples.
@@ -119,7 +122,8 @@ func (*upgradeCmd) Help() string {
 func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
 	spec := c.Recovery.spec(ncn.OpUpgrade)
 	spec.Image, spec.StorageImage, spec.Docs = c.Image.value, c.StorageImage.value, c.Docs
-	spec.Configuration = c.Configuration
+	spec.WorkerImage = c.WorkerImage.value
+	spec.Configuration, spec.StorageConfiguration = c.Configuration, c.StorageConfiguration
 	return c.submit(ctx, a, spec)
 }
 

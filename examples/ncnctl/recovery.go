@@ -66,9 +66,7 @@ func (a *app) listDecisions(err error, command func(flags ...string) string) (ne
 // listRecoveries returns the commands for a node whose rebuild has failed or was refused, besides
 // continuing the job. The node is planned again, because the journal has a refusal only as text.
 func (a *app) listRecoveries(ctx context.Context, spec ncn.Spec, host job.HostStatus, n ncn.NodeState) []string {
-	if n.Role == "storage" && spec.Op == ncn.OpUpgrade {
-		spec.Image = spec.StorageImage
-	}
+	spec.Image, spec.Configuration = spec.ImageFor(n.Role), spec.ConfigurationFor(n.Role)
 	own := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.Node}, Role: ncn.AnyRole, Image: spec.Image}
 	args := []string{"rebuild", n.Node}
 	if spec.Image != nil {

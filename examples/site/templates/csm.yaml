@@ -27,7 +27,7 @@ secrets:
   s3: {namespace: default, name: config-data-s3-credentials, usernameKey: access_key, passwordKey: secret_key}
   etcd-client: {namespace: kube-system, name: kube-etcdbackup-etcd, usernameKey: tls.crt, passwordKey: tls.key}
   etcd-ca: {namespace: kube-system, name: kube-etcdbackup-etcd, username: ca, passwordKey: ca.crt}
-  # Older releases test a rebuilt worker's BGP sessions with the password of the switches. Create it:
+  # CSM 1.2 and 1.3 test a rebuilt worker's BGP sessions with the password of the switches. Create it:
   #   kubectl create secret generic switch-admin --from-file=password=FILE
   switch-admin: {namespace: default, name: switch-admin, username: admin}
   # The BMC of ncn-m001 is often on the site's network, and unknown to HSM and SCSD. If doctor says so,

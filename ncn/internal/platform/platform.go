@@ -23,6 +23,7 @@ const (
 	CheckISCSITargets   = "iscsi-targets"
 	CheckISCSISessions  = "iscsi-sessions"
 	CheckHooks          = "hooks"
+	CheckImageRole      = "image-role"
 	CheckReleaseUpgrade = "release-upgrade"
 )
 
@@ -46,8 +47,7 @@ type Node struct {
 	BSS       bss.API
 	CPS       services.Projection // may be nil
 	Ceph      ceph.Client
-	// ImageName returns the name of an image in IMS. nil means that the site has no IMS.
-	ImageName func(ctx context.Context, id string) (string, error)
+	ImageName NameLookup // nil means that the site has no IMS
 	IsWaived  func(check string) bool
 	Facts     Facts
 	// SavedLabels are those of the Node before an unfinished rebuild.
@@ -136,6 +136,7 @@ func (n Node) CheckPrerequisites(ctx context.Context) (all error) {
 		{CheckISCSITargets, n.Facts.ISCSI && !n.Facts.IsOut, n.couldSpareTarget},
 		{CheckISCSISessions, n.Erases && n.Facts.ISCSIClients, n.checkSessions},
 		{CheckHooks, n.Erases && role == lifecycle.Worker, n.checkHooks},
+		{CheckImageRole, n.Erases && role != lifecycle.Storage, n.checkImageRole},
 		{CheckReleaseUpgrade, n.Erases, step.All(n.checkNoUpgradeMarker, n.checkReleasePrepared)},
 		{"", n.Erases && role == lifecycle.Master, n.checkEtcdOperator},
 		{"", n.Erases && role == lifecycle.Master, n.checkDocs},

@@ -30,16 +30,55 @@ func (n Node) readRelease(ctx context.Context, image string) (int, error) {
 		return 2, nil
 	case len(parts) > 3 && strings.HasPrefix(image, boot.NewImages):
 		return 3, nil
-	case len(parts) == 3 && strings.HasPrefix(image, boot.NewImages) && n.ImageName != nil:
-		name, err := n.ImageName(ctx, parts[1])
-		if match := imageVersion.FindStringSubmatch(name); match != nil {
-			return strconv.Atoi(match[1])
-		}
-		if !errors.Is(err, lifecycle.NotFound) {
-			return 0, err
-		}
 	}
-	return 0, nil
+	name, err := readImageName(ctx, n.ImageName, image)
+	if match := imageVersion.FindStringSubmatch(name); match != nil {
+		return strconv.Atoi(match[1])
+	}
+	return 0, err
+}
+
+// NameLookup returns the name of an image in IMS, or NotFound.
+type NameLookup func(ctx context.Context, id string) (string, error)
+
+// readImageName returns "" for the path of an image that is not in IMS.
+func readImageName(ctx context.Context, lookUp NameLookup, image string) (string, error) {
+	parts := strings.Split(image, "/")
+	if len(parts) != 3 || !strings.HasPrefix(image, boot.NewImages) || lookUp == nil {
+		return "", nil
+	}
+	name, err := lookUp(ctx, parts[1])
+	if errors.Is(err, lifecycle.NotFound) {
+		return "", nil
+	}
+	return name, err
+}
+
+var baseImage = regexp.MustCompile(`kubernetes-\d+\.\d+\.\d+`)
+
+// BaseImage returns "kubernetes-6.1.94" for the path of an image that IMS has under a name such as
+// worker-secure-kubernetes-6.1.94-x86_64.squashfs. If the name does not tell, the result is the path.
+func BaseImage(ctx context.Context, lookUp NameLookup, image string) (string, error) {
+	name, err := readImageName(ctx, lookUp, image)
+	return cmp.Or(baseImage.FindString(name), image), err
+}
+
+// checkImageRole refuses a new image that was customized for the other role. Only the image of workers
+// has their drivers (docs-csm 1.4 to 1.6, prepare_images.md).
+func (n Node) checkImageRole(ctx context.Context) error {
+	if n.Next == n.Running {
+		return nil
+	}
+	role, other := n.Machine.Node.Role, lifecycle.Master
+	if role == lifecycle.Master {
+		other = lifecycle.Worker
+	}
+	name, err := readImageName(ctx, n.ImageName, n.Next)
+	if strings.HasPrefix(name, string(other)+"-") {
+		return lifecycle.Precondition.Errorf("the image %.200s is for %ss; give the image for %ss "+
+			"(an upgrade takes both: image and workerImage)", name, other, role)
+	}
+	return err
 }
 
 // checkReleasePrepared refuses the first image of a newer release, until CSM's scripts have prepared

@@ -64,7 +64,10 @@ func (n Node) countServers(ctx context.Context, feature string) (serving, busy i
 		features, _ := n.Machine.Peer(peer).Features(ctx) // a worker that does not answer does not count
 		serves := features.Has(feature)
 		if serves && feature == machine.DVS && n.CPS != nil {
-			if serves, _, err = services.Projected(ctx, n.CPS, services.Projections{Node: peer.Name, Had: true}); err != nil {
+			serves, _, err = services.Projected(ctx, n.CPS, services.Projections{Node: peer.Name, Had: true})
+			if errors.Is(err, lifecycle.NotFound) { // the site has DVS without CPS
+				serves = true
+			} else if err != nil {
 				return 0, 0, err
 			}
 		}

@@ -1,0 +1,132 @@
+package ncn_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const (
+	masterImageID = "aaaaaaaa-1616-4616-8616-161616161616"
+	workerImageID = "bbbbbbbb-1616-4616-8616-161616161616"
+)
+
+// addRoleImages adds images as sat bootprep makes them (docs-csm 1.4 to 1.6, prepare_images.md).
+func addRoleImages(w *fakes.Cluster) {
+	w.AddBootImage("boot-images/"+masterImageID, "master-secure-kubernetes-6.1.95-x86_64.squashfs")
+	w.AddBootImage("boot-images/"+workerImageID, "worker-secure-kubernetes-6.1.95-x86_64.squashfs")
+}
+
+func hasUpgradedControlPlane(w *fakes.Cluster) bool {
+	return slices.Contains(w.Machine("ncn-m001").Files("/var/log/csm"), "/var/log/csm/upgrade_control_plane.sh")
+}
+
+func TestUpgradeWithAnImageForEachRole(t *testing.T) {
+	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		addRoleImages(w)
+		w.AddConfiguration("management")
+		w.AddConfiguration("minimal-management")
+		_, ceph := fakes.CSM16.NextImages()
+		require.NoError(t, ncn.Upgrade(t.Context(), s, nineNodes,
+			ncn.Image("boot-images", masterImageID), ncn.WorkerImage("boot-images", workerImageID),
+			ncn.StorageImage(ceph.Path, ceph.Version),
+			ncn.Configuration("management"), ncn.StorageConfiguration("minimal-management")))
+		for _, m := range w.Machines() {
+			want := map[ncn.Role]struct{ image, configuration string }{
+				ncn.Master:  {masterImageID, "management"},
+				ncn.Worker:  {workerImageID, "management"},
+				ncn.Storage: {ceph.Version, "minimal-management"},
+			}[roleByName(m.Name())]
+			line, err := m.ReadFile("/proc/cmdline")
+			require.NoError(t, err)
+			require.Contains(t, string(line), want.image)
+			c, err := s.CFS.Component(t.Context(), m.XName())
+			require.NoError(t, err)
+			require.Equal(t, want.configuration, c.Desired, m.Name())
+		}
+		require.True(t, hasUpgradedControlPlane(w))
+	})
+}
+
+func TestPostUpgradeWaitsForTheWorkersImageOfTheSameVersion(t *testing.T) {
+	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		addRoleImages(w)
+		masters, workers := []string{"ncn-m001", "ncn-m002", "ncn-m003"}, []string{"ncn-w001", "ncn-w002", "ncn-w003"}
+		require.NoError(t, ncn.Upgrade(t.Context(), s, masters, ncn.Image("boot-images", masterImageID)))
+		require.ErrorIs(t, ncn.PostUpgrade(t.Context(), s.Host("ncn-m001")), lifecycle.Precondition)
+		require.False(t, hasUpgradedControlPlane(w))
+
+		require.NoError(t, ncn.Upgrade(t.Context(), s, workers, ncn.WorkerImage("boot-images", workerImageID)))
+		require.True(t, hasUpgradedControlPlane(w))
+	})
+}
+
+func TestUpgradeRefusesImagesThatDoNotFitItsRoles(t *testing.T) {
+	_, ceph := fakes.CSM16.NextImages()
+	master, worker := ncn.Image("boot-images", masterImageID), ncn.WorkerImage("boot-images", workerImageID)
+	storage := ncn.StorageImage(ceph.Path, ceph.Version)
+	for name, c := range map[string]struct {
+		hosts   []string
+		options []ncn.Option
+		want    lifecycle.Kind
+	}{
+		"masters' image for all": {nineNodes, []ncn.Option{master, storage}, lifecycle.Precondition},
+		"workers' image for all": {
+			nineNodes, []ncn.Option{ncn.Image("boot-images", workerImageID), storage}, lifecycle.Precondition,
+		},
+		"no image for masters": {nineNodes, []ncn.Option{worker, storage}, lifecycle.Invalid},
+		"no worker":            {[]string{"ncn-m002"}, []ncn.Option{master, worker}, lifecycle.Invalid},
+		"no master":            {[]string{"ncn-w002"}, []ncn.Option{master, worker}, lifecycle.Invalid},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+				addRoleImages(w)
+				require.ErrorIs(t, ncn.Upgrade(t.Context(), s, c.hosts, c.options...), c.want)
+				require.Empty(t, w.Calls())
+			})
+		})
+	}
+}
+
+func TestCordonOfAnotherNodeFailsNoRebuild(t *testing.T) {
+	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		w.Kubernetes().Cordon("ncn-w003", "alice")
+		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-m002"), ncn.Master))
+
+		cluster := ncn.Spec{Op: ncn.OpValidate, Hosts: []string{"ncn-m002"},
+			Validate: &ncn.ValidateArgs{Suites: []string{"ncn-healthcheck-master-single"}, Once: true}}
+		plans, err := s.Plan(t.Context(), cluster)
+		require.NoError(t, err)
+		require.ErrorAs(t, s.Run(t.Context(), plans[0]), new(*ncn.ValidationError), "the cluster's tests still fail")
+	})
+}
+
+func TestCordonedNodePassesItsOwnValidation(t *testing.T) {
+	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		s.Timeouts.Validation = time.Minute
+		require.NoError(t, ncn.Drain(t.Context(), s.Host("ncn-w002")))
+		require.NoError(t, ncn.Validate(t.Context(), s.Host("ncn-w002")))
+
+		require.NoError(t, ncn.Uncordon(t.Context(), s.Host("ncn-w002")))
+		w.FailTest("ncn-w002", "nodes-ready")
+		err := ncn.Validate(t.Context(), s.Host("ncn-w002"))
+		require.ErrorAs(t, err, new(*ncn.ValidationError), "Kubernetes does not explain this failure")
+	})
+}
+
+func TestDVSServersNeedNoPodAtASiteWithoutCPS(t *testing.T) {
+	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		w.ProjectByDVS("ncn-w001", "ncn-w002", "ncn-w003")
+		w.RemoveCPS()
+		require.NoError(t, ncn.CheckPrerequisites(t.Context(), s.Host("ncn-w002")))
+
+		require.NoError(t, w.Machine("ncn-w003").Remove("/sys/module/dvs"))
+		require.ErrorIs(t, ncn.CheckPrerequisites(t.Context(), s.Host("ncn-w002")), lifecycle.Precondition)
+	})
+}
