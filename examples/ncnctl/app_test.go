@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"os"
+	"os/signal"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -14,6 +17,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/fakes"
 )
 
 // watched is a stream that can be looked at while it is written to.
@@ -43,7 +47,17 @@ func (w *watched) await(t *testing.T, text string) {
 
 func noEnv(string) string { return "" }
 
-func interrupt(t *testing.T) { require.NoError(t, syscall.Kill(syscall.Getpid(), syscall.SIGINT)) }
+func interrupt(t *testing.T) { signalSelf(t, syscall.SIGINT) }
+
+// signalSelf returns when the signal has arrived. The process survives it, even if the command has
+// just ended.
+func signalSelf(t *testing.T, s syscall.Signal) {
+	arrived := make(chan os.Signal, 1)
+	signal.Notify(arrived, s)
+	defer signal.Stop(arrived)
+	require.NoError(t, syscall.Kill(syscall.Getpid(), s))
+	<-arrived
+}
 
 // The first signal, or two at once, stop the run between two steps, a later one in the middle of a step. Both leave it to be resumed.
 func TestInterrupt(t *testing.T) {
@@ -57,17 +71,29 @@ func TestInterrupt(t *testing.T) {
 	}
 
 	var out, said watched
+	var isHeld atomic.Bool
+	released := make(chan struct{})
+	release := sync.OnceFunc(func() { close(released) })
+	defer release()
+	l.Cluster().OnCall(func(c fakes.Call) error { // the step power-on lasts until the signals have come
+		if c.Op == fakes.PowerSet && c.Detail == "on" {
+			isHeld.Store(true)
+			<-released
+		}
+		return nil
+	}, nil)
 	code := ncnctl(&out, &said, "rebuild", "ncn-w001", "ncn-w002", "--confirm", "ncn-w001,ncn-w002")
-	said.await(t, "boot-script: wait until")
+	require.Eventually(t, isHeld.Load, patience, time.Millisecond, "the node was not turned on")
 	interrupt(t)
-	require.NoError(t, syscall.Kill(syscall.Getpid(), syscall.SIGTERM)) // as timeout does, which signals the process and its group
+	signalSelf(t, syscall.SIGTERM) // as timeout does, which signals the process and its group
+	said.await(t, "stopping at the next safe point")
+	release()
 	require.Equal(t, exitFailed, <-code, said.String())
-	require.Contains(t, said.String(), "stopping at the next safe point")
-	require.Contains(t, said.String(), "boot-script: done", "the step under way is brought to its end")
-	require.NotContains(t, said.String(), "boot: wait until")
+	require.Contains(t, said.String(), "power-on: done", "the step under way is brought to its end")
+	require.NotContains(t, said.String(), "boot-script: wait until")
 	require.Contains(t, said.String(), "stopped, and can be continued")
 	require.Regexp(t, `next: ncnctl --site \S+ continue \S+\n`, said.String())
-	require.Regexp(t, `ncn-w001 +running .* boot: .*\nncn-w002 +waiting `, out.String())
+	require.Regexp(t, `ncn-w001 +running .* boot-script: .*\nncn-w002 +waiting `, out.String())
 
 	require.NoError(t, l.Arm(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
 	var out2, said2 watched
