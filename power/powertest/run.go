@@ -278,7 +278,8 @@ func (s suite) together() {
 func (s suite) verbs() {
 	s.Helper()
 	wait := []power.Option{
-		power.WithTimeout(s.Wait), power.WithPoll(s.Poll, 10*s.Poll), power.WithQuiet(s.Wait / 4), power.WithSettle(s.Poll),
+		power.WithTimeout(10 * s.Wait), // a verb may send several commands, and sit out a quiet interval after each
+		power.WithPoll(s.Poll, 10*s.Poll), power.WithQuiet(s.Wait / 4), power.WithSettle(s.Poll),
 	}
 	boot := power.Boot{Device: power.PXE, EFI: !s.LosesEFI}
 	for _, step := range []struct {
