@@ -26,6 +26,9 @@ rules:
   - apiGroups: [etcd.database.coreos.com]
     resources: [etcdclusters]
     verbs: [list]
+  - apiGroups: [cray-nls.hpe.com]
+    resources: [hooks]
+    verbs: [list]
   # volumes that are still attached after a drain
   - apiGroups: [""]
     resources: [persistentvolumes]

@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
+	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
@@ -84,6 +85,9 @@ func TestClusterRole(t *testing.T) {
 
 	conform(t, world, c, kube.ObjectQuery{})
 	checks(t, c)
+	site := world.Site()
+	site.Kube = c
+	require.NoError(t, ncn.CheckPrerequisites(t.Context(), site.Host("ncn-w001")))
 	readNodeState(t, world, c)
 	maintain(t, world, c)
 
