@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -36,6 +37,9 @@ type Vault struct {
 	JWT   string `json:"jwt,omitempty"`   // with role: file with a service account's token. Default: the pod's
 }
 
+// vaultTokenPattern matches Vault's service and batch tokens, in the forms before and since 1.10.
+var vaultTokenPattern = regexp.MustCompile(`^(hv)?[sb]\.[\w-]{24,}(\.\w+)?$`)
+
 func isHTTPURL(text string) bool {
 	u, err := url.Parse(text)
 	return err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
@@ -55,6 +59,8 @@ func (f *File) checkCredentials(wrong *faults) {
 	case v == nil:
 	case !isHTTPURL(v.URL):
 		wrong.add("vault.url is missing or malformed: want a URL such as http://cray-vault.vault:8200")
+	case vaultTokenPattern.MatchString(v.Token): // errors about the file would quote it
+		wrong.add("vault.token seems to be a token: want the path of a file that has the token")
 	case v.Role != "" && v.Token != "":
 		wrong.add("vault needs either role, for a service account, or token, a file")
 	case v.JWT+v.Mount != "" && v.Role == "":

@@ -2,6 +2,7 @@ package site
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -41,10 +42,16 @@ func convertCommands(commands []Command) (all []ncn.NodeCommand) {
 	return all
 }
 
+// maxTimeout keeps the sums of limits, which steps have, from overflowing.
+const maxTimeout = 8760 * time.Hour
+
 func (f *File) checkProcedure(wrong *faults) {
 	t := f.Timeouts.convert()
 	if min(t.Boot, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) < 0 {
 		wrong.add("timeouts has a negative time: want one such as 30m")
+	}
+	if max(t.Boot, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) > maxTimeout {
+		wrong.add("timeouts has a time above a year: want at most 8760h")
 	}
 	if f.isComputeOnly() && (len(f.BeforeNode)+len(f.AfterNode) > 0 || f.Timeouts != Timeouts{}) {
 		wrong.add("timeouts, beforeNode and afterNode are only for management nodes: use the keys of compute")

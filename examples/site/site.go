@@ -224,7 +224,7 @@ func (f *File) check() error {
 		wrong.add("inCluster uses the pod's service account: remove kubeconfig and kubeContext")
 	}
 	if f.Gateway != "" && !isHTTPURL(f.Gateway) {
-		wrong.add("gateway is %q: want a URL such as https://api-gw.example", f.Gateway)
+		wrong.add("gateway is malformed: want a URL such as https://api-gw.example") // it may have a password
 	}
 	if f.Gateway == "" && f.BMCs.Locks != nil {
 		wrong.add("gateway is missing: bmcs.locks needs the base URL of the API gateway")
