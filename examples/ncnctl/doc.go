@@ -40,7 +40,7 @@
 //	ncnctl completion bash|zsh|fish
 //
 // The commands pause, skip and cancel need a reason, --because TEXT. The command doctor fails if a
-// check fails or a node is not back.
+// check fails, a node is not back, or its upgrade lacks a prerequisite.
 //
 // The site file describes the cluster (--site, default site.yaml; see docs/site-file.md). Data goes to
 // standard output as a table, as JSON (--json) or as YAML (-o yaml). Progress, questions and errors

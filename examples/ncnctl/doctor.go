@@ -35,6 +35,12 @@ const gatePrerequisites = "prerequisites"
 type doctorCmd struct {
 	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
 	Write   bool `help:"Also write, read and delete a small object in the backup store."`
+
+	Image         image  `placeholder:"PATH:VERSION" help:"Check masters and workers for an upgrade to this image."`
+	StorageImage  image  `placeholder:"PATH:VERSION" help:"Check storage nodes for an upgrade to this image."`
+	Configuration string `placeholder:"NAME" help:"Check that CFS has this configuration."`
+
+	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Accept a missing prerequisite."`
 }
 
 // check is one question to the site, with its answer.
@@ -49,12 +55,19 @@ type check struct {
 
 // Help says what the exit code means.
 func (*doctorCmd) Help() string {
-	return "The exit code is 1 if a check fails, or a node is not back. The other gates may say no in a healthy " +
-		"cluster: its only master may never go down."
+	return "The exit code is 1 if a check fails, a node is not back, or its upgrade lacks a prerequisite. The other " +
+		"gates may say no in a healthy cluster: its only master may never go down."
 }
 
 // Run makes all checks, and asks the gates for each node.
 func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
+	upgrade := ncn.Spec{
+		Op: ncn.OpUpgrade, Hosts: []string{"any"}, Role: ncn.AnyRole,
+		Image: c.Image.value, StorageImage: c.StorageImage.value, Configuration: c.Configuration, Waive: c.Waive,
+	}
+	if err := upgrade.Check(); err != nil {
+		return err
+	}
 	nodes, inventoryErr := s.NCN.Inventory.Nodes(ctx)
 	inventory := check{What: "inventory", Field: gatewayKeys}
 	if inventory.run = func(context.Context) error { return inventoryErr }; s.File.Gateway == "" {
@@ -63,10 +76,14 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	checks := slices.Concat([]check{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
 	runChecks(ctx, checks, describeCheck)
 	markDownNodes(ctx, s, nodes, checks)
-	if s.NCN.Checks != nil {
+	markAbsentProjection(checks)
+	if s.NCN.Checks != nil && s.NCN.Credentials != nil {
 		checks = append(checks, checkSwitchPassword(ctx, s))
 	}
-	gates := listGates(s.NCN, nodes)
+	gates := []check{}
+	if slices.ContainsFunc(checks, func(c check) bool { return c.What == "ssh" && c.Found == "good" }) {
+		gates = c.listGates(s.NCN, nodes) // without a login, each gate would blame the nodes
+	}
 	runChecks(ctx, gates, func(kind lifecycle.Kind) string {
 		return cmp.Or(map[lifecycle.Kind]string{"": "yes", lifecycle.Precondition: "no"}[kind], "unknown")
 	})
@@ -98,10 +115,34 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 	}
 	if len(notBack) == 0 {
-		return nil
+		return a.reportPrerequisites(gates, len(nodes))
 	}
 	err = fmt.Errorf("%d of %d nodes are not back: %s", len(notBack), len(nodes), abbreviate(notBack))
 	return failed("", err, next[:min(len(next), maxAdvised)]...)
+}
+
+// reportPrerequisites returns an error if a node lacks a prerequisite, or if that is unknown.
+func (a *app) reportPrerequisites(gates []check, nodes int) error {
+	var lacking []string
+	for _, g := range gates {
+		if g.What == gatePrerequisites && g.Found != "yes" {
+			lacking = append(lacking, g.Node)
+		}
+	}
+	if len(lacking) == 0 {
+		return nil
+	}
+	err := fmt.Errorf("%d of %d nodes lack a prerequisite of an upgrade: %s", len(lacking), nodes, abbreviate(lacking))
+	return failed("", err, a.retype()+"   # once the cause is corrected")
+}
+
+// markAbsentProjection accepts a site without CPS, which is not part of CSM.
+func markAbsentProjection(checks []check) {
+	for i, c := range checks {
+		if c.What == "projection" && c.Found == string(lifecycle.NotFound) {
+			checks[i].Found, checks[i].Why = "absent", ""
+		}
+	}
 }
 
 // checkSwitchPassword looks up the password for a test of rebuilt workers. Its absence is no failure,
@@ -283,7 +324,7 @@ func checkPlainLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error 
 }
 
 // listGates returns the same gates for each node. Only a site with BSS boots from the network.
-func listGates(s *ncn.Site, nodes []lifecycle.Node) (gates []check) {
+func (c *doctorCmd) listGates(s *ncn.Site, nodes []lifecycle.Node) (gates []check) {
 	for _, n := range nodes {
 		h := s.Host(n.Name)
 		add := func(what string, run func(context.Context) error) {
@@ -291,17 +332,34 @@ func listGates(s *ncn.Site, nodes []lifecycle.Node) (gates []check) {
 		}
 		add("may go down", func(ctx context.Context) error { return ncn.MayGoDown(ctx, h) })
 		if s.BSS != nil {
-			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h) })
-			add(gatePrerequisites, func(ctx context.Context) error { return ncn.CheckPrerequisites(ctx, h) })
+			image, all := c.optionsFor(n.Role)
+			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h, image) })
+			add(gatePrerequisites, func(ctx context.Context) error { return ncn.CheckPrerequisites(ctx, h, all...) })
 		}
 		add(gateIsBack, func(ctx context.Context) error { return ncn.IsBack(ctx, h) })
 	}
 	return gates
 }
 
+// optionsFor returns the flags as options for a node of that role. image may be nil.
+func (c *doctorCmd) optionsFor(role lifecycle.Role) (image ncn.Option, all []ncn.Option) {
+	next := c.Image.value
+	if role == lifecycle.Storage {
+		next = c.StorageImage.value
+	}
+	if next != nil {
+		image = ncn.Image(next.Path, next.Version)
+	}
+	all = []ncn.Option{image, ncn.Configuration(c.Configuration)}
+	for name, reason := range c.Waive {
+		all = append(all, ncn.Waive(name, reason))
+	}
+	return image, all
+}
+
 // printGates prints a row for each node, and the reasons below the table.
 func (a *app) printGates(gates []check, nodes int) {
-	if nodes == 0 {
+	if len(gates) == 0 {
 		return
 	}
 	rows := [][]string{{"NODE"}}

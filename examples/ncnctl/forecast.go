@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -48,6 +49,9 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 	}
 	if spec.Force != "" {
 		printLine(w, "WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
+	}
+	for _, check := range slices.Sorted(maps.Keys(spec.Waive)) {
+		printField(w, "Waived for all nodes of the job", check+" ("+spec.Waive[check]+")")
 	}
 	printTolerance(w, "etcd tolerates failures of masters", f.Etcd)
 	printTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)

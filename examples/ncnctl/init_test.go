@@ -181,15 +181,3 @@ func TestInitKeepsAnExistingFile(t *testing.T) {
 	requireExit(t, l, exitRefused, "init", "slurm")
 	requireExit(t, l, exitOK, "nodes")
 }
-
-func TestMissingPrerequisiteIsNamedByDoctorAndDryRun(t *testing.T) {
-	l := initStockLab(t, lab.Config{Release: fakes.CSM16, Masters: 3, Workers: 3, Storage: 1})
-	l.Cluster().ProjectByISCSI("ncn-w001", "ncn-w002", "ncn-w003")
-	for _, args := range [][]string{{"doctor"}, {"rebuild", "ncn-w001", "--dry-run"}} {
-		_, out, said := runOn(l, args...)
-		assert.Contains(t, out+said, "iscsi_post_rollout.sh", args)
-	}
-	requireExit(t, l, exitRefused, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
-	requireExit(t, l, exitOK, "rebuild", "ncn-w001", "--dry-run", "--waive", "iscsi-sessions=renewed by hand")
-	require.Empty(t, l.Cluster().Calls())
-}

@@ -1,0 +1,146 @@
+package main
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// requireExit runs a command, and returns its output with single spaces between the words.
+func (o operator) requireExit(want int, command string) string {
+	o.t.Helper()
+	var out watched
+	withSite := func(a *app) {
+		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: o.Site(), Journal: journal.NewMemory()}
+	}
+	code := run(o.t.Context(), strings.Fields(command), strings.NewReader(""), &out, &out, noEnv, withSite)
+	require.Equal(o.t, want, code, "ncnctl %s\n%s", command, out.String())
+	return strings.Join(strings.Fields(out.String()), " ")
+}
+
+func (o operator) remove(path string, nodes ...string) {
+	for _, node := range nodes {
+		require.NoError(o.t, o.Machine(node).Remove(path))
+	}
+}
+
+func (o operator) create(node, path string) {
+	require.NoError(o.t, o.Machine(node).Put(path, fakes.File{Mode: 0o644}))
+}
+
+func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
+	const (
+		imageID = "15151515-1515-4515-8515-151515151515"
+		image   = "--image boot-images:" + imageID
+	)
+	workers := []string{"ncn-w001", "ncn-w002", "ncn-w003"}
+	prepare := func(imageVersion, release string) func(operator) {
+		return func(o operator) {
+			o.AddBootImage("boot-images/"+imageID, "secure-kubernetes-"+imageVersion+"-x86_64.squashfs")
+			o.create("ncn-m001", "/etc/cray/upgrade/csm/csm-"+release+"/prereqs.done")
+		}
+	}
+	for named, c := range map[string]struct {
+		node, flags string
+		takeAway    func(operator)
+	}{
+		"iuf-prevent-rollout": {node: "ncn-w002", takeAway: func(o operator) {
+			o.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) { n.Labels["iuf-prevent-rollout"] = "true" })
+		}},
+		"lsmod": {node: "ncn-w002", takeAway: func(o operator) {
+			o.ProjectByDVS(workers...)
+			o.remove("/sys/module/dvs", "ncn-w003")
+		}},
+		"CPS pod": {node: "ncn-w002", takeAway: func(o operator) {
+			o.ProjectByDVS("ncn-w001", "ncn-w002")
+			o.create("ncn-w003", "/sys/module/dvs/version")
+		}},
+		"sbps-marshal": {node: "ncn-w002", flags: "--waive iscsi-sessions=manual", takeAway: func(o operator) {
+			o.ProjectByISCSI(workers...)
+			o.Machine("ncn-w003").SetService("sbps-marshal.service", false)
+		}},
+		"iscsi_post_rollout.sh": {node: "ncn-w002", takeAway: func(o operator) { o.ProjectByISCSI(workers...) }},
+		"unmount-lustre": {node: "ncn-w002", takeAway: func(o operator) {
+			require.NoError(o.t, o.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{
+				"apiVersion": "cray-nls.hpe.com/v1", "kind": "Hook",
+				"metadata": {"namespace": "argo", "name": "unmount-lustre", "labels": {"before-each": "true"}}}`)}))
+		}},
+		"prerequisites.sh": {node: "ncn-w002", flags: image, takeAway: prepare("5.2.54", "1.4.4")},
+		"csm-upgrade.sh":   {node: "ncn-w002", flags: image, takeAway: prepare("6.1.94", "1.6.0")},
+		"EtcdCluster":      {node: "ncn-m002", flags: image, takeAway: prepare("5.2.54", "1.5.2")},
+		"cleanup.sh": {node: "ncn-w002", takeAway: func(o operator) {
+			require.NoError(o.t, bss.Update(o.t.Context(), o.BSS(), o.Machine("ncn-w002").XName(), func(e *bss.Entry) error {
+				return bss.SetUser(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
+			}))
+		}},
+		"docs-csm": {node: "ncn-m001", takeAway: func(o operator) { o.remove(fakes.DocsRPM, "ncn-m001") }},
+		"fix-spire-on-storage.sh": {node: "ncn-s002", takeAway: func(o operator) {
+			o.remove("/opt/cray/platform-utils/spire/fix-spire-on-storage.sh", "ncn-m001", "ncn-m002", "ncn-m003")
+		}},
+		"localhost:5000/ceph/ceph": {node: "ncn-s002", takeAway: func(o operator) {
+			o.Ceph("config", "set", "global", "container_image", "localhost:5000/ceph/ceph:v15.2.15")
+		}},
+		"no configuration management-25.3": {
+			node: "ncn-m002", flags: "--configuration management-25.3", takeAway: func(operator) {},
+		},
+	} {
+		t.Run(named, func(t *testing.T) {
+			release := fakes.CSM16
+			if c.flags == image {
+				release = fakes.CSM14
+			}
+			asOperator(t, release, func(o operator) {
+				c.takeAway(o)
+				before := o.Calls()
+				require.Contains(o.t, o.requireExit(exitFailed, "doctor "+c.flags), named)
+				require.Contains(o.t, o.requireExit(exitRefused, "rebuild --dry-run "+c.node+" "+c.flags), named)
+				require.Len(o.t, o.Calls(), len(before))
+			})
+		})
+	}
+}
+
+func TestWaiverIsShownAndSatisfiesDoctor(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.ProjectByISCSI("ncn-w001", "ncn-w002", "ncn-w003")
+		o.requireExit(exitRefused, "rebuild ncn-w001 --confirm ncn-w001")
+		o.requireExit(exitOK, "doctor --waive iscsi-sessions=ticket-7")
+		o.requireExit(exitRefused, "doctor --waive identify=haste")
+		preview := o.requireExit(exitOK, "rebuild ncn-w001 --dry-run --waive iscsi-sessions=ticket-7")
+		require.Contains(o.t, preview, "ticket-7")
+		require.Empty(o.t, o.Calls())
+	})
+}
+
+func TestDoctorAcceptsASiteWithoutCPS(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.OnCall(func(c fakes.Call) error {
+			if c.Op == "cps.read" {
+				return lifecycle.NotFound
+			}
+			return nil
+		}, nil)
+		require.Contains(o.t, o.requireExit(exitOK, "doctor"), "projection - absent")
+	})
+}
+
+func TestDoctorAsksNoGatesWithoutALogin(t *testing.T) {
+	asOperator(t, fakes.CSM16, func(o operator) {
+		o.OnCall(func(c fakes.Call) error {
+			if c.Op == "exec" {
+				return lifecycle.Unauthenticated
+			}
+			return nil
+		}, nil)
+		require.NotContains(o.t, o.requireExit(exitFailed, "doctor"), "MAY GO DOWN")
+	})
+}
