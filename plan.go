@@ -45,11 +45,11 @@ type Step struct {
 	// Commits marks the point of no return, such as a reboot. Once this step has begun, a request to
 	// cancel no longer ends the run. The run can still be stopped, and its steps can fail.
 	Commits bool
-	// Recover is called when the step has failed with a temporary error, and has no time limit but its
+	// Recover is called with the temporary error that failed the step, and has no time limit but its
 	// own. Recover may wait for the cause to pass, and reports whether to attempt the step again, as a
 	// resumed run would. After an error of Recover, the run stops and stays open, unless the error is
 	// the cancellation that [SafePoint] returns. nil lets the step fail.
-	Recover func(ctx context.Context) (again bool, err error)
+	Recover func(ctx context.Context, cause error) (again bool, err error)
 }
 
 // DefaultStepTimeout is the timeout of a step whose Timeout is 0.

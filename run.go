@@ -308,7 +308,7 @@ func (d *driver) attemptAndRecover(ctx context.Context, s Step) (Outcome, error)
 		if s.Recover == nil || !isTemporary || errors.As(err, new(stopped)) || ctx.Err() != nil || d.journalSilent.Load() {
 			return outcome, err
 		}
-		switch again, gaveUp := s.Recover(d.contextOf(ctx, s)); {
+		switch again, gaveUp := s.Recover(d.contextOf(ctx, s), err); {
 		case KindOf(gaveUp) == Canceled && !errors.As(gaveUp, new(stopped)):
 			return "", followed(err, gaveUp) // the step has failed by itself
 		case gaveUp != nil:

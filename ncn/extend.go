@@ -13,7 +13,7 @@ import (
 func (p *planner) extend(proc procedure) procedure {
 	op, write := p.spec.Op, proc.runbook
 	hasOutage := !p.facts.UpToDate || p.facts.isPastBoot(op)
-	if op.returnsNode() && hasOutage {
+	if op.returnsNode() && hasOutage || op.isOneOf(OpWipe, OpPostRebuild, OpPostRebuildKube) {
 		proc.reads = append(proc.reads, p.reader.selectCommands)
 	}
 	if p.facts.isCSMOutage(op) && hasOutage {
@@ -22,6 +22,9 @@ func (p *planner) extend(proc procedure) procedure {
 	}
 	if op == OpWipe {
 		proc.reads = append(proc.reads, p.detectPlatform)
+	}
+	if op.Erases() && !p.facts.UpToDate {
+		proc.reads = append(proc.reads, p.reader.checkNotJumpHost)
 	}
 	if op == OpPostUpgrade && p.facts.Node.Role == lifecycle.Master && p.site.BSS != nil {
 		proc.reads = append(proc.reads, p.detectCilium)
@@ -107,7 +110,8 @@ func (p *planner) addCommandSteps(r *runbook) {
 	if !r.has("is-back") {
 		return
 	}
-	if !p.facts.isPastBoot(p.spec.Op) {
+	if op := p.spec.Op; op.returnsNode() && !p.facts.isPastBoot(op) {
+		r.checkAtPlanning(p.reader.checkCommandHosts)
 		r.insertBeforeOutage(p.commandSteps("before", p.facts.Commands.Before, p.site.BeforeNode)...)
 	}
 	r.insertBefore([]string{"finish"}, p.commandSteps("after", p.facts.Commands.After, p.site.AfterNode)...)

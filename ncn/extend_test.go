@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/services"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 const nextConfiguration = "management-25.3"
@@ -217,5 +218,135 @@ func TestPathsOfTheSiteAreInEveryBackup(t *testing.T) {
 
 		p.site.BackupPaths[lifecycle.Worker] = []string{"/"}
 		require.ErrorIs(t, p.requireRefused(ncn.Backup), lifecycle.Invalid)
+	})
+}
+
+// vaultedPower asks for the BMC's credential before each command, as the real controllers do.
+type vaultedPower struct {
+	power.Controller
+	secrets lifecycle.Credentials
+}
+
+func (v vaultedPower) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
+	if _, err := v.secrets.Credential(ctx, "bmc/"+bmc.Name); err != nil {
+		return err
+	}
+	return v.Controller.SetBoot(ctx, bmc, b)
+}
+
+type credentialsFunc func(context.Context, string) (lifecycle.Credential, error)
+
+func (f credentialsFunc) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+	if xname, ok := strings.CutPrefix(name, "bmc/"); ok {
+		return f(ctx, xname)
+	}
+	return lifecycle.Credential{}, lifecycle.NotFound
+}
+
+func TestRebuildOutlastsAnOutageOfHSMSCSDOrCPS(t *testing.T) {
+	for _, service := range []string{"hsm.locks", "credentials.", "cps."} {
+		t.Run(service, func(t *testing.T) {
+			onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+				p.ProjectByDVS("ncn-w001", "ncn-w002", "ncn-w003")
+				p.site.Poll, p.site.Credentials = 20*time.Second, credentialsFunc(p.BMCCredential)
+				p.site.Power = power.Guard(vaultedPower{p.site.Power, p.site.Credentials}, p.Locks())
+				startOutageAfterWipe(p.Cluster, service, time.Hour)
+				p.do(ncn.Rebuild)
+			})
+		})
+	}
+}
+
+// The service answers again by the time that the run asks which service is down.
+func TestRebuildOutlastsAShortOutage(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *patient) {
+		var hasFailed atomic.Bool
+		p.OnCall(func(c fakes.Call) error {
+			if c.By.Step == "ceph-return" && c.Op == "inventory.read" && !hasFailed.Swap(true) {
+				return lifecycle.Unavailable
+			}
+			return nil
+		}, nil)
+		p.do(ncn.Rebuild)
+		require.True(t, hasFailed.Load())
+	})
+}
+
+func TestUnreachableNodeIsNoOutage(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+		p.addCommands()
+		var attempts atomic.Int32
+		p.OnCall(func(c fakes.Call) error {
+			if c.Name == "site.last" && attempts.Add(1) < 10 {
+				return lifecycle.Unavailable
+			}
+			return nil
+		}, nil)
+		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(p.try(ncn.Rebuild)))
+		require.EqualValues(t, 2, attempts.Load())
+	})
+}
+
+func TestDeadHostOfACommandCanBeRebuilt(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-m002", func(t *testing.T, p *patient) {
+		p.do(ncn.Backup)
+		before, after := p.addCommands()
+		p.site.BeforeNode[0].On, p.site.AfterNode[0].On = p.name, p.name
+		p.die()
+		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.Equal(t, []int{0, 1}, []int{len(*before), len(*after)})
+	})
+}
+
+func TestNodeStaysInServiceWhileTheHostOfItsLastCommandIsDown(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+		p.addCommands()
+		p.site.AfterNode[0].On = "ncn-m003"
+		cutPower(p.Cluster, "ncn-m003")
+		require.ErrorContains(t, p.requireRefused(ncn.Rebuild), "ncn-m003")
+		require.ErrorContains(t, p.requireRefused(ncn.Reboot), "ncn-m003")
+	})
+}
+
+func TestRepairOfAnUnfinishedNodeRunsTheLastCommand(t *testing.T) {
+	for name, repair := range map[string]verb{"ncn-w002": ncn.PostRebuildKube, "ncn-s002": ncn.PostRebuild} {
+		onPatient(t, fakes.CSM16, name, func(t *testing.T, p *patient) {
+			before, after := p.addCommands()
+			p.failJobAt("after-last", ncn.Spec{Op: ncn.OpRebuild})
+			p.do(repair)
+			require.Empty(t, repairsOf(t, p.site, p.name))
+			require.Equal(t, []int{1, 1}, []int{len(*before), len(*after)})
+		})
+	}
+}
+
+func TestSeparateVerbsRenewISCSISessions(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+		p.ProjectByISCSI("ncn-w001", "ncn-w002", "ncn-w003")
+		renew, renewed := siteCommand(p.Cluster, "iscsi-sessions")
+		p.site.AfterNode = []ncn.NodeCommand{renew}
+		p.reinstall()
+		p.do(ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube)
+		require.Equal(t, []string{p.name}, *renewed)
+	})
+}
+
+// jumpingRunner reaches all nodes through one machine.
+type jumpingRunner struct {
+	lifecycle.Runner
+	lifecycle.HostKeyKeeper
+	through *fakes.Machine
+}
+
+func (j jumpingRunner) JumpHostBootIDs(context.Context) []string { return []string{j.through.BootID()} }
+
+func TestJumpHostIsNotErased(t *testing.T) {
+	onPatient(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *patient) {
+		exec := p.site.Exec
+		p.site.Exec = jumpingRunner{exec, exec.(lifecycle.HostKeyKeeper), p.machine}
+		require.ErrorIs(t, p.requireRefused(ncn.Rebuild), lifecycle.Precondition)
+		require.ErrorIs(t, p.requireRefused(ncn.Wipe), lifecycle.Precondition)
+		_, err := p.site.Host("ncn-s003").Plan(t.Context(), ncn.OpRebuild, ncn.Storage)
+		require.NoError(t, err)
 	})
 }

@@ -3,6 +3,7 @@ package ncn
 import (
 	"context"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -43,6 +44,22 @@ func (r *reader) checkNotSelf(context.Context) error {
 		return nil
 	}
 	return r.site.CheckNotLocal(r.spec.Op, r.facts.Node.Name)
+}
+
+// jumpRunner is a runner that reaches nodes through other machines, as package sshrun can.
+type jumpRunner interface {
+	JumpHostBootIDs(ctx context.Context) []string
+}
+
+// checkNotJumpHost refuses to erase a jump host, because no node could be reached afterwards. Boot IDs
+// are compared, because a jump host has another name and address on the site's network.
+func (r *reader) checkNotJumpHost(ctx context.Context) error {
+	runner, jumps := r.site.Exec.(jumpRunner)
+	if jumps && r.facts.Boot != "" && slices.Contains(runner.JumpHostBootIDs(ctx), r.facts.Boot) {
+		return lifecycle.Precondition.Errorf("the node is the SSH jump host, so its rebuild could not be finished; " +
+			"use another jump host")
+	}
+	return ctx.Err()
 }
 
 // guardLocalNode makes each change of a plan for the local node refuse. The plan may have been made

@@ -20,12 +20,12 @@ type NodeCommand struct {
 	// Script is run by sh. The variable NODE has the name of the node that the run is about. The
 	// journal does not keep the script.
 	Script string
-	// On is the node that runs the script, such as ncn-m001. Default: the node itself; the command
-	// is then skipped before the rebuild of a node that does not answer.
+	// On is the node that runs the script, such as ncn-m001. Default: the node itself. A node that
+	// does not answer runs no command before its own rebuild.
 	On string
 	// Roles are the roles of the nodes that get the command. Default: all roles.
 	Roles []lifecycle.Role
-	// Timeout limits the command. Default: 10 minutes.
+	// Timeout limits the wait for the command, and does not kill the script. Default: 10 minutes.
 	Timeout time.Duration
 }
 
@@ -48,6 +48,10 @@ func (c NodeCommand) Check() error {
 	return nil
 }
 
+func (c NodeCommand) appliesTo(role lifecycle.Role) bool {
+	return len(c.Roles) == 0 || slices.Contains(c.Roles, role)
+}
+
 // CommandNames are the names of the site's commands that a plan has.
 type CommandNames struct {
 	Before []string `json:"before,omitempty"`
@@ -67,7 +71,7 @@ func commandNames(ctx context.Context, s *Site, commands []NodeCommand, role lif
 		if err := c.Check(); err != nil {
 			return nil, err
 		}
-		if len(c.Roles) > 0 && !slices.Contains(c.Roles, role) {
+		if !c.appliesTo(role) {
 			continue
 		}
 		if slices.Contains(names, c.Name) {
@@ -83,14 +87,34 @@ func commandNames(ctx context.Context, s *Site, commands []NodeCommand, role lif
 	return names, nil
 }
 
+// checkCommandHosts keeps a node in service while another node could not run a command after it.
+func (r *reader) checkCommandHosts(ctx context.Context) error {
+	node := r.facts.Node
+	if r.facts.Boot == "" || r.facts.HalfBuilt { // its repair must not wait
+		return nil
+	}
+	for _, c := range r.site.AfterNode {
+		if c.On == "" || !c.appliesTo(node.Role) {
+			continue
+		}
+		on, err := r.site.node(ctx, c.On)
+		if err == nil {
+			_, err = r.site.machine(on).Identify(ctx)
+		}
+		if err != nil {
+			return cmp.Or(ctx.Err(), lifecycle.Precondition.Errorf(
+				"the command %s could not run afterwards (%s); bring %s back first", c.Name, err.Error(), c.On))
+		}
+	}
+	return nil
+}
+
 // commandSteps returns a step for each name. when is "before" or "after".
 func (p *planner) commandSteps(when string, names []string, commands []NodeCommand) (steps []lifecycle.Step) {
 	node := p.facts.Node
 	for _, name := range names {
 		var c NodeCommand
-		at := slices.IndexFunc(commands, func(c NodeCommand) bool {
-			return c.Name == name && (len(c.Roles) == 0 || slices.Contains(c.Roles, node.Role))
-		})
+		at := slices.IndexFunc(commands, func(c NodeCommand) bool { return c.Name == name && c.appliesTo(node.Role) })
 		if at >= 0 {
 			c = commands[at]
 		}
@@ -99,27 +123,23 @@ func (p *planner) commandSteps(when string, names []string, commands []NodeComma
 			Summary: "run the site's command " + name + " for " + node.Name,
 			Help:    "Check the command in the site's settings. The reason has its output.",
 			Do: func(ctx context.Context) error {
-				switch {
-				case at < 0:
+				if at < 0 {
 					return lifecycle.Invalid.Errorf("the site no longer has the command %s; add it again", name)
-				case when == "before" && c.On == "" && p.facts.Boot == "":
+				}
+				on, err := p.site.node(ctx, cmp.Or(c.On, node.Name))
+				if err != nil {
+					return err
+				}
+				if when == "before" && on.Name == node.Name && p.facts.Boot == "" {
 					lifecycle.Remark(ctx, "skipped: the node did not answer at planning")
 					return nil
 				}
-				return runCommand(ctx, p.site, c, node)
+				_, err = p.site.machine(on).RunFenced(ctx, lifecycle.Command{
+					Name: "site." + c.Name, Script: "IFS= read -r NODE\nexport NODE\n" + c.Script, Args: []string{node.Name},
+				})
+				return err
 			},
 		})
 	}
 	return steps
-}
-
-func runCommand(ctx context.Context, s *Site, c NodeCommand, node lifecycle.Node) error {
-	on, err := s.node(ctx, cmp.Or(c.On, node.Name))
-	if err != nil {
-		return err
-	}
-	_, err = s.machine(on).RunFenced(ctx, lifecycle.Command{
-		Name: "site." + c.Name, Script: "IFS= read -r NODE\nexport NODE\n" + c.Script, Args: []string{node.Name},
-	})
-	return err
 }

@@ -3,10 +3,12 @@ package ncn
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -21,18 +23,33 @@ type serviceWatch struct {
 func (w serviceWatch) outlastOutages(r runbook) {
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
-			steps[i].Recover = w.awaitServices
+			steps[i].Recover = w.newRecovery()
 		}
 	}
 }
 
-// awaitServices reports whether a service was down, and answers again. A cancel ends the wait,
-// and in a final step a second one.
-func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
-	isErased := w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.Tried(ctx, "arm") || step.Tried(ctx, "overlay-reset")
-	if !isErased || w.probeServices(ctx) == nil {
-		return false, nil
+// newRecovery returns the Recover function of one step. A short outage is over before the probes
+// have seen it, so a step that got no answer is repeated once even if all services answer.
+func (w serviceWatch) newRecovery() func(context.Context, error) (bool, error) {
+	var wasRepeated atomic.Bool
+	return func(ctx context.Context, cause error) (bool, error) {
+		switch {
+		case !w.isErased(ctx):
+			return false, nil
+		case w.probeServices(ctx) != nil:
+			return w.awaitServices(ctx)
+		}
+		return lifecycle.KindOf(cause) == lifecycle.Unavailable && !wasRepeated.Swap(true), nil
 	}
+}
+
+func (w serviceWatch) isErased(ctx context.Context) bool {
+	return w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.Tried(ctx, "arm") || step.Tried(ctx, "overlay-reset")
+}
+
+// awaitServices reports whether all services answer again. A cancel ends the wait, and in a final
+// step a second one.
+func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outage()
 	err := lifecycle.Wait(ctx, "the end of an outage", interval, timeout, func(ctx context.Context) (bool, string, error) {
 		if err := lifecycle.SafePoint(ctx); err != nil {
@@ -47,6 +64,7 @@ func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 // and its BMC are no services: their faults need a person.
 func (w serviceWatch) probeServices(ctx context.Context) error {
 	s, node := w.site, w.facts.Node
+	bmc, hasBMC := boot.BMC{Power: s.Power, Machine: s.machine(node)}, s.Power != nil && node.BMC != ""
 	for _, probe := range []struct {
 		name   string
 		isUsed bool
@@ -57,6 +75,11 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		{"Kubernetes", s.Kube != nil, func(ctx context.Context) (any, error) { return s.Kube.Node(ctx, node.Name) }},
 		{"etcd", node.Role == lifecycle.Master && s.Etcd != nil, func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) }},
 		{"CFS", w.facts.uses(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
+		{"CPS", w.facts.uses(viaCPS), func(ctx context.Context) (any, error) { return s.CPS.Projectors(ctx) }},
+		{"HSM", hasBMC, func(ctx context.Context) (any, error) { return nil, bmc.CheckPermitted(ctx) }},
+		{"the source of the BMC's password", hasBMC && s.Credentials != nil, func(ctx context.Context) (any, error) {
+			return s.Credentials.Credential(ctx, "bmc/"+bmc.Address().String())
+		}},
 		{"the backup store", w.facts.Backup != "", func(ctx context.Context) (any, error) {
 			return s.Backups.List(ctx, w.facts.Backup)
 		}},

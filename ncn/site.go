@@ -70,8 +70,9 @@ type Site struct {
 	HealthCommand string
 
 	// BeforeNode are the site's own commands before a node is taken out of service by a rebuild, a
-	// reboot or a maintenance, after the checks. AfterNode are those for a node that is back, before its
-	// cordon is undone. The commands run in their order. Default: none.
+	// reboot or a maintenance, after the checks. AfterNode are those for a node that is back, also by
+	// [PostRebuild] or [PostRebuildKube]. A failed command fails the run, but only HealthCommand keeps a
+	// node cordoned. The commands run in their order. Default: none.
 	BeforeNode, AfterNode []NodeCommand
 
 	// Timeouts limit the waits of runs.

@@ -24,7 +24,7 @@ type Timeouts struct {
 	Configuration time.Duration
 	// Validation is the time in which failed tests are retried. Default: 1 hour.
 	Validation time.Duration
-	// Outage limits the wait for BSS, Kubernetes, etcd, CFS or the backup store, when one of them stops
+	// Outage limits the wait for a service, such as BSS, Kubernetes or the backup store, that stops
 	// answering after a node was erased. The run then stops, and stays open. Default: 24 hours.
 	Outage time.Duration
 }

@@ -23,7 +23,7 @@ type jumpHost struct {
 func newJumpHost(cfg Config) *jumpHost {
 	comma := strings.LastIndexByte(cfg.ProxyJump, ',')
 	spec := strings.TrimSpace(cfg.ProxyJump[comma+1:])
-	cfg.ProxyJump, cfg.Port = cfg.ProxyJump[:max(comma, 0)], 0
+	cfg.ProxyJump, cfg.Port, cfg.Sudo = cfg.ProxyJump[:max(comma, 0)], 0, false
 	address := strings.TrimPrefix(spec, "ssh://")
 	if at := strings.LastIndexByte(address, '@'); at >= 0 {
 		cfg.User, address = address[:at], address[at+1:]
@@ -36,6 +36,21 @@ func newJumpHost(cfg Config) *jumpHost {
 		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: want [user@]host[:port]", spec)
 	}
 	return j
+}
+
+// JumpHostBootIDs returns the Linux boot IDs of the jump hosts, so that a caller can tell whether a
+// node is one of them. A jump host that runs no commands, or does not answer, is left out.
+func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
+	cmd := lifecycle.Command{Name: "sshrun.boot-id", Script: "cat /proc/sys/kernel/random/boot_id", Reads: true}
+	for j := r.jump; j != nil; j = j.jump {
+		within, cancel := j.limit(ctx)
+		out, err := j.Run(within, lifecycle.Node{Name: "jump", Addr: j.peer.address()}, cmd)
+		cancel()
+		if err == nil {
+			ids = append(ids, strings.TrimSpace(string(out.Stdout)))
+		}
+	}
+	return ids
 }
 
 // dial connects to an address from the jump host (RFC 4254, section 7.2). A refusal by the jump

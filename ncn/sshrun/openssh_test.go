@@ -5,12 +5,14 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/pem"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
@@ -197,6 +199,24 @@ func TestProxyJump(t *testing.T) {
 	first.cutAll()
 	_, err = r.Run(deadline(t), a.node(), cmd("x"))
 	require.NoError(t, err, "a lost connection to a jump host is replaced")
+}
+
+func TestJumpHostBootIDs(t *testing.T) {
+	tell := func(ch ssh.Channel, script string, r *request) {
+		if !strings.Contains(script, "sudo") {
+			_, _ = io.WriteString(ch, "boot of first\n")
+		}
+		r.exit(0)
+	}
+	refuse := func(_ ssh.Channel, _ string, r *request) { r.exit(1) }
+	first := (&server{forwards: true, session: tell, hostKeys: []ssh.Signer{key(t, "first")}}).listen(t)
+	second := (&server{forwards: true, session: refuse, hostKeys: []ssh.Signer{key(t, "second")}}).listen(t)
+	r := sshrun.New(sshrun.Config{
+		Signers: []ssh.Signer{key(t, "us")}, KnownHosts: knownHostsOf(t, first, second), Sudo: true,
+		ProxyJump: first.addr + "," + second.addr, Timeout: time.Minute,
+	})
+	defer r.Close()
+	require.Equal(t, []string{"boot of first"}, r.JumpHostBootIDs(deadline(t)))
 }
 
 func TestProxyJumpRefuses(t *testing.T) {

@@ -65,8 +65,8 @@ type Config struct {
 	Ciphers []string
 	// ProxyJump names jump hosts as ssh -J does: "[user@]host[:port]", several with commas between
 	// them, the nearest first. Defaults: User, and port 22. Jump hosts get the same keys as nodes, and
-	// must be trusted in the same way. All nodes share one connection to a jump host. Do not name a
-	// node that is to be rebuilt: no node can be reached while it is down, or has an unknown key.
+	// must be trusted in the same way. All nodes share one connection to a jump host. No node can be
+	// reached while a jump host is down, so package ncn refuses to erase one: see [Runner.JumpHostBootIDs].
 	ProxyJump string
 	// Dial opens the transport to a node, or to the first jump host; nil means TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
