@@ -36,9 +36,12 @@ type doctorCmd struct {
 	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
 	Write   bool `help:"Also write, read and delete a small object in the backup store."`
 
-	Image         image  `placeholder:"PATH:VERSION" help:"Check masters and workers for an upgrade to this image."`
-	StorageImage  image  `placeholder:"PATH:VERSION" help:"Check storage nodes for an upgrade to this image."`
-	Configuration string `placeholder:"NAME" help:"Check that CFS has this configuration."`
+	Image        image `placeholder:"PATH:VERSION" help:"Check the prerequisites of an upgrade to this image."`
+	WorkerImage  image `placeholder:"PATH:VERSION" help:"Image for workers. Default: that of --image."`
+	StorageImage image `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
+
+	Configuration        string `placeholder:"NAME" help:"CFS configuration of that upgrade."`
+	StorageConfiguration string `placeholder:"NAME" help:"CFS configuration for storage nodes. Default: as for all."`
 
 	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Accept a missing prerequisite."`
 }
@@ -63,7 +66,8 @@ func (*doctorCmd) Help() string {
 func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	upgrade := ncn.Spec{
 		Op: ncn.OpUpgrade, Hosts: []string{"any"}, Role: ncn.AnyRole,
-		Image: c.Image.value, StorageImage: c.StorageImage.value, Configuration: c.Configuration, Waive: c.Waive,
+		Image: c.Image.value, WorkerImage: c.WorkerImage.value, StorageImage: c.StorageImage.value,
+		Configuration: c.Configuration, StorageConfiguration: c.StorageConfiguration, Waive: c.Waive,
 	}
 	if err := upgrade.Check(); err != nil {
 		return err
@@ -82,7 +86,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 	gates := []check{}
 	if slices.ContainsFunc(checks, func(c check) bool { return c.What == "ssh" && c.Found == "good" }) {
-		gates = c.listGates(s.NCN, nodes) // without a login, each gate would blame the nodes
+		gates = listGates(s.NCN, nodes, upgrade) // without a login, each gate would blame the nodes
 	}
 	runChecks(ctx, gates, func(kind lifecycle.Kind) string {
 		return cmp.Or(map[lifecycle.Kind]string{"": "yes", lifecycle.Precondition: "no"}[kind], "unknown")
@@ -324,7 +328,7 @@ func checkPlainLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error 
 }
 
 // listGates returns the same gates for each node. Only a site with BSS boots from the network.
-func (c *doctorCmd) listGates(s *ncn.Site, nodes []lifecycle.Node) (gates []check) {
+func listGates(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []check) {
 	for _, n := range nodes {
 		h := s.Host(n.Name)
 		add := func(what string, run func(context.Context) error) {
@@ -332,7 +336,7 @@ func (c *doctorCmd) listGates(s *ncn.Site, nodes []lifecycle.Node) (gates []chec
 		}
 		add("may go down", func(ctx context.Context) error { return ncn.MayGoDown(ctx, h) })
 		if s.BSS != nil {
-			image, all := c.optionsFor(n.Role)
+			image, all := optionsFor(upgrade, n.Role)
 			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h, image) })
 			add(gatePrerequisites, func(ctx context.Context) error { return ncn.CheckPrerequisites(ctx, h, all...) })
 		}
@@ -341,17 +345,13 @@ func (c *doctorCmd) listGates(s *ncn.Site, nodes []lifecycle.Node) (gates []chec
 	return gates
 }
 
-// optionsFor returns the flags as options for a node of that role. image may be nil.
-func (c *doctorCmd) optionsFor(role lifecycle.Role) (image ncn.Option, all []ncn.Option) {
-	next := c.Image.value
-	if role == lifecycle.Storage {
-		next = c.StorageImage.value
-	}
-	if next != nil {
+// optionsFor returns the options of an upgrade for a node of that role. image may be nil.
+func optionsFor(upgrade ncn.Spec, role lifecycle.Role) (image ncn.Option, all []ncn.Option) {
+	if next := upgrade.ImageFor(role); next != nil {
 		image = ncn.Image(next.Path, next.Version)
 	}
-	all = []ncn.Option{image, ncn.Configuration(c.Configuration)}
-	for name, reason := range c.Waive {
+	all = []ncn.Option{image, ncn.Configuration(upgrade.ConfigurationFor(role))}
+	for name, reason := range upgrade.Waive {
 		all = append(all, ncn.Waive(name, reason))
 	}
 	return image, all
