@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,6 +32,9 @@ const gatewayKeys = "gateway, ca, secrets"
 
 // gatePrerequisites tells whether a CSM site has what the upgrade of a node needs.
 const gatePrerequisites = "prerequisites"
+
+// errAbsent is the answer of a check of an optional service that the site does not have.
+var errAbsent = errors.New("absent")
 
 type doctorCmd struct {
 	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
@@ -80,7 +84,6 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	checks := slices.Concat([]check{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
 	runChecks(ctx, checks, describeCheck)
 	markDownNodes(ctx, s, nodes, checks)
-	markAbsentProjection(checks)
 	if s.NCN.Checks != nil && s.NCN.Credentials != nil {
 		checks = append(checks, checkSwitchPassword(ctx, s))
 	}
@@ -140,15 +143,6 @@ func (a *app) reportPrerequisites(gates []check, nodes int) error {
 	return failed("", err, a.retype()+"   # once the cause is corrected")
 }
 
-// markAbsentProjection accepts a site without CPS, which is not part of CSM.
-func markAbsentProjection(checks []check) {
-	for i, c := range checks {
-		if c.What == "projection" && c.Found == string(lifecycle.NotFound) {
-			checks[i].Found, checks[i].Why = "absent", ""
-		}
-	}
-}
-
 // checkSwitchPassword looks up the password for a test of rebuilt workers. Its absence is no failure,
 // because the test of later releases gets the password from Vault by itself.
 func checkSwitchPassword(ctx context.Context, s *site.Site) check {
@@ -206,7 +200,9 @@ func runChecks(ctx context.Context, checks []check, verdict func(lifecycle.Kind)
 			ctx, cancel := context.WithTimeout(ctx, askTimeout)
 			defer cancel()
 			err := checks[i].run(ctx)
-			if checks[i].Found = verdict(lifecycle.KindOf(err)); err != nil {
+			if checks[i].Found = verdict(lifecycle.KindOf(err)); errors.Is(err, errAbsent) {
+				checks[i].Found = "absent"
+			} else if err != nil {
 				checks[i].Why = cause(err, checks[i].Node)
 			}
 			return nil
@@ -228,7 +224,10 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return errorOf(n.BSS.Get(ctx, bss.Global))
 	})
 	add(n.CPS != nil, "projection", gatewayKeys, func(ctx context.Context) error {
-		return errorOf(n.CPS.Projectors(ctx))
+		if _, err := n.CPS.Projectors(ctx); !errors.Is(err, lifecycle.NotFound) {
+			return err
+		}
+		return errAbsent // CPS is not part of CSM
 	})
 	add(n.CFS != nil && worker >= 0, "configuration", gatewayKeys, func(ctx context.Context) error {
 		return errorOf(n.CFS.Component(ctx, nodes[worker].XName))

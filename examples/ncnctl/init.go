@@ -7,7 +7,7 @@ import (
 )
 
 type initCmd struct {
-	Kind    string `arg:"" optional:"" enum:"csm,kubernetes,slurm" default:"csm" help:"csm, kubernetes or slurm. Default: csm."`
+	Kind    string `arg:"" optional:"" enum:"csm,kubernetes,slurm" default:"csm" help:"One of ${enum}. Default: csm."`
 	Cluster string `placeholder:"NAME" help:"Name of the cluster, which confirmations ask for. Default: the kind."`
 }
 
