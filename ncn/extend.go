@@ -1,6 +1,7 @@
 package ncn
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -24,7 +25,9 @@ func (p *planner) extend(proc procedure) procedure {
 		proc.reads = append(proc.reads, p.detectPlatform)
 	}
 	if op.Erases() && !p.facts.UpToDate {
-		proc.reads = append(proc.reads, p.reader.checkNotJumpHost)
+		proc.reads = append(proc.reads, func(ctx context.Context) error {
+			return checkNotJumpHost(ctx, p.site.Exec, p.facts.Boot)
+		})
 	}
 	if op == OpPostUpgrade && p.facts.Node.Role == lifecycle.Master && p.site.BSS != nil {
 		proc.reads = append(proc.reads, p.detectCilium)
@@ -111,7 +114,7 @@ func (p *planner) addCommandSteps(r *runbook) {
 		return
 	}
 	if op := p.spec.Op; op.returnsNode() && !p.facts.isPastBoot(op) {
-		r.checkAtPlanning(p.reader.checkCommandHosts)
+		r.checkAtPlanning(func(ctx context.Context) error { return checkCommandHosts(ctx, p.site, p.facts) })
 		r.insertBeforeOutage(p.commandSteps("before", p.facts.Commands.Before, p.site.BeforeNode)...)
 	}
 	r.insertBefore([]string{"finish"}, p.commandSteps("after", p.facts.Commands.After, p.site.AfterNode)...)

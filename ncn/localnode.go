@@ -53,9 +53,9 @@ type jumpRunner interface {
 
 // checkNotJumpHost refuses to erase a jump host, because no node could be reached afterwards. Boot IDs
 // are compared, because a jump host has another name and address on the site's network.
-func (r *reader) checkNotJumpHost(ctx context.Context) error {
-	runner, jumps := r.site.Exec.(jumpRunner)
-	if jumps && r.facts.Boot != "" && slices.Contains(runner.JumpHostBootIDs(ctx), r.facts.Boot) {
+func checkNotJumpHost(ctx context.Context, exec lifecycle.Runner, bootID string) error {
+	runner, jumps := exec.(jumpRunner)
+	if jumps && bootID != "" && slices.Contains(runner.JumpHostBootIDs(ctx), bootID) {
 		return lifecycle.Precondition.Errorf("the node is the SSH jump host, so its rebuild could not be finished; " +
 			"use another jump host")
 	}

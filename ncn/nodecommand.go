@@ -88,18 +88,17 @@ func commandNames(ctx context.Context, s *Site, commands []NodeCommand, role lif
 }
 
 // checkCommandHosts keeps a node in service while another node could not run a command after it.
-func (r *reader) checkCommandHosts(ctx context.Context) error {
-	node := r.facts.Node
-	if r.facts.Boot == "" || r.facts.HalfBuilt { // its repair must not wait
+func checkCommandHosts(ctx context.Context, s *Site, f Facts) error {
+	if f.Boot == "" || f.HalfBuilt { // its repair must not wait
 		return nil
 	}
-	for _, c := range r.site.AfterNode {
-		if c.On == "" || !c.appliesTo(node.Role) {
+	for _, c := range s.AfterNode {
+		if c.On == "" || !c.appliesTo(f.Node.Role) {
 			continue
 		}
-		on, err := r.site.node(ctx, c.On)
+		on, err := s.node(ctx, c.On)
 		if err == nil {
-			_, err = r.site.machine(on).Identify(ctx)
+			_, err = s.machine(on).Identify(ctx)
 		}
 		if err != nil {
 			return cmp.Or(ctx.Err(), lifecycle.Precondition.Errorf(

@@ -224,7 +224,8 @@ func (f *File) check() error {
 		wrong.add("inCluster uses the pod's service account: remove kubeconfig and kubeContext")
 	}
 	if f.Gateway != "" && !isHTTPURL(f.Gateway) {
-		wrong.add("gateway is malformed: want a URL such as https://api-gw.example") // it may have a password
+		withoutLogin := f.Gateway[strings.LastIndexByte(f.Gateway, '@')+1:]
+		wrong.add("gateway is %q: want a URL such as https://api-gw.example", withoutLogin)
 	}
 	if f.Gateway == "" && f.BMCs.Locks != nil {
 		wrong.add("gateway is missing: bmcs.locks needs the base URL of the API gateway")
