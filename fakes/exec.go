@@ -128,6 +128,8 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 		_, _ = stdout.Write(m.snapshot())
 	case "ncn.wipe-start":
 		return m.wipeStart(call, cmd.Args, stdin, stdout)
+	case "ncn.wipe-fence":
+		m.raiseWipeEpoch(cmd.Args[0], cmd.Args[1])
 	case "ncn.wipe-look":
 		m.wipeLook(cmd.Args[0], stdout)
 	case "ncn.backup":

@@ -22,15 +22,10 @@ const (
 func (m *Machine) wipeStart(call *Call, args []string, stdin io.Reader, stdout io.Writer) error {
 	run, epoch := args[0], args[1]
 	dir := wipeDir + run
-	m.dir(dir, 0o700)
-	mine, _ := strconv.Atoi(epoch)
-	if b, err := m.readFile(dir + "/epoch"); err == nil {
-		if theirs, _ := strconv.Atoi(strings.TrimSpace(string(b))); theirs > mine {
-			fmt.Fprintln(stdout, "stale")
-			return nil
-		}
+	if !m.raiseWipeEpoch(run, epoch) {
+		fmt.Fprintln(stdout, "stale")
+		return nil
 	}
-	m.write(dir+"/epoch", epoch+"\n", 0o600)
 	if _, err := m.stat(dir + "/token"); err == nil {
 		fmt.Fprintln(stdout, "already")
 		return nil
@@ -49,6 +44,20 @@ func (m *Machine) wipeStart(call *Call, args []string, stdin io.Reader, stdout i
 	})
 	fmt.Fprintln(stdout, "started")
 	return nil
+}
+
+// raiseWipeEpoch simulates wipe-fence.sh, and reports false if a later driver was here.
+func (m *Machine) raiseWipeEpoch(run, epoch string) bool {
+	dir := wipeDir + run
+	m.dir(dir, 0o700)
+	mine, _ := strconv.Atoi(epoch)
+	if b, err := m.readFile(dir + "/epoch"); err == nil {
+		if theirs, _ := strconv.Atoi(strings.TrimSpace(string(b))); theirs > mine {
+			return false
+		}
+	}
+	m.write(dir+"/epoch", epoch+"\n", 0o600)
+	return true
 }
 
 // wipeProcess is the background process of wipe-start.sh.

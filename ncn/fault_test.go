@@ -239,6 +239,27 @@ func TestDriverThatWakesTooLate(t *testing.T) {
 	}
 }
 
+// The successor cancels the run, and returns the node to service. Then the old driver's wipe arrives.
+func TestWipeThatArrivesAfterACancel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+		site := w.Site()
+		site.NewID = func() string { return "run-1" }
+		first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
+		inService := ""
+		pauseInWipe(w, func() error {
+			first.Expire()
+			require.NoError(t, lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "it hangs", lifecycle.WithJournal(second)))
+			inService = w.Machine("ncn-w001").Probe("/dev/sdc")
+			return nil
+		})
+		require.Error(t, rebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first)))
+		time.Sleep(time.Hour)
+		require.NotEmpty(t, inService)
+		require.Equal(t, inService, w.Machine("ncn-w001").Probe("/dev/sdc"))
+	})
+}
+
 func pauseAfterIntent(step string) func(*fakes.Cluster, func() error) {
 	return func(w *fakes.Cluster, takeOver func() error) {
 		w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {

@@ -277,6 +277,13 @@ func TestWipesAgree(t *testing.T) {
 			delete(in, "disk")
 			return []string{w.start(t, "7", in), w.look(t), w.start(t, "6", in)}
 		},
+		"fenced": func(t *testing.T, w wipe) []string {
+			for _, epoch := range []string{"7", "5"} {
+				require.Empty(t, ask(t, w.exec, w.node, "ncn.wipe-fence", "", "run-1", epoch).Kind)
+			}
+			in := w.input(t)
+			return []string{w.start(t, "6", in), w.start(t, "7", in), w.look(t)}
+		},
 		"many drivers at once": func(t *testing.T, w wipe) []string {
 			in := w.input(t)
 			answers := make(chan answer)

@@ -237,13 +237,23 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 
 // waitStatus retries until the node answers, because the erasing may go on behind a broken connection. If the step had begun, a
 // missing token counts only when it is missing twice, with a pause in between, because the start command may still have been on
-// its way.
+// its way. Before the second look, a successor makes the node refuse the commands of earlier drivers,
+// which could otherwise arrive after the run has ended.
 func (w Wiper) waitStatus(ctx context.Context, token string) (l wipeStatus, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	absent, look := 0, w.statusPoller(token)
 	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to tell how far its erasing has come", w.Machine.Interval(), wipeTimeout, func(ctx context.Context) (bool, string, error) {
 		if l, err = look(ctx); err != nil {
 			return false, "", err
+		}
+		if l.state == "absent" && absent == 0 && e.Begun && e.Resumed && l.boot == w.Machine.BootID {
+			err := w.Machine.Change(ctx, "ncn.wipe-fence", token, fmt.Sprint(e.Epoch))
+			if errors.Is(err, lifecycle.Unknown) { // the command may be repeated
+				err = step.AsTemporary(err)
+			}
+			if err != nil {
+				return false, "", err
+			}
 		}
 		if l.state == "absent" {
 			absent++

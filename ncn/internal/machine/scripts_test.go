@@ -41,6 +41,14 @@ func runBeneath(t *testing.T, root, script, stdin string) string {
 	return string(out)
 }
 
+func TestFenceScript(t *testing.T) {
+	root := t.TempDir()
+	for _, epoch := range []string{"9", "10", "2"} {
+		runBeneath(t, root, "ncn.wipe-fence", "run-1\n"+epoch+"\n")
+	}
+	require.Equal(t, "stale\n", runBeneath(t, root, "ncn.wipe-start", "run-1\n9\n"))
+}
+
 func TestInspectScript(t *testing.T) {
 	const enabled, status, result = "/run/cloud-init/enabled", "/run/cloud-init/status.json", "/run/cloud-init/result.json"
 	type files = map[string]string
