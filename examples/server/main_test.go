@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -105,7 +106,8 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	}
 	require.NoError(t, cmd.Process.Kill())
 	_ = cmd.Wait()
-	require.Less(t, installed(l), nodes, "the kill met jobs under way")
+	unfinished := slices.IndexFunc(l.Nodes()[1:], func(n lab.Node) bool { return n.Generation == 1 })
+	require.NotEqual(t, -1, unfinished, "the kill met jobs under way")
 	var log <-chan string
 
 	cmd, c.url, log = start(t, file)
@@ -128,7 +130,7 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	rest := <-log
 	require.Contains(t, rest, "stopping at the next safe point")
-	require.Contains(t, rest, "run "+jobs[0]+" ended: done")
+	require.Contains(t, rest, "run "+jobs[unfinished]+" ended: done")
 	require.NoError(t, cmd.Wait())
 }
 
