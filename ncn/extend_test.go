@@ -83,6 +83,30 @@ func TestFailedCommandLeavesTheNodeUnfinished(t *testing.T) {
 	}
 }
 
+// The way of docs/csm.md for a waiver that is needed only after the erasing.
+func TestFinishingByHandRunsTheCommandsAndErasesNothing(t *testing.T) {
+	onEachRoleOfCSM16(t, func(t *testing.T, p *patient) {
+		p.write("mine")
+		before, after := p.addCommands()
+		p.site.Timeouts.Validation = time.Minute
+		p.FailTest(p.name, "clock-skew")
+		kubernetes, storage := fakes.CSM16.NextImages()
+		image, finish := ncn.Image(kubernetes.Path, kubernetes.Version), ncn.PostRebuildKube
+		if p.isStorage() {
+			image, finish = ncn.StorageImage(storage.Path, storage.Version), ncn.PostRebuild
+		}
+		require.Error(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, image))
+		boot := p.machine.BootID()
+
+		p.do(finish)
+		waiver := ncn.Waive("test:clock-skew", "ticket 7")
+		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, image, waiver))
+		p.requireInService("mine")
+		require.Equal(t, boot, p.machine.BootID())
+		require.Equal(t, []int{1, 1}, []int{len(*before), len(*after)})
+	})
+}
+
 func TestContinuedRebootIsValidated(t *testing.T) {
 	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
 		p.site.Timeouts.Validation = time.Minute

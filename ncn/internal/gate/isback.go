@@ -72,7 +72,7 @@ func (b *bootWatch) observe(ctx context.Context, c Cluster, node lifecycle.Node)
 
 func (b *bootWatch) checkSteady(steady time.Duration) error {
 	if time.Since(b.since) < steady {
-		return delayf("the node answers, and must stay up for %v", steady)
+		return delayf("the node answers, and must stay up for %v", steady.Round(time.Millisecond))
 	}
 	return nil
 }
