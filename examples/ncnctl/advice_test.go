@@ -52,3 +52,19 @@ func TestExitCodeAndAdviceOfAJob(t *testing.T) {
 		require.Equal(t, min(1, len(listFailed(status))), strings.Count(said.String(), "hint: flash: check the console"), c)
 	}
 }
+
+// Without the finished storage node, the new upgrade would be refused for an unused image.
+func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
+	status := job.Status{
+		ID: "j", Kind: "ncn", State: lifecycle.Failed,
+		Spec: []byte(`{"op": "upgrade", "hosts": ["ncn-s001", "ncn-w001", "ncn-w002"],
+			"workerImage": {"path": "k8s", "version": "2"}, "storageImage": {"path": "ceph", "version": "3"}}`),
+		Hosts: []job.HostStatus{
+			{Name: "ncn-s001", State: job.Done},
+			{Name: "ncn-w001", State: job.Failed, Attempts: 2},
+			{Name: "ncn-w002", State: job.Skipped},
+		},
+	}
+	require.Equal(t, "upgrade ncn-s001 ncn-w001 --worker-image k8s:2 --storage-image ceph:3",
+		strings.Join(listAnewArgs(status), " "))
+}
