@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -131,8 +130,8 @@ func TestReconnectsPauseWhileEtcdIsDown(t *testing.T) {
 	began := time.Now()
 	j := New(Config{Endpoints: []string{"http://" + listener.Addr().String()}, Lease: lease, Timeout: lease / 2})
 	_, err = j.Find(t.Context(), lifecycle.Query{})
-	assert.ErrorIs(t, err, lifecycle.Unavailable)
-	assert.NoError(t, j.Close())
+	require.ErrorIs(t, err, lifecycle.Unavailable)
+	require.NoError(t, j.Close())
 	require.NoError(t, listener.Close())
 	count := <-dials
 	require.LessOrEqual(t, count, int(time.Since(began)/(lease/20))+slack)
