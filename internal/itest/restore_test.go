@@ -14,7 +14,7 @@ import (
 func TestBackupAndRestoreOfANode(t *testing.T) {
 	took(t)
 	n := startNode(t)
-	n.site.Backups = startGateway(t).store(t)
+	n.site.Exec, n.site.Backups = n.exec, startGateway(t).store(t) // this node gets a /root of its own
 	var told []string
 	n.site.Observe = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
