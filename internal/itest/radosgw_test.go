@@ -132,7 +132,7 @@ func TestRGW(t *testing.T) {
 		defer body.Close()
 		got, err := io.ReadAll(body)
 		require.NoError(t, err)
-		require.True(t, content == string(got))
+		require.Zero(t, strings.Compare(content, string(got)), "a diff would be too large to print")
 		listed, err := s.List(bounded(t), "")
 		require.NoError(t, err)
 		require.Len(t, listed, 1)
