@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -335,6 +337,7 @@ type request struct {
 	destroysOSDs bool
 	chosen       [2]string // checksums of the files in backup
 	backup       string
+	docs         string
 }
 
 var verbOf = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
@@ -360,6 +363,9 @@ func (r request) String() string {
 	}
 	if r.backup != "" {
 		words = append(words, "--backup="+r.backup)
+	}
+	if r.docs != "" {
+		words = append(words, "--docs=docs-csm.rpm")
 	}
 	return strings.Join(words, " ") + " (" + r.id + ")"
 }
@@ -388,6 +394,11 @@ func (w *world) negotiate(r request) (answered request, err error) {
 		case needsChoice && r.backup == "" && r.op != ncn.OpReboot:
 			r.backup, r.chosen = w.chooseBackup(choice.Candidates, r.guess)
 			w.counts["refusals that ask for a backup"]++
+		case errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == lifecycle.Refused &&
+			w.node == "ncn-m001" && r.backup == "none" && r.docs == "": // its only copy of docs-csm is lost
+			r.docs = filepath.Join(w.t.TempDir(), "docs-csm.rpm")
+			require.NoError(w.t, os.WriteFile(r.docs, fakes.RPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
+			w.counts["refusals that ask for docs-csm"]++
 		case isLocked && r.consents && !hasEndedOpen && locked.Run != "":
 			hasEndedOpen = true
 			w.clearLock(locked, r.cancelsOpen)
@@ -404,7 +415,7 @@ func (w *world) run(p *process, r request) error {
 	if r.asJob {
 		return p.jobs.Run(p.ctx, ncn.Spec{
 			Op: r.op, Hosts: []string{w.node}, Role: ncn.Role(w.role), Image: r.image,
-			Unreachable: r.unreachable, DestroyOSDs: r.destroysOSDs, Backup: r.backup,
+			Unreachable: r.unreachable, DestroyOSDs: r.destroysOSDs, Backup: r.backup, Docs: r.docs,
 		}, job.WithID(r.id))
 	}
 	opts := []ncn.Option{ncn.Role(w.role)}
@@ -419,6 +430,9 @@ func (w *world) run(p *process, r request) error {
 	}
 	if r.backup != "" {
 		opts = append(opts, ncn.FromBackup(r.backup))
+	}
+	if r.docs != "" {
+		opts = append(opts, ncn.DocsPackage(r.docs))
 	}
 	return verbOf[r.op](p.ctx, p.site.Host(w.node), opts...)
 }
