@@ -71,7 +71,7 @@ func (m *Machine) checkNotDone() {
 		return
 	}
 	s, err := lifecycle.StatusOf(context.Background(), m.c.watched, m.outage.downBy)
-	returns := slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "is-back" })
+	returns := slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "wait-healthy" })
 	if err == nil && s.State == lifecycle.Done && returns {
 		m.c.breach("I17", "run %s is done, and %s is not back", s.Run, m.node.Name)
 	}

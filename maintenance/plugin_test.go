@@ -237,7 +237,7 @@ func TestPluginFromAnArchive(t *testing.T) {
 // A plug-in may be called like a step of the run that it is part of.
 func TestPluginNamedLikeAStep(t *testing.T) {
 	const program = "#!/bin/sh\nread request\ncase $request in *'\"do\":\"check\"'*) echo '{\"done\": false}' ;; esac\n"
-	for _, name := range []string{"drain", "verify", "uncordon", "download", "wipe", "disarm-at-last"} {
+	for _, name := range []string{"drain", "verify", "uncordon", "download", "wipe", "final-disarm"} {
 		inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
 			content := archive{"plugins/" + name, program}.pack(t)
 			m := s.service(ctx, s.Journal())

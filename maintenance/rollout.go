@@ -164,8 +164,8 @@ func (t sessionRun) planHost(ctx context.Context, name string) (*lifecycle.Plan,
 // Steps of the operations that take a host out of service, and return it.
 const (
 	drainStep     = "drain"
-	mayGoDownStep = "may-go-down"
-	isBackStep    = "is-back"
+	mayGoDownStep = "safe-to-stop"
+	isBackStep    = "wait-healthy"
 	uncordonStep  = "uncordon"
 )
 

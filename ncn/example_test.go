@@ -40,7 +40,7 @@ func ExampleRebuild() {
 	// configuration
 	// bmc-check
 	// drain
-	// may-go-down
+	// safe-to-stop
 	// backup
 	// bmc-recheck
 	// wipe
@@ -60,7 +60,7 @@ func ExampleRebuild() {
 	// configured
 	// key-pods
 	// validate
-	// is-back
+	// wait-healthy
 	// finish
 	// error: <nil>
 	// installations: 2

@@ -74,7 +74,7 @@ func (p *planner) addPlatformSteps(r *runbook) {
 		r.insertBeforeOutage(csm.BeforeOutageSteps()...)
 	}
 	if restarts {
-		r.insertBefore([]string{"may-go-down", "power-off"}, p.newPlatform().AfterDrainSteps()...)
+		r.insertBefore([]string{"safe-to-stop", "power-off"}, p.newPlatform().AfterDrainSteps()...)
 	}
 	if restarts || f.isCSMOutage(op) && f.isPastBoot(op) {
 		p.addAfterBootSteps(r)
@@ -86,9 +86,9 @@ func (p *planner) addAfterBootSteps(r *runbook) {
 	// CSM does not wait for the storage nodes of 1.2.
 	awaitsCFS := f.Node.Role != lifecycle.Storage || !strings.HasPrefix(csm.Next, boot.OldImages)
 	if f.uses(viaCFS) && awaitsCFS && !r.has("configured") {
-		r.insertBefore([]string{"docs", "validate", "is-back"}, n.services.ConfiguredStep())
+		r.insertBefore([]string{"docs", "validate", "wait-healthy"}, n.services.ConfiguredStep())
 	}
-	finalChecks := []string{"validate", "is-back"}
+	finalChecks := []string{"validate", "wait-healthy"}
 	r.insertBefore(finalChecks, csm.AfterBootSteps()...)
 	if f.Platform.DocsOnMaster && !r.has("docs") {
 		r.insertBefore(finalChecks, n.docs.CopyStep(p.site.Inventory))
@@ -104,13 +104,13 @@ func (p *planner) addConfigurationStep(r *runbook) {
 		return
 	}
 	r.checkAtPlanning(p.checkConfigurationExists)
-	r.insertBefore([]string{"power-on", "configured", "docs", "validate", "is-back"}, p.desiredConfigurationStep())
+	r.insertBefore([]string{"power-on", "configured", "docs", "validate", "wait-healthy"}, p.desiredConfigurationStep())
 }
 
 // addCommandSteps puts the site's last command before the step "finish", so that a node counts as
 // unfinished until all commands have succeeded.
 func (p *planner) addCommandSteps(r *runbook) {
-	if !r.has("is-back") {
+	if !r.has("wait-healthy") {
 		return
 	}
 	if op := p.spec.Op; op.returnsNode() && !p.facts.isPastBoot(op) {
@@ -133,5 +133,5 @@ func (r *runbook) insertBefore(ids []string, steps ...lifecycle.Step) {
 
 // insertBeforeOutage inserts steps before the first step that takes the node out of service.
 func (r *runbook) insertBeforeOutage(steps ...lifecycle.Step) {
-	r.insertBefore([]string{"drain", "osds-drain", "ceph-noout", "may-go-down", "power-off", "power-on"}, steps...)
+	r.insertBefore([]string{"drain", "osds-drain", "ceph-noout", "safe-to-stop", "power-off", "power-on"}, steps...)
 }

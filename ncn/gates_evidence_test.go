@@ -238,7 +238,7 @@ func TestRebootOutlivesOneLostReadOfBSS(t *testing.T) {
 func TestRollingRebootLeavesARunningActionAlone(t *testing.T) {
 	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		lost := lifecycle.Step{ID: "flash", Effect: lifecycle.OneShot, Do: func(context.Context) error { return lifecycle.Unknown }}
-		plan, err := s.Host(node).Plan(t.Context(), ncn.OpMaintain, ncn.After("may-go-down", func(string) []lifecycle.Step { return []lifecycle.Step{lost} }))
+		plan, err := s.Host(node).Plan(t.Context(), ncn.OpMaintain, ncn.After("safe-to-stop", func(string) []lifecycle.Step { return []lifecycle.Step{lost} }))
 		require.NoError(t, err)
 		plan.Finally = nil // as a maintenance session keeps the cordon
 		require.Equal(t, lifecycle.Undecided, lifecycle.StateOf(s.Run(t.Context(), plan)))
@@ -275,7 +275,7 @@ func TestNodeThatBootedFromDiskGetsNoForeignKernel(t *testing.T) {
 		}, nil)
 		_, err = cancelVerbAfter(t, w, "power-off", ncn.OpReboot, s.Host(node))
 		require.Error(t, err)
-		require.Equal(t, "power-on-at-end", last)
+		require.Equal(t, "final-power-on", last)
 	}, aWorker)
 }
 

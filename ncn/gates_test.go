@@ -187,7 +187,7 @@ func TestGateIsAskedAgainAfterAResume(t *testing.T) {
 	for _, verb := range []verb{ncn.Reboot, ncn.Rebuild} {
 		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			boot := w.Machine(node).BootID()
-			step := "may-go-down"
+			step := "safe-to-stop"
 			if node == aStorage {
 				step = "lock"
 			}
@@ -206,7 +206,7 @@ func TestGateIsAskedAgainAfterAResume(t *testing.T) {
 
 func TestRunWithoutItsLockTakesNothingDown(t *testing.T) {
 	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		run := stopVerbAfter(t, "may-go-down", ncn.Reboot, s.Host(node))
+		run := stopVerbAfter(t, "safe-to-stop", ncn.Reboot, s.Host(node))
 		require.NoError(t, kube.Unlock(t.Context(), w.Kube(), "lifecycle-master-nodes", run))
 		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Precondition)
 		require.Zero(t, count(w, fakes.PowerSet, ""))
@@ -307,7 +307,7 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 // The Node is still Ready, on the same boot.
 func TestSilentKubeletIsNotBack(t *testing.T) {
 	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		run := stopVerbAfter(t, "may-go-down", ncn.Maintain, s.Host(node))
+		run := stopVerbAfter(t, "safe-to-stop", ncn.Maintain, s.Host(node))
 		w.Kubernetes().StopKubelet(node)
 		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Timeout)
 		require.True(t, isCordoned(w, node))

@@ -50,7 +50,7 @@ func TestHooks(t *testing.T) {
 		all := ids(p)
 		drain, pods := slices.Index(all, "drain"), slices.Index(all, "key-pods")
 		require.Equal(t, []string{"configuration", "bmc-check", "b1", "b2", "b3"}, all[drain-5:drain])
-		require.Equal(t, []string{"a1", "a2", "a3", "docs", "validate", "is-back", "finish"}, all[pods+1:])
+		require.Equal(t, []string{"a1", "a2", "a3", "docs", "validate", "wait-healthy", "finish"}, all[pods+1:])
 
 		stop := make(chan struct{})
 		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithStop(stop),

@@ -122,7 +122,7 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 func TestSafetyChecksCannotBeWaived(t *testing.T) {
 	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		h := s.Host("ncn-s002")
-		for _, check := range []string{"identify", "wipe", "can-spare", "may-go-down", "etcd-pods", "backup", "test:", ""} {
+		for _, check := range []string{"identify", "wipe", "wait-capacity", "safe-to-stop", "etcd-pods", "backup", "test:", ""} {
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive(check, "haste")), lifecycle.Invalid, check)
 		}
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", " ")), lifecycle.Invalid)

@@ -182,7 +182,7 @@ func (m master) returnToService(r *runbook) {
 
 func (m master) cleanUp(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	r.atEnd(n.params.DisarmStep("disarm-at-last"))
+	r.atEnd(n.params.DisarmStep("final-disarm"))
 	r.atEnd(n.restart.HostKeyAtEndSteps()...)
 	r.atEnd(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
 	r.atEnd(n.bmc.AtEndStep())

@@ -29,7 +29,7 @@ func (p *planner) newNodeClass() nodeClass {
 
 func (c nodeClass) sameImageStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "same-image", Effect: lifecycle.Read, Summary: "check that all nodes of the class run the same image",
+		ID: "image-check", Effect: lifecycle.Read, Summary: "check that all nodes of the class run the same image",
 		Help: "Upgrade the other nodes, then continue the job.",
 		Do:   c.sameImage,
 	}

@@ -463,7 +463,7 @@ func TestCancelEndsTheWaitsForABoot(t *testing.T) {
 		p.BreakBootImage("boot-images/" + badImageID)
 		var booting time.Time
 		p.site.Observe = func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventStep && (e.Step == "boot" || e.Step == "host-key-at-end") {
+			if e.Type == lifecycle.EventStep && (e.Step == "boot" || e.Step == "final-host-key") {
 				booting = cmp.Or(booting, time.Now())
 				require.NoError(t, p.Journal().Signal(t.Context(), e.Run, lifecycle.Request{Action: lifecycle.ActionCancel}))
 			}
@@ -529,7 +529,7 @@ func TestRetryAfterTheBMCWasRepaired(t *testing.T) {
 }
 
 func TestContinueDoesNotEraseAnInstalledNodeAgain(t *testing.T) {
-	for _, step := range []string{"restore", "is-back"} {
+	for _, step := range []string{"restore", "wait-healthy"} {
 		onEachRole(t, func(t *testing.T, p *patient) {
 			p.write("mine")
 			spec := ncn.Spec{Op: ncn.OpRebuild, DestroyOSDs: p.isStorage()}
@@ -543,7 +543,7 @@ func TestContinueDoesNotEraseAnInstalledNodeAgain(t *testing.T) {
 // The job's consent does not cover files that the node may have got since its restore.
 func TestContinueAsksBeforeItErasesARestoredNodeUnseen(t *testing.T) {
 	onEachRole(t, func(t *testing.T, p *patient) {
-		jobs, id := p.failJobAt("is-back", ncn.Spec{Op: ncn.OpRebuild})
+		jobs, id := p.failJobAt("wait-healthy", ncn.Spec{Op: ncn.OpRebuild})
 		p.write("newer")
 		p.die()
 		require.Error(t, p.continueJob(jobs, id))

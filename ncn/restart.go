@@ -176,11 +176,11 @@ func (s restarter) rebootOutOfService() (r runbook) {
 	s.returnToService(&r)
 
 	if s.state.Armed {
-		r.atEnd(skipUnlessTurnedOn(n.params.DisarmStep("disarm-at-last")))
+		r.atEnd(skipUnlessTurnedOn(n.params.DisarmStep("final-disarm")))
 	}
 	r.atEnd(n.restart.HostKeyAtEndSteps()...)
 	if s.mayResetOverlays {
-		r.atEnd(skipUnlessTurnedOn(n.params.KeepOverlayStep("overlay-keep-at-last")))
+		r.atEnd(skipUnlessTurnedOn(n.params.KeepOverlayStep("final-overlay-keep")))
 	}
 	if isRunning {
 		s.unlockAtEnd(&r)

@@ -74,7 +74,7 @@ func TestRebootCutsPowerAfterTheDeadline(t *testing.T) {
 func TestIgnoredRebootCommandIsNoSuccess(t *testing.T) {
 	onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
 		s := plainSite(w)
-		run := stopVerbAfter(t, "may-go-down", ncn.Reboot, s.Host(node))
+		run := stopVerbAfter(t, "safe-to-stop", ncn.Reboot, s.Host(node))
 		w.Machine(node).Reboot()
 		time.Sleep(time.Hour)
 		w.Advance()

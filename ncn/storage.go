@@ -242,9 +242,9 @@ func (s storage) returnToCeph(r *runbook) {
 func (s storage) cleanUp(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	if destroysOSDs {
-		r.atEnd(n.params.DisarmStep("disarm-at-last"))
+		r.atEnd(n.params.DisarmStep("final-disarm"))
 	}
-	r.atEnd(n.params.KeepOverlayStep("overlay-keep-at-last"))
+	r.atEnd(n.params.KeepOverlayStep("final-overlay-keep"))
 	r.atEnd(n.restart.HostKeyAtEndSteps()...)
 	if destroysOSDs {
 		r.atEnd(s.osds().AtEndStep())

@@ -480,7 +480,7 @@ func TestRebuildValidates(t *testing.T) {
 				opts := append(c.opts, ncn.Reporting(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) }))
 				p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.Worker)...)
 				require.NoError(t, err)
-				last := p.Steps[slices.Index(ids(p), "is-back")-1]
+				last := p.Steps[slices.Index(ids(p), "wait-healthy")-1]
 				require.Equal(t, c.want, last.Summary)
 				forecast, err := lifecycle.DryRun(t.Context(), p)
 				require.NoError(t, err)

@@ -78,7 +78,7 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // Maintain takes a node of any role out of service, and returns it. Insert the work in between with
-// [After] the step "may-go-down"; the work may restart the node. Package maintenance does so, and
+// [After] the step "safe-to-stop"; the work may restart the node. Package maintenance does so, and
 // also asks the gate again before each action.
 //
 // Maintain waits until the cluster can spare the node, moves Postgres leaders away, and drains the

@@ -135,7 +135,7 @@ func (w worker) returnToService(r *runbook) {
 
 func (w worker) cleanUp(r *runbook) {
 	n := w.node
-	r.atEnd(n.params.DisarmStep("disarm-at-last"))
+	r.atEnd(n.params.DisarmStep("final-disarm"))
 	r.atEnd(n.restart.HostKeyAtEndSteps()...)
 	r.atEnd(n.kube.UncordonAfterRebuildStep(n.drain.Outage, n.disks.MayHaveErased))
 	r.atEnd(n.bmc.AtEndStep())

@@ -243,7 +243,7 @@ func (p *process) observe(e lifecycle.Event) {
 		p.step = e.Step
 	}
 	hasEnded := e.Type == lifecycle.EventResult
-	p.isBack = p.isBack || hasEnded && e.Step == "is-back" && e.Outcome == lifecycle.OutcomeDone
+	p.isBack = p.isBack || hasEnded && e.Step == "wait-healthy" && e.Outcome == lifecycle.OutcomeDone
 	switch {
 	case p.step == "" || e.Step != p.step || p.fired:
 	case p.fault.kind == killBefore, p.fault.kind == killWithin && hasEnded:

@@ -177,7 +177,7 @@ var museum = []exhibit{
 		_ = ncn.PowerCycle(t.Context(), w.Site().Host(node))
 	}},
 	{"stale-ready-accepted", "kubectl wait --for=condition=Ready passes for 40 s after a node went down", "I17", func(t *testing.T, w *fakes.Cluster) {
-		_ = ncn.Maintain(t.Context(), w.Site().Host(node), ncn.After("may-go-down", func(string) []lifecycle.Step {
+		_ = ncn.Maintain(t.Context(), w.Site().Host(node), ncn.After("safe-to-stop", func(string) []lifecycle.Step {
 			return []lifecycle.Step{{ID: "restart", Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
 				return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
 			}}}

@@ -86,7 +86,7 @@ func (b BMC) CheckStep(id string, before step.Check) lifecycle.Step {
 // AtEndStep clears the boot override of an interrupted CheckStep.
 func (b BMC) AtEndStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "bmc-at-end", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		ID: "bmc-cleanup", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "if the check of the BMC was interrupted, clear its boot override",
 		Help:    "Clear the boot override of the node's BMC.",
 		Done: func(ctx context.Context) (bool, error) {

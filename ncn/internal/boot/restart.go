@@ -230,7 +230,7 @@ func recordedBoot(ctx context.Context) string { return lifecycle.LastRecord(ctx,
 // on that very node: if keepsSystem gets no answer, the node boots from its disks.
 func (r *Restart) PowerOnAtEndStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "power-on-at-end", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
+		ID: "final-power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "turn " + r.Machine.Node.Name + " on, if this run has left it off",
 		Help:    "The node may be off. Correct what the reason names, then run the operation power-on.",
 		Done: func(ctx context.Context) (bool, error) {

@@ -84,7 +84,7 @@ func (r *Restart) HostKeyAtEndSteps() []lifecycle.Step {
 		return nil
 	}
 	return []lifecycle.Step{{
-		ID: "host-key-at-end", Effect: lifecycle.Idempotent, Timeout: 2 * r.Timeout,
+		ID: "final-host-key", Effect: lifecycle.Idempotent, Timeout: 2 * r.Timeout,
 		Summary: "if " + r.Machine.Node.Name + " is still booting, wait for it, and keep its host key; a further cancel ends this wait",
 		Help:    "Check the node's console. Without its new host key, the node counts as unreachable.",
 		Do: func(ctx context.Context) error {

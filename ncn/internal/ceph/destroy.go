@@ -129,7 +129,7 @@ func (d Destroyer) ForgetStep() lifecycle.Step {
 // AtEndStep has Ceph use the OSDs again that this run took out of service and did not destroy.
 func (d Destroyer) AtEndStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "osds-at-end", Effect: lifecycle.Idempotent, Summary: "have Ceph use " + d.Host.Destroyed.String() + " again if they were not destroyed",
+		ID: "osds-cleanup", Effect: lifecycle.Idempotent, Summary: "have Ceph use " + d.Host.Destroyed.String() + " again if they were not destroyed",
 		Help: "Run ceph osd in for the OSDs of the node.",
 		Do: func(ctx context.Context) error {
 			if !step.Tried(ctx, "osds-drain") || d.Host.systemMayBeGone(ctx) {

@@ -137,7 +137,7 @@ func (h Host) clearNoOutStep() lifecycle.Step {
 func (h Host) AtEndStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
-		ID: "ceph-at-end", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
+		ID: "ceph-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
 		Summary: "start Ceph on " + node + " if it was not erased, and let Ceph replace missing OSDs",
 		Help:    "The node's OSDs are down. The reason says how to start them.",
 		Do: func(ctx context.Context) error {

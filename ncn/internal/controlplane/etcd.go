@@ -283,7 +283,7 @@ func (e Etcd) checkMembers(ctx context.Context) error {
 func (e Etcd) AtEndStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
 	node := e.Machine.Node.Name
 	return lifecycle.Step{
-		ID: "etcd-at-end", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "if " + node + " has left etcd and was not erased, have it join again",
+		ID: "etcd-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "if " + node + " has left etcd and was not erased, have it join again",
 		Help: "Rebuild the node. No other master may fail until then.",
 		Do: func(ctx context.Context) error {
 			if !step.Tried(ctx, "etcd-leave") {

@@ -13,8 +13,8 @@ import (
 // IDs of the steps that other steps ask about.
 const (
 	stepLock      = "lock"
-	stepMayGoDown = "may-go-down"
-	stepIsBack    = "is-back"
+	stepMayGoDown = "safe-to-stop"
+	stepIsBack    = "wait-healthy"
 )
 
 const (
@@ -119,7 +119,7 @@ func (o Outage) CanSpareStep() lifecycle.Step {
 		timeout = o.Cluster.Timeouts.ForCapacity()
 	}
 	return lifecycle.Step{
-		ID: "can-spare", Effect: lifecycle.Read, Timeout: timeout + time.Minute,
+		ID: "wait-capacity", Effect: lifecycle.Read, Timeout: timeout + time.Minute,
 		Summary: "wait until the cluster can do without " + o.Node.Name,
 		Help:    "Bring back the node that the reason names.",
 		Before: func(ctx context.Context) error {
