@@ -19,6 +19,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apimachinery/pkg/util/yaml"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
@@ -161,6 +162,11 @@ func (s *apiServer) populate(t *testing.T) {
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role.Name},
 	}, metav1.CreateOptions{})
 	require.NoError(t, err)
+	restricted := s.client(t, "restricted")
+	require.Eventually(t, func() bool {
+		_, err := restricted.Nodes(ctx)
+		return err == nil
+	}, time.Minute, 10*time.Millisecond, "the authorizer reads roles from a cache")
 }
 
 // kubelet ends the pods that are being deleted.
@@ -221,11 +227,31 @@ func (s *apiServer) addBudget(ctx context.Context, want kube.Budget) error {
 		})
 		err = s.admin.RESTClient().Post().AbsPath("/apis/policy", version, "namespaces", want.Namespace, "poddisruptionbudgets").Body(body).
 			SetHeader("Content-Type", "application/json").Do(ctx).Error()
+		if err == nil {
+			return s.waitForBudgetStatus(ctx, version, want)
+		}
 		if !apierrors.IsNotFound(err) {
 			return err
 		}
 	}
 	return err
+}
+
+// waitForBudgetStatus waits until the disruption controller has processed the budget. Until then,
+// the API server refuses every eviction of the budget's pods.
+func (s *apiServer) waitForBudgetStatus(ctx context.Context, version string, b kube.Budget) error {
+	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, 3*time.Minute, true, func(ctx context.Context) (bool, error) {
+		body, err := s.admin.RESTClient().Get().
+			AbsPath("/apis/policy", version, "namespaces", b.Namespace, "poddisruptionbudgets", b.Name).DoRaw(ctx)
+		if err != nil {
+			return false, err
+		}
+		var budget struct {
+			Status struct{ ObservedGeneration int }
+		}
+		err = json.Unmarshal(body, &budget)
+		return budget.Status.ObservedGeneration > 0, err
+	})
 }
 
 // drain drains the node against a budget that keeps one of three pods, and then past it.
@@ -239,6 +265,10 @@ func (s *apiServer) drain(t *testing.T) {
 	}
 	require.NoError(t, s.addBudget(ctx, kube.Budget{Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1", Selector: &kube.Selector{MatchLabels: labels}}))
 	c := s.client(t, "restricted")
+	require.Eventually(t, func() bool {
+		budgets, err := c.Budgets(ctx, "default")
+		return err == nil && len(budgets) == 1 && budgets[0].Allowed == 2
+	}, time.Minute, 10*time.Millisecond, "the controller counts the three pods")
 	here := map[string]kube.Rule{"kubetest": {Action: kube.Skip}} // what the suite has left
 	err := kube.Drain(ctx, c, "ncn-w001", kube.WithTimeout(10*time.Second), kube.WithPolicy(kube.Policy{Namespaces: here}))
 	require.ErrorIs(t, err, lifecycle.Timeout)

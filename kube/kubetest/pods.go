@@ -163,6 +163,7 @@ func evict(s *suite) {
 func evictTwice(s *suite) {
 	p := s.pod("a")
 	s.budget("none", kube.Budget{MinAvailable: "0"})
+	s.until("the budget has counted its pod", func() bool { b, _ := s.findBudget(s.name("none")); return b.Allowed == 1 })
 	s.ok("Evict", s.API.Evict(s.Context(), p.Ref(), nil))
 	err := s.API.Evict(s.Context(), p.Ref(), nil)
 	blocked := errors.As(err, new(*kube.BlockedError)) // Kubernetes 1.20 counts a pod that is ending against its budget
