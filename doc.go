@@ -53,6 +53,7 @@
 //	    passhash/               hashes of passwords
 //	fakes/      one consistent cluster in memory, for the tests of programs that use this module
 //	    fakehttp/ fakessh/ fakebmc/ fakekube/ fakeetcd/   the same cluster on the wire
+//	    membss/ memetcd/   its boot parameter store and its etcd, usable on their own
 //	    sim/        the simulator: seeded schedules, crashes, faults
 //	power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/, etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
 //	            what every implementation of an interface must do

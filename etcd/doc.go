@@ -35,6 +35,6 @@
 // [Leave], [Join] and [Prepare] read the member list before every request. After a lost answer or a crash, call them
 // again: they continue where the cluster stands, and there is never a second member for one peer URL.
 //
-// Package etcd/etcdv3 is the real cluster, etcd/etcdtest the conformance suite for [Cluster], and fakes.Etcd a cluster in
+// Package etcd/etcdv3 is the real cluster, etcd/etcdtest the conformance suite for [Cluster], and memetcd.Cluster a cluster in
 // memory. Learners are reported, never made.
 package etcd

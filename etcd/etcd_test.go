@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/etcd/etcdtest"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memetcd"
 )
 
 // voters returns n healthy members: ncn-m001, …
@@ -33,7 +33,7 @@ func voters(n int) []etcd.Member {
 
 func TestConformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := fakes.NewEtcd(voters(3)...)
+		c := memetcd.New(voters(3)...)
 		etcdtest.Run(t, c, c)
 	})
 }
@@ -186,9 +186,9 @@ func TestFind(t *testing.T) {
 }
 
 // world runs f in a bubble, on three members.
-func world(t *testing.T, f func(t *testing.T, c *fakes.Etcd, members []etcd.Member)) {
+func world(t *testing.T, f func(t *testing.T, c *memetcd.Cluster, members []etcd.Member)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := fakes.NewEtcd(voters(3)...)
+		c := memetcd.New(voters(3)...)
 		members, err := c.Members(t.Context())
 		require.NoError(t, err)
 		f(t, c, members)
@@ -197,12 +197,12 @@ func world(t *testing.T, f func(t *testing.T, c *fakes.Etcd, members []etcd.Memb
 
 // After a lost answer, there is exactly one member per master.
 func TestLostAnswers(t *testing.T) {
-	for _, call := range []fakes.EtcdCall{fakes.EtcdAdd, fakes.EtcdRemove, fakes.EtcdMembers} {
+	for _, call := range []memetcd.Call{memetcd.CallAdd, memetcd.CallRemove, memetcd.CallMembers} {
 		for _, had := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, effect %v", call, had), func(t *testing.T) {
-				world(t, func(t *testing.T, c *fakes.Etcd, members []etcd.Member) {
+				world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 					lost := 0
-					c.Hook = func(_ context.Context, now fakes.EtcdCall, effect func() error) error {
+					c.Hook = func(_ context.Context, now memetcd.Call, effect func() error) error {
 						if now != call || lost == 2 {
 							return effect()
 						}
@@ -223,7 +223,7 @@ func TestLostAnswers(t *testing.T) {
 }
 
 // prepared checks that a member is out and may come back, under another ID.
-func prepared(t *testing.T, c *fakes.Etcd, old, joined etcd.Member) {
+func prepared(t *testing.T, c *memetcd.Cluster, old, joined etcd.Member) {
 	t.Helper()
 	now, err := c.Members(t.Context())
 	require.NoError(t, err)
@@ -240,7 +240,7 @@ func prepared(t *testing.T, c *fakes.Etcd, old, joined etcd.Member) {
 func TestPrepareResumesAfterACrash(t *testing.T) {
 	const calls = 6 // members, members and remove, stop, members and add
 	for crash := range 2 * calls {
-		world(t, func(t *testing.T, c *fakes.Etcd, members []etcd.Member) {
+		world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 			ctx, kill := context.WithCancel(t.Context())
 			n := 0
 			call := func(effect func() error) error {
@@ -254,7 +254,7 @@ func TestPrepareResumesAfterACrash(t *testing.T) {
 				}
 				return context.Canceled
 			}
-			c.Hook = func(_ context.Context, _ fakes.EtcdCall, effect func() error) error { return call(effect) }
+			c.Hook = func(_ context.Context, _ memetcd.Call, effect func() error) error { return call(effect) }
 			stop := func(context.Context) error { return call(func() error { return c.Erase("ncn-m002") }) }
 			_, err := etcd.Prepare(ctx, c, "ncn-m002", members[1].Peer, stop)
 			require.Equal(t, crash == 2*calls-1, err == nil, "crash %d: %v", crash, err)
@@ -267,10 +267,10 @@ func TestPrepareResumesAfterACrash(t *testing.T) {
 
 // A request without an answer is Unknown if the members cannot be read again (I9).
 func TestOutcomeUnknown(t *testing.T) {
-	world(t, func(t *testing.T, c *fakes.Etcd, members []etcd.Member) {
+	world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		away := false
-		c.Hook = func(_ context.Context, call fakes.EtcdCall, effect func() error) error {
-			if call != fakes.EtcdMembers {
+		c.Hook = func(_ context.Context, call memetcd.Call, effect func() error) error {
+			if call != memetcd.CallMembers {
 				away = true
 				_ = effect()
 				return lifecycle.Errorf(lifecycle.Unknown, "", "", "connection reset")
@@ -288,7 +288,7 @@ func TestOutcomeUnknown(t *testing.T) {
 
 // Leave waits for other members that are down, and then names them.
 func TestLeaveWaitsForOtherMembers(t *testing.T) {
-	world(t, func(t *testing.T, c *fakes.Etcd, members []etcd.Member) {
+	world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		require.NoError(t, c.Stop("ncn-m003"))
 		began := time.Now()
 		err := etcd.Leave(t.Context(), c, members[1])
@@ -302,7 +302,7 @@ func TestLeaveWaitsForOtherMembers(t *testing.T) {
 
 func TestHopelessRefusalsDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := fakes.NewEtcd(voters(2)...)
+		c := memetcd.New(voters(2)...)
 		members, err := c.Members(t.Context())
 		require.NoError(t, err)
 		began := time.Now()
@@ -314,7 +314,7 @@ func TestHopelessRefusalsDoNotWait(t *testing.T) {
 // A node can join while another voter is down, if the cluster keeps its quorum.
 func TestJoinWithAnotherVoterDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := fakes.NewEtcd(voters(5)...)
+		c := memetcd.New(voters(5)...)
 		members, err := c.Members(t.Context())
 		require.NoError(t, err)
 		time.Sleep(10 * time.Second)
@@ -323,7 +323,7 @@ func TestJoinWithAnotherVoterDown(t *testing.T) {
 		_, err = etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
 		require.NoError(t, err)
 	})
-	world(t, func(t *testing.T, c *fakes.Etcd, members []etcd.Member) {
+	world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		require.NoError(t, etcd.Leave(t.Context(), c, members[0]))
 		require.NoError(t, c.Stop("ncn-m002"))
 		_, err := etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
@@ -337,7 +337,7 @@ func TestJoinWithAnotherVoterDown(t *testing.T) {
 
 // An erased member never comes back under its old ID.
 func TestJoinRefusesTheOldID(t *testing.T) {
-	world(t, func(t *testing.T, c *fakes.Etcd, members []etcd.Member) {
+	world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		require.NoError(t, c.Erase("ncn-m001"))
 		require.ErrorIs(t, c.Start("ncn-m001"), lifecycle.Conflict, "real etcd starts it")
 		_, err := etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
@@ -347,7 +347,7 @@ func TestJoinRefusesTheOldID(t *testing.T) {
 }
 
 func TestInvalidArguments(t *testing.T) {
-	c := fakes.NewEtcd(voters(3)...)
+	c := memetcd.New(voters(3)...)
 	_, join := etcd.Join(t.Context(), nil, "https://10.252.1.4:2380", 0)
 	_, noPeer := etcd.Join(t.Context(), c, "", 0)
 	_, noStop := etcd.Prepare(t.Context(), c, "ncn-m001", "https://10.252.1.4:2380", nil)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
 // Operations on the boot orchestration service. Call.Host is empty, because each operation is for many nodes.
@@ -282,7 +283,7 @@ func (f bosFace) Start(ctx context.Context, id, template string, xnames []string
 	if len(xnames) == 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.BOS", "", "no nodes are selected")
 	}
-	_, err := f.c.StartBoot(ctx, id+"-"+uuidOf(xnames)[:8], template, strings.Join(xnames, ","))
+	_, err := f.c.StartBoot(ctx, id+"-"+stableid.UUID(xnames)[:8], template, strings.Join(xnames, ","))
 	if lifecycle.KindOf(err) == lifecycle.Conflict {
 		return nil
 	}

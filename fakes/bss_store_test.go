@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/bss/bsstest"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
 func TestBSSConformance(t *testing.T) {
@@ -25,7 +26,7 @@ func TestBSSConformance(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := fakes.New(fakes.Layout{})
 				check.Run(t, c.BSS(), bsstest.WithFetch(func(ctx context.Context, host, endpoint string) error {
-					return c.BootStore().Node(ctx, host, func(v fakes.NodeView) error { v.Fetched(host, endpoint); return nil })
+					return c.BootStore().Node(ctx, host, func(v membss.NodeView) error { v.RecordFetch(host, endpoint); return nil })
 				}))
 			})
 		})
@@ -43,9 +44,9 @@ func cluster(t *testing.T) (*fakes.Cluster, fakes.BootStore) {
 	return c, c.BootStore()
 }
 
-func find(t *testing.T, s fakes.BootStore, host string) fakes.BootParams {
+func find(t *testing.T, s fakes.BootStore, host string) membss.BootParams {
 	t.Helper()
-	found, err := s.Find(t.Context(), fakes.BootParams{Hosts: []string{host}})
+	found, err := s.Find(t.Context(), membss.BootParams{Hosts: []string{host}})
 	require.NoError(t, err)
 	require.Len(t, found, 1)
 	return found[0]
@@ -53,21 +54,21 @@ func find(t *testing.T, s fakes.BootStore, host string) fakes.BootParams {
 
 func TestSelection(t *testing.T) {
 	c, s := cluster(t)
-	var comp fakes.Component
-	require.NoError(t, s.Node(t.Context(), "", func(v fakes.NodeView) error { comp, _ = v.ByName(worker); return nil }))
+	var comp membss.Component
+	require.NoError(t, s.Node(t.Context(), "", func(v membss.NodeView) error { comp, _ = v.ByName(worker); return nil }))
 	nid, err := comp.NID.Int64()
 	require.NoError(t, err)
 	mac := strings.ToUpper(comp.MAC[0])
 	for _, tc := range []struct {
 		name string
-		p    fakes.BootParams
+		p    membss.BootParams
 		want []string // hosts that a PUT stores for
 	}{
-		{"hosts before all", fakes.BootParams{Hosts: []string{"a", "b"}, MACs: []string{mac}, NIDs: []int32{7}, Kernel: kernel}, []string{"a", "b"}},
-		{"a MAC address of a node", fakes.BootParams{MACs: []string{mac}, NIDs: []int32{7}, Kernel: kernel}, []string{worker}},
-		{"an unknown MAC address", fakes.BootParams{MACs: []string{"00:00:00:00:00:01"}}, []string{"00:00:00:00:00:01"}},
-		{"a NID of a node", fakes.BootParams{NIDs: []int32{int32(nid)}}, []string{worker}},
-		{"an unknown NID", fakes.BootParams{NIDs: []int32{7}}, []string{"nid7"}},
+		{"hosts before all", membss.BootParams{Hosts: []string{"a", "b"}, MACs: []string{mac}, NIDs: []int32{7}, Kernel: kernel}, []string{"a", "b"}},
+		{"a MAC address of a node", membss.BootParams{MACs: []string{mac}, NIDs: []int32{7}, Kernel: kernel}, []string{worker}},
+		{"an unknown MAC address", membss.BootParams{MACs: []string{"00:00:00:00:00:01"}}, []string{"00:00:00:00:00:01"}},
+		{"a NID of a node", membss.BootParams{NIDs: []int32{int32(nid)}}, []string{worker}},
+		{"an unknown NID", membss.BootParams{NIDs: []int32{7}}, []string{"nid7"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			tc.p.Params = "of=" + strings.ReplaceAll(tc.name, " ", "-")
@@ -85,15 +86,15 @@ func TestSelection(t *testing.T) {
 			require.Equal(t, tc.want, got)
 		})
 	}
-	found, err := s.Find(t.Context(), fakes.BootParams{MACs: []string{mac}})
+	found, err := s.Find(t.Context(), membss.BootParams{MACs: []string{mac}})
 	require.NoError(t, err)
 	require.Equal(t, []string{worker}, found[0].Hosts)
-	found, err = s.Find(t.Context(), fakes.BootParams{Hosts: []string{"ncn-w001"}}) // by its FQDN
+	found, err = s.Find(t.Context(), membss.BootParams{Hosts: []string{"ncn-w001"}}) // by its FQDN
 	require.NoError(t, err)
 	require.Equal(t, []string{worker}, found[0].Hosts)
-	_, err = s.Find(t.Context(), fakes.BootParams{Hosts: []string{"x"}, NIDs: []int32{9}, Kernel: "k"})
+	_, err = s.Find(t.Context(), membss.BootParams{Hosts: []string{"x"}, NIDs: []int32{9}, Kernel: "k"})
 	require.EqualError(t, err, "Cannot find boot parameters for requested Hosts, NIDs or kernel")
-	_, err = s.Find(t.Context(), fakes.BootParams{})
+	_, err = s.Find(t.Context(), membss.BootParams{})
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.Len(t, c.Calls(), 6, "one call is recorded for each host that is written")
 }
@@ -101,27 +102,27 @@ func TestSelection(t *testing.T) {
 func TestImages(t *testing.T) {
 	c, s := cluster(t)
 	ctx := t.Context()
-	_, err := s.Put(ctx, fakes.BootParams{Hosts: []string{worker}, Params: "a=b metal.no-wipe=1", Kernel: kernel, Initrd: initrd})
+	_, err := s.Put(ctx, membss.BootParams{Hosts: []string{worker}, Params: "a=b metal.no-wipe=1", Kernel: kernel, Initrd: initrd})
 	require.NoError(t, err)
 
 	// A PATCH that finds no host writes the parameters of everybody who boots the kernel.
-	require.NoError(t, s.Patch(ctx, fakes.BootParams{MACs: []string{"00:00:00:00:00:01"}, Kernel: kernel, Params: "oops=1"}, nil))
+	require.NoError(t, s.Patch(ctx, membss.BootParams{MACs: []string{"00:00:00:00:00:01"}, Kernel: kernel, Params: "oops=1"}, nil))
 	require.Equal(t, "a=b metal.no-wipe=1", find(t, s, worker).Params, "what a host shows are its own parameters")
 	var line string
-	require.NoError(t, s.Node(ctx, "", func(v fakes.NodeView) error { line = v.Lookup(worker).CommandLine(); return nil }))
+	require.NoError(t, s.Node(ctx, "", func(v membss.NodeView) error { line = v.Lookup(worker).CommandLine(); return nil }))
 	require.Equal(t, "a=b metal.no-wipe=1 oops=1", line)
-	found, err := s.Find(ctx, fakes.BootParams{Kernel: kernel})
+	found, err := s.Find(ctx, membss.BootParams{Kernel: kernel})
 	require.NoError(t, err)
-	require.Equal(t, []fakes.BootParams{{Kernel: kernel, Params: "oops=1"}}, found)
+	require.Equal(t, []membss.BootParams{{Kernel: kernel, Params: "oops=1"}}, found)
 
-	_, err = s.Post(ctx, fakes.BootParams{Kernel: kernel})
+	_, err = s.Post(ctx, membss.BootParams{Kernel: kernel})
 	require.EqualError(t, err, "Already exists: "+kernel)
-	token, err := s.Put(ctx, fakes.BootParams{Kernel: kernel, Params: "metal.no-wipe=0"})
+	token, err := s.Put(ctx, membss.BootParams{Kernel: kernel, Params: "metal.no-wipe=0"})
 	require.NoError(t, err)
 	require.Empty(t, token, "images have no referral token")
 	require.NotEmpty(t, c.Check(), "the image's parameters arm the node, and the invariant I7 sees it")
 
-	require.NoError(t, s.Delete(ctx, fakes.BootParams{Kernel: kernel}))
+	require.NoError(t, s.Delete(ctx, membss.BootParams{Kernel: kernel}))
 	require.Empty(t, find(t, s, worker).Kernel, "who boots a deleted image loses it")
 	require.Equal(t, initrd, find(t, s, worker).Initrd)
 }
@@ -130,14 +131,14 @@ func TestPatchRules(t *testing.T) {
 	_, s := cluster(t)
 	ctx := t.Context()
 	merge := func(host, cloudInit string) string {
-		p := fakes.BootParams{Hosts: []string{host}}
+		p := membss.BootParams{Hosts: []string{host}}
 		require.NoError(t, json.Unmarshal([]byte(cloudInit), &p.CloudInit))
 		require.NoError(t, s.Patch(ctx, p, nil))
 		text, err := json.Marshal(find(t, s, host).CloudInit.MetaData)
 		require.NoError(t, err)
 		return string(text)
 	}
-	_, err := s.Put(ctx, fakes.BootParams{Hosts: []string{"x"}, Params: "a=b"})
+	_, err := s.Put(ctx, membss.BootParams{Hosts: []string{"x"}, Params: "a=b"})
 	require.NoError(t, err)
 	for _, step := range []struct{ name, patch, want string }{
 		{"null leaves alone", `{"meta-data":null}`, `null`},
@@ -150,14 +151,14 @@ func TestPatchRules(t *testing.T) {
 		require.Equal(t, step.want, merge("x", step.patch), step.name)
 	}
 
-	p := fakes.BootParams{Hosts: []string{"x"}}
-	p.CloudInit.PhoneHome = fakes.PhoneHome{RSA: "r", Hostname: "h"}
+	p := membss.BootParams{Hosts: []string{"x"}}
+	p.CloudInit.PhoneHome = membss.PhoneHome{RSA: "r", Hostname: "h"}
 	require.NoError(t, s.Patch(ctx, p, nil))
-	p.CloudInit.PhoneHome = fakes.PhoneHome{ED25519: "e"}
+	p.CloudInit.PhoneHome = membss.PhoneHome{ED25519: "e"}
 	require.NoError(t, s.Patch(ctx, p, nil))
-	require.Equal(t, fakes.PhoneHome{ED25519: "e"}, find(t, s, "x").CloudInit.PhoneHome, "phone-home is replaced as a whole")
+	require.Equal(t, membss.PhoneHome{ED25519: "e"}, find(t, s, "x").CloudInit.PhoneHome, "phone-home is replaced as a whole")
 
-	err = s.Patch(ctx, fakes.BootParams{Hosts: []string{"x", "nosuch"}, Params: "c=d"}, nil)
+	err = s.Patch(ctx, membss.BootParams{Hosts: []string{"x", "nosuch"}, Params: "c=d"}, nil)
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	require.Equal(t, "a=b", find(t, s, "x").Params, "all are read before the first is stored")
 }
@@ -167,13 +168,13 @@ func TestReferralToken(t *testing.T) {
 	_, s := cluster(t)
 	ctx := t.Context()
 	token := func() (token string) {
-		require.NoError(t, s.Node(ctx, "", func(v fakes.NodeView) error { token = v.Lookup(worker).Token; return nil }))
+		require.NoError(t, s.Node(ctx, "", func(v membss.NodeView) error { token = v.Lookup(worker).Token; return nil }))
 		return token
 	}
 	first := token()
-	require.NoError(t, s.Patch(ctx, fakes.BootParams{Hosts: []string{worker}, Params: "a=b"}, nil))
+	require.NoError(t, s.Patch(ctx, membss.BootParams{Hosts: []string{worker}, Params: "a=b"}, nil))
 	require.Equal(t, first, token())
-	second, err := s.Put(ctx, fakes.BootParams{Hosts: []string{worker}, Params: "a=b"})
+	second, err := s.Put(ctx, membss.BootParams{Hosts: []string{worker}, Params: "a=b"})
 	require.NoError(t, err)
 	require.NotEqual(t, first, second)
 	require.Equal(t, second, token())
@@ -206,8 +207,8 @@ func TestConcurrentPatchesAreLost(t *testing.T) {
 func TestLostUpdate(t *testing.T) {
 	_, s := cluster(t)
 	ctx := t.Context()
-	change := func(key string) fakes.BootParams {
-		p := fakes.BootParams{Hosts: []string{worker}}
+	change := func(key string) membss.BootParams {
+		p := membss.BootParams{Hosts: []string{worker}}
 		p.CloudInit.MetaData = map[string]any{key: true}
 		return p
 	}
@@ -219,7 +220,7 @@ func TestLostUpdate(t *testing.T) {
 	require.NotContains(t, got, "quick")
 
 	// A change that changes nothing is not stored, and so loses nobody's.
-	same := fakes.BootParams{Hosts: []string{worker}, Params: find(t, s, worker).Params}
+	same := membss.BootParams{Hosts: []string{worker}, Params: find(t, s, worker).Params}
 	require.NoError(t, s.Patch(ctx, same, func() { inner = s.Patch(ctx, change("quick"), nil) }))
 	require.NoError(t, inner)
 	require.Contains(t, find(t, s, worker).CloudInit.MetaData, "quick")
@@ -237,7 +238,7 @@ func TestStaleReads(t *testing.T) {
 	require.Empty(t, cmp.Diff(before, find(t, s, worker)))
 	require.Equal(t, "new=1", find(t, s, worker).Params)
 
-	_, err = s.Put(ctx, fakes.BootParams{Hosts: []string{"x"}, Params: "a=b"})
+	_, err = s.Put(ctx, membss.BootParams{Hosts: []string{"x"}, Params: "a=b"})
 	require.NoError(t, err)
 	c.Stale(fakes.BSSGet.On("x"))
 	_, err = c.BSS().Get(ctx, "x")
@@ -247,10 +248,10 @@ func TestStaleReads(t *testing.T) {
 func TestHistory(t *testing.T) {
 	_, s := cluster(t)
 	ctx := t.Context()
-	require.NoError(t, s.Node(ctx, "", func(v fakes.NodeView) error {
-		v.Fetched("b", "user-data")
-		v.Fetched("b", "bootscript")
-		v.Fetched("a", "bootscript")
+	require.NoError(t, s.Node(ctx, "", func(v membss.NodeView) error {
+		v.RecordFetch("b", "user-data")
+		v.RecordFetch("b", "bootscript")
+		v.RecordFetch("a", "bootscript")
 		return nil
 	}))
 	for _, tc := range []struct {

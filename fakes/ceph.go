@@ -113,7 +113,7 @@ func (c *Cluster) Tolerance() (masters, storage int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.etcd != nil {
-		masters = etcd.Tolerance(c.etcd.list())
+		masters = etcd.Tolerance(c.etcd.Peek())
 	}
 	return masters, 1 - len(c.storageDown())
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -53,8 +54,8 @@ func (c *Cluster) Check() []Breach {
 	runs := c.runs("")
 	for _, m := range c.sorted() {
 		m.checkNotDone()
-		params, _ := c.bss.params(m.node.XName)
-		if noWipe(params) != "1" && !c.allowed[m.node.Name] && !owned(runs, m.node.Name) {
+		params, _ := c.bss.CommandLine(m.node.XName)
+		if cmdline.NoWipe(params) != "1" && !c.allowed[m.node.Name] && !owned(runs, m.node.Name) {
 			c.breach("I7", "%s is armed (metal.no-wipe is not 1), and no run owns that", m.node.Name)
 		}
 	}
@@ -186,7 +187,7 @@ func (c *Cluster) judge(call Call) {
 	if m != nil && c.confined && !slices.Contains(c.only, call.Host) {
 		c.breach("I10", "%s on %s, which nobody named", strings.TrimSpace(string(call.Op)+" "+call.Name), call.Host)
 	}
-	if m != nil && (call.Op == BSSPatch || call.Op == BSSPut) && call.Detail != "" && value(call.Detail, "metal.no-wipe") == "" {
+	if m != nil && (call.Op == BSSPatch || call.Op == BSSPut) && call.Detail != "" && cmdline.Value(call.Detail, "metal.no-wipe") == "" {
 		c.breach("I7", "the boot parameters of %s were written without metal.no-wipe, which arms it", call.Host)
 	}
 	if call.By.Run == "" {

@@ -1,6 +1,10 @@
 package fakes
 
-import "time"
+import (
+	"time"
+
+	"github.com/ncnkit/lifecycle/fakes/membss"
+)
 
 // The state files of cloud-init (its systemd/cloud-init-generator.tmpl and cloudinit/cmd/status.py).
 const (
@@ -40,8 +44,8 @@ func (m *Machine) finishCloudInit() {
 
 // announce simulates a post to /phone-home of BSS, which fails for a node without an entry.
 func (m *Machine) announce() {
-	said := PhoneHome{ED25519: m.authorizedKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn"}
-	store, err := m.c.bss.merge(m.node.XName, m.c.bss.phoneHome(said, m.node.XName))
+	said := membss.PhoneHome{ED25519: m.authorizedKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn"}
+	store, err := m.c.bss.PrepareHostPatch(m.node.XName, m.c.bss.PhoneHomeParams(said, m.node.XName))
 	switch {
 	case err != nil:
 	case m.boots == 0: // the initial boot of a new cluster

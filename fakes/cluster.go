@@ -3,10 +3,6 @@ package fakes
 import (
 	"cmp"
 	"context"
-	"crypto/ed25519"
-	"crypto/sha256"
-	"encoding/base64"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,6 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/fakes/memetcd"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
@@ -62,9 +60,9 @@ type Cluster struct {
 	byXName  map[string]*Machine
 	byBMC    map[string]*Machine
 	routes   map[string]string // node name -> name of the machine that answers there
-	bss      *bssStore
+	bss      *membss.Store
 	kube     *kubeWorld
-	etcd     *Etcd
+	etcd     *memetcd.Cluster
 	peers    []etcd.Member // of the masters, in the beginning
 	ceph     cephWorld
 	compute  *computeWorld
@@ -146,7 +144,7 @@ func New(layout Layout) *Cluster {
 	}
 	c.watched = c.journal
 	c.addReleaseImages()
-	c.bss = newBSSStore(c.now)
+	c.bss = membss.New(c.now)
 	nodes := slices.Clone(layout.Nodes)
 	slot := 0
 	for _, group := range []struct {
@@ -334,25 +332,4 @@ func (c *Cluster) Advance() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.advance()
-}
-
-// hostKey returns the SSH host key of a generation of a node's operating system.
-func hostKey(name string, generation int) ed25519.PrivateKey {
-	seed := sha256.Sum256(fmt.Appendf(nil, "host key %s %d", name, generation))
-	return ed25519.NewKeyFromSeed(seed[:])
-}
-
-// authorizedKey returns the public half in authorized_keys form (RFC 8709, section 4).
-func authorizedKey(key ed25519.PrivateKey) string {
-	var b []byte
-	for _, part := range [][]byte{[]byte("ssh-ed25519"), key.Public().(ed25519.PublicKey)} {
-		b = binary.BigEndian.AppendUint32(b, uint32(len(part)))
-		b = append(b, part...)
-	}
-	return "ssh-ed25519 " + base64.StdEncoding.EncodeToString(b)
-}
-
-func uuidOf(parts ...any) string {
-	h := sha256.Sum256([]byte(fmt.Sprintln(parts...)))
-	return fmt.Sprintf("%x-%x-%x-%x-%x", h[0:4], h[4:6], h[6:8], h[8:10], h[10:16])
 }

@@ -75,8 +75,8 @@ func (n *computeNode) powerOn() {
 		if n.boots != boots || !n.booting {
 			return
 		}
-		n.c.bss.fetched(n.xname, "bootscript")
-		entry, _ := n.c.bss.data(n.xname)
+		n.c.bss.RecordFetch(n.xname, "bootscript")
+		entry, _ := n.c.bss.BootData(n.xname)
 		kernel := n.c.now()
 		if !n.c.playing.IsZero() {
 			kernel = n.c.playing

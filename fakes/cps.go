@@ -2,12 +2,11 @@ package fakes
 
 import (
 	"context"
-	"crypto/sha256"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
@@ -47,20 +46,9 @@ func (c *Cluster) addProjector() {
 
 func (p *projection) add(node, state string) *services.Projector {
 	p.started++
-	pod := &services.Projector{Node: node, Pod: "cray-cps-cm-pm-" + podSuffix(node, p.started), State: state}
+	pod := &services.Projector{Node: node, Pod: "cray-cps-cm-pm-" + stableid.PodSuffix(node, p.started), State: state}
 	p.pods[node] = pod
 	return pod
-}
-
-// podSuffix returns five letters and digits from Kubernetes' alphabet for names (apimachinery, rand.SafeEncodeString).
-func podSuffix(parts ...any) string {
-	const letters = "bcdfghjklmnpqrstvwxz2456789"
-	sum := sha256.Sum256([]byte(fmt.Sprintln(parts...)))
-	suffix := make([]byte, 5)
-	for i := range suffix {
-		suffix[i] = letters[int(sum[i])%len(letters)]
-	}
-	return string(suffix)
 }
 
 // CPS returns the cluster's projection service, safe for concurrent use.

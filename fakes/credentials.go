@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
 // CredentialRead is a read of a BMC's credential. Call.Host is the node.
@@ -43,7 +44,7 @@ func (c *Cluster) BMCCredential(ctx context.Context, xname string) (lifecycle.Cr
 // addLogin creates the credential of a machine's BMC, within IPMI's limits of 16 bytes for the name and 20 for the password.
 func (c *Cluster) addLogin(m *Machine) {
 	c.logins[m.bmcXName()] = lifecycle.Credential{
-		Username: "root", Password: lifecycle.NewSecret(strings.ReplaceAll(uuidOf("bmc", m.node.XName), "-", "")[:20]),
+		Username: "root", Password: lifecycle.NewSecret(strings.ReplaceAll(stableid.UUID("bmc", m.node.XName), "-", "")[:20]),
 	}
 }
 

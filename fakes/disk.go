@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
 // Device is a block device of a machine, with the devices on top of it. Change a Device only through [Machine.Disks].
@@ -56,7 +57,7 @@ const (
 // newDisks returns the empty disks of a node: two for the system, followed by those for its role.
 func newDisks(n lifecycle.Node) []*Device {
 	disk := func(letter string, size int64, tran, model string) *Device {
-		wwn, serial := diskIdentity(n.Name, letter)
+		wwn, serial := stableid.Disk(n.Name, letter)
 		return &Device{Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: tran, WWN: wwn, Serial: serial, Model: model}
 	}
 	system := func(letter string) *Device { return disk(letter, systemDisk, "sata", "SAMSUNG_MZ7LH480") }
@@ -169,7 +170,7 @@ func layOutEtcd(disk *Device) {
 
 // layOutOSD creates an OSD on an empty disk, like Ceph.
 func layOutOSD(disk *Device, osd int) {
-	group, volume := uuidOf("ceph", disk.WWN), uuidOf("osd-block", disk.WWN)
+	group, volume := stableid.UUID("ceph", disk.WWN), stableid.UUID("osd-block", disk.WWN)
 	disk.Signature = "LVM2_member"
 	disk.Children = []*Device{{
 		Name: "/dev/mapper/ceph--" + strings.ReplaceAll(group, "-", "--") + "-osd--block--" + strings.ReplaceAll(volume, "-", "--"),
@@ -420,7 +421,7 @@ func (m *Machine) Pods() []string {
 	if !m.pods {
 		return nil
 	}
-	return []string{strings.ReplaceAll(uuidOf("pod", m.node.Name), "-", "")}
+	return []string{strings.ReplaceAll(stableid.UUID("pod", m.node.Name), "-", "")}
 }
 
 // StopPods simulates `crictl stopp` for all pods.

@@ -1,10 +1,8 @@
 package fakes
 
 import (
-	"slices"
-	"strings"
-
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -21,7 +19,7 @@ func (m *Machine) ReplaceBoard() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.advance()
-	m.uuid, m.boot = uuidOf("dmi", m.uuid), power.Boot{Device: power.DeviceNone}
+	m.uuid, m.boot = stableid.UUID("dmi", m.uuid), power.Boot{Device: power.DeviceNone}
 }
 
 // ReplaceDisks replaces the machine's disks by blank ones with new WWNs and serial numbers. All files are lost, and
@@ -39,7 +37,7 @@ func (m *Machine) ReplaceDisks() error {
 			continue
 		}
 		blank := &Device{Name: old.Name, Type: old.Type, Size: old.Size, Tran: old.Tran, Model: old.Model, Transport: old.Transport}
-		blank.WWN, blank.Serial = diskIdentity(m.node.Name, old.Name, old.WWN)
+		blank.WWN, blank.Serial = stableid.Disk(m.node.Name, old.Name, old.WWN)
 		m.disks[i] = blank
 	}
 	m.noTable = nil
@@ -48,10 +46,4 @@ func (m *Machine) ReplaceDisks() error {
 		_ = m.c.etcd.Erase(m.node.Name)
 	}
 	return nil
-}
-
-// diskIdentity derives the WWN and the serial number of a disk from seed.
-func diskIdentity(seed ...any) (wwn, serial string) {
-	id := uuidOf(slices.Concat([]any{"disk"}, seed)...)
-	return "0x5" + strings.ReplaceAll(id, "-", "")[:15], "S" + strings.ToUpper(id[:8])
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/ncnkit/lifecycle/fakes/internal/labelsel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -33,7 +34,7 @@ func (k *kubeWorld) demand(b *kube.Budget) (expected, healthy, desired int) {
 	var sets []*kubeSet
 	for _, it := range k.pods.in(b.Namespace) {
 		p := it.rec.Pod
-		if !matches(b.Selector, p.Labels) {
+		if !labelsel.Matches(b.Selector, p.Labels) {
 			continue
 		}
 		pods++
@@ -95,7 +96,7 @@ func (k *kubeWorld) blocked(it *kubeItem) string {
 	}
 	var found *kube.Budget
 	for _, b := range k.budgets.in(it.namespace) {
-		if !matches(b.rec.Budget.Selector, p.Labels) {
+		if !labelsel.Matches(b.rec.Budget.Selector, p.Labels) {
 			continue
 		}
 		if found != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/labelsel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -107,7 +108,7 @@ type podFilter struct {
 }
 
 func filterOf(q kube.PodQuery) (podFilter, error) {
-	labels, err := parseSelector(q.Labels)
+	labels, err := labelsel.Parse(q.Labels)
 	if err != nil {
 		return podFilter{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", q.Node, "%w", err)
 	}
@@ -115,7 +116,7 @@ func filterOf(q kube.PodQuery) (podFilter, error) {
 }
 
 func (f podFilter) means(p *kube.Pod) bool {
-	return (f.namespace == "" || p.Namespace == f.namespace) && (f.node == "" || p.Node == f.node) && fulfills(f.labels, p.Labels)
+	return (f.namespace == "" || p.Namespace == f.namespace) && (f.node == "" || p.Node == f.node) && labelsel.MatchesAll(f.labels, p.Labels)
 }
 
 // Pods implements [kube.Pods].
@@ -180,7 +181,7 @@ func (f kubeFace) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Objec
 	if q.Resource == "" {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the query names no resource")
 	}
-	labels, err := parseSelector(q.Labels)
+	labels, err := labelsel.Parse(q.Labels)
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "%w", err)
 	}
@@ -190,7 +191,7 @@ func (f kubeFace) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Objec
 		query.Group, query.Resource = q.Group+"/"+q.Version, q.Resource // not served: the call tells
 	}
 	_, err = f.s.list(ctx, query, "", func(k *kubeWorld, r *kubeRecord) {
-		if o := k.object(r); o.Object != nil && fulfills(labels, o.Object.Labels) {
+		if o := k.object(r); o.Object != nil && labelsel.MatchesAll(labels, o.Object.Labels) {
 			objects = append(objects, *o.Object)
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/ncnkit/lifecycle/fakes/internal/labelsel"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -139,7 +140,7 @@ func (p *kubePatroni) candidate() *kubeItem {
 func (p *kubePatroni) noticeRequest(key *kubeItem) {
 	k, m := p.k, key.rec.meta()
 	if key.table != p.record.table || m.Namespace != p.namespace || m.Name != p.name+"-failover" ||
-		!matches(&kube.Selector{MatchLabels: p.set.Labels}, m.Labels) {
+		!labelsel.Matches(&kube.Selector{MatchLabels: p.set.Labels}, m.Labels) {
 		return
 	}
 	k.after(k.pace(patroniLoop), func() {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -106,7 +107,7 @@ func (k *kubeWorld) add(t *kubeTable, rec *kubeRecord) *kubeItem {
 	m := rec.meta()
 	if m.UID == "" {
 		k.uids++
-		m.UID = uuidOf("kube", k.uids)
+		m.UID = stableid.UUID("kube", k.uids)
 	}
 	if m.Created.IsZero() {
 		m.Created = k.now()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -83,7 +84,7 @@ func (k *kubeWorld) addSet(w Workload) *kubeSet {
 		s.owner = add("statefulsets", statefulSet, w.Name, nil)
 	default:
 		d := add("deployments", deployment, w.Name, nil)
-		hash := uuidOf("template", w.Namespace, w.Name)[:8]
+		hash := stableid.UUID("template", w.Namespace, w.Name)[:8]
 		s.Labels = maps.Clone(s.Labels)
 		s.Labels["pod-template-hash"] = hash
 		selector = s.Labels

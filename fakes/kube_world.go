@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/labelsel"
 )
 
 // kubeWorld is the Kubernetes part of the cluster: the API server's store, and the controllers. The controllers run after each
@@ -133,7 +134,7 @@ func (k *kubeWorld) touchedPod(it *kubeItem, old, rec *kubeRecord) {
 		}
 	}
 	for _, b := range k.budgets.in(it.namespace) {
-		if old != nil && matches(b.rec.Budget.Selector, old.Pod.Labels) || rec != nil && matches(b.rec.Budget.Selector, rec.Pod.Labels) {
+		if old != nil && labelsel.Matches(b.rec.Budget.Selector, old.Pod.Labels) || rec != nil && labelsel.Matches(b.rec.Budget.Selector, rec.Pod.Labels) {
 			k.touchedBudget(b)
 		}
 	}

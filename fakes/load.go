@@ -8,13 +8,15 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
 // LoadBSS loads boot parameters from a dump: the JSON array that GET /boot/v1/bootparameters returns. Entries of hosts that are
 // not in the dump stay. Running machines get the kernel command line and image of the dump, as if they had booted with it. A
 // malformed dump, or an entry without host and image, is Invalid, and changes nothing.
 func (c *Cluster) LoadBSS(r io.Reader) error {
-	var dump []BootParams
+	var dump []membss.BootParams
 	if err := json.NewDecoder(r).Decode(&dump); err != nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.LoadBSS", "", "want the array that GET /boot/v1/bootparameters prints: %w", err)
 	}
@@ -26,46 +28,15 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.advance()
-	c.bss.load(dump)
+	c.bss.Load(dump)
 	c.newEtcd()
 	for _, m := range c.machines {
-		if loaded := slices.ContainsFunc(dump, func(p BootParams) bool { return slices.Contains(p.Hosts, m.node.XName) }); loaded && m.up {
-			m.cmdline, _ = c.bss.params(m.node.XName)
-			m.image = value(m.cmdline, "metal.server")
+		if loaded := slices.ContainsFunc(dump, func(p membss.BootParams) bool { return slices.Contains(p.Hosts, m.node.XName) }); loaded && m.up {
+			m.cmdline, _ = c.bss.CommandLine(m.node.XName)
+			m.image = cmdline.Value(m.cmdline, "metal.server")
 		}
 	}
 	return nil
-}
-
-func (s *bssStore) load(dump []BootParams) {
-	for _, p := range dump {
-		if len(p.Hosts) == 0 {
-			s.setImageParams(p)
-			continue
-		}
-		token := s.token()
-		for _, host := range p.Hosts {
-			s.put(host, p, token)
-			delete(s.before, host)
-		}
-	}
-	s.dropImages(dump)
-}
-
-// dropImages removes the images that no host boots and the dump does not have.
-func (s *bssStore) dropImages(dump []BootParams) {
-	used := map[string]bool{}
-	for _, p := range dump {
-		used[imageKey(kernelImage, p.Kernel)], used[imageKey(initrdImage, p.Initrd)] = true, true
-	}
-	for _, r := range s.hosts {
-		used[imageKey(kernelImage, r.kernel)], used[imageKey(initrdImage, r.initrd)] = true, true
-	}
-	for key := range s.images {
-		if !used[key] {
-			delete(s.images, key)
-		}
-	}
 }
 
 // Hardware is an entry of SLS (hms-sls, GenericHardware).
@@ -125,8 +96,8 @@ func nodeOf(h Hardware) (lifecycle.Node, error) {
 func (c *Cluster) HardwareOf(n lifecycle.Node) Hardware {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	extra := map[string]any{"Aliases": []any{n.Name}, "Role": "Management", "SubRole": subRole(n.Role)}
-	if comp, ok := c.bss.hsm.byName(n.XName); ok {
+	extra := map[string]any{"Aliases": []any{n.Name}, "Role": "Management", "SubRole": membss.SubRole(n.Role)}
+	if comp, ok := c.bss.View().ByName(n.XName); ok {
 		extra["NID"] = comp.NID
 	}
 	parent := n.BMC // in SLS, the parent is an xname and not an address
@@ -136,4 +107,25 @@ func (c *Cluster) HardwareOf(n lifecycle.Node) Hardware {
 	return Hardware{
 		Parent: parent, XName: n.XName, Type: "comptype_node", Class: "River", TypeString: "Node", ExtraProperties: extra,
 	}
+}
+
+// LoadHSM replaces the boot script service's hardware inventory by that in a file. The file has the form of hms-bss's option
+// `-hsm file:`, with Components, and IPAddresses to identify calling nodes. LoadHSM changes no machine. A malformed file is
+// Invalid, and changes nothing.
+func (c *Cluster) LoadHSM(r io.Reader) error {
+	var file struct {
+		Components  []membss.Component
+		IPAddresses map[string]struct{ ComponentID string }
+	}
+	if err := json.NewDecoder(r).Decode(&file); err != nil {
+		return lifecycle.Errorf(lifecycle.Invalid, "fakes.LoadHSM", "", "want an HSM file with Components and IPAddresses: %w", err)
+	}
+	addresses := map[string]string{}
+	for ip, iface := range file.IPAddresses {
+		addresses[ip] = iface.ComponentID
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.bss.SetInventory(file.Components, addresses)
+	return nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -117,7 +118,7 @@ func TestLoadHSM(t *testing.T) {
 	c := fakes.New(fakes.Layout{Masters: 1})
 	require.ErrorIs(t, c.LoadHSM(strings.NewReader(`[]`)), lifecycle.Invalid)
 	require.NoError(t, c.LoadHSM(strings.NewReader(`{"Components":[{"ID":"x1","NID":7}],"IPAddresses":{"10.0.0.1":{"ComponentID":"x1"}}}`)))
-	require.NoError(t, c.BootStore().Node(t.Context(), "", func(v fakes.NodeView) error {
+	require.NoError(t, c.BootStore().Node(t.Context(), "", func(v membss.NodeView) error {
 		comp, ok := v.ByNID(7)
 		require.True(t, ok)
 		require.Equal(t, "x1", comp.ID)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -37,7 +38,7 @@ func (c *Cluster) ReserveBMC(name, by, why string, life time.Duration) (deputyKe
 		if life > 0 {
 			l.Until = l.Since.Add(life)
 		}
-		deputyKey = fmt.Sprintf("%s:dk:%s", c.componentOf(name), uuidOf("deputy key", name, l.Since))
+		deputyKey = fmt.Sprintf("%s:dk:%s", c.componentOf(name), stableid.UUID("deputy key", name, l.Since))
 		l.deputyKey = deputyKey
 	})
 	return deputyKey

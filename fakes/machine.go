@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -78,7 +80,7 @@ type Machine struct {
 }
 
 func (c *Cluster) addMachine(n lifecycle.Node) {
-	m := &Machine{c: c, node: n, uuid: uuidOf("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
+	m := &Machine{c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
 	m.disks = newDisks(n)
 	m.layOutDisks()
 	image := c.Release().firstImage(n.Role)
@@ -88,7 +90,7 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m
 	params := fmt.Sprintf("console=tty0 ip=mgmt0:dhcp ip=hsn0:auto6 rd.luks metal.server=%s metal.no-wipe=1 root=live:LABEL=SQFSRAID "+
 		"rd.live.overlay=LABEL=ROOTRAID hostname=%s append nosplash quiet", m.image, n.Name)
-	c.bss.install(n, params, image)
+	c.bss.AddNode(n, params, image)
 	c.addComponent(m)
 	c.addLock(m)
 	c.addLogin(m)
@@ -119,7 +121,7 @@ func (m *Machine) BootID() string {
 func (m *Machine) HostKey() ed25519.PrivateKey {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return hostKey(m.node.Name, m.generation)
+	return stableid.HostKey(m.node.Name, m.generation)
 }
 
 // Up reports whether the operating system answers.
@@ -195,14 +197,14 @@ func (m *Machine) load(boot int) {
 		}
 		return
 	}
-	m.c.bss.fetched(m.node.XName, "bootscript")
+	m.c.bss.RecordFetch(m.node.XName, "bootscript")
 	m.retryUntil(m.canLoadImage, func() { m.runInitramfs(boot) }) // the boot script ends in a retry
 }
 
 // runInitramfs simulates a network boot from the start of the kernel.
 func (m *Machine) runInitramfs(boot int) {
-	params, _ := m.c.bss.params(m.node.XName)
-	armed := noWipe(params) != "1"
+	params, _ := m.c.bss.CommandLine(m.node.XName)
+	armed := cmdline.NoWipe(params) != "1"
 	if armed {
 		m.c.wipedAtBoot(m)
 		for _, d := range m.disks {
@@ -223,13 +225,13 @@ func (m *Machine) runInitramfs(boot int) {
 		}
 	}
 	m.noTable = nil
-	if !armed && !m.hasSystem() && strings.Contains(value(params, "metal.server"), "/boot-images/") {
+	if !armed && !m.hasSystem() && strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
 		return // since CSM 1.5, the initramfs partitions only the disks of an armed node, and otherwise stops
 	}
-	if armed || !m.hasSystem() || value(params, "rd.live.overlay.reset") == "1" {
+	if armed || !m.hasSystem() || cmdline.Value(params, "rd.live.overlay.reset") == "1" {
 		m.install(params)
 	}
-	if m.c.isBroken(m.image) || m.c.isBroken(value(params, "metal.server")) {
+	if m.c.isBroken(m.image) || m.c.isBroken(cmdline.Value(params, "metal.server")) {
 		return
 	}
 	m.c.schedule(m.c.layout.Boot/2, func() {
@@ -242,7 +244,7 @@ func (m *Machine) runInitramfs(boot int) {
 			m.finish()
 			return
 		}
-		m.c.bss.fetched(m.node.XName, "user-data")
+		m.c.bss.RecordFetch(m.node.XName, "user-data")
 		m.c.schedule(m.c.layout.Boot-m.c.layout.Boot/2, func() {
 			if boot == m.boots {
 				m.retryUntil(func() bool { return !first || m.missingSource() == nil }, m.finish)
@@ -269,7 +271,7 @@ func (m *Machine) install(params string) {
 	m.generation++
 	kept := m.listCephVolumes()
 	m.loseSystem()
-	m.image, m.cephFiles = value(params, "metal.server"), kept
+	m.image, m.cephFiles = cmdline.Value(params, "metal.server"), kept
 	m.disableComponent()
 	m.layOutDisks()
 	m.layOutVolumes()
@@ -302,12 +304,12 @@ func (m *Machine) loseSystem() {
 }
 
 // start simulates the start of the operating system.
-func (m *Machine) start(cmdline string) {
+func (m *Machine) start(params string) {
 	m.up = true
 	m.finished = false
 	m.down = make(chan struct{})
-	m.cmdline = cmdline
-	m.bootID = uuidOf("boot", m.node.Name, m.generation, m.boots)
+	m.cmdline = params
+	m.bootID = stableid.UUID("boot", m.node.Name, m.generation, m.boots)
 	if m.files == nil {
 		m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
 		m.write("/etc/cray/xname", m.xname+"\n", 0o644)
@@ -520,35 +522,6 @@ func (m *Machine) filesUnder(dir string) []string {
 	return names
 }
 
-// value returns the last value of a kernel parameter.
-func value(params, key string) string {
-	last := ""
-	for _, word := range strings.Fields(params) {
-		if v, ok := strings.CutPrefix(word, key+"="); ok {
-			last = v
-		}
-	}
-	return last
-}
-
-// noWipe returns the value of metal.no-wipe for dracut. The value is "0" if the parameter is missing, or if it has several
-// different values, because their precedence is undefined.
-func noWipe(params string) string {
-	seen := ""
-	for _, word := range strings.Fields(params) {
-		if v, ok := strings.CutPrefix(word, "metal.no-wipe="); ok {
-			if seen != "" && seen != v {
-				return "0"
-			}
-			seen = v
-		}
-	}
-	if seen == "" {
-		return "0"
-	}
-	return seen
-}
-
 // XName returns the machine's xname in the inventory.
 func (m *Machine) XName() string { return m.node.XName }
 
@@ -565,7 +538,7 @@ func (m *Machine) AuthorizedKey() string {
 // authorizedKey caches the key, because generating one is slow.
 func (m *Machine) authorizedKey() string {
 	if m.keyOf != m.generation {
-		m.key, m.keyOf = authorizedKey(hostKey(m.node.Name, m.generation)), m.generation
+		m.key, m.keyOf = stableid.AuthorizedKey(stableid.HostKey(m.node.Name, m.generation)), m.generation
 	}
 	return m.key
 }

@@ -12,6 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/fakes/memetcd"
 )
 
 // Calls to the masters' etcd cluster.
@@ -61,7 +64,7 @@ func (f etcdFace) Snapshot(ctx context.Context, w io.Writer) error {
 
 // newEtcd creates a cluster with a member for each master, at its address in BSS.
 func (c *Cluster) newEtcd() {
-	global, _ := c.bss.data(bss.Global)
+	global, _ := c.bss.BootData(bss.Global)
 	records, _ := global.CloudInit.MetaData["host_records"].([]any)
 	var members []etcd.Member
 	for _, m := range c.sorted() {
@@ -77,7 +80,7 @@ func (c *Cluster) newEtcd() {
 		}
 	}
 	if c.etcd == nil || len(members) > 0 {
-		c.etcd, c.peers = NewEtcd(members...), members
+		c.etcd, c.peers = memetcd.New(members...), members
 	}
 }
 
@@ -85,7 +88,7 @@ func (c *Cluster) newEtcd() {
 func (c *Cluster) nodeOf(match func(etcd.Member) bool) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.etcd.list()
+	now := c.etcd.Peek()
 	if i := slices.IndexFunc(now, match); i >= 0 {
 		match = func(m etcd.Member) bool { return m.Peer == now[i].Peer }
 	}
@@ -110,10 +113,9 @@ func (c *Cluster) installGlobal(nodes []lifecycle.Node) {
 	if len(nodes) == 0 {
 		return
 	}
-	c.bss.put(bss.Global, BootParams{Params: "metal.no-wipe=1", CloudInit: CloudInit{
+	c.bss.Seed(bss.Global, membss.BootParams{Params: "metal.no-wipe=1", CloudInit: membss.CloudInit{
 		MetaData: map[string]any{"first-master-hostname": first, "host_records": records, "wipe-ceph-osds": "no"},
-	}}, c.bss.token())
-	delete(c.bss.before, bss.Global)
+	}})
 }
 
 const (
@@ -229,12 +231,12 @@ func (m *Machine) startEtcd() {
 
 // joinAsMaster simulates cloud-init on a master, which tries to join etcd every 10 s, and calls then afterwards.
 func (m *Machine) joinAsMaster(then func()) {
-	if m.c.etcd == nil || m.node.Role != lifecycle.Master || m.c.etcd.running(m.node.Name) {
+	if m.c.etcd == nil || m.node.Role != lifecycle.Master || m.c.etcd.IsRunning(m.node.Name) {
 		then()
 		return
 	}
 	m.startEtcd()
-	if m.c.etcd.running(m.node.Name) {
+	if m.c.etcd.IsRunning(m.node.Name) {
 		then()
 		return
 	}
@@ -252,13 +254,13 @@ func (c *Cluster) judgeMaster(m *Machine, what string) {
 		return
 	}
 	// Only a new installation runs cloud-init, and so creates a new cluster (docs-csm, Reboot_NCNs.md).
-	params, _ := c.bss.params(m.node.XName)
-	installs := what == "is erased" || noWipe(params) != "1"
-	if global, ok := c.bss.data(bss.Global); ok && installs && global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
+	params, _ := c.bss.CommandLine(m.node.XName)
+	installs := what == "is erased" || cmdline.NoWipe(params) != "1"
+	if global, ok := c.bss.BootData(bss.Global); ok && installs && global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
 		c.breach("I1", "%s %s, which is the first master", m.node.Name, what)
 	}
 	var out []string
-	members, votes := c.etcd.list(), false
+	members, votes := c.etcd.Peek(), false
 	for i, member := range members {
 		switch {
 		case member.Name == m.node.Name:

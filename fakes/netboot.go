@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 )
 
 // IMSRead is a request for the record of an image.
@@ -122,16 +123,16 @@ func (m *Machine) httpStatus(url string) int {
 
 // canLoadImage reports whether the machine gets the files of its next network boot.
 func (m *Machine) canLoadImage() bool {
-	d, _ := m.c.bss.data(m.node.XName)
+	d, _ := m.c.bss.BootData(m.node.XName)
 	params := d.CommandLine()
-	onDisk := noWipe(params) == "1" && m.hasSystem() && value(params, "rd.live.overlay.reset") != "1"
-	return m.c.servesS3(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(value(params, "metal.server")))
+	onDisk := cmdline.NoWipe(params) == "1" && m.hasSystem() && cmdline.Value(params, "rd.live.overlay.reset") != "1"
+	return m.c.servesS3(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(cmdline.Value(params, "metal.server")))
 }
 
 // missingSource returns a node that is down, and from which the machine's first boot copies files
 // (node-images, kubernetes-cloudinit.sh). A real node waits only 10 minutes for ncn-s001.
 func (m *Machine) missingSource() *Machine {
-	global, _ := m.c.bss.data(bss.Global)
+	global, _ := m.c.bss.BootData(bss.Global)
 	first, _ := global.CloudInit.MetaData["first-master-hostname"].(string)
 	for _, name := range []string{first, "ncn-s001"} {
 		if source := m.c.machines[name]; m.node.Role != lifecycle.Storage && source != nil && source != m && !source.up {
@@ -158,8 +159,8 @@ func (m *Machine) retryUntil(ready func() bool, then func()) {
 // judgeReturn checks I16 at the first write of a wipe.
 func (c *Cluster) judgeReturn(m *Machine, plan *lifecycle.PlanRecord) {
 	name := m.node.Name
-	params, _ := c.bss.params(m.node.XName)
-	image := value(params, "metal.server")
+	params, _ := c.bss.CommandLine(m.node.XName)
+	image := cmdline.Value(params, "metal.server")
 	var args struct {
 		Image *bss.Image `json:"image"`
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -26,14 +27,14 @@ func (m *Machine) Connect(o Outside) {
 
 // CameUp reports that the hardware has booted, and that cloud-init has finished. installed reports whether this boot installed
 // the operating system.
-func (m *Machine) CameUp(bootID, cmdline string, installed bool) {
+func (m *Machine) CameUp(bootID, params string, installed bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.advance()
 	m.stop()
-	m.power, m.bootID, m.cmdline, m.image = power.On, bootID, cmdline, value(cmdline, "metal.server")
+	m.power, m.bootID, m.cmdline, m.image = power.On, bootID, params, cmdline.Value(params, "metal.server")
 	if installed {
-		if noWipe(cmdline) != "1" {
+		if cmdline.NoWipe(params) != "1" {
 			m.c.wipedAtBoot(m)
 		}
 		m.generation++

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -27,8 +28,8 @@ func TestRebootOfConnectedHardware(t *testing.T) {
 			for hardware.BootID() == old || !hardware.Up() {
 				time.Sleep(time.Second)
 			}
-			_ = w.BootStore().Node(t.Context(), name, func(v fakes.NodeView) error {
-				v.Fetched(node.XName(), "bootscript")
+			_ = w.BootStore().Node(t.Context(), name, func(v membss.NodeView) error {
+				v.RecordFetch(node.XName(), "bootscript")
 				return nil
 			})
 			cmdline, _ := hardware.ReadFile("/proc/cmdline")

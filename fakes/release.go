@@ -105,5 +105,5 @@ func (m *Machine) replaceEtcdMember() {
 		!strings.Contains(m.image, "/boot-images/") || !strings.Contains(m.cmdline, "metal.no-wipe=0") {
 		return
 	}
-	m.c.etcd.replace(m.node.Name)
+	m.c.etcd.ReplaceMember(m.node.Name)
 }

@@ -19,9 +19,9 @@ func (c *Cluster) Snapshot(name string) string {
 		return ""
 	}
 	var b strings.Builder
-	e := c.bss.hosts[m.node.XName]
+	e, _ := c.bss.BootData(m.node.XName)
 	fmt.Fprintf(&b, "power %s up %v finished %v generation %d image %s boot %v\n", m.power, m.up, m.finished, m.generation, m.image, m.boot)
-	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n", e.params, e.kernel, e.initrd, m.keys)
+	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n", e.Params, e.Kernel, e.Initrd, m.keys)
 	for _, d := range m.list("") {
 		fmt.Fprintf(&b, "device %s %s %s %q at %q\n", d.Name, d.Type, d.WWN, d.Signature, d.Mount)
 	}

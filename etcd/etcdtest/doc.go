@@ -1,7 +1,7 @@
 // Package etcdtest tests implementations of etcd.Cluster.
 //
 //	func TestConformance(t *testing.T) {
-//		cluster := fakes.NewEtcd(…)
+//		cluster := memetcd.New(…)
 //		etcdtest.Run(t, cluster, cluster)
 //	}
 //

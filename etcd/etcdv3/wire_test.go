@@ -17,12 +17,12 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memetcd"
 )
 
 // wire serves a fake cluster by gRPC, with an address for each node.
 type wire struct {
-	*fakes.Etcd
+	*memetcd.Cluster
 	t       *testing.T
 	servers []*server
 }
@@ -48,7 +48,7 @@ type server struct {
 
 func newWire(t *testing.T) *wire {
 	nodes := []etcd.Member{{Name: "ncn-m001", Peer: "http://10.252.1.4:2380"}, {Name: "ncn-m002", Peer: "http://10.252.1.5:2380"}, {Name: "ncn-m003", Peer: "http://10.252.1.6:2380"}}
-	w := &wire{Etcd: fakes.NewEtcd(nodes...), t: t}
+	w := &wire{Cluster: memetcd.New(nodes...), t: t}
 	for _, n := range nodes {
 		s := &server{w: w, name: n.Name, addr: "127.0.0.1:0"}
 		w.servers = append(w.servers, s)
@@ -74,7 +74,7 @@ func (w *wire) server(name string) *server {
 }
 
 func (w *wire) Start(name string) error {
-	err := w.Etcd.Start(name)
+	err := w.Cluster.Start(name)
 	if err == nil {
 		w.server(name).start()
 	}
@@ -83,12 +83,12 @@ func (w *wire) Start(name string) error {
 
 func (w *wire) Stop(name string) error {
 	w.server(name).stop()
-	return w.Etcd.Stop(name)
+	return w.Cluster.Stop(name)
 }
 
 func (w *wire) Erase(name string) error {
 	w.server(name).stop()
-	return w.Etcd.Erase(name)
+	return w.Cluster.Erase(name)
 }
 
 func (w *wire) Pause(name string) error {
@@ -190,7 +190,7 @@ func (s *server) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*
 
 func (s *server) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
 	var b bytes.Buffer
-	if err := s.w.Etcd.Snapshot(out.Context(), &b); err != nil {
+	if err := s.w.Cluster.Snapshot(out.Context(), &b); err != nil {
 		return onWire(err)
 	}
 	whole := b.Bytes()

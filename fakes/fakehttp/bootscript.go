@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
 // caller has the parameters of a request for a boot script, and the calling component.
@@ -23,8 +23,8 @@ type caller struct {
 	retry, ts       int64
 	path            string
 	descr           string
-	comp            fakes.Component
-	data            fakes.BootData
+	comp            membss.Component
+	data            membss.BootData
 }
 
 // bootScript answers with the iPXE script of a node (hms-bss, BootscriptGet).
@@ -39,11 +39,11 @@ func (s *server) bootScript(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var script string
-	err := s.store.Node(r.Context(), c.name, func(v fakes.NodeView) (err error) {
+	err := s.store.Node(r.Context(), c.name, func(v membss.NodeView) (err error) {
 		c.lookUp(v)
 		var booting bool
 		if script, booting, err = s.scriptFor(v, c); err == nil && booting {
-			v.Fetched(c.comp.ID, "bootscript")
+			v.RecordFetch(c.comp.ID, "bootscript")
 		}
 		return err
 	})
@@ -68,7 +68,7 @@ func number(values []string, otherwise int64) int64 {
 }
 
 // lookUp sets the caller's component and boot data: the component's own entry, that of its role, or the default.
-func (c *caller) lookUp(v fakes.NodeView) {
+func (c *caller) lookUp(v membss.NodeView) {
 	key := c.name
 	switch {
 	case c.mac != "":
@@ -88,7 +88,7 @@ func (c *caller) lookUp(v fakes.NodeView) {
 }
 
 // scriptFor returns the script for the caller. booting is false for a script that only requests the boot script again.
-func (s *server) scriptFor(v fakes.NodeView, c caller) (script string, booting bool, err error) {
+func (s *server) scriptFor(v membss.NodeView, c caller) (script string, booting bool, err error) {
 	if c.comp.ID == "" || !c.comp.EndpointEnabled || c.data.Kernel == "" {
 		script, booting, err = s.discovery(v, c)
 		if err == nil || c.comp.ID == "" {
@@ -108,7 +108,7 @@ func (s *server) scriptFor(v fakes.NodeView, c caller) (script string, booting b
 
 // discovery returns the script for a node that is unknown or not configured. The first script asks for the node's architecture.
 // The second one boots the entry for unknown nodes of that architecture.
-func (s *server) discovery(v fakes.NodeView, c caller) (script string, booting bool, err error) {
+func (s *server) discovery(v membss.NodeView, c caller) (script string, booting bool, err error) {
 	mac, name := c.mac, cmp.Or(c.name, c.comp.ID)
 	for _, m := range c.comp.MAC {
 		mac = cmp.Or(mac, m)
@@ -126,7 +126,7 @@ func (s *server) discovery(v fakes.NodeView, c caller) (script string, booting b
 	}
 	c.descr = "Unknown " + c.descr + " architecture " + c.arch
 	unknown := c
-	unknown.comp = fakes.Component{}
+	unknown.comp = membss.Component{}
 	data := v.Lookup("Unknown-" + c.arch)
 	data.Token = ""
 	script, err = s.build(unknown, data, chain)
@@ -134,9 +134,9 @@ func (s *server) discovery(v fakes.NodeView, c caller) (script string, booting b
 }
 
 // build returns the script that boots the node (hms-bss, buildBootScript).
-func (s *server) build(c caller, d fakes.BootData, chain string) (string, error) {
+func (s *server) build(c caller, d membss.BootData, chain string) (string, error) {
 	if d.Kernel == "" {
-		return "", &fakes.Refusal{Kind: lifecycle.NotFound, Detail: c.descr + ": this host not configured for booting."}
+		return "", &membss.Error{Kind: lifecycle.NotFound, Detail: c.descr + ": this host not configured for booting."}
 	}
 	now := time.Now().UTC()
 	params := d.CommandLine()
@@ -209,7 +209,7 @@ func (s *server) sign(raw string, now time.Time) (string, error) {
 		return raw, nil //nolint:nilerr // what is no URL is no s3:// URL
 	}
 	if s.S3 == nil {
-		return "", &fakes.Refusal{Kind: lifecycle.NotFound, Detail: "EmptyStaticCreds: static credentials are empty"}
+		return "", &membss.Error{Kind: lifecycle.NotFound, Detail: "EmptyStaticCreds: static credentials are empty"}
 	}
 	region := cmp.Or(s.S3.Region, "default")
 	signed := fmt.Sprintf("%s/%s%s?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=%s%%2F%s%%2F%s%%2Fs3%%2Faws4_request&X-Amz-Date=%s"+

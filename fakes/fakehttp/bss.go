@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
 // routeBSS serves hms-bss, cmd/boot-script-service/routers.go.
@@ -60,7 +60,7 @@ func answer(w http.ResponseWriter, v any) {
 }
 
 func (s *server) bootParameters(w http.ResponseWriter, r *http.Request) {
-	var write func(http.ResponseWriter, *http.Request, fakes.BootParams)
+	var write func(http.ResponseWriter, *http.Request, membss.BootParams)
 	switch r.Method {
 	case http.MethodGet:
 		s.get(w, r)
@@ -78,7 +78,7 @@ func (s *server) bootParameters(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	// Data after the first JSON value and unknown fields are ignored.
-	var p fakes.BootParams
+	var p membss.BootParams
 	err := json.NewDecoder(r.Body).Decode(&p)
 	if err == nil && s.OpenCHAMI {
 		err = checkDialect(r.Method, p)
@@ -92,7 +92,7 @@ func (s *server) bootParameters(w http.ResponseWriter, r *http.Request) {
 
 // invalid returns a Refusal with the service's text.
 func invalid(format string, args ...any) error {
-	return &fakes.Refusal{Kind: lifecycle.Invalid, Detail: fmt.Sprintf(format, args...)}
+	return &membss.Error{Kind: lifecycle.Invalid, Detail: fmt.Sprintf(format, args...)}
 }
 
 var (
@@ -101,7 +101,7 @@ var (
 )
 
 // checkDialect returns an error for parameters that only OpenCHAMI refuses.
-func checkDialect(method string, p fakes.BootParams) error {
+func checkDialect(method string, p membss.BootParams) error {
 	for _, mac := range p.MACs {
 		if !macAddress.MatchString(mac) && method != http.MethodDelete {
 			return invalid("invalid MAC address format: %s\n", mac)
@@ -121,7 +121,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request) {
 		problem(w, http.StatusBadRequest, err.Error())
 		return
 	}
-	var found []fakes.BootParams
+	var found []membss.BootParams
 	if all {
 		found, err = s.store.All(r.Context())
 	} else {
@@ -138,7 +138,7 @@ func (s *server) get(w http.ResponseWriter, r *http.Request) {
 }
 
 // selection reads the selected hosts, MAC addresses and NIDs of a GET, from the query and from the optional body.
-func selection(r *http.Request) (sel fakes.BootParams, all bool, err error) {
+func selection(r *http.Request) (sel membss.BootParams, all bool, err error) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return sel, false, invalid("Failed to receive request body: %v", err)
@@ -179,7 +179,7 @@ func written(w http.ResponseWriter, status int, token string) {
 	w.WriteHeader(status)
 }
 
-func (s *server) put(w http.ResponseWriter, r *http.Request, p fakes.BootParams) {
+func (s *server) put(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	token, err := s.store.Put(r.Context(), p)
 	if err != nil {
 		fault(w, err)
@@ -188,7 +188,7 @@ func (s *server) put(w http.ResponseWriter, r *http.Request, p fakes.BootParams)
 	written(w, http.StatusOK, token)
 }
 
-func (s *server) post(w http.ResponseWriter, r *http.Request, p fakes.BootParams) {
+func (s *server) post(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	token, err := s.store.Post(r.Context(), p)
 	switch no := refusal(err); {
 	case no != nil:
@@ -209,7 +209,7 @@ func (s *server) race() {
 	runtime.Gosched()
 }
 
-func (s *server) patch(w http.ResponseWriter, r *http.Request, p fakes.BootParams) {
+func (s *server) patch(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	err := s.store.Patch(r.Context(), p, s.race)
 	switch no := refusal(err); {
 	case no != nil:
@@ -221,7 +221,7 @@ func (s *server) patch(w http.ResponseWriter, r *http.Request, p fakes.BootParam
 	}
 }
 
-func (s *server) delete(w http.ResponseWriter, r *http.Request, p fakes.BootParams) {
+func (s *server) delete(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	err := s.store.Delete(r.Context(), p)
 	switch no := refusal(err); {
 	case no != nil:
@@ -258,8 +258,8 @@ func (s *server) hosts(w http.ResponseWriter, r *http.Request) {
 		notAllowed(w, "GET,POST")
 		return
 	}
-	var found []fakes.Component
-	err := s.store.Node(r.Context(), "", func(v fakes.NodeView) (err error) {
+	var found []membss.Component
+	err := s.store.Node(r.Context(), "", func(v membss.NodeView) (err error) {
 		found, err = findHosts(v, r)
 		return err
 	})
@@ -274,16 +274,16 @@ func (s *server) hosts(w http.ResponseWriter, r *http.Request) {
 }
 
 // findHosts returns the components in the query, or an error for the first unknown one.
-func findHosts(v fakes.NodeView, r *http.Request) ([]fakes.Component, error) {
-	var found []fakes.Component
+func findHosts(v membss.NodeView, r *http.Request) ([]membss.Component, error) {
+	var found []membss.Component
 	asked := false
 	for _, by := range []struct {
 		key, unknown string
-		find         func(string) (fakes.Component, bool, error)
+		find         func(string) (membss.Component, bool, error)
 	}{
-		{"name", "Unknown host name", func(n string) (fakes.Component, bool, error) { c, ok := v.ByName(n); return c, ok, nil }},
-		{"mac", "Unknown MAC address", func(m string) (fakes.Component, bool, error) { c, ok := v.ByMAC(m); return c, ok, nil }},
-		{"nid", "Unknown NID", func(n string) (fakes.Component, bool, error) {
+		{"name", "Unknown host name", func(n string) (membss.Component, bool, error) { c, ok := v.ByName(n); return c, ok, nil }},
+		{"mac", "Unknown MAC address", func(m string) (membss.Component, bool, error) { c, ok := v.ByMAC(m); return c, ok, nil }},
+		{"nid", "Unknown NID", func(n string) (membss.Component, bool, error) {
 			nid, err := strconv.ParseInt(n, 0, 64)
 			c, ok := v.ByNID(nid)
 			return c, ok, err
@@ -300,7 +300,7 @@ func findHosts(v fakes.NodeView, r *http.Request) ([]fakes.Component, error) {
 				return nil, invalid("Bad Request - Invalid nid '%s'", one)
 			}
 			if !ok {
-				return nil, &fakes.Refusal{Kind: lifecycle.NotFound, Detail: fmt.Sprintf("Not Found - %s '%s'", by.unknown, one)}
+				return nil, &membss.Error{Kind: lifecycle.NotFound, Detail: fmt.Sprintf("Not Found - %s '%s'", by.unknown, one)}
 			}
 			found = append(found, c)
 		}
@@ -313,19 +313,19 @@ func findHosts(v fakes.NodeView, r *http.Request) ([]fakes.Component, error) {
 
 func (s *server) dumpState(w http.ResponseWriter, r *http.Request) {
 	var state struct {
-		Components []fakes.Component
-		Params     []fakes.BootParams
+		Components []membss.Component
+		Params     []membss.BootParams
 	}
 	params, err := s.store.All(r.Context())
 	if err == nil {
-		err = s.store.Node(r.Context(), "", func(v fakes.NodeView) error { state.Components = v.Components(); return nil })
+		err = s.store.Node(r.Context(), "", func(v membss.NodeView) error { state.Components = v.Components(); return nil })
 	}
 	if err != nil {
 		fault(w, err)
 		return
 	}
 	for _, p := range params {
-		p.CloudInit = fakes.CloudInit{}
+		p.CloudInit = membss.CloudInit{}
 		state.Params = append(state.Params, p)
 	}
 	answer(w, state)
@@ -372,7 +372,7 @@ func (s *server) service(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(told)
 }
 
-func crashesWithoutHSM(v fakes.NodeView) error {
+func crashesWithoutHSM(v membss.NodeView) error {
 	if v.FromFile() {
 		return errHangUp
 	}

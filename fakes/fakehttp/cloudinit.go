@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
 // callerIP returns the address that identifies the calling node: the last one in X-Forwarded-For, or else the peer's.
@@ -26,12 +26,12 @@ func callerIP(r *http.Request) string {
 	return host
 }
 
-var errNoKey = &fakes.Refusal{Kind: lifecycle.NotFound, Detail: "Not Found"}
+var errNoKey = &membss.Error{Kind: lifecycle.NotFound, Detail: "Not Found"}
 
 // metaData answers cloud-init, and questions for one key ("Global.first-master-hostname").
 func (s *server) metaData(w http.ResponseWriter, r *http.Request) {
 	var value any
-	err := s.store.Node(r.Context(), "", func(v fakes.NodeView) (err error) {
+	err := s.store.Node(r.Context(), "", func(v membss.NodeView) (err error) {
 		value, err = metaDataFor(v, callerIP(r), r.URL.Query()["key"])
 		return err
 	})
@@ -46,7 +46,7 @@ func (s *server) metaData(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func metaDataFor(v fakes.NodeView, ip string, keys []string) (any, error) {
+func metaDataFor(v membss.NodeView, ip string, keys []string) (any, error) {
 	data := map[string]any{"Global": v.Global()}
 	var path []string
 	if len(keys) > 0 {
@@ -73,7 +73,7 @@ func metaDataFor(v fakes.NodeView, ip string, keys []string) (any, error) {
 
 // nodeData returns the cloud-init data of the calling node, with the service's additions to the meta-data. An unknown caller
 // gets the data of "Default".
-func nodeData(v fakes.NodeView, ip string) (fakes.CloudInit, string) {
+func nodeData(v membss.NodeView, ip string) (membss.CloudInit, string) {
 	xname, known := v.XName(ip)
 	comp, found := v.ByName(xname)
 	data := v.Lookup(xname, comp.Role, "Default").CloudInit
@@ -110,7 +110,7 @@ func mergeOver(under, over map[string]any) map[string]any {
 // userData answers cloud-init with #cloud-config.
 func (s *server) userData(w http.ResponseWriter, r *http.Request) {
 	var text string
-	err := s.store.Node(r.Context(), "", func(v fakes.NodeView) error {
+	err := s.store.Node(r.Context(), "", func(v membss.NodeView) error {
 		own, xname := nodeData(v, callerIP(r))
 		role, _ := own.MetaData["shasta-role"].(string)
 		merged := mergeOver(v.Lookup(role).CloudInit.UserData, own.UserData)
@@ -119,7 +119,7 @@ func (s *server) userData(w http.ResponseWriter, r *http.Request) {
 		}
 		body, err := yaml.Marshal(merged) // go-yaml version 2, as in the real service
 		text = "#cloud-config\n" + string(body)
-		v.Fetched(xname, "user-data")
+		v.RecordFetch(xname, "user-data")
 		return err
 	})
 	if err != nil {
@@ -133,7 +133,7 @@ func (s *server) userData(w http.ResponseWriter, r *http.Request) {
 
 // phoneHome stores a node's phone-home message.
 func (s *server) phoneHome(w http.ResponseWriter, r *http.Request) {
-	var said fakes.PhoneHome
+	var said membss.PhoneHome
 	if json.NewDecoder(r.Body).Decode(&said) != nil {
 		problem(w, http.StatusBadRequest, "Bad Request")
 		return

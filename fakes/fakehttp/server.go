@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
 // TokenPath is the path of the token endpoint.
@@ -182,9 +183,9 @@ func notAllowed(w http.ResponseWriter, allow string) {
 	problem(w, http.StatusMethodNotAllowed, "allow "+allow)
 }
 
-// refusal returns err as a [fakes.Refusal], or nil for other errors.
-func refusal(err error) *fakes.Refusal {
-	var r *fakes.Refusal
+// refusal returns err as a [membss.Error], or nil for other errors.
+func refusal(err error) *membss.Error {
+	var r *membss.Error
 	errors.As(err, &r)
 	return r
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
 const parameters = "/boot/v1/bootparameters"
@@ -82,7 +83,7 @@ func TestLostUpdates(t *testing.T) {
 	res, err := server.Client().Get(server.URL + parameters + "?name=Global")
 	require.NoError(t, err)
 	defer res.Body.Close()
-	var entries []fakes.BootParams
+	var entries []membss.BootParams
 	require.NoError(t, json.NewDecoder(res.Body).Decode(&entries))
 	survived := len(entries[0].CloudInit.MetaData) - 1
 	t.Logf("%d of %d keys survived", survived, writers)

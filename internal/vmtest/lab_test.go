@@ -25,6 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/fakes/membss"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/ncnkit/lifecycle/power"
@@ -178,7 +179,7 @@ func newLab(t *testing.T, h *home, newCluster func(fakes.Layout) *fakes.Cluster)
 		}
 	}
 
-	err = l.BootStore().Node(t.Context(), h.name, func(v fakes.NodeView) error {
+	err = l.BootStore().Node(t.Context(), h.name, func(v membss.NodeView) error {
 		component, _ := v.ByName(xname)
 		l.vm.mac = component.MAC[0]
 		return nil

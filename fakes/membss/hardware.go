@@ -1,10 +1,9 @@
-package fakes
+package membss
 
 import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -29,22 +28,22 @@ type Component struct {
 	EndpointEnabled bool        `json:"EndpointEnabled"`
 }
 
-// hardware is the boot script service's copy of the hardware inventory.
-type hardware struct {
+// inventory is the boot script service's copy of the hardware inventory.
+type inventory struct {
 	components []Component
 	addresses  map[string]string // IP address -> xname
 	file       bool              // loaded from a file, so there is no HSM
 }
 
-// add adds a node with generated data: NIDs from 100001, addresses from 10.252.1.4, and MAC addresses that are the same in each
+// addNode adds a node with generated data: NIDs from 100001, addresses from 10.252.1.4, and MAC addresses that are the same in each
 // run.
-func (h *hardware) add(n lifecycle.Node) {
+func (h *inventory) addNode(n lifecycle.Node) {
 	enabled := true
 	i := len(h.components)
 	sum := sha256.Sum256([]byte("mac " + n.XName))
 	h.components = append(h.components, Component{
 		ID: n.XName, Type: "Node", State: "Ready", Flag: "OK", Enabled: &enabled,
-		Role: "Management", SubRole: subRole(n.Role), NID: json.Number(fmt.Sprint(100001 + i)), NetType: "Sling", Arch: "X86",
+		Role: "Management", SubRole: SubRole(n.Role), NID: json.Number(fmt.Sprint(100001 + i)), NetType: "Sling", Arch: "X86",
 		FQDN: n.Name, MAC: []string{fmt.Sprintf("98:03:9b:%02x:%02x:%02x", sum[0], sum[1], sum[2])}, EndpointEnabled: true,
 	})
 	if h.addresses == nil {
@@ -53,15 +52,15 @@ func (h *hardware) add(n lifecycle.Node) {
 	h.addresses[fmt.Sprintf("10.252.%d.%d", 1+i/250, 4+i%250)] = n.XName
 }
 
-// subRole returns a role in the spelling of HSM and SLS: "Master".
-func subRole(r lifecycle.Role) string {
+// SubRole returns a role in the spelling of HSM and SLS: "Master".
+func SubRole(r lifecycle.Role) string {
 	if r == "" {
 		return ""
 	}
 	return strings.ToUpper(string(r[:1])) + string(r[1:])
 }
 
-func (h *hardware) find(match func(Component) bool) (Component, bool) {
+func (h *inventory) findComponent(match func(Component) bool) (Component, bool) {
 	i := slices.IndexFunc(h.components, match)
 	if i < 0 {
 		return Component{}, false
@@ -69,38 +68,23 @@ func (h *hardware) find(match func(Component) bool) (Component, bool) {
 	return h.components[i], true
 }
 
-func (h *hardware) byName(name string) (Component, bool) {
-	return h.find(func(c Component) bool { return c.ID == name })
+func (h *inventory) byName(name string) (Component, bool) {
+	return h.findComponent(func(c Component) bool { return c.ID == name })
 }
 
-func (h *hardware) byMAC(mac string) (Component, bool) {
+func (h *inventory) byMAC(mac string) (Component, bool) {
 	same := func(m string) bool { return strings.EqualFold(m, mac) }
-	return h.find(func(c Component) bool {
+	return h.findComponent(func(c Component) bool {
 		return !strings.EqualFold(c.State, "empty") && slices.ContainsFunc(c.MAC, same)
 	})
 }
 
-func (h *hardware) byNID(nid int64) (Component, bool) {
-	return h.find(func(c Component) bool { n, err := c.NID.Int64(); return err == nil && n == nid })
+func (h *inventory) byNID(nid int64) (Component, bool) {
+	return h.findComponent(func(c Component) bool { n, err := c.NID.Int64(); return err == nil && n == nid })
 }
 
-// LoadHSM replaces the boot script service's hardware inventory by that in a file. The file has the form of hms-bss's option
-// `-hsm file:`, with Components, and IPAddresses to identify calling nodes. LoadHSM changes no machine. A malformed file is
-// Invalid, and changes nothing.
-func (c *Cluster) LoadHSM(r io.Reader) error {
-	var file struct {
-		Components  []Component
-		IPAddresses map[string]struct{ ComponentID string }
-	}
-	if err := json.NewDecoder(r).Decode(&file); err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "fakes.LoadHSM", "", "want an HSM file with Components and IPAddresses: %w", err)
-	}
-	h := hardware{components: file.Components, addresses: map[string]string{}, file: true}
-	for ip, iface := range file.IPAddresses {
-		h.addresses[ip] = iface.ComponentID
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.bss.hsm = h
-	return nil
+// SetInventory replaces the hardware inventory, as the option `-hsm file:` of hms-bss does. addresses maps IP addresses to
+// xnames.
+func (s *Store) SetInventory(components []Component, addresses map[string]string) {
+	s.hsm = inventory{components: components, addresses: addresses, file: true}
 }

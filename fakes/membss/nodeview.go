@@ -1,20 +1,18 @@
-package fakes
+package membss
 
 import (
-	"context"
 	"encoding/json"
 	"slices"
+
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
 // NodeView gives access to the boot script service's hardware inventory and entries while the service answers a node. A
-// NodeView is valid only inside the function that [BootStore.Node] calls.
-type NodeView struct{ s *bssStore }
+// NodeView is valid only inside the function that fakes.BootStore.Node calls.
+type NodeView struct{ s *Store }
 
-// Node calls f with a consistent view of the service, to answer a node's request. Faults for [BSSNode] apply. name selects the
-// node's faults, and may be empty.
-func (s BootStore) Node(ctx context.Context, name string, f func(NodeView) error) error {
-	return s.c.do(ctx, Call{Op: BSSNode, Host: s.c.nameOf(name)}, func(*Call) error { return f(NodeView{s.c.bss}) })
-}
+// View returns the NodeView of the store.
+func (s *Store) View() NodeView { return NodeView{s} }
 
 // Components returns the nodes in the hardware inventory.
 func (v NodeView) Components() []Component { return slices.Clone(v.s.hsm.components) }
@@ -40,7 +38,7 @@ func (v NodeView) XName(ip string) (string, bool) {
 // Lookup returns the entry of the first name that has one. A name is that of a node or a role, or "Default".
 func (v NodeView) Lookup(names ...string) BootData {
 	for _, name := range names {
-		if d, ok := v.s.data(name); ok && name != "" {
+		if d, ok := v.s.BootData(name); ok && name != "" {
 			return d
 		}
 	}
@@ -50,7 +48,7 @@ func (v NodeView) Lookup(names ...string) BootData {
 // Global returns the meta-data of "Global", which the service caches for up to a second.
 func (v NodeView) Global() map[string]any {
 	if now := v.s.now().Unix(); v.s.global == nil || now > v.s.globalAt {
-		if d, ok := v.s.data("Global"); ok {
+		if d, ok := v.s.BootData("Global"); ok {
 			v.s.global, v.s.globalAt = d.CloudInit.MetaData, now
 		}
 	}
@@ -67,8 +65,8 @@ func cloneData(m map[string]any) map[string]any {
 	return out
 }
 
-// Fetched records that the node fetched the endpoint now.
-func (v NodeView) Fetched(xname, endpoint string) { v.s.fetched(xname, endpoint) }
+// RecordFetch records that the node fetched the endpoint now.
+func (v NodeView) RecordFetch(xname, endpoint string) { v.s.RecordFetch(xname, endpoint) }
 
 // InstanceID returns a new instance-id for cloud-init. The ID looks random, but is the same in each run of a test.
 func (v NodeView) InstanceID(prefix string) string {
@@ -76,6 +74,6 @@ func (v NodeView) InstanceID(prefix string) string {
 		prefix = "default"
 	}
 	v.s.tokens++
-	id := uuidOf("instance-id", v.s.tokens)
+	id := stableid.UUID("instance-id", v.s.tokens)
 	return prefix + "-" + id[len(id)-12:]
 }

@@ -1,4 +1,5 @@
-package fakes
+// Package labelsel parses and evaluates Kubernetes label selectors for the fake API server.
+package labelsel
 
 import (
 	"fmt"
@@ -8,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// matches reports whether a label selector matches the labels. A nil selector matches nothing, and an empty one everything.
-func matches(s *kube.Selector, labels map[string]string) bool {
+// Matches reports whether a label selector matches the labels. A nil selector matches nothing, and an empty one everything.
+func Matches(s *kube.Selector, labels map[string]string) bool {
 	if s == nil {
 		return false
 	}
@@ -18,10 +19,11 @@ func matches(s *kube.Selector, labels map[string]string) bool {
 			return false
 		}
 	}
-	return fulfills(s.MatchExpressions, labels)
+	return MatchesAll(s.MatchExpressions, labels)
 }
 
-func fulfills(expressions []kube.Requirement, labels map[string]string) bool {
+// MatchesAll reports whether the labels meet all requirements.
+func MatchesAll(expressions []kube.Requirement, labels map[string]string) bool {
 	for _, r := range expressions {
 		got, ok := labels[r.Key]
 		in := ok && slices.Contains(r.Values, got)
@@ -32,8 +34,8 @@ func fulfills(expressions []kube.Requirement, labels map[string]string) bool {
 	return true
 }
 
-// parseSelector parses a label selector in text form: "a=b,c!=d,e in (f,g),h notin (i),j,!k".
-func parseSelector(text string) ([]kube.Requirement, error) {
+// Parse parses a label selector in text form: "a=b,c!=d,e in (f,g),h notin (i),j,!k".
+func Parse(text string) ([]kube.Requirement, error) {
 	var all []kube.Requirement
 	for _, part := range splitSelector(text) {
 		part = strings.TrimSpace(part)

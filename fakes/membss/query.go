@@ -1,0 +1,180 @@
+package membss
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+)
+
+func (s *Store) findAll(sel BootParams, stale bool) []BootParams {
+	var found []BootParams
+	for _, i := range s.listImages(kernelImage) {
+		if i.path == sel.Kernel {
+			found = append(found, BootParams{Kernel: i.path, Params: i.params})
+		}
+	}
+	for _, i := range s.listImages(initrdImage) {
+		if i.path == sel.Initrd {
+			found = append(found, BootParams{Initrd: i.path, Params: i.params})
+		}
+	}
+	var rest []string
+	for _, host := range sel.Hosts {
+		if r, ok := s.readRecord(host, stale); ok {
+			found = append(found, r.toParams(host))
+		} else {
+			rest = append(rest, host)
+		}
+	}
+	if len(rest)+len(sel.MACs)+len(sel.NIDs) == 0 {
+		return found
+	}
+	for _, host := range slices.Sorted(maps.Keys(s.hosts)) {
+		if c, _ := s.hsm.byName(host); isSelected(rest, sel, host, c) {
+			found = append(found, s.hosts[host].toParams(host))
+		}
+	}
+	return found
+}
+
+// isSelected reports whether one of the names, MAC addresses or NIDs is that of component c.
+func isSelected(names []string, sel BootParams, host string, c Component) bool {
+	if slices.ContainsFunc(names, func(n string) bool { return n == c.FQDN && n != "" }) {
+		return true
+	}
+	for _, mac := range sel.MACs {
+		if slices.ContainsFunc(c.MAC, func(m string) bool { return strings.EqualFold(m, mac) }) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(sel.NIDs, func(nid int32) bool { return c.NID.String() == fmt.Sprint(nid) })
+}
+
+func notFoundError(sel BootParams) error {
+	var what []string
+	for _, w := range []struct {
+		name  string
+		asked bool
+	}{{"Hosts", len(sel.Hosts) > 0}, {"MACs", len(sel.MACs) > 0}, {"NIDs", len(sel.NIDs) > 0}, {"kernel", sel.Kernel != ""}, {"initrd", sel.Initrd != ""}} {
+		if w.asked {
+			what = append(what, w.name)
+		}
+	}
+	n := len(what)
+	switch n {
+	case 0:
+		return &Error{lifecycle.Invalid, "No specified data requested"}
+	case 1:
+		return &Error{lifecycle.NotFound, "Cannot find boot parameters for requested " + what[0]}
+	}
+	return &Error{lifecycle.NotFound, "Cannot find boot parameters for requested " + strings.Join(what[:n-1], ", ") + " or " + what[n-1]}
+}
+
+// ResolveHosts returns the hosts of a PUT or POST: the hosts in p, else those of the MAC addresses, else those of the NIDs. For
+// unknown MAC addresses and NIDs, the entry is stored under the MAC address or NID itself.
+func (s *Store) ResolveHosts(p BootParams) []string {
+	var hosts []string
+	switch {
+	case len(p.Hosts) > 0:
+		hosts = p.Hosts
+	case len(p.MACs) > 0:
+		for _, mac := range p.MACs {
+			c, _ := s.hsm.byMAC(mac)
+			hosts = append(hosts, cmp.Or(c.ID, mac))
+		}
+	default:
+		for _, nid := range p.NIDs {
+			c, _ := s.hsm.byNID(int64(nid))
+			hosts = append(hosts, cmp.Or(c.ID, fmt.Sprintf("nid%d", nid)))
+		}
+	}
+	return hosts
+}
+
+// FindExisting returns the first host or image in p that has an entry already, or "".
+func (s *Store) FindExisting(p BootParams) string {
+	switch {
+	case len(p.Hosts) > 0 || len(p.MACs) > 0 || len(p.NIDs) > 0:
+		for i, host := range s.ResolveHosts(p) {
+			if _, ok := s.hosts[host]; ok {
+				switch {
+				case len(p.Hosts) > 0:
+					return host
+				case len(p.MACs) > 0:
+					return p.MACs[i]
+				}
+				return fmt.Sprint(p.NIDs[i])
+			}
+		}
+	case p.Kernel != "":
+		return s.images[imageKey(kernelImage, p.Kernel)].path
+	case p.Initrd != "":
+		return s.images[imageKey(initrdImage, p.Initrd)].path
+	}
+	return ""
+}
+
+// Entry returns the entry of a host in the form of [bss.Client], or a NotFound [Error]. If stale is set, Entry returns the
+// state before the last write.
+func (s *Store) Entry(host string, stale bool) (bss.Entry, error) {
+	r, ok := s.readRecord(host, stale)
+	if !ok {
+		return bss.Entry{}, &Error{lifecycle.NotFound, "Cannot find boot parameters for requested Hosts"}
+	}
+	return s.toEntry(host, r), nil
+}
+
+// All returns all entries: kernels, initrds, then hosts, each in the order of the service's keys.
+func (s *Store) All() []BootParams {
+	var all []BootParams
+	for _, i := range s.listImages(kernelImage) {
+		all = append(all, BootParams{Kernel: i.path, Params: i.params})
+	}
+	for _, i := range s.listImages(initrdImage) {
+		all = append(all, BootParams{Initrd: i.path, Params: i.params})
+	}
+	for _, host := range slices.Sorted(maps.Keys(s.hosts)) {
+		all = append(all, s.hosts[host].toParams(host))
+	}
+	return all
+}
+
+// Find returns the entries that sel names. An empty result is a NotFound [Error], or an Invalid one for an empty sel.
+func (s *Store) Find(sel BootParams, stale bool) ([]BootParams, error) {
+	found := s.findAll(sel, stale)
+	if found == nil {
+		return nil, notFoundError(sel)
+	}
+	return found, nil
+}
+
+// LastFetch returns when the host last fetched the endpoint, in Unix seconds, or 0 if it never did.
+func (s *Store) LastFetch(host, endpoint string) int64 { return s.fetches[fetchKey(host, endpoint)] }
+
+// History returns the fetches of all nodes, of a name, or of a name and an endpoint. An endpoint without a name is an
+// Internal [Error].
+func (s *Store) History(name, endpoint string) ([]EndpointAccess, error) {
+	lines := []EndpointAccess{}
+	switch {
+	case name == "" && endpoint != "":
+		return lines, &Error{lifecycle.Internal, fmt.Sprintf("Failed to search for name: %s, endpoint: %s", name, endpoint)}
+	case endpoint != "":
+		at, ok := s.fetches[fetchKey(name, endpoint)]
+		if ok || strings.EqualFold(endpoint, "bootscript") || strings.EqualFold(endpoint, "user-data") {
+			lines = append(lines, EndpointAccess{name, endpoint, at})
+		}
+		return lines, nil
+	}
+	for _, key := range slices.Sorted(maps.Keys(s.fetches)) {
+		who, what, _ := strings.Cut(key, "/")
+		if name == "" || name == who {
+			lines = append(lines, EndpointAccess{who, what, s.fetches[key]})
+		}
+	}
+	return lines, nil
+}

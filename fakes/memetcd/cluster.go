@@ -1,0 +1,326 @@
+// Package memetcd simulates the membership, health and snapshots of an etcd cluster in memory. Use it on its own to test
+// code that takes an [etcd.Cluster]. Package fakes runs such a cluster on its masters.
+package memetcd
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+)
+
+// Call is the operation of a call, for [Cluster.Hook].
+type Call string
+
+// The calls that a hook can see.
+const (
+	CallMembers  Call = "members"
+	CallAdd      Call = "add"
+	CallRemove   Call = "remove"
+	CallSnapshot Call = "snapshot"
+)
+
+// Cluster is an etcd cluster in memory, with a process and a data directory on each node. Like etcd with its strict
+// reconfiguration check, a Cluster refuses unsafe changes of membership. There are no keys, elections or learners. A Cluster is
+// safe for concurrent use.
+type Cluster struct {
+	// Hook is called for each call. Hook can run effect or not, and returns the call's error. To simulate a lost answer, run
+	// effect and return an Unknown error. Nil runs each effect. Set Hook before the first call.
+	Hook func(ctx context.Context, call Call, effect func() error) error
+
+	mu      sync.Mutex
+	members []etcd.Member // Healthy and Why are set for each answer
+	nodes   map[string]*nodeState
+	ids     uint64 // number of IDs so far
+}
+
+// nodeState is a node on which etcd is installed.
+type nodeState struct {
+	peer    string
+	data    uint64 // ID in the data directory; 0 if it is empty
+	running bool
+	paused  bool
+	since   time.Time // of the last start or resume
+}
+
+var _ etcd.Cluster = (*Cluster)(nil)
+
+const (
+	clientTimeout  = 5 * time.Second // client's timeout for a member that does not answer
+	healthInterval = 5 * time.Second // time until etcd counts a peer as connected (HealthInterval)
+)
+
+// New returns a cluster with a running member for each node; only Name and Peer are used.
+func New(nodes ...etcd.Member) *Cluster {
+	c := &Cluster{nodes: map[string]*nodeState{}}
+	for _, n := range nodes {
+		id := c.newID()
+		c.members = append(c.members, etcd.Member{ID: id, Name: n.Name, Peer: n.Peer})
+		c.nodes[n.Name] = &nodeState{peer: n.Peer, data: id, running: true}
+	}
+	return c
+}
+
+// newID returns an ID that does not fit into a JSON number, like most real IDs.
+func (c *Cluster) newID() uint64 {
+	c.ids++
+	return c.ids*0x9e3779b97f4a7c15 | 1<<63 | 1
+}
+
+// Start starts etcd on a node, with the peer URLs of all nodes as its initial cluster and the state "existing". Errors:
+// Precondition if a real process would end at once; Conflict if the member would return without its data under its old ID,
+// which real etcd does not detect.
+func (c *Cluster) Start(node string) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n, err := c.findNode(node)
+	if err != nil || n.running {
+		return err
+	}
+	i := slices.IndexFunc(c.members, func(m etcd.Member) bool { return m.Peer == n.peer })
+	refuse := func(kind lifecycle.Kind, format string, args ...any) error {
+		return lifecycle.Errorf(kind, "memetcd.Start", node, format, args...)
+	}
+	switch {
+	case n.data != 0 && !slices.ContainsFunc(c.members, func(m etcd.Member) bool { return m.ID == n.data }):
+		return refuse(lifecycle.Precondition, "the member has been permanently removed from the cluster")
+	case n.data == 0 && (i < 0 || len(c.members) != len(c.nodes)):
+		return refuse(lifecycle.Precondition, "error validating peerURLs: member count is unequal")
+	case n.data == 0 && c.members[i].Name != "":
+		return refuse(lifecycle.Conflict, "the member %s starts without its data, and has forgotten its votes", c.members[i])
+	}
+	c.members[i].Name = node
+	n.data, n.running, n.paused, n.since = c.members[i].ID, true, false, time.Now()
+	return nil
+}
+
+// ReplaceMember removes the member with the node's peer URL, if there is one, and adds a new one. Without a
+// quorum of the other members, nothing changes.
+func (c *Cluster) ReplaceMember(node string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := c.nodes[node]
+	if n == nil || n.data != 0 || c.countConnected() <= len(c.nodes)/2 {
+		return
+	}
+	c.members = slices.DeleteFunc(slices.Clone(c.members), func(m etcd.Member) bool { return m.Peer == n.peer })
+	c.members = append(c.members, etcd.Member{ID: c.newID(), Peer: n.peer})
+}
+
+// Stop ends the process on a node, like power-off.
+func (c *Cluster) Stop(node string) error {
+	return c.changeNode(node, func(n *nodeState) { n.running, n.paused = false, false })
+}
+
+// Erase ends the process on a node and empties its data directory.
+func (c *Cluster) Erase(node string) error {
+	return c.changeNode(node, func(n *nodeState) { n.running, n.paused, n.data = false, false, 0 })
+}
+
+// Pause stops the process on a node without ending it (SIGSTOP): connections stay open, and nothing answers.
+func (c *Cluster) Pause(node string) error {
+	return c.changeNode(node, func(n *nodeState) { n.paused = true })
+}
+
+// Resume lets a paused process go on.
+func (c *Cluster) Resume(node string) error {
+	return c.changeNode(node, func(n *nodeState) { n.paused, n.since = false, time.Now() })
+}
+
+func (c *Cluster) changeNode(node string, f func(*nodeState)) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n, err := c.findNode(node)
+	if err == nil {
+		f(n)
+	}
+	return err
+}
+
+func (c *Cluster) findNode(name string) (*nodeState, error) {
+	if n := c.nodes[name]; n != nil {
+		return n, nil
+	}
+	return nil, lifecycle.Errorf(lifecycle.NotFound, "memetcd", name, "there is no such node; there are %v", slices.Sorted(maps.Keys(c.nodes)))
+}
+
+// Members implements [etcd.Cluster].
+func (c *Cluster) Members(ctx context.Context) (members []etcd.Member, err error) {
+	err = c.runCall(ctx, CallMembers, func() error {
+		members = slices.Clone(c.members)
+		for i, m := range members {
+			members[i].Healthy, members[i].Why = c.checkHealth(m)
+		}
+		return nil
+	})
+	return members, err
+}
+
+// Add implements [etcd.Cluster].
+func (c *Cluster) Add(ctx context.Context, peer string) (added etcd.Member, err error) {
+	if !strings.HasPrefix(peer, "http://") && !strings.HasPrefix(peer, "https://") {
+		return added, lifecycle.Errorf(lifecycle.Invalid, "memetcd.Add", "", "%q is not a peer URL", peer)
+	}
+	err = c.runCall(ctx, CallAdd, func() error {
+		started, voters := c.countStarted(0), len(c.members)+1
+		if (started < voters/2+1 && voters != 2) || voters > 2 && c.countConnected() < voters/2+1 {
+			return lifecycle.Errorf(lifecycle.Precondition, "memetcd.Add", "", "etcdserver: unhealthy cluster")
+		}
+		for _, m := range c.members {
+			if m.Peer == peer {
+				return lifecycle.Errorf(lifecycle.Conflict, "memetcd.Add", "", "etcdserver: Peer URLs already exists")
+			}
+		}
+		added = etcd.Member{ID: c.newID(), Peer: peer}
+		c.members = append(c.members, added)
+		return nil
+	})
+	return added, err
+}
+
+// Remove implements [etcd.Cluster]. The process of the removed member ends.
+func (c *Cluster) Remove(ctx context.Context, id uint64) error {
+	return c.runCall(ctx, CallRemove, func() error {
+		i := slices.IndexFunc(c.members, func(m etcd.Member) bool { return m.ID == id })
+		if i < 0 {
+			return lifecycle.Errorf(lifecycle.NotFound, "memetcd.Remove", "", "etcdserver: member not found")
+		}
+		n, quorum := c.nodes[c.members[i].Name], (len(c.members)-1)/2+1
+		if c.countStarted(id) < quorum || n != nil && n.isAnswering() && c.countConnected()-1 < quorum {
+			return lifecycle.Errorf(lifecycle.Precondition, "memetcd.Remove", "", "etcdserver: unhealthy cluster")
+		}
+		if n != nil {
+			n.running = false
+		}
+		c.members = slices.Delete(slices.Clone(c.members), i, i+1)
+		return nil
+	})
+}
+
+// Snapshot implements [etcd.Cluster]. The keys are one page of zeros.
+func (c *Cluster) Snapshot(ctx context.Context, w io.Writer) error {
+	return c.runCall(ctx, CallSnapshot, func() error {
+		page := make([]byte, 4096)
+		sum := sha256.Sum256(page)
+		_, err := io.Copy(w, bytes.NewReader(append(page, sum[:]...)))
+		return err
+	})
+}
+
+// runCall runs an effect with the lock held, or returns Unavailable without a quorum. Like a real client, runCall first waits for
+// paused members.
+func (c *Cluster) runCall(ctx context.Context, call Call, effect func() error) error {
+	hook := c.Hook
+	if hook == nil {
+		hook = func(_ context.Context, _ Call, effect func() error) error { return effect() }
+	}
+	return hook(ctx, call, func() error {
+		if err := c.waitForPaused(ctx); err != nil {
+			return lifecycle.Wrap(err, "memetcd", "")
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if down := c.listDown(); len(c.members)-len(down) < len(c.members)/2+1 {
+			return lifecycle.Errorf(lifecycle.Unavailable, "memetcd", "", "etcd has no quorum; no answer from %s", strings.Join(down, ", "))
+		}
+		return effect()
+	})
+}
+
+// waitForPaused simulates a client's timeout if there are paused members.
+func (c *Cluster) waitForPaused(ctx context.Context) error {
+	c.mu.Lock()
+	paused := slices.ContainsFunc(slices.Collect(maps.Values(c.nodes)), func(n *nodeState) bool { return n.running && n.paused })
+	c.mu.Unlock()
+	if !paused {
+		return ctx.Err()
+	}
+	t := time.NewTimer(clientTimeout)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return ctx.Err()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (n *nodeState) isAnswering() bool { return n.running && !n.paused }
+
+func (c *Cluster) checkHealth(m etcd.Member) (ok bool, why string) {
+	switch n := c.nodes[m.Name]; {
+	case m.Name == "":
+		return false, "it has not started"
+	case !n.running:
+		return false, "connection refused"
+	case n.paused:
+		return false, "no answer in " + clientTimeout.String()
+	}
+	return true, ""
+}
+
+// Peek returns the members with their health, without a request.
+func (c *Cluster) Peek() []etcd.Member {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	members := slices.Clone(c.members)
+	for i, m := range members {
+		members[i].Healthy, members[i].Why = c.checkHealth(m)
+	}
+	return members
+}
+
+// IsRunning reports whether the etcd process of a node is running.
+func (c *Cluster) IsRunning(node string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.nodes[node] != nil && c.nodes[node].running
+}
+
+// listDown returns the members that do not answer.
+func (c *Cluster) listDown() []string {
+	var down []string
+	for _, m := range c.members {
+		if ok, _ := c.checkHealth(m); !ok {
+			down = append(down, m.String())
+		}
+	}
+	return down
+}
+
+// countStarted returns the number of members that have ever started, without the member except.
+func (c *Cluster) countStarted(except uint64) int {
+	n := 0
+	for _, m := range c.members {
+		if m.ID != except && m.Name != "" {
+			n++
+		}
+	}
+	return n
+}
+
+// countConnected returns the number of healthy members that have been connected for long enough, and at least 1 if any is healthy.
+func (c *Cluster) countConnected() int {
+	n, up := 0, false
+	for _, m := range c.members {
+		if ok, _ := c.checkHealth(m); !ok {
+			continue
+		}
+		up = true
+		if time.Since(c.nodes[m.Name].since) > healthInterval {
+			n++
+		}
+	}
+	if n == 0 && up {
+		return 1
+	}
+	return n
+}
