@@ -52,15 +52,15 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 // Signals returns the requests to a run, oldest first. Temporary failures of the journal are retried
 // for 10 seconds.
 func Signals(ctx context.Context, j Journal, run string) (requests []Request, err error) {
-	err = readJournal(ctx, func(ctx context.Context) (err error) {
+	err = readJournalWithRetry(ctx, func(ctx context.Context) (err error) {
 		requests, err = j.Signals(ctx, run)
 		return err
 	})
 	return requests, err
 }
 
-// readJournal retries temporary failures for 10 seconds. A run that stopped for one would keep its target blocked.
-func readJournal(ctx context.Context, read func(context.Context) error) error {
+// readJournalWithRetry retries temporary failures for 10 seconds. A run that stopped for one would keep its target blocked.
+func readJournalWithRetry(ctx context.Context, read func(context.Context) error) error {
 	return Wait(ctx, "the journal", time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
 		err := read(ctx)
 		return err == nil, "", err

@@ -30,7 +30,7 @@ type Forecast struct {
 // cannot be run at all; a step that would be refused is in the forecast.
 func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
 	const op = "lifecycle.DryRun"
-	if err := p.check(op); err != nil {
+	if err := p.validate(op); err != nil {
 		return nil, err
 	}
 	d := newDriver(NewConfig(opts...), p)
@@ -42,7 +42,7 @@ func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
 			return out, Wrap(ctx.Err(), op, p.Target)
 		}
 		f := Forecast{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
-		f.Verdict, f.Detail = d.forecast(ctx, s)
+		f.Verdict, f.Detail = d.forecastStep(ctx, s)
 		if changes && f.Verdict == InPlace {
 			f.Verdict, f.Detail = AtItsTurn, "in place now, but earlier steps may undo it"
 		}
@@ -52,8 +52,8 @@ func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
 	return out, nil
 }
 
-func (d *driver) forecast(parent context.Context, s Step) (Verdict, string) {
-	ctx, cancel := d.within(parent, s)
+func (d *driver) forecastStep(parent context.Context, s Step) (Verdict, string) {
+	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
 	if s.Done != nil {
 		done, err := s.Done(ctx)

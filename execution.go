@@ -53,7 +53,7 @@ func SafePoint(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
-	return d.safePoint(ctx)
+	return d.checkSafePoint(ctx)
 }
 
 // LastRecord returns the last record, an intent or a result, of another step of the run that ctx belongs to. Finally steps use
@@ -80,13 +80,13 @@ func Notify(ctx context.Context, waitingFor, why string) {
 	if why != "" {
 		detail += ": " + why
 	}
-	d.emit(Event{Type: EventWait, Step: e.Step, Detail: detail})
+	d.emitEvent(Event{Type: EventWait, Step: e.Step, Detail: detail})
 }
 
 // Remark adds a text to the result of the current step, in the journal and for the observers, if the step succeeds: something that a
 // person must know, such as a check that was impossible. The last Remark of a step counts. Outside a run Remark does nothing.
 func Remark(ctx context.Context, text string) {
 	if d, ok := ctx.Value(driverKey{}).(*driver); ok {
-		d.remark.Store(text)
+		d.stepMessage.Store(text)
 	}
 }

@@ -54,12 +54,12 @@ func (s StaticInventory) Nodes(context.Context) ([]Node, error) { return slices.
 
 const dnsLabel = `[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?`
 
-var nodeName = regexp.MustCompile(`^` + dnsLabel + `(\.` + dnsLabel + `)*$`)
+var nodeNamePattern = regexp.MustCompile(`^` + dnsLabel + `(\.` + dnsLabel + `)*$`)
 
 // CheckName refuses, as [Invalid], a name that is not an RFC 1123 subdomain, as the names of
 // Kubernetes nodes are. Check every name that comes from outside before any use.
 func CheckName(name string) error {
-	if len(name) <= 253 && nodeName.MatchString(name) {
+	if len(name) <= 253 && nodeNamePattern.MatchString(name) {
 		return nil
 	}
 	return Errorf(Invalid, "lifecycle.CheckName", "", "%q is not a node name: want an RFC 1123 name such as ncn-w001", name)

@@ -80,12 +80,12 @@ type Plan struct {
 type Planner func(ctx context.Context, kind string, args, facts json.RawMessage) (*Plan, error)
 
 // InsertAfter inserts steps after the step with that ID.
-func (p *Plan) InsertAfter(id string, steps ...Step) error { return p.insert(id, 1, steps) }
+func (p *Plan) InsertAfter(id string, steps ...Step) error { return p.insertSteps(id, 1, steps) }
 
 // InsertBefore inserts steps before the step with that ID.
-func (p *Plan) InsertBefore(id string, steps ...Step) error { return p.insert(id, 0, steps) }
+func (p *Plan) InsertBefore(id string, steps ...Step) error { return p.insertSteps(id, 0, steps) }
 
-func (p *Plan) insert(id string, offset int, steps []Step) error {
+func (p *Plan) insertSteps(id string, offset int, steps []Step) error {
 	for i, s := range p.Steps {
 		if s.ID == id {
 			at := i + offset
@@ -96,11 +96,11 @@ func (p *Plan) insert(id string, offset int, steps []Step) error {
 	return Errorf(NotFound, "lifecycle.Plan", p.Target, "the plan %s has no step %q", p.Kind, id)
 }
 
-var runID = regexp.MustCompile(`^[0-9A-Za-z._-]{1,200}$`)
+var runIDPattern = regexp.MustCompile(`^[0-9A-Za-z._-]{1,200}$`)
 
 // CheckRunID refuses, as [Invalid], a run ID that cannot be a file name.
 func CheckRunID(id string) error {
-	if runID.MatchString(id) && strings.Trim(id, ".") != "" {
+	if runIDPattern.MatchString(id) && strings.Trim(id, ".") != "" {
 		return nil
 	}
 	return Errorf(Invalid, "", "", "%q is not the ID of a run: use 1 to 200 of 0-9 A-Z a-z . _ -, and not only dots", id)

@@ -42,7 +42,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	if records[0].Type != RecordPlan || was == nil {
 		return Errorf(Internal, op, "", "the first record of run %s is no plan: repair or remove it", id)
 	}
-	if err := checkContinue(records, again); err != nil {
+	if err := checkCanContinue(records, again); err != nil {
 		return Wrap(err, op, was.Target)
 	}
 	p, err := planner(ctx, was.Kind, was.Args, was.Facts)
@@ -50,10 +50,10 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 		return Wrap(err, op, was.Target)
 	}
 	p.ID, p.Target = id, was.Target
-	if err := p.check(op); err != nil {
+	if err := p.validate(op); err != nil {
 		return err
 	}
-	if err := sameSteps(was, p.record()); err != nil {
+	if err := checkSameSteps(was, p.toRecord()); err != nil {
 		return &Error{Op: op, Host: was.Target, Kind: Conflict, Err: err}
 	}
 
@@ -63,13 +63,13 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	}
 	// Somebody may have driven the run between the first look and the lease.
 	if records, err = c.Journal.Records(ctx, id); err != nil {
-		return errors.Join(Wrap(err, op, was.Target), d.release(ctx))
+		return errors.Join(Wrap(err, op, was.Target), d.releaseLease(ctx))
 	}
 	next := Record{Type: RecordResume}
-	err = checkContinue(records, again)
+	err = checkCanContinue(records, again)
 	if err == nil && again {
 		if !was.ReadOnly && d.lease.Epoch > records[len(records)-1].Epoch+1 {
-			err = notSuperseded(ctx, c.Journal, was.Target, records[len(records)-1])
+			err = checkNotSuperseded(ctx, c.Journal, was.Target, records[len(records)-1])
 		}
 		var asked []Request
 		if err == nil {
@@ -79,18 +79,18 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 		records = append(records, next)
 	}
 	if err != nil {
-		return errors.Join(Wrap(err, op, was.Target), d.release(ctx))
+		return errors.Join(Wrap(err, op, was.Target), d.releaseLease(ctx))
 	}
 	d.resumed = true
-	d.replay(records)
-	if err := d.append(ctx, next); err != nil {
-		return errors.Join(&Error{Op: op, Host: was.Target, Kind: KindOf(err), Err: &StateError{id, Open, err}}, d.release(ctx))
+	d.replayRecords(records)
+	if err := d.appendRecord(ctx, next); err != nil {
+		return errors.Join(&Error{Op: op, Host: was.Target, Kind: KindOf(err), Err: &StateError{id, Open, err}}, d.releaseLease(ctx))
 	}
-	return d.drive(ctx, op)
+	return d.drivePlan(ctx, op)
 }
 
-// notSuperseded refuses to retry a run when a later run has changed the target. The retry could undo the later run's changes.
-func notSuperseded(ctx context.Context, j Journal, target string, last Record) error {
+// checkNotSuperseded refuses to retry a run when a later run has changed the target. The retry could undo the later run's changes.
+func checkNotSuperseded(ctx context.Context, j Journal, target string, last Record) error {
 	heads, err := j.Find(ctx, Query{Target: target})
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func notSuperseded(ctx context.Context, j Journal, target string, last Record) e
 	return nil
 }
 
-func checkContinue(records []Record, again bool) error {
+func checkCanContinue(records []Record, again bool) error {
 	last := records[len(records)-1]
 	ended := last.Type == RecordEnd
 	switch {
@@ -125,8 +125,8 @@ func checkContinue(records []Record, again bool) error {
 	return nil
 }
 
-// replay restores the driver's state from the records.
-func (d *driver) replay(records []Record) {
+// replayRecords restores the driver's state from the records.
+func (d *driver) replayRecords(records []Record) {
 	for _, r := range records {
 		switch r.Type {
 		case RecordIntent:
@@ -143,16 +143,16 @@ func (d *driver) replay(records []Record) {
 			for _, s := range d.plan.Finally {
 				delete(d.results, s.ID)
 			}
-			d.forgetTemporary()
-			d.ending, d.oldRequests = nil, r.Asked
+			d.resetTemporarySteps()
+			d.endingCause, d.oldRequests = nil, r.Asked
 		case RecordEnding:
-			d.ending = &Error{Kind: r.Kind, Err: errors.New(r.Message)}
+			d.endingCause = &Error{Kind: r.Kind, Err: errors.New(r.Message)}
 		}
 	}
 }
 
-// forgetTemporary repeats the Temporary steps, which the Finally steps have undone, if any other step is still to be done.
-func (d *driver) forgetTemporary() {
+// resetTemporarySteps repeats the Temporary steps, which the Finally steps have undone, if any other step is still to be done.
+func (d *driver) resetTemporarySteps() {
 	left := func(s Step) bool { _, ended := d.results[s.ID]; return !s.Temporary && !ended }
 	if !slices.ContainsFunc(d.plan.Steps, left) {
 		return
@@ -164,8 +164,8 @@ func (d *driver) forgetTemporary() {
 	}
 }
 
-// sameSteps names the first difference between the steps of a run and those that the planner makes now.
-func sameSteps(was, is *PlanRecord) error {
+// checkSameSteps names the first difference between the steps of a run and those that the planner makes now.
+func checkSameSteps(was, is *PlanRecord) error {
 	differ := func(where string, a, b []StepRecord) error {
 		for i := range max(len(a), len(b)) {
 			var x, y StepRecord

@@ -82,11 +82,11 @@ func StateOf(err error) State {
 // run was stopped or interrupted, or lost its journal or its lease: [Resume] continues it.
 func Run(ctx context.Context, p *Plan, opts ...Option) error {
 	const op = "lifecycle.Run"
-	if err := p.check(op); err != nil {
+	if err := p.validate(op); err != nil {
 		return err
 	}
 	d := newDriver(NewConfig(opts...), p)
-	record := p.record()
+	record := p.toRecord()
 	var err error
 	if d.lease, err = d.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, d.Owner); err != nil {
 		return Wrap(err, op, p.Target)
@@ -95,61 +95,61 @@ func Run(ctx context.Context, p *Plan, opts ...Option) error {
 		if err == nil {
 			err = Errorf(Conflict, op, p.Target, "run %s exists: resume it, or make a new plan", p.ID)
 		}
-		return errors.Join(Wrap(err, op, p.Target), d.release(ctx))
+		return errors.Join(Wrap(err, op, p.Target), d.releaseLease(ctx))
 	}
-	if err := d.append(ctx, Record{Type: RecordPlan, Plan: record}); err != nil {
+	if err := d.appendRecord(ctx, Record{Type: RecordPlan, Plan: record}); err != nil {
 		state := Refused
 		if KindOf(err) == Unknown { // the plan may have been written: the run is then open
 			state = Open
 		}
-		return errors.Join(&Error{Op: op, Host: p.Target, Kind: KindOf(err), Err: &StateError{p.ID, state, err}}, d.release(ctx))
+		return errors.Join(&Error{Op: op, Host: p.Target, Kind: KindOf(err), Err: &StateError{p.ID, state, err}}, d.releaseLease(ctx))
 	}
-	return d.drive(ctx, op)
+	return d.drivePlan(ctx, op)
 }
 
 // driver is one execution of a plan under one lease.
 type driver struct {
 	Config
-	observers     *guard.Observers[Event]
-	plan          *Plan
-	lease         Lease
-	results       map[string]Record // by step: the last result
-	intents       map[string]bool   // by step: an intent without a result
-	resumed       bool              // an earlier driver began the run
-	changed       bool              // the target was changed, or may have been
-	ending        error             // after a resume: why the run was ending early
-	oldRequests   int               // requests that are older than the last retry, or than the Finally steps
-	current       int               // of the step under way, from 1
-	journalSilent atomic.Bool       // CheckLease failed during this step, because the journal did not answer
-	remark        atomic.Value      // the text of the step's last Remark
+	observers          *guard.Observers[Event]
+	plan               *Plan
+	lease              Lease
+	results            map[string]Record // by step: the last result
+	intents            map[string]bool   // by step: an intent without a result
+	resumed            bool              // an earlier driver began the run
+	changed            bool              // the target was changed, or may have been
+	endingCause        error             // after a resume: why the run was ending early
+	oldRequests        int               // requests that are older than the last retry, or than the Finally steps
+	currentStep        int               // of the step under way, from 1
+	journalUnreachable atomic.Bool       // CheckLease failed during this step, because the journal did not answer
+	stepMessage        atomic.Value      // the text of the step's last Remark
 }
 
 func newDriver(c Config, p *Plan) *driver {
 	return &driver{Config: c, observers: guard.NewObservers[Event](c.Observers), plan: p, results: map[string]Record{}, intents: map[string]bool{}}
 }
 
-// stopped is the cause of a run that stops and stays open.
-type stopped struct{ error }
+// stopError is the cause of a run that stops and stays open.
+type stopError struct{ error }
 
-func (s stopped) Unwrap() error { return s.error }
+func (s stopError) Unwrap() error { return s.error }
 
-// drive executes what is left of the plan.
-func (d *driver) drive(ctx context.Context, op string) error {
-	d.emit(Event{Type: EventPlan, Summary: d.plan.Kind})
-	cause := d.steps(ctx)
+// drivePlan executes what is left of the plan.
+func (d *driver) drivePlan(ctx context.Context, op string) error {
+	d.emitEvent(Event{Type: EventPlan, Summary: d.plan.Kind})
+	cause := d.runSteps(ctx)
 	state, err := Open, cause
-	var stop stopped
+	var stop stopError
 	if !errors.As(cause, &stop) {
-		state, err = d.end(ctx, cause)
+		state, err = d.finishRun(ctx, cause)
 	}
-	if released := d.release(ctx); released != nil && err == nil {
+	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
 	}
 	end := Event{Type: EventEnd, State: state}
 	if err != nil {
 		end.Detail = err.Error()
 	}
-	d.emit(end)
+	d.emitEvent(end)
 	if err == nil {
 		err = d.observers.Err()
 	}
@@ -159,40 +159,40 @@ func (d *driver) drive(ctx context.Context, op string) error {
 	return &Error{Op: op, Host: d.plan.Target, Kind: KindOf(err), Err: &StateError{d.plan.ID, state, err}}
 }
 
-func (d *driver) steps(ctx context.Context) error {
-	if d.ending != nil {
-		return d.ending // decided before a crash
+func (d *driver) runSteps(ctx context.Context) error {
+	if d.endingCause != nil {
+		return d.endingCause // decided before a crash
 	}
 	for i, s := range d.plan.Steps {
-		d.current = i + 1
+		d.currentStep = i + 1
 		if r, ok := d.results[s.ID]; ok {
 			if r.Outcome != OutcomeFailed {
 				continue
 			}
 			return &Error{Op: "lifecycle.Step", Step: s.ID, Kind: r.Kind, Err: errors.New(r.Message)} // failed before a crash
 		}
-		if err := d.safePoint(ctx); err != nil {
-			var stop stopped
+		if err := d.checkSafePoint(ctx); err != nil {
+			var stop stopError
 			if d.intents[s.ID] && !errors.As(err, &stop) {
-				return d.abandon(ctx, s, err)
+				return d.settleInterruptedStep(ctx, s, err)
 			}
 			return err
 		}
-		if err := d.step(ctx, s); err != nil {
+		if err := d.runStep(ctx, s); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// safePoint returns an error if the run is to stop or to end here.
-func (d *driver) safePoint(ctx context.Context) error {
+// checkSafePoint returns an error if the run is to stop or to end here.
+func (d *driver) checkSafePoint(ctx context.Context) error {
 	if ctx.Err() != nil {
-		return stopped{Errorf(Canceled, "lifecycle.Run", "", "interrupted: %w", ctx.Err())}
+		return stopError{Errorf(Canceled, "lifecycle.Run", "", "interrupted: %w", ctx.Err())}
 	}
 	select {
 	case <-d.Stop:
-		return stopped{Errorf(Canceled, "lifecycle.Run", "", "asked to stop")}
+		return stopError{Errorf(Canceled, "lifecycle.Run", "", "asked to stop")}
 	default:
 	}
 	if err := d.observers.Err(); err != nil {
@@ -203,7 +203,7 @@ func (d *driver) safePoint(ctx context.Context) error {
 	}
 	asked, err := Signals(ctx, d.Journal, d.plan.ID)
 	if err != nil {
-		return stopped{err}
+		return stopError{err}
 	}
 	for _, r := range asked[min(d.oldRequests, len(asked)):] {
 		if r.Action == ActionCancel {
@@ -217,27 +217,27 @@ func (d *driver) hasCommitted(s Step) bool {
 	return s.Commits && (d.intents[s.ID] || d.results[s.ID].Outcome != "")
 }
 
-// step executes one step and records its result.
-func (d *driver) step(ctx context.Context, s Step) error {
-	d.emit(Event{Type: EventStep, Step: s.ID, Summary: s.Summary})
-	d.journalSilent.Store(false)
-	d.remark.Store("")
+// runStep executes one step and records its result.
+func (d *driver) runStep(ctx context.Context, s Step) error {
+	d.emitEvent(Event{Type: EventStep, Step: s.ID, Summary: s.Summary})
+	d.journalUnreachable.Store(false)
+	d.stepMessage.Store("")
 	var outcome Outcome
 	err := guard.Call("the step", func() (err error) {
 		outcome, err = d.attemptAndRecover(ctx, s)
 		return err
 	})
-	var stop stopped
+	var stop stopError
 	if errors.As(err, &stop) {
 		return err
 	}
 	if err != nil && ctx.Err() != nil {
-		return stopped{Errorf(Canceled, "lifecycle.Step", "", "interrupted in step %s: %w", s.ID, err)}
+		return stopError{Errorf(Canceled, "lifecycle.Step", "", "interrupted in step %s: %w", s.ID, err)}
 	}
-	if err != nil && (d.journalSilent.Load() || errors.As(err, new(*JournalOutageError))) {
-		return stopped{Errorf(Unavailable, "lifecycle.Step", "", "the journal did not answer in step %s: %w", s.ID, err)}
+	if err != nil && (d.journalUnreachable.Load() || errors.As(err, new(*JournalOutageError))) {
+		return stopError{Errorf(Unavailable, "lifecycle.Step", "", "the journal did not answer in step %s: %w", s.ID, err)}
 	}
-	rec := Record{Type: RecordResult, Step: s.ID, Outcome: outcome, Message: d.remark.Load().(string)}
+	rec := Record{Type: RecordResult, Step: s.ID, Outcome: outcome, Message: d.stepMessage.Load().(string)}
 	if err != nil {
 		rec.Outcome, rec.Kind, rec.Message = OutcomeFailed, KindOf(err), err.Error()
 	}
@@ -251,29 +251,29 @@ func (d *driver) step(ctx context.Context, s Step) error {
 }
 
 func (d *driver) recordResult(ctx context.Context, s Step, rec Record) error {
-	if err := d.append(ctx, rec); err != nil {
-		return stopped{err}
+	if err := d.appendRecord(ctx, rec); err != nil {
+		return stopError{err}
 	}
 	d.results[s.ID] = rec
 	delete(d.intents, s.ID)
-	d.emit(Event{Type: EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message})
+	d.emitEvent(Event{Type: EventResult, Step: s.ID, Summary: s.Summary, Outcome: rec.Outcome, Detail: rec.Message})
 	return nil
 }
 
-// settleLooks is how often abandon looks, once a second, for the effect of a command that was sent right before its driver died.
-const settleLooks = 10
+// maxEffectChecks is how often abandon looks, once a second, for the effect of a command that was sent right before its driver died.
+const maxEffectChecks = 10
 
-// abandon checks whether an interrupted step took effect before its run is canceled. The target may have gone on with the change.
-func (d *driver) abandon(ctx context.Context, s Step, cause error) error {
+// settleInterruptedStep checks whether an interrupted step took effect before its run is canceled. The target may have gone on with the change.
+func (d *driver) settleInterruptedStep(ctx context.Context, s Step, cause error) error {
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFailed, Kind: Canceled,
 		Message: "the step had begun, but had not taken effect when the run was canceled"}
 	looked, done := Errorf(Unknown, "lifecycle.Step", "", "no check can tell whether step %s took effect: look at the target", s.ID), false
 	if s.Done != nil {
-		within, cancel := d.within(ctx, s)
+		within, cancel := d.stepContextWithTimeout(ctx, s)
 		looked = guard.Call("the step", func() (err error) {
 			for look := 1; ; look++ {
 				done, err = s.Done(within)
-				if err != nil || done || look == settleLooks {
+				if err != nil || done || look == maxEffectChecks {
 					return err
 				}
 				select {
@@ -287,12 +287,12 @@ func (d *driver) abandon(ctx context.Context, s Step, cause error) error {
 	}
 	switch {
 	case looked != nil && ctx.Err() != nil:
-		return stopped{looked}
+		return stopError{looked}
 	case looked == nil && done:
 		rec = Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFound}
 	case looked != nil && s.Effect == OneShot:
 		rec.Kind, rec.Message = Unknown, looked.Error()
-		cause = &Error{Op: "lifecycle.Step", Step: s.ID, Kind: Unknown, Err: followed(cause, looked)}
+		cause = &Error{Op: "lifecycle.Step", Step: s.ID, Kind: Unknown, Err: chainErrors(cause, looked)}
 	}
 	if err := d.recordResult(ctx, s, rec); err != nil {
 		return err
@@ -303,25 +303,25 @@ func (d *driver) abandon(ctx context.Context, s Step, cause error) error {
 // attemptAndRecover attempts a step until it succeeds, or [Step.Recover] gives up.
 func (d *driver) attemptAndRecover(ctx context.Context, s Step) (Outcome, error) {
 	for {
-		outcome, err := d.attempt(ctx, s)
+		outcome, err := d.attemptStep(ctx, s)
 		isTemporary := KindOf(err).Temporary() || KindOf(err) == Unknown
-		if s.Recover == nil || !isTemporary || errors.As(err, new(stopped)) || ctx.Err() != nil || d.journalSilent.Load() {
+		if s.Recover == nil || !isTemporary || errors.As(err, new(stopError)) || ctx.Err() != nil || d.journalUnreachable.Load() {
 			return outcome, err
 		}
-		switch again, gaveUp := s.Recover(d.contextOf(ctx, s), err); {
-		case KindOf(gaveUp) == Canceled && !errors.As(gaveUp, new(stopped)):
-			return "", followed(err, gaveUp) // the step has failed by itself
+		switch again, gaveUp := s.Recover(d.stepContext(ctx, s), err); {
+		case KindOf(gaveUp) == Canceled && !errors.As(gaveUp, new(stopError)):
+			return "", chainErrors(err, gaveUp) // the step has failed by itself
 		case gaveUp != nil:
-			return "", stopped{gaveUp}
+			return "", stopError{gaveUp}
 		case !again:
 			return "", err
 		}
 	}
 }
 
-// attempt skips a step that is in place already; else it checks the precondition, records the intent and makes the change.
-func (d *driver) attempt(parent context.Context, s Step) (Outcome, error) {
-	ctx, cancel := d.within(parent, s)
+// attemptStep skips a step that is in place already; else it checks the precondition, records the intent and makes the change.
+func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
+	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
 	begun := d.intents[s.ID]
 	switch {
@@ -345,21 +345,21 @@ func (d *driver) attempt(parent context.Context, s Step) (Outcome, error) {
 		}
 	}
 	if s.Effect != Read {
-		if err := d.append(parent, Record{Type: RecordIntent, Step: s.ID}); err != nil {
-			return "", stopped{err}
+		if err := d.appendRecord(parent, Record{Type: RecordIntent, Step: s.ID}); err != nil {
+			return "", stopError{err}
 		}
 		d.intents[s.ID] = true
 		d.changed = true
 	}
 	if err := s.Do(ctx); err != nil {
-		return d.resolve(parent, s, err)
+		return d.resolveFailedStep(parent, s, err)
 	}
 	return OutcomeDone, nil
 }
 
-// resolve decides the outcome of a step whose Do failed. When the answer was lost, resolve checks the target, and never repeats
+// resolveFailedStep decides the outcome of a step whose Do failed. When the answer was lost, resolve checks the target, and never repeats
 // the change (I9).
-func (d *driver) resolve(parent context.Context, s Step, err error) (Outcome, error) {
+func (d *driver) resolveFailedStep(parent context.Context, s Step, err error) (Outcome, error) {
 	switch KindOf(err) {
 	case Unknown, Timeout, Unavailable, Canceled:
 	default:
@@ -374,7 +374,7 @@ func (d *driver) resolve(parent context.Context, s Step, err error) (Outcome, er
 		}
 		return "", err
 	}
-	ctx, cancel := d.within(parent, s)
+	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
 	done, looked := d.retryCheck(ctx, s, s.Done)
 	switch {
@@ -406,11 +406,11 @@ func (d *driver) retryCheck(ctx context.Context, s Step, check func(context.Cont
 	return found, err
 }
 
-func (d *driver) within(parent context.Context, s Step) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(d.contextOf(parent, s), cmp.Or(s.Timeout, DefaultStepTimeout))
+func (d *driver) stepContextWithTimeout(parent context.Context, s Step) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(d.stepContext(parent, s), cmp.Or(s.Timeout, DefaultStepTimeout))
 }
 
-func (d *driver) contextOf(parent context.Context, s Step) context.Context {
+func (d *driver) stepContext(parent context.Context, s Step) context.Context {
 	ctx := context.WithValue(parent, driverKey{}, d)
 	return context.WithValue(ctx, executionKey{}, Execution{
 		Run: d.plan.ID, Target: d.plan.Target, Step: s.ID, Epoch: d.lease.Epoch, Begun: d.intents[s.ID], Actor: d.Actor, Request: d.Request,
@@ -418,32 +418,32 @@ func (d *driver) contextOf(parent context.Context, s Step) context.Context {
 	})
 }
 
-// end runs the Finally steps and records the run's state.
-func (d *driver) end(ctx context.Context, cause error) (State, error) {
-	all, state := cause, d.stateAfter(cause)
+// finishRun runs the Finally steps and records the run's state.
+func (d *driver) finishRun(ctx context.Context, cause error) (State, error) {
+	all, state := cause, d.finalState(cause)
 	if err := d.recordEnding(ctx, cause); err != nil {
-		return Open, followed(all, err)
+		return Open, chainErrors(all, err)
 	}
 	if d.changed {
 		if cause != nil && len(d.plan.Finally) > 0 { // only a further request ends the waits of Finally steps
 			asked, err := Signals(ctx, d.Journal, d.plan.ID)
 			if err != nil {
-				return Open, followed(all, err)
+				return Open, chainErrors(all, err)
 			}
 			d.oldRequests = len(asked)
 		}
 		for i, s := range d.plan.Finally {
-			d.current = len(d.plan.Steps) + i + 1
+			d.currentStep = len(d.plan.Steps) + i + 1
 			if r, ok := d.results[s.ID]; ok && r.Outcome != OutcomeFailed {
 				continue
 			}
-			err := d.step(ctx, s)
-			var stop stopped
+			err := d.runStep(ctx, s)
+			var stop stopError
 			if errors.As(err, &stop) {
-				return Open, followed(all, err)
+				return Open, chainErrors(all, err)
 			}
 			if err != nil {
-				all, state = followed(all, err), NeedsHuman
+				all, state = chainErrors(all, err), NeedsHuman
 			}
 		}
 	}
@@ -451,8 +451,8 @@ func (d *driver) end(ctx context.Context, cause error) (State, error) {
 	if all != nil {
 		rec.Kind, rec.Message = KindOf(all), all.Error()
 	}
-	if err := d.append(ctx, rec); err != nil {
-		return Open, followed(all, err)
+	if err := d.appendRecord(ctx, rec); err != nil {
+		return Open, chainErrors(all, err)
 	}
 	return state, all
 }
@@ -460,13 +460,13 @@ func (d *driver) end(ctx context.Context, cause error) (State, error) {
 // recordEnding records that the run ends early. A resumed run then does no further steps, whose needs a Finally step may have
 // undone. A run whose steps are all done needs no such record.
 func (d *driver) recordEnding(ctx context.Context, cause error) error {
-	if cause == nil || d.ending != nil || !d.changed || len(d.plan.Finally) == 0 {
+	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
 	}
-	return d.append(ctx, Record{Type: RecordEnding, Kind: KindOf(cause), Message: cause.Error()})
+	return d.appendRecord(ctx, Record{Type: RecordEnding, Kind: KindOf(cause), Message: cause.Error()})
 }
 
-func (d *driver) stateAfter(cause error) State {
+func (d *driver) finalState(cause error) State {
 	switch {
 	case cause == nil:
 		return Done
@@ -477,13 +477,13 @@ func (d *driver) stateAfter(cause error) State {
 			return CanceledBy
 		}
 		return Refused
-	case KindOf(cause) == Canceled && d.failedStep() == "":
+	case KindOf(cause) == Canceled && d.firstFailedStep() == "":
 		return CanceledBy
 	}
 	return Failed
 }
 
-func (d *driver) failedStep() string {
+func (d *driver) firstFailedStep() string {
 	for _, s := range d.plan.Steps {
 		if r, ok := d.results[s.ID]; ok && r.Outcome == OutcomeFailed && r.Kind != Canceled {
 			return s.ID
@@ -492,48 +492,48 @@ func (d *driver) failedStep() string {
 	return ""
 }
 
-// followed returns err and the error that came after it. Either may be nil.
-func followed(err, next error) error {
+// chainErrors returns err and the error that came after it. Either may be nil.
+func chainErrors(err, next error) error {
 	if err == nil || next == nil {
 		return cmp.Or(err, next)
 	}
 	return fmt.Errorf("%w; and then: %w", err, next)
 }
 
-func (d *driver) append(ctx context.Context, rec Record) error {
+func (d *driver) appendRecord(ctx context.Context, rec Record) error {
 	rec.Time = d.Now().UTC()
 	rec.Actor, rec.Request = d.Actor, d.Request
 	return d.Journal.Append(ctx, d.lease, rec)
 }
 
-// release releases the target, even when ctx is canceled.
-func (d *driver) release(ctx context.Context) error {
+// releaseLease releases the target, even when ctx is canceled.
+func (d *driver) releaseLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	return d.Journal.Release(ctx, d.lease)
 }
 
 func (d *driver) checkLease(ctx context.Context) error {
-	err := readJournal(ctx, func(ctx context.Context) error { return d.Journal.Holds(ctx, d.lease) })
+	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return d.Journal.Holds(ctx, d.lease) })
 	// After ctx has ended, the step ended the call itself: after another error, or at its timeout.
 	if err != nil && KindOf(err) != Conflict && ctx.Err() == nil {
-		d.journalSilent.Store(true)
+		d.journalUnreachable.Store(true)
 	}
 	return err
 }
 
-func (d *driver) emit(e Event) {
+func (d *driver) emitEvent(e Event) {
 	e.Time = d.Now()
 	e.Run, e.Target = d.plan.ID, d.plan.Target
 	e.Total = len(d.plan.Steps) + len(d.plan.Finally)
 	if e.Step != "" {
-		e.Index = d.current
+		e.Index = d.currentStep
 	}
 	d.observers.Tell(e)
 }
 
-// check refuses a plan that cannot be run.
-func (p *Plan) check(op string) error {
+// validate refuses a plan that cannot be run.
+func (p *Plan) validate(op string) error {
 	switch {
 	case p == nil:
 		return Errorf(Invalid, op, "", "the plan is nil")
@@ -557,11 +557,11 @@ func (p *Plan) check(op string) error {
 	return nil
 }
 
-func (p *Plan) record() *PlanRecord {
+func (p *Plan) toRecord() *PlanRecord {
 	list := func(steps []Step) []StepRecord {
 		var out []StepRecord
 		for _, s := range steps {
-			out = append(out, StepRecord{ID: s.ID, Summary: s.Summary, Effect: s.Effect, Help: s.Help, Args: compact(s.Args)})
+			out = append(out, StepRecord{ID: s.ID, Summary: s.Summary, Effect: s.Effect, Help: s.Help, Args: compactJSON(s.Args)})
 		}
 		return out
 	}
@@ -576,8 +576,8 @@ func (p *Plan) record() *PlanRecord {
 	return r
 }
 
-// compact returns JSON as the journal keeps it.
-func compact(text json.RawMessage) json.RawMessage {
+// compactJSON returns JSON as the journal keeps it.
+func compactJSON(text json.RawMessage) json.RawMessage {
 	var b bytes.Buffer
 	if json.Compact(&b, text) != nil {
 		return text

@@ -17,15 +17,15 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// troubled is a journal that fails, or holds a request, as the test sets.
-type troubled struct {
+// faultyJournal is a journal that fails, or holds a request, as the test sets.
+type faultyJournal struct {
 	lifecycle.Journal
 	canceled bool                           // a request to cancel that does not outlive the controller, as that of a host's deadline
 	acquire  func(target, run string) error // nil means no trouble
 	records  func(run string) error         // nil means no trouble
 }
 
-func (j *troubled) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+func (j *faultyJournal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	if j.acquire != nil {
 		if err := j.acquire(target, run); err != nil {
 			return lifecycle.Lease{}, err
@@ -34,7 +34,7 @@ func (j *troubled) Acquire(ctx context.Context, target, run, owner string) (life
 	return j.Journal.Acquire(ctx, target, run, owner)
 }
 
-func (j *troubled) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j *faultyJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	if j.records != nil {
 		if err := j.records(run); err != nil {
 			return nil, err
@@ -43,7 +43,7 @@ func (j *troubled) Records(ctx context.Context, run string) ([]lifecycle.Record,
 	return j.Journal.Records(ctx, run)
 }
 
-func (j *troubled) Holds(ctx context.Context, lease lifecycle.Lease) error {
+func (j *faultyJournal) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	if j.records != nil {
 		if err := j.records(lease.Run); err != nil {
 			return err
@@ -52,7 +52,7 @@ func (j *troubled) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	return j.Journal.Holds(ctx, lease)
 }
 
-func (j *troubled) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *faultyJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	if j.canceled {
 		return []lifecycle.Request{{Action: lifecycle.ActionCancel, Actor: "rollout", Because: "too late"}}, nil
 	}
@@ -75,17 +75,17 @@ func lastRecord(t *testing.T, j lifecycle.Journal, run string) lifecycle.Record 
 // Wherever a canceled or failed run is killed after its end has begun, the resumed run only ends, in the same state and for
 // the same reason (I7, I12).
 func TestResumedEndIsTheSame(t *testing.T) {
-	for name, set := range map[string]func(*script, *troubled){
-		"canceled": func(s *script, j *troubled) { s.on["do b"] = func(context.Context) { j.canceled = true } },
-		"failed":   func(s *script, _ *troubled) { s.fail["before c"] = fault(lifecycle.Precondition) },
-		"unknown": func(s *script, _ *troubled) {
-			s.fail["do c"] = fault(lifecycle.Unavailable)
-			s.on["do c"] = func(context.Context) { s.fail["done c"] = fault(lifecycle.Denied) }
+	for name, set := range map[string]func(*scriptedPlan, *faultyJournal){
+		"canceled": func(s *scriptedPlan, j *faultyJournal) { s.on["do b"] = func(context.Context) { j.canceled = true } },
+		"failed":   func(s *scriptedPlan, _ *faultyJournal) { s.fail["before c"] = newTestError(lifecycle.Precondition) },
+		"unknown": func(s *scriptedPlan, _ *faultyJournal) {
+			s.fail["do c"] = newTestError(lifecycle.Unavailable)
+			s.on["do c"] = func(context.Context) { s.fail["done c"] = newTestError(lifecycle.Denied) }
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run := func(kill int, before bool) (end lifecycle.Record, appends int, ending bool) {
-				s, j := newScript(), journal.NewMemory()
+				s, j := newScriptedPlan(), journal.NewMemory()
 				first := j.Controller("first")
 				ctx, die := context.WithCancel(t.Context())
 				defer die()
@@ -99,13 +99,13 @@ func TestResumedEndIsTheSame(t *testing.T) {
 					}
 					return nil
 				})
-				in := &troubled{Journal: first}
+				in := &faultyJournal{Journal: first}
 				set(s, in)
-				require.Error(t, lifecycle.Run(ctx, s.plan(), lifecycle.WithJournal(in)))
+				require.Error(t, lifecycle.Run(ctx, s.newPlan(), lifecycle.WithJournal(in)))
 				j.OnAppend(nil)
 				if ending = slices.Contains(s.calls, "done z"); ending && kill > 0 && lastRecord(t, j, "run-1").Type != lifecycle.RecordEnd {
 					s.calls, s.fail = nil, map[string]error{} // what failed would work now
-					require.Error(t, lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j)), "killed at %d", kill)
+					require.Error(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)), "killed at %d", kill)
 					require.NotContains(t, s.calls, "do c", "killed at %d", kill)
 					require.True(t, s.done["z"])
 				}
@@ -128,13 +128,13 @@ func TestResumedEndIsTheSame(t *testing.T) {
 
 // A one-shot Finally step with an unknown outcome is not repeated when the run is resumed (I9).
 func TestResumeDoesNotRepeatFinally(t *testing.T) {
-	s, j := newScript(), journal.NewMemory()
+	s, j := newScriptedPlan(), journal.NewMemory()
 	did := 0
 	plan := func() *lifecycle.Plan {
-		p := s.plan()
+		p := s.newPlan()
 		p.Finally = append([]lifecycle.Step{{ID: "once", Effect: lifecycle.OneShot, Do: func(context.Context) error {
 			did++
-			return fault(lifecycle.Unknown)
+			return newTestError(lifecycle.Unknown)
 		}}}, p.Finally...)
 		return p
 	}
@@ -168,13 +168,13 @@ func TestCheckLeaseRetries(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newScript()
-				j := &troubled{Journal: journal.NewMemory()}
+				s := newScriptedPlan()
+				j := &faultyJournal{Journal: journal.NewMemory()}
 				s.on["do b"] = func(ctx context.Context) {
 					back := time.Now().Add(c.away)
 					j.records = func(string) error {
 						if time.Now().Before(back) {
-							return fault(lifecycle.Unavailable)
+							return newTestError(lifecycle.Unavailable)
 						}
 						return nil
 					}
@@ -182,13 +182,13 @@ func TestCheckLeaseRetries(t *testing.T) {
 						s.fail["do b"] = errors.New("the step does not say why: " + err.Error())
 					}
 				}
-				err := lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j))
+				err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 				if c.state == lifecycle.Open {
 					require.NotContains(t, s.calls, "do z")
 					time.Sleep(time.Hour)
 					s.on, s.fail = nil, nil
-					require.NoError(t, lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j)))
+					require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
 				}
 			})
 		})
@@ -198,7 +198,7 @@ func TestCheckLeaseRetries(t *testing.T) {
 // A step that reaches its timeout while it reads the journal has failed; its run does not stay open.
 func TestTimeoutDuringCheckLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := &troubled{Journal: journal.NewMemory()}
+		j := &faultyJournal{Journal: journal.NewMemory()}
 		step := lifecycle.Step{ID: "a", Effect: lifecycle.Idempotent, Timeout: time.Second, Do: func(ctx context.Context) error {
 			j.records = func(string) error { <-ctx.Done(); return ctx.Err() }
 			err := lifecycle.CheckLease(ctx)
@@ -214,23 +214,23 @@ func TestTimeoutDuringCheckLease(t *testing.T) {
 func TestPanicFailsTheRun(t *testing.T) {
 	boom := func(context.Context) { panic("a bug") }
 	for name, c := range map[string]struct {
-		set   func(*script) lifecycle.Observer
+		set   func(*scriptedPlan) lifecycle.Observer
 		state lifecycle.State
 		tidy  bool
 	}{
-		"Do":           {func(s *script) lifecycle.Observer { s.on["do c"] = boom; return nil }, lifecycle.Failed, true},
-		"Done":         {func(s *script) lifecycle.Observer { s.on["done c"] = boom; return nil }, lifecycle.Failed, true},
-		"Before":       {func(s *script) lifecycle.Observer { s.on["before b"] = boom; return nil }, lifecycle.Refused, false},
-		"Finally":      {func(s *script) lifecycle.Observer { s.on["do z"] = boom; return nil }, lifecycle.NeedsHuman, true},
-		"the observer": {func(*script) lifecycle.Observer { return func(lifecycle.Event) { panic("a bug") } }, lifecycle.Refused, false},
-		"the observer, half-way": {func(*script) lifecycle.Observer {
+		"Do":           {func(s *scriptedPlan) lifecycle.Observer { s.on["do c"] = boom; return nil }, lifecycle.Failed, true},
+		"Done":         {func(s *scriptedPlan) lifecycle.Observer { s.on["done c"] = boom; return nil }, lifecycle.Failed, true},
+		"Before":       {func(s *scriptedPlan) lifecycle.Observer { s.on["before b"] = boom; return nil }, lifecycle.Refused, false},
+		"Finally":      {func(s *scriptedPlan) lifecycle.Observer { s.on["do z"] = boom; return nil }, lifecycle.NeedsHuman, true},
+		"the observer": {func(*scriptedPlan) lifecycle.Observer { return func(lifecycle.Event) { panic("a bug") } }, lifecycle.Refused, false},
+		"the observer, half-way": {func(*scriptedPlan) lifecycle.Observer {
 			return func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventResult && e.Step == "b" {
 					panic("a bug")
 				}
 			}
 		}, lifecycle.Failed, true},
-		"the observer, at the end": {func(*script) lifecycle.Observer {
+		"the observer, at the end": {func(*scriptedPlan) lifecycle.Observer {
 			return func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventEnd {
 					panic("a bug")
@@ -239,9 +239,9 @@ func TestPanicFailsTheRun(t *testing.T) {
 		}, lifecycle.Done, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, j := newScript(), journal.NewMemory()
+			s, j := newScriptedPlan(), journal.NewMemory()
 			observer := c.set(s)
-			err := lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j), lifecycle.WithObserver(observer))
+			err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j), lifecycle.WithObserver(observer))
 			require.Equal(t, c.state, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, "panicked: a bug")
 			require.ErrorContains(t, err, "run_end_test.go:")
@@ -260,39 +260,39 @@ func TestPanicFailsTheRun(t *testing.T) {
 // Cancel returns a Conflict when no process drives the run and another run holds the target.
 func TestCancelWhileAnotherRunHolds(t *testing.T) {
 	for holder, kind := range map[string]lifecycle.Kind{"run-1": "", "run-2": lifecycle.Conflict} {
-		s, j := newScript(), journal.NewMemory()
-		crash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
-		in := &troubled{Journal: j, acquire: func(string, string) error {
+		s, j := newScriptedPlan(), journal.NewMemory()
+		runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
+		in := &faultyJournal{Journal: j, acquire: func(string, string) error {
 			return lifecycle.Errorf(lifecycle.Conflict, "test", "", "%w", &lifecycle.LockedError{Resource: "node", Run: holder, Owner: "other"})
 		}}
-		err := lifecycle.Cancel(t.Context(), "run-1", planner(s), "no more", lifecycle.WithJournal(in))
+		err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(in))
 		require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
 	}
 }
 
-// endedMeanwhile is a journal with a run that another process ends right before or after a request to cancel it.
-type endedMeanwhile struct {
-	*troubled
+// racingEndJournal is a journal with a run that another process ends right before or after a request to cancel it.
+type racingEndJournal struct {
+	*faultyJournal
 	before, after func()
 }
 
-func (j endedMeanwhile) Signal(ctx context.Context, run string, req lifecycle.Request) error {
+func (j racingEndJournal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
 	j.before()
 	defer j.after()
-	return j.troubled.Signal(ctx, run, req)
+	return j.faultyJournal.Signal(ctx, run, req)
 }
 
 // Cancel tells the state of a run that its own driver ends at the same time.
 func TestCancelWhileTheRunEnds(t *testing.T) {
 	for _, canceled := range []bool{true, false} {
-		s, j := newScript(), journal.NewMemory()
-		crash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
-		end, never := func() { _ = lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j)) }, func() {}
-		in := endedMeanwhile{&troubled{Journal: j}, end, never}
+		s, j := newScriptedPlan(), journal.NewMemory()
+		runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
+		end, never := func() { _ = lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)) }, func() {}
+		in := racingEndJournal{&faultyJournal{Journal: j}, end, never}
 		if canceled {
 			in.before, in.after = never, end
 		}
-		err := lifecycle.Cancel(t.Context(), "run-1", planner(s), "no more", lifecycle.WithJournal(in))
+		err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(in))
 		if canceled {
 			require.NoError(t, err)
 			continue
@@ -306,10 +306,10 @@ func TestCancelWhileTheRunEnds(t *testing.T) {
 // A program that lacks a step of the run cannot end it. The error says that the request stays: the program that has the step ends the
 // run when it resumes it.
 func TestCancelWithoutTheSteps(t *testing.T) {
-	s, j := newScript(), journal.NewMemory()
-	crash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
+	s, j := newScriptedPlan(), journal.NewMemory()
+	runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
 	lacking := func(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
-		p, err := planner(s)(ctx, kind, args, facts)
+		p, err := newTestPlanner(s)(ctx, kind, args, facts)
 		p.Steps = p.Steps[:2]
 		return p, err
 	}
@@ -317,16 +317,16 @@ func TestCancelWithoutTheSteps(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
 	require.ErrorContains(t, err, "the cancellation is recorded")
-	err = lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j))
+	err = lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
 	require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err))
 }
 
 // A run stops before its next effect when its journal was removed or replaced.
 func TestRunStopsWhenJournalReplaced(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "journal")
-	s := newScript()
+	s := newScriptedPlan()
 	s.on["do b"] = func(context.Context) { require.NoError(t, os.Rename(dir, dir+".old")) }
-	err := lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(journal.NewDir(dir)))
+	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(journal.NewDir(dir)))
 	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
 	require.ErrorContains(t, err, "removed or replaced")
 	require.NotContains(t, s.calls, "do c")
@@ -336,25 +336,25 @@ func TestRunStopsWhenJournalReplaced(t *testing.T) {
 // A retried run continues at the step that failed. Steps that are done are not repeated, the Finally steps run again, and older
 // requests to cancel are ignored.
 func TestRetry(t *testing.T) {
-	for name, fail := range map[string]func(*script, *journal.Memory){
-		"failed": func(s *script, _ *journal.Memory) { s.fail["before c"] = fault(lifecycle.Precondition) },
-		"canceled": func(s *script, j *journal.Memory) {
+	for name, fail := range map[string]func(*scriptedPlan, *journal.Memory){
+		"failed": func(s *scriptedPlan, _ *journal.Memory) { s.fail["before c"] = newTestError(lifecycle.Precondition) },
+		"canceled": func(s *scriptedPlan, j *journal.Memory) {
 			s.on["do b"] = func(ctx context.Context) {
 				require.NoError(t, j.Signal(ctx, "run-1", lifecycle.Request{Action: lifecycle.ActionCancel}))
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, j := newScript(), journal.NewMemory()
+			s, j := newScriptedPlan(), journal.NewMemory()
 			fail(s, j)
-			require.Error(t, lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j)))
+			require.Error(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)))
 			s.calls, s.fail, s.done["z"] = nil, map[string]error{}, false
-			require.NoError(t, lifecycle.Retry(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j)))
-			require.Equal(t, slices.Concat([]string{planned}, calls("c", "z")), s.calls)
+			require.NoError(t, lifecycle.Retry(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
+			require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), s.calls)
 			status, err := lifecycle.StatusOf(t.Context(), j, "run-1")
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.Done, status.State)
-			require.ErrorIs(t, lifecycle.Retry(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j)), lifecycle.Precondition)
+			require.ErrorIs(t, lifecycle.Retry(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)), lifecycle.Precondition)
 		})
 	}
 }
@@ -381,15 +381,15 @@ func TestResumeComparesArguments(t *testing.T) {
 
 // A run is not retried when a later run has changed the target.
 func TestRetryOfASupersededRun(t *testing.T) {
-	s, j := newScript(), journal.NewMemory()
-	s.fail["before c"] = fault(lifecycle.Precondition)
-	require.Error(t, lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j)))
+	s, j := newScriptedPlan(), journal.NewMemory()
+	s.fail["before c"] = newTestError(lifecycle.Precondition)
+	require.Error(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)))
 	s.fail = map[string]error{}
-	later := s.plan()
+	later := s.newPlan()
 	later.ID = "run-2"
 	s.done["b"] = false
 	require.NoError(t, lifecycle.Run(t.Context(), later, lifecycle.WithJournal(j)))
-	err := lifecycle.Retry(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j))
+	err := lifecycle.Retry(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	require.ErrorContains(t, err, "run-2 has changed node since")
 }
@@ -413,9 +413,9 @@ func TestCancelEndsARunOnlyBeforeItCommits(t *testing.T) {
 
 // A step that reads the journal during an outage says nothing about its target.
 func TestJournalOutageInAStepLeavesTheRunOpen(t *testing.T) {
-	s, j := newScript(), journal.NewMemory()
+	s, j := newScriptedPlan(), journal.NewMemory()
 	s.fail["before c"] = lifecycle.Internal.Errorf("%w", &lifecycle.JournalOutageError{Err: errors.New("no quorum")})
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j))))
+	require.Equal(t, lifecycle.Open, lifecycle.StateOf(lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))))
 	clear(s.fail)
-	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j)))
+	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// script is a plan whose steps record their calls and return what the test sets.
-type script struct {
+// scriptedPlan is a plan whose steps record their calls and return what the test sets.
+type scriptedPlan struct {
 	calls []string
 	done  map[string]bool  // what Done answers
 	fail  map[string]error // by "before a", "do a", "done a"
 	on    map[string]func(context.Context)
 }
 
-func (s *script) note(ctx context.Context, what, id string) error {
+func (s *scriptedPlan) recordCall(ctx context.Context, what, id string) error {
 	s.calls = append(s.calls, what+" "+id)
 	if f := s.on[what+" "+id]; f != nil {
 		f(ctx)
@@ -33,13 +33,13 @@ func (s *script) note(ctx context.Context, what, id string) error {
 	return s.fail[what+" "+id]
 }
 
-func (s *script) step(id string, effect lifecycle.Effect) lifecycle.Step {
+func (s *scriptedPlan) newStep(id string, effect lifecycle.Effect) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Summary: "do " + id, Effect: effect,
-		Done:   func(ctx context.Context) (bool, error) { err := s.note(ctx, "done", id); return s.done[id], err },
-		Before: func(ctx context.Context) error { return s.note(ctx, "before", id) },
+		Done:   func(ctx context.Context) (bool, error) { err := s.recordCall(ctx, "done", id); return s.done[id], err },
+		Before: func(ctx context.Context) error { return s.recordCall(ctx, "before", id) },
 		Do: func(ctx context.Context) error {
-			err := s.note(ctx, "do", id)
+			err := s.recordCall(ctx, "do", id)
 			if err == nil {
 				s.done[id] = true
 			}
@@ -48,19 +48,19 @@ func (s *script) step(id string, effect lifecycle.Effect) lifecycle.Step {
 	}
 }
 
-func (s *script) plan() *lifecycle.Plan {
+func (s *scriptedPlan) newPlan() *lifecycle.Plan {
 	return &lifecycle.Plan{
 		ID: "run-1", Kind: "test", Target: "node", Args: json.RawMessage(`{"a":1}`), Facts: json.RawMessage(`{"f":2}`),
-		Steps:   []lifecycle.Step{s.step("a", lifecycle.Read), s.step("b", lifecycle.Idempotent), s.step("c", lifecycle.OneShot)},
-		Finally: []lifecycle.Step{s.step("z", lifecycle.Idempotent)},
+		Steps:   []lifecycle.Step{s.newStep("a", lifecycle.Read), s.newStep("b", lifecycle.Idempotent), s.newStep("c", lifecycle.OneShot)},
+		Finally: []lifecycle.Step{s.newStep("z", lifecycle.Idempotent)},
 	}
 }
 
-func newScript() *script {
-	return &script{done: map[string]bool{}, fail: map[string]error{}, on: map[string]func(context.Context){}}
+func newScriptedPlan() *scriptedPlan {
+	return &scriptedPlan{done: map[string]bool{}, fail: map[string]error{}, on: map[string]func(context.Context){}}
 }
 
-func calls(ids ...string) []string {
+func expectedCalls(ids ...string) []string {
 	var out []string
 	for _, id := range ids {
 		out = append(out, "done "+id, "before "+id, "do "+id)
@@ -68,71 +68,73 @@ func calls(ids ...string) []string {
 	return out
 }
 
-func fault(kind lifecycle.Kind) error { return lifecycle.Errorf(kind, "test", "", "%s here", kind) }
+func newTestError(kind lifecycle.Kind) error {
+	return lifecycle.Errorf(kind, "test", "", "%s here", kind)
+}
 
 func TestRunStates(t *testing.T) {
 	for name, c := range map[string]struct {
-		set   func(*script)
+		set   func(*scriptedPlan)
 		state lifecycle.State
 		kind  lifecycle.Kind
 		calls []string
 	}{
 		"all done": {
-			set: func(*script) {}, state: lifecycle.Done, calls: calls("a", "b", "c", "z"),
+			set: func(*scriptedPlan) {}, state: lifecycle.Done, calls: expectedCalls("a", "b", "c", "z"),
 		},
 		"what is in place is skipped": {
-			set: func(s *script) { s.done["b"] = true }, state: lifecycle.Done,
-			calls: slices.Concat(calls("a"), []string{"done b"}, calls("c", "z")),
+			set: func(s *scriptedPlan) { s.done["b"] = true }, state: lifecycle.Done,
+			calls: slices.Concat(expectedCalls("a"), []string{"done b"}, expectedCalls("c", "z")),
 		},
 		"a precondition at first: refused, and no Finally": {
-			set: func(s *script) { s.fail["before b"] = fault(lifecycle.Precondition) }, state: lifecycle.Refused, kind: lifecycle.Precondition,
-			calls: slices.Concat(calls("a"), []string{"done b", "before b"}),
+			set: func(s *scriptedPlan) { s.fail["before b"] = newTestError(lifecycle.Precondition) }, state: lifecycle.Refused, kind: lifecycle.Precondition,
+			calls: slices.Concat(expectedCalls("a"), []string{"done b", "before b"}),
 		},
 		"a precondition later: failed, and Finally runs": {
-			set: func(s *script) { s.fail["before c"] = fault(lifecycle.Precondition) }, state: lifecycle.Failed, kind: lifecycle.Precondition,
-			calls: slices.Concat(calls("a", "b"), []string{"done c", "before c"}, calls("z")),
+			set: func(s *scriptedPlan) { s.fail["before c"] = newTestError(lifecycle.Precondition) }, state: lifecycle.Failed, kind: lifecycle.Precondition,
+			calls: slices.Concat(expectedCalls("a", "b"), []string{"done c", "before c"}, expectedCalls("z")),
 		},
 		"a step fails": {
-			set: func(s *script) { s.fail["do b"] = fault(lifecycle.Denied) }, state: lifecycle.Failed, kind: lifecycle.Denied,
-			calls: slices.Concat(calls("a", "b"), calls("z")),
+			set: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Denied) }, state: lifecycle.Failed, kind: lifecycle.Denied,
+			calls: slices.Concat(expectedCalls("a", "b"), expectedCalls("z")),
 		},
 		"a lost answer is looked for, and found": {
-			set: func(s *script) {
-				s.fail["do c"] = fault(lifecycle.Unknown)
+			set: func(s *scriptedPlan) {
+				s.fail["do c"] = newTestError(lifecycle.Unknown)
 				s.on["do c"] = func(context.Context) { s.done["c"] = true }
 			},
-			state: lifecycle.Done, calls: slices.Concat(calls("a", "b", "c"), []string{"done c"}, calls("z")),
+			state: lifecycle.Done, calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
 		"a lost answer is looked for, and it did not happen": {
-			set: func(s *script) { s.fail["do c"] = fault(lifecycle.Timeout) }, state: lifecycle.Failed, kind: lifecycle.Timeout,
-			calls: slices.Concat(calls("a", "b", "c"), []string{"done c"}, calls("z")),
+			set: func(s *scriptedPlan) { s.fail["do c"] = newTestError(lifecycle.Timeout) }, state: lifecycle.Failed, kind: lifecycle.Timeout,
+			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
 		"an unknown outcome is known when it was looked at": {
-			set: func(s *script) { s.fail["do b"] = fault(lifecycle.Unknown) }, state: lifecycle.Failed, kind: lifecycle.Unavailable,
-			calls: slices.Concat(calls("a", "b"), []string{"done b"}, calls("z")),
+			set: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Unknown) }, state: lifecycle.Failed, kind: lifecycle.Unavailable,
+			calls: slices.Concat(expectedCalls("a", "b"), []string{"done b"}, expectedCalls("z")),
 		},
 		"a lost answer, and looking fails": {
-			set: func(s *script) {
-				s.fail["do c"] = fault(lifecycle.Unavailable)
-				s.on["do c"] = func(context.Context) { s.fail["done c"] = fault(lifecycle.Denied) }
+			set: func(s *scriptedPlan) {
+				s.fail["do c"] = newTestError(lifecycle.Unavailable)
+				s.on["do c"] = func(context.Context) { s.fail["done c"] = newTestError(lifecycle.Denied) }
 			},
 			state: lifecycle.Undecided, kind: lifecycle.Unknown,
-			calls: slices.Concat(calls("a", "b", "c"), []string{"done c"}, calls("z")),
+			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
 		"Finally fails": {
-			set: func(s *script) {
-				s.fail["do c"] = fault(lifecycle.Denied)
-				s.fail["do z"] = fault(lifecycle.Unavailable)
+			set: func(s *scriptedPlan) {
+				s.fail["do c"] = newTestError(lifecycle.Denied)
+				s.fail["do z"] = newTestError(lifecycle.Unavailable)
 			},
 			state: lifecycle.NeedsHuman, kind: lifecycle.Denied,
-			calls: slices.Concat(calls("a", "b", "c", "z"), []string{"done z"}),
+			calls: slices.Concat(expectedCalls("a", "b", "c", "z"), []string{"done z"}),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newScript()
+			s := newScriptedPlan()
 			c.set(s)
 			j := journal.NewMemory()
-			err := lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j))
+			err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))
 			require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 			if c.kind != "" {
 				require.ErrorIs(t, err, c.kind)
@@ -149,7 +151,7 @@ func TestRunStates(t *testing.T) {
 
 // The journal has the intent before the effect, and the result after it.
 func TestRunRecords(t *testing.T) {
-	s := newScript()
+	s := newScriptedPlan()
 	j := journal.NewMemory()
 	seen := func(ctx context.Context) {
 		records, err := j.Records(ctx, "run-1")
@@ -158,7 +160,7 @@ func TestRunRecords(t *testing.T) {
 		s.calls = append(s.calls, fmt.Sprintf("journal has %s of %s", last.Type, last.Step))
 	}
 	s.on["do b"], s.on["before c"] = seen, seen
-	require.NoError(t, lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j), lifecycle.WithActor("ops"), lifecycle.WithRequestID("r-9")))
+	require.NoError(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j), lifecycle.WithActor("ops"), lifecycle.WithRequestID("r-9")))
 	require.Contains(t, s.calls, "journal has intent of b")
 	require.Contains(t, s.calls, "journal has result of b")
 	records, err := j.Records(t.Context(), "run-1")
@@ -184,8 +186,8 @@ func TestRunRefusesBadPlans(t *testing.T) {
 		"unknown effect": func(p *lifecycle.Plan) { p.Steps[1].Effect = "" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newScript()
-			p := s.plan()
+			s := newScriptedPlan()
+			p := s.newPlan()
 			change(p)
 			require.ErrorIs(t, lifecycle.Run(t.Context(), p), lifecycle.Invalid)
 			require.Empty(t, s.calls)
@@ -193,8 +195,8 @@ func TestRunRefusesBadPlans(t *testing.T) {
 	}
 }
 
-// crash runs the plan until the record that f names is durable, and ends the controller there.
-func crash(t *testing.T, s *script, j *journal.Memory, f func(lifecycle.Record) bool) {
+// runUntilCrash runs the plan until the record that f names is durable, and ends the controller there.
+func runUntilCrash(t *testing.T, s *scriptedPlan, j *journal.Memory, f func(lifecycle.Record) bool) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	first := j.Controller("first")
@@ -206,15 +208,15 @@ func crash(t *testing.T, s *script, j *journal.Memory, f func(lifecycle.Record) 
 		}
 		return nil
 	})
-	require.Error(t, lifecycle.Run(ctx, s.plan(), lifecycle.WithJournal(first)))
+	require.Error(t, lifecycle.Run(ctx, s.newPlan(), lifecycle.WithJournal(first)))
 	j.OnAppend(nil)
 	s.calls = nil
 }
 
-func planner(s *script) lifecycle.Planner {
+func newTestPlanner(s *scriptedPlan) lifecycle.Planner {
 	return func(_ context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
 		s.calls = append(s.calls, fmt.Sprintf("planner %s %s %s", kind, args, facts))
-		return s.plan(), nil
+		return s.newPlan(), nil
 	}
 }
 
@@ -229,35 +231,35 @@ func TestResume(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		at    func(lifecycle.Record) bool
-		set   func(*script)
+		set   func(*scriptedPlan)
 		state lifecycle.State
 		calls []string
 	}{
 		"a result is neither run nor looked at again": {
-			at: result("b"), state: lifecycle.Done, calls: calls("c", "z"),
+			at: result("b"), state: lifecycle.Done, calls: expectedCalls("c", "z"),
 		},
 		"an intent is looked at, and it had happened": {
-			at: intent("c"), set: func(s *script) { s.done["c"] = true }, state: lifecycle.Done,
-			calls: slices.Concat([]string{"done c"}, calls("z")),
+			at: intent("c"), set: func(s *scriptedPlan) { s.done["c"] = true }, state: lifecycle.Done,
+			calls: slices.Concat([]string{"done c"}, expectedCalls("z")),
 		},
 		"an intent is looked at, and it had not happened": {
-			at: intent("c"), state: lifecycle.Done, calls: calls("c", "z"),
+			at: intent("c"), state: lifecycle.Done, calls: expectedCalls("c", "z"),
 		},
 		"an intent that cannot be looked at": {
-			at: intent("c"), set: func(s *script) { s.fail["done c"] = fault(lifecycle.Denied) }, state: lifecycle.Undecided,
-			calls: slices.Concat([]string{"done c"}, calls("z")),
+			at: intent("c"), set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, state: lifecycle.Undecided,
+			calls: slices.Concat([]string{"done c"}, expectedCalls("z")),
 		},
 		"in Finally": {
-			at: intent("z"), state: lifecycle.Done, calls: calls("z"),
+			at: intent("z"), state: lifecycle.Done, calls: expectedCalls("z"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, j := newScript(), journal.NewMemory()
-			crash(t, s, j, c.at)
+			s, j := newScriptedPlan(), journal.NewMemory()
+			runUntilCrash(t, s, j, c.at)
 			if c.set != nil {
 				c.set(s)
 			}
-			err := lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j))
+			err := lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
 			require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 			if diff := cmp.Diff(slices.Concat([]string{planned}, c.calls), s.calls); diff != "" {
 				t.Errorf("calls (-want +got):\n%s", diff)
@@ -268,45 +270,45 @@ func TestResume(t *testing.T) {
 
 // A failed run that crashes in its Finally steps resumes there, and ends failed.
 func TestResumeAfterFailure(t *testing.T) {
-	s, j := newScript(), journal.NewMemory()
-	s.fail["do c"] = fault(lifecycle.Denied)
-	crash(t, s, j, func(r lifecycle.Record) bool { return r.Step == "z" })
+	s, j := newScriptedPlan(), journal.NewMemory()
+	s.fail["do c"] = newTestError(lifecycle.Denied)
+	runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Step == "z" })
 	delete(s.fail, "do c")
-	err := lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j))
+	err := lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
 	require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
 	require.ErrorIs(t, err, lifecycle.Denied)
-	require.Equal(t, slices.Concat([]string{planned}, calls("z")), s.calls)
+	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("z")), s.calls)
 }
 
 func TestResumeRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
-		planner func(*script) lifecycle.Planner
+		planner func(*scriptedPlan) lifecycle.Planner
 		run     string
 		kind    lifecycle.Kind
 		says    string
 	}{
-		"an unknown run": {run: "run-9", planner: planner, kind: lifecycle.NotFound},
-		"no planner":     {run: "run-1", planner: func(*script) lifecycle.Planner { return nil }, kind: lifecycle.Invalid},
+		"an unknown run": {run: "run-9", planner: newTestPlanner, kind: lifecycle.NotFound},
+		"no planner":     {run: "run-1", planner: func(*scriptedPlan) lifecycle.Planner { return nil }, kind: lifecycle.Invalid},
 		"other steps": {run: "run-1", kind: lifecycle.Conflict, says: `step 2 of the run is "b" (idempotent), the planner makes "x" (idempotent)`,
-			planner: func(s *script) lifecycle.Planner {
+			planner: func(s *scriptedPlan) lifecycle.Planner {
 				return func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
-					p := s.plan()
+					p := s.newPlan()
 					p.Steps[1].ID = "x"
 					return p, nil
 				}
 			}},
 		"a step more": {run: "run-1", kind: lifecycle.Conflict, says: "final step 2",
-			planner: func(s *script) lifecycle.Planner {
+			planner: func(s *scriptedPlan) lifecycle.Planner {
 				return func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
-					p := s.plan()
-					p.Finally = append(p.Finally, s.step("y", lifecycle.Read))
+					p := s.newPlan()
+					p.Finally = append(p.Finally, s.newStep("y", lifecycle.Read))
 					return p, nil
 				}
 			}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, j := newScript(), journal.NewMemory()
-			crash(t, s, j, func(r lifecycle.Record) bool { return r.Step == "a" })
+			s, j := newScriptedPlan(), journal.NewMemory()
+			runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Step == "a" })
 			err := lifecycle.Resume(t.Context(), c.run, c.planner(s), lifecycle.WithJournal(j))
 			require.ErrorIs(t, err, c.kind)
 			require.ErrorContains(t, err, c.says)
@@ -316,36 +318,36 @@ func TestResumeRefuses(t *testing.T) {
 }
 
 func TestResumeEndedRun(t *testing.T) {
-	s, j := newScript(), journal.NewMemory()
-	require.NoError(t, lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j)))
-	require.ErrorIs(t, lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j)), lifecycle.Precondition)
-	require.ErrorIs(t, lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j)), lifecycle.Conflict, "the same run again")
+	s, j := newScriptedPlan(), journal.NewMemory()
+	require.NoError(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)))
+	require.ErrorIs(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)), lifecycle.Precondition)
+	require.ErrorIs(t, lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j)), lifecycle.Conflict, "the same run again")
 }
 
 // A canceled context interrupts the run, which stays open. Resume checks whether the interrupted step took effect.
 func TestInterrupted(t *testing.T) {
-	s, j := newScript(), journal.NewMemory()
+	s, j := newScriptedPlan(), journal.NewMemory()
 	ctx, cancel := context.WithCancel(t.Context())
 	s.on["do c"] = func(context.Context) { cancel() }
 	s.fail["do c"] = context.Canceled
-	err := lifecycle.Run(ctx, s.plan(), lifecycle.WithJournal(j))
+	err := lifecycle.Run(ctx, s.newPlan(), lifecycle.WithJournal(j))
 	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
 	require.ErrorIs(t, err, lifecycle.Canceled)
 	delete(s.fail, "do c")
 	delete(s.on, "do c")
 	s.calls = nil
-	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", planner(s), lifecycle.WithJournal(j)))
-	require.Equal(t, slices.Concat([]string{planned}, calls("c", "z")), s.calls)
+	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
+	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), s.calls)
 }
 
 // A request to cancel reaches a run that somebody drives at its next safe point.
 func TestCancelWhileDriven(t *testing.T) {
-	s, j := newScript(), journal.NewMemory()
+	s, j := newScriptedPlan(), journal.NewMemory()
 	other := j.Controller("other")
 	s.on["do b"] = func(ctx context.Context) {
-		require.NoError(t, lifecycle.Cancel(ctx, "run-1", planner(s), "no more", lifecycle.WithJournal(other), lifecycle.WithActor("ops")))
+		require.NoError(t, lifecycle.Cancel(ctx, "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(other), lifecycle.WithActor("ops")))
 	}
-	err := lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(j.Controller("driver")))
+	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j.Controller("driver")))
 	require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err), "%v", err)
 	require.ErrorContains(t, err, "ops: no more")
 	require.NotContains(t, s.calls, "do c")
@@ -356,26 +358,26 @@ func TestCancelWhileDriven(t *testing.T) {
 // (I14).
 func TestCancelAfterCrashInAStep(t *testing.T) {
 	for name, c := range map[string]struct {
-		set   func(*script)
+		set   func(*scriptedPlan)
 		step  string
 		state lifecycle.State
 		want  lifecycle.Outcome
 	}{
-		"it had happened": {set: func(s *script) { s.done["c"] = true }, step: "c", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFound},
-		"it happens a moment later": {set: func(s *script) {
+		"it had happened": {set: func(s *scriptedPlan) { s.done["c"] = true }, step: "c", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFound},
+		"it happens a moment later": {set: func(s *scriptedPlan) {
 			looks := 0
 			s.on["done c"] = func(context.Context) { looks++; s.done["c"] = looks > 3 }
 		}, step: "c", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFound},
-		"it had not happened":    {set: func(*script) {}, step: "c", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFailed},
-		"an idempotent step":     {set: func(*script) {}, step: "b", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFailed},
-		"it cannot be looked at": {set: func(s *script) { s.fail["done c"] = fault(lifecycle.Denied) }, step: "c", state: lifecycle.Undecided, want: lifecycle.OutcomeFailed},
+		"it had not happened":    {set: func(*scriptedPlan) {}, step: "c", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFailed},
+		"an idempotent step":     {set: func(*scriptedPlan) {}, step: "b", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFailed},
+		"it cannot be looked at": {set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, step: "c", state: lifecycle.Undecided, want: lifecycle.OutcomeFailed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			t.Log(name)
-			s, j := newScript(), journal.NewMemory()
-			crash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordIntent && r.Step == c.step })
+			s, j := newScriptedPlan(), journal.NewMemory()
+			runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordIntent && r.Step == c.step })
 			c.set(s)
-			err := lifecycle.Cancel(t.Context(), "run-1", planner(s), "no more", lifecycle.WithJournal(j))
+			err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(j))
 			if c.state == lifecycle.CanceledBy {
 				require.NoError(t, err)
 			} else {
@@ -398,11 +400,11 @@ func TestCancelAfterCrashInAStep(t *testing.T) {
 
 // A dry run calls Done and Before, and neither Do nor the journal.
 func TestDryRun(t *testing.T) {
-	s := newScript()
+	s := newScriptedPlan()
 	s.done["b"] = true
 	s.fail["before c"] = lifecycle.NotYet
-	s.fail["before z"] = fault(lifecycle.Precondition)
-	forecast, err := lifecycle.DryRun(t.Context(), s.plan(), lifecycle.WithJournal(forbidden{}))
+	s.fail["before z"] = newTestError(lifecycle.Precondition)
+	forecast, err := lifecycle.DryRun(t.Context(), s.newPlan(), lifecycle.WithJournal(untouchableJournal{}))
 	require.NoError(t, err)
 	var got []lifecycle.Verdict
 	for _, f := range forecast {
@@ -414,25 +416,25 @@ func TestDryRun(t *testing.T) {
 	}
 }
 
-// forbidden is a journal that must not be touched.
-type forbidden struct{ lifecycle.Journal }
+// untouchableJournal is a journal that must not be touched.
+type untouchableJournal struct{ lifecycle.Journal }
 
 // A wait tells observers what it waits for, and names it when it times out (I11).
 func TestWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newScript()
+		s := newScriptedPlan()
 		var waited []string
 		s.on["do b"] = func(ctx context.Context) {
 			n := 0
 			s.fail["do b"] = lifecycle.Wait(ctx, "the node to answer", time.Second, time.Minute, func(context.Context) (bool, string, error) {
 				n++
 				if n > 30 {
-					return false, "", fault(lifecycle.Unavailable)
+					return false, "", newTestError(lifecycle.Unavailable)
 				}
 				return false, "it is booting", nil
 			})
 		}
-		err := lifecycle.Run(t.Context(), s.plan(), lifecycle.WithObserver(func(e lifecycle.Event) {
+		err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
 				waited = append(waited, e.Step+": "+e.Detail)
 			}
@@ -457,28 +459,28 @@ func TestWaitWithinTheCallersTime(t *testing.T) {
 }
 
 func TestCheckLease(t *testing.T) {
-	s, j := newScript(), journal.NewMemory()
+	s, j := newScriptedPlan(), journal.NewMemory()
 	first, second := j.Controller("first"), j.Controller("second")
 	s.on["do b"] = func(ctx context.Context) {
 		require.NoError(t, lifecycle.CheckLease(ctx))
 		first.Expire()
 		s.on["do b"] = nil
 		s.fail["do b"] = nil
-		require.NoError(t, lifecycle.Resume(context.WithoutCancel(t.Context()), "run-1", planner(s), lifecycle.WithJournal(second)))
+		require.NoError(t, lifecycle.Resume(context.WithoutCancel(t.Context()), "run-1", newTestPlanner(s), lifecycle.WithJournal(second)))
 		s.fail["do b"] = lifecycle.CheckLease(ctx)
 	}
-	err := lifecycle.Run(t.Context(), s.plan(), lifecycle.WithJournal(first))
+	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(first))
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "the run is the other driver's")
 	require.NoError(t, lifecycle.CheckLease(t.Context()), "outside a run there is nothing to lose")
 }
 
 func TestInsert(t *testing.T) {
-	s := newScript()
-	p := s.plan()
-	require.NoError(t, p.InsertAfter("b", s.step("x", lifecycle.Read)))
-	require.NoError(t, p.InsertBefore("a", s.step("y", lifecycle.Read)))
-	require.ErrorIs(t, p.InsertAfter("nope", s.step("w", lifecycle.Read)), lifecycle.NotFound)
+	s := newScriptedPlan()
+	p := s.newPlan()
+	require.NoError(t, p.InsertAfter("b", s.newStep("x", lifecycle.Read)))
+	require.NoError(t, p.InsertBefore("a", s.newStep("y", lifecycle.Read)))
+	require.ErrorIs(t, p.InsertAfter("nope", s.newStep("w", lifecycle.Read)), lifecycle.NotFound)
 	var ids []string
 	for _, step := range p.Steps {
 		ids = append(ids, step.ID)
@@ -495,7 +497,7 @@ func TestChecksAreRetriedAfterAChange(t *testing.T) {
 				away := func(context.Context) (bool, error) {
 					looks++
 					if time.Since(began) < 3*time.Minute {
-						return false, fault(lifecycle.Unavailable)
+						return false, newTestError(lifecycle.Unavailable)
 					}
 					return false, nil
 				}

@@ -51,7 +51,7 @@ func (s Secret) Redact(text string) string {
 	forms := []string{s.Reveal()}
 	for range 2 {
 		for _, form := range slices.Clone(forms) {
-			forms = append(forms, quoted(form)...)
+			forms = append(forms, quotedForms(form)...)
 		}
 		slices.Sort(forms)
 		forms = slices.Compact(forms)
@@ -63,8 +63,8 @@ func (s Secret) Redact(text string) string {
 	return text
 }
 
-// quoted returns the forms of text between quotes, as JSON, Go and shells write them.
-func quoted(text string) []string {
+// quotedForms returns the forms of text between quotes, as JSON, Go and shells write them.
+func quotedForms(text string) []string {
 	inner := func(quoted string) string { return quoted[1 : len(quoted)-1] }
 	html, _ := json.Marshal(text) // a string cannot fail
 	var plain strings.Builder
@@ -74,12 +74,12 @@ func quoted(text string) []string {
 	return []string{
 		inner(strconv.Quote(text)), inner(strconv.QuoteToASCII(text)), inner(string(html)), inner(strings.TrimSpace(plain.String())),
 		strings.ReplaceAll(text, "'", `'\''`), strings.ReplaceAll(text, "'", `'"'"'`),
-		escaped(text, "\\\"$`"), escaped(text, "\\\"$`!' \t&|;<>()[]{}*?#~^,"), // in double quotes; without quotes, as bash's printf %q
+		escapeChars(text, "\\\"$`"), escapeChars(text, "\\\"$`!' \t&|;<>()[]{}*?#~^,"), // in double quotes; without quotes, as bash's printf %q
 	}
 }
 
-// escaped puts a backslash before each of the characters.
-func escaped(text, characters string) string {
+// escapeChars puts a backslash before each of the characters.
+func escapeChars(text, characters string) string {
 	var b strings.Builder
 	for _, r := range text {
 		if strings.ContainsRune(characters, r) {

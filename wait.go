@@ -34,12 +34,12 @@ func Wait(ctx context.Context, what string, every, timeout time.Duration, cond f
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return waitEnded(ctx, what, last, min(timeout, time.Since(began).Round(time.Millisecond)))
+			return newWaitError(ctx, what, last, min(timeout, time.Since(began).Round(time.Millisecond)))
 		}
 	}
 }
 
-func waitEnded(ctx context.Context, what, last string, took time.Duration) error {
+func newWaitError(ctx context.Context, what, last string, took time.Duration) error {
 	if last == "" {
 		last = "no answer yet"
 	}

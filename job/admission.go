@@ -14,29 +14,29 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// demand is the part of a job or a single run that the admission rule looks at.
-type demand struct {
+// claimSet is the part of a job or a single run that the admission rule looks at.
+type claimSet struct {
 	id     string
 	claims []string
 	hosts  []string // that its runs will lock
 	start  time.Time
 }
 
-// demandOf returns the demand of a job that has not begun.
-func demandOf(r *rollout.Rollout) demand {
+// claimsOfNewJob returns the demand of a job that has not begun.
+func claimsOfNewJob(r *rollout.Rollout) claimSet {
 	if r.ReadOnly {
-		return demand{id: r.ID}
+		return claimSet{id: r.ID}
 	}
-	d := demand{id: r.ID, claims: r.Job.Claims, start: r.Policy.NotBefore}
+	d := claimSet{id: r.ID, claims: r.Job.Claims, start: r.Policy.NotBefore}
 	if !r.Job.IgnoresRuns {
 		d.hosts = r.Hosts
 	}
 	return d
 }
 
-// remainingDemand returns the demand of a recorded job.
-func remainingDemand(s rollout.Status) demand {
-	d := demand{id: s.Run, start: s.Policy.NotBefore}
+// remainingClaims returns the demand of a recorded job.
+func remainingClaims(s rollout.Status) claimSet {
+	d := claimSet{id: s.Run, start: s.Policy.NotBefore}
 	if s.ReadOnly {
 		return d
 	}
@@ -53,9 +53,9 @@ func remainingDemand(s rollout.Status) demand {
 
 // openWork is the open jobs and runs of a journal at one moment.
 type openWork struct {
-	jobs   []rollout.Status
-	runs   []lifecycle.Head
-	damage error // of a job whose claims are unknown; its driver may still be at work
+	jobs    []rollout.Status
+	runs    []lifecycle.Head
+	readErr error // of a job whose claims are unknown; its driver may still be at work
 }
 
 func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
@@ -75,15 +75,15 @@ func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
 		case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
 			return w, cmp.Or(err, ctx.Err())
 		case err != nil && !errors.Is(err, lifecycle.NotFound):
-			w.damage = lifecycle.Precondition.Errorf("job %s may have the same hosts, and cannot be read; "+
+			w.readErr = lifecycle.Precondition.Errorf("job %s may have the same hosts, and cannot be read; "+
 				"stop its program, and move its record out of the journal: %w", head.Run, err)
 		}
 	}
 	return w, nil
 }
 
-// findEqual returns the ID of a job with that spec that will go on, or "".
-func (w openWork) findEqual(kind string, spec json.RawMessage) string {
+// findEqualJob returns the ID of a job with that spec that will go on, or "".
+func (w openWork) findEqualJob(kind string, spec json.RawMessage) string {
 	for _, s := range w.jobs {
 		if s.Job.Kind == kind && bytes.Equal(s.Job.Args, spec) && s.Hosts.Canceled == "" {
 			return s.Run
@@ -92,17 +92,17 @@ func (w openWork) findEqual(kind string, spec json.RawMessage) string {
 	return ""
 }
 
-// admit is the admission rule.
-func (w openWork) admit(d demand, now time.Time) error {
-	if w.damage != nil && len(d.claims) > 0 {
-		return w.damage
+// checkConflicts is the admission rule.
+func (w openWork) checkConflicts(d claimSet, now time.Time) error {
+	if w.readErr != nil && len(d.claims) > 0 {
+		return w.readErr
 	}
-	startOf := func(d demand) time.Time { return slices.MaxFunc([]time.Time{d.start, now}, time.Time.Compare) }
-	claims := setOf(d.claims)
+	startOf := func(d claimSet) time.Time { return slices.MaxFunc([]time.Time{d.start, now}, time.Time.Compare) }
+	claims := toSet(d.claims)
 	for _, s := range w.jobs {
-		other := remainingDemand(s)
+		other := remainingClaims(s)
 		i := slices.IndexFunc(other.claims, func(name string) bool { return claims[name] })
-		if i >= 0 && other.id != d.id && !isRunOf(other.id, d.id, other.claims[i]) && startOf(other).Equal(startOf(d)) {
+		if i >= 0 && other.id != d.id && !isRunOfJob(other.id, d.id, other.claims[i]) && startOf(other).Equal(startOf(d)) {
 			locked := &lifecycle.LockedError{Resource: other.claims[i], Run: s.Run, Owner: s.Actor}
 			return lifecycle.Conflict.Errorf("%w; wait for that job, or cancel it", locked)
 		}
@@ -110,9 +110,9 @@ func (w openWork) admit(d demand, now time.Time) error {
 	if d.start.After(now) {
 		return nil
 	}
-	hosts := setOf(d.hosts)
+	hosts := toSet(d.hosts)
 	for _, run := range w.runs {
-		isOwn := run.Run == d.id || isRunOf(d.id, run.Run, run.Target)
+		isOwn := run.Run == d.id || isRunOfJob(d.id, run.Run, run.Target)
 		if isOwn || run.ReadOnly || !hosts[run.Target] && !claims[run.Target] {
 			continue
 		}
@@ -122,13 +122,13 @@ func (w openWork) admit(d demand, now time.Time) error {
 	return nil
 }
 
-// isRunOf reports whether a run on host belongs to the job.
-func isRunOf(job, run, host string) bool {
+// isRunOfJob reports whether a run on host belongs to the job.
+func isRunOfJob(job, run, host string) bool {
 	parent, ok := lifecycle.JobOfRun(run, host)
 	return ok && parent == job
 }
 
-func setOf(names []string) map[string]bool {
+func toSet(names []string) map[string]bool {
 	set := make(map[string]bool, len(names))
 	for _, name := range names {
 		set[name] = true
@@ -136,12 +136,12 @@ func setOf(names []string) map[string]bool {
 	return set
 }
 
-// admit applies the admission rule to the journal as it is now.
-func admit(ctx context.Context, c lifecycle.Config, d demand) error {
+// checkAdmission applies the admission rule to the journal as it is now.
+func checkAdmission(ctx context.Context, c lifecycle.Config, d claimSet) error {
 	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
 		open, err := readOpenWork(ctx, c.Journal)
 		if err == nil {
-			err = open.admit(d, c.Now())
+			err = open.checkConflicts(d, c.Now())
 		}
 		return err == nil, "", err
 	})
@@ -152,13 +152,13 @@ const (
 	admissionTimeout = 2 * time.Minute
 )
 
-// checkJournal refuses a kind that reads another journal than the service's. The caller has the
+// checkSameJournal refuses a kind that reads another journal than the service's. The caller has the
 // admission lock, so the same journal refuses that lock, also behind a wrapper.
-func (s *Service) checkJournal(ctx context.Context, k Kind) error {
+func (s *Service) checkSameJournal(ctx context.Context, k Kind) error {
 	if k.journal == nil || reflect.ValueOf(k.journal).Comparable() && k.journal == s.journal {
 		return nil
 	}
-	lease, err := k.journal.Acquire(ctx, admissionLock, admissionLock+"_probe", s.config().Owner)
+	lease, err := k.journal.Acquire(ctx, admissionLock, admissionLock+"_probe", s.runConfig().Owner)
 	if errors.As(err, new(*lifecycle.LockedError)) {
 		return nil
 	}
@@ -186,7 +186,7 @@ func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) 
 	var refusal error
 	const what, interval = "another program to submit its job", 50 * time.Millisecond
 	err = lifecycle.Wait(ctx, what, interval, admissionTimeout, func(ctx context.Context) (bool, string, error) {
-		lease, refusal = s.journal.Acquire(ctx, admissionLock, admissionLock, s.config().Owner)
+		lease, refusal = s.journal.Acquire(ctx, admissionLock, admissionLock, s.runConfig().Owner)
 		if locked, ok := errors.AsType[*lifecycle.LockedError](refusal); ok {
 			return false, locked.Owner, nil
 		}

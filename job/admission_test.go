@@ -17,16 +17,16 @@ import (
 func TestAdmission(t *testing.T) {
 	const admitted, joined, refused = "admitted", "joined", "refused"
 	tonight := time.Date(2000, 1, 1, 22, 0, 0, 0, time.UTC) // the clock of a bubble begins on that day
-	w1, both := []string{"w1"}, flash("w1", "w2")
+	w1, both := []string{"w1"}, newFlashSpec("w1", "w2")
 	for name, c := range map[string]struct {
 		first, second flashSpec
-		between       func(ctx context.Context, p process, id string) error
+		between       func(ctx context.Context, p testProcess, id string) error
 		want          string
 	}{
 		"equal":             {first: both, second: both, want: joined},
 		"another option":    {first: both, second: flashSpec{Hosts: both.Hosts, Version: "2"}, want: refused},
-		"one host of two":   {first: both, second: flash("w2", "w3"), want: refused},
-		"other hosts":       {first: both, second: flash("w3"), want: admitted},
+		"one host of two":   {first: both, second: newFlashSpec("w2", "w3"), want: refused},
+		"other hosts":       {first: both, second: newFlashSpec("w3"), want: admitted},
 		"one group":         {first: flashSpec{Hosts: w1, Groups: []string{"g"}}, second: flashSpec{Hosts: []string{"w2"}, Groups: []string{"g"}}, want: refused},
 		"reader first":      {first: flashSpec{Hosts: w1, ReadOnly: true}, second: both, want: admitted},
 		"reader second":     {first: both, second: flashSpec{Hosts: w1, ReadOnly: true}, want: admitted},
@@ -34,17 +34,17 @@ func TestAdmission(t *testing.T) {
 		"scheduled first":   {first: flashSpec{Hosts: w1, Start: tonight}, second: both, want: admitted},
 		"scheduled second":  {first: both, second: flashSpec{Hosts: w1, Start: tonight}, want: admitted},
 		"at the same time":  {first: flashSpec{Hosts: both.Hosts, Start: tonight}, second: flashSpec{Hosts: w1, Start: tonight}, want: refused},
-		"the time has come": {first: flashSpec{Hosts: w1, Start: tonight}, second: both, want: refused, between: func(context.Context, process, string) error { time.Sleep(24 * time.Hour); return nil }},
-		"paused":            {first: both, second: flash("w1"), want: refused, between: func(ctx context.Context, p process, id string) error { return p.Pause(ctx, id, "lunch") }},
-		"held":              {first: both, second: flash("w1"), want: admitted, between: func(ctx context.Context, p process, id string) error { return p.Hold(ctx, id, "w1", "DIMM") }},
-		"canceled":          {first: both, second: both, want: admitted, between: func(ctx context.Context, p process, id string) error { return p.Cancel(ctx, id, "oops") }},
-		"ended":             {first: both, second: both, want: admitted, between: func(ctx context.Context, p process, id string) error { return p.Drive(ctx, id) }},
+		"the time has come": {first: flashSpec{Hosts: w1, Start: tonight}, second: both, want: refused, between: func(context.Context, testProcess, string) error { time.Sleep(24 * time.Hour); return nil }},
+		"paused":            {first: both, second: newFlashSpec("w1"), want: refused, between: func(ctx context.Context, p testProcess, id string) error { return p.Pause(ctx, id, "lunch") }},
+		"held":              {first: both, second: newFlashSpec("w1"), want: admitted, between: func(ctx context.Context, p testProcess, id string) error { return p.Hold(ctx, id, "w1", "DIMM") }},
+		"canceled":          {first: both, second: both, want: admitted, between: func(ctx context.Context, p testProcess, id string) error { return p.Cancel(ctx, id, "oops") }},
+		"ended":             {first: both, second: both, want: admitted, between: func(ctx context.Context, p testProcess, id string) error { return p.Drive(ctx, id) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newShop()
-				p, q := s.client(t), s.client(t)
-				first := p.submit(t, c.first)
+				s := newTestSite()
+				p, q := s.startClient(t), s.startClient(t)
+				first := p.mustSubmit(t, c.first)
 				if c.between != nil {
 					require.NoError(t, c.between(t.Context(), p, first))
 				}
@@ -68,11 +68,11 @@ func TestAdmission(t *testing.T) {
 
 func TestClaimOnAHostEndsWithThatHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newShop().server(t)
-		id := p.submit(t, flashSpec{Hosts: []string{"w1", "w2", "w3"}, Groups: []string{"g"}})
+		p := newTestSite().startServer(t)
+		id := p.mustSubmit(t, flashSpec{Hosts: []string{"w1", "w2", "w3"}, Groups: []string{"g"}})
 		time.Sleep(6 * time.Minute) // only w3 is left
-		p.submit(t, flash("w1"))
-		for _, spec := range []flashSpec{flash("w3"), {Hosts: []string{"w4"}, Groups: []string{"g"}}} {
+		p.mustSubmit(t, newFlashSpec("w1"))
+		for _, spec := range []flashSpec{newFlashSpec("w3"), {Hosts: []string{"w4"}, Groups: []string{"g"}}} {
 			_, err := p.Submit(t.Context(), spec)
 			requireLockedBy(t, id, err)
 		}
@@ -83,15 +83,15 @@ func TestClaimOnAHostEndsWithThatHost(t *testing.T) {
 
 func TestConcurrentRequestsAdmitOneJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop()
+		s := newTestSite()
 		var wg sync.WaitGroup
 		for i := range 20 {
 			wg.Go(func() {
-				_, _ = s.client(t).Submit(t.Context(), flashSpec{Hosts: []string{"w1"}, Version: fmt.Sprint(i % 2)})
+				_, _ = s.startClient(t).Submit(t.Context(), flashSpec{Hosts: []string{"w1"}, Version: fmt.Sprint(i % 2)})
 			})
 		}
 		wg.Wait()
-		all, err := s.client(t).List(t.Context(), job.Filter{})
+		all, err := s.startClient(t).List(t.Context(), job.Filter{})
 		require.NoError(t, err)
 		require.Len(t, all, 1)
 		require.Equal(t, lifecycle.Open, all[0].State)
@@ -101,9 +101,9 @@ func TestConcurrentRequestsAdmitOneJob(t *testing.T) {
 func TestSingleRunsAndJobsExcludeEachOther(t *testing.T) {
 	t.Run("job first", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			s := newShop()
-			id := s.client(t).submit(t, flash("w1"))
-			err := job.RunPlan(t.Context(), s.plan("w1"), lifecycle.WithJournal(s.store))
+			s := newTestSite()
+			id := s.startClient(t).mustSubmit(t, newFlashSpec("w1"))
+			err := job.RunPlan(t.Context(), s.newPlan("w1"), lifecycle.WithJournal(s.store))
 			requireLockedBy(t, id, err)
 			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
 			require.Empty(t, s.flashed)
@@ -111,15 +111,15 @@ func TestSingleRunsAndJobsExcludeEachOther(t *testing.T) {
 	})
 	t.Run("run begins while the job is admitted", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			s := newShop()
+			s := newTestSite()
 			ran := make(chan error, 1)
 			j := &hookedJournal{Journal: s.store.Controller("slow"), afterFind: func() {
-				go func() { ran <- job.RunPlan(t.Context(), s.plan("w1"), lifecycle.WithJournal(s.store)) }()
+				go func() { ran <- job.RunPlan(t.Context(), s.newPlan("w1"), lifecycle.WithJournal(s.store)) }()
 				time.Sleep(time.Minute)
 			}}
-			id, err := job.New(j, s.kind()).Submit(t.Context(), flash("w1"))
+			id, err := job.New(j, s.jobKind()).Submit(t.Context(), newFlashSpec("w1"))
 			require.NoError(t, err)
-			require.ErrorContains(t, s.server(t).wait(t, id).Err(), "single-run")
+			require.ErrorContains(t, s.startServer(t).waitForJob(t, id).Err(), "single-run")
 			require.NoError(t, <-ran)
 			time.Sleep(time.Hour)
 			s.requireFlashedOnce(t, 1)
@@ -129,22 +129,22 @@ func TestSingleRunsAndJobsExcludeEachOther(t *testing.T) {
 
 func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop("w1")
-		p, ctx := s.client(t), t.Context()
-		failed := p.submit(t, flash("w1"))
+		s := newTestSite("w1")
+		p, ctx := s.startClient(t), t.Context()
+		failed := p.mustSubmit(t, newFlashSpec("w1"))
 		require.Error(t, p.Drive(ctx, failed))
-		held := p.submit(t, flash("w2", "w3"))
+		held := p.mustSubmit(t, newFlashSpec("w2", "w3"))
 		require.NoError(t, p.Hold(ctx, held, "w2", "DIMM"))
 
-		rival := p.submit(t, flash("w1", "w2"))
+		rival := p.mustSubmit(t, newFlashSpec("w1", "w2"))
 		requireLockedBy(t, rival, p.Retry(ctx, failed))
 		requireLockedBy(t, rival, p.Continue(ctx, failed))
-		requireLockedBy(t, rival, p.Update(ctx, failed, flash("w1", "w9")))
+		requireLockedBy(t, rival, p.Update(ctx, failed, newFlashSpec("w1", "w9")))
 		requireLockedBy(t, rival, p.Unhold(ctx, held, "w2"))
 		requireLockedBy(t, rival, p.Continue(ctx, held))
 		_, err := p.Resubmit(ctx, failed)
 		requireLockedBy(t, rival, err)
-		require.Equal(t, []job.HostState{job.Failed}, hostStates(p.wait(t, failed)), "a refusal changes nothing")
+		require.Equal(t, []job.HostState{job.Failed}, hostStates(p.waitForJob(t, failed)), "a refusal changes nothing")
 	})
 }
 
@@ -157,10 +157,10 @@ func (fullJournal) Acquire(context.Context, string, string, string) (lifecycle.L
 
 func TestSubmitToAFullJournalFailsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, began := newShop(), time.Now()
-		jobs := job.New(fullJournal{s.store}, s.kind())
+		s, began := newTestSite(), time.Now()
+		jobs := job.New(fullJournal{s.store}, s.jobKind())
 		for range 2 { // the first failure must free the lock of the process
-			_, err := jobs.Submit(t.Context(), flash("w1"))
+			_, err := jobs.Submit(t.Context(), newFlashSpec("w1"))
 			require.ErrorIs(t, err, lifecycle.Unavailable)
 		}
 		require.Zero(t, time.Since(began))

@@ -14,8 +14,8 @@ import (
 )
 
 // serviceWith returns a service of the shop whose rollouts are changed by edit.
-func (s *shop) serviceWith(edit func(*rollout.Rollout)) *job.Service {
-	d := s.definition()
+func (s *testSite) serviceWith(edit func(*rollout.Rollout)) *job.Service {
+	d := s.jobDefinition()
 	build := d.Rollout
 	d.Rollout = func(id string, spec flashSpec, facts struct{}) (*rollout.Rollout, error) {
 		r, err := build(id, spec, facts)
@@ -27,7 +27,7 @@ func (s *shop) serviceWith(edit func(*rollout.Rollout)) *job.Service {
 
 func TestEachNewPlanHasItsOwnRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newShop("w1"), t.Context()
+		s, ctx := newTestSite("w1"), t.Context()
 		var asked [][]string
 		jobs := s.serviceWith(func(r *rollout.Rollout) {
 			r.Replan = func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error) {
@@ -39,12 +39,12 @@ func TestEachNewPlanHasItsOwnRun(t *testing.T) {
 			require.NoError(t, jobs.Continue(ctx, "j"))
 			return jobs.Drive(ctx, "j")
 		}
-		require.Error(t, jobs.Run(ctx, flash("w1"), job.WithID("j")))
+		require.Error(t, jobs.Run(ctx, newFlashSpec("w1"), job.WithID("j")))
 		s.unplanned = true
 		require.Error(t, again())
 		s.unplanned = false
 		require.Error(t, again())
-		s.repair()
+		s.repairHosts()
 		require.NoError(t, again())
 		require.Equal(t, [][]string{{"j-w1"}, {"j-w1"}, {"j-w1", "j-w1_2"}}, asked)
 		require.Equal(t, map[string]int{"j-w1": 1, "j-w1_2": 1, "j-w1_3": 1}, s.flashed)
@@ -56,9 +56,9 @@ func TestEachNewPlanHasItsOwnRun(t *testing.T) {
 
 func TestJobWithoutARequiredHostIsNotDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newShop(), t.Context()
+		s, ctx := newTestSite(), t.Context()
 		jobs := s.serviceWith(func(r *rollout.Rollout) { r.Required = []string{"post"} })
-		id, err := jobs.Submit(ctx, flash("post", "w1"))
+		id, err := jobs.Submit(ctx, newFlashSpec("post", "w1"))
 		require.NoError(t, err)
 		require.NoError(t, jobs.Skip(ctx, id, "post", "later"))
 		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(jobs.Drive(ctx, id)))
@@ -71,16 +71,16 @@ func TestJobWithoutARequiredHostIsNotDone(t *testing.T) {
 
 func TestFailureIsDescribedWhileFinalStepsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, tidied := newShop("w1"), make(chan struct{})
+		s, tidied := newTestSite("w1"), make(chan struct{})
 		jobs := s.serviceWith(func(r *rollout.Rollout) {
 			r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
-				p := s.plan(host)
+				p := s.newPlan(host)
 				p.Finally[0].Do = func(context.Context) error { <-tidied; return nil }
 				return p, nil
 			}
 		})
 		ended := make(chan error)
-		go func() { ended <- jobs.Run(t.Context(), flash("w1"), job.WithID("j")) }()
+		go func() { ended <- jobs.Run(t.Context(), newFlashSpec("w1"), job.WithID("j")) }()
 		synctest.Wait()
 		status, err := jobs.Describe(t.Context(), "j")
 		close(tidied)
@@ -93,13 +93,13 @@ func TestFailureIsDescribedWhileFinalStepsRun(t *testing.T) {
 
 func TestServeEndsCanceledSingleRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop()
+		s := newTestSite()
 		ctx, die := context.WithTimeout(t.Context(), time.Minute)
 		defer die()
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(job.RunPlan(ctx, s.plan("w1"), lifecycle.WithJournal(s.store))))
-		p := s.server(t)
+		require.Equal(t, lifecycle.Open, lifecycle.StateOf(job.RunPlan(ctx, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
+		p := s.startServer(t)
 		time.Sleep(time.Hour)
 		require.NoError(t, p.Cancel(t.Context(), "single-run", "a mistake"), "the server has left the run alone")
-		require.Equal(t, lifecycle.CanceledBy, p.wait(t, "single-run").State)
+		require.Equal(t, lifecycle.CanceledBy, p.waitForJob(t, "single-run").State)
 	})
 }

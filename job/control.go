@@ -13,26 +13,26 @@ import (
 // A control is durable when its method returns, and takes effect within one polling interval of the
 // process that drives the job. An unknown job is NotFound, and a missing reason is Invalid.
 
-func (s *Service) control(id string) rollout.Control {
-	c := s.config()
+func (s *Service) newControl(id string) rollout.Control {
+	c := s.runConfig()
 	return rollout.Control{Rollout: id, Journal: s.journal, Actor: c.Actor, Now: c.Now}
 }
 
 // Pause keeps a job from starting further hosts, until [Service.Resume]. Running hosts go on. A job
 // that has ended is [lifecycle.Precondition].
 func (s *Service) Pause(ctx context.Context, id, reason string) error {
-	return lifecycle.Wrap(s.control(id).Pause(ctx, reason), "job.Pause", "")
+	return lifecycle.Wrap(s.newControl(id).Pause(ctx, reason), "job.Pause", "")
 }
 
 // Resume ends a pause. A job that has ended is [lifecycle.Precondition].
 func (s *Service) Resume(ctx context.Context, id string) error {
-	return lifecycle.Wrap(s.control(id).Resume(ctx, "resumed"), "job.Resume", "")
+	return lifecycle.Wrap(s.newControl(id).Resume(ctx, "resumed"), "job.Resume", "")
 }
 
 // Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other requests
 // may have the host meanwhile. A host that has begun is [lifecycle.Precondition].
 func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
-	return lifecycle.Wrap(s.control(id).Hold(ctx, host, reason), "job.Hold", "")
+	return lifecycle.Wrap(s.newControl(id).Hold(ctx, host, reason), "job.Hold", "")
 }
 
 // Unhold lets a job start a held host. While another request has the host, the error is a
@@ -40,7 +40,7 @@ func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
 func (s *Service) Unhold(ctx context.Context, id, host string) error {
 	err := s.admitHosts(ctx, id, host)
 	if err == nil {
-		err = s.control(id).Unhold(ctx, host, "released")
+		err = s.newControl(id).Unhold(ctx, host, "released")
 	}
 	return lifecycle.Wrap(err, "job.Unhold", "")
 }
@@ -54,36 +54,36 @@ func (s *Service) admitHosts(ctx context.Context, id string, hosts ...string) er
 	if err != nil {
 		return err
 	}
-	wanted := setOf(hosts)
+	wanted := toSet(hosts)
 	claims := slices.DeleteFunc(job.Job.Claims, func(name string) bool { return !wanted[name] })
-	return admit(ctx, s.config(), demand{id: id, claims: claims, start: job.Policy.NotBefore})
+	return checkAdmission(ctx, s.runConfig(), claimSet{id: id, claims: claims, start: job.Policy.NotBefore})
 }
 
 // Skip leaves out a host that has not begun, or has failed. A failed host stays as its run has left
 // it. If the job has ended, [Service.Continue] then goes on with the other hosts. A host that runs or
 // is done, and a job that is done, are [lifecycle.Precondition].
 func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
-	return lifecycle.Wrap(s.control(id).Skip(ctx, host, reason), "job.Skip", "")
+	return lifecycle.Wrap(s.newControl(id).Skip(ctx, host, reason), "job.Skip", "")
 }
 
 // Cancel ends a job, or a single run. No further host starts. Running hosts stop at their next safe
 // point, and their final steps run. If no process drives the job, it ends at the next
 // [Service.Drive] or [Service.Serve]. A job that has ended is [lifecycle.Precondition].
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
-	return lifecycle.Wrap(s.cancel(ctx, id, reason), "job.Cancel", "")
+	return lifecycle.Wrap(s.cancelJob(ctx, id, reason), "job.Cancel", "")
 }
 
-func (s *Service) cancel(ctx context.Context, id, reason string) error {
-	status, err := s.get(ctx, id)
+func (s *Service) cancelJob(ctx context.Context, id, reason string) error {
+	status, err := s.getStatus(ctx, id)
 	switch {
 	case err != nil:
 		return err
 	case !status.isSingleRun:
-		return s.control(id).Cancel(ctx, reason)
+		return s.newControl(id).Cancel(ctx, reason)
 	case status.State != lifecycle.Open:
 		return lifecycle.Precondition.Errorf("run %s has ended %s", id, status.State)
 	}
-	c := s.config()
+	c := s.runConfig()
 	return s.journal.Signal(ctx, id, lifecycle.Request{
 		Action: lifecycle.ActionCancel, Actor: c.Actor, Because: reason, Time: c.Now().UTC(),
 	})
@@ -91,14 +91,14 @@ func (s *Service) cancel(ctx context.Context, id, reason string) error {
 
 // Delete cancels a job, and hides the job once it has ended. Its records stay in the journal.
 func (s *Service) Delete(ctx context.Context, id, reason string) error {
-	err := s.control(id).Delete(ctx, reason)
+	err := s.newControl(id).Delete(ctx, reason)
 	if err == nil {
-		err = s.cleanUp(ctx)
+		err = s.runCleanUpHooks(ctx)
 	}
 	return lifecycle.Wrap(err, "job.Delete", "")
 }
 
-func (s *Service) cleanUp(ctx context.Context) (err error) {
+func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
 	for _, k := range s.kinds {
 		if k.cleanUp != nil {
 			err = errors.Join(err, guard.Call("CleanUp", func() error { return k.cleanUp(ctx, s) }))
@@ -113,7 +113,7 @@ func (s *Service) cleanUp(ctx context.Context) (err error) {
 //
 // Errors: Precondition (the job is open or done), Conflict (see Admission), NotFound.
 func (s *Service) Retry(ctx context.Context, id string) error {
-	return lifecycle.Wrap(s.reopen(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
 		if old.State == lifecycle.Open || old.State == lifecycle.Done {
 			return nil, lifecycle.Precondition.Errorf("job %s is %s, so there is nothing to retry", id, old.State)
 		}
@@ -127,8 +127,8 @@ func (s *Service) Retry(ctx context.Context, id string) error {
 // Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
 // that has begun is missing), NotFound, and those of [Service.Submit].
 func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
-	return lifecycle.Wrap(s.reopen(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
-		req, err := newRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
+	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+		req, err := newSubmitRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
 		switch {
 		case err != nil:
 			return nil, err
@@ -139,17 +139,17 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 		case old.State == lifecycle.Done:
 			return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
 		}
-		r, err := s.resolve(ctx, req)
+		r, err := s.resolveRequest(ctx, req)
 		if err != nil {
 			return nil, err
 		}
 		kind, _ := s.findKind(req.kind) // resolve has found it
-		return r, kind.checkUpdate(statusOf(old), r.Job.Args)
+		return r, kind.checkUpdate(statusFromRollout(old), r.Job.Args)
 	}), "job.Update", "")
 }
 
-// reopen opens an ended job again, with the rollout that replace returns, or unchanged for nil.
-func (s *Service) reopen(ctx context.Context, id string, replace func(rollout.Status) (*rollout.Rollout, error)) error {
+// reopenJob opens an ended job again, with the rollout that replace returns, or unchanged for nil.
+func (s *Service) reopenJob(ctx context.Context, id string, replace func(rollout.Status) (*rollout.Rollout, error)) error {
 	old, err := rollout.Load(ctx, s.journal, id)
 	if err != nil {
 		return err
@@ -165,7 +165,7 @@ func (s *Service) reopen(ctx context.Context, id string, replace func(rollout.St
 	defer unlock()
 	defer s.wakeServe()
 	return rollout.Reopen(ctx, old, r, func(reopened rollout.Status) error {
-		return admit(ctx, s.config(), remainingDemand(reopened))
+		return checkAdmission(ctx, s.runConfig(), remainingClaims(reopened))
 	}, s.runOptions()...)
 }
 
@@ -179,7 +179,7 @@ func (s *Service) Continue(ctx context.Context, id string) error {
 }
 
 func (s *Service) continueJob(ctx context.Context, id string) error {
-	status, err := s.get(ctx, id)
+	status, err := s.getStatus(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func (s *Service) continueJob(ctx context.Context, id string) error {
 	}
 	for _, host := range held {
 		if err == nil {
-			err = s.control(id).Unhold(ctx, host, "released")
+			err = s.newControl(id).Unhold(ctx, host, "released")
 		}
 	}
 	if err == nil && status.Paused != "" {
@@ -207,5 +207,5 @@ func (s *Service) continueJob(ctx context.Context, id string) error {
 	return err
 }
 
-// isOtherRun reports whether rollout.Load has found a run that is no job.
-func isOtherRun(err error) bool { return errors.Is(err, lifecycle.Invalid) }
+// isNotJobError reports whether rollout.Load has found a run that is no job.
+func isNotJobError(err error) bool { return errors.Is(err, lifecycle.Invalid) }

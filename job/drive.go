@@ -17,31 +17,31 @@ import (
 // Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound
 // (the job, or its kind).
 func (s *Service) Drive(ctx context.Context, id string) error {
-	return lifecycle.Wrap(s.drive(ctx, id), "job.Drive", "")
+	return lifecycle.Wrap(s.driveJobOrRun(ctx, id), "job.Drive", "")
 }
 
-func (s *Service) drive(ctx context.Context, id string) error {
+func (s *Service) driveJobOrRun(ctx context.Context, id string) error {
 	j, err := rollout.Load(ctx, s.journal, id)
 	switch {
-	case isOtherRun(err):
-		err = s.driveRun(ctx, id)
+	case isNotJobError(err):
+		err = s.driveSingleRun(ctx, id)
 	case err != nil:
 		return err
 	case j.State == lifecycle.Open:
 		err = s.driveJob(ctx, j)
 	default:
-		return resultOf(statusOf(j))
+		return endedJobError(statusFromRollout(j))
 	}
 	if errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == "" { // another driver may have ended it
-		if status, unread := s.get(ctx, id); unread == nil && status.State != lifecycle.Open {
-			return resultOf(status)
+		if status, unread := s.getStatus(ctx, id); unread == nil && status.State != lifecycle.Open {
+			return endedJobError(status)
 		}
 	}
 	return err
 }
 
-// resultOf returns the result of Drive for a job that has ended.
-func resultOf(s Status) error {
+// endedJobError returns the result of Drive for a job that has ended.
+func endedJobError(s Status) error {
 	if s.State == lifecycle.Done {
 		return nil
 	}
@@ -49,12 +49,12 @@ func resultOf(s Status) error {
 	return &lifecycle.Error{Kind: lifecycle.KindOf(s.Err()), Err: cause}
 }
 
-func (s *Service) driveRun(ctx context.Context, id string) error {
+func (s *Service) driveSingleRun(ctx context.Context, id string) error {
 	run, err := lifecycle.StatusOf(ctx, s.journal, id)
 	if err != nil {
 		return err
 	}
-	if parent, ok := lifecycle.JobOfRun(id, run.Target); ok && s.isRollout(ctx, parent) {
+	if parent, ok := lifecycle.JobOfRun(id, run.Target); ok && s.isJobID(ctx, parent) {
 		return lifecycle.Invalid.Errorf("run %s belongs to job %s; continue that job", id, parent)
 	}
 	name, _, _ := strings.Cut(run.Kind, ".")
@@ -66,14 +66,14 @@ func (s *Service) driveRun(ctx context.Context, id string) error {
 }
 
 func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
-	r, err := s.rebuild(j)
+	r, err := s.restoreRollout(j)
 	if err != nil && j.Hosts.Canceled != "" {
 		r, err = s.rolloutToCancel(ctx, j, err)
 	}
 	if err != nil {
 		return err
 	}
-	if err := r.CheckHandover(j, s.config().Now()); err != nil { // else a server would write a record at each poll
+	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil { // else a server would write a record at each poll
 		return lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{Run: j.Run, State: lifecycle.Open, Err: err})
 	}
 	if kind, _ := s.findKind(j.Job.Kind); kind.journal != nil {
@@ -86,17 +86,17 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 		if err != nil {
 			return err
 		}
-		return admit(ctx, s.config(), remainingDemand(now))
+		return checkAdmission(ctx, s.runConfig(), remainingClaims(now))
 	}
 	opts := s.runOptions()
-	if s.config().Actor == "" { // a server acts on behalf of the submitter
+	if s.runConfig().Actor == "" { // a server acts on behalf of the submitter
 		opts = append(opts, lifecycle.WithActor(j.Actor), lifecycle.WithRequestID(j.Request))
 	}
 	return r.Run(ctx, opts...)
 }
 
-// rebuild makes the rollout of a recorded job.
-func (s *Service) rebuild(j rollout.Status) (*rollout.Rollout, error) {
+// restoreRollout makes the rollout of a recorded job.
+func (s *Service) restoreRollout(j rollout.Status) (*rollout.Rollout, error) {
 	kind, err := s.findKind(j.Job.Kind)
 	if err != nil {
 		return nil, err
@@ -108,7 +108,7 @@ func (s *Service) rebuild(j rollout.Status) (*rollout.Rollout, error) {
 // made because of cause. Open runs of hosts need their steps, so they are an error.
 func (s *Service) rolloutToCancel(ctx context.Context, j rollout.Status, cause error) (*rollout.Rollout, error) {
 	var unfinished []string
-	for _, h := range statusOf(j).Hosts {
+	for _, h := range statusFromRollout(j).Hosts {
 		if h.State != Running {
 			continue
 		}

@@ -69,20 +69,20 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, planner: d.Planner, journal: d.Journal}
 	k.resolve = func(ctx context.Context, spec json.RawMessage) (j rollout.Job, err error) {
 		err = guard.Call("Resolve", func() error {
-			j, err = d.resolve(ctx, spec)
+			j, err = d.resolveSpec(ctx, spec)
 			return err
 		})
 		return j, err
 	}
 	k.build = func(id string, j rollout.Job) (r *rollout.Rollout, err error) {
 		err = guard.Call("Rollout", func() error {
-			r, err = d.build(id, j)
+			r, err = d.buildRollout(id, j)
 			return err
 		})
 		return r, err
 	}
 	k.checkUpdate = func(old Status, text json.RawMessage) error {
-		spec, err := decode[S](text)
+		spec, err := decodeStrictJSON[S](text)
 		hasBegun := slices.ContainsFunc(old.Hosts, func(h HostStatus) bool { return h.Attempts > 0 })
 		if err == nil && d.CheckUpdate == nil && hasBegun {
 			err = lifecycle.Precondition.Errorf("job %s has begun, and cannot be changed; submit a new one", old.ID)
@@ -95,8 +95,8 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 	return k
 }
 
-func (d Definition[S, F]) resolve(ctx context.Context, text json.RawMessage) (j rollout.Job, err error) {
-	spec, err := decode[S](text)
+func (d Definition[S, F]) resolveSpec(ctx context.Context, text json.RawMessage) (j rollout.Job, err error) {
+	spec, err := decodeStrictJSON[S](text)
 	if err != nil {
 		return j, err
 	}
@@ -107,22 +107,22 @@ func (d Definition[S, F]) resolve(ctx context.Context, text json.RawMessage) (j 
 		}
 	}
 	j.Kind = spec.JobKind()
-	if j.Args, err = encode(spec); err != nil {
+	if j.Args, err = encodeJSON(spec); err != nil {
 		return j, err
 	}
-	j.Facts, err = encode(facts)
+	j.Facts, err = encodeJSON(facts)
 	return j, err
 }
 
-func (d Definition[S, F]) build(id string, j rollout.Job) (*rollout.Rollout, error) {
+func (d Definition[S, F]) buildRollout(id string, j rollout.Job) (*rollout.Rollout, error) {
 	if d.Rollout == nil {
 		return nil, lifecycle.Invalid.Errorf("the kind %q has no Rollout function; set it", j.Kind)
 	}
-	spec, err := decode[S](j.Args)
+	spec, err := decodeStrictJSON[S](j.Args)
 	if err != nil {
 		return nil, err
 	}
-	facts, err := decode[F](j.Facts)
+	facts, err := decodeStrictJSON[F](j.Facts)
 	if err != nil {
 		return nil, err
 	}
@@ -151,10 +151,10 @@ func SpecOf[S Spec](s Status) (S, error) {
 	if s.Kind != zero.JobKind() || s.Spec == nil {
 		return zero, lifecycle.NotFound.Errorf("there is no %s job %s", zero.JobKind(), s.ID)
 	}
-	return decode[S](s.Spec)
+	return decodeStrictJSON[S](s.Spec)
 }
 
-func encode(v any) (json.RawMessage, error) {
+func encodeJSON(v any) (json.RawMessage, error) {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the request cannot be stored as JSON: %w", err)
@@ -162,8 +162,8 @@ func encode(v any) (json.RawMessage, error) {
 	return text, nil
 }
 
-// decode refuses unknown fields: a program must not run a job whose options it would ignore.
-func decode[T any](text json.RawMessage) (v T, err error) {
+// decodeStrictJSON refuses unknown fields: a program must not run a job whose options it would ignore.
+func decodeStrictJSON[T any](text json.RawMessage) (v T, err error) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber() // the version 1.10 must not become 1.1
 	d.DisallowUnknownFields()

@@ -19,7 +19,7 @@ type Filter struct {
 	Limit  int               // the most jobs to return. Default: all
 }
 
-func (f Filter) matches(s Status) bool {
+func (f Filter) matchesJob(s Status) bool {
 	for key, want := range f.Labels {
 		if value, ok := s.Labels[key]; !ok || value != want {
 			return false
@@ -40,16 +40,16 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	case f.Host != "":
 		queries = []lifecycle.Query{{Open: true}, {Target: f.Host, Limit: f.Limit}}
 	}
-	l := lister{Service: s, filter: f, seen: map[string]bool{}, jobs: []Status{}}
+	l := jobLister{Service: s, filter: f, seen: map[string]bool{}, jobs: []Status{}}
 	for _, q := range queries {
-		if err := l.add(ctx, q); err != nil {
+		if err := l.addQueryResults(ctx, q); err != nil {
 			return nil, lifecycle.Wrap(err, "job.List", "")
 		}
 	}
 	if err := s.setDrivers(ctx, l.jobs); err != nil {
 		return nil, lifecycle.Wrap(err, "job.List", "")
 	}
-	return l.jobs, lifecycle.Wrap(l.damage, "job.List", "")
+	return l.jobs, lifecycle.Wrap(l.readErr, "job.List", "")
 }
 
 // setDrivers sets the Driver of open jobs.
@@ -70,17 +70,17 @@ func (s *Service) setDrivers(ctx context.Context, jobs []Status) error {
 	return err
 }
 
-// lister is one call of List.
-type lister struct {
+// jobLister is one call of List.
+type jobLister struct {
 	*Service
-	filter Filter
-	seen   map[string]bool
-	jobs   []Status
-	damage error
+	filter  Filter
+	seen    map[string]bool
+	jobs    []Status
+	readErr error
 }
 
-// add adds the selected jobs among the results of a query, page by page.
-func (l *lister) add(ctx context.Context, q lifecycle.Query) error {
+// addQueryResults adds the selected jobs among the results of a query, page by page.
+func (l *jobLister) addQueryResults(ctx context.Context, q lifecycle.Query) error {
 	for {
 		heads, err := l.journal.Find(ctx, q)
 		if err != nil {
@@ -93,7 +93,7 @@ func (l *lister) add(ctx context.Context, q lifecycle.Query) error {
 			if err := l.addRun(ctx, head); ctx.Err() != nil {
 				return ctx.Err()
 			} else if !errors.Is(err, lifecycle.NotFound) { // else deleted or pruned
-				l.damage = errors.Join(l.damage, err)
+				l.readErr = errors.Join(l.readErr, err)
 			}
 		}
 		if q.Limit <= 0 || len(heads) < q.Limit {
@@ -103,23 +103,23 @@ func (l *lister) add(ctx context.Context, q lifecycle.Query) error {
 	}
 }
 
-func (l *lister) addRun(ctx context.Context, head lifecycle.Head) error {
+func (l *jobLister) addRun(ctx context.Context, head lifecycle.Head) error {
 	id := head.Run
-	if parent, ok := lifecycle.JobOfRun(id, head.Target); ok && (l.seen[parent] || l.isRollout(ctx, parent)) {
+	if parent, ok := lifecycle.JobOfRun(id, head.Target); ok && (l.seen[parent] || l.isJobID(ctx, parent)) {
 		id = parent
 	}
 	if l.seen[id] {
 		return nil
 	}
 	l.seen[id] = true
-	status, err := l.get(ctx, id)
-	if err == nil && l.filter.matches(status) {
+	status, err := l.getStatus(ctx, id)
+	if err == nil && l.filter.matchesJob(status) {
 		l.jobs = append(l.jobs, status)
 	}
 	return err
 }
 
-func (s *Service) isRollout(ctx context.Context, id string) bool {
+func (s *Service) isJobID(ctx context.Context, id string) bool {
 	run, err := lifecycle.StatusOf(ctx, s.journal, id)
 	return err == nil && lifecycle.IsJob(run.Kind)
 }
@@ -129,16 +129,16 @@ func (s *Service) isRollout(ctx context.Context, id string) bool {
 // open job that has it, or else the last job that had a run on it. host is empty for the ID of a
 // job. An unknown name is [lifecycle.NotFound].
 func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
-	id, host, err = s.locate(ctx, name)
+	id, host, err = s.locateJob(ctx, name)
 	return id, host, lifecycle.Wrap(err, "job.Locate", "")
 }
 
-func (s *Service) locate(ctx context.Context, name string) (id, host string, err error) {
-	status, err := s.get(ctx, name)
+func (s *Service) locateJob(ctx context.Context, name string) (id, host string, err error) {
+	status, err := s.getStatus(ctx, name)
 	switch {
 	case err == nil && status.isSingleRun:
 		host = status.Hosts[0].Name
-		if parent, ok := lifecycle.JobOfRun(name, host); ok && s.isRollout(ctx, parent) {
+		if parent, ok := lifecycle.JobOfRun(name, host); ok && s.isJobID(ctx, parent) {
 			return parent, host, nil
 		}
 		return name, host, nil

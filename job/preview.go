@@ -13,16 +13,16 @@ import (
 // would refuse the spec. Preview records nothing. Use the rollout to plan hosts and to compute a
 // schedule, but do not run it.
 func (s *Service) Preview(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
-	r, err := s.preview(ctx, spec)
+	r, err := s.previewRollout(ctx, spec)
 	return r, lifecycle.Wrap(err, "job.Preview", "")
 }
 
-func (s *Service) preview(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
-	req, err := newRequest(spec, nil)
+func (s *Service) previewRollout(ctx context.Context, spec Spec) (*rollout.Rollout, error) {
+	req, err := newSubmitRequest(spec, nil)
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.resolve(ctx, req)
+	r, err := s.resolveRequest(ctx, req)
 	if err == nil {
 		err = r.Check()
 	}
@@ -30,8 +30,8 @@ func (s *Service) preview(ctx context.Context, spec Spec) (*rollout.Rollout, err
 		return nil, err
 	}
 	open, err := readOpenWork(ctx, s.journal)
-	if err == nil && open.findEqual(r.Job.Kind, r.Job.Args) == "" {
-		err = open.admit(demandOf(r), s.config().Now())
+	if err == nil && open.findEqualJob(r.Job.Kind, r.Job.Args) == "" {
+		err = open.checkConflicts(claimsOfNewJob(r), s.runConfig().Now())
 	}
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ const maxPlanners = 8
 // step is its [lifecycle.Verdict]. A host that cannot be planned is [Refused]; see [Status.Err].
 // The errors are those of [Service.Preview].
 func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
-	r, err := s.preview(ctx, spec)
+	r, err := s.previewRollout(ctx, spec)
 	if err != nil {
 		return Status{}, lifecycle.Wrap(err, "job.DryRun", "")
 	}

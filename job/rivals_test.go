@@ -18,12 +18,12 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-func inShop(t *testing.T, f func(t *testing.T, ctx context.Context, s *shop, p process)) {
-	synctest.Test(t, func(t *testing.T) { s := newShop(); f(t, t.Context(), s, s.client(t)) })
+func runWithTestSite(t *testing.T, f func(t *testing.T, ctx context.Context, s *testSite, p testProcess)) {
+	synctest.Test(t, func(t *testing.T) { s := newTestSite(); f(t, t.Context(), s, s.startClient(t)) })
 }
 
-func (s *shop) flashes() (runs []string) {
-	s.locked(func() {
+func (s *testSite) flashedRuns() (runs []string) {
+	s.withLock(func() {
 		for run := range s.flashed {
 			runs = append(runs, run)
 		}
@@ -34,15 +34,15 @@ func (s *shop) flashes() (runs []string) {
 func TestDriverLeavesAHostThatAControlHasJustFreed(t *testing.T) {
 	for _, control := range []string{"hold", "cancel"} {
 		t.Run(control, func(t *testing.T) {
-			inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+			runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 				s.out = func(ctx context.Context) ([]lifecycle.Outage, error) {
 					ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 					defer cancel()
 					<-ctx.Done()
 					return nil, nil
 				}
-				first := p.submit(t, flash("a"), job.WithID("first"))
-				s.server(t)
+				first := p.mustSubmit(t, newFlashSpec("a"), job.WithID("first"))
+				s.startServer(t)
 				time.Sleep(time.Second) // the driver asks the cluster who is out
 				if control == "hold" {
 					require.NoError(t, p.Hold(ctx, first, "a", "somebody else does it"))
@@ -51,40 +51,40 @@ func TestDriverLeavesAHostThatAControlHasJustFreed(t *testing.T) {
 				}
 				_, err := p.Submit(ctx, flashSpec{Hosts: []string{"a"}, Version: "2"}, job.WithID("second"))
 				time.Sleep(time.Hour)
-				require.Len(t, s.flashes(), 1, "second Submit: %v", err)
+				require.Len(t, s.flashedRuns(), 1, "second Submit: %v", err)
 			})
 		})
 	}
 }
 
 func TestResumedSingleRunIsAdmittedAgain(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 		interrupted, cancel := context.WithCancel(ctx)
 		defer cancel()
-		err := job.RunPlan(interrupted, s.plan("a"), lifecycle.WithJournal(s.store), lifecycle.WithObserver(func(lifecycle.Event) { cancel() }))
+		err := job.RunPlan(interrupted, s.newPlan("a"), lifecycle.WithJournal(s.store), lifecycle.WithObserver(func(lifecycle.Event) { cancel() }))
 		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
-		id := p.submit(t, flashSpec{Hosts: []string{"a"}, Start: time.Now().Add(time.Minute)}, job.WithID("job"))
+		id := p.mustSubmit(t, flashSpec{Hosts: []string{"a"}, Start: time.Now().Add(time.Minute)}, job.WithID("job"))
 		time.Sleep(time.Hour)
 		requireLockedBy(t, id, p.Drive(ctx, "single-run"))
 		require.NoError(t, p.Drive(ctx, id))
-		require.Equal(t, []string{"job-a"}, s.flashes())
+		require.Equal(t, []string{"job-a"}, s.flashedRuns())
 	})
 }
 
 func TestUnholdAndASingleRunDoNotBothGoAhead(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
-		id := p.submit(t, flash("a"))
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
+		id := p.mustSubmit(t, newFlashSpec("a"))
 		require.NoError(t, p.Hold(ctx, id, "a", "later"))
 		single := make(chan error, 1)
 		j := &hookedJournal{Journal: s.store}
 		j.afterFind = func() {
-			go func() { single <- job.RunPlan(ctx, s.plan("a"), lifecycle.WithJournal(s.store)) }()
+			go func() { single <- job.RunPlan(ctx, s.newPlan("a"), lifecycle.WithJournal(s.store)) }()
 			time.Sleep(time.Second)
 		}
-		require.NoError(t, job.New(j, s.kind()).Unhold(ctx, id, "a"))
+		require.NoError(t, job.New(j, s.jobKind()).Unhold(ctx, id, "a"))
 		require.Error(t, p.Drive(ctx, id))
 		require.NoError(t, <-single)
-		require.Equal(t, []string{"single-run"}, s.flashes())
+		require.Equal(t, []string{"single-run"}, s.flashedRuns())
 	})
 }
 
@@ -108,8 +108,8 @@ func (j *faultyJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycl
 }
 
 func TestRetryWhoseClientHangsUpYieldsToARival(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
-		id := p.submit(t, flash("a"), job.WithID("job"))
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
+		id := p.mustSubmit(t, newFlashSpec("a"), job.WithID("job"))
 		require.NoError(t, p.Cancel(ctx, id, "not now"))
 		require.Error(t, p.Drive(ctx, id))
 		request, hangUp := context.WithCancel(ctx)
@@ -117,38 +117,38 @@ func TestRetryWhoseClientHangsUpYieldsToARival(t *testing.T) {
 		j := &faultyJournal{Journal: s.store}
 		j.before = func(r lifecycle.Record) {
 			if r.Type == lifecycle.RecordRetry {
-				go func() { _ = job.RunPlan(ctx, s.plan("a"), lifecycle.WithJournal(s.store)) }()
+				go func() { _ = job.RunPlan(ctx, s.newPlan("a"), lifecycle.WithJournal(s.store)) }()
 				time.Sleep(time.Second)
 			}
 		}
 		j.after = func(lifecycle.Record) { hangUp() }
-		require.NoError(t, job.New(j, s.kind()).Retry(request, id))
-		s.server(t)
+		require.NoError(t, job.New(j, s.jobKind()).Retry(request, id))
+		s.startServer(t)
 		time.Sleep(time.Hour)
-		require.Len(t, s.flashes(), 1)
+		require.Len(t, s.flashedRuns(), 1)
 	})
 }
 
 func TestScheduledJobHaltsIfARivalHasItsClaim(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
-		first := p.submit(t, flashSpec{Hosts: []string{"a"}, Groups: []string{"upgrading"}})
-		second := p.submit(t, flashSpec{Hosts: []string{"b"}, Groups: []string{"upgrading"}, Start: time.Now().Add(time.Second)})
-		s.server(t)
-		require.ErrorContains(t, p.wait(t, second).Err(), first)
-		require.NoError(t, p.wait(t, first).Err())
-		require.Len(t, s.flashes(), 1)
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
+		first := p.mustSubmit(t, flashSpec{Hosts: []string{"a"}, Groups: []string{"upgrading"}})
+		second := p.mustSubmit(t, flashSpec{Hosts: []string{"b"}, Groups: []string{"upgrading"}, Start: time.Now().Add(time.Second)})
+		s.startServer(t)
+		require.ErrorContains(t, p.waitForJob(t, second).Err(), first)
+		require.NoError(t, p.waitForJob(t, first).Err())
+		require.Len(t, s.flashedRuns(), 1)
 		require.NoError(t, p.Continue(ctx, second))
-		require.NoError(t, p.wait(t, second).Err())
+		require.NoError(t, p.waitForJob(t, second).Err())
 	})
 }
 
 func TestRefusedContinueChangesNothing(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
-		id := p.submit(t, flash("a", "b"))
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
+		id := p.mustSubmit(t, newFlashSpec("a", "b"))
 		require.NoError(t, p.Hold(ctx, id, "b", "later"))
 		require.NoError(t, p.Cancel(ctx, id, "not now"))
 		require.Error(t, p.Drive(ctx, id))
-		p.submit(t, flash("b"))
+		p.mustSubmit(t, newFlashSpec("b"))
 		require.ErrorIs(t, p.Continue(ctx, id), lifecycle.Conflict)
 		status, _ := p.Get(ctx, id)
 		require.NotEqual(t, lifecycle.Open, status.State)
@@ -156,13 +156,13 @@ func TestRefusedContinueChangesNothing(t *testing.T) {
 }
 
 func TestServeReportsAFailingJournal(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
-		p.submit(t, flash("a"))
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
+		p.mustSubmit(t, newFlashSpec("a"))
 		var events atomic.Int32
 		day, cancel := context.WithTimeout(ctx, 24*time.Hour)
 		defer cancel()
 		j := &faultyJournal{Journal: s.store, find: lifecycle.Unavailable.Errorf("input/output error")}
-		err := job.New(j, s.kind()).With(lifecycle.WithObserver(func(lifecycle.Event) { events.Add(1) })).Serve(day)
+		err := job.New(j, s.jobKind()).With(lifecycle.WithObserver(func(lifecycle.Event) { events.Add(1) })).Serve(day)
 		require.True(t, err != nil || events.Load() > 0, "24 hours without a word")
 	})
 }
@@ -175,11 +175,11 @@ func flipBit(t *testing.T, name string) {
 }
 
 func TestLocateIgnoresADamagedJob(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, _ process) {
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
 		dir := t.TempDir()
-		jobs := job.New(journal.NewDir(dir), s.kind())
-		require.NoError(t, jobs.Run(ctx, flash("a"), job.WithID("good")))
-		_, err := jobs.Submit(ctx, flash("b"), job.WithID("bad"))
+		jobs := job.New(journal.NewDir(dir), s.jobKind())
+		require.NoError(t, jobs.Run(ctx, newFlashSpec("a"), job.WithID("good")))
+		_, err := jobs.Submit(ctx, newFlashSpec("b"), job.WithID("bad"))
 		require.NoError(t, err)
 		flipBit(t, filepath.Join(dir, "runs", "bad.jsonl"))
 		id, _, err := jobs.Locate(ctx, "a")
@@ -190,28 +190,28 @@ func TestLocateIgnoresADamagedJob(t *testing.T) {
 
 // The driver of a job never reads its records again, so a damaged job goes on.
 func TestDamagedJobKeepsItsHosts(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, _ process) {
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
 		dir := t.TempDir()
-		jobs := job.New(journal.NewDir(dir), s.kind())
+		jobs := job.New(journal.NewDir(dir), s.jobKind())
 		done := make(chan error)
-		go func() { done <- jobs.Run(ctx, flash("a", "b", "c"), job.WithID("first")) }()
+		go func() { done <- jobs.Run(ctx, newFlashSpec("a", "b", "c"), job.WithID("first")) }()
 		time.Sleep(time.Minute)
 		flipBit(t, filepath.Join(dir, "runs", "first.jsonl"))
-		second := job.New(journal.NewDir(dir), s.kind()).Run(ctx, flash("c"), job.WithID("second"))
+		second := job.New(journal.NewDir(dir), s.jobKind()).Run(ctx, newFlashSpec("c"), job.WithID("second"))
 		require.ErrorIs(t, second, lifecycle.Precondition)
 		<-done
-		require.Len(t, s.flashes(), 3)
+		require.Len(t, s.flashedRuns(), 3)
 	})
 }
 
 func TestPruneKeepsTheRunsOfAJob(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 		s.broken["b"] = true
-		require.Error(t, p.Run(ctx, flash("a", "b"), job.WithID("old"))) // b fails at once, the job 5 minutes later
-		s.repair()
+		require.Error(t, p.Run(ctx, newFlashSpec("a", "b"), job.WithID("old"))) // b fails at once, the job 5 minutes later
+		s.repairHosts()
 		cut := time.Now().Add(-time.Minute)
 		time.Sleep(time.Hour)
-		require.NoError(t, p.Run(ctx, flash("b"), job.WithID("new")))
+		require.NoError(t, p.Run(ctx, newFlashSpec("b"), job.WithID("new")))
 		_, err := lifecycle.Prune(ctx, s.store, cut)
 		require.NoError(t, err)
 		require.NoError(t, p.Retry(ctx, "old"))
@@ -221,12 +221,12 @@ func TestPruneKeepsTheRunsOfAJob(t *testing.T) {
 
 func TestRivalsOnADirectory(t *testing.T) {
 	for round := range 10 {
-		s, dir := newShop(), t.TempDir()
+		s, dir := newTestSite(), t.TempDir()
 		var wg sync.WaitGroup
 		var ok atomic.Int32
 		for i := range 6 {
 			wg.Go(func() {
-				_, err := job.New(journal.NewDir(dir), s.kind()).Submit(t.Context(), flashSpec{Hosts: []string{"a"}, Version: fmt.Sprint(i)})
+				_, err := job.New(journal.NewDir(dir), s.jobKind()).Submit(t.Context(), flashSpec{Hosts: []string{"a"}, Version: fmt.Sprint(i)})
 				if err == nil {
 					ok.Add(1)
 				} else if lifecycle.KindOf(err) != lifecycle.Conflict {
@@ -237,16 +237,16 @@ func TestRivalsOnADirectory(t *testing.T) {
 		wg.Wait()
 		require.EqualValues(t, 1, ok.Load(), round)
 		require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
-		_, err := job.New(journal.NewDir(dir), s.kind()).Submit(t.Context(), flash("a"))
+		_, err := job.New(journal.NewDir(dir), s.jobKind()).Submit(t.Context(), newFlashSpec("a"))
 		require.ErrorIs(t, err, lifecycle.Conflict)
 	}
 }
 
 func TestIndexAgreesWithAScan(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, _ process) {
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
 		dir := t.TempDir()
 		j := journal.NewDir(dir)
-		jobs := job.New(j, s.kind())
+		jobs := job.New(j, s.jobKind())
 		check := func() {
 			all, err := j.Find(ctx, lifecycle.Query{})
 			require.NoError(t, err)
@@ -264,10 +264,10 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 		}
 		for i := range 6 {
 			id := fmt.Sprint("j", i)
-			s.locked(func() { s.broken["a"] = true })
-			require.Error(t, jobs.Run(ctx, flash("a", "b"), job.WithID(id)))
+			s.withLock(func() { s.broken["a"] = true })
+			require.Error(t, jobs.Run(ctx, newFlashSpec("a", "b"), job.WithID(id)))
 			check()
-			s.repair()
+			s.repairHosts()
 			require.NoError(t, jobs.Retry(ctx, id))
 			check()
 			short, cancel := context.WithTimeout(ctx, time.Minute)
@@ -287,16 +287,16 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 
 // A program that is started again must find its job under its ID.
 func TestRequestWithAnIDJoinsNoOtherJob(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, _ *shop, p process) {
-		requireLockedBy(t, p.submit(t, flash("a")), p.Run(ctx, flash("a"), job.WithID("change-17")))
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, _ *testSite, p testProcess) {
+		requireLockedBy(t, p.mustSubmit(t, newFlashSpec("a")), p.Run(ctx, newFlashSpec("a"), job.WithID("change-17")))
 	})
 }
 
 func TestUpdateOfABegunJobNeedsTheConsentOfItsKind(t *testing.T) {
-	inShop(t, func(t *testing.T, ctx context.Context, s *shop, p process) {
+	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
 		s.broken["a"] = true
-		require.Error(t, p.Run(ctx, flash("a"), job.WithID("j")))
-		definition := s.definition()
+		require.Error(t, p.Run(ctx, newFlashSpec("a"), job.WithID("j")))
+		definition := s.jobDefinition()
 		definition.CheckUpdate = nil
 		err := job.New(s.store, job.Define(definition)).Update(ctx, "j", flashSpec{Hosts: []string{"a"}, Version: "2"})
 		require.ErrorIs(t, err, lifecycle.Precondition)

@@ -18,8 +18,8 @@ import (
 // A job that cannot be driven is reported to the observers, and the other jobs go on. Serve returns
 // an error only if it drives nothing, and the journal fails with an error that is not temporary.
 func (s *Service) Serve(ctx context.Context) error {
-	c := s.config()
-	srv := server{
+	c := s.runConfig()
+	srv := jobServer{
 		Service: s, observers: guard.NewObservers[lifecycle.Event](c.Observers),
 		driving: map[string]bool{}, reported: map[string]string{},
 	}
@@ -50,8 +50,8 @@ func isClosed(stop <-chan struct{}) bool {
 	}
 }
 
-// server is one call of Serve.
-type server struct {
+// jobServer is one call of Serve.
+type jobServer struct {
 	*Service
 	observers *guard.Observers[lifecycle.Event]
 	running   sync.WaitGroup
@@ -62,13 +62,13 @@ type server struct {
 	reported map[string]string // by job, or "" for the journal: the last reported error
 }
 
-func (s *server) startOpenJobs(ctx context.Context) error {
-	heads, err := s.findWork(ctx)
+func (s *jobServer) startOpenJobs(ctx context.Context) error {
+	heads, err := s.findJobsToDrive(ctx)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if lifecycle.KindOf(err).Temporary() {
-		s.report("", err)
+		s.reportError("", err)
 		return nil
 	}
 	s.mu.Lock()
@@ -83,12 +83,12 @@ func (s *server) startOpenJobs(ctx context.Context) error {
 	if err != nil && isIdle { // a busy server would return only after its jobs, hours later
 		return err
 	}
-	s.report("", errors.Join(err, s.prune(ctx)))
+	s.reportError("", errors.Join(err, s.pruneIfDue(ctx)))
 	return nil
 }
 
-// findWork returns the open jobs, and the open single runs that were canceled.
-func (s *server) findWork(ctx context.Context) ([]lifecycle.Head, error) {
+// findJobsToDrive returns the open jobs, and the open single runs that were canceled.
+func (s *jobServer) findJobsToDrive(ctx context.Context) ([]lifecycle.Head, error) {
 	if !slices.ContainsFunc(s.kinds, func(k Kind) bool { return k.planner != nil }) { // no single run can be ended here
 		return s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
 	}
@@ -105,7 +105,7 @@ func (s *server) findWork(ctx context.Context) ([]lifecycle.Head, error) {
 
 // isCanceled reports whether a run was asked to cancel since its last retry. After an error of the
 // journal, the next poll asks again.
-func (s *server) isCanceled(ctx context.Context, run string) bool {
+func (s *jobServer) isCanceled(ctx context.Context, run string) bool {
 	requests, _ := s.journal.Signals(ctx, run)
 	if len(requests) == 0 {
 		return false
@@ -119,21 +119,21 @@ func (s *server) isCanceled(ctx context.Context, run string) bool {
 	return err == nil && slices.ContainsFunc(requests[min(old, len(requests)):], isCancel)
 }
 
-func (s *server) serveJob(ctx context.Context, id string) {
-	err := s.drive(ctx, id)
-	if ctx.Err() == nil && !isDriven(err, id) {
+func (s *jobServer) serveJob(ctx context.Context, id string) {
+	err := s.driveJobOrRun(ctx, id)
+	if ctx.Err() == nil && !isDrivenElsewhere(err, id) {
 		if lifecycle.StateOf(err) != "" { // the job's own events have told its end
 			err = nil
 		}
-		s.report(id, err)
+		s.reportError(id, err)
 	}
 	s.mu.Lock()
 	delete(s.driving, id)
 	s.mu.Unlock()
 }
 
-// report tells the observers of an error, unless it is the same as the last one of that job.
-func (s *server) report(id string, err error) {
+// reportError tells the observers of an error, unless it is the same as the last one of that job.
+func (s *jobServer) reportError(id string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
@@ -147,7 +147,7 @@ func (s *server) report(id string, err error) {
 			what = "the journal fails: "
 		}
 		s.observers.Tell(lifecycle.Event{
-			Time: s.config().Now(), Type: lifecycle.EventWait, Run: id,
+			Time: s.runConfig().Now(), Type: lifecycle.EventWait, Run: id,
 			Detail: what + err.Error(),
 		})
 	}
@@ -156,8 +156,8 @@ func (s *server) report(id string, err error) {
 // pruneInterval is long because pruning reads every ended run.
 const pruneInterval = time.Hour
 
-func (s *server) prune(ctx context.Context) (err error) {
-	now := s.config().Now()
+func (s *jobServer) pruneIfDue(ctx context.Context) (err error) {
+	now := s.runConfig().Now()
 	if now.Sub(s.lastPrune).Abs() < pruneInterval {
 		return nil
 	}
@@ -165,5 +165,5 @@ func (s *server) prune(ctx context.Context) (err error) {
 	if s.Keep > 0 {
 		_, err = lifecycle.Prune(ctx, s.journal, now.Add(-s.Keep))
 	}
-	return errors.Join(err, s.cleanUp(ctx))
+	return errors.Join(err, s.runCleanUpHooks(ctx))
 }

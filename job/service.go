@@ -55,7 +55,7 @@ func (s *Service) runOptions() []lifecycle.Option {
 	return append(slices.Clip(s.options), lifecycle.WithJournal(s.journal))
 }
 
-func (s *Service) config() lifecycle.Config { return lifecycle.NewConfig(s.runOptions()...) }
+func (s *Service) runConfig() lifecycle.Config { return lifecycle.NewConfig(s.runOptions()...) }
 
 func (s *Service) pollInterval() time.Duration {
 	if s.Poll > 0 {
@@ -81,25 +81,25 @@ func (s *Service) findKind(name string) (Kind, error) {
 }
 
 // Option changes what [Service.Submit] and [Service.Run] record.
-type Option func(*request)
+type Option func(*submitRequest)
 
 // WithLabels gives a new job labels, by which [Service.List] can find it.
-func WithLabels(labels map[string]string) Option { return func(r *request) { r.labels = labels } }
+func WithLabels(labels map[string]string) Option { return func(r *submitRequest) { r.labels = labels } }
 
 // WithID sets the ID of the job. If that job exists with an equal spec, it is used, whatever its
 // state; with another spec, the error is a [lifecycle.Conflict].
 // So a program that is started again continues its job. A request with an ID joins
 // no other job. Default: a new ID.
-func WithID(id string) Option { return func(r *request) { r.id = id } }
+func WithID(id string) Option { return func(r *submitRequest) { r.id = id } }
 
-type request struct {
+type submitRequest struct {
 	id     string
 	kind   string
 	spec   json.RawMessage
 	labels map[string]string
 }
 
-func newRequest(spec Spec, opts []Option) (r request, err error) {
+func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
 	if v := reflect.ValueOf(spec); spec == nil || v.Kind() == reflect.Pointer && v.IsNil() {
 		return r, lifecycle.Invalid.Errorf("the spec is nil")
 	}
@@ -107,12 +107,12 @@ func newRequest(spec Spec, opts []Option) (r request, err error) {
 		o(&r)
 	}
 	r.kind = spec.JobKind()
-	r.spec, err = encode(spec)
+	r.spec, err = encodeJSON(spec)
 	return r, err
 }
 
-// resolve returns the rollout of a new job.
-func (s *Service) resolve(ctx context.Context, req request) (*rollout.Rollout, error) {
+// resolveRequest returns the rollout of a new job.
+func (s *Service) resolveRequest(ctx context.Context, req submitRequest) (*rollout.Rollout, error) {
 	kind, err := s.findKind(req.kind)
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (s *Service) resolve(ctx context.Context, req request) (*rollout.Rollout, e
 	case kind.newID != nil:
 		req.id = kind.newID()
 	default:
-		req.id = randid.New(s.config().Now())
+		req.id = randid.New(s.runConfig().Now())
 	}
 	return kind.build(req.id, j)
 }
@@ -139,9 +139,9 @@ func (s *Service) resolve(ctx context.Context, req request) (*rollout.Rollout, e
 // NotFound (the kind), and those of the kind's Resolve and of the journal. With an error and an ID,
 // the job may exist: check with [Service.Get].
 func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id string, err error) {
-	req, err := newRequest(spec, opts)
+	req, err := newSubmitRequest(spec, opts)
 	if err == nil {
-		id, err = s.submit(ctx, req)
+		id, err = s.submitJob(ctx, req)
 	}
 	return id, lifecycle.Wrap(err, "job.Submit", "")
 }
@@ -150,15 +150,15 @@ func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id str
 func (s *Service) Resubmit(ctx context.Context, id string) (newID string, err error) {
 	old, err := rollout.Load(ctx, s.journal, id)
 	if err == nil {
-		newID, err = s.submit(ctx, request{kind: old.Job.Kind, spec: old.Job.Args, labels: old.Job.Labels})
+		newID, err = s.submitJob(ctx, submitRequest{kind: old.Job.Kind, spec: old.Job.Args, labels: old.Job.Labels})
 	}
 	return newID, lifecycle.Wrap(err, "job.Resubmit", "")
 }
 
-func (s *Service) submit(ctx context.Context, req request) (string, error) {
+func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, error) {
 	if req.id != "" {
 		switch old, err := rollout.Load(ctx, s.journal, req.id); {
-		case err == nil && s.hasSpec(ctx, old.Job, req):
+		case err == nil && s.hasEqualSpec(ctx, old.Job, req):
 			return req.id, nil
 		case err == nil:
 			return "", lifecycle.Conflict.Errorf("job %s exists with another spec; use another ID", req.id)
@@ -166,10 +166,10 @@ func (s *Service) submit(ctx context.Context, req request) (string, error) {
 			return "", err
 		}
 	}
-	r, err := s.resolve(ctx, req)
+	r, err := s.resolveRequest(ctx, req)
 	if err != nil { // the work of an equal job may be the reason
 		if open, unread := readOpenWork(ctx, s.journal); unread == nil && req.id == "" {
-			if twin := open.findEqual(req.kind, req.spec); twin != "" {
+			if twin := open.findEqualJob(req.kind, req.spec); twin != "" {
 				return twin, nil
 			}
 		}
@@ -181,17 +181,17 @@ func (s *Service) submit(ctx context.Context, req request) (string, error) {
 	}
 	defer unlock()
 	kind, _ := s.findKind(req.kind) // resolve has found it
-	if err := s.checkJournal(ctx, kind); err != nil {
+	if err := s.checkSameJournal(ctx, kind); err != nil {
 		return "", err
 	}
 	open, err := readOpenWork(ctx, s.journal)
 	if err != nil {
 		return "", err
 	}
-	if twin := open.findEqual(r.Job.Kind, r.Job.Args); twin != "" && (req.id == "" || req.id == twin) {
+	if twin := open.findEqualJob(r.Job.Kind, r.Job.Args); twin != "" && (req.id == "" || req.id == twin) {
 		return twin, nil
 	}
-	if err := open.admit(demandOf(r), s.config().Now()); err != nil {
+	if err := open.checkConflicts(claimsOfNewJob(r), s.runConfig().Now()); err != nil {
 		return "", err
 	}
 	defer s.wakeServe()
@@ -203,12 +203,12 @@ func (s *Service) submit(ctx context.Context, req request) (string, error) {
 	return r.ID, err
 }
 
-// hasSpec reports whether a job was made from an equal request.
-func (s *Service) hasSpec(ctx context.Context, j rollout.Job, req request) bool {
+// hasEqualSpec reports whether a job was made from an equal request.
+func (s *Service) hasEqualSpec(ctx context.Context, j rollout.Job, req submitRequest) bool {
 	if j.Kind != req.kind || bytes.Equal(j.Args, req.spec) {
 		return j.Kind == req.kind
 	}
-	r, err := s.resolve(ctx, req) // the job has the normalized spec
+	r, err := s.resolveRequest(ctx, req) // the job has the normalized spec
 	return err == nil && bytes.Equal(j.Args, r.Job.Args)
 }
 
@@ -217,28 +217,28 @@ func (s *Service) hasSpec(ctx context.Context, j rollout.Job, req request) bool 
 func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 	id, err := s.Submit(ctx, spec, opts...)
 	for err == nil {
-		if err = s.Drive(ctx, id); !isDriven(err, id) {
+		if err = s.Drive(ctx, id); !isDrivenElsewhere(err, id) {
 			return err
 		}
-		if err = s.pause(ctx); err != nil {
+		if err = s.sleepPollInterval(ctx); err != nil {
 			err = lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.Open, Err: err}, "job.Run", "")
 		}
 	}
 	return err
 }
 
-// isDriven reports whether err says that another process drives the job.
-func isDriven(err error, id string) bool {
+// isDrivenElsewhere reports whether err says that another process drives the job.
+func isDrivenElsewhere(err error, id string) bool {
 	locked, ok := errors.AsType[*lifecycle.LockedError](err)
 	return ok && locked.Run == id && lifecycle.StateOf(err) == ""
 }
 
-// pause waits for one polling interval.
-func (s *Service) pause(ctx context.Context) error {
+// sleepPollInterval waits for one polling interval.
+func (s *Service) sleepPollInterval(ctx context.Context) error {
 	select {
 	case <-time.After(s.pollInterval()):
 		return nil
-	case <-s.config().Stop:
+	case <-s.runConfig().Stop:
 		return lifecycle.Canceled.Errorf("asked to stop")
 	case <-ctx.Done():
 		return ctx.Err()

@@ -17,12 +17,12 @@ import (
 
 func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newShop("w2"), t.Context()
-		p := s.server(t)
-		id := p.submit(t, flash("w1", "w2", "w3"), job.WithLabels(map[string]string{"by": "me"}))
+		s, ctx := newTestSite("w2"), t.Context()
+		p := s.startServer(t)
+		id := p.mustSubmit(t, newFlashSpec("w1", "w2", "w3"), job.WithLabels(map[string]string{"by": "me"}))
 		require.ErrorIs(t, p.Retry(ctx, id), lifecycle.Precondition, "it has not ended")
 
-		failed := p.wait(t, id)
+		failed := p.waitForJob(t, id)
 		require.Equal(t, lifecycle.Failed, failed.State)
 		require.Equal(t, []job.HostState{job.Done, job.Failed, job.Waiting}, hostStates(failed))
 		require.Equal(t, "boot: no DHCP", failed.Hosts[1].Message)
@@ -32,9 +32,9 @@ func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "check DHCP", described.Hosts[1].Steps[1].Help)
 
-		s.repair()
+		s.repairHosts()
 		require.NoError(t, p.Retry(ctx, id))
-		done := p.wait(t, id)
+		done := p.waitForJob(t, id)
 		require.NoError(t, done.Err())
 		require.Equal(t, []int{1, 2, 1}, []int{done.Hosts[0].Attempts, done.Hosts[1].Attempts, done.Hosts[2].Attempts})
 		require.ErrorIs(t, p.Retry(ctx, id), lifecycle.Precondition, "nothing is left")
@@ -61,7 +61,7 @@ type otherSpec struct{ Explode bool }
 func (otherSpec) JobKind() string { return "other" }
 
 func TestSubmitRefuses(t *testing.T) {
-	s := newShop()
+	s := newTestSite()
 	other := job.Define(job.Definition[otherSpec, struct{}]{
 		Rollout: func(_ string, spec otherSpec, _ struct{}) (*rollout.Rollout, error) {
 			if spec.Explode {
@@ -70,10 +70,10 @@ func TestSubmitRefuses(t *testing.T) {
 			return nil, nil
 		},
 	})
-	_, err := s.client(t).Submit(t.Context(), otherSpec{})
+	_, err := s.startClient(t).Submit(t.Context(), otherSpec{})
 	require.ErrorIs(t, err, lifecycle.NotFound)
-	jobs := job.New(s.store, s.kind(), other)
-	for _, spec := range []job.Spec{nil, (*flashSpec)(nil), flash(), flash("w1", "w1"), flash("a/b"), otherSpec{}} {
+	jobs := job.New(s.store, s.jobKind(), other)
+	for _, spec := range []job.Spec{nil, (*flashSpec)(nil), newFlashSpec(), newFlashSpec("w1", "w1"), newFlashSpec("a/b"), otherSpec{}} {
 		_, err := jobs.Submit(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid, "%v", spec)
 		_, err = jobs.DryRun(t.Context(), spec)
@@ -94,8 +94,8 @@ type olderSpec struct {
 func (olderSpec) JobKind() string { return "flash" }
 
 func TestProgramRefusesAJobWithAnUnknownOption(t *testing.T) {
-	s := newShop()
-	id := s.client(t).submit(t, flashSpec{Hosts: []string{"w1"}, Version: "2"})
+	s := newTestSite()
+	id := s.startClient(t).mustSubmit(t, flashSpec{Hosts: []string{"w1"}, Version: "2"})
 	older := job.Define(job.Definition[olderSpec, struct{}]{
 		Rollout: func(string, olderSpec, struct{}) (*rollout.Rollout, error) { panic("must not be called") },
 	})
@@ -104,29 +104,29 @@ func TestProgramRefusesAJobWithAnUnknownOption(t *testing.T) {
 
 func TestRunWithoutAJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop()
-		jobs := job.New(nil, s.kind())
+		s := newTestSite()
+		jobs := job.New(nil, s.jobKind())
 		for range 2 {
-			require.NoError(t, jobs.Run(t.Context(), flash("w1", "w2"), job.WithID("once")))
+			require.NoError(t, jobs.Run(t.Context(), newFlashSpec("w1", "w2"), job.WithID("once")))
 		}
 		s.requireFlashedOnce(t, 2)
-		require.ErrorIs(t, jobs.Run(t.Context(), flash("w3"), job.WithID("once")), lifecycle.Conflict)
+		require.ErrorIs(t, jobs.Run(t.Context(), newFlashSpec("w3"), job.WithID("once")), lifecycle.Conflict)
 	})
 }
 
 func TestRunWaitsForAnotherDriverAndTakesOver(t *testing.T) {
 	for _, dies := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newShop()
-			p := s.server(t)
-			id := p.submit(t, flash("w1", "w2", "w3"))
+			s := newTestSite()
+			p := s.startServer(t)
+			id := p.mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
 			time.Sleep(time.Minute)
 			if dies {
 				time.AfterFunc(time.Minute, p.kill)
 			}
-			q := s.client(t)
+			q := s.startClient(t)
 			requireLockedBy(t, id, q.Drive(t.Context(), id))
-			require.NoError(t, q.Run(t.Context(), flash("w1", "w2", "w3")))
+			require.NoError(t, q.Run(t.Context(), newFlashSpec("w1", "w2", "w3")))
 			s.requireFlashedOnce(t, 3)
 		})
 	}
@@ -134,8 +134,8 @@ func TestRunWaitsForAnotherDriverAndTakesOver(t *testing.T) {
 
 func TestListNamesTheDriver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newShop().client(t)
-		id := p.submit(t, flash("w1"))
+		p := newTestSite().startClient(t)
+		id := p.mustSubmit(t, newFlashSpec("w1"))
 		listDriver := func() string {
 			jobs, err := p.List(t.Context(), job.Filter{})
 			require.NoError(t, err)
@@ -151,14 +151,14 @@ func TestListNamesTheDriver(t *testing.T) {
 }
 
 func TestDryRunChangesNothing(t *testing.T) {
-	s := newShop()
-	p := s.client(t)
-	status, err := p.DryRun(t.Context(), flash("w1", "w2"))
+	s := newTestSite()
+	p := s.startClient(t)
+	status, err := p.DryRun(t.Context(), newFlashSpec("w1", "w2"))
 	require.NoError(t, err)
 	require.NoError(t, status.Err())
 	require.EqualValues(t, lifecycle.WouldDo, status.Hosts[1].Steps[0].Outcome)
 	s.unplanned = true
-	status, err = p.DryRun(t.Context(), flash("w1"))
+	status, err = p.DryRun(t.Context(), newFlashSpec("w1"))
 	require.NoError(t, err)
 	require.Equal(t, lifecycle.Refused, lifecycle.StateOf(status.Err()))
 	heads, err := s.store.Find(t.Context(), lifecycle.Query{})
@@ -169,17 +169,17 @@ func TestDryRunChangesNothing(t *testing.T) {
 
 func TestContinue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newShop(), t.Context()
-		p := s.server(t)
-		id := p.submit(t, flash("w1", "w2", "w3", "w4"))
+		s, ctx := newTestSite(), t.Context()
+		p := s.startServer(t)
+		id := p.mustSubmit(t, newFlashSpec("w1", "w2", "w3", "w4"))
 		time.Sleep(time.Minute)
 		require.NoError(t, p.Hold(ctx, id, "w4", "DIMM"))
 		require.NoError(t, p.Pause(ctx, id, "lunch"))
 		require.NoError(t, p.Cancel(ctx, id, "not now"))
-		canceled := p.wait(t, id)
+		canceled := p.waitForJob(t, id)
 		require.ErrorIs(t, canceled.Err(), lifecycle.Canceled)
 		require.NoError(t, p.Continue(ctx, id))
-		require.Equal(t, lifecycle.Done, p.wait(t, id).State)
+		require.Equal(t, lifecycle.Done, p.waitForJob(t, id).State)
 		s.requireFlashedOnce(t, 4)
 		require.ErrorIs(t, p.Continue(ctx, id), lifecycle.Precondition)
 	})
@@ -187,21 +187,21 @@ func TestContinue(t *testing.T) {
 
 func TestUpdateKeepsHostsThatHaveBegun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newShop("w2"), t.Context()
-		p := s.server(t)
-		id := p.submit(t, flash("w1", "w2", "w3"))
-		require.ErrorIs(t, p.Update(ctx, id, flash("w1", "w2")), lifecycle.Conflict, "it is open")
-		p.wait(t, id)
-		s.repair()
-		require.ErrorIs(t, p.Update(ctx, id, flash("w2", "w3")), lifecycle.Precondition, "w1 has begun")
-		require.NoError(t, p.Update(ctx, id, flash("w1", "w2", "w4")))
-		_, err := p.Submit(ctx, flash("w4"))
+		s, ctx := newTestSite("w2"), t.Context()
+		p := s.startServer(t)
+		id := p.mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
+		require.ErrorIs(t, p.Update(ctx, id, newFlashSpec("w1", "w2")), lifecycle.Conflict, "it is open")
+		p.waitForJob(t, id)
+		s.repairHosts()
+		require.ErrorIs(t, p.Update(ctx, id, newFlashSpec("w2", "w3")), lifecycle.Precondition, "w1 has begun")
+		require.NoError(t, p.Update(ctx, id, newFlashSpec("w1", "w2", "w4")))
+		_, err := p.Submit(ctx, newFlashSpec("w4"))
 		requireLockedBy(t, id, err)
-		done := p.wait(t, id)
+		done := p.waitForJob(t, id)
 		require.NoError(t, done.Err())
 		spec, err := job.SpecOf[flashSpec](done)
 		require.NoError(t, err)
-		require.Equal(t, flash("w1", "w2", "w4"), spec)
+		require.Equal(t, newFlashSpec("w1", "w2", "w4"), spec)
 		require.Equal(t, "w4", done.Hosts[2].Name)
 		s.requireFlashedOnce(t, 3)
 	})
@@ -212,11 +212,11 @@ func TestUpdateKeepsHostsThatHaveBegun(t *testing.T) {
 func TestJobsKilledAnywhere(t *testing.T) {
 	scene := func(kill int, before bool) (writes int) {
 		synctest.Test(t, func(t *testing.T) {
-			s, ctx := newShop("w2"), t.Context()
+			s, ctx := newTestSite("w2"), t.Context()
 			var mu sync.Mutex
-			alive := map[string]process{}
-			start := func() process {
-				p := s.server(t)
+			alive := map[string]testProcess{}
+			start := func() testProcess {
+				p := s.startServer(t)
 				mu.Lock()
 				defer mu.Unlock()
 				alive[p.name] = p
@@ -239,9 +239,9 @@ func TestJobsKilledAnywhere(t *testing.T) {
 				return nil
 			})
 			start()
-			viewer := s.client(t)
+			viewer := s.startClient(t)
 			// ask calls f in new processes until the wanted number of jobs is open or done.
-			ask := func(want int, f func(process) error) (newest string) {
+			ask := func(want int, f func(testProcess) error) (newest string) {
 				for range 5 {
 					err := f(start())
 					all, unread := viewer.List(ctx, job.Filter{})
@@ -255,13 +255,13 @@ func TestJobsKilledAnywhere(t *testing.T) {
 				require.FailNow(t, "it did not happen")
 				return ""
 			}
-			id := ask(1, func(p process) error { _, err := p.Submit(ctx, flash("w1", "w2", "w3")); return err })
-			require.Equal(t, lifecycle.Failed, viewer.wait(t, id).State)
-			s.repair()
-			ask(1, func(p process) error { return p.Retry(ctx, id) })
-			require.NoError(t, viewer.wait(t, id).Err(), "killed at %d, before: %v", kill, before)
-			again := ask(2, func(p process) error { _, err := p.Resubmit(ctx, id); return err })
-			require.Equal(t, lifecycle.Done, viewer.wait(t, again).State)
+			id := ask(1, func(p testProcess) error { _, err := p.Submit(ctx, newFlashSpec("w1", "w2", "w3")); return err })
+			require.Equal(t, lifecycle.Failed, viewer.waitForJob(t, id).State)
+			s.repairHosts()
+			ask(1, func(p testProcess) error { return p.Retry(ctx, id) })
+			require.NoError(t, viewer.waitForJob(t, id).Err(), "killed at %d, before: %v", kill, before)
+			again := ask(2, func(p testProcess) error { _, err := p.Resubmit(ctx, id); return err })
+			require.Equal(t, lifecycle.Done, viewer.waitForJob(t, again).State)
 			s.requireFlashedOnce(t, 6)
 		})
 		return writes
@@ -276,27 +276,27 @@ func TestJobsKilledAnywhere(t *testing.T) {
 
 func TestSkipAfterRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, ctx := newShop("w1").client(t), t.Context()
-		id := p.submit(t, flash("w1"))
+		p, ctx := newTestSite("w1").startClient(t), t.Context()
+		id := p.mustSubmit(t, newFlashSpec("w1"))
 		require.Error(t, p.Drive(ctx, id))
 		require.NoError(t, p.Retry(ctx, id))
 		require.NoError(t, p.Skip(ctx, id, "w1", "it is broken"))
 		require.NoError(t, p.Drive(ctx, id))
-		require.Equal(t, []job.HostState{job.Skipped}, hostStates(p.wait(t, id)))
+		require.Equal(t, []job.HostState{job.Skipped}, hostStates(p.waitForJob(t, id)))
 	})
 }
 
 // A host whose run somebody retried by itself is tried again by the job's own retry.
 func TestRetryAfterHostWasRetriedAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newShop("w1"), t.Context()
-		p := s.server(t)
-		id := p.submit(t, flash("w1"))
-		run := p.wait(t, id).Hosts[0].Run
-		require.ErrorContains(t, lifecycle.Retry(ctx, run, s.planner, lifecycle.WithJournal(s.store)), "no DHCP")
-		s.repair()
+		s, ctx := newTestSite("w1"), t.Context()
+		p := s.startServer(t)
+		id := p.mustSubmit(t, newFlashSpec("w1"))
+		run := p.waitForJob(t, id).Hosts[0].Run
+		require.ErrorContains(t, lifecycle.Retry(ctx, run, s.restorePlan, lifecycle.WithJournal(s.store)), "no DHCP")
+		s.repairHosts()
 		require.NoError(t, p.Retry(ctx, id))
-		require.Equal(t, lifecycle.Done, p.wait(t, id).State)
+		require.Equal(t, lifecycle.Done, p.waitForJob(t, id).State)
 	})
 }
 
@@ -304,12 +304,12 @@ func TestRetryAfterHostWasRetriedAlone(t *testing.T) {
 // could not be planned.
 func TestInterruptedRetryIsNoRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newShop("w1"), t.Context()
+		s, ctx := newTestSite("w1"), t.Context()
 		s.unplanned = true
-		p := s.server(t)
-		id := p.submit(t, flash("w1"))
-		require.Equal(t, []job.HostState{job.Refused}, hostStates(p.wait(t, id)))
-		s.locked(func() { s.unplanned = false })
+		p := s.startServer(t)
+		id := p.mustSubmit(t, newFlashSpec("w1"))
+		require.Equal(t, []job.HostState{job.Refused}, hostStates(p.waitForJob(t, id)))
+		s.withLock(func() { s.unplanned = false })
 		s.store.OnAppend(func(before bool, _ lifecycle.Lease, rec lifecycle.Record) error {
 			if before && rec.Run == id && rec.Type == lifecycle.RecordResult {
 				p.kill()
@@ -319,7 +319,7 @@ func TestInterruptedRetryIsNoRetry(t *testing.T) {
 		require.NoError(t, p.Retry(ctx, id))
 		time.Sleep(time.Hour)
 		s.store.OnAppend(nil)
-		require.Equal(t, []job.HostState{job.Failed}, hostStates(s.server(t).wait(t, id)))
+		require.Equal(t, []job.HostState{job.Failed}, hostStates(s.startServer(t).waitForJob(t, id)))
 		records, err := s.store.Records(ctx, rollout.RunID(id, "w1"))
 		require.NoError(t, err)
 		for _, rec := range records {
@@ -331,8 +331,8 @@ func TestInterruptedRetryIsNoRetry(t *testing.T) {
 // Hosts in the middle of a run need a process that knows the kind.
 func TestJobOfUnknownKindEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newShop(), t.Context()
-		owner := s.client(t)
+		s, ctx := newTestSite(), t.Context()
+		owner := s.startClient(t)
 		told := make(chan string, 100)
 		stranger := job.New(s.store.Controller("stranger")).With(lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
@@ -341,7 +341,7 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		}))
 		go func() { _ = stranger.Serve(ctx) }()
 
-		id := owner.submit(t, flash("w1", "w2", "w3"))
+		id := owner.mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
 		time.Sleep(time.Hour)
 		require.Len(t, told, 1, "a reason is told once")
 		status, err := stranger.Describe(ctx, id)
@@ -349,10 +349,10 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		require.Contains(t, status.WaitsFor, `"flash"`)
 		require.ErrorIs(t, stranger.Drive(ctx, id), lifecycle.NotFound)
 		require.NoError(t, stranger.Cancel(ctx, id, "nobody knows it"))
-		require.ErrorIs(t, owner.wait(t, id).Err(), lifecycle.Canceled)
+		require.ErrorIs(t, owner.waitForJob(t, id).Err(), lifecycle.Canceled)
 
-		id = owner.submit(t, flash("w1", "w2", "w3"))
-		q := s.server(t)
+		id = owner.mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
+		q := s.startServer(t)
 		time.Sleep(2 * time.Minute) // w1 and w2 boot
 		q.kill()
 		require.NoError(t, stranger.Cancel(ctx, id, "nobody knows it"))
@@ -360,18 +360,18 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		err = stranger.Drive(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.ErrorContains(t, err, "w1, w2")
-		require.ErrorIs(t, s.server(t).wait(t, id).Err(), lifecycle.Canceled)
+		require.ErrorIs(t, s.startServer(t).waitForJob(t, id).Err(), lifecycle.Canceled)
 	})
 }
 
 func TestServePrunes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newShop().client(t)
+		p := newTestSite().startClient(t)
 		p.Keep = 24 * time.Hour
 		go func() { _ = p.Serve(t.Context()) }()
-		id := p.submit(t, flash("w1"))
+		id := p.mustSubmit(t, newFlashSpec("w1"))
 		time.Sleep(23 * time.Hour)
-		require.NoError(t, p.wait(t, id).Err())
+		require.NoError(t, p.waitForJob(t, id).Err())
 		time.Sleep(3 * time.Hour)
 		_, err := p.Get(t.Context(), id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
@@ -380,33 +380,33 @@ func TestServePrunes(t *testing.T) {
 
 func TestServeActsForTheSubmitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop()
-		id, err := s.client(t).With(lifecycle.WithActor("ann"), lifecycle.WithRequestID("r7")).Submit(t.Context(), flash("w1"))
+		s := newTestSite()
+		id, err := s.startClient(t).With(lifecycle.WithActor("ann"), lifecycle.WithRequestID("r7")).Submit(t.Context(), newFlashSpec("w1"))
 		require.NoError(t, err)
-		records, err := s.store.Records(t.Context(), s.server(t).wait(t, id).Hosts[0].Run)
+		records, err := s.store.Records(t.Context(), s.startServer(t).waitForJob(t, id).Hosts[0].Run)
 		require.NoError(t, err)
 		require.Equal(t, []string{"ann", "r7"}, []string{records[1].Actor, records[1].Request})
 	})
 }
 
 func TestServeInterruptedReportsNothing(t *testing.T) {
-	s := newShop()
-	s.client(t).submit(t, flash("w1"))
+	s := newTestSite()
+	s.startClient(t).mustSubmit(t, newFlashSpec("w1"))
 	ctx, stop := context.WithCancel(t.Context())
-	jobs := job.New(&hookedJournal{Journal: s.store, afterFind: stop}, s.kind())
+	jobs := job.New(&hookedJournal{Journal: s.store, afterFind: stop}, s.jobKind())
 	require.NoError(t, jobs.With(lifecycle.WithObserver(func(e lifecycle.Event) { t.Error(e) })).Serve(ctx))
 }
 
 // A host that its own failed run left cordoned was taken out by nobody else: a retry begins with it.
 func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop("a")
+		s := newTestSite("a")
 		var out []lifecycle.Outage
 		s.out = func(context.Context) ([]lifecycle.Outage, error) { return out, nil }
-		p := s.client(t)
-		id := p.submit(t, flash("a", "b"))
+		p := s.startClient(t)
+		id := p.mustSubmit(t, newFlashSpec("a", "b"))
 		require.Error(t, p.Drive(t.Context(), id))
-		s.repair()
+		s.repairHosts()
 		out = []lifecycle.Outage{{Host: "a", By: rollout.RunID(id, "a"), Why: "cordoned"}}
 		began := time.Now()
 		require.NoError(t, p.Retry(t.Context(), id))
@@ -418,11 +418,11 @@ func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
 // A job that somebody retries while it is deleted is canceled.
 func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newShop(), t.Context()
-		id := s.client(t).submit(t, flash("w1", "w2", "w3"))
-		require.NoError(t, s.client(t).Cancel(ctx, id, "not now")) // before any host can begin
-		p := s.server(t)
-		p.wait(t, id)
+		s, ctx := newTestSite(), t.Context()
+		id := s.startClient(t).mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
+		require.NoError(t, s.startClient(t).Cancel(ctx, id, "not now")) // before any host can begin
+		p := s.startServer(t)
+		p.waitForJob(t, id)
 		j := &hookedJournal{Journal: s.store.Controller("other"), afterRecords: func() { require.NoError(t, p.Retry(ctx, id)) }}
 		require.NoError(t, job.New(j).Delete(ctx, id, "a mistake"))
 		time.Sleep(24 * time.Hour)
@@ -434,10 +434,10 @@ func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 
 func TestDescribeAnswersWhileTheClusterIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShop()
+		s := newTestSite()
 		s.out = func(ctx context.Context) ([]lifecycle.Outage, error) { <-ctx.Done(); return nil, ctx.Err() }
-		p, began := s.client(t), time.Now()
-		status, err := p.Describe(t.Context(), p.submit(t, flash("w1")))
+		p, began := s.startClient(t), time.Now()
+		status, err := p.Describe(t.Context(), p.mustSubmit(t, newFlashSpec("w1")))
 		require.NoError(t, err)
 		require.Contains(t, status.WaitsFor, "unknown")
 		require.Less(t, time.Since(began), 10*time.Second)
@@ -447,11 +447,11 @@ func TestDescribeAnswersWhileTheClusterIsSilent(t *testing.T) {
 func TestSingleRunIsShownContinuedAndCanceled(t *testing.T) {
 	for _, want := range []job.HostState{job.Done, job.Canceled} {
 		synctest.Test(t, func(t *testing.T) {
-			s, ctx := newShop(), t.Context()
+			s, ctx := newTestSite(), t.Context()
 			interrupted, cancel := context.WithTimeout(ctx, time.Minute)
 			defer cancel()
-			require.Equal(t, lifecycle.Open, lifecycle.StateOf(job.RunPlan(interrupted, s.plan("w1"), lifecycle.WithJournal(s.store))))
-			p := s.client(t)
+			require.Equal(t, lifecycle.Open, lifecycle.StateOf(job.RunPlan(interrupted, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
+			p := s.startClient(t)
 			id, host, err := p.Locate(ctx, "w1")
 			require.NoError(t, err)
 			require.Equal(t, []string{"single-run", "w1"}, []string{id, host})
@@ -460,17 +460,17 @@ func TestSingleRunIsShownContinuedAndCanceled(t *testing.T) {
 			}
 			require.NoError(t, p.Continue(ctx, id))
 			require.EqualValues(t, want, lifecycle.StateOf(p.Drive(ctx, id)))
-			require.Equal(t, []job.HostState{want}, hostStates(p.wait(t, id)))
+			require.Equal(t, []job.HostState{want}, hostStates(p.waitForJob(t, id)))
 		})
 	}
 }
 
 func TestListAndLocate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, ctx := newShop().client(t), t.Context()
-		require.NoError(t, p.Run(ctx, flash("w1", "w2"), job.WithID("a"), job.WithLabels(map[string]string{"k": "v"})))
-		require.NoError(t, p.Run(ctx, flash("w2", "w3"), job.WithID("b")))
-		p.submit(t, flash("w3", "w4"), job.WithID("c"))
+		p, ctx := newTestSite().startClient(t), t.Context()
+		require.NoError(t, p.Run(ctx, newFlashSpec("w1", "w2"), job.WithID("a"), job.WithLabels(map[string]string{"k": "v"})))
+		require.NoError(t, p.Run(ctx, newFlashSpec("w2", "w3"), job.WithID("b")))
+		p.mustSubmit(t, newFlashSpec("w3", "w4"), job.WithID("c"))
 		for want, f := range map[string]job.Filter{
 			"c b a": {}, "c b": {Limit: 2}, "c": {Open: true}, "b a": {Host: "w2"}, "b": {Host: "w2", Limit: 1},
 			"a": {Labels: map[string]string{"k": "v"}, Limit: 1}, "": {Kind: "other"},

@@ -28,10 +28,10 @@ type flashSpec struct {
 
 func (flashSpec) JobKind() string { return "flash" }
 
-func flash(hosts ...string) flashSpec { return flashSpec{Hosts: hosts} }
+func newFlashSpec(hosts ...string) flashSpec { return flashSpec{Hosts: hosts} }
 
-// shop is a simulated site with one journal.
-type shop struct {
+// testSite is a simulated site with one journal.
+type testSite struct {
 	mu        sync.Mutex
 	store     *journal.Memory
 	flashed   map[string]int  // by run
@@ -41,36 +41,36 @@ type shop struct {
 	out       func(context.Context) ([]lifecycle.Outage, error)
 }
 
-func newShop(broken ...string) *shop {
-	s := &shop{store: journal.NewMemory(), flashed: map[string]int{}, broken: map[string]bool{}}
+func newTestSite(broken ...string) *testSite {
+	s := &testSite{store: journal.NewMemory(), flashed: map[string]int{}, broken: map[string]bool{}}
 	for _, h := range broken {
 		s.broken[h] = true
 	}
 	return s
 }
 
-func (s *shop) locked(f func()) {
+func (s *testSite) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
 }
 
-func (s *shop) repair() { s.locked(func() { clear(s.broken); s.unplanned = false }) }
+func (s *testSite) repairHosts() { s.withLock(func() { clear(s.broken); s.unplanned = false }) }
 
-func (s *shop) plan(host string) *lifecycle.Plan {
+func (s *testSite) newPlan(host string) *lifecycle.Plan {
 	args, _ := json.Marshal(host)
 	run := func(ctx context.Context) string { e, _ := lifecycle.ExecutionFrom(ctx); return e.Run }
 	flash := lifecycle.Step{
 		ID: "flash", Effect: lifecycle.OneShot,
 		Done: func(ctx context.Context) (done bool, _ error) {
-			s.locked(func() { done = s.flashed[run(ctx)] > 0 })
+			s.withLock(func() { done = s.flashed[run(ctx)] > 0 })
 			return done, nil
 		},
-		Do: func(ctx context.Context) error { s.locked(func() { s.flashed[run(ctx)]++ }); return nil },
+		Do: func(ctx context.Context) error { s.withLock(func() { s.flashed[run(ctx)]++ }); return nil },
 	}
 	boot := lifecycle.Step{ID: "boot", Effect: lifecycle.Idempotent, Help: "check DHCP", Do: func(ctx context.Context) error {
 		var broken bool
-		if s.locked(func() { broken = s.broken[host] }); broken {
+		if s.withLock(func() { broken = s.broken[host] }); broken {
 			return lifecycle.Precondition.Errorf("no DHCP")
 		}
 		select {
@@ -87,17 +87,17 @@ func (s *shop) plan(host string) *lifecycle.Plan {
 	}
 }
 
-func (s *shop) planner(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
+func (s *testSite) restorePlan(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 	var host string
 	err := json.Unmarshal(args, &host)
-	return s.plan(host), err
+	return s.newPlan(host), err
 }
 
-func (s *shop) kind() job.Kind { return job.Define(s.definition()) }
+func (s *testSite) jobKind() job.Kind { return job.Define(s.jobDefinition()) }
 
-func (s *shop) definition() job.Definition[flashSpec, struct{}] {
+func (s *testSite) jobDefinition() job.Definition[flashSpec, struct{}] {
 	return job.Definition[flashSpec, struct{}]{
-		Planner: s.planner, CheckUpdate: func(job.Status, flashSpec) error { return nil },
+		Planner: s.restorePlan, CheckUpdate: func(job.Status, flashSpec) error { return nil },
 		Claims: func(spec flashSpec, _ struct{}) []string {
 			if spec.NoClaims {
 				return nil
@@ -106,11 +106,11 @@ func (s *shop) definition() job.Definition[flashSpec, struct{}] {
 		},
 		Rollout: func(_ string, spec flashSpec, _ struct{}) (*rollout.Rollout, error) {
 			return &rollout.Rollout{
-				Hosts: spec.Hosts, ReadOnly: spec.ReadOnly, Planner: s.planner, Out: s.out,
+				Hosts: spec.Hosts, ReadOnly: spec.ReadOnly, Planner: s.restorePlan, Out: s.out,
 				Policy: rollout.Policy{Width: 2, Stagger: time.Second, NotBefore: spec.Start},
 				Plan: func(_ context.Context, host string) (p *lifecycle.Plan, err error) {
-					s.locked(func() {
-						if p = s.plan(host); s.unplanned {
+					s.withLock(func() {
+						if p = s.newPlan(host); s.unplanned {
 							p, err = nil, lifecycle.Precondition.Errorf("no plan")
 						}
 					})
@@ -121,37 +121,37 @@ func (s *shop) definition() job.Definition[flashSpec, struct{}] {
 	}
 }
 
-// process is a simulated process that uses the journal until it is killed.
-type process struct {
+// testProcess is a simulated process that uses the journal until it is killed.
+type testProcess struct {
 	*job.Service
 	name string
 	ctx  context.Context
 	kill func()
 }
 
-// client returns a process that drives nothing by itself.
-func (s *shop) client(t *testing.T) process {
+// startClient returns a process that drives nothing by itself.
+func (s *testSite) startClient(t *testing.T) testProcess {
 	var name string
-	s.locked(func() { s.processes++; name = fmt.Sprintf("p%d", s.processes) })
+	s.withLock(func() { s.processes++; name = fmt.Sprintf("p%d", s.processes) })
 	c := s.store.Controller(name)
 	ctx, cancel := context.WithCancel(t.Context())
-	return process{job.New(c, s.kind()).With(lifecycle.WithOwner(name)), name, ctx, func() { c.Kill(); cancel() }}
+	return testProcess{job.New(c, s.jobKind()).With(lifecycle.WithOwner(name)), name, ctx, func() { c.Kill(); cancel() }}
 }
 
-func (s *shop) server(t *testing.T) process {
-	p := s.client(t)
+func (s *testSite) startServer(t *testing.T) testProcess {
+	p := s.startClient(t)
 	go func() { _ = p.Serve(p.ctx) }()
 	return p
 }
 
-func (p process) submit(t *testing.T, spec job.Spec, opts ...job.Option) string {
+func (p testProcess) mustSubmit(t *testing.T, spec job.Spec, opts ...job.Option) string {
 	t.Helper()
 	id, err := p.Submit(t.Context(), spec, opts...)
 	require.NoError(t, err)
 	return id
 }
 
-func (p process) wait(t *testing.T, id string) job.Status {
+func (p testProcess) waitForJob(t *testing.T, id string) job.Status {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 	defer cancel()
@@ -160,9 +160,9 @@ func (p process) wait(t *testing.T, id string) job.Status {
 	return status
 }
 
-func (s *shop) requireFlashedOnce(t *testing.T, runs int) {
+func (s *testSite) requireFlashedOnce(t *testing.T, runs int) {
 	t.Helper()
-	s.locked(func() {
+	s.withLock(func() {
 		require.Len(t, s.flashed, runs)
 		for run, n := range s.flashed {
 			require.Equal(t, 1, n, run)

@@ -17,9 +17,9 @@ func RunPlan(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) e
 	if p == nil || !p.Exclusive && !slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), isWrite) {
 		return lifecycle.Run(ctx, p, opts...)
 	}
-	config, wanted := lifecycle.NewConfig(opts...), demand{id: p.ID, claims: []string{p.Target}}
+	config, wanted := lifecycle.NewConfig(opts...), claimSet{id: p.ID, claims: []string{p.Target}}
 	// Without this first look, the record of a run that is about to be refused could halt its rival.
-	if err := admit(ctx, config, wanted); err != nil {
+	if err := checkAdmission(ctx, config, wanted); err != nil {
 		return lifecycle.Wrap(&lifecycle.StateError{State: lifecycle.Refused, Err: err}, "job.RunPlan", p.Target)
 	}
 	return lifecycle.Run(ctx, withAdmission(p, config, wanted), opts...)
@@ -40,7 +40,7 @@ func ResumePlan(ctx context.Context, id string, planner lifecycle.Planner, opts 
 		p, err := planner(ctx, kind, args, facts)
 		isIntent := func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordIntent }
 		if first := records[0].Plan; err == nil && p != nil && !first.ReadOnly && !slices.ContainsFunc(records, isIntent) {
-			p = withAdmission(p, config, demand{id: id, claims: []string{first.Target}})
+			p = withAdmission(p, config, claimSet{id: id, claims: []string{first.Target}})
 		}
 		return p, err
 	}, opts...)
@@ -48,13 +48,13 @@ func ResumePlan(ctx context.Context, id string, planner lifecycle.Planner, opts 
 
 // withAdmission returns a copy of p that looks for rivals before its first step, when its own record
 // is durable.
-func withAdmission(p *lifecycle.Plan, config lifecycle.Config, wanted demand) *lifecycle.Plan {
+func withAdmission(p *lifecycle.Plan, config lifecycle.Config, wanted claimSet) *lifecycle.Plan {
 	guarded, isAdmitted := *p, false
 	guarded.Steps = slices.Clone(p.Steps)
 	for i, step := range p.Steps { // any step may be the first that is not in place already
 		guarded.Steps[i].Before = func(ctx context.Context) error {
 			if !isAdmitted {
-				if err := admit(ctx, config, wanted); err != nil {
+				if err := checkAdmission(ctx, config, wanted); err != nil {
 					return err
 				}
 				isAdmitted = true

@@ -117,7 +117,7 @@ func (s Status) Err() error {
 	return &lifecycle.Error{Kind: kind, Err: &lifecycle.StateError{Run: s.ID, State: s.State, Err: errors.New(s.Message)}}
 }
 
-func statusOf(j rollout.Status) Status {
+func statusFromRollout(j rollout.Status) Status {
 	s := Status{
 		ID: j.Run, Kind: j.Job.Kind, Spec: j.Job.Args, Facts: j.Job.Facts, Labels: j.Job.Labels,
 		State: j.State, Message: j.Message, Actor: j.Actor, Began: j.Began, Last: j.Last, Policy: j.Policy,
@@ -150,22 +150,22 @@ func hostStateOf(h rollout.HostState) HostState {
 // Get returns the state of a job or a single run, without the steps of its hosts. An unknown ID,
 // and a deleted job that has ended, are [lifecycle.NotFound].
 func (s *Service) Get(ctx context.Context, id string) (Status, error) {
-	status, err := s.get(ctx, id)
+	status, err := s.getStatus(ctx, id)
 	return status, lifecycle.Wrap(err, "job.Get", "")
 }
 
-func (s *Service) get(ctx context.Context, id string) (Status, error) {
+func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
 	if lifecycle.CheckRunID(id) != nil {
 		return Status{}, lifecycle.NotFound.Errorf("there is no job %.80q", id)
 	}
 	j, err := rollout.Load(ctx, s.journal, id)
-	if isOtherRun(err) {
-		return s.getRun(ctx, id)
+	if isNotJobError(err) {
+		return s.getSingleRunStatus(ctx, id)
 	}
-	return statusOf(j), err
+	return statusFromRollout(j), err
 }
 
-func (s *Service) getRun(ctx context.Context, id string) (Status, error) {
+func (s *Service) getSingleRunStatus(ctx context.Context, id string) (Status, error) {
 	records, err := s.journal.Records(ctx, id)
 	if err != nil {
 		return Status{}, err
@@ -184,12 +184,12 @@ func (s *Service) getRun(ctx context.Context, id string) (Status, error) {
 // Describe is [Service.Get] with the steps of each host, Driver and WaitsFor. Describe reads one run
 // for each started host, and asks the cluster for at most 5 seconds which hosts are out of service.
 func (s *Service) Describe(ctx context.Context, id string) (Status, error) {
-	status, err := s.describe(ctx, id)
+	status, err := s.describeJob(ctx, id)
 	return status, lifecycle.Wrap(err, "job.Describe", "")
 }
 
-func (s *Service) describe(ctx context.Context, id string) (Status, error) {
-	status, err := s.get(ctx, id)
+func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
+	status, err := s.getStatus(ctx, id)
 	if err != nil {
 		return status, err
 	}
@@ -206,19 +206,19 @@ func (s *Service) describe(ctx context.Context, id string) (Status, error) {
 			status.Hosts[i].Message = "is being planned, or waits until another run leaves the host"
 		}
 	}
-	return s.addDriverAndWait(ctx, status)
+	return s.addDriverAndWaitReason(ctx, status)
 }
 
 // Overview is [Service.Describe] without the steps of the hosts, so it reads no host's run.
 func (s *Service) Overview(ctx context.Context, id string) (Status, error) {
-	status, err := s.get(ctx, id)
+	status, err := s.getStatus(ctx, id)
 	if err == nil {
-		status, err = s.addDriverAndWait(ctx, status)
+		status, err = s.addDriverAndWaitReason(ctx, status)
 	}
 	return status, lifecycle.Wrap(err, "job.Overview", "")
 }
 
-func (s *Service) addDriverAndWait(ctx context.Context, status Status) (Status, error) {
+func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (Status, error) {
 	id := status.ID
 	if status.State != lifecycle.Open {
 		return status, nil
@@ -228,7 +228,7 @@ func (s *Service) addDriverAndWait(ctx context.Context, status Status) (Status, 
 		status.Driver = heads[i].Owner
 	}
 	if err == nil && !status.isSingleRun {
-		err = s.explainWait(ctx, &status)
+		err = s.setWaitReason(ctx, &status)
 	}
 	return status, err
 }
@@ -244,8 +244,8 @@ func (h *HostStatus) setSteps(steps []lifecycle.StepStatus) {
 	}
 }
 
-// explainWait sets WaitsFor and NeedsHandover.
-func (s *Service) explainWait(ctx context.Context, status *Status) error {
+// setWaitReason sets WaitsFor and NeedsHandover.
+func (s *Service) setWaitReason(ctx context.Context, status *Status) error {
 	j, err := rollout.Load(ctx, s.journal, status.ID)
 	if err != nil || j.State != lifecycle.Open {
 		return err
@@ -255,17 +255,17 @@ func (s *Service) explainWait(ctx context.Context, status *Status) error {
 		return nil
 	}
 	var reasons []string
-	r, err := s.rebuild(j)
+	r, err := s.restoreRollout(j)
 	if err != nil {
 		r, reasons = &rollout.Rollout{ID: j.Run}, []string{"only another program can drive the job: " + err.Error()}
 	}
-	if err := r.CheckHandover(j, s.config().Now()); err != nil {
+	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil {
 		status.WaitsFor, status.NeedsHandover = err.Error(), true
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	for _, b := range r.Blocks(ctx, j, s.config().Now()) {
+	for _, b := range r.Blocks(ctx, j, s.runConfig().Now()) {
 		if b.Rule != "width" && b.Rule != "serial" {
 			reasons = append(reasons, b.String())
 		}
@@ -281,7 +281,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	var last Status
 	var seen int64
 	for {
-		status, err := s.get(ctx, id)
+		status, err := s.getStatus(ctx, id)
 		if err == nil && !isUnchanged(last, status) {
 			if last, err = status, f(status); err != nil || status.State != lifecycle.Open {
 				return lifecycle.Wrap(err, "job.Watch", "")
@@ -291,7 +291,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 			seen, err = s.journal.Wait(ctx, id, seen)
 		}
 		if lifecycle.KindOf(err).Temporary() && ctx.Err() == nil {
-			err = s.pause(ctx)
+			err = s.sleepPollInterval(ctx)
 		}
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return lifecycle.Wrap(err, "job.Watch", "")

@@ -60,9 +60,9 @@ type Dir struct {
 	path string
 	fs   fileSystem
 
-	mu   sync.Mutex
-	held map[string]*dirLease // by run
-	home file                 // the directory at the first Acquire, kept open to notice a replacement
+	mu      sync.Mutex
+	held    map[string]*dirLease // by run
+	rootDir file                 // the directory at the first Acquire, kept open to notice a replacement
 }
 
 var _ lifecycle.Journal = (*Dir)(nil)
@@ -85,8 +85,8 @@ type dirLease struct {
 	listedOpen bool // this lease has made the entry in index/open durable
 }
 
-// dirDriver is the content of a target's driver file.
-type dirDriver struct {
+// driverInfo is the content of a target's driver file.
+type driverInfo struct {
 	Target string    `json:"target"`
 	Run    string    `json:"run"`
 	Owner  string    `json:"owner"`
@@ -96,21 +96,21 @@ type dirDriver struct {
 
 // Acquire makes owner the driver of target, as [lifecycle.Journal] says. The epoch is durable when it returns.
 func (j *Dir) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
-	lease, err := j.acquire(ctx, target, run, owner)
+	lease, err := j.acquireLease(ctx, target, run, owner)
 	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetHost(target))
 }
 
-func (j *Dir) acquire(ctx context.Context, target, run, owner string) (_ lifecycle.Lease, err error) {
-	if err := cmp.Or(j.check(), contract.CheckAcquire(ctx, target, run, owner)); err != nil {
+func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ lifecycle.Lease, err error) {
+	if err := cmp.Or(j.checkPath(), contract.CheckAcquire(ctx, target, run, owner)); err != nil {
 		return lifecycle.Lease{}, err
 	}
-	if err := j.openHome(target); err != nil {
+	if err := j.prepareDirs(target); err != nil {
 		return lifecycle.Lease{}, err
 	}
 	if err := j.ensureIndex(ctx); err != nil {
 		return lifecycle.Lease{}, err
 	}
-	door, err := j.enter(ctx, target)
+	door, err := j.lockAcquireGate(ctx, target)
 	if err != nil {
 		return lifecycle.Lease{}, err
 	}
@@ -121,7 +121,7 @@ func (j *Dir) acquire(ctx context.Context, target, run, owner string) (_ lifecyc
 			_ = l.close()
 		}
 	}()
-	last, err := j.lastDriver(target)
+	last, err := j.readLastDriver(target)
 	if err != nil {
 		return lifecycle.Lease{}, err
 	}
@@ -137,7 +137,7 @@ func (j *Dir) acquire(ctx context.Context, target, run, owner string) (_ lifecyc
 	if err := j.openRun(l, last); err != nil {
 		return lifecycle.Lease{}, err
 	}
-	if err := j.raiseEpoch(l, last); err != nil {
+	if err := j.incrementEpoch(l, last); err != nil {
 		return lifecycle.Lease{}, err
 	}
 	j.mu.Lock()
@@ -149,11 +149,11 @@ func (j *Dir) acquire(ctx context.Context, target, run, owner string) (_ lifecyc
 	return l.Lease, nil
 }
 
-// openHome makes the directories that a lease of target needs. If the journal's directory was replaced since the first lease,
-// openHome refuses: a run in the old directory would start a second time in the new one.
-func (j *Dir) openHome(target string) error {
+// prepareDirs makes the directories that a lease of target needs. If the journal's directory was replaced since the first lease,
+// prepareDirs refuses: a run in the old directory would start a second time in the new one.
+func (j *Dir) prepareDirs(target string) error {
 	j.mu.Lock()
-	home := j.home
+	home := j.rootDir
 	j.mu.Unlock()
 	if home != nil && !home.InPlace() {
 		return j.errReplaced(j.path)
@@ -167,8 +167,8 @@ func (j *Dir) openHome(target string) error {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.home == nil {
-		j.home = home
+	if j.rootDir == nil {
+		j.rootDir = home
 		return nil
 	}
 	return home.Close()
@@ -182,10 +182,10 @@ func (j *Dir) errReplaced(name string) error {
 // acquireTimeout limits the wait for other processes that acquire the same target at the same time.
 const acquireTimeout = time.Second
 
-// enter waits until no other process is acquiring the target, and locks the file "door". Only the process that holds the door
+// lockAcquireGate waits until no other process is acquiring the target, and locks the file "door". Only the process that holds the door
 // tries the target's lock. If that lock is taken, its holder is therefore a driver, named in the driver file, and not another
 // attempt that is about to be refused.
-func (j *Dir) enter(ctx context.Context, target string) (file, error) {
+func (j *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) {
 	name := j.targetFile(target, "door")
 	door, err := j.waitForLock(ctx, name, os.O_RDWR, acquireTimeout)
 	if errors.Is(err, errFileLocked) {
@@ -212,7 +212,7 @@ func (j *Dir) waitForLock(ctx context.Context, name string, flag int, timeout ti
 }
 
 // lockTarget takes the target's lock, or returns an error that names the holder.
-func (j *Dir) lockTarget(l *dirLease, last dirDriver) error {
+func (j *Dir) lockTarget(l *dirLease, last driverInfo) error {
 	file, err := j.fs.OpenLocked(j.targetFile(l.Target, "lock"), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
 		return contract.DrivenError(l.Target, last.Run, last.Owner)
@@ -225,7 +225,7 @@ func (j *Dir) lockTarget(l *dirLease, last dirDriver) error {
 }
 
 // checkLastRun refuses a target whose last run is unfinished, because that run may have left the target half changed.
-func (j *Dir) checkLastRun(l *dirLease, last dirDriver) error {
+func (j *Dir) checkLastRun(l *dirLease, last driverInfo) error {
 	if last.Run == "" || last.Run == l.Run {
 		return nil
 	}
@@ -240,7 +240,7 @@ func (j *Dir) checkLastRun(l *dirLease, last dirDriver) error {
 }
 
 // openRun opens the run's file for appending, removes a torn last line, and syncs the rest to disk.
-func (j *Dir) openRun(l *dirLease, last dirDriver) error {
+func (j *Dir) openRun(l *dirLease, last driverInfo) error {
 	name := j.runFile(l.Run)
 	file, err := j.fs.OpenLocked(name, os.O_RDWR|os.O_APPEND)
 	if errors.Is(err, errFileLocked) { // held for another target, or somebody removed the target's lock file
@@ -277,10 +277,10 @@ func (j *Dir) openRun(l *dirLease, last dirDriver) error {
 	return j.ioError("nothing was started", cmp.Or(file.Sync(), j.syncDir(filepath.Dir(name))))
 }
 
-// raiseEpoch gives the lease the target's next epoch, durably.
-func (j *Dir) raiseEpoch(l *dirLease, last dirDriver) error {
+// incrementEpoch gives the lease the target's next epoch, durably.
+func (j *Dir) incrementEpoch(l *dirLease, last driverInfo) error {
 	l.Epoch = max(l.Epoch, last.Epoch) + 1
-	err := j.replaceFile(j.targetFile(l.Target, "driver"), dirDriver{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()})
+	err := j.replaceFile(j.targetFile(l.Target, "driver"), driverInfo{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()})
 	if err == nil && last.Run == "" { // the process that made the target's directory may have died before syncing it
 		err = j.syncDir(filepath.Join(j.path, "targets"))
 	}
@@ -316,21 +316,21 @@ func (j *Dir) writeJSON(name string, v any) error {
 	return cmp.Or(err, file.Close())
 }
 
-// lastDriver returns the last driver of target, or the zero dirDriver when there was none.
-func (j *Dir) lastDriver(target string) (who dirDriver, err error) {
+// readLastDriver returns the last driver of target, or the zero driverInfo when there was none.
+func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
 	name := j.targetFile(target, "driver")
 	data, err := j.readFile(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return dirDriver{}, nil
+		return driverInfo{}, nil
 	case err != nil:
-		return dirDriver{}, j.ioError("nothing was written", err)
+		return driverInfo{}, j.ioError("nothing was written", err)
 	}
 	if err := json.Unmarshal(data, &who); err != nil {
-		return dirDriver{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", name, damaged("the JSON is malformed: %v", err))
+		return driverInfo{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", name, newCorruptionError("the JSON is malformed: %v", err))
 	}
 	if who.Target != target || lifecycle.CheckRunID(who.Run) != nil {
-		return dirDriver{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", name, damaged("it names target %q and run %q", who.Target, who.Run))
+		return driverInfo{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", name, newCorruptionError("it names target %q and run %q", who.Target, who.Run))
 	}
 	return who, nil
 }
@@ -339,10 +339,10 @@ func (j *Dir) lastDriver(target string) (who dirDriver, err error) {
 // removes the partial record, and the error is [lifecycle.Unavailable]. When the removal or fsync fails, the error is
 // [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume the run.
 func (j *Dir) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(j.append(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
 }
 
-func (j *Dir) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (j *Dir) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	return j.withLease(ctx, lease, func(l *dirLease) error {
 		rec, line, err := encodeRecord(lease, l.rev+1, rec)
 		if err != nil {
@@ -351,11 +351,11 @@ func (j *Dir) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.R
 		if err := j.indexRecord(l, rec); err != nil {
 			return j.ioError(fmt.Sprintf("the %s record was not written", rec.Type), err)
 		}
-		if err := j.write(l, rec, line); err != nil {
+		if err := j.writeRecordLine(l, rec, line); err != nil {
 			return err
 		}
 		if !l.listedOpen {
-			_ = j.fs.Remove(j.openEntry(l.Run)) // readers skip a stale entry
+			_ = j.fs.Remove(j.openIndexPath(l.Run)) // readers skip a stale entry
 		}
 		return nil
 	})
@@ -369,10 +369,10 @@ func (j *Dir) Holds(ctx context.Context, lease lifecycle.Lease) error {
 
 // withLease calls f if the lease is valid. The lease cannot be released during the call.
 func (j *Dir) withLease(ctx context.Context, lease lifecycle.Lease, f func(*dirLease) error) error {
-	if err := cmp.Or(j.check(), ctx.Err()); err != nil {
+	if err := cmp.Or(j.checkPath(), ctx.Err()); err != nil {
 		return err
 	}
-	l := j.lookup(lease)
+	l := j.findHeldLease(lease)
 	if l == nil {
 		return contract.LeaseLostError(lease)
 	}
@@ -396,7 +396,7 @@ func (j *Dir) withLease(ctx context.Context, lease lifecycle.Lease, f func(*dirL
 
 // checkEpoch reads the driver file again, and so detects another driver even if somebody has removed the lock files.
 func (j *Dir) checkEpoch(lease lifecycle.Lease) error {
-	who, err := j.lastDriver(lease.Target)
+	who, err := j.readLastDriver(lease.Target)
 	if err != nil {
 		return err
 	}
@@ -406,21 +406,21 @@ func (j *Dir) checkEpoch(lease lifecycle.Lease) error {
 	return nil
 }
 
-func (j *Dir) write(l *dirLease, rec lifecycle.Record, line []byte) error {
+func (j *Dir) writeRecordLine(l *dirLease, rec lifecycle.Record, line []byte) error {
 	if err := writeAll(l.file, line); err != nil {
 		return j.undoWrite(l, rec, err)
 	}
-	if err := l.sync(); err != nil {
+	if err := l.syncFile(); err != nil {
 		// After a failed fsync the kernel's copy of the file may differ from the disk, and a second fsync would not report that.
 		_ = l.file.Truncate(l.size)
-		return j.breakLease(l, rec, err)
+		return j.markLeaseBroken(l, rec, err)
 	}
 	l.size += int64(len(line))
 	l.rev = rec.Rev
 	return nil
 }
 
-func (l *dirLease) sync() error {
+func (l *dirLease) syncFile() error {
 	return l.file.Sync()
 }
 
@@ -431,7 +431,7 @@ func (j *Dir) undoWrite(l *dirLease, rec lifecycle.Record, cause error) error {
 		err = l.file.Sync()
 	}
 	if err != nil {
-		return j.breakLease(l, rec, fmt.Errorf("%w, and removing the partial record failed: %w", cause, err))
+		return j.markLeaseBroken(l, rec, fmt.Errorf("%w, and removing the partial record failed: %w", cause, err))
 	}
 	what := fmt.Sprintf("the %s record was not written", rec.Type)
 	if rec.Type == lifecycle.RecordIntent {
@@ -440,7 +440,7 @@ func (j *Dir) undoWrite(l *dirLease, rec lifecycle.Record, cause error) error {
 	return j.ioError(what, cause)
 }
 
-func (j *Dir) breakLease(l *dirLease, rec lifecycle.Record, cause error) error {
+func (j *Dir) markLeaseBroken(l *dirLease, rec lifecycle.Record, cause error) error {
 	l.broken = cause
 	return lifecycle.Errorf(lifecycle.Unknown, "", "", "the %s record may or may not be in %s: check the file system and resume the run, "+
 		"which checks the node: %w", rec.Type, j.runFile(l.Run), cause)
@@ -475,7 +475,7 @@ func (l *dirLease) close() error {
 	return err
 }
 
-func (j *Dir) lookup(lease lifecycle.Lease) *dirLease {
+func (j *Dir) findHeldLease(lease lifecycle.Lease) *dirLease {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if l := j.held[lease.Run]; l != nil && l.Lease == lease {
@@ -486,12 +486,12 @@ func (j *Dir) lookup(lease lifecycle.Lease) *dirLease {
 
 // Records returns the records of run, as [lifecycle.Journal] says.
 func (j *Dir) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
-	recs, err := j.records(ctx, run)
+	recs, err := j.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "journal.Records", "")
 }
 
-func (j *Dir) records(ctx context.Context, run string) ([]lifecycle.Record, error) {
-	if err := cmp.Or(j.check(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
+func (j *Dir) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
+	if err := cmp.Or(j.checkPath(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}
 	recs, _, err := j.readRun(run)
@@ -513,7 +513,7 @@ func (j *Dir) readRun(run string) ([]lifecycle.Record, int64, error) {
 	return parseRecords(j.runFile(run), run, data)
 }
 
-func (j *Dir) runNames() ([]string, error) {
+func (j *Dir) listRunIDs() ([]string, error) {
 	names, err := j.fs.ReadDir(filepath.Join(j.path, "runs"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, j.ioError("the runs cannot be read", err)
@@ -527,7 +527,7 @@ func (j *Dir) runNames() ([]string, error) {
 	return runs, nil
 }
 
-func (j *Dir) check() error {
+func (j *Dir) checkPath() error {
 	if j == nil || j.path == "" || j.fs == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the path of the journal's directory is empty: give NewDir a path")
 	}

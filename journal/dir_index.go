@@ -20,8 +20,8 @@ import (
 // removed only after the run has ended or is gone. A crash can therefore leave a stale entry, but
 // never a run without its entries. Readers check each entry against the run.
 
-// entryTime begins the entries of a kind, so that their names sort by time.
-const entryTime = "20060102T150405.000000000Z-"
+// entryTimeLayout begins the entries of a kind, so that their names sort by time.
+const entryTimeLayout = "20060102T150405.000000000Z-"
 
 func (j *Dir) indexPath(names ...string) string {
 	return filepath.Join(j.path, "index", filepath.Join(names...))
@@ -40,9 +40,9 @@ func indexKey(name string) string {
 	return key
 }
 
-func kindEntryName(h lifecycle.Head) string { return h.Began.UTC().Format(entryTime) + h.Run }
+func kindEntryName(h lifecycle.Head) string { return h.Began.UTC().Format(entryTimeLayout) + h.Run }
 
-func runOfKindEntry(entry string) string { return entry[min(len(entry), len(entryTime)):] }
+func runOfKindEntry(entry string) string { return entry[min(len(entry), len(entryTimeLayout)):] }
 
 // isKindEntryOf tells a run's entry from a stale one of an earlier run with the same ID. Without a
 // readable first record, the ID must suffice.
@@ -50,7 +50,7 @@ func isKindEntryOf(entry string, h lifecycle.Head) bool {
 	return runOfKindEntry(entry) == h.Run && (h.Rev == 0 || entry == kindEntryName(h))
 }
 
-func (j *Dir) openEntry(run string) string { return j.indexPath("open", run) }
+func (j *Dir) openIndexPath(run string) string { return j.indexPath("open", run) }
 
 // indexEntries returns the files that list the run.
 func (j *Dir) indexEntries(h lifecycle.Head) []string {
@@ -59,7 +59,7 @@ func (j *Dir) indexEntries(h lifecycle.Head) []string {
 		j.indexPath("targets", indexKey(h.Target), h.Run),
 	}
 	if h.State == lifecycle.Open {
-		entries = append(entries, j.openEntry(h.Run))
+		entries = append(entries, j.openIndexPath(h.Run))
 	}
 	return entries
 }
@@ -98,7 +98,7 @@ func (j *Dir) indexRecord(l *dirLease, rec lifecycle.Record) error {
 	case rec.Rev == 1:
 		entries = j.indexEntries(h)
 	case h.State == lifecycle.Open && !l.listedOpen:
-		entries = []string{j.openEntry(h.Run)}
+		entries = []string{j.openIndexPath(h.Run)}
 	}
 	if err := j.createEntries(entries); err != nil {
 		return err
@@ -123,11 +123,11 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 	if indexed, err := j.hasIndex(); indexed || err != nil {
 		return err
 	}
-	runs, err := j.runNames()
+	runs, err := j.listRunIDs()
 	if err != nil {
 		return err
 	}
-	heads, err := j.readHeads(ctx, runs, lifecycle.Query{})
+	heads, err := j.readSummaries(ctx, runs, lifecycle.Query{})
 	if err != nil {
 		return err
 	}
@@ -144,17 +144,17 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 // Find returns the runs that match q, as [lifecycle.Journal] says. With Open or Target, Find reads
 // only the open runs, or those of the target. With Kind, Find stops reading at the limit.
 func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
-	heads, err := j.find(ctx, q)
+	heads, err := j.findRuns(ctx, q)
 	return heads, lifecycle.Wrap(err, "journal.Find", "")
 }
 
-func (j *Dir) find(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, err error) {
-	if err := cmp.Or(j.check(), contract.CheckQuery(ctx, q)); err != nil {
+func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, err error) {
+	if err := cmp.Or(j.checkPath(), contract.CheckQuery(ctx, q)); err != nil {
 		return nil, err
 	}
 	var after lifecycle.Head
 	if q.After != "" {
-		if after, err = j.readHead(q.After); err != nil {
+		if after, err = j.readSummary(q.After); err != nil {
 			return nil, err
 		}
 	}
@@ -165,7 +165,7 @@ func (j *Dir) find(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, 
 	var runs []string
 	switch {
 	case !indexed || q == lifecycle.Query{}:
-		runs, err = j.runNames()
+		runs, err = j.listRunIDs()
 	case q.Open:
 		runs, err = j.listIndex("open", ".")
 	case q.Target != "":
@@ -176,7 +176,7 @@ func (j *Dir) find(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, 
 	if err != nil {
 		return nil, err
 	}
-	heads, err := j.readHeads(ctx, runs, q)
+	heads, err := j.readSummaries(ctx, runs, q)
 	if err != nil {
 		return nil, err
 	}
@@ -226,7 +226,7 @@ func (j *Dir) findByKind(ctx context.Context, q lifecycle.Query, after lifecycle
 	}
 	var heads []lifecycle.Head
 	for _, entry := range entries {
-		found, err := j.readHeads(ctx, []string{runOfKindEntry(entry)}, q)
+		found, err := j.readSummaries(ctx, []string{runOfKindEntry(entry)}, q)
 		if err != nil {
 			return nil, err
 		}
@@ -239,8 +239,8 @@ func (j *Dir) findByKind(ctx context.Context, q lifecycle.Query, after lifecycle
 	return heads, nil
 }
 
-// readHeads returns the runs that exist and match q.
-func (j *Dir) readHeads(ctx context.Context, runs []string, q lifecycle.Query) ([]lifecycle.Head, error) {
+// readSummaries returns the runs that exist and match q.
+func (j *Dir) readSummaries(ctx context.Context, runs []string, q lifecycle.Query) ([]lifecycle.Head, error) {
 	var heads []lifecycle.Head
 	for _, run := range slices.Compact(slices.Sorted(slices.Values(runs))) {
 		if ctx.Err() != nil {
@@ -249,7 +249,7 @@ func (j *Dir) readHeads(ctx context.Context, runs []string, q lifecycle.Query) (
 		if lifecycle.CheckRunID(run) != nil {
 			continue
 		}
-		h, err := j.readHead(run)
+		h, err := j.readSummary(run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return nil, err
 		}
@@ -260,8 +260,8 @@ func (j *Dir) readHeads(ctx context.Context, runs []string, q lifecycle.Query) (
 	return heads, nil
 }
 
-// readHead reports damage in the head, and failures of the file system as an error.
-func (j *Dir) readHead(run string) (lifecycle.Head, error) {
+// readSummary reports damage in the head, and failures of the file system as an error.
+func (j *Dir) readSummary(run string) (lifecycle.Head, error) {
 	recs, _, err := j.readRun(run)
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Internal || kind == lifecycle.Precondition {
 		h := lifecycle.Head{Run: run}
@@ -279,7 +279,7 @@ func (j *Dir) readHead(run string) (lifecycle.Head, error) {
 	}
 	h := contract.Summarize(recs)
 	if plan := recs[0].Plan; h.State == lifecycle.Open && plan != nil {
-		if last, _ := j.lastDriver(plan.LeaseTarget()); last.Run == run { // Acquire reports a damaged driver file
+		if last, _ := j.readLastDriver(plan.LeaseTarget()); last.Run == run { // Acquire reports a damaged driver file
 			h.Owner = last.Owner
 		}
 	}
@@ -289,19 +289,19 @@ func (j *Dir) readHead(run string) (lifecycle.Head, error) {
 // Remove removes an ended run, as [lifecycle.Journal] says. After a crash, the run has either all
 // its records or none.
 func (j *Dir) Remove(ctx context.Context, h lifecycle.Head) error {
-	return lifecycle.Wrap(j.remove(ctx, h), "journal.Remove", "")
+	return lifecycle.Wrap(j.removeRun(ctx, h), "journal.Remove", "")
 }
 
-func (j *Dir) remove(ctx context.Context, h lifecycle.Head) error {
-	recs, err := j.records(ctx, h.Run)
+func (j *Dir) removeRun(ctx context.Context, h lifecycle.Head) error {
+	recs, err := j.readRecords(ctx, h.Run)
 	if err != nil {
 		return err
 	}
 	if recs[0].Plan == nil {
-		return lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", j.runFile(h.Run), damaged("it has no plan"))
+		return lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", j.runFile(h.Run), newCorruptionError("it has no plan"))
 	}
 	// Nobody can continue the run during the removal, because Acquire needs the door.
-	door, err := j.enter(ctx, recs[0].Plan.LeaseTarget())
+	door, err := j.lockAcquireGate(ctx, recs[0].Plan.LeaseTarget())
 	if err != nil {
 		return err
 	}
@@ -339,7 +339,7 @@ func (j *Dir) removeEntries(h lifecycle.Head) {
 	if j.syncDir(filepath.Join(j.path, "runs")) != nil {
 		return
 	}
-	for _, name := range append(j.indexEntries(h), j.openEntry(h.Run)) {
+	for _, name := range append(j.indexEntries(h), j.openIndexPath(h.Run)) {
 		_ = j.fs.Remove(name)
 	}
 }

@@ -23,7 +23,7 @@ func runIDs(heads []lifecycle.Head) (ids []string) {
 	return ids
 }
 
-func find(t *testing.T, j lifecycle.Journal, q lifecycle.Query) []lifecycle.Head {
+func mustFind(t *testing.T, j lifecycle.Journal, q lifecycle.Query) []lifecycle.Head {
 	t.Helper()
 	heads, err := j.Find(t.Context(), q)
 	require.NoError(t, err)
@@ -34,8 +34,8 @@ func find(t *testing.T, j lifecycle.Journal, q lifecycle.Query) []lifecycle.Head
 func findAndCount(t *testing.T, dir string, q lifecycle.Query) (ids []string, opened int) {
 	t.Helper()
 	disk := newFaultFS()
-	disk.fail(func(f *faults) { f.readOnly = syscall.EROFS })
-	ids = runIDs(find(t, journal.NewDirOn(disk, dir), q))
+	disk.setFaults(func(f *faultConfig) { f.readOnly = syscall.EROFS })
+	ids = runIDs(mustFind(t, journal.NewDirOn(disk, dir), q))
 	for _, name := range disk.opened {
 		if strings.HasSuffix(name, ".jsonl") {
 			opened++
@@ -46,8 +46,8 @@ func findAndCount(t *testing.T, dir string, q lifecycle.Query) (ids []string, op
 
 func TestDirFindReadsOnlyItsResults(t *testing.T) {
 	dir := t.TempDir()
-	oldRuns(t, dir, 10)
-	j, _ := begin(t, journal.OSFS(), dir)
+	writeEndedRuns(t, dir, 10)
+	j, _ := beginTestRun(t, journal.OSFS(), dir)
 	check := func(onlyResults bool) {
 		for q, want := range map[lifecycle.Query][]string{
 			{Open: true}:             {"r1"},
@@ -73,14 +73,14 @@ func TestDirFindReadsOnlyItsResults(t *testing.T) {
 
 // Whichever file operation fails, every query finds a run exactly when its records say so.
 func TestDirIndexSurvivesFaults(t *testing.T) {
-	records := []lifecycle.Record{plan(host), {Type: lifecycle.RecordEnd, State: lifecycle.Failed}, {Type: lifecycle.RecordRetry}}
+	records := []lifecycle.Record{newPlanRecord(host), {Type: lifecycle.RecordEnd, State: lifecycle.Failed}, {Type: lifecycle.RecordRetry}}
 	for n := 1; ; n++ {
 		dir, disk := t.TempDir(), newFaultFS()
 		disk.noSync = true
 		j := journal.NewDirOn(disk, dir)
-		endRun(t, j, "another", "old")
+		writeWholeRun(t, j, "another", "old")
 		require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
-		disk.fail(func(f *faults) { f.countdown = n })
+		disk.setFaults(func(f *faultConfig) { f.countdown = n })
 		lease, err := j.Acquire(t.Context(), host, "r1", owner)
 		for _, rec := range records {
 			if err == nil {
@@ -92,12 +92,12 @@ func TestDirIndexSurvivesFaults(t *testing.T) {
 		next := journal.NewDir(dir)
 		recs, _ := next.Records(t.Context(), "r1")
 		begun, at := min(len(recs), 1), fmt.Sprintf("call %d, %d records", n, len(recs))
-		require.Len(t, find(t, next, lifecycle.Query{Open: true}), len(recs)%2, at)
-		require.Len(t, find(t, next, lifecycle.Query{Target: host}), begun, at)
-		require.Len(t, find(t, next, lifecycle.Query{Kind: "test"}), begun+1, at)
-		if !disk.fired() {
+		require.Len(t, mustFind(t, next, lifecycle.Query{Open: true}), len(recs)%2, at)
+		require.Len(t, mustFind(t, next, lifecycle.Query{Target: host}), begun, at)
+		require.Len(t, mustFind(t, next, lifecycle.Query{Kind: "test"}), begun+1, at)
+		if !disk.hasFaultFired() {
 			require.Len(t, recs, 3)
-			require.Empty(t, disk.unsynced())
+			require.Empty(t, disk.unsyncedFiles())
 			return
 		}
 	}
@@ -111,12 +111,12 @@ func TestDirFindReportsDamage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			j, _ := begin(t, journal.OSFS(), dir)
-			text := damage(read(t, dir, "runs/r1.jsonl"))
+			j, _ := beginTestRun(t, journal.OSFS(), dir)
+			text := damage(readTestFile(t, dir, "runs/r1.jsonl"))
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), []byte(text), 0o600))
 			for range 2 {
 				for _, q := range []lifecycle.Query{{}, {Open: true}, {Target: host}, {Kind: "test"}, {Kind: "test", Open: true}} {
-					heads := find(t, j, q)
+					heads := mustFind(t, j, q)
 					require.Equal(t, []string{"r1"}, runIDs(heads), "%+v", q)
 					require.Equal(t, lifecycle.Open, heads[0].State)
 					require.ErrorIs(t, heads[0].Err, lifecycle.Internal)
@@ -134,20 +134,20 @@ func TestDirFindReportsDamage(t *testing.T) {
 // Pages list each run once, despite a damaged run and a stale entry.
 func TestDirPagesSurviveDamage(t *testing.T) {
 	dir := t.TempDir()
-	oldRuns(t, dir, 4)
+	writeEndedRuns(t, dir, 4)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "old-2.jsonl"), []byte("damaged\n"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "index/kinds/test/20200101T000000.000000000Z-old-3"), nil, 0o600))
 	j, q := journal.NewDir(dir), lifecycle.Query{Kind: "test", Limit: 2}
 	for _, page := range [][]string{{"old-3", "old-2"}, {"old-1", "old-0"}} {
-		require.Equal(t, page, runIDs(find(t, j, q)))
+		require.Equal(t, page, runIDs(mustFind(t, j, q)))
 		q.After = page[1]
 	}
-	require.Empty(t, find(t, j, q))
+	require.Empty(t, mustFind(t, j, q))
 }
 
 // The death of a driver changes no file, so Wait must return by itself.
 func TestDirWaitReturnsWithoutAChange(t *testing.T) {
-	j, _ := begin(t, journal.OSFS(), t.TempDir())
+	j, _ := beginTestRun(t, journal.OSFS(), t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		seen, err := j.Wait(t.Context(), "", 0)
 		require.NoError(t, err)

@@ -30,7 +30,7 @@ func (e *MovedError) Error() string {
 
 // CheckNotMoved returns an error with a [MovedError] if the journal was moved.
 func (j *Dir) CheckNotMoved() error {
-	if err := j.check(); err != nil {
+	if err := j.checkPath(); err != nil {
 		return err
 	}
 	name := filepath.Join(j.path, MovedFile)
@@ -43,7 +43,7 @@ func (j *Dir) CheckNotMoved() error {
 	}
 	var moved MovedError
 	if err := json.Unmarshal(text, &moved); err != nil {
-		return lifecycle.Internal.Errorf("%s: %w", name, damaged("the JSON is malformed: %v", err))
+		return lifecycle.Internal.Errorf("%s: %w", name, newCorruptionError("the JSON is malformed: %v", err))
 	}
 	return lifecycle.Precondition.Errorf("%w", &moved)
 }
@@ -59,11 +59,11 @@ func (j *Dir) CheckNotMoved() error {
 // Errors: Conflict (a program drives a run, or moves the journal), Precondition (the journal was moved
 // to another place), and those of transfer.
 func (j *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
-	return lifecycle.Wrap(j.move(ctx, to, transfer), "journal.Move", "")
+	return lifecycle.Wrap(j.moveJournal(ctx, to, transfer), "journal.Move", "")
 }
 
-func (j *Dir) move(ctx context.Context, to string, transfer func(context.Context, time.Time) error) error {
-	if err := cmp.Or(j.check(), ctx.Err()); err != nil {
+func (j *Dir) moveJournal(ctx context.Context, to string, transfer func(context.Context, time.Time) error) error {
+	if err := cmp.Or(j.checkPath(), ctx.Err()); err != nil {
 		return err
 	}
 	const lockTarget = "journal_move" // no name of a host has an underscore
@@ -128,12 +128,12 @@ func (j *Dir) checkIdle(ctx context.Context, except string) error {
 }
 
 func (j *Dir) checkNotDriven(ctx context.Context, target string) error {
-	door, err := j.enter(ctx, target)
+	door, err := j.lockAcquireGate(ctx, target)
 	if err != nil {
 		return err
 	}
 	defer door.Close()
-	last, _ := j.lastDriver(target) // only for the error's text
+	last, _ := j.readLastDriver(target) // only for the error's text
 	probe := &dirLease{Lease: lifecycle.Lease{Target: target}}
 	return cmp.Or(j.lockTarget(probe, last), probe.close())
 }

@@ -21,11 +21,11 @@ const signalTimeout = 10 * time.Second
 // Signal records a request about run durably, as [lifecycle.Journal] says, and needs no lease. An unknown run is
 // [lifecycle.NotFound].
 func (j *Dir) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.Wrap(j.signal(ctx, run, req), "journal.Signal", "")
+	return lifecycle.Wrap(j.appendRequest(ctx, run, req), "journal.Signal", "")
 }
 
-func (j *Dir) signal(ctx context.Context, run string, req lifecycle.Request) error {
-	if err := cmp.Or(j.check(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
+func (j *Dir) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
+	if err := cmp.Or(j.checkPath(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return err
 	}
 	line, err := encodeRequest(run, req)
@@ -75,29 +75,29 @@ func (j *Dir) writeRequest(file file, run string, line []byte) error {
 	}
 	if err := writeAll(file, line); err != nil {
 		if undo := file.Truncate(size); undo != nil {
-			return j.errRequestInDoubt(run, fmt.Errorf("%w, and removing the partial request failed: %w", err, undo))
+			return j.errRequestOutcomeUnknown(run, fmt.Errorf("%w, and removing the partial request failed: %w", err, undo))
 		}
 		return j.ioError("nothing was asked", err)
 	}
 	if err := cmp.Or(file.Sync(), j.syncDir(filepath.Dir(j.requestFile(run)))); err != nil {
-		return j.errRequestInDoubt(run, err)
+		return j.errRequestOutcomeUnknown(run, err)
 	}
 	return nil
 }
 
-func (j *Dir) errRequestInDoubt(run string, err error) error {
+func (j *Dir) errRequestOutcomeUnknown(run string, err error) error {
 	return lifecycle.Errorf(lifecycle.Unknown, "", "", "the request may or may not be in %s: check the file system, then read that file: %w",
 		j.requestFile(run), err)
 }
 
 // Signals returns the requests about run, oldest first.
 func (j *Dir) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	reqs, err := j.signals(ctx, run)
+	reqs, err := j.readRequests(ctx, run)
 	return reqs, lifecycle.Wrap(err, "journal.Signals", "")
 }
 
-func (j *Dir) signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	if err := cmp.Or(j.check(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
+func (j *Dir) readRequests(ctx context.Context, run string) ([]lifecycle.Request, error) {
+	if err := cmp.Or(j.checkPath(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}
 	data, err := j.readFile(j.requestFile(run))

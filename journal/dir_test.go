@@ -36,7 +36,7 @@ const (
 )
 
 func TestDirConforms(t *testing.T) {
-	journaltest.Run(subtests(t), func(journaltest.TB) journaltest.Store {
+	journaltest.Run(subtestRunner(t), func(journaltest.TB) journaltest.Store {
 		dir := filepath.Join(t.TempDir(), "deep", "journal")
 		return journaltest.Store{
 			Open:  func() lifecycle.Journal { return journal.NewDir(dir) },
@@ -45,7 +45,7 @@ func TestDirConforms(t *testing.T) {
 	})
 }
 
-func subtests(t *testing.T) func(string, func(journaltest.TB)) {
+func subtestRunner(t *testing.T) func(string, func(journaltest.TB)) {
 	return func(name string, f func(journaltest.TB)) { t.Run(name, func(t *testing.T) { f(t) }) }
 }
 
@@ -71,18 +71,18 @@ func TestDirWithoutPath(t *testing.T) {
 // TestDirFiles pins the file format.
 func TestDirFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "journal")
-	j, lease := begin(t, journal.OSFS(), dir)
-	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
+	j, lease := beginTestRun(t, journal.OSFS(), dir)
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
 	require.NoError(t, j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel", Actor: "bob", Time: noon}))
 
 	require.Equal(t, `c240dba2 {"v":1,"run":"r1","rev":1,"epoch":1,"time":"2026-03-01T12:00:00Z","type":"plan",`+
 		`"plan":{"kind":"test","target":"ncn-w001","steps":null}}
 e9e81e5b {"v":1,"run":"r1","rev":2,"epoch":1,"time":"2026-03-01T12:00:00Z","type":"intent","step":"wipe"}
-`, read(t, dir, "runs/r1.jsonl"))
+`, readTestFile(t, dir, "runs/r1.jsonl"))
 	require.Equal(t, `f35efe97 {"v":1,"run":"r1","action":"cancel","actor":"bob","time":"2026-03-01T12:00:00Z"}`+"\n",
-		read(t, dir, "requests/r1.jsonl"))
+		readTestFile(t, dir, "requests/r1.jsonl"))
 	require.Regexp(t, `^{"target":"ncn-w001","run":"r1","owner":"test@here pid 1","epoch":1,"since":"20..-.*Z"}\n$`,
-		read(t, dir, "targets/ncn-w001/driver"))
+		readTestFile(t, dir, "targets/ncn-w001/driver"))
 
 	require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		require.NoError(t, err)
@@ -95,12 +95,12 @@ e9e81e5b {"v":1,"run":"r1","rev":2,"epoch":1,"time":"2026-03-01T12:00:00Z","type
 
 func TestDirTornTail(t *testing.T) {
 	dir := t.TempDir()
-	j, lease := begin(t, journal.OSFS(), dir)
+	j, lease := beginTestRun(t, journal.OSFS(), dir)
 	file := filepath.Join(dir, "runs", "r1.jsonl")
-	whole := len(read(t, dir, "runs/r1.jsonl"))
-	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
+	whole := len(readTestFile(t, dir, "runs/r1.jsonl"))
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
 	j.Die()
-	data := []byte(read(t, dir, "runs/r1.jsonl"))
+	data := []byte(readTestFile(t, dir, "runs/r1.jsonl"))
 
 	tails := map[string][]byte{}
 	for cut := whole; cut < len(data); cut++ {
@@ -115,15 +115,15 @@ func TestDirTornTail(t *testing.T) {
 		recs, err := journal.NewDir(dir).Records(t.Context(), "r1")
 		require.NoError(t, err, name)
 		require.Len(t, recs, 1, name)
-		require.Equal(t, string(tail), read(t, dir, "runs/r1.jsonl"), "%s: readers must not repair", name)
+		require.Equal(t, string(tail), readTestFile(t, dir, "runs/r1.jsonl"), "%s: readers must not repair", name)
 
 		lease, err := j.Acquire(t.Context(), host, "r1", owner)
 		require.NoError(t, err, name)
-		require.Len(t, read(t, dir, "runs/r1.jsonl"), whole, name)
+		require.Len(t, readTestFile(t, dir, "runs/r1.jsonl"), whole, name)
 		epoch++
 		require.Equal(t, epoch, lease.Epoch, name)
-		require.NoError(t, j.Append(t.Context(), lease, intent("again")), name)
-		require.Equal(t, []string{"", "again"}, steps(t, j), name)
+		require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("again")), name)
+		require.Equal(t, []string{"", "again"}, recordedSteps(t, j), name)
 		require.NoError(t, j.Release(t.Context(), lease))
 	}
 }
@@ -131,9 +131,9 @@ func TestDirTornTail(t *testing.T) {
 // A run whose plan record is torn has not begun.
 func TestDirTornFirstRecord(t *testing.T) {
 	dir := t.TempDir()
-	j, _ := begin(t, journal.OSFS(), dir)
+	j, _ := beginTestRun(t, journal.OSFS(), dir)
 	j.Die()
-	data := read(t, dir, "runs/r1.jsonl")
+	data := readTestFile(t, dir, "runs/r1.jsonl")
 	for cut := range data {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), []byte(data[:cut]), 0o600))
 		_, err := j.Records(t.Context(), "r1")
@@ -150,11 +150,11 @@ func TestDirTornFirstRecord(t *testing.T) {
 // A damaged last record is an error, not a torn line: without the record, a one-shot step would run twice.
 func TestDirFlippedBitInLastRecord(t *testing.T) {
 	dir := t.TempDir()
-	j, lease := begin(t, journal.OSFS(), dir)
-	last := len(read(t, dir, "runs/r1.jsonl"))
-	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
+	j, lease := beginTestRun(t, journal.OSFS(), dir)
+	last := len(readTestFile(t, dir, "runs/r1.jsonl"))
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
 	j.Die()
-	data := []byte(read(t, dir, "runs/r1.jsonl"))
+	data := []byte(readTestFile(t, dir, "runs/r1.jsonl"))
 	place := fmt.Sprintf("%s, line 2, at byte %d: ", filepath.Join(dir, "runs", "r1.jsonl"), last)
 	for at := last; at < len(data); at++ { // the newline too
 		for bit := range 8 {
@@ -168,18 +168,18 @@ func TestDirFlippedBitInLastRecord(t *testing.T) {
 	}
 	_, err := j.Acquire(t.Context(), host, "r1", owner)
 	require.ErrorContains(t, err, place)
-	require.Len(t, read(t, dir, "runs/r1.jsonl"), len(data), "damage must be left as it is")
+	require.Len(t, readTestFile(t, dir, "runs/r1.jsonl"), len(data), "damage must be left as it is")
 }
 
 func TestDirDamage(t *testing.T) {
 	dir := t.TempDir()
-	j, lease := begin(t, journal.OSFS(), dir)
-	first := len(read(t, dir, "runs/r1.jsonl"))
-	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
-	second := len(read(t, dir, "runs/r1.jsonl"))
-	require.NoError(t, j.Append(t.Context(), lease, intent("boot")))
+	j, lease := beginTestRun(t, journal.OSFS(), dir)
+	first := len(readTestFile(t, dir, "runs/r1.jsonl"))
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
+	second := len(readTestFile(t, dir, "runs/r1.jsonl"))
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("boot")))
 	j.Die()
-	data := []byte(read(t, dir, "runs/r1.jsonl"))
+	data := []byte(readTestFile(t, dir, "runs/r1.jsonl"))
 	place := fmt.Sprintf("%s, line 2, at byte %d: ", filepath.Join(dir, "runs", "r1.jsonl"), first)
 
 	for at := first; at < second; at++ {
@@ -198,12 +198,12 @@ func TestDirDamage(t *testing.T) {
 				_, err = j.Acquire(t.Context(), host, run, owner)
 				require.ErrorContains(t, err, place)
 			}
-			require.Equal(t, string(damaged), read(t, dir, "runs/r1.jsonl"), "damage must be left as it is")
+			require.Equal(t, string(damaged), readTestFile(t, dir, "runs/r1.jsonl"), "damage must be left as it is")
 		}
 	}
 	lease, err := j.Acquire(t.Context(), "ncn-w002", "r3", owner)
 	require.NoError(t, err, "damage in one run stops no other target")
-	require.NoError(t, j.Append(t.Context(), lease, intent("other")))
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("other")))
 	runs, err := j.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err, "damage in one run must not hide the others")
 	require.Equal(t, []string{"r3", "r1"}, runIDs(runs))
@@ -236,12 +236,12 @@ func TestDirRefusesMalformedLines(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			require.NoError(t, os.Mkdir(filepath.Join(dir, "runs"), 0o700))
-			data := append(line(t, good), line(t, tc.second)...) // the last line: a sound checksum is no torn tail
+			data := append(mustEncodeLine(t, good), mustEncodeLine(t, tc.second)...) // the last line: a sound checksum is no torn tail
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), data, 0o600))
 			j := journal.NewDir(dir)
 			_, err := j.Records(t.Context(), "r1")
 			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
-			require.ErrorContains(t, err, fmt.Sprintf("r1.jsonl, line 2, at byte %d: ", len(line(t, good))))
+			require.ErrorContains(t, err, fmt.Sprintf("r1.jsonl, line 2, at byte %d: ", len(mustEncodeLine(t, good))))
 			require.ErrorContains(t, err, tc.says)
 			_, err = j.Acquire(t.Context(), host, "r1", owner)
 			require.ErrorContains(t, err, tc.says)
@@ -253,58 +253,58 @@ func TestDirRefusesMalformedLines(t *testing.T) {
 func TestDirDiskFull(t *testing.T) {
 	dir := t.TempDir()
 	disk := newFaultFS()
-	j, lease := begin(t, disk, dir)
-	before := read(t, dir, "runs/r1.jsonl")
-	size := wipeLine(t)
+	j, lease := beginTestRun(t, disk, dir)
+	before := readTestFile(t, dir, "runs/r1.jsonl")
+	size := wipeLineLength(t)
 	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, nil} {
 		for k := range size {
-			disk.fail(func(f *faults) { f.write, f.writeAt = full, k })
-			err := j.Append(t.Context(), lease, intent("wipe"))
+			disk.setFaults(func(f *faultConfig) { f.write, f.writeAt = full, k })
+			err := j.Append(t.Context(), lease, newIntentRecord("wipe"))
 			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v after %d bytes: %v", full, k, err)
 			require.ErrorContains(t, err, "the step was not started: ")
 			if !errors.Is(full, syscall.EIO) {
 				require.ErrorContains(t, err, "free space in "+dir+" and resume")
 			}
-			require.Equal(t, before, read(t, dir, "runs/r1.jsonl"))
+			require.Equal(t, before, readTestFile(t, dir, "runs/r1.jsonl"))
 		}
 	}
-	disk.fail(func(f *faults) { f.writeAt = size })
-	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")), "there is space again")
-	disk.fail(func(f *faults) { f.write, f.writeAt = syscall.ENOSPC, 3 })
+	disk.setFaults(func(f *faultConfig) { f.writeAt = size })
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")), "there is space again")
+	disk.setFaults(func(f *faultConfig) { f.write, f.writeAt = syscall.ENOSPC, 3 })
 	result := lifecycle.Record{Type: lifecycle.RecordResult, Step: "wipe"}
 	require.ErrorContains(t, j.Append(t.Context(), lease, result), "the result record was not written")
-	require.Equal(t, []string{"", "wipe"}, steps(t, j))
+	require.Equal(t, []string{"", "wipe"}, recordedSteps(t, j))
 }
 
 // When a record may or may not be on the disk, every later Append of the lease fails.
 func TestDirAppendFailsAfterUnknownWrite(t *testing.T) {
-	size := wipeLine(t)
-	for name, set := range map[string]func(*faults){
-		"fsync":              func(f *faults) { f.sync = syscall.EIO },
-		"write and truncate": func(f *faults) { f.write, f.writeAt, f.truncate = syscall.ENOSPC, 20, syscall.EIO },
-		"write and fsync":    func(f *faults) { f.write, f.writeAt, f.sync = syscall.ENOSPC, 20, syscall.EIO },
-		"all but newline":    func(f *faults) { f.write, f.writeAt, f.truncate = syscall.EIO, size-1, syscall.EIO },
+	size := wipeLineLength(t)
+	for name, set := range map[string]func(*faultConfig){
+		"fsync":              func(f *faultConfig) { f.sync = syscall.EIO },
+		"write and truncate": func(f *faultConfig) { f.write, f.writeAt, f.truncate = syscall.ENOSPC, 20, syscall.EIO },
+		"write and fsync":    func(f *faultConfig) { f.write, f.writeAt, f.sync = syscall.ENOSPC, 20, syscall.EIO },
+		"all but newline":    func(f *faultConfig) { f.write, f.writeAt, f.truncate = syscall.EIO, size-1, syscall.EIO },
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			disk := newFaultFS()
-			j, lease := begin(t, disk, dir)
-			disk.fail(set)
-			err := j.Append(t.Context(), lease, intent("wipe"))
+			j, lease := beginTestRun(t, disk, dir)
+			disk.setFaults(set)
+			err := j.Append(t.Context(), lease, newIntentRecord("wipe"))
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 			require.NotContains(t, err.Error(), "\n")
 
-			disk.fail(func(f *faults) {}) // the disk is well again, and the lease is not
+			disk.setFaults(func(f *faultConfig) {}) // the disk is well again, and the lease is not
 			for range 2 {
-				err = j.Append(t.Context(), lease, intent("boot"))
+				err = j.Append(t.Context(), lease, newIntentRecord("boot"))
 				require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 				require.ErrorContains(t, err, "may be incomplete")
 			}
 			require.NoError(t, j.Release(t.Context(), lease))
 			lease, err = j.Acquire(t.Context(), host, "r1", owner)
 			require.NoError(t, err)
-			require.NoError(t, j.Append(t.Context(), lease, intent("boot")))
-			require.Equal(t, []string{"", "boot"}, steps(t, j))
+			require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("boot")))
+			require.Equal(t, []string{"", "boot"}, recordedSteps(t, j))
 		})
 	}
 }
@@ -313,11 +313,11 @@ func TestDirAppendFailsAfterUnknownWrite(t *testing.T) {
 func TestDirSyncs(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "journal")
 	disk := newFaultFS()
-	j, lease := begin(t, disk, dir)
-	require.Empty(t, disk.unsynced())
-	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
+	j, lease := beginTestRun(t, disk, dir)
+	require.Empty(t, disk.unsyncedFiles())
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
 	require.NoError(t, j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel"}))
-	require.Empty(t, disk.unsynced())
+	require.Empty(t, disk.unsyncedFiles())
 	for _, path := range []string{filepath.Dir(dir), dir, filepath.Join(dir, "runs"), filepath.Join(dir, "runs", "r1.jsonl")} {
 		require.Contains(t, disk.syncs, path)
 	}
@@ -325,24 +325,24 @@ func TestDirSyncs(t *testing.T) {
 	// The next process also syncs what this process wrote but may not have synced.
 	require.NoError(t, j.Release(t.Context(), lease))
 	file := filepath.Join(dir, "runs", "r1.jsonl")
-	require.NoError(t, os.WriteFile(file, []byte(read(t, dir, "runs/r1.jsonl")+"torn"), 0o600))
+	require.NoError(t, os.WriteFile(file, []byte(readTestFile(t, dir, "runs/r1.jsonl")+"torn"), 0o600))
 	disk.syncs = nil
 	_, err := j.Acquire(t.Context(), host, "r1", owner)
 	require.NoError(t, err)
-	require.Empty(t, disk.unsynced())
+	require.Empty(t, disk.unsyncedFiles())
 	require.Subset(t, disk.syncs, []string{dir, file})
 }
 
 // An Append after a concurrent Release is refused, and does not write into a closed file.
 func TestDirReleaseWhileAppending(t *testing.T) {
 	defer goleak.VerifyNone(t)
-	j, lease := begin(t, journal.OSFS(), t.TempDir())
+	j, lease := beginTestRun(t, journal.OSFS(), t.TempDir())
 	var wg sync.WaitGroup
 	first := make(chan struct{}, 8)
 	for range cap(first) {
 		wg.Go(func() {
 			for n := 0; ; n++ {
-				if err := j.Append(t.Context(), lease, intent("x")); err != nil {
+				if err := j.Append(t.Context(), lease, newIntentRecord("x")); err != nil {
 					assert.Equal(t, lifecycle.Conflict, lifecycle.KindOf(err), "%v", err)
 					return
 				}
@@ -354,25 +354,25 @@ func TestDirReleaseWhileAppending(t *testing.T) {
 	}
 	<-first
 	require.NoError(t, j.Release(t.Context(), lease))
-	before := len(steps(t, j))
+	before := len(recordedSteps(t, j))
 	wg.Wait()
-	require.Len(t, steps(t, j), before)
+	require.Len(t, recordedSteps(t, j), before)
 }
 
 func TestDirNotJSON(t *testing.T) {
-	j, lease := begin(t, journal.OSFS(), t.TempDir())
-	rec := plan(host)
+	j, lease := beginTestRun(t, journal.OSFS(), t.TempDir())
+	rec := newPlanRecord(host)
 	rec.Plan.Facts = json.RawMessage("{")
 	require.ErrorIs(t, j.Append(t.Context(), lease, rec), lifecycle.Invalid)
 	require.ErrorIs(t, j.Signal(t.Context(), "r1", lifecycle.Request{Time: noon.AddDate(10_000, 0, 0)}), lifecycle.Invalid)
-	require.NoError(t, j.Append(t.Context(), lease, intent("x")))
-	require.Equal(t, []string{"", "x"}, steps(t, j))
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("x")))
+	require.Equal(t, []string{"", "x"}, recordedSteps(t, j))
 }
 
 // While another process holds the file, Signal waits no longer than the caller's deadline and its own timeout.
 func TestDirAskWaits(t *testing.T) {
 	dir := t.TempDir()
-	j, _ := begin(t, journal.OSFS(), dir)
+	j, _ := beginTestRun(t, journal.OSFS(), dir)
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "requests"), 0o700))
 	other, err := journal.OSFS().OpenLocked(filepath.Join(dir, "requests", "r1.jsonl"), os.O_RDWR)
 	require.NoError(t, err)
@@ -395,14 +395,14 @@ func TestDirAskWaits(t *testing.T) {
 func TestDirAcquireFails(t *testing.T) {
 	dir := t.TempDir()
 	disk := newFaultFS()
-	j, lease := begin(t, disk, dir)
+	j, lease := beginTestRun(t, disk, dir)
 	require.NoError(t, j.Release(t.Context(), lease))
 	last := lease.Epoch
 	for n := range 40 {
-		disk.fail(func(f *faults) { f.countdown = n + 1 })
+		disk.setFaults(func(f *faultConfig) { f.countdown = n + 1 })
 		lease, err := j.Acquire(t.Context(), host, "r1", owner)
-		fired := disk.fired()
-		disk.fail(func(f *faults) {})
+		fired := disk.hasFaultFired()
+		disk.setFaults(func(f *faultConfig) {})
 		if err != nil {
 			require.True(t, fired, "%v", err)
 			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "call %d: %v", n+1, err)
@@ -411,7 +411,7 @@ func TestDirAcquireFails(t *testing.T) {
 		require.NoError(t, err, "call %d", n+1)
 		require.Greater(t, lease.Epoch, last, "call %d", n+1)
 		last = lease.Epoch
-		require.NoError(t, j.Append(t.Context(), lease, intent("x")))
+		require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("x")))
 		require.NoError(t, j.Release(t.Context(), lease))
 		if !fired {
 			require.Greater(t, n, 10, "the faults reached few calls")
@@ -423,11 +423,11 @@ func TestDirAcquireFails(t *testing.T) {
 
 func TestDirReadOnly(t *testing.T) {
 	dir := t.TempDir()
-	_, lease := begin(t, journal.OSFS(), dir)
+	_, lease := beginTestRun(t, journal.OSFS(), dir)
 	disk := newFaultFS()
-	disk.fail(func(f *faults) { f.readOnly = syscall.EROFS })
+	disk.setFaults(func(f *faultConfig) { f.readOnly = syscall.EROFS })
 	j := journal.NewDirOn(disk, dir)
-	require.Equal(t, []string{""}, steps(t, j))
+	require.Equal(t, []string{""}, recordedSteps(t, j))
 	runs, err := j.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err)
 	require.Equal(t, []string{"r1"}, runIDs(runs))
@@ -437,32 +437,32 @@ func TestDirReadOnly(t *testing.T) {
 	_, err = j.Acquire(t.Context(), "ncn-w002", "r2", owner)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(j.Signal(t.Context(), "r1", lifecycle.Request{})))
-	disk.fail(func(f *faults) { f.readOnly = syscall.EACCES })
+	disk.setFaults(func(f *faultConfig) { f.readOnly = syscall.EACCES })
 	_, err = j.Acquire(t.Context(), "ncn-w002", "r2", owner)
 	require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
-	require.ErrorIs(t, j.Append(t.Context(), lease, intent("x")), lifecycle.Conflict)
+	require.ErrorIs(t, j.Append(t.Context(), lease, newIntentRecord("x")), lifecycle.Conflict)
 }
 
 // The epoch stops an old driver even when somebody has removed the lock files.
 func TestDirSuperseded(t *testing.T) {
 	dir := t.TempDir()
-	j, lease := begin(t, journal.OSFS(), dir)
+	j, lease := beginTestRun(t, journal.OSFS(), dir)
 	require.NoError(t, os.Remove(filepath.Join(dir, "targets", host, "lock")))
 	other := journal.NewDir(dir)
 	_, err := other.Acquire(t.Context(), host, "r1", "second")
 	require.ErrorIs(t, err, lifecycle.Conflict, "the run's own file is locked as well")
 	require.ErrorContains(t, err, "run r1 is held by "+owner)
 
-	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
 
 	unbegun, err := j.Acquire(t.Context(), "ncn-w002", "r2", owner)
 	require.NoError(t, err)
 	require.NoError(t, os.Remove(filepath.Join(dir, "targets", "ncn-w002", "lock")))
 	_, err = other.Acquire(t.Context(), "ncn-w002", "r3", "second")
 	require.NoError(t, err)
-	err = j.Append(t.Context(), unbegun, plan("ncn-w002"))
+	err = j.Append(t.Context(), unbegun, newPlanRecord("ncn-w002"))
 	require.Equal(t, lifecycle.Conflict, lifecycle.KindOf(err), "%v", err)
-	require.Empty(t, read(t, dir, "runs/r2.jsonl"))
+	require.Empty(t, readTestFile(t, dir, "runs/r2.jsonl"))
 }
 
 // Append and Acquire refuse after the directory was removed or replaced (I14).
@@ -471,19 +471,19 @@ func TestDirReplaced(t *testing.T) {
 		"directory moved away":                  func(string) error { return nil },
 		"directory replaced by a copy":          func(dir string) error { return os.CopyFS(dir, os.DirFS(dir+".old")) },
 		"directory replaced by an empty one":    func(dir string) error { return os.Mkdir(dir, 0o700) },
-		"directory replaced by another journal": func(dir string) error { endRun(t, journal.NewDir(dir), host, "r0"); return nil },
+		"directory replaced by another journal": func(dir string) error { writeWholeRun(t, journal.NewDir(dir), host, "r0"); return nil },
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "journal")
-			j, lease := begin(t, journal.OSFS(), dir)
-			before := read(t, dir, "runs/r1.jsonl")
+			j, lease := beginTestRun(t, journal.OSFS(), dir)
+			before := readTestFile(t, dir, "runs/r1.jsonl")
 			require.NoError(t, os.Rename(dir, dir+".old"))
 			require.NoError(t, replace(dir))
 
-			err := j.Append(t.Context(), lease, intent("wipe"))
+			err := j.Append(t.Context(), lease, newIntentRecord("wipe"))
 			require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, "put the directory "+dir+" back and resume")
-			require.Equal(t, before, read(t, dir+".old", "runs/r1.jsonl"))
+			require.Equal(t, before, readTestFile(t, dir+".old", "runs/r1.jsonl"))
 			require.NoError(t, j.Release(t.Context(), lease))
 			for _, run := range []string{"r1", "r2"} {
 				_, err = j.Acquire(t.Context(), host, run, owner)
@@ -494,7 +494,7 @@ func TestDirReplaced(t *testing.T) {
 			require.NoError(t, os.Rename(dir+".old", dir))
 			lease, err = j.Acquire(t.Context(), host, "r1", owner)
 			require.NoError(t, err)
-			require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
+			require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
 		})
 	}
 }
@@ -502,7 +502,7 @@ func TestDirReplaced(t *testing.T) {
 // A damaged driver file blocks its own target, because the target's last run may be open, and no other target.
 func TestDirDamagedDriverFile(t *testing.T) {
 	dir := t.TempDir()
-	j, lease := begin(t, journal.OSFS(), dir)
+	j, lease := beginTestRun(t, journal.OSFS(), dir)
 	require.NoError(t, j.Append(t.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.Done}))
 	require.NoError(t, j.Release(t.Context(), lease))
 	file := filepath.Join(dir, "targets", host, "driver")
@@ -527,7 +527,7 @@ func TestDirDamagedOldRun(t *testing.T) {
 	dir := t.TempDir()
 	j := journal.NewDir(dir)
 	for _, run := range []string{"r1", "r2"} {
-		endRun(t, j, host, run)
+		writeWholeRun(t, j, host, run)
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r1.jsonl"), []byte("damaged\n\n"), 0o600))
 	for _, target := range []string{host, "ncn-w002"} {
@@ -543,13 +543,13 @@ func TestDirAcquireReadsOneRun(t *testing.T) {
 	j := journal.NewDirOn(disk, dir)
 	opened := func(run string) []string {
 		disk.opened = nil
-		endRun(t, j, host, run)
+		writeWholeRun(t, j, host, run)
 		return disk.opened
 	}
 	opened("r1")
 	few := opened("r2")
 	for i := range 50 {
-		endRun(t, j, fmt.Sprintf("node-%d", i%10), fmt.Sprintf("old-%d", i))
+		writeWholeRun(t, j, fmt.Sprintf("node-%d", i%10), fmt.Sprintf("old-%d", i))
 	}
 	many := opened("r3")
 	require.Len(t, many, len(few), "%q", many)
@@ -566,7 +566,7 @@ func TestDirPruneFails(t *testing.T) {
 		for i, run := range runs {
 			lease, err := j.Acquire(t.Context(), host, run, owner)
 			require.NoError(t, err)
-			rec := plan(host)
+			rec := newPlanRecord(host)
 			rec.Time = noon.AddDate(0, 0, i)
 			require.NoError(t, j.Append(t.Context(), lease, rec))
 			require.NoError(t, j.Signal(t.Context(), run, lifecycle.Request{Action: "cancel"}))
@@ -574,14 +574,14 @@ func TestDirPruneFails(t *testing.T) {
 			require.NoError(t, j.Append(t.Context(), lease, end))
 			require.NoError(t, j.Release(t.Context(), lease))
 		}
-		disk.fail(func(f *faults) { f.countdown = n })
+		disk.setFaults(func(f *faultConfig) { f.countdown = n })
 		first, err := lifecycle.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
-		fired := disk.fired()
+		fired := disk.hasFaultFired()
 		// Only the cleanup after a removal may fail silently: it leaves a stale index entry.
 		at := disk.faults.firedAt
 		cleanup := err == nil && (at == filepath.Join(dir, "runs") && len(first) > 0 || strings.Contains(at, "/index/"))
 		require.Equal(t, fired && !cleanup, err != nil, "call %d at %s: %v", n, at, err)
-		disk.fail(func(f *faults) {})
+		disk.setFaults(func(f *faultConfig) {})
 		left, err := j.Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)
 		for _, run := range runIDs(left) {
@@ -607,7 +607,7 @@ func TestDirPruneDamage(t *testing.T) {
 	dir := t.TempDir()
 	j := journal.NewDir(dir)
 	for i, run := range []string{"r1", "r2", "r3", "r4"} {
-		first, last := plan(host), lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.Done}
+		first, last := newPlanRecord(host), lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.Done}
 		first.Time, last.Time = noon.AddDate(0, 0, i), noon.AddDate(0, 0, i)
 		lease, err := j.Acquire(t.Context(), host, run, owner)
 		require.NoError(t, err)
@@ -615,7 +615,7 @@ func TestDirPruneDamage(t *testing.T) {
 		require.NoError(t, j.Append(t.Context(), lease, last))
 		require.NoError(t, j.Release(t.Context(), lease))
 	}
-	text := []byte(read(t, dir, "runs/r2.jsonl"))
+	text := []byte(readTestFile(t, dir, "runs/r2.jsonl"))
 	text[len(text)-3] ^= 1
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "runs", "r2.jsonl"), text, 0o600))
 	pruned, err := lifecycle.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
@@ -626,23 +626,25 @@ func TestDirPruneDamage(t *testing.T) {
 func TestDirTornRequest(t *testing.T) {
 	dir := t.TempDir()
 	disk := newFaultFS()
-	j, _ := begin(t, disk, dir)
+	j, _ := beginTestRun(t, disk, dir)
 	ask := func(actor string) error {
 		return j.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel", Actor: actor})
 	}
 	require.NoError(t, ask("a"))
-	disk.fail(func(f *faults) { f.write, f.writeAt = syscall.ENOSPC, 9 })
+	disk.setFaults(func(f *faultConfig) { f.write, f.writeAt = syscall.ENOSPC, 9 })
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(ask("b")))
-	disk.fail(func(f *faults) { f.write, f.writeAt, f.truncate, f.truncateAfter = syscall.ENOSPC, 9, syscall.EIO, 1 })
+	disk.setFaults(func(f *faultConfig) {
+		f.write, f.writeAt, f.truncate, f.truncateAfter = syscall.ENOSPC, 9, syscall.EIO, 1
+	})
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(ask("c")))
-	disk.fail(func(f *faults) {})
+	disk.setFaults(func(f *faultConfig) {})
 	require.NoError(t, ask("d"))
 	reqs, err := j.Signals(t.Context(), "r1")
 	require.NoError(t, err)
 	require.Len(t, reqs, 2)
 	require.Equal(t, "d", reqs[1].Actor)
 
-	data := []byte(read(t, dir, "requests/r1.jsonl"))
+	data := []byte(readTestFile(t, dir, "requests/r1.jsonl"))
 	data[20] ^= 1
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "requests", "r1.jsonl"), data, 0o600))
 	_, err = j.Signals(t.Context(), "r1")
@@ -684,16 +686,16 @@ func TestDirKilledProcess(t *testing.T) {
 	lease, err := j.Acquire(ctx, host, "r1", owner)
 	require.NoError(t, err)
 	require.Equal(t, int64(2), lease.Epoch)
-	require.Equal(t, []string{"", "wipe"}, steps(t, j))
-	require.NoError(t, j.Append(ctx, lease, intent("boot")))
+	require.Equal(t, []string{"", "wipe"}, recordedSteps(t, j))
+	require.NoError(t, j.Append(ctx, lease, newIntentRecord("boot")))
 }
 
 func holdLease(t *testing.T, dir string) {
 	j := journal.NewDir(dir)
 	lease, err := j.Acquire(t.Context(), host, "r1", lifecycle.DefaultOwner())
 	require.NoError(t, err)
-	require.NoError(t, j.Append(t.Context(), lease, plan(host)))
-	require.NoError(t, j.Append(t.Context(), lease, intent("wipe")))
+	require.NoError(t, j.Append(t.Context(), lease, newPlanRecord(host)))
+	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
 	fmt.Printf("holding epoch %d\n", lease.Epoch)
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
@@ -703,8 +705,8 @@ func TestDefaultOwner(t *testing.T) {
 }
 
 func FuzzJournalLines(f *testing.F) {
-	first := line(f, lifecycle.Record{Version: 1, Run: "r1", Rev: 1, Epoch: 1, Time: noon, Type: lifecycle.RecordPlan})
-	second := line(f, lifecycle.Record{Version: 1, Run: "r1", Rev: 2, Epoch: 3, Type: lifecycle.RecordEnd, Message: "\n<ü>"})
+	first := mustEncodeLine(f, lifecycle.Record{Version: 1, Run: "r1", Rev: 1, Epoch: 1, Time: noon, Type: lifecycle.RecordPlan})
+	second := mustEncodeLine(f, lifecycle.Record{Version: 1, Run: "r1", Rev: 2, Epoch: 3, Type: lifecycle.RecordEnd, Message: "\n<ü>"})
 	f.Add([]byte{})
 	f.Add(first)
 	f.Add(append(bytes.Clone(first), second...))
@@ -731,7 +733,7 @@ func FuzzJournalLines(f *testing.F) {
 		if len(recs) > 0 {
 			next.Epoch = recs[len(recs)-1].Epoch
 		}
-		more, _, err := journal.ParseRecords("r1", append(bytes.Clone(data[:size]), line(t, next)...))
+		more, _, err := journal.ParseRecords("r1", append(bytes.Clone(data[:size]), mustEncodeLine(t, next)...))
 		if err != nil || len(more) != len(recs)+1 {
 			t.Fatalf("one more: %d records, %v", len(more), err)
 		}
@@ -739,9 +741,9 @@ func FuzzJournalLines(f *testing.F) {
 }
 
 func BenchmarkDirAppend(b *testing.B) {
-	j, lease := begin(b, journal.OSFS(), b.TempDir())
+	j, lease := beginTestRun(b, journal.OSFS(), b.TempDir())
 	for b.Loop() {
-		if err := j.Append(b.Context(), lease, intent("wipe")); err != nil {
+		if err := j.Append(b.Context(), lease, newIntentRecord("wipe")); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -752,7 +754,7 @@ func BenchmarkDirBegin(b *testing.B) {
 	for _, ended := range []int{0, 20_000} {
 		b.Run(fmt.Sprintf("%d ended runs", ended), func(b *testing.B) {
 			dir := b.TempDir()
-			oldRuns(b, dir, ended)
+			writeEndedRuns(b, dir, ended)
 			j, n := journal.NewDir(dir), 0
 			for b.Loop() {
 				n++
@@ -760,7 +762,7 @@ func BenchmarkDirBegin(b *testing.B) {
 				if err != nil {
 					b.Fatal(err)
 				}
-				if err := j.Append(b.Context(), lease, plan(lease.Target)); err != nil {
+				if err := j.Append(b.Context(), lease, newPlanRecord(lease.Target)); err != nil {
 					b.Fatal(err)
 				}
 				b.StopTimer()
@@ -772,47 +774,47 @@ func BenchmarkDirBegin(b *testing.B) {
 	}
 }
 
-// oldRuns writes n ended runs of 1000 targets, without waiting for the disk.
-func oldRuns(tb testing.TB, dir string, n int) {
+// writeEndedRuns writes n ended runs of 1000 targets, without waiting for the disk.
+func writeEndedRuns(tb testing.TB, dir string, n int) {
 	disk := newFaultFS()
 	disk.noSync = true
 	j := journal.NewDirOn(disk, dir)
 	for i := range n {
-		endRun(tb, j, fmt.Sprintf("node-%d", i%1000), fmt.Sprintf("old-%d", i))
+		writeWholeRun(tb, j, fmt.Sprintf("node-%d", i%1000), fmt.Sprintf("old-%d", i))
 	}
 }
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-func plan(target string) lifecycle.Record {
+func newPlanRecord(target string) lifecycle.Record {
 	return lifecycle.Record{Type: lifecycle.RecordPlan, Time: noon, Plan: &lifecycle.PlanRecord{Kind: "test", Target: target}}
 }
 
-func intent(step string) lifecycle.Record {
+func newIntentRecord(step string) lifecycle.Record {
 	return lifecycle.Record{Type: lifecycle.RecordIntent, Time: noon, Step: step}
 }
 
-// begin returns a journal in dir with the open run r1 of ncn-w001, whose plan is recorded.
-func begin(tb testing.TB, disk journal.FS, dir string) (*journal.Dir, lifecycle.Lease) {
+// beginTestRun returns a journal in dir with the open run r1 of ncn-w001, whose plan is recorded.
+func beginTestRun(tb testing.TB, disk journal.FS, dir string) (*journal.Dir, lifecycle.Lease) {
 	tb.Helper()
 	j := journal.NewDirOn(disk, dir)
 	lease, err := j.Acquire(tb.Context(), host, "r1", owner)
 	require.NoError(tb, err)
-	require.NoError(tb, j.Append(tb.Context(), lease, plan(host)))
+	require.NoError(tb, j.Append(tb.Context(), lease, newPlanRecord(host)))
 	return j, lease
 }
 
-// endRun writes a whole run.
-func endRun(tb testing.TB, j lifecycle.Journal, target, run string) {
+// writeWholeRun writes a whole run.
+func writeWholeRun(tb testing.TB, j lifecycle.Journal, target, run string) {
 	tb.Helper()
 	lease, err := j.Acquire(tb.Context(), target, run, owner)
 	require.NoError(tb, err)
-	require.NoError(tb, j.Append(tb.Context(), lease, plan(target)))
+	require.NoError(tb, j.Append(tb.Context(), lease, newPlanRecord(target)))
 	require.NoError(tb, j.Append(tb.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, Time: noon, State: lifecycle.Done}))
 	require.NoError(tb, j.Release(tb.Context(), lease))
 }
 
-func steps(t *testing.T, j lifecycle.Journal) []string {
+func recordedSteps(t *testing.T, j lifecycle.Journal) []string {
 	t.Helper()
 	recs, err := j.Records(t.Context(), "r1")
 	require.NoError(t, err)
@@ -823,29 +825,29 @@ func steps(t *testing.T, j lifecycle.Journal) []string {
 	return steps
 }
 
-func line(tb testing.TB, v any) []byte {
+func mustEncodeLine(tb testing.TB, v any) []byte {
 	tb.Helper()
 	data, err := journal.EncodeLine(v)
 	require.NoError(tb, err)
 	return data
 }
 
-// wipeLine returns the length of the line that intent("wipe") adds after begin.
-func wipeLine(t *testing.T) int {
-	rec := intent("wipe")
+// wipeLineLength returns the length of the line that intent("wipe") adds after begin.
+func wipeLineLength(t *testing.T) int {
+	rec := newIntentRecord("wipe")
 	rec.Version, rec.Run, rec.Rev, rec.Epoch = 1, "r1", 2, 1
-	return len(line(t, rec))
+	return len(mustEncodeLine(t, rec))
 }
 
-func read(t *testing.T, dir, name string) string {
+func readTestFile(t *testing.T, dir, name string) string {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(dir, name))
 	require.NoError(t, err)
 	return string(data)
 }
 
-// faults sets how a faultFS fails.
-type faults struct {
+// faultConfig sets how a faultFS fails.
+type faultConfig struct {
 	write         error // of the write that crosses writeAt; nil then is a short write without an error
 	writeAt       int   // bytes that still fit; -1 is no bound
 	sync          error
@@ -860,7 +862,7 @@ type faults struct {
 // faultFS is the real file system with faults, and records which files have unsynced data.
 type faultFS struct {
 	journal.FS
-	faults *faults
+	faults *faultConfig
 	syncs  []string
 	opened []string
 	dirty  map[string]bool
@@ -868,17 +870,17 @@ type faultFS struct {
 }
 
 func newFaultFS() *faultFS {
-	return &faultFS{FS: journal.OSFS(), faults: &faults{writeAt: -1}, dirty: map[string]bool{}}
+	return &faultFS{FS: journal.OSFS(), faults: &faultConfig{writeAt: -1}, dirty: map[string]bool{}}
 }
 
-func (f *faultFS) fail(set func(*faults)) {
-	f.faults = &faults{writeAt: -1}
+func (f *faultFS) setFaults(set func(*faultConfig)) {
+	f.faults = &faultConfig{writeAt: -1}
 	set(f.faults)
 }
 
-func (f *faultFS) fired() bool { return f.faults.fired }
+func (f *faultFS) hasFaultFired() bool { return f.faults.fired }
 
-func (f *faultFS) unsynced() []string {
+func (f *faultFS) unsyncedFiles() []string {
 	var names []string
 	for name, dirty := range f.dirty {
 		if dirty {
@@ -888,7 +890,7 @@ func (f *faultFS) unsynced() []string {
 	return names
 }
 
-func (f *faultFS) call(name string, changes bool) error {
+func (f *faultFS) injectFault(name string, changes bool) error {
 	if f.faults.countdown > 0 {
 		if f.faults.countdown--; f.faults.countdown == 0 {
 			f.faults.fired, f.faults.firedAt = true, name
@@ -902,16 +904,16 @@ func (f *faultFS) call(name string, changes bool) error {
 }
 
 func (f *faultFS) Open(name string, flags int) (journal.File, error) {
-	return f.open(name, flags, f.FS.Open)
+	return f.openWithFaults(name, flags, f.FS.Open)
 }
 
 func (f *faultFS) OpenLocked(name string, flags int) (journal.File, error) {
-	return f.open(name, flags|os.O_CREATE, f.FS.OpenLocked)
+	return f.openWithFaults(name, flags|os.O_CREATE, f.FS.OpenLocked)
 }
 
-func (f *faultFS) open(name string, flags int, open func(string, int) (journal.File, error)) (journal.File, error) {
+func (f *faultFS) openWithFaults(name string, flags int, open func(string, int) (journal.File, error)) (journal.File, error) {
 	f.opened = append(f.opened, name)
-	if err := f.call(name, flags != os.O_RDONLY); err != nil {
+	if err := f.injectFault(name, flags != os.O_RDONLY); err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(name); flags&os.O_CREATE != 0 && err != nil {
@@ -925,7 +927,7 @@ func (f *faultFS) open(name string, flags int, open func(string, int) (journal.F
 }
 
 func (f *faultFS) Mkdir(name string) error {
-	if err := f.call(name, true); err != nil && !errors.Is(err, syscall.EROFS) { // which comes after EEXIST
+	if err := f.injectFault(name, true); err != nil && !errors.Is(err, syscall.EROFS) { // which comes after EEXIST
 		return err
 	}
 	err := f.FS.Mkdir(name)
@@ -936,7 +938,7 @@ func (f *faultFS) Mkdir(name string) error {
 }
 
 func (f *faultFS) Rename(from, to string) error {
-	if err := f.call(from, true); err != nil {
+	if err := f.injectFault(from, true); err != nil {
 		return err
 	}
 	if f.dirty[from] {
@@ -947,7 +949,7 @@ func (f *faultFS) Rename(from, to string) error {
 }
 
 func (f *faultFS) Remove(name string) error {
-	if err := f.call(name, true); err != nil {
+	if err := f.injectFault(name, true); err != nil {
 		return err
 	}
 	return f.FS.Remove(name)
@@ -955,7 +957,7 @@ func (f *faultFS) Remove(name string) error {
 
 func (f *faultFS) ReadDir(name string) ([]string, error) {
 	f.opened = append(f.opened, name)
-	if err := f.call(name, false); err != nil {
+	if err := f.injectFault(name, false); err != nil {
 		return nil, err
 	}
 	return f.FS.ReadDir(name)
@@ -968,14 +970,14 @@ type faultFile struct {
 }
 
 func (f *faultFile) Read(p []byte) (int, error) {
-	if err := f.fs.call(f.name, false); err != nil {
+	if err := f.fs.injectFault(f.name, false); err != nil {
 		return 0, err
 	}
 	return f.File.Read(p)
 }
 
 func (f *faultFile) Write(p []byte) (int, error) {
-	if err := f.fs.call(f.name, true); err != nil {
+	if err := f.fs.injectFault(f.name, true); err != nil {
 		return 0, err
 	}
 	f.fs.dirty[f.name] = true
@@ -987,7 +989,7 @@ func (f *faultFile) Write(p []byte) (int, error) {
 }
 
 func (f *faultFile) Truncate(size int64) error {
-	if err := f.fs.call(f.name, true); err != nil {
+	if err := f.fs.injectFault(f.name, true); err != nil {
 		return err
 	}
 	if f.fs.faults.truncate != nil {
@@ -1001,7 +1003,7 @@ func (f *faultFile) Truncate(size int64) error {
 }
 
 func (f *faultFile) Sync() error {
-	if err := f.fs.call(f.name, false); err != nil {
+	if err := f.fs.injectFault(f.name, false); err != nil {
 		return err
 	}
 	if f.fs.faults.sync != nil {

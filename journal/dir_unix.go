@@ -11,16 +11,16 @@ import (
 // lockFile takes an exclusive lock on f without waiting. The lock belongs to the open file: a second open in this process is
 // refused like one in another process. The lock ends with the process, however the process dies.
 func lockFile(f *os.File) error {
-	err := flock(f, syscall.LOCK_EX|syscall.LOCK_NB)
+	err := callFlock(f, syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return errFileLocked
 	}
 	return err
 }
 
-func unlockFile(f *os.File) error { return flock(f, syscall.LOCK_UN) }
+func unlockFile(f *os.File) error { return callFlock(f, syscall.LOCK_UN) }
 
-func flock(f *os.File, how int) error {
+func callFlock(f *os.File, how int) error {
 	conn, err := f.SyscallConn()
 	if err != nil {
 		return err

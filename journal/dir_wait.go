@@ -22,12 +22,12 @@ const (
 // Wait waits for a change, as [lifecycle.Journal] says. Wait polls every 100 ms, and reads no run.
 // The death of a driver changes no file, so Wait always returns after 5 seconds.
 func (j *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	now, err := j.wait(ctx, run, seen)
+	now, err := j.waitForChange(ctx, run, seen)
 	return now, lifecycle.Wrap(err, "journal.Wait", "")
 }
 
-func (j *Dir) wait(ctx context.Context, run string, seen int64) (int64, error) {
-	if err := cmp.Or(j.check(), contract.CheckWait(ctx, run)); err != nil {
+func (j *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {
+	if err := cmp.Or(j.checkPath(), contract.CheckWait(ctx, run)); err != nil {
 		return seen, err
 	}
 	for range waitLimit / waitInterval {

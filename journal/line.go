@@ -15,7 +15,7 @@ import (
 // A crash can tear the last line while it is written. Such a line lacks its newline, was never acknowledged, and is ignored. Any
 // other malformed line is damage.
 
-const lineSum = len("00000000 ")
+const checksumLen = len("00000000 ")
 
 // encodeLine returns v as a line, newline included.
 func encodeLine(v any) ([]byte, error) {
@@ -27,7 +27,7 @@ func encodeLine(v any) ([]byte, error) {
 		return nil, err
 	}
 	line := b.Bytes()
-	copy(line, lineChecksum(line[lineSum:len(line)-1]))
+	copy(line, lineChecksum(line[checksumLen:len(line)-1]))
 	return line, nil
 }
 
@@ -35,12 +35,12 @@ func lineChecksum(payload []byte) string {
 	return fmt.Sprintf("%08x ", crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// openLine returns the JSON of a line without its newline, and whether the checksum is right.
-func openLine(line []byte) ([]byte, bool) {
-	if len(line) < lineSum {
+// verifyLine returns the JSON of a line without its newline, and whether the checksum is right.
+func verifyLine(line []byte) ([]byte, bool) {
+	if len(line) < checksumLen {
 		return nil, false
 	}
-	sum, payload := line[:lineSum], line[lineSum:]
+	sum, payload := line[:checksumLen], line[checksumLen:]
 	return payload, string(sum) == lineChecksum(payload)
 }
 
@@ -50,45 +50,45 @@ func parseLines(file string, data []byte, each func(n int64, payload []byte) err
 	for n := int64(1); size < int64(len(data)); n++ {
 		rest := data[size:]
 		line, _, ended := bytes.Cut(rest, []byte("\n"))
-		payload, sound := openLine(line)
+		payload, sound := verifyLine(line)
 		switch {
 		case ended && sound:
 			if err := each(n, payload); err != nil {
-				return size, atLine(file, n, size, err)
+				return size, wrapWithPosition(file, n, size, err)
 			}
-		case !ended && !lostNewline(line):
+		case !ended && !hasLostNewline(line):
 			return size, nil
 		default:
-			return size, atLine(file, n, size, damaged("the checksum is wrong"))
+			return size, wrapWithPosition(file, n, size, newCorruptionError("the checksum is wrong"))
 		}
 		size += int64(len(line)) + 1
 	}
 	return size, nil
 }
 
-// lostNewline reports whether other bytes follow a complete record in line. Such a record had a newline once, so it was
+// hasLostNewline reports whether other bytes follow a complete record in line. Such a record had a newline once, so it was
 // acknowledged and must not be dropped. Zeros are no such bytes: a crash leaves them in place of a newline.
-func lostNewline(line []byte) bool {
-	if len(line) < lineSum {
+func hasLostNewline(line []byte) bool {
+	if len(line) < checksumLen {
 		return false
 	}
-	dec := json.NewDecoder(bytes.NewReader(line[lineSum:]))
+	dec := json.NewDecoder(bytes.NewReader(line[checksumLen:]))
 	var payload json.RawMessage
 	if dec.Decode(&payload) != nil {
 		return false
 	}
-	end := lineSum + int(dec.InputOffset())
-	_, sound := openLine(line[:end])
+	end := checksumLen + int(dec.InputOffset())
+	_, sound := verifyLine(line[:end])
 	return sound && len(bytes.Trim(line[end:], "\x00")) > 0
 }
 
-// damaged returns the error for a file that was changed or corrupted.
-func damaged(format string, args ...any) error {
+// newCorruptionError returns the error for a file that was changed or corrupted.
+func newCorruptionError(format string, args ...any) error {
 	return lifecycle.Errorf(lifecycle.Internal, "", "", "damaged: %s: restore the file from a backup, or check the node yourself "+
 		"and then move the file away, which abandons the run", fmt.Sprintf(format, args...))
 }
 
-func atLine(file string, n, offset int64, err error) error {
+func wrapWithPosition(file string, n, offset int64, err error) error {
 	return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%s, line %d, at byte %d: %w", file, n, offset, err)
 }
 
@@ -98,21 +98,21 @@ func decodeLine(payload []byte, v any) error {
 		Version int `json:"v"`
 	}
 	if err := json.Unmarshal(payload, &head); err != nil {
-		return damaged("the JSON is malformed: %v", err)
+		return newCorruptionError("the JSON is malformed: %v", err)
 	}
 	if head.Version > lifecycle.JournalVersion {
 		return contract.NewerFormatError(head.Version)
 	}
 	if head.Version < 1 {
-		return damaged("format %d never existed", head.Version)
+		return newCorruptionError("format %d never existed", head.Version)
 	}
 	dec := json.NewDecoder(bytes.NewReader(payload))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(v); err != nil {
-		return damaged("the JSON is malformed: %v", err)
+		return newCorruptionError("the JSON is malformed: %v", err)
 	}
 	if _, err := dec.Token(); err != io.EOF {
-		return damaged("something follows the JSON")
+		return newCorruptionError("something follows the JSON")
 	}
 	return nil
 }
@@ -128,11 +128,11 @@ func parseRecords(file, run string, data []byte) ([]lifecycle.Record, int64, err
 		}
 		switch {
 		case rec.Run != run:
-			return damaged("the record is of run %q", rec.Run)
+			return newCorruptionError("the record is of run %q", rec.Run)
 		case rec.Rev != n:
-			return damaged("the record has rev %d", rec.Rev)
+			return newCorruptionError("the record has rev %d", rec.Rev)
 		case rec.Epoch < epoch:
-			return damaged("the record has epoch %d after epoch %d: it had two drivers", rec.Epoch, epoch)
+			return newCorruptionError("the record has epoch %d after epoch %d: it had two drivers", rec.Epoch, epoch)
 		}
 		epoch = rec.Epoch
 		recs = append(recs, rec)
@@ -174,7 +174,7 @@ func parseRequests(file, run string, data []byte) ([]lifecycle.Request, int64, e
 			return err
 		}
 		if line.Run != run {
-			return damaged("the request is about run %q", line.Run)
+			return newCorruptionError("the request is about run %q", line.Run)
 		}
 		reqs = append(reqs, line.Request)
 		return nil

@@ -40,8 +40,8 @@ type memRun struct {
 
 // memTarget is a target and its driver. Only the last run of a target can be open.
 type memTarget struct {
-	by   *Controller // the driver, or nil
-	last lifecycle.Lease
+	driver *Controller // the driver, or nil
+	last   lifecycle.Lease
 }
 
 // Controller stands for one process that uses a [Memory]: see [Memory.Controller]. A Controller is safe for concurrent use.
@@ -92,30 +92,30 @@ func (c *Controller) Expire() {
 
 func (c *Controller) dropLocks() {
 	for name, t := range c.store.targets {
-		if t.by == c {
+		if t.driver == c {
 			c.store.targets[name] = memTarget{last: t.last}
-			c.store.notify("")
+			c.store.wakeWaiters("")
 		}
 	}
 }
 
 // Acquire makes owner the driver of target, as [lifecycle.Journal] says.
 func (c *Controller) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
-	lease, err := c.acquire(ctx, target, run, cmp.Or(owner, c.owner))
+	lease, err := c.acquireLease(ctx, target, run, cmp.Or(owner, c.owner))
 	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetHost(target))
 }
 
-func (c *Controller) acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+func (c *Controller) acquireLease(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	if err := contract.CheckAcquire(ctx, target, run, owner); err != nil {
 		return lifecycle.Lease{}, err
 	}
-	m, err := c.enter()
+	m, err := c.lockStore()
 	if err != nil {
 		return lifecycle.Lease{}, err
 	}
 	defer m.mu.Unlock()
 	t := m.targets[target]
-	if t.by != nil {
+	if t.driver != nil {
 		return lifecycle.Lease{}, contract.DrivenError(target, t.last.Run, t.last.Owner)
 	}
 	if last := m.runs[t.last.Run]; last != nil && t.last.Run != run && !contract.IsFinished(last.records) {
@@ -134,8 +134,8 @@ func (c *Controller) acquire(ctx context.Context, target, run, owner string) (li
 	return lease, nil
 }
 
-// enter locks the store for a call of c.
-func (c *Controller) enter() (*Memory, error) {
+// lockStore locks the store for a call of c.
+func (c *Controller) lockStore() (*Memory, error) {
 	m := c.store
 	if m == nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the controller has no journal: get controllers from Memory.Controller")
@@ -154,17 +154,17 @@ func (c *Controller) enter() (*Memory, error) {
 
 // Append writes rec after the run's last record, as [lifecycle.Journal] says.
 func (c *Controller) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(c.append(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(c.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
 }
 
-func (c *Controller) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (c *Controller) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if err := c.callHook(true, lease, rec); err != nil {
 		return err
 	}
-	rec, err := c.write(lease, rec)
+	rec, err := c.storeRecord(lease, rec)
 	if err != nil {
 		return err
 	}
@@ -177,13 +177,13 @@ func (c *Controller) append(ctx context.Context, lease lifecycle.Lease, rec life
 // callHook calls the hook without the store's lock, so that the hook can use the journal. Before the write, callHook checks the
 // lease, and completes the record for the hook.
 func (c *Controller) callHook(before bool, lease lifecycle.Lease, rec lifecycle.Record) error {
-	m, err := c.enter()
+	m, err := c.lockStore()
 	if err != nil {
 		return err
 	}
 	hook := m.hook
 	if before && hook != nil {
-		rec, _, err = c.encode(lease, rec)
+		rec, _, err = c.encodeNextRecord(lease, rec)
 	}
 	m.mu.Unlock()
 	if err != nil || hook == nil {
@@ -192,39 +192,39 @@ func (c *Controller) callHook(before bool, lease lifecycle.Lease, rec lifecycle.
 	if err := hook(before, lease, rec); err != nil {
 		return err
 	}
-	if m, err = c.enter(); err == nil { // the hook may have killed c
+	if m, err = c.lockStore(); err == nil { // the hook may have killed c
 		m.mu.Unlock()
 	}
 	return err
 }
 
-func (c *Controller) write(lease lifecycle.Lease, rec lifecycle.Record) (lifecycle.Record, error) {
-	m, err := c.enter()
+func (c *Controller) storeRecord(lease lifecycle.Lease, rec lifecycle.Record) (lifecycle.Record, error) {
+	m, err := c.lockStore()
 	if err != nil {
 		return rec, err
 	}
 	defer m.mu.Unlock()
-	rec, line, err := c.encode(lease, rec)
+	rec, line, err := c.encodeNextRecord(lease, rec)
 	if err != nil {
 		return rec, err
 	}
 	var kept lifecycle.Record
-	if err := decodeLine(line[lineSum:len(line)-1], &kept); err != nil {
+	if err := decodeLine(line[checksumLen:len(line)-1], &kept); err != nil {
 		return rec, err
 	}
 	r := m.runs[lease.Run]
 	r.rev = rec.Rev
 	wasOpen := !contract.IsFinished(r.records)
 	r.records = append(r.records, kept)
-	m.notify(lease.Run)
+	m.wakeWaiters(lease.Run)
 	if !wasOpen {
-		m.notify("")
+		m.wakeWaiters("")
 	}
 	return rec, nil
 }
 
-// encode checks the lease and returns rec with its line. The caller holds the store's lock.
-func (c *Controller) encode(lease lifecycle.Lease, rec lifecycle.Record) (lifecycle.Record, []byte, error) {
+// encodeNextRecord checks the lease and returns rec with its line. The caller holds the store's lock.
+func (c *Controller) encodeNextRecord(lease lifecycle.Lease, rec lifecycle.Record) (lifecycle.Record, []byte, error) {
 	if c.store.targets[lease.Target] != (memTarget{c, lease}) {
 		return rec, nil, contract.LeaseLostError(lease)
 	}
@@ -233,7 +233,7 @@ func (c *Controller) encode(lease lifecycle.Lease, rec lifecycle.Record) (lifecy
 
 // Release releases the target, also when ctx is canceled.
 func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
-	m, err := c.enter()
+	m, err := c.lockStore()
 	if err != nil {
 		return lifecycle.Wrap(err, "journal.Release", contract.TargetHost(lease.Target))
 	}
@@ -241,7 +241,7 @@ func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 	if m.targets[lease.Target] == (memTarget{c, lease}) {
 		m.targets[lease.Target] = memTarget{last: lease}
 		if !contract.IsFinished(m.runs[lease.Run].records) {
-			m.notify("")
+			m.wakeWaiters("")
 		}
 	}
 	return nil
@@ -249,11 +249,11 @@ func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 
 // Records returns the records of run, as [lifecycle.Journal] says.
 func (c *Controller) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
-	recs, err := c.records(ctx, run)
+	recs, err := c.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "journal.Records", "")
 }
 
-func (c *Controller) records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (c *Controller) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	r, err := c.copyRun(ctx, run)
 	if err != nil {
 		return nil, err
@@ -266,7 +266,7 @@ func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
 	if err := cmp.Or(lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return memRun{}, err
 	}
-	m, err := c.enter()
+	m, err := c.lockStore()
 	if err != nil {
 		return memRun{}, err
 	}
@@ -294,7 +294,7 @@ func (c *Controller) withStore(refusal error, f func(*Memory) error) error {
 	if refusal != nil {
 		return refusal
 	}
-	m, err := c.enter()
+	m, err := c.lockStore()
 	if err != nil {
 		return err
 	}
@@ -339,14 +339,14 @@ func (c *Controller) Remove(ctx context.Context, h lifecycle.Head) error {
 		if r == nil {
 			return contract.NoRunError(h.Run)
 		}
-		if t := m.targets[r.target]; t.by != nil && t.last.Run == h.Run {
+		if t := m.targets[r.target]; t.driver != nil && t.last.Run == h.Run {
 			return contract.DrivenError("run "+h.Run, h.Run, t.last.Owner)
 		}
 		if err := checkRemovable(h, r.records); err != nil {
 			return err
 		}
 		delete(m.runs, h.Run)
-		m.notify(h.Run)
+		m.wakeWaiters(h.Run)
 		delete(m.versions, h.Run)
 		return nil
 	})
@@ -373,8 +373,8 @@ func (c *Controller) Wait(ctx context.Context, run string, seen int64) (int64, e
 	return now, lifecycle.Wrap(err, "journal.Wait", "")
 }
 
-// notify ends the calls of Wait for run. The caller holds the store's lock.
-func (m *Memory) notify(run string) {
+// wakeWaiters ends the calls of Wait for run. The caller holds the store's lock.
+func (m *Memory) wakeWaiters(run string) {
 	m.versions[run]++
 	for changed, awaited := range m.waiters {
 		if awaited == run {
@@ -386,10 +386,10 @@ func (m *Memory) notify(run string) {
 
 // Signal records a request about run, as [lifecycle.Journal] says. An unknown run is [lifecycle.NotFound].
 func (c *Controller) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.Wrap(c.signal(ctx, run, req), "journal.Signal", "")
+	return lifecycle.Wrap(c.appendRequest(ctx, run, req), "journal.Signal", "")
 }
 
-func (c *Controller) signal(ctx context.Context, run string, req lifecycle.Request) error {
+func (c *Controller) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
 	line, err := encodeRequest(run, req)
 	if err != nil {
 		return err
@@ -397,7 +397,7 @@ func (c *Controller) signal(ctx context.Context, run string, req lifecycle.Reque
 	if _, err := c.copyRun(ctx, run); err != nil {
 		return err
 	}
-	m, err := c.enter()
+	m, err := c.lockStore()
 	if err != nil {
 		return err
 	}
@@ -407,17 +407,17 @@ func (c *Controller) signal(ctx context.Context, run string, req lifecycle.Reque
 		return contract.NoRunError(run)
 	}
 	r.requests = append(r.requests, line...)
-	m.notify(run)
+	m.wakeWaiters(run)
 	return nil
 }
 
 // Signals returns the requests about run, oldest first.
 func (c *Controller) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	reqs, err := c.signals(ctx, run)
+	reqs, err := c.readRequests(ctx, run)
 	return reqs, lifecycle.Wrap(err, "journal.Signals", "")
 }
 
-func (c *Controller) signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (c *Controller) readRequests(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	r, err := c.copyRun(ctx, run)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, nil
@@ -429,56 +429,58 @@ func (c *Controller) signals(ctx context.Context, run string) ([]lifecycle.Reque
 	return reqs, err
 }
 
-// own returns the journal's own controller.
-func (m *Memory) own() *Controller {
+// ownController returns the journal's own controller.
+func (m *Memory) ownController() *Controller {
 	m.once.Do(func() { m.self.store, m.self.owner = m, "this program" })
 	return &m.self
 }
 
 // Acquire is [Controller.Acquire] of the journal's own controller.
 func (m *Memory) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
-	return m.own().Acquire(ctx, target, run, owner)
+	return m.ownController().Acquire(ctx, target, run, owner)
 }
 
 // Append is [Controller.Append] of the journal's own controller.
 func (m *Memory) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return m.own().Append(ctx, lease, rec)
+	return m.ownController().Append(ctx, lease, rec)
 }
 
 // Release is [Controller.Release] of the journal's own controller.
 func (m *Memory) Release(ctx context.Context, lease lifecycle.Lease) error {
-	return m.own().Release(ctx, lease)
+	return m.ownController().Release(ctx, lease)
 }
 
 // Records is [Controller.Records] of the journal's own controller.
 func (m *Memory) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
-	return m.own().Records(ctx, run)
+	return m.ownController().Records(ctx, run)
 }
 
 // Holds is [Controller.Holds] of the journal's own controller.
 func (m *Memory) Holds(ctx context.Context, lease lifecycle.Lease) error {
-	return m.own().Holds(ctx, lease)
+	return m.ownController().Holds(ctx, lease)
 }
 
 // Find is [Controller.Find] of the journal's own controller.
 func (m *Memory) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
-	return m.own().Find(ctx, q)
+	return m.ownController().Find(ctx, q)
 }
 
 // Remove is [Controller.Remove] of the journal's own controller.
-func (m *Memory) Remove(ctx context.Context, h lifecycle.Head) error { return m.own().Remove(ctx, h) }
+func (m *Memory) Remove(ctx context.Context, h lifecycle.Head) error {
+	return m.ownController().Remove(ctx, h)
+}
 
 // Wait is [Controller.Wait] of the journal's own controller.
 func (m *Memory) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	return m.own().Wait(ctx, run, seen)
+	return m.ownController().Wait(ctx, run, seen)
 }
 
 // Signal is [Controller.Signal] of the journal's own controller.
 func (m *Memory) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return m.own().Signal(ctx, run, req)
+	return m.ownController().Signal(ctx, run, req)
 }
 
 // Signals is [Controller.Signals] of the journal's own controller.
 func (m *Memory) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	return m.own().Signals(ctx, run)
+	return m.ownController().Signals(ctx, run)
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func TestMemoryConforms(t *testing.T) {
-	journaltest.Run(subtests(t), func(journaltest.TB) journaltest.Store {
+	journaltest.Run(subtestRunner(t), func(journaltest.TB) journaltest.Store {
 		store := journal.NewMemory()
 		return journaltest.Store{
 			Open:   func() lifecycle.Journal { return store.Controller("test") },
@@ -27,7 +27,7 @@ func TestMemoryItself(t *testing.T) {
 	lease, err := m.Acquire(t.Context(), host, "r1", "")
 	require.NoError(t, err)
 	require.NotEmpty(t, lease.Owner)
-	require.NoError(t, m.Append(t.Context(), lease, plan(host)))
+	require.NoError(t, m.Append(t.Context(), lease, newPlanRecord(host)))
 	require.NoError(t, m.Signal(t.Context(), "r1", lifecycle.Request{Action: "cancel"}))
 	reqs, err := m.Signals(t.Context(), "r1")
 	require.NoError(t, err)
@@ -41,18 +41,18 @@ func TestMemoryItself(t *testing.T) {
 	runs, err := m.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err)
 	require.Equal(t, []string{"r1"}, runIDs(runs))
-	require.Equal(t, []string{""}, steps(t, &m))
+	require.Equal(t, []string{""}, recordedSteps(t, &m))
 }
 
 func TestMemoryKill(t *testing.T) {
 	c := journal.NewMemory().Controller("a")
 	lease, err := c.Acquire(t.Context(), host, "r1", owner)
 	require.NoError(t, err)
-	require.NoError(t, c.Append(t.Context(), lease, plan(host)))
+	require.NoError(t, c.Append(t.Context(), lease, newPlanRecord(host)))
 	c.Kill()
 	_, err = c.Acquire(t.Context(), host, "r1", owner)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.ErrorIs(t, c.Append(t.Context(), lease, intent("x")), lifecycle.Unavailable)
+	require.ErrorIs(t, c.Append(t.Context(), lease, newIntentRecord("x")), lifecycle.Unavailable)
 	require.ErrorIs(t, c.Release(t.Context(), lease), lifecycle.Unavailable)
 	_, err = c.Records(t.Context(), "r1")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
@@ -97,7 +97,7 @@ func TestMemoryOnAppend(t *testing.T) {
 			c := m.Controller("a")
 			lease, err := c.Acquire(t.Context(), host, "r1", owner)
 			require.NoError(t, err)
-			require.NoError(t, c.Append(t.Context(), lease, plan(host)))
+			require.NoError(t, c.Append(t.Context(), lease, newPlanRecord(host)))
 			m.OnAppend(func(before bool, got lifecycle.Lease, rec lifecycle.Record) error {
 				require.Equal(t, lease, got)
 				require.Equal(t, int64(2), rec.Rev)
@@ -114,10 +114,10 @@ func TestMemoryOnAppend(t *testing.T) {
 				}
 				return f(c)
 			})
-			err = c.Append(t.Context(), lease, intent("x"))
+			err = c.Append(t.Context(), lease, newIntentRecord("x"))
 			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 			m.OnAppend(nil)
-			require.Len(t, steps(t, m), map[bool]int{true: 2, false: 1}[tc.written])
+			require.Len(t, recordedSteps(t, m), map[bool]int{true: 2, false: 1}[tc.written])
 		})
 	}
 }

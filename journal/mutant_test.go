@@ -38,15 +38,15 @@ type crashFile struct {
 
 func (f *crashFS) Open(name string, flag int) (journal.File, error) {
 	file, err := f.FS.Open(name, flag)
-	return f.wrap(name, file), err
+	return f.wrapFile(name, file), err
 }
 
 func (f *crashFS) OpenLocked(name string, flag int) (journal.File, error) {
 	file, err := f.FS.OpenLocked(name, flag)
-	return f.wrap(name, file), err
+	return f.wrapFile(name, file), err
 }
 
-func (f *crashFS) wrap(name string, file journal.File) journal.File {
+func (f *crashFS) wrapFile(name string, file journal.File) journal.File {
 	if file == nil {
 		return nil
 	}
@@ -66,8 +66,8 @@ func (c *crashFile) Sync() error {
 	return nil
 }
 
-// powerFailure removes everything that was not synced from the runs' files.
-func (f *crashFS) powerFailure(t *testing.T, dir string) {
+// simulatePowerFailure removes everything that was not synced from the runs' files.
+func (f *crashFS) simulatePowerFailure(t *testing.T, dir string) {
 	files, err := filepath.Glob(filepath.Join(dir, "runs", "*.jsonl"))
 	require.NoError(t, err)
 	for _, name := range files {
@@ -98,7 +98,7 @@ func TestMutantFsyncSkipped(t *testing.T) {
 			require.NoError(t, err)
 			require.Error(t, lifecycle.Run(ctx, p, lifecycle.WithJournal(j)))
 			j.Die()
-			disk.powerFailure(t, dir)
+			disk.simulatePowerFailure(t, dir)
 			status, err := lifecycle.StatusOf(t.Context(), journal.NewDir(dir), p.ID)
 			lost = true
 			for _, s := range status.Steps {

@@ -38,7 +38,7 @@ func TestOneAdmissionRule(t *testing.T) {
 	}
 	for first := range specs {
 		t.Run(first, func(t *testing.T) {
-			inBubble(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
+			runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				id, err := newJobs(s.Site()).Submit(ctx, specs[first])
 				require.NoError(t, err)
 				for second, spec := range specs {
@@ -61,7 +61,7 @@ func TestOneAdmissionRule(t *testing.T) {
 // A canceled rebuild leaves an erased node cordoned, and here also off. After a reboot, a new rebuild
 // takes that cordon over, and returns the node to service. A rolling reboot waits for the uncordon.
 func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
-	inBubble(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
+	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		jobs, hosts, rolling := newJobs(s.Site()), []string{"ncn-w001"}, rollout.Policy{Width: 1}
 		isCordoned := func() bool { node, _ := s.Kubernetes().Node(hosts[0]); return node.Unschedulable }
 		run := func(spec ncn.Spec, id string) lifecycle.State {
@@ -95,7 +95,7 @@ func TestSessionThatCannotRunIsRefused(t *testing.T) {
 	site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2}).Site()
 	for _, workflow := range []ncn.Spec{{Op: ncn.OpReboot, Policy: rollout.Policy{Canary: 1}}, {Op: ncn.OpRebuild, Role: ncn.Worker}} {
 		jobs := job.New(nil, maintenance.Kind(maintenance.Config{Site: site, Workflows: map[string]ncn.Spec{"own": workflow}}))
-		session := parse(t, twoHosts)
+		session := mustParseSession(t, twoHosts)
 		session.Workflow, session.Hosts, session.Actions = "own", []string{"ncn-w001", "ncn-m002"}, nil
 		_, err := jobs.Submit(t.Context(), session)
 		require.ErrorIs(t, err, lifecycle.Invalid, workflow.Op)

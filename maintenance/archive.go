@@ -18,12 +18,12 @@ import (
 )
 
 // The programs that a session brings are in this folder of its own, by the name of the plug-in.
-const programsFolder = ".plugins"
+const programsDir = ".plugins"
 
-const programLimit = 256 << 20 // bytes of each program
+const maxProgramBytes = 256 << 20 // bytes of each program
 
-// canBring reports whether the session can bring a plug-in of that name: in an archive whose content is pinned.
-func (c Config) canBring(m Session, plugin string) bool {
+// allowsArchivePlugin reports whether the session can bring a plug-in of that name: in an archive whose content is pinned.
+func (c Config) allowsArchivePlugin(m Session, plugin string) bool {
 	return c.ArchivePlugins && lifecycle.CheckName(plugin) == nil && slices.ContainsFunc(m.Download, func(text string) bool {
 		d, err := parseDownload(text)
 		return err == nil && d.isPinnedArchive()
@@ -34,17 +34,17 @@ func (d download) isPinnedArchive() bool {
 	return d.sha256 != "" && (strings.HasSuffix(d.name, ".tar.gz") || strings.HasSuffix(d.name, ".tgz"))
 }
 
-// plugin returns a plug-in of the service or, where there is none, one that the session brings.
-func (t sessionRun) plugin(name string) (Plugin, bool) {
+// findPlugin returns a plug-in of the service or, where there is none, one that the session brings.
+func (t sessionRun) findPlugin(name string) (Plugin, bool) {
 	p, known := t.Plugins[name]
-	if !known && t.canBring(t.Session, name) {
-		return Program(filepath.Join(t.folder(t.ID), programsFolder, name)), true
+	if !known && t.allowsArchivePlugin(t.Session, name) {
+		return Program(filepath.Join(t.sessionDir(t.ID), programsDir, name)), true
 	}
 	return p, known
 }
 
-// unpack takes the programs that the session's actions need out of its archives.
-func (t sessionRun) unpack() error {
+// unpackPlugins takes the programs that the session's actions need out of its archives.
+func (t sessionRun) unpackPlugins() error {
 	for _, a := range t.Session.Actions {
 		if _, known := t.Plugins[a.Plugin]; known {
 			continue
@@ -62,7 +62,7 @@ func (t sessionRun) unpackProgram(name string) error {
 		if err != nil || !d.isPinnedArchive() {
 			continue
 		}
-		switch err := unpackFrom(filepath.Join(t.folder(t.ID), d.name), name, filepath.Join(t.folder(t.ID), programsFolder)); {
+		switch err := extractExecutable(filepath.Join(t.sessionDir(t.ID), d.name), name, filepath.Join(t.sessionDir(t.ID), programsDir)); {
 		case err == nil:
 			return nil
 		case !errors.Is(err, fs.ErrNotExist):
@@ -72,8 +72,8 @@ func (t sessionRun) unpackProgram(name string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "", "", "no archive with a pinned SHA-256 has an executable file of that name")
 }
 
-// unpackFrom writes the executable file of that name, which can be in any folder of the archive, into a folder: whole or not at all.
-func unpackFrom(archive, name, into string) error {
+// extractExecutable writes the executable file of that name, which can be in any folder of the archive, into a folder: whole or not at all.
+func extractExecutable(archive, name, into string) error {
 	f, err := os.Open(archive)
 	if err != nil {
 		return err
@@ -94,8 +94,8 @@ func unpackFrom(archive, name, into string) error {
 		if h.Typeflag != tar.TypeReg || h.Mode&0o111 == 0 || path.Base(h.Name) != name {
 			continue
 		}
-		if h.Size > programLimit {
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has %d bytes: a plug-in may have %d", name, h.Size, programLimit)
+		if h.Size > maxProgramBytes {
+			return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has %d bytes: a plug-in may have %d", name, h.Size, maxProgramBytes)
 		}
 		return writeProgram(r, filepath.Join(into, name))
 	}

@@ -49,26 +49,26 @@ const (
 // journal: a script must print no secrets.
 func Command(script, check string) Plugin {
 	return Plugin{onHost: true, Steps: func(t Task) ([]lifecycle.Step, error) {
-		args, err := lines(t.Action.Metadata)
+		args, err := formatKeyValueLines(t.Action.Metadata)
 		if err != nil {
 			return nil, err
 		}
-		c := command{Task: t, script: script, check: check, args: args}
-		step := t.step(c.run)
+		c := commandAction{Task: t, script: script, check: check, args: args}
+		step := t.newActionStep(c.run)
 		step.Effect, step.Done = lifecycle.OneShot, c.isDone
 		return []lifecycle.Step{step}, nil
 	}}
 }
 
-// command is the action of a [Command] on one host.
-type command struct {
+// commandAction is the action of a [Command] on one host.
+type commandAction struct {
 	Task
 	script, check string
 	args          []string
 }
 
-// attempt is the host's record of one execution of the script.
-type attempt struct {
+// scriptAttempt is the host's record of one execution of the script.
+type scriptAttempt struct {
 	number    int // from 1; 0 if the script has not run in this session
 	status    int
 	restarted bool // the host has booted since the script began
@@ -77,13 +77,15 @@ type attempt struct {
 
 // Exit statuses. At a shutdown, systemd sends SIGTERM and SIGHUP to the processes of a login.
 const (
-	noStatus   = -1
-	notFound   = 127 // the script may install the program that its check calls
-	hungUp     = 128 + 1
-	terminated = 128 + 15
+	noStatus       = -1
+	statusNotFound = 127 // the script may install the program that its check calls
+	statusSIGHUP   = 128 + 1
+	statusSIGTERM  = 128 + 15
 )
 
-func (a attempt) wasSignaled() bool { return a.status == hungUp || a.status == terminated }
+func (a scriptAttempt) wasSignaled() bool {
+	return a.status == statusSIGHUP || a.status == statusSIGTERM
+}
 
 // hasBegun reports whether an interrupted driver may have sent the script.
 func hasBegun(ctx context.Context) bool {
@@ -91,7 +93,7 @@ func hasBegun(ctx context.Context) bool {
 	return e.Begun
 }
 
-func (c command) isDone(ctx context.Context) (bool, error) {
+func (c commandAction) isDone(ctx context.Context) (bool, error) {
 	last, err := c.waitForAttempt(ctx, hasBegun(ctx))
 	switch {
 	case err != nil:
@@ -109,7 +111,7 @@ func (c command) isDone(ctx context.Context) (bool, error) {
 	return passed, err
 }
 
-func (c command) run(ctx context.Context) error {
+func (c commandAction) run(ctx context.Context) error {
 	before, err := c.waitForAttempt(ctx, hasBegun(ctx))
 	if err != nil {
 		return err
@@ -133,12 +135,12 @@ func (c command) run(ctx context.Context) error {
 	case runErr != nil:
 		return runErr
 	}
-	return c.verifyAttempt(ctx, attempt{number: before.number + 1, restarted: true}) // status 0, but the record is lost
+	return c.verifyAttempt(ctx, scriptAttempt{number: before.number + 1, restarted: true}) // status 0, but the record is lost
 }
 
 // waitForAttempt waits until the plug-in does not run on the host, and returns the last attempt. A
 // host that restarts may refuse logins and kill commands.
-func (c command) waitForAttempt(ctx context.Context, mayRestart bool) (a attempt, err error) {
+func (c commandAction) waitForAttempt(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
 	read := lifecycle.Command{
 		Name: "maintenance-status", Script: statusScript, Args: []string{c.pluginDir(), url.PathEscape(c.Session)}, Reads: true,
 	}
@@ -164,7 +166,7 @@ func (c command) waitForAttempt(ctx context.Context, mayRestart bool) (a attempt
 }
 
 // verifyAttempt returns nil if the attempt has succeeded. The output goes into the step's message.
-func (c command) verifyAttempt(ctx context.Context, a attempt) error {
+func (c commandAction) verifyAttempt(ctx context.Context, a scriptAttempt) error {
 	if a.wasSignaled() || a.status == noStatus || a.status == 0 && c.check != "" {
 		if err := c.Host.WaitUntilUp(ctx); err != nil {
 			return fmt.Errorf("%w%s", err, c.formatOutput(a))
@@ -202,7 +204,7 @@ func (c command) verifyAttempt(ctx context.Context, a attempt) error {
 }
 
 // requireCheck returns an error unless the check passes. After a restart, the check is retried.
-func (c command) requireCheck(ctx context.Context, restarted bool) error {
+func (c commandAction) requireCheck(ctx context.Context, restarted bool) error {
 	began := time.Now()
 	return lifecycle.Wait(ctx, "the check of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
 		passed, why, err := c.runCheck(ctx)
@@ -213,23 +215,23 @@ func (c command) requireCheck(ctx context.Context, restarted bool) error {
 	})
 }
 
-func (c command) runCheck(ctx context.Context) (passed bool, why string, err error) {
+func (c commandAction) runCheck(ctx context.Context) (passed bool, why string, err error) {
 	out, err := c.Host.Exec(ctx, lifecycle.Command{
 		Name: "maintenance." + c.Action.Plugin + ".check", Script: withInterpreter(c.check), Args: c.args, Reads: true,
 	})
-	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status <= notFound {
-		return false, fmt.Sprintf("the check ended with status %d: %s", exit.Status, tail(append(out.Stdout, out.Stderr...))), nil
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status <= statusNotFound {
+		return false, fmt.Sprintf("the check ended with status %d: %s", exit.Status, quoteOutputTail(append(out.Stdout, out.Stderr...))), nil
 	}
 	return err == nil, "", err
 }
 
-func (c command) pluginDir() string { return recordsDir + url.PathEscape(c.Action.Plugin) }
+func (c commandAction) pluginDir() string { return recordsDir + url.PathEscape(c.Action.Plugin) }
 
-func (c command) recordDir(number int) string {
+func (c commandAction) recordDir(number int) string {
 	return fmt.Sprintf("%s/%s.%d", c.pluginDir(), url.PathEscape(c.Session), number)
 }
 
-func (c command) formatOutput(a attempt) string {
+func (c commandAction) formatOutput(a scriptAttempt) string {
 	if a.output == "" {
 		return ""
 	}
@@ -253,11 +255,11 @@ const restartTraps = `reboot() { trap 'exit 0' HUP TERM; (unset -f reboot; reboo
 	`shutdown() { trap 'exit 0' HUP TERM; (unset -f shutdown; shutdown "$@"); }; ` +
 	`systemctl() { case " $* " in *" reboot "*) trap 'exit 0' HUP TERM ;; esac; (unset -f systemctl; systemctl "$@"); }; `
 
-var shellLine = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh( .*)?\n`)
+var shellShebangPattern = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh( .*)?\n`)
 
 // withRestartTraps adds restartTraps to a shell script, and keeps its line numbers.
 func withRestartTraps(script string) string {
-	first := shellLine.FindString(script)
+	first := shellShebangPattern.FindString(script)
 	if first == "" && strings.HasPrefix(script, "#!") {
 		return script
 	}

@@ -26,24 +26,24 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// shell runs the commands of plug-ins on this machine, with their records and the boot ID in dir.
+// localShellRunner runs the commands of plug-ins on this machine, with their records and the boot ID in dir.
 // As with sshd, a command goes on when its client is gone.
-type shell struct {
+type localShellRunner struct {
 	lifecycle.Runner // for other commands
 	dir              string
 	afterScript      func()
 }
 
-func newShell(t *testing.T, others lifecycle.Runner) *shell {
+func newLocalShellRunner(t *testing.T, others lifecycle.Runner) *localShellRunner {
 	if runtime.GOOS != "linux" {
 		t.Skip("the scripts are for Linux")
 	}
-	s := &shell{Runner: others, dir: t.TempDir(), afterScript: func() {}}
+	s := &localShellRunner{Runner: others, dir: t.TempDir(), afterScript: func() {}}
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "boot"), []byte("1\n"), 0o600))
 	return s
 }
 
-func (s *shell) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (s *localShellRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if !strings.HasPrefix(cmd.Name, "maintenance") {
 		return s.Runner.Run(ctx, node, cmd)
 	}
@@ -76,7 +76,7 @@ func (s *shell) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Comm
 	return lifecycle.Result{Stdout: stdout.Bytes()}, err
 }
 
-func planOf(t *testing.T, p maintenance.Plugin, task maintenance.Task) (*lifecycle.Plan, lifecycle.Planner) {
+func planFromPlugin(t *testing.T, p maintenance.Plugin, task maintenance.Task) (*lifecycle.Plan, lifecycle.Planner) {
 	task.Session, task.Action.Plugin = "s1", "firmware"
 	steps, err := p.Steps(task)
 	require.NoError(t, err)
@@ -109,10 +109,10 @@ func TestCommandOutcomes(t *testing.T) {
 			t.Run(fmt.Sprint(name, ", interrupted ", interrupted), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					site := fakes.New(fakes.Layout{Workers: 1}).Site()
-					sh := newShell(t, site.Exec)
+					sh := newLocalShellRunner(t, site.Exec)
 					site.Exec = sh
 					script := "#!/bin/bash\nprintf x >>runs; cat; cat <<<\"it's stderr\" >&2; " + tt.end
-					plan, planner := planOf(t, maintenance.Command(script, tt.check), maintenance.Task{
+					plan, planner := planFromPlugin(t, maintenance.Command(script, tt.check), maintenance.Task{
 						Host: site.Host("ncn-w001"), Action: maintenance.Action{Metadata: map[string]any{"v": `$(id) \n`}},
 					})
 					j := journal.NewMemory()
@@ -142,10 +142,10 @@ func TestCommandOutcomes(t *testing.T) {
 // not run beside it, nor after it.
 func TestCommandThatStillRuns(t *testing.T) {
 	site := fakes.New(fakes.Layout{Workers: 1}).Site()
-	sh := newShell(t, site.Exec)
+	sh := newLocalShellRunner(t, site.Exec)
 	site.Exec = sh
 	p := maintenance.Command(`echo 'it'"'s begun" >>log; while [ -e log ] && [ ! -e go ]; do sleep 0.1; done`, "")
-	plan, planner := planOf(t, p, maintenance.Task{Host: site.Host("ncn-w001")})
+	plan, planner := planFromPlugin(t, p, maintenance.Task{Host: site.Host("ncn-w001")})
 	j := lifecycle.WithJournal(journal.NewMemory())
 	readLog := func() string { log, _ := os.ReadFile(filepath.Join(sh.dir, "log")); return string(log) }
 	ctx, interrupt := context.WithCancel(t.Context())
@@ -177,7 +177,7 @@ func TestRetryRunsAFailedCommandAgain(t *testing.T) {
 		fmt.Fprintln(stderr, "the file is missing")
 		return &lifecycle.ExitError{Status: 2}
 	})
-	plan, planner := planOf(t, maintenance.Command("flash", ""), maintenance.Task{Host: w.Site().Host("ncn-w001")})
+	plan, planner := planFromPlugin(t, maintenance.Command("flash", ""), maintenance.Task{Host: w.Site().Host("ncn-w001")})
 	j := lifecycle.WithJournal(w.Journal())
 	require.ErrorContains(t, lifecycle.Run(t.Context(), plan, j), "the file is missing")
 	require.NoError(t, lifecycle.Retry(t.Context(), "r1", planner, j))

@@ -31,8 +31,8 @@ type Source interface {
 
 // The limits of a session's downloads.
 const (
-	downloadLimit   = 16 << 30 // bytes of each file
-	downloadTimeout = 2 * time.Hour
+	maxDownloadBytes = 16 << 30 // bytes of each file
+	downloadTimeout  = 2 * time.Hour
 )
 
 // download is a file to be fetched.
@@ -88,10 +88,12 @@ func (c Config) checkDownloads(list []string) error {
 	return nil
 }
 
-// folderPrefix begins the names of the sessions' folders: nothing else in Config.Folder is touched.
-const folderPrefix = "maintenance-"
+// sessionDirPrefix begins the names of the sessions' folders: nothing else in Config.Folder is touched.
+const sessionDirPrefix = "maintenance-"
 
-func (c Config) folder(session string) string { return filepath.Join(c.Folder, folderPrefix+session) }
+func (c Config) sessionDir(session string) string {
+	return filepath.Join(c.Folder, sessionDirPrefix+session)
+}
 
 const downloadStepID = "download"
 
@@ -99,7 +101,7 @@ func (t sessionRun) downloadStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: downloadStepID, Effect: lifecycle.Idempotent, Timeout: downloadTimeout, Summary: "fetch what the session downloads",
 		Do: func(ctx context.Context) error {
-			sums, err := t.fetchAll(ctx, func(d download) (string, error) { return d.sha256, nil })
+			sums, err := t.fetchAllDownloads(ctx, func(d download) (string, error) { return d.sha256, nil })
 			lifecycle.Remark(ctx, sums)
 			t.local.isComplete = err == nil // no other step of the session runs yet
 			return err
@@ -107,15 +109,15 @@ func (t sessionRun) downloadStep() lifecycle.Step {
 	}
 }
 
-// folderState tells whether this process has the downloads of a session.
-type folderState struct {
+// downloadState tells whether this process has the downloads of a session.
+type downloadState struct {
 	fetching   chan struct{} // a send takes the lock, a receive frees it
 	isComplete bool
 }
 
-// fetchAll completes the session's folder, and returns the sums as "name#sha256=hex", with spaces
+// fetchAllDownloads completes the session's folder, and returns the sums as "name#sha256=hex", with spaces
 // between them. wantSum returns the SHA-256 that a file must have, or "" for any.
-func (t sessionRun) fetchAll(ctx context.Context, wantSum func(download) (string, error)) (string, error) {
+func (t sessionRun) fetchAllDownloads(ctx context.Context, wantSum func(download) (string, error)) (string, error) {
 	var sums []string
 	for _, text := range t.Session.Download {
 		d, err := parseDownload(text)
@@ -123,17 +125,17 @@ func (t sessionRun) fetchAll(ctx context.Context, wantSum func(download) (string
 			d.sha256, err = wantSum(d)
 		}
 		if err == nil {
-			d.sha256, err = t.fetch(ctx, d)
+			d.sha256, err = t.fetchDownload(ctx, d)
 		}
 		if err != nil {
 			return "", lifecycle.KindOf(err).Errorf("%s: %w", d.name, err)
 		}
-		sums = append(sums, d.sumPrefix()+d.sha256)
+		sums = append(sums, d.checksumPrefix()+d.sha256)
 	}
-	return strings.Join(sums, " "), t.unpack()
+	return strings.Join(sums, " "), t.unpackPlugins()
 }
 
-func (d download) sumPrefix() string { return url.PathEscape(d.name) + "#sha256=" }
+func (d download) checksumPrefix() string { return url.PathEscape(d.name) + "#sha256=" }
 
 // withDownloads makes a step complete the session's folder first, because another controller may
 // have run the download step.
@@ -141,7 +143,7 @@ func (t sessionRun) withDownloads(s lifecycle.Step) lifecycle.Step {
 	timeout := cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout)
 	wrap := func(f func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
-			if err := t.restoreFolder(ctx); err != nil {
+			if err := t.fetchMissingDownloads(ctx); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -165,8 +167,8 @@ func (t sessionRun) withDownloads(s lifecycle.Step) lifecycle.Step {
 	return s
 }
 
-// restoreFolder fetches the files that this process lacks, with the content that the download step got.
-func (t sessionRun) restoreFolder(ctx context.Context) error {
+// fetchMissingDownloads fetches the files that this process lacks, with the content that the download step got.
+func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	select {
 	case t.local.fetching <- struct{}{}:
 		defer func() { <-t.local.fetching }()
@@ -176,13 +178,13 @@ func (t sessionRun) restoreFolder(ctx context.Context) error {
 	if t.local.isComplete || lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	recorded, err := t.readSums(ctx)
+	recorded, err := t.readRecordedChecksums(ctx)
 	if err != nil {
 		return err
 	}
-	_, err = t.fetchAll(ctx, func(d download) (string, error) {
+	_, err = t.fetchAllDownloads(ctx, func(d download) (string, error) {
 		for _, entry := range recorded {
-			if sum, ok := strings.CutPrefix(entry, d.sumPrefix()); ok {
+			if sum, ok := strings.CutPrefix(entry, d.checksumPrefix()); ok {
 				return sum, nil
 			}
 		}
@@ -195,12 +197,12 @@ func (t sessionRun) restoreFolder(ctx context.Context) error {
 	return err
 }
 
-// readSums returns the sums that the session's last download step has recorded.
-func (t sessionRun) readSums(ctx context.Context) ([]string, error) {
+// readRecordedChecksums returns the sums that the session's last download step has recorded.
+func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error) {
 	if t.Site.Journal == nil {
 		return nil, nil
 	}
-	heads, err := t.Site.Journal.Find(ctx, lifecycle.Query{Target: t.hostFor(Pre), Limit: 1})
+	heads, err := t.Site.Journal.Find(ctx, lifecycle.Query{Target: t.pseudoHostName(Pre), Limit: 1})
 	if err != nil || len(heads) == 0 {
 		return nil, err
 	}
@@ -211,9 +213,9 @@ func (t sessionRun) readSums(ctx context.Context) ([]string, error) {
 	return nil, err
 }
 
-// fetch puts a file into the session's folder, whole or not at all, and returns its SHA-256.
-func (t sessionRun) fetch(ctx context.Context, d download) (string, error) {
-	folder := t.folder(t.ID)
+// fetchDownload puts a file into the session's folder, whole or not at all, and returns its SHA-256.
+func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, error) {
+	folder := t.sessionDir(t.ID)
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		return "", err
 	}
@@ -227,7 +229,7 @@ func (t sessionRun) fetch(ctx context.Context, d download) (string, error) {
 	}
 	defer func() { _ = f.Cleanup() }()
 	sum := sha256.New()
-	if err := t.Source.Copy(ctx, d.url, io.MultiWriter(f, sum), downloadLimit); err != nil {
+	if err := t.Source.Copy(ctx, d.url, io.MultiWriter(f, sum), maxDownloadBytes); err != nil {
 		return "", err
 	}
 	got := hex.EncodeToString(sum.Sum(nil))
@@ -259,15 +261,15 @@ func (c Config) removeDownloads(ctx context.Context, jobs *job.Service) error {
 		return nil
 	}
 	for _, e := range entries {
-		match := sessionFolder.FindStringSubmatch(e.Name())
+		match := sessionDirPattern.FindStringSubmatch(e.Name())
 		if match == nil {
 			continue
 		}
 		if _, gone := jobs.Get(ctx, match[1]); errors.Is(gone, lifecycle.NotFound) {
-			err = errors.Join(err, os.RemoveAll(c.folder(match[1])))
+			err = errors.Join(err, os.RemoveAll(c.sessionDir(match[1])))
 		}
 	}
 	return err
 }
 
-var sessionFolder = regexp.MustCompile(`^` + folderPrefix + `([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
+var sessionDirPattern = regexp.MustCompile(`^` + sessionDirPrefix + `([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)

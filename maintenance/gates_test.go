@@ -38,7 +38,7 @@ func runSession(t *testing.T, w *fakes.Cluster, site *ncn.Site, plugins map[stri
 	}
 }
 
-func pluginOf(do func(ctx context.Context, host string) error) maintenance.Plugin {
+func pluginFromFunc(do func(ctx context.Context, host string) error) maintenance.Plugin {
 	return maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
 		return []lifecycle.Step{{
 			ID: task.Action.Plugin, Effect: lifecycle.Idempotent,
@@ -53,7 +53,7 @@ func onNineNodes(t *testing.T, test func(*testing.T, *fakes.Cluster)) {
 
 func TestSessionWaitsForAHostThatItsPluginRestarted(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		cycle := pluginOf(func(ctx context.Context, host string) error {
+		cycle := pluginFromFunc(func(ctx context.Context, host string) error {
 			return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(host).BMC()})
 		})
 		down, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"firmware": cycle}, "ncn-w001", "ncn-w002", "ncn-w003")
@@ -95,7 +95,7 @@ func TestSessionRebootsAllMasters(t *testing.T) {
 func TestSessionOnAControlPlaneWithoutBSS(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		site := &ncn.Site{Inventory: w, Exec: w.Exec(), Kube: w.Kube(), Etcd: w.Etcd(), Journal: w.Journal()}
-		restart := pluginOf(func(_ context.Context, host string) error { w.Machine(host).Reboot(); return nil })
+		restart := pluginFromFunc(func(_ context.Context, host string) error { w.Machine(host).Reboot(); return nil })
 		down, err := runSession(t, w, site, map[string]maintenance.Plugin{"firmware": restart}, "ncn-m002", "ncn-m001")
 		require.NoError(t, err)
 		require.Equal(t, 1, down)
@@ -106,10 +106,10 @@ func TestSessionAsksTheGateBeforeEachAction(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		ran := false
 		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{
-			"first": pluginOf(func(context.Context, string) error {
+			"first": pluginFromFunc(func(context.Context, string) error {
 				return power.TurnOff(t.Context(), w.Power(), power.BMC{Host: w.Machine("ncn-m003").BMC()})
 			}),
-			"second": pluginOf(func(context.Context, string) error { ran = true; return nil }),
+			"second": pluginFromFunc(func(context.Context, string) error { ran = true; return nil }),
 		}, "ncn-m002")
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.False(t, ran)
@@ -129,12 +129,12 @@ func TestSessionWithRebootAndRebuildIsRefusedOrDone(t *testing.T) {
 
 // Actions must run between the gates, which only three operations have.
 func TestSessionRefusesOperationsWithoutGates(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
+	runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		for _, op := range ncn.Ops() {
-			m, spec := s.service(canceled(), s.Journal()), ncn.Spec{Op: op, Role: ncn.Worker}
+			m, spec := s.newSessionService(canceledContext(), s.Journal()), ncn.Spec{Op: op, Role: ncn.Worker}
 			m.Workflows, m.Plugins["op"] = map[string]ncn.Spec{"op": spec}, maintenance.Operation(spec)
 			for _, change := range []string{`{"workflow": "op"}`, `{"actions": [{"plugin": "op", "type": "host"}]}`} {
-				session := parse(t, twoHosts)
+				session := mustParseSession(t, twoHosts)
 				require.NoError(t, session.Merge([]byte(change)))
 				if _, err := m.jobs().Preview(ctx, session); op == ncn.OpMaintain || op == ncn.OpReboot || op == ncn.OpRebuild {
 					require.NoError(t, err, op)
@@ -147,8 +147,8 @@ func TestSessionRefusesOperationsWithoutGates(t *testing.T) {
 }
 
 func TestSessionOfWidthTwoOnMasters(t *testing.T) {
-	inBubble(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
-		m, session := s.service(ctx, s.Journal()), parse(t, twoHosts)
+	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m, session := s.newSessionService(ctx, s.Journal()), mustParseSession(t, twoHosts)
 		m.Width, session.Hosts = 2, []string{"ncn-m002", "ncn-m003"}
 		require.NoError(t, m.jobs().Run(ctx, session))
 	})
@@ -157,7 +157,7 @@ func TestSessionOfWidthTwoOnMasters(t *testing.T) {
 // The gates look their own steps up by ID, also steps that a worker's run does not have.
 func TestPluginNamesDoNotSteerTheGates(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		nothing := pluginOf(func(context.Context, string) error { return nil })
+		nothing := pluginFromFunc(func(context.Context, string) error { return nil })
 		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"lock": nothing, "patch": nothing}, "ncn-w001")
 		require.NoError(t, err)
 	})
@@ -165,7 +165,7 @@ func TestPluginNamesDoNotSteerTheGates(t *testing.T) {
 
 func TestHostStaysCordonedAfterAnUnknownOutcome(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		lost := pluginOf(func(context.Context, string) error { return lifecycle.Unknown })
+		lost := pluginFromFunc(func(context.Context, string) error { return lifecycle.Unknown })
 		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{"firmware": lost}, "ncn-w001")
 		require.Error(t, err)
 		n, _ := w.Kubernetes().Node("ncn-w001")

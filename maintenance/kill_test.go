@@ -21,17 +21,17 @@ import (
 // action runs once on a drained host, and no host stays cordoned.
 func TestKilledAnywhere(t *testing.T) {
 	scene := func(kill int, before bool) (writes int) {
-		inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
+		runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
 			s.broken["os_upgrade ncn-w001"] = true
 			var mu sync.Mutex
 			alive := map[string]func(){} // by the name of the process
 			started := 0
-			start := func() *service {
+			start := func() *sessionService {
 				started++
 				name := fmt.Sprint("p", started)
 				ctx, cancel := context.WithCancel(ctx)
 				c := s.Journal().Controller(name)
-				m := s.service(ctx, c, lifecycle.WithOwner(name))
+				m := s.newSessionService(ctx, c, lifecycle.WithOwner(name))
 				m.jobs() // serves
 				alive[name] = func() { c.Kill(); cancel() }
 				return m
@@ -49,9 +49,9 @@ func TestKilledAnywhere(t *testing.T) {
 				}
 				return nil
 			})
-			viewer := s.service(canceled(), s.Journal().Controller("viewer"))
+			viewer := s.newSessionService(canceledContext(), s.Journal().Controller("viewer"))
 			// ask has a new process do it, until it is so.
-			ask := func(do func(*service) error, isSo func() bool) {
+			ask := func(do func(*sessionService) error, isSo func() bool) {
 				for range 5 {
 					mu.Lock()
 					m := start()
@@ -65,27 +65,27 @@ func TestKilledAnywhere(t *testing.T) {
 				}
 				require.Fail(t, "it did not happen")
 			}
-			session := parse(t, twoHosts)
+			session := mustParseSession(t, twoHosts)
 			session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.Host})
 			var all []job.Status
-			ask(func(m *service) error { _, err := m.jobs().Submit(ctx, session); return err }, func() bool {
+			ask(func(m *sessionService) error { _, err := m.jobs().Submit(ctx, session); return err }, func() bool {
 				var err error
 				all, err = viewer.jobs().List(ctx, job.Filter{})
 				return err == nil && len(all) == 1
 			})
-			require.Equal(t, "MAINTENANCE_FAILED", wait(t, viewer, all[0].ID))
-			s.inService(t)
-			did := s.mend()
-			ask(func(m *service) error { return m.jobs().Retry(ctx, all[0].ID) }, func() bool {
-				state, err := viewer.state(ctx, all[0].ID)
+			require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, viewer, all[0].ID))
+			s.assertNoHostCordoned(t)
+			did := s.clearFailures()
+			ask(func(m *sessionService) error { return m.jobs().Retry(ctx, all[0].ID) }, func() bool {
+				state, err := viewer.sessionState(ctx, all[0].ID)
 				return err == nil && state != "MAINTENANCE_FAILED"
 			})
-			state := wait(t, viewer, all[0].ID)
+			state := waitForSession(t, viewer, all[0].ID)
 			d, err := viewer.jobs().Describe(ctx, all[0].ID)
 			require.NoError(t, err)
 			require.Equal(t, "MAINTENANCE_DONE", state, "killed at %d, before: %v: %s", kill, before, d.Message)
-			s.inService(t)
-			require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w002", "finalize"}, slices.Concat(did, s.mend()),
+			s.assertNoHostCordoned(t)
+			require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w002", "finalize"}, slices.Concat(did, s.clearFailures()),
 				"killed at %d, before: %v", kill, before)
 		})
 		return writes
@@ -99,7 +99,7 @@ func TestKilledAnywhere(t *testing.T) {
 	t.Logf("%d durable writes, killed before and after every %d", total, killEvery)
 }
 
-func canceled() context.Context {
+func canceledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
@@ -110,13 +110,13 @@ var hosts = flag.Int("hosts", 100, "how many hosts the large session has")
 // A session over many hosts, fifty at a time. 1,000 take some 10 seconds of one core, most of them in the cluster that is simulated.
 func TestLargeSession(t *testing.T) {
 	began := time.Now()
-	inBubble(t, fakes.Layout{Workers: *hosts}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
+	runInSynctest(t, fakes.Layout{Workers: *hosts}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
 		m.Width = 50
-		id, err := m.jobs().Submit(ctx, parse(t, twoHosts))
+		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
-		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
-		require.Len(t, s.mend(), *hosts+2)
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
+		require.Len(t, s.clearFailures(), *hosts+2)
 	})
 	t.Logf("%d hosts: %v of real time", *hosts, time.Since(began))
 }

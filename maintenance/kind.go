@@ -36,8 +36,8 @@ type Config struct {
 
 const defaultWorkflow = "default"
 
-// facts are read when a session is submitted.
-type facts struct {
+// sessionFacts are read when a session is submitted.
+type sessionFacts struct {
 	Masters int `json:"masters,omitempty"` // among the hosts
 }
 
@@ -54,8 +54,8 @@ func Kind(c Config) job.Kind {
 	if c.Site != nil {
 		journal = c.Site.Journal
 	}
-	return job.Define(job.Definition[Session, facts]{
-		Resolve: c.resolve, Rollout: c.rollout, CheckUpdate: checkUpdate, CleanUp: c.removeDownloads, NewID: job.NewUUID,
+	return job.Define(job.Definition[Session, sessionFacts]{
+		Resolve: c.resolveSession, Rollout: c.buildRollout, CheckUpdate: checkUpdate, CleanUp: c.removeDownloads, NewID: job.NewUUID,
 		Journal: journal,
 	})
 }
@@ -77,7 +77,7 @@ func checkUpdate(old job.Status, session Session) error {
 func hasSameSteps(a, b Session) bool {
 	isSame := func(x, y Action) bool { return x.Plugin == y.Plugin }
 	for _, kind := range []string{Pre, Host, Post} {
-		if !slices.EqualFunc(a.actions(kind), b.actions(kind), isSame) {
+		if !slices.EqualFunc(a.actionsOfType(kind), b.actionsOfType(kind), isSame) {
 			return false
 		}
 	}
@@ -111,8 +111,8 @@ func StateOf(s job.Status) string {
 	return StateWaiting
 }
 
-// resolve checks a session, and gives its hosts the names that the inventory has for them.
-func (c Config) resolve(ctx context.Context, m *Session) (f facts, err error) {
+// resolveSession checks a session, and gives its hosts the names that the inventory has for them.
+func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts, err error) {
 	if c.Site == nil || c.Site.Inventory == nil {
 		return f, lifecycle.Invalid.Errorf("maintenance.Config has no Site with an Inventory; set it")
 	}

@@ -20,23 +20,23 @@ func TestMutants(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			mutant.Set(name)
 			defer mutant.Set("")
-			inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
-				m, runs := s.service(ctx, s.Journal()), 0
+			runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
+				m, runs := s.newSessionService(ctx, s.Journal()), 0
 				m.Plugins["count"] = maintenance.Plugin{Steps: func(maintenance.Task) ([]lifecycle.Step, error) {
 					return []lifecycle.Step{{ID: "count", Effect: lifecycle.Idempotent, Do: func(context.Context) error { runs++; return nil }}}, nil
 				}}
-				session := parse(t, twoHosts)
+				session := mustParseSession(t, twoHosts)
 				session.Hosts = []string{"ncn-w001"}
 				session.Actions = append(session.Actions, maintenance.Action{Plugin: "count", Type: maintenance.Host})
 				s.broken["os_upgrade ncn-w001"] = true
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
-				require.Equal(t, "MAINTENANCE_FAILED", wait(t, m, id))
+				require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, m, id))
 				out, err := m.Site.Out(ctx)
 				require.NoError(t, err)
-				s.mend()
+				s.clearFailures()
 				require.NoError(t, m.jobs().Retry(ctx, id))
-				wait(t, m, id) // a host that is cordoned is not begun again
+				waitForSession(t, m, id) // a host that is cordoned is not begun again
 				require.Equal(t, want, [2]int{len(out), runs})
 			})
 		})

@@ -43,8 +43,8 @@ const actionTimeout = time.Hour
 // one such plug-in.
 func Operation(spec ncn.Spec) Plugin { return Plugin{operation: &spec, onHost: true} }
 
-// lines returns the entries of a dictionary as key=value.
-func lines(entries map[string]any) ([]string, error) {
+// formatKeyValueLines returns the entries of a dictionary as key=value.
+func formatKeyValueLines(entries map[string]any) ([]string, error) {
 	var all []string
 	for _, key := range slices.Sorted(maps.Keys(entries)) {
 		value, isText := entries[key].(string)
@@ -63,8 +63,8 @@ func lines(entries map[string]any) ([]string, error) {
 	return all, nil
 }
 
-// step returns the step of an action that has only one. The step may be repeated.
-func (t Task) step(do func(ctx context.Context) error) lifecycle.Step {
+// newActionStep returns the step of an action that has only one. The step may be repeated.
+func (t Task) newActionStep(do func(ctx context.Context) error) lifecycle.Step {
 	summary := "run the plug-in " + t.Action.Plugin
 	if t.Host.Name != "" {
 		summary += " on " + t.Host.Name
@@ -78,8 +78,8 @@ func (t Task) step(do func(ctx context.Context) error) lifecycle.Step {
 		}}
 }
 
-// message is what programs are sent.
-type message struct {
+// programInput is what programs are sent.
+type programInput struct {
 	Do       string         `json:"do"` // "run" or "check"
 	Key      string         `json:"key"`
 	Session  string         `json:"session_id"`
@@ -89,21 +89,21 @@ type message struct {
 	Folder   string         `json:"folder,omitempty"`
 }
 
-func (t Task) message(do string) ([]byte, error) {
-	text, err := json.Marshal(message{Do: do, Key: t.key(), Session: t.Session, Host: t.Host.Name, Action: t.Action, Metadata: t.Metadata, Folder: t.Folder})
+func (t Task) encodeProgramInput(do string) ([]byte, error) {
+	text, err := json.Marshal(programInput{Do: do, Key: t.idempotencyKey(), Session: t.Session, Host: t.Host.Name, Action: t.Action, Metadata: t.Metadata, Folder: t.Folder})
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", t.Host.Name, "the metadata cannot be written as JSON: %w", err)
 	}
 	return text, nil
 }
 
-// key names the action on the host, the same at each attempt.
-func (t Task) key() string {
+// idempotencyKey names the action on the host, the same at each attempt.
+func (t Task) idempotencyKey() string {
 	return strings.Join([]string{t.Session, t.Action.Type, t.Host.Name, t.Action.Plugin}, "/")
 }
 
-// tail returns the end of what a program wrote, for an error.
-func tail(text []byte) string {
+// quoteOutputTail returns the end of what a program wrote, for an error.
+func quoteOutputTail(text []byte) string {
 	const most = 500
 	if len(text) > most {
 		text = text[len(text)-most:]

@@ -28,8 +28,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// run runs the steps of a plug-in, as a session does.
-func run(t *testing.T, p maintenance.Plugin, host ncn.Host, metadata map[string]any) (lifecycle.Status, error) {
+// runPluginSteps runs the steps of a plug-in, as a session does.
+func runPluginSteps(t *testing.T, p maintenance.Plugin, host ncn.Host, metadata map[string]any) (lifecycle.Status, error) {
 	t.Helper()
 	steps, err := p.Steps(maintenance.Task{Session: "s1", Host: host, Action: maintenance.Action{Plugin: "firmware", Type: "host", Metadata: metadata}})
 	if err != nil {
@@ -59,31 +59,31 @@ func TestCommand(t *testing.T) {
 		})
 		p := maintenance.Command("install", "look")
 		for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeFound} {
-			status, err := run(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1.2 $(reboot)", "slots": []int{1, 2}})
+			status, err := runPluginSteps(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1.2 $(reboot)", "slots": []int{1, 2}})
 			require.NoError(t, err)
 			require.Equal(t, want, status.Steps[0].Outcome)
 			require.Equal(t, []string{"slots=[1,2]", "version=1.2 $(reboot)"}, runs)
 		}
-		_, err := run(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1\n2"})
+		_, err := runPluginSteps(t, p, w.Site().Host("ncn-w001"), map[string]any{"version": "1\n2"})
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	})
 }
 
 // A plug-in gets numbers as the session has them: the version 1.10 is not 1.1.
 func TestNumbersInMetadata(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
+	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		var got []string
 		s.HandleCommand("maintenance.os_upgrade", func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
 			got = args
 			return nil
 		})
-		m := s.service(ctx, s.Journal())
+		m := s.newSessionService(ctx, s.Journal())
 		m.Plugins["os_upgrade"] = maintenance.Command("install", "")
-		session := parse(t, twoHosts)
+		session := mustParseSession(t, twoHosts)
 		require.NoError(t, session.Merge([]byte(`{"actions": [{"plugin": "os_upgrade", "type": "host", "metadata": {"version": 1.10, "volume": 9007199254740993}}]}`)))
 		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
-		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
 		require.Equal(t, []string{"version=1.10", "volume=9007199254740993"}, got)
 	})
 }
@@ -97,16 +97,16 @@ func TestProgram(t *testing.T) {
 	p := maintenance.Program("testdata/firmware.py", folder)
 	host := fakes.New(fakes.Layout{Workers: 1}).Site().Host("ncn-w001")
 	for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeFound} {
-		status, err := run(t, p, host, map[string]any{"version": "1.2"})
+		status, err := runPluginSteps(t, p, host, map[string]any{"version": "1.2"})
 		require.NoError(t, err)
 		require.Equal(t, want, status.Steps[0].Outcome)
 	}
 	installed, err := os.ReadFile(filepath.Join(folder, "ncn-w001"))
 	require.NoError(t, err)
 	require.Equal(t, "1.2", string(installed))
-	_, err = run(t, p, host, map[string]any{"version": "broken"})
+	_, err = runPluginSteps(t, p, host, map[string]any{"version": "broken"})
 	require.ErrorContains(t, err, "the BMC refuses this firmware")
-	_, err = run(t, maintenance.Program("testdata/missing"), host, nil)
+	_, err = runPluginSteps(t, maintenance.Program("testdata/missing"), host, nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -115,7 +115,7 @@ func TestProgramOfAKilledProcess(t *testing.T) {
 	const variable = "LIFECYCLE_TEST_PROGRAM"
 	host := fakes.New(fakes.Layout{Workers: 1}).Site().Host("ncn-w001")
 	if file := os.Getenv(variable); file != "" {
-		_, err := run(t, maintenance.Program(file), host, nil)
+		_, err := runPluginSteps(t, maintenance.Program(file), host, nil)
 		require.NoError(t, err)
 		return
 	}
@@ -144,26 +144,26 @@ case $(cat) in *'"do":"check"'*) echo '{"done": false}'; exit;; esac
 
 // A download whose content is not the pinned one is not kept, and no action begins.
 func TestPinnedDownload(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
-		m.Source, m.Folder = mirror{}, t.TempDir()
+	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
+		m.Source, m.Folder = echoSource{}, t.TempDir()
 		const url = "https://example.org/sw.tar.gz"
 		good := sha256.Sum256([]byte(url))
 		for pin, want := range map[string]string{
 			hex.EncodeToString(good[:]): "MAINTENANCE_DONE", hex.EncodeToString(bytes.Repeat([]byte{1}, 32)): "MAINTENANCE_FAILED",
 		} {
-			session := parse(t, twoHosts)
+			session := mustParseSession(t, twoHosts)
 			session.Download = []string{url + "#sha256=" + pin}
 			id, err := m.jobs().Submit(ctx, session)
 			require.NoError(t, err)
-			require.Equal(t, want, wait(t, m, id))
+			require.Equal(t, want, waitForSession(t, m, id))
 			files, err := os.ReadDir(filepath.Join(m.Folder, "maintenance-"+id))
 			require.NoError(t, err)
 			require.Equal(t, want == "MAINTENANCE_DONE", len(files) == 1)
-			require.Equal(t, want == "MAINTENANCE_DONE", len(s.mend()) == 3)
+			require.Equal(t, want == "MAINTENANCE_DONE", len(s.clearFailures()) == 3)
 		}
 		for _, bad := range []string{"sw.tar.gz", "https://example.org/", "https://me:secret@example.org/a", "https://example.org/a#sha256=12", "file:///etc/shadow"} {
-			session := parse(t, twoHosts)
+			session := mustParseSession(t, twoHosts)
 			session.Download = []string{bad}
 			_, err := m.jobs().Submit(ctx, session)
 			require.ErrorIs(t, err, lifecycle.Invalid, bad)
@@ -172,10 +172,10 @@ func TestPinnedDownload(t *testing.T) {
 	})
 }
 
-// archive is a source whose every file is a tar.gz with one executable file.
-type archive struct{ name, program string }
+// pluginArchive is a source whose every file is a tar.gz with one executable file.
+type pluginArchive struct{ name, program string }
 
-func (a archive) pack(t *testing.T) []byte {
+func (a pluginArchive) toTarGz(t *testing.T) []byte {
 	t.Helper()
 	var out bytes.Buffer
 	z := gzip.NewWriter(&out)
@@ -186,9 +186,9 @@ func (a archive) pack(t *testing.T) []byte {
 	return out.Bytes()
 }
 
-type packed []byte
+type fixedSource []byte
 
-func (p packed) Copy(_ context.Context, _ string, w io.Writer, _ int64) error {
+func (p fixedSource) Copy(_ context.Context, _ string, w io.Writer, _ int64) error {
 	_, err := w.Write(p)
 	return err
 }
@@ -208,11 +208,11 @@ func TestPluginFromAnArchive(t *testing.T) {
 		"path climbs":  {"../../../flash", true, true, "", "MAINTENANCE_DONE"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
-				content := archive{tt.file, program}.pack(t)
-				m := s.service(ctx, s.Journal())
-				m.Source, m.Folder, m.ArchivePlugins = packed(content), t.TempDir(), tt.allow
-				session := parse(t, twoHosts)
+			runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
+				content := pluginArchive{tt.file, program}.toTarGz(t)
+				m := s.newSessionService(ctx, s.Journal())
+				m.Source, m.Folder, m.ArchivePlugins = fixedSource(content), t.TempDir(), tt.allow
+				session := mustParseSession(t, twoHosts)
 				session.Hosts = []string{"ncn-w001"}
 				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.Host}}
 				session.Download = []string{"https://example.org/plugins1.tar.gz"}
@@ -225,10 +225,10 @@ func TestPluginFromAnArchive(t *testing.T) {
 					return
 				}
 				require.NoError(t, err)
-				require.Equal(t, tt.want, wait(t, m, id))
+				require.Equal(t, tt.want, waitForSession(t, m, id))
 				ran, _ := os.ReadFile(filepath.Join(m.Folder, "maintenance-"+id, ".plugins", "flash.ran"))
 				require.Equal(t, tt.want == "MAINTENANCE_DONE", bytes.Count(ran, []byte("\n")) == 1 && bytes.Contains(ran, []byte(`"host":"ncn-w001"`)), "%s", ran)
-				s.inService(t)
+				s.assertNoHostCordoned(t)
 			})
 		})
 	}
@@ -238,19 +238,19 @@ func TestPluginFromAnArchive(t *testing.T) {
 func TestPluginNamedLikeAStep(t *testing.T) {
 	const program = "#!/bin/sh\nread request\ncase $request in *'\"do\":\"check\"'*) echo '{\"done\": false}' ;; esac\n"
 	for _, name := range []string{"drain", "verify", "uncordon", "download", "wipe", "final-disarm"} {
-		inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
-			content := archive{"plugins/" + name, program}.pack(t)
-			m := s.service(ctx, s.Journal())
+		runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
+			content := pluginArchive{"plugins/" + name, program}.toTarGz(t)
+			m := s.newSessionService(ctx, s.Journal())
 			m.Workflows = map[string]ncn.Spec{"rebuild": {Op: ncn.OpRebuild, Role: ncn.Worker}}
-			m.Source, m.Folder, m.ArchivePlugins = packed(content), t.TempDir(), true
+			m.Source, m.Folder, m.ArchivePlugins = fixedSource(content), t.TempDir(), true
 			for _, workflow := range []string{"default", "rebuild"} {
-				session := parse(t, twoHosts)
+				session := mustParseSession(t, twoHosts)
 				session.Workflow, session.Hosts = workflow, []string{"ncn-w001"}
 				session.Actions = []maintenance.Action{{Plugin: name, Type: maintenance.Pre}, {Plugin: name, Type: maintenance.Host}}
 				session.Download = []string{fmt.Sprintf("https://example.org/plugins1.tar.gz#sha256=%x", sha256.Sum256(content))}
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
-				require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id), "%s in %s", name, workflow)
+				require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id), "%s in %s", name, workflow)
 			}
 		})
 	}
@@ -265,7 +265,7 @@ func TestProgramThatIsBusy(t *testing.T) {
 		_, err = io.WriteString(f, "#!/bin/sh\necho '{\"done\": true}'\n")
 		require.NoError(t, err)
 		time.AfterFunc(time.Second, func() { _ = f.Close() })
-		_, err = run(t, maintenance.Program(file), ncn.Host{}, nil)
+		_, err = runPluginSteps(t, maintenance.Program(file), ncn.Host{}, nil)
 		require.NoError(t, err)
 	})
 }

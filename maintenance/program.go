@@ -30,30 +30,30 @@ import (
 // The program gets no environment but PATH. testdata/firmware.py is an example in Python.
 func Program(path string, args ...string) Plugin {
 	return Plugin{Steps: func(t Task) ([]lifecycle.Step, error) {
-		run, err := t.message("run")
+		run, err := t.encodeProgramInput("run")
 		if err != nil {
 			return nil, err
 		}
-		check, err := t.message("check")
+		check, err := t.encodeProgramInput("check")
 		if err != nil {
 			return nil, err
 		}
-		step := t.step(func(ctx context.Context) error {
-			ctx, stop := whileLeased(ctx)
+		step := t.newActionStep(func(ctx context.Context) error {
+			ctx, stop := cancelOnLeaseLoss(ctx)
 			defer stop()
-			_, err := execute(ctx, run, path, args)
+			_, err := runProgram(ctx, run, path, args)
 			return err
 		})
 		step.Effect = lifecycle.OneShot
 		step.Done = func(ctx context.Context) (bool, error) {
-			out, err := execute(ctx, check, path, args)
+			out, err := runProgram(ctx, check, path, args)
 			if err != nil {
 				return false, err
 			}
 			var answer struct{ Done *bool }
 			if err := json.Unmarshal(out, &answer); err != nil || answer.Done == nil {
 				return false, lifecycle.Errorf(lifecycle.Internal, "maintenance.Program", "", `%s was asked to check, and printed %s: want {"done": true} or `+
-					`{"done": false}`, path, tail(out))
+					`{"done": false}`, path, quoteOutputTail(out))
 			}
 			return *answer.Done, nil
 		}
@@ -61,9 +61,9 @@ func Program(path string, args ...string) Plugin {
 	}}
 }
 
-// whileLeased returns a context that ends when a check of the run's lease fails. The lease is checked
+// cancelOnLeaseLoss returns a context that ends when a check of the run's lease fails. The lease is checked
 // once a second, until stop is called.
-func whileLeased(parent context.Context) (ctx context.Context, stop func()) {
+func cancelOnLeaseLoss(parent context.Context) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
@@ -81,10 +81,10 @@ func whileLeased(parent context.Context) (ctx context.Context, stop func()) {
 	return ctx, func() { cancel(nil); watcher.Wait() }
 }
 
-// execute runs a program to its end. One that is interrupted is killed, and may have had its effect.
-func execute(ctx context.Context, input []byte, path string, args []string) ([]byte, error) {
+// runProgram runs a program to its end. One that is interrupted is killed, and may have had its effect.
+func runProgram(ctx context.Context, input []byte, path string, args []string) ([]byte, error) {
 	for busy := 0; ; busy++ {
-		out, err := executeOnce(ctx, input, path, args)
+		out, err := runProgramOnce(ctx, input, path, args)
 		if !errors.Is(err, syscall.ETXTBSY) || busy == 100 {
 			return out, err
 		}
@@ -92,15 +92,15 @@ func execute(ctx context.Context, input []byte, path string, args []string) ([]b
 	}
 }
 
-func executeOnce(ctx context.Context, input []byte, path string, args []string) ([]byte, error) {
-	var stdout, stderr limited
+func runProgramOnce(ctx context.Context, input []byte, path string, args []string) ([]byte, error) {
+	var stdout, stderr limitedBuffer
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), &stdout, &stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // the program's children end with it
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 5 * time.Second
-	err := runWatched(ctx, cmd)
+	err := runWithWatchdog(ctx, cmd)
 	exit := (*exec.ExitError)(nil)
 	switch {
 	case err == nil:
@@ -108,18 +108,18 @@ func executeOnce(ctx context.Context, input []byte, path string, args []string) 
 	case ctx.Err() != nil:
 		return nil, lifecycle.Errorf(lifecycle.Unknown, "maintenance.Program", "", "%s was killed before it ended: %w", path, context.Cause(ctx))
 	case errors.As(err, &exit):
-		return nil, lifecycle.Errorf(lifecycle.Internal, "maintenance.Program", "", "%s ended with %s: %s", path, exit, tail(stderr.kept))
+		return nil, lifecycle.Errorf(lifecycle.Internal, "maintenance.Program", "", "%s ended with %s: %s", path, exit, quoteOutputTail(stderr.kept))
 	}
 	return nil, lifecycle.Errorf(lifecycle.Invalid, "maintenance.Program", "", "%s cannot be run: %w", path, err)
 }
 
-// killGroup reads the number of a process group, and kills the group if its input ends without a second line.
-const killGroup = `read -r group && { read -r ended || kill -9 "-$group"; }`
+// killGroupScript reads the number of a process group, and kills the group if its input ends without a second line.
+const killGroupScript = `read -r group && { read -r ended || kill -9 "-$group"; }`
 
-// runWatched runs a program that has a process group of its own. If this process dies, a shell kills the group: otherwise, the next
+// runWithWatchdog runs a program that has a process group of its own. If this process dies, a shell kills the group: otherwise, the next
 // process could run the program a second time beside the first.
-func runWatched(ctx context.Context, cmd *exec.Cmd) error {
-	watcher := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", killGroup)
+func runWithWatchdog(ctx context.Context, cmd *exec.Cmd) error {
+	watcher := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", killGroupScript)
 	watcher.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it
 	lines, err := watcher.StdinPipe()
 	if err != nil {
@@ -138,10 +138,10 @@ func runWatched(ctx context.Context, cmd *exec.Cmd) error {
 	return err
 }
 
-// limited keeps the first MiB that is written.
-type limited struct{ kept []byte }
+// limitedBuffer keeps the first MiB that is written.
+type limitedBuffer struct{ kept []byte }
 
-func (l *limited) Write(p []byte) (int, error) {
+func (l *limitedBuffer) Write(p []byte) (int, error) {
 	l.kept = append(l.kept, p[:min(1<<20-len(l.kept), len(p))]...)
 	return len(p), nil
 }

@@ -18,7 +18,7 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		var ran []string
 		note := func(name string, err *error) maintenance.Plugin {
-			return pluginOf(func(context.Context, string) error { ran = append(ran, name); return *err })
+			return pluginFromFunc(func(context.Context, string) error { ran = append(ran, name); return *err })
 		}
 		var never error
 		broken := lifecycle.Precondition.Errorf("broken")
@@ -58,7 +58,7 @@ func TestSessionLeavesTheLocalNodeToAnotherDriver(t *testing.T) {
 		site := w.Site()
 		site.LocalNode = "ncn-w001"
 		var done []string
-		note := pluginOf(func(_ context.Context, host string) error { done = append(done, host); return nil })
+		note := pluginFromFunc(func(_ context.Context, host string) error { done = append(done, host); return nil })
 		_, err := runSession(t, w, site, map[string]maintenance.Plugin{"note": note}, "ncn-w001", "ncn-w002")
 		require.ErrorAs(t, err, new(*ncn.SelfTargetError))
 		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))

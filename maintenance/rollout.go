@@ -11,14 +11,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// rollout makes the rollout of a session.
-func (c Config) rollout(id string, m Session, f facts) (*rollout.Rollout, error) {
+// buildRollout makes the rollout of a session.
+func (c Config) buildRollout(id string, m Session, f sessionFacts) (*rollout.Rollout, error) {
 	if err := c.checkRegistered(m); err != nil {
 		return nil, err
 	}
-	t := sessionRun{c, id, m, &folderState{fetching: make(chan struct{}, 1)}}
+	t := sessionRun{c, id, m, &downloadState{fetching: make(chan struct{}, 1)}}
 	r := &rollout.Rollout{
-		Hosts: t.rolloutHosts(), Group: t.kindOf, Plan: t.plan, Planner: t.planAgain, Poll: c.Site.Poll,
+		Hosts: t.rolloutHosts(), Group: t.actionTypeOf, Plan: t.planRolloutHost, Planner: t.restorePlan, Poll: c.Site.Poll,
 		Policy: rollout.Policy{Width: c.Width, Serial: true, After: map[string][]string{Post: {Host}}, NotBefore: m.At.Time},
 	}
 	if f.Masters > 1 {
@@ -28,7 +28,9 @@ func (c Config) rollout(id string, m Session, f facts) (*rollout.Rollout, error)
 	r.CheckDriver = func(host string) error { return c.Site.CheckNotLocal(spec.Op, host) }
 	if spec.Op == ncn.OpRebuild && c.Site.Journal != nil {
 		r.Retries = func(run lifecycle.Status) bool { return !failedInOperation(run) }
-		r.Replan = func(ctx context.Context, host string, _ []string) (*lifecycle.Plan, error) { return t.plan(ctx, host) }
+		r.Replan = func(ctx context.Context, host string, _ []string) (*lifecycle.Plan, error) {
+			return t.planRolloutHost(ctx, host)
+		}
 	}
 	if c.Site.Kube != nil {
 		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return c.Site.OutFor(ctx, spec.Op) }
@@ -39,7 +41,7 @@ func (c Config) rollout(id string, m Session, f facts) (*rollout.Rollout, error)
 // checkRegistered returns an error that names what this program lacks for a session.
 func (c Config) checkRegistered(m Session) error {
 	for _, a := range m.Actions {
-		if _, known := c.Plugins[a.Plugin]; !known && !c.canBring(m, a.Plugin) {
+		if _, known := c.Plugins[a.Plugin]; !known && !c.allowsArchivePlugin(m, a.Plugin) {
 			return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program has no plug-in %q", a.Plugin)
 		}
 	}
@@ -57,35 +59,35 @@ type sessionRun struct {
 	Config
 	ID      string
 	Session Session
-	local   *folderState
+	local   *downloadState
 }
 
-// hostFor returns the name under which the pre or post actions are a host of the rollout. The session's ID makes it unique.
-func (t sessionRun) hostFor(kind string) string { return kind + "." + t.ID }
+// pseudoHostName returns the name under which the pre or post actions are a host of the rollout. The session's ID makes it unique.
+func (t sessionRun) pseudoHostName(kind string) string { return kind + "." + t.ID }
 
 func (t sessionRun) rolloutHosts() []string {
 	all := slices.Clone(t.Session.Hosts)
-	if len(t.Session.actions(Pre))+len(t.Session.Download) > 0 {
-		all = slices.Insert(all, 0, t.hostFor(Pre))
+	if len(t.Session.actionsOfType(Pre))+len(t.Session.Download) > 0 {
+		all = slices.Insert(all, 0, t.pseudoHostName(Pre))
 	}
-	if len(t.Session.actions(Post)) > 0 {
-		all = append(all, t.hostFor(Post))
+	if len(t.Session.actionsOfType(Post)) > 0 {
+		all = append(all, t.pseudoHostName(Post))
 	}
 	return all
 }
 
-func (t sessionRun) kindOf(host string) string {
+func (t sessionRun) actionTypeOf(host string) string {
 	switch host {
-	case t.hostFor(Pre):
+	case t.pseudoHostName(Pre):
 		return Pre
-	case t.hostFor(Post):
+	case t.pseudoHostName(Post):
 		return Post
 	}
 	return Host
 }
 
-func (t sessionRun) plan(ctx context.Context, host string) (*lifecycle.Plan, error) {
-	if kind := t.kindOf(host); kind != Host {
+func (t sessionRun) planRolloutHost(ctx context.Context, host string) (*lifecycle.Plan, error) {
+	if kind := t.actionTypeOf(host); kind != Host {
 		return t.planActions(kind)
 	}
 	return t.planHost(ctx, host)
@@ -94,8 +96,8 @@ func (t sessionRun) plan(ctx context.Context, host string) (*lifecycle.Plan, err
 // actionsKind is that of the plans of pre and post actions. Their Args are the type.
 const actionsKind = "maintenance.actions"
 
-// planAgain makes the plan of a run that was interrupted, or that failed and is continued. The session's metadata may be new.
-func (t sessionRun) planAgain(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
+// restorePlan makes the plan of a run that was interrupted, or that failed and is continued. The session's metadata may be new.
+func (t sessionRun) restorePlan(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
 	if kind != actionsKind {
 		p, err := ncn.Planner(t.Site)(ctx, kind, args, facts)
 		if err != nil {
@@ -113,12 +115,12 @@ func (t sessionRun) planAgain(ctx context.Context, kind string, args, facts json
 // planActions returns the plan of the pre or post actions.
 func (t sessionRun) planActions(kind string) (*lifecycle.Plan, error) {
 	args, _ := json.Marshal(kind) // a string always can
-	p := &lifecycle.Plan{ID: t.ID, Kind: actionsKind, Target: t.hostFor(kind), Args: args}
+	p := &lifecycle.Plan{ID: t.ID, Kind: actionsKind, Target: t.pseudoHostName(kind), Args: args}
 	if kind == Pre && len(t.Session.Download) > 0 {
 		p.Steps = append(p.Steps, t.downloadStep())
 	}
-	for _, a := range t.Session.actions(kind) {
-		steps, err := t.steps(a, ncn.Host{})
+	for _, a := range t.Session.actionsOfType(kind) {
+		steps, err := t.actionSteps(a, ncn.Host{})
 		if err != nil {
 			return nil, err
 		}
@@ -127,16 +129,16 @@ func (t sessionRun) planActions(kind string) (*lifecycle.Plan, error) {
 	return p, nil
 }
 
-// steps returns the steps of an action whose plug-in is no operation. Their prefix keeps them apart
+// actionSteps returns the steps of an action whose plug-in is no operation. Their prefix keeps them apart
 // from the steps of package ncn, which looks some of those up by ID.
-func (t sessionRun) steps(a Action, host ncn.Host) ([]lifecycle.Step, error) {
-	p, known := t.plugin(a.Plugin)
+func (t sessionRun) actionSteps(a Action, host ncn.Host) ([]lifecycle.Step, error) {
+	p, known := t.findPlugin(a.Plugin)
 	if !known || p.Steps == nil {
 		return nil, lifecycle.Invalid.Errorf("this program has no plug-in %q; add it, and continue the session", a.Plugin)
 	}
 	task := Task{Session: t.ID, Host: host, Action: a, Metadata: t.Session.Metadata}
 	if len(t.Session.Download) > 0 {
-		task.Folder = t.folder(t.ID)
+		task.Folder = t.sessionDir(t.ID)
 	}
 	steps, err := p.Steps(task)
 	steps = slices.Clone(steps)
@@ -172,7 +174,7 @@ const (
 // insertActions puts the host's actions between the gates of a plan: those before the operation's own
 // plug-in right after "may go down", and the others right before "is back".
 func (t sessionRun) insertActions(p *lifecycle.Plan) error {
-	if indexOf(p, mayGoDownStep) < 0 || indexOf(p, isBackStep) < 0 {
+	if indexOfStep(p, mayGoDownStep) < 0 || indexOfStep(p, isBackStep) < 0 {
 		return lifecycle.Precondition.Errorf("the host is off, wiped or armed; return it to service first")
 	}
 	host := t.Site.Host(p.Target)
@@ -184,7 +186,7 @@ func (t sessionRun) insertActions(p *lifecycle.Plan) error {
 			last, restarter = append(last, waitUpStep(host, restarter)), ""
 		}
 	}
-	for _, a := range t.Session.actions(Host) {
+	for _, a := range t.Session.actionsOfType(Host) {
 		if t.Plugins[a.Plugin].onHost {
 			waitForHost()
 		}
@@ -192,11 +194,11 @@ func (t sessionRun) insertActions(p *lifecycle.Plan) error {
 			first, last = last, nil
 			continue
 		}
-		steps, err := t.steps(a, host)
+		steps, err := t.actionSteps(a, host)
 		if err != nil {
 			return err
 		}
-		last, restarter = append(last, guardSteps(p, steps)...), a.Plugin
+		last, restarter = append(last, withSafetyGates(p, steps)...), a.Plugin
 	}
 	if operation == "" {
 		if spec.Op != ncn.OpMaintain {
@@ -206,8 +208,8 @@ func (t sessionRun) insertActions(p *lifecycle.Plan) error {
 	}
 	first = t.skipIfDoneEarlier(first) // a new plan follows only a run that has not reached the others
 	keepCordonIfUnknown(p, slices.Concat(first, last))
-	p.Steps = slices.Insert(p.Steps, indexOf(p, isBackStep), last...)
-	p.Steps = slices.Insert(p.Steps, indexOf(p, mayGoDownStep)+1, first...)
+	p.Steps = slices.Insert(p.Steps, indexOfStep(p, isBackStep), last...)
+	p.Steps = slices.Insert(p.Steps, indexOfStep(p, mayGoDownStep)+1, first...)
 	return nil
 }
 
@@ -237,9 +239,9 @@ func waitUpStep(host ncn.Host, plugin string) lifecycle.Step {
 	}
 }
 
-// guardSteps repeats the drain and the gate of p right before each effect: the run may have been
+// withSafetyGates repeats the drain and the gate of p right before each effect: the run may have been
 // interrupted, or its verb may have returned the host to service.
-func guardSteps(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
+func withSafetyGates(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
 	guards := slices.DeleteFunc(slices.Clone(p.Steps), func(s lifecycle.Step) bool {
 		return s.ID != drainStep && s.ID != mayGoDownStep
 	})
@@ -280,6 +282,6 @@ func repeatStep(ctx context.Context, s lifecycle.Step) error {
 	return s.Do(ctx)
 }
 
-func indexOf(p *lifecycle.Plan, step string) int {
+func indexOfStep(p *lifecycle.Plan, step string) int {
 	return slices.IndexFunc(p.Steps, func(s lifecycle.Step) bool { return s.ID == step })
 }

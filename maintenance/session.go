@@ -90,12 +90,12 @@ func (s *Session) Merge(body []byte) error {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%w", err)
 	}
 	var next Session
-	d := decoder(merged)
+	d := newNumberDecoder(merged)
 	d.DisallowUnknownFields()
 	err = d.Decode(&next)
 	if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the field %s has the wrong type: found %s, want %s",
-			wrong.Field, strings.Replace(wrong.Value, "array", "list", 1), typeName(wrong.Type))
+			wrong.Field, strings.Replace(wrong.Value, "array", "list", 1), jsonTypeName(wrong.Type))
 	}
 	if err != nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%w", err)
@@ -116,15 +116,15 @@ func (s Session) Redacted() Session {
 	return s
 }
 
-// decoder returns a decoder that keeps numbers in metadata as they are written: the version 1.10 must not become 1.1.
-func decoder(text []byte) *json.Decoder {
+// newNumberDecoder returns a decoder that keeps numbers in metadata as they are written: the version 1.10 must not become 1.1.
+func newNumberDecoder(text []byte) *json.Decoder {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	return d
 }
 
-// typeName returns the word for a type in JSON and YAML.
-func typeName(t reflect.Type) string {
+// jsonTypeName returns the word for a type in JSON and YAML.
+func jsonTypeName(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Slice:
 		return "list"
@@ -134,8 +134,8 @@ func typeName(t reflect.Type) string {
 	return t.Kind().String()
 }
 
-// actions returns those of one type, in the order in which they run.
-func (s *Session) actions(kind string) []Action {
+// actionsOfType returns those of one type, in the order in which they run.
+func (s *Session) actionsOfType(kind string) []Action {
 	all := slices.DeleteFunc(slices.Clone(s.Actions), func(a Action) bool { return a.Type != kind })
 	slices.SortFunc(all, func(a, b Action) int { return strings.Compare(a.Plugin, b.Plugin) })
 	return all
@@ -159,7 +159,7 @@ func (c Config) checkSession(m Session) error {
 		p, known := c.Plugins[a.Plugin]
 		same := func(b Action) bool { return b.Plugin == a.Plugin && b.Type == a.Type }
 		switch {
-		case !known && !c.canBring(m, a.Plugin):
+		case !known && !c.allowsArchivePlugin(m, a.Plugin):
 			names := strings.Join(slices.Sorted(maps.Keys(c.Plugins)), ", ")
 			return invalid("there is no plug-in %.40q; known plug-ins: %s", a.Plugin, cmp.Or(names, "none"))
 		case a.Type != Pre && a.Type != Host && a.Type != Post:
@@ -195,7 +195,7 @@ func (c Config) checkOperations(m Session) error {
 // operationOf returns the operation on which the run of each host is built, and the plug-in that
 // names it, or "" for the workflow's.
 func (c Config) operationOf(m Session) (spec ncn.Spec, plugin string) {
-	for _, a := range m.actions(Host) {
+	for _, a := range m.actionsOfType(Host) {
 		if op := c.Plugins[a.Plugin].operation; op != nil {
 			return *op, a.Plugin
 		}
@@ -219,7 +219,7 @@ func (c Config) findNodes(ctx context.Context, names []string) ([]lifecycle.Node
 	var nodes []lifecycle.Node
 	seen := map[string]string{}
 	for _, name := range names {
-		n, err := c.node(ctx, name)
+		n, err := c.findNode(ctx, name)
 		switch other, twice := seen[n.Name]; {
 		case err != nil:
 			return nil, err
@@ -234,9 +234,9 @@ func (c Config) findNodes(ctx context.Context, names []string) ([]lifecycle.Node
 	return nodes, nil
 }
 
-// node looks a host up. Only the inventory decides which names mean a host: the first label of another cluster's host can be the name
+// findNode looks a host up. Only the inventory decides which names mean a host: the first label of another cluster's host can be the name
 // of one of ours.
-func (c Config) node(ctx context.Context, name string) (lifecycle.Node, error) {
+func (c Config) findNode(ctx context.Context, name string) (lifecycle.Node, error) {
 	if lifecycle.CheckName(name) != nil {
 		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not the name of a host: want a DNS name such as ncn-w001", name)
 	}

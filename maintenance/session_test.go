@@ -42,25 +42,27 @@ const seedBody = `{
         {"plugin": "finalize", "type": "post"}]
 }`
 
-func parse(t testing.TB, body string) maintenance.Session {
+func mustParseSession(t testing.TB, body string) maintenance.Session {
 	t.Helper()
 	var m maintenance.Session
 	require.NoError(t, m.Merge([]byte(body)))
 	return m
 }
 
-// shop is a cluster whose sessions note what their plug-ins did.
-type shop struct {
+// testCluster is a cluster whose sessions note what their plug-ins did.
+type testCluster struct {
 	*fakes.Cluster
 	mu     sync.Mutex
 	did    []string
 	broken map[string]bool // "plug-in host"
 }
 
-func newShop(c *fakes.Cluster) *shop { return &shop{Cluster: c, broken: map[string]bool{}} }
+func newTestCluster(c *fakes.Cluster) *testCluster {
+	return &testCluster{Cluster: c, broken: map[string]bool{}}
+}
 
-// mend lets everything succeed, and returns what was done before.
-func (s *shop) mend() []string {
+// clearFailures lets everything succeed, and returns what was done before.
+func (s *testCluster) clearFailures() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.broken)
@@ -69,8 +71,8 @@ func (s *shop) mend() []string {
 	return did
 }
 
-// note is a plug-in that must not be run twice on a host, nor on a host that is in service.
-func (s *shop) note() maintenance.Plugin {
+// recordingPlugin is a plug-in that must not be run twice on a host, nor on a host that is in service.
+func (s *testCluster) recordingPlugin() maintenance.Plugin {
 	return maintenance.Plugin{Steps: func(t maintenance.Task) ([]lifecycle.Step, error) {
 		name := strings.TrimSpace(t.Action.Plugin + " " + t.Host.Name)
 		return []lifecycle.Step{{
@@ -99,25 +101,25 @@ func (s *shop) note() maintenance.Plugin {
 	}}
 }
 
-// domain is an inventory that knows the nodes by their names in a domain, too.
-type domain struct{ lifecycle.Inventory }
+// fqdnInventory is an inventory that knows the nodes by their names in a domain, too.
+type fqdnInventory struct{ lifecycle.Inventory }
 
-func (d domain) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+func (d fqdnInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	return d.Inventory.Node(ctx, strings.TrimSuffix(name, ".opnfvlf.org"))
 }
 
-// service is the sessions of one process. Tests may change Config until the first call.
-type service struct {
+// sessionService is the sessions of one process. Tests may change Config until the first call.
+type sessionService struct {
 	maintenance.Config
 	jobs func() *job.Service
 }
 
-// service returns a process that serves sessions, from its first call until ctx ends.
-func (s *shop) service(ctx context.Context, j lifecycle.Journal, opts ...lifecycle.Option) *service {
+// newSessionService returns a process that serves sessions, from its first call until ctx ends.
+func (s *testCluster) newSessionService(ctx context.Context, j lifecycle.Journal, opts ...lifecycle.Option) *sessionService {
 	site := s.Site()
-	site.Journal, site.Inventory = j, domain{site.Inventory}
-	m := &service{Config: maintenance.Config{Site: site, Plugins: map[string]maintenance.Plugin{
-		"prepare": s.note(), "esw_upgrade": s.note(), "os_upgrade": s.note(), "finalize": s.note(), "update_fw": s.note(),
+	site.Journal, site.Inventory = j, fqdnInventory{site.Inventory}
+	m := &sessionService{Config: maintenance.Config{Site: site, Plugins: map[string]maintenance.Plugin{
+		"prepare": s.recordingPlugin(), "esw_upgrade": s.recordingPlugin(), "os_upgrade": s.recordingPlugin(), "finalize": s.recordingPlugin(), "update_fw": s.recordingPlugin(),
 		"reboot":  maintenance.Operation(ncn.Spec{Op: ncn.OpReboot}),
 		"rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
 	}}}
@@ -129,13 +131,13 @@ func (s *shop) service(ctx context.Context, j lifecycle.Journal, opts ...lifecyc
 	return m
 }
 
-func (m *service) state(ctx context.Context, id string) (string, error) {
+func (m *sessionService) sessionState(ctx context.Context, id string) (string, error) {
 	status, err := m.jobs().Get(ctx, id)
 	return maintenance.StateOf(status), err
 }
 
-// update merges a JSON object into a session, as PUT does.
-func (m *service) update(t *testing.T, id, change string) error {
+// updateSession merges a JSON object into a session, as PUT does.
+func (m *sessionService) updateSession(t *testing.T, id, change string) error {
 	t.Helper()
 	status, err := m.jobs().Get(t.Context(), id)
 	require.NoError(t, err)
@@ -145,15 +147,15 @@ func (m *service) update(t *testing.T, id, change string) error {
 	return m.jobs().Update(t.Context(), id, session)
 }
 
-// mirror is a source that has every file: the content is the URL.
-type mirror struct{}
+// echoSource is a source that has every file: the content is the URL.
+type echoSource struct{}
 
-func (mirror) Copy(_ context.Context, url string, w io.Writer, _ int64) error {
+func (echoSource) Copy(_ context.Context, url string, w io.Writer, _ int64) error {
 	_, err := io.WriteString(w, url)
 	return err
 }
 
-func wait(t *testing.T, m *service, id string) string {
+func waitForSession(t *testing.T, m *sessionService, id string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Hour)
 	defer cancel()
@@ -162,8 +164,8 @@ func wait(t *testing.T, m *service, id string) string {
 	return maintenance.StateOf(status)
 }
 
-// inService fails when a host is cordoned.
-func (s *shop) inService(t *testing.T) {
+// assertNoHostCordoned fails when a host is cordoned.
+func (s *testCluster) assertNoHostCordoned(t *testing.T) {
 	t.Helper()
 	nodes, err := s.Kube().Nodes(t.Context())
 	require.NoError(t, err)
@@ -172,13 +174,13 @@ func (s *shop) inService(t *testing.T) {
 	}
 }
 
-func inBubble(t *testing.T, layout fakes.Layout, f func(ctx context.Context, t *testing.T, s *shop)) {
+func runInSynctest(t *testing.T, layout fakes.Layout, f func(ctx context.Context, t *testing.T, s *testCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		time.Sleep(time.Until(time.Date(2026, 3, 1, 8, 0, 0, 0, time.UTC))) // a bubble begins in 2000
-		f(ctx, t, newShop(fakes.NewCluster(t, layout)))
+		f(ctx, t, newTestCluster(fakes.NewCluster(t, layout)))
 	})
 }
 
@@ -189,40 +191,40 @@ func TestDocumentedSession(t *testing.T) {
 		layout.Nodes = append(layout.Nodes, lifecycle.Node{Name: fmt.Sprintf("overcloud-novacompute-%d", i+1), Role: lifecycle.Worker,
 			XName: fmt.Sprintf("x3000c0s%db0n0", i+1), BMC: fmt.Sprintf("bmc%d", i+1)})
 	}
-	inBubble(t, layout, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
-		m.Source, m.Folder = mirror{}, t.TempDir()
+	runInSynctest(t, layout, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
+		m.Source, m.Folder = echoSource{}, t.TempDir()
 		s.broken["os_upgrade overcloud-novacompute-2"] = true
-		id, err := m.jobs().Submit(ctx, parse(t, seedBody))
+		id, err := m.jobs().Submit(ctx, mustParseSession(t, seedBody))
 		require.NoError(t, err)
 		require.Regexp(t, `^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`, id)
-		state, err := m.state(ctx, id)
+		state, err := m.sessionState(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE", state)
 		require.ErrorIs(t, m.jobs().Retry(ctx, id), lifecycle.Precondition, "it runs")
 
-		require.Equal(t, "MAINTENANCE_FAILED", wait(t, m, id))
-		s.inService(t)
+		require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, m, id))
+		s.assertNoHostCordoned(t)
 		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
 		require.Contains(t, d.Message, "no power")
 		require.Equal(t, "overcloud-novacompute-2", d.Hosts[2].Name)
 		require.Contains(t, d.Hosts[2].Message, "no power")
-		require.Equal(t, []string{"prepare", "esw_upgrade overcloud-novacompute-1", "os_upgrade overcloud-novacompute-1", "esw_upgrade overcloud-novacompute-2"}, s.mend())
+		require.Equal(t, []string{"prepare", "esw_upgrade overcloud-novacompute-1", "os_upgrade overcloud-novacompute-1", "esw_upgrade overcloud-novacompute-2"}, s.clearFailures())
 		fetched, err := os.ReadFile(filepath.Join(m.Folder, "maintenance-"+id, "ESW1.tar.gz"))
 		require.NoError(t, err)
 		require.Equal(t, "https://my.sw.upgrades.com/ESW1.tar.gz", string(fetched))
 
 		require.NoError(t, m.jobs().Retry(ctx, id))
-		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
-		s.inService(t)
-		require.Equal(t, []string{"os_upgrade overcloud-novacompute-2", "esw_upgrade overcloud-novacompute-3", "os_upgrade overcloud-novacompute-3", "finalize"}, s.mend())
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
+		s.assertNoHostCordoned(t)
+		require.Equal(t, []string{"os_upgrade overcloud-novacompute-2", "esw_upgrade overcloud-novacompute-3", "os_upgrade overcloud-novacompute-3", "finalize"}, s.clearFailures())
 
 		ids, err := m.jobs().List(ctx, job.Filter{})
 		require.NoError(t, err)
 		require.Len(t, ids, 1)
 		require.NoError(t, m.jobs().Delete(ctx, id, "over"))
-		_, err = m.state(ctx, id)
+		_, err = m.sessionState(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		left, err := os.ReadDir(m.Folder)
 		require.NoError(t, err)
@@ -235,41 +237,41 @@ const twoHosts = `{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2018-
 
 // A session waits for its time, and can be deleted in the middle: no host stays cordoned.
 func TestDeleteWhileItRuns(t *testing.T) {
-	inBubble(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
-		session := parse(t, twoHosts)
+	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
+		session := mustParseSession(t, twoHosts)
 		session.At.Time = time.Now().Add(time.Hour)
 		session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.Host})
 		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		time.Sleep(time.Hour - time.Minute)
-		require.Empty(t, s.mend())
+		require.Empty(t, s.clearFailures())
 		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
 		stored, err := job.SpecOf[maintenance.Session](d)
 		require.NoError(t, err)
 		require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, stored.Hosts, "the workers were discovered")
 		require.Contains(t, d.WaitsFor, "2026-03-01T09:00:00Z")
-		require.ErrorIs(t, m.update(t, id, `{}`), lifecycle.Conflict)
+		require.ErrorIs(t, m.updateSession(t, id, `{}`), lifecycle.Conflict)
 
 		time.Sleep(3 * time.Minute)
-		state, err := m.state(ctx, id)
+		state, err := m.sessionState(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "START_MAINTENANCE", state)
 		require.NoError(t, m.jobs().Delete(ctx, id, "the wrong day"))
 		time.Sleep(time.Hour)
-		_, err = m.state(ctx, id)
+		_, err = m.sessionState(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
-		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001"}, s.mend())
-		s.inService(t)
+		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001"}, s.clearFailures())
+		s.assertNoHostCordoned(t)
 	})
 }
 
 // A request that is repeated after a lost answer does not maintain a host twice. Sessions for other times are independent.
 func TestSecondSessionForTheSameTime(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
-		session := parse(t, twoHosts)
+	runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
+		session := mustParseSession(t, twoHosts)
 		refused := func(by string) {
 			t.Helper()
 			_, previewed := m.jobs().Preview(ctx, session)
@@ -302,7 +304,7 @@ func TestSecondSessionForTheSameTime(t *testing.T) {
 		_, err = m.jobs().Submit(ctx, session)
 		require.NoError(t, err, "the deleted session keeps no host")
 
-		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, now))
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, now))
 		session.At.Time = time.Now()
 		_, err = m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
@@ -311,62 +313,62 @@ func TestSecondSessionForTheSameTime(t *testing.T) {
 
 // A session waits for a host that somebody else took out of service, and says so.
 func TestHostThatIsOut(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
+	runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
 		s.TakeOut("ops", "a broken DIMM", "ncn-w002")
-		id, err := m.jobs().Submit(ctx, parse(t, twoHosts))
+		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
 		time.Sleep(time.Hour)
 		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
 		require.Contains(t, d.WaitsFor, "ncn-w002 (cordoned by")
-		require.Empty(t, s.mend())
+		require.Empty(t, s.clearFailures())
 		s.Return("ncn-w002")
-		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
 	})
 }
 
 // A session waits for a host that another run has for hours.
 func TestHostOfAnotherRun(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
+	runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
 		other, err := s.Journal().Acquire(ctx, "ncn-w002", "rebuild", "ops")
 		require.NoError(t, err)
-		id, err := m.jobs().Submit(ctx, parse(t, twoHosts))
+		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
 		time.Sleep(3 * time.Hour)
-		require.NotContains(t, s.mend(), "os_upgrade ncn-w002")
+		require.NotContains(t, s.clearFailures(), "os_upgrade ncn-w002")
 		require.NoError(t, s.Journal().Release(ctx, other))
-		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
-		require.Contains(t, s.mend(), "os_upgrade ncn-w002")
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
+		require.Contains(t, s.clearFailures(), "os_upgrade ncn-w002")
 	})
 }
 
 // With room for several hosts, the others go on, and the post actions wait until the host that is out was maintained, too.
 func TestPostActionsWaitForAllHosts(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 4}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
+	runInSynctest(t, fakes.Layout{Workers: 4}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
 		m.Width = 2
 		s.TakeOut("ops", "a broken DIMM", "ncn-w002")
-		id, err := m.jobs().Submit(ctx, parse(t, twoHosts))
+		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
 		time.Sleep(5 * time.Hour)
 		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "START_MAINTENANCE", maintenance.StateOf(d), d.Message)
 		require.Contains(t, d.WaitsFor, "ncn-w002 (cordoned by")
-		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w003", "os_upgrade ncn-w004"}, s.mend())
+		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w003", "os_upgrade ncn-w004"}, s.clearFailures())
 		s.Return("ncn-w002")
-		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
-		require.Equal(t, []string{"os_upgrade ncn-w002", "finalize"}, s.mend())
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
+		require.Equal(t, []string{"os_upgrade ncn-w002", "finalize"}, s.clearFailures())
 	})
 }
 
 // A host that an earlier attempt of the session left cordoned does not keep the session waiting, and is not named as a reason.
 func TestOwnCordonIsNoReasonToWait(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
-		session := parse(t, twoHosts)
+	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
+		session := mustParseSession(t, twoHosts)
 		session.At.Time = time.Now().Add(time.Hour)
 		session.Actions = nil
 		id, err := m.jobs().Submit(ctx, session)
@@ -382,21 +384,21 @@ func TestOwnCordonIsNoReasonToWait(t *testing.T) {
 func TestVerbs(t *testing.T) {
 	for verb, generation := range map[string]int{"reboot": 1, "rebuild": 2} {
 		t.Run(verb, func(t *testing.T) {
-			inBubble(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *shop) {
-				m := s.service(ctx, s.Journal())
-				session := parse(t, twoHosts)
+			runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
+				m := s.newSessionService(ctx, s.Journal())
+				session := mustParseSession(t, twoHosts)
 				session.Actions = []maintenance.Action{{Plugin: verb, Type: maintenance.Host}, {Plugin: "esw_upgrade", Type: maintenance.Host}, {Plugin: "update_fw", Type: maintenance.Host}}
 				boot := s.Machine("ncn-w002").BootID()
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
-				state := wait(t, m, id)
+				state := waitForSession(t, m, id)
 				d, err := m.jobs().Describe(ctx, id)
 				require.NoError(t, err)
 				require.Equal(t, "MAINTENANCE_DONE", state, d.Message)
 				require.NotEqual(t, boot, s.Machine("ncn-w002").BootID())
 				require.Equal(t, generation, s.Machine("ncn-w002").Generation())
-				require.Equal(t, []string{"esw_upgrade ncn-w001", "update_fw ncn-w001", "esw_upgrade ncn-w002", "update_fw ncn-w002"}, s.mend())
-				s.inService(t)
+				require.Equal(t, []string{"esw_upgrade ncn-w001", "update_fw ncn-w001", "esw_upgrade ncn-w002", "update_fw ncn-w002"}, s.clearFailures())
+				s.assertNoHostCordoned(t)
 			})
 		})
 	}
@@ -404,60 +406,60 @@ func TestVerbs(t *testing.T) {
 
 // A failed session can be changed and continued; its actions stay.
 func TestUpdate(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
-		session := parse(t, twoHosts)
+	runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
+		session := mustParseSession(t, twoHosts)
 		session.Hosts = []string{"ncn-w002"}
 		s.broken["os_upgrade ncn-w002"] = true
 		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
-		require.Equal(t, "MAINTENANCE_FAILED", wait(t, m, id))
-		put := func(body string) error { return m.update(t, id, body) }
+		require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, m, id))
+		put := func(body string) error { return m.updateSession(t, id, body) }
 		require.ErrorIs(t, put(`{"actions": []}`), lifecycle.Precondition)
 		require.ErrorIs(t, put(`{"hosts": ["ncn-w001"]}`), lifecycle.Precondition, "ncn-w002 has begun")
 		require.ErrorIs(t, put(`{"hosts": ["ncn-w009"]}`), lifecycle.NotFound)
-		state, err := m.state(ctx, id)
+		state, err := m.sessionState(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_FAILED", state)
-		s.mend()
+		s.clearFailures()
 		require.NoError(t, put(`{"hosts": ["ncn-w003", "ncn-w002"]}`))
-		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, id))
-		require.Equal(t, []string{"os_upgrade ncn-w003", "os_upgrade ncn-w002", "finalize"}, s.mend())
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
+		require.Equal(t, []string{"os_upgrade ncn-w003", "os_upgrade ncn-w002", "finalize"}, s.clearFailures())
 	})
 }
 
 // A failed session cannot continue with a host that another session has: the host would be maintained twice.
 func TestUpdateWithAHostOfAnotherSession(t *testing.T) {
-	inBubble(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
-		session := parse(t, twoHosts)
+	runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
+		session := mustParseSession(t, twoHosts)
 		session.Hosts = []string{"ncn-w001", "ncn-w002"}
 		s.broken["os_upgrade ncn-w001"] = true
 		first, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
-		require.Equal(t, "MAINTENANCE_FAILED", wait(t, m, first))
+		require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, m, first))
 		for _, host := range []string{"ncn-w002", "ncn-w003"} {
 			session.Hosts = []string{host}
 			other, err := m.jobs().Submit(ctx, session)
 			require.NoError(t, err)
-			err = m.update(t, first, `{"hosts": ["ncn-w001", "ncn-w002", "ncn-w003"]}`)
+			err = m.updateSession(t, first, `{"hosts": ["ncn-w001", "ncn-w002", "ncn-w003"]}`)
 			require.ErrorIs(t, err, lifecycle.Conflict)
 			require.ErrorContains(t, err, other)
 			if host == "ncn-w002" {
 				require.ErrorIs(t, m.jobs().Retry(ctx, first), lifecycle.Conflict)
 			}
-			require.Equal(t, "MAINTENANCE_DONE", wait(t, m, other))
+			require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, other))
 		}
-		s.mend()
+		s.clearFailures()
 		require.NoError(t, m.jobs().Retry(ctx, first))
-		require.Equal(t, "MAINTENANCE_DONE", wait(t, m, first))
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, first))
 	})
 }
 
 // Invalid fields are refused by name, and no session is created.
 func TestRefusals(t *testing.T) {
-	inBubble(t, fakes.Layout{Storage: 1, Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
-		m := s.service(ctx, s.Journal())
+	runInSynctest(t, fakes.Layout{Storage: 1, Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		m := s.newSessionService(ctx, s.Journal())
 		for change, want := range map[string]string{
 			`{"hosts": null}`: "hosts is missing",
 			`{"hosts": ["ncn-w001", "ncn-w001.opnfvlf.org"]}`:    "the same host",
@@ -480,7 +482,7 @@ func TestRefusals(t *testing.T) {
 			`{"metadata": 1}`:                  "the field metadata has the wrong type: found number, want object",
 			`{"maintenance_at": 5}`:            "no time",
 		} {
-			session := parse(t, twoHosts)
+			session := mustParseSession(t, twoHosts)
 			err := session.Merge([]byte(change))
 			if err == nil {
 				_, err = m.jobs().Submit(ctx, session)
@@ -490,7 +492,7 @@ func TestRefusals(t *testing.T) {
 		ids, err := m.jobs().List(ctx, job.Filter{})
 		require.NoError(t, err)
 		require.Empty(t, ids)
-		_, err = m.state(ctx, "../x")
+		_, err = m.sessionState(ctx, "../x")
 		require.ErrorIs(t, err, lifecycle.NotFound)
 	})
 }
@@ -501,10 +503,10 @@ func FuzzMerge(f *testing.F) {
 	f.Add([]byte(`{"maintenance_at": "9999-12-31T23:59:59-12:00", "metadata": {"a": [null]}}`))
 	c := fakes.New(fakes.Layout{Workers: 2})
 	jobs := job.New(c.Journal(), maintenance.Kind(maintenance.Config{
-		Site: c.Site(), Source: mirror{}, Folder: f.TempDir(), Plugins: map[string]maintenance.Plugin{"prepare": {}},
+		Site: c.Site(), Source: echoSource{}, Folder: f.TempDir(), Plugins: map[string]maintenance.Plugin{"prepare": {}},
 	}))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		s := parse(t, twoHosts)
+		s := mustParseSession(t, twoHosts)
 		s.Actions = nil
 		if s.Merge(body) != nil {
 			return
@@ -522,10 +524,10 @@ func FuzzMerge(f *testing.F) {
 
 // A process that lacks a session's plug-in, workflow or source leaves the session to one that has them.
 func TestSessionOfAnotherProgram(t *testing.T) {
-	inBubble(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *shop) {
-		owner := s.service(ctx, s.Journal())
+	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
+		owner := s.newSessionService(ctx, s.Journal())
 		owner.Workflows = map[string]ncn.Spec{"gentle": {Op: ncn.OpMaintain}}
-		owner.Source, owner.Folder = mirror{}, t.TempDir()
+		owner.Source, owner.Folder = echoSource{}, t.TempDir()
 		for name, change := range map[string]func(*maintenance.Session){
 			"plug-in": func(m *maintenance.Session) {
 				m.Actions = []maintenance.Action{{Plugin: "os_upgrade", Type: maintenance.Host}}
@@ -533,14 +535,14 @@ func TestSessionOfAnotherProgram(t *testing.T) {
 			"workflow":  func(m *maintenance.Session) { m.Workflow = "gentle" },
 			"downloads": func(m *maintenance.Session) { m.Download = []string{"https://my.sw.upgrades.com/SW1.tar.gz"} },
 		} {
-			session := parse(t, `{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2018-02-28 06:06:03", "workflow": "default", "actions": []}`)
+			session := mustParseSession(t, `{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2018-02-28 06:06:03", "workflow": "default", "actions": []}`)
 			change(&session)
 			id, err := owner.jobs().Submit(ctx, session)
 			require.NoError(t, err)
 			err = job.New(s.Journal(), maintenance.Kind(maintenance.Config{Site: owner.Site})).Drive(ctx, id)
 			require.ErrorIs(t, err, lifecycle.NotFound, name)
 			require.ErrorContains(t, err, name)
-			require.Equal(t, "MAINTENANCE_DONE", wait(t, owner, id))
+			require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, owner, id))
 		}
 	})
 }

@@ -34,7 +34,7 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 		"other content":    {"7.3", lifecycle.Failed, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *shop) {
+			runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				var read []string
 				flash := maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
 					return []lifecycle.Step{{ID: "flash", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
@@ -45,10 +45,10 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 				}}
 				newController := func(content string) *job.Service {
 					return job.New(s.Journal(), maintenance.Kind(maintenance.Config{
-						Site: s.Site(), Plugins: map[string]maintenance.Plugin{"flash": flash}, Source: packed(content), Folder: t.TempDir(),
+						Site: s.Site(), Plugins: map[string]maintenance.Plugin{"flash": flash}, Source: fixedSource(content), Folder: t.TempDir(),
 					}))
 				}
-				session := parse(t, twoHosts)
+				session := mustParseSession(t, twoHosts)
 				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.Host}}
 				session.Download = []string{"https://example.org/firmware"}
 				first := newController("7.2")
@@ -94,7 +94,7 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 						return nil
 					})
 					site, first := w.Site(), w.Journal().Controller("first")
-					plan, planner := planOf(t, maintenance.Command("flash", ""), maintenance.Task{Host: site.Host("ncn-w001")})
+					plan, planner := planFromPlugin(t, maintenance.Command("flash", ""), maintenance.Task{Host: site.Host("ncn-w001")})
 					nodes, passed := site.Exec, 0
 					pass := func() {
 						if passed++; passed != pause+1 {
@@ -140,7 +140,7 @@ func TestProgramEndsWithTheLease(t *testing.T) {
 			t.Parallel()
 			alive := filepath.Join(t.TempDir(), "alive")
 			require.NoError(t, syscall.Mkfifo(alive, 0o600))
-			plan, _ := planOf(t, maintenance.Program("/bin/sh", "-c", `
+			plan, _ := planFromPlugin(t, maintenance.Program("/bin/sh", "-c", `
 				case $(cat) in *'"do":"check"'*) echo '{"done": false}'; exit;; esac
 				sleep 300 >"$0"`, alive), maintenance.Task{Host: ncn.Host{Name: "ncn-w001"}})
 			controller := journal.NewMemory().Controller("first")

@@ -16,17 +16,17 @@ func Join(host string, port int) (string, error) {
 	}
 	n, err := strconv.ParseUint(p, 10, 16)
 	if err != nil || n == 0 {
-		return "", errHost(host)
+		return "", invalidAddressError(host)
 	}
 	ip, err := netip.ParseAddr(h)
-	if err != nil && !plain(h) || ip.Zone() != "" && !plain(ip.Zone()) {
-		return "", errHost(host)
+	if err != nil && !hasOnlyHostNameChars(h) || ip.Zone() != "" && !hasOnlyHostNameChars(ip.Zone()) {
+		return "", invalidAddressError(host)
 	}
 	return net.JoinHostPort(strings.ToLower(h), strconv.FormatUint(n, 10)), nil
 }
 
-// plain reports whether a name has only characters of host names.
-func plain(host string) bool {
+// hasOnlyHostNameChars reports whether a name has only characters of host names.
+func hasOnlyHostNameChars(host string) bool {
 	for _, r := range host {
 		switch {
 		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9', strings.ContainsRune(".-_", r):
@@ -37,8 +37,8 @@ func plain(host string) bool {
 	return host != ""
 }
 
-type errHost string
+type invalidAddressError string
 
-func (e errHost) Error() string {
+func (e invalidAddressError) Error() string {
 	return strconv.Quote(string(e)) + ` is not the address of a BMC: want "host" or "host:port"`
 }

@@ -29,10 +29,10 @@ func (l *Login) Load(ctx context.Context, source lifecycle.Credentials, op strin
 		return nil
 	}
 	*l = Login{source: source, check: check, name: name}
-	return lifecycle.Wrap(l.lookUp(ctx), op, bmc.String())
+	return lifecycle.Wrap(l.fetchCredential(ctx), op, bmc.String())
 }
 
-func (l *Login) lookUp(ctx context.Context) error {
+func (l *Login) fetchCredential(ctx context.Context) error {
 	c, err := l.source.Credential(ctx, l.name)
 	if err != nil {
 		kind := lifecycle.KindOf(err)
@@ -60,6 +60,6 @@ func (l *Login) Renew(ctx context.Context) bool {
 	if isCache {
 		f.Forget(l.name)
 	}
-	l.valid = (l.wasCached || isCache) && l.lookUp(ctx) == nil && l.Credential != refused
+	l.valid = (l.wasCached || isCache) && l.fetchCredential(ctx) == nil && l.Credential != refused
 	return l.valid
 }

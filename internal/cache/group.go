@@ -31,7 +31,7 @@ type flight[V any] struct {
 // The fetch goes on when ctx ends, because other callers may wait. Errors: those of fetch and ctx;
 // Unavailable at the limit; Internal if fetch panics.
 func (g *Group[K, V]) Do(ctx context.Context, key K, fetch func(context.Context) (V, error)) (none V, err error) {
-	f := g.join(ctx, key, fetch)
+	f := g.joinOrStartFetch(ctx, key, fetch)
 	if f == nil {
 		return none, lifecycle.Unavailable.Errorf("%d other files are being read or made: ask again", g.Limit)
 	}
@@ -43,8 +43,8 @@ func (g *Group[K, V]) Do(ctx context.Context, key K, fetch func(context.Context)
 	}
 }
 
-// join returns nil at the limit.
-func (g *Group[K, V]) join(ctx context.Context, key K, fetch func(context.Context) (V, error)) *flight[V] {
+// joinOrStartFetch returns nil at the limit.
+func (g *Group[K, V]) joinOrStartFetch(ctx context.Context, key K, fetch func(context.Context) (V, error)) *flight[V] {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if f := g.flights[key]; f != nil || g.Limit > 0 && len(g.flights) >= g.Limit {

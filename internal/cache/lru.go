@@ -55,13 +55,13 @@ func (c *LRU[K, V]) Put(key K, value V, bytes int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old := c.items[key]; old != nil {
-		c.remove(old)
+		c.removeItem(old)
 	}
 	if it.cost > c.max {
 		return
 	}
 	for c.bytes+it.cost > c.max {
-		c.evict()
+		c.evictOne()
 	}
 	it.place = c.queue.PushBack(it)
 	c.items[key] = it
@@ -73,23 +73,23 @@ func (c *LRU[K, V]) Remove(key K) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if it := c.items[key]; it != nil {
-		c.remove(it)
+		c.removeItem(it)
 	}
 }
 
-// evict removes one item. The loop ends, because evict clears the mark of each item that it skips.
-func (c *LRU[K, V]) evict() {
+// evictOne removes one item. The loop ends, because evict clears the mark of each item that it skips.
+func (c *LRU[K, V]) evictOne() {
 	for {
 		it := c.queue.Front().Value.(*item[K, V])
 		if !it.used.Swap(false) {
-			c.remove(it)
+			c.removeItem(it)
 			return
 		}
 		c.queue.MoveToBack(it.place)
 	}
 }
 
-func (c *LRU[K, V]) remove(it *item[K, V]) {
+func (c *LRU[K, V]) removeItem(it *item[K, V]) {
 	c.queue.Remove(it.place)
 	delete(c.items, it.key)
 	c.bytes -= it.cost

@@ -11,7 +11,7 @@ import (
 // Value caches one value until the value expires, and fetches the value on demand. A Value is safe
 // for concurrent use; a call during a fetch waits for its value.
 type Value[T any] struct {
-	turn chan struct{} // held while it is fetched
+	fetchLock chan struct{} // held while it is fetched
 
 	mu      sync.Mutex
 	value   T
@@ -21,27 +21,27 @@ type Value[T any] struct {
 }
 
 // NewValue returns an empty Value.
-func NewValue[T any]() *Value[T] { return &Value[T]{turn: make(chan struct{}, 1)} }
+func NewValue[T any]() *Value[T] { return &Value[T]{fetchLock: make(chan struct{}, 1)} }
 
 // Get returns the cached value, or fetches one. With fresh set, Get returns only a value that
 // arrived after the call began. fetch also returns when its value expires.
 func (v *Value[T]) Get(ctx context.Context, fresh bool, what string, fetch func(context.Context) (T, time.Time, error)) (T, error) {
-	value, count, ok := v.current()
+	value, count, ok := v.cachedValue()
 	if ok && !fresh {
 		return value, nil
 	}
 	var none T
 	select {
-	case v.turn <- struct{}{}:
-		defer func() { <-v.turn }()
+	case v.fetchLock <- struct{}{}:
+		defer func() { <-v.fetchLock }()
 	case <-ctx.Done():
 		return none, lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for %s: %w", what, ctx.Err())
 	}
-	value, now, ok := v.current()
+	value, now, ok := v.cachedValue()
 	if ok && (!fresh || now != count) { // somebody fetched one while we waited
 		return value, nil
 	}
-	dropped := v.drops()
+	dropped := v.invalidationCount()
 	value, until, err := fetch(ctx)
 	if err != nil {
 		return none, err
@@ -55,8 +55,8 @@ func (v *Value[T]) Get(ctx context.Context, fresh bool, what string, fetch func(
 	return value, nil
 }
 
-// current returns the value, the number of values fetched so far, and whether the value is still valid.
-func (v *Value[T]) current() (value T, fetched int, ok bool) {
+// cachedValue returns the value, the number of values fetched so far, and whether the value is still valid.
+func (v *Value[T]) cachedValue() (value T, fetched int, ok bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !time.Now().Before(v.until) {
@@ -66,7 +66,7 @@ func (v *Value[T]) current() (value T, fetched int, ok bool) {
 	return v.value, v.fetched, true
 }
 
-func (v *Value[T]) drops() int {
+func (v *Value[T]) invalidationCount() int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.dropped
@@ -83,6 +83,6 @@ func (v *Value[T]) Drop() {
 
 // IsIdle reports whether there is neither a valid value nor a fetch.
 func (v *Value[T]) IsIdle() bool {
-	_, _, ok := v.current()
-	return !ok && len(v.turn) == 0
+	_, _, ok := v.cachedValue()
+	return !ok && len(v.fetchLock) == 0
 }

@@ -16,19 +16,19 @@ type TB interface {
 }
 
 // Named returns a TB that adds the name of a check to its messages.
-func Named(tb TB, name string) TB { return named{tb, name} }
+func Named(tb TB, name string) TB { return prefixedTB{tb, name} }
 
-type named struct {
+type prefixedTB struct {
 	TB
 	name string
 }
 
-func (n named) Errorf(format string, args ...any) {
+func (n prefixedTB) Errorf(format string, args ...any) {
 	n.Helper()
 	n.TB.Errorf("%s: %s", n.name, fmt.Sprintf(format, args...))
 }
 
-func (n named) Fatalf(format string, args ...any) {
+func (n prefixedTB) Fatalf(format string, args ...any) {
 	n.Helper()
 	n.TB.Fatalf("%s: %s", n.name, fmt.Sprintf(format, args...))
 }

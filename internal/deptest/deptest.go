@@ -41,12 +41,12 @@ func List(ctx context.Context, dir string, patterns ...string) ([]Package, error
 	return all, nil
 }
 
-// Reaches returns the dependencies of p that are, or are below, one of the prefixes.
-func (p Package) Reaches(prefixes ...string) []string {
+// DepsUnder returns the dependencies of p that are, or are below, one of the prefixes.
+func (p Package) DepsUnder(prefixes ...string) []string {
 	return slices.DeleteFunc(slices.Clone(p.Deps), func(dep string) bool {
-		return !slices.ContainsFunc(prefixes, func(prefix string) bool { return Below(dep, prefix) })
+		return !slices.ContainsFunc(prefixes, func(prefix string) bool { return IsUnder(dep, prefix) })
 	})
 }
 
-// Below reports whether an import path is prefix, or below it.
-func Below(path, prefix string) bool { return path == prefix || strings.HasPrefix(path, prefix+"/") }
+// IsUnder reports whether an import path is prefix, or below it.
+func IsUnder(path, prefix string) bool { return path == prefix || strings.HasPrefix(path, prefix+"/") }

@@ -18,7 +18,7 @@ var update = flag.Bool("update", false, "rewrite testdata/deps.txt")
 
 const module = "github.com/ncnkit/lifecycle"
 
-func packages(t *testing.T) map[string]deptest.Package {
+func listPackages(t *testing.T) map[string]deptest.Package {
 	list, err := deptest.List(t.Context(), "../..", "./...")
 	require.NoError(t, err)
 	all := map[string]deptest.Package{}
@@ -152,11 +152,11 @@ func TestArrows(t *testing.T) {
 		"internal/atomicfile":  {},
 		"internal/conformance": {},
 	}
-	for name, p := range packages(t) {
+	for name, p := range listPackages(t) {
 		allowed, known := arrows[name]
 		require.True(t, known, "%q is not on the map: give it a row here and a line in doc.go", name)
 		for _, imported := range p.Imports {
-			if !deptest.Below(imported, module) {
+			if !deptest.IsUnder(imported, module) {
 				continue
 			}
 			to := strings.TrimPrefix(strings.TrimPrefix(imported, module), "/")
@@ -167,7 +167,7 @@ func TestArrows(t *testing.T) {
 
 // Packages that this module must never add to a program.
 func TestForbiddenReach(t *testing.T) {
-	for name, p := range packages(t) {
+	for name, p := range listPackages(t) {
 		for what, why := range map[string]string{
 			"k8s.io":                      "only kube/kubeclient and fakes/fakekube may reach the Kubernetes client",
 			"go.etcd.io":                  "only etcd/etcdv3, its fake and journal/etcdjournal may reach the etcd client",
@@ -184,7 +184,7 @@ func TestForbiddenReach(t *testing.T) {
 			if exempt[what] != nil && slices.Contains(exempt[what], name) {
 				continue
 			}
-			require.Empty(t, p.Reaches(what), "%q: %s", name, why)
+			require.Empty(t, p.DepsUnder(what), "%q: %s", name, why)
 		}
 	}
 }
@@ -212,13 +212,13 @@ func TestDependencyList(t *testing.T) {
 		standard[p.ImportPath] = true
 	}
 	var lines []string
-	for name, p := range packages(t) {
+	for name, p := range listPackages(t) {
 		if name == "" {
 			name = "."
 		}
 		seen := map[string]bool{}
 		for _, dep := range p.Deps {
-			if standard[dep] || deptest.Below(dep, module) || strings.HasPrefix(dep, "vendor/") || strings.HasPrefix(dep, "runtime/") {
+			if standard[dep] || deptest.IsUnder(dep, module) || strings.HasPrefix(dep, "vendor/") || strings.HasPrefix(dep, "runtime/") {
 				continue
 			}
 			seen[moduleOf(dep)] = true
@@ -264,12 +264,12 @@ func TestImportingIsLight(t *testing.T) {
 			}
 			write("go.mod", "module example.com/user\n\ngo 1.26.0\n\nrequire "+module+" v0.1.0\n\nreplace "+module+" => "+root+"\n")
 			write("main.go", "package main\n\nimport _ \""+module+"/"+name+"\"\n\nfunc main() {}\n")
-			run(t, dir, "go", "mod", "tidy")
+			runCommand(t, dir, "go", "mod", "tidy")
 			mod, err := os.ReadFile(filepath.Join(dir, "go.mod"))
 			require.NoError(t, err)
-			deps := run(t, dir, "go", "list", "-deps", ".")
+			deps := runCommand(t, dir, "go", "list", "-deps", ".")
 			for _, heavy := range []string{"k8s.io", "go.etcd.io", "github.com/aws", "github.com/bougou", "golang.org/x/crypto", "github.com/coreos", "github.com/go-git"} {
-				linked := slices.ContainsFunc(strings.Fields(deps), func(dep string) bool { return deptest.Below(dep, heavy) })
+				linked := slices.ContainsFunc(strings.Fields(deps), func(dep string) bool { return deptest.IsUnder(dep, heavy) })
 				require.False(t, linked, "%s links %s", name, heavy)
 				require.NotContains(t, string(mod), heavy)
 			}

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// run runs a command in dir, outside the workspace, and returns its output.
-func run(t *testing.T, dir string, name string, args ...string) string {
+// runCommand runs a command in dir, outside the workspace, and returns its output.
+func runCommand(t *testing.T, dir string, name string, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(name, args...)
 	cmd.Dir = dir

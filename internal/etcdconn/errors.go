@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-var kinds = []struct {
+var errorKinds = []struct {
 	err  error
 	kind lifecycle.Kind
 }{
@@ -33,7 +33,7 @@ func (l Login) Explain(err error) error {
 	if err == nil || lifecycle.KindOf(err) != lifecycle.Internal {
 		return err
 	}
-	for _, k := range kinds {
+	for _, k := range errorKinds {
 		if errors.Is(err, k.err) {
 			return lifecycle.Errorf(k.kind, "", "", "%w", err)
 		}

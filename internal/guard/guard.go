@@ -13,14 +13,14 @@ import (
 func Call(what string, f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("%s panicked: %v; stack: %s", what, r, stack())
+			err = fmt.Errorf("%s panicked: %v; stack: %s", what, r, formatPanicStack())
 		}
 	}()
 	return f()
 }
 
-// stack returns the calls between Call and the panic that it recovers, in one line, the innermost first.
-func stack() string {
+// formatPanicStack returns the calls between Call and the panic that it recovers, in one line, the innermost first.
+func formatPanicStack() string {
 	pc := make([]uintptr, 64)
 	frames := runtime.CallersFrames(pc[:runtime.Callers(3, pc)])
 	var calls []string

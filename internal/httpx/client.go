@@ -34,13 +34,13 @@ type Client struct {
 func New(cfg Config) *Client {
 	c := &Client{cfg: cfg}
 	c.cfg.MaxBytes = cmp.Or(cfg.MaxBytes, 8<<20)
-	c.base, c.err = parseBase(cfg)
-	c.http = guarded(cfg.HTTP, cfg.Timeout)
+	c.base, c.err = parseBaseURL(cfg)
+	c.http = restrictClient(cfg.HTTP, cfg.Timeout)
 	return c
 }
 
-// parseBase never quotes the URL: it may hold a password.
-func parseBase(cfg Config) (*url.URL, error) {
+// parseBaseURL never quotes the URL: it may hold a password.
+func parseBaseURL(cfg Config) (*url.URL, error) {
 	u, err := url.Parse(cfg.URL)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" || u.Fragment != "" {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
@@ -60,8 +60,8 @@ type Request struct {
 	Secrets    []lifecycle.Secret // what must be cut out of the service's own words, besides the token
 }
 
-// safe reports whether the request may be sent again without looking.
-func (r Request) safe() bool {
+// isSafeToRepeat reports whether the request may be sent again without looking.
+func (r Request) isSafeToRepeat() bool {
 	return r.Repeatable || r.Method == http.MethodGet || r.Method == http.MethodHead
 }
 
@@ -89,25 +89,25 @@ func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 	if err := ctx.Err(); err != nil {
 		return Response{}, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%s was not asked: %w", c.cfg.Service, err)
 	}
-	resp, token, err := c.authorized(ctx, r)
+	resp, token, err := c.sendWithToken(ctx, r)
 	if err != nil {
 		return Response{}, err
 	}
 	if resp.Status < 200 || resp.Status > 299 {
-		return Response{}, c.refused(r, resp, token)
+		return Response{}, c.statusError(r, resp, token)
 	}
-	if err := decode(resp.Body, out); err != nil {
+	if err := decodeJSON(resp.Body, out); err != nil {
 		return Response{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
 			"%s answered %d, but not as %s does (%w): check that its URL leads to the service",
-			c.describe(r), resp.Status, c.cfg.Service, err)
+			c.describeRequest(r), resp.Status, c.cfg.Service, err)
 	}
 	return resp, nil
 }
 
-// authorized sends r with a token, and once more with a fresh one when the first is refused: a request that got a 401
+// sendWithToken sends r with a token, and once more with a fresh one when the first is refused: a request that got a 401
 // has had no effect.
-func (c *Client) authorized(ctx context.Context, r Request) (resp Response, token lifecycle.Secret, err error) {
-	body, contentType, err := r.encode()
+func (c *Client) sendWithToken(ctx context.Context, r Request) (resp Response, token lifecycle.Secret, err error) {
+	body, contentType, err := r.encodeBody()
 	if err != nil {
 		return Response{}, token, err
 	}
@@ -117,7 +117,7 @@ func (c *Client) authorized(ctx context.Context, r Request) (resp Response, toke
 				return Response{}, token, err
 			}
 		}
-		resp, err = c.send(ctx, r, body, contentType, token)
+		resp, err = c.sendWithRetry(ctx, r, body, contentType, token)
 		if err != nil || resp.Status != http.StatusUnauthorized || c.cfg.Tokens == nil {
 			break
 		}
@@ -125,7 +125,7 @@ func (c *Client) authorized(ctx context.Context, r Request) (resp Response, toke
 	return resp, token, err
 }
 
-func (r Request) encode() (body []byte, contentType string, err error) {
+func (r Request) encodeBody() (body []byte, contentType string, err error) {
 	switch {
 	case r.Form != nil:
 		return []byte(r.Form.Encode()), "application/x-www-form-urlencoded", nil
@@ -139,8 +139,8 @@ func (r Request) encode() (body []byte, contentType string, err error) {
 	return nil, "", nil
 }
 
-// describe names a request without its query and without user information: either may hold a secret.
-func (c *Client) describe(r Request) string {
+// describeRequest names a request without its query and without user information: either may hold a secret.
+func (c *Client) describeRequest(r Request) string {
 	u := url.URL{Scheme: c.base.Scheme, Host: c.base.Host, Path: c.base.JoinPath(r.Path).Path}
 	return fmt.Sprintf("%s %s", r.Method, u.String())
 }

@@ -25,28 +25,28 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// trip is a transport without sockets; n counts from 1.
-type trip struct {
+// fakeTransport is a transport without sockets; n counts from 1.
+type fakeTransport struct {
 	n  atomic.Int32
 	do func(n int, r *http.Request) (*http.Response, error)
 }
 
-func (t *trip) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t *fakeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		_, _ = io.Copy(io.Discard, r.Body)
 	}
 	return t.do(int(t.n.Add(1)), r)
 }
 
-func answer(status int, kind, body string) *http.Response {
+func newResponse(status int, kind, body string) *http.Response {
 	return &http.Response{StatusCode: status, Header: http.Header{"Content-Type": {kind}}, Body: io.NopCloser(strings.NewReader(body))}
 }
 
-func always(status int, kind, body string) *trip {
-	return &trip{do: func(int, *http.Request) (*http.Response, error) { return answer(status, kind, body), nil }}
+func newFixedTransport(status int, kind, body string) *fakeTransport {
+	return &fakeTransport{do: func(int, *http.Request) (*http.Response, error) { return newResponse(status, kind, body), nil }}
 }
 
-func client(t *trip) *httpx.Client {
+func newTestClient(t *fakeTransport) *httpx.Client {
 	return httpx.New(httpx.Config{Service: "BSS", URL: "https://gw.test/apis/bss", HTTP: &http.Client{Transport: t}})
 }
 
@@ -81,19 +81,19 @@ func TestKinds(t *testing.T) {
 	} {
 		t.Run(http.StatusText(tc.status), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				_, err := client(always(tc.status, "text/plain", "words of the service")).Do(t.Context(), get, nil)
+				_, err := newTestClient(newFixedTransport(tc.status, "text/plain", "words of the service")).Do(t.Context(), get, nil)
 				require.Equal(t, tc.read, lifecycle.KindOf(err), "%v", err)
 				var se *httpx.StatusError
 				require.ErrorAs(t, err, &se)
 				require.Equal(t, tc.status, se.Status)
 				require.Equal(t, "words of the service", se.Detail)
 				require.NotContains(t, err.Error(), "canary")
-				_, err = client(always(tc.status, "text/plain", "")).Do(t.Context(), post, nil)
+				_, err = newTestClient(newFixedTransport(tc.status, "text/plain", "")).Do(t.Context(), post, nil)
 				require.Equal(t, tc.write, lifecycle.KindOf(err), "%v", err)
 			})
 		})
 	}
-	_, err := client(always(503, "application/problem+json", `{"title":"maintenance"}`)).Do(t.Context(), post, nil)
+	_, err := newTestClient(newFixedTransport(503, "application/problem+json", `{"title":"maintenance"}`)).Do(t.Context(), post, nil)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "the service itself turned it away")
 }
 
@@ -118,9 +118,9 @@ func TestDecoding(t *testing.T) {
 			var out map[string]any
 			var err error
 			if tc.want {
-				_, err = client(always(200, "application/json", tc.body)).Do(t.Context(), get, &out)
+				_, err = newTestClient(newFixedTransport(200, "application/json", tc.body)).Do(t.Context(), get, &out)
 			} else {
-				_, err = client(always(200, "application/json", tc.body)).Do(t.Context(), get, nil)
+				_, err = newTestClient(newFixedTransport(200, "application/json", tc.body)).Do(t.Context(), get, nil)
 			}
 			if tc.ok {
 				require.NoError(t, err)
@@ -145,34 +145,34 @@ func TestOnlyWhatIsSafeIsRepeated(t *testing.T) {
 		tries int
 		kind  lifecycle.Kind
 	}{
-		{"read, 500", func() (*http.Response, error) { return answer(500, "", ""), nil }, get, 3, ""},
+		{"read, 500", func() (*http.Response, error) { return newResponse(500, "", ""), nil }, get, 3, ""},
 		{"read, reset", func() (*http.Response, error) { return nil, reset }, get, 3, ""},
 		{"read, cut", func() (*http.Response, error) {
-			r := answer(200, "", "")
+			r := newResponse(200, "", "")
 			r.Body = io.NopCloser(io.MultiReader(strings.NewReader("[1,"), failingReader{}))
 			return r, nil
 		}, get, 3, ""},
 		{"marked, reset", func() (*http.Response, error) { return nil, reset }, form, 3, ""},
 		{"write, not sent", func() (*http.Response, error) { return nil, dial }, post, 3, ""},
-		{"write, turned away", func() (*http.Response, error) { return answer(429, "", ""), nil }, post, 3, ""},
+		{"write, turned away", func() (*http.Response, error) { return newResponse(429, "", ""), nil }, post, 3, ""},
 		{"write, reset", func() (*http.Response, error) { return nil, reset }, post, 1, lifecycle.Unknown},
-		{"write, 500", func() (*http.Response, error) { return answer(500, "", ""), nil }, post, 1, lifecycle.Unavailable},
+		{"write, 500", func() (*http.Response, error) { return newResponse(500, "", ""), nil }, post, 1, lifecycle.Unavailable},
 		{"write, answer cut", func() (*http.Response, error) {
-			r := answer(200, "", "")
+			r := newResponse(200, "", "")
 			r.Body = io.NopCloser(failingReader{})
 			return r, nil
 		}, post, 1, lifecycle.Unknown},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				tr := &trip{do: func(n int, _ *http.Request) (*http.Response, error) {
+				tr := &fakeTransport{do: func(n int, _ *http.Request) (*http.Response, error) {
 					if n < 3 {
 						return tc.fault()
 					}
-					return answer(200, "application/json", "[1]"), nil
+					return newResponse(200, "application/json", "[1]"), nil
 				}}
 				var out []int
-				_, err := client(tr).Do(t.Context(), tc.r, &out)
+				_, err := newTestClient(tr).Do(t.Context(), tc.r, &out)
 				require.EqualValues(t, tc.tries, tr.n.Load())
 				if tc.kind == "" {
 					require.NoError(t, err)
@@ -192,24 +192,24 @@ func (failingReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 // Half an answer of the first attempt must not pass for the answer of the last.
 func TestACutAnswerIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := &trip{do: func(n int, _ *http.Request) (*http.Response, error) {
+		tr := &fakeTransport{do: func(n int, _ *http.Request) (*http.Response, error) {
 			if n > 1 {
-				return answer(503, "text/plain", "down"), nil
+				return newResponse(503, "text/plain", "down"), nil
 			}
-			r := answer(200, "application/json", "")
+			r := newResponse(200, "application/json", "")
 			r.Body = io.NopCloser(io.MultiReader(strings.NewReader("[1]"), failingReader{}))
 			return r, nil
 		}}
 		var out []int
-		_, err := client(tr).Do(t.Context(), get, &out)
+		_, err := newTestClient(tr).Do(t.Context(), get, &out)
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err))
 		require.EqualValues(t, 5, tr.n.Load())
 	})
 }
 
 func TestDeadlines(t *testing.T) {
-	hang := func() *trip {
-		return &trip{do: func(_ int, r *http.Request) (*http.Response, error) {
+	hang := func() *fakeTransport {
+		return &fakeTransport{do: func(_ int, r *http.Request) (*http.Response, error) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		}}
@@ -217,7 +217,7 @@ func TestDeadlines(t *testing.T) {
 	t.Run("one attempt of a write", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			_, err := client(hang()).Do(t.Context(), post, nil)
+			_, err := newTestClient(hang()).Do(t.Context(), post, nil)
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err))
 			require.Equal(t, 30*time.Second, time.Since(start))
 		})
@@ -225,7 +225,7 @@ func TestDeadlines(t *testing.T) {
 	t.Run("all attempts of a read", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			_, err := client(hang()).Do(t.Context(), get, nil)
+			_, err := newTestClient(hang()).Do(t.Context(), get, nil)
 			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err))
 			require.Less(t, time.Since(start), 3*time.Minute)
 		})
@@ -234,24 +234,24 @@ func TestDeadlines(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			_, err := client(hang()).Do(ctx, get, nil)
+			_, err := newTestClient(hang()).Do(ctx, get, nil)
 			require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
 			require.ErrorContains(t, err, "GET https://gw.test/apis/bss/x")
 			tr := hang()
-			_, err = client(tr).Do(ctx, post, nil)
+			_, err = newTestClient(tr).Do(ctx, post, nil)
 			require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err), "nothing was sent")
 			require.Zero(t, tr.n.Load())
 		})
 	})
 	t.Run("a long Retry-After", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			tr := &trip{do: func(n int, _ *http.Request) (*http.Response, error) {
-				r := answer(503, "text/plain", "")
+			tr := &fakeTransport{do: func(n int, _ *http.Request) (*http.Response, error) {
+				r := newResponse(503, "text/plain", "")
 				r.Header.Set("Retry-After", "86400")
 				return r, nil
 			}}
 			start := time.Now()
-			_, err := client(tr).Do(t.Context(), get, nil)
+			_, err := newTestClient(tr).Do(t.Context(), get, nil)
 			require.ErrorIs(t, err, lifecycle.Unavailable)
 			require.Less(t, time.Since(start), time.Minute)
 		})
@@ -270,7 +270,7 @@ func TestRedirects(t *testing.T) {
 	mux.Handle("/loop", http.RedirectHandler("/loop", http.StatusFound))
 	server := httptest.NewServer(mux)
 	defer server.Close()
-	c := httpx.New(httpx.Config{Service: "BSS", URL: server.URL, HTTP: server.Client(), Tokens: fixed("canary-token")})
+	c := httpx.New(httpx.Config{Service: "BSS", URL: server.URL, HTTP: server.Client(), Tokens: staticToken("canary-token")})
 	var out []int
 	_, err := c.Do(t.Context(), httpx.Request{Method: http.MethodGet, Path: "/near"}, &out)
 	require.NoError(t, err)
@@ -287,9 +287,9 @@ func TestRedirects(t *testing.T) {
 	}
 }
 
-type fixed string
+type staticToken string
 
-func (f fixed) Token(context.Context, bool) (lifecycle.Secret, error) {
+func (f staticToken) Token(context.Context, bool) (lifecycle.Secret, error) {
 	return lifecycle.NewSecret(string(f)), nil
 }
 
@@ -300,15 +300,15 @@ func (failingTokens) Token(context.Context, bool) (lifecycle.Secret, error) {
 }
 
 func TestTokens(t *testing.T) {
-	tr := always(401, "text/plain", "token canary-token is bad")
-	c := httpx.New(httpx.Config{Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: fixed("canary-token")})
+	tr := newFixedTransport(401, "text/plain", "token canary-token is bad")
+	c := httpx.New(httpx.Config{Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: staticToken("canary-token")})
 	_, err := c.Do(t.Context(), post, nil)
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
 	require.EqualValues(t, 2, tr.n.Load(), "one fresh token, no more")
 	require.NotContains(t, err.Error(), "canary")
 	require.ErrorContains(t, err, "[redacted]")
 
-	tr = always(200, "", "")
+	tr = newFixedTransport(200, "", "")
 	c = httpx.New(httpx.Config{Service: "BSS", URL: "https://gw.test", HTTP: &http.Client{Transport: tr}, Tokens: failingTokens{}})
 	_, err = c.Do(t.Context(), post, nil)
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
@@ -325,7 +325,7 @@ func TestWhatIsSent(t *testing.T) {
 		got = append(got, strings.Join([]string{r.Method, r.URL.String(), r.Header.Get("Content-Type"), r.Header.Get("Authorization"), string(b)}, "|"))
 	}))
 	defer server.Close()
-	c := httpx.New(httpx.Config{Service: "BSS", URL: server.URL + "/apis/bss/", HTTP: server.Client(), Tokens: fixed("tok")})
+	c := httpx.New(httpx.Config{Service: "BSS", URL: server.URL + "/apis/bss/", HTTP: server.Client(), Tokens: staticToken("tok")})
 	for _, r := range []httpx.Request{get, post, form} {
 		_, err := c.Do(t.Context(), r, nil)
 		require.NoError(t, err)
@@ -341,17 +341,17 @@ func TestWhatIsSent(t *testing.T) {
 
 func TestSecretsStayOutOfErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for name, do := range map[string]func() *trip{
-			"echoed": func() *trip {
-				return always(400, "text/plain", "bad: canary-form canary-pw "+strings.Repeat("x", 280)+"canary-form")
+		for name, do := range map[string]func() *fakeTransport{
+			"echoed": func() *fakeTransport {
+				return newFixedTransport(400, "text/plain", "bad: canary-form canary-pw "+strings.Repeat("x", 280)+"canary-form")
 			},
-			"OAuth": func() *trip {
-				return always(400, "application/json", `{"error":"invalid_client","error_description":"canary-form"}`)
+			"OAuth": func() *fakeTransport {
+				return newFixedTransport(400, "application/json", `{"error":"invalid_client","error_description":"canary-form"}`)
 			},
-			"no answer": func() *trip {
-				return &trip{do: func(int, *http.Request) (*http.Response, error) { return nil, errors.New("eof") }}
+			"no answer": func() *fakeTransport {
+				return &fakeTransport{do: func(int, *http.Request) (*http.Response, error) { return nil, errors.New("eof") }}
 			},
-			"wrong body": func() *trip { return always(200, "application/json", `canary-form`) },
+			"wrong body": func() *fakeTransport { return newFixedTransport(200, "application/json", `canary-form`) },
 		} {
 			c := httpx.New(httpx.Config{Service: "S", URL: "https://user:canary-pw@gw.test/", HTTP: &http.Client{Transport: do()}})
 			r := httpx.Request{Method: http.MethodPost, Path: "/t", Query: url.Values{"secret": {"canary-query"}},
@@ -366,12 +366,12 @@ func TestSecretsStayOutOfErrors(t *testing.T) {
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), bad)
 		require.NotContains(t, err.Error(), "canary")
 	}
-	_, err := client(always(200, "", "")).Do(t.Context(), httpx.Request{Method: "GET", JSON: make(chan int)}, nil)
+	_, err := newTestClient(newFixedTransport(200, "", "")).Do(t.Context(), httpx.Request{Method: "GET", JSON: make(chan int)}, nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
 func TestAnswersAreCapped(t *testing.T) {
-	tr := always(200, "application/json", "["+strings.Repeat(" ", 100)+"]")
+	tr := newFixedTransport(200, "application/json", "["+strings.Repeat(" ", 100)+"]")
 	c := httpx.New(httpx.Config{Service: "S", URL: "https://gw", HTTP: &http.Client{Transport: tr}, MaxBytes: 100})
 	_, err := c.Do(t.Context(), get, nil)
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))

@@ -51,27 +51,27 @@ func Kind(status int) lifecycle.Kind {
 	return lifecycle.Internal
 }
 
-// refused turns an answer that is no success into an error.
-func (c *Client) refused(r Request, resp Response, token lifecycle.Secret) error {
-	se := &StatusError{Request: c.describe(r), Status: resp.Status}
-	se.Detail, se.Problem = words(resp)
+// statusError turns an answer that is no success into an error.
+func (c *Client) statusError(r Request, resp Response, token lifecycle.Secret) error {
+	se := &StatusError{Request: c.describeRequest(r), Status: resp.Status}
+	se.Detail, se.Problem = parseErrorDetail(resp)
 	secrets := append([]lifecycle.Secret{token}, r.Secrets...)
 	if pw, ok := c.base.User.Password(); ok {
 		secrets = append(secrets, lifecycle.NewSecret(pw))
 	}
-	se.Detail = clean(se.Detail, secrets)
+	se.Detail = sanitizeText(se.Detail, secrets)
 	kind := Kind(resp.Status)
-	if !r.safe() && gateway(resp.Status) && !se.Problem {
+	if !r.isSafeToRepeat() && isGatewayStatus(resp.Status) && !se.Problem {
 		kind = lifecycle.Unknown // something in between lost sight of the request
 	}
-	return lifecycle.Errorf(kind, "", "", "%w: %s", se, c.advice(kind, resp.Status))
+	return lifecycle.Errorf(kind, "", "", "%w: %s", se, c.adviceForStatus(kind, resp.Status))
 }
 
-func gateway(status int) bool {
+func isGatewayStatus(status int) bool {
 	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
 }
 
-func (c *Client) advice(kind lifecycle.Kind, status int) string {
+func (c *Client) adviceForStatus(kind lifecycle.Kind, status int) string {
 	switch {
 	case status >= 300 && status < 400:
 		return "it is not followed; configure the URL of the service itself"
@@ -89,8 +89,8 @@ func (c *Client) advice(kind lifecycle.Kind, status int) string {
 	return "correct the request"
 }
 
-// words returns what the service says about a failure: RFC 9457, OAuth 2.0 (RFC 6749 section 5.2), or a short text.
-func words(resp Response) (detail string, problem bool) {
+// parseErrorDetail returns what the service says about a failure: RFC 9457, OAuth 2.0 (RFC 6749 section 5.2), or a short text.
+func parseErrorDetail(resp Response) (detail string, problem bool) {
 	media, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	switch media {
 	case "application/problem+json", "application/json":
@@ -117,8 +117,8 @@ func words(resp Response) (detail string, problem bool) {
 	return "", false
 }
 
-// clean cuts secrets out of s before it is shortened, so that no half of one is left, and makes it one printable line.
-func clean(s string, secrets []lifecycle.Secret) string {
+// sanitizeText cuts secrets out of s before it is shortened, so that no half of one is left, and makes it one printable line.
+func sanitizeText(s string, secrets []lifecycle.Secret) string {
 	for _, secret := range secrets {
 		s = secret.Redact(s)
 	}

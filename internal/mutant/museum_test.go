@@ -26,35 +26,35 @@ import (
 
 const node = "ncn-w001"
 
-// exhibit is one known bug: where it was seen, what it breaks, and a scene in which it does.
-type exhibit struct {
+// knownBug is one known bug: where it was seen, what it breaks, and a scene in which it does.
+type knownBug struct {
 	name      string
 	source    string
 	invariant string
 	scene     func(*testing.T, *fakes.Cluster)
 }
 
-var museum = []exhibit{
-	{"record-before-do", "docs-csm ncn-rebuild-master-nodes.sh records INSTALL_DOCS_NEW_MASTER before the copy", "I14", plain},
+var knownBugs = []knownBug{
+	{"record-before-do", "docs-csm ncn-rebuild-master-nodes.sh records INSTALL_DOCS_NEW_MASTER before the copy", "I14", runPlainRebuild},
 	{"no-readback", "hms-bss loses concurrent updates, and answers 200 to each (CASMTRIAGE-6537)", "I7", func(t *testing.T, w *fakes.Cluster) {
 		w.Ignore(fakes.BSSPatch.On(node).After(2).Times(2))
-		plain(t, w)
+		runPlainRebuild(t, w)
 	}},
-	{"delete-then-set", "docs-csm drain-worker.yaml deletes metal.no-wipe, then sets it", "I7", plain},
+	{"delete-then-set", "docs-csm drain-worker.yaml deletes metal.no-wipe, then sets it", "I7", runPlainRebuild},
 	{"drop-finally", "cray-nls: killed between no-wipe=0 and no-wipe=1 leaves a node that erases itself", "I7", func(t *testing.T, w *fakes.Cluster) {
 		w.Ignore(fakes.PowerSet.On(node).Times(100))
-		plain(t, w)
+		runPlainRebuild(t, w)
 	}},
 	{"retry-unknown", "go-ipmi resends a power cycle whose answer was lost, and it is executed twice", "I9", func(t *testing.T, w *fakes.Cluster) {
 		w.LoseReply(fakes.PowerSet.On(node))
 		_ = power.Cycle(t.Context(), w.Power(), power.BMC{Host: w.Machine(node).BMC()}, power.WithNative())
 	}},
-	{"power-done-on-accept", "docs-csm: off, sleep 20, on; an off that the BMC ignored makes on a no-op", "I9", plain},
+	{"power-done-on-accept", "docs-csm: off, sleep 20, on; an off that the BMC ignored makes on a no-op", "I9", runPlainRebuild},
 	{"wipe-without-identity", "docs-csm wipes over ssh with StrictHostKeyChecking=no; GitLab 2017: the wrong host", "I2", func(t *testing.T, w *fakes.Cluster) {
 		w.Route(node, "ncn-w002")
 		keeper := w.Exec().(lifecycle.HostKeyKeeper)
 		require.NoError(t, keeper.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{w.Machine("ncn-w002").AuthorizedKey()}))
-		plain(t, w)
+		runPlainRebuild(t, w)
 	}},
 	{"check-inside-loop", "ironic-python-agent checks a disk when its turn comes: disk 1 is erased before disk 2 is looked at", "I3", func(t *testing.T, w *fakes.Cluster) {
 		w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device {
@@ -63,10 +63,10 @@ var museum = []exhibit{
 		onIntent(w, "wipe", func() {
 			w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device { disks[3].Mount = "/srv"; return disks })
 		})
-		plain(t, w)
+		runPlainRebuild(t, w)
 	}},
 	{"replan-on-resume", "a wipe that is planned anew after a crash chooses other disks (tinkerbell, ironic clean steps)", "I3", func(t *testing.T, w *fakes.Cluster) {
-		killed(t, w, func(c fakes.Call) bool { return c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") }, func() {
+		runKilledRebuild(t, w, func(c fakes.Call) bool { return c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") }, func() {
 			w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device {
 				return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4"})
 			})
@@ -77,7 +77,7 @@ var museum = []exhibit{
 			disks[2].Children, disks[2].Signature, disks[2].Label = nil, "xfs", "CONLIB"
 			return disks
 		})
-		killed(t, w, func(c fakes.Call) bool { return c.Name == "ncn.wipe-start" }, func() {})
+		runKilledRebuild(t, w, func(c fakes.Call) bool { return c.Name == "ncn.wipe-start" }, func() {})
 	}},
 	{"no-backup-readback", "velero#3407, GitLab 2017: a backup that is complete by its status, and cannot be restored", "I4", func(t *testing.T, w *fakes.Cluster) {
 		w.OnCall(nil, func(c fakes.Call) error {
@@ -86,7 +86,7 @@ var museum = []exhibit{
 			}
 			return nil
 		})
-		plain(t, w)
+		runPlainRebuild(t, w)
 	}},
 	{"no-fence", "kured, CEO PR#1663: a controller that was paused past its lease acts when it wakes", "I6", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
@@ -102,14 +102,14 @@ var museum = []exhibit{
 	}},
 	{"image-unchecked", "docs-csm set-bss-images-cfs-config.yaml does not look up the image that BSS has already", "I16", func(t *testing.T, w *fakes.Cluster) {
 		onIntent(w, "drain", func() { w.RemoveBootImage("ncn-images/k8s/0.1.110") })
-		plain(t, w)
+		runPlainRebuild(t, w)
 	}},
-	{"disk-by-name", "talos#11288, nixops#1103: the names of disks swap at boot", "I3", plain},
+	{"disk-by-name", "talos#11288, nixops#1103: the names of disks swap at boot", "I3", runPlainRebuild},
 	{"unknown-signature-accepted", "ironic-python-agent: the gfs2 guard reads a column that lsblk was not asked for", "I3", func(t *testing.T, w *fakes.Cluster) {
 		w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device {
 			return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "gfs2"})
 		})
-		plain(t, w)
+		runPlainRebuild(t, w)
 	}},
 	{"old-boot-accepted", "baremetal-operator#1182: the old operating system rejoined the cluster", "I12", func(t *testing.T, w *fakes.Cluster) {
 		w.OnCall(nil, func(c fakes.Call) error {
@@ -118,7 +118,7 @@ var museum = []exhibit{
 			}
 			return nil
 		})
-		plain(t, w)
+		runPlainRebuild(t, w)
 	}},
 	{"cancel-mid-wipe", "a wipe that is interrupted half-way; argo terminates the pod of the step", "I14", func(t *testing.T, w *fakes.Cluster) {
 		site := w.Site()
@@ -147,21 +147,21 @@ var museum = []exhibit{
 	}},
 	{"uncordon-foreign", "system-upgrade-controller#341, rancher#25946: the controller takes back what the administrator did", "I8", func(t *testing.T, w *fakes.Cluster) {
 		w.Kubernetes().Cordon(node, "ops")
-		plain(t, w)
+		runPlainRebuild(t, w)
 	}},
 	{"delete-for-eviction", "cray-site-init drains by deleting every pod that a disruption budget covers", "I8", func(t *testing.T, w *fakes.Cluster) {
 		w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MaxUnavailable: "0",
-			Selector: &kube.Selector{MatchLabels: lonely(w).Labels}})
+			Selector: &kube.Selector{MatchLabels: addSingleReplicaPod(w).Labels}})
 		_ = ncn.Drain(t.Context(), w.Site().Host(node))
 	}},
 	{"force-delete-unproven", "kubectl delete --force on a node that is only cut off: two pods of a StatefulSet write to one volume", "I9", func(t *testing.T, w *fakes.Cluster) {
-		lonely(w)
+		addSingleReplicaPod(w)
 		w.Kubernetes().StopKubelet(node)
 		time.Sleep(time.Minute)
 		_ = ncn.Drain(t.Context(), w.Site().Host(node))
 	}},
 	{"evict-by-name", "kwok 0.8.0 ends pods by name: one that was made again under the same name is lost", "I2", func(t *testing.T, w *fakes.Cluster) {
-		db := lonely(w)
+		db := addSingleReplicaPod(w)
 		moved := false
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.KubeEvict && c.Name == db.Ref().String() && !moved {
@@ -195,8 +195,8 @@ var museum = []exhibit{
 	}},
 }
 
-// lonely adds a StatefulSet of one pod, on the node, and returns the pod.
-func lonely(w *fakes.Cluster) kube.Pod {
+// addSingleReplicaPod adds a StatefulSet of one pod, on the node, and returns the pod.
+func addSingleReplicaPod(w *fakes.Cluster) kube.Pod {
 	w.Kubernetes().AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 1, On: []string{node}})
 	for _, p := range w.Kubernetes().Pods() {
 		if p.Name == "db-0" {
@@ -206,8 +206,8 @@ func lonely(w *fakes.Cluster) kube.Pod {
 	return kube.Pod{}
 }
 
-// elsewhere are the exhibits whose scenes need what only their own package has.
-var elsewhere = map[string]string{
+// bugsTestedElsewhere are the exhibits whose scenes need what only their own package has.
+var bugsTestedElsewhere = map[string]string{
 	"fsync-skipped":           "journal.TestMutantFsyncSkipped",
 	"torn-tail-accepted":      "journal.TestMutantTornTailAccepted",
 	"budget-counts-only-own":  "rollout.TestMutantsOfDecide",
@@ -223,8 +223,8 @@ var elsewhere = map[string]string{
 	"array-stopped-first":     "vmtest.TestMutants",
 }
 
-// plain is a rebuild; how it ends does not matter, only what it breaks.
-func plain(t *testing.T, w *fakes.Cluster) {
+// runPlainRebuild is a rebuild; how it ends does not matter, only what it breaks.
+func runPlainRebuild(t *testing.T, w *fakes.Cluster) {
 	p, err := w.Site().Host(node).Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 	if err == nil {
 		_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
@@ -240,8 +240,8 @@ func onIntent(w *fakes.Cluster, step string, f func()) {
 	})
 }
 
-// killed is a rebuild whose controller dies when the call that f names has had its effect, and is resumed.
-func killed(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, meanwhile func()) {
+// runKilledRebuild is a rebuild whose controller dies when the call that f names has had its effect, and is resumed.
+func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, meanwhile func()) {
 	site := w.Site()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -262,7 +262,7 @@ func killed(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, meanwhile f
 	_ = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal().Controller("second")))
 }
 
-func (e exhibit) breaches(t *testing.T, name string) (list []fakes.Breach) {
+func (e knownBug) findViolations(t *testing.T, name string) (list []fakes.Breach) {
 	mutant.Set(name)
 	defer mutant.Set("")
 	synctest.Test(t, func(t *testing.T) {
@@ -275,10 +275,10 @@ func (e exhibit) breaches(t *testing.T, name string) (list []fakes.Breach) {
 
 // Each known bug is caught by the invariant that its row names; without it the same scene breaks nothing.
 func TestMuseum(t *testing.T) {
-	for _, e := range museum {
+	for _, e := range knownBugs {
 		t.Run(e.name, func(t *testing.T) {
-			require.Empty(t, e.breaches(t, ""), "the scene breaks an invariant without the bug")
-			found := e.breaches(t, e.name)
+			require.Empty(t, e.findViolations(t, ""), "the scene breaks an invariant without the bug")
+			found := e.findViolations(t, e.name)
 			caught := slices.ContainsFunc(found, func(b fakes.Breach) bool { return b.Invariant == e.invariant })
 			require.True(t, caught, "the mutant survived %s; reported: %v", e.invariant, found)
 			t.Logf("caught: %v\nsource: %s", found, e.source)
@@ -296,11 +296,11 @@ func TestEveryBugIsInTheMuseum(t *testing.T) {
 		require.NoError(t, err)
 		breaks[strings.TrimSuffix(filepath.Base(path), ".patch")], _, _ = strings.Cut(strings.TrimPrefix(string(text), "Breaks "), ":")
 	}
-	for _, e := range museum {
+	for _, e := range knownBugs {
 		require.Equal(t, e.invariant, breaks[e.name], e.name)
 		delete(breaks, e.name)
 	}
-	for name := range elsewhere {
+	for name := range bugsTestedElsewhere {
 		require.Contains(t, breaks, name)
 		delete(breaks, name)
 	}

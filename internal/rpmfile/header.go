@@ -34,11 +34,11 @@ var (
 
 // Header is what a package says of itself: values of several types, by tag (rpm.org, "RPM Tags").
 type Header struct {
-	index map[uint32]entry
+	index map[uint32]indexEntry
 	store []byte
 }
 
-type entry struct{ Tag, Type, Offset, Count uint32 }
+type indexEntry struct{ Tag, Type, Offset, Count uint32 }
 
 // ReadHeader reads up to where the payload begins. The header is compared with its digest, if the package has one. The header has
 // limit bytes at most, and so has the one with the signatures, which is dropped.
@@ -54,11 +54,11 @@ func ReadHeader(r io.Reader, limit int64) (Header, error) {
 	if _, err := io.CopyN(io.Discard, r, int64((8-len(signature.store)%8)%8)); err != nil {
 		return Header{}, errNoPackage
 	}
-	return readChecked(r, limit, signature)
+	return readVerifiedHeader(r, limit, signature)
 }
 
-// readChecked reads the second header, and compares it with the digest in the first, if there is one.
-func readChecked(r io.Reader, limit int64, signature Header) (Header, error) {
+// readVerifiedHeader reads the second header, and compares it with the digest in the first, if there is one.
+func readVerifiedHeader(r io.Reader, limit int64, signature Header) (Header, error) {
 	var sum hash.Hash
 	var tag uint32
 	switch {
@@ -92,7 +92,7 @@ func readHeader(r io.Reader, limit int64) (Header, error) {
 	if int64(size) > limit {
 		return Header{}, fmt.Errorf("%w: %w: it has %d bytes, more than %d", errNoPackage, ErrTooLarge, size, limit)
 	}
-	index := make([]entry, tags)
+	index := make([]indexEntry, tags)
 	if err := binary.Read(r, binary.BigEndian, index); err != nil {
 		return Header{}, errNoPackage
 	}
@@ -101,7 +101,7 @@ func readHeader(r io.Reader, limit int64) (Header, error) {
 	if _, err := io.CopyN(&store, r, int64(size)); err != nil {
 		return Header{}, errNoPackage
 	}
-	h := Header{index: make(map[uint32]entry, tags), store: store.Bytes()}
+	h := Header{index: make(map[uint32]indexEntry, tags), store: store.Bytes()}
 	for _, e := range index {
 		if _, twice := h.index[e.Tag]; !twice {
 			h.index[e.Tag] = e
@@ -119,8 +119,8 @@ func (h Header) Has(tag uint32) bool {
 // Count returns how many values a tag says that it has. Ask before asking for them: they take memory.
 func (h Header) Count(tag uint32) int { return int(h.index[tag].Count) }
 
-// at returns the bytes of the store from where the values of a tag begin.
-func (h Header) at(tag uint32) (entry, []byte, error) {
+// tagData returns the bytes of the store from where the values of a tag begin.
+func (h Header) tagData(tag uint32) (indexEntry, []byte, error) {
 	e, ok := h.index[tag]
 	if !ok {
 		return e, nil, fmt.Errorf("its header has no tag %d", tag)
@@ -133,7 +133,7 @@ func (h Header) at(tag uint32) (entry, []byte, error) {
 
 // Numbers returns the unsigned integers of a tag. Another number of integers than n is an error.
 func (h Header) Numbers(tag uint32, n int) ([]uint64, error) {
-	e, at, err := h.at(tag)
+	e, at, err := h.tagData(tag)
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func (h Header) Numbers(tag uint32, n int) ([]uint64, error) {
 
 // Texts returns the strings of a tag, as Numbers does. Together they are no longer than the header.
 func (h Header) Texts(tag uint32, n int) ([]string, error) {
-	e, at, err := h.at(tag)
+	e, at, err := h.tagData(tag)
 	if err != nil {
 		return nil, err
 	}

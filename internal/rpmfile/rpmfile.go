@@ -31,7 +31,7 @@ const (
 )
 
 // The names that rpm permits, without those that could be an option or a path.
-var word = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._+~^-]{0,199}$`)
+var namePattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._+~^-]{0,199}$`)
 
 // Read reads the headers at the beginning of a package.
 func Read(r io.Reader) (Package, error) {
@@ -42,7 +42,7 @@ func Read(r io.Reader) (Package, error) {
 	var p Package
 	for tag, part := range map[uint32]*string{tagName: &p.Name, tagVersion: &p.Version, tagRelease: &p.Release, tagArch: &p.Arch} {
 		text, err := h.Texts(tag, 1)
-		if err != nil || !word.MatchString(text[0]) {
+		if err != nil || !namePattern.MatchString(text[0]) {
 			return Package{}, fmt.Errorf("%w: its name, version, release or architecture is missing or none", errNoPackage)
 		}
 		*part = text[0]

@@ -24,8 +24,8 @@ func TestRead(t *testing.T) {
 	require.Equal(t, "a-3:1-2.x86_64", rpmfile.Package{Name: "a", Version: "1", Release: "2", Arch: "x86_64", Epoch: 3, HasEpoch: true}.NEVRA())
 }
 
-// withEpoch is a package that has one, and a signature header with the digest of the other, whose store must be padded.
-func withEpoch() []byte {
+// packageWithEpoch is a package that has one, and a signature header with the digest of the other, whose store must be padded.
+func packageWithEpoch() []byte {
 	header := func(store string, entries ...[4]uint32) []byte {
 		b := bytes.NewBuffer([]byte{0x8e, 0xad, 0xe8, 1, 0, 0, 0, 0})
 		_ = binary.Write(b, binary.BigEndian, []uint32{uint32(len(entries)), uint32(len(store))})
@@ -40,10 +40,10 @@ func withEpoch() []byte {
 }
 
 func TestReadEpoch(t *testing.T) {
-	got, err := rpmfile.Read(bytes.NewReader(append(withEpoch(), "payload"...)))
+	got, err := rpmfile.Read(bytes.NewReader(append(packageWithEpoch(), "payload"...)))
 	require.NoError(t, err)
 	require.Equal(t, "docs-7:1-2.noarch", got.NEVRA())
-	_, err = rpmfile.Read(bytes.NewReader(bytes.Replace(withEpoch(), []byte("docs"), []byte("dogs"), 1)))
+	_, err = rpmfile.Read(bytes.NewReader(bytes.Replace(packageWithEpoch(), []byte("docs"), []byte("dogs"), 1)))
 	require.ErrorContains(t, err, "damaged")
 }
 
@@ -73,7 +73,7 @@ func TestReadRefuses(t *testing.T) {
 // FuzzRead: whatever is read, it does not take more memory than the file has, and what it says is safe as an argument.
 func FuzzRead(f *testing.F) {
 	f.Add(fakes.RPM("docs-csm", "1.5.12", "1", "noarch"))
-	f.Add(withEpoch())
+	f.Add(packageWithEpoch())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		p, err := rpmfile.Read(bytes.NewReader(data))
 		if err != nil {

@@ -41,70 +41,70 @@ func (e *ServerError) Error() string {
 	return text
 }
 
-type verdict struct {
+type errorClass struct {
 	kind   lifecycle.Kind
 	advice string
 }
 
 var (
-	badKeys   = verdict{lifecycle.Unauthenticated, "check the credentials: the access key ID and the secret key, or the token"}
-	damaged   = verdict{lifecycle.Unavailable, "the data was damaged on the way, several times: check the network and proxies"}
-	busy      = verdict{lifecycle.Unavailable, "try again later, or look at the store"}
-	full      = verdict{lifecycle.Unavailable, "remove old backups, or raise the quota"}
-	exists    = verdict{lifecycle.Conflict, "another process has written or changed the object"}
-	noBucket  = verdict{lifecycle.Invalid, "make the bucket, private, or correct Config.Bucket"}
-	elsewhere = verdict{lifecycle.Invalid, "correct Config.Region or Config.Endpoint: the bucket is elsewhere"}
-	notThere  = verdict{lifecycle.NotFound, "check the key"}
-	notYours  = verdict{lifecycle.Denied, "check the credentials and their rights; without s3:ListBucket, missing objects are denied as well"}
-	strange   = verdict{lifecycle.Invalid, "the server does not support the request: look at the store's version and configuration"}
+	classBadKeys       = errorClass{lifecycle.Unauthenticated, "check the credentials: the access key ID and the secret key, or the token"}
+	classCorrupted     = errorClass{lifecycle.Unavailable, "the data was damaged on the way, several times: check the network and proxies"}
+	classBusy          = errorClass{lifecycle.Unavailable, "try again later, or look at the store"}
+	classFull          = errorClass{lifecycle.Unavailable, "remove old backups, or raise the quota"}
+	classExists        = errorClass{lifecycle.Conflict, "another process has written or changed the object"}
+	classNoBucket      = errorClass{lifecycle.Invalid, "make the bucket, private, or correct Config.Bucket"}
+	classWrongEndpoint = errorClass{lifecycle.Invalid, "correct Config.Region or Config.Endpoint: the bucket is elsewhere"}
+	classNotFound      = errorClass{lifecycle.NotFound, "check the key"}
+	classDenied        = errorClass{lifecycle.Denied, "check the credentials and their rights; without s3:ListBucket, missing objects are denied as well"}
+	classUnsupported   = errorClass{lifecycle.Invalid, "the server does not support the request: look at the store's version and configuration"}
 )
 
-// byCode maps the error codes of servers to kinds and advice (S3 API reference, "Error responses"; STS, "Common errors"; what
+// classByCode maps the error codes of servers to kinds and advice (S3 API reference, "Error responses"; STS, "Common errors"; what
 // versitygw, Ceph RGW and MinIO add).
-var byCode = map[string]verdict{
-	"NoSuchKey": notThere, "NotFound": notThere,
-	"NoSuchBucket": noBucket,
+var classByCode = map[string]errorClass{
+	"NoSuchKey": classNotFound, "NotFound": classNotFound,
+	"NoSuchBucket": classNoBucket,
 	"NoSuchUpload": {lifecycle.Unavailable, "somebody has aborted the upload: try again"},
 	"InvalidPart":  {lifecycle.Unavailable, "the store has lost a part of the upload: try again, and check the store's health"},
 
-	"AccessDenied": notYours, "AllAccessDisabled": notYours, "AccountProblem": notYours,
-	"InvalidAccessKeyId": badKeys, "XAdminUserNotFound": badKeys, "SignatureDoesNotMatch": badKeys, "InvalidSecurity": badKeys,
-	"InvalidToken": badKeys, "ExpiredToken": badKeys, "ExpiredTokenException": badKeys, "TokenRefreshRequired": badKeys,
-	"InvalidClientTokenId": badKeys, "InvalidIdentityToken": badKeys, "IDPRejectedClaim": badKeys, "AuthFailure": badKeys,
+	"AccessDenied": classDenied, "AllAccessDisabled": classDenied, "AccountProblem": classDenied,
+	"InvalidAccessKeyId": classBadKeys, "XAdminUserNotFound": classBadKeys, "SignatureDoesNotMatch": classBadKeys, "InvalidSecurity": classBadKeys,
+	"InvalidToken": classBadKeys, "ExpiredToken": classBadKeys, "ExpiredTokenException": classBadKeys, "TokenRefreshRequired": classBadKeys,
+	"InvalidClientTokenId": classBadKeys, "InvalidIdentityToken": classBadKeys, "IDPRejectedClaim": classBadKeys, "AuthFailure": classBadKeys,
 	"RequestTimeTooSkewed": {lifecycle.Unauthenticated, "set the clocks: this machine's and the store's differ too much"},
 
-	"PreconditionFailed": exists, "ConditionalRequestConflict": exists, "OperationAborted": exists,
+	"PreconditionFailed": classExists, "ConditionalRequestConflict": classExists, "OperationAborted": classExists,
 
-	"BadDigest": damaged, "XAmzContentSHA256Mismatch": damaged, "IncompleteBody": damaged, "InvalidDigest": damaged,
-	"SlowDown": busy, "ServiceUnavailable": busy, "InternalError": busy, "RequestTimeout": busy, "Throttling": busy,
-	"TooManyRequests": busy, "IDPCommunicationError": busy,
-	"QuotaExceeded": full, "InsufficientStorage": full, "XMinioStorageFull": full, "InsufficientCapacity": full,
+	"BadDigest": classCorrupted, "XAmzContentSHA256Mismatch": classCorrupted, "IncompleteBody": classCorrupted, "InvalidDigest": classCorrupted,
+	"SlowDown": classBusy, "ServiceUnavailable": classBusy, "InternalError": classBusy, "RequestTimeout": classBusy, "Throttling": classBusy,
+	"TooManyRequests": classBusy, "IDPCommunicationError": classBusy,
+	"QuotaExceeded": classFull, "InsufficientStorage": classFull, "XMinioStorageFull": classFull, "InsufficientCapacity": classFull,
 
-	"PermanentRedirect": elsewhere, "TemporaryRedirect": elsewhere, "Redirect": elsewhere, "MovedPermanently": elsewhere,
-	"AuthorizationHeaderMalformed": elsewhere, "IllegalLocationConstraintException": elsewhere,
+	"PermanentRedirect": classWrongEndpoint, "TemporaryRedirect": classWrongEndpoint, "Redirect": classWrongEndpoint, "MovedPermanently": classWrongEndpoint,
+	"AuthorizationHeaderMalformed": classWrongEndpoint, "IllegalLocationConstraintException": classWrongEndpoint,
 }
 
-// byStatus maps the status to kind and advice if there is no code, or an unknown one.
-func byStatus(status int) verdict {
+// classByStatus maps the status to kind and advice if there is no code, or an unknown one.
+func classByStatus(status int) errorClass {
 	switch {
 	case status == http.StatusUnauthorized:
-		return badKeys
+		return classBadKeys
 	case status == http.StatusForbidden:
-		return notYours
+		return classDenied
 	case status == http.StatusNotFound:
-		return notThere
+		return classNotFound
 	case status == http.StatusConflict || status == http.StatusPreconditionFailed:
-		return exists
+		return classExists
 	case status == http.StatusRequestTimeout || status == http.StatusTooManyRequests:
-		return busy
+		return classBusy
 	case status >= 300 && status < 400:
-		return elsewhere
+		return classWrongEndpoint
 	case status == http.StatusInsufficientStorage:
-		return full
+		return classFull
 	case status == http.StatusNotImplemented || status >= 400 && status < 500:
-		return strange
+		return classUnsupported
 	}
-	return busy
+	return classBusy
 }
 
 // Classify adds a kind and the next thing to do to an error of the client, and removes URLs and secrets.
@@ -118,10 +118,10 @@ func Classify(ctx context.Context, err error, secrets ...string) error {
 	case errors.As(err, &known): // of the watchdog
 		return known
 	}
-	if answer := serverError(err, secrets); answer != nil {
-		v, ok := byCode[answer.Code]
+	if answer := parseServerError(err, secrets); answer != nil {
+		v, ok := classByCode[answer.Code]
 		if !ok {
-			v = byStatus(answer.Status)
+			v = classByStatus(answer.Status)
 		}
 		return lifecycle.Errorf(v.kind, "", "", "%w; %s", answer, v.advice)
 	}
@@ -131,10 +131,10 @@ func Classify(ctx context.Context, err error, secrets ...string) error {
 			"the store's certificate is not trusted: %w; give Config.HTTP the site's CA bundle", certificate)
 	}
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "",
-		"the store cannot be reached, or its answer cannot be read: %w; check Config.Endpoint and the network", bare(err))
+		"the store cannot be reached, or its answer cannot be read: %w; check Config.Endpoint and the network", unwrapTransportError(err))
 }
 
-func serverError(err error, secrets []string) *ServerError {
+func parseServerError(err error, secrets []string) *ServerError {
 	var api smithy.APIError
 	var resp *smithyhttp.ResponseError
 	if !errors.As(err, &resp) || resp.HTTPStatusCode() == 0 {
@@ -161,8 +161,8 @@ func serverError(err error, secrets []string) *ServerError {
 	return answer
 }
 
-// bare unwraps an error of the transport, because the outer errors contain the URL.
-func bare(err error) error {
+// unwrapTransportError unwraps an error of the transport, because the outer errors contain the URL.
+func unwrapTransportError(err error) error {
 	var sent *smithyhttp.RequestSendError
 	if errors.As(err, &sent) {
 		err = sent.Err
@@ -208,7 +208,7 @@ func isRetryable(err error) aws.Ternary {
 	}
 	var api smithy.APIError
 	if errors.As(err, &api) {
-		if byCode[api.ErrorCode()] == damaged {
+		if classByCode[api.ErrorCode()] == classCorrupted {
 			return aws.TrueTernary
 		}
 		return aws.UnknownTernary
@@ -220,4 +220,4 @@ func isRetryable(err error) aws.Ternary {
 }
 
 // IsKnownCode reports whether Classify has a rule for an error code.
-func IsKnownCode(code string) bool { return byCode[code] != verdict{} }
+func IsKnownCode(code string) bool { return classByCode[code] != errorClass{} }

@@ -23,24 +23,24 @@ func withWatchdog(cfg Config) *http.Client {
 	if next == nil {
 		next = http.DefaultTransport
 	}
-	own.Transport = &watch{next: next, idle: cfg.Timeout}
+	own.Transport = &idleTimeoutTransport{next: next, idle: cfg.Timeout}
 	return &own
 }
 
-// watch ends requests without progress.
-type watch struct {
+// idleTimeoutTransport ends requests without progress.
+type idleTimeoutTransport struct {
 	next http.RoundTripper
 	idle time.Duration
 }
 
 // CloseIdleConnections implements the method that [http.Client.CloseIdleConnections] calls.
-func (w *watch) CloseIdleConnections() {
+func (w *idleTimeoutTransport) CloseIdleConnections() {
 	if c, ok := w.next.(interface{ CloseIdleConnections() }); ok {
 		c.CloseIdleConnections()
 	}
 }
 
-func (w *watch) RoundTrip(req *http.Request) (*http.Response, error) {
+func (w *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	idle := w.idle
 	if req.Method == http.MethodPost && req.URL.Query().Has("uploadId") {
 		// For CompleteMultipartUpload, some servers copy the parts, and send nothing in the meantime. A retry during that time
@@ -53,7 +53,7 @@ func (w *watch) RoundTrip(req *http.Request) (*http.Response, error) {
 	timer := time.AfterFunc(idle, func() { cancel(stalled) })
 	req = req.WithContext(ctx)
 	if req.Body != nil && req.Body != http.NoBody {
-		req.Body = &sending{req.Body, timer, idle}
+		req.Body = &idleTimeoutRequestBody{req.Body, timer, idle}
 	}
 	resp, err := w.next.RoundTrip(req)
 	timer.Stop()
@@ -64,24 +64,24 @@ func (w *watch) RoundTrip(req *http.Request) (*http.Response, error) {
 		cancel(nil)
 		return nil, err
 	}
-	resp.Body = &receiving{ReadCloser: resp.Body, timer: timer, idle: idle, ctx: ctx, stalled: stalled, cancel: cancel}
+	resp.Body = &idleTimeoutResponseBody{ReadCloser: resp.Body, timer: timer, idle: idle, ctx: ctx, stalled: stalled, cancel: cancel}
 	return resp, nil
 }
 
-// sending is a request's body. Each read counts as progress.
-type sending struct {
+// idleTimeoutRequestBody is a request's body. Each read counts as progress.
+type idleTimeoutRequestBody struct {
 	io.ReadCloser
 	timer *time.Timer
 	idle  time.Duration
 }
 
-func (b *sending) Read(p []byte) (int, error) {
+func (b *idleTimeoutRequestBody) Read(p []byte) (int, error) {
 	b.timer.Reset(b.idle)
 	return b.ReadCloser.Read(p)
 }
 
-// receiving is a response's body. The time between two reads of the caller does not count.
-type receiving struct {
+// idleTimeoutResponseBody is a response's body. The time between two reads of the caller does not count.
+type idleTimeoutResponseBody struct {
 	io.ReadCloser
 	timer   *time.Timer
 	idle    time.Duration
@@ -90,7 +90,7 @@ type receiving struct {
 	cancel  context.CancelCauseFunc
 }
 
-func (b *receiving) Read(p []byte) (int, error) {
+func (b *idleTimeoutResponseBody) Read(p []byte) (int, error) {
 	b.timer.Reset(b.idle)
 	n, err := b.ReadCloser.Read(p)
 	b.timer.Stop()
@@ -100,7 +100,7 @@ func (b *receiving) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (b *receiving) Close() error {
+func (b *idleTimeoutResponseBody) Close() error {
 	b.timer.Stop()
 	err := b.ReadCloser.Close()
 	b.cancel(nil)

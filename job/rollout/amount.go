@@ -70,10 +70,10 @@ func ParseAmount(text string) (Amount, error) {
 		}
 		*field = int(n)
 	}
-	return a, a.check("the amount")
+	return a, a.validate("the amount")
 }
 
-func (a Amount) check(what string) error {
+func (a Amount) validate(what string) error {
 	if a.Count < 0 || a.Percent < 0 || a.Percent > 100 {
 		return lifecycle.Errorf(lifecycle.Invalid, "rollout.Amount", "", "%s is %s: want a count of 0 or more, and 0 to 100 percent", what,
 			fmt.Sprintf("%d hosts and %d percent", a.Count, a.Percent))

@@ -10,9 +10,9 @@ import (
 
 // Check refuses a wrong policy or list of hosts as [lifecycle.Invalid].
 func (r *Rollout) Check() error {
-	a, err := r.args()
+	a, err := r.buildPlanArgs()
 	if err == nil {
-		_, err = newRules(a.Policy, a.state().Hosts)
+		_, err = newScheduler(a.Policy, a.initialState().Hosts)
 	}
 	return lifecycle.Wrap(err, "rollout.Check", "")
 }
@@ -20,10 +20,10 @@ func (r *Rollout) Check() error {
 // Create records the rollout without running it; [Rollout.Run] with the same ID then drives it.
 // After an error with the state [lifecycle.Open], the rollout may exist.
 func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
-	d := r.driver(opts)
-	err := d.begin(ctx)
+	d := r.newDriver(opts)
+	err := d.createRollout(ctx)
 	if err == nil {
-		if err = d.release(ctx); err != nil {
+		if err = d.releaseLease(ctx); err != nil {
 			err = &lifecycle.StateError{Run: r.ID, State: lifecycle.Open, Err: err}
 		}
 	}
@@ -38,7 +38,7 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 // rollout that has changed since old is a [lifecycle.Conflict].
 func Reopen(ctx context.Context, old Status, replacement *Rollout, admit func(Status) error, opts ...lifecycle.Option) error {
 	const op = "rollout.Reopen"
-	d := (&Rollout{ID: old.Run}).driver(opts)
+	d := (&Rollout{ID: old.Run}).newDriver(opts)
 	err := lifecycle.Wait(ctx, "the last driver of job "+old.Run, time.Second, 10*time.Second, func(ctx context.Context) (_ bool, _ string, err error) {
 		d.lease, err = d.Journal.Acquire(ctx, old.Target, old.Run, d.Owner)
 		if errors.As(err, new(*lifecycle.LockedError)) {
@@ -51,10 +51,10 @@ func Reopen(ctx context.Context, old Status, replacement *Rollout, admit func(St
 	if err != nil {
 		return lifecycle.Wrap(err, op, "")
 	}
-	return lifecycle.Wrap(errors.Join(d.reopen(ctx, old, replacement, admit), d.release(ctx)), op, "")
+	return lifecycle.Wrap(errors.Join(d.reopenRollout(ctx, old, replacement, admit), d.releaseLease(ctx)), op, "")
 }
 
-func (d *driver) reopen(ctx context.Context, old Status, replacement *Rollout, admit func(Status) error) error {
+func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rollout, admit func(Status) error) error {
 	records, err := d.Journal.Records(ctx, old.Run)
 	if err != nil {
 		return err
@@ -64,16 +64,16 @@ func (d *driver) reopen(ctx context.Context, old Status, replacement *Rollout, a
 	}
 	requests, err := lifecycle.Signals(ctx, d.Journal, old.Run)
 	if err == nil {
-		err = notDeleted(old.Run, requests)
+		err = checkNotDeleted(old.Run, requests)
 	}
 	// One record does both, so that a crash cannot leave a new plan that is halted.
 	retry := lifecycle.Record{Type: lifecycle.RecordRetry, Asked: len(requests)}
 	if err == nil && replacement != nil {
-		retry.Plan, err = replacement.replacePlan(old)
+		retry.Plan, err = replacement.replacementPlanRecord(old)
 	}
 	var s Status
 	if err == nil {
-		s, err = summarize(append(records[:len(records):len(records)], retry), requests)
+		s, err = statusFromRecords(append(records[:len(records):len(records)], retry), requests)
 	}
 	if err == nil {
 		err = admit(s)
@@ -81,17 +81,17 @@ func (d *driver) reopen(ctx context.Context, old Status, replacement *Rollout, a
 	if err != nil {
 		return err
 	}
-	return d.write(ctx, retry)
+	return d.appendRecord(ctx, retry)
 }
 
-// replacePlan returns the plan record with which r replaces a recorded rollout.
-func (r *Rollout) replacePlan(old Status) (*lifecycle.PlanRecord, error) {
+// replacementPlanRecord returns the plan record with which r replaces a recorded rollout.
+func (r *Rollout) replacementPlanRecord(old Status) (*lifecycle.PlanRecord, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	a, _ := r.args() // checked
-	state := a.state()
-	index := state.index()
+	a, _ := r.buildPlanArgs() // checked
+	state := a.initialState()
+	index := state.indexByHost()
 	for _, h := range old.Hosts.Hosts {
 		if _, stays := index[h.Host]; !stays && h.Attempts > 0 {
 			return nil, lifecycle.Precondition.Errorf("%s has begun, and must stay in job %s", h.Host, old.Run)
@@ -100,5 +100,5 @@ func (r *Rollout) replacePlan(old Status) (*lifecycle.PlanRecord, error) {
 	if r.ReadOnly != old.ReadOnly {
 		return nil, lifecycle.Invalid.Errorf("job %s cannot change between reading and writing; submit a new one", old.Run)
 	}
-	return a.plan(old.Run)
+	return a.toPlanRecord(old.Run)
 }

@@ -52,11 +52,11 @@ type HostState struct {
 	driverErr error // of [Rollout.CheckDriver]
 }
 
-func (h *HostState) waits() bool   { return h.Outcome == "" && h.Started.IsZero() }
-func (h *HostState) runs() bool    { return h.Outcome == "" && !h.Started.IsZero() }
-func (h *HostState) canSkip() bool { return h.waits() || h.Outcome == lifecycle.OutcomeFailed }
+func (h *HostState) isWaiting() bool { return h.Outcome == "" && h.Started.IsZero() }
+func (h *HostState) isRunning() bool { return h.Outcome == "" && !h.Started.IsZero() }
+func (h *HostState) canSkip() bool   { return h.isWaiting() || h.Outcome == lifecycle.OutcomeFailed }
 
-func (h *HostState) setAside() bool {
+func (h *HostState) isSetAside() bool {
 	return h.Held != "" || h.driverErr != nil || h.Out != nil && h.Out.By != ""
 }
 
@@ -109,64 +109,64 @@ func (b Block) String() string {
 //
 // An invalid policy is a decision to halt. Each call reads the time zone data of the policy's windows.
 func Decide(p Policy, s State, now time.Time) Decision {
-	r, err := newRules(p, s.Hosts)
+	r, err := newScheduler(p, s.Hosts)
 	if err != nil {
 		return Decision{Halt: err.Error(), Done: true, State: lifecycle.Failed}
 	}
-	return r.decide(&s, now)
+	return r.decideNext(&s, now)
 }
 
-// rules is a policy, prepared for the hosts of one rollout. rules is not safe for concurrent use.
-type rules struct {
+// scheduler is a policy, prepared for the hosts of one rollout. rules is not safe for concurrent use.
+type scheduler struct {
 	Policy
-	width   int
-	limit   int   // of unavailable hosts
-	wave    []int // by host
-	group   []int // by host
-	waves   int
-	windows windows
+	width          int
+	maxUnavailable int   // of unavailable hosts
+	wave           []int // by host
+	group          []int // by host
+	waves          int
+	windows        windowSet
 
-	isOpen    bool // cached result of windows.at, valid from openFrom until openUntil
+	isOpen    bool // cached result of windowSet.isOpenAt, valid from openFrom until openUntil
 	openFrom  time.Time
 	openUntil time.Time
 
-	count    tally   // scratch
-	perWave  []tried // scratch, by wave
-	perGroup []int   // scratch, by group: how many run
+	counts   hostCounts     // scratch
+	perWave  []attemptCount // scratch, by wave
+	perGroup []int          // scratch, by group: how many run
 
 	groupWidth []int // by group; 0 means no limit
 
-	after  [][]int // by group: the groups that must have ended before; nil when the policy has none
-	barred []bool  // scratch, by group: one of them has not ended
+	after         [][]int // by group: the groups that must have ended before; nil when the policy has none
+	waitsForGroup []bool  // scratch, by group: one of them has not ended
 }
 
-type tried struct{ hosts, failed int }
+type attemptCount struct{ hosts, failed int }
 
-// tally counts the hosts by their state.
-type tally struct {
-	running     int
-	unavailable int
-	waiting     int // includes hosts that are held or out
-	nextWave    int // the first wave with a host that can be started now; rules.waves when there is none
-	opened      int // the last wave with a host that was started
-	runs        int // index of a running host, or -1
-	asideOut    int // waiting hosts that somebody took out
-	canaryOpen  bool
-	canaryFail  int // from 1; 0 when no canary failed
-	all         tried
-	lastEnd     time.Time // when the last host ended
-	until       time.Time // the next deadline of a host
+// hostCounts counts the hosts by their state.
+type hostCounts struct {
+	running        int
+	unavailable    int
+	waiting        int // includes hosts that are held or out
+	nextWave       int // the first wave with a host that can be started now; rules.waves when there is none
+	lastOpenedWave int // the last wave with a host that was started
+	runningIndex   int // index of a running host, or -1
+	asideOut       int // waiting hosts that somebody took out
+	canaryOpen     bool
+	canaryFail     int // from 1; 0 when no canary failed
+	all            attemptCount
+	lastEnd        time.Time // when the last host ended
+	nextDeadline   time.Time // the next deadline of a host
 }
 
-func newRules(p Policy, hosts []HostState) (*rules, error) {
+func newScheduler(p Policy, hosts []HostState) (*scheduler, error) {
 	ws, err := p.parseWindows()
 	if err != nil {
 		return nil, err
 	}
-	r := &rules{Policy: p, width: max(1, p.Width), windows: ws, wave: p.waveOf(len(hosts)), group: make([]int, len(hosts))}
-	r.limit = r.width
+	r := &scheduler{Policy: p, width: max(1, p.Width), windows: ws, wave: p.assignWaves(len(hosts)), group: make([]int, len(hosts))}
+	r.maxUnavailable = r.width
 	if p.MaxUnavailable != (Amount{}) {
-		r.limit = p.MaxUnavailable.Of(len(hosts))
+		r.maxUnavailable = p.MaxUnavailable.Of(len(hosts))
 	}
 	groups := map[string]int{}
 	for i := range hosts {
@@ -183,7 +183,7 @@ func newRules(p Policy, hosts []HostState) (*rules, error) {
 		r.waves = max(r.waves, r.wave[i]+1)
 	}
 	if len(p.After) > 0 {
-		r.after, r.barred = make([][]int, len(groups)), make([]bool, len(groups))
+		r.after, r.waitsForGroup = make([][]int, len(groups)), make([]bool, len(groups))
 	}
 	for name, others := range p.After {
 		for _, other := range others {
@@ -193,18 +193,18 @@ func newRules(p Policy, hosts []HostState) (*rules, error) {
 			}
 		}
 	}
-	r.perWave, r.perGroup = make([]tried, r.waves), make([]int, len(groups))
+	r.perWave, r.perGroup = make([]attemptCount, r.waves), make([]int, len(groups))
 	return r, nil
 }
 
-func (r *rules) decide(s *State, now time.Time) Decision {
+func (r *scheduler) decideNext(s *State, now time.Time) Decision {
 	var d Decision
-	r.tally(s, now, &d)
+	r.countHosts(s, now, &d)
 	if len(d.Stop) > 0 {
 		return d
 	}
-	c := &r.count
-	d.WaitUntil = c.until
+	c := &r.counts
+	d.WaitUntil = c.nextDeadline
 	halted := s.Halted
 	if halted == "" && s.Canceled == "" {
 		d.Halt = r.haltReason(s)
@@ -212,34 +212,34 @@ func (r *rules) decide(s *State, now time.Time) Decision {
 	}
 	switch {
 	case c.running == 0 && (c.waiting == 0 || halted != "" || s.Canceled != ""):
-		d.Done, d.State = true, r.endState(s, halted)
+		d.Done, d.State = true, r.finalState(s, halted)
 	case c.waiting == 0:
 	case halted != "":
-		d.block(Block{Rule: "halted", Detail: halted})
+		d.addBlockReason(Block{Rule: "halted", Detail: halted})
 	case s.Canceled != "":
-		d.block(Block{Rule: "halted", Detail: "canceled " + s.Canceled})
+		d.addBlockReason(Block{Rule: "halted", Detail: "canceled " + s.Canceled})
 	case s.Paused != "":
-		d.block(Block{Rule: "paused", Detail: "paused " + s.Paused})
+		d.addBlockReason(Block{Rule: "paused", Detail: "paused " + s.Paused})
 	default:
-		r.starts(s, now, &d)
-		r.giveUp(s, now, &d)
+		r.decideStarts(s, now, &d)
+		r.haltIfBlockedTooLong(s, now, &d)
 	}
 	return d
 }
 
-func (r *rules) endState(s *State, halted string) lifecycle.State {
+func (r *scheduler) finalState(s *State, halted string) lifecycle.State {
 	switch {
 	case halted != "":
 		return lifecycle.Failed
-	case s.Canceled != "" && (r.count.waiting > 0 || r.count.all.failed > 0):
+	case s.Canceled != "" && (r.counts.waiting > 0 || r.counts.all.failed > 0):
 		return lifecycle.CanceledBy
 	}
 	return lifecycle.Done
 }
 
-// dependsOnOut reports whether the decision needs a current answer of [Rollout.Out], which lists the
+// dependsOnOutages reports whether the decision needs a current answer of [Rollout.Out], which lists the
 // whole cluster. A rollout that is full, paused or waits for its time starts no host in any case.
-func (d *Decision) dependsOnOut() bool {
+func (d *Decision) dependsOnOutages() bool {
 	if len(d.Start) > 0 || d.AskHealth || d.Blocked || d.Halt != "" {
 		return true
 	}
@@ -248,36 +248,36 @@ func (d *Decision) dependsOnOut() bool {
 	})
 }
 
-func (d *Decision) block(b Block) { d.Why = append(d.Why, b) }
+func (d *Decision) addBlockReason(b Block) { d.Why = append(d.Why, b) }
 
-func (d *Decision) until(t time.Time) { d.WaitUntil = earlier(d.WaitUntil, t) }
+func (d *Decision) limitWait(t time.Time) { d.WaitUntil = earlierTime(d.WaitUntil, t) }
 
-// tally counts the hosts, and finds those that exceeded their deadline.
-func (r *rules) tally(s *State, now time.Time, d *Decision) {
-	r.count = tally{nextWave: r.waves, runs: -1}
+// countHosts counts the hosts, and finds those that exceeded their deadline.
+func (r *scheduler) countHosts(s *State, now time.Time, d *Decision) {
+	r.counts = hostCounts{nextWave: r.waves, runningIndex: -1}
 	clear(r.perWave)
 	clear(r.perGroup)
-	r.bar(s)
-	c := &r.count
+	r.markWaitingGroups(s)
+	c := &r.counts
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
-		if h.Out != nil && !h.runs() {
+		if h.Out != nil && !h.isRunning() {
 			c.unavailable++
 		}
 		switch {
 		case h.Outcome != "":
-			r.tallyEnded(h, i)
+			r.countEndedHost(h, i)
 		case h.Started.IsZero():
-			r.tallyWaiting(h, i)
+			r.countWaitingHost(h, i)
 		default:
-			r.tallyRunning(h, i, now, d)
+			r.countRunningHost(h, i, now, d)
 		}
 	}
 	c.unavailable += len(s.Others)
 }
 
-// bar finds the groups that wait for the end of others.
-func (r *rules) bar(s *State) {
+// markWaitingGroups finds the groups that wait for the end of others.
+func (r *scheduler) markWaitingGroups(s *State) {
 	if r.after == nil {
 		return
 	}
@@ -286,56 +286,58 @@ func (r *rules) bar(s *State) {
 		open[r.group[i]] = open[r.group[i]] || s.Hosts[i].Outcome == ""
 	}
 	for g, others := range r.after {
-		r.barred[g] = slices.ContainsFunc(others, func(other int) bool { return open[other] })
+		r.waitsForGroup[g] = slices.ContainsFunc(others, func(other int) bool { return open[other] })
 	}
 }
 
-func (r *rules) isBarred(i int) bool { return r.after != nil && r.barred[r.group[i]] }
+func (r *scheduler) waitsForEarlierGroup(i int) bool {
+	return r.after != nil && r.waitsForGroup[r.group[i]]
+}
 
-func (r *rules) tallyEnded(h *HostState, i int) {
+func (r *scheduler) countEndedHost(h *HostState, i int) {
 	if h.Outcome == lifecycle.OutcomeSkipped {
 		return
 	}
-	c, w := &r.count, r.wave[i]
-	c.opened = max(c.opened, w)
+	c, w := &r.counts, r.wave[i]
+	c.lastOpenedWave = max(c.lastOpenedWave, w)
 	if r.Waves.Soak > 0 && h.Ended.After(c.lastEnd) {
 		c.lastEnd = h.Ended
 	}
-	r.tried(i, h.Outcome == lifecycle.OutcomeFailed)
+	r.countAttempt(i, h.Outcome == lifecycle.OutcomeFailed)
 }
 
-func (r *rules) tried(i int, failed bool) {
+func (r *scheduler) countAttempt(i int, failed bool) {
 	wave := &r.perWave[r.wave[i]]
-	r.count.all.hosts++
+	r.counts.all.hosts++
 	wave.hosts++
 	if !failed {
 		return
 	}
-	r.count.all.failed++
+	r.counts.all.failed++
 	wave.failed++
-	if i < r.Canary && r.count.canaryFail == 0 {
-		r.count.canaryFail = i + 1
+	if i < r.Canary && r.counts.canaryFail == 0 {
+		r.counts.canaryFail = i + 1
 	}
 }
 
-func (r *rules) tallyWaiting(h *HostState, i int) {
-	c := &r.count
+func (r *scheduler) countWaitingHost(h *HostState, i int) {
+	c := &r.counts
 	c.waiting++
 	c.canaryOpen = c.canaryOpen || i < r.Canary
 	switch {
-	case !h.setAside() && !r.isBarred(i):
+	case !h.isSetAside() && !r.waitsForEarlierGroup(i):
 		c.nextWave = min(c.nextWave, r.wave[i])
 	case h.Held == "":
 		c.asideOut++
 	}
 }
 
-func (r *rules) tallyRunning(h *HostState, i int, now time.Time, d *Decision) {
-	c := &r.count
+func (r *scheduler) countRunningHost(h *HostState, i int, now time.Time, d *Decision) {
+	c := &r.counts
 	c.running++
 	c.unavailable++
-	c.runs = i
-	c.opened = max(c.opened, r.wave[i])
+	c.runningIndex = i
+	c.lastOpenedWave = max(c.lastOpenedWave, r.wave[i])
 	c.canaryOpen = c.canaryOpen || i < r.Canary
 	r.perGroup[r.group[i]]++
 	if r.HostDeadline == 0 {
@@ -347,37 +349,37 @@ func (r *rules) tallyRunning(h *HostState, i int, now time.Time, d *Decision) {
 	}
 	switch deadline := since.Add(r.HostDeadline); {
 	case h.Late:
-		r.tried(i, true)
+		r.countAttempt(i, true)
 	case !now.Before(deadline):
 		d.Stop = append(d.Stop, h.Host)
 	default:
-		c.until = earlier(c.until, deadline)
+		c.nextDeadline = earlierTime(c.nextDeadline, deadline)
 	}
 }
 
 // haltReason returns why the rollout must halt, or "".
-func (r *rules) haltReason(s *State) string {
-	c := &r.count
+func (r *scheduler) haltReason(s *State) string {
+	c := &r.counts
 	if c.canaryFail > 0 {
 		h := &s.Hosts[c.canaryFail-1]
 		return fmt.Sprintf("the canary %s failed: %s", h.Host, cmp.Or(h.Message, "it exceeded its deadline"))
 	}
-	if over := r.exceeded(r.Budget.Total, c.all); over != "" {
-		return "too many hosts failed: " + over + r.failedHosts(s, -1)
+	if over := r.describeBudgetExcess(r.Budget.Total, c.all); over != "" {
+		return "too many hosts failed: " + over + r.formatFailedHosts(s, -1)
 	}
 	if r.Budget.PerWave == (Amount{}) {
 		return ""
 	}
-	for w := range r.perWave[:c.opened+1] {
-		if over := r.exceeded(r.Budget.PerWave, r.perWave[w]); over != "" {
-			return fmt.Sprintf("too many hosts of wave %d of %d failed: %s%s", w+1, r.waves, over, r.failedHosts(s, w))
+	for w := range r.perWave[:c.lastOpenedWave+1] {
+		if over := r.describeBudgetExcess(r.Budget.PerWave, r.perWave[w]); over != "" {
+			return fmt.Sprintf("too many hosts of wave %d of %d failed: %s%s", w+1, r.waves, over, r.formatFailedHosts(s, w))
 		}
 	}
 	return ""
 }
 
-// exceeded tells how the number of failed hosts exceeds a, or returns "".
-func (r *rules) exceeded(a Amount, t tried) string {
+// describeBudgetExcess tells how the number of failed hosts exceeds a, or returns "".
+func (r *scheduler) describeBudgetExcess(a Amount, t attemptCount) string {
 	if (a.Count > 0 || a.Percent == 0) && t.failed > a.Count {
 		return fmt.Sprintf("%d of %d tried failed, %d accepted", t.failed, t.hosts, a.Count)
 	}
@@ -388,14 +390,14 @@ func (r *rules) exceeded(a Amount, t tried) string {
 	return ""
 }
 
-// failedHosts lists the failed hosts of a wave, or of all waves for -1.
-func (r *rules) failedHosts(s *State, wave int) string {
-	var names list
+// formatFailedHosts lists the failed hosts of a wave, or of all waves for -1.
+func (r *scheduler) formatFailedHosts(s *State, wave int) string {
+	var names nameList
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
-		failed := h.Outcome == lifecycle.OutcomeFailed || h.runs() && h.Late
+		failed := h.Outcome == lifecycle.OutcomeFailed || h.isRunning() && h.Late
 		if failed && (wave < 0 || r.wave[i] == wave) {
-			names.add(h.Host)
+			names.addName(h.Host)
 		}
 	}
 	if names.n == 0 {
@@ -404,100 +406,100 @@ func (r *rules) failedHosts(s *State, wave int) string {
 	return ": " + names.String()
 }
 
-// starts chooses the hosts to start, and adds the reasons when there are none.
-func (r *rules) starts(s *State, now time.Time, d *Decision) {
+// decideStarts chooses the hosts to start, and adds the reasons when there are none.
+func (r *scheduler) decideStarts(s *State, now time.Time, d *Decision) {
 	if s.OutUnknown != "" {
-		d.block(Block{Rule: "out-unknown", Detail: "the hosts that are out are unknown: " + s.OutUnknown})
-		d.Blocked = r.count.running == 0
+		d.addBlockReason(Block{Rule: "out-unknown", Detail: "the hosts that are out are unknown: " + s.OutUnknown})
+		d.Blocked = r.counts.running == 0
 		return
 	}
-	later := r.notYet(s, now, d)
-	wave, ok := r.gate(s, now, d)
-	slots := r.width - r.count.running
+	later := r.isTooEarlyToStart(s, now, d)
+	wave, ok := r.lastStartableWave(s, now, d)
+	slots := r.width - r.counts.running
 	switch {
 	case !ok:
 	case slots <= 0:
-		d.block(Block{Rule: "width", Have: r.count.running, Limit: r.width})
+		d.addBlockReason(Block{Rule: "width", Have: r.counts.running, Limit: r.width})
 	case r.Stagger > 0:
-		r.choose(s, wave, 1, d)
+		r.selectHostsToStart(s, wave, 1, d)
 	default:
-		r.choose(s, wave, slots, d)
+		r.selectHostsToStart(s, wave, slots, d)
 	}
 	if later { // the other rules are checked all the same, because their deadlines go on
 		d.Start = nil
 	}
 }
 
-// notYet reports whether NotBefore, a window or the stagger forbids every start now, and adds the reasons.
-func (r *rules) notYet(s *State, now time.Time, d *Decision) (later bool) {
+// isTooEarlyToStart reports whether NotBefore, a window or the stagger forbids every start now, and adds the reasons.
+func (r *scheduler) isTooEarlyToStart(s *State, now time.Time, d *Decision) (later bool) {
 	if now.Before(r.NotBefore) {
-		d.block(Block{Rule: "not-before", Detail: "the rollout begins", Until: r.NotBefore})
-		d.until(r.NotBefore)
+		d.addBlockReason(Block{Rule: "not-before", Detail: "the rollout begins", Until: r.NotBefore})
+		d.limitWait(r.NotBefore)
 		later = true
 	}
-	if closed, until := r.closed(now); closed {
-		d.block(Block{Rule: "window", Detail: "the windows are closed", Until: until})
-		d.until(until)
+	if closed, until := r.areWindowsClosed(now); closed {
+		d.addBlockReason(Block{Rule: "window", Detail: "the windows are closed", Until: until})
+		d.limitWait(until)
 		later = true
 	}
-	if next := r.staggered(s, now); next.After(now) {
-		d.block(Block{Rule: "stagger", Detail: "the next start is staggered", Until: next})
-		d.until(next)
+	if next := r.nextStaggeredStart(s, now); next.After(now) {
+		d.addBlockReason(Block{Rule: "stagger", Detail: "the next start is staggered", Until: next})
+		d.limitWait(next)
 		later = true
 	}
 	return later
 }
 
-// staggered returns the earliest time of the next start; the zero time means no limit.
-func (r *rules) staggered(s *State, now time.Time) time.Time {
-	if r.Stagger == 0 || s.LastStarted == 0 || s.Hosts[s.LastStarted-1].waits() { // the host failed, and waits for its retry
+// nextStaggeredStart returns the earliest time of the next start; the zero time means no limit.
+func (r *scheduler) nextStaggeredStart(s *State, now time.Time) time.Time {
+	if r.Stagger == 0 || s.LastStarted == 0 || s.Hosts[s.LastStarted-1].isWaiting() { // the host failed, and waits for its retry
 		return time.Time{}
 	}
-	return earlier(s.Hosts[s.LastStarted-1].Started, now).Add(r.Stagger)
+	return earlierTime(s.Hosts[s.LastStarted-1].Started, now).Add(r.Stagger)
 }
 
-// closed reports whether all windows are closed, and until when. The caller has called tally.
-func (r *rules) closed(now time.Time) (bool, time.Time) {
+// areWindowsClosed reports whether all windows are closed, and until when. The caller has called tally.
+func (r *scheduler) areWindowsClosed(now time.Time) (bool, time.Time) {
 	if len(r.windows) == 0 {
 		return false, time.Time{}
 	}
 	if r.openFrom.IsZero() || now.Before(r.openFrom) || !now.Before(r.openUntil) {
-		r.isOpen, r.openUntil = r.windows.at(now)
+		r.isOpen, r.openUntil = r.windows.isOpenAt(now)
 		r.openFrom = now
 	}
 	return !r.isOpen, r.openUntil
 }
 
-// gate returns the last wave whose hosts may be started. When there is none, gate adds the reason.
-func (r *rules) gate(s *State, now time.Time, d *Decision) (wave int, ok bool) {
-	c := &r.count
+// lastStartableWave returns the last wave whose hosts may be started. When there is none, gate adds the reason.
+func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wave int, ok bool) {
+	c := &r.counts
 	switch {
 	case c.nextWave == r.waves: // all waiting hosts are held or out, or wait for those
-		r.blockAside(s, d)
+		r.addSetAsideReasons(s, d)
 		return 0, false
-	case c.nextWave <= c.opened:
-		return c.opened, true
+	case c.nextWave <= c.lastOpenedWave:
+		return c.lastOpenedWave, true
 	case c.running > 0:
-		d.block(Block{Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d run", c.opened+1, r.waves, c.running)})
+		d.addBlockReason(Block{Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d run", c.lastOpenedWave+1, r.waves, c.running)})
 		return 0, false
 	case c.canaryOpen:
-		r.blockAside(s, d)
-		d.block(Block{Rule: "canary", Detail: "the canaries have not all succeeded"})
+		r.addSetAsideReasons(s, d)
+		d.addBlockReason(Block{Rule: "canary", Detail: "the canaries have not all succeeded"})
 		return 0, false
 	}
-	if soaked := earlier(c.lastEnd, now).Add(r.Waves.Soak); !c.lastEnd.IsZero() && soaked.After(now) {
-		d.block(Block{Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.opened+1, r.waves), Until: soaked})
-		d.until(soaked)
+	if soaked := earlierTime(c.lastEnd, now).Add(r.Waves.Soak); !c.lastEnd.IsZero() && soaked.After(now) {
+		d.addBlockReason(Block{Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, r.waves), Until: soaked})
+		d.limitWait(soaked)
 		return 0, false
 	}
 	if s.Healthy < c.nextWave {
-		r.askHealth(s, now, d)
+		r.requestHealthCheck(s, now, d)
 		return 0, false
 	}
 	return c.nextWave, true
 }
 
-func (r *rules) askHealth(s *State, now time.Time, d *Decision) {
+func (r *scheduler) requestHealthCheck(s *State, now time.Time, d *Decision) {
 	limit := orDefault(r.HealthDeadline, DefaultHealthDeadline)
 	since := s.GateSince
 	if since.IsZero() {
@@ -505,30 +507,30 @@ func (r *rules) askHealth(s *State, now time.Time, d *Decision) {
 	}
 	deadline := since.Add(limit)
 	if !now.Before(deadline) {
-		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", r.count.nextWave+1, r.waves, limit,
+		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", r.counts.nextWave+1, r.waves, limit,
 			cmp.Or(s.Unhealthy, "Health has not been called"))
 		d.Done, d.State = true, lifecycle.Failed // nothing runs between two waves
 		return
 	}
 	d.AskHealth = true
-	d.until(deadline)
-	d.block(Block{Rule: "health", Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", r.count.nextWave+1,
+	d.limitWait(deadline)
+	d.addBlockReason(Block{Rule: "health", Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", r.counts.nextWave+1,
 		r.waves, cmp.Or(s.Unhealthy, "Health has not been called yet"))})
 }
 
-// choose takes the first hosts that no rule blocks.
-func (r *rules) choose(s *State, wave, slots int, d *Decision) {
+// selectHostsToStart takes the first hosts that no rule blocks.
+func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 	only := r.serialGroup(s, wave)
-	unavailable := r.count.unavailable
+	unavailable := r.counts.unavailable
 	var limited, grouped, serial int // number of hosts that each rule blocks
 	var most int                     // width of the last full group
-	inGroup := list{}
+	inGroup := nameList{}
 	for i := range s.Hosts {
 		if len(d.Start) == slots || r.wave[i] > wave {
 			break
 		}
 		h, group := &s.Hosts[i], r.group[i]
-		if !h.waits() || h.Deferred || h.setAside() || r.isBarred(i) {
+		if !h.isWaiting() || h.Deferred || h.isSetAside() || r.waitsForEarlierGroup(i) {
 			continue
 		}
 		more := 1
@@ -541,8 +543,8 @@ func (r *rules) choose(s *State, wave, slots int, d *Decision) {
 		case r.groupWidth[group] > 0 && r.perGroup[group] >= r.groupWidth[group]:
 			grouped++
 			most = r.groupWidth[group]
-			inGroup.add(h.Host)
-		case unavailable+more > r.limit:
+			inGroup.addName(h.Host)
+		case unavailable+more > r.maxUnavailable:
 			limited++
 		default:
 			d.Start = append(d.Start, h.Host)
@@ -554,31 +556,31 @@ func (r *rules) choose(s *State, wave, slots int, d *Decision) {
 	case len(d.Start) == slots:
 		return
 	case limited > 0:
-		d.block(r.blockUnavailable(s, unavailable))
-		d.Blocked = r.count.running+len(d.Start) == 0
+		d.addBlockReason(r.unavailableBlockReason(s, unavailable))
+		d.Blocked = r.counts.running+len(d.Start) == 0
 	}
 	if grouped > 0 {
-		d.block(Block{Rule: "per-group", Detail: fmt.Sprintf("the group's limit of %d is reached: %s", most, inGroup.String())})
+		d.addBlockReason(Block{Rule: "per-group", Detail: fmt.Sprintf("the group's limit of %d is reached: %s", most, inGroup.String())})
 	}
 	if serial > 0 {
-		d.block(Block{Rule: "serial", Detail: fmt.Sprintf("%d hosts wait for another group to end", serial)})
+		d.addBlockReason(Block{Rule: "serial", Detail: fmt.Sprintf("%d hosts wait for another group to end", serial)})
 	}
 }
 
 // serialGroup returns the only group whose hosts may be started; -1 means any group.
-func (r *rules) serialGroup(s *State, wave int) int {
+func (r *scheduler) serialGroup(s *State, wave int) int {
 	switch {
 	case !r.Serial:
 		return -1
-	case r.count.runs >= 0:
-		return r.group[r.count.runs]
+	case r.counts.runningIndex >= 0:
+		return r.group[r.counts.runningIndex]
 	}
 	last, first := -1, -1
-	if s.LastStarted > 0 && !s.Hosts[s.LastStarted-1].waits() {
+	if s.LastStarted > 0 && !s.Hosts[s.LastStarted-1].isWaiting() {
 		last = r.group[s.LastStarted-1]
 	}
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; r.wave[i] > wave || !h.waits() || h.setAside() || r.isBarred(i) {
+		if h := &s.Hosts[i]; r.wave[i] > wave || !h.isWaiting() || h.isSetAside() || r.waitsForEarlierGroup(i) {
 			continue
 		}
 		if r.group[i] == last {
@@ -591,54 +593,54 @@ func (r *rules) serialGroup(s *State, wave int) int {
 	return first
 }
 
-// blockUnavailable names the unavailable hosts, and first those that others took out.
-func (r *rules) blockUnavailable(s *State, unavailable int) Block {
-	var names list
+// unavailableBlockReason names the unavailable hosts, and first those that others took out.
+func (r *scheduler) unavailableBlockReason(s *State, unavailable int) Block {
+	var names nameList
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; h.Out != nil && !h.runs() {
-			names.add(h.Out.String())
+		if h := &s.Hosts[i]; h.Out != nil && !h.isRunning() {
+			names.addName(h.Out.String())
 		}
 	}
 	for _, o := range s.Others {
-		names.add(o.String())
+		names.addName(o.String())
 	}
 	if names.n == 0 {
-		names.add("all of this rollout")
+		names.addName("all of this rollout")
 	}
-	return Block{Rule: "unavailable", Have: unavailable, Limit: r.limit, Detail: fmt.Sprintf(
-		"%d of %d are unavailable, the limit is %d: %s", unavailable, len(s.Hosts), r.limit, names.String())}
+	return Block{Rule: "unavailable", Have: unavailable, Limit: r.maxUnavailable, Detail: fmt.Sprintf(
+		"%d of %d are unavailable, the limit is %d: %s", unavailable, len(s.Hosts), r.maxUnavailable, names.String())}
 }
 
-// blockAside names the hosts that are held or out.
-func (r *rules) blockAside(s *State, d *Decision) {
-	var held, out, barred list
+// addSetAsideReasons names the hosts that are held or out.
+func (r *scheduler) addSetAsideReasons(s *State, d *Decision) {
+	var held, out, barred nameList
 	for i := range s.Hosts {
 		switch h := &s.Hosts[i]; {
-		case !h.waits():
+		case !h.isWaiting():
 		case h.Held != "":
-			held.add(fmt.Sprintf("%s (held %s)", h.Host, h.Held))
+			held.addName(fmt.Sprintf("%s (held %s)", h.Host, h.Held))
 		case h.driverErr != nil:
-			d.block(Block{Rule: "driver", Detail: h.driverErr.Error()})
-		case h.setAside():
-			out.add(h.Out.String())
-		case r.isBarred(i):
-			barred.add(h.Host)
+			d.addBlockReason(Block{Rule: "driver", Detail: h.driverErr.Error()})
+		case h.isSetAside():
+			out.addName(h.Out.String())
+		case r.waitsForEarlierGroup(i):
+			barred.addName(h.Host)
 		}
 	}
 	if barred.n > 0 {
-		d.block(Block{Rule: "serial", Detail: barred.String() + " must wait until the hosts before have ended"})
+		d.addBlockReason(Block{Rule: "serial", Detail: barred.String() + " must wait until the hosts before have ended"})
 	}
 	if held.n > 0 {
-		d.block(Block{Rule: "held", Detail: fmt.Sprintf("%d held, to unhold or skip: %s", held.n, held.String())})
+		d.addBlockReason(Block{Rule: "held", Detail: fmt.Sprintf("%d held, to unhold or skip: %s", held.n, held.String())})
 	}
 	if out.n > 0 {
-		d.block(Block{Rule: "out", Detail: fmt.Sprintf("%d out, to return or skip: %s", out.n, out.String())})
-		d.Blocked = r.count.running == 0
+		d.addBlockReason(Block{Rule: "out", Detail: fmt.Sprintf("%d out, to return or skip: %s", out.n, out.String())})
+		d.Blocked = r.counts.running == 0
 	}
 }
 
-// giveUp halts a rollout that outages have blocked for longer than OutDeadline.
-func (r *rules) giveUp(s *State, now time.Time, d *Decision) {
+// haltIfBlockedTooLong halts a rollout that outages have blocked for longer than OutDeadline.
+func (r *scheduler) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	if !d.Blocked {
 		return
 	}
@@ -649,15 +651,15 @@ func (r *rules) giveUp(s *State, now time.Time, d *Decision) {
 	}
 	deadline := since.Add(limit)
 	if now.Before(deadline) {
-		d.until(deadline)
+		d.limitWait(deadline)
 		return
 	}
-	d.Halt = fmt.Sprintf("nothing could be started for %v: %s", limit, whyText(d.Why))
+	d.Halt = fmt.Sprintf("nothing could be started for %v: %s", limit, formatBlockReasons(d.Why))
 	d.Done, d.State = true, lifecycle.Failed // nothing runs
 }
 
-// whyText returns the reasons for people; "" for none.
-func whyText(why []Block) string {
+// formatBlockReasons returns the reasons for people; "" for none.
+func formatBlockReasons(why []Block) string {
 	parts := make([]string, len(why))
 	for i, b := range why {
 		parts[i] = b.String()
@@ -665,22 +667,22 @@ func whyText(why []Block) string {
 	return strings.Join(parts, "; ")
 }
 
-// list keeps the first few of many names, and counts the rest.
-type list struct {
+// nameList keeps the first few of many names, and counts the rest.
+type nameList struct {
 	names []string
 	n     int
 }
 
-const listed = 10
+const maxListedNames = 10
 
-func (l *list) add(name string) {
-	if l.n++; l.n <= listed {
+func (l *nameList) addName(name string) {
+	if l.n++; l.n <= maxListedNames {
 		l.names = append(l.names, name)
 	}
 }
 
 // String returns the names, and the number of further names.
-func (l *list) String() string {
+func (l *nameList) String() string {
 	text := strings.Join(l.names, ", ")
 	if l.n > len(l.names) {
 		text += fmt.Sprintf(" and %d more", l.n-len(l.names))

@@ -27,8 +27,8 @@ var (
 
 const never = int64(-1)
 
-// fact is the past and the future of one host.
-type fact struct {
+// modelHost is the past and the future of one host.
+type modelHost struct {
 	started, ended  int64
 	failed, skipped bool
 	late            bool
@@ -42,26 +42,26 @@ type fact struct {
 	lags  int64 // how long it takes to stop when told
 }
 
-func (f *fact) waits() bool { return f.started == never && f.ended == never }
-func (f *fact) runs() bool  { return f.started != never && f.ended == never }
-func (f *fact) aside() bool { return f.held || f.out && f.by != "" }
+func (f *modelHost) isWaiting() bool  { return f.started == never && f.ended == never }
+func (f *modelHost) isRunning() bool  { return f.started != never && f.ended == never }
+func (f *modelHost) isSetAside() bool { return f.held || f.out && f.by != "" }
 
-type trouble struct {
+type modelEvent struct {
 	at    int64
 	host  int
 	apply func()
 }
 
-// rolloutWorld is a rollout without I/O. The seed determines all events; Decide determines which hosts start when.
-type rolloutWorld struct {
+// rolloutModel is a rollout without I/O. The seed determines all events; Decide determines which hosts start when.
+type rolloutModel struct {
 	rng    *rand.Rand
 	policy rollout.Policy
 	zone   int // of the windows and the beginning; -1 for no windows
 	base   time.Time
-	hosts  []fact
+	hosts  []modelHost
 	others int
 
-	events   []trouble
+	events   []modelEvent
 	sick     [][2]int64 // Health fails from, until
 	now      int64
 	paused   bool
@@ -81,7 +81,7 @@ type rolloutWorld struct {
 	seen    map[string]int // what came up, by rule
 }
 
-func amountOf(rng *rand.Rand, n int) rollout.Amount {
+func randomIntOrPercent(rng *rand.Rand, n int) rollout.Amount {
 	switch rng.IntN(4) {
 	case 0:
 		return rollout.Amount{Count: 1 + rng.IntN(max(1, n/4))}
@@ -93,22 +93,22 @@ func amountOf(rng *rand.Rand, n int) rollout.Amount {
 	return rollout.Amount{}
 }
 
-func chance(rng *rand.Rand, percent int) bool { return rng.IntN(100) < percent }
+func withProbability(rng *rand.Rand, percent int) bool { return rng.IntN(100) < percent }
 
 // windowSets are windows, each with a beginning near a change of the clock.
 var windowSets = []struct {
 	base    time.Time
 	windows []rollout.Window
 }{
-	{date("2026-03-27T12:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}}},
-	{date("2026-03-28T20:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "02:30", End: "04:00"}}},
-	{date("2026-10-24T15:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "02:30"}}},
-	{date("2026-10-24T15:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "02:15", End: "02:45"}, {Location: "UTC", Start: "12:00", End: "13:00"}}},
-	{date("2026-11-20T09:00:00Z"), []rollout.Window{{Start: "00:00", End: "00:00", Days: []time.Weekday{time.Saturday, time.Sunday}}}},
-	{date("2026-11-01T00:00:00Z"), []rollout.Window{{Location: "America/New_York", Start: "01:00", End: "03:00"}, {Location: "Asia/Kolkata", Start: "23:45", End: "06:10"}}},
+	{mustParseTime("2026-03-27T12:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}}},
+	{mustParseTime("2026-03-28T20:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "02:30", End: "04:00"}}},
+	{mustParseTime("2026-10-24T15:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "02:30"}}},
+	{mustParseTime("2026-10-24T15:00:00Z"), []rollout.Window{{Location: "Europe/Zurich", Start: "02:15", End: "02:45"}, {Location: "UTC", Start: "12:00", End: "13:00"}}},
+	{mustParseTime("2026-11-20T09:00:00Z"), []rollout.Window{{Start: "00:00", End: "00:00", Days: []time.Weekday{time.Saturday, time.Sunday}}}},
+	{mustParseTime("2026-11-01T00:00:00Z"), []rollout.Window{{Location: "America/New_York", Start: "01:00", End: "03:00"}, {Location: "Asia/Kolkata", Start: "23:45", End: "06:10"}}},
 }
 
-func date(text string) time.Time {
+func mustParseTime(text string) time.Time {
 	t, _ := time.Parse(time.RFC3339, text) // a mistake is a time far from what the test expects
 	return t
 }
@@ -121,14 +121,14 @@ var openMinutes = sync.OnceValue(func() (all [][]bool) {
 	for _, set := range windowSets {
 		open := make([]bool, windowDays*24*60)
 		for _, w := range set.windows {
-			watchClock(set.base, w, open)
+			markOpenMinutes(set.base, w, open)
 		}
 		all = append(all, open)
 	}
 	return all
 })
 
-func watchClock(base time.Time, w rollout.Window, open []bool) {
+func markOpenMinutes(base time.Time, w rollout.Window, open []bool) {
 	zone, err := time.LoadLocation(w.Location)
 	if err != nil {
 		return // and Decider says so
@@ -158,41 +158,41 @@ func watchClock(base time.Time, w rollout.Window, open []bool) {
 	}
 }
 
-func newRolloutWorld(seed, shuffle uint64) *rolloutWorld {
+func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	rng := rand.New(rand.NewPCG(seed, 1))
-	w := &rolloutWorld{rng: rng, shuffle: rand.New(rand.NewPCG(seed, shuffle)), zone: -1, last: -1, base: date("2026-11-20T00:00:00Z")}
+	w := &rolloutModel{rng: rng, shuffle: rand.New(rand.NewPCG(seed, shuffle)), zone: -1, last: -1, base: mustParseTime("2026-11-20T00:00:00Z")}
 	n := 10 + rng.IntN(20)
-	if chance(rng, 25) {
+	if withProbability(rng, 25) {
 		n = 10 + rng.IntN(191)
 	}
 	p := &w.policy
 	p.Width = rng.IntN(min(n, 20))
-	p.MaxUnavailable = amountOf(rng, n)
+	p.MaxUnavailable = randomIntOrPercent(rng, n)
 	p.OutDeadline = time.Duration(1+rng.IntN(4)) * time.Hour
 	p.HealthDeadline = time.Duration(1+rng.IntN(3)) * time.Hour
-	if chance(rng, 30) {
+	if withProbability(rng, 30) {
 		p.Canary = rng.IntN(4)
 	}
-	if chance(rng, 40) {
-		p.Waves = rollout.Waves{First: amountOf(rng, n), Growth: []float64{0, 1, 1.5, 2, 3}[rng.IntN(5)]}
+	if withProbability(rng, 40) {
+		p.Waves = rollout.Waves{First: randomIntOrPercent(rng, n), Growth: []float64{0, 1, 1.5, 2, 3}[rng.IntN(5)]}
 		p.Waves.Soak = time.Duration(rng.IntN(3)*rng.IntN(900)) * time.Second
 	}
-	p.Budget = rollout.Budget{Total: amountOf(rng, n), PerWave: amountOf(rng, n), MinTried: rng.IntN(10)}
-	if chance(rng, 50) {
+	p.Budget = rollout.Budget{Total: randomIntOrPercent(rng, n), PerWave: randomIntOrPercent(rng, n), MinTried: rng.IntN(10)}
+	if withProbability(rng, 50) {
 		p.Budget.Total = rollout.Amount{Percent: 100}
 	}
 	groups := 1 + rng.IntN(6)
-	if chance(rng, 30) {
+	if withProbability(rng, 30) {
 		p.PerGroup = 1 + rng.IntN(3)
 	}
-	p.Serial = chance(rng, 15)
-	if chance(rng, 20) {
+	p.Serial = withProbability(rng, 15)
+	if withProbability(rng, 20) {
 		p.Stagger = time.Duration(rng.IntN(120)) * time.Second
 	}
-	if chance(rng, 20) {
+	if withProbability(rng, 20) {
 		p.HostDeadline = time.Duration(900+rng.IntN(900)) * time.Second
 	}
-	if chance(rng, 20) {
+	if withProbability(rng, 20) {
 		w.zone = rng.IntN(len(windowSets))
 		w.base, p.Windows = windowSets[w.zone].base, windowSets[w.zone].windows
 	}
@@ -201,15 +201,15 @@ func newRolloutWorld(seed, shuffle uint64) *rolloutWorld {
 	span := int64(max(1, n/max(1, p.Width))) * 1200
 	w.state.Hosts = make([]rollout.HostState, n)
 	for i := range n {
-		f := fact{started: never, ended: never, group: rng.IntN(groups), takes: coarse * (1 + rng.Int64N(1800)/coarse), fails: chance(rng, failing), lags: rng.Int64N(300)}
+		f := modelHost{started: never, ended: never, group: rng.IntN(groups), takes: coarse * (1 + rng.Int64N(1800)/coarse), fails: withProbability(rng, failing), lags: rng.Int64N(300)}
 		if p.Serial {
 			f.group = i * groups / n
 		}
 		w.hosts = append(w.hosts, f)
 		w.state.Hosts[i] = rollout.HostState{Host: fmt.Sprintf("n%03d", i), Group: string(rune('a' + f.group))}
 	}
-	w.plot(span, coarse)
-	w.cut()
+	w.generateEvents(span, coarse)
+	w.assignWaves()
 	if p.Waves.First != (rollout.Amount{}) || p.Canary > 0 {
 		for range rng.IntN(3) {
 			from := rng.Int64N(span + 1)
@@ -219,11 +219,11 @@ func newRolloutWorld(seed, shuffle uint64) *rolloutWorld {
 	return w
 }
 
-// plot draws the events from the seed.
-func (w *rolloutWorld) plot(span, coarse int64) {
+// generateEvents draws the events from the seed.
+func (w *rolloutModel) generateEvents(span, coarse int64) {
 	rng, n := w.rng, len(w.hosts)
 	at := func() int64 { return rng.Int64N(span+1) / coarse * coarse }
-	add := func(at int64, host int, f func()) { w.events = append(w.events, trouble{at, host, f}) }
+	add := func(at int64, host int, f func()) { w.events = append(w.events, modelEvent{at, host, f}) }
 	pair := func(host int, on, off func()) {
 		from := at()
 		add(from, host, on)
@@ -238,7 +238,7 @@ func (w *rolloutWorld) plot(span, coarse int64) {
 		used[i] = true
 		f, s := &w.hosts[i], &w.state.Hosts[i]
 		hold := func() {
-			if f.waits() {
+			if f.isWaiting() {
 				f.held, s.Held = true, "by ops"
 			}
 		}
@@ -246,46 +246,46 @@ func (w *rolloutWorld) plot(span, coarse int64) {
 		case 0:
 			pair(i, hold, func() { f.held, s.Held = false, "" })
 		case 1:
-			pair(i, hold, func() { w.skip(i) })
+			pair(i, hold, func() { w.skipHost(i) })
 		case 2:
-			add(at(), i, func() { w.skip(i) })
+			add(at(), i, func() { w.skipHost(i) })
 		default:
 			by := []string{"", "ops"}[rng.IntN(2)]
 			on := func() { f.out, f.by, s.Out = true, by, &lifecycle.Outage{Host: s.Host, By: by} }
 			off := func() { f.out, f.by, s.Out = false, "", nil }
-			if chance(rng, 5) {
+			if withProbability(rng, 5) {
 				add(at(), i, on) // for ever
 			} else {
 				pair(i, on, off)
 			}
 		}
 	}
-	if chance(rng, 20) {
+	if withProbability(rng, 20) {
 		pair(-1, func() { w.others++; w.state.Others = []lifecycle.Outage{{Host: "x"}} }, func() { w.others--; w.state.Others = nil })
 	}
-	if chance(rng, 20) {
+	if withProbability(rng, 20) {
 		pair(-1, func() { w.paused, w.state.Paused = true, "by ops" }, func() { w.paused, w.state.Paused = false, "" })
 	}
-	if chance(rng, 10) {
+	if withProbability(rng, 10) {
 		pair(-1, func() { w.unknown, w.state.OutUnknown = true, "no answer" }, func() { w.unknown, w.state.OutUnknown = false, "" })
 	}
-	if chance(rng, 3) {
+	if withProbability(rng, 3) {
 		add(at(), -1, func() { w.canceled, w.state.Canceled = true, "by ops" })
 	}
-	slices.SortStableFunc(w.events, func(a, b trouble) int { return int(a.at - b.at) })
+	slices.SortStableFunc(w.events, func(a, b modelEvent) int { return int(a.at - b.at) })
 }
 
-func (w *rolloutWorld) skip(i int) {
-	if f := &w.hosts[i]; f.waits() {
+func (w *rolloutModel) skipHost(i int) {
+	if f := &w.hosts[i]; f.isWaiting() {
 		f.skipped, f.ended, f.held = true, w.now, false
 		s := &w.state.Hosts[i]
-		s.Outcome, s.Ended, s.Held = lifecycle.OutcomeSkipped, w.time(w.now), ""
+		s.Outcome, s.Ended, s.Held = lifecycle.OutcomeSkipped, w.timeAt(w.now), ""
 	}
 }
 
-func (w *rolloutWorld) time(at int64) time.Time { return w.base.Add(time.Duration(at) * time.Second) }
+func (w *rolloutModel) timeAt(at int64) time.Time { return w.base.Add(time.Duration(at) * time.Second) }
 
-func share(a rollout.Amount, n, none int) int {
+func expectedHostCount(a rollout.Amount, n, none int) int {
 	out := none
 	if a.Count > 0 {
 		out = a.Count
@@ -302,8 +302,8 @@ func share(a rollout.Amount, n, none int) int {
 	return out
 }
 
-// cut gives every host its wave: canaries, then first, first*growth, first*growth*growth, ...
-func (w *rolloutWorld) cut() {
+// assignWaves gives every host its wave: canaries, then first, first*growth, first*growth*growth, ...
+func (w *rolloutModel) assignWaves() {
 	n, p := len(w.hosts), w.policy
 	wave := 0
 	take := func(k int) {
@@ -322,13 +322,13 @@ func (w *rolloutWorld) cut() {
 	if growth == 0 {
 		growth = 1
 	}
-	for size := float64(share(p.Waves.First, n, 0)); len(w.waves) < n; size *= growth {
+	for size := float64(expectedHostCount(p.Waves.First, n, 0)); len(w.waves) < n; size *= growth {
 		take(int(size))
 	}
 }
 
-// sum is a summary of the facts at this moment.
-type sum struct {
+// modelSummary is a summary of the facts at this moment.
+type modelSummary struct {
 	running, unavailable, opened int
 	inGroup                      [8]int
 	lastEnd                      int64
@@ -337,22 +337,22 @@ type sum struct {
 	turn                         int  // the only group that may go on; -1 for any
 }
 
-func (w *rolloutWorld) sum() sum {
-	s := sum{lastEnd: never, openBelow: 1 << 30, turn: -1, unavailable: w.others}
+func (w *rolloutModel) summarizeHosts() modelSummary {
+	s := modelSummary{lastEnd: never, openBelow: 1 << 30, turn: -1, unavailable: w.others}
 	for i := range w.hosts {
 		f := &w.hosts[i]
-		if f.runs() {
+		if f.isRunning() {
 			s.running++
 			s.inGroup[f.group]++
 		}
-		if f.runs() || f.out {
+		if f.isRunning() || f.out {
 			s.unavailable++
 		}
 		if f.started != never {
 			s.opened = max(s.opened, w.waves[i])
 			s.lastEnd = max(s.lastEnd, f.ended)
 		}
-		if f.ended == never && (f.runs() || !f.aside()) {
+		if f.ended == never && (f.isRunning() || !f.isSetAside()) {
 			s.openBelow = min(s.openBelow, w.waves[i])
 		}
 		if f.ended == never && i < w.policy.Canary {
@@ -362,19 +362,19 @@ func (w *rolloutWorld) sum() sum {
 	return s
 }
 
-func (w *rolloutWorld) staggerEnd() int64 {
+func (w *rolloutModel) staggerEnd() int64 {
 	if w.last < 0 {
 		return 0
 	}
 	return w.hosts[w.last].started + int64(w.policy.Stagger/time.Second)
 }
 
-func (w *rolloutWorld) windowOpen(at int64) bool {
+func (w *rolloutModel) isWindowOpen(at int64) bool {
 	return w.zone < 0 || openMinutes()[w.zone][at/60]
 }
 
-// waveOpen reports whether hosts of that wave may be started, without regard to Health.
-func (w *rolloutWorld) waveOpen(s *sum, wave int) bool {
+// isWaveOpen reports whether hosts of that wave may be started, without regard to Health.
+func (w *rolloutModel) isWaveOpen(s *modelSummary, wave int) bool {
 	if wave <= s.opened {
 		return true
 	}
@@ -382,19 +382,19 @@ func (w *rolloutWorld) waveOpen(s *sum, wave int) bool {
 	return s.openBelow == wave && s.running == 0 && !s.canaryOpen && soaked
 }
 
-// groupTurn returns the current group when groups run one after the other.
-func (w *rolloutWorld) groupTurn(s *sum) {
+// findCurrentGroup returns the current group when groups run one after the other.
+func (w *rolloutModel) findCurrentGroup(s *modelSummary) {
 	if !w.policy.Serial {
 		return
 	}
 	first := -1
 	for i := range w.hosts {
 		f := &w.hosts[i]
-		if f.runs() {
+		if f.isRunning() {
 			s.turn = f.group
 			return
 		}
-		if !f.waits() || f.aside() || !w.waveOpen(s, w.waves[i]) {
+		if !f.isWaiting() || f.isSetAside() || !w.isWaveOpen(s, w.waves[i]) {
 			continue
 		}
 		if w.last >= 0 && f.group == w.hosts[w.last].group {
@@ -407,25 +407,25 @@ func (w *rolloutWorld) groupTurn(s *sum) {
 	}
 	s.turn = first
 	for i := range w.hosts { // somebody may run further down
-		if w.hosts[i].runs() {
+		if w.hosts[i].isRunning() {
 			s.turn = w.hosts[i].group
 		}
 	}
 }
 
-// forbids returns the rule that forbids the start of a waiting host, or "".
-func (w *rolloutWorld) forbids(s *sum, i int) string {
+// ruleBlockingHost returns the rule that forbids the start of a waiting host, or "".
+func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
 	f, more := &w.hosts[i], 1
 	if f.out {
 		more = 0 // it counts already
 	}
-	limit := share(w.policy.MaxUnavailable, len(w.hosts), max(1, w.policy.Width))
+	limit := expectedHostCount(w.policy.MaxUnavailable, len(w.hosts), max(1, w.policy.Width))
 	switch {
-	case !w.waveOpen(s, w.waves[i]):
+	case !w.isWaveOpen(s, w.waves[i]):
 		return "waves"
 	case w.waves[i] > max(s.opened, w.healthy):
 		return "health gate"
-	case !w.windowOpen(w.now):
+	case !w.isWindowOpen(w.now):
 		return "windows"
 	case s.running >= max(1, w.policy.Width):
 		return "width"
@@ -441,18 +441,18 @@ func (w *rolloutWorld) forbids(s *sum, i int) string {
 	return ""
 }
 
-// mayStart returns the first host that may be started now, or -1; and whether Health has to be asked first.
-func (w *rolloutWorld) mayStart() (host int, ask bool) {
-	if w.stopped() != "" {
+// firstStartableHost returns the first host that may be started now, or -1; and whether Health has to be asked first.
+func (w *rolloutModel) firstStartableHost() (host int, ask bool) {
+	if w.ruleBlockingAllStarts() != "" {
 		return -1, false
 	}
-	s := w.sum()
-	w.groupTurn(&s)
+	s := w.summarizeHosts()
+	w.findCurrentGroup(&s)
 	for i := range w.hosts {
-		if f := &w.hosts[i]; !f.waits() || f.aside() {
+		if f := &w.hosts[i]; !f.isWaiting() || f.isSetAside() {
 			continue
 		}
-		switch w.forbids(&s, i) {
+		switch w.ruleBlockingHost(&s, i) {
 		case "":
 			return i, false
 		case "health gate":
@@ -462,8 +462,8 @@ func (w *rolloutWorld) mayStart() (host int, ask bool) {
 	return -1, false
 }
 
-// stopped returns the rule that forbids every start.
-func (w *rolloutWorld) stopped() string {
+// ruleBlockingAllStarts returns the rule that forbids every start.
+func (w *rolloutModel) ruleBlockingAllStarts() string {
 	for why, on := range map[string]bool{"canceled": w.canceled, "halted": w.halted, "paused": w.paused, "nobody knows who is out": w.unknown} {
 		if on {
 			return why
@@ -472,8 +472,8 @@ func (w *rolloutWorld) stopped() string {
 	return ""
 }
 
-// spent reports whether more hosts failed than the policy accepts.
-func (w *rolloutWorld) spent() bool {
+// isBudgetExceeded reports whether more hosts failed than the policy accepts.
+func (w *rolloutModel) isBudgetExceeded() bool {
 	over := func(a rollout.Amount, wave int) bool {
 		tried, failed := 0, 0
 		for i := range w.hosts {
@@ -513,17 +513,17 @@ func (w *rolloutWorld) spent() bool {
 	return false
 }
 
-func (w *rolloutWorld) complain(format string, args ...any) {
+func (w *rolloutModel) reportViolation(format string, args ...any) {
 	if w.problem == "" {
 		w.problem = fmt.Sprintf("at %d s: ", w.now) + fmt.Sprintf(format, args...)
 	}
 }
 
 // run runs the rollout, checks every decision, and returns the final state.
-func (w *rolloutWorld) run() (state lifecycle.State) {
+func (w *rolloutModel) run() (state lifecycle.State) {
 	decide, err := rollout.Decider(w.policy, &w.state)
 	if err != nil {
-		w.complain("%v", err)
+		w.reportViolation("%v", err)
 		return ""
 	}
 	w.decide = decide
@@ -532,40 +532,40 @@ func (w *rolloutWorld) run() (state lifecycle.State) {
 	for w.problem == "" {
 		before := len(w.starts)
 		d := w.decideAll()
-		if byTime && len(w.starts) > before && (waitUntil.IsZero() || waitUntil.After(w.time(w.now))) {
-			w.complain("a start was possible, but the decision before said to wait until %v", waitUntil)
+		if byTime && len(w.starts) > before && (waitUntil.IsZero() || waitUntil.After(w.timeAt(w.now))) {
+			w.reportViolation("a start was possible, but the decision before said to wait until %v", waitUntil)
 		}
 		if d.Done {
 			w.checkEnd(d)
 			return d.State
 		}
 		waitUntil = d.WaitUntil
-		if !waitUntil.IsZero() && !waitUntil.After(w.time(w.now)) {
-			w.complain("told to wait until %v, which is not in the future", waitUntil)
+		if !waitUntil.IsZero() && !waitUntil.After(w.timeAt(w.now)) {
+			w.reportViolation("told to wait until %v, which is not in the future", waitUntil)
 		}
-		if byTime = w.advance(waitUntil); w.turns > 100_000 {
-			w.complain("it does not end")
+		if byTime = w.advanceClock(waitUntil); w.turns > 100_000 {
+			w.reportViolation("it does not end")
 		}
 	}
 	return ""
 }
 
 // decideAll calls Decide until nothing is left to be done now.
-func (w *rolloutWorld) decideAll() rollout.Decision {
+func (w *rolloutModel) decideAll() rollout.Decision {
 	for {
 		w.turns++
-		d := w.decide(w.time(w.now))
-		w.see(d)
+		d := w.decide(w.timeAt(w.now))
+		w.countDecision(d)
 		for since, on := range map[*time.Time]bool{&w.state.BlockedSince: d.Blocked, &w.state.GateSince: d.AskHealth} {
 			if !on {
 				*since = time.Time{}
 			} else if since.IsZero() {
-				*since = w.time(w.now)
+				*since = w.timeAt(w.now)
 			}
 		}
 		switch {
 		case len(d.Stop) > 0:
-			w.stop(d.Stop)
+			w.stopHosts(d.Stop)
 			continue
 		case w.policy.HostDeadline > 0:
 			w.checkLate()
@@ -575,37 +575,37 @@ func (w *rolloutWorld) decideAll() rollout.Decision {
 			return d
 		}
 		for _, name := range d.Start {
-			w.start(name)
+			w.startHost(name)
 		}
 		if len(d.Start) > 0 {
 			continue
 		}
-		host, ask := w.mayStart()
+		host, ask := w.firstStartableHost()
 		switch {
 		case host >= 0:
-			w.complain("%s may be started, and is not: %v", w.state.Hosts[host].Host, d.Why)
+			w.reportViolation("%s may be started, and is not: %v", w.state.Hosts[host].Host, d.Why)
 			return d
 		case ask != d.AskHealth:
-			w.complain("asks Health: %v, want %v: %v", d.AskHealth, ask, d.Why)
+			w.reportViolation("asks Health: %v, want %v: %v", d.AskHealth, ask, d.Why)
 			return d
 		case ask && w.isHealthy():
 			next := 1 << 30
 			for i := range w.hosts {
-				if w.hosts[i].waits() && !w.hosts[i].aside() {
+				if w.hosts[i].isWaiting() && !w.hosts[i].isSetAside() {
 					next = min(next, w.waves[i])
 				}
 			}
 			w.healthy, w.state.Healthy = next, next
 			continue
-		case len(d.Why) == 0 && w.anyWaits():
-			w.complain("hosts wait, and no reason is given")
+		case len(d.Why) == 0 && w.hasWaitingHost():
+			w.reportViolation("hosts wait, and no reason is given")
 		}
 		return d
 	}
 }
 
-// see counts the kinds of decisions.
-func (w *rolloutWorld) see(d rollout.Decision) {
+// countDecision counts the kinds of decisions.
+func (w *rolloutModel) countDecision(d rollout.Decision) {
 	if w.seen == nil {
 		return
 	}
@@ -618,11 +618,11 @@ func (w *rolloutWorld) see(d rollout.Decision) {
 	}
 }
 
-func (w *rolloutWorld) anyWaits() bool {
-	return slices.ContainsFunc(w.hosts, func(f fact) bool { return f.waits() })
+func (w *rolloutModel) hasWaitingHost() bool {
+	return slices.ContainsFunc(w.hosts, func(f modelHost) bool { return f.isWaiting() })
 }
 
-func (w *rolloutWorld) isHealthy() bool {
+func (w *rolloutModel) isHealthy() bool {
 	for _, s := range w.sick {
 		if s[0] <= w.now && w.now < s[1] {
 			return false
@@ -631,82 +631,82 @@ func (w *rolloutWorld) isHealthy() bool {
 	return true
 }
 
-func (w *rolloutWorld) start(name string) {
+func (w *rolloutModel) startHost(name string) {
 	i := slices.IndexFunc(w.state.Hosts, func(h rollout.HostState) bool { return h.Host == name })
-	if want, _ := w.mayStart(); want != i {
-		s := w.sum()
-		w.groupTurn(&s)
-		w.complain("%s is started, against: %s%s; may be started: %d", name, w.stopped(), w.forbids(&s, i), want)
+	if want, _ := w.firstStartableHost(); want != i {
+		s := w.summarizeHosts()
+		w.findCurrentGroup(&s)
+		w.reportViolation("%s is started, against: %s%s; may be started: %d", name, w.ruleBlockingAllStarts(), w.ruleBlockingHost(&s, i), want)
 		return
 	}
 	f := &w.hosts[i]
 	f.started, w.last = w.now, i
-	w.state.Hosts[i].Started, w.state.LastStarted = w.time(w.now), i+1
+	w.state.Hosts[i].Started, w.state.LastStarted = w.timeAt(w.now), i+1
 	w.starts = append(w.starts, fmt.Sprintf("%08d %s", w.now, name))
 }
 
-func (w *rolloutWorld) stop(names []string) {
+func (w *rolloutModel) stopHosts(names []string) {
 	for _, name := range names {
 		i := slices.IndexFunc(w.state.Hosts, func(h rollout.HostState) bool { return h.Host == name })
 		f := &w.hosts[i]
-		if !f.runs() || f.late || w.now < f.started+int64(w.policy.HostDeadline/time.Second) {
-			w.complain("%s is told to stop, and has not exceeded its deadline", name)
+		if !f.isRunning() || f.late || w.now < f.started+int64(w.policy.HostDeadline/time.Second) {
+			w.reportViolation("%s is told to stop, and has not exceeded its deadline", name)
 		}
 		f.late, w.state.Hosts[i].Late = true, true
 		f.takes = min(f.takes, w.now-f.started+f.lags)
 	}
 }
 
-func (w *rolloutWorld) checkLate() {
+func (w *rolloutModel) checkLate() {
 	for i := range w.hosts {
-		if f := &w.hosts[i]; f.runs() && !f.late && w.now >= f.started+int64(w.policy.HostDeadline/time.Second) {
-			w.complain("host %d has exceeded its deadline, and is not told to stop", i)
+		if f := &w.hosts[i]; f.isRunning() && !f.late && w.now >= f.started+int64(w.policy.HostDeadline/time.Second) {
+			w.reportViolation("host %d has exceeded its deadline, and is not told to stop", i)
 		}
 	}
 }
 
-func (w *rolloutWorld) checkHalt(d rollout.Decision) {
+func (w *rolloutModel) checkHalt(d rollout.Decision) {
 	was := w.halted
-	if !w.canceled && w.spent() {
+	if !w.canceled && w.isBudgetExceeded() {
 		w.halted = true
 	}
 	gaveUp := d.Halt != "" && (strings.Contains(d.Halt, "health gate") || strings.Contains(d.Halt, "could be started"))
 	switch {
 	case d.Halt == "" && w.halted && !was:
-		w.complain("too many hosts failed, and it goes on")
+		w.reportViolation("too many hosts failed, and it goes on")
 	case d.Halt != "" && (was || !w.halted && !gaveUp):
-		w.complain("it halts for no reason: %s", d.Halt)
-	case gaveUp && (!d.Done || w.sum().running > 0):
-		w.complain("it gives up while hosts run")
-	case gaveUp && w.time(w.sum().lastEnd).Add(min(w.policy.OutDeadline, w.policy.HealthDeadline)).After(w.time(w.now)):
-		w.complain("it gives up too early: %s", d.Halt)
+		w.reportViolation("it halts for no reason: %s", d.Halt)
+	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):
+		w.reportViolation("it gives up while hosts run")
+	case gaveUp && w.timeAt(w.summarizeHosts().lastEnd).Add(min(w.policy.OutDeadline, w.policy.HealthDeadline)).After(w.timeAt(w.now)):
+		w.reportViolation("it gives up too early: %s", d.Halt)
 	}
 	if d.Halt != "" {
 		w.halted, w.state.Halted = true, d.Halt
 	}
 }
 
-func (w *rolloutWorld) checkEnd(d rollout.Decision) {
-	if w.sum().running > 0 {
-		w.complain("it ends while hosts run")
+func (w *rolloutModel) checkEnd(d rollout.Decision) {
+	if w.summarizeHosts().running > 0 {
+		w.reportViolation("it ends while hosts run")
 	}
-	want, waits := lifecycle.Done, w.anyWaits()
-	failed := slices.ContainsFunc(w.hosts, func(f fact) bool { return f.failed })
+	want, waits := lifecycle.Done, w.hasWaitingHost()
+	failed := slices.ContainsFunc(w.hosts, func(f modelHost) bool { return f.failed })
 	switch {
 	case w.halted:
 		want = lifecycle.Failed
 	case w.canceled && (waits || failed):
 		want = lifecycle.CanceledBy
 	case waits:
-		w.complain("it ends while hosts wait")
+		w.reportViolation("it ends while hosts wait")
 	}
 	if d.State != want {
-		w.complain("it ends %s, want %s", d.State, want)
+		w.reportViolation("it ends %s, want %s", d.State, want)
 	}
 }
 
-// advance moves the clock to the next event or possible start, and reports whether no event happened.
-func (w *rolloutWorld) advance(waitUntil time.Time) (byTime bool) {
+// advanceClock moves the clock to the next event or possible start, and reports whether no event happened.
+func (w *rolloutModel) advanceClock(waitUntil time.Time) (byTime bool) {
 	next := int64(1) << 40
 	consider := func(at int64) {
 		if at > w.now {
@@ -717,7 +717,7 @@ func (w *rolloutWorld) advance(waitUntil time.Time) (byTime bool) {
 		consider(max(w.events[0].at, w.now+1))
 	}
 	for i := range w.hosts {
-		if f := &w.hosts[i]; f.runs() {
+		if f := &w.hosts[i]; f.isRunning() {
 			consider(max(f.started+f.takes, w.now+1))
 			if !f.late && w.policy.HostDeadline > 0 {
 				consider(f.started + int64(w.policy.HostDeadline/time.Second))
@@ -726,13 +726,13 @@ func (w *rolloutWorld) advance(waitUntil time.Time) (byTime bool) {
 	}
 	event := next
 	consider(w.staggerEnd())
-	if s := w.sum(); s.lastEnd != never && w.policy.Waves.Soak > 0 {
+	if s := w.summarizeHosts(); s.lastEnd != never && w.policy.Waves.Soak > 0 {
 		consider(s.lastEnd + int64(w.policy.Waves.Soak/time.Second))
 	}
 	for _, s := range w.sick {
 		consider(s[1])
 	}
-	if w.zone >= 0 && !w.windowOpen(w.now) {
+	if w.zone >= 0 && !w.isWindowOpen(w.now) {
 		m := w.now / 60
 		for ; m < int64(len(openMinutes()[w.zone])) && !openMinutes()[w.zone][m]; m++ {
 		}
@@ -742,7 +742,7 @@ func (w *rolloutWorld) advance(waitUntil time.Time) (byTime bool) {
 		consider(int64(waitUntil.Sub(w.base) / time.Second))
 	}
 	if next == 1<<40 || next >= windowDays*86400 {
-		w.complain("nothing is to happen any more, and it has not ended")
+		w.reportViolation("nothing is to happen any more, and it has not ended")
 		return false
 	}
 	w.now = next
@@ -751,20 +751,20 @@ func (w *rolloutWorld) advance(waitUntil time.Time) (byTime bool) {
 			event = next // whoever polls Health notices
 		}
 	}
-	w.happen()
+	w.applyDueEvents()
 	return next < event
 }
 
-// happen applies the events of this moment, in an order from the seed.
-func (w *rolloutWorld) happen() {
-	var now []trouble
+// applyDueEvents applies the events of this moment, in an order from the seed.
+func (w *rolloutModel) applyDueEvents() {
+	var now []modelEvent
 	for len(w.events) > 0 && w.events[0].at <= w.now {
 		now = append(now, w.events[0])
 		w.events = w.events[1:]
 	}
 	for i := range w.hosts {
-		if f := &w.hosts[i]; f.runs() && f.started+f.takes <= w.now {
-			now = append(now, trouble{w.now, i, func() { w.end(i) }})
+		if f := &w.hosts[i]; f.isRunning() && f.started+f.takes <= w.now {
+			now = append(now, modelEvent{w.now, i, func() { w.endHost(i) }})
 		}
 	}
 	w.shuffle.Shuffle(len(now), func(i, j int) {
@@ -772,7 +772,7 @@ func (w *rolloutWorld) happen() {
 			now[i], now[j] = now[j], now[i]
 		}
 	})
-	slices.SortStableFunc(now, func(a, b trouble) int {
+	slices.SortStableFunc(now, func(a, b modelEvent) int {
 		if a.host == b.host {
 			return int(a.at - b.at)
 		}
@@ -783,10 +783,10 @@ func (w *rolloutWorld) happen() {
 	}
 }
 
-func (w *rolloutWorld) end(i int) {
+func (w *rolloutModel) endHost(i int) {
 	f, s := &w.hosts[i], &w.state.Hosts[i]
 	f.ended, f.failed = w.now, f.fails || f.late
-	s.Ended, s.Outcome = w.time(w.now), lifecycle.OutcomeDone
+	s.Ended, s.Outcome = w.timeAt(w.now), lifecycle.OutcomeDone
 	if f.failed {
 		s.Outcome = lifecycle.OutcomeFailed
 	}
@@ -795,7 +795,7 @@ func (w *rolloutWorld) end(i int) {
 // For random policies and events, Decide starts only hosts that may start, lets none wait without need, and ends the rollout.
 func TestDecide(t *testing.T) {
 	if *decideSeed != 0 {
-		w := newRolloutWorld(*decideSeed, 1)
+		w := newRolloutModel(*decideSeed, 1)
 		t.Logf("%d hosts, %+v", len(w.hosts), w.policy)
 		state := w.run()
 		t.Log(state, w.starts)
@@ -808,7 +808,7 @@ func TestDecide(t *testing.T) {
 		runs /= 10 // there is one goroutine
 	}
 	for seed := uint64(1); seed <= runs; seed++ {
-		w := newRolloutWorld(seed, 1)
+		w := newRolloutModel(seed, 1)
 		w.seen = seen
 		ends[w.run()]++
 		if w.problem != "" {
@@ -835,7 +835,7 @@ func TestDecide(t *testing.T) {
 // The order of simultaneous events makes no difference.
 func TestDecideOrder(t *testing.T) {
 	for seed := uint64(1); seed <= 100; seed++ {
-		a, b := newRolloutWorld(seed, 1), newRolloutWorld(seed, 2)
+		a, b := newRolloutModel(seed, 1), newRolloutModel(seed, 2)
 		ended := []lifecycle.State{a.run(), b.run()}
 		require.Equal(t, ended[0], ended[1], "seed %d", seed)
 		require.Empty(t, cmp.Diff(a.starts, b.starts), "seed %d", seed)

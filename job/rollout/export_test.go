@@ -6,11 +6,11 @@ import (
 
 // Decider returns [Decide] for one policy and one list of hosts, which are prepared once.
 func Decider(p Policy, s *State) (func(time.Time) Decision, error) {
-	r, err := newRules(p, s.Hosts)
+	r, err := newScheduler(p, s.Hosts)
 	if err != nil {
 		return nil, err
 	}
-	return func(now time.Time) Decision { return r.decide(s, now) }, nil
+	return func(now time.Time) Decision { return r.decideNext(s, now) }, nil
 }
 
 // WindowAt reports whether one of the windows is open, and a time until which the answer is valid.
@@ -19,6 +19,6 @@ func WindowAt(now time.Time, all ...Window) (bool, time.Time, error) {
 	if err != nil {
 		return false, time.Time{}, err
 	}
-	open, until := ws.at(now)
+	open, until := ws.isOpenAt(now)
 	return open, until, nil
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// fleet is a set of simulated hosts. A host's plan has three steps that take time, of which the second is one-shot, and a Finally
+// testFleet is a set of simulated hosts. A host's plan has three steps that take time, of which the second is one-shot, and a Finally
 // step.
-type fleet struct {
+type testFleet struct {
 	takes func(host string) time.Duration // all steps together; nil means 30 minutes
 	fail  map[string]error                // by host: what its second step ends with
 
@@ -34,13 +34,13 @@ type fleet struct {
 	events  []lifecycle.Event
 }
 
-func newFleet() *fleet {
-	return &fleet{
+func newTestFleet() *testFleet {
+	return &testFleet{
 		fail: map[string]error{}, at: map[string]bool{}, started: map[string]time.Time{}, wiped: map[string]int{}, tidied: map[string]int{},
 	}
 }
 
-func names(n int) []string {
+func hostNames(n int) []string {
 	out := make([]string, n)
 	for i := range out {
 		out[i] = fmt.Sprintf("w%03d", i+1)
@@ -48,7 +48,7 @@ func names(n int) []string {
 	return out
 }
 
-func nap(ctx context.Context, d time.Duration) error {
+func sleepContext(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -59,14 +59,14 @@ func nap(ctx context.Context, d time.Duration) error {
 	}
 }
 
-func (f *fleet) duration(host string) time.Duration {
+func (f *testFleet) hostDuration(host string) time.Duration {
 	if f.takes == nil {
 		return 30 * time.Minute
 	}
 	return f.takes(host)
 }
 
-func (f *fleet) enter(host string) {
+func (f *testFleet) markWorkStarted(host string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if _, ok := f.started[host]; !ok {
@@ -76,18 +76,18 @@ func (f *fleet) enter(host string) {
 	f.peak = max(f.peak, len(f.at))
 }
 
-func (f *fleet) leave(host string) {
+func (f *testFleet) markWorkEnded(host string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.at, host)
 }
 
-func (f *fleet) plan(host string) *lifecycle.Plan {
-	third := f.duration(host) / 3
+func (f *testFleet) newPlan(host string) *lifecycle.Plan {
+	third := f.hostDuration(host) / 3
 	work := func(ctx context.Context) error {
-		f.enter(host)
-		defer f.leave(host)
-		return nap(ctx, third)
+		f.markWorkStarted(host)
+		defer f.markWorkEnded(host)
+		return sleepContext(ctx, third)
 	}
 	args, _ := json.Marshal(host)
 	return &lifecycle.Plan{
@@ -125,18 +125,18 @@ func (f *fleet) plan(host string) *lifecycle.Plan {
 	}
 }
 
-func (f *fleet) planner(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
+func (f *testFleet) restorePlan(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 	var host string
 	if err := json.Unmarshal(args, &host); err != nil {
 		return nil, err
 	}
-	return f.plan(host), nil
+	return f.newPlan(host), nil
 }
 
-func (f *fleet) rollout(p rollout.Policy, hosts []string) *rollout.Rollout {
+func (f *testFleet) newRollout(p rollout.Policy, hosts []string) *rollout.Rollout {
 	return &rollout.Rollout{
-		ID: "r1", Policy: p, Hosts: hosts, Planner: f.planner,
-		Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return f.plan(host), nil },
+		ID: "r1", Policy: p, Hosts: hosts, Planner: f.restorePlan,
+		Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return f.newPlan(host), nil },
 		Out: func(context.Context) ([]lifecycle.Outage, error) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
@@ -145,7 +145,7 @@ func (f *fleet) rollout(p rollout.Policy, hosts []string) *rollout.Rollout {
 	}
 }
 
-func (f *fleet) takeOut(by, why string, hosts ...string) {
+func (f *testFleet) markUnavailable(by, why string, hosts ...string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.out = nil
@@ -154,28 +154,28 @@ func (f *fleet) takeOut(by, why string, hosts ...string) {
 	}
 }
 
-// working returns the hosts that are being worked on.
-func (f *fleet) working() []string {
+// runningHosts returns the hosts that are being worked on.
+func (f *testFleet) runningHosts() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Sorted(maps.Keys(f.at))
 }
 
-// begun returns the number of hosts that have been worked on.
-func (f *fleet) begun() int {
+// countStartedHosts returns the number of hosts that have been worked on.
+func (f *testFleet) countStartedHosts() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.started)
 }
 
-func (f *fleet) observe(e lifecycle.Event) {
+func (f *testFleet) recordEvent(e lifecycle.Event) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.events = append(f.events, e)
 }
 
-// said reports whether an event contains the text.
-func (f *fleet) said(text string) bool {
+// hasEventText reports whether an event contains the text.
+func (f *testFleet) hasEventText(text string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, e := range f.events {
@@ -186,15 +186,15 @@ func (f *fleet) said(text string) bool {
 	return false
 }
 
-// run runs the rollout in a new goroutine. The returned function waits for the end.
-func (f *fleet) run(t *testing.T, r *rollout.Rollout, opts ...lifecycle.Option) func() error {
+// startRollout runs the rollout in a new goroutine. The returned function waits for the end.
+func (f *testFleet) startRollout(t *testing.T, r *rollout.Rollout, opts ...lifecycle.Option) func() error {
 	t.Helper()
 	ended := make(chan error, 1)
-	go func() { ended <- r.Run(t.Context(), append(opts, lifecycle.WithObserver(f.observe))...) }()
+	go func() { ended <- r.Run(t.Context(), append(opts, lifecycle.WithObserver(f.recordEvent))...) }()
 	return func() error { return <-ended }
 }
 
-func (f *fleet) checkOnce(t *testing.T, hosts []string) {
+func (f *testFleet) assertEachHostRanOnce(t *testing.T, hosts []string) {
 	t.Helper()
 	for _, h := range hosts {
 		require.Equal(t, 1, f.wiped[h], "%s was wiped %d times", h, f.wiped[h])

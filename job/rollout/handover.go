@@ -15,19 +15,19 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	}
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
-	r.markRefusals(&state)
-	rules, err := newRules(s.Policy, state.Hosts)
+	r.markHostsForOtherDriver(&state)
+	rules, err := newScheduler(s.Policy, state.Hosts)
 	if err != nil {
 		return nil //nolint:nilerr // any driver reports that
 	}
 	for i := range state.Hosts {
 		state.Hosts[i].Since = now // as in a resumed rollout
 	}
-	return rules.checkHandover(&state, rules.decide(&state, now))
+	return rules.checkHandover(&state, rules.decideNext(&state, now))
 }
 
-// markRefusals marks the hosts that this process must not work on.
-func (r *Rollout) markRefusals(s *State) {
+// markHostsForOtherDriver marks the hosts that this process must not work on.
+func (r *Rollout) markHostsForOtherDriver(s *State) {
 	if r.CheckDriver == nil {
 		return
 	}
@@ -38,7 +38,7 @@ func (r *Rollout) markRefusals(s *State) {
 
 // checkHandover returns the refusal of a host if this process has nothing left to do or to wait for.
 // next is the last decision.
-func (r *rules) checkHandover(s *State, next Decision) (refusal error) {
+func (r *scheduler) checkHandover(s *State, next Decision) (refusal error) {
 	if s.Canceled != "" || next.Done || len(next.Start) > 0 {
 		return nil
 	}
@@ -49,10 +49,10 @@ func (r *rules) checkHandover(s *State, next Decision) (refusal error) {
 		case h.Outcome != "":
 		case h.driverErr != nil:
 			refusal = h.driverErr
-			blocksOthers = blocksOthers || h.runs() || i < r.Canary && waitsForCanary || h.Out != nil && next.Blocked
-		case h.runs():
+			blocksOthers = blocksOthers || h.isRunning() || i < r.Canary && waitsForCanary || h.Out != nil && next.Blocked
+		case h.isRunning():
 			return nil
-		case !r.isBarred(i):
+		case !r.waitsForEarlierGroup(i):
 			othersWait = true
 		}
 	}

@@ -11,12 +11,12 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// hostAttempts limits how often a host's run is resumed that stopped by itself, for example because its journal failed. The
-// pauses between the attempts grow from Poll to hostPause, so that a run survives a journal outage of some 25 minutes. Meanwhile
+// maxHostAttempts limits how often a host's run is resumed that stopped by itself, for example because its journal failed. The
+// pauses between the attempts grow from Poll to maxHostRetryDelay, so that a run survives a journal outage of some 25 minutes. Meanwhile
 // other hosts may have to wait for this one.
 const (
-	hostAttempts = 10
-	hostPause    = 5 * time.Minute
+	maxHostAttempts   = 10
+	maxHostRetryDelay = 5 * time.Minute
 )
 
 // hostReleaseTimeout limits the wait until an earlier driver of the rollout has released a host.
@@ -40,8 +40,8 @@ type hostResult struct {
 	open bool // the run is open: it was stopped, or failed to continue when err is set
 }
 
-// launch starts or resumes the run of a host.
-func (d *driver) launch(ctx context.Context, i int, resume bool) {
+// launchHostRun starts or resumes the run of a host.
+func (d *driver) launchHostRun(ctx context.Context, i int, resume bool) {
 	host := &d.state.Hosts[i]
 	h := &hostRun{
 		d: d, name: host.Host, id: host.Run, earlier: host.EarlierRuns, rev: host.rev,
@@ -49,26 +49,26 @@ func (d *driver) launch(ctx context.Context, i int, resume bool) {
 	}
 	d.running[i] = h
 	if d.state.Canceled != "" {
-		h.journal.stop("rollout "+d.rollout.ID, "canceled "+d.state.Canceled)
+		h.journal.requestCancel("rollout "+d.rollout.ID, "canceled "+d.state.Canceled)
 	}
 	if held := d.state.Hosts[i].Held; held != "" {
-		h.journal.stop("rollout "+d.rollout.ID, "held "+held)
+		h.journal.requestCancel("rollout "+d.rollout.ID, "held "+held)
 	}
 	go func() {
-		err, open := h.drive(ctx, resume)
+		err, open := h.driveToEnd(ctx, resume)
 		d.results <- hostResult{i, err, open}
 	}()
 }
 
-// stopHost cancels a host's run at its next safe point; its Finally steps run.
-func (d *driver) stopHost(i int, actor, because string) {
+// cancelHostRun cancels a host's run at its next safe point; its Finally steps run.
+func (d *driver) cancelHostRun(i int, actor, because string) {
 	if h := d.running[i]; h != nil {
-		h.journal.stop(actor, because)
+		h.journal.requestCancel(actor, because)
 	}
 }
 
-// drive runs the host's plan to its end, unless the rollout is stopped.
-func (h *hostRun) drive(ctx context.Context, resume bool) (err error, open bool) {
+// driveToEnd runs the host's plan to its end, unless the rollout is stopped.
+func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open bool) {
 	free := time.Now() // when the host was last free of other drivers
 	told := ""
 	for attempt := 1; ; attempt++ {
@@ -77,11 +77,11 @@ func (h *hostRun) drive(ctx context.Context, resume bool) (err error, open bool)
 			if resume {
 				again, err = h.continueRun(ctx)
 			} else {
-				again, err = h.begin(ctx)
+				again, err = h.planAndRun(ctx)
 			}
 			return err
 		})
-		if !h.isHeld(err) {
+		if !h.isLockedError(err) {
 			free = time.Now()
 		}
 		switch {
@@ -89,41 +89,41 @@ func (h *hostRun) drive(ctx context.Context, resume bool) (err error, open bool)
 			return nil, false
 		case lifecycle.StateOf(err) != "" && lifecycle.StateOf(err) != lifecycle.Open:
 			return err, false
-		case h.stopping(ctx):
+		case h.isStopping(ctx):
 			return nil, true
-		case h.isHeld(err) && (!h.begun(err) || time.Since(free) < hostReleaseTimeout):
+		case h.isLockedError(err) && (!h.isOwnRunOpen(err) || time.Since(free) < hostReleaseTimeout):
 			attempt-- // another run on the target is no failure of the host
-		case h.isHeld(err):
+		case h.isLockedError(err):
 			return err, true
-		case !again && lifecycle.StateOf(err) != lifecycle.Open, attempt == hostAttempts:
+		case !again && lifecycle.StateOf(err) != lifecycle.Open, attempt == maxHostAttempts:
 			return err, h.isOpen(ctx)
 		}
 		detail := "the run is resumed: " + err.Error()
-		if h.isHeld(err) {
+		if h.isLockedError(err) {
 			detail = "waits for another run: " + err.Error()
 		}
 		if detail != told {
-			h.d.observe(lifecycle.Event{Time: h.d.Now(), Type: lifecycle.EventWait, Run: h.id, Target: h.name, Detail: detail})
+			h.d.notifyObservers(lifecycle.Event{Time: h.d.Now(), Type: lifecycle.EventWait, Run: h.id, Target: h.name, Detail: detail})
 		}
 		told = detail
-		h.pause(ctx, attempt)
+		h.sleepBeforeRetry(ctx, attempt)
 		resume = true
 	}
 }
 
-// begin plans and runs the host. again means that err is a temporary error of the journal.
-func (h *hostRun) begin(ctx context.Context) (again bool, err error) {
-	if why := h.journal.stopped(); why != nil {
+// planAndRun plans and runs the host. again means that err is a temporary error of the journal.
+func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
+	if why := h.journal.cancelCause(); why != nil {
 		return false, &lifecycle.StateError{Run: h.id, State: lifecycle.CanceledBy, Err: why}
 	}
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
-	p, err := h.plan(planning)
+	p, err := h.makePlan(planning)
 	if outage, ok := errors.AsType[*lifecycle.JournalOutageError](err); ok { // without the state Refused
 		return true, lifecycle.Errorf(lifecycle.Unavailable, "rollout.Plan", h.name, "%w", outage)
 	}
 	if err != nil {
-		if held := h.heldByAnother(ctx); held != nil { // that run may be why the host cannot be planned
+		if held := h.checkLockedByOtherRun(ctx); held != nil { // that run may be why the host cannot be planned
 			return false, held
 		}
 		return false, lifecycle.Wrap(err, "rollout.Plan", h.name)
@@ -135,11 +135,11 @@ func (h *hostRun) begin(ctx context.Context) (again bool, err error) {
 		return false, lifecycle.Errorf(lifecycle.Invalid, "rollout.Plan", h.name, "the plan is for %s: use the name %s in Rollout.Hosts", p.Target, p.Target)
 	}
 	p.ID = h.id
-	err = lifecycle.Run(ctx, p, h.options()...)
+	err = lifecycle.Run(ctx, p, h.runOptions()...)
 	return lifecycle.KindOf(err).Temporary(), err
 }
 
-func (h *hostRun) plan(ctx context.Context) (*lifecycle.Plan, error) {
+func (h *hostRun) makePlan(ctx context.Context) (*lifecycle.Plan, error) {
 	if r := h.d.rollout; len(h.earlier) > 0 && r.Replan != nil {
 		return r.Replan(ctx, h.name, slices.Clone(h.earlier))
 	}
@@ -153,12 +153,12 @@ func (h *hostRun) continueRun(ctx context.Context) (again bool, err error) {
 	take := lifecycle.Resume
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
-		return h.begin(ctx)
+		return h.planAndRun(ctx)
 	case err != nil:
 		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, "rollout", h.name)
 	case status.State == lifecycle.Done:
 		return false, nil
-	case status.State != lifecycle.Open && int64(len(records)) <= h.rev && h.journal.stopped() == nil: // it ended before this start
+	case status.State != lifecycle.Open && int64(len(records)) <= h.rev && h.journal.cancelCause() == nil: // it ended before this start
 		take = lifecycle.Retry
 	case status.State != lifecycle.Open:
 		return false, lifecycle.Wrap(&lifecycle.StateError{Run: h.id, State: status.State, Err: errors.New(status.Message)}, "rollout", h.name)
@@ -168,28 +168,28 @@ func (h *hostRun) continueRun(ctx context.Context) (again bool, err error) {
 			"by itself", h.id)
 	}
 	h.isBegun = true
-	err = take(ctx, h.id, h.d.rollout.Planner, h.options()...)
+	err = take(ctx, h.id, h.d.rollout.Planner, h.runOptions()...)
 	return lifecycle.KindOf(err).Temporary(), err
 }
 
-func (h *hostRun) options() []lifecycle.Option {
+func (h *hostRun) runOptions() []lifecycle.Option {
 	return []lifecycle.Option{
-		lifecycle.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts), lifecycle.WithObserver(h.d.observe), lifecycle.WithClock(h.d.Now),
+		lifecycle.WithJournal(h.journal), lifecycle.WithStop(h.d.stopHosts), lifecycle.WithObserver(h.d.notifyObservers), lifecycle.WithClock(h.d.Now),
 		lifecycle.WithActor(h.d.Actor), lifecycle.WithRequestID(h.d.Request), lifecycle.WithOwner(h.d.Owner),
 	}
 }
 
-// isHeld reports whether another driver still holds the host: of the same rollout, or of another run.
-func (h *hostRun) isHeld(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }
+// isLockedError reports whether another driver still holds the host: of the same rollout, or of another run.
+func (h *hostRun) isLockedError(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }
 
-// heldByAnother returns the error with which another run's lock refuses this run, or nil.
-func (h *hostRun) heldByAnother(ctx context.Context) error {
+// checkLockedByOtherRun returns the error with which another run's lock refuses this run, or nil.
+func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
 	if h.d.rollout.ReadOnly {
 		return nil
 	}
 	// The run's own ID would tie the run to the host's lock, which a plan that only reads avoids.
 	lease, err := h.journal.Acquire(ctx, h.name, h.id+".probe", h.d.Owner)
-	if h.isHeld(err) {
+	if h.isLockedError(err) {
 		return err
 	}
 	if err == nil {
@@ -198,8 +198,8 @@ func (h *hostRun) heldByAnother(ctx context.Context) error {
 	return nil
 }
 
-// begun reports whether the host's own run is open while another driver holds the host.
-func (h *hostRun) begun(err error) bool {
+// isOwnRunOpen reports whether the host's own run is open while another driver holds the host.
+func (h *hostRun) isOwnRunOpen(err error) bool {
 	var held *lifecycle.LockedError
 	return errors.As(err, &held) && (held.Run == h.id || h.isBegun)
 }
@@ -210,7 +210,7 @@ func (h *hostRun) isOpen(ctx context.Context) bool {
 	return err == nil && status.State == lifecycle.Open || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 
-func (h *hostRun) stopping(ctx context.Context) bool {
+func (h *hostRun) isStopping(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return true
@@ -221,8 +221,8 @@ func (h *hostRun) stopping(ctx context.Context) bool {
 	}
 }
 
-func (h *hostRun) pause(ctx context.Context, attempt int) {
-	timer := time.NewTimer(min(h.d.poll()<<max(0, attempt-1), max(hostPause, h.d.poll())))
+func (h *hostRun) sleepBeforeRetry(ctx context.Context, attempt int) {
+	timer := time.NewTimer(min(h.d.pollInterval()<<max(0, attempt-1), max(maxHostRetryDelay, h.d.pollInterval())))
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
@@ -237,8 +237,8 @@ type hostJournal struct {
 	lifecycle.Journal
 	rollout lifecycle.Lease
 
-	mu   sync.Mutex
-	asks []lifecycle.Request
+	mu       sync.Mutex
+	requests []lifecycle.Request
 }
 
 // Append refuses to begin a run when the rollout has lost its lease: nobody would drive the run to its end.
@@ -251,21 +251,21 @@ func (j *hostJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lif
 	return j.Journal.Append(ctx, lease, rec)
 }
 
-// stop cancels the run at its next safe point.
-func (j *hostJournal) stop(actor, because string) {
+// requestCancel cancels the run at its next safe point.
+func (j *hostJournal) requestCancel(actor, because string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.asks = append(j.asks, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: actor, Because: because})
+	j.requests = append(j.requests, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: actor, Because: because})
 }
 
-// stopped returns why the run was canceled, or nil.
-func (j *hostJournal) stopped() error {
+// cancelCause returns why the run was canceled, or nil.
+func (j *hostJournal) cancelCause() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if len(j.asks) == 0 {
+	if len(j.requests) == 0 {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled by %s: %s", j.asks[0].Actor, j.asks[0].Because)
+	return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled by %s: %s", j.requests[0].Actor, j.requests[0].Because)
 }
 
 // Signals returns the journal's requests, and the rollout's.
@@ -276,5 +276,5 @@ func (j *hostJournal) Signals(ctx context.Context, run string) ([]lifecycle.Requ
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return append(asked[:len(asked):len(asked)], j.asks...), nil
+	return append(asked[:len(asked):len(asked)], j.requests...), nil
 }

@@ -23,8 +23,8 @@ import (
 
 var largeHosts = flag.Int("rollout-hosts", 10_000, "how many hosts TestRolloutLarge takes through a rollout")
 
-// machines finish what they have begun even when the controller dies, like a node that boots.
-type machines struct {
+// fakeMachines finish what they have begun even when the controller dies, like a node that boots.
+type fakeMachines struct {
 	mu      sync.Mutex
 	begun   map[string]time.Time // by host and step
 	redone  int
@@ -33,27 +33,27 @@ type machines struct {
 	perStep func(host string) time.Duration
 }
 
-func (m *machines) plan(host string) *lifecycle.Plan {
+func (m *fakeMachines) newPlan(host string) *lifecycle.Plan {
 	args, _ := json.Marshal(host)
 	p := &lifecycle.Plan{ID: "x", Kind: "toy", Target: host, Args: args}
 	for _, id := range []string{"drain", "boot", "join"} {
 		p.Steps = append(p.Steps, lifecycle.Step{
 			ID: id, Effect: lifecycle.OneShot, Timeout: 2 * time.Hour,
 			Done: func(context.Context) (bool, error) { return m.isDone(host, id), nil },
-			Do:   func(ctx context.Context) error { return m.do(ctx, host, id) },
+			Do:   func(ctx context.Context) error { return m.runStep(ctx, host, id) },
 		})
 	}
 	return p
 }
 
-func (m *machines) isDone(host, id string) bool {
+func (m *fakeMachines) isDone(host, id string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	begun, ok := m.begun[host+id]
 	return ok && time.Since(begun) >= m.perStep(host)
 }
 
-func (m *machines) do(ctx context.Context, host, id string) error {
+func (m *fakeMachines) runStep(ctx context.Context, host, id string) error {
 	m.mu.Lock()
 	begun, ok := m.begun[host+id]
 	if !ok {
@@ -65,7 +65,7 @@ func (m *machines) do(ctx context.Context, host, id string) error {
 	m.at[host] = true
 	m.peak = max(m.peak, len(m.at))
 	m.mu.Unlock()
-	err := nap(ctx, time.Until(begun.Add(m.perStep(host))))
+	err := sleepContext(ctx, time.Until(begun.Add(m.perStep(host))))
 	m.mu.Lock()
 	delete(m.at, host)
 	m.mu.Unlock()
@@ -85,28 +85,28 @@ type timedJournal struct {
 	spent, calls *atomic.Int64
 }
 
-func (j timedJournal) timed() func() {
+func (j timedJournal) startTimer() func() {
 	began := realTime()
 	return func() { j.spent.Add(int64(realTime() - began)); j.calls.Add(1) }
 }
 
 func (j timedJournal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
-	defer j.timed()()
+	defer j.startTimer()()
 	return j.Controller.Acquire(ctx, target, run, owner)
 }
 
 func (j timedJournal) Append(ctx context.Context, l lifecycle.Lease, rec lifecycle.Record) error {
-	defer j.timed()()
+	defer j.startTimer()()
 	return j.Controller.Append(ctx, l, rec)
 }
 
 func (j timedJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
-	defer j.timed()()
+	defer j.startTimer()()
 	return j.Controller.Records(ctx, run)
 }
 
 func (j timedJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	defer j.timed()()
+	defer j.startTimer()()
 	return j.Controller.Signals(ctx, run)
 }
 
@@ -134,7 +134,7 @@ func watchHeap() func() uint64 {
 // journal. The real time spent in the journal must be a small part of the simulated time of the rollout.
 func TestRolloutLarge(t *testing.T) {
 	const width, kills = 100, 20
-	hosts := names(*largeHosts)
+	hosts := hostNames(*largeHosts)
 	if raceDetector {
 		hosts = hosts[:min(len(hosts), 1000)] // the detector takes ten times as long
 	}
@@ -153,15 +153,15 @@ func TestRolloutLarge(t *testing.T) {
 	peakHeap, began := watchHeap(), realTime()
 	var makespan, preview, previewTook time.Duration
 	synctest.Test(t, func(t *testing.T) {
-		m := &machines{begun: map[string]time.Time{}, at: map[string]bool{}, perStep: func(h string) time.Duration { return takes(h) / 3 }}
+		m := &fakeMachines{begun: map[string]time.Time{}, at: map[string]bool{}, perStep: func(h string) time.Duration { return takes(h) / 3 }}
 		rollout := func() *rollout.Rollout {
 			return &rollout.Rollout{
 				ID: "large", Policy: rollout.Policy{Width: width}, Hosts: hosts,
-				Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return m.plan(host), nil },
+				Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return m.newPlan(host), nil },
 				Planner: func(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 					var host string
 					err := json.Unmarshal(args, &host)
-					return m.plan(host), err
+					return m.newPlan(host), err
 				},
 			}
 		}

@@ -22,7 +22,7 @@ func TestMutantsOfDecide(t *testing.T) {
 			mutant.Set(name)
 			defer mutant.Set("")
 			for seed := uint64(1); seed <= 5000; seed++ {
-				w := newRolloutWorld(seed, 1)
+				w := newRolloutModel(seed, 1)
 				if w.run(); w.problem != "" {
 					t.Logf("seed %d: %s", seed, w.problem)
 					return
@@ -39,10 +39,10 @@ func TestMutantResumeLosesWidth(t *testing.T) {
 		mutant.Set(name)
 		defer mutant.Set("")
 		synctest.Test(t, func(t *testing.T) {
-			f, j := newFleet(), journal.NewMemory()
+			f, j := newTestFleet(), journal.NewMemory()
 			stop := make(chan struct{})
 			time.AfterFunc(15*time.Minute, func() { close(stop) })
-			r := f.rollout(rollout.Policy{Width: 2}, names(6))
+			r := f.newRollout(rollout.Policy{Width: 2}, hostNames(6))
 			require.Error(t, r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop)))
 			require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(j)))
 			require.Equal(t, want, f.peak, name)

@@ -17,7 +17,7 @@ import (
 func TestOutIsCalledOnlyWhenAHostCouldStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls, starts []time.Time
-		r := rollout.Rollout{Hosts: names(3), Policy: rollout.Policy{NotBefore: time.Now().Add(24 * time.Hour)}}
+		r := rollout.Rollout{Hosts: hostNames(3), Policy: rollout.Policy{NotBefore: time.Now().Add(24 * time.Hour)}}
 		r.Out = func(context.Context) ([]lifecycle.Outage, error) {
 			calls = append(calls, time.Now())
 			return nil, nil

@@ -81,7 +81,7 @@ func (p Policy) Check() error {
 	return err
 }
 
-func (p Policy) check() error {
+func (p Policy) validate() error {
 	const op = "rollout.Policy"
 	for what, n := range map[string]int64{
 		"Width": int64(p.Width), "Canary": int64(p.Canary), "PerGroup": int64(p.PerGroup), "Budget.MinTried": int64(p.Budget.MinTried),
@@ -100,7 +100,7 @@ func (p Policy) check() error {
 	for what, a := range map[string]Amount{
 		"MaxUnavailable": p.MaxUnavailable, "Waves.First": p.Waves.First, "Budget.Total": p.Budget.Total, "Budget.PerWave": p.Budget.PerWave,
 	} {
-		if err := a.check(what); err != nil {
+		if err := a.validate(what); err != nil {
 			return err
 		}
 	}
@@ -110,13 +110,13 @@ func (p Policy) check() error {
 	return nil
 }
 
-func (p Policy) parseWindows() (windows, error) {
-	if err := p.check(); err != nil {
+func (p Policy) parseWindows() (windowSet, error) {
+	if err := p.validate(); err != nil {
 		return nil, err
 	}
-	var out windows
+	var out windowSet
 	for _, w := range p.Windows {
-		parsed, err := w.parse()
+		parsed, err := w.parseWindow()
 		if err != nil {
 			return nil, err
 		}
@@ -125,8 +125,8 @@ func (p Policy) parseWindows() (windows, error) {
 	return out, nil
 }
 
-// waveOf returns the wave of each of n hosts, from 0. Canaries, if any, are the first wave.
-func (p Policy) waveOf(n int) []int {
+// assignWaves returns the wave of each of n hosts, from 0. Canaries, if any, are the first wave.
+func (p Policy) assignWaves(n int) []int {
 	out := make([]int, n)
 	wave, next := 0, 0
 	fill := func(size int) {

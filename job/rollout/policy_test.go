@@ -109,7 +109,7 @@ func TestWindow(t *testing.T) {
 		"autumn: within the double hour": {in("02:15", "02:45"), "2026-10-25T00:20:00Z", true, "2026-10-25T00:45:00Z"},
 		"UTC":                            {rollout.Window{Start: "12:00", End: "13:00"}, "2026-10-25T12:59:00Z", true, "2026-10-25T13:00:00Z"},
 	} {
-		open, until, err := rollout.WindowAt(date(c.at), c.window)
+		open, until, err := rollout.WindowAt(mustParseTime(c.at), c.window)
 		require.NoError(t, err)
 		require.Equal(t, c.open, open, name)
 		require.Equal(t, c.until, until.UTC().Format(time.RFC3339), name)
@@ -145,15 +145,15 @@ func TestPreviewIsReality(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFleet()
+				f := newTestFleet()
 				f.takes = minutes
-				r := f.rollout(p, names(60))
+				r := f.newRollout(p, hostNames(60))
 				r.Group = func(host string) string { return host[2:3] }
 				f.out = []lifecycle.Outage{{Host: "w050", Why: "NotReady"}, {Host: "elsewhere", By: "ops"}}
 				schedule, err := r.Preview(minutes, time.Now(), f.out...)
 				require.NoError(t, err)
 				require.Empty(t, schedule.Left)
-				require.NoError(t, f.run(t, r)())
+				require.NoError(t, f.startRollout(t, r)())
 				for _, s := range schedule.Hosts {
 					if p.PerGroup > 0 {
 						break // when two end at once, who is seen first decides which group goes on
@@ -174,9 +174,9 @@ func TestPreviewIsReality(t *testing.T) {
 }
 
 func TestPreviewOfWhatCannotBe(t *testing.T) {
-	r := newFleet().rollout(rollout.Policy{Width: 3, MaxUnavailable: rollout.Amount{Count: 4}}, names(6))
+	r := newTestFleet().newRollout(rollout.Policy{Width: 3, MaxUnavailable: rollout.Amount{Count: 4}}, hostNames(6))
 	hour := func(string) time.Duration { return time.Hour }
-	start := date("2026-11-20T12:00:00Z")
+	start := mustParseTime("2026-11-20T12:00:00Z")
 	schedule, err := r.Preview(hour, start, lifecycle.Outage{Host: "w002", By: "ops", Why: "cordoned"}, lifecycle.Outage{Host: "far"})
 	require.NoError(t, err)
 	require.Equal(t, []string{"w002"}, schedule.Left)
@@ -198,7 +198,7 @@ func TestPreviewOfWhatCannotBe(t *testing.T) {
 // A zero start time means now.
 func TestPreviewWithoutStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		schedule, err := newFleet().rollout(rollout.Policy{Width: 1}, names(3)).Preview(func(string) time.Duration { return time.Hour }, time.Time{})
+		schedule, err := newTestFleet().newRollout(rollout.Policy{Width: 1}, hostNames(3)).Preview(func(string) time.Duration { return time.Hour }, time.Time{})
 		require.NoError(t, err)
 		require.Equal(t, time.Now(), schedule.Start)
 		require.Len(t, schedule.Hosts, 3)
@@ -208,7 +208,7 @@ func TestPreviewWithoutStart(t *testing.T) {
 // Decide is a pure function.
 func TestDecideIsPure(t *testing.T) {
 	state := rollout.State{Hosts: []rollout.HostState{{Host: "a"}, {Host: "b", Out: &lifecycle.Outage{Host: "b", By: "ops"}}, {Host: "c"}}}
-	now := date("2026-11-20T12:00:00Z")
+	now := mustParseTime("2026-11-20T12:00:00Z")
 	p := rollout.Policy{Width: 2, MaxUnavailable: rollout.Amount{Count: 2}}
 	first := rollout.Decide(p, state, now)
 	require.Equal(t, []string{"a"}, first.Start)
@@ -224,7 +224,7 @@ func TestDecideIsPure(t *testing.T) {
 
 // Times in the future, from a clock that was set back, count as now.
 func TestDecideAfterClockWentBack(t *testing.T) {
-	now := date("2026-11-20T12:00:00Z")
+	now := mustParseTime("2026-11-20T12:00:00Z")
 	future := now.AddDate(0, 1, 0)
 	for rule, p := range map[string]rollout.Policy{
 		"stagger": {Stagger: time.Minute},
@@ -242,27 +242,27 @@ func TestDecideAfterClockWentBack(t *testing.T) {
 // A rollout in a journal directory is continued by another process.
 func TestRolloutInFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, dir := newFleet(), t.TempDir()
+		f, dir := newTestFleet(), t.TempDir()
 		stop := make(chan struct{})
 		time.AfterFunc(15*time.Minute, func() { close(stop) })
 		j := journal.NewDir(dir)
-		err := f.rollout(rollout.Policy{Width: 2}, names(4)).Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))
+		err := f.newRollout(rollout.Policy{Width: 2}, hostNames(4)).Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))
 		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
 		other := journal.NewDir(dir)
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: other, Actor: "ops"}.Skip(t.Context(), "w004", "it is gone"))
-		require.NoError(t, f.rollout(rollout.Policy{}, nil).Run(t.Context(), lifecycle.WithJournal(other)))
+		require.NoError(t, f.newRollout(rollout.Policy{}, nil).Run(t.Context(), lifecycle.WithJournal(other)))
 		require.Equal(t, 2, f.peak)
-		f.checkOnce(t, names(3))
+		f.assertEachHostRanOnce(t, hostNames(3))
 		require.Zero(t, f.wiped["w004"])
 	})
 }
 
 // A rollout refuses a journal with another run of its ID, and a Control refuses a journal that takes no requests.
 func TestRolloutRefusesJournals(t *testing.T) {
-	ctx, f, j := t.Context(), newFleet(), journal.NewMemory()
+	ctx, f, j := t.Context(), newTestFleet(), journal.NewMemory()
 	step := lifecycle.Step{ID: "a", Effect: lifecycle.Read, Do: func(context.Context) error { return nil }}
 	require.NoError(t, lifecycle.Run(ctx, &lifecycle.Plan{ID: "r1", Kind: "toy", Target: "x", Steps: []lifecycle.Step{step}}, lifecycle.WithJournal(j)))
-	require.ErrorIs(t, f.rollout(rollout.Policy{}, names(1)).Run(ctx, lifecycle.WithJournal(j)), lifecycle.Invalid)
+	require.ErrorIs(t, f.newRollout(rollout.Policy{}, hostNames(1)).Run(ctx, lifecycle.WithJournal(j)), lifecycle.Invalid)
 	_, err := rollout.Load(ctx, j, "r1")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	_, err = rollout.Load(ctx, j, "r2")

@@ -51,72 +51,72 @@ func (r *Rollout) Preview(durations func(host string) time.Duration, start time.
 	if durations == nil {
 		return Schedule{}, lifecycle.Errorf(lifecycle.Invalid, op, "", "durations is nil: give a function that returns how long each host takes")
 	}
-	a, err := r.args()
+	a, err := r.buildPlanArgs()
 	if err != nil {
 		return Schedule{}, lifecycle.Wrap(err, op, "")
 	}
 	if start.IsZero() {
 		start = time.Now()
 	}
-	p := preview{state: a.state(), durations: durations, now: start, Schedule: Schedule{Start: start, End: start}}
-	if p.rules, err = newRules(a.Policy, p.state.Hosts); err != nil {
+	p := simulation{state: a.initialState(), durations: durations, now: start, Schedule: Schedule{Start: start, End: start}}
+	if p.rules, err = newScheduler(a.Policy, p.state.Hosts); err != nil {
 		return Schedule{}, lifecycle.Wrap(err, op, "")
 	}
-	p.index = p.state.index()
+	p.index = p.state.indexByHost()
 	p.state.Healthy = p.rules.waves
-	p.state.setOut(out, p.index)
+	p.state.setOutages(out, p.index)
 	p.waves = make([]WaveSlot, p.rules.waves)
 	p.run()
 	return p.Schedule, nil
 }
 
-// preview is a simulated rollout.
-type preview struct {
+// simulation is a simulated rollout.
+type simulation struct {
 	Schedule
-	rules     *rules
+	rules     *scheduler
 	state     State
 	index     map[string]int
 	durations func(string) time.Duration
 	now       time.Time
-	ends      hostEnds
+	ends      hostEndHeap
 	waves     []WaveSlot
 }
 
-func (p *preview) run() {
+func (p *simulation) run() {
 	for {
-		d := p.rules.decide(&p.state, p.now)
-		p.act(d)
+		d := p.rules.decideNext(&p.state, p.now)
+		p.applyDecision(d)
 		switch {
 		case len(d.Start)+len(d.Stop) > 0:
 			continue
-		case d.Done || !p.advance(d.WaitUntil):
-			p.finish(d)
+		case d.Done || !p.advanceClock(d.WaitUntil):
+			p.finishSchedule(d)
 			return
 		}
 	}
 }
 
-func (p *preview) act(d Decision) {
+func (p *simulation) applyDecision(d Decision) {
 	for _, host := range d.Stop {
 		p.state.Hosts[p.index[host]].Late = true
 	}
 	if d.Halt != "" {
 		p.state.Halted = d.Halt
 	}
-	p.state.waits(d, p.now)
-	unavailable := p.rules.count.unavailable
+	p.state.updateWaitStarts(d, p.now)
+	unavailable := p.rules.counts.unavailable
 	for _, host := range d.Start {
 		i := p.index[host]
-		if p.start(i); p.state.Hosts[i].Out == nil {
+		if p.startHost(i); p.state.Hosts[i].Out == nil {
 			unavailable++
 		}
 	}
 	if unavailable > len(p.Worst.Hosts) {
-		p.worst()
+		p.recordPeak()
 	}
 }
 
-func (p *preview) start(i int) {
+func (p *simulation) startHost(i int) {
 	h := &p.state.Hosts[i]
 	h.Started, p.state.LastStarted = p.now, i+1
 	wave := p.rules.wave[i]
@@ -132,11 +132,11 @@ func (p *preview) start(i int) {
 	}
 }
 
-// worst records this moment if it has the most unavailable hosts so far.
-func (p *preview) worst() {
+// recordPeak records this moment if it has the most unavailable hosts so far.
+func (p *simulation) recordPeak() {
 	p.Worst = Moment{Time: p.now}
 	for i := range p.state.Hosts {
-		if h := &p.state.Hosts[i]; h.runs() || h.Out != nil {
+		if h := &p.state.Hosts[i]; h.isRunning() || h.Out != nil {
 			p.Worst.Hosts = append(p.Worst.Hosts, h.Host)
 		}
 	}
@@ -145,11 +145,11 @@ func (p *preview) worst() {
 	}
 }
 
-// advance moves the clock to the next event, and reports whether there is one.
-func (p *preview) advance(until time.Time) bool {
+// advanceClock moves the clock to the next event, and reports whether there is one.
+func (p *simulation) advanceClock(until time.Time) bool {
 	next := until
 	if len(p.ends) > 0 {
-		next = earlier(next, p.ends[0].time)
+		next = earlierTime(next, p.ends[0].time)
 	}
 	if next.IsZero() {
 		return false
@@ -161,20 +161,20 @@ func (p *preview) advance(until time.Time) bool {
 		if h.Late {
 			rec = lifecycle.Record{Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Timeout, Message: "the host would exceed its deadline"}
 		}
-		h.end(rec, p.now)
+		h.markEnded(rec, p.now)
 		p.End = p.now
 	}
 	return true
 }
 
-func (p *preview) finish(d Decision) {
+func (p *simulation) finishSchedule(d Decision) {
 	for _, w := range p.waves {
 		if w.Hosts > 0 {
 			p.Waves = append(p.Waves, w)
 		}
 	}
 	for i := range p.state.Hosts {
-		if p.state.Hosts[i].waits() {
+		if p.state.Hosts[i].isWaiting() {
 			p.Left = append(p.Left, p.state.Hosts[i].Host)
 		}
 	}
@@ -183,7 +183,7 @@ func (p *preview) finish(d Decision) {
 	}
 	p.End = p.now
 	if p.Why = p.state.Halted; p.Why == "" {
-		p.Why = whyText(d.Why)
+		p.Why = formatBlockReasons(d.Why)
 	}
 }
 
@@ -192,12 +192,12 @@ type hostEnd struct {
 	host int
 }
 
-// hostEnds is a heap; hosts that end at the same time do so in their order.
-type hostEnds []hostEnd
+// hostEndHeap is a heap; hosts that end at the same time do so in their order.
+type hostEndHeap []hostEnd
 
-func (e hostEnds) Len() int      { return len(e) }
-func (e hostEnds) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
-func (e hostEnds) Less(i, j int) bool {
+func (e hostEndHeap) Len() int      { return len(e) }
+func (e hostEndHeap) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
+func (e hostEndHeap) Less(i, j int) bool {
 	if e[i].time.Equal(e[j].time) {
 		return e[i].host < e[j].host
 	}
@@ -205,10 +205,10 @@ func (e hostEnds) Less(i, j int) bool {
 }
 
 // Push is part of [heap.Interface].
-func (e *hostEnds) Push(x any) { *e = append(*e, x.(hostEnd)) }
+func (e *hostEndHeap) Push(x any) { *e = append(*e, x.(hostEnd)) }
 
 // Pop is part of [heap.Interface].
-func (e *hostEnds) Pop() any {
+func (e *hostEndHeap) Pop() any {
 	last := (*e)[len(*e)-1]
 	*e = (*e)[:len(*e)-1]
 	return last

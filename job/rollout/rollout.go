@@ -112,23 +112,23 @@ func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	if r.Plan == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "Rollout.Plan is nil: set the function that plans a host")
 	}
-	d := r.driver(opts)
+	d := r.newDriver(opts)
 	switch _, err := d.Journal.Records(ctx, r.ID); {
 	case err == nil:
 		if err := d.continueRollout(ctx); err != nil {
 			return lifecycle.Wrap(err, op, "")
 		}
 	case errors.Is(err, lifecycle.NotFound):
-		if err := d.begin(ctx); err != nil {
+		if err := d.createRollout(ctx); err != nil {
 			return lifecycle.Wrap(err, op, "")
 		}
 	default:
 		return lifecycle.Wrap(err, op, "")
 	}
-	return d.drive(ctx, op)
+	return d.driveRollout(ctx, op)
 }
 
-func (r *Rollout) driver(opts []lifecycle.Option) *driver {
+func (r *Rollout) newDriver(opts []lifecycle.Option) *driver {
 	c := lifecycle.NewConfig(slices.Concat(r.Options, opts)...)
 	if r.ID == "" {
 		r.ID = "rollout-" + randid.New(c.Now())
@@ -137,18 +137,18 @@ func (r *Rollout) driver(opts []lifecycle.Option) *driver {
 		results: make(chan hostResult), stopHosts: make(chan struct{})}
 }
 
-// args is the part of a rollout that the journal keeps. A resumed rollout uses the kept args, not the program's.
-type args struct {
+// planArgs is the part of a rollout that the journal keeps. A resumed rollout uses the kept args, not the program's.
+type planArgs struct {
 	Policy Policy   `json:"policy"`
 	Hosts  []string `json:"hosts"`
 	Groups []string `json:"groups,omitempty"` // by host; empty when all are in one group
 	Job    Job      `json:"job,omitzero"`
 }
 
-// args checks the rollout, and sorts its hosts into the order of their start.
-func (r *Rollout) args() (args, error) {
+// buildPlanArgs checks the rollout, and sorts its hosts into the order of their start.
+func (r *Rollout) buildPlanArgs() (planArgs, error) {
 	const op = "rollout"
-	a := args{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
+	a := planArgs{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
 	if len(a.Hosts) == 0 {
 		return a, lifecycle.Errorf(lifecycle.Invalid, op, "", "no hosts are selected: name at least one; an empty selection never means all")
 	}
@@ -188,8 +188,8 @@ func (r *Rollout) args() (args, error) {
 	return a, nil
 }
 
-// plan returns the journal's plan record for the rollout.
-func (a args) plan(id string) (*lifecycle.PlanRecord, error) {
+// toPlanRecord returns the journal's plan record for the rollout.
+func (a planArgs) toPlanRecord(id string) (*lifecycle.PlanRecord, error) {
 	text, err := json.Marshal(a)
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "rollout", "", "the policy cannot be written as JSON: %w", err)
@@ -201,7 +201,7 @@ func (a args) plan(id string) (*lifecycle.PlanRecord, error) {
 	return p, nil
 }
 
-func (a args) state() State {
+func (a planArgs) initialState() State {
 	s := State{Hosts: make([]HostState, len(a.Hosts))}
 	for i, h := range a.Hosts {
 		s.Hosts[i].Host = h
@@ -215,58 +215,58 @@ func (a args) state() State {
 // driver is one execution of a rollout under one lease. Only the goroutine that drives changes it.
 type driver struct {
 	lifecycle.Config
-	rollout     *Rollout
-	lease       lifecycle.Lease
-	rules       *rules
-	state       State
-	index       map[string]int
-	open        []int // hosts that an earlier driver began
-	seen        int   // number of requests that were handled
-	isConfirmed bool  // Confirm has passed
-	oldRequests int   // number of requests before the last retry, which no longer cancel the rollout
+	rollout         *Rollout
+	lease           lifecycle.Lease
+	rules           *scheduler
+	state           State
+	index           map[string]int
+	open            []int // hosts that an earlier driver began
+	handledRequests int   // number of requests that were handled
+	isConfirmed     bool  // Confirm has passed
+	oldRequests     int   // number of requests before the last retry, which no longer cancel the rollout
 
-	telling   sync.Mutex // one event at a time
-	observers *guard.Observers[lifecycle.Event]
+	observerMu sync.Mutex // one event at a time
+	observers  *guard.Observers[lifecycle.Event]
 
-	running   map[int]*hostRun
-	failures  map[int]error // of the hosts whose run failed in this process
-	results   chan hostResult
-	stopHosts chan struct{} // closed: the runs of hosts stop at their next safe point, and stay open
-	stopped   error         // why; nil while the rollout goes on
-	why       string        // the last reported reason why nothing is started
-	healthAt  time.Time     // the last call of Health
+	running         map[int]*hostRun
+	failures        map[int]error // of the hosts whose run failed in this process
+	results         chan hostResult
+	stopHosts       chan struct{} // closed: the runs of hosts stop at their next safe point, and stay open
+	stopCause       error         // why; nil while the rollout goes on
+	lastBlockReason string        // the last reported reason why nothing is started
+	healthAt        time.Time     // the last call of Health
 }
 
-// begin records a new rollout.
-func (d *driver) begin(ctx context.Context) error {
-	a, err := d.rollout.args()
+// createRollout records a new rollout.
+func (d *driver) createRollout(ctx context.Context) error {
+	a, err := d.rollout.buildPlanArgs()
 	if err != nil {
 		return err
 	}
-	if err := d.prepare(a, a.state()); err != nil {
+	if err := d.initState(a, a.initialState()); err != nil {
 		return err
 	}
-	plan, err := a.plan(d.rollout.ID)
+	plan, err := a.toPlanRecord(d.rollout.ID)
 	if err != nil {
 		return err
 	}
 	plan.ReadOnly = d.rollout.ReadOnly
-	if err := d.acquire(ctx, plan); err != nil {
+	if err := d.acquireLease(ctx, plan); err != nil {
 		return err
 	}
 	if _, err := d.Journal.Records(ctx, d.rollout.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
 			err = lifecycle.Errorf(lifecycle.Conflict, "rollout", "", "another process has begun rollout %s: run this one again to resume it", d.rollout.ID)
 		}
-		return errors.Join(err, d.release(ctx))
+		return errors.Join(err, d.releaseLease(ctx))
 	}
-	if err := d.write(ctx, lifecycle.Record{Type: lifecycle.RecordPlan, Plan: plan}); err != nil {
+	if err := d.appendRecord(ctx, lifecycle.Record{Type: lifecycle.RecordPlan, Plan: plan}); err != nil {
 		state := lifecycle.Refused
 		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the rollout is then open
 			state = lifecycle.Open
 		}
 		err = &lifecycle.Error{Op: "rollout", Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err}}
-		return errors.Join(err, d.release(ctx))
+		return errors.Join(err, d.releaseLease(ctx))
 	}
 	return nil
 }
@@ -277,89 +277,89 @@ func (d *driver) continueRollout(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := argsOf(records); err != nil {
+	if _, err := decodePlanArgs(records); err != nil {
 		return err
 	}
-	if err := d.acquire(ctx, records[0].Plan); err != nil {
+	if err := d.acquireLease(ctx, records[0].Plan); err != nil {
 		return err
 	}
 	// Somebody may have driven the rollout between the first look and the lease.
 	if records, err = d.Journal.Records(ctx, d.rollout.ID); err != nil {
-		return errors.Join(err, d.release(ctx))
+		return errors.Join(err, d.releaseLease(ctx))
 	}
-	err = d.replay(records)
+	err = d.replayRecords(records)
 	if err == nil {
-		if err = d.write(ctx, lifecycle.Record{Type: lifecycle.RecordResume}); err != nil {
+		if err = d.appendRecord(ctx, lifecycle.Record{Type: lifecycle.RecordResume}); err != nil {
 			err = &lifecycle.Error{Op: "rollout", Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.Open, Err: err}}
 		}
 	}
 	if err != nil {
-		return errors.Join(err, d.release(ctx))
+		return errors.Join(err, d.releaseLease(ctx))
 	}
 	return nil
 }
 
-func (d *driver) replay(records []lifecycle.Record) error {
+func (d *driver) replayRecords(records []lifecycle.Record) error {
 	if end := records[len(records)-1]; end.Type == lifecycle.RecordEnd {
 		return lifecycle.Errorf(lifecycle.Precondition, "rollout", "", "rollout %s has ended %s: make a new one, with another ID", d.rollout.ID, end.State)
 	}
-	a, err := argsOf(records)
+	a, err := decodePlanArgs(records)
 	if err != nil {
 		return err
 	}
-	s := a.state()
-	s.replay(records)
-	d.oldRequests = oldRequests(records)
+	s := a.initialState()
+	s.replayRecords(records)
+	d.oldRequests = countRequestsBeforeRetry(records)
 	for _, rec := range records {
 		d.isConfirmed = rec.Type == lifecycle.RecordIntent || d.isConfirmed && rec.Type != lifecycle.RecordRetry
 	}
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; h.runs() {
+		if h := &s.Hosts[i]; h.isRunning() {
 			h.Since = d.Now()
 			d.open = append(d.open, i)
 		}
 	}
-	return d.prepare(a, s)
+	return d.initState(a, s)
 }
 
-func (d *driver) acquire(ctx context.Context, plan *lifecycle.PlanRecord) (err error) {
+func (d *driver) acquireLease(ctx context.Context, plan *lifecycle.PlanRecord) (err error) {
 	d.lease, err = d.Journal.Acquire(ctx, plan.Target, d.rollout.ID, d.Owner)
 	return err
 }
 
-func (d *driver) prepare(a args, s State) (err error) {
-	if d.rules, err = newRules(a.Policy, s.Hosts); err != nil {
+func (d *driver) initState(a planArgs, s State) (err error) {
+	if d.rules, err = newScheduler(a.Policy, s.Hosts); err != nil {
 		return err
 	}
 	if d.rollout.Health == nil {
 		s.Healthy = d.rules.waves
 	}
-	d.rollout.markRefusals(&s)
-	d.state, d.running, d.index = s, map[int]*hostRun{}, s.index()
+	d.rollout.markHostsForOtherDriver(&s)
+	d.state, d.running, d.index = s, map[int]*hostRun{}, s.indexByHost()
 	d.failures = map[int]error{}
 	return nil
 }
 
-// drive runs the rest of the rollout.
-func (d *driver) drive(ctx context.Context, op string) error {
-	d.emit(lifecycle.Event{Type: lifecycle.EventPlan, Summary: runKind(d.rollout.Job)})
-	d.takeRequests(ctx) // a request to cancel must take effect before any further step
+// driveRollout runs the rest of the rollout.
+func (d *driver) driveRollout(ctx context.Context, op string) error {
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: runKind(d.rollout.Job)})
+	d.handleNewRequests(ctx) // a request to cancel must take effect before any further step
 	state, err := d.runHosts(jobscope.New(ctx))
-	if d.stopped == nil {
+	if d.stopCause == nil {
 		d.recordEnd(ctx, state, err)
 	}
-	if d.stopped != nil {
-		d.drain(ctx)
-		state, err = lifecycle.Open, d.stopped
+	if d.stopCause != nil {
+		d.waitForRunningHosts(ctx)
+		state, err = lifecycle.Open, d.stopCause
 	}
-	if released := d.release(ctx); released != nil && err == nil {
+	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
 	}
-	end := lifecycle.Event{Type: lifecycle.EventEnd, State: state, Detail: d.summary()}
+	end := lifecycle.Event{Type: lifecycle.EventEnd, State: state, Detail: d.formatSummary()}
 	if err != nil {
 		end.Detail = err.Error()
 	}
-	d.emit(end)
+	d.emitEvent(end)
 	if err == nil {
 		err = d.observers.Err()
 	}
@@ -373,103 +373,103 @@ func (d *driver) drive(ctx context.Context, op string) error {
 func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	for _, i := range d.open {
 		// A canceled run has only its Finally steps left, which must not wait for another driver.
-		if d.stopped == nil && (d.state.Hosts[i].driverErr == nil || d.state.Canceled != "") {
-			d.launch(ctx, i, true)
+		if d.stopCause == nil && (d.state.Hosts[i].driverErr == nil || d.state.Canceled != "") {
+			d.launchHostRun(ctx, i, true)
 		}
 	}
 	state := lifecycle.Open
-	for state == lifecycle.Open && d.stopped == nil {
-		state = d.turn(ctx)
+	for state == lifecycle.Open && d.stopCause == nil {
+		state = d.decideAndWait(ctx)
 	}
-	if why := d.state.leftOut(); why != "" && state == lifecycle.Done && d.stopped == nil {
-		d.halt(ctx, why)
+	if why := d.state.describeLeftOutHosts(); why != "" && state == lifecycle.Done && d.stopCause == nil {
+		d.recordHalt(ctx, why)
 		state = lifecycle.Failed
 	}
-	if d.stopped != nil {
-		return lifecycle.Open, d.stopped
+	if d.stopCause != nil {
+		return lifecycle.Open, d.stopCause
 	}
-	return state, d.outcome(state)
+	return state, d.finalError(state)
 }
 
-// turn makes one decision, acts on it, and waits for the next event. turn returns [lifecycle.Open] until the hosts have ended.
-func (d *driver) turn(ctx context.Context) lifecycle.State {
-	d.takeRequests(ctx)
-	d.admit(ctx)
-	d.state.noLaterThan(d.Now())
+// decideAndWait makes one decision, acts on it, and waits for the next event. turn returns [lifecycle.Open] until the hosts have ended.
+func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
+	d.handleNewRequests(ctx)
+	d.callAdmitHook(ctx)
+	d.state.clampFutureTimes(d.Now())
 	var next Decision
 	outIsFresh := d.rollout.Out == nil
-	for again := true; again && d.stopped == nil; {
-		next = d.rules.decide(&d.state, d.Now())
-		if !outIsFresh && next.dependsOnOut() {
-			d.lookOut(ctx)
-			d.takeRequests(ctx) // Out may have taken long
+	for again := true; again && d.stopCause == nil; {
+		next = d.rules.decideNext(&d.state, d.Now())
+		if !outIsFresh && next.dependsOnOutages() {
+			d.refreshOutages(ctx)
+			d.handleNewRequests(ctx) // Out may have taken long
 			outIsFresh = true
 			continue
 		}
-		again = d.act(ctx, next)
+		again = d.applyDecision(ctx, next)
 	}
 	switch {
-	case d.stopped != nil:
+	case d.stopCause != nil:
 		return lifecycle.Open
 	case next.Done:
 		return next.State
 	}
 	if len(d.running) == 0 {
 		if err := d.rules.checkHandover(&d.state, next); err != nil {
-			d.stop(err)
+			d.stopRollout(err)
 			return lifecycle.Open
 		}
 	}
-	d.tell(next.Why)
-	d.wait(ctx, next.WaitUntil)
+	d.reportBlockReasons(next.Why)
+	d.waitForEvent(ctx, next.WaitUntil)
 	return lifecycle.Open
 }
 
-func (d *driver) admit(ctx context.Context) {
-	if d.rollout.Admit == nil || d.stopped != nil {
+func (d *driver) callAdmitHook(ctx context.Context) {
+	if d.rollout.Admit == nil || d.stopCause != nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	if err := guard.Call("Admit", func() error { d.rollout.Admit(ctx, &d.state); return nil }); err != nil {
-		d.stop(err)
+		d.stopRollout(err)
 	}
 }
 
-// act carries out a decision, and reports whether to decide again at once.
-func (d *driver) act(ctx context.Context, next Decision) bool {
+// applyDecision carries out a decision, and reports whether to decide again at once.
+func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 	now := d.Now()
-	d.state.waits(next, now)
+	d.state.updateWaitStarts(next, now)
 	if next.Halt != "" {
-		d.halt(ctx, next.Halt)
-		return d.stopped == nil
+		d.recordHalt(ctx, next.Halt)
+		return d.stopCause == nil
 	}
 	for _, host := range next.Stop {
 		i := d.index[host]
 		d.state.Hosts[i].Late = true
-		d.stopHost(i, "rollout "+d.rollout.ID, fmt.Sprintf("the host ran longer than %v", d.rules.HostDeadline))
+		d.cancelHostRun(i, "rollout "+d.rollout.ID, fmt.Sprintf("the host ran longer than %v", d.rules.HostDeadline))
 	}
-	if len(next.Start) > 0 && !d.confirm(ctx) {
-		return d.stopped == nil
+	if len(next.Start) > 0 && !d.confirmStart(ctx) {
+		return d.stopCause == nil
 	}
 	for _, host := range next.Start {
-		if closed, _ := d.rules.closed(d.Now()); closed { // writing the records of other starts may have taken long
+		if closed, _ := d.rules.areWindowsClosed(d.Now()); closed { // writing the records of other starts may have taken long
 			return true
 		}
-		seen := d.seen
-		if !d.start(ctx, d.index[host]) {
+		seen := d.handledRequests
+		if !d.startHost(ctx, d.index[host]) {
 			return false
 		}
-		if d.seen != seen { // a new request may forbid the other starts
-			return d.stopped == nil
+		if d.handledRequests != seen { // a new request may forbid the other starts
+			return d.stopCause == nil
 		}
 	}
-	changed := next.AskHealth && d.askHealth(ctx, now)
+	changed := next.AskHealth && d.checkHealth(ctx, now)
 	return changed || len(next.Start)+len(next.Stop) > 0
 }
 
-// confirm calls Confirm if that is due, and reports whether hosts may start.
-func (d *driver) confirm(ctx context.Context) bool {
+// confirmStart calls Confirm if that is due, and reports whether hosts may start.
+func (d *driver) confirmStart(ctx context.Context) bool {
 	if d.isConfirmed || d.rollout.Confirm == nil {
 		return true
 	}
@@ -477,83 +477,83 @@ func (d *driver) confirm(ctx context.Context) bool {
 	case err == nil:
 		d.isConfirmed = true
 	case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
-		d.stop(err)
+		d.stopRollout(err)
 	default:
-		d.halt(ctx, err.Error())
+		d.recordHalt(ctx, err.Error())
 	}
 	return d.isConfirmed
 }
 
-// halt records that the rollout halted, so that no further host starts after a resume either.
-func (d *driver) halt(ctx context.Context, why string) {
-	if d.append(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why}) {
+// recordHalt records that the rollout halted, so that no further host starts after a resume either.
+func (d *driver) recordHalt(ctx context.Context, why string) {
+	if d.appendOrStop(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why}) {
 		d.state.Halted = why
-		d.emit(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + why})
+		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + why})
 	}
 }
 
-func (d *driver) start(ctx context.Context, i int) bool {
+func (d *driver) startHost(ctx context.Context, i int) bool {
 	h := &d.state.Hosts[i]
 	intent := lifecycle.Record{Type: lifecycle.RecordIntent, Run: d.rollout.ID, Step: h.Host}
 	if h.Attempts > 0 {
 		records, err := d.Journal.Records(ctx, h.Run)
 		if lifecycle.KindOf(err).Temporary() { // decide again after a poll
-			d.emit(lifecycle.Event{Type: lifecycle.EventWait, Step: h.Host, Detail: err.Error()})
+			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Step: h.Host, Detail: err.Error()})
 			return false
 		}
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
-			d.stop(err)
+			d.stopRollout(err)
 			return false
 		}
-		if d.rollout.replans(records) {
+		if d.rollout.needsNewPlan(records) {
 			intent.HostRun = RunID(d.rollout.ID, h.Host, append(slices.Clip(h.EarlierRuns), h.Run)...)
 		} else {
 			intent.HostRev = int64(len(records))
 		}
 	}
-	if !d.append(ctx, intent) {
+	if !d.appendOrStop(ctx, intent) {
 		return false
 	}
 	// Until the intent was durable, a request to hold or cancel could give the host to a rival.
-	d.takeRequests(ctx)
-	if !h.waits() { // skipped
+	d.handleNewRequests(ctx)
+	if !h.isWaiting() { // skipped
 		return true
 	}
-	h.begin(intent, d.Now())
+	h.markStarted(intent, d.Now())
 	d.state.LastStarted = i + 1
-	d.emit(lifecycle.Event{Type: lifecycle.EventStep, Step: h.Host, Index: i + 1})
-	d.launch(ctx, i, h.Attempts > 1)
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: h.Host, Index: i + 1})
+	d.launchHostRun(ctx, i, h.Attempts > 1)
 	return true
 }
 
-// replans reports whether the host of a run gets a new run.
-func (r *Rollout) replans(records []lifecycle.Record) bool {
+// needsNewPlan reports whether the host of a run gets a new run.
+func (r *Rollout) needsNewPlan(records []lifecycle.Record) bool {
 	run := lifecycle.Summarize(records)
 	hasFailed := run.State != lifecycle.Open && run.State != lifecycle.Done
 	return r.Replan != nil && hasFailed && (r.Retries == nil || !r.Retries(run))
 }
 
-// append writes a record of the rollout. If that fails, the rollout stops, and can be resumed.
-func (d *driver) append(ctx context.Context, rec lifecycle.Record) bool {
-	err := d.write(ctx, rec)
+// appendOrStop writes a record of the rollout. If that fails, the rollout stops, and can be resumed.
+func (d *driver) appendOrStop(ctx context.Context, rec lifecycle.Record) bool {
+	err := d.appendRecord(ctx, rec)
 	if err != nil {
-		d.stop(err)
+		d.stopRollout(err)
 	}
 	return err == nil
 }
 
-// stop stops the rollout, which can be resumed.
-func (d *driver) stop(why error) {
-	if d.stopped == nil {
-		d.stopped = why
+// stopRollout stops the rollout, which can be resumed.
+func (d *driver) stopRollout(why error) {
+	if d.stopCause == nil {
+		d.stopCause = why
 		close(d.stopHosts)
 	}
 }
 
-// lookOut asks Out, if a host waits.
-func (d *driver) lookOut(ctx context.Context) {
-	if d.stopped == nil && d.state.anyWaits() {
-		d.rollout.lookOut(ctx, d.rules.Policy, &d.state, d.index)
+// refreshOutages asks Out, if a host waits.
+func (d *driver) refreshOutages(ctx context.Context) {
+	if d.stopCause == nil && d.state.hasWaitingHost() {
+		d.rollout.fetchOutages(ctx, d.rules.Policy, &d.state, d.index)
 	}
 }
 
@@ -561,14 +561,14 @@ func (d *driver) lookOut(ctx context.Context) {
 func (r *Rollout) Blocks(ctx context.Context, s Status, now time.Time) []Block {
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
-	r.markRefusals(&state)
-	if state.anyWaits() {
-		r.lookOut(ctx, s.Policy, &state, state.index())
+	r.markHostsForOtherDriver(&state)
+	if state.hasWaitingHost() {
+		r.fetchOutages(ctx, s.Policy, &state, state.indexByHost())
 	}
 	return Decide(s.Policy, state, now).Why
 }
 
-func (r *Rollout) lookOut(ctx context.Context, p Policy, s *State, index map[string]int) {
+func (r *Rollout) fetchOutages(ctx context.Context, p Policy, s *State, index map[string]int) {
 	if r.Out == nil {
 		return
 	}
@@ -590,7 +590,7 @@ func (r *Rollout) lookOut(ctx context.Context, p Policy, s *State, index map[str
 			out[i].By = ""
 		}
 	}
-	s.setOut(out, index)
+	s.setOutages(out, index)
 	if p.MaxUnavailable != (Amount{}) {
 		return
 	}
@@ -601,9 +601,9 @@ func (r *Rollout) lookOut(ctx context.Context, p Policy, s *State, index map[str
 	}
 }
 
-// askHealth calls Health, and reports whether the answer has changed.
-func (d *driver) askHealth(ctx context.Context, now time.Time) bool {
-	if since := now.Sub(d.healthAt); since >= 0 && since < d.poll() {
+// checkHealth calls Health, and reports whether the answer has changed.
+func (d *driver) checkHealth(ctx context.Context, now time.Time) bool {
+	if since := now.Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
@@ -612,18 +612,18 @@ func (d *driver) askHealth(ctx context.Context, now time.Time) bool {
 	if err := guard.Call("Health", func() error { return d.rollout.Health(ctx) }); err != nil {
 		said = err.Error()
 	} else {
-		d.state.Healthy = d.rules.count.nextWave
+		d.state.Healthy = d.rules.counts.nextWave
 	}
 	changed := said == "" || said != d.state.Unhealthy
 	d.healthAt, d.state.Unhealthy = d.Now(), said
 	return changed
 }
 
-func (d *driver) poll() time.Duration { return orDefault(d.rollout.Poll, DefaultPoll) }
+func (d *driver) pollInterval() time.Duration { return orDefault(d.rollout.Poll, DefaultPoll) }
 
-// wait returns when a new decision may be due.
-func (d *driver) wait(ctx context.Context, until time.Time) {
-	pause := d.poll()
+// waitForEvent returns when a new decision may be due.
+func (d *driver) waitForEvent(ctx context.Context, until time.Time) {
+	pause := d.pollInterval()
 	if !until.IsZero() {
 		pause = max(0, min(pause, until.Sub(d.Now())))
 	}
@@ -631,16 +631,16 @@ func (d *driver) wait(ctx context.Context, until time.Time) {
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
-		d.stop(errInterrupted(ctx))
+		d.stopRollout(errInterrupted(ctx))
 		return
 	case <-d.Stop:
-		d.stop(errAskedToStop())
+		d.stopRollout(errAskedToStop())
 		return
 	case <-timer.C:
 	case res := <-d.results:
-		d.ended(ctx, res)
+		d.handleHostResult(ctx, res)
 	}
-	d.takeResults(ctx)
+	d.handlePendingResults(ctx)
 }
 
 func errInterrupted(ctx context.Context) error {
@@ -651,41 +651,41 @@ func errAskedToStop() error {
 	return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "asked to stop")
 }
 
-// takeResults handles the results of other hosts that have ended in the meantime.
-func (d *driver) takeResults(ctx context.Context) {
-	for d.stopped == nil {
+// handlePendingResults handles the results of other hosts that have ended in the meantime.
+func (d *driver) handlePendingResults(ctx context.Context) {
+	for d.stopCause == nil {
 		select {
 		case res := <-d.results:
-			d.ended(ctx, res)
+			d.handleHostResult(ctx, res)
 		default:
 			return
 		}
 	}
 }
 
-// drain waits until all running hosts have stopped at a safe point.
-func (d *driver) drain(ctx context.Context) {
+// waitForRunningHosts waits until all running hosts have stopped at a safe point.
+func (d *driver) waitForRunningHosts(ctx context.Context) {
 	if len(d.running) > 0 {
-		var names list
+		var names nameList
 		for i := range d.state.Hosts {
 			if d.running[i] != nil {
-				names.add(d.state.Hosts[i].Host)
+				names.addName(d.state.Hosts[i].Host)
 			}
 		}
-		d.emit(lifecycle.Event{Type: lifecycle.EventWait, Detail: "stopping: waits for a safe point of " + names.String()})
+		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "stopping: waits for a safe point of " + names.String()})
 	}
 	for len(d.running) > 0 {
-		d.ended(ctx, <-d.results)
+		d.handleHostResult(ctx, <-d.results)
 	}
 }
 
-// ended handles the end of a host's run. A run that stays open has no result.
-func (d *driver) ended(ctx context.Context, res hostResult) {
+// handleHostResult handles the end of a host's run. A run that stays open has no result.
+func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 	delete(d.running, res.host)
 	h := &d.state.Hosts[res.host]
 	if res.open {
 		if res.err != nil {
-			d.stop(lifecycle.Wrap(res.err, "rollout", h.Host))
+			d.stopRollout(lifecycle.Wrap(res.err, "rollout", h.Host))
 		}
 		return
 	}
@@ -701,26 +701,26 @@ func (d *driver) ended(ctx context.Context, res hostResult) {
 		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.Timeout
 		rec.Message = fmt.Sprintf("the host was done, but ran longer than %v", d.rules.HostDeadline)
 	}
-	d.result(ctx, rec)
+	d.recordHostResult(ctx, rec)
 }
 
-// result records the result of a host.
-func (d *driver) result(ctx context.Context, rec lifecycle.Record) {
+// recordHostResult records the result of a host.
+func (d *driver) recordHostResult(ctx context.Context, rec lifecycle.Record) {
 	isLeftOut := rec.State == lifecycle.Refused || rec.Outcome == lifecycle.OutcomeSkipped
 	if isLeftOut && slices.Contains(d.rollout.Required, rec.Step) {
 		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.Refused
 	}
-	if err := d.write(ctx, rec); err != nil {
-		d.stop(err)
+	if err := d.appendRecord(ctx, rec); err != nil {
+		d.stopRollout(err)
 		return
 	}
 	i := d.index[rec.Step]
-	d.state.Hosts[i].end(rec, d.Now())
-	d.emit(lifecycle.Event{Type: lifecycle.EventResult, Step: rec.Step, Index: i + 1, Outcome: rec.Outcome, Detail: rec.Message})
+	d.state.Hosts[i].markEnded(rec, d.Now())
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventResult, Step: rec.Step, Index: i + 1, Outcome: rec.Outcome, Detail: rec.Message})
 }
 
-// begin applies the intent with which the rollout starts the host.
-func (h *HostState) begin(intent lifecycle.Record, now time.Time) {
+// markStarted applies the intent with which the rollout starts the host.
+func (h *HostState) markStarted(intent lifecycle.Record, now time.Time) {
 	h.Run = cmp.Or(h.Run, RunID(intent.Run, h.Host))
 	if intent.HostRun != "" && intent.HostRun != h.Run {
 		h.EarlierRuns, h.Run = append(slices.Clip(h.EarlierRuns), h.Run), intent.HostRun
@@ -729,27 +729,27 @@ func (h *HostState) begin(intent lifecycle.Record, now time.Time) {
 	h.Attempts++
 }
 
-func (h *HostState) end(rec lifecycle.Record, now time.Time) {
+func (h *HostState) markEnded(rec lifecycle.Record, now time.Time) {
 	h.Ended, h.Outcome, h.State, h.Kind, h.Message = now, rec.Outcome, rec.State, rec.Kind, rec.Message
 }
 
 func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
-	rec := lifecycle.Record{Type: lifecycle.RecordEnd, State: state, Message: d.summary()}
+	rec := lifecycle.Record{Type: lifecycle.RecordEnd, State: state, Message: d.formatSummary()}
 	if cause != nil {
 		rec.Kind, rec.Message = lifecycle.KindOf(cause), cause.Error()
 	}
-	d.append(ctx, rec)
+	d.appendOrStop(ctx, rec)
 }
 
-// outcome returns the error of a rollout that has ended.
-func (d *driver) outcome(state lifecycle.State) error {
+// finalError returns the error of a rollout that has ended.
+func (d *driver) finalError(state lifecycle.State) error {
 	switch state {
 	case lifecycle.Done:
 		return nil
 	case lifecycle.CanceledBy:
-		return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled %s; %s", d.state.Canceled, d.summary())
+		return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled %s; %s", d.state.Canceled, d.formatSummary())
 	default:
-		text := fmt.Sprintf("%s; halted: %s", d.summary(), d.state.Halted)
+		text := fmt.Sprintf("%s; halted: %s", d.formatSummary(), d.state.Halted)
 		return &lifecycle.Error{Op: "rollout", Kind: d.failureKind(), Err: &haltedError{text, d.failures}}
 	}
 }
@@ -782,16 +782,16 @@ func (d *driver) failureKind() lifecycle.Kind {
 	return lifecycle.Precondition
 }
 
-// summary tells why the first hosts failed, and counts the hosts by outcome.
-func (d *driver) summary() string {
+// formatSummary tells why the first hosts failed, and counts the hosts by outcome.
+func (d *driver) formatSummary() string {
 	var done, skipped, left int
-	var failed list
+	var failed nameList
 	for i := range d.state.Hosts {
 		switch h := &d.state.Hosts[i]; h.Outcome {
 		case "":
 			left++
 		case lifecycle.OutcomeFailed:
-			failed.add(h.Host + ": " + h.Message)
+			failed.addName(h.Host + ": " + h.Message)
 		case lifecycle.OutcomeSkipped:
 			skipped++
 		default:
@@ -805,82 +805,82 @@ func (d *driver) summary() string {
 	return text
 }
 
-// tell reports to the observers why nothing is started, when the reason has changed. A full width is not reported.
-func (d *driver) tell(why []Block) {
+// reportBlockReasons reports to the observers why nothing is started, when the reason has changed. A full width is not reported.
+func (d *driver) reportBlockReasons(why []Block) {
 	why = slices.DeleteFunc(slices.Clone(why), func(b Block) bool { return b.Rule == "width" })
-	text := whyText(why)
-	if text != "" && text != d.why {
-		d.emit(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: " + text})
+	text := formatBlockReasons(why)
+	if text != "" && text != d.lastBlockReason {
+		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: " + text})
 	}
-	d.why = text
+	d.lastBlockReason = text
 }
 
-func (d *driver) emit(e lifecycle.Event) {
+func (d *driver) emitEvent(e lifecycle.Event) {
 	e.Time, e.Run, e.Target, e.Total = d.Now(), d.rollout.ID, d.lease.Target, len(d.state.Hosts)
-	d.observe(e)
+	d.notifyObservers(e)
 }
 
-// observe tells the observers of the rollout and of its runs, one event at a time.
-func (d *driver) observe(e lifecycle.Event) {
-	d.telling.Lock()
-	defer d.telling.Unlock()
+// notifyObservers tells the observers of the rollout and of its runs, one event at a time.
+func (d *driver) notifyObservers(e lifecycle.Event) {
+	d.observerMu.Lock()
+	defer d.observerMu.Unlock()
 	d.observers.Tell(e)
 }
 
-// write makes the next record of the rollout durable.
-func (d *driver) write(ctx context.Context, rec lifecycle.Record) error {
+// appendRecord makes the next record of the rollout durable.
+func (d *driver) appendRecord(ctx context.Context, rec lifecycle.Record) error {
 	rec.Time, rec.Actor, rec.Request = d.Now().UTC(), d.Actor, d.Request
 	return d.Journal.Append(ctx, d.lease, rec)
 }
 
-// release releases the rollout, even when ctx is canceled.
-func (d *driver) release(ctx context.Context) error {
+// releaseLease releases the rollout, even when ctx is canceled.
+func (d *driver) releaseLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	return d.Journal.Release(ctx, d.lease)
 }
 
-// takeRequests handles new requests to the rollout.
-func (d *driver) takeRequests(ctx context.Context) {
+// handleNewRequests handles new requests to the rollout.
+func (d *driver) handleNewRequests(ctx context.Context) {
 	select {
 	case <-ctx.Done():
-		d.stop(errInterrupted(ctx))
+		d.stopRollout(errInterrupted(ctx))
 		return
 	case <-d.Stop:
-		d.stop(errAskedToStop())
+		d.stopRollout(errAskedToStop())
 		return
 	default:
 	}
 	asked, err := lifecycle.Signals(ctx, d.Journal, d.rollout.ID)
 	if err != nil {
-		d.stop(err)
+		d.stopRollout(err)
 		return
 	}
-	for ; d.seen < len(asked); d.seen++ {
-		if !cancels(asked[d.seen]) || d.seen >= d.oldRequests {
-			d.take(ctx, asked[d.seen])
+	for ; d.handledRequests < len(asked); d.handledRequests++ {
+		if !isCancelRequest(asked[d.handledRequests]) || d.handledRequests >= d.oldRequests {
+			d.handleRequest(ctx, asked[d.handledRequests])
 		}
 	}
 }
 
-func (d *driver) take(ctx context.Context, req lifecycle.Request) {
+func (d *driver) handleRequest(ctx context.Context, req lifecycle.Request) {
 	s := &d.state
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := d.index[host]
 	switch {
 	case s.isRecordedSkip(req, d.index):
-	case !s.takeRequest(req, d.index):
+	case !s.applyRequest(req, d.index):
 		if !known || req.Time.After(s.Hosts[i].Started) { // else the request took effect before the host began
-			d.emit(lifecycle.Event{Type: lifecycle.EventWait, Detail: fmt.Sprintf("request %q %s is ignored: the action or host is unknown, or the host has begun",
-				req.Action, byWhom(req))})
+			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: fmt.Sprintf("request %q %s is ignored: the action or host is unknown, or the host has begun",
+				req.Action, formatActorAndReason(req))})
 		}
-	case cancels(req):
+	case isCancelRequest(req):
 		for i := range d.running {
-			d.stopHost(i, req.Actor, req.Because)
+			d.cancelHostRun(i, req.Actor, req.Because)
 		}
 	case action == ActionUnhold:
 		d.isConfirmed = false
 	case action == ActionSkip && s.Hosts[i].canSkip():
-		d.result(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + byWhom(req)})
+		d.recordHostResult(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Step: s.Hosts[i].Host, Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)})
 	}
 }

@@ -19,16 +19,16 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-var failures = rollout.Budget{Total: rollout.Amount{Percent: 100}} // any number of them
+var unlimitedFailures = rollout.Budget{Total: rollout.Amount{Percent: 100}} // any number of them
 
 func TestRolloutRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j, began := newFleet(), journal.NewMemory(), time.Now()
-		r := f.rollout(rollout.Policy{Width: 3}, names(10))
-		require.NoError(t, f.run(t, r, lifecycle.WithJournal(j), lifecycle.WithActor("ops"))())
+		f, j, began := newTestFleet(), journal.NewMemory(), time.Now()
+		r := f.newRollout(rollout.Policy{Width: 3}, hostNames(10))
+		require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(j), lifecycle.WithActor("ops"))())
 		require.Equal(t, 3, f.peak)
 		require.Equal(t, 2*time.Hour, time.Since(began))
-		f.checkOnce(t, names(10))
+		f.assertEachHostRanOnce(t, hostNames(10))
 
 		status, err := lifecycle.StatusOf(t.Context(), j, "r1")
 		require.NoError(t, err)
@@ -49,31 +49,31 @@ func TestRolloutRuns(t *testing.T) {
 
 func TestRolloutWithoutJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFleet()
-		r := f.rollout(rollout.Policy{}, names(3))
+		f := newTestFleet()
+		r := f.newRollout(rollout.Policy{}, hostNames(3))
 		r.ID, r.Planner, r.Out = "", nil, nil
-		require.NoError(t, f.run(t, r)())
+		require.NoError(t, f.startRollout(t, r)())
 		require.Equal(t, 1, f.peak)
 		require.NotEmpty(t, r.ID)
-		f.checkOnce(t, names(3))
+		f.assertEachHostRanOnce(t, hostNames(3))
 	})
 }
 
 func TestRolloutRefuses(t *testing.T) {
 	plan := func(context.Context, string) (*lifecycle.Plan, error) { return nil, errors.New("not called") }
 	for name, r := range map[string]*rollout.Rollout{
-		"no plan":           {ID: "r", Hosts: names(1)},
+		"no plan":           {ID: "r", Hosts: hostNames(1)},
 		"no hosts":          {ID: "r", Plan: plan},
 		"a host twice":      {ID: "r", Plan: plan, Hosts: []string{"a", "a"}},
 		"a host unnamed":    {ID: "r", Plan: plan, Hosts: []string{""}},
 		"no file name":      {ID: "r", Plan: plan, Hosts: []string{"a/b"}},
-		"negative":          {ID: "r", Plan: plan, Hosts: names(1), Policy: rollout.Policy{Width: -1}},
-		"too much":          {ID: "r", Plan: plan, Hosts: names(1), Policy: rollout.Policy{MaxUnavailable: rollout.Amount{Percent: 101}}},
-		"shrinking waves":   {ID: "r", Plan: plan, Hosts: names(1), Policy: rollout.Policy{Waves: rollout.Waves{Growth: 0.5}}},
-		"no such zone":      {ID: "r", Plan: plan, Hosts: names(1), Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Mars/Base", Start: "01:00", End: "02:00"}}}},
-		"this machine zone": {ID: "r", Plan: plan, Hosts: names(1), Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Local", Start: "01:00", End: "02:00"}}}},
-		"no such time":      {ID: "r", Plan: plan, Hosts: names(1), Policy: rollout.Policy{Windows: []rollout.Window{{Start: "25:00", End: "02:00"}}}},
-		"no such day":       {ID: "r", Plan: plan, Hosts: names(1), Policy: rollout.Policy{Windows: []rollout.Window{{Start: "01:00", End: "02:00", Days: []time.Weekday{7}}}}},
+		"negative":          {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Width: -1}},
+		"too much":          {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxUnavailable: rollout.Amount{Percent: 101}}},
+		"shrinking waves":   {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Waves: rollout.Waves{Growth: 0.5}}},
+		"no such zone":      {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Mars/Base", Start: "01:00", End: "02:00"}}}},
+		"this machine zone": {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Local", Start: "01:00", End: "02:00"}}}},
+		"no such time":      {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Start: "25:00", End: "02:00"}}}},
+		"no such day":       {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Start: "01:00", End: "02:00", Days: []time.Weekday{7}}}}},
 	} {
 		j := journal.NewMemory()
 		require.ErrorIs(t, r.Run(t.Context(), lifecycle.WithJournal(j)), lifecycle.Invalid, name)
@@ -87,37 +87,37 @@ func TestRolloutRefuses(t *testing.T) {
 // rollout goes on when the hosts return.
 func TestRolloutCountsOutages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, began := newFleet(), time.Now()
-		r := f.rollout(rollout.Policy{Width: 3, MaxUnavailable: rollout.Amount{Count: 3}, Stagger: 7 * time.Minute}, names(10))
-		ended := f.run(t, r, lifecycle.WithJournal(journal.NewMemory()))
+		f, began := newTestFleet(), time.Now()
+		r := f.newRollout(rollout.Policy{Width: 3, MaxUnavailable: rollout.Amount{Count: 3}, Stagger: 7 * time.Minute}, hostNames(10))
+		ended := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))
 		time.Sleep(10 * time.Minute)
-		require.Equal(t, 2, f.begun())
-		f.takeOut("ops", "cordoned", names(10)[:7]...) // two of which run
+		require.Equal(t, 2, f.countStartedHosts())
+		f.markUnavailable("ops", "cordoned", hostNames(10)[:7]...) // two of which run
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		require.True(t, f.said("7 of 10 are unavailable, the limit is 3: w003 (cordoned by ops), w004 (cordoned by ops)"))
+		require.True(t, f.hasEventText("7 of 10 are unavailable, the limit is 3: w003 (cordoned by ops), w004 (cordoned by ops)"))
 		time.Sleep(5 * time.Hour)
-		require.Equal(t, 2, f.begun(), "started meanwhile")
-		f.takeOut("ops", "cordoned")
+		require.Equal(t, 2, f.countStartedHosts(), "started meanwhile")
+		f.markUnavailable("ops", "cordoned")
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		require.Equal(t, 3, f.begun())
+		require.Equal(t, 3, f.countStartedHosts())
 		require.NoError(t, ended())
 		require.Less(t, time.Since(began), 8*time.Hour)
-		f.checkOnce(t, names(10))
+		f.assertEachHostRanOnce(t, hostNames(10))
 	})
 }
 
 // Without MaxUnavailable, hosts that others took out reduce the number of running hosts. Broken hosts are started.
 func TestRolloutOfBrokenHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFleet()
+		f := newTestFleet()
 		f.out = []lifecycle.Outage{{Host: "w002", Why: "NotReady"}, {Host: "elsewhere", By: "ops"}}
-		r := f.rollout(rollout.Policy{Width: 3}, names(4))
-		ended := f.run(t, r)
+		r := f.newRollout(rollout.Policy{Width: 3}, hostNames(4))
+		ended := f.startRollout(t, r)
 		time.Sleep(time.Second)
-		require.Equal(t, []string{"w001", "w002"}, f.working())
-		f.takeOut("", "NotReady", "w002") // its repair does not help
+		require.Equal(t, []string{"w001", "w002"}, f.runningHosts())
+		f.markUnavailable("", "NotReady", "w002") // its repair does not help
 		require.NoError(t, ended())
 		require.LessOrEqual(t, f.peak, 3)
 	})
@@ -126,26 +126,26 @@ func TestRolloutOfBrokenHosts(t *testing.T) {
 // While Out fails, no host is started, and the rollout halts after OutDeadline.
 func TestRolloutOutFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFleet()
+		f := newTestFleet()
 		f.outErr = errors.New("connection refused")
-		r := f.rollout(rollout.Policy{OutDeadline: time.Hour}, names(2))
+		r := f.newRollout(rollout.Policy{OutDeadline: time.Hour}, hostNames(2))
 		began := time.Now()
-		err := f.run(t, r, lifecycle.WithJournal(journal.NewMemory()))()
+		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "nothing could be started for 1h0m0s: the hosts that are out are unknown: connection refused")
-		require.True(t, f.said("no new start: the hosts that are out are unknown: connection refused"))
-		require.Zero(t, f.begun())
+		require.True(t, f.hasEventText("no new start: the hosts that are out are unknown: connection refused"))
+		require.Zero(t, f.countStartedHosts())
 		require.Equal(t, time.Hour, time.Since(began))
 	})
 }
 
 func TestRolloutPauseHoldSkip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
+		f, j := newTestFleet(), journal.NewMemory()
 		ask := rollout.Control{Rollout: "r1", Journal: j.Controller("another process"), Actor: "ops"}
 		ctx := t.Context()
 		require.ErrorIs(t, ask.Pause(ctx, "x"), lifecycle.NotFound)
-		ended := f.run(t, f.rollout(rollout.Policy{Width: 2}, names(8)), lifecycle.WithJournal(j.Controller("driver")))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(8)), lifecycle.WithJournal(j.Controller("driver")))
 		time.Sleep(time.Minute)
 
 		require.ErrorIs(t, ask.Pause(ctx, ""), lifecycle.Invalid, "no reason")
@@ -155,20 +155,20 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 
 		require.NoError(t, ask.Pause(ctx, "a storm"))
 		time.Sleep(5 * time.Hour)
-		require.Equal(t, 2, f.begun())
-		require.Empty(t, f.working(), "what runs goes on to its end")
-		require.True(t, f.said("no new start: paused by ops: a storm"))
+		require.Equal(t, 2, f.countStartedHosts())
+		require.Empty(t, f.runningHosts(), "what runs goes on to its end")
+		require.True(t, f.hasEventText("no new start: paused by ops: a storm"))
 
 		require.NoError(t, ask.Hold(ctx, "w003", "its DIMM is replaced"))
 		require.NoError(t, ask.Skip(ctx, "w004", "it is gone"))
 		require.NoError(t, ask.Resume(ctx, "the storm is over"))
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		require.Equal(t, []string{"w005", "w006"}, f.working())
+		require.Equal(t, []string{"w005", "w006"}, f.runningHosts())
 
 		time.Sleep(5 * time.Hour)
-		require.Equal(t, 6, f.begun())
-		require.True(t, f.said("1 held, to unhold or skip: w003 (held by ops: its DIMM is replaced)"))
+		require.Equal(t, 6, f.countStartedHosts())
+		require.True(t, f.hasEventText("1 held, to unhold or skip: w003 (held by ops: its DIMM is replaced)"))
 		loaded, err := rollout.Load(ctx, j, "r1")
 		p, state := loaded.Policy, loaded.Hosts
 		require.NoError(t, err)
@@ -188,8 +188,8 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 // Canceling ends the runs of hosts between two steps, and their Finally steps run.
 func TestRolloutCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
-		ended := f.run(t, f.rollout(rollout.Policy{Width: 2}, names(5)), lifecycle.WithJournal(j))
+		f, j := newTestFleet(), journal.NewMemory()
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(5)), lifecycle.WithJournal(j))
 		time.Sleep(5 * time.Minute) // in the first step of three
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		err := ended()
@@ -221,18 +221,18 @@ func TestRolloutBudget(t *testing.T) {
 		"a share":              {budget: rollout.Budget{Total: rollout.Amount{Percent: 30}}, fail: []int{3}, begun: 4, says: "1 of 3 tried failed, 30% accepted"},
 		"a share, not so soon": {budget: rollout.Budget{Total: rollout.Amount{Percent: 30}, MinTried: 5}, fail: []int{3}, begun: 10},
 		"a wave":               {budget: rollout.Budget{Total: rollout.Amount{Count: 9}, PerWave: rollout.Amount{Count: 1}}, canary: 1, fail: []int{2, 4}, begun: 5, says: "too many hosts of wave 2 of 2 failed: 2 of 3 tried failed"},
-		"a canary":             {budget: failures, canary: 2, fail: []int{2}, begun: 2, says: "the canary w002 failed"},
+		"a canary":             {budget: unlimitedFailures, canary: 2, fail: []int{2}, begun: 2, says: "the canary w002 failed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f, j := newFleet(), journal.NewMemory()
+				f, j := newTestFleet(), journal.NewMemory()
 				f.takes = func(host string) time.Duration { // so that one ends after the other
 					return 30*time.Minute + time.Duration(host[3]-'0')*time.Second
 				}
 				for _, i := range c.fail {
 					f.fail[fmt.Sprintf("w%03d", i)] = lifecycle.Errorf(lifecycle.Denied, "wipe", "", "no")
 				}
-				err := f.run(t, f.rollout(rollout.Policy{Width: 2, Budget: c.budget, Canary: c.canary}, names(10)), lifecycle.WithJournal(j))()
+				err := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2, Budget: c.budget, Canary: c.canary}, hostNames(10)), lifecycle.WithJournal(j))()
 				status, read := lifecycle.StatusOf(t.Context(), j, "r1")
 				require.NoError(t, read)
 				require.Equal(t, lifecycle.StateOf(err), status.State)
@@ -244,8 +244,8 @@ func TestRolloutBudget(t *testing.T) {
 					require.ErrorIs(t, err, lifecycle.Denied)
 					require.ErrorContains(t, err, c.says)
 				}
-				require.Equal(t, c.begun, f.begun())
-				require.Empty(t, f.working(), "what runs goes on to its end")
+				require.Equal(t, c.begun, f.countStartedHosts())
+				require.Empty(t, f.runningHosts(), "what runs goes on to its end")
 			})
 		})
 	}
@@ -254,27 +254,27 @@ func TestRolloutBudget(t *testing.T) {
 // A halted rollout stays halted after a crash, and when the percentage of failures falls.
 func TestRolloutStaysHalted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
+		f, j := newTestFleet(), journal.NewMemory()
 		f.takes = func(host string) time.Duration { return time.Duration(host[3]-'0') * 30 * time.Minute }
 		f.fail["w001"] = lifecycle.Errorf(lifecycle.Denied, "wipe", "", "no")
 		p := rollout.Policy{Width: 4, Budget: rollout.Budget{Total: rollout.Amount{Percent: 30}}}
 		ctx, die := context.WithCancel(t.Context())
 		first := j.Controller("first")
 		time.AfterFunc(91*time.Minute, func() { first.Kill(); die() })
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(f.rollout(p, names(8)).Run(ctx, lifecycle.WithJournal(first))))
-		err := f.run(t, f.rollout(p, names(8)), lifecycle.WithJournal(j))()
+		require.Equal(t, lifecycle.Open, lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, lifecycle.WithJournal(first))))
+		err := f.startRollout(t, f.newRollout(p, hostNames(8)), lifecycle.WithJournal(j))()
 		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "1 of 1 tried failed, 30% accepted: w001")
-		require.Equal(t, 4, f.begun())
+		require.Equal(t, 4, f.countStartedHosts())
 	})
 }
 
 func TestRolloutWavesAndHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFleet()
+		f := newTestFleet()
 		f.takes = func(string) time.Duration { return time.Hour }
 		p := rollout.Policy{Width: 10, Canary: 1, Waves: rollout.Waves{First: rollout.Amount{Count: 2}, Growth: 2, Soak: 10 * time.Minute}}
-		r := f.rollout(p, names(10))
+		r := f.newRollout(p, hostNames(10))
 		var sick atomic.Bool
 		sick.Store(true)
 		r.Health = func(context.Context) error {
@@ -284,14 +284,14 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 			return nil
 		}
 		began := time.Now()
-		ended := f.run(t, r, lifecycle.WithJournal(journal.NewMemory()))
+		ended := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))
 		time.Sleep(90 * time.Minute)
-		require.Equal(t, 1, f.begun())
-		require.True(t, f.said("no new start: the health gate before wave 2 of 4 has not passed: 2 pods are pending"))
+		require.Equal(t, 1, f.countStartedHosts())
+		require.True(t, f.hasEventText("no new start: the health gate before wave 2 of 4 has not passed: 2 pods are pending"))
 		sick.Store(false)
 		require.NoError(t, ended())
 		var got []time.Duration
-		for _, h := range names(10) {
+		for _, h := range hostNames(10) {
 			got = append(got, f.started[h].Sub(began).Round(time.Minute))
 		}
 		second := 90 * time.Minute
@@ -302,11 +302,11 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 
 func TestRolloutHealthDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFleet()
-		r := f.rollout(rollout.Policy{Canary: 1, HealthDeadline: 20 * time.Minute}, names(3))
+		f := newTestFleet()
+		r := f.newRollout(rollout.Policy{Canary: 1, HealthDeadline: 20 * time.Minute}, hostNames(3))
 		r.Health = func(context.Context) error { return errors.New("2 pods are pending") }
 		began := time.Now()
-		err := f.run(t, r, lifecycle.WithJournal(journal.NewMemory()))()
+		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "the health gate before wave 2 of 2 did not pass within 20m0s: 2 pods are pending")
 		require.Equal(t, 50*time.Minute, time.Since(began))
@@ -318,24 +318,24 @@ func TestRolloutGroups(t *testing.T) {
 	rack := func(host string) string { return string(host[3]%2 + 'a') }
 	t.Run("spread", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFleet()
-			r := f.rollout(rollout.Policy{Width: 5, PerGroup: 1}, names(8))
+			f := newTestFleet()
+			r := f.newRollout(rollout.Policy{Width: 5, PerGroup: 1}, hostNames(8))
 			r.Group = rack
 			began := time.Now()
-			ended := f.run(t, r)
+			ended := f.startRollout(t, r)
 			time.Sleep(time.Minute)
-			require.Equal(t, []string{"w001", "w002"}, f.working())
-			require.True(t, f.said("no new start: the group's limit of 1 is reached: w003, w004"))
+			require.Equal(t, []string{"w001", "w002"}, f.runningHosts())
+			require.True(t, f.hasEventText("no new start: the group's limit of 1 is reached: w003, w004"))
 			require.NoError(t, ended())
 			require.Equal(t, 2*time.Hour, time.Since(began))
 		})
 	})
 	t.Run("serial", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFleet()
-			r := f.rollout(rollout.Policy{Width: 3, Serial: true}, names(8))
+			f := newTestFleet()
+			r := f.newRollout(rollout.Policy{Width: 3, Serial: true}, hostNames(8))
 			r.Group = rack
-			require.NoError(t, f.run(t, r)())
+			require.NoError(t, f.startRollout(t, r)())
 			for _, first := range []string{"w001", "w003", "w005", "w007"} {
 				for _, second := range []string{"w002", "w004", "w006", "w008"} {
 					require.GreaterOrEqual(t, f.started[second].Sub(f.started[first]), 30*time.Minute)
@@ -347,7 +347,7 @@ func TestRolloutGroups(t *testing.T) {
 
 func TestRolloutStaggerAndDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
+		f, j := newTestFleet(), journal.NewMemory()
 		f.takes = func(host string) time.Duration {
 			if host == "w002" {
 				return 90 * time.Minute
@@ -355,10 +355,10 @@ func TestRolloutStaggerAndDeadline(t *testing.T) {
 			return 30 * time.Minute
 		}
 		began := time.Now()
-		p := rollout.Policy{Width: 2, Stagger: 5 * time.Minute, HostDeadline: 40 * time.Minute, Budget: failures}
-		require.NoError(t, f.run(t, f.rollout(p, names(4)), lifecycle.WithJournal(j))())
+		p := rollout.Policy{Width: 2, Stagger: 5 * time.Minute, HostDeadline: 40 * time.Minute, Budget: unlimitedFailures}
+		require.NoError(t, f.startRollout(t, f.newRollout(p, hostNames(4)), lifecycle.WithJournal(j))())
 		var got []time.Duration
-		for _, h := range names(4) {
+		for _, h := range hostNames(4) {
 			got = append(got, f.started[h].Sub(began))
 		}
 		m := time.Minute
@@ -382,14 +382,14 @@ func TestRolloutWindow(t *testing.T) {
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2000, 3, 25, 12, 0, 0, 0, zurich))) // the clocks change in the night that follows
-		f := newFleet()
+		f := newTestFleet()
 		f.takes = func(string) time.Duration { return time.Hour }
 		p := rollout.Policy{Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}}}
-		ended := f.run(t, f.rollout(p, names(8)), lifecycle.WithJournal(journal.NewMemory()))
+		ended := f.startRollout(t, f.newRollout(p, hostNames(8)), lifecycle.WithJournal(journal.NewMemory()))
 		require.NoError(t, ended())
-		require.True(t, f.said("no new start: the windows are closed until 2000-03-25T22:00:00+01:00"))
+		require.True(t, f.hasEventText("no new start: the windows are closed until 2000-03-25T22:00:00+01:00"))
 		var got []string
-		for _, h := range names(8) {
+		for _, h := range hostNames(8) {
 			got = append(got, f.started[h].In(zurich).Format("02 15:04"))
 		}
 		require.Equal(t, []string{"25 22:00", "25 23:00", "26 00:00", "26 01:00", "26 03:00", "26 04:00", "26 22:00", "26 23:00"}, got)
@@ -400,7 +400,7 @@ func TestRolloutStops(t *testing.T) {
 	for _, how := range []string{"stop", "interrupt"} {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f, j := newFleet(), journal.NewMemory()
+				f, j := newTestFleet(), journal.NewMemory()
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				stop := make(chan struct{})
@@ -411,7 +411,7 @@ func TestRolloutStops(t *testing.T) {
 						cancel()
 					}
 				})
-				r := f.rollout(rollout.Policy{Width: 2}, names(5))
+				r := f.newRollout(rollout.Policy{Width: 2}, hostNames(5))
 				err := r.Run(ctx, lifecycle.WithJournal(j), lifecycle.WithStop(stop))
 				require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
 				require.ErrorIs(t, err, lifecycle.Canceled)
@@ -421,10 +421,10 @@ func TestRolloutStops(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, lifecycle.Open, status.State)
 
-				other := f.rollout(rollout.Policy{Width: 9}, names(9)) // which the journal knows better
-				require.NoError(t, f.run(t, other, lifecycle.WithJournal(j))())
+				other := f.newRollout(rollout.Policy{Width: 9}, hostNames(9)) // which the journal knows better
+				require.NoError(t, f.startRollout(t, other, lifecycle.WithJournal(j))())
 				require.Equal(t, 2, f.peak)
-				f.checkOnce(t, names(5))
+				f.assertEachHostRanOnce(t, hostNames(5))
 				require.Len(t, f.wiped, 5)
 			})
 		})
@@ -434,10 +434,10 @@ func TestRolloutStops(t *testing.T) {
 // Only one process drives a rollout.
 func TestRolloutIsHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
-		ended := f.run(t, f.rollout(rollout.Policy{Width: 2}, names(3)), lifecycle.WithJournal(j.Controller("first")))
+		f, j := newTestFleet(), journal.NewMemory()
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(3)), lifecycle.WithJournal(j.Controller("first")))
 		time.Sleep(time.Minute)
-		err := f.rollout(rollout.Policy{}, names(3)).Run(t.Context(), lifecycle.WithJournal(j.Controller("second")))
+		err := f.newRollout(rollout.Policy{}, hostNames(3)).Run(t.Context(), lifecycle.WithJournal(j.Controller("second")))
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held)
 		require.ErrorIs(t, err, lifecycle.Conflict)
@@ -448,24 +448,24 @@ func TestRolloutIsHeld(t *testing.T) {
 // A driver whose lease has expired stops at the next safe point. The next driver waits until the hosts are released.
 func TestRolloutIsTakenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
+		f, j := newTestFleet(), journal.NewMemory()
 		first := j.Controller("first")
-		ended := f.run(t, f.rollout(rollout.Policy{Width: 2}, names(4)), lifecycle.WithJournal(first))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(4)), lifecycle.WithJournal(first))
 		time.Sleep(5 * time.Minute)
 		first.Expire()
-		second := f.rollout(rollout.Policy{}, nil)
+		second := f.newRollout(rollout.Policy{}, nil)
 		require.NoError(t, second.Run(t.Context(), lifecycle.WithJournal(j.Controller("second"))))
 		err := ended()
 		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Conflict)
-		f.checkOnce(t, names(4))
+		f.assertEachHostRanOnce(t, hostNames(4))
 	})
 }
 
 // The run of a host is resumed after a short failure of its journal.
 func TestRolloutOutlivesAJournalFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
+		f, j := newTestFleet(), journal.NewMemory()
 		faults := 2
 		j.OnAppend(func(before bool, l lifecycle.Lease, rec lifecycle.Record) error {
 			if before && l.Run == "r1-w001" && rec.Type == lifecycle.RecordResult && faults > 0 {
@@ -474,10 +474,10 @@ func TestRolloutOutlivesAJournalFault(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(t, f.run(t, f.rollout(rollout.Policy{}, names(2)), lifecycle.WithJournal(j))())
+		require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{}, hostNames(2)), lifecycle.WithJournal(j))())
 		require.Zero(t, faults)
-		require.True(t, f.said("the run is resumed"))
-		f.checkOnce(t, names(2))
+		require.True(t, f.hasEventText("the run is resumed"))
+		f.assertEachHostRanOnce(t, hostNames(2))
 	})
 }
 
@@ -485,9 +485,9 @@ func TestRolloutOutlivesAJournalFault(t *testing.T) {
 func TestRolloutOutlivesOneFailedRead(t *testing.T) {
 	for _, run := range []string{"r1", "r1-w001"} {
 		synctest.Test(t, func(t *testing.T) {
-			f, j, began, failed := newFleet(), journal.NewMemory(), time.Now(), false
+			f, j, began, failed := newTestFleet(), journal.NewMemory(), time.Now(), false
 			var mu sync.Mutex
-			in := &troubled{Memory: j, records: func(id string) error {
+			in := &faultyJournal{Memory: j, records: func(id string) error {
 				mu.Lock()
 				defer mu.Unlock()
 				if failed || id != run || time.Since(began) < 5*time.Minute {
@@ -496,7 +496,7 @@ func TestRolloutOutlivesOneFailedRead(t *testing.T) {
 				failed = true
 				return lifecycle.Errorf(lifecycle.Unavailable, "test", "", "here")
 			}}
-			require.NoError(t, f.run(t, f.rollout(rollout.Policy{Width: 2}, names(4)), lifecycle.WithJournal(in))())
+			require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(4)), lifecycle.WithJournal(in))())
 			require.True(t, failed)
 			for _, id := range []string{"r1", "r1-w001", "r1-w002"} {
 				records, err := j.Records(t.Context(), id)
@@ -511,10 +511,10 @@ func TestRolloutOutlivesOneFailedRead(t *testing.T) {
 
 // Wherever the controller is killed, the next one brings the rollout to the same end.
 func TestRolloutKills(t *testing.T) {
-	hosts := names(3)
+	hosts := hostNames(3)
 	run := func(t *testing.T, kill int, before bool) (appends int) {
 		synctest.Test(t, func(t *testing.T) {
-			f, j := newFleet(), journal.NewMemory()
+			f, j := newTestFleet(), journal.NewMemory()
 			ctx, die := context.WithCancel(t.Context())
 			defer die()
 			first := j.Controller("first")
@@ -531,17 +531,17 @@ func TestRolloutKills(t *testing.T) {
 				}
 				return nil
 			})
-			err := f.rollout(rollout.Policy{Width: 2}, hosts).Run(ctx, lifecycle.WithJournal(first))
+			err := f.newRollout(rollout.Policy{Width: 2}, hosts).Run(ctx, lifecycle.WithJournal(first))
 			j.OnAppend(nil)
 			if kill > 0 {
 				require.Error(t, err, "killed at %d of %d", kill, appends)
-				second := f.rollout(rollout.Policy{Width: 2}, hosts)
+				second := f.newRollout(rollout.Policy{Width: 2}, hosts)
 				require.NoError(t, second.Run(t.Context(), lifecycle.WithJournal(j.Controller("second"))), "killed at %d", kill)
 			} else {
 				require.NoError(t, err)
 			}
 			require.LessOrEqual(t, f.peak, 2, "killed at %d", kill)
-			f.checkOnce(t, hosts)
+			f.assertEachHostRanOnce(t, hosts)
 			for _, h := range hosts {
 				require.Equal(t, 1, min(f.tidied[h], 1), "killed at %d", kill)
 			}
@@ -565,12 +565,12 @@ func TestRolloutKills(t *testing.T) {
 // Requests survive a crash of the controller.
 func TestRolloutKillsAndRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
+		f, j := newTestFleet(), journal.NewMemory()
 		ctx, die := context.WithCancel(t.Context())
 		first := j.Controller("first")
 		ended := make(chan error, 1)
 		go func() {
-			ended <- f.rollout(rollout.Policy{Width: 2}, names(6)).Run(ctx, lifecycle.WithJournal(first))
+			ended <- f.newRollout(rollout.Policy{Width: 2}, hostNames(6)).Run(ctx, lifecycle.WithJournal(first))
 		}()
 		time.Sleep(5 * time.Minute)
 		ask := rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}
@@ -583,10 +583,10 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 		require.NoError(t, ask.Skip(t.Context(), "w005", "gone"))
 		require.NoError(t, ask.Pause(t.Context(), "a storm"))
 
-		second := f.run(t, f.rollout(rollout.Policy{}, nil), lifecycle.WithJournal(j))
+		second := f.startRollout(t, f.newRollout(rollout.Policy{}, nil), lifecycle.WithJournal(j))
 		time.Sleep(5 * time.Hour)
-		require.Equal(t, 2, f.begun(), "those that were begun go on to their end, and no others begin")
-		f.checkOnce(t, names(2))
+		require.Equal(t, 2, f.countStartedHosts(), "those that were begun go on to their end, and no others begin")
+		f.assertEachHostRanOnce(t, hostNames(2))
 		require.NoError(t, ask.Resume(t.Context(), "over"))
 		time.Sleep(5 * time.Hour)
 		require.NoError(t, ask.Cancel(t.Context(), "enough"))
@@ -603,10 +603,10 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 // A rollout that was canceled while no process drove it does no further step.
 func TestRolloutIsCanceledWhileDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
+		f, j := newTestFleet(), journal.NewMemory()
 		stop := make(chan struct{})
 		time.AfterFunc(5*time.Minute, func() { close(stop) })
-		r := f.rollout(rollout.Policy{Width: 2}, names(4))
+		r := f.newRollout(rollout.Policy{Width: 2}, hostNames(4))
 		require.Equal(t, lifecycle.Open, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		at := time.Now()
@@ -619,19 +619,19 @@ func TestRolloutIsCanceledWhileDown(t *testing.T) {
 
 // No host is started when the rollout was stopped before.
 func TestRolloutIsStoppedAtOnce(t *testing.T) {
-	f, j, stop := newFleet(), journal.NewMemory(), make(chan struct{})
+	f, j, stop := newTestFleet(), journal.NewMemory(), make(chan struct{})
 	close(stop)
-	err := f.rollout(rollout.Policy{}, names(2)).Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))
+	err := f.newRollout(rollout.Policy{}, hostNames(2)).Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))
 	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
-	require.Zero(t, f.begun())
+	require.Zero(t, f.countStartedHosts())
 }
 
 // Without a Planner, an interrupted host is not resumed, and the error tells what to do.
 func TestRolloutWithoutPlanner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j, stop := newFleet(), journal.NewMemory(), make(chan struct{})
+		f, j, stop := newTestFleet(), journal.NewMemory(), make(chan struct{})
 		time.AfterFunc(5*time.Minute, func() { close(stop) })
-		r := f.rollout(rollout.Policy{}, names(2))
+		r := f.newRollout(rollout.Policy{}, hostNames(2))
 		require.Error(t, r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop)))
 		r.Planner = nil
 		err := r.Run(t.Context(), lifecycle.WithJournal(j))
@@ -652,12 +652,12 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f, j, stop := newFleet(), journal.NewMemory(), make(chan struct{})
+				f, j, stop := newTestFleet(), journal.NewMemory(), make(chan struct{})
 				time.AfterFunc(5*time.Minute, func() { close(stop) })
-				r := f.rollout(rollout.Policy{}, names(2))
+				r := f.newRollout(rollout.Policy{}, hostNames(2))
 				require.Error(t, r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop)))
 				free := time.Now().Add(c.held)
-				err := r.Run(t.Context(), lifecycle.WithJournal(&troubled{Memory: j, acquire: func(target string) error {
+				err := r.Run(t.Context(), lifecycle.WithJournal(&faultyJournal{Memory: j, acquire: func(target string) error {
 					if target != "w001" || !time.Now().Before(free) {
 						return nil
 					}
@@ -682,11 +682,11 @@ func TestRolloutWaitsForAnotherRun(t *testing.T) {
 	}{"until it ends": {false, lifecycle.Done}, "until canceled": {true, lifecycle.CanceledBy}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f, j, began := newFleet(), journal.NewMemory(), time.Now()
+				f, j, began := newTestFleet(), journal.NewMemory(), time.Now()
 				other, err := j.Acquire(t.Context(), "w001", "rebuild-of-w001", "ops")
 				require.NoError(t, err)
 				time.AfterFunc(5*time.Hour, func() { _ = j.Release(t.Context(), other) })
-				r := f.rollout(rollout.Policy{}, names(2))
+				r := f.newRollout(rollout.Policy{}, hostNames(2))
 				plan := r.Plan
 				r.Plan = func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 					if since := time.Since(began); host == "w001" && since > time.Hour && since < 4*time.Hour {
@@ -698,10 +698,10 @@ func TestRolloutWaitsForAnotherRun(t *testing.T) {
 					control := rollout.Control{Rollout: r.ID, Journal: j, Actor: "me", Now: time.Now}
 					time.AfterFunc(2*time.Hour, func() { _ = control.Cancel(t.Context(), "no time") })
 				}
-				err = f.run(t, r, lifecycle.WithJournal(j))()
+				err = f.startRollout(t, r, lifecycle.WithJournal(j))()
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 				require.Equal(t, c.cancel, time.Since(began) < 3*time.Hour)
-				require.True(t, f.said("rebuild-of-w001"))
+				require.True(t, f.hasEventText("rebuild-of-w001"))
 			})
 		})
 	}
@@ -710,13 +710,13 @@ func TestRolloutWaitsForAnotherRun(t *testing.T) {
 // A panic in the caller's code fails the host, and the rollout goes on.
 func TestRolloutOutlivesPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j := newFleet(), journal.NewMemory()
-		r := f.rollout(rollout.Policy{Budget: failures}, names(3))
+		f, j := newTestFleet(), journal.NewMemory()
+		r := f.newRollout(rollout.Policy{Budget: unlimitedFailures}, hostNames(3))
 		r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
 			if host == "w001" {
 				panic("a bug")
 			}
-			p := f.plan(host)
+			p := f.newPlan(host)
 			if host == "w002" {
 				p.Steps[1].Do = func(context.Context) error { panic("another bug") }
 			}
@@ -731,7 +731,7 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 			}
 			return out(ctx)
 		}
-		require.NoError(t, f.run(t, r, lifecycle.WithJournal(j))())
+		require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(j))())
 		loaded, err := rollout.Load(t.Context(), j, "r1")
 		state := loaded.Hosts
 		require.NoError(t, err)
@@ -739,7 +739,7 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 		require.Contains(t, state.Hosts[1].Message, "panicked: another bug")
 		require.Equal(t, lifecycle.OutcomeDone, state.Hosts[2].Outcome)
 		require.Equal(t, 1, f.tidied["w002"])
-		require.True(t, f.said("panicked: a bug in Out"))
+		require.True(t, f.hasEventText("panicked: a bug in Out"))
 	})
 }
 
@@ -751,7 +751,7 @@ func TestRolloutAfterClockWentBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f, j := newFleet(), journal.NewMemory()
+				f, j := newTestFleet(), journal.NewMemory()
 				var back time.Time
 				clock := func() time.Time {
 					if back.IsZero() || time.Now().Before(back) {
@@ -760,10 +760,10 @@ func TestRolloutAfterClockWentBack(t *testing.T) {
 					return time.Now()
 				}
 				back = time.Now().Add(45 * time.Minute)
-				r := f.rollout(p, names(3))
+				r := f.newRollout(p, hostNames(3))
 				r.Health = func(context.Context) error { return nil }
 				began := time.Now()
-				require.NoError(t, f.run(t, r, lifecycle.WithJournal(j), lifecycle.WithClock(clock))())
+				require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(j), lifecycle.WithClock(clock))())
 				require.LessOrEqual(t, f.started["w002"].Sub(back), time.Hour+rollout.DefaultPoll)
 				require.Greater(t, f.started["w002"].Sub(began), time.Hour)
 				require.Less(t, time.Since(began), 6*time.Hour)
@@ -772,14 +772,14 @@ func TestRolloutAfterClockWentBack(t *testing.T) {
 	}
 }
 
-// troubled is a journal that fails as the test sets.
-type troubled struct {
+// faultyJournal is a journal that fails as the test sets.
+type faultyJournal struct {
 	*journal.Memory
 	acquire func(target string) error // nil means no trouble
 	records func(run string) error    // nil means no trouble
 }
 
-func (j *troubled) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j *faultyJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	if j.records != nil {
 		if err := j.records(run); err != nil {
 			return nil, err
@@ -788,7 +788,7 @@ func (j *troubled) Records(ctx context.Context, run string) ([]lifecycle.Record,
 	return j.Memory.Records(ctx, run)
 }
 
-func (j *troubled) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
+func (j *faultyJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	if j.records != nil {
 		if err := j.records(run); err != nil {
 			return nil, err
@@ -797,7 +797,7 @@ func (j *troubled) Signals(ctx context.Context, run string) ([]lifecycle.Request
 	return j.Memory.Signals(ctx, run)
 }
 
-func (j *troubled) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
+func (j *faultyJournal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	if j.acquire != nil {
 		if err := j.acquire(target); err != nil {
 			return lifecycle.Lease{}, err
@@ -808,8 +808,8 @@ func (j *troubled) Acquire(ctx context.Context, target, run, owner string) (life
 
 func TestHostIsPlannedAgainAfterAJournalOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFleet()
-		r := f.rollout(rollout.Policy{}, names(1))
+		f := newTestFleet()
+		r := f.newRollout(rollout.Policy{}, hostNames(1))
 		plan, isDown := r.Plan, true
 		r.Plan = func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 			if isDown {
@@ -818,7 +818,7 @@ func TestHostIsPlannedAgainAfterAJournalOutage(t *testing.T) {
 			}
 			return plan(ctx, host)
 		}
-		require.NoError(t, f.run(t, r, lifecycle.WithJournal(journal.NewMemory()))())
-		f.checkOnce(t, names(1))
+		require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))())
+		f.assertEachHostRanOnce(t, hostNames(1))
 	})
 }

@@ -47,19 +47,19 @@ func RunID(rollout, host string, earlier ...string) string {
 // answer of Health are missing, because only the driver knows them. An unknown rollout, and a deleted
 // one that has ended, are [lifecycle.NotFound]. A run that is no rollout is [lifecycle.Invalid].
 func Load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
-	s, err := load(ctx, j, id)
+	s, err := loadStatus(ctx, j, id)
 	return s, lifecycle.Wrap(err, "rollout.Load", "")
 }
 
-// notDeleted returns an error if somebody has deleted the rollout.
-func notDeleted(id string, requests []lifecycle.Request) error {
+// checkNotDeleted returns an error if somebody has deleted the rollout.
+func checkNotDeleted(id string, requests []lifecycle.Request) error {
 	if slices.ContainsFunc(requests, func(r lifecycle.Request) bool { return r.Action == ActionForget }) {
 		return lifecycle.NotFound.Errorf("job %s was deleted", id)
 	}
 	return nil
 }
 
-func load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
+func loadStatus(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
 	records, err := j.Records(ctx, id)
 	if errors.Is(err, lifecycle.NotFound) {
 		return Status{}, lifecycle.NotFound.Errorf("there is no job %s", id)
@@ -71,40 +71,40 @@ func load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	s, err := summarize(records, requests)
+	s, err := statusFromRecords(records, requests)
 	if err == nil && s.State != lifecycle.Open {
-		err = notDeleted(id, requests)
+		err = checkNotDeleted(id, requests)
 	}
 	return s, err
 }
 
-func summarize(records []lifecycle.Record, asked []lifecycle.Request) (Status, error) {
-	a, err := argsOf(records)
+func statusFromRecords(records []lifecycle.Record, asked []lifecycle.Request) (Status, error) {
+	a, err := decodePlanArgs(records)
 	if err != nil {
 		return Status{}, err
 	}
 	s := Status{
 		Status: lifecycle.Summarize(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
-		Hosts: a.state(), rev: len(records),
+		Hosts: a.initialState(), rev: len(records),
 	}
-	s.Hosts.replay(records)
-	index := s.Hosts.index()
+	s.Hosts.replayRecords(records)
+	index := s.Hosts.indexByHost()
 	for i, req := range asked {
-		if cancels(req) && i < oldRequests(records) || s.Hosts.isRecordedSkip(req, index) {
+		if isCancelRequest(req) && i < countRequestsBeforeRetry(records) || s.Hosts.isRecordedSkip(req, index) {
 			continue
 		}
-		s.Hosts.takeRequest(req, index)
-		if at, ok := skippedHost(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next driver records that
-			skip := lifecycle.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + byWhom(req)}
-			s.Hosts.Hosts[at].end(skip, req.Time)
+		s.Hosts.applyRequest(req, index)
+		if at, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next driver records that
+			skip := lifecycle.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)}
+			s.Hosts.Hosts[at].markEnded(skip, req.Time)
 		}
 	}
 	return s, nil
 }
 
-func argsOf(records []lifecycle.Record) (args, error) {
+func decodePlanArgs(records []lifecycle.Record) (planArgs, error) {
 	const op = "rollout"
-	var a args
+	var a planArgs
 	plan := records[0].Plan
 	for _, rec := range records { // Reopen may have changed the plan
 		plan = cmp.Or(rec.Plan, plan)
@@ -121,7 +121,7 @@ func argsOf(records []lifecycle.Record) (args, error) {
 	return a, nil
 }
 
-func (s *State) index() map[string]int {
+func (s *State) indexByHost() map[string]int {
 	index := make(map[string]int, len(s.Hosts))
 	for i := range s.Hosts {
 		index[s.Hosts[i].Host] = i
@@ -129,8 +129,8 @@ func (s *State) index() map[string]int {
 	return index
 }
 
-// setOut stores the hosts that are out. A duplicate counts once.
-func (s *State) setOut(out []lifecycle.Outage, index map[string]int) {
+// setOutages stores the hosts that are out. A duplicate counts once.
+func (s *State) setOutages(out []lifecycle.Outage, index map[string]int) {
 	for i := range s.Hosts {
 		s.Hosts[i].Out = nil
 	}
@@ -149,31 +149,31 @@ func (s *State) setOut(out []lifecycle.Outage, index map[string]int) {
 	}
 }
 
-func (s *State) anyWaits() bool {
+func (s *State) hasWaitingHost() bool {
 	for i := range s.Hosts {
-		if s.Hosts[i].waits() {
+		if s.Hosts[i].isWaiting() {
 			return true
 		}
 	}
 	return false
 }
 
-// replay restores the state from the records.
-func (s *State) replay(records []lifecycle.Record) {
-	index := s.index()
+// replayRecords restores the state from the records.
+func (s *State) replayRecords(records []lifecycle.Record) {
+	index := s.indexByHost()
 	for _, rec := range records {
 		i, ok := index[rec.Step]
 		switch {
 		case rec.Type == lifecycle.RecordRetry:
-			s.retry()
+			s.resetFailedHosts()
 		case rec.Type == lifecycle.RecordResult && rec.Step == "":
 			s.Halted = rec.Message
 		case !ok:
 		case rec.Type == lifecycle.RecordIntent:
-			s.Hosts[i].begin(rec, rec.Time)
+			s.Hosts[i].markStarted(rec, rec.Time)
 			s.LastStarted = i + 1
 		case rec.Type == lifecycle.RecordResult:
-			s.Hosts[i].end(rec, rec.Time)
+			s.Hosts[i].markEnded(rec, rec.Time)
 			if rec.Outcome == lifecycle.OutcomeSkipped && rec.Kind == "" { // a refusal has a kind
 				s.Hosts[i].skips++
 			}
@@ -181,8 +181,8 @@ func (s *State) replay(records []lifecycle.Record) {
 	}
 }
 
-// retry resets the hosts that failed or were left out, so that they start again.
-func (s *State) retry() {
+// resetFailedHosts resets the hosts that failed or were left out, so that they start again.
+func (s *State) resetFailedHosts() {
 	s.Halted = ""
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed || h.isLeftOut() {
@@ -193,19 +193,19 @@ func (s *State) retry() {
 	}
 }
 
-// leftOut tells which required hosts were left out and why, or returns "".
-func (s *State) leftOut() string {
-	var hosts list
+// describeLeftOutHosts tells which required hosts were left out and why, or returns "".
+func (s *State) describeLeftOutHosts() string {
+	var hosts nameList
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.isLeftOut() {
-			hosts.add(h.Host + " was left out: " + h.Message)
+			hosts.addName(h.Host + " was left out: " + h.Message)
 		}
 	}
 	return hosts.String()
 }
 
-// skippedHost returns the index of the host that a request asks to skip.
-func skippedHost(req lifecycle.Request, index map[string]int) (int, bool) {
+// findHostToSkip returns the index of the host that a request asks to skip.
+func findHostToSkip(req lifecycle.Request, index map[string]int) (int, bool) {
 	host, isSkip := strings.CutPrefix(req.Action, ActionSkip+" ")
 	i, known := index[host]
 	return i, isSkip && known
@@ -214,7 +214,7 @@ func skippedHost(req lifecycle.Request, index map[string]int) (int, bool) {
 // isRecordedSkip pairs a request with a recorded skip, and reports whether there was one. Such a
 // request must not skip a required host again after a retry.
 func (s *State) isRecordedSkip(req lifecycle.Request, index map[string]int) bool {
-	i, ok := skippedHost(req, index)
+	i, ok := findHostToSkip(req, index)
 	if !ok || s.Hosts[i].skips == 0 {
 		return false
 	}
@@ -222,8 +222,8 @@ func (s *State) isRecordedSkip(req lifecycle.Request, index map[string]int) bool
 	return true
 }
 
-// oldRequests returns the number of requests before the last retry.
-func oldRequests(records []lifecycle.Record) int {
+// countRequestsBeforeRetry returns the number of requests before the last retry.
+func countRequestsBeforeRetry(records []lifecycle.Record) int {
 	for _, rec := range slices.Backward(records) {
 		if rec.Type == lifecycle.RecordRetry {
 			return rec.Asked
@@ -232,8 +232,8 @@ func oldRequests(records []lifecycle.Record) int {
 	return 0
 }
 
-// noLaterThan sets every time after now to now, because the clock was set back. Waits then start again.
-func (s *State) noLaterThan(now time.Time) {
+// clampFutureTimes sets every time after now to now, because the clock was set back. Waits then start again.
+func (s *State) clampFutureTimes(now time.Time) {
 	limit := func(t *time.Time) {
 		if t.After(now) {
 			*t = now
@@ -249,8 +249,8 @@ func (s *State) noLaterThan(now time.Time) {
 	limit(&s.BlockedSince)
 }
 
-// waits records the beginning of the waits that have a deadline.
-func (s *State) waits(d Decision, now time.Time) {
+// updateWaitStarts records the beginning of the waits that have a deadline.
+func (s *State) updateWaitStarts(d Decision, now time.Time) {
 	since := func(t *time.Time, on bool) {
 		if !on {
 			*t = time.Time{}
@@ -262,21 +262,21 @@ func (s *State) waits(d Decision, now time.Time) {
 	since(&s.GateSince, d.AskHealth)
 }
 
-// takeRequest applies a request to the state, and reports whether the state changed. Hosts that have begun cannot be held,
+// applyRequest applies a request to the state, and reports whether the state changed. Hosts that have begun cannot be held,
 // and can be skipped only after a failure.
-func (s *State) takeRequest(req lifecycle.Request, index map[string]int) bool {
+func (s *State) applyRequest(req lifecycle.Request, index map[string]int) bool {
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := index[host]
-	waits := known && s.Hosts[i].waits()
+	waits := known && s.Hosts[i].isWaiting()
 	switch {
 	case action == ActionPause && host == "":
-		s.Paused = byWhom(req)
+		s.Paused = formatActorAndReason(req)
 	case action == ActionResume && host == "":
 		s.Paused = ""
-	case cancels(req):
-		s.Canceled = byWhom(req)
+	case isCancelRequest(req):
+		s.Canceled = formatActorAndReason(req)
 	case action == ActionHold && waits:
-		s.Hosts[i].Held = byWhom(req)
+		s.Hosts[i].Held = formatActorAndReason(req)
 	case action == ActionUnhold && known:
 		s.Hosts[i].Held = ""
 	case action == ActionSkip && known && s.Hosts[i].canSkip():
@@ -287,13 +287,13 @@ func (s *State) takeRequest(req lifecycle.Request, index map[string]int) bool {
 	return true
 }
 
-// cancels reports whether a request ends the rollout.
-func cancels(req lifecycle.Request) bool {
+// isCancelRequest reports whether a request ends the rollout.
+func isCancelRequest(req lifecycle.Request) bool {
 	return req.Action == lifecycle.ActionCancel || req.Action == ActionForget
 }
 
-// byWhom returns the actor and the reason of a request: "by ops: the DIMM is being replaced".
-func byWhom(req lifecycle.Request) string {
+// formatActorAndReason returns the actor and the reason of a request: "by ops: the DIMM is being replaced".
+func formatActorAndReason(req lifecycle.Request) string {
 	text := "by " + cmp.Or(req.Actor, "somebody")
 	if req.Because != "" {
 		text += ": " + req.Because

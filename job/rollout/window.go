@@ -16,16 +16,16 @@ type Window struct {
 	End      string         `json:"end"`                // "05:00"; no host starts at End or later
 }
 
-// window is a parsed and valid Window.
-type window struct {
+// parsedWindow is a parsed and valid Window.
+type parsedWindow struct {
 	zone       *time.Location
 	days       [7]bool
 	start, end int // minutes from midnight
 }
 
-func (w Window) parse() (window, error) {
+func (w Window) parseWindow() (parsedWindow, error) {
 	const op = "rollout.Window"
-	var out window
+	var out parsedWindow
 	var err error
 	if out.zone, err = time.LoadLocation(w.Location); err != nil || w.Location == "Local" {
 		return out, lifecycle.Errorf(lifecycle.Invalid, op, "", "%q is not a known time zone: want an IANA name such as Europe/Zurich, and "+
@@ -56,17 +56,17 @@ func parseClock(text string) (int, error) {
 	return clock.Hour()*60 + clock.Minute(), nil
 }
 
-// on returns when the window that begins on that day opens and closes.
-func (w window) on(year int, month time.Month, day int) (opens, closes time.Time) {
-	opens = clockShows(year, month, day, w.start, w.zone)
+// boundsOnDay returns when the window that begins on that day opens and closes.
+func (w parsedWindow) boundsOnDay(year int, month time.Month, day int) (opens, closes time.Time) {
+	opens = firstInstantAtClockTime(year, month, day, w.start, w.zone)
 	if w.end <= w.start {
 		day++
 	}
-	return opens, clockShows(year, month, day, w.end, w.zone)
+	return opens, firstInstantAtClockTime(year, month, day, w.end, w.zone)
 }
 
-// clockShows returns the first moment at which clocks in zone show that time of that day, or a later time.
-func clockShows(year int, month time.Month, day, minutes int, zone *time.Location) time.Time {
+// firstInstantAtClockTime returns the first moment at which clocks in zone show that time of that day, or a later time.
+func firstInstantAtClockTime(year int, month time.Month, day, minutes int, zone *time.Location) time.Time {
 	t := time.Date(year, month, day, 0, minutes, 0, 0, zone)
 	want := time.Date(year, month, day, 0, minutes, 0, 0, time.UTC).Unix()
 	_, offset := t.Zone()
@@ -86,44 +86,44 @@ func clockShows(year int, month time.Month, day, minutes int, zone *time.Locatio
 	return t
 }
 
-// windows are a policy's windows. Starts are allowed while one is open, or always if there are none.
-type windows []window
+// windowSet are a policy's windows. Starts are allowed while one is open, or always if there are none.
+type windowSet []parsedWindow
 
-// farDays limits the search for the next opening. Every window opens once a week, unless a change of the clocks skips it.
-const farDays = 22
+// maxSearchDays limits the search for the next opening. Every window opens once a week, unless a change of the clocks skips it.
+const maxSearchDays = 22
 
-// at reports whether a window is open, and a time until which the answer is valid.
-func (ws windows) at(now time.Time) (open bool, until time.Time) {
+// isOpenAt reports whether a window is open, and a time until which the answer is valid.
+func (ws windowSet) isOpenAt(now time.Time) (open bool, until time.Time) {
 	if len(ws) == 0 {
 		return true, time.Time{}
 	}
 	var opensNext, closesNext time.Time
 	for _, w := range ws {
 		year, month, today := now.In(w.zone).Date()
-		for day := today - 1; day < today+farDays; day++ {
+		for day := today - 1; day < today+maxSearchDays; day++ {
 			if !w.days[time.Date(year, month, day, 12, 0, 0, 0, time.UTC).Weekday()] {
 				continue
 			}
-			opens, closes := w.on(year, month, day)
+			opens, closes := w.boundsOnDay(year, month, day)
 			if !closes.After(opens) || !closes.After(now) {
 				continue
 			}
 			if opens.After(now) {
-				opensNext = earlier(opensNext, opens)
+				opensNext = earlierTime(opensNext, opens)
 				break
 			}
 			open = true
-			closesNext = earlier(closesNext, closes)
+			closesNext = earlierTime(closesNext, closes)
 		}
 	}
 	if open {
-		return true, earlier(closesNext, opensNext)
+		return true, earlierTime(closesNext, opensNext)
 	}
 	return false, opensNext
 }
 
-// earlier returns the earlier of two times, and ignores zero times.
-func earlier(a, b time.Time) time.Time {
+// earlierTime returns the earlier of two times, and ignores zero times.
+func earlierTime(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}

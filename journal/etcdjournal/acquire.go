@@ -17,8 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// lock is a lease that this process holds.
-type lock struct {
+// heldLock is a lease that this process holds.
+type heldLock struct {
 	lifecycle.Lease
 	nonce    string      // the value of both lock keys; a revision could recur after a restore
 	isBroken atomic.Bool // the outcome of an Append is unknown
@@ -33,12 +33,12 @@ func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifec
 	if err := contract.CheckAcquire(ctx, target, run, owner); err != nil {
 		return lifecycle.Lease{}, lifecycle.Wrap(err, op, contract.TargetHost(target))
 	}
-	l := &lock{Lease: lifecycle.Lease{Target: target, Run: run, Owner: owner}, nonce: rand.Text()}
+	l := &heldLock{Lease: lifecycle.Lease{Target: target, Run: run, Owner: owner}, nonce: rand.Text()}
 	j.mu.Lock()
 	j.nonces[l.nonce] = true
 	j.mu.Unlock()
 
-	err := j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryAcquire(ctx, c, l) })
+	err := j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryAcquire(ctx, c, l) })
 
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -51,7 +51,7 @@ func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifec
 }
 
 // tryAcquire is one attempt, which sets the epoch and the head of l.
-func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *lock) error {
+func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *heldLock) error {
 	now, err := j.readLockState(ctx, c, l.Target, l.Run)
 	if err != nil {
 		return err
@@ -75,15 +75,15 @@ func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *lock) e
 	}
 	isUnchanged := func(key string, rev int64) clientv3.Cmp { return clientv3.Compare(clientv3.ModRevision(key), "=", rev) }
 	resp, err := c.Txn(ctx).If(
-		isUnchanged(j.keys.target(l.Target), now.targetRev), isUnchanged(j.keys.head(l.Run), now.headRev),
-		isAbsent(j.keys.runLock(l.Run)),
+		isUnchanged(j.keys.targetKey(l.Target), now.targetRev), isUnchanged(j.keys.summaryKey(l.Run), now.headRev),
+		keyIsAbsent(j.keys.runLockKey(l.Run)),
 	).Then(ops...).Commit()
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		j.forgetSession(session)
-		return errRepeat
+		return errStaleRead
 	}
 	if err == nil && !resp.Succeeded {
-		return errRepeat
+		return errStaleRead
 	}
 	return err
 }
@@ -91,7 +91,7 @@ func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *lock) e
 // lockState is what etcd has about a target and a run, at one revision.
 type lockState struct {
 	last               lifecycle.Lease // of the target
-	run                storedHead      // zero for a run without records
+	run                storedSummary   // zero for a run without records
 	targetNonce        string
 	isRunLocked        bool
 	targetRev, headRev int64
@@ -99,7 +99,7 @@ type lockState struct {
 
 func (j *Journal) readLockState(ctx context.Context, c *clientv3.Client, target, run string) (s lockState, err error) {
 	kvs, err := getAll(ctx, c,
-		j.keys.target(target), j.keys.targetLock(target), j.keys.runLock(run), j.keys.head(run), j.keys.open(run))
+		j.keys.targetKey(target), j.keys.targetLockKey(target), j.keys.runLockKey(run), j.keys.summaryKey(run), j.keys.openRunKey(run))
 	if err != nil {
 		return s, err
 	}
@@ -110,11 +110,11 @@ func (j *Journal) readLockState(ctx context.Context, c *clientv3.Client, target,
 	}
 	var stored storedTarget
 	if last != nil {
-		err = decode(last, &stored)
+		err = decodeValue(last, &stored)
 	}
 	s.last = stored.Last
 	if head != nil && err == nil {
-		err = decode(cmp.Or(open, head), &s.run)
+		err = decodeValue(cmp.Or(open, head), &s.run)
 	}
 	return s, err
 }
@@ -139,18 +139,18 @@ func getAll(ctx context.Context, c *clientv3.Client, keys ...string) ([]*mvccpb.
 }
 
 // checkFree refuses a target that is driven or has another open run, and a run of another target.
-func (j *Journal) checkFree(ctx context.Context, c *clientv3.Client, l *lock, now lockState) error {
+func (j *Journal) checkFree(ctx context.Context, c *clientv3.Client, l *heldLock, now lockState) error {
 	if now.targetNonce != "" {
 		return contract.DrivenError(l.Target, now.last.Run, now.last.Owner)
 	}
 	if now.last.Run != "" && now.last.Run != l.Run {
-		open, err := c.Get(ctx, j.keys.open(now.last.Run))
+		open, err := c.Get(ctx, j.keys.openRunKey(now.last.Run))
 		if err != nil {
 			return err
 		}
 		for _, kv := range open.Kvs { // after Remove, another target may have a run with that ID
-			var other storedHead
-			if decode(kv, &other) != nil || other.Lock == l.Target {
+			var other storedSummary
+			if decodeValue(kv, &other) != nil || other.Lock == l.Target {
 				return contract.UnfinishedError(l.Target, now.last.Run, now.last.Owner)
 			}
 		}
@@ -165,23 +165,23 @@ func (j *Journal) checkFree(ctx context.Context, c *clientv3.Client, l *lock, no
 }
 
 // lockOps returns the writes that make l the driver.
-func (j *Journal) lockOps(l *lock, session clientv3.LeaseID) ([]clientv3.Op, error) {
-	last, err := encode(storedTarget{lifecycle.JournalVersion, l.Lease})
+func (j *Journal) lockOps(l *heldLock, session clientv3.LeaseID) ([]clientv3.Op, error) {
+	last, err := encodeValue(storedTarget{lifecycle.JournalVersion, l.Lease})
 	ops := []clientv3.Op{
-		clientv3.OpPut(j.keys.target(l.Target), last),
-		clientv3.OpPut(j.keys.targetLock(l.Target), l.nonce, clientv3.WithLease(session)),
-		clientv3.OpPut(j.keys.runLock(l.Run), l.nonce, clientv3.WithLease(session)),
+		clientv3.OpPut(j.keys.targetKey(l.Target), last),
+		clientv3.OpPut(j.keys.targetLockKey(l.Target), l.nonce, clientv3.WithLease(session)),
+		clientv3.OpPut(j.keys.runLockKey(l.Run), l.nonce, clientv3.WithLease(session)),
 	}
 	if err != nil || l.head.State != lifecycle.Open {
 		return ops, err
 	}
 	l.head.Owner = l.Owner
-	head, err := encode(storedHead{lifecycle.JournalVersion, l.head, l.Target})
-	return append(ops, clientv3.OpPut(j.keys.open(l.Run), head)), err
+	head, err := encodeValue(storedSummary{lifecycle.JournalVersion, l.head, l.Target})
+	return append(ops, clientv3.OpPut(j.keys.openRunKey(l.Run), head)), err
 }
 
 // findLock returns the lock of a lease that this process may still hold.
-func (j *Journal) findLock(ctx context.Context, lease lifecycle.Lease) (*lock, error) {
+func (j *Journal) findLock(ctx context.Context, lease lifecycle.Lease) (*heldLock, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	l := j.held[lease]
@@ -195,9 +195,9 @@ func (j *Journal) findLock(ctx context.Context, lease lifecycle.Lease) (*lock, e
 func (j *Journal) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	l, err := j.findLock(ctx, lease)
 	if err == nil {
-		err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 			asked := time.Now()
-			resp, err := c.Get(ctx, j.keys.targetLock(lease.Target))
+			resp, err := c.Get(ctx, j.keys.targetLockKey(lease.Target))
 			switch {
 			case err != nil:
 				return err
@@ -227,8 +227,8 @@ func (j *Journal) Release(ctx context.Context, lease lifecycle.Lease) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.cfg.Lease)
 	defer cancel()
-	_, _, err := j.commit(ctx, clientv3.OpTxn(nil, []clientv3.Op{
-		deleteLock(l.nonce, j.keys.targetLock(l.Target)), deleteLock(l.nonce, j.keys.runLock(l.Run)),
+	_, _, err := j.commitTxn(ctx, clientv3.OpTxn(nil, []clientv3.Op{
+		deleteLock(l.nonce, j.keys.targetLockKey(l.Target)), deleteLock(l.nonce, j.keys.runLockKey(l.Run)),
 	}, nil))
 	if lifecycle.KindOf(err).Temporary() {
 		return nil

@@ -15,7 +15,7 @@ import (
 // Members returns the members of the journal's etcd, without their health. Package ncn calls Members
 // to refuse plans that would take a member down, so a wrapper of the journal must pass it on.
 func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error) {
-	err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		list, err := c.MemberList(ctx)
 		if err != nil {
 			return err
@@ -38,7 +38,7 @@ const defaultQuota = 2 << 30
 // tell its quota: Usage then returns etcd's default of 2 GiB. While etcd refuses writes for its
 // quota, Usage returns the sizes together with the error of such a write.
 func (j *Journal) Usage(ctx context.Context) (size, quota int64, err error) {
-	err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		server := etcdserverpb.NewMaintenanceClient(c.ActiveConnection())
 		status, err := server.Status(ctx, &etcdserverpb.StatusRequest{})
 		if err != nil {

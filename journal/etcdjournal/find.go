@@ -15,39 +15,39 @@ const pageSize = 5000
 
 // Find returns the runs that match q, as [lifecycle.Journal] says.
 func (j *Journal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
-	heads, err := j.find(ctx, q)
+	heads, err := j.findRuns(ctx, q)
 	return heads, lifecycle.Wrap(err, "etcdjournal.Find", "")
 }
 
-func (j *Journal) find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
 	if err := contract.CheckQuery(ctx, q); err != nil {
 		return nil, err
 	}
 	var after lifecycle.Head
 	if q.After != "" {
-		resp, err := j.get(ctx, j.keys.head(q.After))
+		resp, err := j.getWithRetry(ctx, j.keys.summaryKey(q.After))
 		if err != nil {
 			return nil, err
 		}
 		if len(resp.Kvs) == 0 {
 			return nil, contract.NoRunError(q.After)
 		}
-		if after = decodeHead(resp.Kvs[0]); after.Err != nil {
+		if after = decodeSummary(resp.Kvs[0]); after.Err != nil {
 			return nil, after.Err
 		}
 	}
 	if !q.Open && q.Target == "" { // this index has the order of the result
-		index := j.keys.byKind(q.Kind)
+		index := j.keys.kindIndexPrefix(q.Kind)
 		if q.After == "" {
-			return j.scan(ctx, index, "", q.Limit)
+			return j.scanIndex(ctx, index, "", q.Limit)
 		}
-		return j.scan(ctx, index, orderKey(after)+"\x00", q.Limit)
+		return j.scanIndex(ctx, index, orderKey(after)+"\x00", q.Limit)
 	}
-	index := j.keys.byTarget(q.Target)
+	index := j.keys.targetIndexPrefix(q.Target)
 	if q.Open {
-		index = j.keys.open("")
+		index = j.keys.openRunKey("")
 	}
-	heads, err := j.scan(ctx, index, "", 0)
+	heads, err := j.scanIndex(ctx, index, "", 0)
 	if err != nil {
 		return nil, err
 	}
@@ -55,21 +55,21 @@ func (j *Journal) find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head
 	return contract.SelectPage(heads, q, after), nil
 }
 
-// scan returns the summaries of an index, from the key index+from on. A limit of 0 means all.
-func (j *Journal) scan(ctx context.Context, index, from string, limit int) ([]lifecycle.Head, error) {
+// scanIndex returns the summaries of an index, from the key index+from on. A limit of 0 means all.
+func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) ([]lifecycle.Head, error) {
 	var heads []lifecycle.Head
 	for next := index + from; next != "" && (limit == 0 || len(heads) < limit); {
 		size := pageSize
 		if limit > 0 {
 			size = min(size, limit-len(heads))
 		}
-		err := j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+		err := j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 			resp, err := c.Get(ctx, next, clientv3.WithRange(clientv3.GetPrefixRangeEnd(index)), clientv3.WithLimit(int64(size)))
 			if err != nil {
 				return err
 			}
-			page := decodeHeads(resp)
-			if index != j.keys.open("") {
+			page := decodeSummaries(resp)
+			if index != j.keys.openRunKey("") {
 				if err := j.refreshOpenRuns(ctx, c, page, resp.Header.Revision); err != nil {
 					return err
 				}
@@ -87,10 +87,10 @@ func (j *Journal) scan(ctx context.Context, index, from string, limit int) ([]li
 	return heads, nil
 }
 
-func decodeHeads(resp *clientv3.GetResponse) []lifecycle.Head {
+func decodeSummaries(resp *clientv3.GetResponse) []lifecycle.Head {
 	heads := make([]lifecycle.Head, len(resp.Kvs))
 	for i, kv := range resp.Kvs {
-		heads[i] = decodeHead(kv)
+		heads[i] = decodeSummary(kv)
 	}
 	return heads
 }
@@ -100,12 +100,12 @@ func (j *Journal) refreshOpenRuns(ctx context.Context, c *clientv3.Client, heads
 	if !slices.ContainsFunc(heads, func(h lifecycle.Head) bool { return h.State == lifecycle.Open }) {
 		return nil
 	}
-	resp, err := c.Get(ctx, j.keys.open(""), clientv3.WithPrefix(), clientv3.WithRev(revision))
+	resp, err := c.Get(ctx, j.keys.openRunKey(""), clientv3.WithPrefix(), clientv3.WithRev(revision))
 	if err != nil {
 		return err
 	}
 	open := map[string]lifecycle.Head{}
-	for _, h := range decodeHeads(resp) {
+	for _, h := range decodeSummaries(resp) {
 		open[h.Run] = h
 	}
 	for i, h := range heads {

@@ -14,15 +14,15 @@ import (
 func (j *Journal) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
 	err := lifecycle.CheckName(node.Name)
 	if err == nil {
-		_, _, err = j.commit(ctx, clientv3.OpTxn(nil,
-			[]clientv3.Op{clientv3.OpPut(j.keys.hostKeys(node.Name), strings.Join(keys, "\n"))}, nil))
+		_, _, err = j.commitTxn(ctx, clientv3.OpTxn(nil,
+			[]clientv3.Op{clientv3.OpPut(j.keys.hostKeysKey(node.Name), strings.Join(keys, "\n"))}, nil))
 	}
 	return lifecycle.Wrap(err, "etcdjournal.KeepHostKeys", node.Name)
 }
 
 // HostKeys returns the keys of the last [Journal.KeepHostKeys] for the node, or none.
 func (j *Journal) HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error) {
-	resp, err := j.get(ctx, j.keys.hostKeys(node.Name))
+	resp, err := j.getWithRetry(ctx, j.keys.hostKeysKey(node.Name))
 	if err != nil || len(resp.Kvs) == 0 {
 		return nil, lifecycle.Wrap(err, "etcdjournal.HostKeys", node.Name)
 	}

@@ -82,10 +82,10 @@ type Journal struct {
 	background sync.WaitGroup
 
 	mu      sync.Mutex
-	client  *clientv3.Client          // nil before the first request
-	session clientv3.LeaseID          // of all locks of this process; 0 before the first, and after its expiry
-	held    map[lifecycle.Lease]*lock // until Release
-	nonces  map[string]bool           // of the locks that are held or being acquired
+	client  *clientv3.Client              // nil before the first request
+	session clientv3.LeaseID              // of all locks of this process; 0 before the first, and after its expiry
+	held    map[lifecycle.Lease]*heldLock // until Release
+	nonces  map[string]bool               // of the locks that are held or being acquired
 }
 
 var _ lifecycle.Journal = (*Journal)(nil)
@@ -96,7 +96,7 @@ func New(cfg Config) *Journal {
 	cfg.Prefix = cmp.Or(cfg.Prefix, DefaultPrefix)
 	cfg.Lease, cfg.Timeout = cmp.Or(cfg.Lease, DefaultLease), cmp.Or(cfg.Timeout, DefaultTimeout)
 	j := &Journal{
-		cfg: cfg, keys: keyspace(cfg.Prefix), held: map[lifecycle.Lease]*lock{}, nonces: map[string]bool{},
+		cfg: cfg, keys: keyspace(cfg.Prefix), held: map[lifecycle.Lease]*heldLock{}, nonces: map[string]bool{},
 		login: etcdconn.Login{Credentials: cfg.Credentials, Client: ClientCredential, CA: CACredential},
 	}
 	j.base, j.stop = context.WithCancel(context.Background())
@@ -123,8 +123,8 @@ func (j *Journal) Close() error {
 	return lifecycle.Wrap(client.Close(), "etcdjournal.Close", "")
 }
 
-// connect returns the client, and makes it at the first call.
-func (j *Journal) connect(ctx context.Context) (*clientv3.Client, error) {
+// ensureClient returns the client, and makes it at the first call.
+func (j *Journal) ensureClient(ctx context.Context) (*clientv3.Client, error) {
 	j.mu.Lock()
 	client := j.client
 	j.mu.Unlock()
@@ -144,8 +144,8 @@ func (j *Journal) connect(ctx context.Context) (*clientv3.Client, error) {
 		if j.client, err = clientv3.New(cfg); err != nil {
 			return nil, lifecycle.Invalid.Errorf("%w", err)
 		}
-		j.background.Go(func() { j.repeat(j.renewSession) })
-		j.background.Go(func() { j.repeat(j.removeStrayLocks) })
+		j.background.Go(func() { j.runPeriodically(j.renewSession) })
+		j.background.Go(func() { j.runPeriodically(j.removeStrayLocks) })
 	}
 	return j.client, nil
 }
@@ -181,16 +181,16 @@ func (j *Journal) newClientConfig(ctx context.Context) (cfg clientv3.Config, err
 
 const retryInterval = 100 * time.Millisecond
 
-// errRepeat makes retry repeat an attempt whose reads are out of date.
-var errRepeat = errors.New("the keys changed during each attempt")
+// errStaleRead makes retry repeat an attempt whose reads are out of date.
+var errStaleRead = errors.New("the keys changed during each attempt")
 
-// retry calls attempt until it succeeds, fails for good, or Timeout has passed. The first attempt
+// withRetry calls attempt until it succeeds, fails for good, or Timeout has passed. The first attempt
 // is short, so that a member that hangs does not cost the lease. Later ones get more time.
-func (j *Journal) retry(ctx context.Context, attempt func(context.Context, *clientv3.Client) error) error {
+func (j *Journal) withRetry(ctx context.Context, attempt func(context.Context, *clientv3.Client) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	client, err := j.connect(ctx)
+	client, err := j.ensureClient(ctx)
 	if err != nil {
 		return err
 	}
@@ -209,7 +209,7 @@ func (j *Journal) retry(ctx context.Context, attempt func(context.Context, *clie
 		case errors.Is(err, context.DeadlineExceeded) || etcdconn.Code(err) == codes.DeadlineExceeded:
 			limit, err = 2*limit, errors.New("no member answered in time")
 		case !j.isTemporary(err):
-			return j.explain(err)
+			return j.classifyError(err)
 		}
 		if time.Now().After(deadline) {
 			return outageError("etcd at %s: %v; check it with etcdctl endpoint health", strings.Join(j.cfg.Endpoints, ","), err)
@@ -230,11 +230,11 @@ func (j *Journal) isTemporary(err error) bool {
 	if errors.Is(err, rpctypes.ErrCompacted) || errors.Is(err, rpctypes.ErrTooManyRequests) {
 		return true
 	}
-	// The code Unknown covers errRepeat, and a proposal that was dropped during an election.
+	// The code Unknown covers errStaleRead, and a proposal that was dropped during an election.
 	return etcdconn.Code(err) == codes.Unknown || lifecycle.KindOf(j.login.Explain(err)).Temporary()
 }
 
-func (j *Journal) explain(err error) error {
+func (j *Journal) classifyError(err error) error {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
 		return quotaError()
@@ -244,20 +244,20 @@ func (j *Journal) explain(err error) error {
 	return j.login.Explain(err)
 }
 
-// get is one linearizable read. Reads use no transaction, which some versions of etcd refuse when
+// getWithRetry is one linearizable read. Reads use no transaction, which some versions of etcd refuse when
 // the quota is full.
-func (j *Journal) get(ctx context.Context, key string, opts ...clientv3.OpOption) (resp *clientv3.GetResponse, err error) {
-	err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+func (j *Journal) getWithRetry(ctx context.Context, key string, opts ...clientv3.OpOption) (resp *clientv3.GetResponse, err error) {
+	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		resp, err = c.Get(ctx, key, opts...)
 		return err
 	})
 	return resp, err
 }
 
-// commit retries a transaction that may be applied twice. isUncertain reports that an attempt may
+// commitTxn retries a transaction that may be applied twice. isUncertain reports that an attempt may
 // have been applied without an answer, or may still be.
-func (j *Journal) commit(ctx context.Context, txn clientv3.Op) (resp *clientv3.TxnResponse, isUncertain bool, err error) {
-	err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error {
+func (j *Journal) commitTxn(ctx context.Context, txn clientv3.Op) (resp *clientv3.TxnResponse, isUncertain bool, err error) {
+	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		result, err := c.Do(ctx, txn)
 		if err == nil {
 			resp = result.Txn()
@@ -265,7 +265,7 @@ func (j *Journal) commit(ctx context.Context, txn clientv3.Op) (resp *clientv3.T
 		}
 		// Even a write that fails for the quota may have been applied.
 		refusals := []lifecycle.Kind{lifecycle.Invalid, lifecycle.Denied, lifecycle.Unauthenticated}
-		isUncertain = isUncertain || j.isTemporary(err) || !slices.Contains(refusals, lifecycle.KindOf(j.explain(err)))
+		isUncertain = isUncertain || j.isTemporary(err) || !slices.Contains(refusals, lifecycle.KindOf(j.classifyError(err)))
 		return err
 	})
 	return resp, isUncertain, err

@@ -11,36 +11,36 @@ import (
 // keyspace is the prefix of all keys. The package's documentation lists the keys.
 type keyspace string
 
-func (k keyspace) run(run string) string           { return string(k) + "run/" + run + "/" }
-func (k keyspace) head(run string) string          { return k.run(run) + "head" }
-func (k keyspace) records(run string) string       { return k.run(run) + "record/" }
-func (k keyspace) requests(run string) string      { return k.run(run) + "request/" }
-func (k keyspace) live() string                    { return string(k) + "live/" }
-func (k keyspace) open(run string) string          { return k.live() + "open/" + run }
-func (k keyspace) runLock(run string) string       { return k.live() + "run/" + run }
-func (k keyspace) targetLock(target string) string { return k.live() + "target/" + target }
-func (k keyspace) target(target string) string     { return string(k) + "target/" + target }
-func (k keyspace) hostKeys(node string) string     { return string(k) + "hostkey/" + node }
+func (k keyspace) runPrefix(run string) string        { return string(k) + "run/" + run + "/" }
+func (k keyspace) summaryKey(run string) string       { return k.runPrefix(run) + "head" }
+func (k keyspace) recordPrefix(run string) string     { return k.runPrefix(run) + "record/" }
+func (k keyspace) requestPrefix(run string) string    { return k.runPrefix(run) + "request/" }
+func (k keyspace) livePrefix() string                 { return string(k) + "live/" }
+func (k keyspace) openRunKey(run string) string       { return k.livePrefix() + "open/" + run }
+func (k keyspace) runLockKey(run string) string       { return k.livePrefix() + "run/" + run }
+func (k keyspace) targetLockKey(target string) string { return k.livePrefix() + "target/" + target }
+func (k keyspace) targetKey(target string) string     { return string(k) + "target/" + target }
+func (k keyspace) hostKeysKey(node string) string     { return string(k) + "hostkey/" + node }
 
-func (k keyspace) record(run string, rev int64) string {
-	return fmt.Sprintf("%s%010d", k.records(run), rev)
+func (k keyspace) recordKey(run string, rev int64) string {
+	return fmt.Sprintf("%s%010d", k.recordPrefix(run), rev)
 }
 
-func (k keyspace) byTarget(target string) string {
+func (k keyspace) targetIndexPrefix(target string) string {
 	return string(k) + "by-target/" + url.PathEscape(target) + "/"
 }
 
-func (k keyspace) byKind(kind string) string {
+func (k keyspace) kindIndexPrefix(kind string) string {
 	return string(k) + "by-kind/" + url.PathEscape(kind) + "/"
 }
 
-// summaries returns the keys that have the summary of a run, except the key of an open run.
-func (k keyspace) summaries(h lifecycle.Head) []string {
+// allSummaryKeys returns the keys that have the summary of a run, except the key of an open run.
+func (k keyspace) allSummaryKeys(h lifecycle.Head) []string {
 	order := orderKey(h)
-	keys := []string{k.head(h.Run), k.byTarget(h.Target) + h.Run, k.byKind("") + order}
+	keys := []string{k.summaryKey(h.Run), k.targetIndexPrefix(h.Target) + h.Run, k.kindIndexPrefix("") + order}
 	for i := range len(h.Kind) {
 		if h.Kind[i] == '/' || i == len(h.Kind)-1 {
-			keys = append(keys, k.byKind(h.Kind[:i+1])+order)
+			keys = append(keys, k.kindIndexPrefix(h.Kind[:i+1])+order)
 		}
 	}
 	return keys

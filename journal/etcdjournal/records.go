@@ -11,10 +11,10 @@ import (
 
 // Append writes rec after the run's last record, as [lifecycle.Journal] says.
 func (j *Journal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(j.append(ctx, lease, rec), "etcdjournal.Append", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "etcdjournal.Append", contract.TargetHost(lease.Target))
 }
 
-func (j *Journal) append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	l, err := j.findLock(ctx, lease)
 	if err != nil {
 		return err
@@ -25,20 +25,20 @@ func (j *Journal) append(ctx context.Context, lease lifecycle.Lease, rec lifecyc
 		return contract.LeaseLostError(lease)
 	}
 	rec.Version, rec.Run, rec.Rev, rec.Epoch = lifecycle.JournalVersion, l.Run, l.head.Rev+1, l.Epoch
-	value, err := encode(rec)
+	value, err := encodeValue(rec)
 	if err != nil {
 		return err
 	}
-	key, head := j.keys.record(l.Run, rec.Rev), nextHead(l, rec)
-	ops, err := j.headOps(l, head)
+	key, head := j.keys.recordKey(l.Run, rec.Rev), nextSummary(l, rec)
+	ops, err := j.summaryOps(l, head)
 	if err != nil {
 		return err
 	}
-	conditions := []clientv3.Cmp{hasNonce(j.keys.targetLock(l.Target), l.nonce), isAbsent(key)}
+	conditions := []clientv3.Cmp{hasNonce(j.keys.targetLockKey(l.Target), l.nonce), keyIsAbsent(key)}
 	if rec.Rev > 1 { // a restored snapshot may have the lock, and lack the last records
-		conditions = append(conditions, exists(j.keys.record(l.Run, rec.Rev-1)))
+		conditions = append(conditions, keyExists(j.keys.recordKey(l.Run, rec.Rev-1)))
 	}
-	resp, isUncertain, err := j.commit(ctx,
+	resp, isUncertain, err := j.commitTxn(ctx,
 		clientv3.OpTxn(conditions, append(ops, clientv3.OpPut(key, value)), []clientv3.Op{clientv3.OpGet(key)}))
 	if err != nil && isUncertain {
 		l.isBroken.Store(true)
@@ -58,8 +58,8 @@ func (j *Journal) append(ctx context.Context, lease lifecycle.Lease, rec lifecyc
 	return nil
 }
 
-// nextHead returns the summary of a run after one more record.
-func nextHead(l *lock, rec lifecycle.Record) lifecycle.Head {
+// nextSummary returns the summary of a run after one more record.
+func nextSummary(l *heldLock, rec lifecycle.Record) lifecycle.Head {
 	last := contract.Summarize([]lifecycle.Record{rec})
 	head := l.head
 	if rec.Rev == 1 {
@@ -72,15 +72,15 @@ func nextHead(l *lock, rec lifecycle.Record) lifecycle.Head {
 	return head
 }
 
-// headOps returns the writes of a run's new summary. While the run stays open, only one key changes.
-func (j *Journal) headOps(l *lock, head lifecycle.Head) ([]clientv3.Op, error) {
-	value, err := encode(storedHead{lifecycle.JournalVersion, head, l.Target})
-	ops := []clientv3.Op{clientv3.OpDelete(j.keys.open(l.Run))}
+// summaryOps returns the writes of a run's new summary. While the run stays open, only one key changes.
+func (j *Journal) summaryOps(l *heldLock, head lifecycle.Head) ([]clientv3.Op, error) {
+	value, err := encodeValue(storedSummary{lifecycle.JournalVersion, head, l.Target})
+	ops := []clientv3.Op{clientv3.OpDelete(j.keys.openRunKey(l.Run))}
 	if head.State == lifecycle.Open {
-		ops[0] = clientv3.OpPut(j.keys.open(l.Run), value)
+		ops[0] = clientv3.OpPut(j.keys.openRunKey(l.Run), value)
 	}
 	if head.State != lifecycle.Open || l.head.State != lifecycle.Open {
-		for _, key := range j.keys.summaries(head) {
+		for _, key := range j.keys.allSummaryKeys(head) {
 			ops = append(ops, clientv3.OpPut(key, value))
 		}
 	}
@@ -89,15 +89,15 @@ func (j *Journal) headOps(l *lock, head lifecycle.Head) ([]clientv3.Op, error) {
 
 // Records returns the records of run, as [lifecycle.Journal] says.
 func (j *Journal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
-	recs, err := j.records(ctx, run)
+	recs, err := j.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "etcdjournal.Records", "")
 }
 
-func (j *Journal) records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j *Journal) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	if err := lifecycle.CheckRunID(run); err != nil {
 		return nil, err
 	}
-	resp, err := j.get(ctx, j.keys.records(run), clientv3.WithPrefix())
+	resp, err := j.getWithRetry(ctx, j.keys.recordPrefix(run), clientv3.WithPrefix())
 	if err != nil {
 		return nil, err
 	}
@@ -106,11 +106,11 @@ func (j *Journal) records(ctx context.Context, run string) ([]lifecycle.Record, 
 	}
 	recs := make([]lifecycle.Record, len(resp.Kvs))
 	for i, kv := range resp.Kvs {
-		if err := decode(kv, &recs[i]); err != nil {
+		if err := decodeValue(kv, &recs[i]); err != nil {
 			return nil, err
 		}
 		if rec := &recs[i]; rec.Run != run || rec.Rev != int64(i+1) {
-			return nil, damageError(kv, "record %d of run %s stands in the place of record %d", rec.Rev, rec.Run, i+1)
+			return nil, corruptionError(kv, "record %d of run %s stands in the place of record %d", rec.Rev, rec.Run, i+1)
 		}
 	}
 	return recs, nil

@@ -15,13 +15,13 @@ import (
 func (j *Journal) Remove(ctx context.Context, h lifecycle.Head) error {
 	err := lifecycle.CheckRunID(h.Run)
 	if err == nil {
-		err = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemove(ctx, c, h) })
+		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemove(ctx, c, h) })
 	}
 	return lifecycle.Wrap(err, "etcdjournal.Remove", "")
 }
 
 func (j *Journal) tryRemove(ctx context.Context, c *clientv3.Client, h lifecycle.Head) error {
-	kvs, err := getAll(ctx, c, j.keys.head(h.Run), j.keys.open(h.Run), j.keys.runLock(h.Run))
+	kvs, err := getAll(ctx, c, j.keys.summaryKey(h.Run), j.keys.openRunKey(h.Run), j.keys.runLockKey(h.Run))
 	if err != nil {
 		return err
 	}
@@ -29,22 +29,22 @@ func (j *Journal) tryRemove(ctx context.Context, c *clientv3.Client, h lifecycle
 	if head == nil {
 		return contract.NoRunError(h.Run)
 	}
-	now := decodeHead(cmp.Or(open, head))
+	now := decodeSummary(cmp.Or(open, head))
 	if runLock != nil {
 		return contract.DrivenError("run "+h.Run, h.Run, now.Owner)
 	}
 	if err := cmp.Or(now.Err, contract.CheckRemovable(h, now)); err != nil {
 		return err
 	}
-	ops := []clientv3.Op{clientv3.OpDelete(j.keys.run(h.Run), clientv3.WithPrefix())}
-	for _, key := range j.keys.summaries(now) {
+	ops := []clientv3.Op{clientv3.OpDelete(j.keys.runPrefix(h.Run), clientv3.WithPrefix())}
+	for _, key := range j.keys.allSummaryKeys(now) {
 		ops = append(ops, clientv3.OpDelete(key))
 	}
 	resp, err := c.Txn(ctx).If(
-		clientv3.Compare(clientv3.ModRevision(j.keys.head(h.Run)), "=", head.ModRevision), isAbsent(j.keys.runLock(h.Run)),
+		clientv3.Compare(clientv3.ModRevision(j.keys.summaryKey(h.Run)), "=", head.ModRevision), keyIsAbsent(j.keys.runLockKey(h.Run)),
 	).Then(ops...).Commit()
 	if err == nil && !resp.Succeeded {
-		return errRepeat
+		return errStaleRead
 	}
 	return err
 }

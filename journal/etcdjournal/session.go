@@ -42,8 +42,8 @@ func (j *Journal) forgetSession(id clientv3.LeaseID) {
 	}
 }
 
-// repeat runs a task four times in each lease time, until Close. The next round retries a failure.
-func (j *Journal) repeat(task func(context.Context, *clientv3.Client, clientv3.LeaseID) error) {
+// runPeriodically runs a task four times in each lease time, until Close. The next round retries a failure.
+func (j *Journal) runPeriodically(task func(context.Context, *clientv3.Client, clientv3.LeaseID) error) {
 	ticker := time.NewTicker(j.cfg.Lease / 4)
 	defer ticker.Stop()
 	for {
@@ -54,7 +54,7 @@ func (j *Journal) repeat(task func(context.Context, *clientv3.Client, clientv3.L
 		}
 		if id := j.currentSession(); id != 0 {
 			ctx, cancel := context.WithTimeout(j.base, j.cfg.Lease)
-			_ = j.retry(ctx, func(ctx context.Context, c *clientv3.Client) error { return task(ctx, c, id) })
+			_ = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return task(ctx, c, id) })
 			cancel()
 		}
 	}
@@ -78,7 +78,7 @@ func (j *Journal) renewSession(ctx context.Context, c *clientv3.Client, id clien
 // failed, and of an Acquire that was applied after it had failed. They would last as long as the
 // process.
 func (j *Journal) removeStrayLocks(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
-	for _, prefix := range []string{j.keys.runLock(""), j.keys.targetLock("")} {
+	for _, prefix := range []string{j.keys.runLockKey(""), j.keys.targetLockKey("")} {
 		locks, err := c.Get(ctx, prefix, clientv3.WithPrefix())
 		if err != nil {
 			return err
@@ -104,9 +104,13 @@ func hasNonce(key, nonce string) clientv3.Cmp {
 	return clientv3.Compare(clientv3.Value(key), "=", nonce)
 }
 
-func isAbsent(key string) clientv3.Cmp { return clientv3.Compare(clientv3.CreateRevision(key), "=", 0) }
+func keyIsAbsent(key string) clientv3.Cmp {
+	return clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
+}
 
-func exists(key string) clientv3.Cmp { return clientv3.Compare(clientv3.CreateRevision(key), ">", 0) }
+func keyExists(key string) clientv3.Cmp {
+	return clientv3.Compare(clientv3.CreateRevision(key), ">", 0)
+}
 
 // deleteLock deletes a key, unless another driver has it by now.
 func deleteLock(nonce, key string) clientv3.Op {

@@ -12,20 +12,20 @@ import (
 
 // Signal records a request to the driver of run, as [lifecycle.Journal] says.
 func (j *Journal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.Wrap(j.signal(ctx, run, req), "etcdjournal.Signal", "")
+	return lifecycle.Wrap(j.appendRequest(ctx, run, req), "etcdjournal.Signal", "")
 }
 
-func (j *Journal) signal(ctx context.Context, run string, req lifecycle.Request) error {
+func (j *Journal) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
 	if err := lifecycle.CheckRunID(run); err != nil {
 		return err
 	}
-	value, err := encode(storedRequest{lifecycle.JournalVersion, req})
+	value, err := encodeValue(storedRequest{lifecycle.JournalVersion, req})
 	if err != nil {
 		return err
 	}
-	put := clientv3.OpPut(j.keys.requests(run)+rand.Text(), value) // a second put keeps the create revision
-	resp, isUncertain, err := j.commit(ctx,
-		clientv3.OpTxn([]clientv3.Cmp{exists(j.keys.head(run))}, []clientv3.Op{put}, nil))
+	put := clientv3.OpPut(j.keys.requestPrefix(run)+rand.Text(), value) // a second put keeps the create revision
+	resp, isUncertain, err := j.commitTxn(ctx,
+		clientv3.OpTxn([]clientv3.Cmp{keyExists(j.keys.summaryKey(run))}, []clientv3.Op{put}, nil))
 	switch {
 	case err != nil && isUncertain:
 		return lifecycle.Unknown.Errorf("the request may have been recorded: %w", err)
@@ -37,22 +37,22 @@ func (j *Journal) signal(ctx context.Context, run string, req lifecycle.Request)
 
 // Signals returns the requests to run, oldest first.
 func (j *Journal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	requests, err := j.signals(ctx, run)
+	requests, err := j.readRequests(ctx, run)
 	return requests, lifecycle.Wrap(err, "etcdjournal.Signals", "")
 }
 
-func (j *Journal) signals(ctx context.Context, run string) (requests []lifecycle.Request, err error) {
+func (j *Journal) readRequests(ctx context.Context, run string) (requests []lifecycle.Request, err error) {
 	if err := lifecycle.CheckRunID(run); err != nil {
 		return nil, err
 	}
-	resp, err := j.get(ctx, j.keys.requests(run),
+	resp, err := j.getWithRetry(ctx, j.keys.requestPrefix(run),
 		clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
 	if err != nil {
 		return nil, err
 	}
 	for _, kv := range resp.Kvs {
 		var stored storedRequest
-		if err := decode(kv, &stored); err != nil {
+		if err := decodeValue(kv, &stored); err != nil {
 			return nil, err
 		}
 		requests = append(requests, stored.Request)

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// storedHead is the summary of a run.
-type storedHead struct {
+// storedSummary is the summary of a run.
+type storedSummary struct {
 	Version int            `json:"v"`
 	Head    lifecycle.Head `json:"head"`
 	Lock    string         `json:"lock"` // the target that the run's drivers acquire
@@ -39,7 +39,7 @@ const (
 	gzipMagic     = "\x1f\x8b"
 )
 
-func encode(v any) (string, error) {
+func encodeValue(v any) (string, error) {
 	var text, packed bytes.Buffer
 	enc := json.NewEncoder(&text)
 	enc.SetEscapeHTML(false)
@@ -55,9 +55,9 @@ func encode(v any) (string, error) {
 	return packed.String(), err
 }
 
-// decode reads a value into v. A newer format and unknown fields are errors.
-func decode(kv *mvccpb.KeyValue, v any) error {
-	text, err := decompress(kv.Value)
+// decodeValue reads a value into v. A newer format and unknown fields are errors.
+func decodeValue(kv *mvccpb.KeyValue, v any) error {
+	text, err := gunzipIfCompressed(kv.Value)
 	var format struct {
 		Version int `json:"v"`
 	}
@@ -66,21 +66,21 @@ func decode(kv *mvccpb.KeyValue, v any) error {
 	}
 	switch {
 	case err != nil:
-		return damageError(kv, "%v", err)
+		return corruptionError(kv, "%v", err)
 	case format.Version > lifecycle.JournalVersion:
 		return lifecycle.Precondition.Errorf("etcd key %s: %w", kv.Key, contract.NewerFormatError(format.Version))
 	case format.Version < 1:
-		return damageError(kv, "format %d never existed", format.Version)
+		return corruptionError(kv, "format %d never existed", format.Version)
 	}
 	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(v); err != nil {
-		return damageError(kv, "%v", err)
+		return corruptionError(kv, "%v", err)
 	}
 	return nil
 }
 
-func decompress(value []byte) ([]byte, error) {
+func gunzipIfCompressed(value []byte) ([]byte, error) {
 	if !bytes.HasPrefix(value, []byte(gzipMagic)) {
 		return value, nil
 	}
@@ -91,16 +91,16 @@ func decompress(value []byte) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// decodeHead returns a summary that cannot be read as an open run with an Err.
-func decodeHead(kv *mvccpb.KeyValue) lifecycle.Head {
-	var stored storedHead
-	if err := decode(kv, &stored); err != nil {
+// decodeSummary returns a summary that cannot be read as an open run with an Err.
+func decodeSummary(kv *mvccpb.KeyValue) lifecycle.Head {
+	var stored storedSummary
+	if err := decodeValue(kv, &stored); err != nil {
 		return lifecycle.Head{Run: path.Base(string(kv.Key)), State: lifecycle.Open, Err: err}
 	}
 	return stored.Head
 }
 
-func damageError(kv *mvccpb.KeyValue, format string, args ...any) error {
+func corruptionError(kv *mvccpb.KeyValue, format string, args ...any) error {
 	return lifecycle.Internal.Errorf("etcd key %s is damaged: %s; put it back from a snapshot",
 		kv.Key, fmt.Sprintf(format, args...))
 }

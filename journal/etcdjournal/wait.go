@@ -15,22 +15,22 @@ import (
 // Wait waits for a change with a watch, as [lifecycle.Journal] says. Wait returns after one lease
 // time at the latest, because a watch on a member that hangs stays silent.
 func (j *Journal) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	now, err := j.wait(ctx, run, seen)
+	now, err := j.waitForChange(ctx, run, seen)
 	if err != nil {
 		now = seen
 	}
 	return now, lifecycle.Wrap(err, "etcdjournal.Wait", "")
 }
 
-func (j *Journal) wait(ctx context.Context, run string, seen int64) (int64, error) {
+func (j *Journal) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {
 	if err := contract.CheckWait(ctx, run); err != nil {
 		return 0, err
 	}
 	watching, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), j.cfg.Lease)
 	defer cancel()
-	prefix, readVersion := j.keys.run(run), j.countKeys
+	prefix, readVersion := j.keys.runPrefix(run), j.countKeys
 	if run == "" {
-		prefix, readVersion = j.keys.live(), j.hashKeys
+		prefix, readVersion = j.keys.livePrefix(), j.hashKeys
 	}
 	for {
 		version, revision, err := readVersion(ctx, prefix)
@@ -45,7 +45,7 @@ func (j *Journal) wait(ctx context.Context, run string, seen int64) (int64, erro
 
 // countKeys is the version of a run, whose keys only grow in number.
 func (j *Journal) countKeys(ctx context.Context, prefix string) (version, revision int64, err error) {
-	resp, err := j.get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	resp, err := j.getWithRetry(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return 0, 0, err
 	}
@@ -54,7 +54,7 @@ func (j *Journal) countKeys(ctx context.Context, prefix string) (version, revisi
 
 // hashKeys is the version of the open runs and their drivers.
 func (j *Journal) hashKeys(ctx context.Context, prefix string) (version, revision int64, err error) {
-	resp, err := j.get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	resp, err := j.getWithRetry(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return 0, 0, err
 	}
@@ -68,7 +68,7 @@ func (j *Journal) hashKeys(ctx context.Context, prefix string) (version, revisio
 // waitForWrite returns after the first write since revision, or when ctx ends. A watch that fails,
 // for a compaction or a lost leader, counts as a write.
 func (j *Journal) waitForWrite(ctx context.Context, prefix string, revision int64) error {
-	client, err := j.connect(ctx)
+	client, err := j.ensureClient(ctx)
 	if err != nil {
 		return err
 	}

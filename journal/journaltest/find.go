@@ -8,38 +8,38 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-func (s *journalSuite) find(j lifecycle.Journal, q lifecycle.Query) []lifecycle.Head {
+func (s *journalSuite) mustFind(j lifecycle.Journal, q lifecycle.Query) []lifecycle.Head {
 	s.Helper()
 	heads, err := j.Find(s.ctx, q)
-	s.ok(err)
+	s.requireNoError(err)
 	return heads
 }
 
 func (s *journalSuite) expectRuns(j lifecycle.Journal, q lifecycle.Query, want ...string) {
 	s.Helper()
 	var got []string
-	for _, h := range s.find(j, q) {
+	for _, h := range s.mustFind(j, q) {
 		got = append(got, h.Run)
 	}
-	s.same(fmt.Sprintf("runs for %+v", q), got, want)
+	s.expectEqualJSON(fmt.Sprintf("runs for %+v", q), got, want)
 }
 
-// planAt returns a plan record that was written some hours after noon.
-func planAt(hours int, target, kind string) lifecycle.Record {
-	rec := plan(target)
+// planRecordAt returns a plan record that was written some hours after noon.
+func planRecordAt(hours int, target, kind string) lifecycle.Record {
+	rec := newPlanRecord(target)
 	rec.Time, rec.Plan.Kind = noon.Add(time.Duration(hours)*time.Hour), kind
 	return rec
 }
 
-func (s *journalSuite) findFilters() {
+func (s *journalSuite) testFindFilters() {
 	j, other := s.store.Open(), s.store.Open()
-	s.finished(j, target, "wipe-1", planAt(1, target, "wipe"))
-	s.finished(j, target+"0", "wipe-2", planAt(2, target+"0", "wipe"))
-	s.finished(j, "t1", "job-a", planAt(3, "t1", "job/a"))
-	s.finished(j, "t2", "jobs", planAt(4, "t2", "jobs"))
-	s.finished(j, "t3", "dots", planAt(5, "t3", ".."))
-	s.append(j, s.acquire(j, "t4", "job-ab", alice), planAt(6, "t4", "job/ab"))
-	s.append(j, s.acquire(j, target, "boot", alice), planAt(7, target, "boot"))
+	s.writeFinishedRun(j, target, "wipe-1", planRecordAt(1, target, "wipe"))
+	s.writeFinishedRun(j, target+"0", "wipe-2", planRecordAt(2, target+"0", "wipe"))
+	s.writeFinishedRun(j, "t1", "job-a", planRecordAt(3, "t1", "job/a"))
+	s.writeFinishedRun(j, "t2", "jobs", planRecordAt(4, "t2", "jobs"))
+	s.writeFinishedRun(j, "t3", "dots", planRecordAt(5, "t3", ".."))
+	s.appendAndExpect(j, s.mustAcquire(j, "t4", "job-ab", alice), planRecordAt(6, "t4", "job/ab"))
+	s.appendAndExpect(j, s.mustAcquire(j, target, "boot", alice), planRecordAt(7, target, "boot"))
 
 	s.expectRuns(other, lifecycle.Query{Target: target}, "boot", "wipe-1")
 	s.expectRuns(other, lifecycle.Query{Target: target, Open: true}, "boot")
@@ -54,49 +54,49 @@ func (s *journalSuite) findFilters() {
 	s.expectRuns(other, lifecycle.Query{Kind: ".."}, "dots")
 }
 
-func (s *journalSuite) findByEpoch() {
+func (s *journalSuite) testFindOrdersByEpoch() {
 	j := s.store.Open()
-	s.finished(j, target, "first", planAt(2, target, "test"))
-	s.finished(j, target, "second", planAt(1, target, "test")) // the clock was set back
-	reader := planAt(3, target, "test")
+	s.writeFinishedRun(j, target, "first", planRecordAt(2, target, "test"))
+	s.writeFinishedRun(j, target, "second", planRecordAt(1, target, "test")) // the clock was set back
+	reader := planRecordAt(3, target, "test")
 	reader.Plan.ReadOnly, reader.Plan.Lock = true, "reader-1"
-	s.finished(j, "reader-1", "reader", reader)
+	s.writeFinishedRun(j, "reader-1", "reader", reader)
 	s.expectRuns(j, lifecycle.Query{Target: target}, "reader", "second", "first")
 	s.expectRuns(j, lifecycle.Query{Target: target, After: "reader", Limit: 1}, "second")
 	s.expectRuns(j, lifecycle.Query{Target: "reader-1"})
 }
 
-func (s *journalSuite) findState() {
+func (s *journalSuite) testFindFollowsState() {
 	j, other := s.store.Open(), s.store.Open()
 	open := lifecycle.Query{Open: true}
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, lease, plan(target))
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
 	want := lifecycle.Head{Run: "r1", Target: target, Kind: "test", Epoch: 1, Began: noon}
 	want.State, want.Rev, want.Owner = lifecycle.Open, 1, alice
-	s.same("an open run", s.find(other, open), []lifecycle.Head{want})
+	s.expectEqualJSON("an open run", s.mustFind(other, open), []lifecycle.Head{want})
 
-	s.append(j, lease, end(lifecycle.Failed))
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Failed))
 	s.expectRuns(other, open)
 	want.State, want.Rev, want.Owner, want.Ended = lifecycle.Failed, 2, "", noon
-	s.same("an ended run", s.find(other, lifecycle.Query{Target: target}), []lifecycle.Head{want})
+	s.expectEqualJSON("an ended run", s.mustFind(other, lifecycle.Query{Target: target}), []lifecycle.Head{want})
 
-	s.append(j, lease, lifecycle.Record{Type: lifecycle.RecordRetry})
+	s.appendAndExpect(j, lease, lifecycle.Record{Type: lifecycle.RecordRetry})
 	s.expectRuns(other, open, "r1")
-	s.append(j, lease, end(lifecycle.Failed))
-	s.ok(j.Release(s.ctx, lease))
-	s.append(j, s.acquire(j, target, "r1", bob), lifecycle.Record{Type: lifecycle.RecordRetry})
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Failed))
+	s.requireNoError(j.Release(s.ctx, lease))
+	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", bob), lifecycle.Record{Type: lifecycle.RecordRetry})
 	s.store.Crash(j)
 	want.State, want.Rev, want.Owner, want.Ended = lifecycle.Open, 5, bob, time.Time{}
-	s.same("a retried run", s.find(other, open), []lifecycle.Head{want})
+	s.expectEqualJSON("a retried run", s.mustFind(other, open), []lifecycle.Head{want})
 }
 
-func (s *journalSuite) findPages() {
+func (s *journalSuite) testFindPagination() {
 	j := s.store.Open()
 	leases := map[string]lifecycle.Lease{}
 	for i := range 5 {
 		run := fmt.Sprint("r", i)
-		leases[run] = s.acquire(j, run, run, alice)
-		s.append(j, leases[run], planAt(i/2, run, fmt.Sprint("job/", i%2)))
+		leases[run] = s.mustAcquire(j, run, run, alice)
+		s.appendAndExpect(j, leases[run], planRecordAt(i/2, run, fmt.Sprint("job/", i%2)))
 	}
 	for _, q := range []lifecycle.Query{{}, {Kind: "job/"}, {Open: true}} {
 		q.Limit = 2
@@ -106,51 +106,51 @@ func (s *journalSuite) findPages() {
 		}
 		s.expectRuns(j, q)
 	}
-	s.append(j, leases["r2"], end(lifecycle.Done))
+	s.appendAndExpect(j, leases["r2"], newEndRecord(lifecycle.Done))
 	s.expectRuns(j, lifecycle.Query{Open: true, After: "r2"}, "r1", "r0")
 	_, err := j.Find(s.ctx, lifecycle.Query{After: "unknown"})
-	s.kind(err, lifecycle.NotFound)
+	s.expectErrorKind(err, lifecycle.NotFound)
 	for _, q := range []lifecycle.Query{{Limit: -1}, {After: "../r1"}} {
 		_, err = j.Find(s.ctx, q)
-		s.kind(err, lifecycle.Invalid)
+		s.expectErrorKind(err, lifecycle.Invalid)
 	}
 }
 
-func (s *journalSuite) remove() {
+func (s *journalSuite) testRemove() {
 	j, other := s.store.Open(), s.store.Open()
 	head := func() lifecycle.Head {
 		s.Helper()
-		heads := s.find(other, lifecycle.Query{})
+		heads := s.mustFind(other, lifecycle.Query{})
 		if len(heads) != 1 {
 			s.Fatalf("got %d runs, want 1", len(heads))
 		}
 		return heads[0]
 	}
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, lease, plan(target))
-	s.ok(j.Release(s.ctx, lease))
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
+	s.requireNoError(j.Release(s.ctx, lease))
 	stale := head()
-	s.kind(other.Remove(s.ctx, stale), lifecycle.Precondition) // open
+	s.expectErrorKind(other.Remove(s.ctx, stale), lifecycle.Precondition) // open
 
-	lease = s.acquire(j, target, "r1", alice)
-	s.append(j, lease, end(lifecycle.Done))
+	lease = s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done))
 	ended := head()
-	s.kind(other.Remove(s.ctx, ended), lifecycle.Conflict) // driven
-	s.ok(j.Release(s.ctx, lease))
-	s.kind(other.Remove(s.ctx, stale), lifecycle.Conflict) // changed
-	s.ok(other.Remove(s.ctx, ended))
-	s.kind(other.Remove(s.ctx, ended), lifecycle.NotFound)
+	s.expectErrorKind(other.Remove(s.ctx, ended), lifecycle.Conflict) // driven
+	s.requireNoError(j.Release(s.ctx, lease))
+	s.expectErrorKind(other.Remove(s.ctx, stale), lifecycle.Conflict) // changed
+	s.requireNoError(other.Remove(s.ctx, ended))
+	s.expectErrorKind(other.Remove(s.ctx, ended), lifecycle.NotFound)
 	for _, q := range []lifecycle.Query{{}, {Target: target}, {Kind: "test"}} {
 		s.expectRuns(j, q)
 	}
 
-	s.finished(j, target, "r1", plan(target))
-	s.kind(other.Remove(s.ctx, ended), lifecycle.Conflict) // another run with the same ID
+	s.writeFinishedRun(j, target, "r1", newPlanRecord(target))
+	s.expectErrorKind(other.Remove(s.ctx, ended), lifecycle.Conflict) // another run with the same ID
 }
 
-func (s *journalSuite) wait() {
+func (s *journalSuite) testWait() {
 	j, other := s.store.Open(), s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
+	lease := s.mustAcquire(j, target, "r1", alice)
 	// expectWakeup makes a change while Wait is being called, and returns the new version.
 	expectWakeup := func(run string, seen int64, change func()) int64 {
 		s.Helper()
@@ -165,13 +165,13 @@ func (s *journalSuite) wait() {
 			done <- err
 		}()
 		change()
-		s.ok(<-done)
+		s.requireNoError(<-done)
 		return now
 	}
-	expectWakeup("", 0, func() { s.append(j, lease, plan(target)) })
+	expectWakeup("", 0, func() { s.appendAndExpect(j, lease, newPlanRecord(target)) })
 	seen := expectWakeup("r1", 0, func() {})
-	seen = expectWakeup("r1", seen, func() { s.ok(j.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"})) })
-	expectWakeup("r1", seen, func() { s.append(j, lease, end(lifecycle.Done)) })
+	seen = expectWakeup("r1", seen, func() { s.requireNoError(j.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"})) })
+	expectWakeup("r1", seen, func() { s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done)) })
 	_, err := j.Wait(s.ctx, "../r1", 0)
-	s.kind(err, lifecycle.Invalid)
+	s.expectErrorKind(err, lifecycle.Invalid)
 }

@@ -32,35 +32,35 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 		name string
 		f    func(*journalSuite)
 	}{
-		{"empty", (*journalSuite).empty},
-		{"append and read", (*journalSuite).appendAndRead},
-		{"callers may change returned records", (*journalSuite).copies},
-		{"large record", (*journalSuite).largeRecord},
-		{"newest run first", (*journalSuite).newestFirst},
-		{"find by target, kind and state", (*journalSuite).findFilters},
-		{"find orders a target by epoch", (*journalSuite).findByEpoch},
-		{"find follows the state of a run", (*journalSuite).findState},
-		{"find in pages", (*journalSuite).findPages},
-		{"remove", (*journalSuite).remove},
-		{"wait", (*journalSuite).wait},
-		{"names", (*journalSuite).names},
-		{"held", (*journalSuite).held},
-		{"unfinished run", (*journalSuite).unfinished},
-		{"run retried after its end", (*journalSuite).retried},
-		{"one target per run", (*journalSuite).oneTarget},
-		{"release raises the epoch", (*journalSuite).release},
-		{"old lease", (*journalSuite).oldLease},
-		{"foreign lease", (*journalSuite).foreignLease},
-		{"refused attempts lock nothing", (*journalSuite).refused},
-		{"crash", (*journalSuite).crash},
-		{"expired lease", (*journalSuite).expire},
-		{"reopen", (*journalSuite).reopen},
-		{"canceled context", (*journalSuite).canceled},
-		{"concurrent appends", (*journalSuite).concurrentAppends},
-		{"concurrent acquires", (*journalSuite).concurrentAcquires},
-		{"epochs are never shared", (*journalSuite).uniqueEpochs},
-		{"requests", (*journalSuite).requests},
-		{"prune", (*journalSuite).prune},
+		{"empty", (*journalSuite).testEmptyJournal},
+		{"append and read", (*journalSuite).testAppendAndRead},
+		{"callers may change returned records", (*journalSuite).testRecordsAreCopies},
+		{"large record", (*journalSuite).testLargeRecord},
+		{"newest run first", (*journalSuite).testNewestRunFirst},
+		{"find by target, kind and state", (*journalSuite).testFindFilters},
+		{"find orders a target by epoch", (*journalSuite).testFindOrdersByEpoch},
+		{"find follows the state of a run", (*journalSuite).testFindFollowsState},
+		{"find in pages", (*journalSuite).testFindPagination},
+		{"remove", (*journalSuite).testRemove},
+		{"wait", (*journalSuite).testWait},
+		{"names", (*journalSuite).testNameValidation},
+		{"held", (*journalSuite).testLockedTargetIsRefused},
+		{"unfinished run", (*journalSuite).testUnfinishedRunBlocksTarget},
+		{"run retried after its end", (*journalSuite).testRetriedRunIsOpen},
+		{"one target per run", (*journalSuite).testOneTargetPerRun},
+		{"release raises the epoch", (*journalSuite).testReleaseRaisesEpoch},
+		{"old lease", (*journalSuite).testOldLeaseIsRefused},
+		{"foreign lease", (*journalSuite).testForeignLeaseIsRefused},
+		{"refused attempts lock nothing", (*journalSuite).testRefusedAcquireLocksNothing},
+		{"crash", (*journalSuite).testTakeoverAfterCrash},
+		{"expired lease", (*journalSuite).testExpiredLease},
+		{"reopen", (*journalSuite).testRecordsSurviveReopen},
+		{"canceled context", (*journalSuite).testCanceledContext},
+		{"concurrent appends", (*journalSuite).testConcurrentAppends},
+		{"concurrent acquires", (*journalSuite).testConcurrentAcquires},
+		{"epochs are never shared", (*journalSuite).testEpochsAreUnique},
+		{"requests", (*journalSuite).testSignals},
+		{"prune", (*journalSuite).testPrune},
 	}
 	for _, part := range parts {
 		run(part.name, func(tb TB) {
@@ -97,33 +97,33 @@ const (
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 123456789, time.UTC)
 
-func (s *journalSuite) empty() {
+func (s *journalSuite) testEmptyJournal() {
 	j := s.store.Open()
 	s.expectRuns(j, lifecycle.Query{})
 	_, err := j.Records(s.ctx, "r1")
-	s.kind(err, lifecycle.NotFound)
+	s.expectErrorKind(err, lifecycle.NotFound)
 
-	lease := s.acquire(j, target, "r1", alice)
-	s.same("first epoch", lease, lifecycle.Lease{Target: target, Run: "r1", Owner: alice, Epoch: 1})
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.expectEqualJSON("first epoch", lease, lifecycle.Lease{Target: target, Run: "r1", Owner: alice, Epoch: 1})
 	_, err = j.Records(s.ctx, "r1")
-	s.kind(err, lifecycle.NotFound)
+	s.expectErrorKind(err, lifecycle.NotFound)
 	s.expectRuns(j, lifecycle.Query{})
 	s.expectRuns(j, lifecycle.Query{Open: true})
 }
 
-func (s *journalSuite) appendAndRead() {
+func (s *journalSuite) testAppendAndRead() {
 	j := s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
+	lease := s.mustAcquire(j, target, "r1", alice)
 	want := fullRecords()
 	for _, rec := range want {
 		rec.Version, rec.Run, rec.Rev, rec.Epoch = 99, "another", 99, 99 // the journal sets these fields
-		s.ok(j.Append(s.ctx, lease, rec))
+		s.requireNoError(j.Append(s.ctx, lease, rec))
 	}
 	for i := range want {
 		want[i].Version, want[i].Run, want[i].Rev, want[i].Epoch = lifecycle.JournalVersion, "r1", int64(i+1), 1
 	}
 	for name, j := range map[string]lifecycle.Journal{"writer": j, "another process": s.store.Open()} {
-		s.same("records for the "+name, s.records(j, "r1"), want)
+		s.expectEqualJSON("records for the "+name, s.mustReadRecords(j, "r1"), want)
 		s.expectRuns(j, lifecycle.Query{}, "r1")
 	}
 }
@@ -150,175 +150,175 @@ func fullRecords() []lifecycle.Record {
 	}
 }
 
-func (s *journalSuite) copies() {
+func (s *journalSuite) testRecordsAreCopies() {
 	j := s.store.Open()
-	s.append(j, s.acquire(j, target, "r1", alice), plan(target))
-	before := s.records(j, "r1")
-	got := s.records(j, "r1")
+	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", alice), newPlanRecord(target))
+	before := s.mustReadRecords(j, "r1")
+	got := s.mustReadRecords(j, "r1")
 	got[0].Message = "changed"
 	got[0].Plan.Args[2] = 'X'
-	s.same("records after the caller changed its own", s.records(j, "r1"), before)
+	s.expectEqualJSON("records after the caller changed its own", s.mustReadRecords(j, "r1"), before)
 }
 
-func (s *journalSuite) largeRecord() {
+func (s *journalSuite) testLargeRecord() {
 	j := s.store.Open()
-	rec := plan(target)
+	rec := newPlanRecord(target)
 	rec.Plan.Facts = json.RawMessage(`"` + strings.Repeat("disk ", 50_000) + `"`)
-	s.append(j, s.acquire(j, target, "r1", alice), rec)
-	s.same("facts", s.records(s.store.Open(), "r1")[0].Plan.Facts, rec.Plan.Facts)
+	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", alice), rec)
+	s.expectEqualJSON("facts", s.mustReadRecords(s.store.Open(), "r1")[0].Plan.Facts, rec.Plan.Facts)
 }
 
-func (s *journalSuite) newestFirst() {
+func (s *journalSuite) testNewestRunFirst() {
 	j := s.store.Open()
 	for i, run := range []string{"c", "b2", "b1", "a"} {
-		rec := plan(target)
+		rec := newPlanRecord(target)
 		rec.Time = noon.Add(time.Duration(i+1) / 2 * time.Hour) // b2 and b1 at the same time
-		s.finished(j, fmt.Sprintf("node-%d", i), run, rec)
+		s.writeFinishedRun(j, fmt.Sprintf("node-%d", i), run, rec)
 	}
 	s.expectRuns(s.store.Open(), lifecycle.Query{}, "a", "b2", "b1", "c")
 	s.expectRuns(s.store.Open(), lifecycle.Query{Kind: "test"}, "a", "b2", "b1", "c")
 }
 
-func (s *journalSuite) names() {
+func (s *journalSuite) testNameValidation() {
 	j := s.store.Open()
 	for _, bad := range []string{"", ".", "..", "...", "a/b", "../a", "a\x00", "a\nb"} {
 		_, err := j.Acquire(s.ctx, bad, "r1", alice)
-		s.kind(err, lifecycle.Invalid)
+		s.expectErrorKind(err, lifecycle.Invalid)
 		_, err = j.Acquire(s.ctx, target, bad, alice)
-		s.kind(err, lifecycle.Invalid)
+		s.expectErrorKind(err, lifecycle.Invalid)
 		_, err = j.Records(s.ctx, bad)
-		s.kind(err, lifecycle.Invalid)
+		s.expectErrorKind(err, lifecycle.Invalid)
 	}
 	_, err := j.Acquire(s.ctx, target, "with space", alice)
-	s.kind(err, lifecycle.Invalid)
+	s.expectErrorKind(err, lifecycle.Invalid)
 	for _, good := range []string{"a", "0", "R.1_x-9", ".a", "a..b"} {
-		lease := s.acquire(j, "t:"+good, good, alice)
-		s.append(j, lease, plan("t:"+good))
-		s.same("records of "+good, len(s.records(j, good)), 1)
-		s.ok(j.Release(s.ctx, lease))
+		lease := s.mustAcquire(j, "t:"+good, good, alice)
+		s.appendAndExpect(j, lease, newPlanRecord("t:"+good))
+		s.expectEqualJSON("records of "+good, len(s.mustReadRecords(j, good)), 1)
+		s.requireNoError(j.Release(s.ctx, lease))
 	}
 }
 
-func (s *journalSuite) held() {
+func (s *journalSuite) testLockedTargetIsRefused() {
 	j := s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
+	lease := s.mustAcquire(j, target, "r1", alice)
 	want := lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice}
 	for _, other := range []lifecycle.Journal{s.store.Open(), j} {
 		for _, run := range []string{"r1", "r2"} {
 			_, err := other.Acquire(s.ctx, target, run, bob)
-			s.heldBy(err, want)
+			s.expectLockedBy(err, want)
 		}
 	}
-	s.append(j, lease, plan(target))                 // the refused ones took nothing
-	s.acquire(s.store.Open(), "ncn-w002", "r3", bob) // another target is free
+	s.appendAndExpect(j, lease, newPlanRecord(target))   // the refused ones took nothing
+	s.mustAcquire(s.store.Open(), "ncn-w002", "r3", bob) // another target is free
 }
 
-func (s *journalSuite) unfinished() {
+func (s *journalSuite) testUnfinishedRunBlocksTarget() {
 	j, other := s.store.Open(), s.store.Open()
-	s.ok(j.Release(s.ctx, s.acquire(j, target, "r0", alice))) // never begun: nothing to resume
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, lease, plan(target))
-	s.ok(j.Release(s.ctx, lease))
+	s.requireNoError(j.Release(s.ctx, s.mustAcquire(j, target, "r0", alice))) // never begun: nothing to resume
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
+	s.requireNoError(j.Release(s.ctx, lease))
 
 	_, err := other.Acquire(s.ctx, target, "r2", bob)
-	s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
+	s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
 	if err != nil && !strings.Contains(err.Error(), "resume or cancel") {
 		s.Errorf("the error does not say what to do: %v", err)
 	}
-	s.ok(other.Release(s.ctx, s.acquire(other, "ncn-w002", "r3", bob))) // another target is free
+	s.requireNoError(other.Release(s.ctx, s.mustAcquire(other, "ncn-w002", "r3", bob))) // another target is free
 
-	lease = s.acquire(other, target, "r1", bob)
-	s.append(other, lease, end(lifecycle.Failed))
-	s.ok(other.Release(s.ctx, lease))
-	s.append(j, s.acquire(j, target, "r2", alice), plan(target))
+	lease = s.mustAcquire(other, target, "r1", bob)
+	s.appendAndExpect(other, lease, newEndRecord(lifecycle.Failed))
+	s.requireNoError(other.Release(s.ctx, lease))
+	s.appendAndExpect(j, s.mustAcquire(j, target, "r2", alice), newPlanRecord(target))
 }
 
-// retried checks that the last record decides whether a run is open, and that an end in state Open does not end the run.
-func (s *journalSuite) retried() {
+// testRetriedRunIsOpen checks that the last record decides whether a run is open, and that an end in state Open does not end the run.
+func (s *journalSuite) testRetriedRunIsOpen() {
 	j := s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, lease, plan(target))
-	for _, last := range []lifecycle.Record{{Type: lifecycle.RecordResume}, end(lifecycle.Open)} {
-		s.append(j, lease, end(lifecycle.Failed))
-		s.append(j, lease, last)
-		s.ok(j.Release(s.ctx, lease))
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
+	for _, last := range []lifecycle.Record{{Type: lifecycle.RecordResume}, newEndRecord(lifecycle.Open)} {
+		s.appendAndExpect(j, lease, newEndRecord(lifecycle.Failed))
+		s.appendAndExpect(j, lease, last)
+		s.requireNoError(j.Release(s.ctx, lease))
 		_, err := j.Acquire(s.ctx, target, "r2", bob)
-		s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
-		lease = s.acquire(j, target, "r1", alice)
+		s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
+		lease = s.mustAcquire(j, target, "r1", alice)
 	}
 }
 
-func (s *journalSuite) oneTarget() {
+func (s *journalSuite) testOneTargetPerRun() {
 	j := s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, lease, plan(target))
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
 	if _, err := s.store.Open().Acquire(s.ctx, "ncn-w002", "r1", bob); err == nil {
 		s.Errorf("run r1 got two drivers, by two targets")
 	}
-	s.ok(j.Release(s.ctx, lease))
+	s.requireNoError(j.Release(s.ctx, lease))
 	_, err := j.Acquire(s.ctx, "ncn-w002", "r1", bob)
-	s.kind(err, lifecycle.Invalid)
-	s.same("epoch", s.acquire(j, target, "r1", alice).Epoch, int64(2))
+	s.expectErrorKind(err, lifecycle.Invalid)
+	s.expectEqualJSON("epoch", s.mustAcquire(j, target, "r1", alice).Epoch, int64(2))
 }
 
-func (s *journalSuite) release() {
+func (s *journalSuite) testReleaseRaisesEpoch() {
 	j, other := s.store.Open(), s.store.Open()
 	for epoch := int64(1); epoch <= 4; epoch++ { // also without a record in between
 		at := j
 		if epoch%2 == 0 {
 			at = other
 		}
-		lease := s.acquire(at, target, "r1", alice)
-		s.same("epoch", lease.Epoch, epoch)
+		lease := s.mustAcquire(at, target, "r1", alice)
+		s.expectEqualJSON("epoch", lease.Epoch, epoch)
 		if epoch == 3 {
-			s.append(at, lease, plan(target))
+			s.appendAndExpect(at, lease, newPlanRecord(target))
 		}
-		s.ok(at.Release(s.ctx, lease))
-		s.ok(at.Release(s.ctx, lease))
+		s.requireNoError(at.Release(s.ctx, lease))
+		s.requireNoError(at.Release(s.ctx, lease))
 	}
-	s.same("epoch of the record", s.records(j, "r1")[0].Epoch, int64(3))
-	s.ok(j.Release(s.ctx, lifecycle.Lease{}))
+	s.expectEqualJSON("epoch of the record", s.mustReadRecords(j, "r1")[0].Epoch, int64(3))
+	s.requireNoError(j.Release(s.ctx, lifecycle.Lease{}))
 }
 
-func (s *journalSuite) oldLease() {
+func (s *journalSuite) testOldLeaseIsRefused() {
 	j := s.store.Open()
-	old := s.acquire(j, target, "r1", alice)
-	s.append(j, old, plan(target))
-	s.ok(j.Release(s.ctx, old))
-	s.append(j, old, end(lifecycle.Done), lifecycle.Conflict)
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, old, end(lifecycle.Done), lifecycle.Conflict)
-	s.same("records after two refused appends", len(s.records(j, "r1")), 1)
+	old := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, old, newPlanRecord(target))
+	s.requireNoError(j.Release(s.ctx, old))
+	s.appendAndExpect(j, old, newEndRecord(lifecycle.Done), lifecycle.Conflict)
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, old, newEndRecord(lifecycle.Done), lifecycle.Conflict)
+	s.expectEqualJSON("records after two refused appends", len(s.mustReadRecords(j, "r1")), 1)
 
-	s.ok(j.Release(s.ctx, old)) // superseded: must not release the new lease
+	s.requireNoError(j.Release(s.ctx, old)) // superseded: must not release the new lease
 	_, err := s.store.Open().Acquire(s.ctx, target, "r1", bob)
-	s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
-	s.append(j, lease, end(lifecycle.Done))
+	s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done))
 }
 
-func (s *journalSuite) foreignLease() {
+func (s *journalSuite) testForeignLeaseIsRefused() {
 	j, other := s.store.Open(), s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, lease, plan(target))
-	s.append(other, lease, end(lifecycle.Done), lifecycle.Conflict)
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
+	s.appendAndExpect(other, lease, newEndRecord(lifecycle.Done), lifecycle.Conflict)
 	forged := lease
 	forged.Epoch++
-	s.append(j, forged, end(lifecycle.Done), lifecycle.Conflict)
+	s.appendAndExpect(j, forged, newEndRecord(lifecycle.Done), lifecycle.Conflict)
 	forged = lease
 	forged.Target = "ncn-w002"
-	s.append(j, forged, end(lifecycle.Done), lifecycle.Conflict)
-	s.append(j, lifecycle.Lease{}, end(lifecycle.Done), lifecycle.Conflict)
-	s.ok(other.Release(s.ctx, lease)) // not its own: no error, and no effect
-	s.append(j, lease, end(lifecycle.Done))
-	s.same("records", len(s.records(other, "r1")), 2)
+	s.appendAndExpect(j, forged, newEndRecord(lifecycle.Done), lifecycle.Conflict)
+	s.appendAndExpect(j, lifecycle.Lease{}, newEndRecord(lifecycle.Done), lifecycle.Conflict)
+	s.requireNoError(other.Release(s.ctx, lease)) // not its own: no error, and no effect
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done))
+	s.expectEqualJSON("records", len(s.mustReadRecords(other, "r1")), 2)
 }
 
-// refused checks that attempts that are refused do not make Acquire refuse the run that may have the target.
-func (s *journalSuite) refused() {
+// testRefusedAcquireLocksNothing checks that attempts that are refused do not make Acquire refuse the run that may have the target.
+func (s *journalSuite) testRefusedAcquireLocksNothing() {
 	j := s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, lease, plan(target))
-	s.ok(j.Release(s.ctx, lease))
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
+	s.requireNoError(j.Release(s.ctx, lease))
 
 	ctx, stop := context.WithCancel(s.ctx)
 	var wg sync.WaitGroup
@@ -342,95 +342,95 @@ func (s *journalSuite) refused() {
 			s.Errorf("refused, and nobody drives the target: %v", err)
 			break
 		}
-		s.ok(j.Release(s.ctx, lease))
+		s.requireNoError(j.Release(s.ctx, lease))
 	}
 	stop()
 	wg.Wait()
 }
 
-func (s *journalSuite) crash() {
+func (s *journalSuite) testTakeoverAfterCrash() {
 	j, other := s.store.Open(), s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, lease, plan(target))
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
 	s.store.Crash(j)
 
 	_, err := other.Acquire(s.ctx, target, "r2", bob)
-	s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
-	taken := s.acquire(other, target, "r1", bob)
-	s.same("lease of the successor", taken, lifecycle.Lease{Target: target, Run: "r1", Owner: bob, Epoch: 2})
-	s.append(other, lease, end(lifecycle.Failed), lifecycle.Conflict)
-	s.append(other, taken, end(lifecycle.Done))
+	s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
+	taken := s.mustAcquire(other, target, "r1", bob)
+	s.expectEqualJSON("lease of the successor", taken, lifecycle.Lease{Target: target, Run: "r1", Owner: bob, Epoch: 2})
+	s.appendAndExpect(other, lease, newEndRecord(lifecycle.Failed), lifecycle.Conflict)
+	s.appendAndExpect(other, taken, newEndRecord(lifecycle.Done))
 	var got [][2]int64
-	for _, rec := range s.records(s.store.Open(), "r1") {
+	for _, rec := range s.mustReadRecords(s.store.Open(), "r1") {
 		got = append(got, [2]int64{rec.Rev, rec.Epoch})
 	}
-	s.same("rev and epoch of the records", got, [][2]int64{{1, 1}, {2, 2}})
+	s.expectEqualJSON("rev and epoch of the records", got, [][2]int64{{1, 1}, {2, 2}})
 }
 
-func (s *journalSuite) expire() {
+func (s *journalSuite) testExpiredLease() {
 	if s.store.Expire == nil {
 		return
 	}
 	j, other := s.store.Open(), s.store.Open()
-	old := s.acquire(j, target, "r1", alice)
-	s.append(j, old, plan(target))
+	old := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, old, newPlanRecord(target))
 	s.store.Expire(j)
-	taken := s.acquire(other, target, "r1", bob)
-	s.same("epoch of the successor", taken.Epoch, int64(2))
-	s.append(j, old, end(lifecycle.Failed), lifecycle.Conflict)
-	s.ok(j.Release(s.ctx, old))
+	taken := s.mustAcquire(other, target, "r1", bob)
+	s.expectEqualJSON("epoch of the successor", taken.Epoch, int64(2))
+	s.appendAndExpect(j, old, newEndRecord(lifecycle.Failed), lifecycle.Conflict)
+	s.requireNoError(j.Release(s.ctx, old))
 	_, err := j.Acquire(s.ctx, target, "r1", alice)
-	s.heldBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: bob})
-	s.append(other, taken, end(lifecycle.Done))
-	s.same("records", len(s.records(j, "r1")), 2)
+	s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: bob})
+	s.appendAndExpect(other, taken, newEndRecord(lifecycle.Done))
+	s.expectEqualJSON("records", len(s.mustReadRecords(j, "r1")), 2)
 }
 
-func (s *journalSuite) reopen() {
+func (s *journalSuite) testRecordsSurviveReopen() {
 	j := s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
+	lease := s.mustAcquire(j, target, "r1", alice)
 	for _, rec := range fullRecords() {
-		s.append(j, lease, rec)
+		s.appendAndExpect(j, lease, rec)
 	}
-	want := s.records(j, "r1")
-	s.ok(j.Release(s.ctx, lease))
+	want := s.mustReadRecords(j, "r1")
+	s.requireNoError(j.Release(s.ctx, lease))
 	s.store.Crash(j)
 	j = s.store.Open()
-	s.same("records after a reopen", s.records(j, "r1"), want)
-	lease = s.acquire(j, target, "r1", alice)
-	s.same("epoch after a reopen", lease.Epoch, int64(2))
-	s.append(j, lease, lifecycle.Record{Type: lifecycle.RecordResume})
-	s.same("rev after a reopen", s.records(j, "r1")[len(want)].Rev, int64(len(want)+1))
+	s.expectEqualJSON("records after a reopen", s.mustReadRecords(j, "r1"), want)
+	lease = s.mustAcquire(j, target, "r1", alice)
+	s.expectEqualJSON("epoch after a reopen", lease.Epoch, int64(2))
+	s.appendAndExpect(j, lease, lifecycle.Record{Type: lifecycle.RecordResume})
+	s.expectEqualJSON("rev after a reopen", s.mustReadRecords(j, "r1")[len(want)].Rev, int64(len(want)+1))
 }
 
-func (s *journalSuite) canceled() {
+func (s *journalSuite) testCanceledContext() {
 	j := s.store.Open()
-	lease := s.acquire(j, target, "r1", alice)
-	s.append(j, lease, plan(target))
+	lease := s.mustAcquire(j, target, "r1", alice)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
 	ctx, cancel := context.WithCancel(s.ctx)
 	cancel()
-	s.kind(j.Append(ctx, lease, end(lifecycle.Done)), lifecycle.Canceled)
+	s.expectErrorKind(j.Append(ctx, lease, newEndRecord(lifecycle.Done)), lifecycle.Canceled)
 	_, err := j.Acquire(ctx, "ncn-w002", "r2", alice)
-	s.kind(err, lifecycle.Canceled)
+	s.expectErrorKind(err, lifecycle.Canceled)
 	_, err = j.Records(ctx, "r1")
-	s.kind(err, lifecycle.Canceled)
-	s.kind(j.Holds(ctx, lease), lifecycle.Canceled)
-	s.kind(j.Remove(ctx, lifecycle.Head{Run: "r1"}), lifecycle.Canceled)
+	s.expectErrorKind(err, lifecycle.Canceled)
+	s.expectErrorKind(j.Holds(ctx, lease), lifecycle.Canceled)
+	s.expectErrorKind(j.Remove(ctx, lifecycle.Head{Run: "r1"}), lifecycle.Canceled)
 	_, err = j.Wait(ctx, "r1", 0)
-	s.kind(err, lifecycle.Canceled)
+	s.expectErrorKind(err, lifecycle.Canceled)
 	_, err = j.Find(ctx, lifecycle.Query{})
-	s.kind(err, lifecycle.Canceled)
-	s.same("records after a canceled append", len(s.records(j, "r1")), 1)
-	s.same("epoch after a canceled acquire", s.acquire(j, "ncn-w002", "r2", alice).Epoch, int64(1))
+	s.expectErrorKind(err, lifecycle.Canceled)
+	s.expectEqualJSON("records after a canceled append", len(s.mustReadRecords(j, "r1")), 1)
+	s.expectEqualJSON("epoch after a canceled acquire", s.mustAcquire(j, "ncn-w002", "r2", alice).Epoch, int64(1))
 }
 
-func (s *journalSuite) concurrentAppends() {
+func (s *journalSuite) testConcurrentAppends() {
 	const runs, writers, each = 4, 2, 10
 	j, reader := s.store.Open(), s.store.Open()
 	var wg sync.WaitGroup
 	for r := range runs {
 		run, node := fmt.Sprintf("r%d", r), fmt.Sprintf("node-%d", r)
-		lease := s.acquire(j, node, run, alice)
-		s.append(j, lease, plan(node))
+		lease := s.mustAcquire(j, node, run, alice)
+		s.appendAndExpect(j, lease, newPlanRecord(node))
 		for w := range writers {
 			wg.Go(func() {
 				for i := range each {
@@ -447,18 +447,18 @@ func (s *journalSuite) concurrentAppends() {
 	}
 	wg.Wait()
 	for r := range runs {
-		recs := s.records(reader, fmt.Sprintf("r%d", r))
+		recs := s.mustReadRecords(reader, fmt.Sprintf("r%d", r))
 		seen := map[string]bool{}
 		for i, rec := range recs {
-			s.same("rev", rec.Rev, int64(i+1))
+			s.expectEqualJSON("rev", rec.Rev, int64(i+1))
 			seen[rec.Step] = true
 		}
-		s.same("records", len(recs), 1+writers*each)
-		s.same("different records", len(seen), 1+writers*each)
+		s.expectEqualJSON("records", len(recs), 1+writers*each)
+		s.expectEqualJSON("different records", len(seen), 1+writers*each)
 	}
 }
 
-func (s *journalSuite) concurrentAcquires() {
+func (s *journalSuite) testConcurrentAcquires() {
 	const processes = 6
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -471,7 +471,7 @@ func (s *journalSuite) concurrentAcquires() {
 				_, err = j.Acquire(s.ctx, target, run, alice)
 			}
 			if err != nil {
-				s.kind(err, lifecycle.Conflict)
+				s.expectErrorKind(err, lifecycle.Conflict)
 				return
 			}
 			mu.Lock()
@@ -485,7 +485,7 @@ func (s *journalSuite) concurrentAcquires() {
 	}
 }
 
-func (s *journalSuite) uniqueEpochs() {
+func (s *journalSuite) testEpochsAreUnique() {
 	const processes, tries = 4, 25
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -499,7 +499,7 @@ func (s *journalSuite) uniqueEpochs() {
 					continue
 				}
 				if err != nil {
-					s.kind(err, lifecycle.Conflict)
+					s.expectErrorKind(err, lifecycle.Conflict)
 					continue
 				}
 				mu.Lock()
@@ -518,21 +518,21 @@ func (s *journalSuite) uniqueEpochs() {
 	}
 }
 
-func (s *journalSuite) requests() {
+func (s *journalSuite) testSignals() {
 	j, asker := s.store.Open(), s.store.Open()
-	s.kind(asker.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"}), lifecycle.NotFound)
-	s.kind(asker.Signal(s.ctx, "../r1", lifecycle.Request{Action: "cancel"}), lifecycle.Invalid)
-	s.append(j, s.acquire(j, target, "r1", alice), plan(target))
-	s.asked(j, "r1", nil)
+	s.expectErrorKind(asker.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"}), lifecycle.NotFound)
+	s.expectErrorKind(asker.Signal(s.ctx, "../r1", lifecycle.Request{Action: "cancel"}), lifecycle.Invalid)
+	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", alice), newPlanRecord(target))
+	s.expectSignals(j, "r1", nil)
 	want := []lifecycle.Request{
 		{Action: "cancel", Actor: "bob", Because: "lunch\n<&>", Time: noon},
 		{Action: "cancel", Actor: "carol", Time: noon.Add(-time.Hour)},
 	}
 	for _, req := range want {
-		s.ok(asker.Signal(s.ctx, "r1", req))
+		s.requireNoError(asker.Signal(s.ctx, "r1", req))
 	}
-	s.asked(j, "r1", want)
-	s.asked(s.store.Open(), "r1", want)
+	s.expectSignals(j, "r1", want)
+	s.expectSignals(s.store.Open(), "r1", want)
 
 	var wg sync.WaitGroup
 	for range 4 {
@@ -544,30 +544,30 @@ func (s *journalSuite) requests() {
 		})
 	}
 	wg.Wait()
-	s.asked(j, "r1", append(want, want[0], want[0], want[0], want[0]))
+	s.expectSignals(j, "r1", append(want, want[0], want[0], want[0], want[0]))
 }
 
-func (s *journalSuite) prune() {
+func (s *journalSuite) testPrune() {
 	j := s.store.Open()
 	day := func(n int) time.Time { return noon.AddDate(0, 0, n).In(time.FixedZone("", 3600)) }
 	// begin writes a run's plan, and its end unless it stays open.
 	begin := func(on int, run, target, kind string, state lifecycle.State) lifecycle.Lease {
 		s.Helper()
-		lease, first, last := s.acquire(j, target, run, alice), plan(target), end(state)
+		lease, first, last := s.mustAcquire(j, target, run, alice), newPlanRecord(target), newEndRecord(state)
 		first.Plan.Kind, first.Time, last.Time = kind, day(on), day(on).Add(time.Hour)
-		s.append(j, lease, first)
+		s.appendAndExpect(j, lease, first)
 		if state != lifecycle.Open {
-			s.append(j, lease, last)
-			s.ok(j.Release(s.ctx, lease))
+			s.appendAndExpect(j, lease, last)
+			s.requireNoError(j.Release(s.ctx, lease))
 		}
 		return lease
 	}
 	prune := func(before int, want ...string) {
 		s.Helper()
 		got, err := lifecycle.Prune(s.ctx, j, day(before))
-		s.ok(err)
+		s.requireNoError(err)
 		slices.Sort(got)
-		s.same(fmt.Sprintf("runs pruned before day %d", before), got, want)
+		s.expectEqualJSON(fmt.Sprintf("runs pruned before day %d", before), got, want)
 	}
 	prune(100)
 	begin(0, "old-rollout", "rollout-1", "job/test", lifecycle.Failed)
@@ -578,96 +578,96 @@ func (s *journalSuite) prune() {
 	open := begin(4, "rollout", "rollout-2", "job/test", lifecycle.Open)
 	begin(5, "w1-third", target, "rebuild", lifecycle.Done) // may belong to the open rollout
 	begin(6, "w1-fourth", target, "rebuild", lifecycle.Done)
-	s.ok(j.Signal(s.ctx, "w1-first", lifecycle.Request{Action: "cancel"}))
+	s.requireNoError(j.Signal(s.ctx, "w1-first", lifecycle.Request{Action: "cancel"}))
 
 	prune(0)
 	prune(1, "old-rollout")
 	prune(100, "w1-first", "w1-second")
 	_, err := s.store.Open().Records(s.ctx, "w1-first")
-	s.kind(err, lifecycle.NotFound)
+	s.expectErrorKind(err, lifecycle.NotFound)
 	s.expectRuns(s.store.Open(), lifecycle.Query{}, "w1-fourth", "w1-third", "rollout", "w2-failed", "w1-drain")
 
-	last := end(lifecycle.Done)
+	last := newEndRecord(lifecycle.Done)
 	last.Time = day(7)
-	s.append(j, open, last)
-	driven := s.acquire(j, target, "w1-third", bob) // continued after its end
-	prune(100)                                      // both are still driven
-	s.ok(j.Release(s.ctx, driven))
-	s.ok(j.Release(s.ctx, open))
+	s.appendAndExpect(j, open, last)
+	driven := s.mustAcquire(j, target, "w1-third", bob) // continued after its end
+	prune(100)                                          // both are still driven
+	s.requireNoError(j.Release(s.ctx, driven))
+	s.requireNoError(j.Release(s.ctx, open))
 	prune(100, "rollout", "w1-third")
 
-	lease := s.acquire(j, target, "w1-first", alice) // the name is free again
+	lease := s.mustAcquire(j, target, "w1-first", alice) // the name is free again
 	if lease.Epoch <= driven.Epoch {
 		s.Errorf("epoch %d after epoch %d", lease.Epoch, driven.Epoch)
 	}
-	s.append(j, lease, plan(target))
-	s.asked(j, "w1-first", nil)
+	s.appendAndExpect(j, lease, newPlanRecord(target))
+	s.expectSignals(j, "w1-first", nil)
 }
 
-func (s *journalSuite) asked(r lifecycle.Journal, run string, want []lifecycle.Request) {
+func (s *journalSuite) expectSignals(r lifecycle.Journal, run string, want []lifecycle.Request) {
 	s.Helper()
 	got, err := r.Signals(s.ctx, run)
-	s.ok(err)
-	s.same("requests", got, want)
+	s.requireNoError(err)
+	s.expectEqualJSON("requests", got, want)
 }
 
-func plan(target string) lifecycle.Record {
+func newPlanRecord(target string) lifecycle.Record {
 	return lifecycle.Record{
 		Type: lifecycle.RecordPlan, Time: noon,
 		Plan: &lifecycle.PlanRecord{Kind: "test", Target: target, Args: json.RawMessage(`{"a":1}`)},
 	}
 }
 
-func end(state lifecycle.State) lifecycle.Record {
+func newEndRecord(state lifecycle.State) lifecycle.Record {
 	return lifecycle.Record{Type: lifecycle.RecordEnd, Time: noon, State: state}
 }
 
-// finished writes a complete run that begins with first.
-func (s *journalSuite) finished(j lifecycle.Journal, target, run string, first lifecycle.Record) {
+// writeFinishedRun writes a complete run that begins with first.
+func (s *journalSuite) writeFinishedRun(j lifecycle.Journal, target, run string, first lifecycle.Record) {
 	s.Helper()
-	lease := s.acquire(j, target, run, alice)
-	s.append(j, lease, first)
-	s.append(j, lease, end(lifecycle.Done))
-	s.ok(j.Release(s.ctx, lease))
+	lease := s.mustAcquire(j, target, run, alice)
+	s.appendAndExpect(j, lease, first)
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done))
+	s.requireNoError(j.Release(s.ctx, lease))
 }
 
-func (s *journalSuite) acquire(j lifecycle.Journal, target, run, owner string) lifecycle.Lease {
+func (s *journalSuite) mustAcquire(j lifecycle.Journal, target, run, owner string) lifecycle.Lease {
 	s.Helper()
 	lease, err := j.Acquire(s.ctx, target, run, owner)
-	s.ok(err)
+	s.requireNoError(err)
 	return lease
 }
 
-// append appends rec, and expects the error's kind where one is given. Holds must agree.
-func (s *journalSuite) append(j lifecycle.Journal, lease lifecycle.Lease, rec lifecycle.Record, want ...lifecycle.Kind) {
+// appendAndExpect appends rec, and expects the error's kind where one is given. Holds must agree.
+func (s *journalSuite) appendAndExpect(j lifecycle.Journal, lease lifecycle.Lease, rec lifecycle.Record, want ...lifecycle.Kind) {
 	s.Helper()
 	holds := j.Holds(s.ctx, lease)
 	err := j.Append(s.ctx, lease, rec)
 	if len(want) > 0 {
-		s.kind(holds, want[0])
-		s.kind(err, want[0])
+		s.expectErrorKind(holds, want[0])
+		s.expectErrorKind(err, want[0])
 		return
 	}
-	s.ok(holds)
-	s.ok(err)
+	s.requireNoError(holds)
+	s.requireNoError(err)
 }
 
-func (s *journalSuite) records(j lifecycle.Journal, run string) []lifecycle.Record {
+func (s *journalSuite) mustReadRecords(j lifecycle.Journal, run string) []lifecycle.Record {
 	s.Helper()
 	recs, err := j.Records(s.ctx, run)
-	s.ok(err)
+	s.requireNoError(err)
 	return recs
 }
 
-func (s *journalSuite) ok(err error) {
+func (s *journalSuite) requireNoError(err error) {
 	s.Helper()
 	if err != nil {
 		s.Fatalf("unexpected error: %v", err)
 	}
 }
 
-// kind expects an error of that kind that is one line and an *Error.
-func (s *journalSuite) kind(err error, want lifecycle.Kind) {
+// expectErrorKind expects an error of that kind that is one line and an *Error.
+func (s *journalSuite) expectErrorKind(err error, want lifecycle.Kind) {
 	s.Helper()
 	var e *lifecycle.Error
 	switch {
@@ -680,23 +680,23 @@ func (s *journalSuite) kind(err error, want lifecycle.Kind) {
 	}
 }
 
-func (s *journalSuite) heldBy(err error, want lifecycle.LockedError) {
+func (s *journalSuite) expectLockedBy(err error, want lifecycle.LockedError) {
 	s.Helper()
-	s.kind(err, lifecycle.Conflict)
+	s.expectErrorKind(err, lifecycle.Conflict)
 	var held *lifecycle.LockedError
 	if !errors.As(err, &held) {
 		s.Fatalf("no *LockedError in %v", err)
 	}
-	s.same("holder", *held, want)
+	s.expectEqualJSON("holder", *held, want)
 }
 
-// same compares as JSON, which is what a journal keeps.
-func (s *journalSuite) same(what string, got, want any) {
+// expectEqualJSON compares as JSON, which is what a journal keeps.
+func (s *journalSuite) expectEqualJSON(what string, got, want any) {
 	s.Helper()
 	g, err := json.Marshal(got)
-	s.ok(err)
+	s.requireNoError(err)
 	w, err := json.Marshal(want)
-	s.ok(err)
+	s.requireNoError(err)
 	if (string(g) == "null" || string(g) == "[]") && (string(w) == "null" || string(w) == "[]") {
 		return
 	}
