@@ -19,12 +19,12 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// forgePacked is forge for an archive that is packed in an odd way.
-func forgePacked(t testing.TB, store *memory, data, packed []byte) {
+// storeForgedArchive is forge for an archive that is packed in an odd way.
+func storeForgedArchive(t testing.TB, store *memoryStore, data, packed []byte) {
 	t.Helper()
 	entries, _ := backup.Check(t.Context(), bytes.NewReader(data))
-	store.objects[store.archive(prefix)] = packed
-	store.objects[prefix+manifestKey] = manifest(t, backup.Manifest{
+	store.objects[store.archiveKey(prefix)] = packed
+	store.objects[prefix+manifestKey] = marshalManifest(t, backup.Manifest{
 		Version: backup.ManifestVersion, Host: info.Host, Run: info.Run, Created: created, Entries: entries,
 		Bytes: int64(len(data)), SHA256: hexSum(data), ArchiveBytes: int64(len(packed)), ArchiveSHA256: hexSum(packed),
 	})
@@ -33,24 +33,24 @@ func forgePacked(t testing.TB, store *memory, data, packed []byte) {
 // Frames end to end are one stream, to this program as to zstd(1). What matters is the tar in them: a second one is
 // refused, and a manifest that speaks of the first frame only is found to differ.
 func TestConcatenatedFrames(t *testing.T) {
-	one, two := tarOf(t, file("a", "a")), tarOf(t, file("b", "b"))
+	one, two := buildTar(t, fileEntry("a", "a")), buildTar(t, fileEntry("b", "b"))
 	tests := map[string]struct {
 		data   []byte // what the manifest speaks of
 		packed []byte
 		ok     bool
 	}{
-		"one tar in two frames":            {one, append(pack(t, one[:700]), pack(t, one[700:])...), true},
-		"a second tar behind the first":    {one, append(pack(t, one), pack(t, two)...), false},
-		"both in the manifest":             {append(bytes.Clone(one), two...), append(pack(t, one), pack(t, two)...), false},
-		"zeros behind the first":           {one, append(pack(t, one), pack(t, make([]byte, 512))...), false},
-		"a frame that is skipped":          {one, append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00evil"), pack(t, one)...), true},
-		"what is no frame behind the last": {one, append(pack(t, one), "evil"...), false},
-		"a frame without its end":          {one, append(pack(t, one), pack(t, nil)[:3]...), false},
+		"one tar in two frames":            {one, append(validateAndCompress(t, one[:700]), validateAndCompress(t, one[700:])...), true},
+		"a second tar behind the first":    {one, append(validateAndCompress(t, one), validateAndCompress(t, two)...), false},
+		"both in the manifest":             {append(bytes.Clone(one), two...), append(validateAndCompress(t, one), validateAndCompress(t, two)...), false},
+		"zeros behind the first":           {one, append(validateAndCompress(t, one), validateAndCompress(t, make([]byte, 512))...), false},
+		"a frame that is skipped":          {one, append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00evil"), validateAndCompress(t, one)...), true},
+		"what is no frame behind the last": {one, append(validateAndCompress(t, one), "evil"...), false},
+		"a frame without its end":          {one, append(validateAndCompress(t, one), validateAndCompress(t, nil)[:3]...), false},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			store := newMemory()
-			forgePacked(t, store, tt.data, tt.packed)
+			store := newMemoryStore()
+			storeForgedArchive(t, store, tt.data, tt.packed)
 			_, err := backup.Verify(t.Context(), store, prefix)
 			if tt.ok {
 				require.NoError(t, err)
@@ -63,7 +63,7 @@ func TestConcatenatedFrames(t *testing.T) {
 
 // An archive that asks for much memory is refused before it gets it.
 func TestZstdWindow(t *testing.T) {
-	data := tarOf(t, file("noise", string(noise(1<<20))))
+	data := buildTar(t, fileEntry("noise", string(randomBytes(1<<20))))
 	for size, ok := range map[int]bool{32 << 20: true, 64 << 20: false, 512 << 20: false} {
 		var packed bytes.Buffer
 		enc, err := zstd.NewWriter(&packed, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(size))
@@ -72,8 +72,8 @@ func TestZstdWindow(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, enc.Flush())
 		require.NoError(t, enc.Close())
-		store := newMemory()
-		forgePacked(t, store, data, packed.Bytes())
+		store := newMemoryStore()
+		storeForgedArchive(t, store, data, packed.Bytes())
 		_, err = backup.Verify(t.Context(), store, prefix)
 		require.Equal(t, ok, err == nil, "window of %d: %v", size, err)
 		if !ok {
@@ -81,14 +81,14 @@ func TestZstdWindow(t *testing.T) {
 			require.ErrorContains(t, err, "window")
 		}
 	}
-	store := newMemory()
+	store := newMemoryStore()
 	mustCreate(t, store, data)
 	var head zstd.Header
-	require.NoError(t, head.Decode(store.objects[store.archive(prefix)]))
+	require.NoError(t, head.Decode(store.objects[store.archiveKey(prefix)]))
 	require.LessOrEqual(t, head.WindowSize, uint64(8<<20), "what is made here needs little")
 }
 
-func noise(n int) []byte {
+func randomBytes(n int) []byte {
 	data := make([]byte, n)
 	_, _ = rand.NewChaCha8([32]byte{7}).Read(data)
 	return data
@@ -96,56 +96,56 @@ func noise(n int) []byte {
 
 // A store that does not stop is not read on for ever.
 func TestEndlessArchive(t *testing.T) {
-	store := newMemory()
-	m := mustCreate(t, store, tarOf(t, home...))
-	_, err := backup.Verify(t.Context(), endless{store, zero{}}, prefix)
+	store := newMemoryStore()
+	m := mustCreate(t, store, buildTar(t, home...))
+	_, err := backup.Verify(t.Context(), trailingDataStore{store, zeroReader{}}, prefix)
 	requireKind(t, lifecycle.Precondition, err)
 	m.ArchiveBytes = 1<<63 - 1
-	store.objects[prefix+manifestKey] = manifest(t, m)
+	store.objects[prefix+manifestKey] = marshalManifest(t, m)
 	_, err = backup.Verify(t.Context(), store, prefix)
 	requireKind(t, lifecycle.Precondition, err)
 }
 
-type endless struct {
-	*memory
+type trailingDataStore struct {
+	*memoryStore
 	tail io.Reader
 }
 
-func (s endless) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	r, err := s.memory.Get(ctx, key)
+func (s trailingDataStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+	r, err := s.memoryStore.Get(ctx, key)
 	if err == nil && strings.HasSuffix(key, ".tar.zst") {
 		r = io.NopCloser(io.MultiReader(r, s.tail))
 	}
 	return r, err
 }
 
-// rival is a store whose archive stops half-way when it is restored, until somebody else was in the directory.
-type rival struct {
-	*memory
+// pausingStore is a store whose archive stops half-way when it is restored, until somebody else was in the directory.
+type pausingStore struct {
+	*memoryStore
 	inside func()
 }
 
-func (s *rival) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	r, err := s.memory.Get(ctx, key)
+func (s *pausingStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+	r, err := s.memoryStore.Get(ctx, key)
 	if err != nil || !strings.HasSuffix(key, ".tar.zst") || s.gets[key] < 2 {
 		return r, err
 	}
 	half := int64(len(s.objects[key]) / 2)
-	return io.NopCloser(io.MultiReader(io.LimitReader(r, half), &pause{do: s.inside}, r)), nil
+	return io.NopCloser(io.MultiReader(io.LimitReader(r, half), &callbackReader{do: s.inside}, r)), nil
 }
 
-type pause struct{ do func() }
+type callbackReader struct{ do func() }
 
-func (p *pause) Read([]byte) (int, error) {
+func (p *callbackReader) Read([]byte) (int, error) {
 	p.do()
 	return 0, io.EOF
 }
 
 // Changes to the directory during Extract cannot make it write outside.
 func TestExtractRace(t *testing.T) {
-	items := []item{
-		dir("a"), file("a/first", "x"), file("a/noise", string(noise(4<<20))), file("a/b/secret", "secret"),
-		file("last", "secret"), hardlink("a/hard", "a/first"), symlink("soft", "a/first"),
+	items := []tarEntry{
+		dirEntry("a"), fileEntry("a/first", "x"), fileEntry("a/noise", string(randomBytes(4<<20))), fileEntry("a/b/secret", "secret"),
+		fileEntry("last", "secret"), hardlinkEntry("a/hard", "a/first"), symlinkEntry("soft", "a/first"),
 	}
 	tests := map[string]func(t *testing.T, scratch, outside string){
 		"a directory to be": func(t *testing.T, scratch, outside string) {
@@ -179,10 +179,10 @@ func TestExtractRace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			outside, scratch := t.TempDir(), filepath.Join(t.TempDir(), "scratch")
 			require.NoError(t, os.WriteFile(filepath.Join(outside, "there"), []byte("mine"), 0o600))
-			mem := newMemory()
-			mustCreate(t, mem, tarOf(t, items...))
+			mem := newMemoryStore()
+			mustCreate(t, mem, buildTar(t, items...))
 			played := false
-			store := &rival{memory: mem, inside: func() {
+			store := &pausingStore{memoryStore: mem, inside: func() {
 				for range 6000 { // until Extract is half-way
 					if _, err := os.Stat(filepath.Join(scratch, "a/noise")); err == nil {
 						play(t, scratch, outside)
@@ -209,8 +209,8 @@ func TestExtractRace(t *testing.T) {
 
 // A rehearsal writes secrets: not where everybody can put a link, or read a directory's names.
 func TestExtractPublicDirectory(t *testing.T) {
-	store := newMemory()
-	mustCreate(t, store, tarOf(t, home...))
+	store := newMemoryStore()
+	mustCreate(t, store, buildTar(t, home...))
 	public := t.TempDir()
 	require.NoError(t, os.Chmod(public, 0o777)) //nolint:gosec // that is the test
 	_, err := backup.Extract(t.Context(), store, prefix, public)
@@ -223,10 +223,10 @@ func TestExtractPublicDirectory(t *testing.T) {
 
 // FuzzArchive gives Verify and Restore any bytes for an archive, with a manifest that fits them as far as it can.
 func FuzzArchive(f *testing.F) {
-	for _, data := range hostile(f) {
-		f.Add(pack(f, data))
+	for _, data := range maliciousTars(f) {
+		f.Add(validateAndCompress(f, data))
 	}
-	f.Add(pack(f, tarOf(f, home...)))
+	f.Add(validateAndCompress(f, buildTar(f, home...)))
 	f.Add([]byte(nil))
 	limits := backup.WithLimits(backup.Limits{Entries: 100, Bytes: 1 << 20})
 	f.Fuzz(func(t *testing.T, packed []byte) {
@@ -234,8 +234,8 @@ func FuzzArchive(f *testing.F) {
 		require.NoError(t, err)
 		data, _ := dec.DecodeAll(packed, nil)
 		dec.Close()
-		store := newMemory()
-		forgePacked(t, store, data, packed)
+		store := newMemoryStore()
+		storeForgedArchive(t, store, data, packed)
 		_, checked := backup.Check(t.Context(), bytes.NewReader(data), limits)
 		_, err = backup.Restore(t.Context(), store, prefix, func(ctx context.Context, r io.Reader, m backup.Manifest) error {
 			require.NoError(t, checked, "what Check refuses is not handed on")

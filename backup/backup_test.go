@@ -41,29 +41,29 @@ const (
 	manifestKey = "/manifest.json"
 )
 
-// item is an entry of a tar in a test.
-type item struct {
+// tarEntry is an entry of a tar in a test.
+type tarEntry struct {
 	tar.Header
 	content string
 }
 
-func file(name, content string) item {
-	return item{tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o600, Size: int64(len(content))}, content}
+func fileEntry(name, content string) tarEntry {
+	return tarEntry{tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o600, Size: int64(len(content))}, content}
 }
 
-func dir(name string) item {
-	return item{Header: tar.Header{Typeflag: tar.TypeDir, Name: name, Mode: 0o755}}
+func dirEntry(name string) tarEntry {
+	return tarEntry{Header: tar.Header{Typeflag: tar.TypeDir, Name: name, Mode: 0o755}}
 }
 
-func symlink(name, target string) item {
-	return item{Header: tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: target, Mode: 0o777}}
+func symlinkEntry(name, target string) tarEntry {
+	return tarEntry{Header: tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: target, Mode: 0o777}}
 }
 
-func hardlink(name, target string) item {
-	return item{Header: tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: target, Mode: 0o600}}
+func hardlinkEntry(name, target string) tarEntry {
+	return tarEntry{Header: tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: target, Mode: 0o600}}
 }
 
-func tarOf(t testing.TB, items ...item) []byte {
+func buildTar(t testing.TB, items ...tarEntry) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -76,16 +76,16 @@ func tarOf(t testing.TB, items ...item) []byte {
 	return b.Bytes()
 }
 
-var home = []item{
-	dir("./root/.ssh/"),
-	file("./root/.ssh/authorized_keys", "ssh-ed25519 AAAA\n"),
-	file("./root/.ssh/id_ed25519", strings.Repeat("secret ", 100)),
-	symlink("./root/.ssh/id", "id_ed25519"),
-	hardlink("./root/.ssh/backup_keys", "./root/.ssh/authorized_keys"),
+var home = []tarEntry{
+	dirEntry("./root/.ssh/"),
+	fileEntry("./root/.ssh/authorized_keys", "ssh-ed25519 AAAA\n"),
+	fileEntry("./root/.ssh/id_ed25519", strings.Repeat("secret ", 100)),
+	symlinkEntry("./root/.ssh/id", "id_ed25519"),
+	hardlinkEntry("./root/.ssh/backup_keys", "./root/.ssh/authorized_keys"),
 }
 
-// stream returns a write function of a node that has this tar.
-func stream(data []byte, absent ...string) func(context.Context, io.Writer) ([]string, error) {
+// newWriteFunc returns a write function of a node that has this tar.
+func newWriteFunc(data []byte, absent ...string) func(context.Context, io.Writer) ([]string, error) {
 	return func(_ context.Context, w io.Writer) ([]string, error) {
 		_, err := w.Write(data)
 		return absent, err
@@ -94,7 +94,7 @@ func stream(data []byte, absent ...string) func(context.Context, io.Writer) ([]s
 
 func mustCreate(t testing.TB, store backup.Store, data []byte, opts ...backup.Option) backup.Manifest {
 	t.Helper()
-	m, err := backup.Create(t.Context(), store, prefix, info, stream(data), opts...)
+	m, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data), opts...)
 	require.NoError(t, err)
 	return m
 }
@@ -110,26 +110,26 @@ func hexSum(data []byte) string {
 	return hex.EncodeToString(s[:])
 }
 
-func pack(t testing.TB, data []byte) []byte {
+func validateAndCompress(t testing.TB, data []byte) []byte {
 	t.Helper()
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
 	require.NoError(t, err)
 	return enc.EncodeAll(data, nil)
 }
 
-// forge stores an archive with a manifest that fits it in everything, as somebody could who writes to the store.
-func forge(t testing.TB, store *memory, data []byte, entries []backup.Entry) {
+// storeForgedBackup stores an archive with a manifest that fits it in everything, as somebody could who writes to the store.
+func storeForgedBackup(t testing.TB, store *memoryStore, data []byte, entries []backup.Entry) {
 	t.Helper()
-	packed := pack(t, data)
-	store.objects[store.archive(prefix)] = packed
-	store.objects[prefix+manifestKey] = manifest(t, backup.Manifest{
+	packed := validateAndCompress(t, data)
+	store.objects[store.archiveKey(prefix)] = packed
+	store.objects[prefix+manifestKey] = marshalManifest(t, backup.Manifest{
 		Version: backup.ManifestVersion, Host: info.Host, Run: info.Run, Created: created, Entries: entries,
 		Bytes: int64(len(data)), SHA256: hexSum(data), ArchiveBytes: int64(len(packed)), ArchiveSHA256: hexSum(packed),
 	})
 }
 
-// manifest returns m with its sum, in the form that is stored.
-func manifest(t testing.TB, m backup.Manifest) []byte {
+// marshalManifest returns m with its sum, in the form that is stored.
+func marshalManifest(t testing.TB, m backup.Manifest) []byte {
 	t.Helper()
 	m.Sum = ""
 	data, err := json.Marshal(m)
@@ -141,7 +141,7 @@ func manifest(t testing.TB, m backup.Manifest) []byte {
 }
 
 func TestMemoryConformance(t *testing.T) {
-	backuptest.Run(t.Context(), t, newMemory(), backuptest.Config{Large: 1 << 20})
+	backuptest.Run(t.Context(), t, newMemoryStore(), backuptest.Config{Large: 1 << 20})
 }
 
 func TestPrefix(t *testing.T) {
@@ -155,18 +155,18 @@ func TestPrefix(t *testing.T) {
 		"ncn-backups/ncn-w001/20260304T040607Z-.r", "ncn-backups/ncn-w001/20260304T040607Zxr", "x/ncn-w001/20260304T040607Z-r",
 		"ncn-backups/ncn-w001/20260304T040607Z-r/",
 	} {
-		_, err := backup.Verify(t.Context(), newMemory(), bad)
+		_, err := backup.Verify(t.Context(), newMemoryStore(), bad)
 		requireKind(t, lifecycle.Invalid, err)
 		require.ErrorContains(t, err, "want ncn-backups/<host>/<time>-<run>")
 	}
 }
 
 func TestCreate(t *testing.T) {
-	data := tarOf(t, home...)
-	store := newMemory()
-	m, err := backup.Create(t.Context(), store, prefix, info, stream(data, "root/.ssh/config"), backup.Require("root/.ssh"))
+	data := buildTar(t, home...)
+	store := newMemoryStore()
+	m, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data, "root/.ssh/config"), backup.Require("root/.ssh"))
 	require.NoError(t, err)
-	packed := store.objects[store.archive(prefix)]
+	packed := store.objects[store.archiveKey(prefix)]
 	want := backup.Manifest{
 		Version: 1, Host: "ncn-w001", XName: "x3000c0s7b0n0", Run: "run-1", Created: created, Archive: m.Archive,
 		Bytes: int64(len(data)), ArchiveBytes: int64(len(packed)), ArchiveSHA256: hexSum(packed),
@@ -187,12 +187,12 @@ func TestCreate(t *testing.T) {
 		require.NoError(t, err, what)
 		require.Empty(t, cmp.Diff(want, got), what)
 	}
-	require.Equal(t, string(manifest(t, want)), string(store.objects[prefix+manifestKey]))
+	require.Equal(t, string(marshalManifest(t, want)), string(store.objects[prefix+manifestKey]))
 }
 
 func TestCreateAgain(t *testing.T) {
-	store := newMemory()
-	first := mustCreate(t, store, tarOf(t, home...))
+	store := newMemoryStore()
+	first := mustCreate(t, store, buildTar(t, home...))
 	second, err := backup.Create(t.Context(), store, prefix, info, func(context.Context, io.Writer) ([]string, error) {
 		return nil, errors.New("the node is wiped already")
 	})
@@ -201,25 +201,25 @@ func TestCreateAgain(t *testing.T) {
 
 	other := info
 	other.XName = "x3000c0s9b0n0"
-	_, err = backup.Create(t.Context(), store, prefix, other, stream(tarOf(t, home...)))
+	_, err = backup.Create(t.Context(), store, prefix, other, newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Conflict, err)
 
 	store.objects[prefix+manifestKey] = []byte("{}")
-	_, err = backup.Create(t.Context(), store, prefix, info, stream(tarOf(t, home...)))
+	_, err = backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Conflict, err)
-	require.Contains(t, store.objects, store.archive(prefix), "what is not understood is not removed")
+	require.Contains(t, store.objects, store.archiveKey(prefix), "what is not understood is not removed")
 }
 
 // A manifest whose archive was lost stays until somebody removes it: it cannot be told from one that was just written.
 func TestCreateWithoutArchive(t *testing.T) {
-	store := newMemory()
-	mustCreate(t, store, tarOf(t, home...))
-	delete(store.objects, store.archive(prefix))
-	_, err := backup.Create(t.Context(), store, prefix, info, stream(tarOf(t, home...)))
+	store := newMemoryStore()
+	mustCreate(t, store, buildTar(t, home...))
+	delete(store.objects, store.archiveKey(prefix))
+	_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Conflict, err)
 	require.ErrorContains(t, err, "backup.Remove")
 	require.NoError(t, backup.Remove(t.Context(), store, prefix))
-	mustCreate(t, store, tarOf(t, home...))
+	mustCreate(t, store, buildTar(t, home...))
 	_, err = backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
 }
@@ -227,7 +227,7 @@ func TestCreateWithoutArchive(t *testing.T) {
 // Attempts at one backup at the same time do not disturb each other: each returns the backup that there is, and it is good.
 func TestCreateTogether(t *testing.T) {
 	for range 50 {
-		store := newMemory()
+		store := newMemoryStore()
 		var wg sync.WaitGroup
 		made := make([]backup.Manifest, 4)
 		arrived := make(chan struct{}) // until all of them are under way
@@ -239,7 +239,7 @@ func TestCreateTogether(t *testing.T) {
 				made[i], err = backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
 					under.Done()
 					<-arrived
-					_, err := w.Write(tarOf(t, file("a", fmt.Sprint("of attempt ", i))))
+					_, err := w.Write(buildTar(t, fileEntry("a", fmt.Sprint("of attempt ", i))))
 					return nil, err
 				})
 				_, bad := backup.Verify(t.Context(), store, prefix)
@@ -259,7 +259,7 @@ func TestCreateTogether(t *testing.T) {
 }
 
 func TestCreateRefuses(t *testing.T) {
-	data := tarOf(t, home...)
+	data := buildTar(t, home...)
 	broken := errors.New("connection lost")
 	tests := map[string]struct {
 		write func(context.Context, io.Writer) ([]string, error)
@@ -268,45 +268,45 @@ func TestCreateRefuses(t *testing.T) {
 		text  string
 	}{
 		"nothing to back up": {
-			write: stream(tarOf(t, dir("root/")), "etc/a", "etc/b"), kind: lifecycle.Precondition,
+			write: newWriteFunc(buildTar(t, dirEntry("root/")), "etc/a", "etc/b"), kind: lifecycle.Precondition,
 			text: "nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty; missing: etc/a, etc/b",
 		},
 		"a required path is absent": {
-			write: stream(data, "root/.ssh/config", "etc/ceph"), opts: []backup.Option{backup.Require("var/lib/ceph", "etc/ceph")},
+			write: newWriteFunc(data, "root/.ssh/config", "etc/ceph"), opts: []backup.Option{backup.Require("var/lib/ceph", "etc/ceph")},
 			kind: lifecycle.Precondition, text: `the required path "etc/ceph" does not exist on the node`,
 		},
 		"a required path is absent, with a slash": {
-			write: stream(data, "/etc/ceph/"), opts: []backup.Option{backup.Require("etc/ceph")},
+			write: newWriteFunc(data, "/etc/ceph/"), opts: []backup.Option{backup.Require("etc/ceph")},
 			kind: lifecycle.Precondition, text: `the required path "etc/ceph" does not exist on the node`,
 		},
 		"a required path with a slash is absent": {
-			write: stream(data, "etc/ceph"), opts: []backup.Option{backup.Require("/etc/ceph")},
+			write: newWriteFunc(data, "etc/ceph"), opts: []backup.Option{backup.Require("/etc/ceph")},
 			kind: lifecycle.Precondition, text: `the required path "etc/ceph" does not exist on the node`,
 		},
 		"a required directory has only directories, as after a lost mount": {
-			write: stream(tarOf(t, file("var/lib/ceph/keyring", "k"), dir("etc/ceph/"), dir("etc/ceph/lost+found/"))),
+			write: newWriteFunc(buildTar(t, fileEntry("var/lib/ceph/keyring", "k"), dirEntry("etc/ceph/"), dirEntry("etc/ceph/lost+found/"))),
 			opts:  []backup.Option{backup.Require("var/lib/ceph", "etc/ceph")},
 			kind:  lifecycle.Precondition, text: `the required directory "etc/ceph" has no files: find out whether it is mounted`,
 		},
-		"no bytes at all": {write: stream(nil), kind: lifecycle.Precondition, text: "cut off"},
+		"no bytes at all": {write: newWriteFunc(nil), kind: lifecycle.Precondition, text: "cut off"},
 		"cut off in a file": {
-			write: stream(data[:1600]), kind: lifecycle.Precondition, text: "unexpected EOF",
+			write: newWriteFunc(data[:1600]), kind: lifecycle.Precondition, text: "unexpected EOF",
 		},
 		"without end marker": {
-			write: stream(data[:len(data)-1024]), kind: lifecycle.Precondition, text: "without its end marker",
+			write: newWriteFunc(data[:len(data)-1024]), kind: lifecycle.Precondition, text: "without its end marker",
 		},
 		"half of the end marker": {
-			write: stream(data[:len(data)-512]), kind: lifecycle.Precondition, text: "without its end marker",
+			write: newWriteFunc(data[:len(data)-512]), kind: lifecycle.Precondition, text: "without its end marker",
 		},
 		"a file of zeros without end marker": {
-			write: stream(tarOf(t, file("z", strings.Repeat("\x00", 4096)))[:512+4096]),
+			write: newWriteFunc(buildTar(t, fileEntry("z", strings.Repeat("\x00", 4096)))[:512+4096]),
 			kind:  lifecycle.Precondition, text: "without its end marker",
 		},
 		"something behind the end": {
-			write: stream(append(bytes.Clone(data), tarOf(t, file("b", "b"))...)), kind: lifecycle.Precondition,
+			write: newWriteFunc(append(bytes.Clone(data), buildTar(t, fileEntry("b", "b"))...)), kind: lifecycle.Precondition,
 			text: "data after its end marker",
 		},
-		"no tar": {write: stream(bytes.Repeat([]byte("tar: error\n"), 200)), kind: lifecycle.Precondition, text: "cannot be read"},
+		"no tar": {write: newWriteFunc(bytes.Repeat([]byte("tar: error\n"), 200)), kind: lifecycle.Precondition, text: "cannot be read"},
 		"the writer fails at the end": {
 			write: func(_ context.Context, w io.Writer) ([]string, error) {
 				_, _ = w.Write(data)
@@ -316,7 +316,7 @@ func TestCreateRefuses(t *testing.T) {
 		},
 		"the writer waits until it is told to stop": {
 			write: func(ctx context.Context, w io.Writer) ([]string, error) {
-				_, _ = w.Write(tarOf(t, file("../x", "x")))
+				_, _ = w.Write(buildTar(t, fileEntry("../x", "x")))
 				<-ctx.Done()
 				return nil, ctx.Err()
 			},
@@ -324,24 +324,24 @@ func TestCreateRefuses(t *testing.T) {
 		},
 		"the writer hides that it was refused": {
 			write: func(_ context.Context, w io.Writer) ([]string, error) {
-				_, _ = w.Write(tarOf(t, file("/etc/passwd", "x")))
+				_, _ = w.Write(buildTar(t, fileEntry("/etc/passwd", "x")))
 				return nil, nil
 			},
 			kind: lifecycle.Precondition, text: "absolute path",
 		},
 		"too many entries": {
-			write: stream(data), opts: []backup.Option{backup.WithLimits(backup.Limits{Entries: 4})},
+			write: newWriteFunc(data), opts: []backup.Option{backup.WithLimits(backup.Limits{Entries: 4})},
 			kind: lifecycle.Precondition, text: "more than 4 entries",
 		},
 		"too many bytes": {
-			write: stream(data), opts: []backup.Option{backup.WithLimits(backup.Limits{Bytes: 1000})},
+			write: newWriteFunc(data), opts: []backup.Option{backup.WithLimits(backup.Limits{Bytes: 1000})},
 			kind: lifecycle.Precondition, text: "larger than the permitted 1000 bytes",
 		},
 		"no writer": {kind: lifecycle.Invalid, text: "write is nil"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			store := newMemory()
+			store := newMemoryStore()
 			_, err := backup.Create(t.Context(), store, prefix, info, tt.write, tt.opts...)
 			requireKind(t, tt.kind, err)
 			require.ErrorContains(t, err, tt.text)
@@ -351,19 +351,19 @@ func TestCreateRefuses(t *testing.T) {
 }
 
 func TestCreateInvalid(t *testing.T) {
-	_, err := backup.Create(t.Context(), nil, prefix, info, stream(nil))
+	_, err := backup.Create(t.Context(), nil, prefix, info, newWriteFunc(nil))
 	requireKind(t, lifecycle.Invalid, err)
 	other := info
 	other.Host = "ncn-w002"
-	_, err = backup.Create(t.Context(), newMemory(), prefix, other, stream(tarOf(t, home...)))
+	_, err = backup.Create(t.Context(), newMemoryStore(), prefix, other, newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Invalid, err)
 }
 
 func TestCreateCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	store := newMemory()
+	store := newMemoryStore()
 	_, err := backup.Create(ctx, store, prefix, info, func(ctx context.Context, w io.Writer) ([]string, error) {
-		_, _ = w.Write(tarOf(t, home...)[:2000])
+		_, _ = w.Write(buildTar(t, home...)[:2000])
 		cancel()
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -373,7 +373,7 @@ func TestCreateCanceled(t *testing.T) {
 }
 
 func TestCreatePanic(t *testing.T) {
-	store := newMemory()
+	store := newMemoryStore()
 	require.PanicsWithValue(t, "boom", func() {
 		_, _ = backup.Create(t.Context(), store, prefix, info, func(context.Context, io.Writer) ([]string, error) { panic("boom") })
 	})
@@ -381,41 +381,41 @@ func TestCreatePanic(t *testing.T) {
 }
 
 func TestAllowEmpty(t *testing.T) {
-	store := newMemory()
-	m := mustCreate(t, store, tarOf(t), backup.AllowEmpty())
+	store := newMemoryStore()
+	m := mustCreate(t, store, buildTar(t), backup.AllowEmpty())
 	require.Empty(t, m.Entries)
 	_, err := backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
 }
 
-// early is a store that says it has stored what it did not read.
-type early struct{ backup.Store }
+// nonReadingStore is a store that says it has stored what it did not read.
+type nonReadingStore struct{ backup.Store }
 
-func (early) Put(context.Context, string, io.Reader) error { return nil }
+func (nonReadingStore) Put(context.Context, string, io.Reader) error { return nil }
 
 func TestStoreThatDoesNotRead(t *testing.T) {
-	_, err := backup.Create(t.Context(), early{newMemory()}, prefix, info, stream(tarOf(t, home...)))
+	_, err := backup.Create(t.Context(), nonReadingStore{newMemoryStore()}, prefix, info, newWriteFunc(buildTar(t, home...)))
 	require.ErrorContains(t, err, "stopped before the end")
 }
 
 // I12: whichever call the controller dies at, the next Create ends where the unkilled one does.
 func TestCreateResumes(t *testing.T) {
-	data := tarOf(t, home...)
-	want := mustCreate(t, newMemory(), data)
+	data := buildTar(t, home...)
+	want := mustCreate(t, newMemoryStore(), data)
 	sameFiles := cmpopts.IgnoreFields(backup.Manifest{}, "Archive", "Sum")
 	for _, late := range []bool{false, true} {
 		for k := 1; ; k++ {
-			store := newMemory()
-			store.objects[store.archive(prefix)] = []byte("left by an earlier attempt")
-			crash := &faulty{Store: store, after: k, late: late}
-			_, err := backup.Create(t.Context(), crash, prefix, info, stream(data))
+			store := newMemoryStore()
+			store.objects[store.archiveKey(prefix)] = []byte("left by an earlier attempt")
+			crash := &faultyStore{Store: store, after: k, late: late}
+			_, err := backup.Create(t.Context(), crash, prefix, info, newWriteFunc(data))
 			if crash.calls < k {
 				require.NoError(t, err)
 				require.Greater(t, k, 3, "every call must have been hit")
 				break
 			}
 			requireKind(t, lifecycle.Unavailable, err)
-			got, err := backup.Create(t.Context(), store, prefix, info, stream(data))
+			got, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data))
 			require.NoError(t, err, "call %d, late %v", k, late)
 			require.Empty(t, cmp.Diff(want, got, sameFiles))
 			got, err = backup.Verify(t.Context(), store, prefix)
@@ -425,11 +425,11 @@ func TestCreateResumes(t *testing.T) {
 	}
 }
 
-// lostReply stores the manifest and says that it failed.
-type lostReply struct{ *memory }
+// lostReplyStore stores the manifest and says that it failed.
+type lostReplyStore struct{ *memoryStore }
 
-func (s lostReply) Put(ctx context.Context, key string, r io.Reader) error {
-	err := s.memory.Put(ctx, key, r)
+func (s lostReplyStore) Put(ctx context.Context, key string, r io.Reader) error {
+	err := s.memoryStore.Put(ctx, key, r)
 	if err == nil && strings.HasSuffix(key, manifestKey) {
 		return errDown
 	}
@@ -438,39 +438,39 @@ func (s lostReply) Put(ctx context.Context, key string, r io.Reader) error {
 
 // I9: a lost answer is resolved by looking.
 func TestLostReply(t *testing.T) {
-	_, err := backup.Create(t.Context(), lostReply{newMemory()}, prefix, info, stream(tarOf(t, home...)))
+	_, err := backup.Create(t.Context(), lostReplyStore{newMemoryStore()}, prefix, info, newWriteFunc(buildTar(t, home...)))
 	require.NoError(t, err)
 }
 
-// other stores somebody else's manifest right before ours.
-type other struct {
-	*memory
+// racingManifestStore stores somebody else's manifest right before ours.
+type racingManifestStore struct {
+	*memoryStore
 	manifest []byte
 }
 
-func (s other) Put(ctx context.Context, key string, r io.Reader) error {
+func (s racingManifestStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if strings.HasSuffix(key, manifestKey) {
 		s.objects[key] = s.manifest
 	}
-	return s.memory.Put(ctx, key, r)
+	return s.memoryStore.Put(ctx, key, r)
 }
 
 func TestCreateConflict(t *testing.T) {
-	theirs := mustCreate(t, newMemory(), tarOf(t, file("f", "another time")))
-	for _, there := range [][]byte{[]byte("{}"), manifest(t, theirs)} {
-		_, err := backup.Create(t.Context(), other{newMemory(), there}, prefix, info, stream(tarOf(t, home...)))
+	theirs := mustCreate(t, newMemoryStore(), buildTar(t, fileEntry("f", "another time")))
+	for _, there := range [][]byte{[]byte("{}"), marshalManifest(t, theirs)} {
+		_, err := backup.Create(t.Context(), racingManifestStore{newMemoryStore(), there}, prefix, info, newWriteFunc(buildTar(t, home...)))
 		requireKind(t, lifecycle.Conflict, err)
 	}
 }
 
-// down is a store that refuses to store anything.
-type down struct{ *memory }
+// unavailableStore is a store that refuses to store anything.
+type unavailableStore struct{ *memoryStore }
 
-func (down) Put(context.Context, string, io.Reader) error { return errDown }
+func (unavailableStore) Put(context.Context, string, io.Reader) error { return errDown }
 
 // A writer that waits for its node is told when there is no use in waiting.
 func TestStoreDownWhileWriterWaits(t *testing.T) {
-	_, err := backup.Create(t.Context(), down{newMemory()}, prefix, info, func(ctx context.Context, _ io.Writer) ([]string, error) {
+	_, err := backup.Create(t.Context(), unavailableStore{newMemoryStore()}, prefix, info, func(ctx context.Context, _ io.Writer) ([]string, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})
@@ -478,10 +478,10 @@ func TestStoreDownWhileWriterWaits(t *testing.T) {
 }
 
 func TestListLatestRemove(t *testing.T) {
-	store := newMemory()
+	store := newMemoryStore()
 	add := func(host string, at time.Time, run string) string {
 		p := backup.Prefix(host, at, run)
-		_, err := backup.Create(t.Context(), store, p, backup.Info{Host: host, Run: run}, stream(tarOf(t, home...)))
+		_, err := backup.Create(t.Context(), store, p, backup.Info{Host: host, Run: run}, newWriteFunc(buildTar(t, home...)))
 		require.NoError(t, err)
 		return p
 	}
@@ -490,13 +490,13 @@ func TestListLatestRemove(t *testing.T) {
 	middle := add("ncn-w001", created, "c")
 	add("ncn-w0010", created.Add(2*time.Hour), "x")
 	half := backup.Prefix("ncn-w001", created.Add(3*time.Hour), "half")
-	store.objects[store.archive(half)] = []byte("no manifest")
+	store.objects[store.archiveKey(half)] = []byte("no manifest")
 	store.objects["ncn-backups/ncn-w001/junk/archive.tar.zst"] = nil
 	store.objects["ncn-backups/ncn-w001/junk/manifest.json"] = nil
 
 	all, err := backup.List(t.Context(), store, "ncn-w001")
 	require.NoError(t, err)
-	size := int64(len(store.objects[store.archive(old)]))
+	size := int64(len(store.objects[store.archiveKey(old)]))
 	require.Empty(t, cmp.Diff([]backup.Summary{
 		{Prefix: newest, Host: "ncn-w001", Run: "a", Time: created.Add(time.Hour), ArchiveBytes: size},
 		{Prefix: middle, Host: "ncn-w001", Run: "c", Time: created, ArchiveBytes: size},
@@ -526,9 +526,9 @@ func TestListLatestRemove(t *testing.T) {
 
 // Remove takes the manifest first, so that what is left after a crash does not look complete.
 func TestRemoveOrder(t *testing.T) {
-	store := newMemory()
-	mustCreate(t, store, tarOf(t, home...))
-	require.Error(t, backup.Remove(t.Context(), &faulty{Store: store, after: 2}, prefix))
+	store := newMemoryStore()
+	mustCreate(t, store, buildTar(t, home...))
+	require.Error(t, backup.Remove(t.Context(), &faultyStore{Store: store, after: 2}, prefix))
 	all, err := backup.List(t.Context(), store, info.Host)
 	require.NoError(t, err)
 	require.Empty(t, all)

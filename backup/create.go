@@ -48,14 +48,14 @@ type Info struct {
 func Create(ctx context.Context, store Store, prefix string, info Info,
 	write func(ctx context.Context, w io.Writer) (absent []string, err error), opts ...Option,
 ) (Manifest, error) {
-	m, err := create(ctx, store, prefix, info, write, newOptions(opts))
+	m, err := createBackup(ctx, store, prefix, info, write, newOptions(opts))
 	return m, lifecycle.Wrap(err, "backup.Create", info.Host)
 }
 
-func create(ctx context.Context, store Store, prefix string, info Info,
+func createBackup(ctx context.Context, store Store, prefix string, info Info,
 	write func(context.Context, io.Writer) ([]string, error), o options,
 ) (Manifest, error) {
-	at, err := locate(store, prefix)
+	at, err := checkStoreAndPrefix(store, prefix)
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -66,25 +66,25 @@ func create(ctx context.Context, store Store, prefix string, info Info,
 	if len(info.Meta) > 0 && !json.Valid(info.Meta) {
 		return Manifest{}, lifecycle.Invalid.Errorf("Info.Meta is not JSON")
 	}
-	if m, found, err := resume(ctx, store, prefix, at, info, o); err != nil || found {
+	if m, found, err := findExistingBackup(ctx, store, prefix, at, info, o); err != nil || found {
 		return m, err
 	}
 	name := newArchiveName()
-	m, err := archive(ctx, store, prefix+"/"+name, write, o)
+	m, err := storeArchive(ctx, store, prefix+"/"+name, write, o)
 	if err != nil {
 		return Manifest{}, err
 	}
 	m.Archive, m.Meta = name, info.Meta
-	m.Version, m.Host, m.XName, m.Run, m.Created = version(m.Sealed), info.Host, info.XName, info.Run, info.Created.UTC()
+	m.Version, m.Host, m.XName, m.Run, m.Created = manifestVersionFor(m.Sealed), info.Host, info.XName, info.Run, info.Created.UTC()
 	if info.Created.IsZero() {
 		m.Created = at.time
 	}
-	return record(ctx, store, prefix, at, info, m, o)
+	return writeManifest(ctx, store, prefix, at, info, m, o)
 }
 
-// resume returns the complete backup that another attempt of the run has made.
-func resume(ctx context.Context, store Store, prefix string, at place, info Info, o options) (Manifest, bool, error) {
-	m, err := load(ctx, store, prefix, at, o)
+// findExistingBackup returns the complete backup that another attempt of the run has made.
+func findExistingBackup(ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, o options) (Manifest, bool, error) {
+	m, err := loadManifest(ctx, store, prefix, at, o)
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
 		return Manifest{}, false, nil
@@ -101,14 +101,14 @@ func resume(ctx context.Context, store Store, prefix string, at place, info Info
 		return Manifest{}, false, lifecycle.Errorf(lifecycle.Conflict, "", "",
 			"%s already contains this backup, unencrypted: remove it with backup.Remove", prefix)
 	}
-	whole, err := has(ctx, store, prefix+"/"+m.archive())
+	whole, err := objectExists(ctx, store, prefix+"/"+m.archiveName())
 	if err == nil && !whole {
 		err = lifecycle.Errorf(lifecycle.Conflict, "", "", "%s already contains a backup whose archive is missing: remove it with backup.Remove", prefix)
 	}
 	return m, whole, err
 }
 
-func has(ctx context.Context, store Store, key string) (bool, error) {
+func objectExists(ctx context.Context, store Store, key string) (bool, error) {
 	objects, err := store.List(ctx, key)
 	for _, o := range objects {
 		if o.Key == key {
@@ -118,45 +118,45 @@ func has(ctx context.Context, store Store, key string) (bool, error) {
 	return false, err
 }
 
-// failure keeps the first error of goroutines that make each other fail.
-type failure struct {
+// firstError keeps the first error of goroutines that make each other fail.
+type firstError struct {
 	once sync.Once
 	err  error
 	stop func()
 }
 
-func (f *failure) set(err error) error {
+func (f *firstError) recordError(err error) error {
 	if err != nil {
 		f.once.Do(func() { f.err = err; f.stop() })
 	}
 	return err
 }
 
-// archive stores the archive. Pipes connect write, which runs in this goroutine, the judge, which compresses the accepted
+// storeArchive stores the archive. Pipes connect write, which runs in this goroutine, the judge, which compresses the accepted
 // entries, and the store. Each of them records its error before it closes its pipes, which makes the others end.
-func archive(ctx context.Context, store Store, key string,
+func storeArchive(ctx context.Context, store Store, key string,
 	write func(context.Context, io.Writer) ([]string, error), o options,
 ) (Manifest, error) {
 	wctx, stop := context.WithCancel(ctx)
 	defer stop()
-	first := failure{stop: stop}
+	first := firstError{stop: stop}
 	plainR, plainW := io.Pipe()
 	packedR, packedW := io.Pipe()
-	defer plainW.CloseWithError(errStopped) // should write panic
+	defer plainW.CloseWithError(errReaderStopped) // should write panic
 
-	j, packed := newJudge(o, io.Discard), &tap{w: packedW}
-	stored := &source{ctx: ctx, r: packedR, hash: sha256.New()} // hashed by the store's reading, while the next bytes are packed
+	j, packed := newTarValidator(o, io.Discard), &countingWriter{w: packedW}
+	stored := &storeReader{ctx: ctx, r: packedR, hash: sha256.New()} // hashed by the store's reading, while the next bytes are packed
 	var sealed *Sealing
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		err := first.set(guard.Call("the packing", func() error {
-			out, how, err := seal(ctx, store, packed)
+		err := first.recordError(guard.Call("the packing", func() error {
+			out, how, err := newEncryptingWriter(ctx, store, packed)
 			sealed = how
 			if sealed != nil { // its manifest lists no files, and no sums of them
-				j.whole, j.noSums = sha256.New(), true
+				j.tarHash, j.skipFileHashes = sha256.New(), true
 			}
 			if err == nil {
-				err = pack(&source{ctx: ctx, r: plainR}, j, packed, out)
+				err = validateAndCompress(&storeReader{ctx: ctx, r: plainR}, j, packed, out)
 			}
 			return err
 		}))
@@ -164,47 +164,47 @@ func archive(ctx context.Context, store Store, key string,
 		packedW.CloseWithError(err)
 	})
 	wg.Go(func() {
-		err := first.set(guard.Call("Store.Put", func() error { return store.Put(ctx, key, stored) }))
+		err := first.recordError(guard.Call("Store.Put", func() error { return store.Put(ctx, key, stored) }))
 		if err == nil {
-			err = errStopped
+			err = errReaderStopped
 		}
 		packedR.CloseWithError(err)
 	})
 	absent, err := write(wctx, plainW)
 	if err == nil {
-		err = o.missing(absent)
+		err = o.checkRequiredPaths(absent)
 	}
-	plainW.CloseWithError(first.set(err))
+	plainW.CloseWithError(first.recordError(err))
 	wg.Wait()
 
-	absent = validUTF8(absent)
-	if errors.Is(first.err, errNothing) && len(absent) > 0 {
+	absent = sanitizeUTF8(absent)
+	if errors.Is(first.err, errNoFiles) && len(absent) > 0 {
 		return Manifest{}, fmt.Errorf("%w; missing: %s", first.err, strings.Join(absent, ", "))
 	}
 	m := Manifest{
-		Bytes: j.bytes, ArchiveBytes: stored.n, ArchiveSHA256: sum(stored.hash),
+		Bytes: j.tarBytes, ArchiveBytes: stored.n, ArchiveSHA256: hexDigest(stored.hash),
 		Absent: absent, Entries: j.entries, Sealed: sealed,
 	}
 	if sealed != nil {
-		m.SHA256, m.Entries = sum(j.whole), nil
+		m.SHA256, m.Entries = hexDigest(j.tarHash), nil
 	}
 	return m, first.err
 }
 
-// missing returns an error when a required path is absent.
-func (o options) missing(absent []string) error {
+// checkRequiredPaths returns an error when a required path is absent.
+func (o options) checkRequiredPaths(absent []string) error {
 	for _, p := range o.required {
-		if slices.ContainsFunc(absent, func(a string) bool { return relative(a) == p }) {
-			return refuse("nothing was stored, because the required path %q does not exist on the node: find out why, or do not require it", p)
+		if slices.ContainsFunc(absent, func(a string) bool { return toArchivePath(a) == p }) {
+			return preconditionErrorf("nothing was stored, because the required path %q does not exist on the node: find out why, or do not require it", p)
 		}
 	}
 	return nil
 }
 
-// hollow returns a required directory without files, such as the mount point of a volume that is not mounted.
-func (j *judge) hollow() (dir string, ok bool) {
+// findEmptyRequiredDir returns a required directory without files, such as the mount point of a volume that is not mounted.
+func (j *tarValidator) findEmptyRequiredDir() (dir string, ok bool) {
 	for _, p := range j.required {
-		if at, ok := j.index[p]; !ok || at == implied || j.entries[at].Type != Dir {
+		if at, ok := j.index[p]; !ok || at == impliedDir || j.entries[at].Type != Dir {
 			continue
 		}
 		if !slices.ContainsFunc(j.entries, func(e Entry) bool { return e.Type != Dir && (p == "." || strings.HasPrefix(e.Path, p+"/")) }) {
@@ -214,56 +214,56 @@ func (j *judge) hollow() (dir string, ok bool) {
 	return "", false
 }
 
-// window is the size of the compression window in bytes, which determines the memory that a backup needs.
-const window = 2 << 20
+// compressionWindow is the size of the compression window in bytes, which determines the memory that a backup needs.
+const compressionWindow = 2 << 20
 
-var errNothing = errors.New("nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty")
+var errNoFiles = errors.New("nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty")
 
-// pack checks a plain tar while compressing it into out, which writes to packed. When pack refuses the tar, it returns before the
+// validateAndCompress checks a plain tar while compressing it into out, which writes to packed. When pack refuses the tar, it returns before the
 // archive is complete, so that a refused archive is never stored.
-func pack(plain io.Reader, j *judge, packed *tap, out io.WriteCloser) error {
-	enc, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window), zstd.WithEncoderLevel(zstd.SpeedFastest))
+func validateAndCompress(plain io.Reader, j *tarValidator, packed *countingWriter, out io.WriteCloser) error {
+	enc, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(compressionWindow), zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		return err
 	}
-	if err := j.read(io.TeeReader(plain, enc)); lifecycle.KindOf(err) == lifecycle.Precondition {
-		return refuse("nothing was stored, because it could not be restored: %w", err)
+	if err := j.validateTar(io.TeeReader(plain, enc)); lifecycle.KindOf(err) == lifecycle.Precondition {
+		return preconditionErrorf("nothing was stored, because it could not be restored: %w", err)
 	} else if err != nil {
 		return err
 	}
-	if err := j.seal(); err != nil {
+	if err := j.writeEndMarker(); err != nil {
 		return err
 	}
-	if j.files == 0 && !j.allowEmpty {
-		return refuse("%w", errNothing)
+	if j.fileCount == 0 && !j.allowEmpty {
+		return preconditionErrorf("%w", errNoFiles)
 	}
-	if dir, ok := j.hollow(); ok {
-		return refuse("nothing was stored, because the required directory %q has no files: find out whether it is mounted, or do not require it", dir)
+	if dir, ok := j.findEmptyRequiredDir(); ok {
+		return preconditionErrorf("nothing was stored, because the required directory %q has no files: find out whether it is mounted, or do not require it", dir)
 	}
 	if err := errors.Join(enc.Close(), out.Close()); err != nil {
 		return err
 	}
-	if tooDense(j.bytes, packed.n, j.limits.Ratio) {
-		return dense(j.limits.Ratio)
+	if exceedsCompressionRatio(j.tarBytes, packed.n, j.limits.Ratio) {
+		return newCompressionRatioError(j.limits.Ratio)
 	}
 	return nil
 }
 
-// record writes the manifest. If the write fails, record reads the manifest, because the answer may have been lost, or another
+// writeManifest writes the manifest. If the write fails, record reads the manifest, because the answer may have been lost, or another
 // attempt may have been faster.
-func record(ctx context.Context, store Store, prefix string, at place, info Info, m Manifest, o options) (Manifest, error) {
-	data, err := encode(&m)
+func writeManifest(ctx context.Context, store Store, prefix string, at parsedPrefix, info Info, m Manifest, o options) (Manifest, error) {
+	data, err := encodeManifest(&m)
 	if err != nil {
 		return Manifest{}, err
 	}
-	if m, err = decode(data, o.limits.Entries); err != nil {
-		return Manifest{}, refuse("the manifest could not be read again: %w", err)
+	if m, err = decodeManifest(data, o.limits.Entries); err != nil {
+		return Manifest{}, preconditionErrorf("the manifest could not be read again: %w", err)
 	}
 	err = store.Put(ctx, prefix+manifestName, bytes.NewReader(data))
 	if err == nil {
 		return m, nil
 	}
-	there, found, look := resume(ctx, store, prefix, at, info, o)
+	there, found, look := findExistingBackup(ctx, store, prefix, at, info, o)
 	if look != nil || !found {
 		return Manifest{}, err
 	}
@@ -273,7 +273,7 @@ func record(ctx context.Context, store Store, prefix string, at place, info Info
 	return there, nil
 }
 
-func validUTF8(names []string) []string {
+func sanitizeUTF8(names []string) []string {
 	var out []string
 	for _, name := range names {
 		out = append(out, strings.ToValidUTF8(name, "\uFFFD"))

@@ -21,75 +21,75 @@ import (
 // Errors are those of [Restore], Precondition when dir is not empty or is world-writable, and Unavailable when dir cannot be
 // written. After an error, dir may contain some of the files.
 func Extract(ctx context.Context, store Store, prefix, dir string, opts ...Option) ([]Entry, error) {
-	at, err := locate(store, prefix)
+	at, err := checkStoreAndPrefix(store, prefix)
 	if err == nil && dir == "" {
 		err = lifecycle.Errorf(lifecycle.Invalid, "", "", "the directory is empty: name one")
 	}
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "backup.Extract", at.host)
 	}
-	written, err := extract(ctx, store, prefix, at, dir, newOptions(opts))
+	written, err := extractBackup(ctx, store, prefix, at, dir, newOptions(opts))
 	return written, lifecycle.Wrap(err, "backup.Extract", at.host)
 }
 
-func extract(ctx context.Context, store Store, prefix string, at place, dir string, o options) ([]Entry, error) {
-	x := &extraction{}
-	_, err := restore(ctx, store, prefix, at, func(_ context.Context, r io.Reader, m Manifest) error {
-		root, err := scratch(dir)
+func extractBackup(ctx context.Context, store Store, prefix string, at parsedPrefix, dir string, o options) ([]Entry, error) {
+	x := &extractor{}
+	_, err := restoreBackup(ctx, store, prefix, at, func(_ context.Context, r io.Reader, m Manifest) error {
+		root, err := openExtractDir(dir)
 		if err != nil {
 			return err
 		}
 		defer root.Close()
 		x.root = root
-		return x.unpack(r, m, o)
+		return x.unpackTar(r, m, o)
 	}, o)
 	return x.written, err
 }
 
-func scratch(dir string) (*os.Root, error) {
+func openExtractDir(dir string) (*os.Root, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, unwritable(err)
+		return nil, newUnwritableError(err)
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return nil, unwritable(err)
+		return nil, newUnwritableError(err)
 	}
-	if err := empty(root, dir); err != nil {
+	if err := checkPrivateEmptyDir(root, dir); err != nil {
 		return nil, errors.Join(err, root.Close())
 	}
 	return root, nil
 }
 
-// empty checks that the opened directory is private and empty.
-func empty(root *os.Root, dir string) error {
+// checkPrivateEmptyDir checks that the opened directory is private and empty.
+func checkPrivateEmptyDir(root *os.Root, dir string) error {
 	info, err := root.Stat(".")
 	if err != nil {
-		return unwritable(err)
+		return newUnwritableError(err)
 	}
 	if info.Mode().Perm()&0o002 != 0 {
-		return refuse("%s is world-writable, but the files are secret: name another directory", dir)
+		return preconditionErrorf("%s is world-writable, but the files are secret: name another directory", dir)
 	}
 	names, err := fs.ReadDir(root.FS(), ".")
 	if err != nil {
-		return unwritable(err)
+		return newUnwritableError(err)
 	}
 	if len(names) > 0 {
-		return refuse("%s is not empty: name another directory", dir)
+		return preconditionErrorf("%s is not empty: name another directory", dir)
 	}
 	return nil
 }
 
-func unwritable(err error) error {
+func newUnwritableError(err error) error {
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory cannot be written: %w", err)
 }
 
-// extraction unpacks one archive. Symbolic links are created last, so that no file can be written through them.
-type extraction struct {
+// extractor unpacks one archive. Symbolic links are created last, so that no file can be written through them.
+type extractor struct {
 	root    *os.Root
 	written []Entry
 }
 
-func (x *extraction) unpack(r io.Reader, m Manifest, o options) error {
+func (x *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 	tr := tar.NewReader(r)
 	for i := 0; ; i++ {
 		h, err := tr.Next()
@@ -102,60 +102,60 @@ func (x *extraction) unpack(r io.Reader, m Manifest, o options) error {
 		if i >= len(m.Entries) {
 			return fmt.Errorf("the archive has more entries than the manifest, from entry %d", i+1)
 		}
-		if err := x.entry(m.Entries[i], tr); err != nil {
+		if err := x.writeEntry(m.Entries[i], tr); err != nil {
 			return fmt.Errorf("%s: %w", h.Name, err)
 		}
 	}
-	tree := newJudge(o, io.Discard).remember(m.Entries)
+	tree := newTarValidator(o, io.Discard).addCheckedEntries(m.Entries)
 	for _, e := range m.Entries {
 		if e.Type != Symlink || path.IsAbs(e.Link) {
 			continue
 		}
-		if inside, err := tree.inside(e); err != nil || !inside {
+		if inside, err := tree.resolvesInsideArchive(e); err != nil || !inside {
 			continue
 		}
 		if err := x.root.Symlink(e.Link, e.Path); err != nil {
-			return unwritable(err)
+			return newUnwritableError(err)
 		}
 		x.written = append(x.written, e)
 	}
 	return nil
 }
 
-// remember adds entries that were checked already to the judge.
-func (j *judge) remember(entries []Entry) *judge {
+// addCheckedEntries adds entries that were checked already to the judge.
+func (j *tarValidator) addCheckedEntries(entries []Entry) *tarValidator {
 	for _, e := range entries {
-		_ = j.place(e)
+		_ = j.addToIndex(e)
 		j.entries = append(j.entries, e)
 	}
 	return j
 }
 
-func (x *extraction) entry(e Entry, content io.Reader) error {
-	err := x.mkdir(path.Dir(e.Path))
+func (x *extractor) writeEntry(e Entry, content io.Reader) error {
+	err := x.makeDirs(path.Dir(e.Path))
 	if err != nil {
-		return unwritable(err)
+		return newUnwritableError(err)
 	}
 	switch e.Type {
 	case Symlink:
 		return nil
 	case Dir:
-		err = x.mkdir(e.Path)
+		err = x.makeDirs(e.Path)
 	case Link:
 		err = x.root.Link(e.Link, e.Path)
 	case File:
-		err = x.file(e, content)
+		err = x.writeFile(e, content)
 	}
 	if err != nil {
-		return unwritable(err)
+		return newUnwritableError(err)
 	}
 	x.written = append(x.written, e)
 	return nil
 }
 
-func (x *extraction) mkdir(dir string) error { return x.root.MkdirAll(dir, 0o700) }
+func (x *extractor) makeDirs(dir string) error { return x.root.MkdirAll(dir, 0o700) }
 
-func (x *extraction) file(e Entry, content io.Reader) (err error) {
+func (x *extractor) writeFile(e Entry, content io.Reader) (err error) {
 	f, err := x.root.OpenFile(e.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fs.FileMode(e.Mode)&0o700)
 	if err != nil {
 		return err

@@ -19,13 +19,13 @@ type Summary struct {
 // List returns the complete backups of host, newest first, without reading them: use [Verify] to check a backup. Other objects
 // are ignored. Errors: Invalid for bad arguments, and the store's own.
 func List(ctx context.Context, store Store, host string) ([]Summary, error) {
-	all, err := list(ctx, store, host)
+	all, err := listBackups(ctx, store, host)
 	return all, lifecycle.Wrap(err, "backup.List", host)
 }
 
 // Latest returns the newest complete backup of host, or a NotFound error. Other errors are those of [List].
 func Latest(ctx context.Context, store Store, host string) (Summary, error) {
-	all, err := list(ctx, store, host)
+	all, err := listBackups(ctx, store, host)
 	if err == nil && len(all) == 0 {
 		err = lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no complete backup of %s: make one", host)
 	}
@@ -43,17 +43,17 @@ func listObjects(ctx context.Context, store Store, host string) ([]Object, error
 	if err := lifecycle.CheckName(host); err != nil {
 		return nil, err
 	}
-	return store.List(ctx, root+"/"+host+"/")
+	return store.List(ctx, rootPrefix+"/"+host+"/")
 }
 
-func list(ctx context.Context, store Store, host string) ([]Summary, error) {
+func listBackups(ctx context.Context, store Store, host string) ([]Summary, error) {
 	objects, err := listObjects(ctx, store, host)
 	if err != nil {
 		return nil, err
 	}
 	var all []Summary
-	for _, f := range group(objects) {
-		if !f.manifest || len(f.archives) == 0 {
+	for _, f := range groupByBackup(objects) {
+		if !f.hasManifest || len(f.archives) == 0 {
 			continue
 		}
 		sum := Summary{Prefix: f.Prefix, Host: f.host, Run: f.run, Time: f.time}

@@ -22,15 +22,15 @@ const ManifestVersion = 1
 
 const sealedVersion = 2
 
-func version(s *Sealing) int {
+func manifestVersionFor(s *Sealing) int {
 	if s != nil {
 		return sealedVersion
 	}
 	return ManifestVersion
 }
 
-// maxManifest is the maximum size of a manifest in bytes.
-const maxManifest = 512 << 20
+// maxManifestBytes is the maximum size of a manifest in bytes.
+const maxManifestBytes = 512 << 20
 
 // Manifest lists the content of a backup.
 type Manifest struct {
@@ -98,44 +98,44 @@ type Entry struct {
 // Errors: NotFound when there is no complete backup, Precondition for a manifest that is damaged, of another host or written by a
 // newer version, Invalid for a malformed prefix, and the store's own.
 func Load(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
-	at, err := locate(store, prefix)
+	at, err := checkStoreAndPrefix(store, prefix)
 	if err != nil {
 		return Manifest{}, lifecycle.Wrap(err, "backup.Load", "")
 	}
-	m, err := load(ctx, store, prefix, at, newOptions(opts))
+	m, err := loadManifest(ctx, store, prefix, at, newOptions(opts))
 	return m, lifecycle.Wrap(err, "backup.Load", at.host)
 }
 
-// archive returns the name of the archive beneath the prefix.
-func (m Manifest) archive() string { return cmp.Or(m.Archive, firstArchive) }
+// archiveNamePattern returns the name of the archive beneath the prefix.
+func (m Manifest) archiveName() string { return cmp.Or(m.Archive, defaultArchiveName) }
 
-func load(ctx context.Context, store Store, prefix string, at place, o options) (Manifest, error) {
+func loadManifest(ctx context.Context, store Store, prefix string, at parsedPrefix, o options) (Manifest, error) {
 	r, err := store.Get(ctx, prefix+manifestName)
 	if err != nil {
 		return Manifest{}, err
 	}
 	defer r.Close()
-	src := &source{ctx: ctx, r: r}
-	data, err := io.ReadAll(io.LimitReader(src, maxManifest+1))
+	src := &storeReader{ctx: ctx, r: r}
+	data, err := io.ReadAll(io.LimitReader(src, maxManifestBytes+1))
 	if err != nil {
-		return Manifest{}, lost(prefix+manifestName, err)
+		return Manifest{}, newStoreReadError(prefix+manifestName, err)
 	}
-	m, err := decode(data, o.limits.Entries)
+	m, err := decodeManifest(data, o.limits.Entries)
 	if err != nil {
-		return Manifest{}, refuse("the manifest %s cannot be used: %w; use another backup", prefix+manifestName, err)
+		return Manifest{}, preconditionErrorf("the manifest %s cannot be used: %w; use another backup", prefix+manifestName, err)
 	}
-	if !archiveName.MatchString(m.archive()) {
-		return Manifest{}, refuse("the manifest %s names an invalid archive %.100q; use another backup", prefix+manifestName, m.Archive)
+	if !archiveNamePattern.MatchString(m.archiveName()) {
+		return Manifest{}, preconditionErrorf("the manifest %s names an invalid archive %.100q; use another backup", prefix+manifestName, m.Archive)
 	}
 	if m.Host != at.host || m.Run != at.run {
-		return Manifest{}, refuse("the manifest %s is of host %q and run %q, not of %q and %q: objects were moved; use another backup",
+		return Manifest{}, preconditionErrorf("the manifest %s is of host %q and run %q, not of %q and %q: objects were moved; use another backup",
 			prefix+manifestName, m.Host, m.Run, at.host, at.run)
 	}
 	return m, nil
 }
 
-// encode fills in the sum, and returns the manifest in the only form that decode accepts.
-func encode(m *Manifest) ([]byte, error) {
+// encodeManifest fills in the sum, and returns the manifest in the only form that decode accepts.
+func encodeManifest(m *Manifest) ([]byte, error) {
 	m.Sum = ""
 	data, err := json.Marshal(m)
 	if err != nil {
@@ -147,22 +147,22 @@ func encode(m *Manifest) ([]byte, error) {
 	return append(data, '\n'), err
 }
 
-// decode accepts only the exact output of encode, so that every changed byte is noticed, and stops after limit entries to limit
+// decodeManifest accepts only the exact output of encode, so that every changed byte is noticed, and stops after limit entries to limit
 // memory.
-func decode(data []byte, limit int) (Manifest, error) {
+func decodeManifest(data []byte, limit int) (Manifest, error) {
 	type plain Manifest
 	var outer struct {
 		plain
 		Entries json.RawMessage `json:"entries"`
 	}
-	if len(data) > maxManifest {
-		return Manifest{}, fmt.Errorf("it is larger than %d bytes", maxManifest)
+	if len(data) > maxManifestBytes {
+		return Manifest{}, fmt.Errorf("it is larger than %d bytes", maxManifestBytes)
 	}
 	if err := json.Unmarshal(data, &outer); err != nil {
-		return Manifest{}, damage{fmt.Errorf("it is not JSON of a manifest: %w", err)}
+		return Manifest{}, corruptionError{fmt.Errorf("it is not JSON of a manifest: %w", err)}
 	}
 	m := Manifest(outer.plain)
-	if m.Version != version(m.Sealed) {
+	if m.Version != manifestVersionFor(m.Sealed) {
 		return Manifest{}, fmt.Errorf("it has format version %d, this program reads version %d, and %d of sealed ones",
 			m.Version, ManifestVersion, sealedVersion)
 	}
@@ -174,21 +174,21 @@ func decode(data []byte, limit int) (Manifest, error) {
 		return Manifest{}, err
 	}
 	canonical := m
-	again, err := encode(&canonical)
+	again, err := encodeManifest(&canonical)
 	if err != nil {
 		return Manifest{}, err
 	}
 	if !bytes.Equal(again, data) {
-		return Manifest{}, damage{errors.New("it was changed after it was written: its sum differs")}
+		return Manifest{}, corruptionError{errors.New("it was changed after it was written: its sum differs")}
 	}
 	return m, nil
 }
 
-// damage is an error that proves that an object was changed since it was written. Only then does [Retain] treat a backup as
+// corruptionError is an error that proves that an object was changed since it was written. Only then does [Retain] treat a backup as
 // damaged. A backup may be good if a newer program wrote it, if it is sealed for others, or if the options refuse it.
-type damage struct{ error }
+type corruptionError struct{ error }
 
-func (d damage) Unwrap() error { return d.error }
+func (d corruptionError) Unwrap() error { return d.error }
 
 func decodeEntries(data []byte, limit int) ([]Entry, error) {
 	if len(data) == 0 {
@@ -196,7 +196,7 @@ func decodeEntries(data []byte, limit int) ([]Entry, error) {
 	}
 	d := json.NewDecoder(bytes.NewReader(data))
 	if _, err := d.Token(); err != nil {
-		return nil, damage{err}
+		return nil, corruptionError{err}
 	}
 	var entries []Entry
 	for d.More() {
@@ -205,7 +205,7 @@ func decodeEntries(data []byte, limit int) ([]Entry, error) {
 		}
 		var e Entry
 		if err := d.Decode(&e); err != nil {
-			return nil, damage{fmt.Errorf("entry %d: %w", len(entries)+1, err)}
+			return nil, corruptionError{fmt.Errorf("entry %d: %w", len(entries)+1, err)}
 		}
 		entries = append(entries, e)
 	}

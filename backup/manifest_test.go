@@ -12,14 +12,14 @@ import (
 )
 
 func TestLoad(t *testing.T) {
-	store := newMemory()
+	store := newMemoryStore()
 	_, err := backup.Load(t.Context(), store, prefix)
 	requireKind(t, lifecycle.NotFound, err)
 	_, err = backup.Load(t.Context(), nil, prefix)
 	requireKind(t, lifecycle.Invalid, err)
 
-	good := mustCreate(t, store, tarOf(t, home...))
-	text := string(manifest(t, good))
+	good := mustCreate(t, store, buildTar(t, home...))
+	text := string(marshalManifest(t, good))
 	for what, bad := range map[string]string{
 		"nothing":         "",
 		"no JSON":         "archive",
@@ -55,18 +55,18 @@ func TestMode(t *testing.T) {
 }
 
 func FuzzLoad(f *testing.F) {
-	store := newMemory()
-	f.Add(manifest(f, mustCreate(f, store, tarOf(f, home...))))
+	store := newMemoryStore()
+	f.Add(marshalManifest(f, mustCreate(f, store, buildTar(f, home...))))
 	f.Add([]byte(`{"version":1,"entries":[{}]}`))
 	f.Add([]byte(`{"version":1,"host":"ncn-w001","run":"run-1","entries":null,"sum":""}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		store := newMemory()
+		store := newMemoryStore()
 		store.objects[prefix+manifestKey] = data
 		m, err := backup.Load(t.Context(), store, prefix, backup.WithLimits(backup.Limits{Entries: 50}))
 		if err != nil {
 			requireKind(t, lifecycle.Precondition, err)
 			return
 		}
-		require.Equal(t, string(data), string(manifest(t, m)), "there is one way to write a manifest")
+		require.Equal(t, string(data), string(marshalManifest(t, m)), "there is one way to write a manifest")
 	})
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// discarding is a store that counts what it is given, and looks at the memory while it comes.
-type discarding struct {
+// discardStore is a store that counts what it is given, and looks at the memory while it comes.
+type discardStore struct {
 	backup.Store
 	n    int64
-	peak *peak
+	peak *memoryPeak
 }
 
-func (s *discarding) Put(ctx context.Context, key string, r io.Reader) error {
+func (s *discardStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if !strings.HasSuffix(key, ".tar.zst") {
 		return s.Store.Put(ctx, key, r)
 	}
@@ -30,34 +30,34 @@ func (s *discarding) Put(ctx context.Context, key string, r io.Reader) error {
 	return err
 }
 
-// peak remembers how much memory the heap and the stacks took from the system at most, beyond what they took before.
-type peak struct {
+// memoryPeak remembers how much memory the heap and the stacks took from the system at most, beyond what they took before.
+type memoryPeak struct {
 	n      int
 	before uint64
 	most   uint64
 }
 
-func newPeak() *peak {
+func newMemoryPeak() *memoryPeak {
 	debug.FreeOSMemory()
-	return &peak{before: held()}
+	return &memoryPeak{before: memoryInUse()}
 }
 
-func held() uint64 {
+func memoryInUse() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapInuse + m.StackInuse
 }
 
-func (p *peak) Write(b []byte) (int, error) {
+func (p *memoryPeak) Write(b []byte) (int, error) {
 	if p.n += len(b); p.n >= 512<<10 {
 		p.n = 0
-		p.most = max(p.most, held())
+		p.most = max(p.most, memoryInUse())
 	}
 	return len(b), nil
 }
 
-// mib is what was taken at most.
-func (p *peak) mib(t *testing.T) int64 {
+// peakMiB is what was taken at most.
+func (p *memoryPeak) peakMiB(t *testing.T) int64 {
 	t.Helper()
 	require.NotZero(t, p.most, "nobody looked")
 	return (int64(p.most) - int64(p.before)) >> 20
@@ -65,16 +65,16 @@ func (p *peak) mib(t *testing.T) int64 {
 
 // A backup of any size takes the memory of its windows and buffers.
 func TestCreateGiB(t *testing.T) {
-	const size = large
-	store := &discarding{Store: newMemory(), peak: newPeak()}
+	const size = largeFileSize
+	store := &discardStore{Store: newMemoryStore(), peak: newMemoryPeak()}
 	m, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
-		return nil, writeLarge(w, "large", size, sparse{rand.NewChaCha8([32]byte{1})})
+		return nil, writeLarge(w, "large", size, sparseReader{rand.NewChaCha8([32]byte{1})})
 	})
 	require.NoError(t, err)
 	require.EqualValues(t, size, m.Entries[0].Size)
 	require.Equal(t, store.n, m.ArchiveBytes)
 	require.Greater(t, store.n, int64(size)/32, "it did come through")
-	mib := store.peak.mib(t)
+	mib := store.peak.peakMiB(t)
 	t.Logf("%d MiB, peak of %d MiB", size>>20, mib)
 	require.Less(t, mib, int64(64))
 }

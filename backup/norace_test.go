@@ -2,5 +2,5 @@
 
 package backup_test
 
-// large is what is streamed to see that memory is bounded, in bytes.
-const large = 1 << 30
+// largeFileSize is what is streamed to see that memory is bounded, in bytes.
+const largeFileSize = 1 << 30

@@ -30,8 +30,8 @@ type Limits struct {
 	Depth   int   // names in a path; 256
 }
 
-// ratioFloor is the size in bytes up to which the compression ratio is not checked.
-const ratioFloor = 64 << 20
+// minRatioCheckBytes is the size in bytes up to which the compression ratio is not checked.
+const minRatioCheckBytes = 64 << 20
 
 // WithLimits replaces the default limits.
 func WithLimits(l Limits) Option {
@@ -54,13 +54,13 @@ func AllowMissing() Option {
 func Require(paths ...string) Option {
 	return func(o *options) {
 		for _, p := range paths {
-			o.required = append(o.required, relative(p))
+			o.required = append(o.required, toArchivePath(p))
 		}
 	}
 }
 
-// relative returns the name of a node's path in an archive.
-func relative(p string) string { return path.Join(".", strings.TrimLeft(p, "/")) }
+// toArchivePath returns the name of a node's path in an archive.
+func toArchivePath(p string) string { return path.Join(".", strings.TrimLeft(p, "/")) }
 
 // LinksTo accepts symbolic links that leave the archive, when they lead to one of these absolute directories or into
 // it: the "block" of a Ceph OSD's directory is a link into /dev. [Extract] leaves such links out.
@@ -79,7 +79,7 @@ func AllowSetID(paths ...string) Option {
 	return func(o *options) {
 		for _, p := range paths {
 			if p != "" {
-				o.setID = append(o.setID, relative(p))
+				o.setID = append(o.setID, toArchivePath(p))
 			}
 		}
 	}

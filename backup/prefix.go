@@ -10,56 +10,56 @@ import (
 )
 
 const (
-	root         = "ncn-backups"
-	timeLayout   = "20060102T150405Z"
-	manifestName = "/manifest.json"
-	firstArchive = "archive.tar.zst" // of backups whose manifest names no archive
+	rootPrefix         = "ncn-backups"
+	timeLayout         = "20060102T150405Z"
+	manifestName       = "/manifest.json"
+	defaultArchiveName = "archive.tar.zst" // of backups whose manifest names no archive
 )
 
-// archiveName matches the names of archives beneath the prefix. Each attempt at a backup uses a new name, so that simultaneous
+// archiveNamePattern matches the names of archives beneath the prefix. Each attempt at a backup uses a new name, so that simultaneous
 // attempts do not disturb each other. The one manifest names the valid archive.
-var archiveName = regexp.MustCompile(`^archive(-[A-Z2-7]{26})?\.tar\.zst$`)
+var archiveNamePattern = regexp.MustCompile(`^archive(-[A-Z2-7]{26})?\.tar\.zst$`)
 
 func newArchiveName() string { return "archive-" + rand.Text() + ".tar.zst" }
 
-var runName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`)
+var runNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`)
 
 // Prefix returns the place of the backup that run makes of host at time t: "ncn-backups/<host>/<UTC time>-<run>". The time is
 // precise to the second. Functions that take the prefix refuse a host that is not a node name, and a run that is not 1 to 128
 // letters, digits, ".", "_" and "-".
 func Prefix(host string, t time.Time, run string) string {
-	return root + "/" + host + "/" + t.UTC().Format(timeLayout) + "-" + run
+	return rootPrefix + "/" + host + "/" + t.UTC().Format(timeLayout) + "-" + run
 }
 
-// place is a parsed prefix.
-type place struct {
+// parsedPrefix is a parsed prefix.
+type parsedPrefix struct {
 	host string
 	time time.Time
 	run  string
 }
 
-func parsePrefix(prefix string) (place, error) {
+func parsePrefix(prefix string) (parsedPrefix, error) {
 	parts := strings.Split(prefix, "/")
-	if len(parts) == 3 && parts[0] == root && lifecycle.CheckName(parts[1]) == nil && len(parts[2]) > len(timeLayout)+1 {
+	if len(parts) == 3 && parts[0] == rootPrefix && lifecycle.CheckName(parts[1]) == nil && len(parts[2]) > len(timeLayout)+1 {
 		stamp, run := parts[2][:len(timeLayout)], parts[2][len(timeLayout)+1:]
 		t, err := time.Parse(timeLayout, stamp)
-		if err == nil && runName.MatchString(run) && Prefix(parts[1], t, run) == prefix {
-			return place{parts[1], t, run}, nil
+		if err == nil && runNamePattern.MatchString(run) && Prefix(parts[1], t, run) == prefix {
+			return parsedPrefix{parts[1], t, run}, nil
 		}
 	}
-	return place{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-		"%.200q is not the prefix of a backup: want %s/<host>/<time>-<run>, as backup.Prefix makes it", prefix, root)
+	return parsedPrefix{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
+		"%.200q is not the prefix of a backup: want %s/<host>/<time>-<run>, as backup.Prefix makes it", prefix, rootPrefix)
 }
 
-// locate checks the arguments that all functions have, and parses the prefix.
-func locate(store Store, prefix string) (place, error) {
+// checkStoreAndPrefix checks the arguments that all functions have, and parses the prefix.
+func checkStoreAndPrefix(store Store, prefix string) (parsedPrefix, error) {
 	if store == nil {
-		return place{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "the backup.Store is nil: set one, such as dirstore.New(…)")
+		return parsedPrefix{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "the backup.Store is nil: set one, such as dirstore.New(…)")
 	}
 	return parsePrefix(prefix)
 }
 
-// refuse returns a Precondition error, to which the public function adds the operation.
-func refuse(format string, args ...any) error {
+// preconditionErrorf returns a Precondition error, to which the public function adds the operation.
+func preconditionErrorf(format string, args ...any) error {
 	return lifecycle.Errorf(lifecycle.Precondition, "", "", format, args...)
 }

@@ -10,14 +10,14 @@ import (
 // removed first, so that a partly removed backup never looks complete. Remove also removes the last good backup; [Retain] never
 // does. Errors: Invalid for bad arguments, and the store's own.
 func Remove(ctx context.Context, store Store, prefix string) error {
-	at, err := locate(store, prefix)
+	at, err := checkStoreAndPrefix(store, prefix)
 	if err == nil {
-		err = remove(ctx, store, prefix)
+		err = removeBackup(ctx, store, prefix)
 	}
 	return lifecycle.Wrap(err, "backup.Remove", at.host)
 }
 
-func remove(ctx context.Context, store Store, prefix string) error {
+func removeBackup(ctx context.Context, store Store, prefix string) error {
 	if err := store.Delete(ctx, prefix+manifestName); err != nil {
 		return err
 	}
@@ -25,7 +25,7 @@ func remove(ctx context.Context, store Store, prefix string) error {
 	if err != nil {
 		return err
 	}
-	for _, f := range group(objects) {
+	for _, f := range groupByBackup(objects) {
 		if err := removeArchives(ctx, store, f); err != nil {
 			return err
 		}
@@ -33,7 +33,7 @@ func remove(ctx context.Context, store Store, prefix string) error {
 	return nil
 }
 
-func removeArchives(ctx context.Context, store Store, f found) error {
+func removeArchives(ctx context.Context, store Store, f storedBackup) error {
 	for _, o := range f.archives {
 		if err := store.Delete(ctx, o.Key); err != nil {
 			return err

@@ -26,22 +26,22 @@ import (
 func Restore(ctx context.Context, store Store, prefix string,
 	sink func(ctx context.Context, tar io.Reader, m Manifest) error, opts ...Option,
 ) (Manifest, error) {
-	at, err := locate(store, prefix)
+	at, err := checkStoreAndPrefix(store, prefix)
 	if err == nil && sink == nil {
 		err = lifecycle.Errorf(lifecycle.Invalid, "", "", "sink is nil: give a function that unpacks the files")
 	}
 	if err != nil {
 		return Manifest{}, lifecycle.Wrap(err, "backup.Restore", at.host)
 	}
-	m, err := restore(ctx, store, prefix, at, sink, newOptions(opts))
+	m, err := restoreBackup(ctx, store, prefix, at, sink, newOptions(opts))
 	return m, lifecycle.Wrap(err, "backup.Restore", at.host)
 }
 
-func restore(ctx context.Context, store Store, prefix string, at place,
+func restoreBackup(ctx context.Context, store Store, prefix string, at parsedPrefix,
 	sink func(context.Context, io.Reader, Manifest) error, o options,
 ) (Manifest, error) {
 	o.acceptSealed = false // without a key, nothing can be restored
-	m, err := verify(ctx, store, prefix, at, o)
+	m, err := verifyBackup(ctx, store, prefix, at, o)
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -50,32 +50,32 @@ func restore(ctx context.Context, store Store, prefix string, at place,
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		sent = guard.Call("the reading of the store", func() error {
-			j, err := readBack(ctx, store, prefix, m, o, w)
+			j, err := readAndCompareArchive(ctx, store, prefix, m, o, w)
 			if err == nil {
-				_ = j.seal() // all files were passed on; sink may ignore the end marker
+				_ = j.writeEndMarker() // all files were passed on; sink may ignore the end marker
 			}
 			return err
 		})
 		w.CloseWithError(sent)
 	})
-	stop := sync.OnceFunc(func() { r.CloseWithError(errStopped); wg.Wait() })
+	stop := sync.OnceFunc(func() { r.CloseWithError(errReaderStopped); wg.Wait() })
 	defer stop() // should sink panic
 	sinkErr := sink(ctx, r, m)
 	stop()
-	if err := outcome(sent, sinkErr); err != nil {
+	if err := restoreError(sent, sinkErr); err != nil {
 		return Manifest{}, err
 	}
 	return m, nil
 }
 
-// outcome returns the cause of a failed restore: the error of sending the files, or that of sink.
-func outcome(sent, sink error) error {
+// restoreError returns the cause of a failed restore: the error of sending the files, or that of sink.
+func restoreError(sent, sink error) error {
 	switch {
 	case sent == nil:
 		return sink
-	case errors.Is(sent, errStopped) && sink != nil:
+	case errors.Is(sent, errReaderStopped) && sink != nil:
 		return sink
-	case errors.Is(sent, errStopped):
+	case errors.Is(sent, errReaderStopped):
 		return lifecycle.Errorf(lifecycle.Internal, "", "",
 			"the restore ended before all files were passed on: restore again")
 	case lifecycle.KindOf(sent) == lifecycle.Precondition:

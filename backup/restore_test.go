@@ -31,8 +31,8 @@ func writeLarge(w io.Writer, name string, size int64, r io.Reader) error {
 	return tw.Close()
 }
 
-// unpacked reads a tar, and returns its headers and contents.
-func unpacked(r io.Reader) (headers []tar.Header, contents map[string]string, err error) {
+// readTar reads a tar, and returns its headers and contents.
+func readTar(r io.Reader) (headers []tar.Header, contents map[string]string, err error) {
 	contents = map[string]string{}
 	tr := tar.NewReader(r)
 	for {
@@ -53,13 +53,13 @@ func unpacked(r io.Reader) (headers []tar.Header, contents map[string]string, er
 }
 
 func TestRestore(t *testing.T) {
-	rich := file("./etc/ceph/ceph.conf", "[global]\n")
+	rich := fileEntry("./etc/ceph/ceph.conf", "[global]\n")
 	rich.Uid, rich.Gid, rich.Uname, rich.Gname = 167, 167, "ceph", "ceph"
 	rich.ModTime = time.Unix(1700000000, 123000000)
 	rich.Format = tar.FormatPAX
 	rich.PAXRecords = map[string]string{"SCHILY.xattr.user.k": "v", "comment": "dropped"}
-	data := tarOf(t, append([]item{rich}, home...)...)
-	store := newMemory()
+	data := buildTar(t, append([]tarEntry{rich}, home...)...)
+	store := newMemoryStore()
 	want := mustCreate(t, store, data)
 	var headers []tar.Header
 	m, err := backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, m backup.Manifest) error {
@@ -70,7 +70,7 @@ func TestRestore(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, cmp.Diff(want.Entries, entries))
 		var contents map[string]string
-		headers, contents, err = unpacked(bytes.NewReader(all))
+		headers, contents, err = readTar(bytes.NewReader(all))
 		require.Equal(t, "[global]\n", contents["etc/ceph/ceph.conf"])
 		return err
 	})
@@ -86,37 +86,37 @@ func TestRestore(t *testing.T) {
 }
 
 func TestRestoreInvalid(t *testing.T) {
-	_, err := backup.Restore(t.Context(), newMemory(), prefix, nil)
+	_, err := backup.Restore(t.Context(), newMemoryStore(), prefix, nil)
 	requireKind(t, lifecycle.Invalid, err)
-	_, err = backup.Extract(t.Context(), newMemory(), prefix, "")
+	_, err = backup.Extract(t.Context(), newMemoryStore(), prefix, "")
 	requireKind(t, lifecycle.Invalid, err)
 }
 
 // If the archive changes after verification, changed entries are not passed on, and the reader returns an error.
 func TestRestoreSecondPass(t *testing.T) {
-	good := tarOf(t, home...)
-	other := append([]item(nil), home...)
-	other[2] = file("./root/.ssh/id_ed25519", strings.Repeat("SECRET ", 100))
-	hostileItems := append([]item{file("../etc/passwd", "x")}, home...)
-	owner := append([]item(nil), home...)
+	good := buildTar(t, home...)
+	other := append([]tarEntry(nil), home...)
+	other[2] = fileEntry("./root/.ssh/id_ed25519", strings.Repeat("SECRET ", 100))
+	hostileItems := append([]tarEntry{fileEntry("../etc/passwd", "x")}, home...)
+	owner := append([]tarEntry(nil), home...)
 	owner[4].Uname = "root" // not in the manifest, but in the hash
-	packed := pack(t, good)
+	packed := validateAndCompress(t, good)
 	tests := map[string]struct {
 		second []byte
 		kind   lifecycle.Kind
 	}{
-		"other content":       {pack(t, tarOf(t, other...)), lifecycle.Conflict},
-		"hostile entry":       {pack(t, tarOf(t, hostileItems...)), lifecycle.Conflict},
-		"only the hash":       {pack(t, tarOf(t, owner...)), lifecycle.Conflict},
+		"other content":       {validateAndCompress(t, buildTar(t, other...)), lifecycle.Conflict},
+		"hostile entry":       {validateAndCompress(t, buildTar(t, hostileItems...)), lifecycle.Conflict},
+		"only the hash":       {validateAndCompress(t, buildTar(t, owner...)), lifecycle.Conflict},
 		"cut off":             {packed[:len(packed)-10], lifecycle.Conflict},
 		"last byte":           {append(bytes.Clone(packed[:len(packed)-1]), packed[len(packed)-1]^1), lifecycle.Conflict},
 		"other packing":       {append(bytes.Clone(packed), "\x50\x2a\x4d\x18\x00\x00\x00\x00"...), lifecycle.Conflict},
 		"gone":                {nil, lifecycle.Conflict},
-		"an entry at the end": {pack(t, tarOf(t, append(append([]item(nil), home...), file("x", "x"))...)), lifecycle.Conflict},
+		"an entry at the end": {validateAndCompress(t, buildTar(t, append(append([]tarEntry(nil), home...), fileEntry("x", "x"))...)), lifecycle.Conflict},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			store := newMemory()
+			store := newMemoryStore()
 			mustCreate(t, store, good)
 			store.changed = func(key string, n int, data []byte) []byte {
 				if strings.HasSuffix(key, ".tar.zst") && n == 2 {
@@ -125,7 +125,7 @@ func TestRestoreSecondPass(t *testing.T) {
 				return data
 			}
 			_, err := backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-				headers, _, err := unpacked(r)
+				headers, _, err := readTar(r)
 				require.Error(t, err, "the end must not be reached")
 				require.NotErrorIs(t, err, io.EOF)
 				for _, h := range headers {
@@ -140,8 +140,8 @@ func TestRestoreSecondPass(t *testing.T) {
 }
 
 func TestRestoreSink(t *testing.T) {
-	store := newMemory()
-	mustCreate(t, store, tarOf(t, home...))
+	store := newMemoryStore()
+	mustCreate(t, store, buildTar(t, home...))
 	denied := lifecycle.Errorf(lifecycle.Denied, "ssh", "", "no")
 	tests := map[string]struct {
 		sink func(context.Context, io.Reader, backup.Manifest) error
@@ -180,12 +180,12 @@ func TestRestoreSink(t *testing.T) {
 }
 
 func TestExtract(t *testing.T) {
-	suid := file("bin/su", "x")
+	suid := fileEntry("bin/su", "x")
 	suid.Mode = 0o4755
-	items := append([]item{suid, symlink("osd/block", "/dev/ceph/osd"), symlink("osd/same", "block"), symlink("osd/su", "/bin/su")}, home...)
+	items := append([]tarEntry{suid, symlinkEntry("osd/block", "/dev/ceph/osd"), symlinkEntry("osd/same", "block"), symlinkEntry("osd/su", "/bin/su")}, home...)
 	dev := []backup.Option{backup.LinksTo("/dev"), backup.AllowSetID("bin")}
-	store := newMemory()
-	mustCreate(t, store, tarOf(t, items...), dev...)
+	store := newMemoryStore()
+	mustCreate(t, store, buildTar(t, items...), dev...)
 	scratch := filepath.Join(t.TempDir(), "new")
 	written, err := backup.Extract(t.Context(), store, prefix, scratch, dev...)
 	require.NoError(t, err)

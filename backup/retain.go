@@ -62,33 +62,33 @@ type Retained struct {
 // the store. After an error during verification, nothing was removed. After an error during removal, Removed tells which backups
 // are gone. Retain can be called again after any error.
 func Retain(ctx context.Context, store Store, host string, keep Keep, opts ...Option) ([]Retained, error) {
-	all, err := retain(ctx, store, host, keep, newOptions(opts))
+	all, err := applyRetention(ctx, store, host, keep, newOptions(opts))
 	return all, lifecycle.Wrap(err, "backup.Retain", host)
 }
 
-func retain(ctx context.Context, store Store, host string, keep Keep, o options) ([]Retained, error) {
-	if err := keep.check(host); err != nil {
+func applyRetention(ctx context.Context, store Store, host string, keep Keep, o options) ([]Retained, error) {
+	if err := keep.validate(host); err != nil {
 		return nil, err
 	}
-	all, err := survey(ctx, store, host, o)
+	all, err := verifyAllBackups(ctx, store, host, o)
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
-	if !slices.ContainsFunc(all, func(f found) bool { return f.Condition == Good }) {
-		return results(all), refuse("no backup of the host is good, so none was removed: make one now; the newest, %s, is %s: %s",
+	if !slices.ContainsFunc(all, func(f storedBackup) bool { return f.Condition == Good }) {
+		return toRetentionResults(all), preconditionErrorf("no backup of the host is good, so none was removed: make one now; the newest, %s, is %s: %s",
 			all[0].Prefix, all[0].Condition, all[0].Why)
 	}
-	decide(all, keep, o.now)
+	markForRemoval(all, keep, o.now)
 	if o.dryRun {
-		return results(all), nil
+		return toRetentionResults(all), nil
 	}
-	if err := stillThere(ctx, store, host, all); err != nil {
-		return undo(all, all), err
+	if err := checkKeptBackupsExist(ctx, store, host, all); err != nil {
+		return markNotRemoved(all, all), err
 	}
-	return carryOut(ctx, store, all)
+	return removeMarked(ctx, store, all)
 }
 
-func (k Keep) check(host string) error {
+func (k Keep) validate(host string) error {
 	if k.Last < 0 || k.Within < 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "Keep has a negative number or time")
 	}
@@ -107,16 +107,16 @@ func (k Keep) check(host string) error {
 	return nil
 }
 
-// found is a backup, or the remains of one.
-type found struct {
+// storedBackup is a backup, or the remains of one.
+type storedBackup struct {
 	Retained
-	place
-	manifest bool
-	archives []Object
+	parsedPrefix
+	hasManifest bool
+	archives    []Object
 }
 
-// modified returns the time of the latest archive, or that of the prefix, whichever is later.
-func (f found) modified() time.Time {
+// lastModified returns the time of the latest archive, or that of the prefix, whichever is later.
+func (f storedBackup) lastModified() time.Time {
 	t := f.time
 	for _, o := range f.archives {
 		if o.Modified.After(t) {
@@ -126,17 +126,17 @@ func (f found) modified() time.Time {
 	return t
 }
 
-// survey finds and verifies all backups of host, newest first. Other objects are ignored.
-func survey(ctx context.Context, store Store, host string, o options) ([]found, error) {
+// verifyAllBackups finds and verifies all backups of host, newest first. Other objects are ignored.
+func verifyAllBackups(ctx context.Context, store Store, host string, o options) ([]storedBackup, error) {
 	objects, err := listObjects(ctx, store, host)
 	if err != nil {
 		return nil, err
 	}
-	var all []found
-	for _, f := range group(objects) {
+	var all []storedBackup
+	for _, f := range groupByBackup(objects) {
 		strays := f.archives
-		if f.manifest {
-			if strays, err = f.judge(ctx, store, o); err != nil {
+		if f.hasManifest {
+			if strays, err = f.determineCondition(ctx, store, o); err != nil {
 				return nil, err
 			}
 			all = append(all, f)
@@ -151,50 +151,50 @@ func survey(ctx context.Context, store Store, host string, o options) ([]found, 
 	return all, nil
 }
 
-func group(objects []Object) []found {
-	at := map[string]*found{}
+func groupByBackup(objects []Object) []storedBackup {
+	at := map[string]*storedBackup{}
 	for _, o := range objects {
 		prefix, isManifest := strings.CutSuffix(o.Key, manifestName)
 		if !isManifest {
 			prefix = path.Dir(o.Key)
 		}
 		where, err := parsePrefix(prefix)
-		if err != nil || !isManifest && !archiveName.MatchString(path.Base(o.Key)) {
+		if err != nil || !isManifest && !archiveNamePattern.MatchString(path.Base(o.Key)) {
 			continue
 		}
 		f := at[prefix]
 		if f == nil {
-			f = &found{Retained: Retained{Prefix: prefix, Time: where.time}, place: where}
+			f = &storedBackup{Retained: Retained{Prefix: prefix, Time: where.time}, parsedPrefix: where}
 			at[prefix] = f
 		}
 		if isManifest {
-			f.manifest = true
+			f.hasManifest = true
 		} else {
 			f.archives = append(f.archives, o)
 		}
 	}
-	var all []found
+	var all []storedBackup
 	for _, f := range at {
 		all = append(all, *f)
 	}
-	slices.SortFunc(all, func(a, b found) int { return cmp.Or(b.time.Compare(a.time), cmp.Compare(b.run, a.run)) })
+	slices.SortFunc(all, func(a, b storedBackup) int { return cmp.Or(b.time.Compare(a.time), cmp.Compare(b.run, a.run)) })
 	return all
 }
 
-// judge sets the condition of a backup that has a manifest, and returns the archives that the manifest does not name. Errors that
+// determineCondition sets the condition of a backup that has a manifest, and returns the archives that the manifest does not name. Errors that
 // do not concern the backup itself are returned.
-func (f *found) judge(ctx context.Context, store Store, o options) (strays []Object, err error) {
-	m, err := load(ctx, store, f.Prefix, f.place, o)
+func (f *storedBackup) determineCondition(ctx context.Context, store Store, o options) (strays []Object, err error) {
+	m, err := loadManifest(ctx, store, f.Prefix, f.parsedPrefix, o)
 	if err == nil { // else the manifest may name any of them
-		key := f.Prefix + "/" + m.archive()
+		key := f.Prefix + "/" + m.archiveName()
 		strays = slices.DeleteFunc(f.archives, func(a Object) bool { return a.Key == key })
 		f.archives = []Object{{Key: key}} // the listing may be older than the archive
-		_, err = proven(ctx, store, f.Prefix, m, o)
+		_, err = verifyArchive(ctx, store, f.Prefix, m, o)
 	}
 	switch {
 	case err == nil:
 		f.Condition = Good
-	case errors.As(err, new(damage)):
+	case errors.As(err, new(corruptionError)):
 		f.Condition, f.Why = Damaged, err.Error()
 	case lifecycle.KindOf(err) == lifecycle.Precondition, errors.Is(err, lifecycle.NotFound): // it was removed meanwhile
 		f.Condition, f.Why = Unread, err.Error()
@@ -204,8 +204,8 @@ func (f *found) judge(ctx context.Context, store Store, o options) (strays []Obj
 	return strays, nil
 }
 
-// decide marks the backups to remove. At least one backup is good.
-func decide(all []found, keep Keep, now time.Time) {
+// markForRemoval marks the backups to remove. At least one backup is good.
+func markForRemoval(all []storedBackup, keep Keep, now time.Time) {
 	good, newest := 0, now
 	for i := range all {
 		f := &all[i]
@@ -215,22 +215,22 @@ func decide(all []found, keep Keep, now time.Time) {
 			}
 			good++
 		}
-		f.Removed, f.Why = keep.verdict(*f, good, newest.Sub(f.Time), now)
+		f.Removed, f.Why = keep.shouldRemove(*f, good, newest.Sub(f.Time), now)
 	}
 }
 
-// verdict returns whether a backup is removed, and why. good is its number among the good backups, from the newest, 1. age is
+// shouldRemove returns whether a backup is removed, and why. good is its number among the good backups, from the newest, 1. age is
 // relative to the newest good backup, so that a wrong clock does not make backups old.
-func (k Keep) verdict(f found, good int, age time.Duration, now time.Time) (removed bool, why string) {
+func (k Keep) shouldRemove(f storedBackup, good int, age time.Duration, now time.Time) (removed bool, why string) {
 	switch {
 	case slices.Contains(k.Prefixes, f.Prefix):
-		return false, reasons("Keep names the backup", f.Why)
+		return false, joinReasons("Keep names the backup", f.Why)
 	case f.Condition == Unread:
 		return false, f.Why
 	case f.Condition == Damaged:
 		return k.DropDamaged, f.Why
-	case f.Condition == Unfinished && now.Sub(f.modified()) <= unfinishedAge:
-		return false, reasons(f.Why, "the backup may still be in progress")
+	case f.Condition == Unfinished && now.Sub(f.lastModified()) <= unfinishedAge:
+		return false, joinReasons(f.Why, "the backup may still be in progress")
 	case f.Condition == Unfinished:
 		return k.DropUnfinished, f.Why
 	case f.Time.After(now):
@@ -247,21 +247,21 @@ func (k Keep) verdict(f found, good int, age time.Duration, now time.Time) (remo
 	return true, "there are newer good ones"
 }
 
-func reasons(parts ...string) string {
+func joinReasons(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), "; ")
 }
 
-// stillThere checks that the good backups to keep still exist, because verifying the others may have taken long.
-func stillThere(ctx context.Context, store Store, host string, all []found) error {
-	objects, err := store.List(ctx, root+"/"+host+"/")
+// checkKeptBackupsExist checks that the good backups to keep still exist, because verifying the others may have taken long.
+func checkKeptBackupsExist(ctx context.Context, store Store, host string, all []storedBackup) error {
+	objects, err := store.List(ctx, rootPrefix+"/"+host+"/")
 	if err != nil {
 		return err
 	}
-	left := group(objects)
+	left := groupByBackup(objects)
 	for _, f := range all {
-		whole := func(now found) bool {
+		whole := func(now storedBackup) bool {
 			same := func(o Object) bool { return o.Key == f.archives[0].Key }
-			return now.Prefix == f.Prefix && now.manifest && slices.ContainsFunc(now.archives, same)
+			return now.Prefix == f.Prefix && now.hasManifest && slices.ContainsFunc(now.archives, same)
 		}
 		if f.Condition == Good && !f.Removed && !slices.ContainsFunc(left, whole) {
 			return lifecycle.Errorf(lifecycle.Conflict, "", "",
@@ -271,13 +271,13 @@ func stillThere(ctx context.Context, store Store, host string, all []found) erro
 	return nil
 }
 
-// carryOut removes the marked backups, oldest first.
-func carryOut(ctx context.Context, store Store, all []found) ([]Retained, error) {
+// removeMarked removes the marked backups, oldest first.
+func removeMarked(ctx context.Context, store Store, all []storedBackup) ([]Retained, error) {
 	for i := len(all) - 1; i >= 0; i-- {
 		if !all[i].Removed {
 			continue
 		}
-		again, err := inProgress(ctx, store, all[i])
+		again, err := isInProgress(ctx, store, all[i])
 		switch {
 		case err == nil && again:
 			all[i].Removed, all[i].Why = false, "the backup is in progress"
@@ -290,20 +290,20 @@ func carryOut(ctx context.Context, store Store, all []found) ([]Retained, error)
 			}
 		}
 		if err != nil {
-			return undo(all[:i+1], all), err
+			return markNotRemoved(all[:i+1], all), err
 		}
 	}
-	return results(all), nil
+	return toRetentionResults(all), nil
 }
 
-// inProgress reports whether an unfinished archive has got a manifest or was replaced in the meantime.
-func inProgress(ctx context.Context, store Store, f found) (bool, error) {
+// isInProgress reports whether an unfinished archive has got a manifest or was replaced in the meantime.
+func isInProgress(ctx context.Context, store Store, f storedBackup) (bool, error) {
 	if f.Condition != Unfinished {
 		return false, nil
 	}
 	objects, err := store.List(ctx, f.Prefix+"/")
-	for _, now := range group(objects) {
-		if now.manifest != f.manifest {
+	for _, now := range groupByBackup(objects) {
+		if now.hasManifest != f.hasManifest {
 			return true, err
 		}
 	}
@@ -315,17 +315,17 @@ func inProgress(ctx context.Context, store Store, f found) (bool, error) {
 	return false, err
 }
 
-// undo marks backups as not removed.
-func undo(some, all []found) []Retained {
+// markNotRemoved marks backups as not removed.
+func markNotRemoved(some, all []storedBackup) []Retained {
 	for i := range some {
 		if some[i].Removed {
-			some[i].Removed, some[i].Why = false, reasons(some[i].Why, "the removal failed: the backup or a part of it still exists")
+			some[i].Removed, some[i].Why = false, joinReasons(some[i].Why, "the removal failed: the backup or a part of it still exists")
 		}
 	}
-	return results(all)
+	return toRetentionResults(all)
 }
 
-func results(all []found) []Retained {
+func toRetentionResults(all []storedBackup) []Retained {
 	var out []Retained
 	for _, f := range all {
 		out = append(out, f.Retained)

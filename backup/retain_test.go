@@ -21,38 +21,38 @@ import (
 
 const day = 24 * time.Hour
 
-// shelf is a store of backups of one host, made 0, 1, 2, … days before now.
-type shelf struct {
-	*memory
+// retentionFixture is a store of backups of one host, made 0, 1, 2, … days before now.
+type retentionFixture struct {
+	*memoryStore
 	now  time.Time
 	made []string // prefixes, newest first
 }
 
-// stock makes one backup per letter: g is good, d damaged, l without its archive, m with a manifest that is not whole,
+// newRetentionFixture makes one backup per letter: g is good, d damaged, l without its archive, m with a manifest that is not whole,
 // v of a newer version, x refused by the options, and u unfinished.
-func stock(t testing.TB, letters string) *shelf {
+func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 	t.Helper()
-	s := &shelf{memory: newMemory(), now: created.Add(100 * day)}
+	s := &retentionFixture{memoryStore: newMemoryStore(), now: created.Add(100 * day)}
 	for i, letter := range letters {
 		run := fmt.Sprintf("run-%d", i)
 		p := backup.Prefix(info.Host, s.now.Add(-time.Duration(i)*day), run)
 		s.made = append(s.made, p)
 		items, opts := home, []backup.Option(nil)
 		if letter == 'x' {
-			items, opts = []item{file("f", "x"), symlink("l", "/dev/x")}, []backup.Option{backup.LinksTo("/dev")}
+			items, opts = []tarEntry{fileEntry("f", "x"), symlinkEntry("l", "/dev/x")}, []backup.Option{backup.LinksTo("/dev")}
 		}
-		m, err := backup.Create(t.Context(), s, p, backup.Info{Host: info.Host, Run: run}, stream(tarOf(t, items...)), opts...)
+		m, err := backup.Create(t.Context(), s, p, backup.Info{Host: info.Host, Run: run}, newWriteFunc(buildTar(t, items...)), opts...)
 		require.NoError(t, err)
 		switch letter {
 		case 'd':
-			s.objects[s.archive(p)][40] ^= 1
+			s.objects[s.archiveKey(p)][40] ^= 1
 		case 'l':
-			delete(s.objects, s.archive(p))
+			delete(s.objects, s.archiveKey(p))
 		case 'm':
 			s.objects[p+manifestKey] = s.objects[p+manifestKey][:100]
 		case 'v':
 			m.Version = 3
-			s.objects[p+manifestKey] = manifest(t, m)
+			s.objects[p+manifestKey] = marshalManifest(t, m)
 		case 'u':
 			delete(s.objects, p+manifestKey)
 		}
@@ -60,11 +60,11 @@ func stock(t testing.TB, letters string) *shelf {
 	return s
 }
 
-// left tells of each backup whether it is there: "+", is gone: "-", or is there in part: "?".
-func (s *shelf) left() string {
+// describeRemaining tells of each backup whether it is there: "+", is gone: "-", or is there in part: "?".
+func (s *retentionFixture) describeRemaining() string {
 	var b strings.Builder
 	for _, p := range s.made {
-		_, archive := s.objects[s.archive(p)]
+		_, archive := s.objects[s.archiveKey(p)]
 		_, manifest := s.objects[p+manifestKey]
 		switch {
 		case archive && manifest:
@@ -78,8 +78,8 @@ func (s *shelf) left() string {
 	return b.String()
 }
 
-// verdicts writes what was decided in the letters of stock; a capital is removed.
-func verdicts(all []backup.Retained) string {
+// formatRetentionResults writes what was decided in the letters of stock; a capital is removed.
+func formatRetentionResults(all []backup.Retained) string {
 	var b strings.Builder
 	for _, r := range all {
 		letter := map[backup.Condition]string{
@@ -119,17 +119,17 @@ func TestRetain(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s := stock(t, tt.stock)
+			s := newRetentionFixture(t, tt.stock)
 			before := maps.Clone(s.objects)
 			rehearsed, err := backup.Retain(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now), backup.DryRun())
 			require.NoError(t, err)
-			require.Equal(t, tt.want, verdicts(rehearsed))
+			require.Equal(t, tt.want, formatRetentionResults(rehearsed))
 			require.Empty(t, cmp.Diff(before, s.objects), "a dry run removes nothing")
 
 			done, err := backup.Retain(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now))
 			require.NoError(t, err)
 			require.Empty(t, cmp.Diff(rehearsed, done))
-			left := s.left()
+			left := s.describeRemaining()
 			for i, r := range done {
 				require.Equal(t, s.made[i], r.Prefix)
 				require.NotEmpty(t, r.Why)
@@ -144,45 +144,45 @@ func TestRetain(t *testing.T) {
 // Without a good backup, nothing is removed, because a damaged backup may be all that is left.
 func TestRetainWithoutGoodOne(t *testing.T) {
 	for _, letters := range []string{"d", "u", "uuu", "dmlvxu"} {
-		s := stock(t, letters)
+		s := newRetentionFixture(t, letters)
 		before := maps.Clone(s.objects)
 		keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true}
 		all, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
 		requireKind(t, lifecycle.Precondition, err)
 		require.ErrorContains(t, err, "no backup of the host is good")
 		require.Len(t, all, len(letters))
-		require.Equal(t, strings.ToLower(verdicts(all)), verdicts(all))
+		require.Equal(t, strings.ToLower(formatRetentionResults(all)), formatRetentionResults(all))
 		require.Empty(t, cmp.Diff(before, s.objects))
 	}
-	all, err := backup.Retain(t.Context(), newMemory(), info.Host, backup.Keep{Last: 1})
+	all, err := backup.Retain(t.Context(), newMemoryStore(), info.Host, backup.Keep{Last: 1})
 	require.NoError(t, err, "a new node has no backup")
 	require.Empty(t, all)
 }
 
 // I10: a policy that says nothing, or a selection that is none, never means all.
 func TestRetainInvalid(t *testing.T) {
-	s := stock(t, "ggg")
+	s := newRetentionFixture(t, "ggg")
 	before := maps.Clone(s.objects)
 	for what, call := range map[string]func() error{
-		"empty policy":     func() error { return retain(t, s, info.Host, backup.Keep{}) },
-		"names only":       func() error { return retain(t, s, info.Host, backup.Keep{Prefixes: s.made}) },
-		"negative number":  func() error { return retain(t, s, info.Host, backup.Keep{Last: -1, Within: day}) },
-		"negative time":    func() error { return retain(t, s, info.Host, backup.Keep{Last: 1, Within: -1}) },
-		"no host":          func() error { return retain(t, s, "", backup.Keep{Last: 1}) },
-		"all hosts":        func() error { return retain(t, s, "*", backup.Keep{Last: 1}) },
-		"no store":         func() error { return retain(t, nil, info.Host, backup.Keep{Last: 1}) },
-		"not a prefix":     func() error { return retain(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{"x"}}) },
-		"of another host":  func() error { return retain(t, s, "ncn-w002", backup.Keep{Last: 1, Prefixes: s.made[:1]}) },
-		"an empty prefix":  func() error { return retain(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{""}}) },
-		"climbing as host": func() error { return retain(t, s, "../ncn-w001", backup.Keep{Last: 1}) },
+		"empty policy":     func() error { return applyRetention(t, s, info.Host, backup.Keep{}) },
+		"names only":       func() error { return applyRetention(t, s, info.Host, backup.Keep{Prefixes: s.made}) },
+		"negative number":  func() error { return applyRetention(t, s, info.Host, backup.Keep{Last: -1, Within: day}) },
+		"negative time":    func() error { return applyRetention(t, s, info.Host, backup.Keep{Last: 1, Within: -1}) },
+		"no host":          func() error { return applyRetention(t, s, "", backup.Keep{Last: 1}) },
+		"all hosts":        func() error { return applyRetention(t, s, "*", backup.Keep{Last: 1}) },
+		"no store":         func() error { return applyRetention(t, nil, info.Host, backup.Keep{Last: 1}) },
+		"not a prefix":     func() error { return applyRetention(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{"x"}}) },
+		"of another host":  func() error { return applyRetention(t, s, "ncn-w002", backup.Keep{Last: 1, Prefixes: s.made[:1]}) },
+		"an empty prefix":  func() error { return applyRetention(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{""}}) },
+		"climbing as host": func() error { return applyRetention(t, s, "../ncn-w001", backup.Keep{Last: 1}) },
 	} {
 		requireKind(t, lifecycle.Invalid, call())
 		require.Empty(t, cmp.Diff(before, s.objects), what)
 	}
 }
 
-func retain(t testing.TB, s backup.Store, host string, keep backup.Keep) error {
-	if shelf, ok := s.(*shelf); ok && shelf == nil {
+func applyRetention(t testing.TB, s backup.Store, host string, keep backup.Keep) error {
+	if shelf, ok := s.(*retentionFixture); ok && shelf == nil {
 		s = nil
 	}
 	_, err := backup.Retain(t.Context(), s, host, keep)
@@ -190,35 +190,35 @@ func retain(t testing.TB, s backup.Store, host string, keep backup.Keep) error {
 }
 
 func TestRetainNamed(t *testing.T) {
-	s := stock(t, "gggdu")
+	s := newRetentionFixture(t, "gggdu")
 	keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]}}
 	all, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
-	require.Equal(t, "gGgdu", verdicts(all))
-	require.Equal(t, "+-++?", s.left())
+	require.Equal(t, "gGgdu", formatRetentionResults(all))
+	require.Equal(t, "+-++?", s.describeRemaining())
 }
 
 // A clock that was wrong once gives a backup a time that every newer one is older than. It must not push them out.
 func TestRetainFromTheFuture(t *testing.T) {
-	s := stock(t, "ggggg")
+	s := newRetentionFixture(t, "ggggg")
 	now := s.now.Add(-36 * time.Hour) // the newest two are of the future
 	all, err := backup.Retain(t.Context(), s, info.Host, backup.Keep{Last: 1}, backup.AsOf(now))
 	require.NoError(t, err)
-	require.Equal(t, "gggGG", verdicts(all))
-	require.Equal(t, "+++--", s.left())
+	require.Equal(t, "gggGG", formatRetentionResults(all))
+	require.Equal(t, "+++--", s.describeRemaining())
 	require.Contains(t, all[1].Why, "a clock is or was wrong")
 
 	all, err = backup.Retain(t.Context(), s, info.Host, backup.Keep{Last: 1, Within: time.Hour}, backup.AsOf(now.Add(-100*day)))
 	require.NoError(t, err)
-	require.Equal(t, "ggg", verdicts(all), "with a clock that stands long ago, nothing is removed")
+	require.Equal(t, "ggg", formatRetentionResults(all), "with a clock that stands long ago, nothing is removed")
 	all, err = backup.Retain(t.Context(), s, info.Host, backup.Keep{Within: day}, backup.AsOf(now.Add(1000*day)))
 	require.NoError(t, err)
-	require.Equal(t, "ggG", verdicts(all), "one that is far ahead makes nothing old")
+	require.Equal(t, "ggG", formatRetentionResults(all), "one that is far ahead makes nothing old")
 }
 
 // Others' backups, and what is no backup, are left alone.
 func TestRetainLeavesWhatIsNotIts(t *testing.T) {
-	s := stock(t, "ggg")
+	s := newRetentionFixture(t, "ggg")
 	foreign := []string{
 		"ncn-backups/ncn-w0010/20200304T050607Z-run-1/archive.tar.zst", "ncn-backups/ncn-w001/junk/archive.tar.zst",
 		"ncn-backups/ncn-w001/archive.tar.zst", "ncn-backups/ncn-w001/notes.txt", s.made[2] + "/notes.txt",
@@ -229,7 +229,7 @@ func TestRetainLeavesWhatIsNotIts(t *testing.T) {
 	keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true}
 	_, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
-	require.Equal(t, "+--", s.left())
+	require.Equal(t, "+--", s.describeRemaining())
 	for _, key := range foreign {
 		require.Contains(t, s.objects, key)
 	}
@@ -237,12 +237,12 @@ func TestRetainLeavesWhatIsNotIts(t *testing.T) {
 
 // Archives that killed attempts left beside a good backup go when they are old, and the backup stays.
 func TestRetainArchivesThatNoManifestNames(t *testing.T) {
-	s := stock(t, "gg")
+	s := newRetentionFixture(t, "gg")
 	old := s.made[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXYZ.tar.zst"
 	fresh := s.made[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXY2.tar.zst"
 	s.objects[old], s.objects[fresh] = []byte("half of one"), []byte("its manifest is still to come")
 	now := s.now.Add(9 * day)
-	store := stamped{s, func(key string) time.Time {
+	store := fixedTimeStore{s, func(key string) time.Time {
 		if key == fresh {
 			return now.Add(-time.Hour)
 		}
@@ -250,10 +250,10 @@ func TestRetainArchivesThatNoManifestNames(t *testing.T) {
 	}}
 	all, err := backup.Retain(t.Context(), store, info.Host, backup.Keep{Last: 2}, backup.AsOf(now))
 	require.NoError(t, err)
-	require.Equal(t, "guug", verdicts(all))
+	require.Equal(t, "guug", formatRetentionResults(all))
 	all, err = backup.Retain(t.Context(), store, info.Host, backup.Keep{Last: 2, DropUnfinished: true}, backup.AsOf(now))
 	require.NoError(t, err)
-	require.Equal(t, "guUg", verdicts(all))
+	require.Equal(t, "guUg", formatRetentionResults(all))
 	require.Equal(t, s.made[0]+"/"+all[2].Archive, old)
 	require.NotContains(t, s.objects, old)
 	require.Contains(t, s.objects, fresh)
@@ -263,13 +263,13 @@ func TestRetainArchivesThatNoManifestNames(t *testing.T) {
 	}
 }
 
-// stamped tells another time for every object.
-type stamped struct {
+// fixedTimeStore tells another time for every object.
+type fixedTimeStore struct {
 	backup.Store
 	modified func(key string) time.Time
 }
 
-func (s stamped) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+func (s fixedTimeStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	objects, err := s.Store.List(ctx, prefix)
 	for i := range objects {
 		objects[i].Modified = s.modified(objects[i].Key)
@@ -292,25 +292,25 @@ func TestRetainUnderWay(t *testing.T) {
 		"written more than a month": {31 * day, "-+"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := stock(t, "ug")
+			s := newRetentionFixture(t, "ug")
 			now := s.now.Add(40 * day)
-			store := stamped{s, func(string) time.Time { return now.Add(-tt.modified) }}
+			store := fixedTimeStore{s, func(string) time.Time { return now.Add(-tt.modified) }}
 			_, err := backup.Retain(t.Context(), store, info.Host, keep, backup.AsOf(now))
 			require.NoError(t, err)
-			require.Equal(t, tt.want, s.left())
+			require.Equal(t, tt.want, s.describeRemaining())
 		})
 	}
 
-	s := stock(t, "ug")
+	s := newRetentionFixture(t, "ug")
 	lists := 0
-	store := stamped{s, func(string) time.Time { // its run is resumed while the others are verified
+	store := fixedTimeStore{s, func(string) time.Time { // its run is resumed while the others are verified
 		lists++
 		return s.now.Add(time.Duration(lists) * time.Minute)
 	}}
 	all, err := backup.Retain(t.Context(), store, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
 	require.NoError(t, err)
-	require.Equal(t, "ug", verdicts(all))
-	require.Equal(t, "?+", s.left())
+	require.Equal(t, "ug", formatRetentionResults(all))
+	require.Equal(t, "?+", s.describeRemaining())
 }
 
 // A store that fails while backups are read says nothing about them: nothing is removed. One that fails later, or a crash,
@@ -319,9 +319,9 @@ func TestRetainInterrupted(t *testing.T) {
 	keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true}
 	removing := false
 	for k := 1; ; k++ {
-		s := stock(t, "ggdugu")
+		s := newRetentionFixture(t, "ggdugu")
 		later := backup.AsOf(s.now.Add(day))
-		crash := &faulty{Store: s, after: k}
+		crash := &faultyStore{Store: s, after: k}
 		all, err := backup.Retain(t.Context(), crash, info.Host, keep, later)
 		if crash.calls < k {
 			require.NoError(t, err)
@@ -330,11 +330,11 @@ func TestRetainInterrupted(t *testing.T) {
 		}
 		requireKind(t, lifecycle.Unavailable, err)
 		for i, r := range all {
-			require.Equal(t, r.Removed, s.left()[i] == '-', "call %d: %s, %s", k, r.Prefix, s.left())
+			require.Equal(t, r.Removed, s.describeRemaining()[i] == '-', "call %d: %s, %s", k, r.Prefix, s.describeRemaining())
 			removing = removing || r.Removed
 		}
 		for _, p := range s.made {
-			_, archive := s.objects[s.archive(p)]
+			_, archive := s.objects[s.archiveKey(p)]
 			_, manifest := s.objects[p+manifestKey]
 			require.False(t, manifest && !archive, "call %d: a manifest points to nothing", k)
 		}
@@ -342,26 +342,26 @@ func TestRetainInterrupted(t *testing.T) {
 		require.NoError(t, err, "call %d", k)
 		_, err = backup.Retain(t.Context(), s, info.Host, keep, later)
 		require.NoError(t, err)
-		require.Equal(t, "+-----", s.left(), "call %d", k)
+		require.Equal(t, "+-----", s.describeRemaining(), "call %d", k)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	s := stock(t, "gg")
+	s := newRetentionFixture(t, "gg")
 	_, err := backup.Retain(ctx, s, info.Host, keep)
 	requireKind(t, lifecycle.Canceled, err)
-	require.Equal(t, "++", s.left())
+	require.Equal(t, "++", s.describeRemaining())
 }
 
-// thief removes the newest backup once all were read.
-type thief struct {
-	*shelf
+// deletingStore removes the newest backup once all were read.
+type deletingStore struct {
+	*retentionFixture
 	gets, all int
 }
 
-func (s *thief) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	r, err := s.shelf.Get(ctx, key)
+func (s *deletingStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+	r, err := s.retentionFixture.Get(ctx, key)
 	if s.gets++; s.gets == s.all {
-		delete(s.objects, s.archive(s.made[0]))
+		delete(s.objects, s.archiveKey(s.made[0]))
 		delete(s.objects, s.made[0]+manifestKey)
 	}
 	return r, err
@@ -369,11 +369,11 @@ func (s *thief) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 
 // The good backup that is to stay is looked at once more before another is removed.
 func TestRetainNewestVanishes(t *testing.T) {
-	s := stock(t, "ggg")
-	all, err := backup.Retain(t.Context(), &thief{shelf: s, all: 6}, info.Host, backup.Keep{Last: 1}, backup.AsOf(s.now))
+	s := newRetentionFixture(t, "ggg")
+	all, err := backup.Retain(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host, backup.Keep{Last: 1}, backup.AsOf(s.now))
 	requireKind(t, lifecycle.Conflict, err)
-	require.Equal(t, "ggg", verdicts(all))
-	require.Equal(t, "-++", s.left())
+	require.Equal(t, "ggg", formatRetentionResults(all))
+	require.Equal(t, "-++", s.describeRemaining())
 }
 
 // Whatever is there and whatever is asked for: the newest good one stays, damaged and unfinished ones go on request only,
@@ -388,14 +388,14 @@ func TestRetainAnything(t *testing.T) {
 		keep := backup.Keep{
 			Last: r.IntN(4), Within: time.Duration(r.IntN(6)) * day, DropDamaged: r.IntN(2) == 0, DropUnfinished: r.IntN(2) == 0,
 		}
-		s := stock(t, letters.String())
+		s := newRetentionFixture(t, letters.String())
 		where := fmt.Sprintf("round %d: %s, %+v", round, letters.String(), keep)
 		_, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 		var kind lifecycle.Kind
 		if errors.As(err, &kind) {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Invalid, lifecycle.Precondition}, kind, where)
 		}
-		left, good := s.left(), 0
+		left, good := s.describeRemaining(), 0
 		for i, letter := range letters.String() {
 			gone := left[i] == '-'
 			switch letter {
@@ -417,11 +417,11 @@ func TestRetainAnything(t *testing.T) {
 
 // Two controllers that clean up at once leave what one would have left.
 func TestRetainTwice(t *testing.T) {
-	s := stock(t, "gggdg")
+	s := newRetentionFixture(t, "gggdg")
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {
-			_, err := backup.Retain(t.Context(), s.memory, info.Host, backup.Keep{Last: 2, DropDamaged: true}, backup.AsOf(s.now))
+			_, err := backup.Retain(t.Context(), s.memoryStore, info.Host, backup.Keep{Last: 2, DropDamaged: true}, backup.AsOf(s.now))
 			done <- err
 		}()
 	}
@@ -430,12 +430,12 @@ func TestRetainTwice(t *testing.T) {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Conflict, lifecycle.Unavailable}, lifecycle.KindOf(err), "%v", err)
 		}
 	}
-	require.Equal(t, "++---", s.left())
+	require.Equal(t, "++---", s.describeRemaining())
 }
 
 func TestChanges(t *testing.T) {
-	store := newMemory()
-	m := mustCreate(t, store, tarOf(t, home...))
+	store := newMemoryStore()
+	m := mustCreate(t, store, buildTar(t, home...))
 	keys := m.Entries[1]
 	all := backup.Changes(m, map[string]string{keys.Path: keys.SHA256, "root/.ssh/id_ed25519": hexSum([]byte("other"))})
 	var got []string

@@ -29,32 +29,32 @@ type Sealing struct {
 	Recipients []string `json:"recipients"` // fingerprints of their public keys
 }
 
-// unopened is the error for a sealed archive that is undamaged, but cannot be opened with the available keys.
-type unopened struct{ error }
+// missingKeyError is the error for a sealed archive that is undamaged, but cannot be opened with the available keys.
+type missingKeyError struct{ error }
 
-func (u unopened) Unwrap() error { return u.error }
+func (u missingKeyError) Unwrap() error { return u.error }
 
-// open returns the compressed archive in src, and decrypts it if necessary.
-func open(ctx context.Context, store Store, src *source, m Manifest) (io.Reader, error) {
+// decryptArchive returns the compressed archive in src, and decrypts it if necessary.
+func decryptArchive(ctx context.Context, store Store, src *storeReader, m Manifest) (io.Reader, error) {
 	if m.Sealed == nil {
 		return src, nil
 	}
 	sealer, ok := store.(Sealer)
 	if !ok {
-		return nil, unopened{errors.New("the store cannot open sealed archives: use the store of package agecrypt")}
+		return nil, missingKeyError{errors.New("the store cannot open sealed archives: use the store of package agecrypt")}
 	}
 	r, err := sealer.Open(ctx, src, *m.Sealed)
 	if errors.Is(err, lifecycle.NotFound) {
-		return nil, unopened{err}
+		return nil, missingKeyError{err}
 	}
 	return r, err
 }
 
-// seal returns a writer that encrypts an archive into w, or writes it unchanged if the store is no Sealer.
-func seal(ctx context.Context, store Store, w io.Writer) (io.WriteCloser, *Sealing, error) {
+// newEncryptingWriter returns a writer that encrypts an archive into w, or writes it unchanged if the store is no Sealer.
+func newEncryptingWriter(ctx context.Context, store Store, w io.Writer) (io.WriteCloser, *Sealing, error) {
 	sealer, ok := store.(Sealer)
 	if !ok {
-		return plain{w}, nil, nil
+		return nopWriteCloser{w}, nil, nil
 	}
 	out, s, err := sealer.Seal(ctx, w)
 	if err == nil && s.Algorithm == "" {
@@ -63,7 +63,7 @@ func seal(ctx context.Context, store Store, w io.Writer) (io.WriteCloser, *Seali
 	return out, &s, err
 }
 
-// plain is a writer whose Close does nothing.
-type plain struct{ io.Writer }
+// nopWriteCloser is a writer whose Close does nothing.
+type nopWriteCloser struct{ io.Writer }
 
-func (plain) Close() error { return nil }
+func (nopWriteCloser) Close() error { return nil }

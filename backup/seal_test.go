@@ -15,20 +15,20 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// boxed is a store that seals, with what is no encryption: each byte is changed, and the end is marked.
-type boxed struct {
-	*memory
+// fakeSealerStore is a store that seals, with what is no encryption: each byte is changed, and the end is marked.
+type fakeSealerStore struct {
+	*memoryStore
 	locked   error // what Open says; nil: it opens
 	noReader error // what Seal says
 }
 
-const lid = 0xa5 // what every byte is changed with; the end mark is a byte of its own
+const xorMask = 0xa5 // what every byte is changed with; the end mark is a byte of its own
 
-func (b *boxed) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
-	return &boxing{w}, backup.Sealing{Algorithm: "box", Recipients: []string{"me"}}, b.noReader
+func (b *fakeSealerStore) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
+	return &xorWriter{w}, backup.Sealing{Algorithm: "box", Recipients: []string{"me"}}, b.noReader
 }
 
-func (b *boxed) Open(_ context.Context, r io.Reader, s backup.Sealing) (io.Reader, error) {
+func (b *fakeSealerStore) Open(_ context.Context, r io.Reader, s backup.Sealing) (io.Reader, error) {
 	if s.Algorithm != "box" {
 		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "not a box")
 	}
@@ -44,22 +44,22 @@ func (b *boxed) Open(_ context.Context, r io.Reader, s backup.Sealing) (io.Reade
 	}
 	data = data[:len(data)-3]
 	for i := range data {
-		data[i] ^= lid
+		data[i] ^= xorMask
 	}
 	return bytes.NewReader(data), nil
 }
 
-type boxing struct{ w io.Writer }
+type xorWriter struct{ w io.Writer }
 
-func (b *boxing) Write(p []byte) (int, error) {
+func (b *xorWriter) Write(p []byte) (int, error) {
 	q := bytes.Clone(p)
 	for i := range q {
-		q[i] ^= lid
+		q[i] ^= xorMask
 	}
 	return b.w.Write(q)
 }
 
-func (b *boxing) Close() error {
+func (b *xorWriter) Close() error {
 	_, err := io.WriteString(b.w, "END")
 	return err
 }
@@ -67,13 +67,13 @@ func (b *boxing) Close() error {
 var errNoKey = lifecycle.Errorf(lifecycle.NotFound, "box", "", "no key")
 
 func TestSealed(t *testing.T) {
-	data := tarOf(t, home...)
-	store := &boxed{memory: newMemory()}
+	data := buildTar(t, home...)
+	store := &fakeSealerStore{memoryStore: newMemoryStore()}
 	m := mustCreate(t, store, data)
 	require.Empty(t, cmp.Diff(backup.Manifest{
 		Version: 2, Host: info.Host, XName: info.XName, Run: info.Run, Created: created, Archive: m.Archive,
-		Bytes: int64(len(data)), SHA256: hexSum(data), ArchiveBytes: int64(len(store.objects[store.archive(prefix)])),
-		ArchiveSHA256: hexSum(store.objects[store.archive(prefix)]), Sum: m.Sum,
+		Bytes: int64(len(data)), SHA256: hexSum(data), ArchiveBytes: int64(len(store.objects[store.archiveKey(prefix)])),
+		ArchiveSHA256: hexSum(store.objects[store.archiveKey(prefix)]), Sum: m.Sum,
 		Sealed: &backup.Sealing{Algorithm: "box", Recipients: []string{"me"}},
 	}, m))
 	require.NotContains(t, string(store.objects[prefix+manifestKey]), "authorized_keys", "names tell of what is in it")
@@ -100,10 +100,10 @@ func TestSealed(t *testing.T) {
 
 // Nobody who can open a backup: what is stored is compared, and that is not enough for I4.
 func TestSealedWithoutIdentity(t *testing.T) {
-	mem := newMemory()
-	mustCreate(t, &boxed{memory: mem}, tarOf(t, home...))
+	mem := newMemoryStore()
+	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
 	for what, store := range map[string]backup.Store{
-		"no key": &boxed{memory: mem, locked: errNoKey}, "a store that cannot open": mem,
+		"no key": &fakeSealerStore{memoryStore: mem, locked: errNoKey}, "a store that cannot open": mem,
 	} {
 		_, err := backup.Verify(t.Context(), store, prefix)
 		requireKind(t, lifecycle.Precondition, err)
@@ -125,56 +125,56 @@ func TestSealedWithoutIdentity(t *testing.T) {
 
 // With or without an identity, no stored byte changes unseen.
 func TestSealedDamage(t *testing.T) {
-	mem := newMemory()
-	mustCreate(t, &boxed{memory: mem}, tarOf(t, home...))
-	good := mem.objects[mem.archive(prefix)]
-	for _, store := range []backup.Store{&boxed{memory: mem}, &boxed{memory: mem, locked: errNoKey}} {
+	mem := newMemoryStore()
+	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
+	good := mem.objects[mem.archiveKey(prefix)]
+	for _, store := range []backup.Store{&fakeSealerStore{memoryStore: mem}, &fakeSealerStore{memoryStore: mem, locked: errNoKey}} {
 		for i := range good {
 			changed := bytes.Clone(good)
 			changed[i] ^= 1
 			for _, bad := range [][]byte{changed, good[:i], append(bytes.Clone(good), good[i])} {
-				mem.objects[mem.archive(prefix)] = bad
+				mem.objects[mem.archiveKey(prefix)] = bad
 				_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
 				requireKind(t, lifecycle.Precondition, err)
 				require.NotContains(t, err.Error(), "is stored as the manifest says")
 			}
 		}
-		mem.objects[mem.archive(prefix)] = good
+		mem.objects[mem.archiveKey(prefix)] = good
 		_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
 		require.NoError(t, err)
 	}
 }
 
 func TestSealedErrors(t *testing.T) {
-	mem := newMemory()
-	mustCreate(t, &boxed{memory: mem}, tarOf(t, home...))
+	mem := newMemoryStore()
+	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
 	for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Denied, lifecycle.Invalid, lifecycle.Precondition} {
-		store := &boxed{memory: mem, locked: lifecycle.Errorf(kind, "box", "", "no")}
+		store := &fakeSealerStore{memoryStore: mem, locked: lifecycle.Errorf(kind, "box", "", "no")}
 		_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
 		requireKind(t, kind, err)
 	}
-	store := &boxed{memory: newMemory(), noReader: lifecycle.Errorf(lifecycle.Invalid, "box", "", "no recipient")}
-	_, err := backup.Create(t.Context(), store, prefix, info, stream(tarOf(t, home...)))
+	store := &fakeSealerStore{memoryStore: newMemoryStore(), noReader: lifecycle.Errorf(lifecycle.Invalid, "box", "", "no recipient")}
+	_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Invalid, err)
 	require.Empty(t, store.objects)
-	_, err = backup.Create(t.Context(), &boxed{memory: newMemory()}, prefix, info, stream(tarOf(t, home...)[:2000]))
+	_, err = backup.Create(t.Context(), &fakeSealerStore{memoryStore: newMemoryStore()}, prefix, info, newWriteFunc(buildTar(t, home...)[:2000]))
 	requireKind(t, lifecycle.Precondition, err)
 
 	// A run whose first attempt stored in plain is not continued as if it had sealed.
-	plain := newMemory()
-	mustCreate(t, plain, tarOf(t, home...))
-	_, err = backup.Create(t.Context(), &boxed{memory: plain}, prefix, info, stream(tarOf(t, home...)))
+	plain := newMemoryStore()
+	mustCreate(t, plain, buildTar(t, home...))
+	_, err = backup.Create(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix, info, newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Conflict, err)
 	require.ErrorContains(t, err, "unencrypted")
-	_, err = backup.Verify(t.Context(), &boxed{memory: plain}, prefix)
+	_, err = backup.Verify(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix)
 	require.NoError(t, err, "what was stored before encryption was set up is still read")
 }
 
 // A manifest cannot say both that it is sealed and what is in it, and one that does not say that it is sealed is not.
 func TestSealedManifest(t *testing.T) {
-	mem := newMemory()
-	store := &boxed{memory: mem}
-	good := mustCreate(t, store, tarOf(t, home...))
+	mem := newMemoryStore()
+	store := &fakeSealerStore{memoryStore: mem}
+	good := mustCreate(t, store, buildTar(t, home...))
 	for what, change := range map[string]func(*backup.Manifest){
 		"sealed, with entries":     func(m *backup.Manifest) { m.Entries = []backup.Entry{{Path: "f", Type: backup.File}} },
 		"sealed, as an old one":    func(m *backup.Manifest) { m.Version = 1 },
@@ -186,7 +186,7 @@ func TestSealedManifest(t *testing.T) {
 	} {
 		m := good
 		change(&m)
-		mem.objects[prefix+manifestKey] = manifest(t, m)
+		mem.objects[prefix+manifestKey] = marshalManifest(t, m)
 		_, err := backup.Verify(t.Context(), store, prefix)
 		require.Error(t, err, what)
 		requireKind(t, lifecycle.Precondition, err)
@@ -195,24 +195,24 @@ func TestSealedManifest(t *testing.T) {
 
 // For retention, too, a backup that nobody here can open does not count as good unless that was said.
 func TestSealedRetain(t *testing.T) {
-	mem := newMemory()
+	mem := newMemoryStore()
 	for i := range 3 {
 		run := string(rune('a' + i))
 		p := backup.Prefix(info.Host, created.AddDate(0, 0, i), run)
-		_, err := backup.Create(t.Context(), &boxed{memory: mem}, p, backup.Info{Host: info.Host, Run: run}, stream(tarOf(t, home...)))
+		_, err := backup.Create(t.Context(), &fakeSealerStore{memoryStore: mem}, p, backup.Info{Host: info.Host, Run: run}, newWriteFunc(buildTar(t, home...)))
 		require.NoError(t, err)
 	}
-	locked := &boxed{memory: mem, locked: errNoKey}
+	locked := &fakeSealerStore{memoryStore: mem, locked: errNoKey}
 	keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true}
 	all, err := backup.Retain(t.Context(), locked, info.Host, keep)
 	requireKind(t, lifecycle.Precondition, err)
-	require.Equal(t, "nnn", verdicts(all))
+	require.Equal(t, "nnn", formatRetentionResults(all))
 	all, err = backup.Retain(t.Context(), locked, info.Host, keep, backup.AcceptSealed(), backup.DryRun())
 	require.NoError(t, err)
-	require.Equal(t, "gGG", verdicts(all))
-	all, err = backup.Retain(t.Context(), &boxed{memory: mem}, info.Host, keep)
+	require.Equal(t, "gGG", formatRetentionResults(all))
+	all, err = backup.Retain(t.Context(), &fakeSealerStore{memoryStore: mem}, info.Host, keep)
 	require.NoError(t, err)
-	require.Equal(t, "gGG", verdicts(all))
-	_, err = backup.Retain(t.Context(), &boxed{memory: mem, locked: errors.New("vault is down")}, info.Host, keep)
+	require.Equal(t, "gGG", formatRetentionResults(all))
+	_, err = backup.Retain(t.Context(), &fakeSealerStore{memoryStore: mem, locked: errors.New("vault is down")}, info.Host, keep)
 	requireKind(t, lifecycle.Internal, err)
 }

@@ -31,16 +31,16 @@ type Object struct {
 	Modified time.Time // by the store's clock
 }
 
-const maxKey = 1024 // bytes; the limit of S3
+const maxKeyLen = 1024 // bytes; the limit of S3
 
-var keyPart = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]{0,199}$`)
+var keyPartPattern = regexp.MustCompile(`^[A-Za-z0-9_-][A-Za-z0-9._-]{0,199}$`)
 
 // CheckKey refuses, as Invalid, a key that some stores do not support: the parts between slashes are 1 to 200 letters, digits,
 // ".", "_" and "-", none begins with a dot, and the whole is at most 1024 bytes.
 func CheckKey(key string) error {
-	bad := len(key) > maxKey
+	bad := len(key) > maxKeyLen
 	for part := range strings.SplitSeq(key, "/") {
-		bad = bad || !keyPart.MatchString(part)
+		bad = bad || !keyPartPattern.MatchString(part)
 	}
 	if bad {
 		return lifecycle.Errorf(lifecycle.Invalid, "backup.CheckKey", "",

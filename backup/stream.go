@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// source reads from a store until the context ends, and keeps the store's own error, which the layers above would wrap.
-type source struct {
+// storeReader reads from a store until the context ends, and keeps the store's own error, which the layers above would wrap.
+type storeReader struct {
 	ctx  context.Context
 	r    io.Reader
 	hash hash.Hash // nil: not hashed
@@ -19,7 +19,7 @@ type source struct {
 	err  error     // the first error but io.EOF
 }
 
-func (s *source) Read(p []byte) (int, error) {
+func (s *storeReader) Read(p []byte) (int, error) {
 	if s.err == nil {
 		s.err = s.ctx.Err()
 	}
@@ -37,9 +37,9 @@ func (s *source) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// lost returns the error for a failed read from the store. Without a kind, the error is Unavailable, because most stores have no
+// newStoreReadError returns the error for a failed read from the store. Without a kind, the error is Unavailable, because most stores have no
 // kind for a broken connection.
-func lost(key string, err error) error {
+func newStoreReadError(key string, err error) error {
 	kind := lifecycle.KindOf(err)
 	if kind == lifecycle.Internal {
 		kind = lifecycle.Unavailable
@@ -47,8 +47,8 @@ func lost(key string, err error) error {
 	return lifecycle.Errorf(kind, "", "", "reading %s from the store: %w; try again", key, err)
 }
 
-// meter counts the bytes read, up to a limit. err is the first error other than io.EOF.
-type meter struct {
+// limitedReader counts the bytes read, up to a limit. err is the first error other than io.EOF.
+type limitedReader struct {
 	r     io.Reader
 	limit int64
 	hash  hash.Hash // nil: not hashed
@@ -56,7 +56,7 @@ type meter struct {
 	err   error
 }
 
-func (m *meter) Read(p []byte) (int, error) {
+func (m *limitedReader) Read(p []byte) (int, error) {
 	if m.err != nil {
 		return 0, m.err
 	}
@@ -66,7 +66,7 @@ func (m *meter) Read(p []byte) (int, error) {
 		m.hash.Write(p[:n])
 	}
 	if m.n > m.limit {
-		err = refuse("the tar is larger than the permitted %d bytes", m.limit)
+		err = preconditionErrorf("the tar is larger than the permitted %d bytes", m.limit)
 	}
 	if err != nil && err != io.EOF {
 		m.err = err
@@ -74,14 +74,14 @@ func (m *meter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// tap counts the bytes written. err is the first error.
-type tap struct {
+// countingWriter counts the bytes written. err is the first error.
+type countingWriter struct {
 	w   io.Writer
 	n   int64
 	err error
 }
 
-func (t *tap) Write(p []byte) (int, error) {
+func (t *countingWriter) Write(p []byte) (int, error) {
 	n, err := t.w.Write(p)
 	t.n += int64(n)
 	if t.err == nil {
@@ -90,17 +90,17 @@ func (t *tap) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// tooDense reports an implausible compression ratio.
-func tooDense(plain, packed, ratio int64) bool {
-	return plain > ratioFloor && plain/ratio > packed
+// exceedsCompressionRatio reports an implausible compression ratio.
+func exceedsCompressionRatio(plain, packed, ratio int64) bool {
+	return plain > minRatioCheckBytes && plain/ratio > packed
 }
 
-func dense(ratio int64) error {
-	return refuse("the archive is compressed more than %d to 1, which is implausible; if it is right, "+
+func newCompressionRatioError(ratio int64) error {
+	return preconditionErrorf("the archive is compressed more than %d to 1, which is implausible; if it is right, "+
 		"allow it with backup.WithLimits", ratio)
 }
 
-func sum(h hash.Hash) string { return hex.EncodeToString(h.Sum(nil)) }
+func hexDigest(h hash.Hash) string { return hex.EncodeToString(h.Sum(nil)) }
 
-// errStopped is the error of a pipe's writer when the reader ended early.
-var errStopped = errors.New("the reader stopped before the end")
+// errReaderStopped is the error of a pipe's writer when the reader ended early.
+var errReaderStopped = errors.New("the reader stopped before the end")

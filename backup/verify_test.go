@@ -20,9 +20,9 @@ import (
 
 // I4: no byte of a backup can change unseen, and none can be missing.
 func TestVerifyFindsDamage(t *testing.T) {
-	store := newMemory()
-	mustCreate(t, store, tarOf(t, home...))
-	for _, key := range []string{store.archive(prefix), prefix + manifestKey} {
+	store := newMemoryStore()
+	mustCreate(t, store, buildTar(t, home...))
+	for _, key := range []string{store.archiveKey(prefix), prefix + manifestKey} {
 		good := store.objects[key]
 		verify := func() error {
 			_, err := backup.Verify(t.Context(), store, prefix)
@@ -53,29 +53,29 @@ func TestVerifyFindsDamage(t *testing.T) {
 }
 
 func TestVerifySaysWhatDiffers(t *testing.T) {
-	data := tarOf(t, file("a", "one"), dir("d"), symlink("l", "a"))
+	data := buildTar(t, fileEntry("a", "one"), dirEntry("d"), symlinkEntry("l", "a"))
 	good, err := backup.Check(t.Context(), bytes.NewReader(data))
 	require.NoError(t, err)
-	setID := file("a", "one")
+	setID := fileEntry("a", "one")
 	setID.Mode = 0o4600
 	tests := map[string]struct {
 		data    []byte
 		entries []backup.Entry
 		text    string
 	}{
-		"content":    {tarOf(t, file("a", "two"), dir("d"), symlink("l", "a")), good, `the content of "a" differs`},
-		"size":       {tarOf(t, file("a", "oned"), dir("d"), symlink("l", "a")), good, `of 4 bytes, but the manifest has file "a" mode 0600 owner 0:0 of 3 bytes`},
-		"missing":    {tarOf(t, file("a", "one"), dir("d")), good, `"l" is missing`},
+		"content":    {buildTar(t, fileEntry("a", "two"), dirEntry("d"), symlinkEntry("l", "a")), good, `the content of "a" differs`},
+		"size":       {buildTar(t, fileEntry("a", "oned"), dirEntry("d"), symlinkEntry("l", "a")), good, `of 4 bytes, but the manifest has file "a" mode 0600 owner 0:0 of 3 bytes`},
+		"missing":    {buildTar(t, fileEntry("a", "one"), dirEntry("d")), good, `"l" is missing`},
 		"one more":   {data, good[:2], `the archive contains "l", but the manifest ends after 2 entries`},
-		"order":      {tarOf(t, dir("d"), file("a", "one"), symlink("l", "a")), good, `entry 1 is dir "d"`},
-		"set-ID":     {tarOf(t, setID, dir("d"), symlink("l", "a")), good, `mode 4600 owner 0:0 of 3 bytes, but the manifest has file "a" mode 0600`},
-		"link":       {tarOf(t, file("a", "one"), dir("d"), symlink("l", "d")), good, `to "d", but the manifest has`},
-		"other type": {tarOf(t, file("a", "one"), file("d", ""), symlink("l", "a")), good, `the manifest has dir "d"`},
+		"order":      {buildTar(t, dirEntry("d"), fileEntry("a", "one"), symlinkEntry("l", "a")), good, `entry 1 is dir "d"`},
+		"set-ID":     {buildTar(t, setID, dirEntry("d"), symlinkEntry("l", "a")), good, `mode 4600 owner 0:0 of 3 bytes, but the manifest has file "a" mode 0600`},
+		"link":       {buildTar(t, fileEntry("a", "one"), dirEntry("d"), symlinkEntry("l", "d")), good, `to "d", but the manifest has`},
+		"other type": {buildTar(t, fileEntry("a", "one"), fileEntry("d", ""), symlinkEntry("l", "a")), good, `the manifest has dir "d"`},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			store := newMemory()
-			forge(t, store, tt.data, tt.entries)
+			store := newMemoryStore()
+			storeForgedBackup(t, store, tt.data, tt.entries)
 			_, err := backup.Verify(t.Context(), store, prefix, backup.AllowSetID("/"))
 			requireKind(t, lifecycle.Precondition, err)
 			require.ErrorContains(t, err, tt.text)
@@ -85,8 +85,8 @@ func TestVerifySaysWhatDiffers(t *testing.T) {
 }
 
 func TestVerifyManifest(t *testing.T) {
-	store := newMemory()
-	good := mustCreate(t, store, tarOf(t, home...))
+	store := newMemoryStore()
+	good := mustCreate(t, store, buildTar(t, home...))
 	tests := map[string]struct {
 		change func(*backup.Manifest)
 		text   string
@@ -108,13 +108,13 @@ func TestVerifyManifest(t *testing.T) {
 			m := good
 			m.Entries = append([]backup.Entry(nil), good.Entries...)
 			tt.change(&m)
-			store.objects[prefix+manifestKey] = manifest(t, m)
+			store.objects[prefix+manifestKey] = marshalManifest(t, m)
 			_, err := backup.Verify(t.Context(), store, prefix)
 			requireKind(t, lifecycle.Precondition, err)
 			require.ErrorContains(t, err, tt.text)
 		})
 	}
-	store.objects[prefix+manifestKey] = manifest(t, good)
+	store.objects[prefix+manifestKey] = marshalManifest(t, good)
 	_, err := backup.Verify(t.Context(), store, prefix, backup.WithLimits(backup.Limits{Entries: 2}))
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "more than 2 entries")
@@ -122,10 +122,10 @@ func TestVerifyManifest(t *testing.T) {
 
 // A store that breaks off is not a damaged backup: trying again may help.
 func TestVerifyUnavailable(t *testing.T) {
-	store := newMemory()
-	mustCreate(t, store, tarOf(t, home...))
+	store := newMemoryStore()
+	mustCreate(t, store, buildTar(t, home...))
 	for _, key := range []string{".tar.zst", manifestKey} {
-		_, err := backup.Verify(t.Context(), breaking{store, key}, prefix)
+		_, err := backup.Verify(t.Context(), disconnectingStore{store, key}, prefix)
 		requireKind(t, lifecycle.Unavailable, err)
 		require.ErrorContains(t, err, "connection reset")
 	}
@@ -135,32 +135,34 @@ func TestVerifyUnavailable(t *testing.T) {
 	requireKind(t, lifecycle.Canceled, err)
 }
 
-// breaking is a store that loses the connection in the middle of one object.
-type breaking struct {
-	*memory
+// disconnectingStore is a store that loses the connection in the middle of one object.
+type disconnectingStore struct {
+	*memoryStore
 	key string
 }
 
-func (s breaking) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	r, err := s.memory.Get(ctx, key)
+func (s disconnectingStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+	r, err := s.memoryStore.Get(ctx, key)
 	if err == nil && strings.HasSuffix(key, s.key) {
-		r = io.NopCloser(io.MultiReader(io.LimitReader(r, 50), reset{}))
+		r = io.NopCloser(io.MultiReader(io.LimitReader(r, 50), connResetReader{}))
 	}
 	return r, err
 }
 
-type reset struct{}
+type connResetReader struct{}
 
-func (reset) Read([]byte) (int, error) { return 0, errors.New("connection reset") }
+func (connResetReader) Read([]byte) (int, error) { return 0, errors.New("connection reset") }
 
 func TestRatioBomb(t *testing.T) {
 	const size = 80 << 20
-	zeros := func(_ context.Context, w io.Writer) ([]string, error) { return nil, writeLarge(w, "z", size, zero{}) }
-	_, err := backup.Create(t.Context(), newMemory(), prefix, info, zeros)
+	zeros := func(_ context.Context, w io.Writer) ([]string, error) {
+		return nil, writeLarge(w, "z", size, zeroReader{})
+	}
+	_, err := backup.Create(t.Context(), newMemoryStore(), prefix, info, zeros)
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "more than 1000 to 1")
 
-	store := newMemory()
+	store := newMemoryStore()
 	lax := backup.WithLimits(backup.Limits{Ratio: 1 << 20})
 	_, err = backup.Create(t.Context(), store, prefix, info, zeros, lax)
 	require.NoError(t, err)
@@ -174,14 +176,14 @@ func TestRatioBomb(t *testing.T) {
 // An archive that begins with a long run of zeros, such as a sparse var/log/lastlog, can be verified like it was made: by the ratio
 // of the whole.
 func TestZerosBeforeNoise(t *testing.T) {
-	store := newMemory()
+	store := newMemoryStore()
 	_, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
 		out := tar.NewWriter(w)
 		for _, f := range []struct {
 			name string
 			size int64
 			r    io.Reader
-		}{{"lastlog", 100 << 20, zero{}}, {"noise", 1 << 20, rand.NewChaCha8([32]byte{})}} {
+		}{{"lastlog", 100 << 20, zeroReader{}}, {"noise", 1 << 20, rand.NewChaCha8([32]byte{})}} {
 			if err := out.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: f.name, Size: f.size, Mode: 0o600}); err != nil {
 				return nil, err
 			}
@@ -196,31 +198,31 @@ func TestZerosBeforeNoise(t *testing.T) {
 	require.NoError(t, err)
 }
 
-type zero struct{}
+type zeroReader struct{}
 
-func (zero) Read(p []byte) (int, error) { clear(p); return len(p), nil }
+func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// sparse yields 4 KiB of noise in each 64 KiB.
-type sparse struct{ noise *rand.ChaCha8 }
+// sparseReader yields 4 KiB of noise in each 64 KiB.
+type sparseReader struct{ noise *rand.ChaCha8 }
 
-func (s sparse) Read(p []byte) (int, error) {
+func (s sparseReader) Read(p []byte) (int, error) {
 	p = p[:min(len(p), 64<<10)]
 	clear(p)
 	_, err := s.noise.Read(p[:min(len(p), 4<<10)])
 	return len(p), err
 }
 
-// watched looks at the heap while an archive passes.
-type watched struct {
+// heapSamplingStore looks at the heap while an archive passes.
+type heapSamplingStore struct {
 	backup.Store
 	peak *uint64
 }
 
-func (s watched) Put(ctx context.Context, key string, r io.Reader) error {
-	return s.Store.Put(ctx, key, io.TeeReader(r, &heap{peak: s.peak}))
+func (s heapSamplingStore) Put(ctx context.Context, key string, r io.Reader) error {
+	return s.Store.Put(ctx, key, io.TeeReader(r, &heapPeak{peak: s.peak}))
 }
 
-func (s watched) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+func (s heapSamplingStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	r, err := s.Store.Get(ctx, key)
 	if err != nil {
 		return nil, err
@@ -228,24 +230,24 @@ func (s watched) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	return struct {
 		io.Reader
 		io.Closer
-	}{io.TeeReader(r, &heap{peak: s.peak}), r}, nil
+	}{io.TeeReader(r, &heapPeak{peak: s.peak}), r}, nil
 }
 
-// heap remembers how large the heap was at most.
-type heap struct {
+// heapPeak remembers how large the heap was at most.
+type heapPeak struct {
 	n    int
 	peak *uint64
 }
 
-func (h *heap) Write(p []byte) (int, error) {
+func (h *heapPeak) Write(p []byte) (int, error) {
 	if h.n += len(p); h.n >= 1<<20 {
 		h.n = 0
-		*h.peak = max(*h.peak, heapNow())
+		*h.peak = max(*h.peak, currentHeapBytes())
 	}
 	return len(p), nil
 }
 
-func heapNow() uint64 {
+func currentHeapBytes() uint64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
@@ -254,10 +256,10 @@ func heapNow() uint64 {
 func TestBoundedMemory(t *testing.T) {
 	const size = 128 << 20
 	var peak uint64
-	store := watched{dirstore.New(dirstore.Config{Dir: t.TempDir()}), &peak}
+	store := heapSamplingStore{dirstore.New(dirstore.Config{Dir: t.TempDir()}), &peak}
 	bounded := func(what string, run func() error) {
 		runtime.GC()
-		before := heapNow()
+		before := currentHeapBytes()
 		peak = 0
 		require.NoError(t, run())
 		require.NotZero(t, peak)
@@ -265,7 +267,7 @@ func TestBoundedMemory(t *testing.T) {
 	}
 	bounded("create", func() error {
 		_, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
-			return nil, writeLarge(w, "large", size, sparse{rand.NewChaCha8([32]byte{1})})
+			return nil, writeLarge(w, "large", size, sparseReader{rand.NewChaCha8([32]byte{1})})
 		})
 		return err
 	})

@@ -80,13 +80,13 @@ type Locker interface {
 }
 
 var (
-	hostName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$`)
-	nodeName = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
+	hostNamePattern  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$`)
+	nodeXNamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 )
 
 // CheckHost refuses, as Invalid, a string that does not name exactly one entry. The service reads "a,b" as two names.
 func CheckHost(host string) error {
-	if hostName.MatchString(host) {
+	if hostNamePattern.MatchString(host) {
 		return nil
 	}
 	return lifecycle.Errorf(lifecycle.Invalid, "bss.CheckHost", "", "%q is not the name of an entry: want an xname such as x3000c0s7b0n0, or %s", host, Global)

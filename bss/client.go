@@ -46,28 +46,28 @@ func New(cfg Config) *Client {
 	})}
 }
 
-// label returns host if it is a valid name, so that other text does not garble the head of an error.
-func label(host string) string {
+// hostForError returns host if it is a valid name, so that other text does not garble the head of an error.
+func hostForError(host string) string {
 	if CheckHost(host) != nil {
 		return ""
 	}
 	return host
 }
 
-const parameters = "/boot/v1/bootparameters"
+const bootParametersPath = "/boot/v1/bootparameters"
 
 // Get returns the entry of host, or a NotFound error (GET /boot/v1/bootparameters?name=).
 func (c *Client) Get(ctx context.Context, host string) (Entry, error) {
-	e, err := c.get(ctx, host)
-	return e, lifecycle.Wrap(err, "bss.Get", label(host))
+	e, err := c.getEntry(ctx, host)
+	return e, lifecycle.Wrap(err, "bss.Get", hostForError(host))
 }
 
-func (c *Client) get(ctx context.Context, host string) (Entry, error) {
+func (c *Client) getEntry(ctx context.Context, host string) (Entry, error) {
 	if err := CheckHost(host); err != nil {
 		return Entry{}, err
 	}
 	var entries []Entry
-	r := httpx.Request{Method: http.MethodGet, Path: parameters, Query: url.Values{"name": {host}}}
+	r := httpx.Request{Method: http.MethodGet, Path: bootParametersPath, Query: url.Values{"name": {host}}}
 	if _, err := c.http.Do(ctx, r, &entries); err != nil {
 		return Entry{}, err
 	}
@@ -83,10 +83,10 @@ func (c *Client) get(ctx context.Context, host string) (Entry, error) {
 // Patch changes parts of the entry of p.Host, or returns a NotFound error (PATCH /boot/v1/bootparameters). The request is sent
 // once.
 func (c *Client) Patch(ctx context.Context, p Patch) error {
-	return lifecycle.Wrap(c.patch(ctx, p), "bss.Patch", label(p.Host))
+	return lifecycle.Wrap(c.patchEntry(ctx, p), "bss.Patch", hostForError(p.Host))
 }
 
-func (c *Client) patch(ctx context.Context, p Patch) error {
+func (c *Client) patchEntry(ctx context.Context, p Patch) error {
 	if err := CheckHost(p.Host); err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (c *Client) patch(ctx context.Context, p Patch) error {
 		Initrd    string          `json:"initrd,omitempty"`
 		CloudInit json.RawMessage `json:"cloud-init,omitempty"`
 	}{[]string{p.Host}, p.Params, p.Kernel, p.Initrd, p.CloudInit}
-	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: parameters, JSON: body}, nil)
+	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: bootParametersPath, JSON: body}, nil)
 	return err
 }
 
@@ -108,10 +108,10 @@ func (c *Client) Put(ctx context.Context, e Entry) error {
 	if len(e.Hosts) > 0 {
 		host = e.Hosts[0]
 	}
-	return lifecycle.Wrap(c.put(ctx, e), "bss.Put", label(host))
+	return lifecycle.Wrap(c.putEntry(ctx, e), "bss.Put", hostForError(host))
 }
 
-func (c *Client) put(ctx context.Context, e Entry) error {
+func (c *Client) putEntry(ctx context.Context, e Entry) error {
 	// For an entry without hosts, the service answers 200 and stores nothing.
 	if len(e.Hosts) != 1 {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the entry has %d hosts: give exactly one", len(e.Hosts))
@@ -119,7 +119,7 @@ func (c *Client) put(ctx context.Context, e Entry) error {
 	if err := CheckHost(e.Hosts[0]); err != nil {
 		return err
 	}
-	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPut, Path: parameters, JSON: e}, nil)
+	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPut, Path: bootParametersPath, JSON: e}, nil)
 	var status *httpx.StatusError
 	if errors.As(err, &status) && status.Status == http.StatusBadRequest && strings.Contains(status.Detail, "Already exists") {
 		return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w", err)
@@ -130,7 +130,7 @@ func (c *Client) put(ctx context.Context, e Entry) error {
 // LastFetch returns when host last fetched the endpoint, in Unix seconds; 0 means never (GET /boot/v1/endpoint-history).
 func (c *Client) LastFetch(ctx context.Context, host, endpoint string) (int64, error) {
 	at, err := c.lastFetch(ctx, host, endpoint)
-	return at, lifecycle.Wrap(err, "bss.LastFetch", label(host))
+	return at, lifecycle.Wrap(err, "bss.LastFetch", hostForError(host))
 }
 
 func (c *Client) lastFetch(ctx context.Context, host, endpoint string) (int64, error) {

@@ -25,71 +25,71 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestConformance(t *testing.T) {
 	for _, check := range bsstest.Checks() {
-		bubble(t, "toy/"+check.Name, func(t *testing.T) {
-			api := &lockedToy{toy: newToy()}
-			check.Run(t, api, bsstest.WithFetch(api.fetch))
+		runInSynctest(t, "toy/"+check.Name, func(t *testing.T) {
+			api := &lockingService{fakeService: newFakeService()}
+			check.Run(t, api, bsstest.WithFetch(api.recordFetch))
 		})
-		bubble(t, "client/"+check.Name, func(t *testing.T) {
-			service := newToy()
-			check.Run(t, clientOf(service), bsstest.WithFetch(service.fetch))
+		runInSynctest(t, "client/"+check.Name, func(t *testing.T) {
+			service := newFakeService()
+			check.Run(t, newClientForHandler(service), bsstest.WithFetch(service.recordFetch))
 		})
 	}
-	bubble(t, "all", func(t *testing.T) {
-		bsstest.API(t, func(bsstest.TB) bss.API { return newToy() })
+	runInSynctest(t, "all", func(t *testing.T) {
+		bsstest.API(t, func(bsstest.TB) bss.API { return newFakeService() })
 	})
 }
 
-// failing records failures of the suite, to test that the suite finds faults.
-type failing struct {
+// recordingTB records failures of the suite, to test that the suite finds faults.
+type recordingTB struct {
 	bsstest.TB
 	said []string
 }
 
-func (f *failing) Errorf(format string, _ ...any) { f.said = append(f.said, format) }
-func (f *failing) Fatalf(format string, _ ...any) {
+func (f *recordingTB) Errorf(format string, _ ...any) { f.said = append(f.said, format) }
+func (f *recordingTB) Fatalf(format string, _ ...any) {
 	f.said = append(f.said, format)
 	runtime.Goexit()
 }
 
-// clears is a faulty API that clears a field for an empty string.
-type clears struct{ *toy }
+// clearingService is a faulty API that clears a field for an empty string.
+type clearingService struct{ *fakeService }
 
-func (c clears) Patch(ctx context.Context, p bss.Patch) error {
-	if err := c.toy.Patch(ctx, p); err != nil {
+func (c clearingService) Patch(ctx context.Context, p bss.Patch) error {
+	if err := c.fakeService.Patch(ctx, p); err != nil {
 		return err
 	}
-	e := c.entry(p.Host)
+	e := c.storedEntry(p.Host)
 	e.Params = p.Params
 	return c.Put(ctx, e)
 }
 
 func TestConformanceFindsAWrongFake(t *testing.T) {
-	f := &failing{TB: t}
+	f := &recordingTB{TB: t}
 	for _, check := range bsstest.Checks() {
 		if check.Name == "patch does not clear" {
-			check.Run(f, clears{newToy()})
+			check.Run(f, clearingService{newFakeService()})
 		}
 	}
 	require.NotEmpty(t, f.said)
 }
 
-// forgets drops cloud-init data on PUT, as some versions of OpenCHAMI/bss do.
-type forgets struct{ *toy }
+// cloudInitDroppingService drops cloud-init data on PUT, as some versions of OpenCHAMI/bss do.
+type cloudInitDroppingService struct{ *fakeService }
 
-func (f forgets) Put(ctx context.Context, e bss.Entry) error {
+func (f cloudInitDroppingService) Put(ctx context.Context, e bss.Entry) error {
 	e.CloudInit = bss.CloudInit{}
-	return f.toy.Put(ctx, e)
+	return f.fakeService.Put(ctx, e)
 }
 
 func TestConformanceFailsWithoutCloudInitData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failed := map[string]bool{}
 		for _, check := range bsstest.Checks() {
-			f := &failing{TB: t}
+			f := &recordingTB{TB: t}
 			done := make(chan struct{})
 			go func() {
 				defer close(done)
-				check.Run(f, forgets{newToy()})
+				check.Run(f, cloudInitDroppingService{newFakeService()})
 			}()
 			<-done
 			failed[check.Name] = len(f.said) > 0
@@ -100,14 +100,14 @@ func TestConformanceFailsWithoutCloudInitData(t *testing.T) {
 	})
 }
 
-// verbatim answers GET with a fixed entry until the first PATCH, and then with the patched entry.
-type verbatim struct {
+// fixedEntryHandler answers GET with a fixed entry until the first PATCH, and then with the patched entry.
+type fixedEntryHandler struct {
 	mu      sync.Mutex
 	body    string
 	patches []string
 }
 
-func (v *verbatim) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (v *fixedEntryHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json; charset=UTF-8")
@@ -120,12 +120,12 @@ func (v *verbatim) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, "["+v.body+"]\n")
 }
 
-type tokens struct {
+type recordingTokenSource struct {
 	mu    sync.Mutex
 	calls []bool
 }
 
-func (t *tokens) Token(_ context.Context, fresh bool) (lifecycle.Secret, error) {
+func (t *recordingTokenSource) Token(_ context.Context, fresh bool) (lifecycle.Secret, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.calls = append(t.calls, fresh)
@@ -180,7 +180,7 @@ func TestClientKinds(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				err := tc.do(t.Context(), clientOf(tc.h))
+				err := tc.do(t.Context(), newClientForHandler(tc.h))
 				require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 				require.ErrorContains(t, err, tc.phrase)
 			})
@@ -189,7 +189,7 @@ func TestClientKinds(t *testing.T) {
 }
 
 func TestClientChecksBeforeItAsks(t *testing.T) {
-	c := clientOf(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("asked") }))
+	c := newClientForHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("asked") }))
 	_, err := c.Get(t.Context(), "a\nb")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.NotContains(t, err.Error(), "\n")
@@ -203,7 +203,7 @@ func TestClientChecksBeforeItAsks(t *testing.T) {
 }
 
 func TestClientRefreshesItsTokenOnce(t *testing.T) {
-	service := newToy(worker())
+	service := newFakeService(newWorkerEntry())
 	var mu sync.Mutex
 	var asked []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -217,19 +217,19 @@ func TestClientRefreshesItsTokenOnce(t *testing.T) {
 		service.ServeHTTP(w, r)
 	}))
 	defer server.Close()
-	source := &tokens{}
+	source := &recordingTokenSource{}
 	c := bss.New(bss.Config{URL: server.URL + "/apis/bss/", HTTP: server.Client(), Tokens: source})
 	require.NoError(t, c.Patch(t.Context(), bss.Patch{Host: xname, Kernel: "k"}))
 	mu.Lock()
 	defer mu.Unlock()
 	require.Equal(t, []string{"PATCH Bearer canary-stale", "PATCH Bearer canary-fresh"}, asked)
 	require.Equal(t, []bool{false, true}, source.calls)
-	require.Len(t, service.sent(), 1)
+	require.Len(t, service.receivedPatches(), 1)
 }
 
 // When the connection breaks after a write was sent, the write is not sent again.
 func TestClientDoesNotRepeatAWrite(t *testing.T) {
-	service := newToy(worker())
+	service := newFakeService(newWorkerEntry())
 	var drop atomic.Int32
 	drop.Store(1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -247,10 +247,10 @@ func TestClientDoesNotRepeatAWrite(t *testing.T) {
 	c := bss.New(bss.Config{URL: server.URL + "/apis/bss", HTTP: server.Client()})
 	err := c.Patch(t.Context(), bss.Patch{Host: xname, Params: "a=b"})
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-	require.Len(t, service.sent(), 1)
+	require.Len(t, service.receivedPatches(), 1)
 	drop.Store(1)
 	require.NoError(t, bss.Update(t.Context(), c, xname, func(e *bss.Entry) error { e.Params = "c=d"; return nil }))
-	require.Len(t, service.sent(), 2, "Update looked and found it")
+	require.Len(t, service.receivedPatches(), 2, "Update looked and found it")
 }
 
 func TestClientIsUnavailableWhenNothingWasSent(t *testing.T) {

@@ -13,34 +13,38 @@ import (
 const maxDepth = 32
 
 // GetMeta returns the value of a dotted key ("ntp.config.confpath") in e's meta-data.
-func GetMeta(e Entry, dotted string) (any, bool) { return find(e.CloudInit.MetaData, dotted) }
+func GetMeta(e Entry, dotted string) (any, bool) {
+	return lookupDottedKey(e.CloudInit.MetaData, dotted)
+}
 
 // GetUser returns the value of a dotted key in e's user-data.
-func GetUser(e Entry, dotted string) (any, bool) { return find(e.CloudInit.UserData, dotted) }
+func GetUser(e Entry, dotted string) (any, bool) {
+	return lookupDottedKey(e.CloudInit.UserData, dotted)
+}
 
 // SetMeta sets a dotted key in e's meta-data, and creates missing parent objects. To change an element of an array, replace the
 // whole array. Names that contain a dot cannot be set. A malformed key, a parent that is not an object, and a value that is not
 // valid JSON or contains null are Invalid: the service does not store null.
 func SetMeta(e *Entry, dotted string, value any) error {
-	return set("bss.SetMeta", &e.CloudInit.MetaData, dotted, value)
+	return setDottedKey("bss.SetMeta", &e.CloudInit.MetaData, dotted, value)
 }
 
 // SetUser sets a dotted key in e's user-data, as [SetMeta] does for meta-data.
 func SetUser(e *Entry, dotted string, value any) error {
-	return set("bss.SetUser", &e.CloudInit.UserData, dotted, value)
+	return setDottedKey("bss.SetUser", &e.CloudInit.UserData, dotted, value)
 }
 
 // DeleteMeta deletes a dotted key from e's meta-data. A missing key is no error; a malformed key is Invalid.
 func DeleteMeta(e *Entry, dotted string) error {
-	return remove("bss.DeleteMeta", e.CloudInit.MetaData, dotted)
+	return deleteDottedKey("bss.DeleteMeta", e.CloudInit.MetaData, dotted)
 }
 
 // DeleteUser deletes a dotted key from e's user-data, as [DeleteMeta] does for meta-data.
 func DeleteUser(e *Entry, dotted string) error {
-	return remove("bss.DeleteUser", e.CloudInit.UserData, dotted)
+	return deleteDottedKey("bss.DeleteUser", e.CloudInit.UserData, dotted)
 }
 
-func keys(op, dotted string) ([]string, error) {
+func splitDottedKey(op, dotted string) ([]string, error) {
 	parts := strings.Split(dotted, ".")
 	for _, part := range parts {
 		if part == "" || len(parts) > maxDepth {
@@ -51,8 +55,8 @@ func keys(op, dotted string) ([]string, error) {
 	return parts, nil
 }
 
-func find(m map[string]any, dotted string) (any, bool) {
-	parts, err := keys("", dotted)
+func lookupDottedKey(m map[string]any, dotted string) (any, bool) {
+	parts, err := splitDottedKey("", dotted)
 	if err != nil {
 		return nil, false
 	}
@@ -63,12 +67,12 @@ func find(m map[string]any, dotted string) (any, bool) {
 	return v, ok
 }
 
-func set(op string, root *map[string]any, dotted string, value any) error {
-	parts, err := keys(op, dotted)
+func setDottedKey(op string, root *map[string]any, dotted string, value any) error {
+	parts, err := splitDottedKey(op, dotted)
 	if err != nil {
 		return err
 	}
-	value, err = plain(value)
+	value, err = normalizeJSON(value)
 	if err != nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the value of %s cannot be written as JSON: %w", dotted, err)
 	}
@@ -102,8 +106,8 @@ func set(op string, root *map[string]any, dotted string, value any) error {
 	return nil
 }
 
-func remove(op string, m map[string]any, dotted string) error {
-	parts, err := keys(op, dotted)
+func deleteDottedKey(op string, m map[string]any, dotted string) error {
+	parts, err := splitDottedKey(op, dotted)
 	if err != nil {
 		return err
 	}
@@ -114,9 +118,9 @@ func remove(op string, m map[string]any, dotted string) error {
 	return nil
 }
 
-// plain encodes v as JSON and decodes it again, so that the result has only maps, slices, strings, booleans, nil, and numbers as
+// normalizeJSON encodes v as JSON and decodes it again, so that the result has only maps, slices, strings, booleans, nil, and numbers as
 // text.
-func plain(v any) (any, error) {
+func normalizeJSON(v any) (any, error) {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return nil, err

@@ -51,7 +51,7 @@ func TestSetMetaRefuses(t *testing.T) {
 		"what JSON cannot do": {"new", func() {}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := worker()
+			e := newWorkerEntry()
 			e.CloudInit.MetaData["list"] = []any{"x"}
 			before := len(e.CloudInit.MetaData)
 			require.ErrorIs(t, bss.SetMeta(&e, tc.key, tc.value), lifecycle.Invalid)
@@ -105,7 +105,7 @@ func FuzzMergePatch(f *testing.F) {
 			return
 		}
 		synctest.Test(t, func(t *testing.T) {
-			api := newToy(bss.Entry{Hosts: []string{xname}, CloudInit: bss.CloudInit{MetaData: from}})
+			api := newFakeService(bss.Entry{Hosts: []string{xname}, CloudInit: bss.CloudInit{MetaData: from}})
 			err := bss.Update(t.Context(), api, xname, func(e *bss.Entry) error { e.CloudInit.MetaData = to; return nil }, bss.WithAttempts(1))
 			if err != nil && lifecycle.KindOf(err) != lifecycle.Invalid {
 				t.Fatalf("from %s to %s by %s: %v", before, after, api.writes, err)

@@ -13,16 +13,16 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// diff returns the smallest patch from before to after, and the names of the changed fields in a fixed order. The names contain
+// diffEntries returns the smallest patch from before to after, and the names of the changed fields in a fixed order. The names contain
 // no values, because cloud-init data holds passwords. Changes that a patch cannot express are an error.
-func diff(host string, before, after Entry) (Patch, []string, error) {
+func diffEntries(host string, before, after Entry) (Patch, []string, error) {
 	p := Patch{Host: host}
 	var names []string
 	switch {
 	case !slices.Equal(before.Hosts, after.Hosts), !slices.Equal(before.MACs, after.MACs), !slices.Equal(before.NIDs, after.NIDs):
-		return p, nil, invalid(host, "hosts, macs and nids select an entry; they cannot be patched: use Put")
+		return p, nil, newInvalidUpdateError(host, "hosts, macs and nids select an entry; they cannot be patched: use Put")
 	case before.CloudInit.PhoneHome != after.CloudInit.PhoneHome:
-		return p, nil, invalid(host, "phone-home is reported by the node, and cannot be patched: use Put")
+		return p, nil, newInvalidUpdateError(host, "phone-home is reported by the node, and cannot be patched: use Put")
 	}
 	for _, f := range []struct {
 		name          string
@@ -51,9 +51,9 @@ func checkScalar(host, name, before, after string) error {
 	unfit := func(s string) bool { return !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) }
 	switch {
 	case after == "":
-		return invalid(host, "the service cannot clear "+name+", because it ignores empty values: use Put")
+		return newInvalidUpdateError(host, "the service cannot clear "+name+", because it ignores empty values: use Put")
 	case unfit(after) && !unfit(before):
-		return invalid(host, name+" has a control character or is not UTF-8, and would break the boot script: correct it")
+		return newInvalidUpdateError(host, name+" has a control character or is not UTF-8, and would break the boot script: correct it")
 	}
 	return nil
 }
@@ -69,8 +69,8 @@ func diffCloudInit(host string, p *Patch, before, after CloudInit) ([]string, er
 		{"user-data", before.UserData, after.UserData},
 	} {
 		changed := map[string]any{}
-		if bad := merge(part.name, part.before, part.after, changed, &names); bad != "" {
-			return nil, invalid(host, "cloud-init "+bad+" would be or contain null, which BSS does not store: leave the null out, or delete the key")
+		if bad := buildMergePatch(part.name, part.before, part.after, changed, &names); bad != "" {
+			return nil, newInvalidUpdateError(host, "cloud-init "+bad+" would be or contain null, which BSS does not store: leave the null out, or delete the key")
 		}
 		if len(changed) > 0 {
 			patch[part.name] = changed
@@ -87,9 +87,9 @@ func diffCloudInit(host string, p *Patch, before, after CloudInit) ([]string, er
 	return names, nil
 }
 
-// merge fills patch with the RFC 7386 merge patch from before to after, and returns the path of a value that such a patch cannot
+// buildMergePatch fills patch with the RFC 7386 merge patch from before to after, and returns the path of a value that such a patch cannot
 // express, or "".
-func merge(path string, before, after, patch map[string]any, names *[]string) (bad string) {
+func buildMergePatch(path string, before, after, patch map[string]any, names *[]string) (bad string) {
 	for _, key := range slices.Sorted(maps.Keys(before)) {
 		if _, kept := after[key]; !kept {
 			patch[key] = nil
@@ -100,14 +100,14 @@ func merge(path string, before, after, patch map[string]any, names *[]string) (b
 		at := path + "." + key
 		was, there := before[key]
 		now := after[key]
-		if there && equal(was, now) {
+		if there && equalJSON(was, now) {
 			continue
 		}
 		a, wasObject := was.(map[string]any)
 		b, isObject := now.(map[string]any)
 		if wasObject && isObject {
 			sub := map[string]any{}
-			if bad := merge(at, a, b, sub, names); bad != "" {
+			if bad := buildMergePatch(at, a, b, sub, names); bad != "" {
 				return bad
 			}
 			patch[key] = sub
@@ -122,18 +122,18 @@ func merge(path string, before, after, patch map[string]any, names *[]string) (b
 	return ""
 }
 
-// equal compares two values of decoded JSON.
-func equal(a, b any) bool {
+// equalJSON compares two values of decoded JSON.
+func equalJSON(a, b any) bool {
 	switch a := a.(type) {
 	case json.Number:
 		b, ok := b.(json.Number)
 		return ok && sameNumber(a, b)
 	case map[string]any:
 		b, ok := b.(map[string]any)
-		return ok && maps.EqualFunc(a, b, equal)
+		return ok && maps.EqualFunc(a, b, equalJSON)
 	case []any:
 		b, ok := b.([]any)
-		return ok && slices.EqualFunc(a, b, equal)
+		return ok && slices.EqualFunc(a, b, equalJSON)
 	}
 	switch b.(type) {
 	case json.Number, map[string]any, []any:
@@ -152,6 +152,6 @@ func sameNumber(a, b json.Number) bool {
 	return errX == nil && errY == nil && x == y && math.Abs(x) <= 1<<53
 }
 
-func invalid(host, reason string) error {
+func newInvalidUpdateError(host, reason string) error {
 	return lifecycle.Errorf(lifecycle.Invalid, "bss.Update", host, "%s", reason)
 }

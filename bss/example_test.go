@@ -8,11 +8,11 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 )
 
-// service replaces bss.New(bss.Config{URL: "https://…/apis/bss", …}).
-func service() bss.API { return newToy(worker()) }
+// newExampleService replaces bss.New(bss.Config{URL: "https://…/apis/bss", …}).
+func newExampleService() bss.API { return newFakeService(newWorkerEntry()) }
 
 func ExampleUpdate() {
-	ctx, svc := context.Background(), service()
+	ctx, svc := context.Background(), newExampleService()
 	err := bss.Update(ctx, svc, "x3000c0s7b0n0", func(e *bss.Entry) error {
 		if err := bss.DeleteMeta(e, "nested.a"); err != nil {
 			return err
@@ -29,7 +29,7 @@ func ExampleUpdate() {
 }
 
 func ExampleDisarm() {
-	ctx, svc := context.Background(), service()
+	ctx, svc := context.Background(), newExampleService()
 	_ = bss.Arm(ctx, svc, "x3000c0s7b0n0") // its next boot would erase its disks
 	e, _ := svc.Get(ctx, "x3000c0s7b0n0")
 	fmt.Println("armed:", bss.Armed(e))
@@ -42,7 +42,7 @@ func ExampleDisarm() {
 }
 
 func ExampleSetImage() {
-	ctx, svc := context.Background(), service()
+	ctx, svc := context.Background(), newExampleService()
 	img := bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
 	err := bss.Update(ctx, svc, "x3000c0s7b0n0", func(e *bss.Entry) error {
 		return bss.SetImage(e, lifecycle.Worker, img)

@@ -29,19 +29,19 @@ const (
 )
 
 var (
-	families = map[string]string{"ncn-images/k8s": "k8s", "ncn-images/ceph": "ceph", "boot-images/k8s": "k8s", "boot-images/ceph": "ceph"}
-	version  = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,126}[A-Za-z0-9])?$`)
-	dots     = regexp.MustCompile(`\.\.`)
-	imageID  = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
-	hostPort = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]{1,5})?$`)
+	imageFamilies    = map[string]string{"ncn-images/k8s": "k8s", "ncn-images/ceph": "ceph", "boot-images/k8s": "k8s", "boot-images/ceph": "ceph"}
+	versionPattern   = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,126}[A-Za-z0-9])?$`)
+	doubleDotPattern = regexp.MustCompile(`\.\.`)
+	imageIDPattern   = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	hostPortPattern  = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]{1,5})?$`)
 )
 
 // Check refuses, as Invalid, an image that has none of these forms. Both parts become part of a kernel command line.
 func (i Image) Check() error {
-	_, older := families[i.Path]
+	_, older := imageFamilies[i.Path]
 	switch {
-	case i.Path == imsPath && imageID.MatchString(i.Version):
-	case older && version.MatchString(i.Version) && !dots.MatchString(i.Version):
+	case i.Path == imsPath && imageIDPattern.MatchString(i.Version):
+	case older && versionPattern.MatchString(i.Version) && !doubleDotPattern.MatchString(i.Version):
 	case i.Path == imsPath:
 		return lifecycle.Errorf(lifecycle.Invalid, "bss.Image", "", "the version of an image in %s is its IMS identifier, a UUID in lower case; got %q", imsPath, i.Version)
 	case older:
@@ -67,7 +67,7 @@ func (i Image) Server(present string) string {
 	}
 	server := defaultServer
 	u, err := url.Parse(present)
-	if err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.User == nil && hostPort.MatchString(u.Host) {
+	if err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.User == nil && hostPortPattern.MatchString(u.Host) {
 		server = u.Scheme + "://" + u.Host
 	}
 	return server + "/" + i.Path + "/" + i.Version
@@ -88,7 +88,7 @@ func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	default:
 		return lifecycle.Errorf(lifecycle.Invalid, "bss.SetImage", "", "there are no images for the role %q: want master, worker or storage", role)
 	}
-	if family, older := families[img.Path]; older && family != want {
+	if family, older := imageFamilies[img.Path]; older && family != want {
 		return lifecycle.Errorf(lifecycle.Invalid, "bss.SetImage", "", "%s is not for a %s node: want %s/%s", img.Path, role, path.Dir(img.Path), want)
 	}
 	p := ParseParams(e.Params)

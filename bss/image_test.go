@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 )
 
-const ims = "18b4f77a-a03f-4bf9-b88e-862479e1082e"
+const imsImageID = "18b4f77a-a03f-4bf9-b88e-862479e1082e"
 
 func TestSetImage(t *testing.T) {
 	for _, tc := range []struct {
@@ -24,9 +24,9 @@ func TestSetImage(t *testing.T) {
 			"s3://ncn-images/k8s/0.1.110/kernel", "s3://ncn-images/k8s/0.1.110/initrd", "a metal.server=http://10.1.1.1:8080/ncn-images/k8s/0.1.110 b"},
 		{"older, none so far", "a", lifecycle.Storage, bss.Image{Path: "ncn-images/ceph", Version: "0.1.113-2.x"},
 			"s3://ncn-images/ceph/0.1.113-2.x/kernel", "s3://ncn-images/ceph/0.1.113-2.x/initrd", "a metal.server=http://rgw-vip.nmn/ncn-images/ceph/0.1.113-2.x"},
-		{"newer", "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109 b", lifecycle.Master, bss.Image{Path: "boot-images", Version: ims},
-			"s3://boot-images/" + ims + "/kernel", "s3://boot-images/" + ims + "/initrd", "metal.server=s3://boot-images/" + ims + "/rootfs b"},
-		{"back to the older", "metal.server=s3://boot-images/" + ims + "/rootfs", lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "1"},
+		{"newer", "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109 b", lifecycle.Master, bss.Image{Path: "boot-images", Version: imsImageID},
+			"s3://boot-images/" + imsImageID + "/kernel", "s3://boot-images/" + imsImageID + "/initrd", "metal.server=s3://boot-images/" + imsImageID + "/rootfs b"},
+		{"back to the older", "metal.server=s3://boot-images/" + imsImageID + "/rootfs", lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "1"},
 			"s3://ncn-images/k8s/1/kernel", "s3://ncn-images/k8s/1/initrd", "metal.server=http://rgw-vip.nmn/ncn-images/k8s/1"},
 		{"twice becomes once", "metal.server=http://a/x b metal.server=http://c/y", lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "2"},
 			"s3://ncn-images/k8s/2/kernel", "s3://ncn-images/k8s/2/initrd", "metal.server=http://c/ncn-images/k8s/2 b"},
@@ -61,12 +61,12 @@ func TestSetImageRefuses(t *testing.T) {
 		"no UUID":          {lifecycle.Worker, bss.Image{Path: "boot-images", Version: "0.1.110"}},
 		"ceph on a worker": {lifecycle.Worker, bss.Image{Path: "ncn-images/ceph", Version: "1"}},
 		"k8s on storage":   {lifecycle.Storage, bss.Image{Path: "ncn-images/k8s", Version: "1"}},
-		"no role":          {"", bss.Image{Path: "boot-images", Version: ims}},
+		"no role":          {"", bss.Image{Path: "boot-images", Version: imsImageID}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := worker()
+			e := newWorkerEntry()
 			require.ErrorIs(t, bss.SetImage(&e, tc.role, tc.image), lifecycle.Invalid)
-			require.Equal(t, worker(), e)
+			require.Equal(t, newWorkerEntry(), e)
 		})
 	}
 }

@@ -6,14 +6,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-const noWipe = "metal.no-wipe"
+const noWipeKey = "metal.no-wipe"
 
 // Armed reports whether a node that boots with e erases its disks. The metal modules of dracut do so unless metal.no-wipe is on;
 // its default is off (Cray-HPE/dracut-metal-mdsquash, README, "metal.no-wipe"). Armed is false only if metal.no-wipe occurs and
 // is "1" each time. With different values it is true, because readers of the command line disagree about which occurrence counts.
 // Armed is meaningless for nodes that boot without those modules.
 func Armed(e Entry) bool {
-	values := ParseParams(e.Params).All(noWipe)
+	values := ParseParams(e.Params).All(noWipeKey)
 	for _, v := range values {
 		if v != "1" {
 			return true
@@ -37,12 +37,12 @@ func Disarm(ctx context.Context, api API, xname string, opts ...Option) error {
 }
 
 func setNoWipe(ctx context.Context, op string, api API, xname, value string, opts []Option) error {
-	if !nodeName.MatchString(xname) {
+	if !nodeXNamePattern.MatchString(xname) {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
 	err := Update(ctx, api, xname, func(e *Entry) error {
 		p := ParseParams(e.Params)
-		if err := p.Set(noWipe, value); err != nil {
+		if err := p.Set(noWipeKey, value); err != nil {
 			return err
 		}
 		e.Params = p.String()

@@ -39,16 +39,16 @@ func TestI7ArmAndDisarmWriteOnce(t *testing.T) {
 		{"twice", "metal.no-wipe=1 a metal.no-wipe=0", "metal.no-wipe=0 a", "metal.no-wipe=1 a"},
 		{"no line at all", "", "metal.no-wipe=0", "metal.no-wipe=1"},
 	} {
-		bubble(t, tc.name, func(t *testing.T) {
+		runInSynctest(t, tc.name, func(t *testing.T) {
 			for _, op := range []struct {
 				do   func(context.Context, bss.API, string, ...bss.Option) error
 				want string
 			}{{bss.Arm, tc.armed}, {bss.Disarm, tc.disarmed}} {
-				e := worker()
+				e := newWorkerEntry()
 				e.Params = tc.before
-				api := newToy(e)
+				api := newFakeService(e)
 				require.NoError(t, op.do(t.Context(), api, xname))
-				require.Equal(t, op.want, api.entry(xname).Params)
+				require.Equal(t, op.want, api.storedEntry(xname).Params)
 				require.LessOrEqual(t, len(api.writes), 1)
 				for _, w := range api.writes {
 					require.Equal(t, bss.Patch{Host: xname, Params: op.want}, w, "no write leaves the key out")
@@ -60,20 +60,20 @@ func TestI7ArmAndDisarmWriteOnce(t *testing.T) {
 
 func TestDisarmIsReadBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := worker()
+		e := newWorkerEntry()
 		e.Params = "metal.no-wipe=0"
-		api := newToy(e)
+		api := newFakeService(e)
 		api.lose = 3
 		require.NoError(t, bss.Disarm(t.Context(), api, xname))
-		require.False(t, bss.Armed(api.entry(xname)))
+		require.False(t, bss.Armed(api.storedEntry(xname)))
 		api.lose = 100
 		require.ErrorIs(t, bss.Arm(t.Context(), api, xname), lifecycle.Conflict)
-		require.False(t, bss.Armed(api.entry(xname)))
+		require.False(t, bss.Armed(api.storedEntry(xname)))
 	})
 }
 
 func TestArmRefusesWhatIsNoNode(t *testing.T) {
-	api := newToy(bss.Entry{Hosts: []string{bss.Global}, Params: "metal.no-wipe=1"}, bss.Entry{Hosts: []string{"Default"}})
+	api := newFakeService(bss.Entry{Hosts: []string{bss.Global}, Params: "metal.no-wipe=1"}, bss.Entry{Hosts: []string{"Default"}})
 	for _, name := range []string{bss.Global, "Default", "", "ncn-w001", "x3000c0s7b0", xname + "," + xname} {
 		require.ErrorIs(t, bss.Arm(t.Context(), api, name), lifecycle.Invalid, name)
 		require.ErrorIs(t, bss.Disarm(t.Context(), api, name), lifecycle.Invalid, name)
@@ -83,9 +83,9 @@ func TestArmRefusesWhatIsNoNode(t *testing.T) {
 }
 
 func TestDisarmWorksOnALineWithControlCharacters(t *testing.T) {
-	e := worker()
+	e := newWorkerEntry()
 	e.Params = "a metal.no-wipe=0\n"
-	api := newToy(e)
+	api := newFakeService(e)
 	require.NoError(t, bss.Disarm(t.Context(), api, xname))
-	require.Equal(t, "a metal.no-wipe=1\n", api.entry(xname).Params)
+	require.Equal(t, "a metal.no-wipe=1\n", api.storedEntry(xname).Params)
 }

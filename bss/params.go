@@ -26,13 +26,13 @@ type word struct {
 	text string // as written, quotes included
 }
 
-const blanks = " \t\n\v\f\r"
+const whitespace = " \t\n\v\f\r"
 
 // ParseParams splits a command line into words. Every line is accepted, and [Params.String] returns it unchanged.
 func ParseParams(line string) Params {
 	var p Params
 	for line != "" {
-		rest := strings.TrimLeft(line, blanks)
+		rest := strings.TrimLeft(line, whitespace)
 		lead := line[:len(line)-len(rest)]
 		if rest == "" {
 			p.tail = lead
@@ -51,7 +51,7 @@ func wordLen(s string) int {
 		switch {
 		case s[i] == '"':
 			quoted = !quoted
-		case !quoted && strings.IndexByte(blanks, s[i]) >= 0:
+		case !quoted && strings.IndexByte(whitespace, s[i]) >= 0:
 			return i
 		}
 	}
@@ -69,8 +69,8 @@ func (p Params) String() string {
 	return b.String()
 }
 
-// split returns key and value without the quotes around them: a="b c" and "a=b c" mean the same to the kernel.
-func (w word) split() (key, value string) {
+// splitKeyValue returns key and value without the quotes around them: a="b c" and "a=b c" mean the same to the kernel.
+func (w word) splitKeyValue() (key, value string) {
 	text := w.text
 	if strings.HasPrefix(text, `"`) {
 		text = strings.TrimSuffix(text[1:], `"`)
@@ -82,8 +82,8 @@ func (w word) split() (key, value string) {
 	return key, value
 }
 
-func (w word) is(key string) bool {
-	k, _ := w.split()
+func (w word) hasKey(key string) bool {
+	k, _ := w.splitKeyValue()
 	return k == key
 }
 
@@ -100,7 +100,7 @@ func (p Params) Get(key string) (value string, ok bool) {
 func (p Params) All(key string) []string {
 	var values []string
 	for _, w := range p.words {
-		if k, v := w.split(); k == key {
+		if k, v := w.splitKeyValue(); k == key {
 			values = append(values, v)
 		}
 	}
@@ -109,25 +109,25 @@ func (p Params) All(key string) []string {
 
 // Has reports whether key occurs, with a value or bare.
 func (p Params) Has(key string) bool {
-	return slices.ContainsFunc(p.words, func(w word) bool { return w.is(key) })
+	return slices.ContainsFunc(p.words, func(w word) bool { return w.hasKey(key) })
 }
 
 // Set replaces the first occurrence of key by key=value and removes the others, or appends key=value. A value with blanks must be
 // quoted as a whole ("a b", quotes included). A key or value that is not allowed on a command line, and a line with unbalanced
 // quotes, are Invalid, and p is unchanged.
 func (p *Params) Set(key, value string) error {
-	if err := p.check("bss.Params.Set", key, value); err != nil {
+	if err := p.validateParam("bss.Params.Set", key, value); err != nil {
 		return err
 	}
-	first := slices.IndexFunc(p.words, func(w word) bool { return w.is(key) })
+	first := slices.IndexFunc(p.words, func(w word) bool { return w.hasKey(key) })
 	if first < 0 {
-		p.add(key + "=" + value)
+		p.appendWord(key + "=" + value)
 		return nil
 	}
 	words := slices.Clone(p.words[:first+1])
 	words[first].text = key + "=" + value
 	for _, w := range p.words[first+1:] {
-		if !w.is(key) {
+		if !w.hasKey(key) {
 			words = append(words, w)
 		}
 	}
@@ -137,25 +137,25 @@ func (p *Params) Set(key, value string) error {
 
 // Add appends key=value, whether or not key occurs already. Errors are those of [Params.Set].
 func (p *Params) Add(key, value string) error {
-	if err := p.check("bss.Params.Add", key, value); err != nil {
+	if err := p.validateParam("bss.Params.Add", key, value); err != nil {
 		return err
 	}
-	p.add(key + "=" + value)
+	p.appendWord(key + "=" + value)
 	return nil
 }
 
 // AddFlag appends a bare key unless it occurs already. Errors are those of [Params.Set].
 func (p *Params) AddFlag(key string) error {
-	if err := p.check("bss.Params.AddFlag", key, ""); err != nil {
+	if err := p.validateParam("bss.Params.AddFlag", key, ""); err != nil {
 		return err
 	}
 	if !p.Has(key) {
-		p.add(key)
+		p.appendWord(key)
 	}
 	return nil
 }
 
-func (p *Params) add(text string) {
+func (p *Params) appendWord(text string) {
 	lead := p.tail
 	if lead == "" && len(p.words) > 0 {
 		lead = " "
@@ -168,7 +168,7 @@ func (p *Params) add(text string) {
 func (p *Params) Remove(key string) bool {
 	var words []word
 	for _, w := range p.words {
-		if !w.is(key) {
+		if !w.hasKey(key) {
 			words = append(words, w)
 		}
 	}
@@ -182,22 +182,22 @@ func (p *Params) Remove(key string) bool {
 	return true
 }
 
-var paramKey = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.:,@/+-]*$`)
+var paramKeyPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.:,@/+-]*$`)
 
-func (p *Params) check(op, key, value string) error {
+func (p *Params) validateParam(op, key, value string) error {
 	switch {
-	case !paramKey.MatchString(key):
+	case !paramKeyPattern.MatchString(key):
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%q cannot be a key on a kernel command line: want letters, digits and _.:,@/+-", key)
-	case !plainValue(value):
+	case !isValidValue(value):
 		return lifecycle.Errorf(lifecycle.Invalid, op, "",
 			"the value of %s does not fit on a kernel command line: no control characters, and blanks only inside one pair of double quotes", key)
-	case !p.balanced():
+	case !p.hasBalancedQuotes():
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the command line ends inside a quoted word: repair it first")
 	}
 	return nil
 }
 
-func plainValue(value string) bool {
+func isValidValue(value string) bool {
 	inner, quoted := strings.CutPrefix(value, `"`)
 	if quoted {
 		var closed bool
@@ -211,7 +211,7 @@ func plainValue(value string) bool {
 	return !strings.ContainsFunc(inner, bad)
 }
 
-// balanced reports whether the quotes of the line match, so that a word can be appended.
-func (p *Params) balanced() bool {
+// hasBalancedQuotes reports whether the quotes of the line match, so that a word can be appended.
+func (p *Params) hasBalancedQuotes() bool {
 	return len(p.words) == 0 || strings.Count(p.words[len(p.words)-1].text, `"`)%2 == 0
 }

@@ -100,8 +100,8 @@ func TestParamsRefuses(t *testing.T) {
 	require.ErrorIs(t, p.AddFlag("k"), lifecycle.Invalid)
 }
 
-// dump returns all entries of a real system.
-func dump(t *testing.T) []bss.Entry {
+// loadRecordedEntries returns all entries of a real system.
+func loadRecordedEntries(t *testing.T) []bss.Entry {
 	t.Helper()
 	shared := os.Getenv("LIFECYCLE_SHARED")
 	if shared == "" {
@@ -116,17 +116,17 @@ func dump(t *testing.T) []bss.Entry {
 }
 
 func TestParamsOfARealSystem(t *testing.T) {
-	for _, e := range dump(t) {
+	for _, e := range loadRecordedEntries(t) {
 		if e.Params == "" {
 			continue
 		}
 		p := bss.ParseParams(e.Params)
 		require.Equal(t, e.Params, p.String())
-		require.Equal(t, words(e.Params), words(p.String()))
-		before := words(e.Params)
+		require.Equal(t, splitWords(e.Params), splitWords(p.String()))
+		before := splitWords(e.Params)
 		had := p.Has("metal.no-wipe")
 		require.NoError(t, p.Set("metal.no-wipe", "0"))
-		after := words(p.String())
+		after := splitWords(p.String())
 		if !had {
 			require.Equal(t, append(before, "metal.no-wipe=0"), after)
 			continue

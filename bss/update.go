@@ -11,14 +11,14 @@ import (
 )
 
 // Option changes how [Update], [Arm] and [Disarm] work.
-type Option func(*update)
+type Option func(*updater)
 
 // WithAttempts limits how often the write is sent; the default is 8. Less than 1 is Invalid.
-func WithAttempts(n int) Option { return func(u *update) { u.attempts = n } }
+func WithAttempts(n int) Option { return func(u *updater) { u.attempts = n } }
 
 // WithJitter replaces the source of random numbers, from 0 to less than 1, for the pauses between attempts. A fixed source makes
 // a simulation repeatable.
-func WithJitter(f func() float64) Option { return func(u *update) { u.jitter = f } }
+func WithJitter(f func() float64) Option { return func(u *updater) { u.jitter = f } }
 
 // Update changes the entry of host, and makes sure that the change lasts. Update reads the entry, calls edit with a copy, writes
 // only the changed fields, and reads the entry again after half a second. If the change was lost, Update repeats this after a
@@ -36,41 +36,41 @@ func WithJitter(f func() float64) Option { return func(u *update) { u.jitter = f
 // every attempt, with the names of the lost fields; Unknown when a write was sent, and the entry could not be read back; and the
 // kinds of the API. When an answer is lost, Update reads the entry before it writes again.
 func Update(ctx context.Context, api API, host string, edit func(*Entry) error, opts ...Option) error {
-	u := &update{api: api, host: host, edit: edit, attempts: 8, jitter: rand.Float64}
+	u := &updater{api: api, host: host, edit: edit, attempts: 8, jitter: rand.Float64}
 	for _, opt := range opts {
 		opt(u)
 	}
-	if err := u.check(); err != nil {
+	if err := u.validate(); err != nil {
 		return err
 	}
 	for n := range u.attempts {
 		if n > 0 {
-			if err := u.pause(ctx, n); err != nil {
+			if err := u.waitBackoff(ctx, n); err != nil {
 				return err
 			}
 		}
-		done, err := u.once(ctx)
+		done, err := u.tryUpdate(ctx)
 		if done || err != nil {
 			return err
 		}
 	}
-	return u.gaveUp()
+	return u.attemptsExhaustedError()
 }
 
-// update is one call of Update.
-type update struct {
+// updater is one call of Update.
+type updater struct {
 	api      API
 	host     string
 	edit     func(*Entry) error
 	attempts int
 	jitter   func() float64
 
-	missing    []string // fields that still differ, by the last read
-	unverified bool     // a write was sent, and the entry not yet read back
-	cause      error    // error of the last failed write or read
+	pendingFields []string // fields that still differ, by the last read
+	unverified    bool     // a write was sent, and the entry not yet read back
+	lastErr       error    // error of the last failed write or read
 }
 
-func (u *update) check() error {
+func (u *updater) validate() error {
 	switch {
 	case u.api == nil:
 		return u.errorf(lifecycle.Invalid, "the API is nil: set one, such as bss.New(…)")
@@ -80,13 +80,13 @@ func (u *update) check() error {
 	return lifecycle.Wrap(CheckHost(u.host), "bss.Update", "")
 }
 
-func (u *update) errorf(kind lifecycle.Kind, format string, args ...any) error {
+func (u *updater) errorf(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.Errorf(kind, "bss.Update", u.host, format, args...)
 }
 
-// once reads the entry, writes what still differs, and reads again after settleTime. If done is false and err is nil, the caller
+// tryUpdate reads the entry, writes what still differs, and reads again after settleTime. If done is false and err is nil, the caller
 // tries again.
-func (u *update) once(ctx context.Context) (done bool, err error) {
+func (u *updater) tryUpdate(ctx context.Context) (done bool, err error) {
 	if l, ok := u.api.(Locker); ok {
 		unlock, err := l.Lock(ctx, u.host)
 		if err != nil {
@@ -94,85 +94,85 @@ func (u *update) once(ctx context.Context) (done bool, err error) {
 		}
 		defer unlock()
 	}
-	patch, err := u.look(ctx)
+	patch, err := u.readAndDiff(ctx)
 	if err != nil {
-		return false, u.readFailed(ctx, err)
+		return false, u.handleReadError(ctx, err)
 	}
-	if len(u.missing) == 0 {
+	if len(u.pendingFields) == 0 {
 		return true, nil
 	}
 	u.unverified = true
-	u.cause = u.api.Patch(ctx, patch)
-	switch kind := lifecycle.KindOf(u.cause); kind {
+	u.lastErr = u.api.Patch(ctx, patch)
+	switch kind := lifecycle.KindOf(u.lastErr); kind {
 	case "", lifecycle.Unknown, lifecycle.Unavailable:
 	case lifecycle.NotFound, lifecycle.Invalid:
 		return false, u.errorf(kind, "the service has the entry, but refuses to change %s: %w; some versions of OpenCHAMI/bss do: store the whole entry with Put, "+
 			"then read it back, because they may drop its cloud-init data",
-			u.changes(), u.cause)
+			u.pendingFieldNames(), u.lastErr)
 	default:
-		return false, u.explain(u.cause)
+		return false, u.wrapError(u.lastErr)
 	}
-	if err := u.sleep(ctx, settleTime, "to see whether "+u.changes()+" stays"); err != nil {
+	if err := u.sleepOrCancel(ctx, settleTime, "to see whether "+u.pendingFieldNames()+" stays"); err != nil {
 		return false, err
 	}
-	if _, err := u.look(ctx); err != nil {
-		return false, u.readFailed(ctx, err)
+	if _, err := u.readAndDiff(ctx); err != nil {
+		return false, u.handleReadError(ctx, err)
 	}
-	return len(u.missing) == 0, nil
+	return len(u.pendingFields) == 0, nil
 }
 
-// look reads the entry, and returns what edit would still change.
-func (u *update) look(ctx context.Context) (Patch, error) {
+// readAndDiff reads the entry, and returns what edit would still change.
+func (u *updater) readAndDiff(ctx context.Context) (Patch, error) {
 	before, err := u.api.Get(ctx, u.host)
 	if err != nil {
 		return Patch{}, err
 	}
-	if err := normalize(&before); err != nil {
+	if err := normalizeEntry(&before); err != nil {
 		return Patch{}, u.errorf(lifecycle.Internal, "the entry cannot be copied: %w", err)
 	}
 	u.unverified = false
-	after := clone(before)
+	after := cloneEntry(before)
 	if err := u.edit(&after); err != nil {
 		return Patch{}, err
 	}
-	if err := normalize(&after); err != nil {
+	if err := normalizeEntry(&after); err != nil {
 		return Patch{}, u.errorf(lifecycle.Invalid, "cloud-init cannot be written as JSON: %w", err)
 	}
-	patch, names, err := diff(u.host, before, after)
-	u.missing = names
+	patch, names, err := diffEntries(u.host, before, after)
+	u.pendingFields = names
 	return patch, err
 }
 
-// readFailed handles a failed read. After a write, it returns nil for temporary failures, so that the caller tries again; any
+// handleReadError handles a failed read. After a write, it returns nil for temporary failures, so that the caller tries again; any
 // other failure makes the outcome Unknown.
-func (u *update) readFailed(ctx context.Context, err error) error {
+func (u *updater) handleReadError(ctx context.Context, err error) error {
 	if !u.unverified {
-		return u.explain(err)
+		return u.wrapError(err)
 	}
 	if ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Unavailable {
-		u.cause = err
+		u.lastErr = err
 		return nil
 	}
 	return u.errorf(lifecycle.Unknown, "%s was written, but could not be read back (%w): check the entry before going on",
-		u.changes(), err)
+		u.pendingFieldNames(), err)
 }
 
-func (u *update) explain(err error) error {
+func (u *updater) wrapError(err error) error {
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return u.errorf(lifecycle.NotFound, "%w: check the xname; for a new node, create the entry first", err)
 	}
 	return lifecycle.Wrap(err, "bss.Update", u.host)
 }
 
-// gaveUp returns the error after the last attempt.
-func (u *update) gaveUp() error {
-	missing := u.changes()
+// attemptsExhaustedError returns the error after the last attempt.
+func (u *updater) attemptsExhaustedError() error {
+	missing := u.pendingFieldNames()
 	switch {
 	case u.unverified:
 		return u.errorf(lifecycle.Unknown, "%s was written, but could not be read back in %d attempts (%w): check the entry before going on",
-			missing, u.attempts, u.cause)
-	case u.cause != nil:
-		return u.errorf(lifecycle.KindOf(u.cause), "%s was not changed after %d attempts: %w", missing, u.attempts, u.cause)
+			missing, u.attempts, u.lastErr)
+	case u.lastErr != nil:
+		return u.errorf(lifecycle.KindOf(u.lastErr), "%s was not changed after %d attempts: %w", missing, u.attempts, u.lastErr)
 	}
 	return u.errorf(lifecycle.Conflict,
 		"the change of %s was lost %d times: find out which other program writes this entry, or whether the service drops this field", missing, u.attempts)
@@ -187,17 +187,17 @@ const (
 	settleTime = 500 * time.Millisecond
 )
 
-// pause waits before attempt n, counted from 0.
-func (u *update) pause(ctx context.Context, n int) error {
+// waitBackoff waits before attempt n, counted from 0.
+func (u *updater) waitBackoff(ctx context.Context, n int) error {
 	d := min(minPause<<min(n-1, 16), maxPause)
-	return u.sleep(ctx, d/2+time.Duration(u.jitter()*float64(d/2)), "to write "+u.changes()+" again")
+	return u.sleepOrCancel(ctx, d/2+time.Duration(u.jitter()*float64(d/2)), "to write "+u.pendingFieldNames()+" again")
 }
 
-// changes names the fields that still differ.
-func (u *update) changes() string { return strings.Join(u.missing, ", ") }
+// pendingFieldNames names the fields that still differ.
+func (u *updater) pendingFieldNames() string { return strings.Join(u.pendingFields, ", ") }
 
-// sleep waits for d, or fails when ctx ends first.
-func (u *update) sleep(ctx context.Context, d time.Duration, why string) error {
+// sleepOrCancel waits for d, or fails when ctx ends first.
+func (u *updater) sleepOrCancel(ctx context.Context, d time.Duration, why string) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -212,13 +212,13 @@ func (u *update) sleep(ctx context.Context, d time.Duration, why string) error {
 	return u.errorf(kind, "stopped while waiting %s: %w", why, ctx.Err())
 }
 
-// normalize replaces e's cloud-init data by a decoded copy, so that two entries can be compared.
-func normalize(e *Entry) error {
+// normalizeEntry replaces e's cloud-init data by a decoded copy, so that two entries can be compared.
+func normalizeEntry(e *Entry) error {
 	for _, m := range []*map[string]any{&e.CloudInit.MetaData, &e.CloudInit.UserData} {
 		if *m == nil {
 			continue
 		}
-		v, err := plain(*m)
+		v, err := normalizeJSON(*m)
 		if err != nil {
 			return err
 		}
@@ -227,8 +227,8 @@ func normalize(e *Entry) error {
 	return nil
 }
 
-// clone returns a deep copy of a normalized entry.
-func clone(e Entry) Entry {
+// cloneEntry returns a deep copy of a normalized entry.
+func cloneEntry(e Entry) Entry {
 	e.Hosts = slices.Clone(e.Hosts)
 	e.MACs = slices.Clone(e.MACs)
 	e.NIDs = slices.Clone(e.NIDs)

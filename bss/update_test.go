@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// bubble runs a subtest with its own clock.
-func bubble(t *testing.T, name string, f func(t *testing.T)) {
+// runInSynctest runs a subtest with its own clock.
+func runInSynctest(t *testing.T, name string, f func(t *testing.T)) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
@@ -48,11 +48,11 @@ func TestUpdateSendsOnlyWhatChanged(t *testing.T) {
 		{"scalar becomes object", setMeta("mtu", map[string]int{"x": 1}),
 			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"mtu":{"x":1}}}`)}}},
 	} {
-		bubble(t, tc.name, func(t *testing.T) {
-			api := newToy(worker())
+		runInSynctest(t, tc.name, func(t *testing.T) {
+			api := newFakeService(newWorkerEntry())
 			require.NoError(t, bss.Update(t.Context(), api, xname, tc.edit))
 			require.Empty(t, cmp.Diff(tc.want, api.writes))
-			want := worker()
+			want := newWorkerEntry()
 			require.NoError(t, tc.edit(&want))
 			require.NoError(t, bss.Update(t.Context(), api, xname, tc.edit), "it is idempotent")
 			require.Len(t, api.writes, len(tc.want))
@@ -80,12 +80,12 @@ func TestUpdateRefuses(t *testing.T) {
 		"null beside a real": func(e *bss.Entry) error { e.Kernel = "k"; e.CloudInit.MetaData["mtu"] = nil; return nil },
 	} {
 		t.Run(name, func(t *testing.T) {
-			api := newToy(worker())
+			api := newFakeService(newWorkerEntry())
 			require.ErrorIs(t, bss.Update(t.Context(), api, xname, edit), lifecycle.Invalid)
 			require.Empty(t, api.writes, "nothing is written")
 		})
 	}
-	api := newToy(worker())
+	api := newFakeService(newWorkerEntry())
 	same := func(*bss.Entry) error { return nil }
 	require.ErrorIs(t, bss.Update(t.Context(), nil, xname, same), lifecycle.Invalid)
 	require.ErrorIs(t, bss.Update(t.Context(), api, "a,b", same), lifecycle.Invalid)
@@ -98,14 +98,14 @@ func TestUpdateRepairsLostWrites(t *testing.T) {
 	for lost := range 10 {
 		t.Run(fmt.Sprint(lost), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				api := newToy(worker())
+				api := newFakeService(newWorkerEntry())
 				api.lose = lost
 				start := time.Now()
 				err := bss.Update(t.Context(), api, xname, setMeta("a.b", "secret-value"))
 				require.Less(t, time.Since(start), 40*time.Second)
 				if lost < 8 {
 					require.NoError(t, err)
-					got, _ := bss.GetMeta(api.entry(xname), "a.b")
+					got, _ := bss.GetMeta(api.storedEntry(xname), "a.b")
 					require.Equal(t, "secret-value", got)
 					require.Len(t, api.writes, lost+1)
 					return
@@ -122,9 +122,9 @@ func TestUpdateRepairsLostWrites(t *testing.T) {
 
 func TestUpdateRepairsWhatAnotherWriterOverwrote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		api := newToy(worker())
+		api := newFakeService(newWorkerEntry())
 		api.onPatch = func(n int, apply func() error) error {
-			stale := api.entry(xname)
+			stale := api.storedEntry(xname)
 			require.NoError(t, apply())
 			if n == 1 { // a PUT of the whole entry, as csi does it
 				stale.Kernel = "theirs"
@@ -133,7 +133,7 @@ func TestUpdateRepairsWhatAnotherWriterOverwrote(t *testing.T) {
 			return nil
 		}
 		require.NoError(t, bss.Update(t.Context(), api, xname, setMeta("mine", "here")))
-		e := api.entry(xname)
+		e := api.storedEntry(xname)
 		got, _ := bss.GetMeta(e, "mine")
 		require.Equal(t, "here", got)
 		require.Equal(t, "theirs", e.Kernel, "their change stays")
@@ -144,8 +144,8 @@ var errLost = lifecycle.Errorf(lifecycle.Unknown, "toy", xname, "the answer was 
 
 func TestUpdateLooksAfterALostReply(t *testing.T) {
 	for name, kind := range map[string]lifecycle.Kind{"unknown": lifecycle.Unknown, "unavailable": lifecycle.Unavailable} {
-		bubble(t, name+", it happened", func(t *testing.T) {
-			api := newToy(worker())
+		runInSynctest(t, name+", it happened", func(t *testing.T) {
+			api := newFakeService(newWorkerEntry())
 			api.onPatch = func(_ int, apply func() error) error {
 				return errors.Join(lifecycle.Errorf(kind, "toy", xname, "lost"), apply())
 			}
@@ -154,7 +154,7 @@ func TestUpdateLooksAfterALostReply(t *testing.T) {
 		})
 		t.Run(name+", it did not happen", func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				api := newToy(worker())
+				api := newFakeService(newWorkerEntry())
 				api.onPatch = func(n int, apply func() error) error {
 					require.Equal(t, 2*n-1, api.gets, "a look precedes each sending")
 					if n == 1 {
@@ -169,7 +169,7 @@ func TestUpdateLooksAfterALostReply(t *testing.T) {
 		})
 		t.Run(name+", for ever", func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				api := newToy(worker())
+				api := newFakeService(newWorkerEntry())
 				api.onPatch = func(int, func() error) error { return lifecycle.Errorf(kind, "toy", xname, "lost") }
 				err := bss.Update(t.Context(), api, xname, setMeta("mine", "here"), bss.WithAttempts(3))
 				require.Equal(t, kind, lifecycle.KindOf(err))
@@ -179,7 +179,7 @@ func TestUpdateLooksAfterALostReply(t *testing.T) {
 		})
 	}
 	t.Run("refused", func(t *testing.T) {
-		api := newToy(worker())
+		api := newFakeService(newWorkerEntry())
 		api.onPatch = func(int, func() error) error { return lifecycle.Errorf(lifecycle.Denied, "toy", xname, "no") }
 		require.ErrorIs(t, bss.Update(t.Context(), api, xname, setMeta("mine", "here")), lifecycle.Denied)
 		require.Len(t, api.writes, 1)
@@ -189,7 +189,7 @@ func TestUpdateLooksAfterALostReply(t *testing.T) {
 func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 	t.Run("out of reach", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			api := newToy(worker())
+			api := newFakeService(newWorkerEntry())
 			api.onGet = func(n int, e bss.Entry) (bss.Entry, error) {
 				if n > 1 {
 					return e, lifecycle.Errorf(lifecycle.Unavailable, "toy", xname, "down")
@@ -203,7 +203,7 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 	})
 	t.Run("out of reach for a while", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			api := newToy(worker())
+			api := newFakeService(newWorkerEntry())
 			api.onGet = func(n int, e bss.Entry) (bss.Entry, error) {
 				if n > 1 && n < 5 {
 					return e, lifecycle.Errorf(lifecycle.Unavailable, "toy", xname, "down")
@@ -214,8 +214,8 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 			require.Len(t, api.writes, 1)
 		})
 	})
-	bubble(t, "denied", func(t *testing.T) {
-		api := newToy(worker())
+	runInSynctest(t, "denied", func(t *testing.T) {
+		api := newFakeService(newWorkerEntry())
 		api.onGet = func(n int, e bss.Entry) (bss.Entry, error) {
 			if n > 1 {
 				return e, lifecycle.Errorf(lifecycle.Denied, "toy", xname, "expired")
@@ -227,7 +227,7 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 	})
 	t.Run("canceled while it was sent", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		api := newToy(worker())
+		api := newFakeService(newWorkerEntry())
 		api.onPatch = func(int, func() error) error { cancel(); return errLost }
 		err := bss.Update(ctx, api, xname, setMeta("mine", "here"))
 		require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err))
@@ -237,7 +237,7 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
-			api := newToy(worker())
+			api := newFakeService(newWorkerEntry())
 			api.lose = 100
 			err := bss.Update(ctx, api, xname, setMeta("mine", "here"), bss.WithJitter(func() float64 { return 1 }))
 			require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
@@ -248,17 +248,17 @@ func TestUpdateThatCannotBeReadBackIsUnknown(t *testing.T) {
 
 // A patch contains only changed fields, so that fields that this version does not know are kept.
 func TestUpdateKeepsUnknownFields(t *testing.T) {
-	h := &verbatim{body: `{"hosts":["` + xname + `"],"params":"a=1","future":{"x":1},"cloud-init":{"meta-data":{"big":12345678901234567890},"phone-home":{"pub_key_dsa":"d"}}}`}
-	require.NoError(t, bss.Update(t.Context(), clientOf(h), xname, setMeta("new", "v")))
+	h := &fixedEntryHandler{body: `{"hosts":["` + xname + `"],"params":"a=1","future":{"x":1},"cloud-init":{"meta-data":{"big":12345678901234567890},"phone-home":{"pub_key_dsa":"d"}}}`}
+	require.NoError(t, bss.Update(t.Context(), newClientForHandler(h), xname, setMeta("new", "v")))
 	require.Equal(t, []string{`{"hosts":["` + xname + `"],"cloud-init":{"meta-data":{"new":"v"}}}`}, h.patches)
 }
 
 // Update notices that the service has overwritten a change shortly after it was stored.
 func TestUpdateRepeatsAnOverwrittenChange(t *testing.T) {
 	for _, late := range []time.Duration{0, 10 * time.Millisecond, 400 * time.Millisecond} {
-		bubble(t, late.String(), func(t *testing.T) {
-			api := newToy(worker())
-			before := api.entry(xname)
+		runInSynctest(t, late.String(), func(t *testing.T) {
+			api := newFakeService(newWorkerEntry())
+			before := api.storedEntry(xname)
 			api.onPatch = func(n int, apply func() error) error {
 				if n == 1 {
 					time.AfterFunc(late, func() { _ = api.Put(context.Background(), before) })
@@ -266,22 +266,22 @@ func TestUpdateRepeatsAnOverwrittenChange(t *testing.T) {
 				return apply()
 			}
 			require.NoError(t, bss.Update(t.Context(), api, xname, setMeta("mine", "here")))
-			got, _ := bss.GetMeta(api.entry(xname), "mine")
+			got, _ := bss.GetMeta(api.storedEntry(xname), "mine")
 			require.Equal(t, "here", got)
 		})
 	}
-	bubble(t, "canceled before it was looked at again", func(t *testing.T) {
+	runInSynctest(t, "canceled before it was looked at again", func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		err := bss.Update(ctx, newToy(worker()), xname, setMeta("mine", "here"))
+		err := bss.Update(ctx, newFakeService(newWorkerEntry()), xname, setMeta("mine", "here"))
 		require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err))
 		require.ErrorContains(t, err, "to see whether meta-data.mine stays")
 	})
 }
 
-// lockedToy is a toy whose updates run one after the other.
-type lockedToy struct {
-	*toy
+// lockingService is a toy whose updates run one after the other.
+type lockingService struct {
+	*fakeService
 	bss.HostLocks
 }
 
@@ -302,8 +302,8 @@ func TestConcurrentUpdatesAllSurvive(t *testing.T) {
 		}
 		wg.Wait()
 	}
-	racy := func() *toy {
-		api := newToy(worker())
+	racy := func() *fakeService {
+		api := newFakeService(newWorkerEntry())
 		var mu sync.Mutex
 		gap := 0
 		api.gap = func() time.Duration {
@@ -320,23 +320,23 @@ func TestConcurrentUpdatesAllSurvive(t *testing.T) {
 			p := bss.Patch{Host: xname, CloudInit: json.RawMessage(fmt.Sprintf(`{"meta-data":{"key-%d":"x"}}`, i))}
 			require.NoError(t, api.Patch(t.Context(), p))
 		})
-		require.Less(t, count(api.entry(xname)), n, "the double must race, or this test shows nothing")
+		require.Less(t, count(api.storedEntry(xname)), n, "the double must race, or this test shows nothing")
 	})
 	synctest.Test(t, func(t *testing.T) {
-		api := lockedToy{toy: racy()}
+		api := lockingService{fakeService: racy()}
 		each(func(i int) {
 			require.NoError(t, bss.Update(t.Context(), &api, xname, setMeta(fmt.Sprintf("key-%d", i), "x")))
 		})
-		require.Equal(t, n, count(api.entry(xname)))
-		require.Len(t, api.sent(), n, "with a lock, none is written twice")
+		require.Equal(t, n, count(api.storedEntry(xname)))
+		require.Len(t, api.receivedPatches(), n, "with a lock, none is written twice")
 	})
 	synctest.Test(t, func(t *testing.T) {
 		api := racy()
-		client := clientOf(api)
+		client := newClientForHandler(api)
 		each(func(i int) {
 			require.NoError(t, bss.Update(t.Context(), client, xname, setMeta(fmt.Sprintf("key-%d", i), "x")))
 		})
-		require.Equal(t, n, count(api.entry(xname)))
+		require.Equal(t, n, count(api.storedEntry(xname)))
 	})
 }
 
@@ -364,8 +364,8 @@ func TestHostLocks(t *testing.T) {
 // cloud-init data there.
 func TestUpdateExplainsARefusedPatch(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.NotFound, lifecycle.Invalid} {
-		bubble(t, string(kind), func(t *testing.T) {
-			api := newToy(worker())
+		runInSynctest(t, string(kind), func(t *testing.T) {
+			api := newFakeService(newWorkerEntry())
 			api.onPatch = func(int, func() error) error { return lifecycle.Errorf(kind, "test", "", "refused") }
 			err := bss.Update(t.Context(), api, xname, func(e *bss.Entry) error { e.Kernel = "k"; return nil })
 			require.ErrorIs(t, err, kind)

@@ -23,11 +23,11 @@ import (
 // command, nothing has happened (Invalid, Precondition, Unavailable). Prefer the default wherever both work.
 func Cycle(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	const op = "power.Cycle"
-	if err := check(op, ctl, bmc); err != nil {
+	if err := validateArgs(op, ctl, bmc); err != nil {
 		return err
 	}
-	o := gather(opts)
-	before, err := waitForState(ctx, op, ctl, bmc, o)
+	o := newOptions(opts)
+	before, err := waitForKnownState(ctx, op, ctl, bmc, o)
 	if err != nil {
 		return err
 	}
@@ -35,51 +35,51 @@ func Cycle(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 		return nativeCycle(ctx, op, ctl, bmc, o, before)
 	}
 	ctx = context.WithoutCancel(ctx)
-	if err := keepOff(ctx, op, ctl, bmc, o, o.settle); err != nil {
+	if err := turnOffAndSettle(ctx, op, ctl, bmc, o, o.settleTime); err != nil {
 		return err
 	}
-	return drive(ctx, op, ctl, bmc, On, o)
+	return driveToState(ctx, op, ctl, bmc, On, o)
 }
 
 func nativeCycle(ctx context.Context, op string, ctl Controller, bmc BMC, o options, before State) error {
 	if before == Off {
-		return drive(ctx, op, ctl, bmc, On, o)
+		return driveToState(ctx, op, ctl, bmc, On, o)
 	}
-	o.max = o.first // the machine is off only briefly: poll often
-	if err := once(ctx, op, ctl, bmc, o, ActionCycle, Off); err != nil {
+	o.maxPoll = o.initialPoll // the machine is off only briefly: poll often
+	if err := sendOnceAndConfirm(ctx, op, ctl, bmc, o, ActionCycle, Off); err != nil {
 		return err
 	}
-	return waitFor(ctx, op, ctl, bmc, o, On)
+	return waitForTargetState(ctx, op, ctl, bmc, o, On)
 }
 
-// once sends a command that must not be repeated, and waits for the state that proves its effect.
-func once(ctx context.Context, op string, ctl Controller, bmc BMC, o options, a Action, proof State) error {
-	return within(ctx, op, ctl, bmc, o, func(ctx context.Context, w *wait) error {
+// sendOnceAndConfirm sends a command that must not be repeated, and waits for the state that proves its effect.
+func sendOnceAndConfirm(ctx context.Context, op string, ctl Controller, bmc BMC, o options, a Action, proof State) error {
+	return runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		err := ctl.Do(call, bmc, a)
 		cancel()
-		w.sends, w.refusal = 1, err
-		if err != nil && effectless(err) {
+		w.sends, w.lastCommandErr = 1, err
+		if err != nil && hadNoEffect(err) {
 			return lifecycle.Wrap(err, op, bmc.String())
 		}
 		sent := err
 		for {
-			s, err := w.look(ctx)
+			s, err := w.pollState(ctx)
 			if err == nil && s == proof {
 				return nil
 			}
 			if err == nil {
-				err = w.sleep(ctx, "to be "+string(proof)+" after "+string(a))
+				err = w.waitForNextPoll(ctx, "to be "+string(proof)+" after "+string(a))
 			}
 			if err != nil {
-				return unproven(op, bmc, a, sent, err)
+				return newUnconfirmedError(op, bmc, a, sent, err)
 			}
 		}
 	})
 }
 
-// unproven returns the error for a command that was sent but whose effect was not observed.
-func unproven(op string, bmc BMC, a Action, sent, watched error) error {
+// newUnconfirmedError returns the error for a command that was sent but whose effect was not observed.
+func newUnconfirmedError(op string, bmc BMC, a Action, sent, watched error) error {
 	how, cause := "was accepted", watched
 	if e := (*lifecycle.Error)(nil); errors.As(watched, &e) && e.Op == op {
 		cause = e.Err // without op and BMC, which the new error names
@@ -92,31 +92,31 @@ func unproven(op string, bmc BMC, a Action, sent, watched error) error {
 		a, how, cause)
 }
 
-// waitFor waits until the machine is in the state, and sends nothing.
-func waitFor(ctx context.Context, op string, ctl Controller, bmc BMC, o options, target State) error {
-	return within(ctx, op, ctl, bmc, o, func(ctx context.Context, w *wait) error {
+// waitForTargetState waits until the machine is in the state, and sends nothing.
+func waitForTargetState(ctx context.Context, op string, ctl Controller, bmc BMC, o options, target State) error {
+	return runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		for {
-			s, err := w.look(ctx)
+			s, err := w.pollState(ctx)
 			if err != nil || s == target {
 				return err
 			}
-			if err := w.sleep(ctx, "to be "+string(target)); err != nil {
+			if err := w.waitForNextPoll(ctx, "to be "+string(target)); err != nil {
 				return err
 			}
 		}
 	})
 }
 
-// waitForState polls until the BMC has reported a state.
-func waitForState(ctx context.Context, op string, ctl Controller, bmc BMC, o options) (state State, err error) {
-	err = within(ctx, op, ctl, bmc, o, func(ctx context.Context, w *wait) error {
+// waitForKnownState polls until the BMC has reported a state.
+func waitForKnownState(ctx context.Context, op string, ctl Controller, bmc BMC, o options) (state State, err error) {
+	err = runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		for {
-			s, err := w.look(ctx)
+			s, err := w.pollState(ctx)
 			if err != nil || s != "" {
 				state = s
 				return err
 			}
-			if err := w.sleep(ctx, "to tell its state"); err != nil {
+			if err := w.waitForNextPoll(ctx, "to tell its state"); err != nil {
 				return err
 			}
 		}

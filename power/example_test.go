@@ -68,7 +68,7 @@ func ExampleSetBoot() {
 
 func ExampleGuard() {
 	// csm.NewLocks asks the Hardware State Manager; this site has everything locked.
-	var locks power.Locks = held(power.Lock{Locked: true, Remedy: "cray hsm locks unlock create --component-ids x3000c0s7b0"})
+	var locks power.Locks = fixedLocks(power.Lock{Locked: true, Remedy: "cray hsm locks unlock create --component-ids x3000c0s7b0"})
 	ctl := &powertest.Machine{Initial: power.On}
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 
@@ -85,5 +85,5 @@ func ExampleGuard() {
 	// Output:
 	// true []
 	// x3000c0s7b0: off is sent although it is locked: this site keeps its management nodes locked
-	// <nil> [off]
+	// <nil> [newMachineOff]
 }

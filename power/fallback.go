@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	maxRemembered = 4096             // pairs of BMC and operation
-	rememberFor   = 10 * time.Minute // after that, the preferred Controller is tried again
-	askedAgain    = time.Minute      // a boot override that is written again this soon was not kept
+	maxPreferences    = 4096             // pairs of BMC and operation
+	preferenceTTL     = 10 * time.Minute // after that, the preferred Controller is tried again
+	bootRewriteWindow = time.Minute      // a boot override that is written again this soon was not kept
 )
 
 // Attempt is one call of a Controller by a [Chain].
@@ -44,18 +44,18 @@ type Chain struct {
 	controllers []Controller
 	names       []string
 
-	mu    sync.Mutex
-	works map[served]since
+	mu          sync.Mutex
+	preferences map[operationKey]preference
 }
 
-// served identifies an operation on a BMC.
-type served struct{ name, host, op string }
+// operationKey identifies an operation on a BMC.
+type operationKey struct{ name, host, op string }
 
-// since is the Controller that last succeeded, and the time of its first success in a row.
-type since struct {
-	index int
-	at    time.Time
-	asked Boot // the last requested override
+// preference is the Controller that last succeeded, and the time of its first success in a row.
+type preference struct {
+	index         int
+	at            time.Time
+	requestedBoot Boot // the last requested override
 }
 
 var _ Controller = (*Chain)(nil)
@@ -80,13 +80,13 @@ var _ Controller = (*Chain)(nil)
 // outcome of any attempt is; the kind of the final refusal; Unavailable, if a retry may help; Unauthenticated or Invalid. Without
 // a Controller, or with a nil one, every call is Invalid.
 func Fallback(controllers ...Controller) *Chain {
-	c := &Chain{controllers: slices.Clone(controllers), works: make(map[served]since)}
+	c := &Chain{controllers: slices.Clone(controllers), preferences: make(map[operationKey]preference)}
 	count := map[string]int{}
 	for _, ctl := range controllers {
-		count[nameOf(ctl)]++
+		count[controllerName(ctl)]++
 	}
 	for i, ctl := range controllers {
-		name := nameOf(ctl)
+		name := controllerName(ctl)
 		if count[name] > 1 {
 			name = fmt.Sprintf("%s %d", name, i+1)
 		}
@@ -95,11 +95,11 @@ func Fallback(controllers ...Controller) *Chain {
 	return c
 }
 
-func nameOf(ctl Controller) string { return strings.TrimPrefix(fmt.Sprintf("%T", ctl), "*") }
+func controllerName(ctl Controller) string { return strings.TrimPrefix(fmt.Sprintf("%T", ctl), "*") }
 
 // State implements [Controller].
 func (c *Chain) State(ctx context.Context, bmc BMC) (state State, err error) {
-	err = c.try(ctx, "power.State", "State", bmc, func(ctx context.Context, ctl Controller) (err error) {
+	err = c.tryControllers(ctx, "power.State", "State", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		state, err = ctl.State(ctx, bmc)
 		return err
 	}, nil)
@@ -108,7 +108,7 @@ func (c *Chain) State(ctx context.Context, bmc BMC) (state State, err error) {
 
 // Boot implements [Controller].
 func (c *Chain) Boot(ctx context.Context, bmc BMC) (kept Boot, err error) {
-	err = c.try(ctx, "power.Boot", "Boot", bmc, func(ctx context.Context, ctl Controller) (err error) {
+	err = c.tryControllers(ctx, "power.Boot", "Boot", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		kept, err = ctl.Boot(ctx, bmc)
 		return err
 	}, nil)
@@ -117,11 +117,11 @@ func (c *Chain) Boot(ctx context.Context, bmc BMC) (kept Boot, err error) {
 
 // Permitted implements [Permitter], and asks the Controllers in the order in which a write would try them.
 func (c *Chain) Permitted(ctx context.Context, bmc BMC) (err error) {
-	if err = c.check("power.Permitted", bmc); err != nil {
+	if err = c.validate("power.Permitted", bmc); err != nil {
 		return err
 	}
 	for _, ctl := range c.controllers {
-		if err = Permitted(ctx, ctl, bmc); err == nil || !next(ctx, err, true) {
+		if err = Permitted(ctx, ctl, bmc); err == nil || !shouldTryNext(ctx, err, true) {
 			return err
 		}
 	}
@@ -130,62 +130,62 @@ func (c *Chain) Permitted(ctx context.Context, bmc BMC) (err error) {
 
 // Do implements [Controller].
 func (c *Chain) Do(ctx context.Context, bmc BMC, a Action) error {
-	found := func(context.Context) outcome { return unseen }
+	found := func(context.Context) writeOutcome { return outcomeUnknown }
 	if target, ok := map[Action]State{ActionOn: On, ActionOff: Off}[a]; ok {
-		found = func(ctx context.Context) outcome {
+		found = func(ctx context.Context) writeOutcome {
 			state, err := c.State(ctx, bmc)
-			return seenAs(state == target, err)
+			return toWriteOutcome(state == target, err)
 		}
 	}
-	return c.try(ctx, "power.Do", string(a), bmc, func(ctx context.Context, ctl Controller) error {
+	return c.tryControllers(ctx, "power.Do", string(a), bmc, func(ctx context.Context, ctl Controller) error {
 		return ctl.Do(ctx, bmc, a)
 	}, found)
 }
 
 // SetBoot implements [Controller].
 func (c *Chain) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
-	c.passOn(bmc, b)
-	return c.try(ctx, "power.SetBoot", "SetBoot", bmc, func(ctx context.Context, ctl Controller) error {
+	c.rotateOnRepeatedBoot(bmc, b)
+	return c.tryControllers(ctx, "power.SetBoot", "SetBoot", bmc, func(ctx context.Context, ctl Controller) error {
 		return ctl.SetBoot(ctx, bmc, b)
-	}, func(ctx context.Context) outcome {
+	}, func(ctx context.Context) writeOutcome {
 		kept, err := c.Boot(ctx, bmc)
-		return seenAs(kept.Matches(b), err)
+		return toWriteOutcome(kept.Matches(b), err)
 	})
 }
 
-// outcome is the result of the check after a write with an unknown outcome.
-type outcome int
+// writeOutcome is the result of the check after a write with an unknown outcome.
+type writeOutcome int
 
 const (
-	unseen  outcome = iota // the check gave no answer
-	missing                // the write has not taken effect, or not yet
-	there
+	outcomeUnknown    writeOutcome = iota // the check gave no answer
+	outcomeNotApplied                     // the write has not taken effect, or not yet
+	outcomeApplied
 )
 
-func seenAs(reached bool, err error) outcome {
+func toWriteOutcome(reached bool, err error) writeOutcome {
 	switch {
 	case err != nil:
-		return unseen
+		return outcomeUnknown
 	case reached:
-		return there
+		return outcomeApplied
 	}
-	return missing
+	return outcomeNotApplied
 }
 
-// try calls the controllers one by one. For a write, found checks whether the write took effect; for a read, found is nil.
-func (c *Chain) try(
-	ctx context.Context, op, what string, bmc BMC, call func(context.Context, Controller) error, found func(context.Context) outcome,
+// tryControllers calls the controllers one by one. For a write, found checks whether the write took effect; for a read, found is nil.
+func (c *Chain) tryControllers(
+	ctx context.Context, op, what string, bmc BMC, call func(context.Context, Controller) error, found func(context.Context) writeOutcome,
 ) error {
-	if err := c.check(op, bmc); err != nil {
+	if err := c.validate(op, bmc); err != nil {
 		return err
 	}
 	var attempts []Attempt
-	order := c.order(bmc, what)
+	order := c.controllerOrder(bmc, what)
 	for n, i := range order {
 		if ctx.Err() != nil && n > 0 {
 			break
 		}
-		share, cancel := shared(ctx, len(order)-n)
+		share, cancel := splitDeadline(ctx, len(order)-n)
 		err := call(share, c.controllers[i])
 		cancel()
 		a := Attempt{BMC: bmc, Op: what, Controller: c.names[i], Err: err}
@@ -193,28 +193,28 @@ func (c *Chain) try(
 			c.Observer(a)
 		}
 		if err == nil {
-			c.remember(bmc, what, i)
+			c.recordSuccess(bmc, what, i)
 			return nil
 		}
 		attempts = append(attempts, a)
-		doubt := found != nil && !effectless(err) && lifecycle.KindOf(err) != lifecycle.Canceled
+		doubt := found != nil && !hadNoEffect(err) && lifecycle.KindOf(err) != lifecycle.Canceled
 		if doubt {
 			switch found(ctx) {
-			case there:
-				c.remember(bmc, what, i)
+			case outcomeApplied:
+				c.recordSuccess(bmc, what, i)
 				return nil
-			case unseen:
-				return failed(op, bmc, attempts, true)
+			case outcomeUnknown:
+				return joinAttemptErrors(op, bmc, attempts, true)
 			}
 		}
-		if !doubt && !next(ctx, err, found != nil) {
+		if !doubt && !shouldTryNext(ctx, err, found != nil) {
 			break
 		}
 	}
-	return failed(op, bmc, attempts, found != nil)
+	return joinAttemptErrors(op, bmc, attempts, found != nil)
 }
 
-func (c *Chain) check(op string, bmc BMC) error {
+func (c *Chain) validate(op string, bmc BMC) error {
 	if len(c.controllers) == 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the power.Chain has no Controller: make it with power.Fallback(…)")
 	}
@@ -226,8 +226,8 @@ func (c *Chain) check(op string, bmc BMC) error {
 	return nil
 }
 
-// next reports whether another Controller may succeed.
-func next(ctx context.Context, err error, write bool) bool {
+// shouldTryNext reports whether another Controller may succeed.
+func shouldTryNext(ctx context.Context, err error, write bool) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unavailable, lifecycle.Unauthenticated:
 		return true
@@ -237,8 +237,8 @@ func next(ctx context.Context, err error, write bool) bool {
 	return false
 }
 
-// shared limits an attempt to its share of the remaining time.
-func shared(ctx context.Context, parts int) (context.Context, context.CancelFunc) {
+// splitDeadline limits an attempt to its share of the remaining time.
+func splitDeadline(ctx context.Context, parts int) (context.Context, context.CancelFunc) {
 	end, ok := ctx.Deadline()
 	if !ok || parts < 2 {
 		return context.WithCancel(ctx)
@@ -246,8 +246,8 @@ func shared(ctx context.Context, parts int) (context.Context, context.CancelFunc
 	return context.WithTimeout(ctx, time.Until(end)/time.Duration(parts))
 }
 
-// failed returns the error for all attempts.
-func failed(op string, bmc BMC, attempts []Attempt, write bool) error {
+// joinAttemptErrors returns the error for all attempts.
+func joinAttemptErrors(op string, bmc BMC, attempts []Attempt, write bool) error {
 	all := &multierror.Error{ErrorFormat: func([]error) string {
 		var said []string
 		for _, a := range attempts {
@@ -258,17 +258,17 @@ func failed(op string, bmc BMC, attempts []Attempt, write bool) error {
 	for _, a := range attempts {
 		all.Errors = append(all.Errors, a.Err)
 	}
-	kind := worst(attempts, write)
+	kind := combinedErrorKind(attempts, write)
 	return &lifecycle.Error{Op: op, Host: bmc.String(), Kind: kind, Err: all}
 }
 
-// worst returns the kind of the error for all attempts.
-func worst(attempts []Attempt, write bool) lifecycle.Kind {
+// combinedErrorKind returns the kind of the error for all attempts.
+func combinedErrorKind(attempts []Attempt, write bool) lifecycle.Kind {
 	last := lifecycle.KindOf(attempts[len(attempts)-1].Err)
 	seen := map[lifecycle.Kind]bool{}
 	for _, a := range attempts {
 		kind := lifecycle.KindOf(a.Err)
-		if write && !effectless(a.Err) && kind != lifecycle.Canceled {
+		if write && !hadNoEffect(a.Err) && kind != lifecycle.Canceled {
 			return lifecycle.Unknown
 		}
 		seen[kind] = true
@@ -286,21 +286,21 @@ func worst(attempts []Attempt, write bool) lifecycle.Kind {
 	return lifecycle.Invalid
 }
 
-// key returns the key of an operation in Chain.works. Reading and writing a boot override share a key.
-func key(bmc BMC, what string) served {
+// newOperationKey returns the key of an operation in Chain.preferences. Reading and writing a boot override share a key.
+func newOperationKey(bmc BMC, what string) operationKey {
 	if what == "SetBoot" {
 		what = "Boot"
 	}
-	return served{bmc.Name, bmc.Host, what}
+	return operationKey{bmc.Name, bmc.Host, what}
 }
 
-// order lists the controllers for an operation: first the one that succeeded last, then the others.
-func (c *Chain) order(bmc BMC, what string) []int {
+// controllerOrder lists the controllers for an operation: first the one that succeeded last, then the others.
+func (c *Chain) controllerOrder(bmc BMC, what string) []int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	all := make([]int, 0, len(c.controllers))
-	first, ok := c.works[key(bmc, what)]
-	if ok = ok && time.Since(first.at) < rememberFor; ok {
+	first, ok := c.preferences[newOperationKey(bmc, what)]
+	if ok = ok && time.Since(first.at) < preferenceTTL; ok {
 		all = append(all, first.index)
 	}
 	for i := range c.controllers {
@@ -311,34 +311,34 @@ func (c *Chain) order(bmc BMC, what string) []int {
 	return all
 }
 
-// passOn starts with the next controller when the same override is written again soon.
-func (c *Chain) passOn(bmc BMC, b Boot) {
+// rotateOnRepeatedBoot starts with the next controller when the same override is written again soon.
+func (c *Chain) rotateOnRepeatedBoot(bmc BMC, b Boot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := key(bmc, "SetBoot")
-	last := c.works[k]
-	if last.asked == b && time.Since(last.at) < askedAgain {
+	k := newOperationKey(bmc, "SetBoot")
+	last := c.preferences[k]
+	if last.requestedBoot == b && time.Since(last.at) < bootRewriteWindow {
 		last.index = (last.index + 1) % len(c.controllers)
 	}
-	last.asked = b
-	c.works[k] = last
+	last.requestedBoot = b
+	c.preferences[k] = last
 }
 
-// remember records which controller succeeded, with the time of its first success in a row, so that the preferred controller is
+// recordSuccess records which controller succeeded, with the time of its first success in a row, so that the preferred controller is
 // tried again even if calls are frequent. For a boot override the time is that of the last write, so that the same controller
 // reads the override back.
-func (c *Chain) remember(bmc BMC, what string, index int) {
+func (c *Chain) recordSuccess(bmc BMC, what string, index int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k, now := key(bmc, what), time.Now()
-	if old, ok := c.works[k]; ok && what != "SetBoot" && old.index == index && now.Sub(old.at) < rememberFor {
+	k, now := newOperationKey(bmc, what), time.Now()
+	if old, ok := c.preferences[k]; ok && what != "SetBoot" && old.index == index && now.Sub(old.at) < preferenceTTL {
 		return
 	}
-	for old := range c.works {
-		if len(c.works) < maxRemembered {
+	for old := range c.preferences {
+		if len(c.preferences) < maxPreferences {
 			break
 		}
-		delete(c.works, old) // any entry: losing one only changes the order of attempts
+		delete(c.preferences, old) // any entry: losing one only changes the order of attempts
 	}
-	c.works[k] = since{index, now, c.works[k].asked}
+	c.preferences[k] = preference{index, now, c.preferences[k].requestedBoot}
 }

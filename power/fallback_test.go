@@ -17,21 +17,21 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// pair is one machine behind two transports, and the recorded attempts.
-type pair struct {
+// chainFixture is one machine behind two transports, and the recorded attempts.
+type chainFixture struct {
 	machine *powertest.Machine
 	chain   *power.Chain
 	said    []string
 }
 
-// through gives the second transport to the machine of the first, with a hook of its own.
-type through struct {
+// hookedController gives the second transport to the machine of the first, with a hook of its own.
+type hookedController struct {
 	*powertest.Machine
 	hook  hook
 	count map[powertest.Op]int
 }
 
-func (s *through) call(ctx context.Context, c powertest.Call, do func() error) error {
+func (s *hookedController) callWithHook(ctx context.Context, c powertest.Call, do func() error) error {
 	s.count[c.Op]++
 	c.N = s.count[c.Op]
 	if s.hook != nil {
@@ -46,41 +46,41 @@ func (s *through) call(ctx context.Context, c powertest.Call, do func() error) e
 	return do()
 }
 
-func (s *through) State(ctx context.Context, bmc power.BMC) (state power.State, err error) {
-	err = s.call(ctx, powertest.Call{Op: powertest.State}, func() (err error) {
+func (s *hookedController) State(ctx context.Context, bmc power.BMC) (state power.State, err error) {
+	err = s.callWithHook(ctx, powertest.Call{Op: powertest.State}, func() (err error) {
 		state, err = s.Machine.State(ctx, bmc)
 		return err
 	})
 	return state, err
 }
 
-func (s *through) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	return s.call(ctx, powertest.Call{Op: powertest.Do, Action: a}, func() error { return s.Machine.Do(ctx, bmc, a) })
+func (s *hookedController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	return s.callWithHook(ctx, powertest.Call{Op: powertest.Do, Action: a}, func() error { return s.Machine.Do(ctx, bmc, a) })
 }
 
-func (s *through) Boot(ctx context.Context, bmc power.BMC) (b power.Boot, err error) {
-	err = s.call(ctx, powertest.Call{Op: powertest.Boot}, func() (err error) {
+func (s *hookedController) Boot(ctx context.Context, bmc power.BMC) (b power.Boot, err error) {
+	err = s.callWithHook(ctx, powertest.Call{Op: powertest.Boot}, func() (err error) {
 		b, err = s.Machine.Boot(ctx, bmc)
 		return err
 	})
 	return b, err
 }
 
-func (s *through) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
-	return s.call(ctx, powertest.Call{Op: powertest.SetBoot, Boot: b}, func() error { return s.Machine.SetBoot(ctx, bmc, b) })
+func (s *hookedController) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
+	return s.callWithHook(ctx, powertest.Call{Op: powertest.SetBoot, Boot: b}, func() error { return s.Machine.SetBoot(ctx, bmc, b) })
 }
 
-func newPair(m *powertest.Machine, first, second hook) *pair {
-	p := &pair{machine: m}
-	p.chain = power.Fallback(&through{m, first, map[powertest.Op]int{}}, &through{m, second, map[powertest.Op]int{}})
+func newChainFixture(m *powertest.Machine, first, second hook) *chainFixture {
+	p := &chainFixture{machine: m}
+	p.chain = power.Fallback(&hookedController{m, first, map[powertest.Op]int{}}, &hookedController{m, second, map[powertest.Op]int{}})
 	p.chain.Observer = func(a power.Attempt) {
-		p.said = append(p.said, fmt.Sprintf("%s by %s: %s", a.Op, a.Controller[len("power_test.through "):], lifecycle.KindOf(a.Err)))
+		p.said = append(p.said, fmt.Sprintf("%s by %s: %s", a.Op, a.Controller[len("power_test.hookedController "):], lifecycle.KindOf(a.Err)))
 	}
 	return p
 }
 
-// always fails every call of these kinds.
-func always(effect bool, kind lifecycle.Kind, ops ...powertest.Op) hook {
+// failAlways fails every call of these kinds.
+func failAlways(effect bool, kind lifecycle.Kind, ops ...powertest.Op) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		for _, op := range ops {
 			if c.Op == op {
@@ -108,35 +108,35 @@ func TestFallback(t *testing.T) {
 		said          []string
 		sent          []power.Action
 	}{
-		{name: "the first serves", do: off, said: []string{"off by 1: "}, sent: acts(power.ActionOff)},
-		{name: "not implemented", first: always(false, lifecycle.Invalid, powertest.Do), do: off, said: []string{"off by 1: invalid", "off by 2: "}, sent: acts(power.ActionOff)},
-		{name: "unreachable", first: always(false, lifecycle.Unavailable, powertest.State), do: state, said: []string{"State by 1: unavailable", "State by 2: "}},
-		{name: "not let in", first: always(false, lifecycle.Unauthenticated, powertest.Do), do: off, said: []string{"off by 1: unauthenticated", "off by 2: "}, sent: acts(power.ActionOff)},
-		{name: "locked: the word stands", first: always(false, lifecycle.Conflict, powertest.Do), do: off, kind: lifecycle.Conflict, said: []string{"off by 1: conflict"}},
-		{name: "certificate not trusted: nobody is driven to a weaker protocol", first: always(false, lifecycle.Denied, powertest.Do), do: off, kind: lifecycle.Denied, said: []string{"off by 1: denied"}},
-		{name: "precondition: the word stands", first: always(false, lifecycle.Precondition, powertest.Do), do: do(power.ActionReset), kind: lifecycle.Precondition, said: []string{"reset by 1: precondition"}},
-		{name: "unknown, and it happened", first: always(true, lifecycle.Unknown, powertest.Do), do: off, said: []string{"off by 1: outcome unknown", "State by 1: "}, sent: acts(power.ActionOff)},
-		{name: "unknown, and it did not happen", first: always(false, lifecycle.Unknown, powertest.Do), do: off, said: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: "}, sent: acts(power.ActionOff)},
-		{name: "unknown, and the second cannot", first: always(false, lifecycle.Unknown, powertest.Do), second: always(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Unknown,
+		{name: "the first serves", do: off, said: []string{"off by 1: "}, sent: actionList(power.ActionOff)},
+		{name: "not implemented", first: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, said: []string{"off by 1: invalid", "off by 2: "}, sent: actionList(power.ActionOff)},
+		{name: "unreachable", first: failAlways(false, lifecycle.Unavailable, powertest.State), do: state, said: []string{"State by 1: unavailable", "State by 2: "}},
+		{name: "not let in", first: failAlways(false, lifecycle.Unauthenticated, powertest.Do), do: off, said: []string{"off by 1: unauthenticated", "off by 2: "}, sent: actionList(power.ActionOff)},
+		{name: "locked: the word stands", first: failAlways(false, lifecycle.Conflict, powertest.Do), do: off, kind: lifecycle.Conflict, said: []string{"off by 1: conflict"}},
+		{name: "certificate not trusted: nobody is driven to a weaker protocol", first: failAlways(false, lifecycle.Denied, powertest.Do), do: off, kind: lifecycle.Denied, said: []string{"off by 1: denied"}},
+		{name: "precondition: the word stands", first: failAlways(false, lifecycle.Precondition, powertest.Do), do: do(power.ActionReset), kind: lifecycle.Precondition, said: []string{"reset by 1: precondition"}},
+		{name: "unknown, and it happened", first: failAlways(true, lifecycle.Unknown, powertest.Do), do: off, said: []string{"off by 1: outcome unknown", "State by 1: "}, sent: actionList(power.ActionOff)},
+		{name: "unknown, and it did not happen", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: off, said: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: "}, sent: actionList(power.ActionOff)},
+		{name: "unknown, and the second cannot", first: failAlways(false, lifecycle.Unknown, powertest.Do), second: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Unknown,
 			said: []string{"off by 1: outcome unknown", "State by 1: ", "off by 2: invalid"}},
-		{name: "unknown, and nobody can look", first: always(false, lifecycle.Unknown, powertest.Do), do: off, kind: lifecycle.Unknown,
+		{name: "unknown, and nobody can look", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: off, kind: lifecycle.Unknown,
 			said: []string{"off by 1: outcome unknown", "State by 1: unavailable", "State by 2: unavailable"}},
-		{name: "a reset of which nobody knows is not sent again", first: always(true, lifecycle.Unknown, powertest.Do), do: do(power.ActionReset), kind: lifecycle.Unknown, said: []string{"reset by 1: outcome unknown"}, sent: acts(power.ActionReset)},
-		{name: "nor a cycle", first: always(false, lifecycle.Unknown, powertest.Do), do: do(power.ActionCycle), kind: lifecycle.Unknown, said: []string{"cycle by 1: outcome unknown"}},
-		{name: "nor a request to the operating system", first: always(false, lifecycle.Unknown, powertest.Do), do: do(power.ActionSoftOff), kind: lifecycle.Unknown, said: []string{"soft-off by 1: outcome unknown"}},
-		{name: "an error that promises nothing is taken for the worst", first: always(false, lifecycle.Internal, powertest.Do), do: do(power.ActionReset), kind: lifecycle.Unknown, said: []string{"reset by 1: internal"}},
-		{name: "boot override unknown, and it is there", first: always(true, lifecycle.Unknown, powertest.SetBoot), do: setBoot, said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: "}},
-		{name: "boot override unknown, and it is not", first: always(false, lifecycle.Unknown, powertest.SetBoot), do: setBoot, said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: ", "SetBoot by 2: "}},
-		{name: "both unreachable: again may help", first: always(false, lifecycle.Unavailable, powertest.State), second: always(false, lifecycle.Unauthenticated, powertest.State), do: state, kind: lifecycle.Unavailable, said: []string{"State by 1: unavailable", "State by 2: unauthenticated"}},
-		{name: "neither implements it", first: always(false, lifecycle.Invalid, powertest.Do), second: always(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Invalid, said: []string{"off by 1: invalid", "off by 2: invalid"}},
+		{name: "a reset of which nobody knows is not sent again", first: failAlways(true, lifecycle.Unknown, powertest.Do), do: do(power.ActionReset), kind: lifecycle.Unknown, said: []string{"reset by 1: outcome unknown"}, sent: actionList(power.ActionReset)},
+		{name: "nor a cycle", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: do(power.ActionCycle), kind: lifecycle.Unknown, said: []string{"cycle by 1: outcome unknown"}},
+		{name: "nor a request to the operating system", first: failAlways(false, lifecycle.Unknown, powertest.Do), do: do(power.ActionSoftOff), kind: lifecycle.Unknown, said: []string{"soft-off by 1: outcome unknown"}},
+		{name: "an error that promises nothing is taken for the worst", first: failAlways(false, lifecycle.Internal, powertest.Do), do: do(power.ActionReset), kind: lifecycle.Unknown, said: []string{"reset by 1: internal"}},
+		{name: "boot override unknown, and it is there", first: failAlways(true, lifecycle.Unknown, powertest.SetBoot), do: setBoot, said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: "}},
+		{name: "boot override unknown, and it is not", first: failAlways(false, lifecycle.Unknown, powertest.SetBoot), do: setBoot, said: []string{"SetBoot by 1: outcome unknown", "Boot by 1: ", "SetBoot by 2: "}},
+		{name: "both unreachable: again may help", first: failAlways(false, lifecycle.Unavailable, powertest.State), second: failAlways(false, lifecycle.Unauthenticated, powertest.State), do: state, kind: lifecycle.Unavailable, said: []string{"State by 1: unavailable", "State by 2: unauthenticated"}},
+		{name: "neither implements it", first: failAlways(false, lifecycle.Invalid, powertest.Do), second: failAlways(false, lifecycle.Invalid, powertest.Do), do: off, kind: lifecycle.Invalid, said: []string{"off by 1: invalid", "off by 2: invalid"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			first, second := tt.first, tt.second
 			if tt.name == "unknown, and nobody can look" {
-				first = both(first, always(false, lifecycle.Unavailable, powertest.State))
-				second = always(false, lifecycle.Unavailable, powertest.State)
+				first = combineHooks(first, failAlways(false, lifecycle.Unavailable, powertest.State))
+				second = failAlways(false, lifecycle.Unavailable, powertest.State)
 			}
-			p := newPair(on(), first, second)
+			p := newChainFixture(newMachineOn(), first, second)
 			err := tt.do(t.Context(), p.chain)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			if diff := cmp.Diff(tt.said, p.said); diff != "" {
@@ -149,9 +149,9 @@ func TestFallback(t *testing.T) {
 	}
 }
 
-func acts(a ...power.Action) []power.Action { return a }
+func actionList(a ...power.Action) []power.Action { return a }
 
-func both(a, b hook) hook {
+func combineHooks(a, b hook) hook {
 	return func(ctx context.Context, c powertest.Call) (bool, error) {
 		if effect, err := a(ctx, c); !effect || err != nil {
 			return effect, err
@@ -162,9 +162,9 @@ func both(a, b hook) hook {
 
 // The error has the details of each attempt.
 func TestFallbackError(t *testing.T) {
-	p := newPair(on(), always(false, lifecycle.Unavailable, powertest.State), always(false, lifecycle.Unauthenticated, powertest.State))
+	p := newChainFixture(newMachineOn(), failAlways(false, lifecycle.Unavailable, powertest.State), failAlways(false, lifecycle.Unauthenticated, powertest.State))
 	_, err := p.chain.State(t.Context(), node)
-	require.EqualError(t, err, "x3000c0s7b0: power_test.through 1: unavailable of State; power_test.through 2: unauthenticated of State")
+	require.EqualError(t, err, "x3000c0s7b0: power_test.hookedController 1: unavailable of State; power_test.hookedController 2: unauthenticated of State")
 	var all *multierror.Error
 	require.ErrorAs(t, err, &all)
 	require.Len(t, all.Errors, 2)
@@ -175,7 +175,7 @@ func TestFallbackError(t *testing.T) {
 func TestFallbackRemembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		down := true
-		p := newPair(on(), func(_ context.Context, c powertest.Call) (bool, error) {
+		p := newChainFixture(newMachineOn(), func(_ context.Context, c powertest.Call) (bool, error) {
 			if down && c.Op != powertest.Boot {
 				return false, lifecycle.Errorf(lifecycle.Unavailable, "test", "", "down")
 			}
@@ -208,7 +208,7 @@ func TestFallbackRemembers(t *testing.T) {
 // A transport that hangs leaves time for the next.
 func TestFallbackShares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPair(on(), hang(powertest.State, many), nil)
+		p := newChainFixture(newMachineOn(), hangFirstCalls(powertest.State, many), nil)
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		start := time.Now()
@@ -219,7 +219,7 @@ func TestFallbackShares(t *testing.T) {
 }
 
 func TestFallbackInvalid(t *testing.T) {
-	for _, c := range []*power.Chain{power.Fallback(), power.Fallback(on(), nil), {}} {
+	for _, c := range []*power.Chain{power.Fallback(), power.Fallback(newMachineOn(), nil), {}} {
 		_, err := c.State(t.Context(), node)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.ErrorIs(t, c.Do(t.Context(), node, power.ActionOn), lifecycle.Invalid)
@@ -238,7 +238,7 @@ func TestFallbackConforms(t *testing.T) {
 
 // A Chain remembers a limited number of BMCs, and is safe for concurrent use.
 func TestFallbackMany(t *testing.T) {
-	c := power.Fallback(on())
+	c := power.Fallback(newMachineOn())
 	var wg sync.WaitGroup
 	for g := range 4 {
 		wg.Go(func() {
@@ -252,7 +252,7 @@ func TestFallbackMany(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	require.LessOrEqual(t, power.Remembered(c), 4096)
+	require.LessOrEqual(t, power.PreferenceCount(c), 4096)
 }
 
 func ExampleFallback() {

@@ -83,14 +83,18 @@ type GuardOption func(*guard)
 // person may have locked the node on purpose: unlock the node, or work under a reservation. Writes to BMCs that others have
 // reserved, or with disabled reservations, are refused all the same.
 func AllowLocked(because string) GuardOption {
-	return func(g *guard) { g.locked, g.err = because, cmp.Or(g.err, needReason("AllowLocked", because)) }
+	return func(g *guard) {
+		g.allowLockedReason, g.err = because, cmp.Or(g.err, requireReason("AllowLocked", because))
+	}
 }
 
 // AllowUnasked permits writes while the source of the locks cannot be reached or is too slow, for a reason that must not be
 // empty. Use AllowUnasked when the cluster's services are down because of the nodes that are to be repaired. When the source
 // refuses the query or sends an invalid answer, writes are still refused.
 func AllowUnasked(because string) GuardOption {
-	return func(g *guard) { g.unasked, g.err = because, cmp.Or(g.err, needReason("AllowUnasked", because)) }
+	return func(g *guard) {
+		g.allowUnaskedReason, g.err = because, cmp.Or(g.err, requireReason("AllowUnasked", because))
+	}
 }
 
 // AllowUnlisted permits writes to the named BMCs if the source of the locks does not know them, for a reason that must not be
@@ -98,14 +102,14 @@ func AllowUnasked(because string) GuardOption {
 func AllowUnlisted(because string, names ...string) GuardOption {
 	names = slices.Clone(names)
 	return func(g *guard) {
-		g.unlisted, g.names, g.err = because, names, cmp.Or(g.err, needReason("AllowUnlisted", because))
+		g.allowUnlistedReason, g.unlistedNames, g.err = because, names, cmp.Or(g.err, requireReason("AllowUnlisted", because))
 		if len(names) == 0 {
 			g.err = cmp.Or(g.err, lifecycle.Errorf(lifecycle.Invalid, "power.Guard", "", "AllowUnlisted names no BMC: name the BMCs that may be unknown"))
 		}
 	}
 }
 
-func needReason(option, because string) error {
+func requireReason(option, because string) error {
 	if strings.TrimSpace(because) == "" {
 		return lifecycle.Errorf(lifecycle.Invalid, "power.Guard", "", "the reason of %s is empty: give one, for the records", option)
 	}
@@ -161,15 +165,15 @@ type guard struct {
 	ctl   Controller
 	locks Locks
 
-	locked, unasked, unlisted string // the reasons of the Allow options; "" refuses such a write
-	names                     []string
-	record                    func(context.Context, Override) error
-	err                       error // error in the options, returned by every call
+	allowLockedReason, allowUnaskedReason, allowUnlistedReason string // the reasons of the Allow options; "" refuses such a write
+	unlistedNames                                              []string
+	record                                                     func(context.Context, Override) error
+	err                                                        error // error in the options, returned by every call
 }
 
 // State asks the BMC.
 func (g *guard) State(ctx context.Context, bmc BMC) (State, error) {
-	if err := g.check(bmc); err != nil {
+	if err := g.validate(bmc); err != nil {
 		return "", err
 	}
 	return g.ctl.State(ctx, bmc)
@@ -177,7 +181,7 @@ func (g *guard) State(ctx context.Context, bmc BMC) (State, error) {
 
 // Boot asks the BMC.
 func (g *guard) Boot(ctx context.Context, bmc BMC) (Boot, error) {
-	if err := g.check(bmc); err != nil {
+	if err := g.validate(bmc); err != nil {
 		return Boot{}, err
 	}
 	return g.ctl.Boot(ctx, bmc)
@@ -185,7 +189,7 @@ func (g *guard) Boot(ctx context.Context, bmc BMC) (Boot, error) {
 
 // Do sends the command if the lock permits.
 func (g *guard) Do(ctx context.Context, bmc BMC, a Action) error {
-	if err := g.permit(ctx, bmc, string(a)); err != nil {
+	if err := g.authorizeWrite(ctx, bmc, string(a)); err != nil {
 		return err
 	}
 	return g.ctl.Do(ctx, bmc, a)
@@ -193,14 +197,14 @@ func (g *guard) Do(ctx context.Context, bmc BMC, a Action) error {
 
 // SetBoot writes the boot override if the lock permits.
 func (g *guard) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
-	if err := g.permit(ctx, bmc, "boot from "+b.String()); err != nil {
+	if err := g.authorizeWrite(ctx, bmc, "boot from "+b.String()); err != nil {
 		return err
 	}
 	return g.ctl.SetBoot(ctx, bmc, b)
 }
 
-func (g *guard) check(bmc BMC) error {
-	if err := check(guardOp, g.ctl, bmc); err != nil {
+func (g *guard) validate(bmc BMC) error {
+	if err := validateArgs(guardOp, g.ctl, bmc); err != nil {
 		return err
 	}
 	if g.locks == nil {
@@ -213,13 +217,13 @@ const guardOp = "power.Guard"
 
 // Permitted implements [Permitter].
 func (g *guard) Permitted(ctx context.Context, bmc BMC) error {
-	_, _, err := g.judge(ctx, bmc, "a command")
+	_, _, err := g.evaluateLock(ctx, bmc, "a command")
 	return err
 }
 
-// permit returns an error if a write is refused. The error's kind tells the caller that nothing was sent.
-func (g *guard) permit(ctx context.Context, bmc BMC, write string) error {
-	against, because, err := g.judge(ctx, bmc, write)
+// authorizeWrite returns an error if a write is refused. The error's kind tells the caller that nothing was sent.
+func (g *guard) authorizeWrite(ctx context.Context, bmc BMC, write string) error {
+	against, because, err := g.evaluateLock(ctx, bmc, write)
 	if err != nil || against == "" || g.record == nil {
 		return err
 	}
@@ -230,9 +234,9 @@ func (g *guard) permit(ctx context.Context, bmc BMC, write string) error {
 	return nil
 }
 
-// judge looks up the lock. For a permitted write it returns the overridden objection and the reason, if any; else the refusal.
-func (g *guard) judge(ctx context.Context, bmc BMC, write string) (against, because string, err error) {
-	if err := g.check(bmc); err != nil {
+// evaluateLock looks up the lock. For a permitted write it returns the overridden objection and the reason, if any; else the refusal.
+func (g *guard) evaluateLock(ctx context.Context, bmc BMC, write string) (against, because string, err error) {
+	if err := g.validate(bmc); err != nil {
 		return "", "", err
 	}
 	asked, cancel := context.WithTimeout(ctx, lockTimeout)
@@ -242,13 +246,13 @@ func (g *guard) judge(ctx context.Context, bmc BMC, write string) (against, beca
 		return "", "", lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(), "%q was not sent: stopped while its lock was looked up: %w", write, ended)
 	}
 	if err != nil {
-		return g.unknown(bmc, write, err)
+		return g.evaluateLookupError(bmc, write, err)
 	}
-	return g.known(bmc, write, lock)
+	return g.evaluateKnownLock(bmc, write, lock)
 }
 
-// known is judge for a known lock.
-func (g *guard) known(bmc BMC, write string, lock Lock) (against, because string, err error) {
+// evaluateKnownLock is judge for a known lock.
+func (g *guard) evaluateKnownLock(bmc BMC, write string, lock Lock) (against, because string, err error) {
 	free := func(how string) string {
 		if lock.Remedy != "" {
 			return how + " (" + lock.Remedy + ")"
@@ -263,8 +267,8 @@ func (g *guard) known(bmc BMC, write string, lock Lock) (against, because string
 		advice = free("wait for the end of that work, or have the reservation removed")
 	case lock.Disabled:
 		advice = free("find out why, and have reservations enabled again")
-	case lock.Locked && g.locked != "":
-		return lock.String(), g.locked, nil
+	case lock.Locked && g.allowLockedReason != "":
+		return lock.String(), g.allowLockedReason, nil
 	case lock.Locked:
 		advice = free("have it unlocked") + ", or work under a reservation of your own; a site that keeps all its nodes locked can use power.AllowLocked"
 	default:
@@ -273,21 +277,21 @@ func (g *guard) known(bmc BMC, write string, lock Lock) (against, because string
 	return "", "", lifecycle.Errorf(lifecycle.Conflict, guardOp, bmc.String(), "the BMC is %s, so %q was not sent: %s", lock, write, advice)
 }
 
-// unknown is judge for a lock that could not be looked up.
-func (g *guard) unknown(bmc BMC, write string, cause error) (against, because string, err error) {
+// evaluateLookupError is judge for a lock that could not be looked up.
+func (g *guard) evaluateLookupError(bmc BMC, write string, cause error) (against, because string, err error) {
 	kind, advice := lifecycle.KindOf(cause), "make sure that the lock can be looked up"
 	switch {
-	case kind == lifecycle.NotFound && g.unlisted != "" && slices.Contains(g.names, bmc.String()):
-		return "the lock is unknown: " + cause.Error(), g.unlisted, nil
+	case kind == lifecycle.NotFound && g.allowUnlistedReason != "" && slices.Contains(g.unlistedNames, bmc.String()):
+		return "the lock is unknown: " + cause.Error(), g.allowUnlistedReason, nil
 	case kind == lifecycle.NotFound:
 		advice = "check the BMC's name, or permit this BMC with power.AllowUnlisted"
 	case kind == lifecycle.Unavailable || kind == lifecycle.Timeout:
-		if g.unasked != "" {
-			return "the lock cannot be looked up: " + cause.Error(), g.unasked, nil
+		if g.allowUnaskedReason != "" {
+			return "the lock cannot be looked up: " + cause.Error(), g.allowUnaskedReason, nil
 		}
 		advice = "retry later, or use power.AllowUnasked if nobody else can be working on the node"
 	}
-	if !effectless(cause) {
+	if !hadNoEffect(cause) {
 		kind = lifecycle.Unavailable
 	}
 	return "", "", lifecycle.Errorf(kind, guardOp, bmc.String(), "the BMC's lock is unknown, so %q was not sent; %s: %w", write, advice, cause)

@@ -16,23 +16,23 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// locks is a power.Locks.
-type locks func(context.Context, power.BMC) (power.Lock, error)
+// locksFunc is a power.Locks.
+type locksFunc func(context.Context, power.BMC) (power.Lock, error)
 
-func (f locks) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) { return f(ctx, bmc) }
+func (f locksFunc) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) { return f(ctx, bmc) }
 
-func held(l power.Lock) locks {
+func fixedLocks(l power.Lock) locksFunc {
 	return func(context.Context, power.BMC) (power.Lock, error) { return l, nil }
 }
 
-func cannot(kind lifecycle.Kind) locks {
+func failingLocks(kind lifecycle.Kind) locksFunc {
 	return func(context.Context, power.BMC) (power.Lock, error) {
 		return power.Lock{}, lifecycle.Errorf(kind, "test", "", "the books say nothing")
 	}
 }
 
-// writes calls all methods that a Guard checks.
-func writes(t *testing.T, ctl power.Controller) map[string]error {
+// tryAllWrites calls all methods that a Guard checks.
+func tryAllWrites(t *testing.T, ctl power.Controller) map[string]error {
 	t.Helper()
 	return map[string]error{
 		"Do":      ctl.Do(t.Context(), node, power.ActionOff),
@@ -55,48 +55,48 @@ func TestGuard(t *testing.T) {
 		against string // of the override that is recorded
 		because string
 	}{
-		{name: "free", locks: held(power.Lock{})},
-		{name: "free, with every option", locks: held(power.Lock{}), opts: []power.GuardOption{by, without, unlisted}},
-		{name: "locked", locks: held(locked), kind: lifecycle.Conflict, message: []string{
+		{name: "free", locks: fixedLocks(power.Lock{})},
+		{name: "free, with every option", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{by, without, unlisted}},
+		{name: "locked", locks: fixedLocks(locked), kind: lifecycle.Conflict, message: []string{
 			`x3000c0s7b0: the BMC is locked by alice (firmware), so "`, `" was not sent: have it unlocked (cray unlock it)`, "reservation of your own", "power.AllowLocked"}},
-		{name: "locked, without a remedy", locks: held(power.Lock{Locked: true}), kind: lifecycle.Conflict, message: []string{"have it unlocked, or"}},
-		{name: "locked, allowed", locks: held(locked), opts: []power.GuardOption{by}, against: "locked by alice (firmware)", because: "policy"},
-		{name: "locked, other things allowed", locks: held(locked), opts: []power.GuardOption{without, unlisted}, kind: lifecycle.Conflict},
-		{name: "reserved by somebody", locks: held(theirs), kind: lifecycle.Conflict,
+		{name: "locked, without a remedy", locks: fixedLocks(power.Lock{Locked: true}), kind: lifecycle.Conflict, message: []string{"have it unlocked, or"}},
+		{name: "locked, allowed", locks: fixedLocks(locked), opts: []power.GuardOption{by}, against: "locked by alice (firmware)", because: "policy"},
+		{name: "locked, other things allowed", locks: fixedLocks(locked), opts: []power.GuardOption{without, unlisted}, kind: lifecycle.Conflict},
+		{name: "reserved by somebody", locks: fixedLocks(theirs), kind: lifecycle.Conflict,
 			message: []string{"the BMC is locked, reserved since 2026-11-20T12:00:00Z until 2026-11-20T13:00:00Z", "wait for the end of that work"}},
-		{name: "reserved by somebody, locks allowed", locks: held(theirs), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict},
-		{name: "reserved by us", locks: held(power.Lock{Reserved: true, Ours: true})},
-		{name: "locked, and reserved by us", locks: held(power.Lock{Locked: true, Reserved: true, Ours: true})},
-		{name: "ours without a reservation is nothing", locks: held(power.Lock{Locked: true, Ours: true}), kind: lifecycle.Conflict},
-		{name: "closed", locks: held(closed), kind: lifecycle.Conflict, message: []string{"the BMC is closed to reservations", "find out why"}},
-		{name: "closed, locks allowed", locks: held(power.Lock{Locked: true, Disabled: true}), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict},
+		{name: "reserved by somebody, locks allowed", locks: fixedLocks(theirs), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict},
+		{name: "reserved by us", locks: fixedLocks(power.Lock{Reserved: true, Ours: true})},
+		{name: "locked, and reserved by us", locks: fixedLocks(power.Lock{Locked: true, Reserved: true, Ours: true})},
+		{name: "ours without a reservation is nothing", locks: fixedLocks(power.Lock{Locked: true, Ours: true}), kind: lifecycle.Conflict},
+		{name: "closed", locks: fixedLocks(closed), kind: lifecycle.Conflict, message: []string{"the BMC is closed to reservations", "find out why"}},
+		{name: "closed, locks allowed", locks: fixedLocks(power.Lock{Locked: true, Disabled: true}), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict},
 
-		{name: "unknown", locks: cannot(lifecycle.NotFound), kind: lifecycle.NotFound, message: []string{"AllowUnlisted", "the books say nothing"}},
-		{name: "unknown, named", locks: cannot(lifecycle.NotFound), opts: []power.GuardOption{unlisted},
+		{name: "unknown", locks: failingLocks(lifecycle.NotFound), kind: lifecycle.NotFound, message: []string{"AllowUnlisted", "the books say nothing"}},
+		{name: "unknown, named", locks: failingLocks(lifecycle.NotFound), opts: []power.GuardOption{unlisted},
 			against: "the lock is unknown: the books say nothing", because: "site network"},
-		{name: "unknown, another named", locks: cannot(lifecycle.NotFound), opts: []power.GuardOption{by, without, power.AllowUnlisted("x", "x3000c0s7b1")}, kind: lifecycle.NotFound},
-		{name: "not there", locks: cannot(lifecycle.Unavailable), kind: lifecycle.Unavailable, message: []string{"AllowUnasked", "the books say nothing"}},
-		{name: "not there, allowed", locks: cannot(lifecycle.Unavailable), opts: []power.GuardOption{without},
+		{name: "unknown, another named", locks: failingLocks(lifecycle.NotFound), opts: []power.GuardOption{by, without, power.AllowUnlisted("x", "x3000c0s7b1")}, kind: lifecycle.NotFound},
+		{name: "not there", locks: failingLocks(lifecycle.Unavailable), kind: lifecycle.Unavailable, message: []string{"AllowUnasked", "the books say nothing"}},
+		{name: "not there, allowed", locks: failingLocks(lifecycle.Unavailable), opts: []power.GuardOption{without},
 			against: "the lock cannot be looked up: the books say nothing", because: "HSM is down"},
-		{name: "not there, other things allowed", locks: cannot(lifecycle.Unavailable), opts: []power.GuardOption{by, unlisted}, kind: lifecycle.Unavailable},
-		{name: "too slow", locks: cannot(lifecycle.Timeout), kind: lifecycle.Unavailable},
-		{name: "too slow, allowed", locks: cannot(lifecycle.Timeout), opts: []power.GuardOption{without},
+		{name: "not there, other things allowed", locks: failingLocks(lifecycle.Unavailable), opts: []power.GuardOption{by, unlisted}, kind: lifecycle.Unavailable},
+		{name: "too slow", locks: failingLocks(lifecycle.Timeout), kind: lifecycle.Unavailable},
+		{name: "too slow, allowed", locks: failingLocks(lifecycle.Timeout), opts: []power.GuardOption{without},
 			against: "the lock cannot be looked up: the books say nothing", because: "HSM is down"},
-		{name: "refuses us", locks: cannot(lifecycle.Denied), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Denied},
-		{name: "does not know us", locks: cannot(lifecycle.Unauthenticated), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unauthenticated},
-		{name: "nonsense", locks: cannot(lifecycle.Invalid), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Invalid},
-		{name: "nonsense of no kind", locks: cannot(lifecycle.Internal), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable},
-		{name: "an unknown outcome is not one of the command", locks: cannot(lifecycle.Unknown), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable},
-		{name: "canceled by itself", locks: cannot(lifecycle.Canceled), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable},
+		{name: "refuses us", locks: failingLocks(lifecycle.Denied), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Denied},
+		{name: "does not know us", locks: failingLocks(lifecycle.Unauthenticated), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unauthenticated},
+		{name: "nonsense", locks: failingLocks(lifecycle.Invalid), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Invalid},
+		{name: "nonsense of no kind", locks: failingLocks(lifecycle.Internal), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable},
+		{name: "an unknown outcome is not one of the command", locks: failingLocks(lifecycle.Unknown), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable},
+		{name: "canceled by itself", locks: failingLocks(lifecycle.Canceled), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Unavailable},
 
 		{name: "no locks", kind: lifecycle.Invalid, message: []string{"power.Locks"}},
-		{name: "no reason", locks: held(power.Lock{}), opts: []power.GuardOption{power.AllowLocked(" ")}, kind: lifecycle.Invalid, message: []string{"the reason of AllowLocked is empty"}},
-		{name: "no reason for going without", locks: held(power.Lock{}), opts: []power.GuardOption{power.AllowUnasked("")}, kind: lifecycle.Invalid},
-		{name: "no reason for the unlisted", locks: held(power.Lock{}), opts: []power.GuardOption{power.AllowUnlisted("", "x")}, kind: lifecycle.Invalid},
-		{name: "none unlisted is not all", locks: cannot(lifecycle.NotFound), opts: []power.GuardOption{power.AllowUnlisted("because")}, kind: lifecycle.Invalid, message: []string{"names no BMC"}},
+		{name: "no reason", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{power.AllowLocked(" ")}, kind: lifecycle.Invalid, message: []string{"the reason of AllowLocked is empty"}},
+		{name: "no reason for going without", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{power.AllowUnasked("")}, kind: lifecycle.Invalid},
+		{name: "no reason for the unlisted", locks: fixedLocks(power.Lock{}), opts: []power.GuardOption{power.AllowUnlisted("", "x")}, kind: lifecycle.Invalid},
+		{name: "none unlisted is not all", locks: failingLocks(lifecycle.NotFound), opts: []power.GuardOption{power.AllowUnlisted("because")}, kind: lifecycle.Invalid, message: []string{"names no BMC"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			machine := on()
+			machine := newMachineOn()
 			var seen []power.Override
 			ctl := power.Guard(machine, tt.locks, append(tt.opts, power.OnOverride(func(_ context.Context, o power.Override) error {
 				require.Len(t, machine.Calls(), len(seen), "it is told before anything is sent")
@@ -104,7 +104,7 @@ func TestGuard(t *testing.T) {
 				return nil
 			}))...)
 			refused := 0
-			for name, err := range writes(t, ctl) {
+			for name, err := range tryAllWrites(t, ctl) {
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%s: %v", name, err)
 				for _, part := range tt.message {
 					require.ErrorContains(t, err, part)
@@ -134,8 +134,8 @@ func TestGuard(t *testing.T) {
 
 // Reads need no lock. An invalid Guard refuses them too.
 func TestGuardReads(t *testing.T) {
-	machine := on()
-	ctl := power.Guard(machine, locks(func(context.Context, power.BMC) (power.Lock, error) {
+	machine := newMachineOn()
+	ctl := power.Guard(machine, locksFunc(func(context.Context, power.BMC) (power.Lock, error) {
 		t.Error("a read asks for the lock")
 		return power.Lock{}, nil
 	}))
@@ -146,23 +146,23 @@ func TestGuardReads(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, machine.Calls(), 2)
 
-	for name, bad := range map[string]power.Controller{"no controller": power.Guard(nil, held(power.Lock{})), "no locks": power.Guard(machine, nil)} {
+	for name, bad := range map[string]power.Controller{"no controller": power.Guard(nil, fixedLocks(power.Lock{})), "no locks": power.Guard(machine, nil)} {
 		_, err = bad.State(t.Context(), node)
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
 		_, err = bad.Boot(t.Context(), node)
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
 	}
-	require.ErrorIs(t, power.Guard(nil, held(power.Lock{})).Do(t.Context(), node, power.ActionOn), lifecycle.Invalid)
+	require.ErrorIs(t, power.Guard(nil, fixedLocks(power.Lock{})).Do(t.Context(), node, power.ActionOn), lifecycle.Invalid)
 	require.Len(t, machine.Calls(), 2)
 }
 
 // An override that cannot be recorded is refused.
 func TestGuardUnrecorded(t *testing.T) {
-	machine := on()
+	machine := newMachineOn()
 	full := errors.New("the disk is full")
-	ctl := power.Guard(machine, held(power.Lock{Locked: true}), power.AllowLocked("policy"),
+	ctl := power.Guard(machine, fixedLocks(power.Lock{Locked: true}), power.AllowLocked("policy"),
 		power.OnOverride(func(context.Context, power.Override) error { return full }))
-	for _, err := range writes(t, ctl) {
+	for _, err := range tryAllWrites(t, ctl) {
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.ErrorIs(t, err, full)
 	}
@@ -172,12 +172,12 @@ func TestGuardUnrecorded(t *testing.T) {
 // A source of locks that hangs leaves time for the command. When the caller's context ends during the lookup, the error tells
 // that nothing was sent.
 func TestGuardHangs(t *testing.T) {
-	hangs := locks(func(ctx context.Context, _ power.BMC) (power.Lock, error) {
+	hangs := locksFunc(func(ctx context.Context, _ power.BMC) (power.Lock, error) {
 		<-ctx.Done()
 		return power.Lock{}, ctx.Err()
 	})
 	synctest.Test(t, func(t *testing.T) {
-		machine := on()
+		machine := newMachineOn()
 		start := time.Now()
 		err := power.Guard(machine, hangs).Do(t.Context(), node, power.ActionReset)
 		require.ErrorIs(t, err, lifecycle.Unavailable)
@@ -200,9 +200,9 @@ func TestGuardHangs(t *testing.T) {
 // The functions of package power fail at once for a locked BMC, and retry while the source of the locks is unavailable.
 func TestVerbsBehindAGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		machine := on()
+		machine := newMachineOn()
 		start := time.Now()
-		ctl := power.Guard(machine, held(power.Lock{Locked: true, By: "alice"}))
+		ctl := power.Guard(machine, fixedLocks(power.Lock{Locked: true, By: "alice"}))
 		for name, err := range map[string]error{
 			"TurnOff":      power.TurnOff(t.Context(), ctl, node),
 			"Cycle":        power.Cycle(t.Context(), ctl, node),
@@ -218,20 +218,20 @@ func TestVerbsBehindAGuard(t *testing.T) {
 		require.Empty(t, machine.Calls(powertest.Do, powertest.SetBoot))
 
 		asked := 0
-		ctl = power.Guard(machine, locks(func(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+		ctl = power.Guard(machine, locksFunc(func(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 			if asked++; asked <= 3 {
-				return cannot(lifecycle.Unavailable)(ctx, bmc)
+				return failingLocks(lifecycle.Unavailable)(ctx, bmc)
 			}
 			return power.Lock{}, nil
 		}))
 		require.NoError(t, power.TurnOff(t.Context(), ctl, node))
 		require.Equal(t, []power.Action{power.ActionOff}, machine.Actions())
 
-		err := power.TurnOn(t.Context(), power.Guard(machine, cannot(lifecycle.Unavailable)), node)
+		err := power.TurnOn(t.Context(), power.Guard(machine, failingLocks(lifecycle.Unavailable)), node)
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "commands sent: 0")
 		require.ErrorContains(t, err, "AllowUnasked")
-		err = power.Cycle(t.Context(), power.Guard(on(), cannot(lifecycle.Unavailable)), node, power.WithNative())
+		err = power.Cycle(t.Context(), power.Guard(newMachineOn(), failingLocks(lifecycle.Unavailable)), node, power.WithNative())
 		require.ErrorIs(t, err, lifecycle.Unavailable, "not Unknown: nothing was sent")
 	})
 }

@@ -7,42 +7,42 @@ import (
 
 // Defaults of the options. The quiet interval must be longer than a BMC needs to show the effect of a command.
 const (
-	defaultTimeout = 2 * time.Minute
-	defaultFirst   = time.Second
-	defaultMax     = 5 * time.Second
-	defaultQuiet   = 20 * time.Second
-	bootQuiet      = 5 * time.Second // for a boot override to show
-	defaultSettle  = 5 * time.Second
-	callTimeout    = 30 * time.Second // for one query, so that a BMC that hangs does not use up the whole wait
-	maxSends       = 3                // of one idempotent command, or of one boot override
+	defaultTimeout       = 2 * time.Minute
+	defaultInitialPoll   = time.Second
+	defaultMaxPoll       = 5 * time.Second
+	defaultRetryInterval = 20 * time.Second
+	bootRetryInterval    = 5 * time.Second // for a boot override to show
+	defaultSettleTime    = 5 * time.Second
+	callTimeout          = 30 * time.Second // for one query, so that a BMC that hangs does not use up the whole wait
+	maxSends             = 3                // of one idempotent command, or of one boot override
 )
 
 // Option changes how a verb of this package waits.
 type Option func(*options)
 
 type options struct {
-	timeout    time.Duration
-	first, max time.Duration
-	quiet      time.Duration
-	settle     time.Duration
-	native     bool
-	soft       softness
-	grace      time.Duration
-	mayForce   func(context.Context) error
-	progress   func(waitingFor, why string)
+	timeout              time.Duration
+	initialPoll, maxPoll time.Duration
+	retryInterval        time.Duration
+	settleTime           time.Duration
+	native               bool
+	shutdown             shutdownMode
+	grace                time.Duration
+	forceCheck           func(context.Context) error
+	progress             func(waitingFor, why string)
 }
 
-type softness int
+type shutdownMode int
 
 const (
-	hard softness = iota
-	softFirst
-	softOnly
+	shutdownHard shutdownMode = iota
+	shutdownSoftFirst
+	shutdownSoftOnly
 )
 
-func gather(opts []Option) options {
+func newOptions(opts []Option) options {
 	o := options{
-		timeout: defaultTimeout, first: defaultFirst, max: defaultMax, settle: defaultSettle,
+		timeout: defaultTimeout, initialPoll: defaultInitialPoll, maxPoll: defaultMaxPoll, settleTime: defaultSettleTime,
 		progress: func(string, string) {},
 	}
 	for _, opt := range opts {
@@ -51,10 +51,10 @@ func gather(opts []Option) options {
 	return o
 }
 
-// quietOr returns the quiet interval, or the caller's default.
-func (o options) quietOr(def time.Duration) time.Duration {
-	if o.quiet > 0 {
-		return o.quiet
+// retryIntervalOr returns the quiet interval, or the caller's default.
+func (o options) retryIntervalOr(def time.Duration) time.Duration {
+	if o.retryInterval > 0 {
+		return o.retryInterval
 	}
 	return def
 }
@@ -67,18 +67,18 @@ func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout =
 func WithPoll(first, longest time.Duration) Option {
 	return func(o *options) {
 		if first > 0 {
-			o.first, o.max = first, longest
+			o.initialPoll, o.maxPoll = first, longest
 		}
 	}
 }
 
 // WithQuiet sets how long to wait for the effect of an accepted command before the command is sent again. The default is 20
 // seconds, and 5 seconds for the boot override. Only on, off and the boot override are ever repeated.
-func WithQuiet(d time.Duration) Option { return func(o *options) { o.quiet = d } }
+func WithQuiet(d time.Duration) Option { return func(o *options) { o.retryInterval = d } }
 
 // WithSettle sets how long [Cycle] leaves a machine off. [TurnOff] watches the machine for twice that time. The default is 5
 // seconds.
-func WithSettle(d time.Duration) Option { return func(o *options) { o.settle = d } }
+func WithSettle(d time.Duration) Option { return func(o *options) { o.settleTime = d } }
 
 // WithNative makes [Cycle] use the BMC's own cycle command, sent exactly once: see [Cycle] for the drawbacks.
 func WithNative() Option { return func(o *options) { o.native = true } }
@@ -86,18 +86,18 @@ func WithNative() Option { return func(o *options) { o.native = true } }
 // WithSoftFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and turn the machine off hard when it
 // is still on after grace.
 func WithSoftFirst(grace time.Duration) Option {
-	return func(o *options) { o.soft, o.grace = softFirst, grace }
+	return func(o *options) { o.shutdown, o.grace = shutdownSoftFirst, grace }
 }
 
 // WithForceCheck makes [WithSoftFirst] call check right before it turns the machine off hard. An error
 // of check ends the verb, and the machine stays on.
 func WithForceCheck(check func(context.Context) error) Option {
-	return func(o *options) { o.mayForce = check }
+	return func(o *options) { o.forceCheck = check }
 }
 
 // WithSoftOnly makes [TurnOff] and [Cycle] ask the operating system to shut down, and never use force: a machine that does
 // not obey within the deadline is a Timeout.
-func WithSoftOnly() Option { return func(o *options) { o.soft = softOnly } }
+func WithSoftOnly() Option { return func(o *options) { o.shutdown = shutdownSoftOnly } }
 
 // WithProgress calls f after every poll that did not end the wait, with the condition that is waited for and the last
 // observation. f is called in the caller's goroutine and must return soon.

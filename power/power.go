@@ -105,8 +105,8 @@ type Controller interface {
 	SetBoot(ctx context.Context, bmc BMC, b Boot) error
 }
 
-// check refuses a nil Controller and a BMC without address.
-func check(op string, ctl Controller, bmc BMC) error {
+// validateArgs refuses a nil Controller and a BMC without address.
+func validateArgs(op string, ctl Controller, bmc BMC) error {
 	if ctl == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the power.Controller is nil: set one, such as ipmi.New(…)")
 	}

@@ -22,8 +22,8 @@ var node = power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 
 type hook = func(ctx context.Context, c powertest.Call) (bool, error)
 
-// fail fails the first n calls of op; effect says whether they have their effect all the same.
-func fail(op powertest.Op, n int, effect bool, kind lifecycle.Kind) hook {
+// failFirstCalls fails the first n calls of op; effect says whether they have their effect all the same.
+func failFirstCalls(op powertest.Op, n int, effect bool, kind lifecycle.Kind) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N <= n {
 			return effect, lifecycle.Errorf(kind, "test", "", "the %s failed as told", op)
@@ -32,13 +32,13 @@ func fail(op powertest.Op, n int, effect bool, kind lifecycle.Kind) hook {
 	}
 }
 
-// ignore has the first n commands accepted without effect.
-func ignore(n int) hook {
+// ignoreFirstCommands has the first n commands accepted without effect.
+func ignoreFirstCommands(n int) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) { return c.Op != powertest.Do || c.N > n, nil }
 }
 
-// hang answers the first n calls of op only when the context ends.
-func hang(op powertest.Op, n int) hook {
+// hangFirstCalls answers the first n calls of op only when the context ends.
+func hangFirstCalls(op powertest.Op, n int) hook {
 	return func(ctx context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N <= n {
 			<-ctx.Done()
@@ -50,8 +50,8 @@ func hang(op powertest.Op, n int) hook {
 
 const many = 1 << 30
 
-func on() *powertest.Machine  { return &powertest.Machine{Initial: power.On} }
-func off() *powertest.Machine { return &powertest.Machine{} }
+func newMachineOn() *powertest.Machine  { return &powertest.Machine{Initial: power.On} }
+func newMachineOff() *powertest.Machine { return &powertest.Machine{} }
 
 func TestVerbs(t *testing.T) {
 	type verb = func(context.Context, power.Controller, power.BMC, ...power.Option) error
@@ -77,54 +77,54 @@ func TestVerbs(t *testing.T) {
 		state   power.State // at the end
 		atMost  time.Duration
 	}{
-		{name: "on already: nothing is sent", machine: on(), do: turnOn, state: power.On},
-		{name: "off already: nothing is sent", machine: off(), do: turnOff, state: power.Off},
-		{name: "on", machine: off(), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Second},
-		{name: "off", machine: on(), do: turnOff, sent: acts(power.ActionOff), state: power.Off, atMost: 11 * time.Second},
-		{name: "late, but within the quiet interval", machine: off(), delay: 15 * time.Second, do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: 20 * time.Second},
-		{name: "accepted and ignored once", machine: off(), hook: ignore(1), do: turnOn, sent: acts(power.ActionOn, power.ActionOn), state: power.On, atMost: 30 * time.Second},
-		{name: "ignored for ever: three commands, then Timeout", machine: on(), hook: ignore(many), do: turnOff, kind: lifecycle.Timeout,
+		{name: "on already: nothing is sent", machine: newMachineOn(), do: turnOn, state: power.On},
+		{name: "off already: nothing is sent", machine: newMachineOff(), do: turnOff, state: power.Off},
+		{name: "on", machine: newMachineOff(), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Second},
+		{name: "off", machine: newMachineOn(), do: turnOff, sent: acts(power.ActionOff), state: power.Off, atMost: 11 * time.Second},
+		{name: "late, but within the quiet interval", machine: newMachineOff(), delay: 15 * time.Second, do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: 20 * time.Second},
+		{name: "accepted and ignored once", machine: newMachineOff(), hook: ignoreFirstCommands(1), do: turnOn, sent: acts(power.ActionOn, power.ActionOn), state: power.On, atMost: 30 * time.Second},
+		{name: "ignored for ever: three commands, then Timeout", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: turnOff, kind: lifecycle.Timeout,
 			message: "waited 2m0s for the machine of the BMC at 10.1.0.7 to be off; last seen on, commands sent: 3", sent: acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On, atMost: 2 * time.Minute},
-		{name: "the answer is lost: seen, not sent again", machine: off(), hook: fail(powertest.Do, 1, true, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn), state: power.On},
-		{name: "the command is lost: sent again", machine: off(), hook: fail(powertest.Do, 1, false, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn, power.ActionOn), state: power.On},
-		{name: "no session for commands: not counted as sent", machine: off(), hook: fail(powertest.Do, 5, false, lifecycle.Unavailable), do: turnOn,
+		{name: "the answer is lost: seen, not sent again", machine: newMachineOff(), hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn), state: power.On},
+		{name: "the command is lost: sent again", machine: newMachineOff(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unknown), do: turnOn, sent: acts(power.ActionOn, power.ActionOn), state: power.On},
+		{name: "no session for commands: not counted as sent", machine: newMachineOff(), hook: failFirstCalls(powertest.Do, 5, false, lifecycle.Unavailable), do: turnOn,
 			sent: acts(power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn, power.ActionOn), state: power.On, atMost: 30 * time.Second},
-		{name: "unreachable for a while", machine: off(), hook: fail(powertest.State, 4, false, lifecycle.Unavailable), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute},
-		{name: "never reachable: nothing is sent", machine: off(), hook: fail(powertest.State, many, false, lifecycle.Unavailable), do: turnOn, kind: lifecycle.Timeout,
+		{name: "unreachable for a while", machine: newMachineOff(), hook: failFirstCalls(powertest.State, 4, false, lifecycle.Unavailable), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute},
+		{name: "never reachable: nothing is sent", machine: newMachineOff(), hook: failFirstCalls(powertest.State, many, false, lifecycle.Unavailable), do: turnOn, kind: lifecycle.Timeout,
 			message: "it never reported its state, commands sent: 0: the State failed as told", atMost: 2 * time.Minute},
-		{name: "one question hangs", machine: off(), hook: hang(powertest.State, 1), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute},
-		{name: "wrong password ends at once", machine: off(), hook: fail(powertest.State, many, false, lifecycle.Unauthenticated), do: turnOn, kind: lifecycle.Unauthenticated, atMost: time.Nanosecond},
-		{name: "refused for now, then accepted", machine: on(), hook: fail(powertest.Do, 1, false, lifecycle.Precondition), do: turnOff, sent: acts(power.ActionOff, power.ActionOff), state: power.Off, atMost: 40 * time.Second},
-		{name: "denied", machine: on(), hook: fail(powertest.Do, many, false, lifecycle.Denied), do: turnOff, kind: lifecycle.Denied, sent: acts(power.ActionOff), state: power.On},
+		{name: "one question hangs", machine: newMachineOff(), hook: hangFirstCalls(powertest.State, 1), do: turnOn, sent: acts(power.ActionOn), state: power.On, atMost: time.Minute},
+		{name: "wrong password ends at once", machine: newMachineOff(), hook: failFirstCalls(powertest.State, many, false, lifecycle.Unauthenticated), do: turnOn, kind: lifecycle.Unauthenticated, atMost: time.Nanosecond},
+		{name: "refused for now, then accepted", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Precondition), do: turnOff, sent: acts(power.ActionOff, power.ActionOff), state: power.Off, atMost: 40 * time.Second},
+		{name: "denied", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, many, false, lifecycle.Denied), do: turnOff, kind: lifecycle.Denied, sent: acts(power.ActionOff), state: power.On},
 
-		{name: "soft first, obeyed", machine: on(), delay: 30 * time.Second, do: with(turnOff, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff), state: power.Off, atMost: 50 * time.Second},
-		{name: "soft first, ignored, then hard", machine: on(), hook: ignore(1), do: with(turnOff, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 80 * time.Second},
-		{name: "soft first, not implemented: hard at the next look", machine: on(), hook: fail(powertest.Do, 1, false, lifecycle.Invalid), do: with(turnOff, power.WithSoftFirst(time.Minute)),
+		{name: "soft first, obeyed", machine: newMachineOn(), delay: 30 * time.Second, do: with(turnOff, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff), state: power.Off, atMost: 50 * time.Second},
+		{name: "soft first, ignored, then hard", machine: newMachineOn(), hook: ignoreFirstCommands(1), do: with(turnOff, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 80 * time.Second},
+		{name: "soft first, not implemented: hard at the next look", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Invalid), do: with(turnOff, power.WithSoftFirst(time.Minute)),
 			sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 15 * time.Second},
-		{name: "soft only, ignored: no force", machine: on(), hook: ignore(many), do: with(turnOff, power.WithSoftOnly()), kind: lifecycle.Timeout, sent: acts(power.ActionSoftOff), state: power.On},
+		{name: "soft only, ignored: no force", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: with(turnOff, power.WithSoftOnly()), kind: lifecycle.Timeout, sent: acts(power.ActionSoftOff), state: power.On},
 
-		{name: "cycle", machine: on(), do: cycle, sent: acts(power.ActionOff, power.ActionOn), state: power.On, atMost: 10 * time.Second},
-		{name: "cycle of a machine that is off", machine: off(), do: cycle, sent: acts(power.ActionOn), state: power.On, atMost: 10 * time.Second},
-		{name: "cycle: off is ignored", machine: on(), hook: ignore(1), do: cycle, sent: acts(power.ActionOff, power.ActionOff, power.ActionOn), state: power.On, atMost: time.Minute},
-		{name: "cycle: never off, so never on", machine: on(), hook: ignore(many), do: cycle, kind: lifecycle.Timeout, sent: acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On},
-		{name: "cycle soft", machine: on(), do: with(cycle, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOn), state: power.On},
+		{name: "cycle", machine: newMachineOn(), do: cycle, sent: acts(power.ActionOff, power.ActionOn), state: power.On, atMost: 10 * time.Second},
+		{name: "cycle of a machine that is off", machine: newMachineOff(), do: cycle, sent: acts(power.ActionOn), state: power.On, atMost: 10 * time.Second},
+		{name: "cycle: off is ignored", machine: newMachineOn(), hook: ignoreFirstCommands(1), do: cycle, sent: acts(power.ActionOff, power.ActionOff, power.ActionOn), state: power.On, atMost: time.Minute},
+		{name: "cycle: never off, so never on", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: cycle, kind: lifecycle.Timeout, sent: acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On},
+		{name: "cycle soft", machine: newMachineOn(), do: with(cycle, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOn), state: power.On},
 
-		{name: "native cycle, seen", machine: on(), offFor: 5 * time.Second, do: with(cycle, power.WithNative()), sent: acts(power.ActionCycle), state: power.On, atMost: 10 * time.Second},
-		{name: "native cycle, the answer is lost, seen", machine: on(), offFor: 5 * time.Second, hook: fail(powertest.Do, 1, true, lifecycle.Unknown), do: with(cycle, power.WithNative()), sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, the command is lost", machine: on(), hook: fail(powertest.Do, 1, false, lifecycle.Unknown), do: with(cycle, power.WithNative()), kind: lifecycle.Unknown,
+		{name: "native cycle, seen", machine: newMachineOn(), offFor: 5 * time.Second, do: with(cycle, power.WithNative()), sent: acts(power.ActionCycle), state: power.On, atMost: 10 * time.Second},
+		{name: "native cycle, the answer is lost, seen", machine: newMachineOn(), offFor: 5 * time.Second, hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: with(cycle, power.WithNative()), sent: acts(power.ActionCycle), state: power.On},
+		{name: "native cycle, the command is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unknown), do: with(cycle, power.WithNative()), kind: lifecycle.Unknown,
 			message: "the cycle command was sent and not answered", sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, too short to be seen", machine: on(), delay: 100 * time.Millisecond, offFor: 100 * time.Millisecond, do: with(cycle, power.WithNative()), kind: lifecycle.Unknown,
+		{name: "native cycle, too short to be seen", machine: newMachineOn(), delay: 100 * time.Millisecond, offFor: 100 * time.Millisecond, do: with(cycle, power.WithNative()), kind: lifecycle.Unknown,
 			message: "the cycle command was accepted, and its effect was not observed", sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, the BMC hangs on it", machine: on(), hook: hang(powertest.Do, 1), do: with(cycle, power.WithNative()), kind: lifecycle.Unknown, sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, unsupported", machine: on(), hook: fail(powertest.Do, many, false, lifecycle.Invalid), do: with(cycle, power.WithNative()), kind: lifecycle.Invalid, sent: acts(power.ActionCycle), state: power.On, atMost: time.Nanosecond},
-		{name: "native cycle of a machine that is off", machine: off(), do: with(cycle, power.WithNative()), sent: acts(power.ActionOn), state: power.On},
-		{name: "native cycle that stays off", machine: on(), offFor: time.Hour, do: with(cycle, power.WithNative()), kind: lifecycle.Timeout, message: "last seen off", sent: acts(power.ActionCycle), state: power.Off},
+		{name: "native cycle, the BMC hangs on it", machine: newMachineOn(), hook: hangFirstCalls(powertest.Do, 1), do: with(cycle, power.WithNative()), kind: lifecycle.Unknown, sent: acts(power.ActionCycle), state: power.On},
+		{name: "native cycle, unsupported", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, many, false, lifecycle.Invalid), do: with(cycle, power.WithNative()), kind: lifecycle.Invalid, sent: acts(power.ActionCycle), state: power.On, atMost: time.Nanosecond},
+		{name: "native cycle of a machine that is off", machine: newMachineOff(), do: with(cycle, power.WithNative()), sent: acts(power.ActionOn), state: power.On},
+		{name: "native cycle that stays off", machine: newMachineOn(), offFor: time.Hour, do: with(cycle, power.WithNative()), kind: lifecycle.Timeout, message: "last seen off", sent: acts(power.ActionCycle), state: power.Off},
 
-		{name: "reset", machine: on(), do: reset, sent: acts(power.ActionReset), state: power.On},
-		{name: "reset of a machine that is off", machine: off(), do: reset, kind: lifecycle.Precondition, state: power.Off},
-		{name: "reset, the answer is lost", machine: on(), hook: fail(powertest.Do, 1, true, lifecycle.Unknown), do: reset, kind: lifecycle.Unknown, sent: acts(power.ActionReset), state: power.On},
-		{name: "reset, an error that promises nothing", machine: on(), hook: fail(powertest.Do, 1, true, lifecycle.Internal), do: reset, kind: lifecycle.Unknown, sent: acts(power.ActionReset), state: power.On},
-		{name: "reset, not sent", machine: on(), hook: fail(powertest.Do, 1, false, lifecycle.Unavailable), do: reset, kind: lifecycle.Unavailable, sent: acts(power.ActionReset), state: power.On},
+		{name: "reset", machine: newMachineOn(), do: reset, sent: acts(power.ActionReset), state: power.On},
+		{name: "reset of a machine that is off", machine: newMachineOff(), do: reset, kind: lifecycle.Precondition, state: power.Off},
+		{name: "reset, the answer is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: reset, kind: lifecycle.Unknown, sent: acts(power.ActionReset), state: power.On},
+		{name: "reset, an error that promises nothing", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Internal), do: reset, kind: lifecycle.Unknown, sent: acts(power.ActionReset), state: power.On},
+		{name: "reset, not sent", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unavailable), do: reset, kind: lifecycle.Unavailable, sent: acts(power.ActionReset), state: power.On},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -165,12 +165,12 @@ func TestInvalid(t *testing.T) {
 	ctx := t.Context()
 	for name, err := range map[string]error{
 		"nil controller": power.TurnOn(ctx, nil, node),
-		"no host":        power.TurnOff(ctx, on(), power.BMC{Name: "x3000c0s7b0"}),
+		"no host":        power.TurnOff(ctx, newMachineOn(), power.BMC{Name: "x3000c0s7b0"}),
 		"cycle":          power.Cycle(ctx, nil, node),
-		"reset":          power.Reset(ctx, on(), power.BMC{}),
+		"reset":          power.Reset(ctx, newMachineOn(), power.BMC{}),
 		"set boot":       power.SetBoot(ctx, nil, node, power.Boot{Device: power.PXE}),
-		"device":         power.SetBoot(ctx, on(), node, power.Boot{Device: "toaster"}),
-		"no device":      power.SetBoot(ctx, on(), node, power.Boot{}),
+		"device":         power.SetBoot(ctx, newMachineOn(), node, power.Boot{Device: "toaster"}),
+		"no device":      power.SetBoot(ctx, newMachineOn(), node, power.Boot{}),
 	} {
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
 	}
@@ -179,8 +179,8 @@ func TestInvalid(t *testing.T) {
 // A canceled wait returns Canceled, with the last observations.
 func TestCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := on()
-		m.Hook = ignore(many)
+		m := newMachineOn()
+		m.Hook = ignoreFirstCommands(many)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(7*time.Second, cancel)
 		start := time.Now()
@@ -191,14 +191,14 @@ func TestCanceled(t *testing.T) {
 
 		ctx, cancel = context.WithCancel(t.Context())
 		time.AfterFunc(2*time.Second, cancel)
-		m.Hook = fail(powertest.State, many, false, lifecycle.Unavailable)
+		m.Hook = failFirstCalls(powertest.State, many, false, lifecycle.Unavailable)
 		require.ErrorIs(t, power.Cycle(ctx, m, node), lifecycle.Canceled, "nothing was sent yet")
 		require.Len(t, m.Calls(powertest.Do), 1)
 	})
 }
 
-// controllers are the ways to a machine whose verbs must behave alike.
-func controllers(m *powertest.Machine) map[string]power.Controller {
+// controllerVariants are the ways to a machine whose verbs must behave alike.
+func controllerVariants(m *powertest.Machine) map[string]power.Controller {
 	deaf := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
 		return false, lifecycle.Errorf(lifecycle.Unavailable, "test", "", "no Redfish here")
 	}}
@@ -207,15 +207,15 @@ func controllers(m *powertest.Machine) map[string]power.Controller {
 
 // Canceling the context does not leave the machine off.
 func TestCycleTurnsOnAfterCancel(t *testing.T) {
-	for name := range controllers(nil) {
+	for name := range controllerVariants(nil) {
 		for _, gone := range []time.Duration{time.Millisecond, 2 * time.Second, 4 * time.Second, 9 * time.Second, 11 * time.Second} {
 			t.Run(fmt.Sprint(name, " ", gone), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					m := on()
+					m := newMachineOn()
 					m.Delay = 3 * time.Second
 					ctx, cancel := context.WithTimeout(t.Context(), gone)
 					defer cancel()
-					err := power.Cycle(ctx, controllers(m)[name], node)
+					err := power.Cycle(ctx, controllerVariants(m)[name], node)
 					time.Sleep(time.Minute)
 					state, _ := m.State(t.Context(), node)
 					require.Equal(t, power.On, state)
@@ -233,16 +233,16 @@ func TestTurnOffDuringAnothersRestart(t *testing.T) {
 		"BMC":   func(ctx context.Context, m *powertest.Machine) error { return m.Do(ctx, node, power.ActionCycle) },
 		"Cycle": func(ctx context.Context, m *powertest.Machine) error { return power.Cycle(ctx, m, node) },
 	}
-	for name := range controllers(nil) {
+	for name := range controllerVariants(nil) {
 		for by, restart := range restart {
 			for _, after := range []time.Duration{time.Second, 2 * time.Second, 4 * time.Second, 6 * time.Second} {
 				t.Run(fmt.Sprint(name, " ", by, " ", after), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						m := on()
+						m := newMachineOn()
 						m.Delay, m.OffFor = time.Second, 5*time.Second
 						go func() { _ = restart(t.Context(), m) }()
 						time.Sleep(after)
-						require.NoError(t, power.TurnOff(t.Context(), controllers(m)[name], node))
+						require.NoError(t, power.TurnOff(t.Context(), controllerVariants(m)[name], node))
 						time.Sleep(time.Minute)
 						state, _ := m.State(t.Context(), node)
 						require.Equal(t, power.Off, state)
@@ -252,7 +252,7 @@ func TestTurnOffDuringAnothersRestart(t *testing.T) {
 		}
 	}
 	synctest.Test(t, func(t *testing.T) {
-		m := on()
+		m := newMachineOn()
 		m.Hook = func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.Op == powertest.Do && c.Action == power.ActionOff {
 				time.AfterFunc(5*time.Second, func() { _ = m.Do(context.Background(), node, power.ActionOn) })
@@ -268,7 +268,7 @@ func TestTurnOffDuringAnothersRestart(t *testing.T) {
 // Every poll reports what the wait is for, and the polling interval starts short (I11).
 func TestProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := on()
+		m := newMachineOn()
 		m.Delay = 9 * time.Second
 		type said struct {
 			At               time.Duration
@@ -301,7 +301,7 @@ func TestProgress(t *testing.T) {
 // Cycle leaves the machine off for the time of WithSettle.
 func TestSettle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := on()
+		m := newMachineOn()
 		require.NoError(t, power.Cycle(t.Context(), m, node, power.WithSettle(42*time.Second)))
 		calls := m.Calls(powertest.Do)
 		require.Len(t, calls, 2)
@@ -311,8 +311,8 @@ func TestSettle(t *testing.T) {
 
 func TestOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := off()
-		m.Hook = ignore(many)
+		m := newMachineOff()
+		m.Hook = ignoreFirstCommands(many)
 		start := time.Now()
 		err := power.TurnOn(t.Context(), m, node, power.WithTimeout(10*time.Second), power.WithPoll(100*time.Millisecond, 200*time.Millisecond),
 			power.WithPoll(0, 0), power.WithQuiet(2*time.Second), power.WithProgress(nil))
@@ -351,15 +351,15 @@ func TestSetBoot(t *testing.T) {
 			hook: func(_ context.Context, c powertest.Call) (bool, error) {
 				return c.Op != powertest.SetBoot || c.N > 1, nil
 			}},
-		{name: "the answer is lost", want: pxe, hook: fail(powertest.SetBoot, 1, true, lifecycle.Unknown), writes: 1},
-		{name: "the write is lost", want: pxe, hook: fail(powertest.SetBoot, 1, false, lifecycle.Unknown), writes: 2},
-		{name: "not written: an old override proves nothing", want: pxe, hook: fail(powertest.SetBoot, 2, true, lifecycle.Unavailable), writes: 3},
-		{name: "reading fails for a while", want: pxe, hook: fail(powertest.Boot, 2, false, lifecycle.Unavailable), writes: 1},
-		{name: "reading always fails", want: pxe, hook: fail(powertest.Boot, many, false, lifecycle.Unavailable), writes: 3, kind: lifecycle.Unavailable, message: "the Boot failed as told"},
-		{name: "refused", want: pxe, hook: fail(powertest.SetBoot, many, false, lifecycle.Denied), writes: 1, kind: lifecycle.Denied},
-		{name: "refused for now", want: pxe, hook: fail(powertest.SetBoot, 10, false, lifecycle.Precondition), writes: 11},
-		{name: "refused for ever", want: pxe, hook: fail(powertest.SetBoot, many, false, lifecycle.Precondition), writes: -1, kind: lifecycle.Timeout, message: "the SetBoot failed as told"},
-		{name: "never reachable", want: pxe, hook: fail(powertest.SetBoot, many, false, lifecycle.Unavailable), writes: -1, kind: lifecycle.Timeout},
+		{name: "the answer is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, true, lifecycle.Unknown), writes: 1},
+		{name: "the write is lost", want: pxe, hook: failFirstCalls(powertest.SetBoot, 1, false, lifecycle.Unknown), writes: 2},
+		{name: "not written: an old override proves nothing", want: pxe, hook: failFirstCalls(powertest.SetBoot, 2, true, lifecycle.Unavailable), writes: 3},
+		{name: "reading fails for a while", want: pxe, hook: failFirstCalls(powertest.Boot, 2, false, lifecycle.Unavailable), writes: 1},
+		{name: "reading always fails", want: pxe, hook: failFirstCalls(powertest.Boot, many, false, lifecycle.Unavailable), writes: 3, kind: lifecycle.Unavailable, message: "the Boot failed as told"},
+		{name: "refused", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false, lifecycle.Denied), writes: 1, kind: lifecycle.Denied},
+		{name: "refused for now", want: pxe, hook: failFirstCalls(powertest.SetBoot, 10, false, lifecycle.Precondition), writes: 11},
+		{name: "refused for ever", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false, lifecycle.Precondition), writes: -1, kind: lifecycle.Timeout, message: "the SetBoot failed as told"},
+		{name: "never reachable", want: pxe, hook: failFirstCalls(powertest.SetBoot, many, false, lifecycle.Unavailable), writes: -1, kind: lifecycle.Timeout},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -419,7 +419,7 @@ func TestDifferences(t *testing.T) {
 			}
 			return true, nil
 		}}, powertest.Harness{NoCycle: true, NoSoftOff: true}},
-		{"shows PoweringOn for a while", turning(), powertest.Harness{}},
+		{"shows PoweringOn for a while", newTransitioningMachine(), powertest.Harness{}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -430,12 +430,12 @@ func TestDifferences(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		powertest.Run(t, powertest.Harness{Controller: eager{&powertest.Machine{}}, BMC: node, CycleTurnsOn: true})
+		powertest.Run(t, powertest.Harness{Controller: cycleTurnsOnController{&powertest.Machine{}}, BMC: node, CycleTurnsOn: true})
 	})
 }
 
-// turning is a machine whose BMC tells neither on nor off for two looks after each command, as Redfish's PoweringOn does.
-func turning() *powertest.Machine {
+// newTransitioningMachine is a machine whose BMC tells neither on nor off for two looks after each command, as Redfish's PoweringOn does.
+func newTransitioningMachine() *powertest.Machine {
 	var looks atomic.Int32
 	return &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 		switch {
@@ -448,18 +448,18 @@ func turning() *powertest.Machine {
 	}}
 }
 
-// recorder is a TB that notes failures instead of failing.
-type recorder struct {
+// recordingTB is a TB that notes failures instead of failing.
+type recordingTB struct {
 	ctx  context.Context
 	said []string
 }
 
-func (*recorder) Helper()                    {}
-func (r *recorder) Context() context.Context { return r.ctx }
-func (r *recorder) Errorf(format string, args ...any) {
+func (*recordingTB) Helper()                    {}
+func (r *recordingTB) Context() context.Context { return r.ctx }
+func (r *recordingTB) Errorf(format string, args ...any) {
 	r.said = append(r.said, fmt.Sprintf(format, args...))
 }
-func (r *recorder) Fatalf(format string, args ...any) {
+func (r *recordingTB) Fatalf(format string, args ...any) {
 	r.Errorf(format, args...)
 	runtime.Goexit()
 }
@@ -472,17 +472,17 @@ func TestSuiteFinds(t *testing.T) {
 		machine    *powertest.Machine
 		as         func(*powertest.Machine) power.Controller
 	}{
-		{"deaf", "the machine is not on within 10s after on", &powertest.Machine{Hook: ignore(many)}, itself},
-		{"mute", "State: the State failed as told", &powertest.Machine{Hook: fail(powertest.State, many, false, lifecycle.Unavailable)}, itself},
+		{"deaf", "the machine is not on within 10s after on", &powertest.Machine{Hook: ignoreFirstCommands(many)}, itself},
+		{"mute", "State: the State failed as told", &powertest.Machine{Hook: failFirstCalls(powertest.State, many, false, lifecycle.Unavailable)}, itself},
 		{"forgetful", "Boot = no override, want pxe, UEFI, persistent", &powertest.Machine{Keep: func(power.Boot) power.Boot { return power.Boot{} }}, itself},
 		{"loses UEFI", "Boot = pxe, legacy, persistent, want pxe, UEFI, persistent", &powertest.Machine{Keep: func(b power.Boot) power.Boot { b.EFI = false; return b }}, itself},
-		{"no session left", "goroutines asking 20 times each", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return &jealous{Machine: m} }},
-		{"cycles what is off", "cycle of a machine that is off: kind", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return eager{m} }},
-		{"deaf to cancellation", "under a canceled context", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return stubborn{m} }},
+		{"no session left", "goroutines asking 20 times each", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return &singleCallerController{Machine: m} }},
+		{"cycles what is off", "cycle of a machine that is off: kind", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return cycleTurnsOnController{m} }},
+		{"deaf to cancellation", "under a canceled context", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return contextIgnoringController{m} }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := &recorder{ctx: t.Context()}
+				r := &recordingTB{ctx: t.Context()}
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
@@ -495,13 +495,13 @@ func TestSuiteFinds(t *testing.T) {
 	}
 }
 
-// jealous refuses a second question while it thinks about the first.
-type jealous struct {
+// singleCallerController refuses a second question while it thinks about the first.
+type singleCallerController struct {
 	*powertest.Machine
 	busy atomic.Bool
 }
 
-func (j *jealous) State(ctx context.Context, bmc power.BMC) (power.State, error) {
+func (j *singleCallerController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	if !j.busy.CompareAndSwap(false, true) {
 		return "", lifecycle.Errorf(lifecycle.Unavailable, "test", "", "no session left")
 	}
@@ -510,19 +510,19 @@ func (j *jealous) State(ctx context.Context, bmc power.BMC) (power.State, error)
 	return j.Machine.State(ctx, bmc)
 }
 
-// eager turns on what it is told to cycle.
-type eager struct{ *powertest.Machine }
+// cycleTurnsOnController turns on what it is told to cycle.
+type cycleTurnsOnController struct{ *powertest.Machine }
 
-func (e eager) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+func (e cycleTurnsOnController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	if a == power.ActionCycle {
 		a = power.ActionOn
 	}
 	return e.Machine.Do(ctx, bmc, a)
 }
 
-// stubborn does not look at its context.
-type stubborn struct{ *powertest.Machine }
+// contextIgnoringController does not look at its context.
+type contextIgnoringController struct{ *powertest.Machine }
 
-func (s stubborn) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+func (s contextIgnoringController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	return s.Machine.Do(context.WithoutCancel(ctx), bmc, a)
 }

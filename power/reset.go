@@ -14,11 +14,11 @@ import (
 // the BMC's own refusals.
 func Reset(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	const op = "power.Reset"
-	if err := check(op, ctl, bmc); err != nil {
+	if err := validateArgs(op, ctl, bmc); err != nil {
 		return err
 	}
-	o := gather(opts)
-	before, err := waitForState(ctx, op, ctl, bmc, o)
+	o := newOptions(opts)
+	before, err := waitForKnownState(ctx, op, ctl, bmc, o)
 	if err != nil {
 		return err
 	}
@@ -29,10 +29,10 @@ func Reset(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	defer cancel()
 	err = ctl.Do(call, bmc, ActionReset)
 	switch {
-	case err != nil && effectless(err):
+	case err != nil && hadNoEffect(err):
 		return lifecycle.Wrap(err, op, bmc.String())
 	case err != nil:
-		return unproven(op, bmc, ActionReset, err, nil)
+		return newUnconfirmedError(op, bmc, ActionReset, err, nil)
 	}
-	return waitFor(ctx, op, ctl, bmc, o, On)
+	return waitForTargetState(ctx, op, ctl, bmc, o, On)
 }

@@ -19,7 +19,7 @@ import (
 // Canceled; the BMC's refusals.
 func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Option) error {
 	const op = "power.SetBoot"
-	if err := check(op, ctl, bmc); err != nil {
+	if err := validateArgs(op, ctl, bmc); err != nil {
 		return err
 	}
 	switch b.Device {
@@ -27,12 +27,12 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 	default:
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "cannot boot from %q: want none, pxe or disk", string(b.Device))
 	}
-	return within(ctx, op, ctl, bmc, gather(opts), func(ctx context.Context, w *wait) error {
+	return runWithPoller(ctx, op, ctl, bmc, newOptions(opts), func(ctx context.Context, w *poller) error {
 		for {
 			kept, err := w.writeBoot(ctx, b)
 			switch {
 			case err != nil:
-				w.clear(ctx, b, kept)
+				w.clearPersistentBoot(ctx, b, kept)
 				return err
 			case kept.Matches(b):
 				return nil
@@ -43,13 +43,13 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 			}
 			return lifecycle.Errorf(lifecycle.Unavailable, op, bmc.String(),
 				"asked the BMC for %q, it keeps %q after %d writes%s: set the boot device in the firmware's setup, or choose an override that the BMC supports",
-				b, kept, w.sends, w.clear(ctx, b, kept))
+				b, kept, w.sends, w.clearPersistentBoot(ctx, b, kept))
 		}
 	})
 }
 
-// clear removes an override that the BMC made persistent unasked, and returns a note for the error.
-func (w *wait) clear(ctx context.Context, asked, kept Boot) string {
+// clearPersistentBoot removes an override that the BMC made persistent unasked, and returns a note for the error.
+func (w *poller) clearPersistentBoot(ctx context.Context, asked, kept Boot) string {
 	if asked.Persistent || !kept.Persistent || kept.Device == DeviceNone {
 		return ""
 	}
@@ -62,33 +62,33 @@ func (w *wait) clear(ctx context.Context, asked, kept Boot) string {
 }
 
 // writeBoot writes the override once, and reads it back until it is as requested or the quiet interval is over.
-func (w *wait) writeBoot(ctx context.Context, b Boot) (kept Boot, err error) {
+func (w *poller) writeBoot(ctx context.Context, b Boot) (kept Boot, err error) {
 	want := "to keep the boot override " + b.String()
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	err = w.ctl.SetBoot(call, w.bmc, b)
 	cancel()
 	w.lastErr = err
 	switch {
-	case err != nil && final(err):
+	case err != nil && isPermanent(err):
 		return kept, lifecycle.Wrap(err, w.op, w.bmc.String())
-	case notNow(err):
-		return kept, w.sleep(ctx, want) // nothing was written, so reading back would prove nothing
+	case isTemporaryRefusal(err):
+		return kept, w.waitForNextPoll(ctx, want) // nothing was written, so reading back would prove nothing
 	}
 	w.sends++
-	w.pause = w.o.first
-	for end := time.Now().Add(w.o.quietOr(bootQuiet)); ; {
+	w.interval = w.o.initialPoll
+	for end := time.Now().Add(w.o.retryIntervalOr(bootRetryInterval)); ; {
 		kept, err = w.readBoot(ctx)
 		if err != nil || kept.Matches(b) || !time.Now().Before(end) {
 			return kept, err
 		}
-		if err := w.sleep(ctx, want); err != nil {
+		if err := w.waitForNextPoll(ctx, want); err != nil {
 			return kept, err
 		}
 	}
 }
 
 // readBoot reads the override. A temporary failure is stored in w.lastErr.
-func (w *wait) readBoot(ctx context.Context) (Boot, error) {
+func (w *poller) readBoot(ctx context.Context) (Boot, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	kept, err := w.ctl.Boot(ctx, w.bmc)
@@ -96,7 +96,7 @@ func (w *wait) readBoot(ctx context.Context) (Boot, error) {
 	switch {
 	case err == nil:
 		return kept, nil
-	case final(err):
+	case isPermanent(err):
 		return Boot{}, lifecycle.Wrap(err, w.op, w.bmc.String())
 	}
 	return Boot{}, nil

@@ -15,17 +15,17 @@ import (
 // error proves that the machine is off: before you fence a node, check for nil.
 func TurnOff(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	const op = "power.TurnOff"
-	if err := check(op, ctl, bmc); err != nil {
+	if err := validateArgs(op, ctl, bmc); err != nil {
 		return err
 	}
-	o := gather(opts)
-	return keepOff(ctx, op, ctl, bmc, o, 2*o.settle)
+	o := newOptions(opts)
+	return turnOffAndSettle(ctx, op, ctl, bmc, o, 2*o.settleTime)
 }
 
-// keepOff turns a machine off, and returns when it has stayed off for d.
-func keepOff(ctx context.Context, op string, ctl Controller, bmc BMC, o options, d time.Duration) error {
+// turnOffAndSettle turns a machine off, and returns when it has stayed off for d.
+func turnOffAndSettle(ctx context.Context, op string, ctl Controller, bmc BMC, o options, d time.Duration) error {
 	for range maxSends {
-		if err := drive(ctx, op, ctl, bmc, Off, o); err != nil {
+		if err := driveToState(ctx, op, ctl, bmc, Off, o); err != nil {
 			return err
 		}
 		if stayed, err := staysOff(ctx, op, ctl, bmc, o, d); err != nil || stayed {
@@ -39,16 +39,16 @@ func keepOff(ctx context.Context, op string, ctl Controller, bmc BMC, o options,
 // staysOff watches a machine that is off, and reports whether it is still off after d.
 func staysOff(ctx context.Context, op string, ctl Controller, bmc BMC, o options, d time.Duration) (stayed bool, err error) {
 	o.timeout += d // the BMC may be out of reach at the end of d
-	err = within(ctx, op, ctl, bmc, o, func(ctx context.Context, w *wait) error {
-		w.last = Off
+	err = runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
+		w.lastState = Off
 		for end := time.Now().Add(d); ; {
 			if left := time.Until(end); left > 0 {
-				w.pause = min(w.pause, left)
+				w.interval = min(w.interval, left)
 			}
-			if err := w.sleep(ctx, "to stay off for "+d.String()); err != nil {
+			if err := w.waitForNextPoll(ctx, "to stay off for "+d.String()); err != nil {
 				return err
 			}
-			seen, err := w.look(ctx)
+			seen, err := w.pollState(ctx)
 			stayed = seen == Off
 			if err != nil || seen == On || stayed && !time.Now().Before(end) {
 				return err

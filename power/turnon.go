@@ -9,8 +9,8 @@ import "context"
 // and the number of commands; Canceled. While the BMC cannot be reached, or refuses for now, TurnOn retries until the deadline.
 func TurnOn(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	const op = "power.TurnOn"
-	if err := check(op, ctl, bmc); err != nil {
+	if err := validateArgs(op, ctl, bmc); err != nil {
 		return err
 	}
-	return drive(ctx, op, ctl, bmc, On, gather(opts))
+	return driveToState(ctx, op, ctl, bmc, On, newOptions(opts))
 }

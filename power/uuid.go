@@ -24,7 +24,7 @@ type Identifier interface {
 // The result is "" without an error if ctl is no [Identifier], if the BMC has no UUID, or if the UUID is malformed
 // or a placeholder that many machines share. SystemUUID asks once. Kinds of errors are those of [Controller.State].
 func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
-	if err := check("power.SystemUUID", ctl, bmc); err != nil {
+	if err := validateArgs("power.SystemUUID", ctl, bmc); err != nil {
 		return "", err
 	}
 	identifier, ok := ctl.(Identifier)
@@ -52,12 +52,12 @@ func SystemUUID(ctx context.Context, ctl Controller, bmc BMC) (string, error) {
 func SameUUID(a, b string) bool {
 	x, okX := parseUUID(a)
 	y, okY := parseUUID(b)
-	return okX && okY && x.matches(y)
+	return okX && okY && x.equalInAnyByteOrder(y)
 }
 
 // SystemUUID implements [Identifier]. A read needs no lookup of the lock.
 func (g *guard) SystemUUID(ctx context.Context, bmc BMC) (string, error) {
-	if err := g.check(bmc); err != nil {
+	if err := g.validate(bmc); err != nil {
 		return "", err
 	}
 	return SystemUUID(ctx, g.ctl, bmc)
@@ -67,7 +67,7 @@ func (g *guard) SystemUUID(ctx context.Context, bmc BMC) (string, error) {
 func (c *Chain) SystemUUID(ctx context.Context, bmc BMC) (id string, err error) {
 	const op = "power.SystemUUID"
 	var absent bool
-	err = c.try(ctx, op, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {
+	err = c.tryControllers(ctx, op, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		if id, err = SystemUUID(ctx, ctl, bmc); err == nil && id == "" {
 			absent = true
 			return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "the BMC reports no UUID")
@@ -100,15 +100,15 @@ func (u uuid) String() string {
 // (DSP0134 §7.2.1), or a default that board makers leave in their firmware.
 func (u uuid) isPlaceholder() bool {
 	return len(slices.Compact(slices.Clone(u[:]))) == 1 ||
-		u.matches(uuid{0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9}) || // AMI
-		u.matches(uuid{0x12, 0x34, 0x56, 0x78, 0x12, 0x34, 0x56, 0x78, 0x90, 0xab, 0xcd, 0xde, 0xef, 0xaa, 0xbb, 0xcc})
+		u.equalInAnyByteOrder(uuid{0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9}) || // AMI
+		u.equalInAnyByteOrder(uuid{0x12, 0x34, 0x56, 0x78, 0x12, 0x34, 0x56, 0x78, 0x90, 0xab, 0xcd, 0xde, 0xef, 0xaa, 0xbb, 0xcc})
 }
 
-// matches compares two UUIDs, each of which may have been read in the order of SMBIOS or of RFC 4122.
-func (u uuid) matches(other uuid) bool {
+// equalInAnyByteOrder compares two UUIDs, each of which may have been read in the order of SMBIOS or of RFC 4122.
+func (u uuid) equalInAnyByteOrder(other uuid) bool {
 	for _, x := range []uuid{u, u.swapFields()} {
 		for _, y := range []uuid{other, other.swapFields()} {
-			if x == y || x == y.reverse() {
+			if x == y || x == y.reverseBytes() {
 				return true
 			}
 		}
@@ -124,8 +124,8 @@ func (u uuid) swapFields() uuid {
 	return u
 }
 
-// reverse converts between the byte orders of RFC 4122 and IPMI.
-func (u uuid) reverse() uuid {
+// reverseBytes converts between the byte orders of RFC 4122 and IPMI.
+func (u uuid) reverseBytes() uuid {
 	slices.Reverse(u[:])
 	return u
 }

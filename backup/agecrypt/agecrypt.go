@@ -37,7 +37,7 @@ func New(store backup.Store, cfg Config) *Store {
 	return &Store{store, cfg}
 }
 
-func (s *Store) configured() error {
+func (s *Store) checkConfigured() error {
 	if s.store == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the store of agecrypt.New is nil: give one, such as s3store.New(…)")
 	}
@@ -46,7 +46,7 @@ func (s *Store) configured() error {
 
 // Get opens an object without decrypting it. Errors are those of the underlying store.
 func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	err := s.configured()
+	err := s.checkConfigured()
 	var r io.ReadCloser
 	if err == nil {
 		r, err = s.store.Get(ctx, key)
@@ -56,7 +56,7 @@ func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 
 // List lists objects. Errors are those of the underlying store.
 func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
-	err := s.configured()
+	err := s.checkConfigured()
 	var objects []backup.Object
 	if err == nil {
 		objects, err = s.store.List(ctx, prefix)
@@ -66,7 +66,7 @@ func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error
 
 // Delete removes an object. Errors are those of the underlying store.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	err := s.configured()
+	err := s.checkConfigured()
 	if err == nil {
 		err = s.store.Delete(ctx, key)
 	}

@@ -35,13 +35,13 @@ var (
 
 const content = "secret of a node\n"
 
-// wallet is Credentials with what it is told.
-type wallet struct {
+// stubCredentials is Credentials with what it is told.
+type stubCredentials struct {
 	keys map[string]string
 	err  error
 }
 
-func (w *wallet) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+func (w *stubCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	if w.err != nil {
 		return lifecycle.Credential{}, w.err
 	}
@@ -52,7 +52,7 @@ func (w *wallet) Credential(_ context.Context, name string) (lifecycle.Credentia
 	return lifecycle.Credential{Password: lifecycle.NewSecret(key)}, nil
 }
 
-func newKey(t testing.TB) (public, private string) {
+func newKeyPair(t testing.TB) (public, private string) {
 	t.Helper()
 	id, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
@@ -75,8 +75,8 @@ func requireKind(t testing.TB, kind lifecycle.Kind, err error) {
 	require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
 }
 
-// stored returns an object as it is on the disk.
-func stored(t testing.TB, store backup.Store, key string) string {
+// readRawObject returns an object as it is on the disk.
+func readRawObject(t testing.TB, store backup.Store, key string) string {
 	t.Helper()
 	r, err := store.Get(t.Context(), key)
 	require.NoError(t, err)
@@ -86,7 +86,7 @@ func stored(t testing.TB, store backup.Store, key string) string {
 }
 
 func TestConformance(t *testing.T) {
-	public, _ := newKey(t)
+	public, _ := newKeyPair(t)
 	store := agecrypt.New(dirstore.New(dirstore.Config{Dir: t.TempDir()}), agecrypt.Config{Recipients: []string{public}})
 	backuptest.Run(t.Context(), t, store, backuptest.Config{})
 }
@@ -94,14 +94,14 @@ func TestConformance(t *testing.T) {
 func TestRoundTrip(t *testing.T) {
 	hybrid, err := age.GenerateHybridIdentity()
 	require.NoError(t, err)
-	public, private := newKey(t)
+	public, private := newKeyPair(t)
 	for name, key := range map[string][2]string{
 		"X25519": {public, private}, "hybrid": {hybrid.Recipient().String(), hybrid.String()},
 		"a file with comments": {public, "# created: today\n# public key: " + public + "\n\n" + private + "\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
-			keys := &wallet{keys: map[string]string{"age": key[1]}}
+			keys := &stubCredentials{keys: map[string]string{"age": key[1]}}
 			store := agecrypt.New(disk, agecrypt.Config{Recipients: []string{key[0]}, Identities: keys})
 			_, err := backup.Create(t.Context(), store, prefix, info, writeTar)
 			require.NoError(t, err)
@@ -117,7 +117,7 @@ func TestRoundTrip(t *testing.T) {
 			require.NoError(t, err)
 
 			for _, object := range []string{prefix + "/" + m.Archive, prefix + "/manifest.json"} {
-				text := stored(t, disk, object)
+				text := readRawObject(t, disk, object)
 				for _, hidden := range []string{content, "id_ed25519", key[0], key[1]} {
 					require.NotContains(t, text, hidden)
 				}
@@ -128,13 +128,13 @@ func TestRoundTrip(t *testing.T) {
 
 // age and zstd alone can open an archive, as documented.
 func TestByHand(t *testing.T) {
-	public, private := newKey(t)
+	public, private := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	m, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}}), prefix, info, writeTar)
 	require.NoError(t, err)
 	id, err := age.ParseX25519Identity(private)
 	require.NoError(t, err)
-	plain, err := age.Decrypt(strings.NewReader(stored(t, disk, prefix+"/"+m.Archive)), id)
+	plain, err := age.Decrypt(strings.NewReader(readRawObject(t, disk, prefix+"/"+m.Archive)), id)
 	require.NoError(t, err)
 	dec, err := zstd.NewReader(plain, zstd.WithDecoderConcurrency(1))
 	require.NoError(t, err)
@@ -145,8 +145,8 @@ func TestByHand(t *testing.T) {
 }
 
 func TestOpenErrors(t *testing.T) {
-	public, private := newKey(t)
-	_, other := newKey(t)
+	public, private := newKeyPair(t)
+	_, other := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	recipients := []string{public}
 	_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix, info, writeTar)
@@ -158,17 +158,17 @@ func TestOpenErrors(t *testing.T) {
 		text     string
 		accepted bool // with AcceptSealed
 	}{
-		"the identity":            {&wallet{keys: map[string]string{"age": private}}, "", "", true},
-		"an old one and the one":  {&wallet{keys: map[string]string{"age": other + "\n" + private}}, "", "", true},
+		"the identity":            {&stubCredentials{keys: map[string]string{"age": private}}, "", "", true},
+		"an old one and the one":  {&stubCredentials{keys: map[string]string{"age": other + "\n" + private}}, "", "", true},
 		"no credentials":          {nil, lifecycle.Precondition, "it may be impossible to restore", true},
-		"no such credential":      {&wallet{}, lifecycle.Precondition, `no credential "age"`, true},
-		"another identity":        {&wallet{keys: map[string]string{"age": other}}, lifecycle.Precondition, "none of the 1 identities", false},
-		"no identity in it":       {&wallet{keys: map[string]string{"age": "hunter2"}}, lifecycle.Invalid, "holds no identity of age", false},
-		"nothing in it":           {&wallet{keys: map[string]string{"age": ""}}, lifecycle.Invalid, "holds no identity of age", false},
-		"a mistyped identity":     {&wallet{keys: map[string]string{"age": private[:len(private)-1] + "x"}}, lifecycle.Invalid, "holds no identity", false},
-		"a public key instead":    {&wallet{keys: map[string]string{"age": public}}, lifecycle.Invalid, "holds no identity", false},
-		"who keeps them is down":  {&wallet{err: down}, lifecycle.Unavailable, "sealed", false},
-		"a plug-in that executes": {&wallet{keys: map[string]string{"age": "AGE-PLUGIN-EVIL-1QQQQ"}}, lifecycle.Invalid, "holds no identity", false},
+		"no such credential":      {&stubCredentials{}, lifecycle.Precondition, `no credential "age"`, true},
+		"another identity":        {&stubCredentials{keys: map[string]string{"age": other}}, lifecycle.Precondition, "none of the 1 identities", false},
+		"no identity in it":       {&stubCredentials{keys: map[string]string{"age": "hunter2"}}, lifecycle.Invalid, "holds no identity of age", false},
+		"nothing in it":           {&stubCredentials{keys: map[string]string{"age": ""}}, lifecycle.Invalid, "holds no identity of age", false},
+		"a mistyped identity":     {&stubCredentials{keys: map[string]string{"age": private[:len(private)-1] + "x"}}, lifecycle.Invalid, "holds no identity", false},
+		"a public key instead":    {&stubCredentials{keys: map[string]string{"age": public}}, lifecycle.Invalid, "holds no identity", false},
+		"who keeps them is down":  {&stubCredentials{err: down}, lifecycle.Unavailable, "sealed", false},
+		"a plug-in that executes": {&stubCredentials{keys: map[string]string{"age": "AGE-PLUGIN-EVIL-1QQQQ"}}, lifecycle.Invalid, "holds no identity", false},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -187,7 +187,7 @@ func TestOpenErrors(t *testing.T) {
 			}
 		})
 	}
-	store := agecrypt.New(disk, agecrypt.Config{Recipients: recipients, Identities: &wallet{keys: map[string]string{"backups": private}}, Name: "backups"})
+	store := agecrypt.New(disk, agecrypt.Config{Recipients: recipients, Identities: &stubCredentials{keys: map[string]string{"backups": private}}, Name: "backups"})
 	_, err = backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
 	_, err = store.Open(t.Context(), strings.NewReader(""), backup.Sealing{Algorithm: "gpg"})
@@ -196,7 +196,7 @@ func TestOpenErrors(t *testing.T) {
 }
 
 func TestInvalidConfig(t *testing.T) {
-	public, private := newKey(t)
+	public, private := newKeyPair(t)
 	hybrid, err := age.GenerateHybridIdentity()
 	require.NoError(t, err)
 	for name, recipients := range map[string][]string{
@@ -224,35 +224,35 @@ func TestInvalidConfig(t *testing.T) {
 	requireKind(t, lifecycle.Invalid, err)
 }
 
-// veil is a wrapper whose author did not know of Sealer.
-type veil struct{ backup.Store }
+// nonSealingWrapper is a wrapper whose author did not know of Sealer.
+type nonSealingWrapper struct{ backup.Store }
 
 // A wrapper that hides that the store seals does not make archives be stored in plain.
 func TestNeverPlain(t *testing.T) {
-	public, _ := newKey(t)
+	public, _ := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	store := agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}})
-	_, err := backup.Create(t.Context(), veil{store}, prefix, info, writeTar)
+	_, err := backup.Create(t.Context(), nonSealingWrapper{store}, prefix, info, writeTar)
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "not encrypted")
 	for _, short := range []string{"", "age", "age-encryption.org/v2\n"} {
 		requireKind(t, lifecycle.Precondition, store.Put(t.Context(), archiveKey, strings.NewReader(short)))
 	}
 	broken := lifecycle.Errorf(lifecycle.Unavailable, "ssh", "", "gone")
-	requireKind(t, lifecycle.Unavailable, store.Put(t.Context(), archiveKey, failing{broken}))
+	requireKind(t, lifecycle.Unavailable, store.Put(t.Context(), archiveKey, errorReader{broken}))
 	objects, err := disk.List(t.Context(), "")
 	require.NoError(t, err)
 	require.Empty(t, objects)
 }
 
-type failing struct{ err error }
+type errorReader struct{ err error }
 
-func (f failing) Read([]byte) (int, error) { return 0, f.err }
+func (f errorReader) Read([]byte) (int, error) { return 0, f.err }
 
 // Open refuses archives that were changed, cut off or extended, without help of the manifest.
 func TestOpenAuthenticates(t *testing.T) {
-	public, private := newKey(t)
-	store := agecrypt.New(nil, agecrypt.Config{Recipients: []string{public}, Identities: &wallet{keys: map[string]string{"age": private}}})
+	public, private := newKeyPair(t)
+	store := agecrypt.New(nil, agecrypt.Config{Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}}})
 	var sealed bytes.Buffer
 	w, how, err := store.Seal(t.Context(), &sealed)
 	require.NoError(t, err)
@@ -285,23 +285,23 @@ func TestOpenAuthenticates(t *testing.T) {
 
 // I13: the configuration may be printed.
 func TestConfigHidesNothingItHas(t *testing.T) {
-	_, private := newKey(t)
-	cfg := agecrypt.Config{Recipients: []string{"age1x"}, Identities: lifecycle.Credentials(vault{lifecycle.NewSecret(private)})}
+	_, private := newKeyPair(t)
+	cfg := agecrypt.Config{Recipients: []string{"age1x"}, Identities: lifecycle.Credentials(keyCredentials{lifecycle.NewSecret(private)})}
 	var log bytes.Buffer
 	slog.New(slog.NewTextHandler(&log, nil)).Info("config", "config", cfg)
 	require.NotContains(t, log.String()+fmt.Sprintf("%v %+v %#v", cfg, cfg, agecrypt.New(nil, cfg)), private)
 }
 
-type vault struct{ Key lifecycle.Secret }
+type keyCredentials struct{ Key lifecycle.Secret }
 
-func (v vault) Credential(context.Context, string) (lifecycle.Credential, error) {
+func (v keyCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Password: v.Key}, nil
 }
 
 // FuzzOpen gives Open any bytes.
 func FuzzOpen(f *testing.F) {
-	public, private := newKey(f)
-	store := agecrypt.New(nil, agecrypt.Config{Recipients: []string{public}, Identities: &wallet{keys: map[string]string{"age": private}}})
+	public, private := newKeyPair(f)
+	store := agecrypt.New(nil, agecrypt.Config{Recipients: []string{public}, Identities: &stubCredentials{keys: map[string]string{"age": private}}})
 	var sealed bytes.Buffer
 	w, how, err := store.Seal(f.Context(), &sealed)
 	require.NoError(f, err)

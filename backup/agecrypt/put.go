@@ -10,14 +10,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-const intro = "age-encryption.org/v1\n" // the first line of every age file (age-encryption.org/v1, "Header")
+const ageHeader = "age-encryption.org/v1\n" // the first line of every age file (age-encryption.org/v1, "Header")
 
 // Put stores an object. An unencrypted archive is refused as Precondition, because a Store that wraps this one has hidden its
 // Seal method. Other errors are those of the underlying store.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
-	err := s.configured()
+	err := s.checkConfigured()
 	if err == nil && isArchive(key) {
-		r = &guarded{r: r}
+		r = &encryptedOnlyReader{r: r}
 	}
 	if err == nil {
 		err = s.store.Put(ctx, key, r)
@@ -30,16 +30,16 @@ func isArchive(key string) bool {
 	return strings.HasPrefix(path.Base(key), "archive") && strings.HasSuffix(key, ".tar.zst")
 }
 
-// guarded reads an archive, and fails before the first byte if the archive is not encrypted.
-type guarded struct {
+// encryptedOnlyReader reads an archive, and fails before the first byte if the archive is not encrypted.
+type encryptedOnlyReader struct {
 	r    io.Reader
 	rest io.Reader
 	err  error
 }
 
-func (g *guarded) Read(p []byte) (int, error) {
+func (g *encryptedOnlyReader) Read(p []byte) (int, error) {
 	if g.rest == nil {
-		g.rest, g.err = sealedOnly(g.r)
+		g.rest, g.err = requireAgeHeader(g.r)
 	}
 	if g.err != nil {
 		return 0, g.err
@@ -47,16 +47,16 @@ func (g *guarded) Read(p []byte) (int, error) {
 	return g.rest.Read(p)
 }
 
-func sealedOnly(r io.Reader) (io.Reader, error) {
-	head := make([]byte, len(intro))
+func requireAgeHeader(r io.Reader) (io.Reader, error) {
+	head := make([]byte, len(ageHeader))
 	n, err := io.ReadFull(r, head)
 	if err != nil && err != io.EOF && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return r, err // the reader's own
 	}
-	if string(head[:n]) != intro {
+	if string(head[:n]) != ageHeader {
 		return r, lifecycle.Errorf(lifecycle.Precondition, "", "",
 			"the archive is not encrypted, nothing was stored: give the store of agecrypt.New itself to package backup, or "+
 				"give the Store that wraps it the methods Seal and Open")
 	}
-	return io.MultiReader(strings.NewReader(intro), r), nil
+	return io.MultiReader(strings.NewReader(ageHeader), r), nil
 }

@@ -16,108 +16,108 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-var cases = []struct {
+var testCases = []struct {
 	name string
 	run  func(suite, context.Context) error
 }{
-	{"an object is read back unchanged", suite.roundTrip},
-	{"an existing key is a conflict and stays", suite.conflict},
-	{"a reader that fails leaves nothing", suite.failingReader},
-	{"a reader that stutters is read to its end", suite.stutter},
-	{"a context that ended leaves nothing", suite.endedContext},
-	{"a context that ends in the middle leaves nothing", suite.endsInTheMiddle},
-	{"an incomplete object does not exist", suite.notBefore},
-	{"one of many simultaneous puts succeeds", suite.race},
-	{"a missing object is NotFound", suite.absent},
-	{"a deleted key can be put again", suite.again},
-	{"keys are stored unchanged", suite.plainKeys},
-	{"odd keys are refused", suite.oddKeys},
-	{"a listing has the keys with the prefix, in order", suite.listing},
-	{"a long listing is complete", suite.longListing},
-	{"a large object streams", suite.large},
+	{"an object is read back unchanged", suite.testRoundTrip},
+	{"an existing key is a conflict and stays", suite.testExistingKeyConflicts},
+	{"a reader that fails leaves nothing", suite.testFailingReaderStoresNothing},
+	{"a reader that stutters is read to its end", suite.testShortReads},
+	{"a context that ended leaves nothing", suite.testCanceledContext},
+	{"a context that ends in the middle leaves nothing", suite.testCancelDuringPut},
+	{"an incomplete object does not exist", suite.testPartialObjectIsInvisible},
+	{"one of many simultaneous puts succeeds", suite.testConcurrentPuts},
+	{"a missing object is NotFound", suite.testMissingKey},
+	{"a deleted key can be put again", suite.testPutAfterDelete},
+	{"keys are stored unchanged", suite.testKeysArePreserved},
+	{"odd keys are refused", suite.testInvalidKeysAreRejected},
+	{"a listing has the keys with the prefix, in order", suite.testListByPrefix},
+	{"a long listing is complete", suite.testLongListing},
+	{"a large object streams", suite.testLargeObject},
 }
 
-// want returns an error unless err is of kind.
-func want(kind lifecycle.Kind, what string, err error) error {
+// checkErrorKind returns an error unless err is of kind.
+func checkErrorKind(kind lifecycle.Kind, what string, err error) error {
 	if errors.Is(err, kind) && lifecycle.KindOf(err) == kind {
 		return nil
 	}
 	return fmt.Errorf("%s: want an error of kind %q, got %v", what, string(kind), err)
 }
 
-func (s suite) put(ctx context.Context, rest, content string) error {
-	if err := s.store.Put(ctx, s.key(rest), strings.NewReader(content)); err != nil {
-		return fmt.Errorf("Put %s: %w", s.key(rest), err)
+func (s suite) putString(ctx context.Context, rest, content string) error {
+	if err := s.store.Put(ctx, s.prefixedKey(rest), strings.NewReader(content)); err != nil {
+		return fmt.Errorf("Put %s: %w", s.prefixedKey(rest), err)
 	}
 	return nil
 }
 
-// holds returns an error unless the object has that content.
-func (s suite) holds(ctx context.Context, rest, content string) error {
-	r, err := s.store.Get(ctx, s.key(rest))
+// checkContent returns an error unless the object has that content.
+func (s suite) checkContent(ctx context.Context, rest, content string) error {
+	r, err := s.store.Get(ctx, s.prefixedKey(rest))
 	if err != nil {
-		return fmt.Errorf("Get %s: %w", s.key(rest), err)
+		return fmt.Errorf("Get %s: %w", s.prefixedKey(rest), err)
 	}
 	got, err := io.ReadAll(r)
 	if err := errors.Join(err, r.Close()); err != nil {
-		return fmt.Errorf("reading %s: %w", s.key(rest), err)
+		return fmt.Errorf("reading %s: %w", s.prefixedKey(rest), err)
 	}
 	if string(got) != content {
-		return fmt.Errorf("%s holds %.100q, want %.100q", s.key(rest), got, content)
+		return fmt.Errorf("%s holds %.100q, want %.100q", s.prefixedKey(rest), got, content)
 	}
 	return nil
 }
 
-// nothing returns an error if the key exists.
-func (s suite) nothing(ctx context.Context, rest string) error {
-	r, err := s.store.Get(ctx, s.key(rest))
+// checkAbsent returns an error if the key exists.
+func (s suite) checkAbsent(ctx context.Context, rest string) error {
+	r, err := s.store.Get(ctx, s.prefixedKey(rest))
 	if err == nil {
 		_ = r.Close()
 	}
-	if err := want(lifecycle.NotFound, "Get "+s.key(rest), err); err != nil {
+	if err := checkErrorKind(lifecycle.NotFound, "Get "+s.prefixedKey(rest), err); err != nil {
 		return err
 	}
-	objects, err := s.store.List(ctx, s.key(rest))
+	objects, err := s.store.List(ctx, s.prefixedKey(rest))
 	if err != nil || len(objects) != 0 {
-		return fmt.Errorf("List %s: want nothing, got %v, %v", s.key(rest), objects, err)
+		return fmt.Errorf("List %s: want nothing, got %v, %v", s.prefixedKey(rest), objects, err)
 	}
 	return nil
 }
 
-func (s suite) roundTrip(ctx context.Context) error {
+func (s suite) testRoundTrip(ctx context.Context) error {
 	for name, content := range map[string]string{"empty": "", "a/b/c.txt": "hello\n", "binary": "\x00\xff\r\n\x00"} {
-		if err := s.put(ctx, name, content); err != nil {
+		if err := s.putString(ctx, name, content); err != nil {
 			return err
 		}
-		if err := s.holds(ctx, name, content); err != nil {
+		if err := s.checkContent(ctx, name, content); err != nil {
 			return err
 		}
 	}
-	r, err := s.store.Get(ctx, s.key("a/b/c.txt"))
+	r, err := s.store.Get(ctx, s.prefixedKey("a/b/c.txt"))
 	if err != nil {
 		return err
 	}
 	return r.Close() // without reading
 }
 
-func (s suite) conflict(ctx context.Context) error {
-	if err := s.put(ctx, "k", "first"); err != nil {
+func (s suite) testExistingKeyConflicts(ctx context.Context) error {
+	if err := s.putString(ctx, "k", "first"); err != nil {
 		return err
 	}
-	err := s.store.Put(ctx, s.key("k"), strings.NewReader("second"))
-	if err := want(lifecycle.Conflict, "the second Put", err); err != nil {
+	err := s.store.Put(ctx, s.prefixedKey("k"), strings.NewReader("second"))
+	if err := checkErrorKind(lifecycle.Conflict, "the second Put", err); err != nil {
 		return err
 	}
-	return s.holds(ctx, "k", "first")
+	return s.checkContent(ctx, "k", "first")
 }
 
-// broken yields n bytes and fails then.
-type broken struct {
+// testFailingReaderStoresNothing yields n bytes and fails then.
+type failingReader struct {
 	n   int
 	err error
 }
 
-func (b *broken) Read(p []byte) (int, error) {
+func (b *failingReader) Read(p []byte) (int, error) {
 	if b.n == 0 {
 		return 0, b.err
 	}
@@ -127,29 +127,29 @@ func (b *broken) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (s suite) failingReader(ctx context.Context) error {
+func (s suite) testFailingReaderStoresNothing(ctx context.Context) error {
 	for _, n := range []int{0, 1, 100, 1 << 20, s.Part, s.Part + 1, 2*s.Part + 1} {
 		name := fmt.Sprintf("broken-%d", n)
-		if err := s.store.Put(ctx, s.key(name), &broken{n, errors.New("broken on purpose")}); err == nil {
+		if err := s.store.Put(ctx, s.prefixedKey(name), &failingReader{n, errors.New("broken on purpose")}); err == nil {
 			return fmt.Errorf("Put of a reader that failed after %d bytes succeeded", n)
 		}
-		if err := s.nothing(ctx, name); err != nil {
+		if err := s.checkAbsent(ctx, name); err != nil {
 			return fmt.Errorf("after %d bytes: %w", n, err)
 		}
 	}
-	if err := s.put(ctx, "broken-0", "whole"); err != nil {
+	if err := s.putString(ctx, "broken-0", "whole"); err != nil {
 		return fmt.Errorf("after a failure: %w", err)
 	}
-	return s.holds(ctx, "broken-0", "whole")
+	return s.checkContent(ctx, "broken-0", "whole")
 }
 
-// stutter yields a byte or nothing at a time, and the last byte together with the end.
-type stutter struct {
+// oneByteReader yields a byte or nothing at a time, and the last byte together with the end.
+type oneByteReader struct {
 	rest string
 	odd  bool
 }
 
-func (r *stutter) Read(p []byte) (int, error) {
+func (r *oneByteReader) Read(p []byte) (int, error) {
 	if r.odd = !r.odd; r.odd || len(p) == 0 {
 		return 0, nil
 	}
@@ -160,21 +160,21 @@ func (r *stutter) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (s suite) stutter(ctx context.Context) error {
+func (s suite) testShortReads(ctx context.Context) error {
 	content := strings.Repeat("stutter ", 500)
-	if err := s.store.Put(ctx, s.key("stutter"), &stutter{rest: content}); err != nil {
+	if err := s.store.Put(ctx, s.prefixedKey("stutter"), &oneByteReader{rest: content}); err != nil {
 		return fmt.Errorf("Put: %w", err)
 	}
-	return s.holds(ctx, "stutter", content)
+	return s.checkContent(ctx, "stutter", content)
 }
 
-// trigger does something once, after n bytes of n+more.
-type trigger struct {
+// callbackReader does something once, after n bytes of n+more.
+type callbackReader struct {
 	n, more int
 	do      func()
 }
 
-func (r *trigger) Read(p []byte) (int, error) {
+func (r *callbackReader) Read(p []byte) (int, error) {
 	if r.n == 0 && r.do != nil {
 		r.do()
 		r.do, r.n, r.more = nil, r.more, 0
@@ -188,73 +188,73 @@ func (r *trigger) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (s suite) endsInTheMiddle(ctx context.Context) error {
+func (s suite) testCancelDuringPut(ctx context.Context) error {
 	for _, n := range []int{0, 100, s.Part, 2*s.Part + 1} {
 		name := fmt.Sprintf("middle-%d", n)
 		ended, end := context.WithCancel(ctx)
-		err := s.store.Put(ended, s.key(name), &trigger{n: n, more: 1000, do: end})
+		err := s.store.Put(ended, s.prefixedKey(name), &callbackReader{n: n, more: 1000, do: end})
 		end()
-		if err := want(lifecycle.Canceled, fmt.Sprintf("Put that was canceled after %d bytes", n), err); err != nil {
+		if err := checkErrorKind(lifecycle.Canceled, fmt.Sprintf("Put that was canceled after %d bytes", n), err); err != nil {
 			return err
 		}
-		if err := s.nothing(ctx, name); err != nil {
+		if err := s.checkAbsent(ctx, name); err != nil {
 			return fmt.Errorf("after %d bytes: %w", n, err)
 		}
 	}
 	return nil
 }
 
-func (s suite) notBefore(ctx context.Context) error {
+func (s suite) testPartialObjectIsInvisible(ctx context.Context) error {
 	for _, n := range []int{100, 2*s.Part + 1} {
 		name := fmt.Sprintf("whole-%d", n)
 		var seen error
-		err := s.store.Put(ctx, s.key(name), &trigger{n: n, more: 1000, do: func() { seen = s.nothing(ctx, name) }})
+		err := s.store.Put(ctx, s.prefixedKey(name), &callbackReader{n: n, more: 1000, do: func() { seen = s.checkAbsent(ctx, name) }})
 		if err := errors.Join(seen, err); err != nil {
 			return fmt.Errorf("after %d bytes: %w", n, err)
 		}
-		if err := s.holds(ctx, name, strings.Repeat("\x00", n+1000)); err != nil {
+		if err := s.checkContent(ctx, name, strings.Repeat("\x00", n+1000)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s suite) endedContext(ctx context.Context) error {
+func (s suite) testCanceledContext(ctx context.Context) error {
 	ended, end := context.WithCancel(ctx)
 	end()
-	err := s.store.Put(ended, s.key("late"), strings.NewReader("late"))
-	if err := want(lifecycle.Canceled, "Put", err); err != nil {
+	err := s.store.Put(ended, s.prefixedKey("late"), strings.NewReader("late"))
+	if err := checkErrorKind(lifecycle.Canceled, "Put", err); err != nil {
 		return err
 	}
-	if err := s.nothing(ctx, "late"); err != nil {
+	if err := s.checkAbsent(ctx, "late"); err != nil {
 		return err
 	}
-	if err := s.put(ctx, "late", "kept"); err != nil {
+	if err := s.putString(ctx, "late", "kept"); err != nil {
 		return err
 	}
-	err = s.store.Delete(ended, s.key("late"))
-	if err := want(lifecycle.Canceled, "Delete", err); err != nil {
+	err = s.store.Delete(ended, s.prefixedKey("late"))
+	if err := checkErrorKind(lifecycle.Canceled, "Delete", err); err != nil {
 		return err
 	}
-	return s.holds(ctx, "late", "kept")
+	return s.checkContent(ctx, "late", "kept")
 }
 
-func (s suite) race(ctx context.Context) error {
+func (s suite) testConcurrentPuts(ctx context.Context) error {
 	for _, n := range []int{10_000, 2*s.Part + 1} {
-		if err := s.raceOf(ctx, fmt.Sprintf("prize-%d", n), n); err != nil {
+		if err := s.checkOneConcurrentPutWins(ctx, fmt.Sprintf("prize-%d", n), n); err != nil {
 			return fmt.Errorf("with %d bytes: %w", n, err)
 		}
 	}
 	return nil
 }
 
-func (s suite) raceOf(ctx context.Context, prize string, n int) error {
+func (s suite) checkOneConcurrentPutWins(ctx context.Context, prize string, n int) error {
 	const racers = 8
 	errs := make([]error, racers)
 	var wg sync.WaitGroup
 	for i := range racers {
 		wg.Go(func() {
-			errs[i] = s.store.Put(ctx, s.key(prize), strings.NewReader(strings.Repeat(fmt.Sprint(i), n)))
+			errs[i] = s.store.Put(ctx, s.prefixedKey(prize), strings.NewReader(strings.Repeat(fmt.Sprint(i), n)))
 		})
 	}
 	wg.Wait()
@@ -266,7 +266,7 @@ func (s suite) raceOf(ctx context.Context, prize string, n int) error {
 		case err == nil:
 			winner = i
 		default:
-			if err := want(lifecycle.Conflict, "a racer that lost", err); err != nil {
+			if err := checkErrorKind(lifecycle.Conflict, "a racer that lost", err); err != nil {
 				return err
 			}
 		}
@@ -274,95 +274,95 @@ func (s suite) raceOf(ctx context.Context, prize string, n int) error {
 	if winner < 0 {
 		return errors.New("nobody won")
 	}
-	return s.holds(ctx, prize, strings.Repeat(fmt.Sprint(winner), n))
+	return s.checkContent(ctx, prize, strings.Repeat(fmt.Sprint(winner), n))
 }
 
-func (s suite) absent(ctx context.Context) error {
-	if err := s.nothing(ctx, "absent"); err != nil {
+func (s suite) testMissingKey(ctx context.Context) error {
+	if err := s.checkAbsent(ctx, "absent"); err != nil {
 		return err
 	}
-	if err := s.store.Delete(ctx, s.key("absent")); err != nil {
+	if err := s.store.Delete(ctx, s.prefixedKey("absent")); err != nil {
 		return fmt.Errorf("Delete of what is not there: %w", err)
 	}
-	if err := s.put(ctx, "dir/x", "x"); err != nil {
+	if err := s.putString(ctx, "dir/x", "x"); err != nil {
 		return err
 	}
-	_, err := s.store.Get(ctx, s.key("dir"))
-	return want(lifecycle.NotFound, "Get of what is only the beginning of a key", err)
+	_, err := s.store.Get(ctx, s.prefixedKey("dir"))
+	return checkErrorKind(lifecycle.NotFound, "Get of what is only the beginning of a key", err)
 }
 
-func (s suite) again(ctx context.Context) error {
+func (s suite) testPutAfterDelete(ctx context.Context) error {
 	for _, content := range []string{"one", "two"} {
-		if err := s.put(ctx, "d/k", content); err != nil {
+		if err := s.putString(ctx, "d/k", content); err != nil {
 			return err
 		}
-		if err := s.holds(ctx, "d/k", content); err != nil {
+		if err := s.checkContent(ctx, "d/k", content); err != nil {
 			return err
 		}
-		if err := s.store.Delete(ctx, s.key("d/k")); err != nil {
+		if err := s.store.Delete(ctx, s.prefixedKey("d/k")); err != nil {
 			return fmt.Errorf("Delete: %w", err)
 		}
-		if err := s.nothing(ctx, "d/k"); err != nil {
+		if err := s.checkAbsent(ctx, "d/k"); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// plainKeys puts keys that a store might fold, escape or cut, each with its own content.
-func (s suite) plainKeys(ctx context.Context) error {
+// testKeysArePreserved puts keys that a store might fold, escape or cut, each with its own content.
+func (s suite) testKeysArePreserved(ctx context.Context) error {
 	names := []string{
 		"case", "CASE", "Case", "a..b", "a.", "a-", "-a", "_", "0", "con", "nul.txt", "a.tar.zst", "a.tar", "20060102T150405Z-x",
 		strings.Repeat("p", 200), strings.Repeat("p", 199), strings.Repeat("q/", 20) + "q",
 	}
-	long := s.key("")
+	long := s.prefixedKey("")
 	for len(long) < 1024-150 {
 		long += strings.Repeat("l", 100) + "/"
 	}
 	long += strings.Repeat("l", 1024-len(long))
-	names = append(names, strings.TrimPrefix(long, s.key("")))
+	names = append(names, strings.TrimPrefix(long, s.prefixedKey("")))
 	for _, name := range names {
-		if err := s.put(ctx, name, "of "+name); err != nil {
+		if err := s.putString(ctx, name, "of "+name); err != nil {
 			return err
 		}
 	}
-	objects, err := s.store.List(ctx, s.key(""))
+	objects, err := s.store.List(ctx, s.prefixedKey(""))
 	if err != nil {
 		return fmt.Errorf("List: %w", err)
 	}
 	var listed []string
 	for _, o := range objects {
-		listed = append(listed, strings.TrimPrefix(o.Key, s.key("")))
+		listed = append(listed, strings.TrimPrefix(o.Key, s.prefixedKey("")))
 	}
 	slices.Sort(names)
 	if !slices.Equal(names, listed) {
 		return fmt.Errorf("List has %.200q, want %.200q", listed, names)
 	}
 	for _, name := range names {
-		if err := s.holds(ctx, name, "of "+name); err != nil {
+		if err := s.checkContent(ctx, name, "of "+name); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s suite) oddKeys(ctx context.Context) error {
+func (s suite) testInvalidKeysAreRejected(ctx context.Context) error {
 	odd := []string{
-		"", "/", ".", "..", "/etc/passwd", "../x", s.key("../x"), s.key("a/../../x"), s.key("a//b"), s.key("a/"),
-		s.key("./a"), s.key(".hidden"), s.key("a\x00b"), s.key("a\nb"), s.key(`a\b`), s.key("a b"), s.key("ä"), s.key("a%2Fb"),
-		s.key("%2e%2e"), s.key("a+b"), s.key("a?b"), s.key("a#b"), s.key("a&b"), s.key("a:b"), s.key("a*"), s.key("~"), s.key("a\x7f"),
-		s.key("\xff"), s.key(strings.Repeat("x", 201)), s.key(strings.Repeat("x/", 600) + "x"),
+		"", "/", ".", "..", "/etc/passwd", "../x", s.prefixedKey("../x"), s.prefixedKey("a/../../x"), s.prefixedKey("a//b"), s.prefixedKey("a/"),
+		s.prefixedKey("./a"), s.prefixedKey(".hidden"), s.prefixedKey("a\x00b"), s.prefixedKey("a\nb"), s.prefixedKey(`a\b`), s.prefixedKey("a b"), s.prefixedKey("ä"), s.prefixedKey("a%2Fb"),
+		s.prefixedKey("%2e%2e"), s.prefixedKey("a+b"), s.prefixedKey("a?b"), s.prefixedKey("a#b"), s.prefixedKey("a&b"), s.prefixedKey("a:b"), s.prefixedKey("a*"), s.prefixedKey("~"), s.prefixedKey("a\x7f"),
+		s.prefixedKey("\xff"), s.prefixedKey(strings.Repeat("x", 201)), s.prefixedKey(strings.Repeat("x/", 600) + "x"),
 	}
 	for _, key := range odd {
 		err := s.store.Put(ctx, key, strings.NewReader("odd"))
-		if err := want(lifecycle.Invalid, fmt.Sprintf("Put %.60q", key), err); err != nil {
+		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Put %.60q", key), err); err != nil {
 			return err
 		}
 		_, err = s.store.Get(ctx, key)
-		if err := want(lifecycle.Invalid, fmt.Sprintf("Get %.60q", key), err); err != nil {
+		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Get %.60q", key), err); err != nil {
 			return err
 		}
-		if err := want(lifecycle.Invalid, fmt.Sprintf("Delete %.60q", key), s.store.Delete(ctx, key)); err != nil {
+		if err := checkErrorKind(lifecycle.Invalid, fmt.Sprintf("Delete %.60q", key), s.store.Delete(ctx, key)); err != nil {
 			return err
 		}
 	}
@@ -370,13 +370,13 @@ func (s suite) oddKeys(ctx context.Context) error {
 	if len(objects) > 0 {
 		return fmt.Errorf("List of a prefix that no key has: %v, %v", objects, err)
 	}
-	return s.empty(ctx)
+	return s.checkNoObjects(ctx)
 }
 
-func (s suite) listing(ctx context.Context) error {
+func (s suite) testListByPrefix(ctx context.Context) error {
 	names := []string{"n-w1/b", "n-w1/a/2", "n-w1/a/1", "n-w1/a-b", "n-w1/a.b", "n-w10/a", "n-w1/B"}
 	for i, name := range names {
-		if err := s.put(ctx, name, strings.Repeat("x", i)); err != nil {
+		if err := s.putString(ctx, name, strings.Repeat("x", i)); err != nil {
 			return err
 		}
 	}
@@ -387,22 +387,22 @@ func (s suite) listing(ctx context.Context) error {
 		"n-w1/a/": {"n-w1/a/1", "n-w1/a/2"},
 		"n-w2/":   nil,
 	} {
-		objects, err := s.store.List(ctx, s.key(prefix))
+		objects, err := s.store.List(ctx, s.prefixedKey(prefix))
 		if err != nil {
 			return fmt.Errorf("List %s: %w", prefix, err)
 		}
-		if err := s.lists(objects, keys, names); err != nil {
+		if err := s.checkListing(objects, keys, names); err != nil {
 			return fmt.Errorf("List %s: %w", prefix, err)
 		}
 	}
 	return nil
 }
 
-// lists returns an error unless the listing is right. The size of an object is its index in names.
-func (s suite) lists(objects []backup.Object, keys, names []string) error {
+// checkListing returns an error unless the listing is right. The size of an object is its index in names.
+func (s suite) checkListing(objects []backup.Object, keys, names []string) error {
 	var got []string
 	for _, o := range objects {
-		rest := strings.TrimPrefix(o.Key, s.key(""))
+		rest := strings.TrimPrefix(o.Key, s.prefixedKey(""))
 		got = append(got, rest)
 		if o.Modified.IsZero() {
 			return fmt.Errorf("%s has no time", o.Key)
@@ -417,15 +417,15 @@ func (s suite) lists(objects []backup.Object, keys, names []string) error {
 	return nil
 }
 
-func (s suite) longListing(ctx context.Context) error {
+func (s suite) testLongListing(ctx context.Context) error {
 	var keys []string
 	for i := range s.Objects {
 		keys = append(keys, fmt.Sprintf("many/%06d", i))
-		if err := s.put(ctx, keys[i], ""); err != nil {
+		if err := s.putString(ctx, keys[i], ""); err != nil {
 			return err
 		}
 	}
-	objects, err := s.store.List(ctx, s.key("many/"))
+	objects, err := s.store.List(ctx, s.prefixedKey("many/"))
 	if err != nil {
 		return fmt.Errorf("List: %w", err)
 	}
@@ -433,19 +433,19 @@ func (s suite) longListing(ctx context.Context) error {
 		return fmt.Errorf("List returned %d of %d objects", len(objects), len(keys))
 	}
 	for i, o := range objects {
-		if o.Key != s.key(keys[i]) {
-			return fmt.Errorf("object %d of the listing is %s, want %s", i, o.Key, s.key(keys[i]))
+		if o.Key != s.prefixedKey(keys[i]) {
+			return fmt.Errorf("object %d of the listing is %s, want %s", i, o.Key, s.prefixedKey(keys[i]))
 		}
 	}
 	return nil
 }
 
-func (s suite) large(ctx context.Context) error {
+func (s suite) testLargeObject(ctx context.Context) error {
 	stream := func() io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{1}), s.Large) }
-	if err := s.store.Put(ctx, s.key("large"), stream()); err != nil {
+	if err := s.store.Put(ctx, s.prefixedKey("large"), stream()); err != nil {
 		return fmt.Errorf("Put: %w", err)
 	}
-	r, err := s.store.Get(ctx, s.key("large"))
+	r, err := s.store.Get(ctx, s.prefixedKey("large"))
 	if err != nil {
 		return fmt.Errorf("Get: %w", err)
 	}

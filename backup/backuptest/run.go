@@ -42,36 +42,36 @@ func Run(ctx context.Context, tb TB, store backup.Store, cfg Config) {
 		cfg.Objects = 40
 	}
 	s := suite{cfg, store}
-	if err := s.empty(ctx); err != nil {
+	if err := s.checkNoObjects(ctx); err != nil {
 		tb.Errorf("before the first case: %v", err)
 		return
 	}
-	for _, c := range cases {
+	for _, c := range testCases {
 		if err := c.run(s, ctx); err != nil {
 			tb.Errorf("%s: %v", c.name, err)
 		}
-		if err := s.clean(ctx); err != nil {
+		if err := s.deleteAllObjects(ctx); err != nil {
 			tb.Errorf("after %s: %v", c.name, err)
 		}
 	}
 }
 
-// key returns a key of the suite.
-func (s suite) key(rest string) string { return s.Prefix + "/" + rest }
+// prefixedKey returns a key of the suite.
+func (s suite) prefixedKey(rest string) string { return s.Prefix + "/" + rest }
 
-func (s suite) empty(ctx context.Context) error {
-	objects, err := s.store.List(ctx, s.key(""))
+func (s suite) checkNoObjects(ctx context.Context) error {
+	objects, err := s.store.List(ctx, s.prefixedKey(""))
 	if err != nil {
 		return fmt.Errorf("List: %w", err)
 	}
 	if len(objects) > 0 {
-		return fmt.Errorf("there are %d objects under %s", len(objects), s.key(""))
+		return fmt.Errorf("there are %d objects under %s", len(objects), s.prefixedKey(""))
 	}
 	return nil
 }
 
-func (s suite) clean(ctx context.Context) error {
-	objects, err := s.store.List(ctx, s.key(""))
+func (s suite) deleteAllObjects(ctx context.Context) error {
+	objects, err := s.store.List(ctx, s.prefixedKey(""))
 	if err != nil {
 		return fmt.Errorf("List: %w", err)
 	}
@@ -80,5 +80,5 @@ func (s suite) clean(ctx context.Context) error {
 			return fmt.Errorf("Delete %s: %w", o.Key, err)
 		}
 	}
-	return s.empty(ctx)
+	return s.checkNoObjects(ctx)
 }

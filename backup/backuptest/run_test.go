@@ -16,32 +16,32 @@ import (
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 )
 
-// findings keeps what the suite reports.
-type findings struct {
+// recordingTB keeps what the suite reports.
+type recordingTB struct {
 	backuptest.TB // nil: the suite calls only Helper and Errorf
 	all           []string
 }
 
-func (*findings) Helper() {}
-func (f *findings) Errorf(format string, args ...any) {
+func (*recordingTB) Helper() {}
+func (f *recordingTB) Errorf(format string, args ...any) {
 	f.all = append(f.all, fmt.Sprintf(format, args...))
 }
 
-// bad is a store with one fault.
-type bad struct {
+// faultyStore is a store with one fault.
+type faultyStore struct {
 	backup.Store
 	put  func(s backup.Store, ctx context.Context, key string, r io.Reader) error
 	list func(objects []backup.Object) []backup.Object
 }
 
-func (b bad) Put(ctx context.Context, key string, r io.Reader) error {
+func (b faultyStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if b.put != nil {
 		return b.put(b.Store, ctx, key, r)
 	}
 	return b.Store.Put(ctx, key, r)
 }
 
-func (b bad) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+func (b faultyStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	objects, err := b.Store.List(ctx, prefix)
 	if b.list != nil {
 		objects = b.list(objects)
@@ -49,10 +49,10 @@ func (b bad) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	return objects, err
 }
 
-// impatient takes a read of nothing for the end.
-type impatient struct{ r io.Reader }
+// earlyEOFReader takes a read of nothing for the end.
+type earlyEOFReader struct{ r io.Reader }
 
-func (i impatient) Read(p []byte) (int, error) {
+func (i earlyEOFReader) Read(p []byte) (int, error) {
 	n, err := i.r.Read(p)
 	if n == 0 && err == nil {
 		err = io.EOF
@@ -63,17 +63,17 @@ func (i impatient) Read(p []byte) (int, error) {
 // The suite must find what is wrong with a store.
 func TestFinds(t *testing.T) {
 	tests := map[string]struct {
-		store bad
+		store faultyStore
 		want  string
 	}{
 		"nothing": {},
-		"replaces objects": {bad{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"replaces objects": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			if strings.HasSuffix(key, "/k") {
 				_ = s.Delete(ctx, key)
 			}
 			return s.Put(ctx, key, r)
 		}}, "an existing key is a conflict and stays: the second Put"},
-		"keeps half an object": {bad{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"keeps half an object": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			data, err := io.ReadAll(r)
 			if backup.CheckKey(key) == nil && ctx.Err() == nil && err != nil {
 				return s.Put(ctx, key, strings.NewReader(string(data)))
@@ -83,26 +83,26 @@ func TestFinds(t *testing.T) {
 			}
 			return s.Put(ctx, key, strings.NewReader(string(data)))
 		}}, "a reader that fails leaves nothing"},
-		"drops the end": {bad{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"drops the end": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			return s.Put(ctx, key, io.LimitReader(r, 1<<20))
 		}}, "a large object streams"},
-		"says conflict without a kind": {bad{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"says conflict without a kind": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			if err := s.Put(ctx, key, r); lifecycle.KindOf(err) == lifecycle.Conflict {
 				return io.ErrShortWrite
 			} else {
 				return err
 			}
 		}}, "one of many simultaneous puts succeeds"},
-		"stops at a read of nothing": {bad{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
-			return s.Put(ctx, key, impatient{r})
+		"stops at a read of nothing": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+			return s.Put(ctx, key, earlyEOFReader{r})
 		}}, "a reader that stutters is read to its end"},
-		"does not look at the context": {bad{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"does not look at the context": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
 			return s.Put(context.WithoutCancel(ctx), key, r)
 		}}, "a context that ends in the middle leaves nothing: Put that was canceled after 0 bytes"},
-		"shows what it has": {bad{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"shows what it has": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			if !strings.Contains(key, "whole-") {
 				return s.Put(ctx, key, r)
 			}
@@ -114,24 +114,24 @@ func TestFinds(t *testing.T) {
 			}
 			return s.Put(ctx, key, strings.NewReader(strings.Repeat("\x00", 50)+string(rest)))
 		}}, "an incomplete object does not exist: after 100 bytes"},
-		"folds case": {bad{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"folds case": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			if strings.Contains(key, "CASE") {
 				key = strings.ToLower(key)
 			}
 			return s.Put(ctx, key, r)
 		}}, "keys are stored unchanged"},
-		"lists backwards": {bad{list: func(o []backup.Object) []backup.Object {
+		"lists backwards": {faultyStore{list: func(o []backup.Object) []backup.Object {
 			slices.Reverse(o)
 			return o
 		}}, "a listing has the keys with the prefix, in order"},
-		"takes odd keys": {bad{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
+		"takes odd keys": {faultyStore{put: func(s backup.Store, ctx context.Context, key string, r io.Reader) error {
 			return s.Put(ctx, strings.ReplaceAll(key, " ", "-"), r)
 		}}, "odd keys are refused"},
-		"lists one page": {bad{list: func(o []backup.Object) []backup.Object { return o[:min(len(o), 30)] }}, "a long listing is complete"},
+		"lists one page": {faultyStore{list: func(o []backup.Object) []backup.Object { return o[:min(len(o), 30)] }}, "a long listing is complete"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			var found findings
+			var found recordingTB
 			tt.store.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
 			backuptest.Run(t.Context(), &found, tt.store, backuptest.Config{Prefix: "p/q", Large: 2 << 20, Objects: 32, Part: 64 << 10})
 			if tt.want == "" {
@@ -147,7 +147,7 @@ func TestFinds(t *testing.T) {
 func TestRefusesUsedPrefix(t *testing.T) {
 	store := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	require.NoError(t, store.Put(t.Context(), "backuptest/mine", strings.NewReader("mine")))
-	var found findings
+	var found recordingTB
 	backuptest.Run(t.Context(), &found, store, backuptest.Config{})
 	require.Len(t, found.all, 1)
 	r, err := store.Get(t.Context(), "backuptest/mine")

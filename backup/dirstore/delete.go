@@ -11,18 +11,18 @@ import (
 
 // Delete removes the object under key, durably. Directories that become empty stay.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	return lifecycle.Wrap(s.failed(s.remove(ctx, key)), "dirstore.Delete", "")
+	return lifecycle.Wrap(s.classifyError(s.deleteObject(ctx, key)), "dirstore.Delete", "")
 }
 
-func (s *Store) remove(ctx context.Context, key string) error {
-	if err := s.check(key); err != nil {
+func (s *Store) deleteObject(ctx context.Context, key string) error {
+	if err := s.validateKey(key); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	root, err := os.OpenRoot(s.dir)
-	if missing(err) {
+	if isNotExist(err) {
 		return nil
 	}
 	if err != nil {
@@ -30,13 +30,13 @@ func (s *Store) remove(ctx context.Context, key string) error {
 	}
 	defer root.Close()
 	info, err := root.Lstat(key)
-	if missing(err) || err == nil && !info.Mode().IsRegular() {
+	if isNotExist(err) || err == nil && !info.Mode().IsRegular() {
 		return nil // a directory is no object
 	}
 	if err == nil {
 		err = root.Remove(key)
 	}
-	if missing(err) {
+	if isNotExist(err) {
 		return nil
 	}
 	if err != nil {

@@ -23,34 +23,34 @@ type Config struct {
 // which another key is a parent; NotFound; Denied when the file system forbids it; Unavailable when the disk is full or fails;
 // Canceled or Timeout when the context ended.
 type Store struct {
-	dir  string
-	file func(*os.File) io.Writer // wraps the file that an object is written to, so that tests can make it fail
+	dir      string
+	wrapFile func(*os.File) io.Writer // wraps the file that an object is written to, so that tests can make it fail
 }
 
 var _ backup.Store = (*Store)(nil)
 
 // New returns a store in cfg.Dir, and does no I/O.
 func New(cfg Config) *Store {
-	return &Store{dir: cfg.Dir, file: func(f *os.File) io.Writer { return f }}
+	return &Store{dir: cfg.Dir, wrapFile: func(f *os.File) io.Writer { return f }}
 }
 
-// check refuses an invalid key and an empty Dir.
-func (s *Store) check(key string) error {
-	if err := s.configured(); err != nil {
+// validateKey refuses an invalid key and an empty Dir.
+func (s *Store) validateKey(key string) error {
+	if err := s.checkConfigured(); err != nil {
 		return err
 	}
 	return backup.CheckKey(key)
 }
 
-func (s *Store) configured() error {
+func (s *Store) checkConfigured() error {
 	if s.dir == "" {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "dirstore.Config.Dir is empty: name a directory")
 	}
 	return nil
 }
 
-// failed adds a kind and the next thing to do to an error of the file system.
-func (s *Store) failed(err error) error {
+// classifyError adds a kind and the next thing to do to an error of the file system.
+func (s *Store) classifyError(err error) error {
 	var known *lifecycle.Error
 	switch {
 	case err == nil || errors.As(err, &known):
@@ -67,11 +67,11 @@ func (s *Store) failed(err error) error {
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory %s cannot be used: check its disk: %w", s.dir, err)
 }
 
-// missing reports whether err means that the file or its directory does not exist.
-func missing(err error) bool {
+// isNotExist reports whether err means that the file or its directory does not exist.
+func isNotExist(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-func notFound(key string) error {
+func newNotFoundError(key string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no object %s", key)
 }

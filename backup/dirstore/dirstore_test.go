@@ -29,8 +29,8 @@ func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 	require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
 }
 
-// files returns the files and modes under dir, directories included.
-func files(t *testing.T, dir string) map[string]string {
+// listFileModes returns the files and modes under dir, directories included.
+func listFileModes(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	require.NoError(t, filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
@@ -50,7 +50,7 @@ func TestPrivate(t *testing.T) {
 	require.NoError(t, store.Put(t.Context(), "a/b/secret", strings.NewReader("x")))
 	require.Equal(t, map[string]string{
 		".tmp": "drwx------", "a": "drwx------", "a/b": "drwx------", "a/b/secret": "-rw-------",
-	}, files(t, dir))
+	}, listFileModes(t, dir))
 }
 
 func TestNoDirectory(t *testing.T) {
@@ -75,14 +75,14 @@ func TestNoDirectory(t *testing.T) {
 	requireKind(t, lifecycle.Unavailable, dirstore.New(dirstore.Config{Dir: file}).Put(t.Context(), "k", strings.NewReader("")))
 }
 
-// full fails as a disk does that has room for n bytes more.
-type full struct {
+// fullDiskWriter fails as a disk does that has room for n bytes more.
+type fullDiskWriter struct {
 	w     io.Writer
 	n     int
 	errno syscall.Errno
 }
 
-func (f *full) Write(p []byte) (int, error) {
+func (f *fullDiskWriter) Write(p []byte) (int, error) {
 	if len(p) <= f.n {
 		f.n -= len(p)
 		return f.w.Write(p)
@@ -103,12 +103,12 @@ func TestDiskFails(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		store := dirstore.New(dirstore.Config{Dir: dir})
-		dirstore.WriteThrough(store, func(w io.Writer) io.Writer { return &full{w, 1000, tt.errno} })
+		dirstore.WrapFileWriter(store, func(w io.Writer) io.Writer { return &fullDiskWriter{w, 1000, tt.errno} })
 		err := store.Put(t.Context(), "d/k", strings.NewReader(strings.Repeat("x", 5000)))
 		requireKind(t, lifecycle.Unavailable, err)
 		require.ErrorIs(t, err, tt.errno)
 		require.ErrorContains(t, err, tt.text)
-		require.Equal(t, map[string]string{".tmp": "drwx------"}, files(t, dir), "no partial object, no temporary file")
+		require.Equal(t, map[string]string{".tmp": "drwx------"}, listFileModes(t, dir), "no partial object, no temporary file")
 	}
 }
 
@@ -122,16 +122,16 @@ func TestReaderFails(t *testing.T) {
 		errors.New("other"):                                 lifecycle.Internal,
 		syscall.ENOSPC:                                      lifecycle.Internal, // of the far side
 	} {
-		got := store.Put(t.Context(), "k", io.MultiReader(strings.NewReader("x"), failing{err}))
+		got := store.Put(t.Context(), "k", io.MultiReader(strings.NewReader("x"), errorReader{err}))
 		requireKind(t, kind, got)
 		require.ErrorIs(t, got, err)
 	}
-	require.Equal(t, map[string]string{".tmp": "drwx------"}, files(t, dir))
+	require.Equal(t, map[string]string{".tmp": "drwx------"}, listFileModes(t, dir))
 }
 
-type failing struct{ err error }
+type errorReader struct{ err error }
 
-func (f failing) Read([]byte) (int, error) { return 0, f.err }
+func (f errorReader) Read([]byte) (int, error) { return 0, f.err }
 
 func TestLeftovers(t *testing.T) {
 	dir := t.TempDir()
@@ -173,7 +173,7 @@ func TestForeignFiles(t *testing.T) {
 	require.Error(t, err)
 	require.Error(t, store.Put(t.Context(), "out/g", strings.NewReader("x")))
 	require.Error(t, store.Delete(t.Context(), "out/f"))
-	require.Equal(t, map[string]string{"f": "-rw-------"}, files(t, outside))
+	require.Equal(t, map[string]string{"f": "-rw-------"}, listFileModes(t, outside))
 }
 
 // On a disk, a key cannot be an object and the beginning of another key.

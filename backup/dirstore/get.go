@@ -10,38 +10,38 @@ import (
 
 // Get opens the object under key.
 func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	f, err := s.get(ctx, key)
+	f, err := s.openObject(ctx, key)
 	if err != nil {
-		return nil, lifecycle.Wrap(s.failed(err), "dirstore.Get", "")
+		return nil, lifecycle.Wrap(s.classifyError(err), "dirstore.Get", "")
 	}
 	return f, nil
 }
 
-func (s *Store) get(ctx context.Context, key string) (*os.File, error) {
-	if err := s.check(key); err != nil {
+func (s *Store) openObject(ctx context.Context, key string) (*os.File, error) {
+	if err := s.validateKey(key); err != nil {
 		return nil, err
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	root, err := os.OpenRoot(s.dir)
-	if missing(err) {
-		return nil, notFound(key)
+	if isNotExist(err) {
+		return nil, newNotFoundError(key)
 	}
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
 	info, err := root.Lstat(key) // check the type before opening: a FIFO would block
-	if missing(err) || err == nil && !info.Mode().IsRegular() {
-		return nil, notFound(key)
+	if isNotExist(err) || err == nil && !info.Mode().IsRegular() {
+		return nil, newNotFoundError(key)
 	}
 	if err != nil {
 		return nil, err
 	}
 	f, err := root.Open(key)
-	if missing(err) {
-		return nil, notFound(key)
+	if isNotExist(err) {
+		return nil, newNotFoundError(key)
 	}
 	return f, err
 }

@@ -14,15 +14,15 @@ import (
 
 // List returns the objects whose keys start with prefix, in key order. A directory that does not exist yet has no objects.
 func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
-	objects, err := s.list(ctx, prefix)
+	objects, err := s.listObjects(ctx, prefix)
 	if err != nil {
-		return nil, lifecycle.Wrap(s.failed(err), "dirstore.List", "")
+		return nil, lifecycle.Wrap(s.classifyError(err), "dirstore.List", "")
 	}
 	return objects, nil
 }
 
-func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error) {
-	if err := s.configured(); err != nil {
+func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object, error) {
+	if err := s.checkConfigured(); err != nil {
 		return nil, err
 	}
 	top := "."
@@ -33,7 +33,7 @@ func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error
 		}
 	}
 	root, err := os.OpenRoot(s.dir)
-	if missing(err) {
+	if isNotExist(err) {
 		return nil, nil
 	}
 	if err != nil {
@@ -42,7 +42,7 @@ func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error
 	defer root.Close()
 	var objects []backup.Object
 	err = fs.WalkDir(root.FS(), top, func(key string, d fs.DirEntry, err error) error {
-		if missing(err) {
+		if isNotExist(err) {
 			return nil // removed meanwhile
 		}
 		if err == nil {
@@ -51,7 +51,7 @@ func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error
 		if err != nil {
 			return err
 		}
-		o, ok := object(key, d)
+		o, ok := objectFromDirEntry(key, d)
 		if ok && strings.HasPrefix(key, prefix) {
 			objects = append(objects, o)
 		}
@@ -64,8 +64,8 @@ func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error
 	return objects, err
 }
 
-// object returns the object of a file, if Put could have made it.
-func object(key string, d fs.DirEntry) (backup.Object, bool) {
+// objectFromDirEntry returns the object of a file, if Put could have made it.
+func objectFromDirEntry(key string, d fs.DirEntry) (backup.Object, bool) {
 	if !d.Type().IsRegular() || backup.CheckKey(key) != nil {
 		return backup.Object{}, false
 	}

@@ -15,11 +15,11 @@ const tempDir = ".tmp" // no key begins with a dot
 // Put stores the data of r under key. The object is written to a temporary file, synced, and linked to its name, which fails if
 // the name exists. Temporary files that are left after a crash are removed after a day.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
-	return lifecycle.Wrap(s.failed(s.put(ctx, key, r)), "dirstore.Put", "")
+	return lifecycle.Wrap(s.classifyError(s.putObject(ctx, key, r)), "dirstore.Put", "")
 }
 
-func (s *Store) put(ctx context.Context, key string, r io.Reader) error {
-	if err := s.check(key); err != nil {
+func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
+	if err := s.validateKey(key); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
@@ -31,7 +31,7 @@ func (s *Store) put(ctx context.Context, key string, r io.Reader) error {
 	}
 	defer root.Close()
 	err = atomicfile.Create(root, key, tempDir+"/", 0o600, func(f *os.File) error {
-		_, err := io.Copy(s.file(f), &input{ctx, r})
+		_, err := io.Copy(s.wrapFile(f), &contextReader{ctx, r})
 		return err
 	})
 	switch {
@@ -43,13 +43,13 @@ func (s *Store) put(ctx context.Context, key string, r io.Reader) error {
 	return err
 }
 
-// input reads the caller's data, and keeps the caller's errors apart from those of the disk.
-type input struct {
+// contextReader reads the caller's data, and keeps the caller's errors apart from those of the disk.
+type contextReader struct {
 	ctx context.Context
 	r   io.Reader
 }
 
-func (in *input) Read(p []byte) (int, error) {
+func (in *contextReader) Read(p []byte) (int, error) {
 	err := in.ctx.Err()
 	n := 0
 	if err == nil {

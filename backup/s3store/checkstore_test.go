@@ -20,28 +20,28 @@ func TestCheckStore(t *testing.T) {
 		left int
 	}{
 		{"good", dialect{}, "", nil, "", 0},
-		{"no bucket", dialect{}, "PutObject", answer(404, "NoSuchBucket"), lifecycle.Invalid, 0},
+		{"no bucket", dialect{}, "PutObject", errorResponseFault(404, "NoSuchBucket"), lifecycle.Invalid, 0},
 		{"public", dialect{policy: "public", unsigned: 200}, "", nil, lifecycle.Precondition, 0},
-		{"read only", dialect{}, "PutObject", answer(403, "AccessDenied"), lifecycle.Denied, 0},
-		{"write only", dialect{}, "GetObject", answer(403, "AccessDenied"), lifecycle.Denied, 0},
-		{"no deletes", dialect{}, "DeleteObject", answer(403, "AccessDenied"), lifecycle.Denied, 1},
+		{"read only", dialect{}, "PutObject", errorResponseFault(403, "AccessDenied"), lifecycle.Denied, 0},
+		{"write only", dialect{}, "GetObject", errorResponseFault(403, "AccessDenied"), lifecycle.Denied, 0},
+		{"no deletes", dialect{}, "DeleteObject", errorResponseFault(403, "AccessDenied"), lifecycle.Denied, 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s, srv := store(t, tt.d)
+			s, srv := newStoreAndServer(t, tt.d)
 			if tt.f != nil {
-				srv.fail(tt.op, tt.f)
+				srv.injectFaults(tt.op, tt.f)
 			}
 			err := backup.CheckStore(t.Context(), s)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-			objects, uploads := srv.left()
+			objects, uploads := srv.countObjectsAndUploads()
 			require.Equal(t, tt.left, objects+uploads)
 		})
 	}
 }
 
 func TestCheckStoreFindsDamage(t *testing.T) {
-	s, srv := store(t, dialect{})
-	srv.fail("PutObject", func(w http.ResponseWriter, _ *http.Request, effect func(http.ResponseWriter)) {
+	s, srv := newStoreAndServer(t, dialect{})
+	srv.injectFaults("PutObject", func(w http.ResponseWriter, _ *http.Request, effect func(http.ResponseWriter)) {
 		effect(w)
 		srv.mu.Lock()
 		defer srv.mu.Unlock()

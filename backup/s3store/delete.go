@@ -12,17 +12,17 @@ import (
 // Delete removes the object under key. In a bucket with versioning, the object is only hidden, and the bucket's rules decide when
 // it is removed.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	full, err := s.key(key)
+	full, err := s.validatedFullKey(key)
 	if err == nil {
 		err = ctx.Err()
 	}
 	if err == nil {
-		err = s.remove(ctx, full)
+		err = s.deleteObject(ctx, full)
 	}
 	return lifecycle.Wrap(err, "s3store.Delete", "")
 }
 
-func (s *Store) remove(ctx context.Context, full string) error {
+func (s *Store) deleteObject(ctx context.Context, full string) error {
 	_, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
 		return s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
 	})

@@ -19,8 +19,8 @@ func (site) Credential(_ context.Context, name string) (lifecycle.Credential, er
 	return lifecycle.Credential{Username: "access-key-of-" + name, Password: lifecycle.NewSecret("secret-key")}, nil
 }
 
-func example() (s3store.Config, func()) {
-	srv := httptest.NewServer(&server{objects: map[string]stored{}, uploads: map[string]*pending{}, faults: map[string][]fault{}})
+func startExampleServer() (s3store.Config, func()) {
+	srv := httptest.NewServer(&fakeS3{objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{}, faults: map[string][]fault{}})
 	return s3store.Config{
 		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: site{}, HTTP: srv.Client(),
 	}, srv.Close
@@ -28,7 +28,7 @@ func example() (s3store.Config, func()) {
 
 func ExampleNew() {
 	ctx := context.Background()
-	cfg, done := example() // Endpoint, Bucket, Credentials, HTTP
+	cfg, done := startExampleServer() // Endpoint, Bucket, Credentials, HTTP
 	defer done()
 
 	store := s3store.New(cfg)
@@ -44,7 +44,7 @@ func ExampleNew() {
 }
 
 func ExampleStore_Sweep() {
-	cfg, done := example()
+	cfg, done := startExampleServer()
 	defer done()
 
 	n, err := s3store.New(cfg).Sweep(context.Background(), 24*time.Hour)

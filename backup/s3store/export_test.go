@@ -2,8 +2,8 @@ package s3store
 
 import "time"
 
-// Hurry makes s pause for at most d between two attempts at a request.
-func Hurry(s *Store, d time.Duration) { s.client.MaxBackoff = d }
+// SetMaxBackoff makes s pause for at most d between two attempts at a request.
+func SetMaxBackoff(s *Store, d time.Duration) { s.client.MaxBackoff = d }
 
 // OnAlloc tells f of all memory that s takes for the content of objects.
 func OnAlloc(s *Store, f func(bytes int64)) {

@@ -13,15 +13,15 @@ import (
 // Get opens the object under key. Close it after use. If the connection breaks, reading ends with an error, never with io.EOF,
 // provided that the server has told the object's length.
 func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	body, err := s.get(ctx, key)
+	body, err := s.openObject(ctx, key)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "s3store.Get", "")
 	}
 	return body, nil
 }
 
-func (s *Store) get(ctx context.Context, key string) (io.ReadCloser, error) {
-	full, err := s.key(key)
+func (s *Store) openObject(ctx context.Context, key string) (io.ReadCloser, error) {
+	full, err := s.validatedFullKey(key)
 	if err != nil {
 		return nil, err
 	}
@@ -38,27 +38,27 @@ func (s *Store) get(ctx context.Context, key string) (io.ReadCloser, error) {
 	if out.ContentLength != nil {
 		left = *out.ContentLength
 	}
-	return &object{ctx: ctx, body: out.Body, key: key, left: left}, nil
+	return &objectReader{ctx: ctx, body: out.Body, key: key, remaining: left}, nil
 }
 
-// object is an open object.
-type object struct {
-	ctx  context.Context
-	body io.ReadCloser
-	key  string
-	left int64 // remaining bytes; -1 if unknown
+// objectReader is an open object.
+type objectReader struct {
+	ctx       context.Context
+	body      io.ReadCloser
+	key       string
+	remaining int64 // remaining bytes; -1 if unknown
 }
 
-func (o *object) Read(p []byte) (int, error) {
+func (o *objectReader) Read(p []byte) (int, error) {
 	var n int
 	err := o.ctx.Err()
 	if err == nil {
 		n, err = o.body.Read(p)
 	}
-	if o.left >= 0 {
-		o.left = max(o.left-int64(n), 0)
+	if o.remaining >= 0 {
+		o.remaining = max(o.remaining-int64(n), 0)
 	}
-	if err == io.EOF && o.left > 0 {
+	if err == io.EOF && o.remaining > 0 {
 		err = io.ErrUnexpectedEOF
 	}
 	if err == nil || err == io.EOF {
@@ -74,4 +74,4 @@ func (o *object) Read(p []byte) (int, error) {
 	return n, lifecycle.Errorf(kind, "s3store.Get", "", "%s was cut off: %w; try again", o.key, err)
 }
 
-func (o *object) Close() error { return o.body.Close() }
+func (o *objectReader) Close() error { return o.body.Close() }

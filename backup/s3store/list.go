@@ -19,24 +19,24 @@ import (
 // List returns the objects whose keys start with prefix, in key order (ListObjectsV2, page by page). Objects of other programs
 // whose names are not valid keys are ignored.
 func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
-	objects, err := s.list(ctx, prefix)
+	objects, err := s.listObjects(ctx, prefix)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "s3store.List", "")
 	}
 	return objects, nil
 }
 
-func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error) {
+func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if !begins(prefix) {
+	if !isValidKeyPrefix(prefix) {
 		return nil, nil
 	}
-	in := s3.ListObjectsV2Input{Bucket: &s.cfg.Bucket, Prefix: aws.String(s.under(prefix)), EncodingType: types.EncodingTypeUrl}
+	in := s3.ListObjectsV2Input{Bucket: &s.cfg.Bucket, Prefix: aws.String(s.addPrefix(prefix)), EncodingType: types.EncodingTypeUrl}
 	var objects []backup.Object
 	for {
 		page, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.ListObjectsV2Output, error) {
@@ -46,7 +46,7 @@ func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error
 			return nil, err
 		}
 		for _, o := range page.Contents {
-			if key, ok := s.over(decoded(o.Key, page.EncodingType)); ok && strings.HasPrefix(key, prefix) {
+			if key, ok := s.stripPrefix(decodeListedKey(o.Key, page.EncodingType)); ok && strings.HasPrefix(key, prefix) {
 				objects = append(objects, backup.Object{Key: key, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified)})
 			}
 		}
@@ -55,7 +55,7 @@ func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error
 		}
 		next := aws.ToString(page.NextContinuationToken)
 		if next == "" || next == aws.ToString(in.ContinuationToken) {
-			return nil, endless()
+			return nil, newEndlessListingError()
 		}
 		in.ContinuationToken = &next
 	}
@@ -63,18 +63,18 @@ func (s *Store) list(ctx context.Context, prefix string) ([]backup.Object, error
 	return objects, nil
 }
 
-// begins reports whether prefix can be the beginning of a key.
-func begins(prefix string) bool {
+// isValidKeyPrefix reports whether prefix can be the beginning of a key.
+func isValidKeyPrefix(prefix string) bool {
 	i := strings.LastIndexByte(prefix, '/')
 	return i < 0 || backup.CheckKey(prefix[:i]) == nil
 }
 
-func endless() error {
+func newEndlessListingError() error {
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store's listing does not end: check the store")
 }
 
-// decoded returns a key of a listing as it is in the bucket.
-func decoded(key *string, encoding types.EncodingType) string {
+// decodeListedKey returns a key of a listing as it is in the bucket.
+func decodeListedKey(key *string, encoding types.EncodingType) string {
 	text := aws.ToString(key)
 	if encoding != types.EncodingTypeUrl {
 		return text

@@ -24,11 +24,11 @@ import (
 // A public bucket is refused before anything is read from r: see the package documentation. Failed and canceled uploads are
 // aborted. Uploads of killed processes are removed by a Put after a day.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
-	return lifecycle.Wrap(s.put(ctx, key, r), "s3store.Put", "")
+	return lifecycle.Wrap(s.putObject(ctx, key, r), "s3store.Put", "")
 }
 
-func (s *Store) put(ctx context.Context, key string, r io.Reader) error {
-	full, err := s.key(key)
+func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
+	full, err := s.validatedFullKey(key)
 	if err != nil {
 		return err
 	}
@@ -36,73 +36,73 @@ func (s *Store) put(ctx context.Context, key string, r io.Reader) error {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the reader for %s is nil: give one", key)
 	}
 	if err := ctx.Err(); err != nil {
-		return notStored(err)
+		return newNotStoredError(err)
 	}
-	if err := s.ready(ctx, key); err != nil {
+	if err := s.prepareBucket(ctx, key); err != nil {
 		return err
 	}
-	if err := s.absent(ctx, full); err != nil {
+	if err := s.checkKeyUnused(ctx, full); err != nil {
 		return err
 	}
-	in := newParts(r, s)
-	first, err := in.next(ctx)
+	in := newPartReader(r, s)
+	first, err := in.nextPart(ctx)
 	if err != nil {
 		return err
 	}
 	if first.last {
-		return s.putWhole(ctx, full, first.data)
+		return s.putSinglePart(ctx, full, first.data)
 	}
-	return s.putParts(ctx, full, first, in)
+	return s.putMultipart(ctx, full, first, in)
 }
 
-func taken(full string) error {
+func newKeyExistsError(full string) error {
 	return lifecycle.Errorf(lifecycle.Conflict, "", "", "the object %s exists, and objects are never replaced: use another key", full)
 }
 
-// marker is the metadata that identifies the Put that wrote an object.
-const marker = "lifecycle-put"
+// putIDMetadataKey is the metadata that identifies the Put that wrote an object.
+const putIDMetadataKey = "lifecycle-put"
 
-// head returns an object's marker, or a NotFound error.
-func (s *Store) head(ctx context.Context, full string) (string, error) {
+// readPutID returns an object's marker, or a NotFound error.
+func (s *Store) readPutID(ctx context.Context, full string) (string, error) {
 	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
 		return s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
 	})
 	if err != nil {
 		return "", err
 	}
-	return out.Metadata[marker], nil
+	return out.Metadata[putIDMetadataKey], nil
 }
 
-// absent returns an error if the object exists, before any data is read. If these credentials may write but not read, absent
+// checkKeyUnused returns an error if the object exists, before any data is read. If these credentials may write but not read, absent
 // returns nil, and the server decides later.
-func (s *Store) absent(ctx context.Context, full string) error {
-	_, err := s.head(ctx, full)
+func (s *Store) checkKeyUnused(ctx context.Context, full string) error {
+	_, err := s.readPutID(ctx, full)
 	switch {
 	case err == nil:
-		return taken(full)
+		return newKeyExistsError(full)
 	case errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Denied):
 		return nil
 	}
 	return err
 }
 
-func (s *Store) putWhole(ctx context.Context, full string, data []byte) error {
+func (s *Store) putSinglePart(ctx context.Context, full string, data []byte) error {
 	mark := rand.Text()
-	err := s.create(ctx, full, data, mark)
+	err := s.putIfAbsent(ctx, full, data, mark)
 	if err == nil {
 		return nil
 	}
-	return s.resolve(ctx, full, mark, err)
+	return s.resolveFailedPut(ctx, full, mark, err)
 }
 
-// create stores an object in one request, unless the key exists.
-func (s *Store) create(ctx context.Context, full string, data []byte, mark string) error {
-	return conditional(func(none *string) error {
+// putIfAbsent stores an object in one request, unless the key exists.
+func (s *Store) putIfAbsent(ctx context.Context, full string, data []byte, mark string) error {
+	return tryIfNoneMatch(func(none *string) error {
 		_, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.PutObjectOutput, error) {
 			return s.client.PutObject(ctx, &s3.PutObjectInput{
-				Bucket: &s.cfg.Bucket, Key: &full, Body: bytes.NewReader(data), ContentMD5: s.digest(data),
+				Bucket: &s.cfg.Bucket, Key: &full, Body: bytes.NewReader(data), ContentMD5: s.optionalContentMD5(data),
 				ContentLength: aws.Int64(int64(len(data))), ContentType: aws.String(contentType),
-				IfNoneMatch: none, Metadata: map[string]string{marker: mark},
+				IfNoneMatch: none, Metadata: map[string]string{putIDMetadataKey: mark},
 			})
 		})
 		return err
@@ -111,9 +111,9 @@ func (s *Store) create(ctx context.Context, full string, data []byte, mark strin
 
 const contentType = "application/octet-stream"
 
-// digest returns the Content-MD5 of a body (RFC 1864), which every server supports and which detects accidental damage. Over
+// optionalContentMD5 returns the Content-MD5 of a body (RFC 1864), which every server supports and which detects accidental damage. Over
 // plain HTTP, the signature covers the body's SHA-256 already.
-func (s *Store) digest(data []byte) *string {
+func (s *Store) optionalContentMD5(data []byte) *string {
 	if strings.HasPrefix(s.cfg.Endpoint, "http://") {
 		return nil
 	}
@@ -125,9 +125,9 @@ func contentMD5(data []byte) *string {
 	return aws.String(base64.StdEncoding.EncodeToString(sum[:]))
 }
 
-// conditional makes a request with If-None-Match, and repeats it without if the server refuses the header. The result is not
+// tryIfNoneMatch makes a request with If-None-Match, and repeats it without if the server refuses the header. The result is not
 // remembered, because a server may support the header for objects but not for uploads.
-func conditional(request func(ifNoneMatch *string) error) error {
+func tryIfNoneMatch(request func(ifNoneMatch *string) error) error {
 	err := request(aws.String("*"))
 	if s3client.Code(err) == "NotImplemented" {
 		err = request(nil)
@@ -135,21 +135,21 @@ func conditional(request func(ifNoneMatch *string) error) error {
 	return err
 }
 
-// resolve finds out whether an object was stored although the request failed. The answer may have been lost, and a retry refused
+// resolveFailedPut finds out whether an object was stored although the request failed. The answer may have been lost, and a retry refused
 // because the object existed by then. resolve reads the object's marker, and does not send the object again (I9).
-func (s *Store) resolve(ctx context.Context, full, mark string, err error) error {
+func (s *Store) resolveFailedPut(ctx context.Context, full, mark string, err error) error {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound:
 		return err // nothing was begun
 	}
-	ctx, cancel := fresh(ctx)
+	ctx, cancel := newCleanupContext(ctx)
 	defer cancel()
-	found, look := s.head(ctx, full)
+	found, look := s.readPutID(ctx, full)
 	switch {
 	case look == nil && found == mark:
 		return nil
 	case look == nil:
-		return taken(full)
+		return newKeyExistsError(full)
 	case errors.Is(look, lifecycle.NotFound), errors.Is(look, lifecycle.Denied) && errors.Is(err, lifecycle.Conflict):
 		return err
 	}

@@ -46,9 +46,9 @@ type WebIdentity struct {
 }
 
 const (
-	minPart, maxPart = 5 << 20, 1 << 30 // bytes; the lower limit is that of S3
-	maxParts         = 10_000           // of S3
-	maxKey           = 1024             // bytes; of S3
+	minPartSize, maxPartSize = 5 << 20, 1 << 30 // bytes; the lower limit is that of S3
+	maxParts                 = 10_000           // of S3
+	maxKeyLen                = 1024             // bytes; of S3
 )
 
 // Store is a [backup.Store] in a bucket, safe for concurrent use, by several processes too.
@@ -86,11 +86,11 @@ func New(cfg Config) *Store {
 	}
 	s := &Store{cfg: cfg, client: s3client.New(client), alloc: func(n int64) []byte { return make([]byte, n) }}
 	s.checked.at = map[string]time.Time{}
-	if err := cmp.Or(client.Check(), cfg.check()); err != nil {
+	if err := cmp.Or(client.Check(), cfg.validate()); err != nil {
 		s.err = lifecycle.Invalid.Errorf("s3store.Config: %w", err)
 	}
 	if cfg.WebIdentity != nil {
-		s.client.FetchKeys = cfg.assume(s.client.Options())
+		s.client.FetchKeys = cfg.newWebIdentityProvider(s.client.Options())
 	}
 	return s
 }
@@ -99,8 +99,8 @@ func New(cfg Config) *Store {
 // "AccessDenied"), Message (the server's words, without secrets) and RequestID.
 type ServerError = s3client.ServerError
 
-// check returns errors without URLs, which may contain passwords.
-func (cfg Config) check() error {
+// validate returns errors without URLs, which may contain passwords.
+func (cfg Config) validate() error {
 	switch {
 	case cfg.Prefix != "" && backup.CheckKey(cfg.Prefix) != nil:
 		return fmt.Errorf("Prefix %.100q is not the beginning of a key: want parts of letters, digits, '.', '_', '-' between slashes",
@@ -109,8 +109,8 @@ func (cfg Config) check() error {
 		return fmt.Errorf("set either Credentials or WebIdentity, not both")
 	case cfg.WebIdentity != nil && (cfg.WebIdentity.Tokens == nil || cfg.WebIdentity.RoleARN == ""):
 		return fmt.Errorf("WebIdentity lacks Tokens or RoleARN")
-	case cfg.PartSize < minPart || cfg.PartSize > maxPart:
-		return fmt.Errorf("PartSize is %d: want %d to %d bytes", cfg.PartSize, minPart, maxPart)
+	case cfg.PartSize < minPartSize || cfg.PartSize > maxPartSize:
+		return fmt.Errorf("PartSize is %d: want %d to %d bytes", cfg.PartSize, minPartSize, maxPartSize)
 	case cfg.Concurrency < 1 || cfg.Concurrency > 64:
 		return fmt.Errorf("Concurrency is %d: want 1 to 64", cfg.Concurrency)
 	case cfg.MaxObject < 0 || cfg.MaxObject > cfg.PartSize*maxParts:
@@ -121,32 +121,32 @@ func (cfg Config) check() error {
 	return nil
 }
 
-// key returns the full key of an object in the bucket.
-func (s *Store) key(key string) (string, error) {
+// validatedFullKey returns the full key of an object in the bucket.
+func (s *Store) validatedFullKey(key string) (string, error) {
 	if s.err != nil {
 		return "", s.err
 	}
 	if err := backup.CheckKey(key); err != nil {
 		return "", err
 	}
-	full := s.under(key)
-	if len(full) > maxKey {
+	full := s.addPrefix(key)
+	if len(full) > maxKeyLen {
 		return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q and the prefix %s are longer than %d bytes together",
-			key, s.cfg.Prefix, maxKey)
+			key, s.cfg.Prefix, maxKeyLen)
 	}
 	return full, nil
 }
 
-// under adds Config.Prefix to the beginning of a key.
-func (s *Store) under(key string) string {
+// addPrefix adds Config.Prefix to the beginning of a key.
+func (s *Store) addPrefix(key string) string {
 	if s.cfg.Prefix == "" {
 		return key
 	}
 	return s.cfg.Prefix + "/" + key
 }
 
-// over removes Config.Prefix from a full key.
-func (s *Store) over(full string) (string, bool) {
+// stripPrefix removes Config.Prefix from a full key.
+func (s *Store) stripPrefix(full string) (string, bool) {
 	key, ok := full, true
 	if s.cfg.Prefix != "" {
 		key, ok = strings.CutPrefix(full, s.cfg.Prefix+"/")
@@ -154,7 +154,7 @@ func (s *Store) over(full string) (string, bool) {
 	return key, ok && backup.CheckKey(key) == nil
 }
 
-// fresh returns a context for cleaning up after ctx has ended.
-func fresh(ctx context.Context) (context.Context, context.CancelFunc) {
+// newCleanupContext returns a context for cleaning up after ctx has ended.
+func newCleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 }

@@ -25,13 +25,13 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const canary = "canary-of-the-secret-key"
 
-// keys are credentials that change each time that they are asked for, once rotated is set.
-type keys struct {
+// rotatingCredentials are credentials that change each time that they are asked for, once rotated is set.
+type rotatingCredentials struct {
 	rotated atomic.Bool
 	asked   atomic.Int32
 }
 
-func (k *keys) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+func (k *rotatingCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	k.asked.Add(1)
 	if name != "s3" {
 		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "no %s", name)
@@ -43,7 +43,7 @@ func (k *keys) Credential(_ context.Context, name string) (lifecycle.Credential,
 	return c, nil
 }
 
-func config(t *testing.T, srv *server) s3store.Config {
+func newTestConfig(t *testing.T, srv *fakeS3) s3store.Config {
 	t.Helper()
 	transport := &http.Transport{MaxIdleConnsPerHost: 8}
 	t.Cleanup(transport.CloseIdleConnections)
@@ -53,20 +53,20 @@ func config(t *testing.T, srv *server) s3store.Config {
 	}
 	return s3store.Config{
 		Endpoint: srv.URL, Bucket: bucket, Prefix: "site/a", PathStyle: true, PlainHTTP: srv.TLS == nil,
-		Credentials: &keys{}, HTTP: &http.Client{Transport: transport}, PartSize: 5 << 20, Timeout: 10 * time.Second,
+		Credentials: &rotatingCredentials{}, HTTP: &http.Client{Transport: transport}, PartSize: 5 << 20, Timeout: 10 * time.Second,
 	}
 }
 
-func open(cfg s3store.Config) *s3store.Store {
+func newFastRetryStore(cfg s3store.Config) *s3store.Store {
 	s := s3store.New(cfg)
-	s3store.Hurry(s, time.Millisecond)
+	s3store.SetMaxBackoff(s, time.Millisecond)
 	return s
 }
 
-func store(t *testing.T, d dialect) (*s3store.Store, *server) {
+func newStoreAndServer(t *testing.T, d dialect) (*s3store.Store, *fakeS3) {
 	t.Helper()
-	srv := newServer(t, d, false)
-	return open(config(t, srv)), srv
+	srv := newFakeS3(t, d, false)
+	return newFastRetryStore(newTestConfig(t, srv)), srv
 }
 
 func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
@@ -76,25 +76,25 @@ func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 	require.NotContains(t, err.Error(), canary)
 }
 
-// zeros is a stream of unknown length.
-func zeros(n int64) io.Reader { return io.LimitReader(zero{}, n) }
+// newZeroReader is a stream of unknown length.
+func newZeroReader(n int64) io.Reader { return io.LimitReader(zeroReader{}, n) }
 
-type zero struct{}
+type zeroReader struct{}
 
-func (zero) Read(p []byte) (int, error) { clear(p); return len(p), nil }
+func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// whole is a store without a prefix, which would make keys of full length too long.
-func whole(t *testing.T, srv *server) *s3store.Store {
+// newUnprefixedStore is a store without a prefix, which would make keys of full length too long.
+func newUnprefixedStore(t *testing.T, srv *fakeS3) *s3store.Store {
 	t.Helper()
-	cfg := config(t, srv)
+	cfg := newTestConfig(t, srv)
 	cfg.Prefix = ""
-	return open(cfg)
+	return newFastRetryStore(cfg)
 }
 
 func TestConformance(t *testing.T) {
-	srv := newServer(t, dialect{}, false)
-	backuptest.Run(t.Context(), t, whole(t, srv), backuptest.Config{Objects: 1100, Large: 11 << 20, Part: 5 << 20})
-	objects, uploads := srv.left()
+	srv := newFakeS3(t, dialect{}, false)
+	backuptest.Run(t.Context(), t, newUnprefixedStore(t, srv), backuptest.Config{Objects: 1100, Large: 11 << 20, Part: 5 << 20})
+	objects, uploads := srv.countObjectsAndUploads()
 	require.Zero(t, objects)
 	require.Zero(t, uploads)
 }
@@ -107,11 +107,11 @@ func TestConformanceOfDialects(t *testing.T) {
 		"takes anything":  {ignoresMD5: true, acceptsChecksums: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			backuptest.Run(t.Context(), t, whole(t, newServer(t, d, false)), backuptest.Config{Large: 6 << 20, Part: 64 << 10})
+			backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, d, false)), backuptest.Config{Large: 6 << 20, Part: 64 << 10})
 		})
 	}
 	t.Run("TLS", func(t *testing.T) {
-		backuptest.Run(t.Context(), t, whole(t, newServer(t, dialect{}, true)), backuptest.Config{Large: 6 << 20, Part: 64 << 10})
+		backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, dialect{}, true)), backuptest.Config{Large: 6 << 20, Part: 64 << 10})
 	})
 }
 
@@ -119,12 +119,12 @@ func TestConformanceOfDialects(t *testing.T) {
 // clear and over TLS; every body has a digest, one that was signed or one that all servers know.
 func TestRow27NoTrailers(t *testing.T) {
 	for _, secure := range []bool{false, true} {
-		srv := newServer(t, dialect{}, secure)
-		cfg := config(t, srv)
+		srv := newFakeS3(t, dialect{}, secure)
+		cfg := newTestConfig(t, srv)
 		cfg.Owner = "123456789012"
-		s := open(cfg)
+		s := newFastRetryStore(cfg)
 		require.NoError(t, s.Put(t.Context(), "whole", strings.NewReader("x")))
-		require.NoError(t, s.Put(t.Context(), "parts", zeros(11<<20)))
+		require.NoError(t, s.Put(t.Context(), "parts", newZeroReader(11<<20)))
 		bodies := 0
 		for _, r := range srv.seen {
 			require.Empty(t, r.TransferEncoding, r.URL)
@@ -142,7 +142,7 @@ func TestRow27NoTrailers(t *testing.T) {
 }
 
 func TestBadConfig(t *testing.T) {
-	good := s3store.Config{Endpoint: "https://rgw.test", Bucket: bucket, Credentials: &keys{}}
+	good := s3store.Config{Endpoint: "https://rgw.test", Bucket: bucket, Credentials: &rotatingCredentials{}}
 	for want, change := range map[string]func(*s3store.Config){
 		"Bucket":                func(c *s3store.Config) { c.Bucket = "" },
 		"name of a bucket":      func(c *s3store.Config) { c.Bucket = "a/b" },
@@ -158,7 +158,7 @@ func TestBadConfig(t *testing.T) {
 		"of the form https":     func(c *s3store.Config) { c.Endpoint = "https://user:" + canary + "@rgw.test" },
 		"Endpoint is not":       func(c *s3store.Config) { c.Endpoint = "rgw.test" },
 		"WebIdentity.Endpoint": func(c *s3store.Config) {
-			c.Credentials, c.WebIdentity = nil, &s3store.WebIdentity{Tokens: &tokens{}, RoleARN: "r", Endpoint: "ftp://x"}
+			c.Credentials, c.WebIdentity = nil, &s3store.WebIdentity{Tokens: &staleTokenSource{}, RoleARN: "r", Endpoint: "ftp://x"}
 		},
 	} {
 		cfg := good
@@ -208,13 +208,13 @@ func TestKinds(t *testing.T) {
 		{503, "SlowDown", lifecycle.Unavailable, 4},
 		{503, "", lifecycle.Unavailable, 4},
 	} {
-		s, srv := store(t, dialect{})
+		s, srv := newStoreAndServer(t, dialect{})
 		for range 10 {
-			srv.fail("GetObject", answer(tt.status, tt.code))
+			srv.injectFaults("GetObject", errorResponseFault(tt.status, tt.code))
 		}
 		_, err := s.Get(t.Context(), "k")
 		requireKind(t, tt.kind, err)
-		require.Equal(t, tt.tries, srv.count("GetObject"), "%d %s", tt.status, tt.code)
+		require.Equal(t, tt.tries, srv.requestCount("GetObject"), "%d %s", tt.status, tt.code)
 		var said *s3store.ServerError
 		require.ErrorAs(t, err, &said)
 		require.Equal(t, s3store.ServerError{Status: tt.status, Code: said.Code, Message: "words of the server", RequestID: "REQ1"}, *said)
@@ -225,7 +225,7 @@ func TestKinds(t *testing.T) {
 }
 
 func TestUnreachable(t *testing.T) {
-	s, srv := store(t, dialect{})
+	s, srv := newStoreAndServer(t, dialect{})
 	srv.Close()
 	_, err := s.Get(t.Context(), "k")
 	requireKind(t, lifecycle.Unavailable, err)
@@ -234,27 +234,27 @@ func TestUnreachable(t *testing.T) {
 }
 
 func TestForeignCertificate(t *testing.T) {
-	srv := newServer(t, dialect{}, true)
-	cfg := config(t, srv)
+	srv := newFakeS3(t, dialect{}, true)
+	cfg := newTestConfig(t, srv)
 	cfg.HTTP = &http.Client{Transport: &http.Transport{}}
-	_, err := open(cfg).Get(t.Context(), "k")
+	_, err := newFastRetryStore(cfg).Get(t.Context(), "k")
 	requireKind(t, lifecycle.Unavailable, err)
 	require.ErrorContains(t, err, "CA bundle")
 	require.Empty(t, srv.ops)
 }
 
-// trip is a transport without sockets.
-type trip func(*http.Request) (*http.Response, error)
+// roundTripFunc is a transport without sockets.
+type roundTripFunc func(*http.Request) (*http.Response, error)
 
-func (f trip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// silence is a body that yields some bytes, and then nothing until the request has ended.
-type silence struct {
+// stallingBody is a body that yields some bytes, and then nothing until the request has ended.
+type stallingBody struct {
 	io.Reader
 	ctx context.Context
 }
 
-func (s silence) Read(p []byte) (int, error) {
+func (s stallingBody) Read(p []byte) (int, error) {
 	n, err := s.Reader.Read(p)
 	if err == io.EOF {
 		<-s.ctx.Done()
@@ -263,9 +263,9 @@ func (s silence) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func offline(f trip) *s3store.Store {
+func newStoreWithTransport(f roundTripFunc) *s3store.Store {
 	return s3store.New(s3store.Config{
-		Endpoint: "https://rgw.test", Bucket: bucket, PathStyle: true, Credentials: &keys{}, HTTP: &http.Client{Transport: f, Timeout: time.Second},
+		Endpoint: "https://rgw.test", Bucket: bucket, PathStyle: true, Credentials: &rotatingCredentials{}, HTTP: &http.Client{Transport: f, Timeout: time.Second},
 	})
 }
 
@@ -273,7 +273,7 @@ func offline(f trip) *s3store.Store {
 func TestStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, began := 0, time.Now()
-		s := offline(func(r *http.Request) (*http.Response, error) {
+		s := newStoreWithTransport(func(r *http.Request) (*http.Response, error) {
 			tries++
 			<-r.Context().Done()
 			return nil, r.Context().Err()
@@ -288,8 +288,8 @@ func TestStalled(t *testing.T) {
 
 func TestStalledBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := offline(func(r *http.Request) (*http.Response, error) {
-			return &http.Response{StatusCode: http.StatusOK, ContentLength: 1000, Body: io.NopCloser(silence{strings.NewReader("half"), r.Context()})}, nil
+		s := newStoreWithTransport(func(r *http.Request) (*http.Response, error) {
+			return &http.Response{StatusCode: http.StatusOK, ContentLength: 1000, Body: io.NopCloser(stallingBody{strings.NewReader("half"), r.Context()})}, nil
 		})
 		body, err := s.Get(t.Context(), "k")
 		require.NoError(t, err)
@@ -304,7 +304,7 @@ func TestStalledBody(t *testing.T) {
 // A reader that takes his time is no stall, however long the whole takes.
 func TestSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := offline(func(*http.Request) (*http.Response, error) {
+		s := newStoreWithTransport(func(*http.Request) (*http.Response, error) {
 			return &http.Response{StatusCode: http.StatusOK, ContentLength: 10, Body: io.NopCloser(strings.NewReader("0123456789"))}, nil
 		})
 		body, err := s.Get(t.Context(), "k")
@@ -319,9 +319,9 @@ func TestSlowReader(t *testing.T) {
 }
 
 func TestGetCutOff(t *testing.T) {
-	s, srv := store(t, dialect{})
-	require.NoError(t, s.Put(t.Context(), "k", zeros(1<<20)))
-	srv.fail("GetObject", halve)
+	s, srv := newStoreAndServer(t, dialect{})
+	require.NoError(t, s.Put(t.Context(), "k", newZeroReader(1<<20)))
+	srv.injectFaults("GetObject", truncateResponse)
 	body, err := s.Get(t.Context(), "k")
 	require.NoError(t, err)
 	n, err := io.Copy(io.Discard, body)
@@ -340,15 +340,15 @@ func TestGetCutOff(t *testing.T) {
 }
 
 func TestListCutOff(t *testing.T) {
-	s, srv := store(t, dialect{})
+	s, srv := newStoreAndServer(t, dialect{})
 	require.NoError(t, s.Put(t.Context(), "k", strings.NewReader("")))
-	srv.fail("ListObjectsV2", halve, cut)
+	srv.injectFaults("ListObjectsV2", truncateResponse, disconnectMidRequest)
 	objects, err := s.List(t.Context(), "")
 	require.NoError(t, err)
 	require.Len(t, objects, 1)
 
 	for range 3 { // a page that names itself as the next one
-		srv.fail("ListObjectsV2", func(w http.ResponseWriter, _ *http.Request, _ func(http.ResponseWriter)) {
+		srv.injectFaults("ListObjectsV2", func(w http.ResponseWriter, _ *http.Request, _ func(http.ResponseWriter)) {
 			_, _ = io.WriteString(w, "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>x</NextContinuationToken></ListBucketResult>")
 		})
 	}
@@ -359,11 +359,11 @@ func TestListCutOff(t *testing.T) {
 
 // Objects of other programs in the bucket are ignored.
 func TestForeignObjects(t *testing.T) {
-	s, srv := store(t, dialect{})
-	srv.objects["site/ab"] = stored{}
-	srv.objects["other"] = stored{}
-	srv.objects["site/a/odd name + %"] = stored{}
-	srv.objects["site/a/dir/"] = stored{}
+	s, srv := newStoreAndServer(t, dialect{})
+	srv.objects["site/ab"] = storedObject{}
+	srv.objects["other"] = storedObject{}
+	srv.objects["site/a/odd name + %"] = storedObject{}
+	srv.objects["site/a/dir/"] = storedObject{}
 	require.NoError(t, s.Put(t.Context(), "mine", strings.NewReader("x")))
 	objects, err := s.List(t.Context(), "")
 	require.NoError(t, err)
@@ -373,12 +373,12 @@ func TestForeignObjects(t *testing.T) {
 }
 
 func TestCredentialsRotate(t *testing.T) {
-	srv := newServer(t, dialect{}, false)
-	cfg := config(t, srv)
-	k := &keys{}
+	srv := newFakeS3(t, dialect{}, false)
+	cfg := newTestConfig(t, srv)
+	k := &rotatingCredentials{}
 	cfg.Credentials = k
-	s := open(cfg)
-	require.NoError(t, s.Put(t.Context(), "a", zeros(11<<20)))
+	s := newFastRetryStore(cfg)
+	require.NoError(t, s.Put(t.Context(), "a", newZeroReader(11<<20)))
 	require.EqualValues(t, 1, k.asked.Load(), "they are remembered")
 
 	srv.known = func(id string) bool { return id == "new" }
@@ -388,54 +388,56 @@ func TestCredentialsRotate(t *testing.T) {
 	_, err := s.List(t.Context(), "")
 	require.NoError(t, err)
 	require.EqualValues(t, 3, k.asked.Load())
-	require.NoError(t, s.Put(t.Context(), "c", zeros(11<<20)))
+	require.NoError(t, s.Put(t.Context(), "c", newZeroReader(11<<20)))
 	require.EqualValues(t, 3, k.asked.Load())
 }
 
 // They rotate in the middle of an upload, while parts are on their way.
 func TestCredentialsRotateInUpload(t *testing.T) {
-	srv := newServer(t, dialect{}, false)
-	cfg := config(t, srv)
-	k := &keys{}
+	srv := newFakeS3(t, dialect{}, false)
+	cfg := newTestConfig(t, srv)
+	k := &rotatingCredentials{}
 	cfg.Credentials = k
-	s := open(cfg)
+	s := newFastRetryStore(cfg)
 	want := atomic.Pointer[string]{}
 	old, now := "old", "new"
 	want.Store(&old)
 	srv.known = func(id string) bool { return id == *want.Load() }
-	r := io.MultiReader(zeros(12<<20), hook(func() { k.rotated.Store(true); want.Store(&now) }), zeros(15<<20))
+	r := io.MultiReader(newZeroReader(12<<20), callbackReader(func() { k.rotated.Store(true); want.Store(&now) }), newZeroReader(15<<20))
 	require.NoError(t, s.Put(t.Context(), "a", r))
 	require.EqualValues(t, 2, k.asked.Load())
 }
 
-// hook is called when it is read.
-type hook func()
+// callbackReader is called when it is read.
+type callbackReader func()
 
-func (h hook) Read([]byte) (int, error) { h(); return 0, io.EOF }
+func (h callbackReader) Read([]byte) (int, error) { h(); return 0, io.EOF }
 
 func TestNoCredentials(t *testing.T) {
-	srv := newServer(t, dialect{}, false)
-	cfg := config(t, srv)
+	srv := newFakeS3(t, dialect{}, false)
+	cfg := newTestConfig(t, srv)
 	for kind, c := range map[lifecycle.Kind]lifecycle.Credentials{
-		lifecycle.Denied:          credentials(func() (lifecycle.Credential, error) { return lifecycle.Credential{}, lifecycle.Denied }),
-		lifecycle.Unauthenticated: credentials(func() (lifecycle.Credential, error) { return lifecycle.Credential{}, nil }),
+		lifecycle.Denied:          credentialsFunc(func() (lifecycle.Credential, error) { return lifecycle.Credential{}, lifecycle.Denied }),
+		lifecycle.Unauthenticated: credentialsFunc(func() (lifecycle.Credential, error) { return lifecycle.Credential{}, nil }),
 	} {
 		cfg.Credentials = c
-		_, err := open(cfg).Get(t.Context(), "k")
+		_, err := newFastRetryStore(cfg).Get(t.Context(), "k")
 		requireKind(t, kind, err)
 		require.ErrorContains(t, err, `credentials "s3"`)
 	}
 	require.Empty(t, srv.ops)
 }
 
-type credentials func() (lifecycle.Credential, error)
+type credentialsFunc func() (lifecycle.Credential, error)
 
-func (c credentials) Credential(context.Context, string) (lifecycle.Credential, error) { return c() }
+func (c credentialsFunc) Credential(context.Context, string) (lifecycle.Credential, error) {
+	return c()
+}
 
-// tokens are refused until a fresh one is asked for.
-type tokens struct{ fresh atomic.Int32 }
+// staleTokenSource are refused until a fresh one is asked for.
+type staleTokenSource struct{ fresh atomic.Int32 }
 
-func (tk *tokens) Token(_ context.Context, fresh bool) (lifecycle.Secret, error) {
+func (tk *staleTokenSource) Token(_ context.Context, fresh bool) (lifecycle.Secret, error) {
 	if fresh {
 		tk.fresh.Add(1)
 		return lifecycle.NewSecret("fresh." + canary), nil
@@ -444,7 +446,7 @@ func (tk *tokens) Token(_ context.Context, fresh bool) (lifecycle.Secret, error)
 }
 
 func TestWebIdentity(t *testing.T) {
-	srv := newServer(t, dialect{}, false)
+	srv := newFakeS3(t, dialect{}, false)
 	srv.known = func(id string) bool { return id == "ASIA" }
 	sts := func(w http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 		require.NoError(t, r.ParseForm())
@@ -461,26 +463,26 @@ func TestWebIdentity(t *testing.T) {
 			`<SecretAccessKey>k</SecretAccessKey><SessionToken>session-token</SessionToken><Expiration>`+
 			time.Now().Add(time.Hour).UTC().Format(time.RFC3339)+`</Expiration></Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`)
 	}
-	srv.fail("AssumeRole", sts, sts)
-	cfg := config(t, srv)
-	tk := &tokens{}
+	srv.injectFaults("AssumeRole", sts, sts)
+	cfg := newTestConfig(t, srv)
+	tk := &staleTokenSource{}
 	cfg.Credentials, cfg.WebIdentity = nil, &s3store.WebIdentity{Tokens: tk, RoleARN: "arn:aws:iam:::role/backup"}
-	s := open(cfg)
+	s := newFastRetryStore(cfg)
 	require.NoError(t, s.Put(t.Context(), "k", strings.NewReader("x")))
-	require.Equal(t, 2, srv.count("AssumeRole"), "a stale token, a fresh one, and then never again")
+	require.Equal(t, 2, srv.requestCount("AssumeRole"), "a stale token, a fresh one, and then never again")
 	require.EqualValues(t, 1, tk.fresh.Load())
 	require.Equal(t, "session-token", srv.seen[len(srv.seen)-1].Header.Get("X-Amz-Security-Token"))
 
-	srv.fail("AssumeRole", sts, answer(403, "AccessDenied"))
-	_, err := open(cfg).Get(t.Context(), "k")
+	srv.injectFaults("AssumeRole", sts, errorResponseFault(403, "AccessDenied"))
+	_, err := newFastRetryStore(cfg).Get(t.Context(), "k")
 	requireKind(t, lifecycle.Denied, err)
 	require.ErrorContains(t, err, "the role arn:aws:iam:::role/backup")
 }
 
 // I13: what a server repeats of a secret does not get into errors.
 func TestSecretsStaySecret(t *testing.T) {
-	s, srv := store(t, dialect{})
-	srv.fail("GetObject", func(w http.ResponseWriter, _ *http.Request, _ func(http.ResponseWriter)) {
+	s, srv := newStoreAndServer(t, dialect{})
+	srv.injectFaults("GetObject", func(w http.ResponseWriter, _ *http.Request, _ func(http.ResponseWriter)) {
 		w.WriteHeader(http.StatusForbidden)
 		_, _ = io.WriteString(w, "<Error><Code>AccessDenied</Code><Message>"+canary+"\n"+strings.Repeat("long ", 100)+"</Message></Error>")
 	})
@@ -512,7 +514,7 @@ func TestPublicBucketIsRefused(t *testing.T) {
 		{"failing, of a tenant", dialect{policy: "failing", unsigned: 404}, lifecycle.Unavailable},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s, srv := store(t, tt.d)
+			s, srv := newStoreAndServer(t, tt.d)
 			for range 3 {
 				err := s.Put(t.Context(), "k", strings.NewReader("secret"))
 				if tt.kind == "" {
@@ -521,12 +523,12 @@ func TestPublicBucketIsRefused(t *testing.T) {
 					continue
 				}
 				requireKind(t, tt.kind, err)
-				require.Zero(t, srv.count("PutObject"))
+				require.Zero(t, srv.requestCount("PutObject"))
 			}
 			if tt.kind == "" {
-				require.Equal(t, 1, srv.count("GetPublicAccessBlock"), "it is looked at once")
+				require.Equal(t, 1, srv.requestCount("GetPublicAccessBlock"), "it is looked at once")
 			}
-			objects, _ := srv.left()
+			objects, _ := srv.countObjectsAndUploads()
 			require.Zero(t, objects, "no probe is left")
 			_, err := s.Get(t.Context(), "k")
 			require.ErrorIs(t, err, lifecycle.NotFound, "a restore works from anywhere")
@@ -547,7 +549,7 @@ func TestWhoCanReadABucketOfRGW(t *testing.T) {
 		"everybody, in another folder": {dialect{policy: "public", unsigned: 200, publicPrefix: "images/"}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, _ := store(t, tt.d)
+			s, _ := newStoreAndServer(t, tt.d)
 			_ = backup.CheckStore(t.Context(), s) // its verdict is about its own folder
 			err := s.Put(t.Context(), "a/b", strings.NewReader("secret"))
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
@@ -556,10 +558,10 @@ func TestWhoCanReadABucketOfRGW(t *testing.T) {
 }
 
 func TestProbeThatCannotBeDeletedIsNotListed(t *testing.T) {
-	s, srv := store(t, dialect{})
-	srv.fail("DeleteProbe", answer(403, "AccessDenied"))
+	s, srv := newStoreAndServer(t, dialect{})
+	srv.injectFaults("DeleteProbe", errorResponseFault(403, "AccessDenied"))
 	require.NoError(t, s.Put(t.Context(), "a/b", strings.NewReader("secret")))
-	objects, _ := srv.left()
+	objects, _ := srv.countObjectsAndUploads()
 	require.Equal(t, 2, objects)
 	listed, err := s.List(t.Context(), "")
 	require.NoError(t, err)
@@ -568,17 +570,17 @@ func TestProbeThatCannotBeDeletedIsNotListed(t *testing.T) {
 
 func TestSweep(t *testing.T) {
 	for prefix, mine := range map[string]string{"site/a": "site/a/", "": "ncn-backups/"} {
-		srv := newServer(t, dialect{page: 3, skew: -time.Hour}, false)
-		cfg := config(t, srv)
+		srv := newFakeS3(t, dialect{page: 3, skew: -time.Hour}, false)
+		cfg := newTestConfig(t, srv)
 		cfg.Prefix = prefix
-		s := open(cfg)
+		s := newFastRetryStore(cfg)
 		now := time.Now().Add(srv.skew)
 		for i := range 10 {
 			id := string(rune('a' + i))
-			srv.uploads["old-"+id] = &pending{key: mine + "k" + id, began: now.Add(-25 * time.Hour)}
-			srv.uploads["young-"+id] = &pending{key: mine + "k" + id, began: now.Add(-23 * time.Hour)}
-			srv.uploads["other-"+id] = &pending{key: "other/k" + id, began: now.Add(-25 * time.Hour)}
-			srv.uploads["near-"+id] = &pending{key: strings.TrimSuffix(mine, "/") + "x/k" + id, began: now.Add(-25 * time.Hour)}
+			srv.uploads["old-"+id] = &pendingUpload{key: mine + "k" + id, began: now.Add(-25 * time.Hour)}
+			srv.uploads["young-"+id] = &pendingUpload{key: mine + "k" + id, began: now.Add(-23 * time.Hour)}
+			srv.uploads["other-"+id] = &pendingUpload{key: "other/k" + id, began: now.Add(-25 * time.Hour)}
+			srv.uploads["near-"+id] = &pendingUpload{key: strings.TrimSuffix(mine, "/") + "x/k" + id, began: now.Add(-25 * time.Hour)}
 		}
 		n, err := s.Sweep(t.Context(), 24*time.Hour)
 		require.NoError(t, err)
@@ -589,7 +591,7 @@ func TestSweep(t *testing.T) {
 		}
 		_, err = s.Sweep(t.Context(), 0)
 		requireKind(t, lifecycle.Invalid, err)
-		srv.fail("AbortMultipartUpload", answer(403, "AccessDenied"))
+		srv.injectFaults("AbortMultipartUpload", errorResponseFault(403, "AccessDenied"))
 		n, err = s.Sweep(t.Context(), time.Hour)
 		requireKind(t, lifecycle.Denied, err)
 		require.Equal(t, 9, n)
@@ -597,12 +599,12 @@ func TestSweep(t *testing.T) {
 }
 
 func TestDelete(t *testing.T) {
-	s, srv := store(t, dialect{})
-	srv.fail("DeleteObject", answer(404, "NoSuchKey"))
+	s, srv := newStoreAndServer(t, dialect{})
+	srv.injectFaults("DeleteObject", errorResponseFault(404, "NoSuchKey"))
 	require.NoError(t, s.Delete(t.Context(), "k"))
-	srv.fail("DeleteObject", answer(404, "NoSuchBucket"))
+	srv.injectFaults("DeleteObject", errorResponseFault(404, "NoSuchBucket"))
 	requireKind(t, lifecycle.Invalid, s.Delete(t.Context(), "k"))
-	srv.fail("DeleteObject", lose, cut)
+	srv.injectFaults("DeleteObject", dropResponse, disconnectMidRequest)
 	require.NoError(t, s.Delete(t.Context(), "k"))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

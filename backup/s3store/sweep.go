@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// backups is the prefix for Sweep if Config.Prefix is empty, because other programs may use the bucket.
-const backups = "ncn-backups"
+// defaultSweepPrefix is the prefix for Sweep if Config.Prefix is empty, because other programs may use the bucket.
+const defaultSweepPrefix = "ncn-backups"
 
 // abandonedAge is the age at which Put treats an upload as abandoned by a killed process.
 const abandonedAge = 24 * time.Hour
@@ -27,18 +27,18 @@ const abandonedAge = 24 * time.Hour
 //
 // On MinIO, Sweep finds no uploads, because MinIO lists uploads only by their exact key. MinIO removes old uploads itself.
 func (s *Store) Sweep(ctx context.Context, olderThan time.Duration) (int, error) {
-	n, err := s.sweep(ctx, olderThan)
+	n, err := s.abortStaleUploads(ctx, olderThan)
 	return n, lifecycle.Wrap(err, "s3store.Sweep", "")
 }
 
-func (s *Store) sweep(ctx context.Context, olderThan time.Duration) (int, error) {
+func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) (int, error) {
 	if s.err != nil {
 		return 0, s.err
 	}
 	if olderThan <= 0 {
 		return 0, lifecycle.Errorf(lifecycle.Invalid, "", "", "uploads older than %s would include running ones: give a positive age", olderThan)
 	}
-	uploads, now, err := s.uploads(ctx)
+	uploads, now, err := s.listUploads(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -48,7 +48,7 @@ func (s *Store) sweep(ctx context.Context, olderThan time.Duration) (int, error)
 		if u.Initiated == nil || now.Sub(*u.Initiated) <= olderThan {
 			continue
 		}
-		if err := s.abort(ctx, *u.Key, aws.ToString(u.UploadId)); err != nil {
+		if err := s.abortUpload(ctx, *u.Key, aws.ToString(u.UploadId)); err != nil {
 			failed = append(failed, err)
 			continue
 		}
@@ -61,12 +61,12 @@ func (s *Store) sweep(ctx context.Context, olderThan time.Duration) (int, error)
 	return n, nil
 }
 
-// uploads lists our uploads, and returns the server's time.
-func (s *Store) uploads(ctx context.Context) ([]types.MultipartUpload, time.Time, error) {
+// listUploads lists our uploads, and returns the server's time.
+func (s *Store) listUploads(ctx context.Context) ([]types.MultipartUpload, time.Time, error) {
 	now := time.Now()
-	prefix := s.under("")
+	prefix := s.addPrefix("")
 	if prefix == "" {
-		prefix = backups + "/"
+		prefix = defaultSweepPrefix + "/"
 	}
 	in := s3.ListMultipartUploadsInput{Bucket: &s.cfg.Bucket, Prefix: &prefix, EncodingType: types.EncodingTypeUrl}
 	var all []types.MultipartUpload
@@ -81,8 +81,8 @@ func (s *Store) uploads(ctx context.Context) ([]types.MultipartUpload, time.Time
 			now = at
 		}
 		for _, u := range page.Uploads {
-			full := decoded(u.Key, page.EncodingType)
-			if _, ok := s.over(full); ok && strings.HasPrefix(full, prefix) {
+			full := decodeListedKey(u.Key, page.EncodingType)
+			if _, ok := s.stripPrefix(full); ok && strings.HasPrefix(full, prefix) {
 				u.Key = &full
 				all = append(all, u)
 			}
@@ -90,9 +90,9 @@ func (s *Store) uploads(ctx context.Context) ([]types.MultipartUpload, time.Time
 		if !aws.ToBool(page.IsTruncated) {
 			return all, now, nil
 		}
-		key, id := decoded(page.NextKeyMarker, page.EncodingType), page.NextUploadIdMarker
+		key, id := decodeListedKey(page.NextKeyMarker, page.EncodingType), page.NextUploadIdMarker
 		if key == aws.ToString(in.KeyMarker) && aws.ToString(id) == aws.ToString(in.UploadIdMarker) {
-			return nil, now, endless()
+			return nil, now, newEndlessListingError()
 		}
 		in.KeyMarker, in.UploadIdMarker = &key, id
 	}

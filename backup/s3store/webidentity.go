@@ -12,9 +12,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// assume exchanges a token for credentials (AssumeRoleWithWebIdentity), and retries with a fresh token if the server refuses the
+// newWebIdentityProvider exchanges a token for credentials (AssumeRoleWithWebIdentity), and retries with a fresh token if the server refuses the
 // first.
-func (cfg Config) assume(o s3.Options) func(context.Context, bool) (aws.Credentials, error) {
+func (cfg Config) newWebIdentityProvider(o s3.Options) func(context.Context, bool) (aws.Credentials, error) {
 	web := *cfg.WebIdentity
 	endpoint := o.BaseEndpoint
 	if web.Endpoint != "" {
@@ -25,15 +25,15 @@ func (cfg Config) assume(o s3.Options) func(context.Context, bool) (aws.Credenti
 		Credentials: aws.AnonymousCredentials{}, BaseEndpoint: endpoint,
 	})
 	return func(ctx context.Context, fresh bool) (aws.Credentials, error) {
-		got, err := web.trade(ctx, client, fresh)
+		got, err := web.exchangeToken(ctx, client, fresh)
 		if !fresh && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
-			got, err = web.trade(ctx, client, true)
+			got, err = web.exchangeToken(ctx, client, true)
 		}
 		return got, err
 	}
 }
 
-func (web WebIdentity) trade(ctx context.Context, client *sts.Client, fresh bool) (aws.Credentials, error) {
+func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fresh bool) (aws.Credentials, error) {
 	token, err := web.Tokens.Token(ctx, fresh)
 	if err != nil {
 		return aws.Credentials{}, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "no token for the role %s: %w", web.RoleARN, err)

@@ -55,29 +55,29 @@ func API(tb TB, open func(tb TB) bss.API, opts ...Option) {
 // Checks returns the checks in a fixed order.
 func Checks() []Check {
 	return []Check{
-		{"a missing entry is NotFound", absent},
-		{"bad names are Invalid", badNames},
-		{"a canceled context is an error", canceled},
-		{"put creates Global and nodes", putCreates},
-		{"put replaces everything", putReplaces},
-		{"put needs exactly one host", putHosts},
-		{"patch changes only what it names", patchScalars},
-		{"patch does not clear", patchClears},
-		{"cloud-init is a merge patch", patchMerges},
-		{"a null part is ignored", patchNull},
-		{"an object takes the place of a scalar, and back", patchTypes},
-		{"numbers keep their text", numbers},
-		{"callers may change returned entries", copies},
-		{"never fetched is 0", history},
-		{"update writes and reads back", update},
-		{"concurrent updates all survive", concurrent},
-		{"arm and disarm", noWipe},
+		{"a missing entry is NotFound", testMissingEntry},
+		{"bad names are Invalid", testInvalidNames},
+		{"a canceled context is an error", testCanceledContext},
+		{"put creates Global and nodes", testPutCreates},
+		{"put replaces everything", testPutReplaces},
+		{"put needs exactly one host", testPutNeedsOneHost},
+		{"patch changes only what it names", testPatchScalars},
+		{"patch does not clear", testPatchDoesNotClear},
+		{"cloud-init is a merge patch", testPatchMergesCloudInit},
+		{"a null part is ignored", testPatchIgnoresNull},
+		{"an object takes the place of a scalar, and back", testPatchChangesValueType},
+		{"numbers keep their text", testNumbersKeepText},
+		{"callers may change returned entries", testEntriesAreCopied},
+		{"never fetched is 0", testLastFetch},
+		{"update writes and reads back", testUpdate},
+		{"concurrent updates all survive", testConcurrentUpdates},
+		{"arm and disarm", testArmAndDisarm},
 	}
 }
 
 const node = "x3000c0s7b0n0"
 
-func entry() bss.Entry {
+func newSampleEntry() bss.Entry {
 	return bss.Entry{
 		Hosts:  []string{node},
 		Params: "console=tty0 console=ttyS0,115200 metal.server=s3://boot-images/a/rootfs metal.no-wipe=1 rd.luks",
@@ -90,33 +90,33 @@ func entry() bss.Entry {
 	}
 }
 
-func put(tb TB, api bss.API, e bss.Entry) {
+func mustPut(tb TB, api bss.API, e bss.Entry) {
 	tb.Helper()
 	if err := api.Put(tb.Context(), e); err != nil {
 		tb.Fatalf("Put: %v", err)
 	}
 }
 
-func patch(tb TB, api bss.API, p bss.Patch) {
+func mustPatch(tb TB, api bss.API, p bss.Patch) {
 	tb.Helper()
 	if err := api.Patch(tb.Context(), p); err != nil {
 		tb.Fatalf("Patch: %v", err)
 	}
 }
 
-// want compares the entry of a host with e. Empty and missing maps are equal.
-func want(tb TB, api bss.API, e bss.Entry) {
+// assertStoredEntry compares the entry of a host with e. Empty and missing maps are equal.
+func assertStoredEntry(tb TB, api bss.API, e bss.Entry) {
 	tb.Helper()
 	got, err := api.Get(tb.Context(), e.Hosts[0])
 	if err != nil {
 		tb.Fatalf("Get: %v", err)
 	}
-	if g, w := text(tb, got), text(tb, e); g != w {
+	if g, w := mustMarshalEntry(tb, got), mustMarshalEntry(tb, e); g != w {
 		tb.Errorf("Get:\n got %s\nwant %s", g, w)
 	}
 }
 
-func text(tb TB, e bss.Entry) string {
+func mustMarshalEntry(tb TB, e bss.Entry) string {
 	tb.Helper()
 	b, err := json.Marshal(e)
 	if err != nil {
@@ -125,116 +125,116 @@ func text(tb TB, e bss.Entry) string {
 	return string(b)
 }
 
-func wantKind(tb TB, what string, err error, kind lifecycle.Kind) {
+func assertKind(tb TB, what string, err error, kind lifecycle.Kind) {
 	tb.Helper()
 	if !errors.Is(err, kind) {
 		tb.Errorf("%s: got error %v, want one of kind %q", what, err, kind)
 	}
 }
 
-func absent(tb TB, api bss.API, _ options) {
+func testMissingEntry(tb TB, api bss.API, _ options) {
 	ctx := tb.Context()
 	_, err := api.Get(ctx, node)
-	wantKind(tb, "Get", err, lifecycle.NotFound)
-	wantKind(tb, "Patch", api.Patch(ctx, bss.Patch{Host: node, Params: "a=b"}), lifecycle.NotFound)
+	assertKind(tb, "Get", err, lifecycle.NotFound)
+	assertKind(tb, "Patch", api.Patch(ctx, bss.Patch{Host: node, Params: "a=b"}), lifecycle.NotFound)
 	_, err = api.Get(ctx, node)
-	wantKind(tb, "Get after Patch", err, lifecycle.NotFound)
+	assertKind(tb, "Get after Patch", err, lifecycle.NotFound)
 	err = bss.Update(ctx, api, node, func(e *bss.Entry) error { e.Params = "a=b"; return nil })
-	wantKind(tb, "Update", err, lifecycle.NotFound)
+	assertKind(tb, "Update", err, lifecycle.NotFound)
 }
 
-func badNames(tb TB, api bss.API, _ options) {
+func testInvalidNames(tb TB, api bss.API, _ options) {
 	ctx := tb.Context()
-	put(tb, api, entry())
+	mustPut(tb, api, newSampleEntry())
 	for _, host := range []string{"", node + ",Global", "a b", "../x", "x\n"} {
 		_, err := api.Get(ctx, host)
-		wantKind(tb, fmt.Sprintf("Get(%q)", host), err, lifecycle.Invalid)
-		wantKind(tb, fmt.Sprintf("Patch(%q)", host), api.Patch(ctx, bss.Patch{Host: host, Params: "a=b"}), lifecycle.Invalid)
-		wantKind(tb, fmt.Sprintf("Put(%q)", host), api.Put(ctx, bss.Entry{Hosts: []string{host}}), lifecycle.Invalid)
+		assertKind(tb, fmt.Sprintf("Get(%q)", host), err, lifecycle.Invalid)
+		assertKind(tb, fmt.Sprintf("Patch(%q)", host), api.Patch(ctx, bss.Patch{Host: host, Params: "a=b"}), lifecycle.Invalid)
+		assertKind(tb, fmt.Sprintf("Put(%q)", host), api.Put(ctx, bss.Entry{Hosts: []string{host}}), lifecycle.Invalid)
 	}
-	want(tb, api, entry())
+	assertStoredEntry(tb, api, newSampleEntry())
 }
 
-func canceled(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
+func testCanceledContext(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
 	ctx, cancel := context.WithCancel(tb.Context())
 	cancel()
 	_, err := api.Get(ctx, node)
-	wantKind(tb, "Get", err, lifecycle.Canceled)
+	assertKind(tb, "Get", err, lifecycle.Canceled)
 }
 
-func putCreates(tb TB, api bss.API, _ options) {
+func testPutCreates(tb TB, api bss.API, _ options) {
 	global := bss.Entry{Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"first-master-hostname": "ncn-m001"}}}
-	put(tb, api, global)
-	put(tb, api, entry())
-	want(tb, api, global)
-	want(tb, api, entry())
+	mustPut(tb, api, global)
+	mustPut(tb, api, newSampleEntry())
+	assertStoredEntry(tb, api, global)
+	assertStoredEntry(tb, api, newSampleEntry())
 }
 
-func putReplaces(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
+func testPutReplaces(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
 	only := bss.Entry{Hosts: []string{node}, Params: "only=this"}
-	put(tb, api, only)
-	want(tb, api, only)
+	mustPut(tb, api, only)
+	assertStoredEntry(tb, api, only)
 }
 
-func putHosts(tb TB, api bss.API, _ options) {
-	wantKind(tb, "Put without a host", api.Put(tb.Context(), bss.Entry{Params: "a=b"}), lifecycle.Invalid)
-	wantKind(tb, "Put with two", api.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}), lifecycle.Invalid)
+func testPutNeedsOneHost(tb TB, api bss.API, _ options) {
+	assertKind(tb, "Put without a host", api.Put(tb.Context(), bss.Entry{Params: "a=b"}), lifecycle.Invalid)
+	assertKind(tb, "Put with two", api.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}), lifecycle.Invalid)
 	_, err := api.Get(tb.Context(), node)
-	wantKind(tb, "Get", err, lifecycle.NotFound)
+	assertKind(tb, "Get", err, lifecycle.NotFound)
 }
 
-func patchScalars(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
-	e := entry()
+func testPatchScalars(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
+	e := newSampleEntry()
 	e.Params = "metal.no-wipe=0 rd.luks"
-	patch(tb, api, bss.Patch{Host: node, Params: e.Params})
-	want(tb, api, e)
+	mustPatch(tb, api, bss.Patch{Host: node, Params: e.Params})
+	assertStoredEntry(tb, api, e)
 	e.Kernel, e.Initrd = "s3://boot-images/b/kernel", "s3://boot-images/b/initrd"
-	patch(tb, api, bss.Patch{Host: node, Kernel: e.Kernel, Initrd: e.Initrd})
-	want(tb, api, e)
+	mustPatch(tb, api, bss.Patch{Host: node, Kernel: e.Kernel, Initrd: e.Initrd})
+	assertStoredEntry(tb, api, e)
 }
 
-func patchClears(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
-	patch(tb, api, bss.Patch{Host: node})
-	want(tb, api, entry())
+func testPatchDoesNotClear(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
+	mustPatch(tb, api, bss.Patch{Host: node})
+	assertStoredEntry(tb, api, newSampleEntry())
 	err := bss.Update(tb.Context(), api, node, func(e *bss.Entry) error { e.Params = ""; return nil })
-	wantKind(tb, "Update", err, lifecycle.Invalid)
-	want(tb, api, entry())
+	assertKind(tb, "Update", err, lifecycle.Invalid)
+	assertStoredEntry(tb, api, newSampleEntry())
 }
 
-func patchMerges(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
-	patch(tb, api, bss.Patch{Host: node, CloudInit: json.RawMessage(
+func testPatchMergesCloudInit(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
+	mustPatch(tb, api, bss.Patch{Host: node, CloudInit: json.RawMessage(
 		`{"meta-data":{"wipe":null,"nested":{"b":"3","c":"4"},"new":"n"},"user-data":{"runcmd":["three"]}}`)})
-	e := entry()
+	e := newSampleEntry()
 	delete(e.CloudInit.MetaData, "wipe")
 	e.CloudInit.MetaData["nested"] = map[string]any{"a": "1", "b": "3", "c": "4"}
 	e.CloudInit.MetaData["new"] = "n"
 	e.CloudInit.UserData["runcmd"] = []any{"three"}
-	want(tb, api, e)
+	assertStoredEntry(tb, api, e)
 }
 
-func patchNull(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
-	patch(tb, api, bss.Patch{Host: node, CloudInit: json.RawMessage(`{"meta-data":null,"user-data":null}`)})
-	want(tb, api, entry())
+func testPatchIgnoresNull(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
+	mustPatch(tb, api, bss.Patch{Host: node, CloudInit: json.RawMessage(`{"meta-data":null,"user-data":null}`)})
+	assertStoredEntry(tb, api, newSampleEntry())
 }
 
-func patchTypes(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
-	patch(tb, api, bss.Patch{Host: node, CloudInit: json.RawMessage(`{"meta-data":{"wipe":{"osds":"no"},"nested":"flat"}}`)})
-	e := entry()
+func testPatchChangesValueType(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
+	mustPatch(tb, api, bss.Patch{Host: node, CloudInit: json.RawMessage(`{"meta-data":{"wipe":{"osds":"no"},"nested":"flat"}}`)})
+	e := newSampleEntry()
 	e.CloudInit.MetaData["wipe"] = map[string]any{"osds": "no"}
 	e.CloudInit.MetaData["nested"] = "flat"
-	want(tb, api, e)
+	assertStoredEntry(tb, api, e)
 }
 
-func numbers(tb TB, api bss.API, _ options) {
-	put(tb, api, bss.Entry{Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"mtu": 1376}}})
-	patch(tb, api, bss.Patch{Host: bss.Global, CloudInit: json.RawMessage(`{"meta-data":{"pods":{"max":200}}}`)})
+func testNumbersKeepText(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, bss.Entry{Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"mtu": 1376}}})
+	mustPatch(tb, api, bss.Patch{Host: bss.Global, CloudInit: json.RawMessage(`{"meta-data":{"pods":{"max":200}}}`)})
 	e, err := api.Get(tb.Context(), bss.Global)
 	if err != nil {
 		tb.Fatalf("Get: %v", err)
@@ -246,9 +246,9 @@ func numbers(tb TB, api bss.API, _ options) {
 	}
 }
 
-func copies(tb TB, api bss.API, _ options) {
-	mine := entry()
-	put(tb, api, mine)
+func testEntriesAreCopied(tb TB, api bss.API, _ options) {
+	mine := newSampleEntry()
+	mustPut(tb, api, mine)
 	mine.CloudInit.MetaData["nested"].(map[string]any)["a"] = "changed after Put"
 	e, err := api.Get(tb.Context(), node)
 	if err != nil {
@@ -257,22 +257,22 @@ func copies(tb TB, api bss.API, _ options) {
 	nested, _ := e.CloudInit.MetaData["nested"].(map[string]any)
 	runcmd, _ := e.CloudInit.UserData["runcmd"].([]any)
 	if len(nested) == 0 || len(runcmd) == 0 || len(e.Hosts) == 0 {
-		tb.Fatalf("Get after Put: the host or cloud-init data are gone: %s", text(tb, e))
+		tb.Fatalf("Get after Put: the host or cloud-init data are gone: %s", mustMarshalEntry(tb, e))
 	}
 	nested["a"], runcmd[0], e.Hosts[0] = "changed after Get", "changed", "changed"
-	want(tb, api, entry())
+	assertStoredEntry(tb, api, newSampleEntry())
 }
 
-func history(tb TB, api bss.API, o options) {
+func testLastFetch(tb TB, api bss.API, o options) {
 	ctx := tb.Context()
-	put(tb, api, entry())
+	mustPut(tb, api, newSampleEntry())
 	for _, endpoint := range []string{bss.BootScript, bss.UserData} {
 		if at, err := api.LastFetch(ctx, node, endpoint); at != 0 || err != nil {
 			tb.Errorf("LastFetch(%s) before any boot: %d, %v; want 0", endpoint, at, err)
 		}
 	}
 	_, err := api.LastFetch(ctx, node, "bootscripts")
-	wantKind(tb, "LastFetch of an endpoint that is not recorded", err, lifecycle.Invalid)
+	assertKind(tb, "LastFetch of an endpoint that is not recorded", err, lifecycle.Invalid)
 	if o.fetch == nil {
 		return
 	}
@@ -287,8 +287,8 @@ func history(tb TB, api bss.API, o options) {
 	}
 }
 
-func update(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
+func testUpdate(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
 	edit := func(e *bss.Entry) error {
 		e.Kernel = "s3://boot-images/b/kernel"
 		return errors.Join(
@@ -299,16 +299,16 @@ func update(tb TB, api bss.API, _ options) {
 	if err := bss.Update(tb.Context(), api, node, edit); err != nil {
 		tb.Fatalf("Update: %v", err)
 	}
-	e := entry()
+	e := newSampleEntry()
 	if err := edit(&e); err != nil {
 		tb.Fatalf("edit: %v", err)
 	}
-	want(tb, api, e)
+	assertStoredEntry(tb, api, e)
 }
 
-func concurrent(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
-	e := entry()
+func testConcurrentUpdates(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
+	e := newSampleEntry()
 	var wg sync.WaitGroup
 	errs := make([]error, 4)
 	for i := range errs {
@@ -322,11 +322,11 @@ func concurrent(tb TB, api bss.API, _ options) {
 	if err := errors.Join(errs...); err != nil {
 		tb.Errorf("Update: %v", err)
 	}
-	want(tb, api, e)
+	assertStoredEntry(tb, api, e)
 }
 
-func noWipe(tb TB, api bss.API, _ options) {
-	put(tb, api, entry())
+func testArmAndDisarm(tb TB, api bss.API, _ options) {
+	mustPut(tb, api, newSampleEntry())
 	for _, step := range []struct {
 		name  string
 		do    func(context.Context, bss.API, string, ...bss.Option) error

@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
-// defaultKeep is how long a [Cache] keeps a credential.
-const defaultKeep = time.Minute
+// defaultCacheTTL is how long a [Cache] keeps a credential.
+const defaultCacheTTL = time.Minute
 
 // Cache is a [lifecycle.Credentials] that caches the credentials of another source for a short time, because SCSD and Vault are
 // slow for a whole site:
@@ -22,10 +22,10 @@ const defaultKeep = time.Minute
 // is safe for concurrent use; a call during a request for the same name waits for its answer.
 type Cache struct {
 	source lifecycle.Credentials
-	keep   time.Duration
+	ttl    time.Duration
 
-	mu    sync.Mutex
-	names map[string]*cache.Value[lifecycle.Credential]
+	mu      sync.Mutex
+	entries map[string]*cache.Value[lifecycle.Credential]
 }
 
 var (
@@ -37,47 +37,47 @@ var (
 // first use reports a nil source, or a negative keep, as Invalid.
 func NewCache(source lifecycle.Credentials, keep time.Duration) *Cache {
 	if keep == 0 {
-		keep = defaultKeep
+		keep = defaultCacheTTL
 	}
-	return &Cache{source: source, keep: keep, names: map[string]*cache.Value[lifecycle.Credential]{}}
+	return &Cache{source: source, ttl: keep, entries: map[string]*cache.Value[lifecycle.Credential]{}}
 }
 
 // Credential returns the credential of that name from the cache, or else from the source. Its errors are those of the source,
 // Invalid, and Canceled or Timeout when ctx ends while another caller asks for the same name.
 func (c *Cache) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
-	cred, err := c.find(ctx, name)
+	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "csm.Cache.Credential", "")
 }
 
-func (c *Cache) find(ctx context.Context, name string) (none lifecycle.Credential, err error) {
+func (c *Cache) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	switch {
 	case c.source == nil:
 		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the cache has no source: name one")
-	case c.keep < 0:
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "a cache cannot keep anything for %v: give a positive time", c.keep)
+	case c.ttl < 0:
+		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "a cache cannot keep anything for %v: give a positive time", c.ttl)
 	}
-	return c.entry(name).Get(ctx, false, "another caller's question", func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
+	return c.getOrCreateEntry(name).Get(ctx, false, "another caller's question", func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
 		asked := time.Now()
 		cred, err := c.source.Credential(ctx, name)
-		return cred, asked.Add(c.keep), err
+		return cred, asked.Add(c.ttl), err
 	})
 }
 
-// entry returns the cache entry of a name. When entry adds one, it removes expired entries that are not in use.
-func (c *Cache) entry(name string) *cache.Value[lifecycle.Credential] {
+// getOrCreateEntry returns the cache entry of a name. When entry adds one, it removes expired entries that are not in use.
+func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := c.names[name]
+	k := c.entries[name]
 	if k != nil {
 		return k
 	}
-	for other, old := range c.names {
+	for other, old := range c.entries {
 		if old.IsIdle() {
-			delete(c.names, other)
+			delete(c.entries, other)
 		}
 	}
 	k = cache.NewValue[lifecycle.Credential]()
-	c.names[name] = k
+	c.entries[name] = k
 	return k
 }
 
@@ -88,7 +88,7 @@ func (c *Cache) Forget(name string) {
 		f.Forget(name) // first, or else the source could return its old secret to this cache
 	}
 	c.mu.Lock()
-	k := c.names[name]
+	k := c.entries[name]
 	c.mu.Unlock()
 	if k != nil {
 		k.Drop()

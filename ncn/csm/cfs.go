@@ -18,9 +18,9 @@ import (
 // Config.CFSVersion selects the version. With 0, a CFS tries v3 and then v2, and keeps to the version that answered. A CFS is
 // safe for concurrent use.
 type CFS struct {
-	http    *httpx.Client
-	version int
-	found   atomic.Int32 // the version that answered; 0 while none has
+	http            *httpx.Client
+	version         int
+	detectedVersion atomic.Int32 // the version that answered; 0 while none has
 }
 
 var _ services.Configuration = (*CFS)(nil)
@@ -28,7 +28,7 @@ var _ services.Configuration = (*CFS)(nil)
 // NewCFS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
 func NewCFS(cfg Config) *CFS {
 	return &CFS{
-		http:    cfg.client("CFS", "/apis/cfs", 1<<20),
+		http:    cfg.newServiceClient("CFS", "/apis/cfs", 1<<20),
 		version: cfg.CFSVersion,
 	}
 }
@@ -38,12 +38,12 @@ func NewCFS(cfg Config) *CFS {
 // example by an unknown status; a guess could take an unconfigured node for a configured one. Other kinds: Unauthenticated,
 // Denied, Unavailable, Canceled, Timeout.
 func (c *CFS) Component(ctx context.Context, xname string) (services.Component, error) {
-	comp, err := c.component(ctx, xname)
+	comp, err := c.getComponent(ctx, xname)
 	return comp, lifecycle.Wrap(err, "csm.CFS.Component", "")
 }
 
-func (c *CFS) component(ctx context.Context, xname string) (services.Component, error) {
-	if !nodeName.MatchString(xname) { // it becomes a part of the path
+func (c *CFS) getComponent(ctx context.Context, xname string) (services.Component, error) {
+	if !nodeXNamePattern.MatchString(xname) { // it becomes a part of the path
 		return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is no node's xname: want one such as x3000c0s7b0n0", xname)
 	}
 	versions := []int{3, 2}
@@ -52,24 +52,24 @@ func (c *CFS) component(ctx context.Context, xname string) (services.Component, 
 		versions = []int{c.version}
 	case c.version != 0:
 		return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no version %d of the CFS API here: set CFSVersion to 2, 3 or 0", c.version)
-	case c.found.Load() != 0:
-		versions = []int{int(c.found.Load())}
+	case c.detectedVersion.Load() != 0:
+		versions = []int{int(c.detectedVersion.Load())}
 	}
 	for _, version := range versions {
-		comp, err := c.ask(ctx, version, xname)
+		comp, err := c.getComponentByVersion(ctx, version, xname)
 		if errors.Is(err, errNoRoute) {
 			continue
 		}
 		if err == nil || lifecycle.KindOf(err) == lifecycle.NotFound {
-			c.found.Store(int32(version))
+			c.detectedVersion.Store(int32(version))
 		}
 		return comp, err
 	}
 	return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-		"no CFS API answers at the gateway (tried version %s): check that CFS is installed, the gateway's URL, and CFSVersion", list(versions))
+		"no CFS API answers at the gateway (tried version %s): check that CFS is installed, the gateway's URL, and CFSVersion", formatVersions(versions))
 }
 
-func list(versions []int) string {
+func formatVersions(versions []int) string {
 	if len(versions) == 1 {
 		return string(rune('0' + versions[0]))
 	}
@@ -79,7 +79,7 @@ func list(versions []int) string {
 // errNoRoute means that the service does not know the path. The component may exist.
 var errNoRoute = errors.New("CFS has no such version of its API")
 
-func (c *CFS) ask(ctx context.Context, version int, xname string) (services.Component, error) {
+func (c *CFS) getComponentByVersion(ctx context.Context, version int, xname string) (services.Component, error) {
 	var answer componentV3
 	var err error
 	if version == 2 {
@@ -90,17 +90,17 @@ func (c *CFS) ask(ctx context.Context, version int, xname string) (services.Comp
 		_, err = c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v3/components/" + xname}, &answer)
 	}
 	switch {
-	case lifecycle.KindOf(err) == lifecycle.NotFound && !ownWords(err, xname):
+	case lifecycle.KindOf(err) == lifecycle.NotFound && !isComponentNotFound(err, xname):
 		return services.Component{}, errNoRoute
 	case err != nil:
 		return services.Component{}, err
 	}
-	return answer.component(xname)
+	return answer.toComponent(xname)
 }
 
-// ownWords reports whether a 404 is about the component: CFS names it then ("Component x… could not be found"), while
+// isComponentNotFound reports whether a 404 is about the component: CFS names it then ("Component x… could not be found"), while
 // its web framework's own 404, and a gateway's, do not.
-func ownWords(err error, xname string) bool {
+func isComponentNotFound(err error, xname string) bool {
 	var status *httpx.StatusError
 	return errors.As(err, &status) && strings.HasPrefix(status.Detail, "Component "+xname+" ")
 }
@@ -124,8 +124,8 @@ type componentV2 struct {
 	Errors  *int    `json:"errorCount"`
 }
 
-// component judges an answer.
-func (a componentV3) component(xname string) (services.Component, error) {
+// toComponent judges an answer.
+func (a componentV3) toComponent(xname string) (services.Component, error) {
 	fail := func(format string, args ...any) (services.Component, error) {
 		return services.Component{}, lifecycle.Errorf(lifecycle.Internal, "", "", "CFS answered for %s "+format, append([]any{xname}, args...)...)
 	}
@@ -172,11 +172,11 @@ func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
 // /components/XNAME). A boot enables it too. Errors: those of [CFS.Component].
 func (c *CFS) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	const op = "csm.CFS.SetDesired"
-	if _, err := c.component(ctx, xname); err != nil { // finds the version
+	if _, err := c.getComponent(ctx, xname); err != nil { // finds the version
 		return lifecycle.Wrap(err, op, "")
 	}
 	path, body := "/v3/components/", map[string]any{"enabled": enabled, "desired_config": name}
-	if c.found.Load() == 2 {
+	if c.detectedVersion.Load() == 2 {
 		path, body = "/v2/components/", map[string]any{"enabled": enabled, "desiredConfig": name}
 	}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: path + xname, JSON: body, Repeatable: true}, nil)

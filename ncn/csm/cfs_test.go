@@ -24,14 +24,14 @@ import (
 
 const xname = "x3000c0s7b0n0"
 
-// reply answers a request as far as a test says.
-type reply struct {
+// cannedResponse answers a request as far as a test says.
+type cannedResponse struct {
 	status int
 	media  string // of the body; empty is application/json
 	body   string
 }
 
-func (r reply) serve(w http.ResponseWriter, _ *http.Request) {
+func (r cannedResponse) writeResponse(w http.ResponseWriter, _ *http.Request) {
 	media := r.media
 	if media == "" {
 		media = "application/json"
@@ -57,13 +57,13 @@ var pendingNode = services.Component{Status: services.Configuring, Enabled: true
 
 // TestComponentVersions: which version answers, and what is remembered of that.
 func TestComponentVersions(t *testing.T) {
-	v2, v3 := reply{200, "", v2Body}, reply{200, "", v3Body}
-	absent := reply{404, problemJSON, unknownNode}
+	v2, v3 := cannedResponse{200, "", v2Body}, cannedResponse{200, "", v3Body}
+	absent := cannedResponse{404, problemJSON, unknownNode}
 	const ask2, ask3 = "/v2/components/" + xname, "/v3/components/" + xname
 	for _, tt := range []struct {
 		name      string
 		version   int
-		v2, v3    reply
+		v2, v3    cannedResponse
 		kind      lifecycle.Kind // "" is pendingNode
 		asked     []string       // by two questions
 		wantWords string
@@ -71,30 +71,30 @@ func TestComponentVersions(t *testing.T) {
 		{"v3", 0, v2, v3, "", []string{ask3, ask3}, ""},
 		{"v3 as told", 3, v2, v3, "", []string{ask3, ask3}, ""},
 		{"v2 as told", 2, v2, v3, "", []string{ask2, ask2}, ""},
-		{"no v3, by CFS", 0, v2, reply{404, problemJSON, unknownPath}, "", []string{ask3, ask2, ask2}, ""},
-		{"no v3, by an empty gateway", 0, v2, reply{404, "", ""}, "", []string{ask3, ask2, ask2}, ""},
-		{"no v3, by a page", 0, v2, reply{404, "text/html", htmlPage}, "", []string{ask3, ask2, ask2}, ""},
-		{"no v3, by a gateway that names the path", 0, v2, reply{404, "text/plain", "no route for /apis/cfs/v3/components/" + xname}, "", []string{ask3, ask2, ask2}, ""},
-		{"no v3, and v2 fails", 0, reply{403, "", ""}, reply{404, "", ""}, lifecycle.Denied, []string{ask3, ask2, ask3, ask2}, ""},
+		{"no v3, by CFS", 0, v2, cannedResponse{404, problemJSON, unknownPath}, "", []string{ask3, ask2, ask2}, ""},
+		{"no v3, by an empty gateway", 0, v2, cannedResponse{404, "", ""}, "", []string{ask3, ask2, ask2}, ""},
+		{"no v3, by a page", 0, v2, cannedResponse{404, "text/html", htmlPage}, "", []string{ask3, ask2, ask2}, ""},
+		{"no v3, by a gateway that names the path", 0, v2, cannedResponse{404, "text/plain", "no route for /apis/cfs/v3/components/" + xname}, "", []string{ask3, ask2, ask2}, ""},
+		{"no v3, and v2 fails", 0, cannedResponse{403, "", ""}, cannedResponse{404, "", ""}, lifecycle.Denied, []string{ask3, ask2, ask3, ask2}, ""},
 		{"unknown node in v3", 0, v2, absent, lifecycle.NotFound, []string{ask3, ask3}, "could not be found"},
-		{"unknown node in v2", 0, absent, reply{404, "", ""}, lifecycle.NotFound, []string{ask3, ask2, ask2}, "could not be found"},
-		{"another unknown node", 0, v2, reply{404, problemJSON, strings.Replace(unknownNode, xname, xname+"1", 1)}, "", []string{ask3, ask2, ask2}, ""},
-		{"no CFS", 0, reply{404, "", ""}, reply{404, "text/html", htmlPage}, lifecycle.Invalid, []string{ask3, ask2, ask3, ask2}, "3 and 2"},
-		{"no v3 as told", 3, v2, reply{404, "", ""}, lifecycle.Invalid, []string{ask3, ask3}, "CFSVersion"},
-		{"no v2 as told", 2, reply{404, "", ""}, v3, lifecycle.Invalid, []string{ask2, ask2}, "tried version 2"},
+		{"unknown node in v2", 0, absent, cannedResponse{404, "", ""}, lifecycle.NotFound, []string{ask3, ask2, ask2}, "could not be found"},
+		{"another unknown node", 0, v2, cannedResponse{404, problemJSON, strings.Replace(unknownNode, xname, xname+"1", 1)}, "", []string{ask3, ask2, ask2}, ""},
+		{"no CFS", 0, cannedResponse{404, "", ""}, cannedResponse{404, "text/html", htmlPage}, lifecycle.Invalid, []string{ask3, ask2, ask3, ask2}, "3 and 2"},
+		{"no v3 as told", 3, v2, cannedResponse{404, "", ""}, lifecycle.Invalid, []string{ask3, ask3}, "CFSVersion"},
+		{"no v2 as told", 2, cannedResponse{404, "", ""}, v3, lifecycle.Invalid, []string{ask2, ask2}, "tried version 2"},
 		{"no such version", 4, v2, v3, lifecycle.Invalid, nil, "set CFSVersion"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var asked []string
-			cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: tt.version, HTTP: over(func(w http.ResponseWriter, r *http.Request) {
+			cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: tt.version, HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 				path, ok := strings.CutPrefix(r.URL.String(), "https://gw.test/apis/cfs")
 				assert.True(t, ok, r.URL.String())
 				assert.Equal(t, http.MethodGet, r.Method)
 				asked = append(asked, path)
 				if strings.HasPrefix(path, "/v2") {
-					tt.v2.serve(w, r)
+					tt.v2.writeResponse(w, r)
 				} else {
-					tt.v3.serve(w, r)
+					tt.v3.writeResponse(w, r)
 				}
 			})})
 			for range 2 {
@@ -158,7 +158,7 @@ func TestComponentAnswers(t *testing.T) {
 		}
 		for version, body := range bodies {
 			t.Run(fmt.Sprintf("%s in v%d", tt.name, version), func(t *testing.T) {
-				cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: version, HTTP: over(reply{200, "", body}.serve)})
+				cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: version, HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse)})
 				got, err := cfs.Component(t.Context(), xname)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				require.Empty(t, cmp.Diff(tt.want, got))
@@ -173,7 +173,7 @@ func TestComponentAnswers(t *testing.T) {
 
 // TestComponentNames: an xname that is none is not asked for.
 func TestComponentNames(t *testing.T) {
-	cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", HTTP: over(func(http.ResponseWriter, *http.Request) { t.Error("it was asked for") })})
+	cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(func(http.ResponseWriter, *http.Request) { t.Error("it was asked for") })})
 	for _, name := range []string{"", "ncn-w001", "x3000c0s7b0", "x3000c0s7b0n0/../../v2/sessions", "x3000c0s7b0n0?a=b", "X3000C0S7B0N0", "x3000c0s7b0n0\n", " x3000c0s7b0n0", "x3000c0s7b0n0%2f"} {
 		_, err := cfs.Component(t.Context(), name)
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), name)
@@ -185,20 +185,20 @@ func TestComponentNames(t *testing.T) {
 // failures are what may happen to a request; kind is that of a read, and write that of a write where it differs.
 var failures = []struct {
 	name        string
-	reply       reply
+	reply       cannedResponse
 	kind, write lifecycle.Kind
 }{
-	{"400", reply{400, problemJSON, `{"title":"Bad Request","detail":"no","status":400}`}, lifecycle.Invalid, ""},
-	{"401", reply{401, "text/plain", "Jwt is expired"}, lifecycle.Unauthenticated, ""},
-	{"403", reply{403, "", ""}, lifecycle.Denied, ""},
-	{"500", reply{500, problemJSON, `{"title":"Internal Server Error","status":500}`}, lifecycle.Unavailable, ""},
-	{"502 of a gateway", reply{502, "text/html", htmlPage}, lifecycle.Unavailable, lifecycle.Unknown},
-	{"503 of the service", reply{503, problemJSON, `{"title":"Database busy","status":503}`}, lifecycle.Unavailable, ""},
-	{"504 of a gateway", reply{504, "", ""}, lifecycle.Unavailable, lifecycle.Unknown},
-	{"302 to a login", reply{302, "text/html", "<a href=/login>"}, lifecycle.Invalid, ""},
-	{"a page", reply{200, "text/html", htmlPage}, lifecycle.Invalid, ""},
-	{"garbage", reply{200, "", "{]"}, lifecycle.Invalid, ""},
-	{"huge", reply{200, "", `"` + strings.Repeat("x", 9<<20) + `"`}, lifecycle.Invalid, lifecycle.Unknown},
+	{"400", cannedResponse{400, problemJSON, `{"title":"Bad Request","detail":"no","status":400}`}, lifecycle.Invalid, ""},
+	{"401", cannedResponse{401, "text/plain", "Jwt is expired"}, lifecycle.Unauthenticated, ""},
+	{"403", cannedResponse{403, "", ""}, lifecycle.Denied, ""},
+	{"500", cannedResponse{500, problemJSON, `{"title":"Internal Server Error","status":500}`}, lifecycle.Unavailable, ""},
+	{"502 of a gateway", cannedResponse{502, "text/html", htmlPage}, lifecycle.Unavailable, lifecycle.Unknown},
+	{"503 of the service", cannedResponse{503, problemJSON, `{"title":"Database busy","status":503}`}, lifecycle.Unavailable, ""},
+	{"504 of a gateway", cannedResponse{504, "", ""}, lifecycle.Unavailable, lifecycle.Unknown},
+	{"302 to a login", cannedResponse{302, "text/html", "<a href=/login>"}, lifecycle.Invalid, ""},
+	{"a page", cannedResponse{200, "text/html", htmlPage}, lifecycle.Invalid, ""},
+	{"garbage", cannedResponse{200, "", "{]"}, lifecycle.Invalid, ""},
+	{"huge", cannedResponse{200, "", `"` + strings.Repeat("x", 9<<20) + `"`}, lifecycle.Invalid, lifecycle.Unknown},
 }
 
 // verbs are the calls of both services.
@@ -223,9 +223,9 @@ func TestServiceFailures(t *testing.T) {
 			t.Run(verb+" "+tt.name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					var asked atomic.Int32
-					err := v.call(t.Context(), csm.Config{Gateway: "https://user:canary@gw.test", HTTP: over(func(w http.ResponseWriter, r *http.Request) {
+					err := v.call(t.Context(), csm.Config{Gateway: "https://user:canary@gw.test", HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 						asked.Add(1)
-						tt.reply.serve(w, r)
+						tt.reply.writeResponse(w, r)
 					})})
 					want := tt.kind
 					if v.write && tt.write != "" {
@@ -248,7 +248,7 @@ func TestServiceTimeouts(t *testing.T) {
 	for verb, v := range verbs {
 		t.Run(verb, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				hc := &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
+				hc := &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
 					select {
 					case <-time.After(time.Hour):
 						return nil, errors.New("too late")
@@ -273,7 +273,7 @@ func TestServiceTimeouts(t *testing.T) {
 				}
 				require.Equal(t, want, lifecycle.KindOf(err), "%v", err)
 
-				refused := &http.Client{Transport: roundTrip(func(*http.Request) (*http.Response, error) {
+				refused := &http.Client{Transport: roundTripFunc(func(*http.Request) (*http.Response, error) {
 					return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
 				})}
 				err = v.call(t.Context(), csm.Config{Gateway: "https://gw.test", HTTP: refused})
@@ -283,9 +283,9 @@ func TestServiceTimeouts(t *testing.T) {
 	}
 }
 
-type roundTrip func(*http.Request) (*http.Response, error)
+type roundTripFunc func(*http.Request) (*http.Response, error)
 
-func (f roundTrip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 // FuzzComponent: whatever answers, it is an error or a component that the API can mean.
 func FuzzComponent(f *testing.F) {
@@ -299,7 +299,7 @@ func FuzzComponent(f *testing.F) {
 		if v2 {
 			version = 2
 		}
-		cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: version, HTTP: over(reply{200, "", body}.serve)})
+		cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", CFSVersion: version, HTTP: newHandlerClient(cannedResponse{200, "", body}.writeResponse)})
 		got, err := cfs.Component(t.Context(), xname)
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.Invalid}, lifecycle.KindOf(err))

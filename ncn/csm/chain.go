@@ -24,11 +24,11 @@ var (
 // Credential returns the first credential of that name. Kinds: NotFound when no source has the credential (the text has the
 // error of each source); Invalid for an empty chain or a nil source; and the errors of the sources.
 func (c Chain) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
-	cred, err := c.find(ctx, name)
+	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "csm.Chain.Credential", "")
 }
 
-func (c Chain) find(ctx context.Context, name string) (none lifecycle.Credential, err error) {
+func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	var said []string
 	for i, source := range c {
 		if source == nil {

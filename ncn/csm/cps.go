@@ -22,7 +22,7 @@ var _ services.Projection = (*CPS)(nil)
 
 // NewCPS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
 func NewCPS(cfg Config) *CPS {
-	return &CPS{cfg.client("CPS", "/apis/v2/cps", 8<<20)}
+	return &CPS{cfg.newServiceClient("CPS", "/apis/v2/cps", 8<<20)}
 }
 
 // Projectors returns the cm-pm pods on these nodes, or on all, sorted by node (GET /deployment). The State of a pod is
@@ -48,7 +48,7 @@ func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]services.Proje
 	if _, err := c.http.Do(ctx, r, &answer); err != nil {
 		return nil, lifecycle.Wrap(err, op, host)
 	}
-	list, err := projectors(answer, nodes)
+	list, err := filterProjectors(answer, nodes)
 	return list, lifecycle.Wrap(err, op, host)
 }
 
@@ -61,8 +61,8 @@ type workerNode struct {
 	} `json:"cpspods"`
 }
 
-// projectors leaves out workers without a pod, and nodes that were not requested.
-func projectors(answer []workerNode, nodes []string) ([]services.Projector, error) {
+// filterProjectors leaves out workers without a pod, and nodes that were not requested.
+func filterProjectors(answer []workerNode, nodes []string) ([]services.Projector, error) {
 	var list []services.Projector
 	for _, w := range answer {
 		if w.Pod == "" || w.Pod == "NA" || len(nodes) > 0 && !slices.Contains(nodes, w.Node) {
@@ -71,24 +71,24 @@ func projectors(answer []workerNode, nodes []string) ([]services.Projector, erro
 		if w.Node == "" {
 			return nil, lifecycle.Errorf(lifecycle.Internal, "", "", "CPS lists the pod %.64q on no node: look at `cray cps deployment list`", w.Pod)
 		}
-		list = append(list, services.Projector{Node: w.Node, Pod: w.Pod, State: w.state()})
+		list = append(list, services.Projector{Node: w.Node, Pod: w.Pod, State: w.podState()})
 	}
 	slices.SortStableFunc(list, func(a, b services.Projector) int { return strings.Compare(a.Node, b.Node) })
 	return list, nil
 }
 
-const running = "running"
+const stateRunning = "running"
 
-func (w workerNode) state() string {
+func (w workerNode) podState() string {
 	if len(w.Containers) == 0 {
 		return ""
 	}
 	for _, c := range w.Containers {
-		if c.State != running {
+		if c.State != stateRunning {
 			return c.State
 		}
 	}
-	return running
+	return stateRunning
 }
 
 // Project has CPS start a cm-pm pod on the node (PUT /deployment). CPS leaves a node with such a pod as it is. The pod starts

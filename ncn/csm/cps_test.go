@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-func projection(r reply) *csm.CPS {
-	return csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: over(r.serve)})
+func newTestCPS(r cannedResponse) *csm.CPS {
+	return csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(r.writeResponse)})
 }
 
 // deployment has the form of the API document: one worker with a pod of two containers, one whose pod is starting, two
@@ -38,26 +38,26 @@ var (
 func TestProjectors(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
-		reply reply
+		reply cannedResponse
 		nodes []string
 		want  []services.Projector
 		kind  lifecycle.Kind
 	}{
-		{"all", reply{200, "", deployment}, nil, []services.Projector{w001, w002, w003}, ""},
-		{"one", reply{200, "", deployment}, []string{"ncn-w003"}, []services.Projector{w003}, ""},
-		{"two, of which one has none", reply{200, "", deployment}, []string{"ncn-w004", "ncn-w001"}, []services.Projector{w001}, ""},
-		{"none", reply{200, "", "[]"}, nil, nil, ""},
-		{"null", reply{200, "", "null"}, nil, nil, ""},
-		{"an entry without anything", reply{200, "", "[{}]"}, nil, nil, ""},
-		{"a pod on no node", reply{200, "", `[{"podname":"cray-cps-cm-pm-fsd8w"}]`}, nil, nil, lifecycle.Internal},
-		{"not installed", reply{404, "", ""}, nil, nil, lifecycle.NotFound},
-		{"not installed, says a page", reply{404, "text/html", htmlPage}, []string{"ncn-w001"}, nil, lifecycle.NotFound},
-		{"an object", reply{200, "", `{"results":[]}`}, nil, nil, lifecycle.Invalid},
-		{"a name for a command", reply{200, "", "[]"}, []string{"ncn-w001,ncn-w002"}, nil, lifecycle.Invalid},
-		{"no name", reply{200, "", "[]"}, []string{""}, nil, lifecycle.Invalid},
+		{"all", cannedResponse{200, "", deployment}, nil, []services.Projector{w001, w002, w003}, ""},
+		{"one", cannedResponse{200, "", deployment}, []string{"ncn-w003"}, []services.Projector{w003}, ""},
+		{"two, of which one has none", cannedResponse{200, "", deployment}, []string{"ncn-w004", "ncn-w001"}, []services.Projector{w001}, ""},
+		{"none", cannedResponse{200, "", "[]"}, nil, nil, ""},
+		{"null", cannedResponse{200, "", "null"}, nil, nil, ""},
+		{"an entry without anything", cannedResponse{200, "", "[{}]"}, nil, nil, ""},
+		{"a pod on no node", cannedResponse{200, "", `[{"podname":"cray-cps-cm-pm-fsd8w"}]`}, nil, nil, lifecycle.Internal},
+		{"not installed", cannedResponse{404, "", ""}, nil, nil, lifecycle.NotFound},
+		{"not installed, says a page", cannedResponse{404, "text/html", htmlPage}, []string{"ncn-w001"}, nil, lifecycle.NotFound},
+		{"an object", cannedResponse{200, "", `{"results":[]}`}, nil, nil, lifecycle.Invalid},
+		{"a name for a command", cannedResponse{200, "", "[]"}, []string{"ncn-w001,ncn-w002"}, nil, lifecycle.Invalid},
+		{"no name", cannedResponse{200, "", "[]"}, []string{""}, nil, lifecycle.Invalid},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := projection(tt.reply).Projectors(t.Context(), tt.nodes...)
+			got, err := newTestCPS(tt.reply).Projectors(t.Context(), tt.nodes...)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.Empty(t, cmp.Diff(tt.want, got))
 		})
@@ -67,7 +67,7 @@ func TestProjectors(t *testing.T) {
 // TestProjectionRequests: what is sent is what the cray command sends.
 func TestProjectionRequests(t *testing.T) {
 	var seen []string
-	cps := csm.NewCPS(csm.Config{Gateway: "https://gw.test/", HTTP: over(func(w http.ResponseWriter, r *http.Request) {
+	cps := csm.NewCPS(csm.Config{Gateway: "https://gw.test/", HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		seen = append(seen, strings.TrimSpace(strings.Join([]string{r.Method, r.URL.String(), r.Header.Get("Content-Type"), string(body)}, " ")))
 		if r.Method == http.MethodGet {
@@ -88,7 +88,7 @@ func TestProjectionRequests(t *testing.T) {
 		"GET https://gw.test/apis/v2/cps/deployment?nodes=ncn-w001%2Cncn-w002",
 		`PUT https://gw.test/apis/v2/cps/deployment application/json {"nodes":["ncn-w001"]}`,
 	}, seen)
-	require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(projection(reply{404, "", `{"title":"Not Found","status":404}`}).Project(t.Context(), "ncn-w001")))
+	require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(newTestCPS(cannedResponse{404, "", `{"title":"Not Found","status":404}`}).Project(t.Context(), "ncn-w001")))
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(csm.NewCPS(csm.Config{}).Project(t.Context(), "ncn-w001")))
 }
 
@@ -98,7 +98,7 @@ func FuzzProjectors(f *testing.F) {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
-		cps := projection(reply{200, "", body})
+		cps := newTestCPS(cannedResponse{200, "", body})
 		all, err := cps.Projectors(t.Context())
 		one, oneErr := cps.Projectors(t.Context(), "ncn-w001")
 		if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// maxCredentials bounds the file; a site has some hundred BMCs.
-const maxCredentials = 1 << 20
+// maxCredentialsBytes bounds the file; a site has some hundred BMCs.
+const maxCredentialsBytes = 1 << 20
 
 // CredentialsFile is a [lifecycle.Credentials] kept in a JSON file:
 //
@@ -33,15 +33,15 @@ func NewCredentialsFile(path string) *CredentialsFile { return &CredentialsFile{
 // file, or when it is not a regular file; NotFound, Denied or Unavailable when the file cannot be read; Invalid when the file
 // has another form.
 func (c *CredentialsFile) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
-	cred, err := c.find(ctx, name)
+	cred, err := c.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "csm.CredentialsFile.Credential", "")
 }
 
-func (c *CredentialsFile) find(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (c *CredentialsFile) lookupCredential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	if err := ctx.Err(); err != nil {
 		return lifecycle.Credential{}, err
 	}
-	b, err := c.read()
+	b, err := c.readFile()
 	if err != nil {
 		return lifecycle.Credential{}, err
 	}
@@ -52,7 +52,7 @@ func (c *CredentialsFile) find(ctx context.Context, name string) (lifecycle.Cred
 	var entries map[string]*entry
 	if err := json.Unmarshal(b, &entries); err != nil {
 		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			`%s is not of the form {"name":{"username":"…","password":"…"}} (%s): correct it`, c.path, place(err))
+			`%s is not of the form {"name":{"username":"…","password":"…"}} (%s): correct it`, c.path, describeJSONErrorOffset(err))
 	}
 	e := entries[name]
 	if e == nil || e.Password == "" {
@@ -61,8 +61,8 @@ func (c *CredentialsFile) find(ctx context.Context, name string) (lifecycle.Cred
 	return lifecycle.Credential{Username: e.Username, Password: lifecycle.NewSecret(e.Password)}, nil
 }
 
-// place says where decoding failed. The decoder's own error could quote a secret.
-func place(err error) string {
+// describeJSONErrorOffset says where decoding failed. The decoder's own error could quote a secret.
+func describeJSONErrorOffset(err error) string {
 	var syntax *json.SyntaxError
 	var typ *json.UnmarshalTypeError
 	switch {
@@ -74,38 +74,38 @@ func place(err error) string {
 	return "it ends too early"
 }
 
-func (c *CredentialsFile) read() ([]byte, error) {
+func (c *CredentialsFile) readFile() ([]byte, error) {
 	// Check the file before opening it, because opening a pipe blocks; and again afterwards, because the file may have been
 	// replaced.
 	info, err := os.Stat(c.path)
 	if err == nil {
-		err = c.private(info)
+		err = c.checkPermissions(info)
 	}
 	if err != nil {
-		return nil, unreadable(err)
+		return nil, classifyFileError(err)
 	}
 	f, err := os.Open(c.path)
 	if err != nil {
-		return nil, unreadable(err)
+		return nil, classifyFileError(err)
 	}
 	defer f.Close()
 	if info, err = f.Stat(); err == nil {
-		err = c.private(info)
+		err = c.checkPermissions(info)
 	}
 	if err != nil {
-		return nil, unreadable(err)
+		return nil, classifyFileError(err)
 	}
-	b, err := io.ReadAll(io.LimitReader(f, maxCredentials+1))
+	b, err := io.ReadAll(io.LimitReader(f, maxCredentialsBytes+1))
 	if err != nil {
-		return nil, unreadable(err)
+		return nil, classifyFileError(err)
 	}
-	if len(b) > maxCredentials {
+	if len(b) > maxCredentialsBytes {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is larger than 1 MiB: it is no file of credentials", c.path)
 	}
 	return b, nil
 }
 
-func (c *CredentialsFile) private(info fs.FileInfo) error {
+func (c *CredentialsFile) checkPermissions(info fs.FileInfo) error {
 	switch {
 	case !info.Mode().IsRegular():
 		return lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is no regular file", c.path)
@@ -115,8 +115,8 @@ func (c *CredentialsFile) private(info fs.FileInfo) error {
 	return nil
 }
 
-// unreadable gives an error of the file system a kind.
-func unreadable(err error) error {
+// classifyFileError gives an error of the file system a kind.
+func classifyFileError(err error) error {
 	var known *lifecycle.Error
 	kind := lifecycle.Unavailable
 	switch {

@@ -31,15 +31,15 @@ type Override struct {
 	Goss string // base URL of all its health checks: "http://10.254.1.4:8997", in the place of http://NODE.hmn:PORT
 }
 
-// client returns a client of a service behind the gateway.
-func (cfg Config) client(service, path string, maxBytes int64) *httpx.Client {
+// newServiceClient returns a client of a service behind the gateway.
+func (cfg Config) newServiceClient(service, path string, maxBytes int64) *httpx.Client {
 	return httpx.New(httpx.Config{
-		Service: service, URL: under(cfg.Gateway, path), HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: maxBytes,
+		Service: service, URL: joinGatewayURL(cfg.Gateway, path), HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: maxBytes,
 	})
 }
 
-// under returns the URL of a service behind the gateway. An empty gateway stays empty, so that it is refused at first use.
-func under(gateway, path string) string {
+// joinGatewayURL returns the URL of a service behind the gateway. An empty gateway stays empty, so that it is refused at first use.
+func joinGatewayURL(gateway, path string) string {
 	if gateway == "" {
 		return ""
 	}

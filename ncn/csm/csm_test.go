@@ -25,10 +25,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// inMemory is a transport without sockets.
-type inMemory struct{ h http.HandlerFunc }
+// inMemoryTransport is a transport without sockets.
+type inMemoryTransport struct{ h http.HandlerFunc }
 
-func (m inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
+func (m inMemoryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
@@ -37,9 +37,11 @@ func (m inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
 	return rec.Result(), nil
 }
 
-func over(h http.HandlerFunc) *http.Client { return &http.Client{Transport: inMemory{h}} }
+func newHandlerClient(h http.HandlerFunc) *http.Client {
+	return &http.Client{Transport: inMemoryTransport{h}}
+}
 
-func entry(xname, subRole string, aliases ...string) string {
+func slsEntryJSON(xname, subRole string, aliases ...string) string {
 	parent, _, _ := strings.Cut(xname, "n")
 	quoted := ""
 	for i, a := range aliases {
@@ -52,8 +54,8 @@ func entry(xname, subRole string, aliases ...string) string {
 		parent, xname, quoted, subRole)
 }
 
-func inventory(body string, nodes map[string]csm.Override) *csm.Inventory {
-	return csm.NewInventory(csm.Config{Gateway: "https://gw.test", Nodes: nodes, HTTP: over(func(w http.ResponseWriter, r *http.Request) {
+func newTestInventory(body string, nodes map[string]csm.Override) *csm.Inventory {
+	return csm.NewInventory(csm.Config{Gateway: "https://gw.test", Nodes: nodes, HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.String() != "https://gw.test/apis/sls/v1/search/hardware?extra_properties.Role=Management" {
 			w.WriteHeader(http.StatusNotFound)
 		}
@@ -62,12 +64,12 @@ func inventory(body string, nodes map[string]csm.Override) *csm.Inventory {
 }
 
 func TestInventory(t *testing.T) {
-	inv := inventory("["+strings.Join([]string{
-		entry("x3000c0s7b0n0", "Worker", "ncn-w001", "ncn-w001-nmn"),
-		entry("x3000c0s1b0n0", "Master", "ncn-m001"),
-		entry("x3000c0s13b0n0", "Storage", "odd-name"),
-		entry("x3000c0s50b0n0", "Gateway", "ncn-g001"),
-		strings.Replace(entry("x3000c0s60b0n0", "Worker", "uan01"), "Management", "Application", 1),
+	inv := newTestInventory("["+strings.Join([]string{
+		slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001", "ncn-w001-nmn"),
+		slsEntryJSON("x3000c0s1b0n0", "Master", "ncn-m001"),
+		slsEntryJSON("x3000c0s13b0n0", "Storage", "odd-name"),
+		slsEntryJSON("x3000c0s50b0n0", "Gateway", "ncn-g001"),
+		strings.Replace(slsEntryJSON("x3000c0s60b0n0", "Worker", "uan01"), "Management", "Application", 1),
 	}, ",")+"]", map[string]csm.Override{"ncn-w001": {Addr: "127.0.0.1:2201", BMC: "127.0.0.1:6230"}, "absent": {Addr: "a"}})
 	nodes, err := inv.Nodes(t.Context())
 	require.NoError(t, err)
@@ -100,7 +102,7 @@ func TestInventory(t *testing.T) {
 }
 
 func TestInventoryRefuses(t *testing.T) {
-	w1 := entry("x3000c0s7b0n0", "Worker", "ncn-w001")
+	w1 := slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")
 	for _, tc := range []struct {
 		name, body string
 		kind       lifecycle.Kind
@@ -109,17 +111,17 @@ func TestInventoryRefuses(t *testing.T) {
 		{"null", "null\n", lifecycle.NotFound, "no management node"},
 		{"none", "[]", lifecycle.NotFound, "no management node"},
 		{"hello", "Hello World!", lifecycle.Invalid, "URL"},
-		{"reboot", "[" + entry("x3000c0s7b0n0", "Worker", "reboot") + "]", lifecycle.Invalid, "reboot"},
-		{"rebuild", "[" + w1 + "," + entry("x3000c0s8b0n0", "Worker", "ncn-w002", "rebuild") + "]", lifecycle.Invalid, "rebuild"},
-		{"no label", "[" + entry("x3000c0s7b0n0", "Worker", "ncn_w001") + "]", lifecycle.Invalid, "x3000c0s7b0n0"},
-		{"a command", "[" + entry("x3000c0s7b0n0", "Worker", "a;reboot") + "]", lifecycle.Invalid, "x3000c0s7b0n0"},
-		{"no alias", "[" + w1 + "," + entry("x3000c0s8b0n0", "Master") + "]", lifecycle.Invalid, "x3000c0s8b0n0"},
-		{"no node's xname", "[" + entry("x3000c0s7b0", "Worker", "ncn-w001") + "]", lifecycle.Invalid, "xname"},
+		{"reboot", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "reboot") + "]", lifecycle.Invalid, "reboot"},
+		{"rebuild", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w002", "rebuild") + "]", lifecycle.Invalid, "rebuild"},
+		{"no label", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn_w001") + "]", lifecycle.Invalid, "x3000c0s7b0n0"},
+		{"a command", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "a;reboot") + "]", lifecycle.Invalid, "x3000c0s7b0n0"},
+		{"no alias", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Master") + "]", lifecycle.Invalid, "x3000c0s8b0n0"},
+		{"no node's xname", "[" + slsEntryJSON("x3000c0s7b0", "Worker", "ncn-w001") + "]", lifecycle.Invalid, "xname"},
 		{"another's BMC", "[" + strings.Replace(w1, `"Parent":"x3000c0s7b0"`, `"Parent":"x3000c0s9b0"`, 1) + "]", lifecycle.Invalid, "x3000c0s9b0"},
-		{"twice", "[" + w1 + "," + entry("x3000c0s8b0n0", "Worker", "ncn-w001") + "]", lifecycle.Conflict, "x3000c0s8b0n0"},
+		{"twice", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w001") + "]", lifecycle.Conflict, "x3000c0s8b0n0"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inv := inventory(tc.body, nil)
+			inv := newTestInventory(tc.body, nil)
 			nodes, err := inv.Nodes(t.Context())
 			require.Empty(t, nodes)
 			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
@@ -135,13 +137,13 @@ func TestInventoryRefuses(t *testing.T) {
 func TestInventoryIsKeptForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int32
-		inv := csm.NewInventory(csm.Config{Gateway: "https://gw.test", HTTP: over(func(w http.ResponseWriter, _ *http.Request) {
+		inv := csm.NewInventory(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
 			if asked.Add(1) == 1 {
 				w.WriteHeader(http.StatusForbidden) // is not kept
 				return
 			}
 			time.Sleep(time.Second)
-			_, _ = io.WriteString(w, "["+entry("x3000c0s7b0n0", "Worker", "ncn-w001")+"]")
+			_, _ = io.WriteString(w, "["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]")
 		})})
 		_, err := inv.Nodes(t.Context())
 		require.ErrorIs(t, err, lifecycle.Denied)
@@ -172,7 +174,7 @@ func TestInventoryOfARealSystem(t *testing.T) {
 	}
 	b, err := os.ReadFile(filepath.Join(shared, "data", "sls-management-ncns.json"))
 	require.NoError(t, err)
-	nodes, err := inventory(string(b), nil).Nodes(t.Context())
+	nodes, err := newTestInventory(string(b), nil).Nodes(t.Context())
 	require.NoError(t, err)
 	count := map[lifecycle.Role]int{}
 	for _, n := range nodes {
@@ -185,8 +187,8 @@ func TestInventoryOfARealSystem(t *testing.T) {
 	require.GreaterOrEqual(t, count[lifecycle.Master], 3)
 }
 
-// keycloak hands out t1, t2, …
-type keycloak struct {
+// fakeKeycloak hands out t1, t2, …
+type fakeKeycloak struct {
 	mu     sync.Mutex
 	n      int
 	expiry string
@@ -194,7 +196,7 @@ type keycloak struct {
 	forms  []string
 }
 
-func (k *keycloak) serve(w http.ResponseWriter, r *http.Request) {
+func (k *fakeKeycloak) handleRequest(w http.ResponseWriter, r *http.Request) {
 	b, _ := io.ReadAll(r.Body)
 	time.Sleep(time.Second)
 	k.mu.Lock()
@@ -210,13 +212,13 @@ func (k *keycloak) serve(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintf(w, `{"access_token":"t%d","expires_in":%s,"token_type":"Bearer"}`, k.n, k.expiry)
 }
 
-type creds struct {
+type stubCredentials struct {
 	mu   sync.Mutex
 	cred lifecycle.Credential
 	err  error
 }
 
-func (c *creds) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if name != "admin-client" {
@@ -225,14 +227,14 @@ func (c *creds) Credential(_ context.Context, name string) (lifecycle.Credential
 	return c.cred, c.err
 }
 
-func source(k *keycloak, c lifecycle.Credentials) *csm.Tokens {
-	return csm.NewTokens(csm.TokensConfig{Gateway: "https://gw.test/", HTTP: over(k.serve), Credentials: c, Name: "admin-client"})
+func newTestTokens(k *fakeKeycloak, c lifecycle.Credentials) *csm.Tokens {
+	return csm.NewTokens(csm.TokensConfig{Gateway: "https://gw.test/", HTTP: newHandlerClient(k.handleRequest), Credentials: c, Name: "admin-client"})
 }
 
 func TestTokensAreKeptUntilShortlyBeforeTheirEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &keycloak{expiry: "300", secret: "s1"}
-		tokens := source(k, &creds{cred: lifecycle.Credential{Password: lifecycle.NewSecret("s1")}})
+		k := &fakeKeycloak{expiry: "300", secret: "s1"}
+		tokens := newTestTokens(k, &stubCredentials{cred: lifecycle.Credential{Password: lifecycle.NewSecret("s1")}})
 		token := func(fresh bool) string {
 			s, err := tokens.Token(t.Context(), fresh)
 			require.NoError(t, err)
@@ -252,8 +254,8 @@ func TestTokensAreKeptUntilShortlyBeforeTheirEnd(t *testing.T) {
 
 func TestTokensAreFetchedOnceForAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &keycloak{expiry: "300", secret: "s1"}
-		tokens := source(k, &creds{cred: lifecycle.Credential{Username: "me", Password: lifecycle.NewSecret("s1")}})
+		k := &fakeKeycloak{expiry: "300", secret: "s1"}
+		tokens := newTestTokens(k, &stubCredentials{cred: lifecycle.Credential{Username: "me", Password: lifecycle.NewSecret("s1")}})
 		for i, fresh := range []bool{false, true} {
 			var wg sync.WaitGroup
 			for range 20 {
@@ -282,16 +284,16 @@ func TestTokensFailures(t *testing.T) {
 	good := lifecycle.Credential{Password: lifecycle.NewSecret("canary")}
 	for _, tc := range []struct {
 		name string
-		k    *keycloak
-		c    *creds
+		k    *fakeKeycloak
+		c    *stubCredentials
 		kind lifecycle.Kind
 	}{
-		{"no secret", &keycloak{}, &creds{err: lifecycle.Errorf(lifecycle.Denied, "test", "", "no")}, lifecycle.Denied},
-		{"odd answer", &keycloak{secret: "canary", expiry: `"soon"`}, &creds{cred: good}, lifecycle.Invalid},
+		{"no secret", &fakeKeycloak{}, &stubCredentials{err: lifecycle.Errorf(lifecycle.Denied, "test", "", "no")}, lifecycle.Denied},
+		{"odd answer", &fakeKeycloak{secret: "canary", expiry: `"soon"`}, &stubCredentials{cred: good}, lifecycle.Invalid},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				_, err := source(tc.k, tc.c).Token(t.Context(), false)
+				_, err := newTestTokens(tc.k, tc.c).Token(t.Context(), false)
 				require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 				require.NotContains(t, err.Error(), "canary")
 			})
@@ -299,9 +301,9 @@ func TestTokensFailures(t *testing.T) {
 	}
 	t.Run("refused, then rotated", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			k := &keycloak{secret: "canary", expiry: "20"} // shorter than the margin: good for this once
-			c := &creds{cred: lifecycle.Credential{Password: lifecycle.NewSecret("old")}}
-			tokens := source(k, c)
+			k := &fakeKeycloak{secret: "canary", expiry: "20"} // shorter than the margin: good for this once
+			c := &stubCredentials{cred: lifecycle.Credential{Password: lifecycle.NewSecret("old")}}
+			tokens := newTestTokens(k, c)
 			k.secret = "old-canary"
 			c.cred.Password = lifecycle.NewSecret("canary")
 			_, err := tokens.Token(t.Context(), false)
@@ -317,9 +319,9 @@ func TestTokensFailures(t *testing.T) {
 	})
 	t.Run("rotated behind a cache", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			k := &keycloak{secret: "old", expiry: "20"}
-			c := &creds{cred: lifecycle.Credential{Password: lifecycle.NewSecret("old")}}
-			tokens := source(k, csm.NewCache(c, 0))
+			k := &fakeKeycloak{secret: "old", expiry: "20"}
+			c := &stubCredentials{cred: lifecycle.Credential{Password: lifecycle.NewSecret("old")}}
+			tokens := newTestTokens(k, csm.NewCache(c, 0))
 			_, err := tokens.Token(t.Context(), false)
 			require.NoError(t, err)
 			k.secret, c.cred.Password = "new", lifecycle.NewSecret("new")
@@ -329,7 +331,7 @@ func TestTokensFailures(t *testing.T) {
 	})
 	_, err := csm.NewTokens(csm.TokensConfig{Gateway: "https://gw"}).Token(t.Context(), false)
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = csm.NewTokens(csm.TokensConfig{Credentials: &creds{}, Name: "admin-client"}).Token(t.Context(), false)
+	_, err = csm.NewTokens(csm.TokensConfig{Credentials: &stubCredentials{}, Name: "admin-client"}).Token(t.Context(), false)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 

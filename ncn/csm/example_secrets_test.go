@@ -13,14 +13,14 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// site serves a cluster for the examples; on a real site the URL is the gateway's, or Vault's.
-func site(w *fakes.Cluster) *httptest.Server {
+// startExampleServer serves a cluster for the examples; on a real site the URL is the gateway's, or Vault's.
+func startExampleServer(w *fakes.Cluster) *httptest.Server {
 	return httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("a service account's")}))
 }
 
 func ExampleNewLocks() {
 	world := fakes.New(fakes.Layout{Workers: 1})
-	gw := site(world)
+	gw := startExampleServer(world)
 	defer gw.Close()
 	var locks power.Locks = csm.NewLocks(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
 	bmc := power.BMC{Name: "x3000c0s1b0", Host: "ncn-w001-mgmt"}
@@ -38,7 +38,7 @@ func ExampleNewLocks() {
 }
 
 func ExampleNewSCSD() {
-	gw := site(fakes.New(fakes.Layout{Workers: 1}))
+	gw := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
 	defer gw.Close()
 	var creds lifecycle.Credentials = csm.NewSCSD(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
 	cred, err := creds.Credential(context.Background(), "bmc/x3000c0s1b0")
@@ -47,10 +47,10 @@ func ExampleNewSCSD() {
 }
 
 func ExampleNewVault() {
-	server := site(fakes.New(fakes.Layout{Workers: 1}))
+	server := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
 	defer server.Close()
 	login := csm.NewVaultLogin(csm.VaultLoginConfig{URL: server.URL, HTTP: server.Client(), Role: "ncn",
-		JWT: always("a service account's")}) // in a pod: csm.NewTokenFile(csm.ServiceAccountToken)
+		JWT: staticTokenSource("a service account's")}) // in a pod: csm.NewTokenFile(csm.ServiceAccountToken)
 	creds := csm.NewVault(csm.VaultConfig{URL: server.URL, HTTP: server.Client(), Tokens: login})
 	cred, err := creds.Credential(context.Background(), "bmc/x3000c0s1b0")
 	fmt.Println(cred.Username, cred.Password, err)
@@ -58,10 +58,10 @@ func ExampleNewVault() {
 }
 
 func ExampleNewVaultLogin() {
-	server := site(fakes.New(fakes.Layout{Workers: 1}))
+	server := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
 	defer server.Close()
 	var tokens lifecycle.TokenSource = csm.NewVaultLogin(csm.VaultLoginConfig{URL: server.URL, HTTP: server.Client(), Role: "ncn",
-		JWT: always("another's")})
+		JWT: staticTokenSource("another's")})
 	_, err := tokens.Token(context.Background(), false)
 	fmt.Println(lifecycle.KindOf(err))
 	// Output: unauthenticated
@@ -74,7 +74,7 @@ func ExampleNewTokenFile() {
 }
 
 func ExampleChain() {
-	gw := site(fakes.New(fakes.Layout{Workers: 1}))
+	gw := startExampleServer(fakes.New(fakes.Layout{Workers: 1}))
 	defer gw.Close()
 	creds := csm.Chain{
 		csm.NewCredentialsFile("/nowhere/credentials.json"),
@@ -91,7 +91,7 @@ func ExampleChain() {
 
 func ExampleNewCache() {
 	asked := 0
-	gw := over(func(w http.ResponseWriter, _ *http.Request) {
+	gw := newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
 		asked++
 		_, _ = fmt.Fprint(w, `{"Targets":[{"Xname":"x3000c0s1b0","Username":"root","Password":"s3cr3t","StatusCode":200}]}`)
 	})

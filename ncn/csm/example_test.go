@@ -12,7 +12,7 @@ import (
 )
 
 func ExampleNewInventory() {
-	var inv lifecycle.Inventory = inventory("["+entry("x3000c0s7b0n0", "Worker", "ncn-w001")+"]", nil)
+	var inv lifecycle.Inventory = newTestInventory("["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]", nil)
 	node, err := inv.Node(context.Background(), "ncn-w001")
 	fmt.Println(node.Name, node.Role, node.XName, node.BMC, err)
 	_, err = inv.Node(context.Background(), "ncn-w00")
@@ -25,8 +25,8 @@ func ExampleNewInventory() {
 func ExampleNewTokens() {
 	tokens := csm.NewTokens(csm.TokensConfig{
 		Gateway:     "https://gw.test",
-		HTTP:        over((&keycloak{expiry: "300", secret: "s"}).serve),
-		Credentials: &creds{cred: lifecycle.Credential{Username: "admin-client", Password: lifecycle.NewSecret("s")}},
+		HTTP:        newHandlerClient((&fakeKeycloak{expiry: "300", secret: "s"}).handleRequest),
+		Credentials: &stubCredentials{cred: lifecycle.Credential{Username: "admin-client", Password: lifecycle.NewSecret("s")}},
 		Name:        "admin-client",
 	})
 	token, err := tokens.Token(context.Background(), false)
@@ -44,17 +44,17 @@ func ExampleNewCredentialsFile() {
 }
 
 func ExampleNewCFS() {
-	var cfs services.Configuration = csm.NewCFS(csm.Config{Gateway: "https://gw.test", HTTP: over(reply{200, "", v3Body}.serve)})
+	var cfs services.Configuration = csm.NewCFS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", v3Body}.writeResponse)})
 	comp, err := cfs.Component(context.Background(), "x3000c0s7b0n0")
 	fmt.Println(comp.Desired, comp.Status, comp.Errors, err)
 	// Output: management-23.11 pending 1 <nil>
 }
 
 func ExampleNewCPS() {
-	var cps services.Projection = csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: over(reply{200, "", deployment}.serve)})
+	var cps services.Projection = csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{200, "", deployment}.writeResponse)})
 	all, err := cps.Projectors(context.Background(), "ncn-w001")
 	fmt.Println(all, err)
-	cps = csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: over(reply{404, "", ""}.serve)})
+	cps = csm.NewCPS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(cannedResponse{404, "", ""}.writeResponse)})
 	_, err = cps.Projectors(context.Background())
 	fmt.Println(lifecycle.KindOf(err)) // the service is not installed
 	// Output:

@@ -48,8 +48,8 @@ func NewGoss(cfg Config) *Goss {
 	return &Goss{http: &hc, nodes: cfg.Nodes}
 }
 
-// served is the port of a suite, and the roles of the nodes that serve the suite.
-type served struct {
+// suiteEndpoint is the port of a suite, and the roles of the nodes that serve the suite.
+type suiteEndpoint struct {
 	port  int
 	roles []lifecycle.Role
 }
@@ -61,9 +61,9 @@ var (
 	onAll     = []lifecycle.Role{lifecycle.Master, lifecycle.Worker, lifecycle.Storage}
 )
 
-// suite returns the port and the roles of a suite. No goss-server serves the upgrade suites.
-func suite(name string) (served, bool) {
-	s, ok := map[string]served{
+// lookupSuite returns the port and the roles of a suite. No goss-server serves the upgrade suites.
+func lookupSuite(name string) (suiteEndpoint, bool) {
+	s, ok := map[string]suiteEndpoint{
 		"ncn-preflight-tests":    {8994, onAll},
 		"ncn-smoke-tests":        {8995, onAll},
 		"ncn-spire-healthchecks": {8996, onAll},
@@ -102,27 +102,27 @@ func suite(name string) (served, bool) {
 // on this node), Unavailable (no answer, or a server error without goss's results: the servers start late in a node's boot),
 // Internal (the answer is not goss's, has no test, or is larger than 8 MiB), Canceled, Timeout. Check does not retry.
 func (g *Goss) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
-	a, err := g.check(ctx, node, suite)
+	a, err := g.runSuite(ctx, node, suite)
 	return a, lifecycle.Wrap(err, "csm.Goss.Check", node.Name)
 }
 
-func (g *Goss) check(ctx context.Context, node lifecycle.Node, name string) (ncn.Answer, error) {
-	target, err := g.target(node, name)
+func (g *Goss) runSuite(ctx context.Context, node lifecycle.Node, name string) (ncn.Answer, error) {
+	target, err := g.suiteURL(node, name)
 	if err != nil {
 		return ncn.Answer{}, err
 	}
-	a, err := g.get(ctx, node, target)
+	a, err := g.fetchResults(ctx, node, target)
 	// CSM 1.2 has a port for each role, and another suite at 8997 (csm-testing, start-goss-servers.sh).
 	oldPort := map[string]string{
 		"ncn-healthcheck-master": "8994", "ncn-healthcheck-worker": "9000", "ncn-healthcheck-storage": "9001",
 	}[name]
 	if errors.Is(err, lifecycle.NotFound) && oldPort != "" && g.nodes[node.Name].Goss == "" {
-		return g.get(ctx, node, "http://"+node.Name+".hmn:"+oldPort+"/"+name)
+		return g.fetchResults(ctx, node, "http://"+node.Name+".hmn:"+oldPort+"/"+name)
 	}
 	return a, err
 }
 
-func (g *Goss) get(ctx context.Context, node lifecycle.Node, target string) (ncn.Answer, error) {
+func (g *Goss) fetchResults(ctx context.Context, node lifecycle.Node, target string) (ncn.Answer, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL of the health checks of %s is none: correct it in Nodes", node.Name)
@@ -131,24 +131,24 @@ func (g *Goss) get(ctx context.Context, node lifecycle.Node, target string) (ncn
 	asked := time.Now()
 	resp, err := g.http.Do(req)
 	if err != nil {
-		return ncn.Answer{}, gossFailed(ctx, target, err)
+		return ncn.Answer{}, newGossRequestError(ctx, target, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxGossBytes+1))
 	if err != nil {
-		return ncn.Answer{}, gossFailed(ctx, target, err)
+		return ncn.Answer{}, newGossRequestError(ctx, target, err)
 	}
-	a, err := judgeGoss(resp.StatusCode, body, target)
-	a.Asked = askedAt(resp.Header, asked)
+	a, err := parseGossResponse(resp.StatusCode, body, target)
+	a.Asked = requestTimeOnServer(resp.Header, asked)
 	return a, err
 }
 
-// target is the URL of a suite on a node.
-func (g *Goss) target(node lifecycle.Node, name string) (string, error) {
+// suiteURL is the URL of a suite on a node.
+func (g *Goss) suiteURL(node lifecycle.Node, name string) (string, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return "", err
 	}
-	s, known := suite(name)
+	s, known := lookupSuite(name)
 	switch {
 	case !known:
 		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "no goss server of CSM serves the suite %.100q: name another, or run it over SSH", name)
@@ -166,15 +166,15 @@ func (g *Goss) target(node lifecycle.Node, name string) (string, error) {
 	return strings.TrimRight(base, "/") + "/" + name, nil
 }
 
-// gossFailed returns the error for a missing or incomplete answer.
-func gossFailed(ctx context.Context, target string, err error) error {
+// newGossRequestError returns the error for a missing or incomplete answer.
+func newGossRequestError(ctx context.Context, target string, err error) error {
 	if ctx.Err() != nil {
 		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for %s: %w", target, ctx.Err())
 	}
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "no answer (%w): see that goss-servers runs on the node, and that the hardware management network is reached from here", err)
 }
 
-func judgeGoss(status int, body []byte, target string) (ncn.Answer, error) {
+func parseGossResponse(status int, body []byte, target string) (ncn.Answer, error) {
 	if len(body) > maxGossBytes {
 		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s answered with more than 8 MiB: see what listens there", target)
 	}
@@ -194,10 +194,10 @@ func judgeGoss(status int, body []byte, target string) (ncn.Answer, error) {
 	return a, nil
 }
 
-// askedAt returns the time of the request by the server's clock, to be compared with the times of the tests, which are by the
+// requestTimeOnServer returns the time of the request by the server's clock, to be compared with the times of the tests, which are by the
 // same clock. The header Date (RFC 9110, section 6.6.1) has the time of the answer, rounded down to a second. Without a Date,
-// askedAt assumes that both clocks agree.
-func askedAt(h http.Header, sent time.Time) time.Time {
+// requestTimeOnServer assumes that both clocks agree.
+func requestTimeOnServer(h http.Header, sent time.Time) time.Time {
 	date, err := http.ParseTime(h.Get("Date"))
 	if err != nil {
 		return sent.UTC()

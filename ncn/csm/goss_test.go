@@ -60,7 +60,7 @@ func TestGossTargets(t *testing.T) {
 	} {
 		t.Run(tt.node.Name+" "+tt.suite, func(t *testing.T) {
 			seen := ""
-			goss := csm.NewGoss(csm.Config{Nodes: tt.nodes, Tokens: noTokens{}, HTTP: over(func(w http.ResponseWriter, r *http.Request) {
+			goss := csm.NewGoss(csm.Config{Nodes: tt.nodes, Tokens: noTokens{}, HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 				seen = r.Method + " " + r.URL.String()
 				if r.Header.Get("Authorization") != "" {
 					seen += " with a token"
@@ -86,31 +86,31 @@ func (noTokens) Token(context.Context, bool) (lifecycle.Secret, error) {
 func TestGossAnswers(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
-		reply  reply
+		reply  cannedResponse
 		failed int
 		kind   lifecycle.Kind
 	}{
-		{"passes", reply{200, "", passes}, 0, ""},
-		{"another media type", reply{200, "text/plain", passes}, 0, ""},
-		{"fails, 503", reply{503, "", fails}, 1, ""},
-		{"fails, 200", reply{200, "", fails}, 1, ""},
-		{"503 without words", reply{503, "", ""}, 0, lifecycle.Unavailable},
-		{"503 of a proxy", reply{503, "text/html", htmlPage}, 0, lifecycle.Unavailable},
-		{"503, cut", reply{503, "", fails[:20]}, 0, lifecycle.Unavailable},
-		{"500", reply{500, "", `{"title":"x"}`}, 0, lifecycle.Unavailable},
-		{"502", reply{502, "", ""}, 0, lifecycle.Unavailable},
-		{"404", reply{404, "text/plain", "404 page not found"}, 0, lifecycle.NotFound},
-		{"301", reply{301, "", passes}, 0, lifecycle.Internal},
-		{"401", reply{401, "", passes}, 0, lifecycle.Internal},
-		{"204", reply{204, "", ""}, 0, lifecycle.Internal},
-		{"a page", reply{200, "text/html", htmlPage}, 0, lifecycle.Internal},
-		{"nothing", reply{200, "", ""}, 0, lifecycle.Internal},
-		{"no tests", reply{200, "", `{"results":null,"summary":{"test-count":0,"failed-count":0}}`}, 0, lifecycle.Internal},
-		{"too large", reply{200, "", strings.Repeat(" ", 8<<20) + passes}, 0, lifecycle.Internal},
-		{"too large, 503", reply{503, "", strings.Repeat(" ", 8<<20) + passes}, 0, lifecycle.Internal},
+		{"passes", cannedResponse{200, "", passes}, 0, ""},
+		{"another media type", cannedResponse{200, "text/plain", passes}, 0, ""},
+		{"fails, 503", cannedResponse{503, "", fails}, 1, ""},
+		{"fails, 200", cannedResponse{200, "", fails}, 1, ""},
+		{"503 without words", cannedResponse{503, "", ""}, 0, lifecycle.Unavailable},
+		{"503 of a proxy", cannedResponse{503, "text/html", htmlPage}, 0, lifecycle.Unavailable},
+		{"503, cut", cannedResponse{503, "", fails[:20]}, 0, lifecycle.Unavailable},
+		{"500", cannedResponse{500, "", `{"title":"x"}`}, 0, lifecycle.Unavailable},
+		{"502", cannedResponse{502, "", ""}, 0, lifecycle.Unavailable},
+		{"404", cannedResponse{404, "text/plain", "404 page not found"}, 0, lifecycle.NotFound},
+		{"301", cannedResponse{301, "", passes}, 0, lifecycle.Internal},
+		{"401", cannedResponse{401, "", passes}, 0, lifecycle.Internal},
+		{"204", cannedResponse{204, "", ""}, 0, lifecycle.Internal},
+		{"a page", cannedResponse{200, "text/html", htmlPage}, 0, lifecycle.Internal},
+		{"nothing", cannedResponse{200, "", ""}, 0, lifecycle.Internal},
+		{"no tests", cannedResponse{200, "", `{"results":null,"summary":{"test-count":0,"failed-count":0}}`}, 0, lifecycle.Internal},
+		{"too large", cannedResponse{200, "", strings.Repeat(" ", 8<<20) + passes}, 0, lifecycle.Internal},
+		{"too large, 503", cannedResponse{503, "", strings.Repeat(" ", 8<<20) + passes}, 0, lifecycle.Internal},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			goss := csm.NewGoss(csm.Config{HTTP: over(tt.reply.serve)})
+			goss := csm.NewGoss(csm.Config{HTTP: newHandlerClient(tt.reply.writeResponse)})
 			a, err := goss.Check(t.Context(), worker, "ncn-smoke-tests")
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			failed := 0
@@ -131,7 +131,7 @@ func TestGossAnswers(t *testing.T) {
 // Redirects are not followed: what is elsewhere is not the node's.
 func TestGossFollowsNoRedirect(t *testing.T) {
 	asked := 0
-	goss := csm.NewGoss(csm.Config{HTTP: over(func(w http.ResponseWriter, r *http.Request) {
+	goss := csm.NewGoss(csm.Config{HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 		asked++
 		http.Redirect(w, r, "http://elsewhere/", http.StatusFound)
 	})})
@@ -146,7 +146,7 @@ func TestGossClocks(t *testing.T) {
 		const skew = -3 * time.Hour
 		serve := func(date bool) ncn.Answer {
 			start := time.Now().Add(skew) // the tests begin in the moment in which they are asked for
-			goss := csm.NewGoss(csm.Config{HTTP: over(func(w http.ResponseWriter, _ *http.Request) {
+			goss := csm.NewGoss(csm.Config{HTTP: newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
 				time.Sleep(1700 * time.Millisecond)
 				if date {
 					w.Header().Set("Date", time.Now().Add(skew).UTC().Format(http.TimeFormat))
@@ -170,7 +170,7 @@ func TestGossClocks(t *testing.T) {
 // TestGossEnds: deadlines, and connections that break.
 func TestGossEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		hang := &http.Client{Transport: trip(func(r *http.Request) (*http.Response, error) {
+		hang := &http.Client{Transport: gossRoundTripFunc(func(r *http.Request) (*http.Response, error) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		})}
@@ -191,10 +191,10 @@ func TestGossEnds(t *testing.T) {
 		_, err = csm.NewGoss(csm.Config{HTTP: hang}).Check(ctx, worker, "ncn-smoke-tests")
 		require.Error(t, err)
 	})
-	for name, do := range map[string]trip{
+	for name, do := range map[string]gossRoundTripFunc{
 		"refused": func(*http.Request) (*http.Response, error) { return nil, errors.New("connection refused") },
 		"cut": func(*http.Request) (*http.Response, error) {
-			return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(io.MultiReader(strings.NewReader(passes[:9]), broken{}))}, nil
+			return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(io.MultiReader(strings.NewReader(passes[:9]), brokenReader{}))}, nil
 		},
 	} {
 		_, err := csm.NewGoss(csm.Config{HTTP: &http.Client{Transport: do}}).Check(t.Context(), worker, "ncn-smoke-tests")
@@ -202,13 +202,13 @@ func TestGossEnds(t *testing.T) {
 	}
 }
 
-type trip func(*http.Request) (*http.Response, error)
+type gossRoundTripFunc func(*http.Request) (*http.Response, error)
 
-func (f trip) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (f gossRoundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-type broken struct{}
+type brokenReader struct{}
 
-func (broken) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
+func (brokenReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
 // FuzzGoss: whatever answers with whatever status, it is an answer with tests, or an error of a kind that is documented.
 func FuzzGoss(f *testing.F) {
@@ -221,7 +221,7 @@ func FuzzGoss(f *testing.F) {
 		if status < 200 || status > 599 {
 			return
 		}
-		a, err := csm.NewGoss(csm.Config{HTTP: over(reply{status, "", body}.serve)}).Check(t.Context(), worker, "ncn-smoke-tests")
+		a, err := csm.NewGoss(csm.Config{HTTP: newHandlerClient(cannedResponse{status, "", body}.writeResponse)}).Check(t.Context(), worker, "ncn-smoke-tests")
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.NotFound, lifecycle.Unavailable}, lifecycle.KindOf(err))
 			require.Empty(t, a.Tests)
@@ -234,7 +234,7 @@ func FuzzGoss(f *testing.F) {
 
 // The health checks of a worker, as its goss-servers tell them.
 func ExampleGoss() {
-	goss := csm.NewGoss(csm.Config{HTTP: over(reply{503, "", fails}.serve)})
+	goss := csm.NewGoss(csm.Config{HTTP: newHandlerClient(cannedResponse{503, "", fails}.writeResponse)})
 	answer, err := goss.Check(context.Background(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker}, "ncn-healthcheck-worker")
 	for _, test := range answer.Tests {
 		fmt.Println(test.Title, test.Passed, test.Message)

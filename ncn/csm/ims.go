@@ -14,7 +14,7 @@ import (
 type IMS struct{ http *httpx.Client }
 
 // NewIMS returns the client, and does no I/O; the first use reports a bad Config as Invalid.
-func NewIMS(cfg Config) *IMS { return &IMS{cfg.client("IMS", "/apis/ims/v3", 1<<20)} }
+func NewIMS(cfg Config) *IMS { return &IMS{cfg.newServiceClient("IMS", "/apis/ims/v3", 1<<20)} }
 
 // ImageName returns the name of an image (GET /images/ID). NotFound: the image is unknown or deleted,
 // or its upload has not finished. Other kinds: Invalid, Unauthenticated, Denied, Unavailable,

@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// inventoryAge is how long an answer of SLS is cached. Nodes are added by hand, over hours.
-const inventoryAge = 30 * time.Second
+// inventoryTTL is how long an answer of SLS is cached. Nodes are added by hand, over hours.
+const inventoryTTL = 30 * time.Second
 
 // Inventory is the [lifecycle.Inventory] of SLS: GET {gateway}/apis/sls/v1/search/hardware?extra_properties.Role=Management.
 //
@@ -32,16 +32,16 @@ const inventoryAge = 30 * time.Second
 // Answers are cached for 30 s; errors are not cached. An Inventory is safe for concurrent use, and a call during a request to
 // SLS waits for its answer.
 type Inventory struct {
-	http  *httpx.Client
-	nodes map[string]Override
-	kept  *cache.Value[*known]
+	http   *httpx.Client
+	nodes  map[string]Override
+	cached *cache.Value[*inventorySnapshot]
 }
 
-// known is one answer of SLS, never changed.
-type known struct {
-	nodes   []lifecycle.Node
-	byAlias map[string]int
-	other   map[string]string // alias -> sub-role, of management nodes with other sub-roles
+// inventorySnapshot is one answer of SLS, never changed.
+type inventorySnapshot struct {
+	nodes         []lifecycle.Node
+	byAlias       map[string]int
+	otherSubRoles map[string]string // alias -> sub-role, of management nodes with other sub-roles
 }
 
 var _ lifecycle.Inventory = (*Inventory)(nil)
@@ -49,9 +49,9 @@ var _ lifecycle.Inventory = (*Inventory)(nil)
 // NewInventory returns the inventory, and does no I/O; the first use reports a bad Config as Invalid.
 func NewInventory(cfg Config) *Inventory {
 	return &Inventory{
-		http:  cfg.client("SLS", "/apis/sls", 8<<20),
-		nodes: maps.Clone(cfg.Nodes),
-		kept:  cache.NewValue[*known](),
+		http:   cfg.newServiceClient("SLS", "/apis/sls", 8<<20),
+		nodes:  maps.Clone(cfg.Nodes),
+		cached: cache.NewValue[*inventorySnapshot](),
 	}
 }
 
@@ -61,14 +61,14 @@ func (i *Inventory) Node(ctx context.Context, name string) (lifecycle.Node, erro
 	if err := lifecycle.CheckName(name); err != nil {
 		return lifecycle.Node{}, lifecycle.Wrap(err, op, "")
 	}
-	k, err := i.current(ctx)
+	k, err := i.cachedSnapshot(ctx)
 	if err != nil {
 		return lifecycle.Node{}, lifecycle.Wrap(err, op, name)
 	}
 	if at, ok := k.byAlias[name]; ok {
 		return k.nodes[at], nil
 	}
-	if subRole, ok := k.other[name]; ok {
+	if subRole, ok := k.otherSubRoles[name]; ok {
 		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.NotFound, op, name,
 			"SLS gives it the sub-role %q: only Master, Worker and Storage nodes can be maintained", subRole)
 	}
@@ -77,29 +77,29 @@ func (i *Inventory) Node(ctx context.Context, name string) (lifecycle.Node, erro
 
 // Nodes returns all nodes, sorted by name. Nodes is never empty without an error.
 func (i *Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
-	k, err := i.current(ctx)
+	k, err := i.cachedSnapshot(ctx)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "csm.Inventory.Nodes", "")
 	}
 	return slices.Clone(k.nodes), nil
 }
 
-func (i *Inventory) current(ctx context.Context) (*known, error) {
-	return i.kept.Get(ctx, false, "SLS to answer another caller", i.fetch)
+func (i *Inventory) cachedSnapshot(ctx context.Context) (*inventorySnapshot, error) {
+	return i.cached.Get(ctx, false, "SLS to answer another caller", i.fetchSnapshot)
 }
 
-func (i *Inventory) fetch(ctx context.Context) (*known, time.Time, error) {
-	var found []hardware
+func (i *Inventory) fetchSnapshot(ctx context.Context) (*inventorySnapshot, time.Time, error) {
+	var found []slsHardware
 	r := httpx.Request{Method: http.MethodGet, Path: "/v1/search/hardware", Query: url.Values{"extra_properties.Role": {"Management"}}}
 	if _, err := i.http.Do(ctx, r, &found); err != nil {
 		return nil, time.Time{}, err
 	}
-	k, err := i.read(found)
-	return k, time.Now().Add(inventoryAge), err
+	k, err := i.buildSnapshot(found)
+	return k, time.Now().Add(inventoryTTL), err
 }
 
-// hardware is an entry of SLS (hms-sls, GenericHardware), as far as it matters here.
-type hardware struct {
+// slsHardware is an entry of SLS (hms-sls, GenericHardware), as far as it matters here.
+type slsHardware struct {
 	Parent, Xname, TypeString string
 
 	ExtraProperties struct {
@@ -109,24 +109,24 @@ type hardware struct {
 }
 
 var (
-	roles    = map[string]lifecycle.Role{"Master": lifecycle.Master, "Worker": lifecycle.Worker, "Storage": lifecycle.Storage}
-	nodeName = regexp.MustCompile(`^(x[0-9]+c[0-9]+s[0-9]+b[0-9]+)n[0-9]+$`)
+	rolesBySubRole   = map[string]lifecycle.Role{"Master": lifecycle.Master, "Worker": lifecycle.Worker, "Storage": lifecycle.Storage}
+	nodeXNamePattern = regexp.MustCompile(`^(x[0-9]+c[0-9]+s[0-9]+b[0-9]+)n[0-9]+$`)
 )
 
-func (i *Inventory) read(found []hardware) (*known, error) {
-	k := &known{byAlias: map[string]int{}, other: map[string]string{}}
-	slices.SortFunc(found, func(a, b hardware) int { return strings.Compare(a.name(), b.name()) })
+func (i *Inventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, error) {
+	k := &inventorySnapshot{byAlias: map[string]int{}, otherSubRoles: map[string]string{}}
+	slices.SortFunc(found, func(a, b slsHardware) int { return strings.Compare(a.firstAlias(), b.firstAlias()) })
 	for _, h := range found {
 		if h.ExtraProperties.Role != "Management" { // the query selects the role already; checked again, because much depends on it
 			continue
 		}
-		if _, ours := roles[h.ExtraProperties.SubRole]; !ours {
+		if _, ours := rolesBySubRole[h.ExtraProperties.SubRole]; !ours {
 			for _, alias := range h.ExtraProperties.Aliases {
-				k.other[alias] = h.ExtraProperties.SubRole
+				k.otherSubRoles[alias] = h.ExtraProperties.SubRole
 			}
 			continue
 		}
-		node, err := i.node(h)
+		node, err := i.nodeFromHardware(h)
 		if err != nil {
 			return nil, err
 		}
@@ -145,24 +145,24 @@ func (i *Inventory) read(found []hardware) (*known, error) {
 	return k, nil
 }
 
-func (h hardware) name() string {
+func (h slsHardware) firstAlias() string {
 	if len(h.ExtraProperties.Aliases) == 0 {
 		return ""
 	}
 	return h.ExtraProperties.Aliases[0]
 }
 
-func (i *Inventory) node(h hardware) (lifecycle.Node, error) {
+func (i *Inventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 	fail := func(format string, args ...any) (lifecycle.Node, error) {
 		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "SLS entry %q: "+format, append([]any{h.Xname}, args...)...)
 	}
-	at := nodeName.FindStringSubmatch(h.Xname)
+	at := nodeXNamePattern.FindStringSubmatch(h.Xname)
 	switch {
 	case at == nil:
 		return fail("it is no node's xname: correct the entry")
 	case h.Parent != at[1]:
 		return fail("its parent %q is not the BMC of its xname: correct the entry", h.Parent)
-	case h.name() == "":
+	case h.firstAlias() == "":
 		return fail("it has no alias: give it the node's name")
 	}
 	for _, alias := range h.ExtraProperties.Aliases {
@@ -173,7 +173,7 @@ func (i *Inventory) node(h hardware) (lifecycle.Node, error) {
 			return fail("a node cannot be called %q, which is a path of the REST service: rename it", alias)
 		}
 	}
-	n := lifecycle.Node{Name: h.name(), Role: roles[h.ExtraProperties.SubRole], XName: h.Xname, BMC: h.name() + "-mgmt"}
+	n := lifecycle.Node{Name: h.firstAlias(), Role: rolesBySubRole[h.ExtraProperties.SubRole], XName: h.Xname, BMC: h.firstAlias() + "-mgmt"}
 	o := i.nodes[n.Name]
 	if o.Addr != "" {
 		n.Addr = o.Addr

@@ -37,7 +37,7 @@ var _ power.Locks = (*Locks)(nil)
 // NewLocks returns the client, and does no I/O; the first use reports a bad Config as Invalid.
 func NewLocks(cfg Config) *Locks {
 	return &Locks{
-		http: cfg.client("HSM", "/apis/smd/hsm/v2", 1<<20),
+		http: cfg.newServiceClient("HSM", "/apis/smd/hsm/v2", 1<<20),
 		keys: cfg.DeputyKeys,
 	}
 }
@@ -49,41 +49,41 @@ func NewLocks(cfg Config) *Locks {
 // HSM, because a guess could take a locked BMC for a free one; Unauthenticated, Denied, Unavailable, Canceled, Timeout; and the
 // errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to somebody else.
 func (l *Locks) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) {
-	lock, err := l.locked(ctx, bmc)
+	lock, err := l.queryLock(ctx, bmc)
 	return lock, lifecycle.Wrap(err, "csm.Locks.Locked", bmc.String())
 }
 
-// bmcXName matches the BMCs of nodes, as HMS writes them: without leading zeros.
-var bmcXName = regexp.MustCompile(`^x(0|[1-9][0-9]{0,3})c(0|[1-9][0-9]?)s(0|[1-9][0-9]{0,2})b(0|[1-9][0-9]?)$`)
+// bmcXNamePattern matches the BMCs of nodes, as HMS writes them: without leading zeros.
+var bmcXNamePattern = regexp.MustCompile(`^x(0|[1-9][0-9]{0,3})c(0|[1-9][0-9]?)s(0|[1-9][0-9]{0,2})b(0|[1-9][0-9]?)$`)
 
-// nodesOfBMC is how many nodes one BMC has at most (HPE Cray EX blades).
-const nodesOfBMC = 4
+// maxNodesPerBMC is how many nodes one BMC has at most (HPE Cray EX blades).
+const maxNodesPerBMC = 4
 
-func (l *Locks) locked(ctx context.Context, bmc power.BMC) (power.Lock, error) {
-	if !bmcXName.MatchString(bmc.Name) { // an empty list of components would mean all components
+func (l *Locks) queryLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+	if !bmcXNamePattern.MatchString(bmc.Name) { // an empty list of components would mean all components
 		return power.Lock{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.64q is no BMC's xname, by which HSM knows locks: set power.BMC.Name to one such as x3000c0s7b0", bmc.Name)
 	}
 	ids := []string{bmc.Name}
-	for i := range nodesOfBMC {
+	for i := range maxNodesPerBMC {
 		ids = append(ids, fmt.Sprintf("%sn%d", bmc.Name, i))
 	}
 	var answer lockStatus
 	body := struct{ ComponentIDs []string }{ids}
 	_, err := l.http.Do(ctx, httpx.Request{Method: http.MethodPost, Path: "/locks/status", JSON: body, Repeatable: true}, &answer)
-	if err != nil && !noComponent(err) {
+	if err != nil && !isNoComponentError(err) {
 		return power.Lock{}, err
 	}
 	if err != nil || len(answer.Components) == 0 && len(answer.NotFound) > 0 {
 		return power.Lock{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "HSM knows neither %s nor a node of it, so it has no lock for it: look at `cray hsm state components describe %s`", bmc.Name, bmc.Name)
 	}
-	if err := answer.check(ids); err != nil {
+	if err := answer.checkCoversComponents(ids); err != nil {
 		return power.Lock{}, err
 	}
-	return l.judge(ctx, answer.Components)
+	return l.combineLocks(ctx, answer.Components)
 }
 
-// noComponent reports whether a 400 says that HSM knows none of the components (sm.ErrCompLockV2NotFound).
-func noComponent(err error) bool {
+// isNoComponentError reports whether a 400 says that HSM knows none of the components (sm.ErrCompLockV2NotFound).
+func isNoComponentError(err error) bool {
 	var status *httpx.StatusError
 	return errors.As(err, &status) && status.Status == http.StatusBadRequest && status.Problem && status.Detail == "Component not found"
 }
@@ -101,8 +101,8 @@ type componentLock struct {
 	CreationTime, ExpirationTime string // of the reservation, RFC 3339
 }
 
-// check refuses an answer that is not about exactly these components.
-func (s lockStatus) check(ids []string) error {
+// checkCoversComponents refuses an answer that is not about exactly these components.
+func (s lockStatus) checkCoversComponents(ids []string) error {
 	fail := func(format string, args ...any) error {
 		return lifecycle.Errorf(lifecycle.Internal, "", "", "HSM's answer about locks "+format+": look at what is between here and HSM", args...)
 	}
@@ -138,8 +138,8 @@ func (s lockStatus) check(ids []string) error {
 	return nil
 }
 
-// judge combines the locks of all components into one.
-func (l *Locks) judge(ctx context.Context, all []componentLock) (power.Lock, error) {
+// combineLocks combines the locks of all components into one.
+func (l *Locks) combineLocks(ctx context.Context, all []componentLock) (power.Lock, error) {
 	var lock power.Lock
 	var locked, reserved, disabled []string
 	var own *componentLock
@@ -148,7 +148,7 @@ func (l *Locks) judge(ctx context.Context, all []componentLock) (power.Lock, err
 			continue
 		}
 		if *c.Reserved {
-			ours, err := l.ours(ctx, c.ID)
+			ours, err := l.ownsReservation(ctx, c.ID)
 			if err != nil {
 				return power.Lock{}, err
 			}
@@ -157,7 +157,7 @@ func (l *Locks) judge(ctx context.Context, all []componentLock) (power.Lock, err
 				continue
 			}
 			reserved = append(reserved, c.ID)
-			lock.Since, lock.Until = when(c.CreationTime), when(c.ExpirationTime)
+			lock.Since, lock.Until = parseTimeOrZero(c.CreationTime), parseTimeOrZero(c.ExpirationTime)
 		}
 		if *c.Locked {
 			locked = append(locked, c.ID)
@@ -175,13 +175,13 @@ func (l *Locks) judge(ctx context.Context, all []componentLock) (power.Lock, err
 	case lock.Locked:
 		lock.Remedy = fmt.Sprintf(command, "unlock", strings.Join(locked, ","))
 	case own != nil:
-		lock = power.Lock{Reserved: true, Ours: true, Since: when(own.CreationTime), Until: when(own.ExpirationTime)}
+		lock = power.Lock{Reserved: true, Ours: true, Since: parseTimeOrZero(own.CreationTime), Until: parseTimeOrZero(own.ExpirationTime)}
 	}
 	return lock, nil
 }
 
-// when parses a time, and returns the zero time for a malformed one: callers only show it.
-func when(text string) time.Time {
+// parseTimeOrZero parses a time, and returns the zero time for a malformed one: callers only show it.
+func parseTimeOrZero(text string) time.Time {
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
 		return time.Time{}
@@ -189,8 +189,8 @@ func when(text string) time.Time {
 	return t
 }
 
-// ours reports whether DeputyKeys has a key for the component that HSM accepts as the key of its reservation.
-func (l *Locks) ours(ctx context.Context, id string) (bool, error) {
+// ownsReservation reports whether DeputyKeys has a key for the component that HSM accepts as the key of its reservation.
+func (l *Locks) ownsReservation(ctx context.Context, id string) (bool, error) {
 	if l.keys == nil {
 		return false, nil
 	}

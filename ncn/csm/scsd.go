@@ -24,55 +24,55 @@ var _ lifecycle.Credentials = (*SCSD)(nil)
 
 // NewSCSD returns the client, and does no I/O; the first use reports a bad Config as Invalid.
 func NewSCSD(cfg Config) *SCSD {
-	return &SCSD{cfg.client("SCSD", "/apis/scsd/v1", 1<<20)}
+	return &SCSD{cfg.newServiceClient("SCSD", "/apis/scsd/v1", 1<<20)}
 }
 
 // Credential returns the name and password of a BMC. Kinds: NotFound for a name that is not of the form bmc/<xname>, for a
 // BMC that HSM does not have as On or Ready (SCSD leaves it out), and for one without a password; Unavailable when SCSD
 // could not look it up; Internal for an answer about another BMC; Invalid, Unauthenticated, Denied, Canceled, Timeout.
 func (s *SCSD) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
-	cred, err := s.find(ctx, name)
+	cred, err := s.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "csm.SCSD.Credential", "")
 }
 
-func (s *SCSD) find(ctx context.Context, name string) (none lifecycle.Credential, err error) {
-	xname, err := bmcOf(name, "SCSD") // without a target, SCSD would answer for all BMCs
+func (s *SCSD) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
+	xname, err := parseBMCCredentialName(name, "SCSD") // without a target, SCSD would answer for all BMCs
 	if err != nil {
 		return none, err
 	}
-	var answer targets
+	var answer scsdTargets
 	r := httpx.Request{Method: http.MethodGet, Path: "/bmc/creds", Query: url.Values{"targets": {xname}, "type": {"NodeBMC"}}}
 	if _, err := s.http.Do(ctx, r, &answer); err != nil {
-		return none, wordless(err, "SCSD")
+		return none, redactResponseDetail(err, "SCSD")
 	}
-	return answer.credential(xname)
+	return answer.credentialFor(xname)
 }
 
-// targets is the service's answer, in either form.
-type targets []target
+// scsdTargets is the service's answer, in either form.
+type scsdTargets []scsdTarget
 
-type target struct {
+type scsdTarget struct {
 	Xname, Username, Password string
 	StatusCode                int // of this target
 }
 
 // UnmarshalJSON takes {"Targets":[…]} and […].
-func (t *targets) UnmarshalJSON(text []byte) error {
+func (t *scsdTargets) UnmarshalJSON(text []byte) error {
 	if text = bytes.TrimSpace(text); len(text) > 0 && text[0] == '[' {
-		return json.Unmarshal(text, (*[]target)(t))
+		return json.Unmarshal(text, (*[]scsdTarget)(t))
 	}
 	var object struct{ Targets json.RawMessage }
 	if err := json.Unmarshal(text, &object); err != nil {
 		return err
 	}
 	if object.Targets == nil {
-		return &json.UnmarshalTypeError{Value: "object without Targets", Type: reflect.TypeFor[targets](), Field: "Targets"}
+		return &json.UnmarshalTypeError{Value: "object without Targets", Type: reflect.TypeFor[scsdTargets](), Field: "Targets"}
 	}
-	return json.Unmarshal(object.Targets, (*[]target)(t)) // null is none
+	return json.Unmarshal(object.Targets, (*[]scsdTarget)(t)) // null is none
 }
 
-// credential never quotes the service's answer in an error, because a secret may stand in the wrong field.
-func (t targets) credential(xname string) (none lifecycle.Credential, err error) {
+// credentialFor never quotes the service's answer in an error, because a secret may stand in the wrong field.
+func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err error) {
 	switch {
 	case len(t) == 0:
 		return none, lifecycle.Errorf(lifecycle.NotFound, "", "",

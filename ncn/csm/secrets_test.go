@@ -20,7 +20,7 @@ import (
 )
 
 // Credential implements lifecycle.Credentials.
-func (n named) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+func (n credentialMap) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	cred, ok := n[name]
 	if !ok {
 		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "test", "", "no %q", name)
@@ -28,7 +28,9 @@ func (n named) Credential(_ context.Context, name string) (lifecycle.Credential,
 	return cred, nil
 }
 
-func keysOf(xname, key string) named { return named{"deputy/" + xname: secretOf("", key)} }
+func newDeputyKeys(xname, key string) credentialMap {
+	return credentialMap{"deputy/" + xname: newCredential("", key)}
+}
 
 type brokenKeys struct{}
 
@@ -36,17 +38,19 @@ func (brokenKeys) Credential(context.Context, string) (lifecycle.Credential, err
 	return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.Unavailable, "test", "", "away")
 }
 
-// tokenOf is a TokenSource.
-type tokenOf func(fresh bool) (lifecycle.Secret, error)
+// tokenSourceFunc is a TokenSource.
+type tokenSourceFunc func(fresh bool) (lifecycle.Secret, error)
 
-func (f tokenOf) Token(_ context.Context, fresh bool) (lifecycle.Secret, error) { return f(fresh) }
+func (f tokenSourceFunc) Token(_ context.Context, fresh bool) (lifecycle.Secret, error) {
+	return f(fresh)
+}
 
-func always(token string) tokenOf {
+func staticTokenSource(token string) tokenSourceFunc {
 	return func(bool) (lifecycle.Secret, error) { return lifecycle.NewSecret(token), nil }
 }
 
-// clean demands that an error holds no canary, in any of the ways in which errors are printed.
-func clean(t *testing.T, err error) {
+// assertNoSecretInError demands that an error holds no canary, in any of the ways in which errors are printed.
+func assertNoSecretInError(t *testing.T, err error) {
 	t.Helper()
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q"} {
 		require.NotContains(t, fmt.Sprintf(verb, err), "canary")
@@ -55,8 +59,8 @@ func clean(t *testing.T, err error) {
 
 const bmcName = "bmc/x3000c0s7b0"
 
-func scsdOver(r reply) *csm.SCSD {
-	return csm.NewSCSD(csm.Config{Gateway: "https://gw.test", HTTP: over(r.serve), Tokens: always("canary-token")})
+func newTestSCSD(r cannedResponse) *csm.SCSD {
+	return csm.NewSCSD(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(r.writeResponse), Tokens: staticTokenSource("canary-token")})
 }
 
 func TestSCSD(t *testing.T) {
@@ -64,48 +68,48 @@ func TestSCSD(t *testing.T) {
 	with := func(old, with string) string { return `{"Targets":[` + strings.Replace(good, old, with, 1) + `]}` }
 	for _, tt := range []struct {
 		name   string
-		answer reply
+		answer cannedResponse
 		kind   lifecycle.Kind // "" is root, canary
 	}{
-		{"as the service answers", reply{200, "", `{"Targets":[` + good + `]}`}, ""},
-		{"as its document has it", reply{200, "", ` [` + good + `]`}, ""},
-		{"left out", reply{200, "", `{"Targets":null}`}, lifecycle.NotFound},
-		{"left out, as the document has it", reply{200, "", `[]`}, lifecycle.NotFound},
-		{"not found", reply{200, "", with(`200`, `404`)}, lifecycle.NotFound},
-		{"without a StatusCode", reply{200, "", with(`"StatusCode":200,`, ``)}, lifecycle.Unavailable},
-		{"Vault is away", reply{200, "", with(`200,"StatusMsg":"OK"`, `500,"StatusMsg":"canary"`)}, lifecycle.Unavailable},
-		{"202 is not 200", reply{200, "", with(`200`, `202`)}, lifecycle.Unavailable},
-		{"empty password", reply{200, "", with(`"canary"`, `"<empty>"`)}, lifecycle.NotFound},
-		{"no password", reply{200, "", with(`,"Password":"canary"`, ``)}, lifecycle.NotFound},
-		{"empty name", reply{200, "", with(`"root"`, `"<empty>"`)}, lifecycle.NotFound},
-		{"no name", reply{200, "", with(`"root"`, `""`)}, lifecycle.NotFound},
-		{"another BMC", reply{200, "", with(`x3000c0s7b0`, `x3000c0s8b0`)}, lifecycle.Internal},
-		{"a secret for a name", reply{200, "", with(`x3000c0s7b0`, `canary`)}, lifecycle.Internal},
-		{"two", reply{200, "", `[` + good + `,` + good + `]`}, lifecycle.Internal},
-		{"an object of another kind", reply{200, "", `{"canary":"canary"}`}, lifecycle.Invalid},
-		{"null", reply{200, "", `null`}, lifecycle.Invalid},
-		{"a string", reply{200, "", `"canary"`}, lifecycle.Invalid},
-		{"targets of another kind", reply{200, "", `{"Targets":"canary"}`}, lifecycle.Invalid},
-		{"a number for a password", reply{200, "", with(`"canary"`, `7`)}, lifecycle.Invalid},
-		{"a string for a code", reply{200, "", with(`200`, `"canary"`)}, lifecycle.Invalid},
-		{"cut", reply{200, "", `{"Targets":[` + good}, lifecycle.Invalid},
-		{"more", reply{200, "", `{"Targets":[` + good + `]}canary`}, lifecycle.Invalid},
-		{"too much", reply{200, "", strings.Repeat("canary", 1<<18)}, lifecycle.Invalid},
-		{"Vault is switched off", reply{410, rfc9457, `{"title":"canary","detail":"canary"}`}, lifecycle.NotFound},
-		{"bad request", reply{400, rfc9457, `{"detail":"canary"}`}, lifecycle.Invalid},
-		{"unauthenticated", reply{401, "text/plain", `canary`}, lifecycle.Unauthenticated},
-		{"denied", reply{403, "application/json", `{"error":"canary","error_description":"canary"}`}, lifecycle.Denied},
-		{"broken", reply{500, "text/plain", `canary-token canary`}, lifecycle.Unavailable},
+		{"as the service answers", cannedResponse{200, "", `{"Targets":[` + good + `]}`}, ""},
+		{"as its document has it", cannedResponse{200, "", ` [` + good + `]`}, ""},
+		{"left out", cannedResponse{200, "", `{"Targets":null}`}, lifecycle.NotFound},
+		{"left out, as the document has it", cannedResponse{200, "", `[]`}, lifecycle.NotFound},
+		{"not found", cannedResponse{200, "", with(`200`, `404`)}, lifecycle.NotFound},
+		{"without a StatusCode", cannedResponse{200, "", with(`"StatusCode":200,`, ``)}, lifecycle.Unavailable},
+		{"Vault is away", cannedResponse{200, "", with(`200,"StatusMsg":"OK"`, `500,"StatusMsg":"canary"`)}, lifecycle.Unavailable},
+		{"202 is not 200", cannedResponse{200, "", with(`200`, `202`)}, lifecycle.Unavailable},
+		{"empty password", cannedResponse{200, "", with(`"canary"`, `"<empty>"`)}, lifecycle.NotFound},
+		{"no password", cannedResponse{200, "", with(`,"Password":"canary"`, ``)}, lifecycle.NotFound},
+		{"empty name", cannedResponse{200, "", with(`"root"`, `"<empty>"`)}, lifecycle.NotFound},
+		{"no name", cannedResponse{200, "", with(`"root"`, `""`)}, lifecycle.NotFound},
+		{"another BMC", cannedResponse{200, "", with(`x3000c0s7b0`, `x3000c0s8b0`)}, lifecycle.Internal},
+		{"a secret for a name", cannedResponse{200, "", with(`x3000c0s7b0`, `canary`)}, lifecycle.Internal},
+		{"two", cannedResponse{200, "", `[` + good + `,` + good + `]`}, lifecycle.Internal},
+		{"an object of another kind", cannedResponse{200, "", `{"canary":"canary"}`}, lifecycle.Invalid},
+		{"null", cannedResponse{200, "", `null`}, lifecycle.Invalid},
+		{"a string", cannedResponse{200, "", `"canary"`}, lifecycle.Invalid},
+		{"targets of another kind", cannedResponse{200, "", `{"Targets":"canary"}`}, lifecycle.Invalid},
+		{"a number for a password", cannedResponse{200, "", with(`"canary"`, `7`)}, lifecycle.Invalid},
+		{"a string for a code", cannedResponse{200, "", with(`200`, `"canary"`)}, lifecycle.Invalid},
+		{"cut", cannedResponse{200, "", `{"Targets":[` + good}, lifecycle.Invalid},
+		{"more", cannedResponse{200, "", `{"Targets":[` + good + `]}canary`}, lifecycle.Invalid},
+		{"too much", cannedResponse{200, "", strings.Repeat("canary", 1<<18)}, lifecycle.Invalid},
+		{"Vault is switched off", cannedResponse{410, rfc9457, `{"title":"canary","detail":"canary"}`}, lifecycle.NotFound},
+		{"bad request", cannedResponse{400, rfc9457, `{"detail":"canary"}`}, lifecycle.Invalid},
+		{"unauthenticated", cannedResponse{401, "text/plain", `canary`}, lifecycle.Unauthenticated},
+		{"denied", cannedResponse{403, "application/json", `{"error":"canary","error_description":"canary"}`}, lifecycle.Denied},
+		{"broken", cannedResponse{500, "text/plain", `canary-token canary`}, lifecycle.Unavailable},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cred, err := scsdOver(tt.answer).Credential(t.Context(), bmcName)
+				cred, err := newTestSCSD(tt.answer).Credential(t.Context(), bmcName)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				if err == nil {
-					require.Equal(t, secretOf("root", "canary"), cred)
+					require.Equal(t, newCredential("root", "canary"), cred)
 					return
 				}
-				clean(t, err)
+				assertNoSecretInError(t, err)
 				require.Zero(t, cred)
 			})
 		})
@@ -115,17 +119,17 @@ func TestSCSD(t *testing.T) {
 // Credential sends the right request, and none for a malformed xname, because an empty list would mean all BMCs.
 func TestBMCRequests(t *testing.T) {
 	var seen []string
-	hc := over(func(w http.ResponseWriter, r *http.Request) {
+	hc := newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 		seen = append(seen, fmt.Sprint(r.Method, " ", r.URL, " ", r.Header.Get("Authorization"), " ", r.Header.Get("X-Vault-Token")))
 		_, _ = io.WriteString(w, `{"data":{"Username":"u","Password":"p"},"Targets":[{"Xname":"x3000c0s7b0","Username":"u","Password":"p","StatusCode":200}]}`)
 	})
-	scsd := csm.NewSCSD(csm.Config{Gateway: "https://gw.test", HTTP: hc, Tokens: always("tok")})
-	vault := csm.NewVault(csm.VaultConfig{URL: "http://vault.test:8200/", HTTP: hc, Tokens: always("tok")})
-	elsewhere := csm.NewVault(csm.VaultConfig{URL: "http://vault.test:8200", HTTP: hc, Tokens: always("tok"), Path: "/kv/bmcs/"})
+	scsd := csm.NewSCSD(csm.Config{Gateway: "https://gw.test", HTTP: hc, Tokens: staticTokenSource("tok")})
+	vault := csm.NewVault(csm.VaultConfig{URL: "http://vault.test:8200/", HTTP: hc, Tokens: staticTokenSource("tok")})
+	elsewhere := csm.NewVault(csm.VaultConfig{URL: "http://vault.test:8200", HTTP: hc, Tokens: staticTokenSource("tok"), Path: "/kv/bmcs/"})
 	for _, source := range []lifecycle.Credentials{scsd, vault, elsewhere} {
 		cred, err := source.Credential(t.Context(), bmcName)
 		require.NoError(t, err)
-		require.Equal(t, secretOf("u", "p"), cred)
+		require.Equal(t, newCredential("u", "p"), cred)
 	}
 	want := []string{
 		"GET https://gw.test/apis/scsd/v1/bmc/creds?targets=x3000c0s7b0&type=NodeBMC Bearer tok ",
@@ -140,7 +144,7 @@ func TestBMCRequests(t *testing.T) {
 		}
 	}
 	require.Equal(t, want, seen)
-	for _, source := range []lifecycle.Credentials{csm.NewSCSD(csm.Config{}), csm.NewVault(csm.VaultConfig{Tokens: always("tok")}), csm.NewVault(csm.VaultConfig{URL: "http://vault.test"})} {
+	for _, source := range []lifecycle.Credentials{csm.NewSCSD(csm.Config{}), csm.NewVault(csm.VaultConfig{Tokens: staticTokenSource("tok")}), csm.NewVault(csm.VaultConfig{URL: "http://vault.test"})} {
 		_, err := source.Credential(t.Context(), bmcName)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
@@ -151,7 +155,7 @@ func FuzzSCSD(f *testing.F) {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
-		cred, err := scsdOver(reply{200, "", body}).Credential(t.Context(), bmcName)
+		cred, err := newTestSCSD(cannedResponse{200, "", body}).Credential(t.Context(), bmcName)
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.Invalid, lifecycle.NotFound, lifecycle.Unavailable}, lifecycle.KindOf(err))
 			return
@@ -162,91 +166,91 @@ func FuzzSCSD(f *testing.F) {
 	})
 }
 
-// vault is a Vault in which a service account logs in.
-type vault struct {
+// fakeVault is a Vault in which a service account logs in.
+type fakeVault struct {
 	mu       sync.Mutex
 	logins   int
 	good     string // the token that is accepted
 	password string
 	lease    string
-	login    reply // instead of a token, when it has a status
-	read     reply // instead of the secret, when it has a status
+	login    cannedResponse // instead of a token, when it has a status
+	read     cannedResponse // instead of the secret, when it has a status
 }
 
-func (v *vault) serve(w http.ResponseWriter, r *http.Request) {
+func (v *fakeVault) handleRequest(w http.ResponseWriter, r *http.Request) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	switch {
 	case r.URL.Path == "/v1/auth/kubernetes/login" && r.Method == http.MethodPost:
 		v.logins++
 		if v.login.status != 0 {
-			v.login.serve(w, r)
+			v.login.writeResponse(w, r)
 			return
 		}
 		v.good = fmt.Sprintf("canary-token-%d", v.logins)
 		_, _ = fmt.Fprintf(w, `{"auth":{"client_token":%q,"lease_duration":%s,"renewable":true}}`, v.good, v.lease)
 	case r.Header.Get("X-Vault-Token") != v.good || v.good == "":
-		reply{403, "application/json", `{"errors":["permission denied"]}`}.serve(w, r)
+		cannedResponse{403, "application/json", `{"errors":["permission denied"]}`}.writeResponse(w, r)
 	case v.read.status != 0:
-		v.read.serve(w, r)
+		v.read.writeResponse(w, r)
 	default:
 		_, _ = fmt.Fprintf(w, `{"data":{"Xname":"x3000c0s7b0","URL":"","Username":"root","Password":%q},"lease_duration":2764800,"auth":null}`, v.password)
 	}
 }
 
-func (v *vault) client() (*csm.Vault, *csm.VaultLogin) {
-	hc := over(v.serve)
-	login := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: always("canary-jwt")})
+func (v *fakeVault) newClients() (*csm.Vault, *csm.VaultLogin) {
+	hc := newHandlerClient(v.handleRequest)
+	login := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: staticTokenSource("canary-jwt")})
 	return csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc, Tokens: login}), login
 }
 
 func TestVault(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
-		login, read reply
+		login, read cannedResponse
 		kind        lifecycle.Kind
 	}{
-		{"fine", reply{}, reply{}, ""},
-		{"no secret", reply{}, reply{404, "application/json", `{"errors":[]}`}, lifecycle.NotFound},
-		{"no password", reply{}, reply{200, "", `{"data":{"Username":"root"}}`}, lifecycle.NotFound},
-		{"no user", reply{}, reply{200, "", `{"data":{"Password":"canary"}}`}, lifecycle.NotFound},
-		{"no data", reply{}, reply{200, "", `{"data":null,"warnings":["canary"]}`}, lifecycle.Invalid},
-		{"version 2 of the store", reply{}, reply{200, "", `{"data":{"data":{"Username":"root","Password":"canary"}}}`}, lifecycle.NotFound},
-		{"a number", reply{}, reply{200, "", `{"data":{"Username":"root","Password":7}}`}, lifecycle.Invalid},
-		{"a list", reply{}, reply{200, "", `["canary"]`}, lifecycle.Invalid},
-		{"not ours to read", reply{}, reply{403, "application/json", `{"errors":["canary"]}`}, lifecycle.Denied},
-		{"sealed", reply{}, reply{503, "application/json", `{"errors":["Vault is sealed"],"detail":"canary"}`}, lifecycle.Unavailable},
-		{"a redirect", reply{}, reply{307, "", ``}, lifecycle.Invalid},
-		{"the login is refused", reply{403, "application/json", `{"errors":["permission denied"],"detail":"canary"}`}, reply{}, lifecycle.Unauthenticated},
-		{"no such role", reply{400, "text/plain", `invalid role name, and canary-jwt`}, reply{}, lifecycle.Invalid},
-		{"login is away", reply{500, "text/plain", `canary`}, reply{}, lifecycle.Unavailable},
-		{"a login without a token", reply{200, "", `{"auth":null,"data":"canary"}`}, reply{}, lifecycle.Unavailable},
-		{"a login with an odd token", reply{200, "", `{"auth":{"client_token":["canary"]}}`}, reply{}, lifecycle.Invalid},
-		{"a page for a login", reply{200, "text/html", `<html>canary`}, reply{}, lifecycle.Invalid},
+		{"fine", cannedResponse{}, cannedResponse{}, ""},
+		{"no secret", cannedResponse{}, cannedResponse{404, "application/json", `{"errors":[]}`}, lifecycle.NotFound},
+		{"no password", cannedResponse{}, cannedResponse{200, "", `{"data":{"Username":"root"}}`}, lifecycle.NotFound},
+		{"no user", cannedResponse{}, cannedResponse{200, "", `{"data":{"Password":"canary"}}`}, lifecycle.NotFound},
+		{"no data", cannedResponse{}, cannedResponse{200, "", `{"data":null,"warnings":["canary"]}`}, lifecycle.Invalid},
+		{"version 2 of the store", cannedResponse{}, cannedResponse{200, "", `{"data":{"data":{"Username":"root","Password":"canary"}}}`}, lifecycle.NotFound},
+		{"a number", cannedResponse{}, cannedResponse{200, "", `{"data":{"Username":"root","Password":7}}`}, lifecycle.Invalid},
+		{"a list", cannedResponse{}, cannedResponse{200, "", `["canary"]`}, lifecycle.Invalid},
+		{"not ours to read", cannedResponse{}, cannedResponse{403, "application/json", `{"errors":["canary"]}`}, lifecycle.Denied},
+		{"sealed", cannedResponse{}, cannedResponse{503, "application/json", `{"errors":["Vault is sealed"],"detail":"canary"}`}, lifecycle.Unavailable},
+		{"a redirect", cannedResponse{}, cannedResponse{307, "", ``}, lifecycle.Invalid},
+		{"the login is refused", cannedResponse{403, "application/json", `{"errors":["permission denied"],"detail":"canary"}`}, cannedResponse{}, lifecycle.Unauthenticated},
+		{"no such role", cannedResponse{400, "text/plain", `invalid role name, and canary-jwt`}, cannedResponse{}, lifecycle.Invalid},
+		{"login is away", cannedResponse{500, "text/plain", `canary`}, cannedResponse{}, lifecycle.Unavailable},
+		{"a login without a token", cannedResponse{200, "", `{"auth":null,"data":"canary"}`}, cannedResponse{}, lifecycle.Unavailable},
+		{"a login with an odd token", cannedResponse{200, "", `{"auth":{"client_token":["canary"]}}`}, cannedResponse{}, lifecycle.Invalid},
+		{"a page for a login", cannedResponse{200, "text/html", `<html>canary`}, cannedResponse{}, lifecycle.Invalid},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				v := &vault{lease: "3600", password: "canary", login: tt.login, read: tt.read}
-				client, _ := v.client()
+				v := &fakeVault{lease: "3600", password: "canary", login: tt.login, read: tt.read}
+				client, _ := v.newClients()
 				cred, err := client.Credential(t.Context(), bmcName)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				if err == nil {
-					require.Equal(t, secretOf("root", "canary"), cred)
+					require.Equal(t, newCredential("root", "canary"), cred)
 					return
 				}
-				clean(t, err)
+				assertNoSecretInError(t, err)
 				require.Zero(t, cred)
 			})
 		})
 	}
 	for name, cfg := range map[string]csm.VaultLoginConfig{
-		"no role": {URL: "http://vault.test", JWT: always("canary")}, "no JWT": {URL: "http://vault.test", Role: "ncn"}, "no URL": {Role: "ncn", JWT: always("canary")},
+		"no role": {URL: "http://vault.test", JWT: staticTokenSource("canary")}, "no JWT": {URL: "http://vault.test", Role: "ncn"}, "no URL": {Role: "ncn", JWT: staticTokenSource("canary")},
 	} {
 		_, err := csm.NewVaultLogin(cfg).Token(t.Context(), false)
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), name)
-		clean(t, err)
+		assertNoSecretInError(t, err)
 	}
-	broken := tokenOf(func(bool) (lifecycle.Secret, error) {
+	broken := tokenSourceFunc(func(bool) (lifecycle.Secret, error) {
 		return lifecycle.Secret{}, lifecycle.Errorf(lifecycle.Denied, "test", "", "no")
 	})
 	_, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", Role: "ncn", JWT: broken}).Token(t.Context(), false)
@@ -256,8 +260,8 @@ func TestVault(t *testing.T) {
 // A token is kept until shortly before its end; one that Vault forgot is replaced once; a password counts from its change.
 func TestVaultRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := &vault{lease: "300", password: "one"}
-		client, login := v.client()
+		v := &fakeVault{lease: "300", password: "one"}
+		client, login := v.newClients()
 		password := func() string {
 			t.Helper()
 			cred, err := client.Credential(t.Context(), bmcName)
@@ -278,7 +282,7 @@ func TestVaultRotation(t *testing.T) {
 		v.good = "somebody else's" // Vault was restarted, and knows ours no more
 		require.Equal(t, "two", password())
 		require.Equal(t, 3, v.logins)
-		v.read = reply{403, "", ""} // it knows us, and will not let us
+		v.read = cannedResponse{403, "", ""} // it knows us, and will not let us
 		_, err := client.Credential(t.Context(), bmcName)
 		require.ErrorIs(t, err, lifecycle.Denied)
 		require.Equal(t, 4, v.logins, "one more login, not many")
@@ -307,10 +311,10 @@ func FuzzVault(f *testing.F) {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
-		hc := over(reply{200, "", body}.serve)
-		cred, err := csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc, Tokens: always("t")}).Credential(t.Context(), bmcName)
+		hc := newHandlerClient(cannedResponse{200, "", body}.writeResponse)
+		cred, err := csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc, Tokens: staticTokenSource("t")}).Credential(t.Context(), bmcName)
 		require.Equal(t, err == nil, cred.Username != "" && !cred.Password.IsZero())
-		token, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", HTTP: hc, Role: "r", JWT: always("j")}).Token(t.Context(), false)
+		token, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", HTTP: hc, Role: "r", JWT: staticTokenSource("j")}).Token(t.Context(), false)
 		require.Equal(t, err == nil, !token.IsZero())
 	})
 }
@@ -331,7 +335,7 @@ func TestTokenFile(t *testing.T) {
 		require.Equal(t, tt.want, token.Reveal())
 		if tt.want == "" {
 			require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%.20q", tt.text)
-			clean(t, err)
+			assertNoSecretInError(t, err)
 		}
 	}
 	_, err = csm.NewTokenFile(t.TempDir()).Token(t.Context(), false)
@@ -342,8 +346,8 @@ func TestTokenFile(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Canceled)
 }
 
-// asked is a source that counts, and that remembers what it was told to forget.
-type asked struct {
+// countingCredentials is a source that counts, and that remembers what it was told to forget.
+type countingCredentials struct {
 	lifecycle.Credentials
 	mu     sync.Mutex
 	n      int
@@ -351,7 +355,7 @@ type asked struct {
 	hold   chan struct{} // an answer waits for it, where there is one
 }
 
-func (a *asked) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (a *countingCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	a.mu.Lock()
 	a.n++
 	cred, err := a.Credentials.Credential(ctx, name)
@@ -363,10 +367,10 @@ func (a *asked) Credential(ctx context.Context, name string) (lifecycle.Credenti
 	return cred, err
 }
 
-func (a *asked) Forget(name string) { a.forgot = append(a.forgot, name) }
+func (a *countingCredentials) Forget(name string) { a.forgot = append(a.forgot, name) }
 
 func TestChain(t *testing.T) {
-	first, second := &asked{Credentials: named{"a": secretOf("u", "first")}}, &asked{Credentials: named{"a": secretOf("u", "second"), "b": secretOf("u", "b")}}
+	first, second := &countingCredentials{Credentials: credentialMap{"a": newCredential("u", "first")}}, &countingCredentials{Credentials: credentialMap{"a": newCredential("u", "second"), "b": newCredential("u", "b")}}
 	chain := csm.Chain{first, second}
 	for name, want := range map[string]string{"a": "first", "b": "b"} {
 		cred, err := chain.Credential(t.Context(), name)
@@ -386,7 +390,7 @@ func TestChain(t *testing.T) {
 		_, err = bad.Credential(t.Context(), "c")
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
-	csm.Chain{first, named{}, second}.Forget("a")
+	csm.Chain{first, credentialMap{}, second}.Forget("a")
 	require.Equal(t, []string{"a"}, first.forgot)
 	require.Equal(t, []string{"a"}, second.forgot)
 }
@@ -394,8 +398,8 @@ func TestChain(t *testing.T) {
 // A credential is cached for a minute, or until Forget.
 func TestCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := named{"a": secretOf("u", "one"), "b": secretOf("u", "b")}
-		source := &asked{Credentials: store}
+		store := credentialMap{"a": newCredential("u", "one"), "b": newCredential("u", "b")}
+		source := &countingCredentials{Credentials: store}
 		cache := csm.NewCache(source, 0)
 		password := func(name string) string {
 			t.Helper()
@@ -404,14 +408,14 @@ func TestCache(t *testing.T) {
 			return cred.Password.Reveal()
 		}
 		require.Equal(t, "one", password("a"))
-		store["a"] = secretOf("u", "two")
+		store["a"] = newCredential("u", "two")
 		time.Sleep(time.Minute - time.Millisecond)
 		require.Equal(t, "one", password("a"))
 		require.Equal(t, "b", password("b"))
 		require.Equal(t, 2, source.n)
 		time.Sleep(time.Millisecond)
 		require.Equal(t, "two", password("a"))
-		store["a"] = secretOf("u", "three")
+		store["a"] = newCredential("u", "three")
 		cache.Forget("b")
 		cache.Forget("nobody")
 		require.Equal(t, "two", password("a"))
@@ -430,15 +434,15 @@ func TestCache(t *testing.T) {
 	})
 	_, err := csm.NewCache(nil, 0).Credential(t.Context(), "a")
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = csm.NewCache(named{"a": secretOf("u", "p")}, -1).Credential(t.Context(), "a")
+	_, err = csm.NewCache(credentialMap{"a": newCredential("u", "p")}, -1).Credential(t.Context(), "a")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
 // Many who ask at once are one question; a refusal that comes while it is under way counts for its answer too.
 func TestCacheUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := named{"a": secretOf("u", "old")}
-		source := &asked{Credentials: store, hold: make(chan struct{})}
+		store := credentialMap{"a": newCredential("u", "old")}
+		source := &countingCredentials{Credentials: store, hold: make(chan struct{})}
 		cache := csm.NewCache(source, time.Hour)
 		var wg sync.WaitGroup
 		for range 20 {
@@ -452,7 +456,7 @@ func TestCacheUnderWay(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Timeout)
 
 		source.mu.Lock()
-		store["a"] = secretOf("u", "new")
+		store["a"] = newCredential("u", "new")
 		source.mu.Unlock()
 		cache.Forget("a") // the answer under way has the old one
 		close(source.hold)

@@ -33,7 +33,7 @@ type Tokens struct {
 	cfg  TokensConfig
 	http *httpx.Client
 
-	kept *cache.Value[lifecycle.Secret]
+	cached *cache.Value[lifecycle.Secret]
 }
 
 var _ lifecycle.TokenSource = (*Tokens)(nil)
@@ -42,9 +42,9 @@ var _ lifecycle.TokenSource = (*Tokens)(nil)
 func NewTokens(cfg TokensConfig) *Tokens {
 	return &Tokens{
 		cfg: cfg,
-		http: httpx.New(httpx.Config{Service: "Keycloak", URL: under(cfg.Gateway, "/keycloak"), HTTP: cfg.HTTP,
+		http: httpx.New(httpx.Config{Service: "Keycloak", URL: joinGatewayURL(cfg.Gateway, "/keycloak"), HTTP: cfg.HTTP,
 			Timeout: cfg.Timeout, MaxBytes: 1 << 20}),
-		kept: cache.NewValue[lifecycle.Secret](),
+		cached: cache.NewValue[lifecycle.Secret](),
 	}
 }
 
@@ -52,22 +52,22 @@ func NewTokens(cfg TokensConfig) *Tokens {
 // arrived after the call began. Its errors are Invalid, Unauthenticated (wrong client or secret), Denied, Unavailable, Canceled
 // and Timeout, and those of the credentials.
 func (t *Tokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
-	token, err := t.kept.Get(ctx, fresh, "a token", t.fetch)
+	token, err := t.cached.Get(ctx, fresh, "a token", t.fetchToken)
 	return token, lifecycle.Wrap(err, "csm.Tokens.Token", "")
 }
 
-// fetch gets a token. When Keycloak refuses the secret and Credentials is a cache, fetch clears the cached secret and tries
+// fetchToken gets a token. When Keycloak refuses the secret and Credentials is a cache, fetch clears the cached secret and tries
 // once more.
-func (t *Tokens) fetch(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
-	token, end, err = t.fetchOnce(ctx)
+func (t *Tokens) fetchToken(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
+	token, end, err = t.requestToken(ctx)
 	if f, ok := t.cfg.Credentials.(lifecycle.Forgetter); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
 		f.Forget(t.cfg.Name)
-		return t.fetchOnce(ctx)
+		return t.requestToken(ctx)
 	}
 	return token, end, err
 }
 
-func (t *Tokens) fetchOnce(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
+func (t *Tokens) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
 	if t.cfg.Credentials == nil || t.cfg.Name == "" {
 		return none, end, lifecycle.Errorf(lifecycle.Invalid, "", "", "credentials and the name of one are needed to fetch a token: correct the configuration")
 	}
@@ -97,11 +97,11 @@ func (t *Tokens) fetchOnce(ctx context.Context) (none lifecycle.Secret, end time
 	if answer.AccessToken == "" {
 		return none, end, lifecycle.Errorf(lifecycle.Unavailable, "", "", "Keycloak answered without a token: look at its log")
 	}
-	return lifecycle.NewSecret(answer.AccessToken), tokenEnd(start, answer.ExpiresIn), nil
+	return lifecycle.NewSecret(answer.AccessToken), tokenExpiry(start, answer.ExpiresIn), nil
 }
 
-// tokenEnd returns when to stop using a token that was requested at start and is valid for so many seconds.
-func tokenEnd(start time.Time, seconds int64) time.Time {
+// tokenExpiry returns when to stop using a token that was requested at start and is valid for so many seconds.
+func tokenExpiry(start time.Time, seconds int64) time.Time {
 	// No token is cached for longer than a day.
 	life := time.Duration(min(max(seconds, 0), 24*60*60)) * time.Second
 	return start.Add(life - tokenMargin)

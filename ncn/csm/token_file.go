@@ -12,8 +12,8 @@ import (
 // ServiceAccountToken is where a pod finds the token of its service account.
 const ServiceAccountToken = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 
-// maxToken bounds a token; those of service accounts have some thousand bytes.
-const maxToken = 64 << 10
+// maxTokenBytes bounds a token; those of service accounts have some thousand bytes.
+const maxTokenBytes = 64 << 10
 
 // TokenFile is a [lifecycle.TokenSource] that reads a token from a file: that of a service account, or of a Vault agent. Each
 // call reads the file again, because other programs renew the token. White space around the token is ignored. A TokenFile is
@@ -28,32 +28,32 @@ func NewTokenFile(path string) *TokenFile { return &TokenFile{path} }
 // Token returns the token in the file. Kinds: NotFound, Denied or Unavailable when the file cannot be read; Precondition when
 // it is not a regular file; Invalid when it does not contain exactly one printable word, or is too large.
 func (t *TokenFile) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
-	token, err := t.read(ctx)
+	token, err := t.readToken(ctx)
 	return token, lifecycle.Wrap(err, "csm.TokenFile.Token", "")
 }
 
-func (t *TokenFile) read(ctx context.Context) (none lifecycle.Secret, err error) {
+func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}
 	info, err := os.Stat(t.path)
 	if err != nil {
-		return none, unreadable(err)
+		return none, classifyFileError(err)
 	}
 	if !info.Mode().IsRegular() { // opening a pipe would wait
 		return none, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is no regular file", t.path)
 	}
 	f, err := os.Open(t.path)
 	if err != nil {
-		return none, unreadable(err)
+		return none, classifyFileError(err)
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxToken+1))
+	text, err := io.ReadAll(io.LimitReader(f, maxTokenBytes+1))
 	if err != nil {
-		return none, unreadable(err)
+		return none, classifyFileError(err)
 	}
 	token := bytes.TrimSpace(text)
-	if len(token) == 0 || len(text) > maxToken || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+	if len(token) == 0 || len(text) > maxTokenBytes || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s does not have one token, and nothing else: correct the path, or the file", t.path)
 	}
 	return lifecycle.NewSecret(string(token)), nil

@@ -29,9 +29,9 @@ type VaultConfig struct {
 // Only the token is cached, so a rotated secret takes effect at once. To send fewer requests, use a [Cache]. A Vault is safe
 // for concurrent use.
 type Vault struct {
-	bad         error
-	path        string
-	http, again *httpx.Client // with the cached token, with a fresh one
+	configErr            error
+	path                 string
+	http, freshTokenHTTP *httpx.Client // with the cached token, with a fresh one
 }
 
 var _ lifecycle.Credentials = (*Vault)(nil)
@@ -40,13 +40,13 @@ var _ lifecycle.Credentials = (*Vault)(nil)
 func NewVault(cfg VaultConfig) *Vault {
 	v := &Vault{path: "/" + strings.Trim(cmp.Or(cfg.Path, "secret/hms-creds"), "/") + "/"}
 	if cfg.Tokens == nil {
-		v.bad = lifecycle.Errorf(lifecycle.Invalid, "", "", "VaultConfig.Tokens is nil: set one, such as csm.NewVaultLogin(…)")
+		v.configErr = lifecycle.Errorf(lifecycle.Invalid, "", "", "VaultConfig.Tokens is nil: set one, such as csm.NewVaultLogin(…)")
 	}
 	open := func(tokens lifecycle.TokenSource) *httpx.Client {
-		return httpx.New(httpx.Config{Service: "Vault", URL: under(cfg.URL, "/v1"), HTTP: withVaultToken(cfg.HTTP), Tokens: tokens,
+		return httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: withVaultToken(cfg.HTTP), Tokens: tokens,
 			Timeout: cfg.Timeout, MaxBytes: 1 << 20})
 	}
-	v.http, v.again = open(cfg.Tokens), open(freshTokens{cfg.Tokens})
+	v.http, v.freshTokenHTTP = open(cfg.Tokens), open(freshTokenSource{cfg.Tokens})
 	return v
 }
 
@@ -54,17 +54,17 @@ func NewVault(cfg VaultConfig) *Vault {
 // BMC whose secret is missing, or lacks the name or password; Denied when Vault refuses a fresh token, or does not let it read
 // the secret; Invalid, Unavailable, Canceled, Timeout, and those of the tokens.
 func (v *Vault) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
-	cred, err := v.find(ctx, name)
+	cred, err := v.lookupCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "csm.Vault.Credential", "")
 }
 
-func (v *Vault) find(ctx context.Context, name string) (none lifecycle.Credential, err error) {
-	xname, err := bmcOf(name, "Vault")
+func (v *Vault) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
+	xname, err := parseBMCCredentialName(name, "Vault")
 	if err != nil {
 		return none, err
 	}
-	if v.bad != nil {
-		return none, v.bad
+	if v.configErr != nil {
+		return none, v.configErr
 	}
 	var answer struct {
 		Data *struct{ Username, Password string } `json:"data"`
@@ -72,10 +72,10 @@ func (v *Vault) find(ctx context.Context, name string) (none lifecycle.Credentia
 	r := httpx.Request{Method: http.MethodGet, Path: v.path + xname}
 	_, err = v.http.Do(ctx, r, &answer)
 	if lifecycle.KindOf(err) == lifecycle.Denied { // Vault's answer to an unknown or expired token
-		_, err = v.again.Do(ctx, r, &answer)
+		_, err = v.freshTokenHTTP.Do(ctx, r, &answer)
 	}
 	if err != nil {
-		return none, wordless(err, "Vault")
+		return none, redactResponseDetail(err, "Vault")
 	}
 	if answer.Data == nil {
 		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "Vault answered without data: check that VaultConfig.Path leads to a key-value store of version 1")
@@ -83,10 +83,10 @@ func (v *Vault) find(ctx context.Context, name string) (none lifecycle.Credentia
 	return bmcCredential("Vault", xname, answer.Data.Username, answer.Data.Password)
 }
 
-// freshTokens always asks for a new token.
-type freshTokens struct{ lifecycle.TokenSource }
+// freshTokenSource always asks for a new token.
+type freshTokenSource struct{ lifecycle.TokenSource }
 
-func (f freshTokens) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
+func (f freshTokenSource) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
 	return f.TokenSource.Token(ctx, true)
 }
 
@@ -96,13 +96,13 @@ func withVaultToken(hc *http.Client) *http.Client {
 	if hc != nil {
 		own = *hc
 	}
-	own.Transport = vaultToken{own.Transport}
+	own.Transport = vaultTokenTransport{own.Transport}
 	return &own
 }
 
-type vaultToken struct{ next http.RoundTripper }
+type vaultTokenTransport struct{ next http.RoundTripper }
 
-func (t vaultToken) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t vaultTokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	next := t.next
 	if next == nil {
 		next = http.DefaultTransport
@@ -131,9 +131,9 @@ type VaultLoginConfig struct {
 //
 // A VaultLogin is safe for concurrent use; a call during a login waits for its token.
 type VaultLogin struct {
-	cfg  VaultLoginConfig
-	http *httpx.Client
-	kept *cache.Value[lifecycle.Secret]
+	cfg    VaultLoginConfig
+	http   *httpx.Client
+	cached *cache.Value[lifecycle.Secret]
 }
 
 var _ lifecycle.TokenSource = (*VaultLogin)(nil)
@@ -141,9 +141,9 @@ var _ lifecycle.TokenSource = (*VaultLogin)(nil)
 // NewVaultLogin returns the source, and does no I/O; the first use reports a bad config as Invalid.
 func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
 	return &VaultLogin{
-		cfg:  cfg,
-		http: httpx.New(httpx.Config{Service: "Vault", URL: under(cfg.URL, "/v1"), HTTP: cfg.HTTP, Timeout: cfg.Timeout, MaxBytes: 1 << 20}),
-		kept: cache.NewValue[lifecycle.Secret](),
+		cfg:    cfg,
+		http:   httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: cfg.HTTP, Timeout: cfg.Timeout, MaxBytes: 1 << 20}),
+		cached: cache.NewValue[lifecycle.Secret](),
 	}
 }
 
@@ -151,11 +151,11 @@ func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
 // arrived after the call began. Kinds: Unauthenticated when Vault refuses the login; Invalid, Unavailable, Canceled, Timeout,
 // and those of the JWT.
 func (l *VaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
-	token, err := l.kept.Get(ctx, fresh, "a login to Vault", l.login)
+	token, err := l.cached.Get(ctx, fresh, "a login to Vault", l.requestToken)
 	return token, lifecycle.Wrap(err, "csm.VaultLogin.Token", "")
 }
 
-func (l *VaultLogin) login(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
+func (l *VaultLogin) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
 	if l.cfg.JWT == nil || l.cfg.Role == "" {
 		return none, end, lifecycle.Errorf(lifecycle.Invalid, "", "", "VaultLoginConfig needs Role and JWT: correct the configuration")
 	}
@@ -181,14 +181,14 @@ func (l *VaultLogin) login(ctx context.Context) (none lifecycle.Secret, end time
 		Secrets:    []lifecycle.Secret{jwt},
 	}, &answer)
 	if lifecycle.KindOf(err) == lifecycle.Denied {
-		return none, end, lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "Vault refuses the service account for its role %.100q; bind them, or correct the role: %w", l.cfg.Role, wordless(err, "Vault"))
+		return none, end, lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "Vault refuses the service account for its role %.100q; bind them, or correct the role: %w", l.cfg.Role, redactResponseDetail(err, "Vault"))
 	}
 	if err != nil {
-		return none, end, wordless(err, "Vault")
+		return none, end, redactResponseDetail(err, "Vault")
 	}
 	if answer.Auth.Token == "" {
 		return none, end, lifecycle.Errorf(lifecycle.Unavailable, "", "", "Vault answered a login without a token: look at its log")
 	}
 	seconds, _ := answer.Auth.Lease.Int64() // a malformed number counts as 0
-	return lifecycle.NewSecret(answer.Auth.Token), tokenEnd(start, seconds), nil
+	return lifecycle.NewSecret(answer.Auth.Token), tokenExpiry(start, seconds), nil
 }

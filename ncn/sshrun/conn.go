@@ -19,15 +19,15 @@ import (
 
 var (
 	errRunnerClosed = errors.New("the Runner was closed")
-	errGone         = errors.New("the connection was lost")
-	errUnusable     = errors.New("the connection is of no use")
+	errConnLost     = errors.New("the connection was lost")
+	errConnUnusable = errors.New("the connection is of no use")
 )
 
 // missedKeepAlives is the number of intervals after which an unanswered keep-alive ends the connection.
 const missedKeepAlives = 3
 
-// target has the connections to one peer.
-type target struct {
+// peerConns has the connections to one peer.
+type peerConns struct {
 	dialing chan struct{} // held while a connection is chosen or made
 
 	// Guarded by Runner.mu.
@@ -41,7 +41,7 @@ type conn struct {
 	key       ssh.PublicKey // of the host
 	certified bool          // key is a valid certificate of a trusted CA
 	slots     chan struct{} // one per session that may be open
-	dead      chan struct{} // closed when the connection has ended
+	closed    chan struct{} // closed when the connection has ended
 
 	mu      sync.Mutex
 	cause   error // why this side closed the connection
@@ -60,65 +60,65 @@ func (c *conn) close(cause error) {
 	_ = c.client.Close()
 }
 
-// why returns why the connection ended.
-func (c *conn) why() error {
+// closeCause returns why the connection ended.
+func (c *conn) closeCause() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.cause != nil {
 		return c.cause
 	}
-	return errGone
+	return errConnLost
 }
 
-func (c *conn) gone() bool {
+func (c *conn) isClosed() bool {
 	select {
-	case <-c.dead:
+	case <-c.closed:
 		return true
 	default:
 		return false
 	}
 }
 
-// enter adds a user, and reports false if the connection accepts no more users.
-func (c *conn) enter() bool {
+// tryAddUser adds a user, and reports false if the connection accepts no more users.
+func (c *conn) tryAddUser() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.retired || c.gone() {
+	if c.retired || c.isClosed() {
 		return false
 	}
 	c.users++
 	return true
 }
 
-func (c *conn) leave() {
+func (c *conn) removeUser() {
 	c.mu.Lock()
 	c.users--
 	last := c.retired && c.users == 0
 	c.mu.Unlock()
 	if last {
-		c.close(errGone)
+		c.close(errConnLost)
 	}
 }
 
-func (c *conn) retire() {
+func (c *conn) closeWhenIdle() {
 	c.mu.Lock()
 	c.retired = true
 	idle := c.users == 0
 	c.mu.Unlock()
 	if idle {
-		c.close(errGone)
+		c.close(errConnLost)
 	}
 }
 
-func (c *conn) isKnown() bool {
+func (c *conn) hasKnownHostKey() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.known
 }
 
-// accepts reports whether t trusts the connection's host key.
-func (c *conn) accepts(t *trust) bool {
-	if t.check(c.key) != nil {
+// isTrustedBy reports whether t trusts the connection's host key.
+func (c *conn) isTrustedBy(t *hostKeyVerifier) bool {
+	if t.verifyHostKey(c.key) != nil {
 		return false
 	}
 	if t.isDefault() {
@@ -129,44 +129,44 @@ func (c *conn) accepts(t *trust) bool {
 	return true
 }
 
-func (r *Runner) target(p peer) *target {
+func (r *Runner) connsForPeer(p peer) *peerConns {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := r.targets[p.key()]
+	t := r.targets[p.connKey()]
 	if t == nil {
-		t = &target{dialing: make(chan struct{}, 1)}
-		r.targets[p.key()] = t
+		t = &peerConns{dialing: make(chan struct{}, 1)}
+		r.targets[p.connKey()] = t
 	}
 	return t
 }
 
-// connect returns a connection for one call, and whether the connection is new. The caller must call leave on the connection.
-func (r *Runner) connect(ctx context.Context, p peer, override keyOverride) (c *conn, fresh bool, err error) {
-	t := r.target(p)
+// acquireConn returns a connection for one call, and whether the connection is new. The caller must call leave on the connection.
+func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) (c *conn, fresh bool, err error) {
+	t := r.connsForPeer(p)
 	select {
 	case t.dialing <- struct{}{}:
 		defer func() { <-t.dialing }()
 	case <-ctx.Done():
-		return nil, false, p.ended(ctx, "waiting while another call connects")
+		return nil, false, p.contextError(ctx, "waiting while another call connects")
 	}
 	r.mu.Lock()
 	c = t.conn
 	r.mu.Unlock()
-	if c != nil && override.isDefault() && c.isKnown() && c.enter() {
+	if c != nil && override.isDefault() && c.hasKnownHostKey() && c.tryAddUser() {
 		return c, false, nil
 	}
-	tr, err := r.trustFor(ctx, p, override)
+	tr, err := r.newHostKeyVerifier(ctx, p, override)
 	if err != nil {
 		return nil, false, err
 	}
 	if c != nil {
 		// An old connection would not show the key that the host has now.
-		if !override.acceptUnknown && c.accepts(tr) && c.enter() {
+		if !override.acceptUnknown && c.isTrustedBy(tr) && c.tryAddUser() {
 			return c, false, nil
 		}
-		r.drop(t, c)
+		r.retireConn(t, c)
 	}
-	if c, err = r.dial(ctx, p, tr); err != nil {
+	if c, err = r.dialWithAuthRetry(ctx, p, tr); err != nil {
 		return nil, false, err
 	}
 	r.mu.Lock()
@@ -183,23 +183,23 @@ func (r *Runner) connect(ctx context.Context, p peer, override keyOverride) (c *
 	return c, true, nil
 }
 
-// drop keeps new commands off c. Commands that run on c go on.
-func (r *Runner) drop(t *target, c *conn) {
+// retireConn keeps new commands off c. Commands that run on c go on.
+func (r *Runner) retireConn(t *peerConns, c *conn) {
 	r.mu.Lock()
 	if t.conn == c {
 		t.conn = nil
 	}
-	t.retired = slices.DeleteFunc(t.retired, func(old *conn) bool { return old.gone() })
-	if !c.gone() {
+	t.retired = slices.DeleteFunc(t.retired, func(old *conn) bool { return old.isClosed() })
+	if !c.isClosed() {
 		t.retired = append(t.retired, c)
 	}
 	r.mu.Unlock()
-	c.retire()
+	c.closeWhenIdle()
 }
 
-// dial makes a connection. When the node refuses the key and Credentials is a cache, dial clears the cached key and tries once
+// dialWithAuthRetry makes a connection. When the node refuses the key and Credentials is a cache, dial clears the cached key and tries once
 // more.
-func (r *Runner) dial(ctx context.Context, p peer, tr *trust) (*conn, error) {
+func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
 	c, err := r.dialOnce(ctx, p, tr)
 	if f, ok := r.cfg.Credentials.(lifecycle.Forgetter); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
 		f.Forget(r.cfg.Credential)
@@ -208,16 +208,16 @@ func (r *Runner) dial(ctx context.Context, p peer, tr *trust) (*conn, error) {
 	return c, err
 }
 
-// limit returns a context that also ends after the time-out and with Close.
-func (r *Runner) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+// withTimeout returns a context that also ends after the time-out and with Close.
+func (r *Runner) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	stop := context.AfterFunc(r.base, cancel)
 	return limited, func() { stop(); cancel() }
 }
 
 // dialOnce gets the keys, and then makes a connection; each within the time-out.
-func (r *Runner) dialOnce(ctx context.Context, p peer, tr *trust) (*conn, error) {
-	asking, cancel := r.limit(ctx)
+func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
+	asking, cancel := r.withTimeout(ctx)
 	id := &identity{}
 	defer id.close()
 	err := r.loadIdentity(asking, p, id)
@@ -225,36 +225,36 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *trust) (*conn, error)
 	if err != nil {
 		return nil, err
 	}
-	dialing, cancel := r.limit(ctx)
+	dialing, cancel := r.withTimeout(ctx)
 	defer cancel()
 	defer context.AfterFunc(dialing, id.close)() // an agent may wait for a person
-	transport, err := r.cfg.Dial(dialing, "tcp", p.address())
+	transport, err := r.cfg.Dial(dialing, "tcp", p.dialAddress())
 	if err != nil {
 		if ctx.Err() != nil {
-			return nil, p.ended(ctx, "connecting")
+			return nil, p.contextError(ctx, "connecting")
 		}
 		if lifecycle.KindOf(err) == lifecycle.Invalid {
 			return nil, p.errorf(lifecycle.Invalid, "%w", err)
 		}
 		return nil, p.errorf(lifecycle.Unavailable, "%w; nothing was run: is the node up, and does sshd listen there?", err)
 	}
-	c, err := r.handshake(dialing, p, tr, transport, id)
+	c, err := r.performHandshake(dialing, p, tr, transport, id)
 	if err != nil {
 		if ctx.Err() != nil {
-			return nil, p.ended(ctx, "connecting")
+			return nil, p.contextError(ctx, "connecting")
 		}
 		return nil, err
 	}
 	return c, nil
 }
 
-// handshake authenticates both sides, and starts the connection's keep-alives.
-func (r *Runner) handshake(ctx context.Context, p peer, tr *trust, transport net.Conn, id *identity) (*conn, error) {
-	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), dead: make(chan struct{}), known: tr.isDefault()}
+// performHandshake authenticates both sides, and starts the connection's keep-alives.
+func (r *Runner) performHandshake(ctx context.Context, p peer, tr *hostKeyVerifier, transport net.Conn, id *identity) (*conn, error) {
+	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), closed: make(chan struct{}), known: tr.isDefault()}
 	var refused error
 	checkKey := func(_ string, _ net.Addr, key ssh.PublicKey) error {
 		if c.key == nil {
-			c.key, refused = key, tr.check(key)
+			c.key, refused = key, tr.verifyHostKey(key)
 			cert, ok := key.(*ssh.Certificate)
 			c.certified = ok && tr.checkCertificate(cert) == nil
 			return refused
@@ -270,12 +270,12 @@ func (r *Runner) handshake(ctx context.Context, p peer, tr *trust, transport net
 		Auth:   []ssh.AuthMethod{ssh.PublicKeys(id.signers...)},
 
 		HostKeyCallback:   checkKey,
-		HostKeyAlgorithms: tr.algorithms(),
+		HostKeyAlgorithms: tr.hostKeyAlgorithms(),
 	}
-	end := &oneEnd{Conn: buffered{transport, bufio.NewReaderSize(transport, streamBuffer)}}
+	end := &failFastConn{Conn: bufferedConn{transport, bufio.NewReaderSize(transport, streamBuffer)}}
 	transport = end
 	stop := context.AfterFunc(ctx, func() { _ = transport.Close() })
-	sc, chans, reqs, err := ssh.NewClientConn(transport, p.address(), config)
+	sc, chans, reqs, err := ssh.NewClientConn(transport, p.dialAddress(), config)
 	switch {
 	case !stop() && err == nil:
 		_ = sc.Close()
@@ -283,21 +283,21 @@ func (r *Runner) handshake(ctx context.Context, p peer, tr *trust, transport net
 	case refused != nil:
 		return nil, refused
 	case err != nil:
-		return nil, r.explain(ctx, p, id.user, c.key != nil, err)
+		return nil, r.classifyHandshakeError(ctx, p, id.user, c.key != nil, err)
 	}
 	c.client = ssh.NewClient(sc, chans, reqs)
-	end.over.Store(c.client)
+	end.client.Store(c.client)
 	r.wg.Go(func() {
 		_ = c.client.Wait()
-		close(c.dead)
+		close(c.closed)
 	})
 	r.wg.Go(func() { c.keepAlive(r.cfg.KeepAlive) })
 	return c, nil
 }
 
-// begin registers a call, so that Close waits for the call. begin reports false if the Runner is closed. Only calls start
+// registerCall registers a call, so that Close waits for the call. begin reports false if the Runner is closed. Only calls start
 // goroutines.
-func (r *Runner) begin() bool {
+func (r *Runner) registerCall() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -307,19 +307,19 @@ func (r *Runner) begin() bool {
 	return true
 }
 
-// explain returns a failed handshake's error with a kind. explain compares texts, because package ssh has no types for these
+// classifyHandshakeError returns a failed handshake's error with a kind. explain compares texts, because package ssh has no types for these
 // errors.
-func (r *Runner) explain(ctx context.Context, p peer, user string, hostAccepted bool, err error) error {
+func (r *Runner) classifyHandshakeError(ctx context.Context, p peer, user string, hostAccepted bool, err error) error {
 	text := err.Error()
 	switch {
 	case hostAccepted && (strings.Contains(text, "unable to authenticate") || strings.Contains(text, "disconnect, reason 2:") ||
 		strings.Contains(text, "disconnect, reason 14:")):
 		return p.errorf(lifecycle.Unauthenticated, "%s does not let us in as %s, nothing was run: %w; add our public key to that "+
-			"user's authorized_keys there", p.address(), user, err)
+			"user's authorized_keys there", p.dialAddress(), user, err)
 	case ctx.Err() != nil:
-		return p.errorf(lifecycle.Unavailable, "no SSH handshake with %s within %v; nothing was run", p.address(), r.cfg.Timeout)
+		return p.errorf(lifecycle.Unavailable, "no SSH handshake with %s within %v; nothing was run", p.dialAddress(), r.cfg.Timeout)
 	default:
-		return p.errorf(lifecycle.Unavailable, "%s: %w; nothing was run: is the node up?", p.address(), err)
+		return p.errorf(lifecycle.Unavailable, "%s: %w; nothing was run: is the node up?", p.dialAddress(), err)
 	}
 }
 
@@ -330,7 +330,7 @@ func (c *conn) keepAlive(every time.Duration) {
 	for {
 		select {
 		case <-tick.C:
-		case <-c.dead:
+		case <-c.closed:
 			return
 		}
 		answered := make(chan struct{})
@@ -350,27 +350,27 @@ func (c *conn) keepAlive(every time.Duration) {
 	}
 }
 
-// buffered is a transport that reads several packets with one system call. Package ssh alone makes two calls for a large packet.
-type buffered struct {
+// bufferedConn is a transport that reads several packets with one system call. Package ssh alone makes two calls for a large packet.
+type bufferedConn struct {
 	net.Conn
 	in *bufio.Reader
 }
 
-func (b buffered) Read(p []byte) (int, error) { return b.in.Read(p) }
+func (b bufferedConn) Read(p []byte) (int, error) { return b.in.Read(p) }
 
-// oneEnd is a transport that reports its end to writers before the reader. Otherwise, opening a channel at that moment could
+// failFastConn is a transport that reports its end to writers before the reader. Otherwise, opening a channel at that moment could
 // block forever: x/crypto/ssh (v0.58.0, handshake.go, readLoop and writePacket) tells the reader first, and drops the first
 // error of a write.
-type oneEnd struct {
+type failFastConn struct {
 	net.Conn
-	over atomic.Pointer[ssh.Client]
+	client atomic.Pointer[ssh.Client]
 }
 
-func (o *oneEnd) Read(p []byte) (int, error) {
+func (o *failFastConn) Read(p []byte) (int, error) {
 	n, err := o.Conn.Read(p)
 	if err != nil {
 		_ = o.Conn.Close()
-		if client := o.over.Load(); client != nil {
+		if client := o.client.Load(); client != nil {
 			_, _, _ = client.SendRequest("keepalive@openssh.com", false, nil) // fails, and uses up the write error that would be dropped
 		}
 	}

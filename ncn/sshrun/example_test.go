@@ -36,8 +36,8 @@ func exampleCluster() (*fakes.Cluster, *fakessh.Server, ssh.Signer) {
 	return world, server, us
 }
 
-// announced is the host key that a node told over another channel, such as cloud-init's phone-home.
-func announced(m *fakes.Machine) string {
+// announcedHostKey is the host key that a node told over another channel, such as cloud-init's phone-home.
+func announcedHostKey(m *fakes.Machine) string {
 	public, err := ssh.NewPublicKey(m.HostKey().Public())
 	if err != nil {
 		log.Fatal(err)
@@ -68,7 +68,7 @@ func ExampleRunner_Run() {
 	_, err = exec.Run(ctx, node, greet)
 	fmt.Println("before its key is known:", lifecycle.KindOf(err))
 
-	if err := exec.KeepHostKeys(ctx, node, []string{announced(world.Machine("ncn-w001"))}); err != nil {
+	if err := exec.KeepHostKeys(ctx, node, []string{announcedHostKey(world.Machine("ncn-w001"))}); err != nil {
 		log.Fatal(err)
 	}
 	result, err := exec.Run(ctx, node, greet)

@@ -7,13 +7,13 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// ReplaceHost is replaceHost for tests.
+// ReplaceHost is replaceHostKeys for tests.
 func ReplaceHost(file []byte, names []string, keys []ssh.PublicKey) []byte {
-	return replaceHost(file, names, keys)
+	return replaceHostKeys(file, names, keys)
 }
 
 // TryLock is tryLock for tests.
 func TryLock(f *os.File) (bool, error) { return tryLock(f) }
 
-// OneEnd wraps a transport as connections do.
-func OneEnd(c net.Conn) net.Conn { return &oneEnd{Conn: c} }
+// NewFailFastConn wraps a transport as connections do.
+func NewFailFastConn(c net.Conn) net.Conn { return &failFastConn{Conn: c} }

@@ -21,8 +21,8 @@ type keyOverride struct {
 
 func (o keyOverride) isDefault() bool { return len(o.pins) == 0 && !o.acceptUnknown }
 
-// trust decides whether to accept a peer's host key.
-type trust struct {
+// hostKeyVerifier decides whether to accept a peer's host key.
+type hostKeyVerifier struct {
 	keyOverride
 	peer   peer
 	cas    []ssh.PublicKey // of Config
@@ -31,9 +31,9 @@ type trust struct {
 	shared []ssh.PublicKey // of Config.SharedKeys; they replace the plain keys of the file
 }
 
-// trustFor reads the known_hosts file again each time, because other programs change the file.
-func (r *Runner) trustFor(ctx context.Context, p peer, override keyOverride) (*trust, error) {
-	t := &trust{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
+// newHostKeyVerifier reads the known_hosts file again each time, because other programs change the file.
+func (r *Runner) newHostKeyVerifier(ctx context.Context, p peer, override keyOverride) (*hostKeyVerifier, error) {
+	t := &hostKeyVerifier{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
 	if len(t.pins) > 0 {
 		return t, nil
 	}
@@ -48,10 +48,10 @@ func (r *Runner) trustFor(ctx context.Context, p peer, override keyOverride) (*t
 	return t, err
 }
 
-// authorities returns the keys that may certify the peer under an address.
-func (t *trust) authorities(address string) []ssh.PublicKey {
+// trustedCAs returns the keys that may certify the peer under an address.
+func (t *hostKeyVerifier) trustedCAs(address string) []ssh.PublicKey {
 	keys := slices.Clone(t.cas)
-	for _, entry := range t.known.lookup(markerCA, address) {
+	for _, entry := range t.known.findEntries(markerCA, address) {
 		keys = append(keys, entry.key)
 	}
 	return keys
@@ -72,18 +72,18 @@ func certificateAlgorithms() []string {
 	}
 }
 
-// algorithms returns the host key algorithms, those of known keys first, so that a server with several keys sends a known one.
+// hostKeyAlgorithms returns the host key algorithms, those of known keys first, so that a server with several keys sends a known one.
 // The other algorithms follow, so that the error for a server with an unknown key can name the key.
-func (t *trust) algorithms() []string {
+func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
 	var all []string
-	hasCA := func(address string) bool { return len(t.authorities(address)) > 0 }
+	hasCA := func(address string) bool { return len(t.trustedCAs(address)) > 0 }
 	if len(t.pins) == 0 && slices.ContainsFunc(t.peer.lookupNames(), hasCA) {
 		all = certificateAlgorithms()
 	}
 	for _, key := range slices.Concat(t.pins, t.shared) {
 		all = append(all, algorithmsOf(key)...)
 	}
-	for _, entry := range t.known.keysOf(t.peer) {
+	for _, entry := range t.known.keysForPeer(t.peer) {
 		all = append(all, algorithmsOf(entry.key)...)
 	}
 	for _, algo := range ssh.SupportedAlgorithms().HostKeys {
@@ -100,10 +100,10 @@ func (t *trust) algorithms() []string {
 	return once
 }
 
-// check returns a Denied error unless key is accepted for the peer.
-func (t *trust) check(key ssh.PublicKey) error {
-	if line := t.known.revocation(key); line > 0 {
-		return t.deny(plainKey(key), "%s:%d has revoked the key or its CA; find out who answers there", t.file, line)
+// verifyHostKey returns a Denied error unless key is accepted for the peer.
+func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
+	if line := t.known.findRevocationLine(key); line > 0 {
+		return t.newDeniedError(plainKey(key), "%s:%d has revoked the key or its CA; find out who answers there", t.file, line)
 	}
 	if t.acceptUnknown {
 		return nil
@@ -112,7 +112,7 @@ func (t *trust) check(key ssh.PublicKey) error {
 		if slices.ContainsFunc(t.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, key) }) {
 			return nil
 		}
-		return t.deny(key, "it is none of the %d keys that the plan accepts for this node: another machine answers there, "+
+		return t.newDeniedError(key, "it is none of the %d keys that the plan accepts for this node: another machine answers there, "+
 			"or the node was installed again since", len(t.pins))
 	}
 	if cert, ok := key.(*ssh.Certificate); ok {
@@ -121,23 +121,23 @@ func (t *trust) check(key ssh.PublicKey) error {
 			return nil
 		}
 		// Like OpenSSH, accept a known key even if its certificate is not accepted.
-		if t.checkPlain(cert.Key) == nil {
+		if t.checkPlainKey(cert.Key) == nil {
 			return nil
 		}
-		return t.deny(cert.Key, "its certificate is not accepted: %w; have it signed for %q by a trusted CA", err, t.peer.name)
+		return t.newDeniedError(cert.Key, "its certificate is not accepted: %w; have it signed for %q by a trusted CA", err, t.peer.name)
 	}
-	return t.checkPlain(key)
+	return t.checkPlainKey(key)
 }
 
 // checkCertificate requires a valid host certificate for one of the peer's names, by a CA that is
 // trusted for that name.
-func (t *trust) checkCertificate(cert *ssh.Certificate) error {
+func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 	if cert.CertType != ssh.HostCert {
 		return errors.New("it is no host certificate")
 	}
 	var first error
 	for _, address := range t.peer.lookupNames() {
-		if !slices.ContainsFunc(t.authorities(address), func(ca ssh.PublicKey) bool { return sameKey(ca, cert.SignatureKey) }) {
+		if !slices.ContainsFunc(t.trustedCAs(address), func(ca ssh.PublicKey) bool { return sameKey(ca, cert.SignatureKey) }) {
 			continue
 		}
 		principal := splitHost(address).host
@@ -154,30 +154,30 @@ func (t *trust) checkCertificate(cert *ssh.Certificate) error {
 	return cmp.Or(first, errors.New("no trusted authority signed it"))
 }
 
-func (t *trust) checkPlain(key ssh.PublicKey) error {
-	switch want := t.known.keysOf(t.peer); {
+func (t *hostKeyVerifier) checkPlainKey(key ssh.PublicKey) error {
+	switch want := t.known.keysForPeer(t.peer); {
 	case len(t.shared) > 0:
-		return t.checkShared(key)
-	case want.contains(key):
+		return t.checkSharedKey(key)
+	case want.containsKey(key):
 		return nil
 	case len(want) > 0:
-		return t.deny(key, "key mismatch: %s:%d has %s; another machine answers there, or the node was installed again "+
+		return t.newDeniedError(key, "key mismatch: %s:%d has %s; another machine answers there, or the node was installed again "+
 			"and its new key was not kept", t.file, want[0].line, ssh.FingerprintSHA256(want[0].key))
 	}
 	where := "add a host certificate"
 	if t.file != "" {
 		where = "add it to " + t.file
 	}
-	return t.deny(key, "the host is unknown; compare this with `ssh-keygen -lf /etc/ssh/ssh_host_%s_key.pub` on the node's "+
-		"console, then %s", shortType(key), where)
+	return t.newDeniedError(key, "the host is unknown; compare this with `ssh-keygen -lf /etc/ssh/ssh_host_%s_key.pub` on the node's "+
+		"console, then %s", shortKeyType(key), where)
 }
 
-func (t *trust) deny(key ssh.PublicKey, format string, args ...any) error {
+func (t *hostKeyVerifier) newDeniedError(key ssh.PublicKey, format string, args ...any) error {
 	return t.peer.errorf(lifecycle.Denied, "host key %s (%s) of %s is refused, nothing was run: %w",
-		ssh.FingerprintSHA256(key), key.Type(), t.peer.address(), fmt.Errorf(format, args...))
+		ssh.FingerprintSHA256(key), key.Type(), t.peer.dialAddress(), fmt.Errorf(format, args...))
 }
 
-func shortType(key ssh.PublicKey) string {
+func shortKeyType(key ssh.PublicKey) string {
 	switch key.Type() {
 	case ssh.KeyAlgoED25519:
 		return "ed25519"

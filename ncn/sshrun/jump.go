@@ -30,7 +30,7 @@ func newJumpHost(cfg Config) *jumpHost {
 	}
 	j := &jumpHost{Runner: New(cfg)}
 	var err error
-	j.peer, err = j.peerOf("", lifecycle.Node{Name: "jump", Addr: address})
+	j.peer, err = j.parsePeer("", lifecycle.Node{Name: "jump", Addr: address})
 	j.peer.name = j.peer.host
 	if err != nil || address == "" {
 		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: want [user@]host[:port]", spec)
@@ -43,8 +43,8 @@ func newJumpHost(cfg Config) *jumpHost {
 func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
 	cmd := lifecycle.Command{Name: "sshrun.boot-id", Script: "cat /proc/sys/kernel/random/boot_id", Reads: true}
 	for j := r.jump; j != nil; j = j.jump {
-		within, cancel := j.limit(ctx)
-		out, err := j.Run(within, lifecycle.Node{Name: "jump", Addr: j.peer.address()}, cmd)
+		within, cancel := j.withTimeout(ctx)
+		out, err := j.Run(within, lifecycle.Node{Name: "jump", Addr: j.peer.dialAddress()}, cmd)
 		cancel()
 		if err == nil {
 			ids = append(ids, strings.TrimSpace(string(out.Stdout)))
@@ -53,17 +53,17 @@ func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
 	return ids
 }
 
-// dial connects to an address from the jump host (RFC 4254, section 7.2). A refusal by the jump
+// dialTarget connects to an address from the jump host (RFC 4254, section 7.2). A refusal by the jump
 // host is Invalid, so that callers do not take it for the answer of the node.
-func (j *jumpHost) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net.Conn, error) {
 	if j.err != nil {
 		return nil, j.err
 	}
-	if !j.begin() {
+	if !j.registerCall() {
 		return nil, errRunnerClosed
 	}
 	defer j.wg.Done()
-	transport, err := j.forward(ctx, network, address)
+	transport, err := j.openForwardChannel(ctx, network, address)
 	refusal, refused := errors.AsType[*ssh.OpenChannelError](err)
 	switch kind := lifecycle.KindOf(err); {
 	case err == nil:
@@ -77,35 +77,35 @@ func (j *jumpHost) dial(ctx context.Context, network, address string) (net.Conn,
 	return nil, fmt.Errorf("through the jump host %s: %s", j.peer.name, err.Error())
 }
 
-// forward opens a channel to an address, and replaces a dead connection to the jump host.
-func (j *jumpHost) forward(ctx context.Context, network, address string) (net.Conn, error) {
+// openForwardChannel opens a channel to an address, and replaces a dead connection to the jump host.
+func (j *jumpHost) openForwardChannel(ctx context.Context, network, address string) (net.Conn, error) {
 	for {
-		c, fresh, err := j.connect(ctx, j.peer, keyOverride{})
+		c, fresh, err := j.acquireConn(ctx, j.peer, keyOverride{})
 		if err != nil {
 			return nil, err
 		}
 		channel, err := c.client.DialContext(ctx, network, address)
 		if err == nil {
-			return j.relay(c, channel), nil
+			return j.relayThroughPipe(c, channel), nil
 		}
-		c.leave()
+		c.removeUser()
 		if fresh || ctx.Err() != nil || errors.As(err, new(*ssh.OpenChannelError)) {
 			return nil, err
 		}
-		j.drop(j.target(j.peer), c)
+		j.retireConn(j.connsForPeer(j.peer), c)
 	}
 }
 
-// relay puts a pipe before a channel. Closing the pipe ends reads and writes at once; closing the
+// relayThroughPipe puts a pipe before a channel. Closing the pipe ends reads and writes at once; closing the
 // channel ends them only when the jump host has answered.
-func (j *jumpHost) relay(c *conn, channel net.Conn) net.Conn {
+func (j *jumpHost) relayThroughPipe(c *conn, channel net.Conn) net.Conn {
 	near, far := net.Pipe()
 	j.wg.Go(func() {
 		_, _ = io.Copy(far, channel)
 		_ = far.Close()
 	})
 	j.wg.Go(func() {
-		defer c.leave()
+		defer c.removeUser()
 		_, _ = io.Copy(channel, far)
 		_ = channel.Close()
 	})

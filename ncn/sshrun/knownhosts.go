@@ -63,35 +63,35 @@ func parseKnownHosts(text []byte) (known knownHosts) {
 	return known
 }
 
-// lookup returns the lines with that marker for an address of the form "host:port".
-func (k knownHosts) lookup(marker, address string) (found knownHosts) {
+// findEntries returns the lines with that marker for an address of the form "host:port".
+func (k knownHosts) findEntries(marker, address string) (found knownHosts) {
 	name := knownhosts.Normalize(address)
 	for _, entry := range k {
 		if entry.marker == marker &&
-			(hashedMatch(entry.hosts, name) || patternsMatch(strings.Split(entry.hosts, ","), name)) {
+			(matchesHashedName(entry.hosts, name) || patternsMatch(strings.Split(entry.hosts, ","), name)) {
 			found = append(found, entry)
 		}
 	}
 	return found
 }
 
-// keysOf returns the host keys of the first of the peer's names that has any.
-func (k knownHosts) keysOf(p peer) knownHosts {
+// keysForPeer returns the host keys of the first of the peer's names that has any.
+func (k knownHosts) keysForPeer(p peer) knownHosts {
 	for _, name := range p.lookupNames() {
-		if found := k.lookup("", name); len(found) > 0 {
+		if found := k.findEntries("", name); len(found) > 0 {
 			return found
 		}
 	}
 	return nil
 }
 
-func (k knownHosts) contains(key ssh.PublicKey) bool {
+func (k knownHosts) containsKey(key ssh.PublicKey) bool {
 	return slices.ContainsFunc(k, func(entry knownHost) bool { return sameKey(entry.key, key) })
 }
 
-// revocation returns the number of the line that revokes a key, a certificate's key or its CA, or
+// findRevocationLine returns the number of the line that revokes a key, a certificate's key or its CA, or
 // 0. Unlike in OpenSSH, a revoked key is refused for all hosts, whatever hosts the line names.
-func (k knownHosts) revocation(key ssh.PublicKey) int {
+func (k knownHosts) findRevocationLine(key ssh.PublicKey) int {
 	cert, isCert := key.(*ssh.Certificate)
 	for _, entry := range k {
 		if entry.marker != markerRevoked {

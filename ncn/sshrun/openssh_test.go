@@ -33,10 +33,10 @@ func writeFile(t *testing.T, dir, name, text string) string {
 func userCertificate(t *testing.T, seed string) *ssh.Certificate {
 	t.Helper()
 	cert := &ssh.Certificate{
-		Key: key(t, seed).PublicKey(), CertType: ssh.UserCert, ValidPrincipals: []string{"root"},
+		Key: keyFromSeed(t, seed).PublicKey(), CertType: ssh.UserCert, ValidPrincipals: []string{"root"},
 		ValidBefore: ssh.CertTimeInfinity,
 	}
-	require.NoError(t, cert.SignCert(rand.Reader, key(t, "ca")))
+	require.NoError(t, cert.SignCert(rand.Reader, keyFromSeed(t, "ca")))
 	return cert
 }
 
@@ -44,14 +44,14 @@ func userCertificate(t *testing.T, seed string) *ssh.Certificate {
 func runOnce(t *testing.T, cfg sshrun.Config, node lifecycle.Node) error {
 	t.Helper()
 	r := sshrun.New(cfg)
-	_, err := r.Run(deadline(t), node, cmd("x"))
+	_, err := r.Run(contextWithDeadline(t), node, newCommand("x"))
 	require.NoError(t, r.Close())
 	return err
 }
 
 // OpenSSH 9.2 logs in with such files; TestSSHDFilesOfOpenSSH in internal/itest asks the real one.
 func TestFilesThatOpenSSHTakes(t *testing.T) {
-	host := line(key(t, "host"))
+	host := authorizedKeyLine(keyFromSeed(t, "host"))
 	cert := userCertificate(t, "us")
 	for name, tt := range map[string]struct {
 		known       string // PORT is the server's. Default: a line for the server
@@ -79,18 +79,18 @@ func TestFilesThatOpenSSHTakes(t *testing.T) {
 		"needless passphrase":         {passphrase: "example"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := (&server{session: echo, us: tt.admits}).listen(t)
+			s := (&testServer{session: echoSession, us: tt.admits}).listenOnLoopback(t)
 			_, port, _ := strings.Cut(s.addr, ":")
 			known := strings.Replace(cmp.Or(tt.known, "[127.0.0.1]:PORT "+host), "]:PORT", "]:"+port, 1)
 			dir := t.TempDir()
 			cfg := sshrun.Config{
-				KeyFile: writeFile(t, dir, "id", pemOf(t, "us")), Passphrase: lifecycle.NewSecret(tt.passphrase),
+				KeyFile: writeFile(t, dir, "id", privateKeyPEM(t, "us")), Passphrase: lifecycle.NewSecret(tt.passphrase),
 				KnownHosts: writeFile(t, dir, "known_hosts", tt.before+known),
 			}
 			if tt.certificate != "" {
 				writeFile(t, dir, "id-cert.pub", tt.certificate)
 			}
-			require.NoError(t, runOnce(t, cfg, s.node()))
+			require.NoError(t, runOnce(t, cfg, s.asNode()))
 		})
 	}
 }
@@ -98,10 +98,10 @@ func TestFilesThatOpenSSHTakes(t *testing.T) {
 // Root's file at a CSM site may hold output of pdsh (docs-csm, ncn-common.sh). New keys are kept too.
 func TestKnownHostsWithAStrayLine(t *testing.T) {
 	const stray = "pdsh@ncn-m001: ncn-w009: ssh exited with exit code 255\n"
-	s := (&server{session: echo}).listen(t)
+	s := (&testServer{session: echoSession}).listenOnLoopback(t)
 	file := writeFile(t, t.TempDir(), "known_hosts", stray)
-	r := s.client(t, func(c *sshrun.Config) { c.KnownHosts = file })
-	_, err := r.Run(deadline(t), s.node(), cmd("x"))
+	r := s.newRunner(t, func(c *sshrun.Config) { c.KnownHosts = file })
+	_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.NoError(t, err)
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
@@ -146,9 +146,9 @@ func TestAgent(t *testing.T) {
 	}{
 		"agent alone":            {cfg: sshrun.Config{AgentSocket: serveAgent(t, "other", "us")}},
 		"encrypted file selects": {cfg: sshrun.Config{AgentSocket: many, KeyFile: encrypted}},
-		"public key selects":     {cfg: sshrun.Config{AgentSocket: many, KeyFile: writeFile(t, dir, "id.pub", line(key(t, "us")))}},
+		"public key selects":     {cfg: sshrun.Config{AgentSocket: many, KeyFile: writeFile(t, dir, "id.pub", authorizedKeyLine(keyFromSeed(t, "us")))}},
 		"certificate":            {cfg: sshrun.Config{AgentSocket: many, CertificateFile: certFile}, admits: cert},
-		"dead agent, good file":  {cfg: sshrun.Config{AgentSocket: dir + "/gone", KeyFile: writeFile(t, dir, "plain", pemOf(t, "us"))}},
+		"dead agent, good file":  {cfg: sshrun.Config{AgentSocket: dir + "/gone", KeyFile: writeFile(t, dir, "plain", privateKeyPEM(t, "us"))}},
 		"empty agent":            {cfg: sshrun.Config{AgentSocket: serveAgent(t)}, kind: lifecycle.Invalid},
 		"wrong key":              {cfg: sshrun.Config{AgentSocket: serveAgent(t, "other")}, kind: lifecycle.Unauthenticated},
 		"certificate of no key": {
@@ -156,15 +156,15 @@ func TestAgent(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := (&server{session: echo, us: tt.admits}).listen(t)
+			s := (&testServer{session: echoSession, us: tt.admits}).listenOnLoopback(t)
 			tt.cfg.KnownHosts = knownHostsOf(t, s)
-			err := runOnce(t, tt.cfg, s.node())
+			err := runOnce(t, tt.cfg, s.asNode())
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 		})
 	}
 }
 
-func knownHostsOf(t *testing.T, servers ...*server) string {
+func knownHostsOf(t *testing.T, servers ...*testServer) string {
 	t.Helper()
 	var text strings.Builder
 	for _, s := range servers {
@@ -174,72 +174,72 @@ func knownHostsOf(t *testing.T, servers ...*server) string {
 }
 
 func TestProxyJump(t *testing.T) {
-	first := (&server{forwards: true, hostKeys: []ssh.Signer{key(t, "first")}}).listen(t)
-	second := (&server{forwards: true, hostKeys: []ssh.Signer{key(t, "second")}}).listen(t)
-	a, b := (&server{session: echo}).listen(t), (&server{session: echo}).listen(t)
+	first := (&testServer{forwards: true, hostKeys: []ssh.Signer{keyFromSeed(t, "first")}}).listenOnLoopback(t)
+	second := (&testServer{forwards: true, hostKeys: []ssh.Signer{keyFromSeed(t, "second")}}).listenOnLoopback(t)
+	a, b := (&testServer{session: echoSession}).listenOnLoopback(t), (&testServer{session: echoSession}).listenOnLoopback(t)
 	r := sshrun.New(sshrun.Config{
-		Signers: []ssh.Signer{key(t, "us")}, KnownHosts: knownHostsOf(t, first, second, a, b),
+		Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, first, second, a, b),
 		ProxyJump: "ops@" + first.addr + "," + second.addr,
 	})
 	defer r.Close()
-	for _, s := range []*server{a, b} {
-		result, err := r.Run(deadline(t), s.node(), cmd("x", "data"))
+	for _, s := range []*testServer{a, b} {
+		result, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x", "data"))
 		require.NoError(t, err)
 		require.Equal(t, "data\n", string(result.Stdout))
 	}
-	for s, user := range map[*server]string{first: "ops", second: "root", a: "root"} {
-		dials, _, _ := s.count()
+	for s, user := range map[*testServer]string{first: "ops", second: "root", a: "root"} {
+		dials, _, _ := s.requestCounts()
 		require.Equal(t, 1, dials)
 		require.Equal(t, user, s.user)
 	}
 
-	_, err := r.Run(deadline(t), lifecycle.Node{Name: "ncn-w009", Addr: "127.0.0.1:1"}, cmd("x"))
+	_, err := r.Run(contextWithDeadline(t), lifecycle.Node{Name: "ncn-w009", Addr: "127.0.0.1:1"}, newCommand("x"))
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 
-	first.cutAll()
-	_, err = r.Run(deadline(t), a.node(), cmd("x"))
+	first.closeAllConns()
+	_, err = r.Run(contextWithDeadline(t), a.asNode(), newCommand("x"))
 	require.NoError(t, err, "a lost connection to a jump host is replaced")
 }
 
 func TestJumpHostBootIDs(t *testing.T) {
-	tell := func(ch ssh.Channel, script string, r *request) {
+	tell := func(ch ssh.Channel, script string, r *sessionControl) {
 		if !strings.Contains(script, "sudo") {
 			_, _ = io.WriteString(ch, "boot of first\n")
 		}
-		r.exit(0)
+		r.sendExitStatus(0)
 	}
-	refuse := func(_ ssh.Channel, _ string, r *request) { r.exit(1) }
-	first := (&server{forwards: true, session: tell, hostKeys: []ssh.Signer{key(t, "first")}}).listen(t)
-	second := (&server{forwards: true, session: refuse, hostKeys: []ssh.Signer{key(t, "second")}}).listen(t)
+	refuse := func(_ ssh.Channel, _ string, r *sessionControl) { r.sendExitStatus(1) }
+	first := (&testServer{forwards: true, session: tell, hostKeys: []ssh.Signer{keyFromSeed(t, "first")}}).listenOnLoopback(t)
+	second := (&testServer{forwards: true, session: refuse, hostKeys: []ssh.Signer{keyFromSeed(t, "second")}}).listenOnLoopback(t)
 	r := sshrun.New(sshrun.Config{
-		Signers: []ssh.Signer{key(t, "us")}, KnownHosts: knownHostsOf(t, first, second), Sudo: true,
+		Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, first, second), Sudo: true,
 		ProxyJump: first.addr + "," + second.addr, Timeout: time.Minute,
 	})
 	defer r.Close()
-	require.Equal(t, []string{"boot of first"}, r.JumpHostBootIDs(deadline(t)))
+	require.Equal(t, []string{"boot of first"}, r.JumpHostBootIDs(contextWithDeadline(t)))
 }
 
 func TestProxyJumpRefuses(t *testing.T) {
-	node := (&server{session: echo}).listen(t)
-	open := (&server{forwards: true, hostKeys: []ssh.Signer{key(t, "jump")}}).listen(t)
-	closed := (&server{}).listen(t)
-	locked := (&server{forwards: true, us: key(t, "other").PublicKey()}).listen(t)
+	node := (&testServer{session: echoSession}).listenOnLoopback(t)
+	open := (&testServer{forwards: true, hostKeys: []ssh.Signer{keyFromSeed(t, "jump")}}).listenOnLoopback(t)
+	closed := (&testServer{}).listenOnLoopback(t)
+	locked := (&testServer{forwards: true, us: keyFromSeed(t, "other").PublicKey()}).listenOnLoopback(t)
 	for name, tt := range map[string]struct {
 		jump  string
-		known []*server
+		known []*testServer
 		kind  lifecycle.Kind
 	}{
-		"unknown jump host": {open.addr, []*server{node}, lifecycle.Invalid},
-		"unknown node":      {open.addr, []*server{open}, lifecycle.Denied},
-		"no forwarding":     {closed.addr, []*server{closed, node}, lifecycle.Invalid},
-		"no login":          {locked.addr, []*server{locked, node}, lifecycle.Invalid},
-		"jump host is down": {"127.0.0.1:1", []*server{node}, lifecycle.Unavailable},
+		"unknown jump host": {open.addr, []*testServer{node}, lifecycle.Invalid},
+		"unknown node":      {open.addr, []*testServer{open}, lifecycle.Denied},
+		"no forwarding":     {closed.addr, []*testServer{closed, node}, lifecycle.Invalid},
+		"no login":          {locked.addr, []*testServer{locked, node}, lifecycle.Invalid},
+		"jump host is down": {"127.0.0.1:1", []*testServer{node}, lifecycle.Unavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := sshrun.Config{Signers: []ssh.Signer{key(t, "us")}, KnownHosts: knownHostsOf(t, tt.known...), ProxyJump: tt.jump}
-			err := runOnce(t, cfg, node.node())
+			cfg := sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, tt.known...), ProxyJump: tt.jump}
+			err := runOnce(t, cfg, node.asNode())
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-			_, auths, _ := node.count()
+			_, auths, _ := node.requestCounts()
 			require.Zero(t, auths)
 		})
 	}

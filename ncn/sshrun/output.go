@@ -8,56 +8,56 @@ import (
 	"sync"
 )
 
-var errStopped = errors.New("the call has returned")
+var errCallReturned = errors.New("the call has returned")
 
-// sink forwards output to w until stop is called. Without w, sink buffers the output.
-type sink struct {
-	mu      sync.Mutex
-	w       io.Writer // nil: keep
-	kept    bytes.Buffer
-	stopped bool
+// outputWriter forwards output to w until stop is called. Without w, sink buffers the output.
+type outputWriter struct {
+	mu       sync.Mutex
+	w        io.Writer // nil: keep
+	buffered bytes.Buffer
+	stopped  bool
 }
 
-func newSink(w io.Writer) *sink { return &sink{w: w} }
+func newOutputWriter(w io.Writer) *outputWriter { return &outputWriter{w: w} }
 
-func (s *sink) Write(p []byte) (int, error) {
+func (s *outputWriter) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case s.stopped:
-		return 0, errStopped
+		return 0, errCallReturned
 	case s.w != nil:
 		return s.w.Write(p)
-	case s.kept.Len()+len(p) > maxStdout:
+	case s.buffered.Len()+len(p) > maxStdout:
 		return 0, fmt.Errorf("more than %d MiB; set Command.Stdout to stream it", maxStdout>>20)
 	}
-	return s.kept.Write(p)
+	return s.buffered.Write(p)
 }
 
-// stop makes later Writes fail, and waits for a Write in progress.
-func (s *sink) stop() {
+// rejectFurtherWrites makes later Writes fail, and waits for a Write in progress.
+func (s *outputWriter) rejectFurtherWrites() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopped = true
 }
 
-func (s *sink) bytes() []byte {
+func (s *outputWriter) bufferedBytes() []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.kept.Len() == 0 {
+	if s.buffered.Len() == 0 {
 		return nil
 	}
-	return bytes.Clone(s.kept.Bytes())
+	return bytes.Clone(s.buffered.Bytes())
 }
 
-// tail keeps the last max bytes.
-type tail struct {
+// tailBuffer keeps the last max bytes.
+type tailBuffer struct {
 	mu  sync.Mutex
 	max int
 	buf []byte
 }
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *tailBuffer) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.buf = append(t.buf, p...)
@@ -67,7 +67,7 @@ func (t *tail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (t *tail) bytes() []byte {
+func (t *tailBuffer) lastBytes() []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.buf) == 0 {

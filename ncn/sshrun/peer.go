@@ -22,10 +22,10 @@ type peer struct {
 	port string
 }
 
-var hostName = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za-z0-9])?$`)
+var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za-z0-9])?$`)
 
-// peerOf checks the node. A malformed name, address or port is Invalid.
-func (r *Runner) peerOf(op string, node lifecycle.Node) (peer, error) {
+// parsePeer checks the node. A malformed name, address or port is Invalid.
+func (r *Runner) parsePeer(op string, node lifecycle.Node) (peer, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return peer{}, lifecycle.Wrap(err, op, "")
 	}
@@ -36,7 +36,7 @@ func (r *Runner) peerOf(op string, node lifecycle.Node) (peer, error) {
 		p.host, p.port = host, port
 	}
 	p.host = strings.TrimSuffix(strings.TrimPrefix(p.host, "["), "]")
-	if _, err := netip.ParseAddr(p.host); err != nil && !hostName.MatchString(p.host) {
+	if _, err := netip.ParseAddr(p.host); err != nil && !hostNamePattern.MatchString(p.host) {
 		return peer{}, p.errorf(lifecycle.Invalid, "%q is no address: want host, host:port, or an IP address", node.Addr)
 	}
 	if n, err := strconv.ParseUint(p.port, 10, 16); err != nil || n == 0 {
@@ -49,16 +49,16 @@ func (p peer) errorf(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.Errorf(kind, p.op, p.name, format, args...)
 }
 
-// address returns the host and port to dial.
-func (p peer) address() string { return net.JoinHostPort(p.host, p.port) }
+// dialAddress returns the host and port to dial.
+func (p peer) dialAddress() string { return net.JoinHostPort(p.host, p.port) }
 
-// key identifies the peer among the connections. The key includes the name, so that two nodes with the same address (by
+// connKey identifies the peer among the connections. The key includes the name, so that two nodes with the same address (by
 // mistake) do not share a connection.
-func (p peer) key() string { return p.name + " " + p.address() }
+func (p peer) connKey() string { return p.name + " " + p.dialAddress() }
 
-// names are the addresses under which the peer's host keys are kept.
-func (p peer) names() []string {
-	return slices.Compact([]string{strings.ToLower(net.JoinHostPort(p.name, p.port)), strings.ToLower(p.address())})
+// hostKeyAddresses are the addresses under which the peer's host keys are kept.
+func (p peer) hostKeyAddresses() []string {
+	return slices.Compact([]string{strings.ToLower(net.JoinHostPort(p.name, p.port)), strings.ToLower(p.dialAddress())})
 }
 
 // lookupNames adds the names without their port, which OpenSSH tries last (sshconnect.c).
@@ -66,21 +66,21 @@ func (p peer) lookupNames() []string {
 	portless := p
 	portless.port = "22"
 	if p == portless {
-		return p.names()
+		return p.hostKeyAddresses()
 	}
-	return append(p.names(), portless.names()...)
+	return append(p.hostKeyAddresses(), portless.hostKeyAddresses()...)
 }
 
-// lines returns the names in the form of a known_hosts file.
-func (p peer) lines() []string {
+// knownHostsNames returns the names in the form of a known_hosts file.
+func (p peer) knownHostsNames() []string {
 	var out []string
-	for _, name := range p.names() {
+	for _, name := range p.hostKeyAddresses() {
 		out = append(out, knownhosts.Normalize(name))
 	}
 	return out
 }
 
-// ended returns the error for a context that ended before a command was sent.
-func (p peer) ended(ctx context.Context, during string) error {
+// contextError returns the error for a context that ended before a command was sent.
+func (p peer) contextError(ctx context.Context, during string) error {
 	return p.errorf(lifecycle.KindOf(ctx.Err()), "%s: %w; nothing was run", during, context.Cause(ctx))
 }

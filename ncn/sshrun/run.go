@@ -32,11 +32,11 @@ import (
 // If the command goes on, its connection accepts no new commands, and closes when the other commands on it have ended. A
 // blocked Read from cmd.Stdin may outlive Run, but no new Read begins.
 func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	p, err := r.peerOf("sshrun.Run", node)
+	p, err := r.parsePeer("sshrun.Run", node)
 	if err != nil {
 		return lifecycle.Result{}, err
 	}
-	if !r.begin() {
+	if !r.registerCall() {
 		return lifecycle.Result{}, p.errorf(lifecycle.Invalid, "%w; nothing was run", errRunnerClosed)
 	}
 	defer r.wg.Done()
@@ -47,49 +47,49 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	if err != nil {
 		return lifecycle.Result{}, err
 	}
-	s, err := r.open(ctx, p, keyOverride{pins: pins, acceptUnknown: cmd.AcceptUnknownHost})
+	s, err := r.openSession(ctx, p, keyOverride{pins: pins, acceptUnknown: cmd.AcceptUnknownHost})
 	if err != nil {
 		return lifecycle.Result{}, err
 	}
 	if r.cfg.Sudo {
 		cmd.Script = "sudo -n -H sh -c " + shell.Quote(cmd.Script)
 	}
-	result, err := s.run(ctx, cmd)
+	result, err := s.runCommand(ctx, cmd)
 	result.HostKey, result.HostCertified = formatKey(s.c.key), s.c.certified
 	return result, err
 }
 
-// open returns a session. If an existing connection is dead, open replaces the connection: no command was sent yet.
-func (r *Runner) open(ctx context.Context, p peer, override keyOverride) (*session, error) {
+// openSession returns a session. If an existing connection is dead, open replaces the connection: no command was sent yet.
+func (r *Runner) openSession(ctx context.Context, p peer, override keyOverride) (*session, error) {
 	for {
-		c, fresh, err := r.connect(ctx, p, override)
+		c, fresh, err := r.acquireConn(ctx, p, override)
 		if err != nil {
 			return nil, err
 		}
-		s, err := r.openOn(ctx, p, c)
+		s, err := r.openSessionOnConn(ctx, p, c)
 		if err == nil {
 			return s, nil
 		}
-		c.leave()
-		if !errors.Is(err, errUnusable) {
+		c.removeUser()
+		if !errors.Is(err, errConnUnusable) {
 			return nil, err
 		}
 		if fresh {
 			return nil, p.errorf(lifecycle.Unavailable, "%w; nothing was run", err)
 		}
-		r.drop(r.target(p), c)
+		r.retireConn(r.connsForPeer(p), c)
 	}
 }
 
-// openOn waits for a free slot of the connection, and opens a session. The error errUnusable means that a new connection may
+// openSessionOnConn waits for a free slot of the connection, and opens a session. The error errConnUnusable means that a new connection may
 // work.
-func (r *Runner) openOn(ctx context.Context, p peer, c *conn) (*session, error) {
+func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*session, error) {
 	select {
 	case c.slots <- struct{}{}:
-	case <-c.dead:
-		return nil, fmt.Errorf("%w: %w", errUnusable, c.why())
+	case <-c.closed:
+		return nil, fmt.Errorf("%w: %w", errConnUnusable, c.closeCause())
 	case <-ctx.Done():
-		return nil, p.ended(ctx, "waiting until one of the other commands on this node ends")
+		return nil, p.contextError(ctx, "waiting until one of the other commands on this node ends")
 	}
 	opening, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
@@ -99,7 +99,7 @@ func (r *Runner) openOn(ctx context.Context, p peer, c *conn) (*session, error) 
 		switch {
 		case err == nil:
 			return &session{r: r, p: p, c: c, ch: ch, reqs: reqs}, nil
-		case errors.As(err, &refused) && len(c.slots) > 1 && pause(opening, 20*time.Millisecond):
+		case errors.As(err, &refused) && len(c.slots) > 1 && sleepOrCancel(opening, 20*time.Millisecond):
 			continue // OpenSSH counts a session for a moment after its end
 		}
 		<-c.slots
@@ -108,11 +108,11 @@ func (r *Runner) openOn(ctx context.Context, p peer, c *conn) (*session, error) 
 			return nil, p.errorf(lifecycle.Unavailable,
 				"the SSH server opens no session: %w; nothing was run: see MaxSessions in its sshd_config", err)
 		case ctx.Err() != nil:
-			return nil, p.ended(ctx, "opening a session")
+			return nil, p.contextError(ctx, "opening a session")
 		case opening.Err() != nil:
-			return nil, fmt.Errorf("%w: the SSH server opened no session within %v", errUnusable, r.cfg.Timeout)
+			return nil, fmt.Errorf("%w: the SSH server opened no session within %v", errConnUnusable, r.cfg.Timeout)
 		default:
-			return nil, fmt.Errorf("%w: %w", errUnusable, c.why())
+			return nil, fmt.Errorf("%w: %w", errConnUnusable, c.closeCause())
 		}
 	}
 }
@@ -143,8 +143,8 @@ func (c *conn) openChannel(ctx context.Context) (ssh.Channel, <-chan *ssh.Reques
 	}
 }
 
-// pause waits for d, and reports false if ctx ended first.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleepOrCancel waits for d, and reports false if ctx ended first.
+func sleepOrCancel(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

@@ -26,26 +26,26 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// client returns a Runner that knows the server's first host key.
-func (s *server) client(t *testing.T, change ...func(*sshrun.Config)) *sshrun.Runner {
+// newRunner returns a Runner that knows the server's first host key.
+func (s *testServer) newRunner(t *testing.T, change ...func(*sshrun.Config)) *sshrun.Runner {
 	t.Helper()
-	cfg := sshrun.Config{Signers: []ssh.Signer{key(t, "us")}, KnownHosts: filepath.Join(t.TempDir(), "known_hosts")}
+	cfg := sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: filepath.Join(t.TempDir(), "known_hosts")}
 	for _, f := range change {
 		f(&cfg)
 	}
 	r := sshrun.New(cfg)
 	t.Cleanup(func() { require.NoError(t, r.Close()) })
-	require.NoError(t, r.KeepHostKeys(t.Context(), s.node(), []string{line(s.hostKeys[0])}))
+	require.NoError(t, r.KeepHostKeys(t.Context(), s.asNode(), []string{authorizedKeyLine(s.hostKeys[0])}))
 	return r
 }
 
 func TestRun(t *testing.T) {
-	s := (&server{session: func(ch ssh.Channel, script string, r *request) {
+	s := (&testServer{session: func(ch ssh.Channel, script string, r *sessionControl) {
 		_, _ = io.Copy(ch, ch)
 		_, _ = io.WriteString(ch.Stderr(), "on stderr")
 		switch script {
 		case "three":
-			r.exit(3)
+			r.sendExitStatus(3)
 		case "signal":
 			_, _ = ch.SendRequest("exit-signal", false, ssh.Marshal(struct {
 				Signal string
@@ -55,30 +55,30 @@ func TestRun(t *testing.T) {
 			}{"KILL", false, "", ""}))
 		case "none":
 		default:
-			r.exit(0)
+			r.sendExitStatus(0)
 		}
-	}}).listen(t)
-	r := s.client(t)
+	}}).listenOnLoopback(t)
+	r := s.newRunner(t)
 
 	t.Run("input is the arguments, then Stdin", func(t *testing.T) {
-		c := cmd("ok", "; rm -rf /", `$(x) "q" 'p'`, "", "ünïcode 日本")
+		c := newCommand("ok", "; rm -rf /", `$(x) "q" 'p'`, "", "ünïcode 日本")
 		c.Stdin = strings.NewReader("the rest")
-		res, err := r.Run(deadline(t), s.node(), c)
+		res, err := r.Run(contextWithDeadline(t), s.asNode(), c)
 		require.NoError(t, err)
 		require.Equal(t, "; rm -rf /\n$(x) \"q\" 'p'\n\nünïcode 日本\nthe rest", string(res.Stdout))
 		require.Equal(t, "on stderr", string(res.Stderr))
 	})
 	t.Run("Stdout", func(t *testing.T) {
 		var out bytes.Buffer
-		c := cmd("ok", "x")
+		c := newCommand("ok", "x")
 		c.Stdout = &out
-		res, err := r.Run(deadline(t), s.node(), c)
+		res, err := r.Run(contextWithDeadline(t), s.asNode(), c)
 		require.NoError(t, err)
 		require.Empty(t, res.Stdout)
 		require.Equal(t, "x\n", out.String())
 	})
 	t.Run("status", func(t *testing.T) {
-		res, err := r.Run(deadline(t), s.node(), cmd("three", "x"))
+		res, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("three", "x"))
 		require.Equal(t, lifecycle.Internal, lifecycle.KindOf(err))
 		var exit *lifecycle.ExitError
 		require.ErrorAs(t, err, &exit)
@@ -86,28 +86,28 @@ func TestRun(t *testing.T) {
 		require.Equal(t, "x\n", string(res.Stdout))
 	})
 	t.Run("signal", func(t *testing.T) {
-		_, err := r.Run(deadline(t), s.node(), cmd("signal"))
+		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("signal"))
 		var exit *lifecycle.ExitError
 		require.ErrorAs(t, err, &exit)
 		require.Equal(t, 137, exit.Status)
 		require.Contains(t, exit.Stderr, "KILL")
 	})
 	t.Run("no status", func(t *testing.T) {
-		_, err := r.Run(deadline(t), s.node(), cmd("none"))
+		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("none"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		var missing *ssh.ExitMissingError
 		require.ErrorAs(t, err, &missing)
 	})
 	t.Run("refused", func(t *testing.T) {
-		_, err := r.Run(deadline(t), s.node(), cmd("refuse me"))
+		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("refuse me"))
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 	})
-	dials, _, _ := s.count()
+	dials, _, _ := s.requestCounts()
 	require.Equal(t, 1, dials, "one connection serves all")
 }
 
 func TestInvalid(t *testing.T) {
-	us := key(t, "us")
+	us := keyFromSeed(t, "us")
 	known := filepath.Join(t.TempDir(), "known_hosts")
 	bad := filepath.Join(t.TempDir(), "bad")
 	require.NoError(t, os.WriteFile(bad, []byte("garbage\n"), 0o600))
@@ -119,28 +119,28 @@ func TestInvalid(t *testing.T) {
 		node lifecycle.Node
 		cmd  lifecycle.Command
 	}{
-		"no key":            {sshrun.Config{KnownHosts: known}, node, cmd("x")},
-		"no trust":          {sshrun.Config{Signers: []ssh.Signer{us}}, node, cmd("x")},
-		"missing key file":  {with(func(c *sshrun.Config) { c.KeyFile = known + ".none" }), node, cmd("x")},
-		"bad key file":      {with(func(c *sshrun.Config) { c.KeyFile = bad }), node, cmd("x")},
-		"bad known hosts":   {with(func(c *sshrun.Config) { c.KnownHosts = t.TempDir() }), node, cmd("x")},
-		"bad certificate":   {with(func(c *sshrun.Config) { c.CertificateFile = bad }), node, cmd("x")},
-		"no agent":          {sshrun.Config{AgentSocket: bad, KnownHosts: known}, node, cmd("x")},
-		"bad jump host":     {with(func(c *sshrun.Config) { c.ProxyJump = "-oProxyCommand=x" }), node, cmd("x")},
-		"empty jump host":   {with(func(c *sshrun.Config) { c.ProxyJump = "a,ops@" }), node, cmd("x")},
-		"no script":         {good, node, cmd("")},
-		"newline":           {good, node, cmd("x", "a\nb")},
-		"hostile name":      {good, lifecycle.Node{Name: "; rm -rf /"}, cmd("x")},
-		"long name":         {good, lifecycle.Node{Name: strings.Repeat("a", 300)}, cmd("x")},
-		"option as name":    {good, lifecycle.Node{Name: "-oProxyCommand=x"}, cmd("x")},
-		"newline in name":   {good, lifecycle.Node{Name: "a\nb"}, cmd("x")},
-		"hostile address":   {good, lifecycle.Node{Name: "a", Addr: "$(x)"}, cmd("x")},
-		"option as address": {good, lifecycle.Node{Name: "a", Addr: "-oProxyCommand=x"}, cmd("x")},
-		"comma in address":  {good, lifecycle.Node{Name: "a", Addr: "b,c"}, cmd("x")},
-		"bad port":          {good, lifecycle.Node{Name: "a", Addr: "b:ssh"}, cmd("x")},
-		"port 0":            {good, lifecycle.Node{Name: "a", Addr: "b:0"}, cmd("x")},
+		"no key":            {sshrun.Config{KnownHosts: known}, node, newCommand("x")},
+		"no trust":          {sshrun.Config{Signers: []ssh.Signer{us}}, node, newCommand("x")},
+		"missing key file":  {with(func(c *sshrun.Config) { c.KeyFile = known + ".none" }), node, newCommand("x")},
+		"bad key file":      {with(func(c *sshrun.Config) { c.KeyFile = bad }), node, newCommand("x")},
+		"bad known hosts":   {with(func(c *sshrun.Config) { c.KnownHosts = t.TempDir() }), node, newCommand("x")},
+		"bad certificate":   {with(func(c *sshrun.Config) { c.CertificateFile = bad }), node, newCommand("x")},
+		"no agent":          {sshrun.Config{AgentSocket: bad, KnownHosts: known}, node, newCommand("x")},
+		"bad jump host":     {with(func(c *sshrun.Config) { c.ProxyJump = "-oProxyCommand=x" }), node, newCommand("x")},
+		"empty jump host":   {with(func(c *sshrun.Config) { c.ProxyJump = "a,ops@" }), node, newCommand("x")},
+		"no script":         {good, node, newCommand("")},
+		"newline":           {good, node, newCommand("x", "a\nb")},
+		"hostile name":      {good, lifecycle.Node{Name: "; rm -rf /"}, newCommand("x")},
+		"long name":         {good, lifecycle.Node{Name: strings.Repeat("a", 300)}, newCommand("x")},
+		"option as name":    {good, lifecycle.Node{Name: "-oProxyCommand=x"}, newCommand("x")},
+		"newline in name":   {good, lifecycle.Node{Name: "a\nb"}, newCommand("x")},
+		"hostile address":   {good, lifecycle.Node{Name: "a", Addr: "$(x)"}, newCommand("x")},
+		"option as address": {good, lifecycle.Node{Name: "a", Addr: "-oProxyCommand=x"}, newCommand("x")},
+		"comma in address":  {good, lifecycle.Node{Name: "a", Addr: "b,c"}, newCommand("x")},
+		"bad port":          {good, lifecycle.Node{Name: "a", Addr: "b:ssh"}, newCommand("x")},
+		"port 0":            {good, lifecycle.Node{Name: "a", Addr: "b:0"}, newCommand("x")},
 		"bad pin":           {good, node, lifecycle.Command{Name: "x", Script: "x", HostKeys: []string{"nonsense"}}},
-		"two pins in one":   {good, node, lifecycle.Command{Name: "x", Script: "x", HostKeys: []string{line(us) + line(us)}}},
+		"two pins in one":   {good, node, lifecycle.Command{Name: "x", Script: "x", HostKeys: []string{authorizedKeyLine(us) + authorizedKeyLine(us)}}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -148,10 +148,10 @@ func TestInvalid(t *testing.T) {
 				return nil, errors.New("it must not come to dialling")
 			}
 			r := sshrun.New(tt.cfg)
-			_, err := r.Run(deadline(t), tt.node, tt.cmd)
+			_, err := r.Run(contextWithDeadline(t), tt.node, tt.cmd)
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.NoError(t, r.Close())
-			_, err = r.Run(deadline(t), node, cmd("x"))
+			_, err = r.Run(contextWithDeadline(t), node, newCommand("x"))
 			require.ErrorIs(t, err, lifecycle.Invalid, "after Close")
 		})
 	}
@@ -168,38 +168,38 @@ func TestKeysFromFileAndCredentials(t *testing.T) {
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "id")
 	require.NoError(t, os.WriteFile(file, pem.EncodeToMemory(encrypted), 0o600))
-	s := (&server{session: echo}).listen(t)
+	s := (&testServer{session: echoSession}).listenOnLoopback(t)
 
-	r := s.client(t, func(c *sshrun.Config) {
+	r := s.newRunner(t, func(c *sshrun.Config) {
 		c.Signers, c.KeyFile, c.Passphrase = nil, file, lifecycle.NewSecret(passphrase)
 	})
-	_, err = r.Run(deadline(t), s.node(), cmd("x"))
+	_, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.NoError(t, err)
 
 	for _, wrong := range []lifecycle.Secret{{}, lifecycle.NewSecret("canary-other")} {
-		r = s.client(t, func(c *sshrun.Config) { c.Signers, c.KeyFile, c.Passphrase = nil, file, wrong })
-		_, err = r.Run(deadline(t), s.node(), cmd("x"))
+		r = s.newRunner(t, func(c *sshrun.Config) { c.Signers, c.KeyFile, c.Passphrase = nil, file, wrong })
+		_, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.NotContains(t, err.Error(), "canary")
 	}
 
-	store := &credentials{pem: "canary-secret that is no key"}
-	r = s.client(t, func(c *sshrun.Config) { c.Signers, c.Credentials = nil, store })
-	_, err = r.Run(deadline(t), s.node(), cmd("x"))
+	store := &stubCredentials{pem: "canary-secret that is no key"}
+	r = s.newRunner(t, func(c *sshrun.Config) { c.Signers, c.Credentials = nil, store })
+	_, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.NotContains(t, err.Error(), "canary")
 	store.pem = string(pem.EncodeToMemory(plain))
-	_, err = r.Run(deadline(t), s.node(), cmd("x"))
+	_, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.NoError(t, err)
 	require.Equal(t, "ssh", store.asked)
 }
 
-type credentials struct {
+type stubCredentials struct {
 	pem, asked string
 	after      time.Duration // how long the answer takes
 }
 
-func (c *credentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	time.Sleep(c.after)
 	c.asked = name
 	return lifecycle.Credential{Username: "admin", Password: lifecycle.NewSecret(c.pem)}, nil
@@ -209,7 +209,7 @@ func (c *credentials) Credential(_ context.Context, name string) (lifecycle.Cred
 func TestASlowKeyLeavesTimeToConnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var left time.Duration
-		slow := &credentials{pem: pemOf(t, "us"), after: 9 * time.Second}
+		slow := &stubCredentials{pem: privateKeyPEM(t, "us"), after: 9 * time.Second}
 		r := sshrun.New(sshrun.Config{
 			Credentials: slow, KnownHosts: filepath.Join(t.TempDir(), "known_hosts"), Timeout: 10 * time.Second,
 			Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -219,7 +219,7 @@ func TestASlowKeyLeavesTimeToConnect(t *testing.T) {
 			},
 		})
 		defer r.Close()
-		_, err := r.Run(t.Context(), lifecycle.Node{Name: "ncn-w001"}, cmd("x"))
+		_, err := r.Run(t.Context(), lifecycle.Node{Name: "ncn-w001"}, newCommand("x"))
 		require.ErrorContains(t, err, "no network")
 		require.Equal(t, 10*time.Second, left)
 	})
@@ -227,7 +227,7 @@ func TestASlowKeyLeavesTimeToConnect(t *testing.T) {
 
 // A key that was rotated is refused, and asked for again where its source remembers the old one.
 func TestARefusedKeyIsForgotten(t *testing.T) {
-	s := (&server{session: echo}).listen(t)
+	s := (&testServer{session: echoSession}).listenOnLoopback(t)
 	for _, tt := range []struct {
 		name      string
 		old, now  string // seeds of keys
@@ -235,25 +235,25 @@ func TestARefusedKeyIsForgotten(t *testing.T) {
 		forgotten int
 	}{{"rotated", "another", "us", "", 1}, {"wrong", "another", "another", lifecycle.Unauthenticated, 1}, {"right", "us", "another", "", 0}} {
 		t.Run(tt.name, func(t *testing.T) {
-			store := &forgetful{credentials: credentials{pem: pemOf(t, tt.old)}, now: pemOf(t, tt.now)}
-			r := s.client(t, func(c *sshrun.Config) { c.Signers, c.Credentials = nil, store })
-			_, err := r.Run(deadline(t), s.node(), cmd("x"))
+			store := &cachingCredentials{stubCredentials: stubCredentials{pem: privateKeyPEM(t, tt.old)}, now: privateKeyPEM(t, tt.now)}
+			r := s.newRunner(t, func(c *sshrun.Config) { c.Signers, c.Credentials = nil, store })
+			_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.Equal(t, tt.forgotten, store.forgotten)
 		})
 	}
 }
 
-// forgetful remembers a key until it is told that it is refused.
-type forgetful struct {
-	credentials
+// cachingCredentials remembers a key until it is told that it is refused.
+type cachingCredentials struct {
+	stubCredentials
 	now       string
 	forgotten int
 }
 
-func (k *forgetful) Forget(string) { k.pem, k.forgotten = k.now, k.forgotten+1 }
+func (k *cachingCredentials) Forget(string) { k.pem, k.forgotten = k.now, k.forgotten+1 }
 
-func pemOf(t *testing.T, seed string) string {
+func privateKeyPEM(t *testing.T, seed string) string {
 	t.Helper()
 	sum := sha256.Sum256([]byte(seed))
 	block, err := ssh.MarshalPrivateKey(ed25519Key(sum[:]), "")
@@ -262,8 +262,8 @@ func pemOf(t *testing.T, seed string) string {
 }
 
 func TestOurKeyIsRefused(t *testing.T) {
-	s := (&server{session: echo, us: key(t, "another").PublicKey()}).listen(t)
-	_, err := s.client(t).Run(deadline(t), s.node(), cmd("x"))
+	s := (&testServer{session: echoSession, us: keyFromSeed(t, "another").PublicKey()}).listenOnLoopback(t)
+	_, err := s.newRunner(t).Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
 	require.Contains(t, err.Error(), "authorized_keys")
 }
@@ -273,38 +273,38 @@ func TestUnreachable(t *testing.T) {
 	require.NoError(t, err)
 	addr := l.Addr().String()
 	require.NoError(t, l.Close())
-	s := &server{addr: addr}
-	s.init(t)
-	_, err = s.client(t).Run(deadline(t), s.node(), cmd("x"))
+	s := &testServer{addr: addr}
+	s.applyDefaults(t)
+	_, err = s.newRunner(t).Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 
-	closing := (&server{session: echo, wrap: func(c net.Conn) net.Conn { _ = c.Close(); return c }}).listen(t)
-	_, err = closing.client(t).Run(deadline(t), closing.node(), cmd("x"))
+	closing := (&testServer{session: echoSession, wrap: func(c net.Conn) net.Conn { _ = c.Close(); return c }}).listenOnLoopback(t)
+	_, err = closing.newRunner(t).Run(contextWithDeadline(t), closing.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 
 	done, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = s.client(t).Run(done, s.node(), cmd("x"))
+	_, err = s.newRunner(t).Run(done, s.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Canceled)
 }
 
 func TestParallelCommandsShareAConnection(t *testing.T) {
 	var open, most atomic.Int32
 	opened, gate := make(chan struct{}, 8), make(chan struct{})
-	s := (&server{session: func(_ ssh.Channel, _ string, r *request) {
+	s := (&testServer{session: func(_ ssh.Channel, _ string, r *sessionControl) {
 		n := open.Add(1)
 		for old := most.Load(); n > old && !most.CompareAndSwap(old, n); old = most.Load() {
 		}
 		opened <- struct{}{}
 		<-gate
 		open.Add(-1)
-		r.exit(0)
-	}}).listen(t)
-	r := s.client(t)
+		r.sendExitStatus(0)
+	}}).listenOnLoopback(t)
+	r := s.newRunner(t)
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
-			_, err := r.Run(deadline(t), s.node(), cmd("x"))
+			_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 			require.NoError(t, err)
 		})
 	}
@@ -313,7 +313,7 @@ func TestParallelCommandsShareAConnection(t *testing.T) {
 	}
 	close(gate)
 	wg.Wait()
-	dials, _, _ := s.count()
+	dials, _, _ := s.requestCounts()
 	require.Equal(t, 1, dials)
 	require.EqualValues(t, 4, most.Load())
 }
@@ -321,22 +321,22 @@ func TestParallelCommandsShareAConnection(t *testing.T) {
 func TestAWaiterGivesUpWithItsContext(t *testing.T) {
 	gate := make(chan struct{})
 	started := make(chan struct{}, 1)
-	s := (&server{session: func(_ ssh.Channel, _ string, r *request) { started <- struct{}{}; <-gate; r.exit(0) }}).listen(t)
-	r := s.client(t, func(c *sshrun.Config) { c.MaxSessions = 1 })
+	s := (&testServer{session: func(_ ssh.Channel, _ string, r *sessionControl) { started <- struct{}{}; <-gate; r.sendExitStatus(0) }}).listenOnLoopback(t)
+	r := s.newRunner(t, func(c *sshrun.Config) { c.MaxSessions = 1 })
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		_, err := r.Run(deadline(t), s.node(), cmd("x"))
+		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 		require.NoError(t, err)
 	})
 	<-started
 	ctx, cancel := context.WithCancel(t.Context())
 	cancelled := time.AfterFunc(10*time.Millisecond, cancel)
 	defer cancelled.Stop()
-	_, err := r.Run(ctx, s.node(), cmd("y"))
+	_, err := r.Run(ctx, s.asNode(), newCommand("y"))
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err))
 	close(gate)
 	wg.Wait()
-	_, _, texts := s.count()
+	_, _, texts := s.requestCounts()
 	require.Equal(t, map[string]int{"x": 1}, texts)
 }
 
@@ -344,15 +344,15 @@ func TestAWaiterGivesUpWithItsContext(t *testing.T) {
 func TestARefusedSessionIsRetriedWhileOthersRun(t *testing.T) {
 	gate := make(chan struct{})
 	started := make(chan struct{}, 2)
-	s := (&server{
-		session: func(_ ssh.Channel, _ string, r *request) { started <- struct{}{}; <-gate; r.exit(0) },
+	s := (&testServer{
+		session: func(_ ssh.Channel, _ string, r *sessionControl) { started <- struct{}{}; <-gate; r.sendExitStatus(0) },
 		accept:  func(n int, _ ssh.NewChannel) bool { return n != 2 && n != 3 },
-	}).listen(t)
-	r := s.client(t)
+	}).listenOnLoopback(t)
+	r := s.newRunner(t)
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
-			_, err := r.Run(deadline(t), s.node(), cmd("x"))
+			_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 			require.NoError(t, err)
 		})
 		<-started
@@ -360,54 +360,54 @@ func TestARefusedSessionIsRetriedWhileOthersRun(t *testing.T) {
 	close(gate)
 	wg.Wait()
 
-	s = (&server{session: echo, accept: func(int, ssh.NewChannel) bool { return false }}).listen(t)
-	_, err := s.client(t).Run(deadline(t), s.node(), cmd("x"))
+	s = (&testServer{session: echoSession, accept: func(int, ssh.NewChannel) bool { return false }}).listenOnLoopback(t)
+	_, err := s.newRunner(t).Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Unavailable, "nobody else runs: it would be refused for ever")
 }
 
 func TestACutMidCommandIsUnknown(t *testing.T) {
-	s := (&server{session: func(ch ssh.Channel, script string, r *request) {
+	s := (&testServer{session: func(ch ssh.Channel, script string, r *sessionControl) {
 		_, _ = io.WriteString(ch, "some output")
 		if script == "after status" {
-			r.exit(0)
+			r.sendExitStatus(0)
 		}
 		_ = r.conn.Close()
-	}}).listen(t)
-	r := s.client(t)
+	}}).listenOnLoopback(t)
+	r := s.newRunner(t)
 	for _, script := range []string{"before status", "after status"} {
-		_, err := r.Run(deadline(t), s.node(), cmd(script))
+		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand(script))
 		require.ErrorIs(t, err, lifecycle.Unknown, script)
 	}
-	_, _, texts := s.count()
+	_, _, texts := s.requestCounts()
 	require.Equal(t, map[string]int{"before status": 1, "after status": 1}, texts, "what was sent is not sent again")
 }
 
 func TestADeadConnectionIsReplacedBeforeSending(t *testing.T) {
-	s := (&server{session: echo}).listen(t)
-	r := s.client(t)
+	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	r := s.newRunner(t)
 	for want := 1; want <= 3; want++ {
-		res, err := r.Run(deadline(t), s.node(), cmd("x", "y"))
+		res, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x", "y"))
 		require.NoError(t, err)
 		require.Equal(t, "y\n", string(res.Stdout))
-		dials, _, _ := s.count()
+		dials, _, _ := s.requestCounts()
 		require.Equal(t, want, dials)
-		s.cutAll()
+		s.closeAllConns()
 	}
 }
 
 func TestBrokenStreamsAreUnknown(t *testing.T) {
-	s := (&server{session: echo}).listen(t)
-	r := s.client(t)
+	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	r := s.newRunner(t)
 
-	c := cmd("x")
+	c := newCommand("x")
 	c.Stdin = io.MultiReader(strings.NewReader("half"), brokenReader{})
-	_, err := r.Run(deadline(t), s.node(), c)
+	_, err := r.Run(contextWithDeadline(t), s.asNode(), c)
 	require.ErrorIs(t, err, lifecycle.Unknown)
 	require.ErrorIs(t, err, errBroken)
 
-	c = cmd("x", "y")
+	c = newCommand("x", "y")
 	c.Stdout = brokenWriter{}
-	_, err = r.Run(deadline(t), s.node(), c)
+	_, err = r.Run(contextWithDeadline(t), s.asNode(), c)
 	require.ErrorIs(t, err, lifecycle.Unknown)
 	require.ErrorIs(t, err, errBroken)
 }
@@ -422,52 +422,52 @@ type brokenWriter struct{}
 
 func (brokenWriter) Write([]byte) (int, error) { return 0, errBroken }
 
-// zeros is an endless input.
-type zeros struct{}
+// zeroReader is an endless input.
+type zeroReader struct{}
 
-func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
+func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
 func TestOutputIsCapped(t *testing.T) {
-	s := (&server{session: func(ch ssh.Channel, script string, r *request) {
+	s := (&testServer{session: func(ch ssh.Channel, script string, r *sessionControl) {
 		if script == "stderr" {
-			_, _ = io.CopyN(ch.Stderr(), zeros{}, 1<<20)
+			_, _ = io.CopyN(ch.Stderr(), zeroReader{}, 1<<20)
 			_, _ = io.WriteString(ch.Stderr(), "the end")
 		} else {
-			_, _ = io.CopyN(ch, zeros{}, 64<<20)
+			_, _ = io.CopyN(ch, zeroReader{}, 64<<20)
 			if script == "more" {
 				_, _ = ch.Write([]byte{1})
 			}
 		}
-		r.exit(0)
-	}}).listen(t)
-	r := s.client(t)
-	res, err := r.Run(deadline(t), s.node(), cmd("fits"))
+		r.sendExitStatus(0)
+	}}).listenOnLoopback(t)
+	r := s.newRunner(t)
+	res, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("fits"))
 	require.NoError(t, err)
 	require.Len(t, res.Stdout, 64<<20)
-	_, err = r.Run(deadline(t), s.node(), cmd("more"))
+	_, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("more"))
 	require.ErrorIs(t, err, lifecycle.Unknown)
 	require.Contains(t, err.Error(), "64 MiB")
-	res, err = r.Run(deadline(t), s.node(), cmd("stderr"))
+	res, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("stderr"))
 	require.NoError(t, err)
 	require.Len(t, res.Stderr, 64<<10)
 	require.True(t, bytes.HasSuffix(res.Stderr, []byte("the end")))
 }
 
 func TestStreamBothWays(t *testing.T) {
-	s := (&server{session: echo}).listen(t)
+	s := (&testServer{session: echoSession}).listenOnLoopback(t)
 	sent, received := sha256.New(), sha256.New()
-	c := cmd("x")
-	c.Stdin = io.TeeReader(io.LimitReader(&noise{h: sha256.New()}, 64<<20), sent)
+	c := newCommand("x")
+	c.Stdin = io.TeeReader(io.LimitReader(&randomReader{h: sha256.New()}, 64<<20), sent)
 	c.Stdout = received
-	_, err := s.client(t).Run(deadline(t), s.node(), c)
+	_, err := s.newRunner(t).Run(contextWithDeadline(t), s.asNode(), c)
 	require.NoError(t, err)
 	require.Equal(t, sent.Sum(nil), received.Sum(nil))
 }
 
-// noise is an endless input that does not repeat.
-type noise struct{ h hash.Hash }
+// randomReader is an endless input that does not repeat.
+type randomReader struct{ h hash.Hash }
 
-func (n *noise) Read(p []byte) (int, error) {
+func (n *randomReader) Read(p []byte) (int, error) {
 	n.h.Write([]byte{1})
 	sum := n.h.Sum(nil)
 	for i := range p {
@@ -478,120 +478,120 @@ func (n *noise) Read(p []byte) (int, error) {
 
 // TestStdinIsNotWaitedFor has a command end while its input blocks.
 func TestStdinIsNotWaitedFor(t *testing.T) {
-	bubble(t, func(t *testing.T, s *server, r *sshrun.Runner) {
+	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		reader, writer := io.Pipe()
 		defer func() { _ = writer.Close() }()
-		c := cmd("x")
+		c := newCommand("x")
 		c.Stdin = reader
-		_, err := r.Run(t.Context(), s.node(), c)
+		_, err := r.Run(t.Context(), s.asNode(), c)
 		require.NoError(t, err)
-	}, func(_ ssh.Channel, _ string, r *request) { r.exit(0) })
+	}, func(_ ssh.Channel, _ string, r *sessionControl) { r.sendExitStatus(0) })
 }
 
-// bubble runs a test with server and client in one synctest bubble, connected in memory.
-func bubble(t *testing.T, test func(t *testing.T, s *server, r *sshrun.Runner), session func(ssh.Channel, string, *request), change ...func(*server)) {
+// runInSynctest runs a test with server and client in one synctest bubble, connected in memory.
+func runInSynctest(t *testing.T, test func(t *testing.T, s *testServer, r *sshrun.Runner), session func(ssh.Channel, string, *sessionControl), change ...func(*testServer)) {
 	known := filepath.Join(t.TempDir(), "known_hosts")
 	synctest.Test(t, func(t *testing.T) {
-		s := &server{addr: "10.0.0.1:22", session: session}
+		s := &testServer{addr: "10.0.0.1:22", session: session}
 		for _, f := range change {
 			f(s)
 		}
-		s.init(t)
-		r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{key(t, "us")}, KnownHosts: known,
+		s.applyDefaults(t)
+		r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: known,
 			Dial: func(context.Context, string, string) (net.Conn, error) {
 				near, far := memPipe()
-				s.wg.Go(func() { s.serve(far) })
+				s.wg.Go(func() { s.serveConn(far) })
 				return near, nil
 			}})
-		require.NoError(t, r.KeepHostKeys(t.Context(), s.node(), []string{line(s.hostKeys[0])}))
+		require.NoError(t, r.KeepHostKeys(t.Context(), s.asNode(), []string{authorizedKeyLine(s.hostKeys[0])}))
 		test(t, s, r)
 		require.NoError(t, r.Close())
-		s.cutAll()
+		s.closeAllConns()
 		s.wg.Wait()
 	})
 }
 
 func TestAHungPeerIsDetected(t *testing.T) {
 	release := make(chan struct{})
-	bubble(t, func(t *testing.T, s *server, r *sshrun.Runner) {
+	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		defer close(release)
 		begin := time.Now()
-		_, err := r.Run(t.Context(), s.node(), cmd("x"))
+		_, err := r.Run(t.Context(), s.asNode(), newCommand("x"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		require.Contains(t, err.Error(), "no keep-alive for 45s")
 		require.Equal(t, time.Minute, time.Since(begin))
-	}, func(ssh.Channel, string, *request) { <-release }, func(s *server) { s.mute = true; release = make(chan struct{}) })
+	}, func(ssh.Channel, string, *sessionControl) { <-release }, func(s *testServer) { s.mute = true; release = make(chan struct{}) })
 }
 
 func TestALivePeerMayTakeItsTime(t *testing.T) {
-	bubble(t, func(t *testing.T, s *server, r *sshrun.Runner) {
+	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		begin := time.Now()
-		_, err := r.Run(t.Context(), s.node(), cmd("x"))
+		_, err := r.Run(t.Context(), s.asNode(), newCommand("x"))
 		require.NoError(t, err)
 		require.Equal(t, 10*time.Hour, time.Since(begin))
-	}, func(_ ssh.Channel, _ string, r *request) { time.Sleep(10 * time.Hour); r.exit(0) })
+	}, func(_ ssh.Channel, _ string, r *sessionControl) { time.Sleep(10 * time.Hour); r.sendExitStatus(0) })
 }
 
 func TestTheContextEndsACommand(t *testing.T) {
-	bubble(t, func(t *testing.T, s *server, r *sshrun.Runner) {
+	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		begin := time.Now()
-		_, err := r.Run(ctx, s.node(), cmd("x"))
+		_, err := r.Run(ctx, s.asNode(), newCommand("x"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, 10*time.Minute, time.Since(begin))
 		// The peer acknowledges the end of the session: the connection is still good.
 		time.Sleep(time.Minute)
-		_, err = r.Run(t.Context(), s.node(), cmd("quick"))
+		_, err = r.Run(t.Context(), s.asNode(), newCommand("quick"))
 		require.NoError(t, err)
-		dials, _, _ := s.count()
+		dials, _, _ := s.requestCounts()
 		require.Equal(t, 1, dials)
-	}, func(_ ssh.Channel, script string, r *request) {
+	}, func(_ ssh.Channel, script string, r *sessionControl) {
 		if script == "x" {
 			time.Sleep(10*time.Minute + time.Second)
 		}
-		r.exit(0)
+		r.sendExitStatus(0)
 	})
 }
 
 // TestAnAbandonedSessionThatIsNotAcknowledged gives up its connection: OpenSSH acknowledges the end of a session when its
 // command ends, and a hung peer never does.
 func TestAnAbandonedSessionThatIsNotAcknowledged(t *testing.T) {
-	bubble(t, func(t *testing.T, s *server, r *sshrun.Runner) {
+	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		begin := time.Now()
-		_, err := r.Run(ctx, s.node(), cmd("stuck"))
+		_, err := r.Run(ctx, s.asNode(), newCommand("stuck"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		require.Equal(t, 5*time.Second, time.Since(begin))
 		time.Sleep(3 * time.Second)
 		s.mu.Lock()
 		require.Equal(t, 1, s.ended, "nobody else used the connection")
 		s.mu.Unlock()
-		_, err = r.Run(t.Context(), s.node(), cmd("next"))
+		_, err = r.Run(t.Context(), s.asNode(), newCommand("next"))
 		require.NoError(t, err)
 		require.Equal(t, 8*time.Second, time.Since(begin))
-		dials, _, _ := s.count()
+		dials, _, _ := s.requestCounts()
 		require.Equal(t, 2, dials)
-	}, func(_ ssh.Channel, script string, r *request) {
+	}, func(_ ssh.Channel, script string, r *sessionControl) {
 		if script == "stuck" {
-			r.conn.(*freezer).frozen.Store(true)
+			r.conn.(*freezableConn).frozen.Store(true)
 			return
 		}
-		r.exit(0)
-	}, func(s *server) {
-		s.wrap = func(c net.Conn) net.Conn { return &freezer{Conn: c} }
+		r.sendExitStatus(0)
+	}, func(s *testServer) {
+		s.wrap = func(c net.Conn) net.Conn { return &freezableConn{Conn: c} }
 	})
 }
 
-// freezer is a connection that, once frozen, lets nothing through but its end.
-type freezer struct {
+// freezableConn is a connection that, once frozen, lets nothing through but its end.
+type freezableConn struct {
 	net.Conn
 	frozen atomic.Bool
 }
 
-func (f *freezer) Read(p []byte) (int, error) {
+func (f *freezableConn) Read(p []byte) (int, error) {
 	for {
 		n, err := f.Conn.Read(p)
 		if err != nil || !f.frozen.Load() {
@@ -600,7 +600,7 @@ func (f *freezer) Read(p []byte) (int, error) {
 	}
 }
 
-func (f *freezer) Write(p []byte) (int, error) {
+func (f *freezableConn) Write(p []byte) (int, error) {
 	if f.frozen.Load() {
 		return len(p), nil
 	}
@@ -610,13 +610,13 @@ func (f *freezer) Write(p []byte) (int, error) {
 func TestAHandshakeThatHangsIsUnavailable(t *testing.T) {
 	known := filepath.Join(t.TempDir(), "known_hosts")
 	synctest.Test(t, func(t *testing.T) {
-		r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{key(t, "us")}, KnownHosts: known,
+		r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: known,
 			Dial: func(context.Context, string, string) (net.Conn, error) {
 				near, _ := memPipe()
 				return near, nil
 			}})
 		begin := time.Now()
-		_, err := r.Run(t.Context(), lifecycle.Node{Name: "ncn-w001"}, cmd("x"))
+		_, err := r.Run(t.Context(), lifecycle.Node{Name: "ncn-w001"}, newCommand("x"))
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.Equal(t, 10*time.Second, time.Since(begin))
 		require.NoError(t, r.Close())
@@ -627,18 +627,18 @@ func TestAHandshakeThatHangsIsUnavailable(t *testing.T) {
 func TestAPeerThatOpensNoSession(t *testing.T) {
 	release := make(chan struct{})
 	var first atomic.Bool
-	bubble(t, func(t *testing.T, s *server, r *sshrun.Runner) {
+	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		defer close(release)
-		_, err := r.Run(t.Context(), s.node(), cmd("x"))
+		_, err := r.Run(t.Context(), s.asNode(), newCommand("x"))
 		require.NoError(t, err)
 		first.Store(true)
 		begin := time.Now()
-		_, err = r.Run(t.Context(), s.node(), cmd("x"))
+		_, err = r.Run(t.Context(), s.asNode(), newCommand("x"))
 		require.NoError(t, err)
 		require.Equal(t, 10*time.Second, time.Since(begin))
-		dials, _, _ := s.count()
+		dials, _, _ := s.requestCounts()
 		require.Equal(t, 2, dials)
-	}, func(_ ssh.Channel, _ string, r *request) { r.exit(0) }, func(s *server) {
+	}, func(_ ssh.Channel, _ string, r *sessionControl) { r.sendExitStatus(0) }, func(s *testServer) {
 		release = make(chan struct{})
 		s.accept = func(int, ssh.NewChannel) bool {
 			if first.CompareAndSwap(true, false) {
@@ -651,13 +651,13 @@ func TestAPeerThatOpensNoSession(t *testing.T) {
 
 func TestCloseEndsCommands(t *testing.T) {
 	started := make(chan struct{})
-	s := (&server{session: func(ch ssh.Channel, _ string, r *request) { close(started); _, _ = io.Copy(io.Discard, ch) }}).listen(t)
-	r := s.client(t)
+	s := (&testServer{session: func(ch ssh.Channel, _ string, r *sessionControl) { close(started); _, _ = io.Copy(io.Discard, ch) }}).listenOnLoopback(t)
+	r := s.newRunner(t)
 	failed := make(chan error, 1)
 	go func() {
-		c := cmd("x")
-		c.Stdin = blocked{t.Context()}
-		_, err := r.Run(deadline(t), s.node(), c)
+		c := newCommand("x")
+		c.Stdin = blockingReader{t.Context()}
+		_, err := r.Run(contextWithDeadline(t), s.asNode(), c)
 		failed <- err
 	}()
 	<-started
@@ -665,20 +665,20 @@ func TestCloseEndsCommands(t *testing.T) {
 	require.ErrorIs(t, <-failed, lifecycle.Unknown)
 }
 
-type blocked struct{ ctx context.Context }
+type blockingReader struct{ ctx context.Context }
 
-func (b blocked) Read([]byte) (int, error) { <-b.ctx.Done(); return 0, io.EOF }
+func (b blockingReader) Read([]byte) (int, error) { <-b.ctx.Done(); return 0, io.EOF }
 
 // The real sudo is tested by `make cluster`.
 func TestSudoRunsTheWholeScriptWithItsInput(t *testing.T) {
-	s := (&server{session: func(ch ssh.Channel, script string, r *request) {
+	s := (&testServer{session: func(ch ssh.Channel, script string, r *sessionControl) {
 		sh := exec.Command("sh", "-c", `sudo() { [ "$1" = -n ] && shift 2 && AS=root "$@"; }; `+script)
 		sh.Stdin, sh.Stdout = ch, ch
 		if sh.Run() == nil {
-			r.exit(0)
+			r.sendExitStatus(0)
 		}
-	}}).listen(t)
-	out, err := s.client(t, func(c *sshrun.Config) { c.Sudo = true }).Run(t.Context(), s.node(), lifecycle.Command{
+	}}).listenOnLoopback(t)
+	out, err := s.newRunner(t, func(c *sshrun.Config) { c.Sudo = true }).Run(t.Context(), s.asNode(), lifecycle.Command{
 		Name: "test", Script: "IFS= read -r arg\necho \"$AS's $arg\"; cat",
 		Args: []string{"$(id)"}, Stdin: strings.NewReader("\x00rest"),
 	})

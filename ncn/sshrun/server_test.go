@@ -24,15 +24,15 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func deadline(t *testing.T) context.Context {
+func contextWithDeadline(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// key returns the key that belongs to a seed.
-func key(t testing.TB, seed string) ssh.Signer {
+// keyFromSeed returns the key that belongs to a seed.
+func keyFromSeed(t testing.TB, seed string) ssh.Signer {
 	t.Helper()
 	sum := sha256.Sum256([]byte(seed))
 	s, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(sum[:]))
@@ -58,17 +58,17 @@ func ecdsaKey(t testing.TB) ssh.Signer {
 	return s
 }
 
-func line(k ssh.Signer) string {
+func authorizedKeyLine(k ssh.Signer) string {
 	return string(ssh.MarshalAuthorizedKey(k.PublicKey()))
 }
 
-// server is an SSH server for odd cases: what a session does is the test's.
-type server struct {
+// testServer is an SSH server for odd cases: what a session does is the test's.
+type testServer struct {
 	t        *testing.T
 	addr     string
 	hostKeys []ssh.Signer
 	us       ssh.PublicKey
-	session  func(ch ssh.Channel, script string, in *request)
+	session  func(ch ssh.Channel, script string, in *sessionControl)
 	accept   func(n int, offered ssh.NewChannel) bool // nil: all
 	mute     bool                                     // leaves global requests unanswered
 	forwards bool                                     // as a jump host
@@ -84,47 +84,47 @@ type server struct {
 	wg    sync.WaitGroup
 }
 
-// request is what a session can do besides writing.
-type request struct {
+// sessionControl is what a session can do besides writing.
+type sessionControl struct {
 	ch   ssh.Channel
 	conn net.Conn
 }
 
-func (r *request) exit(status int) {
+func (r *sessionControl) sendExitStatus(status int) {
 	_, _ = r.ch.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
 }
 
-// listen starts the server on loopback.
-func (s *server) listen(t *testing.T) *server {
+// listenOnLoopback starts the server on loopback.
+func (s *testServer) listenOnLoopback(t *testing.T) *testServer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	s.addr = l.Addr().String()
-	s.init(t)
+	s.applyDefaults(t)
 	s.wg.Go(func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
-			s.wg.Go(func() { s.serve(c) })
+			s.wg.Go(func() { s.serveConn(c) })
 		}
 	})
-	t.Cleanup(func() { _ = l.Close(); s.cutAll(); s.wg.Wait() })
+	t.Cleanup(func() { _ = l.Close(); s.closeAllConns(); s.wg.Wait() })
 	return s
 }
 
-func (s *server) init(t *testing.T) {
+func (s *testServer) applyDefaults(t *testing.T) {
 	s.t, s.texts = t, map[string]int{}
 	if s.hostKeys == nil {
-		s.hostKeys = []ssh.Signer{key(t, "host")}
+		s.hostKeys = []ssh.Signer{keyFromSeed(t, "host")}
 	}
 	if s.us == nil {
-		s.us = key(t, "us").PublicKey()
+		s.us = keyFromSeed(t, "us").PublicKey()
 	}
 }
 
-func (s *server) cutAll() {
+func (s *testServer) closeAllConns() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.conns {
@@ -133,7 +133,7 @@ func (s *server) cutAll() {
 	s.conns = nil
 }
 
-func (s *server) serve(c net.Conn) {
+func (s *testServer) serveConn(c net.Conn) {
 	if s.wrap != nil {
 		c = s.wrap(c)
 	}
@@ -171,7 +171,7 @@ func (s *server) serve(c net.Conn) {
 	for offered := range channels {
 		n++
 		if offered.ChannelType() == "direct-tcpip" {
-			s.wg.Go(func() { s.forward(offered) })
+			s.wg.Go(func() { s.forwardChannel(offered) })
 			continue
 		}
 		if s.accept != nil && !s.accept(n, offered) {
@@ -182,12 +182,12 @@ func (s *server) serve(c net.Conn) {
 		if err != nil {
 			return
 		}
-		s.wg.Go(func() { s.converse(c, ch, reqs) })
+		s.wg.Go(func() { s.serveSession(c, ch, reqs) })
 	}
 }
 
-// forward plays a jump host.
-func (s *server) forward(offered ssh.NewChannel) {
+// forwardChannel plays a jump host.
+func (s *testServer) forwardChannel(offered ssh.NewChannel) {
 	var to struct {
 		Host string
 		Port uint32
@@ -212,7 +212,7 @@ func (s *server) forward(offered ssh.NewChannel) {
 	_, _ = io.Copy(c, ch)
 }
 
-func (s *server) converse(c net.Conn, ch ssh.Channel, reqs <-chan *ssh.Request) {
+func (s *testServer) serveSession(c net.Conn, ch ssh.Channel, reqs <-chan *ssh.Request) {
 	defer func() { _ = ch.Close() }()
 	for req := range reqs {
 		if req.Type != "exec" {
@@ -230,12 +230,12 @@ func (s *server) converse(c net.Conn, ch ssh.Channel, reqs <-chan *ssh.Request) 
 		}
 		_ = req.Reply(true, nil)
 		s.wg.Go(func() { ssh.DiscardRequests(reqs) })
-		s.session(ch, msg.Command, &request{ch, c})
+		s.session(ch, msg.Command, &sessionControl{ch, c})
 		return
 	}
 }
 
-func (s *server) count() (dials, auths int, texts map[string]int) {
+func (s *testServer) requestCounts() (dials, auths int, texts map[string]int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	texts = map[string]int{}
@@ -245,15 +245,15 @@ func (s *server) count() (dials, auths int, texts map[string]int) {
 	return s.dials, s.auths, texts
 }
 
-func (s *server) node() lifecycle.Node { return lifecycle.Node{Name: "ncn-w001", Addr: s.addr} }
+func (s *testServer) asNode() lifecycle.Node { return lifecycle.Node{Name: "ncn-w001", Addr: s.addr} }
 
-// echo is a session that returns its input.
-func echo(ch ssh.Channel, _ string, r *request) {
+// echoSession is a session that returns its input.
+func echoSession(ch ssh.Channel, _ string, r *sessionControl) {
 	_, _ = io.Copy(ch, ch)
 	_ = ch.CloseWrite()
-	r.exit(0)
+	r.sendExitStatus(0)
 }
 
-func cmd(script string, args ...string) lifecycle.Command {
+func newCommand(script string, args ...string) lifecycle.Command {
 	return lifecycle.Command{Name: "test", Script: script, Args: args}
 }

@@ -19,9 +19,9 @@ const (
 
 	streamBuffer = 256 << 10 // bytes that are read at once from a connection, and from streamed output
 
-	// grace is how long the peer has to acknowledge the end of an abandoned session before its connection takes no more
+	// gracePeriod is how long the peer has to acknowledge the end of an abandoned session before its connection takes no more
 	// commands, and how long a Read of the caller's Stdin may take after the command's end.
-	grace = 2 * time.Second
+	gracePeriod = 2 * time.Second
 )
 
 // session is one open channel, on which one command is run.
@@ -33,70 +33,70 @@ type session struct {
 	reqs <-chan *ssh.Request
 }
 
-// outcome is the observed end of a command.
-type outcome struct {
-	refused bool // the server did not start the command
-	exited  bool // the server sent an exit status or signal
-	status  int  // 128 + its number for a signal, like a shell
-	signal  string
-	whole   bool  // the peer closed the channel; the output is complete
-	input   error // of the caller's Stdin
-	output  error // of the caller's Stdout
+// commandOutcome is the observed end of a command.
+type commandOutcome struct {
+	refused        bool // the server did not start the command
+	exited         bool // the server sent an exit status or signal
+	status         int  // 128 + its number for a signal, like a shell
+	signal         string
+	outputComplete bool  // the peer closed the channel; the output is complete
+	stdinErr       error // of the caller's Stdin
+	stdoutErr      error // of the caller's Stdout
 }
 
-// run sends the command and follows it to its end, or to the end of ctx.
-func (s *session) run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
-	stdout, stderr := newSink(cmd.Stdout), &tail{max: maxStderr}
+// runCommand sends the command and follows it to its end, or to the end of ctx.
+func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+	stdout, stderr := newOutputWriter(cmd.Stdout), &tailBuffer{max: maxStderr}
 	if ctx.Err() != nil {
 		_ = s.ch.Close()
-		s.end()
-		return lifecycle.Result{}, s.p.ended(ctx, "before sending the command")
+		s.releaseSlot()
+		return lifecycle.Result{}, s.p.contextError(ctx, "before sending the command")
 	}
-	done := make(chan outcome, 1)
+	done := make(chan commandOutcome, 1)
 	finished := make(chan struct{})
 	s.r.wg.Go(func() {
-		done <- s.converse(cmd, stdout, stderr)
+		done <- s.execAndWait(cmd, stdout, stderr)
 		close(finished)
 	})
 	select {
 	case o := <-done:
-		s.end()
-		return lifecycle.Result{Stdout: stdout.bytes(), Stderr: stderr.bytes()}, s.judge(cmd, o, stderr)
+		s.releaseSlot()
+		return lifecycle.Result{Stdout: stdout.bufferedBytes(), Stderr: stderr.lastBytes()}, s.outcomeError(cmd, o, stderr)
 	case <-ctx.Done():
-		stdout.stop()
-		s.abandon(finished)
-		return lifecycle.Result{Stdout: stdout.bytes(), Stderr: stderr.bytes()}, s.p.errorf(lifecycle.Unknown,
+		stdout.rejectFurtherWrites()
+		s.closeInBackground(finished)
+		return lifecycle.Result{Stdout: stdout.bufferedBytes(), Stderr: stderr.lastBytes()}, s.p.errorf(lifecycle.Unknown,
 			"%s: %w; it was sent and may still be running: look at the node before doing it again", cmd.Name, context.Cause(ctx))
 	}
 }
 
-// end frees the session's slot.
-func (s *session) end() {
+// releaseSlot frees the session's slot.
+func (s *session) releaseSlot() {
 	<-s.c.slots
-	s.c.leave()
+	s.c.removeUser()
 }
 
-// abandon closes the channel in the background. OpenSSH confirms the close only when the command has ended, and a hung peer
+// closeInBackground closes the channel in the background. OpenSSH confirms the close only when the command has ended, and a hung peer
 // never does. If no confirmation comes within grace, abandon drops the connection: the connection accepts no new commands, and
 // closes when the other commands on it have ended.
-func (s *session) abandon(finished <-chan struct{}) {
+func (s *session) closeInBackground(finished <-chan struct{}) {
 	s.r.wg.Go(func() {
 		go func() { _ = s.ch.Close() }() // blocks while the transport blocks
-		timer := time.NewTimer(grace)
+		timer := time.NewTimer(gracePeriod)
 		defer timer.Stop()
 		select {
 		case <-finished:
 		case <-timer.C:
-			s.r.drop(s.r.target(s.p), s.c)
+			s.r.retireConn(s.r.connsForPeer(s.p), s.c)
 		}
-		s.end()
+		s.releaseSlot()
 		<-finished
 	})
 }
 
-// converse speaks the session protocol (RFC 4254, section 6) until the channel is closed.
-func (s *session) converse(cmd lifecycle.Command, stdout *sink, stderr *tail) outcome {
-	var o outcome
+// execAndWait speaks the session protocol (RFC 4254, section 6) until the channel is closed.
+func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stderr *tailBuffer) commandOutcome {
+	var o commandOutcome
 	var outputs sync.WaitGroup
 	outputs.Go(func() {
 		var buf []byte
@@ -104,7 +104,7 @@ func (s *session) converse(cmd lifecycle.Command, stdout *sink, stderr *tail) ou
 			buf = make([]byte, streamBuffer)
 		}
 		if _, err := io.CopyBuffer(stdout, s.ch, buf); err != nil {
-			o.output = err
+			o.stdoutErr = err
 			_ = s.ch.Close()
 		}
 	})
@@ -115,28 +115,28 @@ func (s *session) converse(cmd lifecycle.Command, stdout *sink, stderr *tail) ou
 		o.refused = true
 		_ = s.ch.Close()
 	}
-	var in *input
+	var in *stdinReader
 	if err == nil && started {
-		in = s.feed(cmd)
+		in = s.sendStdin(cmd)
 	}
 	for req := range s.reqs {
-		o.note(req)
+		o.recordExitRequest(req)
 	}
 	outputs.Wait()
 	if in != nil {
-		o.input = in.wait()
+		o.stdinErr = in.stopAndWait()
 	}
 	if o.exited && o.status == 0 {
 		// A lost connection looks like the end of output. If the connection still works, the peer closed the channel, and the
 		// output is complete.
 		_, _, err := s.c.client.SendRequest("keepalive@openssh.com", true, nil)
-		o.whole = err == nil
+		o.outputComplete = err == nil
 	}
 	return o
 }
 
-// note takes an exit status or signal from a request of the peer's (RFC 4254, section 6.10).
-func (o *outcome) note(req *ssh.Request) {
+// recordExitRequest takes an exit status or signal from a request of the peer's (RFC 4254, section 6.10).
+func (o *commandOutcome) recordExitRequest(req *ssh.Request) {
 	switch req.Type {
 	case "exit-status":
 		var msg struct{ Status uint32 }
@@ -151,7 +151,7 @@ func (o *outcome) note(req *ssh.Request) {
 			Lang       string
 		}
 		if ssh.Unmarshal(req.Payload, &msg) == nil {
-			o.exited, o.signal, o.status = true, msg.Signal, 128+number(msg.Signal)
+			o.exited, o.signal, o.status = true, msg.Signal, 128+signalNumber(msg.Signal)
 		}
 	}
 	if req.WantReply {
@@ -159,34 +159,34 @@ func (o *outcome) note(req *ssh.Request) {
 	}
 }
 
-// judge returns the error for an outcome, or nil.
-func (s *session) judge(cmd lifecycle.Command, o outcome, stderr *tail) error {
+// outcomeError returns the error for an outcome, or nil.
+func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *tailBuffer) error {
 	const look = "it was sent and may still be running: look at the node before doing it again"
 	switch {
 	case o.refused:
 		return s.p.errorf(lifecycle.Unavailable, "%s: the SSH server refused to start it; nothing was run", cmd.Name)
-	case o.input != nil:
-		return s.p.errorf(lifecycle.Unknown, "%s: its standard input failed: %w; %s", cmd.Name, o.input, look)
-	case o.output != nil:
-		return s.p.errorf(lifecycle.Unknown, "%s: its standard output: %w; %s", cmd.Name, o.output, look)
+	case o.stdinErr != nil:
+		return s.p.errorf(lifecycle.Unknown, "%s: its standard input failed: %w; %s", cmd.Name, o.stdinErr, look)
+	case o.stdoutErr != nil:
+		return s.p.errorf(lifecycle.Unknown, "%s: its standard output: %w; %s", cmd.Name, o.stdoutErr, look)
 	case !o.exited:
-		return s.p.errorf(lifecycle.Unknown, "%s: no exit status came (%w): %w; %s", cmd.Name, s.c.why(), &ssh.ExitMissingError{}, look)
+		return s.p.errorf(lifecycle.Unknown, "%s: no exit status came (%w): %w; %s", cmd.Name, s.c.closeCause(), &ssh.ExitMissingError{}, look)
 	case o.status != 0:
-		text := string(stderr.bytes())
+		text := string(stderr.lastBytes())
 		if o.signal != "" {
 			text = strings.TrimSuffix(text, "\n") + "\nended by signal " + o.signal
 		}
 		return &lifecycle.Error{Op: s.p.op, Host: s.p.name, Kind: lifecycle.Internal,
 			Err: &lifecycle.ExitError{Command: cmd.Name, Status: o.status, Stderr: text}}
-	case !o.whole:
-		return s.p.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: look at the node", cmd.Name, s.c.why())
+	case !o.outputComplete:
+		return s.p.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: look at the node", cmd.Name, s.c.closeCause())
 	}
 	return nil
 }
 
-// feed sends the arguments and the caller's input.
-func (s *session) feed(cmd lifecycle.Command) *input {
-	in := &input{r: cmd.Stdin, done: make(chan struct{})}
+// sendStdin sends the arguments and the caller's input.
+func (s *session) sendStdin(cmd lifecycle.Command) *stdinReader {
+	in := &stdinReader{r: cmd.Stdin, done: make(chan struct{})}
 	var args strings.Builder
 	for _, arg := range cmd.Args {
 		args.WriteString(arg + "\n")
@@ -209,15 +209,15 @@ func (s *session) feed(cmd lifecycle.Command) *input {
 	return in
 }
 
-// input reads from the caller's Stdin, and records its error.
-type input struct {
+// stdinReader reads from the caller's Stdin, and records its error.
+type stdinReader struct {
 	r       io.Reader
 	stopped atomic.Bool
 	err     error
 	done    chan struct{}
 }
 
-func (in *input) Read(p []byte) (int, error) {
+func (in *stdinReader) Read(p []byte) (int, error) {
 	if in.stopped.Load() {
 		return 0, io.EOF
 	}
@@ -228,10 +228,10 @@ func (in *input) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// wait stops reading Stdin, and waits at most grace for a Read in progress.
-func (in *input) wait() error {
+// stopAndWait stops reading Stdin, and waits at most grace for a Read in progress.
+func (in *stdinReader) stopAndWait() error {
 	in.stopped.Store(true)
-	timer := time.NewTimer(grace)
+	timer := time.NewTimer(gracePeriod)
 	defer timer.Stop()
 	select {
 	case <-in.done:
@@ -241,8 +241,8 @@ func (in *input) wait() error {
 	}
 }
 
-// number returns the Linux number of an SSH signal (RFC 4254, section 6.10), or 127 for an unknown signal.
-func number(signal string) int {
+// signalNumber returns the Linux number of an SSH signal (RFC 4254, section 6.10), or 127 for an unknown signal.
+func signalNumber(signal string) int {
 	switch ssh.Signal(signal) {
 	case ssh.SIGHUP:
 		return 1

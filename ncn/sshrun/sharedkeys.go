@@ -24,12 +24,12 @@ func (r *Runner) readSharedKeys(ctx context.Context, p peer) ([]ssh.PublicKey, e
 	if r.cfg.SharedKeys == nil {
 		return nil, nil
 	}
-	lines, err := r.cfg.SharedKeys.HostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.address()})
+	lines, err := r.cfg.SharedKeys.HostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.dialAddress()})
 	if err == nil {
 		return parseKeys(p, lines)
 	}
 	if ctx.Err() != nil {
-		return nil, p.ended(ctx, "reading the shared host keys")
+		return nil, p.contextError(ctx, "reading the shared host keys")
 	}
 	cause := errors.New(err.Error()) // without its kind
 	if outage, ok := errors.AsType[*lifecycle.JournalOutageError](err); ok {
@@ -38,27 +38,27 @@ func (r *Runner) readSharedKeys(ctx context.Context, p peer) ([]ssh.PublicKey, e
 	return nil, p.errorf(lifecycle.Internal, "the shared host keys cannot be read, and nothing was run: %w", cause)
 }
 
-// keepSharedKeys stores keys that the known_hosts file does not revoke.
-func (r *Runner) keepSharedKeys(ctx context.Context, p peer, keys []ssh.PublicKey) error {
+// storeSharedKeys stores keys that the known_hosts file does not revoke.
+func (r *Runner) storeSharedKeys(ctx context.Context, p peer, keys []ssh.PublicKey) error {
 	known, err := readKnownHosts(r.cfg.KnownHosts)
 	if err != nil {
 		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
 	var lines []string
 	for _, key := range keys {
-		if known.revocation(key) > 0 {
+		if known.findRevocationLine(key) > 0 {
 			return p.errorf(lifecycle.Denied, "the key %s is revoked, and was not kept", ssh.FingerprintSHA256(key))
 		}
 		lines = append(lines, formatKey(key))
 	}
-	err = r.cfg.SharedKeys.KeepHostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.address()}, lines)
+	err = r.cfg.SharedKeys.KeepHostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.dialAddress()}, lines)
 	return lifecycle.Wrap(err, p.op, p.name)
 }
 
-func (t *trust) checkShared(key ssh.PublicKey) error {
+func (t *hostKeyVerifier) checkSharedKey(key ssh.PublicKey) error {
 	if slices.ContainsFunc(t.shared, func(shared ssh.PublicKey) bool { return sameKey(shared, key) }) {
 		return nil
 	}
-	return t.deny(key, "key mismatch: the shared host keys have %s; another machine answers there, or the node was "+
+	return t.newDeniedError(key, "key mismatch: the shared host keys have %s; another machine answers there, or the node was "+
 		"installed by hand: then replace its shared key", ssh.FingerprintSHA256(t.shared[0]))
 }

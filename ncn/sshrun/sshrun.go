@@ -78,13 +78,13 @@ type Runner struct {
 	cfg  Config
 	jump *jumpHost // nil without Config.ProxyJump
 
-	keeping chan struct{}      // held while known_hosts is being rewritten
-	base    context.Context    // ends with Close
-	stop    context.CancelFunc // of base
+	rewriteLock chan struct{}      // held while known_hosts is being rewritten
+	base        context.Context    // ends with Close
+	stop        context.CancelFunc // of base
 
 	mu      sync.Mutex
 	closed  bool
-	targets map[string]*target
+	targets map[string]*peerConns
 	wg      sync.WaitGroup // calls, and goroutines of connections and of abandoned commands
 }
 
@@ -119,10 +119,10 @@ func New(cfg Config) *Runner {
 	if cfg.Dial == nil {
 		cfg.Dial = (&net.Dialer{}).DialContext
 	}
-	r := &Runner{cfg: cfg, keeping: make(chan struct{}, 1), targets: map[string]*target{}}
+	r := &Runner{cfg: cfg, rewriteLock: make(chan struct{}, 1), targets: map[string]*peerConns{}}
 	if cfg.ProxyJump != "" {
 		r.jump = newJumpHost(cfg)
-		r.cfg.Dial = r.jump.dial
+		r.cfg.Dial = r.jump.dialTarget
 	}
 	r.base, r.stop = context.WithCancel(context.Background())
 	return r

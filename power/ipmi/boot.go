@@ -29,26 +29,26 @@ const (
 // accepted. Use power.SetBoot to verify that the BMC keeps the flags. Kinds as for [Controller.Do].
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	const op = "ipmi.SetBoot"
-	flags, err := encode(b)
+	flags, err := encodeBootFlags(b)
 	if err != nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
 	}
-	return c.within(ctx, op, bmc, func(ctx context.Context, s *session) error {
+	return c.withSession(ctx, op, bmc, func(ctx context.Context, s *session) error {
 		for _, option := range []func(context.Context) error{
-			s.setOption(paramClear, []byte{dontClearOnTimeout}),
-			s.setOption(paramAck, []byte{0x01, 0x01}), // BIOS and POST have not handled the flags yet; 0 would mean that they have
+			s.setBootOption(paramClear, []byte{dontClearOnTimeout}),
+			s.setBootOption(paramAck, []byte{0x01, 0x01}), // BIOS and POST have not handled the flags yet; 0 would mean that they have
 		} {
-			err := s.ask(ctx, option) // safe to repeat: this does not write the override yet
-			if _, answered := codeOf(err); err != nil && !answered {
-				return told(op, bmc, "the boot override", false, err)
+			err := s.queryWithRetry(ctx, option) // safe to repeat: this does not write the override yet
+			if _, answered := completionCodeOf(err); err != nil && !answered {
+				return wrapCommandError(op, bmc, "the boot override", false, err)
 			}
 		}
-		sent, err := s.tell(ctx, s.setOption(paramFlags, flags))
-		return told(op, bmc, "the boot override", sent, err)
+		sent, err := s.sendCommandOnce(ctx, s.setBootOption(paramFlags, flags))
+		return wrapCommandError(op, bmc, "the boot override", sent, err)
 	})
 }
 
-func (s *session) setOption(param types.BootOptionParamSelector, data []byte) func(context.Context) error {
+func (s *session) setBootOption(param types.BootOptionParamSelector, data []byte) func(context.Context) error {
 	return func(ctx context.Context) error {
 		request := &chassis.SetSystemBootOptionsParamRequest{ParamSelector: param, ParamData: data}
 		_, err := s.client.SetSystemBootOptionsParam(ctx, request)
@@ -61,21 +61,21 @@ func (s *session) setOption(param types.BootOptionParamSelector, data []byte) fu
 func (c *Controller) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	const op = "ipmi.Boot"
 	var kept power.Boot
-	err := c.within(ctx, op, bmc, func(within context.Context, s *session) error {
-		err := s.ask(within, func(ctx context.Context) error {
+	err := c.withSession(ctx, op, bmc, func(within context.Context, s *session) error {
+		err := s.queryWithRetry(within, func(ctx context.Context) error {
 			r, err := s.client.GetSystemBootOptionsParam(ctx, paramFlags, 0, 0)
 			if err != nil {
 				return err
 			}
-			kept = decode(r.ParamData, r.ParameterInValid)
+			kept = decodeBootFlags(r.ParamData, r.ParameterInValid)
 			return nil
 		})
-		return asked(op, bmc, "tell its boot override", ctx.Err(), err)
+		return wrapQueryError(op, bmc, "tell its boot override", ctx.Err(), err)
 	})
 	return kept, err
 }
 
-var selectors = map[power.Device]byte{power.DeviceNone: 0x0, power.PXE: 0x1, power.Disk: 0x2}
+var deviceSelectors = map[power.Device]byte{power.DeviceNone: 0x0, power.PXE: 0x1, power.Disk: 0x2}
 
 // deviceNames are the boot device selectors of the standard's table 28-14.
 var deviceNames = map[byte]power.Device{
@@ -83,10 +83,10 @@ var deviceNames = map[byte]power.Device{
 	0x7: "remote-floppy", 0x8: "remote-cdrom", 0x9: "remote-media", 0xb: "remote-disk", 0xf: "floppy",
 }
 
-// encode gives the bytes of parameter 5. "No override" is valid flags without a device: a BMC may ignore flags that are
+// encodeBootFlags gives the bytes of parameter 5. "No override" is valid flags without a device: a BMC may ignore flags that are
 // not valid, and keep the old ones.
-func encode(b power.Boot) ([]byte, error) {
-	selector, ok := selectors[b.Device]
+func encodeBootFlags(b power.Boot) ([]byte, error) {
+	selector, ok := deviceSelectors[b.Device]
 	if !ok {
 		return nil, fmt.Errorf("cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device))
 	}
@@ -101,8 +101,8 @@ func encode(b power.Boot) ([]byte, error) {
 	return flags, nil
 }
 
-// decode reads the bytes of parameter 5. Too few bytes mean no override.
-func decode(flags []byte, invalid bool) power.Boot {
+// decodeBootFlags reads the bytes of parameter 5. Too few bytes mean no override.
+func decodeBootFlags(flags []byte, invalid bool) power.Boot {
 	if invalid || len(flags) < 2 || flags[0]&flagValid == 0 {
 		return power.Boot{Device: power.DeviceNone}
 	}

@@ -8,17 +8,17 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Decode reads boot flags.
-func Decode(flags []byte, invalid bool) power.Boot { return decode(flags, invalid) }
+// DecodeBootFlags reads boot flags.
+func DecodeBootFlags(flags []byte, invalid bool) power.Boot { return decodeBootFlags(flags, invalid) }
 
-// Encode makes boot flags.
-func Encode(b power.Boot) ([]byte, error) { return encode(b) }
+// EncodeBootFlags makes boot flags.
+func EncodeBootFlags(b power.Boot) ([]byte, error) { return encodeBootFlags(b) }
 
-// Address joins host and port.
-func Address(host string, port int) (string, error) { return bmcpeer.Join(host, port) }
+// JoinAddress joins host and port.
+func JoinAddress(host string, port int) (string, error) { return bmcpeer.Join(host, port) }
 
-// Accept feeds packets to a session before, during and after its setup, and reports whether the last was taken.
-func Accept(sent, received [][]byte) (taken bool, err error) {
+// AcceptsLastPacket feeds packets to a session before, during and after its setup, and reports whether the last was taken.
+func AcceptsLastPacket(sent, received [][]byte) (taken bool, err error) {
 	near, far := net.Pipe()
 	defer near.Close()
 	defer far.Close()
@@ -36,20 +36,20 @@ func Accept(sent, received [][]byte) (taken bool, err error) {
 	}
 	for i, p := range received {
 		if i < len(sent) {
-			if _, err := s.wire.Write(sent[i]); err != nil {
+			if _, err := s.conn.Write(sent[i]); err != nil {
 				return false, err
 			}
 		}
-		taken = s.wire.accept(p)
+		taken = s.conn.acceptPacket(p)
 	}
 	return taken, nil
 }
 
 // ReadProbe reads a packet as an answer to the questions of Probe.
 func ReadProbe(p []byte) {
-	granted(p)
-	if a := suitesAnswer(p, 0); len(a) > 2 {
-		suitesIn(a[2:])
+	parseOpenSessionResponse(p)
+	if a := parseCipherSuitesResponse(p, 0); len(a) > 2 {
+		parseCipherSuiteRecords(a[2:])
 	}
-	suitesIn(p)
+	parseCipherSuiteRecords(p)
 }

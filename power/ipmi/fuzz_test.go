@@ -18,7 +18,7 @@ func TestAddress(t *testing.T) {
 		"10.1.0.7", "10.1.0.7:6230", "x3000c0s7b0", "X3000C0S7B0.hmn", "bmc:623", "fe80::1", "[fe80::1]", "[fe80::1]:6230", "fe80::1%eth0",
 		"", ":", ":623", "bmc:", "a b", "bmc:623x", "[]:1", "::1:623:",
 	} {
-		addr, err := ipmi.Address(host, 623)
+		addr, err := ipmi.JoinAddress(host, 623)
 		if err != nil {
 			addr = "refused"
 		}
@@ -40,7 +40,7 @@ func FuzzAddress(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, host string) {
-		addr, err := ipmi.Address(host, 623)
+		addr, err := ipmi.JoinAddress(host, 623)
 		if err != nil {
 			return
 		}
@@ -49,7 +49,7 @@ func FuzzAddress(f *testing.F) {
 		require.NotEmpty(t, h)
 		require.NotEmpty(t, port)
 		require.False(t, strings.ContainsAny(addr, " \t\n/;$`'\"\\@"), addr)
-		again, err := ipmi.Address(addr, 1)
+		again, err := ipmi.JoinAddress(addr, 1)
 		require.NoError(t, err)
 		require.Equal(t, addr, again)
 	})
@@ -75,7 +75,7 @@ func TestDecode(t *testing.T) {
 		{"nothing", nil, false, none},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			require.Equal(t, tt.want, ipmi.Decode(tt.flags, tt.invalid))
+			require.Equal(t, tt.want, ipmi.DecodeBootFlags(tt.flags, tt.invalid))
 		})
 	}
 }
@@ -84,11 +84,11 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte{0xe0, 0x04, 0, 0, 0}, false)
 	f.Add([]byte{}, true)
 	f.Fuzz(func(t *testing.T, flags []byte, invalid bool) {
-		b := ipmi.Decode(flags, invalid)
+		b := ipmi.DecodeBootFlags(flags, invalid)
 		require.NotEmpty(t, b.Device)
-		raw, err := ipmi.Encode(b)
+		raw, err := ipmi.EncodeBootFlags(b)
 		if err == nil {
-			require.Equal(t, b, ipmi.Decode(raw, false))
+			require.Equal(t, b, ipmi.DecodeBootFlags(raw, false))
 		}
 	})
 }
@@ -104,7 +104,7 @@ func FuzzAccept(f *testing.F) {
 	f.Add(append(head(0xc0, 16), make([]byte, 32)...))
 	f.Add([]byte{6, 0, 0xff, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 16, 0x81, 0x1c, 0x63, 0x20, 0, 0x38})
 	f.Add([]byte{6, 0, 0xff, 6, 0, 0, 0x11, 0xbe, 0x40, 0, 0, 0xff})
-	for _, p := range forgeries(1) {
+	for _, p := range forgedStatusPackets(1) {
 		f.Add(p)
 	}
 	open := append(head(0x10, 8), 0, 0, 0, 0, 0xa3, 0xa2, 0xa1, 0xa0)
@@ -112,7 +112,7 @@ func FuzzAccept(f *testing.F) {
 	rakp3 := append(head(0x14, 8), make([]byte, 8)...)
 	f.Fuzz(func(t *testing.T, p []byte) {
 		for _, sent := range [][][]byte{nil, {open}, {rakp1}, {rakp3}, {open, rakp1, rakp3}} {
-			taken, err := ipmi.Accept(sent, [][]byte{p, p, p})
+			taken, err := ipmi.AcceptsLastPacket(sent, [][]byte{p, p, p})
 			require.NoError(t, err)
 			if taken && len(p) > 10 && p[4] == 6 {
 				require.NotEqual(t, byte(0), p[5]&0x3f, "a packet within a session was believed without a key")

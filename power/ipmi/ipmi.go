@@ -46,8 +46,8 @@ type Config struct {
 // Controller is a power.Controller for IPMI. Make one with [New]. A Controller is safe for concurrent use; operations on the same
 // BMC run one after the other.
 type Controller struct {
-	cfg Config
-	bad error // why cfg cannot be used
+	cfg       Config
+	configErr error // why cfg cannot be used
 
 	peers bmcpeer.Table[peerState]
 }
@@ -58,8 +58,8 @@ type peer = bmcpeer.Peer[peerState]
 
 // peerState is the remembered state of one BMC.
 type peerState struct {
-	suite   int // the cipher suite that worked last, or 0
-	spoiled int // number of operations in a row whose session was refused in RAKP message 4
+	suite         int // the cipher suite that worked last, or 0
+	rakp4Failures int // number of operations in a row whose session was refused in RAKP message 4
 }
 
 // New returns a Controller, and does no I/O; for an invalid Config, every operation returns Invalid.
@@ -77,11 +77,11 @@ func New(cfg Config) *Controller {
 	if cfg.Timeout == 0 {
 		cfg.Timeout = defaultTimeout
 	}
-	c.cfg, c.bad = cfg, cfg.check()
+	c.cfg, c.configErr = cfg, cfg.validate()
 	return c
 }
 
-func (cfg Config) check() error {
+func (cfg Config) validate() error {
 	const op = "ipmi.New"
 	if cfg.Credentials == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.Credentials is nil: give the source of the BMCs' passwords")

@@ -37,14 +37,14 @@ const (
 	password = "canary-initial0"
 )
 
-// vault is Credentials that count how often they are asked.
-type vault struct {
+// countingCredentials is Credentials that count how often they are asked.
+type countingCredentials struct {
 	mu     sync.Mutex
 	asked  int
 	answer func(n int) (lifecycle.Credential, error)
 }
 
-func (v *vault) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
+func (v *countingCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.asked++
@@ -57,11 +57,11 @@ func (v *vault) Credential(_ context.Context, what string) (lifecycle.Credential
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
 
-// rig is a BMC, what it saw, and a Controller to talk to it.
-type rig struct {
+// bmcFixture is a BMC, what it saw, and a Controller to talk to it.
+type bmcFixture struct {
 	srv     *fakebmc.Server
 	machine *powertest.Machine
-	vault   *vault
+	vault   *countingCredentials
 	ctl     *ipmi.Controller
 	bmc     power.BMC
 
@@ -69,9 +69,9 @@ type rig struct {
 	seen []fakebmc.Event
 }
 
-func newRig(t *testing.T, m *powertest.Machine, cfg ipmi.Config, change ...func(*fakebmc.Config)) *rig {
+func newBMCFixture(t *testing.T, m *powertest.Machine, cfg ipmi.Config, change ...func(*fakebmc.Config)) *bmcFixture {
 	t.Helper()
-	r := &rig{machine: m, vault: &vault{}}
+	r := &bmcFixture{machine: m, vault: &countingCredentials{}}
 	conf := fakebmc.Config{
 		BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
 		OnWire: func(e fakebmc.Event) {
@@ -95,8 +95,8 @@ func newRig(t *testing.T, m *powertest.Machine, cfg ipmi.Config, change ...func(
 	return r
 }
 
-// via puts a relay with that rule between the Controller and the BMC.
-func (r *rig) via(t *testing.T, rule func(fakebmc.Packet) fakebmc.Verdict) {
+// insertRelay puts a relay with that rule between the Controller and the BMC.
+func (r *bmcFixture) insertRelay(t *testing.T, rule func(fakebmc.Packet) fakebmc.Verdict) {
 	t.Helper()
 	relay, err := fakebmc.NewRelay(r.srv.Addr(), rule)
 	require.NoError(t, err)
@@ -104,8 +104,8 @@ func (r *rig) via(t *testing.T, rule func(fakebmc.Packet) fakebmc.Verdict) {
 	r.bmc.Host = relay.Addr()
 }
 
-// events returns what the BMC saw, of these kinds.
-func (r *rig) events(kinds ...fakebmc.What) []fakebmc.Event {
+// eventsOfKind returns what the BMC saw, of these kinds.
+func (r *bmcFixture) eventsOfKind(kinds ...fakebmc.What) []fakebmc.Event {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []fakebmc.Event
@@ -123,7 +123,7 @@ func TestConformance(t *testing.T) {
 	for _, suite := range []int{17, 3} {
 		t.Run(fmt.Sprint("suite ", suite), func(t *testing.T) {
 			const uuid = "4c4c4544-004a-3510-8052-b4c04f4e3332"
-			r := newRig(t, &powertest.Machine{UUID: uuid, Delay: 20 * time.Millisecond}, ipmi.Config{CipherSuites: []int{suite}})
+			r := newBMCFixture(t, &powertest.Machine{UUID: uuid, Delay: 20 * time.Millisecond}, ipmi.Config{CipherSuites: []int{suite}})
 			silent, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 			require.NoError(t, err)
 			defer silent.Close()
@@ -131,7 +131,7 @@ func TestConformance(t *testing.T) {
 				Controller: r.ctl, BMC: r.bmc, UUID: uuid, Poll: time.Millisecond, Wait: 2 * time.Second,
 				Silent: power.BMC{Name: name, Host: silent.LocalAddr().String()},
 			})
-			opened, closed := r.events(fakebmc.SessionOpened), r.events(fakebmc.SessionClosed)
+			opened, closed := r.eventsOfKind(fakebmc.SessionOpened), r.eventsOfKind(fakebmc.SessionClosed)
 			require.Len(t, closed, len(opened), "every session is closed")
 			require.Zero(t, r.srv.Sessions())
 			for _, e := range opened {
@@ -151,9 +151,9 @@ func TestLostAnswer(t *testing.T) {
 	}{{power.ActionCycle, power.On}, {power.ActionReset, power.On}, {power.ActionOff, power.On}, {power.ActionOn, power.Off}} {
 		t.Run(string(tt.action), func(t *testing.T) {
 			t.Parallel()
-			r := newRig(t, &powertest.Machine{Initial: tt.initial}, ipmi.Config{Timeout: 2 * time.Second})
+			r := newBMCFixture(t, &powertest.Machine{Initial: tt.initial}, ipmi.Config{Timeout: 2 * time.Second})
 			var sent atomic.Int32
-			r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+			r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 				if p.ToBMC && p.Session != 0 && p.Seq == 2 {
 					sent.Add(1)
 				}
@@ -177,18 +177,18 @@ func TestLostAnswerIsResolved(t *testing.T) {
 		}
 		return true, nil
 	}}
-	r := newRig(t, m, ipmi.Config{Timeout: time.Second})
+	r := newBMCFixture(t, m, ipmi.Config{Timeout: time.Second})
 	require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc, power.WithPoll(time.Millisecond, time.Millisecond), power.WithSettle(time.Millisecond)))
 	require.Equal(t, []power.Action{power.ActionOff}, m.Actions())
-	commands := r.events(fakebmc.Commanded)
+	commands := r.eventsOfKind(fakebmc.Commanded)
 	require.Len(t, commands, 1)
 	require.True(t, commands[0].Lost)
 }
 
 // A lost command is Unknown, because the client cannot tell it from a lost answer.
 func TestLostCommand(t *testing.T) {
-	r := newRig(t, &powertest.Machine{Initial: power.On}, ipmi.Config{Timeout: time.Second})
-	r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{Timeout: time.Second})
+	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
 	})
 	require.ErrorIs(t, r.ctl.Do(t.Context(), r.bmc, power.ActionCycle), lifecycle.Unknown)
@@ -197,22 +197,22 @@ func TestLostCommand(t *testing.T) {
 
 // A lost query is retried.
 func TestLostQuestion(t *testing.T) {
-	r := newRig(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-	r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
+	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
 	})
 	state, err := r.ctl.State(t.Context(), r.bmc)
 	require.NoError(t, err)
 	require.Equal(t, power.On, state)
-	require.Len(t, r.events(fakebmc.SessionOpened), 1)
+	require.Len(t, r.eventsOfKind(fakebmc.SessionOpened), 1)
 }
 
 // Late and duplicate answers are ignored.
 func TestLateAndRepeated(t *testing.T) {
 	t.Run("late in session setup", func(t *testing.T) {
 		t.Parallel()
-		r := newRig(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-		r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
+		r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 			if !p.ToBMC && p.Client == 1 && p.Type == 0x13 {
 				return fakebmc.Verdict{Delay: 1100 * time.Millisecond}
 			}
@@ -224,8 +224,8 @@ func TestLateAndRepeated(t *testing.T) {
 	})
 	t.Run("late in the session", func(t *testing.T) {
 		t.Parallel()
-		r := newRig(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-		r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
+		r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 			if !p.ToBMC && p.Session != 0 && p.Seq == 2 {
 				return fakebmc.Verdict{Delay: 1100 * time.Millisecond}
 			}
@@ -237,8 +237,8 @@ func TestLateAndRepeated(t *testing.T) {
 	})
 	t.Run("everything from the BMC twice", func(t *testing.T) {
 		t.Parallel()
-		r := newRig(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
-		r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
+		r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 			if p.ToBMC {
 				return fakebmc.Verdict{}
 			}
@@ -255,7 +255,7 @@ func TestLateAndRepeated(t *testing.T) {
 // Forged answers without a valid signature are ignored.
 func TestForgedAnswer(t *testing.T) {
 	m := &powertest.Machine{Initial: power.On}
-	r := newRig(t, m, ipmi.Config{})
+	r := newBMCFixture(t, m, ipmi.Config{})
 	front, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
 	defer front.Close()
@@ -273,7 +273,7 @@ func TestForgedAnswer(t *testing.T) {
 			client.Store(addr)
 			if p := buf[:n]; p[4] == 0x06 && p[6]|p[7]|p[8]|p[9] != 0 {
 				for seq := range byte(16) { // more would fill the client's socket, and the BMC's answer would get lost
-					for _, forged := range forgeries(seq) {
+					for _, forged := range forgedStatusPackets(seq) {
 						_, _ = front.WriteToUDP(forged, addr)
 					}
 				}
@@ -296,9 +296,9 @@ func TestForgedAnswer(t *testing.T) {
 	require.Equal(t, power.On, state, "the forged answers say off")
 }
 
-// forgeries are answers to Get Chassis Status that say "off": in the format of IPMI v1.5, in a session without
+// forgedStatusPackets are answers to Get Chassis Status that say "off": in the format of IPMI v1.5, in a session without
 // encryption, and garbage that would be decrypted to anything.
-func forgeries(seq byte) [][]byte {
+func forgedStatusPackets(seq byte) [][]byte {
 	sum := func(b ...byte) (s byte) {
 		for _, c := range b {
 			s -= c
@@ -324,7 +324,7 @@ func TestSilentBMC(t *testing.T) {
 	require.NoError(t, err)
 	defer silent.Close()
 	bmc := power.BMC{Name: name, Host: silent.LocalAddr().String()}
-	ctl := ipmi.New(ipmi.Config{Credentials: &vault{}, Timeout: 1500 * time.Millisecond})
+	ctl := ipmi.New(ipmi.Config{Credentials: &countingCredentials{}, Timeout: 1500 * time.Millisecond})
 
 	start := time.Now()
 	err = ctl.Do(t.Context(), bmc, power.ActionOff)
@@ -352,7 +352,7 @@ func TestHangingBMC(t *testing.T) {
 		<-ctx.Done()
 		return false, ctx.Err()
 	}}
-	r := newRig(t, m, ipmi.Config{Timeout: 5 * time.Second}, func(c *fakebmc.Config) { c.CallTimeout = 300 * time.Millisecond })
+	r := newBMCFixture(t, m, ipmi.Config{Timeout: 5 * time.Second}, func(c *fakebmc.Config) { c.CallTimeout = 300 * time.Millisecond })
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(100*time.Millisecond, cancel)
 	start := time.Now()
@@ -385,8 +385,8 @@ func TestPassword(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			var setups atomic.Int32
-			r := newRig(t, &powertest.Machine{}, ipmi.Config{})
-			r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
+			r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 				if p.ToBMC && p.Type == 0x10 {
 					setups.Add(1)
 				}
@@ -401,7 +401,7 @@ func TestPassword(t *testing.T) {
 				}
 			}
 			require.Equal(t, tt.asked, r.vault.asked)
-			require.Len(t, r.events(fakebmc.SessionOpened), tt.opens)
+			require.Len(t, r.eventsOfKind(fakebmc.SessionOpened), tt.opens)
 			if tt.kind == lifecycle.Unauthenticated {
 				require.EqualValues(t, 2, setups.Load(), "one refusal for each operation: more may lock the user out")
 			}
@@ -411,7 +411,7 @@ func TestPassword(t *testing.T) {
 
 // After the BMC's password has changed, the Controller looks up the new one.
 func TestPasswordRotates(t *testing.T) {
-	r := newRig(t, &powertest.Machine{}, ipmi.Config{})
+	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
 	current := password
 	r.vault.answer = func(int) (lifecycle.Credential, error) {
 		return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(current)}, nil
@@ -431,7 +431,7 @@ func TestPasswordRotates(t *testing.T) {
 }
 
 func TestSessionSlots(t *testing.T) {
-	r := newRig(t, &powertest.Machine{Initial: power.On}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 1 })
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 1 })
 	// Somebody else's session: its end is lost, so that it keeps the slot.
 	other := ipmi.New(ipmi.Config{Credentials: r.vault})
 	relay, err := fakebmc.NewRelay(r.srv.Addr(), func(p fakebmc.Packet) fakebmc.Verdict {
@@ -469,8 +469,8 @@ func TestSessionRefused(t *testing.T) {
 		0x0f: {lifecycle.Unauthenticated, "check the credential bmc/" + name},
 	} {
 		t.Run(fmt.Sprintf("%#02x", status), func(t *testing.T) {
-			r := newRig(t, &powertest.Machine{}, ipmi.Config{})
-			r.bmc.Host = refuse(t, r.srv.Addr(), status)
+			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{})
+			r.bmc.Host = startSessionRefusingProxy(t, r.srv.Addr(), status)
 			err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
 			require.Equal(t, want.kind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, want.says)
@@ -480,8 +480,8 @@ func TestSessionRefused(t *testing.T) {
 	}
 }
 
-// refuse passes everything to the BMC but requests for a session, which it answers itself, with two bytes.
-func refuse(t *testing.T, bmc string, status byte) (addr string) {
+// startSessionRefusingProxy passes everything to the BMC but requests for a session, which it answers itself, with two bytes.
+func startSessionRefusingProxy(t *testing.T, bmc string, status byte) (addr string) {
 	t.Helper()
 	front, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
@@ -514,7 +514,7 @@ func refuse(t *testing.T, bmc string, status byte) (addr string) {
 
 // Operations on one BMC run one after the other: eight goroutines share one session slot.
 func TestConcurrent(t *testing.T) {
-	r := newRig(t, &powertest.Machine{Initial: power.On}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 1 })
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 1 })
 	var wg sync.WaitGroup
 	errs := make(chan error, 160)
 	for range 8 {
@@ -530,7 +530,7 @@ func TestConcurrent(t *testing.T) {
 	for err := range errs {
 		require.NoError(t, err)
 	}
-	require.Len(t, r.events(fakebmc.StatusRead), 160)
+	require.Len(t, r.eventsOfKind(fakebmc.StatusRead), 160)
 }
 
 // An operation that waits for its turn waits no longer than its context.
@@ -542,7 +542,7 @@ func TestTurn(t *testing.T) {
 		<-release
 		return true, nil
 	}}
-	r := newRig(t, m, ipmi.Config{})
+	r := newBMCFixture(t, m, ipmi.Config{})
 	first := make(chan error, 1)
 	go func() {
 		_, err := r.ctl.State(t.Context(), r.bmc)
@@ -559,9 +559,9 @@ func TestTurn(t *testing.T) {
 }
 
 func TestCipherSuites(t *testing.T) {
-	r := newRig(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{3} })
+	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites = []int{3} })
 	var setups atomic.Int32
-	r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 		if p.ToBMC && p.Type == 0x10 {
 			setups.Add(1)
 		}
@@ -594,7 +594,7 @@ func TestCompletionCodes(t *testing.T) {
 			m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 				return false, lifecycle.Errorf(kind, "test", "", "no")
 			}}
-			r := newRig(t, m, ipmi.Config{})
+			r := newBMCFixture(t, m, ipmi.Config{})
 			err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
 			require.Equal(t, want.kind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, want.code)
@@ -607,7 +607,7 @@ func TestCompletionCodes(t *testing.T) {
 }
 
 func TestPrivilege(t *testing.T) {
-	r := newRig(t, &powertest.Machine{}, ipmi.Config{Privilege: ipmi.User})
+	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Privilege: ipmi.User})
 	_, err := r.ctl.State(t.Context(), r.bmc)
 	require.NoError(t, err)
 	err = r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
@@ -634,7 +634,7 @@ func TestSetBootBytes(t *testing.T) {
 	} {
 		t.Run(tt.boot.String(), func(t *testing.T) {
 			var timers atomic.Int32
-			r := newRig(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) {
+			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) {
 				c.AfterFunc = func(time.Duration, func()) func() bool {
 					timers.Add(1)
 					return func() bool { return true }
@@ -642,7 +642,7 @@ func TestSetBootBytes(t *testing.T) {
 			})
 			require.NoError(t, r.ctl.SetBoot(t.Context(), r.bmc, tt.boot))
 			var got []written
-			for _, e := range r.events(fakebmc.BootWritten) {
+			for _, e := range r.eventsOfKind(fakebmc.BootWritten) {
 				require.Zero(t, e.Code)
 				got = append(got, written{e.Param, e.Data})
 			}
@@ -661,7 +661,7 @@ func TestSetBootBytes(t *testing.T) {
 // power.SetBoot notices that a BMC drops the UEFI bit.
 func TestBootFlagsLost(t *testing.T) {
 	m := &powertest.Machine{Keep: func(b power.Boot) power.Boot { b.EFI = false; return b }}
-	r := newRig(t, m, ipmi.Config{})
+	r := newBMCFixture(t, m, ipmi.Config{})
 	err := power.SetBoot(t.Context(), r.ctl, r.bmc, power.Boot{Device: power.PXE, EFI: true},
 		power.WithPoll(time.Millisecond, time.Millisecond), power.WithQuiet(5*time.Millisecond))
 	require.ErrorIs(t, err, lifecycle.Unavailable)
@@ -671,13 +671,13 @@ func TestBootFlagsLost(t *testing.T) {
 // An ignored command is repeated, each time in a new session.
 func TestIgnoredCommand(t *testing.T) {
 	m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) { return c.Op != powertest.Do || c.N > 2, nil }}
-	r := newRig(t, m, ipmi.Config{})
+	r := newBMCFixture(t, m, ipmi.Config{})
 	require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPoll(time.Millisecond, 5*time.Millisecond), power.WithQuiet(20*time.Millisecond)))
 	require.Len(t, m.Actions(), 3)
 }
 
 func TestInvalid(t *testing.T) {
-	good := &vault{}
+	good := &countingCredentials{}
 	for what, tt := range map[string]struct {
 		cfg  ipmi.Config
 		host string
@@ -710,7 +710,7 @@ func TestInvalid(t *testing.T) {
 }
 
 func TestUnknownCredential(t *testing.T) {
-	ctl := ipmi.New(ipmi.Config{Credentials: &vault{}})
+	ctl := ipmi.New(ipmi.Config{Credentials: &countingCredentials{}})
 	_, err := ctl.State(t.Context(), power.BMC{Name: "x9", Host: "127.0.0.1:1"})
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	require.ErrorContains(t, err, "bmc/x9")

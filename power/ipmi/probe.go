@@ -35,14 +35,14 @@ func (s Suites) String() string {
 
 // Bytes of the two questions.
 const (
-	presentChannel   = 0x0e
-	getSuites        = 0x54 // Get Channel Cipher Suites, of netFn App
-	suitesPerAnswer  = 16   // bytes
-	maxSuiteAnswers  = 64
-	startOfRecord    = 0xc0 // 0xc1 for a manufacturer's own
-	openAnswerLen    = 36
-	probeConsoleID   = 0x70726f62
-	algorithmsOffset = 12 // of an answer to Open Session Request, 8 bytes for each of three
+	presentChannel     = 0x0e
+	cmdGetCipherSuites = 0x54 // Get Channel Cipher Suites, of netFn App
+	suitesPerAnswer    = 16   // bytes
+	maxSuiteAnswers    = 64
+	startOfRecord      = 0xc0 // 0xc1 for a manufacturer's own
+	openAnswerLen      = 36
+	probeConsoleID     = 0x70726f62
+	algorithmsOffset   = 12 // of an answer to Open Session Request, 8 bytes for each of three
 )
 
 // Probe asks a BMC, "host" or "host:port", which cipher suites it lists (Get Channel Cipher Suites, IPMI v2.0 §22.15) and whether
@@ -67,8 +67,8 @@ func Probe(ctx context.Context, addr string) (Suites, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 
-	found := Suites{Offered: offered(ctx, conn)}
-	if found.Zero, err = zero(ctx, conn); err != nil && (found.Offered == nil || ctx.Err() != nil) {
+	found := Suites{Offered: queryCipherSuites(ctx, conn)}
+	if found.Zero, err = acceptsCipherZero(ctx, conn); err != nil && (found.Offered == nil || ctx.Err() != nil) {
 		if end := ctx.Err(); errors.Is(end, context.Canceled) {
 			return Suites{}, lifecycle.Errorf(lifecycle.Canceled, op, addr, "stopped while waiting for an answer: %w", end)
 		}
@@ -78,15 +78,15 @@ func Probe(ctx context.Context, addr string) (Suites, error) {
 	return found, nil
 }
 
-// zero asks for a session without any algorithm.
-func zero(ctx context.Context, conn net.Conn) (bool, error) {
+// acceptsCipherZero asks for a session without any algorithm.
+func acceptsCipherZero(ctx context.Context, conn net.Conn) (bool, error) {
 	data := make([]byte, 32)
 	binary.LittleEndian.PutUint32(data[4:], probeConsoleID)
 	for i := range 3 { // authentication, integrity, confidentiality: type, length 8, algorithm 0
 		data[8+8*i], data[8+8*i+3] = byte(i), 8
 	}
 	p := append([]byte{0x06, 0, 0xff, 0x07, authRMCPPlus, typeOpen, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(data)), 0}, data...)
-	answer, err := exchange(ctx, conn, p, granted)
+	answer, err := sendWithRetry(ctx, conn, p, parseOpenSessionResponse)
 	if err != nil || answer[1] != 0 {
 		return false, err
 	}
@@ -98,8 +98,8 @@ func zero(ctx context.Context, conn net.Conn) (bool, error) {
 	return true, nil
 }
 
-// granted returns the data of an answer to Open Session Request, nil for another packet. A refusal may be short.
-func granted(p []byte) []byte {
+// parseOpenSessionResponse returns the data of an answer to Open Session Request, nil for another packet. A refusal may be short.
+func parseOpenSessionResponse(p []byte) []byte {
 	if len(p) < offData+2 || p[offAuthType] != authRMCPPlus || p[offType]&maskType != typeOpen+1 {
 		return nil
 	}
@@ -110,11 +110,11 @@ func granted(p []byte) []byte {
 	return data
 }
 
-// offered queries the list of cipher suites. No answer means no list.
-func offered(ctx context.Context, conn net.Conn) []int {
+// queryCipherSuites queries the list of cipher suites. No answer means no list.
+func queryCipherSuites(ctx context.Context, conn net.Conn) []int {
 	var records []byte
 	for i := range maxSuiteAnswers {
-		part, err := exchange(ctx, conn, suitesQuestion(byte(i)), func(p []byte) []byte { return suitesAnswer(p, byte(i)) })
+		part, err := sendWithRetry(ctx, conn, buildCipherSuitesRequest(byte(i)), func(p []byte) []byte { return parseCipherSuitesResponse(p, byte(i)) })
 		if err != nil || part[0] != 0 || len(part) < 2 {
 			break
 		}
@@ -123,13 +123,13 @@ func offered(ctx context.Context, conn net.Conn) []int {
 			break
 		}
 	}
-	return suitesIn(records)
+	return parseCipherSuiteRecords(records)
 }
 
-// suitesQuestion returns the query for the list, a message outside of a session in the format of IPMI v1.5, which every BMC
+// buildCipherSuitesRequest returns the query for the list, a message outside of a session in the format of IPMI v1.5, which every BMC
 // accepts.
-func suitesQuestion(index byte) []byte {
-	msg := []byte{0x20, 0x06 << 2, 0, 0x81, index << 2, getSuites, presentChannel, 0, 0x80 | index}
+func buildCipherSuitesRequest(index byte) []byte {
+	msg := []byte{0x20, 0x06 << 2, 0, 0x81, index << 2, cmdGetCipherSuites, presentChannel, 0, 0x80 | index}
 	msg[2] = -(msg[0] + msg[1])
 	var sum byte
 	for _, b := range msg[3:] {
@@ -139,8 +139,8 @@ func suitesQuestion(index byte) []byte {
 	return append([]byte{0x06, 0, 0xff, 0x07, 0, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(msg))}, msg...)
 }
 
-// suitesAnswer returns completion code, channel and records of an answer, nil for another packet.
-func suitesAnswer(p []byte, index byte) []byte {
+// parseCipherSuitesResponse returns completion code, channel and records of an answer, nil for another packet.
+func parseCipherSuitesResponse(p []byte, index byte) []byte {
 	const head, overhead = 14, 6 // before the message; of the message before the completion code
 	if len(p) < head+overhead+2 || p[offAuthType] != 0 {
 		return nil
@@ -150,14 +150,14 @@ func suitesAnswer(p []byte, index byte) []byte {
 		return nil
 	}
 	msg = msg[:p[head-1]]
-	if msg[1]>>2 != 0x07 || msg[4]>>2 != index || msg[5] != getSuites {
+	if msg[1]>>2 != 0x07 || msg[4]>>2 != index || msg[5] != cmdGetCipherSuites {
 		return nil
 	}
 	return msg[overhead : len(msg)-1]
 }
 
-// suitesIn reads cipher suite records (IPMI v2.0, table 22-18).
-func suitesIn(records []byte) []int {
+// parseCipherSuiteRecords reads cipher suite records (IPMI v2.0, table 22-18).
+func parseCipherSuiteRecords(records []byte) []int {
 	var ids []int
 	for i := 0; i+1 < len(records); i++ {
 		switch records[i] {
@@ -172,10 +172,10 @@ func suitesIn(records []byte) []int {
 	return slices.Compact(ids)
 }
 
-// exchange sends a query, and repeats it until a matching answer comes.
-func exchange(ctx context.Context, conn net.Conn, question []byte, mine func([]byte) []byte) ([]byte, error) {
+// sendWithRetry sends a query, and repeats it until a matching answer comes.
+func sendWithRetry(ctx context.Context, conn net.Conn, question []byte, mine func([]byte) []byte) ([]byte, error) {
 	buf := make([]byte, 2048)
-	last := errSilent
+	last := errNoResponse
 	for _, d := range retryTimeouts[:2] {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -193,7 +193,7 @@ func exchange(ctx context.Context, conn net.Conn, question []byte, mine func([]b
 		for {
 			n, err := conn.Read(buf)
 			if err != nil {
-				last = fmt.Errorf("%w: %w", errSilent, err)
+				last = fmt.Errorf("%w: %w", errNoResponse, err)
 				break
 			}
 			if a := mine(buf[:n]); a != nil {

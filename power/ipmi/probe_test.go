@@ -27,12 +27,12 @@ func TestProbe(t *testing.T) {
 		{"accepts 0", nil, true, ipmi.Suites{Offered: []int{0, 3, 17}, Zero: true}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newRig(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites, c.SuiteZero = tt.suites, tt.zero })
+			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites, c.SuiteZero = tt.suites, tt.zero })
 			got, err := ipmi.Probe(t.Context(), r.srv.Addr())
 			require.NoError(t, err)
 			require.Equal(t, tt.want, got)
 			require.Zero(t, r.vault.asked, "no password is needed")
-			require.Empty(t, r.events(fakebmc.SessionOpened))
+			require.Empty(t, r.eventsOfKind(fakebmc.SessionOpened))
 			_, err = r.ctl.State(t.Context(), r.bmc)
 			require.NoError(t, err, "the BMC is as usable as before")
 		})
@@ -41,8 +41,8 @@ func TestProbe(t *testing.T) {
 
 // The client never uses cipher suite 0, even if the BMC offers it.
 func TestNeverSuiteZero(t *testing.T) {
-	r := newRig(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.SuiteZero = true })
-	r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.SuiteZero = true })
+	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 		if p.ToBMC && p.Type == 0x10 && p.Data[28] == 0 {
 			t.Error("asked for a session without authentication")
 		}

@@ -23,13 +23,13 @@ var retryTimeouts = []time.Duration{time.Second, 2 * time.Second, 4 * time.Secon
 // session is one session with one BMC. A session belongs to one goroutine.
 type session struct {
 	client *client.Client
-	wire   *wire
+	conn   *sessionConn
 }
 
-// within runs f in a session with the BMC, after earlier operations on the BMC.
-func (c *Controller) within(ctx context.Context, op string, bmc power.BMC, f func(context.Context, *session) error) error {
-	if c.bad != nil {
-		return c.bad
+// withSession runs f in a session with the BMC, after earlier operations on the BMC.
+func (c *Controller) withSession(ctx context.Context, op string, bmc power.BMC, f func(context.Context, *session) error) error {
+	if c.configErr != nil {
+		return c.configErr
 	}
 	p, err := c.peers.Acquire(ctx, op, bmc, c.cfg.Port)
 	if err != nil {
@@ -40,7 +40,7 @@ func (c *Controller) within(ctx context.Context, op string, bmc power.BMC, f fun
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 
-	s, err := c.login(ctx, op, bmc, p)
+	s, err := c.loginWithRetry(ctx, op, bmc, p)
 	if err != nil {
 		if caller.Err() != nil {
 			return bmcpeer.Interrupted(caller.Err(), op, bmc, "open a session")
@@ -51,56 +51,56 @@ func (c *Controller) within(ctx context.Context, op string, bmc power.BMC, f fun
 	return f(ctx, s)
 }
 
-// login opens a session with the cached credential, or with a newer one if the BMC refuses that.
-func (c *Controller) login(ctx context.Context, op string, bmc power.BMC, p *peer) (*session, error) {
+// loginWithRetry opens a session with the cached credential, or with a newer one if the BMC refuses that.
+func (c *Controller) loginWithRetry(ctx context.Context, op string, bmc power.BMC, p *peer) (*session, error) {
 	if err := p.Login.Load(ctx, c.cfg.Credentials, op, bmc, checkCredential); err != nil {
 		return nil, err
 	}
-	s, err := c.open(ctx, op, bmc, p, p.Login.Credential)
+	s, err := c.openSession(ctx, op, bmc, p, p.Login.Credential)
 	if lifecycle.KindOf(err) != lifecycle.Unauthenticated || !p.Login.Renew(ctx) {
 		return s, err
 	}
-	s, err = c.open(ctx, op, bmc, p, p.Login.Credential)
+	s, err = c.openSession(ctx, op, bmc, p, p.Login.Credential)
 	if lifecycle.KindOf(err) == lifecycle.Unauthenticated {
 		p.Login.Drop()
 	}
 	return s, err
 }
 
-// open opens a session with the suite that worked last, or the first that the BMC accepts.
-func (c *Controller) open(ctx context.Context, op string, bmc power.BMC, p *peer, cred lifecycle.Credential) (*session, error) {
+// openSession opens a session with the suite that worked last, or the first that the BMC accepts.
+func (c *Controller) openSession(ctx context.Context, op string, bmc power.BMC, p *peer, cred lifecycle.Credential) (*session, error) {
 	suites := c.cfg.CipherSuites
 	if last := p.State.suite; last != 0 {
 		suites = slices.Concat([]int{last}, slices.DeleteFunc(slices.Clone(suites), func(id int) bool { return id == last }))
 	}
 	var last error
-	again := p.State.spoiled == 0
+	again := p.State.rakp4Failures == 0
 	for _, d := range retryTimeouts {
 		for _, suite := range suites {
-			s, err := c.connect(ctx, op, bmc, p.Addr, cred, suite, d)
-			if again && errors.Is(err, errStale) && ctx.Err() == nil {
+			s, err := c.tryOpenSession(ctx, op, bmc, p.Addr, cred, suite, d)
+			if again && errors.Is(err, errStaleSession) && ctx.Err() == nil {
 				again = false // a BMC may count more attempts as wrong passwords, and lock the user out
-				s, err = c.connect(ctx, op, bmc, p.Addr, cred, suite, d)
+				s, err = c.tryOpenSession(ctx, op, bmc, p.Addr, cred, suite, d)
 			}
 			switch {
 			case err == nil:
-				p.State.suite, p.State.spoiled = suite, 0
+				p.State.suite, p.State.rakp4Failures = suite, 0
 				return s, nil
-			case errors.Is(err, errSuite):
+			case errors.Is(err, errSuiteRefused):
 				last = err
 				continue // the BMC does not support this suite
-			case errors.Is(err, errStale):
-				if p.State.spoiled++; p.State.spoiled > 1 { // this is no fault of the network: the caller must not retry
+			case errors.Is(err, errStaleSession):
+				if p.State.rakp4Failures++; p.State.rakp4Failures > 1 { // this is no fault of the network: the caller must not retry
 					err = lifecycle.Errorf(lifecycle.Denied, op, bmc.String(), "each session is refused in the last step of its setup: %w", err)
 				}
 				return nil, err
-			case !errors.Is(err, errSilent) || ctx.Err() != nil:
+			case !errors.Is(err, errNoResponse) || ctx.Err() != nil:
 				return nil, err
 			}
 			last = err
 			break
 		}
-		if errors.Is(last, errSuite) {
+		if errors.Is(last, errSuiteRefused) {
 			return nil, last
 		}
 	}
@@ -108,13 +108,13 @@ func (c *Controller) open(ctx context.Context, op string, bmc power.BMC, p *peer
 }
 
 var (
-	errSilent = errors.New("no answer")
-	errSuite  = errors.New("cipher suite refused")
-	errStale  = errors.New("session spoiled")
+	errNoResponse   = errors.New("no answer")
+	errSuiteRefused = errors.New("cipher suite refused")
+	errStaleSession = errors.New("session spoiled")
 )
 
-// connect makes one attempt to open a session. After a failure, no socket and no goroutine is left.
-func (c *Controller) connect(
+// tryOpenSession makes one attempt to open a session. After a failure, no socket and no goroutine is left.
+func (c *Controller) tryOpenSession(
 	ctx context.Context, op string, bmc power.BMC, addr string, cred lifecycle.Credential, suite int, d time.Duration,
 ) (*session, error) {
 	var dialer net.Dialer
@@ -128,9 +128,9 @@ func (c *Controller) connect(
 		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
 	}
 	s.client.WithTimeout(d)
-	if err := s.call(ctx, s.client.Connect); err != nil {
+	if err := s.callWithRecover(ctx, s.client.Connect); err != nil {
 		s.close(ctx)
-		return nil, s.wire.refused(op, bmc, addr, cred.Username, suite, err)
+		return nil, s.conn.sessionSetupError(op, bmc, addr, cred.Username, suite, err)
 	}
 	return s, nil
 }
@@ -145,61 +145,63 @@ func newSession(conn net.Conn, cred lifecycle.Credential, suite int, level types
 	if err != nil {
 		return nil, err
 	}
-	w := &wire{Conn: conn, auth: auth, integrity: integrity, password: cred.Password.Reveal()}
-	w.parse = func(p []byte) { _ = cl.ParseRmcpResponse(context.Background(), p, types.CommandNone, discard{}) }
+	w := &sessionConn{Conn: conn, auth: auth, integrity: integrity, password: cred.Password.Reveal()}
+	w.parse = func(p []byte) {
+		_ = cl.ParseRmcpResponse(context.Background(), p, types.CommandNone, discardResponse{})
+	}
 	// No retransmission by the library: it would repeat commands, and confuse session setup.
 	cl.WithUDPProxy(w).WithRetry(0).WithCipherSuiteID(id).WithMaxPrivilegeLevel(level)
-	return &session{client: cl, wire: w}, nil
+	return &session{client: cl, conn: w}, nil
 }
 
-// discard is a response that accepts any data.
-type discard struct{}
+// discardResponse is a response that accepts any data.
+type discardResponse struct{}
 
-func (discard) Unpack([]byte) error { return nil }
-func (discard) Format() string      { return "" }
+func (discardResponse) Unpack([]byte) error { return nil }
+func (discardResponse) Format() string      { return "" }
 
-// call runs one exchange of the library. A panic becomes an error, and the end of ctx ends the exchange at once.
-func (s *session) call(ctx context.Context, exchange func(context.Context) error) (err error) {
-	number := s.wire.next()
+// callWithRecover runs one exchange of the library. A panic becomes an error, and the end of ctx ends the exchange at once.
+func (s *session) callWithRecover(ctx context.Context, exchange func(context.Context) error) (err error) {
+	number := s.conn.nextSequenceNumber()
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("go-ipmi gave up on the BMC's answer: %v", r)
 		}
 		if ctx.Err() != nil {
-			s.wire.abandon(number)
+			s.conn.abortExchange(number)
 		}
 	}()
 	return exchange(ctx)
 }
 
-// ask sends a query, and retries when no answer comes.
-func (s *session) ask(ctx context.Context, question func(context.Context) error) (err error) {
+// queryWithRetry sends a query, and retries when no answer comes.
+func (s *session) queryWithRetry(ctx context.Context, question func(context.Context) error) (err error) {
 	for _, d := range retryTimeouts {
 		s.client.WithTimeout(d)
-		err = s.call(ctx, question)
-		if _, answered := codeOf(err); err == nil || answered || ctx.Err() != nil {
+		err = s.callWithRecover(ctx, question)
+		if _, answered := completionCodeOf(err); err == nil || answered || ctx.Err() != nil {
 			return err
 		}
 	}
 	return err
 }
 
-// tell sends a command once. After an error, sent reports whether the command may have been sent.
-func (s *session) tell(ctx context.Context, command func(context.Context) error) (sent bool, err error) {
-	number := s.wire.next()
+// sendCommandOnce sends a command once. After an error, sent reports whether the command may have been sent.
+func (s *session) sendCommandOnce(ctx context.Context, command func(context.Context) error) (sent bool, err error) {
+	number := s.conn.nextSequenceNumber()
 	deadline, _ := ctx.Deadline() // within sets one
 	s.client.WithTimeout(time.Until(deadline))
-	err = s.call(ctx, command)
-	return s.wire.revoke(number), err
+	err = s.callWithRecover(ctx, command)
+	return s.conn.revokePacket(number), err
 }
 
 // close ends the session, if there is one, and closes the socket, even if ctx has ended. A failure is ignored, because the
 // session expires after 60 seconds anyway.
 func (s *session) close(ctx context.Context) {
-	if s.wire.up() {
+	if s.conn.isSessionOpen() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 		defer cancel()
-		_ = s.call(ctx, s.client.Close)
+		_ = s.callWithRecover(ctx, s.client.Close)
 	}
-	_ = s.wire.Conn.Close()
+	_ = s.conn.Conn.Close()
 }

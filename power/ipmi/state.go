@@ -12,15 +12,15 @@ import (
 func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	const op = "ipmi.State"
 	state := power.Off
-	err := c.within(ctx, op, bmc, func(within context.Context, s *session) error {
-		err := s.ask(within, func(ctx context.Context) error {
+	err := c.withSession(ctx, op, bmc, func(within context.Context, s *session) error {
+		err := s.queryWithRetry(within, func(ctx context.Context) error {
 			status, err := s.client.GetChassisStatus(ctx)
 			if err == nil && status.PowerIsOn {
 				state = power.On
 			}
 			return err
 		})
-		return asked(op, bmc, "tell its power state", ctx.Err(), err)
+		return wrapQueryError(op, bmc, "tell its power state", ctx.Err(), err)
 	})
 	if err != nil {
 		return "", err

@@ -17,18 +17,18 @@ var _ power.Identifier = (*Controller)(nil)
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	const op = "ipmi.SystemUUID"
 	var id string
-	err := c.within(ctx, op, bmc, func(within context.Context, s *session) error {
-		err := s.ask(within, func(ctx context.Context) error {
+	err := c.withSession(ctx, op, bmc, func(within context.Context, s *session) error {
+		err := s.queryWithRetry(within, func(ctx context.Context) error {
 			answer, err := s.client.GetSystemGUID(ctx)
 			if err == nil {
 				id = formatGUID(answer.GUID)
 			}
 			return err
 		})
-		if code, ok := codeOf(err); ok && code.kind(false) == lifecycle.Invalid {
+		if code, ok := completionCodeOf(err); ok && code.errorKind(false) == lifecycle.Invalid {
 			return nil
 		}
-		return asked(op, bmc, "tell its machine's UUID", ctx.Err(), err)
+		return wrapQueryError(op, bmc, "tell its machine's UUID", ctx.Err(), err)
 	})
 	if err != nil {
 		return "", err

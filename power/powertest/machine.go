@@ -44,15 +44,15 @@ type Machine struct {
 	// return true and an error of kind Unknown. To simulate an ignored command, return false and nil.
 	Hook func(ctx context.Context, c Call) (effect bool, err error)
 
-	mu    sync.Mutex
-	state power.State
-	due   []change
-	boot  power.Boot
-	calls []Call
-	count map[Op]int
+	mu      sync.Mutex
+	state   power.State
+	pending []stateChange
+	boot    power.Boot
+	calls   []Call
+	count   map[Op]int
 }
 
-type change struct {
+type stateChange struct {
 	at    time.Time
 	state power.State
 }
@@ -61,17 +61,17 @@ var _ power.Controller = (*Machine)(nil)
 
 // State implements power.Controller.
 func (m *Machine) State(ctx context.Context, _ power.BMC) (power.State, error) {
-	if _, err := m.called(ctx, Call{Op: State}); err != nil {
+	if _, err := m.recordCall(ctx, Call{Op: State}); err != nil {
 		return "", err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.now(), nil
+	return m.currentState(), nil
 }
 
 // Do implements power.Controller. ActionCycle and ActionReset of a machine that is off are refused.
 func (m *Machine) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	effect, err := m.called(ctx, Call{Op: Do, Action: a})
+	effect, err := m.recordCall(ctx, Call{Op: Do, Action: a})
 	if !effect {
 		return err
 	}
@@ -80,15 +80,15 @@ func (m *Machine) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	at := time.Now().Add(m.Delay)
 	switch a {
 	case power.ActionOn:
-		m.due = append(m.due, change{at, power.On})
+		m.pending = append(m.pending, stateChange{at, power.On})
 	case power.ActionOff, power.ActionSoftOff:
-		m.due = append(m.due, change{at, power.Off})
+		m.pending = append(m.pending, stateChange{at, power.Off})
 	case power.ActionCycle, power.ActionReset:
-		if m.now() == power.Off {
+		if m.currentState() == power.Off {
 			return lifecycle.Errorf(lifecycle.Precondition, "powertest.Do", bmc.String(), "the machine is off")
 		}
 		if a == power.ActionCycle {
-			m.due = append(m.due, change{at, power.Off}, change{at.Add(m.OffFor), power.On})
+			m.pending = append(m.pending, stateChange{at, power.Off}, stateChange{at.Add(m.OffFor), power.On})
 		}
 	default:
 		return lifecycle.Errorf(lifecycle.Invalid, "powertest.Do", bmc.String(), "unknown action %q", string(a))
@@ -98,7 +98,7 @@ func (m *Machine) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 
 // Boot implements power.Controller.
 func (m *Machine) Boot(ctx context.Context, _ power.BMC) (power.Boot, error) {
-	if _, err := m.called(ctx, Call{Op: Boot}); err != nil {
+	if _, err := m.recordCall(ctx, Call{Op: Boot}); err != nil {
 		return power.Boot{}, err
 	}
 	m.mu.Lock()
@@ -111,7 +111,7 @@ func (m *Machine) Boot(ctx context.Context, _ power.BMC) (power.Boot, error) {
 
 // SetBoot implements power.Controller.
 func (m *Machine) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
-	effect, err := m.called(ctx, Call{Op: SetBoot, Boot: b})
+	effect, err := m.recordCall(ctx, Call{Op: SetBoot, Boot: b})
 	if !effect {
 		return err
 	}
@@ -156,8 +156,8 @@ func (m *Machine) Actions() []power.Action {
 	return out
 }
 
-// called records a call and asks the hook about it.
-func (m *Machine) called(ctx context.Context, c Call) (effect bool, err error) {
+// recordCall records a call and asks the hook about it.
+func (m *Machine) recordCall(ctx context.Context, c Call) (effect bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
@@ -175,18 +175,18 @@ func (m *Machine) called(ctx context.Context, c Call) (effect bool, err error) {
 	return m.Hook(ctx, c)
 }
 
-// now applies the changes that are due, and returns the state.
-func (m *Machine) now() power.State {
+// currentState applies the changes that are due, and returns the state.
+func (m *Machine) currentState() power.State {
 	if m.state == "" {
 		m.state = power.Off
 		if m.Initial != "" {
 			m.state = m.Initial
 		}
 	}
-	slices.SortStableFunc(m.due, func(a, b change) int { return a.at.Compare(b.at) })
-	for len(m.due) > 0 && !m.due[0].at.After(time.Now()) {
-		m.state = m.due[0].state
-		m.due = m.due[1:]
+	slices.SortStableFunc(m.pending, func(a, b stateChange) int { return a.at.Compare(b.at) })
+	for len(m.pending) > 0 && !m.pending[0].at.After(time.Now()) {
+		m.state = m.pending[0].state
+		m.pending = m.pending[1:]
 	}
 	return m.state
 }

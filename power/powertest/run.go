@@ -44,23 +44,23 @@ func Run(tb TB, h Harness) {
 		h.Poll = 10 * time.Millisecond
 	}
 	s := suite{TB: tb, Harness: h}
-	s.refusesNonsense()
-	s.onAndOff()
-	s.cycle()
-	s.reset()
-	s.softOff()
-	s.boot()
-	s.systemUUID()
-	s.canceled()
-	s.together()
-	s.verbs()
+	s.testInvalidArguments()
+	s.testOnAndOff()
+	s.testCycle()
+	s.testReset()
+	s.testSoftOff()
+	s.testBootOverrides()
+	s.testSystemUUID()
+	s.testCanceledContext()
+	s.testConcurrentReads()
+	s.testPowerFunctions()
 	if h.Silent.Host != "" {
-		s.silent()
+		s.testUnreachableBMC()
 	}
 	if err := s.Controller.SetBoot(tb.Context(), h.BMC, power.Boot{Device: power.DeviceNone}); err != nil {
 		tb.Errorf("clear the boot override at the end: %v", err)
 	}
-	s.to(power.On)
+	s.driveToState(power.On)
 }
 
 type suite struct {
@@ -68,8 +68,8 @@ type suite struct {
 	Harness
 }
 
-// state reads the state, and fails the test if there is no answer. While the machine is turning on or off, state retries.
-func (s suite) state() power.State {
+// mustReadState reads the state, and fails the test if there is no answer. While the machine is turning on or off, state retries.
+func (s suite) mustReadState() power.State {
 	s.Helper()
 	got, err := s.Controller.State(s.Context(), s.BMC)
 	for end := time.Now().Add(s.Wait); lifecycle.KindOf(err) == lifecycle.Unavailable && time.Now().Before(end); {
@@ -85,40 +85,40 @@ func (s suite) state() power.State {
 	return got
 }
 
-// do sends a command that must be accepted.
-func (s suite) do(a power.Action) {
+// mustSendAction sends a command that must be accepted.
+func (s suite) mustSendAction(a power.Action) {
 	s.Helper()
 	if err := s.Controller.Do(s.Context(), s.BMC, a); err != nil {
 		s.Fatalf("Do(%s): %v", a, err)
 	}
 }
 
-// until waits for a state.
-func (s suite) until(want power.State, after string) {
+// waitForKnownState waits for a state.
+func (s suite) waitForState(want power.State, after string) {
 	s.Helper()
-	for end := time.Now().Add(s.Wait); s.state() != want; time.Sleep(s.Poll) {
+	for end := time.Now().Add(s.Wait); s.mustReadState() != want; time.Sleep(s.Poll) {
 		if time.Now().After(end) {
 			s.Fatalf("the machine is not %s within %v after %s", want, s.Wait, after)
 		}
 	}
 }
 
-// to brings the machine to a state.
-func (s suite) to(want power.State) {
+// driveToState brings the machine to a state.
+func (s suite) driveToState(want power.State) {
 	s.Helper()
-	if s.state() == want {
+	if s.mustReadState() == want {
 		return
 	}
 	a := power.ActionOn
 	if want == power.Off {
 		a = power.ActionOff
 	}
-	s.do(a)
-	s.until(want, string(a))
+	s.mustSendAction(a)
+	s.waitForState(want, string(a))
 }
 
-// kind checks an error of the Controller.
-func (s suite) kind(what string, err error, want ...lifecycle.Kind) {
+// assertKind checks an error of the Controller.
+func (s suite) assertKind(what string, err error, want ...lifecycle.Kind) {
 	s.Helper()
 	var e *lifecycle.Error
 	if !errors.As(err, &e) && !errors.Is(err, context.Canceled) {
@@ -132,64 +132,64 @@ func (s suite) kind(what string, err error, want ...lifecycle.Kind) {
 	s.Errorf("%s: kind %q (%v), want one of %q", what, lifecycle.KindOf(err), err, want)
 }
 
-func (s suite) refusesNonsense() {
+func (s suite) testInvalidArguments() {
 	s.Helper()
-	before := s.state()
-	s.kind("an unknown action", s.Controller.Do(s.Context(), s.BMC, "explode"), lifecycle.Invalid)
-	s.kind("an unknown device", s.Controller.SetBoot(s.Context(), s.BMC, power.Boot{Device: "toaster"}), lifecycle.Invalid)
-	if got := s.state(); got != before {
+	before := s.mustReadState()
+	s.assertKind("an unknown action", s.Controller.Do(s.Context(), s.BMC, "explode"), lifecycle.Invalid)
+	s.assertKind("an unknown device", s.Controller.SetBoot(s.Context(), s.BMC, power.Boot{Device: "toaster"}), lifecycle.Invalid)
+	if got := s.mustReadState(); got != before {
 		s.Errorf("an unknown action turned the machine %s", got)
 	}
 }
 
-func (s suite) onAndOff() {
+func (s suite) testOnAndOff() {
 	s.Helper()
-	s.to(power.Off)
-	s.do(power.ActionOff) // is off: nothing to do, nothing wrong
-	s.until(power.Off, "off, off")
-	s.do(power.ActionOn)
-	s.until(power.On, "on")
-	s.do(power.ActionOn)
-	s.until(power.On, "on, on")
-	s.do(power.ActionOff)
-	s.until(power.Off, "off")
+	s.driveToState(power.Off)
+	s.mustSendAction(power.ActionOff) // is off: nothing to do, nothing wrong
+	s.waitForState(power.Off, "off, off")
+	s.mustSendAction(power.ActionOn)
+	s.waitForState(power.On, "on")
+	s.mustSendAction(power.ActionOn)
+	s.waitForState(power.On, "on, on")
+	s.mustSendAction(power.ActionOff)
+	s.waitForState(power.Off, "off")
 }
 
-func (s suite) cycle() {
+func (s suite) testCycle() {
 	s.Helper()
-	s.to(power.Off)
+	s.driveToState(power.Off)
 	err := s.Controller.Do(s.Context(), s.BMC, power.ActionCycle)
 	switch {
 	case s.NoCycle:
-		s.kind("cycle", err, lifecycle.Invalid, lifecycle.Precondition)
+		s.assertKind("cycle", err, lifecycle.Invalid, lifecycle.Precondition)
 		return
 	case s.CycleTurnsOn:
-		s.until(power.On, "a cycle of a machine that was off")
+		s.waitForState(power.On, "a cycle of a machine that was off")
 	default:
-		s.kind("cycle of a machine that is off", err, lifecycle.Precondition, lifecycle.Unknown)
-		s.until(power.Off, "a refused cycle")
+		s.assertKind("cycle of a machine that is off", err, lifecycle.Precondition, lifecycle.Unknown)
+		s.waitForState(power.Off, "a refused cycle")
 	}
-	s.to(power.On)
-	s.do(power.ActionCycle)
-	s.until(power.On, "cycle")
+	s.driveToState(power.On)
+	s.mustSendAction(power.ActionCycle)
+	s.waitForState(power.On, "cycle")
 }
 
-func (s suite) reset() {
+func (s suite) testReset() {
 	s.Helper()
-	s.to(power.On)
-	s.do(power.ActionReset)
-	s.until(power.On, "reset")
-	s.to(power.Off)
+	s.driveToState(power.On)
+	s.mustSendAction(power.ActionReset)
+	s.waitForState(power.On, "reset")
+	s.driveToState(power.Off)
 	err := s.Controller.Do(s.Context(), s.BMC, power.ActionReset)
 	if !s.ResetIgnored {
-		s.kind("reset of a machine that is off", err, lifecycle.Precondition, lifecycle.Unknown)
+		s.assertKind("reset of a machine that is off", err, lifecycle.Precondition, lifecycle.Unknown)
 	}
-	s.until(power.Off, "a reset of a machine that was off")
+	s.waitForState(power.Off, "a reset of a machine that was off")
 }
 
-func (s suite) softOff() {
+func (s suite) testSoftOff() {
 	s.Helper()
-	s.to(power.On)
+	s.driveToState(power.On)
 	err := s.Controller.Do(s.Context(), s.BMC, power.ActionSoftOff)
 	if s.NoSoftOff {
 		return
@@ -198,10 +198,10 @@ func (s suite) softOff() {
 		s.Errorf("Do(%s): %v", power.ActionSoftOff, err)
 		return
 	}
-	s.until(power.Off, "soft-off")
+	s.waitForState(power.Off, "soft-off")
 }
 
-func (s suite) boot() {
+func (s suite) testBootOverrides() {
 	s.Helper()
 	for _, device := range []power.Device{power.PXE, power.Disk, power.DeviceNone} {
 		for _, efi := range []bool{true, false} {
@@ -209,13 +209,13 @@ func (s suite) boot() {
 				if s.LosesBoot && device != power.DeviceNone {
 					continue
 				}
-				s.bootRoundTrip(power.Boot{Device: device, EFI: efi, Persistent: persistent})
+				s.assertBootRoundTrip(power.Boot{Device: device, EFI: efi, Persistent: persistent})
 			}
 		}
 	}
 }
 
-func (s suite) bootRoundTrip(want power.Boot) {
+func (s suite) assertBootRoundTrip(want power.Boot) {
 	s.Helper()
 	if err := s.Controller.SetBoot(s.Context(), s.BMC, want); err != nil {
 		s.Errorf("SetBoot(%v): %v", want, err)
@@ -240,21 +240,21 @@ func (s suite) bootRoundTrip(want power.Boot) {
 	}
 }
 
-func (s suite) canceled() {
+func (s suite) testCanceledContext() {
 	s.Helper()
-	s.to(power.On)
+	s.driveToState(power.On)
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
 	_, err := s.Controller.State(ctx, s.BMC)
-	s.kind("State under a canceled context", err, lifecycle.Canceled)
-	s.kind("Do under a canceled context", s.Controller.Do(ctx, s.BMC, power.ActionOff), lifecycle.Canceled)
-	if got := s.state(); got != power.On {
+	s.assertKind("State under a canceled context", err, lifecycle.Canceled)
+	s.assertKind("Do under a canceled context", s.Controller.Do(ctx, s.BMC, power.ActionOff), lifecycle.Canceled)
+	if got := s.mustReadState(); got != power.On {
 		s.Errorf("a command under a canceled context turned the machine %s", got)
 	}
 }
 
-// together reads the state from several goroutines at once, although a BMC has few sessions.
-func (s suite) together() {
+// testConcurrentReads reads the state from several goroutines at once, although a BMC has few sessions.
+func (s suite) testConcurrentReads() {
 	s.Helper()
 	const goroutines, each = 8, 20
 	errs := make([]error, goroutines)
@@ -274,8 +274,8 @@ func (s suite) together() {
 	}
 }
 
-// verbs runs the functions of package power with the Controller.
-func (s suite) verbs() {
+// testPowerFunctions runs the functions of package power with the Controller.
+func (s suite) testPowerFunctions() {
 	s.Helper()
 	wait := []power.Option{
 		power.WithTimeout(10 * s.Wait), // a verb may send several commands, and sit out a quiet interval after each
@@ -288,37 +288,37 @@ func (s suite) verbs() {
 		want power.State
 	}{
 		{"TurnOff", func() error { return power.TurnOff(s.Context(), s.Controller, s.BMC, wait...) }, power.Off},
-		{"SetBoot", func() error { return s.setBoot(boot, wait) }, power.Off},
+		{"SetBoot", func() error { return s.checkSetBoot(boot, wait) }, power.Off},
 		{"TurnOn", func() error { return power.TurnOn(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
 		{"Cycle", func() error { return power.Cycle(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
 		{"Reset", func() error { return power.Reset(s.Context(), s.Controller, s.BMC, wait...) }, power.On},
 	} {
 		if err := step.do(); err != nil {
 			s.Errorf("power.%s: %v", step.name, err)
-		} else if got := s.state(); got != step.want {
+		} else if got := s.mustReadState(); got != step.want {
 			s.Errorf("after power.%s the machine is %s, want %s", step.name, got, step.want)
 		}
 	}
 }
 
-// setBoot runs power.SetBoot, which must notice a BMC that does not keep the override as requested.
-func (s suite) setBoot(b power.Boot, wait []power.Option) error {
+// checkSetBoot runs power.SetBoot, which must notice a BMC that does not keep the override as requested.
+func (s suite) checkSetBoot(b power.Boot, wait []power.Option) error {
 	s.Helper()
 	err := power.SetBoot(s.Context(), s.Controller, s.BMC, b, wait...)
 	if s.LosesBoot || s.OnlyPersist {
-		s.kind("power.SetBoot on a BMC that keeps something else", err, lifecycle.Unavailable)
+		s.assertKind("power.SetBoot on a BMC that keeps something else", err, lifecycle.Unavailable)
 		return nil
 	}
 	return err
 }
 
-// silent queries an address that does not answer. The calls must end by themselves, or with the context at the latest.
-func (s suite) silent() {
+// testUnreachableBMC queries an address that does not answer. The calls must end by themselves, or with the context at the latest.
+func (s suite) testUnreachableBMC() {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), s.Wait)
 	defer cancel()
 	_, err := s.Controller.State(ctx, s.Silent)
-	s.kind("State where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
+	s.assertKind("State where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
 	err = s.Controller.Do(ctx, s.Silent, power.ActionOff)
-	s.kind("Do where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
+	s.assertKind("Do where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
 }

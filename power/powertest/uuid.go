@@ -14,11 +14,11 @@ func (m *Machine) SystemUUID(ctx context.Context, _ power.BMC) (string, error) {
 	return m.UUID, nil
 }
 
-// systemUUID reads the UUID while the machine is off, and while it is on.
-func (s suite) systemUUID() {
+// testSystemUUID reads the UUID while the machine is off, and while it is on.
+func (s suite) testSystemUUID() {
 	s.Helper()
 	for _, state := range []power.State{power.Off, power.On} {
-		s.to(state)
+		s.driveToState(state)
 		got, err := power.SystemUUID(s.Context(), s.Controller, s.BMC)
 		switch {
 		case err != nil:

@@ -11,47 +11,47 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// targets are the values of BootSourceOverrideTarget (DSP0268, ComputerSystem.BootSource).
-var targets = map[power.Device]string{power.DeviceNone: "None", power.PXE: "Pxe", power.Disk: "Hdd"}
+// bootTargets are the values of BootSourceOverrideTarget (DSP0268, ComputerSystem.BootSource).
+var bootTargets = map[power.Device]string{power.DeviceNone: "None", power.PXE: "Pxe", power.Disk: "Hdd"}
 
 // Boot reads the boot override of the machine's ComputerSystem, or the one in its @Redfish.Settings object that applies from the
 // next reset. A disabled override means none. Devices without a constant in package power have the BMC's name in lower case.
 // Kinds as for [Controller.State], and Invalid for a BMC without a boot override.
 func (c *Controller) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var kept power.Boot
-	err := c.within(ctx, "redfish.Boot", bmc, func(ctx context.Context, t *talk) error {
-		m, err := t.machine(ctx)
+	err := c.withSession(ctx, "redfish.Boot", bmc, func(ctx context.Context, t *session) error {
+		m, err := t.readSystem(ctx)
 		if err != nil {
 			return err
 		}
-		kept, err = t.boot(ctx, m)
+		kept, err = t.readBootOverride(ctx, m)
 		return err
 	})
 	return kept, err
 }
 
-// boot finds the override for the next boot. The settings object is read first if it has accepted an override before; otherwise
+// readBootOverride finds the override for the next boot. The settings object is read first if it has accepted an override before; otherwise
 // only if the System has none.
-func (t *talk) boot(ctx context.Context, m resource) (power.Boot, error) {
-	shown := m.object.object("Boot")
-	own, _ := decode(shown)
-	if settings := settingsOf(m); settings != "" && (t.settings || own.Device == power.DeviceNone) {
-		pending, err := t.linked(ctx, settings)
+func (t *session) readBootOverride(ctx context.Context, m resource) (power.Boot, error) {
+	shown := m.jsonObject.getObject("Boot")
+	own, _ := decodeBoot(shown)
+	if settings := settingsLink(m); settings != "" && (t.usesSettingsObject || own.Device == power.DeviceNone) {
+		pending, err := t.readLinkedResource(ctx, settings)
 		if err != nil && !isAbsent(err) {
 			return own, err
 		}
-		shown = overlay(shown, pending.object.object("Boot"))
+		shown = applyPendingSettings(shown, pending.jsonObject.getObject("Boot"))
 	}
-	kept, ok := decode(shown)
+	kept, ok := decodeBoot(shown)
 	if !ok {
 		return kept, t.errorf(lifecycle.Invalid, "the BMC at %s has no boot override: use another transport", t.addr)
 	}
 	return kept, nil
 }
 
-// overlay applies a settings object, which may list only the properties that are about to change.
-func overlay(current, pending object) object {
-	next := object{}
+// applyPendingSettings applies a settings object, which may list only the properties that are about to change.
+func applyPendingSettings(current, pending jsonObject) jsonObject {
+	next := jsonObject{}
 	maps.Copy(next, current)
 	for name, value := range pending {
 		if value != nil || current[name] == nil {
@@ -67,24 +67,24 @@ func isAbsent(err error) bool {
 	return kind == lifecycle.NotFound || kind == lifecycle.Invalid
 }
 
-func settingsOf(m resource) string {
-	return m.object.object("@Redfish.Settings").object("SettingsObject").text("@odata.id")
+func settingsLink(m resource) string {
+	return m.jsonObject.getObject("@Redfish.Settings").getObject("SettingsObject").getString("@odata.id")
 }
 
-// decode reads the property Boot; ok is false if that does not tell whether there is an override.
-func decode(boot object) (b power.Boot, ok bool) {
+// decodeBoot reads the property Boot; ok is false if that does not tell whether there is an override.
+func decodeBoot(boot jsonObject) (b power.Boot, ok bool) {
 	_, hasTarget := boot["BootSourceOverrideTarget"]
 	_, hasEnabled := boot["BootSourceOverrideEnabled"]
-	target, enabled := boot.text("BootSourceOverrideTarget"), boot.text("BootSourceOverrideEnabled")
+	target, enabled := boot.getString("BootSourceOverrideTarget"), boot.getString("BootSourceOverrideEnabled")
 	if target == "" || target == "None" || enabled != "Once" && enabled != "Continuous" {
 		return power.Boot{Device: power.DeviceNone}, hasTarget && (hasEnabled || target == "None")
 	}
-	mode := boot.text("BootSourceOverrideMode")
+	mode := boot.getString("BootSourceOverrideMode")
 	b = power.Boot{
-		Device: power.Device(strings.ToLower(line(target))), Persistent: enabled == "Continuous",
+		Device: power.Device(strings.ToLower(sanitizeLine(target))), Persistent: enabled == "Continuous",
 		EFI: mode == "UEFI", FirmwareUnknown: mode == "",
 	}
-	for device, word := range targets {
+	for device, word := range bootTargets {
 		if word == target {
 			b.Device = device
 		}
@@ -92,11 +92,11 @@ func decode(boot object) (b power.Boot, ok bool) {
 	return b, true
 }
 
-// override is the body of a PATCH. Missing fields stay unchanged.
-type override map[string]string
+// bootPatch is the body of a PATCH. Missing fields stay unchanged.
+type bootPatch map[string]string
 
-func (o override) without(name string) override {
-	less := override{}
+func (o bootPatch) withoutField(name string) bootPatch {
+	less := bootPatch{}
 	for k, v := range o {
 		if k != name {
 			less[k] = v
@@ -105,14 +105,14 @@ func (o override) without(name string) override {
 	return less
 }
 
-// overrides returns the forms in which BMCs accept an override, the standard's form first.
-func overrides(b power.Boot) []override {
+// bootPatchVariants returns the forms in which BMCs accept an override, the standard's form first.
+func bootPatchVariants(b power.Boot) []bootPatch {
 	const mode = "BootSourceOverrideMode"
-	all := override{"BootSourceOverrideEnabled": "Once", "BootSourceOverrideTarget": targets[b.Device], mode: "Legacy"}
+	all := bootPatch{"BootSourceOverrideEnabled": "Once", "BootSourceOverrideTarget": bootTargets[b.Device], mode: "Legacy"}
 	if b.Device == power.DeviceNone {
 		all["BootSourceOverrideEnabled"] = "Disabled"
-		all = all.without(mode)
-		return []override{all, all.without("BootSourceOverrideTarget")}
+		all = all.withoutField(mode)
+		return []bootPatch{all, all.withoutField("BootSourceOverrideTarget")}
 	}
 	if b.Persistent {
 		all["BootSourceOverrideEnabled"] = "Continuous"
@@ -120,7 +120,7 @@ func overrides(b power.Boot) []override {
 	if b.EFI {
 		all[mode] = "UEFI"
 	}
-	return []override{all, all.without(mode)}
+	return []bootPatch{all, all.withoutField(mode)}
 }
 
 // SetBoot writes the boot override. BMCs accept different forms: see Known differences in the package documentation. After each
@@ -129,49 +129,49 @@ func overrides(b power.Boot) []override {
 // it. Kinds as for [Controller.Do]; an Invalid error quotes the BMC's refusal of each form.
 func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
 	const op = "redfish.SetBoot"
-	if _, ok := targets[b.Device]; !ok {
+	if _, ok := bootTargets[b.Device]; !ok {
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device))
 	}
-	return c.within(ctx, op, bmc, func(ctx context.Context, t *talk) error {
-		m, err := t.machine(ctx)
+	return c.withSession(ctx, op, bmc, func(ctx context.Context, t *session) error {
+		m, err := t.readSystem(ctx)
 		if err != nil {
 			return err
 		}
-		if listed, known := m.object.object("Boot").texts("BootSourceOverrideTarget@Redfish.AllowableValues"); known &&
-			b.Device != power.DeviceNone && !slices.Contains(listed, targets[b.Device]) {
+		if listed, known := m.jsonObject.getObject("Boot").getStrings("BootSourceOverrideTarget@Redfish.AllowableValues"); known &&
+			b.Device != power.DeviceNone && !slices.Contains(listed, bootTargets[b.Device]) {
 			return t.errorf(lifecycle.Invalid, "the BMC at %s cannot boot from %s; it offers %s: use another transport",
-				t.addr, b.Device, line(strings.Join(listed, ", ")))
+				t.addr, b.Device, sanitizeLine(strings.Join(listed, ", ")))
 		}
-		return t.ladder(ctx, m, b)
+		return t.tryBootPatches(ctx, m, b)
 	})
 }
 
-// place is a resource that accepts an override.
-type place struct {
+// bootResource is a resource that accepts an override.
+type bootResource struct {
 	path     string
 	settings bool
 }
 
-func (t *talk) places(m resource) []place {
-	all := []place{{path: m.path}}
-	if link := settingsOf(m); link != "" {
-		if path, err := local(link, t.addr); err == nil {
-			all = append(all, place{path, true})
+func (t *session) bootResources(m resource) []bootResource {
+	all := []bootResource{{path: m.path}}
+	if link := settingsLink(m); link != "" {
+		if path, err := resolveLocalLink(link, t.addr); err == nil {
+			all = append(all, bootResource{path, true})
 		}
 	}
-	if t.settings {
+	if t.usesSettingsObject {
 		slices.Reverse(all) // the settings object worked last time
 	}
 	return all
 }
 
-// ladder tries the places and forms until the override can be read back.
-func (t *talk) ladder(ctx context.Context, m resource, b power.Boot) error {
+// tryBootPatches tries the places and forms until the override can be read back.
+func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) error {
 	var refusals []string
 	accepted := false
-	for _, p := range t.places(m) {
-		for _, o := range overrides(b) {
-			err := t.patch(ctx, p.path, o)
+	for _, p := range t.bootResources(m) {
+		for _, o := range bootPatchVariants(b) {
+			err := t.patchBoot(ctx, p.path, o)
 			switch {
 			case err == nil:
 				accepted = true
@@ -179,14 +179,14 @@ func (t *talk) ladder(ctx context.Context, m resource, b power.Boot) error {
 				return err
 			case accepted:
 				return nil // accepted, perhaps in part; the caller reads it back
-			case asks(err):
+			case canTryOtherVariant(err):
 				refusals = append(refusals, err.Error())
 				continue
 			default:
 				return err
 			}
-			if t.shows(ctx, m, p, b) {
-				t.settings = p.settings
+			if t.hasBootOverride(ctx, m, p, b) {
+				t.usesSettingsObject = p.settings
 				return nil
 			}
 			break // accepted: the remaining forms contain less
@@ -198,35 +198,35 @@ func (t *talk) ladder(ctx context.Context, m resource, b power.Boot) error {
 	return t.errorf(lifecycle.Invalid, "the BMC refuses the boot override in every form, use another transport: %s", strings.Join(refusals, "; "))
 }
 
-// shows reports whether the override can be read back.
-func (t *talk) shows(ctx context.Context, m resource, p place, b power.Boot) bool {
-	r, err := t.resource(ctx, p.path)
-	kept, ok := decode(overlay(m.object.object("Boot"), r.object.object("Boot")))
+// hasBootOverride reports whether the override can be read back.
+func (t *session) hasBootOverride(ctx context.Context, m resource, p bootResource, b power.Boot) bool {
+	r, err := t.readResource(ctx, p.path)
+	kept, ok := decodeBoot(applyPendingSettings(m.jsonObject.getObject("Boot"), r.jsonObject.getObject("Boot")))
 	return err == nil && ok && kept.Matches(b)
 }
 
-// patch writes an override, with an ETag if the BMC requires one (DSP0266, ETags).
-func (t *talk) patch(ctx context.Context, path string, o override) error {
+// patchBoot writes an override, with an ETag if the BMC requires one (DSP0266, ETags).
+func (t *session) patchBoot(ctx context.Context, path string, o bootPatch) error {
 	const what = "the boot override"
 	r := request{method: http.MethodPatch, path: path, body: map[string]any{"Boot": o}}
-	a, err := t.write(ctx, what, r)
-	if !insists(a) {
+	a, err := t.sendCommand(ctx, what, r)
+	if !requiresETag(a) {
 		return err
 	}
-	now, readErr := t.resource(ctx, path)
+	now, readErr := t.readResource(ctx, path)
 	if readErr != nil || now.etag == "" {
 		return err
 	}
 	r.ifMatch = now.etag
-	if a, err = t.write(ctx, what, r); !insists(a) || !strings.HasPrefix(now.etag, "W/") {
+	if a, err = t.sendCommand(ctx, what, r); !requiresETag(a) || !strings.HasPrefix(now.etag, "W/") {
 		return err
 	}
 	r.ifMatch = strings.TrimPrefix(now.etag, "W/")
-	_, err = t.write(ctx, what, r)
+	_, err = t.sendCommand(ctx, what, r)
 	return err
 }
 
-func insists(a answer) bool {
+func requiresETag(a response) bool {
 	return a.status == http.StatusPreconditionFailed || a.status == http.StatusPreconditionRequired ||
-		a.status == http.StatusBadRequest && a.has("PreconditionRequired", "HeaderMissing")
+		a.status == http.StatusBadRequest && a.hasMessageID("PreconditionRequired", "HeaderMissing")
 }

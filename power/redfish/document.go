@@ -19,12 +19,12 @@ const (
 	maxPath  = 1024
 )
 
-// object is a JSON object as a BMC sent it. Names are compared letter by letter; encoding/json would let
+// jsonObject is a JSON object as a BMC sent it. Names are compared letter by letter; encoding/json would let
 // "powerstate" overwrite "PowerState".
-type object map[string]any
+type jsonObject map[string]any
 
-// parse reads one JSON object. Duplicate names and deep nesting are refused.
-func parse(body []byte) (object, error) {
+// parseDocument reads one JSON object. Duplicate names and deep nesting are refused.
+func parseDocument(body []byte) (jsonObject, error) {
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.UseNumber()
 	first, err := dec.Token()
@@ -46,8 +46,8 @@ func parse(body []byte) (object, error) {
 	return o, nil
 }
 
-func parseObject(dec *json.Decoder, depth int) (object, error) {
-	o := object{}
+func parseObject(dec *json.Decoder, depth int) (jsonObject, error) {
+	o := jsonObject{}
 	for dec.More() {
 		name, err := dec.Token()
 		if err != nil {
@@ -55,13 +55,13 @@ func parseObject(dec *json.Decoder, depth int) (object, error) {
 		}
 		key, _ := name.(string)
 		if _, twice := o[key]; twice {
-			return nil, fmt.Errorf("the answer has %q twice", line(key))
+			return nil, fmt.Errorf("the answer has %q twice", sanitizeLine(key))
 		}
 		if o[key], err = parseValue(dec, depth); err != nil {
 			return nil, err
 		}
 	}
-	return o, closing(dec)
+	return o, readClosingDelimiter(dec)
 }
 
 func parseValue(dec *json.Decoder, depth int) (any, error) {
@@ -84,33 +84,33 @@ func parseValue(dec *json.Decoder, depth int) (any, error) {
 			}
 			list = append(list, v)
 		}
-		return list, closing(dec)
+		return list, readClosingDelimiter(dec)
 	}
 	return t, nil
 }
 
-// closing reads the end of an object or array.
-func closing(dec *json.Decoder) error {
+// readClosingDelimiter reads the end of an object or array.
+func readClosingDelimiter(dec *json.Decoder) error {
 	if _, err := dec.Token(); err != nil {
 		return errors.New("the answer ends too early, or is not JSON")
 	}
 	return nil
 }
 
-// object returns the object of that name, or nil. A nil object is empty.
-func (o object) object(name string) object {
-	v, _ := o[name].(object)
+// getObject returns the object of that name, or nil. A nil object is empty.
+func (o jsonObject) getObject(name string) jsonObject {
+	v, _ := o[name].(jsonObject)
 	return v
 }
 
-// text returns the string of that name, "" where there is none.
-func (o object) text(name string) string {
+// getString returns the string of that name, "" where there is none.
+func (o jsonObject) getString(name string) string {
 	v, _ := o[name].(string)
 	return v
 }
 
-// texts returns the strings in the array of that name; known is false if there are none.
-func (o object) texts(name string) (all []string, known bool) {
+// getStrings returns the strings in the array of that name; known is false if there are none.
+func (o jsonObject) getStrings(name string) (all []string, known bool) {
 	list, _ := o[name].([]any)
 	for _, v := range list {
 		if s, ok := v.(string); ok {
@@ -120,28 +120,28 @@ func (o object) texts(name string) (all []string, known bool) {
 	return all, len(all) > 0
 }
 
-// objects returns the objects in the array of that name. A lone object counts as an array of one.
-func (o object) objects(name string) (all []object) {
-	if lone := o.object(name); lone != nil {
-		return []object{lone}
+// getObjects returns the objects in the array of that name. A lone object counts as an array of one.
+func (o jsonObject) getObjects(name string) (all []jsonObject) {
+	if lone := o.getObject(name); lone != nil {
+		return []jsonObject{lone}
 	}
 	list, _ := o[name].([]any)
 	for _, v := range list {
-		if m, ok := v.(object); ok {
+		if m, ok := v.(jsonObject); ok {
 			all = append(all, m)
 		}
 	}
 	return all
 }
 
-// local returns the path of a link from the BMC at addr, if the link stays in that BMC's Redfish service.
-func local(link, addr string) (string, error) {
-	elsewhere := fmt.Errorf("the BMC's link %q leads out of its Redfish service: it is not followed", line(link))
+// resolveLocalLink returns the path of a link from the BMC at addr, if the link stays in that BMC's Redfish service.
+func resolveLocalLink(link, addr string) (string, error) {
+	elsewhere := fmt.Errorf("the BMC's link %q leads out of its Redfish service: it is not followed", sanitizeLine(link))
 	if link == "" || len(link) > maxPath || strings.ContainsAny(link, "\\\x00\r\n\t ") {
 		return "", elsewhere
 	}
 	u, err := url.Parse(link)
-	if err != nil || u.Opaque != "" || u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || !inside(u.Path) {
+	if err != nil || u.Opaque != "" || u.User != nil || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || !isRedfishPath(u.Path) {
 		return "", elsewhere
 	}
 	if u.Scheme == "" && u.Host == "" {
@@ -154,11 +154,11 @@ func local(link, addr string) (string, error) {
 	return u.EscapedPath(), nil
 }
 
-// inside reports whether a path is one of the Redfish service.
-func inside(p string) bool {
+// isRedfishPath reports whether a path is one of the Redfish service.
+func isRedfishPath(p string) bool {
 	clean := strings.TrimSuffix(p, "/")
 	return (clean == "/redfish/v1" || strings.HasPrefix(clean, "/redfish/v1/")) && path.Clean(clean) == clean && !strings.Contains(p, "\\")
 }
 
-// line shortens text from a BMC to one printable line.
-func line(s string) string { return printable.Line(s, 300) }
+// sanitizeLine shortens text from a BMC to one printable line.
+func sanitizeLine(s string) string { return printable.Line(s, 300) }

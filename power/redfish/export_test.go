@@ -5,21 +5,21 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Decode reads the boot override of a ComputerSystem; ok is false where the document is refused, or has none.
-func Decode(body []byte) (b power.Boot, state power.State, ok bool) {
-	o, err := parse(body)
+// DecodeSystem reads the boot override of a ComputerSystem; ok is false where the document is refused, or has none.
+func DecodeSystem(body []byte) (b power.Boot, state power.State, ok bool) {
+	o, err := parseDocument(body)
 	if err != nil {
 		return b, "", false
 	}
-	b, ok = decode(o.object("Boot"))
-	return b, stateOf(o), ok
+	b, ok = decodeBoot(o.getObject("Boot"))
+	return b, powerStateOf(o), ok
 }
 
-// Local checks a link.
-func Local(link, addr string) (string, error) { return local(link, addr) }
+// ResolveLocalLink checks a link.
+func ResolveLocalLink(link, addr string) (string, error) { return resolveLocalLink(link, addr) }
 
-// Words gives what is said of the body of an error, with that password.
-func Words(body []byte) string {
-	t := &talk{peer: &peer{}, cred: &bmcpeer.Login{}}
-	return t.says(answer{body: body})
+// RedactedErrorText gives what is said of the body of an error, with that password.
+func RedactedErrorText(body []byte) string {
+	t := &session{peer: &peer{}, cred: &bmcpeer.Login{}}
+	return t.redactedErrorText(response{body: body})
 }

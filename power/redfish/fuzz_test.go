@@ -21,7 +21,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte(`{"Boot":null,"error":{"@Message.ExtendedInfo":[{"Message":"no\n"}]}}`))
 	f.Add([]byte(strings.Repeat(`{"a":[`, 40)))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		b, state, ok := redfish.Decode(body)
+		b, state, ok := redfish.DecodeSystem(body)
 		if state != "" {
 			require.Contains(t, string(body), "PowerState")
 		}
@@ -32,7 +32,7 @@ func FuzzDecode(f *testing.F) {
 			require.LessOrEqual(t, len(b.Device), 700)
 			require.NotContains(t, string(b.Device), "\n")
 		}
-		words := redfish.Words(body)
+		words := redfish.RedactedErrorText(body)
 		require.LessOrEqual(t, len(words), 320)
 		require.NotContains(t, words, "\n")
 		require.True(t, utf8.ValidString(words))
@@ -45,7 +45,7 @@ func FuzzLink(f *testing.F) {
 		f.Add(link)
 	}
 	f.Fuzz(func(t *testing.T, link string) {
-		p, err := redfish.Local(link, "10.0.0.1:443")
+		p, err := redfish.ResolveLocalLink(link, "10.0.0.1:443")
 		if err != nil {
 			require.Empty(t, p)
 			return

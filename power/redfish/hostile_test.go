@@ -25,8 +25,8 @@ const (
 		"Boot":{"BootSourceOverrideTarget":"None","BootSourceOverrideEnabled":"Disabled"}}`
 )
 
-// scripted is a BMC that answers with the given handlers for "METHOD /path", and like a good one for the rest.
-func scripted(t *testing.T, handlers map[string]http.HandlerFunc) (bmc power.BMC, srv *httptest.Server) {
+// startScriptedBMC is a BMC that answers with the given handlers for "METHOD /path", and like a good one for the rest.
+func startScriptedBMC(t *testing.T, handlers map[string]http.HandlerFunc) (bmc power.BMC, srv *httptest.Server) {
 	t.Helper()
 	docs := map[string]string{
 		"GET /redfish/v1/": rootDoc, "GET /redfish/v1/Systems": systemsDoc, "GET /redfish/v1/Systems/1": systemDoc,
@@ -51,11 +51,11 @@ func scripted(t *testing.T, handlers map[string]http.HandlerFunc) (bmc power.BMC
 	return power.BMC{Name: name, Host: u.Host}, srv
 }
 
-func controller(t *testing.T, srv *httptest.Server, change ...func(*redfish.Config)) *redfish.Controller {
+func newTestController(t *testing.T, srv *httptest.Server, change ...func(*redfish.Config)) *redfish.Controller {
 	t.Helper()
 	transport, ok := srv.Client().Transport.(*http.Transport)
 	require.True(t, ok)
-	cfg := redfish.Config{Credentials: &vault{}, Roots: transport.TLSClientConfig.RootCAs, Timeout: 2 * time.Second}
+	cfg := redfish.Config{Credentials: &countingCredentials{}, Roots: transport.TLSClientConfig.RootCAs, Timeout: 2 * time.Second}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -64,7 +64,7 @@ func controller(t *testing.T, srv *httptest.Server, change ...func(*redfish.Conf
 	return ctl
 }
 
-func says(doc string) http.HandlerFunc {
+func jsonHandler(doc string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write([]byte(doc))
@@ -77,7 +77,9 @@ func TestHostileAnswers(t *testing.T) {
 		t.Errorf("somebody else was asked for %s with %q", r.URL, r.Header)
 	}))
 	defer elsewhere.Close()
-	member := func(link string) http.HandlerFunc { return says(fmt.Sprintf(`{"Members":[{"@odata.id":%q}]}`, link)) }
+	member := func(link string) http.HandlerFunc {
+		return jsonHandler(fmt.Sprintf(`{"Members":[{"@odata.id":%q}]}`, link))
+	}
 	for _, tt := range []struct {
 		name    string
 		path    string
@@ -85,7 +87,7 @@ func TestHostileAnswers(t *testing.T) {
 		kind    lifecycle.Kind
 		message string
 	}{
-		{"huge body", "/redfish/v1/Systems/1", says(`{"PowerState":"On","x":"` + strings.Repeat("x", 2<<20) + `"}`), lifecycle.Invalid, "larger than Config.MaxBody"},
+		{"huge body", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"On","x":"` + strings.Repeat("x", 2<<20) + `"}`), lifecycle.Invalid, "larger than Config.MaxBody"},
 		{"endless chunks", "/redfish/v1/Systems/1", func(w http.ResponseWriter, r *http.Request) {
 			_, _ = w.Write([]byte(`{"PowerState":"On"`))
 			for r.Context().Err() == nil {
@@ -101,16 +103,16 @@ func TestHostileAnswers(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 		}, lifecycle.Unavailable, "in time"},
-		{"deep", "/redfish/v1/Systems/1", says(strings.Repeat(`{"a":`, 5000) + "1" + strings.Repeat("}", 5000)), lifecycle.Invalid, "levels deep"},
-		{"deep array", "/redfish/v1/Systems/1", says(`{"a":` + strings.Repeat("[", 5000) + strings.Repeat("]", 5000) + "}"), lifecycle.Invalid, "levels deep"},
-		{"NaN", "/redfish/v1/Systems/1", says(`{"PowerState":"On","x":NaN}`), lifecycle.Invalid, "not JSON"},
-		{"a name twice", "/redfish/v1/Systems/1", says(`{"PowerState":"Off","PowerState":"On"}`), lifecycle.Invalid, `"PowerState" twice`},
-		{"another spelling", "/redfish/v1/Systems/1", says(`{"powerstate":"On"}`), lifecycle.Unavailable, "neither On nor Off"},
-		{"another type", "/redfish/v1/Systems/1", says(`{"PowerState":true}`), lifecycle.Unavailable, "neither On nor Off"},
-		{"two documents", "/redfish/v1/Systems/1", says(systemDoc + systemDoc), lifecycle.Invalid, "goes on"},
-		{"a list", "/redfish/v1/Systems/1", says(`[]`), lifecycle.Invalid, "no object"},
-		{"nothing", "/redfish/v1/Systems/1", says(``), lifecycle.Invalid, "empty"},
-		{"half", "/redfish/v1/Systems/1", says(systemDoc[:40]), lifecycle.Invalid, "JSON"},
+		{"deep", "/redfish/v1/Systems/1", jsonHandler(strings.Repeat(`{"a":`, 5000) + "1" + strings.Repeat("}", 5000)), lifecycle.Invalid, "levels deep"},
+		{"deep array", "/redfish/v1/Systems/1", jsonHandler(`{"a":` + strings.Repeat("[", 5000) + strings.Repeat("]", 5000) + "}"), lifecycle.Invalid, "levels deep"},
+		{"NaN", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"On","x":NaN}`), lifecycle.Invalid, "not JSON"},
+		{"a name twice", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"Off","PowerState":"On"}`), lifecycle.Invalid, `"PowerState" twice`},
+		{"another spelling", "/redfish/v1/Systems/1", jsonHandler(`{"powerstate":"On"}`), lifecycle.Unavailable, "neither On nor Off"},
+		{"another type", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":true}`), lifecycle.Unavailable, "neither On nor Off"},
+		{"two documents", "/redfish/v1/Systems/1", jsonHandler(systemDoc + systemDoc), lifecycle.Invalid, "goes on"},
+		{"a list", "/redfish/v1/Systems/1", jsonHandler(`[]`), lifecycle.Invalid, "no object"},
+		{"nothing", "/redfish/v1/Systems/1", jsonHandler(``), lifecycle.Invalid, "empty"},
+		{"half", "/redfish/v1/Systems/1", jsonHandler(systemDoc[:40]), lifecycle.Invalid, "JSON"},
 		{"HTML", "/redfish/v1/Systems/1", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/html")
 			_, _ = w.Write([]byte(systemDoc))
@@ -134,10 +136,10 @@ func TestHostileAnswers(t *testing.T) {
 		{"link with a query", "/redfish/v1/Systems", member("/redfish/v1/Systems/1?x=y"), lifecycle.Invalid, "is not followed"},
 		{"link with a user", "/redfish/v1/Systems", member("https://me@bmc/redfish/v1/Systems/1"), lifecycle.Invalid, "is not followed"},
 		{"long link", "/redfish/v1/Systems", member("/redfish/v1/Systems/" + strings.Repeat("1", 5000)), lifecycle.Invalid, "is not followed"},
-		{"no link", "/redfish/v1/Systems", says(`{"Members":[{}]}`), lifecycle.Invalid, "is not followed"},
-		{"no members", "/redfish/v1/Systems", says(`{"Members":[]}`), lifecycle.Unavailable, "lists no System"},
+		{"no link", "/redfish/v1/Systems", jsonHandler(`{"Members":[{}]}`), lifecycle.Invalid, "is not followed"},
+		{"no members", "/redfish/v1/Systems", jsonHandler(`{"Members":[]}`), lifecycle.Unavailable, "lists no System"},
 		{"no Redfish", "/redfish/v1/", http.NotFound, lifecycle.Invalid, "does not speak Redfish"},
-		{"no systems", "/redfish/v1/", says(`{}`), lifecycle.Invalid, "has no Systems"},
+		{"no systems", "/redfish/v1/", jsonHandler(`{}`), lifecycle.Invalid, "has no Systems"},
 		{"gone", "/redfish/v1/Systems/1", http.NotFound, lifecycle.NotFound, "404"},
 		{"Retry-After for ever", "/redfish/v1/Systems/1", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Retry-After", "99999999999")
@@ -146,9 +148,9 @@ func TestHostileAnswers(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			bmc, srv := scripted(t, map[string]http.HandlerFunc{"GET " + tt.path: tt.handler})
+			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{"GET " + tt.path: tt.handler})
 			start := time.Now()
-			_, err := controller(t, srv).State(t.Context(), bmc)
+			_, err := newTestController(t, srv).State(t.Context(), bmc)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, tt.message)
 			require.NotContains(t, err.Error(), "canary")
@@ -161,13 +163,13 @@ func TestHostileAnswers(t *testing.T) {
 
 // A redirect that adds the missing slash is followed.
 func TestHarmlessRedirect(t *testing.T) {
-	bmc, srv := scripted(t, map[string]http.HandlerFunc{
+	bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{
 		"GET /redfish/v1/Systems": func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, "/redfish/v1/Systems/", http.StatusPermanentRedirect)
 		},
-		"GET /redfish/v1/Systems/": says(systemsDoc),
+		"GET /redfish/v1/Systems/": jsonHandler(systemsDoc),
 	})
-	state, err := controller(t, srv).State(t.Context(), bmc)
+	state, err := newTestController(t, srv).State(t.Context(), bmc)
 	require.NoError(t, err)
 	require.Equal(t, power.On, state)
 }
@@ -225,11 +227,11 @@ func TestHostileCommandAnswers(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			var sent atomic.Int32
-			bmc, srv := scripted(t, map[string]http.HandlerFunc{reset: func(w http.ResponseWriter, r *http.Request) {
+			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{reset: func(w http.ResponseWriter, r *http.Request) {
 				sent.Add(1)
 				tt.handler(w, r)
 			}})
-			err := controller(t, srv).Do(t.Context(), bmc, power.ActionOff)
+			err := newTestController(t, srv).Do(t.Context(), bmc, power.ActionOff)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.EqualValues(t, 1, sent.Load(), "a command is sent once, whatever comes back")
 			if err != nil {
@@ -261,7 +263,7 @@ func TestTask(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			var asked atomic.Int32
-			bmc, srv := scripted(t, map[string]http.HandlerFunc{
+			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{
 				reset: func(w http.ResponseWriter, _ *http.Request) {
 					w.Header().Set("Location", monitor)
 					w.WriteHeader(http.StatusAccepted)
@@ -276,7 +278,7 @@ func TestTask(t *testing.T) {
 				},
 			})
 			start := time.Now()
-			err := controller(t, srv, func(c *redfish.Config) { c.Timeout = 10 * time.Second }).Do(t.Context(), bmc, power.ActionOff)
+			err := newTestController(t, srv, func(c *redfish.Config) { c.Timeout = 10 * time.Second }).Do(t.Context(), bmc, power.ActionOff)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.GreaterOrEqual(t, int(asked.Load()), min(tt.asked, 4))
 			require.Less(t, time.Since(start), 5*time.Second)
@@ -286,9 +288,9 @@ func TestTask(t *testing.T) {
 
 // Of several Systems, only the one in Config.Systems is used.
 func TestWhichSystem(t *testing.T) {
-	two := says(`{"Members":[{"@odata.id":"/redfish/v1/Systems/2"},{"@odata.id":"/redfish/v1/Systems/1"}]}`)
-	second := says(`{"Id":"2","UUID":"BBBB","SerialNumber":"S2","PowerState":"Off"}`)
-	first := says(`{"Id":"1","UUID":"AAAA","SerialNumber":"S1","PowerState":"On"}`)
+	two := jsonHandler(`{"Members":[{"@odata.id":"/redfish/v1/Systems/2"},{"@odata.id":"/redfish/v1/Systems/1"}]}`)
+	second := jsonHandler(`{"Id":"2","UUID":"BBBB","SerialNumber":"S2","PowerState":"Off"}`)
+	first := jsonHandler(`{"Id":"1","UUID":"AAAA","SerialNumber":"S1","PowerState":"On"}`)
 	for _, tt := range []struct {
 		name, want string
 		members    http.HandlerFunc
@@ -300,14 +302,14 @@ func TestWhichSystem(t *testing.T) {
 		{"by Id", "2", two, power.Off, ""},
 		{"not named", "", two, "", `has 2 systems: set Config.Systems of x3000c0s7b0 to the UUID or serial number of one: Id "2", UUID "BBBB", serial number "S2"; Id "1"`},
 		{"not there", "S3", two, "", "has 2 systems"},
-		{"one, checked", "AAAA", says(systemsDoc), power.On, ""},
-		{"one, another machine", "BBBB", says(systemsDoc), "", "is not the one of Config.Systems, nothing was sent"},
+		{"one, checked", "AAAA", jsonHandler(systemsDoc), power.On, ""},
+		{"one, another machine", "BBBB", jsonHandler(systemsDoc), "", "is not the one of Config.Systems, nothing was sent"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			bmc, srv := scripted(t, map[string]http.HandlerFunc{
+			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{
 				"GET /redfish/v1/Systems": tt.members, "GET /redfish/v1/Systems/1": first, "GET /redfish/v1/Systems/2": second,
 			})
-			ctl := controller(t, srv, func(c *redfish.Config) { c.Systems = map[string]string{name: tt.want} })
+			ctl := newTestController(t, srv, func(c *redfish.Config) { c.Systems = map[string]string{name: tt.want} })
 			for range 2 {
 				state, err := ctl.State(t.Context(), bmc)
 				if tt.message != "" {
@@ -325,24 +327,24 @@ func TestWhichSystem(t *testing.T) {
 // The Controller notices that remembered paths have changed.
 func TestPathsChange(t *testing.T) {
 	var moved atomic.Bool
-	bmc, srv := scripted(t, map[string]http.HandlerFunc{
+	bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{
 		"GET /redfish/v1/Systems": func(w http.ResponseWriter, r *http.Request) {
 			if moved.Load() {
-				says(`{"Members":[{"@odata.id":"/redfish/v1/Systems/Self"}]}`)(w, r)
+				jsonHandler(`{"Members":[{"@odata.id":"/redfish/v1/Systems/Self"}]}`)(w, r)
 				return
 			}
-			says(systemsDoc)(w, r)
+			jsonHandler(systemsDoc)(w, r)
 		},
 		"GET /redfish/v1/Systems/1": func(w http.ResponseWriter, r *http.Request) {
 			if moved.Load() {
 				http.NotFound(w, r)
 				return
 			}
-			says(systemDoc)(w, r)
+			jsonHandler(systemDoc)(w, r)
 		},
-		"GET /redfish/v1/Systems/Self": says(`{"PowerState":"Off"}`),
+		"GET /redfish/v1/Systems/Self": jsonHandler(`{"PowerState":"Off"}`),
 	})
-	ctl := controller(t, srv)
+	ctl := newTestController(t, srv)
 	state, err := ctl.State(t.Context(), bmc)
 	require.NoError(t, err)
 	require.Equal(t, power.On, state)

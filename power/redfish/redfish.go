@@ -60,8 +60,8 @@ type Config struct {
 // Controller is a power.Controller for Redfish. Make one with [New], and close it. A Controller is safe for concurrent use;
 // operations on the same BMC run one after the other.
 type Controller struct {
-	cfg Config
-	bad error // why cfg cannot be used
+	cfg       Config
+	configErr error // why cfg cannot be used
 
 	peers bmcpeer.Table[peer]
 }
@@ -77,10 +77,10 @@ type peer struct {
 
 	auth Auth // the method that worked, or ""
 
-	system   string // path of the machine
-	systems  string // path of the collection
-	sessions string // path of the sessions
-	settings bool   // the boot override was taken by the settings object
+	systemPath         string // path of the machine
+	systemsPath        string // path of the collection
+	sessionsPath       string // path of the sessions
+	usesSettingsObject bool   // the boot override was taken by the settings object
 }
 
 // New returns a Controller, and does no I/O; for an invalid Config, every operation returns Invalid.
@@ -89,10 +89,10 @@ func New(cfg Config) *Controller {
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, defaultMaxBody)
 	cfg.Idle = cmp.Or(cfg.Idle, defaultIdle)
-	return &Controller{cfg: cfg, bad: cfg.check()}
+	return &Controller{cfg: cfg, configErr: cfg.validate()}
 }
 
-func (cfg Config) check() error {
+func (cfg Config) validate() error {
 	invalid := func(format string, args ...any) error {
 		return lifecycle.Errorf(lifecycle.Invalid, "redfish.New", "", format, args...)
 	}
@@ -113,7 +113,7 @@ func (cfg Config) check() error {
 			return invalid("Config.Pins has no fingerprint for %s", name)
 		}
 		for _, pin := range pins {
-			if _, err := fingerprint(pin); err != nil {
+			if _, err := normalizeFingerprint(pin); err != nil {
 				return invalid("Config.Pins of %s: %w", name, err)
 			}
 		}
@@ -141,23 +141,23 @@ func (cfg Config) checkHTTP(invalid func(string, ...any) error) error {
 // Close waits for running operations, at most for Config.Timeout, and closes the connections. Later operations return Invalid.
 // Close returns nil; a second Close does nothing.
 func (c *Controller) Close() error {
-	c.peers.Close((*peer).hangUp)
+	c.peers.Close((*peer).closeConnections)
 	return nil
 }
 
-// hangUp closes the connections.
-func (p *peer) hangUp() {
+// closeConnections closes the connections.
+func (p *peer) closeConnections() {
 	if p.transport != nil {
 		p.transport.CloseIdleConnections()
 	}
 }
 
-// as sets the name of p, and resets its state if the name has changed.
-func (p *peer) as(name, addr string, cfg Config) {
+// resetIfRenamed sets the name of p, and resets its state if the name has changed.
+func (p *peer) resetIfRenamed(name, addr string, cfg Config) {
 	if p.client != nil && p.name == name {
 		return
 	}
-	p.hangUp()
+	p.closeConnections()
 	*p = peer{addr: addr, name: name}
-	p.connect(cfg)
+	p.initHTTPClient(cfg)
 }

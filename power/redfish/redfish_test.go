@@ -38,14 +38,14 @@ const (
 	password = "canary-initial0"
 )
 
-// vault is Credentials that count how often they are asked.
-type vault struct {
+// countingCredentials is Credentials that count how often they are asked.
+type countingCredentials struct {
 	mu     sync.Mutex
 	asked  int
 	answer func(n int) (lifecycle.Credential, error)
 }
 
-func (v *vault) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
+func (v *countingCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.asked++
@@ -58,11 +58,11 @@ func (v *vault) Credential(_ context.Context, what string) (lifecycle.Credential
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
 
-// rig is a BMC, what it saw, and a Controller to talk to it.
-type rig struct {
+// bmcFixture is a BMC, what it saw, and a Controller to talk to it.
+type bmcFixture struct {
 	srv     *fakebmc.RedfishServer
 	machine *powertest.Machine
-	vault   *vault
+	vault   *countingCredentials
 	ctl     *redfish.Controller
 	bmc     power.BMC
 
@@ -70,9 +70,9 @@ type rig struct {
 	seen []fakebmc.RedfishEvent
 }
 
-func newRig(t *testing.T, m *powertest.Machine, p fakebmc.Personality, change ...func(*redfish.Config)) *rig {
+func newBMCFixture(t *testing.T, m *powertest.Machine, p fakebmc.Personality, change ...func(*redfish.Config)) *bmcFixture {
 	t.Helper()
-	r := &rig{machine: m, vault: &vault{}}
+	r := &bmcFixture{machine: m, vault: &countingCredentials{}}
 	if p.ResetTypes == nil { // few BMCs offer PowerCycle
 		p.ResetTypes = []string{"On", "ForceOn", "ForceOff", "GracefulShutdown", "ForceRestart", "PowerCycle"}
 	}
@@ -101,8 +101,8 @@ func newRig(t *testing.T, m *powertest.Machine, p fakebmc.Personality, change ..
 	return r
 }
 
-// events returns the requests with one of these methods.
-func (r *rig) events(methods ...string) (out []fakebmc.RedfishEvent) {
+// requestsWithMethod returns the requests with one of these methods.
+func (r *bmcFixture) requestsWithMethod(methods ...string) (out []fakebmc.RedfishEvent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, e := range r.seen {
@@ -113,9 +113,9 @@ func (r *rig) events(methods ...string) (out []fakebmc.RedfishEvent) {
 	return out
 }
 
-// resets returns the ResetTypes that arrived.
-func (r *rig) resets() (out []string) {
-	for _, e := range r.events("POST") {
+// receivedResetTypes returns the ResetTypes that arrived.
+func (r *bmcFixture) receivedResetTypes() (out []string) {
+	for _, e := range r.requestsWithMethod("POST") {
 		if e.Reset != "" {
 			out = append(out, e.Reset)
 		}
@@ -160,7 +160,7 @@ func TestConformance(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			const uuid = "4c4c4544-004a-3510-8052-b4c04f4e3332"
-			r := newRig(t, &powertest.Machine{UUID: uuid, Delay: 10 * time.Millisecond}, tt.personality, func(c *redfish.Config) {
+			r := newBMCFixture(t, &powertest.Machine{UUID: uuid, Delay: 10 * time.Millisecond}, tt.personality, func(c *redfish.Config) {
 				if tt.change != nil {
 					tt.change(c)
 				}
@@ -201,10 +201,10 @@ func TestResetTypes(t *testing.T) {
 		{power.ActionReset, power.Off, nil, "", lifecycle.Precondition},
 	} {
 		t.Run(fmt.Sprint(tt.action, tt.lists, tt.on), func(t *testing.T) {
-			r := newRig(t, &powertest.Machine{Initial: tt.on}, fakebmc.Personality{ResetTypes: tt.lists})
+			r := newBMCFixture(t, &powertest.Machine{Initial: tt.on}, fakebmc.Personality{ResetTypes: tt.lists})
 			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-			require.Equal(t, tt.want, strings.Join(r.resets(), " "))
+			require.Equal(t, tt.want, strings.Join(r.receivedResetTypes(), " "))
 		})
 	}
 }
@@ -232,11 +232,11 @@ func TestBootLadder(t *testing.T) {
 		{"late", fakebmc.Personality{Late: time.Hour}, []string{sys + full}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newRig(t, &powertest.Machine{}, tt.personality)
+			r := newBMCFixture(t, &powertest.Machine{}, tt.personality)
 			err := r.ctl.SetBoot(t.Context(), r.bmc, power.Boot{Device: power.PXE, EFI: true})
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			var got []string
-			for _, e := range r.events("PATCH") {
+			for _, e := range r.requestsWithMethod("PATCH") {
 				got = append(got, strings.TrimSpace(e.Path+" "+e.Boot+" "+e.IfMatch))
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
@@ -253,7 +253,7 @@ func TestBootLadder(t *testing.T) {
 
 // Boot also finds an override in the settings object that another process wrote, and the override applies after the next reset.
 func TestPendingBoot(t *testing.T) {
-	r := newRig(t, &powertest.Machine{}, fakebmc.Personality{WantsSettings: true})
+	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{WantsSettings: true})
 	want := power.Boot{Device: power.Disk, EFI: true, Persistent: true}
 	require.NoError(t, power.SetBoot(t.Context(), r.ctl, r.bmc, want, quick...))
 	own, err := r.machine.Boot(t.Context(), r.bmc)
@@ -274,7 +274,7 @@ func TestPendingBoot(t *testing.T) {
 	require.Equal(t, want, kept)
 }
 
-func acts(a ...power.Action) []power.Action { return a }
+func actionList(a ...power.Action) []power.Action { return a }
 
 // With BMCs that ignore commands or report false states, the functions of package power succeed only if the machine has reached
 // the state.
@@ -301,14 +301,14 @@ func TestPersonality(t *testing.T) {
 		{name: "ignores writes, cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout},
 		{name: "ignores writes, native cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: power.Cycle, opts: append(short, power.WithNative()), kind: lifecycle.Unknown, message: "the cycle command was accepted, and its effect was not observed"},
 		{name: "ignores writes, boot", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: setBoot, kind: lifecycle.Unavailable, message: `it keeps "no override" after 3 writes`},
-		{name: "lies that it is on, off", personality: fakebmc.Personality{Lies: power.On}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on", sent: acts(power.ActionOff, power.ActionOff, power.ActionOff)},
-		{name: "lies that it is on, cycle", personality: fakebmc.Personality{Lies: power.On}, machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout, sent: acts(power.ActionOff, power.ActionOff, power.ActionOff)},
-		{name: "lies that it is off, on", personality: fakebmc.Personality{Lies: power.Off}, machine: off(), do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off", sent: acts(power.ActionOn, power.ActionOn, power.ActionOn)},
-		{name: "late, off", personality: fakebmc.Personality{Late: 50 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: acts(power.ActionOff)},
-		{name: "late, cycle", personality: fakebmc.Personality{Late: 50 * time.Millisecond}, machine: on(), do: power.Cycle, sent: acts(power.ActionOff, power.ActionOn)},
+		{name: "lies that it is on, off", personality: fakebmc.Personality{Lies: power.On}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on", sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff)},
+		{name: "lies that it is on, cycle", personality: fakebmc.Personality{Lies: power.On}, machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout, sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff)},
+		{name: "lies that it is off, on", personality: fakebmc.Personality{Lies: power.Off}, machine: off(), do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off", sent: actionList(power.ActionOn, power.ActionOn, power.ActionOn)},
+		{name: "late, off", personality: fakebmc.Personality{Late: 50 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
+		{name: "late, cycle", personality: fakebmc.Personality{Late: 50 * time.Millisecond}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
 		{name: "late, boot", personality: fakebmc.Personality{Late: 50 * time.Millisecond}, machine: on(), do: setBoot},
 		{name: "501, native cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(), do: power.Cycle, opts: []power.Option{power.WithNative()}, kind: lifecycle.Invalid, message: "501"},
-		{name: "501, cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(), do: power.Cycle, sent: acts(power.ActionOff, power.ActionOn)},
+		{name: "501, cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
 		{name: "501, off", personality: fakebmc.Personality{NotImplemented: []string{"ForceOff"}}, machine: on(), do: power.TurnOff, kind: lifecycle.Invalid},
 		{name: "501, boot", personality: fakebmc.Personality{NotImplemented: []string{"Boot"}}, machine: on(), do: setBoot, kind: lifecycle.Invalid, message: "501"},
 		{name: "Once is Continuous, boot", personality: fakebmc.Personality{OnceIsContinuous: true}, machine: on(), do: setBoot, kind: lifecycle.Unavailable, message: `asked the BMC for "pxe, UEFI, next boot only", it keeps "pxe, UEFI, persistent" after 3 writes`},
@@ -319,20 +319,20 @@ func TestPersonality(t *testing.T) {
 			do: func(ctx context.Context, c power.Controller, b power.BMC, o ...power.Option) error {
 				return power.SetBoot(ctx, c, b, power.Boot{Device: power.PXE}, o...)
 			}},
-		{name: "session only, cycle", personality: fakebmc.Personality{SessionOnly: true, Sessions: 1}, machine: on(), do: power.Cycle, sent: acts(power.ActionOff, power.ActionOn)},
-		{name: "slow, off", personality: fakebmc.Personality{Slow: 20 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: acts(power.ActionOff)},
+		{name: "session only, cycle", personality: fakebmc.Personality{SessionOnly: true, Sessions: 1}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
+		{name: "slow, off", personality: fakebmc.Personality{Slow: 20 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
 		{name: "no ForceOff, off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, kind: lifecycle.Invalid, message: "it offers On, GracefulShutdown"},
-		{name: "no ForceOff, soft off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftOnly()}, sent: acts(power.ActionSoftOff)},
-		{name: "503 while it boots, off", personality: fakebmc.Personality{Booting: 2}, machine: on(), do: power.TurnOff, sent: acts(power.ActionOff)},
+		{name: "no ForceOff, soft off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftOnly()}, sent: actionList(power.ActionSoftOff)},
+		{name: "503 while it boots, off", personality: fakebmc.Personality{Booting: 2}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
 		{name: "503 for long, off", personality: fakebmc.Personality{Booting: 1 << 30}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "it never reported its state"},
-		{name: "null and PoweringOn, on", personality: fakebmc.Personality{PowerStates: []string{"null", "PoweringOn", "null"}}, machine: off(), do: power.TurnOn, sent: acts(power.ActionOn)},
+		{name: "null and PoweringOn, on", personality: fakebmc.Personality{PowerStates: []string{"null", "PoweringOn", "null"}}, machine: off(), do: power.TurnOn, sent: actionList(power.ActionOn)},
 		{name: "PoweringOff for ever, off", personality: fakebmc.Personality{PowerStates: slices.Repeat([]string{"PoweringOff"}, 10000)}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "it never reported its state, commands sent: 0"},
-		{name: "tasks, cycle", personality: fakebmc.Personality{HasTasks: true}, machine: on(), do: power.Cycle, sent: acts(power.ActionOff, power.ActionOn)},
-		{name: "409 for what is already so, off", personality: fakebmc.Personality{AlreadyIs409: true}, machine: on(), do: power.TurnOff, sent: acts(power.ActionOff)},
+		{name: "tasks, cycle", personality: fakebmc.Personality{HasTasks: true}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
+		{name: "409 for what is already so, off", personality: fakebmc.Personality{AlreadyIs409: true}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			r := newRig(t, tt.machine, tt.personality)
+			r := newBMCFixture(t, tt.machine, tt.personality)
 			err := tt.do(t.Context(), r.ctl, r.bmc, slices.Concat(quick, tt.opts)...)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			if tt.message != "" {
@@ -352,26 +352,26 @@ func TestLostAnswer(t *testing.T) {
 		initial power.State
 	}{{power.ActionCycle, power.On}, {power.ActionReset, power.On}, {power.ActionOff, power.On}, {power.ActionOn, power.Off}} {
 		t.Run(string(tt.action), func(t *testing.T) {
-			m := &powertest.Machine{Initial: tt.initial, Hook: lose(powertest.Do)}
-			r := newRig(t, m, fakebmc.Personality{})
+			m := &powertest.Machine{Initial: tt.initial, Hook: dropFirstResponse(powertest.Do)}
+			r := newBMCFixture(t, m, fakebmc.Personality{})
 			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, "look before you send it again")
-			require.Equal(t, acts(tt.action), m.Actions())
+			require.Equal(t, actionList(tt.action), m.Actions())
 		})
 	}
 	t.Run("resolved", func(t *testing.T) {
-		m := &powertest.Machine{Initial: power.On, Hook: lose(powertest.Do)}
-		r := newRig(t, m, fakebmc.Personality{})
+		m := &powertest.Machine{Initial: power.On, Hook: dropFirstResponse(powertest.Do)}
+		r := newBMCFixture(t, m, fakebmc.Personality{})
 		require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc, quick...))
-		require.Equal(t, acts(power.ActionOff), m.Actions())
+		require.Equal(t, actionList(power.ActionOff), m.Actions())
 	})
 	t.Run("boot override", func(t *testing.T) {
-		m := &powertest.Machine{Hook: lose(powertest.SetBoot)}
-		r := newRig(t, m, fakebmc.Personality{WantsSettings: false})
+		m := &powertest.Machine{Hook: dropFirstResponse(powertest.SetBoot)}
+		r := newBMCFixture(t, m, fakebmc.Personality{WantsSettings: false})
 		err := r.ctl.SetBoot(t.Context(), r.bmc, power.Boot{Device: power.PXE})
 		require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-		require.Len(t, r.events("PATCH"), 1, "no other way is tried before somebody has looked")
+		require.Len(t, r.requestsWithMethod("PATCH"), 1, "no other way is tried before somebody has looked")
 	})
 	t.Run("of a question", func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
@@ -380,15 +380,15 @@ func TestLostAnswer(t *testing.T) {
 			}
 			return true, nil
 		}}
-		r := newRig(t, m, fakebmc.Personality{})
+		r := newBMCFixture(t, m, fakebmc.Personality{})
 		state, err := r.ctl.State(t.Context(), r.bmc)
 		require.NoError(t, err, "it is asked again")
 		require.Equal(t, power.On, state)
 	})
 }
 
-// lose loses the answer to the first call of that kind.
-func lose(op powertest.Op) func(context.Context, powertest.Call) (bool, error) {
+// dropFirstResponse loses the answer to the first call of that kind.
+func dropFirstResponse(op powertest.Op) func(context.Context, powertest.Call) (bool, error) {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N == 1 {
 			return true, lifecycle.Errorf(lifecycle.Unknown, "test", "", "lost")
@@ -411,7 +411,7 @@ func TestKinds(t *testing.T) {
 				}
 				return true, nil
 			}}
-			r := newRig(t, m, fakebmc.Personality{})
+			r := newBMCFixture(t, m, fakebmc.Personality{})
 			err := r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
 			require.Equal(t, want, lifecycle.KindOf(err), "%v", err)
 			require.Len(t, m.Actions(), 1, "a command is sent once")
@@ -439,7 +439,7 @@ func TestPassword(t *testing.T) {
 		{"colon", "", false, lifecycle.Credential{Username: "a:b"}, lifecycle.Invalid, 0, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newRig(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: tt.only}, func(c *redfish.Config) { c.Auth = tt.auth })
+			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: tt.only}, func(c *redfish.Config) { c.Auth = tt.auth })
 			r.vault.answer = func(int) (lifecycle.Credential, error) { return tt.cred, nil }
 			for range 2 {
 				_, err := r.ctl.State(t.Context(), r.bmc)
@@ -449,7 +449,7 @@ func TestPassword(t *testing.T) {
 				}
 			}
 			refused, logins := 0, 0
-			for _, e := range r.events("GET", "POST", "DELETE") {
+			for _, e := range r.requestsWithMethod("GET", "POST", "DELETE") {
 				if e.Status == 401 {
 					refused++
 				}
@@ -466,7 +466,7 @@ func TestPassword(t *testing.T) {
 // After a changed password or an expired session, the Controller logs in again.
 func TestRenewal(t *testing.T) {
 	t.Run("rotated", func(t *testing.T) {
-		r := newRig(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{})
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{})
 		current := password
 		r.vault.answer = func(int) (lifecycle.Credential, error) {
 			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(current)}, nil
@@ -478,7 +478,7 @@ func TestRenewal(t *testing.T) {
 		require.Equal(t, 2, r.vault.asked)
 	})
 	t.Run("rotated, sessions", func(t *testing.T) {
-		r := newRig(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
 		current := password
 		r.vault.answer = func(int) (lifecycle.Credential, error) {
 			return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(current)}, nil
@@ -490,19 +490,19 @@ func TestRenewal(t *testing.T) {
 		require.Equal(t, 2, r.vault.asked)
 	})
 	t.Run("the session expires", func(t *testing.T) {
-		var r *rig
+		var r *bmcFixture
 		m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.Op == powertest.State && c.N == 1 {
 				r.srv.ExpireSessions() // between the look and the command
 			}
 			return true, nil
 		}}
-		r = newRig(t, m, fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
+		r = newBMCFixture(t, m, fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
 		require.NoError(t, r.ctl.Do(t.Context(), r.bmc, power.ActionOff))
-		require.Equal(t, acts(power.ActionOff), m.Actions(), "the refused one had no effect")
+		require.Equal(t, actionList(power.ActionOff), m.Actions(), "the refused one had no effect")
 	})
 	t.Run("no session left", func(t *testing.T) {
-		r := newRig(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{SessionOnly: true, Sessions: 1})
+		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{SessionOnly: true, Sessions: 1})
 		release := r.srv.TakeSessions()
 		err := r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
@@ -523,7 +523,7 @@ func TestRestart(t *testing.T) {
 			require.NoError(t, err)
 			defer first.Close()
 			conf.Addr, conf.Certificate = first.Addr(), first.Certificate()
-			ctl := redfish.New(redfish.Config{Credentials: &vault{}, Auth: auth, Pins: map[string][]string{name: {first.Fingerprint()}}})
+			ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}, Auth: auth, Pins: map[string][]string{name: {first.Fingerprint()}}})
 			defer ctl.Close()
 			bmc := power.BMC{Name: name, Host: first.Addr()}
 			_, err = ctl.State(t.Context(), bmc)
@@ -544,7 +544,7 @@ func TestRestart(t *testing.T) {
 			err = ctl.Do(t.Context(), bmc, power.ActionOn)
 			require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, "Config.Pins")
-			require.Equal(t, acts(power.ActionOff), m.Actions())
+			require.Equal(t, actionList(power.ActionOff), m.Actions())
 		})
 	}
 }

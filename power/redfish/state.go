@@ -13,23 +13,23 @@ import (
 // is gone; Unavailable when the BMC does not answer, or is busy; Timeout and Canceled when ctx ends before the answer.
 func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	var state power.State
-	err := c.within(ctx, "redfish.State", bmc, func(ctx context.Context, t *talk) error {
-		m, err := t.machine(ctx)
+	err := c.withSession(ctx, "redfish.State", bmc, func(ctx context.Context, t *session) error {
+		m, err := t.readSystem(ctx)
 		if err != nil {
 			return err
 		}
-		if state = stateOf(m.object); state == "" {
+		if state = powerStateOf(m.jsonObject); state == "" {
 			return t.errorf(lifecycle.Unavailable, "the BMC at %s shows the PowerState %q, which is neither On nor Off: look again soon",
-				t.addr, line(m.text("PowerState")))
+				t.addr, sanitizeLine(m.getString("PowerState")))
 		}
 		return nil
 	})
 	return state, err
 }
 
-// stateOf returns "" for a machine that is neither on nor off.
-func stateOf(o object) power.State {
-	switch o.text("PowerState") {
+// powerStateOf returns "" for a machine that is neither on nor off.
+func powerStateOf(o jsonObject) power.State {
+	switch o.getString("PowerState") {
 	case "On":
 		return power.On
 	case "Off":

@@ -17,53 +17,53 @@ const maxSystems = 16 // limit for the search for the right one
 type resource struct {
 	path string
 	etag string
-	object
+	jsonObject
 }
 
-// root reads the service root, which needs no authentication.
-func (t *talk) root(ctx context.Context) error {
-	o, a, err := t.get(ctx, request{method: http.MethodGet, path: rootPath, open: true}, t.send)
+// readServiceRoot reads the service root, which needs no authentication.
+func (t *session) readServiceRoot(ctx context.Context) error {
+	o, a, err := t.getWithRetry(ctx, request{method: http.MethodGet, path: rootPath, anonymous: true}, t.sendOnce)
 	switch {
 	case a.status == http.StatusNotFound:
 		return t.errorf(lifecycle.Invalid, "the BMC at %s does not speak Redfish, or it is disabled: enable it, or use package ipmi", t.addr)
 	case err != nil:
 		return err
 	}
-	t.sessions = sessionsPath
-	if link := o.object("Links").object("Sessions").text("@odata.id"); link != "" {
-		if t.sessions, err = local(link, t.addr); err != nil {
+	t.sessionsPath = sessionsPath
+	if link := o.getObject("Links").getObject("Sessions").getString("@odata.id"); link != "" {
+		if t.sessionsPath, err = resolveLocalLink(link, t.addr); err != nil {
 			return t.errorf(lifecycle.Invalid, "%w", err)
 		}
 	}
-	link := o.object("Systems").text("@odata.id")
+	link := o.getObject("Systems").getString("@odata.id")
 	if link == "" {
 		return t.errorf(lifecycle.Invalid, "the BMC at %s has no Systems: check that the address is that of a machine's BMC, not of a chassis controller", t.addr)
 	}
-	systems, err := local(link, t.addr)
+	systems, err := resolveLocalLink(link, t.addr)
 	if err != nil {
 		return t.errorf(lifecycle.Invalid, "%w", err)
 	}
-	t.systems = systems
+	t.systemsPath = systems
 	return nil
 }
 
-// machine reads the ComputerSystem of the machine: see Config.Systems.
-func (t *talk) machine(ctx context.Context) (resource, error) {
-	if t.system != "" {
-		r, err := t.resource(ctx, t.system)
+// readSystem reads the ComputerSystem of the machine: see Config.Systems.
+func (t *session) readSystem(ctx context.Context) (resource, error) {
+	if t.systemPath != "" {
+		r, err := t.readResource(ctx, t.systemPath)
 		if lifecycle.KindOf(err) != lifecycle.NotFound {
-			return t.checked(r, err)
+			return t.checkSystemIdentity(r, err)
 		}
-		t.system, t.settings = "", false // the path has changed, for example after a firmware upgrade
+		t.systemPath, t.usesSettingsObject = "", false // the path has changed, for example after a firmware upgrade
 	}
-	if err := t.root(ctx); err != nil {
+	if err := t.readServiceRoot(ctx); err != nil {
 		return resource{}, err
 	}
-	o, _, err := t.read(ctx, t.systems)
+	o, _, err := t.readObject(ctx, t.systemsPath)
 	if err != nil {
 		return resource{}, err
 	}
-	members := o.objects("Members")
+	members := o.getObjects("Members")
 	if len(members) == 0 {
 		return resource{}, t.errorf(lifecycle.Unavailable, "the BMC at %s lists no System: wait until it has started, or look at its event log", t.addr)
 	}
@@ -72,11 +72,11 @@ func (t *talk) machine(ctx context.Context) (resource, error) {
 
 // selectSystem finds the machine among the members of Systems. Other members need not answer: a
 // GPU baseboard is a System too, and is silent while the machine is off.
-func (t *talk) selectSystem(ctx context.Context, members []object) (resource, error) {
+func (t *session) selectSystem(ctx context.Context, members []jsonObject) (resource, error) {
 	var others []string
 	var unread error
 	for i, m := range members[:min(len(members), maxSystems)] {
-		path, err := local(m.text("@odata.id"), t.addr)
+		path, err := resolveLocalLink(m.getString("@odata.id"), t.addr)
 		if err != nil {
 			return resource{}, t.errorf(lifecycle.Invalid, "%w", err)
 		}
@@ -85,18 +85,18 @@ func (t *talk) selectSystem(ctx context.Context, members []object) (resource, er
 			limit = time.Until(end) / 2 // leaves time for the members after one that hangs
 		}
 		reading, cancel := context.WithTimeout(ctx, limit)
-		r, err := t.resource(reading, path)
+		r, err := t.readResource(reading, path)
 		cancel()
 		switch {
-		case err == nil && (len(members) == 1 || t.wanted(r.object)):
-			t.system = path
-			return t.checked(r, nil)
+		case err == nil && (len(members) == 1 || t.isConfiguredSystem(r.jsonObject)):
+			t.systemPath = path
+			return t.checkSystemIdentity(r, nil)
 		case err == nil:
-			others = append(others, describe(r.object))
+			others = append(others, describeSystem(r.jsonObject))
 		case len(members) == 1 || lifecycle.KindOf(err) == lifecycle.Unauthenticated:
 			return resource{}, err
 		default:
-			others, unread = append(others, line(path)+" cannot be read"), cmp.Or(unread, err)
+			others, unread = append(others, sanitizeLine(path)+" cannot be read"), cmp.Or(unread, err)
 		}
 	}
 	if unread != nil && t.cfg.Systems[t.name] != "" {
@@ -106,52 +106,52 @@ func (t *talk) selectSystem(ctx context.Context, members []object) (resource, er
 		t.addr, len(members), t.name, strings.Join(others, "; "))
 }
 
-// checked refuses a machine that is not the one of Config.Systems.
-func (t *talk) checked(r resource, err error) (resource, error) {
+// checkSystemIdentity refuses a machine that is not the one of Config.Systems.
+func (t *session) checkSystemIdentity(r resource, err error) (resource, error) {
 	if err != nil {
 		return r, err
 	}
-	if t.cfg.Systems[t.name] != "" && !t.wanted(r.object) {
-		t.system = ""
+	if t.cfg.Systems[t.name] != "" && !t.isConfiguredSystem(r.jsonObject) {
+		t.systemPath = ""
 		return r, t.errorf(lifecycle.Invalid, "the machine of the BMC at %s is not the one of Config.Systems, nothing was sent: it has %s",
-			t.addr, describe(r.object))
+			t.addr, describeSystem(r.jsonObject))
 	}
 	return r, nil
 }
 
-// wanted reports whether a System matches Config.Systems.
-func (t *talk) wanted(o object) bool {
+// isConfiguredSystem reports whether a System matches Config.Systems.
+func (t *session) isConfiguredSystem(o jsonObject) bool {
 	want := t.cfg.Systems[t.name]
 	for _, name := range []string{"UUID", "SerialNumber", "Id"} {
-		if want != "" && strings.EqualFold(want, o.text(name)) {
+		if want != "" && strings.EqualFold(want, o.getString(name)) {
 			return true
 		}
 	}
 	return false
 }
 
-func describe(o object) string {
-	return fmt.Sprintf("Id %q, UUID %q, serial number %q", line(o.text("Id")), line(o.text("UUID")), line(o.text("SerialNumber")))
+func describeSystem(o jsonObject) string {
+	return fmt.Sprintf("Id %q, UUID %q, serial number %q", sanitizeLine(o.getString("Id")), sanitizeLine(o.getString("UUID")), sanitizeLine(o.getString("SerialNumber")))
 }
 
-// resource reads one resource with its ETag.
-func (t *talk) resource(ctx context.Context, path string) (resource, error) {
-	o, a, err := t.read(ctx, path)
+// readResource reads one resource with its ETag.
+func (t *session) readResource(ctx context.Context, path string) (resource, error) {
+	o, a, err := t.readObject(ctx, path)
 	if err != nil {
 		return resource{}, err
 	}
 	etag := a.header.Get("ETag")
 	if etag == "" {
-		etag = o.text("@odata.etag")
+		etag = o.getString("@odata.etag")
 	}
-	return resource{path: path, etag: etag, object: o}, nil
+	return resource{path: path, etag: etag, jsonObject: o}, nil
 }
 
-// linked reads the target of a link.
-func (t *talk) linked(ctx context.Context, link string) (resource, error) {
-	path, err := local(link, t.addr)
+// readLinkedResource reads the target of a link.
+func (t *session) readLinkedResource(ctx context.Context, link string) (resource, error) {
+	path, err := resolveLocalLink(link, t.addr)
 	if err != nil {
 		return resource{}, t.errorf(lifecycle.Invalid, "%w", err)
 	}
-	return t.resource(ctx, path)
+	return t.readResource(ctx, path)
 }

@@ -19,11 +19,11 @@ const (
 	dialTimeout = 10 * time.Second // and as long again for TLS
 )
 
-// errPin is the error for a certificate that matches no pin.
-var errPin = errors.New("its certificate is none of those in Config.Pins")
+// errPinMismatch is the error for a certificate that matches no pin.
+var errPinMismatch = errors.New("its certificate is none of those in Config.Pins")
 
-// connect makes the HTTP client of one BMC, with its own connection and certificate check.
-func (p *peer) connect(cfg Config) {
+// initHTTPClient makes the HTTP client of one BMC, with its own connection and certificate check.
+func (p *peer) initHTTPClient(cfg Config) {
 	var trip http.RoundTripper
 	t := &http.Transport{}
 	if cfg.HTTP != nil && cfg.HTTP.Transport != nil {
@@ -43,7 +43,7 @@ func (p *peer) connect(cfg Config) {
 		}
 		if pins := cfg.Pins[p.name]; len(pins) > 0 {
 			t.TLSClientConfig.InsecureSkipVerify = true // the pin replaces the check of the certificate chain
-			t.TLSClientConfig.VerifyConnection = pinned(pins)
+			t.TLSClientConfig.VerifyConnection = newPinVerifier(pins)
 		}
 		// Use one connection, and no HTTP/2, which repeats requests by itself.
 		t.ForceAttemptHTTP2, t.TLSNextProto = false, map[string]func(string, *tls.Conn) http.RoundTripper{}
@@ -56,41 +56,41 @@ func (p *peer) connect(cfg Config) {
 		t.DisableCompression = true // a small compressed answer could grow huge
 		p.transport, trip = t, t
 	}
-	p.client = &http.Client{Transport: trip, CheckRedirect: sameHost}
+	p.client = &http.Client{Transport: trip, CheckRedirect: allowSameHostRedirect}
 }
 
-// sameHost permits redirects of reads, within the same host.
-func sameHost(req *http.Request, via []*http.Request) error {
+// allowSameHostRedirect permits redirects of reads, within the same host.
+func allowSameHostRedirect(req *http.Request, via []*http.Request) error {
 	from := via[0]
 	if from.Method != http.MethodGet || req.URL.Host != from.URL.Host || req.URL.Scheme != from.URL.Scheme ||
-		len(via) > maxRedirect || !inside(req.URL.Path) {
+		len(via) > maxRedirect || !isRedfishPath(req.URL.Path) {
 		return http.ErrUseLastResponse
 	}
 	return nil
 }
 
-// pinned verifies a connection by the fingerprint of its certificate.
-func pinned(pins []string) func(tls.ConnectionState) error {
+// newPinVerifier verifies a connection by the fingerprint of its certificate.
+func newPinVerifier(pins []string) func(tls.ConnectionState) error {
 	var want []string
 	for _, pin := range pins {
-		if f, err := fingerprint(pin); err == nil {
+		if f, err := normalizeFingerprint(pin); err == nil {
 			want = append(want, f)
 		}
 	}
 	return func(state tls.ConnectionState) error {
 		if len(state.PeerCertificates) == 0 {
-			return errPin
+			return errPinMismatch
 		}
 		sum := sha256.Sum256(state.PeerCertificates[0].Raw)
 		if slices.Contains(want, hex.EncodeToString(sum[:])) {
 			return nil
 		}
-		return fmt.Errorf("%w: it has %x", errPin, sum)
+		return fmt.Errorf("%w: it has %x", errPinMismatch, sum)
 	}
 }
 
-// fingerprint returns a fingerprint in lower case without colons.
-func fingerprint(s string) (string, error) {
+// normalizeFingerprint returns a fingerprint in lower case without colons.
+func normalizeFingerprint(s string) (string, error) {
 	plain := strings.ToLower(strings.ReplaceAll(s, ":", ""))
 	if sum, err := hex.DecodeString(plain); err != nil || len(sum) != sha256.Size {
 		return "", fmt.Errorf("%q is not the SHA-256 of a certificate in hexadecimal", s)

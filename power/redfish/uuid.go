@@ -12,10 +12,10 @@ var _ power.Identifier = (*Controller)(nil)
 // optional property out. Kinds as for [Controller.State].
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
-	err := c.within(ctx, "redfish.SystemUUID", bmc, func(ctx context.Context, t *talk) error {
-		m, err := t.machine(ctx)
+	err := c.withSession(ctx, "redfish.SystemUUID", bmc, func(ctx context.Context, t *session) error {
+		m, err := t.readSystem(ctx)
 		if err == nil {
-			id = line(m.text("UUID"))
+			id = sanitizeLine(m.getString("UUID"))
 		}
 		return err
 	})

@@ -23,14 +23,14 @@ var pxe = power.Boot{Device: power.PXE, EFI: true}
 
 const vendorSerial = "MXQ0123456"
 
-// vendor is a BMC without a network, for tests in testing/synctest.
-type vendor struct {
+// vendorBMC is a BMC without a network, for tests in testing/synctest.
+type vendorBMC struct {
 	*fakebmc.RedfishServer
 	bmc   power.BMC
 	hangs string // a path that never answers
 }
 
-func newVendor(t *testing.T, backend power.Controller, bmc power.BMC, p fakebmc.Personality) *vendor {
+func newVendorBMC(t *testing.T, backend power.Controller, bmc power.BMC, p fakebmc.Personality) *vendorBMC {
 	t.Helper()
 	srv, err := fakebmc.NewRedfish(fakebmc.RedfishConfig{
 		BMC: bmc, Backend: backend, Username: user, Password: lifecycle.NewSecret(password), Personality: p,
@@ -38,10 +38,10 @@ func newVendor(t *testing.T, backend power.Controller, bmc power.BMC, p fakebmc.
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
-	return &vendor{RedfishServer: srv, bmc: bmc}
+	return &vendorBMC{RedfishServer: srv, bmc: bmc}
 }
 
-func (v *vendor) RoundTrip(r *http.Request) (*http.Response, error) {
+func (v *vendorBMC) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Path == v.hangs {
 		<-r.Context().Done()
 		return nil, r.Context().Err()
@@ -51,35 +51,35 @@ func (v *vendor) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// client returns a Controller that has not talked to the BMC yet, like that of a new process.
-func (v *vendor) client() power.Controller {
+// newController returns a Controller that has not talked to the BMC yet, like that of a new process.
+func (v *vendorBMC) newController() power.Controller {
 	return redfish.New(redfish.Config{
-		HTTP: &http.Client{Transport: v}, Systems: map[string]string{v.bmc.Name: vendorSerial}, Credentials: &vault{},
+		HTTP: &http.Client{Transport: v}, Systems: map[string]string{v.bmc.Name: vendorSerial}, Credentials: &countingCredentials{},
 	})
 }
 
 // withVendor runs f with a running machine behind such a BMC.
-func withVendor(t *testing.T, p fakebmc.Personality, f func(*testing.T, *vendor, *powertest.Machine)) {
+func withVendor(t *testing.T, p fakebmc.Personality, f func(*testing.T, *vendorBMC, *powertest.Machine)) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On}
-		f(t, newVendor(t, m, power.BMC{Name: name, Host: "10.1.0.7"}, p), m)
+		f(t, newVendorBMC(t, m, power.BMC{Name: name, Host: "10.1.0.7"}, p), m)
 	})
 }
 
-func busy(of string, status int, id string) fakebmc.Personality {
+func busyPersonality(of string, status int, id string) fakebmc.Personality {
 	return fakebmc.Personality{Busy: fakebmc.Refusal{Of: of, For: 90 * time.Second, Status: status, MessageID: id}}
 }
 
 func TestRebuildBehindVendors(t *testing.T) {
-	ilo4 := busy(`"On"`, 400, "iLO.0.10.InvalidOperationForSystemState")
+	ilo4 := busyPersonality(`"On"`, 400, "iLO.0.10.InvalidOperationForSystemState")
 	ilo4.Busy.ILO4 = true
 	for name, p := range map[string]fakebmc.Personality{
 		"control":                    {},
 		"no firmware mode":           {NoMode: true},
 		"iLO 4 not ready after off":  ilo4,
-		"iLO 5 not ready after off":  busy(`"On"`, 400, "iLO.2.15.InvalidOperationForSystemState"),
-		"iDRAC 9 not ready":          busy(`"On"`, 500, "IDRAC.2.7.SYS518"),
-		"iDRAC 10 conflict":          busy(`"On"`, 409, "Base.1.18.ActionParameterValueConflict"),
+		"iLO 5 not ready after off":  busyPersonality(`"On"`, 400, "iLO.2.15.InvalidOperationForSystemState"),
+		"iDRAC 9 not ready":          busyPersonality(`"On"`, 500, "IDRAC.2.7.SYS518"),
+		"iDRAC 10 conflict":          busyPersonality(`"On"`, 409, "Base.1.18.ActionParameterValueConflict"),
 		"iDRAC 10 settings only":     {WantsSettings: true},
 		"settings take no overrides": {ReadOnlySettings: true},
 		"wants If-Match":             {WantsIfMatch: true},
@@ -94,7 +94,7 @@ func TestRebuildBehindVendors(t *testing.T) {
 					w = fakes.NewCluster(t, fakes.Layout{Workers: 3})
 				}
 				m, site := w.Machine("ncn-w001"), w.Site()
-				site.Power = newVendor(t, w.Power(), power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}, p).client()
+				site.Power = newVendorBMC(t, w.Power(), power.BMC{Name: strings.TrimSuffix(m.XName(), "n0"), Host: m.BMC()}, p).newController()
 				require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker))
 			})
 		})
@@ -104,28 +104,28 @@ func TestRebuildBehindVendors(t *testing.T) {
 // An iLO takes no override while the machine tests itself, and other BMCs have such times too.
 func TestOverrideWaitsForPOST(t *testing.T) {
 	for _, p := range []fakebmc.Personality{
-		busy("PATCH", 400, "iLO.2.37.UnableToModifyDuringSystemPOST"), busy("PATCH", 400, "Base.1.18.ResourceInStandby"),
-		busy("PATCH", 500, "IDRAC.2.7.SYS518"), busy("PATCH", 409, "Vendor.1.0.Unlisted"), busy("", 400, "IDRAC.1.6.SWC0700"),
+		busyPersonality("PATCH", 400, "iLO.2.37.UnableToModifyDuringSystemPOST"), busyPersonality("PATCH", 400, "Base.1.18.ResourceInStandby"),
+		busyPersonality("PATCH", 500, "IDRAC.2.7.SYS518"), busyPersonality("PATCH", 409, "Vendor.1.0.Unlisted"), busyPersonality("", 400, "IDRAC.1.6.SWC0700"),
 	} {
-		withVendor(t, p, func(t *testing.T, v *vendor, m *powertest.Machine) {
-			require.NoError(t, power.SetBoot(t.Context(), v.client(), v.bmc, pxe), p.Busy.MessageID)
+		withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
+			require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe), p.Busy.MessageID)
 			kept, err := m.Boot(t.Context(), v.bmc)
 			require.NoError(t, err)
 			require.Equal(t, pxe, kept)
 		})
 	}
-	withVendor(t, busy("PATCH", 400, "Base.1.8.PropertyUnknown"), func(t *testing.T, v *vendor, _ *powertest.Machine) {
-		require.ErrorIs(t, power.SetBoot(t.Context(), v.client(), v.bmc, pxe), lifecycle.Invalid, "other refusals are final")
+	withVendor(t, busyPersonality("PATCH", 400, "Base.1.8.PropertyUnknown"), func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+		require.ErrorIs(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe), lifecycle.Invalid, "other refusals are final")
 	})
 }
 
 // A shutdown that the BMC keeps refusing gives way to force after the grace period, and not before.
 func TestRefusedShutdownIsForced(t *testing.T) {
-	p := busy("GracefulShutdown", 400, "iLO.2.15.InvalidOperationForSystemState")
-	withVendor(t, p, func(t *testing.T, v *vendor, m *powertest.Machine) {
+	p := busyPersonality("GracefulShutdown", 400, "iLO.2.15.InvalidOperationForSystemState")
+	withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
 		began := time.Now()
-		require.NoError(t, power.TurnOff(t.Context(), v.client(), v.bmc, power.WithSoftFirst(time.Minute)))
-		require.Equal(t, acts(power.ActionOff), m.Actions())
+		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc, power.WithSoftFirst(time.Minute)))
+		require.Equal(t, actionList(power.ActionOff), m.Actions())
 		require.Greater(t, time.Since(began), time.Minute)
 	})
 }
@@ -133,32 +133,32 @@ func TestRefusedShutdownIsForced(t *testing.T) {
 // A new process turns a machine on whose GPU board does not answer.
 func TestSilentGPUBoard(t *testing.T) {
 	for _, hangs := range []string{"", "/redfish/v1/Systems/HGX_Baseboard_0"} {
-		withVendor(t, fakebmc.Personality{GPUBoard: true}, func(t *testing.T, v *vendor, _ *powertest.Machine) {
-			require.NoError(t, power.TurnOff(t.Context(), v.client(), v.bmc))
+		withVendor(t, fakebmc.Personality{GPUBoard: true}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+			require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc))
 			v.hangs = hangs
-			require.NoError(t, power.TurnOn(t.Context(), v.client(), v.bmc))
+			require.NoError(t, power.TurnOn(t.Context(), v.newController(), v.bmc))
 		})
 	}
-	withVendor(t, fakebmc.Personality{GPUBoard: true}, func(t *testing.T, v *vendor, _ *powertest.Machine) {
+	withVendor(t, fakebmc.Personality{GPUBoard: true}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
 		v.hangs = "/redfish/v1/Systems/1"
-		_, err := v.client().State(t.Context(), v.bmc)
+		_, err := v.newController().State(t.Context(), v.bmc)
 		require.ErrorIs(t, err, lifecycle.Unavailable, "the board does not stand in for a silent machine")
 	})
 }
 
 func TestClearWithoutTargetNone(t *testing.T) {
-	withVendor(t, fakebmc.Personality{RejectsTargetNone: true}, func(t *testing.T, v *vendor, _ *powertest.Machine) {
-		require.NoError(t, power.SetBoot(t.Context(), v.client(), v.bmc, pxe))
-		require.NoError(t, power.SetBoot(t.Context(), v.client(), v.bmc, power.Boot{Device: power.DeviceNone}))
+	withVendor(t, fakebmc.Personality{RejectsTargetNone: true}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+		require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe))
+		require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, power.Boot{Device: power.DeviceNone}))
 	})
 }
 
 // Cray EX blades call the clean shutdown "Off".
 func TestBladeShutsDownCleanly(t *testing.T) {
 	blade := fakebmc.Personality{ResetTypes: []string{"On", "ForceOff", "Off"}}
-	withVendor(t, blade, func(t *testing.T, v *vendor, m *powertest.Machine) {
-		require.NoError(t, power.TurnOff(t.Context(), v.client(), v.bmc, power.WithSoftFirst(time.Minute)))
-		require.Equal(t, acts(power.ActionSoftOff), m.Actions())
+	withVendor(t, blade, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
+		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc, power.WithSoftFirst(time.Minute)))
+		require.Equal(t, actionList(power.ActionSoftOff), m.Actions())
 	})
 }
 
@@ -169,14 +169,14 @@ func TestAbsentPropertyIsUnknown(t *testing.T) {
 		enabled + "," + target + `,"BootSourceOverrideMode":null`:     true,
 		enabled + "," + target + `,"BootSourceOverrideMode":"Legacy"`: false,
 	} {
-		kept, _, ok := redfish.Decode([]byte(`{"Boot":{` + boot + `}}`))
+		kept, _, ok := redfish.DecodeSystem([]byte(`{"Boot":{` + boot + `}}`))
 		require.True(t, ok, boot)
 		require.Equal(t, want, kept.Matches(pxe), boot)
 	}
-	_, _, ok := redfish.Decode([]byte(`{"Boot":{` + target + `}}`))
+	_, _, ok := redfish.DecodeSystem([]byte(`{"Boot":{` + target + `}}`))
 	require.False(t, ok, "the override may or may not be enabled")
 
-	withVendor(t, fakebmc.Personality{ResetTypes: []string{}}, func(t *testing.T, v *vendor, _ *powertest.Machine) {
-		require.ErrorContains(t, v.client().Do(t.Context(), v.bmc, power.ActionOff), "400", "an empty list forbids nothing: the BMC decides")
+	withVendor(t, fakebmc.Personality{ResetTypes: []string{}}, func(t *testing.T, v *vendorBMC, _ *powertest.Machine) {
+		require.ErrorContains(t, v.newController().Do(t.Context(), v.bmc, power.ActionOff), "400", "an empty list forbids nothing: the BMC decides")
 	})
 }

@@ -34,34 +34,34 @@ const (
 
 var errRevoked = errors.New("the command was revoked before it was sent")
 
-// wire is the socket of one session. go-ipmi does not check the integrity of received packets, does not tell whether a packet was
+// sessionConn is the socket of one session. go-ipmi does not check the integrity of received packets, does not tell whether a packet was
 // sent, and panics on some malformed packets, in a goroutine that recover cannot reach. The wire makes up for this: it passes on
 // only packets that belong to the session and can be parsed, and records what was sent.
-type wire struct {
+type sessionConn struct {
 	net.Conn
 	auth      types.AuthAlg
 	integrity types.IntegrityAlg
 	password  string
 	parse     func(p []byte) // go-ipmi's own parser; may panic
 
-	mu       sync.Mutex
-	dialed   bool
-	expect   byte // payload type of the answer that session setup waits for
-	setup    bool // session setup has begun, so that IPMI v1.5 is over
-	console  uint32
-	rand     []byte
-	role     byte
-	username string
-	k1       []byte // integrity key, nil until the session is up
-	status   byte   // of session setup, when it is not 0
-	proved   bool   // in RAKP message 2, the BMC has proved that it knows the password
-	seq      uint32 // of the packet within the session that was sent last
-	revoked  uint32 // seq of a packet that must not be sent any more
-	idle     bool   // no answer is expected
+	mu               sync.Mutex
+	dialed           bool
+	expectedType     byte // payload type of the answer that session setup waits for
+	setup            bool // session setup has begun, so that IPMI v1.5 is over
+	consoleSessionID uint32
+	rand             []byte
+	role             byte
+	username         string
+	k1               []byte // integrity key, nil until the session is up
+	status           byte   // of session setup, when it is not 0
+	passwordProved   bool   // in RAKP message 2, the BMC has proved that it knows the password
+	seq              uint32 // of the packet within the session that was sent last
+	revoked          uint32 // seq of a packet that must not be sent any more
+	idle             bool   // no answer is expected
 }
 
 // Dial returns the socket to go-ipmi, once. After Close, a client would otherwise open a new socket for each packet.
-func (w *wire) Dial(string, string) (net.Conn, error) {
+func (w *sessionConn) Dial(string, string) (net.Conn, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.dialed {
@@ -72,7 +72,7 @@ func (w *wire) Dial(string, string) (net.Conn, error) {
 }
 
 // Write sends one packet and remembers it.
-func (w *wire) Write(p []byte) (int, error) {
+func (w *sessionConn) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(p) < offData || p[offAuthType] != authRMCPPlus {
@@ -87,30 +87,30 @@ func (w *wire) Write(p []byte) (int, error) {
 		}
 		w.seq, w.idle = seq, false
 	case t == typeOpen && len(data) >= 8:
-		w.setup, w.expect = true, t+1
-		w.console = binary.LittleEndian.Uint32(data[4:])
+		w.setup, w.expectedType = true, t+1
+		w.consoleSessionID = binary.LittleEndian.Uint32(data[4:])
 	case t == typeRAKP1 && len(data) >= 28:
-		w.expect = t + 1
+		w.expectedType = t + 1
 		w.rand, w.role, w.username = append([]byte(nil), data[8:24]...), data[24], string(data[28:])
 	case t == typeRAKP3: // which go-ipmi sends when it has checked message 2
-		w.expect, w.proved = t+1, true
+		w.expectedType, w.passwordProved = t+1, true
 	}
 	return w.Conn.Write(p)
 }
 
 // Read returns the next valid packet.
-func (w *wire) Read(p []byte) (int, error) {
+func (w *sessionConn) Read(p []byte) (int, error) {
 	for {
 		n, err := w.Conn.Read(p)
-		if err != nil || w.accept(p[:n]) {
+		if err != nil || w.acceptPacket(p[:n]) {
 			return n, err
 		}
 	}
 }
 
-// accept reports whether a packet is valid, and stores the values that the session needs.
-func (w *wire) accept(p []byte) bool {
-	if !parses(w.parse, p) {
+// acceptPacket reports whether a packet is valid, and stores the values that the session needs.
+func (w *sessionConn) acceptPacket(p []byte) bool {
+	if !parsesWithoutPanic(w.parse, p) {
 		return false
 	}
 	w.mu.Lock()
@@ -124,25 +124,25 @@ func (w *wire) accept(p []byte) bool {
 		return false
 	}
 	if t := p[offType] & maskType; t == typeCommand {
-		return w.genuine(p)
-	} else if t != w.expect {
+		return w.isAuthenticPacket(p)
+	} else if t != w.expectedType {
 		return false // the late answer to something else
 	}
 	if p[offType]&flagEncrypted != 0 {
 		return false // the answer to a repeated RAKP message 3, whose status cannot be read
 	}
-	w.step(p[offType]&maskType, p[offData:])
+	w.advanceSetup(p[offType]&maskType, p[offData:])
 	return true
 }
 
-// step follows session setup. step reads the BMC's random number from RAKP message 2, and derives the integrity key when message
+// advanceSetup follows session setup. step reads the BMC's random number from RAKP message 2, and derives the integrity key when message
 // 4 confirms the session.
-func (w *wire) step(t byte, data []byte) {
+func (w *sessionConn) advanceSetup(t byte, data []byte) {
 	if data[1] != 0 {
 		w.status = data[1]
 		return
 	}
-	w.expect = 0
+	w.expectedType = 0
 	switch {
 	case t == typeRAKP2 && len(data) >= 24:
 		sik, err := crypto.DeriveSIK(w.auth, w.rand, data[8:24], w.role, w.username, crypto.PadPassword20([]byte(w.password)))
@@ -156,9 +156,9 @@ func (w *wire) step(t byte, data []byte) {
 	}
 }
 
-// genuine checks a packet within the session: session ID, encryption, and integrity code (IPMI v2.0 §13.28.4).
-func (w *wire) genuine(p []byte) bool {
-	if w.k1 == nil || binary.LittleEndian.Uint32(p[offSession:]) != w.console {
+// isAuthenticPacket checks a packet within the session: session ID, encryption, and integrity code (IPMI v2.0 §13.28.4).
+func (w *sessionConn) isAuthenticPacket(p []byte) bool {
+	if w.k1 == nil || binary.LittleEndian.Uint32(p[offSession:]) != w.consoleSessionID {
 		return false
 	}
 	if p[offType]&(flagEncrypted|flagAuthentic) != flagEncrypted|flagAuthentic {
@@ -173,38 +173,38 @@ func (w *wire) genuine(p []byte) bool {
 	return err == nil && crypto.Equal(want, p[end:])
 }
 
-// parses runs go-ipmi's parser, and reports whether it returned without a panic.
-func parses(parse func([]byte), p []byte) (ok bool) {
+// parsesWithoutPanic runs go-ipmi's parser, and reports whether it returned without a panic.
+func parsesWithoutPanic(parse func([]byte), p []byte) (ok bool) {
 	defer func() { ok = recover() == nil }()
 	parse(append([]byte(nil), p...))
 	return true
 }
 
-// up reports whether the session is open.
-func (w *wire) up() bool {
+// isSessionOpen reports whether the session is open.
+func (w *sessionConn) isSessionOpen() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.k1 != nil
 }
 
-// refusal returns the status with which the BMC refused the session (IPMI v2.0, table 13-15), 0 for none, and whether it had
+// refusalStatus returns the status with which the BMC refused the session (IPMI v2.0, table 13-15), 0 for none, and whether it had
 // proved before that it knows the password.
-func (w *wire) refusal() (status types.RmcpStatusCode, proved bool) {
+func (w *sessionConn) refusalStatus() (status types.RmcpStatusCode, proved bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return types.RmcpStatusCode(w.status), w.proved
+	return types.RmcpStatusCode(w.status), w.passwordProved
 }
 
-// next returns the number of the packet that is sent next within the session.
-func (w *wire) next() uint32 {
+// nextSequenceNumber returns the number of the packet that is sent next within the session.
+func (w *sessionConn) nextSequenceNumber() uint32 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.seq + 1
 }
 
-// revoke reports whether the packet with that number has been sent, and blocks it from now on. After a canceled exchange, a
+// revokePacket reports whether the packet with that number has been sent, and blocks it from now on. After a canceled exchange, a
 // goroutine of go-ipmi may still be about to send the packet.
-func (w *wire) revoke(seq uint32) (sent bool) {
+func (w *sessionConn) revokePacket(seq uint32) (sent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.seq >= seq {
@@ -214,10 +214,10 @@ func (w *wire) revoke(seq uint32) (sent bool) {
 	return false
 }
 
-// abandon ends the goroutines of an exchange whose context has ended. They may still be about to send the packet with that
+// abortExchange ends the goroutines of an exchange whose context has ended. They may still be about to send the packet with that
 // number, or be reading while they hold the lock that Close needs.
-func (w *wire) abandon(seq uint32) {
-	w.revoke(seq)
+func (w *sessionConn) abortExchange(seq uint32) {
+	w.revokePacket(seq)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.idle = true
@@ -225,7 +225,7 @@ func (w *wire) abandon(seq uint32) {
 }
 
 // SetReadDeadline is ignored after an exchange was abandoned, until the next exchange sends its packet.
-func (w *wire) SetReadDeadline(t time.Time) error {
+func (w *sessionConn) SetReadDeadline(t time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.idle {

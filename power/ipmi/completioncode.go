@@ -10,25 +10,25 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// completion is the code with which a BMC answered (IPMI v2.0, table 5-2).
-type completion byte
+// completionCode is the code with which a BMC answered (IPMI v2.0, table 5-2).
+type completionCode byte
 
 // String names the code.
-func (c completion) String() string {
+func (c completionCode) String() string {
 	return fmt.Sprintf("completion code %#02x: %s", byte(c), types.CompletionCode(c))
 }
 
-// codeOf returns the completion code in err, if the BMC has answered.
-func codeOf(err error) (completion, bool) {
+// completionCodeOf returns the completion code in err, if the BMC has answered.
+func completionCodeOf(err error) (completionCode, bool) {
 	var r *types.ResponseError
 	if errors.As(err, &r) && r.CompletionCode() != types.CodeOK {
-		return completion(r.CompletionCode()), true
+		return completionCode(r.CompletionCode()), true
 	}
 	return 0, false
 }
 
-// kind returns the error kind of a code, for a query or for a command. Some codes leave open whether a command was executed.
-func (c completion) kind(command bool) lifecycle.Kind {
+// errorKind returns the error kind of a code, for a query or for a command. Some codes leave open whether a command was executed.
+func (c completionCode) errorKind(command bool) lifecycle.Kind {
 	switch types.CompletionCode(c) {
 	case types.CodeNotSupported: // 0xd5: not supported in present state
 		return lifecycle.Precondition
@@ -48,14 +48,14 @@ func (c completion) kind(command bool) lifecycle.Kind {
 	return lifecycle.Unavailable // busy, out of space, updating its firmware, …
 }
 
-// asked returns the error for a failed query.
-func asked(op string, bmc power.BMC, what string, ended, err error) error {
-	code, ok := codeOf(err)
+// wrapQueryError returns the error for a failed query.
+func wrapQueryError(op string, bmc power.BMC, what string, ended, err error) error {
+	code, ok := completionCodeOf(err)
 	switch {
 	case err == nil:
 		return nil
 	case ok:
-		return lifecycle.Errorf(code.kind(false), op, bmc.String(), "the BMC refuses to %s: %s", what, code)
+		return lifecycle.Errorf(code.errorKind(false), op, bmc.String(), "the BMC refuses to %s: %s", what, code)
 	case ended != nil:
 		return lifecycle.Errorf(lifecycle.KindOf(ended), op, bmc.String(), "stopped before the BMC answered: %w", ended)
 	}
@@ -63,17 +63,17 @@ func asked(op string, bmc power.BMC, what string, ended, err error) error {
 		"the BMC opened a session, and did not answer when asked to %s: %w", what, err)
 }
 
-// told returns the error for a failed command.
-func told(op string, bmc power.BMC, what string, sent bool, err error) error {
-	code, ok := codeOf(err)
+// wrapCommandError returns the error for a failed command.
+func wrapCommandError(op string, bmc power.BMC, what string, sent bool, err error) error {
+	code, ok := completionCodeOf(err)
 	switch {
 	case err == nil:
 		return nil
-	case ok && code.kind(true) == lifecycle.Unknown:
+	case ok && code.errorKind(true) == lifecycle.Unknown:
 		return lifecycle.Errorf(lifecycle.Unknown, op, bmc.String(),
 			"the BMC does not say whether it did %s: %s; look before you send it again", what, code)
 	case ok:
-		return lifecycle.Errorf(code.kind(true), op, bmc.String(), "the BMC refuses %s: %s", what, code)
+		return lifecycle.Errorf(code.errorKind(true), op, bmc.String(), "the BMC refuses %s: %s", what, code)
 	case sent:
 		return lifecycle.Errorf(lifecycle.Unknown, op, bmc.String(),
 			"%s was sent and not answered; look before you send it again: %w", what, err)

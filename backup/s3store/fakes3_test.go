@@ -39,37 +39,37 @@ type dialect struct {
 // fault takes the place of an answer; effect does what the request asks for, and answers.
 type fault func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter))
 
-type stored struct {
+type storedObject struct {
 	data     []byte
 	marker   string
 	etag     string
 	modified time.Time
 }
 
-type pending struct {
+type pendingUpload struct {
 	key, marker string
 	parts       map[int][]byte
 	began       time.Time
 }
 
-// server is a small S3: one bucket in memory, path style, no signatures.
-type server struct {
+// fakeS3 is a small S3: one bucket in memory, path style, no signatures.
+type fakeS3 struct {
 	dialect
 	*httptest.Server
 	known func(accessKey string) bool // nil means all
 
 	mu      sync.Mutex
-	objects map[string]stored
-	uploads map[string]*pending
+	objects map[string]storedObject
+	uploads map[string]*pendingUpload
 	faults  map[string][]fault // by operation, used up one by one
 	seen    []*http.Request    // without bodies
 	ops     []string
 	ids     int
 }
 
-func newServer(t *testing.T, d dialect, tls bool) *server {
+func newFakeS3(t *testing.T, d dialect, tls bool) *fakeS3 {
 	t.Helper()
-	s := &server{dialect: d, objects: map[string]stored{}, uploads: map[string]*pending{}, faults: map[string][]fault{}}
+	s := &fakeS3{dialect: d, objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{}, faults: map[string][]fault{}}
 	if tls {
 		s.Server = httptest.NewTLSServer(s)
 	} else {
@@ -79,15 +79,15 @@ func newServer(t *testing.T, d dialect, tls bool) *server {
 	return s
 }
 
-// fail arms faults of an operation.
-func (s *server) fail(op string, faults ...fault) {
+// injectFaults arms faults of an operation.
+func (s *fakeS3) injectFaults(op string, faults ...fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.faults[op] = append(s.faults[op], faults...)
 }
 
-// count tells how often an operation was asked for.
-func (s *server) count(op string) int {
+// requestCount tells how often an operation was asked for.
+func (s *fakeS3) requestCount(op string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := 0
@@ -99,14 +99,14 @@ func (s *server) count(op string) int {
 	return n
 }
 
-// left tells what is in the bucket.
-func (s *server) left() (objects, uploads int) {
+// countObjectsAndUploads tells what is in the bucket.
+func (s *fakeS3) countObjectsAndUploads() (objects, uploads int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.objects), len(s.uploads)
 }
 
-func operation(r *http.Request, key string) string {
+func operationName(r *http.Request, key string) string {
 	q := r.URL.Query()
 	switch {
 	case r.URL.Path == "/":
@@ -137,9 +137,9 @@ func operation(r *http.Request, key string) string {
 	return strings.ToUpper(r.Method[:1]) + strings.ToLower(r.Method[1:]) + "Object"
 }
 
-func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *fakeS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/"+bucket), "/")
-	op := operation(r, key)
+	op := operationName(r, key)
 	s.mu.Lock()
 	s.ops = append(s.ops, op)
 	s.seen = append(s.seen, r.Clone(r.Context()))
@@ -148,7 +148,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		f, s.faults[op] = queue[0], queue[1:]
 	}
 	s.mu.Unlock()
-	effect := func(w http.ResponseWriter) { s.serve(w, r, op, key) }
+	effect := func(w http.ResponseWriter) { s.handleOperation(w, r, op, key) }
 	w.Header().Set("Date", time.Now().Add(s.skew).UTC().Format(http.TimeFormat))
 	if f != nil {
 		f(w, r, effect)
@@ -157,27 +157,27 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	effect(w)
 }
 
-func answer(status int, code string) fault {
+func errorResponseFault(status int, code string) fault {
 	return func(w http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 		_, _ = io.Copy(io.Discard, r.Body)
-		refuse(w, status, code)
+		writeS3Error(w, status, code)
 	}
 }
 
-// cut ends the connection after half of the request.
-func cut(_ http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
+// disconnectMidRequest ends the connection after half of the request.
+func disconnectMidRequest(_ http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 	_, _ = io.CopyN(io.Discard, r.Body, r.ContentLength/2)
 	panic(http.ErrAbortHandler)
 }
 
-// lose does what is asked for, and ends the connection.
-func lose(_ http.ResponseWriter, _ *http.Request, effect func(http.ResponseWriter)) {
+// dropResponse does what is asked for, and ends the connection.
+func dropResponse(_ http.ResponseWriter, _ *http.Request, effect func(http.ResponseWriter)) {
 	effect(httptest.NewRecorder())
 	panic(http.ErrAbortHandler)
 }
 
-// halve answers with half of a body.
-func halve(w http.ResponseWriter, _ *http.Request, effect func(http.ResponseWriter)) {
+// truncateResponse answers with half of a body.
+func truncateResponse(w http.ResponseWriter, _ *http.Request, effect func(http.ResponseWriter)) {
 	rec := httptest.NewRecorder()
 	effect(rec)
 	w.Header().Set("Content-Length", strconv.Itoa(rec.Body.Len()))
@@ -186,25 +186,25 @@ func halve(w http.ResponseWriter, _ *http.Request, effect func(http.ResponseWrit
 	panic(http.ErrAbortHandler)
 }
 
-// hang answers when the client has gone.
-func hang(_ http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
+// hangUntilDisconnect answers when the client has gone.
+func hangUntilDisconnect(_ http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	<-r.Context().Done()
 }
 
-func refuse(w http.ResponseWriter, status int, code string) {
+func writeS3Error(w http.ResponseWriter, status int, code string) {
 	w.Header().Set("Content-Type", "application/xml")
 	w.Header().Set("X-Amz-Request-Id", "REQ1")
 	w.WriteHeader(status)
 	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>words of the server</Message></Error>", code)
 }
 
-func reply(w http.ResponseWriter, body any) {
+func writeXML(w http.ResponseWriter, body any) {
 	w.Header().Set("Content-Type", "application/xml")
 	_ = xml.NewEncoder(w).Encode(body)
 }
 
-func (s *server) serve(w http.ResponseWriter, r *http.Request, op, key string) {
+func (s *fakeS3) handleOperation(w http.ResponseWriter, r *http.Request, op, key string) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
@@ -213,49 +213,49 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, op, key string) {
 	defer s.mu.Unlock()
 	if r.Header.Get("Authorization") == "" && op != "AssumeRole" {
 		if _, exists := s.objects[key]; exists && s.unsigned == 200 && strings.HasPrefix(key, s.publicPrefix) {
-			s.get(w, key)
+			s.handleGet(w, key)
 		} else if s.unsigned > 200 {
-			refuse(w, s.unsigned, "")
+			writeS3Error(w, s.unsigned, "")
 		} else {
-			refuse(w, 403, "AccessDenied")
+			writeS3Error(w, 403, "AccessDenied")
 		}
 		return
 	}
 	if s.known != nil && op != "AssumeRole" && !s.known(accessKey(r)) {
-		refuse(w, 403, "InvalidAccessKeyId")
+		writeS3Error(w, 403, "InvalidAccessKeyId")
 		return
 	}
 	if !strings.HasPrefix(r.URL.Path, "/"+bucket) && op != "AssumeRole" {
-		refuse(w, 404, "NoSuchBucket")
+		writeS3Error(w, 404, "NoSuchBucket")
 		return
 	}
-	if !s.intact(w, r, body) {
+	if !s.checkBodyIntegrity(w, r, body) {
 		return
 	}
 	switch strings.Replace(op, "Probe", "Object", 1) {
 	case "GetBucketPolicyStatus", "GetBucketAcl", "GetPublicAccessBlock", "GetBucketVersioning":
-		s.config(w, op)
+		s.handleBucketConfig(w, op)
 	case "ListObjectsV2":
 		s.listObjects(w, r.URL.Query())
 	case "ListMultipartUploads":
 		s.listUploads(w, r.URL.Query())
 	case "PutObject":
-		s.put(w, r, key, body)
+		s.handlePut(w, r, key, body)
 	case "GetObject", "HeadObject":
-		s.get(w, key)
+		s.handleGet(w, key)
 	case "DeleteObject":
 		delete(s.objects, key)
 		w.WriteHeader(http.StatusNoContent)
 	case "CreateMultipartUpload":
 		s.ids++
 		id := fmt.Sprintf("upload-%06d", s.ids)
-		s.uploads[id] = &pending{key, r.Header.Get(markerHeader), map[int][]byte{}, time.Now().Add(s.skew)}
-		reply(w, struct {
+		s.uploads[id] = &pendingUpload{key, r.Header.Get(markerHeader), map[int][]byte{}, time.Now().Add(s.skew)}
+		writeXML(w, struct {
 			XMLName xml.Name `xml:"InitiateMultipartUploadResult"`
 			ID      string   `xml:"UploadId"`
 		}{ID: id})
 	default:
-		s.onUpload(w, r, op, body)
+		s.handleUpload(w, r, op, body)
 	}
 }
 
@@ -267,43 +267,43 @@ func accessKey(r *http.Request) string {
 	return id
 }
 
-// intact refuses what a strict server refuses.
-func (s *server) intact(w http.ResponseWriter, r *http.Request, body []byte) bool {
+// checkBodyIntegrity refuses what a strict server refuses.
+func (s *fakeS3) checkBodyIntegrity(w http.ResponseWriter, r *http.Request, body []byte) bool {
 	for name := range r.Header {
 		if strings.HasPrefix(name, "X-Amz-Checksum-") || name == "X-Amz-Trailer" || name == "X-Amz-Sdk-Checksum-Algorithm" ||
 			name == "Content-Encoding" {
 			if !s.acceptsChecksums {
-				refuse(w, 501, "NotImplemented")
+				writeS3Error(w, 501, "NotImplemented")
 				return false
 			}
 		}
 	}
 	sum := md5.Sum(body)
 	if sent := r.Header.Get("Content-Md5"); sent != "" && sent != base64.StdEncoding.EncodeToString(sum[:]) && !s.ignoresMD5 {
-		refuse(w, 400, "BadDigest")
+		writeS3Error(w, 400, "BadDigest")
 		return false
 	}
 	return true
 }
 
-func (s *server) config(w http.ResponseWriter, op string) {
+func (s *fakeS3) handleBucketConfig(w http.ResponseWriter, op string) {
 	setting := map[string]string{"GetBucketPolicyStatus": s.policy, "GetBucketAcl": s.acl, "GetPublicAccessBlock": s.block}[op]
 	switch {
 	case op == "GetBucketVersioning":
 		_, _ = io.WriteString(w, "<VersioningConfiguration/>")
 	case setting == "denied":
-		refuse(w, 403, "AccessDenied")
+		writeS3Error(w, 403, "AccessDenied")
 	case setting == "unknown":
-		refuse(w, 501, "NotImplemented")
+		writeS3Error(w, 501, "NotImplemented")
 	case setting == "failing":
-		refuse(w, 500, "InternalError")
+		writeS3Error(w, 500, "InternalError")
 	case op == "GetPublicAccessBlock" && setting != "all":
-		refuse(w, 404, "NoSuchPublicAccessBlockConfiguration")
+		writeS3Error(w, 404, "NoSuchPublicAccessBlockConfiguration")
 	case op == "GetPublicAccessBlock":
 		_, _ = io.WriteString(w, "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls>"+
 			"<RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>")
 	case op == "GetBucketPolicyStatus" && (setting == "" || setting == "none"):
-		refuse(w, 404, "NoSuchBucketPolicy")
+		writeS3Error(w, 404, "NoSuchBucketPolicy")
 	case op == "GetBucketPolicyStatus":
 		fmt.Fprintf(w, "<PolicyStatus><IsPublic>%t</IsPublic></PolicyStatus>", setting == "public")
 	default:
@@ -318,23 +318,23 @@ func (s *server) config(w http.ResponseWriter, op string) {
 	}
 }
 
-// may judges a precondition.
-func (s *server) may(w http.ResponseWriter, r *http.Request, key string) bool {
+// checkPrecondition judges a precondition.
+func (s *fakeS3) checkPrecondition(w http.ResponseWriter, r *http.Request, key string) bool {
 	if r.Header.Get("If-None-Match") == "" || s.ignoresPrecondition {
 		return true
 	}
 	if s.refusesPrecondition {
-		refuse(w, 501, "NotImplemented")
+		writeS3Error(w, 501, "NotImplemented")
 		return false
 	}
 	if _, ok := s.objects[key]; ok {
-		refuse(w, 412, "PreconditionFailed")
+		writeS3Error(w, 412, "PreconditionFailed")
 		return false
 	}
 	return true
 }
 
-func (s *server) etag(data []byte) string {
+func (s *fakeS3) computeETag(data []byte) string {
 	sum := md5.Sum(data)
 	if s.oddETag {
 		sum = md5.Sum(sum[:])
@@ -342,18 +342,18 @@ func (s *server) etag(data []byte) string {
 	return `"` + hex.EncodeToString(sum[:]) + `"`
 }
 
-func (s *server) put(w http.ResponseWriter, r *http.Request, key string, body []byte) {
-	if !s.may(w, r, key) {
+func (s *fakeS3) handlePut(w http.ResponseWriter, r *http.Request, key string, body []byte) {
+	if !s.checkPrecondition(w, r, key) {
 		return
 	}
-	s.objects[key] = stored{body, r.Header.Get(markerHeader), s.etag(body), time.Now()}
-	w.Header().Set("ETag", s.etag(body))
+	s.objects[key] = storedObject{body, r.Header.Get(markerHeader), s.computeETag(body), time.Now()}
+	w.Header().Set("ETag", s.computeETag(body))
 }
 
-func (s *server) get(w http.ResponseWriter, key string) {
+func (s *fakeS3) handleGet(w http.ResponseWriter, key string) {
 	o, ok := s.objects[key]
 	if !ok {
-		refuse(w, 404, "NoSuchKey")
+		writeS3Error(w, 404, "NoSuchKey")
 		return
 	}
 	w.Header().Set("ETag", o.etag)
@@ -362,11 +362,11 @@ func (s *server) get(w http.ResponseWriter, key string) {
 	_, _ = w.Write(o.data)
 }
 
-func (s *server) onUpload(w http.ResponseWriter, r *http.Request, op string, body []byte) {
+func (s *fakeS3) handleUpload(w http.ResponseWriter, r *http.Request, op string, body []byte) {
 	id := r.URL.Query().Get("uploadId")
 	u, ok := s.uploads[id]
 	if !ok {
-		refuse(w, 404, "NoSuchUpload")
+		writeS3Error(w, 404, "NoSuchUpload")
 		return
 	}
 	switch op {
@@ -374,18 +374,18 @@ func (s *server) onUpload(w http.ResponseWriter, r *http.Request, op string, bod
 		n, _ := strconv.Atoi(r.URL.Query().Get("partNumber"))
 		u.parts[n] = body
 		if !s.noETag {
-			w.Header().Set("ETag", s.etag(body))
+			w.Header().Set("ETag", s.computeETag(body))
 		}
 	case "AbortMultipartUpload":
 		delete(s.uploads, id)
 		w.WriteHeader(http.StatusNoContent)
 	case "CompleteMultipartUpload":
-		s.complete(w, r, id, u, body)
+		s.handleCompleteUpload(w, r, id, u, body)
 	}
 }
 
-func (s *server) complete(w http.ResponseWriter, r *http.Request, id string, u *pending, body []byte) {
-	if !s.may(w, r, u.key) {
+func (s *fakeS3) handleCompleteUpload(w http.ResponseWriter, r *http.Request, id string, u *pendingUpload, body []byte) {
+	if !s.checkPrecondition(w, r, u.key) {
 		return
 	}
 	var want struct {
@@ -395,28 +395,28 @@ func (s *server) complete(w http.ResponseWriter, r *http.Request, id string, u *
 		}
 	}
 	if err := xml.Unmarshal(body, &want); err != nil {
-		refuse(w, 400, "MalformedXML")
+		writeS3Error(w, 400, "MalformedXML")
 		return
 	}
 	var data []byte
 	for i, p := range want.Part {
 		part, ok := u.parts[p.PartNumber]
-		if !ok || p.ETag != s.etag(part) || i+1 < len(want.Part) && len(part) < 5<<20 {
-			refuse(w, 400, "InvalidPart")
+		if !ok || p.ETag != s.computeETag(part) || i+1 < len(want.Part) && len(part) < 5<<20 {
+			writeS3Error(w, 400, "InvalidPart")
 			return
 		}
 		data = append(data, part...)
 	}
-	s.objects[u.key] = stored{data, u.marker, `"composite-1"`, time.Now()}
+	s.objects[u.key] = storedObject{data, u.marker, `"composite-1"`, time.Now()}
 	delete(s.uploads, id)
-	reply(w, struct {
+	writeXML(w, struct {
 		XMLName xml.Name `xml:"CompleteMultipartUploadResult"`
 		ETag    string
 	}{ETag: `"composite-1"`})
 }
 
-// window cuts sorted names to a page.
-func (s *server) window(names []string, after string) (page []string, more bool) {
+// paginateNames cuts sorted names to a page.
+func (s *fakeS3) paginateNames(names []string, after string) (page []string, more bool) {
 	slices.Sort(names)
 	i, found := slices.BinarySearch(names, after)
 	if found {
@@ -433,14 +433,14 @@ func (s *server) window(names []string, after string) (page []string, more bool)
 	return names, false
 }
 
-func (s *server) listObjects(w http.ResponseWriter, q url.Values) {
+func (s *fakeS3) listObjects(w http.ResponseWriter, q url.Values) {
 	var names []string
 	for key := range s.objects {
 		if strings.HasPrefix(key, q.Get("prefix")) {
 			names = append(names, key)
 		}
 	}
-	page, more := s.window(names, q.Get("continuation-token"))
+	page, more := s.paginateNames(names, q.Get("continuation-token"))
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<ListBucketResult><EncodingType>url</EncodingType><IsTruncated>%t</IsTruncated>", more)
 	for _, key := range page {
@@ -455,7 +455,7 @@ func (s *server) listObjects(w http.ResponseWriter, q url.Values) {
 	_, _ = w.Write(b.Bytes())
 }
 
-func (s *server) listUploads(w http.ResponseWriter, q url.Values) {
+func (s *fakeS3) listUploads(w http.ResponseWriter, q url.Values) {
 	var names []string
 	for id, u := range s.uploads {
 		if strings.HasPrefix(u.key, q.Get("prefix")) {
@@ -466,7 +466,7 @@ func (s *server) listUploads(w http.ResponseWriter, q url.Values) {
 	if q.Has("key-marker") {
 		after = q.Get("key-marker") + " " + q.Get("upload-id-marker")
 	}
-	page, more := s.window(names, after)
+	page, more := s.paginateNames(names, after)
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<ListMultipartUploadsResult><EncodingType>url</EncodingType><IsTruncated>%t</IsTruncated>", more)
 	for _, name := range page {

@@ -19,10 +19,10 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// keyring is Credentials with one password, and a wrong one for the BMCs whose names say so.
-type keyring struct{}
+// perBMCCredentials is Credentials with one password, and a wrong one for the BMCs whose names say so.
+type perBMCCredentials struct{}
 
-func (keyring) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
+func (perBMCCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
 	cred := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}
 	if strings.HasSuffix(what, "-wrong") {
 		cred.Password = lifecycle.NewSecret("canary-wrong")
@@ -30,8 +30,8 @@ func (keyring) Credential(_ context.Context, what string) (lifecycle.Credential,
 	return cred, nil
 }
 
-// sockets counts those of this process, where the system tells.
-func sockets() (n int) {
+// countOpenSockets counts those of this process, where the system tells.
+func countOpenSockets() (n int) {
 	entries, _ := os.ReadDir("/proc/self/fd")
 	for _, e := range entries {
 		if target, err := os.Readlink("/proc/self/fd/" + e.Name()); err == nil && strings.HasPrefix(target, "socket:") {
@@ -55,12 +55,12 @@ func TestNothingIsLeft(t *testing.T) {
 		servers = append(servers, srv)
 	}
 	// The server keeps some goroutines that it started for its first packets.
-	ctl := ipmi.New(ipmi.Config{Credentials: keyring{}, Timeout: 25 * time.Second})
+	ctl := ipmi.New(ipmi.Config{Credentials: perBMCCredentials{}, Timeout: 25 * time.Second})
 	for _, srv := range servers {
 		_, err := ctl.State(t.Context(), power.BMC{Name: "warm", Host: srv.Addr()})
 		require.NoError(t, err)
 	}
-	goroutines, open := runtime.NumGoroutine(), sockets()
+	goroutines, open := runtime.NumGoroutine(), countOpenSockets()
 
 	lossy, err := fakebmc.NewRelay(servers[0].Addr(), func(p fakebmc.Packet) fakebmc.Verdict {
 		return fakebmc.Verdict{Drop: !p.ToBMC && p.Session != 0 && p.Seq == 2 && p.Client%100 == 50}
@@ -74,13 +74,13 @@ func TestNothingIsLeft(t *testing.T) {
 		switch i {
 		case 0:
 			bmc.Host = lossy.Addr()
-			ctl = ipmi.New(ipmi.Config{Credentials: keyring{}, Timeout: 3 * time.Second})
+			ctl = ipmi.New(ipmi.Config{Credentials: perBMCCredentials{}, Timeout: 3 * time.Second})
 		case wrong:
 			bmc.Name += "-wrong"
 		}
 		wg.Go(func() {
 			for n := range operations / bmcs {
-				err := operate(t.Context(), ctl, bmc, i+n)
+				err := runNthOperation(t.Context(), ctl, bmc, i+n)
 				mu.Lock()
 				kinds[lifecycle.KindOf(err)]++
 				mu.Unlock()
@@ -108,11 +108,11 @@ func TestNothingIsLeft(t *testing.T) {
 		time.Sleep(time.Millisecond) // require.Eventually has goroutines itself
 	}
 	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines, "goroutines are left")
-	require.Equal(t, open, sockets(), "sockets are left")
+	require.Equal(t, open, countOpenSockets(), "sockets are left")
 }
 
-// operate does one of all that can be done. One in forty is given up before it has begun.
-func operate(ctx context.Context, ctl *ipmi.Controller, bmc power.BMC, n int) error {
+// runNthOperation does one of all that can be done. One in forty is given up before it has begun.
+func runNthOperation(ctx context.Context, ctl *ipmi.Controller, bmc power.BMC, n int) error {
 	if n%40 == 39 {
 		given, cancel := context.WithCancel(ctx)
 		cancel()

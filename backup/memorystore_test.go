@@ -14,18 +14,20 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// memory is a store without a disk, safe for concurrent use.
-type memory struct {
+// memoryStore is a store without a disk, safe for concurrent use.
+type memoryStore struct {
 	mu      sync.Mutex
 	objects map[string][]byte
 	changed func(key string, n int, data []byte) []byte // what the nth Get of a key sees; nil: what is there
 	gets    map[string]int
 }
 
-func newMemory() *memory { return &memory{objects: map[string][]byte{}, gets: map[string]int{}} }
+func newMemoryStore() *memoryStore {
+	return &memoryStore{objects: map[string][]byte{}, gets: map[string]int{}}
+}
 
-// archive returns the key of the archive beneath a prefix, or one that an archive may have.
-func (m *memory) archive(prefix string) string {
+// archiveKey returns the key of the archive beneath a prefix, or one that an archive may have.
+func (m *memoryStore) archiveKey(prefix string) string {
 	for _, key := range slices.Sorted(maps.Keys(m.objects)) {
 		if strings.HasPrefix(key, prefix+"/archive") {
 			return key
@@ -34,7 +36,7 @@ func (m *memory) archive(prefix string) string {
 	return prefix + archiveKey
 }
 
-func (m *memory) Put(ctx context.Context, key string, r io.Reader) error {
+func (m *memoryStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
@@ -54,7 +56,7 @@ func (m *memory) Put(ctx context.Context, key string, r io.Reader) error {
 	return nil
 }
 
-func (m *memory) Get(_ context.Context, key string) (io.ReadCloser, error) {
+func (m *memoryStore) Get(_ context.Context, key string) (io.ReadCloser, error) {
 	if err := backup.CheckKey(key); err != nil {
 		return nil, err
 	}
@@ -71,7 +73,7 @@ func (m *memory) Get(_ context.Context, key string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-func (m *memory) List(_ context.Context, prefix string) ([]backup.Object, error) {
+func (m *memoryStore) List(_ context.Context, prefix string) ([]backup.Object, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var out []backup.Object
@@ -83,7 +85,7 @@ func (m *memory) List(_ context.Context, prefix string) ([]backup.Object, error)
 	return out, nil
 }
 
-func (m *memory) Delete(ctx context.Context, key string) error {
+func (m *memoryStore) Delete(ctx context.Context, key string) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
@@ -96,9 +98,9 @@ func (m *memory) Delete(ctx context.Context, key string) error {
 	return nil
 }
 
-// faulty is a store whose calls fail from the nth on, as after a crash. With late set, the nth call has its effect and
+// faultyStore is a store whose calls fail from the nth on, as after a crash. With late set, the nth call has its effect and
 // only its answer is lost.
-type faulty struct {
+type faultyStore struct {
 	backup.Store
 	mu    sync.Mutex
 	after int
@@ -106,8 +108,8 @@ type faulty struct {
 	calls int
 }
 
-// step reports whether the call may have its effect, and whether it may answer.
-func (f *faulty) step() (effect, answer bool) {
+// nextCallBehavior reports whether the call may have its effect, and whether it may answer.
+func (f *faultyStore) nextCallBehavior() (effect, answer bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++
@@ -116,8 +118,8 @@ func (f *faulty) step() (effect, answer bool) {
 
 var errDown = lifecycle.Errorf(lifecycle.Unavailable, "faulty", "", "the store is down")
 
-func (f *faulty) Put(ctx context.Context, key string, r io.Reader) error {
-	effect, answer := f.step()
+func (f *faultyStore) Put(ctx context.Context, key string, r io.Reader) error {
+	effect, answer := f.nextCallBehavior()
 	if !effect {
 		_, _ = io.CopyN(io.Discard, r, 100) // dies in the middle
 		return errDown
@@ -128,22 +130,22 @@ func (f *faulty) Put(ctx context.Context, key string, r io.Reader) error {
 	return errDown
 }
 
-func (f *faulty) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	if _, answer := f.step(); !answer {
+func (f *faultyStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+	if _, answer := f.nextCallBehavior(); !answer {
 		return nil, errDown
 	}
 	return f.Store.Get(ctx, key)
 }
 
-func (f *faulty) List(ctx context.Context, prefix string) ([]backup.Object, error) {
-	if _, answer := f.step(); !answer {
+func (f *faultyStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+	if _, answer := f.nextCallBehavior(); !answer {
 		return nil, errDown
 	}
 	return f.Store.List(ctx, prefix)
 }
 
-func (f *faulty) Delete(ctx context.Context, key string) error {
-	effect, answer := f.step()
+func (f *faultyStore) Delete(ctx context.Context, key string) error {
+	effect, answer := f.nextCallBehavior()
 	if !effect {
 		return errDown
 	}

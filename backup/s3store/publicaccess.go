@@ -15,15 +15,15 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-const lookAgain = 10 * time.Minute
+const bucketCheckInterval = 10 * time.Minute
 
-// ready checks the bucket before the first Put into a top-level folder, and again every ten minutes.
+// prepareBucket checks the bucket before the first Put into a top-level folder, and again every ten minutes.
 // A public bucket is refused, because backups contain keys and tokens. ready also removes uploads
 // of killed processes, which take space but appear in no listing.
-func (s *Store) ready(ctx context.Context, key string) error {
+func (s *Store) prepareBucket(ctx context.Context, key string) error {
 	folder := key[:strings.IndexByte(key, '/')+1]
 	s.checked.Lock()
-	maps.DeleteFunc(s.checked.at, func(_ string, at time.Time) bool { return time.Since(at) >= lookAgain })
+	maps.DeleteFunc(s.checked.at, func(_ string, at time.Time) bool { return time.Since(at) >= bucketCheckInterval })
 	_, recent := s.checked.at[folder]
 	s.checked.Unlock()
 	if recent {
@@ -34,14 +34,14 @@ func (s *Store) ready(ctx context.Context, key string) error {
 	}
 	brief, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	_, _ = s.sweep(brief, abandonedAge)
+	_, _ = s.abortStaleUploads(brief, abandonedAge)
 	s.checked.Lock()
 	s.checked.at[folder] = time.Now()
 	s.checked.Unlock()
 	return nil
 }
 
-func (s *Store) refusePublic(why string) error {
+func (s *Store) newPublicBucketError(why string) error {
 	return lifecycle.Errorf(lifecycle.Precondition, "", "",
 		"the bucket %s is public (%s), but backups contain secrets: nothing was stored; remove the public access, or name another bucket",
 		s.cfg.Bucket, why)
@@ -52,7 +52,7 @@ func (s *Store) refusePublic(why string) error {
 // RestrictPublicBuckets without obeying it. The server's judgment counts only if the read is
 // inconclusive. The ACL shows what no unsigned read can: grants to every account of the service.
 func (s *Store) checkPrivate(ctx context.Context, key string) error {
-	block, err := s.accessBlock(ctx)
+	block, err := s.getPublicAccessBlock(ctx)
 	if err == nil && !aws.ToBool(block.IgnorePublicAcls) {
 		err = s.checkACL(ctx)
 	}
@@ -74,18 +74,18 @@ const probeName = "public-access-probe~"
 // The result is inconclusive (false, nil) if the probe may not be written, or if the server does
 // not find the bucket without credentials, as for a tenant of RGW.
 func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool, err error) {
-	probe := s.under(key[:strings.LastIndexByte(key, '/')+1] + probeName + rand.Text())
-	if len(probe) > maxKey {
+	probe := s.addPrefix(key[:strings.LastIndexByte(key, '/')+1] + probeName + rand.Text())
+	if len(probe) > maxKeyLen {
 		return false, nil
 	}
 	defer func() {
-		ctx, cancel := fresh(ctx)
+		ctx, cancel := newCleanupContext(ctx)
 		defer cancel()
 		_, _ = s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
 			return s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.cfg.Bucket, Key: &probe})
 		})
 	}()
-	switch err := s.putWhole(ctx, probe, []byte("This object may be deleted.\n")); lifecycle.KindOf(err) {
+	switch err := s.putSinglePart(ctx, probe, []byte("This object may be deleted.\n")); lifecycle.KindOf(err) {
 	case "":
 	case lifecycle.Denied:
 		return false, nil
@@ -98,7 +98,7 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.cfg.Bucket, Key: &probe}, unsigned)
 	if err == nil {
 		_ = out.Body.Close()
-		return false, s.refusePublic("an object could be read without credentials")
+		return false, s.newPublicBucketError("an object could be read without credentials")
 	}
 	err = s3client.Classify(ctx, err)
 	switch lifecycle.KindOf(err) {
@@ -110,9 +110,9 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 	return false, err
 }
 
-// hidden reports whether an error means that the server does not support or permit the query, and
+// isQueryUnsupported reports whether an error means that the server does not support or permit the query, and
 // not that the server is failing.
-func hidden(err error) bool {
+func isQueryUnsupported(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.NotFound, lifecycle.Conflict:
 		return true
@@ -122,12 +122,12 @@ func hidden(err error) bool {
 	return s3client.Status(err) == 200 // another answer than that to the question
 }
 
-func (s *Store) accessBlock(ctx context.Context) (types.PublicAccessBlockConfiguration, error) {
+func (s *Store) getPublicAccessBlock(ctx context.Context) (types.PublicAccessBlockConfiguration, error) {
 	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.GetPublicAccessBlockOutput, error) {
 		return s.client.GetPublicAccessBlock(ctx, &s3.GetPublicAccessBlockInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
-	case err != nil && hidden(err):
+	case err != nil && isQueryUnsupported(err):
 		return types.PublicAccessBlockConfiguration{}, nil
 	case err != nil || out.PublicAccessBlockConfiguration == nil:
 		return types.PublicAccessBlockConfiguration{}, err
@@ -140,10 +140,10 @@ func (s *Store) checkPolicy(ctx context.Context) error {
 		return s.client.GetBucketPolicyStatus(ctx, &s3.GetBucketPolicyStatusInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
-	case s3client.Code(err) == "NoSuchBucketPolicy", err != nil && hidden(err):
+	case s3client.Code(err) == "NoSuchBucketPolicy", err != nil && isQueryUnsupported(err):
 		return nil
 	case err == nil && out.PolicyStatus != nil && aws.ToBool(out.PolicyStatus.IsPublic):
-		return s.refusePublic("by its policy")
+		return s.newPublicBucketError("by its policy")
 	}
 	return err
 }
@@ -153,20 +153,20 @@ func (s *Store) checkACL(ctx context.Context) error {
 		return s.client.GetBucketAcl(ctx, &s3.GetBucketAclInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
-	case err != nil && hidden(err):
+	case err != nil && isQueryUnsupported(err):
 		return nil
 	case err != nil:
 		return err
 	}
 	for _, g := range out.Grants {
-		if who, ok := everybody(g.Grantee); ok {
-			return s.refusePublic("its ACL grants " + string(g.Permission) + " to " + who)
+		if who, ok := publicGroupName(g.Grantee); ok {
+			return s.newPublicBucketError("its ACL grants " + string(g.Permission) + " to " + who)
 		}
 	}
 	return nil
 }
 
-func everybody(g *types.Grantee) (string, bool) {
+func publicGroupName(g *types.Grantee) (string, bool) {
 	if g == nil {
 		return "", false
 	}

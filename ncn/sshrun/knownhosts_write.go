@@ -33,7 +33,7 @@ import (
 // revoked, [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends while the lock is held elsewhere; in all these cases the
 // file is unchanged.
 func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
-	p, err := r.peerOf("sshrun.KeepHostKeys", node)
+	p, err := r.parsePeer("sshrun.KeepHostKeys", node)
 	if err != nil {
 		return err
 	}
@@ -47,30 +47,30 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 		return p.errorf(lifecycle.Invalid, "there is no file to keep keys in: set Config.KnownHosts")
 	}
 	select {
-	case r.keeping <- struct{}{}:
-		defer func() { <-r.keeping }()
+	case r.rewriteLock <- struct{}{}:
+		defer func() { <-r.rewriteLock }()
 	case <-ctx.Done():
 		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another KeepHostKeys: %w; the file is as it was", context.Cause(ctx))
 	}
-	keep := r.rewrite
+	keep := r.rewriteKnownHosts
 	if r.cfg.SharedKeys != nil {
-		keep = r.keepSharedKeys
+		keep = r.storeSharedKeys
 	}
 	if err := keep(ctx, p, parsed); err != nil {
 		return err
 	}
-	t := r.target(p)
+	t := r.connsForPeer(p)
 	r.mu.Lock()
 	c := t.conn
 	r.mu.Unlock()
 	if c != nil {
-		r.drop(t, c)
+		r.retireConn(t, c)
 	}
 	return nil
 }
 
-// rewrite replaces the file under its lock.
-func (r *Runner) rewrite(ctx context.Context, p peer, keys []ssh.PublicKey) error {
+// rewriteKnownHosts replaces the file under its lock.
+func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.PublicKey) error {
 	file, err := filepath.EvalSymlinks(r.cfg.KnownHosts)
 	if errors.Is(err, fs.ErrNotExist) {
 		file, err = r.cfg.KnownHosts, nil
@@ -78,7 +78,7 @@ func (r *Runner) rewrite(ctx context.Context, p peer, keys []ssh.PublicKey) erro
 	if err != nil {
 		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
-	unlock, err := lockBeside(ctx, file)
+	unlock, err := acquireLockFile(ctx, file)
 	if err != nil {
 		return p.errorf(lifecycle.KindOf(err), "%s.lock: %w; another process rewrites the file", file, err)
 	}
@@ -88,8 +88,8 @@ func (r *Runner) rewrite(ctx context.Context, p peer, keys []ssh.PublicKey) erro
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
-	text := replaceHost(old, p.lines(), keys)
-	if err := proveKept(parseKnownHosts(text), p, keys); err != nil {
+	text := replaceHostKeys(old, p.knownHostsNames(), keys)
+	if err := checkKeysAccepted(parseKnownHosts(text), p, keys); err != nil {
 		return err
 	}
 	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)), renameio.WithExistingPermissions())
@@ -106,14 +106,14 @@ func (r *Runner) rewrite(ctx context.Context, p peer, keys []ssh.PublicKey) erro
 	return syncDir(p, filepath.Dir(file))
 }
 
-// proveKept checks that the new file accepts keys for the peer, before the new file replaces the old one.
-func proveKept(known knownHosts, p peer, keys []ssh.PublicKey) error {
+// checkKeysAccepted checks that the new file accepts keys for the peer, before the new file replaces the old one.
+func checkKeysAccepted(known knownHosts, p peer, keys []ssh.PublicKey) error {
 	for _, key := range keys {
-		if known.revocation(key) > 0 {
+		if known.findRevocationLine(key) > 0 {
 			return p.errorf(lifecycle.Denied, "the key %s is revoked; the file is as it was", ssh.FingerprintSHA256(key))
 		}
-		for _, name := range p.names() {
-			if !known.lookup("", name).contains(key) {
+		for _, name := range p.hostKeyAddresses() {
+			if !known.findEntries("", name).containsKey(key) {
 				return p.errorf(lifecycle.Invalid, "a known_hosts file cannot hold the name %q; the file is as it was", name)
 			}
 		}
@@ -132,8 +132,8 @@ func syncDir(p peer, dir string) error {
 	return nil
 }
 
-// lockBeside locks file by a second file, file.lock, because file itself is replaced by renaming.
-func lockBeside(ctx context.Context, file string) (unlock func(), err error) {
+// acquireLockFile locks file by a second file, file.lock, because file itself is replaced by renaming.
+func acquireLockFile(ctx context.Context, file string) (unlock func(), err error) {
 	f, err := os.OpenFile(file+".lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
@@ -147,22 +147,22 @@ func lockBeside(ctx context.Context, file string) (unlock func(), err error) {
 			_ = f.Close()
 			return nil, err
 		}
-		if !pause(ctx, 20*time.Millisecond) {
+		if !sleepOrCancel(ctx, 20*time.Millisecond) {
 			_ = f.Close()
 			return nil, ctx.Err()
 		}
 	}
 }
 
-// replaceHost returns the known_hosts file with keys as the only plain keys of names. The names have the form of the file
+// replaceHostKeys returns the known_hosts file with keys as the only plain keys of names. The names have the form of the file
 // ("host", "[host]:port").
-func replaceHost(file []byte, names []string, keys []ssh.PublicKey) []byte {
+func replaceHostKeys(file []byte, names []string, keys []ssh.PublicKey) []byte {
 	var out bytes.Buffer
 	lines := bufio.NewScanner(bytes.NewReader(file))
 	lines.Buffer(nil, len(file)+1)
 	for lines.Scan() {
 		line := lines.Text()
-		if line, keep := withoutHosts(line, names); keep {
+		if line, keep := removeHostsFromLine(line, names); keep {
 			out.WriteString(line + "\n")
 		}
 	}
@@ -172,8 +172,8 @@ func replaceHost(file []byte, names []string, keys []ssh.PublicKey) []byte {
 	return out.Bytes()
 }
 
-// withoutHosts returns the line without names, and whether to keep the line.
-func withoutHosts(line string, names []string) (string, bool) {
+// removeHostsFromLine returns the line without names, and whether to keep the line.
+func removeHostsFromLine(line string, names []string) (string, bool) {
 	text := strings.TrimLeft(line, " \t")
 	if text == "" || text[0] == '#' || text[0] == '@' {
 		return line, true
@@ -183,7 +183,7 @@ func withoutHosts(line string, names []string) (string, bool) {
 		hosts, rest = text[:i], text[i:]
 	}
 	if hosts[0] == '|' {
-		return line, !slices.ContainsFunc(names, func(name string) bool { return hashedMatch(hosts, name) })
+		return line, !slices.ContainsFunc(names, func(name string) bool { return matchesHashedName(hosts, name) })
 	}
 	patterns := strings.Split(hosts, ",")
 	left := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
@@ -254,8 +254,8 @@ func wildcardMatch(pattern, s string) bool {
 	return true
 }
 
-// hashedMatch reports whether hashed (|1|salt|HMAC-SHA1) is the hash of name.
-func hashedMatch(hashed, name string) bool {
+// matchesHashedName reports whether hashed (|1|salt|HMAC-SHA1) is the hash of name.
+func matchesHashedName(hashed, name string) bool {
 	parts := strings.Split(hashed, "|")
 	if len(parts) != 4 || parts[1] != "1" {
 		return false

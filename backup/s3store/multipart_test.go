@@ -21,16 +21,16 @@ import (
 
 // 100 MiB of unknown length take no more memory than was promised, in the middle of many parts too.
 func TestMemory(t *testing.T) {
-	srv := newServer(t, dialect{}, false)
-	cfg := config(t, srv)
+	srv := newFakeS3(t, dialect{}, false)
+	cfg := newTestConfig(t, srv)
 	cfg.Concurrency = 3
-	s := open(cfg)
+	s := newFastRetryStore(cfg)
 	var taken atomic.Int64 // is given back at the end only
 	s3store.OnAlloc(s, func(n int64) { taken.Add(n) })
-	require.NoError(t, s.Put(t.Context(), "k", zeros(100<<20)))
+	require.NoError(t, s.Put(t.Context(), "k", newZeroReader(100<<20)))
 	require.LessOrEqual(t, taken.Load(), cfg.PartSize*int64(cfg.Concurrency+2))
 	require.Greater(t, taken.Load(), cfg.PartSize*2, "parts are sent while others are read")
-	require.Equal(t, 20, srv.count("UploadPart"))
+	require.Equal(t, 20, srv.requestCount("UploadPart"))
 	require.Len(t, srv.objects["site/a/k"].data, 100<<20)
 
 	taken.Store(0)
@@ -40,29 +40,29 @@ func TestMemory(t *testing.T) {
 
 // The edges of parts: as many requests as needed, and the content as it was.
 func TestSizes(t *testing.T) {
-	s, srv := store(t, dialect{})
+	s, srv := newStoreAndServer(t, dialect{})
 	const size = 5 << 20
 	for n, parts := range map[int]int{0: 0, 1: 0, 64<<10 - 1: 0, 64 << 10: 0, 64<<10 + 1: 0, size - 1: 0, size: 0, size + 1: 2, 2 * size: 2, 2*size + 1: 3} {
 		data := bytes.Repeat([]byte("0123456"), n/7+1)[:n]
-		before := srv.count("UploadPart")
-		require.NoError(t, s.Put(t.Context(), "k", oneByOne(n, data)))
-		require.Equal(t, parts, srv.count("UploadPart")-before, "%d bytes", n)
+		before := srv.requestCount("UploadPart")
+		require.NoError(t, s.Put(t.Context(), "k", newUnusualReader(n, data)))
+		require.Equal(t, parts, srv.requestCount("UploadPart")-before, "%d bytes", n)
 		require.True(t, bytes.Equal(data, srv.objects["site/a/k"].data), "%d bytes", n)
 		require.NoError(t, s.Delete(t.Context(), "k"))
 	}
 }
 
-// oneByOne makes small readers slow, and lets large ones tell their end with their last bytes.
-func oneByOne(n int, data []byte) io.Reader {
+// newUnusualReader makes small readers slow, and lets large ones tell their end with their last bytes.
+func newUnusualReader(n int, data []byte) io.Reader {
 	if n < 100_000 {
 		return struct{ io.Reader }{io.MultiReader(bytes.NewReader(data[:n/2]), bytes.NewReader(data[n/2:]))}
 	}
-	return &eager{data}
+	return &earlyEOFReader{data}
 }
 
-type eager struct{ data []byte }
+type earlyEOFReader struct{ data []byte }
 
-func (e *eager) Read(p []byte) (int, error) {
+func (e *earlyEOFReader) Read(p []byte) (int, error) {
 	n := copy(p, e.data)
 	e.data = e.data[n:]
 	if len(e.data) == 0 {
@@ -71,59 +71,59 @@ func (e *eager) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-type failing struct{ err error }
+type errorReader struct{ err error }
 
-func (f failing) Read([]byte) (int, error) { return 0, f.err }
+func (f errorReader) Read([]byte) (int, error) { return 0, f.err }
 
 // The reader's error comes out with its kind; nothing is stored, and no upload is left.
 func TestReaderFails(t *testing.T) {
-	s, srv := store(t, dialect{})
+	s, srv := newStoreAndServer(t, dialect{})
 	for _, n := range []int64{0, 1, 64 << 10, 5 << 20, 16 << 20} {
 		for err, kind := range map[error]lifecycle.Kind{
 			lifecycle.Errorf(lifecycle.Denied, "ssh", "", "no"): lifecycle.Denied,
 			errors.New("other"): lifecycle.Internal,
 			io.ErrUnexpectedEOF: lifecycle.Internal,
 		} {
-			got := s.Put(t.Context(), "k", io.MultiReader(zeros(n), failing{err}))
+			got := s.Put(t.Context(), "k", io.MultiReader(newZeroReader(n), errorReader{err}))
 			requireKind(t, kind, got)
 			require.ErrorIs(t, got, err)
-			objects, uploads := srv.left()
+			objects, uploads := srv.countObjectsAndUploads()
 			require.Zero(t, objects+uploads, "%d bytes", n)
 		}
 	}
 }
 
 func TestCanceled(t *testing.T) {
-	s, srv := store(t, dialect{})
+	s, srv := newStoreAndServer(t, dialect{})
 	ctx, cancel := context.WithCancel(t.Context())
-	err := s.Put(ctx, "k", io.MultiReader(zeros(20<<20), hook(cancel), zeros(1<<30)))
+	err := s.Put(ctx, "k", io.MultiReader(newZeroReader(20<<20), callbackReader(cancel), newZeroReader(1<<30)))
 	requireKind(t, lifecycle.Canceled, err)
-	objects, uploads := srv.left()
+	objects, uploads := srv.countObjectsAndUploads()
 	require.Zero(t, objects+uploads)
-	require.Equal(t, 1, srv.count("AbortMultipartUpload"))
+	require.Equal(t, 1, srv.requestCount("AbortMultipartUpload"))
 
 	// While the server has the last request and says nothing.
 	for _, op := range []string{"PutObject", "UploadPart", "CompleteMultipartUpload"} {
 		ctx, cancel := context.WithCancel(t.Context())
-		srv.fail(op, func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter)) {
+		srv.injectFaults(op, func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter)) {
 			cancel()
-			hang(w, r, effect)
+			hangUntilDisconnect(w, r, effect)
 		})
 		size := int64(5<<20 + 1000)
 		if op == "PutObject" {
 			size = 100
 		}
-		requireKind(t, lifecycle.Canceled, s.Put(ctx, "k", zeros(size)))
-		objects, uploads := srv.left()
+		requireKind(t, lifecycle.Canceled, s.Put(ctx, "k", newZeroReader(size)))
+		objects, uploads := srv.countObjectsAndUploads()
 		require.Zero(t, objects+uploads, op)
 	}
 }
 
 func TestRepeats(t *testing.T) {
 	for _, op := range []string{"PutObject", "UploadPart", "CompleteMultipartUpload", "CreateMultipartUpload", "HeadObject", "GetBucketAcl"} {
-		for name, f := range map[string]fault{"slow down": answer(503, "SlowDown"), "cut": cut, "damaged": answer(400, "BadDigest")} {
+		for name, f := range map[string]fault{"slow down": errorResponseFault(503, "SlowDown"), "cut": disconnectMidRequest, "damaged": errorResponseFault(400, "BadDigest")} {
 			t.Run(op+" "+name, func(t *testing.T) {
-				s, srv := store(t, dialect{})
+				s, srv := newStoreAndServer(t, dialect{})
 				size := int64(5<<20 + 1000)
 				if op == "PutObject" {
 					size = 3 << 20
@@ -131,8 +131,8 @@ func TestRepeats(t *testing.T) {
 				if name == "damaged" && op == "HeadObject" {
 					return // no body tells why
 				}
-				srv.fail(op, f, f)
-				require.NoError(t, s.Put(t.Context(), "k", zeros(size)))
+				srv.injectFaults(op, f, f)
+				require.NoError(t, s.Put(t.Context(), "k", newZeroReader(size)))
 				require.Len(t, srv.objects["site/a/k"].data, int(size))
 			})
 		}
@@ -149,42 +149,42 @@ func TestRow26TornUpload(t *testing.T) {
 		kind  lifecycle.Kind
 		look  bool // looking fails too
 	}{
-		{"refused", "PutObject", answer(403, "AccessDenied"), 1, lifecycle.Denied, false},
-		{"full", "PutObject", answer(507, "XMinioStorageFull"), 1, lifecycle.Unavailable, false},
-		{"cut for ever", "PutObject", cut, 4, lifecycle.Unavailable, false},
-		{"answer lost", "PutObject", lose, 1, "", false},
-		{"answer lost for ever", "PutObject", lose, 4, "", false},
-		{"answer lost, looking fails", "PutObject", lose, 4, lifecycle.Unknown, true},
-		{"no upload begun", "CreateMultipartUpload", answer(403, "AccessDenied"), 1, lifecycle.Denied, false},
-		{"part refused", "UploadPart", answer(403, "AccessDenied"), 1, lifecycle.Denied, false},
-		{"part damaged for ever", "UploadPart", answer(400, "BadDigest"), 100, lifecycle.Unavailable, false},
-		{"part's answer lost", "UploadPart", lose, 2, "", false},
+		{"refused", "PutObject", errorResponseFault(403, "AccessDenied"), 1, lifecycle.Denied, false},
+		{"full", "PutObject", errorResponseFault(507, "XMinioStorageFull"), 1, lifecycle.Unavailable, false},
+		{"cut for ever", "PutObject", disconnectMidRequest, 4, lifecycle.Unavailable, false},
+		{"answer lost", "PutObject", dropResponse, 1, "", false},
+		{"answer lost for ever", "PutObject", dropResponse, 4, "", false},
+		{"answer lost, looking fails", "PutObject", dropResponse, 4, lifecycle.Unknown, true},
+		{"no upload begun", "CreateMultipartUpload", errorResponseFault(403, "AccessDenied"), 1, lifecycle.Denied, false},
+		{"part refused", "UploadPart", errorResponseFault(403, "AccessDenied"), 1, lifecycle.Denied, false},
+		{"part damaged for ever", "UploadPart", errorResponseFault(400, "BadDigest"), 100, lifecycle.Unavailable, false},
+		{"part's answer lost", "UploadPart", dropResponse, 2, "", false},
 		{"part dropped", "UploadPart", func(w http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			w.Header().Set("ETag", `"x"`)
 		}, 1, lifecycle.Unavailable, false},
-		{"upload gone", "CompleteMultipartUpload", answer(404, "NoSuchUpload"), 1, lifecycle.Unavailable, false},
-		{"completion refused", "CompleteMultipartUpload", answer(403, "AccessDenied"), 1, lifecycle.Denied, false},
+		{"upload gone", "CompleteMultipartUpload", errorResponseFault(404, "NoSuchUpload"), 1, lifecycle.Unavailable, false},
+		{"completion refused", "CompleteMultipartUpload", errorResponseFault(403, "AccessDenied"), 1, lifecycle.Denied, false},
 		{"completion fails after 200", "CompleteMultipartUpload", func(w http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			_, _ = io.WriteString(w, "<Error><Code>InternalError</Code><Message>we were too hasty</Message></Error>")
 		}, 10, lifecycle.Unavailable, false},
-		{"completion's answer lost", "CompleteMultipartUpload", lose, 1, "", false},
-		{"completion's answer lost for ever", "CompleteMultipartUpload", lose, 4, "", false},
-		{"completion's answer cut", "CompleteMultipartUpload", halve, 4, "", false},
-		{"completion lost, looking fails", "CompleteMultipartUpload", lose, 4, lifecycle.Unknown, true},
-		{"somebody was faster", "CompleteMultipartUpload", answer(409, "ConditionalRequestConflict"), 1, lifecycle.Conflict, false},
+		{"completion's answer lost", "CompleteMultipartUpload", dropResponse, 1, "", false},
+		{"completion's answer lost for ever", "CompleteMultipartUpload", dropResponse, 4, "", false},
+		{"completion's answer cut", "CompleteMultipartUpload", truncateResponse, 4, "", false},
+		{"completion lost, looking fails", "CompleteMultipartUpload", dropResponse, 4, lifecycle.Unknown, true},
+		{"somebody was faster", "CompleteMultipartUpload", errorResponseFault(409, "ConditionalRequestConflict"), 1, lifecycle.Conflict, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s, srv := store(t, dialect{})
+			s, srv := newStoreAndServer(t, dialect{})
 			size := int64(5<<20 + 1000)
 			if tt.op == "PutObject" {
 				size = 3 << 20
 			}
 			for range tt.times {
-				srv.fail(tt.op, func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter)) {
+				srv.injectFaults(tt.op, func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter)) {
 					if tt.look { // from here on
-						busy := answer(503, "")
+						busy := errorResponseFault(503, "")
 						srv.mu.Lock()
 						srv.faults["HeadObject"] = []fault{busy, busy, busy, busy}
 						srv.mu.Unlock()
@@ -192,8 +192,8 @@ func TestRow26TornUpload(t *testing.T) {
 					tt.fault(w, r, effect)
 				})
 			}
-			err := s.Put(t.Context(), "k", zeros(size))
-			objects, uploads := srv.left()
+			err := s.Put(t.Context(), "k", newZeroReader(size))
+			objects, uploads := srv.countObjectsAndUploads()
 			require.Zero(t, uploads)
 			switch tt.kind {
 			case "", lifecycle.Unknown:
@@ -213,12 +213,12 @@ func TestRow26TornUpload(t *testing.T) {
 
 // An upload that cannot be aborted is told of, and the first error stays the kind.
 func TestAbortFails(t *testing.T) {
-	s, srv := store(t, dialect{})
+	s, srv := newStoreAndServer(t, dialect{})
 	for range 4 {
-		srv.fail("AbortMultipartUpload", answer(503, "SlowDown"))
+		srv.injectFaults("AbortMultipartUpload", errorResponseFault(503, "SlowDown"))
 	}
 	first := errors.New("first")
-	err := s.Put(t.Context(), "k", io.MultiReader(zeros(5<<20+1000), failing{first}))
+	err := s.Put(t.Context(), "k", io.MultiReader(newZeroReader(5<<20+1000), errorReader{first}))
 	requireKind(t, lifecycle.Internal, err)
 	require.ErrorIs(t, err, first)
 	require.ErrorContains(t, err, "Store.Sweep")
@@ -227,15 +227,15 @@ func TestAbortFails(t *testing.T) {
 // Somebody else's object, put between our look and our put, is a conflict, and stays.
 func TestOvertaken(t *testing.T) {
 	for _, size := range []int64{100, 5<<20 + 1000} {
-		s, srv := store(t, dialect{})
-		theirs := hook(func() {
+		s, srv := newStoreAndServer(t, dialect{})
+		theirs := callbackReader(func() {
 			srv.mu.Lock()
 			defer srv.mu.Unlock()
-			srv.objects["site/a/k"] = stored{data: []byte("theirs"), marker: "theirs", modified: time.Now()}
+			srv.objects["site/a/k"] = storedObject{data: []byte("theirs"), marker: "theirs", modified: time.Now()}
 		})
-		requireKind(t, lifecycle.Conflict, s.Put(t.Context(), "k", io.MultiReader(zeros(size), theirs)))
+		requireKind(t, lifecycle.Conflict, s.Put(t.Context(), "k", io.MultiReader(newZeroReader(size), theirs)))
 		require.Equal(t, "theirs", string(srv.objects["site/a/k"].data))
-		_, uploads := srv.left()
+		_, uploads := srv.countObjectsAndUploads()
 		require.Zero(t, uploads)
 	}
 }
@@ -244,10 +244,10 @@ func TestOvertaken(t *testing.T) {
 func TestPrecondition(t *testing.T) {
 	for name, d := range map[string]dialect{"honours": {}, "ignores": {ignoresPrecondition: true}, "refuses": {refusesPrecondition: true}} {
 		for _, size := range []int64{100, 5<<20 + 1000} {
-			s, srv := store(t, d)
-			require.NoError(t, s.Put(t.Context(), "k", zeros(size)), name)
+			s, srv := newStoreAndServer(t, d)
+			require.NoError(t, s.Put(t.Context(), "k", newZeroReader(size)), name)
 			read := false
-			requireKind(t, lifecycle.Conflict, s.Put(t.Context(), "k", hook(func() { read = true })))
+			requireKind(t, lifecycle.Conflict, s.Put(t.Context(), "k", callbackReader(func() { read = true })))
 			require.False(t, read)
 			require.Len(t, srv.objects["site/a/k"].data, int(size))
 		}
@@ -256,40 +256,40 @@ func TestPrecondition(t *testing.T) {
 
 // With credentials that may only write, the server alone decides whether the key exists.
 func TestWriteOnly(t *testing.T) {
-	s, srv := store(t, dialect{})
+	s, srv := newStoreAndServer(t, dialect{})
 	for range 10 {
-		srv.fail("HeadObject", answer(403, ""))
+		srv.injectFaults("HeadObject", errorResponseFault(403, ""))
 	}
 	require.NoError(t, s.Put(t.Context(), "k", strings.NewReader("x")))
 	requireKind(t, lifecycle.Conflict, s.Put(t.Context(), "k", strings.NewReader("x")))
 }
 
 func TestNoETag(t *testing.T) {
-	s, srv := store(t, dialect{noETag: true})
-	requireKind(t, lifecycle.Unavailable, s.Put(t.Context(), "k", zeros(5<<20+1000)))
-	objects, uploads := srv.left()
+	s, srv := newStoreAndServer(t, dialect{noETag: true})
+	requireKind(t, lifecycle.Unavailable, s.Put(t.Context(), "k", newZeroReader(5<<20+1000)))
+	objects, uploads := srv.countObjectsAndUploads()
 	require.Zero(t, objects+uploads)
 }
 
 func TestTooLarge(t *testing.T) {
-	srv := newServer(t, dialect{}, false)
-	cfg := config(t, srv)
+	srv := newFakeS3(t, dialect{}, false)
+	cfg := newTestConfig(t, srv)
 	cfg.MaxObject = 11 << 20
-	s := open(cfg)
-	require.NoError(t, s.Put(t.Context(), "fits", zeros(11<<20)))
-	err := s.Put(t.Context(), "k", zeros(11<<20+1))
+	s := newFastRetryStore(cfg)
+	require.NoError(t, s.Put(t.Context(), "fits", newZeroReader(11<<20)))
+	err := s.Put(t.Context(), "k", newZeroReader(11<<20+1))
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "MaxObject")
-	objects, uploads := srv.left()
+	objects, uploads := srv.countObjectsAndUploads()
 	require.Equal(t, 1, objects)
 	require.Zero(t, uploads)
 }
 
 // Put removes old uploads of killed processes, even if Sweep is never called.
 func TestPutSweeps(t *testing.T) {
-	s, srv := store(t, dialect{skew: -time.Hour})
+	s, srv := newStoreAndServer(t, dialect{skew: -time.Hour})
 	for id, age := range map[string]time.Duration{"left by a killed process": 25 * time.Hour, "under way": 23 * time.Hour} {
-		srv.uploads[id] = &pending{key: "site/a/k", began: time.Now().Add(srv.skew - age)}
+		srv.uploads[id] = &pendingUpload{key: "site/a/k", began: time.Now().Add(srv.skew - age)}
 	}
 	for range 2 {
 		require.NoError(t, s.Put(t.Context(), "k", strings.NewReader("x")))
@@ -297,18 +297,18 @@ func TestPutSweeps(t *testing.T) {
 	}
 	require.Len(t, srv.uploads, 1)
 	require.Contains(t, srv.uploads, "under way")
-	require.Equal(t, 1, srv.count("ListMultipartUploads"), "it is looked at once")
+	require.Equal(t, 1, srv.requestCount("ListMultipartUploads"), "it is looked at once")
 
-	s, srv = store(t, dialect{})
-	srv.fail("ListMultipartUploads", answer(403, "AccessDenied"))
+	s, srv = newStoreAndServer(t, dialect{})
+	srv.injectFaults("ListMultipartUploads", errorResponseFault(403, "AccessDenied"))
 	require.NoError(t, s.Put(t.Context(), "k", strings.NewReader("x")), "whoever may not sweep may store")
 }
 
 // A server that does not know If-None-Match of an upload is still asked for it with the manifest.
 func TestPreconditionOfUploadsOnly(t *testing.T) {
-	s, srv := store(t, dialect{})
-	srv.fail("CompleteMultipartUpload", answer(501, "NotImplemented"))
-	require.NoError(t, s.Put(t.Context(), "archive", zeros(5<<20+1000)))
+	s, srv := newStoreAndServer(t, dialect{})
+	srv.injectFaults("CompleteMultipartUpload", errorResponseFault(501, "NotImplemented"))
+	require.NoError(t, s.Put(t.Context(), "archive", newZeroReader(5<<20+1000)))
 	require.NoError(t, s.Put(t.Context(), "manifest", strings.NewReader("{}")))
 	last := srv.seen[len(srv.seen)-1]
 	require.Equal(t, http.MethodPut, last.Method)
@@ -318,11 +318,11 @@ func TestPreconditionOfUploadsOnly(t *testing.T) {
 // A bucket in another region is told as such, before anything is read for it.
 func TestWrongRegion(t *testing.T) {
 	for code, status := range map[string]int{"AuthorizationHeaderMalformed": 400, "PermanentRedirect": 301} {
-		s, srv := store(t, dialect{})
+		s, srv := newStoreAndServer(t, dialect{})
 		for _, op := range []string{"GetPublicAccessBlock", "GetBucketPolicyStatus", "GetBucketAcl", "HeadObject"} {
-			srv.fail(op, answer(status, code))
+			srv.injectFaults(op, errorResponseFault(status, code))
 		}
-		err := s.Put(t.Context(), "k", hook(func() { t.Error("it was read") }))
+		err := s.Put(t.Context(), "k", callbackReader(func() { t.Error("it was read") }))
 		requireKind(t, lifecycle.Invalid, err)
 		require.ErrorContains(t, err, code)
 		require.ErrorContains(t, err, "correct Config.Region")
@@ -332,38 +332,38 @@ func TestWrongRegion(t *testing.T) {
 // A clock that is an hour off keeps nobody from his backups: the client learns the server's time from the first refusal.
 func TestWrongClock(t *testing.T) {
 	for _, skew := range []time.Duration{time.Hour, -time.Hour} {
-		s, srv := store(t, dialect{skew: skew})
+		s, srv := newStoreAndServer(t, dialect{skew: skew})
 		strict := func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter)) {
 			signed, err := time.Parse("20060102T150405Z", r.Header.Get("X-Amz-Date"))
 			if err != nil || time.Until(signed.Add(-skew)).Abs() > 15*time.Minute {
-				answer(403, "RequestTimeTooSkewed")(w, r, effect)
+				errorResponseFault(403, "RequestTimeTooSkewed")(w, r, effect)
 				return
 			}
 			effect(w)
 		}
 		for _, op := range []string{"GetPublicAccessBlock", "GetBucketPolicyStatus", "GetBucketAcl", "HeadObject", "PutObject", "GetObject"} {
-			srv.fail(op, strict, strict, strict, strict)
+			srv.injectFaults(op, strict, strict, strict, strict)
 		}
 		require.NoError(t, s.Put(t.Context(), "k", strings.NewReader("x")))
-		body, err := open(config(t, srv)).Get(t.Context(), "k")
+		body, err := newFastRetryStore(newTestConfig(t, srv)).Get(t.Context(), "k")
 		require.NoError(t, err)
 		require.NoError(t, body.Close())
-		require.Equal(t, 2, srv.count("GetObject"))
+		require.Equal(t, 2, srv.requestCount("GetObject"))
 	}
 }
 
 // A server that copies the parts of a large object together, and says nothing for minutes, is waited for.
 func TestSlowCompletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		srv := &server{objects: map[string]stored{}, uploads: map[string]*pending{}, faults: map[string][]fault{}}
-		srv.fail("CompleteMultipartUpload", func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter)) {
+		srv := &fakeS3{objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{}, faults: map[string][]fault{}}
+		srv.injectFaults("CompleteMultipartUpload", func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter)) {
 			select {
 			case <-time.After(9 * time.Minute):
 				effect(w)
 			case <-r.Context().Done():
 			}
 		})
-		s := offline(func(r *http.Request) (*http.Response, error) {
+		s := newStoreWithTransport(func(r *http.Request) (*http.Response, error) {
 			if r.Body == nil {
 				r.Body = http.NoBody
 			}
@@ -371,8 +371,8 @@ func TestSlowCompletion(t *testing.T) {
 			srv.ServeHTTP(w, r)
 			return w.Result(), r.Context().Err()
 		})
-		require.NoError(t, s.Put(t.Context(), "k", zeros(9<<20)))
-		require.Equal(t, 1, srv.count("CompleteMultipartUpload"))
+		require.NoError(t, s.Put(t.Context(), "k", newZeroReader(9<<20)))
+		require.Equal(t, 1, srv.requestCount("CompleteMultipartUpload"))
 		require.Len(t, srv.objects["k"].data, 9<<20)
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-var controls = map[power.Action]chassis.ChassisControl{
+var chassisControls = map[power.Action]chassis.ChassisControl{
 	power.ActionOn:      chassis.ChassisControlPowerUp,
 	power.ActionOff:     chassis.ChassisControlPowerDown,
 	power.ActionSoftOff: chassis.ChassisControlSoftShutdown,
@@ -22,15 +22,15 @@ var controls = map[power.Action]chassis.ChassisControl{
 // Unknown when the command was sent and no answer came.
 func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	const op = "ipmi.Do"
-	control, ok := controls[a]
+	control, ok := chassisControls[a]
 	if !ok {
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "unknown action %q", string(a))
 	}
-	return c.within(ctx, op, bmc, func(ctx context.Context, s *session) error {
-		sent, err := s.tell(ctx, func(ctx context.Context) error {
+	return c.withSession(ctx, op, bmc, func(ctx context.Context, s *session) error {
+		sent, err := s.sendCommandOnce(ctx, func(ctx context.Context) error {
 			_, err := s.client.ChassisControl(ctx, control)
 			return err
 		})
-		return told(op, bmc, "the command "+string(a), sent, err)
+		return wrapCommandError(op, bmc, "the command "+string(a), sent, err)
 	})
 }

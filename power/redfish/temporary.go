@@ -6,10 +6,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// notNowMessages are the refusals that had no effect, and pass with time, by the last part of their
+// temporaryRefusals are the refusals that had no effect, and pass with time, by the last part of their
 // message ID. Precondition is about the machine, Unavailable about the BMC. The status does not
 // tell them from final refusals (400) or from failures with an unknown outcome (500).
-var notNowMessages = map[string]lifecycle.Kind{
+var temporaryRefusals = map[string]lifecycle.Kind{
 	// DMTF's Base registry (DSP8011).
 	"ChassisPowerStateOnRequired":   lifecycle.Precondition,
 	"ChassisPowerStateOffRequired":  lifecycle.Precondition,
@@ -30,13 +30,13 @@ var notNowMessages = map[string]lifecycle.Kind{
 	"RAC0508":                      lifecycle.Unavailable,  // microsoft/lisa, pull request 4421
 }
 
-// notNow returns the kind of an answer in notNowMessages, or "".
-func (a answer) notNow() lifecycle.Kind {
+// temporaryRefusalKind returns the kind of an answer in temporaryRefusals, or "".
+func (a response) temporaryRefusalKind() lifecycle.Kind {
 	if a.status == http.StatusUnauthorized || a.status == http.StatusLocked {
 		return "" // a retry could lock the user out; a lock has an owner
 	}
-	for _, m := range a.messages() {
-		if kind := notNowMessages[m.key()]; kind != "" {
+	for _, m := range a.errorMessages() {
+		if kind := temporaryRefusals[m.shortID()]; kind != "" {
 			return kind
 		}
 	}

@@ -10,17 +10,17 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// ended is a connection that tells its reader that it has ended, while its writers could go on.
-type ended struct{ net.Conn }
+// readEOFConn is a connection that tells its reader that it has ended, while its writers could go on.
+type readEOFConn struct{ net.Conn }
 
-func (ended) Read([]byte) (int, error) { return 0, io.EOF }
+func (readEOFConn) Read([]byte) (int, error) { return 0, io.EOF }
 
 // When the reader learns that a connection has ended, its writers have learnt it: else a channel that is opened in between
 // is never answered.
 func TestWritersLearnOfTheEndFirst(t *testing.T) {
 	near, far := net.Pipe()
 	go func() { _, _ = io.Copy(io.Discard, far) }()
-	conn := sshrun.OneEnd(ended{near})
+	conn := sshrun.NewFailFastConn(readEOFConn{near})
 	_, err := conn.Write([]byte("x"))
 	require.NoError(t, err)
 	_, err = conn.Read(make([]byte, 1))

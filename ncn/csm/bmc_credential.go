@@ -8,14 +8,14 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// bmcOf returns the xname in a credential's name: "bmc/x3000c0s7b0". Any other name is a NotFound error, so that a [Chain]
+// parseBMCCredentialName returns the xname in a credential's name: "bmc/x3000c0s7b0". Any other name is a NotFound error, so that a [Chain]
 // tries its next source.
-func bmcOf(name, service string) (string, error) {
+func parseBMCCredentialName(name, service string) (string, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	switch {
 	case !ok:
 		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is asked for BMCs only (bmc/x3000c0s7b0), not for %.64q", service, name)
-	case !bmcXName.MatchString(xname):
+	case !bmcXNamePattern.MatchString(xname):
 		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%.64q is no BMC's xname, by which %s knows them: set power.BMC.Name to one such as x3000c0s7b0", xname, service)
 	}
 	return xname, nil
@@ -30,9 +30,9 @@ func bmcCredential(service, xname, user, password string) (lifecycle.Credential,
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
 
-// wordless returns err without the text of the service's answer. The answer may contain a secret that this program does not
+// redactResponseDetail returns err without the text of the service's answer. The answer may contain a secret that this program does not
 // know, and so cannot redact.
-func wordless(err error, service string) error {
+func redactResponseDetail(err error, service string) error {
 	var status *httpx.StatusError
 	if !errors.As(err, &status) || status.Detail == "" {
 		return err

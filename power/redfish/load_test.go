@@ -28,12 +28,12 @@ type fleet struct {
 	viaRF   []power.BMC
 	viaIPMI []power.BMC
 	pins    map[string][]string
-	creds   *vault
+	creds   *countingCredentials
 }
 
 func newFleet(tb testing.TB, n int) *fleet {
 	tb.Helper()
-	f := &fleet{pins: map[string][]string{}, creds: &vault{}}
+	f := &fleet{pins: map[string][]string{}, creds: &countingCredentials{}}
 	secret := lifecycle.NewSecret(password)
 	var cert *tls.Certificate // one for all: a key for each takes its time
 	for i := range n {
@@ -54,8 +54,8 @@ func newFleet(tb testing.TB, n int) *fleet {
 	return f
 }
 
-// sweep asks all of them for their state at once.
-func sweep(ctx context.Context, ctl power.Controller, all []power.BMC) error {
+// readAllStates asks all of them for their state at once.
+func readAllStates(ctx context.Context, ctl power.Controller, all []power.BMC) error {
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, bmc := range all {
@@ -65,8 +65,8 @@ func sweep(ctx context.Context, ctl power.Controller, all []power.BMC) error {
 	return errors.Join(errs...)
 }
 
-// connections returns the number of open connections, and of the BMCs that have had several at once.
-func (f *fleet) connections() (now, crowded int) {
+// countConnections returns the number of open connections, and of the BMCs that have had several at once.
+func (f *fleet) countConnections() (now, crowded int) {
 	for _, s := range f.redfish {
 		n, m := s.Connections()
 		if now += n; m > 1 {
@@ -81,29 +81,29 @@ func TestSweep(t *testing.T) {
 	const n = 200
 	const strays = 5 // other tests on this machine may dial a port that their own server had before
 	f := newFleet(t, n)
-	before := sockets(t)
+	before := countOpenFiles(t)
 	ctl := redfish.New(redfish.Config{Credentials: f.creds, Pins: f.pins})
 	for range 5 {
 		start := time.Now()
-		require.NoError(t, sweep(t.Context(), ctl, f.viaRF))
+		require.NoError(t, readAllStates(t.Context(), ctl, f.viaRF))
 		t.Logf("status of %d BMCs over Redfish: %v", n, time.Since(start))
-		now, crowded := f.connections()
+		now, crowded := f.countConnections()
 		require.LessOrEqual(t, now, n+strays)
 		require.LessOrEqual(t, crowded, strays)
 	}
-	require.LessOrEqual(t, sockets(t), before+2*n+strays, "both ends are ours")
+	require.LessOrEqual(t, countOpenFiles(t), before+2*n+strays, "both ends are ours")
 	require.NoError(t, ctl.Close())
-	require.Eventually(t, func() bool { now, _ := f.connections(); return now == 0 }, 10*time.Second, 10*time.Millisecond)
-	require.Eventually(t, func() bool { return sockets(t) <= before }, 10*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { now, _ := f.countConnections(); return now == 0 }, 10*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return countOpenFiles(t) <= before }, 10*time.Second, 10*time.Millisecond)
 
 	other := ipmi.New(ipmi.Config{Credentials: f.creds})
 	start := time.Now()
-	require.NoError(t, sweep(t.Context(), other, f.viaIPMI))
+	require.NoError(t, readAllStates(t.Context(), other, f.viaIPMI))
 	t.Logf("status of %d BMCs over IPMI: %v", n, time.Since(start))
 }
 
-// sockets counts the file descriptors of this process.
-func sockets(t *testing.T) int {
+// countOpenFiles counts the file descriptors of this process.
+func countOpenFiles(t *testing.T) int {
 	t.Helper()
 	all, err := os.ReadDir("/proc/self/fd")
 	require.NoError(t, err)
@@ -138,7 +138,7 @@ func BenchmarkSweep(b *testing.B) {
 					require.NoError(b, closeAll())
 					ctl, closeAll = bb.make()
 				}
-				require.NoError(b, sweep(b.Context(), ctl, bb.all))
+				require.NoError(b, readAllStates(b.Context(), ctl, bb.all))
 			}
 			require.NoError(b, closeAll())
 		})
@@ -155,7 +155,7 @@ func TestTurns(t *testing.T) {
 		}
 		return true, nil
 	}}
-	r := newRig(t, m, fakebmc.Personality{})
+	r := newBMCFixture(t, m, fakebmc.Personality{})
 	first := make(chan error, 1)
 	go func() {
 		_, err := r.ctl.State(t.Context(), r.bmc)
@@ -200,7 +200,7 @@ func TestGivingUp(t *testing.T) {
 		want  lifecycle.Kind
 	}{{powertest.Do, lifecycle.Unknown}, {powertest.State, lifecycle.Canceled}} {
 		t.Run(string(tt.hangs), func(t *testing.T) {
-			r := newRig(t, hang(tt.hangs), fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
+			r := newBMCFixture(t, hang(tt.hangs), fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
 			ctx, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(200*time.Millisecond, cancel)
 			start := time.Now()
@@ -213,7 +213,7 @@ func TestGivingUp(t *testing.T) {
 }
 
 func TestInvalid(t *testing.T) {
-	good := &vault{}
+	good := &countingCredentials{}
 	pin := map[string][]string{name: {"00"}}
 	for what, tt := range map[string]struct {
 		cfg  redfish.Config
@@ -227,8 +227,8 @@ func TestInvalid(t *testing.T) {
 		"port":             {redfish.Config{Credentials: good, Port: 70000}, "127.0.0.1"},
 		"short pin":        {redfish.Config{Credentials: good, Pins: pin}, "127.0.0.1"},
 		"no pin":           {redfish.Config{Credentials: good, Pins: map[string][]string{name: nil}}, "127.0.0.1"},
-		"any certificate":  {redfish.Config{Credentials: good, HTTP: &http.Client{Transport: insecure()}}, "127.0.0.1"},
-		"pins past a RoundTripper": {redfish.Config{Credentials: good, HTTP: &http.Client{Transport: tripper(nil)},
+		"any certificate":  {redfish.Config{Credentials: good, HTTP: &http.Client{Transport: newInsecureTransport()}}, "127.0.0.1"},
+		"pins past a RoundTripper": {redfish.Config{Credentials: good, HTTP: &http.Client{Transport: roundTripFunc(nil)},
 			Pins: map[string][]string{name: {fmt.Sprintf("%064d", 0)}}}, "127.0.0.1"},
 		"no host":      {redfish.Config{Credentials: good}, ""},
 		"path in host": {redfish.Config{Credentials: good}, "bmc/redfish"},
@@ -250,19 +250,19 @@ func TestInvalid(t *testing.T) {
 	require.Zero(t, good.asked, "nothing is asked for what cannot be used")
 }
 
-type tripper func(*http.Request) (*http.Response, error)
+type roundTripFunc func(*http.Request) (*http.Response, error)
 
-func (f tripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-func insecure() *http.Transport {
+func newInsecureTransport() *http.Transport {
 	return &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
 }
 
 // A custom RoundTripper is used unchanged, and a request that it loses counts as sent.
 func TestRoundTripper(t *testing.T) {
-	bmc, srv := scripted(t, nil)
+	bmc, srv := startScriptedBMC(t, nil)
 	var lost bool
-	ctl := redfish.New(redfish.Config{Credentials: &vault{}, HTTP: &http.Client{Transport: tripper(func(r *http.Request) (*http.Response, error) {
+	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}, HTTP: &http.Client{Transport: roundTripFunc(func(r *http.Request) (*http.Response, error) {
 		if r.Method == http.MethodPost {
 			lost = true
 			return nil, errors.New("lost")
@@ -277,11 +277,11 @@ func TestRoundTripper(t *testing.T) {
 
 // No password is sent to a BMC with an untrusted certificate.
 func TestUntrusted(t *testing.T) {
-	r := newRig(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Roots = nil })
+	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Roots = nil })
 	err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
 	require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
 	require.ErrorContains(t, err, "set Config.Roots, or its fingerprint in Config.Pins")
-	require.Empty(t, r.events("GET", "POST"))
+	require.Empty(t, r.requestsWithMethod("GET", "POST"))
 
 	// After a refused connection, nothing was sent.
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -308,7 +308,7 @@ func TestTogether(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On}
-			rf := newRig(t, m, tt.personality)
+			rf := newBMCFixture(t, m, tt.personality)
 			srv, err := fakebmc.Serve(fakebmc.Config{BMC: rf.bmc, Backend: m, Username: user, Password: lifecycle.NewSecret(password)})
 			require.NoError(t, err)
 			defer srv.Close()
@@ -336,40 +336,42 @@ func TestTogether(t *testing.T) {
 			require.Equal(t, tt.boot, served["SetBoot"])
 			require.Equal(t, tt.boot, served["Boot"], "read by who wrote it")
 			require.Equal(t, tt.off, served["off"])
-			require.Equal(t, acts(power.ActionOff, power.ActionOn), m.Actions())
+			require.Equal(t, actionList(power.ActionOff, power.ActionOn), m.Actions())
 		})
 	}
 	t.Run("conforms", func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Delay: 5 * time.Millisecond}
-		r := newRig(t, m, fakebmc.Personality{ResetTypes: []string{"On"}, NotImplemented: []string{"Boot"}})
+		r := newBMCFixture(t, m, fakebmc.Personality{ResetTypes: []string{"On"}, NotImplemented: []string{"Boot"}})
 		srv, err := fakebmc.Serve(fakebmc.Config{BMC: r.bmc, Backend: m, Username: user, Password: lifecycle.NewSecret(password)})
 		require.NoError(t, err)
 		defer srv.Close()
-		second := elsewhere{ipmi.New(ipmi.Config{Credentials: r.vault}), srv.Addr()}
+		second := redirectingController{ipmi.New(ipmi.Config{Credentials: r.vault}), srv.Addr()}
 		powertest.Run(t, powertest.Harness{Controller: power.Fallback(r.ctl, second), BMC: r.bmc, Poll: time.Millisecond, Wait: time.Second})
 	})
 }
 
-// elsewhere talks to the BMC at another address.
-type elsewhere struct {
+// redirectingController talks to the BMC at another address.
+type redirectingController struct {
 	power.Controller
 	host string
 }
 
-func (e elsewhere) at(bmc power.BMC) power.BMC { return power.BMC{Name: bmc.Name, Host: e.host} }
-
-func (e elsewhere) State(ctx context.Context, bmc power.BMC) (power.State, error) {
-	return e.Controller.State(ctx, e.at(bmc))
+func (e redirectingController) redirectedBMC(bmc power.BMC) power.BMC {
+	return power.BMC{Name: bmc.Name, Host: e.host}
 }
 
-func (e elsewhere) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	return e.Controller.Do(ctx, e.at(bmc), a)
+func (e redirectingController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
+	return e.Controller.State(ctx, e.redirectedBMC(bmc))
 }
 
-func (e elsewhere) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error) {
-	return e.Controller.Boot(ctx, e.at(bmc))
+func (e redirectingController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	return e.Controller.Do(ctx, e.redirectedBMC(bmc), a)
 }
 
-func (e elsewhere) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
-	return e.Controller.SetBoot(ctx, e.at(bmc), b)
+func (e redirectingController) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error) {
+	return e.Controller.Boot(ctx, e.redirectedBMC(bmc))
+}
+
+func (e redirectingController) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
+	return e.Controller.SetBoot(ctx, e.redirectedBMC(bmc), b)
 }

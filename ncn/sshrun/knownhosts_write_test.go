@@ -20,7 +20,7 @@ import (
 )
 
 func TestReplaceHost(t *testing.T) {
-	a, b := strings.TrimSpace(line(key(t, "a"))), strings.TrimSpace(line(key(t, "b")))
+	a, b := strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "a"))), strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "b")))
 	names := []string{"ncn-w001", "10.1.1.4"}
 	kept := "ncn-w001,10.1.1.4 " + b + "\n"
 	tests := map[string]struct{ before, after string }{
@@ -44,21 +44,21 @@ func TestReplaceHost(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			got := sshrun.ReplaceHost([]byte(tt.before), names, []ssh.PublicKey{key(t, "b").PublicKey()})
+			got := sshrun.ReplaceHost([]byte(tt.before), names, []ssh.PublicKey{keyFromSeed(t, "b").PublicKey()})
 			require.Empty(t, cmp.Diff(tt.after, string(got)))
 		})
 	}
 	t.Run("hashed", func(t *testing.T) {
 		other := knownhosts.HashHostname("ncn-w002") + " " + a + "\n"
 		before := knownhosts.HashHostname("ncn-w001") + " " + a + "\n" + other + knownhosts.HashHostname("10.1.1.4") + " " + a + "\n"
-		require.Equal(t, other+kept, string(sshrun.ReplaceHost([]byte(before), names, []ssh.PublicKey{key(t, "b").PublicKey()})))
+		require.Equal(t, other+kept, string(sshrun.ReplaceHost([]byte(before), names, []ssh.PublicKey{keyFromSeed(t, "b").PublicKey()})))
 	})
 }
 
 // FuzzReplaceHost holds the promise against the parser of x/crypto: the kept key is the only plain one of the
 // node's names, and nothing changes for another host.
 func FuzzReplaceHost(f *testing.F) {
-	a := strings.TrimSpace(line(key(f, "a")))
+	a := strings.TrimSpace(authorizedKeyLine(keyFromSeed(f, "a")))
 	for _, seed := range []string{
 		"", "ncn-w001 " + a, "ncn-w* " + a + "\n# c", "@cert-authority *.nmn " + a, "@revoked * " + a, "|1|x|y " + a,
 		knownhosts.HashHostname("ncn-w001") + " " + a, "[ncn-w001]:22,!x,* " + a + " c\r\n", "ncn-w001,, " + a, "!ncn-w001 " + a, "10.1.1.4:22 " + a, "::1 " + a,
@@ -66,7 +66,7 @@ func FuzzReplaceHost(f *testing.F) {
 		f.Add(seed)
 	}
 	anywhere := &net.TCPAddr{IP: net.IPv4zero}
-	kept, old := key(f, "b").PublicKey(), key(f, "a").PublicKey()
+	kept, old := keyFromSeed(f, "b").PublicKey(), keyFromSeed(f, "a").PublicKey()
 	f.Fuzz(func(t *testing.T, before string) {
 		after := sshrun.ReplaceHost([]byte(before), []string{"ncn-w001", "10.1.1.4"}, []ssh.PublicKey{kept})
 		require.Equal(t, string(after), string(sshrun.ReplaceHost(after, []string{"ncn-w001", "10.1.1.4"}, []ssh.PublicKey{kept})), "twice is once")
@@ -95,7 +95,7 @@ func FuzzReplaceHost(f *testing.F) {
 
 func base64Of(k ssh.PublicKey) string { return strings.Fields(string(ssh.MarshalAuthorizedKey(k)))[1] }
 
-func keeper(t *testing.T, file string) *sshrun.Runner {
+func newKnownHostsRunner(t *testing.T, file string) *sshrun.Runner {
 	t.Helper()
 	r := sshrun.New(sshrun.Config{KnownHosts: file})
 	t.Cleanup(func() { require.NoError(t, r.Close()) })
@@ -105,11 +105,11 @@ func keeper(t *testing.T, file string) *sshrun.Runner {
 func TestKeepHostKeys(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "known_hosts")
-	a, b := line(key(t, "a")), line(key(t, "b"))
+	a, b := authorizedKeyLine(keyFromSeed(t, "a")), authorizedKeyLine(keyFromSeed(t, "b"))
 	node := lifecycle.Node{Name: "ncn-w001", Addr: "10.1.1.4:2222"}
 	require.NoError(t, os.WriteFile(file, []byte("[10.1.1.4]:2222 "+a+"ncn-w002 "+a), 0o640))
 	require.NoError(t, os.Symlink(file, dir+"/link"))
-	r := keeper(t, dir+"/link")
+	r := newKnownHostsRunner(t, dir+"/link")
 	require.NoError(t, r.KeepHostKeys(t.Context(), node, []string{b, a}))
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
@@ -127,7 +127,7 @@ func TestKeepHostKeys(t *testing.T) {
 }
 
 func TestKeepHostKeysRefuses(t *testing.T) {
-	a, b := line(key(t, "a")), line(key(t, "b"))
+	a, b := authorizedKeyLine(keyFromSeed(t, "a")), authorizedKeyLine(keyFromSeed(t, "b"))
 	node := lifecycle.Node{Name: "ncn-w001"}
 	tests := map[string]struct {
 		before string
@@ -147,25 +147,25 @@ func TestKeepHostKeysRefuses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "known_hosts")
 			require.NoError(t, os.WriteFile(file, []byte(tt.before), 0o600))
-			err := keeper(t, file).KeepHostKeys(t.Context(), tt.node, tt.keys)
+			err := newKnownHostsRunner(t, file).KeepHostKeys(t.Context(), tt.node, tt.keys)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
 			require.Equal(t, tt.before, string(text))
 		})
 	}
-	require.ErrorIs(t, keeper(t, "").KeepHostKeys(t.Context(), node, []string{a}), lifecycle.Invalid)
+	require.ErrorIs(t, newKnownHostsRunner(t, "").KeepHostKeys(t.Context(), node, []string{a}), lifecycle.Invalid)
 }
 
 // TestKeepersTakeTurns has two Runners, as two processes would, keep keys of many nodes in one file.
 func TestKeepersTakeTurns(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "known_hosts")
-	runners := []*sshrun.Runner{keeper(t, file), keeper(t, file)}
+	runners := []*sshrun.Runner{newKnownHostsRunner(t, file), newKnownHostsRunner(t, file)}
 	var wg sync.WaitGroup
 	for i := range 20 {
 		wg.Go(func() {
 			node := lifecycle.Node{Name: "ncn-w0" + string(rune('a'+i))}
-			require.NoError(t, runners[i%2].KeepHostKeys(t.Context(), node, []string{line(key(t, node.Name))}))
+			require.NoError(t, runners[i%2].KeepHostKeys(t.Context(), node, []string{authorizedKeyLine(keyFromSeed(t, node.Name))}))
 		})
 	}
 	wg.Wait()
@@ -184,7 +184,7 @@ func TestALockHeldElsewhereEndsWithTheContext(t *testing.T) {
 	require.True(t, locked)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 	defer cancel()
-	err = keeper(t, file).KeepHostKeys(ctx, lifecycle.Node{Name: "ncn-w001"}, []string{line(key(t, "a"))})
+	err = newKnownHostsRunner(t, file).KeepHostKeys(ctx, lifecycle.Node{Name: "ncn-w001"}, []string{authorizedKeyLine(keyFromSeed(t, "a"))})
 	require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
 	require.NoFileExists(t, file)
 }

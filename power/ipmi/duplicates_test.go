@@ -31,8 +31,8 @@ func TestRepeatedSetup(t *testing.T) {
 			t.Run(fmt.Sprintf("message %#x, %s", message, name), func(t *testing.T) {
 				t.Parallel()
 				var tries atomic.Int32
-				r := newRig(t, &powertest.Machine{Initial: power.On}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 8 })
-				r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+				r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 8 })
+				r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 					if p.ToBMC && p.Type == openSession {
 						tries.Add(1)
 					}
@@ -57,7 +57,7 @@ func TestRepeatedSetup(t *testing.T) {
 
 // A BMC that computes RAKP message 3 otherwise (ipmitool's "intelplus" and "sun") refuses every login after message 2.
 func TestNoEndOfRefusedLogins(t *testing.T) {
-	r := newRig(t, &powertest.Machine{Initial: power.Off}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 64 })
+	r := newBMCFixture(t, &powertest.Machine{Initial: power.Off}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 64 })
 	front, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer front.Close()
@@ -107,7 +107,7 @@ func TestEncryptedSetupAnswerIsIgnored(t *testing.T) {
 		return append(append(p, 0xff, 0xff, 2, 7), make([]byte, 16)...)
 	}
 	for flags, want := range map[byte]bool{0: true, 0xc0: false} {
-		taken, err := ipmi.Accept([][]byte{packet(rakp3)}, [][]byte{packet((rakp3 + 1) | flags)})
+		taken, err := ipmi.AcceptsLastPacket([][]byte{packet(rakp3)}, [][]byte{packet((rakp3 + 1) | flags)})
 		require.NoError(t, err)
 		require.Equal(t, want, taken, "flags %#x", flags)
 	}

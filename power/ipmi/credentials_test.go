@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// memory is Credentials that remember what a source answered until they are told to forget it.
-type memory struct {
+// cachingCredentials is Credentials that remember what a source answered until they are told to forget it.
+type cachingCredentials struct {
 	source lifecycle.Credentials
 
 	mu     sync.Mutex
@@ -23,7 +23,7 @@ type memory struct {
 	forgot []string
 }
 
-func (m *memory) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
+func (m *cachingCredentials) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if cred, ok := m.kept[what]; ok {
@@ -36,7 +36,7 @@ func (m *memory) Credential(ctx context.Context, what string) (lifecycle.Credent
 	return cred, err
 }
 
-func (m *memory) Forget(what string) {
+func (m *cachingCredentials) Forget(what string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.forgot = append(m.forgot, what)
@@ -47,8 +47,8 @@ func (m *memory) Forget(what string) {
 func TestForgets(t *testing.T) {
 	for when, first := range map[string]bool{"at first": true, "later": false} {
 		t.Run(when, func(t *testing.T) {
-			m := &memory{kept: map[string]lifecycle.Credential{}}
-			r := newRig(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
+			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
+			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
 			m.source = r.vault
 			old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
 			if !first {
@@ -56,7 +56,7 @@ func TestForgets(t *testing.T) {
 				require.NoError(t, err)
 				r.vault.asked = 0
 				old = m.kept["bmc/"+name]
-				r.restart(t, "canary-new")
+				r.restartWithPassword(t, "canary-new")
 			}
 			m.kept["bmc/"+name] = old
 			_, err := r.ctl.State(t.Context(), r.bmc)
@@ -67,8 +67,8 @@ func TestForgets(t *testing.T) {
 	}
 }
 
-// restart has the BMC come again with another password, which the vault has.
-func (r *rig) restart(t *testing.T, password string) {
+// restartWithPassword has the BMC come again with another password, which the vault has.
+func (r *bmcFixture) restartWithPassword(t *testing.T, password string) {
 	t.Helper()
 	addr := r.srv.Addr()
 	require.NoError(t, r.srv.Close())
@@ -82,10 +82,10 @@ func (r *rig) restart(t *testing.T, password string) {
 
 // When the vault has no newer password, the Controller does not log in a second time.
 func TestForgetsInVain(t *testing.T) {
-	m := &memory{kept: map[string]lifecycle.Credential{}}
-	r := newRig(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
+	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
+	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
 	var setups atomic.Int32
-	r.via(t, func(p fakebmc.Packet) fakebmc.Verdict {
+	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 		if p.ToBMC && p.Type == openSession {
 			setups.Add(1)
 		}

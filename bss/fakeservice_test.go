@@ -17,8 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 )
 
-// toy is a small service that behaves like the recorded one. Set its faults before use.
-type toy struct {
+// fakeService is a small service that behaves like the recorded one. Set its faults before use.
+type fakeService struct {
 	mu      sync.Mutex
 	entries map[string]bss.Entry
 	fetched map[string]int64
@@ -31,8 +31,8 @@ type toy struct {
 	onGet   func(n int, e bss.Entry) (bss.Entry, error) // decides about get n, counted from 1
 }
 
-func newToy(entries ...bss.Entry) *toy {
-	t := &toy{entries: map[string]bss.Entry{}, fetched: map[string]int64{}}
+func newFakeService(entries ...bss.Entry) *fakeService {
+	t := &fakeService{entries: map[string]bss.Entry{}, fetched: map[string]int64{}}
 	for _, e := range entries {
 		t.entries[e.Hosts[0]] = copyEntry(e)
 	}
@@ -53,20 +53,20 @@ func copyEntry(e bss.Entry) bss.Entry {
 	return out
 }
 
-func (t *toy) entry(host string) bss.Entry {
+func (t *fakeService) storedEntry(host string) bss.Entry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return copyEntry(t.entries[host])
 }
 
-func (t *toy) sent() []bss.Patch {
+func (t *fakeService) receivedPatches() []bss.Patch {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Clone(t.writes)
 }
 
-func (t *toy) Get(ctx context.Context, host string) (bss.Entry, error) {
-	if err := check(ctx, host); err != nil {
+func (t *fakeService) Get(ctx context.Context, host string) (bss.Entry, error) {
+	if err := checkContextAndHost(ctx, host); err != nil {
 		return bss.Entry{}, err
 	}
 	t.mu.Lock()
@@ -83,15 +83,15 @@ func (t *toy) Get(ctx context.Context, host string) (bss.Entry, error) {
 	return e, nil
 }
 
-func check(ctx context.Context, host string) error {
+func checkContextAndHost(ctx context.Context, host string) error {
 	if err := ctx.Err(); err != nil {
 		return lifecycle.Wrap(err, "toy", "")
 	}
 	return bss.CheckHost(host)
 }
 
-func (t *toy) Patch(ctx context.Context, p bss.Patch) error {
-	if err := check(ctx, p.Host); err != nil {
+func (t *fakeService) Patch(ctx context.Context, p bss.Patch) error {
+	if err := checkContextAndHost(ctx, p.Host); err != nil {
 		return err
 	}
 	t.mu.Lock()
@@ -103,7 +103,7 @@ func (t *toy) Patch(ctx context.Context, p bss.Patch) error {
 		if lost {
 			return nil
 		}
-		return t.merge(p)
+		return t.applyPatch(p)
 	}
 	if t.onPatch != nil {
 		return t.onPatch(n, apply)
@@ -111,8 +111,8 @@ func (t *toy) Patch(ctx context.Context, p bss.Patch) error {
 	return apply()
 }
 
-// merge reads, merges and stores without a lock, like the real service.
-func (t *toy) merge(p bss.Patch) error {
+// applyPatch reads, merges and stores without a lock, like the real service.
+func (t *fakeService) applyPatch(p bss.Patch) error {
 	t.mu.Lock()
 	e, ok := t.entries[p.Host]
 	t.mu.Unlock()
@@ -164,11 +164,11 @@ func mergeObject(target, patch map[string]any) map[string]any {
 	return target
 }
 
-func (t *toy) Put(ctx context.Context, e bss.Entry) error {
+func (t *fakeService) Put(ctx context.Context, e bss.Entry) error {
 	if len(e.Hosts) != 1 {
 		return lifecycle.Errorf(lifecycle.Invalid, "toy", "", "want one host")
 	}
-	if err := check(ctx, e.Hosts[0]); err != nil {
+	if err := checkContextAndHost(ctx, e.Hosts[0]); err != nil {
 		return err
 	}
 	t.mu.Lock()
@@ -177,15 +177,15 @@ func (t *toy) Put(ctx context.Context, e bss.Entry) error {
 	return nil
 }
 
-func (t *toy) fetch(_ context.Context, host, endpoint string) error {
+func (t *fakeService) recordFetch(_ context.Context, host, endpoint string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.fetched[host+" "+endpoint] = 1795168324
 	return nil
 }
 
-func (t *toy) LastFetch(ctx context.Context, host, endpoint string) (int64, error) {
-	if err := check(ctx, host); err != nil {
+func (t *fakeService) LastFetch(ctx context.Context, host, endpoint string) (int64, error) {
+	if err := checkContextAndHost(ctx, host); err != nil {
 		return 0, err
 	}
 	if endpoint != bss.BootScript && endpoint != bss.UserData {
@@ -197,15 +197,15 @@ func (t *toy) LastFetch(ctx context.Context, host, endpoint string) (int64, erro
 }
 
 // ServeHTTP answers as recorded, also 200 "Hello World!" for unknown paths.
-func (t *toy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (t *fakeService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method + " " + r.URL.Path {
 	case "GET /apis/bss/boot/v1/bootparameters":
 		e, err := t.Get(r.Context(), r.URL.Query().Get("name"))
 		if err != nil {
-			problem(w, 404, "Cannot find boot parameters for requested Hosts")
+			writeProblem(w, 404, "Cannot find boot parameters for requested Hosts")
 			return
 		}
-		reply(w, []bss.Entry{e})
+		writeJSON(w, []bss.Entry{e})
 	case "PATCH /apis/bss/boot/v1/bootparameters":
 		var b struct {
 			Hosts                  []string
@@ -213,54 +213,54 @@ func (t *toy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			CloudInit              json.RawMessage `json:"cloud-init"`
 		}
 		if err := json.NewDecoder(r.Body).Decode(&b); err != nil || len(b.Hosts) != 1 {
-			problem(w, 400, "Bad Request")
+			writeProblem(w, 400, "Bad Request")
 			return
 		}
 		if err := t.Patch(r.Context(), bss.Patch{Host: b.Hosts[0], Params: b.Params, Kernel: b.Kernel, Initrd: b.Initrd, CloudInit: b.CloudInit}); err != nil {
-			problem(w, 404, "Not Found: Error looking up "+b.Hosts[0])
+			writeProblem(w, 404, "Not Found: Error looking up "+b.Hosts[0])
 			return
 		}
-		reply(w, nil)
+		writeJSON(w, nil)
 	case "PUT /apis/bss/boot/v1/bootparameters":
 		var e bss.Entry
 		dec := json.NewDecoder(r.Body)
 		dec.UseNumber()
 		if err := dec.Decode(&e); err != nil {
-			problem(w, 400, "Bad Request: "+err.Error())
+			writeProblem(w, 400, "Bad Request: "+err.Error())
 			return
 		}
 		_ = t.Put(r.Context(), e)
-		reply(w, nil)
+		writeJSON(w, nil)
 	case "GET /apis/bss/boot/v1/endpoint-history":
 		host, endpoint := r.URL.Query().Get("name"), r.URL.Query().Get("endpoint")
 		at, err := t.LastFetch(r.Context(), host, endpoint)
 		if err != nil {
-			reply(w, []any{})
+			writeJSON(w, []any{})
 			return
 		}
-		reply(w, []any{map[string]any{"name": host, "endpoint": endpoint, "last_epoch": at}})
+		writeJSON(w, []any{map[string]any{"name": host, "endpoint": endpoint, "last_epoch": at}})
 	default:
 		_, _ = io.WriteString(w, "Hello World!")
 	}
 }
 
-func reply(w http.ResponseWriter, v any) {
+func writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json; charset=UTF-8")
 	if v != nil {
 		_ = json.NewEncoder(w).Encode(v)
 	}
 }
 
-func problem(w http.ResponseWriter, status int, detail string) {
+func writeProblem(w http.ResponseWriter, status int, detail string) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(map[string]any{"type": "about:blank", "title": http.StatusText(status), "detail": detail, "status": status})
 }
 
-// inMemory is a transport without sockets, so that a client works on the clock of a synctest bubble.
-type inMemory struct{ h http.Handler }
+// inMemoryTransport is a transport without sockets, so that a client works on the clock of a synctest bubble.
+type inMemoryTransport struct{ h http.Handler }
 
-func (m inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
+func (m inMemoryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
@@ -269,13 +269,13 @@ func (m inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
 	return rec.Result(), nil
 }
 
-func clientOf(h http.Handler) *bss.Client {
-	return bss.New(bss.Config{URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: inMemory{h}}})
+func newClientForHandler(h http.Handler) *bss.Client {
+	return bss.New(bss.Config{URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: inMemoryTransport{h}}})
 }
 
 const xname = "x3000c0s7b0n0"
 
-func worker() bss.Entry {
+func newWorkerEntry() bss.Entry {
 	return bss.Entry{
 		Hosts:  []string{xname},
 		Params: "ip=mgmt1:auto6 ip=mgmt0:auto6 console=tty0 metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.109 metal.no-wipe=1 root=live:LABEL=SQFSRAID rd.luks append quiet",
@@ -288,4 +288,4 @@ func worker() bss.Entry {
 	}
 }
 
-func words(line string) []string { return strings.Fields(line) }
+func splitWords(line string) []string { return strings.Fields(line) }

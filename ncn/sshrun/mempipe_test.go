@@ -13,31 +13,31 @@ func ed25519Key(seed []byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed(
 
 // memPipe returns the two ends of a connection in memory whose writes do not wait, as those of TCP do not.
 func memPipe() (net.Conn, net.Conn) {
-	a, b := newBuffer(), newBuffer()
+	a, b := newPipeBuffer(), newPipeBuffer()
 	return &memConn{in: a, out: b}, &memConn{in: b, out: a}
 }
 
-type buffer struct {
+type pipeBuffer struct {
 	mu     sync.Mutex
 	cond   *sync.Cond
 	data   bytes.Buffer
 	closed bool
 }
 
-func newBuffer() *buffer {
-	b := &buffer{}
+func newPipeBuffer() *pipeBuffer {
+	b := &pipeBuffer{}
 	b.cond = sync.NewCond(&b.mu)
 	return b
 }
 
-func (b *buffer) close() {
+func (b *pipeBuffer) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
 	b.cond.Broadcast()
 }
 
-type memConn struct{ in, out *buffer }
+type memConn struct{ in, out *pipeBuffer }
 
 func (c *memConn) Read(p []byte) (int, error) {
 	c.in.mu.Lock()

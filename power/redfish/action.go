@@ -36,50 +36,50 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 	if !ok {
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "unknown action %q", string(a))
 	}
-	return c.within(ctx, op, bmc, func(ctx context.Context, t *talk) error {
-		m, err := t.machine(ctx)
+	return c.withSession(ctx, op, bmc, func(ctx context.Context, t *session) error {
+		m, err := t.readSystem(ctx)
 		if err != nil {
 			return err
 		}
-		before := stateOf(m.object)
+		before := powerStateOf(m.jsonObject)
 		if before == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
 			return t.errorf(lifecycle.Precondition, "the machine is off, %s was not sent: turn it on instead", a)
 		}
-		target, word, err := t.resetAction(ctx, m, a, words)
+		target, word, err := t.findResetAction(ctx, m, a, words)
 		if err != nil {
 			return err
 		}
-		answer, err := t.write(ctx, "the command "+string(a)+" (ResetType "+word+")",
+		answer, err := t.sendCommand(ctx, "the command "+string(a)+" (ResetType "+word+")",
 			request{method: http.MethodPost, path: target, body: map[string]string{"ResetType": word}})
 		switch {
 		case err == nil && answer.status == http.StatusAccepted:
-			return t.follow(ctx, answer)
-		case (answer.status == http.StatusConflict || answer.status == http.StatusBadRequest) && already(a, before):
+			return t.pollTask(ctx, answer)
+		case (answer.status == http.StatusConflict || answer.status == http.StatusBadRequest) && isAlreadyInState(a, before):
 			return nil
 		}
 		return err
 	})
 }
 
-// already reports whether the machine is in the state that the action leads to.
-func already(a power.Action, before power.State) bool {
+// isAlreadyInState reports whether the machine is in the state that the action leads to.
+func isAlreadyInState(a power.Action, before power.State) bool {
 	return a == power.ActionOn && before == power.On || (a == power.ActionOff || a == power.ActionSoftOff) && before == power.Off
 }
 
-// resetAction returns the path for a reset, and the first of words that the BMC supports. If the BMC lists no words, the first is
+// findResetAction returns the path for a reset, and the first of words that the BMC supports. If the BMC lists no words, the first is
 // used.
-func (t *talk) resetAction(ctx context.Context, m resource, a power.Action, words []string) (target, word string, err error) {
-	action := m.object.object("Actions").object("#ComputerSystem.Reset")
-	link := action.text("target")
+func (t *session) findResetAction(ctx context.Context, m resource, a power.Action, words []string) (target, word string, err error) {
+	action := m.jsonObject.getObject("Actions").getObject("#ComputerSystem.Reset")
+	link := action.getString("target")
 	if link == "" {
 		return "", "", t.errorf(lifecycle.Invalid, "the BMC at %s offers no reset of the machine: use another transport", t.addr)
 	}
-	if target, err = local(link, t.addr); err != nil {
+	if target, err = resolveLocalLink(link, t.addr); err != nil {
 		return "", "", t.errorf(lifecycle.Invalid, "%w", err)
 	}
-	listed, known := action.texts("ResetType@Redfish.AllowableValues")
-	if info := action.text("@Redfish.ActionInfo"); !known && info != "" {
-		if listed, known, err = t.actionInfo(ctx, info); err != nil {
+	listed, known := action.getStrings("ResetType@Redfish.AllowableValues")
+	if info := action.getString("@Redfish.ActionInfo"); !known && info != "" {
+		if listed, known, err = t.readAllowedResetTypes(ctx, info); err != nil {
 			return "", "", err
 		}
 	}
@@ -92,61 +92,61 @@ func (t *talk) resetAction(ctx context.Context, m resource, a power.Action, word
 		}
 	}
 	return "", "", t.errorf(lifecycle.Invalid, "the BMC at %s cannot do %s, which is ResetType %s; it offers %s: use another transport",
-		t.addr, a, strings.Join(words, " or "), line(strings.Join(listed, ", ")))
+		t.addr, a, strings.Join(words, " or "), sanitizeLine(strings.Join(listed, ", ")))
 }
 
-// actionInfo reads the supported ResetTypes from the ActionInfo resource, which some BMCs use.
-func (t *talk) actionInfo(ctx context.Context, link string) (listed []string, known bool, err error) {
-	info, err := t.linked(ctx, link)
+// readAllowedResetTypes reads the supported ResetTypes from the ActionInfo resource, which some BMCs use.
+func (t *session) readAllowedResetTypes(ctx context.Context, link string) (listed []string, known bool, err error) {
+	info, err := t.readLinkedResource(ctx, link)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, false, nil
 	}
 	if err != nil {
 		return nil, false, err
 	}
-	for _, p := range info.objects("Parameters") {
-		if p.text("Name") == "ResetType" {
-			listed, known = p.texts("AllowableValues")
+	for _, p := range info.getObjects("Parameters") {
+		if p.getString("Name") == "ResetType" {
+			listed, known = p.getStrings("AllowableValues")
 		}
 	}
 	return listed, known, nil
 }
 
-// follow polls the monitor of a task for a short time, and returns an error if the task failed.
-func (t *talk) follow(ctx context.Context, accepted answer) error {
-	path, err := local(accepted.header.Get("Location"), t.addr)
+// pollTask polls the monitor of a task for a short time, and returns an error if the task failed.
+func (t *session) pollTask(ctx context.Context, accepted response) error {
+	path, err := resolveLocalLink(accepted.header.Get("Location"), t.addr)
 	if err != nil {
 		return nil // the command was accepted; the monitor is optional
 	}
 	ctx, cancel := context.WithTimeout(ctx, taskTimeout)
 	defer cancel()
-	for pause := firstPause / 4; rest(ctx, pause); pause *= 2 {
-		a, err := t.authorized(ctx, request{method: http.MethodGet, path: path})
+	for pause := initialBackoff / 4; sleepOrCancel(ctx, pause); pause *= 2 {
+		a, err := t.sendAuthenticated(ctx, request{method: http.MethodGet, path: path})
 		switch {
 		case err != nil || a.status == http.StatusNotFound || a.status == http.StatusGone || a.status == http.StatusForbidden:
 			return nil // as above
 		case a.status > 299 && a.status != http.StatusServiceUnavailable:
-			return t.errorf(lifecycle.Unknown, "the BMC at %s accepted the command and failed with %d%s: look before you send it again", t.addr, a.status, t.says(a))
+			return t.errorf(lifecycle.Unknown, "the BMC at %s accepted the command and failed with %d%s: look before you send it again", t.addr, a.status, t.redactedErrorText(a))
 		}
-		o, err := parse(a.body)
+		o, err := parseDocument(a.body)
 		if err != nil && a.status == http.StatusAccepted {
 			continue
 		}
-		switch state := o.text("TaskState"); state {
+		switch state := o.getString("TaskState"); state {
 		case "Exception", "Killed", "Cancelled":
 			return t.errorf(lifecycle.Unknown, "the BMC at %s accepted the command, and its task ended as %s: look before you send it again", t.addr, state)
 		case "Completed":
 			return nil
 		}
-		if a.status != http.StatusAccepted && a.status != http.StatusServiceUnavailable && o.text("TaskState") == "" {
+		if a.status != http.StatusAccepted && a.status != http.StatusServiceUnavailable && o.getString("TaskState") == "" {
 			return nil
 		}
 	}
 	return nil
 }
 
-// asks reports whether err is a refusal after which another form can be tried.
-func asks(err error) bool {
+// canTryOtherVariant reports whether err is a refusal after which another form can be tried.
+func canTryOtherVariant(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Conflict, lifecycle.NotFound:
 		return !errors.Is(err, errTooLarge)

@@ -17,19 +17,19 @@ import (
 // Errors: NotFound without a private key; Precondition when no available key opens the archive, or another program encrypted it;
 // Invalid for a malformed key; and those of the Credentials.
 func (s *Store) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
-	plain, err := s.open(ctx, r, sealing)
+	plain, err := s.decryptReader(ctx, r, sealing)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "agecrypt.Open", "")
 	}
 	return plain, nil
 }
 
-func (s *Store) open(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
+func (s *Store) decryptReader(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	if sealing.Algorithm != Algorithm {
 		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "",
 			"it is sealed with %.100q, and this store opens %s: use the store that made it", sealing.Algorithm, Algorithm)
 	}
-	identities, err := s.identities(ctx)
+	identities, err := s.loadIdentities(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (s *Store) open(ctx context.Context, r io.Reader, sealing backup.Sealing) (
 	return plain, nil
 }
 
-func (s *Store) identities(ctx context.Context) ([]age.Identity, error) {
+func (s *Store) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	if s.cfg.Identities == nil {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "agecrypt.Config.Identities is nil: set the source of the private keys")
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-// memory is Credentials that remember what a source answered until they are told to forget it.
-type memory struct {
+// cachingCredentials is Credentials that remember what a source answered until they are told to forget it.
+type cachingCredentials struct {
 	source lifecycle.Credentials
 
 	mu     sync.Mutex
@@ -24,7 +24,7 @@ type memory struct {
 	forgot []string
 }
 
-func (m *memory) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
+func (m *cachingCredentials) Credential(ctx context.Context, what string) (lifecycle.Credential, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if cred, ok := m.kept[what]; ok {
@@ -37,7 +37,7 @@ func (m *memory) Credential(ctx context.Context, what string) (lifecycle.Credent
 	return cred, err
 }
 
-func (m *memory) Forget(what string) {
+func (m *cachingCredentials) Forget(what string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.forgot = append(m.forgot, what)
@@ -48,8 +48,8 @@ func (m *memory) Forget(what string) {
 func TestForgets(t *testing.T) {
 	for when, first := range map[string]bool{"at first": true, "later": false} {
 		t.Run(when, func(t *testing.T) {
-			m := &memory{kept: map[string]lifecycle.Credential{}}
-			r := newRig(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Credentials = m })
+			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
+			r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Credentials = m })
 			m.source = r.vault
 			old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
 			if !first {
@@ -73,8 +73,8 @@ func TestForgets(t *testing.T) {
 
 // When the vault has no newer password, the Controller does not log in a second time.
 func TestForgetsInVain(t *testing.T) {
-	m := &memory{kept: map[string]lifecycle.Credential{}}
-	r := newRig(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Credentials = m })
+	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
+	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Credentials = m })
 	m.source = r.vault
 	r.vault.answer = func(int) (lifecycle.Credential, error) {
 		return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-wrong")}, nil
@@ -82,14 +82,14 @@ func TestForgetsInVain(t *testing.T) {
 	_, err := r.ctl.State(t.Context(), r.bmc)
 	require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
 	require.Equal(t, 2, r.vault.asked)
-	refused := slices.DeleteFunc(r.events("GET"), func(e fakebmc.RedfishEvent) bool { return e.Status != http.StatusUnauthorized })
+	refused := slices.DeleteFunc(r.requestsWithMethod("GET"), func(e fakebmc.RedfishEvent) bool { return e.Status != http.StatusUnauthorized })
 	require.Len(t, refused, 1, "more may lock the user out")
 }
 
 // The cache is also cleared for BMCs that only support sessions.
 func TestForgetsSessionOnly(t *testing.T) {
-	m := &memory{kept: map[string]lifecycle.Credential{}}
-	r := newRig(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true}, func(c *redfish.Config) { c.Credentials = m })
+	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
+	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true}, func(c *redfish.Config) { c.Credentials = m })
 	m.source = r.vault
 	m.kept["bmc/"+name] = lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
 	_, err := r.ctl.State(t.Context(), r.bmc)

@@ -1,0 +1,77 @@
+package power
+
+import (
+	"context"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// escalationStep is one command of a ladder, and the time to wait for its effect before the next rung.
+type escalationStep struct {
+	action Action
+	wait   time.Duration
+}
+
+// escalationSteps lists the commands that lead to target, mildest first. All are safe to repeat.
+func (o options) escalationSteps(target State) []escalationStep {
+	action := ActionOn
+	var rungs []escalationStep
+	if target == Off {
+		action = ActionOff
+		switch o.shutdown {
+		case shutdownSoftOnly:
+			return []escalationStep{{ActionSoftOff, o.timeout}}
+		case shutdownSoftFirst:
+			rungs = append(rungs, escalationStep{ActionSoftOff, o.grace})
+		}
+	}
+	for range maxSends {
+		rungs = append(rungs, escalationStep{action, o.retryIntervalOr(defaultRetryInterval)})
+	}
+	return rungs
+}
+
+// driveToState brings a machine to target, and returns when the BMC has confirmed the state.
+func driveToState(ctx context.Context, op string, ctl Controller, bmc BMC, target State, o options) error {
+	return runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
+		rungs := o.escalationSteps(target)
+		var due time.Time      // when the next command may be sent
+		var graceEnd time.Time // of a shutdown that the BMC refuses for now
+		for {
+			seen, err := w.pollState(ctx)
+			if err != nil || seen == target {
+				return err
+			}
+			// Send nothing while the state is unknown: the machine may be in the target state.
+			if seen != "" && len(rungs) > 0 && !time.Now().Before(due) {
+				if o.shutdown == shutdownSoftFirst && o.forceCheck != nil && rungs[0].action == ActionOff {
+					if err := o.forceCheck(ctx); err != nil {
+						return err
+					}
+				}
+				had, err := w.sendCommand(ctx, rungs[0].action)
+				if had && rungs[0].action == ActionOff {
+					o.forceCheck = nil // after a refusal, time passes, and the check is due again
+				}
+				switch {
+				case err != nil && rungs[0].action == ActionSoftOff && len(rungs) > 1 && lifecycle.KindOf(err) == lifecycle.Invalid:
+					rungs = rungs[1:] // the BMC cannot ask the operating system; force is allowed
+				case err != nil:
+					return err
+				case had:
+					due = time.Now().Add(rungs[0].wait)
+					rungs = rungs[1:]
+					w.interval = o.initialPoll
+				case rungs[0].action == ActionSoftOff && len(rungs) > 1 && graceEnd.IsZero():
+					graceEnd = time.Now().Add(o.grace)
+				case rungs[0].action == ActionSoftOff && len(rungs) > 1 && !time.Now().Before(graceEnd):
+					rungs = rungs[1:]
+				}
+			}
+			if err := w.waitForNextPoll(ctx, "to be "+string(target)); err != nil {
+				return err
+			}
+		}
+	})
+}

@@ -1,0 +1,131 @@
+package power
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// poller is one wait for a state of one BMC, with the observations so far.
+type poller struct {
+	op  string
+	ctl Controller
+	bmc BMC
+	o   options
+
+	caller   context.Context // the caller's context, to tell its end from our deadline
+	start    time.Time
+	interval time.Duration
+
+	lastState      State // "" until the BMC has answered
+	lastErr        error // of the last question or write, nil when it was answered
+	lastCommandErr error // of the last command, nil when it was accepted
+	sends          int   // commands that may have reached the BMC
+}
+
+// runWithPoller runs f under the deadline of one wait.
+func runWithPoller(ctx context.Context, op string, ctl Controller, bmc BMC, o options, f func(context.Context, *poller) error) error {
+	w := &poller{op: op, ctl: ctl, bmc: bmc, o: o, caller: ctx, start: time.Now(), interval: o.initialPoll}
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	defer cancel()
+	return f(ctx, w)
+}
+
+// pollState reads the state once. A temporary failure is stored in w.lastErr, and the state is "".
+func (w *poller) pollState(ctx context.Context) (State, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	s, err := w.ctl.State(ctx, w.bmc)
+	w.lastErr = err
+	if err == nil {
+		w.lastState = s
+		return s, nil
+	}
+	if isPermanent(err) {
+		return "", lifecycle.Wrap(err, w.op, w.bmc.String())
+	}
+	return "", nil
+}
+
+// sendCommand sends one command, and reports whether the BMC may have received it. After false and a nil error, the command can be sent
+// again at the next poll.
+func (w *poller) sendCommand(ctx context.Context, a Action) (had bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	err = w.ctl.Do(ctx, w.bmc, a)
+	w.lastCommandErr = err
+	switch {
+	case err != nil && isPermanent(err):
+		return false, lifecycle.Wrap(err, w.op, w.bmc.String())
+	case isTemporaryRefusal(err):
+		return false, nil
+	}
+	w.sends++
+	return true, nil
+}
+
+// waitForNextPoll waits until the next poll and reports progress. When the wait is over, sleep returns an error.
+func (w *poller) waitForNextPoll(ctx context.Context, want string) error {
+	w.o.progress(w.bmc.String()+" "+want, w.describeProgress())
+	t := time.NewTimer(w.interval)
+	defer t.Stop()
+	w.interval = min(2*w.interval, max(w.o.maxPoll, w.o.initialPoll))
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return w.timeoutError(want)
+	}
+}
+
+// timeoutError returns the error for a wait that has ended, with the last observations.
+func (w *poller) timeoutError(want string) error {
+	kind, how := lifecycle.Timeout, fmt.Sprintf("waited %v", time.Since(w.start).Round(time.Millisecond))
+	cause := cmp.Or(w.lastErr, w.lastCommandErr)
+	if err := w.caller.Err(); err != nil {
+		kind, how, cause = lifecycle.KindOf(err), "was told to stop waiting", err
+	}
+	if cause == nil {
+		cause = errors.New("look at the machine's console and at the BMC's event log")
+	}
+	return lifecycle.Errorf(kind, w.op, w.bmc.String(), "%s for the machine of the BMC at %s %s; %s: %w",
+		how, w.bmc.Host, want, w.describeLastState(), cause)
+}
+
+func (w *poller) describeProgress() string {
+	s := w.describeLastState()
+	if err := cmp.Or(w.lastErr, w.lastCommandErr); err != nil {
+		s += ": " + err.Error()
+	}
+	return s
+}
+
+func (w *poller) describeLastState() string {
+	state := "it never reported its state"
+	if w.lastState != "" {
+		state = "last seen " + string(w.lastState)
+	}
+	return fmt.Sprintf("%s, commands sent: %d", state, w.sends)
+}
+
+// isPermanent reports whether a retry is useless.
+func isPermanent(err error) bool {
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound, lifecycle.Conflict:
+		return true
+	}
+	return false
+}
+
+// isTemporaryRefusal reports whether a command was refused because of a state of the machine or BMC that may pass.
+func isTemporaryRefusal(err error) bool {
+	kind := lifecycle.KindOf(err)
+	return kind == lifecycle.Unavailable || kind == lifecycle.Precondition
+}
+
+// hadNoEffect reports whether err proves that the command had no effect. After any other error, the command may have taken effect.
+func hadNoEffect(err error) bool { return isTemporaryRefusal(err) || isPermanent(err) }
