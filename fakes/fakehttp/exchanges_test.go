@@ -22,12 +22,12 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 )
 
-// shared returns a file of the recorded material, or skips the test.
+// shared returns a third-party dump from $LIFECYCLE_SHARED, or skips the test.
 func shared(t *testing.T, name string) []byte {
 	t.Helper()
 	dir := os.Getenv("LIFECYCLE_SHARED")
 	if dir == "" {
-		t.Skip("LIFECYCLE_SHARED is not set: the recorded exchanges and dumps are NOT tested")
+		t.Skip("LIFECYCLE_SHARED is not set: the dumps of a real system are NOT tested")
 	}
 	text, err := os.ReadFile(filepath.Join(dir, name))
 	require.NoError(t, err)
@@ -54,7 +54,9 @@ type recording struct {
 var exchangeText = regexp.MustCompile("(?ms)^(?:## (\\S)\\.[^\n]*|### ([^\n]*))\n(?:\n```http\n(.*?)\n--- response\n(.*?)^```)?")
 
 func readRecording(t *testing.T) recording {
-	text := string(shared(t, "facts/bss-smd-sls-exchanges.md"))
+	data, err := os.ReadFile("testdata/bss-smd-sls-exchanges.md")
+	require.NoError(t, err)
+	text := string(data)
 	r := recording{sections: map[string][]exchange{}}
 	_, rest, ok := strings.Cut(text, "```json\n")
 	require.True(t, ok)
