@@ -1,4 +1,5 @@
-# Commands for the root of a clone. They need Go and a C compiler for the race detector; everything else they get themselves.
+# Commands for the root of a clone. `make demo` and `make test` need only Go and bash. `make test-all` also needs
+# a C compiler, for the race detector. The other targets install their own tools.
 
 SHELL = /bin/bash
 .SHELLFLAGS = -o pipefail -c
@@ -7,10 +8,10 @@ GO ?= go
 # With TESTFLAGS=, itest, vm and cluster print only the tests that fail, so that the end of a log has the reason.
 TESTFLAGS ?= -v
 
-# The documents of real systems that some tests read; unset, those tests skip by name.
+# Optional: a directory with third-party dumps of a real system in data/. Without it, their tests are skipped.
 export LIFECYCLE_SHARED
 
-.PHONY: demo demo-quick page test seeds mutants sim itest vm vm-mutants cluster lint tidy tidy-check bench fuzz
+.PHONY: demo demo-quick page test test-all release seeds mutants sim itest vm vm-mutants cluster lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a cluster on loopback, and look at what was left
 demo:
@@ -24,10 +25,28 @@ demo-quick:
 page:
 	@bash examples/server/page.sh
 
-## test: unit tests, conformance on both faces, kill enumeration, examples; race detector
+## test: the quick tests: sampled kill points, small fleets, no race detector
+# Many tests wait for servers on loopback, so two packages run on each processor.
+PACKAGES_AT_ONCE ?= $(shell echo $$(( 2 * $$(getconf _NPROCESSORS_ONLN) )))
 test:
+	$(GO) test -short -vet=off -p $(PACKAGES_AT_ONCE) -timeout 20m ./examples/... ./...
+
+## test-all: all unit, conformance and example tests, with the race detector and in random order
+test-all:
 	$(GO) test -race -shuffle=on -timeout 20m ./...
 	cd examples && $(GO) test -race -shuffle=on -timeout 20m ./...
+
+## release: static, stripped ncnctl and server binaries in dist/, with SHA256SUMS
+VERSION ?= 0.1.0
+ARCHS ?= amd64 arm64
+RELEASE_LDFLAGS = -s -w -X github.com/ncnkit/lifecycle/examples/internal/buildinfo.release=$(VERSION)
+release:
+	rm -rf dist && mkdir dist
+	for arch in $(ARCHS); do for program in ncnctl server; do \
+		CGO_ENABLED=0 GOOS=linux GOARCH=$$arch $(GO) -C examples build -trimpath -ldflags '$(RELEASE_LDFLAGS)' \
+			-o "../dist/$${program}_$(VERSION)_linux_$$arch" ./$$program || exit 1; \
+	done; done
+	cd dist && $(if $(shell command -v sha256sum),sha256sum,shasum -a 256) *_linux_* | tee SHA256SUMS
 
 ## seeds: the rows of the documents that the server replaces: which work, which differ on purpose, and which are missing
 seeds:

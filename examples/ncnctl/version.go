@@ -3,6 +3,8 @@ package main
 import (
 	"runtime"
 	"runtime/debug"
+
+	"github.com/ncnkit/lifecycle/examples/internal/buildinfo"
 )
 
 type versionCmd struct{}
@@ -19,12 +21,12 @@ type version struct {
 // Run prints the version.
 func (*versionCmd) Run(a *app) error {
 	v := version{
-		Version: "unknown", Lifecycle: "unknown", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
+		Version: buildinfo.Version(), Lifecycle: buildinfo.Version(), // one repository has both
+		Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
 	}
 	if info, ok := debug.ReadBuildInfo(); ok {
-		v.Version = info.Main.Version
 		for _, dep := range info.Deps {
-			if dep.Path == "github.com/ncnkit/lifecycle" {
+			if dep.Path == "github.com/ncnkit/lifecycle" && dep.Version != "(devel)" && dep.Replace == nil {
 				v.Lifecycle = dep.Version
 			}
 		}

@@ -33,6 +33,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/examples/internal/buildinfo"
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/examples/server/metrics"
 	"github.com/ncnkit/lifecycle/examples/site"
@@ -41,10 +42,15 @@ import (
 
 func main() {
 	flag.Usage = func() {
-		fmt.Fprintln(os.Stderr, "Usage: server CONFIG.yaml\n\nServes the REST APIs, a page and metrics, and drives "+
+		fmt.Fprintln(os.Stderr, "Usage: server CONFIG.yaml | --version\n\nServes the REST APIs, a page and metrics, and drives "+
 			"the jobs of one site. docs/server.md has the settings.")
 	}
-	if flag.Parse(); flag.NArg() != 1 {
+	printVersion := flag.Bool("version", false, "print the version and exit")
+	if flag.Parse(); *printVersion {
+		fmt.Println("server", buildinfo.Version())
+		return
+	}
+	if flag.NArg() != 1 {
 		flag.Usage()
 		os.Exit(2)
 	}
