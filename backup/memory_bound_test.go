@@ -65,6 +65,9 @@ func (p *memoryPeak) peakMiB(t *testing.T) int64 {
 
 // A backup of any size takes the memory of its windows and buffers.
 func TestCreateGiB(t *testing.T) {
+	if testing.Short() {
+		t.Skip("streams up to 1 GiB")
+	}
 	const size = largeFileSize
 	store := &discardStore{Store: newMemoryStore(), peak: newMemoryPeak()}
 	m, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {

@@ -254,6 +254,9 @@ func currentHeapBytes() uint64 {
 }
 
 func TestBoundedMemory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("streams up to 1 GiB")
+	}
 	const size = 128 << 20
 	var peak uint64
 	store := heapSamplingStore{dirstore.New(dirstore.Config{Dir: t.TempDir()}), &peak}

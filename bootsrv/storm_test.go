@@ -152,6 +152,9 @@ func storm(tb testing.TB, dial func() (net.Conn, error), spread time.Duration) (
 // TestStorm boots 5,000 nodes over loopback, which begin within one second, each with five requests. None is even told to
 // come back; how long that took is told, and not judged.
 func TestStorm(t *testing.T) {
+	if testing.Short() {
+		t.Skip("boots thousands of nodes")
+	}
 	cfg := stormConfig(t)
 	cfg.Limits.Concurrent, cfg.Limits.Transfers = stormNodes, stormNodes
 	l := serve(t, cfg)
@@ -184,6 +187,9 @@ func (g *slowGate) Admit(context.Context, *bootsrv.Node, netip.Addr, string) (st
 
 // TestStormCapped boots the same nodes through 64 places. Most are told to come back, again and again; all boot in the end.
 func TestStormCapped(t *testing.T) {
+	if testing.Short() {
+		t.Skip("boots thousands of nodes")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		gate := &slowGate{takes: 20 * time.Millisecond}
 		cfg := stormConfig(t)

@@ -19,8 +19,8 @@ import (
 
 // TestTenThousandNodes upgrades them, 500 at a time, and tells the time and memory of the process.
 func TestTenThousandNodes(t *testing.T) {
-	if raceDetector {
-		t.Skip("it takes minutes with the race detector")
+	if raceDetector || testing.Short() {
+		t.Skip("too slow for -short and for the race detector")
 	}
 	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
 		t.Run(string(order), func(t *testing.T) { require.Less(t, upgradeTenThousand(t, order, 0), uint64(200)) })
@@ -30,8 +30,8 @@ func TestTenThousandNodes(t *testing.T) {
 // TestCostOfDrainingAllNodes tells the figures for the worst case: 10,000 runs are open at once, because all
 // nodes have jobs, and these end long before the nodes can boot.
 func TestCostOfDrainingAllNodes(t *testing.T) {
-	if raceDetector {
-		t.Skip("it takes minutes with the race detector")
+	if raceDetector || testing.Short() {
+		t.Skip("too slow for -short and for the race detector")
 	}
 	upgradeTenThousand(t, crus.AsFree, 10*time.Minute)
 }
@@ -138,8 +138,8 @@ func measure(t *testing.T, load jobEnds, order crus.Order) (makespan, idle float
 // TestCost compares a session on a full machine with a model of `scontrol reboot ASAP`: each node
 // reboots when its job ends, without a limit, and in the time that it needs on an empty machine.
 func TestCost(t *testing.T) {
-	if raceDetector {
-		t.Skip("it takes minutes with the race detector")
+	if raceDetector || testing.Short() {
+		t.Skip("too slow for -short and for the race detector")
 	}
 	_, least := measure(t, make(jobEnds, costNodes), crus.InSteps)
 	oneJob := make(jobEnds, costNodes)

@@ -673,7 +673,7 @@ func killAnywhere(t *testing.T, order crus.Order) {
 	total := scene(0)
 	require.Greater(t, total, int64(100))
 	step := int64(1)
-	if raceDetector { // many times as slow
+	if raceDetector || testing.Short() {
 		step = 7
 	}
 	for kill := int64(1); kill <= total; kill += step {

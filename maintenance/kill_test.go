@@ -92,11 +92,15 @@ func TestKilledAnywhere(t *testing.T) {
 	}
 	total := scene(0, true)
 	require.Greater(t, total, 40)
-	for kill := 1; kill <= total; kill += killEvery {
+	stride := killEvery
+	if testing.Short() {
+		stride = 9
+	}
+	for kill := 1; kill <= total; kill += stride {
 		scene(kill, true)
 		scene(kill, false)
 	}
-	t.Logf("%d durable writes, killed before and after every %d", total, killEvery)
+	t.Logf("%d durable writes, killed before and after every %d", total, stride)
 }
 
 func canceledContext() context.Context {

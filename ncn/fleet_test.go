@@ -19,15 +19,19 @@ import (
 // with them. What takes the cluster hours takes seconds here.
 func TestFleet(t *testing.T) {
 	const width = 10
+	size := workers
+	if testing.Short() {
+		size = 30
+	}
 	began := time.Now()
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: workers})
+		w := fakes.NewCluster(t, fakes.Layout{Workers: size})
 		site := w.Site()
 		virtual := time.Now()
 		slots := make(chan struct{}, width)
-		errs := make([]error, workers)
+		errs := make([]error, size)
 		var wg sync.WaitGroup
-		for i := range workers {
+		for i := range size {
 			slots <- struct{}{}
 			wg.Go(func() {
 				defer func() { <-slots }()
@@ -43,7 +47,7 @@ func TestFleet(t *testing.T) {
 		for _, m := range w.Machines() {
 			require.Equal(t, 2, m.Generation(), m.Name())
 		}
-		t.Logf("%d workers, %d at a time: %v of the cluster's time", workers, width, time.Since(virtual))
+		t.Logf("%d workers, %d at a time: %v of the cluster's time", size, width, time.Since(virtual))
 	})
 	t.Logf("%v of real time", time.Since(began))
 }

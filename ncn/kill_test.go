@@ -135,17 +135,26 @@ func TestKillEnumerationOfDestroyedOSDs(t *testing.T) {
 	enumerate(t, 26, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4}, "ncn-s001", ncn.Storage, ncn.DestroyOSDs())
 }
 
+// killStride returns the distance between the kill points that are tested. The stride is odd, so
+// that kills come both before and after calls.
+func killStride() int {
+	if testing.Short() {
+		return 23
+	}
+	return killEvery
+}
+
 func enumerate(t *testing.T, steps int, layout fakes.Layout, host string, role ncn.Role, opts ...ncn.Option) {
 	k, want, breaches := rebuildKilledAt(t, layout, host, role, 0, opts...)
 	require.Empty(t, breaches)
 	points := k.seen
 	require.GreaterOrEqual(t, points, 6*steps)
-	for at := 1; at <= points; at += killEvery {
+	for at := 1; at <= points; at += killStride() {
 		k, got, breaches := rebuildKilledAt(t, layout, host, role, at, opts...)
 		require.Empty(t, breaches, "killed %s", k.where)
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Fatalf("killed at point %d, %s: the end differs from the unkilled run's (-want +got):\n%s", at, k.where, diff)
 		}
 	}
-	t.Logf("killed at %d of %d points of %d steps, and resumed", (points+killEvery-1)/killEvery, points, steps)
+	t.Logf("killed at %d of %d points of %d steps, and resumed", (points+killStride()-1)/killStride(), points, steps)
 }

@@ -248,7 +248,7 @@ func TestPreflight(t *testing.T) {
 func TestUpgradeKilled(t *testing.T) {
 	k, want := upgradeKilledAt(t, 0)
 	rng := rand.New(rand.NewPCG(1, 1))
-	for range 50 / killEvery {
+	for range 50 / killStride() {
 		at := 1 + rng.IntN(k.seen)
 		k, got := upgradeKilledAt(t, at)
 		if diff := cmp.Diff(want, got); diff != "" {

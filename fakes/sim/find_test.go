@@ -109,7 +109,11 @@ func fakesOf(ctx context.Context) *fakes.Cluster { return ctx.Value(clusterKey{}
 // A controller that is killed at any call reaches nothing any more, and another one ends what it began.
 func TestKilledReachNothing(t *testing.T) {
 	kills := 0
-	for seed := range uint64(50 / scale) {
+	runs := 50 / scale
+	if testing.Short() {
+		runs = 5
+	}
+	for seed := range uint64(runs) {
 		r := sim.Run(t, sim.Config{
 			Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: 2}, MaxFaults: 4, Faults: []sim.Kind{sim.Crash, sim.CrashAfter}, Work: sim.Rebuilds(2, ncn.Spec{}),
 		})

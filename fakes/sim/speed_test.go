@@ -15,6 +15,9 @@ import (
 
 // How many whole rebuilds of one node are simulated in a second on one processor; the figure is told, not judged.
 func TestSpeed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("only measures speed")
+	}
 	n := 200 / scale
 	if flagSet("sim.seeds") {
 		n = *seeds

@@ -804,7 +804,7 @@ func TestDecide(t *testing.T) {
 	}
 	began, turns, hosts, ends := time.Now(), 0, 0, map[lifecycle.State]int{}
 	seen, runs := map[string]int{}, uint64(*decideRuns)
-	if raceDetector {
+	if raceDetector || testing.Short() {
 		runs /= 10 // there is one goroutine
 	}
 	for seed := uint64(1); seed <= runs; seed++ {

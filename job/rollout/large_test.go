@@ -135,7 +135,7 @@ func watchHeap() func() uint64 {
 func TestRolloutLarge(t *testing.T) {
 	const width, kills = 100, 20
 	hosts := hostNames(*largeHosts)
-	if raceDetector {
+	if raceDetector || testing.Short() {
 		hosts = hosts[:min(len(hosts), 1000)] // the detector takes ten times as long
 	}
 	takes := func(host string) time.Duration {

@@ -270,7 +270,10 @@ func TestDrainOf500Pods(t *testing.T) {
 // One process drains 1,000 nodes with three pods each at once (100 with the race detector), with a limited number of goroutines.
 // Client and server run in the same process, and are counted together.
 func TestDrainOfManyNodesAtOnce(t *testing.T) {
-	const nodes = 1000 / scale
+	nodes := 1000 / scale
+	if testing.Short() {
+		nodes = 50
+	}
 	world, _, c := newWorld(t, fakes.Layout{Masters: 1, Workers: nodes})
 	var names []string
 	for i := range nodes {
