@@ -138,6 +138,7 @@ func TestArrows(t *testing.T) {
 		"internal/etcdconn":    {""},
 		"internal/shell":       {},
 		"internal/clustertest": {},
+		"internal/compattest":  {},
 		"internal/guard":       {},
 		"internal/jobscope":    {},
 		"internal/scaletest":   {"", "job/rollout", "journal"},

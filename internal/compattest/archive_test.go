@@ -1,0 +1,86 @@
+package compattest_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// packDir returns the files below dir in txtar format: a line "-- name --" precedes each file.
+func packDir(t *testing.T, dir string) (archive []byte) {
+	require.NoError(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		require.True(t, len(data) == 0 || data[len(data)-1] == '\n', "%s lacks a final newline", name)
+		archive = fmt.Appendf(archive, "-- %s --\n%s", name, data)
+		return err
+	}))
+	return archive
+}
+
+// unpackDir writes the files of an archive to a new directory, and returns that directory.
+func unpackDir(t *testing.T, archive string) string {
+	data, err := os.ReadFile(archive)
+	require.NoError(t, err)
+	files, name := map[string]string{}, ""
+	for line := range strings.Lines(string(data)) {
+		if header, ok := strings.CutPrefix(line, "-- "); ok {
+			name, line = strings.TrimSuffix(header, " --\n"), ""
+		}
+		files[name] += line
+	}
+	dir := t.TempDir()
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+	}
+	return dir
+}
+
+// collectJSONKeys returns the paths of all JSON keys in the records of a journal directory, such
+// as "stored.jsonl.plan.args".
+func collectJSONKeys(t *testing.T, dir string) map[string]bool {
+	files, err := filepath.Glob(filepath.Join(dir, "runs", "*.jsonl"))
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	keys := map[string]bool{}
+	for _, file := range files {
+		data, err := os.ReadFile(file)
+		require.NoError(t, err)
+		for line := range strings.Lines(string(data)) {
+			_, payload, _ := strings.Cut(line, " ") // after the checksum
+			var record any
+			require.NoError(t, json.Unmarshal([]byte(payload), &record))
+			addJSONKeys(keys, filepath.Base(file), record)
+		}
+	}
+	return keys
+}
+
+func addJSONKeys(keys map[string]bool, path string, value any) {
+	switch value := value.(type) {
+	case map[string]any:
+		for key, child := range value {
+			keys[path+"."+key] = true
+			addJSONKeys(keys, path+"."+key, child)
+		}
+	case []any:
+		for _, child := range value {
+			addJSONKeys(keys, path, child)
+		}
+	case string: // some steps keep JSON in the message of their result
+		var nested map[string]any
+		if json.Unmarshal([]byte(value), &nested) == nil {
+			addJSONKeys(keys, path, nested)
+		}
+	}
+}

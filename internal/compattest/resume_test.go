@@ -1,0 +1,249 @@
+package compattest_test
+
+import (
+	"context"
+	"flag"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/maintenance"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+const (
+	currentVersion = "0.1.0"
+	journalsDir    = "testdata/journals"
+	jobID          = "stored"
+	siteFile       = "/opt/site/settings"
+)
+
+var update = flag.Bool("update", false, "rewrite "+journalsDir+"/"+currentVersion)
+
+// scenario is a job, and the point at which its process dies.
+type scenario struct {
+	layout fakes.Layout
+	// The process dies just before it writes the first record of this host, step and type.
+	host, step string
+	record     lifecycle.RecordType
+	setUp      func(t *testing.T, c *fakes.Cluster) job.Spec
+	verify     func(t *testing.T, c *fakes.Cluster)
+}
+
+func newScenarios() map[string]scenario {
+	masters := fakes.Layout{Release: fakes.CSM12, Masters: 3}
+	workers := fakes.Layout{Release: fakes.CSM12, Workers: 2}
+	storage := fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 3}
+	return map[string]scenario{
+		"worker-wiped":      newRebuild(workers, "ncn-w001", ncn.Worker, "wipe", lifecycle.RecordResult),
+		"master-off":        newRebuild(masters, "ncn-m002", ncn.Master, "etcd-join", lifecycle.RecordResult),
+		"storage-installed": newRebuild(storage, "ncn-s002", ncn.Storage, "restore", lifecycle.RecordIntent),
+		"compute-drained":   newComputeUpgrade(),
+		"maintenance-begun": newMaintenance(workers),
+	}
+}
+
+func newRebuild(layout fakes.Layout, host string, role ncn.Role, step string, record lifecycle.RecordType) scenario {
+	image := &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
+	if role == ncn.Storage {
+		image.Path = "ncn-images/ceph"
+	}
+	return scenario{
+		layout: layout, host: host, step: step, record: record,
+		setUp: func(t *testing.T, c *fakes.Cluster) job.Spec {
+			file := fakes.File{Mode: 0o600, Data: []byte("keep"), ModTime: time.Now()}
+			require.NoError(t, c.Machine(host).Put(siteFile, file))
+			return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{host}, Role: role, Image: image, Paths: []string{"opt/site"}}
+		},
+		verify: func(t *testing.T, c *fakes.Cluster) {
+			m, wipes := c.Machine(host), 0
+			for _, call := range c.Calls() {
+				if call.Name == "ncn.wipe-start" {
+					wipes++
+				}
+			}
+			require.Equal(t, 2, m.Generation(), "the node must be installed exactly once")
+			if role != ncn.Storage { // a storage node erases itself when it boots
+				require.Equal(t, 1, wipes)
+			}
+			data, err := m.ReadFile(siteFile)
+			require.NoError(t, err)
+			require.Equal(t, "keep", string(data))
+			cmdline, err := m.ReadFile("/proc/cmdline")
+			require.NoError(t, err)
+			require.Contains(t, string(cmdline), image.Path+"/"+image.Version)
+		},
+	}
+}
+
+// newComputeUpgrade dies when the first node is done, and the second one is drained.
+func newComputeUpgrade() scenario {
+	layout := fakes.Layout{Compute: 3}
+	return scenario{
+		layout: layout, host: fakes.New(layout).Compute().Nodes()[1], step: "reboot", record: lifecycle.RecordIntent,
+		setUp: func(_ *testing.T, c *fakes.Cluster) job.Spec {
+			compute := c.Compute()
+			compute.CreateGroup("to-upgrade", compute.Nodes()...)
+			compute.CreateGroup("upgrading")
+			compute.CreateGroup("failed")
+			compute.CreateTemplate("cos-2.5", "to-upgrade")
+			return crus.Spec{
+				StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
+				UpgradeStepSize: 1, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+			}
+		},
+		verify: func(t *testing.T, c *fakes.Cluster) {
+			compute := c.Compute()
+			require.Empty(t, compute.Group("failed"))
+			require.Empty(t, compute.Group("upgrading"))
+			for _, node := range compute.Nodes() {
+				state, _ := compute.State(node)
+				require.Equal(t, "IDLE", state, node)
+				require.Equal(t, "cos-2.5", compute.Image(node), node)
+				require.Equal(t, 1, compute.Boots(node), node)
+			}
+		},
+	}
+}
+
+// newMaintenance dies when the plug-in has run on the first host, and its result is not recorded.
+func newMaintenance(layout fakes.Layout) scenario {
+	hosts := []string{"ncn-w001", "ncn-w002"}
+	return scenario{
+		layout: layout, host: hosts[0], step: "action-patch", record: lifecycle.RecordResult,
+		setUp: func(t *testing.T, _ *fakes.Cluster) job.Spec {
+			var session maintenance.Session
+			require.NoError(t, session.Merge([]byte(`{"hosts": [], "state": "MAINTENANCE", "workflow": "default",
+				"maintenance_at": "1999-01-01 00:00:00", "metadata": {}, "actions": [{"plugin": "patch", "type": "host"}]}`)))
+			return session
+		},
+		verify: func(t *testing.T, c *fakes.Cluster) {
+			for _, host := range hosts {
+				data, err := c.Machine(host).ReadFile(siteFile)
+				require.NoError(t, err)
+				require.Equal(t, "patched", string(data), "the plug-in must run exactly once on %s", host)
+			}
+		},
+	}
+}
+
+// newPatchPlugin returns a plug-in that appends to a file, so that a second run would show.
+func newPatchPlugin(c *fakes.Cluster) maintenance.Plugin {
+	return maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
+		return []lifecycle.Step{{
+			ID: "patch", Effect: lifecycle.OneShot,
+			Done: func(context.Context) (bool, error) {
+				_, err := c.Machine(task.Host.Name).ReadFile(siteFile)
+				return err == nil, nil
+			},
+			Do: func(context.Context) error {
+				m := c.Machine(task.Host.Name)
+				data, _ := m.ReadFile(siteFile) // missing at first
+				return m.Put(siteFile, fakes.File{Mode: 0o600, Data: append(data, "patched"...)})
+			},
+		}}, nil
+	}}
+}
+
+func newService(c *fakes.Cluster, j lifecycle.Journal, owner string) *job.Service {
+	site := c.Site()
+	site.Journal = j
+	plugins := map[string]maintenance.Plugin{"patch": newPatchPlugin(c)}
+	return job.New(j,
+		ncn.Kind(site),
+		crus.Kind(crus.Session{Groups: c.Groups(), Boot: c.BOS(), WLM: c.Slurm()}),
+		maintenance.Kind(maintenance.Config{Site: site, Plugins: plugins}),
+	).With(lifecycle.WithOwner(owner), lifecycle.WithActor("test"))
+}
+
+// dyingJournal simulates the death of its process at the scenario's record.
+type dyingJournal struct {
+	lifecycle.Journal
+	at     scenario
+	cancel context.CancelFunc
+	dead   atomic.Bool
+}
+
+func (j *dyingJournal) Append(ctx context.Context, lease lifecycle.Lease, r lifecycle.Record) error {
+	if !j.dead.Load() && lease.Target == j.at.host && r.Step == j.at.step && r.Type == j.at.record {
+		synctest.Wait() // all other goroutines come to rest, so the state is the same in each run
+		j.dead.Store(true)
+		j.cancel()
+	}
+	if j.dead.Load() {
+		return lifecycle.Unavailable.Errorf("the process was killed")
+	}
+	return j.Journal.Append(ctx, lease, r)
+}
+
+// runUntilKilled returns the cluster and the journal directory that the scenario's process leaves.
+func runUntilKilled(t *testing.T, s scenario) (c *fakes.Cluster, dir string) {
+	c, dir = fakes.New(s.layout), t.TempDir()
+	c.Watch(journal.NewDir(dir), nil)
+	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
+	defer cancel()
+	j := &dyingJournal{Journal: journal.NewDir(dir), at: s, cancel: cancel}
+	err := newService(c, j, "first").Run(ctx, s.setUp(t, c), job.WithID(jobID))
+	require.True(t, j.dead.Load(), "the job wrote no %s of step %s on %s: %v", s.record, s.step, s.host, err)
+	require.Error(t, err)
+	synctest.Wait()
+	return c, dir
+}
+
+func TestStoredJournalsResume(t *testing.T) {
+	for name, s := range newScenarios() {
+		current := filepath.Join(journalsDir, currentVersion, name+".txtar")
+		if *update {
+			synctest.Test(t, func(t *testing.T) {
+				_, dir := runUntilKilled(t, s)
+				require.NoError(t, os.MkdirAll(filepath.Dir(current), 0o755))
+				require.NoError(t, os.WriteFile(current, packDir(t, dir), 0o644))
+			})
+		}
+		archives, err := filepath.Glob(filepath.Join(journalsDir, "*", name+".txtar"))
+		require.NoError(t, err)
+		require.Contains(t, archives, current, "write the journal with -update")
+		for _, archive := range archives {
+			t.Run(filepath.Base(filepath.Dir(archive))+"/"+name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { testResume(t, s, archive) })
+			})
+		}
+	}
+}
+
+func testResume(t *testing.T, s scenario, archive string) {
+	c, fresh := runUntilKilled(t, s)
+	stored := unpackDir(t, archive)
+	// Decoding ignores unknown keys in a plan's arguments and facts, so resuming alone would miss a
+	// renamed key.
+	written := collectJSONKeys(t, fresh)
+	for key := range collectJSONKeys(t, stored) {
+		if !written[key] {
+			t.Errorf("%s has the JSON key %s, which this version does not write", archive, key)
+		}
+	}
+
+	c.Watch(journal.NewDir(stored), nil)
+	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
+	defer cancel()
+	jobs := newService(c, journal.NewDir(stored), "second")
+	require.NoError(t, jobs.Drive(ctx, jobID))
+	status, err := jobs.Get(ctx, jobID)
+	require.NoError(t, err)
+	for _, host := range status.Hosts {
+		require.Equal(t, job.Done, host.State, host.Name)
+	}
+	s.verify(t, c)
+	require.Empty(t, c.Check())
+}
