@@ -13,21 +13,21 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// Node is the present state of one machine of the lab.
+// Node is the current state of one machine of the lab.
 type Node struct {
 	Name       string `json:"name"`
-	Generation int    `json:"generation"` // 1 is how the lab begins; grows with each installation
+	Generation int    `json:"generation"` // starts at 1, and grows with each installation
 	BootID     string `json:"bootID"`     // of the last boot
 	Image      string `json:"image"`      // metal.server of the last boot
 	Power      string `json:"power"`      // "on" or "off"
 	Up         bool   `json:"up"`         // the operating system answers
-	Finished   bool   `json:"finished"`   // cloud-init is through
+	Finished   bool   `json:"finished"`   // cloud-init has finished
 	Armed      bool   `json:"armed"`      // metal.no-wipe is not 1: its next boot from the network erases its disks
 }
 
-// Fault describes which calls go wrong in the lab from now on, and how. The operations are those of package fakes.
+// Fault describes which future calls fail in the lab, and how. Package fakes defines the operations.
 type Fault struct {
-	Op   fakes.Op `json:"op"`             // "power.set", "bss.patch", "exec", …; what is not on the wire is refused
+	Op   fakes.Op `json:"op"`             // "power.set", "bss.patch", "exec", …; only network operations
 	Host string   `json:"host,omitempty"` // the node's name; empty matches all
 	// Name narrows "exec" to a command ("ncn.restore"), "kube.evict" and "kube.delete-pod" to a pod ("services/web-0"),
 	// "kube.read" and "kube.watch" to a resource ("pods"), "cfs.read" to an xname. Empty matches all.
@@ -40,17 +40,17 @@ type Fault struct {
 	Duration site.Duration  `json:"duration,omitzero"` // of a slow and a late: real time, not divided by the lab's speed
 }
 
-// FaultKind is the way in which a call goes wrong.
+// FaultKind is the way in which a call fails.
 type FaultKind string
 
 // The kinds of faults.
 const (
-	Fail   FaultKind = "fail"   // it fails, without effect
-	Slow   FaultKind = "slow"   // it takes Duration
-	Hang   FaultKind = "hang"   // it is not answered
-	Lose   FaultKind = "lose"   // it has its effect, and the answer is lost
-	Ignore FaultKind = "ignore" // it is answered with success, and has no effect; not for reads
-	Late   FaultKind = "late"   // it is answered with success, and has its effect after Duration; not for "exec", nor for reads
+	Fail   FaultKind = "fail"   // the call fails, without effect
+	Slow   FaultKind = "slow"   // the call takes Duration
+	Hang   FaultKind = "hang"   // the call gets no answer
+	Lose   FaultKind = "lose"   // the call takes effect, and the answer is lost
+	Ignore FaultKind = "ignore" // the call succeeds without effect; not for reads
+	Late   FaultKind = "late"   // the call succeeds, and takes effect after Duration; not for "exec" or reads
 	Stale  FaultKind = "stale"  // a read answers what was there before the last write; for "bss.get", "kube.read", "cfs.read"
 	Crash  FaultKind = "crash"  // the node loses power when the call has had its effect
 )
@@ -133,7 +133,7 @@ var (
 	}
 )
 
-// Arm arms a fault. For a fault that cannot happen in a lab, Arm returns an error of kind Invalid and arms nothing.
+// InjectFault arms a fault. The error is Invalid for a fault that cannot happen in a lab.
 func (l *Lab) Arm(f Fault) error {
 	if err := l.checkFault(f); err != nil {
 		return lifecycle.Wrap(err, "lab.Arm", "")
@@ -172,19 +172,19 @@ func (l *Lab) checkFault(f Fault) error {
 	timed := f.Kind == Slow || f.Kind == Late
 	switch {
 	case !slices.Contains(onWire, f.Op):
-		return invalid("the operation %q is not on the lab's wire: want one of %q", f.Op, onWire)
+		return invalid("unknown operation %q: want one of %q", f.Op, onWire)
 	case f.Host != "" && !known:
 		return invalid("there is no node %q in the lab", f.Host)
 	case f.Name != "" && !slices.Contains(named, f.Op):
-		return invalid("only calls of %q have names", named)
+		return invalid("name is only valid for the operations %q", named)
 	case f.Count < 0 || f.After < 0:
 		return invalid("count and after cannot be negative")
 	case !slices.Contains([]FaultKind{Fail, Slow, Hang, Lose, Ignore, Late, Stale, Crash}, f.Kind):
-		return invalid("there is no kind of fault %q: see the documentation of this package", f.Kind)
+		return invalid("unknown kind of fault %q: want fail, slow, hang, lose, ignore, late, stale or crash", f.Kind)
 	case timed != (f.Duration.Duration > 0):
-		return invalid("a duration belongs to slow and late, and to nothing else: \"30s\"")
+		return invalid("slow and late need a duration such as \"30s\", and other kinds take none")
 	case f.Error != "" && (f.Kind != Fail || !slices.Contains(kinds, f.Error)):
-		return invalid("error is the kind of error of a fail: want one of %q", kinds)
+		return invalid("error is only valid for the kind fail, and must be one of %q", kinds)
 	case f.Kind == Late && f.Op == fakes.Exec:
 		return invalid("a command's effect cannot be late: its input does not outlive the connection")
 	case (f.Kind == Late || f.Kind == Ignore) && slices.Contains(reads, f.Op):

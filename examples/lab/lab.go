@@ -35,7 +35,7 @@ type Config struct {
 	// SLS and BSS are paths of a real site's dumps: the answers to GET …/search/hardware?extra_properties.Role=Management
 	// and to GET /boot/v1/bootparameters. BSS needs SLS. Both may be empty.
 	SLS, BSS string
-	// Masters, Workers and Storage are how many nodes there are when there is no SLS; none at all means three of each.
+	// Masters, Workers and Storage are the numbers of nodes without SLS. Default: three of each.
 	Masters, Workers, Storage int
 
 	// Nodes are further nodes with names of their own. Each needs a name, a role and an xname.
@@ -48,8 +48,8 @@ type Config struct {
 
 	Redfish bool // the BMCs speak Redfish too, over TLS on the TCP port of the same number, and the site file prefers it
 
-	Speed float64      // how many times faster than real machines these are; 0 means 100, 1 is as slow as they are
-	Log   *slog.Logger // told what happens to machines, and on Debug what is seen on the wire; nil means discard
+	Speed float64      // speed relative to real machines. Default: 100
+	Log   *slog.Logger // gets changes of machines, and requests at level Debug. Default: discard
 }
 
 // Lab is a running lab, safe for concurrent use. Close it.
@@ -135,7 +135,7 @@ func (l *Lab) start(ctx context.Context) error {
 	return nil
 }
 
-// Close ends everything that Start began, and waits for the end. The files stay. A second Close does nothing.
+// Close stops all servers of the lab, and waits for them. The files stay. A second Close does nothing.
 func (l *Lab) Close() error {
 	l.mu.Lock()
 	closers := l.closers

@@ -25,10 +25,10 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
 )
 
-// Face is the place where the lab saw an [Event].
+// Source is the protocol or component in which the lab observed an [Event].
 type Face string
 
-// The faces.
+// The sources of events.
 const (
 	SSH     Face = "ssh"
 	HTTP    Face = "http"
@@ -282,8 +282,8 @@ func (r *recorder) write(e Event) {
 		_, err = r.file.Write(append(line, '\n'))
 	}
 	if err != nil && r.err == nil {
-		r.err = fmt.Errorf("what was seen on the wire is not all written down: %w", err)
-		r.log.Error("see to the file system of the lab's directory", "error", r.err)
+		r.err = fmt.Errorf("cannot write the event log: %w", err)
+		r.log.Error("check the file system of the lab's directory", "error", r.err)
 	}
 	level := slog.LevelDebug
 	if e.Face == World {

@@ -92,7 +92,7 @@ func TestScripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"invariants": checkInvariants, "await": await, "fault": fault, "door": door, "untouched": untouched, "node": node, "latest": latest,
+			"invariants": checkInvariants, "await": await, "fault": fault, "control": door, "untouched": untouched, "node": node, "latest": latest,
 			"fetch": fetch, "hold": hold, "release": release, "plainsite": plainSite, "download": download,
 		},
 	})
@@ -178,8 +178,8 @@ func fetch(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// door is "door METHOD PATH JSON": it asks that of the lab's control endpoint.
-func door(ts *testscript.TestScript, _ bool, args []string) {
+// control is "door METHOD PATH JSON": it asks that of the lab's control endpoint.
+func control(ts *testscript.TestScript, _ bool, args []string) {
 	s, err := site.Load(ts.Value(labKey{}).(*lab.Lab).SiteFile())
 	ts.Check(err)
 	defer s.Close()

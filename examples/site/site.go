@@ -59,7 +59,7 @@ type File struct {
 	Nodes       map[string]Node `json:"nodes,omitempty"`
 	Health      string          `json:"health,omitempty"` // shell command; a node is back only when it ends with status 0 there
 	Settle      Duration        `json:"settle,omitzero"`  // see ncn.Site.Settle
-	Poll        Duration        `json:"poll,omitzero"`    // how often a wait looks
+	Poll        Duration        `json:"poll,omitzero"`    // polling interval of waits
 	Keep        Duration        `json:"keep,omitzero"`    // how long servers of jobs keep the records of ended runs. Default: 2160h
 	Maintenance Maintenance     `json:"maintenance,omitzero"`
 	Compute     Compute         `json:"compute,omitzero"`

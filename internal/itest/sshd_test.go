@@ -442,7 +442,7 @@ func TestSSHDSessionIsKilled(t *testing.T) {
 	}
 	require.Contains(t, s.children(t), session, "the shell's parent is the connection's own process")
 	s.kill(t, session)
-	err := wait(t, ctx, failed)
+	err := waitForError(t, ctx, failed)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 	greets(t, r, s)
 	text, err := os.ReadFile(runs)
@@ -452,7 +452,7 @@ func TestSSHDSessionIsKilled(t *testing.T) {
 	require.Equal(t, 2, s.accepted(t))
 }
 
-func wait(t *testing.T, ctx context.Context, failed <-chan error) error {
+func waitForError(t *testing.T, ctx context.Context, failed <-chan error) error {
 	t.Helper()
 	select {
 	case err := <-failed:

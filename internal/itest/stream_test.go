@@ -216,7 +216,7 @@ func TestSSHDHangs(t *testing.T) {
 	require.NoError(t, syscall.Kill(session, syscall.SIGSTOP))
 	defer s.kill(t, session)
 	began := time.Now()
-	err = wait(t, ctx, failed)
+	err = waitForError(t, ctx, failed)
 	t.Logf("after %.1f s: %v", time.Since(began).Seconds(), err)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 	require.ErrorContains(t, err, "answered no keep-alive for 600ms")
@@ -278,7 +278,7 @@ done`,
 	require.Equal(t, 1, s.accepted(t))
 
 	cancel()
-	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(wait(t, ctx, abandoned)))
+	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(waitForError(t, ctx, abandoned)))
 	soon(t, "a new command gets a new connection", func() bool {
 		greets(t, r, s)
 		return s.accepted(t) == 2
@@ -328,7 +328,7 @@ func TestSSHDNothingInTheProcessList(t *testing.T) {
 		}
 	}
 	require.NoError(t, held.Close())
-	require.NoError(t, wait(t, ctx, failed))
+	require.NoError(t, waitForError(t, ctx, failed))
 	log, err := os.ReadFile(s.log)
 	require.NoError(t, err)
 	require.NotContains(t, string(log), canary, "nor in the server's log")

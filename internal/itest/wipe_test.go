@@ -389,7 +389,7 @@ func TestWipeStopsWhereADiskIsTaken(t *testing.T) {
 	})
 	holdDevice(t, disks[1].dev)
 	require.NoError(t, os.Remove(n.image("hold")))
-	err := wait(t, bounded(t), failed)
+	err := waitForError(t, bounded(t), failed)
 	require.Equal(t, lifecycle.Internal, lifecycle.KindOf(err))
 	require.ErrorContains(t, err, disks[1].dev+" is not erased")
 	now := n.sums(t)
@@ -497,7 +497,7 @@ func TestWipeBehindACutConnection(t *testing.T) {
 	}
 	require.Empty(t, failed)
 	require.NoError(t, os.Remove(n.image("hold")))
-	require.NoError(t, wait(t, bounded(t), failed))
+	require.NoError(t, waitForError(t, bounded(t), failed))
 	asked := n.asked(t)
 	for _, d := range disks {
 		require.Empty(t, signatures(t, d.dev))

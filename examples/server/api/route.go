@@ -108,7 +108,7 @@ func decode(r *http.Request, in any) error {
 	d.DisallowUnknownFields()
 	d.UseNumber() // a plug-in must not get the version 1.1 for 1.10
 	if err := d.Decode(in); err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the body is not as /openapi.json has it: %w", err)
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the body does not match /openapi.json: %w", err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the body has more than one JSON value")

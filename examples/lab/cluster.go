@@ -28,13 +28,13 @@ func (c *Config) check() error {
 	counted := c.Masters != 0 || c.Workers != 0 || c.Storage != 0 || len(c.Nodes) > 0
 	switch {
 	case c.Dir == "":
-		return invalid("Config.Dir is empty: name a directory for the site file and what belongs to it")
+		return invalid("Config.Dir is empty: name a directory for the lab's files")
 	case c.Speed < 0 || math.IsNaN(c.Speed) || math.IsInf(c.Speed, 0):
-		return invalid("the speed is %v: want how many times faster than real machines, 100 say", c.Speed)
+		return invalid("invalid speed %v: want a factor relative to real machines, such as 100", c.Speed)
 	case c.Release != fakes.CSM12 && c.Release != fakes.CSM14 && c.Release != fakes.CSM16:
 		return invalid("the release is %q: want 1.2, 1.4 or 1.6", c.Release)
 	case c.Masters < 0 || c.Workers < 0 || c.Storage < 0:
-		return invalid("there cannot be fewer than no nodes of a role")
+		return invalid("the number of nodes must not be negative")
 	case c.BSS != "" && c.SLS == "":
 		return invalid("boot parameters are kept by xname: give the SLS dump that they belong to as well")
 	case c.SLS != "" && counted:
@@ -93,7 +93,7 @@ func (l *Lab) makeWorld() (sls []byte, err error) {
 	}
 	for _, n := range l.nodes { // of a dump, which may have been taken while a node was armed
 		if l.look(n).Armed {
-			l.cfg.Log.Warn("the dump has this node armed, so that this is no breach here", "node", n.Name)
+			l.cfg.Log.Warn("the dump has this node armed, so the lab does not report it as a violation", "node", n.Name)
 			l.world.AllowArmed(n.Name)
 		}
 	}

@@ -10,22 +10,22 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Budget is a disruption budget that somebody makes in the lab, or takes away.
+// Budget is a PodDisruptionBudget to create or delete in the lab.
 type Budget struct {
 	Namespace      string            `json:"namespace,omitempty"` // empty means "default"
 	Name           string            `json:"name"`
 	Labels         map[string]string `json:"labels,omitempty"`         // of the pods that it covers; none: of all in its namespace
 	MaxUnavailable string            `json:"maxUnavailable,omitempty"` // "0" allows no disruption, ever
-	MinAvailable   string            `json:"minAvailable,omitempty"`   // of this and MaxUnavailable, exactly one is given
+	MinAvailable   string            `json:"minAvailable,omitempty"`   // set either MinAvailable or MaxUnavailable
 }
 
-// Cordon is a cordon that an administrator makes in the lab, or takes away.
+// Cordon is an administrator's cordon to set or remove in the lab.
 type Cordon struct {
 	Node string `json:"node"`
 	By   string `json:"by,omitempty"` // for the verdict; Kubernetes does not know
 }
 
-// Lock is a lock on a BMC in HSM that an administrator makes in the lab, or takes away.
+// Lock is an administrator's HSM lock on a BMC to set or remove in the lab.
 type Lock struct {
 	Node string `json:"node"`
 	By   string `json:"by,omitempty"` // who and why, for those who read the lab; HSM does not know
