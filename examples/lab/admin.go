@@ -32,33 +32,33 @@ type Lock struct {
 	Why  string `json:"why,omitempty"`
 }
 
-// control returns the handler of the control endpoint; see the documentation of the package.
-func (l *Lab) control() http.Handler {
+// newControlHandler returns the handler of the control endpoint; see the documentation of the package.
+func (l *Lab) newControlHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /lab/{$}", func(w http.ResponseWriter, _ *http.Request) { answer(w, about{l.dir}) })
-	mux.HandleFunc("GET /lab/check", func(w http.ResponseWriter, _ *http.Request) { answer(w, checked(l.Verdict())) })
-	mux.HandleFunc("GET /lab/nodes", func(w http.ResponseWriter, _ *http.Request) { answer(w, map[string]any{"nodes": l.Nodes()}) })
+	mux.HandleFunc("GET /lab/{$}", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, labInfo{l.dir}) })
+	mux.HandleFunc("GET /lab/check", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, newCheckResponse(l.Verdict())) })
+	mux.HandleFunc("GET /lab/nodes", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, map[string]any{"nodes": l.Nodes()}) })
 	mux.HandleFunc("GET /lab/fault", func(w http.ResponseWriter, _ *http.Request) {
-		answer(w, map[string]any{"unfired": append([]string{}, l.world.Unfired()...)})
+		writeJSON(w, map[string]any{"unfired": append([]string{}, l.cluster.Unfired()...)})
 	})
-	mux.HandleFunc("POST /lab/fault", door(`{"op":"power.set","host":"ncn-w001","kind":"ignore"}`, l.Arm))
+	mux.HandleFunc("POST /lab/fault", handleJSON(`{"op":"power.set","host":"ncn-w001","kind":"ignore"}`, l.Arm))
 	const budget = `{"namespace":"services","name":"web","labels":{"app":"web"},"maxUnavailable":"0"}`
-	mux.HandleFunc("POST /lab/budget", door(budget, l.addBudget))
-	mux.HandleFunc("DELETE /lab/budget", door(budget, l.removeBudget))
+	mux.HandleFunc("POST /lab/budget", handleJSON(budget, l.addBudget))
+	mux.HandleFunc("DELETE /lab/budget", handleJSON(budget, l.removeBudget))
 	const cordon = `{"node":"ncn-w001","by":"ops"}`
-	mux.HandleFunc("POST /lab/cordon", door(cordon, l.cordon))
-	mux.HandleFunc("DELETE /lab/cordon", door(cordon, l.uncordon))
+	mux.HandleFunc("POST /lab/cordon", handleJSON(cordon, l.cordonNode))
+	mux.HandleFunc("DELETE /lab/cordon", handleJSON(cordon, l.uncordonNode))
 	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`
-	mux.HandleFunc("POST /lab/lock", door(lock, l.lock))
-	mux.HandleFunc("DELETE /lab/lock", door(lock, l.unlock))
-	mux.HandleFunc("POST /lab/replace", door(`{"node":"ncn-w001","part":"disks"}`, l.replacePart))
-	mux.HandleFunc("POST /lab/break", door(`{"image":"ncn-images/k8s/0.1.110"}`, l.breakImage))
+	mux.HandleFunc("POST /lab/lock", handleJSON(lock, l.lockBMC))
+	mux.HandleFunc("DELETE /lab/lock", handleJSON(lock, l.unlockBMC))
+	mux.HandleFunc("POST /lab/replace", handleJSON(`{"node":"ncn-w001","part":"disks"}`, l.replacePart))
+	mux.HandleFunc("POST /lab/break", handleJSON(`{"image":"ncn-images/k8s/0.1.110"}`, l.breakImage))
 	return mux
 }
 
-// door returns a handler that decodes the body of a request and calls open with the result. The handler answers 204, or 400
+// handleJSON returns a handler that decodes the body of a request and calls open with the result. The handler answers 204, or 400
 // with the reason when the body cannot be decoded or open returns an error. The reason shows example as a good body.
-func door[T any](example string, open func(T) error) http.HandlerFunc {
+func handleJSON[T any](example string, open func(T) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var v T
 		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16))
@@ -79,13 +79,13 @@ func door[T any](example string, open func(T) error) http.HandlerFunc {
 	}
 }
 
-var quantity = regexp.MustCompile(`^[0-9]{1,6}%?$`)
+var intOrPercentPattern = regexp.MustCompile(`^[0-9]{1,6}%?$`)
 
 func (l *Lab) addBudget(b Budget) error {
-	if b.Name == "" || !quantity.MatchString(b.MaxUnavailable+b.MinAvailable) || b.MaxUnavailable != "" && b.MinAvailable != "" {
+	if b.Name == "" || !intOrPercentPattern.MatchString(b.MaxUnavailable+b.MinAvailable) || b.MaxUnavailable != "" && b.MinAvailable != "" {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "give a name, and one of maxUnavailable and minAvailable, such as \"0\" or \"50%%\"")
 	}
-	l.world.Kubernetes().AddBudget(kube.Budget{
+	l.cluster.Kubernetes().AddBudget(kube.Budget{
 		Meta: kube.Meta{Namespace: b.Namespace, Name: b.Name}, Selector: &kube.Selector{MatchLabels: b.Labels},
 		MaxUnavailable: b.MaxUnavailable, MinAvailable: b.MinAvailable,
 	})
@@ -93,42 +93,42 @@ func (l *Lab) addBudget(b Budget) error {
 }
 
 func (l *Lab) removeBudget(b Budget) error {
-	l.world.Kubernetes().RemoveBudget(cmp.Or(b.Namespace, "default"), b.Name)
+	l.cluster.Kubernetes().RemoveBudget(cmp.Or(b.Namespace, "default"), b.Name)
 	return nil
 }
 
-func (l *Lab) cordon(c Cordon) error {
-	if err := l.inKubernetes(c.Node); err != nil {
+func (l *Lab) cordonNode(c Cordon) error {
+	if err := l.checkKubernetesNode(c.Node); err != nil {
 		return err
 	}
-	l.world.Kubernetes().Cordon(c.Node, c.By)
+	l.cluster.Kubernetes().Cordon(c.Node, c.By)
 	return nil
 }
 
-func (l *Lab) uncordon(c Cordon) error {
-	if err := l.inKubernetes(c.Node); err != nil {
+func (l *Lab) uncordonNode(c Cordon) error {
+	if err := l.checkKubernetesNode(c.Node); err != nil {
 		return err
 	}
-	l.world.Kubernetes().Uncordon(c.Node)
+	l.cluster.Kubernetes().Uncordon(c.Node)
 	return nil
 }
 
-func (l *Lab) inKubernetes(node string) error {
-	if _, ok := l.world.Kubernetes().Node(node); !ok {
+func (l *Lab) checkKubernetesNode(node string) error {
+	if _, ok := l.cluster.Kubernetes().Node(node); !ok {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no node %q in the lab's Kubernetes", node)
 	}
 	return nil
 }
 
-func (l *Lab) lock(k Lock) error {
-	if l.world.Machine(k.Node) == nil {
+func (l *Lab) lockBMC(k Lock) error {
+	if l.cluster.Machine(k.Node) == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is no node of this lab", k.Node)
 	}
-	l.world.LockBMC(k.Node, k.By, k.Why)
+	l.cluster.LockBMC(k.Node, k.By, k.Why)
 	return nil
 }
 
-func (l *Lab) unlock(k Lock) error {
-	l.world.UnlockBMC(k.Node)
+func (l *Lab) unlockBMC(k Lock) error {
+	l.cluster.UnlockBMC(k.Node)
 	return nil
 }

@@ -16,12 +16,12 @@ import (
 // Where BMCs speak both, a rebuild uses Redfish alone: nothing of it is seen over IPMI.
 func TestRebuildOverRedfish(t *testing.T) {
 	const target = "ncn-w001"
-	l, s := start(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000, Redfish: true})
+	l, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000, Redfish: true})
 	require.Equal(t, []site.Protocol{site.Redfish, site.IPMI}, s.File.BMCs.Protocols)
-	_, err := rebuild(t.Context(), s, target)
+	_, err := rebuildWorker(t.Context(), s, target)
 	require.NoError(t, err)
-	require.Empty(t, breaches(t, s))
-	require.Equal(t, 2, nodeOf(t, s, target).Generation)
+	require.Empty(t, fetchViolations(t, s))
+	require.Equal(t, 2, fetchNode(t, s, target).Generation)
 	require.NoError(t, s.Close())
 	require.NoError(t, l.Close())
 
@@ -49,13 +49,13 @@ func TestRebuildOverRedfish(t *testing.T) {
 
 // The site file says that HSM is asked before BMCs are touched; what an administrator locked is left alone.
 func TestLockedBMC(t *testing.T) {
-	_, s := start(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
+	_, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
 	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`
-	require.Equal(t, http.StatusNoContent, call(t, s, http.MethodPost, "/lab/lock", lock, nil))
+	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/lock", lock, nil))
 	_, err := s.NCN.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.ErrorContains(t, err, "locked")
-	require.Equal(t, http.StatusNoContent, call(t, s, http.MethodDelete, "/lab/lock", lock, nil))
+	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodDelete, "/lab/lock", lock, nil))
 	_, err = s.NCN.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 	require.NoError(t, err)
 }
@@ -69,5 +69,5 @@ func TestPortsThatAreTaken(t *testing.T) {
 		}
 		defer l.Close()
 	}
-	start(t, lab.Config{Masters: 10, Workers: 10, Storage: 10, Speed: 1000, Redfish: true})
+	startLab(t, lab.Config{Masters: 10, Workers: 10, Storage: 10, Speed: 1000, Redfish: true})
 }

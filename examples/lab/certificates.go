@@ -12,15 +12,15 @@ import (
 	"time"
 )
 
-// authority is a private CA, with one certificate for servers on loopback and for their clients.
-type authority struct {
+// certificateAuthority is a private CA, with one certificate for servers on loopback and for their clients.
+type certificateAuthority struct {
 	root *x509.Certificate
 	leaf tls.Certificate
 
 	rootPEM, leafPEM, keyPEM string
 }
 
-func newAuthority(name string) (*authority, error) {
+func newCertificateAuthority(name string) (*certificateAuthority, error) {
 	root, rootKey, err := newCertificate(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name + " CA"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}, nil, nil)
@@ -39,7 +39,7 @@ func newAuthority(name string) (*authority, error) {
 	encode := func(kind string, der []byte) string {
 		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 	}
-	return &authority{
+	return &certificateAuthority{
 		root: root, leaf: tls.Certificate{Certificate: [][]byte{leaf.Raw}, PrivateKey: key, Leaf: leaf},
 		rootPEM: encode("CERTIFICATE", root.Raw), leafPEM: encode("CERTIFICATE", leaf.Raw), keyPEM: encode("PRIVATE KEY", keyDER),
 	}, err
@@ -63,6 +63,6 @@ func newCertificate(c, parent *x509.Certificate, parentKey *ecdsa.PrivateKey) (*
 	return signed, key, err
 }
 
-func (a *authority) serverConfig() *tls.Config {
+func (a *certificateAuthority) serverConfig() *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{a.leaf}, MinVersion: tls.VersionTLS12}
 }

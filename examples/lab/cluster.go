@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-func (c *Config) check() error {
+func (c *Config) validate() error {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
@@ -46,18 +46,18 @@ func (c *Config) check() error {
 	return nil
 }
 
-// scaled divides a duration of real machines by the lab's speed. The result is at least 1 ms, because other packages take 0 to
+// scaleDuration divides a duration of real machines by the lab's speed. The result is at least 1 ms, because other packages take 0 to
 // mean their default.
-func (c *Config) scaled(d time.Duration) time.Duration {
+func (c *Config) scaleDuration(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)/c.Speed), time.Millisecond)
 }
 
-// makeWorld makes the fake cluster, and returns the dump that SLS answers with. Without a dump sls is nil, and SLS answers with
+// createCluster makes the fake cluster, and returns the dump that SLS answers with. Without a dump sls is nil, and SLS answers with
 // the cluster's own nodes.
-func (l *Lab) makeWorld() (sls []byte, err error) {
+func (l *Lab) createCluster() (sls []byte, err error) {
 	layout := fakes.Layout{
-		POST: l.cfg.scaled(90 * time.Second), Boot: l.cfg.scaled(4 * time.Minute),
-		Erase: l.cfg.scaled(2 * time.Second), PowerDelay: l.cfg.scaled(3 * time.Second), Pace: l.cfg.Speed,
+		POST: l.cfg.scaleDuration(90 * time.Second), Boot: l.cfg.scaleDuration(4 * time.Minute),
+		Erase: l.cfg.scaleDuration(2 * time.Second), PowerDelay: l.cfg.scaleDuration(3 * time.Second), Pace: l.cfg.Speed,
 		Masters: l.cfg.Masters, Workers: l.cfg.Workers, Storage: l.cfg.Storage, Compute: 40, Release: l.cfg.Release,
 	}
 	for _, n := range l.cfg.Nodes {
@@ -72,13 +72,13 @@ func (l *Lab) makeWorld() (sls []byte, err error) {
 			return nil, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%s: %w", l.cfg.SLS, err)
 		}
 	}
-	l.world = fakes.New(layout)
-	compute := l.world.Compute() // with the names of the CRUS document's sample
+	l.cluster = fakes.New(layout)
+	compute := l.cluster.Compute() // with the names of the CRUS document's sample
 	compute.CreateGroup("nodes-to-upgrade", compute.Nodes()...)
 	compute.CreateGroup("nodes-currently-upgrading")
 	compute.CreateGroup("nodes-that-failed")
 	compute.CreateTemplate("my-bos-session-template", "nodes-to-upgrade")
-	if l.nodes, err = l.world.Nodes(context.Background()); err != nil {
+	if l.nodes, err = l.cluster.Nodes(context.Background()); err != nil {
 		return nil, err
 	}
 	if l.cfg.BSS == "" {
@@ -88,13 +88,13 @@ func (l *Lab) makeWorld() (sls []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := l.world.LoadBSS(bytes.NewReader(dump)); err != nil {
+	if err := l.cluster.LoadBSS(bytes.NewReader(dump)); err != nil {
 		return nil, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%s: %w", l.cfg.BSS, err)
 	}
 	for _, n := range l.nodes { // of a dump, which may have been taken while a node was armed
-		if l.look(n).Armed {
+		if l.readNodeState(n).Armed {
 			l.cfg.Log.Warn("the dump has this node armed, so the lab does not report it as a violation", "node", n.Name)
-			l.world.AllowArmed(n.Name)
+			l.cluster.AllowArmed(n.Name)
 		}
 	}
 	return sls, nil

@@ -55,28 +55,28 @@ const (
 	Crash  FaultKind = "crash"  // the node loses power when the call has had its effect
 )
 
-// about is the body that GET /lab/ answers with.
-type about struct {
+// labInfo is the body that GET /lab/ answers with.
+type labInfo struct {
 	Dir string `json:"dir"`
 }
 
-// gateway returns the handler of the gateway: the site's services, the token endpoint, and the control endpoint of the lab.
-func (l *Lab) gateway(services http.Handler, i *issuer) http.Handler {
+// newGatewayHandler returns the handler of the gateway: the site's services, the token endpoint, and the control endpoint of the lab.
+func (l *Lab) newGatewayHandler(services http.Handler, i *tokenIssuer) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /oauth/token", i.token)
-	mux.HandleFunc("GET /oauth/keys", func(w http.ResponseWriter, _ *http.Request) { answer(w, i.keys) })
-	mux.Handle("/lab/", l.control())
+	mux.HandleFunc("POST /oauth/token", i.handleTokenRequest)
+	mux.HandleFunc("GET /oauth/keys", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, i.keys) })
+	mux.Handle("/lab/", l.newControlHandler())
 	mux.Handle("/", services)
 	return mux
 }
 
-func answer(w http.ResponseWriter, v any) {
+func writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// checked returns the body that GET /lab/check answers with.
-func checked(breaches []fakes.Breach) any {
+// newCheckResponse returns the body that GET /lab/check answers with.
+func newCheckResponse(breaches []fakes.Breach) any {
 	type breach struct {
 		Invariant string `json:"invariant"`
 		Detail    string `json:"detail"`
@@ -93,17 +93,17 @@ func checked(breaches []fakes.Breach) any {
 func (l *Lab) Nodes() []Node {
 	var all []Node
 	for _, n := range l.nodes {
-		all = append(all, l.look(n))
+		all = append(all, l.readNodeState(n))
 	}
 	return all
 }
 
-// look reads the cluster's own description of a node. A request over SSH or HTTP would use up armed faults, and the cluster
+// testNodeState reads the cluster's own description of a node. A request over SSH or HTTP would use up armed faults, and the cluster
 // would record the request.
-func (l *Lab) look(n lifecycle.Node) Node {
-	m := l.world.Machine(n.Name)
-	is := Node{Name: n.Name, Generation: m.Generation(), BootID: m.BootID(), Image: imageOf(m), Armed: true}
-	for line := range strings.Lines(l.world.Snapshot(n.Name)) {
+func (l *Lab) readNodeState(n lifecycle.Node) Node {
+	m := l.cluster.Machine(n.Name)
+	is := Node{Name: n.Name, Generation: m.Generation(), BootID: m.BootID(), Image: readBootedImage(m), Armed: true}
+	for line := range strings.Lines(l.cluster.Snapshot(n.Name)) {
 		line = strings.TrimSuffix(line, "\n")
 		_, _ = fmt.Sscanf(line, "power %s up %t finished %t", &is.Power, &is.Up, &is.Finished)
 		if params, ok := strings.CutPrefix(line, "params "); ok {
@@ -113,9 +113,9 @@ func (l *Lab) look(n lifecycle.Node) Node {
 	return is
 }
 
-// onWire lists the operations that programs call over the network. Backups and known_hosts are not among them, because they are
+// networkOps lists the operations that programs call over the network. Backups and known_hosts are not among them, because they are
 // files in the lab.
-var onWire = []fakes.Op{
+var networkOps = []fakes.Op{
 	fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.PowerUUID, fakes.PowerSet, fakes.PowerSetBoot, fakes.Exec,
 	fakes.BSSGet, fakes.BSSHistory, fakes.BSSNode, fakes.BSSPatch, fakes.BSSPut, fakes.BSSDelete,
 	fakes.KubeRead, fakes.KubeWatch, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubePatchNode, fakes.KubeDeleteNode,
@@ -125,9 +125,9 @@ var onWire = []fakes.Op{
 
 // Some kinds of faults and some fields of a [Fault] are only for these operations, or not for them.
 var (
-	named = []fakes.Op{fakes.Exec, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubeRead, fakes.KubeWatch, fakes.CFSRead} // by more than a host
-	stale = []fakes.Op{fakes.BSSGet, fakes.KubeRead, fakes.CFSRead}                                                      // there is a state before
-	reads = []fakes.Op{
+	namedOps     = []fakes.Op{fakes.Exec, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubeRead, fakes.KubeWatch, fakes.CFSRead} // by more than a host
+	staleReadOps = []fakes.Op{fakes.BSSGet, fakes.KubeRead, fakes.CFSRead}                                                      // there is a state before
+	readOps      = []fakes.Op{
 		fakes.InventoryRead, fakes.PowerState, fakes.PowerBoot, fakes.BSSGet, fakes.BSSHistory, fakes.KubeRead, fakes.KubeWatch,
 		fakes.PowerUUID, fakes.CFSRead, fakes.CPSRead, fakes.GossRead,
 	}
@@ -145,21 +145,21 @@ func (l *Lab) Arm(f Fault) error {
 		if kind == "" {
 			kind = lifecycle.Unavailable
 		}
-		l.world.Fail(match, kind)
+		l.cluster.Fail(match, kind)
 	case Slow:
-		l.world.Slow(match, f.Duration.Duration)
+		l.cluster.Slow(match, f.Duration.Duration)
 	case Hang:
-		l.world.Hang(match)
+		l.cluster.Hang(match)
 	case Lose:
-		l.world.LoseReply(match)
+		l.cluster.LoseReply(match)
 	case Ignore:
-		l.world.Ignore(match)
+		l.cluster.Ignore(match)
 	case Late:
-		l.world.Late(match, f.Duration.Duration)
+		l.cluster.Late(match, f.Duration.Duration)
 	case Stale:
-		l.world.Stale(match)
+		l.cluster.Stale(match)
 	case Crash:
-		l.world.Crash(match)
+		l.cluster.Crash(match)
 	}
 	return nil
 }
@@ -171,32 +171,32 @@ func (l *Lab) checkFault(f Fault) error {
 	known := slices.ContainsFunc(l.nodes, func(n lifecycle.Node) bool { return n.Name == f.Host })
 	timed := f.Kind == Slow || f.Kind == Late
 	switch {
-	case !slices.Contains(onWire, f.Op):
-		return invalid("unknown operation %q: want one of %q", f.Op, onWire)
+	case !slices.Contains(networkOps, f.Op):
+		return invalid("unknown operation %q: want one of %q", f.Op, networkOps)
 	case f.Host != "" && !known:
 		return invalid("there is no node %q in the lab", f.Host)
-	case f.Name != "" && !slices.Contains(named, f.Op):
-		return invalid("name is only valid for the operations %q", named)
+	case f.Name != "" && !slices.Contains(namedOps, f.Op):
+		return invalid("name is only valid for the operations %q", namedOps)
 	case f.Count < 0 || f.After < 0:
 		return invalid("count and after cannot be negative")
 	case !slices.Contains([]FaultKind{Fail, Slow, Hang, Lose, Ignore, Late, Stale, Crash}, f.Kind):
 		return invalid("unknown kind of fault %q: want fail, slow, hang, lose, ignore, late, stale or crash", f.Kind)
 	case timed != (f.Duration.Duration > 0):
 		return invalid("slow and late need a duration such as \"30s\", and other kinds take none")
-	case f.Error != "" && (f.Kind != Fail || !slices.Contains(kinds, f.Error)):
-		return invalid("error is only valid for the kind fail, and must be one of %q", kinds)
+	case f.Error != "" && (f.Kind != Fail || !slices.Contains(errorKinds, f.Error)):
+		return invalid("error is only valid for the kind fail, and must be one of %q", errorKinds)
 	case f.Kind == Late && f.Op == fakes.Exec:
 		return invalid("a command's effect cannot be late: its input does not outlive the connection")
-	case (f.Kind == Late || f.Kind == Ignore) && slices.Contains(reads, f.Op):
+	case (f.Kind == Late || f.Kind == Ignore) && slices.Contains(readOps, f.Op):
 		return invalid("%s is a read, which has no effect", f.Op)
-	case f.Kind == Stale && !slices.Contains(stale, f.Op):
-		return invalid("only %q can be stale", stale)
+	case f.Kind == Stale && !slices.Contains(staleReadOps, f.Op):
+		return invalid("only %q can be stale", staleReadOps)
 	}
 	return nil
 }
 
-// kinds lists the kinds of errors that a fault of kind [Fail] can return.
-var kinds = []lifecycle.Kind{
+// errorKinds lists the kinds of errors that a fault of kind [Fail] can return.
+var errorKinds = []lifecycle.Kind{
 	lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound, lifecycle.Precondition, lifecycle.Conflict,
 	lifecycle.Unknown, lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Canceled, lifecycle.Internal,
 }

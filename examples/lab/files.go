@@ -41,31 +41,31 @@ const (
 	backupsDir         = "backups"
 )
 
-// files has the addresses, keys and passwords that writeFiles writes for programs.
-type files struct {
+// accessInfo has the addresses, keys and passwords that writeFiles writes for programs.
+type accessInfo struct {
 	gateway        string
-	handler        http.Handler // of the gateway
-	stock          *stock       // nil unless Config.Stock
-	issuer         *issuer
+	handler        http.Handler   // of the gateway
+	stock          *stockServices // nil unless Config.Stock
+	issuer         *tokenIssuer
 	kubeconfig     []byte
 	etcd           []string // client URLs
 	kubeToken      lifecycle.Secret
 	serviceAccount lifecycle.Secret // logs in to Vault
 	key            ssh.PublicKey
-	ssh            map[string]string   // node -> address
-	bmcs           map[string]string   // node -> address
-	pins           map[string][]string // xname of a BMC -> fingerprints of its certificate
-	secrets        map[string]login    // by the name under which programs ask for them
+	ssh            map[string]string     // node -> address
+	bmcs           map[string]string     // node -> address
+	pins           map[string][]string   // xname of a BMC -> fingerprints of its certificate
+	secrets        map[string]credential // by the name under which programs ask for them
 }
 
-// login is a credential as csm.CredentialsFile reads it.
-type login struct {
+// credential is a credential as csm.CredentialsFile reads it.
+type credential struct {
 	Username string `json:"username"`
 	Password string `json:"password"`
 }
 
-// random returns n random bytes in hex.
-func random(n int) string {
+// randomHex returns n random bytes in hex.
+func randomHex(n int) string {
 	b := make([]byte, n)
 	_, _ = rand.Read(b) // never fails
 	return hex.EncodeToString(b)
@@ -78,17 +78,17 @@ func (l *Lab) openDir(ctx context.Context) error {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is no directory: %w", l.cfg.Dir, err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return unwritable(err)
+		return wrapWriteError(err)
 	}
 	l.dir = dir
-	if gateway, ok := l.served(ctx); ok {
+	if gateway, ok := l.findRunningLab(ctx); ok {
 		return lifecycle.Errorf(lifecycle.Conflict, "", "", "another lab serves %s at %s: end it, or choose another directory", dir, gateway)
 	}
 	return nil
 }
 
-// served reports whether a lab already serves this directory: served asks the gateway that the present site file names.
-func (l *Lab) served(ctx context.Context) (gateway string, ok bool) {
+// findRunningLab reports whether a lab already serves this directory: served asks the gateway that the present site file names.
+func (l *Lab) findRunningLab(ctx context.Context) (gateway string, ok bool) {
 	s, err := site.Load(l.SiteFile())
 	if err != nil {
 		return "", false
@@ -106,13 +106,13 @@ func (l *Lab) served(ctx context.Context) (gateway string, ok bool) {
 		return "", false
 	}
 	defer resp.Body.Close()
-	var about about
+	var about labInfo
 	err = json.NewDecoder(resp.Body).Decode(&about)
 	return f.Gateway, err == nil && about.Dir == l.dir
 }
 
-// clientKey returns the key in the file, and makes a new one when there is none that can be used.
-func clientKey(path string) (ssh.Signer, error) {
+// loadOrCreateClientKey returns the key in the file, and makes a new one when there is none that can be used.
+func loadOrCreateClientKey(path string) (ssh.Signer, error) {
 	if text, err := os.ReadFile(path); err == nil {
 		if signer, err := ssh.ParsePrivateKey(text); err == nil {
 			return signer, os.Chmod(path, 0o600)
@@ -126,15 +126,15 @@ func clientKey(path string) (ssh.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := replace(path, pem.EncodeToMemory(block)); err != nil {
+	if err := writeFileIfChanged(path, pem.EncodeToMemory(block)); err != nil {
 		return nil, err
 	}
 	return ssh.NewSignerFromKey(private)
 }
 
 // writeFiles writes all files for programs. The site file comes last, because programs find the other files by the site file.
-func (l *Lab) writeFiles(f files) error {
-	known, err := l.knownHosts(f.ssh)
+func (l *Lab) writeFiles(f accessInfo) error {
+	known, err := l.renderKnownHosts(f.ssh)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (l *Lab) writeFiles(f files) error {
 	if err != nil {
 		return err
 	}
-	text, err := yaml.Marshal(l.siteFile(f))
+	text, err := yaml.Marshal(l.buildSiteFile(f))
 	if l.cfg.Stock {
 		text, err = l.writeMasterFiles(known)
 	}
@@ -151,18 +151,18 @@ func (l *Lab) writeFiles(f files) error {
 	}
 	text = append([]byte("# A lab: a fake cluster on this machine. It is written anew whenever the lab starts.\n"), text...)
 	return errors.Join(
-		replace(filepath.Join(l.dir, knownHostsFile), known),
-		replace(filepath.Join(l.dir, credentialsFile), append(credentials, '\n')),
-		replace(filepath.Join(l.dir, kubeconfigFile), f.kubeconfig),
-		replace(filepath.Join(l.dir, serviceAccountFile), []byte(f.serviceAccount.Reveal())),
-		replace(filepath.Join(l.dir, docsFile), fakes.RPM("docs-csm", "1.5.12", "1", "noarch")),
-		replace(l.ServerFile(), f.issuer.serverFile()),
-		replace(l.SiteFile(), text),
+		writeFileIfChanged(filepath.Join(l.dir, knownHostsFile), known),
+		writeFileIfChanged(filepath.Join(l.dir, credentialsFile), append(credentials, '\n')),
+		writeFileIfChanged(filepath.Join(l.dir, kubeconfigFile), f.kubeconfig),
+		writeFileIfChanged(filepath.Join(l.dir, serviceAccountFile), []byte(f.serviceAccount.Reveal())),
+		writeFileIfChanged(filepath.Join(l.dir, docsFile), fakes.RPM("docs-csm", "1.5.12", "1", "noarch")),
+		writeFileIfChanged(l.ServerFile(), f.issuer.renderServerConfig()),
+		writeFileIfChanged(l.SiteFile(), text),
 	)
 }
 
-// siteFile leaves paths relative, so that the directory can be moved.
-func (l *Lab) siteFile(f files) site.File {
+// buildSiteFile leaves paths relative, so that the directory can be moved.
+func (l *Lab) buildSiteFile(f accessInfo) site.File {
 	bmcs := site.BMCs{Locks: &site.Locks{}}
 	if l.cfg.Redfish {
 		bmcs.Protocols, bmcs.Pins = []site.Protocol{site.Redfish, site.IPMI}, f.pins
@@ -179,32 +179,32 @@ func (l *Lab) siteFile(f files) site.File {
 		Backups:     backupsDir,
 		Journal:     journalDir,
 		BMCs:        bmcs,
-		Nodes:       l.addresses(),
-		Settle:      site.Duration{Duration: l.cfg.patience(10 * time.Second)},
-		Poll:        site.Duration{Duration: l.cfg.patience(20 * time.Second)},
+		Nodes:       l.nodeAddresses(),
+		Settle:      site.Duration{Duration: l.cfg.scaleInterval(10 * time.Second)},
+		Poll:        site.Duration{Duration: l.cfg.scaleInterval(20 * time.Second)},
 	}
 }
 
-// addresses returns where SSH, the BMC and the health checks of each node listen.
-func (l *Lab) addresses() map[string]site.Node {
-	f, nodes := l.files, map[string]site.Node{}
+// nodeAddresses returns where SSH, the BMC and the health checks of each node listen.
+func (l *Lab) nodeAddresses() map[string]site.Node {
+	f, nodes := l.access, map[string]site.Node{}
 	for _, n := range l.nodes {
 		nodes[n.Name] = site.Node{Addr: f.ssh[n.Name], BMC: f.bmcs[n.Name], Goss: f.gateway + "/goss/" + n.Name}
 	}
 	return nodes
 }
 
-// patience divides a waiting time of programs by the lab's speed. The result is at least 20 ms, so that programs do not flood
+// scaleInterval divides a waiting time of programs by the lab's speed. The result is at least 20 ms, so that programs do not flood
 // the lab, and at most 5 s, as at a real site.
-func (c *Config) patience(d time.Duration) time.Duration {
-	return min(max(c.scaled(d), 20*time.Millisecond), 5*time.Second)
+func (c *Config) scaleInterval(d time.Duration) time.Duration {
+	return min(max(c.scaleDuration(d), 20*time.Millisecond), 5*time.Second)
 }
 
-// knownHosts lists the present host keys under the nodes' names and addresses, as ncn/sshrun looks them up.
-func (l *Lab) knownHosts(addrs map[string]string) ([]byte, error) {
+// renderKnownHosts lists the present host keys under the nodes' names and addresses, as ncn/sshrun looks them up.
+func (l *Lab) renderKnownHosts(addrs map[string]string) ([]byte, error) {
 	var b bytes.Buffer
 	for _, n := range l.nodes {
-		signer, err := ssh.NewSignerFromKey(l.world.Machine(n.Name).HostKey())
+		signer, err := ssh.NewSignerFromKey(l.cluster.Machine(n.Name).HostKey())
 		if err != nil {
 			return nil, err
 		}
@@ -217,20 +217,20 @@ func (l *Lab) knownHosts(addrs map[string]string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// replace writes data to the file, with mode 0600. A file that already has this mode and these data stays untouched. A program
+// writeFileIfChanged writes data to the file, with mode 0600. A file that already has this mode and these data stays untouched. A program
 // that reads the file meanwhile sees the old file or the new one, never a part.
-func replace(path string, data []byte) error {
+func writeFileIfChanged(path string, data []byte) error {
 	info, err := os.Lstat(path)
 	if old, readErr := os.ReadFile(path); err == nil && readErr == nil && info.Mode() == 0o600 && bytes.Equal(old, data) {
 		return nil
 	}
 	if err := renameio.WriteFile(path, data, 0o600, renameio.WithStaticPermissions(0o600)); err != nil {
-		return unwritable(err)
+		return wrapWriteError(err)
 	}
 	return nil
 }
 
-func unwritable(err error) error {
+func wrapWriteError(err error) error {
 	kind := lifecycle.Unavailable
 	if errors.Is(err, fs.ErrPermission) {
 		kind = lifecycle.Denied

@@ -18,7 +18,7 @@ type BrokenImage struct {
 }
 
 func (l *Lab) replacePart(r Replacement) error {
-	m := l.world.Machine(r.Node)
+	m := l.cluster.Machine(r.Node)
 	switch {
 	case m == nil:
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is no node of this lab", r.Node)
@@ -35,6 +35,6 @@ func (l *Lab) breakImage(b BrokenImage) error {
 	if !strings.HasPrefix(b.Image, "ncn-images/") && !strings.HasPrefix(b.Image, "boot-images/") {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the image %q is no path below ncn-images or boot-images", b.Image)
 	}
-	l.world.BreakBootImage(b.Image)
+	l.cluster.BreakBootImage(b.Image)
 	return nil
 }

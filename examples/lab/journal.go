@@ -14,7 +14,7 @@ import (
 // when the lab started, because those runs were about the nodes of an earlier cluster.
 type labJournal struct {
 	*journal.Dir
-	before []string
+	endedRuns []string
 }
 
 func openJournal(ctx context.Context, dir string) *labJournal {
@@ -22,7 +22,7 @@ func openJournal(ctx context.Context, dir string) *labJournal {
 	heads, _ := j.Dir.Find(ctx, lifecycle.Query{}) // the verdict reports a failure
 	for _, h := range heads {
 		if h.State != lifecycle.Open {
-			j.before = append(j.before, h.Run)
+			j.endedRuns = append(j.endedRuns, h.Run)
 		}
 	}
 	return j
@@ -31,24 +31,24 @@ func openJournal(ctx context.Context, dir string) *labJournal {
 // Find implements [lifecycle.Journal].
 func (j *labJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
 	heads, err := j.Dir.Find(ctx, q)
-	return slices.DeleteFunc(heads, func(h lifecycle.Head) bool { return slices.Contains(j.before, h.Run) }), err
+	return slices.DeleteFunc(heads, func(h lifecycle.Head) bool { return slices.Contains(j.endedRuns, h.Run) }), err
 }
 
-// unreadable returns a breach of I14 for each run whose records cannot be read.
-func (j *labJournal) unreadable(ctx context.Context) []fakes.Breach {
+// checkRecordsReadable returns a breach of I14 for each run whose records cannot be read.
+func (j *labJournal) checkRecordsReadable(ctx context.Context) []fakes.Breach {
 	heads, err := j.Find(ctx, lifecycle.Query{})
 	if err != nil {
-		return []fakes.Breach{damage(err)}
+		return []fakes.Breach{newJournalViolation(err)}
 	}
 	var all []fakes.Breach
 	for _, h := range heads {
 		if h.Err != nil {
-			all = append(all, damage(h.Err))
+			all = append(all, newJournalViolation(h.Err))
 		}
 	}
 	return all
 }
 
-func damage(err error) fakes.Breach {
+func newJournalViolation(err error) fakes.Breach {
 	return fakes.Breach{Invariant: "I14", Detail: "the journal in the lab's directory cannot be read: " + err.Error()}
 }

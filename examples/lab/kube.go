@@ -12,44 +12,44 @@ import (
 
 // serveKube serves the Kubernetes API at an address of its own, because the gateway uses some of the same paths. The API is
 // served over TLS, because client-go sends no token without TLS.
-func (l *Lab) serveKube(ctx context.Context, f *files) error {
-	ca, err := newAuthority("kubernetes")
+func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
+	ca, err := newCertificateAuthority("kubernetes")
 	if err != nil {
 		return err
 	}
-	f.kubeToken = lifecycle.NewSecret(random(16))
-	api := fakekube.New(fakekube.Config{Cluster: l.world, Token: f.kubeToken, OnWire: l.wire.kube})
-	url, err := l.listen(ctx, api, ca.serverConfig())
+	f.kubeToken = lifecycle.NewSecret(randomHex(16))
+	api := fakekube.New(fakekube.Config{Cluster: l.cluster, Token: f.kubeToken, OnWire: l.wire.recordKubeRequest})
+	url, err := l.startHTTPServer(ctx, api, ca.serverConfig())
 	l.closers = append(l.closers, func() error { api.Close(); return nil })
 	f.kubeconfig = fakekube.Kubeconfig(url, f.kubeToken, ca.root)
 	return err
 }
 
-// kube records a request to the Kubernetes API. kube leaves out lists and discovery, which are so many that nobody would find
+// recordKubeRequest records a request to the Kubernetes API. kube leaves out lists and discovery, which are so many that nobody would find
 // the other requests.
-func (r *recorder) kube(e fakekube.Event) {
+func (r *wireRecorder) recordKubeRequest(e fakekube.Event) {
 	if e.Verb == "list" || e.Verb == "" {
 		return
 	}
 	d := &HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
 	if e.Verb != "get" && e.Verb != "watch" && e.Body != "" {
-		d.Body = bodyOf(e.Body)
+		d.Body = asJSON(e.Body)
 	}
-	r.record(Event{Face: Kubernetes, Node: r.nodeOf(e), What: e.Verb + " " + e.Resource, HTTP: d})
+	r.recordEvent(Event{Face: Kubernetes, Node: r.nodeOf(e), What: e.Verb + " " + e.Resource, HTTP: d})
 }
 
 // nodeOf returns the node that a request names, or the node of the pod that a request evicted or deleted. nodeOf returns ""
 // when the node is not known.
-func (r *recorder) nodeOf(e fakekube.Event) string {
+func (r *wireRecorder) nodeOf(e fakekube.Event) string {
 	path, _, _ := strings.Cut(e.Path, "?")
 	words := strings.Split(strings.TrimPrefix(path, "/api/v1/"), "/")
 	switch {
 	case len(words) >= 2 && words[0] == "nodes":
-		return r.known(words[1])
+		return r.knownNodeName(words[1])
 	case e.Method != http.MethodPost && e.Method != http.MethodDelete || len(words) < 4 || words[2] != "pods":
 		return ""
 	}
-	pod, calls := words[1]+"/"+words[3], r.world.Calls()
+	pod, calls := words[1]+"/"+words[3], r.cluster.Calls()
 	for i := len(calls) - 1; i >= 0; i-- {
 		if c := calls[i]; c.Name == pod && (c.Op == fakes.KubeEvict || c.Op == fakes.KubeDeletePod) {
 			return c.Host

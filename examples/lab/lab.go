@@ -56,11 +56,11 @@ type Config struct {
 type Lab struct {
 	cfg     Config
 	dir     string // absolute
-	world   *fakes.Cluster
+	cluster *fakes.Cluster
 	nodes   []lifecycle.Node
-	wire    *recorder
+	wire    *wireRecorder
 	journal *labJournal
-	files   files
+	access  accessInfo
 
 	base     context.Context // ends with Close; waits inside the gateway are under it
 	cancel   context.CancelFunc
@@ -89,29 +89,29 @@ func Start(ctx context.Context, cfg Config) (*Lab, error) {
 }
 
 func (l *Lab) start(ctx context.Context) error {
-	if err := l.cfg.check(); err != nil {
+	if err := l.cfg.validate(); err != nil {
 		return err
 	}
 	if err := l.openDir(ctx); err != nil {
 		return err
 	}
-	sls, err := l.makeWorld()
+	sls, err := l.createCluster()
 	if err != nil {
 		return err
 	}
-	signer, err := clientKey(filepath.Join(l.dir, keyFile))
+	signer, err := loadOrCreateClientKey(filepath.Join(l.dir, keyFile))
 	if err != nil {
 		return err
 	}
 	l.journal = openJournal(ctx, filepath.Join(l.dir, journalDir))
-	l.world.Watch(l.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}))
-	if l.wire, err = newRecorder(filepath.Join(l.dir, wireFile), l.world, l.cfg.Log); err != nil {
+	l.cluster.Watch(l.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}))
+	if l.wire, err = newWireRecorder(filepath.Join(l.dir, wireFile), l.cluster, l.cfg.Log); err != nil {
 		return err
 	}
 	l.closers = append(l.closers, l.wire.close, func() error { l.handlers.Wait(); l.work.Wait(); return nil })
-	l.files = files{key: signer.PublicKey(), secrets: map[string]login{}, serviceAccount: lifecycle.NewSecret(random(16))}
-	f := &l.files
-	l.world.Secret(f.serviceAccount.Reveal())
+	l.access = accessInfo{key: signer.PublicKey(), secrets: map[string]credential{}, serviceAccount: lifecycle.NewSecret(randomHex(16))}
+	f := &l.access
+	l.cluster.Secret(f.serviceAccount.Reveal())
 	for _, serve := range []func() error{
 		func() error { return l.serveSSH(f) },
 		func() error { return l.serveBMCs(f) },
@@ -125,13 +125,13 @@ func (l *Lab) start(ctx context.Context) error {
 		}
 	}
 	for _, s := range f.secrets {
-		l.world.Secret(s.Password)
+		l.cluster.Secret(s.Password)
 	}
-	l.world.Secret(f.kubeToken.Reveal())
+	l.cluster.Secret(f.kubeToken.Reveal())
 	if err := l.writeFiles(*f); err != nil {
 		return err
 	}
-	l.work.Go(l.tick)
+	l.work.Go(l.advanceClock)
 	return nil
 }
 
@@ -160,23 +160,23 @@ func (l *Lab) ServerFile() string { return filepath.Join(l.dir, serverFile) }
 func (l *Lab) WireFile() string { return filepath.Join(l.dir, wireFile) }
 
 // Cluster returns the fake cluster behind the lab, for tests in the same process.
-func (l *Lab) Cluster() *fakes.Cluster { return l.world }
+func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }
 
 // Verdict returns the breaches of the library's invariants up to now. Verdict judges by what the fake cluster saw, by the runs
 // in Dir/journal, and by the backups in Dir/backups. An armed node is no breach while the journal has a run for the node that
 // is open or that asked for a person. A run whose records cannot be read is a breach of I14. Verdict leaves out the invariants
 // that cannot be judged from outside a program: see [fakes.Cluster.Watch].
 func (l *Lab) Verdict() []fakes.Breach {
-	return slices.Concat(l.journal.unreadable(context.Background()), l.wire.lost(), l.world.Check())
+	return slices.Concat(l.journal.checkRecordsReadable(context.Background()), l.wire.checkQuorumLoss(), l.cluster.Check())
 }
 
-// tick moves the cluster's time on, so that machines boot while no program asks, and records the changes of machines.
-func (l *Lab) tick() {
+// advanceClock moves the cluster's time on, so that machines boot while no program asks, and records the changes of machines.
+func (l *Lab) advanceClock() {
 	ticker := time.NewTicker(50 * time.Millisecond)
 	defer ticker.Stop()
 	for {
-		l.world.Advance()
-		l.wire.look()
+		l.cluster.Advance()
+		l.wire.recordStateChanges()
 		select {
 		case <-ticker.C:
 		case <-l.base.Done():
@@ -185,7 +185,7 @@ func (l *Lab) tick() {
 	}
 }
 
-func (l *Lab) serveSSH(f *files) error {
+func (l *Lab) serveSSH(f *accessInfo) error {
 	names := map[string]string{}
 	for name, script := range ncn.Scripts() {
 		names[script] = name
@@ -194,7 +194,7 @@ func (l *Lab) serveSSH(f *files) error {
 		names[script] = name
 	}
 	srv, err := fakessh.Serve(fakessh.Config{
-		Cluster: l.world, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{f.key}, Names: names, OnWire: l.wire.ssh,
+		Cluster: l.cluster, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{f.key}, Names: names, OnWire: l.wire.recordSSHEvent,
 	})
 	if err != nil {
 		return err
@@ -204,10 +204,10 @@ func (l *Lab) serveSSH(f *files) error {
 	return nil
 }
 
-func (l *Lab) serveBMCs(f *files) error {
+func (l *Lab) serveBMCs(f *accessInfo) error {
 	f.bmcs, f.pins = map[string]string{}, map[string][]string{}
 	for _, n := range l.nodes {
-		f.secrets["bmc/"+n.BMC] = login{Username: "lab-" + random(4), Password: random(10)}
+		f.secrets["bmc/"+n.BMC] = credential{Username: "lab-" + randomHex(4), Password: randomHex(10)}
 		var err error
 		for range portTries {
 			if err = l.serveBMC(f, n); lifecycle.KindOf(err) != lifecycle.Unavailable {
@@ -225,21 +225,21 @@ func (l *Lab) serveBMCs(f *files) error {
 // too.
 const portTries = 20
 
-func (l *Lab) serveBMC(f *files, n lifecycle.Node) error {
+func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
 	cred := f.secrets["bmc/"+n.BMC]
 	bmc, password := power.BMC{Name: n.BMC}, lifecycle.NewSecret(cred.Password)
-	l.world.SetBMCCredential(n.Name, lifecycle.Credential{Username: cred.Username, Password: password}) // Vault, SCSD
+	l.cluster.SetBMCCredential(n.Name, lifecycle.Credential{Username: cred.Username, Password: password}) // Vault, SCSD
 	ipmi, err := fakebmc.Serve(fakebmc.Config{
-		Addr: loopback, BMC: bmc, Backend: l.world.Power(), Username: cred.Username, Password: password,
-		OnWire: func(e fakebmc.Event) { l.wire.ipmi(n.Name, e) },
+		Addr: loopback, BMC: bmc, Backend: l.cluster.Power(), Username: cred.Username, Password: password,
+		OnWire: func(e fakebmc.Event) { l.wire.recordIPMIEvent(n.Name, e) },
 	})
 	if err != nil {
 		return err
 	}
 	if l.cfg.Redfish {
 		redfish, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
-			Addr: ipmi.Addr(), BMC: bmc, Backend: l.world.Power(), Username: cred.Username, Password: password,
-			OnWire: func(e fakebmc.RedfishEvent) { l.wire.redfish(n.Name, e) },
+			Addr: ipmi.Addr(), BMC: bmc, Backend: l.cluster.Power(), Username: cred.Username, Password: password,
+			OnWire: func(e fakebmc.RedfishEvent) { l.wire.recordRedfishRequest(n.Name, e) },
 		})
 		if err != nil {
 			return errors.Join(err, ipmi.Close())
@@ -252,12 +252,12 @@ func (l *Lab) serveBMC(f *files, n lifecycle.Node) error {
 	return nil
 }
 
-func (l *Lab) serveEtcd(f *files) error {
+func (l *Lab) serveEtcd(f *accessInfo) error {
 	serve := fakeetcd.Serve
 	if l.cfg.Stock {
 		serve = f.serveSecureEtcd
 	}
-	srv, err := serve(l.world)
+	srv, err := serve(l.cluster)
 	if err != nil {
 		return err
 	}
@@ -266,34 +266,34 @@ func (l *Lab) serveEtcd(f *files) error {
 	return nil
 }
 
-func (l *Lab) serveHTTP(ctx context.Context, f *files, sls []byte) error {
-	cred := login{Username: "admin-client", Password: random(16)}
+func (l *Lab) serveHTTP(ctx context.Context, f *accessInfo, sls []byte) error {
+	cred := credential{Username: "admin-client", Password: randomHex(16)}
 	services := fakehttp.New(fakehttp.Config{
-		Cluster: l.world, SLS: sls, OnWire: l.wire.http,
+		Cluster: l.cluster, SLS: sls, OnWire: l.wire.recordHTTPRequest,
 		ClientID: cred.Username, ClientSecret: lifecycle.NewSecret(cred.Password), RequireToken: true,
 		VaultRole: "lab", VaultJWT: f.serviceAccount,
 	})
 	mux := http.NewServeMux()
-	url, err := l.listen(ctx, mux, nil)
+	url, err := l.startHTTPServer(ctx, mux, nil)
 	if err != nil {
 		return err
 	}
-	if f.issuer, err = newIssuer(url, cred); err != nil {
+	if f.issuer, err = newTokenIssuer(url, cred); err != nil {
 		return err
 	}
-	mux.Handle("/", l.gateway(services, f.issuer))
+	mux.Handle("/", l.newGatewayHandler(services, f.issuer))
 	f.gateway, f.handler, f.secrets["token"] = url, mux, cred
 	return nil
 }
 
-// listen serves HTTP on loopback until Close, over TLS unless secure is nil, and returns the URL.
-func (l *Lab) listen(ctx context.Context, handler http.Handler, secure *tls.Config) (url string, err error) {
+// startHTTPServer serves HTTP on loopback until Close, over TLS unless secure is nil, and returns the URL.
+func (l *Lab) startHTTPServer(ctx context.Context, handler http.Handler, secure *tls.Config) (url string, err error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", loopback)
 	if err != nil {
 		return "", lifecycle.Errorf(lifecycle.Unavailable, "", "", "listen on loopback: %w", err)
 	}
 	srv := &http.Server{
-		Handler:           l.counted(handler),
+		Handler:           l.trackRequests(handler),
 		BaseContext:       func(net.Listener) context.Context { return l.base },
 		ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog:          slog.NewLogLogger(l.cfg.Log.Handler(), slog.LevelDebug),
@@ -308,8 +308,8 @@ func (l *Lab) listen(ctx context.Context, handler http.Handler, secure *tls.Conf
 	return "https://" + listener.Addr().String(), nil
 }
 
-// counted counts the requests that next is answering, so that Close can wait for them. After Close, counted answers 503.
-func (l *Lab) counted(next http.Handler) http.Handler {
+// trackRequests counts the requests that next is answering, so that Close can wait for them. After Close, counted answers 503.
+func (l *Lab) trackRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.mu.Lock()
 		closed := l.closed

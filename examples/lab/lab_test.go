@@ -37,8 +37,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// start starts a lab for a test, and loads its site file as a program would.
-func start(t *testing.T, cfg lab.Config) (*lab.Lab, *site.Site) {
+// startLab starts a lab for a test, and loads its site file as a program would.
+func startLab(t *testing.T, cfg lab.Config) (*lab.Lab, *site.Site) {
 	t.Helper()
 	if cfg.Dir == "" {
 		cfg.Dir = t.TempDir()
@@ -52,8 +52,8 @@ func start(t *testing.T, cfg lab.Config) (*lab.Lab, *site.Site) {
 	return l, s
 }
 
-// call sends a request to the lab's control endpoint, and decodes the answer.
-func call(t *testing.T, s *site.Site, method, path, body string, out any) int {
+// callControlAPI sends a request to the lab's control endpoint, and decodes the answer.
+func callControlAPI(t *testing.T, s *site.Site, method, path, body string, out any) int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, s.File.Gateway+path, strings.NewReader(body))
 	require.NoError(t, err)
@@ -69,12 +69,12 @@ func call(t *testing.T, s *site.Site, method, path, body string, out any) int {
 	return resp.StatusCode
 }
 
-func breaches(t *testing.T, s *site.Site) []string {
+func fetchViolations(t *testing.T, s *site.Site) []string {
 	t.Helper()
 	var out struct {
 		Breaches []struct{ Invariant, Detail string }
 	}
-	require.Equal(t, http.StatusOK, call(t, s, http.MethodGet, "/lab/check", "", &out))
+	require.Equal(t, http.StatusOK, callControlAPI(t, s, http.MethodGet, "/lab/check", "", &out))
 	require.NotNil(t, out.Breaches)
 	var found []string
 	for _, b := range out.Breaches {
@@ -83,10 +83,10 @@ func breaches(t *testing.T, s *site.Site) []string {
 	return found
 }
 
-func nodeOf(t *testing.T, s *site.Site, name string) lab.Node {
+func fetchNode(t *testing.T, s *site.Site, name string) lab.Node {
 	t.Helper()
 	var out struct{ Nodes []lab.Node }
-	require.Equal(t, http.StatusOK, call(t, s, http.MethodGet, "/lab/nodes", "", &out))
+	require.Equal(t, http.StatusOK, callControlAPI(t, s, http.MethodGet, "/lab/nodes", "", &out))
 	for _, n := range out.Nodes {
 		if n.Name == name {
 			return n
@@ -96,7 +96,7 @@ func nodeOf(t *testing.T, s *site.Site, name string) lab.Node {
 	return lab.Node{}
 }
 
-func rebuild(ctx context.Context, s *site.Site, node string, opts ...lifecycle.Option) (*lifecycle.Plan, error) {
+func rebuildWorker(ctx context.Context, s *site.Site, node string, opts ...lifecycle.Option) (*lifecycle.Plan, error) {
 	p, err := s.NCN.Host(node).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 	if err != nil {
 		return nil, err
@@ -127,33 +127,33 @@ func TestRebuildOverTheWire(t *testing.T) {
 
 func testRebuild(t *testing.T, cfg lab.Config, nodes int) {
 	const target = "ncn-w001"
-	l, s := start(t, cfg)
+	l, s := startLab(t, cfg)
 	inventory, err := s.NCN.Inventory.Nodes(t.Context())
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, len(inventory), nodes)
 	node, err := s.NCN.Inventory.Node(t.Context(), target)
 	require.NoError(t, err)
-	before := nodeOf(t, s, target)
+	before := fetchNode(t, s, target)
 	was, ok := l.Cluster().Kubernetes().Node(target)
 	require.True(t, ok)
 	require.Equal(t, lab.Node{
 		Name: target, Generation: 1, BootID: before.BootID, Image: before.Image, Power: "on", Up: true, Finished: true,
 	}, before)
 
-	plan, err := rebuild(t.Context(), s, target, lifecycle.WithObserver(func(e lifecycle.Event) {
+	plan, err := rebuildWorker(t.Context(), s, target, lifecycle.WithObserver(func(e lifecycle.Event) {
 		t.Log(e.Time.Format("15:04:05.000"), e.Type, e.Step, e.Outcome, e.State, e.Detail)
 	}))
 	require.NoError(t, err)
 
-	require.Empty(t, breaches(t, s))
-	after := nodeOf(t, s, target)
+	require.Empty(t, fetchViolations(t, s))
+	after := fetchNode(t, s, target)
 	require.NotEqual(t, before.BootID, after.BootID)
 	require.Equal(t, lab.Node{
 		Name: target, Generation: 2, BootID: after.BootID, Image: before.Image, Power: "on", Up: true, Finished: true,
 	}, after, "installed once, disarmed")
 	for _, other := range inventory {
 		if other.Name != target {
-			require.Equal(t, 1, nodeOf(t, s, other.Name).Generation, other.Name)
+			require.Equal(t, 1, fetchNode(t, s, other.Name).Generation, other.Name)
 		}
 	}
 	keys, err := l.Cluster().Machine(target).ReadFile("/root/.ssh/authorized_keys")
@@ -164,7 +164,7 @@ func testRebuild(t *testing.T, cfg lab.Config, nodes int) {
 	require.NoError(t, l.Close())
 	events, err := lab.ReadWire(l.WireFile())
 	require.NoError(t, err)
-	w := wire{events, node}
+	w := wireLog{events, node}
 	w.checkOrder(t)
 	w.checkKubernetes(t, was, l.Cluster())
 	w.checkServices(t)
@@ -178,13 +178,13 @@ func testRebuild(t *testing.T, cfg lab.Config, nodes int) {
 	checkSecrets(t, l)
 }
 
-// wire is what was seen of the rebuild of one node.
-type wire struct {
+// wireLog is what was seen of the rebuild of one node.
+type wireLog struct {
 	events []lab.Event
 	node   lifecycle.Node
 }
 
-func (w wire) checkOrder(t *testing.T) {
+func (w wireLog) checkOrder(t *testing.T) {
 	require.True(t, slices.IsSortedFunc(w.events, func(a, b lab.Event) int { return a.Time.Compare(b.Time) }))
 	for _, e := range w.events {
 		if e.Node == w.node.Name || e.Face == lab.World {
@@ -198,14 +198,14 @@ func (w wire) checkOrder(t *testing.T) {
 
 // checkKubernetes checks that the node was cordoned, its pods evicted, and then, while it was off, its Node deleted; the new
 // Node is like it.
-func (w wire) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Cluster) {
+func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Cluster) {
 	seen := func(what string) func(lab.Event) bool {
 		return func(e lab.Event) bool { return e.Face == lab.Kubernetes && e.What == what }
 	}
-	cordon := w.index(t, 0, seen("patch nodes"))
+	cordon := w.findEvent(t, 0, seen("patch nodes"))
 	require.Contains(t, string(w.events[cordon].HTTP.Body), `"unschedulable":true`)
 	require.Contains(t, string(w.events[cordon].HTTP.Body), "lifecycle.ncnkit.io/cordoned-by")
-	wipe := w.index(t, cordon, func(e lab.Event) bool { return e.Face == lab.SSH && e.SSH.Command == "ncn.wipe-start" })
+	wipe := w.findEvent(t, cordon, func(e lab.Event) bool { return e.Face == lab.SSH && e.SSH.Command == "ncn.wipe-start" })
 	evicted := 0
 	for i, e := range w.events {
 		if seen("create pods/eviction")(e) && e.HTTP.Status == http.StatusCreated {
@@ -215,13 +215,13 @@ func (w wire) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Cluster)
 		}
 	}
 	require.GreaterOrEqual(t, evicted, 3)
-	removed := w.index(t, w.index(t, wipe, chassis("off")), seen("delete nodes"))
+	removed := w.findEvent(t, w.findEvent(t, wipe, matchChassisCommand("off")), seen("delete nodes"))
 	require.Equal(t, http.StatusOK, w.events[removed].HTTP.Status)
 	require.Contains(t, string(w.events[removed].HTTP.Body), was.UID)
-	on := w.index(t, removed, chassis("on"))
-	restored := w.index(t, on, seen("patch nodes"))
+	on := w.findEvent(t, removed, matchChassisCommand("on"))
+	restored := w.findEvent(t, on, seen("patch nodes"))
 	require.Contains(t, string(w.events[restored].HTTP.Body), "cps-pm-node")
-	require.Equal(t, 1, w.count(seen("delete nodes")))
+	require.Equal(t, 1, w.countEvents(seen("delete nodes")))
 
 	is, ok := world.Kubernetes().Node(w.node.Name)
 	require.True(t, ok)
@@ -235,22 +235,22 @@ func (w wire) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Cluster)
 
 // checkServices checks that CFS was asked about the node before it was drained and after its boot, and CPS to project from
 // it again, as it did before.
-func (w wire) checkServices(t *testing.T) {
+func (w wireLog) checkServices(t *testing.T) {
 	cfs := func(e lab.Event) bool {
 		return e.Face == lab.HTTP && e.Node == w.node.Name && strings.HasPrefix(e.HTTP.Path, "/apis/cfs/") && e.HTTP.Status == http.StatusOK
 	}
-	first := w.index(t, 0, cfs)
-	cordon := w.index(t, first, func(e lab.Event) bool { return e.What == "patch nodes" })
-	booted := w.index(t, cordon, func(e lab.Event) bool { return e.What == lab.Booted && e.Node == w.node.Name })
-	w.index(t, booted, cfs)
-	deployed := w.index(t, booted, func(e lab.Event) bool { return e.Face == lab.HTTP && e.HTTP.Method == http.MethodPut })
+	first := w.findEvent(t, 0, cfs)
+	cordon := w.findEvent(t, first, func(e lab.Event) bool { return e.What == "patch nodes" })
+	booted := w.findEvent(t, cordon, func(e lab.Event) bool { return e.What == lab.Booted && e.Node == w.node.Name })
+	w.findEvent(t, booted, cfs)
+	deployed := w.findEvent(t, booted, func(e lab.Event) bool { return e.Face == lab.HTTP && e.HTTP.Method == http.MethodPut })
 	require.Equal(t, "/apis/v2/cps/deployment", w.events[deployed].HTTP.Path)
 	require.JSONEq(t, `{"nodes":["`+w.node.Name+`"]}`, string(w.events[deployed].HTTP.Body))
 	require.Equal(t, w.node.Name, w.events[deployed].Node)
 }
 
 // checkPulls checks that each other worker was told to pull each of Nexus's images.
-func (w wire) checkPulls(t *testing.T, plan *lifecycle.Plan, inventory []lifecycle.Node) {
+func (w wireLog) checkPulls(t *testing.T, plan *lifecycle.Plan, inventory []lifecycle.Node) {
 	var facts ncn.Facts
 	require.NoError(t, json.Unmarshal(plan.Facts, &facts))
 	require.Len(t, facts.Images, 3)
@@ -260,13 +260,13 @@ func (w wire) checkPulls(t *testing.T, plan *lifecycle.Plan, inventory []lifecyc
 		if n.Role == lifecycle.Worker && n.Name != w.node.Name {
 			want = len(facts.Images)
 		}
-		require.Equal(t, want, w.count(func(e lab.Event) bool {
+		require.Equal(t, want, w.countEvents(func(e lab.Event) bool {
 			return e.Face == lab.SSH && e.Node == n.Name && e.SSH.SHA256 == hex.EncodeToString(sum[:]) && e.SSH.Exit != nil && e.SSH.Exit.Status == 0
 		}), n.Name)
 	}
 }
 
-func (w wire) count(match func(lab.Event) bool) int {
+func (w wireLog) countEvents(match func(lab.Event) bool) int {
 	n := 0
 	for _, e := range w.events {
 		if match(e) {
@@ -276,19 +276,19 @@ func (w wire) count(match func(lab.Event) bool) int {
 	return n
 }
 
-// index returns the place of the first event from i on that matches.
-func (w wire) index(t *testing.T, from int, match func(lab.Event) bool) int {
+// findEvent returns the place of the first event from i on that matches.
+func (w wireLog) findEvent(t *testing.T, from int, match func(lab.Event) bool) int {
 	t.Helper()
 	i := slices.IndexFunc(w.events[from:], match)
 	require.GreaterOrEqual(t, i, 0, "no such event from %d on", from)
 	return from + i
 }
 
-func chassis(action string) func(lab.Event) bool {
+func matchChassisCommand(action string) func(lab.Event) bool {
 	return func(e lab.Event) bool { return e.What == "chassis command" && e.IPMI.Action == action }
 }
 
-func (w wire) checkPower(t *testing.T) {
+func (w wireLog) checkPower(t *testing.T) {
 	var actions []string
 	for _, e := range w.events {
 		if e.What == "chassis command" {
@@ -298,29 +298,29 @@ func (w wire) checkPower(t *testing.T) {
 		}
 	}
 	require.Equal(t, []string{"off", "on"}, actions, "no more than needed")
-	opened := w.index(t, 0, func(e lab.Event) bool { return e.What == "session opened" })
+	opened := w.findEvent(t, 0, func(e lab.Event) bool { return e.What == "session opened" })
 	require.NotEmpty(t, w.events[opened].IPMI.User)
 	require.NotZero(t, w.events[opened].IPMI.Suite)
-	w.index(t, w.index(t, opened, chassis("off")), chassis("on"))
+	w.findEvent(t, w.findEvent(t, opened, matchChassisCommand("off")), matchChassisCommand("on"))
 	// An obedient machine may be down before the BMC's answer is written down, but not up again before it was seen down.
-	down := w.index(t, opened, func(e lab.Event) bool { return e.What == lab.Down && e.Node == w.node.Name })
-	w.index(t, down, chassis("on"))
+	down := w.findEvent(t, opened, func(e lab.Event) bool { return e.What == lab.Down && e.Node == w.node.Name })
+	w.findEvent(t, down, matchChassisCommand("on"))
 }
 
 // PXE and UEFI, once, is written, and read back before the power is touched (IPMI v2.0, table 28-14, parameter 5).
-func (w wire) checkBootDevice(t *testing.T) {
+func (w wireLog) checkBootDevice(t *testing.T) {
 	const validEFI, pxe = 0xa0, 0x04
-	wrote := w.index(t, 0, func(e lab.Event) bool { return e.What == "boot option written" && e.IPMI.Param == 5 })
+	wrote := w.findEvent(t, 0, func(e lab.Event) bool { return e.What == "boot option written" && e.IPMI.Param == 5 })
 	data, err := hex.DecodeString(w.events[wrote].IPMI.Data)
 	require.NoError(t, err)
 	require.Len(t, data, 5)
 	require.Equal(t, []byte{validEFI, pxe}, data[:2])
-	read := w.index(t, wrote, func(e lab.Event) bool { return e.What == "boot option read" && e.IPMI.Param == 5 })
+	read := w.findEvent(t, wrote, func(e lab.Event) bool { return e.What == "boot option read" && e.IPMI.Param == 5 })
 	require.Equal(t, w.events[wrote].IPMI.Data, w.events[read].IPMI.Data)
-	w.index(t, read, chassis("off"))
+	w.findEvent(t, read, matchChassisCommand("off"))
 }
 
-func (w wire) checkBSS(t *testing.T) {
+func (w wireLog) checkBSS(t *testing.T) {
 	var armed []bool
 	for i, e := range w.events {
 		if e.Face != lab.HTTP || !strings.HasPrefix(e.HTTP.Path, "/apis/bss/boot/v1/bootparameters") || e.HTTP.Method == http.MethodGet {
@@ -333,7 +333,7 @@ func (w wire) checkBSS(t *testing.T) {
 		require.NoError(t, json.Unmarshal(e.HTTP.Body, &p))
 		require.Equal(t, []string{w.node.XName}, p.Hosts)
 		armed = append(armed, bss.Armed(p))
-		next := w.index(t, i+1, func(e lab.Event) bool { return e.Face == lab.HTTP && e.Node == w.node.Name })
+		next := w.findEvent(t, i+1, func(e lab.Event) bool { return e.Face == lab.HTTP && e.Node == w.node.Name })
 		require.Equal(t, http.MethodGet, w.events[next].HTTP.Method, "each write is read back")
 		require.Equal(t, http.StatusOK, w.events[next].HTTP.Status)
 		u, err := url.Parse(w.events[next].HTTP.Path)
@@ -344,7 +344,7 @@ func (w wire) checkBSS(t *testing.T) {
 	require.Equal(t, []bool{true, false}, armed, "armed, and disarmed")
 }
 
-func (w wire) checkWorld(t *testing.T, before, after lab.Node) {
+func (w wireLog) checkWorld(t *testing.T, before, after lab.Node) {
 	type sight struct {
 		what, boot string
 		generation int
@@ -365,7 +365,7 @@ func (w wire) checkWorld(t *testing.T, before, after lab.Node) {
 }
 
 // checkExecs returns how many bytes of archive the node sent.
-func (w wire) checkExecs(t *testing.T) int64 {
+func (w wireLog) checkExecs(t *testing.T) int64 {
 	known := map[string]string{}
 	for name, script := range ncn.Scripts() {
 		sum := sha256.Sum256([]byte(script))
@@ -455,7 +455,7 @@ func checkSecrets(t *testing.T, l *lab.Lab) {
 // Faults that are armed from outside are met, and got over.
 func TestFaultsFromOutside(t *testing.T) {
 	const target = "ncn-w002"
-	_, s := start(t, lab.Config{Workers: 3, Speed: 1000})
+	_, s := startLab(t, lab.Config{Workers: 3, Speed: 1000})
 	for _, fault := range []string{
 		`{"op":"power.set","host":"ncn-w002","kind":"late","duration":"100ms"}`,
 		`{"op":"bss.patch","host":"ncn-w002","kind":"lose"}`,
@@ -470,27 +470,27 @@ func TestFaultsFromOutside(t *testing.T) {
 		`{"op":"cfs.read","host":"ncn-w002","after":1,"kind":"fail"}`,
 		`{"op":"cps.read","kind":"slow","duration":"30ms"}`,
 	} {
-		require.Equal(t, http.StatusNoContent, call(t, s, http.MethodPost, "/lab/fault", fault, nil), fault)
+		require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/fault", fault, nil), fault)
 	}
 	var armed struct{ Unfired []string }
-	require.Equal(t, http.StatusOK, call(t, s, http.MethodGet, "/lab/fault", "", &armed))
+	require.Equal(t, http.StatusOK, callControlAPI(t, s, http.MethodGet, "/lab/fault", "", &armed))
 	require.Len(t, armed.Unfired, 12)
 
-	_, err := rebuild(t.Context(), s, target, lifecycle.WithObserver(func(e lifecycle.Event) {
+	_, err := rebuildWorker(t.Context(), s, target, lifecycle.WithObserver(func(e lifecycle.Event) {
 		t.Log(e.Time.Format("15:04:05.000"), e.Type, e.Step, e.Outcome, e.State, e.Detail)
 	}))
 	require.NoError(t, err)
-	require.Equal(t, http.StatusOK, call(t, s, http.MethodGet, "/lab/fault", "", &armed))
+	require.Equal(t, http.StatusOK, callControlAPI(t, s, http.MethodGet, "/lab/fault", "", &armed))
 	require.Empty(t, armed.Unfired)
-	require.Empty(t, breaches(t, s))
-	require.Equal(t, 2, nodeOf(t, s, target).Generation)
+	require.Empty(t, fetchViolations(t, s))
+	require.Equal(t, 2, fetchNode(t, s, target).Generation)
 }
 
 // Nobody gets in without what the site file leads to.
 func TestStrangersAreRefused(t *testing.T) {
-	l, s := start(t, lab.Config{Workers: 1, Speed: 1000})
+	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	dir := filepath.Dir(l.SiteFile())
-	require.Equal(t, http.StatusUnauthorized, call(t, s, http.MethodGet, "/apis/bss/boot/v1/bootparameters", "", nil))
+	require.Equal(t, http.StatusUnauthorized, callControlAPI(t, s, http.MethodGet, "/apis/bss/boot/v1/bootparameters", "", nil))
 	node, err := s.NCN.Inventory.Node(t.Context(), "ncn-w001")
 	require.NoError(t, err)
 
@@ -510,7 +510,7 @@ func TestStrangersAreRefused(t *testing.T) {
 }
 
 func TestFaultsRefused(t *testing.T) {
-	l, s := start(t, lab.Config{Workers: 1, Speed: 1000})
+	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	for fault, says := range map[string]string{
 		`{`: "want a body such as",
 		`{"op":"power.set","kind":"fail","often":1}`:               "often",
@@ -533,17 +533,17 @@ func TestFaultsRefused(t *testing.T) {
 		`{"op":"bss.patch","kind":"stale"}`:                        "can be stale",
 	} {
 		var out struct{ Error string }
-		require.Equal(t, http.StatusBadRequest, call(t, s, http.MethodPost, "/lab/fault", fault, &out), fault)
+		require.Equal(t, http.StatusBadRequest, callControlAPI(t, s, http.MethodPost, "/lab/fault", fault, &out), fault)
 		require.Contains(t, out.Error, says, fault)
 	}
 	require.Empty(t, l.Cluster().Unfired())
-	require.Equal(t, http.StatusMethodNotAllowed, call(t, s, http.MethodPut, "/lab/fault", "{}", nil))
-	require.Equal(t, http.StatusMethodNotAllowed, call(t, s, http.MethodPost, "/lab/check", "", nil))
+	require.Equal(t, http.StatusMethodNotAllowed, callControlAPI(t, s, http.MethodPut, "/lab/fault", "{}", nil))
+	require.Equal(t, http.StatusMethodNotAllowed, callControlAPI(t, s, http.MethodPost, "/lab/check", "", nil))
 }
 
 // The control page can cordon a node as another person would, and undo that.
 func TestDoors(t *testing.T) {
-	l, s := start(t, lab.Config{Workers: 2, Speed: 1000})
+	l, s := startLab(t, lab.Config{Workers: 2, Speed: 1000})
 	nodes := func() []lifecycle.Outage {
 		out, err := s.NCN.Out(t.Context())
 		require.NoError(t, err)
@@ -551,9 +551,9 @@ func TestDoors(t *testing.T) {
 	}
 	require.Empty(t, nodes())
 	cordon := `{"node":"ncn-w001","by":"ops"}`
-	require.Equal(t, http.StatusNoContent, call(t, s, http.MethodPost, "/lab/cordon", cordon, nil))
+	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/cordon", cordon, nil))
 	require.Equal(t, []lifecycle.Outage{{Host: "ncn-w001", By: "an administrator", Why: "cordoned"}}, nodes())
-	require.Equal(t, http.StatusNoContent, call(t, s, http.MethodDelete, "/lab/cordon", cordon, nil))
+	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodDelete, "/lab/cordon", cordon, nil))
 	require.Empty(t, nodes())
 
 	budget := `{"namespace":"services","name":"never","labels":{"app.kubernetes.io/name":"cray-bss"},"maxUnavailable":"0"}`
@@ -571,9 +571,9 @@ func TestDoors(t *testing.T) {
 		return n
 	}
 	require.Zero(t, blocked())
-	require.Equal(t, http.StatusNoContent, call(t, s, http.MethodPost, "/lab/budget", budget, nil))
+	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/budget", budget, nil))
 	require.Equal(t, 1, blocked())
-	require.Equal(t, http.StatusNoContent, call(t, s, http.MethodDelete, "/lab/budget", budget, nil))
+	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodDelete, "/lab/budget", budget, nil))
 	require.Zero(t, blocked())
 
 	for path, body := range map[string]string{
@@ -581,7 +581,7 @@ func TestDoors(t *testing.T) {
 		"/lab/budget?": `{"name":"x","maxUnavailable":"none"}`, "/lab/budget??": `{"name":"x","maxUnavailable":"1","minAvailable":"1"}`,
 	} {
 		var out struct{ Error string }
-		require.Equal(t, http.StatusBadRequest, call(t, s, http.MethodPost, path, body, &out), body)
+		require.Equal(t, http.StatusBadRequest, callControlAPI(t, s, http.MethodPost, path, body, &out), body)
 		require.NotEmpty(t, out.Error)
 	}
 	require.Empty(t, l.Verdict())
@@ -590,37 +590,37 @@ func TestDoors(t *testing.T) {
 // A node may be armed while a run in the directory's journal owns that, and at no other time.
 func TestVerdictKnowsTheJournal(t *testing.T) {
 	const target = "ncn-w001"
-	l, s := start(t, lab.Config{Workers: 2, Speed: 1000})
+	l, s := startLab(t, lab.Config{Workers: 2, Speed: 1000})
 	stop := make(chan struct{})
-	plan, err := rebuild(t.Context(), s, target, lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
+	plan, err := rebuildWorker(t.Context(), s, target, lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == "arm" {
 			close(stop)
 		}
 	}))
 	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "%v", err)
-	require.True(t, nodeOf(t, s, target).Armed)
-	require.Empty(t, breaches(t, s))
+	require.True(t, fetchNode(t, s, target).Armed)
+	require.Empty(t, fetchViolations(t, s))
 
 	require.NoError(t, lifecycle.Cancel(t.Context(), plan.ID, ncn.Planner(s.NCN), "a test", lifecycle.WithJournal(s.Journal)))
-	require.False(t, nodeOf(t, s, target).Armed)
-	require.Empty(t, breaches(t, s))
+	require.False(t, fetchNode(t, s, target).Armed)
+	require.Empty(t, fetchViolations(t, s))
 
 	other, err := s.NCN.Inventory.Node(t.Context(), "ncn-w002")
 	require.NoError(t, err)
 	require.NoError(t, bss.Arm(t.Context(), s.NCN.BSS, other.XName))
-	require.True(t, nodeOf(t, s, other.Name).Armed)
+	require.True(t, fetchNode(t, s, other.Name).Armed)
 	want := fakes.Breach{Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run owns that"}
 	require.Equal(t, []fakes.Breach{want}, l.Verdict())
-	require.Equal(t, []string{want.Invariant + ": " + want.Detail}, breaches(t, s))
+	require.Equal(t, []string{want.Invariant + ": " + want.Detail}, fetchViolations(t, s))
 }
 
 // The lab notices that another program erases a node without a backup.
 func TestVerdictOnErasingWithoutABackup(t *testing.T) {
 	const target = "ncn-w001"
-	_, s := start(t, lab.Config{Workers: 1, Speed: 1000})
+	_, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	stop := make(chan struct{})
 	close(stop)
-	plan, err := rebuild(t.Context(), s, target, lifecycle.WithStop(stop))
+	plan, err := rebuildWorker(t.Context(), s, target, lifecycle.WithStop(stop))
 	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "%v", err)
 	var facts struct {
 		Node                    lifecycle.Node
@@ -654,14 +654,14 @@ func TestVerdictOnErasingWithoutABackup(t *testing.T) {
 	require.Equal(t, "started\n", run("ncn.wipe-start", strings.Join(lines, "\n")+"\n", plan.ID, "1"))
 	require.Eventually(t, func() bool { return strings.Contains(run("ncn.wipe-look", "", plan.ID), "\ndone\n") }, time.Minute, 10*time.Millisecond)
 
-	found := breaches(t, s)
+	found := fetchViolations(t, s)
 	require.Len(t, found, 3, "also I15 and I16")
 	require.Contains(t, found[2], "I4: erasing began on ncn-w001 without a backup")
 }
 
 // A damaged journal cannot acquit anybody.
 func TestVerdictOnADamagedJournal(t *testing.T) {
-	l, s := start(t, lab.Config{Workers: 1, Speed: 1000})
+	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	require.Empty(t, l.Verdict())
 	runs := filepath.Join(s.File.Journal, "runs")
 	require.NoError(t, os.MkdirAll(runs, 0o700))
@@ -675,11 +675,11 @@ func TestVerdictOnADamagedJournal(t *testing.T) {
 // A second lab in the same directory is a new cluster; what programs keep there stays.
 func TestStartAgain(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "lab")
-	first, s := start(t, lab.Config{Dir: dir, Workers: 1, Speed: 1000})
+	first, s := startLab(t, lab.Config{Dir: dir, Workers: 1, Speed: 1000})
 	info, err := os.Stat(dir)
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o700), info.Mode().Perm())
-	_, err = rebuild(t.Context(), s, "ncn-w001")
+	_, err = rebuildWorker(t.Context(), s, "ncn-w001")
 	require.NoError(t, err)
 	_, err = lab.Start(t.Context(), lab.Config{Dir: dir, Workers: 1})
 	require.ErrorIs(t, err, lifecycle.Conflict)
@@ -687,11 +687,11 @@ func TestStartAgain(t *testing.T) {
 	require.NoError(t, s.Close())
 	require.NoError(t, first.Close())
 	require.NoError(t, first.Close(), "twice")
-	kept := contents(t, dir)
+	kept := readTree(t, dir)
 
-	second, s := start(t, lab.Config{Dir: dir, Workers: 2, Speed: 1000})
+	second, s := startLab(t, lab.Config{Dir: dir, Workers: 2, Speed: 1000})
 	require.Empty(t, second.Verdict(), "what ended is about another cluster")
-	now := contents(t, dir)
+	now := readTree(t, dir)
 	for name, text := range kept {
 		switch {
 		case name == "id_ed25519", name == "docs-csm-latest.noarch.rpm", strings.HasPrefix(name, "journal/"), strings.HasPrefix(name, "backups/"):
@@ -701,16 +701,16 @@ func TestStartAgain(t *testing.T) {
 			require.NotEqual(t, text, now[name], name)
 		}
 	}
-	require.Equal(t, 1, nodeOf(t, s, "ncn-w001").Generation, "a new machine")
+	require.Equal(t, 1, fetchNode(t, s, "ncn-w001").Generation, "a new machine")
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "id_ed25519"), []byte("no key"), 0o600))
 	require.NoError(t, s.Close())
 	require.NoError(t, second.Close())
 
-	_, s = start(t, lab.Config{Dir: dir, Workers: 2, Speed: 1000})
+	_, s = startLab(t, lab.Config{Dir: dir, Workers: 2, Speed: 1000})
 	require.NoError(t, ncn.Backup(t.Context(), s.NCN.Host("ncn-w002")), "with a new key")
 }
 
-func contents(t *testing.T, dir string) map[string]string {
+func readTree(t *testing.T, dir string) map[string]string {
 	all := map[string]string{}
 	require.NoError(t, filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
@@ -747,7 +747,7 @@ func TestConfigRefused(t *testing.T) {
 
 // Close ends what hangs on every face, and does not wait for it to answer.
 func TestCloseWhileCallsHang(t *testing.T) {
-	l, s := start(t, lab.Config{Workers: 1, Speed: 1000})
+	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	node, err := s.NCN.Inventory.Node(t.Context(), "ncn-w001")
 	require.NoError(t, err)
 	for _, op := range []fakes.Op{fakes.BSSGet, fakes.Exec, fakes.PowerState, fakes.KubeRead} {

@@ -18,31 +18,31 @@ import (
 // Audience is the audience that the lab's tokens name.
 const Audience = "lifecycle"
 
-// tokenLife is how long a token of the lab is valid.
-const tokenLife = time.Hour
+// tokenLifetime is how long a token of the lab is valid.
+const tokenLifetime = time.Hour
 
-// issuer signs bearer tokens for examples/server. The other services of the lab do not take these tokens, but those of their
+// tokenIssuer signs bearer tokens for examples/server. The other services of the lab do not take these tokens, but those of their
 // own token endpoint.
-type issuer struct {
+type tokenIssuer struct {
 	url    string // of the gateway
-	client login
+	client credential
 	keys   jose.JSONWebKeySet
 	signer jose.Signer
 }
 
-func newIssuer(url string, client login) (*issuer, error) {
+func newTokenIssuer(url string, client credential) (*tokenIssuer, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
-	id := random(8)
+	id := randomHex(8)
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: id}}, nil)
 	public := jose.JSONWebKey{Key: key.Public(), KeyID: id, Algorithm: string(jose.ES256), Use: "sig"}
-	return &issuer{url, client, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{public}}, signer}, err
+	return &tokenIssuer{url, client, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{public}}, signer}, err
 }
 
-// token answers a client-credentials grant (RFC 6749, section 4.4) with a JWT. A request that names no scope gets all scopes.
-func (i *issuer) token(w http.ResponseWriter, r *http.Request) {
+// handleTokenRequest answers a client-credentials grant (RFC 6749, section 4.4) with a JWT. A request that names no scope gets all scopes.
+func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request) {
 	refuse := func(code int, why string) {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(code)
@@ -69,18 +69,18 @@ func (i *issuer) token(w http.ResponseWriter, r *http.Request) {
 	}
 	now, scope := time.Now(), strings.Join(scopes, " ")
 	token, err := jwt.Signed(i.signer).Claims(jwt.Claims{
-		Issuer: i.url, Subject: id, Audience: jwt.Audience{Audience}, IssuedAt: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(tokenLife)),
+		Issuer: i.url, Subject: id, Audience: jwt.Audience{Audience}, IssuedAt: jwt.NewNumericDate(now), Expiry: jwt.NewNumericDate(now.Add(tokenLifetime)),
 	}).Claims(map[string]any{"scope": scope}).Serialize()
 	if err != nil {
 		refuse(http.StatusInternalServerError, "server_error")
 		return
 	}
 	w.Header().Set("Cache-Control", "no-store")
-	answer(w, map[string]any{"access_token": token, "token_type": "Bearer", "expires_in": int(tokenLife.Seconds()), "scope": scope})
+	writeJSON(w, map[string]any{"access_token": token, "token_type": "Bearer", "expires_in": int(tokenLifetime.Seconds()), "scope": scope})
 }
 
-// serverFile returns the configuration with which examples/server serves the lab.
-func (i *issuer) serverFile() []byte {
+// renderServerConfig returns the configuration with which examples/server serves the lab.
+func (i *tokenIssuer) renderServerConfig() []byte {
 	return fmt.Appendf(nil, `# For examples/server. Written anew whenever the lab starts.
 site: %s
 listen: 127.0.0.1:8080

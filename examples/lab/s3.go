@@ -25,19 +25,19 @@ const bucketName = "config-data"
 // RoleARN is the role that a token of the gateway can assume at the S3 of a stock lab.
 const RoleARN = "arn:aws:iam:::role/lab"
 
-// bucket serves a store as one private bucket, in path style, as the API reference of Amazon S3
+// fakeBucket serves a store as one private bucket, in path style, as the API reference of Amazon S3
 // describes it. It also answers AssumeRoleWithWebIdentity of STS.
-type bucket struct {
+type fakeBucket struct {
 	store      backup.Store
 	gateway    http.Handler // knows which tokens are valid
-	user, role login
+	user, role credential
 }
 
-func newBucket(store backup.Store, gateway http.Handler) *bucket {
-	return &bucket{store, gateway, login{random(10), random(20)}, login{random(10), random(20)}}
+func newBucket(store backup.Store, gateway http.Handler) *fakeBucket {
+	return &fakeBucket{store, gateway, credential{randomHex(10), randomHex(20)}, credential{randomHex(10), randomHex(20)}}
 }
 
-func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (b *fakeBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	query := r.URL.Query()
 	query.Del("x-id") // names the operation, for logs
@@ -45,29 +45,29 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case name == "" && r.PostFormValue("Action") == "AssumeRoleWithWebIdentity":
 		b.assumeRole(w, r)
 	case r.Header.Get("Authorization") == "":
-		refuseS3(w, http.StatusForbidden, "AccessDenied")
+		writeS3Error(w, http.StatusForbidden, "AccessDenied")
 	case !isSignedBy(r, b.user) && !isSignedBy(r, b.role):
-		refuseS3(w, http.StatusForbidden, "SignatureDoesNotMatch")
+		writeS3Error(w, http.StatusForbidden, "SignatureDoesNotMatch")
 	case name != bucketName:
-		refuseS3(w, http.StatusNotFound, "NoSuchBucket")
+		writeS3Error(w, http.StatusNotFound, "NoSuchBucket")
 	case key == "" && query.Has("list-type"):
-		b.list(w, r)
+		b.listObjects(w, r)
 	case key == "" || len(query) > 0:
-		refuseS3(w, http.StatusNotImplemented, "NotImplemented")
+		writeS3Error(w, http.StatusNotImplemented, "NotImplemented")
 	default:
 		switch err := b.serveObject(w, r, key); lifecycle.KindOf(err) {
 		case "":
 		case lifecycle.NotFound:
-			refuseS3(w, http.StatusNotFound, "NoSuchKey")
+			writeS3Error(w, http.StatusNotFound, "NoSuchKey")
 		case lifecycle.Conflict:
-			refuseS3(w, http.StatusPreconditionFailed, "PreconditionFailed")
+			writeS3Error(w, http.StatusPreconditionFailed, "PreconditionFailed")
 		default:
-			refuseS3(w, http.StatusInternalServerError, "InternalError")
+			writeS3Error(w, http.StatusInternalServerError, "InternalError")
 		}
 	}
 }
 
-func (b *bucket) serveObject(w http.ResponseWriter, r *http.Request, key string) error {
+func (b *fakeBucket) serveObject(w http.ResponseWriter, r *http.Request, key string) error {
 	key = strings.ReplaceAll(key, "~", "_") // S3 allows more characters than a store
 	switch r.Method {
 	case http.MethodPut:
@@ -91,10 +91,10 @@ func (b *bucket) serveObject(w http.ResponseWriter, r *http.Request, key string)
 	return err
 }
 
-func (b *bucket) list(w http.ResponseWriter, r *http.Request) {
+func (b *fakeBucket) listObjects(w http.ResponseWriter, r *http.Request) {
 	objects, err := b.store.List(r.Context(), r.URL.Query().Get("prefix"))
 	if err != nil {
-		refuseS3(w, http.StatusInternalServerError, "InternalError")
+		writeS3Error(w, http.StatusInternalServerError, "InternalError")
 		return
 	}
 	type entry struct {
@@ -112,7 +112,7 @@ func (b *bucket) list(w http.ResponseWriter, r *http.Request) {
 	_ = xml.NewEncoder(w).Encode(result)
 }
 
-func (b *bucket) assumeRole(w http.ResponseWriter, r *http.Request) {
+func (b *fakeBucket) assumeRole(w http.ResponseWriter, r *http.Request) {
 	probe, answer := httptest.NewRequestWithContext(r.Context(), http.MethodGet, "/apis/sls/", nil), httptest.NewRecorder()
 	probe.Header.Set("Authorization", "Bearer "+r.PostFormValue("WebIdentityToken"))
 	b.gateway.ServeHTTP(answer, probe)
@@ -127,7 +127,7 @@ func (b *bucket) assumeRole(w http.ResponseWriter, r *http.Request) {
 		b.role.Username, b.role.Password)
 }
 
-func refuseS3(w http.ResponseWriter, status int, code string) {
+func writeS3Error(w http.ResponseWriter, status int, code string) {
 	w.Header().Set("Content-Type", "application/xml")
 	w.WriteHeader(status)
 	fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
@@ -136,7 +136,7 @@ func refuseS3(w http.ResponseWriter, status int, code string) {
 var signatureV4 = regexp.MustCompile(`^AWS4-HMAC-SHA256 Credential=([^/]+)/([^,]+), ?SignedHeaders=([^,]+), ?Signature=(\w+)$`)
 
 // isSignedBy verifies a request's Signature Version 4, but neither its time nor the hash of its body.
-func isSignedBy(r *http.Request, keys login) bool {
+func isSignedBy(r *http.Request, keys credential) bool {
 	match := signatureV4.FindStringSubmatch(r.Header.Get("Authorization"))
 	if match == nil || match[1] != keys.Username {
 		return false
@@ -161,13 +161,13 @@ func isSignedBy(r *http.Request, keys login) bool {
 	return hmac.Equal([]byte(hex.EncodeToString(key)), []byte(signature))
 }
 
-// s3 records the requests to next, each before the client has its answer.
-func (r *recorder) s3(next http.Handler) http.Handler {
+// recordS3Requests records the requests to next, each before the client has its answer.
+func (r *wireRecorder) recordS3Requests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		answer := httptest.NewRecorder()
 		next.ServeHTTP(answer, req)
 		detail := &HTTPDetail{Method: req.Method, Path: req.URL.RequestURI(), Status: answer.Code}
-		r.record(Event{Face: S3, What: "request", HTTP: detail})
+		r.recordEvent(Event{Face: S3, What: "request", HTTP: detail})
 		for name, values := range answer.Header() {
 			w.Header()[name] = values
 		}

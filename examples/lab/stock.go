@@ -27,15 +27,15 @@ import (
 // masterDir stands for the root directory of a master.
 const masterDir = "master"
 
-// stock has what a lab serves only with [Config.Stock].
-type stock struct {
+// stockServices has what a lab serves only with [Config.Stock].
+type stockServices struct {
 	gateway, s3 string // URLs
-	platformCA  *authority
+	platformCA  *certificateAuthority
 }
 
 // serveSecureEtcd serves etcd with a CA of its own, as kubeadm sets it up.
-func (f *files) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, error) {
-	ca, err := newAuthority("etcd")
+func (f *accessInfo) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, error) {
+	ca, err := newCertificateAuthority("etcd")
 	if err != nil {
 		return nil, err
 	}
@@ -52,25 +52,25 @@ func (f *files) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, error) 
 }
 
 // serveStock serves the gateway over TLS and S3, creates their Secrets, and locks all nodes.
-func (l *Lab) serveStock(ctx context.Context, f *files) (err error) {
+func (l *Lab) serveStock(ctx context.Context, f *accessInfo) (err error) {
 	if !l.cfg.Stock {
 		return nil
 	}
-	s := &stock{}
-	if s.platformCA, err = newAuthority("platform"); err != nil {
+	s := &stockServices{}
+	if s.platformCA, err = newCertificateAuthority("platform"); err != nil {
 		return err
 	}
-	if s.gateway, err = l.listen(ctx, f.handler, s.platformCA.serverConfig()); err != nil {
+	if s.gateway, err = l.startHTTPServer(ctx, f.handler, s.platformCA.serverConfig()); err != nil {
 		return err
 	}
 	bucket := newBucket(dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}), f.handler)
-	l.world.Secret(bucket.user.Password)
+	l.cluster.Secret(bucket.user.Password)
 	// Over HTTP, as CSM mounts the bucket: docs-csm, operations/utility_storage/Troubleshoot_S3FS_Mounts.md
-	if s.s3, err = l.listen(ctx, l.wire.s3(bucket), nil); err != nil {
+	if s.s3, err = l.startHTTPServer(ctx, l.wire.recordS3Requests(bucket), nil); err != nil {
 		return err
 	}
 	f.stock = s
-	l.world.LockManagementNodes()
+	l.cluster.LockManagementNodes()
 	client := f.secrets["token"]
 	return errors.Join(
 		// docs-csm, operations/security_and_authentication/Retrieve_an_Authentication_Token.md
@@ -86,7 +86,7 @@ func (l *Lab) serveStock(ctx context.Context, f *files) (err error) {
 
 // SetSecret creates or replaces a Secret in the lab's Kubernetes, as an administrator does.
 func (l *Lab) SetSecret(namespace, name string, data map[string]string) error {
-	return setSecret(l.world, namespace, name, data)
+	return setSecret(l.cluster, namespace, name, data)
 }
 
 func setSecret(world *fakes.Cluster, namespace, name string, data map[string]string) error {
@@ -112,17 +112,17 @@ func (l *Lab) writeMasterFiles(knownHosts []byte) ([]byte, error) {
 	}
 	for path, data := range map[string][]byte{
 		// docs-csm, operations/security_and_authentication/PKI_Certificate_Authority_CA.md
-		"etc/pki/trust/anchors/platform-ca-certs.crt": []byte(l.files.stock.platformCA.rootPEM),
-		"etc/kubernetes/admin.conf":                   l.files.kubeconfig,
+		"etc/pki/trust/anchors/platform-ca-certs.crt": []byte(l.access.stock.platformCA.rootPEM),
+		"etc/kubernetes/admin.conf":                   l.access.kubeconfig,
 		// docs-csm, operations/CSM_product_management/Configure_the_root_Password_and_SSH_Keys_in_Vault.md
 		"root/.ssh/id_rsa":      key,
 		"root/.ssh/known_hosts": knownHosts,
 	} {
 		path = filepath.Join(l.dir, masterDir, path)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-			return nil, unwritable(err)
+			return nil, wrapWriteError(err)
 		}
-		if err := replace(path, data); err != nil {
+		if err := writeFileIfChanged(path, data); err != nil {
 			return nil, err
 		}
 	}
@@ -144,13 +144,13 @@ func (l *Lab) Redirect(siteFile []byte) ([]byte, error) {
 	if !l.cfg.Stock || len(f.Etcd) == 0 {
 		return nil, lifecycle.Invalid.Errorf("only a stock lab can redirect a site file, and only one for CSM")
 	}
-	f.Gateway = replaceHost(f.Gateway, l.files.stock.gateway)
+	f.Gateway = replaceHost(f.Gateway, l.access.stock.gateway)
 	if f.S3 != nil {
-		f.S3.Endpoint = replaceHost(f.S3.Endpoint, l.files.stock.s3)
+		f.S3.Endpoint = replaceHost(f.S3.Endpoint, l.access.stock.s3)
 	}
 	member := f.Etcd[0]
 	f.Etcd = nil
-	for _, endpoint := range l.files.etcd {
+	for _, endpoint := range l.access.etcd {
 		f.Etcd = append(f.Etcd, replaceHost(member, endpoint))
 	}
 	for _, path := range f.Paths() {
@@ -158,8 +158,8 @@ func (l *Lab) Redirect(siteFile []byte) ([]byte, error) {
 			*path = filepath.Join(l.dir, masterDir, *path)
 		}
 	}
-	f.Nodes = l.addresses()
-	f.Settle.Duration, f.Poll.Duration = l.cfg.patience(10*time.Second), l.cfg.patience(20*time.Second)
+	f.Nodes = l.nodeAddresses()
+	f.Settle.Duration, f.Poll.Duration = l.cfg.scaleInterval(10*time.Second), l.cfg.scaleInterval(20*time.Second)
 	return yaml.Marshal(f)
 }
 

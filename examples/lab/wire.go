@@ -158,41 +158,41 @@ func ReadWire(path string) ([]Event, error) {
 	return events, nil
 }
 
-// recorder writes wire.jsonl. A recorder is safe for concurrent use.
-type recorder struct {
-	world  *fakes.Cluster
-	xnames map[string]string // xname -> node
-	log    *slog.Logger
+// wireRecorder writes wire.jsonl. A recorder is safe for concurrent use.
+type wireRecorder struct {
+	cluster *fakes.Cluster
+	xnames  map[string]string // xname -> node
+	log     *slog.Logger
 
 	mu   sync.Mutex
 	file *os.File
 	err  error // of the first write that failed
-	seen map[string]sight
+	seen map[string]machineState
 
 	first       *ClusterDetail // nil before the first look
 	last, least ClusterDetail
 }
 
-// sight is the state in which the recorder last saw a machine.
-type sight struct {
+// machineState is the state in which the recorder last saw a machine.
+type machineState struct {
 	up         bool
 	boot       string
 	generation int
 }
 
-func newRecorder(path string, world *fakes.Cluster, log *slog.Logger) (*recorder, error) {
+func newWireRecorder(path string, world *fakes.Cluster, log *slog.Logger) (*wireRecorder, error) {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600)
 	if err != nil {
-		return nil, unwritable(err)
+		return nil, wrapWriteError(err)
 	}
-	r := &recorder{world: world, xnames: map[string]string{}, log: log, file: file, seen: map[string]sight{}}
+	r := &wireRecorder{cluster: world, xnames: map[string]string{}, log: log, file: file, seen: map[string]machineState{}}
 	for _, m := range world.Machines() {
 		r.xnames[m.XName()] = m.Name()
 	}
 	return r, nil
 }
 
-func (r *recorder) close() error {
+func (r *wireRecorder) close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	err := errors.Join(r.err, r.file.Close())
@@ -200,40 +200,40 @@ func (r *recorder) close() error {
 	return err
 }
 
-// record writes an event to wire.jsonl, after the changes of machines up to now.
-func (r *recorder) record(e Event) {
+// recordEvent writes an event to wire.jsonl, after the changes of machines up to now.
+func (r *wireRecorder) recordEvent(e Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lookAround()
-	r.write(e)
+	r.recordStateChangesLocked()
+	r.writeEvent(e)
 }
 
-// look writes the changes of machines since the last look to wire.jsonl.
-func (r *recorder) look() {
+// recordStateChanges writes the changes of machines since the last look to wire.jsonl.
+func (r *wireRecorder) recordStateChanges() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lookAround()
+	r.recordStateChangesLocked()
 }
 
-func (r *recorder) lookAround() {
+func (r *wireRecorder) recordStateChangesLocked() {
 	var now ClusterDetail
-	now.Masters, now.Storage = r.world.Tolerance()
+	now.Masters, now.Storage = r.cluster.Tolerance()
 	if r.first == nil {
 		r.first, r.last, r.least = &now, now, now
 	}
 	if now != r.last {
 		r.last, r.least = now, ClusterDetail{min(r.least.Masters, now.Masters), min(r.least.Storage, now.Storage)}
-		r.write(Event{Face: Cluster, What: Tolerates, Cluster: &now})
+		r.writeEvent(Event{Face: Cluster, What: Tolerates, Cluster: &now})
 	}
-	for _, m := range r.world.Machines() {
+	for _, m := range r.cluster.Machines() {
 		was := r.seen[m.Name()]
-		is := sight{m.Up(), m.BootID(), m.Generation()}
+		is := machineState{m.Up(), m.BootID(), m.Generation()}
 		if is == was {
 			continue
 		}
 		r.seen[m.Name()] = is
-		detail := &WorldDetail{Generation: is.generation, BootID: is.boot, Image: imageOf(m)}
-		tell := func(what string) { r.write(Event{Face: World, Node: m.Name(), What: what, World: detail}) }
+		detail := &WorldDetail{Generation: is.generation, BootID: is.boot, Image: readBootedImage(m)}
+		tell := func(what string) { r.writeEvent(Event{Face: World, Node: m.Name(), What: what, World: detail}) }
 		if was.up && (!is.up || is.boot != was.boot) {
 			tell(Down)
 		}
@@ -246,9 +246,9 @@ func (r *recorder) lookAround() {
 	}
 }
 
-// lost returns a breach for etcd if etcd has failed since the lab started, and a breach for Ceph if Ceph has. A cluster that
+// checkQuorumLoss returns a breach for etcd if etcd has failed since the lab started, and a breach for Ceph if Ceph has. A cluster that
 // could not do without one node in the beginning causes no breach.
-func (r *recorder) lost() (breaches []fakes.Breach) {
+func (r *wireRecorder) checkQuorumLoss() (breaches []fakes.Breach) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.first != nil && r.first.Masters > 0 && r.least.Masters < 0 {
@@ -260,8 +260,8 @@ func (r *recorder) lost() (breaches []fakes.Breach) {
 	return breaches
 }
 
-// imageOf returns the value of metal.server on the kernel command line of the machine's last boot.
-func imageOf(m *fakes.Machine) string {
+// readBootedImage returns the value of metal.server on the kernel command line of the machine's last boot.
+func readBootedImage(m *fakes.Machine) string {
 	cmdline, _ := m.ReadFile("/proc/cmdline") // always there
 	image := ""
 	for _, word := range strings.Fields(string(cmdline)) {
@@ -272,7 +272,7 @@ func imageOf(m *fakes.Machine) string {
 	return image
 }
 
-func (r *recorder) write(e Event) {
+func (r *wireRecorder) writeEvent(e Event) {
 	if r.file == nil {
 		return
 	}
@@ -292,28 +292,28 @@ func (r *recorder) write(e Event) {
 	r.log.Log(context.Background(), level, e.What, "face", string(e.Face), "node", e.Node, "event", json.RawMessage(line))
 }
 
-func (r *recorder) ssh(e fakessh.Event) {
+func (r *wireRecorder) recordSSHEvent(e fakessh.Event) {
 	d := &SSHDetail{Remote: e.Remote, User: e.User, Key: e.Key, Accepted: e.Accepted, SHA256: e.Sum, FirstLine: e.FirstLine, Command: e.Name}
 	if e.Type == fakessh.Exit {
 		d.Exit = &Exit{Status: e.Status, In: e.In, Out: e.Out, Err: e.Err}
 	}
-	r.record(Event{Face: SSH, Node: e.Node, What: string(e.Type), SSH: d})
+	r.recordEvent(Event{Face: SSH, Node: e.Node, What: string(e.Type), SSH: d})
 }
 
-func (r *recorder) ipmi(node string, e fakebmc.Event) {
-	r.record(Event{Face: IPMI, Node: node, What: string(e.What), IPMI: &IPMIDetail{
+func (r *wireRecorder) recordIPMIEvent(node string, e fakebmc.Event) {
+	r.recordEvent(Event{Face: IPMI, Node: node, What: string(e.What), IPMI: &IPMIDetail{
 		BMC: e.BMC.Name, User: e.User, Suite: e.Suite, Action: string(e.Action), Param: e.Param, Data: hex.EncodeToString(e.Data),
 		Code: int(e.Code), Lost: e.Lost,
 	}})
 }
 
-func (r *recorder) redfish(node string, e fakebmc.RedfishEvent) {
-	r.record(Event{Face: Redfish, Node: node, What: "request", Redfish: &RedfishDetail{
+func (r *wireRecorder) recordRedfishRequest(node string, e fakebmc.RedfishEvent) {
+	r.recordEvent(Event{Face: Redfish, Node: node, What: "request", Redfish: &RedfishDetail{
 		BMC: e.BMC.Name, User: e.User, Method: e.Method, Path: e.Path, Reset: e.Reset, Boot: e.Boot, Status: e.Status, Lost: e.Lost,
 	}})
 }
 
-func (r *recorder) http(e fakehttp.Event) {
+func (r *wireRecorder) recordHTTPRequest(e fakehttp.Event) {
 	d := &HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
 	u, err := url.ParseRequestURI(e.Path)
 	if err != nil {
@@ -322,22 +322,22 @@ func (r *recorder) http(e fakehttp.Event) {
 	node := r.xnames[u.Query().Get("name")]
 	switch {
 	case writesBSS(e.Method, u.Path):
-		d.Body = bodyOf(e.Body)
-		node = cmp.Or(r.xnames[onlyOf(d.Body)], node)
+		d.Body = asJSON(e.Body)
+		node = cmp.Or(r.xnames[parseSingleHost(d.Body)], node)
 	case strings.HasPrefix(u.Path, "/apis/cfs/"):
 		node = r.xnames[path.Base(u.Path)]
 	case e.Method == http.MethodPut && strings.HasPrefix(u.Path, "/apis/v2/cps/"):
-		d.Body = bodyOf(e.Body)
-		node = r.known(onlyOf(d.Body))
+		d.Body = asJSON(e.Body)
+		node = r.knownNodeName(parseSingleHost(d.Body))
 	case strings.HasPrefix(u.Path, "/apis/v2/cps/"):
-		node = r.known(u.Query().Get("nodes"))
+		node = r.knownNodeName(u.Query().Get("nodes"))
 	}
-	r.record(Event{Face: HTTP, Node: node, What: "request", HTTP: d})
+	r.recordEvent(Event{Face: HTTP, Node: node, What: "request", HTTP: d})
 }
 
-// onlyOf returns the host that boot parameters are for, or the node that projectors are deployed on. onlyOf returns "" when the
+// parseSingleHost returns the host that boot parameters are for, or the node that projectors are deployed on. parseSingleHost returns "" when the
 // body names none, or several.
-func onlyOf(body json.RawMessage) string {
+func parseSingleHost(body json.RawMessage) string {
 	var p struct{ Hosts, Nodes []string }
 	if json.Unmarshal(body, &p) != nil {
 		return ""
@@ -348,16 +348,16 @@ func onlyOf(body json.RawMessage) string {
 	return ""
 }
 
-// known returns name if a node has this name, and "" otherwise.
-func (r *recorder) known(name string) string {
-	if r.world.Machine(name) == nil {
+// knownNodeName returns name if a node has this name, and "" otherwise.
+func (r *wireRecorder) knownNodeName(name string) string {
+	if r.cluster.Machine(name) == nil {
 		return ""
 	}
 	return name
 }
 
-// bodyOf returns body unchanged if body is JSON, and otherwise as a JSON string.
-func bodyOf(body string) json.RawMessage {
+// asJSON returns body unchanged if body is JSON, and otherwise as a JSON string.
+func asJSON(body string) json.RawMessage {
 	if json.Valid([]byte(body)) {
 		return json.RawMessage(body)
 	}

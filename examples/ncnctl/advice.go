@@ -18,8 +18,8 @@ const maxAdvised = 3
 // jobFailure returns the error of a command that leaves a job in this state, with advice and exit
 // code. driveErr is the result of driving the job here, if this process did.
 func (a *app) jobFailure(ctx context.Context, s job.Status, driveErr error) error {
-	f := &failure{what: "job " + s.ID, err: s.Err(), result: stateName(s), hints: listHints(s)}
-	f.next = a.nextForJob(ctx, s)
+	f := &commandError{what: "job " + s.ID, err: s.Err(), result: stateName(s), hints: listHints(s)}
+	f.next = a.listNextCommands(ctx, s)
 	if s.State == lifecycle.Open {
 		f.err, f.result = driveErr, "stopped, and can be continued"
 	} else {
@@ -30,13 +30,13 @@ func (a *app) jobFailure(ctx context.Context, s job.Status, driveErr error) erro
 		return nil
 	}
 	if stuck := (*kube.StuckError)(nil); errors.As(driveErr, &stuck) {
-		f.next = append(f.next, a.command("drain", stuck.Node, "--dry-run"))
+		f.next = append(f.next, a.formatCommand("drain", stuck.Node, "--dry-run"))
 	}
 	switch {
 	case needsPerson(s):
-		f.code, f.result = exitPerson, "a person must check the node"
+		f.code, f.result = exitNeedsHuman, "a person must check the node"
 	case countState(s, job.Done) > 0:
-		f.code, f.result = exitPartly, f.result+"; "+countHosts(s)
+		f.code, f.result = exitPartial, f.result+"; "+countHosts(s)
 	case s.State != lifecycle.Open && countState(s, job.Refused) == len(listFailed(s)) && exitCode(f.err) != exitFailed:
 		f.result = "" // all hosts that were tried were refused: the error says so
 	default:
@@ -66,40 +66,40 @@ func listHints(s job.Status) (hints []string) {
 	return hints
 }
 
-// nextForJob returns the commands that make sense in a job's state.
-func (a *app) nextForJob(ctx context.Context, s job.Status) []string {
+// listNextCommands returns the commands that make sense in a job's state.
+func (a *app) listNextCommands(ctx context.Context, s job.Status) []string {
 	if s.NeedsHandover {
 		return []string{a.moveCommand(ctx, s)}
 	}
 	next := []string{}
 	for i, h := range listFailed(s) {
 		if i < maxAdvised && len(h.Steps) > 0 {
-			next = append(next, a.command("logs", h.Run))
+			next = append(next, a.formatCommand("logs", h.Run))
 		}
 	}
 	isSingleRun := s.Spec == nil // cannot be reopened
 	switch {
 	case s.State == lifecycle.Open:
-		next = append(next, a.command("continue", s.ID))
+		next = append(next, a.formatCommand("continue", s.ID))
 		if s.Kind == crus.JobKind && countState(s, job.Running) > 0 {
-			cancel := a.command("cancel", s.ID, "--because", "TEXT")
+			cancel := a.formatCommand("cancel", s.ID, "--because", "TEXT")
 			next = append(next, cancel+"   # or return drained nodes to service")
 		}
 	case s.State != lifecycle.Done && !isSingleRun:
-		next = append(next, a.command("continue", s.ID)+"   # once the cause is corrected")
+		next = append(next, a.formatCommand("continue", s.ID)+"   # once the cause is corrected")
 	}
-	if anew := listAnewArgs(s); anew != nil {
-		next = append(next, a.command(anew...)+"   # or plan anew; add the job's other flags")
+	if anew := buildNewJobArgs(s); anew != nil {
+		next = append(next, a.formatCommand(anew...)+"   # or plan anew; add the job's other flags")
 	}
 	if s.Err() != nil && len(next) == 0 {
-		next = append(next, a.command("show", s.ID))
+		next = append(next, a.formatCommand("show", s.ID))
 	}
 	return next
 }
 
-// listAnewArgs returns the arguments of a new job for the nodes that an ended job has left. The
+// buildNewJobArgs returns the arguments of a new job for the nodes that an ended job has left. The
 // result is nil while continuing may help: the job is not done, and no node has failed twice.
-func listAnewArgs(s job.Status) []string {
+func buildNewJobArgs(s job.Status) []string {
 	spec, err := job.SpecOf[ncn.Spec](s)
 	isStuck := func(h job.HostStatus) bool { return h.Attempts > 1 || s.State == lifecycle.Done }
 	if err != nil || s.State == lifecycle.Open || !slices.ContainsFunc(listFailed(s), isStuck) {
@@ -137,7 +137,7 @@ func listAnewArgs(s job.Status) []string {
 
 // addNodeAdvice adds what an ended job has left on its nodes. Each node is asked, so addNodeAdvice
 // does that only for failed hosts, and after the operations that leave nodes out of service.
-func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *failure) {
+func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *commandError) {
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil {
 		return
@@ -159,23 +159,23 @@ func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *failure) {
 			f.hints = append(f.hints, n.Node+": "+p.What)
 		}
 		if !spec.Op.Rebuilds() {
-			f.next = append(f.next, a.listRepairs(n)...)
+			f.next = append(f.next, a.listRepairCommands(n)...)
 			continue
 		}
 		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
-		if commands := a.listRecoveries(ctx, spec, host, n); host.State == job.Refused {
+		if commands := a.listRecoveryCommands(ctx, spec, host, n); host.State == job.Refused {
 			f.next = append(commands, f.next...) // the job cannot go on before one of them
 		} else {
 			f.next = append(f.next, commands...)
 		}
 		if n.Armed {
-			f.next = slices.Insert(f.next, 0, a.command("step", "disarm", n.Node))
+			f.next = slices.Insert(f.next, 0, a.formatCommand("step", "disarm", n.Node))
 		}
 	}
 }
 
-// listRepairs returns the commands that repair the problems of a node.
-func (a *app) listRepairs(n ncn.NodeState) (commands []string) {
+// listRepairCommands returns the commands that repair the problems of a node.
+func (a *app) listRepairCommands(n ncn.NodeState) (commands []string) {
 	for _, p := range n.Problems {
 		if p.Repair == "" {
 			continue
@@ -184,7 +184,7 @@ func (a *app) listRepairs(n ncn.NodeState) (commands []string) {
 		if p.Unreachable {
 			args = append(args, "--unreachable")
 		}
-		if command := a.command(args...); !slices.Contains(commands, command) {
+		if command := a.formatCommand(args...); !slices.Contains(commands, command) {
 			commands = append(commands, command)
 		}
 	}

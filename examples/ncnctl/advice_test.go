@@ -21,16 +21,16 @@ func TestExitCodeAndAdviceOfAJob(t *testing.T) {
 		next  string
 	}{
 		{lifecycle.Done, []job.HostState{job.Done, job.Skipped}, exitOK, ""},
-		{lifecycle.Done, []job.HostState{job.Done, job.Failed}, exitPartly, "logs j-b"},
+		{lifecycle.Done, []job.HostState{job.Done, job.Failed}, exitPartial, "logs j-b"},
 		{lifecycle.Failed, []job.HostState{job.Refused, job.Waiting}, exitRefused, "continue j"},
 		{lifecycle.Failed, []job.HostState{job.Refused, job.Failed}, exitFailed, "continue j"},
-		{lifecycle.Failed, []job.HostState{job.Done, job.Refused}, exitPartly, "continue j"},
-		{lifecycle.Failed, []job.HostState{job.Done, job.NeedsHuman}, exitPerson, "logs j-b"},
-		{lifecycle.Failed, []job.HostState{job.Failed, job.Unknown}, exitPerson, "logs j-b"},
+		{lifecycle.Failed, []job.HostState{job.Done, job.Refused}, exitPartial, "continue j"},
+		{lifecycle.Failed, []job.HostState{job.Done, job.NeedsHuman}, exitNeedsHuman, "logs j-b"},
+		{lifecycle.Failed, []job.HostState{job.Failed, job.Unknown}, exitNeedsHuman, "logs j-b"},
 		{lifecycle.Failed, []job.HostState{job.Waiting, job.Waiting}, exitFailed, "continue j"},
 		{lifecycle.CanceledBy, []job.HostState{job.Canceled, job.Waiting}, exitFailed, "continue j"},
 		{lifecycle.Open, []job.HostState{job.Running, job.Waiting}, exitFailed, "continue j"},
-		{lifecycle.Open, []job.HostState{job.Done, job.Running}, exitPartly, "continue j"},
+		{lifecycle.Open, []job.HostState{job.Done, job.Running}, exitPartial, "continue j"},
 	} {
 		status := job.Status{ID: "j", Kind: "firmware", Spec: []byte("{}"), State: c.state}
 		for i, state := range c.hosts {
@@ -41,9 +41,9 @@ func TestExitCodeAndAdviceOfAJob(t *testing.T) {
 			}
 			status.Hosts = append(status.Hosts, h)
 		}
-		var said watched
-		a := newApp(globals{}, nil, strings.NewReader(""), io.Discard, &said, noEnv)
-		require.Equal(t, c.code, a.report(a.jobFailure(t.Context(), status, errors.New("stopped"))), c)
+		var said syncBuffer
+		a := newApp(globalFlags{}, nil, strings.NewReader(""), io.Discard, &said, noEnv)
+		require.Equal(t, c.code, a.reportError(a.jobFailure(t.Context(), status, errors.New("stopped"))), c)
 		if c.next == "" {
 			require.Empty(t, said.String())
 			continue
@@ -66,5 +66,5 @@ func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
 		},
 	}
 	require.Equal(t, "upgrade ncn-s001 ncn-w001 --worker-image k8s:2 --storage-image ceph:3",
-		strings.Join(listAnewArgs(status), " "))
+		strings.Join(buildNewJobArgs(status), " "))
 }

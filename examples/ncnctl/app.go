@@ -25,45 +25,45 @@ import (
 
 // app has what all commands need: the flags, the three streams, the site, and the signal to stop.
 type app struct {
-	globals
-	name   string     // of the command
-	args   []string   // as they were typed
-	site   *site.Site // nil until a command needs it
-	stdin  io.Reader
-	stdout io.Writer
-	stderr *console
-	lines  *bufio.Reader // of stdin
-	color  bool          // on stdout
-	screen bool          // stderr can be drawn on
-	env    func(string) string
+	globalFlags
+	name          string     // of the command
+	args          []string   // as they were typed
+	site          *site.Site // nil until a command needs it
+	stdin         io.Reader
+	stdout        io.Writer
+	stderr        *console
+	lines         *bufio.Reader // of stdin
+	color         bool          // on stdout
+	isInteractive bool          // stderr can be drawn on
+	env           func(string) string
 
-	unread  chan struct{}   // receives when nobody reads stdout or stderr any more
-	stop    <-chan struct{} // closed by the first signal, or by unread
-	driving atomic.Bool     // a job runs in this process, and can stop between two steps
+	pipeClosed chan struct{}   // receives when nobody reads stdout or stderr any more
+	stop       <-chan struct{} // closed by the first signal, or by unread
+	driving    atomic.Bool     // a job runs in this process, and can stop between two steps
 }
 
-func newApp(g globals, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) *app {
+func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) *app {
 	g.Actor = cmp.Or(g.Actor, osUser(), "unknown user")
 	if g.JSON {
 		g.Output = "json"
 	}
 	unread := make(chan struct{}, 1)
 	return &app{
-		globals: g,
-		args:    args,
-		stdin:   stdin,
-		stdout:  output{stdout, unread},
-		stderr:  &console{w: output{stderr, unread}},
-		unread:  unread,
-		lines:   bufio.NewReader(stdin),
-		color:   isTerminal(stdout) && colored(g.NoColor, env),
-		screen:  isTerminal(stderr) && env("TERM") != "dumb",
-		env:     env,
+		globalFlags:   g,
+		args:          args,
+		stdin:         stdin,
+		stdout:        pipeWriter{stdout, unread},
+		stderr:        &console{w: pipeWriter{stderr, unread}},
+		pipeClosed:    unread,
+		lines:         bufio.NewReader(stdin),
+		color:         isTerminal(stdout) && allowsColor(g.NoColor, env),
+		isInteractive: isTerminal(stderr) && env("TERM") != "dumb",
+		env:           env,
 	}
 }
 
-// colored reports whether the flags and the environment allow colors (https://no-color.org).
-func colored(noColor bool, env func(string) string) bool {
+// allowsColor reports whether the flags and the environment allow colors (https://no-color.org).
+func allowsColor(noColor bool, env func(string) string) bool {
 	return !noColor && env("NO_COLOR") == "" && env("TERM") != "dumb"
 }
 
@@ -81,17 +81,17 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// output is stdout or stderr. After the reader has closed the pipe, Write sends to unread.
-type output struct {
+// pipeWriter is stdout or stderr. After the reader has closed the pipe, Write sends to unread.
+type pipeWriter struct {
 	io.Writer
-	unread chan<- struct{}
+	pipeClosed chan<- struct{}
 }
 
-func (o output) Write(p []byte) (int, error) {
+func (o pipeWriter) Write(p []byte) (int, error) {
 	n, err := o.Writer.Write(p)
 	if errors.Is(err, syscall.EPIPE) {
 		select {
-		case o.unread <- struct{}{}:
+		case o.pipeClosed <- struct{}{}:
 		default:
 		}
 	}
@@ -109,13 +109,13 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 	wg.Go(func() {
 		select {
 		case <-signaled:
-		case <-a.unread:
+		case <-a.pipeClosed:
 		case <-ctx.Done():
 			return
 		}
 		close(stop)
 		if a.driving.Load() {
-			a.say("stopping at the next safe point; Ctrl-C again interrupts the running step")
+			a.printStatus("stopping at the next safe point; Ctrl-C again interrupts the running step")
 			return
 		}
 		cancel()
@@ -127,8 +127,8 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// say writes a line for the user to standard error.
-func (a *app) say(format string, args ...any) {
+// printStatus writes a line for the user to standard error.
+func (a *app) printStatus(format string, args ...any) {
 	fmt.Fprintf(a.stderr, format+"\n", args...)
 }
 
@@ -139,18 +139,18 @@ func (a *app) openSite() (*site.Site, error) {
 	}
 	s, err := site.Load(a.Site)
 	if err != nil {
-		next := []string{a.retype() + "   # once the file is corrected"}
+		next := []string{a.formatOriginalCommand() + "   # once the file is corrected"}
 		if _, statErr := os.Stat(a.Site); statErr != nil {
 			next = []string{"ncnctl init --help", "ncnctl --site FILE …   # to try things: examples/lab/cmd/lab"}
 		}
-		return nil, failed("read the site file", err, next...)
+		return nil, withAdvice("read the site file", err, next...)
 	}
 	s.NCN.Actor = a.Actor
 	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node
 	s.OnOverride = func(o power.Override) {
-		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC, clean(o.Against), o.Because)
+		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC, sanitizeLine(o.Against), o.Because)
 		if _, isRepeated := reported.LoadOrStore(line, true); !isRepeated {
-			a.say("%s", line)
+			a.printStatus("%s", line)
 		}
 	}
 	a.site = s
@@ -174,7 +174,7 @@ func (a *app) openJobs() (*job.Service, error) {
 	}
 	if moved, ok := errors.AsType[*journal.MovedError](err); ok { // its jobs would show a stale state
 		node, dir, _ := strings.Cut(moved.To, ":")
-		return nil, failed("", err, remoteCommand(node, dir, "jobs"))
+		return nil, withAdvice("", err, remoteCommand(node, dir, "jobs"))
 	}
 	return s.Jobs(lifecycle.WithActor(a.Actor), lifecycle.WithStop(a.stop)), nil
 }

@@ -20,25 +20,25 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// watched is a stream that can be looked at while it is written to.
-type watched struct {
+// syncBuffer is a stream that can be looked at while it is written to.
+type syncBuffer struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
 }
 
-func (w *watched) Write(p []byte) (int, error) {
+func (w *syncBuffer) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.buf.Write(p)
 }
 
-func (w *watched) String() string {
+func (w *syncBuffer) String() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.buf.String()
 }
 
-func (w *watched) await(t *testing.T, text string) {
+func (w *syncBuffer) waitForText(t *testing.T, text string) {
 	t.Helper()
 	for end := time.Now().Add(patience); !strings.Contains(w.String(), text); time.Sleep(time.Millisecond) {
 		require.True(t, time.Now().Before(end), "%q was not said: %s", text, w)
@@ -47,7 +47,7 @@ func (w *watched) await(t *testing.T, text string) {
 
 func noEnv(string) string { return "" }
 
-func interrupt(t *testing.T) { signalSelf(t, syscall.SIGINT) }
+func sendInterrupt(t *testing.T) { signalSelf(t, syscall.SIGINT) }
 
 // signalSelf returns when the signal has arrived. The process survives it, even if the command has
 // just ended.
@@ -62,7 +62,7 @@ func signalSelf(t *testing.T, s syscall.Signal) {
 // The first signal, or two at once, stop the run between two steps, a later one in the middle of a step. Both leave it to be resumed.
 func TestInterrupt(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2, Speed: 300})
-	ncnctl := func(out, said *watched, args ...string) chan int {
+	ncnctl := func(out, said *syncBuffer, args ...string) chan int {
 		code := make(chan int, 1)
 		go func() {
 			code <- run(context.Background(), append([]string{"--site", l.SiteFile()}, args...), strings.NewReader(""), out, said, noEnv)
@@ -70,7 +70,7 @@ func TestInterrupt(t *testing.T) {
 		return code
 	}
 
-	var out, said watched
+	var out, said syncBuffer
 	var isHeld atomic.Bool
 	released := make(chan struct{})
 	release := sync.OnceFunc(func() { close(released) })
@@ -84,9 +84,9 @@ func TestInterrupt(t *testing.T) {
 	}, nil)
 	code := ncnctl(&out, &said, "rebuild", "ncn-w001", "ncn-w002", "--confirm", "ncn-w001,ncn-w002")
 	require.Eventually(t, isHeld.Load, patience, time.Millisecond, "the node was not turned on")
-	interrupt(t)
+	sendInterrupt(t)
 	signalSelf(t, syscall.SIGTERM) // as timeout does, which signals the process and its group
-	said.await(t, "stopping at the next safe point")
+	said.waitForText(t, "stopping at the next safe point")
 	release()
 	require.Equal(t, exitFailed, <-code, said.String())
 	require.Contains(t, said.String(), "power-on: done", "the step under way is brought to its end")
@@ -96,11 +96,11 @@ func TestInterrupt(t *testing.T) {
 	require.Regexp(t, `ncn-w001 +running .* boot-script: .*\nncn-w002 +waiting `, out.String())
 
 	require.NoError(t, l.Arm(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
-	var out2, said2 watched
+	var out2, said2 syncBuffer
 	code = ncnctl(&out2, &said2, "continue", "ncn-w001")
 	require.Eventually(t, func() bool { return len(l.Cluster().Unfired()) == 0 }, patience, time.Millisecond, "the restore was not started")
-	interrupt(t)
-	said2.await(t, "Ctrl-C again")
+	sendInterrupt(t)
+	said2.waitForText(t, "Ctrl-C again")
 	require.NotContains(t, said2.String(), "can be continued")
 	for ended := false; !ended; { // a signal within the first second belongs to the first
 		select {
@@ -108,13 +108,13 @@ func TestInterrupt(t *testing.T) {
 			require.Equal(t, exitFailed, got, said2.String())
 			ended = true
 		case <-time.After(100 * time.Millisecond):
-			interrupt(t)
+			sendInterrupt(t)
 		}
 	}
 	require.Regexp(t, `ncn-w001 +running .* restore: `, out2.String(), "the step was interrupted")
 	require.Regexp(t, `next: ncnctl --site \S+ continue \S+\n`, said2.String())
 
-	var out3, said3 watched
+	var out3, said3 syncBuffer
 	require.Equal(t, exitOK, <-ncnctl(&out3, &said3, "continue", "ncn-w002"), said3.String())
 	require.Contains(t, out3.String(), "2 done")
 	require.Empty(t, l.Verdict())
@@ -137,11 +137,11 @@ func TestExitCodes(t *testing.T) {
 		"invalid, no run":           {lifecycle.Errorf(lifecycle.Invalid, "op", "", "no"), exitRefused},
 		"a run that has ended":      {lifecycle.Errorf(lifecycle.Precondition, "op", "", "ended"), exitRefused},
 		"unavailable, no run":       {lifecycle.Errorf(lifecycle.Unavailable, "op", "", "down"), exitFailed},
-		"undecided":                 {in(lifecycle.Undecided, lifecycle.Unknown), exitPerson},
-		"needs a person":            {in(lifecycle.NeedsHuman, lifecycle.Denied), exitPerson},
-		"unknown, no run":           {lifecycle.Errorf(lifecycle.Unknown, "op", "", "lost"), exitPerson},
-		"held":                      {held, exitHeld},
-		"held, found when planning": {in(lifecycle.Refused, held), exitHeld},
+		"undecided":                 {in(lifecycle.Undecided, lifecycle.Unknown), exitNeedsHuman},
+		"needs a person":            {in(lifecycle.NeedsHuman, lifecycle.Denied), exitNeedsHuman},
+		"unknown, no run":           {lifecycle.Errorf(lifecycle.Unknown, "op", "", "lost"), exitNeedsHuman},
+		"held":                      {held, exitLocked},
+		"held, found when planning": {in(lifecycle.Refused, held), exitLocked},
 		"none of ours":              {errors.New("x"), exitFailed},
 	} {
 		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, exitCode(c.err)) })
@@ -153,21 +153,21 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 	step := &lifecycle.Error{Op: "lifecycle.Step", Step: "wipe", Kind: lifecycle.Precondition, Err: errors.Join(
 		lifecycle.Errorf(lifecycle.Precondition, "ncn.disks", "", "a disk is mounted"), errors.New("nobody answers\x1b[2J"),
 	)}
-	var said watched
-	a := newApp(globals{}, nil, strings.NewReader(""), &bytes.Buffer{}, &said, noEnv)
+	var said syncBuffer
+	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &said, noEnv)
 	a.name = "rebuild"
 	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.Refused, Err: step}
-	require.Equal(t, exitRefused, a.report(lifecycle.Wrap(refusal, "lifecycle.Run", "ncn-w001")))
+	require.Equal(t, exitRefused, a.reportError(lifecycle.Wrap(refusal, "lifecycle.Run", "ncn-w001")))
 	require.Equal(t, "ncnctl: ncn-w001: wipe: a disk is mounted; nobody answers\uFFFD[2J\n"+
 		"rebuild: refused, nothing was changed\nnext: ncnctl show ncn-w001\n", said.String())
 }
 
 func TestWords(t *testing.T) {
-	a := &app{globals: globals{Site: "my site.yaml"}}
-	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --because 'it'\''s late'`, a.command("cancel", "r-1", "--because", "it's late"))
+	a := &app{globalFlags: globalFlags{Site: "my site.yaml"}}
+	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --because 'it'\''s late'`, a.formatCommand("cancel", "r-1", "--because", "it's late"))
 	a.Site = defaultSite
-	require.Equal(t, "ncnctl jobs", a.command("jobs"))
-	require.Equal(t, "a\uFFFD[31mred b", clean("a\x1b[31mred\nb"))
+	require.Equal(t, "ncnctl jobs", a.formatCommand("jobs"))
+	require.Equal(t, "a\uFFFD[31mred b", sanitizeLine("a\x1b[31mred\nb"))
 }
 
 func TestColors(t *testing.T) {
@@ -179,15 +179,15 @@ func TestColors(t *testing.T) {
 			return ""
 		}
 	}
-	require.True(t, colored(false, noEnv))
-	require.False(t, colored(true, noEnv))
-	require.False(t, colored(false, env("NO_COLOR", "1")))
-	require.False(t, colored(false, env("TERM", "dumb")))
+	require.True(t, allowsColor(false, noEnv))
+	require.False(t, allowsColor(true, noEnv))
+	require.False(t, allowsColor(false, env("NO_COLOR", "1")))
+	require.False(t, allowsColor(false, env("TERM", "dumb")))
 
 	var plain, painted bytes.Buffer
 	rows := func() [][]string { return [][]string{{"STATE", "X"}, {"done", "y"}} }
-	table(&plain, rows(), (&app{}).states)
-	table(&painted, rows(), (&app{color: true}).states)
+	writeTable(&plain, rows(), (&app{}).colorizeState)
+	writeTable(&painted, rows(), (&app{color: true}).colorizeState)
 	require.Equal(t, "STATE  X\ndone   y\n", plain.String())
 	require.Equal(t, "STATE  X\n\x1b[32mdone\x1b[0m   y\n", painted.String())
 }

@@ -22,7 +22,7 @@ type backupsCmd struct {
 
 // Help shows examples.
 func (*backupsCmd) Help() string {
-	return examples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
+	return formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
 }
 
 // backupEntry is a backup, with its verdict if it was verified.
@@ -42,9 +42,9 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		return lifecycle.Invalid.Errorf("the site keeps no backups: set backups or s3 in the site file")
 	}
 	if c.Unpack != "" {
-		return c.unpack(ctx, a, s)
+		return c.unpackBackup(ctx, a, s)
 	}
-	entries, err := c.list(ctx, s)
+	entries, err := c.listBackups(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -58,16 +58,16 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 	}
 	if len(entries) == 0 {
-		a.say("%s has no such backup", clean(c.Host))
+		a.printStatus("%s has no such backup", sanitizeLine(c.Host))
 		if c.Verify {
 			damage = lifecycle.NotFound.Errorf("there is no backup of %s to verify", c.Host)
 		}
 	}
-	err = a.print(map[string]any{"node": c.Host, "backups": entries}, func() { a.printTable(rows) })
-	return cmp.Or(err, failed("", damage, a.command("step", "backup", c.Host)))
+	err = a.printResult(map[string]any{"node": c.Host, "backups": entries}, func() { a.printTable(rows) })
+	return cmp.Or(err, withAdvice("", damage, a.formatCommand("step", "backup", c.Host)))
 }
 
-func (c *backupsCmd) list(ctx context.Context, s *site.Site) ([]backupEntry, error) {
+func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEntry, error) {
 	all, err := backup.List(ctx, s.NCN.Backups, c.Host)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (c *backupsCmd) list(ctx context.Context, s *site.Site) ([]backupEntry, err
 			case err == nil:
 				e.Verdict = "good"
 			case errors.Is(err, lifecycle.Precondition):
-				e.Verdict, e.Why = "unusable", cause(err, c.Host)
+				e.Verdict, e.Why = "unusable", formatCause(err, c.Host)
 			default:
 				return nil, err
 			}
@@ -99,7 +99,7 @@ func (c *backupsCmd) list(ctx context.Context, s *site.Site) ([]backupEntry, err
 	return entries, nil
 }
 
-func (c *backupsCmd) unpack(ctx context.Context, a *app, s *site.Site) error {
+func (c *backupsCmd) unpackBackup(ctx context.Context, a *app, s *site.Site) error {
 	prefix := c.From
 	if prefix == "" {
 		var err error
@@ -109,7 +109,7 @@ func (c *backupsCmd) unpack(ctx context.Context, a *app, s *site.Site) error {
 	}
 	written, err := backup.Extract(ctx, s.NCN.Backups, prefix, c.Unpack, backupOptions(ctx, s, c.Host)...)
 	if err != nil {
-		return failed("", err, "ncnctl backups --help")
+		return withAdvice("", err, "ncnctl backups --help")
 	}
 	rows := [][]string{{"MODE", "BYTES", "PATH"}}
 	for _, e := range written {
@@ -117,7 +117,7 @@ func (c *backupsCmd) unpack(ctx context.Context, a *app, s *site.Site) error {
 	}
 	printLine(a.stderr, "%s unpacked into %s; the node was not touched", prefix, c.Unpack)
 	data := map[string]any{"node": c.Host, "backup": prefix, "dir": c.Unpack, "entries": written}
-	return a.print(data, func() { a.printTable(rows) })
+	return a.printResult(data, func() { a.printTable(rows) })
 }
 
 // backupOptions returns the options for reading a node's backups. People need backups just when

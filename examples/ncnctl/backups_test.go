@@ -15,10 +15,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// away is an inventory that does not answer.
-type away struct{ lifecycle.Inventory }
+// unavailableInventory is an inventory that does not answer.
+type unavailableInventory struct{ lifecycle.Inventory }
 
-func (away) Node(context.Context, string) (lifecycle.Node, error) {
+func (unavailableInventory) Node(context.Context, string) (lifecycle.Node, error) {
 	return lifecycle.Node{}, lifecycle.Errorf(lifecycle.Unavailable, "sls", "", "away")
 }
 
@@ -32,7 +32,7 @@ func TestVerifyWithoutInventory(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), in.Host("ncn-s001")))
 		latest, err := backup.Latest(t.Context(), in.Backups, "ncn-s001")
 		require.NoError(t, err)
-		s := &site.Site{NCN: &ncn.Site{Inventory: away{}, Backups: in.Backups}}
+		s := &site.Site{NCN: &ncn.Site{Inventory: unavailableInventory{}, Backups: in.Backups}}
 		_, err = backup.Verify(t.Context(), in.Backups, latest.Prefix, backupOptions(t.Context(), s, "ncn-s001")...)
 		require.NoError(t, err, "a good backup is shown as damaged")
 	})

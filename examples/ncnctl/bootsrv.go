@@ -48,14 +48,14 @@ type bootInitCmd struct {
 // Run writes the example, and says how to serve it.
 func (c *bootInitCmd) Run(a *app) error {
 	if entries, _ := os.ReadDir(c.Dir); len(entries) > 0 {
-		return failed("bootsrv init", lifecycle.Invalid.Errorf("%s is there already: name a new directory", c.Dir))
+		return withAdvice("bootsrv init", lifecycle.Invalid.Errorf("%s is there already: name a new directory", c.Dir))
 	}
 	files, _ := fs.Sub(bootExample, "bootsrv_example") // the name is valid
 	if err := os.CopyFS(c.Dir, files); err != nil {
-		return failed("bootsrv init", err)
+		return withAdvice("bootsrv init", err)
 	}
 	root, nodes := filepath.Join(c.Dir, "root"), filepath.Join(c.Dir, "nodes")
-	serve := words([]string{"ncnctl", "bootsrv", "serve", "--root", root, "--nodes", nodes})
+	serve := shellJoin([]string{"ncnctl", "bootsrv", "serve", "--root", root, "--nodes", nodes})
 	fmt.Fprintln(a.stdout, "Serve it: ", serve)
 	fmt.Fprintln(a.stdout, "Ask it:    curl http://127.0.0.1:8080/kickstart/node.ks")
 	fmt.Fprintf(a.stdout, "Then write your nodes into %s/nodes.yaml, and serve them with --listen :80\n", nodes)
@@ -74,9 +74,9 @@ type bootContent struct {
 	Convert bool           `default:"true" negatable:"" help:"Convert and store an rpm whose tar is missing."`
 }
 
-// load returns the configuration of the boot server with its nodes loaded, and a function that
+// loadConfig returns the configuration of the boot server with its nodes loaded, and a function that
 // keeps the nodes up to date until its context ends. password is a file with a hash, or "".
-func (c *bootContent) load(ctx context.Context, a *app, password string) (
+func (c *bootContent) loadConfig(ctx context.Context, a *app, password string) (
 	bootsrv.Config, func(context.Context) error, error,
 ) {
 	b := site.Boot{Nodes: c.Nodes, Sources: c.Sources, Private: c.Private, Password: password}
@@ -162,11 +162,11 @@ func (*bootServeCmd) Help() string {
 
 // Run serves until somebody interrupts the program, and then lets the requests under way end.
 func (c *bootServeCmd) Run(ctx context.Context, a *app) error {
-	return failed("bootsrv serve", c.serve(ctx, a), "ncnctl bootsrv serve --help")
+	return withAdvice("bootsrv serve", c.serve(ctx, a), "ncnctl bootsrv serve --help")
 }
 
 func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
-	cfg, refreshNodes, err := c.load(ctx, a, c.PasswordHash)
+	cfg, refreshNodes, err := c.loadConfig(ctx, a, c.PasswordHash)
 	if err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (c *bootServeCmd) listen(ctx context.Context, a *app) (net.Listener, error)
 	}
 	fmt.Fprintf(a.stdout, "Serving %s at %s\nCtrl-C ends it.\n", c.Root, url)
 	if tcp, ok := listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsLoopback() {
-		a.say("nodes cannot reach %s: choose another address with --listen, such as --listen :80", tcp)
+		a.printStatus("nodes cannot reach %s: choose another address with --listen, such as --listen :80", tcp)
 	}
 	if c.ReadyFile != "" {
 		if err := renameio.WriteFile(c.ReadyFile, []byte(url+"\n"), 0o600); err != nil {
@@ -241,7 +241,7 @@ type bootLintCmd struct {
 
 // Run returns an error if a node could not boot.
 func (c *bootLintCmd) Run(ctx context.Context, a *app) error {
-	cfg, _, err := c.load(ctx, a, "")
+	cfg, _, err := c.loadConfig(ctx, a, "")
 	switch {
 	case err != nil:
 	case c.Node == "" && c.Body == "":
@@ -251,7 +251,7 @@ func (c *bootLintCmd) Run(ctx context.Context, a *app) error {
 	default:
 		err = c.explainNode(ctx, a, cfg)
 	}
-	return failed("bootsrv lint", err)
+	return withAdvice("bootsrv lint", err)
 }
 
 func printFindings(ctx context.Context, a *app, cfg bootsrv.Config) error {
@@ -264,7 +264,7 @@ func printFindings(ctx context.Context, a *app, cfg bootsrv.Config) error {
 		if f.Severe {
 			severe++
 		}
-		fmt.Fprintln(a.stdout, clean(f.String()))
+		fmt.Fprintln(a.stdout, sanitizeLine(f.String()))
 	}
 	if severe > 0 {
 		return lifecycle.Invalid.Errorf("%d of %d findings keep nodes from booting", severe, len(findings))
@@ -292,16 +292,16 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 	}
 	n := e.Node
 	fmt.Fprintf(a.stdout, "Node %s, UID %s, addresses %v, architecture %s\n",
-		clean(n.Name), cmp.Or(clean(n.UID), "-"), n.Addrs, cmp.Or(n.Arch, "unknown"))
+		sanitizeLine(n.Name), cmp.Or(sanitizeLine(n.UID), "-"), n.Addrs, cmp.Or(n.Arch, "unknown"))
 	for _, name := range slices.Sorted(maps.Keys(n.Attributes)) {
-		fmt.Fprintf(a.stdout, "  %s = %s\n", clean(name), clean(n.Attributes[name]))
+		fmt.Fprintf(a.stdout, "  %s = %s\n", sanitizeLine(name), sanitizeLine(n.Attributes[name]))
 	}
 	rows := [][]string{{"PATH", "STATUS", "BYTES", "FROM", "NOTE"}}
 	for _, s := range e.Served {
 		size := strconv.FormatInt(s.Bytes, 10)
 		rows = append(rows, []string{s.Path, strconv.Itoa(s.Status), size, cmp.Or(s.Source, "-"), s.Note})
 	}
-	table(a.stdout, rows, nil)
+	writeTable(a.stdout, rows, nil)
 	if cfg.Nodes, err = bootsrv.NewIndex([]bootsrv.Node{*n}); err != nil {
 		return err
 	}
@@ -314,11 +314,11 @@ type bootHashCmd struct{}
 func (*bootHashCmd) Run(a *app) error {
 	line, err := a.lines.ReadString('\n')
 	if line == "" {
-		return failed("bootsrv hash", lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
+		return withAdvice("bootsrv hash", lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
 	}
 	hash, err := passhash.Make(lifecycle.NewSecret(strings.TrimRight(line, "\r\n")))
 	if err == nil {
 		fmt.Fprintln(a.stdout, hash.Reveal())
 	}
-	return failed("bootsrv hash", err)
+	return withAdvice("bootsrv hash", err)
 }

@@ -34,7 +34,7 @@ func TestBootsrvServesABucket(t *testing.T) {
 	defer store.Close()
 	environment := map[string]string{"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_ENDPOINT_URL": store.URL}
 	ready := filepath.Join(t.TempDir(), "url")
-	var out, said watched
+	var out, said syncBuffer
 	code := make(chan int, 1)
 	go func() {
 		code <- run(context.Background(), []string{"bootsrv", "serve", "--root", "s3://boot-content/site", "--listen", "127.0.0.1:0", "--ready-file", ready},
@@ -49,7 +49,7 @@ func TestBootsrvServesABucket(t *testing.T) {
 	text, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
 	require.Equal(t, "lang en_US\n", string(text), said.String())
-	interrupt(t)
+	sendInterrupt(t)
 	require.Equal(t, exitOK, <-code, said.String())
 
 	environment["AWS_ACCESS_KEY_ID"] = "another"

@@ -13,8 +13,8 @@ import (
 
 const defaultSite = "site.yaml"
 
-// globals has the flags that every command takes.
-type globals struct {
+// globalFlags has the flags that every command takes.
+type globalFlags struct {
 	Site    string        `help:"Site file, which describes the cluster." placeholder:"FILE" default:"site.yaml"`
 	Output  string        `help:"Output format: table, json or yaml." short:"o" enum:"table,json,yaml" default:"table"`
 	JSON    bool          `help:"Short for -o json."`
@@ -26,7 +26,7 @@ type globals struct {
 
 // commands is the command line's grammar.
 type commands struct {
-	globals
+	globalFlags
 
 	Rebuild  rebuildCmd  `cmd:"" group:"Start a job:" help:"Erase and reinstall nodes, and restore their files."`
 	Reboot   rebootCmd   `cmd:"" group:"Start a job:" help:"Drain and reboot nodes, and return them to service."`
@@ -79,7 +79,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	case exited: // the help was printed
 		return exitOK
 	case err != nil:
-		fmt.Fprintf(stderr, "ncnctl: %s\nnext: %s\n", clean(err.Error()), helpCommand(err))
+		fmt.Fprintf(stderr, "ncnctl: %s\nnext: %s\n", sanitizeLine(err.Error()), helpCommand(err))
 		return exitUsage
 	}
 
@@ -89,7 +89,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		timed, cancel = context.WithTimeout(ctx, grammar.Timeout)
 		defer cancel()
 	}
-	a := newApp(grammar.globals, args, stdin, stdout, stderr, env)
+	a := newApp(grammar.globalFlags, args, stdin, stdout, stderr, env)
 	for _, f := range setUp {
 		f(a)
 	}
@@ -106,9 +106,9 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		err = joined.Unwrap()[0]
 	}
 	if err != nil && errors.Is(timed.Err(), context.DeadlineExceeded) {
-		a.say("the time of --timeout %v is over", grammar.Timeout)
+		a.printStatus("the time of --timeout %v is over", grammar.Timeout)
 	}
-	return a.report(err)
+	return a.reportError(err)
 }
 
 func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
@@ -129,8 +129,8 @@ func helpCommand(err error) string {
 	return "ncnctl --help"
 }
 
-// examples formats command lines, without the program's name, for the help of a command.
-func examples(lines ...string) string {
+// formatExamples formats command lines, without the program's name, for the help of a command.
+func formatExamples(lines ...string) string {
 	return "Examples:\n\n    ncnctl " + strings.Join(lines, "\n    ncnctl ")
 }
 

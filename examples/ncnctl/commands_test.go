@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func parse(t *testing.T, args ...string) *commands {
+func parseArgs(t *testing.T, args ...string) *commands {
 	var grammar commands
 	k, err := newParser(&grammar)
 	require.NoError(t, err)
@@ -63,7 +63,7 @@ func TestExamplesInTheHelpParse(t *testing.T) {
 			for _, w := range word.FindAllString(match[1], -1) {
 				args = append(args, strings.Trim(w, "'"))
 			}
-			parse(t, args...)
+			parseArgs(t, args...)
 			found++
 		}
 	}
@@ -73,7 +73,7 @@ func TestExamplesInTheHelpParse(t *testing.T) {
 // Any operation may be the repair that "next:" names.
 func TestEveryOperationHasACommand(t *testing.T) {
 	for _, op := range ncn.Ops() {
-		parse(t, append(opCommand(op), "ncn-w001")...)
+		parseArgs(t, append(opCommand(op), "ncn-w001")...)
 	}
 }
 

@@ -16,9 +16,9 @@ type completionCmd struct {
 	Shell string `arg:"" help:"bash, zsh or fish." enum:"bash,zsh,fish"`
 }
 
-// shells has the completion script of each shell. The scripts ask this program at every completion,
+// completionScripts has the completion script of each shell. The scripts ask this program at every completion,
 // so that the nodes and jobs are always the present ones.
-var shells = map[string]string{
+var completionScripts = map[string]string{
 	"bash": `_ncnctl() {
     local IFS=$'\n'
     COMPREPLY=($("${COMP_WORDS[0]}" complete -- "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null))
@@ -40,7 +40,7 @@ complete -c ncnctl -f -a '(_ncnctl)'
 
 // Run prints the script.
 func (c *completionCmd) Run(a *app) error {
-	_, err := fmt.Fprint(a.stdout, shells[c.Shell])
+	_, err := fmt.Fprint(a.stdout, completionScripts[c.Shell])
 	return err
 }
 
@@ -54,16 +54,16 @@ func (c *completeCmd) Run(ctx context.Context, a *app, root *kong.Node) error {
 		return nil
 	}
 	last := c.Words[len(c.Words)-1]
-	for _, word := range a.candidates(ctx, root, c.Words[:len(c.Words)-1], last) {
+	for _, word := range a.listCompletions(ctx, root, c.Words[:len(c.Words)-1], last) {
 		if strings.HasPrefix(word, last) {
-			fmt.Fprintln(a.stdout, clean(word))
+			fmt.Fprintln(a.stdout, sanitizeLine(word))
 		}
 	}
 	return nil
 }
 
-// candidates returns the words that can come after before.
-func (a *app) candidates(ctx context.Context, node *kong.Node, before []string, last string) []string {
+// listCompletions returns the words that can come after before.
+func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []string, last string) []string {
 	flags := slices.Clone(node.Flags)
 	var value *kong.Flag // that comes next
 	args := 0

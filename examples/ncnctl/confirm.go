@@ -15,8 +15,8 @@ type confirmFlag struct {
 	Confirm []string `sep:"none" placeholder:"HOSTS" help:"Do not ask. Give the names of all nodes, or CLUSTER:COUNT."`
 }
 
-// confirm returns an error unless the user names all hosts, or the cluster and the number of hosts.
-func (a *app) confirm(ctx context.Context, flag confirmFlag, hosts []string) error {
+// askConfirmation returns an error unless the user names all hosts, or the cluster and the number of hosts.
+func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []string) error {
 	total := fmt.Sprintf("%s:%d", a.site.File.Cluster, len(hosts))
 	question, wanted := "the cluster's name and the number of nodes, as CLUSTER:COUNT,", total
 	if len(hosts) == 1 {
@@ -26,12 +26,12 @@ func (a *app) confirm(ctx context.Context, flag confirmFlag, hosts []string) err
 	if len(answers) == 0 {
 		if !isTerminal(a.stdin) {
 			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal to ask on")
-			return failed("", err, a.retype("--confirm", wanted))
+			return withAdvice("", err, a.formatOriginalCommand("--confirm", wanted))
 		}
 		fmt.Fprintf(a.stderr, "Type %s to continue: ", question)
 		typed, err := a.readLine(ctx)
 		if err != nil {
-			return failed("", lifecycle.Precondition.Errorf("the command was not confirmed: %w", err), a.retype())
+			return withAdvice("", lifecycle.Precondition.Errorf("the command was not confirmed: %w", err), a.formatOriginalCommand())
 		}
 		answers = []string{typed}
 	}
@@ -40,7 +40,7 @@ func (a *app) confirm(ctx context.Context, flag confirmFlag, hosts []string) err
 		return nil
 	}
 	return lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
-		strings.Join(answers, ","), abbreviate(hosts), total)
+		strings.Join(answers, ","), abbreviateNames(hosts), total)
 }
 
 func sameNames(a, b []string) bool {

@@ -23,17 +23,17 @@ type console struct {
 func (c *console) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.erase()
+	c.eraseLiveLines()
 	n, err := c.w.Write(p)
-	c.paint()
+	c.printLiveLines()
 	return n, err
 }
 
-// draw replaces the drawn lines. Each is cut to the terminal's width, so that erase finds them all.
-func (c *console) draw(lines []string) {
-	width := c.columns()
+// setLiveLines replaces the drawn lines. Each is cut to the terminal's width, so that erase finds them all.
+func (c *console) setLiveLines(lines []string) {
+	width := c.terminalWidth()
 	for i, line := range lines {
-		if runes := []rune(clean(line)); len(runes) >= width {
+		if runes := []rune(sanitizeLine(line)); len(runes) >= width {
 			lines[i] = string(runes[:max(0, width-2)]) + "…"
 		} else {
 			lines[i] = string(runes)
@@ -41,32 +41,32 @@ func (c *console) draw(lines []string) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.erase()
+	c.eraseLiveLines()
 	c.drawn = lines
-	c.paint()
+	c.printLiveLines()
 }
 
-// leave makes the drawn lines stay.
-func (c *console) leave() {
+// keepLiveLines makes the drawn lines stay.
+func (c *console) keepLiveLines() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.drawn = nil
 }
 
-func (c *console) erase() {
+func (c *console) eraseLiveLines() {
 	if len(c.drawn) > 0 {
 		fmt.Fprintf(c.w, "\x1b[%dF\x1b[J", len(c.drawn))
 	}
 }
 
-func (c *console) paint() {
+func (c *console) printLiveLines() {
 	if len(c.drawn) > 0 {
 		fmt.Fprintln(c.w, strings.Join(c.drawn, "\n"))
 	}
 }
 
-func (c *console) columns() int {
-	out, _ := c.w.(output)
+func (c *console) terminalWidth() int {
+	out, _ := c.w.(pipeWriter)
 	if f, ok := out.Writer.(*os.File); ok {
 		if w, _, err := term.GetSize(int(f.Fd())); err == nil && w > 0 {
 			return w

@@ -14,10 +14,10 @@ type jobArg struct {
 	Job string `arg:"" help:"ID of a job, or a host, which stands for its open job or else its newest."`
 }
 
-// locate returns the job's ID, and the host if the argument names a host or a host's run.
-func (j jobArg) locate(ctx context.Context, a *app, jobs *job.Service) (id, host string, err error) {
+// locateJob returns the job's ID, and the host if the argument names a host or a host's run.
+func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, host string, err error) {
 	id, host, err = jobs.Locate(ctx, j.Job)
-	return id, host, failed("", err, a.command("jobs"))
+	return id, host, withAdvice("", err, a.formatCommand("jobs"))
 }
 
 // hostArgs is the argument of the commands that can be limited to some hosts of a job.
@@ -25,8 +25,8 @@ type hostArgs struct {
 	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Hosts of the job, or ranges."`
 }
 
-// including returns the lists of hosts, after the host that named the job, if a host did.
-func (h hostArgs) including(host string) []string {
+// prependHost returns the lists of hosts, after the host that named the job, if a host did.
+func (h hostArgs) prependHost(host string) []string {
 	if host == "" {
 		return h.Hosts
 	}
@@ -45,14 +45,14 @@ func (a *app) controlHosts(id string, lists []string, send func(host string) err
 			refusals = append(refusals, lifecycle.Wrap(err, "", host))
 			continue
 		}
-		a.say("%s %s: requested", a.name, clean(host))
+		a.printStatus("%s %s: requested", a.name, sanitizeLine(host))
 	}
 	if len(refusals) == 0 {
 		return nil
 	}
-	f := &failure{err: errors.Join(refusals...), next: []string{a.command("show", id)}}
+	f := &commandError{err: errors.Join(refusals...), next: []string{a.formatCommand("show", id)}}
 	if len(refusals) < len(hosts) {
-		f.code, f.result = exitPartly, "partly done"
+		f.code, f.result = exitPartial, "partly done"
 	}
 	return f
 }
@@ -69,12 +69,12 @@ func (*continueCmd) Help() string {
 	return "A failed or canceled job is reopened, a pause ends, and held hosts are released. With hosts, only " +
 		"these are released. A failed node is planned again; one that somebody has repaired is only validated. " +
 		"The job then runs here, unless another process runs it.\n\n" +
-		examples("continue ncn-w001", "continue ID --detach") + stopHelp
+		formatExamples("continue ncn-w001", "continue ID --detach") + stopHelp
 }
 
 // Run continues the job. The user confirmed the job when it began.
 func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
-	id, host, err := c.locate(ctx, a, jobs)
+	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err
 	}
@@ -85,34 +85,34 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if before.State != lifecycle.Open && before.Err() != nil && id != c.Job { // a host's newest job may be weeks old
 		printField(a.stderr, "Cluster", a.site.File.Cluster)
 		printLine(a.stderr, "Reopen job %s (%s; %d hosts: %s), which ended %s at %s", id, kindName(before),
-			len(before.Hosts), abbreviate(hostNames(before)), before.State, formatTime(before.Last))
-		if err := a.confirm(ctx, c.confirmFlag, hostNames(before)); err != nil {
+			len(before.Hosts), abbreviateNames(hostNames(before)), before.State, formatTime(before.Last))
+		if err := a.askConfirmation(ctx, c.confirmFlag, hostNames(before)); err != nil {
 			return err
 		}
 	}
 	if len(c.Hosts) > 0 {
-		err = a.controlHosts(id, c.including(host), func(h string) error { return jobs.Unhold(ctx, id, h) })
-	} else if err = failed("", jobs.Continue(ctx, id), a.command("show", id)); err == nil {
+		err = a.controlHosts(id, c.prependHost(host), func(h string) error { return jobs.Unhold(ctx, id, h) })
+	} else if err = withAdvice("", jobs.Continue(ctx, id), a.formatCommand("show", id)); err == nil {
 		printField(a.stderr, "The pause has ended; it was requested", before.Paused)
 	}
 	switch {
 	case err != nil:
 		return err
 	case c.Detach:
-		return a.detach(id)
+		return a.printDetachedJob(id)
 	}
-	err = a.drive(ctx, jobs, id)
+	err = a.runJob(ctx, jobs, id)
 	wasBlocked := before.State != lifecycle.Open || before.Paused != "" || countState(before, job.Held) > 0
 	switch {
 	case !isDrivenElsewhere(err, id):
-		return a.finish(ctx, jobs, id, err)
+		return a.reportJobResult(ctx, jobs, id, err)
 	case !wasBlocked:
 		var locked *lifecycle.LockedError
 		errors.As(err, &locked)
 		err = lifecycle.Conflict.Errorf("job %s is run by %s already", id, cmp.Or(locked.Owner, "another process"))
-		return &failure{err: err, code: exitHeld, next: []string{a.command("show", id, "--watch")}}
+		return &commandError{err: err, code: exitLocked, next: []string{a.formatCommand("show", id, "--watch")}}
 	}
-	a.say("another process runs the job, and continues it\nnext: %s", a.command("show", id, "--watch"))
+	a.printStatus("another process runs the job, and continues it\nnext: %s", a.formatCommand("show", id, "--watch"))
 	return nil
 }
 
@@ -131,22 +131,22 @@ type pauseCmd struct {
 func (*pauseCmd) Help() string {
 	return "The whole job pauses, also when a host stands for it. Running hosts go on to their end. With hosts " +
 		"after the job, only these are held back.\n\n" +
-		examples("pause ID --because 'a storm'", "pause ID ncn-w004 --because 'in use until noon'")
+		formatExamples("pause ID --because 'a storm'", "pause ID ncn-w004 --because 'in use until noon'")
 }
 
 // Run pauses the job, or holds hosts.
 func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
-	id, host, err := c.locate(ctx, a, jobs)
+	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err
 	}
 	if len(c.Hosts) > 0 {
-		return a.controlHosts(id, c.including(host), func(h string) error { return jobs.Hold(ctx, id, h, c.Because) })
+		return a.controlHosts(id, c.prependHost(host), func(h string) error { return jobs.Hold(ctx, id, h, c.Because) })
 	}
 	if err := jobs.Pause(ctx, id, c.Because); err != nil {
-		return failed("", err, a.command("show", id))
+		return withAdvice("", err, a.formatCommand("show", id))
 	}
-	a.say("job %s starts no further host; running hosts go on\nnext: %s", id, a.command("continue", id))
+	a.printStatus("job %s starts no further host; running hosts go on\nnext: %s", id, a.formatCommand("continue", id))
 	return nil
 }
 
@@ -159,16 +159,16 @@ type skipCmd struct {
 // Help shows examples.
 func (*skipCmd) Help() string {
 	return "The hosts must not have begun, or must have failed. A failed host stays as it is.\n\n" +
-		examples("skip ncn-w003 --because 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --because 'in use'")
+		formatExamples("skip ncn-w003 --because 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --because 'in use'")
 }
 
 // Run makes the job go on without some hosts.
 func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
-	id, host, err := c.locate(ctx, a, jobs)
+	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err
 	}
-	hosts := c.including(host)
+	hosts := c.prependHost(host)
 	if len(hosts) == 0 {
 		return lifecycle.Invalid.Errorf("name the hosts of job %s to skip", id)
 	}
@@ -176,7 +176,7 @@ func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		return err
 	}
 	if status, err := jobs.Get(ctx, id); err == nil && status.State != lifecycle.Open {
-		a.say("next: %s", a.command("continue", id))
+		a.printStatus("next: %s", a.formatCommand("continue", id))
 	}
 	return nil
 }
@@ -189,31 +189,31 @@ type cancelCmd struct {
 // Help says what a cancellation leaves.
 func (*cancelCmd) Help() string {
 	return "The whole job ends, also when a host is named. The final steps of running hosts still run, for example " +
-		"to disarm a node. Other steps are not undone.\n\n" + examples("cancel ID --because 'wrong rack'")
+		"to disarm a node. Other steps are not undone.\n\n" + formatExamples("cancel ID --because 'wrong rack'")
 }
 
 // Run cancels the job, and ends it here unless another process runs it.
 func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
-	id, _, err := c.locate(ctx, a, jobs)
+	id, _, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err
 	}
 	if err := jobs.Cancel(ctx, id, c.Because); err != nil {
-		return failed("", err, a.command("show", id))
+		return withAdvice("", err, a.formatCommand("show", id))
 	}
-	err = a.drive(ctx, jobs, id)
+	err = a.runJob(ctx, jobs, id)
 	if isDrivenElsewhere(err, id) {
-		a.say("another process runs job %s, and ends it at its next safe point", id)
-		a.say("next: %s", a.command("show", id, "--watch"))
+		a.printStatus("another process runs job %s, and ends it at its next safe point", id)
+		a.printStatus("next: %s", a.formatCommand("show", id, "--watch"))
 		return nil
 	}
 	status, getErr := jobs.Describe(ctx, id)
 	switch {
 	case getErr == nil && status.State == lifecycle.Done:
 		err := lifecycle.Precondition.Errorf("job %s was done before it could be canceled", id)
-		return failed("", err, a.command("show", id))
+		return withAdvice("", err, a.formatCommand("show", id))
 	case getErr != nil || status.State != lifecycle.CanceledBy || needsPerson(status):
-		return a.finish(ctx, jobs, id, err)
+		return a.reportJobResult(ctx, jobs, id, err)
 	}
-	return a.print(status, func() { a.printJob(status) })
+	return a.printResult(status, func() { a.printJob(status) })
 }

@@ -31,7 +31,7 @@ type crusCmd struct {
 
 // Help shows examples.
 func (*crusCmd) Help() string {
-	return examples("crus --partition batch --max-booting 30",
+	return formatExamples("crus --partition batch --max-booting 30",
 		"crus --starting-label old --upgrading-label busy --failed-label failed --image cos-2.5 --max-booting 30") +
 		stopHelp + "\n\nA stopped job leaves its nodes drained. To return them to service: ncnctl cancel" +
 		"\n\nThe site file needs the key compute, or a gateway and the key slurm. See docs/slurm.md."
@@ -55,7 +55,7 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 		return preview.Hosts, nil
 	}
-	err := a.submit(ctx, c.jobFlags, spec, func() (review, error) {
+	err := a.submitJob(ctx, c.jobFlags, spec, func() (jobReview, error) {
 		nodes, err := selectNodes()
 		recheck := func() error {
 			now, err := selectNodes()
@@ -64,14 +64,14 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 			}
 			return err
 		}
-		describe := func(w io.Writer) { c.describe(w, nodes) }
-		return review{spec: spec, hosts: nodes, describe: describe, recheck: recheck, width: c.MaxBooting}, err
+		describe := func(w io.Writer) { c.printSummary(w, nodes) }
+		return jobReview{spec: spec, hosts: nodes, describe: describe, recheck: recheck, maxConcurrent: c.MaxBooting}, err
 	})
-	return nameFlags(err)
+	return translateFieldErrors(err)
 }
 
-// nameFlags replaces the JSON names in an error about a spec with the names of the flags.
-func nameFlags(err error) error {
+// translateFieldErrors replaces the JSON names in an error about a spec with the names of the flags.
+func translateFieldErrors(err error) error {
 	fields, ok := errors.AsType[crus.FieldErrors](err)
 	if !ok {
 		return err
@@ -84,9 +84,9 @@ func nameFlags(err error) error {
 	return lifecycle.Invalid.Errorf("%w", flags)
 }
 
-func (c *crusCmd) describe(w io.Writer, nodes []string) {
+func (c *crusCmd) printSummary(w io.Writer, nodes []string) {
 	printLine(w, "Reboot %d compute nodes into %s, at most %d at a time: %s",
-		len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, abbreviate(nodes))
+		len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, abbreviateNames(nodes))
 	if crus.Order(c.Order) == crus.AsFree {
 		printLine(w, "Up to %d nodes with jobs are drained at once. Each is rebooted when its jobs have ended.",
 			cmp.Or(c.MaxDraining, len(nodes)))

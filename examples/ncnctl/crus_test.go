@@ -13,6 +13,6 @@ import (
 
 func TestStoppedComputeUpgradeSaysHowToReturnDrainedNodes(t *testing.T) {
 	hosts := []job.HostStatus{{Name: "cn1", State: job.Running}}
-	next := new(app).nextForJob(t.Context(), job.Status{ID: "j", Kind: crus.JobKind, State: lifecycle.Open, Hosts: hosts})
+	next := new(app).listNextCommands(t.Context(), job.Status{ID: "j", Kind: crus.JobKind, State: lifecycle.Open, Hosts: hosts})
 	require.Contains(t, strings.Join(next, "\n"), "ncnctl cancel j --because")
 }

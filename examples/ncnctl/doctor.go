@@ -21,8 +21,8 @@ import (
 	"github.com/ncnkit/lifecycle/power/ipmi"
 )
 
-// askTimeout limits each request of a command that changes nothing.
-const askTimeout = 30 * time.Second
+// requestTimeout limits each request of a command that changes nothing.
+const requestTimeout = 30 * time.Second
 
 // gateIsBack is the one gate that a healthy cluster passes for every node.
 const gateIsBack = "is back"
@@ -40,9 +40,9 @@ type doctorCmd struct {
 	Ciphers bool `help:"Also find BMCs that accept IPMI logins without a password (cipher suite 0)."`
 	Write   bool `help:"Also write, read and delete a small object in the backup store."`
 
-	Image        image `placeholder:"PATH:VERSION" help:"Check the prerequisites of an upgrade to this image."`
-	WorkerImage  image `placeholder:"PATH:VERSION" help:"Image for workers. Default: that of --image."`
-	StorageImage image `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
+	Image        imageFlag `placeholder:"PATH:VERSION" help:"Check the prerequisites of an upgrade to this image."`
+	WorkerImage  imageFlag `placeholder:"PATH:VERSION" help:"Image for workers. Default: that of --image."`
+	StorageImage imageFlag `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
 
 	Configuration        string `placeholder:"NAME" help:"CFS configuration of that upgrade."`
 	StorageConfiguration string `placeholder:"NAME" help:"CFS configuration for storage nodes. Default: as for all."`
@@ -50,8 +50,8 @@ type doctorCmd struct {
 	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Accept a missing prerequisite."`
 }
 
-// check is one question to the site, with its answer.
-type check struct {
+// doctorCheck is one question to the site, with its answer.
+type doctorCheck struct {
 	What  string `json:"what"`
 	Node  string `json:"node,omitempty"`
 	Field string `json:"field,omitempty"` // of the site file, where a failure is corrected
@@ -77,18 +77,18 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		return err
 	}
 	nodes, inventoryErr := s.NCN.Inventory.Nodes(ctx)
-	inventory := check{What: "inventory", Field: gatewayKeys}
+	inventory := doctorCheck{What: "inventory", Field: gatewayKeys}
 	if inventory.run = func(context.Context) error { return inventoryErr }; s.File.Gateway == "" {
 		inventory.Field = "kubeconfig, nodes"
 	}
-	checks := slices.Concat([]check{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
+	checks := slices.Concat([]doctorCheck{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
 	runChecks(ctx, checks, describeCheck)
 	markDownNodes(ctx, s, nodes, checks)
 	if s.NCN.Checks != nil && s.NCN.Credentials != nil {
 		checks = append(checks, checkSwitchPassword(ctx, s))
 	}
-	gates := []check{}
-	if slices.ContainsFunc(checks, func(c check) bool { return c.What == "ssh" && c.Found == "good" }) {
+	gates := []doctorCheck{}
+	if slices.ContainsFunc(checks, func(c doctorCheck) bool { return c.What == "ssh" && c.Found == "good" }) {
 		gates = listGates(s.NCN, nodes, upgrade) // without a login, each gate would blame the nodes
 	}
 	runChecks(ctx, gates, func(kind lifecycle.Kind) string {
@@ -104,7 +104,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 		rows = append(rows, []string{c.What, c.Node, c.Found, field, c.Why})
 	}
-	err := a.print(map[string]any{"cluster": s.File.Cluster, "checks": checks, "gates": gates}, func() {
+	err := a.printResult(map[string]any{"cluster": s.File.Cluster, "checks": checks, "gates": gates}, func() {
 		a.printTable(rows)
 		a.printGates(gates, len(nodes))
 	})
@@ -113,23 +113,23 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	}
 	if failures > 0 {
 		err = fmt.Errorf("%d of %d checks failed; the table names the keys of the site file", failures, len(checks))
-		return failed("", err, a.retype()+"   # once the cause is corrected")
+		return withAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
 	}
 	var notBack, next []string
 	for _, c := range slices.Concat(checks, gates) {
 		if (c.Found == "down" || c.What == gateIsBack && c.Found != "yes") && !slices.Contains(notBack, c.Node) {
-			notBack, next = append(notBack, c.Node), append(next, a.command("show", c.Node))
+			notBack, next = append(notBack, c.Node), append(next, a.formatCommand("show", c.Node))
 		}
 	}
 	if len(notBack) == 0 {
 		return a.reportPrerequisites(gates, len(nodes))
 	}
-	err = fmt.Errorf("%d of %d nodes are not back: %s", len(notBack), len(nodes), abbreviate(notBack))
-	return failed("", err, next[:min(len(next), maxAdvised)]...)
+	err = fmt.Errorf("%d of %d nodes are not back: %s", len(notBack), len(nodes), abbreviateNames(notBack))
+	return withAdvice("", err, next[:min(len(next), maxAdvised)]...)
 }
 
 // reportPrerequisites returns an error if a node lacks a prerequisite, or if that is unknown.
-func (a *app) reportPrerequisites(gates []check, nodes int) error {
+func (a *app) reportPrerequisites(gates []doctorCheck, nodes int) error {
 	var lacking []string
 	for _, g := range gates {
 		if g.What == gatePrerequisites && g.Found != "yes" {
@@ -139,15 +139,15 @@ func (a *app) reportPrerequisites(gates []check, nodes int) error {
 	if len(lacking) == 0 {
 		return nil
 	}
-	err := fmt.Errorf("%d of %d nodes lack a prerequisite of an upgrade: %s", len(lacking), nodes, abbreviate(lacking))
-	return failed("", err, a.retype()+"   # once the cause is corrected")
+	err := fmt.Errorf("%d of %d nodes lack a prerequisite of an upgrade: %s", len(lacking), nodes, abbreviateNames(lacking))
+	return withAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
 }
 
 // checkSwitchPassword looks up the password for a test of rebuilt workers. Its absence is no failure,
 // because the test of later releases gets the password from Vault by itself.
-func checkSwitchPassword(ctx context.Context, s *site.Site) check {
-	checks := []check{{What: "switch password", Field: "secrets", run: func(ctx context.Context) error {
-		return errorOf(s.NCN.Credentials.Credential(ctx, ncn.SwitchAdmin))
+func checkSwitchPassword(ctx context.Context, s *site.Site) doctorCheck {
+	checks := []doctorCheck{{What: "switch password", Field: "secrets", run: func(ctx context.Context) error {
+		return discardValue(s.NCN.Credentials.Credential(ctx, ncn.SwitchAdmin))
 	}}}
 	runChecks(ctx, checks, describeCheck)
 	c := checks[0]
@@ -161,8 +161,8 @@ func checkSwitchPassword(ctx context.Context, s *site.Site) check {
 func describeCheck(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") }
 
 // markDownNodes finds the unanswered logins that are no fault of the site file: the node is down.
-func markDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, checks []check) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func markDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, checks []doctorCheck) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for i, c := range checks {
 		kind := lifecycle.Kind(c.Found)
@@ -192,18 +192,18 @@ func explainDown(ctx context.Context, s *site.Site, n lifecycle.Node) string {
 }
 
 // runChecks runs checks at the same time, and fills in their answers.
-func runChecks(ctx context.Context, checks []check, verdict func(lifecycle.Kind) string) {
+func runChecks(ctx context.Context, checks []doctorCheck, verdict func(lifecycle.Kind) string) {
 	var group errgroup.Group
 	group.SetLimit(32)
 	for i := range checks {
 		group.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, askTimeout)
+			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 			defer cancel()
 			err := checks[i].run(ctx)
 			if checks[i].Found = verdict(lifecycle.KindOf(err)); errors.Is(err, errAbsent) {
 				checks[i].Found = "absent"
 			} else if err != nil {
-				checks[i].Why = cause(err, checks[i].Node)
+				checks[i].Why = formatCause(err, checks[i].Node)
 			}
 			return nil
 		})
@@ -211,17 +211,17 @@ func runChecks(ctx context.Context, checks []check, verdict func(lifecycle.Kind)
 	_ = group.Wait() // the errors are in the checks
 }
 
-func errorOf[T any](_ T, err error) error { return err }
+func discardValue[T any](_ T, err error) error { return err }
 
-func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (checks []check) {
+func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (checks []doctorCheck) {
 	add := func(isConfigured bool, what, field string, run func(context.Context) error) {
 		if isConfigured {
-			checks = append(checks, check{What: what, Field: field, run: run})
+			checks = append(checks, doctorCheck{What: what, Field: field, run: run})
 		}
 	}
 	n, worker := s.NCN, slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Worker })
 	add(n.BSS != nil, "boot parameters", gatewayKeys, func(ctx context.Context) error {
-		return errorOf(n.BSS.Get(ctx, bss.Global))
+		return discardValue(n.BSS.Get(ctx, bss.Global))
 	})
 	add(n.CPS != nil, "projection", gatewayKeys, func(ctx context.Context) error {
 		if _, err := n.CPS.Projectors(ctx); !errors.Is(err, lifecycle.NotFound) {
@@ -230,28 +230,28 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return errAbsent // CPS is not part of CSM
 	})
 	add(n.CFS != nil && worker >= 0, "configuration", gatewayKeys, func(ctx context.Context) error {
-		return errorOf(n.CFS.Component(ctx, nodes[worker].XName))
+		return discardValue(n.CFS.Component(ctx, nodes[worker].XName))
 	})
 	add(s.File.HasKubernetes(), "kubernetes", "kubeconfig", func(ctx context.Context) error {
-		return errorOf(n.Kube.Nodes(ctx))
+		return discardValue(n.Kube.Nodes(ctx))
 	})
 	add(s.Compute.WLM != nil && s.File.Gateway == "", "slurm", "slurm", func(ctx context.Context) error {
-		return errorOf(s.Compute.WLM.Nodes(ctx, []string{"ncnctl-doctor"})) // an unknown node is no error
+		return discardValue(s.Compute.WLM.Nodes(ctx, []string{"ncnctl-doctor"})) // an unknown node is no error
 	})
 	add(n.Etcd != nil, "etcd", "etcd, secrets", func(ctx context.Context) error {
-		return errorOf(n.Etcd.Members(ctx))
+		return discardValue(n.Etcd.Members(ctx))
 	})
 	add(n.Backups != nil, "backups", "backups, s3, secrets", func(ctx context.Context) error {
 		if c.Write {
 			return backup.CheckStore(ctx, n.Backups)
 		}
-		return errorOf(n.Backups.List(ctx, "ncn-backups/doctor/"))
+		return discardValue(n.Backups.List(ctx, "ncn-backups/doctor/"))
 	})
 	add(s.File.Encrypt != nil, "backup key", "encrypt, secrets", func(ctx context.Context) error {
-		return errorOf(n.Credentials.Credential(ctx, "age"))
+		return discardValue(n.Credentials.Credential(ctx, "age"))
 	})
 	add(true, "journal", "journal, journalEtcd", func(ctx context.Context) error {
-		return errorOf(s.Journal.Find(ctx, lifecycle.Query{Open: true}))
+		return discardValue(s.Journal.Find(ctx, lifecycle.Query{Open: true}))
 	})
 	shared, isEtcd := s.Journal.(*etcdjournal.Journal)
 	add(isEtcd, "journal quota", "keep", func(ctx context.Context) error {
@@ -264,11 +264,11 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	return checks
 }
 
-func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks []check) {
+func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks []doctorCheck) {
 	for _, n := range nodes {
 		add := func(isConfigured bool, what, field string, run func(context.Context) error) {
 			if isConfigured {
-				checks = append(checks, check{What: what, Node: n.Name, Field: field, run: run})
+				checks = append(checks, doctorCheck{What: what, Node: n.Name, Field: field, run: run})
 			}
 		}
 		add(n.XName != "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkLogin(ctx, s, n) })
@@ -327,11 +327,11 @@ func checkPlainLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error 
 }
 
 // listGates returns the same gates for each node. Only a site with BSS boots from the network.
-func listGates(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []check) {
+func listGates(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []doctorCheck) {
 	for _, n := range nodes {
 		h := s.Host(n.Name)
 		add := func(what string, run func(context.Context) error) {
-			gates = append(gates, check{What: what, Node: n.Name, run: run})
+			gates = append(gates, doctorCheck{What: what, Node: n.Name, run: run})
 		}
 		add("may go down", func(ctx context.Context) error { return ncn.MayGoDown(ctx, h) })
 		if s.BSS != nil {
@@ -357,7 +357,7 @@ func optionsFor(upgrade ncn.Spec, role lifecycle.Role) (image ncn.Option, all []
 }
 
 // printGates prints a row for each node, and the reasons below the table.
-func (a *app) printGates(gates []check, nodes int) {
+func (a *app) printGates(gates []doctorCheck, nodes int) {
 	if len(gates) == 0 {
 		return
 	}

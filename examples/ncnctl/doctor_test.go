@@ -18,7 +18,7 @@ import (
 // requireExit runs a command, and returns its output with single spaces between the words.
 func (o operator) requireExit(want int, command string) string {
 	o.t.Helper()
-	var out watched
+	var out syncBuffer
 	withSite := func(a *app) {
 		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: o.Site(), Journal: journal.NewMemory()}
 	}
@@ -27,13 +27,13 @@ func (o operator) requireExit(want int, command string) string {
 	return strings.Join(strings.Fields(out.String()), " ")
 }
 
-func (o operator) remove(path string, nodes ...string) {
+func (o operator) removeFile(path string, nodes ...string) {
 	for _, node := range nodes {
 		require.NoError(o.t, o.Machine(node).Remove(path))
 	}
 }
 
-func (o operator) create(node, path string) {
+func (o operator) createFile(node, path string) {
 	require.NoError(o.t, o.Machine(node).Put(path, fakes.File{Mode: 0o644}))
 }
 
@@ -46,7 +46,7 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 	prepare := func(imageVersion, release string) func(operator) {
 		return func(o operator) {
 			o.AddBootImage("boot-images/"+imageID, "secure-kubernetes-"+imageVersion+"-x86_64.squashfs")
-			o.create("ncn-m001", "/etc/cray/upgrade/csm/csm-"+release+"/prereqs.done")
+			o.createFile("ncn-m001", "/etc/cray/upgrade/csm/csm-"+release+"/prereqs.done")
 		}
 	}
 	for named, c := range map[string]struct {
@@ -58,11 +58,11 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 		}},
 		"lsmod": {node: "ncn-w002", takeAway: func(o operator) {
 			o.ProjectByDVS(workers...)
-			o.remove("/sys/module/dvs", "ncn-w003")
+			o.removeFile("/sys/module/dvs", "ncn-w003")
 		}},
 		"CPS pod": {node: "ncn-w002", takeAway: func(o operator) {
 			o.ProjectByDVS("ncn-w001", "ncn-w002")
-			o.create("ncn-w003", "/sys/module/dvs/version")
+			o.createFile("ncn-w003", "/sys/module/dvs/version")
 		}},
 		"sbps-marshal": {node: "ncn-w002", flags: "--waive iscsi-sessions=manual", takeAway: func(o operator) {
 			o.ProjectByISCSI(workers...)
@@ -82,9 +82,9 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 				return bss.SetUser(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
 			}))
 		}},
-		"docs-csm": {node: "ncn-m001", takeAway: func(o operator) { o.remove(fakes.DocsRPM, "ncn-m001") }},
+		"docs-csm": {node: "ncn-m001", takeAway: func(o operator) { o.removeFile(fakes.DocsRPM, "ncn-m001") }},
 		"fix-spire-on-storage.sh": {node: "ncn-s002", takeAway: func(o operator) {
-			o.remove("/opt/cray/platform-utils/spire/fix-spire-on-storage.sh", "ncn-m001", "ncn-m002", "ncn-m003")
+			o.removeFile("/opt/cray/platform-utils/spire/fix-spire-on-storage.sh", "ncn-m001", "ncn-m002", "ncn-m003")
 		}},
 		"localhost:5000/ceph/ceph": {node: "ncn-s002", takeAway: func(o operator) {
 			o.Ceph("config", "set", "global", "container_image", "localhost:5000/ceph/ceph:v15.2.15")

@@ -26,8 +26,8 @@ type drainFlags struct {
 	Delete       map[string]string `placeholder:"NAMESPACE=BECAUSE" mapsep:"none" help:"Delete pods that budgets keep."`
 }
 
-// args returns the flags in the form of package ncn, or nil if none was given.
-func (d drainFlags) args() (*ncn.DrainArgs, error) {
+// toDrainArgs returns the flags in the form of package ncn, or nil if none was given.
+func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 	if len(d.Skip) == 0 && len(d.Delete) == 0 && d.For == 0 && d.Grace == nil && !d.KeepEmptyDir {
 		return nil, nil
 	}
@@ -56,7 +56,7 @@ type drainCmd struct {
 
 // Help shows examples.
 func (*drainCmd) Help() string {
-	return "--dry-run shows which pods would be evicted, and which would block the drain.\n\n" + examples(
+	return "--dry-run shows which pods would be evicted, and which would block the drain.\n\n" + formatExamples(
 		"drain ncn-w001 --dry-run",
 		"drain ncn-w001 --for 30m --delete 'ci=the builds start again'",
 	) + stopHelp
@@ -64,18 +64,18 @@ func (*drainCmd) Help() string {
 
 // Run drains the nodes, or predicts the result.
 func (c *drainCmd) Run(ctx context.Context, a *app, s *site.Site) error {
-	args, err := c.Drain.args()
+	args, err := c.Drain.toDrainArgs()
 	switch {
 	case err != nil:
 		return err
 	case c.DryRun:
-		return c.predict(ctx, a, s, args)
+		return c.printDryRun(ctx, a, s, args)
 	}
-	return c.submit(ctx, a, ncn.Spec{Op: ncn.OpDrain, Drain: args, Policy: c.Policy.policy()})
+	return c.submitSpec(ctx, a, ncn.Spec{Op: ncn.OpDrain, Drain: args, Policy: c.Policy.toPolicy()})
 }
 
-func (c *drainCmd) predict(ctx context.Context, a *app, s *site.Site, args *ncn.DrainArgs) error {
-	hosts, err := c.resolve(ctx, s)
+func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *ncn.DrainArgs) error {
+	hosts, err := c.resolveHosts(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -88,12 +88,12 @@ func (c *drainCmd) predict(ctx context.Context, a *app, s *site.Site, args *ncn.
 		}
 		predictions, refusal = append(predictions, p), cmp.Or(refusal, p.Err())
 	}
-	err = a.print(map[string]any{"cluster": s.File.Cluster, "predictions": predictions}, func() {
+	err = a.printResult(map[string]any{"cluster": s.File.Cluster, "predictions": predictions}, func() {
 		for _, p := range predictions {
 			a.printPrediction(p)
 		}
 	})
-	return cmp.Or(err, failed("", refusal, "ncnctl drain --help"))
+	return cmp.Or(err, withAdvice("", refusal, "ncnctl drain --help"))
 }
 
 func predictDrain(ctx context.Context, h ncn.Host, args *ncn.DrainArgs) (*kube.Prediction, error) {

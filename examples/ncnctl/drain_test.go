@@ -12,9 +12,9 @@ import (
 )
 
 func TestDrainFlags(t *testing.T) {
-	args, err := parse(t, "rebuild", "ncn-w001", "--drain-for", "30m", "--drain-grace", "5", "--drain-keep-empty-dir",
+	args, err := parseArgs(t, "rebuild", "ncn-w001", "--drain-for", "30m", "--drain-grace", "5", "--drain-keep-empty-dir",
 		"--drain-skip", "a", "--drain-skip", "b", "--drain-delete", "c=it, is = agreed", "--drain-delete", "d=too",
-	).Rebuild.Drain.args()
+	).Rebuild.Drain.toDrainArgs()
 	require.NoError(t, err)
 	require.Equal(t, &ncn.DrainArgs{Seconds: 1800, Policy: kube.Policy{
 		GraceSeconds: new(int64(5)),
@@ -24,10 +24,10 @@ func TestDrainFlags(t *testing.T) {
 		},
 	}}, args)
 
-	args, err = parse(t, "drain", "ncn-w001", "--for", "1m").Drain.Drain.args()
+	args, err = parseArgs(t, "drain", "ncn-w001", "--for", "1m").Drain.Drain.toDrainArgs()
 	require.NoError(t, err)
 	require.True(t, args.EmptyDir, "one flag leaves the defaults of the others")
-	args, err = drainFlags{}.args()
+	args, err = drainFlags{}.toDrainArgs()
 	require.NoError(t, err)
 	require.Nil(t, args)
 }

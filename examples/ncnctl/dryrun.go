@@ -14,8 +14,8 @@ import (
 
 // dryRun prints the consequences of a request, its schedule, and the verdict on each step. dryRun
 // returns an error if a host or a step would be refused.
-func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout, r review, each time.Duration) error {
-	p.Policy.Width = cmp.Or(r.width, p.Policy.Width)
+func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout, r jobReview, each time.Duration) error {
+	p.Policy.Width = cmp.Or(r.maxConcurrent, p.Policy.Width)
 	schedule, err := computeSchedule(ctx, p, each)
 	if err != nil {
 		return err
@@ -25,7 +25,7 @@ func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout,
 		return cmp.Or(r.refusal, err)
 	}
 	data := map[string]any{"cluster": a.site.File.Cluster, "forecast": r.forecast, "schedule": schedule, "job": status}
-	err = a.print(data, func() {
+	err = a.printResult(data, func() {
 		a.printReview(a.stdout, p, r)
 		if len(p.Hosts) > 1 || len(schedule.Left) > 0 {
 			a.printSchedule(schedule)
@@ -59,7 +59,7 @@ func (a *app) printSchedule(s rollout.Schedule) {
 	fmt.Fprintln(a.stdout)
 	a.printTable(rows)
 	if len(s.Left) > 0 {
-		printLine(a.stdout, "Not started: %s: %s", abbreviate(s.Left), s.Why)
+		printLine(a.stdout, "Not started: %s: %s", abbreviateNames(s.Left), s.Why)
 		return
 	}
 	printLine(a.stdout, "Takes %v; at most %d unavailable, first at %s",

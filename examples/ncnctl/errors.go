@@ -12,17 +12,17 @@ import (
 
 // The exit codes; doc.go explains them.
 const (
-	exitOK      = 0
-	exitFailed  = 1
-	exitUsage   = 2
-	exitRefused = 3
-	exitPerson  = 4
-	exitHeld    = 5
-	exitPartly  = 6
+	exitOK         = 0
+	exitFailed     = 1
+	exitUsage      = 2
+	exitRefused    = 3
+	exitNeedsHuman = 4
+	exitLocked     = 5
+	exitPartial    = 6
 )
 
-// failure is an error with what the user needs to go on.
-type failure struct {
+// commandError is an error with what the user needs to go on.
+type commandError struct {
 	what   string // that failed; default: the name of the command
 	err    error
 	result string   // how it ended; default: from err
@@ -31,49 +31,49 @@ type failure struct {
 	code   int      // default: from err
 }
 
-func (f *failure) Error() string { return f.err.Error() }
+func (f *commandError) Error() string { return f.err.Error() }
 
-func (f *failure) Unwrap() error { return f.err }
+func (f *commandError) Unwrap() error { return f.err }
 
-// failed adds to an error what failed, and the commands to type next. failed returns nil for nil.
-func failed(what string, err error, next ...string) error {
+// withAdvice adds to an error what failed, and the commands to type next. failed returns nil for nil.
+func withAdvice(what string, err error, next ...string) error {
 	if err == nil {
 		return nil
 	}
-	return &failure{what: what, err: err, next: next}
+	return &commandError{what: what, err: err, next: next}
 }
 
-// report prints an error, cause first, and returns the exit code.
-func (a *app) report(err error) int {
+// reportError prints an error, cause first, and returns the exit code.
+func (a *app) reportError(err error) int {
 	if err == nil {
 		return exitOK
 	}
-	f := &failure{err: err}
+	f := &commandError{err: err}
 	errors.As(err, &f)
-	a.say("ncnctl: %s", clean(cause(f.err, "")))
-	a.say("%s: %s", clean(cmp.Or(f.what, a.name)), cmp.Or(f.result, describeResult(f.err)))
+	a.printStatus("ncnctl: %s", sanitizeLine(formatCause(f.err, "")))
+	a.printStatus("%s: %s", sanitizeLine(cmp.Or(f.what, a.name)), cmp.Or(f.result, describeResult(f.err)))
 	if len(f.next) == 0 {
-		f.next = a.listDecisions(f.err, a.retype)
+		f.next = a.listOverrideCommands(f.err, a.formatOriginalCommand)
 	}
 	if len(f.next) == 0 {
-		f.next = []string{a.nextAfter(f.err)}
+		f.next = []string{a.suggestNextCommand(f.err)}
 	}
 	a.printAdvice(f)
 	return cmp.Or(f.code, exitCode(f.err))
 }
 
-func (a *app) printAdvice(f *failure) {
+func (a *app) printAdvice(f *commandError) {
 	for _, hint := range f.hints {
 		printField(a.stderr, "hint", hint)
 	}
 	for _, command := range f.next {
-		a.say("next: %s", command)
+		a.printStatus("next: %s", command)
 	}
 }
 
-// cause returns the text of an error as one line, without the state of its run. The line begins
+// formatCause returns the text of an error as one line, without the state of its run. The line begins
 // with the error's host, unless that is the known one.
-func cause(err error, known string) string {
+func formatCause(err error, known string) string {
 	text, host := lifecycle.Cause(err), hostOf(err)
 	if host != "" {
 		text = strings.TrimPrefix(strings.ReplaceAll(text, ": "+host+": ", ": "), host+": ")
@@ -100,9 +100,9 @@ func exitCode(err error) int {
 	case err == nil:
 		return exitOK
 	case state == lifecycle.Undecided, state == lifecycle.NeedsHuman:
-		return exitPerson
+		return exitNeedsHuman
 	case errors.As(err, new(*lifecycle.LockedError)):
-		return exitHeld
+		return exitLocked
 	case state == lifecycle.Refused:
 		return exitRefused
 	case state != "":
@@ -113,7 +113,7 @@ func exitCode(err error) int {
 		lifecycle.Precondition, lifecycle.Conflict:
 		return exitRefused
 	case lifecycle.Unknown:
-		return exitPerson
+		return exitNeedsHuman
 	}
 	return exitFailed
 }
@@ -121,9 +121,9 @@ func exitCode(err error) int {
 // describeResult says in a few words how a command with this error ended.
 func describeResult(err error) string {
 	switch code := exitCode(err); {
-	case code == exitRefused, code == exitHeld:
+	case code == exitRefused, code == exitLocked:
 		return "refused, nothing was changed"
-	case code == exitPerson:
+	case code == exitNeedsHuman:
 		return "a person must check the node"
 	case lifecycle.KindOf(err) == lifecycle.Canceled:
 		return "stopped"
@@ -131,49 +131,49 @@ func describeResult(err error) string {
 	return "failed"
 }
 
-// nextAfter returns the command that helps most after an error that brings no advice of its own.
-func (a *app) nextAfter(err error) string {
+// suggestNextCommand returns the command that helps most after an error that brings no advice of its own.
+func (a *app) suggestNextCommand(err error) string {
 	var locked *lifecycle.LockedError
 	switch {
 	case errors.As(err, new(*ncn.SelfTargetError)):
-		return a.command("move", "NODE")
+		return a.formatCommand("move", "NODE")
 	case errors.As(err, &locked) && locked.Run != "":
-		return a.command("show", locked.Run)
+		return a.formatCommand("show", locked.Run)
 	case errors.Is(err, lifecycle.Precondition) && hostOf(err) != "":
-		return a.command("show", hostOf(err))
+		return a.formatCommand("show", hostOf(err))
 	}
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid:
 		return fmt.Sprintf("ncnctl %s --help", a.name)
 	case lifecycle.NotFound, lifecycle.Conflict:
-		return a.command("nodes")
+		return a.formatCommand("nodes")
 	case lifecycle.Canceled:
-		return a.retype()
+		return a.formatOriginalCommand()
 	}
-	return a.command("doctor")
+	return a.formatCommand("doctor")
 }
 
-// command returns a command line of this program with these arguments, for the same site.
-func (a *app) command(args ...string) string {
+// formatCommand returns a command line of this program with these arguments, for the same site.
+func (a *app) formatCommand(args ...string) string {
 	list := []string{"ncnctl"}
 	if a.Site != "" && a.Site != defaultSite {
 		list = append(list, "--site", a.Site)
 	}
-	return words(append(list, args...))
+	return shellJoin(append(list, args...))
 }
 
-// retype returns the command line that the user typed, with further arguments.
-func (a *app) retype(more ...string) string {
-	return words(append(append([]string{"ncnctl"}, a.args...), more...))
+// formatOriginalCommand returns the command line that the user typed, with further arguments.
+func (a *app) formatOriginalCommand(more ...string) string {
+	return shellJoin(append(append([]string{"ncnctl"}, a.args...), more...))
 }
 
-// words joins words to one line that can be copied into a shell.
-func words(list []string) string {
+// shellJoin joins words to one line that can be copied into a shell.
+func shellJoin(list []string) string {
 	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:=,@+"
 	var quoted []string
 	for _, w := range list {
 		if w == "" || strings.Trim(w, plain) != "" {
-			w = "'" + strings.ReplaceAll(clean(w), "'", `'\''`) + "'"
+			w = "'" + strings.ReplaceAll(sanitizeLine(w), "'", `'\''`) + "'"
 		}
 		quoted = append(quoted, w)
 	}

@@ -13,15 +13,15 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-// selection has the argument and the flags that select nodes.
-type selection struct {
+// hostSelector has the argument and the flags that select nodes.
+type hostSelector struct {
 	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Nodes, or ranges such as ncn-w[001-003]."`
 	All   bool     `help:"Select all nodes, or all of one --role."`
 	Role  string   `enum:",master,worker,storage" default:"" placeholder:"ROLE" help:"master, worker or storage."`
 }
 
 // Validate refuses an empty selection, as an unset shell variable makes one. Package kong calls it.
-func (sel *selection) Validate() error {
+func (sel *hostSelector) Validate() error {
 	switch {
 	case sel.All && len(sel.Hosts) > 0:
 		return errors.New("name the nodes, or give --all, but not both")
@@ -31,8 +31,8 @@ func (sel *selection) Validate() error {
 	return nil
 }
 
-// resolve returns the names of the selected nodes.
-func (sel *selection) resolve(ctx context.Context, s *site.Site) ([]string, error) {
+// resolveHosts returns the names of the selected nodes.
+func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]string, error) {
 	if !sel.All {
 		return lifecycle.ExpandHosts(sel.Hosts...)
 	}
@@ -52,12 +52,12 @@ func (sel *selection) resolve(ctx context.Context, s *site.Site) ([]string, erro
 	return hosts, nil
 }
 
-// image is the value of a flag that names an image as PATH:VERSION.
-type image struct{ value *bss.Image }
+// imageFlag is the value of a flag that names an image as PATH:VERSION.
+type imageFlag struct{ value *bss.Image }
 
 // UnmarshalText reads a name such as ncn-images/k8s:0.1.110, or ncn-images/k8s/0.1.110, which is
 // how "ncnctl nodes" shows it.
-func (i *image) UnmarshalText(text []byte) error {
+func (i *imageFlag) UnmarshalText(text []byte) error {
 	name := string(text)
 	dir, version := path.Split(name)
 	if shown := (bss.Image{Path: strings.TrimSuffix(dir, "/"), Version: version}); shown.Check() == nil {

@@ -10,11 +10,11 @@ import (
 
 func TestImageFlagTakesTheNamesThatAreShown(t *testing.T) {
 	for _, name := range []string{"ncn-images/k8s:0.1.110", "ncn-images/k8s/0.1.110"} {
-		var flag image
+		var flag imageFlag
 		require.NoError(t, flag.UnmarshalText([]byte(name)))
 		require.Equal(t, &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}, flag.value)
 	}
 	for _, name := range []string{"", "k8s", "ncn-images/k8s", "ncn-images/k8s/", "ncn-images/k8s:", ":1"} {
-		require.Error(t, new(image).UnmarshalText([]byte(name)), name)
+		require.Error(t, new(imageFlag).UnmarshalText([]byte(name)), name)
 	}
 }

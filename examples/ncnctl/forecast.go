@@ -66,7 +66,7 @@ func printDisks(w io.Writer, heading string, disks []ncn.Disk) {
 	for _, d := range disks {
 		rows = append(rows, []string{"    " + d.ID, formatBytes(d.Size), d.Model, "now " + d.Name})
 	}
-	table(w, rows, nil)
+	writeTable(w, rows, nil)
 }
 
 func printTolerance(w io.Writer, what string, t *ncn.Tolerance) {

@@ -13,7 +13,7 @@ type initCmd struct {
 
 // Help shows examples.
 func (*initCmd) Help() string {
-	return "The file is that of --site. An existing file is never replaced.\n\n" + examples(
+	return "The file is that of --site. An existing file is never replaced.\n\n" + formatExamples(
 		"init csm --cluster eniac",
 		"init slurm --site /etc/ncnctl/site.yaml",
 	)
@@ -22,8 +22,8 @@ func (*initCmd) Help() string {
 // Run writes the site file.
 func (c *initCmd) Run(a *app) error {
 	if err := site.Create(a.Site, c.Kind, cmp.Or(c.Cluster, c.Kind)); err != nil {
-		return failed("", err, a.command("init", "--help"))
+		return withAdvice("", err, a.formatCommand("init", "--help"))
 	}
-	a.say("wrote %s; read its comments\nnext: %s", a.Site, a.command("doctor"))
+	a.printStatus("wrote %s; read its comments\nnext: %s", a.Site, a.formatCommand("doctor"))
 	return nil
 }

@@ -67,7 +67,7 @@ func TestDayOneAtACSMSite(t *testing.T) {
 					want = storage
 				}
 				assert.Contains(t, n.Image, want.Path+"/"+want.Version, n.Name)
-				assert.Equal(t, "2 disarmed", standing(n), n.Name)
+				assert.Equal(t, "2 disarmed", formatNodeState(n), n.Name)
 			}
 			require.Empty(t, l.Verdict())
 		})

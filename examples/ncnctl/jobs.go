@@ -23,13 +23,13 @@ type jobsCmd struct {
 
 // Run lists the jobs. If a job cannot be read, Run lists the others and then returns an error.
 func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
-	list, listErr := c.list(ctx, jobs)
+	list, listErr := c.listJobs(ctx, jobs)
 	if len(list) == 0 && listErr != nil {
 		return listErr
 	}
-	err := a.print(map[string]any{"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...)}, func() {
+	err := a.printResult(map[string]any{"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...)}, func() {
 		if len(list) == 0 {
-			a.say("no jobs")
+			a.printStatus("no jobs")
 			return
 		}
 		rows := [][]string{{"JOB", "KIND", "STATE", "HOSTS", "PROGRESS", "BEGAN", "ACTOR", "DRIVER", "LABELS"}}
@@ -39,7 +39,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 				labels = append(labels, key+"="+j.Labels[key])
 			}
 			rows = append(rows, []string{
-				j.ID, kindName(j), stateName(j), abbreviate(hostNames(j)), countHosts(j), formatTime(j.Began), j.Actor,
+				j.ID, kindName(j), stateName(j), abbreviateNames(hostNames(j)), countHosts(j), formatTime(j.Began), j.Actor,
 				j.Driver, strings.Join(labels, " "),
 			})
 		}
@@ -48,7 +48,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	return cmp.Or(err, listErr)
 }
 
-func (c *jobsCmd) list(ctx context.Context, jobs *job.Service) ([]job.Status, error) {
+func (c *jobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status, error) {
 	filter := job.Filter{Kind: c.Kind, Host: c.Host, Open: c.Open, Labels: c.Label, Limit: c.Limit}
 	if !slices.Contains(ncn.Ops(), ncn.Op(c.Kind)) {
 		return jobs.List(ctx, filter)
@@ -73,6 +73,6 @@ func (*serveCmd) Help() string {
 func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	p := a.startProgress(ctx, jobs)
 	defer p.close()
-	a.say("running the jobs of %s; Ctrl-C stops this server", clean(s.File.Cluster))
-	return jobs.With(lifecycle.WithObserver(p.observe)).Serve(ctx)
+	a.printStatus("running the jobs of %s; Ctrl-C stops this server", sanitizeLine(s.File.Cluster))
+	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Serve(ctx)
 }

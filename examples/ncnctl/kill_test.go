@@ -29,8 +29,8 @@ var kills = flag.Int("kills", 10, "at how many moments TestKillAndResume kills a
 
 const victim = "ncn-w001"
 
-// rig is a lab, and what is seen of the rebuild of one of its nodes.
-type rig struct {
+// killFixture is a lab, and what is seen of the rebuild of one of its nodes.
+type killFixture struct {
 	*testing.T
 	lab *lab.Lab
 	dir string
@@ -39,18 +39,18 @@ type rig struct {
 	states map[string]bool // what the erasing had said when the node was powered off
 }
 
-func newRig(t *testing.T) *rig {
-	r := &rig{T: t, dir: filepath.Join(t.TempDir(), "lab"), states: map[string]bool{}}
+func newKillFixture(t *testing.T) *killFixture {
+	r := &killFixture{T: t, dir: filepath.Join(t.TempDir(), "lab"), states: map[string]bool{}}
 	l, err := lab.Start(t.Context(), lab.Config{Dir: r.dir, Workers: 2, Masters: 1, Speed: 400})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	r.lab = l
-	l.Cluster().OnCall(r.look, nil)
+	l.Cluster().OnCall(r.captureWipeState, nil)
 	return r
 }
 
-// look reads, before the node's power goes, what the erasing has said on it: it is lost with the power.
-func (r *rig) look(c fakes.Call) error {
+// captureWipeState reads, before the node's power goes, what the erasing has said on it: it is lost with the power.
+func (r *killFixture) captureWipeState(c fakes.Call) error {
 	if c.Op != fakes.PowerSet {
 		return nil
 	}
@@ -65,15 +65,15 @@ func (r *rig) look(c fakes.Call) error {
 	return nil
 }
 
-// start starts a child process.
-func (r *rig) start(args ...string) (*exec.Cmd, *bytes.Buffer) {
-	cmd, out := r.command(args...)
+// startProcess starts a child process.
+func (r *killFixture) startProcess(args ...string) (*exec.Cmd, *bytes.Buffer) {
+	cmd, out := r.newCommand(args...)
 	require.NoError(r, cmd.Start())
 	return cmd, out
 }
 
-// command is a child process: this test binary, as ncnctl (see TestMain).
-func (r *rig) command(args ...string) (*exec.Cmd, *bytes.Buffer) {
+// newCommand is a child process: this test binary, as ncnctl (see TestMain).
+func (r *killFixture) newCommand(args ...string) (*exec.Cmd, *bytes.Buffer) {
 	cmd := exec.CommandContext(r.Context(), "ncnctl", append([]string{"--site", r.lab.SiteFile()}, args...)...)
 	cmd.Env = append(os.Environ(), hurry)
 	var out bytes.Buffer
@@ -81,43 +81,43 @@ func (r *rig) command(args ...string) (*exec.Cmd, *bytes.Buffer) {
 	return cmd, &out
 }
 
-// ncnctl runs a child process to its end, which must be exit code 0.
-func (r *rig) ncnctl(args ...string) string {
-	cmd, out := r.start(args...)
+// runNcnctl runs a child process to its end, which must be exit code 0.
+func (r *killFixture) runNcnctl(args ...string) string {
+	cmd, out := r.startProcess(args...)
 	require.NoError(r, cmd.Wait(), out)
 	return out.String()
 }
 
-func (r *rig) records() int {
+func (r *killFixture) countRecords() int {
 	files, _ := filepath.Glob(filepath.Join(r.dir, "journal", "runs", "*.jsonl"))
 	n := 0
 	for _, f := range files {
-		n += lines(f)
+		n += countLines(f)
 	}
 	return n
 }
 
-func (r *rig) events() int { return lines(r.lab.WireFile()) }
+func (r *killFixture) countEvents() int { return countLines(r.lab.WireFile()) }
 
-func lines(file string) int {
+func countLines(file string) int {
 	text, _ := os.ReadFile(file)
 	return bytes.Count(text, []byte("\n"))
 }
 
-// moment is when to kill: there are so many records in the journal, and events on the wire.
-type moment struct{ records, events int }
+// killPoint is when to kill: there are so many records in the journal, and events on the wire.
+type killPoint struct{ records, events int }
 
-func (m moment) String() string { return fmt.Sprintf("%d records, %d events", m.records, m.events) }
+func (m killPoint) String() string { return fmt.Sprintf("%d records, %d events", m.records, m.events) }
 
-// moments spreads n of them over a run of so many records and events. Records are fine where steps are short, events
+// spreadKillPoints spreads n of them over a run of so many records and events. Records are fine where steps are short, events
 // where they are long.
-func moments(n, records, firstEvent, events int) []moment {
-	var all []moment
+func spreadKillPoints(n, records, firstEvent, events int) []killPoint {
+	var all []killPoint
 	for i := range n {
 		if i%2 == 0 {
-			all = append(all, moment{records: 1 + i*(records-3)/n})
+			all = append(all, killPoint{records: 1 + i*(records-3)/n})
 		} else {
-			all = append(all, moment{records: 1, events: firstEvent + i*(events-firstEvent)/n})
+			all = append(all, killPoint{records: 1, events: firstEvent + i*(events-firstEvent)/n})
 		}
 	}
 	return all
@@ -126,20 +126,20 @@ func moments(n, records, firstEvent, events int) []moment {
 // TestKillAndResume kills a rebuild with SIGKILL at many moments, and resumes it in a new process: it ends where the one
 // that was not killed ends, and has erased once (I5, I12).
 func TestKillAndResume(t *testing.T) {
-	whole := newRig(t)
-	before := whole.events()
-	whole.ncnctl("rebuild", victim, "--confirm", victim, "--quiet")
+	whole := newKillFixture(t)
+	before := whole.countEvents()
+	whole.runNcnctl("rebuild", victim, "--confirm", victim, "--quiet")
 	whole.checkEnd()
-	records, events := whole.records(), whole.events()
+	records, events := whole.countRecords(), whole.countEvents()
 	require.Greater(t, records, 20)
 
 	var mu sync.Mutex
 	landed := 0
 	t.Run("kills", func(t *testing.T) {
-		for _, at := range moments(*kills, records, before, events) {
+		for _, at := range spreadKillPoints(*kills, records, before, events) {
 			t.Run(at.String(), func(t *testing.T) {
 				t.Parallel()
-				if newRig(t).killAndResume(at) {
+				if newKillFixture(t).killAndResume(at) {
 					mu.Lock()
 					landed++
 					mu.Unlock()
@@ -153,11 +153,11 @@ func TestKillAndResume(t *testing.T) {
 }
 
 // killAndResume reports whether the kill met a run under way.
-func (r *rig) killAndResume(at moment) bool {
-	cmd, out := r.start("rebuild", victim, "--confirm", victim)
+func (r *killFixture) killAndResume(at killPoint) bool {
+	cmd, out := r.startProcess("rebuild", victim, "--confirm", victim)
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	for end := time.Now().Add(patience); r.records() < at.records || r.events() < at.events; {
+	for end := time.Now().Add(patience); r.countRecords() < at.records || r.countEvents() < at.events; {
 		require.True(r, time.Now().Before(end), "the moment did not come: %s", out)
 		select {
 		case err := <-ended: // with fewer events than the run before, on a busy machine
@@ -173,10 +173,10 @@ func (r *rig) killAndResume(at moment) bool {
 	isOpen := r.jobState() == lifecycle.Open
 	require.True(r, killed || !isOpen, "a command that succeeded left its job open")
 	if isOpen {
-		before := r.status()
-		require.Regexp(r, victim+` +done `, r.ncnctl("continue", victim), "continue says what it did")
+		before := r.runStatus()
+		require.Regexp(r, victim+` +done `, r.runNcnctl("continue", victim), "continue says what it did")
 		if before.State == lifecycle.Open {
-			require.Greater(r, r.status().Epoch, before.Epoch)
+			require.Greater(r, r.runStatus().Epoch, before.Epoch)
 		}
 	}
 	r.checkEnd()
@@ -186,10 +186,10 @@ func (r *rig) killAndResume(at moment) bool {
 // A closed pipe and a closed terminal stop a rebuild at its next safe point, and it can be resumed. Under nohup(1), a closed
 // terminal changes nothing.
 func TestClosedOutputAndHangup(t *testing.T) {
-	r := newRig(t)
+	r := newKillFixture(t)
 	run := func(hangUp func(*exec.Cmd, io.Closer) error, args ...string) int {
 		t.Helper()
-		cmd, _ := r.command(args...)
+		cmd, _ := r.newCommand(args...)
 		reader, writer, err := os.Pipe()
 		require.NoError(t, err)
 		defer reader.Close()
@@ -208,7 +208,7 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	closeTerminal := func(cmd *exec.Cmd, _ io.Closer) error { return cmd.Process.Signal(syscall.SIGHUP) }
 	checkStopped := func() {
 		t.Helper()
-		status := r.status()
+		status := r.runStatus()
 		require.Equal(t, lifecycle.Open, status.State)
 		for _, s := range status.Steps {
 			require.False(t, s.Begun, "step %s was interrupted", s.ID)
@@ -229,8 +229,8 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	r.checkEnd()
 }
 
-// status returns the state of the victim's run, or the zero Status before its first record.
-func (r *rig) status() lifecycle.Status {
+// runStatus returns the state of the victim's run, or the zero Status before its first record.
+func (r *killFixture) runStatus() lifecycle.Status {
 	j := journal.NewDir(filepath.Join(r.dir, "journal"))
 	runs, err := j.Find(r.Context(), lifecycle.Query{Target: victim})
 	require.NoError(r, err)
@@ -243,7 +243,7 @@ func (r *rig) status() lifecycle.Status {
 	return s
 }
 
-func (r *rig) jobState() lifecycle.State {
+func (r *killFixture) jobState() lifecycle.State {
 	jobs, err := job.New(journal.NewDir(filepath.Join(r.dir, "journal"))).List(r.Context(), job.Filter{})
 	require.NoError(r, err)
 	require.Len(r, jobs, 1)
@@ -251,8 +251,8 @@ func (r *rig) jobState() lifecycle.State {
 }
 
 // checkEnd checks that the node was rebuilt, once, and that no invariant was broken.
-func (r *rig) checkEnd() {
-	require.Equal(r, lifecycle.Done, r.status().State)
+func (r *killFixture) checkEnd() {
+	require.Equal(r, lifecycle.Done, r.runStatus().State)
 	for _, n := range r.lab.Nodes() {
 		want := 1
 		if n.Name == victim {
@@ -268,7 +268,7 @@ func (r *rig) checkEnd() {
 }
 
 // checkOneErase looks at what the erasing has said on the node, and at what came over the wire.
-func (r *rig) checkOneErase() {
+func (r *killFixture) checkOneErase() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	require.NotEmpty(r, r.states, "nobody saw the erasing")

@@ -22,7 +22,7 @@ type logsCmd struct {
 
 // Help shows examples.
 func (*logsCmd) Help() string {
-	return examples("logs ncn-w001", "logs ncn-w001 drain", "logs ID --host ncn-w002")
+	return formatExamples("logs ncn-w001", "logs ncn-w001 drain", "logs ID --host ncn-w002")
 }
 
 // logEntry is one attempt at one step.
@@ -38,7 +38,7 @@ type logEntry struct {
 
 // Run prints every attempt at the steps, host by host.
 func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
-	id, host, err := c.locate(ctx, a, jobs)
+	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err
 	}
@@ -63,9 +63,9 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	entries = slices.DeleteFunc(entries, func(e logEntry) bool { return c.Step != "" && e.Step != c.Step })
 	if len(entries) == 0 && (c.Step != "" || c.Host != "") {
 		err := lifecycle.NotFound.Errorf("job %s has no record of %s", id, joinNonEmpty(" on ", c.Step, host))
-		return failed("", err, a.command("show", id))
+		return withAdvice("", err, a.formatCommand("show", id))
 	}
-	return a.print(map[string]any{"id": id, "steps": entries}, func() { a.printLog(entries) })
+	return a.printResult(map[string]any{"id": id, "steps": entries}, func() { a.printLog(entries) })
 }
 
 // listAttempts pairs the intents of a run with their results. A step that only reads has no intent,
@@ -95,7 +95,7 @@ func listAttempts(h job.HostStatus, records []lifecycle.Record) (entries []logEn
 
 func (a *app) printLog(entries []logEntry) {
 	if len(entries) == 0 {
-		a.say("no step has begun")
+		a.printStatus("no step has begun")
 	}
 	for _, e := range entries {
 		outcome := e.Outcome
@@ -104,7 +104,7 @@ func (a *app) printLog(entries []logEntry) {
 		}
 		printLine(a.stdout, "%s %s %s: %s: %s", formatTime(e.Started), e.Host, e.Step, outcome, e.Summary)
 		for line := range strings.Lines(e.Message) {
-			fmt.Fprintln(a.stdout, "  | "+clean(strings.TrimSuffix(line, "\n")))
+			fmt.Fprintln(a.stdout, "  | "+sanitizeLine(strings.TrimSuffix(line, "\n")))
 		}
 	}
 }

@@ -38,11 +38,11 @@ const hurry = "GORACE=atexit_sleep_ms=0"
 const patience = 2 * time.Minute
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){"ncnctl": main, "exits": exits})
+	testscript.Main(m, map[string]func(){"ncnctl": main, "exits": runExpectingExitCode})
 }
 
-// exits is "exits CODE ARG…": ncnctl with these arguments, which must end with that code.
-func exits() {
+// runExpectingExitCode is "exits CODE ARG…": ncnctl with these arguments, which must end with that code.
+func runExpectingExitCode() {
 	want, err := strconv.Atoi(os.Args[1])
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -92,8 +92,8 @@ func TestScripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"invariants": checkInvariants, "await": await, "fault": fault, "control": door, "untouched": untouched, "node": node, "latest": latest,
-			"fetch": fetch, "hold": hold, "release": release, "plainsite": plainSite, "download": download,
+			"invariants": checkInvariants, "await": waitForJournalMatch, "fault": injectFault, "control": callControlAPI, "untouched": checkLabUnchanged, "node": checkNodeState, "latest": setLatestJobID,
+			"fetch": fetchURL, "hold": holdRuns, "release": releaseRuns, "plainsite": stripCrayServices, "download": downloadNodeFiles,
 		},
 	})
 }
@@ -105,8 +105,8 @@ func checkInvariants(ts *testscript.TestScript, _ bool, _ []string) {
 	}
 }
 
-// await is "await PATTERN": it waits until a journal of the lab has a match.
-func await(ts *testscript.TestScript, _ bool, args []string) {
+// waitForJournalMatch is "await PATTERN": it waits until a journal of the lab has a match.
+func waitForJournalMatch(ts *testscript.TestScript, _ bool, args []string) {
 	pattern := regexp.MustCompile(args[0])
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
 		files, _ := filepath.Glob(ts.MkAbs("journal/runs/*.jsonl"))
@@ -119,8 +119,8 @@ func await(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Fatalf("no journal has a match for %s", args[0])
 }
 
-// fault is "fault JSON": it arms a fault in the lab.
-func fault(ts *testscript.TestScript, _ bool, args []string) {
+// injectFault is "fault JSON": it arms a fault in the lab.
+func injectFault(ts *testscript.TestScript, _ bool, args []string) {
 	var f lab.Fault
 	dec := json.NewDecoder(bytes.NewReader([]byte(args[0])))
 	dec.DisallowUnknownFields()
@@ -128,8 +128,8 @@ func fault(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(ts.Value(labKey{}).(*lab.Lab).Arm(f))
 }
 
-// hold keeps every run at the end of its step power-on until release, however long the processes take that the script starts meanwhile.
-func hold(ts *testscript.TestScript, _ bool, _ []string) {
+// holdRuns keeps every run at the end of its step power-on until release, however long the processes take that the script starts meanwhile.
+func holdRuns(ts *testscript.TestScript, _ bool, _ []string) {
 	gate := make(chan struct{})
 	open := sync.OnceFunc(func() { close(gate) })
 	ts.Defer(open)
@@ -146,14 +146,14 @@ func hold(ts *testscript.TestScript, _ bool, _ []string) {
 	}, nil)
 }
 
-func release(ts *testscript.TestScript, _ bool, _ []string) {
+func releaseRuns(ts *testscript.TestScript, _ bool, _ []string) {
 	ts.Value(labKey{}).(*lab.Lab).Cluster().OnCall(nil, nil)
 	(*ts.Value(releaseKey{}).(*func()))()
 }
 
-// fetch is "fetch FILE PATH STATUS TO": a GET of PATH, or of what is in the file @PATH, from the server whose URL is in FILE, as
+// fetchURL is "fetch FILE PATH STATUS TO": a GET of PATH, or of what is in the file @PATH, from the server whose URL is in FILE, as
 // soon as it is there; the answer, which must have that status, goes to TO.
-func fetch(ts *testscript.TestScript, _ bool, args []string) {
+func fetchURL(ts *testscript.TestScript, _ bool, args []string) {
 	base, err := os.ReadFile(ts.MkAbs(args[0]))
 	for end := time.Now().Add(patience); err != nil && time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
 		base, err = os.ReadFile(ts.MkAbs(args[0]))
@@ -178,8 +178,8 @@ func fetch(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// control is "door METHOD PATH JSON": it asks that of the lab's control endpoint.
-func control(ts *testscript.TestScript, _ bool, args []string) {
+// callControlAPI is "control METHOD PATH JSON": a request to the lab's control endpoint.
+func callControlAPI(ts *testscript.TestScript, _ bool, args []string) {
 	s, err := site.Load(ts.Value(labKey{}).(*lab.Lab).SiteFile())
 	ts.Check(err)
 	defer s.Close()
@@ -193,9 +193,9 @@ func control(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// plainSite is "plainsite [FILE]": it removes Cray services, credentials, BMCs and backups from
+// stripCrayServices is "plainsite [FILE]": it removes Cray services, credentials, BMCs and backups from
 // site.yaml, and appends FILE.
-func plainSite(ts *testscript.TestScript, _ bool, args []string) {
+func stripCrayServices(ts *testscript.TestScript, _ bool, args []string) {
 	var f site.File
 	ts.Check(yaml.Unmarshal([]byte(ts.ReadFile("site.yaml")), &f))
 	for name, n := range f.Nodes {
@@ -212,8 +212,8 @@ func plainSite(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs("site.yaml"), text, 0o600))
 }
 
-// download is "download NODE DIR TO": it copies the files below a directory of a node.
-func download(ts *testscript.TestScript, _ bool, args []string) {
+// downloadNodeFiles is "download NODE DIR TO": it copies the files below a directory of a node.
+func downloadNodeFiles(ts *testscript.TestScript, _ bool, args []string) {
 	m := ts.Value(labKey{}).(*lab.Lab).Cluster().Machine(args[0])
 	for _, name := range m.Files(args[1]) {
 		if text, err := m.ReadFile(name); err == nil {
@@ -224,36 +224,36 @@ func download(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// untouched checks that nothing in the lab was changed.
-func untouched(ts *testscript.TestScript, _ bool, _ []string) {
+// checkLabUnchanged checks that nothing in the lab was changed.
+func checkLabUnchanged(ts *testscript.TestScript, _ bool, _ []string) {
 	for _, c := range ts.Value(labKey{}).(*lab.Lab).Cluster().Calls() {
 		ts.Fatalf("%s %s on %s: %s", c.Op, c.Name, c.Host, c.Detail)
 	}
 }
 
-// node is "node NAME GENERATION armed|disarmed": how the node must stand.
-func node(ts *testscript.TestScript, _ bool, args []string) {
+// checkNodeState is "node NAME GENERATION armed|disarmed": how the node must stand.
+func checkNodeState(ts *testscript.TestScript, _ bool, args []string) {
 	for _, n := range ts.Value(labKey{}).(*lab.Lab).Nodes() {
 		if n.Name != args[0] {
 			continue
 		}
-		if want := args[1] + " " + args[2]; standing(n) != want {
-			ts.Fatalf("%s is %s, want %s", n.Name, standing(n), want)
+		if want := args[1] + " " + args[2]; formatNodeState(n) != want {
+			ts.Fatalf("%s is %s, want %s", n.Name, formatNodeState(n), want)
 		}
 		return
 	}
 	ts.Fatalf("there is no node %s", args[0])
 }
 
-func standing(n lab.Node) string {
+func formatNodeState(n lab.Node) string {
 	if n.Armed {
 		return fmt.Sprintf("%d armed", n.Generation)
 	}
 	return fmt.Sprintf("%d disarmed", n.Generation)
 }
 
-// latest is "latest NAME": it puts the ID of the newest job into the variable NAME.
-func latest(ts *testscript.TestScript, _ bool, args []string) {
+// setLatestJobID is "latest NAME": it puts the ID of the newest job into the variable NAME.
+func setLatestJobID(ts *testscript.TestScript, _ bool, args []string) {
 	jobs, err := job.New(journal.NewDir(ts.MkAbs("journal"))).List(context.Background(), job.Filter{Limit: 1})
 	ts.Check(err)
 	if len(jobs) == 0 {
@@ -280,7 +280,7 @@ func loadSite(t *testing.T, l *lab.Lab) *site.Site {
 
 // runOn runs a command line in this process, and returns its exit code, stdout and stderr.
 func runOn(l *lab.Lab, args ...string) (code int, out, said string) {
-	var stdout, stderr watched
+	var stdout, stderr syncBuffer
 	args = append([]string{"--site", l.SiteFile()}, args...)
 	code = run(context.Background(), args, strings.NewReader(""), &stdout, &stderr, noEnv)
 	return code, stdout.String(), stderr.String()

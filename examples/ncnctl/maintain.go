@@ -16,7 +16,7 @@ import (
 )
 
 type maintainCmd struct {
-	selection
+	hostSelector
 	jobFlags
 	Plugin    []string          `placeholder:"NAME" help:"Plug-in to run on each node. May be repeated."`
 	Set       map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"Metadata for the actions of --plugin."`
@@ -27,7 +27,7 @@ type maintainCmd struct {
 // Help shows examples, and a valid file.
 func (*maintainCmd) Help() string {
 	return "Plug-ins: reboot, rebuild, and those of the site file. They run in the order of their names.\n\n" +
-		examples("maintain 'ncn-w[001-003]' --plugin patch --set version=2", "maintain --file session.yaml") + `
+		formatExamples("maintain 'ncn-w[001-003]' --plugin patch --set version=2", "maintain --file session.yaml") + `
 
 A session file has the fields of the REST API. Arguments and flags add to them:
 
@@ -47,7 +47,7 @@ func (c *maintainCmd) Validate() error {
 	case c.File != "" && !c.All:
 		return nil
 	}
-	return c.selection.Validate()
+	return c.hostSelector.Validate()
 }
 
 // Run submits a maintenance session.
@@ -56,8 +56,8 @@ func (c *maintainCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err != nil {
 		return err
 	}
-	return a.submit(ctx, c.jobFlags, session, func() (review, error) {
-		return review{spec: session, hosts: session.Hosts, describe: func(w io.Writer) {
+	return a.submitJob(ctx, c.jobFlags, session, func() (jobReview, error) {
+		return jobReview{spec: session, hosts: session.Hosts, describe: func(w io.Writer) {
 			printLine(w, "Maintain: %s", strings.Join(session.Hosts, ", "))
 			for _, action := range session.Actions {
 				printLine(w, "Plug-in: %s (%s)", action.Plugin, action.Type)
@@ -76,7 +76,7 @@ func (c *maintainCmd) buildSession(ctx context.Context, a *app, s *site.Site) (m
 			return session, err
 		}
 	}
-	hosts, err := c.resolve(ctx, s)
+	hosts, err := c.resolveHosts(ctx, s)
 	if err != nil {
 		return session, err
 	}

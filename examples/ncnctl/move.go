@@ -21,26 +21,26 @@ type moveCmd struct {
 // Help says what is moved.
 func (*moveCmd) Help() string {
 	return "The journal with its jobs, the known hosts, local backups, credentials and keys are copied and verified. " +
-		"The copy on this node then refuses to run. The other node needs ncnctl.\n\n" + examples("move ncn-m002")
+		"The copy on this node then refuses to run. The other node needs ncnctl.\n\n" + formatExamples("move ncn-m002")
 }
 
 // Run moves the controller, and prints how to go on with the open jobs.
 func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	dir := cmp.Or(c.Dir, path.Join("/var/lib/ncnctl", s.File.Cluster))
 	if err := s.Move(ctx, c.Node, dir); errors.Is(err, lifecycle.Unknown) {
-		return failed("", err, a.retype())
+		return withAdvice("", err, a.formatOriginalCommand())
 	} else if err != nil {
 		return err
 	}
-	err := a.print(map[string]string{"node": c.Node, "dir": dir}, func() {
+	err := a.printResult(map[string]string{"node": c.Node, "dir": dir}, func() {
 		printLine(a.stdout, "moved to %s:%s", c.Node, dir)
 	})
 	open, _ := s.Jobs().List(ctx, job.Filter{Open: true}) // advice is optional
 	for _, j := range open {
-		a.say("next: %s", remoteCommand(c.Node, dir, "continue", j.ID))
+		a.printStatus("next: %s", remoteCommand(c.Node, dir, "continue", j.ID))
 	}
 	if len(open) == 0 {
-		a.say("next: %s", remoteCommand(c.Node, dir, "jobs"))
+		a.printStatus("next: %s", remoteCommand(c.Node, dir, "jobs"))
 	}
 	return err
 }
@@ -49,16 +49,16 @@ func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 func remoteCommand(node, dir string, args ...string) string {
 	list := []string{"ssh", "-t", node, "ncnctl", "--site"}
 	for _, w := range append([]string{path.Join(dir, site.MovedSiteFile)}, args...) {
-		list = append(list, words([]string{w})) // the remote shell splits the words again
+		list = append(list, shellJoin([]string{w})) // the remote shell splits the words again
 	}
-	return words(list)
+	return shellJoin(list)
 }
 
 // moveCommand returns the command that hands a job over to a node which the job will leave alone,
 // to a master if possible. A journal in etcd needs no move.
 func (a *app) moveCommand(ctx context.Context, s job.Status) string {
 	if a.site.File.JournalEtcd != nil {
-		return a.command("continue", s.ID) + "   # on another node"
+		return a.formatCommand("continue", s.ID) + "   # on another node"
 	}
 	nodes, _ := a.site.NCN.Inventory.Nodes(ctx) // advice is optional
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
@@ -66,8 +66,8 @@ func (a *app) moveCommand(ctx context.Context, s job.Status) string {
 		return slices.ContainsFunc(s.Hosts, isLeft) || a.site.NCN.CheckNotLocal(ncn.OpRebuild, n.Name) != nil
 	})
 	if len(nodes) == 0 {
-		return a.command("move", "NODE")
+		return a.formatCommand("move", "NODE")
 	}
 	master := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Master })
-	return a.command("move", nodes[max(0, master)].Name)
+	return a.formatCommand("move", nodes[max(0, master)].Name)
 }

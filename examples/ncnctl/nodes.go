@@ -35,7 +35,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	}
 	open, err := jobs.List(ctx, job.Filter{Open: true})
 	if err != nil {
-		printLine(a.stderr, "some jobs are not known: %s", cause(err, ""))
+		printLine(a.stderr, "some jobs are not known: %s", formatCause(err, ""))
 	}
 	jobOf := map[string]string{}
 	for _, j := range open {
@@ -53,14 +53,14 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 		}
 		views = append(views, nodeView{n, jobOf[n.Node]})
 		rows = append(rows, []string{
-			n.Node, string(n.Role), n.XName, string(n.Power), n.Runs, n.Kubernetes, jobOf[n.Node], describeOddities(n),
+			n.Node, string(n.Role), n.XName, string(n.Power), n.Runs, n.Kubernetes, jobOf[n.Node], describeProblems(n),
 		})
 	}
-	return a.print(map[string]any{"cluster": s.File.Cluster, "nodes": views}, func() { a.printTable(rows) })
+	return a.printResult(map[string]any{"cluster": s.File.Cluster, "nodes": views}, func() { a.printTable(rows) })
 }
 
-// describeOddities returns what is unusual about a node. "show HOST" has the details.
-func describeOddities(n ncn.NodeState) string {
+// describeProblems returns what is unusual about a node. "show HOST" has the details.
+func describeProblems(n ncn.NodeState) string {
 	var notes []string
 	if n.Boots != "" && n.Boots != n.Runs {
 		notes = append(notes, "boots "+n.Boots+" next")

@@ -13,34 +13,34 @@ import (
 
 // nodeJob has the argument and the flags of every command that submits an [ncn.Spec].
 type nodeJob struct {
-	selection
+	hostSelector
 	jobFlags
 	Waive map[string]string `placeholder:"CHECK=REASON" mapsep:"none" help:"Skip a health check, such as postgres."`
 }
 
-// submit completes a spec with the selected nodes, and submits it.
-func (c *nodeJob) submit(ctx context.Context, a *app, spec ncn.Spec) error {
+// submitSpec completes a spec with the selected nodes, and submits it.
+func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	s, err := a.openSite()
 	if err != nil {
 		return err
 	}
-	if spec.Hosts, err = c.resolve(ctx, s); err != nil {
+	if spec.Hosts, err = c.resolveHosts(ctx, s); err != nil {
 		return err
 	}
 	spec.Waive = c.Waive
 	if spec.Role = ncn.Role(c.Role); c.Role == "" && spec.Op.Erases() {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
-	return a.submit(ctx, c.jobFlags, spec, func() (review, error) {
+	return a.submitJob(ctx, c.jobFlags, spec, func() (jobReview, error) {
 		if !spec.Op.Disrupts() && !c.DryRun {
-			return review{spec: spec}, nil
+			return jobReview{spec: spec}, nil
 		}
 		forecast, err := s.NCN.Preflight(ctx, spec)
 		if err != nil {
-			return review{}, err
+			return jobReview{}, err
 		}
 		spec.ExpectedDisks = forecast.ExpectedDisks()
-		r := review{spec: spec, forecast: forecast, describe: func(w io.Writer) {
+		r := jobReview{spec: spec, forecast: forecast, describe: func(w io.Writer) {
 			printForecast(w, spec, forecast)
 			if c.DryRun {
 				printStuckPods(ctx, w, s.NCN, spec, forecast)
@@ -60,18 +60,18 @@ type rollingJob struct {
 	Policy policyFlags `embed:"" group:"Policy:"`
 }
 
-func (c *rollingJob) submit(ctx context.Context, a *app, spec ncn.Spec) (err error) {
-	if spec.Drain, err = c.Drain.args(); err != nil {
+func (c *rollingJob) submitRollingSpec(ctx context.Context, a *app, spec ncn.Spec) (err error) {
+	if spec.Drain, err = c.Drain.toDrainArgs(); err != nil {
 		return err
 	}
-	spec.Policy = c.Policy.policy()
-	return c.nodeJob.submit(ctx, a, spec)
+	spec.Policy = c.Policy.toPolicy()
+	return c.nodeJob.submitSpec(ctx, a, spec)
 }
 
 // installFlags has the flags of the commands that install nodes.
 type installFlags struct {
-	Image image  `placeholder:"PATH:VERSION" help:"Image to boot. Default: the one that each node is set to boot."`
-	Docs  string `type:"existingfile" placeholder:"FILE" help:"Documentation package (rpm) to install afterwards."`
+	Image imageFlag `placeholder:"PATH:VERSION" help:"Image to boot. Default: the one that each node is set to boot."`
+	Docs  string    `type:"existingfile" placeholder:"FILE" help:"Documentation package (rpm) to install afterwards."`
 
 	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: unchanged."`
 
@@ -85,7 +85,7 @@ type rebuildCmd struct {
 
 // Help shows examples.
 func (*rebuildCmd) Help() string {
-	return examples(
+	return formatExamples(
 		"rebuild ncn-w001 --dry-run",
 		"rebuild ncn-w001 --image ncn-images/k8s:0.1.110",
 		"rebuild ncn-m002 --unreachable",
@@ -95,16 +95,16 @@ func (*rebuildCmd) Help() string {
 
 // Run rebuilds the nodes.
 func (c *rebuildCmd) Run(ctx context.Context, a *app) error {
-	spec := c.Recovery.spec(ncn.OpRebuild)
+	spec := c.Recovery.toSpec(ncn.OpRebuild)
 	spec.Image, spec.Docs, spec.Configuration = c.Image.value, c.Docs, c.Configuration
-	return c.submit(ctx, a, spec)
+	return c.submitRollingSpec(ctx, a, spec)
 }
 
 type upgradeCmd struct {
 	rollingJob
 	installFlags
-	StorageImage image `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
-	WorkerImage  image `placeholder:"PATH:VERSION" help:"Image for workers. Default: that of --image."`
+	StorageImage imageFlag `placeholder:"PATH:VERSION" help:"Image for storage nodes. --image is for all others."`
+	WorkerImage  imageFlag `placeholder:"PATH:VERSION" help:"Image for workers. Default: that of --image."`
 
 	StorageConfiguration string `placeholder:"NAME" help:"CFS configuration for storage nodes. Default: as for all."`
 }
@@ -112,7 +112,7 @@ type upgradeCmd struct {
 // Help shows examples.
 func (*upgradeCmd) Help() string {
 	return "An upgrade rolls out images, after checking their prerequisites. It is not CSM's release upgrade.\n" +
-		"Storage nodes come first, then masters, one at a time. --width is for the workers.\n\n" + examples(
+		"Storage nodes come first, then masters, one at a time. --width is for the workers.\n\n" + formatExamples(
 		"upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113",
 		"upgrade --all --dry-run --duration 40m",
 	) + stopHelp
@@ -120,11 +120,11 @@ func (*upgradeCmd) Help() string {
 
 // Run upgrades the nodes.
 func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
-	spec := c.Recovery.spec(ncn.OpUpgrade)
+	spec := c.Recovery.toSpec(ncn.OpUpgrade)
 	spec.Image, spec.StorageImage, spec.Docs = c.Image.value, c.StorageImage.value, c.Docs
 	spec.WorkerImage = c.WorkerImage.value
 	spec.Configuration, spec.StorageConfiguration = c.Configuration, c.StorageConfiguration
-	return c.submit(ctx, a, spec)
+	return c.submitRollingSpec(ctx, a, spec)
 }
 
 type rebootCmd struct {
@@ -134,7 +134,7 @@ type rebootCmd struct {
 
 // Help shows examples.
 func (*rebootCmd) Help() string {
-	return "A node that is off or wiped is only booted.\n\n" + examples(
+	return "A node that is off or wiped is only booted.\n\n" + formatExamples(
 		"reboot 'ncn-w[001-003]'",
 		"reboot --all --role worker --window 'Sat 01:00-05:00' --detach",
 	) + stopHelp
@@ -142,14 +142,14 @@ func (*rebootCmd) Help() string {
 
 // Run reboots the nodes.
 func (c *rebootCmd) Run(ctx context.Context, a *app) error {
-	return c.submit(ctx, a, ncn.Spec{Op: ncn.OpReboot, AllowErase: c.Erase})
+	return c.submitRollingSpec(ctx, a, ncn.Spec{Op: ncn.OpReboot, AllowErase: c.Erase})
 }
 
 type uncordonCmd struct{ nodeJob }
 
 // Run uncordons the nodes.
 func (c *uncordonCmd) Run(ctx context.Context, a *app) error {
-	return c.submit(ctx, a, ncn.Spec{Op: ncn.OpUncordon})
+	return c.submitSpec(ctx, a, ncn.Spec{Op: ncn.OpUncordon})
 }
 
 type powerCmd struct {
@@ -160,7 +160,7 @@ type powerCmd struct {
 
 // Help shows examples.
 func (*powerCmd) Help() string {
-	return "Drain a node before turning it off. ncnctl nodes shows which nodes are on.\n\n" + examples(
+	return "Drain a node before turning it off. ncnctl nodes shows which nodes are on.\n\n" + formatExamples(
 		"power off ncn-w001",
 		"power cycle ncn-w001 --force 'the kernel hangs'",
 	) + stopHelp
@@ -170,7 +170,7 @@ var powerOps = map[string]ncn.Op{"on": ncn.OpPowerOn, "off": ncn.OpPowerOff, "cy
 
 // Run switches the nodes.
 func (c *powerCmd) Run(ctx context.Context, a *app) error {
-	return c.submit(ctx, a, ncn.Spec{Op: powerOps[c.Action], Force: c.Force})
+	return c.submitSpec(ctx, a, ncn.Spec{Op: powerOps[c.Action], Force: c.Force})
 }
 
 type stepCmd struct {
@@ -178,7 +178,7 @@ type stepCmd struct {
 	nodeJob
 	Path   []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
 	From   string            `placeholder:"BACKUP" help:"restore, wipe: a backup, current or none. Default: newest."`
-	Image  image             `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
+	Image  imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
 	Global map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: meta-data of Global in BSS."`
 	Suite  []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
 	For    time.Duration     `placeholder:"TIME" help:"validate: how long failed tests are repeated. Default: 1h."`
@@ -194,8 +194,8 @@ func (*stepCmd) Help() string {
 		rows = append(rows, []string{"    " + name, ncn.Op(name).Summary()})
 	}
 	var list strings.Builder
-	table(&list, rows, nil)
-	return "Steps:\n\n" + list.String() + "\n" + examples(
+	writeTable(&list, rows, nil)
+	return "Steps:\n\n" + list.String() + "\n" + formatExamples(
 		"step backup --all",
 		"step boot-parameters ncn-w001 --image ncn-images/k8s:0.1.110",
 	) + stopHelp
@@ -210,7 +210,7 @@ func (c *stepCmd) Run(ctx context.Context, a *app) error {
 	if len(c.Suite) > 0 || c.For != 0 || c.Once {
 		spec.Validate = &ncn.ValidateArgs{Suites: c.Suite, Seconds: int(c.For.Seconds()), Once: c.Once}
 	}
-	return c.submit(ctx, a, spec)
+	return c.submitSpec(ctx, a, spec)
 }
 
 // opCommand returns the words of the command that runs an operation.

@@ -36,9 +36,9 @@ func translateAdvice(s string) string {
 	})
 }
 
-// clean prepares a text of the library for one line of output. The text may come from a node or a
+// sanitizeLine prepares a text of the library for one line of output. The text may come from a node or a
 // service, so clean replaces all characters that could control a terminal.
-func clean(s string) string {
+func sanitizeLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\n' || r == '\t':
@@ -50,15 +50,15 @@ func clean(s string) string {
 	}, translateAdvice(s))
 }
 
-// table prints rows with aligned columns. The first row is the head.
-func table(w io.Writer, rows [][]string, paint func(row, col int, cell string) string) {
+// writeTable prints rows with aligned columns. The first row is the head.
+func writeTable(w io.Writer, rows [][]string, paint func(row, col int, cell string) string) {
 	var widths []int
 	for _, row := range rows {
 		for i, cell := range row {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			row[i] = clean(cell)
+			row[i] = sanitizeLine(cell)
 			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]))
 		}
 	}
@@ -78,8 +78,8 @@ func table(w io.Writer, rows [][]string, paint func(row, col int, cell string) s
 	}
 }
 
-// states colors the cells that have a state, unless the user wants no colors.
-func (a *app) states(row, _ int, cell string) string {
+// colorizeState colors the cells that have a state, unless the user wants no colors.
+func (a *app) colorizeState(row, _ int, cell string) string {
 	code := ""
 	switch cell {
 	case "done", "found", "good":
@@ -95,8 +95,8 @@ func (a *app) states(row, _ int, cell string) string {
 	return "\x1b[" + code + "m" + cell + "\x1b[0m"
 }
 
-// print writes a command's result: data as JSON or YAML, or else the text for people.
-func (a *app) print(data any, text func()) error {
+// printResult writes a command's result: data as JSON or YAML, or else the text for people.
+func (a *app) printResult(data any, text func()) error {
 	switch a.Output {
 	case "yaml":
 		out, err := yaml.Marshal(data)
@@ -121,12 +121,12 @@ func (a *app) printTable(rows [][]string) {
 			row[i] = cmp.Or(row[i], "-")
 		}
 	}
-	table(a.stdout, rows, a.states)
+	writeTable(a.stdout, rows, a.colorizeState)
 }
 
 // printLine writes one cleaned line.
 func printLine(w io.Writer, format string, args ...any) {
-	fmt.Fprintln(w, clean(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(w, sanitizeLine(fmt.Sprintf(format, args...)))
 }
 
 // printField writes "name: value", unless the value is empty.
@@ -146,8 +146,8 @@ func firstLine(s string) string {
 	return line
 }
 
-// abbreviate returns the first names, and the number of the others.
-func abbreviate(names []string) string {
+// abbreviateNames returns the first names, and the number of the others.
+func abbreviateNames(names []string) string {
 	const most = 4
 	if len(names) <= most {
 		return strings.Join(names, ", ")

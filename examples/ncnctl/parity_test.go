@@ -141,7 +141,7 @@ var ways = map[string]func(t *testing.T, l *lab.Lab, s *site.Site, c scenario) o
 	"CLI": func(t *testing.T, l *lab.Lab, _ *site.Site, c scenario) outcome {
 		code, _, said := runOn(l, append(strings.Fields(c.command), c.host, "--confirm", c.host)...)
 		t.Log(said)
-		return map[int]outcome{exitOK: done, exitUsage: refused, exitRefused: refused, exitHeld: locked}[code]
+		return map[int]outcome{exitOK: done, exitUsage: refused, exitRefused: refused, exitLocked: locked}[code]
 	},
 }
 

@@ -18,11 +18,11 @@ type policyFlags struct {
 	WaveGrowth     float64        `placeholder:"F" help:"Growth of the waves: 2 doubles each wave."`
 	Soak           time.Duration  `placeholder:"TIME" help:"Pause after the canaries and between waves, such as 10m."`
 	Budget         rollout.Amount `placeholder:"N|N%" help:"Nodes that may fail before the job halts. Default: 0."`
-	Window         []window       `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
+	Window         []windowFlag   `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
 	NotBefore      time.Time      `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
 }
 
-func (f policyFlags) policy() rollout.Policy {
+func (f policyFlags) toPolicy() rollout.Policy {
 	p := rollout.Policy{
 		Width: f.Width, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary, NotBefore: f.NotBefore,
 		Waves:  rollout.Waves{First: f.Wave, Growth: f.WaveGrowth, Soak: f.Soak},
@@ -34,13 +34,13 @@ func (f policyFlags) policy() rollout.Policy {
 	return p
 }
 
-// window is a [rollout.Window] as people type it: "Mon-Fri,Sun 22:00-05:00 Europe/Zurich".
-type window struct{ rollout.Window }
+// windowFlag is a [rollout.Window] as people type it: "Mon-Fri,Sun 22:00-05:00 Europe/Zurich".
+type windowFlag struct{ rollout.Window }
 
-var days = []string{"Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"}
+var weekdayNames = []string{"Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"}
 
 // UnmarshalText reads a window. The library checks the times and the zone.
-func (w *window) UnmarshalText(text []byte) error {
+func (w *windowFlag) UnmarshalText(text []byte) error {
 	fail := fmt.Errorf("%q is no window: want one such as Mon-Fri 22:00-05:00 Europe/Zurich", text)
 	fields := strings.Fields(string(text))
 	var got rollout.Window
@@ -73,11 +73,11 @@ func parseDays(text string) ([]time.Weekday, bool) {
 		if !isRange {
 			last = first
 		}
-		from, to := slices.Index(days, first), slices.Index(days, last)
+		from, to := slices.Index(weekdayNames, first), slices.Index(weekdayNames, last)
 		if from < 0 || to < 0 {
 			return nil, false
 		}
-		for d := from; ; d = (d + 1) % len(days) {
+		for d := from; ; d = (d + 1) % len(weekdayNames) {
 			list = append(list, time.Weekday(d))
 			if d == to {
 				break
@@ -91,7 +91,7 @@ func parseDays(text string) ([]time.Weekday, bool) {
 func formatWindow(w rollout.Window) string {
 	var list []string
 	for _, d := range w.Days {
-		list = append(list, days[d])
+		list = append(list, weekdayNames[d])
 	}
 	return strings.TrimSpace(fmt.Sprintf("%s %s-%s %s", strings.Join(list, ","), w.Start, w.End, w.Location))
 }

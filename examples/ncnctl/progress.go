@@ -20,21 +20,21 @@ const (
 	waitRepeat = 30 * time.Second
 )
 
-// progress shows the events of the jobs that run in this process. On a terminal, progress draws one
+// progressDisplay shows the events of the jobs that run in this process. On a terminal, progress draws one
 // bar for each job and each running host. Elsewhere, progress prints one line for each event.
 // progress is safe for concurrent use.
-type progress struct {
+type progressDisplay struct {
 	app        *app
 	countEnded func(id string) int // returns how many hosts of a job have ended already
 	quit       chan struct{}
 	wg         sync.WaitGroup
 
 	mu   sync.Mutex
-	bars []*bar
+	bars []*progressBar
 }
 
-// bar is the line of a host's run, which counts steps, or of a job, which counts hosts.
-type bar struct {
+// progressBar is the line of a host's run, which counts steps, or of a job, which counts hosts.
+type progressBar struct {
 	name, run    string
 	isJob        bool
 	index, total int
@@ -49,8 +49,8 @@ type bar struct {
 }
 
 // startProgress makes Ctrl-C wait for a safe point until close is called.
-func (a *app) startProgress(ctx context.Context, jobs *job.Service) *progress {
-	p := &progress{app: a, quit: make(chan struct{})}
+func (a *app) startProgress(ctx context.Context, jobs *job.Service) *progressDisplay {
+	p := &progressDisplay{app: a, quit: make(chan struct{})}
 	p.countEnded = func(id string) (n int) {
 		status, _ := jobs.Get(ctx, id) // after an error, the count begins at 0
 		for _, h := range status.Hosts {
@@ -61,45 +61,45 @@ func (a *app) startProgress(ctx context.Context, jobs *job.Service) *progress {
 		return n
 	}
 	a.driving.Store(true)
-	p.wg.Go(p.tick)
+	p.wg.Go(p.refreshPeriodically)
 	return p
 }
 
 // close ends the drawing. The last bars stay on the screen.
-func (p *progress) close() {
+func (p *progressDisplay) close() {
 	close(p.quit)
 	p.wg.Wait()
-	p.app.stderr.leave()
+	p.app.stderr.keepLiveLines()
 	p.app.driving.Store(false)
 }
 
-// observe is a [lifecycle.Observer].
-func (p *progress) observe(e lifecycle.Event) {
+// handleEvent is a [lifecycle.Observer].
+func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	b := p.findBar(e)
-	line := b.update(e)
+	line := b.applyEvent(e)
 	if !b.isJob && e.Outcome == lifecycle.OutcomeFailed && b.failedStep == "" {
 		b.failedStep = e.Step
-		p.app.say("%s %s", e.Time.Format(time.TimeOnly), clean(b.name+" "+line)) // in every mode
+		p.app.printStatus("%s %s", e.Time.Format(time.TimeOnly), sanitizeLine(b.name+" "+line)) // in every mode
 	} else {
 		p.printEvent(b, line, e.Time)
 	}
 	if e.Type == lifecycle.EventEnd { // the screen has no room for all hosts: the bar moves above the others
-		p.bars = slices.DeleteFunc(p.bars, func(other *bar) bool { return other == b })
-		if p.app.screen && !p.app.Quiet {
-			p.app.say("%s", clean(b.format(e.Time)))
+		p.bars = slices.DeleteFunc(p.bars, func(other *progressBar) bool { return other == b })
+		if p.app.isInteractive && !p.app.Quiet {
+			p.app.printStatus("%s", sanitizeLine(b.formatLine(e.Time)))
 		}
 	}
-	p.draw()
+	p.drawBars()
 }
 
 // findBar returns the bar of the event's run, and adds one for a new run.
-func (p *progress) findBar(e lifecycle.Event) *bar {
-	at := slices.IndexFunc(p.bars, func(b *bar) bool { return b.run == e.Run })
+func (p *progressDisplay) findBar(e lifecycle.Event) *progressBar {
+	at := slices.IndexFunc(p.bars, func(b *progressBar) bool { return b.run == e.Run })
 	if at < 0 {
 		at = len(p.bars)
-		p.bars = append(p.bars, &bar{name: cmp.Or(e.Target, "jobs"), run: e.Run, runStart: e.Time})
+		p.bars = append(p.bars, &progressBar{name: cmp.Or(e.Target, "jobs"), run: e.Run, runStart: e.Time})
 	}
 	b := p.bars[at]
 	if e.Type == lifecycle.EventPlan && lifecycle.IsJob(e.Summary) {
@@ -109,15 +109,15 @@ func (p *progress) findBar(e lifecycle.Event) *bar {
 }
 
 // printEvent prints a line, unless bars are drawn. With --quiet, only long waits are printed.
-func (p *progress) printEvent(b *bar, line string, at time.Time) {
+func (p *progressDisplay) printEvent(b *progressBar, line string, at time.Time) {
 	isLongWait := line == b.wait && at.Sub(b.stepStart) >= waitRepeat
-	if line != "" && (p.app.Quiet && isLongWait || !p.app.Quiet && !p.app.screen) {
-		p.app.say("%s %s", at.Format(time.TimeOnly), clean(b.name+" "+line))
+	if line != "" && (p.app.Quiet && isLongWait || !p.app.Quiet && !p.app.isInteractive) {
+		p.app.printStatus("%s %s", at.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
 	}
 }
 
-// update takes an event, and returns the line to print, or "" when nothing is new.
-func (b *bar) update(e lifecycle.Event) string {
+// applyEvent takes an event, and returns the line to print, or "" when nothing is new.
+func (b *progressBar) applyEvent(e lifecycle.Event) string {
 	b.total = e.Total
 	step := fmt.Sprintf("%d/%d %s", e.Index, e.Total, e.Step)
 	switch {
@@ -158,7 +158,7 @@ func (b *bar) update(e lifecycle.Event) string {
 }
 
 // repeatWait returns the line about what the step waits for, unless it was printed just now.
-func (b *bar) repeatWait(now time.Time) string {
+func (b *progressBar) repeatWait(now time.Time) string {
 	gap := waitMinGap
 	if b.wait == b.lastWait {
 		gap = waitRepeat
@@ -170,8 +170,8 @@ func (b *bar) repeatWait(now time.Time) string {
 	return b.wait
 }
 
-// tick keeps the times on the bars running, and repeats the reasons of long waits.
-func (p *progress) tick() {
+// refreshPeriodically keeps the times on the bars running, and repeats the reasons of long waits.
+func (p *progressDisplay) refreshPeriodically() {
 	ticker := time.NewTicker(waitMinGap / 4)
 	defer ticker.Stop()
 	for {
@@ -183,24 +183,24 @@ func (p *progress) tick() {
 			for _, b := range p.bars {
 				p.printEvent(b, b.repeatWait(now), now)
 			}
-			p.draw()
+			p.drawBars()
 			p.mu.Unlock()
 		}
 	}
 }
 
-func (p *progress) draw() {
-	if !p.app.screen || p.app.Quiet {
+func (p *progressDisplay) drawBars() {
+	if !p.app.isInteractive || p.app.Quiet {
 		return
 	}
 	var lines []string
 	for _, b := range p.bars {
-		lines = append(lines, b.format(time.Now()))
+		lines = append(lines, b.formatLine(time.Now()))
 	}
-	p.app.stderr.draw(lines)
+	p.app.stderr.setLiveLines(lines)
 }
 
-func (b *bar) format(now time.Time) string {
+func (b *progressBar) formatLine(now time.Time) string {
 	const cells = 14
 	full := min(cells, cells*b.index/max(1, b.total))
 	name := b.name

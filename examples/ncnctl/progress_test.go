@@ -14,19 +14,19 @@ import (
 
 // On a terminal, the job and each running host have a bar. Messages and ended hosts go above them.
 func TestBars(t *testing.T) {
-	var out watched
-	a := newApp(globals{}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
-	a.screen = true
+	var out syncBuffer
+	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
+	a.isInteractive = true
 	p := a.startProgress(t.Context(), nil)
 	p.countEnded = func(string) int { return 1 }
 	require.True(t, a.driving.Load(), "Ctrl-C waits for a safe point")
 	ofJob := func(e lifecycle.Event) {
 		e.Time, e.Run, e.Target, e.Total = time.Now(), "j", "j", 3
-		p.observe(e)
+		p.handleEvent(e)
 	}
 	ofHost := func(host string, e lifecycle.Event) {
 		e.Time, e.Run, e.Target, e.Total = time.Now(), "j-"+host, host, 14
-		p.observe(e)
+		p.handleEvent(e)
 	}
 	ofJob(lifecycle.Event{Type: lifecycle.EventPlan, Summary: lifecycle.JobKindPrefix + "ncn"})
 	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventPlan, Summary: "ncn.rebuild"})
@@ -34,13 +34,13 @@ func TestBars(t *testing.T) {
 	ofHost("ncn-w003", lifecycle.Event{
 		Type: lifecycle.EventWait, Index: 7, Step: "power-off", Detail: "the BMC\x1b[2J" + strings.Repeat(" is busy", 20),
 	})
-	a.say("a word")
+	a.printStatus("a word")
 	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventEnd, State: lifecycle.Done})
 	ofJob(lifecycle.Event{Type: lifecycle.EventResult, Step: "ncn-w002", Index: 2, Outcome: lifecycle.OutcomeDone})
 	ofJob(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: paused"})
 	p.close()
 	require.False(t, a.driving.Load())
-	a.say("the end")
+	a.printStatus("the end")
 
 	text := out.String()
 	require.Contains(t, text, "\x1b[3F\x1b[Ja word\n", "the three bars are erased first")
@@ -55,8 +55,8 @@ func TestBars(t *testing.T) {
 
 // A job can get more hosts between two polls of a watch.
 func TestWatchPrintsOnlyChanges(t *testing.T) {
-	var out watched
-	a := newApp(globals{}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
+	var out syncBuffer
+	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 	shown := map[string]string{}
 	first, second := job.HostStatus{Name: "ncn-w001", State: job.Waiting}, job.HostStatus{Name: "ncn-w002", State: job.Waiting}
 	a.printChanges(shown, job.Status{Hosts: []job.HostStatus{first}})
@@ -66,7 +66,7 @@ func TestWatchPrintsOnlyChanges(t *testing.T) {
 
 // The reason of a wait is printed at once, after changes and every 30 s, but at most once a second.
 func TestWaitsAreToldSparsely(t *testing.T) {
-	var b bar
+	var b progressBar
 	began := time.Now()
 	told := 0
 	for _, c := range []struct {
@@ -82,7 +82,7 @@ func TestWaitsAreToldSparsely(t *testing.T) {
 		if c.why == "" { // the clock
 			line = b.repeatWait(now)
 		} else {
-			line = b.update(lifecycle.Event{Type: lifecycle.EventWait, Time: now, Step: "nexus-images", Detail: c.why})
+			line = b.applyEvent(lifecycle.Event{Type: lifecycle.EventWait, Time: now, Step: "nexus-images", Detail: c.why})
 		}
 		require.Equal(t, c.want, line != "", "%v %q", c, line)
 		if line != "" {
@@ -90,14 +90,14 @@ func TestWaitsAreToldSparsely(t *testing.T) {
 		}
 	}
 	require.Equal(t, 4, told)
-	b.update(lifecycle.Event{Type: lifecycle.EventResult, Time: began, Step: "nexus-images"})
+	b.applyEvent(lifecycle.Event{Type: lifecycle.EventResult, Time: began, Step: "nexus-images"})
 	require.Empty(t, b.repeatWait(began.Add(time.Hour)), "it waits no more")
 }
 
 // With --quiet, a step that waits for longer than 30 s is told all the same.
 func TestQuietTellsLongWaits(t *testing.T) {
-	var out watched
-	a := newApp(globals{Quiet: true}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
+	var out syncBuffer
+	a := newApp(globalFlags{Quiet: true}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 	p := a.startProgress(t.Context(), nil)
 	began := time.Now()
 	for _, e := range []lifecycle.Event{
@@ -112,7 +112,7 @@ func TestQuietTellsLongWaits(t *testing.T) {
 			e.Time = began
 		}
 		e.Run, e.Target, e.Index, e.Total = "r", "ncn-w001", 1, 1
-		p.observe(e)
+		p.handleEvent(e)
 	}
 	p.close()
 	require.Regexp(t, `^\S+ ncn-w001 1/1 validate: waits for another suite\n$`, out.String())
@@ -120,7 +120,7 @@ func TestQuietTellsLongWaits(t *testing.T) {
 
 // A continued run may report the result of a step that another process has begun.
 func TestResultOfAStepBegunElsewhereHasNoDuration(t *testing.T) {
-	line := new(bar).update(lifecycle.Event{
+	line := new(progressBar).applyEvent(lifecycle.Event{
 		Type: lifecycle.EventResult, Time: time.Now(), Index: 6, Total: 12, Step: "boot", Outcome: lifecycle.OutcomeDone,
 	})
 	require.Equal(t, "6/12 boot: done", line)
@@ -128,12 +128,12 @@ func TestResultOfAStepBegunElsewhereHasNoDuration(t *testing.T) {
 
 func TestFailureIsShownWhileTheHostCleansUp(t *testing.T) {
 	for _, quiet := range []bool{false, true} {
-		var out watched
-		a := newApp(globals{Quiet: quiet}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
-		a.screen = true
+		var out syncBuffer
+		a := newApp(globalFlags{Quiet: quiet}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
+		a.isInteractive = true
 		p := a.startProgress(t.Context(), nil)
-		p.observe(lifecycle.Event{Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power"})
-		p.observe(lifecycle.Event{Type: lifecycle.EventStep, Step: "tidy"})
+		p.handleEvent(lifecycle.Event{Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power"})
+		p.handleEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: "tidy"})
 		p.close()
 		require.Contains(t, out.String(), "flash: failed: no power")
 		require.Equal(t, !quiet, strings.Contains(out.String(), "flash FAILED; tidy"))

@@ -18,7 +18,7 @@ type recoveryFlags struct {
 	DestroyOSDs bool   `name:"destroy-osds" help:"Destroy the OSDs of a storage node, after Ceph has moved their data."`
 }
 
-func (f recoveryFlags) spec(op ncn.Op) ncn.Spec {
+func (f recoveryFlags) toSpec(op ncn.Op) ncn.Spec {
 	return ncn.Spec{Op: op, Unreachable: f.Unreachable, Backup: f.From, DestroyOSDs: f.DestroyOSDs}
 }
 
@@ -31,7 +31,7 @@ type rollbackCmd struct {
 
 // Help shows examples.
 func (*rollbackCmd) Help() string {
-	return "A node's backups name the image that it ran before its last change of image.\n\n" + examples(
+	return "A node's backups name the image that it ran before its last change of image.\n\n" + formatExamples(
 		"rollback ncn-w001 --dry-run",
 		"rollback ncn-w001 --unreachable",
 	) + stopHelp
@@ -39,17 +39,17 @@ func (*rollbackCmd) Help() string {
 
 // Run rebuilds the nodes with their earlier images.
 func (c *rollbackCmd) Run(ctx context.Context, a *app) error {
-	spec := c.Recovery.spec(ncn.OpRollback)
+	spec := c.Recovery.toSpec(ncn.OpRollback)
 	spec.Configuration = c.Configuration
-	return c.submit(ctx, a, spec)
+	return c.submitRollingSpec(ctx, a, spec)
 }
 
-// listDecisions returns the commands that answer a refusal which needs a person's decision.
+// listOverrideCommands returns the commands that answer a refusal which needs a person's decision.
 // command adds flags to the refused command.
-func (a *app) listDecisions(err error, command func(flags ...string) string) (next []string) {
+func (a *app) listOverrideCommands(err error, command func(flags ...string) string) (next []string) {
 	if silent, ok := errors.AsType[*ncn.UnreachableError](err); ok {
 		if silent.Alive {
-			next = append(next, a.command("doctor"))
+			next = append(next, a.formatCommand("doctor"))
 		}
 		return append(next, command("--unreachable")+"   # loses all changes since its last backup")
 	}
@@ -63,9 +63,9 @@ func (a *app) listDecisions(err error, command func(flags ...string) string) (ne
 	return next
 }
 
-// listRecoveries returns the commands for a node whose rebuild has failed or was refused, besides
+// listRecoveryCommands returns the commands for a node whose rebuild has failed or was refused, besides
 // continuing the job. The node is planned again, because the journal has a refusal only as text.
-func (a *app) listRecoveries(ctx context.Context, spec ncn.Spec, host job.HostStatus, n ncn.NodeState) []string {
+func (a *app) listRecoveryCommands(ctx context.Context, spec ncn.Spec, host job.HostStatus, n ncn.NodeState) []string {
 	spec.Image, spec.Configuration = spec.ImageFor(n.Role), spec.ConfigurationFor(n.Role)
 	own := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.Node}, Role: ncn.AnyRole, Image: spec.Image}
 	args := []string{"rebuild", n.Node}
@@ -95,12 +95,12 @@ func (a *app) listRecoveries(ctx context.Context, spec ncn.Spec, host job.HostSt
 		if args = []string{"rollback", n.Node}; n.Runs == "" {
 			args = append(args, "--unreachable")
 		}
-		return []string{a.command(args...) + "   # or return to the earlier image"}
+		return []string{a.formatCommand(args...) + "   # or return to the earlier image"}
 	}
 	forecast, err := a.site.NCN.Preflight(ctx, own)
 	if err != nil {
 		return nil
 	}
-	command := func(flags ...string) string { return a.command(slices.Concat(args, flags)...) }
-	return a.listDecisions(forecast.Nodes[0].Err, command)
+	command := func(flags ...string) string { return a.formatCommand(slices.Concat(args, flags)...) }
+	return a.listOverrideCommands(forecast.Nodes[0].Err, command)
 }

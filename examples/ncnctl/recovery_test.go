@@ -40,8 +40,8 @@ func asOperator(t *testing.T, release fakes.Release, test func(operator)) {
 
 var nextLine = regexp.MustCompile(`(?m)^next: ncnctl (.*?)(   #.*)?$`)
 
-// enter runs a command, answers its question, and returns its exit code and its next: lines.
-func (o operator) enter(command string) (code int, next []string) {
+// runCommand runs a command, answers its question, and returns its exit code and its next: lines.
+func (o operator) runCommand(command string) (code int, next []string) {
 	var stdout, stderr bytes.Buffer
 	withSite := func(a *app) {
 		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: o.Site(), Journal: journal.NewDir(o.t.TempDir())}
@@ -53,7 +53,7 @@ func (o operator) enter(command string) (code int, next []string) {
 		next = append(next, m[1])
 	}
 	if len(next) == 1 && strings.Contains(next[0], "--confirm") && !strings.Contains(command, "--confirm") {
-		return o.enter(next[0])
+		return o.runCommand(next[0])
 	}
 	return code, next
 }
@@ -71,7 +71,7 @@ func keptFileOf(host string) string {
 	return map[byte]string{'w': "/root/.ssh/id_rsa", 'm': "/root/.config/sat/sat.toml", 's': "/etc/ceph/own.conf"}[host[4]]
 }
 
-func (o operator) write(host, text string) {
+func (o operator) writeKeptFile(host, text string) {
 	require.NoError(o.t, o.Machine(host).Put(keptFileOf(host), fakes.File{Mode: 0o600, Data: []byte(text)}))
 }
 
@@ -108,7 +108,7 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 				}
 				return nil
 			}, nil)
-			code, _ := o.enter(command)
+			code, _ := o.runCommand(command)
 			require.Equal(o.t, exitOK, code)
 		})
 		require.Greater(t, len(steps), 20)
@@ -119,20 +119,20 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 			t.Run(command+" "+step, func(t *testing.T) {
 				asOperator(t, c.release, func(o operator) {
 					want := "before"
-					o.write(c.host, want)
+					o.writeKeptFile(c.host, want)
 					o.failAt(c.host, step)
-					code, next := o.enter(command)
+					code, next := o.runCommand(command)
 					o.OnCall(nil, nil)
 					time.Sleep(time.Hour)
 					if text, _ := o.Machine(c.host).ReadFile(keptFileOf(c.host)); o.Machine(c.host).Up() && string(text) == want {
 						want = "since"
-						o.write(c.host, want)
+						o.writeKeptFile(c.host, want)
 					}
 					for typed := 0; code != exitOK || len(next) > 0; typed++ {
 						next = slices.DeleteFunc(next, func(line string) bool { return strings.HasPrefix(line, "logs ") })
 						require.Less(o.t, typed, 2, "commands after the failure")
 						require.NotEmpty(o.t, next)
-						code, next = o.enter(next[0])
+						code, next = o.runCommand(next[0])
 					}
 					o.requireInService(c.host, want)
 					require.Greater(o.t, o.Machine(c.host).Generation(), 1)
@@ -146,7 +146,7 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 func TestRecoveryGuide(t *testing.T) {
 	failJob := func(o operator, step, command string) {
 		o.failAt("ncn-w002", step)
-		code, _ := o.enter(command)
+		code, _ := o.runCommand(command)
 		require.NotEqual(o.t, exitOK, code)
 		o.OnCall(nil, nil)
 	}
@@ -167,15 +167,15 @@ func TestRecoveryGuide(t *testing.T) {
 		"rebuild":                 func(o operator) string { die(o, "ncn-s002"); return "ncn-s002" },
 		"rollback": func(o operator) string {
 			o.BreakBootImage(badImage)
-			_, next := o.enter("rebuild ncn-w002 --image ncn-images/k8s:0.1.110")
+			_, next := o.runCommand("rebuild ncn-w002 --image ncn-images/k8s:0.1.110")
 			require.Contains(o.t, next, "rollback ncn-w002 --unreachable")
 			return "ncn-w002"
 		},
 		"backups rebuild": func(o operator) string {
-			o.write("ncn-w002", "older")
+			o.writeKeptFile("ncn-w002", "older")
 			failJob(o, "restore", "rebuild ncn-w002")
-			o.write("ncn-w002", "mine")
-			_, next := o.enter("continue ncn-w002")
+			o.writeKeptFile("ncn-w002", "mine")
+			_, next := o.runCommand("continue ncn-w002")
 			require.Equal(o.t, "rebuild ncn-w002 --from current", next[0])
 			return "ncn-w002"
 		},
@@ -199,11 +199,11 @@ func TestRecoveryGuide(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			asOperator(t, fakes.CSM12, func(o operator) {
 				for _, host := range []string{"ncn-w002", "ncn-w003", "ncn-m002", "ncn-s002"} {
-					o.write(host, "mine")
+					o.writeKeptFile(host, "mine")
 				}
 				host := scenes[name](o)
 				for _, command := range commands {
-					if code, _ := o.enter(command); !strings.HasPrefix(command, "show ") { // its code tells the job's state
+					if code, _ := o.runCommand(command); !strings.HasPrefix(command, "show ") { // its code tells the job's state
 						require.Equal(o.t, exitOK, code, command)
 					}
 				}

@@ -24,14 +24,14 @@ type showCmd struct {
 
 // Help shows examples.
 func (*showCmd) Help() string {
-	return "For a host, the node's present state is shown too.\n\n" + examples("show ncn-w001", "show ID --watch")
+	return "For a host, the node's present state is shown too.\n\n" + formatExamples("show ncn-w001", "show ID --watch")
 }
 
 // Run shows a job, or a host with its job.
 func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
-	id, host, err := c.locate(ctx, a, jobs)
+	id, host, err := c.locateJob(ctx, a, jobs)
 	if err == nil && c.Watch {
-		return a.watch(ctx, jobs, id)
+		return a.watchJob(ctx, jobs, id)
 	}
 	var view struct {
 		*job.Status
@@ -55,12 +55,12 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 		if err != nil {
 			return err
 		}
-		view.Status, view.Next = &status, a.nextForJob(ctx, status)
+		view.Status, view.Next = &status, a.listNextCommands(ctx, status)
 	}
 	if view.Node != nil && (id == "" || view.State != lifecycle.Open) { // an open job repairs its node itself
-		view.Next = append(view.Next, a.listRepairs(*view.Node)...)
+		view.Next = append(view.Next, a.listRepairCommands(*view.Node)...)
 	}
-	return a.print(view, func() {
+	return a.printResult(view, func() {
 		if view.Node != nil {
 			a.printNode(*view.Node)
 		}
@@ -74,8 +74,8 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 	})
 }
 
-// watch follows a job that another process drives.
-func (a *app) watch(ctx context.Context, jobs *job.Service, id string) error {
+// watchJob follows a job that another process drives.
+func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) error {
 	ticker := time.NewTicker(cmp.Or(jobs.Poll, rollout.DefaultPoll))
 	defer ticker.Stop()
 	shown := map[string]string{}
@@ -84,16 +84,16 @@ func (a *app) watch(ctx context.Context, jobs *job.Service, id string) error {
 		switch {
 		case ctx.Err() != nil: // the status may be incomplete
 			err = lifecycle.KindOf(ctx.Err()).Errorf("only the watch was stopped, not job %s", id)
-			return failed("", err, a.command("show", id, "--watch"))
+			return withAdvice("", err, a.formatCommand("show", id, "--watch"))
 		case err != nil:
-			return failed("", err, a.command("show", id, "--watch"))
+			return withAdvice("", err, a.formatCommand("show", id, "--watch"))
 		}
 		a.printChanges(shown, status)
 		if status.State != lifecycle.Open {
-			return a.finish(ctx, jobs, id, nil)
+			return a.reportJobResult(ctx, jobs, id, nil)
 		}
 		if status.NeedsHandover && countState(status, job.Running) == 0 {
-			return a.finish(ctx, jobs, id, lifecycle.Precondition.Errorf("%s", status.WaitsFor))
+			return a.reportJobResult(ctx, jobs, id, lifecycle.Precondition.Errorf("%s", status.WaitsFor))
 		}
 		select {
 		case <-ctx.Done():

@@ -21,8 +21,8 @@ type jobFlags struct {
 	Label    map[string]string `placeholder:"KEY=VALUE" help:"Label of the job. May be repeated."`
 }
 
-// review is what the user sees of a request before the request becomes a job.
-type review struct {
+// jobReview is what the user sees of a request before the request becomes a job.
+type jobReview struct {
 	spec     job.Spec        // to submit; may have what the user saw, such as the disks
 	hosts    []string        // to confirm; none: the command asks nothing
 	describe func(io.Writer) // prints the consequences
@@ -30,14 +30,14 @@ type review struct {
 	refusal  error           // why a host would be refused now
 	recheck  func() error    // optional: called between the confirmation and the submission
 
-	// width is the number of hosts at a time, if the job's policy does not tell it. describe then
+	// maxConcurrent is the number of hosts at a time, if the job's policy does not tell it. describe then
 	// prints the order and the limits.
-	width int
+	maxConcurrent int
 }
 
-// submit is the way of every request: preview, confirm, submit, run. inspect is called once the
+// submitJob is the way of every request: preview, confirm, submit, run. inspect is called once the
 // service has accepted the spec.
-func (a *app) submit(ctx context.Context, flags jobFlags, spec job.Spec, inspect func() (review, error)) error {
+func (a *app) submitJob(ctx context.Context, flags jobFlags, spec job.Spec, inspect func() (jobReview, error)) error {
 	jobs, err := a.openJobs()
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func (a *app) submit(ctx context.Context, flags jobFlags, spec job.Spec, inspect
 		return r.refusal
 	case len(r.hosts) > 0:
 		a.printReview(a.stderr, preview, r)
-		if err := a.confirm(ctx, flags.confirmFlag, r.hosts); err != nil {
+		if err := a.askConfirmation(ctx, flags.confirmFlag, r.hosts); err != nil {
 			return err
 		}
 	}
@@ -70,39 +70,39 @@ func (a *app) submit(ctx context.Context, flags jobFlags, spec job.Spec, inspect
 		return err
 	}
 	if flags.Detach {
-		return a.detach(id)
+		return a.printDetachedJob(id)
 	}
-	err = a.drive(ctx, jobs, id)
+	err = a.runJob(ctx, jobs, id)
 	if isDrivenElsewhere(err, id) { // a server was quicker
-		return a.watch(ctx, jobs, id)
+		return a.watchJob(ctx, jobs, id)
 	}
-	return a.finish(ctx, jobs, id, err)
+	return a.reportJobResult(ctx, jobs, id, err)
 }
 
-func (a *app) printReview(w io.Writer, preview *rollout.Rollout, r review) {
+func (a *app) printReview(w io.Writer, preview *rollout.Rollout, r jobReview) {
 	printField(w, "Cluster", a.site.File.Cluster)
-	if r.describe(w); r.width > 0 {
+	if r.describe(w); r.maxConcurrent > 0 {
 		return
 	}
 	if len(preview.Hosts) > 1 {
-		printLine(w, "%d nodes; order: %s", len(r.hosts), abbreviate(preview.Hosts))
+		printLine(w, "%d nodes; order: %s", len(r.hosts), abbreviateNames(preview.Hosts))
 	}
 	if len(preview.Hosts) > 1 || len(preview.Policy.Windows) > 0 || !preview.Policy.NotBefore.IsZero() {
 		printField(w, "Policy", describePolicy(preview.Policy, len(preview.Hosts)))
 	}
 }
 
-// detach prints the ID of a job that is left to a server.
-func (a *app) detach(id string) error {
-	a.say("the job runs in ncnctl serve or in the server; to follow it: %s", a.command("show", id, "--watch"))
-	return a.print(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
+// printDetachedJob prints the ID of a job that is left to a server.
+func (a *app) printDetachedJob(id string) error {
+	a.printStatus("the job runs in ncnctl serve or in the server; to follow it: %s", a.formatCommand("show", id, "--watch"))
+	return a.printResult(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
 }
 
-// drive runs a job in this process, with live progress, until the job ends or the user stops it.
-func (a *app) drive(ctx context.Context, jobs *job.Service, id string) error {
+// runJob runs a job in this process, with live progress, until the job ends or the user stops it.
+func (a *app) runJob(ctx context.Context, jobs *job.Service, id string) error {
 	p := a.startProgress(ctx, jobs)
 	defer p.close()
-	return jobs.With(lifecycle.WithObserver(p.observe)).Drive(ctx, id)
+	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Drive(ctx, id)
 }
 
 func isDrivenElsewhere(err error, id string) bool {
@@ -110,17 +110,17 @@ func isDrivenElsewhere(err error, id string) bool {
 	return errors.As(err, &locked) && locked.Run == id && lifecycle.StateOf(err) == ""
 }
 
-// finish prints the state in which drive left a job, and returns the command's error.
-func (a *app) finish(ctx context.Context, jobs *job.Service, id string, driveErr error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout) // also after Ctrl-C
+// reportJobResult prints the state in which drive left a job, and returns the command's error.
+func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string, driveErr error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout) // also after Ctrl-C
 	defer cancel()
 	status, err := jobs.Describe(ctx, id)
 	if err != nil {
 		err = errors.Join(driveErr, err)
-		return &failure{what: "job " + id, err: err, result: "the state is unknown", code: exitFailed,
-			next: []string{a.command("show", id)}}
+		return &commandError{what: "job " + id, err: err, result: "the state is unknown", code: exitFailed,
+			next: []string{a.formatCommand("show", id)}}
 	}
-	if err := a.print(status, func() { a.printJob(status) }); err != nil && driveErr == nil {
+	if err := a.printResult(status, func() { a.printJob(status) }); err != nil && driveErr == nil {
 		return err
 	}
 	return a.jobFailure(ctx, status, driveErr)

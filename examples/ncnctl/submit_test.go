@@ -21,9 +21,9 @@ func (f writerFunc) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// runMeanwhile is runOn, and calls meanwhile while the user reads what to confirm.
-func runMeanwhile(t *testing.T, l *lab.Lab, meanwhile func(), args ...string) (code int, said string) {
-	var all watched
+// runWithConfirmHook is runOn, and calls meanwhile while the user reads what to confirm.
+func runWithConfirmHook(t *testing.T, l *lab.Lab, meanwhile func(), args ...string) (code int, said string) {
+	var all syncBuffer
 	var once sync.Once
 	stderr := writerFunc(func(text string) {
 		_, _ = all.Write([]byte(text))
@@ -37,11 +37,11 @@ func runMeanwhile(t *testing.T, l *lab.Lab, meanwhile func(), args ...string) (c
 
 func TestNodeTakenDuringConfirmation(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2})
-	code, said := runMeanwhile(t, l, func() {
+	code, said := runWithConfirmHook(t, l, func() {
 		_, err := loadSite(t, l).Jobs().Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 		require.NoError(t, err)
 	}, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
-	require.Equal(t, exitHeld, code, said)
+	require.Equal(t, exitLocked, code, said)
 	require.Empty(t, l.Cluster().Calls())
 }
 
@@ -71,7 +71,7 @@ func TestContinueSingleRun(t *testing.T) {
 	err := ncn.Reboot(t.Context(), loadSite(t, l).NCN.Host("ncn-w001"), ncn.RunWith(lifecycle.WithStop(stopped)))
 	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), err)
 	code, _, said := runOn(l, "reboot", "ncn-w001", "--confirm", "ncn-w001")
-	require.Equal(t, exitHeld, code, said)
+	require.Equal(t, exitLocked, code, said)
 	code, out, said := runOn(l, "continue", "ncn-w001")
 	require.Equal(t, exitOK, code, said)
 	require.Regexp(t, `reboot, done; 1 done`, out)

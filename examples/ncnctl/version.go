@@ -9,8 +9,8 @@ import (
 
 type versionCmd struct{}
 
-// version describes the source that this binary was built from.
-type version struct {
+// versionInfo describes the source that this binary was built from.
+type versionInfo struct {
 	Version   string `json:"version"`
 	Lifecycle string `json:"lifecycle"` // the library
 	Revision  string `json:"revision,omitempty"`
@@ -20,7 +20,7 @@ type version struct {
 
 // Run prints the version.
 func (*versionCmd) Run(a *app) error {
-	v := version{
+	v := versionInfo{
 		Version: buildinfo.Version(), Lifecycle: buildinfo.Version(), // one repository has both
 		Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
 	}
@@ -36,7 +36,7 @@ func (*versionCmd) Run(a *app) error {
 			}
 		}
 	}
-	return a.print(v, func() {
+	return a.printResult(v, func() {
 		printLine(a.stdout, "ncnctl %s, lifecycle %s, %s %s %s", v.Version, v.Lifecycle, v.Go, v.Platform, v.Revision)
 	})
 }

@@ -28,16 +28,16 @@ func BenchmarkAgedJournal(b *testing.B) {
 			require.NoError(b, err)
 			config := strings.Replace(string(text), "127.0.0.1:8080", "127.0.0.1:0", 1)
 			require.NoError(b, os.WriteFile(l.ServerFile(), []byte(config), 0o600))
-			cmd, url, _ := start(b, l.ServerFile())
+			cmd, url, _ := startServer(b, l.ServerFile())
 			defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
 
-			c := client{b, strings.TrimSuffix(url, "/apis/nls/v1"), token(b, dir, config)}
+			c := client{b, strings.TrimSuffix(url, "/apis/nls/v1"), fetchToken(b, dir, config)}
 			at := time.Now()
 			post := func() {
 				at = at.AddDate(0, 0, 1)
 				const session = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","workflow":"default","maintenance_at":%q}`
 				var answer any
-				status := c.send("POST", "/v1/maintenance", fmt.Sprintf(session, at.Format(time.RFC3339)), &answer)
+				status := c.sendRequest("POST", "/v1/maintenance", fmt.Sprintf(session, at.Format(time.RFC3339)), &answer)
 				require.Equal(b, 200, status, "%v", answer)
 			}
 			post() // the server fetches the keys of the token's issuer

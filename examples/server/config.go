@@ -37,13 +37,13 @@ type tokenConfig struct {
 	CA  string `json:"ca,omitempty"`  // PEM file with the CAs of the keys' URL. Default: the system's
 }
 
-func load(path string) (c config, err error) {
+func loadConfig(path string) (c config, err error) {
 	text, err := os.ReadFile(path)
 	if err == nil {
 		err = yaml.UnmarshalStrict(text, &c)
 	}
 	if err == nil {
-		err = c.check()
+		err = c.validate()
 	}
 	if err != nil {
 		return c, lifecycle.Invalid.Errorf("%s: %w", path, err)
@@ -63,7 +63,7 @@ func load(path string) (c config, err error) {
 	return c, nil
 }
 
-func (c config) check() error {
+func (c config) validate() error {
 	for _, rule := range []struct {
 		isBroken bool
 		problem  string

@@ -68,7 +68,7 @@ func TestTokensLeaveTheMachineUnencryptedOnlyOnRequest(t *testing.T) {
 		`listen: ":80", tls: {cert: c, key: k}, plainHTTP: true`: false,
 	} {
 		file := "{site: s, tokens: {issuers: [i], audience: a, keys: k}, " + text + "}"
-		if _, err := load(writeFile(t, t.TempDir(), "server.yaml", file)); isValid {
+		if _, err := loadConfig(writeFile(t, t.TempDir(), "server.yaml", file)); isValid {
 			assert.NoError(t, err, text)
 		} else {
 			assert.ErrorIs(t, err, lifecycle.Invalid, text)
@@ -80,7 +80,7 @@ func TestRenewedCertificateIsServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		files, first := writeCertificate(t, dir)
-		config, err := files.load(slog.New(slog.DiscardHandler))
+		config, err := files.loadTLSConfig(slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
 		servedLater := func() []byte {
 			time.Sleep(certificateReloadInterval)
@@ -118,7 +118,7 @@ func TestServerWithTLSAndAPrivateCA(t *testing.T) {
 	writeFile(t, dir, "ca.crt", encodePEM("CERTIFICATE", keycloak.Certificate().Raw))
 	writeFile(t, dir, "site.yaml", `{cluster: c, inventory: file, nodes: {n1: {role: worker, addr: n1}},
   kubeconfig: k, ssh: {key: k, knownHosts: k}, journal: journal}`)
-	cmd, url, log := start(t, writeFile(t, dir, "server.yaml", `{site: site.yaml, listen: "127.0.0.1:0",
+	cmd, url, log := startServer(t, writeFile(t, dir, "server.yaml", `{site: site.yaml, listen: "127.0.0.1:0",
   tls: {cert: tls.crt, key: tls.key},
   tokens: {issuers: [realm], audience: shasta, keys: "`+keycloak.URL+`", ca: ca.crt,
     claims: [resource_access.shasta.roles]}}`))

@@ -44,9 +44,9 @@ func TestManifestConfiguresTheServer(t *testing.T) {
 		}
 	}
 
-	c, err := load(filepath.Join(dir, "config", "server.yaml"))
+	c, err := loadConfig(filepath.Join(dir, "config", "server.yaml"))
 	require.NoError(t, err)
-	_, err = c.TLS.load(nil)
+	_, err = c.TLS.loadTLSConfig(nil)
 	require.NoError(t, err)
 	_, err = c.Tokens.newVerifier(nil)
 	require.NoError(t, err)
@@ -72,6 +72,6 @@ func TestDocumentedSettingsLoad(t *testing.T) {
 	require.NoError(t, err)
 	example := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(text)
 	require.NotNil(t, example)
-	_, err = load(writeFile(t, t.TempDir(), "server.yaml", string(example[1])))
+	_, err = loadConfig(writeFile(t, t.TempDir(), "server.yaml", string(example[1])))
 	require.NoError(t, err)
 }

@@ -55,17 +55,17 @@ func main() {
 		os.Exit(2)
 	}
 	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	err := serve(ctx, flag.Arg(0), stop)
+	err := runServer(ctx, flag.Arg(0), stop)
 	done()
 	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-// serve serves until somebody interrupts the program. Jobs then stop at their next safe point, and continue when the server is
+// runServer serves until somebody interrupts the program. Jobs then stop at their next safe point, and continue when the server is
 // started again.
-func serve(ctx context.Context, path string, stop lifecycle.Option) error {
-	c, err := load(path)
+func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
+	c, err := loadConfig(path)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func serve(ctx context.Context, path string, stop lifecycle.Option) error {
 	if err != nil {
 		return err
 	}
-	tlsConfig, err := c.TLS.load(logs)
+	tlsConfig, err := c.TLS.loadTLSConfig(logs)
 	if err != nil {
 		return err
 	}
@@ -117,11 +117,11 @@ func serve(ctx context.Context, path string, stop lifecycle.Option) error {
 		Addr: c.Listen, Handler: withMetrics(s.Handler(), figures), TLSConfig: tlsConfig,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10,
 	}
-	if err := web.listen(api); err != nil {
+	if err := web.startServer(api); err != nil {
 		return err
 	}
 	if c.Boot != nil {
-		if err := web.boot(*c.Boot); err != nil {
+		if err := web.startBootServer(*c.Boot); err != nil {
 			return err
 		}
 	}
@@ -157,7 +157,7 @@ func (l *listeners) close() {
 	l.work.Wait()
 }
 
-func (l *listeners) listen(srv *http.Server) error {
+func (l *listeners) startServer(srv *http.Server) error {
 	listener, err := new(net.ListenConfig).Listen(l.ctx, "tcp", srv.Addr)
 	if err != nil {
 		return lifecycle.Errorf(lifecycle.Unavailable, "server", "", "listen on %s: %w", srv.Addr, err)
@@ -173,12 +173,12 @@ func (l *listeners) listen(srv *http.Server) error {
 			l.end(err)
 		}
 	})
-	l.atEnd(srv.Shutdown)
+	l.onShutdown(srv.Shutdown)
 	l.log.Info("serving", "url", scheme+"://"+listener.Addr().String())
 	return nil
 }
 
-func (l *listeners) atEnd(f func(context.Context) error) {
+func (l *listeners) onShutdown(f func(context.Context) error) {
 	l.work.Go(func() {
 		<-l.ctx.Done()
 		grace, done := context.WithTimeout(context.WithoutCancel(l.ctx), 10*time.Second)
@@ -189,7 +189,7 @@ func (l *listeners) atEnd(f func(context.Context) error) {
 	})
 }
 
-func (l *listeners) boot(b site.Boot) error {
+func (l *listeners) startBootServer(b site.Boot) error {
 	cfg, nodes, err := b.Config(l.ctx, l.log)
 	if err != nil {
 		return err
@@ -199,6 +199,6 @@ func (l *listeners) boot(b site.Boot) error {
 	}
 	l.work.Go(func() { _ = nodes.Run(l.ctx, 2*time.Second) }) // reads files again that change, until ctx ends
 	server := bootsrv.New(cfg)
-	l.atEnd(server.Close)
-	return l.listen(server.HTTPServer(b.Listen))
+	l.onShutdown(server.Close)
+	return l.startServer(server.HTTPServer(b.Listen))
 }

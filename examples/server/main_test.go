@@ -42,8 +42,8 @@ type client struct {
 	token string
 }
 
-// start runs the server as a process of its own. The channel has the rest of its log when the server has ended.
-func start(t testing.TB, file string) (*exec.Cmd, string, <-chan string) {
+// startServer runs the server as a process of its own. The channel has the rest of its log when the server has ended.
+func startServer(t testing.TB, file string) (*exec.Cmd, string, <-chan string) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
 	cmd.Env = append(os.Environ(), asServer+"="+file)
 	out, err := cmd.StderrPipe()
@@ -69,7 +69,7 @@ func start(t testing.TB, file string) (*exec.Cmd, string, <-chan string) {
 	return nil, "", nil
 }
 
-func (c client) send(method, path, body string, into any) int {
+func (c client) sendRequest(method, path, body string, into any) int {
 	req, err := http.NewRequestWithContext(c.t.Context(), method, c.url+path, strings.NewReader(body))
 	require.NoError(c.t, err)
 	req.Header.Set("Authorization", "Bearer "+c.token)
@@ -93,15 +93,15 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	text = bytes.Replace(text, []byte("127.0.0.1:8080"), []byte("127.0.0.1:0"), 1)
 	require.NoError(t, os.WriteFile(file, text, 0o600))
 
-	cmd, url, _ := start(t, file)
-	c := client{t, url, token(t, dir, string(text))}
+	cmd, url, _ := startServer(t, file)
+	c := client{t, url, fetchToken(t, dir, string(text))}
 	var jobs []string
 	for i := range nodes {
 		var status job.Status
-		require.Equal(t, 202, c.send("POST", "/ncn/rebuild", fmt.Sprintf(`{"hosts":["ncn-w%03d"]}`, i+1), &status))
+		require.Equal(t, 202, c.sendRequest("POST", "/ncn/rebuild", fmt.Sprintf(`{"hosts":["ncn-w%03d"]}`, i+1), &status))
 		jobs = append(jobs, status.ID)
 	}
-	for end := time.Now().Add(patience); installed(l) == 0; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(patience); countInstallations(l) == 0; time.Sleep(time.Millisecond) {
 		require.True(t, time.Now().Before(end), "no node was installed")
 	}
 	require.NoError(t, cmd.Process.Kill())
@@ -110,11 +110,11 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	require.NotEqual(t, -1, unfinished, "the kill met jobs under way")
 	var log <-chan string
 
-	cmd, c.url, log = start(t, file)
+	cmd, c.url, log = startServer(t, file)
 	for _, id := range jobs {
 		for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 			var status job.Status
-			require.Equal(t, 200, c.send("GET", "/ncn/rebuild/"+id, "", &status))
+			require.Equal(t, 200, c.sendRequest("GET", "/ncn/rebuild/"+id, "", &status))
 			if status.State == "done" {
 				break
 			}
@@ -134,7 +134,7 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	require.NoError(t, cmd.Wait())
 }
 
-func installed(l *lab.Lab) int {
+func countInstallations(l *lab.Lab) int {
 	all := 0
 	for _, n := range l.Nodes() {
 		all += n.Generation - 1
@@ -142,7 +142,7 @@ func installed(l *lab.Lab) int {
 	return all
 }
 
-func token(t testing.TB, dir, config string) string {
+func fetchToken(t testing.TB, dir, config string) string {
 	url := regexp.MustCompile(`url: (\S+)`).FindStringSubmatch(config)[1]
 	text, err := os.ReadFile(filepath.Join(dir, "credentials.json"))
 	require.NoError(t, err)

@@ -42,7 +42,7 @@ type Encrypt struct {
 	Recipients []string `json:"recipients"` // public keys, as age-keygen prints them
 }
 
-func (f *File) checkBackups(wrong *faults) {
+func (f *File) checkBackups(wrong *fieldErrors) {
 	switch hasStore := f.Backups != "" || f.S3 != nil; {
 	case f.Backups != "" && f.S3 != nil, !hasStore && (f.Gateway != "" || f.Retain != nil || f.Encrypt != nil):
 		wrong.add("give either backups, a directory, or s3, a bucket")
@@ -66,7 +66,7 @@ func (f *File) checkBackups(wrong *faults) {
 	}
 }
 
-func checkRole(wrong *faults, key string, role lifecycle.Role) {
+func checkRole(wrong *fieldErrors, key string, role lifecycle.Role) {
 	if role != lifecycle.Master && role != lifecycle.Worker && role != lifecycle.Storage {
 		wrong.add("%s names the role %q: want master, worker or storage", key, role)
 	}

@@ -49,7 +49,7 @@ type Unlisted struct {
 	BMCs    []string `json:"bmcs"` // xnames
 }
 
-func (b BMCs) check(wrong *faults) {
+func (b BMCs) validate(wrong *fieldErrors) {
 	hasRedfish := false
 	for _, p := range b.Protocols {
 		if p != IPMI && p != Redfish {
@@ -85,8 +85,8 @@ func (b BMCs) newController(secrets lifecycle.Credentials, roots *x509.CertPool)
 	return power.Fallback(all...)
 }
 
-// guard returns a controller that asks locks before each command, if the site file says so. Otherwise guard returns ctl.
-func (s *Site) guard(ctl power.Controller, locks power.Locks) power.Controller {
+// withLockGuard returns a controller that asks locks before each command, if the site file says so. Otherwise guard returns ctl.
+func (s *Site) withLockGuard(ctl power.Controller, locks power.Locks) power.Controller {
 	l := s.File.BMCs.Locks
 	if l == nil {
 		return ctl

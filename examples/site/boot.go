@@ -59,7 +59,7 @@ func (b Boot) Config(ctx context.Context, log *slog.Logger) (bootsrv.Config, *ya
 // value has the attributes of these nodes, such as _ignition; those of a subrole win.
 type HSMNodes map[string]map[string]string
 
-func (f *File) checkHSMNodes(wrong *faults) {
+func (f *File) checkHSMNodes(wrong *fieldErrors) {
 	if f.HSMNodes != nil && (len(f.HSMNodes) == 0 || f.Gateway == "") {
 		wrong.add("hsmNodes needs a gateway and at least one role, such as Compute: {_ignition: compute.butane}")
 	}

@@ -40,7 +40,7 @@ func (f *File) isComputeOnly() bool {
 	return f.Gateway == "" && f.Inventory == "" && f.Compute.isDirect()
 }
 
-func (f *File) checkCompute(wrong *faults) {
+func (f *File) checkCompute(wrong *fieldErrors) {
 	c := f.Compute
 	if !c.isDirect() && f.Gateway == "" && f.Slurm+c.Image+c.Health != "" {
 		wrong.add("compute.reboot is missing: want a script that reboots $NODE, or compute.power, or a gateway with BOS")

@@ -46,7 +46,7 @@ func isHTTPURL(text string) bool {
 }
 
 // checkCredentials checks the sources of credentials, and that each user of one has a source.
-func (f *File) checkCredentials(wrong *faults) {
+func (f *File) checkCredentials(wrong *fieldErrors) {
 	for _, name := range slices.Sorted(maps.Keys(f.Secrets)) {
 		switch s := f.Secrets[name]; {
 		case s.Namespace == "" || s.Name == "":

@@ -39,8 +39,8 @@ func NewJobs(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *jo
 
 // Jobs returns the jobs of the site's journal. Their records and runs get the options.
 func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
-	jobs := NewJobs(s.NCN, s.Compute, s.File.Maintenance.config(s.tls))
-	jobs.Poll = s.File.servePoll()
+	jobs := NewJobs(s.NCN, s.Compute, s.File.Maintenance.toConfig(s.tls))
+	jobs.Poll = s.File.jobPollInterval()
 	jobs.Keep = cmp.Or(s.File.Keep.Duration, DefaultKeep)
 	return jobs.With(opts...)
 }
@@ -64,7 +64,7 @@ type Script struct {
 	Check string `json:"check,omitempty"` // ends with status 0 if the effect of Run is in place
 }
 
-func (m Maintenance) checkPlugins(wrong *faults) {
+func (m Maintenance) checkPlugins(wrong *fieldErrors) {
 	for _, name := range slices.Sorted(maps.Keys(m.Plugins)) {
 		if m.Plugins[name].Run == "" {
 			wrong.add("maintenance.plugins.%s.run is missing: want a script", name)
@@ -75,7 +75,7 @@ func (m Maintenance) checkPlugins(wrong *faults) {
 	}
 }
 
-func (m Maintenance) config(trust *tls.Config) maintenance.Config {
+func (m Maintenance) toConfig(trust *tls.Config) maintenance.Config {
 	s := maintenance.Config{
 		Width: m.Width, Folder: m.Folder, Workflows: m.Workflows, ArchivePlugins: m.ArchivePlugins,
 		Plugins: map[string]maintenance.Plugin{},

@@ -29,7 +29,7 @@ func (f *File) journalEtcdConfig(secrets lifecycle.Credentials) etcdjournal.Conf
 	}
 }
 
-func (f *File) checkJournal(wrong *faults) {
+func (f *File) checkJournal(wrong *fieldErrors) {
 	switch {
 	case f.JournalEtcd == nil && f.Journal == "":
 		wrong.add("journal is missing: want a directory")
@@ -52,9 +52,9 @@ func (f *File) newJournal(secrets lifecycle.Credentials) (lifecycle.Journal, ssh
 	return j, j
 }
 
-// servePoll returns the polling interval of jobs. With etcd it is at most half a lease time, so that
+// jobPollInterval returns the polling interval of jobs. With etcd it is at most half a lease time, so that
 // a takeover takes less than two.
-func (f *File) servePoll() time.Duration {
+func (f *File) jobPollInterval() time.Duration {
 	poll := cmp.Or(f.Poll.Duration, rollout.DefaultPoll)
 	if f.JournalEtcd == nil {
 		return poll

@@ -39,11 +39,13 @@ const worker = "ncn-w001"
 
 type logins map[string]map[string]string
 
-func startLab(t *testing.T) *lab.Lab { return start(t, lab.Config{}) }
+func startLab(t *testing.T) *lab.Lab { return startLabWith(t, lab.Config{}) }
 
-func startStockLab(t *testing.T) *lab.Lab { return start(t, lab.Config{Stock: true, Masters: 1}) }
+func startStockLab(t *testing.T) *lab.Lab {
+	return startLabWith(t, lab.Config{Stock: true, Masters: 1})
+}
 
-func start(t *testing.T, cfg lab.Config) *lab.Lab {
+func startLabWith(t *testing.T, cfg lab.Config) *lab.Lab {
 	cfg.Dir, cfg.Workers, cfg.Speed = t.TempDir(), 2, 1000
 	l, err := lab.Start(t.Context(), cfg)
 	require.NoError(t, err)
@@ -81,8 +83,8 @@ func editCredentials(t *testing.T, l *lab.Lab, edit func(logins)) {
 	require.NoError(t, os.WriteFile(path, text, 0o600))
 }
 
-// askBMC needs the gateway's token, for the inventory, and the password of the BMC.
-func askBMC(t *testing.T, s *site.Site) error {
+// readPowerState needs the gateway's token, for the inventory, and the password of the BMC.
+func readPowerState(t *testing.T, s *site.Site) error {
 	nodes, err := s.NCN.Inventory.Nodes(t.Context())
 	if err != nil {
 		return err
@@ -104,7 +106,7 @@ func TestBMCPasswordsComeFromVaultOrSCSD(t *testing.T) {
 		// The token of a service account is none of Vault, and a refusal does not lead on to SCSD.
 		"vault: {url: $GATEWAY, token: service-account-token}\nscsd: true": lifecycle.Denied,
 	} {
-		err := askBMC(t, loadWith(t, l, keys))
+		err := readPowerState(t, loadWith(t, l, keys))
 		require.Equal(t, want, lifecycle.KindOf(err), "%s: %v", keys, err)
 	}
 }
@@ -114,12 +116,12 @@ func TestGatewayTokenComesFromAKubernetesSecret(t *testing.T) {
 	const keys = `credentials: ""
 scsd: true
 secrets: {token: {namespace: default, name: admin-client-auth, usernameKey: client-id, passwordKey: client-secret}}`
-	require.ErrorIs(t, askBMC(t, loadWith(t, l, keys)), lifecycle.NotFound)
+	require.ErrorIs(t, readPowerState(t, loadWith(t, l, keys)), lifecycle.NotFound)
 	editCredentials(t, l, func(all logins) {
 		data := map[string]string{"client-id": all["token"]["username"], "client-secret": all["token"]["password"]}
 		require.NoError(t, l.SetSecret("default", "admin-client-auth", data))
 	})
-	require.NoError(t, askBMC(t, loadWith(t, l, keys)))
+	require.NoError(t, readPowerState(t, loadWith(t, l, keys)))
 }
 
 func TestVaultTokenComesFromACredential(t *testing.T) {
@@ -129,13 +131,13 @@ func TestVaultTokenComesFromACredential(t *testing.T) {
 		maps.DeleteFunc(all, func(name string, _ map[string]string) bool { return name != "token" })
 		all["vault"] = map[string]string{"password": "expired"}
 	})
-	require.ErrorIs(t, askBMC(t, s), lifecycle.Denied)
+	require.ErrorIs(t, readPowerState(t, s), lifecycle.Denied)
 
 	jwt := csm.NewTokenFile(filepath.Join(filepath.Dir(l.SiteFile()), "service-account-token"))
 	token, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: s.File.Gateway, Role: "lab", JWT: jwt}).Token(t.Context(), false)
 	require.NoError(t, err)
 	editCredentials(t, l, func(all logins) { all["vault"]["password"] = token.Reveal() })
-	require.NoError(t, askBMC(t, s))
+	require.NoError(t, readPowerState(t, s))
 }
 
 // Each client of a service behind the gateway needs the CA.
@@ -146,7 +148,7 @@ hsmNodes: {Compute: {}}
 scsd: false
 vault: {url: $GATEWAY, role: lab, jwt: service-account-token}`
 	s := loadWith(t, l, keys)
-	require.NoError(t, askBMC(t, s))
+	require.NoError(t, readPowerState(t, s))
 	_, err := s.NCN.BSS.Get(ctx, bss.Global)
 	require.NoError(t, err)
 	members, err := s.Compute.Groups.Members(ctx, "nodes-to-upgrade")
@@ -156,7 +158,7 @@ vault: {url: $GATEWAY, role: lab, jwt: service-account-token}`
 	require.NoError(t, err)
 	require.NoError(t, nodes.Load(ctx))
 
-	require.ErrorAs(t, askBMC(t, loadWith(t, l, keys+"\nca: ''")), new(x509.UnknownAuthorityError))
+	require.ErrorAs(t, readPowerState(t, loadWith(t, l, keys+"\nca: ''")), new(x509.UnknownAuthorityError))
 }
 
 func TestBucketTakesKeysOrARole(t *testing.T) {
@@ -198,7 +200,7 @@ func TestSSHKeyComesFromAnAgent(t *testing.T) {
 }
 
 func TestRebuildKeepsThePathsOfTheSite(t *testing.T) {
-	l := start(t, lab.Config{Masters: 1, Storage: 1})
+	l := startLabWith(t, lab.Config{Masters: 1, Storage: 1})
 	node := l.Cluster().Machine(worker)
 	require.NoError(t, node.Put("/opt/site/motd", fakes.File{Mode: 0o644, Data: []byte("welcome")}))
 	require.NoError(t, node.Put("/opt/other", fakes.File{Mode: 0o644}))
@@ -273,7 +275,7 @@ func TestBootNodesComeFromHSM(t *testing.T) {
 }
 
 func TestCommandsRunBeforeAndAfterANode(t *testing.T) {
-	l := start(t, lab.Config{Masters: 1})
+	l := startLabWith(t, lab.Config{Masters: 1})
 	s := loadWith(t, l, `beforeNode:
   - {name: announce, host: ncn-m001, run: 'echo "$NODE" >/etc/announced'}
   - {name: other-role, roles: [storage], run: exit 1}
@@ -295,7 +297,7 @@ func TestTimeoutsReachTheLibrary(t *testing.T) {
 }
 
 func TestRedfishTakesAnAuthorityAndASystem(t *testing.T) {
-	l := start(t, lab.Config{Redfish: true})
+	l := startLabWith(t, lab.Config{Redfish: true})
 	dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // fetches the certificate
 	conn, err := dialer.DialContext(t.Context(), "tcp", loadWith(t, l, "").File.Nodes[worker].BMC)
 	require.NoError(t, err)
@@ -308,7 +310,7 @@ func TestRedfishTakesAnAuthorityAndASystem(t *testing.T) {
 		"bmcs: {protocols: [redfish]}\nca: bmc.pem":                                true,
 		"bmcs: {protocols: [redfish], ca: bmc.pem, systems: {x3000c0s1b0: other}}": false,
 	} {
-		err := askBMC(t, loadWith(t, l, keys))
+		err := readPowerState(t, loadWith(t, l, keys))
 		require.Equal(t, works, err == nil, "%s: %v", keys, err)
 	}
 }
@@ -319,7 +321,7 @@ func TestKeysReachTheirAdapters(t *testing.T) {
 	const login = "ssh: {key: id_ed25519, knownHosts: known_hosts, %s}"
 	use := func(s *site.Site) error {
 		_, kubeErr := s.NCN.Kube.Nodes(t.Context())
-		return errors.Join(kubeErr, askBMC(t, s), ncn.Backup(t.Context(), s.NCN.Host(worker)))
+		return errors.Join(kubeErr, readPowerState(t, s), ncn.Backup(t.Context(), s.NCN.Host(worker)))
 	}
 	require.NoError(t, use(loadWith(t, l, fmt.Sprintf(login, ""))))
 	for _, keys := range []string{
@@ -334,7 +336,7 @@ func TestKeysReachTheirAdapters(t *testing.T) {
 }
 
 func TestSiteFileNamesWorkflows(t *testing.T) {
-	l := start(t, lab.Config{Masters: 1})
+	l := startLabWith(t, lab.Config{Masters: 1})
 	session := maintenance.Session{Hosts: []string{worker}, State: "MAINTENANCE", Workflow: "restart"}
 	require.NoError(t, session.Merge([]byte(`{"maintenance_at": "2020-01-01 00:00:00"}`)))
 	require.ErrorIs(t, loadWith(t, l, "").Jobs().Run(t.Context(), session), lifecycle.Invalid)

@@ -70,7 +70,7 @@ func (s *Site) Move(ctx context.Context, node, dir string) error {
 		r, w := io.Pipe()
 		packed := make(chan error, 1)
 		go func() {
-			err := s.File.pack(w, dir+".incoming", began)
+			err := s.File.writeArchive(w, dir+".incoming", began)
 			_ = w.Close() // the script notices an archive without its last member
 			packed <- err
 		}()
@@ -86,9 +86,9 @@ func (s *Site) Move(ctx context.Context, node, dir string) error {
 	})
 }
 
-// pack writes the site's local files as a tar archive of the directory dir.
-func (f File) pack(w io.Writer, dir string, began time.Time) error {
-	a := archive{tar: tar.NewWriter(w), dir: strings.TrimPrefix(dir, "/"), time: began}
+// writeArchive writes the site's local files as a tar archive of the directory dir.
+func (f File) writeArchive(w io.Writer, dir string, began time.Time) error {
+	a := checksumArchive{tar: tar.NewWriter(w), dir: strings.TrimPrefix(dir, "/"), time: began}
 	if f.Vault != nil {
 		f.Vault = new(*f.Vault) // its paths are changed
 	}
@@ -116,8 +116,8 @@ func (f File) pack(w io.Writer, dir string, began time.Time) error {
 	return errors.Join(a.addText("SHA256SUMS", bytes.Clone(a.sums)), a.tar.Close())
 }
 
-// archive is a tar archive with the checksums of its files.
-type archive struct {
+// checksumArchive is a tar archive with the checksums of its files.
+type checksumArchive struct {
 	tar  *tar.Writer
 	dir  string
 	time time.Time
@@ -125,7 +125,7 @@ type archive struct {
 }
 
 // addTree adds a file, or a directory with all that is in it. A missing one is left out.
-func (a *archive) addTree(name, local string) error {
+func (a *checksumArchive) addTree(name, local string) error {
 	if name == "journal/"+journal.MovedFile || name == "journal/index" {
 		return nil
 	}
@@ -159,11 +159,11 @@ func (a *archive) addTree(name, local string) error {
 	return err
 }
 
-func (a *archive) addText(name string, text []byte) error {
+func (a *checksumArchive) addText(name string, text []byte) error {
 	return a.addFile(&tar.Header{Name: name, Mode: 0o600, ModTime: a.time, Size: int64(len(text))}, bytes.NewReader(text))
 }
 
-func (a *archive) addFile(h *tar.Header, content io.Reader) error {
+func (a *checksumArchive) addFile(h *tar.Header, content io.Reader) error {
 	name, sum := h.Name, sha256.New()
 	h.Name = path.Join(a.dir, name)
 	if err := a.tar.WriteHeader(h); err != nil {

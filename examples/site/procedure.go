@@ -19,7 +19,7 @@ type Timeouts struct {
 	Outage        Duration `json:"outage,omitzero"`
 }
 
-func (t Timeouts) convert() ncn.Timeouts {
+func (t Timeouts) toNCNTimeouts() ncn.Timeouts {
 	return ncn.Timeouts{
 		Boot: t.Boot.Duration, Drain: t.Drain.Duration, Capacity: t.Capacity.Duration, Services: t.Services.Duration,
 		Configuration: t.Configuration.Duration, Validation: t.Validation.Duration, Outage: t.Outage.Duration,
@@ -45,8 +45,8 @@ func convertCommands(commands []Command) (all []ncn.NodeCommand) {
 // maxTimeout keeps the sums of limits, which steps have, from overflowing.
 const maxTimeout = 8760 * time.Hour
 
-func (f *File) checkProcedure(wrong *faults) {
-	t := f.Timeouts.convert()
+func (f *File) checkProcedure(wrong *fieldErrors) {
+	t := f.Timeouts.toNCNTimeouts()
 	if min(t.Boot, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) < 0 {
 		wrong.add("timeouts has a negative time: want one such as 30m")
 	}
@@ -60,7 +60,7 @@ func (f *File) checkProcedure(wrong *faults) {
 	checkCommands(wrong, "afterNode", f.AfterNode)
 }
 
-func checkCommands(wrong *faults, key string, commands []Command) {
+func checkCommands(wrong *fieldErrors, key string, commands []Command) {
 	for i, c := range convertCommands(commands) {
 		if err := c.Check(); err != nil {
 			wrong.add("%s: %s", key, lifecycle.Cause(err))

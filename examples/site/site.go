@@ -131,19 +131,19 @@ func Load(path string) (*Site, error) {
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.Load", "", "the site file: %w", err)
 	}
-	s, err := load(text, filepath.Dir(path))
+	s, err := parseSite(text, filepath.Dir(path))
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.Load", "", "%s: %w", path, err)
 	}
 	return s, nil
 }
 
-func load(text []byte, dir string) (*Site, error) {
+func parseSite(text []byte, dir string) (*Site, error) {
 	var f File
-	if err := f.read(text); err != nil {
+	if err := f.decodeYAML(text); err != nil {
 		return nil, err
 	}
-	if err := f.check(); err != nil {
+	if err := f.validate(); err != nil {
 		return nil, err
 	}
 	for _, p := range f.Paths() {
@@ -157,7 +157,7 @@ func load(text []byte, dir string) (*Site, error) {
 			*p = filepath.Join(dir, *p)
 		}
 	}
-	return f.assemble()
+	return f.buildSite()
 }
 
 // Paths returns the fields that name files and directories of this machine, each under a file name
@@ -174,13 +174,13 @@ func (f *File) Paths() map[string]*string {
 	return paths
 }
 
-// read reads the file field by field, so that every error names its field.
-func (f *File) read(text []byte) error {
+// decodeYAML reads the file field by field, so that every error names its field.
+func (f *File) decodeYAML(text []byte) error {
 	var fields map[string]any
 	if err := yaml.UnmarshalStrict(text, &fields); err != nil {
 		return err
 	}
-	var wrong faults
+	var wrong fieldErrors
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		one, err := json.Marshal(map[string]any{name: fields[name]})
 		if err != nil {
@@ -196,23 +196,23 @@ func (f *File) read(text []byte) error {
 			wrong.add("%s: %s", name, strings.TrimPrefix(err.Error(), "json: "))
 		}
 	}
-	return wrong.err()
+	return wrong.asError()
 }
 
-// faults lists what is wrong with the fields.
-type faults []string
+// fieldErrors lists what is wrong with the fields.
+type fieldErrors []string
 
-func (f *faults) add(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
+func (f *fieldErrors) add(format string, args ...any) { *f = append(*f, fmt.Sprintf(format, args...)) }
 
-func (f faults) err() error {
+func (f fieldErrors) asError() error {
 	if len(f) == 0 {
 		return nil
 	}
 	return errors.New(strings.Join(f, "; "))
 }
 
-func (f *File) check() error {
-	var wrong faults
+func (f *File) validate() error {
+	var wrong fieldErrors
 	if f.Cluster == "" {
 		wrong.add("cluster is missing: want the cluster's name")
 	}
@@ -236,20 +236,20 @@ func (f *File) check() error {
 	f.checkCompute(&wrong)
 	f.Maintenance.checkPlugins(&wrong)
 	f.checkBackups(&wrong)
-	f.BMCs.check(&wrong)
+	f.BMCs.validate(&wrong)
 	f.checkSSH(&wrong)
 	f.checkProcedure(&wrong)
 	if f.Keep.Duration < 0 {
 		wrong.add("keep is %v: want a time such as 2160h", f.Keep)
 	}
-	return wrong.err()
+	return wrong.asError()
 }
 
 // HasKubernetes reports whether the file names a Kubernetes cluster.
 func (f *File) HasKubernetes() bool { return f.Kubeconfig != "" || f.InCluster }
 
-// assemble makes the transports that the file names. The others stay nil.
-func (f File) assemble() (*Site, error) {
+// buildSite makes the transports that the file names. The others stay nil.
+func (f File) buildSite() (*Site, error) {
 	s := &Site{File: f}
 	bmcRoots, err := s.loadAuthorities()
 	if err != nil {
@@ -270,7 +270,7 @@ func (f File) assemble() (*Site, error) {
 		HealthCommand: f.Health,
 		BeforeNode:    convertCommands(f.BeforeNode),
 		AfterNode:     convertCommands(f.AfterNode),
-		Timeouts:      f.Timeouts.convert(),
+		Timeouts:      f.Timeouts.toNCNTimeouts(),
 		Settle:        f.Settle.Duration,
 		Poll:          f.Poll.Duration,
 	}
@@ -299,7 +299,7 @@ func (s *Site) addCrayServices() {
 	}
 	services := csm.Config{Gateway: f.Gateway, HTTP: s.HTTP, Tokens: tokens, Nodes: nodes, DeputyKeys: s.NCN.Credentials}
 	s.NCN.Inventory = csm.NewInventory(services)
-	s.NCN.Power = s.guard(s.NCN.Power, csm.NewLocks(services))
+	s.NCN.Power = s.withLockGuard(s.NCN.Power, csm.NewLocks(services))
 	s.NCN.BSS = bss.New(bss.Config{URL: f.Gateway + "/apis/bss", HTTP: s.HTTP, Tokens: tokens})
 	s.NCN.CFS = csm.NewCFS(services)
 	s.NCN.CPS = csm.NewCPS(services)

@@ -91,8 +91,8 @@ func (bmcLogin) Credential(context.Context, string) (lifecycle.Credential, error
 	return lifecycle.Credential{Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword)}, nil
 }
 
-// sweep asks all BMCs for their state at once, and prints how long each time took.
-func sweep() error {
+// sweepPowerStates asks all BMCs for their state at once, and prints how long each time took.
+func sweepPowerStates() error {
 	var list bmcList
 	if err := json.NewDecoder(os.Stdin).Decode(&list); err != nil {
 		return err
@@ -110,7 +110,7 @@ func sweep() error {
 	}
 	var got swept
 	var err error
-	if got.IPMI, err = times(ipmi.New(ipmi.Config{Credentials: bmcLogin{}, CipherSuites: []int{bmcSuite}}), list.IPMI); err != nil {
+	if got.IPMI, err = timeSweeps(ipmi.New(ipmi.Config{Credentials: bmcLogin{}, CipherSuites: []int{bmcSuite}}), list.IPMI); err != nil {
 		return err
 	}
 	pins, hosts := map[string][]string{}, []string{}
@@ -118,14 +118,14 @@ func sweep() error {
 		pins[host], hosts = []string{pin}, append(hosts, host)
 	}
 	ctl := redfish.New(redfish.Config{Credentials: bmcLogin{}, Pins: pins})
-	got.Redfish, err = times(ctl, hosts)
+	got.Redfish, err = timeSweeps(ctl, hosts)
 	if err := errors.Join(err, ctl.Close()); err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(got)
 }
 
-func times(ctl power.Controller, hosts []string) (ms []float64, err error) {
+func timeSweeps(ctl power.Controller, hosts []string) (ms []float64, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for range sweeps {
@@ -153,22 +153,22 @@ func times(ctl power.Controller, hosts []string) (ms []float64, err error) {
 // TestSweep compares a look at the state of 200 BMCs at once, by one process with this module, by one process of FreeIPMI, and
 // by processes of ipmitool, 32 at a time. The BMCs are the same, in a process of their own.
 func TestSweep(t *testing.T) {
-	ipmipower, ipmitool := program(t, "ipmipower"), program(t, "ipmitool")
+	ipmipower, ipmitool := findProgram(t, "ipmipower"), findProgram(t, "ipmitool")
 	list := startBMCs(t)
 	var text bytes.Buffer
 	require.NoError(t, json.NewEncoder(&text).Encode(list))
 	got := map[string][]float64{}
 	for range *rounds {
 		var ours swept
-		out := finish(t, bytes.NewReader(text.Bytes()), os.Args[0], "-bench.role=sweep", "-bench.profile="+*profile)
+		out := runProgram(t, bytes.NewReader(text.Bytes()), os.Args[0], "-bench.role=sweep", "-bench.profile="+*profile)
 		require.NoError(t, json.Unmarshal(out, &ours))
 		got["IPMI, first"] = append(got["IPMI, first"], ours.IPMI[0])
-		got["IPMI"] = append(got["IPMI"], middle(ours.IPMI[1:]))
+		got["IPMI"] = append(got["IPMI"], medianOf(ours.IPMI[1:]))
 		got["Redfish, first"] = append(got["Redfish, first"], ours.Redfish[0])
-		got["Redfish"] = append(got["Redfish"], middle(ours.Redfish[1:]))
+		got["Redfish"] = append(got["Redfish"], medianOf(ours.Redfish[1:]))
 
 		began := time.Now()
-		out = finish(t, nil, ipmipower, "-D", "LAN_2_0", "-h", strings.Join(list.IPMI, ","), "-u", bmcUser, "-p", bmcPassword,
+		out = runProgram(t, nil, ipmipower, "-D", "LAN_2_0", "-h", strings.Join(list.IPMI, ","), "-u", bmcUser, "-p", bmcPassword,
 			"-I", fmt.Sprint(bmcSuite), "--stat")
 		got["ipmipower"] = append(got["ipmipower"], time.Since(began).Seconds()*1000)
 		require.Equal(t, bmcs, strings.Count(string(out), ": on"), "%s", out)
@@ -178,7 +178,7 @@ func TestSweep(t *testing.T) {
 			hosts[i] = bmcHost(i)
 		}
 		began = time.Now()
-		out = finish(t, strings.NewReader(strings.Join(hosts, "\n")), "xargs", "-P32", "-I{}", ipmitool, "-I", "lanplus", "-H", "{}",
+		out = runProgram(t, strings.NewReader(strings.Join(hosts, "\n")), "xargs", "-P32", "-I{}", ipmitool, "-I", "lanplus", "-H", "{}",
 			"-p", ipmiPort, "-U", bmcUser, "-P", bmcPassword, "-C", fmt.Sprint(bmcSuite), "power", "status")
 		got["ipmitool"] = append(got["ipmitool"], time.Since(began).Seconds()*1000)
 		require.Equal(t, bmcs, strings.Count(string(out), "Chassis Power is on"), "%s", out)
@@ -190,9 +190,9 @@ func TestSweep(t *testing.T) {
 		}
 		t.Logf("sweep of %d BMCs, %s: %s ms", bmcs, who, strings.Join(all, " / "))
 	}
-	ours := middle(got["IPMI"])
+	ours := medianOf(got["IPMI"])
 	t.Logf("sweep of %d BMCs: %.1f times as fast as ipmipower, %.0f times as fast as ipmitool; load %s", bmcs,
-		middle(got["ipmipower"])/ours, middle(got["ipmitool"])/ours, load())
+		medianOf(got["ipmipower"])/ours, medianOf(got["ipmitool"])/ours, readLoadAverage())
 }
 
 func startBMCs(t *testing.T) (list bmcList) {
@@ -213,8 +213,8 @@ func startBMCs(t *testing.T) (list bmcList) {
 	return list
 }
 
-// program returns the path of a program that internal/itest/install.sh installs; without it the test is skipped by its name.
-func program(t *testing.T, name string) string {
+// findProgram returns the path of a program that internal/itest/install.sh installs; without it the test is skipped by its name.
+func findProgram(t *testing.T, name string) string {
 	t.Helper()
 	for _, dir := range []string{"", "/usr/sbin/", "/sbin/"} {
 		if path, err := exec.LookPath(dir + name); err == nil {
@@ -225,8 +225,8 @@ func program(t *testing.T, name string) string {
 	return ""
 }
 
-// finish runs a program to its end, and returns what it printed.
-func finish(t *testing.T, stdin io.Reader, name string, args ...string) []byte {
+// runProgram runs a program to its end, and returns what it printed.
+func runProgram(t *testing.T, stdin io.Reader, name string, args ...string) []byte {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	var problems bytes.Buffer
@@ -236,13 +236,13 @@ func finish(t *testing.T, stdin io.Reader, name string, args ...string) []byte {
 	return out
 }
 
-func middle(all []float64) float64 {
+func medianOf(all []float64) float64 {
 	sorted := slices.Sorted(slices.Values(all))
 	return sorted[len(sorted)/2]
 }
 
-// load is how many processes wanted a processor in the last minute.
-func load() string {
+// readLoadAverage is how many processes wanted a processor in the last minute.
+func readLoadAverage() string {
 	text, _ := os.ReadFile("/proc/loadavg")
 	first, _, _ := strings.Cut(string(text), " ")
 	return first

@@ -54,13 +54,13 @@ func TestMain(m *testing.M) {
 	case "":
 		os.Exit(m.Run())
 	case "serve":
-		err = serve()
+		err = serveCluster()
 	case "serve-bmcs":
 		err = serveBMCs()
 	case "sweep":
-		err = sweep()
+		err = sweepPowerStates()
 	default:
-		err = client(*role)
+		err = runDrainClient(*role)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -68,8 +68,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// serve serves a cluster whose nodes have pods, until standard input ends. Three more nodes take the pods that come again.
-func serve() error {
+// serveCluster serves a cluster whose nodes have pods, until standard input ends. Three more nodes take the pods that come again.
+func serveCluster() error {
 	w := fakes.New(fakes.Layout{Workers: *nodes + 3, EvictTime: evictTime, Pace: 100})
 	k := w.Kubernetes()
 	for n := range *nodes {
@@ -130,8 +130,8 @@ func callName(r *http.Request) string {
 	return r.Method + " " + last
 }
 
-// client drains all nodes at once, and prints how long that took and how much memory it needed.
-func client(role string) error {
+// runDrainClient drains all nodes at once, and prints how long that took and how much memory it needed.
+func runDrainClient(role string) error {
 	rest, err := clientcmd.BuildConfigFromFlags("", *kubeconfig)
 	if err != nil {
 		return err
@@ -143,9 +143,9 @@ func client(role string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
-	one := ours(clientset)
+	one := newOurDrain(clientset)
 	if role == "peer" {
-		one = peer(clientset)
+		one = newKubectlDrain(clientset)
 	}
 	errs := make([]error, *nodes)
 	var wg sync.WaitGroup
@@ -160,7 +160,7 @@ func client(role string) error {
 			return err
 		}
 	}
-	return json.NewEncoder(os.Stdout).Encode(figure{Seconds: took.Seconds(), PeakMiB: peak()})
+	return json.NewEncoder(os.Stdout).Encode(figure{Seconds: took.Seconds(), PeakMiB: peakRSS()})
 }
 
 // figure is what one client measured.
@@ -170,8 +170,8 @@ type figure struct {
 	Calls   map[string]int
 }
 
-// peak is the most memory that this process ever had (proc_pid_status(5), VmHWM).
-func peak() float64 {
+// peakRSS is the most memory that this process ever had (proc_pid_status(5), VmHWM).
+func peakRSS() float64 {
 	text, _ := os.ReadFile("/proc/self/status")
 	for line := range strings.Lines(string(text)) {
 		if rest, ok := strings.CutPrefix(line, "VmHWM:"); ok {
@@ -182,14 +182,14 @@ func peak() float64 {
 	return 0
 }
 
-func ours(clientset kubernetes.Interface) func(context.Context, string) error {
+func newOurDrain(clientset kubernetes.Interface) func(context.Context, string) error {
 	api := kubeclient.New(clientset)
 	return func(ctx context.Context, node string) error {
 		return kube.Drain(ctx, api, node, kube.WithPolicy(kube.Policy{EmptyDir: true}))
 	}
 }
 
-func peer(clientset kubernetes.Interface) func(context.Context, string) error {
+func newKubectlDrain(clientset kubernetes.Interface) func(context.Context, string) error {
 	return func(ctx context.Context, node string) error {
 		helper := &drain.Helper{
 			Ctx: ctx, Client: clientset, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: true,
@@ -213,7 +213,7 @@ func TestDrain(t *testing.T) {
 		got := map[string][]figure{}
 		for range *rounds {
 			for _, role := range []string{"peer", "ours"} {
-				got[role] = append(got[role], measure(t, role, c.nodes, c.pods))
+				got[role] = append(got[role], measureDrain(t, role, c.nodes, c.pods))
 			}
 		}
 		for _, role := range []string{"peer", "ours"} {
@@ -231,7 +231,7 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-func measure(t *testing.T, role string, nodes, pods int) figure {
+func measureDrain(t *testing.T, role string, nodes, pods int) figure {
 	self, err := os.Executable()
 	require.NoError(t, err)
 	config := filepath.Join(t.TempDir(), "kubeconfig")
@@ -251,7 +251,7 @@ func measure(t *testing.T, role string, nodes, pods int) figure {
 	var f figure
 	require.NoError(t, json.Unmarshal(out, &f))
 	f.Calls = callsOf(t, config)
-	require.Zero(t, left(t, config), "pods of the benchmark that are still there")
+	require.Zero(t, countPods(t, config), "pods of the benchmark that are still there")
 
 	require.NoError(t, stdin.Close())
 	require.NoError(t, server.Wait())
@@ -274,7 +274,7 @@ func callsOf(t *testing.T, config string) map[string]int {
 	return calls
 }
 
-func left(t *testing.T, config string) int {
+func countPods(t *testing.T, config string) int {
 	list, err := clientsetOf(t, config).CoreV1().Pods("bench").List(t.Context(), metav1.ListOptions{})
 	require.NoError(t, err)
 	return len(slices.DeleteFunc(list.Items, func(p corev1.Pod) bool { return p.Spec.NodeName == "" }))

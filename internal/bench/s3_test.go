@@ -67,11 +67,11 @@ func TestBackup(t *testing.T) {
 	addr, sshd := startSSHD(t, dir)
 	endpoint, gateway := startGateway(t)
 	orders := backupOrders{
-		Dir: dir, Path: strings.TrimPrefix(plant(t), "/"), Cipher: sshCipher,
+		Dir: dir, Path: strings.TrimPrefix(createTestFiles(t), "/"), Cipher: sshCipher,
 		Endpoint: endpoint, Bucket: s3Bucket, User: s3User, Secret: s3Secret,
 	}
 	client := filepath.Join(t.TempDir(), "s3backup")
-	finish(t, nil, "go", "build", "-o", client, "./s3backup")
+	runProgram(t, nil, "go", "build", "-o", client, "./s3backup")
 	slow := slowLink(t, addr, 50e6)
 	known, err := os.ReadFile(dir + "/known_hosts")
 	require.NoError(t, err)
@@ -107,11 +107,11 @@ func compareBackups(t *testing.T, setting, client string, orders backupOrders) {
 		peer, peerWork := timeShell(t, tar+" | "+rclone+" rcat "+object)
 		timeShell(t, rclone+" deletefile "+object) // or the kernel writes the object to disk during the next measurement
 		var ours backedUp
-		require.NoError(t, json.Unmarshal(finish(t, bytes.NewBuffer(text), client, "-profile="+*profile), &ours))
+		require.NoError(t, json.Unmarshal(runProgram(t, bytes.NewBuffer(text), client, "-profile="+*profile), &ours))
 		require.Greater(t, ours.Bytes, int64(backupFiles*64*mib))
 		t.Logf("backup of 1 GiB, %s: %.2f s, %.2f of the speed of the slower pipe (ssh and tar %.2f s, s3store %.2f s), "+
 			"%.2f of ssh into rclone (%.2f s); read back in %.2f s; peak %.0f MiB; load %s",
-			setting, ours.Stream, max(from, ours.Put)/ours.Stream, from, ours.Put, peer/ours.Stream, peer, ours.ReadBack, ours.PeakMiB, load())
+			setting, ours.Stream, max(from, ours.Put)/ours.Stream, from, ours.Put, peer/ours.Stream, peer, ours.ReadBack, ours.PeakMiB, readLoadAverage())
 		t.Logf("backup of 1 GiB, %s: seconds of all %d cores: the backup %.1f, ssh and tar %.1f, s3store %.1f, ssh into rclone %.1f",
 			setting, runtime.NumCPU(), ours.StreamWork, fromWork, ours.PutWork, peerWork)
 	}
@@ -146,7 +146,7 @@ func limitToHalfACore(t *testing.T, pid int) {
 func timeShell(t *testing.T, command string) (seconds, work float64) {
 	t.Helper()
 	began, busy := time.Now(), cores.Busy()
-	finish(t, nil, "bash", "-o", "pipefail", "-c", command)
+	runProgram(t, nil, "bash", "-o", "pipefail", "-c", command)
 	return time.Since(began).Seconds(), cores.Busy() - busy
 }
 
@@ -188,8 +188,8 @@ func slowLink(t *testing.T, addr string, rate float64) string {
 	return l.Addr().String()
 }
 
-// plant makes the files, and returns their directory.
-func plant(t *testing.T) string {
+// createTestFiles makes the files, and returns their directory.
+func createTestFiles(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	chance := mathrand.NewChaCha8([32]byte{1})
@@ -205,11 +205,11 @@ func plant(t *testing.T) string {
 // startSSHD starts Debian's server on a port of its own, which lets root in with the key that it leaves in dir.
 func startSSHD(t *testing.T, dir string) (addr string, pid int) {
 	t.Helper()
-	sshd := program(t, "sshd")
+	sshd := findProgram(t, "sshd")
 	require.NoFileExists(t, "/etc/cray/xname", "this is a management node: run this elsewhere")
 	require.NoError(t, os.MkdirAll("/run/sshd", 0o755)) // compiled in; the package's service makes it at boot
 	for _, name := range []string{"id", "host"} {
-		finish(t, nil, program(t, "ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f", dir+"/"+name)
+		runProgram(t, nil, findProgram(t, "ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f", dir+"/"+name)
 	}
 	addr = freeAddr(t)
 	_, port, _ := net.SplitHostPort(addr)
@@ -239,7 +239,7 @@ func startGateway(t *testing.T) (url string, pid int) {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
-	gateway, dir, addr := program(t, filepath.Join(cache, "ncnkit-lifecycle", "versitygw-1.8.0")), t.TempDir(), freeAddr(t)
+	gateway, dir, addr := findProgram(t, filepath.Join(cache, "ncnkit-lifecycle", "versitygw-1.8.0")), t.TempDir(), freeAddr(t)
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "data", s3Bucket), 0o700))
 	pid = serveUntilEnd(t, addr, gateway, "--port", addr, "--access", s3User, "--secret", s3Secret, "--keep-alive", "--quiet", "posix", filepath.Join(dir, "data"))
 	return "http://" + addr, pid

@@ -66,7 +66,7 @@ func startCluster(t *testing.T) *cluster {
 	private, public := newSSHKey(t)
 	c.writeFile(t, "id", private)
 	c.writeFile(t, "known_hosts", c.startGuest(t, 1, public)+c.startGuest(t, 2, public))
-	c.ssh = sshrun.New(sshrun.Config{User: "ops", KeyFile: c.path("id"), KnownHosts: c.path("known_hosts"), Timeout: time.Minute})
+	c.ssh = sshrun.New(sshrun.Config{User: "ops", KeyFile: c.filePath("id"), KnownHosts: c.filePath("known_hosts"), Timeout: time.Minute})
 	t.Cleanup(func() { c.ssh.Close() })
 	c.startControlPlane(t)
 	for _, g := range c.guests {
@@ -78,10 +78,10 @@ func startCluster(t *testing.T) *cluster {
 		})
 		c.runOn(t, g, "until [ -e /run/cloud-init/result.json ]; do sleep 1; done")
 	}
-	c.create(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles", "../../kube/kubeclient/clusterrole.yaml")
-	c.create(t, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "testdata/binding.yaml")
-	c.create(t, "/apis/apps/v1/namespaces/default/deployments", "testdata/deployment.yaml")
-	c.create(t, "/apis/policy/v1/namespaces/default/poddisruptionbudgets", "testdata/budget.yaml")
+	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterroles", "../../kube/kubeclient/clusterrole.yaml")
+	c.createObject(t, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", "testdata/binding.yaml")
+	c.createObject(t, "/apis/apps/v1/namespaces/default/deployments", "testdata/deployment.yaml")
+	c.createObject(t, "/apis/policy/v1/namespaces/default/poddisruptionbudgets", "testdata/budget.yaml")
 	return c
 }
 
@@ -102,8 +102,8 @@ write_files:
 - path: /etc/cni/net.d/pods.conf
   content: '{"cniVersion": "0.4.0", "name": "pods", "type": "ptp",
     "ipam": {"type": "host-local", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}'
-`, loginKey, private, public, kubeconfig("admin"), pods))
-	g.qemu = c.start(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults", "-display", "none", "-serial", "stdio",
+`, loginKey, private, public, renderKubeconfig("admin"), pods))
+	g.qemu = c.startProcess(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults", "-display", "none", "-serial", "stdio",
 		"-uuid", fmt.Sprint("11111111-0000-0000-0000-00000000000", n), "-device", "virtio-rng-pci",
 		"-drive", "file="+*images+"/disk,format=raw,if=virtio,snapshot=on",
 		"-netdev", "tap,id=net,script=no,downscript=no,ifname="+g.Name,
@@ -122,12 +122,12 @@ func (c *cluster) startControlPlane(t *testing.T) {
 	require.NoError(t, err)
 	c.writeFile(t, "sa.key", string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})))
 	c.writeFile(t, "tokens", "admin,admin,1,system:masters\nncnctl,ncnctl,2\n")
-	c.writeFile(t, "admin.conf", kubeconfig("admin"))
-	c.writeFile(t, "kubeconfig", kubeconfig("ncnctl"))
-	c.kube = kubeclient.Load(kubeclient.Config{Kubeconfig: c.path("admin.conf")})
+	c.writeFile(t, "admin.conf", renderKubeconfig("admin"))
+	c.writeFile(t, "kubeconfig", renderKubeconfig("ncnctl"))
+	c.kube = kubeclient.Load(kubeclient.Config{Kubeconfig: c.filePath("admin.conf")})
 	bin := *images + "/bin/"
-	etcd := c.start(t, bin+"etcd", "--unsafe-no-fsync")
-	api := c.start(t, bin+"kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs", "--advertise-address="+hostIP,
+	etcd := c.startProcess(t, bin+"etcd", "--unsafe-no-fsync")
+	api := c.startProcess(t, bin+"kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs", "--advertise-address="+hostIP,
 		"--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/24",
 		"--service-account-key-file=sa.key", "--service-account-signing-key-file=sa.key",
 		"--service-account-issuer=https://localhost", "--disable-admission-plugins=ServiceAccount")
@@ -136,11 +136,11 @@ func (c *cluster) startControlPlane(t *testing.T) {
 		return callAPI(t.Context(), http.MethodGet, "/readyz", "") == nil
 	})
 	for _, program := range []string{"kube-controller-manager", "kube-scheduler"} {
-		c.start(t, bin+program, "--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0")
+		c.startProcess(t, bin+program, "--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0")
 	}
 }
 
-func kubeconfig(token string) string {
+func renderKubeconfig(token string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Config
 current-context: test
@@ -162,12 +162,12 @@ func callAPI(ctx context.Context, method, path, yaml string) error {
 		return err
 	}
 	req.Header.Set("Content-Type", "application/yaml")
-	_, err = fetch(client, req)
+	_, err = fetchBody(client, req)
 	return err
 }
 
-// create creates the first object of a YAML file.
-func (c *cluster) create(t *testing.T, collection, file string) {
+// createObject creates the first object of a YAML file.
+func (c *cluster) createObject(t *testing.T, collection, file string) {
 	object, _, _ := strings.Cut(readFile(t, file), "\n---")
 	require.NoError(t, callAPI(t.Context(), http.MethodPost, collection, object))
 }
@@ -191,8 +191,8 @@ type process struct {
 	ended chan struct{}
 }
 
-// start runs a program until the end of the test. A failed test shows the end of the output.
-func (c *cluster) start(t *testing.T, program string, args ...string) *process {
+// startProcess runs a program until the end of the test. A failed test shows the end of the output.
+func (c *cluster) startProcess(t *testing.T, program string, args ...string) *process {
 	log, err := os.CreateTemp(c.dir, filepath.Base(program)+"-*.log")
 	require.NoError(t, err)
 	defer log.Close()
@@ -250,11 +250,11 @@ func newSSHKey(t *testing.T) (private, public string) {
 	return string(pem.EncodeToMemory(block)), strings.TrimSpace(string(ssh.MarshalAuthorizedKey(pub)))
 }
 
-func (c *cluster) path(name string) string { return filepath.Join(c.dir, name) }
+func (c *cluster) filePath(name string) string { return filepath.Join(c.dir, name) }
 
 func (c *cluster) writeFile(t *testing.T, name, text string) {
-	require.NoError(t, os.MkdirAll(filepath.Dir(c.path(name)), 0o700))
-	require.NoError(t, os.WriteFile(c.path(name), []byte(text), 0o600))
+	require.NoError(t, os.MkdirAll(filepath.Dir(c.filePath(name)), 0o700))
+	require.NoError(t, os.WriteFile(c.filePath(name), []byte(text), 0o600))
 }
 
 func readFile(t *testing.T, name string) string {

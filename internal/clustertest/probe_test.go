@@ -50,7 +50,7 @@ func startProbe(t *testing.T, api kube.Objects) *probe {
 func (p *probe) askPod(ctx context.Context, client *http.Client, ip string) {
 	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+ip+":8080/id", nil)
 	sent := time.Now()
-	id, err := fetch(client, req)
+	id, err := fetchBody(client, req)
 	if err != nil || id == "" {
 		return
 	}
@@ -88,7 +88,7 @@ func (p *probe) checkSince(start time.Time, timeout time.Duration) error {
 	return nil
 }
 
-func fetch(client *http.Client, req *http.Request) (string, error) {
+func fetchBody(client *http.Client, req *http.Request) (string, error) {
 	resp, err := client.Do(req)
 	if err != nil {
 		return "", err

@@ -91,7 +91,7 @@ func (c *cluster) runScriptThatReboots(t *testing.T) {
 
 // runNcnctl runs a command that must succeed, and returns its output.
 func (c *cluster) runNcnctl(t *testing.T, args string) string {
-	p := c.start(t, *ncnctl, strings.Fields(args)...)
+	p := c.startProcess(t, *ncnctl, strings.Fields(args)...)
 	waitFor(t, "ncnctl "+args, p.hasEnded)
 	out := readFile(t, p.log)
 	t.Logf("ncnctl %s\n%s", args, out)
@@ -100,7 +100,7 @@ func (c *cluster) runNcnctl(t *testing.T, args string) string {
 }
 
 func (c *cluster) killNcnctlWhen(t *testing.T, args, what string, holds func() bool) {
-	p := c.start(t, *ncnctl, strings.Fields(args)...)
+	p := c.startProcess(t, *ncnctl, strings.Fields(args)...)
 	waitFor(t, what, func() bool { return p.hasEnded() || holds() })
 	p.kill()
 	t.Logf("ncnctl %s\n%s", args, readFile(t, p.log))

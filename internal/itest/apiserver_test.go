@@ -40,12 +40,12 @@ func TestAPIServer(t *testing.T) {
 	for _, version := range []string{"1.20.3", "1.34.3"} {
 		t.Run(version, func(t *testing.T) {
 			s := startAPIServer(t, binary, version)
-			harness := kubetest.Harness{API: s.client(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget, Wait: time.Minute}
+			harness := kubetest.Harness{API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget, Wait: time.Minute}
 			for _, check := range kubetest.Checks() {
 				t.Run(check.Name, func(t *testing.T) { check.Run(t, harness) })
 			}
-			t.Run("volumes and heartbeats", s.readNodeState)
-			t.Run("a drain", s.drain)
+			t.Run("volumes and heartbeats", s.testNodeState)
+			t.Run("a drain", s.testDrain)
 			t.Run("the manifest of the server", s.applyServerManifest)
 		})
 	}
@@ -59,25 +59,25 @@ type apiServer struct {
 
 func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 	t.Helper()
-	bin := kubernetesServer(t, version)
+	bin := findKubernetesBinaries(t, version)
 	dir := t.TempDir()
 	etcd, peer, port := "http://127.0.0.1:"+freePort(t, "tcp"), "http://127.0.0.1:"+freePort(t, "tcp"), freePort(t, "tcp")
-	start(t, filepath.Join(dir, "etcd.log"), etcdmember, "--data-dir", filepath.Join(dir, "etcd"), "--listen-client-urls", etcd,
+	startProcess(t, filepath.Join(dir, "etcd.log"), etcdmember, "--data-dir", filepath.Join(dir, "etcd"), "--listen-client-urls", etcd,
 		"--advertise-client-urls", etcd, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
 		"--initial-cluster", "default="+peer, "--unsafe-no-fsync")
 
-	_, key := newAuthority(t).issue("service-accounts", false)
+	_, key := newAuthority(t).issueCertificate("service-accounts", false)
 	accounts, tokens := filepath.Join(dir, "accounts.key"), filepath.Join(dir, "tokens.csv")
 	require.NoError(t, os.WriteFile(accounts, []byte(key), 0o600))
 	require.NoError(t, os.WriteFile(tokens, []byte("admin,admin,1,system:masters\nrestricted,restricted,2\n"), 0o600))
-	server := start(t, filepath.Join(dir, "apiserver.log"), filepath.Join(bin, "kube-apiserver"), "--etcd-servers", etcd,
+	server := startProcess(t, filepath.Join(dir, "apiserver.log"), filepath.Join(bin, "kube-apiserver"), "--etcd-servers", etcd,
 		"--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1", "--secure-port", port, "--cert-dir", filepath.Join(dir, "certs"),
 		"--token-auth-file", tokens, "--authorization-mode", "RBAC", "--service-cluster-ip-range", "10.0.0.0/24",
 		"--service-account-issuer", "https://kubernetes", "--service-account-key-file", accounts, "--service-account-signing-key-file", accounts,
 		"--disable-admission-plugins", "ServiceAccount,TaintNodesByCondition") // no controller makes accounts, or takes the taint away
 
 	s := &apiServer{url: "https://127.0.0.1:" + port}
-	s.admin = s.clientset(t, "admin")
+	s.admin = s.newClientset(t, "admin")
 	require.Eventually(t, func() bool {
 		select {
 		case <-server.ended:
@@ -94,19 +94,19 @@ func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 		"clusters": [{"name": "c", "cluster": {"server": %q, "insecure-skip-tls-verify": true}}],
 		"users": [{"name": "c", "user": {"token": "admin"}}],
 		"contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}]}`, s.url), 0o600))
-	start(t, filepath.Join(dir, "controllers.log"), filepath.Join(bin, "kube-controller-manager"), "--kubeconfig", kubeconfig,
+	startProcess(t, filepath.Join(dir, "controllers.log"), filepath.Join(bin, "kube-controller-manager"), "--kubeconfig", kubeconfig,
 		"--controllers", "disruption", "--leader-elect=false", "--secure-port", freePort(t, "tcp"), "--bind-address", "127.0.0.1")
 
-	s.populate(t)
+	s.createBaseObjects(t)
 	kubelet, stop := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	wg.Go(func() { s.kubelet(kubelet) })
+	wg.Go(func() { s.runFakeKubelet(kubelet) })
 	t.Cleanup(func() { stop(); wg.Wait() })
 	return s
 }
 
-// kubernetesServer returns the folder with the programs of that version, which install.sh fetches.
-func kubernetesServer(t *testing.T, version string) string {
+// findKubernetesBinaries returns the folder with the programs of that version, which install.sh fetches.
+func findKubernetesBinaries(t *testing.T, version string) string {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
@@ -122,7 +122,7 @@ func kubernetesServer(t *testing.T, version string) string {
 	return ""
 }
 
-func (s *apiServer) clientset(t *testing.T, token string) *kubernetes.Clientset {
+func (s *apiServer) newClientset(t *testing.T, token string) *kubernetes.Clientset {
 	t.Helper()
 	cfg := &rest.Config{Host: s.url, BearerToken: token, QPS: -1, TLSClientConfig: rest.TLSClientConfig{Insecure: true}}
 	connections, err := rest.HTTPClientFor(cfg)
@@ -133,15 +133,15 @@ func (s *apiServer) clientset(t *testing.T, token string) *kubernetes.Clientset 
 	return clients
 }
 
-func (s *apiServer) client(t *testing.T, token string) *kubeclient.Client {
+func (s *apiServer) newClient(t *testing.T, token string) *kubeclient.Client {
 	t.Helper()
-	return kubeclient.New(s.clientset(t, token))
+	return kubeclient.New(s.newClientset(t, token))
 }
 
-// populate makes the node, the namespace, and a user who has only the documented role.
-func (s *apiServer) populate(t *testing.T) {
+// createBaseObjects makes the node, the namespace, and a user who has only the documented role.
+func (s *apiServer) createBaseObjects(t *testing.T) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := testContext(t)
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "ncn-w001", Labels: map[string]string{corev1.LabelHostname: "ncn-w001"}}}
 	node, err := s.admin.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{})
 	require.NoError(t, err)
@@ -162,15 +162,15 @@ func (s *apiServer) populate(t *testing.T) {
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role.Name},
 	}, metav1.CreateOptions{})
 	require.NoError(t, err)
-	restricted := s.client(t, "restricted")
+	restricted := s.newClient(t, "restricted")
 	require.Eventually(t, func() bool {
 		_, err := restricted.Nodes(ctx)
 		return err == nil
 	}, time.Minute, 10*time.Millisecond, "the authorizer reads roles from a cache")
 }
 
-// kubelet ends the pods that are being deleted.
-func (s *apiServer) kubelet(ctx context.Context) {
+// runFakeKubelet ends the pods that are being deleted.
+func (s *apiServer) runFakeKubelet(ctx context.Context) {
 	now := int64(0)
 	for ctx.Err() == nil {
 		changes, err := s.admin.CoreV1().Pods("").Watch(ctx, metav1.ListOptions{})
@@ -254,9 +254,9 @@ func (s *apiServer) waitForBudgetStatus(ctx context.Context, version string, b k
 	})
 }
 
-// drain drains the node against a budget that keeps one of three pods, and then past it.
-func (s *apiServer) drain(t *testing.T) {
-	ctx := bounded(t)
+// testDrain drains the node against a budget that keeps one of three pods, and then past it.
+func (s *apiServer) testDrain(t *testing.T) {
+	ctx := testContext(t)
 	labels := map[string]string{"app": "web"}
 	owner := kube.Owner{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "1", Controller: true}
 	for _, name := range []string{"web-0", "web-1", "web-2"} {
@@ -264,7 +264,7 @@ func (s *apiServer) drain(t *testing.T) {
 			Node: "ncn-w001", Phase: kube.Running}))
 	}
 	require.NoError(t, s.addBudget(ctx, kube.Budget{Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1", Selector: &kube.Selector{MatchLabels: labels}}))
-	c := s.client(t, "restricted")
+	c := s.newClient(t, "restricted")
 	require.Eventually(t, func() bool {
 		budgets, err := c.Budgets(ctx, "default")
 		return err == nil && len(budgets) == 1 && budgets[0].Allowed == 2
@@ -281,29 +281,29 @@ func (s *apiServer) drain(t *testing.T) {
 	require.NoError(t, kube.Drain(ctx, c, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: here})))
 }
 
-// create creates an object as the administrator.
-func (s *apiServer) create(t *testing.T, path, manifest string) {
+// createObject creates an object as the administrator.
+func (s *apiServer) createObject(t *testing.T, path, manifest string) {
 	t.Helper()
 	post := s.admin.RESTClient().Post().AbsPath(path).SetHeader("Content-Type", "application/json")
 	require.NoError(t, post.Body([]byte(manifest)).Do(t.Context()).Error())
 }
 
-func (s *apiServer) readNodeState(t *testing.T) {
-	ctx, c := bounded(t), s.client(t, "restricted")
+func (s *apiServer) testNodeState(t *testing.T) {
+	ctx, c := testContext(t), s.newClient(t, "restricted")
 	_, err := kube.LastHeartbeat(ctx, c, "ncn-w001")
 	require.ErrorIs(t, err, lifecycle.NotFound)
-	s.create(t, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases",
+	s.createObject(t, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases",
 		`{"metadata":{"name":"ncn-w001"},"spec":{"renewTime":"2024-01-02T03:04:05.000006Z"}}`)
 	beat, err := kube.LastHeartbeat(ctx, c, "ncn-w001")
 	require.NoError(t, err)
 	require.Equal(t, time.Date(2024, 1, 2, 3, 4, 5, 6000, time.UTC), beat)
 
-	s.create(t, "/api/v1/persistentvolumes", `{"metadata":{"name":"pv-1"},"spec":{"accessModes":["ReadWriteOnce"],
+	s.createObject(t, "/api/v1/persistentvolumes", `{"metadata":{"name":"pv-1"},"spec":{"accessModes":["ReadWriteOnce"],
 		"capacity":{"storage":"1Gi"},"csi":{"driver":"rbd","volumeHandle":"1"}}}`)
 	_, err = s.admin.CoreV1().Nodes().PatchStatus(ctx, "ncn-w001",
 		[]byte(`{"status":{"volumesAttached":[{"name":"kubernetes.io/csi/rbd^1"}]}}`))
 	require.NoError(t, err)
-	s.create(t, "/apis/storage.k8s.io/v1/volumeattachments",
+	s.createObject(t, "/apis/storage.k8s.io/v1/volumeattachments",
 		`{"metadata":{"name":"csi-2"},"spec":{"attacher":"rbd","nodeName":"ncn-w001","source":{"persistentVolumeName":"pv-2"}}}`)
 	_, err = s.admin.StorageV1().VolumeAttachments().Patch(ctx, "csi-2", types.MergePatchType,
 		[]byte(`{"status":{"attached":true}}`), metav1.PatchOptions{}, "status")

@@ -32,17 +32,17 @@ type cephLab struct {
 
 const cephHosts, cephOSDs = 4, 8
 
-func (l *cephLab) file(name string) string { return filepath.Join(l.dir, name) }
+func (l *cephLab) filePath(name string) string { return filepath.Join(l.dir, name) }
 
 func startCeph(t *testing.T) *cephLab {
 	t.Helper()
 	began := time.Now()
 	l := &cephLab{t: t, dir: t.TempDir(), osds: make([]*process, cephOSDs)}
-	modules := l.file("modules")
+	modules := l.filePath("modules")
 	require.NoError(t, os.Mkdir(modules, 0o700))
-	require.NoError(t, os.Mkdir(l.file("hosts"), 0o700))
-	t.Setenv("CEPH_CONF", l.file("ceph.conf"))
-	t.Setenv("CEPH_HOSTS", l.file("hosts"))
+	require.NoError(t, os.Mkdir(l.filePath("hosts"), 0o700))
+	t.Setenv("CEPH_CONF", l.filePath("ceph.conf"))
+	t.Setenv("CEPH_HOSTS", l.filePath("hosts"))
 	t.Setenv("TMPDIR", l.dir) // cephadm leaves its keys there
 	for _, module := range strings.Fields("balancer cephadm crash devicehealth mgr_module.py mgr_util.py orchestrator pg_autoscaler progress rbd_support status telemetry volumes") {
 		require.NoError(t, os.Symlink("/usr/share/ceph/mgr/"+module, filepath.Join(modules, module))) // all would take a minute to load
@@ -85,26 +85,26 @@ osd objectstore = memstore
 		mons = append(mons, "v2:127.0.0.1:"+freePort(t, "tcp"))
 		monmap = append(monmap, "--addv", fmt.Sprintf("ncn-s00%d", i), "["+mons[i-1]+"]")
 	}
-	l.do(program(t, "monmaptool", "ceph-mon"), append(monmap, l.file("monmap"))...)
+	l.runCommand(findProgram(t, "monmaptool", "ceph-mon"), append(monmap, l.filePath("monmap"))...)
 	conf = strings.Replace(conf, "[global]\n", "[global]\nmon host = "+strings.Join(mons, " ")+"\n", 1)
-	require.NoError(t, os.WriteFile(l.file("ceph.conf"), []byte(conf), 0o600))
-	l.do("ceph-authtool", "--create-keyring", l.file("keyring"), "--gen-key", "-n", "mon.", "--cap", "mon", "allow *")
+	require.NoError(t, os.WriteFile(l.filePath("ceph.conf"), []byte(conf), 0o600))
+	l.runCommand("ceph-authtool", "--create-keyring", l.filePath("keyring"), "--gen-key", "-n", "mon.", "--cap", "mon", "allow *")
 	for _, name := range []string{"client.admin", "mgr.x"} {
-		l.do("ceph-authtool", l.file("keyring"), "--gen-key", "-n", name, "--cap", "mon", "allow *", "--cap", "osd", "allow *", "--cap", "mgr", "allow *", "--cap", "mds", "allow *")
+		l.runCommand("ceph-authtool", l.filePath("keyring"), "--gen-key", "-n", name, "--cap", "mon", "allow *", "--cap", "osd", "allow *", "--cap", "mgr", "allow *", "--cap", "mds", "allow *")
 	}
 	for i := range cephOSDs {
-		l.do("ceph-authtool", l.file("keyring"), "--gen-key", "-n", fmt.Sprintf("osd.%d", i), "--cap", "mon", "allow profile osd", "--cap", "osd", "allow *", "--cap", "mgr", "allow profile osd")
+		l.runCommand("ceph-authtool", l.filePath("keyring"), "--gen-key", "-n", fmt.Sprintf("osd.%d", i), "--cap", "mon", "allow profile osd", "--cap", "osd", "allow *", "--cap", "mgr", "allow profile osd")
 	}
 	for i := 1; i <= 3; i++ {
 		id := fmt.Sprintf("ncn-s00%d", i)
-		l.do(program(t, "ceph-mon", "ceph-mon"), "--mkfs", "-i", id, "--monmap", l.file("monmap"), "--keyring", l.file("keyring"))
+		l.runCommand(findProgram(t, "ceph-mon", "ceph-mon"), "--mkfs", "-i", id, "--monmap", l.filePath("monmap"), "--keyring", l.filePath("keyring"))
 		l.startMonitor(i)
 	}
-	program(t, "ceph", "ceph-common")
-	program(t, "ceph-osd", "ceph-osd")
-	start(t, l.file("mgr"), program(t, "ceph-mgr", "ceph-mgr"), "-i", "x", "-f")
+	findProgram(t, "ceph", "ceph-common")
+	findProgram(t, "ceph-osd", "ceph-osd")
+	startProcess(t, l.filePath("mgr"), findProgram(t, "ceph-mgr", "ceph-mgr"), "-i", "x", "-f")
 	l.makeOSDs(1, 2, 3, 4)
-	l.prepare(fsid)
+	l.createHostsAndPool(fsid)
 	t.Logf("Ceph runs after %v", time.Since(began).Round(time.Second))
 	return l
 }
@@ -123,10 +123,10 @@ func (l *cephLab) makeOSDs(hosts ...int) {
 	several.Stdin = strings.NewReader(create.String())
 	out, err := several.CombinedOutput()
 	require.NoError(l.t, err, "%s", out)
-	l.must("auth", "import", "-i", l.file("keyring"))
+	l.mustRunCeph("auth", "import", "-i", l.filePath("keyring"))
 	var all sync.WaitGroup
 	for _, i := range osds {
-		data := l.file(fmt.Sprintf("osd.%d", i))
+		data := l.filePath(fmt.Sprintf("osd.%d", i))
 		require.NoError(l.t, errors.Join(os.RemoveAll(data), os.Mkdir(data, 0o700)))
 		all.Go(func() {
 			mkfs := exec.CommandContext(l.t.Context(), "ceph-osd", "-i", fmt.Sprint(i), "--mkfs", "--osd-uuid", osdUUID(i))
@@ -143,50 +143,50 @@ func (l *cephLab) makeOSDs(hosts ...int) {
 
 func osdUUID(osd int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d", osd) }
 
-// prepare gives the cluster its hosts, and a pool with three copies.
-func (l *cephLab) prepare(fsid string) {
+// createHostsAndPool gives the cluster its hosts, and a pool with three copies.
+func (l *cephLab) createHostsAndPool(fsid string) {
 	for i := 1; i <= cephHosts; i++ {
 		var daemons []string
 		for _, name := range []string{fmt.Sprintf("mon.ncn-s00%d", i), fmt.Sprintf("osd.%d", 2*i-2), fmt.Sprintf("osd.%d", 2*i-1)} {
 			daemons = append(daemons, fmt.Sprintf(`{"style": "cephadm:v1", "name": %q, "fsid": %q, "state": "running", "version": "16.2.15",
 				"container_id": "0f2a7c1d9e44", "container_image_id": "4a5b6c7d8e9f"}`, name, fsid))
 		}
-		require.NoError(l.t, os.WriteFile(l.file(fmt.Sprintf("hosts/10.252.1.%d", i)), []byte("["+strings.Join(daemons, ",")+"]"), 0o600))
+		require.NoError(l.t, os.WriteFile(l.filePath(fmt.Sprintf("hosts/10.252.1.%d", i)), []byte("["+strings.Join(daemons, ",")+"]"), 0o600))
 	}
-	soonCeph(l.t, "the orchestrator", func() bool { _, _, status := l.ceph("orch", "set", "backend", "cephadm"); return status == 0 })
-	l.must("config", "set", "mgr", "mgr/cephadm/warn_on_stray_hosts", "false")
-	l.must("config", "set", "mgr", "mgr/cephadm/warn_on_stray_daemons", "false")
-	l.must("cephadm", "generate-key")
+	waitForCeph(l.t, "the orchestrator", func() bool { _, _, status := l.runCeph("orch", "set", "backend", "cephadm"); return status == 0 })
+	l.mustRunCeph("config", "set", "mgr", "mgr/cephadm/warn_on_stray_hosts", "false")
+	l.mustRunCeph("config", "set", "mgr", "mgr/cephadm/warn_on_stray_daemons", "false")
+	l.mustRunCeph("cephadm", "generate-key")
 	for i := 1; i <= cephHosts; i++ {
-		l.must("orch", "host", "add", fmt.Sprintf("ncn-s00%d", i))
+		l.mustRunCeph("orch", "host", "add", fmt.Sprintf("ncn-s00%d", i))
 	}
-	l.must("osd", "pool", "create", "data", "16", "16")
-	l.must("osd", "pool", "application", "enable", "data", "rbd")
-	l.healthy()
+	l.mustRunCeph("osd", "pool", "create", "data", "16", "16")
+	l.mustRunCeph("osd", "pool", "application", "enable", "data", "rbd")
+	l.waitHealthy()
 }
 
-// healthy waits until Ceph is.
-func (l *cephLab) healthy() {
+// waitHealthy waits until Ceph is.
+func (l *cephLab) waitHealthy() {
 	l.t.Helper()
-	soonCeph(l.t, "Ceph to be healthy", func() bool { out, _, _ := l.ceph("health"); return out == "HEALTH_OK\n" })
+	waitForCeph(l.t, "Ceph to be healthy", func() bool { out, _, _ := l.runCeph("health"); return out == "HEALTH_OK\n" })
 }
 
-func soonCeph(t *testing.T, what string, holds func() bool) {
+func waitForCeph(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for end := time.Now().Add(5 * time.Minute); !holds(); time.Sleep(200 * time.Millisecond) {
 		require.Less(t, time.Now(), end, what)
 	}
 }
 
-func (l *cephLab) do(name string, args ...string) string {
+func (l *cephLab) runCommand(name string, args ...string) string {
 	l.t.Helper()
 	out, err := exec.CommandContext(l.t.Context(), name, args...).CombinedOutput()
 	require.NoError(l.t, err, "%s %s: %s", name, args, out)
 	return string(out)
 }
 
-// ceph runs a command of the administrator.
-func (l *cephLab) ceph(args ...string) (stdout, stderr string, status int) {
+// runCeph runs a command of the administrator.
+func (l *cephLab) runCeph(args ...string) (stdout, stderr string, status int) {
 	var out, errs bytes.Buffer
 	cmd := exec.CommandContext(l.t.Context(), "ceph", args...)
 	cmd.Stdout, cmd.Stderr = &out, &errs
@@ -194,44 +194,44 @@ func (l *cephLab) ceph(args ...string) (stdout, stderr string, status int) {
 	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
 }
 
-func (l *cephLab) must(args ...string) string {
+func (l *cephLab) mustRunCeph(args ...string) string {
 	l.t.Helper()
-	out, errs, status := l.ceph(args...)
+	out, errs, status := l.runCeph(args...)
 	require.Zero(l.t, status, "ceph %s: %s", args, errs)
 	return out
 }
 
 func (l *cephLab) startMonitor(host int) {
 	id := fmt.Sprintf("ncn-s00%d", host)
-	l.mons[host-1] = start(l.t, l.file(id), "ceph-mon", "-i", id, "-f")
+	l.mons[host-1] = startProcess(l.t, l.filePath(id), "ceph-mon", "-i", id, "-f")
 }
 
 func (l *cephLab) startOSDs(host int) {
 	for _, i := range []int{2*host - 2, 2*host - 1} {
-		l.osds[i] = start(l.t, l.file(fmt.Sprintf("osd.%d.out", i)), "ceph-osd", "-i", fmt.Sprint(i), "-f")
+		l.osds[i] = startProcess(l.t, l.filePath(fmt.Sprintf("osd.%d.out", i)), "ceph-osd", "-i", fmt.Sprint(i), "-f")
 	}
 }
 
-// down ends the daemons of a host, and up starts them.
-func (l *cephLab) down(host int) {
-	l.end(host)
-	soonCeph(l.t, "the daemons to be seen down", func() bool {
-		health, _, _ := l.ceph("health")
-		return strings.Contains(health, "mons down") && strings.Count(l.must("osd", "dump"), " down ") == 2
+// takeHostDown ends the daemons of a host, and up starts them.
+func (l *cephLab) takeHostDown(host int) {
+	l.stopDaemons(host)
+	waitForCeph(l.t, "the daemons to be seen down", func() bool {
+		health, _, _ := l.runCeph("health")
+		return strings.Contains(health, "mons down") && strings.Count(l.mustRunCeph("osd", "dump"), " down ") == 2
 	})
 }
 
-func (l *cephLab) end(host int) {
+func (l *cephLab) stopDaemons(host int) {
 	for _, i := range []int{2*host - 2, 2*host - 1} {
 		l.osds[i].stop(l.t)
 	}
 	l.mons[host-1].stop(l.t)
 }
 
-func (l *cephLab) up(host int) {
+func (l *cephLab) bringHostUp(host int) {
 	l.startMonitor(host)
 	l.startOSDs(host)
-	l.healthy()
+	l.waitHealthy()
 }
 
 // Run implements lifecycle.Runner.
@@ -262,14 +262,14 @@ func (n cephNodes) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Com
 	}
 	switch c.Name {
 	case "ncn.ceph-service":
-		n.l.end(int(node.Name[len(node.Name)-1] - '0'))
+		n.l.stopDaemons(int(node.Name[len(node.Name)-1] - '0'))
 	case "ncn.ceph-look", "ncn.ceph-noout", "ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-return":
 		out, err = n.l.Run(ctx, node, c)
 	}
 	if c.Name == "ncn.ceph-return" && err == nil { // what the orchestrator would do on the node
 		host := int(c.Args[0][len(c.Args[0])-1] - '0')
 		n.l.startMonitor(host)
-		if osds := n.l.must("osd", "ls-tree", c.Args[0]); osds == "" {
+		if osds := n.l.mustRunCeph("osd", "ls-tree", c.Args[0]); osds == "" {
 			n.l.makeOSDs(host)
 		} else {
 			n.l.startOSDs(host)
@@ -290,26 +290,26 @@ func TestCeph(t *testing.T) {
 	defer cancel()
 
 	require.NoError(t, ncn.Rebuild(ctx, site.Host("ncn-s002"), ncn.Storage))
-	kept := storedIn(l, "osd.2 ")
+	kept := readOSDUUID(l, "osd.2 ")
 	require.NoError(t, ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()))
-	require.Equal(t, kept, storedIn(l, "osd.2 "))
-	require.Equal(t, "HEALTH_OK\n", l.must("health"))
+	require.Equal(t, kept, readOSDUUID(l, "osd.2 "))
+	require.Equal(t, "HEALTH_OK\n", l.mustRunCeph("health"))
 	require.Empty(t, w.Check())
 
-	l.down(3)
+	l.takeHostDown(3)
 	reboot, err := site.Host("ncn-s001").Plan(ctx, ncn.OpReboot)
 	require.NoError(t, err)
 	steps, err := lifecycle.DryRun(ctx, reboot)
 	require.NoError(t, err)
 	require.Contains(t, fmt.Sprint(steps), "host ncn-s003 (root=default) (2 osds) is down")
-	l.must("osd", "out", "4", "5") // as Ceph does after ten minutes
+	l.mustRunCeph("osd", "out", "4", "5") // as Ceph does after ten minutes
 	err = ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
 	require.ErrorContains(t, err, "has 3 copies on as many nodes, and 2 other nodes")
 }
 
-// storedIn returns the UUID of an OSD.
-func storedIn(l *cephLab, osd string) string {
-	for line := range strings.Lines(l.must("osd", "dump")) {
+// readOSDUUID returns the UUID of an OSD.
+func readOSDUUID(l *cephLab, osd string) string {
+	for line := range strings.Lines(l.mustRunCeph("osd", "dump")) {
 		if strings.HasPrefix(line, osd) {
 			return line[strings.LastIndex(line, " "):]
 		}
@@ -394,15 +394,15 @@ func TestRecordCeph(t *testing.T) {
 			fmt.Fprintln(&record, line)
 			switch words[1] {
 			case "down":
-				l.down(int(words[2][len(words[2])-1] - '0'))
+				l.takeHostDown(int(words[2][len(words[2])-1] - '0'))
 			case "up":
-				l.up(int(words[2][len(words[2])-1] - '0'))
+				l.bringHostUp(int(words[2][len(words[2])-1] - '0'))
 			case "moved":
-				soonCeph(t, "the data to move", func() bool { _, _, status := l.ceph("osd", "safe-to-destroy", "0", "1"); return status == 0 })
-				l.healthy()
+				waitForCeph(t, "the data to move", func() bool { _, _, status := l.runCeph("osd", "safe-to-destroy", "0", "1"); return status == 0 })
+				l.waitHealthy()
 			}
 		default:
-			out, errs, status := l.ceph(words...)
+			out, errs, status := l.runCeph(words...)
 			fmt.Fprintf(&record, "$ ceph %s\n%s", line, out)
 			if out != "" && !strings.HasSuffix(out, "\n") {
 				fmt.Fprintln(&record)

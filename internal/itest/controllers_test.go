@@ -40,30 +40,30 @@ const (
 // TestControllers runs three processes of examples/server on three members of etcd. They share no
 // file that they write, except the backups.
 func TestControllers(t *testing.T) {
-	member, server := build(t, "./etcdmember"), build(t, "github.com/ncnkit/lifecycle/examples/server")
+	member, server := buildCommand(t, "./etcdmember"), buildCommand(t, "github.com/ncnkit/lifecycle/examples/server")
 	t.Run("takeovers", func(t *testing.T) {
 		t.Parallel()
-		takeovers(startControllers(t, member, server, 31))
+		testTakeovers(startControllers(t, member, server, 31))
 	})
 	t.Run("admission and a lost quorum", func(t *testing.T) {
 		t.Parallel()
-		admissionAndLostQuorum(startControllers(t, member, server, 4))
+		testAdmissionAndLostQuorum(startControllers(t, member, server, 4))
 	})
 }
 
-// takeovers rebuilds one worker undisturbed, and 30 while their drivers are killed 10 times and
+// testTakeovers rebuilds one worker undisturbed, and 30 while their drivers are killed 10 times and
 // paused 10 times, at moments that are spread over a run.
-func takeovers(c *controllers) {
-	c.awaitDone(c.submit(0, worker(1)))
-	records := c.head(worker(1)).Rev
+func testTakeovers(c *controllers) {
+	c.awaitDone(c.submitRebuild(0, workerName(1)))
+	records := c.findRun(workerName(1)).Rev
 	var took []time.Duration
 	for i := range 10 {
 		after := 1 + int64(i*7+9)%10*(records-8)/9 // 7 and 10 are coprime: each tenth of the run once
-		killed, bystander, paused := worker(3*i+2), worker(3*i+3), worker(3*i+4)
+		killed, bystander, paused := workerName(3*i+2), workerName(3*i+3), workerName(3*i+4)
 
 		// The kill loses the answer to any call, and meets the other job anywhere.
 		moment := c.holdAt(killed, after, func(fakes.Call) bool { return true })
-		ids := []string{c.submit(i%3, killed), c.submit((i+1)%3, bystander)}
+		ids := []string{c.submitRebuild(i%3, killed), c.submitRebuild((i+1)%3, bystander)}
 		driver, delay := c.replaceDriver(killed, moment, syscall.SIGKILL)
 		c.startServer(driver)
 		c.awaitDone(ids...)
@@ -72,7 +72,7 @@ func takeovers(c *controllers) {
 		// The paused driver wakes up with an old answer, while its successor works. Nothing can fence a
 		// pause between the check of the lease and a command, so the pause comes during a read.
 		moment = c.holdAt(paused, after, isUnfencedRead)
-		id := c.submit(i%3, paused)
+		id := c.submitRebuild(i%3, paused)
 		driver, delay = c.replaceDriver(paused, moment, syscall.SIGSTOP)
 		require.NoError(c, c.servers[driver].cmd.Process.Signal(syscall.SIGCONT))
 		c.awaitDone(id)
@@ -92,7 +92,7 @@ func isUnfencedRead(call fakes.Call) bool {
 	return call.Op == fakes.BSSGet || call.Op == fakes.KubeRead || call.Name == "ncn.inspect"
 }
 
-func admissionAndLostQuorum(c *controllers) {
+func testAdmissionAndLostQuorum(c *controllers) {
 	const shared = "ncn-w002"
 	moment := c.holdAt(shared, 20, isUnfencedRead)
 	var codes [2]int
@@ -100,7 +100,9 @@ func admissionAndLostQuorum(c *controllers) {
 	var errs [2]error
 	var wg sync.WaitGroup
 	for i, other := range []string{"ncn-w001", "ncn-w003"} {
-		wg.Go(func() { codes[i], errs[i] = c.send(i, "POST", "/ncn/rebuild", rebuildRequest(shared, other), &jobs[i]) })
+		wg.Go(func() {
+			codes[i], errs[i] = c.sendRequest(i, "POST", "/ncn/rebuild", rebuildRequest(shared, other), &jobs[i])
+		})
 	}
 	wg.Wait()
 	require.NoError(c, cmp.Or(errs[:]...))
@@ -109,7 +111,7 @@ func admissionAndLostQuorum(c *controllers) {
 
 	release := c.awaitHold(moment)
 	for i := range c.servers {
-		require.Equal(c, c.head(shared).Owner, c.status(i, id).Driver, "each server tells who drives the job")
+		require.Equal(c, c.findRun(shared).Owner, c.getJobStatus(i, id).Driver, "each server tells who drives the job")
 	}
 	for _, name := range []string{"etcd-1", "etcd-2"} {
 		require.NoError(c, c.etcd.Stop(name))
@@ -126,7 +128,7 @@ func admissionAndLostQuorum(c *controllers) {
 	c.checkRebuiltOnce(2)
 }
 
-func worker(n int) string { return fmt.Sprintf("ncn-w%03d", n) }
+func workerName(n int) string { return fmt.Sprintf("ncn-w%03d", n) }
 
 func rebuildRequest(hosts ...string) string {
 	text, _ := json.Marshal(map[string]any{"hosts": hosts})
@@ -216,14 +218,14 @@ func (c *controllers) fetchToken(tokenURL string, login map[string]any) string {
 
 func (c *controllers) startServer(i int) {
 	log := filepath.Join(c.TempDir(), "server.log")
-	p := start(c.T, log, c.binary, filepath.Join(c.dir, fmt.Sprintf("server-%d.yaml", i)))
+	p := startProcess(c.T, log, c.binary, filepath.Join(c.dir, fmt.Sprintf("server-%d.yaml", i)))
 	c.Cleanup(func() {
 		if text, _ := os.ReadFile(log); c.Failed() {
 			c.Logf("server %d, pid %d:\n%s", i, p.cmd.Process.Pid, text[max(0, len(text)-3000):])
 		}
 	})
-	c.await("a server to listen", func() bool {
-		require.False(c, p.gone(), "the server has ended")
+	c.waitUntil("a server to listen", func() bool {
+		require.False(c, p.hasExited(), "the server has ended")
 		text, _ := os.ReadFile(log)
 		found := regexp.MustCompile(`"serving","url":"(.*?)"`).FindSubmatch(text)
 		if found != nil {
@@ -233,15 +235,15 @@ func (c *controllers) startServer(i int) {
 	})
 }
 
-// await polls in the test's own goroutine, so that the condition may fail the test.
-func (c *controllers) await(what string, holds func() bool) {
+// waitUntil polls in the test's own goroutine, so that the condition may fail the test.
+func (c *controllers) waitUntil(what string, holds func() bool) {
 	c.Helper()
 	for end := time.Now().Add(controllerWait); !holds(); time.Sleep(20 * time.Millisecond) {
 		require.True(c, time.Now().Before(end), "waited for %s", what)
 	}
 }
 
-func (c *controllers) send(server int, method, path, body string, answer *job.Status) (code int, err error) {
+func (c *controllers) sendRequest(server int, method, path, body string, answer *job.Status) (code int, err error) {
 	req, err := http.NewRequestWithContext(c.Context(), method, c.urls[server]+path, strings.NewReader(body))
 	if err != nil {
 		return 0, err
@@ -255,16 +257,16 @@ func (c *controllers) send(server int, method, path, body string, answer *job.St
 	return resp.StatusCode, json.NewDecoder(resp.Body).Decode(answer)
 }
 
-func (c *controllers) submit(server int, host string) string {
+func (c *controllers) submitRebuild(server int, host string) string {
 	var status job.Status
-	code, err := c.send(server, "POST", "/ncn/rebuild", rebuildRequest(host), &status)
+	code, err := c.sendRequest(server, "POST", "/ncn/rebuild", rebuildRequest(host), &status)
 	require.NoError(c, err)
 	require.Equal(c, http.StatusAccepted, code, status.Message)
 	return status.ID
 }
 
-func (c *controllers) status(server int, id string) (status job.Status) {
-	code, err := c.send(server, "GET", "/ncn/rebuild/"+id, "", &status)
+func (c *controllers) getJobStatus(server int, id string) (status job.Status) {
+	code, err := c.sendRequest(server, "GET", "/ncn/rebuild/"+id, "", &status)
 	require.NoError(c, err)
 	require.Equal(c, http.StatusOK, code, status.Message)
 	return status
@@ -280,8 +282,8 @@ func (c *controllers) awaitDone(ids ...string) {
 	}
 }
 
-// head returns the only run of a host.
-func (c *controllers) head(host string) lifecycle.Head {
+// findRun returns the only run of a host.
+func (c *controllers) findRun(host string) lifecycle.Head {
 	heads, err := c.journal.Find(c.Context(), lifecycle.Query{Target: host})
 	require.NoError(c, err)
 	require.Len(c, heads, 1)
@@ -332,16 +334,16 @@ func (c *controllers) awaitHold(h *hold) (release func()) {
 // time until another one has resumed the run.
 func (c *controllers) replaceDriver(host string, moment *hold, signal syscall.Signal) (server int, took time.Duration) {
 	release := c.awaitHold(moment)
-	run := c.head(host)
+	run := c.findRun(host)
 	server = slices.IndexFunc(c.servers[:], func(p *process) bool {
 		return strings.HasSuffix(run.Owner, fmt.Sprint(" pid ", p.cmd.Process.Pid))
 	})
 	require.GreaterOrEqual(c, server, 0, run.Owner)
 	p, signaled := c.servers[server], time.Now()
 	require.NoError(c, p.cmd.Process.Signal(signal))
-	c.await("the signal", func() bool { return p.gone() || p.isStopped() })
+	c.waitUntil("the signal", func() bool { return p.hasExited() || p.isStopped() })
 	release()
-	c.await("the takeover", func() bool {
+	c.waitUntil("the takeover", func() bool {
 		records, err := c.journal.Records(c.Context(), run.Run)
 		require.NoError(c, err)
 		i := slices.IndexFunc(records, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResume && r.Rev > run.Rev })

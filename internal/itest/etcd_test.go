@@ -38,7 +38,7 @@ type authority struct {
 
 func newAuthority(t *testing.T) *authority {
 	a := &authority{t: t}
-	cert, key := a.issue("ca", true)
+	cert, key := a.issueCertificate("ca", true)
 	block, _ := pem.Decode([]byte(cert))
 	parsed, err := x509.ParseCertificate(block.Bytes)
 	require.NoError(t, err)
@@ -49,8 +49,8 @@ func newAuthority(t *testing.T) *authority {
 	return a
 }
 
-// issue returns a certificate for 127.0.0.1 and its key, as PEM.
-func (a *authority) issue(name string, isCA bool) (cert, key string) {
+// issueCertificate returns a certificate for 127.0.0.1 and its key, as PEM.
+func (a *authority) issueCertificate(name string, isCA bool) (cert, key string) {
 	a.t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(a.t, err)
@@ -99,15 +99,15 @@ type etcdNodes struct {
 
 // TestEtcd runs package etcd against three real members, each a process of its own.
 func TestEtcd(t *testing.T) {
-	e := startEtcd(t, build(t, "./etcdmember"), []string{"ncn-m001", "ncn-m002", "ncn-m003"},
+	e := startEtcd(t, buildCommand(t, "./etcdmember"), []string{"ncn-m001", "ncn-m002", "ncn-m003"},
 		"--heartbeat-interval", "300", "--election-timeout", "3000") // a machine under load is a normal machine
 	for _, test := range []struct {
 		name string
 		run  func(*testing.T, *etcdNodes)
 	}{
 		{"conformance", func(t *testing.T, e *etcdNodes) { etcdtest.Run(t, e.cluster, e) }},
-		{"members are rebuilt under writes", rebuildUnderWrites},
-		{"other voters fail", otherVotersFail},
+		{"members are rebuilt under writes", testRebuildUnderWrites},
+		{"other voters fail", testOtherVotersFail},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			began := time.Now()
@@ -123,7 +123,7 @@ func startEtcd(t *testing.T, binary string, names []string, flags ...string) *et
 	dir := t.TempDir()
 	e := &etcdNodes{t: t, binary: binary, flags: flags, certs: dir}
 	ca := newAuthority(t)
-	cert, key := ca.issue("server", false)
+	cert, key := ca.issueCertificate("server", false)
 	for file, text := range map[string]string{"ca.crt": ca.pem, "server.crt": cert, "server.key": key} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
 	}
@@ -134,9 +134,9 @@ func startEtcd(t *testing.T, binary string, names []string, flags ...string) *et
 		e.nodes, endpoints = append(e.nodes, n), append(endpoints, n.https)
 	}
 	for _, n := range e.nodes {
-		e.start(n, "new")
+		e.startMember(n, "new")
 	}
-	cert, key = ca.issue("client", false)
+	cert, key = ca.issueCertificate("client", false)
 	e.client = lifecycle.Credential{Username: cert, Password: lifecycle.NewSecret(key)}
 	e.ca = lifecycle.Credential{Password: lifecycle.NewSecret(ca.pem)}
 	e.cluster = etcdv3.New(etcdv3.Config{
@@ -145,13 +145,13 @@ func startEtcd(t *testing.T, binary string, names []string, flags ...string) *et
 	return e
 }
 
-func (e *etcdNodes) start(n *etcdNode, state string) {
+func (e *etcdNodes) startMember(n *etcdNode, state string) {
 	e.t.Helper()
 	var all []string
 	for _, node := range e.nodes {
 		all = append(all, node.name+"="+node.peer)
 	}
-	n.process = start(e.t, n.dir+".log", e.binary, append([]string{
+	n.process = startProcess(e.t, n.dir+".log", e.binary, append([]string{
 		"--name", n.name, "--data-dir", n.dir,
 		"--listen-peer-urls", n.peer, "--initial-advertise-peer-urls", n.peer,
 		"--listen-client-urls", n.https + "," + n.http, "--advertise-client-urls", n.https,
@@ -161,35 +161,35 @@ func (e *etcdNodes) start(n *etcdNode, state string) {
 	}, e.flags...)...)
 }
 
-func (e *etcdNodes) node(name string) *etcdNode {
+func (e *etcdNodes) findMember(name string) *etcdNode {
 	return e.nodes[slices.IndexFunc(e.nodes, func(n *etcdNode) bool { return n.name == name })]
 }
 
 func (e *etcdNodes) Start(name string) error {
-	e.start(e.node(name), "existing")
+	e.startMember(e.findMember(name), "existing")
 	return nil
 }
 
 func (e *etcdNodes) Stop(name string) error {
-	e.node(name).process.stop(e.t)
+	e.findMember(name).process.stop(e.t)
 	return nil
 }
 
 func (e *etcdNodes) Erase(name string) error {
 	_ = e.Stop(name)
-	return os.RemoveAll(e.node(name).dir)
+	return os.RemoveAll(e.findMember(name).dir)
 }
 
 func (e *etcdNodes) Pause(name string) error {
-	return e.node(name).process.cmd.Process.Signal(syscall.SIGSTOP)
+	return e.findMember(name).process.cmd.Process.Signal(syscall.SIGSTOP)
 }
 
 func (e *etcdNodes) Resume(name string) error {
-	return e.node(name).process.cmd.Process.Signal(syscall.SIGCONT)
+	return e.findMember(name).process.cmd.Process.Signal(syscall.SIGCONT)
 }
 
-// healthy waits until all members are healthy.
-func (e *etcdNodes) healthy() []etcd.Member {
+// waitHealthy waits until all members are healthy.
+func (e *etcdNodes) waitHealthy() []etcd.Member {
 	e.t.Helper()
 	var members []etcd.Member
 	require.Eventually(e.t, func() bool {
@@ -201,16 +201,16 @@ func (e *etcdNodes) healthy() []etcd.Member {
 }
 
 // I1: each member is rebuilt, one after another, while another process writes: no acknowledged write is lost.
-func rebuildUnderWrites(t *testing.T, e *etcdNodes) {
-	members := e.healthy()
+func testRebuildUnderWrites(t *testing.T, e *etcdNodes) {
+	members := e.waitHealthy()
 	urls := []string{e.nodes[0].http, e.nodes[1].http, e.nodes[2].http}
-	writer := start(t, filepath.Join(t.TempDir(), "acknowledged"), e.binary, append([]string{"write"}, urls...)...)
+	writer := startProcess(t, filepath.Join(t.TempDir(), "acknowledged"), e.binary, append([]string{"write"}, urls...)...)
 	for _, m := range members {
 		joined, err := etcd.Prepare(t.Context(), e.cluster, m.Name, m.Peer, func(context.Context) error { return e.Erase(m.Name) })
 		require.NoError(t, err)
 		require.NotEqual(t, m.ID, joined.ID)
 		require.NoError(t, e.Start(m.Name))
-		e.healthy()
+		e.waitHealthy()
 	}
 	writer.stop(t)
 	out, err := exec.Command(e.binary, append([]string{"read"}, urls...)...).Output()
@@ -230,8 +230,8 @@ func rebuildUnderWrites(t *testing.T, e *etcdNodes) {
 }
 
 // Fault rows 8 and 9: other voters fail before and after one has left.
-func otherVotersFail(t *testing.T, e *etcdNodes) {
-	members := e.healthy()
+func testOtherVotersFail(t *testing.T, e *etcdNodes) {
+	members := e.waitHealthy()
 	m, other := members[0], members[1]
 
 	require.NoError(t, e.Pause(other.Name))
@@ -248,10 +248,10 @@ func otherVotersFail(t *testing.T, e *etcdNodes) {
 	require.NoError(t, e.Stop(other.Name)) // one of two: the quorum is lost
 	_, err = etcd.Join(t.Context(), e.cluster, m.Peer, m.ID, etcd.WithTimeout(7*time.Second))
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.ErrorContains(t, err, e.node(other.Name).https)
+	require.ErrorContains(t, err, e.findMember(other.Name).https)
 	require.NoError(t, e.Start(other.Name))
 	_, err = etcd.Join(t.Context(), e.cluster, m.Peer, m.ID)
 	require.NoError(t, err)
 	require.NoError(t, e.Start(m.Name))
-	e.healthy()
+	e.waitHealthy()
 }

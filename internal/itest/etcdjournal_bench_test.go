@@ -53,7 +53,7 @@ func TestEtcdJournalCost(t *testing.T) {
 	if *benchHosts == 0 {
 		t.Skip("make bench sets -journal.hosts")
 	}
-	e := startJournalEtcd(t, build(t, "./etcdmember"), 3, "--unsafe-no-fsync=false")
+	e := startJournalEtcd(t, buildCommand(t, "./etcdmember"), 3, "--unsafe-no-fsync=false")
 	j, ctx := openJournal(t, e.journalConfig()), t.Context()
 	jobs := job.New(j, idleKind())
 	measure := func(what string, f func() error) {
@@ -77,7 +77,7 @@ func TestEtcdJournalCost(t *testing.T) {
 		measure("find "+what, func() error { _, err := j.Find(ctx, q); return err })
 	}
 
-	c := e.dial(t)
+	c := e.newClient(t)
 	status, err := c.Status(ctx, e.nodes[0].http)
 	require.NoError(t, err)
 	_, err = c.Compact(ctx, status.Header.Revision, clientv3.WithCompactPhysical())

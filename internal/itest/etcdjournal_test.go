@@ -29,7 +29,7 @@ import (
 func startJournalEtcd(t *testing.T, binary string, members int, flags ...string) *etcdNodes {
 	t.Helper()
 	e := startEtcd(t, binary, []string{"etcd-1", "etcd-2", "etcd-3"}[:members], flags...)
-	e.healthy()
+	e.waitHealthy()
 	return e
 }
 
@@ -53,8 +53,8 @@ func openJournal(t *testing.T, cfg etcdjournal.Config) *etcdjournal.Journal {
 	return j
 }
 
-// dial returns a client of the first member, as etcdctl is one.
-func (e *etcdNodes) dial(t *testing.T) *clientv3.Client {
+// newClient returns a client of the first member, as etcdctl is one.
+func (e *etcdNodes) newClient(t *testing.T) *clientv3.Client {
 	t.Helper()
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{e.nodes[0].http}, Logger: zap.NewNop()})
 	require.NoError(t, err)
@@ -65,15 +65,15 @@ func (e *etcdNodes) dial(t *testing.T) *clientv3.Client {
 // expireLeases ends the leases of all drivers of a journal.
 func (e *etcdNodes) expireLeases(t *testing.T, cfg etcdjournal.Config) {
 	t.Helper()
-	c := e.dial(t)
-	locks, err := c.Get(bounded(t), cfg.Prefix+"live/target/", clientv3.WithPrefix())
+	c := e.newClient(t)
+	locks, err := c.Get(testContext(t), cfg.Prefix+"live/target/", clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Len(t, locks.Kvs, 1)
 	id := clientv3.LeaseID(locks.Kvs[0].Lease)
-	lease, err := c.TimeToLive(bounded(t), id)
+	lease, err := c.TimeToLive(testContext(t), id)
 	require.NoError(t, err)
 	require.Equal(t, cfg.Lease, time.Duration(lease.GrantedTTL)*time.Second, "etcd would end the lease after this time")
-	_, err = c.Revoke(bounded(t), id)
+	_, err = c.Revoke(testContext(t), id)
 	require.NoError(t, err)
 }
 
@@ -98,30 +98,32 @@ func countRecords(t *testing.T, j lifecycle.Journal, run string) int {
 }
 
 func TestEtcdJournal(t *testing.T) {
-	binary := build(t, "./etcdmember")
+	binary := buildCommand(t, "./etcdmember")
 	e := startJournalEtcd(t, binary, 3)
 	for _, test := range []struct {
 		name string
 		run  func(*testing.T, *etcdNodes)
 	}{
-		{"conformance", journalConforms},
-		{"a write whose answer is lost happens once", lostAnswers},
-		{"an unknown outcome ends the lease", unknownOutcome},
-		{"a failed release is repeated", failedRelease},
-		{"a process gets a new lease after an expiry", newSession},
-		{"large plans", largePlans},
-		{"damage", damagedKeys},
-		{"host keys", sharedHostKeys},
-		{"a wrong certificate is no outage", wrongCertificate},
-		{"members", journalMembers},
-		{"no append fails while a member hangs", memberHangs},
+		{"conformance", testJournalConformance},
+		{"a write whose answer is lost happens once", testLostAnswers},
+		{"an unknown outcome ends the lease", testUnknownOutcome},
+		{"a failed release is repeated", testFailedRelease},
+		{"a process gets a new lease after an expiry", testNewSession},
+		{"large plans", testLargePlans},
+		{"damage", testDamagedKeys},
+		{"host keys", testSharedHostKeys},
+		{"a wrong certificate is no outage", testWrongCertificate},
+		{"members", testJournalMembers},
+		{"no append fails while a member hangs", testMemberHangs},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, e) })
 	}
-	t.Run("a full quota", func(t *testing.T) { fullQuota(t, startJournalEtcd(t, binary, 1, "--quota-backend-bytes", "2000000")) })
+	t.Run("a full quota", func(t *testing.T) {
+		testFullQuota(t, startJournalEtcd(t, binary, 1, "--quota-backend-bytes", "2000000"))
+	})
 }
 
-func journalConforms(t *testing.T, e *etcdNodes) {
+func testJournalConformance(t *testing.T, e *etcdNodes) {
 	run := func(name string, f func(journaltest.TB)) { t.Run(name, func(t *testing.T) { f(t) }) }
 	journaltest.Run(run, func(tb journaltest.TB) journaltest.Store {
 		t, cfg := tb.(*testing.T), e.journalConfig()
@@ -147,14 +149,14 @@ func startEtcdRelay(t *testing.T, member *etcdNode) *etcdRelay {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	r := &etcdRelay{url: "http://" + listener.Addr().String()}
-	t.Cleanup(func() { _ = listener.Close(); r.cut() })
+	t.Cleanup(func() { _ = listener.Close(); r.closeConnections() })
 	go func() {
 		for {
 			client, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			go r.serve(client, strings.TrimPrefix(member.http, "http://"))
+			go r.relayConnection(client, strings.TrimPrefix(member.http, "http://"))
 		}
 	}()
 	return r
@@ -164,7 +166,7 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-func (r *etcdRelay) serve(client net.Conn, addr string) {
+func (r *etcdRelay) relayConnection(client net.Conn, addr string) {
 	defer client.Close()
 	r.conns.Store(client, true)
 	server, err := net.Dial("tcp", addr)
@@ -193,8 +195,8 @@ func (r *etcdRelay) serve(client net.Conn, addr string) {
 	}), client)
 }
 
-// cut closes all connections.
-func (r *etcdRelay) cut() {
+// closeConnections closes all connections.
+func (r *etcdRelay) closeConnections() {
 	for conn := range r.conns.Range {
 		_ = conn.(net.Conn).Close()
 	}
@@ -206,7 +208,7 @@ func (r *etcdRelay) loseAnswer(t *testing.T, marker string, write func() error, 
 	r.marker.Store(&marker)
 	result := make(chan error, 1)
 	go func() { result <- write() }()
-	soon(t, "the write", isApplied)
+	waitUntil(t, "the write", isApplied)
 	require.Nil(t, r.marker.Load(), "the answer was not lost")
 	then()
 	return <-result
@@ -221,9 +223,9 @@ func openRelayed(t *testing.T, e *etcdNodes) (r *etcdRelay, relayed, direct *etc
 	return r, openJournal(t, cfg), direct
 }
 
-func lostAnswers(t *testing.T, e *etcdNodes) {
+func testLostAnswers(t *testing.T, e *etcdNodes) {
 	r, j, other := openRelayed(t, e)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	require.NoError(t, other.Release(ctx, beginRun(t, other, "r1")))
 	head := func() lifecycle.Head {
 		heads, _ := other.Find(ctx, lifecycle.Query{})
@@ -234,22 +236,22 @@ func lostAnswers(t *testing.T, e *etcdNodes) {
 	require.NoError(t, r.loseAnswer(t, "second", func() (err error) {
 		lease, err = j.Acquire(ctx, "r1", "r1", "second")
 		return err
-	}, func() bool { return head().Owner == "second" }, r.cut))
+	}, func() bool { return head().Owner == "second" }, r.closeConnections))
 	require.EqualValues(t, 2, lease.Epoch)
 
 	intent := lifecycle.Record{Type: lifecycle.RecordIntent, Step: "wipe"}
 	require.NoError(t, r.loseAnswer(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
-		func() bool { return head().Rev == 2 }, r.cut))
+		func() bool { return head().Rev == 2 }, r.closeConnections))
 	require.NoError(t, j.Append(ctx, lease, intent))
 	require.Equal(t, 3, countRecords(t, other, "r1"))
 
 	countRequests := func() int { requests, _ := other.Signals(ctx, "r1"); return len(requests) }
 	require.NoError(t, r.loseAnswer(t, "lunch", func() error { return j.Signal(ctx, "r1", lifecycle.Request{Because: "lunch"}) },
-		func() bool { return countRequests() > 0 }, r.cut))
+		func() bool { return countRequests() > 0 }, r.closeConnections))
 	require.Equal(t, 1, countRequests())
 }
 
-func unknownOutcome(t *testing.T, e *etcdNodes) {
+func testUnknownOutcome(t *testing.T, e *etcdNodes) {
 	r, j, other := openRelayed(t, e)
 	lease, intent := beginRun(t, j, "r1"), lifecycle.Record{Type: lifecycle.RecordIntent, Step: "wipe"}
 	ctx, interrupt := context.WithCancel(t.Context())
@@ -257,7 +259,7 @@ func unknownOutcome(t *testing.T, e *etcdNodes) {
 	err := r.loseAnswer(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
 		func() bool { records, _ := other.Records(ctx, "r1"); return len(records) == 2 }, interrupt)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-	r.cut()
+	r.closeConnections()
 
 	require.ErrorIs(t, j.Holds(t.Context(), lease), lifecycle.Conflict)
 	require.ErrorIs(t, j.Append(t.Context(), lease, intent), lifecycle.Conflict)
@@ -268,7 +270,7 @@ func unknownOutcome(t *testing.T, e *etcdNodes) {
 	require.Equal(t, 3, countRecords(t, other, "r1"))
 }
 
-func failedRelease(t *testing.T, e *etcdNodes) {
+func testFailedRelease(t *testing.T, e *etcdNodes) {
 	cfg, r := e.journalConfig(), startEtcdRelay(t, e.nodes[0])
 	other := openJournal(t, cfg)
 	cfg.Endpoints, cfg.Timeout = []string{r.url}, 3*time.Second
@@ -276,7 +278,7 @@ func failedRelease(t *testing.T, e *etcdNodes) {
 	released, kept := beginRun(t, j, "r1"), beginRun(t, j, "r2")
 
 	r.isDown.Store(true)
-	r.cut()
+	r.closeConnections()
 	var outage error
 	var wg sync.WaitGroup
 	wg.Go(func() { outage = j.Holds(t.Context(), kept) })
@@ -288,11 +290,11 @@ func failedRelease(t *testing.T, e *etcdNodes) {
 	require.ErrorIs(t, err, lifecycle.Conflict)
 
 	r.isDown.Store(false)
-	soon(t, "the release", func() bool { _, err := other.Acquire(t.Context(), "r1", "r1", "second"); return err == nil })
+	waitUntil(t, "the release", func() bool { _, err := other.Acquire(t.Context(), "r1", "r1", "second"); return err == nil })
 	require.NoError(t, j.Holds(t.Context(), kept), "the lease of the process has not expired")
 }
 
-func newSession(t *testing.T, e *etcdNodes) {
+func testNewSession(t *testing.T, e *etcdNodes) {
 	cfg := e.journalConfig()
 	j := openJournal(t, cfg)
 	old := beginRun(t, j, "r1")
@@ -320,7 +322,7 @@ func hostNames(n int) []string {
 	return hosts
 }
 
-func largePlans(t *testing.T, e *etcdNodes) {
+func testLargePlans(t *testing.T, e *etcdNodes) {
 	j := openJournal(t, e.journalConfig())
 	r := &rollout.Rollout{ID: "large", Hosts: hostNames(50_000)}
 	require.NoError(t, r.Create(t.Context(), lifecycle.WithJournal(j)))
@@ -337,8 +339,8 @@ func largePlans(t *testing.T, e *etcdNodes) {
 	require.NoError(t, j.Append(t.Context(), lease, planRecord("r1")))
 }
 
-func damagedKeys(t *testing.T, e *etcdNodes) {
-	cfg, c, ctx := e.journalConfig(), e.dial(t), bounded(t)
+func testDamagedKeys(t *testing.T, e *etcdNodes) {
+	cfg, c, ctx := e.journalConfig(), e.newClient(t), testContext(t)
 	j := openJournal(t, cfg)
 	lease := beginRun(t, j, "r1")
 	require.NoError(t, j.Append(ctx, lease, lifecycle.Record{Type: lifecycle.RecordResume}))
@@ -370,7 +372,7 @@ func damagedKeys(t *testing.T, e *etcdNodes) {
 	require.ErrorIs(t, j.Append(ctx, lease, lifecycle.Record{Type: lifecycle.RecordResume}), lifecycle.Conflict)
 }
 
-func sharedHostKeys(t *testing.T, e *etcdNodes) {
+func testSharedHostKeys(t *testing.T, e *etcdNodes) {
 	cfg, node := e.journalConfig(), lifecycle.Node{Name: "ncn-w001"}
 	j, other := openJournal(t, cfg), openJournal(t, cfg)
 	for _, want := range [][]string{nil, {"ssh-ed25519 AAAA", "ssh-rsa BBBB"}, {"ssh-ed25519 CCCC"}} {
@@ -383,7 +385,7 @@ func sharedHostKeys(t *testing.T, e *etcdNodes) {
 	}
 }
 
-func wrongCertificate(t *testing.T, e *etcdNodes) {
+func testWrongCertificate(t *testing.T, e *etcdNodes) {
 	cfg := e.journalConfig()
 	cfg.Credentials.(secrets)[etcdjournal.CACredential] = lifecycle.Credential{Password: lifecycle.NewSecret(newAuthority(t).pem)}
 	_, err := openJournal(t, cfg).Find(t.Context(), lifecycle.Query{})
@@ -391,18 +393,18 @@ func wrongCertificate(t *testing.T, e *etcdNodes) {
 	require.ErrorContains(t, err, etcdjournal.CACredential)
 }
 
-func journalMembers(t *testing.T, e *etcdNodes) {
-	want := e.healthy()
+func testJournalMembers(t *testing.T, e *etcdNodes) {
+	want := e.waitHealthy()
 	for i := range want {
 		want[i].Healthy = false
-		require.Equal(t, e.node(want[i].Name).https, want[i].Client)
+		require.Equal(t, e.findMember(want[i].Name).https, want[i].Client)
 	}
 	members, err := openJournal(t, e.journalConfig()).Members(t.Context())
 	require.NoError(t, err)
 	require.ElementsMatch(t, want, members)
 }
 
-func memberHangs(t *testing.T, e *etcdNodes) {
+func testMemberHangs(t *testing.T, e *etcdNodes) {
 	j := openJournal(t, e.journalConfig())
 	lease := beginRun(t, j, "r1")
 	require.NoError(t, e.Pause("etcd-3"))
@@ -413,8 +415,8 @@ func memberHangs(t *testing.T, e *etcdNodes) {
 	require.Equal(t, 1+len(e.nodes), countRecords(t, j, "r1"))
 }
 
-func fullQuota(t *testing.T, e *etcdNodes) {
-	j, ctx := openJournal(t, e.journalConfig()), bounded(t)
+func testFullQuota(t *testing.T, e *etcdNodes) {
+	j, ctx := openJournal(t, e.journalConfig()), testContext(t)
 	lease, err := beginRun(t, j, "r1"), error(nil)
 	for err == nil {
 		err = j.Append(ctx, lease, planRecord("r1", randomFacts(50_000)...))

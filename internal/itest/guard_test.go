@@ -112,7 +112,7 @@ func installGuard(t *testing.T, bin, images, actual string) {
 
 // Refused commands never reach the real program, which a printing stub replaces here.
 func TestGuard(t *testing.T) {
-	root(t)
+	requireRoot(t)
 	dir := t.TempDir()
 	bin, images, elsewhere, actual := dir+"/bin", dir+"/images", dir+"/elsewhere", dir+"/real"
 	for _, d := range []string{bin, images, elsewhere, actual} {
@@ -125,7 +125,7 @@ func TestGuard(t *testing.T) {
 
 	attach := func(dir, name string) string {
 		image := filepath.Join(dir, name)
-		blank(t, image, 1<<20)
+		createSparseFile(t, image, 1<<20)
 		dev := attachLoop(t, image, false)
 		t.Cleanup(func() { detachLoop(t, dev, image) })
 		return dev
@@ -136,7 +136,7 @@ func TestGuard(t *testing.T) {
 	require.NoError(t, os.WriteFile(images+"/file", nil, 0o600))
 
 	ask := func(words ...string) (string, error) {
-		out, err := exec.CommandContext(bounded(t), filepath.Join(bin, words[0]), words[1:]...).Output()
+		out, err := exec.CommandContext(testContext(t), filepath.Join(bin, words[0]), words[1:]...).Output()
 		return strings.TrimSpace(string(out)), err
 	}
 	const unused = `sysopen(my $f, $ARGV[0], O_RDONLY | O_EXCL) or die "$ARGV[0]: $!\n"`

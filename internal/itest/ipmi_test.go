@@ -29,15 +29,15 @@ const (
 	boardUUID   = "00112233-4455-4677-8899-aabbccddeeff"
 )
 
-// vault is Credentials with one answer.
-type vault lifecycle.Credential
+// fixedCredential is Credentials with one answer.
+type fixedCredential lifecycle.Credential
 
-func (v vault) Credential(context.Context, string) (lifecycle.Credential, error) {
+func (v fixedCredential) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential(v), nil
 }
 
-func login(user, password string) vault {
-	return vault{Username: user, Password: lifecycle.NewSecret(password)}
+func newCredential(user, password string) fixedCredential {
+	return fixedCredential{Username: user, Password: lifecycle.NewSecret(password)}
 }
 
 // chassis is what ipmi_sim calls for a machine: "get <what>…" prints "<what>:<value>", "set <what> <value>…" does it. This
@@ -64,16 +64,16 @@ while [ $# -gt 0 ]; do
 done
 `
 
-// simulator is OpenIPMI's ipmi_sim with one machine.
-type simulator struct {
+// ipmiSimulator is OpenIPMI's ipmi_sim with one machine.
+type ipmiSimulator struct {
 	power.BMC
 	dir string // where its state is: "did" has a line for all that was done to the machine
 }
 
 // startSimulator starts one whose machine is off. Its GUID is boardUUID in the byte order of IPMI v2.0 §20.8.
-func startSimulator(t *testing.T) simulator {
+func startSimulator(t *testing.T) ipmiSimulator {
 	t.Helper()
-	bin := program(t, "ipmi_sim", "openipmi")
+	bin := findProgram(t, "ipmi_sim", "openipmi")
 	dir := t.TempDir()
 	write := func(name, text string, mode os.FileMode) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), mode))
@@ -100,19 +100,19 @@ chassis_control "`+dir+`/chassis.sh `+dir+`"
 startnow false
 user 2 true "`+bmcUser+`" "`+bmcPassword+`" admin 10 none md2 md5 straight
 `, 0o600)
-		p := start(t, fmt.Sprintf("%s/log-%d", dir, try), bin, "-c", dir+"/lan.conf", "-f", dir+"/bmc.emu", "-s", dir+"/state", "-n")
+		p := startProcess(t, fmt.Sprintf("%s/log-%d", dir, try), bin, "-c", dir+"/lan.conf", "-f", dir+"/bmc.emu", "-s", dir+"/state", "-n")
 		bmc := power.BMC{Name: bmcName, Host: "127.0.0.1:" + port}
-		ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), Timeout: 2 * time.Second})
-		soon(t, "ipmi_sim answers", func() bool {
-			_, err := ctl.State(bounded(t), bmc)
-			return err == nil || p.gone()
+		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), Timeout: 2 * time.Second})
+		waitUntil(t, "ipmi_sim answers", func() bool {
+			_, err := ctl.State(testContext(t), bmc)
+			return err == nil || p.hasExited()
 		})
-		if !p.gone() {
-			return simulator{bmc, dir}
+		if !p.hasExited() {
+			return ipmiSimulator{bmc, dir}
 		}
 	}
 	t.Fatal("ipmi_sim does not start")
-	return simulator{}
+	return ipmiSimulator{}
 }
 
 // Against an implementation of IPMI that is not ours, the adapter passes the suite. Its known differences: it does not speak
@@ -125,7 +125,7 @@ func TestIPMISimulator(t *testing.T) {
 	defer silent.Close()
 	for name, suites := range map[string][]int{"suite 3": {3}, "suite 17, then 3": nil} {
 		t.Run(name, func(t *testing.T) {
-			ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: suites})
+			ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: suites})
 			powertest.Run(t, powertest.Harness{
 				Controller: ctl, BMC: bmc, UUID: boardUUID, Wait: 4 * time.Second,
 				Silent:       power.BMC{Name: "silent", Host: silent.LocalAddr().String()},
@@ -133,34 +133,34 @@ func TestIPMISimulator(t *testing.T) {
 			})
 		})
 	}
-	_, err = ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: []int{17}}).State(bounded(t), bmc)
+	_, err = ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{17}}).State(testContext(t), bmc)
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 	require.ErrorContains(t, err, "refuses cipher suite 17")
 }
 
 func TestIPMISimulatorRefuses(t *testing.T) {
 	bmc := startSimulator(t).BMC
-	for name, who := range map[string]vault{
-		"wrong password": login(bmcUser, "canary-secret"),
-		"no password":    login(bmcUser, ""),
-		"unknown user":   login("nobody", bmcPassword),
+	for name, who := range map[string]fixedCredential{
+		"wrong password": newCredential(bmcUser, "canary-secret"),
+		"no password":    newCredential(bmcUser, ""),
+		"unknown user":   newCredential("nobody", bmcPassword),
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctl := ipmi.New(ipmi.Config{Credentials: who})
-			_, err := ctl.State(bounded(t), bmc)
+			_, err := ctl.State(testContext(t), bmc)
 			require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
 			require.NotContains(t, err.Error(), "canary")
-			err = ctl.Do(bounded(t), bmc, power.ActionOn)
+			err = ctl.Do(testContext(t), bmc, power.ActionOn)
 			require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
 		})
 	}
-	state, err := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword)}).State(bounded(t), bmc)
+	state, err := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword)}).State(testContext(t), bmc)
 	require.NoError(t, err)
 	require.Equal(t, power.Off, state)
 }
 
-// fake is our own BMC, what is behind it, and what it saw.
-type fake struct {
+// fakeBMC is our own BMC, what is behind it, and what it saw.
+type fakeBMC struct {
 	machine *powertest.Machine
 	srv     *fakebmc.Server
 	host    string
@@ -170,9 +170,9 @@ type fake struct {
 	seen []fakebmc.Event
 }
 
-func startFake(t *testing.T, initial power.State) *fake {
+func startFakeBMC(t *testing.T, initial power.State) *fakeBMC {
 	t.Helper()
-	f := &fake{machine: &powertest.Machine{Initial: initial, UUID: boardUUID}}
+	f := &fakeBMC{machine: &powertest.Machine{Initial: initial, UUID: boardUUID}}
 	var err error
 	f.srv, err = fakebmc.Serve(fakebmc.Config{
 		BMC: power.BMC{Name: bmcName}, Backend: f.machine, Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword),
@@ -189,8 +189,8 @@ func startFake(t *testing.T, initial power.State) *fake {
 	return f
 }
 
-// suites are the cipher suites of the sessions that were opened, each once.
-func (f *fake) suites() map[int]bool {
+// usedCipherSuites are the cipher suites of the sessions that were opened, each once.
+func (f *fakeBMC) usedCipherSuites() map[int]bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	used := map[int]bool{}
@@ -202,24 +202,24 @@ func (f *fake) suites() map[int]bool {
 	return used
 }
 
-// output runs a client that must succeed, and returns what it printed.
-func output(t *testing.T, path string, args ...string) string {
+// commandOutput runs a client that must succeed, and returns what it printed.
+func commandOutput(t *testing.T, path string, args ...string) string {
 	t.Helper()
-	out, err := exec.CommandContext(bounded(t), path, args...).CombinedOutput()
+	out, err := exec.CommandContext(testContext(t), path, args...).CombinedOutput()
 	require.NoError(t, err, "%s: %s", strings.Join(args, " "), out)
 	return strings.TrimSpace(string(out))
 }
 
 // The client that operators use sees a BMC in ours, bit for bit.
 func TestIPMIToolOnOurBMC(t *testing.T) {
-	tool := program(t, "ipmitool", "ipmitool")
+	tool := findProgram(t, "ipmitool", "ipmitool")
 	for _, suite := range []int{3, 17} {
 		t.Run(fmt.Sprint("suite ", suite), func(t *testing.T) {
-			f := startFake(t, power.Off)
+			f := startFakeBMC(t, power.Off)
 			common := []string{"-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword, "-C", fmt.Sprint(suite)}
 			ipmitool := func(words string) string {
 				t.Helper()
-				return output(t, tool, append(common[:len(common):len(common)], strings.Fields(words)...)...)
+				return commandOutput(t, tool, append(common[:len(common):len(common)], strings.Fields(words)...)...)
 			}
 			require.Regexp(t, `(?m)^System Power +: off$`, ipmitool("chassis status"))
 			require.Regexp(t, `(?m)^System GUID +: `+boardUUID+`$`, ipmitool("mc guid smbios"))
@@ -240,21 +240,21 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 			require.Contains(t, got, "Options apply to all future boots")
 			require.Contains(t, got, "BIOS EFI boot")
 			require.Contains(t, got, "Force PXE")
-			kept, err := f.machine.Boot(bounded(t), power.BMC{})
+			kept, err := f.machine.Boot(testContext(t), power.BMC{})
 			require.NoError(t, err)
 			require.Equal(t, power.Boot{Device: power.PXE, EFI: true, Persistent: true}, kept)
 
 			require.Empty(t, cmp.Diff([]power.Action{power.ActionOn, power.ActionCycle, power.ActionReset, power.ActionSoftOff, power.ActionOff}, f.machine.Actions()))
-			require.Equal(t, map[int]bool{suite: true}, f.suites())
+			require.Equal(t, map[int]bool{suite: true}, f.usedCipherSuites())
 			require.Zero(t, f.srv.Sessions(), "every session was closed")
 
-			out, err := exec.CommandContext(bounded(t), tool, append(common, "power", "cycle")...).CombinedOutput()
+			out, err := exec.CommandContext(testContext(t), tool, append(common, "power", "cycle")...).CombinedOutput()
 			require.Error(t, err, "a cycle of a machine that is off")
 			require.Contains(t, string(out), "Command not supported in present state")
 		})
 	}
-	f := startFake(t, power.On)
-	out, err := exec.CommandContext(bounded(t), tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", "wrong", "-C", "17",
+	f := startFakeBMC(t, power.On)
+	out, err := exec.CommandContext(testContext(t), tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", "wrong", "-C", "17",
 		"power", "off").CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "Unable to establish IPMI v2 / RMCP+ session")
@@ -263,9 +263,9 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 
 // ipmitool reads the boot override that our client has written.
 func TestIPMIToolReadsWhatWeWrote(t *testing.T) {
-	tool := program(t, "ipmitool", "ipmitool")
-	f := startFake(t, power.On)
-	ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword)})
+	tool := findProgram(t, "ipmitool", "ipmitool")
+	f := startFakeBMC(t, power.On)
+	ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword)})
 	bmc := power.BMC{Name: bmcName, Host: f.srv.Addr()}
 	for want, boot := range map[string]power.Boot{
 		"a004000000": {Device: power.PXE, EFI: true},
@@ -273,20 +273,20 @@ func TestIPMIToolReadsWhatWeWrote(t *testing.T) {
 		"8004000000": {Device: power.PXE},
 		"8000000000": {Device: power.DeviceNone}, // valid flags that name no device
 	} {
-		require.NoError(t, power.SetBoot(bounded(t), ctl, bmc, boot))
-		got := output(t, tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword, "-C", "17", "chassis", "bootparam", "get", "5")
+		require.NoError(t, power.SetBoot(testContext(t), ctl, bmc, boot))
+		got := commandOutput(t, tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword, "-C", "17", "chassis", "bootparam", "get", "5")
 		require.Contains(t, got, "Boot parameter data: "+want, "%v", boot)
 	}
 }
 
 func TestFreeIPMIOnOurBMC(t *testing.T) {
-	tool := program(t, "ipmipower", "freeipmi-tools")
+	tool := findProgram(t, "ipmipower", "freeipmi-tools")
 	for _, suite := range []int{3, 17} {
 		t.Run(fmt.Sprint("suite ", suite), func(t *testing.T) {
-			f := startFake(t, power.On)
+			f := startFakeBMC(t, power.On)
 			ipmipower := func(flags ...string) string {
 				t.Helper()
-				return output(t, tool, append([]string{
+				return commandOutput(t, tool, append([]string{
 					"-D", "LAN_2_0", "-h", f.srv.Addr(), "-u", bmcUser, "-p", bmcPassword, "-I", fmt.Sprint(suite),
 				}, flags...)...)
 			}
@@ -295,7 +295,7 @@ func TestFreeIPMIOnOurBMC(t *testing.T) {
 			require.Equal(t, f.host+": off", ipmipower("--stat"))
 			require.Equal(t, f.host+": ok", ipmipower("--on", "--wait-until-on"))
 			require.Empty(t, cmp.Diff([]power.Action{power.ActionOff, power.ActionOn}, f.machine.Actions()))
-			require.Equal(t, map[int]bool{suite: true}, f.suites())
+			require.Equal(t, map[int]bool{suite: true}, f.usedCipherSuites())
 		})
 	}
 }

@@ -58,11 +58,11 @@ type kubectl struct {
 	config string
 }
 
-func (k kubectl) try(args ...string) (stdout, stderr string, err error) {
+func (k kubectl) tryRun(args ...string) (stdout, stderr string, err error) {
 	k.t.Helper()
 	self, err := os.Executable()
 	require.NoError(k.t, err)
-	command := exec.CommandContext(bounded(k.t), self, args...)
+	command := exec.CommandContext(testContext(k.t), self, args...)
 	command.Env = []string{asKubectl + "=1", "KUBECONFIG=" + k.config, "HOME=" + filepath.Dir(k.config)}
 	var out, errs bytes.Buffer
 	command.Stdout, command.Stderr = &out, &errs
@@ -70,10 +70,10 @@ func (k kubectl) try(args ...string) (stdout, stderr string, err error) {
 	return out.String(), errs.String(), err
 }
 
-// run runs a command that must succeed, and returns what it printed.
-func (k kubectl) run(args ...string) string {
+// mustRun runs a command that must succeed, and returns what it printed.
+func (k kubectl) mustRun(args ...string) string {
 	k.t.Helper()
-	stdout, stderr, err := k.try(args...)
+	stdout, stderr, err := k.tryRun(args...)
 	require.NoError(k.t, err, "kubectl %s\n%s%s", strings.Join(args, " "), stdout, stderr)
 	return stdout
 }
@@ -104,8 +104,8 @@ func serveKube(t *testing.T, cfg fakekube.Config) (config string, clients *kuber
 	return config, clients
 }
 
-// services is a cluster with a bit of everything on ncn-w001.
-func services(t *testing.T) (*fakes.Cluster, kubectl) {
+// newServiceCluster is a cluster with a bit of everything on ncn-w001.
+func newServiceCluster(t *testing.T) (*fakes.Cluster, kubectl) {
 	t.Helper()
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	k := w.Kubernetes()
@@ -132,78 +132,78 @@ func tableRow(t *testing.T, text, word string) string {
 }
 
 func TestKubectlReads(t *testing.T) {
-	_, k := services(t)
+	_, k := newServiceCluster(t)
 
-	nodes := k.run("get", "nodes")
+	nodes := k.mustRun("get", "nodes")
 	require.Equal(t, "NAME STATUS ROLES AGE VERSION", tableRow(t, nodes, "NAME"))
 	require.Regexp(t, `^ncn-w001 Ready \S+ \S+ v1\.`, tableRow(t, nodes, "ncn-w001"))
-	require.Contains(t, k.run("get", "no", "ncn-w001", "-o", "wide"), "containerd://")
-	require.Equal(t, "ncn-w001", k.run("get", "node", "ncn-w001", "-o", "jsonpath={.metadata.name}"))
-	require.Contains(t, k.run("get", "node", "ncn-w001", "-o", "yaml"), "kind: Node\n")
+	require.Contains(t, k.mustRun("get", "no", "ncn-w001", "-o", "wide"), "containerd://")
+	require.Equal(t, "ncn-w001", k.mustRun("get", "node", "ncn-w001", "-o", "jsonpath={.metadata.name}"))
+	require.Contains(t, k.mustRun("get", "node", "ncn-w001", "-o", "yaml"), "kind: Node\n")
 
-	pods := k.run("get", "pods", "-A", "-o", "wide")
+	pods := k.mustRun("get", "pods", "-A", "-o", "wide")
 	require.Equal(t, "NAMESPACE NAME READY STATUS RESTARTS AGE IP NODE NOMINATED NODE READINESS GATES", tableRow(t, pods, "NAMESPACE"))
 	require.Regexp(t, `^services db-0 1/1 Running 0 \S+ 10\.\S+ ncn-w001 <none> <none>$`, tableRow(t, pods, "db-0"))
-	require.Equal(t, "pod/db-1\n", k.run("get", "pods", "-A", "-l", "app=db", "--field-selector", "spec.nodeName=ncn-w002", "-o", "name"))
-	require.Contains(t, k.run("get", "pods", "-A", "--chunk-size=2", "-o", "json"), `"name": "db-1"`)
-	require.Contains(t, k.run("get", "all", "-n", "services", "--ignore-not-found", "-o", "name"), "statefulset.apps/db")
+	require.Equal(t, "pod/db-1\n", k.mustRun("get", "pods", "-A", "-l", "app=db", "--field-selector", "spec.nodeName=ncn-w002", "-o", "name"))
+	require.Contains(t, k.mustRun("get", "pods", "-A", "--chunk-size=2", "-o", "json"), `"name": "db-1"`)
+	require.Contains(t, k.mustRun("get", "all", "-n", "services", "--ignore-not-found", "-o", "name"), "statefulset.apps/db")
 
-	budgets := k.run("get", "pdb", "-A")
+	budgets := k.mustRun("get", "pdb", "-A")
 	require.Regexp(t, `^services web N/A 1 1 \S+$`, tableRow(t, budgets, "web"))
-	require.Contains(t, k.run("describe", "pdb", "-n", "services", "web"), "Allowed disruptions:")
+	require.Contains(t, k.mustRun("describe", "pdb", "-n", "services", "web"), "Allowed disruptions:")
 
-	node := k.run("describe", "node", "ncn-w001")
+	node := k.mustRun("describe", "node", "ncn-w001")
 	for _, want := range []string{"Unschedulable:      false", "KubeletReady", "Hostname:    ncn-w001", "Non-terminated Pods:", "db-0", "Events:"} {
 		require.Contains(t, node, want)
 	}
 	require.NotContains(t, node, "db-1")
 
-	pod := k.run("describe", "pod", "-n", "services", "db-0")
+	pod := k.mustRun("describe", "pod", "-n", "services", "db-0")
 	for _, want := range []string{"Controlled By:", "StatefulSet/db", "ncn-w001/10.", "Status:", "Running"} {
 		require.Contains(t, pod, want)
 	}
 
-	_, stderr, err := k.try("get", "node", "ncn-w009")
+	_, stderr, err := k.tryRun("get", "node", "ncn-w009")
 	require.Error(t, err)
 	require.Equal(t, "Error from server (NotFound): nodes \"ncn-w009\" not found\n", stderr)
-	_, stderr, err = k.try("get", "widgets")
+	_, stderr, err = k.tryRun("get", "widgets")
 	require.Error(t, err)
 	require.Equal(t, "error: the server doesn't have a resource type \"widgets\"\n", stderr)
-	require.Equal(t, "ok", k.run("get", "--raw", "/readyz"))
-	require.Equal(t, "yes\n", k.run("auth", "can-i", "create", "pods/eviction"))
-	require.Contains(t, k.run("get", "--raw", "/version"), `"gitVersion":"v1.`)
-	require.Contains(t, k.run("api-resources"), "poddisruptionbudgets")
+	require.Equal(t, "ok", k.mustRun("get", "--raw", "/readyz"))
+	require.Equal(t, "yes\n", k.mustRun("auth", "can-i", "create", "pods/eviction"))
+	require.Contains(t, k.mustRun("get", "--raw", "/version"), `"gitVersion":"v1.`)
+	require.Contains(t, k.mustRun("api-resources"), "poddisruptionbudgets")
 }
 
 func TestKubectlChanges(t *testing.T) {
-	w, k := services(t)
+	w, k := newServiceCluster(t)
 	node := func() kube.Node {
 		n, ok := w.Kubernetes().Node("ncn-w001")
 		require.True(t, ok)
 		return n
 	}
-	require.Equal(t, "node/ncn-w001 cordoned\n", k.run("cordon", "ncn-w001"))
+	require.Equal(t, "node/ncn-w001 cordoned\n", k.mustRun("cordon", "ncn-w001"))
 	require.True(t, node().Unschedulable)
-	require.Contains(t, tableRow(t, k.run("get", "nodes"), "ncn-w001"), "Ready,SchedulingDisabled")
-	require.Equal(t, "node/ncn-w001 already cordoned\n", k.run("cordon", "ncn-w001"))
-	require.Equal(t, "node/ncn-w001 uncordoned\n", k.run("uncordon", "ncn-w001"))
+	require.Contains(t, tableRow(t, k.mustRun("get", "nodes"), "ncn-w001"), "Ready,SchedulingDisabled")
+	require.Equal(t, "node/ncn-w001 already cordoned\n", k.mustRun("cordon", "ncn-w001"))
+	require.Equal(t, "node/ncn-w001 uncordoned\n", k.mustRun("uncordon", "ncn-w001"))
 	require.False(t, node().Unschedulable)
 
-	k.run("label", "node", "ncn-w001", "rack=r1")
-	k.run("annotate", "node", "ncn-w001", "note=kept")
-	k.run("taint", "node", "ncn-w001", "dedicated=gpu:NoSchedule")
-	k.run("patch", "node", "ncn-w001", "--type=json", "-p", `[{"op":"add","path":"/metadata/labels/row","value":"3"}]`)
+	k.mustRun("label", "node", "ncn-w001", "rack=r1")
+	k.mustRun("annotate", "node", "ncn-w001", "note=kept")
+	k.mustRun("taint", "node", "ncn-w001", "dedicated=gpu:NoSchedule")
+	k.mustRun("patch", "node", "ncn-w001", "--type=json", "-p", `[{"op":"add","path":"/metadata/labels/row","value":"3"}]`)
 	require.Equal(t, "r1", node().Labels["rack"])
 	require.Equal(t, "3", node().Labels["row"])
 	require.Equal(t, "kept", node().Annotations["note"])
 	require.Contains(t, node().Taints, kube.Taint{Key: "dedicated", Value: "gpu", Effect: "NoSchedule"})
-	k.run("delete", "pod", "-n", "services", "db-1", "--timeout=20s")
+	k.mustRun("delete", "pod", "-n", "services", "db-1", "--timeout=20s")
 }
 
 func TestKubectlDrains(t *testing.T) {
-	w, k := services(t)
+	w, k := newServiceCluster(t)
 	drain := func(more ...string) (string, string, error) {
-		return k.try(append([]string{"drain", "ncn-w001", "--timeout=40s"}, more...)...)
+		return k.tryRun(append([]string{"drain", "ncn-w001", "--timeout=40s"}, more...)...)
 	}
 	before := len(podsOn(w, "ncn-w001"))
 	_, stderr, err := drain()
@@ -237,10 +237,10 @@ func TestKubectlDrains(t *testing.T) {
 
 // A budget that allows nothing: kubectl shows the server's words, and gives up in time.
 func TestKubectlIsBlocked(t *testing.T) {
-	w, k := services(t)
+	w, k := newServiceCluster(t)
 	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MinAvailable: "100%",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
-	_, stderr, err := k.try("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=2s")
+	_, stderr, err := k.tryRun("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=2s")
 	require.Error(t, err)
 	require.Contains(t, stderr, "Cannot evict pod as it would violate the pod's disruption budget.")
 	require.Contains(t, stderr, "global timeout reached: 2s")
@@ -250,8 +250,8 @@ func podsOn(w *fakes.Cluster, node string) []kube.Pod {
 	return slices.DeleteFunc(w.Kubernetes().Pods(), func(p kube.Pod) bool { return p.Node != node })
 }
 
-// mix puts pods on a node, drawn from a seed, and says whether data in emptyDirs may be lost.
-func mix(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
+// addRandomPods puts pods on a node, drawn from a seed, and says whether data in emptyDirs may be lost.
+func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 	r := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // a schedule, not a secret
 	k := w.Kubernetes()
 	maybe := func(percent int) bool { return r.IntN(100) < percent }
@@ -313,8 +313,8 @@ type outcome struct {
 	Kept     map[string]int // by owner: the pods in the cluster that stay
 }
 
-// staying are the UIDs of the pods whose deletion nobody has asked for.
-func staying(w *fakes.Cluster) map[string]bool {
+// listUndeletedPods are the UIDs of the pods whose deletion nobody has asked for.
+func listUndeletedPods(w *fakes.Cluster) map[string]bool {
 	uids := map[string]bool{}
 	for _, p := range w.Kubernetes().Pods() {
 		uids[p.UID] = p.Deleting.IsZero()
@@ -354,8 +354,8 @@ func outcomeOf(ctx context.Context, w *fakes.Cluster, node string, before map[st
 	return o
 }
 
-// peer drains as kubectl does.
-func peer(ctx context.Context, clients kubernetes.Interface, node string, emptyDir bool) error {
+// drainWithKubectl drains as kubectl does.
+func drainWithKubectl(ctx context.Context, clients kubernetes.Interface, node string, emptyDir bool) error {
 	helper := &drain.Helper{
 		Ctx: ctx, Client: clients, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: emptyDir, Timeout: 40 * time.Second,
 		EvictErrorRetryDelay: 50 * time.Millisecond, Out: io.Discard, ErrOut: io.Discard,
@@ -432,22 +432,22 @@ type drained struct {
 func TestDrainsLikeKubectl(t *testing.T) {
 	const node, mixes = "ncn-w001", 30
 	layout := fakes.Layout{Masters: 1, Workers: 3}
-	ctx := bounded(t)
+	ctx := testContext(t)
 	results := make([]drained, mixes)
 	var wg sync.WaitGroup
 	for i := range results {
 		r, seed := &results[i], uint64(i+1)
 		theirs, ours := fakes.New(layout), fakes.NewCluster(t, layout)
-		r.emptyDir, r.emptyToo = mix(theirs, node, seed), mix(ours, node, seed)
+		r.emptyDir, r.emptyToo = addRandomPods(theirs, node, seed), addRandomPods(ours, node, seed)
 		_, theirClients := serveKube(t, fakekube.Config{Cluster: theirs})
 		_, ourClients := serveKube(t, fakekube.Config{Cluster: ours})
 		wg.Go(func() {
-			before := staying(theirs)
-			r.theirErr = peer(ctx, theirClients, node, r.emptyDir)
+			before := listUndeletedPods(theirs)
+			r.theirErr = drainWithKubectl(ctx, theirClients, node, r.emptyDir)
 			r.theirs = outcomeOf(ctx, theirs, node, before, r.theirErr)
 		})
 		wg.Go(func() {
-			before := staying(ours)
+			before := listUndeletedPods(ours)
 			r.ourErr = kube.Drain(ctx, kubeclient.New(ourClients), node,
 				kube.WithPolicy(kube.Policy{EmptyDir: r.emptyDir}), kube.WithTimeout(40*time.Second), kube.WithPoll(50*time.Millisecond))
 			r.ours = outcomeOf(ctx, ours, node, before, r.ourErr)

@@ -37,9 +37,9 @@ const (
 	rakp3       = 0x14
 )
 
-// badNetwork loses one in twelve datagrams, repeats one in six and delays one in four, each way, by chance. Of what a client
+// startLossyRelay loses one in twelve datagrams, repeats one in six and delays one in four, each way, by chance. Of what a client
 // sends, only session setup is repeated: see TestRepeatedCommand. While recovered is true, all datagrams pass; nil means never.
-func badNetwork(t *testing.T, seed uint64, target string, recovered *atomic.Bool) string {
+func startLossyRelay(t *testing.T, seed uint64, target string, recovered *atomic.Bool) string {
 	t.Helper()
 	var mu sync.Mutex
 	chance := rand.New(rand.NewPCG(seed, 623))
@@ -70,8 +70,8 @@ func badNetwork(t *testing.T, seed uint64, target string, recovered *atomic.Bool
 	return relay.Addr()
 }
 
-// networks runs a test for each seed, all at once, beside the other tests that call it: they wait, most of the time.
-func networks(t *testing.T, test func(t *testing.T, seed uint64)) {
+// runForEachSeed runs a test for each seed, all at once, beside the other tests that call it: they wait, most of the time.
+func runForEachSeed(t *testing.T, test func(t *testing.T, seed uint64)) {
 	t.Parallel()
 	seeds := []uint64{1, 2, 3, 4}
 	if *networkSeed != 0 {
@@ -80,14 +80,14 @@ func networks(t *testing.T, test func(t *testing.T, seed uint64)) {
 	for _, seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
-			took(t)
+			logDuration(t)
 			test(t, seed)
 		})
 	}
 }
 
-// did are the changes that were made to the simulator's machine, in order.
-func (s simulator) did(t *testing.T) []string {
+// recordedActions are the changes that were made to the simulator's machine, in order.
+func (s ipmiSimulator) recordedActions(t *testing.T) []string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.dir, "did"))
 	if errors.Is(err, os.ErrNotExist) {
@@ -107,11 +107,11 @@ var effects = map[power.Action][]string{
 // done, once; Unknown that it was done once or not at all; and any other kind that it was not done. A question is answered
 // rightly or not at all. No session stays behind at the simulator, but for the time after which it forgets one.
 func TestBadNetworkToIPMISimulator(t *testing.T) {
-	networks(t, func(t *testing.T, seed uint64) {
+	runForEachSeed(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
-		far := power.BMC{Name: bmcName, Host: badNetwork(t, seed, s.Host, nil)}
-		ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: []int{3}})
-		near := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: []int{3}})
+		far := power.BMC{Name: bmcName, Host: startLossyRelay(t, seed, s.Host, nil)}
+		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
+		near := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
 		chance := rand.New(rand.NewPCG(seed, 1))
 		kinds := map[string]int{}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -129,13 +129,13 @@ func TestBadNetworkToIPMISimulator(t *testing.T) {
 				require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 			}
 
-			before := len(s.did(t))
+			before := len(s.recordedActions(t))
 			err = ctl.Do(ctx, far, action)
 			kinds[string(action)+" "+string(lifecycle.KindOf(err))]++
 			time.Sleep(lateness + 50*time.Millisecond) // what is still on its way arrives: nothing would show it
-			seen := func() []string { return s.did(t)[before:] }
+			seen := func() []string { return s.recordedActions(t)[before:] }
 			if action == power.ActionCycle && len(seen()) > 0 {
-				soon(t, "the cycle is over", func() bool { return len(seen()) >= 2 })
+				waitUntil(t, "the cycle is over", func() bool { return len(seen()) >= 2 })
 				time.Sleep(lateness)
 			}
 			switch done := seen(); lifecycle.KindOf(err) {
@@ -152,17 +152,17 @@ func TestBadNetworkToIPMISimulator(t *testing.T) {
 			}
 		}
 		t.Logf("%v", kinds)
-		sessions(t, s)
+		requireNoSessions(t, s)
 	})
 }
 
-// sessions requires that the simulator has no session, soon: those that it was not told of the end of it forgets.
-func sessions(t *testing.T, s simulator) {
+// requireNoSessions requires that the simulator has no session, soon: those that it was not told of the end of it forgets.
+func requireNoSessions(t *testing.T, s ipmiSimulator) {
 	t.Helper()
 	host, port, _ := strings.Cut(s.Host, ":")
-	tool := program(t, "ipmitool", "ipmitool")
+	tool := findProgram(t, "ipmitool", "ipmitool")
 	active := func() string { // the fourth byte counts, this one too (IPMI v2.0, table 22-25)
-		return strings.Fields(output(t, tool, "-I", "lanplus", "-H", host, "-p", port, "-U", bmcUser, "-P", bmcPassword, "-C", "3", "raw", "0x06", "0x3d", "0x00"))[2]
+		return strings.Fields(commandOutput(t, tool, "-I", "lanplus", "-H", host, "-p", port, "-U", bmcUser, "-P", bmcPassword, "-C", "3", "raw", "0x06", "0x3d", "0x00"))[2]
 	}
 	began := time.Now()
 	require.Eventually(t, func() bool { return active() == "01" }, 90*time.Second, time.Second, "sessions stay behind")
@@ -181,11 +181,11 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 		t.Logf("%d verbs succeeded before the network recovered", early.Load())
 		require.Positive(t, early.Load())
 	})
-	networks(t, func(t *testing.T, seed uint64) {
+	runForEachSeed(t, func(t *testing.T, seed uint64) {
 		s := startSimulator(t)
 		var recovered atomic.Bool
-		far := power.BMC{Name: bmcName, Host: badNetwork(t, seed, s.Host, &recovered)}
-		ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second})
+		far := power.BMC{Name: bmcName, Host: startLossyRelay(t, seed, s.Host, &recovered)}
+		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second})
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		poll := power.WithPoll(50*time.Millisecond, 200*time.Millisecond)
@@ -200,7 +200,7 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 			{"cycle", "power 1", func() error { return power.Cycle(ctx, ctl, far, poll, power.WithSettle(100*time.Millisecond)) }},
 			{"off", "power 0", func() error { return power.TurnOff(ctx, ctl, far, poll, power.WithSettle(100*time.Millisecond)) }},
 		} {
-			before := len(s.did(t))
+			before := len(s.recordedActions(t))
 			recovered.Store(false)
 			recovery := time.AfterFunc(badFor, func() { recovered.Store(true) })
 			err := v.verb()
@@ -208,11 +208,11 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 				early.Add(1)
 			}
 			time.Sleep(lateness + 50*time.Millisecond)
-			all := s.did(t)
+			all := s.recordedActions(t)
 			t.Logf("%s: %v, %v", v.name, all[before:], err)
 			if v.name == "native cycle" {
-				soon(t, "the cycle is over", func() bool { all = s.did(t); return all[len(all)-1] == "power 1" })
-				require.LessOrEqual(t, count(all[before:], "power 0"), 1)
+				waitUntil(t, "the cycle is over", func() bool { all = s.recordedActions(t); return all[len(all)-1] == "power 1" })
+				require.LessOrEqual(t, countEqual(all[before:], "power 0"), 1)
 				switch lifecycle.KindOf(err) {
 				case "", lifecycle.Unknown: // the time off may not have been seen
 				case lifecycle.Unavailable:
@@ -232,14 +232,14 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 // known differences from that: neither ipmi_sim nor go-ipmi's server does. Ours sends one all the same; a network that
 // repeats it between there and such a BMC is out of a client's reach.
 func TestRepeatedCommand(t *testing.T) {
-	took(t)
+	logDuration(t)
 	for name, start := range map[string]func() (bmc string, done func() int){
 		"ipmi_sim": func() (string, func() int) {
 			s := startSimulator(t)
-			return s.Host, func() int { return count(s.did(t), "reset 1") }
+			return s.Host, func() int { return countEqual(s.recordedActions(t), "reset 1") }
 		},
 		"go-ipmi's server": func() (string, func() int) {
-			f := startFake(t, power.On)
+			f := startFakeBMC(t, power.On)
 			return f.srv.Addr(), func() int { return len(f.machine.Actions()) }
 		},
 	} {
@@ -258,8 +258,8 @@ func TestRepeatedCommand(t *testing.T) {
 			})
 			require.NoError(t, err)
 			defer relay.Close()
-			ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword)})
-			require.NoError(t, ctl.Do(bounded(t), power.BMC{Name: bmcName, Host: relay.Addr()}, power.ActionReset))
+			ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword)})
+			require.NoError(t, ctl.Do(testContext(t), power.BMC{Name: bmcName, Host: relay.Addr()}, power.ActionReset))
 			time.Sleep(100 * time.Millisecond) // for the second one to arrive: nothing would show it
 			mu.Lock()
 			defer mu.Unlock()
@@ -276,8 +276,8 @@ func TestRepeatedCommand(t *testing.T) {
 // another random number, and takes what follows for the wrong password, or even for the wrong name. Nothing is done then, and
 // the credential is not blamed. Here every one is repeated, also of the second try.
 func TestRepeatedSetup(t *testing.T) {
-	took(t)
-	sim, fake := startSimulator(t), startFake(t, power.On)
+	logDuration(t)
+	sim, fake := startSimulator(t), startFakeBMC(t, power.On)
 	for name, bmc := range map[string]struct{ host, says string }{"ipmi_sim": {sim.Host, "off"}, "go-ipmi's server": {fake.srv.Addr(), "on"}} {
 		for message, kinds := range map[byte][]lifecycle.Kind{
 			openSession: {""},
@@ -293,8 +293,8 @@ func TestRepeatedSetup(t *testing.T) {
 				})
 				require.NoError(t, err)
 				defer relay.Close()
-				ctl := ipmi.New(ipmi.Config{Credentials: login(bmcUser, bmcPassword), CipherSuites: []int{3}})
-				state, err := ctl.State(bounded(t), power.BMC{Name: bmcName, Host: relay.Addr()})
+				ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
+				state, err := ctl.State(testContext(t), power.BMC{Name: bmcName, Host: relay.Addr()})
 				t.Logf("%q, %v", state, err)
 				require.Contains(t, kinds, lifecycle.KindOf(err), "%v", err)
 				if err == nil {
@@ -309,10 +309,10 @@ func TestRepeatedSetup(t *testing.T) {
 // it cannot, what was done was done once, and no session stays behind. It is told not to repeat
 // commands: those that it repeats it numbers anew, and they have their effect again, at every BMC.
 func TestBadNetworkFromIPMITool(t *testing.T) {
-	tool := program(t, "ipmitool", "ipmitool")
-	networks(t, func(t *testing.T, seed uint64) {
-		f := startFake(t, power.On)
-		host, port, _ := strings.Cut(badNetwork(t, seed, f.srv.Addr(), nil), ":")
+	tool := findProgram(t, "ipmitool", "ipmitool")
+	runForEachSeed(t, func(t *testing.T, seed uint64) {
+		f := startFakeBMC(t, power.On)
+		host, port, _ := strings.Cut(startLossyRelay(t, seed, f.srv.Addr(), nil), ":")
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		ipmitool := func(words ...string) (string, error) {

@@ -24,15 +24,15 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// blank makes a sparse file of that many bytes.
-func blank(t *testing.T, image string, size int64) {
+// createSparseFile makes a sparse file of that many bytes.
+func createSparseFile(t *testing.T, image string, size int64) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(image, nil, 0o600))
 	require.NoError(t, os.Truncate(image, size))
 }
 
-// put writes bytes into an image.
-func put(t *testing.T, image string, at int64, data []byte) {
+// writeToImage writes bytes into an image.
+func writeToImage(t *testing.T, image string, at int64, data []byte) {
 	t.Helper()
 	f, err := os.OpenFile(image, os.O_WRONLY, 0)
 	require.NoError(t, err)
@@ -41,30 +41,30 @@ func put(t *testing.T, image string, at int64, data []byte) {
 	require.NoError(t, f.Close())
 }
 
-// gpt gives an image a partition table with partitions of that many MiB each, after the first MiB.
-func gpt(t *testing.T, image string, sizes ...int) {
+// createGPT gives an image a partition table with partitions of that many MiB each, after the first MiB.
+func createGPT(t *testing.T, image string, sizes ...int) {
 	t.Helper()
 	var lines strings.Builder
 	lines.WriteString("label: gpt\n")
 	for _, size := range sizes {
 		fmt.Fprintf(&lines, "size=%dMiB\n", size)
 	}
-	cmd := exec.CommandContext(bounded(t), program(t, "sfdisk", "fdisk"), "--quiet", image)
+	cmd := exec.CommandContext(testContext(t), findProgram(t, "sfdisk", "fdisk"), "--quiet", image)
 	cmd.Stdin = strings.NewReader(lines.String())
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 }
 
-// filesystem makes an image into one, or writes one into it that is as large as size.
-func filesystem(t *testing.T, kind, image string, at, size int64) {
+// createFilesystem makes an image into one, or writes one into it that is as large as size.
+func createFilesystem(t *testing.T, kind, image string, at, size int64) {
 	t.Helper()
 	single := filepath.Join(t.TempDir(), kind)
-	blank(t, single, size)
+	createSparseFile(t, single, size)
 	switch kind {
 	case "ext4": // nothing is left to be written later, by the kernel
-		output(t, program(t, "mkfs.ext4", "e2fsprogs"), "-q", "-F", "-L", "CONLIB", "-E", "lazy_itable_init=0,lazy_journal_init=0", single)
+		commandOutput(t, findProgram(t, "mkfs.ext4", "e2fsprogs"), "-q", "-F", "-L", "CONLIB", "-E", "lazy_itable_init=0,lazy_journal_init=0", single)
 	case "xfs":
-		output(t, program(t, "mkfs.xfs", "xfsprogs"), "-q", "-L", "CONLIB", single)
+		commandOutput(t, findProgram(t, "mkfs.xfs", "xfsprogs"), "-q", "-L", "CONLIB", single)
 	default:
 		t.Fatalf("no file system %s", kind)
 	}
@@ -76,14 +76,14 @@ func filesystem(t *testing.T, kind, image string, at, size int64) {
 		n, err := io.ReadFull(f, buf)
 		require.NoError(t, err)
 		if bytes.IndexFunc(buf[:n], func(r rune) bool { return r != 0 }) >= 0 { // what is sparse stays sparse
-			put(t, image, at+from, buf[:n])
+			writeToImage(t, image, at+from, buf[:n])
 		}
 	}
 }
 
-// lvmMember writes the label of an LVM2 physical volume (lib/format_text/layout.h, "label_header" in lib/label/label.h).
+// writeLVMLabel writes the label of an LVM2 physical volume (lib/format_text/layout.h, "label_header" in lib/label/label.h).
 // The kernel here may have no device mapper, so that LVM itself cannot make one.
-func lvmMember(t *testing.T, image string, at int64) {
+func writeLVMLabel(t *testing.T, image string, at int64) {
 	t.Helper()
 	label := make([]byte, 512) // the second sector
 	copy(label, "LABELONE")
@@ -94,12 +94,12 @@ func lvmMember(t *testing.T, image string, at int64) {
 	// LVM's checksum is CRC-32 that starts at 0xf597a6cf and is not inverted at the end, of everything after itself.
 	sum := ^crc32.Update(^uint32(0xf597a6cf), crc32.IEEETable, label[20:])
 	binary.LittleEndian.PutUint32(label[16:], sum)
-	put(t, image, at+512, label)
+	writeToImage(t, image, at+512, label)
 }
 
-// mdMember writes the superblock of a member of an MD array, version 1.2 (struct mdp_superblock_1 of the kernel's
+// writeMDSuperblock writes the superblock of a member of an MD array, version 1.2 (struct mdp_superblock_1 of the kernel's
 // include/uapi/linux/raid/md_p.h).
-func mdMember(t *testing.T, image string, at int64) {
+func writeMDSuperblock(t *testing.T, image string, at int64) {
 	t.Helper()
 	sb := make([]byte, 256+2)
 	binary.LittleEndian.PutUint32(sb[0:], 0xa92b4efc) // magic
@@ -119,16 +119,16 @@ func mdMember(t *testing.T, image string, at int64) {
 	}
 	sum += uint64(binary.LittleEndian.Uint16(sb[256:]))
 	binary.LittleEndian.PutUint32(sb[216:], uint32(sum)+uint32(sum>>32))
-	put(t, image, at+4096, sb)
+	writeToImage(t, image, at+4096, sb)
 }
 
-// loopDevices skips a test, by name, on a machine whose kernel gives no loop devices or mount namespaces: in a container, say.
-func loopDevices(t *testing.T) {
+// requireLoopDevices skips a test, by name, on a machine whose kernel gives no loop devices or mount namespaces: in a container, say.
+func requireLoopDevices(t *testing.T) {
 	t.Helper()
 	if _, err := os.Stat("/dev/loop-control"); err != nil {
 		t.Skipf("SKIPPED %s: this machine has no loop devices: %v", t.Name(), err)
 	}
-	if out, err := exec.Command(program(t, "unshare", "util-linux"), "--mount", "true").CombinedOutput(); err != nil {
+	if out, err := exec.Command(findProgram(t, "unshare", "util-linux"), "--mount", "true").CombinedOutput(); err != nil {
 		t.Skipf("SKIPPED %s: this machine gives no mount namespaces: %s", t.Name(), out)
 	}
 }
@@ -136,12 +136,12 @@ func loopDevices(t *testing.T) {
 // attachLoop makes an image a loop device, and returns its path. The caller must detach it.
 func attachLoop(t *testing.T, image string, readOnly bool) string {
 	t.Helper()
-	loopDevices(t)
+	requireLoopDevices(t)
 	args := []string{"--find", "--show", "--partscan", image}
 	if readOnly {
 		args = append([]string{"--read-only"}, args...)
 	}
-	dev := output(t, program(t, "losetup", "mount"), args...)
+	dev := commandOutput(t, findProgram(t, "losetup", "mount"), args...)
 	require.Regexp(t, `^/dev/loop[0-9]+$`, dev)
 	return dev
 }
@@ -157,9 +157,9 @@ func detachLoop(t *testing.T, dev, image string) {
 		t.Errorf("%s is not behind %s any more", image, dev)
 		return
 	}
-	out, err := exec.Command(program(t, "losetup", "mount"), "--detach", dev).CombinedOutput()
+	out, err := exec.Command(findProgram(t, "losetup", "mount"), "--detach", dev).CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	soon(t, dev+" is free again", func() bool { return !behind() })
+	waitUntil(t, dev+" is free again", func() bool { return !behind() })
 }
 
 // enter makes the mounts of a node that is played on this machine, and becomes the program that follows. In its own mount
@@ -257,8 +257,8 @@ const nodeUUID = "4c4c4544-0038-4410-8051-b4c04f4e3233"
 
 func startNode(t *testing.T) *node {
 	t.Helper()
-	root(t)
-	loopDevices(t)
+	requireRoot(t)
+	requireLoopDevices(t)
 	dir := t.TempDir()
 	n := &node{images: dir + "/images", world: fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 1})}
 	bin, actual := dir+"/bin", dir+"/real"
@@ -266,31 +266,31 @@ func startNode(t *testing.T) *node {
 		require.NoError(t, os.Mkdir(d, 0o755))
 	}
 	for name, pkg := range map[string]string{"wipefs": "util-linux", "sgdisk": "gdisk", "umount": "mount", "lsblk": "util-linux", "perl": "perl-base", "dd": "coreutils"} {
-		require.NoError(t, os.Symlink(program(t, name, pkg), actual+"/"+name))
+		require.NoError(t, os.Symlink(findProgram(t, name, pkg), actual+"/"+name))
 	}
 	installGuard(t, bin, n.images, actual)
 	for name, text := range map[string]string{
 		"lsblk":     strings.ReplaceAll(lsblk, "@real@", actual),
 		"crictl":    strings.ReplaceAll(crictl, "@images@", n.images),
 		"pvs":       "#!/bin/sh\necho '           '\n", // LVM 2.03.16 about a physical volume in no group; the kernel here may have no device mapper
-		"sync":      "#!/bin/sh\nprintf '%s\\n' \"sync $*\" >>" + n.images + "/asked\nexec " + program(t, "sync", "coreutils") + " \"$@\"\n",
+		"sync":      "#!/bin/sh\nprintf '%s\\n' \"sync $*\" >>" + n.images + "/asked\nexec " + findProgram(t, "sync", "coreutils") + " \"$@\"\n",
 		"systemctl": "#!/bin/sh\ncase $1 in is-*) exit 3 ;; esac\nprintf '%s\\n' \"systemctl $*\" >>" + n.images + "/asked\n", // this machine's services are not the node's
 	} {
 		require.NoError(t, os.WriteFile(bin+"/"+name, []byte(text), 0o755))
 	}
-	it, err := n.world.Node(bounded(t), "ncn-w001")
+	it, err := n.world.Node(testContext(t), "ncn-w001")
 	require.NoError(t, err)
 	n.xname = it.XName
 	n.sshd = newSSHD(t, "SetEnv HOME="+dir+" PATH="+bin+":/usr/sbin:/usr/bin:/sbin:/bin")
 	require.NoError(t, os.WriteFile(dir+"/enter", []byte(enter), 0o600))
-	n.through = []string{program(t, "unshare", "util-linux"), "--mount", "--propagation", "private", "/bin/sh", dir + "/enter", dir, it.XName, nodeUUID}
+	n.through = []string{findProgram(t, "unshare", "util-linux"), "--mount", "--propagation", "private", "/bin/sh", dir + "/enter", dir, it.XName, nodeUUID}
 	t.Cleanup(func() { // after the node has ended, with all that it has mounted
 		for _, l := range n.loops {
 			detachLoop(t, l.dev, l.image)
 		}
 	})
 	n.start(t)
-	n.exec = n.runner(t)
+	n.exec = n.newRunner(t)
 	n.site = n.world.Site()
 	n.world.Kubernetes().Cordon("ncn-w001", "itest") // a wipe refuses a node with evictable pods
 	for _, pod := range n.world.Kubernetes().Pods() {
@@ -329,73 +329,73 @@ func (n *node) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	return []lifecycle.Node{it}, err
 }
 
-// inside runs a script in the node's mounts, as the test, not over SSH.
-func (n *node) inside(t *testing.T, script string, args ...string) string {
+// runInNamespace runs a script in the node's mounts, as the test, not over SSH.
+func (n *node) runInNamespace(t *testing.T, script string, args ...string) string {
 	t.Helper()
 	mounts := fmt.Sprintf("--mount=/proc/%d/ns/mnt", n.cmd.Process.Pid)
-	return output(t, program(t, "nsenter", "util-linux"), append([]string{mounts, "/bin/sh", "-c", script, "sh"}, args...)...)
+	return commandOutput(t, findProgram(t, "nsenter", "util-linux"), append([]string{mounts, "/bin/sh", "-c", script, "sh"}, args...)...)
 }
 
-// image is the path of a file that may be behind a disk.
-func (n *node) image(name string) string { return filepath.Join(n.images, name) }
+// imagePath is the path of a file that may be behind a disk.
+func (n *node) imagePath(name string) string { return filepath.Join(n.images, name) }
 
-// attach makes an image a loop device that the node does not see yet.
-func (n *node) attach(t *testing.T, name string, readOnly bool) loop {
+// attachImage makes an image a loop device that the node does not see yet.
+func (n *node) attachImage(t *testing.T, name string, readOnly bool) loop {
 	t.Helper()
-	l := loop{image: n.image(name), wwn: fmt.Sprintf("0x5000c50%x", sha256.Sum256([]byte(name)))[:18]}
+	l := loop{image: n.imagePath(name), wwn: fmt.Sprintf("0x5000c50%x", sha256.Sum256([]byte(name)))[:18]}
 	l.dev = attachLoop(t, l.image, readOnly)
 	n.loops = append(n.loops, l)
 	return l
 }
 
-// plug gives the node another disk.
-func (n *node) plug(t *testing.T, l loop) {
+// plugDisk gives the node another disk.
+func (n *node) plugDisk(t *testing.T, l loop) {
 	t.Helper()
 	// A kernel that knows no partition tables is told of them. Without a table there is nothing to tell.
-	_ = exec.CommandContext(bounded(t), program(t, "partx", "util-linux"), "--update", l.dev).Run()
-	n.inside(t, show, filepath.Base(l.dev), l.wwn)
+	_ = exec.CommandContext(testContext(t), findProgram(t, "partx", "util-linux"), "--update", l.dev).Run()
+	n.runInNamespace(t, show, filepath.Base(l.dev), l.wwn)
 }
 
-// disk makes an image the node's next disk.
-func (n *node) disk(t *testing.T, name string) loop {
+// addDisk makes an image the node's next disk.
+func (n *node) addDisk(t *testing.T, name string) loop {
 	t.Helper()
-	l := n.attach(t, name, false)
-	n.plug(t, l)
+	l := n.attachImage(t, name, false)
+	n.plugDisk(t, l)
 	return l
 }
 
-// wipe wipes the node as a new run.
-func (n *node) wipe(t *testing.T, planned ...func()) error {
+// runWipe wipes the node as a new run.
+func (n *node) runWipe(t *testing.T, planned ...func()) error {
 	t.Helper()
 	n.runs++
-	p, err := n.site.Host("ncn-w001").Plan(bounded(t), ncn.OpWipe, ncn.Worker)
+	p, err := n.site.Host("ncn-w001").Plan(testContext(t), ncn.OpWipe, ncn.Worker)
 	if err != nil {
 		return err
 	}
 	for _, f := range planned {
 		f()
 	}
-	return n.site.Run(bounded(t), p)
+	return n.site.Run(testContext(t), p)
 }
 
-// asked are the lines that the guard kept since the last time.
-func (n *node) asked(t *testing.T) []string {
+// readGuardLog are the lines that the guard kept since the last time.
+func (n *node) readGuardLog(t *testing.T) []string {
 	t.Helper()
-	require.NoFileExists(t, n.image("refused"), "the guard refused something")
-	text, err := os.ReadFile(n.image("asked"))
+	require.NoFileExists(t, n.imagePath("refused"), "the guard refused something")
+	text, err := os.ReadFile(n.imagePath("asked"))
 	if os.IsNotExist(err) {
 		return nil
 	}
 	require.NoError(t, err)
-	require.NoError(t, os.Remove(n.image("asked")))
+	require.NoError(t, os.Remove(n.imagePath("asked")))
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-// sums are the digests of all images.
-func (n *node) sums(t *testing.T) map[string]string {
+// imageChecksums are the digests of all images.
+func (n *node) imageChecksums(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	paths, err := filepath.Glob(n.image("*.img"))
+	paths, err := filepath.Glob(n.imagePath("*.img"))
 	require.NoError(t, err)
 	for _, path := range paths {
 		f, err := os.Open(path)
@@ -409,11 +409,11 @@ func (n *node) sums(t *testing.T) map[string]string {
 	return all
 }
 
-// signatures are what blkid and wipefs, asked directly, find on a device or in an image.
-func signatures(t *testing.T, at string) string {
+// readSignatures are what blkid and wipefs, asked directly, find on a device or in an image.
+func readSignatures(t *testing.T, at string) string {
 	t.Helper()
-	found := output(t, program(t, "wipefs", "util-linux"), "--no-act", "--noheadings", "--output", "TYPE", at)
-	out, err := exec.CommandContext(bounded(t), program(t, "blkid", "util-linux"), "--probe", "--output", "value", "--match-tag", "TYPE", "--match-tag", "PTTYPE", at).Output()
+	found := commandOutput(t, findProgram(t, "wipefs", "util-linux"), "--no-act", "--noheadings", "--output", "TYPE", at)
+	out, err := exec.CommandContext(testContext(t), findProgram(t, "blkid", "util-linux"), "--probe", "--output", "value", "--match-tag", "TYPE", "--match-tag", "PTTYPE", at).Output()
 	if err != nil {
 		require.Empty(t, out)
 	}

@@ -22,15 +22,15 @@ import (
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if *streamFrom != "" {
-		os.Exit(stream())
+		os.Exit(runStreamChild())
 	}
 	_ = flag.Set("test.parallel", "16")
 	goleak.VerifyTestMain(m)
 }
 
-// program returns the path of a program of a Debian package. When install.sh could not download the package, the test is
+// findProgram returns the path of a program of a Debian package. When install.sh could not download the package, the test is
 // skipped by the program's name.
-func program(t *testing.T, name, pkg string) string {
+func findProgram(t *testing.T, name, pkg string) string {
 	t.Helper()
 	for _, candidate := range []string{name, "/usr/sbin/" + name, "/sbin/" + name} {
 		if path, err := exec.LookPath(candidate); err == nil {
@@ -45,8 +45,8 @@ func program(t *testing.T, name, pkg string) string {
 	return ""
 }
 
-// build compiles a command, and returns its path.
-func build(t *testing.T, pkg string) string {
+// buildCommand compiles a command, and returns its path.
+func buildCommand(t *testing.T, pkg string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), filepath.Base(pkg))
 	out, err := exec.Command("go", "build", "-o", binary, pkg).CombinedOutput()
@@ -54,23 +54,23 @@ func build(t *testing.T, pkg string) string {
 	return binary
 }
 
-// root refuses a user who may not do what these tests do, and a machine on which they must not be done.
-func root(t *testing.T) {
+// requireRoot refuses a user who may not do what these tests do, and a machine on which they must not be done.
+func requireRoot(t *testing.T) {
 	t.Helper()
 	require.Zero(t, os.Geteuid(), "these tests log in as root: run them as root, on a machine that may be lost")
 	require.NoFileExists(t, "/etc/cray/xname", "this is a management node: run these tests elsewhere")
 }
 
-// bounded returns a context for one test.
-func bounded(t *testing.T) context.Context {
+// testContext returns a context for one test.
+func testContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// soon waits until a condition holds.
-func soon(t *testing.T, what string, holds func() bool) {
+// waitUntil waits until a condition holds.
+func waitUntil(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	require.Eventually(t, holds, 20*time.Second, 10*time.Millisecond, what)
 }
@@ -102,8 +102,8 @@ type process struct {
 	log   string        // file with what it printed
 }
 
-// start runs a program until it is stopped, or until the test ends.
-func start(t *testing.T, log string, path string, args ...string) *process {
+// startProcess runs a program until it is stopped, or until the test ends.
+func startProcess(t *testing.T, log string, path string, args ...string) *process {
 	t.Helper()
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	require.NoError(t, err)
@@ -133,7 +133,7 @@ func (p *process) stop(t *testing.T) {
 	t.Errorf("process %d does not end", p.cmd.Process.Pid)
 }
 
-func (p *process) gone() bool {
+func (p *process) hasExited() bool {
 	select {
 	case <-p.ended:
 		return true
@@ -142,16 +142,16 @@ func (p *process) gone() bool {
 	}
 }
 
-// logged counts how often a text is in what the process printed.
-func (p *process) logged(t *testing.T, text string) int {
+// countInLog counts how often a text is in what the process printed.
+func (p *process) countInLog(t *testing.T, text string) int {
 	t.Helper()
 	log, err := os.ReadFile(p.log)
 	require.NoError(t, err)
 	return strings.Count(string(log), text)
 }
 
-// parent returns the parent of a process; 0 when there is no such process, or it has ended and nobody has looked yet.
-func parent(pid int) int {
+// parentPID returns the parent of a process; 0 when there is no such process, or it has ended and nobody has looked yet.
+func parentPID(pid int) int {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return 0
@@ -165,27 +165,27 @@ func parent(pid int) int {
 	return ppid
 }
 
-// children returns the processes that p has started itself.
-func (p *process) children(t *testing.T) []int {
+// listChildren returns the processes that p has started itself.
+func (p *process) listChildren(t *testing.T) []int {
 	t.Helper()
 	entries, err := os.ReadDir("/proc")
 	require.NoError(t, err)
 	var pids []int
 	for _, e := range entries {
-		if pid, err := strconv.Atoi(e.Name()); err == nil && parent(pid) == p.cmd.Process.Pid {
+		if pid, err := strconv.Atoi(e.Name()); err == nil && parentPID(pid) == p.cmd.Process.Pid {
 			pids = append(pids, pid)
 		}
 	}
 	return pids
 }
 
-// kill ends one child of p. The handle is taken before the look at whose child it is, so that no other process is meant.
-func (p *process) kill(t *testing.T, child int) {
+// killChild ends one child of p. The handle is taken before the look at whose child it is, so that no other process is meant.
+func (p *process) killChild(t *testing.T, child int) {
 	t.Helper()
 	handle, err := os.FindProcess(child)
 	require.NoError(t, err)
 	defer func() { _ = handle.Release() }()
-	if parent(child) == p.cmd.Process.Pid {
+	if parentPID(child) == p.cmd.Process.Pid {
 		_ = handle.Kill()
 	}
 }

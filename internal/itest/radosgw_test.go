@@ -54,7 +54,7 @@ rgw override bucket index max shards = 1
 `
 
 // startRGW starts Ceph's S3 gateway with a bucket of s3User, and with the second user "backups".
-func startRGW(t *testing.T) *gateway {
+func startRGW(t *testing.T) *s3Server {
 	t.Helper()
 	const fsid = "1c0ffee0-5fe1-4f4e-9cb0-8102f2134aee"
 	dir, mon, addr := t.TempDir(), "v2:127.0.0.1:"+freePort(t, "tcp"), "127.0.0.1:"+freePort(t, "tcp")
@@ -64,11 +64,11 @@ func startRGW(t *testing.T) *gateway {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	run := func(name, pkg string, args ...string) {
-		out, err := exec.CommandContext(ctx, program(t, name, pkg), append(args, "-c", conf)...).CombinedOutput()
+		out, err := exec.CommandContext(ctx, findProgram(t, name, pkg), append(args, "-c", conf)...).CombinedOutput()
 		require.NoError(t, err, "%s: %s", name, out)
 	}
 	daemon := func(name string, args ...string) *process {
-		p := start(t, dir+"/"+name+".out", program(t, name, name), append(args, "-f", "-c", conf)...)
+		p := startProcess(t, dir+"/"+name+".out", findProgram(t, name, name), append(args, "-f", "-c", conf)...)
 		t.Cleanup(func() { _ = p.cmd.Process.Kill() }) // nothing needs to be saved
 		return p
 	}
@@ -82,19 +82,19 @@ func startRGW(t *testing.T) *gateway {
 		run("radosgw-admin", "radosgw", "user", "create", "--uid", user, "--display-name", user,
 			"--access-key", user, "--secret", s3Secret)
 	}
-	g := &gateway{process: daemon("radosgw"), url: "http://" + addr}
-	soonCeph(t, "radosgw answers", func() bool {
-		require.False(t, g.gone(), "radosgw does not start")
+	g := &s3Server{process: daemon("radosgw"), url: "http://" + addr}
+	waitForCeph(t, "radosgw answers", func() bool {
+		require.False(t, g.hasExited(), "radosgw does not start")
 		return g.readUnsigned(t, "") == http.StatusNotFound
 	})
-	g.signed(t, http.MethodPut, "", nil, "")
+	g.sendSignedRequest(t, http.MethodPut, "", nil, "")
 	return g
 }
 
 // readUnsigned returns the status of a GET without credentials, or 0.
-func (g *gateway) readUnsigned(t *testing.T, key string) int {
+func (g *s3Server) readUnsigned(t *testing.T, key string) int {
 	t.Helper()
-	req, err := http.NewRequestWithContext(bounded(t), http.MethodGet, g.url+"/"+s3Bucket+"/"+key, nil)
+	req, err := http.NewRequestWithContext(testContext(t), http.MethodGet, g.url+"/"+s3Bucket+"/"+key, nil)
 	require.NoError(t, err)
 	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
@@ -107,7 +107,7 @@ func (g *gateway) readUnsigned(t *testing.T, key string) int {
 func TestRGW(t *testing.T) {
 	g := startRGW(t)
 	store := func(t *testing.T) *s3store.Store {
-		cfg := g.config(t)
+		cfg := g.storeConfig(t)
 		cfg.Credentials = s3Keys{"backups", s3Secret}
 		return s3store.New(cfg)
 	}
@@ -117,30 +117,30 @@ func TestRGW(t *testing.T) {
 	}
 	oneUser := allow(`{"AWS": ["arn:aws:iam:::user/backups"]}`, "s3:*", "*")
 	setPolicy := func(t *testing.T, statements ...string) {
-		g.signed(t, http.MethodPut, "policy", nil, `{"Version": "2012-10-17", "Statement": [`+strings.Join(statements, ",")+`]}`)
+		g.sendSignedRequest(t, http.MethodPut, "policy", nil, `{"Version": "2012-10-17", "Statement": [`+strings.Join(statements, ",")+`]}`)
 	}
 
 	t.Run("a policy for one user", func(t *testing.T) {
 		setPolicy(t, oneUser)
-		require.NoError(t, backup.CheckStore(bounded(t), store(t)))
+		require.NoError(t, backup.CheckStore(testContext(t), store(t)))
 		// Not backuptest.Run: this release lets two simultaneous uploads of one key both succeed.
 		s, content := store(t), strings.Repeat(rand.Text(), 400_000) // two parts
-		require.NoError(t, s.Put(bounded(t), "large/a", strings.NewReader(content)))
-		requireKind(t, lifecycle.Conflict, s.Put(bounded(t), "large/a", strings.NewReader("x")))
-		body, err := s.Get(bounded(t), "large/a")
+		require.NoError(t, s.Put(testContext(t), "large/a", strings.NewReader(content)))
+		requireKind(t, lifecycle.Conflict, s.Put(testContext(t), "large/a", strings.NewReader("x")))
+		body, err := s.Get(testContext(t), "large/a")
 		require.NoError(t, err)
 		defer body.Close()
 		got, err := io.ReadAll(body)
 		require.NoError(t, err)
 		require.Zero(t, strings.Compare(content, string(got)), "a diff would be too large to print")
-		listed, err := s.List(bounded(t), "")
+		listed, err := s.List(testContext(t), "")
 		require.NoError(t, err)
 		require.Len(t, listed, 1)
 	})
 
 	const witness = "ncn-backups/witness"
 	setPolicy(t, oneUser)
-	require.NoError(t, store(t).Put(bounded(t), witness, strings.NewReader("x")))
+	require.NoError(t, store(t).Put(testContext(t), witness, strings.NewReader("x")))
 	const block = `<PublicAccessBlockConfiguration><BlockPublicAcls>false</BlockPublicAcls><IgnorePublicAcls>true</IgnorePublicAcls>` +
 		`<BlockPublicPolicy>false</BlockPublicPolicy><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>`
 	for _, tt := range []struct {
@@ -156,17 +156,17 @@ func TestRGW(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			setPolicy(t, oneUser, tt.statement)
 			if tt.blocked {
-				g.signed(t, http.MethodPut, "publicAccessBlock", nil, block)
+				g.sendSignedRequest(t, http.MethodPut, "publicAccessBlock", nil, block)
 			}
 			require.Equal(t, tt.public, g.readUnsigned(t, witness) == http.StatusOK, "what the server does")
 			s, key := store(t), "ncn-backups/"+rand.Text()
-			err := s.Put(bounded(t), key, strings.NewReader("secret"))
+			err := s.Put(testContext(t), key, strings.NewReader("secret"))
 			if !tt.public {
 				require.NoError(t, err)
 				return
 			}
 			requireKind(t, lifecycle.Precondition, err)
-			_, err = s.Get(bounded(t), key)
+			_, err = s.Get(testContext(t), key)
 			requireKind(t, lifecycle.NotFound, err)
 		})
 	}

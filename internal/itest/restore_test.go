@@ -12,9 +12,9 @@ import (
 // ncn.Backup and ncn.Restore themselves, unchanged: a node's files go through the real SSH server and the real tar into the
 // real S3 server. They are lost, and changed in every way that a restore must see, and come back as they were.
 func TestBackupAndRestoreOfANode(t *testing.T) {
-	took(t)
+	logDuration(t)
 	n := startNode(t)
-	n.site.Exec, n.site.Backups = n.exec, startGateway(t).store(t) // this node gets a /root of its own
+	n.site.Exec, n.site.Backups = n.exec, startGateway(t).newStore(t) // this node gets a /root of its own
 	var told []string
 	n.site.Observe = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
@@ -26,13 +26,13 @@ func TestBackupAndRestoreOfANode(t *testing.T) {
 		require.NoError(t, verb())
 	}
 	host := n.site.Host("ncn-w001")
-	restore := func() error { return ncn.Restore(bounded(t), host) }
+	restore := func() error { return ncn.Restore(testContext(t), host) }
 	files := func() string {
-		return n.inside(t, `cd /root
+		return n.runInNamespace(t, `cd /root
 find . -printf '%p %M %U:%G %l\n' | sort
 find . -type f -exec sha256sum {} + | sort`)
 	}
-	n.inside(t, `mount -t tmpfs -o mode=700 none /root
+	n.runInNamespace(t, `mount -t tmpfs -o mode=700 none /root
 cd /root
 mkdir -m 750 .ssh .ssh/keys .ssh/empty
 head -c 3000000 /dev/urandom >.ssh/large
@@ -44,7 +44,7 @@ ln -s /root/.ssh/large .ssh/absolute
 chown -h 12:34 .ssh/keys .ssh/id .ssh/large
 chmod 2770 .ssh/keys`)
 	before := files()
-	run(func() error { return ncn.Backup(bounded(t), host) })
+	run(func() error { return ncn.Backup(testContext(t), host) })
 	run(restore)
 	require.Empty(t, told, "there is nothing to restore")
 
@@ -52,7 +52,7 @@ chmod 2770 .ssh/keys`)
 		"rm -r /root/.ssh", "chmod 700 /root/.ssh/keys", "chown 0 /root/.ssh/keys", "chmod 600 /root/.ssh/keys/id", "rmdir /root/.ssh/empty",
 		"ln -sfn large /root/.ssh/id", "rm /root/.ssh/absolute; touch /root/.ssh/absolute", "echo x >>/root/.ssh/large",
 	} {
-		n.inside(t, damage)
+		n.runInNamespace(t, damage)
 		require.NotEqual(t, before, files(), damage)
 		told = nil
 		run(restore)

@@ -21,19 +21,19 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 )
 
-// rpmbuild makes a package of a spec file, and returns its path.
-func rpmbuild(ctx context.Context, t *testing.T, spec, payload string) string {
+// buildRPM makes a package of a spec file, and returns its path.
+func buildRPM(ctx context.Context, t *testing.T, spec, payload string) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd := exec.CommandContext(ctx, program(t, "rpmbuild", "rpm"), "-bb", "--define", "_topdir "+dir, "--define", "_rpmdir "+dir,
+	cmd := exec.CommandContext(ctx, findProgram(t, "rpmbuild", "rpm"), "-bb", "--define", "_topdir "+dir, "--define", "_rpmdir "+dir,
 		"--define", "_rpmfilename made.rpm", "--define", "_binary_payload "+payload, "--define", "__os_install_post %{nil}", spec)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return filepath.Join(dir, "made.rpm")
 }
 
-// contents reads a tar.gz: a line per entry, by name.
-func contents(t *testing.T, r io.Reader) map[string]string {
+// readTarGz reads a tar.gz: a line per entry, by name.
+func readTarGz(t *testing.T, r io.Reader) map[string]string {
 	t.Helper()
 	zip, err := gzip.NewReader(r)
 	require.NoError(t, err)
@@ -55,33 +55,33 @@ func contents(t *testing.T, r io.Reader) map[string]string {
 
 // The converted package agrees with the output of rpm2archive, entry by entry. It has no capabilities there.
 func TestRPMArchive(t *testing.T) {
-	took(t)
-	archive := program(t, "rpm2archive", "rpm")
+	logDuration(t)
+	archive := findProgram(t, "rpm2archive", "rpm")
 	spec := filepath.Join("..", "..", "bootsrv", "rpmtar", "testdata", "sample.spec")
 	for _, payload := range []string{"w.ufdio", "w9.gzdio", "w9.bzdio", "w6.xzdio", "w19.zstdio"} {
 		t.Run(payload, func(t *testing.T) {
-			rpm := rpmbuild(bounded(t), t, spec, payload)
-			out, err := exec.CommandContext(bounded(t), archive, rpm).CombinedOutput()
+			rpm := buildRPM(testContext(t), t, spec, payload)
+			out, err := exec.CommandContext(testContext(t), archive, rpm).CombinedOutput()
 			require.NoError(t, err, "%s", out)
 			made, err := os.Open(rpm + ".tgz")
 			require.NoError(t, err)
 			defer made.Close()
-			want := contents(t, made)
+			want := readTarGz(t, made)
 			require.Len(t, want, 18)
 
 			f, err := os.Open(rpm)
 			require.NoError(t, err)
 			defer f.Close()
 			var tarball bytes.Buffer
-			require.NoError(t, rpmtar.New(rpmtar.Config{}).Convert(bounded(t), f, &tarball))
-			require.Empty(t, cmp.Diff(want, contents(t, &tarball)))
+			require.NoError(t, rpmtar.New(rpmtar.Config{}).Convert(testContext(t), f, &tarball))
+			require.Empty(t, cmp.Diff(want, readTarGz(t, &tarball)))
 		})
 	}
 }
 
 // A file of more than 4 GiB makes rpm write its payload in another format.
 func TestRPMLarge(t *testing.T) {
-	took(t)
+	logDuration(t)
 	spec := filepath.Join(t.TempDir(), "large.spec")
 	require.NoError(t, os.WriteFile(spec, []byte(`Name: large
 Version: 1
@@ -104,14 +104,14 @@ printf abc >z
 `), 0o600))
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // about one, on two cores
 	defer cancel()
-	f, err := os.Open(rpmbuild(ctx, t, spec, "w1.zstdio"))
+	f, err := os.Open(buildRPM(ctx, t, spec, "w1.zstdio"))
 	require.NoError(t, err)
 	defer f.Close()
 	r, w := io.Pipe()
 	defer r.Close()
 	go func() { w.CloseWithError(rpmtar.New(rpmtar.Config{Ratio: 1 << 20}).Convert(ctx, f, w)) }()
 	got := map[string]string{}
-	for name, line := range contents(t, r) {
+	for name, line := range readTarGz(t, r) {
 		kind, _, _ := strings.Cut(line, " ")
 		_, rest, _ := strings.Cut(line, " -> ")
 		got[name] = kind + " " + rest[:strings.LastIndexByte(rest, ' ')]

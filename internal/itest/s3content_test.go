@@ -23,17 +23,17 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/s3content"
 )
 
-func (g *gateway) contentConfig(t *testing.T) s3content.Config {
+func (g *s3Server) contentConfig(t *testing.T) s3content.Config {
 	t.Helper()
-	store := g.config(t)
+	store := g.storeConfig(t)
 	return s3content.Config{
 		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil, Credentials: store.Credentials, HTTP: store.HTTP,
 		CheckEvery: 10 * time.Millisecond, Spool: t.TempDir(),
 	}
 }
 
-// place writes an object as an administrator does with a client of S3, over what is there.
-func (g *gateway) place(ctx context.Context, s *s3store.Store, name string, data []byte) error {
+// putObject writes an object as an administrator does with a client of S3, over what is there.
+func (g *s3Server) putObject(ctx context.Context, s *s3store.Store, name string, data []byte) error {
 	if err := s.Delete(ctx, name); err != nil {
 		return err
 	}
@@ -45,10 +45,10 @@ func TestS3ContentConformance(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentRig {
 			g := startGatewayWith(t, secure)
-			s := g.store(t)
+			s := g.newStore(t)
 			return bootsrvtest.ContentRig{Content: s3content.New(g.contentConfig(t)), Put: func(ctx context.Context, name string, data []byte) error {
 				if backup.CheckKey(name) == nil {
-					return g.place(ctx, s, name, data)
+					return g.putObject(ctx, s, name, data)
 				}
 				path := filepath.Join(g.dir, name)
 				return errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600))
@@ -63,9 +63,9 @@ func TestS3ContentLargeObject(t *testing.T) {
 	g := startGateway(t)
 	content := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{7}).Read(content)
-	require.NoError(t, g.place(bounded(t), g.store(t), name, content))
+	require.NoError(t, g.putObject(testContext(t), g.newStore(t), name, content))
 	c := s3content.New(g.contentConfig(t))
-	ctx := bounded(t)
+	ctx := testContext(t)
 	var wg sync.WaitGroup
 	errs := make([]error, 4)
 	began := time.Now()
@@ -101,7 +101,7 @@ func TestS3ContentLargeObject(t *testing.T) {
 	}
 	// The object is replaced while it is read: the rest must not come from the new version.
 	content[0] ^= 1
-	require.NoError(t, g.place(ctx, g.store(t), name, content))
+	require.NoError(t, g.putObject(ctx, g.newStore(t), name, content))
 	_, err = f.Body.Seek(40<<20, io.SeekStart)
 	require.NoError(t, err)
 	_, err = io.ReadFull(f.Body, part)
@@ -119,12 +119,12 @@ func TestS3ContentRefused(t *testing.T) {
 		cfg := g.contentConfig(t)
 		change(&cfg)
 		c := s3content.New(cfg)
-		_, err := c.Open(bounded(t), "kickstarts/a.ks")
+		_, err := c.Open(testContext(t), "kickstarts/a.ks")
 		requireKind(t, lifecycle.Unavailable, err)
 		require.ErrorContains(t, err, why)
-		_, err = c.List(bounded(t), "kickstarts")
+		_, err = c.List(testContext(t), "kickstarts")
 		requireKind(t, lifecycle.Unavailable, err)
-		requireKind(t, lifecycle.Unavailable, c.Keep(bounded(t), "clientpkgs/tar/a.tar.gz", func(w io.Writer) error { _, err := w.Write([]byte("x")); return err }))
+		requireKind(t, lifecycle.Unavailable, c.Keep(testContext(t), "clientpkgs/tar/a.tar.gz", func(w io.Writer) error { _, err := w.Write([]byte("x")); return err }))
 	}
-	require.Empty(t, g.files(t))
+	require.Empty(t, g.listFiles(t))
 }

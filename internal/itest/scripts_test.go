@@ -27,20 +27,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// script is a command of package ncn's, as it is.
-func script(t *testing.T, name string, args ...string) lifecycle.Command {
+// scriptCommand is a command of package ncn's, as it is.
+func scriptCommand(t *testing.T, name string, args ...string) lifecycle.Command {
 	t.Helper()
 	text, ok := ncn.Scripts()[name]
 	require.True(t, ok, "package ncn has no script %s", name)
 	return lifecycle.Command{Name: name, Script: text, Args: args}
 }
 
-// counted prefixes paths with their number, as the scripts take them.
-func counted(paths ...string) []string { return append([]string{strconv.Itoa(len(paths))}, paths...) }
+// prefixWithCount prefixes paths with their number, as the scripts take them.
+func prefixWithCount(paths ...string) []string {
+	return append([]string{strconv.Itoa(len(paths))}, paths...)
+}
 
-func run(t *testing.T, r *sshrun.Runner, s *sshd, cmd lifecycle.Command) lifecycle.Result {
+func mustRun(t *testing.T, r *sshrun.Runner, s *sshd, cmd lifecycle.Command) lifecycle.Result {
 	t.Helper()
-	out, err := r.Run(bounded(t), s.node(), cmd)
+	out, err := r.Run(testContext(t), s.asNode(), cmd)
 	require.NoError(t, err)
 	return out
 }
@@ -64,8 +66,8 @@ type device struct {
 // nothing changes.
 func TestScriptDisks(t *testing.T) {
 	s := startSSHD(t)
-	r := s.runner(t)
-	out := run(t, r, s, script(t, "ncn.disks")).Stdout
+	r := s.newRunner(t)
+	out := mustRun(t, r, s, scriptCommand(t, "ncn.disks")).Stdout
 	t.Logf("\n%s", out)
 	var list struct {
 		Blockdevices []device `json:"blockdevices"`
@@ -93,13 +95,13 @@ func TestScriptDisks(t *testing.T) {
 		require.NotNil(t, d.Size, "the size of %s is a number of bytes", d.Name)
 		require.True(t, probed[d.Name], "%s is not probed", d.Name)
 	}
-	require.Equal(t, string(out), string(run(t, r, s, script(t, "ncn.disks")).Stdout))
+	require.Equal(t, string(out), string(mustRun(t, r, s, scriptCommand(t, "ncn.disks")).Stdout))
 }
 
 // A machine that has no xname reports none, and nothing else in its place.
 func TestScriptInspect(t *testing.T) {
 	s := startSSHD(t)
-	out := string(run(t, s.runner(t), s, script(t, "ncn.inspect")).Stdout)
+	out := string(mustRun(t, s.newRunner(t), s, scriptCommand(t, "ncn.inspect")).Stdout)
 	require.NotRegexp(t, `(?m)^xname`, out)
 	require.Contains(t, "\n"+out, "\nboot "+bootID(t)+"\n")
 	require.Contains(t, out, "\ncmdline ")
@@ -109,10 +111,10 @@ func TestScriptInspect(t *testing.T) {
 // tree is a directory of files whose like a backup must carry, somewhere beneath /.
 type tree struct{ dir string }
 
-// plant makes the tree.
-func plant(t *testing.T) tree {
+// createTestTree makes the tree.
+func createTestTree(t *testing.T) tree {
 	t.Helper()
-	root(t)
+	requireRoot(t)
 	dir, err := os.MkdirTemp("/var/tmp", "lifecycle-itest-")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
@@ -122,8 +124,8 @@ func plant(t *testing.T) tree {
 		mode uint32
 		uid  int
 	}{{"etc", 0o755, 0}, {"etc/secret", 0o700, 0}, {"var lib", 0o2775, 64045}, {"var lib/empty", 0o1777, 0}} {
-		require.NoError(t, os.Mkdir(tr.at(d.path), 0o700))
-		tr.own(t, d.path, d.uid, d.uid, d.mode)
+		require.NoError(t, os.Mkdir(tr.absolutePath(d.path), 0o700))
+		tr.setOwnerAndMode(t, d.path, d.uid, d.uid, d.mode)
 	}
 	big := make([]byte, 3<<20+7)
 	_, _ = rand.Read(big)
@@ -145,30 +147,32 @@ func plant(t *testing.T) tree {
 		{"größer 中文 '\"$(id)`;", "odd name", 0o600, 0},
 		{"etc/" + strings.Repeat("long", 60), "long name", 0o600, 3_000_000},
 	} {
-		require.NoError(t, os.WriteFile(tr.at(f.path), []byte(f.content), 0o600))
-		tr.own(t, f.path, f.uid, f.uid+1, f.mode)
+		require.NoError(t, os.WriteFile(tr.absolutePath(f.path), []byte(f.content), 0o600))
+		tr.setOwnerAndMode(t, f.path, f.uid, f.uid+1, f.mode)
 	}
-	require.NoError(t, os.Symlink("../etc/ceph.conf", tr.at("var lib/conf")))
-	require.NoError(t, os.Lchown(tr.at("var lib/conf"), 64045, 64045))
-	require.NoError(t, os.Link(tr.at("etc/ceph.conf"), tr.at("etc/hard")))
+	require.NoError(t, os.Symlink("../etc/ceph.conf", tr.absolutePath("var lib/conf")))
+	require.NoError(t, os.Lchown(tr.absolutePath("var lib/conf"), 64045, 64045))
+	require.NoError(t, os.Link(tr.absolutePath("etc/ceph.conf"), tr.absolutePath("etc/hard")))
 	old := time.Date(2020, 2, 3, 4, 5, 6, 0, time.UTC)
-	require.NoError(t, os.Chtimes(tr.at("etc/ceph.conf"), old, old))
+	require.NoError(t, os.Chtimes(tr.absolutePath("etc/ceph.conf"), old, old))
 	return tr
 }
 
-func (tr tree) at(path string) string { return filepath.Join(tr.dir, path) }
+func (tr tree) absolutePath(path string) string { return filepath.Join(tr.dir, path) }
 
-func (tr tree) own(t *testing.T, path string, uid, gid int, mode uint32) {
+func (tr tree) setOwnerAndMode(t *testing.T, path string, uid, gid int, mode uint32) {
 	t.Helper()
-	require.NoError(t, os.Chown(tr.at(path), uid, gid))
-	require.NoError(t, syscall.Chmod(tr.at(path), mode))
+	require.NoError(t, os.Chown(tr.absolutePath(path), uid, gid))
+	require.NoError(t, syscall.Chmod(tr.absolutePath(path), mode))
 }
 
-// relative is the path as the scripts take it.
-func (tr tree) relative(path string) string { return strings.TrimPrefix(tr.at(path), "/") }
+// relativePath is the path as the scripts take it.
+func (tr tree) relativePath(path string) string {
+	return strings.TrimPrefix(tr.absolutePath(path), "/")
+}
 
-// what describes everything in the tree: type, mode, owner, links, content, and for files the time of change.
-func (tr tree) what(t *testing.T) map[string]string {
+// describeFiles describes everything in the tree: type, mode, owner, links, content, and for files the time of change.
+func (tr tree) describeFiles(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	require.NoError(t, filepath.WalkDir(tr.dir, func(path string, _ fs.DirEntry, err error) error {
@@ -206,31 +210,31 @@ func (tr tree) what(t *testing.T) map[string]string {
 // TestBackupAndRestoreOfANode restores.
 func TestScriptsBackup(t *testing.T) {
 	s := startSSHD(t)
-	r := s.runner(t)
-	tr := plant(t)
-	before := tr.what(t)
+	r := s.newRunner(t)
+	tr := createTestTree(t)
+	before := tr.describeFiles(t)
 	require.Len(t, before, 18)
 
 	store := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	now := time.Now()
 	prefix := backup.Prefix("ncn-w001", now, "itest")
-	ctx := bounded(t)
-	setID := backup.AllowSetID(tr.relative("etc/tool"))
+	ctx := testContext(t)
+	setID := backup.AllowSetID(tr.relativePath("etc/tool"))
 	create := func(opts ...backup.Option) (backup.Manifest, error) {
 		return backup.Create(ctx, store, prefix, backup.Info{Host: "ncn-w001", Run: "itest", Created: now},
 			func(ctx context.Context, tar io.Writer) ([]string, error) {
-				cmd := script(t, "ncn.backup", counted(tr.relative(""), "nonexistent/lifecycle itest")...)
+				cmd := scriptCommand(t, "ncn.backup", prefixWithCount(tr.relativePath(""), "nonexistent/lifecycle itest")...)
 				cmd.Stdout = tar
-				_, err := r.Run(ctx, s.node(), cmd)
+				_, err := r.Run(ctx, s.asNode(), cmd)
 				return []string{"nonexistent/lifecycle itest"}, err
 			}, opts...)
 	}
 	_, err := create()
 	require.ErrorContains(t, err, "etc/tool", "a file that runs as its owner")
-	out, err := r.Run(ctx, s.node(), script(t, "ncn.backup", counted(tr.relative("etc/empty"), "nonexistent/lifecycle itest")...))
+	out, err := r.Run(ctx, s.asNode(), scriptCommand(t, "ncn.backup", prefixWithCount(tr.relativePath("etc/empty"), "nonexistent/lifecycle itest")...))
 	require.NoError(t, err)
 	require.Equal(t, "absent nonexistent/lifecycle itest\n", string(out.Stderr))
-	out, err = r.Run(ctx, s.node(), script(t, "ncn.backup", counted("nonexistent/lifecycle itest")...))
+	out, err = r.Run(ctx, s.asNode(), scriptCommand(t, "ncn.backup", prefixWithCount("nonexistent/lifecycle itest")...))
 	require.NoError(t, err)
 	require.Equal(t, "absent nonexistent/lifecycle itest\n", string(out.Stderr))
 	require.GreaterOrEqual(t, len(out.Stdout), 1024, "an empty archive has its end marker")
@@ -241,28 +245,28 @@ func TestScriptsBackup(t *testing.T) {
 	verified, err := backup.Verify(ctx, store, prefix, setID)
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(made, verified))
-	require.Equal(t, before, tr.what(t), "a backup changes nothing")
+	require.Equal(t, before, tr.describeFiles(t), "a backup changes nothing")
 	requireSums(t, r, s, verified, nil)
 
-	damage(t, tr)
+	damageTree(t, tr)
 	requireSums(t, r, s, verified, map[string]bool{
-		tr.relative("etc/ceph.conf"): true, tr.relative("etc/secret/id_ed25519"): true, tr.relative("var lib/keyring"): true,
-		tr.relative("var lib/big"): true, tr.relative("etc/empty"): true, tr.relative("etc/no newline"): true,
+		tr.relativePath("etc/ceph.conf"): true, tr.relativePath("etc/secret/id_ed25519"): true, tr.relativePath("var lib/keyring"): true,
+		tr.relativePath("var lib/big"): true, tr.relativePath("etc/empty"): true, tr.relativePath("etc/no newline"): true,
 	})
 }
 
-// damage does to the tree what a rebuild and an unlucky hand do.
-func damage(t *testing.T, tr tree) {
+// damageTree does to the tree what a rebuild and an unlucky hand do.
+func damageTree(t *testing.T, tr tree) {
 	t.Helper()
-	require.NoError(t, os.Remove(tr.at("etc/ceph.conf")))
-	require.NoError(t, os.WriteFile(tr.at("etc/ceph.conf"), []byte("other"), 0o600)) // is no link to "hard" any more
-	require.NoError(t, os.RemoveAll(tr.at("etc/secret")))
-	require.NoError(t, os.RemoveAll(tr.at("var lib")))
-	require.NoError(t, os.WriteFile(tr.at("etc/empty"), []byte("not any more"), 0o600))
-	tr.own(t, "etc/tool", 7, 7, 0o777)
-	require.NoError(t, os.Remove(tr.at("etc/no newline")))
-	require.NoError(t, os.Symlink("ceph.conf", tr.at("etc/no newline")))
-	require.NoError(t, os.WriteFile(tr.at("new"), []byte("came later"), 0o600))
+	require.NoError(t, os.Remove(tr.absolutePath("etc/ceph.conf")))
+	require.NoError(t, os.WriteFile(tr.absolutePath("etc/ceph.conf"), []byte("other"), 0o600)) // is no link to "hard" any more
+	require.NoError(t, os.RemoveAll(tr.absolutePath("etc/secret")))
+	require.NoError(t, os.RemoveAll(tr.absolutePath("var lib")))
+	require.NoError(t, os.WriteFile(tr.absolutePath("etc/empty"), []byte("not any more"), 0o600))
+	tr.setOwnerAndMode(t, "etc/tool", 7, 7, 0o777)
+	require.NoError(t, os.Remove(tr.absolutePath("etc/no newline")))
+	require.NoError(t, os.Symlink("ceph.conf", tr.absolutePath("etc/no newline")))
+	require.NoError(t, os.WriteFile(tr.absolutePath("new"), []byte("came later"), 0o600))
 	require.NoError(t, os.Chmod(tr.dir, 0o711))
 }
 
@@ -274,7 +278,7 @@ func requireSums(t *testing.T, r *sshrun.Runner, s *sshd, m backup.Manifest, dif
 	for _, e := range m.Entries {
 		paths = append(paths, e.Path)
 	}
-	got := strings.Split(strings.TrimSuffix(string(run(t, r, s, script(t, "ncn.sums", counted(paths...)...)).Stdout), "\n"), "\n")
+	got := strings.Split(strings.TrimSuffix(string(mustRun(t, r, s, scriptCommand(t, "ncn.sums", prefixWithCount(paths...)...)).Stdout), "\n"), "\n")
 	require.Len(t, got, len(paths))
 	for i, e := range m.Entries {
 		what, rest, _ := strings.Cut(got[i], " ")
@@ -299,28 +303,28 @@ func requireSums(t *testing.T, r *sshrun.Runner, s *sshd, m backup.Manifest, dif
 // it is read, makes the backup fail.
 func TestScriptBackupTells(t *testing.T) {
 	s := startSSHD(t)
-	r := s.runner(t)
-	tr := plant(t)
+	r := s.newRunner(t)
+	tr := createTestTree(t)
 	for i := range 400 {
-		require.NoError(t, syscall.Mknod(tr.at(fmt.Sprintf("%s-%d", strings.Repeat("socket", 35), i)), syscall.S_IFSOCK|0o600, 0))
+		require.NoError(t, syscall.Mknod(tr.absolutePath(fmt.Sprintf("%s-%d", strings.Repeat("socket", 35), i)), syscall.S_IFSOCK|0o600, 0))
 	}
-	out := run(t, r, s, script(t, "ncn.backup", counted("nonexistent/lifecycle-itest", tr.relative(""))...))
+	out := mustRun(t, r, s, scriptCommand(t, "ncn.backup", prefixWithCount("nonexistent/lifecycle-itest", tr.relativePath(""))...))
 	require.Equal(t, "absent nonexistent/lifecycle-itest\n", string(out.Stderr))
 
 	const short = "sys/kernel/mm/transparent_hugepage/enabled" // is a page long for stat(2), and has one line in it
 	if info, err := os.Stat("/" + short); err != nil || info.Size() == 0 {
 		t.Skipf("SKIPPED the file that is cut: this kernel has no /%s", short)
 	}
-	out, err := r.Run(bounded(t), s.node(), script(t, "ncn.backup", counted(short)...))
+	out, err := r.Run(testContext(t), s.asNode(), scriptCommand(t, "ncn.backup", prefixWithCount(short)...))
 	var exit *lifecycle.ExitError
 	require.ErrorAs(t, err, &exit)
 	require.Equal(t, 1, exit.Status)
 	require.Contains(t, string(out.Stderr), ": File shrank by ")
 }
 
-// wipe is what a driver says to a node, here to this machine. No disk is ever named, and the machine's identity, which is
+// wipeDriver is what a driver says to a node, here to this machine. No disk is ever named, and the machine's identity, which is
 // compared first, cannot be the one that is given: nothing would be erased even if the script were wrong.
-type wipe struct {
+type wipeDriver struct {
 	s   *sshd
 	r   *sshrun.Runner
 	run string
@@ -329,10 +333,10 @@ type wipe struct {
 
 const notThisMachine = "xname x0c0s0b0n0-itest\nuuid none\nboot none\ndigest none\n"
 
-func newWipe(t *testing.T, lines ...string) *wipe {
+func newWipe(t *testing.T, lines ...string) *wipeDriver {
 	t.Helper()
-	w := &wipe{s: startSSHD(t, lines...)} // goes no further where there is an /etc/cray/xname
-	w.r = w.s.runner(t)
+	w := &wipeDriver{s: startSSHD(t, lines...)} // goes no further where there is an /etc/cray/xname
+	w.r = w.s.newRunner(t)
 	random := make([]byte, 8)
 	_, _ = rand.Read(random)
 	w.run = fmt.Sprintf("itest-%x", random)
@@ -345,25 +349,25 @@ func newWipe(t *testing.T, lines ...string) *wipe {
 	return w
 }
 
-// start asks for the wipe as the driver of that epoch, and returns the answer.
-func (w *wipe) start(t *testing.T, epoch string) string {
+// startWipe asks for the wipe as the driver of that epoch, and returns the answer.
+func (w *wipeDriver) startWipe(t *testing.T, epoch string) string {
 	t.Helper()
-	cmd := script(t, "ncn.wipe-start", w.run, epoch)
+	cmd := scriptCommand(t, "ncn.wipe-start", w.run, epoch)
 	cmd.Stdin = strings.NewReader(notThisMachine)
-	return strings.TrimSpace(string(run(t, w.r, w.s, cmd).Stdout))
+	return strings.TrimSpace(string(mustRun(t, w.r, w.s, cmd).Stdout))
 }
 
-func (w *wipe) look(t *testing.T) string {
+func (w *wipeDriver) readStatus(t *testing.T) string {
 	t.Helper()
-	return string(run(t, w.r, w.s, script(t, "ncn.wipe-look", w.run)).Stdout)
+	return string(mustRun(t, w.r, w.s, scriptCommand(t, "ncn.wipe-look", w.run)).Stdout)
 }
 
-// refused waits until the process on the node has ended, and requires that it refused this machine's xname.
-func (w *wipe) refused(t *testing.T) string {
+// requireRefused waits until the process on the node has ended, and requires that it refused this machine's xname.
+func (w *wipeDriver) requireRefused(t *testing.T) string {
 	t.Helper()
 	var seen string
-	soon(t, "the process on the node has ended", func() bool {
-		seen = w.look(t)
+	waitUntil(t, "the process on the node has ended", func() bool {
+		seen = w.readStatus(t)
 		return strings.Contains(seen, "\nrefused ") && !strings.Contains(seen, "\nalive\n")
 	})
 	t.Logf("\n%s", seen)
@@ -375,14 +379,14 @@ func (w *wipe) refused(t *testing.T) string {
 // nothing; and a driver that was overtaken is told so.
 func TestScriptWipeRefuses(t *testing.T) {
 	w := newWipe(t)
-	require.Regexp(t, "^xname \nuuid .*\nboot "+bootID(t)+"\nabsent\n$", w.look(t))
-	require.Equal(t, "started", w.start(t, "7"))
-	seen := w.refused(t)
+	require.Regexp(t, "^xname \nuuid .*\nboot "+bootID(t)+"\nabsent\n$", w.readStatus(t))
+	require.Equal(t, "started", w.startWipe(t, "7"))
+	seen := w.requireRefused(t)
 	require.DirExists(t, w.dir+"/token")
 
 	for _, step := range []struct{ epoch, answer string }{{"7", "already"}, {"8", "already"}, {"7", "stale"}, {"10", "already"}, {"9", "stale"}} {
-		require.Equal(t, step.answer, w.start(t, step.epoch), "epoch %s", step.epoch)
-		require.Equal(t, seen, w.look(t), "epoch %s", step.epoch)
+		require.Equal(t, step.answer, w.startWipe(t, step.epoch), "epoch %s", step.epoch)
+		require.Equal(t, seen, w.readStatus(t), "epoch %s", step.epoch)
 	}
 	info, err := os.Stat(w.dir)
 	require.NoError(t, err)
@@ -406,24 +410,24 @@ esac
 exec /bin/mkdir "$@"
 `), 0o755))
 	w := newWipe(t, "SetEnv HOME="+bin+" PATH="+bin+":/usr/sbin:/usr/bin:/sbin:/bin")
-	require.Equal(t, "started", w.start(t, "7"))
+	require.Equal(t, "started", w.startWipe(t, "7"))
 
 	sending, held := io.Pipe()
 	defer held.Close()
-	ctx, second := bounded(t), script(t, "ncn.wipe-start", w.run, "7")
+	ctx, second := testContext(t), scriptCommand(t, "ncn.wipe-start", w.run, "7")
 	second.Stdin = sending
 	answered := make(chan string, 1)
 	go func() {
-		out, err := w.r.Run(ctx, w.s.node(), second)
+		out, err := w.r.Run(ctx, w.s.asNode(), second)
 		answered <- fmt.Sprintf("%s%v", out.Stdout, err)
 	}()
 	_, err := io.WriteString(held, "xname x9")
 	require.NoError(t, err)
-	soon(t, "the second driver's command runs", func() bool { return w.s.began(t) == 2 })
+	waitUntil(t, "the second driver's command runs", func() bool { return w.s.countCommands(t) == 2 })
 	time.Sleep(100 * time.Millisecond) // for the worst to happen: there is nothing that the script would show
 	require.NoError(t, os.WriteFile(bin+"/go", nil, 0o600))
-	seen := w.refused(t)
+	seen := w.requireRefused(t)
 	require.NoError(t, held.Close())
 	require.Equal(t, "started\n<nil>", <-answered)
-	require.Equal(t, seen, w.look(t))
+	require.Equal(t, seen, w.readStatus(t))
 }

@@ -38,8 +38,8 @@ func startCase(t *testing.T, conf ...string) *slurmCase {
 	}}
 }
 
-// upgrade runs the session, and checks that exactly these nodes fail and that no job is killed.
-func (c *slurmCase) upgrade(wantFailed ...string) {
+// runUpgrade runs the session, and checks that exactly these nodes fail and that no job is killed.
+func (c *slurmCase) runUpgrade(wantFailed ...string) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 4*time.Minute)
 	defer cancel()
@@ -50,7 +50,7 @@ func (c *slurmCase) upgrade(wantFailed ...string) {
 			failed = append(failed, h.Name)
 		}
 	} else {
-		require.NoError(c.t, err, "%s%s", c.show(nodeA), c.show(nodeB))
+		require.NoError(c.t, err, "%s%s", c.showNode(nodeA), c.showNode(nodeB))
 	}
 	require.Equal(c.t, wantFailed, failed, "%v", err)
 	c.mu.Lock()
@@ -58,18 +58,20 @@ func (c *slurmCase) upgrade(wantFailed ...string) {
 	require.Empty(c.t, c.killed)
 }
 
-func (c *slurmCase) update(change string) { c.sh("scontrol update NodeName=" + nodeA + " " + change) }
+func (c *slurmCase) updateNode(change string) {
+	c.runShell("scontrol update NodeName=" + nodeA + " " + change)
+}
 
 func (c *slurmCase) requireInService() {
-	require.NotRegexp(c.t, ` State=\S*(DRAIN|FAIL|DOWN)\S* Threads`, c.show(nodeA))
+	require.NotRegexp(c.t, ` State=\S*(DRAIN|FAIL|DOWN)\S* Threads`, c.showNode(nodeA))
 }
 
 func (c *slurmCase) requireDrainedFor(reason string) {
-	require.Regexp(c.t, `\+DRAIN.* Reason=`+reason, c.show(nodeA))
+	require.Regexp(c.t, `\+DRAIN.* Reason=`+reason, c.showNode(nodeA))
 }
 
-// onA limits a hook of the lab to nodeA.
-func onA(f func()) func(string) {
+// onlyOnNodeA limits a hook of the lab to nodeA.
+func onlyOnNodeA(f func()) func(string) {
 	return func(node string) {
 		if node == nodeA {
 			f()
@@ -83,8 +85,8 @@ func TestBoot(t *testing.T) {
 	for _, value := range []string{"0", "1", "2"} {
 		t.Run("ReturnToService"+value, func(t *testing.T) { // nodeB boots quickly, nodeA slowly
 			c := startCase(t, "ReturnToService="+value, "SlurmdTimeout=20")
-			c.whileOff = onA(func() { c.await(nodeA, "State=DOWN") })
-			c.upgrade()
+			c.whileOff = onlyOnNodeA(func() { c.waitForNodeText(nodeA, "State=DOWN") })
+			c.runUpgrade()
 			c.requireInService()
 		})
 	}
@@ -93,7 +95,7 @@ func TestBoot(t *testing.T) {
 func TestRunningJobAndEpilog(t *testing.T) {
 	c := startCase(t, "Epilog=@/epilog")
 	c.runJob(nodeA, 4)
-	c.upgrade()
+	c.runUpgrade()
 	c.requireInService()
 }
 
@@ -108,9 +110,9 @@ func TestSuspendedJob(t *testing.T) {
 			c := startCase(t, conf...)
 			c.runJob(nodeA, 300)
 			defer c.cancelJobs(nodeA)
-			c.sh("scontrol suspend $(squeue -h -o %i)")
+			c.runShell("scontrol suspend $(squeue -h -o %i)")
 			c.session.DrainTimeout = 10 * time.Second
-			c.upgrade(nodeA)
+			c.runUpgrade(nodeA)
 			c.requireInService()
 		})
 	}
@@ -121,8 +123,8 @@ func TestAdminSetNodeDown(t *testing.T) {
 	for _, value := range []string{"0", "2"} {
 		t.Run("ReturnToService"+value, func(t *testing.T) {
 			c := startCase(t, "ReturnToService="+value)
-			c.update("State=DOWN Reason='bad DIMM, ticket 4711'")
-			c.upgrade()
+			c.updateNode("State=DOWN Reason='bad DIMM, ticket 4711'")
+			c.runUpgrade()
 			c.requireDrainedFor("bad DIMM, ticket 4711")
 		})
 	}
@@ -130,10 +132,10 @@ func TestAdminSetNodeDown(t *testing.T) {
 
 func TestUntouchedNodeStaysDown(t *testing.T) {
 	c := startCase(t)
-	c.update("State=DOWN Reason='ticket 4711'")
+	c.updateNode("State=DOWN Reason='ticket 4711'")
 	c.session.Boot = refusingBoot{c.session.Boot}
 	require.Error(t, crus.Run(t.Context(), c.session))
-	require.Regexp(t, ` State=DOWN .* Reason=ticket 4711`, c.show(nodeA))
+	require.Regexp(t, ` State=DOWN .* Reason=ticket 4711`, c.showNode(nodeA))
 }
 
 // refusingBoot reboots no node.
@@ -148,8 +150,8 @@ func TestAdminDrain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := startCase(t)
-			c.update("State=DRAIN Reason='" + reason + "'")
-			c.upgrade()
+			c.updateNode("State=DRAIN Reason='" + reason + "'")
+			c.runUpgrade()
 			c.requireDrainedFor("ticket 4711")
 		})
 	}
@@ -157,28 +159,28 @@ func TestAdminDrain(t *testing.T) {
 
 func TestAdminDrainsDuringBoot(t *testing.T) {
 	c := startCase(t)
-	c.whileOff = onA(func() { c.update("State=DRAIN Reason='ticket 4711'") })
-	c.upgrade()
+	c.whileOff = onlyOnNodeA(func() { c.updateNode("State=DRAIN Reason='ticket 4711'") })
+	c.runUpgrade()
 	c.requireDrainedFor("ticket 4711")
 }
 
 func TestCommentLooksLikeFields(t *testing.T) {
 	c := startCase(t)
-	c.update("Comment='at the last fault: State=MIXED AllocMem=64000'")
-	c.upgrade()
+	c.updateNode("Comment='at the last fault: State=MIXED AllocMem=64000'")
+	c.runUpgrade()
 }
 
 func TestHiddenPartition(t *testing.T) {
 	c := startCase(t, "PartitionName=batch Nodes=ALL Default=YES Hidden=YES")
-	c.upgrade()
+	c.runUpgrade()
 	c.requireInService()
 }
 
 func TestMaintenanceReservation(t *testing.T) {
 	c := startCase(t)
-	c.sh("scontrol create reservation StartTime=now Duration=60 Users=root Flags=MAINT,IGNORE_JOBS Nodes=ALL")
-	c.await(nodeA, "MAINT")
-	c.upgrade()
+	c.runShell("scontrol create reservation StartTime=now Duration=60 Users=root Flags=MAINT,IGNORE_JOBS Nodes=ALL")
+	c.waitForNodeText(nodeA, "MAINT")
+	c.runUpgrade()
 	c.requireInService()
 }
 
@@ -188,15 +190,15 @@ func TestResumedBeforePowerOff(t *testing.T) {
 	c := startCase(t)
 	wlm := &pausableWLM{WLM: c.session.WLM}
 	c.session.WLM = wlm
-	c.beforeOff = onA(func() {
+	c.beforeOff = onlyOnNodeA(func() {
 		wlm.mu.Lock()
-		c.update("State=RESUME")
+		c.updateNode("State=RESUME")
 		c.runJob(nodeA, 300)
 		wlm.mu.Unlock()
-		c.await(nodeA, "upgrading-boot-session-failed")
+		c.waitForNodeText(nodeA, "upgrading-boot-session-failed")
 	})
 	defer c.cancelJobs(nodeA)
-	c.upgrade(nodeA)
+	c.runUpgrade(nodeA)
 	require.NotEmpty(t, c.jobsOn(nodeA))
 }
 
@@ -216,8 +218,8 @@ func (w *pausableWLM) Nodes(ctx context.Context, nodes []string) ([]crus.Node, e
 func TestRebootASAPPending(t *testing.T) {
 	c := startCase(t)
 	c.runJob(nodeA, 6)
-	c.sh("scontrol reboot ASAP nextstate=RESUME " + nodeA)
-	c.upgrade()
+	c.runShell("scontrol reboot ASAP nextstate=RESUME " + nodeA)
+	c.runUpgrade()
 	c.requireInService()
 }
 
@@ -225,8 +227,8 @@ func TestRebootASAPPending(t *testing.T) {
 func TestRebootPending(t *testing.T) {
 	c := startCase(t)
 	c.runJob(nodeA, 6)
-	c.sh("scontrol reboot " + nodeA)
-	c.upgrade()
+	c.runShell("scontrol reboot " + nodeA)
+	c.runUpgrade()
 	c.requireInService()
 }
 
@@ -234,17 +236,17 @@ func TestRebootPending(t *testing.T) {
 func TestInvalidRegistration(t *testing.T) {
 	c := startCase(t, "SlurmdParameters=")
 	c.session.Settle = 0 // slurmctld is killed
-	c.whileOff = onA(func() {
+	c.whileOff = onlyOnNodeA(func() {
 		c.conf = strings.Replace(c.conf, "RealMemory=100", "RealMemory=90000000", 1)
 		c.restartController()
 	})
-	c.upgrade(nodeA)
+	c.runUpgrade(nodeA)
 }
 
 func TestRetryOfFailedNode(t *testing.T) {
 	c := startCase(t)
-	c.update("State=FAIL Reason='upgrading-time-out-wlm-waiting 1234'")
-	c.upgrade()
+	c.updateNode("State=FAIL Reason='upgrading-time-out-wlm-waiting 1234'")
+	c.runUpgrade()
 	c.requireInService()
 }
 
@@ -261,20 +263,20 @@ func TestMungeRestart(t *testing.T) {
 	c := startCase(t)
 	c.runJob(nodeA, 20)
 	c.running.Go(func() {
-		c.await(nodeA, "DRAIN")
-		err := os.Rename(c.path("munge.socket"), c.path("away"))
+		c.waitForNodeText(nodeA, "DRAIN")
+		err := os.Rename(c.filePath("munge.socket"), c.filePath("away"))
 		time.Sleep(7 * time.Second)
-		assert.NoError(t, errors.Join(err, os.Rename(c.path("away"), c.path("munge.socket"))))
+		assert.NoError(t, errors.Join(err, os.Rename(c.filePath("away"), c.filePath("munge.socket"))))
 	})
-	c.upgrade()
+	c.runUpgrade()
 }
 
 // A checker like NHC keeps a reason that it did not write, so only its exit status tells.
 func TestHealthCheckFailsOnNewImage(t *testing.T) {
 	c := startCase(t)
 	c.session.Health = direct.Shell{Runner: c}.Health(`test "$NODE" != ` + nodeA)
-	c.upgrade(nodeA)
-	require.Contains(t, c.show(nodeA), "+FAIL")
+	c.runUpgrade(nodeA)
+	require.Contains(t, c.showNode(nodeA), "+FAIL")
 }
 
 // One command and the site file of docs/slurm.md reboot all nodes of a Slurm that runs jobs.
@@ -285,7 +287,7 @@ func TestNcnctlRebootsAllNodes(t *testing.T) {
 	require.NoError(t, err, "%s", out)
 	nodes := []string{nodeA, nodeB, "cn3"}
 	l := startSlurm(t, nodes)
-	l.write("site.yaml", `cluster: hpc
+	l.writeFile("site.yaml", `cluster: hpc
 journal: journal
 poll: 1s
 compute:
@@ -294,16 +296,16 @@ compute:
 `)
 	l.runJob(nodeA, 20)
 	l.runJob(nodeB, 10)
-	require.NoError(t, l.submit(t.Context(), 1, "-w", nodeA)) // runs after the reboot
+	require.NoError(t, l.submitJob(t.Context(), 1, "-w", nodeA)) // runs after the reboot
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
-	out, err = l.command(ctx, ncnctl, "--site", "site.yaml", "crus", "--partition", "batch", "--max-booting", "2",
+	out, err = l.newCommand(ctx, ncnctl, "--site", "site.yaml", "crus", "--partition", "batch", "--max-booting", "2",
 		"--confirm", "hpc:3").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	l.eventually("all three jobs", func() bool { done, _ := os.ReadFile(l.path("done")); return len(done) == 3 })
+	l.waitUntil("all three jobs", func() bool { done, _ := os.ReadFile(l.filePath("done")); return len(done) == 3 })
 	for _, node := range nodes {
-		require.FileExists(t, l.path("healthy."+node))
-		l.await(node, "State=IDLE ")
+		require.FileExists(t, l.filePath("healthy."+node))
+		l.waitForNodeText(node, "State=IDLE ")
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

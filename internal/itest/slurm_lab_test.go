@@ -59,13 +59,13 @@ func startSlurm(t *testing.T, names []string, lines ...string) *slurmLab {
 	}
 	l := startSlurmctld(t, lines...)
 	for _, name := range names {
-		require.NoError(t, os.Mkdir(l.path(name), 0o700))
+		require.NoError(t, os.Mkdir(l.filePath(name), 0o700))
 		l.startNode(name)
 	}
 	l.running.Go(func() { l.serveRebootProgram(names) })
 	t.Cleanup(l.running.Wait)
 	for _, name := range names {
-		l.await(name, "State=IDLE ")
+		l.waitForNodeText(name, "State=IDLE ")
 	}
 	return l
 }
@@ -77,11 +77,11 @@ func startSlurmctld(t *testing.T, lines ...string) *slurmLab {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	l := &slurmLab{t: t, dir: dir, names: map[string]string{}, slurmds: map[string]*process{}, statuses: map[string]crus.BootState{}}
-	require.NoError(t, os.Mkdir(l.path("jobs"), 0o700))
-	l.write("munge.key", rand.Text()+rand.Text())
-	l.write("cgroup.conf", "CgroupPlugin=autodetect\n")
-	l.write("reboot", "#!/bin/sh\ntouch @/reboot.$LAB_NODE\n")
-	l.write("epilog", "#!/bin/sh\nf=@/jobs/$SLURMD_NODENAME.epilog\necho $$ >$f\nsleep 8\nrm $f\n")
+	require.NoError(t, os.Mkdir(l.filePath("jobs"), 0o700))
+	l.writeFile("munge.key", rand.Text()+rand.Text())
+	l.writeFile("cgroup.conf", "CgroupPlugin=autodetect\n")
+	l.writeFile("reboot", "#!/bin/sh\ntouch @/reboot.$LAB_NODE\n")
+	l.writeFile("epilog", "#!/bin/sh\nf=@/jobs/$SLURMD_NODENAME.epilog\necho $$ >$f\nsleep 8\nrm $f\n")
 	defaults := strings.Fields(fmt.Sprintf(`ClusterName=itest SlurmctldHost=localhost(127.0.0.1) SlurmctldPort=%d SlurmUser=root
 		AuthInfo=socket=@/munge.socket StateSaveLocation=@ SlurmdSpoolDir=@/%%n SlurmctldPidFile=@/slurmctld.pid SlurmdPidFile=@/%%n.pid
 		ProctrackType=proctrack/linuxproc MpiDefault=none MailProg=/bin/true RebootProgram=@/reboot SlurmdParameters=config_overrides
@@ -99,22 +99,22 @@ func startSlurmctld(t *testing.T, lines ...string) *slurmLab {
 	for _, line := range byKey {
 		l.conf += line + "\n"
 	}
-	start(t, l.path("munged.log"), program(t, "munged", "munge"), "--foreground", "--force", "--key-file="+l.path("munge.key"),
-		"--socket="+l.path("munge.socket"), "--pid-file="+l.path("munged.pid"), "--seed-file="+l.path("munge.seed"))
-	l.eventually("munged", func() bool { _, err := os.Stat(l.path("munge.socket")); return err == nil })
+	startProcess(t, l.filePath("munged.log"), findProgram(t, "munged", "munge"), "--foreground", "--force", "--key-file="+l.filePath("munge.key"),
+		"--socket="+l.filePath("munge.socket"), "--pid-file="+l.filePath("munged.pid"), "--seed-file="+l.filePath("munge.seed"))
+	l.waitUntil("munged", func() bool { _, err := os.Stat(l.filePath("munge.socket")); return err == nil })
 	l.restartController()
 	return l
 }
 
-func (l *slurmLab) path(name string) string { return filepath.Join(l.dir, name) }
+func (l *slurmLab) filePath(name string) string { return filepath.Join(l.dir, name) }
 
-func (l *slurmLab) write(name, text string) {
-	require.NoError(l.t, os.WriteFile(l.path(name)+".new", []byte(strings.ReplaceAll(text, "@", l.dir)), 0o700))
-	require.NoError(l.t, os.Rename(l.path(name)+".new", l.path(name)))
+func (l *slurmLab) writeFile(name, text string) {
+	require.NoError(l.t, os.WriteFile(l.filePath(name)+".new", []byte(strings.ReplaceAll(text, "@", l.dir)), 0o700))
+	require.NoError(l.t, os.Rename(l.filePath(name)+".new", l.filePath(name)))
 }
 
-// eventually has time for a machine on which many labs start at once.
-func (l *slurmLab) eventually(what string, holds func() bool) {
+// waitUntil has time for a machine on which many labs start at once.
+func (l *slurmLab) waitUntil(what string, holds func() bool) {
 	require.Eventually(l.t, holds, 2*time.Minute, 300*time.Millisecond, what)
 }
 
@@ -126,43 +126,43 @@ func (l *slurmLab) restartController() {
 		<-l.ctld.ended
 	}
 	l.life++
-	l.write("slurm.conf", fmt.Sprintf("%sFirstJobId=%d\n", l.conf, l.life*10_000))
-	l.ctld = start(l.t, l.path("slurmctld.log"), program(l.t, "slurmctld", "slurmctld"), "-D", "-f", l.path("slurm.conf"))
+	l.writeFile("slurm.conf", fmt.Sprintf("%sFirstJobId=%d\n", l.conf, l.life*10_000))
+	l.ctld = startProcess(l.t, l.filePath("slurmctld.log"), findProgram(l.t, "slurmctld", "slurmctld"), "-D", "-f", l.filePath("slurm.conf"))
 }
 
 func (l *slurmLab) startNode(name string, flags ...string) {
-	args := append([]string{"LAB_NODE=" + name, program(l.t, "slurmd", "slurmd"), "-D", "-N", name, "-f", l.path("slurm.conf")}, flags...)
+	args := append([]string{"LAB_NODE=" + name, findProgram(l.t, "slurmd", "slurmd"), "-D", "-N", name, "-f", l.filePath("slurm.conf")}, flags...)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.slurmds[name] = start(l.t, l.path(name+".log"), "env", args...)
+	l.slurmds[name] = startProcess(l.t, l.filePath(name+".log"), "env", args...)
 }
 
-func (l *slurmLab) command(ctx context.Context, name string, args ...string) *exec.Cmd {
+func (l *slurmLab) newCommand(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Dir, cmd.Env = l.dir, append(os.Environ(), "SLURM_CONF="+l.path("slurm.conf"))
+	cmd.Dir, cmd.Env = l.dir, append(os.Environ(), "SLURM_CONF="+l.filePath("slurm.conf"))
 	return cmd
 }
 
-// sh runs an administrator's command, which must succeed.
-func (l *slurmLab) sh(script string) {
-	if out, err := l.command(l.t.Context(), "sh", "-c", script).CombinedOutput(); err != nil {
+// runShell runs an administrator's command, which must succeed.
+func (l *slurmLab) runShell(script string) {
+	if out, err := l.newCommand(l.t.Context(), "sh", "-c", script).CombinedOutput(); err != nil {
 		l.t.Errorf("%s: %v: %s", script, err, out)
 	}
 }
 
-func (l *slurmLab) show(node string) string {
-	out, _ := l.command(l.t.Context(), "scontrol", "-a", "-o", "show", "node", node).Output()
+func (l *slurmLab) showNode(node string) string {
+	out, _ := l.newCommand(l.t.Context(), "scontrol", "-a", "-o", "show", "node", node).Output()
 	return string(out)
 }
 
-func (l *slurmLab) await(node, text string) {
-	l.eventually(node+" "+text, func() bool { return strings.Contains(l.show(node), text) })
+func (l *slurmLab) waitForNodeText(node, text string) {
+	l.waitUntil(node+" "+text, func() bool { return strings.Contains(l.showNode(node), text) })
 }
 
 // Run implements lifecycle.Runner.
 func (l *slurmLab) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 	l.calls.Add(1)
-	cmd := l.command(ctx, "sh", "-c", c.Script)
+	cmd := l.newCommand(ctx, "sh", "-c", c.Script)
 	var stderr strings.Builder
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(strings.Join(c.Args, "\n")+"\n"), c.Stdout, &stderr
 	err := cmd.Run()
@@ -172,10 +172,10 @@ func (l *slurmLab) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Comman
 	return lifecycle.Result{}, err
 }
 
-// submit queues a job of some seconds, which ends early when the test does. While the job runs, a
+// submitJob queues a job of some seconds, which ends early when the test does. While the job runs, a
 // file says where.
-func (l *slurmLab) submit(ctx context.Context, seconds int, flags ...string) error {
-	cmd := l.command(ctx, "sbatch", append([]string{"-p", "batch", "-o", "/dev/null"}, flags...)...)
+func (l *slurmLab) submitJob(ctx context.Context, seconds int, flags ...string) error {
+	cmd := l.newCommand(ctx, "sbatch", append([]string{"-p", "batch", "-o", "/dev/null"}, flags...)...)
 	cmd.Stdin = strings.NewReader(fmt.Sprintf("#!/bin/sh\nf=%[1]s/jobs/$SLURMD_NODENAME.$SLURM_JOB_ID\necho $$ >$f\n"+
 		"for i in $(seq %[2]d); do [ -f $f ] || exit; sleep 1; done\nrm $f\necho >>%[1]s/done\n", l.dir, seconds))
 	return cmd.Run()
@@ -183,19 +183,19 @@ func (l *slurmLab) submit(ctx context.Context, seconds int, flags ...string) err
 
 // runJob returns when a job runs on the node.
 func (l *slurmLab) runJob(node string, seconds int) {
-	require.NoError(l.t, l.submit(l.t.Context(), seconds, "-w", node))
-	l.eventually("a job on "+node, func() bool { return len(l.jobsOn(node)) > 0 })
+	require.NoError(l.t, l.submitJob(l.t.Context(), seconds, "-w", node))
+	l.waitUntil("a job on "+node, func() bool { return len(l.jobsOn(node)) > 0 })
 }
 
 // cancelJobs leaves no process of a job behind.
 func (l *slurmLab) cancelJobs(node string) {
-	l.sh("scancel -u root")
-	l.eventually("the end of the jobs", func() bool { return len(l.jobsOn(node)) == 0 })
+	l.runShell("scancel -u root")
+	l.waitUntil("the end of the jobs", func() bool { return len(l.jobsOn(node)) == 0 })
 }
 
 // jobsOn returns the jobs whose processes exist on a node.
 func (l *slurmLab) jobsOn(name string) (jobs []string) {
-	files, _ := filepath.Glob(l.path("jobs/" + name + ".*"))
+	files, _ := filepath.Glob(l.filePath("jobs/" + name + ".*"))
 	for _, f := range files {
 		pid, err := os.ReadFile(f)
 		if err != nil {
@@ -208,7 +208,7 @@ func (l *slurmLab) jobsOn(name string) (jobs []string) {
 	return jobs
 }
 
-func (l *slurmLab) reboot(name string) {
+func (l *slurmLab) rebootNode(name string) {
 	l.mu.Lock()
 	l.killed = append(l.killed, l.jobsOn(name)...)
 	l.boots++
@@ -229,8 +229,8 @@ func (l *slurmLab) reboot(name string) {
 func (l *slurmLab) serveRebootProgram(names []string) {
 	for ; l.t.Context().Err() == nil; time.Sleep(200 * time.Millisecond) {
 		for _, name := range names {
-			if os.Remove(l.path("reboot."+name)) == nil {
-				l.running.Go(func() { l.reboot(name) })
+			if os.Remove(l.filePath("reboot."+name)) == nil {
+				l.running.Go(func() { l.rebootNode(name) })
 			}
 		}
 	}
@@ -259,7 +259,7 @@ func (l *slurmLab) Start(_ context.Context, id, _ string, nodes []string) error 
 				l.beforeOff(node)
 			}
 			if l.changeStatus(id+node, crus.BootRunning, crus.BootRunning) { // not withdrawn
-				l.reboot(cmp.Or(l.names[node], node))
+				l.rebootNode(cmp.Or(l.names[node], node))
 				l.changeStatus(id+node, crus.BootRunning, crus.BootDone)
 			}
 		})

@@ -53,9 +53,9 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	var load sync.WaitGroup
 	load.Go(func() {
 		for n := 1; submitting.Err() == nil; n++ {
-			_ = l.submit(submitting, 1) // slurmctld may be dead
-			if n%20 == 0 {              // a job that ended while slurmctld was dead runs for ever, until its node registers again
-				_ = l.command(submitting, "scontrol", "reconfigure").Run()
+			_ = l.submitJob(submitting, 1) // slurmctld may be dead
+			if n%20 == 0 {                 // a job that ended while slurmctld was dead runs for ever, until its node registers again
+				_ = l.newCommand(submitting, "scontrol", "reconfigure").Run()
 			}
 			time.Sleep(200 * time.Millisecond)
 		}
@@ -101,7 +101,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	}
 	require.Empty(t, c.Group("upgrading"))
 	require.Equal(t, len(xnames), l.boots)
-	finished, err := os.ReadFile(l.path("done"))
+	finished, err := os.ReadFile(l.filePath("done"))
 	require.NoError(t, err)
 	require.Greater(t, len(finished), 20, "jobs ran all the time")
 	var nodes []crus.Node
@@ -121,7 +121,7 @@ func TestDrainTakesOneCall(t *testing.T) {
 	for i := range 10_000 {
 		all = append(all, fmt.Sprintf("nid%06d", i+1))
 	}
-	soon(t, "slurmctld", func() bool { nodes, err := wlm.Nodes(t.Context(), all); return err == nil && len(nodes) == len(all) })
+	waitUntil(t, "slurmctld", func() bool { nodes, err := wlm.Nodes(t.Context(), all); return err == nil && len(nodes) == len(all) })
 	some := all[3000:3500]
 	drained := func() (n int) {
 		nodes, err := wlm.Nodes(t.Context(), all)

@@ -45,7 +45,9 @@ func newKey(t *testing.T) (ed25519.PrivateKey, ssh.Signer) {
 	return private, signer
 }
 
-func line(key ssh.PublicKey) string { return strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))) }
+func formatPublicKey(key ssh.PublicKey) string {
+	return strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
+}
 
 // startSSHD starts a server; the lines of its configuration come first, so that they win.
 func startSSHD(t *testing.T, lines ...string) *sshd {
@@ -58,18 +60,18 @@ func startSSHD(t *testing.T, lines ...string) *sshd {
 // newSSHD makes everything ready for a server.
 func newSSHD(t *testing.T, lines ...string) *sshd {
 	t.Helper()
-	root(t)
-	program(t, "sshd", "openssh-server")
+	requireRoot(t)
+	findProgram(t, "sshd", "openssh-server")
 	require.NoError(t, os.MkdirAll("/run/sshd", 0o755)) // compiled in; the package's service makes it at boot
 	s := &sshd{dir: t.TempDir()}
 	s.us = s.newKey(t, "id")
-	s.write(t, "authorized_keys", line(s.us.PublicKey())+"\n")
+	s.writeFile(t, "authorized_keys", formatPublicKey(s.us.PublicKey())+"\n")
 	s.newHostKey(t)
-	s.write(t, "extra", strings.Join(lines, "\n")+"\n")
+	s.writeFile(t, "extra", strings.Join(lines, "\n")+"\n")
 	return s
 }
 
-func (s *sshd) write(t *testing.T, name, text string) {
+func (s *sshd) writeFile(t *testing.T, name, text string) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
 }
@@ -86,7 +88,7 @@ func (s *sshd) newKey(t *testing.T, name string) ssh.Signer {
 	private, signer := newKey(t)
 	block, err := ssh.MarshalPrivateKey(private, "")
 	require.NoError(t, err)
-	s.write(t, name, string(pem.EncodeToMemory(block)))
+	s.writeFile(t, name, string(pem.EncodeToMemory(block)))
 	return signer
 }
 
@@ -102,7 +104,7 @@ func (s *sshd) start(t *testing.T) {
 		if tries > 1 {
 			s.port = freePort(t, "tcp")
 		}
-		s.write(t, "config", "Include "+s.dir+"/extra\nListenAddress 127.0.0.1:"+s.port+"\nHostKey "+s.dir+"/host\nAuthorizedKeysFile "+s.dir+`/authorized_keys
+		s.writeFile(t, "config", "Include "+s.dir+"/extra\nListenAddress 127.0.0.1:"+s.port+"\nHostKey "+s.dir+"/host\nAuthorizedKeysFile "+s.dir+`/authorized_keys
 PidFile none
 UsePAM no
 UseDNS no
@@ -116,10 +118,10 @@ MaxStartups 100
 LogLevel VERBOSE
 `)
 		log := filepath.Join(s.dir, fmt.Sprintf("log-%d-%d", time.Now().UnixNano(), try))
-		argv := append(s.through[:len(s.through):len(s.through)], program(t, "sshd", "openssh-server"), "-D", "-e", "-f", s.dir+"/config")
-		s.process = start(t, log, argv[0], argv[1:]...)
-		soon(t, "sshd listens", func() bool { return s.gone() || s.logged(t, "Server listening on") > 0 })
-		if !s.gone() {
+		argv := append(s.through[:len(s.through):len(s.through)], findProgram(t, "sshd", "openssh-server"), "-D", "-e", "-f", s.dir+"/config")
+		s.process = startProcess(t, log, argv[0], argv[1:]...)
+		waitUntil(t, "sshd listens", func() bool { return s.hasExited() || s.countInLog(t, "Server listening on") > 0 })
+		if !s.hasExited() {
 			return
 		}
 	}
@@ -130,42 +132,42 @@ LogLevel VERBOSE
 // stop ends the server and its connections.
 func (s *sshd) stop(t *testing.T) {
 	t.Helper()
-	connections := s.children(t)
+	connections := s.listChildren(t)
 	for _, pid := range connections {
-		s.kill(t, pid)
+		s.killChild(t, pid)
 	}
 	s.process.stop(t)
 	for _, pid := range connections {
-		soon(t, "the connection's process has ended", func() bool { return parent(pid) == 0 })
+		waitUntil(t, "the connection's process has ended", func() bool { return parentPID(pid) == 0 })
 	}
 }
 
-// accepted is how many connections were let in, began how many commands were begun.
-func (s *sshd) accepted(t *testing.T) int {
+// countLogins is how many connections were let in, began how many commands were begun.
+func (s *sshd) countLogins(t *testing.T) int {
 	t.Helper()
-	return s.logged(t, "Accepted publickey for root")
+	return s.countInLog(t, "Accepted publickey for root")
 }
-func (s *sshd) began(t *testing.T) int {
+func (s *sshd) countCommands(t *testing.T) int {
 	t.Helper()
-	return s.logged(t, "Starting session: command for root")
+	return s.countInLog(t, "Starting session: command for root")
 }
 
-func (s *sshd) node() lifecycle.Node {
+func (s *sshd) asNode() lifecycle.Node {
 	return lifecycle.Node{Name: "ncn-w001", Addr: "127.0.0.1:" + s.port}
 }
 
-// knows writes a known_hosts file with that key for the server, and returns its path.
-func (s *sshd) knows(t *testing.T, key ssh.PublicKey) string {
+// writeKnownHosts writes a known_hosts file with that key for the server, and returns its path.
+func (s *sshd) writeKnownHosts(t *testing.T, key ssh.PublicKey) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "known_hosts")
-	require.NoError(t, os.WriteFile(path, []byte("[127.0.0.1]:"+s.port+" "+line(key)+"\n"), 0o600))
+	require.NoError(t, os.WriteFile(path, []byte("[127.0.0.1]:"+s.port+" "+formatPublicKey(key)+"\n"), 0o600))
 	return path
 }
 
-// runner returns a Runner that knows the server.
-func (s *sshd) runner(t *testing.T, change ...func(*sshrun.Config)) *sshrun.Runner {
+// newRunner returns a Runner that knows the server.
+func (s *sshd) newRunner(t *testing.T, change ...func(*sshrun.Config)) *sshrun.Runner {
 	t.Helper()
-	cfg := sshrun.Config{Signers: []ssh.Signer{s.us}, KnownHosts: s.knows(t, s.host.PublicKey())}
+	cfg := sshrun.Config{Signers: []ssh.Signer{s.us}, KnownHosts: s.writeKnownHosts(t, s.host.PublicKey())}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -176,9 +178,9 @@ func (s *sshd) runner(t *testing.T, change ...func(*sshrun.Config)) *sshrun.Runn
 
 var hello = lifecycle.Command{Name: "hello", Script: "echo hello"}
 
-func greets(t *testing.T, r *sshrun.Runner, s *sshd) {
+func requireHello(t *testing.T, r *sshrun.Runner, s *sshd) {
 	t.Helper()
-	out, err := r.Run(bounded(t), s.node(), hello)
+	out, err := r.Run(testContext(t), s.asNode(), hello)
 	require.NoError(t, err)
 	require.Equal(t, "hello\n", string(out.Stdout))
 }
@@ -205,7 +207,7 @@ while [ "$count" -gt 0 ]; do
 done
 exec cat`,
 	}
-	out, err := s.runner(t).Run(bounded(t), s.node(), echo)
+	out, err := s.newRunner(t).Run(testContext(t), s.asNode(), echo)
 	require.NoError(t, err)
 	want := strings.Join(args, "\n") + "\n" + string(rest)
 	require.True(t, bytes.Equal([]byte(want), out.Stdout), "got %d bytes back that differ from the %d that were sent", len(out.Stdout), len(want))
@@ -218,7 +220,7 @@ exec cat`,
 // How a command ended is told as the server tells it.
 func TestSSHDExitStatus(t *testing.T) {
 	s := startSSHD(t)
-	r := s.runner(t)
+	r := s.newRunner(t)
 	for script, want := range map[string]lifecycle.ExitError{
 		"echo no >&2; exit 3":      {Status: 3, Stderr: "no\n"},
 		"exec /nonexistent":        {Status: 127},
@@ -226,14 +228,14 @@ func TestSSHDExitStatus(t *testing.T) {
 		"kill -TERM $$; sleep 10":  {Status: 143},
 		"trap 'exit 7' HUP; false": {Status: 1},
 	} {
-		_, err := r.Run(bounded(t), s.node(), lifecycle.Command{Name: "status", Script: script})
+		_, err := r.Run(testContext(t), s.asNode(), lifecycle.Command{Name: "status", Script: script})
 		var exit *lifecycle.ExitError
 		require.ErrorAs(t, err, &exit, script)
 		require.Equal(t, want.Status, exit.Status, script)
 		require.Contains(t, exit.Stderr, want.Stderr, script)
 		require.Equal(t, lifecycle.Internal, lifecycle.KindOf(err))
 	}
-	require.Equal(t, 1, s.accepted(t), "one connection serves all")
+	require.Equal(t, 1, s.countLogins(t), "one connection serves all")
 }
 
 // A host that is not known, or not by this key, gets neither our key nor a command; and a host that does not know us says so.
@@ -248,68 +250,68 @@ func TestSSHDTrust(t *testing.T) {
 		kind   lifecycle.Kind
 		says   string
 	}{
-		"wrong key":    {func(c *sshrun.Config) { c.KnownHosts = s.knows(t, stranger.PublicKey()) }, nil, lifecycle.Denied, "key mismatch"},
+		"wrong key":    {func(c *sshrun.Config) { c.KnownHosts = s.writeKnownHosts(t, stranger.PublicKey()) }, nil, lifecycle.Denied, "key mismatch"},
 		"unknown host": {func(c *sshrun.Config) { c.KnownHosts = nobody }, nil, lifecycle.Denied, "the host is unknown"},
 		"no file":      {func(c *sshrun.Config) { c.KnownHosts = nobody + "-not" }, nil, lifecycle.Denied, "the host is unknown"},
-		"wrong pin":    {func(*sshrun.Config) {}, []string{line(stranger.PublicKey())}, lifecycle.Denied, "none of the 1 keys"},
+		"wrong pin":    {func(*sshrun.Config) {}, []string{formatPublicKey(stranger.PublicKey())}, lifecycle.Denied, "none of the 1 keys"},
 		"wrong user":   {func(c *sshrun.Config) { c.Signers = []ssh.Signer{stranger} }, nil, lifecycle.Unauthenticated, "authorized_keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cmd := hello
 			cmd.HostKeys = tt.pins
-			_, err := s.runner(t, tt.change).Run(bounded(t), s.node(), cmd)
+			_, err := s.newRunner(t, tt.change).Run(testContext(t), s.asNode(), cmd)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, tt.says)
 		})
 	}
-	require.Zero(t, s.accepted(t))
-	require.Zero(t, s.began(t))
-	greets(t, s.runner(t), s)
+	require.Zero(t, s.countLogins(t))
+	require.Zero(t, s.countCommands(t))
+	requireHello(t, s.newRunner(t), s)
 }
 
 // A node that was installed again has another host key: it is refused until that key is kept, and then only that is good.
 func TestSSHDKeepHostKeys(t *testing.T) {
 	s := startSSHD(t)
-	known := s.knows(t, s.host.PublicKey())
+	known := s.writeKnownHosts(t, s.host.PublicKey())
 	use := func(c *sshrun.Config) { c.KnownHosts = known }
-	r := s.runner(t, use)
-	greets(t, r, s)
+	r := s.newRunner(t, use)
+	requireHello(t, r, s)
 	old := s.host.PublicKey()
 
 	s.stop(t)
 	s.newHostKey(t)
 	s.start(t)
-	soon(t, "the lost connection is noticed, and the new key refused", func() bool {
-		_, err := r.Run(bounded(t), s.node(), hello)
+	waitUntil(t, "the lost connection is noticed, and the new key refused", func() bool {
+		_, err := r.Run(testContext(t), s.asNode(), hello)
 		return lifecycle.KindOf(err) == lifecycle.Denied
 	})
-	require.Zero(t, s.began(t))
+	require.Zero(t, s.countCommands(t))
 
 	announced := hello
-	announced.HostKeys = []string{line(s.host.PublicKey())}
-	_, err := r.Run(bounded(t), s.node(), announced)
+	announced.HostKeys = []string{formatPublicKey(s.host.PublicKey())}
+	_, err := r.Run(testContext(t), s.asNode(), announced)
 	require.NoError(t, err, "the plan's own pin comes before the file")
-	require.NoError(t, r.KeepHostKeys(bounded(t), s.node(), announced.HostKeys))
-	greets(t, r, s)
-	greets(t, s.runner(t, use), s) // another program that reads the file
+	require.NoError(t, r.KeepHostKeys(testContext(t), s.asNode(), announced.HostKeys))
+	requireHello(t, r, s)
+	requireHello(t, s.newRunner(t, use), s) // another program that reads the file
 
-	announced.HostKeys = []string{line(old)}
-	_, err = r.Run(bounded(t), s.node(), announced)
+	announced.HostKeys = []string{formatPublicKey(old)}
+	_, err = r.Run(testContext(t), s.asNode(), announced)
 	require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
 	text, err := os.ReadFile(known)
 	require.NoError(t, err)
-	require.NotContains(t, string(text), strings.Fields(line(old))[1])
+	require.NotContains(t, string(text), strings.Fields(formatPublicKey(old))[1])
 }
 
-// certify gives the server a certificate for its host key.
-func (s *sshd) certify(t *testing.T, ca ssh.Signer, principal string, until time.Time) {
+// signHostKey gives the server a certificate for its host key.
+func (s *sshd) signHostKey(t *testing.T, ca ssh.Signer, principal string, until time.Time) {
 	t.Helper()
 	cert := &ssh.Certificate{
 		Key: s.host.PublicKey(), Serial: 1, CertType: ssh.HostCert, KeyId: "itest", ValidPrincipals: []string{principal},
 		ValidAfter: uint64(time.Now().Add(-2 * time.Hour).Unix()), ValidBefore: uint64(until.Unix()),
 	}
 	require.NoError(t, cert.SignCert(rand.Reader, ca))
-	s.write(t, "host-cert.pub", line(cert)+"\n")
+	s.writeFile(t, "host-cert.pub", formatPublicKey(cert)+"\n")
 }
 
 func TestSSHDHostCertificates(t *testing.T) {
@@ -330,12 +332,12 @@ func TestSSHDHostCertificates(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := startSSHD(t)
-			s.certify(t, tt.ca, tt.principal, tt.until)
-			s.write(t, "extra", "HostCertificate "+s.dir+"/host-cert.pub\n")
+			s.signHostKey(t, tt.ca, tt.principal, tt.until)
+			s.writeFile(t, "extra", "HostCertificate "+s.dir+"/host-cert.pub\n")
 			s.stop(t)
 			s.start(t)
-			r := s.runner(t, func(c *sshrun.Config) { c.KnownHosts, c.HostCAs = "", []ssh.PublicKey{ca.PublicKey()} })
-			_, err := r.Run(bounded(t), s.node(), hello)
+			r := s.newRunner(t, func(c *sshrun.Config) { c.KnownHosts, c.HostCAs = "", []ssh.PublicKey{ca.PublicKey()} })
+			_, err := r.Run(testContext(t), s.asNode(), hello)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 		})
 	}
@@ -347,7 +349,7 @@ func TestSSHDParallelCommands(t *testing.T) {
 	for _, sessions := range []int{4, 8} { // as many as the server has, and more
 		t.Run(fmt.Sprint(sessions), func(t *testing.T) {
 			s := startSSHD(t, "MaxSessions 4")
-			r := s.runner(t, func(c *sshrun.Config) { c.MaxSessions = sessions })
+			r := s.newRunner(t, func(c *sshrun.Config) { c.MaxSessions = sessions })
 			meet := lifecycle.Command{Name: "meet", Script: `set -eu
 IFS= read -r dir
 IFS= read -r me
@@ -359,32 +361,32 @@ until [ "$(ls "$dir" | wc -l)" -ge 4 ]; do
   sleep 0.02
 done
 echo "$me"`}
-			ctx, dir := bounded(t), t.TempDir()
-			together(8, func(i int) error {
+			ctx, dir := testContext(t), t.TempDir()
+			runConcurrently(8, func(i int) error {
 				cmd := meet
 				cmd.Args = []string{dir, strconv.Itoa(i)}
-				out, err := r.Run(ctx, s.node(), cmd)
+				out, err := r.Run(ctx, s.asNode(), cmd)
 				if err == nil && string(out.Stdout) != fmt.Sprintln(i) {
 					err = fmt.Errorf("command %d printed %q", i, out.Stdout)
 				}
 				return err
 			}, func(err error) { t.Error(err) })
-			together(8, func(int) error { // sessions that come and go quickly
+			runConcurrently(8, func(int) error { // sessions that come and go quickly
 				for range 8 {
-					if _, err := r.Run(ctx, s.node(), hello); err != nil {
+					if _, err := r.Run(ctx, s.asNode(), hello); err != nil {
 						return err
 					}
 				}
 				return nil
 			}, func(err error) { t.Error(err) })
-			require.Equal(t, 1, s.accepted(t))
-			require.Equal(t, 8+8*8, s.began(t))
+			require.Equal(t, 1, s.countLogins(t))
+			require.Equal(t, 8+8*8, s.countCommands(t))
 		})
 	}
 }
 
-// together runs do n times at once, and reports what fails.
-func together(n int, do func(i int) error, fail func(error)) {
+// runConcurrently runs do n times at once, and reports what fails.
+func runConcurrently(n int, do func(i int) error, fail func(error)) {
 	errs := make([]error, n)
 	var wg sync.WaitGroup
 	for i := range n {
@@ -398,13 +400,13 @@ func together(n int, do func(i int) error, fail func(error)) {
 	}
 }
 
-// lines is a writer that hands on whole lines.
-type lines struct {
+// lineWriter is a writer that hands on whole lines.
+type lineWriter struct {
 	text bytes.Buffer
 	out  chan string
 }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *lineWriter) Write(p []byte) (int, error) {
 	l.text.Write(p)
 	for bytes.IndexByte(l.text.Bytes(), '\n') >= 0 {
 		text, _ := l.text.ReadString('\n')
@@ -417,15 +419,15 @@ func (l *lines) Write(p []byte) (int, error) {
 // the next one gets a new connection.
 func TestSSHDSessionIsKilled(t *testing.T) {
 	s := startSSHD(t)
-	r := s.runner(t)
+	r := s.newRunner(t)
 	runs := filepath.Join(t.TempDir(), "runs")
 	stdin, held := io.Pipe()
 	defer held.Close()
-	told := &lines{out: make(chan string, 1)}
+	told := &lineWriter{out: make(chan string, 1)}
 	failed := make(chan error, 1)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	go func() {
-		_, err := r.Run(ctx, s.node(), lifecycle.Command{
+		_, err := r.Run(ctx, s.asNode(), lifecycle.Command{
 			Name: "held", Args: []string{runs}, Stdin: stdin, Stdout: told,
 			Script: `IFS= read -r file; echo run >>"$file"; echo $PPID; exec cat`,
 		})
@@ -440,16 +442,16 @@ func TestSSHDSessionIsKilled(t *testing.T) {
 	case err := <-failed:
 		t.Fatalf("the command ended early: %v", err)
 	}
-	require.Contains(t, s.children(t), session, "the shell's parent is the connection's own process")
-	s.kill(t, session)
+	require.Contains(t, s.listChildren(t), session, "the shell's parent is the connection's own process")
+	s.killChild(t, session)
 	err := waitForError(t, ctx, failed)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-	greets(t, r, s)
+	requireHello(t, r, s)
 	text, err := os.ReadFile(runs)
 	require.NoError(t, err)
 	require.Equal(t, "run\n", string(text))
-	require.Equal(t, 2, s.began(t))
-	require.Equal(t, 2, s.accepted(t))
+	require.Equal(t, 2, s.countCommands(t))
+	require.Equal(t, 2, s.countLogins(t))
 }
 
 func waitForError(t *testing.T, ctx context.Context, failed <-chan error) error {
@@ -466,39 +468,39 @@ func waitForError(t *testing.T, ctx context.Context, failed <-chan error) error 
 // A server that is not there is Unavailable, also to a Runner that has just talked to it: nothing was sent.
 func TestSSHDStopped(t *testing.T) {
 	s := startSSHD(t)
-	r := s.runner(t)
-	greets(t, r, s)
+	r := s.newRunner(t)
+	requireHello(t, r, s)
 	s.stop(t)
-	_, err := r.Run(bounded(t), s.node(), hello)
+	_, err := r.Run(testContext(t), s.asNode(), hello)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 	require.ErrorContains(t, err, "nothing was run")
 	s.start(t)
-	greets(t, r, s)
+	requireHello(t, r, s)
 }
 
 // A context that ends while a command runs leaves its outcome unknown, and the connection in use.
 func TestSSHDDeadline(t *testing.T) {
 	s := startSSHD(t)
-	r := s.runner(t)
-	greets(t, r, s)
+	r := s.newRunner(t)
+	requireHello(t, r, s)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	stdin, held := io.Pipe()
 	defer held.Close()
-	_, err := r.Run(ctx, s.node(), lifecycle.Command{Name: "held", Script: "exec cat", Stdin: stdin})
+	_, err := r.Run(ctx, s.asNode(), lifecycle.Command{Name: "held", Script: "exec cat", Stdin: stdin})
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	greets(t, r, s)
-	require.Equal(t, 1, s.accepted(t))
+	requireHello(t, r, s)
+	require.Equal(t, 1, s.countLogins(t))
 }
 
 func TestSSHDStreams(t *testing.T) {
 	s := startSSHD(t)
 	const size = 64 << 20
 	sent, received := sha256.New(), sha256.New()
-	counted := &counter{w: received}
+	counted := &countingWriter{w: received}
 	began := time.Now()
-	_, err := s.runner(t).Run(bounded(t), s.node(), lifecycle.Command{
+	_, err := s.newRunner(t).Run(testContext(t), s.asNode(), lifecycle.Command{
 		Name: "stream", Script: "exec cat", Stdout: counted,
 		Stdin: io.TeeReader(io.LimitReader(mathrand.NewChaCha8([32]byte{2}), size), sent),
 	})
@@ -508,12 +510,12 @@ func TestSSHDStreams(t *testing.T) {
 	t.Logf("64 MiB there and back: %.0f MiB/s", 64/time.Since(began).Seconds())
 }
 
-type counter struct {
+type countingWriter struct {
 	w io.Writer
 	n int64
 }
 
-func (c *counter) Write(p []byte) (int, error) {
+func (c *countingWriter) Write(p []byte) (int, error) {
 	c.n += int64(len(p))
 	return c.w.Write(p)
 }
@@ -523,7 +525,7 @@ func (c *counter) Write(p []byte) (int, error) {
 func TestSSHDFilesOfOpenSSH(t *testing.T) {
 	dir := t.TempDir()
 	run := func(name string, args ...string) string {
-		cmd := exec.CommandContext(bounded(t), program(t, name, "openssh-server"), args...)
+		cmd := exec.CommandContext(testContext(t), findProgram(t, name, "openssh-server"), args...)
 		cmd.Dir, cmd.Env = dir, append(os.Environ(), "SSH_AUTH_SOCK="+dir+"/agent")
 		var stderr strings.Builder
 		cmd.Stderr = &stderr
@@ -533,8 +535,8 @@ func TestSSHDFilesOfOpenSSH(t *testing.T) {
 	}
 	run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "ca")
 	run("ssh-keygen", "-q", "-t", "rsa", "-b", "2048", "-N", "", "-f", "id")
-	start(t, dir+"/agent.log", program(t, "ssh-agent", "openssh-server"), "-D", "-a", dir+"/agent")
-	soon(t, "the agent listens", func() bool {
+	startProcess(t, dir+"/agent.log", findProgram(t, "ssh-agent", "openssh-server"), "-D", "-a", dir+"/agent")
+	waitUntil(t, "the agent listens", func() bool {
 		log, _ := os.ReadFile(dir + "/agent.log")
 		return strings.Contains(string(log), "Agent pid")
 	})
@@ -543,16 +545,16 @@ func TestSSHDFilesOfOpenSSH(t *testing.T) {
 	run("ssh-keygen", "-q", "-s", "ca", "-I", "itest", "-n", "root", "id.pub")
 	jump, node := startSSHD(t, "TrustedUserCAKeys "+dir+"/ca.pub"), startSSHD(t, "TrustedUserCAKeys "+dir+"/ca.pub")
 	known := "pdsh@ncn-m001: ncn-w009: ssh exited with exit code 255\nother ssh-ed25519 AAAAC3Nza=192.0.2.9\n" +
-		"[127.0.0.1]:" + jump.port + " " + line(jump.host.PublicKey()) + "\r\n127.0.0.1 " + line(node.host.PublicKey())
+		"[127.0.0.1]:" + jump.port + " " + formatPublicKey(jump.host.PublicKey()) + "\r\n127.0.0.1 " + formatPublicKey(node.host.PublicKey())
 	config := "IdentityFile id\nUserKnownHostsFile known_hosts\nStrictHostKeyChecking yes\nUpdateHostKeys no\nBatchMode yes\n"
 	require.NoError(t, os.WriteFile(dir+"/known_hosts", []byte(known), 0o600))
 	require.NoError(t, os.WriteFile(dir+"/config", []byte(config), 0o600))
 
 	require.Equal(t, "hello\n", run("ssh", "-F", "config", "-J", "root@127.0.0.1:"+jump.port, "-p", node.port, "root@127.0.0.1", hello.Script))
-	greets(t, node.runner(t, func(c *sshrun.Config) {
+	requireHello(t, node.newRunner(t, func(c *sshrun.Config) {
 		*c = sshrun.Config{
 			KeyFile: dir + "/id", AgentSocket: dir + "/agent", KnownHosts: dir + "/known_hosts", ProxyJump: "127.0.0.1:" + jump.port,
 		}
 	}), node)
-	soon(t, "both logins went through the jump host", func() bool { return jump.accepted(t) == 2 })
+	waitUntil(t, "both logins went through the jump host", func() bool { return jump.countLogins(t) == 2 })
 }

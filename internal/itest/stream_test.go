@@ -40,11 +40,11 @@ type streamed struct {
 	Before, After int64 // most memory ever used, in KiB
 }
 
-// stream is the child's work.
-func stream() int {
-	began, before := time.Now(), mostMemory()
+// runStreamChild is the child's work.
+func runStreamChild() int {
+	began, before := time.Now(), peakRSS()
 	sum := sha256.New()
-	to := &counter{w: sum}
+	to := &countingWriter{w: sum}
 	r := sshrun.New(sshrun.Config{KeyFile: *streamKeys + "/id", KnownHosts: *streamKeys + "/known_hosts"})
 	_, err := r.Run(context.Background(), lifecycle.Node{Name: "ncn-w001", Addr: *streamFrom}, lifecycle.Command{
 		Name: "stream", Args: []string{*streamFile, strconv.Itoa(*streamTimes)}, Stdout: to,
@@ -63,12 +63,12 @@ done`,
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	_ = json.NewEncoder(os.Stdout).Encode(streamed{to.n, fmt.Sprintf("%x", sum.Sum(nil)), time.Since(began).Seconds(), before, mostMemory()})
+	_ = json.NewEncoder(os.Stdout).Encode(streamed{to.n, fmt.Sprintf("%x", sum.Sum(nil)), time.Since(began).Seconds(), before, peakRSS()})
 	return 0
 }
 
-// mostMemory is the peak of this process's resident memory in KiB.
-func mostMemory() int64 {
+// peakRSS is the peak of this process's resident memory in KiB.
+func peakRSS() int64 {
 	status, _ := os.ReadFile("/proc/self/status")
 	_, rest, _ := strings.Cut(string(status), "VmHWM:")
 	fields := strings.Fields(rest)
@@ -82,7 +82,7 @@ func mostMemory() int64 {
 // More than a gigabyte, so that keys are exchanged anew on the way (RFC 4253, section 9), arrives whole, in a memory that
 // does not grow with it.
 func TestSSHDGigabyte(t *testing.T) {
-	took(t)
+	logDuration(t)
 	s := startSSHD(t)
 	const part, times = 64 * mib, 17
 	file := filepath.Join(s.dir, "part")
@@ -93,11 +93,11 @@ func TestSSHDGigabyte(t *testing.T) {
 	for range times {
 		_, _ = want.Write(data)
 	}
-	known, err := os.ReadFile(s.knows(t, s.host.PublicKey()))
+	known, err := os.ReadFile(s.writeKnownHosts(t, s.host.PublicKey()))
 	require.NoError(t, err)
-	s.write(t, "known_hosts", string(known))
+	s.writeFile(t, "known_hosts", string(known))
 
-	out := output(t, os.Args[0], "-stream-from="+s.node().Addr, "-stream-keys="+s.dir, "-stream-file="+file, "-stream-times="+strconv.Itoa(times))
+	out := commandOutput(t, os.Args[0], "-stream-from="+s.asNode().Addr, "-stream-keys="+s.dir, "-stream-file="+file, "-stream-times="+strconv.Itoa(times))
 	var got streamed
 	require.NoError(t, json.Unmarshal([]byte(out), &got), out)
 	t.Logf("%d MiB in %.1f s: %.0f MiB/s, hashed; peak memory %d MiB, of which %d MiB before", got.Bytes/mib, got.Seconds,
@@ -108,14 +108,14 @@ func TestSSHDGigabyte(t *testing.T) {
 	require.Less(t, got.After-got.Before, int64(32*1024), "KiB for a stream of %d MiB", got.Bytes/mib)
 }
 
-// after is a writer that does something once, when that much has passed.
-type after struct {
+// hookWriter is a writer that does something once, when that much has passed.
+type hookWriter struct {
 	io.Writer
 	left int
 	do   func()
 }
 
-func (a *after) Write(p []byte) (int, error) {
+func (a *hookWriter) Write(p []byte) (int, error) {
 	if a.left > 0 && a.left <= len(p) {
 		a.do()
 	}
@@ -126,17 +126,17 @@ func (a *after) Write(p []byte) (int, error) {
 // A connection that dies in the middle of a backup leaves its outcome unknown, and nothing in the store that could be taken
 // for a backup, or for a part of one. The next try makes it.
 func TestSSHDKilledInAStream(t *testing.T) {
-	took(t)
+	logDuration(t)
 	for name, end := range map[string]func(t *testing.T, s *sshd){
 		"its connection": func(t *testing.T, s *sshd) {
-			for _, pid := range s.children(t) {
-				s.kill(t, pid)
+			for _, pid := range s.listChildren(t) {
+				s.killChild(t, pid)
 			}
 		},
 		"the whole server": func(t *testing.T, s *sshd) {
-			connections := s.children(t)
+			connections := s.listChildren(t)
 			for _, pid := range connections {
-				s.kill(t, pid)
+				s.killChild(t, pid)
 			}
 			require.NoError(t, s.cmd.Process.Kill())
 			<-s.ended // or else it would be taken for one that is still there
@@ -144,22 +144,22 @@ func TestSSHDKilledInAStream(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := startSSHD(t)
-			r := s.runner(t)
-			tr := plant(t)
-			require.NoError(t, os.Chmod(tr.at("etc/tool"), 0o755))
+			r := s.newRunner(t)
+			tr := createTestTree(t)
+			require.NoError(t, os.Chmod(tr.absolutePath("etc/tool"), 0o755))
 			big := make([]byte, 64*mib)
 			_, _ = mathrand.NewChaCha8([32]byte{4}).Read(big)
-			require.NoError(t, os.WriteFile(tr.at("etc/large"), big, 0o600))
+			require.NoError(t, os.WriteFile(tr.absolutePath("etc/large"), big, 0o600))
 			dir := t.TempDir()
 			store := dirstore.New(dirstore.Config{Dir: dir})
 			now := time.Now()
 			prefix := backup.Prefix("ncn-w001", now, "itest")
 			create := func(cut func()) error {
-				_, err := backup.Create(bounded(t), store, prefix, backup.Info{Host: "ncn-w001", Run: "itest", Created: now},
+				_, err := backup.Create(testContext(t), store, prefix, backup.Info{Host: "ncn-w001", Run: "itest", Created: now},
 					func(ctx context.Context, tar io.Writer) ([]string, error) {
-						cmd := script(t, "ncn.backup", counted(tr.relative(""))...)
-						cmd.Stdout = &after{tar, 16 * mib, cut}
-						_, err := r.Run(ctx, s.node(), cmd)
+						cmd := scriptCommand(t, "ncn.backup", prefixWithCount(tr.relativePath(""))...)
+						cmd.Stdout = &hookWriter{tar, 16 * mib, cut}
+						_, err := r.Run(ctx, s.asNode(), cmd)
 						return nil, err
 					})
 				return err
@@ -168,23 +168,23 @@ func TestSSHDKilledInAStream(t *testing.T) {
 			err := create(func() { end(t, s) })
 			t.Logf("after %.1f s: %v", time.Since(began).Seconds(), err)
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-			require.Empty(t, files(t, dir), "what is left in the store")
-			objects, err := store.List(bounded(t), "")
+			require.Empty(t, listFiles(t, dir), "what is left in the store")
+			objects, err := store.List(testContext(t), "")
 			require.NoError(t, err)
 			require.Empty(t, objects)
 
-			if s.gone() {
+			if s.hasExited() {
 				s.start(t)
 			}
 			require.NoError(t, create(func() {}))
-			_, err = backup.Verify(bounded(t), store, prefix)
+			_, err = backup.Verify(testContext(t), store, prefix)
 			require.NoError(t, err)
 		})
 	}
 }
 
-// files are the files in a directory and beneath it.
-func files(t *testing.T, dir string) (all []string) {
+// listFiles are the files in a directory and beneath it.
+func listFiles(t *testing.T, dir string) (all []string) {
 	t.Helper()
 	require.NoError(t, filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
@@ -198,46 +198,46 @@ func files(t *testing.T, dir string) (all []string) {
 // A server that is there and says nothing any more, as behind a cut cable, is given up after three keep-alives: the outcome
 // is unknown, and the next command gets a connection of its own.
 func TestSSHDHangs(t *testing.T) {
-	took(t)
+	logDuration(t)
 	s := startSSHD(t)
-	r := s.runner(t, func(c *sshrun.Config) { c.KeepAlive = 200 * time.Millisecond })
+	r := s.newRunner(t, func(c *sshrun.Config) { c.KeepAlive = 200 * time.Millisecond })
 	stdin, held := io.Pipe()
 	defer held.Close()
-	told := &lines{out: make(chan string, 1)}
+	told := &lineWriter{out: make(chan string, 1)}
 	failed := make(chan error, 1)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	go func() {
-		_, err := r.Run(ctx, s.node(), lifecycle.Command{Name: "held", Script: `echo $PPID; exec cat`, Stdin: stdin, Stdout: told})
+		_, err := r.Run(ctx, s.asNode(), lifecycle.Command{Name: "held", Script: `echo $PPID; exec cat`, Stdin: stdin, Stdout: told})
 		failed <- err
 	}()
 	session, err := strconv.Atoi(<-told.out)
 	require.NoError(t, err)
-	require.Contains(t, s.children(t), session)
+	require.Contains(t, s.listChildren(t), session)
 	require.NoError(t, syscall.Kill(session, syscall.SIGSTOP))
-	defer s.kill(t, session)
+	defer s.killChild(t, session)
 	began := time.Now()
 	err = waitForError(t, ctx, failed)
 	t.Logf("after %.1f s: %v", time.Since(began).Seconds(), err)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 	require.ErrorContains(t, err, "answered no keep-alive for 600ms")
 	require.Less(t, time.Since(began), 10*time.Second)
-	greets(t, r, s)
-	require.Equal(t, 2, s.accepted(t))
+	requireHello(t, r, s)
+	require.Equal(t, 2, s.countLogins(t))
 }
 
 // A canceled command that keeps running makes its connection unavailable for new commands; those of others that run on it go on
 // to their ends, and none is sent twice.
 func TestSSHDNeighboursOfAnAbandonedCommand(t *testing.T) {
-	took(t)
+	logDuration(t)
 	s := startSSHD(t)
-	r := s.runner(t)
-	ctx := bounded(t)
+	r := s.newRunner(t)
+	ctx := testContext(t)
 	stubborn, cancel := context.WithCancel(ctx)
 	gone := filepath.Join(s.dir, "gone")
-	told := &lines{out: make(chan string, 1)}
+	told := &lineWriter{out: make(chan string, 1)}
 	abandoned := make(chan error, 1)
 	go func() {
-		_, err := r.Run(stubborn, s.node(), lifecycle.Command{
+		_, err := r.Run(stubborn, s.asNode(), lifecycle.Command{
 			Name: "stubborn", Args: []string{gone}, Stdout: told,
 			Script: `trap '' HUP PIPE
 IFS= read -r gone
@@ -261,9 +261,9 @@ done`,
 	for i := range 2 {
 		stdin, end := io.Pipe()
 		ends = append(ends, end)
-		told := &lines{out: make(chan string, 8)}
+		told := &lineWriter{out: make(chan string, 8)}
 		go func() {
-			_, err := r.Run(ctx, s.node(), lifecycle.Command{Name: "neighbour", Script: "exec cat", Stdin: stdin, Stdout: told})
+			_, err := r.Run(ctx, s.asNode(), lifecycle.Command{Name: "neighbour", Script: "exec cat", Stdin: stdin, Stdout: told})
 			close(told.out)
 			var all []string
 			for text := range told.out {
@@ -274,14 +274,14 @@ done`,
 		_, err := fmt.Fprintln(end, "before", i)
 		require.NoError(t, err)
 	}
-	soon(t, "all three run", func() bool { return s.began(t) == 3 })
-	require.Equal(t, 1, s.accepted(t))
+	waitUntil(t, "all three run", func() bool { return s.countCommands(t) == 3 })
+	require.Equal(t, 1, s.countLogins(t))
 
 	cancel()
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(waitForError(t, ctx, abandoned)))
-	soon(t, "a new command gets a new connection", func() bool {
-		greets(t, r, s)
-		return s.accepted(t) == 2
+	waitUntil(t, "a new command gets a new connection", func() bool {
+		requireHello(t, r, s)
+		return s.countLogins(t) == 2
 	})
 	for i, end := range ends {
 		_, err := fmt.Fprintln(end, "after", i)
@@ -296,22 +296,22 @@ done`,
 	}
 	require.ElementsMatch(t, []string{"before 0 after 0", "before 1 after 1"}, outs)
 	require.NoError(t, os.WriteFile(gone, nil, 0o600)) // the stubborn command ends, and the first connection with it
-	soon(t, "the first connection has ended", func() bool { return len(s.children(t)) == 1 })
+	waitUntil(t, "the first connection has ended", func() bool { return len(s.listChildren(t)) == 1 })
 }
 
 // Arguments stay out of the node's process list, which everybody can read: arguments and keys travel on standard input
 // (reliability, row 44).
 func TestSSHDNothingInTheProcessList(t *testing.T) {
-	took(t)
+	logDuration(t)
 	s := startSSHD(t)
 	const canary = "canary-7f3a9c"
 	stdin, held := io.Pipe()
-	told := &lines{out: make(chan string, 1)}
+	told := &lineWriter{out: make(chan string, 1)}
 	failed := make(chan error, 1)
-	ctx := bounded(t)
-	r := s.runner(t)
+	ctx := testContext(t)
+	r := s.newRunner(t)
 	go func() {
-		_, err := r.Run(ctx, s.node(), lifecycle.Command{
+		_, err := r.Run(ctx, s.asNode(), lifecycle.Command{
 			Name: "secret", Args: []string{canary}, Stdin: stdin, Stdout: told,
 			Script: `IFS= read -r secret; echo here; while IFS= read -r line; do :; done`,
 		})

@@ -37,8 +37,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup/s3store"
 )
 
-// versitygw returns the path of the S3 server that install.sh builds.
-func versitygw(t *testing.T) string {
+// findVersitygw returns the path of the S3 server that install.sh builds.
+func findVersitygw(t *testing.T) string {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
@@ -54,8 +54,8 @@ func versitygw(t *testing.T) string {
 	return ""
 }
 
-// gateway is versitygw on a port of its own, which keeps a bucket in a directory.
-type gateway struct {
+// s3Server is versitygw on a port of its own, which keeps a bucket in a directory.
+type s3Server struct {
 	*process
 	url  string
 	dir  string         // of the bucket
@@ -68,8 +68,8 @@ const (
 	s3Secret = "itest-canary-of-the-secret-key"
 )
 
-// certificate makes one for 127.0.0.1, which pool trusts, and returns the files that it and its key are in.
-func certificate(t *testing.T, pool *x509.CertPool) (cert, key string) {
+// createCertificate makes one for 127.0.0.1, which pool trusts, and returns the files that it and its key are in.
+func createCertificate(t *testing.T, pool *x509.CertPool) (cert, key string) {
 	t.Helper()
 	private, _ := newKey(t)
 	now := time.Now()
@@ -91,31 +91,31 @@ func certificate(t *testing.T, pool *x509.CertPool) (cert, key string) {
 	return cert, key
 }
 
-func startGateway(t *testing.T) *gateway { return startGatewayWith(t, false) }
+func startGateway(t *testing.T) *s3Server { return startGatewayWith(t, false) }
 
-func startGatewayWith(t *testing.T, secure bool) *gateway {
+func startGatewayWith(t *testing.T, secure bool) *s3Server {
 	t.Helper()
 	dir, addr := t.TempDir(), "127.0.0.1:"+freePort(t, "tcp")
-	g := &gateway{url: "http://" + addr, dir: filepath.Join(dir, "data", s3Bucket)}
+	g := &s3Server{url: "http://" + addr, dir: filepath.Join(dir, "data", s3Bucket)}
 	for _, d := range []string{g.dir, filepath.Join(dir, "versions")} {
 		require.NoError(t, os.MkdirAll(d, 0o700))
 	}
 	args := []string{"--port", addr, "--access", s3User, "--secret", s3Secret, "--keep-alive", "--quiet"}
 	if secure {
 		g.url, g.cert = "https://"+addr, x509.NewCertPool()
-		cert, key := certificate(t, g.cert)
+		cert, key := createCertificate(t, g.cert)
 		args = append(args, "--cert", cert, "--key", key)
 	}
 	args = append(args, "posix", "--versioning-dir", filepath.Join(dir, "versions"), filepath.Join(dir, "data"))
-	g.process = start(t, filepath.Join(dir, "log"), versitygw(t), args...)
-	soon(t, "versitygw listens", func() bool {
+	g.process = startProcess(t, filepath.Join(dir, "log"), findVersitygw(t), args...)
+	waitUntil(t, "versitygw listens", func() bool {
 		c, err := net.Dial("tcp", addr)
 		if err == nil {
 			_ = c.Close()
 		}
-		return err == nil || g.gone()
+		return err == nil || g.hasExited()
 	})
-	require.False(t, g.gone(), "versitygw does not start")
+	require.False(t, g.hasExited(), "versitygw does not start")
 	return g
 }
 
@@ -126,7 +126,7 @@ func (k s3Keys) Credential(context.Context, string) (lifecycle.Credential, error
 	return lifecycle.Credential{Username: k.user, Password: lifecycle.NewSecret(k.secret)}, nil
 }
 
-func (g *gateway) config(t *testing.T) s3store.Config {
+func (g *s3Server) storeConfig(t *testing.T) s3store.Config {
 	t.Helper()
 	transport := &http.Transport{MaxIdleConnsPerHost: 16, TLSClientConfig: &tls.Config{RootCAs: g.cert}}
 	t.Cleanup(transport.CloseIdleConnections)
@@ -136,13 +136,13 @@ func (g *gateway) config(t *testing.T) s3store.Config {
 	}
 }
 
-func (g *gateway) store(t *testing.T) *s3store.Store {
+func (g *s3Server) newStore(t *testing.T) *s3store.Store {
 	t.Helper()
-	return s3store.New(g.config(t))
+	return s3store.New(g.storeConfig(t))
 }
 
-// files are what is in the bucket's directory that has content: objects, and parts of uploads.
-func (g *gateway) files(t *testing.T) []string {
+// listFiles are what is in the bucket's directory that has content: objects, and parts of uploads.
+func (g *s3Server) listFiles(t *testing.T) []string {
 	t.Helper()
 	var names []string
 	require.NoError(t, filepath.WalkDir(g.dir, func(path string, d fs.DirEntry, err error) error {
@@ -166,8 +166,8 @@ func TestS3Conformance(t *testing.T) {
 		g := startGatewayWith(t, secure)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
-		backuptest.Run(ctx, t, g.store(t), backuptest.Config{Objects: 1100, Part: 8 << 20})
-		require.Empty(t, g.files(t))
+		backuptest.Run(ctx, t, g.newStore(t), backuptest.Config{Objects: 1100, Part: 8 << 20})
+		require.Empty(t, g.listFiles(t))
 	}
 }
 
@@ -175,7 +175,7 @@ func TestS3Conformance(t *testing.T) {
 func TestS3ListingOf10000(t *testing.T) {
 	const objects, writers = 10_000, 8
 	g := startGateway(t)
-	s := g.store(t)
+	s := g.newStore(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	errs := make([]error, writers)
@@ -209,36 +209,36 @@ func TestS3WrongCredentials(t *testing.T) {
 		"SignatureDoesNotMatch": {s3User, "another secret"},
 		"XAdminUserNotFound":    {"nobody", s3Secret},
 	} {
-		cfg := g.config(t)
+		cfg := g.storeConfig(t)
 		cfg.Credentials = keys
 		s := s3store.New(cfg)
-		_, err := s.List(bounded(t), "")
+		_, err := s.List(testContext(t), "")
 		requireKind(t, lifecycle.Unauthenticated, err)
 		require.ErrorContains(t, err, code)
-		_, err = s.Get(bounded(t), "k")
+		_, err = s.Get(testContext(t), "k")
 		requireKind(t, lifecycle.Unauthenticated, err)
-		requireKind(t, lifecycle.Unauthenticated, s.Put(bounded(t), "k", strings.NewReader("x")))
-		requireKind(t, lifecycle.Unauthenticated, s.Delete(bounded(t), "k"))
-		_, err = s.Sweep(bounded(t), time.Hour)
+		requireKind(t, lifecycle.Unauthenticated, s.Put(testContext(t), "k", strings.NewReader("x")))
+		requireKind(t, lifecycle.Unauthenticated, s.Delete(testContext(t), "k"))
+		_, err = s.Sweep(testContext(t), time.Hour)
 		requireKind(t, lifecycle.Unauthenticated, err)
 	}
-	cfg := g.config(t)
+	cfg := g.storeConfig(t)
 	cfg.Bucket = "another"
-	_, err := s3store.New(cfg).List(bounded(t), "")
+	_, err := s3store.New(cfg).List(testContext(t), "")
 	requireKind(t, lifecycle.Invalid, err)
 	require.ErrorContains(t, err, "NoSuchBucket")
-	cfg = g.config(t)
+	cfg = g.storeConfig(t)
 	cfg.Region = "eu-north-1"
-	err = s3store.New(cfg).Put(bounded(t), "k", strings.NewReader("x"))
+	err = s3store.New(cfg).Put(testContext(t), "k", strings.NewReader("x"))
 	requireKind(t, lifecycle.Invalid, err)
 	require.ErrorContains(t, err, "correct Config.Region")
-	require.Empty(t, g.files(t))
+	require.Empty(t, g.listFiles(t))
 }
 
-// noise turns a bit of each body over on its way.
-type noise struct{ next http.RoundTripper }
+// bitFlipTransport turns a bit of each body over on its way.
+type bitFlipTransport struct{ next http.RoundTripper }
 
-func (n noise) RoundTrip(r *http.Request) (*http.Response, error) {
+func (n bitFlipTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method == http.MethodPut {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
@@ -263,24 +263,24 @@ func TestS3WrongDigest(t *testing.T) {
 		{true, 1000, "BadDigest"},
 	} {
 		g := startGatewayWith(t, tt.secure)
-		cfg := g.config(t)
-		cfg.HTTP.Transport = noise{cfg.HTTP.Transport}
-		err := s3store.New(cfg).Put(bounded(t), "k", io.LimitReader(rand.Reader, tt.size))
+		cfg := g.storeConfig(t)
+		cfg.HTTP.Transport = bitFlipTransport{cfg.HTTP.Transport}
+		err := s3store.New(cfg).Put(testContext(t), "k", io.LimitReader(rand.Reader, tt.size))
 		requireKind(t, lifecycle.Unavailable, err)
 		require.ErrorContains(t, err, tt.code+": ")
 		require.ErrorContains(t, err, "the data was damaged on the way")
-		require.Empty(t, g.files(t))
+		require.Empty(t, g.listFiles(t))
 	}
 }
 
 func TestS3Precondition(t *testing.T) {
 	g := startGateway(t)
-	s := g.store(t)
+	s := g.newStore(t)
 	for name, size := range map[string]int64{"whole": 1000, "parts": 20 << 20} {
 		// The second begins before the first is there, so that only the server can tell.
 		second, more := io.Pipe()
 		result := make(chan error, 1)
-		ctx := bounded(t)
+		ctx := testContext(t)
 		go func() { result <- s.Put(ctx, name, second) }()
 		_, err := io.CopyN(more, rand.Reader, size)
 		require.NoError(t, err)
@@ -293,11 +293,11 @@ func TestS3Precondition(t *testing.T) {
 		require.NoError(t, errors.Join(err, body.Close()))
 		require.Equal(t, "first", string(got))
 	}
-	require.ElementsMatch(t, []string{"whole", "parts"}, g.files(t), "no parts are left")
+	require.ElementsMatch(t, []string{"whole", "parts"}, g.listFiles(t), "no parts are left")
 }
 
-// client runs a program of its own that stores one object.
-func (g *gateway) client(t *testing.T, orders map[string]any) (*exec.Cmd, *bytes.Buffer) {
+// newUploadCommand runs a program of its own that stores one object.
+func (g *s3Server) newUploadCommand(t *testing.T, orders map[string]any) (*exec.Cmd, *bytes.Buffer) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "s3client")
 	out, err := exec.Command("go", "build", "-o", path, "./s3client").CombinedOutput()
@@ -314,24 +314,24 @@ func (g *gateway) client(t *testing.T, orders map[string]any) (*exec.Cmd, *bytes
 func TestS3KilledUpload(t *testing.T) {
 	g := startGateway(t)
 	const key = "ncn-backups/ncn-w001/20060102T150405Z-run/archive.tar.zst"
-	cmd, answer := g.client(t, map[string]any{"Key": key, "Size": 50 << 20, "Hang": true})
+	cmd, answer := g.newUploadCommand(t, map[string]any{"Key": key, "Size": 50 << 20, "Hang": true})
 	require.NoError(t, cmd.Start())
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	soon(t, "parts are stored", func() bool { return len(g.files(t)) >= 5 || len(ended) > 0 })
+	waitUntil(t, "parts are stored", func() bool { return len(g.listFiles(t)) >= 5 || len(ended) > 0 })
 	require.NoError(t, cmd.Process.Kill())
 	require.ErrorContains(t, <-ended, "killed", "%s", answer)
 
-	s := g.store(t)
-	ctx := bounded(t)
+	s := g.newStore(t)
+	ctx := testContext(t)
 	_, err := s.Get(ctx, key)
 	requireKind(t, lifecycle.NotFound, err)
 	objects, err := s.List(ctx, "")
 	require.NoError(t, err)
 	require.Empty(t, objects)
-	require.NotEmpty(t, g.files(t))
+	require.NotEmpty(t, g.listFiles(t))
 
-	cfg := g.config(t)
+	cfg := g.storeConfig(t)
 	cfg.Prefix = "elsewhere"
 	for swept, sweep := range map[int]func() (int, error){
 		0: func() (int, error) { return s.Sweep(ctx, time.Hour) },
@@ -343,14 +343,14 @@ func TestS3KilledUpload(t *testing.T) {
 		n, err := sweep()
 		require.NoError(t, err)
 		require.Equal(t, swept, n)
-		require.NotEmpty(t, g.files(t))
+		require.NotEmpty(t, g.listFiles(t))
 	}
-	soon(t, "the upload is older than a second", func() bool {
+	waitUntil(t, "the upload is older than a second", func() bool {
 		n, err := s.Sweep(ctx, time.Second)
 		require.NoError(t, err)
 		return n == 1
 	})
-	require.Empty(t, g.files(t))
+	require.Empty(t, g.listFiles(t))
 	require.NoError(t, s.Put(ctx, key, strings.NewReader("again")))
 }
 
@@ -358,7 +358,7 @@ func TestS3KilledUpload(t *testing.T) {
 func TestS3StreamOf1GiB(t *testing.T) {
 	const size, most = 1 << 30, 96 << 10 // bytes, KiB
 	g := startGateway(t)
-	cmd, answer := g.client(t, map[string]any{"Key": "large", "Size": size})
+	cmd, answer := g.newUploadCommand(t, map[string]any{"Key": "large", "Size": size})
 	require.NoError(t, cmd.Run(), "%s", answer)
 	var told struct {
 		PeakKiB int64
@@ -367,7 +367,7 @@ func TestS3StreamOf1GiB(t *testing.T) {
 	require.NoError(t, json.Unmarshal(answer.Bytes(), &told))
 	t.Logf("1 GiB into versitygw: %.0f MB/s, peak RSS of the client %.1f MiB", size/told.Seconds/1e6, float64(told.PeakKiB)/1024)
 	require.LessOrEqual(t, told.PeakKiB, int64(most))
-	objects, err := g.store(t).List(bounded(t), "large")
+	objects, err := g.newStore(t).List(testContext(t), "large")
 	require.NoError(t, err)
 	require.Len(t, objects, 1)
 	require.EqualValues(t, size, objects[0].Size)
@@ -376,18 +376,18 @@ func TestS3StreamOf1GiB(t *testing.T) {
 func TestS3CheckStore(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		g := startGatewayWith(t, secure)
-		require.NoError(t, backup.CheckStore(bounded(t), g.store(t)))
-		require.Empty(t, g.files(t), "it leaves nothing behind")
+		require.NoError(t, backup.CheckStore(testContext(t), g.newStore(t)))
+		require.Empty(t, g.listFiles(t), "it leaves nothing behind")
 	}
 }
 
-// signed makes a request to the bucket that package s3store has no use for (AWS Signature Version 4).
-func (g *gateway) signed(t *testing.T, method, query string, header map[string]string, body string) {
+// sendSignedRequest makes a request to the bucket that package s3store has no use for (AWS Signature Version 4).
+func (g *s3Server) sendSignedRequest(t *testing.T, method, query string, header map[string]string, body string) {
 	t.Helper()
 	if query != "" {
 		query += "="
 	}
-	req, err := http.NewRequestWithContext(bounded(t), method, g.url+"/"+s3Bucket+"?"+query, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(testContext(t), method, g.url+"/"+s3Bucket+"?"+query, strings.NewReader(body))
 	require.NoError(t, err)
 	sum := sha256.Sum256([]byte(body))
 	now := time.Now().UTC()
@@ -435,36 +435,36 @@ func TestS3PublicBucket(t *testing.T) {
 		make, undo func()
 	}{
 		{"without credentials", func() {
-			g.signed(t, http.MethodPut, "policy", nil, `{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",`+
+			g.sendSignedRequest(t, http.MethodPut, "policy", nil, `{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",`+
 				`"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::`+s3Bucket+`/*"]}]}`)
-		}, func() { g.signed(t, http.MethodDelete, "policy", nil, "") }},
+		}, func() { g.sendSignedRequest(t, http.MethodDelete, "policy", nil, "") }},
 		{"its ACL grants READ", func() {
-			g.signed(t, http.MethodPut, "ownershipControls", nil, ownership)
-			g.signed(t, http.MethodPut, "acl", map[string]string{"x-amz-acl": "public-read"}, "")
-		}, func() { g.signed(t, http.MethodPut, "acl", map[string]string{"x-amz-acl": "private"}, "") }},
+			g.sendSignedRequest(t, http.MethodPut, "ownershipControls", nil, ownership)
+			g.sendSignedRequest(t, http.MethodPut, "acl", map[string]string{"x-amz-acl": "public-read"}, "")
+		}, func() { g.sendSignedRequest(t, http.MethodPut, "acl", map[string]string{"x-amz-acl": "private"}, "") }},
 	} {
 		public.make()
-		s := g.store(t)
-		err := s.Put(bounded(t), "secrets", strings.NewReader("x"))
+		s := g.newStore(t)
+		err := s.Put(testContext(t), "secrets", strings.NewReader("x"))
 		requireKind(t, lifecycle.Precondition, err)
 		require.ErrorContains(t, err, public.why)
-		requireKind(t, lifecycle.Precondition, backup.CheckStore(bounded(t), s))
-		require.Empty(t, g.files(t))
+		requireKind(t, lifecycle.Precondition, backup.CheckStore(testContext(t), s))
+		require.Empty(t, g.listFiles(t))
 		public.undo()
-		require.NoError(t, s.Put(bounded(t), "secrets", strings.NewReader("x")))
-		require.NoError(t, s.Delete(bounded(t), "secrets"))
+		require.NoError(t, s.Put(testContext(t), "secrets", strings.NewReader("x")))
+		require.NoError(t, s.Delete(testContext(t), "secrets"))
 	}
 }
 
 // A whole backup goes through the server: made, read back, handed on as it was; damage on the server's disk is found.
 func TestS3Backup(t *testing.T) {
 	g := startGateway(t)
-	s := g.store(t)
+	s := g.newStore(t)
 	now := time.Now()
 	prefix := backup.Prefix("ncn-w001", now, "itest")
 	content := make([]byte, 30<<20)
 	_, _ = rand.Read(content)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	made, err := backup.Create(ctx, s, prefix, backup.Info{Host: "ncn-w001", XName: "x3000c0s7b0n0", Run: "itest", Created: now},
 		func(_ context.Context, w io.Writer) ([]string, error) {
 			out := tar.NewWriter(w)

@@ -46,8 +46,8 @@ type boot struct {
 	Key     string `json:"pub_key_ed25519"`
 }
 
-// home is what the labs of all scenes of a node share: the images, the machine's disks, and who we are.
-type home struct {
+// nodeFixture is what the labs of all scenes of a node share: the images, the machine's disks, and who we are.
+type nodeFixture struct {
 	virtualNode
 	images, dir string
 	us          ssh.Signer
@@ -58,7 +58,7 @@ type home struct {
 type lab struct {
 	*fakes.Cluster
 	t       *testing.T
-	home    *home
+	home    *nodeFixture
 	vm      *machine
 	node    lifecycle.Node
 	machine *fakes.Machine
@@ -70,13 +70,13 @@ type lab struct {
 	installing bool // the machine has fetched an image since it came up
 }
 
-// newHome returns the machine as it was right after its installation. The first test with these images installs it.
-func newHome(t *testing.T, n virtualNode) *home {
+// newNodeFixture returns the machine as it was right after its installation. The first test with these images installs it.
+func newNodeFixture(t *testing.T, n virtualNode) *nodeFixture {
 	t.Helper()
 	seed := sha256.Sum256([]byte("the snapshot has its public half, so that it must stay the same"))
 	us, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed[:]))
 	require.NoError(t, err)
-	h := &home{virtualNode: n, images: findImages(t), us: us}
+	h := &nodeFixture{virtualNode: n, images: findImages(t), us: us}
 
 	node := filepath.Join(h.images, n.name)
 	if _, err := os.Stat(node); err != nil {
@@ -84,7 +84,7 @@ func newHome(t *testing.T, n virtualNode) *home {
 		require.NoError(t, err)
 		defer os.RemoveAll(made)
 		h.dir = made
-		h.install(t)
+		h.installNode(t)
 		if err := os.Rename(made, node); err != nil {
 			require.DirExists(t, node, err) // another test was faster
 		}
@@ -107,8 +107,8 @@ func findImages(t *testing.T) string {
 	return strings.TrimSpace(string(out))
 }
 
-// install makes the snapshot "installed", and tells in installed.json what the node said of itself.
-func (h *home) install(t *testing.T) {
+// installNode makes the snapshot "installed", and tells in installed.json what the node said of itself.
+func (h *nodeFixture) installNode(t *testing.T) {
 	t.Helper()
 	began := time.Now()
 	l := newLab(t, h, fakes.New)
@@ -119,14 +119,14 @@ func (h *home) install(t *testing.T) {
 	text, err := json.Marshal(l.waitUp())
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(h.dir, "installed.json"), text, 0o600))
-	l.sh("sync")
-	require.NoError(t, l.vm.save("installed"))
+	l.runShell("sync")
+	require.NoError(t, l.vm.saveSnapshot("installed"))
 	l.vm.turnOff()
 	t.Logf("%s was installed in %v", h.name, time.Since(began).Round(time.Second))
 }
 
 // newScene returns a lab in which the node is up, as it was right after its installation.
-func (h *home) newScene(t *testing.T) *lab {
+func (h *nodeFixture) newScene(t *testing.T) *lab {
 	t.Helper()
 	own := *h
 	own.dir = filepath.Join(t.TempDir(), "node")
@@ -136,15 +136,15 @@ func (h *home) newScene(t *testing.T) *lab {
 	require.NoError(t, l.vm.turnOn("installed"))
 	l.machine.CameUp(h.installed.Boot, h.installed.CmdLine, false)
 	require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.node, []string{h.installed.Key}))
-	l.sh(fmt.Sprintf("date --set=@%d", time.Now().Unix()))
-	l.eventually("every node is ready", func() bool {
+	l.runShell(fmt.Sprintf("date --set=@%d", time.Now().Unix()))
+	l.waitUntil("every node is ready", func() bool {
 		out, err := l.site.Out(t.Context())
 		return err == nil && len(out) == 0
 	})
 	return l
 }
 
-func newLab(t *testing.T, h *home, newCluster func(fakes.Layout) *fakes.Cluster) *lab {
+func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.Cluster) *lab {
 	t.Helper()
 	l := &lab{t: t, home: h, ups: make(chan boot, 9)}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -194,14 +194,14 @@ func newLab(t *testing.T, h *home, newCluster func(fakes.Layout) *fakes.Cluster)
 	})
 	require.NoError(t, err)
 
-	server := &http.Server{Handler: l.services(url), ReadHeaderTimeout: time.Minute}
+	server := &http.Server{Handler: l.newServiceHandler(url), ReadHeaderTimeout: time.Minute}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
 	return l
 }
 
-// services is what the node finds on its network: the site's services, images, and our key.
-func (l *lab) services(url string) http.Handler {
+// newServiceHandler is what the node finds on its network: the site's services, images, and our key.
+func (l *lab) newServiceHandler(url string) http.Handler {
 	site := fakehttp.New(fakehttp.Config{
 		Cluster: l.Cluster, Chain: url + "/apis/bss", Advertise: url, S3: &fakehttp.S3{Endpoint: url, AccessKey: "BSS"},
 	})
@@ -265,8 +265,8 @@ func (l *lab) waitUp() boot {
 	return boot{}
 }
 
-// sh runs a script on the node, past the cluster and its checks.
-func (l *lab) sh(script string) string {
+// runShell runs a script on the node, past the cluster and its checks.
+func (l *lab) runShell(script string) string {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(l.t.Context(), 10*time.Minute)
 	defer cancel()
@@ -275,7 +275,7 @@ func (l *lab) sh(script string) string {
 	return strings.TrimSpace(string(out.Stdout))
 }
 
-func (l *lab) eventually(what string, holds func() bool) {
+func (l *lab) waitUntil(what string, holds func() bool) {
 	l.t.Helper()
 	require.Eventually(l.t, holds, 20*time.Minute, 5*time.Second, what)
 }

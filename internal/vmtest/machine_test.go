@@ -57,7 +57,7 @@ type machine struct {
 
 func (m *machine) makeDisks() error {
 	for i, size := range append(slices.Clone(m.disks), "64M") {
-		out, err := exec.Command("qemu-img", "create", "-q", "-f", "qcow2", m.disk(i), size).CombinedOutput()
+		out, err := exec.Command("qemu-img", "create", "-q", "-f", "qcow2", m.diskPath(i), size).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("qemu-img: %w: %s", err, out)
 		}
@@ -74,17 +74,17 @@ func (m *machine) replaceDisks() error {
 	return m.makeDisks()
 }
 
-func (m *machine) disk(i int) string { return filepath.Join(m.dir, fmt.Sprintf("disk%d.qcow2", i)) }
+func (m *machine) diskPath(i int) string { return filepath.Join(m.dir, fmt.Sprintf("disk%d.qcow2", i)) }
 
 // turnOn starts the machine: at its firmware, or as it was when the named snapshot was taken.
 func (m *machine) turnOn(snapshot string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.start(snapshot)
+	return m.startEmulator(snapshot)
 }
 
-func (m *machine) start(snapshot string) error {
-	if m.qemu.alive() {
+func (m *machine) startEmulator(snapshot string) error {
+	if m.qemu.isRunning() {
 		return nil
 	}
 	args := []string{
@@ -96,11 +96,11 @@ func (m *machine) start(snapshot string) error {
 		"-device", "virtio-net-pci,netdev=net0,bootindex=1,mac=" + m.mac, "-device", "virtio-rng-pci", "-device", "ahci,id=ahci0",
 	}
 	for i := range m.disks {
-		args = append(args, "-drive", fmt.Sprintf("if=none,id=disk%d,format=qcow2,cache=unsafe,discard=unmap,file=%s", i, m.disk(i)),
+		args = append(args, "-drive", fmt.Sprintf("if=none,id=disk%d,format=qcow2,cache=unsafe,discard=unmap,file=%s", i, m.diskPath(i)),
 			"-device", fmt.Sprintf("ide-hd,drive=disk%d,bus=ahci0.%d,serial=SATA%d,wwn=0x5000c500a0b0c%03[3]d,model=SAMSUNG MZ7LH480",
 				i, i, 10*m.diskSet+i))
 	}
-	args = append(args, "-drive", "if=none,id=stick,format=qcow2,cache=unsafe,file="+m.disk(len(m.disks)),
+	args = append(args, "-drive", "if=none,id=stick,format=qcow2,cache=unsafe,file="+m.diskPath(len(m.disks)),
 		"-device", "qemu-xhci", "-device", "usb-storage,drive=stick,removable=on,serial=STICK")
 	if snapshot != "" {
 		args = append(args, "-loadvm", snapshot)
@@ -124,24 +124,24 @@ func (m *machine) showConsole(t *testing.T) {
 	}
 }
 
-// save keeps the machine's memory and disks under a name.
-func (m *machine) save(snapshot string) error {
+// saveSnapshot keeps the machine's memory and disks under a name.
+func (m *machine) saveSnapshot(snapshot string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.qemu.order("human-monitor-command", map[string]string{"command-line": "savevm " + snapshot})
+	return m.qemu.sendCommand("human-monitor-command", map[string]string{"command-line": "savevm " + snapshot})
 }
 
-// link plugs its network in ("on") or out ("off").
-func (m *machine) link(state string) error {
-	return m.qemu.order("human-monitor-command", map[string]string{"command-line": "set_link net0 " + state})
+// setNetworkLink plugs its network in ("on") or out ("off").
+func (m *machine) setNetworkLink(state string) error {
+	return m.qemu.sendCommand("human-monitor-command", map[string]string{"command-line": "set_link net0 " + state})
 }
 
-// sum hashes what was written to a disk.
-func (m *machine) sum(disk int) (string, error) {
-	if err := m.qemu.order("human-monitor-command", map[string]string{"command-line": fmt.Sprintf("qemu-io disk%d flush", disk)}); err != nil {
+// hashDisk hashes what was written to a disk.
+func (m *machine) hashDisk(disk int) (string, error) {
+	if err := m.qemu.sendCommand("human-monitor-command", map[string]string{"command-line": fmt.Sprintf("qemu-io disk%d flush", disk)}); err != nil {
 		return "", err
 	}
-	out, err := exec.Command("qemu-img", "map", "--force-share", "--output=json", m.disk(disk)).Output()
+	out, err := exec.Command("qemu-img", "map", "--force-share", "--output=json", m.diskPath(disk)).Output()
 	if err != nil {
 		return "", err
 	}
@@ -152,7 +152,7 @@ func (m *machine) sum(disk int) (string, error) {
 	if err := json.Unmarshal(out, &extents); err != nil {
 		return "", err
 	}
-	image, err := os.Open(m.disk(disk))
+	image, err := os.Open(m.diskPath(disk))
 	if err != nil {
 		return "", err
 	}
@@ -173,7 +173,7 @@ func (m *machine) sum(disk int) (string, error) {
 func (m *machine) State(context.Context, power.BMC) (power.State, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.qemu.alive() {
+	if m.qemu.isRunning() {
 		return power.On, nil
 	}
 	return power.Off, nil
@@ -186,7 +186,7 @@ func (m *machine) SystemUUID(context.Context, power.BMC) (string, error) { retur
 func (m *machine) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.qemu.alive() && a != power.ActionOn && a != power.ActionOff {
+	if !m.qemu.isRunning() && a != power.ActionOn && a != power.ActionOff {
 		return lifecycle.Errorf(lifecycle.Precondition, "vmtest", "", "the chassis is off")
 	}
 	if a != power.ActionOff && !m.boot.Persistent {
@@ -194,15 +194,15 @@ func (m *machine) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	}
 	switch a {
 	case power.ActionOn:
-		return m.start("")
+		return m.startEmulator("")
 	case power.ActionOff:
 		m.qemu.kill()
 		return nil
 	case power.ActionCycle:
 		m.qemu.kill()
-		return m.start("")
+		return m.startEmulator("")
 	case power.ActionReset:
-		return m.qemu.order("system_reset", nil)
+		return m.qemu.sendCommand("system_reset", nil)
 	}
 	return lifecycle.Errorf(lifecycle.Invalid, "vmtest", "", "this chassis knows no %s", a)
 }
@@ -226,12 +226,12 @@ func (m *machine) SetBoot(_ context.Context, _ power.BMC, b power.Boot) error {
 type qemu struct {
 	cmd     *exec.Cmd
 	monitor net.Conn
-	answers chan answer   // is closed when QEMU has ended
-	ended   chan struct{} // is closed when its process is gone
+	answers chan qmpMessage // is closed when QEMU has ended
+	ended   chan struct{}   // is closed when its process is gone
 }
 
-// answer is a message of the monitor (docs/interop/qmp-spec in QEMU).
-type answer struct {
+// qmpMessage is a message of the monitor (docs/interop/qmp-spec in QEMU).
+type qmpMessage struct {
 	Event  string
 	Return json.RawMessage
 	Error  *struct{ Desc string }
@@ -245,7 +245,7 @@ func startQEMU(down func(), args ...string) (*qemu, error) {
 	ours, theirs := os.NewFile(uintptr(pair[0]), "monitor"), os.NewFile(uintptr(pair[1]), "monitor")
 	defer ours.Close()
 	defer theirs.Close()
-	q := &qemu{cmd: exec.Command("qemu-system-x86_64", args...), answers: make(chan answer), ended: make(chan struct{})}
+	q := &qemu{cmd: exec.Command("qemu-system-x86_64", args...), answers: make(chan qmpMessage), ended: make(chan struct{})}
 	if q.monitor, err = net.FileConn(ours); err != nil {
 		return nil, err
 	}
@@ -266,15 +266,15 @@ func startQEMU(down func(), args ...string) (*qemu, error) {
 	if err := <-started; err != nil {
 		return nil, err
 	}
-	go q.listen(down)
-	return q, q.order("qmp_capabilities", nil)
+	go q.readMessages(down)
+	return q, q.sendCommand("qmp_capabilities", nil)
 }
 
-func (q *qemu) listen(down func()) {
+func (q *qemu) readMessages(down func()) {
 	defer close(q.answers)
 	defer down()
 	for d := json.NewDecoder(q.monitor); ; {
-		var a answer
+		var a qmpMessage
 		switch err := d.Decode(&a); {
 		case err != nil:
 			return
@@ -286,8 +286,8 @@ func (q *qemu) listen(down func()) {
 	}
 }
 
-// order sends a command to the monitor, and waits for its answer. Commands of the human monitor print nothing but errors.
-func (q *qemu) order(command string, arguments any) error {
+// sendCommand sends a command to the monitor, and waits for its answer. Commands of the human monitor print nothing but errors.
+func (q *qemu) sendCommand(command string, arguments any) error {
 	message := map[string]any{"execute": command}
 	if arguments != nil {
 		message["arguments"] = arguments
@@ -306,7 +306,7 @@ func (q *qemu) order(command string, arguments any) error {
 	return nil
 }
 
-func (q *qemu) alive() bool {
+func (q *qemu) isRunning() bool {
 	if q == nil {
 		return false
 	}

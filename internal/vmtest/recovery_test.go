@@ -15,40 +15,40 @@ import (
 func (l *lab) rebuildOnBlankDisks() {
 	const wwns = "lsblk --nodeps --noheadings --output WWN | sort"
 	ctx := l.t.Context()
-	before, oldDisks := l.sh(layout), l.sh(wwns)
-	l.sh("echo kept >/root/.ssh/config")
-	require.NoError(l.t, ncn.Backup(ctx, l.host(), ncn.Worker))
+	before, oldDisks := l.runShell(layout), l.runShell(wwns)
+	l.runShell("echo kept >/root/.ssh/config")
+	require.NoError(l.t, ncn.Backup(ctx, l.ncnHost(), ncn.Worker))
 	require.NoError(l.t, l.vm.replaceDisks())
 
-	require.NoError(l.t, ncn.Rebuild(ctx, l.host(), ncn.Worker, ncn.Unreachable()))
-	l.isRebuilt(before)
-	require.NotEqual(l.t, oldDisks, l.sh(wwns))
-	require.Equal(l.t, "kept", l.sh("cat /root/.ssh/config"))
+	require.NoError(l.t, ncn.Rebuild(ctx, l.ncnHost(), ncn.Worker, ncn.Unreachable()))
+	l.requireRebuilt(before)
+	require.NotEqual(l.t, oldDisks, l.runShell(wwns))
+	require.Equal(l.t, "kept", l.runShell("cat /root/.ssh/config"))
 }
 
 // rollBackBrokenImage installs an image that does not mount. The operator sees the failure on the console, cancels the
 // rebuild, and rolls the node back.
 func (l *lab) rollBackBrokenImage() {
-	before := l.sh(layout)
-	l.sh("echo kept >/root/.ssh/config")
+	before := l.runShell(layout)
+	l.runShell("echo kept >/root/.ssh/config")
 	ctx := l.t.Context()
-	p, err := l.host().Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", brokenVersion))
+	p, err := l.ncnHost().Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", brokenVersion))
 	require.NoError(l.t, err)
 	ended := make(chan error, 1)
 	go func() { ended <- lifecycle.Run(ctx, p, lifecycle.WithJournal(l.Journal())) }()
-	l.eventually("the new image fails", func() bool {
+	l.waitUntil("the new image fails", func() bool {
 		console, _ := os.ReadFile(filepath.Join(l.vm.dir, "console.log"))
 		return len(ended) > 0 || strings.Contains(string(console), "FAILED: the image does not mount")
 	})
-	l.eventually("the rebuild ends", func() bool { // one request ends the wait for the boot, a later one the clean-up's
+	l.waitUntil("the rebuild ends", func() bool { // one request ends the wait for the boot, a later one the clean-up's
 		_ = l.Journal().Signal(ctx, p.ID, lifecycle.Request{Action: lifecycle.ActionCancel})
 		return len(ended) > 0
 	})
 	require.ErrorIs(l.t, <-ended, lifecycle.Canceled)
-	l.isDisarmed()
+	l.requireDisarmed()
 
-	require.NoError(l.t, ncn.Rollback(ctx, l.host(), ncn.Worker, ncn.Unreachable()))
-	l.isRebuilt(before)
-	require.Contains(l.t, l.sh("cat /proc/cmdline"), "/ncn-images/k8s/0.1.109")
-	require.Equal(l.t, "kept", l.sh("cat /root/.ssh/config"))
+	require.NoError(l.t, ncn.Rollback(ctx, l.ncnHost(), ncn.Worker, ncn.Unreachable()))
+	l.requireRebuilt(before)
+	require.Contains(l.t, l.runShell("cat /proc/cmdline"), "/ncn-images/k8s/0.1.109")
+	require.Equal(l.t, "kept", l.runShell("cat /root/.ssh/config"))
 }

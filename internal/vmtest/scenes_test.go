@@ -24,40 +24,40 @@ type scene struct {
 }
 
 func TestWorker(t *testing.T) {
-	play(t, worker,
+	runScenes(t, worker,
 		scene{"package fakes has the same disks", (*lab).compareWithFakes},
-		scene{"a rebuild installs the node anew", (*lab).rebuild},
+		scene{"a rebuild installs the node anew", (*lab).testRebuildWorker},
 		scene{"a node with blank disks is rebuilt", (*lab).rebuildOnBlankDisks},
 		scene{"a node whose new image does not boot is rolled back", (*lab).rollBackBrokenImage},
 		scene{"a reset in the middle of the erasing", (*lab).resetWhileErasing},
 		scene{"the network is cut in the middle of the erasing", (*lab).cutWhileErasing},
 		scene{"a run that is killed while the node erases is resumed", (*lab).killedWhileErasing},
-		scene{"a process that holds a mount", (*lab).heldMount},
+		scene{"a process that holds a mount", (*lab).testBusyMount},
 		scene{"LVM on the third disk is erased", (*lab).wipeLVM},
 		scene{"LVM on an array on the third disk is erased", (*lab).wipeLVMOnArray},
-		scene{"an OSD that is not active is refused", (*lab).foreignOSD},
+		scene{"an OSD that is not active is refused", (*lab).testForeignOSD},
 	)
 }
 
 func TestMaster(t *testing.T) {
-	play(t, master,
+	runScenes(t, master,
 		scene{"package fakes has the same disks", (*lab).compareWithFakes},
 		scene{"a rebuild installs the node anew", (*lab).rebuildMaster},
 	)
 }
 
 func TestStorage(t *testing.T) {
-	play(t, storage,
+	runScenes(t, storage,
 		scene{"package fakes has the same disks", (*lab).compareWithFakes},
 		scene{"a rebuild keeps the OSDs", func(l *lab) { l.rebuildStorage(ncn.Image("ncn-images/ceph", "0.1.110")) }},
 		scene{"an upgrade to a later generation keeps the arrays too", (*lab).upgradeStorage},
 	)
 }
 
-// play begins each scene with the node as it was right after its installation.
-func play(t *testing.T, n virtualNode, scenes ...scene) {
+// runScenes begins each scene with the node as it was right after its installation.
+func runScenes(t *testing.T, n virtualNode, scenes ...scene) {
 	t.Parallel()
-	h := newHome(t, n)
+	h := newNodeFixture(t, n)
 	for _, scene := range scenes {
 		t.Run(scene.name, func(t *testing.T) {
 			t.Parallel()
@@ -84,7 +84,7 @@ func (l *lab) compareWithFakes() {
 		return devices
 	}
 	l.Machine(l.node.Name[:5] + "001").Disks(list)
-	for line := range strings.Lines(l.sh(layout)) {
+	for line := range strings.Lines(l.runShell(layout)) {
 		if !strings.HasPrefix(line, "loop ") {
 			got = append(got, strings.TrimSuffix(line, "\n"))
 		}
@@ -101,59 +101,59 @@ func (l *lab) compareWithFakes() {
 	require.Equal(l.t, unique(want), unique(got))
 }
 
-func (l *lab) host() ncn.Host { return l.site.Host(l.node.Name) }
+func (l *lab) ncnHost() ncn.Host { return l.site.Host(l.node.Name) }
 
-func (l *lab) rebuild() {
-	before := l.sh(layout)
-	l.sh("echo kept >/root/.ssh/config; echo lost >/root/other")
-	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.host(), ncn.Worker))
-	l.isRebuilt(before)
-	require.Equal(l.t, "kept", l.sh("cat /root/.ssh/config"))
-	require.Equal(l.t, "gone", l.sh("test -e /root/other || echo gone"))
+func (l *lab) testRebuildWorker() {
+	before := l.runShell(layout)
+	l.runShell("echo kept >/root/.ssh/config; echo lost >/root/other")
+	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker))
+	l.requireRebuilt(before)
+	require.Equal(l.t, "kept", l.runShell("cat /root/.ssh/config"))
+	require.Equal(l.t, "gone", l.runShell("test -e /root/other || echo gone"))
 }
 
 func (l *lab) rebuildMaster() {
-	before := l.sh(layout)
-	l.sh("cd /etc/cray/kubernetes/encryption; echo secret: k >d857.yaml; ln -sf d857.yaml current.yaml")
-	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.host(), ncn.Master))
-	require.Equal(l.t, "d857.yaml", l.sh("readlink /etc/cray/kubernetes/encryption/current.yaml"))
-	require.Equal(l.t, "secret: k", l.sh("cat /run/kube-apiserver.keys"))
-	l.isRebuilt(before)
+	before := l.runShell(layout)
+	l.runShell("cd /etc/cray/kubernetes/encryption; echo secret: k >d857.yaml; ln -sf d857.yaml current.yaml")
+	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Master))
+	require.Equal(l.t, "d857.yaml", l.runShell("readlink /etc/cray/kubernetes/encryption/current.yaml"))
+	require.Equal(l.t, "secret: k", l.runShell("cat /run/kube-apiserver.keys"))
+	l.requireRebuilt(before)
 }
 
 // rebuildStorage upgrades the node as CSM does: the bytes of its OSDs stay, and its own installation does not.
 func (l *lab) rebuildStorage(image ncn.Option) {
-	before, osds := l.sh(layout), l.osds()
-	l.sh("echo lost >/root/other")
+	before, osds := l.runShell(layout), l.hashOSDDisks()
+	l.runShell("echo lost >/root/other")
 	l.OnCall(nil, func(c fakes.Call) error {
 		if c.Name == "ncn.spire-join" { // a fake master cannot log in to the virtual node
-			l.sh("systemctl enable --now spire-agent.service")
+			l.runShell("systemctl enable --now spire-agent.service")
 		}
 		return nil
 	})
-	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.host(), ncn.Storage, image))
-	l.sh("curl --fail http://127.0.0.1/ && systemctl is-active keepalived.service && ls /etc/systemd/system/*.wants/ceph-*@osd.*")
-	require.Equal(l.t, "600", l.sh("stat -c %a /etc/kubernetes/admin.conf"))
-	l.isRebuilt(before)
-	require.Equal(l.t, osds, l.osds())
-	require.Equal(l.t, "gone", l.sh("test -e /root/other || echo gone"))
-	l.sh("grep fsid /etc/ceph/ceph.conf")
+	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Storage, image))
+	l.runShell("curl --fail http://127.0.0.1/ && systemctl is-active keepalived.service && ls /etc/systemd/system/*.wants/ceph-*@osd.*")
+	require.Equal(l.t, "600", l.runShell("stat -c %a /etc/kubernetes/admin.conf"))
+	l.requireRebuilt(before)
+	require.Equal(l.t, osds, l.hashOSDDisks())
+	require.Equal(l.t, "gone", l.runShell("test -e /root/other || echo gone"))
+	l.runShell("grep fsid /etc/ceph/ceph.conf")
 }
 
 func (l *lab) upgradeStorage() {
 	const uuid = "blkid --output value --match-tag UUID --match-token LABEL=ROOTRAID"
-	before := l.sh(uuid)
+	before := l.runShell(uuid)
 	l.rebuildStorage(ncn.Image("boot-images", "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee"))
-	require.Equal(l.t, before, l.sh(uuid))
+	require.Equal(l.t, before, l.runShell(uuid))
 }
 
-// osds returns the hashes of the disks of a storage node's OSDs.
-func (l *lab) osds() []string {
+// hashOSDDisks returns the hashes of the disks of a storage node's OSDs.
+func (l *lab) hashOSDDisks() []string {
 	l.t.Helper()
-	l.sh("sync")
+	l.runShell("sync")
 	var sums []string
 	for i := 2; i < len(l.vm.disks); i++ {
-		sum, err := l.vm.sum(i)
+		sum, err := l.vm.hashDisk(i)
 		require.NoError(l.t, err)
 		require.NotContains(l.t, sums, sum, "each has data of its own")
 		sums = append(sums, sum)
@@ -164,10 +164,10 @@ func (l *lab) osds() []string {
 // resetWhileErasing resets the node when one partition of three is erased. The run must end, and say that the result is unknown.
 // The node comes back without that partition, and a second rebuild mends it.
 func (l *lab) resetWhileErasing() {
-	before := l.sh(layout)
+	before := l.runShell(layout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "sleep infinity")
 	ended := make(chan error, 1)
-	go func() { ended <- ncn.Rebuild(l.t.Context(), l.host(), ncn.Worker) }()
+	go func() { ended <- ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker) }()
 	l.waitPaused()
 	require.NoError(l.t, l.vm.Do(l.t.Context(), power.BMC{}, power.ActionReset))
 
@@ -175,20 +175,20 @@ func (l *lab) resetWhileErasing() {
 	require.ErrorIs(l.t, err, lifecycle.Unknown)
 	l.t.Log(err)
 	l.waitUp()
-	l.isDisarmed()
+	l.requireDisarmed()
 	require.Equal(l.t, 1, l.machine.Generation())
-	require.NotEqual(l.t, before, l.sh(layout))
+	require.NotEqual(l.t, before, l.runShell(layout))
 
-	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.host(), ncn.Worker))
-	l.isRebuilt(before)
+	require.NoError(l.t, ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker))
+	l.requireRebuilt(before)
 }
 
 // cutWhileErasing takes the node's network away. The node erases the rest meanwhile, and the run learns it afterwards.
 func (l *lab) cutWhileErasing() {
-	before := l.sh(layout)
+	before := l.runShell(layout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "until ip -oneline link show eth0 | grep -q NO-CARRIER; do sleep 0.1; done")
 	ended := make(chan error, 1)
-	go func() { ended <- ncn.Rebuild(l.t.Context(), l.host(), ncn.Worker) }()
+	go func() { ended <- ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker) }()
 	l.waitPaused()
 
 	var cut atomic.Bool
@@ -199,19 +199,19 @@ func (l *lab) cutWhileErasing() {
 		}
 		return nil
 	}, nil)
-	require.NoError(l.t, l.vm.link("off"))
+	require.NoError(l.t, l.vm.setNetworkLink("off"))
 	cut.Store(true)
 	for range 2 { // the second question is asked when the first has failed
 		<-unanswered
 	}
-	require.NoError(l.t, l.vm.link("on"))
+	require.NoError(l.t, l.vm.setNetworkLink("on"))
 	require.NoError(l.t, <-ended)
-	l.isRebuilt(before)
+	l.requireRebuilt(before)
 }
 
 // killedWhileErasing ends the process that drives the run, as far as the cluster can tell, right after the erasing began.
 func (l *lab) killedWhileErasing() {
-	before := l.sh(layout)
+	before := l.runShell(layout)
 	first := l.Journal().Controller("first")
 	ctx, cancel := context.WithCancel(l.t.Context())
 	defer cancel()
@@ -226,7 +226,7 @@ func (l *lab) killedWhileErasing() {
 		}
 		return nil
 	}
-	p, err := l.host().Plan(ctx, ncn.OpRebuild, ncn.Worker)
+	p, err := l.ncnHost().Plan(ctx, ncn.OpRebuild, ncn.Worker)
 	require.NoError(l.t, err)
 	l.OnCall(nil, killed)
 	require.Error(l.t, lifecycle.Run(ctx, p, lifecycle.WithJournal(first)))
@@ -234,21 +234,21 @@ func (l *lab) killedWhileErasing() {
 	require.True(l.t, dead.Load())
 
 	require.NoError(l.t, l.site.Resume(l.t.Context(), p.ID))
-	l.isRebuilt(before)
+	l.requireRebuilt(before)
 }
 
-// heldMount has a process work in a directory that the wipe must unmount: the wipe stops before it erases, and puts back what it
+// testBusyMount has a process work in a directory that the wipe must unmount: the wipe stops before it erases, and puts back what it
 // stopped.
-func (l *lab) heldMount() {
-	before := l.sh(layout)
-	l.sh("(cd /var/lib/kubelet && exec setsid sleep infinity) </dev/null >/dev/null 2>&1 &")
-	err := ncn.Rebuild(l.t.Context(), l.host(), ncn.Worker)
+func (l *lab) testBusyMount() {
+	before := l.runShell(layout)
+	l.runShell("(cd /var/lib/kubelet && exec setsid sleep infinity) </dev/null >/dev/null 2>&1 &")
+	err := ncn.Rebuild(l.t.Context(), l.ncnHost(), ncn.Worker)
 	require.ErrorIs(l.t, err, lifecycle.Internal)
 	require.ErrorContains(l.t, err, "/var/lib/kubelet does not unmount; its services run again; no disk was erased")
-	require.Equal(l.t, before, l.sh(layout))
-	l.sh("systemctl is-active kubelet.service && systemctl is-active containerd.service")
+	require.Equal(l.t, before, l.runShell(layout))
+	l.runShell("systemctl is-active kubelet.service && systemctl is-active containerd.service")
 	require.Equal(l.t, 1, l.machine.Generation())
-	l.isDisarmed()
+	l.requireDisarmed()
 }
 
 // clearThirdDisk stops what uses the worker's third disk, and empties it. Its name is in $disk.
@@ -275,12 +275,12 @@ systemctl enable --now containerd.service kubelet.service
 `
 
 func (l *lab) wipeLVM() {
-	l.sh(clearThirdDisk + "on=$disk\n" + useThirdDisk)
+	l.runShell(clearThirdDisk + "on=$disk\n" + useThirdDisk)
 	l.wipeThirdDisk()
 }
 
 func (l *lab) wipeLVMOnArray() {
-	l.sh(clearThirdDisk + `sgdisk -n1:2048:+1800M -n2:0:+1800M $disk
+	l.runShell(clearThirdDisk + `sgdisk -n1:2048:+1800M -n2:0:+1800M $disk
 udevadm settle
 mdadm --create /dev/md/DATA --run --quiet --assume-clean --homehost=any --level=mirror --raid-devices=2 ${disk}1 ${disk}2
 on=/dev/md/DATA
@@ -290,28 +290,28 @@ on=/dev/md/DATA
 
 func (l *lab) wipeThirdDisk() {
 	l.AllowArmed(l.node.Name)
-	require.NoError(l.t, ncn.Drain(l.t.Context(), l.host()))
-	require.NoError(l.t, ncn.Wipe(l.t.Context(), l.host(), ncn.Worker))
-	require.Equal(l.t, "disk", l.sh("lsblk --noheadings --output TYPE,FSTYPE,PTTYPE $(lsblk --noheadings --paths --nodeps --sort SIZE --output NAME | tail -n 1) | xargs"))
+	require.NoError(l.t, ncn.Drain(l.t.Context(), l.ncnHost()))
+	require.NoError(l.t, ncn.Wipe(l.t.Context(), l.ncnHost(), ncn.Worker))
+	require.Equal(l.t, "disk", l.runShell("lsblk --noheadings --output TYPE,FSTYPE,PTTYPE $(lsblk --noheadings --paths --nodeps --sort SIZE --output NAME | tail -n 1) | xargs"))
 }
 
-// foreignOSD puts an OSD of Ceph onto the third disk, whose volume group is not active: no list shows a volume.
-func (l *lab) foreignOSD() {
-	l.sh(clearThirdDisk + `vgcreate --quiet ceph-8f54f12c $disk
+// testForeignOSD puts an OSD of Ceph onto the third disk, whose volume group is not active: no list shows a volume.
+func (l *lab) testForeignOSD() {
+	l.runShell(clearThirdDisk + `vgcreate --quiet ceph-8f54f12c $disk
 lvcreate --quiet --yes --name osd-block-6187f807 --extents 100%FREE ceph-8f54f12c
 vgchange --activate n ceph-8f54f12c`)
-	before := l.sh(layout)
-	err := ncn.Wipe(l.t.Context(), l.host(), ncn.Worker)
+	before := l.runShell(layout)
+	err := ncn.Wipe(l.t.Context(), l.ncnHost(), ncn.Worker)
 	require.Equal(l.t, lifecycle.Refused, lifecycle.StateOf(err))
 	require.ErrorContains(l.t, err, "belongs to the volume group ceph-8f54f12c")
-	require.Equal(l.t, before, l.sh(layout))
-	l.isDisarmed()
+	require.Equal(l.t, before, l.runShell(layout))
+	l.requireDisarmed()
 }
 
 // pauseAt makes a program of the node wait when it is called with arguments of this pattern.
 func (l *lab) pauseAt(program, args, wait string) {
 	l.t.Helper()
-	l.sh(`set -e
+	l.runShell(`set -e
 p=/usr/sbin/` + program + `
 mv $p $p.real
 cat >$p <<'END'
@@ -329,20 +329,20 @@ touch /run/pause`)
 
 func (l *lab) waitPaused() {
 	l.t.Helper()
-	l.eventually("the erasing gets that far", func() bool {
+	l.waitUntil("the erasing gets that far", func() bool {
 		out, err := l.exec.Run(l.t.Context(), l.node, lifecycle.Command{Name: "vmtest", Script: "test -e /run/paused && echo yes || echo no"})
 		return err == nil && string(out.Stdout) == "yes\n"
 	})
 }
 
-func (l *lab) isRebuilt(disks string) {
+func (l *lab) requireRebuilt(disks string) {
 	l.t.Helper()
 	require.Equal(l.t, 2, l.machine.Generation())
-	require.Equal(l.t, disks, l.sh(layout))
-	l.isDisarmed()
+	require.Equal(l.t, disks, l.runShell(layout))
+	l.requireDisarmed()
 }
 
-func (l *lab) isDisarmed() {
+func (l *lab) requireDisarmed() {
 	l.t.Helper()
 	e, err := l.site.BSS.Get(l.t.Context(), xname)
 	require.NoError(l.t, err)

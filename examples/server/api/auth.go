@@ -15,8 +15,8 @@ const (
 )
 
 var (
-	admin  = []string{Admin}
-	reader = []string{Admin, Read}
+	adminScopes = []string{Admin}
+	readScopes  = []string{Admin, Read}
 )
 
 // Caller is the sender of a request.
@@ -34,8 +34,8 @@ type Caller struct {
 // handler in [http.CrossOriginProtection].
 type Authorizer func(*http.Request) (Caller, error)
 
-// authorize returns the caller, and an error unless the caller has one of the scopes.
-func (s *Server) authorize(call *Call, scopes []string) (Caller, error) {
+// authorizeCall returns the caller, and an error unless the caller has one of the scopes.
+func (s *Server) authorizeCall(call *Call, scopes []string) (Caller, error) {
 	if s.Authorize == nil {
 		return Caller{}, lifecycle.Unauthenticated.Errorf("the server accepts no caller; set api.Config.Authorize")
 	}

@@ -68,7 +68,7 @@ type claims struct {
 	Scope string `json:"scope"`
 }
 
-func (i *issuer) sign(t testing.TB, alg jose.SignatureAlgorithm, key any, change func(*claims)) string {
+func (i *issuer) signToken(t testing.TB, alg jose.SignatureAlgorithm, key any, change func(*claims)) string {
 	c := claims{Scope: "admin", Claims: jwt.Claims{
 		Issuer: "https://idp.test", Subject: "alice", Audience: jwt.Audience{"lifecycle"}, Expiry: jwt.NewNumericDate(time.Now().Add(time.Hour)),
 	}}
@@ -82,7 +82,7 @@ func (i *issuer) sign(t testing.TB, alg jose.SignatureAlgorithm, key any, change
 	return text
 }
 
-func (i *issuer) admin(t testing.TB) string { return i.sign(t, jose.RS256, i.key, nil) }
+func (i *issuer) adminToken(t testing.TB) string { return i.signToken(t, jose.RS256, i.key, nil) }
 
 var pathValue = regexp.MustCompile(`\{\w+\}`)
 
@@ -95,9 +95,9 @@ func TestAuthorization(t *testing.T) {
 	public := pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})
 	other, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
-	admin := i.admin(t)
+	admin := i.adminToken(t)
 	part := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
-	rs256 := func(change func(*claims)) string { return i.sign(t, jose.RS256, i.key, change) }
+	rs256 := func(change func(*claims)) string { return i.signToken(t, jose.RS256, i.key, change) }
 	const authorized = 0
 	for name, c := range map[string]struct {
 		header string
@@ -110,9 +110,9 @@ func TestAuthorization(t *testing.T) {
 		"without an end":            {"Bearer " + rs256(func(c *claims) { c.Expiry = nil }), 401, false},
 		"another audience":          {"Bearer " + rs256(func(c *claims) { c.Audience = jwt.Audience{"account"} }), 401, false},
 		"another issuer":            {"Bearer " + rs256(func(c *claims) { c.Issuer = "https://evil.test" }), 401, false},
-		"another key":               {"Bearer " + i.sign(t, jose.RS256, other, nil), 401, false},
+		"another key":               {"Bearer " + i.signToken(t, jose.RS256, other, nil), 401, false},
 		"alg none":                  {"Bearer " + part(`{"alg":"none"}`) + "." + strings.Split(admin, ".")[1] + ".", 401, false},
-		"HS256 with the public key": {"Bearer " + i.sign(t, jose.HS256, public, nil), 401, false},
+		"HS256 with the public key": {"Bearer " + i.signToken(t, jose.HS256, public, nil), 401, false},
 		"no scope":                  {"Bearer " + rs256(func(c *claims) { c.Scope = "email" }), 403, false},
 		"read":                      {"Bearer " + rs256(func(c *claims) { c.Scope = "email read" }), 403, true},
 		"admin":                     {"bearer " + admin, authorized, true},
@@ -158,7 +158,7 @@ func TestSessionsNameWhoAsked(t *testing.T) {
 		"/v1/maintenance": `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","metadata":{},"download":[],"actions":[]}`,
 	} {
 		req := httptest.NewRequest(http.MethodPost, path, strings.NewReader(body))
-		req.Header.Set("Authorization", "Bearer "+i.admin(t))
+		req.Header.Set("Authorization", "Bearer "+i.adminToken(t))
 		req.Header.Set("X-Request-Id", "r1")
 		w := httptest.NewRecorder()
 		i.server.Handler().ServeHTTP(w, req)
@@ -179,24 +179,24 @@ func TestIssuerIsAway(t *testing.T) {
 	i := newIssuer(t)
 	s := api.New(api.Config{Site: i.server.Site, Jobs: i.server.Jobs, Authorize: trustKeysAt("http://127.0.0.1:1/")})
 	req := httptest.NewRequest(http.MethodGet, "/ncn/reboot", nil)
-	req.Header.Set("Authorization", "Bearer "+i.admin(t))
+	req.Header.Set("Authorization", "Bearer "+i.adminToken(t))
 	w := httptest.NewRecorder()
 	s.Handler().ServeHTTP(w, req)
 	require.Equal(t, 500, w.Code, w.Body)
 	require.Contains(t, w.Body.String(), "keys cannot be fetched")
 }
 
-// pipe is a listener with one connection.
-type pipe chan net.Conn
+// pipeListener is a listener with one connection.
+type pipeListener chan net.Conn
 
-func (p pipe) Accept() (net.Conn, error) {
+func (p pipeListener) Accept() (net.Conn, error) {
 	if c, ok := <-p; ok {
 		return c, nil
 	}
 	return nil, net.ErrClosed
 }
-func (p pipe) Close() error   { return nil }
-func (p pipe) Addr() net.Addr { return &net.UnixAddr{} }
+func (p pipeListener) Close() error   { return nil }
+func (p pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
 // A client without a token that never sends the body of its request gets an answer, and cannot keep the connection open.
 func TestBodyThatDoesNotCome(t *testing.T) {
@@ -205,7 +205,7 @@ func TestBodyThatDoesNotCome(t *testing.T) {
 		s := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{})})
 		client, server := net.Pipe()
 		defer client.Close()
-		connections := make(pipe, 1)
+		connections := make(pipeListener, 1)
 		connections <- server
 		go func() { _ = http.Serve(connections, s.Handler()) }()
 		defer close(connections)
@@ -221,7 +221,7 @@ func TestBodyThatDoesNotCome(t *testing.T) {
 // No token and no body makes the server fail, or tell a secret.
 func FuzzRequest(f *testing.F) {
 	i := newIssuer(f)
-	h, admin := i.server.Handler(), i.admin(f)
+	h, admin := i.server.Handler(), i.adminToken(f)
 	var routes []api.Route
 	for _, c := range i.server.Contracts() {
 		routes = append(routes, c.Routes...)

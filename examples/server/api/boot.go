@@ -11,13 +11,13 @@ import (
 func bootOpenAPI() object {
 	host := object{"default": "head", "description": "The host and the port of the boot listener."}
 	server := object{"url": "http://{host}", "variables": object{"host": host}}
-	return describeContracts("lifecycle boot-time endpoints", server, bootTime())
+	return describeContracts("lifecycle boot-time endpoints", server, bootContract())
 }
 
-// file stands for a reply that is a file of any type.
-type file struct{}
+// fileReply stands for a reply that is a file of any type.
+type fileReply struct{}
 
-var fileType = reflect.TypeFor[file]()
+var fileType = reflect.TypeFor[fileReply]()
 
 // PasswordRequest is the body of POST /install/password.
 type PasswordRequest struct {
@@ -30,7 +30,7 @@ type InstallResult struct {
 	Data    map[string]any `json:"data,omitempty"`
 }
 
-func bootTime() Contract {
+func bootContract() Contract {
 	get := func(id, path, summary string, parameters ...parameter) Route {
 		return Route{id, "GET", path, nil, http.StatusOK, summary, Handler{reply: fileType, parameters: parameters}}
 	}

@@ -30,15 +30,15 @@ import (
 
 const leafUID = "c1bf1574-9d72-4105-bce9-e07a3d79cb69"
 
-// ignition is a config whose hostname tells where it came from.
-func ignition(from string) string {
+// ignitionConfig is a config whose hostname tells where it came from.
+func ignitionConfig(from string) string {
 	return `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/from","contents":{"source":"data:,` + from + `"}}]}}`
 }
 
-// bootRig serves nodes that boot. The client's address is that of the node "leaf".
-func bootRig(t *testing.T) *rig {
+// newBootFixture serves nodes that boot. The client's address is that of the node "leaf".
+func newBootFixture(t *testing.T) *serverFixture {
 	dir := t.TempDir()
-	remote := remoteConfigs(t, dir)
+	remote := serveRemoteConfigs(t, dir)
 	host := strings.TrimPrefix(remote.URL, "https://")
 	var packed bytes.Buffer
 	rpm, err := rpmpack.NewRPM(rpmpack.RPMMetaData{Name: "kit", Version: "1.0", Release: "1", Arch: "x86_64"})
@@ -54,7 +54,7 @@ func bootRig(t *testing.T) *rig {
 			"  - {name: git, uid: by-git, addresses: [192.0.2.2], attributes: {_ignition: 'git+https://" + host + "/repo.git//node.ign?ref=main'}}\n",
 		"boot/kickstarts/ks.cfg":                     "text\nreboot\n",
 		"boot/kickstarts/leaf.sh":                    "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n",
-		"boot/kickstarts/local.ign":                  ignition("file"),
+		"boot/kickstarts/local.ign":                  ignitionConfig("file"),
 		"boot/ignition/x86_64/ignition":              "the binary",
 		"boot/install/scyld-install":                 "#!/bin/sh\necho join\n",
 		"boot/install/repo.json":                     `{"name":"cw"}`,
@@ -88,11 +88,11 @@ func bootRig(t *testing.T) *rig {
 		web.Close()
 		require.NoError(t, server.Close(context.Background()))
 	})
-	return &rig{url: web.URL, root: b.Root}
+	return &serverFixture{url: web.URL, root: b.Root}
 }
 
-// remoteConfigs serves a config as a file, and another in a Git repository.
-func remoteConfigs(t *testing.T, dir string) *httptest.Server {
+// serveRemoteConfigs serves a config as a file, and another in a Git repository.
+func serveRemoteConfigs(t *testing.T, dir string) *httptest.Server {
 	repo := filepath.Join(dir, "work")
 	git := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), "git", args...)
@@ -103,13 +103,13 @@ func remoteConfigs(t *testing.T, dir string) *httptest.Server {
 		return strings.TrimSpace(string(out))
 	}
 	require.NoError(t, os.MkdirAll(repo, 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(repo, "node.ign"), []byte(ignition("git")), 0o644))
+	require.NoError(t, os.WriteFile(filepath.Join(repo, "node.ign"), []byte(ignitionConfig("git")), 0o644))
 	git("init", "--quiet", "--initial-branch=main")
 	git("add", ".")
 	git("commit", "--quiet", "--message=Configs")
 	git("clone", "--quiet", "--bare", ".", "../repo.git")
 	mux := http.NewServeMux()
-	mux.HandleFunc("/url.ign", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, ignition("url")) })
+	mux.HandleFunc("/url.ign", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, ignitionConfig("url")) })
 	mux.Handle("/repo.git/", &cgi.Handler{
 		Path: filepath.Join(git("--exec-path"), "git-http-backend"), Stderr: io.Discard,
 		Env: []string{"GIT_PROJECT_ROOT=" + dir, "GIT_HTTP_EXPORT_ALL=1", "GIT_CONFIG_GLOBAL=/dev/null"},
@@ -119,102 +119,102 @@ func remoteConfigs(t *testing.T, dir string) *httptest.Server {
 	return web
 }
 
-// gets checks that a path has exactly that body, and the same below /api/v1.
-func gets(path, body string) check {
-	return func(t require.TestingT, r *rig) {
+// expectBody checks that a path has exactly that body, and the same below /api/v1.
+func expectBody(path, body string) rowCheck {
+	return func(t require.TestingT, r *serverFixture) {
 		for _, prefix := range []string{"", "/api/v1"} {
-			answer := r.send("", "GET", prefix+path, "")
+			answer := r.sendRequest("", "GET", prefix+path, "")
 			require.Equal(t, 200, answer.code, "%s: %s", path, answer.body)
 			require.Equal(t, strings.TrimSpace(body), answer.body, path)
 		}
 	}
 }
 
-func all(checks ...check) check {
-	return func(t require.TestingT, r *rig) {
+func allChecks(checks ...rowCheck) rowCheck {
+	return func(t require.TestingT, r *serverFixture) {
 		for _, f := range checks {
 			f(t, r)
 		}
 	}
 }
 
-// installer checks which installer is chosen for a query.
-func installer(query, match string) check {
-	return func(t require.TestingT, r *rig) {
-		answer := r.send("", "GET", "/install/client/installer"+query, "")
+// expectInstaller checks which installer is chosen for a query.
+func expectInstaller(query, match string) rowCheck {
+	return func(t require.TestingT, r *serverFixture) {
+		answer := r.sendRequest("", "GET", "/install/client/installer"+query, "")
 		require.Equal(t, 200, answer.code, answer.body)
 		require.Contains(t, answer.body, "#!/bin/sh")
 		require.Equal(t, match, answer.header.Get("X-Installer-Match"))
 	}
 }
 
-func bootRows() map[string]check {
+func bootRows() map[string]rowCheck {
 	const download = "/install/client/download"
-	ignited := func(uid, from string) check {
-		return func(t require.TestingT, r *rig) {
-			answer := r.send("", "GET", "/ignition/"+uid, "")
+	ignited := func(uid, from string) rowCheck {
+		return func(t require.TestingT, r *serverFixture) {
+			answer := r.sendRequest("", "GET", "/ignition/"+uid, "")
 			require.Equal(t, 200, answer.code, answer.body)
 			require.Contains(t, answer.body, "data:,"+from)
 		}
 	}
-	converted := func(t require.TestingT, r *rig) {
-		answer := r.send("", "GET", download+"/tar/kit", "")
+	converted := func(t require.TestingT, r *serverFixture) {
+		answer := r.sendRequest("", "GET", download+"/tar/kit", "")
 		require.Equal(t, 200, answer.code, answer.body)
 		require.True(t, strings.HasPrefix(answer.body, "\x1f\x8b"), "a gzip file")
 		kept, err := filepath.Glob(filepath.Join(r.root, "clientpkgs/tar/kit*"))
 		require.NoError(t, err)
 		require.Len(t, kept, 1, "stored for the next client")
 	}
-	return map[string]check{
-		"boot-time | GET /kickstart/<NAME>":           all(gets("/kickstart/ks.cfg", "text\nreboot\n"), refuses("/kickstart/none.cfg", 404)),
-		"boot-time | GET /ztp/script, by address":     gets("/ztp/script", "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n"),
-		`boot-time | _boot_config "ztp:<script>"`:     gets("/ztp/script", "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n"),
-		"boot-time | GET /ignition/bin":               gets("/ignition/bin", "the binary"),
-		"boot-time | GET /ignition/<UID>":             all(ignited(leafUID, "file"), refuses("/ignition/none", 404)),
+	return map[string]rowCheck{
+		"boot-time | GET /kickstart/<NAME>":           allChecks(expectBody("/kickstart/ks.cfg", "text\nreboot\n"), expectStatus("/kickstart/none.cfg", 404)),
+		"boot-time | GET /ztp/script, by address":     expectBody("/ztp/script", "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n"),
+		`boot-time | _boot_config "ztp:<script>"`:     expectBody("/ztp/script", "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n"),
+		"boot-time | GET /ignition/bin":               expectBody("/ignition/bin", "the binary"),
+		"boot-time | GET /ignition/<UID>":             allChecks(ignited(leafUID, "file"), expectStatus("/ignition/none", 404)),
 		"boot-time | _ignition: URL":                  ignited("by-url", "url"),
 		"boot-time | _ignition: git repo URL":         ignited("by-git", "git"),
 		"boot-time | _ignition: local file":           ignited(leafUID, "file"),
-		"boot-time | GET /install/head/scyld-install": gets("/install/head/scyld-install", "#!/bin/sh\necho join\n"),
-		"boot-time | POST /install/password": func(t require.TestingT, r *rig) {
+		"boot-time | GET /install/head/scyld-install": expectBody("/install/head/scyld-install", "#!/bin/sh\necho join\n"),
+		"boot-time | POST /install/password": func(t require.TestingT, r *serverFixture) {
 			for password, code := range map[string]int{"correct horse": 200, "wrong": 401} {
-				answer := r.send("", "POST", "/install/password", `{"admin_pass":"`+password+`"}`)
+				answer := r.sendRequest("", "POST", "/install/password", `{"admin_pass":"`+password+`"}`)
 				require.Equal(t, code, answer.code, answer.body)
 			}
 		},
-		"boot-time | GET /install/repo": func(t require.TestingT, r *rig) {
+		"boot-time | GET /install/repo": func(t require.TestingT, r *serverFixture) {
 			var repo struct {
 				Success bool
 				Data    struct{ Name string }
 			}
-			require.NoError(t, json.Unmarshal([]byte(r.send("", "GET", "/install/repo", "").body), &repo))
+			require.NoError(t, json.Unmarshal([]byte(r.sendRequest("", "GET", "/install/repo", "").body), &repo))
 			require.True(t, repo.Success)
 			require.Equal(t, "cw", repo.Data.Name)
 		},
-		"boot-time | GET /install/client/installer, pre-installation script": func(t require.TestingT, r *rig) {
-			require.Contains(t, r.send("", "GET", "/install/client/installer", "").body, "install/client/installer?cpu=$cpu&os=$os&pkg=$pkg")
+		"boot-time | GET /install/client/installer, pre-installation script": func(t require.TestingT, r *serverFixture) {
+			require.Contains(t, r.sendRequest("", "GET", "/install/client/installer", "").body, "install/client/installer?cpu=$cpu&os=$os&pkg=$pkg")
 		},
-		"boot-time | cpu=": all(installer("?cpu=x86_64", "cpu=x86_64 os=rhel pkg=rpm"), installer("?cpu=aarm64&os=debian&pkg=deb", "cpu=aarch64 os=debian pkg=deb"), refuses("/install/client/installer?cpu=mips", 400)),
-		"boot-time | os=":  all(installer("?os=rhel8&cpu=x86_64&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"), refuses("/install/client/installer?os=beos", 400)),
-		"boot-time | pkg=": all(installer("?pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"), refuses("/install/client/installer?pkg=zip", 400)),
-		"boot-time | best match when some are left out":            installer("?os=rhel", "cpu=x86_64 os=rhel pkg=rpm"),
-		"boot-time | GET /install/client/download/<PKGSYS>/<NAME>": gets(download+"/deb/kit", "deb"),
-		"boot-time | text, no envelope; public": func(t require.TestingT, r *rig) {
-			answer := r.send("", "GET", "/kickstart/ks.cfg", "")
+		"boot-time | cpu=": allChecks(expectInstaller("?cpu=x86_64", "cpu=x86_64 os=rhel pkg=rpm"), expectInstaller("?cpu=aarm64&os=debian&pkg=deb", "cpu=aarch64 os=debian pkg=deb"), expectStatus("/install/client/installer?cpu=mips", 400)),
+		"boot-time | os=":  allChecks(expectInstaller("?os=rhel8&cpu=x86_64&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"), expectStatus("/install/client/installer?os=beos", 400)),
+		"boot-time | pkg=": allChecks(expectInstaller("?pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"), expectStatus("/install/client/installer?pkg=zip", 400)),
+		"boot-time | best match when some are left out":            expectInstaller("?os=rhel", "cpu=x86_64 os=rhel pkg=rpm"),
+		"boot-time | GET /install/client/download/<PKGSYS>/<NAME>": expectBody(download+"/deb/kit", "deb"),
+		"boot-time | text, no envelope; public": func(t require.TestingT, r *serverFixture) {
+			answer := r.sendRequest("", "GET", "/kickstart/ks.cfg", "")
 			require.True(t, strings.HasPrefix(answer.header.Get("Content-Type"), "text/plain"))
 			require.Equal(t, "text\nreboot", answer.body)
 		},
 
-		"client downloads | " + download + "/{pkgname}":       gets(download+"/tool", "rpm of tool"),
-		"client downloads | …/{pkgtype}/{pkgname}":            gets(download+"/tar/done", "tar"),
-		"client downloads | …/{pkgtype}/{pkgarch}/{pkgname}":  gets(download+"/rpm/aarch64/kit", "rpm for ARM"),
-		"client downloads | pkgtype, aliases, default rpm":    all(gets(download+"/tgz/done", "tar"), gets(download+"/tar.gz/done", "tar"), gets(download+"/kit?arch=arm64", "rpm for ARM")),
-		"client downloads | pkgarch, aliases, default x86_64": all(gets(download+"/deb/kit", "deb"), gets(download+"/deb/amd64/kit", "deb"), gets(download+"/deb/arm64/kit", "deb for ARM")),
-		"client downloads | ?pkg= ?arch=, /api/v1/download": func(t require.TestingT, r *rig) {
-			answer := r.send("", "GET", "/api/v1/download/kit?pkg=deb&arch=arm64", "")
+		"client downloads | " + download + "/{pkgname}":       expectBody(download+"/tool", "rpm of tool"),
+		"client downloads | …/{pkgtype}/{pkgname}":            expectBody(download+"/tar/done", "tar"),
+		"client downloads | …/{pkgtype}/{pkgarch}/{pkgname}":  expectBody(download+"/rpm/aarch64/kit", "rpm for ARM"),
+		"client downloads | pkgtype, aliases, default rpm":    allChecks(expectBody(download+"/tgz/done", "tar"), expectBody(download+"/tar.gz/done", "tar"), expectBody(download+"/kit?arch=arm64", "rpm for ARM")),
+		"client downloads | pkgarch, aliases, default x86_64": allChecks(expectBody(download+"/deb/kit", "deb"), expectBody(download+"/deb/amd64/kit", "deb"), expectBody(download+"/deb/arm64/kit", "deb for ARM")),
+		"client downloads | ?pkg= ?arch=, /api/v1/download": func(t require.TestingT, r *serverFixture) {
+			answer := r.sendRequest("", "GET", "/api/v1/download/kit?pkg=deb&arch=arm64", "")
 			require.Equal(t, "deb for ARM", answer.body)
 		},
 		"client downloads | rpm converted to tar and stored": converted,
-		"client downloads | several head nodes": func(t require.TestingT, r *rig) {
+		"client downloads | several head nodes": func(t require.TestingT, r *serverFixture) {
 			converted(t, r) // what one head node stores is in the content that all of them serve
 			again := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(r.root)})
 			defer again.Close(context.Background())
@@ -225,6 +225,8 @@ func bootRows() map[string]check {
 	}
 }
 
-func refuses(path string, code int) check {
-	return func(t require.TestingT, r *rig) { require.Equal(t, code, r.send("", "GET", path, "").code, path) }
+func expectStatus(path string, code int) rowCheck {
+	return func(t require.TestingT, r *serverFixture) {
+		require.Equal(t, code, r.sendRequest("", "GET", path, "").code, path)
+	}
 }

@@ -75,7 +75,7 @@ func (w *workspace) addChromium(t *testing.T) {
 	w.env = append(w.env, "CHROMIUM="+path)
 }
 
-func (w *workspace) run(t *testing.T, args ...string) bool {
+func (w *workspace) runNode(t *testing.T, args ...string) bool {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "node", args...)
@@ -98,7 +98,7 @@ type scenes map[string]func()
 
 // runAgainstBubble runs a script against a server in a bubble of synctest. The bubble's clock stands
 // still between the script's requests, so what the script sees does not depend on its speed.
-func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*testing.T) (embedded, scenes)) {
+func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*testing.T) (embeddedServer, scenes)) {
 	requests, ended := make(chan func(http.Handler)), make(chan struct{})
 	web := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -117,13 +117,13 @@ func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*te
 	}))
 	w.env = append(w.env, "ORIGIN="+web.URL)
 	scriptEnded := make(chan struct{})
-	go func() { defer close(scriptEnded); w.run(t, script) }()
+	go func() { defer close(scriptEnded); w.runNode(t, script) }()
 	t.Cleanup(func() { close(ended); <-scriptEnded; web.Close() })
 
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2026, time.March, 3, 8, 0, 0, 0, time.UTC)))
 		e, all := setUp(t)
-		e.drive(t)
+		e.serveJobs(t)
 		mux := http.NewServeMux()
 		mux.Handle("/lifecycle/", e.handler)
 		mux.HandleFunc("POST /scene/{name}", func(_ http.ResponseWriter, r *http.Request) { all[r.PathValue("name")]() })
@@ -139,7 +139,7 @@ func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*te
 	})
 }
 
-func (e embedded) createComputeGroups() {
+func (e embeddedServer) createComputeGroups() {
 	compute := e.world.Compute()
 	compute.CreateGroup("starting", compute.Nodes()...)
 	compute.CreateGroup("upgrading")
@@ -150,21 +150,21 @@ func (e embedded) createComputeGroups() {
 func TestRedoclyFindsNoError(t *testing.T) {
 	w := newWorkspace(t)
 	w.saveDocuments(t)
-	w.run(t, "node_modules/.bin/redocly", "lint", "--extends", "recommended", "api.json", "boot.json")
+	w.runNode(t, "node_modules/.bin/redocly", "lint", "--extends", "recommended", "api.json", "boot.json")
 }
 
 func TestGeneratedClientSendsTheFlows(t *testing.T) {
 	w := newWorkspace(t)
 	w.saveDocuments(t)
 	for _, name := range []string{"api", "boot"} {
-		require.True(t, w.run(t, "node_modules/.bin/openapi-typescript", name+".json", "--output", name+".ts"))
+		require.True(t, w.runNode(t, "node_modules/.bin/openapi-typescript", name+".json", "--output", name+".ts"))
 	}
-	require.True(t, w.run(t, "node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module", "nodenext", "flows.ts"))
-	w.env = append(w.env, "BOOT_URL="+bootRig(t).url)
-	w.runAgainstBubble(t, "flows.js", func(t *testing.T) (embedded, scenes) {
-		var notes notes
+	require.True(t, w.runNode(t, "node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module", "nodenext", "flows.ts"))
+	w.env = append(w.env, "BOOT_URL="+newBootFixture(t).url)
+	w.runAgainstBubble(t, "flows.js", func(t *testing.T) (embeddedServer, scenes) {
+		var notes recordingPlugins
 		layout := fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Compute: 4}
-		e := embed(t, layout, map[string]maintenance.Plugin{"os_upgrade": notes.plugin()})
+		e := newEmbeddedServer(t, layout, map[string]maintenance.Plugin{"os_upgrade": notes.newPlugin()})
 		e.createComputeGroups()
 		t.Cleanup(func() {
 			states, err := e.Site.NodeStates(context.Background(), "ncn-m002", "ncn-w001", "ncn-w002")
@@ -191,13 +191,13 @@ func TestPageInChromium(t *testing.T) {
 	w.runAgainstBubble(t, "page.js", setUpPageScenes)
 }
 
-func setUpPageScenes(t *testing.T) (embedded, scenes) {
+func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 	flash := func(ctx context.Context) error {
 		lifecycle.Notify(ctx, "the firmware", hostileHTML)
 		time.Sleep(10 * time.Minute)
 		return lifecycle.Internal.Errorf("%s\n  the second line of the output", hostileHTML)
 	}
-	e := embed(t, fakes.Layout{Masters: 3, Workers: 5, Storage: 3, Compute: 1000}, map[string]maintenance.Plugin{
+	e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 5, Storage: 3, Compute: 1000}, map[string]maintenance.Plugin{
 		"flash": {Steps: func(maintenance.Task) ([]lifecycle.Step, error) {
 			return []lifecycle.Step{{ID: "flash", Summary: hostileHTML, Effect: lifecycle.Idempotent, Do: flash}}, nil
 		}},
@@ -214,7 +214,7 @@ func setUpPageScenes(t *testing.T) (embedded, scenes) {
 			status, err := e.Jobs.Get(t.Context(), id)
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.Open, status.State, status.Message)
-			reply := e.send(api.Read, "GET", "/lifecycle/runs/"+status.Hosts[host].Run, "")
+			reply := e.sendRequest(api.Read, "GET", "/lifecycle/runs/"+status.Hosts[host].Run, "")
 			var run api.RunProgress
 			_ = json.Unmarshal(reply.Body.Bytes(), &run) // the host may have no run yet
 			if slices.ContainsFunc(run.Steps, func(s api.StepProgress) bool { return s.ID == step && s.Current }) {
@@ -280,7 +280,7 @@ func TestOneCommandOpensThePageOnTheLab(t *testing.T) {
 	}
 	if assert.Contains(t, url, "http://") {
 		w.env = append(w.env, "PAGE_URL="+url)
-		w.run(t, "lab.js")
+		w.runNode(t, "lab.js")
 		assert.NoError(t, cmd.Process.Signal(syscall.SIGTERM)) // a background job ignores SIGINT
 	}
 	_ = cmd.Wait()

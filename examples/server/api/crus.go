@@ -10,11 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// crus is the API of the Compute Rolling Upgrade Service. Where its document is silent:
+// crusContract is the API of the Compute Rolling Upgrade Service. Where its document is silent:
 //   - A wrong field, an unknown group or template, and a group that another session uses are 422.
 //   - A body that is missing or no JSON is 400.
 //   - GET needs the scope read or admin, everything else admin.
-func (s *Server) crus() Contract {
+func (s *Server) crusContract() Contract {
 	return Contract{
 		Title: "CRUS", Description: "Rolling upgrades of compute nodes.", Prefix: "/apis/crus",
 		Codes: map[lifecycle.Kind]int{
@@ -23,13 +23,13 @@ func (s *Server) crus() Contract {
 		},
 		Problem: crusProblem, ProblemType: "application/problem+json",
 		Routes: []Route{
-			{"createCrusSession", "POST", "/session", admin, http.StatusCreated,
+			{"createCrusSession", "POST", "/session", adminScopes, http.StatusCreated,
 				"Create a session", Handle(s.createUpgrade)},
-			{"listCrusSessions", "GET", "/session", reader, http.StatusOK,
+			{"listCrusSessions", "GET", "/session", readScopes, http.StatusOK,
 				"List sessions", Handle(s.listUpgrades)},
-			{"getCrusSession", "GET", "/session/{upgrade_id}", reader, http.StatusOK,
+			{"getCrusSession", "GET", "/session/{upgrade_id}", readScopes, http.StatusOK,
 				"Retrieve session details by id", Handle(s.getUpgrade)},
-			{"deleteCrusSession", "DELETE", "/session/{upgrade_id}", admin, http.StatusOK,
+			{"deleteCrusSession", "DELETE", "/session/{upgrade_id}", adminScopes, http.StatusOK,
 				"Delete session by id", Handle(s.deleteUpgrade)},
 		},
 	}
@@ -62,7 +62,7 @@ func (s *Session) UnmarshalJSON(text []byte) (err error) {
 }
 
 func (s *Server) createUpgrade(c *Call, in Session) (crus.Status, error) {
-	id, err := s.jobs(c).Submit(c.Context(), in.Spec)
+	id, err := s.jobsForCaller(c).Submit(c.Context(), in.Spec)
 	if err != nil {
 		return crus.Status{}, err
 	}
@@ -105,5 +105,5 @@ func (s *Server) deleteUpgrade(c *Call, _ None) (crus.Status, error) {
 		return status, err
 	}
 	status.State = crus.Deleting
-	return status, s.jobs(c).Delete(c.Context(), status.UpgradeID, "the session was deleted")
+	return status, s.jobsForCaller(c).Delete(c.Context(), status.UpgradeID, "the session was deleted")
 }

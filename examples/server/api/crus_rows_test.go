@@ -20,8 +20,8 @@ var (
 	sampleStatus = regexp.MustCompile("(?s)> 201 Response\n\n```json\n(.*?)```")
 )
 
-// sample returns JSON that the document of CRUS prints.
-func sample(t require.TestingT, which *regexp.Regexp) string {
+// readCRUSSample returns JSON that the document of CRUS prints.
+func readCRUSSample(t require.TestingT, which *regexp.Regexp) string {
 	text, err := os.ReadFile("testdata/seeds/001.txt")
 	require.NoError(t, err)
 	found := which.FindSubmatch(text)
@@ -29,35 +29,35 @@ func sample(t require.TestingT, which *regexp.Regexp) string {
 	return string(found[1])
 }
 
-func status(t require.TestingT, answer reply, code int) (s crus.Status) {
+func decodeCRUSStatus(t require.TestingT, answer reply, code int) (s crus.Status) {
 	require.Equal(t, code, answer.code, answer.body)
 	require.NoError(t, json.Unmarshal([]byte(answer.body), &s), answer.body)
 	return s
 }
 
-// upgrade sends the document's own request, once, and returns the reply and the session when it has ended. One node fails.
-func (r *rig) upgrade(t require.TestingT) (created reply, ended crus.Status) {
+// runCRUSUpgrade sends the document's own request, once, and returns the reply and the session when it has ended. One node fails.
+func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended crus.Status) {
 	nodes := r.lab.Cluster().Compute()
 	const key = "upgrade"
 	c, ok := r.changes[key]
 	if !ok {
 		nodes.Break(nodes.Nodes()[3], fakes.NotConfigured)
-		c.reply = r.send(r.admin, "POST", "/apis/crus/session", sample(t, sampleBody))
+		c.reply = r.sendRequest(r.admin, "POST", "/apis/crus/session", readCRUSSample(t, sampleBody))
 		if r.changes == nil {
-			r.changes = map[string]change{}
+			r.changes = map[string]nodeChange{}
 		}
 		r.changes[key] = c
 	}
-	id := status(t, c.reply, 201).UpgradeID
+	id := decodeCRUSStatus(t, c.reply, 201).UpgradeID
 	for end := time.Now().Add(time.Minute); !ended.Completed; time.Sleep(20 * time.Millisecond) {
-		ended = status(t, r.send(r.read, "GET", "/session/"+id, ""), 200)
+		ended = decodeCRUSStatus(t, r.sendRequest(r.read, "GET", "/session/"+id, ""), 200)
 		require.True(t, time.Now().Before(end), "the session did not end: %q", ended.Messages)
 	}
 	require.Equal(t, nodes.Nodes()[3:4], nodes.Group("nodes-that-failed"), "%q", ended.Messages)
 	return c.reply, ended
 }
 
-func isCRUSProblem(t require.TestingT, answer reply, code int, field string) {
+func requireCRUSProblem(t require.TestingT, answer reply, code int, field string) {
 	require.Equal(t, code, answer.code, answer.body)
 	require.Equal(t, "application/problem+json", answer.header.Get("Content-Type"))
 	var p struct {
@@ -73,80 +73,80 @@ func isCRUSProblem(t require.TestingT, answer reply, code int, field string) {
 	}
 }
 
-func crusRows() map[string]check {
-	said := func(text string) check {
-		return func(t require.TestingT, r *rig) {
-			_, ended := r.upgrade(t)
+func crusRows() map[string]rowCheck {
+	said := func(text string) rowCheck {
+		return func(t require.TestingT, r *serverFixture) {
+			_, ended := r.runCRUSUpgrade(t)
 			require.Contains(t, ended.Messages, text)
 		}
 	}
-	all := func(f func(t require.TestingT, r *rig, c *fakes.Compute, ended crus.Status)) check {
-		return func(t require.TestingT, r *rig) {
-			_, ended := r.upgrade(t)
+	all := func(f func(t require.TestingT, r *serverFixture, c *fakes.Compute, ended crus.Status)) rowCheck {
+		return func(t require.TestingT, r *serverFixture) {
+			_, ended := r.runCRUSUpgrade(t)
 			f(t, r, r.lab.Cluster().Compute(), ended)
 		}
 	}
-	unknown := func(method string) check {
-		return func(t require.TestingT, r *rig) {
-			_, ended := r.upgrade(t)
+	unknown := func(method string) rowCheck {
+		return func(t require.TestingT, r *serverFixture) {
+			_, ended := r.runCRUSUpgrade(t)
 			for _, id := range []string{"c926acf6-b5c6-411e-ba6c-ea0448cab2ee", "x", ended.UpgradeID + "-nodes-to-upgrade.0"} {
-				isCRUSProblem(t, r.send(r.admin, method, "/session/"+id, ""), 404, "")
+				requireCRUSProblem(t, r.sendRequest(r.admin, method, "/session/"+id, ""), 404, "")
 			}
 		}
 	}
-	deleted := func(t require.TestingT, r *rig) {
-		_, ended := r.upgrade(t)
-		isCRUSProblem(t, r.send(r.read, "DELETE", "/session/"+ended.UpgradeID, ""), 403, "")
+	deleted := func(t require.TestingT, r *serverFixture) {
+		_, ended := r.runCRUSUpgrade(t)
+		requireCRUSProblem(t, r.sendRequest(r.read, "DELETE", "/session/"+ended.UpgradeID, ""), 403, "")
 		r.lab.Cluster().Compute().CreateGroup("one", r.lab.Cluster().Compute().Nodes()[0])
 		r.lab.Cluster().Compute().CreateGroup("two")
 		r.lab.Cluster().Compute().CreateGroup("three")
-		one := status(t, r.send(r.admin, "POST", "/session", `{"starting_label":"one","upgrading_label":"two","failed_label":"three","upgrade_step_size":1,`+
+		one := decodeCRUSStatus(t, r.sendRequest(r.admin, "POST", "/session", `{"starting_label":"one","upgrading_label":"two","failed_label":"three","upgrade_step_size":1,`+
 			`"upgrade_template_id":"my-bos-session-template","workload_manager_type":"slurm"}`), 201)
-		gone := status(t, r.send(r.admin, "DELETE", "/apis/crus/session/"+one.UpgradeID, ""), 200)
+		gone := decodeCRUSStatus(t, r.sendRequest(r.admin, "DELETE", "/apis/crus/session/"+one.UpgradeID, ""), 200)
 		require.Equal(t, crus.Deleting, gone.State)
-		for end := time.Now().Add(time.Minute); r.send(r.read, "GET", "/session/"+one.UpgradeID, "").code != 404; time.Sleep(20 * time.Millisecond) {
+		for end := time.Now().Add(time.Minute); r.sendRequest(r.read, "GET", "/session/"+one.UpgradeID, "").code != 404; time.Sleep(20 * time.Millisecond) {
 			require.True(t, time.Now().Before(end), "the session is still there")
 		}
 	}
-	rows := map[string]check{
-		"procedure | divide the set into groups by step size": all(func(t require.TestingT, _ *rig, c *fakes.Compute, ended crus.Status) {
+	rows := map[string]rowCheck{
+		"procedure | divide the set into groups by step size": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, ended crus.Status) {
 			require.Equal(t, 30, ended.UpgradeStepSize)
 			require.Contains(t, ended.Messages, "Quiesce requested in step 1: moving to QUIESCING", "40 nodes are two steps")
 			require.NotContains(t, ended.Messages, "Quiesce requested in step 2: moving to QUIESCING")
 		}),
 		"procedure | quiesce by the workload manager": said("All nodes quiesced in step 1: moving to QUIESCED"),
-		"procedure | take out of service": all(func(t require.TestingT, _ *rig, c *fakes.Compute, _ crus.Status) {
+		"procedure | take out of service": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
 			require.Equal(t, 30, c.MostOut())
 		}),
-		"procedure | BOS reboot with the template": all(func(t require.TestingT, _ *rig, c *fakes.Compute, _ crus.Status) {
+		"procedure | BOS reboot with the template": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
 			for _, x := range c.Nodes() {
 				require.Equal(t, "my-bos-session-template", c.Image(x))
 			}
 		}),
-		"procedure | put back into service": all(func(t require.TestingT, _ *rig, c *fakes.Compute, _ crus.Status) {
+		"procedure | put back into service": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
 			for _, x := range c.Nodes() {
 				if state, _ := c.State(x); !slices.Contains(c.Group("nodes-that-failed"), x) {
 					require.NotContains(t, state, "+", x)
 				}
 			}
 		}),
-		"procedure | each group ends before the next begins": all(func(t require.TestingT, _ *rig, c *fakes.Compute, ended crus.Status) {
+		"procedure | each group ends before the next begins": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, ended crus.Status) {
 			require.Equal(t, 30, c.MostOut())
 			require.Less(t, slices.Index(ended.Messages, "Began the boot session for step 0: moving to BOOTING"),
 				slices.Index(ended.Messages, "Quiesce requested in step 1: moving to QUIESCING"))
 		}),
-		"procedure | list of in-progress and completed": all(func(t require.TestingT, r *rig, _ *fakes.Compute, ended crus.Status) {
-			require.Contains(t, r.send(r.read, "GET", "/session", "").body, ended.UpgradeID)
+		"procedure | list of in-progress and completed": all(func(t require.TestingT, r *serverFixture, _ *fakes.Compute, ended crus.Status) {
+			require.Contains(t, r.sendRequest(r.read, "GET", "/session", "").body, ended.UpgradeID)
 		}),
-		"procedure | HSM groups viewed and modified": all(func(t require.TestingT, _ *rig, c *fakes.Compute, _ crus.Status) {
+		"procedure | HSM groups viewed and modified": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
 			require.Len(t, c.Group("nodes-that-failed"), 1)
 			require.Empty(t, c.Group("nodes-currently-upgrading"))
 		}),
 
-		"endpoints | POST /session": func(t require.TestingT, r *rig) {
-			created, _ := r.upgrade(t)
+		"endpoints | POST /session": func(t require.TestingT, r *serverFixture) {
+			created, _ := r.runCRUSUpgrade(t)
 			var want, got map[string]any // as JSON values; what differs from one session to another is set apart
-			require.NoError(t, json.Unmarshal([]byte(sample(t, sampleStatus)), &want))
+			require.NoError(t, json.Unmarshal([]byte(readCRUSSample(t, sampleStatus)), &want))
 			require.NoError(t, json.Unmarshal([]byte(created.body), &got))
 			for _, field := range []string{"api_version", "completed", "messages", "state", "upgrade_id"} {
 				require.IsType(t, want[field], got[field], field)
@@ -155,35 +155,35 @@ func crusRows() map[string]check {
 			}
 			require.Equal(t, want, got)
 		},
-		"endpoints | GET /session": all(func(t require.TestingT, r *rig, _ *fakes.Compute, ended crus.Status) {
+		"endpoints | GET /session": all(func(t require.TestingT, r *serverFixture, _ *fakes.Compute, ended crus.Status) {
 			var list []crus.Status
-			require.NoError(t, json.Unmarshal([]byte(r.send(r.read, "GET", "/apis/crus/session", "").body), &list))
+			require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/apis/crus/session", "").body), &list))
 			require.True(t, slices.ContainsFunc(list, func(s crus.Status) bool { return s.UpgradeID == ended.UpgradeID && s.Completed }))
 		}),
 		"endpoints | GET /session/{upgrade_id}":    said("Upgrade Session Completed"),
 		"endpoints | DELETE /session/{upgrade_id}": deleted,
-		"endpoints | codes 201 400 422": func(t require.TestingT, r *rig) {
-			r.upgrade(t)
-			good := sample(t, sampleBody)
-			isCRUSProblem(t, r.send(r.admin, "POST", "/session", "{"), 400, "")
-			isCRUSProblem(t, r.send(r.admin, "POST", "/session", strings.Replace(good, "30", `"30"`, 1)), 422, "upgrade_step_size")
-			isCRUSProblem(t, r.send(r.admin, "POST", "/session", strings.Replace(good, "{", `{"limit":1,`, 1)), 422, "limit")
-			isCRUSProblem(t, r.send(r.admin, "POST", "/session", strings.Replace(good, "my-bos", "no-bos", 1)), 422, "")
-			isCRUSProblem(t, r.send(r.admin, "POST", "/session", good), 422, "failed_label") // it is not empty any more
+		"endpoints | codes 201 400 422": func(t require.TestingT, r *serverFixture) {
+			r.runCRUSUpgrade(t)
+			good := readCRUSSample(t, sampleBody)
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", "{"), 400, "")
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", strings.Replace(good, "30", `"30"`, 1)), 422, "upgrade_step_size")
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", strings.Replace(good, "{", `{"limit":1,`, 1)), 422, "limit")
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", strings.Replace(good, "my-bos", "no-bos", 1)), 422, "")
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", good), 422, "failed_label") // it is not empty any more
 		},
-		"endpoints | code 200 of the list": all(func(t require.TestingT, r *rig, _ *fakes.Compute, _ crus.Status) {
-			require.Equal(t, 200, r.send(r.read, "GET", "/session", "").code)
+		"endpoints | code 200 of the list": all(func(t require.TestingT, r *serverFixture, _ *fakes.Compute, _ crus.Status) {
+			require.Equal(t, 200, r.sendRequest(r.read, "GET", "/session", "").code)
 		}),
 		"endpoints | codes 200 404 of GET":    unknown("GET"),
 		"endpoints | codes 200 404 of DELETE": unknown("DELETE"),
-		"endpoints | bearerAuth": func(t require.TestingT, r *rig) {
-			r.upgrade(t)
-			isCRUSProblem(t, r.send("", "GET", "/session", ""), 401, "")
-			isCRUSProblem(t, r.send(r.read, "POST", "/session", sample(t, sampleBody)), 403, "")
+		"endpoints | bearerAuth": func(t require.TestingT, r *serverFixture) {
+			r.runCRUSUpgrade(t)
+			requireCRUSProblem(t, r.sendRequest("", "GET", "/session", ""), 401, "")
+			requireCRUSProblem(t, r.sendRequest(r.read, "POST", "/session", readCRUSSample(t, sampleBody)), 403, "")
 		},
-		"endpoints | samples: curl, Python, Go": func(t require.TestingT, r *rig) {
-			r.upgrade(t)                                                       // with the document's body: 201
-			isCRUSProblem(t, r.send(r.admin, "POST", "/session", ""), 400, "") // the samples send none
+		"endpoints | samples: curl, Python, Go": func(t require.TestingT, r *serverFixture) {
+			r.runCRUSUpgrade(t)                                                            // with the document's body: 201
+			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", ""), 400, "") // the samples send none
 		},
 	}
 	const where = "parameters and schema | "
@@ -193,22 +193,22 @@ func crusRows() map[string]check {
 		"kind": `"ComputeUpgradeSession"`, "upgrade_id (uuid)": "", "messages": "", "state CREATED READY DELETING UPDATING": `"READY"`,
 	} {
 		field, _, _ := strings.Cut(name, " ")
-		rows[where+name] = func(t require.TestingT, r *rig) {
-			created, ended := r.upgrade(t)
+		rows[where+name] = func(t require.TestingT, r *serverFixture) {
+			created, ended := r.runCRUSUpgrade(t)
 			var fields map[string]json.RawMessage
-			require.NoError(t, json.Unmarshal([]byte(r.send(r.read, "GET", "/session/"+ended.UpgradeID, "").body), &fields))
+			require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/session/"+ended.UpgradeID, "").body), &fields))
 			switch field {
 			case "upgrade_id":
 				require.Regexp(t, `^"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"$`, string(fields[field]))
 			case "messages":
 				require.Greater(t, len(ended.Messages), 10)
 			case "state":
-				require.Contains(t, []string{crus.Created, crus.Updating}, status(t, created, 201).State)
+				require.Contains(t, []string{crus.Created, crus.Updating}, decodeCRUSStatus(t, created, 201).State)
 				fallthrough
 			default:
 				require.Equal(t, value, string(fields[field]))
 			}
-			schema, err := json.Marshal(r.operation(t, "GET /session/{upgrade_id}").Responses["200"])
+			schema, err := json.Marshal(r.findOperation(t, "GET /session/{upgrade_id}").Responses["200"])
 			require.NoError(t, err)
 			require.Contains(t, string(schema), `"`+field+`"`)
 		}

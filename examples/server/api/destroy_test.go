@@ -31,7 +31,7 @@ func TestDestroyOSDs(t *testing.T) {
 		{"/ncn/reboot", `,"destroyOSDs":true`, 400, false},
 	} {
 		req := httptest.NewRequest(http.MethodPost, c.path, strings.NewReader(`{"hosts":["ncn-s001"],"dryRun":true`+c.option+`}`))
-		req.Header.Set("Authorization", "Bearer "+i.admin(t))
+		req.Header.Set("Authorization", "Bearer "+i.adminToken(t))
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, req)
 		require.Equal(t, c.code, w.Code, "%s", w.Body)

@@ -21,8 +21,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// embedded is the API below /lifecycle of another service, for a cluster in memory.
-type embedded struct {
+// embeddedServer is the API below /lifecycle of another service, for a cluster in memory.
+type embeddedServer struct {
 	*api.Server
 	world   *fakes.Cluster
 	handler http.Handler
@@ -37,7 +37,7 @@ func tokenIsScope(r *http.Request) (api.Caller, error) {
 	return api.Caller{Name: "alice", Scopes: []string{scope}}, nil
 }
 
-func embed(t *testing.T, layout fakes.Layout, plugins map[string]maintenance.Plugin) embedded {
+func newEmbeddedServer(t *testing.T, layout fakes.Layout, plugins map[string]maintenance.Plugin) embeddedServer {
 	world := fakes.NewCluster(t, layout)
 	site := world.Site()
 	jobs := job.New(site.Journal, ncn.Kind(site), maintenance.Kind(maintenance.Config{Site: site, Plugins: plugins}),
@@ -45,10 +45,10 @@ func embed(t *testing.T, layout fakes.Layout, plugins map[string]maintenance.Plu
 	s := api.New(api.Config{Site: site, Jobs: jobs, Authorize: tokenIsScope, BasePath: "/lifecycle/"})
 	mux := http.NewServeMux()
 	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", checkAgainstOpenAPI(t, s.Handler())))
-	return embedded{s, world, mux}
+	return embeddedServer{s, world, mux}
 }
 
-func (e embedded) send(scope, method, path, body string) *httptest.ResponseRecorder {
+func (e embeddedServer) sendRequest(scope, method, path, body string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequest(method, path, strings.NewReader(body)), httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer "+scope)
 	r.Header.Set("Prefer", "respond-async")
@@ -57,31 +57,31 @@ func (e embedded) send(scope, method, path, body string) *httptest.ResponseRecor
 }
 
 func TestLocationBelowAPrefix(t *testing.T) {
-	e := embed(t, fakes.Layout{Workers: 3}, nil)
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 3}, nil)
 	for path, body := range map[string]string{
 		"/lifecycle/ncn/reboot":              `{"hosts":["ncn-w001"]}`,
 		"/lifecycle/apis/nls/v1/ncn/rebuild": `{"hosts":["ncn-w002"]}`,
 		"/lifecycle/ncn/ncn-w003/backup":     ``,
 	} {
-		reply := e.send(api.Admin, "POST", path, body)
+		reply := e.sendRequest(api.Admin, "POST", path, body)
 		require.Equal(t, 202, reply.Code, reply.Body)
 		location := reply.Header().Get("Location")
-		require.Equal(t, 200, e.send(api.Admin, "GET", location, "").Code, location)
+		require.Equal(t, 200, e.sendRequest(api.Admin, "GET", location, "").Code, location)
 	}
 }
 
 func TestServerWithoutAuthorizerRefusesEverybody(t *testing.T) {
-	e := embed(t, fakes.Layout{Workers: 1}, nil)
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 1}, nil)
 	e.Authorize = nil
-	require.Equal(t, 401, e.send(api.Admin, "GET", "/lifecycle/ncn/reboot", "").Code)
+	require.Equal(t, 401, e.sendRequest(api.Admin, "GET", "/lifecycle/ncn/reboot", "").Code)
 }
 
 func TestFaultOfTheAuthorizerIsLoggedAndNotSent(t *testing.T) {
-	e := embed(t, fakes.Layout{Workers: 1}, nil)
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 1}, nil)
 	var log strings.Builder
 	e.Log = slog.New(slog.NewTextHandler(&log, nil))
 	e.Authorize = func(*http.Request) (api.Caller, error) { return api.Caller{}, errors.New("ldap://canary") }
-	reply := e.send(api.Admin, "GET", "/lifecycle/jobs", "")
+	reply := e.sendRequest(api.Admin, "GET", "/lifecycle/jobs", "")
 	require.Equal(t, 500, reply.Code)
 	require.NotContains(t, reply.Body.String(), "canary")
 	require.Contains(t, log.String(), "canary")
@@ -90,29 +90,29 @@ func TestFaultOfTheAuthorizerIsLoggedAndNotSent(t *testing.T) {
 func TestOnlyTheKindsOfTheJobServiceHaveRoutes(t *testing.T) {
 	site := fakes.NewCluster(t, fakes.Layout{Workers: 1}).Site()
 	s := api.New(api.Config{Site: site, Jobs: job.New(site.Journal, ncn.Kind(site)), Authorize: tokenIsScope})
-	document := embedded{handler: s.Handler()}.send("", "GET", "/openapi.json", "").Body.String()
+	document := embeddedServer{handler: s.Handler()}.sendRequest("", "GET", "/openapi.json", "").Body.String()
 	require.Contains(t, document, `"/ncn/rebuild"`)
 	require.NotContains(t, document, `"/v1/maintenance"`)
 	require.NotContains(t, document, `"/session"`)
 }
 
 func TestReaderSeesNoPluginMetadata(t *testing.T) {
-	plugin := (&notes{}).plugin()
-	e := embed(t, fakes.Layout{Workers: 2}, map[string]maintenance.Plugin{"flash": plugin})
-	created := e.send(api.Admin, "POST", "/lifecycle/v1/maintenance", `{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
+	plugin := (&recordingPlugins{}).newPlugin()
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 2}, map[string]maintenance.Plugin{"flash": plugin})
+	created := e.sendRequest(api.Admin, "POST", "/lifecycle/v1/maintenance", `{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
 		"maintenance_at": "2999-01-01 00:00:00", "workflow": "default", "metadata": {"a": "canary"},
 		"actions": [{"plugin": "flash", "type": "host", "metadata": {"b": "canary"}}]}`)
 	require.Equal(t, 200, created.Code, created.Body)
 	id := strings.Split(created.Body.String(), `"`)[3]
 	for _, c := range e.Contracts() {
 		for _, r := range c.Routes {
-			reply := e.send(api.Read, r.Method, "/lifecycle"+pathValue.ReplaceAllString(r.Path, id), "")
+			reply := e.sendRequest(api.Read, r.Method, "/lifecycle"+pathValue.ReplaceAllString(r.Path, id), "")
 			assert.NotContains(t, reply.Body.String(), "canary", r.ID)
 		}
 	}
 	detail := "/lifecycle/v1/maintenance/" + id + "/detail"
-	require.Contains(t, e.send(api.Read, "GET", detail, "").Body.String(), "flash")
-	require.Equal(t, 2, strings.Count(e.send(api.Admin, "GET", detail, "").Body.String(), "canary"))
+	require.Contains(t, e.sendRequest(api.Read, "GET", detail, "").Body.String(), "flash")
+	require.Equal(t, 2, strings.Count(e.sendRequest(api.Admin, "GET", detail, "").Body.String(), "canary"))
 }
 
 // A service that embeds the API gets no client of Kubernetes, etcd, S3, SSH or BMCs from it.

@@ -23,9 +23,9 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 	if all == nil || j.State != lifecycle.Open || j.Paused+j.Halted+j.Canceled != "" {
 		return 0, false
 	}
-	overall, typical := median(all), map[string]time.Duration{}
+	overall, typical := medianDuration(all), map[string]time.Duration{}
 	for group, times := range byGroup {
-		typical[group] = median(times)
+		typical[group] = medianDuration(times)
 	}
 	queues := map[string][]time.Duration{} // the time that each host needs; by group if groups take turns
 	for _, h := range j.Hosts {
@@ -45,18 +45,18 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 		if j.Policy.Serial {
 			width = min(width, cmp.Or(j.Policy.GroupWidth[group], j.Policy.PerGroup, width))
 		}
-		left += makespan(queue, width)
+		left += estimateMakespan(queue, width)
 	}
 	return left, true
 }
 
-func median(times []time.Duration) time.Duration {
+func medianDuration(times []time.Duration) time.Duration {
 	slices.Sort(times)
 	return times[len(times)/2]
 }
 
-// makespan returns the time in which tasks are done, if they are dealt out in turn to width lanes.
-func makespan(tasks []time.Duration, width int) time.Duration {
+// estimateMakespan returns the time in which tasks are done, if they are dealt out in turn to width lanes.
+func estimateMakespan(tasks []time.Duration, width int) time.Duration {
 	lanes := make([]time.Duration, max(1, min(width, len(tasks))))
 	for i, task := range tasks {
 		lanes[i%len(lanes)] += task

@@ -43,7 +43,7 @@ func TestFlowByCurl(t *testing.T) {
 
 func rebuildByCurl(t *testing.T, name string) {
 	l := startLab(t, lab.Config{Masters: 3, Workers: 2})
-	r := newRig(t, l, nil)
+	r := newServerFixture(t, l, nil)
 	cmd := exec.CommandContext(t.Context(), "../flow.sh", r.url, name, "ncn-images/k8s", "0.2.99")
 	cmd.Env = append(os.Environ(), "TOKEN="+r.admin)
 	out, err := cmd.CombinedOutput()
@@ -70,7 +70,7 @@ func rebuildByCurl(t *testing.T, name string) {
 // A client that hangs up does not stop its operation, and joins it when it asks again.
 func TestClientHangsUp(t *testing.T) {
 	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
-	r := newRig(t, l, nil)
+	r := newServerFixture(t, l, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url+"/ncn/ncn-w001/reboot", nil)
@@ -81,7 +81,7 @@ func TestClientHangsUp(t *testing.T) {
 		resp.Body.Close()
 	}
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	again := r.send(r.admin, "POST", "/ncn/ncn-w001/reboot", "")
+	again := r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/reboot", "")
 	require.Equal(t, 200, again.code, again.body)
 	events, err := lab.ReadWire(l.WireFile())
 	require.NoError(t, err)
@@ -96,59 +96,59 @@ func TestClientHangsUp(t *testing.T) {
 
 // A node that waits for its turn in an open rollout is refused, and the rollout is named. A rollout whose time has not come keeps no node.
 func TestNodeThatWaitsInARollout(t *testing.T) {
-	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 3}), nil)
+	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 3}), nil)
 	later := `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2999-01-01 00:00:00","workflow":"default"}`
-	require.Equal(t, 200, r.send(r.admin, "POST", "/v1/maintenance/", later).code)
-	require.Equal(t, 200, r.send(r.admin, "POST", "/ncn/ncn-w001/reboot", "").code)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/v1/maintenance/", later).code)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/reboot", "").code)
 
 	r.lab.Cluster().TakeOut("ops", "a broken DIMM", "ncn-w003") // the rollout waits for it
 	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, Policy: rollout.Policy{Width: 1}}
 	id, err := r.site.Jobs().Submit(t.Context(), spec)
 	require.NoError(t, err)
 	for _, verb := range []string{"reboot", "wipe"} {
-		answer := r.send(r.admin, "POST", "/ncn/ncn-w001/"+verb, "")
+		answer := r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/"+verb, "")
 		require.Equal(t, 400, answer.code, answer.body)
 		require.Contains(t, answer.body, id)
 	}
-	answer := r.send(r.admin, "POST", "/ncn/rebuild", `{"hosts":["ncn-w002","ncn-w001"]}`)
+	answer := r.sendRequest(r.admin, "POST", "/ncn/rebuild", `{"hosts":["ncn-w002","ncn-w001"]}`)
 	require.Equal(t, 400, answer.code, answer.body)
 	require.Contains(t, answer.body, id)
-	require.Equal(t, 200, r.send(r.admin, "POST", "/ncn/ncn-w002/reboot", "").code)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/ncn-w002/reboot", "").code)
 }
 
 // A job that starts no node says why.
 func TestJobThatWaits(t *testing.T) {
-	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 3}), nil)
+	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 3}), nil)
 	r.lab.Cluster().TakeOut("ops", "a broken DIMM", "ncn-w003")
-	created := r.send(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w001","ncn-w002"]}`)
+	created := r.sendRequest(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w001","ncn-w002"]}`)
 	require.Equal(t, 202, created.code, created.body)
 	location := created.header.Get("Location")
 	waitsFor := func() string {
 		var status job.Status
-		answer := r.send(r.read, "GET", location, "")
+		answer := r.sendRequest(r.read, "GET", location, "")
 		require.Equal(t, 200, answer.code, answer.body)
 		require.NoError(t, json.Unmarshal([]byte(answer.body), &status))
 		return status.WaitsFor
 	}
 	require.Contains(t, waitsFor(), "ncn-w003 (cordoned by")
-	require.Equal(t, 200, r.send(r.admin, "POST", location+"/pause", "").code)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", location+"/pause", "").code)
 	require.Contains(t, waitsFor(), "paused by admin-client")
-	require.Equal(t, 200, r.send(r.admin, "POST", location+"/continue", "").code)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", location+"/continue", "").code)
 	require.NotContains(t, waitsFor(), "paused")
-	require.Equal(t, 404, r.send(r.admin, "POST", location+"/skip?host=ncn-w009", "").code)
-	require.Equal(t, 200, r.send(r.admin, "POST", location+"/skip?host=ncn-w001", "").code)
+	require.Equal(t, 404, r.sendRequest(r.admin, "POST", location+"/skip?host=ncn-w009", "").code)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", location+"/skip?host=ncn-w001", "").code)
 }
 
 // A job that is run again is refused while another operation has one of its nodes, and its record names who asked for it.
 func TestRerunOfAJob(t *testing.T) {
-	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
+	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	body := `{"hosts":["ncn-w001"]}`
 	first, err := r.site.Jobs(lifecycle.WithActor("alice")).Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 	require.NoError(t, err)
 	require.NoError(t, r.site.Jobs().Watch(t.Context(), first, func(job.Status) error { return nil }))
 
-	rerun := func() reply { return r.send(r.admin, "POST", "/ncn/reboot/"+first+"/rerun", "") }
-	rebuild := r.send(r.admin, "POST", "/ncn/rebuild", body)
+	rerun := func() reply { return r.sendRequest(r.admin, "POST", "/ncn/reboot/"+first+"/rerun", "") }
+	rebuild := r.sendRequest(r.admin, "POST", "/ncn/rebuild", body)
 	require.Equal(t, 202, rebuild.code, rebuild.body)
 	other := path.Base(rebuild.header.Get("Location"))
 	refused := rerun()
@@ -168,29 +168,29 @@ func TestRerunOfAJob(t *testing.T) {
 
 // A maintenance session whose request is repeated is joined, and a failed one is continued by a PUT without a body.
 func TestRepeatedSession(t *testing.T) {
-	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
+	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	const body = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","actions":[{"plugin":"os_upgrade","type":"host"}]}`
-	r.notes.breaks("os_upgrade ncn-w001")
+	r.notes.failOn("os_upgrade ncn-w001")
 	r.lab.Cluster().TakeOut("ops", "a broken DIMM", "ncn-w002") // the session waits for it
-	first := r.send(r.admin, "POST", "/v1/maintenance/", body)
+	first := r.sendRequest(r.admin, "POST", "/v1/maintenance/", body)
 	require.Equal(t, 200, first.code, first.body)
 	var s struct {
 		ID string `json:"session_id"`
 	}
 	require.NoError(t, json.Unmarshal([]byte(first.body), &s))
-	second := r.send(r.admin, "POST", "/v1/maintenance/", body)
+	second := r.sendRequest(r.admin, "POST", "/v1/maintenance/", body)
 	require.Equal(t, first.body, second.body)
-	other := r.send(r.admin, "POST", "/v1/maintenance/", strings.Replace(body, "os_upgrade", "esw_upgrade", 1))
+	other := r.sendRequest(r.admin, "POST", "/v1/maintenance/", strings.Replace(body, "os_upgrade", "esw_upgrade", 1))
 	require.Equal(t, 409, other.code, other.body)
 	require.Contains(t, other.body, s.ID)
 
 	r.lab.Cluster().Return("ncn-w002")
 	session := &session{id: s.ID}
-	r.sessionEnded(t, session)
-	r.notes.breaks("")
-	continued := r.send(r.admin, "PUT", "/v1/maintenance/"+s.ID+"/", "")
+	r.waitForSession(t, session)
+	r.notes.failOn("")
+	continued := r.sendRequest(r.admin, "PUT", "/v1/maintenance/"+s.ID+"/", "")
 	require.Equal(t, 200, continued.code, continued.body)
-	r.sessionEnded(t, session)
+	r.waitForSession(t, session)
 	require.Equal(t, []string{"MAINTENANCE_FAILED", "MAINTENANCE_DONE"}, session.states)
 }
 
@@ -198,22 +198,22 @@ func TestRebuildJobInstallsTheDocumentation(t *testing.T) {
 	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
 	rpm := fakes.RPM("docs-csm", "1.5.0", "1", "noarch")
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "docs-csm.rpm"), rpm, 0o600))
-	newRig(t, l, nil).jobOf(t, "rebuild", "ncn-w001")
+	newServerFixture(t, l, nil).runJob(t, "rebuild", "ncn-w001")
 	_, installed := l.Cluster().Machine("ncn-w001").Package("docs-csm")
 	require.True(t, installed)
 }
 
 func TestRebootJobWithAnImageIsRefusedOrDone(t *testing.T) {
-	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
-	answer := r.send(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w002"],"imageId":"ncn-images/k8s/0.1.110"}`)
+	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
+	answer := r.sendRequest(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w002"],"imageId":"ncn-images/k8s/0.1.110"}`)
 	require.Equal(t, 400, answer.code, answer.body)
-	require.JSONEq(t, `{"jobs": []}`, r.send(r.read, "GET", "/ncn/reboot", "").body)
+	require.JSONEq(t, `{"jobs": []}`, r.sendRequest(r.read, "GET", "/ncn/reboot", "").body)
 }
 
 // The query of a download's URL may be a signature.
 func TestSessionDetailHidesSignatures(t *testing.T) {
-	r := newRig(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
-	code, detail := later(t, r, `{"download": ["https://example.org/a?signature=canary"]}`)
+	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
+	code, detail := handleAsync(t, r, `{"download": ["https://example.org/a?signature=canary"]}`)
 	require.Equal(t, 200, code)
 	text, err := json.Marshal(detail)
 	require.NoError(t, err)
@@ -227,7 +227,7 @@ func TestLibraryDrivesJobsOfTheServer(t *testing.T) {
 	n := c.Site()
 	server := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize})
 	req, w := httptest.NewRequest(http.MethodPost, "/ncn/ncn-w001/backup", nil), httptest.NewRecorder()
-	req.Header.Set("Authorization", "Bearer "+i.admin(t))
+	req.Header.Set("Authorization", "Bearer "+i.adminToken(t))
 	req.Header.Set("Prefer", "respond-async")
 	server.Handler().ServeHTTP(w, req)
 	require.Equal(t, 202, w.Code, "%s", w.Body)
@@ -238,8 +238,8 @@ func TestLibraryDrivesJobsOfTheServer(t *testing.T) {
 
 func TestDamagedJobLeavesTheListsReadable(t *testing.T) {
 	l := startLab(t, lab.Config{})
-	r := newRig(t, l, nil)
-	require.Equal(t, 200, r.send(r.admin, "POST", "/ncn/ncn-w001/backup", "").code)
+	r := newServerFixture(t, l, nil)
+	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/backup", "").code)
 	damaged := 0
 	require.NoError(t, filepath.WalkDir(filepath.Dir(l.SiteFile()), func(name string, _ fs.DirEntry, _ error) error {
 		if strings.Contains(name, "/runs/") && strings.HasSuffix(name, ".jsonl") && !strings.Contains(name, "ncn-w001") {
@@ -253,7 +253,7 @@ func TestDamagedJobLeavesTheListsReadable(t *testing.T) {
 	}))
 	require.Equal(t, 1, damaged)
 	for _, path := range []string{"/ncn/rebuild", "/ncn/reboot", "/v1/maintenance"} {
-		if got := r.send(r.read, "GET", path, ""); got.code != 200 {
+		if got := r.sendRequest(r.read, "GET", path, ""); got.code != 200 {
 			t.Errorf("%s: %d %s", path, got.code, got.body)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// jobs returns the jobs, with the sender and the ID of the request for their records.
-func (s *Server) jobs(c *Call) *job.Service {
+// jobsForCaller returns the jobs, with the sender and the ID of the request for their records.
+func (s *Server) jobsForCaller(c *Call) *job.Service {
 	return s.Jobs.With(lifecycle.WithActor(c.Caller.Name), lifecycle.WithRequestID(c.ID))
 }
 
@@ -29,7 +29,7 @@ func (s *Server) runOnNode(c *Call, spec ncn.Spec) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	id, err := s.jobs(c).Submit(c.Context(), spec)
+	id, err := s.jobsForCaller(c).Submit(c.Context(), spec)
 	if err != nil {
 		return "", err
 	}
@@ -98,13 +98,13 @@ func (s *Server) createJob(op ncn.Op) Handler {
 			c.Code, status.State, status.Labels = http.StatusOK, dryRunState, in.Labels
 			return status, err
 		}
-		return s.submit(c, "/ncn/"+string(op), spec, job.WithLabels(in.Labels))
-	}).alsoAnswers(http.StatusOK)
+		return s.submitJob(c, "/ncn/"+string(op), spec, job.WithLabels(in.Labels))
+	}).withSuccessCode(http.StatusOK)
 }
 
-// submit answers 202, with the job's address below path.
-func (s *Server) submit(c *Call, path string, spec ncn.Spec, opts ...job.Option) (job.Status, error) {
-	id, err := s.jobs(c).Submit(c.Context(), spec, opts...)
+// submitJob answers 202, with the job's address below path.
+func (s *Server) submitJob(c *Call, path string, spec ncn.Spec, opts ...job.Option) (job.Status, error) {
+	id, err := s.jobsForCaller(c).Submit(c.Context(), spec, opts...)
 	if err != nil {
 		return job.Status{}, err
 	}
@@ -117,8 +117,8 @@ type JobList struct {
 	Jobs []job.Status `json:"jobs"`
 }
 
-// list returns the jobs of a spec's kind, newest first. Damaged jobs are logged, and left out.
-func (s *Server) list(c *Call, kind job.Spec) ([]job.Status, error) {
+// listJobsOfKind returns the jobs of a spec's kind, newest first. Damaged jobs are logged, and left out.
+func (s *Server) listJobsOfKind(c *Call, kind job.Spec) ([]job.Status, error) {
 	all, err := s.Jobs.List(c.Context(), job.Filter{Kind: kind.JobKind()})
 	if err != nil && all != nil {
 		s.Log.ErrorContext(c.Context(), "damaged jobs", "id", c.ID, "error", err)
@@ -135,7 +135,7 @@ func hasOp(status job.Status, op ncn.Op) bool {
 
 func (s *Server) listJobs(op ncn.Op) Handler {
 	return Handle(func(c *Call, _ None) (JobList, error) {
-		all, err := s.list(c, ncn.Spec{})
+		all, err := s.listJobsOfKind(c, ncn.Spec{})
 		return JobList{slices.DeleteFunc(all, func(j job.Status) bool { return !hasOp(j, op) })}, err
 	})
 }
@@ -169,7 +169,7 @@ func (s *Server) deleteJob(op ncn.Op) Handler {
 		if err != nil {
 			return "", err
 		}
-		return "ok", s.jobs(c).Delete(c.Context(), id, "deleted over HTTP")
+		return "ok", s.jobsForCaller(c).Delete(c.Context(), id, "deleted over HTTP")
 	})
 }
 
@@ -179,7 +179,7 @@ func (s *Server) controlJob(op ncn.Op) Handler {
 		if err != nil {
 			return "", err
 		}
-		switch ctx, jobs, action := c.Context(), s.jobs(c), c.PathValue("action"); action {
+		switch ctx, jobs, action := c.Context(), s.jobsForCaller(c), c.PathValue("action"); action {
 		case "retry":
 			err = jobs.Retry(ctx, id)
 		case "continue":
@@ -199,7 +199,7 @@ func (s *Server) controlJob(op ncn.Op) Handler {
 				action)
 		}
 		return "ok", err
-	}).alsoAnswers(http.StatusAccepted).with(parameter{
+	}).withSuccessCode(http.StatusAccepted).withParameters(parameter{
 		"action", "Only rerun makes a new job, and answers 202.",
 		stringSchema("continue", "retry", "rerun", "pause", "resume", "skip"),
 	}, parameter{"host", "The host that skip leaves out.", stringSchema()})

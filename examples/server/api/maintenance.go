@@ -11,14 +11,14 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// maintenance is Fenix's maintenance API. Where its document is silent:
+// maintenanceContract is Fenix's maintenance API. Where its document is silent:
 //   - PUT continues a failed session at the step that failed. Fields in the body replace those of the session before that. The body
 //     may be missing.
 //   - A session that runs, or waits for its time, cannot be changed: 409. Errors in the body are 422.
 //   - While a session has a host, another one for that host at the same time is 409. An equal one joins it.
 //   - GET /v1/maintenance/{session_id}/detail has the steps of each host. Only the scope admin
 //     sees the metadata of the session and of its actions.
-func (s *Server) maintenance() Contract {
+func (s *Server) maintenanceContract() Contract {
 	return Contract{
 		Title: "Maintenance", Description: "Sessions that run plug-ins on hosts.",
 		Codes: map[lifecycle.Kind]int{
@@ -26,17 +26,17 @@ func (s *Server) maintenance() Contract {
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Routes: []Route{
-			{"createMaintenance", "POST", "/v1/maintenance", admin, 200,
+			{"createMaintenance", "POST", "/v1/maintenance", adminScopes, 200,
 				"Create maintenance session", Handle(s.createSession)},
-			{"listMaintenances", "GET", "/v1/maintenance", reader, 200,
+			{"listMaintenances", "GET", "/v1/maintenance", readScopes, 200,
 				"Get maintenance sessions", Handle(s.listSessions)},
-			{"getMaintenance", "GET", "/v1/maintenance/{session_id}", reader, 200,
+			{"getMaintenance", "GET", "/v1/maintenance/{session_id}", readScopes, 200,
 				"Get maintenance session", Handle(s.getSession)},
-			{"getMaintenanceDetail", "GET", "/v1/maintenance/{session_id}/detail", reader, 200,
+			{"getMaintenanceDetail", "GET", "/v1/maintenance/{session_id}/detail", readScopes, 200,
 				"Get the steps of a maintenance session", Handle(s.sessionDetail)},
-			{"updateMaintenance", "PUT", "/v1/maintenance/{session_id}", admin, 200,
-				"Update and continue a failed maintenance session", optional(s.updateSession)},
-			{"deleteMaintenance", "DELETE", "/v1/maintenance/{session_id}", admin, 200,
+			{"updateMaintenance", "PUT", "/v1/maintenance/{session_id}", adminScopes, 200,
+				"Update and continue a failed maintenance session", handleOptionalBody(s.updateSession)},
+			{"deleteMaintenance", "DELETE", "/v1/maintenance/{session_id}", adminScopes, 200,
 				"Delete maintenance session", Handle(s.deleteSession)},
 		},
 	}
@@ -66,12 +66,12 @@ type SessionDetail struct {
 }
 
 func (s *Server) createSession(c *Call, in maintenance.Session) (SessionID, error) {
-	id, err := s.jobs(c).Submit(c.Context(), in)
+	id, err := s.jobsForCaller(c).Submit(c.Context(), in)
 	return SessionID{id}, err
 }
 
 func (s *Server) listSessions(c *Call, _ None) (SessionIDs, error) {
-	all, err := s.list(c, maintenance.Session{})
+	all, err := s.listJobsOfKind(c, maintenance.Session{})
 	ids := []string{}
 	for _, status := range slices.Backward(all) {
 		ids = append(ids, status.ID)
@@ -118,8 +118,8 @@ func removeMetadata(session *maintenance.Session, status *job.Status) {
 	}
 }
 
-// optional returns a handler for requests whose body may be missing, which means {}.
-func optional[In, Out any](f func(*Call, In) (Out, error)) Handler {
+// handleOptionalBody returns a handler for requests whose body may be missing, which means {}.
+func handleOptionalBody[In, Out any](f func(*Call, In) (Out, error)) Handler {
 	h := Handle(f)
 	h.optional = true
 	call := h.call
@@ -141,7 +141,7 @@ func (s *Server) updateSession(c *Call, change map[string]any) (SessionState, er
 	if err := session.Merge(body); err != nil {
 		return SessionState{}, err
 	}
-	if err := s.jobs(c).Update(c.Context(), status.ID, session); err != nil {
+	if err := s.jobsForCaller(c).Update(c.Context(), status.ID, session); err != nil {
 		return SessionState{}, err
 	}
 	return s.getSession(c, None{})
@@ -152,5 +152,5 @@ func (s *Server) deleteSession(c *Call, _ None) (None, error) {
 	if err != nil {
 		return None{}, err
 	}
-	return None{}, s.jobs(c).Delete(c.Context(), status.ID, "deleted over HTTP")
+	return None{}, s.jobsForCaller(c).Delete(c.Context(), status.ID, "deleted over HTTP")
 }

@@ -22,19 +22,19 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// notes are plug-ins that write down what they did, and a source of downloads that has every file.
-type notes struct {
+// recordingPlugins are plug-ins that write down what they did, and a source of downloads that has every file.
+type recordingPlugins struct {
 	mu     sync.Mutex
 	did    []string
 	broken string
 }
 
-func (n *notes) Copy(_ context.Context, url string, w io.Writer, _ int64) error {
+func (n *recordingPlugins) Copy(_ context.Context, url string, w io.Writer, _ int64) error {
 	_, err := io.WriteString(w, url)
 	return err
 }
 
-func (n *notes) plugin() maintenance.Plugin {
+func (n *recordingPlugins) newPlugin() maintenance.Plugin {
 	return maintenance.Plugin{Steps: func(t maintenance.Task) ([]lifecycle.Step, error) {
 		text := strings.TrimSpace(fmt.Sprint(t.Action.Plugin, " ", t.Host.Name))
 		return []lifecycle.Step{{ID: t.Action.Plugin, Effect: lifecycle.Idempotent, Do: func(context.Context) error {
@@ -49,15 +49,15 @@ func (n *notes) plugin() maintenance.Plugin {
 	}}
 }
 
-func (n *notes) breaks(what string) {
+func (n *recordingPlugins) failOn(what string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.broken = what
 }
 
-func (n *notes) service(folder string) maintenance.Config {
+func (n *recordingPlugins) maintenanceConfig(folder string) maintenance.Config {
 	return maintenance.Config{Source: n, Folder: folder, Plugins: map[string]maintenance.Plugin{
-		"prepare": n.plugin(), "esw_upgrade": n.plugin(), "os_upgrade": n.plugin(), "finalize": n.plugin(),
+		"prepare": n.newPlugin(), "esw_upgrade": n.newPlugin(), "os_upgrade": n.newPlugin(), "finalize": n.newPlugin(),
 	}}
 }
 
@@ -91,7 +91,7 @@ type session struct {
 
 var example = regexp.MustCompile(`(?s)\{\s+"hosts".*?\n\}`)
 
-func (r *rig) session(t require.TestingT) session {
+func (r *serverFixture) runSessionLifecycle(t require.TestingT) session {
 	if r.lived != nil {
 		require.NotEmpty(t, r.lived.gone.body, "the session did not live through")
 		return *r.lived
@@ -100,82 +100,82 @@ func (r *rig) session(t require.TestingT) session {
 	r.lived = s
 	text, err := os.ReadFile("testdata/seeds/002.txt")
 	require.NoError(t, err)
-	r.notes.breaks("os_upgrade " + nova2)
-	s.created = r.send(r.admin, "POST", "/v1/maintenance/", example.FindString(string(text)))
+	r.notes.failOn("os_upgrade " + nova2)
+	s.created = r.sendRequest(r.admin, "POST", "/v1/maintenance/", example.FindString(string(text)))
 	var answer struct {
 		ID string `json:"session_id"`
 	}
 	require.NoError(t, json.Unmarshal([]byte(s.created.body), &answer), s.created.body)
 	s.id = answer.ID
 	path := "/v1/maintenance/" + s.id + "/"
-	s.failed = r.sessionEnded(t, s)
-	s.listed = r.send(r.read, "GET", "/v1/maintenance/", "")
-	r.notes.breaks("finalize")
-	s.updated = r.send(r.admin, "PUT", path, `{"metadata": {"openstack_release": "Rocky", "version": 1.10}}`)
-	r.sessionEnded(t, s)
-	r.notes.breaks("")
-	s.continued = r.send(r.admin, "PUT", path, `{}`)
-	s.done = r.sessionEnded(t, s)
+	s.failed = r.waitForSession(t, s)
+	s.listed = r.sendRequest(r.read, "GET", "/v1/maintenance/", "")
+	r.notes.failOn("finalize")
+	s.updated = r.sendRequest(r.admin, "PUT", path, `{"metadata": {"openstack_release": "Rocky", "version": 1.10}}`)
+	r.waitForSession(t, s)
+	r.notes.failOn("")
+	s.continued = r.sendRequest(r.admin, "PUT", path, `{}`)
+	s.done = r.waitForSession(t, s)
 	files, err := os.ReadDir(r.folder + "/maintenance-" + s.id)
 	require.NoError(t, err)
 	for _, f := range files {
 		s.files = append(s.files, f.Name())
 	}
 	s.did = r.notes.did
-	s.deleted = r.send(r.admin, "DELETE", path, "")
-	s.gone = r.send(r.read, "GET", path, "")
+	s.deleted = r.sendRequest(r.admin, "DELETE", path, "")
+	s.gone = r.sendRequest(r.read, "GET", path, "")
 	return *s
 }
 
-// sessionEnded waits until the session has ended, and notes its state.
-func (r *rig) sessionEnded(t require.TestingT, s *session) (d api.SessionDetail) {
+// waitForSession waits until the session has ended, and notes its state.
+func (r *serverFixture) waitForSession(t require.TestingT, s *session) (d api.SessionDetail) {
 	var now struct{ State string }
 	require.Eventually(t, func() bool {
-		got := r.send(r.read, "GET", "/v1/maintenance/"+s.id, "")
+		got := r.sendRequest(r.read, "GET", "/v1/maintenance/"+s.id, "")
 		return json.Unmarshal([]byte(got.body), &now) == nil && (now.State == "MAINTENANCE_DONE" || now.State == "MAINTENANCE_FAILED")
 	}, time.Minute, 10*time.Millisecond)
 	s.states = append(s.states, now.State)
-	s.detail = r.send(r.admin, "GET", "/v1/maintenance/"+s.id+"/detail", "").body
+	s.detail = r.sendRequest(r.admin, "GET", "/v1/maintenance/"+s.id+"/detail", "").body
 	require.NoError(t, json.Unmarshal([]byte(s.detail), &d))
 	return d
 }
 
-// lived is a check of the session's life.
-func lived(f func(t require.TestingT, s session)) check {
-	return func(t require.TestingT, r *rig) { f(t, r.session(t)) }
+// expectSession is a check of the session's life.
+func expectSession(f func(t require.TestingT, s session)) rowCheck {
+	return func(t require.TestingT, r *serverFixture) { f(t, r.runSessionLifecycle(t)) }
 }
 
-// later creates a session for the year 2999 with a change to its body, and returns the answer and the detail.
-func later(t require.TestingT, r *rig, change string) (int, api.SessionDetail) {
+// handleAsync creates a session for the year 2999 with a change to its body, and returns the answer and the detail.
+func handleAsync(t require.TestingT, r *serverFixture, change string) (int, api.SessionDetail) {
 	var m maintenance.Session
 	require.NoError(t, m.Merge([]byte(`{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2999-01-01 00:00:00", "workflow": "default"}`)))
 	require.NoError(t, m.Merge([]byte(change)))
 	body, err := json.Marshal(m)
 	require.NoError(t, err)
-	answer := r.send(r.admin, "POST", "/v1/maintenance", string(body))
+	answer := r.sendRequest(r.admin, "POST", "/v1/maintenance", string(body))
 	var id struct {
 		ID string `json:"session_id"`
 	}
 	var d api.SessionDetail
 	if answer.code == 200 {
 		require.NoError(t, json.Unmarshal([]byte(answer.body), &id), answer.body)
-		require.NoError(t, json.Unmarshal([]byte(r.send(r.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "").body), &d))
-		require.Equal(t, 200, r.send(r.admin, "DELETE", "/v1/maintenance/"+id.ID, "").code)
+		require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "").body), &d))
+		require.Equal(t, 200, r.sendRequest(r.admin, "DELETE", "/v1/maintenance/"+id.ID, "").code)
 	}
 	return answer.code, d
 }
 
-func maintenanceRows() map[string]check {
-	did := func(want ...string) check {
-		return lived(func(t require.TestingT, s session) {
+func maintenanceRows() map[string]rowCheck {
+	did := func(want ...string) rowCheck {
+		return expectSession(func(t require.TestingT, s session) {
 			for _, w := range want {
 				require.Contains(t, s.did, w)
 			}
 		})
 	}
-	refused := func(change string) check {
-		return func(t require.TestingT, r *rig) {
-			code, _ := later(t, r, change)
+	refused := func(change string) rowCheck {
+		return func(t require.TestingT, r *serverFixture) {
+			code, _ := handleAsync(t, r, change)
 			require.Equal(t, 422, code)
 		}
 	}
@@ -189,65 +189,65 @@ func maintenanceRows() map[string]check {
 			"esw_upgrade " + nova3, "os_upgrade " + nova3, "finalize Rocky",
 		}, plugins)
 	}
-	return map[string]check{
-		"endpoints | POST /v1/maintenance/": lived(func(t require.TestingT, s session) { require.Equal(t, "MAINTENANCE_DONE", s.done.State) }),
-		"endpoints | PUT /v1/maintenance/<id>/: update": lived(func(t require.TestingT, s session) {
+	return map[string]rowCheck{
+		"endpoints | POST /v1/maintenance/": expectSession(func(t require.TestingT, s session) { require.Equal(t, "MAINTENANCE_DONE", s.done.State) }),
+		"endpoints | PUT /v1/maintenance/<id>/: update": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, "Rocky", s.done.Session.Metadata["openstack_release"])
 			require.Contains(t, s.detail, `"version":1.10`)
 		}),
-		"endpoints | PUT: continue a failed session": lived(func(t require.TestingT, s session) {
+		"endpoints | PUT: continue a failed session": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, []string{"MAINTENANCE_FAILED", "MAINTENANCE_FAILED", "MAINTENANCE_DONE"}, s.states)
 			order(t, s)
 		}),
-		"endpoints | GET /v1/maintenance/":      lived(func(t require.TestingT, s session) { require.Contains(t, s.listed.body, s.id) }),
-		"endpoints | GET /v1/maintenance/<id>/": lived(func(t require.TestingT, s session) { require.Len(t, s.states, 3) }),
-		"endpoints | DELETE /v1/maintenance/<id>/": lived(func(t require.TestingT, s session) {
+		"endpoints | GET /v1/maintenance/":      expectSession(func(t require.TestingT, s session) { require.Contains(t, s.listed.body, s.id) }),
+		"endpoints | GET /v1/maintenance/<id>/": expectSession(func(t require.TestingT, s session) { require.Len(t, s.states, 3) }),
+		"endpoints | DELETE /v1/maintenance/<id>/": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, 404, s.gone.code)
 		}),
-		"endpoints | code 200 of each": lived(func(t require.TestingT, s session) {
+		"endpoints | code 200 of each": expectSession(func(t require.TestingT, s session) {
 			for _, answer := range []reply{s.created, s.listed, s.updated, s.continued, s.deleted} {
 				require.Equal(t, 200, answer.code, answer.body)
 			}
 		}),
-		"request | hosts": lived(func(t require.TestingT, s session) {
+		"request | hosts": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, []string{nova1, nova2, nova3}, s.done.Session.Hosts)
 		}),
-		"request | hosts empty: discovered": func(t require.TestingT, r *rig) {
-			_, d := later(t, r, `{}`)
+		"request | hosts empty: discovered": func(t require.TestingT, r *serverFixture) {
+			_, d := handleAsync(t, r, `{}`)
 			require.Equal(t, []string{nova1, nova2, nova3}, d.Session.Hosts)
 		},
 		"request | state": refused(`{"state": "SCALE_IN"}`),
-		"request | maintenance_at": func(t require.TestingT, r *rig) {
-			_, d := later(t, r, `{}`)
+		"request | maintenance_at": func(t require.TestingT, r *serverFixture) {
+			_, d := handleAsync(t, r, `{}`)
 			require.Equal(t, "MAINTENANCE", d.State)
 			require.Contains(t, d.Job.WaitsFor, "2999")
 		},
 		"request | workflow": refused(`{"workflow": "vnf"}`),
 		"request | metadata": did("prepare Queens <nil>"),
-		"request | download": lived(func(t require.TestingT, s session) {
+		"request | download": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, []string{"ESW1.tar.gz", "SW1.tar.gz", "plugins1.tar.gz"}, s.files)
 		}),
-		"request | actions":                      lived(order),
-		"request | actions.plugin, alphabetical": lived(order),
+		"request | actions":                      expectSession(order),
+		"request | actions.plugin, alphabetical": expectSession(order),
 		"request | type pre":                     did("prepare Queens <nil>"),
 		"request | type host":                    did("esw_upgrade " + nova3 + " Rocky ESW1"),
 		"request | type post":                    did("finalize Rocky <nil>"),
 		"request | actions.metadata":             did("os_upgrade " + nova1 + " Queens SW1"),
-		"responses and future | session_id": lived(func(t require.TestingT, s session) {
+		"responses and future | session_id": expectSession(func(t require.TestingT, s session) {
 			require.Regexp(t, `^\{"session_id":"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"\}$`, s.created.body)
 		}),
-		"responses and future | list of session_id": lived(func(t require.TestingT, s session) {
+		"responses and future | list of session_id": expectSession(func(t require.TestingT, s session) {
 			require.Regexp(t, `^\{"session_id":\[.*"`+s.id+`".*\]\}$`, s.listed.body)
 		}),
-		"responses and future | state": lived(func(t require.TestingT, s session) { require.Equal(t, "MAINTENANCE_DONE", s.states[2]) }),
-		"responses and future | detail of the steps run": lived(func(t require.TestingT, s session) {
+		"responses and future | state": expectSession(func(t require.TestingT, s session) { require.Equal(t, "MAINTENANCE_DONE", s.states[2]) }),
+		"responses and future | detail of the steps run": expectSession(func(t require.TestingT, s session) {
 			at := slices.IndexFunc(s.failed.Job.Hosts, func(h job.HostStatus) bool { return h.Name == nova2 })
 			require.Equal(t, job.Failed, s.failed.Job.Hosts[at].State)
 			require.Contains(t, s.failed.Job.Hosts[at].Message, "os_upgrade "+nova2+" is broken")
 			require.Equal(t, lifecycle.OutcomeDone, s.failed.Job.Hosts[at].Steps[0].Outcome)
 		}),
-		"responses and future | kept in a database": func(t require.TestingT, r *rig) {
-			s := r.session(t)
+		"responses and future | kept in a database": func(t require.TestingT, r *serverFixture) {
+			s := r.runSessionLifecycle(t)
 			records, err := r.site.Journal.Records(context.Background(), s.id)
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.Done, lifecycle.Summarize(records).State)

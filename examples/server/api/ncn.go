@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ncn is the NCN lifecycle API. Where its document is silent or contradicts itself:
+// ncnContract is the NCN lifecycle API. Where its document is silent or contradicts itself:
 //   - The inventory says which role a node has. An unknown node is 404.
 //   - A storage node has no member of etcd: 400.
 //   - DELETE needs the scope admin.
@@ -21,7 +21,7 @@ import (
 //   - DELETE of a rebuild job that has erased a node leaves the node cordoned. A new rebuild job returns the node to service. If the
 //     node does not answer, that job needs "unreachable".
 //   - Rollback jobs are new.
-func (s *Server) ncn() Contract {
+func (s *Server) ncnContract() Contract {
 	const ok, accepted = http.StatusOK, http.StatusAccepted
 	nodeClass := parameter{"type", "The class of nodes.", stringSchema("kubernetes", "master", "worker", "storage")}
 	return Contract{
@@ -31,62 +31,62 @@ func (s *Server) ncn() Contract {
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Routes: []Route{
-			{"prepareEtcd", "PUT", "/etcd/{hostname}/prepare", admin, ok,
-				"Prepare baremetal etcd for a master node to rejoin", s.operation(ncn.OpPrepareEtcd)},
-			{"preRebuildKubernetes", "POST", "/kubernetes/{hostname}/pre-rebuild", admin, ok,
-				"Kubernetes node pre rebuild action", s.operation(ncn.OpPreRebuild)},
-			{"drainNode", "POST", "/kubernetes/{hostname}/drain", admin, ok,
-				"Drain a Kubernetes node", s.operation(ncn.OpDrain)},
-			{"postRebuildKubernetes", "POST", "/kubernetes/{hostname}/post-rebuild", admin, ok,
-				"Kubernetes node post rebuild action", s.operation(ncn.OpPostRebuildKube)},
-			{"backupNode", "POST", "/ncn/{hostname}/backup", admin, ok,
-				"Create a NCN backup", s.operation(ncn.OpBackup)},
-			{"wipeNode", "POST", "/ncn/{hostname}/wipe", admin, ok,
-				"Perform disk wipe on a NCN", s.operation(ncn.OpWipe)},
-			{"setBootParameters", "PUT", "/ncn/{hostname}/boot-parameters", admin, ok,
-				"Set boot parameters before reboot a NCN", later(s.setBootParameters)},
-			{"rebootNode", "POST", "/ncn/{hostname}/reboot", admin, ok,
-				"Perform reboot on a NCN", s.operation(ncn.OpReboot)},
-			{"restoreNode", "POST", "/ncn/{hostname}/restore", admin, ok,
-				"Restore a NCN backup", s.operation(ncn.OpRestore)},
-			{"postRebuildNode", "POST", "/ncn/{hostname}/post-rebuild", admin, ok,
-				"Perform post rebuild action on a NCN", later(s.postRebuild)},
-			{"validateNode", "POST", "/ncn/{hostname}/validate", reader, ok,
-				"Perform validation on a NCN", s.operation(ncn.OpValidate)},
-			{"postUpgrade", "POST", "/ncn/{type}/post-upgrade", admin, accepted,
-				"Perform post upgrade actions", Handle(s.postUpgrade).with(nodeClass)},
+			{"prepareEtcd", "PUT", "/etcd/{hostname}/prepare", adminScopes, ok,
+				"Prepare baremetal etcd for a master node to rejoin", s.handleNodeOperation(ncn.OpPrepareEtcd)},
+			{"preRebuildKubernetes", "POST", "/kubernetes/{hostname}/pre-rebuild", adminScopes, ok,
+				"Kubernetes node pre rebuild action", s.handleNodeOperation(ncn.OpPreRebuild)},
+			{"drainNode", "POST", "/kubernetes/{hostname}/drain", adminScopes, ok,
+				"Drain a Kubernetes node", s.handleNodeOperation(ncn.OpDrain)},
+			{"postRebuildKubernetes", "POST", "/kubernetes/{hostname}/post-rebuild", adminScopes, ok,
+				"Kubernetes node post rebuild action", s.handleNodeOperation(ncn.OpPostRebuildKube)},
+			{"backupNode", "POST", "/ncn/{hostname}/backup", adminScopes, ok,
+				"Create a NCN backup", s.handleNodeOperation(ncn.OpBackup)},
+			{"wipeNode", "POST", "/ncn/{hostname}/wipe", adminScopes, ok,
+				"Perform disk wipe on a NCN", s.handleNodeOperation(ncn.OpWipe)},
+			{"setBootParameters", "PUT", "/ncn/{hostname}/boot-parameters", adminScopes, ok,
+				"Set boot parameters before reboot a NCN", handleAsync(s.setBootParameters)},
+			{"rebootNode", "POST", "/ncn/{hostname}/reboot", adminScopes, ok,
+				"Perform reboot on a NCN", s.handleNodeOperation(ncn.OpReboot)},
+			{"restoreNode", "POST", "/ncn/{hostname}/restore", adminScopes, ok,
+				"Restore a NCN backup", s.handleNodeOperation(ncn.OpRestore)},
+			{"postRebuildNode", "POST", "/ncn/{hostname}/post-rebuild", adminScopes, ok,
+				"Perform post rebuild action on a NCN", handleAsync(s.postRebuild)},
+			{"validateNode", "POST", "/ncn/{hostname}/validate", readScopes, ok,
+				"Perform validation on a NCN", s.handleNodeOperation(ncn.OpValidate)},
+			{"postUpgrade", "POST", "/ncn/{type}/post-upgrade", adminScopes, accepted,
+				"Perform post upgrade actions", Handle(s.postUpgrade).withParameters(nodeClass)},
 
-			{"createRebootJob", "POST", "/ncn/reboot", admin, accepted,
+			{"createRebootJob", "POST", "/ncn/reboot", adminScopes, accepted,
 				"Reboot nodes", s.createJob(ncn.OpReboot)},
-			{"listRebootJobs", "GET", "/ncn/reboot", reader, ok,
+			{"listRebootJobs", "GET", "/ncn/reboot", readScopes, ok,
 				"List reboot jobs", s.listJobs(ncn.OpReboot)},
-			{"getRebootJob", "GET", "/ncn/reboot/{reboot_job_id}", reader, ok,
+			{"getRebootJob", "GET", "/ncn/reboot/{reboot_job_id}", readScopes, ok,
 				"Get status of a reboot job", s.getJob(ncn.OpReboot)},
-			{"deleteRebootJob", "DELETE", "/ncn/reboot/{reboot_job_id}", admin, ok,
+			{"deleteRebootJob", "DELETE", "/ncn/reboot/{reboot_job_id}", adminScopes, ok,
 				"Delete a reboot job", s.deleteJob(ncn.OpReboot)},
-			{"controlRebootJob", "POST", "/ncn/reboot/{reboot_job_id}/{action}", admin, ok,
+			{"controlRebootJob", "POST", "/ncn/reboot/{reboot_job_id}/{action}", adminScopes, ok,
 				"Continue, retry, rerun, pause or resume a reboot job, or skip a host", s.controlJob(ncn.OpReboot)},
-			{"createRebuildJob", "POST", "/ncn/rebuild", admin, accepted,
+			{"createRebuildJob", "POST", "/ncn/rebuild", adminScopes, accepted,
 				"Rebuild nodes", s.createJob(ncn.OpRebuild)},
-			{"listRebuildJobs", "GET", "/ncn/rebuild", reader, ok,
+			{"listRebuildJobs", "GET", "/ncn/rebuild", readScopes, ok,
 				"List rebuild jobs", s.listJobs(ncn.OpRebuild)},
-			{"getRebuildJob", "GET", "/ncn/rebuild/{rebuild_job_id}", reader, ok,
+			{"getRebuildJob", "GET", "/ncn/rebuild/{rebuild_job_id}", readScopes, ok,
 				"Get status of a rebuild job", s.getJob(ncn.OpRebuild)},
-			{"deleteRebuildJob", "DELETE", "/ncn/rebuild/{rebuild_job_id}", admin, ok,
+			{"deleteRebuildJob", "DELETE", "/ncn/rebuild/{rebuild_job_id}", adminScopes, ok,
 				"Delete a rebuild job. A node that it has erased stays cordoned until a new rebuild job ends",
 				s.deleteJob(ncn.OpRebuild)},
-			{"controlRebuildJob", "POST", "/ncn/rebuild/{rebuild_job_id}/{action}", admin, ok,
+			{"controlRebuildJob", "POST", "/ncn/rebuild/{rebuild_job_id}/{action}", adminScopes, ok,
 				"Continue, retry, rerun, pause or resume a rebuild job, or skip a host", s.controlJob(ncn.OpRebuild)},
-			{"createRollbackJob", "POST", "/ncn/rollback", admin, accepted,
+			{"createRollbackJob", "POST", "/ncn/rollback", adminScopes, accepted,
 				"Rebuild nodes with the images that they ran before", s.createJob(ncn.OpRollback)},
-			{"getRollbackJob", "GET", "/ncn/rollback/{rollback_job_id}", reader, ok,
+			{"getRollbackJob", "GET", "/ncn/rollback/{rollback_job_id}", readScopes, ok,
 				"Get status of a rollback job", s.getJob(ncn.OpRollback)},
-			{"controlRollbackJob", "POST", "/ncn/rollback/{rollback_job_id}/{action}", admin, ok,
+			{"controlRollbackJob", "POST", "/ncn/rollback/{rollback_job_id}/{action}", adminScopes, ok,
 				"Continue, pause or resume a rollback job, or skip a host", s.controlJob(ncn.OpRollback)},
 
-			{"getOperation", "GET", "/operations/{id}", reader, ok,
+			{"getOperation", "GET", "/operations/{id}", readScopes, ok,
 				"Get status of an operation that was answered with 202", s.getJob("")},
-			{"cancelOperation", "DELETE", "/operations/{id}", admin, ok,
+			{"cancelOperation", "DELETE", "/operations/{id}", adminScopes, ok,
 				"Cancel an operation", s.deleteJob("")},
 		},
 	}
@@ -103,15 +103,15 @@ type ImageObject struct {
 	Version string `json:"version,omitempty"`
 }
 
-func later[In any](f func(*Call, In) (string, error)) Handler {
+func handleAsync[In any](f func(*Call, In) (string, error)) Handler {
 	h := Handle(f)
-	h.later, h.otherCode = true, http.StatusAccepted
+	h.allowsAsync, h.otherCode = true, http.StatusAccepted
 	return h
 }
 
-// operation runs an operation without further arguments on the node that the path names.
-func (s *Server) operation(op ncn.Op) Handler {
-	return later(func(c *Call, _ None) (string, error) { return s.runOnNode(c, ncn.Spec{Op: op}) })
+// handleNodeOperation runs an operation without further arguments on the node that the path names.
+func (s *Server) handleNodeOperation(op ncn.Op) Handler {
+	return handleAsync(func(c *Call, _ None) (string, error) { return s.runOnNode(c, ncn.Spec{Op: op}) })
 }
 
 func (s *Server) setBootParameters(c *Call, in BootParameters) (string, error) {
@@ -180,5 +180,5 @@ func (s *Server) postUpgrade(c *Call, _ None) (job.Status, error) {
 	if i < 0 {
 		return job.Status{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "the inventory has no %s node", role)
 	}
-	return s.submit(c, "/operations", ncn.Spec{Op: ncn.OpPostUpgrade, Hosts: []string{nodes[i].Name}})
+	return s.submitJob(c, "/operations", ncn.Spec{Op: ncn.OpPostUpgrade, Hosts: []string{nodes[i].Name}})
 }

@@ -34,8 +34,8 @@ var flow = []struct{ name, body string }{
 	{"POST /ncn/{hostname}/validate", ""},
 }
 
-// change is a request, and what became of its node.
-type change struct {
+// nodeChange is a request, and what became of its node.
+type nodeChange struct {
 	reply
 	before, after string // [fakes.Cluster.Snapshot]
 	was, is       lab.Node
@@ -45,19 +45,19 @@ type change struct {
 	args          string                       // of that run
 }
 
-// change sends a request about a node, once, and returns what it changed.
-func (r *rig) change(name, host, body string) change {
+// sendNodeRequest sends a request about a node, once, and returns what it changed.
+func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 	key := name + " " + host
 	if c, ok := r.changes[key]; ok {
 		return c
 	}
 	ctx, world := context.Background(), r.lab.Cluster()
 	runs, _ := r.site.Journal.Find(ctx, lifecycle.Query{})
-	calls, events := len(world.Calls()), len(r.wire())
-	c := change{before: world.Snapshot(host), was: r.node(host), steps: map[string]lifecycle.Outcome{}}
+	calls, events := len(world.Calls()), len(r.readWireEvents())
+	c := nodeChange{before: world.Snapshot(host), was: r.findNode(host), steps: map[string]lifecycle.Outcome{}}
 	verb, path, _ := strings.Cut(name, " ")
-	c.reply = r.send(r.admin, verb, strings.ReplaceAll(path, "{hostname}", host), body)
-	c.after, c.is, c.wire = world.Snapshot(host), r.node(host), r.wire()[events:]
+	c.reply = r.sendRequest(r.admin, verb, strings.ReplaceAll(path, "{hostname}", host), body)
+	c.after, c.is, c.wire = world.Snapshot(host), r.findNode(host), r.readWireEvents()[events:]
 	for _, call := range world.Calls()[calls:] {
 		if call.Host == host {
 			c.calls = append(c.calls, call)
@@ -75,38 +75,38 @@ func (r *rig) change(name, host, body string) change {
 		}
 	}
 	if r.changes == nil {
-		r.changes = map[string]change{}
+		r.changes = map[string]nodeChange{}
 	}
 	r.changes[key] = c
 	return c
 }
 
-func (r *rig) node(name string) lab.Node {
+func (r *serverFixture) findNode(name string) lab.Node {
 	nodes := r.lab.Nodes()
 	return nodes[slices.IndexFunc(nodes, func(n lab.Node) bool { return n.Name == name })]
 }
 
-// rebuilt sends the whole flow to a node, once, and returns what one of its requests changed.
-func (r *rig) rebuilt(host, name string) change {
+// runRebuildFlow sends the whole flow to a node, once, and returns what one of its requests changed.
+func (r *serverFixture) runRebuildFlow(host, name string) nodeChange {
 	for _, f := range flow {
 		if host == storage {
 			f.body = strings.ReplaceAll(f.body, "k8s", "ceph")
 		}
-		r.change(f.name, host, f.body)
+		r.sendNodeRequest(f.name, host, f.body)
 		if host == master && f.name == flow[0].name { // etcd lacks a member from now on
-			r.change(flow[0].name, "ncn-m003", "")
-			r.change(flow[2].name, "ncn-m003", "")
+			r.sendNodeRequest(flow[0].name, "ncn-m003", "")
+			r.sendNodeRequest(flow[2].name, "ncn-m003", "")
 		}
 	}
-	return r.change(name, host, "")
+	return r.sendNodeRequest(name, host, "")
 }
 
 const worker, master, first, storage = "ncn-w001", "ncn-m002", "ncn-m001", "ncn-s001"
 
-// did checks a request of the flow: it was answered with "ok", and these steps were done.
-func did(host, name string, steps ...string) check {
-	return func(t require.TestingT, r *rig) {
-		c := r.rebuilt(host, name)
+// expectSteps checks a request of the flow: it was answered with "ok", and these steps were done.
+func expectSteps(host, name string, steps ...string) rowCheck {
+	return func(t require.TestingT, r *serverFixture) {
+		c := r.runRebuildFlow(host, name)
 		require.Equal(t, 200, c.code, c.body)
 		require.Equal(t, `"ok"`, c.body)
 		require.NotEmpty(t, c.steps, "the journal has no run of it")
@@ -116,34 +116,34 @@ func did(host, name string, steps ...string) check {
 	}
 }
 
-// and checks a change in the world besides.
-func (f check) and(host, name string, more func(t require.TestingT, r *rig, c change)) check {
-	return func(t require.TestingT, r *rig) {
+// alsoExpect checks a change in the world besides.
+func (f rowCheck) alsoExpect(host, name string, more func(t require.TestingT, r *serverFixture, c nodeChange)) rowCheck {
+	return func(t require.TestingT, r *serverFixture) {
 		f(t, r)
-		more(t, r, r.rebuilt(host, name))
+		more(t, r, r.runRebuildFlow(host, name))
 	}
 }
 
-// refusedMeanwhile checks that another master was refused while etcd lacked the member of the first.
-func refusedMeanwhile(name string) check {
-	return func(t require.TestingT, r *rig) {
-		r.rebuilt(master, name)
-		c := r.change(name, "ncn-m003", "")
+// expectSecondMasterRefused checks that another master was refused while etcd lacked the member of the first.
+func expectSecondMasterRefused(name string) rowCheck {
+	return func(t require.TestingT, r *serverFixture) {
+		r.runRebuildFlow(master, name)
+		c := r.sendNodeRequest(name, "ncn-m003", "")
 		require.Equal(t, 400, c.code, c.body)
 		require.Contains(t, c.body, "etcd")
 		require.Equal(t, c.before, c.after)
 	}
 }
 
-// called checks that a call came to the node.
-func called(op fakes.Op, name string) func(require.TestingT, *rig, change) {
-	return func(t require.TestingT, _ *rig, c change) {
+// expectCall checks that a call came to the node.
+func expectCall(op fakes.Op, name string) func(require.TestingT, *serverFixture, nodeChange) {
+	return func(t require.TestingT, _ *serverFixture, c nodeChange) {
 		require.True(t, slices.ContainsFunc(c.calls, func(c fakes.Call) bool { return c.Op == op && strings.HasPrefix(c.Name, name) }), "%s %s is not in %v", op, name, c.calls)
 	}
 }
 
-// signed counts the disks and partitions with a signature in a snapshot.
-func signed(snapshot string) int {
+// countSignatures counts the disks and partitions with a signature in a snapshot.
+func countSignatures(snapshot string) int {
 	n := 0
 	for line := range strings.Lines(snapshot) {
 		if strings.HasPrefix(line, "device ") && !strings.Contains(line, ` "" at `) {
@@ -153,13 +153,13 @@ func signed(snapshot string) int {
 	return n
 }
 
-// saved checks that the last backup of a node can be read, and has these files.
-func saved(host string, paths ...string) check {
+// expectBackupFiles checks that the last backup of a node can be read, and has these files.
+func expectBackupFiles(host string, paths ...string) rowCheck {
 	const name = "POST /ncn/{hostname}/backup"
-	return func(t require.TestingT, r *rig) {
-		c := r.change(name, host, "")
+	return func(t require.TestingT, r *serverFixture) {
+		c := r.sendNodeRequest(name, host, "")
 		if host != first {
-			c = r.rebuilt(host, name)
+			c = r.runRebuildFlow(host, name)
 		}
 		require.Equal(t, 200, c.code, c.body)
 		latest, err := backup.Latest(context.Background(), r.site.NCN.Backups, host)
@@ -172,14 +172,14 @@ func saved(host string, paths ...string) check {
 	}
 }
 
-// wholeFlow checks that the eleven requests rebuild a node.
-func wholeFlow(host string) check {
-	return func(t require.TestingT, r *rig) {
+// expectFullRebuild checks that the eleven requests rebuild a node.
+func expectFullRebuild(host string) rowCheck {
+	return func(t require.TestingT, r *serverFixture) {
 		for _, f := range flow {
-			c := r.rebuilt(host, f.name)
+			c := r.runRebuildFlow(host, f.name)
 			require.Equal(t, 200, c.code, "%s: %s", f.name, c.body)
 		}
-		n := r.node(host)
+		n := r.findNode(host)
 		require.Equal(t, 2, n.Generation)
 		require.False(t, n.Armed)
 		kube, ok := r.lab.Cluster().Kubernetes().Node(host)
@@ -188,12 +188,12 @@ func wholeFlow(host string) check {
 	}
 }
 
-// ended waits for the job of a reply, and returns it.
-func (r *rig) ended(t require.TestingT, answer reply) job.Status {
+// waitForJob waits for the job of a reply, and returns it.
+func (r *serverFixture) waitForJob(t require.TestingT, answer reply) job.Status {
 	require.Equal(t, 202, answer.code, answer.body)
 	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		var status job.Status
-		now := r.send(r.read, "GET", answer.header.Get("Location"), "")
+		now := r.sendRequest(r.read, "GET", answer.header.Get("Location"), "")
 		require.Equal(t, 200, now.code, now.body)
 		require.NoError(t, json.Unmarshal([]byte(now.body), &status))
 		if status.State != lifecycle.Open {
@@ -203,68 +203,68 @@ func (r *rig) ended(t require.TestingT, answer reply) job.Status {
 	}
 }
 
-// jobOf creates a job for a node, once, and waits for its end.
-func (r *rig) jobOf(t require.TestingT, kind, host string) job.Status {
+// runJob creates a job for a node, once, and waits for its end.
+func (r *serverFixture) runJob(t require.TestingT, kind, host string) job.Status {
 	key := "job " + kind
 	c, ok := r.changes[key]
 	if !ok {
-		c = change{was: r.node(host)}
-		c.reply = r.send(r.admin, "POST", "/ncn/"+kind, `{"hosts":["`+host+`"],"dryRun":false,"labels":{"for":"test"},"imageId":"","bootTimeoutInSeconds":900,"destroyOSDs":false}`)
+		c = nodeChange{was: r.findNode(host)}
+		c.reply = r.sendRequest(r.admin, "POST", "/ncn/"+kind, `{"hosts":["`+host+`"],"dryRun":false,"labels":{"for":"test"},"imageId":"","bootTimeoutInSeconds":900,"destroyOSDs":false}`)
 		if r.changes == nil {
-			r.changes = map[string]change{}
+			r.changes = map[string]nodeChange{}
 		}
 		r.changes[key] = c
 	}
-	status := r.ended(t, c.reply)
+	status := r.waitForJob(t, c.reply)
 	require.Equal(t, lifecycle.Done, status.State, status.Message)
-	require.NotEqual(t, c.was.BootID, r.node(host).BootID)
+	require.NotEqual(t, c.was.BootID, r.findNode(host).BootID)
 	return status
 }
 
-func jobRows(kind, host string) map[string]check {
+func jobRows(kind, host string) map[string]rowCheck {
 	where, path := "/ncn/"+kind+" jobs | ", "/ncn/"+kind
-	return map[string]check{
-		where + "POST " + path: func(t require.TestingT, r *rig) {
-			r.jobOf(t, kind, host)
-			require.Equal(t, kind == "rebuild", r.node(host).Generation == 2)
+	return map[string]rowCheck{
+		where + "POST " + path: func(t require.TestingT, r *serverFixture) {
+			r.runJob(t, kind, host)
+			require.Equal(t, kind == "rebuild", r.findNode(host).Generation == 2)
 		},
-		where + "GET " + path + "/{id}": func(t require.TestingT, r *rig) {
-			status := r.jobOf(t, kind, host)
+		where + "GET " + path + "/{id}": func(t require.TestingT, r *serverFixture) {
+			status := r.runJob(t, kind, host)
 			require.Equal(t, "test", status.Labels["for"])
 			require.Len(t, status.Hosts, 1)
 			require.Equal(t, host, status.Hosts[0].Name)
 			require.Equal(t, job.Done, status.Hosts[0].State)
 			require.NotEmpty(t, status.Hosts[0].Steps)
 		},
-		where + "DELETE " + path + "/{id}": func(t require.TestingT, r *rig) {
-			r.jobOf(t, kind, host)
-			again := r.send(r.admin, "POST", path, `{"hosts":["`+host+`"]}`)
+		where + "DELETE " + path + "/{id}": func(t require.TestingT, r *serverFixture) {
+			r.runJob(t, kind, host)
+			again := r.sendRequest(r.admin, "POST", path, `{"hosts":["`+host+`"]}`)
 			require.Equal(t, 202, again.code, again.body)
-			require.Equal(t, 200, r.send(r.admin, "DELETE", again.header.Get("Location"), "").code)
+			require.Equal(t, 200, r.sendRequest(r.admin, "DELETE", again.header.Get("Location"), "").code)
 			for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) { // it is canceled at its next safe point
-				if code := r.send(r.admin, "GET", again.header.Get("Location"), "").code; code == 404 {
+				if code := r.sendRequest(r.admin, "GET", again.header.Get("Location"), "").code; code == 404 {
 					break
 				}
 				require.True(t, time.Now().Before(end), "the deleted job is still there")
 			}
 		},
-		where + "parameter " + kind + "_job_id": func(t require.TestingT, r *rig) {
+		where + "parameter " + kind + "_job_id": func(t require.TestingT, r *serverFixture) {
 			for _, verb := range []string{"GET", "DELETE"} {
-				require.Equal(t, kind+"_job_id", r.operation(t, verb+" "+path+"/{"+kind+"_job_id}").Parameters[0].Name)
-				answer := r.send(r.admin, verb, path+"/rollout-none", "")
+				require.Equal(t, kind+"_job_id", r.findOperation(t, verb+" "+path+"/{"+kind+"_job_id}").Parameters[0].Name)
+				answer := r.sendRequest(r.admin, verb, path+"/rollout-none", "")
 				require.Equal(t, 404, answer.code, answer.body)
-				isProblem(t, answer)
+				requireProblem(t, answer)
 			}
 		},
-		where + "code 501": func(t require.TestingT, r *rig) { // decisions: the jobs work
-			r.jobOf(t, kind, host)
-			require.Equal(t, []string{"501"}, tables(t)["POST "+path].codes)
-			require.NotContains(t, r.operation(t, "POST "+path).Responses, "501")
+		where + "code 501": func(t require.TestingT, r *serverFixture) { // decisions: the jobs work
+			r.runJob(t, kind, host)
+			require.Equal(t, []string{"501"}, readSeedOperations(t)["POST "+path].codes)
+			require.NotContains(t, r.findOperation(t, "POST "+path).Responses, "501")
 		},
 	}
 }
 
-func ncnRows() map[string]check {
+func ncnRows() map[string]rowCheck {
 	const (
 		etcd     = "PUT /etcd/{hostname}/prepare"
 		drain    = "POST /kubernetes/{hostname}/drain"
@@ -278,20 +278,26 @@ func ncnRows() map[string]check {
 		wipe     = "POST /ncn/{hostname}/wipe"
 		upgrade  = "POST /ncn/{type}/post-upgrade"
 	)
-	cordoned := func(t require.TestingT, _ *rig, c change) { require.Contains(t, c.after, "cordoned true") }
-	erased := func(t require.TestingT, _ *rig, c change) { require.Less(t, signed(c.after), signed(c.before)) }
-	armed := func(t require.TestingT, _ *rig, c change) { require.True(t, c.is.Armed && !c.was.Armed) }
-	disarmed := func(t require.TestingT, r *rig, _ change) { // the reboot has disarmed the node already
+	cordoned := func(t require.TestingT, _ *serverFixture, c nodeChange) {
+		require.Contains(t, c.after, "cordoned true")
+	}
+	erased := func(t require.TestingT, _ *serverFixture, c nodeChange) {
+		require.Less(t, countSignatures(c.after), countSignatures(c.before))
+	}
+	armed := func(t require.TestingT, _ *serverFixture, c nodeChange) { require.True(t, c.is.Armed && !c.was.Armed) }
+	disarmed := func(t require.TestingT, r *serverFixture, _ nodeChange) { // the reboot has disarmed the node already
 		world := r.lab.Cluster()
 		world.AllowArmed(worker)
 		require.NoError(t, bss.Arm(context.Background(), r.site.NCN.BSS, world.Machine(worker).XName()))
-		require.Equal(t, 200, r.send(r.admin, "POST", "/ncn/"+worker+"/post-rebuild", "").code)
-		require.False(t, r.node(worker).Armed)
+		require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/"+worker+"/post-rebuild", "").code)
+		require.False(t, r.findNode(worker).Armed)
 	}
-	booted := func(t require.TestingT, _ *rig, c change) { require.NotEqual(t, c.was.BootID, c.is.BootID) }
-	keys := func(t require.TestingT, r *rig, c change) {
+	booted := func(t require.TestingT, _ *serverFixture, c nodeChange) {
+		require.NotEqual(t, c.was.BootID, c.is.BootID)
+	}
+	keys := func(t require.TestingT, r *serverFixture, c nodeChange) {
 		var files []string
-		for line := range strings.Lines(r.rebuilt(worker, etcd).before) {
+		for line := range strings.Lines(r.runRebuildFlow(worker, etcd).before) {
 			if strings.HasPrefix(line, "file /root/.ssh/") {
 				files = append(files, line)
 			}
@@ -302,9 +308,9 @@ func ncnRows() map[string]check {
 		}
 		require.NotEqual(t, c.before, c.after)
 	}
-	upgraded := func(kind string) check {
-		return func(t require.TestingT, r *rig) {
-			status := r.ended(t, r.send(r.admin, "POST", "/ncn/"+kind+"/post-upgrade", ""))
+	upgraded := func(kind string) rowCheck {
+		return func(t require.TestingT, r *serverFixture) {
+			status := r.waitForJob(t, r.sendRequest(r.admin, "POST", "/ncn/"+kind+"/post-upgrade", ""))
 			require.Equal(t, lifecycle.Done, status.State, status.Message)
 			world := r.lab.Cluster()
 			if kind == "storage" {
@@ -322,119 +328,122 @@ func ncnRows() map[string]check {
 		}
 	}
 
-	rows := map[string]check{
-		"flow | K8s end-to-end flow, worker": wholeFlow(worker),
-		"flow | K8s end-to-end flow, master": wholeFlow(master),
-		"flow | note: wait for boot": did(worker, reboot, "boot").and(worker, reboot, func(t require.TestingT, _ *rig, c change) {
+	rows := map[string]rowCheck{
+		"flow | K8s end-to-end flow, worker": expectFullRebuild(worker),
+		"flow | K8s end-to-end flow, master": expectFullRebuild(master),
+		"flow | note: wait for boot": expectSteps(worker, reboot, "boot").alsoExpect(worker, reboot, func(t require.TestingT, _ *serverFixture, c nodeChange) {
 			require.True(t, c.is.Up && c.is.Finished)
 			require.NotEqual(t, c.was.BootID, c.is.BootID)
 		}),
 		"flow | after all nodes: /ncn/kubernetes/post-upgrade": upgraded("kubernetes"),
-		"flow | Ceph Storage Node (a heading without text)": func(t require.TestingT, r *rig) {
+		"flow | Ceph Storage Node (a heading without text)": func(t require.TestingT, r *serverFixture) {
 			for _, name := range []string{backups, wipe, boot, reboot, restore, rebuilt, validate} {
-				did(storage, name)(t, r)
+				expectSteps(storage, name)(t, r)
 			}
 		},
 
-		etcd + " | endpoint": did(master, etcd),
-		etcd + " | pre: is a master": all(did(master, etcd), func(t require.TestingT, r *rig) {
-			require.Equal(t, 400, r.rebuilt(storage, etcd).code, "a storage node has no member")
+		etcd + " | endpoint": expectSteps(master, etcd),
+		etcd + " | pre: is a master": allChecks(expectSteps(master, etcd), func(t require.TestingT, r *serverFixture) {
+			require.Equal(t, 400, r.runRebuildFlow(storage, etcd).code, "a storage node has no member")
 		}),
-		etcd + " | pre: etcd healthy":         all(did(master, etcd), refusedMeanwhile(etcd)),
-		etcd + " | pre: quorum after removal": all(did(master, etcd), refusedMeanwhile(etcd)),
-		etcd + " | remove the member":         did(master, etcd).and(master, etcd, called(fakes.EtcdChange, "remove")),
-		etcd + " | stop etcd services":        did(master, etcd).and(master, etcd, called(fakes.Exec, "ncn.etcd-stop")),
-		etcd + " | add it back":               did(master, etcd).and(master, etcd, called(fakes.EtcdChange, "add")),
-		etcd + " | no-op for workers":         did(worker, etcd).and(worker, etcd, func(t require.TestingT, _ *rig, c change) { require.Equal(t, c.before, c.after) }),
+		etcd + " | pre: etcd healthy":         allChecks(expectSteps(master, etcd), expectSecondMasterRefused(etcd)),
+		etcd + " | pre: quorum after removal": allChecks(expectSteps(master, etcd), expectSecondMasterRefused(etcd)),
+		etcd + " | remove the member":         expectSteps(master, etcd).alsoExpect(master, etcd, expectCall(fakes.EtcdChange, "remove")),
+		etcd + " | stop etcd services":        expectSteps(master, etcd).alsoExpect(master, etcd, expectCall(fakes.Exec, "ncn.etcd-stop")),
+		etcd + " | add it back":               expectSteps(master, etcd).alsoExpect(master, etcd, expectCall(fakes.EtcdChange, "add")),
+		etcd + " | no-op for workers":         expectSteps(worker, etcd).alsoExpect(worker, etcd, func(t require.TestingT, _ *serverFixture, c nodeChange) { require.Equal(t, c.before, c.after) }),
 
-		drain + " | endpoint":                             did(worker, drain, "drain").and(worker, drain, cordoned),
-		drain + " | pre: is a master (i.e. masters, too)": did(master, drain, "drain").and(master, drain, cordoned),
-		drain + " | pre: quorum after removal":            all(did(master, drain, "drain"), refusedMeanwhile(drain)),
-		drain + " | drain node":                           did(worker, drain, "drain").and(worker, drain, called(fakes.KubeEvict, "")),
+		drain + " | endpoint":                             expectSteps(worker, drain, "drain").alsoExpect(worker, drain, cordoned),
+		drain + " | pre: is a master (i.e. masters, too)": expectSteps(master, drain, "drain").alsoExpect(master, drain, cordoned),
+		drain + " | pre: quorum after removal":            allChecks(expectSteps(master, drain, "drain"), expectSecondMasterRefused(drain)),
+		drain + " | drain node":                           expectSteps(worker, drain, "drain").alsoExpect(worker, drain, expectCall(fakes.KubeEvict, "")),
 
-		after + " | endpoint": did(worker, after).and(worker, after, func(t require.TestingT, _ *rig, c change) {
+		after + " | endpoint": expectSteps(worker, after).alsoExpect(worker, after, func(t require.TestingT, _ *serverFixture, c nodeChange) {
 			require.Contains(t, c.after, "cordoned false")
 			require.Contains(t, c.before, "cordoned true")
 		}),
-		after + " | master: pre: is a master":           did(master, after),
-		after + " | master: update_kubeapi_istio_ca.sh": did(master, after, "api-audiences"),
-		after + " | worker: pre: is a worker": did(worker, after).and(worker, after, func(t require.TestingT, r *rig, _ change) {
-			require.Equal(t, 400, r.rebuilt(storage, after).code)
+		after + " | master: pre: is a master":           expectSteps(master, after),
+		after + " | master: update_kubeapi_istio_ca.sh": expectSteps(master, after, "api-audiences"),
+		after + " | worker: pre: is a worker": expectSteps(worker, after).alsoExpect(worker, after, func(t require.TestingT, r *serverFixture, _ nodeChange) {
+			require.Equal(t, 400, r.runRebuildFlow(storage, after).code)
 		}),
-		after + " | worker: redeploy cps": did(worker, after, "projection").and(worker, after, func(t require.TestingT, r *rig, _ change) {
+		after + " | worker: redeploy cps": expectSteps(worker, after, "projection").alsoExpect(worker, after, func(t require.TestingT, r *serverFixture, _ nodeChange) {
 			hosts, err := r.lab.Cluster().ProjectorHosts(context.Background(), worker)
 			require.NoError(t, err)
 			require.Len(t, hosts, 1)
 			require.NotEmpty(t, hosts[0].Pod)
 		}),
-		after + " | worker: cfs wait_for_configuration":   did(worker, after, "configured"),
-		after + " | worker: ENSURE_KEY_PODS_HAVE_STARTED": did(worker, after, "key-pods"),
+		after + " | worker: cfs wait_for_configuration":   expectSteps(worker, after, "configured"),
+		after + " | worker: ENSURE_KEY_PODS_HAVE_STARTED": expectSteps(worker, after, "key-pods"),
 
-		backups + " | endpoint":                          saved(worker),
-		backups + " | pre: the role decides what":        func(t require.TestingT, r *rig) { saved(worker, "root/.ssh")(t, r); saved(storage, "etc/ceph")(t, r) },
-		backups + " | master: SAT file":                  saved(master, "root/.config/sat"),
-		backups + " | m001: ifcfg-lan0":                  saved(first, "etc/sysconfig/network/ifcfg-lan0"),
-		backups + " | worker: ssh keys, authorized_keys": saved(worker, "root/.ssh/authorized_keys"),
-		backups + " | upload to s3":                      saved(worker).and(worker, backups, transferredArchive("PUT")),
-		backups + " | storage (no text)":                 saved(storage, "etc/ceph", "var/lib/ceph"),
+		backups + " | endpoint": expectBackupFiles(worker),
+		backups + " | pre: the role decides what": func(t require.TestingT, r *serverFixture) {
+			expectBackupFiles(worker, "root/.ssh")(t, r)
+			expectBackupFiles(storage, "etc/ceph")(t, r)
+		},
+		backups + " | master: SAT file":                  expectBackupFiles(master, "root/.config/sat"),
+		backups + " | m001: ifcfg-lan0":                  expectBackupFiles(first, "etc/sysconfig/network/ifcfg-lan0"),
+		backups + " | worker: ssh keys, authorized_keys": expectBackupFiles(worker, "root/.ssh/authorized_keys"),
+		backups + " | upload to s3":                      expectBackupFiles(worker).alsoExpect(worker, backups, transferredArchive("PUT")),
+		backups + " | storage (no text)":                 expectBackupFiles(storage, "etc/ceph", "var/lib/ceph"),
 
-		boot + " | endpoint": did(worker, boot, "boot-parameters"),
-		boot + " | update cloud-init global data": did(worker, boot).and(worker, boot, func(t require.TestingT, r *rig, _ change) {
+		boot + " | endpoint": expectSteps(worker, boot, "boot-parameters"),
+		boot + " | update cloud-init global data": expectSteps(worker, boot).alsoExpect(worker, boot, func(t require.TestingT, r *serverFixture, _ nodeChange) {
 			e, err := r.site.NCN.BSS.Get(context.Background(), bss.Global)
 			require.NoError(t, err)
 			value, _ := bss.GetMeta(e, "upgrade")
 			require.Equal(t, "2026-12", value)
 		}),
-		boot + " | set which image to boot": did(worker, boot).and(worker, boot, func(t require.TestingT, r *rig, c change) {
+		boot + " | set which image to boot": expectSteps(worker, boot).alsoExpect(worker, boot, func(t require.TestingT, r *serverFixture, c nodeChange) {
 			require.Contains(t, c.after, "ncn-images/k8s/0.2.99")
 			require.NotContains(t, c.before, "0.2.99")
-			require.Contains(t, r.node(worker).Image, "0.2.99", "the node has booted it since")
+			require.Contains(t, r.findNode(worker).Image, "0.2.99", "the node has booted it since")
 		}),
-		boot + " | parameter bootParameters, models.BootParameters, ImageObject": func(t require.TestingT, r *rig) {
-			schema := string(r.operation(t, boot).RequestBody.Content["application/json"].Schema)
+		boot + " | parameter bootParameters, models.BootParameters, ImageObject": func(t require.TestingT, r *serverFixture) {
+			schema := string(r.findOperation(t, boot).RequestBody.Content["application/json"].Schema)
 			for _, field := range []string{"image", "path", "version"} {
 				require.Contains(t, schema, `"`+field+`"`)
 			}
 			for _, body := range []string{``, `{}`, `{"image":{}}`, `{"image":{"path":"ncn-images/k8s"}}`, `{"kernel":"x"}`, `[]`, `{`} {
-				answer := r.send(r.admin, "PUT", "/ncn/ncn-w001/boot-parameters", body)
+				answer := r.sendRequest(r.admin, "PUT", "/ncn/ncn-w001/boot-parameters", body)
 				require.Equal(t, 400, answer.code, "%s: %s", body, answer.body)
 			}
 		},
 
-		rebuilt + " | endpoint": did(worker, rebuilt),
-		rebuilt + " | pre: the role": func(t require.TestingT, r *rig) {
+		rebuilt + " | endpoint": expectSteps(worker, rebuilt),
+		rebuilt + " | pre: the role": func(t require.TestingT, r *serverFixture) {
 			for _, host := range []string{worker, master, storage} {
-				did(host, rebuilt, "disarm")(t, r)
+				expectSteps(host, rebuilt, "disarm")(t, r)
 			}
 		},
-		rebuilt + " | install latest docs-csm rpm": did(worker, rebuilt, "docs").and(worker, rebuilt, func(t require.TestingT, r *rig, _ change) {
+		rebuilt + " | install latest docs-csm rpm": expectSteps(worker, rebuilt, "docs").alsoExpect(worker, rebuilt, func(t require.TestingT, r *serverFixture, _ nodeChange) {
 			_, installed := r.lab.Cluster().Machine(worker).Package("docs-csm")
 			require.True(t, installed)
 		}),
-		rebuilt + " | metal.no-wipe=1":   did(worker, rebuilt, "disarm").and(worker, rebuilt, disarmed),
-		rebuilt + " | storage (no text)": did(storage, rebuilt, "disarm"),
+		rebuilt + " | metal.no-wipe=1":   expectSteps(worker, rebuilt, "disarm").alsoExpect(worker, rebuilt, disarmed),
+		rebuilt + " | storage (no text)": expectSteps(storage, rebuilt, "disarm"),
 
-		reboot + " | endpoint":      did(worker, reboot).and(worker, reboot, booted),
-		reboot + " | boot from pxe": did(worker, reboot, "boot-device").and(worker, reboot, called(fakes.PowerSetBoot, "")),
-		reboot + " | power cycle":   did(worker, reboot, "power-off", "power-on").and(worker, reboot, booted),
+		reboot + " | endpoint":      expectSteps(worker, reboot).alsoExpect(worker, reboot, booted),
+		reboot + " | boot from pxe": expectSteps(worker, reboot, "boot-device").alsoExpect(worker, reboot, expectCall(fakes.PowerSetBoot, "")),
+		reboot + " | power cycle":   expectSteps(worker, reboot, "power-off", "power-on").alsoExpect(worker, reboot, booted),
 
-		restore + " | endpoint":         did(worker, restore).and(worker, restore, keys),
-		restore + " | download from s3": did(worker, restore).and(worker, restore, keys).and(worker, restore, transferredArchive("GET")),
-		restore + " | untar":            did(worker, restore, "restore").and(worker, restore, keys),
+		restore + " | endpoint":         expectSteps(worker, restore).alsoExpect(worker, restore, keys),
+		restore + " | download from s3": expectSteps(worker, restore).alsoExpect(worker, restore, keys).alsoExpect(worker, restore, transferredArchive("GET")),
+		restore + " | untar":            expectSteps(worker, restore, "restore").alsoExpect(worker, restore, keys),
 
-		validate + " | endpoint":      did(worker, validate),
-		validate + " | run goss test": did(worker, validate, "validate"),
+		validate + " | endpoint":      expectSteps(worker, validate),
+		validate + " | run goss test": expectSteps(worker, validate, "validate"),
 
-		wipe + " | endpoint": did(worker, wipe).and(worker, wipe, erased),
-		wipe + " | pre: the role": did(worker, wipe).and(worker, wipe, func(t require.TestingT, _ *rig, c change) {
+		wipe + " | endpoint": expectSteps(worker, wipe).alsoExpect(worker, wipe, erased),
+		wipe + " | pre: the role": expectSteps(worker, wipe).alsoExpect(worker, wipe, func(t require.TestingT, _ *serverFixture, c nodeChange) {
 			require.Contains(t, c.args, `"role":"worker"`, "the plan is for a worker")
 		}),
-		wipe + " | master: wipe disk":                   did(master, wipe, "wipe").and(master, wipe, erased),
-		wipe + " | master: no-wipe=0":                   did(master, wipe).and(master, wipe, armed),
-		wipe + " | worker: wipe disk":                   did(worker, wipe, "wipe").and(worker, wipe, erased),
-		wipe + " | worker: no-wipe=0":                   did(worker, wipe, "arm").and(worker, wipe, armed),
-		wipe + " | storage: wipe disk (members of md1)": did(storage, wipe),
-		wipe + " | storage: no-wipe=0": did(storage, wipe).and(storage, wipe, func(t require.TestingT, _ *rig, c change) {
+		wipe + " | master: wipe disk":                   expectSteps(master, wipe, "wipe").alsoExpect(master, wipe, erased),
+		wipe + " | master: no-wipe=0":                   expectSteps(master, wipe).alsoExpect(master, wipe, armed),
+		wipe + " | worker: wipe disk":                   expectSteps(worker, wipe, "wipe").alsoExpect(worker, wipe, erased),
+		wipe + " | worker: no-wipe=0":                   expectSteps(worker, wipe, "arm").alsoExpect(worker, wipe, armed),
+		wipe + " | storage: wipe disk (members of md1)": expectSteps(storage, wipe),
+		wipe + " | storage: no-wipe=0": expectSteps(storage, wipe).alsoExpect(storage, wipe, func(t require.TestingT, _ *serverFixture, c nodeChange) {
 			require.False(t, c.is.Armed, "an armed boot would destroy its OSDs")
 		}),
 
@@ -445,29 +454,32 @@ func ncnRows() map[string]check {
 		upgrade + " | upgrade_control_plane.sh":                upgraded("kubernetes"),
 		upgrade + " | storage: node-exporter and alertmanager": upgraded("storage"),
 		upgrade + " | storage: BSS loads the Ceph images":      upgraded("storage"),
-		upgrade + " | parameter type": func(t require.TestingT, r *rig) {
-			require.Equal(t, 400, r.send(r.admin, "POST", "/ncn/compute/post-upgrade", "").code)
+		upgrade + " | parameter type": func(t require.TestingT, r *serverFixture) {
+			require.Equal(t, 400, r.sendRequest(r.admin, "POST", "/ncn/compute/post-upgrade", "").code)
 			upgraded("kubernetes")(t, r)
 		},
-		upgrade + " | codes 200 400 401 403 404 500": func(t require.TestingT, r *rig) { codes(upgrade, "")(t, r); upgraded("kubernetes")(t, r) },
+		upgrade + " | codes 200 400 401 403 404 500": func(t require.TestingT, r *serverFixture) {
+			expectStatusCodes(upgrade, "")(t, r)
+			upgraded("kubernetes")(t, r)
+		},
 
 		"all | credentials: k8s secret, jwt token": usedSecrets,
-		"all | utils.ResponseError {message}": func(t require.TestingT, r *rig) {
-			for _, answer := range []reply{r.send("", "GET", "/ncn/reboot", ""), r.send(r.admin, "GET", "/nowhere", ""), r.send(r.admin, "POST", "/ncn/ncn-x9/wipe", "")} {
+		"all | utils.ResponseError {message}": func(t require.TestingT, r *serverFixture) {
+			for _, answer := range []reply{r.sendRequest("", "GET", "/ncn/reboot", ""), r.sendRequest(r.admin, "GET", "/nowhere", ""), r.sendRequest(r.admin, "POST", "/ncn/ncn-x9/wipe", "")} {
 				require.GreaterOrEqual(t, answer.code, 400)
-				isProblem(t, answer)
+				requireProblem(t, answer)
 			}
 		},
-		"all | OAuth2 application flow, token URL": func(t require.TestingT, r *rig) {
-			scheme := r.document(t).Components.SecuritySchemes["OAuth2Application"]
+		"all | OAuth2 application flow, token URL": func(t require.TestingT, r *serverFixture) {
+			scheme := r.fetchOpenAPI(t).Components.SecuritySchemes["OAuth2Application"]
 			require.Equal(t, "oauth2", scheme.Type)
-			fresh := token(t, r.lab, scheme.Flows["clientCredentials"].TokenURL, "read")
-			require.Equal(t, 200, r.send(fresh, "GET", "/ncn/reboot", "").code)
+			fresh := fetchToken(t, r.lab, scheme.Flows["clientCredentials"].TokenURL, "read")
+			require.Equal(t, 200, r.sendRequest(fresh, "GET", "/ncn/reboot", "").code)
 		},
-		"all | scopes admin, read per route": func(t require.TestingT, r *rig) {
-			for name, want := range tables(t) {
+		"all | scopes admin, read per route": func(t require.TestingT, r *serverFixture) {
+			for name, want := range readSeedOperations(t) {
 				var scopes []string
-				for _, s := range r.operation(t, name).Security {
+				for _, s := range r.findOperation(t, name).Security {
 					scopes = append(scopes, s["OAuth2Application"]...)
 				}
 				if strings.HasPrefix(name, "DELETE") {
@@ -478,9 +490,9 @@ func ncnRows() map[string]check {
 		},
 	}
 	for name, body := range map[string]string{etcd: "", drain: "", after: "", backups: "", boot: image, rebuilt: "", reboot: "", restore: "", validate: "", wipe: ""} {
-		f := codes(name, body)
-		rows[name+" | parameter hostname"] = func(t require.TestingT, r *rig) {
-			require.Equal(t, "hostname", r.operation(t, name).Parameters[0].Name)
+		f := expectStatusCodes(name, body)
+		rows[name+" | parameter hostname"] = func(t require.TestingT, r *serverFixture) {
+			require.Equal(t, "hostname", r.findOperation(t, name).Parameters[0].Name)
 			f(t, r)
 		}
 		rows[name+" | codes "+strings.Join(expectedCodes(name), " ")] = f
@@ -490,10 +502,10 @@ func ncnRows() map[string]check {
 		rows["POST /kubernetes/{hostname}/pre-rebuild | "+name] = f
 	}
 	const before = "POST /kubernetes/{hostname}/pre-rebuild"
-	rows[before+" | endpoint"] = did(worker, before)
-	rows[before+" | parameter hostname"] = codes(before, "")
-	rows[before+" | codes 400 401 403 404 500"] = codes(before, "")
-	for _, more := range []map[string]check{jobRows("reboot", "ncn-w002"), jobRows("rebuild", "ncn-w003")} {
+	rows[before+" | endpoint"] = expectSteps(worker, before)
+	rows[before+" | parameter hostname"] = expectStatusCodes(before, "")
+	rows[before+" | codes 400 401 403 404 500"] = expectStatusCodes(before, "")
+	for _, more := range []map[string]rowCheck{jobRows("reboot", "ncn-w002"), jobRows("rebuild", "ncn-w003")} {
 		for name, f := range more {
 			rows[name] = f
 		}
@@ -513,31 +525,31 @@ func expectedCodes(name string) []string {
 }
 
 // preRebuildRows are those of the seed 003, which the seed 000 has once more.
-func preRebuildRows() map[string]check {
+func preRebuildRows() map[string]rowCheck {
 	const name, where = "POST /kubernetes/{hostname}/pre-rebuild", "K8s Pre Rebuild | "
-	promoted := func(t require.TestingT, r *rig) {
-		c := r.change(name, first, "")
+	promoted := func(t require.TestingT, r *serverFixture) {
+		c := r.sendNodeRequest(name, first, "")
 		require.Equal(t, 200, c.code, c.body)
 		e, err := r.site.NCN.BSS.Get(context.Background(), bss.Global)
 		require.NoError(t, err)
 		now, _ := bss.GetMeta(e, "first-master-hostname")
 		require.NotEqual(t, first, now)
 	}
-	return map[string]check{
-		where + "master: pre: is a master": func(t require.TestingT, r *rig) {
-			did(master, name)(t, r)
-			require.Equal(t, 400, r.rebuilt(storage, name).code)
+	return map[string]rowCheck{
+		where + "master: pre: is a master": func(t require.TestingT, r *serverFixture) {
+			expectSteps(master, name)(t, r)
+			require.Equal(t, 400, r.runRebuildFlow(storage, name).code)
 		},
-		where + "master: pre: is the first master":               did(master, name, "first-master"),
+		where + "master: pre: is the first master":               expectSteps(master, name, "first-master"),
 		where + "master: promote another, until one returns 0":   promoted,
 		where + "master: update meta-data.first-master-hostname": promoted,
-		where + "worker: pre: is a worker":                       did(worker, name),
-		where + "worker: ENSURE_NEXUS_CAN_START_ON_ANY_NODE":     did(worker, name, "nexus-images"),
-		where + "worker: ENSURE_ETCD_PODS_RUNNING":               did(worker, name, "etcd-pods"),
-		where + "worker: ENSURE_POSTGRES_HEALTHY":                did(worker, name, "postgres"),
-		where + "worker: cfs wait_for_configuration":             did(worker, name, "configuration"),
-		where + "worker: snapshot cps deployment": did(worker, name).and(worker, name, func(t require.TestingT, r *rig, _ change) {
-			did(worker, "POST /kubernetes/{hostname}/post-rebuild", "projection")(t, r) // which knows it from the journal
+		where + "worker: pre: is a worker":                       expectSteps(worker, name),
+		where + "worker: ENSURE_NEXUS_CAN_START_ON_ANY_NODE":     expectSteps(worker, name, "nexus-images"),
+		where + "worker: ENSURE_ETCD_PODS_RUNNING":               expectSteps(worker, name, "etcd-pods"),
+		where + "worker: ENSURE_POSTGRES_HEALTHY":                expectSteps(worker, name, "postgres"),
+		where + "worker: cfs wait_for_configuration":             expectSteps(worker, name, "configuration"),
+		where + "worker: snapshot cps deployment": expectSteps(worker, name).alsoExpect(worker, name, func(t require.TestingT, r *serverFixture, _ nodeChange) {
+			expectSteps(worker, "POST /kubernetes/{hostname}/post-rebuild", "projection")(t, r) // which knows it from the journal
 		}),
 	}
 }

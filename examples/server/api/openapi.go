@@ -37,7 +37,7 @@ func (s *Server) openAPI() object {
 // describeContracts returns an OpenAPI document, by the Go types that the handlers use. The version
 // is 3.0, because several generators of clients cannot read 3.1.
 func describeContracts(title string, server object, contracts ...Contract) object {
-	paths, named := map[string]object{}, schemas{}
+	paths, named := map[string]object{}, schemaRegistry{}
 	var tags []object
 	for _, c := range contracts {
 		description := c.Description
@@ -59,7 +59,7 @@ func describeContracts(title string, server object, contracts ...Contract) objec
 	}
 }
 
-func (c *Contract) describeRoute(r Route, named schemas) object {
+func (c *Contract) describeRoute(r Route, named schemaRegistry) object {
 	security := []object{}
 	for _, scope := range r.Scopes {
 		security = append(security, object{securityScheme: []string{scope}})
@@ -69,7 +69,7 @@ func (c *Contract) describeRoute(r Route, named schemas) object {
 		"parameters": describeParameters(r), "responses": c.describeResponses(r, named),
 	}
 	if h := r.Handler; h.request != nil {
-		op["requestBody"] = object{"required": !h.optional, "content": content("application/json", named.of(h.request))}
+		op["requestBody"] = object{"required": !h.optional, "content": describeContent("application/json", named.schemaForType(h.request))}
 	}
 	return op
 }
@@ -100,7 +100,7 @@ func describeParameters(r Route) []object {
 	for _, p := range declared {
 		add("query", p)
 	}
-	if r.Handler.later {
+	if r.Handler.allowsAsync {
 		add("header", parameter{"Prefer", "Answer at once, with 202.", stringSchema("respond-async")})
 	}
 	if len(r.Scopes) > 0 {
@@ -109,14 +109,14 @@ func describeParameters(r Route) []object {
 	return all
 }
 
-func (c *Contract) describeResponses(r Route, named schemas) object {
+func (c *Contract) describeResponses(r Route, named schemaRegistry) object {
 	all := object{}
 	for _, code := range []int{r.Code, cmp.Or(r.Handler.otherCode, r.Code)} {
 		response, headers := object{"description": http.StatusText(code)}, object{}
 		if r.Handler.reply == fileType {
-			response["content"] = content("*/*", object{"type": "string", "format": "binary"})
+			response["content"] = describeContent("*/*", object{"type": "string", "format": "binary"})
 		} else if r.Handler.reply != nil {
-			response["content"] = content("application/json", named.of(r.Handler.reply))
+			response["content"] = describeContent("application/json", named.schemaForType(r.Handler.reply))
 		}
 		if len(r.Scopes) > 0 {
 			headers["X-Request-Id"] = object{"description": "The ID of the request.", "schema": stringSchema()}
@@ -127,15 +127,15 @@ func (c *Contract) describeResponses(r Route, named schemas) object {
 		response["headers"] = headers
 		all[strconv.Itoa(code)] = response
 	}
-	_, problem := c.problem(lifecycle.Internal)
+	_, problem := c.errorResponse(lifecycle.Internal)
 	for _, code := range append(slices.Collect(maps.Values(c.Codes)), http.StatusInternalServerError) {
 		all[strconv.Itoa(code)] = object{
-			"description": http.StatusText(code), "content": content(c.problemType(), named.ofValue(problem)),
+			"description": http.StatusText(code), "content": describeContent(c.problemType(), named.schemaForValue(problem)),
 		}
 	}
 	return all
 }
 
-func content(mediaType string, schema object) object {
+func describeContent(mediaType string, schema object) object {
 	return object{mediaType: object{"schema": schema}}
 }

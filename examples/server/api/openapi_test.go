@@ -111,7 +111,7 @@ func TestOpenAPI(t *testing.T) {
 }
 
 func TestOpenAPIServesAGeneratedClient(t *testing.T) {
-	e := embed(t, fakes.Layout{Workers: 3}, nil)
+	e := newEmbeddedServer(t, fakes.Layout{Workers: 3}, nil)
 	doc, text := loadOpenAPI(t, e.Handler(), "/openapi.json")
 	boot, bootText := loadOpenAPI(t, e.Handler(), "/openapi-boot.json")
 	for _, d := range []*openapi3.T{doc, boot} {
@@ -131,7 +131,7 @@ func TestOpenAPIServesAGeneratedClient(t *testing.T) {
 	assert.Equal(t, "/lifecycle", doc.Servers[0].URL)
 	session := doc.Paths.Find("/v1/maintenance").Post.RequestBody.Value.Content["application/json"].Schema.Value
 	assert.NotContains(t, session.Required, "download", "optional in seed 002, and for the server")
-	dry := e.send(api.Admin, "POST", "/lifecycle/ncn/reboot", `{"hosts":["ncn-w001"],"dryRun":true}`).Code
+	dry := e.sendRequest(api.Admin, "POST", "/lifecycle/ncn/reboot", `{"hosts":["ncn-w001"],"dryRun":true}`).Code
 	assert.Equal(t, http.StatusOK, dry)
 	assert.NotNil(t, doc.Paths.Find("/ncn/reboot").Post.Responses.Status(dry), "a dry run answers %d", dry)
 }

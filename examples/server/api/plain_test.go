@@ -30,7 +30,7 @@ func TestRoutesWithoutCrayServices(t *testing.T) {
 	})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
-	r := newRig(t, l, nil)
+	r := newServerFixture(t, l, nil)
 
 	for _, request := range []string{
 		"PUT /etcd/ncn-m001/prepare ",
@@ -41,13 +41,13 @@ func TestRoutesWithoutCrayServices(t *testing.T) {
 		`POST /ncn/rebuild {"hosts": ["ncn-w001"]}`,
 	} {
 		words := strings.SplitN(request, " ", 3)
-		got := r.send(r.admin, words[0], "/apis/nls/v1"+words[1], words[2])
+		got := r.sendRequest(r.admin, words[0], "/apis/nls/v1"+words[1], words[2])
 		assert.Equal(t, http.StatusBadRequest, got.code, "%s: %s", request, got.body)
 		assert.Regexp(t, "is nil|set gateway", got.body, request)
 	}
-	require.Equal(t, http.StatusNotFound, r.send(r.admin, "GET", "/apis/crus/session", "").code)
+	require.Equal(t, http.StatusNotFound, r.sendRequest(r.admin, "GET", "/apis/crus/session", "").code)
 	boot := l.Cluster().Machine("ncn-w001").BootID()
-	got := r.send(r.admin, "POST", "/apis/nls/v1/ncn/ncn-w001/reboot", "")
+	got := r.sendRequest(r.admin, "POST", "/apis/nls/v1/ncn/ncn-w001/reboot", "")
 	require.Equal(t, http.StatusOK, got.code, got.body)
 	require.NotEqual(t, boot, l.Cluster().Machine("ncn-w001").BootID())
 }

@@ -17,8 +17,8 @@ const (
 	maxJobLimit     = 1000
 )
 
-// progress shows the jobs of all kinds, and changes nothing. The page uses only these routes.
-func (s *Server) progress() Contract {
+// progressContract shows the jobs of all kinds, and changes nothing. The page uses only these routes.
+func (s *Server) progressContract() Contract {
 	const ok = http.StatusOK
 	limit := object{"type": "integer", "minimum": 1, "maximum": maxJobLimit, "default": defaultJobLimit}
 	return Contract{
@@ -27,12 +27,12 @@ func (s *Server) progress() Contract {
 			lifecycle.Invalid: 400, lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Routes: []Route{
-			{"listJobs", "GET", "/jobs", reader, ok, "List jobs, newest first", Handle(s.summarizeJobs).with(
+			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first", Handle(s.summarizeJobs).withParameters(
 				parameter{"open", "Only jobs that have not ended.", object{"type": "boolean"}},
 				parameter{"limit", "The maximum number of jobs.", limit})},
-			{"getJob", "GET", "/jobs/{id}", reader, ok, "Get the progress of a job", Handle(s.getProgress)},
-			{"getRun", "GET", "/runs/{id}", reader, ok, "Get the steps of one host's run", Handle(s.getRun)},
-			{"getTolerance", "GET", "/tolerance", reader, ok,
+			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", Handle(s.getProgress)},
+			{"getRun", "GET", "/runs/{id}", readScopes, ok, "Get the steps of one host's run", Handle(s.getRun)},
+			{"getTolerance", "GET", "/tolerance", readScopes, ok,
 				"Get the fault tolerance of etcd and Ceph", Handle(s.getTolerance)},
 		},
 	}

@@ -21,15 +21,15 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// drive drives the jobs until the test ends.
-func (e embedded) drive(t *testing.T) {
+// serveJobs drives the jobs until the test ends.
+func (e embeddedServer) serveJobs(t *testing.T) {
 	var serving sync.WaitGroup
 	serving.Go(func() { assert.NoError(t, e.Serve(t.Context())) })
 	t.Cleanup(serving.Wait)
 }
 
-func read[T any](t *testing.T, e embedded, path string) (reply T) {
-	w := e.send(api.Read, "GET", "/lifecycle"+path, "")
+func getJSON[T any](t *testing.T, e embeddedServer, path string) (reply T) {
+	w := e.sendRequest(api.Read, "GET", "/lifecycle"+path, "")
 	require.Equal(t, 200, w.Code, w.Body)
 	require.NoError(t, json.Unmarshal(w.Body.Bytes(), &reply))
 	return reply
@@ -37,23 +37,23 @@ func read[T any](t *testing.T, e embedded, path string) (reply T) {
 
 func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := embed(t, fakes.Layout{Masters: 3, Workers: 8}, nil)
-		e.drive(t)
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 8}, nil)
+		e.serveJobs(t)
 		hosts, err := lifecycle.ExpandHosts("ncn-m[002-003]", "ncn-w[001-008]")
 		require.NoError(t, err)
 		spec := ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{Width: 2}}
 		id, err := e.Jobs.Submit(t.Context(), spec)
 		require.NoError(t, err)
-		require.Nil(t, read[api.JobProgress](t, e, "/jobs/"+id).SecondsLeft, "no host is done")
+		require.Nil(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).SecondsLeft, "no host is done")
 
 		var early api.JobProgress
 		require.NoError(t, e.Jobs.Watch(t.Context(), id, func(job.Status) error {
 			if early.SecondsLeft == nil {
-				early = read[api.JobProgress](t, e, "/jobs/"+id)
+				early = getJSON[api.JobProgress](t, e, "/jobs/"+id)
 			}
 			return nil
 		}))
-		end := read[api.JobProgress](t, e, "/jobs/"+id)
+		end := getJSON[api.JobProgress](t, e, "/jobs/"+id)
 		require.Equal(t, lifecycle.Done, end.Job.State, end.Job.Message)
 		assert.InEpsilon(t, end.Job.Last.Sub(early.Now).Seconds(), *early.SecondsLeft, 0.35)
 		assert.Nil(t, end.SecondsLeft)
@@ -72,8 +72,8 @@ func TestRunTellsItsWaitAndItsFailure(t *testing.T) {
 			}
 			return []lifecycle.Step{{ID: "flash", Effect: lifecycle.Idempotent, Args: args, Do: do}}, err
 		}}
-		e := embed(t, fakes.Layout{Masters: 1, Workers: 3}, map[string]maintenance.Plugin{"flash": flash})
-		e.drive(t)
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, map[string]maintenance.Plugin{"flash": flash})
+		e.serveJobs(t)
 		id, err := e.Jobs.Submit(t.Context(), maintenance.Session{
 			Hosts: []string{"ncn-w001", "ncn-w002"}, State: maintenance.StateWaiting, Workflow: "default",
 			At:      maintenance.Time{Time: time.Now()},
@@ -81,54 +81,54 @@ func TestRunTellsItsWaitAndItsFailure(t *testing.T) {
 		})
 		require.NoError(t, err)
 		time.Sleep(4 * time.Minute)
-		run := "/runs/" + read[api.JobProgress](t, e, "/jobs/"+id).Job.Hosts[0].Run
-		steps := read[api.RunProgress](t, e, run).Steps
+		run := "/runs/" + getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.Hosts[0].Run
+		steps := getJSON[api.RunProgress](t, e, run).Steps
 		at := slices.IndexFunc(steps, func(s api.StepProgress) bool { return s.Current })
 		require.Equal(t, "action-flash", steps[at].ID)
 		assert.Equal(t, "the firmware: 40% are written", steps[at].WaitsFor)
 		for _, path := range []string{run, "/v1/maintenance/" + id + "/detail"} {
-			assert.NotContains(t, string(read[json.RawMessage](t, e, path)), "canary")
+			assert.NotContains(t, string(getJSON[json.RawMessage](t, e, path)), "canary")
 		}
 
 		_, err = e.Jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
-		steps = read[api.RunProgress](t, e, run).Steps
+		steps = getJSON[api.RunProgress](t, e, run).Steps
 		assert.False(t, slices.ContainsFunc(steps, func(s api.StepProgress) bool { return s.Current || s.WaitsFor != "" }))
 		assert.Equal(t, lifecycle.OutcomeFailed, steps[at].Outcome)
 		assert.Contains(t, steps[at].Output, "bad checksum")
 		assert.InDelta(t, 5, steps[at].Ended.Sub(steps[at].Started).Minutes(), 0.5)
-		assert.Equal(t, []string{"ncnctl show ncn-w001", "ncnctl continue " + id}, read[api.JobProgress](t, e, "/jobs/"+id).Next)
-		assert.Equal(t, 404, e.send(api.Read, "GET", "/lifecycle/runs/"+id, "").Code, "a job is no host's run")
+		assert.Equal(t, []string{"ncnctl show ncn-w001", "ncnctl continue " + id}, getJSON[api.JobProgress](t, e, "/jobs/"+id).Next)
+		assert.Equal(t, 404, e.sendRequest(api.Read, "GET", "/lifecycle/runs/"+id, "").Code, "a job is no host's run")
 	})
 }
 
 func TestJobsOfAllKindsAreListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := embed(t, fakes.Layout{Masters: 1, Workers: 3}, nil)
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, nil)
 		require.NoError(t, e.Jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001"}}))
 		time.Sleep(time.Second)
 		_, err := e.Jobs.Submit(t.Context(), maintenance.Session{
 			Hosts: []string{}, State: maintenance.StateWaiting, Workflow: "default", At: maintenance.Time{Time: time.Now()},
 		})
 		require.NoError(t, err)
-		all := read[api.JobSummaries](t, e, "/jobs").Jobs
+		all := getJSON[api.JobSummaries](t, e, "/jobs").Jobs
 		require.Len(t, all, 2)
 		assert.Equal(t, []string{"maintenance", "backup"}, []string{all[0].Operation, all[1].Operation})
 		assert.Equal(t, map[job.HostState]int{job.Waiting: 3}, all[0].Counts)
 		for _, query := range []string{"open=true", "limit=1"} {
-			assert.Equal(t, all[:1], read[api.JobSummaries](t, e, "/jobs?"+query).Jobs, query)
+			assert.Equal(t, all[:1], getJSON[api.JobSummaries](t, e, "/jobs?"+query).Jobs, query)
 		}
 		for _, query := range []string{"open=maybe", "limit=0", "limit=1001"} {
-			assert.Equal(t, 400, e.send(api.Read, "GET", "/lifecycle/jobs?"+query, "").Code, query)
+			assert.Equal(t, 400, e.sendRequest(api.Read, "GET", "/lifecycle/jobs?"+query, "").Code, query)
 		}
 	})
 }
 
 func TestToleranceFallsWhileANodeIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := embed(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 3}, nil)
-		e.drive(t)
-		ask := func() string { return string(read[json.RawMessage](t, e, "/tolerance")) }
+		e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 3}, nil)
+		e.serveJobs(t)
+		ask := func() string { return string(getJSON[json.RawMessage](t, e, "/tolerance")) }
 		require.JSONEq(t, `{"etcd": {"nodes": 1}, "ceph": {"nodes": 1}}`, ask())
 		calls := len(e.world.Calls())
 		ask()
@@ -139,7 +139,7 @@ func TestToleranceFallsWhileANodeIsDown(t *testing.T) {
 			id, err := e.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{host}})
 			require.NoError(t, err)
 			var seen []string
-			for ; read[api.JobProgress](t, e, "/jobs/"+id).Job.State == lifecycle.Open; time.Sleep(30 * time.Second) {
+			for ; getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.State == lifecycle.Open; time.Sleep(30 * time.Second) {
 				seen = append(seen, ask())
 			}
 			assert.Contains(t, seen, want)

@@ -23,16 +23,16 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// rig is a lab and a server for it.
-type rig struct {
+// serverFixture is a lab and a server for it.
+type serverFixture struct {
 	lab     *lab.Lab
 	site    *site.Site
 	url     string
 	admin   string // bearer token
 	read    string
-	changes map[string]change // by request
+	changes map[string]nodeChange // by request
 
-	notes  notes
+	notes  recordingPlugins
 	folder string // of downloads
 	lived  *session
 
@@ -57,8 +57,8 @@ func startLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	return l
 }
 
-// newRig serves the lab with the handler that wrap makes of the server's.
-func newRig(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *rig {
+// newServerFixture serves the lab with the handler that wrap makes of the server's.
+func newServerFixture(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *serverFixture {
 	s, err := site.Load(l.SiteFile())
 	require.NoError(t, err)
 	text, err := os.ReadFile(l.ServerFile())
@@ -70,10 +70,10 @@ func newRig(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *rig
 		}
 	}
 	require.NoError(t, yaml.Unmarshal(text, &file))
-	r := &rig{lab: l, site: s, folder: t.TempDir()}
+	r := &serverFixture{lab: l, site: s, folder: t.TempDir()}
 	stop, ended := make(chan struct{}), make(chan error, 1)
 	server := api.New(api.Config{
-		Site: s.NCN, Jobs: site.NewJobs(s.NCN, s.Compute, r.notes.service(r.folder)).With(lifecycle.WithStop(stop)),
+		Site: s.NCN, Jobs: site.NewJobs(s.NCN, s.Compute, r.notes.maintenanceConfig(r.folder)).With(lifecycle.WithStop(stop)),
 		Authorize: bearer.New(file.Tokens.Config).Authorize, TokenURL: file.Tokens.URL,
 		Docs: filepath.Dir(l.SiteFile()), GlobalData: map[string]any{"upgrade": "2026-12"},
 		Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
@@ -90,12 +90,12 @@ func newRig(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *rig
 		web.Close()
 		require.NoError(t, s.Close())
 	})
-	r.url, r.admin, r.read = web.URL, token(t, l, file.Tokens.URL, "admin"), token(t, l, file.Tokens.URL, "read")
+	r.url, r.admin, r.read = web.URL, fetchToken(t, l, file.Tokens.URL, "admin"), fetchToken(t, l, file.Tokens.URL, "read")
 	return r
 }
 
-// token gets one as every client does.
-func token(t require.TestingT, l *lab.Lab, tokenURL, scope string) string {
+// fetchToken gets one as every client does.
+func fetchToken(t require.TestingT, l *lab.Lab, tokenURL, scope string) string {
 	text, err := os.ReadFile(filepath.Join(filepath.Dir(l.SiteFile()), "credentials.json"))
 	require.NoError(t, err)
 	var secrets map[string]struct{ Username, Password string }
@@ -122,8 +122,8 @@ type reply struct {
 	header http.Header
 }
 
-// send sends a request with a token. A header is "Name: value".
-func (r *rig) send(token, method, path, body string, headers ...string) reply {
+// sendRequest sends a request with a token. A header is "Name: value".
+func (r *serverFixture) sendRequest(token, method, path, body string, headers ...string) reply {
 	req, err := http.NewRequest(method, r.url+path, strings.NewReader(body))
 	if err != nil {
 		return reply{body: err.Error()}

@@ -44,21 +44,21 @@ type Route struct {
 // Handler calls the library for one operation. [Handle] returns a Handler.
 type Handler struct {
 	request, reply reflect.Type // nil: no body
-	later          bool         // answers 202 to a client that sends "Prefer: respond-async"
+	allowsAsync    bool         // answers 202 to a client that sends "Prefer: respond-async"
 	optional       bool         // a missing body means {}
 	otherCode      int          // a second code whose body is the reply; 0 means none
 	parameters     []parameter  // those that are not in the route's path are in the query
 	call           func(*Call) (any, error)
 }
 
-// with documents parameters.
-func (h Handler) with(parameters ...parameter) Handler {
+// withParameters documents parameters.
+func (h Handler) withParameters(parameters ...parameter) Handler {
 	h.parameters = parameters
 	return h
 }
 
-// alsoAnswers documents a second code of success.
-func (h Handler) alsoAnswers(code int) Handler {
+// withSuccessCode documents a second code of success.
+func (h Handler) withSuccessCode(code int) Handler {
 	h.otherCode = code
 	return h
 }
@@ -79,7 +79,7 @@ func Handle[In, Out any](f func(*Call, In) (Out, error)) Handler {
 	h.call = func(c *Call) (any, error) {
 		var in In
 		if h.request != nil {
-			if err := decode(c.Request, &in); err != nil {
+			if err := decodeJSONBody(c.Request, &in); err != nil {
 				return nil, err
 			}
 		}
@@ -90,11 +90,11 @@ func Handle[In, Out any](f func(*Call, In) (Out, error)) Handler {
 
 // The limits of a request's body.
 const (
-	bodyLimit  = 1 << 20 // bytes
-	bodyWithin = time.Minute
+	bodyLimit       = 1 << 20 // bytes
+	bodyReadTimeout = time.Minute
 )
 
-func decode(r *http.Request, in any) error {
+func decodeJSONBody(r *http.Request, in any) error {
 	text, err := io.ReadAll(io.LimitReader(r.Body, bodyLimit+1))
 	switch {
 	case err != nil:
@@ -143,7 +143,7 @@ type ResponseError struct {
 	Message string `json:"message"`
 }
 
-func (c *Contract) problem(err error) (code int, body any) {
+func (c *Contract) errorResponse(err error) (code int, body any) {
 	code = cmp.Or(c.Codes[lifecycle.KindOf(err)], http.StatusInternalServerError)
 	if c.Problem == nil {
 		return code, ResponseError{Message: err.Error()}
@@ -153,28 +153,28 @@ func (c *Contract) problem(err error) (code int, body any) {
 
 func (c *Contract) problemType() string { return cmp.Or(c.ProblemType, "application/json") }
 
-var goodID = regexp.MustCompile(`^[\w.:-]{1,64}$`)
+var requestIDPattern = regexp.MustCompile(`^[\w.:-]{1,64}$`)
 
-// handler serves one route under one prefix.
-func (s *Server) handler(c Contract, r Route, prefix string) http.Handler {
+// newRouteHandler serves one route under one prefix.
+func (s *Server) newRouteHandler(c Contract, r Route, prefix string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		began := time.Now()
 		if req.ContentLength != 0 { // else net/http waits for ever for a body that does not come, before it sends the answer
-			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyWithin)) // net/http removes it when the body has been read
+			_ = http.NewResponseController(w).SetReadDeadline(began.Add(bodyReadTimeout)) // net/http removes it when the body has been read
 		}
 		call := &Call{
 			Request: req, ID: req.Header.Get("X-Request-Id"), Reply: w.Header(), Code: r.Code,
 			prefix: s.BasePath + prefix,
 		}
-		if !goodID.MatchString(call.ID) {
+		if !requestIDPattern.MatchString(call.ID) {
 			call.ID = rand.Text()
 		}
 		call.Reply.Set("X-Request-Id", call.ID)
 		call.Reply.Set("Content-Type", "application/json")
-		reply, err := s.answer(r, call)
+		reply, err := s.callHandler(r, call)
 		level, why := slog.LevelInfo, ""
 		if err != nil {
-			call.Code, reply = c.problem(err)
+			call.Code, reply = c.errorResponse(err)
 			call.Reply.Set("Content-Type", c.problemType())
 			why = err.Error()
 			if call.Code == http.StatusInternalServerError {
@@ -183,11 +183,11 @@ func (s *Server) handler(c Contract, r Route, prefix string) http.Handler {
 		}
 		s.Log.Log(req.Context(), level, "request", "id", call.ID, "method", r.Method, "route", prefix+r.Path,
 			"actor", call.Caller.Name, "code", call.Code, "took", time.Since(began), "error", why)
-		write(w, call.Code, reply)
+		writeJSON(w, call.Code, reply)
 	})
 }
 
-func (s *Server) answer(r Route, call *Call) (reply any, err error) {
+func (s *Server) callHandler(r Route, call *Call) (reply any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.Log.Error("panic", "id", call.ID, "panic", p, "stack", string(debug.Stack()))
@@ -195,7 +195,7 @@ func (s *Server) answer(r Route, call *Call) (reply any, err error) {
 		}
 	}()
 	if len(r.Scopes) > 0 {
-		if call.Caller, err = s.authorize(call, r.Scopes); err != nil {
+		if call.Caller, err = s.authorizeCall(call, r.Scopes); err != nil {
 			if errors.Is(err, lifecycle.Unauthenticated) {
 				call.Reply.Set("WWW-Authenticate", "Bearer")
 			}
@@ -205,7 +205,7 @@ func (s *Server) answer(r Route, call *Call) (reply any, err error) {
 	return r.Handler.call(call)
 }
 
-func write(w http.ResponseWriter, code int, body any) {
+func writeJSON(w http.ResponseWriter, code int, body any) {
 	w.WriteHeader(code)
 	if _, none := body.(None); !none {
 		_ = json.NewEncoder(w).Encode(body) // the client may be gone

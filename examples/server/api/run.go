@@ -52,9 +52,9 @@ func (s *Server) getRun(c *Call, _ None) (RunProgress, error) {
 		p := StepProgress{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help}
 		switch {
 		case i == current && step.Begun:
-			p.Current, p.Started, p.WaitsFor = true, starts[step.ID], s.waits.find(id, step.ID)
+			p.Current, p.Started, p.WaitsFor = true, starts[step.ID], s.waits.findReason(id, step.ID)
 		case i == current:
-			p.Current, p.Started, p.WaitsFor = true, run.Last, s.waits.find(id, step.ID)
+			p.Current, p.Started, p.WaitsFor = true, run.Last, s.waits.findReason(id, step.ID)
 		case step.Outcome != "":
 			p.Outcome, p.Started, p.Ended, p.Output = step.Outcome, starts[step.ID], step.Time, step.Message
 		}
@@ -101,7 +101,7 @@ func findCurrentStep(run lifecycle.Status, records []lifecycle.Record) int {
 // waitReasons has the present wait of each run that this process drives.
 type waitReasons struct{ byRun sync.Map }
 
-func (w *waitReasons) observe(e lifecycle.Event) {
+func (w *waitReasons) handleEvent(e lifecycle.Event) {
 	if e.Type == lifecycle.EventWait && e.Step != "" {
 		w.byRun.Store(e.Run, e)
 	} else {
@@ -109,7 +109,7 @@ func (w *waitReasons) observe(e lifecycle.Event) {
 	}
 }
 
-func (w *waitReasons) find(run, step string) string {
+func (w *waitReasons) findReason(run, step string) string {
 	value, _ := w.byRun.Load(run)
 	if e, ok := value.(lifecycle.Event); ok && e.Step == step {
 		return e.Detail

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 )
 
-// schemas are the named schemas of an OpenAPI document.
-type schemas map[string]object
+// schemaRegistry are the named schemas of an OpenAPI document.
+type schemaRegistry map[string]object
 
 // dryRunState is the state in the reply to a dry run.
 const dryRunState lifecycle.State = "dry run"
@@ -89,10 +89,10 @@ func schemaName(t reflect.Type) string {
 	return strings.ToUpper(pkg[:1]) + pkg[1:] + t.Name()
 }
 
-func (s schemas) ofValue(v any) object { return s.of(reflect.TypeOf(v)) }
+func (s schemaRegistry) schemaForValue(v any) object { return s.schemaForType(reflect.TypeOf(v)) }
 
-// of returns the schema of a type's JSON. Structs and enums are added to s, and referred to.
-func (s schemas) of(t reflect.Type) object {
+// schemaForType returns the schema of a type's JSON. Structs and enums are added to s, and referred to.
+func (s schemaRegistry) schemaForType(t reflect.Type) object {
 	switch t {
 	case reflect.TypeFor[time.Time]():
 		return object{"type": "string", "format": "date-time"}
@@ -107,15 +107,15 @@ func (s schemas) of(t reflect.Type) object {
 	}
 	switch kind := t.Kind(); {
 	case kind == reflect.Struct || enums[t] != nil:
-		return s.refer(t)
+		return s.registerSchema(t)
 	case kind == reflect.Pointer:
-		return s.of(t.Elem())
+		return s.schemaForType(t.Elem())
 	case kind == reflect.Slice:
-		return object{"type": "array", "items": s.of(t.Elem())}
+		return object{"type": "array", "items": s.schemaForType(t.Elem())}
 	case kind == reflect.Map && t.Elem().Kind() == reflect.Interface:
 		return object{"type": "object", "additionalProperties": true}
 	case kind == reflect.Map:
-		return object{"type": "object", "additionalProperties": s.of(t.Elem())}
+		return object{"type": "object", "additionalProperties": s.schemaForType(t.Elem())}
 	case kind == reflect.String:
 		return stringSchema()
 	case kind == reflect.Bool:
@@ -130,7 +130,7 @@ func (s schemas) of(t reflect.Type) object {
 	return object{}
 }
 
-func (s schemas) refer(t reflect.Type) object {
+func (s schemaRegistry) registerSchema(t reflect.Type) object {
 	name := schemaName(t)
 	if values := enums[t]; values != nil {
 		s[name] = stringSchema(values...)
@@ -142,7 +142,7 @@ func (s schemas) refer(t reflect.Type) object {
 }
 
 // addFields gives a named schema the fields of a struct, also those of embedded structs.
-func (s schemas) addFields(name string, t reflect.Type) {
+func (s schemaRegistry) addFields(name string, t reflect.Type) {
 	properties, required := object{}, []string{}
 	for _, f := range reflect.VisibleFields(t) {
 		key, options, _ := strings.Cut(f.Tag.Get("json"), ",")
@@ -150,7 +150,7 @@ func (s schemas) addFields(name string, t reflect.Type) {
 			continue
 		}
 		key = cmp.Or(key, f.Name)
-		schema := s.of(f.Type)
+		schema := s.schemaForType(f.Type)
 		if values := fieldEnums[name+"."+key]; values != nil {
 			schema = stringSchema(values...)
 		}

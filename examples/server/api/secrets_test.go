@@ -46,8 +46,8 @@ func startLabWithSecrets(t *testing.T) *lab.Lab {
 	return l
 }
 
-// wire returns what the lab has seen up to now.
-func (r *rig) wire() []lab.Event {
+// readWireEvents returns what the lab has seen up to now.
+func (r *serverFixture) readWireEvents() []lab.Event {
 	events, _ := lab.ReadWire(r.lab.WireFile()) // a check misses its request then
 	return events
 }
@@ -60,8 +60,8 @@ func requireRequest(t require.TestingT, events []lab.Event, face lab.Face, metho
 }
 
 // transferredArchive checks that a request has sent the worker's archive to S3, or has fetched it.
-func transferredArchive(method string) func(require.TestingT, *rig, change) {
-	return func(t require.TestingT, _ *rig, c change) {
+func transferredArchive(method string) func(require.TestingT, *serverFixture, nodeChange) {
+	return func(t require.TestingT, _ *serverFixture, c nodeChange) {
 		archives := slices.DeleteFunc(slices.Clone(c.wire), func(e lab.Event) bool {
 			return e.HTTP == nil || !strings.Contains(e.HTTP.Path, "/archive")
 		})
@@ -70,9 +70,9 @@ func transferredArchive(method string) func(require.TestingT, *rig, change) {
 }
 
 // usedSecrets checks that a master was rebuilt with the credentials of [startLabWithSecrets].
-func usedSecrets(t require.TestingT, r *rig) {
-	wholeFlow(master)(t, r)
-	events := r.wire()
+func usedSecrets(t require.TestingT, r *serverFixture) {
+	expectFullRebuild(master)(t, r)
+	events := r.readWireEvents()
 	for _, secret := range []string{"root-ssh", master + "-bmc", "kube-etcdbackup-etcd", "admin-client-auth"} {
 		requireRequest(t, events, lab.Kubernetes, "GET", "/secrets/"+secret)
 	}

@@ -19,13 +19,13 @@ import (
 
 var printSeeds = flag.Bool("seeds", false, "print each row of the seeds, and whether it works")
 
-// A check finds out whether a row works. It fails like a test, and never changes what another check looks at.
-type check func(t require.TestingT, r *rig)
+// A rowCheck finds out whether a row works. It fails like a test, and never changes what another check looks at.
+type rowCheck func(t require.TestingT, r *serverFixture)
 
-// checks has the check of each row, by its place and name in testdata/rows.txt. A row without a check does not work.
-func checks() map[string]check {
-	all := map[string]check{}
-	for _, rows := range []map[string]check{ncnRows(), preRebuildRows(), crusRows(), maintenanceRows(), bootRows()} {
+// allRowChecks has the check of each row, by its place and name in testdata/rows.txt. A row without a check does not work.
+func allRowChecks() map[string]rowCheck {
+	all := map[string]rowCheck{}
+	for _, rows := range []map[string]rowCheck{ncnRows(), preRebuildRows(), crusRows(), maintenanceRows(), bootRows()} {
 		for name, f := range rows {
 			if all[name] != nil {
 				panic("two checks of " + name)
@@ -46,20 +46,20 @@ const (
 // TestSeeds checks each row of the seeds' tables against the server. testdata/missing.txt lists the
 // rows that do not work yet, and testdata/differs.txt those that differ on purpose.
 func TestSeeds(t *testing.T) {
-	csm := newRig(t, startLabWithSecrets(t), nil)
-	upgraded := newRig(t, startLab(t, lab.Config{}), nil) // all nodes run the same image
-	rigs := map[string]*rig{
-		"000": csm, "001": upgraded, "002": newRig(t, startFenixLab(t), nil), "003": csm, "004": bootRig(t),
+	csm := newServerFixture(t, startLabWithSecrets(t), nil)
+	upgraded := newServerFixture(t, startLab(t, lab.Config{}), nil) // all nodes run the same image
+	rigs := map[string]*serverFixture{
+		"000": csm, "001": upgraded, "002": newServerFixture(t, startFenixLab(t), nil), "003": csm, "004": newBootFixture(t),
 	}
-	rows, lacking, reasons := lines(t, "testdata/rows.txt"), lines(t, "testdata/missing.txt"), readReasons(t)
-	checks, counts := checks(), map[string]int{}
+	rows, lacking, reasons := readLines(t, "testdata/rows.txt"), readLines(t, "testdata/missing.txt"), readReasons(t)
+	checks, counts := allRowChecks(), map[string]int{}
 	for _, row := range rows {
 		seed, name, _ := strings.Cut(row, " | ")
 		on := rigs[seed]
 		if strings.Contains(row, "post-upgrade") {
 			on = upgraded
 		}
-		err, listed := try(checks[name], on), slices.Contains(lacking, row)
+		err, listed := runCheck(checks[name], on), slices.Contains(lacking, row)
 		verdict, reason := works, ""
 		if err != nil {
 			verdict = missing
@@ -98,7 +98,7 @@ func TestSeeds(t *testing.T) {
 // readReasons returns, by row, why the server differs from the seed.
 func readReasons(t *testing.T) map[string]string {
 	reasons := map[string]string{}
-	for pair := range slices.Chunk(lines(t, "testdata/differs.txt"), 2) {
+	for pair := range slices.Chunk(readLines(t, "testdata/differs.txt"), 2) {
 		require.True(t, len(pair) == 2 && strings.HasPrefix(pair[1], "  "), "%s has no reason", pair[0])
 		reasons[pair[0]] = strings.TrimSpace(pair[1])
 	}
@@ -110,31 +110,31 @@ func TestSeedsNoticeAServerThatDoesNothing(t *testing.T) {
 	idle := func(http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`"ok"`)) })
 	}
-	r := newRig(t, startLab(t, lab.Config{}), idle)
-	for name, f := range checks() {
-		if try(f, r) == nil {
+	r := newServerFixture(t, startLab(t, lab.Config{}), idle)
+	for name, f := range allRowChecks() {
+		if runCheck(f, r) == nil {
 			t.Errorf("%s\npasses with a server that does nothing", name)
 		}
 	}
 }
 
-func lines(t *testing.T, path string) []string {
+func readLines(t *testing.T, path string) []string {
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	return slices.DeleteFunc(strings.Split(string(text), "\n"), func(l string) bool { return l == "" || l[0] == '#' })
 }
 
-// probe lets a check use require without failing the test.
-type probe struct{ why error }
+// failureRecorder lets a check use require without failing the test.
+type failureRecorder struct{ why error }
 
-func (p *probe) Errorf(format string, args ...any) { p.why = fmt.Errorf(format, args...) }
-func (p *probe) FailNow()                          { panic(p) }
+func (p *failureRecorder) Errorf(format string, args ...any) { p.why = fmt.Errorf(format, args...) }
+func (p *failureRecorder) FailNow()                          { panic(p) }
 
-func try(f check, r *rig) (err error) {
+func runCheck(f rowCheck, r *serverFixture) (err error) {
 	if f == nil {
 		return fmt.Errorf("it has no check")
 	}
-	p := &probe{}
+	p := &failureRecorder{}
 	defer func() {
 		if v := recover(); v != nil && v != any(p) {
 			panic(v)
@@ -145,8 +145,8 @@ func try(f check, r *rig) (err error) {
 	return nil
 }
 
-// table is what a seed says about an operation.
-type table struct {
+// seedOperation is what a seed says about an operation.
+type seedOperation struct {
 	codes  []string
 	scopes []string
 }
@@ -158,14 +158,14 @@ var (
 	scopeRow = regexp.MustCompile(`(?m)^\| OAuth2Application \|(.*)\|$`)
 )
 
-// tables reads the operations of the NCN lifecycle API from its document, by method and path.
-func tables(t require.TestingT) map[string]table {
+// readSeedOperations reads the operations of the NCN lifecycle API from its document, by method and path.
+func readSeedOperations(t require.TestingT) map[string]seedOperation {
 	text, err := os.ReadFile("testdata/seeds/000.txt")
 	require.NoError(t, err)
-	all := map[string]table{}
-	for path, body := range parts(section, string(text)) {
-		for verb, body := range parts(method, body) {
-			var s table
+	all := map[string]seedOperation{}
+	for path, body := range splitByHeading(section, string(text)) {
+		for verb, body := range splitByHeading(method, body) {
+			var s seedOperation
 			for _, m := range codeRow.FindAllStringSubmatch(body, -1) {
 				s.codes = append(s.codes, m[1])
 			}
@@ -179,8 +179,8 @@ func tables(t require.TestingT) map[string]table {
 	return all
 }
 
-// parts cuts a text at its headings.
-func parts(heading *regexp.Regexp, text string) map[string]string {
+// splitByHeading cuts a text at its headings.
+func splitByHeading(heading *regexp.Regexp, text string) map[string]string {
 	all := map[string]string{}
 	found := heading.FindAllStringSubmatchIndex(text, -1)
 	for i, at := range found {
@@ -216,26 +216,26 @@ type document struct {
 	}
 }
 
-func (r *rig) document(t require.TestingT) document {
-	answer := r.send("", "GET", "/openapi.json", "")
+func (r *serverFixture) fetchOpenAPI(t require.TestingT) document {
+	answer := r.sendRequest("", "GET", "/openapi.json", "")
 	var d document
 	require.NoError(t, json.Unmarshal(inlineSchemas(t, answer.body), &d))
 	return d
 }
 
-func (r *rig) operation(t require.TestingT, name string) operation {
+func (r *serverFixture) findOperation(t require.TestingT, name string) operation {
 	verb, path, _ := strings.Cut(name, " ")
-	text, ok := r.document(t).Paths[path][strings.ToLower(verb)]
+	text, ok := r.fetchOpenAPI(t).Paths[path][strings.ToLower(verb)]
 	require.True(t, ok, "%s is not in /openapi.json", name)
 	var op operation
 	require.NoError(t, json.Unmarshal(text, &op))
 	return op
 }
 
-// codes checks the status codes of an operation on a node: all that the seed lists, and no others.
-func codes(name, body string) check {
-	return func(t require.TestingT, r *rig) {
-		op, want := r.operation(t, name), tables(t)[name]
+// expectStatusCodes checks the status codes of an operation on a node: all that the seed lists, and no others.
+func expectStatusCodes(name, body string) rowCheck {
+	return func(t require.TestingT, r *serverFixture) {
+		op, want := r.findOperation(t, name), readSeedOperations(t)[name]
 		require.NotEmpty(t, want.codes)
 		for _, code := range want.codes {
 			require.Contains(t, op.Responses, code)
@@ -252,14 +252,14 @@ func codes(name, body string) check {
 			if c.code == 404 && strings.Contains(path, "{type}") || c.code == 403 && slices.Contains(want.scopes, "read") {
 				continue
 			}
-			answer := r.send(c.token, verb, at(c.host), body)
+			answer := r.sendRequest(c.token, verb, at(c.host), body)
 			require.Equal(t, c.code, answer.code, "%s with %q: %s", name, c.host, answer.body)
-			isProblem(t, answer)
+			requireProblem(t, answer)
 		}
 	}
 }
 
-func isProblem(t require.TestingT, answer reply) {
+func requireProblem(t require.TestingT, answer reply) {
 	var problem map[string]string
 	require.NoError(t, json.Unmarshal([]byte(answer.body), &problem), answer.body)
 	require.Len(t, problem, 1)

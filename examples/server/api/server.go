@@ -64,19 +64,19 @@ func New(cfg Config) *Server {
 // Contracts returns the contracts of the APIs that the server serves. Maintenance sessions and CRUS
 // are served only if Jobs has their kinds.
 func (s *Server) Contracts() []Contract {
-	all := []Contract{s.ncn()}
+	all := []Contract{s.ncnContract()}
 	if s.Jobs.Accepts(maintenance.Session{}) {
-		all = append(all, s.maintenance())
+		all = append(all, s.maintenanceContract())
 	}
 	if s.Jobs.Accepts(crus.Spec{}) {
-		all = append(all, s.crus())
+		all = append(all, s.crusContract())
 	}
-	return append(all, s.progress())
+	return append(all, s.progressContract())
 }
 
 // Serve drives all jobs of the site until ctx ends, also those that other programs created.
 func (s *Server) Serve(ctx context.Context) error {
-	return s.Jobs.With(lifecycle.WithObserver(s.waits.observe)).Serve(ctx)
+	return s.Jobs.With(lifecycle.WithObserver(s.waits.handleEvent)).Serve(ctx)
 }
 
 // Handler returns the routes of all contracts. Everybody may get /healthz, /readyz, /openapi.json,
@@ -85,19 +85,19 @@ func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	for _, c := range s.Contracts() {
 		for _, r := range c.Routes {
-			mux.Handle(r.Method+" "+r.Path, s.handler(c, r, ""))
+			mux.Handle(r.Method+" "+r.Path, s.newRouteHandler(c, r, ""))
 			if c.Prefix != "" {
-				mux.Handle(r.Method+" "+c.Prefix+r.Path, s.handler(c, r, c.Prefix))
+				mux.Handle(r.Method+" "+c.Prefix+r.Path, s.newRouteHandler(c, r, c.Prefix))
 			}
 		}
 	}
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { write(w, http.StatusOK, "ok") })
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		if err := s.Check(r.Context()); err != nil {
-			write(w, http.StatusServiceUnavailable, ResponseError{Message: err.Error()})
+			writeJSON(w, http.StatusServiceUnavailable, ResponseError{Message: err.Error()})
 			return
 		}
-		write(w, http.StatusOK, "ok")
+		writeJSON(w, http.StatusOK, "ok")
 	})
 	mux.Handle("GET /openapi.json", serveDocument(s.openAPI))
 	mux.Handle("GET /openapi-boot.json", serveDocument(bootOpenAPI))
@@ -105,20 +105,20 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("GET /page.css", servePage("page.css", "text/css"))
 	mux.HandleFunc("GET /page.js", servePage("page.js", "text/javascript"))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		write(w, http.StatusNotFound, ResponseError{Message: "there is no such route: see /openapi.json"})
+		writeJSON(w, http.StatusNotFound, ResponseError{Message: "there is no such route: see /openapi.json"})
 	})
-	return withoutSlash(mux)
+	return trimTrailingSlash(mux)
 }
 
 func serveDocument(describe func() object) http.Handler {
 	document := sync.OnceValue(describe)
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		write(w, http.StatusOK, document())
+		writeJSON(w, http.StatusOK, document())
 	})
 }
 
-// withoutSlash removes a slash at the end of a request's path.
-func withoutSlash(next http.Handler) http.Handler {
+// trimTrailingSlash removes a slash at the end of a request's path.
+func trimTrailingSlash(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")

@@ -29,10 +29,10 @@ const (
 )
 
 func (s *Server) getTolerance(c *Call, _ None) (ClusterTolerance, error) {
-	return s.tolerance.Get(c.Context(), false, "etcd and Ceph", s.askTolerance)
+	return s.tolerance.Get(c.Context(), false, "etcd and Ceph", s.fetchTolerance)
 }
 
-func (s *Server) askTolerance(ctx context.Context) (t ClusterTolerance, expires time.Time, _ error) {
+func (s *Server) fetchTolerance(ctx context.Context) (t ClusterTolerance, expires time.Time, _ error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout) // other callers share the answer
 	defer cancel()
 	var asking sync.WaitGroup

@@ -43,21 +43,21 @@ type keySet struct {
 	fetched time.Time
 }
 
-// verify returns the payload of a token that one of the keys has signed.
-func (c *keyCache) verify(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
+// verifyToken returns the payload of a token that one of the keys has signed.
+func (c *keyCache) verifyToken(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
 	// One request renews old keys. The others do not wait for the issuer.
 	if set := c.current.Load(); set != nil && time.Since(set.fetched) > maxKeyAge && c.fetching.TryLock() {
-		c.refresh(ctx)
+		c.refreshKeys(ctx)
 		c.fetching.Unlock()
 	}
-	if payload, ok := c.current.Load().verify(token); ok {
+	if payload, ok := c.current.Load().verifyToken(token); ok {
 		return payload, nil
 	}
 	c.fetching.Lock()
-	c.refresh(ctx)
+	c.refreshKeys(ctx)
 	isUnreachable := c.lastErr != nil
 	c.fetching.Unlock()
-	if payload, ok := c.current.Load().verify(token); ok {
+	if payload, ok := c.current.Load().verifyToken(token); ok {
 		return payload, nil
 	}
 	if isUnreachable {
@@ -66,7 +66,7 @@ func (c *keyCache) verify(ctx context.Context, token *jose.JSONWebSignature) ([]
 	return nil, lifecycle.Unauthenticated.Errorf("no key of the issuer has signed the bearer token")
 }
 
-func (s *keySet) verify(token *jose.JSONWebSignature) (payload []byte, ok bool) {
+func (s *keySet) verifyToken(token *jose.JSONWebSignature) (payload []byte, ok bool) {
 	if s == nil {
 		return nil, false
 	}
@@ -82,15 +82,15 @@ func (s *keySet) verify(token *jose.JSONWebSignature) (payload []byte, ok bool) 
 	return nil, false
 }
 
-// refresh fetches the keys, unless the last attempt is recent. The caller holds c.fetching.
-func (c *keyCache) refresh(ctx context.Context) {
+// refreshKeys fetches the keys, unless the last attempt is recent. The caller holds c.fetching.
+func (c *keyCache) refreshKeys(ctx context.Context) {
 	if time.Since(c.lastAttempt) < minFetchInterval {
 		return
 	}
 	// A client that hangs up must not make the attempt fail for everybody.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
 	defer cancel()
-	keys, err := c.fetch(ctx)
+	keys, err := c.fetchKeys(ctx)
 	c.lastAttempt, c.lastErr = time.Now(), err
 	if err != nil {
 		c.log.ErrorContext(ctx, "the issuer's keys cannot be fetched", "error", err)
@@ -99,7 +99,7 @@ func (c *keyCache) refresh(ctx context.Context) {
 	c.current.Store(&keySet{keys, c.lastAttempt})
 }
 
-func (c *keyCache) fetch(ctx context.Context) (keys []jose.JSONWebKey, err error) {
+func (c *keyCache) fetchKeys(ctx context.Context) (keys []jose.JSONWebKey, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url, nil)
 	if err != nil {
 		return nil, err

@@ -20,8 +20,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// scrape returns values by name and label values, without the prefix; of a histogram, the sum.
-func scrape(t *testing.T, c *metrics.Collector) map[string]float64 {
+// scrapeMetrics returns values by name and label values, without the prefix; of a histogram, the sum.
+func scrapeMetrics(t *testing.T, c *metrics.Collector) map[string]float64 {
 	registry := prometheus.NewPedanticRegistry()
 	require.NoError(t, registry.Register(c))
 	families, err := registry.Gather()
@@ -86,7 +86,7 @@ func TestJobsAndStepsAreCounted(t *testing.T) {
 			"jobs flash done": 2, "jobs flash open": 1, "jobs flash failed": 0, "step_duration_seconds done write": 180,
 			"nodes_armed": 0, "runs_needing_person": 0,
 			"collector_success jobs": 1, "collector_success nodes_armed": 1, "collector_success runs_needing_person": 1,
-		}, scrape(t, c))
+		}, scrapeMetrics(t, c))
 	})
 }
 
@@ -100,9 +100,9 @@ func TestRunNeedsAPersonUntilItsNodeIsWorkedOnAgain(t *testing.T) {
 		for range 5 {
 			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpValidate, Hosts: []string{"ncn-w001"}}))
 		}
-		assert.InDelta(t, 2, scrape(t, c)["runs_needing_person"], 0)
+		assert.InDelta(t, 2, scrapeMetrics(t, c)["runs_needing_person"], 0)
 		require.NoError(t, jobs.Run(t.Context(), flash{Host: "nid000001"}))
-		assert.InDelta(t, 1, scrape(t, c)["runs_needing_person"], 0)
+		assert.InDelta(t, 1, scrapeMetrics(t, c)["runs_needing_person"], 0)
 	})
 }
 
@@ -113,12 +113,12 @@ func TestArmedNodesAreReadFromBSSAndNeverGuessed(t *testing.T) {
 		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpDrain, ncn.OpWipe} {
 			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}))
 		}
-		require.InDelta(t, 1, scrape(t, c)["nodes_armed"], 0)
+		require.InDelta(t, 1, scrapeMetrics(t, c)["nodes_armed"], 0)
 
 		world.Hang(fakes.Match{Op: fakes.BSSGet})
-		require.InDelta(t, 1, scrape(t, c)["nodes_armed"], 0, "a second scrape at once asks nobody")
+		require.InDelta(t, 1, scrapeMetrics(t, c)["nodes_armed"], 0, "a second scrape at once asks nobody")
 		time.Sleep(time.Minute)
-		values := scrape(t, c)
+		values := scrapeMetrics(t, c)
 		assert.NotContains(t, values, "nodes_armed")
 		assert.Subset(t, values, map[string]float64{"collector_success nodes_armed": 0, "collector_success jobs": 1})
 	})

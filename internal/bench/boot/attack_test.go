@@ -18,9 +18,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// attack opens connections from 127.0.0.9, which send half a request, or one and nothing more, and keeps them until standard
+// holdSlowConnections opens connections from 127.0.0.9, which send half a request, or one and nothing more, and keeps them until standard
 // input ends.
-func attack() error {
+func holdSlowConnections() error {
 	text := "GET /kickstart/ks.cfg HTTP/1.1\r\nHost: head\r\n"
 	if *halves {
 		for i := range 800 { // as much as the server reads, and much more in its memory
@@ -54,8 +54,8 @@ func attack() error {
 // attacker has processors of its own. Here the attackers get only the time that the server leaves, or the figures would tell how
 // they share the processors.
 func TestAttack(t *testing.T) {
-	s := start(t, "-boot.role=ours", "-boot.dir="+content(t), "-boot.perclient=64") // the default
-	get(t, "http://"+s.addr+"/kickstart/ks.cfg")                                    // a new file is served only after a second
+	s := startServer(t, "-boot.role=ours", "-boot.dir="+writeContent(t), "-boot.perclient=64") // the default
+	getBody(t, "http://"+s.addr+"/kickstart/ks.cfg")                                           // a new file is served only after a second
 	for _, wave := range []struct {
 		name      string
 		args      []string
@@ -70,17 +70,17 @@ func TestAttack(t *testing.T) {
 			opening.Go(func() { startNice(t, 19, append(wave.args, "-boot.role=attack", "-boot.addr="+s.addr)...) })
 		}
 		go func() { opening.Wait(); cancel() }()
-		t.Logf("bootsrv: %s: while they open, a node elsewhere is answered within %s", wave.name, s.probe(t, opened.Done()))
+		t.Logf("bootsrv: %s: while they open, a node elsewhere is answered within %s", wave.name, s.measureLatency(t, opened.Done()))
 		after, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		t.Logf("bootsrv: %s: then within %s; peak %.0f MiB", wave.name, s.probe(t, after.Done()), s.peak())
+		t.Logf("bootsrv: %s: then within %s; peak %.0f MiB", wave.name, s.measureLatency(t, after.Done()), s.peakRSS())
 	}
 }
 
 // TestFullQueue has a node ask behind 4,000 connections that the kernel has accepted and the server has not: the worst that an
 // attacker of any speed can do, because the queue holds 4,096 (listen(2)).
 func TestFullQueue(t *testing.T) {
-	s := start(t, "-boot.role=ours", "-boot.dir="+content(t), "-boot.perclient=64")
+	s := startServer(t, "-boot.role=ours", "-boot.dir="+writeContent(t), "-boot.perclient=64")
 	from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
 	for range *rounds {
 		require.NoError(t, s.cmd.Process.Signal(syscall.SIGSTOP))
@@ -94,7 +94,7 @@ func TestFullQueue(t *testing.T) {
 		}
 		node, err := net.Dial("tcp", s.addr)
 		require.NoError(t, err)
-		_, err = io.WriteString(node, "GET /ignition/"+uid(1)+" HTTP/1.1\r\nHost: head\r\n\r\n")
+		_, err = io.WriteString(node, "GET /ignition/"+nodeUID(1)+" HTTP/1.1\r\nHost: head\r\n\r\n")
 		require.NoError(t, err)
 		began := time.Now()
 		require.NoError(t, s.cmd.Process.Signal(syscall.SIGCONT))
@@ -108,8 +108,8 @@ func TestFullQueue(t *testing.T) {
 	}
 }
 
-// probe asks for a kickstart file on a new connection again and again until end, and tells how long that took.
-func (s server) probe(t *testing.T, end <-chan struct{}) string {
+// measureLatency asks for a kickstart file on a new connection again and again until end, and tells how long that took.
+func (s server) measureLatency(t *testing.T, end <-chan struct{}) string {
 	client := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	var times []time.Duration
 	for ; ; time.Sleep(10 * time.Millisecond) {

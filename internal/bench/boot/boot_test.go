@@ -62,9 +62,9 @@ func TestMain(m *testing.M) {
 	case "bare":
 		err = serveBare()
 	case "load":
-		err = load()
+		err = generateLoad()
 	case "attack":
-		err = attack()
+		err = holdSlowConnections()
 	default:
 		err = fmt.Errorf("no role %q", *role)
 	}
@@ -74,7 +74,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-func uid(n int) string { return fmt.Sprintf("n%06d", n) }
+func nodeUID(n int) string { return fmt.Sprintf("n%06d", n) }
 
 // serveOurs serves configs that are rendered for each node.
 func serveOurs() error {
@@ -82,7 +82,7 @@ func serveOurs() error {
 	list := make([]bootsrv.Node, *nodes)
 	for i := range list {
 		list[i] = bootsrv.Node{
-			Name: fmt.Sprintf("x%06d", i), UID: uid(i), Arch: "x86_64",
+			Name: fmt.Sprintf("x%06d", i), UID: nodeUID(i), Arch: "x86_64",
 			Addrs:      []netip.Addr{netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})},
 			Attributes: group,
 		}
@@ -112,7 +112,7 @@ func serveOurs() error {
 	if err := s.Warm(context.Background()); err != nil {
 		return err
 	}
-	return listen(s.HTTPServer(""), fmt.Sprintf("warm after %.1f s", time.Since(began).Seconds()))
+	return serveUntilEOF(s.HTTPServer(""), fmt.Sprintf("warm after %.1f s", time.Since(began).Seconds()))
 }
 
 // serveBare writes the same bytes with the same headers behind the same limits of net/http, and does nothing else.
@@ -123,7 +123,7 @@ func serveBare() error {
 	}
 	all := map[string]ready{}
 	for i := range *asked {
-		path := "/ignition/" + uid(i)
+		path := "/ignition/" + nodeUID(i)
 		resp, err := http.Get("http://" + *addr + path)
 		if err != nil {
 			return err
@@ -150,11 +150,11 @@ func serveBare() error {
 	})
 	srv := bootsrv.New(bootsrv.Config{}).HTTPServer("")
 	srv.Handler, srv.ConnContext, srv.ConnState = handler, nil, nil
-	return listen(srv, "")
+	return serveUntilEOF(srv, "")
 }
 
-// listen serves until standard input ends.
-func listen(srv *http.Server, note string) error {
+// serveUntilEOF serves until standard input ends.
+func serveUntilEOF(srv *http.Server, note string) error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
@@ -172,7 +172,7 @@ type server struct {
 	note string
 }
 
-func start(t *testing.T, args ...string) server {
+func startServer(t *testing.T, args ...string) server {
 	t.Helper()
 	return startNice(t, 0, args...)
 }
@@ -199,8 +199,8 @@ func startNice(t *testing.T, nice int, args ...string) server {
 	return server{cmd, at, note}
 }
 
-// peak is the most memory that the server ever had, in MiB (proc_pid_status(5), VmHWM).
-func (s server) peak() float64 {
+// peakRSS is the most memory that the server ever had, in MiB (proc_pid_status(5), VmHWM).
+func (s server) peakRSS() float64 {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.cmd.Process.Pid))
 	for line := range strings.Lines(string(text)) {
 		if rest, ok := strings.CutPrefix(line, "VmHWM:"); ok {
@@ -211,8 +211,8 @@ func (s server) peak() float64 {
 	return 0
 }
 
-// ask runs load against the server.
-func (s server) ask(t *testing.T, args ...string) loaded {
+// runLoad runs load against the server.
+func (s server) runLoad(t *testing.T, args ...string) loaded {
 	t.Helper()
 	self, err := os.Executable()
 	require.NoError(t, err)
@@ -223,8 +223,8 @@ func (s server) ask(t *testing.T, args ...string) loaded {
 	return l
 }
 
-// content writes what is served: the template of an Ignition config of 8 KiB, a kickstart file, and a package of 64 MiB.
-func content(t *testing.T) string {
+// writeContent writes what is served: the template of an Ignition config of 8 KiB, a kickstart file, and a package of 64 MiB.
+func writeContent(t *testing.T) string {
 	root := t.TempDir()
 	write := func(name string, data []byte) {
 		path := filepath.Join(root, name)
@@ -246,8 +246,8 @@ func content(t *testing.T) string {
 	return root
 }
 
-// nginx serves what ours serves, as files, with the log that is named. ok is false where there is no nginx.
-func nginx(t *testing.T, from server, root, log string) (s server, ok bool) {
+// startNginx serves what ours serves, as files, with the log that is named. ok is false where there is no nginx.
+func startNginx(t *testing.T, from server, root, log string) (s server, ok bool) {
 	path, err := exec.LookPath("nginx")
 	if err != nil {
 		path = "/usr/sbin/nginx"
@@ -261,8 +261,8 @@ func nginx(t *testing.T, from server, root, log string) (s server, ok bool) {
 	html := filepath.Join(home, "html")
 	require.NoError(t, os.MkdirAll(filepath.Join(html, "ignition"), 0o755))
 	for i := range *asked {
-		data := get(t, "http://"+from.addr+"/ignition/"+uid(i))
-		require.NoError(t, os.WriteFile(filepath.Join(html, "ignition", uid(i)), data, 0o644))
+		data := getBody(t, "http://"+from.addr+"/ignition/"+nodeUID(i))
+		require.NoError(t, os.WriteFile(filepath.Join(html, "ignition", nodeUID(i)), data, 0o644))
 	}
 	big, err := os.ReadFile(filepath.Join(root, "clientpkgs/tar/big.tar.gz"))
 	require.NoError(t, err)
@@ -310,7 +310,7 @@ http {
 	}
 }
 
-func get(t *testing.T, url string) []byte {
+func getBody(t *testing.T, url string) []byte {
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	require.NoError(t, err)
 	resp, err := http.DefaultClient.Do(req)
@@ -322,8 +322,8 @@ func get(t *testing.T, url string) []byte {
 	return data
 }
 
-// wrk returns requests and bytes a second, of random nodes or of one path.
-func (s server) wrk(t *testing.T, connections int, path string) (requests, bytes float64) {
+// runWrk returns requests and bytes a second, of random nodes or of one path.
+func (s server) runWrk(t *testing.T, connections int, path string) (requests, bytes float64) {
 	script := filepath.Join(t.TempDir(), "ask.lua")
 	lua := fmt.Sprintf("request = function() return wrk.format('GET', %q) end\n", path)
 	if path == "" {
@@ -347,81 +347,81 @@ func TestBoot(t *testing.T) {
 	if _, err := exec.LookPath("wrk"); err != nil {
 		t.Skip("wrk is not installed: bash internal/bench/install.sh")
 	}
-	root := content(t)
-	ours := start(t, "-boot.role=ours", "-boot.dir="+root)
+	root := writeContent(t)
+	ours := startServer(t, "-boot.role=ours", "-boot.dir="+root)
 	log := filepath.Join(t.TempDir(), "log")
-	audited := start(t, "-boot.role=ours", "-boot.dir="+root, "-boot.audit="+log)
-	bare := start(t, "-boot.role=bare", "-boot.addr="+ours.addr, "-boot.dir="+root)
-	plain, ok := nginx(t, ours, root, "off")
+	audited := startServer(t, "-boot.role=ours", "-boot.dir="+root, "-boot.audit="+log)
+	bare := startServer(t, "-boot.role=bare", "-boot.addr="+ours.addr, "-boot.dir="+root)
+	plain, ok := startNginx(t, ours, root, "off")
 	if !ok {
 		t.Skip("nginx is not installed: bash internal/bench/install.sh")
 	}
-	logged, _ := nginx(t, ours, root, log+".nginx")
+	logged, _ := startNginx(t, ours, root, log+".nginx")
 	var speed float64
 	t.Run("config", func(t *testing.T) {
 		servers, small := []server{ours, bare, plain, audited, logged}, make([][]float64, 5)
 		for range turns * *rounds {
 			for i, s := range servers {
-				n, _ := s.wrk(t, 32, "")
+				n, _ := s.runWrk(t, 32, "")
 				small[i] = append(small[i], n)
 			}
 		}
 		const what = "8 KiB config of one of 1,000 nodes, 32 connections"
-		tell(t, what, "requests/s", []string{"bootsrv", "net/http", "nginx without a log"}, small[:3], 1)
-		tell(t, what, "requests/s", []string{"bootsrv with an audit", "nginx with a log"}, small[3:], 1)
-		speed = median(small[0])
+		logComparison(t, what, "requests/s", []string{"bootsrv", "net/http", "nginx without a log"}, small[:3], 1)
+		logComparison(t, what, "requests/s", []string{"bootsrv with an audit", "nginx with a log"}, small[3:], 1)
+		speed = medianOf(small[0])
 	})
 	t.Run("file", func(t *testing.T) {
 		big := make([][]float64, 3)
 		for range turns * *rounds {
-			_, b := ours.wrk(t, 4, "/install/client/download/tar/big.tar.gz")
+			_, b := ours.runWrk(t, 4, "/install/client/download/tar/big.tar.gz")
 			big[0] = append(big[0], b)
-			_, b = bare.wrk(t, 4, "/big.tar.gz")
+			_, b = bare.runWrk(t, 4, "/big.tar.gz")
 			big[1] = append(big[1], b)
-			_, b = plain.wrk(t, 4, "/big.tar.gz")
+			_, b = plain.runWrk(t, 4, "/big.tar.gz")
 			big[2] = append(big[2], b)
 		}
-		tell(t, "64 MiB file, 4 connections", "MB/s", []string{"bootsrv", "net/http", "nginx"}, big, 1e6)
+		logComparison(t, "64 MiB file, 4 connections", "MB/s", []string{"bootsrv", "net/http", "nginx"}, big, 1e6)
 	})
 	t.Run("open", func(t *testing.T) {
 		if speed == 0 {
-			speed, _ = ours.wrk(t, 32, "")
+			speed, _ = ours.runWrk(t, 32, "")
 		}
 		half := int(speed / 2)
 		for range *rounds {
-			l := ours.ask(t, "-boot.rate="+strconv.Itoa(half), "-boot.lasts=5s", "-boot.clients=64")
+			l := ours.runLoad(t, "-boot.rate="+strconv.Itoa(half), "-boot.lasts=5s", "-boot.clients=64")
 			t.Logf("bootsrv: open loop of %d requests/s: %.0f/s served, p50 %.2f ms, p99 %.2f ms", half, l.PerSecond, l.P50, l.P99)
 		}
 	})
-	t.Logf("bootsrv: peak %.0f MiB with 1,000 nodes", ours.peak())
+	t.Logf("bootsrv: peak %.0f MiB with 1,000 nodes", ours.peakRSS())
 }
 
 // TestManyNodes has many nodes known.
 func TestManyNodes(t *testing.T) {
-	root := content(t)
-	few := start(t, "-boot.role=ours", "-boot.dir="+root)
-	lots := start(t, "-boot.role=ours", "-boot.dir="+root, "-boot.nodes="+strconv.Itoa(*many))
+	root := writeContent(t)
+	few := startServer(t, "-boot.role=ours", "-boot.dir="+root)
+	lots := startServer(t, "-boot.role=ours", "-boot.dir="+root, "-boot.nodes="+strconv.Itoa(*many))
 	t.Logf("bootsrv: %d nodes: %s", *many, lots.note)
 	var speed [3][]float64
 	all := "-boot.nodes=" + strconv.Itoa(*many)
 	for range *rounds {
-		speed[0] = append(speed[0], few.ask(t, "-boot.lasts=4s").PerSecond)
-		speed[1] = append(speed[1], lots.ask(t, all, "-boot.lasts=4s").PerSecond)
-		speed[2] = append(speed[2], lots.ask(t, all, "-boot.asked="+strconv.Itoa(*many)).PerSecond)
+		speed[0] = append(speed[0], few.runLoad(t, "-boot.lasts=4s").PerSecond)
+		speed[1] = append(speed[1], lots.runLoad(t, all, "-boot.lasts=4s").PerSecond)
+		speed[2] = append(speed[2], lots.runLoad(t, all, "-boot.asked="+strconv.Itoa(*many)).PerSecond)
 	}
-	tell(t, "closed loop, 32 connections", "requests/s", []string{
+	logComparison(t, "closed loop, 32 connections", "requests/s", []string{
 		"1,000 known", fmt.Sprintf("%d known, 1,000 asking", *many), fmt.Sprintf("all %d once in random order", *many),
 	}, speed[:], 1)
-	t.Logf("bootsrv: peak %.0f MiB with %d nodes", lots.peak(), *many)
+	t.Logf("bootsrv: peak %.0f MiB with %d nodes", lots.peakRSS(), *many)
 }
 
-func median(list []float64) float64 {
+func medianOf(list []float64) float64 {
 	list = slices.Sorted(slices.Values(list))
 	return list[len(list)/2]
 }
 
-// tell logs what was measured, and the median of how the first did in comparison with each other one, turn by turn.
-func tell(t *testing.T, what, unit string, names []string, figures [][]float64, per float64) {
+// logComparison logs what was measured, and the median of how the first did in comparison with each other one, turn by turn.
+func logComparison(t *testing.T, what, unit string, names []string, figures [][]float64, per float64) {
 	for i, name := range names {
 		var all []string
 		for _, f := range figures[i] {
@@ -433,7 +433,7 @@ func tell(t *testing.T, what, unit string, names []string, figures [][]float64, 
 			for turn, f := range figures[i] {
 				ratios = append(ratios, figures[0][turn]/f)
 			}
-			line += fmt.Sprintf("; %s is at %.2f of it", names[0], median(ratios))
+			line += fmt.Sprintf("; %s is at %.2f of it", names[0], medianOf(ratios))
 		}
 		t.Log(line)
 	}

@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-// load asks a server for nodes' configs over kept connections, and prints what it measured: all of them once in random
+// generateLoad asks a server for nodes' configs over kept connections, and prints what it measured: all of them once in random
 // order, or for a time; as fast as answers come (closed loop), or at a rate that does not wait for answers (open loop).
-func load() error {
+func generateLoad() error {
 	l := loader{addr: *addr, nodes: *nodes, asked: *asked, rate: *rate}
 	l.order = rand.New(rand.NewPCG(1, 2)).Perm(l.nodes)[:l.asked]
 	if l.rate == 0 && *lasts == 0 {
@@ -35,7 +35,7 @@ func load() error {
 	times := make([][]time.Duration, *clients)
 	var wg sync.WaitGroup
 	for i := range errs {
-		wg.Go(func() { times[i], errs[i] = l.client() })
+		wg.Go(func() { times[i], errs[i] = l.runClient() })
 	}
 	wg.Wait()
 	took := time.Since(l.began)
@@ -70,7 +70,7 @@ type loader struct {
 	next         atomic.Int64
 }
 
-func (l *loader) client() (times []time.Duration, err error) {
+func (l *loader) runClient() (times []time.Duration, err error) {
 	conn, err := net.Dial("tcp", l.addr)
 	if err != nil {
 		return nil, err
@@ -88,11 +88,11 @@ func (l *loader) client() (times []time.Duration, err error) {
 			due = l.began.Add(time.Duration(float64(i) / float64(l.rate) * 1e9))
 			time.Sleep(time.Until(due))
 		}
-		request = fmt.Appendf(request[:0], "GET /ignition/%s HTTP/1.1\r\nHost: head\r\n\r\n", uid(l.order[i%int64(l.asked)]))
+		request = fmt.Appendf(request[:0], "GET /ignition/%s HTTP/1.1\r\nHost: head\r\n\r\n", nodeUID(l.order[i%int64(l.asked)]))
 		if _, err := conn.Write(request); err != nil {
 			return nil, err
 		}
-		if err := answer(answers); err != nil {
+		if err := readResponse(answers); err != nil {
 			return nil, err
 		}
 		times = append(times, time.Since(due))
@@ -101,8 +101,8 @@ func (l *loader) client() (times []time.Duration, err error) {
 
 var contentLength = []byte("Content-Length: ")
 
-// answer reads one answer, which must be 200 and tell its length.
-func answer(r *bufio.Reader) error {
+// readResponse reads one answer, which must be 200 and tell its length.
+func readResponse(r *bufio.Reader) error {
 	line, err := r.ReadSlice('\n')
 	if err != nil {
 		return err

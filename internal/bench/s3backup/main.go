@@ -24,19 +24,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// orders are what standard input holds, as JSON.
-type orders struct {
+// request are what standard input holds, as JSON.
+type request struct {
 	Addr, Dir, Path, Cipher        string // Dir has the key and known_hosts; Path is backed up, relative to /
 	Endpoint, Bucket, User, Secret string
 }
 
 // Credential answers for the store.
-func (o orders) Credential(context.Context, string) (lifecycle.Credential, error) {
+func (o request) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Username: o.User, Password: lifecycle.NewSecret(o.Secret)}, nil
 }
 
-// answer is what standard output gets.
-type answer struct {
+// result is what standard output gets.
+type result struct {
 	Bytes               int64   // of the plain tar
 	Put                 float64 // seconds that the same files take into the store alone
 	PutWork, StreamWork float64 // seconds of all cores, for all programs
@@ -47,13 +47,13 @@ type answer struct {
 func main() {
 	profile := flag.String("profile", "", "file for a processor profile")
 	flag.Parse()
-	if err := obey(*profile); err != nil {
+	if err := handleRequest(*profile); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// obey reads the orders, and answers.
-func obey(profile string) error {
+// handleRequest reads the orders, and answers.
+func handleRequest(profile string) error {
 	if profile != "" {
 		f, err := os.Create(profile)
 		if err != nil {
@@ -64,19 +64,19 @@ func obey(profile string) error {
 		}
 		defer pprof.StopCPUProfile()
 	}
-	var o orders
+	var o request
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
 		return err
 	}
-	a, err := run(o)
+	a, err := runBackup(o)
 	if err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(a)
 }
 
-// run takes the backup through the node's own script, as ncn.Backup does.
-func run(o orders) (a answer, err error) {
+// runBackup takes the backup through the node's own script, as ncn.Backup does.
+func runBackup(o request) (a result, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	runner := sshrun.New(sshrun.Config{KeyFile: o.Dir + "/id", KnownHosts: o.Dir + "/known_hosts", Ciphers: []string{o.Cipher}})
@@ -105,11 +105,11 @@ func run(o orders) (a answer, err error) {
 	if _, err := backup.Verify(ctx, store, prefix); err != nil {
 		return a, err
 	}
-	a = answer{
+	a = result{
 		Bytes: m.Bytes, Put: put, PutWork: busy - idle, StreamWork: worked - busy,
 		Stream: created.Sub(began).Seconds(), ReadBack: time.Since(created).Seconds(),
 	}
-	a.PeakMiB, err = peak()
+	a.PeakMiB, err = peakRSS()
 	return a, errors.Join(err, backup.Remove(ctx, store, prefix))
 }
 
@@ -135,8 +135,8 @@ func putAlone(ctx context.Context, store backup.Store, dir string) (seconds floa
 	return seconds, errors.Join(err, store.Delete(ctx, key))
 }
 
-// peak is the most memory that this process ever had, in MiB (proc_pid_status(5), VmHWM).
-func peak() (float64, error) {
+// peakRSS is the most memory that this process ever had, in MiB (proc_pid_status(5), VmHWM).
+func peakRSS() (float64, error) {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		return 0, err

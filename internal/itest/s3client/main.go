@@ -17,8 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup/s3store"
 )
 
-// orders are what standard input holds, as JSON.
-type orders struct {
+// request are what standard input holds, as JSON.
+type request struct {
 	Endpoint, Bucket, Key string
 	Size                  int64 // bytes; what comes after is never given, when Hang is set
 	Hang                  bool
@@ -26,7 +26,7 @@ type orders struct {
 }
 
 // Credential answers for the store.
-func (o orders) Credential(context.Context, string) (lifecycle.Credential, error) {
+func (o request) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Username: o.User, Password: lifecycle.NewSecret(o.Password)}, nil
 }
 
@@ -37,14 +37,14 @@ func main() {
 }
 
 func run() error {
-	var o orders
+	var o request
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
 		return err
 	}
 	store := s3store.New(s3store.Config{Endpoint: o.Endpoint, Bucket: o.Bucket, PathStyle: true, PlainHTTP: true, Credentials: o})
 	var stream io.Reader = io.LimitReader(rand.NewChaCha8([32]byte{1}), o.Size)
 	if o.Hang {
-		stream = io.MultiReader(stream, hang{})
+		stream = io.MultiReader(stream, blockingReader{})
 	}
 	began := time.Now()
 	if err := store.Put(context.Background(), o.Key, stream); err != nil {
@@ -63,7 +63,7 @@ func run() error {
 	return json.NewEncoder(os.Stdout).Encode(map[string]any{"peakKiB": peak, "seconds": took.Seconds()})
 }
 
-// hang is a stream that yields nothing more.
-type hang struct{}
+// blockingReader is a stream that yields nothing more.
+type blockingReader struct{}
 
-func (hang) Read([]byte) (int, error) { select {} }
+func (blockingReader) Read([]byte) (int, error) { select {} }

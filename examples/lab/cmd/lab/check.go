@@ -16,8 +16,8 @@ type checkFlags struct {
 	Dir string `help:"Directory of the running lab." required:"" type:"path" placeholder:"DIR"`
 }
 
-// check asks a running lab which invariants were broken, and returns an error if any was.
-func (f *checkFlags) check(ctx context.Context, out io.Writer) error {
+// checkInvariants asks a running lab which invariants were broken, and returns an error if any was.
+func (f *checkFlags) checkInvariants(ctx context.Context, out io.Writer) error {
 	s, err := site.Load(filepath.Join(f.Dir, "site.yaml"))
 	if err != nil {
 		return err

@@ -21,7 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-type flags struct {
+type serveFlags struct {
 	Dir       string        `help:"Directory for the lab's files." required:"" type:"path" placeholder:"DIR"`
 	BSS       string        `name:"bss" help:"Dump of a site's boot parameters; needs --sls." type:"existingfile" placeholder:"FILE"`
 	SLS       string        `name:"sls" help:"Dump of a site's management nodes." type:"existingfile" placeholder:"FILE"`
@@ -38,16 +38,16 @@ type flags struct {
 
 func main() {
 	var commands struct {
-		Serve flags      `cmd:"" default:"withargs" help:"Run the lab until Ctrl-C. This is the default command."`
+		Serve serveFlags `cmd:"" default:"withargs" help:"Run the lab until Ctrl-C. This is the default command."`
 		Check checkFlags `cmd:"" help:"Ask a running lab whether an invariant of the library was broken."`
 	}
 	parsed := kong.Parse(&commands, kong.Description("Runs a cluster on loopback to try things on."))
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
 	if parsed.Command() == "check" {
-		err = commands.Check.check(ctx, os.Stdout)
+		err = commands.Check.checkInvariants(ctx, os.Stdout)
 	} else {
-		err = commands.Serve.serve(ctx, os.Stdout, os.Stderr)
+		err = commands.Serve.serveLab(ctx, os.Stdout, os.Stderr)
 	}
 	stop()
 	if err != nil {
@@ -56,8 +56,8 @@ func main() {
 	}
 }
 
-// serve runs the lab until ctx ends.
-func (f *flags) serve(ctx context.Context, out, log io.Writer) error {
+// serveLab runs the lab until ctx ends.
+func (f *serveFlags) serveLab(ctx context.Context, out, log io.Writer) error {
 	level := slog.LevelWarn
 	if f.Verbose {
 		level = slog.LevelInfo

@@ -20,12 +20,12 @@ func TestLab(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	dir := t.TempDir()
-	f := flags{Dir: filepath.Join(dir, "lab"), Workers: 1, Speed: 100, ReadyFile: filepath.Join(dir, "ready")}
+	f := serveFlags{Dir: filepath.Join(dir, "lab"), Workers: 1, Speed: 100, ReadyFile: filepath.Join(dir, "ready")}
 	read, write := io.Pipe()
 	ended := make(chan error, 1)
 	var log bytes.Buffer
 	go func() {
-		err := f.serve(ctx, write, &log)
+		err := f.serveLab(ctx, write, &log)
 		ended <- err
 		_ = write.CloseWithError(io.EOF)
 	}()
@@ -43,15 +43,15 @@ func TestLab(t *testing.T) {
 	require.Len(t, nodes, 1)
 
 	check := checkFlags{Dir: f.Dir}
-	require.NoError(t, check.check(ctx, io.Discard))
+	require.NoError(t, check.checkInvariants(ctx, io.Discard))
 	require.NoError(t, bss.Arm(ctx, s.NCN.BSS, nodes[0].XName))
 	var verdict bytes.Buffer
-	require.Error(t, check.check(ctx, &verdict), "the node was left armed")
+	require.Error(t, check.checkInvariants(ctx, &verdict), "the node was left armed")
 	require.Contains(t, verdict.String(), "I7")
 
 	interrupt()
 	require.NoError(t, <-ended)
-	require.Error(t, check.check(t.Context(), io.Discard), "the lab has ended")
+	require.Error(t, check.checkInvariants(t.Context(), io.Discard), "the lab has ended")
 	ready, err := os.ReadFile(f.ReadyFile)
 	require.NoError(t, err)
 	require.Equal(t, filepath.Join(f.Dir, "site.yaml"), strings.TrimSpace(string(ready)))
