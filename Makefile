@@ -11,15 +11,11 @@ TESTFLAGS ?= -v
 # Optional: a directory with third-party dumps of a real system in data/. Without it, their tests are skipped.
 export LIFECYCLE_SHARED
 
-.PHONY: demo demo-quick page test test-all release seeds mutants sim itest vm vm-mutants cluster lint tidy tidy-check bench fuzz
+.PHONY: demo page test test-all release seeds mutants sim itest vm vm-mutants cluster lint tidy tidy-check bench fuzz
 
-## demo: upgrade all nodes of a cluster on loopback, and look at what was left
+## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
 	@bash examples/demo.sh
-
-## demo-quick: rebuild three of its workers only
-demo-quick:
-	@bash examples/demo.sh quick
 
 ## page: follow an upgrade of the lab in a browser
 page:

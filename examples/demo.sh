@@ -1,98 +1,169 @@
 #!/usr/bin/env bash
-# The demo: a cluster on loopback, all its nodes upgraded, the program killed in the middle and continued. "demo.sh quick" rebuilds
-# three workers instead. With BSS and SLS set to dumps of a real system, or LIFECYCLE_SHARED to a folder that has them, the cluster is that one.
+# The demo upgrades all nodes of a simulated cluster, kills ncnctl halfway, continues the job, and
+# verifies the result. It prints a summary, and the full log if anything fails.
+#
+# To simulate a real system, set BSS and SLS to its dumps, or LIFECYCLE_SHARED to a directory that
+# has them in data/.
 set -euo pipefail
 cd "$(dirname "$0")"
+
+max_lines=120
 dir=$(mktemp -d)
-lab='' run=''
+log=$dir/full.log
+lab='' run='' follower=''
+touch "$log"
+
 cleanup() {
+  local status=$?
   [ -z "$run" ] || kill -9 "$run" 2>/dev/null || true
+  [ -z "$follower" ] || wait "$follower" 2>/dev/null || true
   [ -z "$lab" ] || { kill "$lab" 2>/dev/null && wait "$lab" 2>/dev/null; } || true
+  if [ "$status" -ne 0 ] && [ "$status" -ne 130 ]; then
+    printf '\n== Full log\n%s\n\nTHE DEMO FAILED. The full log is above.\n' "$(cat "$log")" >&2
+  fi
   rm -rf "$dir"
 }
 trap cleanup EXIT
+trap 'exit 130' INT TERM
 
-say() { printf '\n== %s\n' "$*"; }
-until_true() { # seconds what command...
-  local end=$((SECONDS + $1)) what=$2
+fail() { echo "demo: $*" | tee -a "$log" >&2; exit 1; }
+
+# show prints its input as part of the summary, whose lines are counted.
+show() { tee -a "$dir/summary"; }
+say() { printf '\n== %s\n' "$*" | tee -a "$log" | show; }
+
+# logged COMMAND... copies the command's output to the log.
+logged() { "$@" 2>>"$log" | tee -a "$log"; }
+
+# await PID WHAT COMMAND... polls until the command succeeds, and fails if the process ends first.
+await() {
+  local pid=$1 what=$2 deadline=$((SECONDS + 600))
   shift 2
   until "$@" >/dev/null 2>&1; do
-    [ $SECONDS -lt $end ] || { echo "gave up waiting for $what" >&2; exit 1; }
+    kill -0 "$pid" 2>/dev/null || fail "process $pid ended while the demo waited for $what"
+    [ $SECONDS -lt $deadline ] || fail "timed out waiting for $what"
     sleep 0.05
   done
 }
 
-say 'compiling'
+# follow reads ncnctl's progress. It prints each node that is done, and the main steps of $victim.
+# On a terminal, it also draws a bar for each running node.
+follow() {
+  local step='^[0-9:]{8} ([^ ]+) ([0-9]+)/([0-9]+) ([^:]+): (.*)' ended='^[0-9:]{8} ([^ ]+) done, (.*)'
+  local main_steps=' backup drain etcd-leave wipe power-off remove etcd-join power-on restore validate '
+  local cells='####################....................'
+  local line node text bar bars=() kept drawn=0 live='' previous=''
+  if [ -t 1 ] && [ "${TERM-}" != dumb ]; then live=1; fi
+  while IFS= read -r line; do
+    echo "$line" >>"$log"
+    text='' bar=''
+    if [[ $line =~ $step ]]; then
+      local m=("${BASH_REMATCH[@]}")
+      node=${m[1]}
+      printf -v bar '%-15s [%s] %2d/%d %s' "$node" "${cells:20 - 20 * m[2] / m[3]:20}" "${m[2]}" "${m[3]}" "${m[4]}"
+      if [ "$node" = "$victim" ] && [ "${m[4]}" != "$previous" ]; then
+        previous=${m[4]}
+        [[ $main_steps != *" $previous "* ]] || printf -v text '%-15s %2d/%d %s: %s' "${m[@]:1}"
+      fi
+    elif [[ $line =~ $ended ]]; then
+      node=${BASH_REMATCH[1]}
+      printf -v text '%-15s done in %s' "$node" "${BASH_REMATCH[2]}"
+    else
+      continue
+    fi
+    [ "$drawn" -eq 0 ] || printf '\033[%dF\033[J' "$drawn"
+    [ -z "$text" ] || echo "$text" | show
+    [ -n "$live" ] || continue
+    kept=()
+    for line in ${bars[@]+"${bars[@]}"}; do
+      if [ "${line%% *}" = "$node" ]; then line=$bar bar=''; fi
+      [ -z "$line" ] || kept+=("$line")
+    done
+    bars=(${kept[@]+"${kept[@]}"} ${bar:+"$bar"})
+    drawn=${#bars[@]}
+    [ "$drawn" -eq 0 ] || printf '%s\n' "${bars[@]}"
+  done
+  [ "$drawn" -eq 0 ] || printf '\033[%dF\033[J' "$drawn"
+}
+
+ncnctl() { "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "$@"; }
+
+# start_ncnctl ARG... runs ncnctl in the background, and wait_ncnctl returns its exit status.
+start_ncnctl() {
+  follow <"$dir/progress" &
+  follower=$!
+  "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "$@" >"$dir/progress" 2>&1 &
+  run=$!
+}
+wait_ncnctl() {
+  local status=0
+  wait "$run" 2>/dev/null || status=$?
+  run=''
+  wait "$follower" || status=$?
+  follower=''
+  return "$status"
+}
+
+# is_powering_off NODE reports whether the journal has the intent to turn the node off.
+is_powering_off() {
+  grep -l "\"target\":\"$1\"" "$dir"/lab/journal/runs/*.jsonl | xargs grep -q '"type":"intent".*"step":"power-off"'
+}
+
+# lowest_tolerance ROLE prints how many more nodes could have failed at the worst moment.
+lowest_tolerance() {
+  grep '"what":"tolerates"' "$dir/lab/wire.jsonl" | grep -o "\"$1\":[0-9-]*" | cut -d: -f2 | sort -n | sed -n 1p
+}
+
+say 'Compiling ncnctl and the lab (the first time takes a few minutes)'
 mkdir "$dir/bin"
-go build -o "$dir/bin/" ./ncnctl ./lab/cmd/lab
+mkfifo "$dir/progress"
+go build -o "$dir/bin/" ./ncnctl ./lab/cmd/lab >>"$log" 2>&1
 
 data=${LIFECYCLE_SHARED:+$LIFECYCLE_SHARED/data}
 BSS=${BSS:-${data:+$data/bss-bootparameters.json}} SLS=${SLS:-${data:+$data/sls-management-ncns.json}}
-dumps=()
+lab_flags=(--dir "$dir/lab" --ready-file "$dir/ready")
 if [ -n "$BSS" ] && [ -n "$SLS" ]; then
-  dumps=(--bss "$BSS" --sls "$SLS")
-  say "starting the lab: a cluster on loopback, from the documents of a real system"
+  lab_flags+=(--bss "$BSS" --sls "$SLS")
+  say 'Starting the lab: a simulated cluster on loopback, from the dumps of a real system'
 else
-  say "starting the lab: a cluster on loopback"
+  say 'Starting the lab: a simulated cluster on loopback'
 fi
 began=$SECONDS
-"$dir/bin/lab" --dir "$dir/lab" --ready-file "$dir/ready" "${dumps[@]}" >"$dir/lab.log" 2>&1 &
+"$dir/bin/lab" "${lab_flags[@]}" >>"$log" 2>&1 &
 lab=$!
-until_true 20 'the lab' test -e "$dir/ready"
+await "$lab" 'the lab' test -e "$dir/ready"
 
-ctl() { "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "$@"; }
-image=ncn-images/k8s:0.1.110
-docs=$dir/lab/docs-csm-latest.noarch.rpm
-# A node's run has begun to turn it off.
-off() { grep -l "\"target\":\"$1\"" "$dir"/lab/journal/runs/*.jsonl | xargs grep -q '"type":"intent".*"step":"power-off"'; }
-kill_while_off() {
-  until_true 150 "$1 to be turned off" off "$1"
-  say "kill -9, while $1 is being turned off"
-  kill -9 "$run"
-  wait "$run" 2>/dev/null || true
-  run=''
-}
+victim=ncn-m002
+nodes=$(logged ncnctl nodes | grep -c '^ncn-')
+upgrade=(upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113
+  --docs "$dir/lab/docs-csm-latest.noarch.rpm" --width 2)
 
-least() { grep '"what":"tolerates"' "$dir/lab/wire.jsonl" | grep -o "\"$1\":[0-9-]*" | cut -d: -f2 | sort -n | head -1; }
+say "ncnctl upgrade --all --dry-run: the plan for $nodes nodes (excerpt for $victim)"
+logged ncnctl "${upgrade[@]}" --dry-run |
+  awk -v node="$victim" '/^$/ { rest = 1 } /^[^ ]/ { other = /^ncn-/ && $1 != node } !rest && !other' | show
 
-three_workers() {
-  say 'what a drain of ncn-w002 would do'
-  ctl drain ncn-w002 --dry-run
-  say 'rebuilding three workers'
-  "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" rebuild 'ncn-w[001-003]' --image $image --docs "$docs" --confirm lab:3 &
-  run=$!
-  kill_while_off ncn-w002
-  ctl jobs
-  say 'ncnctl continue ncn-w002'
-  ctl continue ncn-w002
-}
+say "ncnctl upgrade --all: two workers at once (with the main steps of $victim)"
+start_ncnctl "${upgrade[@]}" --confirm "lab:$nodes"
+await "$run" "$victim to be turned off" is_powering_off "$victim"
+{ kill -9 "$run" && wait_ncnctl; } 2>/dev/null || true
+say "kill -9 ncnctl, while $victim is being turned off"
+logged ncnctl jobs | show
 
-whole_cluster() {
-  local nodes
-  nodes=$(ctl nodes | grep -c '^ncn-')
-  local upgrade=(upgrade --all --image $image --storage-image ncn-images/ceph:0.1.113 --docs "$docs" --width 2)
-  say "what an upgrade of $nodes nodes would do"
-  ctl "${upgrade[@]}" --dry-run
-  say 'upgrading them, two workers at once'
-  "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "${upgrade[@]}" --confirm "lab:$nodes" &
-  run=$!
-  kill_while_off ncn-m002
-  say 'ncnctl continue ncn-m002'
-  ctl continue ncn-m002
-  say 'what the nodes run'
-  ctl nodes | awk '{ print } /^ncn-/ && $5 !~ /k8s\/0.1.110$|ceph\/0.1.113$/ { old = 1 } END { exit old }'
-  say 'how many more nodes might have failed at the worst moment'
-  printf '%6d  masters, before etcd had lost its quorum\n%6d  storage nodes, before Ceph had fallen below its minimum\n' "$(least masters)" "$(least storage)"
-}
+say "ncnctl continue $victim: a new process resumes the job from its journal"
+start_ncnctl continue "$victim"
+wait_ncnctl || fail 'ncnctl continue failed'
 
-if [ "${1:-}" = quick ]; then three_workers; else whole_cluster; fi
+say 'ncnctl nodes: every node runs the new image'
+logged ncnctl nodes | tee "$dir/nodes" | show
+[ "$(grep -cE '^ncn-.*(k8s/0.1.110|ceph/0.1.113)' "$dir/nodes")" = "$nodes" ] || fail 'a node runs an old image'
 
-say 'what was done'
-ctl jobs
+say 'Further failures that the cluster could have survived at the worst moment'
+printf '%6d  masters (etcd quorum)\n%6d  storage nodes (Ceph minimum)\n' \
+  "$(lowest_tolerance masters)" "$(lowest_tolerance storage)" | show
 
-say 'what the lab saw on the wire'
+say 'What the lab saw on the wire'
 while IFS='|' read -r what pattern; do
-  printf '%6d  %s\n' "$(grep -c "$pattern" "$dir/lab/wire.jsonl" || true)" "$what"
+  printf '%6d  %s\n' "$(grep -c "$pattern" "$dir/lab/wire.jsonl" || true)" "$what" | show
 done <<'EOF'
 IPMI sessions (RAKP)|"what":"session opened"
 chassis commands|"what":"chassis command"
@@ -102,12 +173,16 @@ commands over SSH|"what":"exec"
 writes of boot parameters|"method":"PATCH","path":"/apis/bss/
 images pulled on workers|"command":"ncn.pull-image","exit":{"status":0
 nodes cordoned|"unschedulable":true
-evictions asked for|"what":"create pods/eviction"
+eviction requests|"what":"create pods/eviction"
 nodes removed from Kubernetes|"what":"delete nodes"
-questions to CFS|"path":"/apis/cfs/
+requests to CFS|"path":"/apis/cfs/
 installations of an operating system|"what":"installed"
 EOF
 
-say 'the invariants'
-"$dir/bin/lab" check --dir "$dir/lab"
-echo "the demo took $((SECONDS - began)) s after compilation"
+say 'lab check: the safety invariants'
+logged "$dir/bin/lab" check --dir "$dir/lab" | show
+echo "The demo took $((SECONDS - began)) s after compilation." | show
+
+# The summary has two lines for each node, so only a large system may exceed the limit.
+lines=$(wc -l <"$dir/summary")
+[ "$lines" -le "$max_lines" ] || [ "$nodes" -gt 12 ] || fail "the summary has $lines lines; the limit is $max_lines"
