@@ -227,7 +227,7 @@ func TestConformance(t *testing.T) {
 			return overTLS(t, l, e)
 		},
 	}
-	if curl, err := exec.LookPath("curl"); err == nil {
+	if curl, err := exec.LookPath("curl"); err == nil && !testing.Short() {
 		ca := filepath.Join(t.TempDir(), "ca.pem")
 		require.NoError(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: l.tls.Certificate().Raw}), 0o600))
 		for name, base := range map[string]string{"curl": "http://" + l.addr, "curl over TLS": l.tls.URL} {

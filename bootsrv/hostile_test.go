@@ -537,6 +537,9 @@ func TestHostileClientLimit(t *testing.T) {
 
 // TestHostileGuessing guesses the password from one address, from many, and from many that are invented.
 func TestHostileGuessing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("sends thousands of requests")
+	}
 	for _, tt := range []struct {
 		name    string
 		trusted bool

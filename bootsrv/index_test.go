@@ -222,6 +222,9 @@ func TestIndexLooksUpWithoutAllocation(t *testing.T) {
 
 // 100,000 nodes with all kinds of keys, and what the index adds to them.
 func TestIndexMemory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("indexes a large inventory")
+	}
 	heap := func() int64 {
 		runtime.GC()
 		var m runtime.MemStats

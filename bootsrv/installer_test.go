@@ -38,8 +38,7 @@ func newBench(t *testing.T, release string, stubs ...string) *bench {
 		require.NoError(t, os.WriteFile(filepath.Join(b.root, "etc/os-release"), []byte(release), 0o644))
 	}
 	for _, tool := range []string{"sh", "sed", "tr", "head", "mktemp", "rm", "mv", "grep", "gzip", "tar", "cat"} {
-		path, err := exec.LookPath(tool)
-		require.NoError(t, err)
+		path := mustFind(t, tool)
 		require.NoError(t, os.Symlink(path, filepath.Join(b.bin, tool)))
 	}
 	b.stub(t, "sleep", "")
@@ -61,8 +60,7 @@ func (b *bench) stub(t *testing.T, name, text string) {
 // real makes a command of the machine found.
 func (b *bench) real(t *testing.T, name string) {
 	t.Helper()
-	path, err := exec.LookPath(name)
-	require.NoError(t, err)
+	path := mustFind(t, name)
 	require.NoError(t, os.Symlink(path, filepath.Join(b.bin, name)))
 }
 
@@ -196,10 +194,13 @@ func TestInstallerSonic(t *testing.T) {
 	require.Contains(t, b.called(t), "cpu=x86_64&os=sonic&pkg=deb")
 }
 
+// mustFind returns the path of a program, or skips the test.
 func mustFind(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
-	require.NoError(t, err)
+	if err != nil {
+		t.Skipf("%s is not installed", name)
+	}
 	return path
 }
 
@@ -370,10 +371,8 @@ func TestInstallerDiskFull(t *testing.T) {
 	script, _ := fetch(t, web.URL+"/install/client/installer?pkg=tar")
 	b := newBench(t, "")
 	b.real(t, "curl")
-	gz, err := exec.LookPath("gzip")
-	require.NoError(t, err)
-	hd, err := exec.LookPath("head")
-	require.NoError(t, err)
+	gz := mustFind(t, "gzip")
+	hd := mustFind(t, "head")
 	require.NoError(t, os.Remove(filepath.Join(b.bin, "gzip")))
 	require.NoError(t, os.WriteFile(filepath.Join(b.bin, "gzip"), []byte("#!/bin/sh\ncase $1 in -dc) "+gz+" -dc \"$2\" | "+hd+" -c 8192; echo 'gzip: No space left on device' >&2; exit 1;; esac\nexec "+gz+" \"$@\"\n"), 0o755))
 	out, err := b.run(t, script, "INSTALL_ROOT="+b.root)

@@ -21,6 +21,9 @@ import (
 
 // 100 MiB of unknown length take no more memory than was promised, in the middle of many parts too.
 func TestMemory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("uploads a large object")
+	}
 	srv := newFakeS3(t, dialect{}, false)
 	cfg := newTestConfig(t, srv)
 	cfg.Concurrency = 3

@@ -15,6 +15,9 @@ import (
 
 // Where BMCs speak both, a rebuild uses Redfish alone: nothing of it is seen over IPMI.
 func TestRebuildOverRedfish(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	const target = "ncn-w001"
 	l, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000, Redfish: true})
 	require.Equal(t, []site.Protocol{site.Redfish, site.IPMI}, s.File.BMCs.Protocols)

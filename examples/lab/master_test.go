@@ -14,6 +14,9 @@ import (
 
 // A program that knows only the site file rebuilds the first master over the wire, etcd included.
 func TestRebuildMasterOverTheWire(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	l, err := lab.Start(t.Context(), lab.Config{Dir: t.TempDir(), Masters: 3, Workers: 1})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, l.Close()) }()

@@ -46,6 +46,9 @@ func requireExit(t *testing.T, l *lab.Lab, want int, args ...string) string {
 var runsUpgrades = flag.Bool("upgrades", false, "upgrade all nodes of a lab of each release, as make itest does")
 
 func TestDayOneAtACSMSite(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	if !*runsUpgrades {
 		t.Skip("needs -upgrades")
 	}

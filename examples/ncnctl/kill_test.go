@@ -126,6 +126,9 @@ func spreadKillPoints(n, records, firstEvent, events int) []killPoint {
 // TestKillAndResume kills a rebuild with SIGKILL at many moments, and resumes it in a new process: it ends where the one
 // that was not killed ends, and has erased once (I5, I12).
 func TestKillAndResume(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	whole := newKillFixture(t)
 	before := whole.countEvents()
 	whole.runNcnctl("rebuild", victim, "--confirm", victim, "--quiet")
@@ -186,6 +189,9 @@ func (r *killFixture) killAndResume(at killPoint) bool {
 // A closed pipe and a closed terminal stop a rebuild at its next safe point, and it can be resumed. Under nohup(1), a closed
 // terminal changes nothing.
 func TestClosedOutputAndHangup(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	r := newKillFixture(t)
 	run := func(hangUp func(*exec.Cmd, io.Closer) error, args ...string) int {
 		t.Helper()

@@ -147,6 +147,9 @@ var ways = map[string]func(t *testing.T, l *lab.Lab, s *site.Site, c scenario) o
 
 // A request has the same outcome and the same effects on the cluster, whichever way it takes.
 func TestAllWaysHaveEqualEffects(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	for _, c := range scenarios {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -67,6 +67,9 @@ func TestJobsOfOtherPrograms(t *testing.T) {
 
 // A maintenance session can rebuild masters, too.
 func TestSessionRebuildsAMaster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	l, err := lab.Start(t.Context(), lab.Config{Dir: filepath.Join(t.TempDir(), "lab"), Masters: 3, Workers: 3, Speed: 1000})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, l.Close()) }()

@@ -100,6 +100,9 @@ func (r ends) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Comman
 
 // TestRestoreAgrees backs a node up and restores it, over both faces. An archive that is cut changes nothing.
 func TestRestoreAgrees(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs many scripts over SSH")
+	}
 	l := newLab(t, fakes.Layout{Workers: 2})
 	for _, face := range []struct {
 		node string
@@ -207,6 +210,9 @@ func (w wipe) look(t *testing.T) string {
 
 // TestWipesAgree plays the same story on two equal worlds, one per face.
 func TestWipesAgree(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs many scripts over SSH")
+	}
 	tests := map[string]func(t *testing.T, w wipe) []string{
 		"erases": func(t *testing.T, w wipe) []string {
 			in := w.input(t)
@@ -370,6 +376,9 @@ func TestMasterScripts(t *testing.T) {
 
 // TestStorageScripts rebuilds a storage node with the real scripts: its system is replaced, and its OSDs stay.
 func TestStorageScripts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs many scripts over SSH")
+	}
 	l := newLab(t, fakes.Layout{Masters: 1, Storage: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := l.world.Site()
 	site.Exec, site.Inventory, site.Poll, site.Settle = l.exec, known{l.world, l}, 5*time.Millisecond, time.Millisecond

@@ -63,6 +63,9 @@ func rights(t *testing.T, n int) (all []string) {
 
 // Package kube works with exactly the rights of the cluster role, and uses each of them.
 func TestClusterRole(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for drains in real time")
+	}
 	granted := rights(t, 0)
 	var mu sync.Mutex
 	used, lacking := map[string]bool{}, map[string]bool{}

@@ -217,6 +217,9 @@ func TestDrainOfADeletedNode(t *testing.T) {
 
 // A pod with a finalizer is named as a blocker; the other pods are gone.
 func TestDrainHeldByAFinalizer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for drains in real time")
+	}
 	t.Parallel() // it waits for its deadline, which the other pods must keep on a busy machine
 	world, _, c := newWorld(t, fakes.Layout{Masters: 1, Workers: 2})
 	k := world.Kubernetes()
@@ -254,6 +257,9 @@ func (w *wire) note(e fakekube.Event) {
 
 // A drain of 500 pods needs one eviction for each pod, and few other calls.
 func TestDrainOf500Pods(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for drains in real time")
+	}
 	var seen wire
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 20 * time.Millisecond})
 	s := start(t, fakekube.Config{Cluster: world, OnWire: seen.note})

@@ -45,6 +45,9 @@ func countOpenSockets() (n int) {
 // left. A leak would fill the four session slots of a BMC within its first five operations. A BMC may keep one session whose
 // setup was abandoned, until it expires after 60 seconds.
 func TestNothingIsLeft(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes thousands of operations")
+	}
 	const bmcs, wrong = 50, 1
 	machine := &powertest.Machine{Initial: power.On}
 	var servers []*fakebmc.Server

@@ -78,6 +78,9 @@ func (f *fleet) countConnections() (now, crowded int) {
 
 // Reading the state of 200 BMCs uses one socket for each, and Close leaves none.
 func TestSweep(t *testing.T) {
+	if testing.Short() {
+		t.Skip("queries many BMCs over TLS")
+	}
 	const n = 200
 	const strays = 5 // other tests on this machine may dial a port that their own server had before
 	f := newFleet(t, n)

@@ -93,6 +93,9 @@ func newBootFixture(t *testing.T) *serverFixture {
 
 // serveRemoteConfigs serves a config as a file, and another in a Git repository.
 func serveRemoteConfigs(t *testing.T, dir string) *httptest.Server {
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip("git is not installed")
+	}
 	repo := filepath.Join(dir, "work")
 	git := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), "git", args...)

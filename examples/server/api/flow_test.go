@@ -33,6 +33,9 @@ import (
 
 // The eleven requests of the seed's end-to-end flow, sent by curl, rebuild a worker and a master.
 func TestFlowByCurl(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
@@ -69,6 +72,9 @@ func rebuildByCurl(t *testing.T, name string) {
 
 // A client that hangs up does not stop its operation, and joins it when it asks again.
 func TestClientHangsUp(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
 	r := newServerFixture(t, l, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -96,6 +102,9 @@ func TestClientHangsUp(t *testing.T) {
 
 // A node that waits for its turn in an open rollout is refused, and the rollout is named. A rollout whose time has not come keeps no node.
 func TestNodeThatWaitsInARollout(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 3}), nil)
 	later := `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2999-01-01 00:00:00","workflow":"default"}`
 	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/v1/maintenance/", later).code)
@@ -141,6 +150,9 @@ func TestJobThatWaits(t *testing.T) {
 
 // A job that is run again is refused while another operation has one of its nodes, and its record names who asked for it.
 func TestRerunOfAJob(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	body := `{"hosts":["ncn-w001"]}`
 	first, err := r.site.Jobs(lifecycle.WithActor("alice")).Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
@@ -195,6 +207,9 @@ func TestRepeatedSession(t *testing.T) {
 }
 
 func TestRebuildJobInstallsTheDocumentation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
 	rpm := fakes.RPM("docs-csm", "1.5.0", "1", "noarch")
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "docs-csm.rpm"), rpm, 0o600))

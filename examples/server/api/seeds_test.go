@@ -46,6 +46,9 @@ const (
 // TestSeeds checks each row of the seeds' tables against the server. testdata/missing.txt lists the
 // rows that do not work yet, and testdata/differs.txt those that differ on purpose.
 func TestSeeds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 	csm := newServerFixture(t, startLabWithSecrets(t), nil)
 	upgraded := newServerFixture(t, startLab(t, lab.Config{}), nil) // all nodes run the same image
 	rigs := map[string]*serverFixture{

@@ -331,6 +331,10 @@ func (r *restoring) requireRestored(t *testing.T, where string) {
 // Killed at any byte of what it is sent, a restore leaves every file as it was, or as it is in the backup. The next restore
 // ends where an undisturbed one does.
 func TestRestoreKilledAtAnyByte(t *testing.T) {
+	kills := 200
+	if testing.Short() {
+		kills = 10
+	}
 	for _, box := range toolboxes(t) {
 		t.Run(box.name, func(t *testing.T) {
 			r := startRestoring(t, box)
@@ -341,7 +345,7 @@ func TestRestoreKilledAtAnyByte(t *testing.T) {
 			seed := uint64(time.Now().UnixNano())
 			t.Logf("%d bytes, seed %d", counting.n, seed)
 			chance := rand.New(rand.NewPCG(seed, 0))
-			for i := range 200 {
+			for i := range kills {
 				at := 1 + chance.IntN(counting.n)
 				where := fmt.Sprintf("killed after %d of %d bytes", at, counting.n)
 				r.damage(t)
@@ -382,6 +386,9 @@ func (r *countingRunner) Write(p []byte) (int, error) {
 
 // Killed before any of the commands that it runs, a restore leaves what it leaves when it is killed at any byte.
 func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts hundreds of shells")
+	}
 	r := startRestoring(t, toolbox{"sh", []string{"/bin/sh"}, ""})
 	for k := 1; ; k++ {
 		where := fmt.Sprintf("killed before command %d", k)
@@ -475,6 +482,9 @@ func TestRestoreOfAnArchiveThatChanged(t *testing.T) {
 
 // A restore into more directories than fit into the arguments of one command succeeds.
 func TestRestoreIntoManyDirectories(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts hundreds of shells")
+	}
 	const dirs, limit = 200, 128 << 10 // bytes of arguments, the least that Linux has
 	small := []string{"/bin/sh", "-c", `ulimit -s 512 && exec /bin/sh "$@"`, "sh"}
 	r := startRestoring(t, toolbox{"sh", small, ""})
