@@ -54,14 +54,14 @@ type bosSession struct {
 	nodes []*computeNode
 }
 
-// bosTime is BOS's format of times, without a time zone.
-const bosTime = "2006-01-02T15:04:05"
+// bosTimeFormat is BOS's format of times, without a time zone.
+const bosTimeFormat = "2006-01-02T15:04:05"
 
 // BootTemplate returns the groups of a template, and "Valid" or its fault, for HTTP servers.
 func (c *Cluster) BootTemplate(ctx context.Context, name string) (groups []string, verdict string, err error) {
-	err = c.do(ctx, Call{Op: BOSRead}, func(*Call) error {
+	err = c.runCall(ctx, Call{Op: BOSRead}, func(*Call) error {
 		var ok bool
-		verdict = cmp.Or(c.compute.invalid[name], "Valid")
+		verdict = cmp.Or(c.compute.templateErrors[name], "Valid")
 		if groups, ok = c.compute.templates[name]; !ok {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.BOS", "", "Session template '%s' does not exist", name)
 		}
@@ -73,28 +73,28 @@ func (c *Cluster) BootTemplate(ctx context.Context, name string) (groups []strin
 // StartBoot creates a session that reboots nodes, for HTTP servers. An existing session of that name is a Conflict.
 func (c *Cluster) StartBoot(ctx context.Context, name, template, limit string) (BOSSession, error) {
 	var s BOSSession
-	err := c.do(ctx, Call{Op: BOSStart, Writes: true, Detail: name}, func(*Call) error {
+	err := c.runCall(ctx, Call{Op: BOSStart, Writes: true, Detail: name}, func(*Call) error {
 		w := c.compute
 		if _, ok := w.templates[template]; !ok {
 			return lifecycle.Errorf(lifecycle.Invalid, "fakes.BOS", "", "Session Template Name invalid: %s", template)
 		}
-		if why := w.invalid[template]; why != "" {
+		if why := w.templateErrors[template]; why != "" {
 			return lifecycle.Invalid.Errorf("%s", why)
 		}
 		if w.sessions[name] != nil {
 			return lifecycle.Errorf(lifecycle.Conflict, "fakes.BOS", "", "Session '%s' already exists", name)
 		}
 		b := &bosSession{BOSSession: BOSSession{Name: name, Operation: "reboot", Template: template, Limit: limit}}
-		b.Status.Start, b.Status.Status = c.now().UTC().Format(bosTime), "pending"
+		b.Status.Start, b.Status.Status = c.now().UTC().Format(bosTimeFormat), "pending"
 		w.sessions[name], s = b, b.BOSSession
-		c.schedule(max(0, w.stalled.Sub(c.now()))+c.paced(bosPoll), func() { c.setUp(b) })
+		c.scheduleAfter(max(0, w.bosStalledUntil.Sub(c.now()))+c.scaleByPace(bosPollInterval), func() { c.setUpBOSSession(b) })
 		return nil
 	})
 	return s, err
 }
 
-// setUp selects the session's nodes: those of the template that match the limit and are enabled in HSM.
-func (c *Cluster) setUp(b *bosSession) {
+// setUpBOSSession selects the session's nodes: those of the template that match the limit and are enabled in HSM.
+func (c *Cluster) setUpBOSSession(b *bosSession) {
 	w := c.compute
 	if w.sessions[b.Name] != b { // deleted
 		return
@@ -109,7 +109,7 @@ func (c *Cluster) setUp(b *bosSession) {
 	for _, label := range w.templates[b.Template] {
 		for _, x := range w.groups[label] {
 			n := w.byID[x]
-			if n == nil || b.Limit != "" && !isWanted[x] || n.fault == lockedOut || n.bos.Session == b.Name {
+			if n == nil || b.Limit != "" && !isWanted[x] || n.fault == disabledInHSM || n.bos.Session == b.Name {
 				continue
 			}
 			xnames, b.nodes = append(xnames, x), append(b.nodes, n)
@@ -119,32 +119,32 @@ func (c *Cluster) setUp(b *bosSession) {
 	}
 	if len(xnames) == 0 {
 		why := "No nodes were found to act upon."
-		b.end(c, &why)
+		b.markComplete(c, &why)
 		return
 	}
 	b.Components, b.Status.Status = strings.Join(xnames, ","), "running"
 	for _, n := range b.nodes {
-		c.schedule(c.paced(bosPoll), func() { n.reboot(b) })
+		c.scheduleAfter(c.scaleByPace(bosPollInterval), func() { n.rebootByBOS(b) })
 	}
-	c.schedule(c.paced(bosPoll), func() { c.lookAt(b) })
+	c.scheduleAfter(c.scaleByPace(bosPollInterval), func() { c.pollBOSSession(b) })
 }
 
-// lookAt ends a session when BOS has finished all its nodes.
-func (c *Cluster) lookAt(b *bosSession) {
+// pollBOSSession ends a session when BOS has finished all its nodes.
+func (c *Cluster) pollBOSSession(b *bosSession) {
 	if slices.ContainsFunc(b.nodes, func(n *computeNode) bool { return n.bos.Session == b.Name && n.bos.Enabled }) {
-		c.schedule(c.paced(bosPoll), func() { c.lookAt(b) })
+		c.scheduleAfter(c.scaleByPace(bosPollInterval), func() { c.pollBOSSession(b) })
 		return
 	}
-	b.end(c, nil)
+	b.markComplete(c, nil)
 }
 
-func (b *bosSession) end(c *Cluster, why *string) {
-	at := c.now().UTC().Format(bosTime)
+func (b *bosSession) markComplete(c *Cluster, why *string) {
+	at := c.now().UTC().Format(bosTimeFormat)
 	b.Status.Status, b.Status.End, b.Status.Error = "complete", &at, why
 }
 
-// reboot simulates BOS's reboot of one node.
-func (n *computeNode) reboot(b *bosSession) {
+// rebootByBOS simulates BOS's reboot of one node.
+func (n *computeNode) rebootByBOS(b *bosSession) {
 	if n.bos.Session != b.Name || !n.bos.Enabled {
 		return
 	}
@@ -163,35 +163,35 @@ func (n *computeNode) reboot(b *bosSession) {
 	layout := n.c.layout
 	tell("powering_off", "power_off_gracefully_called")
 	if n.fault == IgnoresReboot {
-		n.c.schedule(layout.POST+n.bootTime, ours(func() { end("stable", "") }))
+		n.c.scheduleAfter(layout.POST+n.bootTime, ours(func() { end("stable", "") }))
 		return
 	}
-	n.c.schedule(n.c.paced(computeShutdown), func() {
-		n.stop() // a shutdown cannot be called back
+	n.c.scheduleAfter(n.c.scaleByPace(computeShutdown), func() {
+		n.stopSystem() // a shutdown cannot be called back
 		if n.bos.Session != b.Name || !n.bos.Enabled {
 			return
 		}
 		boots := n.boots
 		tell("powering_on", "power_on_called")
 		if n.fault == NeverBoots {
-			n.c.schedule(n.c.paced(bosGivesUp), ours(func() {
+			n.c.scheduleAfter(n.c.scaleByPace(bosRetryLimit), ours(func() {
 				end("failed", "The retry limit has been hit for this component, but no services have reported specific errors")
 			}))
 			return
 		}
-		n.c.schedule(layout.POST, func() {
+		n.c.scheduleAfter(layout.POST, func() {
 			kernel := n.c.now()
-			if !n.c.playing.IsZero() {
-				kernel = n.c.playing
+			if !n.c.timerTime.IsZero() {
+				kernel = n.c.timerTime
 			}
-			n.c.schedule(n.bootTime, func() {
+			n.c.scheduleAfter(n.bootTime, func() {
 				if n.boots != boots {
 					return
 				}
 				n.image = b.Template
-				n.start(kernel)
+				n.finishBoot(kernel)
 				tell("configuring", "configuring")
-				n.c.schedule(n.c.paced(cfsTime), ours(func() {
+				n.c.scheduleAfter(n.c.scaleByPace(computeConfigureTime), ours(func() {
 					if n.fault == NotConfigured {
 						end("failed", "cfs configuration failed")
 						return
@@ -205,7 +205,7 @@ func (n *computeNode) reboot(b *bosSession) {
 
 // ListBootSessions returns all sessions, by name, for HTTP servers.
 func (c *Cluster) ListBootSessions(ctx context.Context) (all []BOSSession, err error) {
-	err = c.do(ctx, Call{Op: BOSRead}, func(*Call) error {
+	err = c.runCall(ctx, Call{Op: BOSRead}, func(*Call) error {
 		for _, name := range slices.Sorted(maps.Keys(c.compute.sessions)) {
 			all = append(all, c.compute.sessions[name].BOSSession)
 		}
@@ -217,7 +217,7 @@ func (c *Cluster) ListBootSessions(ctx context.Context) (all []BOSSession, err e
 // DeleteBootSession removes the record of a session. BOS goes on with the nodes that it has begun
 // (delete_v2_session in src/bos/server/controllers/v2/sessions.py).
 func (c *Cluster) DeleteBootSession(ctx context.Context, name string) error {
-	return c.do(ctx, Call{Op: BOSChange, Writes: true, Detail: name}, func(*Call) error {
+	return c.runCall(ctx, Call{Op: BOSChange, Writes: true, Detail: name}, func(*Call) error {
 		if c.compute.sessions[name] == nil {
 			return lifecycle.NotFound.Errorf("Session '%s' does not exist", name)
 		}
@@ -228,7 +228,7 @@ func (c *Cluster) DeleteBootSession(ctx context.Context, name string) error {
 
 // BootComponents returns the components of those nodes that exist, for HTTP servers.
 func (c *Cluster) BootComponents(ctx context.Context, xnames []string) (all []BOSComponent, err error) {
-	err = c.do(ctx, Call{Op: BOSRead}, func(*Call) error {
+	err = c.runCall(ctx, Call{Op: BOSRead}, func(*Call) error {
 		for _, x := range xnames {
 			if n := c.compute.byID[x]; n != nil {
 				all = append(all, n.bos)
@@ -241,10 +241,10 @@ func (c *Cluster) BootComponents(ctx context.Context, xnames []string) (all []BO
 
 // DisableBootComponent makes BOS leave a node alone, and sets the component's error, for HTTP servers.
 func (c *Cluster) DisableBootComponent(ctx context.Context, xname, why string) error {
-	return c.do(ctx, Call{Op: BOSChange, Writes: true, Detail: xname}, func(*Call) error {
+	return c.runCall(ctx, Call{Op: BOSChange, Writes: true, Detail: xname}, func(*Call) error {
 		n := c.compute.byID[xname]
 		if n == nil {
-			return c.compute.unknownNode(xname)
+			return c.compute.unknownNodeError(xname)
 		}
 		n.bos.Enabled, n.bos.Error = false, why
 		return nil
@@ -253,12 +253,12 @@ func (c *Cluster) DisableBootComponent(ctx context.Context, xname, why string) e
 
 // BOS returns the cluster's boot orchestration service, which is safe for concurrent use. A reboot takes the times in [Layout],
 // and up to a minute more until BOS notices the end.
-func (c *Cluster) BOS() crus.Boot { return bosFace{c} }
+func (c *Cluster) BOS() crus.Boot { return bosClient{c} }
 
-type bosFace struct{ c *Cluster }
+type bosClient struct{ c *Cluster }
 
 // Check implements [crus.Boot].
-func (f bosFace) Check(ctx context.Context, template string, xnames []string) error {
+func (f bosClient) Check(ctx context.Context, template string, xnames []string) error {
 	groups, verdict, err := f.c.BootTemplate(ctx, template)
 	if err != nil {
 		return err
@@ -279,7 +279,7 @@ func (f bosFace) Check(ctx context.Context, template string, xnames []string) er
 }
 
 // Start implements [crus.Boot].
-func (f bosFace) Start(ctx context.Context, id, template string, xnames []string) error {
+func (f bosClient) Start(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.BOS", "", "no nodes are selected")
 	}
@@ -290,8 +290,8 @@ func (f bosFace) Start(ctx context.Context, id, template string, xnames []string
 	return err
 }
 
-// sessionOf returns the session of a request that has the node in its limit, or nil.
-func (w *computeWorld) sessionOf(id, xname string) *bosSession {
+// findBOSSession returns the session of a request that has the node in its limit, or nil.
+func (w *computeState) findBOSSession(id, xname string) *bosSession {
 	for name, b := range w.sessions {
 		if strings.HasPrefix(name, id+"-") && strings.Contains(","+b.Limit+",", ","+xname+",") {
 			return b
@@ -301,9 +301,9 @@ func (w *computeWorld) sessionOf(id, xname string) *bosSession {
 }
 
 // Status implements [crus.Boot].
-func (f bosFace) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
+func (f bosClient) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
 	all := make([]crus.BootStatus, len(xnames))
-	return all, f.c.do(ctx, Call{Op: BOSRead}, func(*Call) error {
+	return all, f.c.runCall(ctx, Call{Op: BOSRead}, func(*Call) error {
 		for i, x := range xnames {
 			all[i].State, all[i].Message = f.c.compute.bootStatus(id, cmp.Or(f.c.compute.byID[x], &computeNode{xname: x}))
 		}
@@ -311,7 +311,7 @@ func (f bosFace) Status(ctx context.Context, id string, xnames []string) ([]crus
 	})
 }
 
-func (w *computeWorld) bootStatus(id string, n *computeNode) (crus.BootState, string) {
+func (w *computeState) bootStatus(id string, n *computeNode) (crus.BootState, string) {
 	switch {
 	case !strings.HasPrefix(n.bos.Session, id+"-"):
 	case n.bos.Enabled:
@@ -321,7 +321,7 @@ func (w *computeWorld) bootStatus(id string, n *computeNode) (crus.BootState, st
 	default:
 		return crus.BootFailed, n.bos.Error
 	}
-	switch b := w.sessionOf(id, n.xname); {
+	switch b := w.findBOSSession(id, n.xname); {
 	case b == nil:
 		return crus.BootNone, "no session"
 	case b.Status.Status == "pending":
@@ -333,11 +333,11 @@ func (w *computeWorld) bootStatus(id string, n *computeNode) (crus.BootState, st
 }
 
 // Cancel implements [crus.Boot].
-func (f bosFace) Cancel(ctx context.Context, id string, xnames []string) error {
-	return f.c.do(ctx, Call{Op: BOSChange, Writes: true}, func(*Call) error {
+func (f bosClient) Cancel(ctx context.Context, id string, xnames []string) error {
+	return f.c.runCall(ctx, Call{Op: BOSChange, Writes: true}, func(*Call) error {
 		w := f.c.compute
 		for _, x := range xnames {
-			if b := w.sessionOf(id, x); b != nil && b.Status.Status == "pending" {
+			if b := w.findBOSSession(id, x); b != nil && b.Status.Status == "pending" {
 				delete(w.sessions, b.Name)
 			}
 			if n := w.byID[x]; n != nil && n.bos.Enabled && strings.HasPrefix(n.bos.Session, id+"-") {

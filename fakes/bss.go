@@ -12,26 +12,26 @@ import (
 
 // BSS returns a client of the boot script service. As in the real service, concurrent writes can overwrite each other. Each
 // call returns a new client. Like [bss.Client], the client is a [bss.Locker] for callers that share it.
-func (c *Cluster) BSS() bss.API { return &bssFace{c: c} }
+func (c *Cluster) BSS() bss.API { return &bssClient{c: c} }
 
-type bssFace struct {
+type bssClient struct {
 	bss.HostLocks
 	c *Cluster
 }
 
-func (f *bssFace) Get(ctx context.Context, host string) (bss.Entry, error) {
+func (f *bssClient) Get(ctx context.Context, host string) (bss.Entry, error) {
 	if err := bss.CheckHost(host); err != nil {
 		return bss.Entry{}, lifecycle.Wrap(err, "bss.Get", "")
 	}
 	var entry bss.Entry
-	err := f.c.do(ctx, Call{Op: BSSGet, Host: f.c.nameOf(host)}, func(call *Call) (err error) {
+	err := f.c.runCall(ctx, Call{Op: BSSGet, Host: f.c.nodeNameOrXName(host)}, func(call *Call) (err error) {
 		entry, err = f.c.bss.Entry(host, call.fault.stale)
 		return err
 	})
 	return entry, lifecycle.Wrap(err, "bss.Get", host)
 }
 
-func (f *bssFace) Patch(ctx context.Context, p bss.Patch) error {
+func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 	if err := bss.CheckHost(p.Host); err != nil {
 		return lifecycle.Wrap(err, "bss.Patch", "")
 	}
@@ -41,20 +41,20 @@ func (f *bssFace) Patch(ctx context.Context, p bss.Patch) error {
 			return lifecycle.Errorf(lifecycle.Invalid, "bss.Patch", p.Host, "the cloud-init data are not JSON: %w", err)
 		}
 	}
-	err := f.c.do(ctx, Call{Op: BSSPatch, Host: f.c.nameOf(p.Host), Writes: true, Detail: p.Params}, func(*Call) error {
+	err := f.c.runCall(ctx, Call{Op: BSSPatch, Host: f.c.nodeNameOrXName(p.Host), Writes: true, Detail: p.Params}, func(*Call) error {
 		store, err := f.c.bss.PrepareHostPatch(p.Host, change)
 		if err == nil {
-			f.c.schedule(storeTime, store)
+			f.c.scheduleAfter(bssWriteDelay, store)
 		}
 		return err
 	})
 	if err == nil { // answer only after the entry is stored
-		err = fault{slow: storeTime}.delay(ctx, Call{Op: BSSPatch, Host: p.Host, Writes: true})
+		err = fault{slow: bssWriteDelay}.waitForDelay(ctx, Call{Op: BSSPatch, Host: p.Host, Writes: true})
 	}
 	return lifecycle.Wrap(err, "bss.Patch", p.Host)
 }
 
-func (f *bssFace) Put(ctx context.Context, e bss.Entry) error {
+func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 	if len(e.Hosts) != 1 {
 		return lifecycle.Errorf(lifecycle.Invalid, "bss.Put", "", "an entry is put for exactly one host; got %d", len(e.Hosts))
 	}
@@ -70,14 +70,14 @@ func (f *bssFace) Put(ctx context.Context, e bss.Entry) error {
 	if err != nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "bss.Put", host, "the entry cannot be written as JSON: %w", err)
 	}
-	err = f.c.do(ctx, Call{Op: BSSPut, Host: f.c.nameOf(host), Writes: true, Detail: e.Params}, func(*Call) error {
+	err = f.c.runCall(ctx, Call{Op: BSSPut, Host: f.c.nodeNameOrXName(host), Writes: true, Detail: e.Params}, func(*Call) error {
 		f.c.bss.Put(host, p, f.c.bss.NewToken())
 		return nil
 	})
 	return lifecycle.Wrap(err, "bss.Put", host)
 }
 
-func (f *bssFace) LastFetch(ctx context.Context, host, endpoint string) (int64, error) {
+func (f *bssClient) LastFetch(ctx context.Context, host, endpoint string) (int64, error) {
 	if err := bss.CheckHost(host); err != nil {
 		return 0, lifecycle.Wrap(err, "bss.LastFetch", "")
 	}
@@ -85,15 +85,15 @@ func (f *bssFace) LastFetch(ctx context.Context, host, endpoint string) (int64, 
 		return 0, lifecycle.Errorf(lifecycle.Invalid, "bss.LastFetch", host, "%q is not recorded: want %s or %s", endpoint, bss.BootScript, bss.UserData)
 	}
 	var epoch int64
-	err := f.c.do(ctx, Call{Op: BSSHistory, Host: f.c.nameOf(host)}, func(*Call) error {
+	err := f.c.runCall(ctx, Call{Op: BSSHistory, Host: f.c.nodeNameOrXName(host)}, func(*Call) error {
 		epoch = f.c.bss.LastFetch(host, endpoint)
 		return nil
 	})
 	return epoch, lifecycle.Wrap(err, "bss.LastFetch", host)
 }
 
-// nameOf returns the name of the node with that xname, for faults and records. Unknown xnames are returned unchanged.
-func (c *Cluster) nameOf(xname string) string {
+// nodeNameOrXName returns the name of the node with that xname, for faults and records. Unknown xnames are returned unchanged.
+func (c *Cluster) nodeNameOrXName(xname string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m := c.byXName[xname]; m != nil {
@@ -102,5 +102,5 @@ func (c *Cluster) nameOf(xname string) string {
 	return xname
 }
 
-// storeTime is the time between reading an entry and storing the changed one. Other writes can happen in between.
-const storeTime = 2 * time.Millisecond
+// bssWriteDelay is the time between reading an entry and storing the changed one. Other writes can happen in between.
+const bssWriteDelay = 2 * time.Millisecond

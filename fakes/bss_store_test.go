@@ -39,12 +39,12 @@ const (
 	initrd = "s3://boot-images/k/initrd"
 )
 
-func cluster(t *testing.T) (*fakes.Cluster, fakes.BootStore) {
+func newBootStoreCluster(t *testing.T) (*fakes.Cluster, fakes.BootStore) {
 	c := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
 	return c, c.BootStore()
 }
 
-func find(t *testing.T, s fakes.BootStore, host string) membss.BootParams {
+func findEntry(t *testing.T, s fakes.BootStore, host string) membss.BootParams {
 	t.Helper()
 	found, err := s.Find(t.Context(), membss.BootParams{Hosts: []string{host}})
 	require.NoError(t, err)
@@ -53,7 +53,7 @@ func find(t *testing.T, s fakes.BootStore, host string) membss.BootParams {
 }
 
 func TestSelection(t *testing.T) {
-	c, s := cluster(t)
+	c, s := newBootStoreCluster(t)
 	var comp membss.Component
 	require.NoError(t, s.Node(t.Context(), "", func(v membss.NodeView) error { comp, _ = v.ByName(worker); return nil }))
 	nid, err := comp.NID.Int64()
@@ -100,14 +100,14 @@ func TestSelection(t *testing.T) {
 }
 
 func TestImages(t *testing.T) {
-	c, s := cluster(t)
+	c, s := newBootStoreCluster(t)
 	ctx := t.Context()
 	_, err := s.Put(ctx, membss.BootParams{Hosts: []string{worker}, Params: "a=b metal.no-wipe=1", Kernel: kernel, Initrd: initrd})
 	require.NoError(t, err)
 
 	// A PATCH that finds no host writes the parameters of everybody who boots the kernel.
 	require.NoError(t, s.Patch(ctx, membss.BootParams{MACs: []string{"00:00:00:00:00:01"}, Kernel: kernel, Params: "oops=1"}, nil))
-	require.Equal(t, "a=b metal.no-wipe=1", find(t, s, worker).Params, "what a host shows are its own parameters")
+	require.Equal(t, "a=b metal.no-wipe=1", findEntry(t, s, worker).Params, "what a host shows are its own parameters")
 	var line string
 	require.NoError(t, s.Node(ctx, "", func(v membss.NodeView) error { line = v.Lookup(worker).CommandLine(); return nil }))
 	require.Equal(t, "a=b metal.no-wipe=1 oops=1", line)
@@ -123,18 +123,18 @@ func TestImages(t *testing.T) {
 	require.NotEmpty(t, c.Check(), "the image's parameters arm the node, and the invariant I7 sees it")
 
 	require.NoError(t, s.Delete(ctx, membss.BootParams{Kernel: kernel}))
-	require.Empty(t, find(t, s, worker).Kernel, "who boots a deleted image loses it")
-	require.Equal(t, initrd, find(t, s, worker).Initrd)
+	require.Empty(t, findEntry(t, s, worker).Kernel, "who boots a deleted image loses it")
+	require.Equal(t, initrd, findEntry(t, s, worker).Initrd)
 }
 
 func TestPatchRules(t *testing.T) {
-	_, s := cluster(t)
+	_, s := newBootStoreCluster(t)
 	ctx := t.Context()
 	merge := func(host, cloudInit string) string {
 		p := membss.BootParams{Hosts: []string{host}}
 		require.NoError(t, json.Unmarshal([]byte(cloudInit), &p.CloudInit))
 		require.NoError(t, s.Patch(ctx, p, nil))
-		text, err := json.Marshal(find(t, s, host).CloudInit.MetaData)
+		text, err := json.Marshal(findEntry(t, s, host).CloudInit.MetaData)
 		require.NoError(t, err)
 		return string(text)
 	}
@@ -156,16 +156,16 @@ func TestPatchRules(t *testing.T) {
 	require.NoError(t, s.Patch(ctx, p, nil))
 	p.CloudInit.PhoneHome = membss.PhoneHome{ED25519: "e"}
 	require.NoError(t, s.Patch(ctx, p, nil))
-	require.Equal(t, membss.PhoneHome{ED25519: "e"}, find(t, s, "x").CloudInit.PhoneHome, "phone-home is replaced as a whole")
+	require.Equal(t, membss.PhoneHome{ED25519: "e"}, findEntry(t, s, "x").CloudInit.PhoneHome, "phone-home is replaced as a whole")
 
 	err = s.Patch(ctx, membss.BootParams{Hosts: []string{"x", "nosuch"}, Params: "c=d"}, nil)
 	require.ErrorIs(t, err, lifecycle.NotFound)
-	require.Equal(t, "a=b", find(t, s, "x").Params, "all are read before the first is stored")
+	require.Equal(t, "a=b", findEntry(t, s, "x").Params, "all are read before the first is stored")
 }
 
 // TestReferralToken: PUT changes it, PATCH keeps it; it is what BOS sessions notice.
 func TestReferralToken(t *testing.T) {
-	_, s := cluster(t)
+	_, s := newBootStoreCluster(t)
 	ctx := t.Context()
 	token := func() (token string) {
 		require.NoError(t, s.Node(ctx, "", func(v membss.NodeView) error { token = v.Lookup(worker).Token; return nil }))
@@ -205,7 +205,7 @@ func TestConcurrentPatchesAreLost(t *testing.T) {
 
 // TestLostUpdate: two writers who read before either stores lose one of the changes, and both are told that all is well.
 func TestLostUpdate(t *testing.T) {
-	_, s := cluster(t)
+	_, s := newBootStoreCluster(t)
 	ctx := t.Context()
 	change := func(key string) membss.BootParams {
 		p := membss.BootParams{Hosts: []string{worker}}
@@ -215,28 +215,28 @@ func TestLostUpdate(t *testing.T) {
 	var inner error
 	require.NoError(t, s.Patch(ctx, change("slow"), func() { inner = s.Patch(ctx, change("quick"), nil) }))
 	require.NoError(t, inner)
-	got := find(t, s, worker).CloudInit.MetaData
+	got := findEntry(t, s, worker).CloudInit.MetaData
 	require.Contains(t, got, "slow")
 	require.NotContains(t, got, "quick")
 
 	// A change that changes nothing is not stored, and so loses nobody's.
-	same := membss.BootParams{Hosts: []string{worker}, Params: find(t, s, worker).Params}
+	same := membss.BootParams{Hosts: []string{worker}, Params: findEntry(t, s, worker).Params}
 	require.NoError(t, s.Patch(ctx, same, func() { inner = s.Patch(ctx, change("quick"), nil) }))
 	require.NoError(t, inner)
-	require.Contains(t, find(t, s, worker).CloudInit.MetaData, "quick")
+	require.Contains(t, findEntry(t, s, worker).CloudInit.MetaData, "quick")
 }
 
 func TestStaleReads(t *testing.T) {
-	c, s := cluster(t)
+	c, s := newBootStoreCluster(t)
 	ctx := t.Context()
-	before := find(t, s, worker)
+	before := findEntry(t, s, worker)
 	require.NoError(t, c.BSS().Patch(ctx, bss.Patch{Host: worker, Params: "new=1"}))
 	c.Stale(fakes.BSSGet.On("ncn-w001").Times(2))
 	e, err := c.BSS().Get(ctx, worker)
 	require.NoError(t, err)
 	require.Equal(t, before.Params, e.Params)
-	require.Empty(t, cmp.Diff(before, find(t, s, worker)))
-	require.Equal(t, "new=1", find(t, s, worker).Params)
+	require.Empty(t, cmp.Diff(before, findEntry(t, s, worker)))
+	require.Equal(t, "new=1", findEntry(t, s, worker).Params)
 
 	_, err = s.Put(ctx, membss.BootParams{Hosts: []string{"x"}, Params: "a=b"})
 	require.NoError(t, err)
@@ -246,7 +246,7 @@ func TestStaleReads(t *testing.T) {
 }
 
 func TestHistory(t *testing.T) {
-	_, s := cluster(t)
+	_, s := newBootStoreCluster(t)
 	ctx := t.Context()
 	require.NoError(t, s.Node(ctx, "", func(v membss.NodeView) error {
 		v.RecordFetch("b", "user-data")

@@ -24,27 +24,27 @@ type BootStore struct{ c *Cluster }
 // BootStore returns the store of the boot script service.
 func (c *Cluster) BootStore() BootStore { return BootStore{c} }
 
-// look calls f with the current state of the store.
-func (s BootStore) look(f func(*membss.Store)) {
+// withStore calls f with the current state of the store.
+func (s BootStore) withStore(f func(*membss.Store)) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	s.c.advance()
+	s.c.runDueTimers()
 	f(s.c.bss)
 }
 
-// host0 returns the first host's name, which faults and records use for a call with several hosts.
-func (s BootStore) host0(hosts []string) string {
+// firstHostName returns the first host's name, which faults and records use for a call with several hosts.
+func (s BootStore) firstHostName(hosts []string) string {
 	if len(hosts) == 0 {
 		return ""
 	}
-	return s.c.nameOf(hosts[0])
+	return s.c.nodeNameOrXName(hosts[0])
 }
 
 // All returns all entries: kernels, initrds, then hosts, each in the order of the service's keys. A real service with etcd has
 // the same order. With an in-memory store, hms-bss returns a random order within each group.
 func (s BootStore) All(ctx context.Context) ([]membss.BootParams, error) {
 	var all []membss.BootParams
-	err := s.c.do(ctx, Call{Op: BSSGet}, func(*Call) error {
+	err := s.c.runCall(ctx, Call{Op: BSSGet}, func(*Call) error {
 		all = s.c.bss.All()
 		return nil
 	})
@@ -55,7 +55,7 @@ func (s BootStore) All(ctx context.Context) ([]membss.BootParams, error) {
 // are left out. If there is no result, the error is a NotFound [membss.Error], or an Invalid one for an empty sel.
 func (s BootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.BootParams, error) {
 	var found []membss.BootParams
-	err := s.c.do(ctx, Call{Op: BSSGet, Host: s.host0(sel.Hosts)}, func(call *Call) (err error) {
+	err := s.c.runCall(ctx, Call{Op: BSSGet, Host: s.firstHostName(sel.Hosts)}, func(call *Call) (err error) {
 		found, err = s.c.bss.Find(sel, call.fault.stale)
 		return err
 	})
@@ -65,7 +65,7 @@ func (s BootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.Bo
 // Post creates entries and returns their referral token. An existing entry is a Conflict [membss.Error].
 func (s BootStore) Post(ctx context.Context, p membss.BootParams) (token string, err error) {
 	var there string
-	s.look(func(b *membss.Store) { there = b.FindExisting(p) })
+	s.withStore(func(b *membss.Store) { there = b.FindExisting(p) })
 	if there != "" {
 		return "", &membss.Error{Kind: lifecycle.Conflict, Detail: "Already exists: " + there}
 	}
@@ -77,20 +77,20 @@ func (s BootStore) Post(ctx context.Context, p membss.BootParams) (token string,
 // token is empty. An empty p changes nothing.
 func (s BootStore) Put(ctx context.Context, p membss.BootParams) (token string, err error) {
 	var hosts []string
-	s.look(func(b *membss.Store) {
+	s.withStore(func(b *membss.Store) {
 		if hosts = b.ResolveHosts(p); len(hosts) > 0 {
 			token = b.NewToken()
 		}
 	})
 	for _, host := range hosts {
-		call := Call{Op: BSSPut, Host: s.c.nameOf(host), Writes: true, Detail: p.Params}
-		err := s.c.do(ctx, call, func(*Call) error { s.c.bss.Put(host, p, token); return nil })
+		call := Call{Op: BSSPut, Host: s.c.nodeNameOrXName(host), Writes: true, Detail: p.Params}
+		err := s.c.runCall(ctx, call, func(*Call) error { s.c.bss.Put(host, p, token); return nil })
 		if err != nil {
 			return "", err
 		}
 	}
 	if len(hosts) == 0 {
-		err = s.c.do(ctx, Call{Op: BSSPut, Writes: true, Detail: p.Params}, func(*Call) error { s.c.bss.SetImageParams(p); return nil })
+		err = s.c.runCall(ctx, Call{Op: BSSPut, Writes: true, Detail: p.Params}, func(*Call) error { s.c.bss.SetImageParams(p); return nil })
 	}
 	return token, err
 }
@@ -107,10 +107,10 @@ func (s BootStore) Patch(ctx context.Context, p membss.BootParams, pause func())
 func (s BootStore) patch(ctx context.Context, call Call, p membss.BootParams, pause func()) error {
 	var commits map[string]func()
 	var refused error
-	s.look(func(b *membss.Store) { commits, refused = b.PreparePatch(p) })
+	s.withStore(func(b *membss.Store) { commits, refused = b.PreparePatch(p) })
 	if refused != nil || len(commits) == 0 {
-		call.Host = s.host0(p.Hosts)
-		return s.c.do(ctx, call, func(*Call) error {
+		call.Host = s.firstHostName(p.Hosts)
+		return s.c.runCall(ctx, call, func(*Call) error {
 			s.c.bss.AddImages(p)
 			if refused == nil {
 				s.c.bss.SetImageParams(p)
@@ -122,8 +122,8 @@ func (s BootStore) patch(ctx context.Context, call Call, p membss.BootParams, pa
 		pause()
 	}
 	for _, host := range slices.Sorted(maps.Keys(commits)) {
-		call.Host = s.c.nameOf(host)
-		err := s.c.do(ctx, call, func(*Call) error {
+		call.Host = s.c.nodeNameOrXName(host)
+		err := s.c.runCall(ctx, call, func(*Call) error {
 			commits[host]()
 			return nil
 		})
@@ -139,7 +139,7 @@ func (s BootStore) patch(ctx context.Context, call Call, p membss.BootParams, pa
 // unknown address, and a node without its own entry, are NotFound [membss.Error]s.
 func (s BootStore) PhoneHome(ctx context.Context, ip string, message membss.PhoneHome, pause func()) (membss.BootParams, error) {
 	var p membss.BootParams
-	s.look(func(b *membss.Store) {
+	s.withStore(func(b *membss.Store) {
 		if xname, ok := b.View().XName(ip); ok {
 			c, _ := b.View().ByName(xname)
 			p = b.PhoneHomeParams(message, xname, c.Role, "Default")
@@ -158,7 +158,7 @@ func (s BootStore) PhoneHome(ctx context.Context, ip string, message membss.Phon
 // Delete removes the entries of hosts, MAC addresses and NIDs, and the kernel and initrd from the list of images and from every
 // entry. Delete continues after a host without an entry, and returns an Invalid [membss.Error] for the first such host.
 func (s BootStore) Delete(ctx context.Context, p membss.BootParams) error {
-	return s.c.do(ctx, Call{Op: BSSDelete, Host: s.host0(p.Hosts), Writes: true}, func(*Call) error {
+	return s.c.runCall(ctx, Call{Op: BSSDelete, Host: s.firstHostName(p.Hosts), Writes: true}, func(*Call) error {
 		return s.c.bss.Delete(p)
 	})
 }
@@ -168,7 +168,7 @@ func (s BootStore) Delete(ctx context.Context, p membss.BootParams) error {
 // name is an Internal [membss.Error].
 func (s BootStore) History(ctx context.Context, name, endpoint string) ([]membss.EndpointAccess, error) {
 	lines := []membss.EndpointAccess{}
-	err := s.c.do(ctx, Call{Op: BSSHistory, Host: s.c.nameOf(name)}, func(*Call) (err error) {
+	err := s.c.runCall(ctx, Call{Op: BSSHistory, Host: s.c.nodeNameOrXName(name)}, func(*Call) (err error) {
 		lines, err = s.c.bss.History(name, endpoint)
 		return err
 	})
@@ -178,5 +178,5 @@ func (s BootStore) History(ctx context.Context, name, endpoint string) ([]membss
 // Node calls f with a consistent view of the service, to answer a node's request. Faults for [BSSNode] apply. name selects the
 // node's faults, and may be empty.
 func (s BootStore) Node(ctx context.Context, name string, f func(membss.NodeView) error) error {
-	return s.c.do(ctx, Call{Op: BSSNode, Host: s.c.nameOf(name)}, func(*Call) error { return f(s.c.bss.View()) })
+	return s.c.runCall(ctx, Call{Op: BSSNode, Host: s.c.nodeNameOrXName(name)}, func(*Call) error { return f(s.c.bss.View()) })
 }

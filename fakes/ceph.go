@@ -13,9 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 )
 
-// cephWorld simulates the Ceph cluster of the storage nodes, as far as its command line shows and changes it. The first three
+// cephCluster simulates the Ceph cluster of the storage nodes, as far as its command line shows and changes it. The first three
 // nodes run a monitor each. The pools have three copies of the data, each on another node.
-type cephWorld struct {
+type cephCluster struct {
 	noout    map[string]bool // nodes with the flag noout
 	down     map[string]bool // nodes whose daemons do not run
 	osds     map[int]*cephOSD
@@ -32,28 +32,28 @@ type cephOSD struct {
 }
 
 const (
-	cephFSID   = "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee"
-	cephTarget = "ceph.target"
-	cephConfig = "/etc/ceph/ceph.conf"
-	cephState  = "/var/lib/ceph/" + cephFSID + "/%s/keyring" // of a daemon
-	cephKey    = "ssh-rsa AAAA-of-ceph ceph-" + cephFSID
-	cephCopies = 3
+	cephFSID        = "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee"
+	cephTarget      = "ceph.target"
+	cephConfig      = "/etc/ceph/ceph.conf"
+	cephKeyringPath = "/var/lib/ceph/" + cephFSID + "/%s/keyring" // of a daemon
+	cephKey         = "ssh-rsa AAAA-of-ceph ceph-" + cephFSID
+	cephCopies      = 3
 )
 
-// storageFiles writes Ceph's files on a new storage node.
-func (m *Machine) storageFiles() {
+// writeCephFiles writes Ceph's files on a new storage node.
+func (m *Machine) writeCephFiles() {
 	if m.node.Role != lifecycle.Storage || m.generation > 1 {
 		return
 	}
-	m.write(cephConfig, "[global]\nfsid = "+cephFSID+"\n", 0o644)
-	m.write(fmt.Sprintf(cephState, "mon."+m.node.Name), "[mon.]\n\tkey = of-the-monitors\n", 0o600)
+	m.putFile(cephConfig, "[global]\nfsid = "+cephFSID+"\n", 0o644)
+	m.putFile(fmt.Sprintf(cephKeyringPath, "mon."+m.node.Name), "[mon.]\n\tkey = of-the-monitors\n", 0o600)
 	for _, osd := range m.c.osdsOf(m.node.Name) {
-		m.keepOSD(osd)
+		m.writeOSDKeyring(osd)
 	}
 }
 
-func (m *Machine) keepOSD(osd int) {
-	m.write(fmt.Sprintf(cephState, fmt.Sprintf("osd.%d", osd)), fmt.Sprintf("[osd.%d]\n\tkey = of-%s\n", osd, m.node.Name), 0o600)
+func (m *Machine) writeOSDKeyring(osd int) {
+	m.putFile(fmt.Sprintf(cephKeyringPath, fmt.Sprintf("osd.%d", osd)), fmt.Sprintf("[osd.%d]\n\tkey = of-%s\n", osd, m.node.Name), 0o600)
 }
 
 // newOSD adds an OSD in use, and returns its number.
@@ -72,22 +72,22 @@ func (c *Cluster) newOSD(node string) int {
 // makeOSDs simulates Ceph's orchestrator, which creates OSDs on the empty disks of a node.
 func (m *Machine) makeOSDs() {
 	boot := m.boots
-	m.c.schedule(m.c.layout.Boot, func() {
+	m.c.scheduleAfter(m.c.layout.Boot, func() {
 		for _, d := range m.disks[min(2, len(m.disks)):] {
 			if boot == m.boots && d.Tran != "usb" && d.Signature == "" && len(d.Children) == 0 {
 				osd := m.c.newOSD(m.node.Name)
 				layOutOSD(d, osd)
-				m.keepOSD(osd)
+				m.writeOSDKeyring(osd)
 			}
 		}
 	})
 }
 
-// osdsDestroyed checks the OSDs of a node after a boot that erased the node's disks.
-func (c *Cluster) osdsDestroyed(node string) {
+// checkDestroyedOSDs checks the OSDs of a node after a boot that erased the node's disks.
+func (c *Cluster) checkDestroyedOSDs(node string) {
 	for _, id := range c.osdsOf(node) {
 		if !c.ceph.osds[id].moved {
-			c.breach("I3", "a boot of %s destroyed osd.%d, whose data were on no other node", node, id)
+			c.addViolation("I3", "a boot of %s destroyed osd.%d, whose data were on no other node", node, id)
 		}
 	}
 }
@@ -96,8 +96,8 @@ func (c *Cluster) osdsDestroyed(node string) {
 func (c *Cluster) Ceph(args ...string) (stdout, stderr string, status int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
-	return c.cephCommand(args...)
+	c.runDueTimers()
+	return c.runCephCommand(args...)
 }
 
 // CephServices returns the services deployed with `ceph orch apply`, in the order of the commands.
@@ -115,17 +115,17 @@ func (c *Cluster) Tolerance() (masters, storage int) {
 	if c.etcd != nil {
 		masters = etcd.Tolerance(c.etcd.Peek())
 	}
-	return masters, 1 - len(c.storageDown())
+	return masters, 1 - len(c.downStorageNodes())
 }
 
-// storageDown returns the storage nodes whose daemons do not run.
-func (c *Cluster) storageDown() []string {
-	return slices.DeleteFunc(c.storageNodes(), c.cephRuns)
+// downStorageNodes returns the storage nodes whose daemons do not run.
+func (c *Cluster) downStorageNodes() []string {
+	return slices.DeleteFunc(c.storageNodes(), c.isCephRunning)
 }
 
 // storageNodes returns the storage nodes by name.
 func (c *Cluster) storageNodes() (names []string) {
-	for _, m := range c.sorted() {
+	for _, m := range c.sortedMachines() {
 		if m.node.Role == lifecycle.Storage {
 			names = append(names, m.node.Name)
 		}
@@ -133,20 +133,20 @@ func (c *Cluster) storageNodes() (names []string) {
 	return names
 }
 
-// cephRuns reports whether the daemons of a node run.
-func (c *Cluster) cephRuns(node string) bool { return c.machines[node].up && !c.ceph.down[node] }
+// isCephRunning reports whether the daemons of a node run.
+func (c *Cluster) isCephRunning(node string) bool { return c.machines[node].up && !c.ceph.down[node] }
 
-// withMonitor returns the nodes that have a monitor.
-func (c *Cluster) withMonitor() []string {
+// monitorNodes returns the nodes that have a monitor.
+func (c *Cluster) monitorNodes() []string {
 	nodes := c.storageNodes()
 	return nodes[:min(3, len(nodes))]
 }
 
-// monitors returns the nodes whose monitors are in quorum, and how many monitors there are.
-func (c *Cluster) monitors() (quorum []string, all int) {
-	nodes := c.withMonitor()
+// monitorQuorum returns the nodes whose monitors are in quorum, and how many monitors there are.
+func (c *Cluster) monitorQuorum() (quorum []string, all int) {
+	nodes := c.monitorNodes()
 	for _, node := range nodes {
-		if c.cephRuns(node) {
+		if c.isCephRunning(node) {
 			quorum = append(quorum, node)
 		}
 	}
@@ -163,8 +163,8 @@ func (c *Cluster) osdsOf(node string) (ids []int) {
 	return ids
 }
 
-// cephHealth returns the output of `ceph health detail`.
-func (c *Cluster) cephHealth() string {
+// formatCephHealth returns the output of `ceph health detail`.
+func (c *Cluster) formatCephHealth() string {
 	var warnings []string
 	detail := ""
 	warn := func(code, summary string, lines ...string) {
@@ -174,13 +174,13 @@ func (c *Cluster) cephHealth() string {
 			detail += "    " + line + "\n"
 		}
 	}
-	quorum, monitors := c.monitors()
+	quorum, monitors := c.monitorQuorum()
 	var missing, osds, hosts, flags []string
 	for rank, node := range c.storageNodes() {
 		if c.ceph.noout[node] {
 			flags = append(flags, "host "+node+" has flags noout")
 		}
-		if c.cephRuns(node) {
+		if c.isCephRunning(node) {
 			continue
 		}
 		if rank < monitors {
@@ -221,8 +221,8 @@ func (c *Cluster) cephHealth() string {
 	return "HEALTH_WARN " + strings.Join(warnings, "; ") + "\n" + detail
 }
 
-// cephCommand simulates the commands of Ceph 16 that ncn uses. testdata/ceph.txt has the answers of a real cluster.
-func (c *Cluster) cephCommand(args ...string) (stdout, stderr string, status int) {
+// runCephCommand simulates the commands of Ceph 16 that ncn uses. testdata/ceph.txt has the answers of a real cluster.
+func (c *Cluster) runCephCommand(args ...string) (stdout, stderr string, status int) {
 	if len(args) == 0 {
 		return "", "ceph: no command is given\n", 1
 	}
@@ -234,12 +234,12 @@ func (c *Cluster) cephCommand(args ...string) (stdout, stderr string, status int
 	case line == "fsid":
 		return cephFSID + "\n", "", 0
 	case line == "health":
-		summary, _, _ := strings.Cut(c.cephHealth(), "\n")
+		summary, _, _ := strings.Cut(c.formatCephHealth(), "\n")
 		return summary + "\n", "", 0
 	case line == "health detail":
-		return c.cephHealth(), "", 0
+		return c.formatCephHealth(), "", 0
 	case begins("mon ok-to-stop "):
-		return c.monitorToStop(last)
+		return c.monitorOKToStop(last)
 	case begins("osd set-group noout "), begins("osd unset-group noout "):
 		if !known {
 			return "", fmt.Sprintf("Error EINVAL: unable to parse osd id or crush node or device class: %q. \n", last), 22
@@ -258,28 +258,28 @@ func (c *Cluster) cephCommand(args ...string) (stdout, stderr string, status int
 		}
 		return stdout, "", 0
 	case line == "osd dump":
-		return c.osdDump(), "", 0
+		return c.formatOSDDump(), "", 0
 	case line == "osd df tree --format json":
-		return c.osdTree(), "", 0
+		return c.formatOSDTree(), "", 0
 	case line == "osd pool ls detail --format json":
 		return fmt.Sprintf("\n[{\"pool_id\":2,\"pool_name\":\"data\",\"size\":%d}]", cephCopies), "", 0
 	case begins("osd "):
-		return c.osdCommand(args[1], args[2:])
+		return c.runCephOSDCommand(args[1], args[2:])
 	case line == "cephadm get-pub-key":
 		return cephKey + "\n", "", 0
 	case line == "crash archive-all":
 		c.ceph.crashes = 0
 		return "", "", 0
 	case begins("config "):
-		return c.configCommand(args[1:])
+		return c.runCephConfigCommand(args[1:])
 	case begins("orch "):
-		return c.orchCommand(args[1:])
+		return c.runCephOrchCommand(args[1:])
 	}
 	return "", "no valid command found\nError EINVAL: invalid command\n", 22
 }
 
-func (c *Cluster) monitorToStop(node string) (stdout, stderr string, status int) {
-	quorum, all := c.monitors()
+func (c *Cluster) monitorOKToStop(node string) (stdout, stderr string, status int) {
+	quorum, all := c.monitorQuorum()
 	left := slices.DeleteFunc(quorum, func(n string) bool { return n == node })
 	if 2*len(left) <= all {
 		return "", fmt.Sprintf("Error EBUSY: not enough monitors would be available (%s) after stopping mons [%s]\n", strings.Join(left, ","), node), 16
@@ -287,11 +287,11 @@ func (c *Cluster) monitorToStop(node string) (stdout, stderr string, status int)
 	return "", fmt.Sprintf("quorum should be preserved (%s) after stopping [%s]\n", strings.Join(left, ","), node), 0
 }
 
-func (c *Cluster) osdDump() string {
+func (c *Cluster) formatOSDDump() string {
 	out := "epoch 7\nfsid " + cephFSID + "\n"
 	for _, id := range slices.Sorted(maps.Keys(c.ceph.osds)) {
 		osd, state, use := c.ceph.osds[id], "up  ", "in  weight 1"
-		if !c.cephRuns(osd.node) {
+		if !c.isCephRunning(osd.node) {
 			state = "down"
 		}
 		if osd.out {
@@ -302,8 +302,8 @@ func (c *Cluster) osdDump() string {
 	return out
 }
 
-// osdTree returns the output of `ceph osd df tree --format json`, without the unused fields.
-func (c *Cluster) osdTree() string {
+// formatOSDTree returns the output of `ceph osd df tree --format json`, without the unused fields.
+func (c *Cluster) formatOSDTree() string {
 	type item struct {
 		ID       int     `json:"id"`
 		Name     string  `json:"name"`
@@ -319,7 +319,7 @@ func (c *Cluster) osdTree() string {
 		nodes = append(nodes, item{ID: -2 - i, Name: node, Type: "host", Weight: -1, Children: c.osdsOf(node)})
 		for _, id := range c.osdsOf(node) {
 			osd := item{ID: id, Name: fmt.Sprintf("osd.%d", id), Type: "osd", Status: "up"}
-			if !c.cephRuns(node) {
+			if !c.isCephRunning(node) {
 				osd.Status = "down"
 			}
 			if !c.ceph.osds[id].out {
@@ -332,8 +332,8 @@ func (c *Cluster) osdTree() string {
 	return "\n" + string(out) + "\n"
 }
 
-// osdCommand simulates `ceph osd` commands with OSD numbers.
-func (c *Cluster) osdCommand(verb string, args []string) (stdout, stderr string, status int) {
+// runCephOSDCommand simulates `ceph osd` commands with OSD numbers.
+func (c *Cluster) runCephOSDCommand(verb string, args []string) (stdout, stderr string, status int) {
 	var ids []int
 	for _, arg := range args {
 		if id, err := strconv.Atoi(arg); err == nil {
@@ -343,7 +343,7 @@ func (c *Cluster) osdCommand(verb string, args []string) (stdout, stderr string,
 	list := strings.Join(args, ",")
 	switch verb {
 	case "ok-to-stop":
-		return c.osdsToStop(ids, list)
+		return c.osdsOKToStop(ids, list)
 	case "safe-to-destroy":
 		for _, id := range ids {
 			if osd := c.ceph.osds[id]; osd != nil && !osd.moved {
@@ -353,7 +353,7 @@ func (c *Cluster) osdCommand(verb string, args []string) (stdout, stderr string,
 		return "", fmt.Sprintf("OSD(s) %s are safe to destroy without reducing data durability.\n", list), 0
 	case "out", "in":
 		for _, id := range ids {
-			stderr += c.useOSD(id, verb)
+			stderr += c.markOSDInOrOut(id, verb)
 		}
 		return "", stderr + "\n", 0
 	case "purge":
@@ -361,7 +361,7 @@ func (c *Cluster) osdCommand(verb string, args []string) (stdout, stderr string,
 		switch {
 		case osd == nil:
 			return "", fmt.Sprintf("osd.%d does not exist\n", ids[0]), 0
-		case c.cephRuns(osd.node):
+		case c.isCephRunning(osd.node):
 			return "", fmt.Sprintf("Error EBUSY: osd.%d is not `down`.\n", ids[0]), 16
 		case !osd.moved:
 			return "", fmt.Sprintf("Error EBUSY: OSD(s) %d have 14 pgs currently mapped to them. \n", ids[0]), 16
@@ -372,9 +372,9 @@ func (c *Cluster) osdCommand(verb string, args []string) (stdout, stderr string,
 	return "", "Error EINVAL: invalid command\n", 22
 }
 
-// useOSD simulates `ceph osd in` and `ceph osd out`. The data of an OSD that is out move to other nodes, if enough other nodes
+// markOSDInOrOut simulates `ceph osd in` and `ceph osd out`. The data of an OSD that is out move to other nodes, if enough other nodes
 // have OSDs.
-func (c *Cluster) useOSD(id int, verb string) string {
+func (c *Cluster) markOSDInOrOut(id int, verb string) string {
 	osd := c.ceph.osds[id]
 	switch {
 	case osd == nil:
@@ -383,10 +383,10 @@ func (c *Cluster) useOSD(id int, verb string) string {
 		return fmt.Sprintf("osd.%d is already %s. ", id, verb)
 	}
 	osd.out, osd.moved = verb == "out", false
-	c.schedule(c.layout.Boot, func() {
+	c.scheduleAfter(c.layout.Boot, func() {
 		hosts := map[string]bool{}
 		for _, other := range c.ceph.osds {
-			if !other.out && c.cephRuns(other.node) {
+			if !other.out && c.isCephRunning(other.node) {
 				hosts[other.node] = true
 			}
 		}
@@ -395,16 +395,16 @@ func (c *Cluster) useOSD(id int, verb string) string {
 	return fmt.Sprintf("marked %s osd.%d. ", verb, id)
 }
 
-// osdsToStop simulates `ceph osd ok-to-stop`: the OSDs of at most one node may be missing.
-func (c *Cluster) osdsToStop(ids []int, list string) (stdout, stderr string, status int) {
+// osdsOKToStop simulates `ceph osd ok-to-stop`: the OSDs of at most one node may be missing.
+func (c *Cluster) osdsOKToStop(ids []int, list string) (stdout, stderr string, status int) {
 	missing, more := map[string]bool{}, false
 	for id, osd := range c.ceph.osds {
 		if osd.moved {
 			continue
 		}
-		if stops := slices.Contains(ids, id); stops || !c.cephRuns(osd.node) {
+		if stops := slices.Contains(ids, id); stops || !c.isCephRunning(osd.node) {
 			missing[osd.node] = true
-			more = more || stops && c.cephRuns(osd.node)
+			more = more || stops && c.isCephRunning(osd.node)
 		}
 	}
 	ok := !more || len(missing) < 2
@@ -415,8 +415,8 @@ func (c *Cluster) osdsToStop(ids []int, list string) (stdout, stderr string, sta
 	return stdout, "", 0
 }
 
-// orchCommand simulates `ceph orch` commands.
-func (c *Cluster) orchCommand(args []string) (stdout, stderr string, status int) {
+// runCephOrchCommand simulates `ceph orch` commands.
+func (c *Cluster) runCephOrchCommand(args []string) (stdout, stderr string, status int) {
 	line := strings.Join(args, " ")
 	last := args[len(args)-1]
 	switch {
@@ -427,7 +427,7 @@ func (c *Cluster) orchCommand(args []string) (stdout, stderr string, status int)
 		return "Scheduled " + last + " update...\n", "", 0
 	case strings.HasPrefix(line, "host add ") && c.machines[last] != nil:
 		m := c.machines[last]
-		if keys, _ := m.readFile("/root/.ssh/authorized_keys"); m.outside == nil && !strings.Contains(string(keys), cephKey) {
+		if keys, _ := m.readFile("/root/.ssh/authorized_keys"); m.hardware == nil && !strings.Contains(string(keys), cephKey) {
 			return "", "Error EINVAL: Failed to connect to " + last + "\n", 22
 		}
 		m.makeOSDs()
@@ -448,7 +448,7 @@ func (c *Cluster) orchCommand(args []string) (stdout, stderr string, status int)
 	case strings.HasPrefix(line, "daemon redeploy "):
 		for _, node := range c.storageNodes() {
 			if m := c.machines[node]; m.up && slices.Contains(m.cephDaemons(), last) {
-				c.setCeph(node, true)
+				c.setCephRunning(node, true)
 				return fmt.Sprintf("Scheduled to redeploy %s on host '%s'\n", last, node), "", 0
 			}
 		}
@@ -459,10 +459,10 @@ func (c *Cluster) orchCommand(args []string) (stdout, stderr string, status int)
 
 // cephDaemons returns the daemons whose files are on the machine.
 func (m *Machine) cephDaemons() (daemons []string) {
-	if m.outside != nil { // the files of an outside machine are not here
+	if m.hardware != nil { // the files of an outside machine are not here
 		return []string{"mon." + m.node.Name}
 	}
-	if _, err := m.stat(cephConfig); err != nil {
+	if _, err := m.statFile(cephConfig); err != nil {
 		return nil
 	}
 	for _, name := range m.filesUnder("/var/lib/ceph/" + cephFSID) {
@@ -473,7 +473,7 @@ func (m *Machine) cephDaemons() (daemons []string) {
 	return daemons
 }
 
-func (c *Cluster) setCeph(node string, runs bool) {
+func (c *Cluster) setCephRunning(node string, runs bool) {
 	if c.ceph.down == nil {
 		c.ceph.down = map[string]bool{}
 	}
@@ -488,24 +488,24 @@ func (m *Machine) RunsCeph() bool {
 }
 
 func (m *Machine) runsCeph() bool {
-	return m.node.Role == lifecycle.Storage && m.c.cephRuns(m.node.Name)
+	return m.node.Role == lifecycle.Storage && m.c.isCephRunning(m.node.Name)
 }
 
-// cephScript simulates ncn's scripts that call ceph.
-func (c *Cluster) cephScript(name string, args []string, stdout, stderr io.Writer) error {
+// runCephScript simulates ncn's scripts that call ceph.
+func (c *Cluster) runCephScript(name string, args []string, stdout, stderr io.Writer) error {
 	var failed error
 	ceph := func(args ...string) (string, bool) {
-		out, errs, status := c.cephCommand(args...)
+		out, errs, status := c.runCephCommand(args...)
 		if status != 0 && failed == nil {
 			failed = &exitError{status}
 			_, _ = io.WriteString(stderr, errs)
 		}
 		return out, status == 0
 	}
-	able := func(args ...string) bool { _, _, status := c.cephCommand(args...); return status == 0 }
+	able := func(args ...string) bool { _, _, status := c.runCephCommand(args...); return status == 0 }
 	switch name {
 	case "ncn.ceph-look":
-		c.cephLook(args[0], stdout)
+		c.printCephStatus(args[0], stdout)
 	case "ncn.ceph-noout":
 		ceph("osd", args[0]+"-group", "noout", args[1])
 	case "ncn.ceph-archive":
@@ -526,7 +526,7 @@ func (c *Cluster) cephScript(name string, args []string, stdout, stderr io.Write
 		if args = append([]string{"osd", "safe-to-destroy"}, args...); able(args...) {
 			fmt.Fprintln(stdout, "empty")
 		} else {
-			_, why, _ := c.cephCommand(args...)
+			_, why, _ := c.runCephCommand(args...)
 			_, _ = io.WriteString(stdout, why)
 		}
 	case "ncn.ceph-osd":
@@ -557,9 +557,9 @@ func (c *Cluster) cephScript(name string, args []string, stdout, stderr io.Write
 	return failed
 }
 
-// cephLook simulates ceph-look.sh.
-func (c *Cluster) cephLook(node string, stdout io.Writer) {
-	health := c.cephHealth()
+// printCephStatus simulates ceph-look.sh.
+func (c *Cluster) printCephStatus(node string, stdout io.Writer) {
+	health := c.formatCephHealth()
 	summary, _, _ := strings.Cut(health, "\n")
 	fmt.Fprintln(stdout, "health "+summary)
 	for line := range strings.Lines(health) {
@@ -570,8 +570,8 @@ func (c *Cluster) cephLook(node string, stdout io.Writer) {
 	ids := c.osdsOf(node)
 	list := strings.Trim(fmt.Sprint(ids), "[]")
 	fmt.Fprintln(stdout, "osds "+list)
-	_, _, monitor := c.monitorToStop(node)
-	if _, _, status := c.osdsToStop(ids, list); monitor == 0 && status == 0 {
+	_, _, monitor := c.monitorOKToStop(node)
+	if _, _, status := c.osdsOKToStop(ids, list); monitor == 0 && status == 0 {
 		fmt.Fprintln(stdout, "stoppable")
 	}
 	if strings.Contains(health, node) {
@@ -583,7 +583,7 @@ func (c *Cluster) cephLook(node string, stdout io.Writer) {
 	if c.ceph.noout[node] {
 		fmt.Fprintln(stdout, "noout")
 	}
-	if len(ids) == 0 && !slices.Contains(c.withMonitor(), node) || c.cephRuns(node) {
+	if len(ids) == 0 && !slices.Contains(c.monitorNodes(), node) || c.isCephRunning(node) {
 		fmt.Fprintln(stdout, "up")
 	}
 }
@@ -597,7 +597,7 @@ func (m *Machine) LogicalVolumes() string {
 
 func (m *Machine) logicalVolumes() (out string) {
 	var seen []string
-	for _, d := range m.list("") {
+	for _, d := range m.listDevices("") {
 		if d.Type == "lvm" && !slices.Contains(seen, d.Name) {
 			seen = append(seen, d.Name)
 			out += "  " + d.Name + " " + d.Tags + "\n"
@@ -606,8 +606,8 @@ func (m *Machine) logicalVolumes() (out string) {
 	return out
 }
 
-// forgetOSDs simulates osds-forget.sh.
-func (m *Machine) forgetOSDs(fsid string, osds []string) {
+// removeOSDFiles simulates osds-forget.sh.
+func (m *Machine) removeOSDFiles(fsid string, osds []string) {
 	for _, osd := range osds {
 		for _, name := range m.filesUnder("/var/lib/ceph/" + fsid + "/osd." + osd) {
 			delete(m.files, name)
@@ -615,10 +615,10 @@ func (m *Machine) forgetOSDs(fsid string, osds []string) {
 	}
 }
 
-// authorize simulates authorize.sh.
-func (m *Machine) authorize(key string) {
+// addAuthorizedKey simulates authorize.sh.
+func (m *Machine) addAuthorizedKey(key string) {
 	const file = "/root/.ssh/authorized_keys"
 	if old, _ := m.readFile(file); !strings.Contains(string(old), key+"\n") {
-		m.write(file, string(old)+key+"\n", 0o600)
+		m.putFile(file, string(old)+key+"\n", 0o600)
 	}
 }

@@ -11,9 +11,9 @@ func cephImageOptions() []string {
 	return []string{"container_image", prefix + "prometheus", prefix + "node_exporter", prefix + "alertmanager", prefix + "grafana"}
 }
 
-// configCommand simulates `ceph config get WHO OPTION` and `set WHO OPTION VALUE` for images. By default,
+// runCephConfigCommand simulates `ceph config get WHO OPTION` and `set WHO OPTION VALUE` for images. By default,
 // the images are in Nexus (docs-csm, storage.add-node-to-ceph.yaml).
-func (c *Cluster) configCommand(args []string) (stdout, stderr string, status int) {
+func (c *Cluster) runCephConfigCommand(args []string) (stdout, stderr string, status int) {
 	switch {
 	case len(args) == 3 && args[0] == "get":
 		_, daemon, _ := strings.Cut(args[2], "container_image_")

@@ -41,9 +41,9 @@ func TestCephAnswersAsRecorded(t *testing.T) {
 				}
 				require.Equal(t, line, fmt.Sprintf("exit %d\n", status), "%s: %s", command, got)
 				if strings.HasSuffix(command, "--format json") {
-					requireWithin(t, decode(t, want), decode(t, got), command)
+					requireJSONSubset(t, decodeJSON(t, want), decodeJSON(t, got), command)
 				} else {
-					require.Equal(t, cephShape(want), cephShape(got), command)
+					require.Equal(t, normalizeCephOutput(want), normalizeCephOutput(got), command)
 				}
 			default:
 				want += line
@@ -76,8 +76,8 @@ func changeCeph(t *testing.T, w *fakes.Cluster, change []string) {
 	}
 }
 
-// figures are what differs between two clusters that are in the same state.
-var figures = []struct {
+// volatilePatterns are what differs between two clusters that are in the same state.
+var volatilePatterns = []struct {
 	pattern *regexp.Regexp
 	by      string
 }{
@@ -92,21 +92,21 @@ var figures = []struct {
 	{regexp.MustCompile(`(?m)^(NAME|\w+\.\S+) +(HOST|ncn-s\d+) .*$`), "$1 $2"}, // the columns that scripts read
 }
 
-func cephShape(answer string) string {
-	for _, f := range figures {
+func normalizeCephOutput(answer string) string {
+	for _, f := range volatilePatterns {
 		answer = f.pattern.ReplaceAllString(answer, f.by)
 	}
 	return answer
 }
 
-func decode(t *testing.T, text string) (v any) {
+func decodeJSON(t *testing.T, text string) (v any) {
 	t.Helper()
 	require.NoError(t, json.Unmarshal([]byte(text), &v), text)
 	return v
 }
 
-// requireWithin requires that whatever the fake prints is in the real answer under the same name, with a value of the same type.
-func requireWithin(t *testing.T, recorded, fake any, where string) {
+// requireJSONSubset requires that whatever the fake prints is in the real answer under the same name, with a value of the same type.
+func requireJSONSubset(t *testing.T, recorded, fake any, where string) {
 	t.Helper()
 	switch fake := fake.(type) {
 	case map[string]any:
@@ -114,21 +114,21 @@ func requireWithin(t *testing.T, recorded, fake any, where string) {
 		require.True(t, ok, where)
 		for name, value := range fake {
 			require.Contains(t, of, name, where)
-			requireWithin(t, of[name], value, where+" "+name)
+			requireJSONSubset(t, of[name], value, where+" "+name)
 		}
 	case []any:
 		of, ok := recorded.([]any)
 		require.True(t, ok, where)
 		for _, value := range fake {
-			requireWithin(t, like(of, value), value, where)
+			requireJSONSubset(t, findSameName(of, value), value, where)
 		}
 	default:
 		require.IsType(t, recorded, fake, where)
 	}
 }
 
-// like returns the element of a real list that has the name of a fake one, or the first.
-func like(list []any, fake any) any {
+// findSameName returns the element of a real list that has the name of a fake one, or the first.
+func findSameName(list []any, fake any) any {
 	name := func(v any) any {
 		m, _ := v.(map[string]any)
 		return m["name"]

@@ -22,19 +22,19 @@ const (
 	configureTime = 60 * time.Second // from there until the configuration is applied
 )
 
-// component is CFS's record of a node.
-type component struct {
-	now, before services.Component
-	settled     int // the generation of the operating system that is completely configured
+// cfsComponent is CFS's record of a node.
+type cfsComponent struct {
+	now, before          services.Component
+	configuredGeneration int // the generation of the operating system that is completely configured
 }
 
-func (c *component) set(now services.Component) { c.before, c.now = c.now, now }
+func (c *cfsComponent) setState(now services.Component) { c.before, c.now = c.now, now }
 
-// addComponent adds a configured node to CFS.
-func (c *Cluster) addComponent(m *Machine) {
-	c.components[m.node.XName] = &component{
-		now:     services.Component{Status: services.FullyConfigured, Enabled: true, Desired: firstConfiguration},
-		settled: m.generation,
+// addCFSComponent adds a configured node to CFS.
+func (c *Cluster) addCFSComponent(m *Machine) {
+	c.components[m.node.XName] = &cfsComponent{
+		now:                  services.Component{Status: services.FullyConfigured, Enabled: true, Desired: firstConfiguration},
+		configuredGeneration: m.generation,
 	}
 }
 
@@ -43,15 +43,15 @@ func (c *Cluster) addComponent(m *Machine) {
 // An installation disables the node's component, which keeps its status. 5 s after the end of cloud-init, the node's state
 // reporter enables the component with the status pending. 60 s later, the status is configured. Without a desired
 // configuration, the status is unconfigured instead.
-func (c *Cluster) CFS() services.Configuration { return cfsFace{c} }
+func (c *Cluster) CFS() services.Configuration { return cfsClient{c} }
 
-type cfsFace struct{ c *Cluster }
+type cfsClient struct{ c *Cluster }
 
 // Component implements [services.Configuration].
-func (f cfsFace) Component(ctx context.Context, xname string) (services.Component, error) {
+func (f cfsClient) Component(ctx context.Context, xname string) (services.Component, error) {
 	var found services.Component
-	host := f.c.hostOf(xname)
-	err := f.c.do(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
+	host := f.c.nodeNameOfXName(xname)
+	err := f.c.runCall(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
 		comp := f.c.components[xname]
 		if comp == nil {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
@@ -65,8 +65,8 @@ func (f cfsFace) Component(ctx context.Context, xname string) (services.Componen
 }
 
 // CheckConfiguration implements [services.Configuration].
-func (f cfsFace) CheckConfiguration(ctx context.Context, name string) error {
-	return f.c.do(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
+func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
+	return f.c.runCall(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
 		if !slices.Contains(f.c.configurations, name) {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", "", "Configuration %s could not be found", name)
 		}
@@ -75,17 +75,17 @@ func (f cfsFace) CheckConfiguration(ctx context.Context, name string) error {
 }
 
 // SetDesired implements [services.Configuration]. Like CFS, it accepts an unknown configuration.
-func (f cfsFace) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
-	host := f.c.hostOf(xname)
-	return f.c.do(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true}, func(*Call) error {
+func (f cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
+	host := f.c.nodeNameOfXName(xname)
+	return f.c.runCall(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true}, func(*Call) error {
 		comp := f.c.components[xname]
 		if comp == nil {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
 		}
-		comp.set(services.Component{Status: services.Configuring, Desired: name, Enabled: enabled})
-		comp.settled = 0 // the next boot configures the node
+		comp.setState(services.Component{Status: services.Configuring, Desired: name, Enabled: enabled})
+		comp.configuredGeneration = 0 // the next boot configures the node
 		if m := f.c.byXName[xname]; enabled && m != nil {
-			m.reportState() // CFS's batcher starts a session for each enabled component that is pending
+			m.reportCFSState() // CFS's batcher starts a session for each enabled component that is pending
 		}
 		return nil
 	})
@@ -101,7 +101,7 @@ func (c *Cluster) AddConfiguration(name string) {
 // Components returns all components by xname, for HTTP servers. Each call is one [CFSRead] without a host.
 func (c *Cluster) Components(ctx context.Context) (map[string]services.Component, error) {
 	all := map[string]services.Component{}
-	err := c.do(ctx, Call{Op: CFSRead}, func(*Call) error {
+	err := c.runCall(ctx, Call{Op: CFSRead}, func(*Call) error {
 		for xname, comp := range c.components {
 			all[xname] = comp.now
 		}
@@ -114,20 +114,20 @@ func (c *Cluster) Components(ctx context.Context) (map[string]services.Component
 func (c *Cluster) SetComponent(xname string, now services.Component) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	comp := c.components[xname]
 	if comp == nil {
-		comp = &component{now: now}
+		comp = &cfsComponent{now: now}
 		c.components[xname] = comp
 	}
-	comp.set(now)
+	comp.setState(now)
 	if m := c.byXName[xname]; m != nil {
-		comp.settled = m.generation
+		comp.configuredGeneration = m.generation
 	}
 }
 
-// hostOf returns the name of the node with that xname, or "".
-func (c *Cluster) hostOf(xname string) string {
+// nodeNameOfXName returns the name of the node with that xname, or "".
+func (c *Cluster) nodeNameOfXName(xname string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m := c.byXName[xname]; m != nil {
@@ -136,36 +136,36 @@ func (c *Cluster) hostOf(xname string) string {
 	return ""
 }
 
-// disableComponent disables a node's component at an installation, until the new system is up.
-func (m *Machine) disableComponent() {
+// disableCFSComponent disables a node's component at an installation, until the new system is up.
+func (m *Machine) disableCFSComponent() {
 	comp := m.c.components[m.node.XName]
 	now := comp.now
 	now.Enabled = false
-	comp.set(now)
+	comp.setState(now)
 }
 
-// reportState simulates the node's state reporter, which cloud-init starts.
-func (m *Machine) reportState() {
+// reportCFSState simulates the node's state reporter, which cloud-init starts.
+func (m *Machine) reportCFSState() {
 	comp := m.c.components[m.node.XName]
 	boot, generation := m.boots, m.generation
-	stands := func() bool { return boot == m.boots && comp.settled != generation }
+	stands := func() bool { return boot == m.boots && comp.configuredGeneration != generation }
 	if !stands() {
 		return
 	}
-	m.c.schedule(m.c.paced(reportDelay), func() {
+	m.c.scheduleAfter(m.c.scaleByPace(reportDelay), func() {
 		if !stands() {
 			return
 		}
 		now := services.Component{Status: services.Configuring, Enabled: true, Desired: comp.now.Desired}
 		if now.Desired == "" {
-			now.Status, comp.settled = services.Unconfigured, generation
+			now.Status, comp.configuredGeneration = services.Unconfigured, generation
 		}
-		comp.set(now)
-		m.c.schedule(m.c.paced(configureTime), func() {
+		comp.setState(now)
+		m.c.scheduleAfter(m.c.scaleByPace(configureTime), func() {
 			if stands() {
-				now.Status, comp.settled = services.FullyConfigured, generation
+				now.Status, comp.configuredGeneration = services.FullyConfigured, generation
 				m.configureProjection()
-				comp.set(now)
+				comp.setState(now)
 			}
 		})
 	})

@@ -11,16 +11,16 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// outageWatch tells which run has taken a machine down, for I17.
-type outageWatch struct {
+// outageTracker tells which run has taken a machine down, for I17.
+type outageTracker struct {
 	actor   string    // the last run whose command may take the machine down
 	actedAt time.Time // of that command
 	downBy  string    // the run that took the machine down, until the machine works again
 }
 
-// checkEmpty checks that a run takes no machine down under evictable pods (I15).
-func (c *Cluster) checkEmpty(m *Machine, run, what string) {
-	records, err := c.watched.Records(context.Background(), run)
+// checkNoEvictablePods checks that a run takes no machine down under evictable pods (I15).
+func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
+	records, err := c.watchedJournal.Records(context.Background(), run)
 	if err != nil || len(records) == 0 || records[0].Plan == nil || !m.kubelet {
 		return
 	}
@@ -38,48 +38,48 @@ func (c *Cluster) checkEmpty(m *Machine, run, what string) {
 		owner := p.ControlledBy()
 		stays := p.Mirror() || p.ToleratesCordon || owner != nil && owner.Kind == "DaemonSet" || rule.Action == kube.Skip
 		if !stays && !it.ended && !p.Finished() && args.Force == "" {
-			c.breach("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
+			c.addViolation("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
 			return
 		}
 	}
 }
 
-// noteActor records a command of a run after which the machine may go down.
-func (m *Machine) noteActor(call Call) {
+// recordRestartCommand records a command of a run after which the machine may go down.
+func (m *Machine) recordRestartCommand(call Call) {
 	mayRestart := call.Op == PowerSet || call.Op == Exec && (call.Name == "ncn.reboot" || !strings.HasPrefix(call.Name, "ncn."))
 	if mayRestart && call.Writes && call.By.Run != "" {
 		m.outage.actor, m.outage.actedAt = call.By.Run, m.c.now()
 	}
 }
 
-// noteDown blames the end of a boot on the run whose command came right before it.
-func (m *Machine) noteDown() {
+// recordOutage blames the end of a boot on the run whose command came right before it.
+func (m *Machine) recordOutage() {
 	if m.c.kube.now().Sub(m.outage.actedAt) <= 2*m.c.layout.PowerDelay {
 		m.outage.downBy = m.outage.actor
 	}
 }
 
-// noteBack is called when a machine works again.
-func (m *Machine) noteBack() {
-	m.checkNotDone()
+// clearOutage is called when a machine works again.
+func (m *Machine) clearOutage() {
+	m.checkNotReportedUp()
 	m.outage.downBy = ""
 }
 
-// checkNotDone checks that the run which took the machine down has not reported it as back (I17).
-func (m *Machine) checkNotDone() {
+// checkNotReportedUp checks that the run which took the machine down has not reported it as back (I17).
+func (m *Machine) checkNotReportedUp() {
 	if m.outage.downBy == "" {
 		return
 	}
-	s, err := lifecycle.StatusOf(context.Background(), m.c.watched, m.outage.downBy)
+	s, err := lifecycle.StatusOf(context.Background(), m.c.watchedJournal, m.outage.downBy)
 	returns := slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "wait-healthy" })
 	if err == nil && s.State == lifecycle.Done && returns {
-		m.c.breach("I17", "run %s is done, and %s is not back", s.Run, m.node.Name)
+		m.c.addViolation("I17", "run %s is done, and %s is not back", s.Run, m.node.Name)
 	}
 }
 
-// checkBack checks that a run uncordons no node that is still down by that run's action (I17).
-func (c *Cluster) checkBack(node, run string) {
+// checkUpBeforeUncordon checks that a run uncordons no node that is still down by that run's action (I17).
+func (c *Cluster) checkUpBeforeUncordon(node, run string) {
 	if m := c.machines[node]; m != nil && m.outage.downBy == run {
-		c.breach("I17", "run %s uncordons %s, which is not back", run, node)
+		c.addViolation("I17", "run %s uncordons %s, which is not back", run, node)
 	}
 }

@@ -8,18 +8,18 @@ import (
 
 // The state files of cloud-init (its systemd/cloud-init-generator.tmpl and cloudinit/cmd/status.py).
 const (
-	cloudInitOff     = "/etc/cloud/cloud-init.disabled"
-	cloudInitEnabled = "/run/cloud-init/enabled"
-	cloudInitStatus  = "/run/cloud-init/status.json"
-	cloudInitResult  = "/run/cloud-init/result.json"
+	cloudInitDisabled = "/etc/cloud/cloud-init.disabled"
+	cloudInitEnabled  = "/run/cloud-init/enabled"
+	cloudInitStatus   = "/run/cloud-init/status.json"
+	cloudInitResult   = "/run/cloud-init/result.json"
 )
 
 // startCloudInit simulates the first stage. CSM runs that stage on later boots too, and no other
 // (cloud-init-oneshot.service; metal-provision, net-init.sh).
 func (m *Machine) startCloudInit() {
-	m.write(cloudInitStatus, "{}\n", 0o644)
-	if m.files[cloudInitOff] == nil {
-		m.write(cloudInitEnabled, "", 0o644)
+	m.putFile(cloudInitStatus, "{}\n", 0o644)
+	if m.files[cloudInitDisabled] == nil {
+		m.putFile(cloudInitEnabled, "", 0o644)
 	}
 }
 
@@ -33,17 +33,17 @@ func (m *Machine) finishCloudInit() {
 	if !m.runsCloudInit() {
 		return
 	}
-	m.write(cloudInitOff, "", 0o644)
-	m.files[cloudInitOff].ModTime = m.c.now().Add(-time.Nanosecond) // a fake clock may stand still until the next change
-	m.write("/var/log/cloud-init-output.log", "The system is finally up, after 183.52 seconds\n", 0o640)
-	m.write(cloudInitResult, "{}\n", 0o644)
+	m.putFile(cloudInitDisabled, "", 0o644)
+	m.files[cloudInitDisabled].ModTime = m.c.now().Add(-time.Nanosecond) // a fake clock may stand still until the next change
+	m.putFile("/var/log/cloud-init-output.log", "The system is finally up, after 183.52 seconds\n", 0o640)
+	m.putFile(cloudInitResult, "{}\n", 0o644)
 	if m.c.layout.PhoneHome {
-		m.announce()
+		m.phoneHome()
 	}
 }
 
-// announce simulates a post to /phone-home of BSS, which fails for a node without an entry.
-func (m *Machine) announce() {
+// phoneHome simulates a post to /phone-home of BSS, which fails for a node without an entry.
+func (m *Machine) phoneHome() {
 	said := membss.PhoneHome{ED25519: m.authorizedKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn"}
 	store, err := m.c.bss.PrepareHostPatch(m.node.XName, m.c.bss.PhoneHomeParams(said, m.node.XName))
 	switch {
@@ -51,6 +51,6 @@ func (m *Machine) announce() {
 	case m.boots == 0: // the initial boot of a new cluster
 		store()
 	default:
-		m.c.schedule(storeTime, store)
+		m.c.scheduleAfter(bssWriteDelay, store)
 	}
 }

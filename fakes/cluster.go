@@ -52,49 +52,49 @@ type Layout struct {
 // objects. Its masters and workers are nodes of a Kubernetes cluster. A Cluster is safe for concurrent use.
 type Cluster struct {
 	layout  Layout
-	hooks   hooks
+	hooks   callHooks
 	journal *journal.Memory
 
-	mu       sync.Mutex
-	machines map[string]*Machine // by node name
-	byXName  map[string]*Machine
-	byBMC    map[string]*Machine
-	routes   map[string]string // node name -> name of the machine that answers there
-	bss      *membss.Store
-	kube     *kubeWorld
-	etcd     *memetcd.Cluster
-	peers    []etcd.Member // of the masters, in the beginning
-	ceph     cephWorld
-	compute  *computeWorld
-	objects  map[string]object
-	faults   []*fault
-	record   []Call
-	breaches []Breach
-	timers   []timer                     // in the order in which they are due
-	playing  time.Time                   // the due time of the timer that is running
-	out      map[string]lifecycle.Outage // nodes that are out of service
-	allowed  map[string]bool             // nodes that may stay armed
-	refused  map[string]bool             // images that no registry has
-	cps      projection
-	goss     gossWorld
+	mu                 sync.Mutex
+	machines           map[string]*Machine // by node name
+	byXName            map[string]*Machine
+	byBMC              map[string]*Machine
+	routes             map[string]string // node name -> name of the machine that answers there
+	bss                *membss.Store
+	kube               *kubeState
+	etcd               *memetcd.Cluster
+	initialEtcdMembers []etcd.Member // of the masters, in the beginning
+	ceph               cephCluster
+	compute            *computeState
+	objects            map[string]storedObject
+	faults             []*fault
+	writeCalls         []Call
+	violations         []Breach
+	timers             []timer                     // in the order in which they are due
+	timerTime          time.Time                   // the due time of the timer that is running
+	outages            map[string]lifecycle.Outage // nodes that are out of service
+	mayStayArmed       map[string]bool             // nodes that may stay armed
+	refusedImages      map[string]bool             // images that no registry has
+	cps                cpsState
+	goss               gossState
 
 	unbootable     []string                        // paths in S3 of the images that do not boot
 	bootImages     map[string]string               // path in S3 -> name in IMS
 	configurations []string                        // of CFS
-	components     map[string]*component           // of CFS, by xname
+	components     map[string]*cfsComponent        // of CFS, by xname
 	locks          map[string]*hsmLock             // of HSM, by xname of a BMC or node
-	logins         map[string]lifecycle.Credential // of BMCs, by xname
+	bmcCredentials map[string]lifecycle.Credential // of BMCs, by xname
 
-	commands map[string]CommandFunc
-	watched  lifecycle.Journal // journal for the checks; by default the cluster's own
-	kept     backup.Store      // backup store for the checks; nil means the cluster's own
-	secrets  []string
-	seen     map[string]runSeen // of the journal, by run
-	confined bool               // only these nodes may be changed
-	only     []string
-	before   map[string]int // run -> generation of its node when it first changed something
-	erased   map[string]int // run and boot -> how many wipes began to erase
-	wiping   *wipeProcess   // the process that is erasing right now
+	commands          map[string]CommandFunc
+	watchedJournal    lifecycle.Journal // journal for the checks; by default the cluster's own
+	watchedBackups    backup.Store      // backup store for the checks; nil means the cluster's own
+	secrets           []string
+	runCache          map[string]runRecords // of the journal, by run
+	confined          bool                  // only these nodes may be changed
+	confinedTo        []string
+	generationAtStart map[string]int // run -> generation of its node when it first changed something
+	eraseCounts       map[string]int // run and boot -> how many wipes began to erase
+	activeWipe        *wipeProcess   // the process that is erasing right now
 }
 
 type timer struct {
@@ -118,31 +118,31 @@ func New(layout Layout) *Cluster {
 		layout.Pace = max(1, float64(4*time.Minute)/float64(layout.Boot))
 	}
 	c := &Cluster{
-		layout:   layout,
-		journal:  journal.NewMemory(),
-		machines: map[string]*Machine{},
-		byXName:  map[string]*Machine{},
-		byBMC:    map[string]*Machine{},
-		routes:   map[string]string{},
-		objects:  map[string]object{},
-		out:      map[string]lifecycle.Outage{},
-		allowed:  map[string]bool{},
-		refused:  map[string]bool{},
-		cps:      projection{pods: map[string]*services.Projector{}},
-		goss:     gossWorld{failing: map[string]map[string]bool{}, forever: map[string]bool{}, kept: map[string]gossRun{}},
+		layout:        layout,
+		journal:       journal.NewMemory(),
+		machines:      map[string]*Machine{},
+		byXName:       map[string]*Machine{},
+		byBMC:         map[string]*Machine{},
+		routes:        map[string]string{},
+		objects:       map[string]storedObject{},
+		outages:       map[string]lifecycle.Outage{},
+		mayStayArmed:  map[string]bool{},
+		refusedImages: map[string]bool{},
+		cps:           cpsState{pods: map[string]*services.Projector{}},
+		goss:          gossState{failing: map[string]map[string]bool{}, forever: map[string]bool{}, kept: map[string]gossRun{}},
 
 		bootImages:     defaultBootImages(),
 		configurations: []string{firstConfiguration},
-		components:     map[string]*component{},
+		components:     map[string]*cfsComponent{},
 		locks:          map[string]*hsmLock{},
-		logins:         map[string]lifecycle.Credential{},
+		bmcCredentials: map[string]lifecycle.Credential{},
 
-		commands: map[string]CommandFunc{},
-		before:   map[string]int{},
-		erased:   map[string]int{},
-		seen:     map[string]runSeen{},
+		commands:          map[string]CommandFunc{},
+		generationAtStart: map[string]int{},
+		eraseCounts:       map[string]int{},
+		runCache:          map[string]runRecords{},
 	}
-	c.watched = c.journal
+	c.watchedJournal = c.journal
 	c.addReleaseImages()
 	c.bss = membss.New(c.now)
 	nodes := slices.Clone(layout.Nodes)
@@ -166,10 +166,10 @@ func New(layout Layout) *Cluster {
 	for _, n := range nodes {
 		c.addMachine(n)
 	}
-	c.installGlobal(nodes)
-	c.newEtcd()
-	c.compute = newCompute(c, layout.Compute)
-	c.newKubernetes()
+	c.seedGlobalBootData(nodes)
+	c.initEtcd()
+	c.compute = newComputeState(c, layout.Compute)
+	c.initKubernetes()
 	c.addProjector()
 	return c
 }
@@ -221,10 +221,10 @@ func (c *Cluster) Machine(name string) *Machine {
 func (c *Cluster) Machines() []*Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.sorted()
+	return c.sortedMachines()
 }
 
-func (c *Cluster) sorted() []*Machine {
+func (c *Cluster) sortedMachines() []*Machine {
 	all := make([]*Machine, 0, len(c.machines))
 	for _, m := range c.machines {
 		all = append(all, m)
@@ -240,8 +240,8 @@ func (c *Cluster) Route(name, at string) {
 	c.routes[name] = at
 }
 
-// reached returns the machine that answers at the node's address.
-func (c *Cluster) reached(name string) *Machine {
+// machineAtAddress returns the machine that answers at the node's address.
+func (c *Cluster) machineAtAddress(name string) *Machine {
 	if at, ok := c.routes[name]; ok {
 		name = at
 	}
@@ -252,21 +252,21 @@ func (c *Cluster) reached(name string) *Machine {
 func (c *Cluster) AllowArmed(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.allowed[name] = true
+	c.mayStayArmed[name] = true
 }
 
 // Calls returns all calls so far that changed something.
 func (c *Cluster) Calls() []Call {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Clone(c.record)
+	return slices.Clone(c.writeCalls)
 }
 
 // Nodes implements [lifecycle.Inventory].
 func (c *Cluster) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	var nodes []lifecycle.Node
-	err := c.do(ctx, Call{Op: InventoryRead}, func(*Call) error {
-		for _, m := range c.sorted() {
+	err := c.runCall(ctx, Call{Op: InventoryRead}, func(*Call) error {
+		for _, m := range c.sortedMachines() {
 			nodes = append(nodes, m.node)
 		}
 		return nil
@@ -277,7 +277,7 @@ func (c *Cluster) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 // Node implements [lifecycle.Inventory].
 func (c *Cluster) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	var node lifecycle.Node
-	err := c.do(ctx, Call{Op: InventoryRead, Host: name}, func(*Call) error {
+	err := c.runCall(ctx, Call{Op: InventoryRead, Host: name}, func(*Call) error {
 		n, ok := c.inventoryNode(name)
 		if !ok {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Inventory", name, "the inventory has no such node")
@@ -290,11 +290,11 @@ func (c *Cluster) Node(ctx context.Context, name string) (lifecycle.Node, error)
 
 func (c *Cluster) now() time.Time { return time.Now() }
 
-// schedule calls run after d, with the lock held, at the next access to the cluster.
-func (c *Cluster) schedule(d time.Duration, run func()) {
+// scheduleAfter calls run after d, with the lock held, at the next access to the cluster.
+func (c *Cluster) scheduleAfter(d time.Duration, run func()) {
 	from := c.now()
-	if !c.playing.IsZero() {
-		from = c.playing
+	if !c.timerTime.IsZero() {
+		from = c.timerTime
 	}
 	next := timer{from.Add(d), run}
 	at := len(c.timers)
@@ -303,26 +303,26 @@ func (c *Cluster) schedule(d time.Duration, run func()) {
 	}
 	c.timers = slices.Insert(c.timers, at, next)
 	if at == 0 && c.kube != nil {
-		c.kube.wake() // watchers sleep until the first timer
+		c.kube.wakeWatchers() // watchers sleep until the first timer
 	}
 }
 
-// paced returns d, a time of a real service, divided by Layout.Pace.
-func (c *Cluster) paced(d time.Duration) time.Duration {
+// scaleByPace returns d, a time of a real service, divided by Layout.Pace.
+func (c *Cluster) scaleByPace(d time.Duration) time.Duration {
 	return time.Duration(float64(d) / c.layout.Pace)
 }
 
-// advance runs the timers that are due. The cluster changes only when it is accessed, which callers cannot notice.
-func (c *Cluster) advance() {
+// runDueTimers runs the timers that are due. The cluster changes only when it is accessed, which callers cannot notice.
+func (c *Cluster) runDueTimers() {
 	now := c.now()
 	for {
 		if len(c.timers) == 0 || c.timers[0].due.After(now) {
-			c.playing = time.Time{}
+			c.timerTime = time.Time{}
 			return
 		}
 		next := c.timers[0]
 		c.timers = c.timers[1:]
-		c.playing = next.due
+		c.timerTime = next.due
 		next.run()
 	}
 }
@@ -331,5 +331,5 @@ func (c *Cluster) advance() {
 func (c *Cluster) Advance() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 }

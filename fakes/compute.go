@@ -16,23 +16,23 @@ type Compute struct{ c *Cluster }
 // Compute returns the cluster's compute nodes.
 func (c *Cluster) Compute() *Compute { return &Compute{c} }
 
-// computeWorld has the compute nodes, and their state in HSM, BOS and Slurm.
-type computeWorld struct {
+// computeState has the compute nodes, and their state in HSM, BOS and Slurm.
+type computeState struct {
 	nodes  []*computeNode
 	byID   map[string]*computeNode // by xname
 	byName map[string]*computeNode // by the name in Slurm
 
-	groups    map[string][]string // label -> xnames
-	templates map[string][]string // name -> labels of the template's groups
-	sessions  map[string]*bosSession
-	invalid   map[string]string // by template: what BOS finds wrong
-	stalled   time.Time         // the operators of BOS do not run until this time
+	groups          map[string][]string // label -> xnames
+	templates       map[string][]string // name -> labels of the template's groups
+	sessions        map[string]*bosSession
+	templateErrors  map[string]string // by template: what BOS finds wrong
+	bosStalledUntil time.Time         // the operators of BOS do not run until this time
 
-	load   time.Duration // duration of the jobs that run on all available nodes
-	killed []string      // jobs killed by a reboot
-	out    int           // nodes that are out of service for an upgrade
-	most   int           // maximum of out
-	absent time.Time     // slurmctld does not answer until this time
+	jobLength      time.Duration // duration of the jobs that run on all available nodes
+	killedJobs     []string      // jobs killed by a reboot
+	unavailable    int           // nodes that are out of service for an upgrade
+	maxUnavailable int           // maximum of out
+	slurmDownUntil time.Time     // slurmctld does not answer until this time
 }
 
 // computeNode is a diskless node.
@@ -58,24 +58,24 @@ type computeNode struct {
 
 // Faults for [Compute.Break].
 const (
-	NeverBoots      = "never boots"
-	NotConfigured   = "is not configured"    // the node boots, but BOS reports a failure
-	NeverRegisters  = "never registers"      // the node boots, but does not register with Slurm
-	IgnoresReboot   = "ignores the reboot"   // BOS reports success, but the node did not reboot
-	lockedOut       = "is disabled in HSM"   // BOS leaves the node out
-	slurmSaveDelay  = 5 * time.Second        // a killed slurmctld loses changes of this time
-	slurmSilence    = 100 * time.Second      // after which slurmctld shows a node as not responding
-	slurmTimeout    = 300 * time.Second      // after which such a node is down
-	slurmPing       = 900 * time.Millisecond // until a resumed node answers
-	bosPoll         = 15 * time.Second
-	bosGivesUp      = time.Hour // 3 attempts of 20 minutes
-	cfsTime         = time.Minute
-	computeShutdown = 30 * time.Second
+	NeverBoots           = "never boots"
+	NotConfigured        = "is not configured"    // the node boots, but BOS reports a failure
+	NeverRegisters       = "never registers"      // the node boots, but does not register with Slurm
+	IgnoresReboot        = "ignores the reboot"   // BOS reports success, but the node did not reboot
+	disabledInHSM        = "is disabled in HSM"   // BOS leaves the node out
+	slurmSaveDelay       = 5 * time.Second        // a killed slurmctld loses changes of this time
+	slurmNoResponseDelay = 100 * time.Second      // after which slurmctld shows a node as not responding
+	slurmTimeout         = 300 * time.Second      // after which such a node is down
+	slurmPingDelay       = 900 * time.Millisecond // until a resumed node answers
+	bosPollInterval      = 15 * time.Second
+	bosRetryLimit        = time.Hour // 3 attempts of 20 minutes
+	computeConfigureTime = time.Minute
+	computeShutdown      = 30 * time.Second
 )
 
-func newCompute(c *Cluster, count int) *computeWorld {
-	w := &computeWorld{byID: map[string]*computeNode{}, byName: map[string]*computeNode{}, groups: map[string][]string{},
-		templates: map[string][]string{}, sessions: map[string]*bosSession{}, invalid: map[string]string{}}
+func newComputeState(c *Cluster, count int) *computeState {
+	w := &computeState{byID: map[string]*computeNode{}, byName: map[string]*computeNode{}, groups: map[string][]string{},
+		templates: map[string][]string{}, sessions: map[string]*bosSession{}, templateErrors: map[string]string{}}
 	for i := range count {
 		n := &computeNode{c: c, nid: i + 1, up: true, since: c.now().Add(-24 * time.Hour).Truncate(time.Second), image: "the first image",
 			xname: fmt.Sprintf("x%dc%ds%db%dn%d", 1000+i/256, i/32%8, i/4%8, i/2%2, i%2)}
@@ -89,20 +89,20 @@ func newCompute(c *Cluster, count int) *computeWorld {
 	return w
 }
 
-// stop ends the node's system and job.
-func (n *computeNode) stop() {
+// stopSystem ends the node's system and job.
+func (n *computeNode) stopSystem() {
 	if job := n.slurm.job; job != "" {
-		n.c.compute.killed = append(n.c.compute.killed, job)
-		n.c.breach("I8", "the job %s was ended by a reboot of %s", job, n.xname)
+		n.c.compute.killedJobs = append(n.c.compute.killedJobs, job)
+		n.c.addViolation("I8", "the job %s was ended by a reboot of %s", job, n.xname)
 		n.slurm.job = ""
 	}
 	n.up = false
 	n.boots++
-	n.silent()
+	n.scheduleNotResponding()
 }
 
-// start completes a boot.
-func (n *computeNode) start(since time.Time) {
+// finishBoot completes a boot.
+func (n *computeNode) finishBoot(since time.Time) {
 	n.up, n.since = true, since.Truncate(time.Second)
 	n.boots++
 	if n.fault != NeverRegisters {
@@ -110,20 +110,20 @@ func (n *computeNode) start(since time.Time) {
 	}
 }
 
-// with calls f with the lock held.
-func (w *Compute) with(f func(*computeWorld)) {
+// withState calls f with the lock held.
+func (w *Compute) withState(f func(*computeState)) {
 	w.c.mu.Lock()
 	defer w.c.mu.Unlock()
-	w.c.advance()
+	w.c.runDueTimers()
 	f(w.c.compute)
 }
 
-// node calls f with the node of that xname; [Cluster.Check] reports an unknown xname.
-func (w *Compute) node(xname string, f func(*computeNode)) {
-	w.with(func(all *computeWorld) {
+// withNode calls f with the node of that xname; [Cluster.Check] reports an unknown xname.
+func (w *Compute) withNode(xname string, f func(*computeNode)) {
+	w.withState(func(all *computeState) {
 		n := all.byID[xname]
 		if n == nil {
-			w.c.breach("the test", "there is no compute node %s", xname)
+			w.c.addViolation("the test", "there is no compute node %s", xname)
 			return
 		}
 		f(n)
@@ -132,7 +132,7 @@ func (w *Compute) node(xname string, f func(*computeNode)) {
 
 // Nodes returns the xnames of all compute nodes.
 func (w *Compute) Nodes() (xnames []string) {
-	w.with(func(all *computeWorld) {
+	w.withState(func(all *computeState) {
 		for _, n := range all.nodes {
 			xnames = append(xnames, n.xname)
 		}
@@ -142,77 +142,77 @@ func (w *Compute) Nodes() (xnames []string) {
 
 // Image returns the template of the node's last boot.
 func (w *Compute) Image(xname string) (image string) {
-	w.node(xname, func(n *computeNode) { image = n.image })
+	w.withNode(xname, func(n *computeNode) { image = n.image })
 	return image
 }
 
 // Boots returns how many times the node was booted.
 func (w *Compute) Boots(xname string) (boots int) {
-	w.node(xname, func(n *computeNode) { boots = n.boots / 2 })
+	w.withNode(xname, func(n *computeNode) { boots = n.boots / 2 })
 	return boots
 }
 
 // Break sets the fault of a node's next boots: [NeverBoots], [NotConfigured], [NeverRegisters] or [IgnoresReboot]. An empty
 // fault repairs the node.
-func (w *Compute) Break(xname, how string) { w.node(xname, func(n *computeNode) { n.fault = how }) }
+func (w *Compute) Break(xname, how string) { w.withNode(xname, func(n *computeNode) { n.fault = how }) }
 
 // SetBootTime sets how long a node takes from the boot script until the node is up. Default: [Layout].Boot.
 func (w *Compute) SetBootTime(xname string, d time.Duration) {
-	w.node(xname, func(n *computeNode) { n.bootTime = d })
+	w.withNode(xname, func(n *computeNode) { n.bootTime = d })
 }
 
 // Disable marks the node as disabled in HSM, so that BOS leaves it out.
-func (w *Compute) Disable(xname string) { w.Break(xname, lockedOut) }
+func (w *Compute) Disable(xname string) { w.Break(xname, disabledInHSM) }
 
 // PowerOff turns a node off, also during a job.
 func (w *Compute) PowerOff(xname string) {
-	w.node(xname, func(n *computeNode) { n.slurm.job = ""; n.stop() })
+	w.withNode(xname, func(n *computeNode) { n.slurm.job = ""; n.stopSystem() })
 }
 
 // CreateGroup creates a group in HSM, or replaces its members.
 func (w *Compute) CreateGroup(label string, xnames ...string) {
-	w.with(func(all *computeWorld) { all.groups[label] = slices.Clone(xnames) })
+	w.withState(func(all *computeState) { all.groups[label] = slices.Clone(xnames) })
 }
 
 // Group returns the members of a group, sorted.
 func (w *Compute) Group(label string) (xnames []string) {
-	w.with(func(all *computeWorld) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
+	w.withState(func(all *computeState) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
 	return xnames
 }
 
 // CreateTemplate creates a session template in BOS for the nodes of these groups.
 func (w *Compute) CreateTemplate(name string, groups ...string) {
-	w.with(func(all *computeWorld) { all.templates[name] = groups })
+	w.withState(func(all *computeState) { all.templates[name] = groups })
 }
 
 // BreakTemplate makes BOS call a template invalid, and refuse sessions with it.
 func (w *Compute) BreakTemplate(name, why string) {
-	w.with(func(all *computeWorld) { all.invalid[name] = why })
+	w.withState(func(all *computeState) { all.templateErrors[name] = why })
 }
 
 // StallBOS stops the operators of BOS for a time: new sessions stay pending.
 func (w *Compute) StallBOS(d time.Duration) {
-	w.with(func(all *computeWorld) { all.stalled = w.c.now().Add(d) })
+	w.withState(func(all *computeState) { all.bosStalledUntil = w.c.now().Add(d) })
 }
 
 // BootSessions returns the number of sessions in BOS.
 func (w *Compute) BootSessions() (count int) {
-	w.with(func(all *computeWorld) { count = len(all.sessions) })
+	w.withState(func(all *computeState) { count = len(all.sessions) })
 	return count
 }
 
 // Killed returns the jobs killed by a reboot.
 func (w *Compute) Killed() (jobs []string) {
-	w.with(func(all *computeWorld) { jobs = slices.Clone(all.killed) })
+	w.withState(func(all *computeState) { jobs = slices.Clone(all.killedJobs) })
 	return jobs
 }
 
 // MostOut returns the maximum number of nodes that were out of service for upgrades at the same time.
 func (w *Compute) MostOut() (most int) {
-	w.with(func(all *computeWorld) { most = all.most })
+	w.withState(func(all *computeState) { most = all.maxUnavailable })
 	return most
 }
 
-func (w *computeWorld) unknownNode(xname string) error {
+func (w *computeState) unknownNodeError(xname string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "fakes.Compute", xname, "there is no such compute node")
 }

@@ -12,13 +12,13 @@ func (w *Compute) BMC(xname string) power.BMC { return power.BMC{Name: xname, Ho
 
 // Power returns the BMCs of the compute nodes. After power-on, a node fetches its boot script, and boots the kernel in its BSS
 // entry.
-func (w *Compute) Power() power.Controller { return computePower{w.c} }
+func (w *Compute) Power() power.Controller { return computePowerController{w.c} }
 
-type computePower struct{ c *Cluster }
+type computePowerController struct{ c *Cluster }
 
-func (f computePower) call(ctx context.Context, b power.BMC, call Call, effect func(*computeNode) error) error {
+func (f computePowerController) withNode(ctx context.Context, b power.BMC, call Call, effect func(*computeNode) error) error {
 	call.Host = b.Name
-	return f.c.do(ctx, call, func(*Call) error {
+	return f.c.runCall(ctx, call, func(*Call) error {
 		n := f.c.compute.byID[b.Name]
 		if n == nil || b.Host != b.Name+"-bmc" {
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Power", b.Name, "no BMC answers at %q", b.Host)
@@ -28,8 +28,8 @@ func (f computePower) call(ctx context.Context, b power.BMC, call Call, effect f
 }
 
 // State implements [power.Controller].
-func (f computePower) State(ctx context.Context, b power.BMC) (state power.State, err error) {
-	err = f.call(ctx, b, Call{Op: PowerState}, func(n *computeNode) error {
+func (f computePowerController) State(ctx context.Context, b power.BMC) (state power.State, err error) {
+	err = f.withNode(ctx, b, Call{Op: PowerState}, func(n *computeNode) error {
 		state = power.Off
 		if n.up || n.booting {
 			state = power.On
@@ -40,19 +40,19 @@ func (f computePower) State(ctx context.Context, b power.BMC) (state power.State
 }
 
 // Do implements [power.Controller].
-func (f computePower) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	return f.call(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(n *computeNode) error {
+func (f computePowerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
+	return f.withNode(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(n *computeNode) error {
 		switch {
 		case n.fault == IgnoresReboot:
 		case a == power.ActionOff, a == power.ActionSoftOff:
-			f.c.schedule(f.c.layout.PowerDelay, func() {
+			f.c.scheduleAfter(f.c.layout.PowerDelay, func() {
 				if n.up || n.booting {
 					n.booting = false
-					n.stop()
+					n.stopSystem()
 				}
 			})
 		case a == power.ActionOn:
-			f.c.schedule(f.c.layout.PowerDelay, func() {
+			f.c.scheduleAfter(f.c.layout.PowerDelay, func() {
 				if !n.up && !n.booting {
 					n.powerOn()
 				}
@@ -71,29 +71,29 @@ func (n *computeNode) powerOn() {
 	if n.fault == NeverBoots {
 		return
 	}
-	n.c.schedule(n.c.layout.POST, func() {
+	n.c.scheduleAfter(n.c.layout.POST, func() {
 		if n.boots != boots || !n.booting {
 			return
 		}
 		n.c.bss.RecordFetch(n.xname, "bootscript")
 		entry, _ := n.c.bss.BootData(n.xname)
 		kernel := n.c.now()
-		if !n.c.playing.IsZero() {
-			kernel = n.c.playing
+		if !n.c.timerTime.IsZero() {
+			kernel = n.c.timerTime
 		}
-		n.c.schedule(n.bootTime, func() {
+		n.c.scheduleAfter(n.bootTime, func() {
 			if n.boots != boots || !n.booting {
 				return
 			}
 			n.booting, n.image = false, entry.Kernel
-			n.start(kernel)
+			n.finishBoot(kernel)
 		})
 	})
 }
 
 // Boot implements [power.Controller].
-func (f computePower) Boot(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
-	err = f.call(ctx, b, Call{Op: PowerBoot}, func(n *computeNode) error {
+func (f computePowerController) Boot(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
+	err = f.withNode(ctx, b, Call{Op: PowerBoot}, func(n *computeNode) error {
 		boot = n.boot
 		return nil
 	})
@@ -101,8 +101,8 @@ func (f computePower) Boot(ctx context.Context, b power.BMC) (boot power.Boot, e
 }
 
 // SetBoot implements [power.Controller].
-func (f computePower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
-	return f.call(ctx, b, Call{Op: PowerSetBoot, Writes: true}, func(n *computeNode) error {
+func (f computePowerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+	return f.withNode(ctx, b, Call{Op: PowerSetBoot, Writes: true}, func(n *computeNode) error {
 		n.boot = boot
 		return nil
 	})

@@ -35,28 +35,28 @@ func TestBackupsConform(t *testing.T) {
 
 // An armed fault that nobody met fails the test; so does a broken invariant.
 func TestNewClusterReports(t *testing.T) {
-	tb := &recorder{}
+	tb := &fakeTB{}
 	w := fakes.NewCluster(tb, fakes.Layout{Workers: 1})
 	w.Fail(fakes.PowerSet.On("ncn-w001").Times(2), lifecycle.Unavailable)
 	w.Confine()
 	_ = w.Power().SetBoot(t.Context(), power.BMC{Host: w.Machine("ncn-w001").BMC()}, power.Boot{Device: power.PXE})
-	tb.end()
+	tb.runCleanups()
 	if len(tb.errors) != 2 {
 		t.Errorf("want the broken I10 and the fault that never fired, got %v", tb.errors)
 	}
 }
 
-type recorder struct {
+type fakeTB struct {
 	errors  []string
 	cleanup []func()
 }
 
-func (r *recorder) Helper()          {}
-func (r *recorder) Cleanup(f func()) { r.cleanup = append(r.cleanup, f) }
-func (r *recorder) Errorf(format string, args ...any) {
+func (r *fakeTB) Helper()          {}
+func (r *fakeTB) Cleanup(f func()) { r.cleanup = append(r.cleanup, f) }
+func (r *fakeTB) Errorf(format string, args ...any) {
 	r.errors = append(r.errors, format)
 }
-func (r *recorder) end() {
+func (r *fakeTB) runCleanups() {
 	for _, f := range r.cleanup {
 		f()
 	}

@@ -16,8 +16,8 @@ const (
 	CPSDeploy Op = "cps.deploy"
 )
 
-// projectorStart is the time until a new projector is running.
-const projectorStart = 10 * time.Second
+// projectorStartTime is the time until a new projector is running.
+const projectorStartTime = 10 * time.Second
 
 // NoPod is CPS's pod name for a worker without a projector.
 const NoPod = "NA"
@@ -27,8 +27,8 @@ const (
 	projectorRunning = "running"
 )
 
-// projection is the state of the content projection service.
-type projection struct {
+// cpsState is the state of the content projection service.
+type cpsState struct {
 	removed bool
 	pods    map[string]*services.Projector // by node name
 	started int                            // number of projectors so far, for their names
@@ -36,15 +36,15 @@ type projection struct {
 
 // addProjector adds a projector on the first worker of a new cluster.
 func (c *Cluster) addProjector() {
-	for _, m := range c.sorted() {
+	for _, m := range c.sortedMachines() {
 		if m.node.Role == lifecycle.Worker {
-			c.cps.add(m.node.Name, projectorRunning)
+			c.cps.addProjector(m.node.Name, projectorRunning)
 			return
 		}
 	}
 }
 
-func (p *projection) add(node, state string) *services.Projector {
+func (p *cpsState) addProjector(node, state string) *services.Projector {
 	p.started++
 	pod := &services.Projector{Node: node, Pod: "cray-cps-cm-pm-" + stableid.PodSuffix(node, p.started), State: state}
 	p.pods[node] = pod
@@ -55,12 +55,12 @@ func (p *projection) add(node, state string) *services.Projector {
 //
 // At the start, the first worker has a projector. A projector ends when its machine goes down, and is not restarted
 // automatically. A new projector is running after 10 s, or 10 s after the end of cloud-init if the node is not up yet.
-func (c *Cluster) CPS() services.Projection { return cpsFace{c} }
+func (c *Cluster) CPS() services.Projection { return cpsClient{c} }
 
-type cpsFace struct{ c *Cluster }
+type cpsClient struct{ c *Cluster }
 
 // Projectors implements [services.Projection].
-func (f cpsFace) Projectors(ctx context.Context, nodes ...string) ([]services.Projector, error) {
+func (f cpsClient) Projectors(ctx context.Context, nodes ...string) ([]services.Projector, error) {
 	all, err := f.c.ProjectorHosts(ctx, nodes...)
 	return slices.DeleteFunc(all, func(p services.Projector) bool { return p.Pod == NoPod }), err
 }
@@ -73,11 +73,11 @@ func (c *Cluster) ProjectorHosts(ctx context.Context, nodes ...string) ([]servic
 		call.Host = nodes[0]
 	}
 	var all []services.Projector
-	err := c.do(ctx, call, func(call *Call) error {
+	err := c.runCall(ctx, call, func(call *Call) error {
 		if c.cps.removed {
-			return noCPS(call.Host)
+			return cpsMissingError(call.Host)
 		}
-		for _, m := range c.sorted() {
+		for _, m := range c.sortedMachines() {
 			if m.node.Role != lifecycle.Worker || len(nodes) > 0 && !slices.Contains(nodes, m.node.Name) {
 				continue
 			}
@@ -93,27 +93,27 @@ func (c *Cluster) ProjectorHosts(ctx context.Context, nodes ...string) ([]servic
 }
 
 // Project implements [services.Projection].
-func (f cpsFace) Project(ctx context.Context, node string) error {
+func (f cpsClient) Project(ctx context.Context, node string) error {
 	c := f.c
-	return c.do(ctx, Call{Op: CPSDeploy, Host: node, Writes: true}, func(*Call) error {
+	return c.runCall(ctx, Call{Op: CPSDeploy, Host: node, Writes: true}, func(*Call) error {
 		m := c.machines[node]
 		switch {
 		case c.cps.removed:
-			return noCPS(node)
+			return cpsMissingError(node)
 		case m == nil || m.node.Role != lifecycle.Worker:
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CPS", node, "there is no worker node %s", node)
 		case c.cps.pods[node] != nil:
 			return nil // the service ignores nodes with a projector
 		}
-		c.cps.add(node, projectorWaiting)
-		if m.finished && m.up {
+		c.cps.addProjector(node, projectorWaiting)
+		if m.bootFinished && m.up {
 			m.startProjector()
 		}
 		return nil
 	})
 }
 
-func noCPS(host string) error {
+func cpsMissingError(host string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "fakes.CPS", host, "the projection service is not installed")
 }
 
@@ -121,10 +121,10 @@ func noCPS(host string) error {
 func (c *Cluster) SetProjector(node, state string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	delete(c.cps.pods, node)
 	if state != "" {
-		c.cps.add(node, state)
+		c.cps.addProjector(node, state)
 	}
 }
 
@@ -142,8 +142,8 @@ func (c *Cluster) HasCPS() bool {
 	return !c.cps.removed
 }
 
-// endProjector removes the projector of a machine that goes down.
-func (m *Machine) endProjector() { delete(m.c.cps.pods, m.node.Name) }
+// stopProjector removes the projector of a machine that goes down.
+func (m *Machine) stopProjector() { delete(m.c.cps.pods, m.node.Name) }
 
 // startProjector starts a waiting projector of the node.
 func (m *Machine) startProjector() {
@@ -151,7 +151,7 @@ func (m *Machine) startProjector() {
 	if pod == nil || pod.State != projectorWaiting {
 		return
 	}
-	m.c.schedule(m.c.paced(projectorStart), func() {
+	m.c.scheduleAfter(m.c.scaleByPace(projectorStartTime), func() {
 		if m.c.cps.pods[m.node.Name] == pod && pod.State == projectorWaiting {
 			pod.State = projectorRunning
 		}

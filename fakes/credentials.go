@@ -18,7 +18,7 @@ func (c *Cluster) SetBMCCredential(node string, cred lifecycle.Credential) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m := c.machines[node]; m != nil {
-		c.logins[m.bmcXName()] = cred
+		c.bmcCredentials[m.bmcXName()] = cred
 	}
 }
 
@@ -28,8 +28,8 @@ func (c *Cluster) SetBMCCredential(node string, cred lifecycle.Credential) {
 func (c *Cluster) BMCCredential(ctx context.Context, xname string) (lifecycle.Credential, error) {
 	var cred lifecycle.Credential
 	host := c.hostOfComponents([]string{xname})
-	err := c.do(ctx, Call{Op: CredentialRead, Host: host}, func(*Call) error {
-		cred = c.logins[xname]
+	err := c.runCall(ctx, Call{Op: CredentialRead, Host: host}, func(*Call) error {
+		cred = c.bmcCredentials[xname]
 		if cred.Password.IsZero() {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", host, "the site keeps no credential for %.64q", xname)
 		}
@@ -41,21 +41,21 @@ func (c *Cluster) BMCCredential(ctx context.Context, xname string) (lifecycle.Cr
 	return cred, err
 }
 
-// addLogin creates the credential of a machine's BMC, within IPMI's limits of 16 bytes for the name and 20 for the password.
-func (c *Cluster) addLogin(m *Machine) {
-	c.logins[m.bmcXName()] = lifecycle.Credential{
+// addBMCCredential creates the credential of a machine's BMC, within IPMI's limits of 16 bytes for the name and 20 for the password.
+func (c *Cluster) addBMCCredential(m *Machine) {
+	c.bmcCredentials[m.bmcXName()] = lifecycle.Credential{
 		Username: "root", Password: lifecycle.NewSecret(strings.ReplaceAll(stableid.UUID("bmc", m.node.XName), "-", "")[:20]),
 	}
 }
 
 // Credentials returns the BMCs' credentials, under the names that package power uses: "bmc/<xname>". Credentials is safe for
 // concurrent use.
-func (c *Cluster) Credentials() lifecycle.Credentials { return credentialsFace{c} }
+func (c *Cluster) Credentials() lifecycle.Credentials { return credentialStore{c} }
 
-type credentialsFace struct{ c *Cluster }
+type credentialStore struct{ c *Cluster }
 
 // Credential implements [lifecycle.Credentials].
-func (f credentialsFace) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
+func (f credentialStore) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	if !ok {
 		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", "", "only BMCs have credentials here, not %.64q", name)

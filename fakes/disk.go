@@ -41,10 +41,10 @@ type Device struct {
 	Unreadable bool // every read fails
 }
 
-func (d *Device) walk(visit func(*Device)) {
+func (d *Device) walkTree(visit func(*Device)) {
 	visit(d)
 	for _, child := range d.Children {
-		child.walk(visit)
+		child.walkTree(visit)
 	}
 }
 
@@ -139,7 +139,7 @@ func systemVolumes(role lifecycle.Role) []*Device {
 // layOutVolumes creates the volumes on the array AUX if there are none, like cloud-init.
 func (m *Machine) layOutVolumes() {
 	for _, root := range m.disks {
-		root.walk(func(d *Device) {
+		root.walkTree(func(d *Device) {
 			if d.Name == "/dev/md127" && len(d.Children) == 0 {
 				d.Signature, d.Owner, d.Children = "LVM2_member", "metalvg0", systemVolumes(m.node.Role)
 			}
@@ -193,7 +193,7 @@ type lsblkDevice struct {
 	Children   []*lsblkDevice `json:"children,omitempty"`
 }
 
-func lsblkOf(d *Device) *lsblkDevice {
+func toLsblkDevice(d *Device) *lsblkDevice {
 	null := func(s string) *string {
 		if s == "" {
 			return nil
@@ -203,7 +203,7 @@ func lsblkOf(d *Device) *lsblkDevice {
 	out := &lsblkDevice{Name: d.Name, Type: d.Type, Size: d.Size, Tran: null(d.Tran), WWN: null(d.WWN), Serial: null(d.Serial),
 		Model: null(d.Model), RO: d.ReadOnly, Mountpoint: null(d.Mount)}
 	for _, child := range d.Children {
-		out.Children = append(out.Children, lsblkOf(child))
+		out.Children = append(out.Children, toLsblkDevice(child))
 	}
 	return out
 }
@@ -220,15 +220,15 @@ func (m *Machine) lsblkJSON() []byte {
 	var list struct {
 		Blockdevices []*lsblkDevice `json:"blockdevices"`
 	}
-	for _, d := range m.devices() {
-		list.Blockdevices = append(list.Blockdevices, lsblkOf(d))
+	for _, d := range m.rootDevices() {
+		list.Blockdevices = append(list.Blockdevices, toLsblkDevice(d))
 	}
 	out, _ := json.MarshalIndent(list, "", "   ")
 	return append(out, '\n')
 }
 
-// devices returns the roots of lsblk's tree: the image of the running system, and the disks.
-func (m *Machine) devices() []*Device {
+// rootDevices returns the roots of lsblk's tree: the image of the running system, and the disks.
+func (m *Machine) rootDevices() []*Device {
 	image := &Device{Name: "/dev/loop0", Type: "loop", Size: 2_469_606_195, Signature: "squashfs", Mount: "/run/rootfsbase"}
 	return append([]*Device{image}, m.disks...)
 }
@@ -237,13 +237,13 @@ func (m *Machine) devices() []*Device {
 func (m *Machine) Device(name string) *Device {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.device(name)
+	return m.findDevice(name)
 }
 
-func (m *Machine) device(name string) *Device {
+func (m *Machine) findDevice(name string) *Device {
 	var found *Device
-	for _, d := range m.devices() {
-		d.walk(func(d *Device) {
+	for _, d := range m.rootDevices() {
+		d.walkTree(func(d *Device) {
 			if d.Name == name {
 				found = d
 			}
@@ -256,20 +256,20 @@ func (m *Machine) device(name string) *Device {
 func (m *Machine) List(name string) []Device {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.list(name)
+	return m.listDevices(name)
 }
 
-func (m *Machine) list(name string) []Device {
-	roots := m.devices()
+func (m *Machine) listDevices(name string) []Device {
+	roots := m.rootDevices()
 	if name != "" {
 		roots = nil
-		if d := m.device(name); d != nil {
+		if d := m.findDevice(name); d != nil {
 			roots = []*Device{d}
 		}
 	}
 	var out []Device
 	for _, root := range roots {
-		root.walk(func(d *Device) { out = append(out, *d) })
+		root.walkTree(func(d *Device) { out = append(out, *d) })
 	}
 	return out
 }
@@ -278,11 +278,11 @@ func (m *Machine) list(name string) []Device {
 func (m *Machine) Probe(name string) string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.probe(name)
+	return m.probeSignature(name)
 }
 
-func (m *Machine) probe(name string) string {
-	if d := m.device(name); d != nil {
+func (m *Machine) probeSignature(name string) string {
+	if d := m.findDevice(name); d != nil {
 		return d.Signature
 	}
 	return ""
@@ -292,7 +292,7 @@ func (m *Machine) probe(name string) string {
 func (m *Machine) VolumeGroup(name string) (group string, known bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	if d := m.device(name); d != nil {
+	if d := m.findDevice(name); d != nil {
 		group = d.volumeGroup()
 	}
 	return strings.TrimPrefix(group, "-"), group != ""
@@ -311,20 +311,20 @@ func (d *Device) volumeGroup() string {
 	return d.Owner
 }
 
-// snapshot returns the output of disks.sh, cached until a device changes.
-func (m *Machine) snapshot() []byte {
+// cachedDiskReport returns the output of disks.sh, cached until a device changes.
+func (m *Machine) cachedDiskReport() []byte {
 	var key []byte
 	for _, root := range m.disks {
-		root.walk(func(d *Device) { key = d.appendKey(key) })
+		root.walkTree(func(d *Device) { key = d.appendCacheKey(key) })
 	}
-	if string(key) != m.printedFor {
-		m.printed, m.printedFor = m.printSnapshot(), string(key)
+	if string(key) != m.diskReportKey {
+		m.diskReport, m.diskReportKey = m.formatDiskReport(), string(key)
 	}
-	return slices.Clone(m.printed)
+	return slices.Clone(m.diskReport)
 }
 
-// appendKey appends all fields of the device that disks.sh prints.
-func (d *Device) appendKey(key []byte) []byte {
+// appendCacheKey appends all fields of the device that disks.sh prints.
+func (d *Device) appendCacheKey(key []byte) []byte {
 	for _, field := range [...]string{d.Name, d.Type, d.Tran, d.WWN, d.Serial, d.Model, d.Signature, d.Mount, d.Overlay, d.Label, d.Owner, d.Transport} {
 		key = append(append(key, field...), 0)
 	}
@@ -333,15 +333,15 @@ func (d *Device) appendKey(key []byte) []byte {
 	return strconv.AppendInt(key, int64(len(d.Children)), 10)
 }
 
-func (m *Machine) printSnapshot() []byte {
+func (m *Machine) formatDiskReport() []byte {
 	out := m.lsblkJSON()
 	var names []string
-	for _, d := range m.list("") {
+	for _, d := range m.listDevices("") {
 		names = append(names, d.Name)
 	}
 	sort.Strings(names)
 	for _, name := range slices.Compact(names) {
-		d := m.device(name)
+		d := m.findDevice(name)
 		tell := func(what, value string) {
 			if value != "" {
 				out = fmt.Appendf(out, "%s %s %s\n", what, name, value)
@@ -370,7 +370,7 @@ func (m *Machine) printSnapshot() []byte {
 			tell("transport", d.Transport)
 		}
 	}
-	for _, d := range m.list("") {
+	for _, d := range m.listDevices("") {
 		if d.Overlay == "/var/lib/containerd" || d.Overlay == "/var/lib/etcd" {
 			out = fmt.Appendf(out, "overlay %s %s/overlayfs\n", d.Overlay, d.Mount)
 		}
@@ -382,30 +382,30 @@ func (m *Machine) printSnapshot() []byte {
 func (m *Machine) Unmount(at string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.unmount(at)
+	return m.unmountPath(at)
 }
 
-func (m *Machine) unmount(at string) error {
+func (m *Machine) unmountPath(at string) error {
 	found := false
 	for _, root := range m.disks {
-		root.walk(func(d *Device) {
+		root.walkTree(func(d *Device) {
 			found = found || at != "" && (d.Mount == at || d.Overlay == at || d.Bind == at)
 		})
 	}
 	if !found {
-		return says("umount: %s: not mounted.", at)
+		return commandErrorf("umount: %s: not mounted.", at)
 	}
 	var busy error
 	for _, root := range m.disks {
-		root.walk(func(d *Device) {
+		root.walkTree(func(d *Device) {
 			for _, mount := range []*string{&d.Overlay, &d.Bind, &d.Mount} {
 				switch {
-				case *mount == "" || !under(at, *mount):
+				case *mount == "" || !isUnder(at, *mount):
 				case mount == &d.Mount && d.Overlay != "":
-					busy = says("umount: %s: target is busy.", at)
+					busy = commandErrorf("umount: %s: target is busy.", at)
 				default:
 					*mount = ""
-					d.inPods = d.inPods || m.pods && mount == &d.Mount
+					d.inPods = d.inPods || m.hasPods && mount == &d.Mount
 				}
 			}
 		})
@@ -418,7 +418,7 @@ func (m *Machine) unmount(at string) error {
 func (m *Machine) Pods() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	if !m.pods {
+	if !m.hasPods {
 		return nil
 	}
 	return []string{strings.ReplaceAll(stableid.UUID("pod", m.node.Name), "-", "")}
@@ -432,9 +432,9 @@ func (m *Machine) StopPods() {
 }
 
 func (m *Machine) stopPods() {
-	m.pods = false
+	m.hasPods = false
 	for _, root := range m.disks {
-		root.walk(func(d *Device) { d.inPods = false })
+		root.walkTree(func(d *Device) { d.inPods = false })
 	}
 }
 
@@ -442,16 +442,16 @@ func (m *Machine) stopPods() {
 func (m *Machine) Mount(source, at, kind, options string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.mount(source, at, kind, options)
+	return m.mountDevice(source, at, kind, options)
 }
 
-func (m *Machine) mount(source, at, kind, options string) error {
+func (m *Machine) mountDevice(source, at, kind, options string) error {
 	_, upper, _ := strings.Cut(options, "upperdir=")
 	found := false
 	for _, root := range m.disks {
-		root.walk(func(d *Device) {
+		root.walkTree(func(d *Device) {
 			switch {
-			case kind == "overlay" && d.Mount != "" && under(d.Mount, upper):
+			case kind == "overlay" && d.Mount != "" && isUnder(d.Mount, upper):
 				d.Overlay, found = at, true
 			case kind != "overlay" && d.Name == source:
 				d.Mount, found = at, true
@@ -459,7 +459,7 @@ func (m *Machine) mount(source, at, kind, options string) error {
 		})
 	}
 	if !found {
-		return says("mount: %s: special device %s does not exist.", at, source)
+		return commandErrorf("mount: %s: special device %s does not exist.", at, source)
 	}
 	return nil
 }
@@ -468,22 +468,22 @@ func (m *Machine) mount(source, at, kind, options string) error {
 func (m *Machine) Deactivate(group string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.deactivate(group)
+	return m.deactivateVolumeGroup(group)
 }
 
-func (m *Machine) deactivate(group string) error {
+func (m *Machine) deactivateVolumeGroup(group string) error {
 	prefix := "/dev/mapper/" + strings.ReplaceAll(group, "-", "--") + "-"
 	busy := ""
-	for _, d := range m.list("") {
+	for _, d := range m.listDevices("") {
 		if d.Type == "lvm" && strings.HasPrefix(d.Name, prefix) && (d.Mount != "" || d.inPods || d.Held) {
 			busy = d.Name
 		}
 	}
 	if busy != "" {
-		return says("  Logical volume %s/%s contains a filesystem in use.", group, strings.TrimPrefix(busy, prefix))
+		return commandErrorf("  Logical volume %s/%s contains a filesystem in use.", group, strings.TrimPrefix(busy, prefix))
 	}
 	for _, root := range m.disks {
-		root.walk(func(d *Device) {
+		root.walkTree(func(d *Device) {
 			d.Children = slices.DeleteFunc(d.Children, func(volume *Device) bool {
 				off := volume.Type == "lvm" && strings.HasPrefix(volume.Name, prefix)
 				if off {
@@ -507,10 +507,10 @@ type inactiveVolume struct {
 func (m *Machine) Activate(group string) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.activate(group)
+	m.activateVolumeGroup(group)
 }
 
-func (m *Machine) activate(group string) {
+func (m *Machine) activateVolumeGroup(group string) {
 	m.inactive = slices.DeleteFunc(m.inactive, func(v inactiveVolume) bool {
 		if v.group == group {
 			v.on.Children = append(v.on.Children, v.volume)
@@ -523,10 +523,10 @@ func (m *Machine) activate(group string) {
 func (m *Machine) RemoveGroup(group string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.removeGroup(group)
+	return m.removeVolumeGroup(group)
 }
 
-func (m *Machine) removeGroup(group string) error {
+func (m *Machine) removeVolumeGroup(group string) error {
 	found := slices.ContainsFunc(m.inactive, func(v inactiveVolume) bool { return v.group == group })
 	if group == "metalvg0" && m.node.Role == lifecycle.Storage {
 		for _, name := range slices.Concat(m.filesUnder("/etc/ceph"), m.filesUnder("/var/lib/ceph")) {
@@ -536,13 +536,13 @@ func (m *Machine) removeGroup(group string) error {
 	if group == etcdGroup && m.node.Role == lifecycle.Master {
 		_ = m.c.etcd.Erase(m.node.Name)
 	}
-	for _, d := range m.list("") {
+	for _, d := range m.listDevices("") {
 		found = found || d.volumeGroup() == group
 	}
 	if !found {
-		return says("  Volume group %q not found", group)
+		return commandErrorf("  Volume group %q not found", group)
 	}
-	if err := m.deactivate(group); err != nil {
+	if err := m.deactivateVolumeGroup(group); err != nil {
 		return err
 	}
 	m.inactive = slices.DeleteFunc(m.inactive, func(v inactiveVolume) bool {
@@ -552,7 +552,7 @@ func (m *Machine) removeGroup(group string) error {
 		return v.group == group
 	})
 	for _, root := range m.disks {
-		root.walk(func(d *Device) {
+		root.walkTree(func(d *Device) {
 			if d.volumeGroup() == group {
 				d.Owner = "-"
 			}
@@ -569,14 +569,14 @@ func (m *Machine) StopArray(name string) error {
 }
 
 func (m *Machine) stopArray(name string) error {
-	d := m.device(name)
+	d := m.findDevice(name)
 	if d == nil {
 		return fmt.Errorf("mdadm: error opening %s: No such file or directory", name)
 	}
-	if inUse(d) {
+	if isDeviceInUse(d) {
 		return fmt.Errorf("mdadm: Cannot get exclusive access to %s:Perhaps a running process, mounted filesystem or active volume group?", name)
 	}
-	m.drop(func(d *Device) bool { return d.Name == name })
+	m.dropChildDevices(func(d *Device) bool { return d.Name == name })
 	return nil
 }
 
@@ -588,14 +588,14 @@ func (m *Machine) CloseCrypt(name string) error {
 }
 
 func (m *Machine) closeCrypt(name string) error {
-	d := m.device("/dev/mapper/" + path.Base(name))
+	d := m.findDevice("/dev/mapper/" + path.Base(name))
 	switch {
 	case d == nil || d.Type != "crypt":
-		return says("Device %s is not active.", name)
-	case inUse(d):
-		return says("Device %s is still in use.", name)
+		return commandErrorf("Device %s is not active.", name)
+	case isDeviceInUse(d):
+		return commandErrorf("Device %s is still in use.", name)
 	}
-	m.drop(func(other *Device) bool { return other.Name == d.Name })
+	m.dropChildDevices(func(other *Device) bool { return other.Name == d.Name })
 	return nil
 }
 
@@ -603,43 +603,43 @@ func (m *Machine) closeCrypt(name string) error {
 func (m *Machine) Eject(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.eject(name)
+	return m.ejectMedium(name)
 }
 
-func (m *Machine) eject(name string) error {
-	d := m.device(name)
+func (m *Machine) ejectMedium(name string) error {
+	d := m.findDevice(name)
 	if d == nil || d.Tran != "usb" {
-		return says("eject: unable to eject")
+		return commandErrorf("eject: unable to eject")
 	}
 	d.Size, d.Signature, d.Children = 0, "", nil
 	return nil
 }
 
-// drop removes all matching devices that are on top of others.
-func (m *Machine) drop(match func(*Device) bool) {
+// dropChildDevices removes all matching devices that are on top of others.
+func (m *Machine) dropChildDevices(match func(*Device) bool) {
 	for _, root := range m.disks {
-		root.walk(func(d *Device) { d.Children = slices.DeleteFunc(d.Children, match) })
+		root.walkTree(func(d *Device) { d.Children = slices.DeleteFunc(d.Children, match) })
 	}
 }
 
-// inUse reports whether the kernel would refuse an exclusive open of the device with EBUSY, because it is mounted, or because a
-// device other than a partition is on top of it. [Machine.busy] also checks the disk of a partition.
-func inUse(d *Device) bool {
+// isDeviceInUse reports whether the kernel would refuse an exclusive open of the device with EBUSY, because it is mounted, or because a
+// device other than a partition is on top of it. [Machine.isDeviceBusy] also checks the disk of a partition.
+func isDeviceInUse(d *Device) bool {
 	if d.Mount != "" || d.Bind != "" || d.Held || d.inPods {
 		return true
 	}
 	for _, child := range d.Children {
-		if child.Type != "part" || inUse(child) {
+		if child.Type != "part" || isDeviceInUse(child) {
 			return true
 		}
 	}
 	return false
 }
 
-// busy reports whether an exclusive open of the device fails. An exclusively opened disk also blocks its partitions.
-func (m *Machine) busy(d *Device) bool {
+// isDeviceBusy reports whether an exclusive open of the device fails. An exclusively opened disk also blocks its partitions.
+func (m *Machine) isDeviceBusy(d *Device) bool {
 	disk := m.diskOf(d.Name)
-	return inUse(d) || d.Type == "part" && disk != nil && disk.Held
+	return isDeviceInUse(d) || d.Type == "part" && disk != nil && disk.Held
 }
 
 // OpenExclusive simulates open(2) with O_RDONLY and O_EXCL. OpenExclusive returns nil if the device is free, and otherwise an
@@ -651,12 +651,12 @@ func (m *Machine) OpenExclusive(name string) error {
 }
 
 func (m *Machine) openExclusive(name string) error {
-	d := m.device(name)
+	d := m.findDevice(name)
 	switch {
 	case d == nil:
-		return says("No such file or directory")
-	case m.busy(d):
-		return says("Device or resource busy")
+		return commandErrorf("No such file or directory")
+	case m.isDeviceBusy(d):
+		return commandErrorf("Device or resource busy")
 	}
 	return nil
 }
@@ -665,15 +665,15 @@ func (m *Machine) openExclusive(name string) error {
 func (m *Machine) Wipefs(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.wipefs(name)
+	return m.wipeSignatures(name)
 }
 
-func (m *Machine) wipefs(name string) error {
-	d := m.device(name)
+func (m *Machine) wipeSignatures(name string) error {
+	d := m.findDevice(name)
 	switch {
 	case d == nil:
 		return fmt.Errorf("wipefs: error: %s: probing initialization failed: No such file or directory", name)
-	case m.busy(d):
+	case m.isDeviceBusy(d):
 		return fmt.Errorf("wipefs: error: %s: probing initialization failed: Device or resource busy", name)
 	}
 	if d.Unreadable { // libblkid finds nothing
@@ -681,7 +681,7 @@ func (m *Machine) wipefs(name string) error {
 	}
 	d.Signature, d.Label, d.Owner = "", "", ""
 	if !strings.HasPrefix(d.Type, "raid") && d.Type != "crypt" { // only writes to disks are checked, after their arrays were stopped
-		m.c.erasing(m, d)
+		m.c.checkDiskErase(m, d)
 	}
 	return nil
 }
@@ -690,17 +690,17 @@ func (m *Machine) wipefs(name string) error {
 func (m *Machine) ForceWipefs(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.forceWipefs(name)
+	return m.forceWipeSignatures(name)
 }
 
-func (m *Machine) forceWipefs(name string) error {
-	d := m.device(name)
+func (m *Machine) forceWipeSignatures(name string) error {
+	d := m.findDevice(name)
 	if d == nil {
 		return fmt.Errorf("wipefs: error: %s: probing initialization failed: No such file or directory", name)
 	}
 	d.Signature, d.Label, d.Owner = "", "", ""
-	m.noTable = append(m.noTable, name)
-	m.c.erasing(m, d)
+	m.erasedTables = append(m.erasedTables, name)
+	m.c.checkDiskErase(m, d)
 	return nil
 }
 
@@ -708,17 +708,17 @@ func (m *Machine) forceWipefs(name string) error {
 func (m *Machine) ZapAll(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.zapAll(name)
+	return m.zapPartitionTable(name)
 }
 
-func (m *Machine) zapAll(name string) error {
-	d := m.device(name)
+func (m *Machine) zapPartitionTable(name string) error {
+	d := m.findDevice(name)
 	if d == nil {
-		return says("Problem opening %s for reading! Error is 2.", name)
+		return commandErrorf("Problem opening %s for reading! Error is 2.", name)
 	}
 	d.Children = slices.DeleteFunc(d.Children, func(c *Device) bool { return c.Type == "part" })
 	d.Signature = ""
-	m.c.erasing(m, d)
+	m.c.checkDiskErase(m, d)
 	return nil
 }
 
@@ -733,7 +733,7 @@ func (m *Machine) Disks(change func(disks []*Device) []*Device) {
 func (m *Machine) diskOf(name string) *Device {
 	for _, root := range m.disks {
 		hit := false
-		root.walk(func(d *Device) { hit = hit || d.Name == name })
+		root.walkTree(func(d *Device) { hit = hit || d.Name == name })
 		if hit {
 			return root
 		}
@@ -741,13 +741,15 @@ func (m *Machine) diskOf(name string) *Device {
 	return nil
 }
 
-// says returns an error with the output of a failed command.
-func says(format string, args ...any) error { return commandError(fmt.Sprintf(format, args...)) }
+// commandErrorf returns an error with the output of a failed command.
+func commandErrorf(format string, args ...any) error {
+	return commandError(fmt.Sprintf(format, args...))
+}
 
 type commandError string
 
 func (e commandError) Error() string { return string(e) }
 
-func under(dir, file string) bool {
+func isUnder(dir, file string) bool {
 	return file == dir || strings.HasPrefix(file, strings.TrimSuffix(path.Clean(dir), "/")+"/")
 }

@@ -16,32 +16,32 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// documented is a device in testdata/lsblk-*.json: what lsblk --json prints on a real node of each role.
-type documented struct {
+// documentedDevice is a device in testdata/lsblk-*.json: what lsblk --json prints on a real node of each role.
+type documentedDevice struct {
 	Name, Type, FSType, Label, Size, Tran string
 	Mountpoints                           []string
-	Children                              []documented
+	Children                              []documentedDevice
 }
 
-func (d documented) lines(indent string) []string {
+func (d documentedDevice) formatTree(indent string) []string {
 	mounts := slices.DeleteFunc(slices.Clone(d.Mountpoints), func(at string) bool { return at == "" })
 	slices.Sort(mounts)
 	lines := []string{fmt.Sprintf("%s%s %s fs=%s label=%s at=%v size=%s tran=%s", indent, d.Name, d.Type, d.FSType, d.Label, mounts, d.Size, d.Tran)}
 	for _, child := range d.Children {
-		lines = append(lines, child.lines(indent+"  ")...)
+		lines = append(lines, child.formatTree(indent+"  ")...)
 	}
 	return lines
 }
 
-// faked is a device of a fake node as the documents would have it.
-func faked(d *fakes.Device) documented {
-	out := documented{Name: path.Base(d.Name), Type: d.Type, FSType: d.Signature, Label: d.Label, Size: humanSize(d.Size), Tran: d.Tran,
+// toDocumentedDevice is a device of a fake node as the documents would have it.
+func toDocumentedDevice(d *fakes.Device) documentedDevice {
+	out := documentedDevice{Name: path.Base(d.Name), Type: d.Type, FSType: d.Signature, Label: d.Label, Size: humanSize(d.Size), Tran: d.Tran,
 		Mountpoints: []string{d.Mount, d.Bind}}
 	if out.FSType == "gpt" { // lsblk's PTTYPE
 		out.FSType = ""
 	}
 	for _, child := range d.Children {
-		out.Children = append(out.Children, faked(child))
+		out.Children = append(out.Children, toDocumentedDevice(child))
 	}
 	return out
 }
@@ -63,15 +63,15 @@ func TestDisksAreThoseOfRealNodes(t *testing.T) {
 		t.Run(role, func(t *testing.T) {
 			text, err := os.ReadFile("testdata/lsblk-" + role + ".json")
 			require.NoError(t, err)
-			var document struct{ Blockdevices []documented }
+			var document struct{ Blockdevices []documentedDevice }
 			require.NoError(t, json.Unmarshal(text, &document))
 			m := w.Machine(node)
 			var want, got []string
 			for _, d := range document.Blockdevices {
-				want = append(want, d.lines("")...)
+				want = append(want, d.formatTree("")...)
 				root := m.Device("/dev/" + d.Name)
 				require.NotNil(t, root, d.Name)
-				got = append(got, faked(root).lines("")...)
+				got = append(got, toDocumentedDevice(root).formatTree("")...)
 			}
 			anonymous := func(lines []string) string { return uuid.ReplaceAllString(strings.Join(lines, "\n"), "UUID") }
 			require.Empty(t, cmp.Diff(anonymous(want), anonymous(got)))

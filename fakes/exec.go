@@ -21,7 +21,7 @@ import (
 
 // Exec returns a [lifecycle.Runner] for the cluster's nodes, which is also a [lifecycle.HostKeyKeeper]. The runner simulates
 // the commands of this module by their names. Tests can add commands with [Cluster.HandleCommand].
-func (c *Cluster) Exec() lifecycle.Runner { return execFace{c} }
+func (c *Cluster) Exec() lifecycle.Runner { return commandRunner{c} }
 
 // CommandFunc implements a test's own command on a machine. A CommandFunc is called without a lock.
 type CommandFunc func(m *Machine, args []string, stdin io.Reader, stdout, stderr io.Writer) error
@@ -34,26 +34,26 @@ func (c *Cluster) HandleCommand(name string, f CommandFunc) {
 	c.commands[name] = f
 }
 
-type execFace struct{ c *Cluster }
+type commandRunner struct{ c *Cluster }
 
 // KeepHostKeys implements [lifecycle.HostKeyKeeper].
-func (f execFace) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
-	if m := f.c.elsewhere(node.Name); m != nil {
+func (f commandRunner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
+	if m := f.c.connectedMachine(node.Name); m != nil {
 		return m.keepHostKeys(ctx, node, keys)
 	}
-	return f.c.do(ctx, Call{Op: KeepHostKeys, Host: node.Name, Writes: true}, func(*Call) error {
-		f.c.machines[node.Name].keys = slices.Clone(keys)
+	return f.c.runCall(ctx, Call{Op: KeepHostKeys, Host: node.Name, Writes: true}, func(*Call) error {
+		f.c.machines[node.Name].knownHostKeys = slices.Clone(keys)
 		return nil
 	})
 }
 
 // Run implements [lifecycle.Runner].
-func (f execFace) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if err := cmd.Check(); err != nil {
 		return lifecycle.Result{}, err
 	}
-	if m := f.c.elsewhere(node.Name); m != nil {
-		return m.runOutside(ctx, node, cmd)
+	if m := f.c.connectedMachine(node.Name); m != nil {
+		return m.runOnHardware(ctx, node, cmd)
 	}
 	var stdin []byte
 	if cmd.Stdin != nil {
@@ -64,9 +64,9 @@ func (f execFace) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Co
 	}
 	var stdout, stderr bytes.Buffer
 	var hostKey string
-	call := Call{Op: Exec, Host: node.Name, Name: cmd.Name, Writes: !cmd.Reads && writes(cmd.Name)}
-	err := f.c.do(ctx, call, func(call *Call) error {
-		m := f.c.reached(node.Name)
+	call := Call{Op: Exec, Host: node.Name, Name: cmd.Name, Writes: !cmd.Reads && isWriteCommand(cmd.Name)}
+	err := f.c.runCall(ctx, call, func(call *Call) error {
+		m := f.c.machineAtAddress(node.Name)
 		if m == nil || !m.up {
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Exec", node.Name, "%s does not answer", node.Name)
 		}
@@ -74,10 +74,10 @@ func (f execFace) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Co
 			return err
 		}
 		hostKey = m.authorizedKey()
-		if m.unseen == power.On {
-			m.unseen = "" // an answer shows that the machine is on
+		if m.pendingPower == power.On {
+			m.pendingPower = "" // an answer shows that the machine is on
 		}
-		return f.c.run(m, call, cmd, bytes.NewReader(stdin), &stdout, &stderr)
+		return f.c.runScript(m, call, cmd, bytes.NewReader(stdin), &stdout, &stderr)
 	})
 	result := lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes(), HostKey: hostKey}
 	if err == nil && cmd.Stdout != nil {
@@ -92,10 +92,10 @@ func (f execFace) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Co
 	return result, err
 }
 
-func (f execFace) checkHostKey(m *Machine, node lifecycle.Node, cmd lifecycle.Command) error {
+func (f commandRunner) checkHostKey(m *Machine, node lifecycle.Node, cmd lifecycle.Command) error {
 	accepted := cmd.HostKeys
 	if len(accepted) == 0 {
-		accepted = f.c.machines[node.Name].keys
+		accepted = f.c.machines[node.Name].knownHostKeys
 	}
 	if !cmd.AcceptUnknownHost && !slices.Contains(accepted, m.authorizedKey()) {
 		return lifecycle.Errorf(lifecycle.Denied, "fakes.Exec", node.Name,
@@ -108,8 +108,8 @@ type exitError struct{ status int }
 
 func (e *exitError) Error() string { return "exit status " + strconv.Itoa(e.status) }
 
-// writes reports whether the command of that name changes anything.
-func writes(name string) bool {
+// isWriteCommand reports whether the command of that name changes anything.
+func isWriteCommand(name string) bool {
 	switch name {
 	case "ncn.inspect", "ncn.disks", "ncn.wipe-look", "ncn.backup", "ncn.sums", "ncn.docs-look", "ncn.validate", "ncn.ceph-look", "ncn.ceph-key",
 		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.offers", "ncn.admin-conf", "ncn.public-keys",
@@ -119,79 +119,79 @@ func writes(name string) bool {
 	return true
 }
 
-// run simulates the script of that name. The caller holds the lock.
-func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer) error {
+// runScript simulates the script of that name. The caller holds the lock.
+func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer) error {
 	switch cmd.Name {
 	case "ncn.inspect":
-		m.inspect(stdout)
+		m.printInspection(stdout)
 	case "ncn.disks":
-		_, _ = stdout.Write(m.snapshot())
+		_, _ = stdout.Write(m.cachedDiskReport())
 	case "ncn.wipe-start":
-		return m.wipeStart(call, cmd.Args, stdin, stdout)
+		return m.startWipe(call, cmd.Args, stdin, stdout)
 	case "ncn.wipe-fence":
 		m.raiseWipeEpoch(cmd.Args[0], cmd.Args[1])
 	case "ncn.wipe-look":
-		m.wipeLook(cmd.Args[0], stdout)
+		m.printWipeStatus(cmd.Args[0], stdout)
 	case "ncn.backup":
-		return m.archive(cmd.Args[1:], stdout, stderr)
+		return m.writeBackupArchive(cmd.Args[1:], stdout, stderr)
 	case "ncn.restore":
-		return m.unpack(cmd.Args[0], stdin, stderr)
+		return m.restoreArchive(cmd.Args[0], stdin, stderr)
 	case "ncn.sums":
-		m.sums(cmd.Args[1:], stdout)
+		m.printChecksums(cmd.Args[1:], stdout)
 	case "ncn.changed":
-		m.listChanged(cmd.Args[1:], stdout)
+		m.printChangedFiles(cmd.Args[1:], stdout)
 	case "ncn.mark-files":
-		m.write(filesMark, strings.Join(cmd.Args, " ")+"\n", 0o644)
+		m.putFile(filesMark, strings.Join(cmd.Args, " ")+"\n", 0o644)
 	case "ncn.docs":
-		return m.docs(cmd.Args, stdin, stdout, stderr)
+		return m.installDocsPackage(cmd.Args, stdin, stdout, stderr)
 	case "ncn.docs-look":
-		m.docsLook(cmd.Args, stdout)
+		m.printDocsStatus(cmd.Args, stdout)
 	case "ncn.validate":
-		return m.validate(cmd.Args, stdin, stdout, stderr)
+		return m.runValidateScript(cmd.Args, stdin, stdout, stderr)
 	case "ncn.promote":
-		return m.promote(stderr)
+		return m.promoteFirstMaster(stderr)
 	case "ncn.api-audiences":
-		m.apiAudiences()
+		m.addAPIAudiences()
 	case "ncn.etcd-stop":
 		m.setService(etcdUnit, false)
 	case "ncn.etcd-restart":
-		return m.etcdRestart(cmd.Args, stderr)
+		return m.restartEtcdWithoutData(cmd.Args, stderr)
 	case "ncn.reboot":
 		if cmd.Args[0] == m.bootID {
-			c.judgeMaster(m, "is rebooted")
-			c.checkEmpty(m, call.By.Run, "is rebooted")
-			m.reboot()
+			c.checkMasterMayStop(m, "is rebooted")
+			c.checkNoEvictablePods(m, call.By.Run, "is rebooted")
+			m.scheduleReboot()
 		}
 	case "ncn.reload-network":
 	case "ncn.csm-script":
-		return m.csmScript(cmd.Args[1:], stderr)
+		return m.runCSMScript(cmd.Args[1:], stderr)
 	case "ncn.ceph-look", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "ncn.ceph-monitoring",
 		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-images", "ncn.ceph-archive":
-		return c.cephScript(cmd.Name, cmd.Args, stdout, stderr)
+		return c.runCephScript(cmd.Name, cmd.Args, stdout, stderr)
 	case "ncn.http-status", "ncn.offers", "ncn.api-restart", "ncn.s3-balancer", "ncn.admin-conf", "ncn.admin-conf-install",
 		"ncn.public-keys", "ncn.spire-join":
-		return m.serviceScript(cmd.Name, cmd.Args, stdin, stdout, stderr)
+		return m.runServiceScript(cmd.Name, cmd.Args, stdin, stdout, stderr)
 	case "ncn.features", "ncn.worker-prechecks", "ncn.image-cleanup", "ncn.docs-fetch", "ncn.ceph-pull":
-		return m.featureScript(cmd.Name, cmd.Args, stdout, stderr)
+		return m.runFeatureScript(cmd.Name, cmd.Args, stdout, stderr)
 	case "ncn.osds":
 		_, _ = io.WriteString(stdout, m.logicalVolumes())
 	case "ncn.osds-forget":
-		m.forgetOSDs(cmd.Args[0], cmd.Args[1:])
+		m.removeOSDFiles(cmd.Args[0], cmd.Args[1:])
 	case "ncn.ceph-service":
 		m.setService(cephTarget, cmd.Args[0] == "enable")
 	case "ncn.authorize":
-		m.authorize(cmd.Args[0])
+		m.addAuthorizedKey(cmd.Args[0])
 	case squeueJobs:
-		if status := c.squeue(cmd.Args[0], stdout, stderr); status != 0 {
+		if status := c.runSqueue(cmd.Args[0], stdout, stderr); status != 0 {
 			return &exitError{status}
 		}
 	case scontrolShow, scontrolUpdate:
-		if status := c.scontrol(cmd.Args, stdout, stderr); status != 0 {
+		if status := c.runScontrol(cmd.Args, stdout, stderr); status != 0 {
 			return &exitError{status}
 		}
 	case "maintenance-status":
-		m.pluginStatus(cmd.Args[0], cmd.Args[1], stdout)
-	case pullImage:
+		m.printPluginStatus(cmd.Args[0], cmd.Args[1], stdout)
+	case pullImageCommand:
 		return m.crictlPull(cmd.Args, stdout, stderr)
 	default:
 		f := c.commands[cmd.Name]
@@ -199,7 +199,7 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 			fmt.Fprintf(stderr, "sh: %s: the fake knows no such command; see Cluster.HandleCommand\n", cmd.Name)
 			return &exitError{127}
 		}
-		defer m.noteActor(*call) // the command may take long
+		defer m.recordRestartCommand(*call) // the command may take long
 		if strings.HasPrefix(cmd.Name, "maintenance.") && cmd.Stdin != nil {
 			return m.runPlugin(f, cmd.Args, stdin)
 		}
@@ -210,7 +210,7 @@ func (c *Cluster) run(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Re
 	return nil
 }
 
-func (m *Machine) inspect(w io.Writer) {
+func (m *Machine) printInspection(w io.Writer) {
 	if f := m.files["/etc/cray/xname"]; f != nil {
 		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), f.ModTime.Unix(), f.ModTime.Nanosecond())
 	}
@@ -239,9 +239,9 @@ func (m *Machine) inspect(w io.Writer) {
 	}
 }
 
-// listChanged simulates changed.sh.
-func (m *Machine) listChanged(paths []string, w io.Writer) {
-	since := cmp.Or(m.files[cloudInitOff], m.files["/etc/cray/xname"], &File{})
+// printChangedFiles simulates changed.sh.
+func (m *Machine) printChangedFiles(paths []string, w io.Writer) {
+	since := cmp.Or(m.files[cloudInitDisabled], m.files["/etc/cray/xname"], &File{})
 	for _, p := range paths {
 		for _, name := range m.findChanged("/"+p, since.ModTime) {
 			fmt.Fprintln(w, name)
@@ -249,8 +249,8 @@ func (m *Machine) listChanged(paths []string, w io.Writer) {
 	}
 }
 
-// archive simulates backup.sh.
-func (m *Machine) archive(paths []string, stdout, stderr io.Writer) error {
+// writeBackupArchive simulates backup.sh.
+func (m *Machine) writeBackupArchive(paths []string, stdout, stderr io.Writer) error {
 	var names []string
 	for _, p := range paths {
 		found := m.filesUnder("/" + p)
@@ -299,8 +299,8 @@ func tarMode(mode fs.FileMode) int64 {
 	return bits
 }
 
-// unpack simulates restore.sh. name is the name of the temporary directories, and of the list of steps.
-func (m *Machine) unpack(name string, r io.Reader, stderr io.Writer) error {
+// restoreArchive simulates restore.sh. name is the name of the temporary directories, and of the list of steps.
+func (m *Machine) restoreArchive(name string, r io.Reader, stderr io.Writer) error {
 	arrived := map[string]*File{}
 	var list *File
 	tr := tar.NewReader(r)
@@ -336,13 +336,13 @@ func (m *Machine) unpack(name string, r io.Reader, stderr io.Writer) error {
 	}
 	steps := strings.Split(strings.TrimSuffix(string(list.Data), "\n"), "\n")
 	for i := 0; i+1 < len(steps); i += 2 {
-		m.place(steps[i], steps[i+1], name, arrived)
+		m.applyRestoreStep(steps[i], steps[i+1], name, arrived)
 	}
 	return nil
 }
 
-// place simulates one step of restore.sh.
-func (m *Machine) place(step, to, name string, arrived map[string]*File) {
+// applyRestoreStep simulates one step of restore.sh.
+func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*File) {
 	what, value, _ := strings.Cut(step, " ")
 	switch what {
 	case "remove":
@@ -350,7 +350,7 @@ func (m *Machine) place(step, to, name string, arrived map[string]*File) {
 	case "move":
 		from := path.Join(path.Dir(to), name, path.Base(to))
 		for at, f := range arrived {
-			if under(from, at) {
+			if isUnder(from, at) {
 				m.files[to+at[len(from):]], m.changed[f] = f, m.c.now()
 			}
 		}
@@ -362,8 +362,8 @@ func (m *Machine) place(step, to, name string, arrived map[string]*File) {
 	}
 }
 
-// sums simulates sums.sh.
-func (m *Machine) sums(paths []string, w io.Writer) {
+// printChecksums simulates sums.sh.
+func (m *Machine) printChecksums(paths []string, w io.Writer) {
 	for _, p := range paths {
 		f, ok := m.files[path.Clean("/"+p)]
 		if !ok {

@@ -64,43 +64,43 @@ func (m Match) String() string {
 
 type fault struct {
 	Match
-	kind   lifecycle.Kind // the call fails, and has no effect
-	slow   time.Duration  // the call takes that long
-	hang   bool           // the call never answers
-	lose   bool           // the effect happens, the answer is lost
-	ignore bool           // the answer is success, and there is no effect
-	late   time.Duration  // the answer is success, and the effect comes later
-	stale  bool           // a read answers what was there before the last write
-	crash  bool           // the node loses power when the effect has happened
-	lie    bool           // a power state is told the wrong way round
-	fired  int
+	kind      lifecycle.Kind // the call fails, and has no effect
+	slow      time.Duration  // the call takes that long
+	hang      bool           // the call never answers
+	loseReply bool           // the effect happens, the answer is lost
+	ignore    bool           // the answer is success, and there is no effect
+	late      time.Duration  // the answer is success, and the effect comes later
+	stale     bool           // a read answers what was there before the last write
+	crash     bool           // the node loses power when the effect has happened
+	lie       bool           // a power state is told the wrong way round
+	fired     int
 }
 
 // Fail makes matching calls return an error of that kind, without effect.
-func (c *Cluster) Fail(m Match, kind lifecycle.Kind) { c.arm(&fault{Match: m, kind: kind}) }
+func (c *Cluster) Fail(m Match, kind lifecycle.Kind) { c.addFault(&fault{Match: m, kind: kind}) }
 
 // Slow delays matching calls by d.
-func (c *Cluster) Slow(m Match, d time.Duration) { c.arm(&fault{Match: m, slow: d}) }
+func (c *Cluster) Slow(m Match, d time.Duration) { c.addFault(&fault{Match: m, slow: d}) }
 
 // Hang blocks matching calls, without effect, until their context ends.
-func (c *Cluster) Hang(m Match) { c.arm(&fault{Match: m, hang: true}) }
+func (c *Cluster) Hang(m Match) { c.addFault(&fault{Match: m, hang: true}) }
 
 // LoseReply makes matching calls return an Unknown error after their effect, as if the answer were lost.
-func (c *Cluster) LoseReply(m Match) { c.arm(&fault{Match: m, lose: true}) }
+func (c *Cluster) LoseReply(m Match) { c.addFault(&fault{Match: m, loseReply: true}) }
 
 // Ignore makes matching calls succeed without effect, like a lying BMC or a lost write.
-func (c *Cluster) Ignore(m Match) { c.arm(&fault{Match: m, ignore: true}) }
+func (c *Cluster) Ignore(m Match) { c.addFault(&fault{Match: m, ignore: true}) }
 
 // Late makes matching calls succeed at once, and delays their effect by d.
-func (c *Cluster) Late(m Match, d time.Duration) { c.arm(&fault{Match: m, late: d}) }
+func (c *Cluster) Late(m Match, d time.Duration) { c.addFault(&fault{Match: m, late: d}) }
 
 // Stale makes matching reads return the state before the last write.
-func (c *Cluster) Stale(m Match) { c.arm(&fault{Match: m, stale: true}) }
+func (c *Cluster) Stale(m Match) { c.addFault(&fault{Match: m, stale: true}) }
 
 // Crash cuts the node's power after the effect of a matching call.
-func (c *Cluster) Crash(m Match) { c.arm(&fault{Match: m, crash: true}) }
+func (c *Cluster) Crash(m Match) { c.addFault(&fault{Match: m, crash: true}) }
 
-func (c *Cluster) arm(f *fault) {
+func (c *Cluster) addFault(f *fault) {
 	if f.Count == 0 {
 		f.Count = 1
 	}
@@ -136,8 +136,8 @@ type Call struct {
 	fault fault
 }
 
-// hooks has the functions set by [Cluster.OnCall].
-type hooks struct {
+// callHooks has the functions set by [Cluster.OnCall].
+type callHooks struct {
 	mu     sync.Mutex
 	before func(Call) error
 	after  func(Call) error
@@ -152,33 +152,33 @@ func (c *Cluster) OnCall(before, after func(Call) error) {
 	c.hooks.before, c.hooks.after = before, after
 }
 
-func (c *Cluster) hook() (before, after func(Call) error) {
+func (c *Cluster) currentHooks() (before, after func(Call) error) {
 	c.hooks.mu.Lock()
 	defer c.hooks.mu.Unlock()
 	return c.hooks.before, c.hooks.after
 }
 
-// do executes a call to the cluster, with hooks and faults. do holds the lock during the effect, and records the call. The
+// runCall executes a call to the cluster, with hooks and faults. do holds the lock during the effect, and records the call. The
 // effect may set the call's Detail.
-func (c *Cluster) do(ctx context.Context, call Call, effect func(*Call) error) error {
+func (c *Cluster) runCall(ctx context.Context, call Call, effect func(*Call) error) error {
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
-	return c.enter(ctx, call, func(call *Call) error { return c.apply(call, effect) })
+	return c.runWithFaults(ctx, call, func(call *Call) error { return c.applyCall(call, effect) })
 }
 
-// enter calls apply, with hooks and faults.
-func (c *Cluster) enter(ctx context.Context, call Call, apply func(*Call) error) error {
+// runWithFaults calls apply, with hooks and faults.
+func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call) error) error {
 	if err := ctx.Err(); err != nil {
 		return lifecycle.Wrap(err, string(call.Op), call.Host)
 	}
 	call.ctx = ctx
-	before, after := c.hook()
+	before, after := c.currentHooks()
 	if before != nil {
 		if err := before(call); err != nil {
 			return err
 		}
 	}
-	call.fault = c.meet(call)
-	if err := call.fault.delay(ctx, call); err != nil {
+	call.fault = c.takeMatchingFault(call)
+	if err := call.fault.waitForDelay(ctx, call); err != nil {
 		return err
 	}
 	if call.fault.kind != "" {
@@ -192,45 +192,45 @@ func (c *Cluster) enter(ctx context.Context, call Call, apply func(*Call) error)
 			return err
 		}
 	}
-	if err == nil && call.fault.lose {
+	if err == nil && call.fault.loseReply {
 		return lifecycle.Errorf(lifecycle.Unknown, string(call.Op), call.Host, "the connection ended before the answer came (injected fault)")
 	}
 	return err
 }
 
-func (c *Cluster) apply(call *Call, effect func(*Call) error) error {
+func (c *Cluster) applyCall(call *Call, effect func(*Call) error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	call.Time = c.now()
 	if call.Writes {
-		c.judge(*call)
+		c.checkWriteCall(*call)
 	}
 	switch {
 	case call.fault.ignore:
 		return nil
 	case call.fault.late > 0:
 		later := *call
-		c.schedule(call.fault.late, func() { _ = c.effect(&later, effect) })
+		c.scheduleAfter(call.fault.late, func() { _ = c.runAndRecord(&later, effect) })
 		return nil
 	}
-	err := c.effect(call, effect)
+	err := c.runAndRecord(call, effect)
 	if m := c.machines[call.Host]; m != nil && call.fault.crash {
 		m.losePower()
 	}
 	return err
 }
 
-func (c *Cluster) effect(call *Call, effect func(*Call) error) error {
+func (c *Cluster) runAndRecord(call *Call, effect func(*Call) error) error {
 	err := effect(call)
 	if err == nil && call.Writes {
-		c.record = append(c.record, *call)
+		c.writeCalls = append(c.writeCalls, *call)
 	}
 	return err
 }
 
-// meet returns the armed fault for the call, or the zero fault.
-func (c *Cluster) meet(call Call) fault {
+// takeMatchingFault returns the armed fault for the call, or the zero fault.
+func (c *Cluster) takeMatchingFault(call Call) fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, f := range c.faults {
@@ -248,7 +248,7 @@ func (c *Cluster) meet(call Call) fault {
 	return fault{}
 }
 
-func (f fault) delay(ctx context.Context, call Call) error {
+func (f fault) waitForDelay(ctx context.Context, call Call) error {
 	var timer <-chan time.Time
 	switch {
 	case f.hang:

@@ -11,17 +11,17 @@ import (
 func (c Call) Context() context.Context { return c.ctx }
 
 // Lie makes matching reads of the power state return the opposite state. m.Op must be [PowerState].
-func (c *Cluster) Lie(m Match) { c.arm(&fault{Match: m, lie: true}) }
+func (c *Cluster) Lie(m Match) { c.addFault(&fault{Match: m, lie: true}) }
 
-// lied returns the wrong power state. If a run waits for this state, the checks accept the answer as an observation, because
+// falsePowerState returns the wrong power state. If a run waits for this state, the checks accept the answer as an observation, because
 // the run cannot detect the lie.
-func (m *Machine) lied() power.State {
+func (m *Machine) falsePowerState() power.State {
 	told := power.On
 	if m.power == power.On {
 		told = power.Off
 	}
-	if m.unseen == told {
-		m.unseen = ""
+	if m.pendingPower == told {
+		m.pendingPower = ""
 	}
 	return told
 }

@@ -29,7 +29,7 @@ func (c *Cluster) ProjectByDVS(workers ...string) {
 	for _, name := range workers {
 		c.machines[name].servesDVS = true
 		c.machines[name].configureProjection()
-		c.cps.add(name, projectorRunning)
+		c.cps.addProjector(name, projectorRunning)
 	}
 }
 
@@ -45,28 +45,28 @@ func (c *Cluster) ProjectByISCSI(workers ...string) {
 		m := c.machines[name]
 		m.servesISCSI = true
 		m.configureProjection()
-		m.write(m.targetDir()+"/dynamic_sessions", "iqn.2023-06.csm.iscsi:x1000c0s0b0n0\n", 0o444)
+		m.putFile(m.iscsiTargetDir()+"/dynamic_sessions", "iqn.2023-06.csm.iscsi:x1000c0s0b0n0\n", 0o444)
 	}
 }
 
-// targetDir returns the directory of the worker's iSCSI target in the kernel's configfs.
-func (m *Machine) targetDir() string {
+// iscsiTargetDir returns the directory of the worker's iSCSI target in the kernel's configfs.
+func (m *Machine) iscsiTargetDir() string {
 	return "/sys/kernel/config/target/iscsi/iqn.2023-06.csm.iscsi:" + m.node.Name + "/tpgt_1"
 }
 
 // configureProjection simulates the layers of CFS for DVS and iSCSI.
 func (m *Machine) configureProjection() {
 	if m.servesDVS {
-		m.dir(dvsModule, 0o755)
+		m.mkdirAll(dvsModule, 0o755)
 	}
 	if m.servesISCSI {
-		m.dir(m.targetDir()+"/lun/lun_0", 0o755)
-		m.write(m.targetDir()+"/dynamic_sessions", "", 0o444)
+		m.mkdirAll(m.iscsiTargetDir()+"/lun/lun_0", 0o755)
+		m.putFile(m.iscsiTargetDir()+"/dynamic_sessions", "", 0o444)
 	}
 }
 
-// features simulates features.sh.
-func (m *Machine) features(stdout io.Writer) {
+// printFeatures simulates features.sh.
+func (m *Machine) printFeatures(stdout io.Writer) {
 	report := func(feature string, has bool) {
 		if has {
 			fmt.Fprintln(stdout, feature)
@@ -78,8 +78,8 @@ func (m *Machine) features(stdout io.Writer) {
 	report("spire-script", m.files[spireScript] != nil)
 	report("docs", m.files[promoteScript] != nil)
 	report("docs-rpm", m.files[DocsRPM] != nil)
-	report("iscsi-target", m.files[m.targetDir()+"/lun/lun_0"] != nil && !m.disabled[marshalUnit])
-	report("iscsi-clients", m.fileContains(m.targetDir()+"/dynamic_sessions", "iqn"))
+	report("iscsi-target", m.files[m.iscsiTargetDir()+"/lun/lun_0"] != nil && !m.disabled[marshalUnit])
+	report("iscsi-clients", m.fileContains(m.iscsiTargetDir()+"/dynamic_sessions", "iqn"))
 	for _, name := range m.filesUnder(path.Dir(upgradeState)) {
 		release, file, _ := strings.Cut(strings.TrimPrefix(name, upgradeState), "/")
 		report("prepared-"+release, file == "prereqs.done")
@@ -96,17 +96,17 @@ func (m *Machine) findPrechecks() string {
 	return ""
 }
 
-// featureScript simulates the scripts for the optional parts of CSM. Prechecks that contain "exit 1" fail.
-func (m *Machine) featureScript(name string, args []string, stdout, stderr io.Writer) error {
+// runFeatureScript simulates the scripts for the optional parts of CSM. Prechecks that contain "exit 1" fail.
+func (m *Machine) runFeatureScript(name string, args []string, stdout, stderr io.Writer) error {
 	switch name {
 	case "ncn.features":
-		m.features(stdout)
+		m.printFeatures(stdout)
 	case "ncn.worker-prechecks":
 		if m.fileContains(m.findPrechecks(), "exit 1") {
 			return &exitError{1}
 		}
 	case "ncn.image-cleanup":
-		m.write("/var/log/csm/"+path.Base(cleanupScript), "ran\n", 0o644)
+		m.putFile("/var/log/csm/"+path.Base(cleanupScript), "ran\n", 0o644)
 	case "ncn.docs-fetch":
 		data, err := m.readFile(DocsRPM)
 		if err != nil {
@@ -116,7 +116,7 @@ func (m *Machine) featureScript(name string, args []string, stdout, stderr io.Wr
 		_, _ = stdout.Write(data)
 	case "ncn.ceph-pull":
 		for _, image := range args[1:] {
-			if _, err := m.pull(image); err != nil {
+			if _, err := m.pullImage(image); err != nil {
 				fmt.Fprintln(stderr, "Error:", err)
 				return &exitError{125}
 			}

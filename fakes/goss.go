@@ -17,8 +17,8 @@ import (
 // GossRead is a request to a node's goss-servers. Call.Host is the node, and Call.Name the suite.
 const GossRead Op = "goss.read"
 
-// gossWorld has the state of the nodes' health checks.
-type gossWorld struct {
+// gossState has the state of the nodes' health checks.
+type gossState struct {
 	failing  map[string]map[string]bool // node -> title
 	forever  map[string]bool            // nodes whose servers cache their answers for ever
 	kept     map[string]gossRun         // node/suite -> the last answer
@@ -32,9 +32,9 @@ type gossRun struct {
 	boot   string
 }
 
-// gossTests returns the tests of a suite (Cray-HPE/csm-testing). The upgrade suites have the tests of CSM 1.2, and the others a
+// gossSuiteTests returns the tests of a suite (Cray-HPE/csm-testing). The upgrade suites have the tests of CSM 1.2, and the others a
 // few similar ones.
-func gossTests(suite string) []string {
+func gossSuiteTests(suite string) []string {
 	switch suite {
 	case "ncn-upgrade-tests-master":
 		return []string{"nodes-ready", "etcd-service", "etcd-members", "nexus-can-pull", "keycloak-healthy", "mounts-etcdlvm", "nodes-have-running-pods", "clock-skew"}
@@ -59,8 +59,8 @@ const switchTest = "bgp-neighbor"
 // "Ready,SchedulingDisabled" too (csm-testing 1.2 to 1.6, goss-k8s-nodes-ready.yaml).
 const nodesReadyTest = "nodes-ready"
 
-// showsOnlyReady reports whether no node is cordoned, and all nodes besides the asking one are ready.
-func (k *kubeWorld) showsOnlyReady(asking string) bool {
+// areAllNodesReady reports whether no node is cordoned, and all nodes besides the asking one are ready.
+func (k *kubeState) areAllNodesReady(asking string) bool {
 	return !slices.ContainsFunc(k.nodes.items, func(it *kubeItem) bool {
 		isReady, _ := it.rec.Node.Ready()
 		return it.rec.Node.Unschedulable || !isReady && it.name != asking
@@ -72,7 +72,7 @@ const gossSuites = "/opt/cray/tests/install/ncn/suites"
 
 // hasSuite reports whether a suite is installed on the machine. The tests are installed late in a boot.
 func (m *Machine) hasSuite(suite string) bool {
-	if !m.finished || gossTests(suite) == nil {
+	if !m.bootFinished || gossSuiteTests(suite) == nil {
 		return false
 	}
 	for _, role := range []lifecycle.Role{lifecycle.Master, lifecycle.Worker, lifecycle.Storage} {
@@ -83,8 +83,8 @@ func (m *Machine) hasSuite(suite string) bool {
 	return true
 }
 
-// gossFile reports whether the file of that name is one of a suite.
-func (m *Machine) gossFile(name string) bool {
+// isGossSuiteFile reports whether the file of that name is one of a suite.
+func (m *Machine) isGossSuiteFile(name string) bool {
 	suite, yaml := strings.CutSuffix(path.Base(name), ".yaml")
 	return yaml && path.Dir(name) == gossSuites && m.hasSuite(suite)
 }
@@ -94,7 +94,7 @@ func (m *Machine) gossFile(name string) bool {
 func (c *Cluster) FailTest(node, title string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	if c.goss.failing[node] == nil {
 		c.goss.failing[node] = map[string]bool{}
 	}
@@ -105,8 +105,8 @@ func (c *Cluster) FailTest(node, title string) {
 func (c *Cluster) HealTest(node, title string, after time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
-	c.schedule(after, func() { delete(c.goss.failing[node], title) })
+	c.runDueTimers()
+	c.scheduleAfter(after, func() { delete(c.goss.failing[node], title) })
 }
 
 // KeepTests makes a node's goss-servers cache their answers until the next boot, like `goss serve --cache 0s`.
@@ -127,12 +127,12 @@ func (c *Cluster) WantSwitchPassword(password lifecycle.Secret) {
 //
 // All tests pass at once, except those of [Cluster.FailTest]. The servers answer after the end of the node's cloud-init. They
 // do not serve the upgrade suites.
-func (c *Cluster) Goss() ncn.Checks { return gossFace{c} }
+func (c *Cluster) Goss() ncn.Checks { return gossClient{c} }
 
-type gossFace struct{ c *Cluster }
+type gossClient struct{ c *Cluster }
 
 // Check implements [ncn.Checks].
-func (f gossFace) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
+func (f gossClient) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
 	text, _, err := f.c.ServeGoss(ctx, node.Name, suite)
 	if err != nil {
 		return ncn.Answer{}, err
@@ -145,23 +145,23 @@ func (f gossFace) Check(ctx context.Context, node lifecycle.Node, suite string) 
 // ServeGoss returns the JSON answer of a suite's goss-server, and whether all tests passed, for HTTP servers. Each call is one
 // [GossRead].
 func (c *Cluster) ServeGoss(ctx context.Context, node, suite string) (text []byte, passed bool, err error) {
-	err = c.do(ctx, Call{Op: GossRead, Host: node, Name: suite}, func(call *Call) error {
+	err = c.runCall(ctx, Call{Op: GossRead, Host: node, Name: suite}, func(call *Call) error {
 		m := c.machines[node]
 		switch {
-		case m == nil || !m.up || !m.finished:
+		case m == nil || !m.up || !m.bootFinished:
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Goss", node, "nobody answers on %s", node)
 		case strings.HasPrefix(suite, "ncn-upgrade-tests-") || !m.hasSuite(suite):
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Goss", node, "%s serves no suite %s", node, suite)
 		}
-		run := m.keptRun(suite, call.fault.stale || c.goss.forever[node])
+		run := m.runGossCached(suite, call.fault.stale || c.goss.forever[node])
 		text, passed = run.text, run.status == 0
 		return nil
 	})
 	return text, passed, err
 }
 
-// keptRun runs a suite. If last is set, keptRun returns the cached run of this boot, if there is one.
-func (m *Machine) keptRun(suite string, last bool) gossRun {
+// runGossCached runs a suite. If last is set, runGossCached returns the cached run of this boot, if there is one.
+func (m *Machine) runGossCached(suite string, last bool) gossRun {
 	key := m.node.Name + "/" + suite
 	kept, ok := m.c.goss.kept[key]
 	if last && ok && kept.boot == m.bootID {
@@ -177,7 +177,7 @@ func (m *Machine) keptRun(suite string, last bool) gossRun {
 func (m *Machine) RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
+	m.c.runDueTimers()
 	if !m.hasSuite(suite) {
 		return nil, 0, false
 	}
@@ -210,14 +210,14 @@ type gossMatcher struct {
 	Message  string `json:"message"`
 }
 
-// gossTook is the duration in the results of tests, which really take no time.
-const gossTook = 100 * time.Millisecond
+// gossTestDuration is the duration in the results of tests, which really take no time.
+const gossTestDuration = 100 * time.Millisecond
 
 func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
-	titles := gossTests(suite)
+	titles := gossSuiteTests(suite)
 	failing := m.c.goss.failing[m.node.Name]
 	for title, fails := range failing {
-		if fails && !knownTest(title) {
+		if fails && !isKnownGossTest(title) {
 			titles = append(titles, title)
 		}
 	}
@@ -227,13 +227,13 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 	failed := 0
 	for _, title := range titles {
 		r := gossResult{Successful: true, ID: title, Type: "Command", Property: "exit-status", Title: title,
-			Matcher: gossMatcher{Message: "to equal"}, Start: at, End: at.Add(gossTook), Duration: int64(gossTook)}
+			Matcher: gossMatcher{Message: "to equal"}, Start: at, End: at.Add(gossTestDuration), Duration: int64(gossTestDuration)}
 		head := "Command: " + title + ": exit-status:"
 		r.Line, r.Compact = head+" matches expectation: 0", head+" matches expectation: 0"
 		if title == nodesReadyTest {
 			r.ID = "k8s_nodes_ready"
 		}
-		if failing[title] || title == nodesReadyTest && !m.c.kube.showsOnlyReady(m.node.Name) ||
+		if failing[title] || title == nodesReadyTest && !m.c.kube.areAllNodesReady(m.node.Name) ||
 			title == switchTest && password.Reveal() != m.c.goss.password.Reveal() {
 			failed++
 			r.Successful, r.Result, r.Matcher.Actual = false, 1, 1
@@ -242,7 +242,7 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 		}
 		results = append(results, r)
 	}
-	took := gossTook * time.Duration(len(results))
+	took := gossTestDuration * time.Duration(len(results))
 	text, _ := json.Marshal(map[string]any{"results": results, "summary": map[string]any{
 		"test-count": len(results), "failed-count": failed, "skipped-count": 0, "total-duration": took,
 		"summary-line": fmt.Sprintf("Count: %d, Failed: %d, Skipped: 0, Duration: %.3fs", len(results), failed, took.Seconds()),
@@ -250,19 +250,19 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 	return gossRun{text: append(text, '\n'), status: min(failed, 1), boot: m.bootID}
 }
 
-func knownTest(title string) bool {
+func isKnownGossTest(title string) bool {
 	for _, suite := range []string{
 		"ncn-upgrade-tests-master", "ncn-upgrade-tests-worker", "ncn-upgrade-tests-storage", "ncn-healthcheck-worker", "ncn-healthcheck-worker-single",
 	} {
-		if slices.Contains(gossTests(suite), title) {
+		if slices.Contains(gossSuiteTests(suite), title) {
 			return true
 		}
 	}
 	return false
 }
 
-// validate simulates validate.sh.
-func (m *Machine) validate(args []string, stdin io.Reader, stdout, stderr io.Writer) error {
+// runValidateScript simulates validate.sh.
+func (m *Machine) runValidateScript(args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	line, _ := io.ReadAll(stdin)
 	suite := args[0]
 	if !m.hasSuite(suite) {

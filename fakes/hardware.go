@@ -18,7 +18,7 @@ func (m *Machine) UUID() string {
 func (m *Machine) ReplaceBoard() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
+	m.c.runDueTimers()
 	m.uuid, m.boot = stableid.UUID("dmi", m.uuid), power.Boot{Device: power.DeviceNone}
 }
 
@@ -28,7 +28,7 @@ func (m *Machine) ReplaceBoard() {
 func (m *Machine) ReplaceDisks() error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
+	m.c.runDueTimers()
 	if m.power != power.Off {
 		return lifecycle.Errorf(lifecycle.Precondition, "fakes.ReplaceDisks", m.node.Name, "the machine is on: turn it off")
 	}
@@ -40,8 +40,8 @@ func (m *Machine) ReplaceDisks() error {
 		blank.WWN, blank.Serial = stableid.Disk(m.node.Name, old.Name, old.WWN)
 		m.disks[i] = blank
 	}
-	m.noTable = nil
-	m.loseSystem()
+	m.erasedTables = nil
+	m.clearSystemState()
 	if m.node.Role == lifecycle.Master {
 		_ = m.c.etcd.Erase(m.node.Name)
 	}

@@ -16,14 +16,14 @@ const (
 
 // Groups returns the groups in HSM, which are safe for concurrent use. Like the real service, HSM changes one node at a time,
 // so an error may leave some of several nodes changed.
-func (c *Cluster) Groups() crus.Groups { return groupsFace{c} }
+func (c *Cluster) Groups() crus.Groups { return groupsClient{c} }
 
-type groupsFace struct{ c *Cluster }
+type groupsClient struct{ c *Cluster }
 
 // Members implements [crus.Groups].
-func (f groupsFace) Members(ctx context.Context, label string) ([]string, error) {
+func (f groupsClient) Members(ctx context.Context, label string) ([]string, error) {
 	var list []string
-	err := f.c.do(ctx, Call{Op: GroupRead, Name: label}, func(*Call) error {
+	err := f.c.runCall(ctx, Call{Op: GroupRead, Name: label}, func(*Call) error {
 		members, ok := f.c.compute.groups[label]
 		if !ok {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Groups", "", "No such group: %s", label)
@@ -37,7 +37,7 @@ func (f groupsFace) Members(ctx context.Context, label string) ([]string, error)
 // ChangeGroup adds a node to a group, or removes the node, for HTTP servers. Errors: Conflict for adding a member again,
 // NotFound for removing a node that is not a member, and for an unknown group.
 func (c *Cluster) ChangeGroup(ctx context.Context, label, xname string, in bool) error {
-	return c.do(ctx, Call{Op: GroupChange, Name: label, Writes: true, Detail: xname}, func(*Call) error {
+	return c.runCall(ctx, Call{Op: GroupChange, Name: label, Writes: true, Detail: xname}, func(*Call) error {
 		members, ok := c.compute.groups[label]
 		has := slices.Contains(members, xname)
 		switch {
@@ -56,7 +56,7 @@ func (c *Cluster) ChangeGroup(ctx context.Context, label, xname string, in bool)
 	})
 }
 
-func (f groupsFace) change(ctx context.Context, label string, xnames []string, in bool) error {
+func (f groupsClient) setMembership(ctx context.Context, label string, xnames []string, in bool) error {
 	is, err := f.Members(ctx, label)
 	if err != nil {
 		return err
@@ -73,11 +73,11 @@ func (f groupsFace) change(ctx context.Context, label string, xnames []string, i
 }
 
 // Add implements [crus.Groups].
-func (f groupsFace) Add(ctx context.Context, label string, xnames []string) error {
-	return f.change(ctx, label, xnames, true)
+func (f groupsClient) Add(ctx context.Context, label string, xnames []string) error {
+	return f.setMembership(ctx, label, xnames, true)
 }
 
 // Remove implements [crus.Groups].
-func (f groupsFace) Remove(ctx context.Context, label string, xnames []string) error {
-	return f.change(ctx, label, xnames, false)
+func (f groupsClient) Remove(ctx context.Context, label string, xnames []string) error {
+	return f.setMembership(ctx, label, xnames, false)
 }

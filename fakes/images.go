@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// pullImage is the name of the command that pulls a container image.
-const pullImage = "ncn.pull-image"
+// pullImageCommand is the name of the command that pulls a container image.
+const pullImageCommand = "ncn.pull-image"
 
 // Images returns the sorted names of the pulled container images on the machine. An installation removes all images.
 func (m *Machine) Images() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
+	m.c.runDueTimers()
 	return slices.Sorted(maps.Keys(m.images))
 }
 
@@ -24,22 +24,22 @@ func (m *Machine) Images() []string {
 func (c *Cluster) RefuseImage(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.refused[image] = true
+	c.refusedImages[image] = true
 }
 
 // PullImage pulls an image and returns its constant ID, "sha256:…". Errors have the text of the container runtime.
 func (m *Machine) PullImage(image string) (id string, err error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.pull(image)
+	return m.pullImage(image)
 }
 
-func (m *Machine) pull(image string) (id string, err error) {
+func (m *Machine) pullImage(image string) (id string, err error) {
 	name := QualifyImage(image)
 	switch {
 	case strings.ContainsAny(image, " \t\r\n\"") || strings.HasPrefix(image, "-"):
 		return "", fmt.Errorf("rpc error: code = Unknown desc = failed to parse image reference %q: invalid reference format", image)
-	case m.c.refused[image] || m.c.refused[name]:
+	case m.c.refusedImages[image] || m.c.refusedImages[name]:
 		return "", fmt.Errorf("rpc error: code = NotFound desc = failed to pull and unpack image %q: failed to resolve reference %q: %s: not found", name, name, name)
 	}
 	if m.images == nil {
@@ -75,7 +75,7 @@ func (m *Machine) crictlPull(args []string, stdout, stderr io.Writer) error {
 		fmt.Fprintln(stderr, `FATA[0000] Image name cannot be empty`)
 		return &exitError{1}
 	}
-	id, err := m.pull(args[0])
+	id, err := m.pullImage(args[0])
 	if err != nil {
 		fmt.Fprintf(stderr, "FATA[0000] pulling image: %v\n", err)
 		return &exitError{1}

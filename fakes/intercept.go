@@ -15,23 +15,23 @@ import (
 // [Cluster.Stale] has no effect.
 func (c *Cluster) Intercept(ctx context.Context, call Call, effect func(*Call) error) error {
 	if call.Op == Exec {
-		call.Writes = writes(call.Name)
+		call.Writes = isWriteCommand(call.Name)
 	}
-	return c.enter(ctx, call, func(call *Call) error {
+	return c.runWithFaults(ctx, call, func(call *Call) error {
 		if call.fault.late > 0 {
 			return lifecycle.Errorf(lifecycle.Invalid, string(call.Op), call.Host, "a late effect is not imitated on the wire")
 		}
-		return c.applyUnlocked(call, effect)
+		return c.applyCallUnlocked(call, effect)
 	})
 }
 
-// applyUnlocked is like apply, but releases the lock during the effect.
-func (c *Cluster) applyUnlocked(call *Call, effect func(*Call) error) error {
+// applyCallUnlocked is like apply, but releases the lock during the effect.
+func (c *Cluster) applyCallUnlocked(call *Call, effect func(*Call) error) error {
 	c.mu.Lock()
-	c.advance()
+	c.runDueTimers()
 	call.Time = c.now()
 	if call.Writes {
-		c.judge(*call)
+		c.checkWriteCall(*call)
 	}
 	c.mu.Unlock()
 
@@ -43,7 +43,7 @@ func (c *Cluster) applyUnlocked(call *Call, effect func(*Call) error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil && call.Writes && !call.fault.ignore {
-		c.record = append(c.record, *call)
+		c.writeCalls = append(c.writeCalls, *call)
 	}
 	if m := c.machines[call.Host]; m != nil && call.fault.crash && !call.fault.ignore {
 		m.losePower()

@@ -9,14 +9,14 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// countBudget simulates the disruption controller, which updates the status of a budget. The controllers run directly after
+// updateBudgetStatus simulates the disruption controller, which updates the status of a budget. The controllers run directly after
 // each change, so each eviction sees the effect of the earlier ones, and the status needs no list of disrupted pods.
-func (k *kubeWorld) countBudget(it *kubeItem) {
-	if !k.there(it) {
+func (k *kubeState) updateBudgetStatus(it *kubeItem) {
+	if !k.isStored(it) {
 		return
 	}
 	b := *it.rec.Budget
-	b.Expected, b.Healthy, b.Desired = k.demand(&b)
+	b.Expected, b.Healthy, b.Desired = k.countBudgetPods(&b)
 	b.Allowed = max(0, b.Healthy-b.Desired)
 	if b.Expected == 0 {
 		b.Allowed = 0
@@ -24,15 +24,15 @@ func (k *kubeWorld) countBudget(it *kubeItem) {
 	if was := it.rec.Budget; b.Expected == was.Expected && b.Healthy == was.Healthy && b.Desired == was.Desired && b.Allowed == was.Allowed {
 		return
 	}
-	k.store(it, &kubeRecord{KubeObject: KubeObject{Group: it.rec.Group, Version: it.rec.Version, Resource: it.rec.Resource, Budget: &b}})
+	k.storeRecord(it, &kubeRecord{KubeObject: KubeObject{Group: it.rec.Group, Version: it.rec.Version, Resource: it.rec.Resource, Budget: &b}})
 }
 
-// demand returns a budget's numbers of expected, healthy and required pods. Percentages are of the pods that the controllers
+// countBudgetPods returns a budget's numbers of expected, healthy and required pods. Percentages are of the pods that the controllers
 // want, and are rounded up. Pods without a controller are not counted there.
-func (k *kubeWorld) demand(b *kube.Budget) (expected, healthy, desired int) {
+func (k *kubeState) countBudgetPods(b *kube.Budget) (expected, healthy, desired int) {
 	pods, wanted := 0, 0
-	var sets []*kubeSet
-	for _, it := range k.pods.in(b.Namespace) {
+	var sets []*kubeWorkload
+	for _, it := range k.pods.inNamespace(b.Namespace) {
 		p := it.rec.Pod
 		if !labelsel.Matches(b.Selector, p.Labels) {
 			continue
@@ -41,21 +41,21 @@ func (k *kubeWorld) demand(b *kube.Budget) (expected, healthy, desired int) {
 		if p.Deleting.IsZero() && isReady(p.Conditions) {
 			healthy++
 		}
-		if it.set != nil && !containsSet(sets, it.set) {
-			sets = append(sets, it.set)
-			wanted += it.set.wants()
+		if it.workload != nil && !containsSet(sets, it.workload) {
+			sets = append(sets, it.workload)
+			wanted += it.workload.desiredReplicas()
 		}
 	}
 	switch {
 	case b.MaxUnavailable != "":
-		return wanted, healthy, max(0, wanted-share(b.MaxUnavailable, wanted))
+		return wanted, healthy, max(0, wanted-parseIntOrPercent(b.MaxUnavailable, wanted))
 	case strings.HasSuffix(b.MinAvailable, "%"):
-		return wanted, healthy, share(b.MinAvailable, wanted)
+		return wanted, healthy, parseIntOrPercent(b.MinAvailable, wanted)
 	}
-	return pods, healthy, share(b.MinAvailable, pods)
+	return pods, healthy, parseIntOrPercent(b.MinAvailable, pods)
 }
 
-func containsSet(sets []*kubeSet, s *kubeSet) bool {
+func containsSet(sets []*kubeWorkload, s *kubeWorkload) bool {
 	for _, other := range sets {
 		if other == s {
 			return true
@@ -64,15 +64,15 @@ func containsSet(sets []*kubeSet, s *kubeSet) bool {
 	return false
 }
 
-func (s *kubeSet) wants() int {
-	if s.perNode() {
+func (s *kubeWorkload) desiredReplicas() int {
+	if s.isPerNode() {
 		return len(s.pods)
 	}
 	return s.Replicas
 }
 
-// share parses a number, or a percentage of n.
-func share(text string, n int) int {
+// parseIntOrPercent parses a number, or a percentage of n.
+func parseIntOrPercent(text string, n int) int {
 	if percent, ok := strings.CutSuffix(text, "%"); ok {
 		p, _ := strconv.Atoi(percent)
 		return (n*p + 99) / 100
@@ -83,24 +83,24 @@ func share(text string, n int) int {
 
 // The API server's messages for an eviction that budgets forbid.
 const (
-	overlapping   = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
-	wouldDisrupt  = "Cannot evict pod as it would violate the pod's disruption budget."
-	disruptsCause = "The disruption budget %s needs %d healthy pods and has %d currently"
+	multipleBudgetsMessage = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
+	budgetViolationMessage = "Cannot evict pod as it would violate the pod's disruption budget."
+	budgetCauseFormat      = "The disruption budget %s needs %d healthy pods and has %d currently"
 )
 
-// blocked returns why the pod's budgets forbid its eviction, or "" (pkg/registry/core/pod/storage/eviction.go).
-func (k *kubeWorld) blocked(it *kubeItem) string {
+// evictionBlocker returns why the pod's budgets forbid its eviction, or "" (pkg/registry/core/pod/storage/eviction.go).
+func (k *kubeState) evictionBlocker(it *kubeItem) string {
 	p := it.rec.Pod
 	if !p.Deleting.IsZero() || p.Finished() || p.Phase == kube.Pending {
 		return ""
 	}
 	var found *kube.Budget
-	for _, b := range k.budgets.in(it.namespace) {
+	for _, b := range k.budgets.inNamespace(it.namespace) {
 		if !labelsel.Matches(b.rec.Budget.Selector, p.Labels) {
 			continue
 		}
 		if found != nil {
-			return overlapping
+			return multipleBudgetsMessage
 		}
 		found = b.rec.Budget
 	}
@@ -112,5 +112,5 @@ func (k *kubeWorld) blocked(it *kubeItem) string {
 	case found.Allowed > 0:
 		return ""
 	}
-	return wouldDisrupt + " " + fmt.Sprintf(disruptsCause, found.Name, found.Desired, found.Healthy)
+	return budgetViolationMessage + " " + fmt.Sprintf(budgetCauseFormat, found.Name, found.Desired, found.Healthy)
 }

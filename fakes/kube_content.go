@@ -8,12 +8,12 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// newKubernetes creates the nodes of the masters and workers, and their pods.
-func (c *Cluster) newKubernetes() {
-	k := newKubeWorld(c)
+// initKubernetes creates the nodes of the masters and workers, and their pods.
+func (c *Cluster) initKubernetes() {
+	k := newKubeState(c)
 	c.kube = k
 	var workers []*Machine
-	for _, m := range c.sorted() {
+	for _, m := range c.sortedMachines() {
 		switch m.node.Role {
 		case lifecycle.Master:
 			k.masters = append(k.masters, m)
@@ -21,14 +21,14 @@ func (c *Cluster) newKubernetes() {
 			workers = append(workers, m)
 		}
 	}
-	k.atOnce(func() {
-		for _, m := range c.sorted() {
-			if m.inKubernetes() {
+	k.runInstantly(func() {
+		for _, m := range c.sortedMachines() {
+			if m.isKubernetesNode() {
 				k.addNode(m, len(workers) > 0 && m == workers[0])
 			}
 		}
 		if len(k.nodes.items) > 0 {
-			k.addSystem()
+			k.addSystemPods()
 		}
 		if len(workers) > 0 {
 			k.addServices(min(3, len(workers)))
@@ -39,10 +39,10 @@ func (c *Cluster) newKubernetes() {
 
 // addNode adds a node with the site's labels. The first worker also gets a taint and an annotation. No kubelet sets these, so
 // they are lost when a deleted node registers again.
-func (k *kubeWorld) addNode(m *Machine, first bool) {
+func (k *kubeState) addNode(m *Machine, first bool) {
 	m.kubelet = true
 	k.uptimes[m.node.Name] = kubeletUptime{from: k.now()}
-	k.setNode(k.register(m), func(n *kube.Node) {
+	k.setNode(k.registerNode(m), func(n *kube.Node) {
 		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", m.node.XName)
 		n.Conditions = []kube.Condition{{Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status", Since: k.now()}}
 		if first {
@@ -53,40 +53,40 @@ func (k *kubeWorld) addNode(m *Machine, first bool) {
 	})
 }
 
-// addSystem adds the system's pods on each node.
-func (k *kubeWorld) addSystem() {
+// addSystemPods adds the system's pods on each node.
+func (k *kubeState) addSystemPods() {
 	const system = "kube-system"
-	k.addSet(Workload{Kind: daemonSet, Namespace: system, Name: "weave-net", Labels: map[string]string{"name": "weave-net"}})
-	k.addSet(Workload{Kind: daemonSet, Namespace: "metallb-system", Name: "cray-metallb-speaker", Labels: map[string]string{"component": "speaker"}})
+	k.addWorkload(Workload{Kind: daemonSet, Namespace: system, Name: "weave-net", Labels: map[string]string{"name": "weave-net"}})
+	k.addWorkload(Workload{Kind: daemonSet, Namespace: "metallb-system", Name: "cray-metallb-speaker", Labels: map[string]string{"component": "speaker"}})
 	if len(k.masters) == 0 {
 		return
 	}
 	for _, name := range []string{"kube-apiserver", "kube-controller-manager"} {
-		k.addSet(Workload{Kind: mirrors, Namespace: system, Name: name, Labels: map[string]string{"component": name, "tier": "control-plane"},
+		k.addWorkload(Workload{Kind: staticPods, Namespace: system, Name: name, Labels: map[string]string{"component": name, "tier": "control-plane"},
 			Containers: []kube.Container{{Name: name, Image: "k8s.gcr.io/" + name + ":v1.32.9"}}})
 	}
 }
 
 // addServices adds a few services. They are small enough to drain one node after the other.
-func (k *kubeWorld) addServices(n int) {
+func (k *kubeState) addServices(n int) {
 	const services = "services"
 	budget := func(b kube.Budget, name string, labels map[string]string) {
 		b.Meta, b.Selector = kube.Meta{Namespace: services, Name: name}, &kube.Selector{MatchLabels: labels}
-		k.touchedBudget(k.add(k.budgets, &kubeRecord{KubeObject: KubeObject{Budget: &b}}))
+		k.queueBudgetUpdate(k.insertRecord(k.budgets, &kubeRecord{KubeObject: KubeObject{Budget: &b}}))
 	}
 	labels := map[string]string{"app.kubernetes.io/name": "cray-bss"}
-	k.addSet(Workload{Kind: deployment, Namespace: services, Name: "cray-bss", Replicas: n, Labels: labels})
+	k.addWorkload(Workload{Kind: deployment, Namespace: services, Name: "cray-bss", Replicas: n, Labels: labels})
 	if n > 1 {
 		budget(kube.Budget{MinAvailable: "1"}, "cray-bss", labels)
 	}
 
 	labels = map[string]string{"app": "etcd", "etcd_cluster": "cray-bos-etcd"}
-	k.addSet(Workload{Kind: statefulSet, Namespace: services, Name: "cray-bos-etcd", Replicas: n, Labels: labels,
+	k.addWorkload(Workload{Kind: statefulSet, Namespace: services, Name: "cray-bos-etcd", Replicas: n, Labels: labels,
 		Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"}, Containers: []kube.Container{{
 			Name: "etcd", Image: "artifactory.algol60.net/csm-docker/stable/quay.io/coreos/etcd:v3.5.0"}}})
 	budget(kube.Budget{MaxUnavailable: "1"}, "cray-bos-etcd", labels)
 	if k.c.Release() < CSM16 {
-		k.addObject(k.table("etcd.database.coreos.com", "etcdclusters"), kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
+		k.addObject(k.findTable("etcd.database.coreos.com", "etcdclusters"), kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
 			"spec":   json.RawMessage(fmt.Sprintf(`{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n)),
 			"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
 		})
@@ -97,6 +97,6 @@ func (k *kubeWorld) addServices(n int) {
 
 	k.addPatroni(services, "cray-smd-postgres", n)
 
-	k.addObject(k.table("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"}, map[string]json.RawMessage{"data": json.RawMessage(
+	k.addObject(k.findTable("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"}, map[string]json.RawMessage{"data": json.RawMessage(
 		`{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\nregistry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`)})
 }

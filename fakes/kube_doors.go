@@ -17,19 +17,19 @@ type Kubernetes struct{ c *Cluster }
 // Kubernetes returns the actions on the Kubernetes part of the cluster.
 func (c *Cluster) Kubernetes() Kubernetes { return Kubernetes{c} }
 
-// enter calls f with the lock held, and then runs the controllers.
-func (d Kubernetes) enter(f func(k *kubeWorld)) {
+// withState calls f with the lock held, and then runs the controllers.
+func (d Kubernetes) withState(f func(k *kubeState)) {
 	d.c.mu.Lock()
 	defer d.c.mu.Unlock()
-	d.c.advance()
+	d.c.runDueTimers()
 	f(d.c.kube)
-	d.c.kube.settle()
+	d.c.kube.runControllers()
 }
 
-// pod calls f for a pod. A ref without UID matches any pod of that name.
-func (d Kubernetes) pod(p kube.PodRef, f func(k *kubeWorld, it *kubeItem)) {
-	d.enter(func(k *kubeWorld) {
-		if it := k.pods.find(p.Namespace, p.Name); it != nil && (p.UID == "" || p.UID == it.rec.Pod.UID) {
+// withPod calls f for a pod. A ref without UID matches any pod of that name.
+func (d Kubernetes) withPod(p kube.PodRef, f func(k *kubeState, it *kubeItem)) {
+	d.withState(func(k *kubeState) {
+		if it := k.pods.findItem(p.Namespace, p.Name); it != nil && (p.UID == "" || p.UID == it.rec.Pod.UID) {
 			f(k, it)
 		}
 	})
@@ -38,19 +38,19 @@ func (d Kubernetes) pod(p kube.PodRef, f func(k *kubeWorld, it *kubeItem)) {
 // AddPod adds a pod without a workload, and returns the pod. By default, the pod is in the namespace default, is running and
 // ready, and has a grace period of 30 s. If a pod of that name exists, AddPod returns the existing pod unchanged.
 func (d Kubernetes) AddPod(p kube.Pod) kube.Pod {
-	d.enter(func(k *kubeWorld) {
+	d.withState(func(k *kubeState) {
 		p.Namespace = cmp.Or(p.Namespace, "default")
-		it := k.pods.find(p.Namespace, p.Name)
+		it := k.pods.findItem(p.Namespace, p.Name)
 		if it == nil {
-			it = k.addPod(filled(p, k.now()), nil, 0)
+			it = k.addPod(withPodDefaults(p, k.now()), nil, 0)
 		}
 		p = *it.rec.Pod
 	})
 	return p
 }
 
-// filled returns the pod with defaults for the empty fields.
-func filled(p kube.Pod, now time.Time) kube.Pod {
+// withPodDefaults returns the pod with defaults for the empty fields.
+func withPodDefaults(p kube.Pod, now time.Time) kube.Pod {
 	p.Phase = cmp.Or(p.Phase, kube.Running)
 	p.Grace = cmp.Or(p.Grace, 30*time.Second)
 	running := p.Phase == kube.Running
@@ -69,34 +69,34 @@ func filled(p kube.Pod, now time.Time) kube.Pod {
 
 // AddWorkload adds a workload with its pods, which are running and ready at once.
 func (d Kubernetes) AddWorkload(w Workload) {
-	d.enter(func(k *kubeWorld) {
-		k.atOnce(func() { k.addSet(w) })
+	d.withState(func(k *kubeState) {
+		k.runInstantly(func() { k.addWorkload(w) })
 	})
 }
 
-// atOnce runs f and the controllers, with all effects at once.
-func (k *kubeWorld) atOnce(f func()) {
+// runInstantly runs f and the controllers, with all effects at once.
+func (k *kubeState) runInstantly(f func()) {
 	k.instant = true
 	f()
-	k.settle()
+	k.runControllers()
 	k.instant = false
 }
 
 // AddBudget adds a disruption budget. Its status is counted from the pods.
 func (d Kubernetes) AddBudget(b kube.Budget) {
-	d.enter(func(k *kubeWorld) {
+	d.withState(func(k *kubeState) {
 		b.Namespace = cmp.Or(b.Namespace, "default")
-		if k.budgets.find(b.Namespace, b.Name) == nil {
-			k.touchedBudget(k.add(k.budgets, &kubeRecord{KubeObject: KubeObject{Budget: &b}}))
+		if k.budgets.findItem(b.Namespace, b.Name) == nil {
+			k.queueBudgetUpdate(k.insertRecord(k.budgets, &kubeRecord{KubeObject: KubeObject{Budget: &b}}))
 		}
 	})
 }
 
 // RemoveBudget removes a disruption budget.
 func (d Kubernetes) RemoveBudget(namespace, name string) {
-	d.enter(func(k *kubeWorld) {
-		if it := k.budgets.find(namespace, name); it != nil {
-			k.remove(it)
+	d.withState(func(k *kubeState) {
+		if it := k.budgets.findItem(namespace, name); it != nil {
+			k.removeItem(it)
 		}
 	})
 }
@@ -104,35 +104,35 @@ func (d Kubernetes) RemoveBudget(namespace, name string) {
 // SetObject adds or replaces an object. o.JSON must have apiVersion and kind; otherwise, the error is Invalid. Metadata missing
 // in o.Meta are taken from o.JSON.
 func (d Kubernetes) SetObject(o kube.Object) (err error) {
-	d.enter(func(k *kubeWorld) {
-		t, rec, e := k.readObject(o)
+	d.withState(func(k *kubeState) {
+		t, rec, e := k.parseObject(o)
 		if err = e; err != nil {
 			return
 		}
-		m := rec.meta()
-		it := t.find(m.Namespace, m.Name)
+		m := rec.objectMeta()
+		it := t.findItem(m.Namespace, m.Name)
 		if it == nil {
-			k.add(t, rec)
+			k.insertRecord(t, rec)
 			return
 		}
-		was := it.rec.meta()
+		was := it.rec.objectMeta()
 		m.UID, m.Created = was.UID, was.Created
 		rec.Group, rec.Version, rec.Resource = it.rec.Group, it.rec.Version, it.rec.Resource
-		k.store(it, rec)
+		k.storeRecord(it, rec)
 	})
 	return err
 }
 
 // RemoveObjects removes the objects that match the query, ignoring its labels.
 func (d Kubernetes) RemoveObjects(q kube.ObjectQuery) {
-	d.enter(func(k *kubeWorld) {
-		t := k.table(q.Group, q.Resource)
+	d.withState(func(k *kubeState) {
+		t := k.findTable(q.Group, q.Resource)
 		if t == nil || t == k.pods || t == k.nodes {
 			return
 		}
-		for _, it := range slices.Clone(t.in(q.Namespace)) {
+		for _, it := range slices.Clone(t.inNamespace(q.Namespace)) {
 			if q.Name == "" || it.name == q.Name {
-				k.remove(it)
+				k.removeItem(it)
 			}
 		}
 	})
@@ -141,7 +141,7 @@ func (d Kubernetes) RemoveObjects(q kube.ObjectQuery) {
 // Pods returns all pods, by namespace and name.
 func (d Kubernetes) Pods() []kube.Pod {
 	var all []kube.Pod
-	d.enter(func(k *kubeWorld) {
+	d.withState(func(k *kubeState) {
 		for _, it := range k.pods.items {
 			all = append(all, *it.rec.Pod)
 		}
@@ -151,8 +151,8 @@ func (d Kubernetes) Pods() []kube.Pod {
 
 // Node returns a node, and whether there is one.
 func (d Kubernetes) Node(name string) (node kube.Node, ok bool) {
-	d.enter(func(k *kubeWorld) {
-		if it := k.nodes.find("", name); it != nil {
+	d.withState(func(k *kubeState) {
+		if it := k.nodes.findItem("", name); it != nil {
 			node, ok = *it.rec.Node, true
 		}
 	})
@@ -160,24 +160,28 @@ func (d Kubernetes) Node(name string) (node kube.Node, ok bool) {
 }
 
 // Cordon cordons a node on behalf of the administrator by. A cordoned node stays unchanged.
-func (d Kubernetes) Cordon(name, by string) { d.enter(func(k *kubeWorld) { k.cordon(name, by) }) }
+func (d Kubernetes) Cordon(name, by string) {
+	d.withState(func(k *kubeState) { k.cordonAsAdmin(name, by) })
+}
 
 // Uncordon uncordons a node on behalf of an administrator, also if somebody else cordoned it.
-func (d Kubernetes) Uncordon(name string) { d.enter(func(k *kubeWorld) { k.uncordon(name) }) }
+func (d Kubernetes) Uncordon(name string) {
+	d.withState(func(k *kubeState) { k.uncordonAsAdmin(name) })
+}
 
 // ChangeNode changes a node on behalf of another client. change gets a copy of the node, and may change its maps and slices.
 func (d Kubernetes) ChangeNode(name string, change func(*kube.Node)) {
-	d.enter(func(k *kubeWorld) {
-		if it := k.nodes.find("", name); it != nil {
-			k.setNode(it, func(n *kube.Node) { *n = ownNode(*n); change(n) })
+	d.withState(func(k *kubeState) {
+		if it := k.nodes.findItem("", name); it != nil {
+			k.setNode(it, func(n *kube.Node) { *n = cloneNode(*n); change(n) })
 		}
 	})
 }
 
 // RemoveNode deletes a Node on behalf of an administrator.
 func (d Kubernetes) RemoveNode(name string) {
-	d.enter(func(k *kubeWorld) {
-		if it := k.nodes.find("", name); it != nil {
+	d.withState(func(k *kubeState) {
+		if it := k.nodes.findItem("", name); it != nil {
 			k.deleteNode(it)
 		}
 	})
@@ -186,7 +190,7 @@ func (d Kubernetes) RemoveNode(name string) {
 // ChangePod changes a pod's labels, annotations, phase or conditions, like a kubelet or operator. In all methods, a ref without
 // UID matches any pod of that name.
 func (d Kubernetes) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
-	d.pod(p, func(k *kubeWorld, it *kubeItem) {
+	d.withPod(p, func(k *kubeState, it *kubeItem) {
 		k.setPod(it, func(p *kube.Pod) {
 			p.Labels, p.Annotations = maps.Clone(p.Labels), maps.Clone(p.Annotations)
 			p.Conditions, p.Containers = slices.Clone(p.Conditions), slices.Clone(p.Containers)
@@ -197,60 +201,60 @@ func (d Kubernetes) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
 
 // RemovePod removes a pod at once, like a forced deletion by another client.
 func (d Kubernetes) RemovePod(p kube.PodRef) {
-	d.pod(p, func(k *kubeWorld, it *kubeItem) { k.deletePod(it, 0) })
+	d.withPod(p, func(k *kubeState, it *kubeItem) { k.deletePod(it, 0) })
 }
 
 // Stuck sets a pod's finalizers, which keep the object after the end of its containers. Without finalizers, the pod can end.
 func (d Kubernetes) Stuck(p kube.PodRef, finalizers ...string) {
-	d.pod(p, func(k *kubeWorld, it *kubeItem) {
+	d.withPod(p, func(k *kubeState, it *kubeItem) {
 		k.setPod(it, func(p *kube.Pod) { p.Finalizers = slices.Clone(finalizers) })
 		if it.ended && len(finalizers) == 0 {
-			k.remove(it)
+			k.removeItem(it)
 		}
 	})
 }
 
 // Hold sets how long the pod takes to end, up to its grace period.
 func (d Kubernetes) Hold(p kube.PodRef, takes time.Duration) {
-	d.pod(p, func(_ *kubeWorld, it *kubeItem) { it.takes = takes })
+	d.withPod(p, func(_ *kubeState, it *kubeItem) { it.stopTime = takes })
 }
 
 // Forget ends all watches, and drops all versions so far, like a compaction.
 func (d Kubernetes) Forget() {
-	d.enter(func(k *kubeWorld) {
+	d.withState(func(k *kubeState) {
 		k.version++
 		k.log, k.oldest = nil, k.version
-		k.ends++
-		k.wake()
+		k.watchEpoch++
+		k.wakeWatchers()
 	})
 }
 
 // EndWatches ends all watches, like a restart of the API server. No versions are lost.
 func (d Kubernetes) EndWatches() {
-	d.enter(func(k *kubeWorld) {
-		k.ends++
-		k.wake()
+	d.withState(func(k *kubeState) {
+		k.watchEpoch++
+		k.wakeWatchers()
 	})
 }
 
 // Down makes the API server unreachable for a time, and ends all watches with an error.
 func (d Kubernetes) Down(long time.Duration) {
-	d.enter(func(k *kubeWorld) {
-		k.away = k.c.now().Add(long)
-		k.ends++
-		k.wake()
+	d.withState(func(k *kubeState) {
+		k.downUntil = k.c.now().Add(long)
+		k.watchEpoch++
+		k.wakeWatchers()
 	})
 }
 
 // AllowOverride permits deletions of the namespace's pods that violate their disruption budgets. Without AllowOverride, such
 // deletions break I8.
 func (d Kubernetes) AllowOverride(namespace string) {
-	d.enter(func(k *kubeWorld) { k.overrides[namespace] = true })
+	d.withState(func(k *kubeState) { k.overrides[namespace] = true })
 }
 
-// out reports whether a node is out of service in Kubernetes: cordoned by somebody other than a run, or not ready.
-func (k *kubeWorld) out(name string) (lifecycle.Outage, bool) {
-	it := k.nodes.find("", name)
+// nodeOutage reports whether a node is out of service in Kubernetes: cordoned by somebody other than a run, or not ready.
+func (k *kubeState) nodeOutage(name string) (lifecycle.Outage, bool) {
+	it := k.nodes.findItem("", name)
 	if it == nil {
 		return lifecycle.Outage{}, false
 	}
@@ -267,5 +271,5 @@ func (k *kubeWorld) out(name string) (lifecycle.Outage, bool) {
 // StopKubelet ends a node's kubelet, while the machine and its containers go on. 40 s later, the Node is not ready. Deleted
 // pods on the node do not end. The next boot starts the kubelet again.
 func (d Kubernetes) StopKubelet(name string) {
-	d.enter(func(k *kubeWorld) { k.stopped(k.c.machines[name]) })
+	d.withState(func(k *kubeState) { k.handleKubeletStop(k.c.machines[name]) })
 }

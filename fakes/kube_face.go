@@ -17,14 +17,14 @@ import (
 
 // Kube returns the Kubernetes API of the cluster. The masters and workers are its nodes. See [Cluster.Kubernetes] for the
 // actions of tests and administrators.
-func (c *Cluster) Kube() kube.API { return kubeFace{c.KubeStore()} }
+func (c *Cluster) Kube() kube.API { return kubeClient{c.KubeStore()} }
 
-type kubeFace struct{ s KubeStore }
+type kubeClient struct{ s KubeStore }
 
 // Node implements [kube.Nodes].
-func (f kubeFace) Node(ctx context.Context, name string) (kube.Node, error) {
+func (f kubeClient) Node(ctx context.Context, name string) (kube.Node, error) {
 	var node *kube.Node
-	_, err := f.s.list(ctx, KubeQuery{Resource: "nodes", Name: name}, name, func(_ *kubeWorld, r *kubeRecord) { node = r.Node })
+	_, err := f.s.forEachObject(ctx, KubeQuery{Resource: "nodes", Name: name}, name, func(_ *kubeState, r *kubeRecord) { node = r.Node })
 	switch {
 	case err != nil:
 		return kube.Node{}, err
@@ -35,26 +35,26 @@ func (f kubeFace) Node(ctx context.Context, name string) (kube.Node, error) {
 }
 
 // Nodes implements [kube.Nodes].
-func (f kubeFace) Nodes(ctx context.Context) ([]kube.Node, error) {
+func (f kubeClient) Nodes(ctx context.Context) ([]kube.Node, error) {
 	var nodes []kube.Node
-	_, err := f.s.list(ctx, KubeQuery{Resource: "nodes"}, "", func(_ *kubeWorld, r *kubeRecord) { nodes = append(nodes, *r.Node) })
+	_, err := f.s.forEachObject(ctx, KubeQuery{Resource: "nodes"}, "", func(_ *kubeState, r *kubeRecord) { nodes = append(nodes, *r.Node) })
 	return nodes, err
 }
 
 // PatchNode implements [kube.Nodes].
-func (f kubeFace) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
+func (f kubeClient) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	if p.Taints != nil && p.Version == "" {
 		return kube.Node{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", name, "a patch of all taints needs the version that it is based on")
 	}
-	return f.s.updateNode(ctx, name, p.Version, patchDetail(p), func(n *kube.Node) error {
+	return f.s.updateNode(ctx, name, p.Version, describePatch(p), func(n *kube.Node) error {
 		if p.Unschedulable != nil {
 			n.Unschedulable, n.CordonManager = *p.Unschedulable, ""
 			if n.Unschedulable {
 				n.CordonManager = kube.FieldManager
 			}
 		}
-		n.Labels = patched(n.Labels, p.Labels)
-		n.Annotations = patched(n.Annotations, p.Annotations)
+		n.Labels = applyMapPatch(n.Labels, p.Labels)
+		n.Annotations = applyMapPatch(n.Annotations, p.Annotations)
 		if p.Taints != nil {
 			n.Taints = slices.Clone(*p.Taints)
 		}
@@ -62,7 +62,7 @@ func (f kubeFace) PatchNode(ctx context.Context, name string, p kube.NodePatch) 
 	})
 }
 
-func patched(m map[string]string, changes map[string]*string) map[string]string {
+func applyMapPatch(m map[string]string, changes map[string]*string) map[string]string {
 	if m == nil && len(changes) > 0 {
 		m = map[string]string{}
 	}
@@ -76,8 +76,8 @@ func patched(m map[string]string, changes map[string]*string) map[string]string 
 	return m
 }
 
-// patchDetail describes a patch, for records. The order of the keys is fixed.
-func patchDetail(p kube.NodePatch) string {
+// describePatch describes a patch, for records. The order of the keys is fixed.
+func describePatch(p kube.NodePatch) string {
 	var parts []string
 	if p.Unschedulable != nil {
 		parts = append(parts, fmt.Sprintf("unschedulable=%v", *p.Unschedulable))
@@ -97,7 +97,7 @@ func patchDetail(p kube.NodePatch) string {
 }
 
 // DeleteNode implements [kube.Nodes].
-func (f kubeFace) DeleteNode(ctx context.Context, name, uid string) error {
+func (f kubeClient) DeleteNode(ctx context.Context, name, uid string) error {
 	return f.s.DeleteNode(ctx, name, uid)
 }
 
@@ -107,7 +107,7 @@ type podFilter struct {
 	labels          []kube.Requirement
 }
 
-func filterOf(q kube.PodQuery) (podFilter, error) {
+func newPodFilter(q kube.PodQuery) (podFilter, error) {
 	labels, err := labelsel.Parse(q.Labels)
 	if err != nil {
 		return podFilter{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", q.Node, "%w", err)
@@ -115,19 +115,19 @@ func filterOf(q kube.PodQuery) (podFilter, error) {
 	return podFilter{q.Namespace, q.Node, labels}, nil
 }
 
-func (f podFilter) means(p *kube.Pod) bool {
+func (f podFilter) matchesPod(p *kube.Pod) bool {
 	return (f.namespace == "" || p.Namespace == f.namespace) && (f.node == "" || p.Node == f.node) && labelsel.MatchesAll(f.labels, p.Labels)
 }
 
 // Pods implements [kube.Pods].
-func (f kubeFace) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
-	filter, err := filterOf(q)
+func (f kubeClient) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	filter, err := newPodFilter(q)
 	if err != nil {
 		return kube.PodList{}, err
 	}
 	var list kube.PodList
-	version, err := f.s.list(ctx, KubeQuery{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node, func(_ *kubeWorld, r *kubeRecord) {
-		if filter.means(r.Pod) {
+	version, err := f.s.forEachObject(ctx, KubeQuery{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node, func(_ *kubeState, r *kubeRecord) {
+		if filter.matchesPod(r.Pod) {
 			list.Pods = append(list.Pods, *r.Pod)
 		}
 	})
@@ -136,8 +136,8 @@ func (f kubeFace) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, erro
 }
 
 // WatchPods implements [kube.Pods].
-func (f kubeFace) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
-	filter, err := filterOf(q)
+func (f kubeClient) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
+	filter, err := newPodFilter(q)
 	if err != nil {
 		return err
 	}
@@ -147,9 +147,9 @@ func (f kubeFace) WatchPods(ctx context.Context, q kube.PodQuery, version string
 	}
 	return f.s.Watch(ctx, KubeQuery{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node, func(c KubeChange) error {
 		switch {
-		case c.New != nil && filter.means(c.New.Pod):
+		case c.New != nil && filter.matchesPod(c.New.Pod):
 			return on(kube.PodChange{Pod: *c.New.Pod})
-		case c.Old != nil && filter.means(c.Old.Pod): // the pod is gone, or no longer matches
+		case c.Old != nil && filter.matchesPod(c.Old.Pod): // the pod is gone, or no longer matches
 			p := *c.Old.Pod
 			p.Version = strconv.FormatInt(c.Version, 10)
 			return on(kube.PodChange{Deleted: true, Pod: p})
@@ -159,25 +159,25 @@ func (f kubeFace) WatchPods(ctx context.Context, q kube.PodQuery, version string
 }
 
 // Evict implements [kube.Pods].
-func (f kubeFace) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+func (f kubeClient) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	return f.s.Evict(ctx, p, grace, false)
 }
 
 // DeletePod implements [kube.Pods].
-func (f kubeFace) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+func (f kubeClient) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	return f.s.DeletePod(ctx, p, grace)
 }
 
 // Budgets implements [kube.Pods].
-func (f kubeFace) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
+func (f kubeClient) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
 	var budgets []kube.Budget
 	q := KubeQuery{Group: "policy", Resource: "poddisruptionbudgets", Namespace: namespace}
-	_, err := f.s.list(ctx, q, "", func(_ *kubeWorld, r *kubeRecord) { budgets = append(budgets, *r.Budget) })
+	_, err := f.s.forEachObject(ctx, q, "", func(_ *kubeState, r *kubeRecord) { budgets = append(budgets, *r.Budget) })
 	return budgets, err
 }
 
 // Objects implements [kube.Objects].
-func (f kubeFace) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+func (f kubeClient) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	if q.Resource == "" {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the query names no resource")
 	}
@@ -187,11 +187,11 @@ func (f kubeFace) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Objec
 	}
 	var objects []kube.Object
 	query := KubeQuery{Group: q.Group, Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}
-	if t := f.s.resource(q.Group, q.Resource); q.Version != "" && t.Version != q.Version || t.Resource == "" {
+	if t := f.s.findResource(q.Group, q.Resource); q.Version != "" && t.Version != q.Version || t.Resource == "" {
 		query.Group, query.Resource = q.Group+"/"+q.Version, q.Resource // not served: the call tells
 	}
-	_, err = f.s.list(ctx, query, "", func(k *kubeWorld, r *kubeRecord) {
-		if o := k.object(r); o.Object != nil && labelsel.MatchesAll(labels, o.Object.Labels) {
+	_, err = f.s.forEachObject(ctx, query, "", func(k *kubeState, r *kubeRecord) {
+		if o := k.copyObject(r); o.Object != nil && labelsel.MatchesAll(labels, o.Object.Labels) {
 			objects = append(objects, *o.Object)
 		}
 	})
@@ -202,19 +202,19 @@ func (f kubeFace) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Objec
 }
 
 // CreateObject implements [kube.ObjectWriter].
-func (f kubeFace) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+func (f kubeClient) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	return f.s.CreateObject(ctx, q, manifest)
 }
 
 // DeleteObject implements [kube.ObjectWriter].
-func (f kubeFace) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+func (f kubeClient) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
 	return f.s.DeleteObject(ctx, q, uid)
 }
 
-func (s KubeStore) resource(group, resource string) KubeResource {
+func (s KubeStore) findResource(group, resource string) KubeResource {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	if t := s.c.kube.table(group, resource); t != nil {
+	if t := s.c.kube.findTable(group, resource); t != nil {
 		return t.KubeResource
 	}
 	return KubeResource{}

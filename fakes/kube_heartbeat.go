@@ -20,18 +20,18 @@ const (
 type kubeletUptime struct{ from, until time.Time }
 
 // renewHeartbeats brings the kubelets' Leases up to date before a read.
-func (k *kubeWorld) renewHeartbeats(leases *kubeTable) {
-	for _, m := range k.c.sorted() {
+func (k *kubeState) renewHeartbeats(leases *kubeTable) {
+	for _, m := range k.c.sortedMachines() {
 		name := m.node.Name
-		lease := leases.find(heartbeatNamespace, name)
-		if k.nodes.find("", name) == nil {
+		lease := leases.findItem(heartbeatNamespace, name)
+		if k.nodes.findItem("", name) == nil {
 			if lease != nil {
-				k.remove(lease)
+				k.removeItem(lease)
 			}
 			continue
 		}
 		up := k.uptimes[name]
-		last := up.from.Add(cmp.Or(up.until, k.now()).Sub(up.from).Truncate(k.pace(heartbeatInterval)))
+		last := up.from.Add(cmp.Or(up.until, k.now()).Sub(up.from).Truncate(k.scaleByPace(heartbeatInterval)))
 		spec := fmt.Sprintf(`{"holderIdentity":%q,"leaseDurationSeconds":40,"renewTime":%q}`,
 			name, last.UTC().Format("2006-01-02T15:04:05.000000Z"))
 		body := map[string]json.RawMessage{"spec": json.RawMessage(spec)}

@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// object returns the record for a caller. The caller may change the structs, but not the maps in them.
-func (k *kubeWorld) object(r *kubeRecord) KubeObject {
+// copyObject returns the record for a caller. The caller may change the structs, but not the maps in them.
+func (k *kubeState) copyObject(r *kubeRecord) KubeObject {
 	o := r.KubeObject
 	switch {
 	case o.Node != nil:
@@ -31,13 +31,13 @@ func (k *kubeWorld) object(r *kubeRecord) KubeObject {
 }
 
 // objectJSON returns an object in the form of the API server.
-func (k *kubeWorld) objectJSON(r *kubeRecord, m kube.Meta) json.RawMessage {
-	t := k.table(r.Group, r.Resource)
+func (k *kubeState) objectJSON(r *kubeRecord, m kube.Meta) json.RawMessage {
+	t := k.findTable(r.Group, r.Resource)
 	apiVersion := r.Version
 	if r.Group != "" {
 		apiVersion = r.Group + "/" + r.Version
 	}
-	doc := map[string]any{"apiVersion": apiVersion, "kind": t.Kind, "metadata": metaJSON(m)}
+	doc := map[string]any{"apiVersion": apiVersion, "kind": t.Kind, "metadata": toObjectMetaJSON(m)}
 	for key, value := range r.body {
 		doc[key] = value
 	}
@@ -45,8 +45,8 @@ func (k *kubeWorld) objectJSON(r *kubeRecord, m kube.Meta) json.RawMessage {
 	return data
 }
 
-// metaDoc is ObjectMeta in JSON.
-type metaDoc struct {
+// objectMetaJSON is ObjectMeta in JSON.
+type objectMetaJSON struct {
 	Name              string            `json:"name"`
 	Namespace         string            `json:"namespace,omitempty"`
 	UID               string            `json:"uid,omitempty"`
@@ -55,10 +55,10 @@ type metaDoc struct {
 	Labels            map[string]string `json:"labels,omitempty"`
 	Annotations       map[string]string `json:"annotations,omitempty"`
 	Finalizers        []string          `json:"finalizers,omitempty"`
-	OwnerReferences   []ownerDoc        `json:"ownerReferences,omitempty"`
+	OwnerReferences   []ownerRefJSON    `json:"ownerReferences,omitempty"`
 }
 
-type ownerDoc struct {
+type ownerRefJSON struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Name       string `json:"name"`
@@ -66,24 +66,24 @@ type ownerDoc struct {
 	Controller bool   `json:"controller,omitempty"`
 }
 
-func metaJSON(m kube.Meta) metaDoc {
+func toObjectMetaJSON(m kube.Meta) objectMetaJSON {
 	created := m.Created.UTC().Truncate(time.Second)
-	doc := metaDoc{Name: m.Name, Namespace: m.Namespace, UID: m.UID, ResourceVersion: m.Version, CreationTimestamp: &created,
+	doc := objectMetaJSON{Name: m.Name, Namespace: m.Namespace, UID: m.UID, ResourceVersion: m.Version, CreationTimestamp: &created,
 		Labels: m.Labels, Annotations: m.Annotations, Finalizers: m.Finalizers}
 	for _, o := range m.Owners {
-		doc.OwnerReferences = append(doc.OwnerReferences, ownerDoc(o))
+		doc.OwnerReferences = append(doc.OwnerReferences, ownerRefJSON(o))
 	}
 	return doc
 }
 
-// readObject parses an object's JSON, and merges its metadata with those of o.
-func (k *kubeWorld) readObject(o kube.Object) (*kubeTable, *kubeRecord, error) {
+// parseObject parses an object's JSON, and merges its metadata with those of o.
+func (k *kubeState) parseObject(o kube.Object) (*kubeTable, *kubeRecord, error) {
 	const op = "fakes.Kubernetes.SetObject"
 	var body map[string]json.RawMessage
 	var head struct {
-		APIVersion string  `json:"apiVersion"`
-		Kind       string  `json:"kind"`
-		Metadata   metaDoc `json:"metadata"`
+		APIVersion string         `json:"apiVersion"`
+		Kind       string         `json:"kind"`
+		Metadata   objectMetaJSON `json:"metadata"`
 	}
 	if err := json.Unmarshal(o.JSON, &body); err != nil {
 		return nil, nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the object's JSON: %w", err)
@@ -112,11 +112,11 @@ func (k *kubeWorld) readObject(o kube.Object) (*kubeTable, *kubeRecord, error) {
 		delete(body, key)
 	}
 	o.Meta, o.JSON = m, nil
-	return k.tableOf(head.APIVersion, head.Kind), &kubeRecord{KubeObject: KubeObject{Object: &o}, body: body}, nil
+	return k.tableForKind(head.APIVersion, head.Kind), &kubeRecord{KubeObject: KubeObject{Object: &o}, body: body}, nil
 }
 
-// tableOf returns the table of a kind. For a new kind, tableOf adds a table, like a custom resource definition.
-func (k *kubeWorld) tableOf(apiVersion, kind string) *kubeTable {
+// tableForKind returns the table of a kind. For a new kind, tableForKind adds a table, like a custom resource definition.
+func (k *kubeState) tableForKind(apiVersion, kind string) *kubeTable {
 	group, version, ok := strings.Cut(apiVersion, "/")
 	if !ok {
 		group, version = "", apiVersion

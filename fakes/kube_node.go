@@ -11,11 +11,11 @@ import (
 
 // Times of Kubernetes with its default settings.
 const (
-	kubeletRegisters = 5 * time.Second  // from the end of cloud-init
-	kubeletReady     = 10 * time.Second // from the end of cloud-init
-	nodeGrace        = 40 * time.Second // from a kubelet's last status until its node is not ready
-	tolerated        = 5 * time.Minute  // from then to the deletion of the node's pods
-	podGC            = 20 * time.Second // from the deletion of a Node to that of its pods
+	kubeletRegisterDelay = 5 * time.Second  // from the end of cloud-init
+	kubeletReadyDelay    = 10 * time.Second // from the end of cloud-init
+	nodeGrace            = 40 * time.Second // from a kubelet's last status until its node is not ready
+	taintTolerationTime  = 5 * time.Minute  // from then to the deletion of the node's pods
+	podGCDelay           = 20 * time.Second // from the deletion of a Node to that of its pods
 )
 
 const (
@@ -24,13 +24,13 @@ const (
 	unreachableTaint = "node.kubernetes.io/unreachable"
 )
 
-// inKubernetes reports whether the machine is a node of Kubernetes.
-func (m *Machine) inKubernetes() bool {
+// isKubernetesNode reports whether the machine is a node of Kubernetes.
+func (m *Machine) isKubernetesNode() bool {
 	return m.node.Role == lifecycle.Master || m.node.Role == lifecycle.Worker
 }
 
-// register simulates a kubelet that creates the machine's Node, with only the labels of the kubelet and kubeadm.
-func (k *kubeWorld) register(m *Machine) *kubeItem {
+// registerNode simulates a kubelet that creates the machine's Node, with only the labels of the kubelet and kubeadm.
+func (k *kubeState) registerNode(m *Machine) *kubeItem {
 	n := kube.Node{
 		Meta: kube.Meta{
 			Name: m.node.Name,
@@ -51,32 +51,32 @@ func (k *kubeWorld) register(m *Machine) *kubeItem {
 		n.Labels["node.kubernetes.io/exclude-from-external-load-balancers"] = ""
 		n.Taints = append(n.Taints, kube.Taint{Key: "node-role.kubernetes.io/control-plane", Effect: "NoSchedule"})
 	}
-	return k.add(k.nodes, &kubeRecord{KubeObject: KubeObject{Node: &n}})
+	return k.insertRecord(k.nodes, &kubeRecord{KubeObject: KubeObject{Node: &n}})
 }
 
-// stopped simulates the effects of the end of a machine's operating system.
-func (k *kubeWorld) stopped(m *Machine) {
-	if !m.inKubernetes() {
+// handleKubeletStop simulates the effects of the end of a machine's operating system.
+func (k *kubeState) handleKubeletStop(m *Machine) {
+	if !m.isKubernetesNode() {
 		return
 	}
 	if up := k.uptimes[m.node.Name]; up.until.IsZero() {
 		k.uptimes[m.node.Name] = kubeletUptime{up.from, k.now()}
 	}
 	m.kubelet = false
-	m.kubelets++
-	was := m.kubelets
-	k.wake()
-	k.after(k.pace(nodeGrace), func() {
-		if m.kubelets == was {
-			k.lost(m, was)
+	m.kubeletEpoch++
+	was := m.kubeletEpoch
+	k.wakeWatchers()
+	k.scheduleAfter(k.scaleByPace(nodeGrace), func() {
+		if m.kubeletEpoch == was {
+			k.markNodeUnreachable(m, was)
 		}
 	})
 }
 
-// lost simulates the node lifecycle controller after a kubelet has stopped reporting.
-func (k *kubeWorld) lost(m *Machine, was int) {
+// markNodeUnreachable simulates the node lifecycle controller after a kubelet has stopped reporting.
+func (k *kubeState) markNodeUnreachable(m *Machine, was int) {
 	name := m.node.Name
-	n := k.nodes.find("", name)
+	n := k.nodes.findItem("", name)
 	if n == nil {
 		return
 	}
@@ -86,35 +86,35 @@ func (k *kubeWorld) lost(m *Machine, was int) {
 		n.Taints = withTaints(n.Taints, kube.Taint{Key: unreachableTaint, Effect: "NoSchedule"}, kube.Taint{Key: unreachableTaint, Effect: "NoExecute"})
 	})
 	for _, it := range k.podsOn(name) {
-		k.podNotReady(it, "", "")
+		k.markPodNotReady(it, "", "")
 	}
-	k.after(k.pace(tolerated), func() {
-		if m.kubelets != was {
+	k.scheduleAfter(k.scaleByPace(taintTolerationTime), func() {
+		if m.kubeletEpoch != was {
 			return
 		}
 		for _, it := range k.podsOn(name) {
-			if it.set == nil || !it.set.perNode() {
+			if it.workload == nil || !it.workload.isPerNode() {
 				k.deletePod(it, it.rec.Pod.Grace)
 			}
 		}
 	})
 }
 
-// booted simulates the effects of a machine's boot: its kubelet joins.
-func (k *kubeWorld) booted(m *Machine) {
-	if !m.inKubernetes() {
+// handleMachineBoot simulates the effects of a machine's boot: its kubelet joins.
+func (k *kubeState) handleMachineBoot(m *Machine) {
+	if !m.isKubernetesNode() {
 		return
 	}
 	boot := m.boots
-	k.after(k.pace(kubeletRegisters), func() {
+	k.scheduleAfter(k.scaleByPace(kubeletRegisterDelay), func() {
 		if boot != m.boots {
 			return
 		}
-		m.kubelets++ // it is not silent any more
+		m.kubeletEpoch++ // it is not silent any more
 		k.uptimes[m.node.Name] = kubeletUptime{from: k.now()}
-		n := k.nodes.find("", m.node.Name)
+		n := k.nodes.findItem("", m.node.Name)
 		if n == nil {
-			n = k.register(m)
+			n = k.registerNode(m)
 		}
 		k.setNode(n, func(n *kube.Node) {
 			n.BootID = m.bootID
@@ -123,17 +123,17 @@ func (k *kubeWorld) booted(m *Machine) {
 			n.Taints = withTaints(withoutTaints(n.Taints, unreachableTaint), kube.Taint{Key: notReadyTaint, Effect: "NoSchedule"})
 		})
 	})
-	k.after(k.pace(kubeletReady), func() {
-		if n := k.nodes.find("", m.node.Name); boot == m.boots && n != nil {
-			k.joined(m, n)
+	k.scheduleAfter(k.scaleByPace(kubeletReadyDelay), func() {
+		if n := k.nodes.findItem("", m.node.Name); boot == m.boots && n != nil {
+			k.markNodeReady(m, n)
 		}
 	})
 }
 
-// joined simulates a kubelet after its start. The kubelet starts the pods on its node, and ends deleted ones.
-func (k *kubeWorld) joined(m *Machine, n *kubeItem) {
+// markNodeReady simulates a kubelet after its start. The kubelet starts the pods on its node, and ends deleted ones.
+func (k *kubeState) markNodeReady(m *Machine, n *kubeItem) {
 	m.kubelet = true
-	m.noteBack()
+	m.clearOutage()
 	k.setNode(n, func(n *kube.Node) {
 		n.BootID = m.bootID
 		n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "True", Reason: "KubeletReady",
@@ -142,36 +142,36 @@ func (k *kubeWorld) joined(m *Machine, n *kubeItem) {
 	})
 	for _, it := range k.podsOn(m.node.Name) {
 		it.started++
-		k.podNotReady(it, "ContainersNotReady", "containers are not ready")
+		k.markPodNotReady(it, "ContainersNotReady", "containers are not ready")
 		if it.rec.Pod.Deleting.IsZero() {
 			k.startPod(it)
 		} else {
-			k.endPod(it, k.pace(podEnd))
+			k.stopPodAfter(it, k.scaleByPace(podStopTime))
 		}
 	}
-	for _, s := range k.sets {
-		s.dirty = s.dirty || s.perNode()
+	for _, s := range k.workloads {
+		s.dirty = s.dirty || s.isPerNode()
 	}
 	k.dirty = true
 }
 
 // deleteNode removes a Node. Some time later, its pods are removed, even if their containers are running.
-func (k *kubeWorld) deleteNode(n *kubeItem) {
+func (k *kubeState) deleteNode(n *kubeItem) {
 	name := n.name
-	k.remove(n)
-	k.after(k.pace(podGC), func() {
-		if k.nodes.find("", name) != nil {
+	k.removeItem(n)
+	k.scheduleAfter(k.scaleByPace(podGCDelay), func() {
+		if k.nodes.findItem("", name) != nil {
 			return
 		}
 		for _, it := range k.podsOn(name) {
-			k.judgeOrphan(it)
+			k.checkOrphanedPod(it)
 			k.deletePod(it, 0)
 		}
 	})
 }
 
 // podsOn returns the pods assigned to a node.
-func (k *kubeWorld) podsOn(node string) []*kubeItem {
+func (k *kubeState) podsOn(node string) []*kubeItem {
 	var all []*kubeItem
 	for _, it := range k.pods.items {
 		if it.rec.Pod.Node == node {
@@ -182,8 +182,8 @@ func (k *kubeWorld) podsOn(node string) []*kubeItem {
 }
 
 // taintCordoned simulates the controller that adds a taint to cordoned nodes, and removes it from others.
-func (k *kubeWorld) taintCordoned() {
-	if !k.bindable {
+func (k *kubeState) taintCordoned() {
+	if !k.needsScheduling {
 		return // no node has changed
 	}
 	for _, n := range k.nodes.items {
@@ -222,27 +222,27 @@ func withoutTaints(all []kube.Taint, keys ...string) []kube.Taint {
 
 // cordon is an administrator at work.
 // kubectl is the name under which an administrator's tool changes objects.
-const kubectl = "kubectl"
+const kubectlManager = "kubectl"
 
-func (k *kubeWorld) cordon(name, by string) {
-	n := k.nodes.find("", name)
+func (k *kubeState) cordonAsAdmin(name, by string) {
+	n := k.nodes.findItem("", name)
 	if n == nil || n.rec.Node.Unschedulable {
 		return
 	}
-	k.setNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = true, kubectl })
+	k.setNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = true, kubectlManager })
 	k.cordons[name] = by
-	k.settle()
+	k.runControllers()
 }
 
-func (k *kubeWorld) uncordon(name string) {
+func (k *kubeState) uncordonAsAdmin(name string) {
 	delete(k.cordons, name)
-	n := k.nodes.find("", name)
+	n := k.nodes.findItem("", name)
 	if n == nil || !n.rec.Node.Unschedulable {
 		return
 	}
 	k.setNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" }) // as kubectl: the mark of ours stays
-	k.settle()
+	k.runControllers()
 }
 
-// transient reports whether a taint depends on the state of its node.
-func transient(t kube.Taint) bool { return strings.HasPrefix(t.Key, "node.kubernetes.io/") }
+// isTransientTaint reports whether a taint depends on the state of its node.
+func isTransientTaint(t kube.Taint) bool { return strings.HasPrefix(t.Key, "node.kubernetes.io/") }

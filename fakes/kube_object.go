@@ -15,19 +15,19 @@ func (r KubeResource) Writable() bool {
 
 // CreateObject creates an object of a writable resource. Conflict: the name is taken.
 func (s KubeStore) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	return s.writeObject(ctx, KubeCreateObject, q, func(k *kubeWorld, t *kubeTable) error {
-		kind, rec, err := k.readObject(kube.Object{Meta: kube.Meta{Namespace: q.Namespace}, JSON: manifest})
+	return s.writeObject(ctx, KubeCreateObject, q, func(k *kubeState, t *kubeTable) error {
+		kind, rec, err := k.parseObject(kube.Object{Meta: kube.Meta{Namespace: q.Namespace}, JSON: manifest})
 		switch {
 		case err != nil:
 			return err
-		case kind != t || rec.meta().Name != q.Name:
+		case kind != t || rec.objectMeta().Name != q.Name:
 			return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the manifest is not of the %s %q", t.Kind, q.Name)
-		case t.find(q.Namespace, q.Name) != nil:
+		case t.findItem(q.Namespace, q.Name) != nil:
 			return lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", "", "%s %q already exists", q.Resource, q.Name)
 		}
-		it := k.add(t, rec)
+		it := k.insertRecord(t, rec)
 		for _, p := range k.patroni {
-			p.noticeRequest(it)
+			p.handleSwitchoverRequest(it)
 		}
 		return nil
 	})
@@ -38,28 +38,28 @@ func (s KubeStore) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid str
 	if q.Name == "" || uid == "" {
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the object's name or UID is empty")
 	}
-	return s.writeObject(ctx, KubeDeleteObject, q, func(k *kubeWorld, t *kubeTable) error {
-		it := t.find(q.Namespace, q.Name)
+	return s.writeObject(ctx, KubeDeleteObject, q, func(k *kubeState, t *kubeTable) error {
+		it := t.findItem(q.Namespace, q.Name)
 		if it == nil {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", "", "%s %q not found", q.Resource, q.Name)
 		}
-		if err := sameUID(uid, it.rec.meta().UID, q.Resource, q.Name, ""); err != nil {
+		if err := checkUID(uid, it.rec.objectMeta().UID, q.Resource, q.Name, ""); err != nil {
 			return err
 		}
-		k.remove(it)
+		k.removeItem(it)
 		return nil
 	})
 }
 
-func (s KubeStore) writeObject(ctx context.Context, op Op, q kube.ObjectQuery, write func(*kubeWorld, *kubeTable) error) error {
+func (s KubeStore) writeObject(ctx context.Context, op Op, q kube.ObjectQuery, write func(*kubeState, *kubeTable) error) error {
 	k := s.c.kube
-	return s.c.do(ctx, Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: true}, func(*Call) error {
-		if err := k.reachable(""); err != nil {
+	return s.c.runCall(ctx, Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: true}, func(*Call) error {
+		if err := k.checkReachable(""); err != nil {
 			return err
 		}
-		t := k.table(q.Group, q.Resource)
+		t := k.findTable(q.Group, q.Resource)
 		if t == nil || !t.Writable() || q.Namespace == "" {
-			return notServed(KubeQuery{Group: q.Group, Resource: q.Resource})
+			return unknownResourceError(KubeQuery{Group: q.Group, Resource: q.Resource})
 		}
 		return write(k, t)
 	})

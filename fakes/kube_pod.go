@@ -8,17 +8,17 @@ import (
 )
 
 const (
-	podStart = 10 * time.Second // from the assignment to a node until the pod is ready
-	podEnd   = 2 * time.Second  // from a pod's deletion to its end, unless the test says otherwise
+	podStartTime = 10 * time.Second // from the assignment to a node until the pod is ready
+	podStopTime  = 2 * time.Second  // from a pod's deletion to its end, unless the test says otherwise
 )
 
 // addPod adds a pod. If the pod has a node, the kubelet starts the pod. Otherwise, the pod waits for the scheduler.
-func (k *kubeWorld) addPod(p kube.Pod, s *kubeSet, takes time.Duration) *kubeItem {
+func (k *kubeState) addPod(p kube.Pod, s *kubeWorkload, takes time.Duration) *kubeItem {
 	if takes == 0 {
-		takes = k.pace(podEnd)
+		takes = k.scaleByPace(podStopTime)
 	}
-	it := k.add(k.pods, &kubeRecord{KubeObject: KubeObject{Pod: &p}})
-	it.set, it.takes = s, takes
+	it := k.insertRecord(k.pods, &kubeRecord{KubeObject: KubeObject{Pod: &p}})
+	it.workload, it.stopTime = s, takes
 	if s != nil {
 		s.pods = append(s.pods, it)
 	}
@@ -28,23 +28,23 @@ func (k *kubeWorld) addPod(p kube.Pod, s *kubeSet, takes time.Duration) *kubeIte
 		k.startPod(it)
 	default:
 		k.unbound = append(k.unbound, it)
-		k.dirty, k.bindable = true, true
+		k.dirty, k.needsScheduling = true, true
 	}
 	return it
 }
 
-// bind simulates the scheduler.
-func (k *kubeWorld) bind() {
-	if !k.bindable {
+// schedulePods simulates the scheduler.
+func (k *kubeState) schedulePods() {
+	if !k.needsScheduling {
 		return
 	}
-	k.bindable = false
+	k.needsScheduling = false
 	left := k.unbound[:0]
 	for _, it := range slices.Clone(k.unbound) {
-		if !k.there(it) {
+		if !k.isStored(it) {
 			continue
 		}
-		node := k.nodeFor(it)
+		node := k.chooseNode(it)
 		if node == "" {
 			left = append(left, it)
 			continue
@@ -55,11 +55,11 @@ func (k *kubeWorld) bind() {
 	k.unbound = left
 }
 
-// nodeFor chooses the node with the fewest pods of the workload, then with the fewest pods, then by name.
-func (k *kubeWorld) nodeFor(it *kubeItem) string {
+// chooseNode chooses the node with the fewest pods of the workload, then with the fewest pods, then by name.
+func (k *kubeState) chooseNode(it *kubeItem) string {
 	siblings := map[string]int{}
-	if it.set != nil {
-		for _, other := range it.set.pods {
+	if it.workload != nil {
+		for _, other := range it.workload.pods {
 			if other.rec.Pod.Deleting.IsZero() {
 				siblings[other.rec.Pod.Node]++
 			}
@@ -67,17 +67,17 @@ func (k *kubeWorld) nodeFor(it *kubeItem) string {
 	}
 	best := ""
 	for _, n := range k.nodes.items {
-		if !schedulable(n.rec.Node, it.rec.Pod) {
+		if !isSchedulable(n.rec.Node, it.rec.Pod) {
 			continue
 		}
-		if best == "" || siblings[n.name] < siblings[best] || siblings[n.name] == siblings[best] && k.load[n.name] < k.load[best] {
+		if best == "" || siblings[n.name] < siblings[best] || siblings[n.name] == siblings[best] && k.podsPerNode[n.name] < k.podsPerNode[best] {
 			best = n.name
 		}
 	}
 	return best
 }
 
-func schedulable(n *kube.Node, p *kube.Pod) bool {
+func isSchedulable(n *kube.Node, p *kube.Pod) bool {
 	if n.Unschedulable && !p.ToleratesCordon || !n.Deleting.IsZero() || !isReady(n.Conditions) {
 		return false
 	}
@@ -96,24 +96,24 @@ func isReady(conditions []kube.Condition) bool {
 }
 
 // startPod simulates the kubelet that starts a pod's containers.
-func (k *kubeWorld) startPod(it *kubeItem) {
+func (k *kubeState) startPod(it *kubeItem) {
 	it.started++
 	start := it.started
-	if !k.kubelet(it) || it.rec.Pod.Finished() {
+	if !k.hasKubelet(it) || it.rec.Pod.Finished() {
 		return // the kubelet starts them when it is up
 	}
 	if k.instant {
-		k.podReady(it)
+		k.markPodReady(it)
 		return
 	}
-	k.after(k.pace(podStart), func() {
-		if k.there(it) && it.started == start && k.kubelet(it) && it.rec.Pod.Deleting.IsZero() {
-			k.podReady(it)
+	k.scheduleAfter(k.scaleByPace(podStartTime), func() {
+		if k.isStored(it) && it.started == start && k.hasKubelet(it) && it.rec.Pod.Deleting.IsZero() {
+			k.markPodReady(it)
 		}
 	})
 }
 
-func (k *kubeWorld) podReady(it *kubeItem) {
+func (k *kubeState) markPodReady(it *kubeItem) {
 	k.setPod(it, func(p *kube.Pod) {
 		p.Phase = kube.Running
 		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "True", Since: k.now()})
@@ -124,7 +124,7 @@ func (k *kubeWorld) podReady(it *kubeItem) {
 	})
 }
 
-func (k *kubeWorld) podNotReady(it *kubeItem, reason, message string) {
+func (k *kubeState) markPodNotReady(it *kubeItem, reason, message string) {
 	if !isReady(it.rec.Pod.Conditions) {
 		return
 	}
@@ -152,43 +152,43 @@ func setCondition(all []kube.Condition, c kube.Condition) []kube.Condition {
 	return append(all, c)
 }
 
-// kubelet reports whether a kubelet runs on the pod's node. Nodes without a machine always have one.
-func (k *kubeWorld) kubelet(it *kubeItem) bool {
+// hasKubelet reports whether a kubelet runs on the pod's node. Nodes without a machine always have one.
+func (k *kubeState) hasKubelet(it *kubeItem) bool {
 	m := k.c.machines[it.rec.Pod.Node]
 	return m == nil || m.kubelet
 }
 
 // deletePod deletes a pod with a grace period. A pod with running containers is removed when the kubelet has ended them, and
 // other pods at once.
-func (k *kubeWorld) deletePod(it *kubeItem, grace time.Duration) {
+func (k *kubeState) deletePod(it *kubeItem, grace time.Duration) {
 	p := it.rec.Pod
 	if p.Deleting.IsZero() {
 		k.setPod(it, func(p *kube.Pod) { p.Deleting = k.now() })
 	}
 	switch {
 	case grace <= 0 || p.Node == "" || p.Finished():
-		k.podEnded(it)
-	case k.kubelet(it):
-		k.endPod(it, min(it.takes, grace))
+		k.handlePodStopped(it)
+	case k.hasKubelet(it):
+		k.stopPodAfter(it, min(it.stopTime, grace))
 	}
 }
 
-// endPod simulates the kubelet that ends a pod's containers.
-func (k *kubeWorld) endPod(it *kubeItem, takes time.Duration) {
+// stopPodAfter simulates the kubelet that ends a pod's containers.
+func (k *kubeState) stopPodAfter(it *kubeItem, takes time.Duration) {
 	start := it.started
-	k.after(takes, func() {
-		if k.there(it) && it.started == start && k.kubelet(it) {
-			k.podEnded(it)
+	k.scheduleAfter(takes, func() {
+		if k.isStored(it) && it.started == start && k.hasKubelet(it) {
+			k.handlePodStopped(it)
 		}
 	})
 }
 
-// podEnded removes a pod whose containers have ended, unless the pod has finalizers.
-func (k *kubeWorld) podEnded(it *kubeItem) {
+// handlePodStopped removes a pod whose containers have ended, unless the pod has finalizers.
+func (k *kubeState) handlePodStopped(it *kubeItem) {
 	it.ended = true
 	if len(it.rec.Pod.Finalizers) == 0 {
-		k.remove(it)
+		k.removeItem(it)
 		return
 	}
-	k.podNotReady(it, "PodCompleted", "")
+	k.markPodNotReady(it, "PodCompleted", "")
 }

@@ -18,11 +18,11 @@ const (
 	walPosition  = 50331648
 )
 
-// kubePatroni simulates the published state of a Postgres cluster of postgres-operator, which runs Patroni.
-type kubePatroni struct {
-	k               *kubeWorld
+// patroniCluster simulates the published state of a Postgres cluster of postgres-operator, which runs Patroni.
+type patroniCluster struct {
+	k               *kubeState
 	namespace, name string
-	set             *kubeSet
+	set             *kubeWorkload
 	record          *kubeItem // the Endpoints with the leader record
 	leader          string    // the pod; "" while there is none
 	electing        bool
@@ -31,74 +31,74 @@ type kubePatroni struct {
 	acquired        time.Time
 }
 
-func (k *kubeWorld) addPatroni(namespace, name string, members int) {
+func (k *kubeState) addPatroni(namespace, name string, members int) {
 	labels := map[string]string{"application": "spilo", "cluster-name": name}
 	pg := fmt.Sprintf(`{"numberOfInstances":%d,"postgresql":{"version":"14"},"teamId":"cray"}`, members)
-	owner := k.addObject(k.table("acid.zalan.do", "postgresqls"), kube.Meta{Namespace: namespace, Name: name, Labels: map[string]string{"application": "spilo"}},
+	owner := k.addObject(k.findTable("acid.zalan.do", "postgresqls"), kube.Meta{Namespace: namespace, Name: name, Labels: map[string]string{"application": "spilo"}},
 		map[string]json.RawMessage{"spec": json.RawMessage(pg), "status": json.RawMessage(`{"PostgresClusterStatus":"Running"}`)})
-	owned := []kube.Owner{{APIVersion: "acid.zalan.do/v1", Kind: "postgresql", Name: name, UID: owner.rec.meta().UID}}
+	owned := []kube.Owner{{APIVersion: "acid.zalan.do/v1", Kind: "postgresql", Name: name, UID: owner.rec.objectMeta().UID}}
 	k.addObject(k.endpoints, kube.Meta{Namespace: namespace, Name: name + "-config", Labels: labels, Owners: owned, Annotations: map[string]string{
 		"config":     `{"ttl":30,"loop_wait":10,"retry_timeout":10,"maximum_lag_on_failover":33554432,"postgresql":{"use_pg_rewind":true,"use_slots":true}}`,
 		"initialize": "7012345678901234567",
 	}}, nil)
-	p := &kubePatroni{k: k, namespace: namespace, name: name, timeline: 1, transitions: -1}
+	p := &patroniCluster{k: k, namespace: namespace, name: name, timeline: 1, transitions: -1}
 	p.record = k.addObject(k.endpoints, kube.Meta{Namespace: namespace, Name: name, Labels: labels, Owners: owned}, nil)
-	p.set = k.addSet(Workload{Kind: statefulSet, Namespace: namespace, Name: name, Replicas: members, Labels: labels, Containers: []kube.Container{{
+	p.set = k.addWorkload(Workload{Kind: statefulSet, Namespace: namespace, Name: name, Replicas: members, Labels: labels, Containers: []kube.Container{{
 		Name: "postgres", Image: "artifactory.algol60.net/csm-docker/stable/registry.opensource.zalan.do/acid/spilo-14:2.1-p7"}}})
 	k.patroni = append(k.patroni, p)
 }
 
-// member returns the pod of that name if its Patroni is running, or nil.
-func (p *kubePatroni) member(name string) *kubeItem {
-	it := p.k.pods.find(p.namespace, name)
-	if it == nil || it.set != p.set || it.ended || !isReady(it.rec.Pod.Conditions) {
+// runningMember returns the pod of that name if its Patroni is running, or nil.
+func (p *patroniCluster) runningMember(name string) *kubeItem {
+	it := p.k.pods.findItem(p.namespace, name)
+	if it == nil || it.workload != p.set || it.ended || !isReady(it.rec.Pod.Conditions) {
 		return nil
 	}
 	return it
 }
 
-// step simulates the reaction of the members to a change.
-func (p *kubePatroni) step() {
+// reconcileMembers simulates the reaction of the members to a change.
+func (p *patroniCluster) reconcileMembers() {
 	k := p.k
-	if p.leader != "" && p.member(p.leader) == nil {
+	if p.leader != "" && p.runningMember(p.leader) == nil {
 		p.leader = ""
-		p.publish() // keeps the last leader's data
+		p.publishLeaderRecord() // keeps the last leader's data
 	}
-	if p.leader == "" && !p.electing && p.candidate() != nil {
-		p.elect()
+	if p.leader == "" && !p.electing && p.findCandidate() != nil {
+		p.scheduleElection()
 	}
 	for _, it := range p.set.pods {
 		pod := it.rec.Pod
 		switch {
-		case p.member(it.name) == nil || it.joining:
+		case p.runningMember(it.name) == nil || it.joining:
 		case pod.Annotations["status"] != "":
-			if pod.Labels["spilo-role"] != p.role(it) && p.leader != "" {
-				p.tell(it)
+			if pod.Labels["spilo-role"] != p.roleOf(it) && p.leader != "" {
+				p.publishMemberState(it)
 			}
 		case k.instant:
-			p.tell(it)
+			p.publishMemberState(it)
 		default:
 			it.joining = true
-			k.after(k.pace(patroniJoin), func() {
+			k.scheduleAfter(k.scaleByPace(patroniJoin), func() {
 				it.joining = false
-				if p.member(it.name) == it {
-					p.tell(it)
+				if p.runningMember(it.name) == it {
+					p.publishMemberState(it)
 				}
 			})
 		}
 	}
 }
 
-func (p *kubePatroni) role(it *kubeItem) string {
+func (p *patroniCluster) roleOf(it *kubeItem) string {
 	if it.name == p.leader {
 		return "master"
 	}
 	return "replica"
 }
 
-// tell publishes the state of a member.
-func (p *kubePatroni) tell(it *kubeItem) {
-	role, host := p.role(it), 10+len(it.name)
+// publishMemberState publishes the state of a member.
+func (p *patroniCluster) publishMemberState(it *kubeItem) {
+	role, host := p.roleOf(it), 10+len(it.name)
 	p.k.setPod(it, func(pod *kube.Pod) {
 		pod.Labels, pod.Annotations = maps.Clone(pod.Labels), maps.Clone(pod.Annotations)
 		if pod.Annotations == nil {
@@ -110,52 +110,52 @@ func (p *kubePatroni) tell(it *kubeItem) {
 	})
 }
 
-// elect schedules the election of a new leader.
-func (p *kubePatroni) elect() {
+// scheduleElection schedules the election of a new leader.
+func (p *patroniCluster) scheduleElection() {
 	if p.k.instant {
-		p.lead(p.candidate())
+		p.promoteMember(p.findCandidate())
 		return
 	}
 	p.electing = true
-	p.k.after(p.k.pace(patroniElect), func() {
+	p.k.scheduleAfter(p.k.scaleByPace(patroniElect), func() {
 		p.electing = false
-		p.lead(p.candidate())
+		p.promoteMember(p.findCandidate())
 	})
 }
 
-// candidate returns the first member that can lead, or nil.
-func (p *kubePatroni) candidate() *kubeItem {
+// findCandidate returns the first member that can lead, or nil.
+func (p *patroniCluster) findCandidate() *kubeItem {
 	for _, it := range p.set.pods {
-		if p.member(it.name) != nil && it.rec.Pod.Deleting.IsZero() {
+		if p.runningMember(it.name) != nil && it.rec.Pod.Deleting.IsZero() {
 			return it
 		}
 	}
 	return nil
 }
 
-// noticeRequest simulates a switchover, if the new object is the cluster's failover key. Patroni
+// handleSwitchoverRequest simulates a switchover, if the new object is the cluster's failover key. Patroni
 // sees only objects with its labels. In its next loop, the leader hands over if the key names the
 // leader and a healthy member. The key is emptied in any case (Patroni 3.0.2: dcs/kubernetes.py,
 // manual_failover; ha.py, process_manual_failover_from_leader).
-func (p *kubePatroni) noticeRequest(key *kubeItem) {
-	k, m := p.k, key.rec.meta()
+func (p *patroniCluster) handleSwitchoverRequest(key *kubeItem) {
+	k, m := p.k, key.rec.objectMeta()
 	if key.table != p.record.table || m.Namespace != p.namespace || m.Name != p.name+"-failover" ||
 		!labelsel.Matches(&kube.Selector{MatchLabels: p.set.Labels}, m.Labels) {
 		return
 	}
-	k.after(k.pace(patroniLoop), func() {
-		if !k.there(key) {
+	k.scheduleAfter(k.scaleByPace(patroniLoop), func() {
+		if !k.isStored(key) {
 			return
 		}
 		if m.Annotations["leader"] == p.leader && m.Annotations["member"] != p.leader {
-			p.lead(p.member(m.Annotations["member"]))
+			p.promoteMember(p.runningMember(m.Annotations["member"]))
 		}
 		k.setObject(key, func(r *kubeRecord) { r.Object.Annotations = nil })
 	})
 }
 
-// lead makes a member the leader. A nil member is ignored.
-func (p *kubePatroni) lead(it *kubeItem) {
+// promoteMember makes a member the leader. A nil member is ignored.
+func (p *patroniCluster) promoteMember(it *kubeItem) {
 	if it == nil {
 		return
 	}
@@ -164,28 +164,28 @@ func (p *kubePatroni) lead(it *kubeItem) {
 	if p.transitions > 0 {
 		p.timeline++
 	}
-	p.publish()
+	p.publishLeaderRecord()
 	for _, member := range p.set.pods {
-		if p.member(member.name) != nil && member.rec.Pod.Annotations["status"] != "" {
-			p.tell(member)
+		if p.runningMember(member.name) != nil && member.rec.Pod.Annotations["status"] != "" {
+			p.publishMemberState(member)
 		}
 	}
 }
 
-// renew updates the leader records. Real leaders do that every 10 s, and fake ones before each read.
-func (k *kubeWorld) renew() {
-	now := patroniTime(k.now().Truncate(patroniLoop))
+// renewLeaderRecords updates the leader records. Real leaders do that every 10 s, and fake ones before each read.
+func (k *kubeState) renewLeaderRecords() {
+	now := formatPatroniTime(k.now().Truncate(patroniLoop))
 	for _, p := range k.patroni {
-		if p.leader != "" && k.there(p.record) && p.record.rec.Object.Annotations["renewTime"] != now {
-			p.publish()
+		if p.leader != "" && k.isStored(p.record) && p.record.rec.Object.Annotations["renewTime"] != now {
+			p.publishLeaderRecord()
 		}
 	}
 }
 
-// publish writes the leader record.
-func (p *kubePatroni) publish() {
+// publishLeaderRecord writes the leader record.
+func (p *patroniCluster) publishLeaderRecord() {
 	k := p.k
-	if !k.there(p.record) {
+	if !k.isStored(p.record) {
 		return
 	}
 	k.setObject(p.record, func(r *kubeRecord) {
@@ -194,13 +194,13 @@ func (p *kubePatroni) publish() {
 			a = map[string]string{}
 		}
 		if p.leader != "" {
-			a["leader"], a["acquireTime"] = p.leader, patroniTime(p.acquired)
+			a["leader"], a["acquireTime"] = p.leader, formatPatroniTime(p.acquired)
 			a["transitions"] = fmt.Sprint(p.transitions)
 			a["ttl"], a["optime"] = patroniTTL, fmt.Sprint(walPosition)
 		}
-		a["renewTime"] = patroniTime(k.now().Truncate(patroniLoop))
+		a["renewTime"] = formatPatroniTime(k.now().Truncate(patroniLoop))
 		r.Object.Annotations = a
 	})
 }
 
-func patroniTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000000+00:00") }
+func formatPatroniTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000000+00:00") }

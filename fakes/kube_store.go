@@ -62,8 +62,8 @@ type KubeQuery struct {
 	Node                             string // of pods
 }
 
-// means reports whether a record matches q.Node.
-func (q KubeQuery) means(r *kubeRecord) bool {
+// matchesNode reports whether a record matches q.Node.
+func (q KubeQuery) matchesNode(r *kubeRecord) bool {
 	return q.Node == "" || r != nil && r.Pod != nil && r.Pod.Node == q.Node
 }
 
@@ -95,25 +95,25 @@ type KubeResource struct {
 // List returns the objects that match q, sorted by namespace and name, and the version of the store. host is the node for
 // faults and records, and may be empty. An unknown resource is NotFound.
 func (s KubeStore) List(ctx context.Context, q KubeQuery, host string) (objects []KubeObject, version int64, err error) {
-	version, err = s.list(ctx, q, host, func(k *kubeWorld, r *kubeRecord) { objects = append(objects, k.object(r)) })
+	version, err = s.forEachObject(ctx, q, host, func(k *kubeState, r *kubeRecord) { objects = append(objects, k.copyObject(r)) })
 	return objects, version, err
 }
 
-// list calls each for every object that matches q, with the lock held.
-func (s KubeStore) list(ctx context.Context, q KubeQuery, host string, each func(*kubeWorld, *kubeRecord)) (version int64, err error) {
+// forEachObject calls each for every object that matches q, with the lock held.
+func (s KubeStore) forEachObject(ctx context.Context, q KubeQuery, host string, each func(*kubeState, *kubeRecord)) (version int64, err error) {
 	k := s.c.kube
-	err = s.c.do(ctx, Call{Op: KubeRead, Host: host, Name: q.Resource, Detail: q.Name}, func(call *Call) error {
-		if err := k.reachable(host); err != nil {
+	err = s.c.runCall(ctx, Call{Op: KubeRead, Host: host, Name: q.Resource, Detail: q.Name}, func(call *Call) error {
+		if err := k.checkReachable(host); err != nil {
 			return err
 		}
-		t := k.table(q.Group, q.Resource)
+		t := k.findTable(q.Group, q.Resource)
 		if t == nil {
-			return notServed(q)
+			return unknownResourceError(q)
 		}
 		var recs []*kubeRecord
-		recs, version = k.list(t, q.Namespace, q.Name, call.fault.stale)
+		recs, version = k.listRecords(t, q.Namespace, q.Name, call.fault.stale)
 		for _, r := range recs {
-			if q.means(r) {
+			if q.matchesNode(r) {
 				each(k, r)
 			}
 		}
@@ -122,7 +122,7 @@ func (s KubeStore) list(ctx context.Context, q KubeQuery, host string, each func
 	return version, err
 }
 
-func notServed(q KubeQuery) error {
+func unknownResourceError(q KubeQuery) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", "", "the server could not find the requested resource (%s %s)", q.Group, q.Resource)
 }
 
@@ -133,20 +133,20 @@ func (s KubeStore) Watch(ctx context.Context, q KubeQuery, from int64, host stri
 	var ends int
 	var t *kubeTable
 	k := s.c.kube
-	err := s.c.do(ctx, Call{Op: KubeWatch, Host: host, Name: q.Resource}, func(*Call) error {
-		ends = k.ends
-		if t = k.table(q.Group, q.Resource); t == nil {
-			return notServed(q)
+	err := s.c.runCall(ctx, Call{Op: KubeWatch, Host: host, Name: q.Resource}, func(*Call) error {
+		ends = k.watchEpoch
+		if t = k.findTable(q.Group, q.Resource); t == nil {
+			return unknownResourceError(q)
 		}
-		return k.reachable(host)
+		return k.checkReachable(host)
 	})
 	if err != nil {
 		return err
 	}
 	for {
-		changes, next, err := s.next(t, q, &from, host, ends)
+		changes, next, err := s.nextChanges(t, q, &from, host, ends)
 		if err != nil {
-			if errors.Is(err, errWatchEnds) {
+			if errors.Is(err, errWatchClosed) {
 				return nil
 			}
 			return err
@@ -159,22 +159,22 @@ func (s KubeStore) Watch(ctx context.Context, q KubeQuery, from int64, host stri
 		if len(changes) > 0 && ctx.Err() == nil {
 			continue
 		}
-		if err := next.wait(ctx); err != nil {
+		if err := next.waitForChange(ctx); err != nil {
 			return lifecycle.Wrap(err, string(KubeWatch), host)
 		}
 	}
 }
 
-var errWatchEnds = errors.New("the server ends the watch")
+var errWatchClosed = errors.New("the server ends the watch")
 
-// kubeNext tells when the next change is possible.
-type kubeNext struct {
+// kubeWakeup tells when the next change is possible.
+type kubeWakeup struct {
 	changed <-chan struct{}
 	in      time.Duration // until the next timer of the cluster; negative means never
 }
 
-// wait waits for the next possible change, without the cluster's lock.
-func (n kubeNext) wait(ctx context.Context) error {
+// waitForChange waits for the next possible change, without the cluster's lock.
+func (n kubeWakeup) waitForChange(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -192,42 +192,42 @@ func (n kubeNext) wait(ctx context.Context) error {
 	return ctx.Err() // so that an ended ctx always wins
 }
 
-// next returns the changes after a version, or when to check again.
-func (s KubeStore) next(t *kubeTable, q KubeQuery, from *int64, host string, ends int) ([]KubeChange, kubeNext, error) {
+// nextChanges returns the changes after a version, or when to check again.
+func (s KubeStore) nextChanges(t *kubeTable, q KubeQuery, from *int64, host string, ends int) ([]KubeChange, kubeWakeup, error) {
 	c, k := s.c, s.c.kube
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
-	if err := k.reachable(host); err != nil {
-		return nil, kubeNext{}, err
+	c.runDueTimers()
+	if err := k.checkReachable(host); err != nil {
+		return nil, kubeWakeup{}, err
 	}
-	if k.ends != ends {
-		return nil, kubeNext{}, errWatchEnds
+	if k.watchEpoch != ends {
+		return nil, kubeWakeup{}, errWatchClosed
 	}
 	if t == k.endpoints {
-		k.renew()
+		k.renewLeaderRecords()
 	}
 	if *from < k.oldest {
-		return nil, kubeNext{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w", &kube.GoneError{Version: fmt.Sprint(*from)})
+		return nil, kubeWakeup{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w", &kube.GoneError{Version: fmt.Sprint(*from)})
 	}
-	changes := k.since(t, q, *from)
+	changes := k.changesSince(t, q, *from)
 	*from = max(*from, k.version)
 	if len(changes) > 0 {
-		return changes, kubeNext{}, nil
+		return changes, kubeWakeup{}, nil
 	}
 	if k.changed == nil {
 		k.changed = make(chan struct{})
 	}
-	n := kubeNext{changed: k.changed, in: -1}
+	n := kubeWakeup{changed: k.changed, in: -1}
 	if len(c.timers) > 0 {
 		n.in = max(0, c.timers[0].due.Sub(c.now()))
 	}
 	return nil, n, nil
 }
 
-// since returns the changes after a version that match q.
-func (k *kubeWorld) since(t *kubeTable, q KubeQuery, from int64) []KubeChange {
-	i, _ := slices.BinarySearchFunc(k.log, from+1, func(l kubeLogged, v int64) int { return int(l.version - v) })
+// changesSince returns the changes after a version that match q.
+func (k *kubeState) changesSince(t *kubeTable, q KubeQuery, from int64) []KubeChange {
+	i, _ := slices.BinarySearchFunc(k.log, from+1, func(l kubeLogEntry, v int64) int { return int(l.version - v) })
 	var changes []KubeChange
 	for _, l := range k.log[i:] {
 		if l.table != t {
@@ -237,19 +237,19 @@ func (k *kubeWorld) since(t *kubeTable, q KubeQuery, from int64) []KubeChange {
 		if rec == nil {
 			rec = l.old
 		}
-		if m := rec.meta(); q.Namespace != "" && m.Namespace != q.Namespace || q.Name != "" && m.Name != q.Name {
+		if m := rec.objectMeta(); q.Namespace != "" && m.Namespace != q.Namespace || q.Name != "" && m.Name != q.Name {
 			continue
 		}
-		if !q.means(l.old) && !q.means(l.new) {
+		if !q.matchesNode(l.old) && !q.matchesNode(l.new) {
 			continue
 		}
 		change := KubeChange{Version: l.version}
 		if l.old != nil {
-			o := k.object(l.old)
+			o := k.copyObject(l.old)
 			change.Old = &o
 		}
 		if l.new != nil {
-			o := k.object(l.new)
+			o := k.copyObject(l.new)
 			change.New = &o
 		}
 		changes = append(changes, change)
@@ -266,8 +266,8 @@ func (s KubeStore) UpdateNode(ctx context.Context, name, version string, change 
 func (s KubeStore) updateNode(ctx context.Context, name, version, detail string, change func(*kube.Node) error) (kube.Node, error) {
 	var node kube.Node
 	k := s.c.kube
-	err := s.c.do(ctx, Call{Op: KubePatchNode, Host: name, Name: "nodes", Writes: true, Detail: detail}, func(call *Call) error {
-		it, err := k.node(name)
+	err := s.c.runCall(ctx, Call{Op: KubePatchNode, Host: name, Name: "nodes", Writes: true, Detail: detail}, func(call *Call) error {
+		it, err := k.getNode(name)
 		if err != nil {
 			return err
 		}
@@ -277,25 +277,25 @@ func (s KubeStore) updateNode(ctx context.Context, name, version, detail string,
 			return lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", name,
 				"Operation cannot be fulfilled on nodes %q: the object has been modified; please apply your changes to the latest version and try again", name)
 		}
-		n := ownNode(*old)
+		n := cloneNode(*old)
 		if err := change(&n); err != nil {
 			return err
 		}
 		n.Namespace, n.Name, n.UID, n.Version, n.Created = "", old.Name, old.UID, old.Version, old.Created
-		if reflect.DeepEqual(n, ownNode(*old)) {
+		if reflect.DeepEqual(n, cloneNode(*old)) {
 			return nil
 		}
-		s.c.judgeCordon(call, old, &n)
+		s.c.checkUncordon(call, old, &n)
 		k.setNode(it, func(to *kube.Node) { *to = n })
 		node = *it.rec.Node
-		k.settle()
+		k.runControllers()
 		return nil
 	})
 	return node, err
 }
 
-// ownNode returns a copy of the node whose maps and slices may be changed.
-func ownNode(n kube.Node) kube.Node {
+// cloneNode returns a copy of the node whose maps and slices may be changed.
+func cloneNode(n kube.Node) kube.Node {
 	n.Labels, n.Annotations = maps.Clone(n.Labels), maps.Clone(n.Annotations)
 	n.Finalizers, n.Owners = slices.Clone(n.Finalizers), slices.Clone(n.Owners)
 	n.Taints, n.Conditions = slices.Clone(n.Taints), slices.Clone(n.Conditions)
@@ -303,12 +303,12 @@ func ownNode(n kube.Node) kube.Node {
 	return n
 }
 
-// node returns a node, or an error if the API server is down.
-func (k *kubeWorld) node(name string) (*kubeItem, error) {
-	if err := k.reachable(name); err != nil {
+// getNode returns a node, or an error if the API server is down.
+func (k *kubeState) getNode(name string) (*kubeItem, error) {
+	if err := k.checkReachable(name); err != nil {
 		return nil, err
 	}
-	it := k.nodes.find("", name)
+	it := k.nodes.findItem("", name)
 	if it == nil {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", name, "nodes %q not found", name)
 	}
@@ -318,21 +318,21 @@ func (k *kubeWorld) node(name string) (*kubeItem, error) {
 // DeleteNode deletes a node. uid must be the node's UID, or "".
 func (s KubeStore) DeleteNode(ctx context.Context, name, uid string) error {
 	k := s.c.kube
-	return s.c.do(ctx, Call{Op: KubeDeleteNode, Host: name, Name: "nodes", Writes: true}, func(*Call) error {
-		it, err := k.node(name)
+	return s.c.runCall(ctx, Call{Op: KubeDeleteNode, Host: name, Name: "nodes", Writes: true}, func(*Call) error {
+		it, err := k.getNode(name)
 		if err != nil {
 			return err
 		}
-		if err := sameUID(uid, it.rec.Node.UID, "nodes", name, name); err != nil {
+		if err := checkUID(uid, it.rec.Node.UID, "nodes", name, name); err != nil {
 			return err
 		}
 		k.deleteNode(it)
-		k.settle()
+		k.runControllers()
 		return nil
 	})
 }
 
-func sameUID(want, is, resource, name, host string) error {
+func checkUID(want, is, resource, name, host string) error {
 	if want == "" || want == is {
 		return nil
 	}
@@ -344,27 +344,27 @@ func sameUID(want, is, resource, name, host string) error {
 // Precondition. With dryRun, nothing is changed.
 func (s KubeStore) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, dryRun bool) error {
 	k := s.c.kube
-	if err := s.c.evictTime(ctx, dryRun); err != nil {
+	if err := s.c.waitEvictTime(ctx, dryRun); err != nil {
 		return err
 	}
-	call := Call{Op: KubeEvict, Host: s.nodeOf(p), Name: p.String(), Writes: !dryRun}
-	return s.c.do(ctx, call, func(call *Call) error {
-		it, err := k.pod(p, call.Host)
+	call := Call{Op: KubeEvict, Host: s.nodeOfPod(p), Name: p.String(), Writes: !dryRun}
+	return s.c.runCall(ctx, call, func(call *Call) error {
+		it, err := k.getPod(p, call.Host)
 		if err != nil {
 			return err
 		}
-		if why := k.blocked(it); why != "" {
+		if why := k.evictionBlocker(it); why != "" {
 			return &lifecycle.Error{Op: "fakes.Kube", Host: call.Host, Kind: lifecycle.Precondition, Err: &kube.BlockedError{Pod: p, Message: why}}
 		}
 		if !dryRun {
-			s.c.judgePodEnd(call, it, grace)
+			s.c.checkPodDeletion(call, it, grace)
 			k.setPod(it, func(p *kube.Pod) {
 				p.Conditions = setCondition(p.Conditions, kube.Condition{
 					Type: "DisruptionTarget", Status: "True", Reason: "EvictionByEvictionAPI", Message: "Eviction API: evicting", Since: k.now(),
 				})
 			})
-			k.deletePod(it, graceOf(it, grace))
-			k.settle()
+			k.deletePod(it, effectiveGrace(it, grace))
+			k.runControllers()
 		}
 		return nil
 	})
@@ -373,53 +373,53 @@ func (s KubeStore) Evict(ctx context.Context, p kube.PodRef, grace *time.Duratio
 // DeletePod deletes a pod. A grace of 0 removes the pod at once, unless it has finalizers.
 func (s KubeStore) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	k := s.c.kube
-	call := Call{Op: KubeDeletePod, Host: s.nodeOf(p), Name: p.String(), Writes: true}
-	return s.c.do(ctx, call, func(call *Call) error {
-		it, err := k.pod(p, call.Host)
+	call := Call{Op: KubeDeletePod, Host: s.nodeOfPod(p), Name: p.String(), Writes: true}
+	return s.c.runCall(ctx, call, func(call *Call) error {
+		it, err := k.getPod(p, call.Host)
 		if err != nil {
 			return err
 		}
-		s.c.judgePodEnd(call, it, grace)
-		s.c.judgeOverride(call, it)
-		k.deletePod(it, graceOf(it, grace))
-		k.settle()
+		s.c.checkPodDeletion(call, it, grace)
+		s.c.checkBudgetOverride(call, it)
+		k.deletePod(it, effectiveGrace(it, grace))
+		k.runControllers()
 		return nil
 	})
 }
 
-func graceOf(it *kubeItem, grace *time.Duration) time.Duration {
+func effectiveGrace(it *kubeItem, grace *time.Duration) time.Duration {
 	if grace != nil {
 		return *grace
 	}
 	return it.rec.Pod.Grace
 }
 
-// pod returns the pod for a reference, or an error if the API server is down.
-func (k *kubeWorld) pod(p kube.PodRef, host string) (*kubeItem, error) {
-	if err := k.reachable(host); err != nil {
+// getPod returns the pod for a reference, or an error if the API server is down.
+func (k *kubeState) getPod(p kube.PodRef, host string) (*kubeItem, error) {
+	if err := k.checkReachable(host); err != nil {
 		return nil, err
 	}
-	it := k.pods.find(p.Namespace, p.Name)
+	it := k.pods.findItem(p.Namespace, p.Name)
 	if it == nil {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", host, "pods %q not found", p.Name)
 	}
-	return it, sameUID(p.UID, it.rec.Pod.UID, "pods", p.Name, host)
+	return it, checkUID(p.UID, it.rec.Pod.UID, "pods", p.Name, host)
 }
 
-// nodeOf returns the node of a pod, for faults and records.
-func (s KubeStore) nodeOf(p kube.PodRef) string {
+// nodeOfPod returns the node of a pod, for faults and records.
+func (s KubeStore) nodeOfPod(p kube.PodRef) string {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	s.c.advance()
-	it := s.c.kube.pods.find(p.Namespace, p.Name)
+	s.c.runDueTimers()
+	it := s.c.kube.pods.findItem(p.Namespace, p.Name)
 	if it == nil || p.UID != "" && it.rec.Pod.UID != p.UID {
 		return ""
 	}
 	return it.rec.Pod.Node
 }
 
-// evictTime waits for Layout.EvictTime.
-func (c *Cluster) evictTime(ctx context.Context, dryRun bool) error {
+// waitEvictTime waits for Layout.EvictTime.
+func (c *Cluster) waitEvictTime(ctx context.Context, dryRun bool) error {
 	if c.layout.EvictTime == 0 {
 		return nil
 	}

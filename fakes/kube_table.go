@@ -23,11 +23,11 @@ type kubeItem struct {
 	namespace, name string
 	rec             *kubeRecord
 
-	set     *kubeSet      // of a pod
-	takes   time.Duration // how long a pod takes to end
-	started int           // counts the starts of a pod's containers, so that an older timer does nothing
-	ended   bool          // a pod's containers have ended, but the pod has finalizers
-	joining bool          // a Patroni member that will publish its state soon
+	workload *kubeWorkload // of a pod
+	stopTime time.Duration // how long a pod takes to end
+	started  int           // counts the starts of a pod's containers, so that an older timer does nothing
+	ended    bool          // a pod's containers have ended, but the pod has finalizers
+	joining  bool          // a Patroni member that will publish its state soon
 }
 
 // kubeTable has all objects of one kind, sorted by namespace and name.
@@ -36,7 +36,7 @@ type kubeTable struct {
 	items []*kubeItem
 }
 
-func (t *kubeTable) at(namespace, name string) (int, bool) {
+func (t *kubeTable) searchIndex(namespace, name string) (int, bool) {
 	return slices.BinarySearchFunc(t.items, name, func(it *kubeItem, name string) int {
 		if n := strings.Compare(it.namespace, namespace); n != 0 {
 			return n
@@ -45,26 +45,26 @@ func (t *kubeTable) at(namespace, name string) (int, bool) {
 	})
 }
 
-// find returns the object of that name, or nil.
-func (t *kubeTable) find(namespace, name string) *kubeItem {
-	if i, ok := t.at(namespace, name); ok {
+// findItem returns the object of that name, or nil.
+func (t *kubeTable) findItem(namespace, name string) *kubeItem {
+	if i, ok := t.searchIndex(namespace, name); ok {
 		return t.items[i]
 	}
 	return nil
 }
 
-// in returns the objects of a namespace; "" means all.
-func (t *kubeTable) in(namespace string) []*kubeItem {
+// inNamespace returns the objects of a namespace; "" means all.
+func (t *kubeTable) inNamespace(namespace string) []*kubeItem {
 	if namespace == "" {
 		return t.items
 	}
-	from, _ := t.at(namespace, "")
-	to, _ := t.at(namespace+"\x00", "")
+	from, _ := t.searchIndex(namespace, "")
+	to, _ := t.searchIndex(namespace+"\x00", "")
 	return t.items[from:to]
 }
 
-// kubeLogged is one change of the store.
-type kubeLogged struct {
+// kubeLogEntry is one change of the store.
+type kubeLogEntry struct {
 	table    *kubeTable
 	old, new *kubeRecord
 	version  int64
@@ -73,7 +73,7 @@ type kubeLogged struct {
 // kubeLogSize is the number of past changes that a watch can get.
 const kubeLogSize = 8192
 
-func (k *kubeWorld) table(group, resource string) *kubeTable {
+func (k *kubeState) findTable(group, resource string) *kubeTable {
 	for _, t := range k.tables {
 		if t.Resource == resource && t.Group == group {
 			return t
@@ -82,14 +82,14 @@ func (k *kubeWorld) table(group, resource string) *kubeTable {
 	return nil
 }
 
-func (k *kubeWorld) addTable(r KubeResource) *kubeTable {
+func (k *kubeState) addTable(r KubeResource) *kubeTable {
 	t := &kubeTable{KubeResource: r}
 	k.tables = append(k.tables, t)
 	return t
 }
 
-// meta returns the record's metadata. Change them only before the record is stored.
-func (r *kubeRecord) meta() *kube.Meta {
+// objectMeta returns the record's metadata. Change them only before the record is stored.
+func (r *kubeRecord) objectMeta() *kube.Meta {
 	switch {
 	case r.Node != nil:
 		return &r.Node.Meta
@@ -101,10 +101,10 @@ func (r *kubeRecord) meta() *kube.Meta {
 	return &r.Object.Meta
 }
 
-// add puts a new object into the store.
-func (k *kubeWorld) add(t *kubeTable, rec *kubeRecord) *kubeItem {
+// insertRecord puts a new object into the store.
+func (k *kubeState) insertRecord(t *kubeTable, rec *kubeRecord) *kubeItem {
 	rec.Group, rec.Version, rec.Resource = t.Group, t.Version, t.Resource
-	m := rec.meta()
+	m := rec.objectMeta()
 	if m.UID == "" {
 		k.uids++
 		m.UID = stableid.UUID("kube", k.uids)
@@ -112,64 +112,66 @@ func (k *kubeWorld) add(t *kubeTable, rec *kubeRecord) *kubeItem {
 	if m.Created.IsZero() {
 		m.Created = k.now()
 	}
-	if t.Namespaced && t != k.namespaces && k.namespaces.find("", m.Namespace) == nil {
+	if t.Namespaced && t != k.namespaces && k.namespaces.findItem("", m.Namespace) == nil {
 		k.addObject(k.namespaces, kube.Meta{Name: m.Namespace, Labels: map[string]string{"kubernetes.io/metadata.name": m.Namespace}},
 			map[string]json.RawMessage{"spec": json.RawMessage(`{"finalizers":["kubernetes"]}`), "status": json.RawMessage(`{"phase":"Active"}`)})
 	}
 	it := &kubeItem{table: t, namespace: m.Namespace, name: m.Name}
-	i, _ := t.at(m.Namespace, m.Name)
+	i, _ := t.searchIndex(m.Namespace, m.Name)
 	t.items = slices.Insert(t.items, i, it)
-	k.store(it, rec)
+	k.storeRecord(it, rec)
 	return it
 }
 
-func (k *kubeWorld) addObject(t *kubeTable, m kube.Meta, body map[string]json.RawMessage) *kubeItem {
-	return k.add(t, &kubeRecord{KubeObject: KubeObject{Object: &kube.Object{Meta: m}}, body: body})
+func (k *kubeState) addObject(t *kubeTable, m kube.Meta, body map[string]json.RawMessage) *kubeItem {
+	return k.insertRecord(t, &kubeRecord{KubeObject: KubeObject{Object: &kube.Object{Meta: m}}, body: body})
 }
 
-// store replaces the record of an object by rec.
-func (k *kubeWorld) store(it *kubeItem, rec *kubeRecord) {
+// storeRecord replaces the record of an object by rec.
+func (k *kubeState) storeRecord(it *kubeItem, rec *kubeRecord) {
 	old := it.rec
 	k.version++
-	rec.meta().Version = strconv.FormatInt(k.version, 10)
+	rec.objectMeta().Version = strconv.FormatInt(k.version, 10)
 	it.rec = rec
-	k.logged(kubeLogged{it.table, old, rec, k.version})
-	k.touched(it, old, rec)
+	k.appendLog(kubeLogEntry{it.table, old, rec, k.version})
+	k.notifyControllers(it, old, rec)
 }
 
-// remove takes an object out of the store.
-func (k *kubeWorld) remove(it *kubeItem) {
-	i, ok := it.table.at(it.namespace, it.name)
+// removeItem takes an object out of the store.
+func (k *kubeState) removeItem(it *kubeItem) {
+	i, ok := it.table.searchIndex(it.namespace, it.name)
 	if !ok || it.table.items[i] != it {
 		return
 	}
 	it.table.items = slices.Delete(it.table.items, i, i+1)
 	k.version++
-	k.logged(kubeLogged{it.table, it.rec, nil, k.version})
-	k.touched(it, it.rec, nil)
+	k.appendLog(kubeLogEntry{it.table, it.rec, nil, k.version})
+	k.notifyControllers(it, it.rec, nil)
 }
 
-func (k *kubeWorld) logged(l kubeLogged) {
+func (k *kubeState) appendLog(l kubeLogEntry) {
 	if len(k.log) >= 2*kubeLogSize {
-		k.log = append([]kubeLogged(nil), k.log[kubeLogSize:]...)
+		k.log = append([]kubeLogEntry(nil), k.log[kubeLogSize:]...)
 		k.oldest = k.log[0].version - 1
 	}
 	k.log = append(k.log, l)
-	k.wake()
+	k.wakeWatchers()
 }
 
-// there reports whether the object is still in the store.
-func (k *kubeWorld) there(it *kubeItem) bool { return it.table.find(it.namespace, it.name) == it }
+// isStored reports whether the object is still in the store.
+func (k *kubeState) isStored(it *kubeItem) bool {
+	return it.table.findItem(it.namespace, it.name) == it
+}
 
-func (k *kubeWorld) setPod(it *kubeItem, change func(*kube.Pod)) {
+func (k *kubeState) setPod(it *kubeItem, change func(*kube.Pod)) {
 	p := *it.rec.Pod
 	change(&p)
 	rec := *it.rec
 	rec.Pod = &p
-	k.store(it, &rec)
+	k.storeRecord(it, &rec)
 }
 
-func (k *kubeWorld) setNode(it *kubeItem, change func(*kube.Node)) {
+func (k *kubeState) setNode(it *kubeItem, change func(*kube.Node)) {
 	n := *it.rec.Node
 	change(&n)
 	if n.Unschedulable != it.rec.Node.Unschedulable {
@@ -180,28 +182,28 @@ func (k *kubeWorld) setNode(it *kubeItem, change func(*kube.Node)) {
 	}
 	rec := *it.rec
 	rec.Node = &n
-	k.store(it, &rec)
+	k.storeRecord(it, &rec)
 }
 
-func (k *kubeWorld) setObject(it *kubeItem, change func(*kubeRecord)) {
+func (k *kubeState) setObject(it *kubeItem, change func(*kubeRecord)) {
 	o, rec := *it.rec.Object, *it.rec
 	rec.Object = &o
 	change(&rec)
-	k.store(it, &rec)
+	k.storeRecord(it, &rec)
 }
 
-// list returns the matching records, sorted. If stale is set, list returns the state before the last change of the kind.
-func (k *kubeWorld) list(t *kubeTable, namespace, name string, stale bool) ([]*kubeRecord, int64) {
+// listRecords returns the matching records, sorted. If stale is set, list returns the state before the last change of the kind.
+func (k *kubeState) listRecords(t *kubeTable, namespace, name string, stale bool) ([]*kubeRecord, int64) {
 	if t == k.endpoints {
-		k.renew()
+		k.renewLeaderRecords()
 	}
 	if t.Resource == "leases" && (namespace == "" || namespace == heartbeatNamespace) {
 		k.renewHeartbeats(t)
 	}
-	items := t.in(namespace)
+	items := t.inNamespace(namespace)
 	if name != "" && (namespace != "" || !t.Namespaced) {
 		items = nil
-		if it := t.find(namespace, name); it != nil {
+		if it := t.findItem(namespace, name); it != nil {
 			items = []*kubeItem{it}
 		}
 	}
@@ -216,29 +218,29 @@ func (k *kubeWorld) list(t *kubeTable, namespace, name string, stale bool) ([]*k
 	}
 	for i := len(k.log) - 1; i >= 0; i-- {
 		if l := k.log[i]; l.table == t {
-			return l.undo(recs, namespace, name), l.version - 1
+			return l.revertInList(recs, namespace, name), l.version - 1
 		}
 	}
 	return recs, k.version
 }
 
-// undo returns the list as it was before the change.
-func (l kubeLogged) undo(recs []*kubeRecord, namespace, name string) []*kubeRecord {
+// revertInList returns the list as it was before the change.
+func (l kubeLogEntry) revertInList(recs []*kubeRecord, namespace, name string) []*kubeRecord {
 	if l.new != nil {
 		recs = slices.DeleteFunc(recs, func(r *kubeRecord) bool { return r == l.new })
 	}
 	if l.old == nil {
 		return recs
 	}
-	m := l.old.meta()
+	m := l.old.objectMeta()
 	if namespace != "" && m.Namespace != namespace || name != "" && m.Name != name {
 		return recs
 	}
 	i, _ := slices.BinarySearchFunc(recs, m, func(r *kubeRecord, m *kube.Meta) int {
-		if n := strings.Compare(r.meta().Namespace, m.Namespace); n != 0 {
+		if n := strings.Compare(r.objectMeta().Namespace, m.Namespace); n != 0 {
 			return n
 		}
-		return strings.Compare(r.meta().Name, m.Name)
+		return strings.Compare(r.objectMeta().Name, m.Name)
 	})
 	return slices.Insert(recs, i, l.old)
 }

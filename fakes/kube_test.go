@@ -38,8 +38,8 @@ func TestKubeConforms(t *testing.T) {
 	})
 }
 
-// in runs a test in a bubble, with a cluster that is checked at its end.
-func in(t *testing.T, layout fakes.Layout, test func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes)) {
+// runInBubble runs a test in a bubble, with a cluster that is checked at its end.
+func runInBubble(t *testing.T, layout fakes.Layout, test func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, layout)
@@ -47,7 +47,7 @@ func in(t *testing.T, layout fakes.Layout, test func(t *testing.T, w *fakes.Clus
 	})
 }
 
-func pod(w *fakes.Cluster, namespace, name string) (kube.Pod, bool) {
+func findPod(w *fakes.Cluster, namespace, name string) (kube.Pod, bool) {
 	for _, p := range w.Kubernetes().Pods() {
 		if p.Namespace == namespace && p.Name == name {
 			return p, true
@@ -56,8 +56,8 @@ func pod(w *fakes.Cluster, namespace, name string) (kube.Pod, bool) {
 	return kube.Pod{}, false
 }
 
-// where tells on which nodes a workload's pods are, by the beginning of their names, and whether they are ready.
-func where(w *fakes.Cluster, prefix string) []string {
+// podPlacements tells on which nodes a workload's pods are, by the beginning of their names, and whether they are ready.
+func podPlacements(w *fakes.Cluster, prefix string) []string {
 	var all []string
 	for _, p := range w.Kubernetes().Pods() {
 		if !strings.HasPrefix(p.Name, prefix) {
@@ -75,21 +75,21 @@ func where(w *fakes.Cluster, prefix string) []string {
 	return all
 }
 
-func ref(namespace, name string) kube.PodRef { return kube.PodRef{Namespace: namespace, Name: name} }
+func podRef(namespace, name string) kube.PodRef { return kube.PodRef{Namespace: namespace, Name: name} }
 
 func setPower(t *testing.T, w *fakes.Cluster, node string, a power.Action) {
 	t.Helper()
 	require.NoError(t, w.Power().Do(t.Context(), power.BMC{Host: w.Machine(node).BMC()}, a))
 }
 
-func node(t *testing.T, w *fakes.Cluster, name string) kube.Node {
+func getNode(t *testing.T, w *fakes.Cluster, name string) kube.Node {
 	t.Helper()
 	n, err := w.Kube().Node(t.Context(), name)
 	require.NoError(t, err)
 	return n
 }
 
-func taints(n kube.Node) []string {
+func taintsOf(n kube.Node) []string {
 	var all []string
 	for _, t := range n.Taints {
 		all = append(all, t.Key+":"+t.Effect)
@@ -98,7 +98,7 @@ func taints(n kube.Node) []string {
 }
 
 func TestKubeNodes(t *testing.T) {
-	in(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		nodes, err := w.Kube().Nodes(t.Context())
 		require.NoError(t, err)
 		got := map[string][]string{}
@@ -106,58 +106,58 @@ func TestKubeNodes(t *testing.T) {
 			ok, _ := n.Ready()
 			require.True(t, ok, n.Name)
 			require.Equal(t, w.Machine(n.Name).BootID(), n.BootID)
-			got[n.Name] = taints(n)
+			got[n.Name] = taintsOf(n)
 		}
 		require.Empty(t, cmp.Diff(map[string][]string{
 			"ncn-m001": {"node-role.kubernetes.io/control-plane:NoSchedule"}, "ncn-w001": {"cps-pm-node:PreferNoSchedule"}, "ncn-w002": nil,
 		}, got), "storage nodes are not in Kubernetes")
 		require.Contains(t, nodes[0].Labels, "node-role.kubernetes.io/control-plane")
 		require.Equal(t, "True", nodes[1].Labels["cps-pm-node"])
-		p, ok := pod(w, "kube-system", "kube-apiserver-ncn-m001")
+		p, ok := findPod(w, "kube-system", "kube-apiserver-ncn-m001")
 		require.True(t, ok)
 		require.True(t, p.Mirror())
 	})
 }
 
 func TestKubeNodeWhoseMachineEnds(t *testing.T) {
-	in(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
-		before := node(t, w, "ncn-w001")
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		before := getNode(t, w, "ncn-w001")
 		setPower(t, w, "ncn-w001", power.ActionOff)
 		time.Sleep(3*time.Second + 39*time.Second)
-		ok, _ := node(t, w, "ncn-w001").Ready()
+		ok, _ := getNode(t, w, "ncn-w001").Ready()
 		require.True(t, ok, "nobody has missed it yet")
 		time.Sleep(2 * time.Second)
-		n := node(t, w, "ncn-w001")
+		n := getNode(t, w, "ncn-w001")
 		_, why := n.Ready()
 		require.Contains(t, why, "Unknown: NodeStatusUnknown Kubelet stopped posting node status.")
-		require.Contains(t, taints(n), "node.kubernetes.io/unreachable:NoExecute")
-		p, _ := pod(w, "services", "cray-bos-etcd-0")
+		require.Contains(t, taintsOf(n), "node.kubernetes.io/unreachable:NoExecute")
+		p, _ := findPod(w, "services", "cray-bos-etcd-0")
 		ok, _ = p.Ready()
 		require.False(t, ok, "the pods of a node that is lost are not ready")
 		require.True(t, p.Deleting.IsZero())
 
 		time.Sleep(5*time.Minute + 10*time.Second)
-		p, _ = pod(w, "services", "cray-bos-etcd-0")
+		p, _ = findPod(w, "services", "cray-bos-etcd-0")
 		require.False(t, p.Deleting.IsZero(), "they are deleted when nobody tolerates that any more")
-		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready", "ncn-w002 ready"}, sorted(where(w, "cray-bss")), "a ReplicaSet replaces at once")
-		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready"}, where(w, "cray-bos-etcd"), "a StatefulSet does not, while the object is there")
+		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready", "ncn-w002 ready"}, sortedCopy(podPlacements(w, "cray-bss")), "a ReplicaSet replaces at once")
+		require.Equal(t, []string{"ncn-w001 ending", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"), "a StatefulSet does not, while the object is there")
 
 		setPower(t, w, "ncn-w001", power.ActionOn)
 		time.Sleep(3*time.Second + 90*time.Second + 4*time.Minute + 11*time.Second)
-		n = node(t, w, "ncn-w001")
+		n = getNode(t, w, "ncn-w001")
 		ok, _ = n.Ready()
 		require.True(t, ok)
 		require.Equal(t, before.UID, n.UID, "the Node was there: it is the same")
 		require.NotEqual(t, before.BootID, n.BootID)
 		require.Equal(t, before.Labels, n.Labels)
-		require.Equal(t, taints(before), taints(n))
+		require.Equal(t, taintsOf(before), taintsOf(n))
 		time.Sleep(15 * time.Second)
-		require.Equal(t, []string{"ready", "ready"}, states(where(w, "cray-bos-etcd")), "the kubelet has ended the old one, and its successor runs")
-		require.Equal(t, []string{"ncn-w001 ready", "ncn-w002 ready"}, sorted(where(w, "weave-net")))
+		require.Equal(t, []string{"ready", "ready"}, podStates(podPlacements(w, "cray-bos-etcd")), "the kubelet has ended the old one, and its successor runs")
+		require.Equal(t, []string{"ncn-w001 ready", "ncn-w002 ready"}, sortedCopy(podPlacements(w, "weave-net")))
 	})
 }
 
-func sorted(s []string) []string {
+func sortedCopy(s []string) []string {
 	out := append([]string(nil), s...)
 	for i := range out {
 		for j := i + 1; j < len(out); j++ {
@@ -169,7 +169,7 @@ func sorted(s []string) []string {
 	return out
 }
 
-func states(s []string) []string {
+func podStates(s []string) []string {
 	var all []string
 	for _, at := range s {
 		all = append(all, at[strings.LastIndexByte(at, ' ')+1:])
@@ -178,37 +178,37 @@ func states(s []string) []string {
 }
 
 func TestKubeRebootRestartsPods(t *testing.T) {
-	in(t, fakes.Layout{Workers: 2, POST: 5 * time.Second, Boot: 10 * time.Second, Pace: 1}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2, POST: 5 * time.Second, Boot: 10 * time.Second, Pace: 1}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		d.AddPod(kube.Pod{Meta: kube.Meta{Name: "bare"}, Node: "ncn-w001"})
 		setPower(t, w, "ncn-w001", power.ActionCycle)
 		time.Sleep(3*time.Second + 3*time.Second + 5*time.Second + 11*time.Second)
-		require.Equal(t, []string{"ncn-w001 Running"}, where(w, "bare"), "the kubelet is up, and starts it")
+		require.Equal(t, []string{"ncn-w001 Running"}, podPlacements(w, "bare"), "the kubelet is up, and starts it")
 		time.Sleep(10 * time.Second)
-		require.Equal(t, []string{"ncn-w001 ready"}, where(w, "bare"))
+		require.Equal(t, []string{"ncn-w001 ready"}, podPlacements(w, "bare"))
 	})
 }
 
 func TestKubeNodeThatJoinsAnew(t *testing.T) {
-	in(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
-		before := node(t, w, "ncn-w001")
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		before := getNode(t, w, "ncn-w001")
 		setPower(t, w, "ncn-w001", power.ActionOff)
 		time.Sleep(time.Minute)
 		require.NoError(t, w.Kube().DeleteNode(t.Context(), "ncn-w001", before.UID))
 		_, err := w.Kube().Node(t.Context(), "ncn-w001")
 		require.ErrorIs(t, err, lifecycle.NotFound)
-		require.Equal(t, []string{"ncn-w001 Running", "ncn-w002 ready"}, where(w, "cray-bos-etcd"))
+		require.Equal(t, []string{"ncn-w001 Running", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"))
 		time.Sleep(21 * time.Second)
-		require.Equal(t, []string{"ncn-w002 Pending", "ncn-w002 ready"}, where(w, "cray-bos-etcd"), "now its successor comes to life")
+		require.Equal(t, []string{"ncn-w002 Pending", "ncn-w002 ready"}, podPlacements(w, "cray-bos-etcd"), "now its successor comes to life")
 
 		setPower(t, w, "ncn-w001", power.ActionOn)
 		booted := 3*time.Second + 90*time.Second // from its disk
 		time.Sleep(booted + 6*time.Second)
-		n := node(t, w, "ncn-w001")
+		n := getNode(t, w, "ncn-w001")
 		ok, why := n.Ready()
 		require.False(t, ok, "it is registered before it is ready")
 		require.Contains(t, why, "KubeletNotReady")
 		time.Sleep(5 * time.Second)
-		n = node(t, w, "ncn-w001")
+		n = getNode(t, w, "ncn-w001")
 		ok, _ = n.Ready()
 		require.True(t, ok)
 		require.NotEqual(t, before.UID, n.UID)
@@ -216,7 +216,7 @@ func TestKubeNodeThatJoinsAnew(t *testing.T) {
 		require.NotContains(t, n.Labels, "topology.kubernetes.io/zone")
 		require.Empty(t, n.Taints)
 		time.Sleep(10 * time.Second)
-		require.Equal(t, []string{"ncn-m001 ready", "ncn-w001 ready", "ncn-w002 ready"}, sorted(where(w, "weave-net")))
+		require.Equal(t, []string{"ncn-m001 ready", "ncn-w001 ready", "ncn-w002 ready"}, sortedCopy(podPlacements(w, "weave-net")))
 		_ = d
 	})
 }
@@ -225,11 +225,11 @@ func TestKubeNodeThatJoinsAnew(t *testing.T) {
 func TestKubeContentCanBeDrained(t *testing.T) {
 	for _, workers := range []int{1, 2, 3, 20} {
 		t.Run(fmt.Sprint(workers), func(t *testing.T) {
-			in(t, fakes.Layout{Workers: workers}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+			runInBubble(t, fakes.Layout{Workers: workers}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 				for i := range min(workers, 4) {
 					name := fmt.Sprintf("ncn-w%03d", i+1)
 					d.Cordon(name, "ops")
-					drain(t, w, name)
+					drainNode(t, w, name)
 					d.Uncordon(name)
 					time.Sleep(time.Minute)
 					for _, p := range d.Pods() {
@@ -242,8 +242,8 @@ func TestKubeContentCanBeDrained(t *testing.T) {
 	}
 }
 
-// drain evicts what can be evicted until only the pods of DaemonSets are left.
-func drain(t *testing.T, w *fakes.Cluster, name string) {
+// drainNode evicts what can be evicted until only the pods of DaemonSets are left.
+func drainNode(t *testing.T, w *fakes.Cluster, name string) {
 	t.Helper()
 	for range 60 {
 		left := 0
@@ -305,15 +305,15 @@ func TestKubeEviction(t *testing.T) {
 		"not ready, and always let go then": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.UnhealthyAlways = "8", true })}, change: func(p *kube.Pod) { p.Conditions = notReady }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			in(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+			runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 				d.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "default", Name: "web", Replicas: 8})
 				for _, b := range tt.budgets {
 					d.AddBudget(b)
 				}
 				if tt.change != nil {
-					d.ChangePod(ref("default", "web-3"), tt.change)
+					d.ChangePod(podRef("default", "web-3"), tt.change)
 				}
-				p, _ := pod(w, "default", "web-3")
+				p, _ := findPod(w, "default", "web-3")
 				err := w.Kube().Evict(t.Context(), p.Ref(), nil)
 				if tt.blocked == "" {
 					require.NoError(t, err)
@@ -330,7 +330,7 @@ func TestKubeEviction(t *testing.T) {
 }
 
 func TestKubeDeletion(t *testing.T) {
-	in(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		ctx, api := t.Context(), w.Kube()
 		long := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "long"}, Node: "ncn-w001", Grace: 20 * time.Second})
 		d.Hold(long.Ref(), time.Hour)
@@ -340,43 +340,43 @@ func TestKubeDeletion(t *testing.T) {
 		require.NoError(t, api.Evict(ctx, stuck.Ref(), nil))
 		require.NoError(t, api.Evict(ctx, stuck.Ref(), nil), "it is being deleted already")
 		time.Sleep(19 * time.Second)
-		require.Equal(t, []string{"ncn-w001 ending"}, where(w, "long"))
+		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(w, "long"))
 		time.Sleep(2 * time.Second)
-		require.Empty(t, where(w, "long"), "its grace period is over")
+		require.Empty(t, podPlacements(w, "long"), "its grace period is over")
 		zero := time.Duration(0)
 		require.NoError(t, api.DeletePod(ctx, stuck.Ref(), &zero))
-		require.Equal(t, []string{"ncn-w001 ending"}, where(w, "stuck"), "a finalizer holds it whatever the grace")
+		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(w, "stuck"), "a finalizer holds it whatever the grace")
 		d.Stuck(stuck.Ref())
-		require.Empty(t, where(w, "stuck"))
+		require.Empty(t, podPlacements(w, "stuck"))
 
 		off := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "off"}, Node: "ncn-w002"})
 		setPower(t, w, "ncn-w002", power.ActionOff)
 		time.Sleep(4 * time.Second)
 		require.NoError(t, api.Evict(ctx, off.Ref(), nil))
 		time.Sleep(time.Hour)
-		require.Equal(t, []string{"ncn-w002 ending"}, where(w, "off"), "no kubelet ends it")
+		require.Equal(t, []string{"ncn-w002 ending"}, podPlacements(w, "off"), "no kubelet ends it")
 		require.NoError(t, api.DeletePod(ctx, off.Ref(), &zero))
-		require.Empty(t, where(w, "off"))
+		require.Empty(t, podPlacements(w, "off"))
 	})
 }
 
 func TestKubeScheduling(t *testing.T) {
-	in(t, fakes.Layout{Masters: 1, Workers: 1}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
-		require.NoError(t, w.Kube().Evict(t.Context(), ref("services", "cray-bos-etcd-0"), nil))
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 1}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		require.NoError(t, w.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil))
 		d.Cordon("ncn-w001", "ops")
-		n := node(t, w, "ncn-w001")
-		require.Contains(t, taints(n), "node.kubernetes.io/unschedulable:NoSchedule")
+		n := getNode(t, w, "ncn-w001")
+		require.Contains(t, taintsOf(n), "node.kubernetes.io/unschedulable:NoSchedule")
 		time.Sleep(time.Minute)
-		require.Equal(t, []string{"Pending"}, where(w, "cray-bos-etcd"), "masters take no such pods")
+		require.Equal(t, []string{"Pending"}, podPlacements(w, "cray-bos-etcd"), "masters take no such pods")
 		d.Uncordon("ncn-w001")
-		require.Equal(t, []string{"ncn-w001 Pending"}, where(w, "cray-bos-etcd"))
+		require.Equal(t, []string{"ncn-w001 Pending"}, podPlacements(w, "cray-bos-etcd"))
 		time.Sleep(10 * time.Second)
-		require.Equal(t, []string{"ncn-w001 ready"}, where(w, "cray-bos-etcd"))
+		require.Equal(t, []string{"ncn-w001 ready"}, podPlacements(w, "cray-bos-etcd"))
 	})
 }
 
 func TestKubePostgres(t *testing.T) {
-	in(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		record := func() map[string]string {
 			o, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{Version: "v1", Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"})
 			require.NoError(t, err)
@@ -408,7 +408,7 @@ func TestKubePostgres(t *testing.T) {
 		require.Less(t, time.Since(renewed), 10*time.Second, "a leader renews its record")
 		require.Equal(t, []string{"0 running master", "1 running replica", "2 running replica"}, roles())
 
-		require.NoError(t, w.Kube().Evict(t.Context(), ref("services", "cray-smd-postgres-0"), nil))
+		require.NoError(t, w.Kube().Evict(t.Context(), podRef("services", "cray-smd-postgres-0"), nil))
 		time.Sleep(3 * time.Second)
 		require.Equal(t, "cray-smd-postgres-0", record()["leader"], "nobody has taken over yet")
 		require.Equal(t, []string{"0", "1 running replica", "2 running replica"}, roles())
@@ -422,7 +422,7 @@ func TestKubePostgres(t *testing.T) {
 
 // An API server of Kubernetes 1.36 first notes on the pod that it evicts it, and then deletes it.
 func TestKubeEvictionIsNoted(t *testing.T) {
-	in(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "services"})
 		require.NoError(t, err)
 		p := list.Pods[0]
@@ -443,7 +443,7 @@ func TestKubeEvictionIsNoted(t *testing.T) {
 }
 
 func TestKubeWatchWakesWithTheWorld(t *testing.T) {
-	in(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{})
 		require.NoError(t, err)
 		began := time.Now()
@@ -462,7 +462,7 @@ func TestKubeWatchWakesWithTheWorld(t *testing.T) {
 }
 
 func TestKubeAPIServerGoes(t *testing.T) {
-	in(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		watch := func() chan error {
 			list, err := w.Kube().Pods(t.Context(), kube.PodQuery{})
 			require.NoError(t, err)
@@ -478,7 +478,7 @@ func TestKubeAPIServerGoes(t *testing.T) {
 		require.ErrorIs(t, <-ended, lifecycle.Unavailable)
 		_, err := w.Kube().Nodes(t.Context())
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.ErrorIs(t, w.Kube().Evict(t.Context(), ref("services", "cray-bos-etcd-0"), nil), lifecycle.Unavailable)
+		require.ErrorIs(t, w.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil), lifecycle.Unavailable)
 		time.Sleep(time.Minute)
 		ended = watch()
 		d.EndWatches()
@@ -492,9 +492,9 @@ func TestKubeAPIServerGoes(t *testing.T) {
 }
 
 func TestKubeStaleReads(t *testing.T) {
-	in(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
-		d.RemovePod(ref("default", "a"))
+		d.RemovePod(podRef("default", "a"))
 		w.Stale(fakes.KubeRead.Command("pods"))
 		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "default"})
 		require.NoError(t, err)
@@ -505,21 +505,21 @@ func TestKubeStaleReads(t *testing.T) {
 		d.Cordon("ncn-w002", "ops")
 		d.Uncordon("ncn-w002")
 		w.Stale(fakes.KubeRead.On("ncn-w002"))
-		require.NotEmpty(t, node(t, w, "ncn-w002").Taints, "the taint went last")
+		require.NotEmpty(t, getNode(t, w, "ncn-w002").Taints, "the taint went last")
 	})
 }
 
 func TestKubeFaults(t *testing.T) {
-	in(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
 		w.LoseReply(fakes.KubeEvict.On("ncn-w001"))
 		require.ErrorIs(t, w.Kube().Evict(t.Context(), p.Ref(), nil), lifecycle.Unknown)
-		require.Equal(t, []string{"ncn-w001 ending"}, where(w, "a"))
+		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(w, "a"))
 		w.Fail(fakes.KubePatchNode.On("ncn-w001"), lifecycle.Unavailable)
 		yes := true
 		_, err := w.Kube().PatchNode(t.Context(), "ncn-w001", kube.NodePatch{Unschedulable: &yes})
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.False(t, node(t, w, "ncn-w001").Unschedulable)
+		require.False(t, getNode(t, w, "ncn-w001").Unschedulable)
 		w.Fail(fakes.KubeWatch.On(""), lifecycle.Unavailable)
 		require.ErrorIs(t, w.Kube().WatchPods(t.Context(), kube.PodQuery{}, "1", nil), lifecycle.Unavailable)
 	})
@@ -554,11 +554,11 @@ func TestKubeJudges(t *testing.T) {
 		}, ""},
 		"a cordon lost with the Node": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 			d.Cordon("ncn-w001", "ops")
-			drain(t, w, "ncn-w001")
+			drainNode(t, w, "ncn-w001")
 			setPower(t, w, "ncn-w001", power.ActionCycle)
 			require.NoError(t, w.Kube().DeleteNode(ctx, "ncn-w001", ""))
 			time.Sleep(10 * time.Minute)
-			node(t, w, "ncn-w001")
+			getNode(t, w, "ncn-w001")
 		}, "I8"},
 		"deleted past a budget": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
@@ -573,13 +573,13 @@ func TestKubeJudges(t *testing.T) {
 		}, ""},
 		"a twin": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 			d.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
-			require.NoError(t, w.Kube().DeletePod(ctx, ref("default", "db-0"), &zero))
+			require.NoError(t, w.Kube().DeletePod(ctx, podRef("default", "db-0"), &zero))
 		}, "I9"},
 		"no twin: the machine is off": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 			d.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
 			setPower(t, w, "ncn-w001", power.ActionOff)
 			time.Sleep(time.Minute)
-			require.NoError(t, w.Kube().DeletePod(ctx, ref("default", "db-0"), &zero))
+			require.NoError(t, w.Kube().DeletePod(ctx, podRef("default", "db-0"), &zero))
 		}, ""},
 		"a twin by a deleted Node": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 			require.NoError(t, w.Kube().DeleteNode(ctx, "ncn-w001", ""))
@@ -621,7 +621,7 @@ func TestKubeJudges(t *testing.T) {
 }
 
 func TestKubeOut(t *testing.T) {
-	in(t, fakes.Layout{Workers: 5}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 5}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		w.TakeOut("ops", "a broken switch", "ncn-w001")
 		d.Cordon("ncn-w002", "noc")
 		d.ChangeNode("ncn-w003", func(n *kube.Node) { n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, "run 1" })
@@ -634,14 +634,14 @@ func TestKubeOut(t *testing.T) {
 			{Host: "ncn-w001", By: "ops", Why: "a broken switch"}, {Host: "ncn-w002", By: "noc", Why: "cordoned"},
 			{Host: "ncn-w004", Why: "NotReady"}, {Host: "ncn-w005", Why: "it does not answer"},
 		}, out))
-		require.True(t, node(t, w, "ncn-w001").Unschedulable)
+		require.True(t, getNode(t, w, "ncn-w001").Unschedulable)
 		w.Return("ncn-w001")
-		require.False(t, node(t, w, "ncn-w001").Unschedulable)
+		require.False(t, getNode(t, w, "ncn-w001").Unschedulable)
 	})
 }
 
 func TestKubeSetObject(t *testing.T) {
-	in(t, fakes.Layout{Workers: 1}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 1}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		require.NoError(t, d.SetObject(kube.Object{JSON: []byte(`{"apiVersion":"acid.zalan.do/v1","kind":"postgresql","metadata":{"name":"x","namespace":"y","labels":{"a":"b"}},"status":{"PostgresClusterStatus":"Running"}}`)}))
 		got, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b"})
 		require.NoError(t, err)
@@ -695,7 +695,7 @@ func FuzzKubeSelector(f *testing.F) {
 
 // Every change of an object has a version of its own, also the renewals of a Postgres leader, and a watch tells it.
 func TestKubeVersionsMoveWithTheContent(t *testing.T) {
-	in(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		query := fakes.KubeQuery{Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"}
 		seen := map[string]string{} // by version
 		var first int64

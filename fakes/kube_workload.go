@@ -32,12 +32,12 @@ const (
 	deployment  = "Deployment"
 	statefulSet = "StatefulSet"
 	daemonSet   = "DaemonSet"
-	mirrors     = "Node"
+	staticPods  = "Node"
 )
 
-// kubeSet is a workload with its pods.
-type kubeSet struct {
-	k *kubeWorld
+// kubeWorkload is a workload with its pods.
+type kubeWorkload struct {
+	k *kubeState
 	Workload
 	owner  kube.Owner
 	pods   []*kubeItem          // in the order of their creation
@@ -46,10 +46,10 @@ type kubeSet struct {
 	placed int // number of used entries of On
 }
 
-func (s *kubeSet) perNode() bool { return s.Kind == daemonSet || s.Kind == mirrors }
+func (s *kubeWorkload) isPerNode() bool { return s.Kind == daemonSet || s.Kind == staticPods }
 
-// addSet adds a workload and its objects. The next step creates the pods.
-func (k *kubeWorld) addSet(w Workload) *kubeSet {
+// addWorkload adds a workload and its objects. The next step creates the pods.
+func (k *kubeState) addWorkload(w Workload) *kubeWorkload {
 	w.Labels, w.Annotations = maps.Clone(w.Labels), maps.Clone(w.Annotations)
 	if w.Labels == nil {
 		w.Labels = map[string]string{"app": w.Name}
@@ -60,10 +60,10 @@ func (k *kubeWorld) addSet(w Workload) *kubeSet {
 	if w.Grace == 0 {
 		w.Grace = 30 * time.Second
 	}
-	s := &kubeSet{k: k, Workload: w, byNode: map[string]*kubeItem{}, dirty: true}
-	k.sets = append(k.sets, s)
+	s := &kubeWorkload{k: k, Workload: w, byNode: map[string]*kubeItem{}, dirty: true}
+	k.workloads = append(k.workloads, s)
 	k.dirty = true
-	if w.Kind == mirrors {
+	if w.Kind == staticPods {
 		return s
 	}
 	selector := s.Labels
@@ -73,9 +73,9 @@ func (k *kubeWorld) addSet(w Workload) *kubeSet {
 		if kind == daemonSet {
 			spec = fmt.Sprintf(`{"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s}}}`, labels, labels)
 		}
-		it := k.addObject(k.table("apps", resource), kube.Meta{Namespace: w.Namespace, Name: name, Labels: s.Labels, Owners: owners},
+		it := k.addObject(k.findTable("apps", resource), kube.Meta{Namespace: w.Namespace, Name: name, Labels: s.Labels, Owners: owners},
 			map[string]json.RawMessage{"spec": json.RawMessage(spec)})
-		return kube.Owner{APIVersion: "apps/v1", Kind: kind, Name: name, UID: it.rec.meta().UID, Controller: true}
+		return kube.Owner{APIVersion: "apps/v1", Kind: kind, Name: name, UID: it.rec.objectMeta().UID, Controller: true}
 	}
 	switch w.Kind {
 	case daemonSet:
@@ -93,8 +93,8 @@ func (k *kubeWorld) addSet(w Workload) *kubeSet {
 	return s
 }
 
-// forget removes a pod from the workload's list.
-func (s *kubeSet) forget(it *kubeItem) {
+// removePod removes a pod from the workload's list.
+func (s *kubeWorkload) removePod(it *kubeItem) {
 	if i := slices.Index(s.pods, it); i >= 0 {
 		s.pods = slices.Delete(s.pods, i, i+1)
 	}
@@ -103,19 +103,19 @@ func (s *kubeSet) forget(it *kubeItem) {
 	}
 }
 
-// step creates the missing pods.
-func (s *kubeSet) step() {
+// createMissingPods creates the missing pods.
+func (s *kubeWorkload) createMissingPods() {
 	switch s.Kind {
 	case daemonSet:
 		for _, n := range s.k.nodes.items {
 			if s.byNode[n.name] == nil {
-				s.byNode[n.name] = s.create(s.Name+"-"+s.k.suffix(), n.name)
+				s.byNode[n.name] = s.createPod(s.Name+"-"+s.k.nextPodSuffix(), n.name)
 			}
 		}
-	case mirrors:
+	case staticPods:
 		for _, n := range s.k.nodes.items {
 			if m := s.k.c.machines[n.name]; s.byNode[n.name] == nil && m != nil && m.node.Role == lifecycle.Master && m.kubelet {
-				s.byNode[n.name] = s.create(s.Name+"-"+n.name, n.name)
+				s.byNode[n.name] = s.createPod(s.Name+"-"+n.name, n.name)
 			}
 		}
 	case statefulSet: // a name is free when the object that had it is gone: there are never two of one name
@@ -123,8 +123,8 @@ func (s *kubeSet) step() {
 			return
 		}
 		for i := range s.Replicas {
-			if name := fmt.Sprintf("%s-%d", s.Name, i); s.k.pods.find(s.Namespace, name) == nil {
-				s.create(name, s.place())
+			if name := fmt.Sprintf("%s-%d", s.Name, i); s.k.pods.findItem(s.Namespace, name) == nil {
+				s.createPod(name, s.nextPresetNode())
 			}
 		}
 	default: // a pod that is being deleted is replaced at once
@@ -135,13 +135,13 @@ func (s *kubeSet) step() {
 			}
 		}
 		for ; alive < s.Replicas; alive++ {
-			s.create(s.owner.Name+"-"+s.k.suffix(), s.place())
+			s.createPod(s.owner.Name+"-"+s.k.nextPodSuffix(), s.nextPresetNode())
 		}
 	}
 }
 
-// place returns the next node in On, or "".
-func (s *kubeSet) place() string {
+// nextPresetNode returns the next node in On, or "".
+func (s *kubeWorkload) nextPresetNode() string {
 	if s.placed >= len(s.On) {
 		return ""
 	}
@@ -149,7 +149,7 @@ func (s *kubeSet) place() string {
 	return s.On[s.placed-1]
 }
 
-func (s *kubeSet) create(name, node string) *kubeItem {
+func (s *kubeWorkload) createPod(name, node string) *kubeItem {
 	p := kube.Pod{
 		Meta: kube.Meta{Namespace: s.Namespace, Name: name, Labels: s.Labels, Annotations: s.Annotations, Owners: []kube.Owner{s.owner}},
 		Node: node, Phase: kube.Pending, EmptyDirs: s.EmptyDirs, Containers: s.Containers, Grace: s.Grace,
@@ -160,16 +160,16 @@ func (s *kubeSet) create(name, node string) *kubeItem {
 	case statefulSet:
 		p.Labels = maps.Clone(s.Labels)
 		p.Labels["statefulset.kubernetes.io/pod-name"] = name
-	case mirrors:
-		n := s.k.nodes.find("", node).rec.Node
+	case staticPods:
+		n := s.k.nodes.findItem("", node).rec.Node
 		p.Owners = []kube.Owner{{APIVersion: "v1", Kind: "Node", Name: node, UID: n.UID, Controller: true}}
-		p.Annotations = map[string]string{"kubernetes.io/config.mirror": s.k.suffix(), "kubernetes.io/config.source": "file"}
+		p.Annotations = map[string]string{"kubernetes.io/config.mirror": s.k.nextPodSuffix(), "kubernetes.io/config.source": "file"}
 	}
 	return s.k.addPod(p, s, s.Takes)
 }
 
-// suffix returns a unique suffix for a pod's name.
-func (k *kubeWorld) suffix() string {
+// nextPodSuffix returns a unique suffix for a pod's name.
+func (k *kubeState) nextPodSuffix() string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	k.suffixes++
 	h := uint64(k.suffixes) * 0x9e3779b97f4a7c15

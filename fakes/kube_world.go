@@ -7,20 +7,20 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/internal/labelsel"
 )
 
-// kubeWorld is the Kubernetes part of the cluster: the API server's store, and the controllers. The controllers run after each
+// kubeState is the Kubernetes part of the cluster: the API server's store, and the controllers. The controllers run after each
 // change. Delayed effects use the cluster's timers.
-type kubeWorld struct {
-	c        *Cluster
-	version  int64 // of the store: resourceVersion
-	uids     int
-	suffixes int
-	log      []kubeLogged
-	oldest   int64         // the oldest version for a watch
-	ends     int           // counts how often all watches were ended
-	changed  chan struct{} // closed at the next change; nil without waiters
-	away     time.Time     // end of the API server's outage
-	masters  []*Machine
-	uptimes  map[string]kubeletUptime // by node
+type kubeState struct {
+	c          *Cluster
+	version    int64 // of the store: resourceVersion
+	uids       int
+	suffixes   int
+	log        []kubeLogEntry
+	oldest     int64         // the oldest version for a watch
+	watchEpoch int           // counts how often all watches were ended
+	changed    chan struct{} // closed at the next change; nil without waiters
+	downUntil  time.Time     // end of the API server's outage
+	masters    []*Machine
+	uptimes    map[string]kubeletUptime // by node
 
 	tables     []*kubeTable
 	nodes      *kubeTable
@@ -29,22 +29,22 @@ type kubeWorld struct {
 	namespaces *kubeTable
 	endpoints  *kubeTable
 
-	sets    []*kubeSet // the workloads, in the order in which they were added
-	patroni []*kubePatroni
-	unbound []*kubeItem    // pods without a node, in the order of their creation
-	load    map[string]int // node -> pods on it
-	instant bool           // new pods are ready at once
+	workloads   []*kubeWorkload // the workloads, in the order in which they were added
+	patroni     []*patroniCluster
+	unbound     []*kubeItem    // pods without a node, in the order of their creation
+	podsPerNode map[string]int // node -> pods on it
+	instant     bool           // new pods are ready at once
 
-	dirty    bool // a controller has work to do
-	bindable bool // the scheduler has work to do
-	budgeted []*kubeItem
+	dirty           bool // a controller has work to do
+	needsScheduling bool // the scheduler has work to do
+	dirtyBudgets    []*kubeItem
 
 	cordons   map[string]string // node -> administrator with a cordon
 	overrides map[string]bool   // namespaces whose budgets may be violated
 }
 
-func newKubeWorld(c *Cluster) *kubeWorld {
-	k := &kubeWorld{c: c, load: map[string]int{}, cordons: map[string]string{}, overrides: map[string]bool{}}
+func newKubeState(c *Cluster) *kubeState {
+	k := &kubeState{c: c, podsPerNode: map[string]int{}, cordons: map[string]string{}, overrides: map[string]bool{}}
 	k.uptimes = map[string]kubeletUptime{}
 	k.namespaces = k.addTable(KubeResource{"", "v1", "namespaces", "Namespace", false, []string{"ns"}})
 	k.nodes = k.addTable(KubeResource{"", "v1", "nodes", "Node", false, []string{"no"}})
@@ -71,102 +71,102 @@ func newKubeWorld(c *Cluster) *kubeWorld {
 	return k
 }
 
-func (k *kubeWorld) now() time.Time {
-	if !k.c.playing.IsZero() {
-		return k.c.playing
+func (k *kubeState) now() time.Time {
+	if !k.c.timerTime.IsZero() {
+		return k.c.timerTime
 	}
 	return k.c.now()
 }
 
-// after calls run after d, and then runs the controllers.
-func (k *kubeWorld) after(d time.Duration, run func()) {
-	k.c.schedule(d, func() { run(); k.settle() })
+// scheduleAfter calls run after d, and then runs the controllers.
+func (k *kubeState) scheduleAfter(d time.Duration, run func()) {
+	k.c.scheduleAfter(d, func() { run(); k.runControllers() })
 }
 
-// pace returns d, a time of a real cluster, divided by Layout.Pace.
-func (k *kubeWorld) pace(d time.Duration) time.Duration { return k.c.paced(d) }
+// scaleByPace returns d, a time of a real cluster, divided by Layout.Pace.
+func (k *kubeState) scaleByPace(d time.Duration) time.Duration { return k.c.scaleByPace(d) }
 
-// wake wakes all watches.
-func (k *kubeWorld) wake() {
+// wakeWatchers wakes all watches.
+func (k *kubeState) wakeWatchers() {
 	if k.changed != nil {
 		close(k.changed)
 		k.changed = nil
 	}
 }
 
-// reachable returns an error if the API server is down. The API server runs on the masters, if the cluster has any.
-func (k *kubeWorld) reachable(host string) error {
+// checkReachable returns an error if the API server is down. The API server runs on the masters, if the cluster has any.
+func (k *kubeState) checkReachable(host string) error {
 	up := len(k.masters) == 0
 	for _, m := range k.masters {
 		up = up || m.up
 	}
-	if up && !k.c.now().Before(k.away) {
+	if up && !k.c.now().Before(k.downUntil) {
 		return nil
 	}
 	return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Kube", host, "the API server does not answer: connection refused")
 }
 
-// touched notifies the controllers of a change. old is nil for an added object, and rec for a removed one.
-func (k *kubeWorld) touched(it *kubeItem, old, rec *kubeRecord) {
+// notifyControllers notifies the controllers of a change. old is nil for an added object, and rec for a removed one.
+func (k *kubeState) notifyControllers(it *kubeItem, old, rec *kubeRecord) {
 	switch it.table {
 	case k.pods:
-		k.touchedPod(it, old, rec)
+		k.handlePodChange(it, old, rec)
 	case k.nodes:
-		k.dirty, k.bindable = true, true
-		for _, s := range k.sets {
-			s.dirty = s.dirty || s.perNode()
+		k.dirty, k.needsScheduling = true, true
+		for _, s := range k.workloads {
+			s.dirty = s.dirty || s.isPerNode()
 		}
 	}
 }
 
-func (k *kubeWorld) touchedPod(it *kubeItem, old, rec *kubeRecord) {
+func (k *kubeState) handlePodChange(it *kubeItem, old, rec *kubeRecord) {
 	k.dirty = true
 	if old != nil {
-		k.load[old.Pod.Node]--
+		k.podsPerNode[old.Pod.Node]--
 	}
 	if rec != nil {
-		k.load[rec.Pod.Node]++
+		k.podsPerNode[rec.Pod.Node]++
 	}
-	if it.set != nil {
-		it.set.dirty = true
+	if it.workload != nil {
+		it.workload.dirty = true
 		if rec == nil {
-			it.set.forget(it)
+			it.workload.removePod(it)
 		}
 	}
-	for _, b := range k.budgets.in(it.namespace) {
+	for _, b := range k.budgets.inNamespace(it.namespace) {
 		if old != nil && labelsel.Matches(b.rec.Budget.Selector, old.Pod.Labels) || rec != nil && labelsel.Matches(b.rec.Budget.Selector, rec.Pod.Labels) {
-			k.touchedBudget(b)
+			k.queueBudgetUpdate(b)
 		}
 	}
 }
 
-func (k *kubeWorld) touchedBudget(b *kubeItem) {
-	for _, other := range k.budgeted {
+func (k *kubeState) queueBudgetUpdate(b *kubeItem) {
+	for _, other := range k.dirtyBudgets {
 		if other == b {
 			return
 		}
 	}
-	k.budgeted = append(k.budgeted, b)
+	k.dirtyBudgets = append(k.dirtyBudgets, b)
 }
 
-// settle runs the controllers until none has work to do.
-func (k *kubeWorld) settle() {
+// runControllers runs the controllers until none has work to do.
+func (k *kubeState) runControllers() {
 	for k.dirty {
 		k.dirty = false
-		for _, s := range k.sets {
+		for _, s := range k.workloads {
 			if s.dirty {
 				s.dirty = false
-				s.step()
+				s.createMissingPods()
 			}
 		}
 		k.taintCordoned()
-		k.bind()
+		k.schedulePods()
 		for _, p := range k.patroni {
-			p.step()
+			p.reconcileMembers()
 		}
 	}
-	for _, b := range k.budgeted {
-		k.countBudget(b)
+	for _, b := range k.dirtyBudgets {
+		k.updateBudgetStatus(b)
 	}
-	k.budgeted = k.budgeted[:0]
+	k.dirtyBudgets = k.dirtyBudgets[:0]
 }

@@ -27,9 +27,9 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	c.bss.Load(dump)
-	c.newEtcd()
+	c.initEtcd()
 	for _, m := range c.machines {
 		if loaded := slices.ContainsFunc(dump, func(p membss.BootParams) bool { return slices.Contains(p.Hosts, m.node.XName) }); loaded && m.up {
 			m.cmdline, _ = c.bss.CommandLine(m.node.XName)
@@ -63,7 +63,7 @@ func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
 	var nodes []lifecycle.Node
 	seen := map[string]bool{}
 	for _, h := range answer {
-		n, err := nodeOf(h)
+		n, err := nodeFromSLS(h)
 		if err != nil {
 			return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "%s: %w", h.XName, err)
 		}
@@ -77,7 +77,7 @@ func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
 	return nodes, nil
 }
 
-func nodeOf(h Hardware) (lifecycle.Node, error) {
+func nodeFromSLS(h Hardware) (lifecycle.Node, error) {
 	sub, _ := h.ExtraProperties["SubRole"].(string)
 	n := lifecycle.Node{XName: h.XName, BMC: h.Parent, Role: lifecycle.Role(strings.ToLower(sub))}
 	if aliases, _ := h.ExtraProperties["Aliases"].([]any); len(aliases) > 0 {

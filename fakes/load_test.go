@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-func dump(t *testing.T, name string) []byte {
+func readDump(t *testing.T, name string) []byte {
 	t.Helper()
 	dir := os.Getenv("LIFECYCLE_SHARED")
 	if dir == "" {
@@ -32,7 +32,7 @@ func dump(t *testing.T, name string) []byte {
 
 // TestRealSystem builds a cluster like a real system from its dumps, and reboots a node of it.
 func TestRealSystem(t *testing.T) {
-	sls, entries := dump(t, "sls-management-ncns.json"), dump(t, "bss-bootparameters.json")
+	sls, entries := readDump(t, "sls-management-ncns.json"), readDump(t, "bss-bootparameters.json")
 	synctest.Test(t, func(t *testing.T) {
 		nodes, err := fakes.NodesFromSLS(bytes.NewReader(sls))
 		require.NoError(t, err)
@@ -77,16 +77,16 @@ func TestRealSystem(t *testing.T) {
 func TestLoadBSS(t *testing.T) {
 	c := fakes.New(fakes.Layout{Masters: 1, Workers: 1})
 	s := c.BootStore()
-	other := find(t, s, "x3000c0s1b0n0")
+	other := findEntry(t, s, "x3000c0s1b0n0")
 	for name, text := range map[string]string{
 		"no JSON": `[{`, "no array": `{"hosts":["x"]}`, "neither host nor image": `[{"hosts":["` + worker + `"],"params":"a=b"},{"params":"c=d"}]`,
 	} {
 		require.ErrorIs(t, c.LoadBSS(strings.NewReader(text)), lifecycle.Invalid, name)
 	}
-	require.NotEqual(t, "a=b", find(t, s, worker).Params, "an array that is refused changes nothing")
+	require.NotEqual(t, "a=b", findEntry(t, s, worker).Params, "an array that is refused changes nothing")
 
 	require.NoError(t, c.LoadBSS(strings.NewReader(`[{"kernel":"k","params":"of=kernel"},{"hosts":["`+worker+`"],"kernel":"k","params":"metal.server=m metal.no-wipe=1"}]`)))
-	require.Equal(t, other, find(t, s, "x3000c0s1b0n0"), "hosts that are not in the dump stay")
+	require.Equal(t, other, findEntry(t, s, "x3000c0s1b0n0"), "hosts that are not in the dump stay")
 	cmdline, err := c.Machine("ncn-w001").ReadFile("/proc/cmdline")
 	require.NoError(t, err)
 	require.Equal(t, "metal.server=m metal.no-wipe=1 of=kernel\n", string(cmdline))

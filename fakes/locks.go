@@ -24,36 +24,40 @@ type hsmLock struct {
 // LockBMC locks a BMC in HSM on behalf of an administrator. name is the name of the node, or the xname of any component. Only
 // [Cluster.Locks] returns by and why, because HSM does not store them.
 func (c *Cluster) LockBMC(name, by, why string) {
-	c.hsm(name, func(l *hsmLock) { l.Locked, l.By, l.Why = true, by, why })
+	c.changeHSMLock(name, func(l *hsmLock) { l.Locked, l.By, l.Why = true, by, why })
 }
 
 // UnlockBMC removes the lock of [Cluster.LockBMC].
-func (c *Cluster) UnlockBMC(name string) { c.hsm(name, func(l *hsmLock) { l.Locked = false }) }
+func (c *Cluster) UnlockBMC(name string) {
+	c.changeHSMLock(name, func(l *hsmLock) { l.Locked = false })
+}
 
 // ReserveBMC reserves a BMC in HSM for the time life, or for ever if life is 0. ReserveBMC returns the deputy key, with which
 // other programs can work under the reservation.
 func (c *Cluster) ReserveBMC(name, by, why string, life time.Duration) (deputyKey string) {
-	c.hsm(name, func(l *hsmLock) {
+	c.changeHSMLock(name, func(l *hsmLock) {
 		l.Reserved, l.By, l.Why, l.Since, l.Until = true, by, why, c.now(), time.Time{}
 		if life > 0 {
 			l.Until = l.Since.Add(life)
 		}
-		deputyKey = fmt.Sprintf("%s:dk:%s", c.componentOf(name), stableid.UUID("deputy key", name, l.Since))
+		deputyKey = fmt.Sprintf("%s:dk:%s", c.bmcXNameOf(name), stableid.UUID("deputy key", name, l.Since))
 		l.deputyKey = deputyKey
 	})
 	return deputyKey
 }
 
 // ReleaseBMC ends a reservation.
-func (c *Cluster) ReleaseBMC(name string) { c.hsm(name, (*hsmLock).release) }
+func (c *Cluster) ReleaseBMC(name string) { c.changeHSMLock(name, (*hsmLock).endReservation) }
 
 // DisableBMC ends a reservation, and prevents new ones, like an emergency power off.
 func (c *Cluster) DisableBMC(name string) {
-	c.hsm(name, func(l *hsmLock) { l.release(); l.Disabled = true })
+	c.changeHSMLock(name, func(l *hsmLock) { l.endReservation(); l.Disabled = true })
 }
 
 // RepairBMC permits reservations again after [Cluster.DisableBMC].
-func (c *Cluster) RepairBMC(name string) { c.hsm(name, func(l *hsmLock) { l.Disabled = false }) }
+func (c *Cluster) RepairBMC(name string) {
+	c.changeHSMLock(name, func(l *hsmLock) { l.Disabled = false })
+}
 
 // UnlistBMC removes a node and its BMC from HSM.
 func (c *Cluster) UnlistBMC(node string) {
@@ -65,12 +69,12 @@ func (c *Cluster) UnlistBMC(node string) {
 	}
 }
 
-func (l *hsmLock) release() {
+func (l *hsmLock) endReservation() {
 	l.Reserved, l.deputyKey, l.Since, l.Until = false, "", time.Time{}, time.Time{}
 }
 
-// addLock adds a machine and its BMC to HSM.
-func (c *Cluster) addLock(m *Machine) {
+// addHSMLocks adds a machine and its BMC to HSM.
+func (c *Cluster) addHSMLocks(m *Machine) {
 	c.locks[m.bmcXName()], c.locks[m.node.XName] = &hsmLock{}, &hsmLock{}
 }
 
@@ -80,20 +84,20 @@ func (m *Machine) bmcXName() string {
 	return bmc
 }
 
-// componentOf returns the xname of a node's BMC. Other names are returned unchanged.
-func (c *Cluster) componentOf(name string) string {
+// bmcXNameOf returns the xname of a node's BMC. Other names are returned unchanged.
+func (c *Cluster) bmcXNameOf(name string) string {
 	if m := c.machines[name]; m != nil {
 		return m.bmcXName()
 	}
 	return name
 }
 
-// hsm changes the lock of a component. Unknown components are ignored.
-func (c *Cluster) hsm(name string, change func(*hsmLock)) {
+// changeHSMLock changes the lock of a component. Unknown components are ignored.
+func (c *Cluster) changeHSMLock(name string, change func(*hsmLock)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
-	if l := c.locks[c.componentOf(name)]; l != nil {
+	c.runDueTimers()
+	if l := c.locks[c.bmcXNameOf(name)]; l != nil {
 		change(l)
 		if !l.Locked && !l.Reserved {
 			l.By, l.Why = "", ""
@@ -105,14 +109,14 @@ func (c *Cluster) hsm(name string, change func(*hsmLock)) {
 // [HSMLocks]. Reservations with one of the deputy keys have Ours set.
 func (c *Cluster) ComponentLocks(ctx context.Context, xnames []string, keys ...string) (map[string]power.Lock, error) {
 	found := map[string]power.Lock{}
-	err := c.do(ctx, Call{Op: HSMLocks, Host: c.hostOfComponents(xnames)}, func(*Call) error {
+	err := c.runCall(ctx, Call{Op: HSMLocks, Host: c.hostOfComponents(xnames)}, func(*Call) error {
 		for _, xname := range xnames {
 			l := c.locks[xname]
 			if l == nil {
 				continue
 			}
 			if l.Reserved && !l.Until.IsZero() && !c.now().Before(l.Until) {
-				l.release()
+				l.endReservation()
 			}
 			lock := l.Lock
 			lock.Ours = lock.Reserved && slices.Contains(keys, l.deputyKey)
@@ -142,15 +146,15 @@ func (c *Cluster) hostOfComponents(xnames []string) string {
 
 // Locks returns the locks in HSM for a program with these deputy keys. Locks is safe for concurrent use. As in package csm, a
 // BMC counts as locked if the BMC or one of its nodes is locked. Unlike HSM, Locks tells who locked the BMC.
-func (c *Cluster) Locks(deputyKeys ...string) power.Locks { return locksFace{c, deputyKeys} }
+func (c *Cluster) Locks(deputyKeys ...string) power.Locks { return locksClient{c, deputyKeys} }
 
-type locksFace struct {
+type locksClient struct {
 	c    *Cluster
 	keys []string
 }
 
 // Locked implements [power.Locks].
-func (f locksFace) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+func (f locksClient) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if bmc.Name == "" {
 		return power.Lock{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Locks", bmc.String(), "HSM knows a BMC by its xname, and this one has no name")
 	}

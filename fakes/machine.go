@@ -33,50 +33,50 @@ type Machine struct {
 	node lifecycle.Node
 	uuid string
 
-	power      power.State
-	boot       power.Boot
-	up         bool          // the operating system answers
-	down       chan struct{} // closed when this boot ends
-	boots      int
-	bootID     string
-	generation int    // of the operating system: grows with each installation
-	key        string // public host key in authorized_keys form; "" until its first use
-	keyOf      int    // generation of key
-	image      string // metal.server of the last boot
-	cmdline    string
-	xname      string // content of /etc/cray/xname
-	finished   bool   // the boot has finished
-	pods       bool   // the pods that a drain leaves are running
-	kubelet    bool   // the kubelet runs, and its node is registered
-	kubelets   int    // counts its ends and beginnings, so that an older timer does nothing
-	files      map[string]*File
-	cephFiles  map[string]*File    // on volumes that have outlasted an installation, until the new system starts
-	changed    map[*File]time.Time // ctime of the files for which it differs from ModTime
-	images     map[string]bool     // of containers
-	packages   map[string]string   // installed packages: name -> NEVRA
-	rpmLocks   int                 // number of holders of the package database's lock
-	disks      []*Device
-	inactive   []inactiveVolume
-	noTable    []string        // disks of the running system whose partition table was erased
-	disabled   map[string]bool // services that were stopped and disabled
-	keys       []string        // the node's host keys, as set by KeepHostKeys
-	pid        int
-	printed    []byte // the last snapshot, and its cache key
-	printedFor string
-	wipes      map[string]*wipeProcess // wipes run by a shell, by run and boot
+	power         power.State
+	boot          power.Boot
+	up            bool          // the operating system answers
+	down          chan struct{} // closed when this boot ends
+	boots         int
+	bootID        string
+	generation    int    // of the operating system: grows with each installation
+	key           string // public host key in authorized_keys form; "" until its first use
+	keyGeneration int    // generation of key
+	image         string // metal.server of the last boot
+	cmdline       string
+	xname         string // content of /etc/cray/xname
+	bootFinished  bool   // the boot has finished
+	hasPods       bool   // the pods that a drain leaves are running
+	kubelet       bool   // the kubelet runs, and its node is registered
+	kubeletEpoch  int    // counts its ends and beginnings, so that an older timer does nothing
+	files         map[string]*File
+	cephFiles     map[string]*File    // on volumes that have outlasted an installation, until the new system starts
+	changed       map[*File]time.Time // ctime of the files for which it differs from ModTime
+	images        map[string]bool     // of containers
+	packages      map[string]string   // installed packages: name -> NEVRA
+	rpmLocks      int                 // number of holders of the package database's lock
+	disks         []*Device
+	inactive      []inactiveVolume
+	erasedTables  []string        // disks of the running system whose partition table was erased
+	disabled      map[string]bool // services that were stopped and disabled
+	knownHostKeys []string        // the node's host keys, as set by KeepHostKeys
+	pid           int
+	diskReport    []byte // the last snapshot, and its cache key
+	diskReportKey string
+	wipes         map[string]*wipeProcess // wipes run by a shell, by run and boot
 
-	outage                 outageWatch
+	outage                 outageTracker
 	ignoresShutdown        bool
 	servesDVS, servesISCSI bool
 	downSince              time.Time
 	neededKeys             string // of encryption: those that the master had before its reinstallation
 	loadedKeys             string // those that its API server has loaded
 
-	outside *Outside // hardware that replaces this machine; nil without Connect
+	hardware *Outside // hardware that replaces this machine; nil without Connect
 
-	unseen    power.State         // target state of a power command, until somebody reads this state
-	unseenBy  lifecycle.Execution // the step of that command
-	ambiguous bool                // the answer to a cycle or reset was lost, and the state was not read since
+	pendingPower   power.State         // target state of a power command, until somebody reads this state
+	pendingPowerBy lifecycle.Execution // the step of that command
+	powerReplyLost bool                // the answer to a cycle or reset was lost, and the state was not read since
 }
 
 func (c *Cluster) addMachine(n lifecycle.Node) {
@@ -86,16 +86,16 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	image := c.Release().firstImage(n.Role)
 	m.image = image.Server("")
 	m.generation = 1
-	m.keys = []string{m.authorizedKey()}
+	m.knownHostKeys = []string{m.authorizedKey()}
 	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m
 	params := fmt.Sprintf("console=tty0 ip=mgmt0:dhcp ip=hsn0:auto6 rd.luks metal.server=%s metal.no-wipe=1 root=live:LABEL=SQFSRAID "+
 		"rd.live.overlay=LABEL=ROOTRAID hostname=%s append nosplash quiet", m.image, n.Name)
 	c.bss.AddNode(n, params, image)
-	c.addComponent(m)
-	c.addLock(m)
-	c.addLogin(m)
-	m.start(params)
-	m.finish()
+	c.addCFSComponent(m)
+	c.addHSMLocks(m)
+	c.addBMCCredential(m)
+	m.startSystem(params)
+	m.finishBoot()
 }
 
 // Name returns the node's name.
@@ -105,7 +105,7 @@ func (m *Machine) Name() string { return m.node.Name }
 func (m *Machine) Generation() int {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
+	m.c.runDueTimers()
 	return m.generation
 }
 
@@ -113,7 +113,7 @@ func (m *Machine) Generation() int {
 func (m *Machine) BootID() string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
+	m.c.runDueTimers()
 	return m.bootID
 }
 
@@ -128,7 +128,7 @@ func (m *Machine) HostKey() ed25519.PrivateKey {
 func (m *Machine) Up() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
+	m.c.runDueTimers()
 	return m.up
 }
 
@@ -150,22 +150,22 @@ func (m *Machine) SetXName(xname string) {
 // losePower ends the boot at once.
 func (m *Machine) losePower() {
 	m.power = power.Off
-	m.stop()
+	m.stopSystem()
 }
 
-func (m *Machine) stop() {
+func (m *Machine) stopSystem() {
 	if m.up {
 		m.up, m.downSince = false, m.c.now()
 		close(m.down)
-		m.noteDown()
-		m.c.kube.stopped(m)
+		m.recordOutage()
+		m.c.kube.handleKubeletStop(m)
 		if m.node.Role == lifecycle.Master {
 			_ = m.c.etcd.Stop(m.node.Name)
 		}
 	}
 	m.boots++ // timers of the boot before must do nothing
 	m.stopPods()
-	m.endProjector()
+	m.stopProjector()
 }
 
 // powerOn starts a boot: first the firmware, then the boot script or the disk.
@@ -173,15 +173,15 @@ func (m *Machine) powerOn() {
 	m.power = power.On
 	m.boots++
 	boot := m.boots
-	m.c.schedule(m.c.layout.POST, func() {
+	m.c.scheduleAfter(m.c.layout.POST, func() {
 		if boot == m.boots {
-			m.load(boot)
+			m.runFirmware(boot)
 		}
 	})
 }
 
-// load simulates the firmware and iPXE.
-func (m *Machine) load(boot int) {
+// runFirmware simulates the firmware and iPXE.
+func (m *Machine) runFirmware(boot int) {
 	device := m.boot.Device
 	if !m.boot.Persistent {
 		m.boot = power.Boot{Device: power.DeviceNone}
@@ -191,9 +191,9 @@ func (m *Machine) load(boot int) {
 		m.cmdline = strings.Join(slices.DeleteFunc(strings.Fields(m.cmdline), isMetal), " ")
 	}
 	if device != power.PXE && m.hasSystem() {
-		if !m.c.isBroken(m.image) {
-			m.start(m.cmdline)
-			m.finish()
+		if !m.c.isImageUnbootable(m.image) {
+			m.startSystem(m.cmdline)
+			m.finishBoot()
 		}
 		return
 	}
@@ -206,7 +206,7 @@ func (m *Machine) runInitramfs(boot int) {
 	params, _ := m.c.bss.CommandLine(m.node.XName)
 	armed := cmdline.NoWipe(params) != "1"
 	if armed {
-		m.c.wipedAtBoot(m)
+		m.c.checkArmedBoot(m)
 		for _, d := range m.disks {
 			if d.Tran != "usb" {
 				d.Children, d.Signature, d.Label, d.Owner = nil, "", "", ""
@@ -216,38 +216,38 @@ func (m *Machine) runInitramfs(boot int) {
 		case lifecycle.Master:
 			_ = m.c.etcd.Erase(m.node.Name)
 		case lifecycle.Storage:
-			m.c.osdsDestroyed(m.node.Name)
+			m.c.checkDestroyedOSDs(m.node.Name)
 		}
 	}
-	for _, name := range m.noTable { // the kernel had the partitions until this boot
-		if d := m.device(name); d != nil {
+	for _, name := range m.erasedTables { // the kernel had the partitions until this boot
+		if d := m.findDevice(name); d != nil {
 			d.Children = nil
 		}
 	}
-	m.noTable = nil
+	m.erasedTables = nil
 	if !armed && !m.hasSystem() && strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
 		return // since CSM 1.5, the initramfs partitions only the disks of an armed node, and otherwise stops
 	}
 	if armed || !m.hasSystem() || cmdline.Value(params, "rd.live.overlay.reset") == "1" {
-		m.install(params)
+		m.installSystem(params)
 	}
-	if m.c.isBroken(m.image) || m.c.isBroken(cmdline.Value(params, "metal.server")) {
+	if m.c.isImageUnbootable(m.image) || m.c.isImageUnbootable(cmdline.Value(params, "metal.server")) {
 		return
 	}
-	m.c.schedule(m.c.layout.Boot/2, func() {
+	m.c.scheduleAfter(m.c.layout.Boot/2, func() {
 		if boot != m.boots {
 			return
 		}
 		first := m.files == nil
-		m.start(params)
+		m.startSystem(params)
 		if !m.runsCloudInit() {
-			m.finish()
+			m.finishBoot()
 			return
 		}
 		m.c.bss.RecordFetch(m.node.XName, "user-data")
-		m.c.schedule(m.c.layout.Boot-m.c.layout.Boot/2, func() {
+		m.c.scheduleAfter(m.c.layout.Boot-m.c.layout.Boot/2, func() {
 			if boot == m.boots {
-				m.retryUntil(func() bool { return !first || m.missingSource() == nil }, m.finish)
+				m.retryUntil(func() bool { return !first || m.findDownBootSource() == nil }, m.finishBoot)
 			}
 		})
 	})
@@ -266,13 +266,13 @@ func (m *Machine) hasSystem() bool {
 	return mirrors >= 3
 }
 
-// install simulates the installation by dracut-metal-mdsquash on empty disks.
-func (m *Machine) install(params string) {
+// installSystem simulates the installation by dracut-metal-mdsquash on empty disks.
+func (m *Machine) installSystem(params string) {
 	m.generation++
 	kept := m.listCephVolumes()
-	m.loseSystem()
+	m.clearSystemState()
 	m.image, m.cephFiles = cmdline.Value(params, "metal.server"), kept
-	m.disableComponent()
+	m.disableCFSComponent()
 	m.layOutDisks()
 	m.layOutVolumes()
 }
@@ -280,7 +280,7 @@ func (m *Machine) install(params string) {
 // listCephVolumes returns the files on the volumes of a storage node, if these exist. cloud-init does
 // not format a volume that has the wanted label (cc_disk_setup.py, "skipping formating").
 func (m *Machine) listCephVolumes() map[string]*File {
-	if d := m.device("/dev/md127"); m.node.Role != lifecycle.Storage || d == nil || len(d.Children) == 0 {
+	if d := m.findDevice("/dev/md127"); m.node.Role != lifecycle.Storage || d == nil || len(d.Children) == 0 {
 		return nil
 	}
 	if m.files == nil { // the last installation never started
@@ -293,66 +293,66 @@ func (m *Machine) listCephVolumes() map[string]*File {
 	return kept
 }
 
-// loseSystem drops all state that the system disks hold.
-func (m *Machine) loseSystem() {
+// clearSystemState drops all state that the system disks hold.
+func (m *Machine) clearSystemState() {
 	m.neededKeys = cmp.Or(m.encryptionKeys(), m.neededKeys)
 	m.files, m.images, m.packages = nil, nil, nil
 	m.inactive, m.disabled, m.cephFiles = nil, nil, nil
 	if m.node.Role == lifecycle.Storage {
-		m.c.setCeph(m.node.Name, false)
+		m.c.setCephRunning(m.node.Name, false)
 	}
 }
 
-// start simulates the start of the operating system.
-func (m *Machine) start(params string) {
+// startSystem simulates the start of the operating system.
+func (m *Machine) startSystem(params string) {
 	m.up = true
-	m.finished = false
+	m.bootFinished = false
 	m.down = make(chan struct{})
 	m.cmdline = params
 	m.bootID = stableid.UUID("boot", m.node.Name, m.generation, m.boots)
 	if m.files == nil {
 		m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
-		m.write("/etc/cray/xname", m.xname+"\n", 0o644)
-		m.write("/etc/hostname", m.node.Name+"\n", 0o644)
+		m.putFile("/etc/cray/xname", m.xname+"\n", 0o644)
+		m.putFile("/etc/hostname", m.node.Name+"\n", 0o644)
 		maps.Copy(m.files, m.cephFiles)
-		m.masterFiles()
+		m.writeMasterFiles()
 		m.replaceEtcdMember()
-		m.storageFiles()
-		m.serviceFiles()
-		m.write("/root/.ssh/authorized_keys", fmt.Sprintf("ssh-ed25519 AAAA-of-generation-%d root\n", m.generation), 0o600)
+		m.writeCephFiles()
+		m.writeServiceFiles()
+		m.putFile("/root/.ssh/authorized_keys", fmt.Sprintf("ssh-ed25519 AAAA-of-generation-%d root\n", m.generation), 0o600)
 		if m.generation == 1 {
-			m.write("/root/.ssh/id_rsa", "private key of "+m.node.Name+"\n", 0o600)
-			m.write("/root/.ssh/id_rsa.pub", "ssh-rsa AAAA root@"+m.node.Name+"\n", 0o644)
-			m.write("/root/.ssh/authorized_keys", "ssh-ed25519 AAAA-of-the-operators ops\n", 0o600)
+			m.putFile("/root/.ssh/id_rsa", "private key of "+m.node.Name+"\n", 0o600)
+			m.putFile("/root/.ssh/id_rsa.pub", "ssh-rsa AAAA root@"+m.node.Name+"\n", 0o644)
+			m.putFile("/root/.ssh/authorized_keys", "ssh-ed25519 AAAA-of-the-operators ops\n", 0o600)
 		}
 	}
 	for name := range m.files { // files in memory are lost
-		if under("/run", name) {
+		if isUnder("/run", name) {
 			delete(m.files, name)
 		}
 	}
-	m.dir("/run", 0o755)
-	m.dir("/tmp", 0o777|fs.ModeSticky)
+	m.mkdirAll("/run", 0o755)
+	m.mkdirAll("/tmp", 0o777|fs.ModeSticky)
 	m.startEtcd()
 	m.startCloudInit()
 	m.loadedKeys = m.encryptionKeys()
 }
 
-// finish simulates the end of a boot.
-func (m *Machine) finish() {
-	m.finished, m.pods = true, m.inKubernetes()
+// finishBoot simulates the end of a boot.
+func (m *Machine) finishBoot() {
+	m.bootFinished, m.hasPods = true, m.isKubernetesNode()
 	m.finishCloudInit()
 	if m.c.kube != nil {
-		m.joinAsMaster(func() { m.c.kube.booted(m) })
+		m.joinAsMaster(func() { m.c.kube.handleMachineBoot(m) })
 	}
-	if !m.inKubernetes() {
-		m.noteBack()
+	if !m.isKubernetesNode() {
+		m.clearOutage()
 	}
-	m.reportState()
+	m.reportCFSState()
 	m.startProjector()
 }
 
-func (m *Machine) dir(name string, mode fs.FileMode) {
+func (m *Machine) mkdirAll(name string, mode fs.FileMode) {
 	for d := name; d != "/" && d != "."; d = path.Dir(d) {
 		if _, ok := m.files[d]; !ok {
 			m.files[d] = &File{Mode: fs.ModeDir | mode.Perm() | mode&fs.ModeSticky, ModTime: m.c.now()}
@@ -360,8 +360,8 @@ func (m *Machine) dir(name string, mode fs.FileMode) {
 	}
 }
 
-func (m *Machine) write(name, data string, mode fs.FileMode) {
-	m.dir(path.Dir(name), 0o755)
+func (m *Machine) putFile(name, data string, mode fs.FileMode) {
+	m.mkdirAll(path.Dir(name), 0o755)
 	m.files[name] = &File{Mode: mode, Data: []byte(data), ModTime: m.c.now()}
 }
 
@@ -381,14 +381,14 @@ func (m *Machine) readFile(name string) ([]byte, error) {
 	case "/sys/class/dmi/id/product_uuid":
 		return []byte(m.uuid + "\n"), nil
 	case "/proc/mounts":
-		return m.mounts(), nil
+		return m.formatMounts(), nil
 	}
 	if disk, ok := strings.CutSuffix(name, "/device/transport"); ok { // below /sys/class/block
-		if d := m.device("/dev/" + path.Base(disk)); d != nil && d.Transport != "" {
+		if d := m.findDevice("/dev/" + path.Base(disk)); d != nil && d.Transport != "" {
 			return []byte(d.Transport + "\n"), nil
 		}
 	}
-	f, err := m.stat(name)
+	f, err := m.statFile(name)
 	if err != nil {
 		return nil, err
 	}
@@ -408,13 +408,13 @@ func (m *Machine) Stat(name string) (File, error) {
 	case "/":
 		return File{Mode: fs.ModeDir | 0o755}, nil
 	}
-	if m.device(name) != nil {
+	if m.findDevice(name) != nil {
 		return File{Mode: fs.ModeDevice | 0o660}, nil
 	}
-	if m.gossFile(name) {
+	if m.isGossSuiteFile(name) {
 		return File{Mode: 0o644}, nil
 	}
-	f, err := m.stat(name)
+	f, err := m.statFile(name)
 	if err != nil {
 		return File{}, err
 	}
@@ -432,7 +432,7 @@ func (m *Machine) Lstat(name string) (File, error) {
 	return *f, nil
 }
 
-func (m *Machine) stat(name string) (*File, error) {
+func (m *Machine) statFile(name string) (*File, error) {
 	name = path.Clean(name)
 	for range 8 {
 		f, ok := m.files[name]
@@ -456,7 +456,7 @@ func (m *Machine) WriteFile(name string, f File) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	name = path.Clean(name)
-	if dir, err := m.stat(path.Dir(name)); path.Dir(name) != "/" && (err != nil || !dir.Mode.IsDir()) {
+	if dir, err := m.statFile(path.Dir(name)); path.Dir(name) != "/" && (err != nil || !dir.Mode.IsDir()) {
 		return &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
 	f.Data = slices.Clone(f.Data)
@@ -469,10 +469,10 @@ func (m *Machine) WriteFile(name string, f File) error {
 func (m *Machine) Mkdir(name string, mode fs.FileMode) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.mkdir(name, mode)
+	return m.makeDir(name, mode)
 }
 
-func (m *Machine) mkdir(name string, mode fs.FileMode) error {
+func (m *Machine) makeDir(name string, mode fs.FileMode) error {
 	name = path.Clean(name)
 	if _, ok := m.files[name]; ok {
 		return &fs.PathError{Op: "mkdir", Path: name, Err: fs.ErrExist}
@@ -493,7 +493,7 @@ func (m *Machine) Remove(name string) error {
 		return &fs.PathError{Op: "remove", Path: name, Err: fs.ErrNotExist}
 	}
 	for other := range m.files {
-		if other != name && under(name, other) {
+		if other != name && isUnder(name, other) {
 			return &fs.PathError{Op: "remove", Path: name, Err: fmt.Errorf("directory not empty")}
 		}
 	}
@@ -514,7 +514,7 @@ func (m *Machine) Files(dir string) []string {
 func (m *Machine) filesUnder(dir string) []string {
 	var names []string
 	for name := range m.files {
-		if under(dir, name) {
+		if isUnder(dir, name) {
 			names = append(names, name)
 		}
 	}
@@ -537,8 +537,8 @@ func (m *Machine) AuthorizedKey() string {
 
 // authorizedKey caches the key, because generating one is slow.
 func (m *Machine) authorizedKey() string {
-	if m.keyOf != m.generation {
-		m.key, m.keyOf = stableid.AuthorizedKey(stableid.HostKey(m.node.Name, m.generation)), m.generation
+	if m.keyGeneration != m.generation {
+		m.key, m.keyGeneration = stableid.AuthorizedKey(stableid.HostKey(m.node.Name, m.generation)), m.generation
 	}
 	return m.key
 }

@@ -17,7 +17,7 @@ import (
 func (c *Cluster) Reached(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.reached(name)
+	return c.machineAtAddress(name)
 }
 
 // NextPID returns the process ID for a new process.
@@ -40,10 +40,10 @@ func (m *Machine) setService(unit string, on bool) {
 		m.disabled = map[string]bool{}
 	}
 	m.disabled[unit] = !on
-	m.pods = m.pods || on && unit == "kubelet.service"
+	m.hasPods = m.hasPods || on && unit == "kubelet.service"
 	if unit == cephTarget {
-		_, err := m.stat(cephConfig) // Ceph does not start without its files
-		m.c.setCeph(m.node.Name, on && err == nil)
+		_, err := m.statFile(cephConfig) // Ceph does not start without its files
+		m.c.setCephRunning(m.node.Name, on && err == nil)
 	}
 	switch {
 	case unit != etcdUnit || m.node.Role != lifecycle.Master:
@@ -61,8 +61,8 @@ func (m *Machine) ServiceEnabled(unit string) bool {
 	return !m.disabled[unit]
 }
 
-// mounts returns the lines of /proc/mounts for disks.
-func (m *Machine) mounts() []byte {
+// formatMounts returns the lines of /proc/mounts for disks.
+func (m *Machine) formatMounts() []byte {
 	var out []byte
 	seen := map[string]bool{}
 	line := func(source, at, kind, options string) {
@@ -71,7 +71,7 @@ func (m *Machine) mounts() []byte {
 			out = fmt.Appendf(out, "%s %s %s %s 0 0\n", source, at, kind, options)
 		}
 	}
-	for _, d := range m.list("") {
+	for _, d := range m.listDevices("") {
 		line(d.Name, d.Mount, d.Signature, "rw,relatime")
 		line(d.Name, d.Bind, d.Signature, "rw,relatime")
 		line(path.Base(d.Overlay)+"_overlayfs", d.Overlay, "overlay",
@@ -80,8 +80,8 @@ func (m *Machine) mounts() []byte {
 	return out
 }
 
-// resolve follows symbolic links at the end of the path. The resulting path may not exist.
-func (m *Machine) resolve(name string) string {
+// resolveSymlinks follows symbolic links at the end of the path. The resulting path may not exist.
+func (m *Machine) resolveSymlinks(name string) string {
 	name = path.Clean(name)
 	for range 8 {
 		f, ok := m.files[name]
@@ -97,8 +97,8 @@ func (m *Machine) resolve(name string) string {
 	return name
 }
 
-// parent returns the error of open(2) if the parent of name is missing or not a directory.
-func (m *Machine) parent(op, name string) error {
+// checkParentDir returns the error of open(2) if the parent of name is missing or not a directory.
+func (m *Machine) checkParentDir(op, name string) error {
 	dir := path.Dir(name)
 	if m.files == nil { // no system is installed
 		return &fs.PathError{Op: op, Path: name, Err: syscall.EIO}
@@ -106,7 +106,7 @@ func (m *Machine) parent(op, name string) error {
 	if dir == "/" {
 		return nil
 	}
-	f, err := m.stat(dir)
+	f, err := m.statFile(dir)
 	switch {
 	case err != nil:
 		return &fs.PathError{Op: op, Path: name, Err: syscall.ENOENT}
@@ -121,15 +121,15 @@ func (m *Machine) parent(op, name string) error {
 func (m *Machine) Create(name string, mode fs.FileMode, truncate bool) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	name = m.resolve(name)
-	if err := m.parent("open", name); err != nil {
+	name = m.resolveSymlinks(name)
+	if err := m.checkParentDir("open", name); err != nil {
 		return err
 	}
 	f, ok := m.files[name]
 	switch {
 	case name == "/" || ok && f.Mode.IsDir():
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
-	case m.device(name) != nil || under("/proc", name) || under("/sys", name):
+	case m.findDevice(name) != nil || isUnder("/proc", name) || isUnder("/sys", name):
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EACCES}
 	case !ok:
 		m.files[name] = &File{Mode: mode.Perm(), ModTime: m.c.now()}
@@ -143,7 +143,7 @@ func (m *Machine) Create(name string, mode fs.FileMode, truncate bool) error {
 func (m *Machine) Append(name string, data []byte) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	f, ok := m.files[m.resolve(name)]
+	f, ok := m.files[m.resolveSymlinks(name)]
 	if !ok || !f.Mode.IsRegular() {
 		return &fs.PathError{Op: "write", Path: name, Err: syscall.EBADF}
 	}
@@ -164,7 +164,7 @@ func (m *Machine) Put(name string, f File) error {
 	if m.files == nil { // no system is installed
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EIO}
 	}
-	m.dir(path.Dir(name), 0o755)
+	m.mkdirAll(path.Dir(name), 0o755)
 	m.changed[&f] = m.c.now()
 	m.files[name] = &f
 	return nil
@@ -179,13 +179,13 @@ func (m *Machine) Rename(from, to string) error {
 	if !ok {
 		return &fs.PathError{Op: "rename", Path: from, Err: syscall.ENOENT}
 	}
-	if err := m.parent("rename", to); err != nil {
+	if err := m.checkParentDir("rename", to); err != nil {
 		return err
 	}
 	if old, ok := m.files[to]; ok && old.Mode.IsDir() && (!f.Mode.IsDir() || len(m.filesUnder(to)) > 1) {
 		return &fs.PathError{Op: "rename", Path: to, Err: syscall.EEXIST}
 	}
-	if from != to && under(from, to) {
+	if from != to && isUnder(from, to) {
 		return &fs.PathError{Op: "rename", Path: to, Err: errors.New("cannot move a directory into itself")}
 	}
 	for _, name := range m.filesUnder(from) {

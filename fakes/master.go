@@ -26,13 +26,13 @@ const (
 // Etcd returns the etcd cluster of the masters. A member runs while its node is up, and loses its data with the node's disk.
 // After an installation, a master must first join etcd as a new member. Before [CSM16], an administrator or a program
 // has to add that member. Only then does the master join Kubernetes.
-func (c *Cluster) Etcd() etcd.Cluster { return etcdFace{c} }
+func (c *Cluster) Etcd() etcd.Cluster { return etcdClient{c} }
 
-type etcdFace struct{ c *Cluster }
+type etcdClient struct{ c *Cluster }
 
 // Members implements [etcd.Cluster].
-func (f etcdFace) Members(ctx context.Context) (members []etcd.Member, err error) {
-	err = f.c.do(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
+func (f etcdClient) Members(ctx context.Context) (members []etcd.Member, err error) {
+	err = f.c.runCall(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
 		members, err = f.c.etcd.Members(ctx)
 		return err
 	})
@@ -40,9 +40,9 @@ func (f etcdFace) Members(ctx context.Context) (members []etcd.Member, err error
 }
 
 // Add implements [etcd.Cluster].
-func (f etcdFace) Add(ctx context.Context, peer string) (m etcd.Member, err error) {
-	host := f.c.nodeOf(func(m etcd.Member) bool { return m.Peer == peer })
-	err = f.c.do(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true}, func(*Call) error {
+func (f etcdClient) Add(ctx context.Context, peer string) (m etcd.Member, err error) {
+	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.Peer == peer })
+	err = f.c.runCall(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true}, func(*Call) error {
 		m, err = f.c.etcd.Add(ctx, peer)
 		return err
 	})
@@ -50,24 +50,24 @@ func (f etcdFace) Add(ctx context.Context, peer string) (m etcd.Member, err erro
 }
 
 // Remove implements [etcd.Cluster].
-func (f etcdFace) Remove(ctx context.Context, id uint64) error {
-	host := f.c.nodeOf(func(m etcd.Member) bool { return m.ID == id })
-	return f.c.do(ctx, Call{Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true}, func(*Call) error {
+func (f etcdClient) Remove(ctx context.Context, id uint64) error {
+	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.ID == id })
+	return f.c.runCall(ctx, Call{Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true}, func(*Call) error {
 		return f.c.etcd.Remove(ctx, id)
 	})
 }
 
 // Snapshot implements [etcd.Cluster].
-func (f etcdFace) Snapshot(ctx context.Context, w io.Writer) error {
-	return f.c.do(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error { return f.c.etcd.Snapshot(ctx, w) })
+func (f etcdClient) Snapshot(ctx context.Context, w io.Writer) error {
+	return f.c.runCall(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error { return f.c.etcd.Snapshot(ctx, w) })
 }
 
-// newEtcd creates a cluster with a member for each master, at its address in BSS.
-func (c *Cluster) newEtcd() {
+// initEtcd creates a cluster with a member for each master, at its address in BSS.
+func (c *Cluster) initEtcd() {
 	global, _ := c.bss.BootData(bss.Global)
 	records, _ := global.CloudInit.MetaData["host_records"].([]any)
 	var members []etcd.Member
-	for _, m := range c.sorted() {
+	for _, m := range c.sortedMachines() {
 		if m.node.Role != lifecycle.Master {
 			continue
 		}
@@ -80,26 +80,26 @@ func (c *Cluster) newEtcd() {
 		}
 	}
 	if c.etcd == nil || len(members) > 0 {
-		c.etcd, c.peers = memetcd.New(members...), members
+		c.etcd, c.initialEtcdMembers = memetcd.New(members...), members
 	}
 }
 
-// nodeOf returns the node whose current or initial member matches.
-func (c *Cluster) nodeOf(match func(etcd.Member) bool) string {
+// nodeOfEtcdMember returns the node whose current or initial member matches.
+func (c *Cluster) nodeOfEtcdMember(match func(etcd.Member) bool) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.etcd.Peek()
 	if i := slices.IndexFunc(now, match); i >= 0 {
 		match = func(m etcd.Member) bool { return m.Peer == now[i].Peer }
 	}
-	if i := slices.IndexFunc(c.peers, match); i >= 0 {
-		return c.peers[i].Name
+	if i := slices.IndexFunc(c.initialEtcdMembers, match); i >= 0 {
+		return c.initialEtcdMembers[i].Name
 	}
 	return ""
 }
 
-// installGlobal writes the global BSS data of an installation: the first master, and the masters' addresses.
-func (c *Cluster) installGlobal(nodes []lifecycle.Node) {
+// seedGlobalBootData writes the global BSS data of an installation: the first master, and the masters' addresses.
+func (c *Cluster) seedGlobalBootData(nodes []lifecycle.Node) {
 	var records []any
 	first := ""
 	for i, n := range nodes {
@@ -127,27 +127,27 @@ const (
 	promoteScript = "/usr/share/doc/csm/upgrade/scripts/k8s/promote-initial-master.sh"
 )
 
-// masterFiles writes the files of a newly installed master.
-func (m *Machine) masterFiles() {
+// writeMasterFiles writes the files of a newly installed master.
+func (m *Machine) writeMasterFiles() {
 	if m.node.Role != lifecycle.Master {
 		return
 	}
-	m.write("/etc/systemd/system/"+etcdUnit, "[Service]\nExecStart=/usr/bin/etcd --name "+m.node.Name+" --initial-cluster-state new\n", 0o644)
-	m.write(apiManifest, "spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n", 0o600)
+	m.putFile("/etc/systemd/system/"+etcdUnit, "[Service]\nExecStart=/usr/bin/etcd --name "+m.node.Name+" --initial-cluster-state new\n", 0o644)
+	m.putFile(apiManifest, "spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n", 0o600)
 	m.writeCSMScript(csmScripts[0])
 	if m.node.Name == "ncn-m001" && m.generation == 1 {
-		m.write(DocsRPM, string(RPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
-		m.docsFiles()
+		m.putFile(DocsRPM, string(RPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
+		m.writeDocsFiles()
 	}
-	m.dir(etcdData, 0o700)
+	m.mkdirAll(etcdData, 0o700)
 	if m.node.Name == "ncn-m001" && m.generation == 1 {
-		m.write("/etc/sysconfig/network/ifcfg-lan0", "IPADDR='172.30.52.184/20'\n", 0o600)
+		m.putFile("/etc/sysconfig/network/ifcfg-lan0", "IPADDR='172.30.52.184/20'\n", 0o600)
 	}
 }
 
-// docsFiles writes the scripts of the package docs-csm.
-func (m *Machine) docsFiles() {
-	m.write(promoteScript, `dir=/etc/cray/kubernetes
+// writeDocsFiles writes the scripts of the package docs-csm.
+func (m *Machine) writeDocsFiles() {
+	m.putFile(promoteScript, `dir=/etc/cray/kubernetes
 mkdir -p "$dir"
 token=$(cat "$dir/token" 2>/dev/null)i
 printf '%s\n' "$token" >"$dir/token"
@@ -161,7 +161,7 @@ printf 'kubeadm join --token %s --control-plane\n' "$token" >"$dir/join-command-
 }
 
 func (m *Machine) writeCSMScript(script string) {
-	m.write(script, "mkdir -p /var/log/csm\nprintf 'ran\\n' >/var/log/csm/"+path.Base(script)+"\n", 0o755)
+	m.putFile(script, "mkdir -p /var/log/csm\nprintf 'ran\\n' >/var/log/csm/"+path.Base(script)+"\n", 0o755)
 }
 
 // csmScripts are the scripts that run after an upgrade. Each writes a file of its name in /var/log/csm.
@@ -171,11 +171,11 @@ var csmScripts = []string{
 	"/usr/share/doc/csm/upgrade/scripts/k8s/upgrade_control_plane.sh",
 }
 
-// csmScript simulates csm-script.sh.
-func (m *Machine) csmScript(places []string, stderr io.Writer) error {
+// runCSMScript simulates csm-script.sh.
+func (m *Machine) runCSMScript(places []string, stderr io.Writer) error {
 	for _, script := range places {
-		if _, err := m.stat(script); err == nil {
-			m.write("/var/log/csm/"+path.Base(script), "ran\n", 0o644)
+		if _, err := m.statFile(script); err == nil {
+			m.putFile("/var/log/csm/"+path.Base(script), "ran\n", 0o644)
 			return nil
 		}
 	}
@@ -183,40 +183,40 @@ func (m *Machine) csmScript(places []string, stderr io.Writer) error {
 	return &exitError{66}
 }
 
-// promote simulates promote.sh.
-func (m *Machine) promote(stderr io.Writer) error {
-	if _, err := m.stat(promoteScript); err != nil {
+// promoteFirstMaster simulates promote.sh.
+func (m *Machine) promoteFirstMaster(stderr io.Writer) error {
+	if _, err := m.statFile(promoteScript); err != nil {
 		fmt.Fprintln(stderr, "promote-initial-master.sh is not installed: install the package docs-csm")
 		return &exitError{66}
 	}
 	old, _ := m.readFile("/etc/cray/kubernetes/token")
 	token := strings.TrimSpace(string(old)) + "i"
-	m.write("/etc/cray/kubernetes/token", token+"\n", 0o644)
-	m.write("/etc/cray/kubernetes/certificate-key", "key-of-"+token+"\n", 0o644)
-	m.write(tokenFile, "kubeadm join --token "+token+"\n", 0o644)
-	m.write(tokenFile+"-control-plane", "kubeadm join --token "+token+" --control-plane\n", 0o644)
+	m.putFile("/etc/cray/kubernetes/token", token+"\n", 0o644)
+	m.putFile("/etc/cray/kubernetes/certificate-key", "key-of-"+token+"\n", 0o644)
+	m.putFile(tokenFile, "kubeadm join --token "+token+"\n", 0o644)
+	m.putFile(tokenFile+"-control-plane", "kubeadm join --token "+token+" --control-plane\n", 0o644)
 	return nil
 }
 
-// apiAudiences simulates api-audiences.sh.
-func (m *Machine) apiAudiences() {
+// addAPIAudiences simulates api-audiences.sh.
+func (m *Machine) addAPIAudiences() {
 	const argument = "    - --api-audiences=api,istio-ca\n"
 	if text, err := m.readFile(apiManifest); err == nil && !strings.Contains(string(text), argument) {
-		m.write(apiManifest, string(text)+argument, 0o600)
+		m.putFile(apiManifest, string(text)+argument, 0o600)
 	}
 }
 
-// etcdRestart simulates etcd-restart.sh.
-func (m *Machine) etcdRestart(args []string, stderr io.Writer) error {
+// restartEtcdWithoutData simulates etcd-restart.sh.
+func (m *Machine) restartEtcdWithoutData(args []string, stderr io.Writer) error {
 	if !slices.Equal(args[:3], []string{m.xname, m.uuid, m.bootID}) {
 		fmt.Fprintln(stderr, "this is another machine, or another boot, than the plan is for")
 		return &exitError{65}
 	}
 	m.setService(etcdUnit, false)
 	mark := "/run/lifecycle/etcd/" + args[3]
-	if _, err := m.stat(mark); err != nil {
+	if _, err := m.statFile(mark); err != nil {
 		_ = m.c.etcd.Erase(m.node.Name)
-		m.dir(mark, 0o755)
+		m.mkdirAll(mark, 0o755)
 	}
 	m.setService(etcdUnit, true)
 	return nil
@@ -241,15 +241,15 @@ func (m *Machine) joinAsMaster(then func()) {
 		return
 	}
 	boot := m.boots
-	m.c.schedule(m.c.paced(10*time.Second), func() {
+	m.c.scheduleAfter(m.c.scaleByPace(10*time.Second), func() {
 		if boot == m.boots {
 			m.joinAsMaster(then)
 		}
 	})
 }
 
-// judgeMaster checks that a run may take a master out of service.
-func (c *Cluster) judgeMaster(m *Machine, what string) {
+// checkMasterMayStop checks that a run may take a master out of service.
+func (c *Cluster) checkMasterMayStop(m *Machine, what string) {
 	if m.node.Role != lifecycle.Master {
 		return
 	}
@@ -257,7 +257,7 @@ func (c *Cluster) judgeMaster(m *Machine, what string) {
 	params, _ := c.bss.CommandLine(m.node.XName)
 	installs := what == "is erased" || cmdline.NoWipe(params) != "1"
 	if global, ok := c.bss.BootData(bss.Global); ok && installs && global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
-		c.breach("I1", "%s %s, which is the first master", m.node.Name, what)
+		c.addViolation("I1", "%s %s, which is the first master", m.node.Name, what)
 	}
 	var out []string
 	members, votes := c.etcd.Peek(), false
@@ -270,9 +270,9 @@ func (c *Cluster) judgeMaster(m *Machine, what string) {
 		}
 	}
 	if votes && len(members) > 1 && etcd.Tolerance(members) < 0 {
-		c.breach("I1", "the master %s %s, and etcd loses its quorum: %s is out", m.node.Name, what, strings.Join(out, ", "))
+		c.addViolation("I1", "the master %s %s, and etcd loses its quorum: %s is out", m.node.Name, what, strings.Join(out, ", "))
 	}
 	if votes && what == "is erased" {
-		c.breach("I1", "the master %s is erased while it is a member of etcd", m.node.Name)
+		c.addViolation("I1", "the master %s is erased while it is a member of etcd", m.node.Name)
 	}
 }

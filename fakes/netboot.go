@@ -38,7 +38,7 @@ func defaultBootImages() map[string]string {
 func (c *Cluster) AddBootImage(image, name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	c.bootImages[image] = name
 }
 
@@ -46,7 +46,7 @@ func (c *Cluster) AddBootImage(image, name string) {
 func (c *Cluster) RemoveBootImage(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	delete(c.bootImages, image)
 }
 
@@ -55,18 +55,18 @@ func (c *Cluster) RemoveBootImage(image string) {
 func (c *Cluster) BreakBootImage(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	c.unbootable = append(c.unbootable, image)
 }
 
-// isBroken reports whether the image that an address names is unbootable.
-func (c *Cluster) isBroken(url string) bool {
+// isImageUnbootable reports whether the image that an address names is unbootable.
+func (c *Cluster) isImageUnbootable(url string) bool {
 	return len(c.unbootable) > 0 && slices.Contains(c.unbootable, imageInURL.FindString(url))
 }
 
 // ImageName returns the name of an image in IMS.
 func (c *Cluster) ImageName(ctx context.Context, id string) (name string, err error) {
-	err = c.do(ctx, Call{Op: IMSRead}, func(*Call) error {
+	err = c.runCall(ctx, Call{Op: IMSRead}, func(*Call) error {
 		var ok bool
 		if name, ok = c.bootImages["boot-images/"+id]; !ok {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.IMS", "", "there is no image %s", id)
@@ -129,9 +129,9 @@ func (m *Machine) canLoadImage() bool {
 	return m.c.servesS3(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(cmdline.Value(params, "metal.server")))
 }
 
-// missingSource returns a node that is down, and from which the machine's first boot copies files
+// findDownBootSource returns a node that is down, and from which the machine's first boot copies files
 // (node-images, kubernetes-cloudinit.sh). A real node waits only 10 minutes for ncn-s001.
-func (m *Machine) missingSource() *Machine {
+func (m *Machine) findDownBootSource() *Machine {
 	global, _ := m.c.bss.BootData(bss.Global)
 	first, _ := global.CloudInit.MetaData["first-master-hostname"].(string)
 	for _, name := range []string{first, "ncn-s001"} {
@@ -149,15 +149,15 @@ func (m *Machine) retryUntil(ready func() bool, then func()) {
 		return
 	}
 	boot := m.boots
-	m.c.schedule(m.c.paced(30*time.Second), func() {
+	m.c.scheduleAfter(m.c.scaleByPace(30*time.Second), func() {
 		if boot == m.boots {
 			m.retryUntil(ready, then)
 		}
 	})
 }
 
-// judgeReturn checks I16 at the first write of a wipe.
-func (c *Cluster) judgeReturn(m *Machine, plan *lifecycle.PlanRecord) {
+// checkCanBootAgain checks I16 at the first write of a wipe.
+func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
 	name := m.node.Name
 	params, _ := c.bss.CommandLine(m.node.XName)
 	image := cmdline.Value(params, "metal.server")
@@ -168,16 +168,16 @@ func (c *Cluster) judgeReturn(m *Machine, plan *lifecycle.PlanRecord) {
 		image = args.Image.Server("")
 	}
 	if !c.hasBootImage(image) {
-		c.breach("I16", "%s is erased, and its image %s does not exist", name, image)
+		c.addViolation("I16", "%s is erased, and its image %s does not exist", name, image)
 	}
 	if !c.servesS3(m) {
-		c.breach("I16", "%s is erased, and no other node serves the S3 address", name)
+		c.addViolation("I16", "%s is erased, and no other node serves the S3 address", name)
 	}
 	// A source that has just failed may have been up at the last check.
-	if source := m.missingSource(); source != nil && c.now().Sub(source.downSince) > time.Minute {
-		c.breach("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
+	if source := m.findDownBootSource(); source != nil && c.now().Sub(source.downSince) > time.Minute {
+		c.addViolation("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
 	}
-	if !slices.ContainsFunc(c.record, func(call Call) bool { return call.Op == PowerSetBoot && call.Host == name }) {
-		c.breach("I16", "%s is erased, and its BMC has never accepted a boot override", name)
+	if !slices.ContainsFunc(c.writeCalls, func(call Call) bool { return call.Op == PowerSetBoot && call.Host == name }) {
+		c.addViolation("I16", "%s is erased, and its BMC has never accepted a boot override", name)
 	}
 }

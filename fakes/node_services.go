@@ -26,33 +26,33 @@ const (
 	virtualAddress = "10.252.1.3/17 dev bond0.nmn0"
 )
 
-// serviceFiles writes the files of a new system. Only the creation of the cluster sets up the
+// writeServiceFiles writes the files of a new system. Only the creation of the cluster sets up the
 // services of storage nodes (docs-csm, ceph-services-stage2.sh).
-func (m *Machine) serviceFiles() {
+func (m *Machine) writeServiceFiles() {
 	const kubeconfig = "kind: Config\nusers: [{name: kubernetes-admin}]\n"
 	switch m.node.Role {
 	case lifecycle.Master:
-		m.write(adminConf, kubeconfig, 0o600)
-		m.write(spireScript, "fake-spire-join\n", 0o755)
+		m.putFile(adminConf, kubeconfig, 0o600)
+		m.putFile(spireScript, "fake-spire-join\n", 0o755)
 		if strings.Contains(m.image, "/boot-images/") {
-			m.write(encryptionDir+"default.yaml", "resources: [{resources: [secrets], providers: [{identity: {}}]}]\n", 0o400)
+			m.putFile(encryptionDir+"default.yaml", "resources: [{resources: [secrets], providers: [{identity: {}}]}]\n", 0o400)
 			m.files[encryptionDir+"current.yaml"] = &File{Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.c.now()}
 		}
 	case lifecycle.Storage:
-		m.write(hostKeyFile, m.authorizedKey()+"\n", 0o644)
+		m.putFile(hostKeyFile, m.authorizedKey()+"\n", 0o644)
 		if m.c.Release() >= CSM16 && strings.Contains(m.image, "/boot-images/") { // metal-provision, node_images_ncn_metal
-			m.write(cleanupScript, "echo 'Nothing to remove.'\nexit 1\n", 0o755)
+			m.putFile(cleanupScript, "echo 'Nothing to remove.'\nexit 1\n", 0o755)
 		}
-		m.write("/srv/cray/scripts/metal/generate_haproxy_cfg.sh", "echo "+haproxyBackend+"\n", 0o755)
-		m.write("/srv/cray/scripts/metal/generate_keepalived_conf.sh", "echo "+virtualAddress+"\n", 0o755)
+		m.putFile("/srv/cray/scripts/metal/generate_haproxy_cfg.sh", "echo "+haproxyBackend+"\n", 0o755)
+		m.putFile("/srv/cray/scripts/metal/generate_keepalived_conf.sh", "echo "+virtualAddress+"\n", 0o755)
 		if m.generation == 1 {
-			m.write(adminConf, kubeconfig, 0o600)
+			m.putFile(adminConf, kubeconfig, 0o600)
 			m.setUpBalancer()
 			return
 		}
-		m.write(haproxyProfile, "profile haproxy {\n  network inet6,\n}\n", 0o644)
-		m.write(haproxyConf, "", 0o644)
-		m.write(keepalivedConf, "", 0o644)
+		m.putFile(haproxyProfile, "profile haproxy {\n  network inet6,\n}\n", 0o644)
+		m.putFile(haproxyConf, "", 0o644)
+		m.putFile(keepalivedConf, "", 0o644)
 		for _, unit := range []string{haproxyUnit, keepalivedUnit, spireUnit} {
 			m.setService(unit, false)
 		}
@@ -61,9 +61,9 @@ func (m *Machine) serviceFiles() {
 
 // setUpBalancer simulates s3-balancer.sh.
 func (m *Machine) setUpBalancer() {
-	m.write(haproxyProfile, "profile haproxy {\n  network inet6,\n  /etc/ceph/rgw.pem r,\n}\n", 0o644)
-	m.write(haproxyConf, haproxyBackend+"\n", 0o644)
-	m.write(keepalivedConf, virtualAddress+"\n", 0o644)
+	m.putFile(haproxyProfile, "profile haproxy {\n  network inet6,\n  /etc/ceph/rgw.pem r,\n}\n", 0o644)
+	m.putFile(haproxyConf, haproxyBackend+"\n", 0o644)
+	m.putFile(keepalivedConf, virtualAddress+"\n", 0o644)
 	m.setService(haproxyUnit, true)
 	m.setService(keepalivedUnit, true)
 }
@@ -117,7 +117,7 @@ func (m *Machine) encryptionKeys() string {
 func (m *Machine) ReadsSecrets() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
+	m.c.runDueTimers()
 	return m.readsSecrets()
 }
 
@@ -132,8 +132,8 @@ func (m *Machine) RestartAPIServer() {
 	m.loadedKeys = m.encryptionKeys()
 }
 
-// offers simulates offers.sh.
-func (m *Machine) offers(what string) bool {
+// offersService simulates offers.sh.
+func (m *Machine) offersService(what string) bool {
 	return map[string]bool{
 		"admin.conf":      m.files[adminConf] != nil,
 		"ceph.conf":       m.files[cephConfig] != nil && m.files[wipedMark] == nil,
@@ -144,8 +144,8 @@ func (m *Machine) offers(what string) bool {
 	}[what]
 }
 
-// serviceScript simulates the scripts that check and set up the services of a node.
-func (m *Machine) serviceScript(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
+// runServiceScript simulates the scripts that check and set up the services of a node.
+func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	file := map[string]string{"ncn.admin-conf": adminConf, "ncn.public-keys": hostKeyFile, "ncn.spire-join": spireScript}[name]
 	data, err := m.readFile(file)
 	if file != "" && err != nil {
@@ -158,7 +158,7 @@ func (m *Machine) serviceScript(name string, args []string, stdin io.Reader, std
 			fmt.Fprintf(stdout, "%03d\n", m.httpStatus(url))
 		}
 	case "ncn.offers":
-		fmt.Fprintln(stdout, map[bool]string{true: "yes", false: "no"}[m.offers(args[0])])
+		fmt.Fprintln(stdout, map[bool]string{true: "yes", false: "no"}[m.offersService(args[0])])
 	case "ncn.api-restart":
 		m.loadedKeys = m.encryptionKeys()
 	case "ncn.s3-balancer":
@@ -167,7 +167,7 @@ func (m *Machine) serviceScript(name string, args []string, stdin io.Reader, std
 		_, _ = stdout.Write(data)
 	case "ncn.admin-conf-install":
 		data, _ = io.ReadAll(stdin)
-		m.write(adminConf, string(data), 0o600)
+		m.putFile(adminConf, string(data), 0o600)
 	case "ncn.spire-join":
 		m.c.joinSpire()
 	}

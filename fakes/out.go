@@ -13,8 +13,8 @@ func (c *Cluster) TakeOut(by, why string, names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, name := range names {
-		c.out[name] = lifecycle.Outage{Host: name, By: by, Why: why}
-		c.kube.cordon(name, by)
+		c.outages[name] = lifecycle.Outage{Host: name, By: by, Why: why}
+		c.kube.cordonAsAdmin(name, by)
 	}
 }
 
@@ -23,8 +23,8 @@ func (c *Cluster) Return(names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, name := range names {
-		delete(c.out, name)
-		c.kube.uncordon(name)
+		delete(c.outages, name)
+		c.kube.uncordonAsAdmin(name)
 	}
 }
 
@@ -32,13 +32,13 @@ func (c *Cluster) Return(names ...string) {
 // do not answer, and Kubernetes nodes that are not ready or were cordoned by somebody other than a run.
 func (c *Cluster) Out(ctx context.Context) ([]lifecycle.Outage, error) {
 	var all []lifecycle.Outage
-	err := c.do(ctx, Call{Op: OutRead}, func(*Call) error {
-		for _, o := range c.out {
+	err := c.runCall(ctx, Call{Op: OutRead}, func(*Call) error {
+		for _, o := range c.outages {
 			all = append(all, o)
 		}
-		for _, m := range c.sorted() {
-			o, isOut := c.kube.out(m.node.Name)
-			switch _, taken := c.out[m.node.Name]; {
+		for _, m := range c.sortedMachines() {
+			o, isOut := c.kube.nodeOutage(m.node.Name)
+			switch _, taken := c.outages[m.node.Name]; {
 			case taken:
 			case !m.up && o.By == "":
 				all = append(all, lifecycle.Outage{Host: m.node.Name, Why: "it does not answer"})

@@ -22,7 +22,7 @@ type Outside struct {
 func (m *Machine) Connect(o Outside) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.outside = &o
+	m.hardware = &o
 }
 
 // CameUp reports that the hardware has booted, and that cloud-init has finished. installed reports whether this boot installed
@@ -30,28 +30,28 @@ func (m *Machine) Connect(o Outside) {
 func (m *Machine) CameUp(bootID, params string, installed bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
-	m.stop()
+	m.c.runDueTimers()
+	m.stopSystem()
 	m.power, m.bootID, m.cmdline, m.image = power.On, bootID, params, cmdline.Value(params, "metal.server")
 	if installed {
 		if cmdline.NoWipe(params) != "1" {
-			m.c.wipedAtBoot(m)
+			m.c.checkArmedBoot(m)
 		}
 		m.generation++
-		m.disableComponent()
+		m.disableCFSComponent()
 		switch m.node.Role {
 		case lifecycle.Master:
 			_ = m.c.etcd.Erase(m.node.Name)
 		case lifecycle.Storage:
-			m.c.setCeph(m.node.Name, false)
+			m.c.setCephRunning(m.node.Name, false)
 		}
 	}
-	m.up, m.finished, m.down = true, true, make(chan struct{})
-	m.joinAsMaster(func() { m.c.kube.booted(m) })
-	if !m.inKubernetes() {
-		m.noteBack()
+	m.up, m.bootFinished, m.down = true, true, make(chan struct{})
+	m.joinAsMaster(func() { m.c.kube.handleMachineBoot(m) })
+	if !m.isKubernetesNode() {
+		m.clearOutage()
 	}
-	m.reportState()
+	m.reportCFSState()
 	m.startProjector()
 }
 
@@ -59,105 +59,105 @@ func (m *Machine) CameUp(bootID, params string, installed bool) {
 func (m *Machine) WentDown() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
-	m.stop()
+	m.c.runDueTimers()
+	m.stopSystem()
 }
 
-// elsewhere returns the machine of that name if it is connected to real hardware, and otherwise nil.
-func (c *Cluster) elsewhere(name string) *Machine {
+// connectedMachine returns the machine of that name if it is connected to real hardware, and otherwise nil.
+func (c *Cluster) connectedMachine(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if m := c.reached(name); m != nil && m.outside != nil {
+	if m := c.machineAtAddress(name); m != nil && m.hardware != nil {
 		return m
 	}
 	return nil
 }
 
-// reach calls the hardware, without the cluster's lock, because the call may take long.
-func (m *Machine) reach(ctx context.Context, call Call, do func() error) error {
+// callHardware calls the hardware, without the cluster's lock, because the call may take long.
+func (m *Machine) callHardware(ctx context.Context, call Call, do func() error) error {
 	call.Host = m.node.Name
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
 	return m.c.Intercept(ctx, call, func(*Call) error { return do() })
 }
 
-func (m *Machine) runOutside(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (result lifecycle.Result, err error) {
-	err = m.reach(ctx, Call{Op: Exec, Name: cmd.Name}, func() (err error) {
-		result, err = m.outside.Exec.Run(ctx, node, cmd)
+func (m *Machine) runOnHardware(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (result lifecycle.Result, err error) {
+	err = m.callHardware(ctx, Call{Op: Exec, Name: cmd.Name}, func() (err error) {
+		result, err = m.hardware.Exec.Run(ctx, node, cmd)
 		return err
 	})
 	return result, err
 }
 
 func (m *Machine) keepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
-	return m.reach(ctx, Call{Op: KeepHostKeys, Writes: true}, func() error {
-		if keeper, ok := m.outside.Exec.(lifecycle.HostKeyKeeper); ok {
+	return m.callHardware(ctx, Call{Op: KeepHostKeys, Writes: true}, func() error {
+		if keeper, ok := m.hardware.Exec.(lifecycle.HostKeyKeeper); ok {
 			return keeper.KeepHostKeys(ctx, node, keys)
 		}
 		return nil
 	})
 }
 
-// outsidePower uses the BMCs of connected hardware, and the simulated ones of all other machines.
-type outsidePower struct{ powerFace }
+// hardwarePower uses the BMCs of connected hardware, and the simulated ones of all other machines.
+type hardwarePower struct{ powerController }
 
-func (f outsidePower) behind(b power.BMC) *Machine {
-	_, name := f.c.machineOf(b)
-	return f.c.elsewhere(name)
+func (f hardwarePower) connectedMachine(b power.BMC) *Machine {
+	_, name := f.c.machineOfBMC(b)
+	return f.c.connectedMachine(name)
 }
 
-func (f outsidePower) State(ctx context.Context, b power.BMC) (state power.State, err error) {
-	m := f.behind(b)
+func (f hardwarePower) State(ctx context.Context, b power.BMC) (state power.State, err error) {
+	m := f.connectedMachine(b)
 	if m == nil {
-		return f.powerFace.State(ctx, b)
+		return f.powerController.State(ctx, b)
 	}
-	err = m.reach(ctx, Call{Op: PowerState}, func() (err error) {
-		if state, err = m.outside.Power.State(ctx, b); err == nil {
+	err = m.callHardware(ctx, Call{Op: PowerState}, func() (err error) {
+		if state, err = m.hardware.Power.State(ctx, b); err == nil {
 			f.c.mu.Lock()
 			defer f.c.mu.Unlock()
 			m.power = state
-			f.c.looked(m)
+			f.c.notePowerStateRead(m)
 		}
 		return err
 	})
 	return state, err
 }
 
-func (f outsidePower) SystemUUID(ctx context.Context, b power.BMC) (id string, err error) {
-	m := f.behind(b)
+func (f hardwarePower) SystemUUID(ctx context.Context, b power.BMC) (id string, err error) {
+	m := f.connectedMachine(b)
 	if m == nil {
-		return f.powerFace.SystemUUID(ctx, b)
+		return f.powerController.SystemUUID(ctx, b)
 	}
-	err = m.reach(ctx, Call{Op: PowerUUID}, func() (err error) {
-		id, err = power.SystemUUID(ctx, m.outside.Power, b)
+	err = m.callHardware(ctx, Call{Op: PowerUUID}, func() (err error) {
+		id, err = power.SystemUUID(ctx, m.hardware.Power, b)
 		return err
 	})
 	return id, err
 }
 
-func (f outsidePower) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	m := f.behind(b)
+func (f hardwarePower) Do(ctx context.Context, b power.BMC, a power.Action) error {
+	m := f.connectedMachine(b)
 	if m == nil {
-		return f.powerFace.Do(ctx, b, a)
+		return f.powerController.Do(ctx, b, a)
 	}
-	return m.reach(ctx, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func() error { return m.outside.Power.Do(ctx, b, a) })
+	return m.callHardware(ctx, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func() error { return m.hardware.Power.Do(ctx, b, a) })
 }
 
-func (f outsidePower) Boot(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
-	m := f.behind(b)
+func (f hardwarePower) Boot(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
+	m := f.connectedMachine(b)
 	if m == nil {
-		return f.powerFace.Boot(ctx, b)
+		return f.powerController.Boot(ctx, b)
 	}
-	err = m.reach(ctx, Call{Op: PowerBoot}, func() (err error) {
-		boot, err = m.outside.Power.Boot(ctx, b)
+	err = m.callHardware(ctx, Call{Op: PowerBoot}, func() (err error) {
+		boot, err = m.hardware.Power.Boot(ctx, b)
 		return err
 	})
 	return boot, err
 }
 
-func (f outsidePower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
-	m := f.behind(b)
+func (f hardwarePower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+	m := f.connectedMachine(b)
 	if m == nil {
-		return f.powerFace.SetBoot(ctx, b, boot)
+		return f.powerController.SetBoot(ctx, b, boot)
 	}
-	return m.reach(ctx, Call{Op: PowerSetBoot, Writes: true}, func() error { return m.outside.Power.SetBoot(ctx, b, boot) })
+	return m.callHardware(ctx, Call{Op: PowerSetBoot, Writes: true}, func() error { return m.hardware.Power.SetBoot(ctx, b, boot) })
 }

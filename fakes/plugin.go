@@ -22,7 +22,7 @@ func (m *Machine) runPlugin(script CommandFunc, args []string, stdin io.Reader) 
 	if m.files[record] != nil {
 		return &exitError{1}
 	}
-	m.write(record+"/started", boot, 0o644)
+	m.putFile(record+"/started", boot, 0o644)
 	var output bytes.Buffer
 	err := func() error {
 		m.c.mu.Unlock()
@@ -42,13 +42,13 @@ func (m *Machine) runPlugin(script CommandFunc, args []string, stdin io.Reader) 
 		status = 1
 		output.WriteString(err.Error())
 	}
-	m.write(record+"/output", output.String(), 0o644)
-	m.write(record+"/status", strconv.Itoa(status), 0o644)
+	m.putFile(record+"/output", output.String(), 0o644)
+	m.putFile(record+"/status", strconv.Itoa(status), 0o644)
 	return err
 }
 
-// pluginStatus simulates maintenance/scripts/status.sh.
-func (m *Machine) pluginStatus(dir, session string, stdout io.Writer) {
+// printPluginStatus simulates maintenance/scripts/status.sh.
+func (m *Machine) printPluginStatus(dir, session string, stdout io.Writer) {
 	running := false
 	for _, name := range m.filesUnder(dir) {
 		if path.Base(name) == "started" && string(m.files[name].Data) == m.bootID && m.files[path.Dir(name)+"/status"] == nil {

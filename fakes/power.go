@@ -10,12 +10,12 @@ import (
 )
 
 // Power returns the BMCs of the cluster as one [power.Controller]. A BMC is found by its name, or else by its host.
-func (c *Cluster) Power() power.Controller { return outsidePower{powerFace{c}} }
+func (c *Cluster) Power() power.Controller { return hardwarePower{powerController{c}} }
 
-type powerFace struct{ c *Cluster }
+type powerController struct{ c *Cluster }
 
-// machineOf returns the machine behind a BMC, and the node's name for faults and records.
-func (c *Cluster) machineOf(b power.BMC) (*Machine, string) {
+// machineOfBMC returns the machine behind a BMC, and the node's name for faults and records.
+func (c *Cluster) machineOfBMC(b power.BMC) (*Machine, string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, at := range []string{b.Host, b.Name} {
@@ -26,10 +26,10 @@ func (c *Cluster) machineOf(b power.BMC) (*Machine, string) {
 	return nil, b.Name
 }
 
-func (f powerFace) call(ctx context.Context, b power.BMC, call Call, effect func(*Machine, *Call) error) error {
-	m, name := f.c.machineOf(b)
+func (f powerController) withMachine(ctx context.Context, b power.BMC, call Call, effect func(*Machine, *Call) error) error {
+	m, name := f.c.machineOfBMC(b)
 	call.Host = name
-	return f.c.do(ctx, call, func(call *Call) error {
+	return f.c.runCall(ctx, call, func(call *Call) error {
 		if m == nil {
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Power", b.Name, "no BMC answers at %q", b.Host)
 		}
@@ -37,40 +37,40 @@ func (f powerFace) call(ctx context.Context, b power.BMC, call Call, effect func
 	})
 }
 
-func (f powerFace) State(ctx context.Context, b power.BMC) (power.State, error) {
+func (f powerController) State(ctx context.Context, b power.BMC) (power.State, error) {
 	var state power.State
-	err := f.call(ctx, b, Call{Op: PowerState}, func(m *Machine, call *Call) error {
+	err := f.withMachine(ctx, b, Call{Op: PowerState}, func(m *Machine, call *Call) error {
 		state = m.power
 		if call.fault.lie {
-			state = m.lied()
+			state = m.falsePowerState()
 			return nil
 		}
-		f.c.looked(m)
+		f.c.notePowerStateRead(m)
 		return nil
 	})
 	return state, err
 }
 
-func (f powerFace) SystemUUID(ctx context.Context, b power.BMC) (string, error) {
+func (f powerController) SystemUUID(ctx context.Context, b power.BMC) (string, error) {
 	var id string
-	err := f.call(ctx, b, Call{Op: PowerUUID}, func(m *Machine, _ *Call) error {
+	err := f.withMachine(ctx, b, Call{Op: PowerUUID}, func(m *Machine, _ *Call) error {
 		id = m.uuid
 		return nil
 	})
 	return id, err
 }
 
-func (f powerFace) Do(ctx context.Context, b power.BMC, a power.Action) error {
+func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
 	switch a {
 	case power.ActionOn, power.ActionOff, power.ActionSoftOff, power.ActionCycle, power.ActionReset:
 	default:
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Power", b.Name, "there is no action %q", a)
 	}
-	return f.call(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(m *Machine, _ *Call) error {
+	return f.withMachine(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(m *Machine, _ *Call) error {
 		if m.power == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
 			return lifecycle.Errorf(lifecycle.Precondition, "fakes.Power", b.Name, "the chassis is off (completion code 0xd5)")
 		}
-		f.c.schedule(f.c.layout.PowerDelay, func() { m.obey(a) })
+		f.c.scheduleAfter(f.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
 		return nil
 	})
 }
@@ -80,15 +80,15 @@ func (f powerFace) Do(ctx context.Context, b power.BMC, a power.Action) error {
 func (m *Machine) Reboot() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
-	m.reboot()
+	m.c.runDueTimers()
+	m.scheduleReboot()
 }
 
-func (m *Machine) reboot() {
+func (m *Machine) scheduleReboot() {
 	boot := m.boots
-	m.c.schedule(m.c.layout.PowerDelay, func() {
+	m.c.scheduleAfter(m.c.layout.PowerDelay, func() {
 		if boot == m.boots && m.up && !m.ignoresShutdown {
-			m.stop()
+			m.stopSystem()
 			m.powerOn()
 		}
 	})
@@ -105,11 +105,11 @@ func (m *Machine) IgnoreShutdown() {
 // systemd may take up to 90 s for each unit (DefaultTimeoutStopSec).
 const shutdownDelays = 5
 
-// cycleOff is the time that a chassis stays off in a power cycle (IPMI v2.0, section 28.3: at least a second).
-const cycleOff = 3 * time.Second
+// powerCycleOffTime is the time that a chassis stays off in a power cycle (IPMI v2.0, section 28.3: at least a second).
+const powerCycleOffTime = 3 * time.Second
 
-// obey executes a power command, some time after the BMC has accepted it.
-func (m *Machine) obey(action power.Action) {
+// applyPowerAction executes a power command, some time after the BMC has accepted it.
+func (m *Machine) applyPowerAction(action power.Action) {
 	switch action {
 	case power.ActionOff:
 		if m.power == power.On {
@@ -117,9 +117,9 @@ func (m *Machine) obey(action power.Action) {
 		}
 	case power.ActionSoftOff:
 		if m.power == power.On && !m.ignoresShutdown {
-			m.stop()
+			m.stopSystem()
 			boot := m.boots
-			m.c.schedule(shutdownDelays*m.c.layout.PowerDelay, func() {
+			m.c.scheduleAfter(shutdownDelays*m.c.layout.PowerDelay, func() {
 				if boot == m.boots {
 					m.losePower()
 				}
@@ -132,7 +132,7 @@ func (m *Machine) obey(action power.Action) {
 	case power.ActionCycle, power.ActionReset:
 		if m.power == power.On {
 			m.losePower()
-			m.c.schedule(cycleOff, func() {
+			m.c.scheduleAfter(powerCycleOffTime, func() {
 				if m.power == power.Off {
 					m.powerOn()
 				}
@@ -141,22 +141,22 @@ func (m *Machine) obey(action power.Action) {
 	}
 }
 
-func (f powerFace) Boot(ctx context.Context, b power.BMC) (power.Boot, error) {
+func (f powerController) Boot(ctx context.Context, b power.BMC) (power.Boot, error) {
 	var boot power.Boot
-	err := f.call(ctx, b, Call{Op: PowerBoot}, func(m *Machine, _ *Call) error {
+	err := f.withMachine(ctx, b, Call{Op: PowerBoot}, func(m *Machine, _ *Call) error {
 		boot = m.boot
 		return nil
 	})
 	return boot, err
 }
 
-func (f powerFace) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
 	switch boot.Device {
 	case power.DeviceNone, power.PXE, power.Disk:
 	default:
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Power", b.Name, "there is no boot device %q", boot.Device)
 	}
-	return f.call(ctx, b, Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)}, func(m *Machine, _ *Call) error {
+	return f.withMachine(ctx, b, Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)}, func(m *Machine, _ *Call) error {
 		m.boot = boot
 		return nil
 	})

@@ -36,12 +36,12 @@ const (
 
 // Images returns the images that the nodes of a new cluster run: that of masters and workers, and
 // that of storage nodes.
-func (r Release) Images() (kubernetes, storage bss.Image) { return r.images(0) }
+func (r Release) Images() (kubernetes, storage bss.Image) { return r.imagesAtPatch(0) }
 
 // NextImages returns newer images of the same release, which are uploaded already.
-func (r Release) NextImages() (kubernetes, storage bss.Image) { return r.images(1) }
+func (r Release) NextImages() (kubernetes, storage bss.Image) { return r.imagesAtPatch(1) }
 
-func (r Release) images(patch int) (kubernetes, storage bss.Image) {
+func (r Release) imagesAtPatch(patch int) (kubernetes, storage bss.Image) {
 	if r == CSM12 {
 		version := []string{"0.1.109", "0.1.110"}[patch]
 		return bss.Image{Path: "ncn-images/k8s", Version: version}, bss.Image{Path: "ncn-images/ceph", Version: version}
@@ -62,7 +62,7 @@ func (r Release) firstImage(role lifecycle.Role) bss.Image {
 // addReleaseImages registers the release's images in IMS, under the names that prerequisites.sh gives them.
 func (c *Cluster) addReleaseImages() {
 	for patch, version := range map[Release][]string{CSM14: {"0.4.41", "0.4.42"}, CSM16: {"6.1.94", "6.1.95"}}[c.Release()] {
-		kubernetes, storage := c.Release().images(patch)
+		kubernetes, storage := c.Release().imagesAtPatch(patch)
 		c.bootImages["boot-images/"+kubernetes.Version] = "secure-kubernetes-" + version + "-x86_64.squashfs"
 		c.bootImages["boot-images/"+storage.Version] = "secure-storage-ceph-" + version + "-x86_64.squashfs"
 	}
@@ -81,7 +81,7 @@ func (c *Cluster) LockManagementNodes() {
 }
 
 // addHooks adds some of the Hook objects of CSM's own workflow for workers.
-func (k *kubeWorld) addHooks() {
+func (k *kubeState) addHooks() {
 	hooks := map[string]string{
 		"move-critical-singleton-pods": "before-all", "ensure-pg-pods-are-healthy": "before-each",
 		"wait-for-cfs-after-rebuild": "after-each", "cos-prechecks-for-worker-reboots": "before-each",
@@ -92,7 +92,7 @@ func (k *kubeWorld) addHooks() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(hooks)) {
 		meta := kube.Meta{Namespace: "argo", Name: name, Labels: map[string]string{hooks[name]: "true"}}
-		k.addObject(k.table("cray-nls.hpe.com", "hooks"), meta, map[string]json.RawMessage{
+		k.addObject(k.findTable("cray-nls.hpe.com", "hooks"), meta, map[string]json.RawMessage{
 			"spec": json.RawMessage(`{"scriptContent":"true","templateRefName":"ssh-template"}`),
 		})
 	}

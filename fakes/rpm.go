@@ -19,8 +19,8 @@ func RPM(name, version, release, arch string) []byte {
 	copy(lead, []byte{0xed, 0xab, 0xee, 0xdb, 3, 0})
 	copy(lead[10:], name+"-"+version+"-"+release)
 	b.Write(lead)
-	rpmHeader(&b, nil) // a signature header without a signature
-	rpmHeader(&b, []rpmTag{{1000, name}, {1001, version}, {1002, release}, {1022, arch}})
+	writeRPMHeader(&b, nil) // a signature header without a signature
+	writeRPMHeader(&b, []rpmTag{{1000, name}, {1001, version}, {1002, release}, {1022, arch}})
 	return b.Bytes()
 }
 
@@ -29,7 +29,7 @@ type rpmTag struct {
 	text string
 }
 
-func rpmHeader(b *bytes.Buffer, tags []rpmTag) {
+func writeRPMHeader(b *bytes.Buffer, tags []rpmTag) {
 	var index, store bytes.Buffer
 	for _, t := range tags {
 		_ = binary.Write(&index, binary.BigEndian, []uint32{t.tag, 6, uint32(store.Len()), 1})
@@ -45,10 +45,10 @@ func rpmHeader(b *bytes.Buffer, tags []rpmTag) {
 func (c *Cluster) LockPackages(node string, d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	m := c.machines[node]
 	m.rpmLocks++
-	c.schedule(d, func() { m.rpmLocks-- })
+	c.scheduleAfter(d, func() { m.rpmLocks-- })
 }
 
 // Package returns the name, version and architecture (NEVRA) of an installed package, and whether it is installed. Only
@@ -56,7 +56,7 @@ func (c *Cluster) LockPackages(node string, d time.Duration) {
 func (m *Machine) Package(name string) (nevra string, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
+	m.c.runDueTimers()
 	nevra, ok = m.packages[name]
 	return nevra, ok
 }
@@ -65,11 +65,11 @@ func (m *Machine) Package(name string) (nevra string, ok bool) {
 func (m *Machine) InstallPackage(data []byte) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
-	return m.upgrade(data)
+	m.c.runDueTimers()
+	return m.installRPM(data)
 }
 
-func (m *Machine) upgrade(data []byte) error {
+func (m *Machine) installRPM(data []byte) error {
 	if m.rpmLocks > 0 {
 		return errors.New("can't create transaction lock on /usr/lib/sysimage/rpm/.rpm.lock (Resource temporarily unavailable)")
 	}
@@ -82,19 +82,19 @@ func (m *Machine) upgrade(data []byte) error {
 	}
 	m.packages[p.Name] = p.NEVRA()
 	if p.Name == "docs-csm" {
-		m.docsFiles()
+		m.writeDocsFiles()
 	}
 	return nil
 }
 
-// docs simulates docs.sh.
-func (m *Machine) docs(args []string, stdin io.Reader, stdout, stderr io.Writer) error {
+// installDocsPackage simulates docs.sh.
+func (m *Machine) installDocsPackage(args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	data, err := io.ReadAll(stdin)
 	if err != nil || fmt.Sprintf("%x", sha256.Sum256(data)) != args[2] {
 		fmt.Fprintln(stderr, "the package did not arrive whole")
 		return &exitError{65}
 	}
-	if err := m.upgrade(data); err != nil {
+	if err := m.installRPM(data); err != nil {
 		fmt.Fprintf(stderr, "error: %v\n", err)
 		return &exitError{75}
 	}
@@ -106,8 +106,8 @@ func (m *Machine) docs(args []string, stdin io.Reader, stdout, stderr io.Writer)
 	return nil
 }
 
-// docsLook simulates docs-look.sh.
-func (m *Machine) docsLook(args []string, stdout io.Writer) {
+// printDocsStatus simulates docs-look.sh.
+func (m *Machine) printDocsStatus(args []string, stdout io.Writer) {
 	if m.packages[args[0]] == args[1] {
 		fmt.Fprintln(stdout, "installed")
 		return

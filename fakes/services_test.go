@@ -16,10 +16,10 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// quick is a layout whose machines need 30 s from power-on to the end of cloud-init.
-var quick = fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 3, POST: 10 * time.Second, Boot: 20 * time.Second, PowerDelay: time.Second, Pace: 1}
+// fastLayout is a layout whose machines need 30 s from power-on to the end of cloud-init.
+var fastLayout = fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 3, POST: 10 * time.Second, Boot: 20 * time.Second, PowerDelay: time.Second, Pace: 1}
 
-func act(t *testing.T, w *fakes.Cluster, node string, a power.Action) {
+func sendPowerAction(t *testing.T, w *fakes.Cluster, node string, a power.Action) {
 	t.Helper()
 	bmc := power.BMC{Host: w.Machine(node).BMC()}
 	require.NoError(t, w.Power().Do(t.Context(), bmc, a))
@@ -27,12 +27,12 @@ func act(t *testing.T, w *fakes.Cluster, node string, a power.Action) {
 	w.Advance()
 }
 
-// reinstall ends when cloud-init does.
-func reinstall(t *testing.T, w *fakes.Cluster, node string) {
+// reinstallNode ends when cloud-init does.
+func reinstallNode(t *testing.T, w *fakes.Cluster, node string) {
 	t.Helper()
 	m := w.Machine(node)
 	before := m.Generation()
-	act(t, w, node, power.ActionOff)
+	sendPowerAction(t, w, node, power.ActionOff)
 	m.Disks(func(disks []*fakes.Device) []*fakes.Device {
 		for _, d := range disks {
 			d.Children, d.Signature = nil, ""
@@ -40,12 +40,12 @@ func reinstall(t *testing.T, w *fakes.Cluster, node string) {
 		return disks
 	})
 	require.NoError(t, w.Power().SetBoot(t.Context(), power.BMC{Host: m.BMC()}, power.Boot{Device: power.PXE}))
-	act(t, w, node, power.ActionOn)
+	sendPowerAction(t, w, node, power.ActionOn)
 	time.Sleep(30 * time.Second)
 	require.Equal(t, before+1, m.Generation())
 }
 
-func component(t *testing.T, w *fakes.Cluster, node string) services.Component {
+func cfsComponent(t *testing.T, w *fakes.Cluster, node string) services.Component {
 	t.Helper()
 	comp, err := w.CFS().Component(t.Context(), w.Machine(node).XName())
 	require.NoError(t, err)
@@ -59,28 +59,28 @@ var configured = services.Component{Status: services.FullyConfigured, Enabled: t
 // TestConfigurationAfterAnInstallation follows a component from one installation of its node to the end of the next.
 func TestConfigurationAfterAnInstallation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, quick)
+		w := fakes.NewCluster(t, fastLayout)
 		pending := services.Component{Status: services.Configuring, Enabled: true, Desired: desired}
-		require.Equal(t, configured, component(t, w, "ncn-w001"))
+		require.Equal(t, configured, cfsComponent(t, w, "ncn-w001"))
 
-		reinstall(t, w, "ncn-w001")
+		reinstallNode(t, w, "ncn-w001")
 		old := services.Component{Status: services.FullyConfigured, Enabled: false, Desired: desired}
-		require.Equal(t, old, component(t, w, "ncn-w001"), "what CFS knew of the old system is no news of the new one")
-		require.Equal(t, configured, component(t, w, "ncn-w002"))
+		require.Equal(t, old, cfsComponent(t, w, "ncn-w001"), "what CFS knew of the old system is no news of the new one")
+		require.Equal(t, configured, cfsComponent(t, w, "ncn-w002"))
 		time.Sleep(5*time.Second - time.Millisecond)
-		require.Equal(t, old, component(t, w, "ncn-w001"))
+		require.Equal(t, old, cfsComponent(t, w, "ncn-w001"))
 		time.Sleep(time.Millisecond)
-		require.Equal(t, pending, component(t, w, "ncn-w001"))
+		require.Equal(t, pending, cfsComponent(t, w, "ncn-w001"))
 		time.Sleep(60*time.Second - time.Millisecond)
-		require.Equal(t, pending, component(t, w, "ncn-w001"))
+		require.Equal(t, pending, cfsComponent(t, w, "ncn-w001"))
 		time.Sleep(time.Millisecond)
-		require.Equal(t, configured, component(t, w, "ncn-w001"))
+		require.Equal(t, configured, cfsComponent(t, w, "ncn-w001"))
 
-		act(t, w, "ncn-w001", power.ActionOff) // a boot from its disks changes nothing
-		act(t, w, "ncn-w001", power.ActionOn)
+		sendPowerAction(t, w, "ncn-w001", power.ActionOff) // a boot from its disks changes nothing
+		sendPowerAction(t, w, "ncn-w001", power.ActionOn)
 		for range 12 {
 			time.Sleep(10 * time.Second)
-			require.Equal(t, configured, component(t, w, "ncn-w001"))
+			require.Equal(t, configured, cfsComponent(t, w, "ncn-w001"))
 		}
 	})
 }
@@ -88,38 +88,38 @@ func TestConfigurationAfterAnInstallation(t *testing.T) {
 // TestConfigurationIsInterrupted cuts the power between the report and the end of the configuration.
 func TestConfigurationIsInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, quick)
-		reinstall(t, w, "ncn-w001")
+		w := fakes.NewCluster(t, fastLayout)
+		reinstallNode(t, w, "ncn-w001")
 		time.Sleep(6 * time.Second)
-		act(t, w, "ncn-w001", power.ActionOff)
+		sendPowerAction(t, w, "ncn-w001", power.ActionOff)
 		time.Sleep(time.Hour)
-		require.Equal(t, services.Configuring, component(t, w, "ncn-w001").Status, "nobody configures a node that is off")
-		act(t, w, "ncn-w001", power.ActionOn)
+		require.Equal(t, services.Configuring, cfsComponent(t, w, "ncn-w001").Status, "nobody configures a node that is off")
+		sendPowerAction(t, w, "ncn-w001", power.ActionOn)
 		time.Sleep(10*time.Second + 5*time.Second) // from its disks, and the report
-		require.Equal(t, services.Configuring, component(t, w, "ncn-w001").Status)
+		require.Equal(t, services.Configuring, cfsComponent(t, w, "ncn-w001").Status)
 		time.Sleep(60 * time.Second)
-		require.Equal(t, configured, component(t, w, "ncn-w001"))
+		require.Equal(t, configured, cfsComponent(t, w, "ncn-w001"))
 	})
 }
 
 func TestSetComponent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, quick)
+		w := fakes.NewCluster(t, fastLayout)
 		xname := w.Machine("ncn-w001").XName()
 		failed := services.Component{Status: services.FailedConfig, Enabled: true, Desired: desired, Errors: 3}
-		reinstall(t, w, "ncn-w001")
+		reinstallNode(t, w, "ncn-w001")
 		time.Sleep(6 * time.Second)
 		w.SetComponent(xname, failed)
 		time.Sleep(time.Hour)
-		require.Equal(t, failed, component(t, w, "ncn-w001"), "what a test has set stays")
-		reinstall(t, w, "ncn-w001")
+		require.Equal(t, failed, cfsComponent(t, w, "ncn-w001"), "what a test has set stays")
+		reinstallNode(t, w, "ncn-w001")
 		time.Sleep(time.Hour)
-		require.Equal(t, configured, component(t, w, "ncn-w001"), "until the next installation")
+		require.Equal(t, configured, cfsComponent(t, w, "ncn-w001"), "until the next installation")
 
 		w.SetComponent(xname, services.Component{Status: services.Unconfigured})
-		reinstall(t, w, "ncn-w001")
+		reinstallNode(t, w, "ncn-w001")
 		time.Sleep(time.Hour)
-		require.Equal(t, services.Component{Status: services.Unconfigured, Enabled: true}, component(t, w, "ncn-w001"), "nothing is desired")
+		require.Equal(t, services.Component{Status: services.Unconfigured, Enabled: true}, cfsComponent(t, w, "ncn-w001"), "nothing is desired")
 
 		_, err := w.CFS().Component(t.Context(), "x1000c0s0b0n0")
 		require.ErrorIs(t, err, lifecycle.NotFound)
@@ -131,19 +131,19 @@ func TestSetComponent(t *testing.T) {
 }
 
 func TestConfigurationFaults(t *testing.T) {
-	w := fakes.NewCluster(t, quick)
+	w := fakes.NewCluster(t, fastLayout)
 	w.Fail(fakes.CFSRead.On("ncn-w001"), lifecycle.Denied)
-	require.Equal(t, configured, component(t, w, "ncn-w002"))
+	require.Equal(t, configured, cfsComponent(t, w, "ncn-w002"))
 	_, err := w.CFS().Component(t.Context(), w.Machine("ncn-w001").XName())
 	require.ErrorIs(t, err, lifecycle.Denied)
 	w.SetComponent(w.Machine("ncn-w001").XName(), services.Component{Status: services.Configuring})
 	w.Stale(fakes.CFSRead.On("ncn-w001"))
-	require.Equal(t, configured, component(t, w, "ncn-w001"))
-	require.Equal(t, services.Configuring, component(t, w, "ncn-w001").Status)
+	require.Equal(t, configured, cfsComponent(t, w, "ncn-w001"))
+	require.Equal(t, services.Configuring, cfsComponent(t, w, "ncn-w001").Status)
 	require.Empty(t, w.Calls(), "to look changes nothing")
 }
 
-func projectors(t *testing.T, w *fakes.Cluster, nodes ...string) map[string]string {
+func projectorStates(t *testing.T, w *fakes.Cluster, nodes ...string) map[string]string {
 	t.Helper()
 	list, err := w.CPS().Projectors(t.Context(), nodes...)
 	require.NoError(t, err)
@@ -157,17 +157,17 @@ func projectors(t *testing.T, w *fakes.Cluster, nodes ...string) map[string]stri
 
 func TestProjectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, quick)
+		w := fakes.NewCluster(t, fastLayout)
 		cps := w.CPS()
-		require.Equal(t, map[string]string{"ncn-w001": "running"}, projectors(t, w))
-		require.Empty(t, projectors(t, w, "ncn-w002"))
+		require.Equal(t, map[string]string{"ncn-w001": "running"}, projectorStates(t, w))
+		require.Empty(t, projectorStates(t, w, "ncn-w002"))
 
 		require.NoError(t, cps.Project(t.Context(), "ncn-w002"))
-		require.Equal(t, map[string]string{"ncn-w001": "running", "ncn-w002": "waiting"}, projectors(t, w))
+		require.Equal(t, map[string]string{"ncn-w001": "running", "ncn-w002": "waiting"}, projectorStates(t, w))
 		time.Sleep(10*time.Second - time.Millisecond)
-		require.Equal(t, map[string]string{"ncn-w002": "waiting"}, projectors(t, w, "ncn-w002"))
+		require.Equal(t, map[string]string{"ncn-w002": "waiting"}, projectorStates(t, w, "ncn-w002"))
 		time.Sleep(time.Millisecond)
-		require.Equal(t, map[string]string{"ncn-w001": "running", "ncn-w002": "running"}, projectors(t, w, "ncn-w001", "ncn-w002", "ncn-m001"))
+		require.Equal(t, map[string]string{"ncn-w001": "running", "ncn-w002": "running"}, projectorStates(t, w, "ncn-w001", "ncn-w002", "ncn-m001"))
 
 		before, err := cps.Projectors(t.Context())
 		require.NoError(t, err)
@@ -184,39 +184,39 @@ func TestProjectors(t *testing.T) {
 // TestProjectorsEnd: a projector is gone with the boot of its node, and does not come back by itself.
 func TestProjectorsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, quick)
+		w := fakes.NewCluster(t, fastLayout)
 		old, err := w.CPS().Projectors(t.Context())
 		require.NoError(t, err)
-		act(t, w, "ncn-w001", power.ActionOff)
-		require.Empty(t, projectors(t, w))
+		sendPowerAction(t, w, "ncn-w001", power.ActionOff)
+		require.Empty(t, projectorStates(t, w))
 		require.NoError(t, w.CPS().Project(t.Context(), "ncn-w001"))
 		time.Sleep(time.Minute)
-		require.Equal(t, map[string]string{"ncn-w001": "waiting"}, projectors(t, w), "the node is down")
-		act(t, w, "ncn-w001", power.ActionOn)
+		require.Equal(t, map[string]string{"ncn-w001": "waiting"}, projectorStates(t, w), "the node is down")
+		sendPowerAction(t, w, "ncn-w001", power.ActionOn)
 		time.Sleep(10*time.Second + 10*time.Second)
-		require.Equal(t, map[string]string{"ncn-w001": "running"}, projectors(t, w), "10 s after it came up")
+		require.Equal(t, map[string]string{"ncn-w001": "running"}, projectorStates(t, w), "10 s after it came up")
 		found, err := w.CPS().Projectors(t.Context())
 		require.NoError(t, err)
 		require.NotEqual(t, old[0].Pod, found[0].Pod, "another pod, another name")
 
-		act(t, w, "ncn-w001", power.ActionCycle)
+		sendPowerAction(t, w, "ncn-w001", power.ActionCycle)
 		time.Sleep(time.Hour)
-		require.Empty(t, projectors(t, w))
+		require.Empty(t, projectorStates(t, w))
 	})
 }
 
 func TestProjectorDoors(t *testing.T) {
-	w := fakes.NewCluster(t, quick)
+	w := fakes.NewCluster(t, fastLayout)
 	w.SetProjector("ncn-w003", "terminated")
 	w.SetProjector("ncn-w001", "")
-	require.Equal(t, map[string]string{"ncn-w003": "terminated"}, projectors(t, w))
+	require.Equal(t, map[string]string{"ncn-w003": "terminated"}, projectorStates(t, w))
 
 	w.Fail(fakes.CPSRead.On(""), lifecycle.Unavailable)
 	_, err := w.CPS().Projectors(t.Context())
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	w.LoseReply(fakes.CPSDeploy.On("ncn-w001"))
 	require.ErrorIs(t, w.CPS().Project(t.Context(), "ncn-w001"), lifecycle.Unknown)
-	require.Contains(t, projectors(t, w), "ncn-w001", "its effect happened")
+	require.Contains(t, projectorStates(t, w), "ncn-w001", "its effect happened")
 	require.Len(t, w.Calls(), 1)
 
 	w.RemoveCPS()
@@ -225,7 +225,7 @@ func TestProjectorDoors(t *testing.T) {
 	require.ErrorIs(t, w.CPS().Project(t.Context(), "ncn-w002"), lifecycle.NotFound)
 }
 
-func pull(t *testing.T, w *fakes.Cluster, node, image string) (lifecycle.Result, error) {
+func runImagePull(t *testing.T, w *fakes.Cluster, node, image string) (lifecycle.Result, error) {
 	t.Helper()
 	n, err := w.Node(t.Context(), node)
 	require.NoError(t, err)
@@ -235,16 +235,16 @@ func pull(t *testing.T, w *fakes.Cluster, node, image string) (lifecycle.Result,
 func TestContainerImages(t *testing.T) {
 	const nexus = "registry.local/nexus:3.38.0"
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, quick)
+		w := fakes.NewCluster(t, fastLayout)
 		m := w.Machine("ncn-w001")
 		require.Empty(t, m.Images())
-		res, err := pull(t, w, "ncn-w001", nexus)
+		res, err := runImagePull(t, w, "ncn-w001", nexus)
 		require.NoError(t, err)
 		require.Regexp(t, `^Image is up to date for sha256:[0-9a-f]{64}\n$`, string(res.Stdout))
-		again, err := pull(t, w, "ncn-w002", nexus)
+		again, err := runImagePull(t, w, "ncn-w002", nexus)
 		require.NoError(t, err)
 		require.Equal(t, res.Stdout, again.Stdout, "an image has one ID")
-		_, err = pull(t, w, "ncn-w001", "busybox")
+		_, err = runImagePull(t, w, "ncn-w001", "busybox")
 		require.NoError(t, err)
 		require.Equal(t, []string{"busybox", nexus}, m.Images())
 		require.Equal(t, []string{nexus}, w.Machine("ncn-w002").Images())
@@ -258,7 +258,7 @@ func TestContainerImages(t *testing.T) {
 			"-h":  `FATA[0000] pulling image: rpc error: code = Unknown desc = failed to parse image reference "-h": invalid reference format` + "\n",
 			"":    "FATA[0000] Image name cannot be empty\n",
 		} {
-			res, err := pull(t, w, "ncn-w001", image)
+			res, err := runImagePull(t, w, "ncn-w001", image)
 			var exit *lifecycle.ExitError
 			require.ErrorAs(t, err, &exit, image)
 			require.Equal(t, 1, exit.Status)
@@ -266,14 +266,14 @@ func TestContainerImages(t *testing.T) {
 			require.Empty(t, res.Stdout)
 		}
 		w.Fail(fakes.Exec.Command("ncn.pull-image").On("ncn-w003"), lifecycle.Unavailable)
-		_, err = pull(t, w, "ncn-w003", nexus)
+		_, err = runImagePull(t, w, "ncn-w003", nexus)
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 
-		act(t, w, "ncn-w001", power.ActionOff)
-		act(t, w, "ncn-w001", power.ActionOn)
+		sendPowerAction(t, w, "ncn-w001", power.ActionOff)
+		sendPowerAction(t, w, "ncn-w001", power.ActionOn)
 		time.Sleep(30 * time.Second)
 		require.Len(t, m.Images(), 2, "a boot from the disks finds them")
-		reinstall(t, w, "ncn-w001")
+		reinstallNode(t, w, "ncn-w001")
 		require.Empty(t, m.Images())
 		require.Equal(t, []string{nexus}, w.Machine("ncn-w002").Images())
 	})
@@ -281,9 +281,9 @@ func TestContainerImages(t *testing.T) {
 
 // TestImagesForOthers: the run for one node may give images to the others, and nothing else.
 func TestContainerImagesForOthers(t *testing.T) {
-	w := fakes.New(quick)
+	w := fakes.New(fastLayout)
 	w.Confine("ncn-w001")
-	_, err := pull(t, w, "ncn-w002", "busybox")
+	_, err := runImagePull(t, w, "ncn-w002", "busybox")
 	require.NoError(t, err)
 	require.Empty(t, w.Check())
 	require.NoError(t, w.CPS().Project(t.Context(), "ncn-w002"))

@@ -28,22 +28,22 @@ const (
 
 // slurmNode is slurmctld's record of a node.
 type slurmNode struct {
-	job     string
-	queue   []time.Duration // lengths of the jobs that follow without a break
-	unknown bool            // slurmctld was restarted, and the node has not registered since
-	down    bool            // for longer than SlurmdTimeout
-	silent  bool            // NOT_RESPONDING
-	drained string          // "DRAIN" or "FAIL"
-	reason  string          // with its author and time
-	booted  time.Time       // BootTime
-	pings   int
+	job           string
+	queue         []time.Duration // lengths of the jobs that follow without a break
+	unknown       bool            // slurmctld was restarted, and the node has not registered since
+	down          bool            // for longer than SlurmdTimeout
+	notResponding bool            // NOT_RESPONDING
+	drained       string          // "DRAIN" or "FAIL"
+	reason        string          // with its author and time
+	booted        time.Time       // BootTime
+	pings         int
 
-	changed time.Time // last change of drained and reason
-	was     [2]string // their values before that change
+	changed       time.Time // last change of drained and reason
+	previousDrain [2]string // their values before that change
 }
 
-// state returns the State in `scontrol show node`.
-func (s *slurmNode) state() string {
+// formatState returns the State in `scontrol show node`.
+func (s *slurmNode) formatState() string {
 	state := "IDLE"
 	switch {
 	case s.unknown:
@@ -56,14 +56,14 @@ func (s *slurmNode) state() string {
 	if s.drained != "" {
 		state += "+" + s.drained
 	}
-	if s.silent {
+	if s.notResponding {
 		state += "+NOT_RESPONDING"
 	}
 	return state
 }
 
-// silent schedules slurmctld's reaction to a node that stops responding.
-func (n *computeNode) silent() {
+// scheduleNotResponding schedules slurmctld's reaction to a node that stops responding.
+func (n *computeNode) scheduleNotResponding() {
 	boots, pings := n.boots, n.slurm.pings
 	gone := func(f func()) func() {
 		return func() {
@@ -72,22 +72,22 @@ func (n *computeNode) silent() {
 			}
 		}
 	}
-	n.c.schedule(n.c.paced(slurmSilence), gone(func() { n.slurm.silent = true }))
-	n.c.schedule(n.c.paced(slurmTimeout), gone(func() {
-		n.slurm.silent, n.slurm.down = true, true
+	n.c.scheduleAfter(n.c.scaleByPace(slurmNoResponseDelay), gone(func() { n.slurm.notResponding = true }))
+	n.c.scheduleAfter(n.c.scaleByPace(slurmTimeout), gone(func() {
+		n.slurm.notResponding, n.slurm.down = true, true
 		if n.slurm.reason == "" {
-			n.slurm.reason = n.c.signed("Not responding")
+			n.slurm.reason = n.c.stampSlurmReason("Not responding")
 		}
 	}))
 }
 
-// register registers the node with slurmctld. BootTime is computed from the uptime, and may differ by a second.
-func (n *computeNode) register() {
+// registerWithSlurm registers the node with slurmctld. BootTime is computed from the uptime, and may differ by a second.
+func (n *computeNode) registerWithSlurm() {
 	s := &n.slurm
 	s.pings++
 	s.booted = n.since.Add(time.Duration(s.pings%2) * time.Second)
-	s.unknown, s.silent = false, false
-	n.begin()
+	s.unknown, s.notResponding = false, false
+	n.startNextJob()
 }
 
 // registerAfterBoot sets the node down, as slurmctld does with its default ReturnToService=0
@@ -95,57 +95,57 @@ func (n *computeNode) register() {
 func (n *computeNode) registerAfterBoot() {
 	s := &n.slurm
 	if s.down = true; s.reason == "" || strings.HasPrefix(s.reason, "Not responding") {
-		s.reason = n.c.signed("Node unexpectedly rebooted")
+		s.reason = n.c.stampSlurmReason("Node unexpectedly rebooted")
 	}
-	n.register()
+	n.registerWithSlurm()
 }
 
-// begin starts the next job if there is one and the node is available.
-func (n *computeNode) begin() {
+// startNextJob starts the next job if there is one and the node is available.
+func (n *computeNode) startNextJob() {
 	w, s := n.c.compute, &n.slurm
-	if w.load == 0 && len(s.queue) == 0 || !n.up || s.state() != "IDLE" || s.job != "" {
+	if w.jobLength == 0 && len(s.queue) == 0 || !n.up || s.formatState() != "IDLE" || s.job != "" {
 		s.queue = nil
 		return
 	}
 	s.pings++
-	job, length := fmt.Sprintf("%s-%d", n.name, s.pings), w.load
+	job, length := fmt.Sprintf("%s-%d", n.name, s.pings), w.jobLength
 	if len(s.queue) > 0 {
 		length, s.queue = s.queue[0], s.queue[1:]
 	}
 	s.job = job
-	n.c.schedule(length, func() {
+	n.c.scheduleAfter(length, func() {
 		if s.job == job {
 			s.job = ""
-			n.begin()
+			n.startNextJob()
 		}
 	})
 }
 
-func (c *Cluster) signed(reason string) string {
-	return fmt.Sprintf("%s [root@%s]", reason, cmp.Or(c.playing, c.now()).UTC().Format(bosTime))
+func (c *Cluster) stampSlurmReason(reason string) string {
+	return fmt.Sprintf("%s [root@%s]", reason, cmp.Or(c.timerTime, c.now()).UTC().Format(bosTimeFormat))
 }
 
-// set changes the drain state and reason of a node.
-func (n *computeNode) set(drained, reason string) {
+// setDrainState changes the drain state and reason of a node.
+func (n *computeNode) setDrainState(drained, reason string) {
 	s, w := &n.slurm, n.c.compute
-	if s.upgrades() {
-		w.out--
+	if s.isDrainedForUpgrade() {
+		w.unavailable--
 	}
-	s.was, s.changed = [2]string{s.drained, s.reason}, n.c.now()
+	s.previousDrain, s.changed = [2]string{s.drained, s.reason}, n.c.now()
 	s.drained, s.reason = drained, reason
-	if s.upgrades() {
-		w.out++
+	if s.isDrainedForUpgrade() {
+		w.unavailable++
 	}
-	w.most = max(w.most, w.out)
+	w.maxUnavailable = max(w.maxUnavailable, w.unavailable)
 }
 
-// upgrades reports whether the node is drained for an upgrade.
-func (s *slurmNode) upgrades() bool {
+// isDrainedForUpgrade reports whether the node is drained for an upgrade.
+func (s *slurmNode) isDrainedForUpgrade() bool {
 	return s.drained == "DRAIN" && strings.HasPrefix(s.reason, "rolling-upgrade")
 }
 
-// update simulates `scontrol update` for one node, and returns the text of Slurm's error, or "".
-func (n *computeNode) update(state, reason string) string {
+// updateSlurmState simulates `scontrol update` for one node, and returns the text of Slurm's error, or "".
+func (n *computeNode) updateSlurmState(state, reason string) string {
 	s := &n.slurm
 	switch state {
 	case "DRAIN", "FAIL", "DOWN":
@@ -153,38 +153,38 @@ func (n *computeNode) update(state, reason string) string {
 			return "You must specify a reason when DOWNING or DRAINING a node. Request denied"
 		}
 		if state == "DOWN" {
-			s.down, s.reason = true, n.c.signed(reason)
+			s.down, s.reason = true, n.c.stampSlurmReason(reason)
 			return ""
 		}
 		if s.drained != state || strings.Split(s.reason, " [")[0] != reason { // an unchanged reason keeps its time
-			n.set(state, n.c.signed(reason))
+			n.setDrainState(state, n.c.stampSlurmReason(reason))
 		}
 		return ""
 	case "UNDRAIN": // update_node in src/slurmctld/node_mgr.c
 		switch {
 		case s.drained != "DRAIN":
 		case s.down:
-			n.set("", s.reason)
+			n.setDrainState("", s.reason)
 		default:
-			n.set("", "")
-			n.begin()
+			n.setDrainState("", "")
+			n.startNextJob()
 		}
 		return ""
 	case "RESUME":
 		if s.drained == "" && !s.down {
 			return "slurm_update error: Invalid node state specified"
 		}
-		n.set("", "")
-		s.down, s.silent, s.booted = false, true, time.Time{}
+		n.setDrainState("", "")
+		s.down, s.notResponding, s.booted = false, true, time.Time{}
 		s.pings++
 		if !n.up {
-			n.silent()
+			n.scheduleNotResponding()
 			return ""
 		}
 		pings := s.pings
-		n.c.schedule(n.c.paced(slurmPing), func() {
+		n.c.scheduleAfter(n.c.scaleByPace(slurmPingDelay), func() {
 			if s.pings == pings && n.up && n.fault != NeverRegisters {
-				n.register()
+				n.registerWithSlurm()
 			}
 		})
 		return ""
@@ -192,8 +192,8 @@ func (n *computeNode) update(state, reason string) string {
 	return "slurm_update error: Invalid node state specified"
 }
 
-// line returns a node in the form of `scontrol -o show node` of Slurm 22.05.
-func (n *computeNode) line() string {
+// formatScontrolLine returns a node in the form of `scontrol -o show node` of Slurm 22.05.
+func (n *computeNode) formatScontrolLine() string {
 	s := &n.slurm
 	stamp := func(t time.Time) string {
 		if t.IsZero() {
@@ -209,7 +209,7 @@ func (n *computeNode) line() string {
 		"ActiveFeatures=(null) Gres=(null) NodeAddr=%s NodeHostName=%s Version=22.05.8 OS=Linux 5.14.21-150400.24.46_12.0.72-cray_shasta_c #1 SMP "+
 		"RealMemory=1000 AllocMem=0 FreeMem=900 Sockets=1 Boards=1 State=%s ThreadsPerCore=1 TmpDisk=0 Weight=1 Owner=N/A MCS_label=N/A "+
 		"Partitions=batch  BootTime=%s SlurmdStartTime=%s LastBusyTime=%s CfgTRES=cpu=2,mem=1000M,billing=2 AllocTRES=%s CapWatts=n/a "+
-		"CurrentWatts=0 AveWatts=0 ExtSensorsJoules=n/s ExtSensorsWatts=0 ExtSensorsTemp=n/s", n.name, alloc, n.name, n.name, s.state(),
+		"CurrentWatts=0 AveWatts=0 ExtSensorsJoules=n/s ExtSensorsWatts=0 ExtSensorsTemp=n/s", n.name, alloc, n.name, n.name, s.formatState(),
 		stamp(s.booted), stamp(n.since), stamp(n.since), tres)
 	if s.reason != "" {
 		text += " Reason=" + s.reason
@@ -222,11 +222,11 @@ func (n *computeNode) line() string {
 func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
-	return m.c.scontrol(args, stdout, stderr)
+	m.c.runDueTimers()
+	return m.c.runScontrol(args, stdout, stderr)
 }
 
-func (c *Cluster) scontrol(args []string, stdout, stderr io.Writer) (status int) {
+func (c *Cluster) runScontrol(args []string, stdout, stderr io.Writer) (status int) {
 	w := c.compute
 	if slices.Equal(args, []string{"--version"}) {
 		fmt.Fprintln(stdout, "slurm-wlm 22.05.8")
@@ -241,21 +241,21 @@ func (c *Cluster) scontrol(args []string, stdout, stderr io.Writer) (status int)
 	case !show && !update:
 		fmt.Fprintf(stderr, "the fake of scontrol does not imitate these arguments: %q\n", args)
 		return 1
-	case c.now().Before(w.absent) && show:
+	case c.now().Before(w.slurmDownUntil) && show:
 		fmt.Fprintln(stderr, "slurm_load_node error: Unable to contact slurm controller (connect failure)")
 		return 1
-	case c.now().Before(w.absent):
+	case c.now().Before(w.slurmDownUntil):
 		fmt.Fprintln(stderr, "slurm_update error: Unable to contact slurm controller (connect failure)")
 		return 1
 	case show && len(args) == 3:
 		for _, n := range w.nodes {
-			fmt.Fprintln(stdout, n.line())
+			fmt.Fprintln(stdout, n.formatScontrolLine())
 		}
 		return 0
 	case show:
 		for name := range strings.SplitSeq(args[3], ",") {
 			if n := w.byName[name]; n != nil {
-				fmt.Fprintln(stdout, n.line())
+				fmt.Fprintln(stdout, n.formatScontrolLine())
 			} else {
 				fmt.Fprintf(stdout, "Node %s not found\n", name)
 				status = 1
@@ -276,7 +276,7 @@ func (c *Cluster) scontrol(args []string, stdout, stderr io.Writer) (status int)
 	for name := range strings.SplitSeq(strings.TrimPrefix(args[1], "NodeName="), ",") {
 		if n := w.byName[name]; n == nil {
 			said = "slurm_update error: Invalid node name specified"
-		} else if text := n.update(state, reason); text != "" {
+		} else if text := n.updateSlurmState(state, reason); text != "" {
 			said = text // the other nodes are still changed
 		}
 	}
@@ -291,12 +291,12 @@ func (c *Cluster) scontrol(args []string, stdout, stderr io.Writer) (status int)
 func (m *Machine) Squeue(list string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.advance()
-	return m.c.squeue(list, stdout, stderr)
+	m.c.runDueTimers()
+	return m.c.runSqueue(list, stdout, stderr)
 }
 
-func (c *Cluster) squeue(list string, stdout, stderr io.Writer) (status int) {
-	if c.now().Before(c.compute.absent) {
+func (c *Cluster) runSqueue(list string, stdout, stderr io.Writer) (status int) {
+	if c.now().Before(c.compute.slurmDownUntil) {
 		fmt.Fprintln(stderr, "slurm_load_jobs error: Unable to contact slurm controller (connect failure)")
 		return 1
 	}
@@ -313,25 +313,25 @@ func (c *Cluster) squeue(list string, stdout, stderr io.Writer) (status int) {
 // The fake has the observed behavior of Slurm 22.05.8 with its defaults: a node is down after a reboot, and keeps its drain;
 // a resumed node does not respond for a moment;
 // an update of several nodes changes the possible ones; a killed slurmctld loses the last changes.
-func (c *Cluster) Slurm() crus.WLM { return slurmFace{c} }
+func (c *Cluster) Slurm() crus.WLM { return slurmClient{c} }
 
-type slurmFace struct{ c *Cluster }
+type slurmClient struct{ c *Cluster }
 
-func (f slurmFace) call(ctx context.Context, op Op, xnames []string, effect func(*computeNode) string) error {
+func (f slurmClient) forEachNode(ctx context.Context, op Op, xnames []string, effect func(*computeNode) string) error {
 	call := Call{Op: op, Writes: op == SlurmUpdate}
 	if call.Writes {
 		call.Detail = strings.Join(xnames, ",")
 	}
-	return f.c.do(ctx, call, func(*Call) error {
+	return f.c.runCall(ctx, call, func(*Call) error {
 		w := f.c.compute
-		if f.c.now().Before(w.absent) {
+		if f.c.now().Before(w.slurmDownUntil) {
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Slurm", "", "Unable to contact slurm controller (connect failure)")
 		}
 		var err error
 		for _, x := range xnames {
 			n := w.byID[x]
 			if n == nil && op == SlurmUpdate {
-				err = w.unknownNode(x)
+				err = w.unknownNodeError(x)
 				continue
 			}
 			if n == nil {
@@ -346,8 +346,8 @@ func (f slurmFace) call(ctx context.Context, op Op, xnames []string, effect func
 }
 
 // Partition implements [crus.WLM]. All nodes are in the partition batch.
-func (f slurmFace) Partition(ctx context.Context, name string) ([]string, error) {
-	if err := f.call(ctx, SlurmRead, nil, nil); err != nil {
+func (f slurmClient) Partition(ctx context.Context, name string) ([]string, error) {
+	if err := f.forEachNode(ctx, SlurmRead, nil, nil); err != nil {
 		return nil, err
 	}
 	if name != "batch" {
@@ -357,18 +357,18 @@ func (f slurmFace) Partition(ctx context.Context, name string) ([]string, error)
 }
 
 // Nodes implements [crus.WLM].
-func (f slurmFace) Nodes(ctx context.Context, xnames []string) ([]crus.Node, error) {
+func (f slurmClient) Nodes(ctx context.Context, xnames []string) ([]crus.Node, error) {
 	nodes := make([]crus.Node, 0, len(xnames))
-	err := f.call(ctx, SlurmRead, xnames, func(n *computeNode) string {
+	err := f.forEachNode(ctx, SlurmRead, xnames, func(n *computeNode) string {
 		s := &n.slurm
 		node := crus.Node{Name: n.xname}
 		if n.name != "" {
-			node = crus.Node{Name: n.xname, State: s.state(), Busy: s.job != "", Idle: s.job == "" && !s.unknown,
-				Responding: !s.unknown && !s.silent, Down: s.down, Drained: s.drained != "", Booted: s.booted}
+			node = crus.Node{Name: n.xname, State: s.formatState(), Busy: s.job != "", Idle: s.job == "" && !s.unknown,
+				Responding: !s.unknown && !s.notResponding, Down: s.down, Drained: s.drained != "", Booted: s.booted}
 		}
 		if reason, stamp, ok := strings.Cut(s.reason, " [root@"); ok {
 			node.Reason = reason
-			node.ReasonTime, _ = time.Parse(bosTime+"]", stamp)
+			node.ReasonTime, _ = time.Parse(bosTimeFormat+"]", stamp)
 		}
 		nodes = append(nodes, node)
 		return ""
@@ -377,86 +377,86 @@ func (f slurmFace) Nodes(ctx context.Context, xnames []string) ([]crus.Node, err
 }
 
 // Drain implements [crus.WLM].
-func (f slurmFace) Drain(ctx context.Context, xnames []string, reason string) error {
-	return f.call(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.update("DRAIN", reason) })
+func (f slurmClient) Drain(ctx context.Context, xnames []string, reason string) error {
+	return f.forEachNode(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("DRAIN", reason) })
 }
 
 // Resume implements [crus.WLM].
-func (f slurmFace) Resume(ctx context.Context, xnames []string) error {
-	return f.call(ctx, SlurmUpdate, xnames, func(n *computeNode) string {
+func (f slurmClient) Resume(ctx context.Context, xnames []string) error {
+	return f.forEachNode(ctx, SlurmUpdate, xnames, func(n *computeNode) string {
 		if n.slurm.drained == "" && !n.slurm.down {
 			return ""
 		}
-		return n.update("RESUME", "")
+		return n.updateSlurmState("RESUME", "")
 	})
 }
 
 // Undrain implements [crus.WLM].
-func (f slurmFace) Undrain(ctx context.Context, xnames []string) error {
-	return f.call(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.update("UNDRAIN", "") })
+func (f slurmClient) Undrain(ctx context.Context, xnames []string) error {
+	return f.forEachNode(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("UNDRAIN", "") })
 }
 
 // Fail implements [crus.WLM].
-func (f slurmFace) Fail(ctx context.Context, xnames []string, reason string) error {
-	return f.call(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.update("FAIL", reason) })
+func (f slurmClient) Fail(ctx context.Context, xnames []string, reason string) error {
+	return f.forEachNode(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("FAIL", reason) })
 }
 
 // Load keeps all available nodes busy with jobs of that length, one after the other. A length of 0 starts no more jobs.
 func (w *Compute) Load(length time.Duration) {
-	w.with(func(all *computeWorld) {
-		all.load = length
+	w.withState(func(all *computeState) {
+		all.jobLength = length
 		for _, n := range all.nodes {
-			n.begin()
+			n.startNextJob()
 		}
 	})
 }
 
 // Run starts jobs on a free node, one after the other, as long as the node is available.
 func (w *Compute) Run(xname string, lengths ...time.Duration) {
-	w.node(xname, func(n *computeNode) {
+	w.withNode(xname, func(n *computeNode) {
 		n.slurm.queue = lengths
-		n.begin()
+		n.startNextJob()
 	})
 }
 
 // SetDown sets an idle node down on behalf of an administrator.
 func (w *Compute) SetDown(xname, reason string) {
-	w.node(xname, func(n *computeNode) { n.update("DOWN", reason) })
+	w.withNode(xname, func(n *computeNode) { n.updateSlurmState("DOWN", reason) })
 }
 
 // Drain drains a node on behalf of an administrator.
 func (w *Compute) Drain(xname, reason string) {
-	w.node(xname, func(n *computeNode) { n.update("DRAIN", reason) })
+	w.withNode(xname, func(n *computeNode) { n.updateSlurmState("DRAIN", reason) })
 }
 
 // State returns the node's state and reason in `scontrol show node`.
 func (w *Compute) State(xname string) (state, reason string) {
-	w.node(xname, func(n *computeNode) { state, reason = n.slurm.state(), n.slurm.reason })
+	w.withNode(xname, func(n *computeNode) { state, reason = n.slurm.formatState(), n.slurm.reason })
 	return state, reason
 }
 
 // KillSlurm kills slurmctld, which restarts after the time away. Drains of the last 5 seconds are lost, and nodes are unknown
 // until they register again. Jobs continue.
 func (w *Compute) KillSlurm(away time.Duration) {
-	w.with(func(all *computeWorld) {
+	w.withState(func(all *computeState) {
 		now := w.c.now()
-		all.absent = now.Add(away)
+		all.slurmDownUntil = now.Add(away)
 		for _, n := range all.nodes {
 			s := &n.slurm
 			if now.Sub(s.changed) < slurmSaveDelay {
-				n.set(s.was[0], s.was[1])
+				n.setDrainState(s.previousDrain[0], s.previousDrain[1])
 			}
 			s.unknown = true
 			s.pings++
 			pings := s.pings
-			w.c.schedule(away+3*time.Second, func() {
+			w.c.scheduleAfter(away+3*time.Second, func() {
 				switch {
 				case s.pings != pings:
 				case n.up && n.fault != NeverRegisters:
-					n.register()
+					n.registerWithSlurm()
 				default:
 					s.unknown = false
-					n.silent()
+					n.scheduleNotResponding()
 				}
 			})
 		}

@@ -20,8 +20,8 @@ var (
 	author    = regexp.MustCompile(` \[root@.*?\]`)
 )
 
-// shown is a line of scontrol without what differs from site to site: the names of all fields, and the values that matter.
-func shown(line string) string {
+// normalizeScontrolLine is a line of scontrol without what differs from site to site: the names of all fields, and the values that matter.
+func normalizeScontrolLine(line string) string {
 	if !strings.HasPrefix(line, "NodeName=") {
 		return line
 	}
@@ -59,7 +59,7 @@ func TestScontrolAsRecorded(t *testing.T) {
 				status := w.Machine("ncn-w001").Scontrol(list, &out, &out)
 				asked, want, got = rest, nil, nil
 				for said := range strings.Lines(out.String()) {
-					got = append(got, shown(strings.TrimSuffix(said, "\n")))
+					got = append(got, normalizeScontrolLine(strings.TrimSuffix(said, "\n")))
 				}
 				got = append(got, fmt.Sprintf("= %d", status))
 			case "=":
@@ -77,7 +77,7 @@ func TestScontrolAsRecorded(t *testing.T) {
 				require.NoError(t, err)
 				w.Compute().Run(w.Compute().Nodes()[number-1], d)
 			default:
-				want = append(want, shown(line))
+				want = append(want, normalizeScontrolLine(line))
 			}
 		}
 	})

@@ -13,16 +13,16 @@ import (
 func (c *Cluster) Snapshot(name string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advance()
+	c.runDueTimers()
 	m := c.machines[name]
 	if m == nil {
 		return ""
 	}
 	var b strings.Builder
 	e, _ := c.bss.BootData(m.node.XName)
-	fmt.Fprintf(&b, "power %s up %v finished %v generation %d image %s boot %v\n", m.power, m.up, m.finished, m.generation, m.image, m.boot)
-	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n", e.Params, e.Kernel, e.Initrd, m.keys)
-	for _, d := range m.list("") {
+	fmt.Fprintf(&b, "power %s up %v finished %v generation %d image %s boot %v\n", m.power, m.up, m.bootFinished, m.generation, m.image, m.boot)
+	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n", e.Params, e.Kernel, e.Initrd, m.knownHostKeys)
+	for _, d := range m.listDevices("") {
 		fmt.Fprintf(&b, "device %s %s %s %q at %q\n", d.Name, d.Type, d.WWN, d.Signature, d.Mount)
 	}
 	for _, f := range m.filesUnder("/") {
@@ -39,26 +39,26 @@ func (c *Cluster) Snapshot(name string) string {
 	var keys []string
 	for key := range c.objects {
 		if hostOfKey(key) == name {
-			keys = append(keys, plainKey(key))
+			keys = append(keys, normalizeKey(key))
 		}
 	}
 	slices.Sort(keys)
 	keys = slices.Compact(keys) // killed attempts leave archives without a manifest
 	fmt.Fprintf(&b, "objects %v\n", keys)
-	c.kube.snapshot(&b, name)
+	c.kube.describeNode(&b, name)
 	return b.String()
 }
 
-// snapshot describes the node, and the pods that belong to this node. Other pods are left out, because their nodes depend on
+// describeNode describes the node, and the pods that belong to this node. Other pods are left out, because their nodes depend on
 // the scheduler.
-func (k *kubeWorld) snapshot(b *strings.Builder, name string) {
-	it := k.nodes.find("", name)
+func (k *kubeState) describeNode(b *strings.Builder, name string) {
+	it := k.nodes.findItem("", name)
 	if it == nil {
 		fmt.Fprintln(b, "no Node")
 		return
 	}
 	n := it.rec.Node
-	taints := slices.DeleteFunc(slices.Clone(n.Taints), transient)
+	taints := slices.DeleteFunc(slices.Clone(n.Taints), isTransientTaint)
 	fmt.Fprintf(b, "node labels %v taints %v cordoned %v\n", n.Labels, taints, n.Unschedulable)
 	for _, key := range slices.Sorted(maps.Keys(n.Annotations)) {
 		value := n.Annotations[key]
@@ -67,8 +67,8 @@ func (k *kubeWorld) snapshot(b *strings.Builder, name string) {
 		}
 		fmt.Fprintf(b, "annotation %s %s\n", key, value)
 	}
-	for _, s := range k.sets {
-		if s.perNode() {
+	for _, s := range k.workloads {
+		if s.isPerNode() {
 			fmt.Fprintf(b, "pods of %s %s/%s: %v\n", s.Kind, s.Namespace, s.Name, s.byNode[name] != nil)
 		}
 	}

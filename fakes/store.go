@@ -13,15 +13,15 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-type object struct {
+type storedObject struct {
 	data     []byte
 	modified time.Time
 }
 
 // Backups returns the cluster's object store.
-func (c *Cluster) Backups() backup.Store { return storeFace{c} }
+func (c *Cluster) Backups() backup.Store { return objectStore{c} }
 
-type storeFace struct{ c *Cluster }
+type objectStore struct{ c *Cluster }
 
 // hostOfKey returns the node in a backup's key, "ncn-backups/<host>/…", for faults.
 func hostOfKey(key string) string {
@@ -32,8 +32,8 @@ func hostOfKey(key string) string {
 	return parts[1]
 }
 
-// plainKey returns a key without the random part of an archive's name, so that equal runs have equal records.
-func plainKey(key string) string {
+// normalizeKey returns a key without the random part of an archive's name, so that equal runs have equal records.
+func normalizeKey(key string) string {
 	dir, name := path.Split(key)
 	if strings.HasPrefix(name, "archive-") && strings.HasSuffix(name, ".tar.zst") {
 		name = "archive.tar.zst"
@@ -41,7 +41,7 @@ func plainKey(key string) string {
 	return dir + name
 }
 
-func (f storeFace) Put(ctx context.Context, key string, r io.Reader) error {
+func (f objectStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
@@ -49,21 +49,21 @@ func (f storeFace) Put(ctx context.Context, key string, r io.Reader) error {
 	if err != nil {
 		return lifecycle.Wrap(err, "fakes.Store", "")
 	}
-	return f.c.do(ctx, Call{Op: StorePut, Host: hostOfKey(key), Writes: true, Detail: plainKey(key)}, func(*Call) error {
+	return f.c.runCall(ctx, Call{Op: StorePut, Host: hostOfKey(key), Writes: true, Detail: normalizeKey(key)}, func(*Call) error {
 		if _, ok := f.c.objects[key]; ok {
 			return lifecycle.Errorf(lifecycle.Conflict, "fakes.Store", "", "%s exists", key)
 		}
-		f.c.objects[key] = object{data, f.c.now()}
+		f.c.objects[key] = storedObject{data, f.c.now()}
 		return nil
 	})
 }
 
-func (f storeFace) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+func (f objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	if err := backup.CheckKey(key); err != nil {
 		return nil, err
 	}
 	var data []byte
-	err := f.c.do(ctx, Call{Op: StoreGet, Host: hostOfKey(key)}, func(*Call) error {
+	err := f.c.runCall(ctx, Call{Op: StoreGet, Host: hostOfKey(key)}, func(*Call) error {
 		o, ok := f.c.objects[key]
 		if !ok {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Store", "", "there is no object %s", key)
@@ -77,9 +77,9 @@ func (f storeFace) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-func (f storeFace) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+func (f objectStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	var list []backup.Object
-	err := f.c.do(ctx, Call{Op: StoreList, Host: hostOfKey(prefix)}, func(*Call) error {
+	err := f.c.runCall(ctx, Call{Op: StoreList, Host: hostOfKey(prefix)}, func(*Call) error {
 		for key, o := range f.c.objects {
 			if strings.HasPrefix(key, prefix) {
 				list = append(list, backup.Object{Key: key, Size: int64(len(o.data)), Modified: o.modified})
@@ -91,11 +91,11 @@ func (f storeFace) List(ctx context.Context, prefix string) ([]backup.Object, er
 	return list, err
 }
 
-func (f storeFace) Delete(ctx context.Context, key string) error {
+func (f objectStore) Delete(ctx context.Context, key string) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
-	return f.c.do(ctx, Call{Op: StoreDelete, Host: hostOfKey(key), Writes: true, Detail: plainKey(key)}, func(*Call) error {
+	return f.c.runCall(ctx, Call{Op: StoreDelete, Host: hostOfKey(key), Writes: true, Detail: normalizeKey(key)}, func(*Call) error {
 		delete(f.c.objects, key)
 		return nil
 	})

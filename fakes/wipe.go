@@ -18,15 +18,15 @@ const (
 	wipedMark = "/var/lib/lifecycle/wiped"
 )
 
-// wipeStart simulates wipe-start.sh, which starts a process that outlives the connection.
-func (m *Machine) wipeStart(call *Call, args []string, stdin io.Reader, stdout io.Writer) error {
+// startWipe simulates wipe-start.sh, which starts a process that outlives the connection.
+func (m *Machine) startWipe(call *Call, args []string, stdin io.Reader, stdout io.Writer) error {
 	run, epoch := args[0], args[1]
 	dir := wipeDir + run
 	if !m.raiseWipeEpoch(run, epoch) {
 		fmt.Fprintln(stdout, "stale")
 		return nil
 	}
-	if _, err := m.stat(dir + "/token"); err == nil {
+	if _, err := m.statFile(dir + "/token"); err == nil {
 		fmt.Fprintln(stdout, "already")
 		return nil
 	}
@@ -37,9 +37,9 @@ func (m *Machine) wipeStart(call *Call, args []string, stdin io.Reader, stdout i
 	}
 	boot := m.boots
 	by := call.By
-	m.c.schedule(0, func() {
+	m.c.scheduleAfter(0, func() {
 		if boot == m.boots {
-			(&wipeProcess{m: m, dir: dir, run: run, by: by, input: input, boot: boot}).start()
+			(&wipeProcess{m: m, dir: dir, run: run, by: by, input: input, boot: boot}).runWipe()
 		}
 	})
 	fmt.Fprintln(stdout, "started")
@@ -49,14 +49,14 @@ func (m *Machine) wipeStart(call *Call, args []string, stdin io.Reader, stdout i
 // raiseWipeEpoch simulates wipe-fence.sh, and reports false if a later driver was here.
 func (m *Machine) raiseWipeEpoch(run, epoch string) bool {
 	dir := wipeDir + run
-	m.dir(dir, 0o700)
+	m.mkdirAll(dir, 0o700)
 	mine, _ := strconv.Atoi(epoch)
 	if b, err := m.readFile(dir + "/epoch"); err == nil {
 		if theirs, _ := strconv.Atoi(strings.TrimSpace(string(b))); theirs > mine {
 			return false
 		}
 	}
-	m.write(dir+"/epoch", epoch+"\n", 0o600)
+	m.putFile(dir+"/epoch", epoch+"\n", 0o600)
 	return true
 }
 
@@ -73,85 +73,85 @@ type wipeProcess struct {
 	undo    []func() // restarts the stopped services, in reverse order
 }
 
-func (p *wipeProcess) say(format string, args ...any) {
+func (p *wipeProcess) appendState(format string, args ...any) {
 	old, _ := p.m.readFile(p.dir + "/state")
-	p.m.write(p.dir+"/state", string(old)+fmt.Sprintf(format, args...)+"\n", 0o600)
+	p.m.putFile(p.dir+"/state", string(old)+fmt.Sprintf(format, args...)+"\n", 0o600)
 }
 
-func (p *wipeProcess) start() {
+func (p *wipeProcess) runWipe() {
 	m := p.m
-	if m.mkdir(p.dir+"/token", 0o700) != nil {
+	if m.makeDir(p.dir+"/token", 0o700) != nil {
 		return
 	}
 	m.pid++
-	p.say("pid %d", m.pid)
-	m.write(p.dir+"/alive", "", 0o600) // marks the process as running
-	if why := p.refuse(); why != "" {
-		p.end("refused " + why)
+	p.appendState("pid %d", m.pid)
+	m.putFile(p.dir+"/alive", "", 0o600) // marks the process as running
+	if why := p.checkPreconditions(); why != "" {
+		p.exitWithState("refused " + why)
 		return
 	}
-	if why := p.standDown(); why != "" {
-		p.standUp(why)
+	if why := p.stopServicesAndUnmount(); why != "" {
+		p.abortAndRestore(why)
 		return
 	}
-	if why := p.inUse(); why != "" {
-		p.standUp(why)
+	if why := p.checkDevicesFree(); why != "" {
+		p.abortAndRestore(why)
 		return
 	}
 	for _, medium := range p.input["medium"] {
-		if m.eject(medium) != nil {
-			p.standUp(medium + " is not ejected")
+		if m.ejectMedium(medium) != nil {
+			p.abortAndRestore(medium + " is not ejected")
 			return
 		}
 	}
-	m.dir("/var/lib/lifecycle", 0o700)
-	m.write(wipedMark, p.run+"\n", 0o600)
-	p.say("erasing")
+	m.mkdirAll("/var/lib/lifecycle", 0o700)
+	m.putFile(wipedMark, p.run+"\n", 0o600)
+	p.appendState("erasing")
 	for _, group := range p.input["group"] {
-		if m.removeGroup(group) != nil {
-			p.end("failed volume group " + group + " is not removed")
+		if m.removeVolumeGroup(group) != nil {
+			p.exitWithState("failed volume group " + group + " is not removed")
 			return
 		}
 	}
 	for _, array := range p.input["array"] {
-		if m.wipefs(array) != nil {
-			p.end("failed " + array + " is not erased")
+		if m.wipeSignatures(array) != nil {
+			p.exitWithState("failed " + array + " is not erased")
 			return
 		}
 		if m.stopArray(array) != nil {
-			p.end("failed array " + array + " does not stop")
+			p.exitWithState("failed array " + array + " does not stop")
 			return
 		}
 	}
 	for _, crypt := range p.input["crypt"] {
-		if m.wipefs(crypt) != nil {
-			p.end("failed " + crypt + " is not erased")
+		if m.wipeSignatures(crypt) != nil {
+			p.exitWithState("failed " + crypt + " is not erased")
 			return
 		}
 		if m.closeCrypt(crypt) != nil {
-			p.end("failed the LUKS container " + crypt + " does not close")
+			p.exitWithState("failed the LUKS container " + crypt + " does not close")
 			return
 		}
 	}
 	for _, disk := range p.input["table"] {
-		m.c.wiping = p
-		err := m.forceWipefs(disk)
-		m.c.wiping = nil
+		m.c.activeWipe = p
+		err := m.forceWipeSignatures(disk)
+		m.c.activeWipe = nil
 		if err != nil {
-			p.end("failed the partition table of " + disk + " is not erased")
+			p.exitWithState("failed the partition table of " + disk + " is not erased")
 			return
 		}
-		p.say("erased %s", disk)
+		p.appendState("erased %s", disk)
 	}
-	p.erase(p.input["disk"])
+	p.eraseDisks(p.input["disk"])
 }
 
-// inUse makes all checks before the first write, and returns the reason of a refusal, or "".
-func (p *wipeProcess) inUse() string {
+// checkDevicesFree makes all checks before the first write, and returns the reason of a refusal, or "".
+func (p *wipeProcess) checkDevicesFree() string {
 	const hidden = " is in use by what no list shows (ask fuser, and look into the containers)"
 	stacked := func(d Device) bool { return strings.HasPrefix(d.Type, "raid") || d.Type == "crypt" }
 	for _, disk := range p.input["disk"] {
-		devices := p.m.list(disk)
+		devices := p.m.listDevices(disk)
 		if slices.ContainsFunc(devices, func(d Device) bool { return d.Mount != "" }) {
 			return disk + " is mounted"
 		}
@@ -165,7 +165,7 @@ func (p *wipeProcess) inUse() string {
 			if d.Unreadable {
 				return d.Name + " cannot be read"
 			}
-			if !slices.ContainsFunc(p.m.list(d.Name), stacked) && p.m.openExclusive(d.Name) != nil {
+			if !slices.ContainsFunc(p.m.listDevices(d.Name), stacked) && p.m.openExclusive(d.Name) != nil {
 				return d.Name + hidden
 			}
 		}
@@ -178,18 +178,18 @@ func (p *wipeProcess) inUse() string {
 	return ""
 }
 
-// standUp ends a wipe before its first write, and restarts the stopped services.
-func (p *wipeProcess) standUp(why string) {
+// abortAndRestore ends a wipe before its first write, and restarts the stopped services.
+func (p *wipeProcess) abortAndRestore(why string) {
 	for _, undo := range slices.Backward(p.undo) {
 		undo()
 	}
 	if len(p.undo) > 0 {
 		why += "; its services run again"
 	}
-	p.end("failed " + why)
+	p.exitWithState("failed " + why)
 }
 
-func (p *wipeProcess) refuse() string {
+func (p *wipeProcess) checkPreconditions() string {
 	m := p.m
 	for _, id := range [][2]string{{"xname", "/etc/cray/xname"}, {"uuid", "/sys/class/dmi/id/product_uuid"}, {"boot", "/proc/sys/kernel/random/boot_id"}} {
 		tag := id[0]
@@ -199,7 +199,7 @@ func (p *wipeProcess) refuse() string {
 			return fmt.Sprintf("this machine's %s is %s, the plan's is %s", tag, strings.TrimSpace(string(got)), want)
 		}
 	}
-	if fmt.Sprintf("%x", sha256.Sum256(m.snapshot())) != strings.Join(p.input["digest"], "\n") {
+	if fmt.Sprintf("%x", sha256.Sum256(m.cachedDiskReport())) != strings.Join(p.input["digest"], "\n") {
 		return "the disks are not as they were when they were judged"
 	}
 	if len(p.input["disk"])+len(p.input["group"])+len(p.input["table"]) == 0 {
@@ -208,7 +208,7 @@ func (p *wipeProcess) refuse() string {
 	return ""
 }
 
-func (p *wipeProcess) standDown() string {
+func (p *wipeProcess) stopServicesAndUnmount() string {
 	for _, unit := range p.input["service"] {
 		if unit == "containerd.service" {
 			p.m.stopPods()
@@ -218,71 +218,71 @@ func (p *wipeProcess) standDown() string {
 	}
 	for _, at := range p.input["umount"] {
 		var mounted []string
-		for line := range strings.Lines(string(p.m.mounts())) {
+		for line := range strings.Lines(string(p.m.formatMounts())) {
 			if fields := strings.Fields(line); fields[1] == at {
 				mounted = fields
 			}
 		}
-		if p.m.unmount(at) != nil {
+		if p.m.unmountPath(at) != nil {
 			return at + " does not unmount"
 		}
-		p.undo = append(p.undo, func() { _ = p.m.mount(mounted[0], at, mounted[2], mounted[3]) })
+		p.undo = append(p.undo, func() { _ = p.m.mountDevice(mounted[0], at, mounted[2], mounted[3]) })
 	}
 	for _, group := range p.input["group"] {
-		p.undo = append(p.undo, func() { p.m.activate(group) })
-		if p.m.deactivate(group) != nil {
+		p.undo = append(p.undo, func() { p.m.activateVolumeGroup(group) })
+		if p.m.deactivateVolumeGroup(group) != nil {
 			return "volume group " + group + " is in use"
 		}
 	}
 	return ""
 }
 
-// erase erases one disk after the other. Each takes Layout.Erase.
-func (p *wipeProcess) erase(disks []string) {
+// eraseDisks erases one disk after the other. Each takes Layout.Erase.
+func (p *wipeProcess) eraseDisks(disks []string) {
 	if len(disks) == 0 {
-		p.end("done")
+		p.exitWithState("done")
 		return
 	}
-	p.m.c.schedule(p.m.c.layout.Erase, func() {
+	p.m.c.scheduleAfter(p.m.c.layout.Erase, func() {
 		if p.boot != p.m.boots {
 			return
 		}
-		p.m.c.wiping = p
-		defer func() { p.m.c.wiping = nil }()
-		devices := p.m.list(disks[0])
+		p.m.c.activeWipe = p
+		defer func() { p.m.c.activeWipe = nil }()
+		devices := p.m.listDevices(disks[0])
 		slices.Reverse(devices)
 		for _, d := range devices {
-			if p.m.wipefs(d.Name) != nil {
-				p.end("failed " + d.Name + " is not erased")
+			if p.m.wipeSignatures(d.Name) != nil {
+				p.exitWithState("failed " + d.Name + " is not erased")
 				return
 			}
 		}
-		if p.m.zapAll(disks[0]) != nil {
-			p.end("failed the partition table of " + disks[0] + " is not erased")
+		if p.m.zapPartitionTable(disks[0]) != nil {
+			p.exitWithState("failed the partition table of " + disks[0] + " is not erased")
 			return
 		}
-		p.say("erased %s", disks[0])
-		p.erase(disks[1:])
+		p.appendState("erased %s", disks[0])
+		p.eraseDisks(disks[1:])
 	})
 }
 
-func (p *wipeProcess) end(state string) {
-	p.say("%s", state)
+func (p *wipeProcess) exitWithState(state string) {
+	p.appendState("%s", state)
 	delete(p.m.files, p.dir+"/alive")
 }
 
-// wipeLook simulates wipe-look.sh.
-func (m *Machine) wipeLook(run string, stdout io.Writer) {
+// printWipeStatus simulates wipe-look.sh.
+func (m *Machine) printWipeStatus(run string, stdout io.Writer) {
 	dir := wipeDir + run
 	xname, _ := m.readFile("/etc/cray/xname")
 	fmt.Fprintf(stdout, "xname %suuid %s\nboot %s\n", xname, m.uuid, m.bootID)
-	if _, err := m.stat(dir + "/token"); err != nil {
+	if _, err := m.statFile(dir + "/token"); err != nil {
 		fmt.Fprintln(stdout, "absent")
 		return
 	}
 	state, _ := m.readFile(dir + "/state")
 	_, _ = stdout.Write(state)
-	if _, err := m.stat(dir + "/alive"); err == nil {
+	if _, err := m.statFile(dir + "/alive"); err == nil {
 		fmt.Fprintln(stdout, "alive")
 	}
 	fmt.Fprintln(stdout, "end")

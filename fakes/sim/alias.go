@@ -15,20 +15,20 @@ const Alias Kind = "alias"
 
 const aliasSuffix = "-nmn"
 
-// aliases is the inventory for a process. Like SLS, aliases has a second name for each node: ncn-w001-nmn.
-type aliases struct{ lifecycle.Inventory }
+// aliasInventory is the inventory for a process. Like SLS, aliases has a second name for each node: ncn-w001-nmn.
+type aliasInventory struct{ lifecycle.Inventory }
 
-func (a aliases) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+func (a aliasInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	return a.Inventory.Node(ctx, strings.TrimSuffix(name, aliasSuffix))
 }
 
-// useAlias starts the second program. If the program's run is refused, the program ends. Otherwise, the program completes its
+// startAliasRebuild starts the second program. If the program's run is refused, the program ends. Otherwise, the program completes its
 // run.
-func (s *sim) useAlias(f *Fault, host string) {
+func (s *simulator) startAliasRebuild(f *Fault, host string) {
 	id := fmt.Sprintf("alias-%d", f.Number)
-	s.fire(f, "%s%s is rebuilt as run %s", host, aliasSuffix, id)
+	s.markFired(f, "%s%s is rebuilt as run %s", host, aliasSuffix, id)
 	s.startWork(s.root, func(ctx context.Context, p *Process) error {
-		for round := range rounds {
+		for round := range maxRounds {
 			status, err := lifecycle.StatusOf(ctx, p.Journal, id)
 			switch {
 			case errors.Is(err, lifecycle.NotFound) && round > 0, err == nil && status.State != lifecycle.Open:
@@ -41,7 +41,7 @@ func (s *sim) useAlias(f *Fault, host string) {
 			case err == nil:
 				_ = lifecycle.Resume(ctx, id, ncn.Planner(p.Site), p.Options()...)
 			}
-			if err := pauseFor(ctx, wait); err != nil {
+			if err := sleepContext(ctx, retryInterval); err != nil {
 				return err
 			}
 		}

@@ -17,141 +17,141 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// sim is one simulated run.
-type sim struct {
+// simulator is one simulated run.
+type simulator struct {
 	Config
-	asked  Config // the caller's original Config
-	w      *fakes.Cluster
-	root   context.Context
-	start0 time.Time
-	work   sync.WaitGroup // of the processes
-	wake   chan struct{}  // signals a call at a gate, or the end of a process
+	original  Config // the caller's original Config
+	cluster   *fakes.Cluster
+	root      context.Context
+	startTime time.Time
+	work      sync.WaitGroup // of the processes
+	wake      chan struct{}  // signals a call at a gate, or the end of a process
 
-	faults     []*Fault
-	partitions []partition
-	agenda     []appointment // in the order of their times
-	booked     int
-	calm       time.Time // end of the last fault
-	step       int
-	trace      []Event
-	hash       hash.Hash64
-	ready      []*gate
-	source     *rand.PCG
+	faults         []*Fault
+	partitions     []partition
+	scheduled      []scheduledAction // in the order of their times
+	scheduledCount int
+	lastFaultEnd   time.Time // end of the last fault
+	step           int
+	trace          []Event
+	hash           hash.Hash64
+	ready          []*blockedCall
+	source         *rand.PCG
 
-	breaches    []fakes.Breach // guarded by mu
-	firstBreach int
-	ends        []End
-	givenUp     error
-	elapsed     time.Duration
+	violations     []fakes.Breach // guarded by mu
+	firstViolation int
+	ends           []End
+	workErr        error
+	elapsed        time.Duration
 
 	mu          sync.Mutex
 	processes   []*Process
-	parked      []*gate
+	parked      []*blockedCall
 	seq         int
-	outstanding map[callKey]verdict
-	marked      map[context.Context]verdict
+	outstanding map[callKey]callOutcome
+	marked      map[context.Context]callOutcome
 	waits       map[string]string // by run: reason of the last wait
 }
 
-// appointment is a scheduled action of the simulator.
-type appointment struct {
+// scheduledAction is a scheduled action of the simulator.
+type scheduledAction struct {
 	at  time.Time
 	seq int
 	do  func()
 }
 
-func newSim(cfg Config) *sim {
-	s := &sim{
-		Config: cfg.withDefaults(), asked: cfg, wake: make(chan struct{}, 1), hash: fnv.New64a(), start0: time.Now(),
-		outstanding: map[callKey]verdict{}, marked: map[context.Context]verdict{}, waits: map[string]string{}, source: rand.NewPCG(0, 0),
+func newSimulator(cfg Config) *simulator {
+	s := &simulator{
+		Config: cfg.withDefaults(), original: cfg, wake: make(chan struct{}, 1), hash: fnv.New64a(), startTime: time.Now(),
+		outstanding: map[callKey]callOutcome{}, marked: map[context.Context]callOutcome{}, waits: map[string]string{}, source: rand.NewPCG(0, 0),
 	}
-	s.calm = s.start0
-	s.w = fakes.New(cfg.Layout)
+	s.lastFaultEnd = s.startTime
+	s.cluster = fakes.New(cfg.Layout)
 	if cfg.Prepare != nil {
-		cfg.Prepare(s.w)
+		cfg.Prepare(s.cluster)
 	}
-	s.w.OnCall(s.before, s.after)
+	s.cluster.OnCall(s.beforeCall, s.afterCall)
 	s.faults = s.planFaults()
 	return s
 }
 
-// rand returns random numbers that depend only on the seed and on what.
-func (s *sim) rand(what string) *rand.Rand {
+// randFor returns random numbers that depend only on the seed and on what.
+func (s *simulator) randFor(what string) *rand.Rand {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(what))
 	return rand.New(rand.NewPCG(s.Seed, h.Sum64()))
 }
 
-// draw returns the random numbers for the current step. They do not depend on earlier steps, so leaving out a fault does not
+// randForStep returns the random numbers for the current step. They do not depend on earlier steps, so leaving out a fault does not
 // change the steps before it.
-func (s *sim) draw() *rand.Rand {
+func (s *simulator) randForStep() *rand.Rand {
 	s.source.Seed(s.Seed, uint64(s.step))
 	return rand.New(s.source)
 }
 
-func (s *sim) run(ctx context.Context) {
+func (s *simulator) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.root = ctx
-	s.start(ctx)
-	for s.turn() {
+	s.startProcess(ctx)
+	for s.runStep() {
 	}
 	s.mu.Lock()
 	all := slices.Clone(s.processes)
 	s.mu.Unlock()
 	for _, p := range all {
 		if p.err != nil && !p.dead && !p.stopped {
-			s.givenUp = errors.Join(s.givenUp, fmt.Errorf("%s: %w", p.Name, p.err))
+			s.workErr = errors.Join(s.workErr, fmt.Errorf("%s: %w", p.Name, p.err))
 		}
 		p.kill()
 	}
 	s.work.Wait()
 	time.Sleep(time.Hour) // for delayed effects
-	s.w.Advance()
-	s.elapsed = time.Since(s.start0)
-	s.judge()
+	s.cluster.Advance()
+	s.elapsed = time.Since(s.startTime)
+	s.checkFinalState()
 }
 
-// turn executes one step of the simulation, and returns false at the end.
-func (s *sim) turn() bool {
+// runStep executes one step of the simulation, and returns false at the end.
+func (s *simulator) runStep() bool {
 	synctest.Wait()
 	s.drainWake()
-	s.keepAppointments()
+	s.runDueActions()
 	switch {
 	case s.step >= s.MaxSteps:
-		s.breach("I11", "after %d calls the runs have not ended: %s", s.step, s.whoWaits())
+		s.addViolation("I11", "after %d calls the runs have not ended: %s", s.step, s.describeOpenRuns())
 		return false
-	case s.Bound > 0 && time.Since(s.calm) > s.Bound:
-		s.breach("I11", "%v after the last fault the runs have not ended: %s", s.Bound, s.whoWaits())
+	case s.Bound > 0 && time.Since(s.lastFaultEnd) > s.Bound:
+		s.addViolation("I11", "%v after the last fault the runs have not ended: %s", s.Bound, s.describeOpenRuns())
 		return false
-	case s.allEnded() && len(s.agenda) == 0:
+	case s.allEnded() && len(s.scheduled) == 0:
 		return false
 	}
-	ready := s.waiting()
-	rng := s.draw()
+	ready := s.releasableCalls()
+	rng := s.randForStep()
 	switch {
 	case len(ready) == 0:
-		s.letTimePass(s.calm.Add(s.Bound + time.Second))
+		s.waitForEvent(s.lastFaultEnd.Add(s.Bound + time.Second))
 	case rng.IntN(64) == 0:
-		s.letTimePass(time.Now().Add(time.Duration(rng.Int64N(int64(5 * time.Second)))))
+		s.waitForEvent(time.Now().Add(time.Duration(rng.Int64N(int64(5 * time.Second)))))
 		s.step++
 	default:
 		if rng.IntN(4) == 0 { // time passes between calls
 			time.Sleep(time.Duration(1 + rng.Int64N(int64(20*time.Millisecond))))
 			synctest.Wait()
-			if ready = s.waiting(); len(ready) == 0 {
+			if ready = s.releasableCalls(); len(ready) == 0 {
 				return true
 			}
 		}
-		s.release(ready[rng.IntN(len(ready))])
+		s.releaseCall(ready[rng.IntN(len(ready))])
 	}
 	return true
 }
 
-// letTimePass waits until a call arrives at a gate, an appointment is due, or the time is until.
-func (s *sim) letTimePass(until time.Time) {
-	if len(s.agenda) > 0 && s.agenda[0].at.Before(until) {
-		until = s.agenda[0].at
+// waitForEvent waits until a call arrives at a gate, an appointment is due, or the time is until.
+func (s *simulator) waitForEvent(until time.Time) {
+	if len(s.scheduled) > 0 && s.scheduled[0].at.Before(until) {
+		until = s.scheduled[0].at
 	}
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
@@ -161,43 +161,43 @@ func (s *sim) letTimePass(until time.Time) {
 	}
 }
 
-func (s *sim) drainWake() {
+func (s *simulator) drainWake() {
 	select {
 	case <-s.wake:
 	default:
 	}
 }
 
-// at schedules an action of a fault after d. The fault lasts at least until then.
-func (s *sim) at(d time.Duration, do func()) {
-	s.booked++
-	s.agenda = append(s.agenda, appointment{time.Now().Add(d), s.booked, do})
-	slices.SortFunc(s.agenda, func(a, b appointment) int {
+// scheduleAfter schedules an action of a fault after d. The fault lasts at least until then.
+func (s *simulator) scheduleAfter(d time.Duration, do func()) {
+	s.scheduledCount++
+	s.scheduled = append(s.scheduled, scheduledAction{time.Now().Add(d), s.scheduledCount, do})
+	slices.SortFunc(s.scheduled, func(a, b scheduledAction) int {
 		if c := a.at.Compare(b.at); c != 0 {
 			return c
 		}
 		return a.seq - b.seq
 	})
-	s.troubled(d)
+	s.extendFaultPeriod(d)
 }
 
-// troubled records that a fault lasts for d.
-func (s *sim) troubled(d time.Duration) {
-	if end := time.Now().Add(d); end.After(s.calm) {
-		s.calm = end
+// extendFaultPeriod records that a fault lasts for d.
+func (s *simulator) extendFaultPeriod(d time.Duration) {
+	if end := time.Now().Add(d); end.After(s.lastFaultEnd) {
+		s.lastFaultEnd = end
 	}
 }
 
-func (s *sim) keepAppointments() {
-	for len(s.agenda) > 0 && !s.agenda[0].at.After(time.Now()) {
-		next := s.agenda[0]
-		s.agenda = s.agenda[1:]
+func (s *simulator) runDueActions() {
+	for len(s.scheduled) > 0 && !s.scheduled[0].at.After(time.Now()) {
+		next := s.scheduled[0]
+		s.scheduled = s.scheduled[1:]
 		next.do()
 		synctest.Wait()
 	}
 }
 
-func (s *sim) allEnded() bool {
+func (s *simulator) allEnded() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.processes {
@@ -208,116 +208,116 @@ func (s *sim) allEnded() bool {
 	return true
 }
 
-// release lets a call pass, with the next matching fault.
-func (s *sim) release(g *gate) {
+// releaseCall lets a call pass, with the next matching fault.
+func (s *simulator) releaseCall(g *blockedCall) {
 	s.step++
 	s.startFaults(g)
 	if g.p.paused || g.p.dead || !s.isParked(g) {
 		return
 	}
-	v, fault := s.verdict(g)
-	s.note(g, fault)
-	arrived := s.arrivals()
-	for _, same := range s.twins(g) {
-		s.remove(same)
+	v, fault := s.decideOutcome(g)
+	s.traceCall(g, fault)
+	arrived := s.countArrivals()
+	for _, same := range s.identicalReads(g) {
+		s.unparkCall(same)
 		same.open <- v
 	}
 	synctest.Wait()
 	if s.step%s.CheckEvery == 0 {
-		s.check()
+		s.collectViolations()
 	}
 	if g.p.lapsed && g.op == journalOps+"holds" {
-		s.follow(g, arrived)
+		s.releaseFencedWrites(g, arrived)
 	}
 }
 
-// twins returns g and all indistinguishable reads of the journal, which come from different goroutines. They pass together,
+// identicalReads returns g and all indistinguishable reads of the journal, which come from different goroutines. They pass together,
 // because their order is random.
-func (s *sim) twins(g *gate) []*gate {
+func (s *simulator) identicalReads(g *blockedCall) []*blockedCall {
 	if g.op != journalOps+"records" && g.op != journalOps+"holds" {
-		return []*gate{g}
+		return []*blockedCall{g}
 	}
-	var all []*gate
-	for _, other := range s.waiting() {
-		if alike(g, other) {
+	var all []*blockedCall
+	for _, other := range s.releasableCalls() {
+		if isSameCall(g, other) {
 			all = append(all, other)
 		}
 	}
 	return all
 }
 
-// arrivals returns the number of calls that have arrived at gates.
-func (s *sim) arrivals() int {
+// countArrivals returns the number of calls that have arrived at gates.
+func (s *simulator) countArrivals() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.seq
 }
 
-// follow lets the writes after a check of the lease pass, before another controller can take over. The package documentation
+// releaseFencedWrites lets the writes after a check of the lease pass, before another controller can take over. The package documentation
 // explains why a controller is not stopped in between.
-func (s *sim) follow(look *gate, arrived int) {
-	for _, g := range slices.Clone(s.waiting()) {
+func (s *simulator) releaseFencedWrites(look *blockedCall, arrived int) {
+	for _, g := range slices.Clone(s.releasableCalls()) {
 		if g.p == look.p && g.run == look.run && g.writes && g.seq > arrived {
-			s.release(g)
+			s.releaseCall(g)
 		}
 	}
 }
 
-// check records the breaches of the cluster.
-func (s *sim) check() {
-	for _, b := range s.w.Check() {
-		s.breach(b.Invariant, "%s", b.Detail)
+// collectViolations records the breaches of the cluster.
+func (s *simulator) collectViolations() {
+	for _, b := range s.cluster.Check() {
+		s.addViolation(b.Invariant, "%s", b.Detail)
 	}
 }
 
-func (s *sim) breach(invariant, format string, args ...any) {
+func (s *simulator) addViolation(invariant, format string, args ...any) {
 	b := fakes.Breach{Invariant: invariant, Detail: fmt.Sprintf(format, args...)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if slices.Contains(s.breaches, b) {
+	if slices.Contains(s.violations, b) {
 		return
 	}
-	if len(s.breaches) == 0 {
-		s.firstBreach = s.step
+	if len(s.violations) == 0 {
+		s.firstViolation = s.step
 	}
-	s.breaches = append(s.breaches, b)
+	s.violations = append(s.violations, b)
 }
 
-// judge checks the cluster's invariants, and the final state of each run.
-func (s *sim) judge() {
-	s.check()
+// checkFinalState checks the cluster's invariants, and the final state of each run.
+func (s *simulator) checkFinalState() {
+	s.collectViolations()
 	ctx := context.Background()
-	runs, _ := s.w.Journal().Find(ctx, lifecycle.Query{})
+	runs, _ := s.cluster.Journal().Find(ctx, lifecycle.Query{})
 	done := map[string]bool{} // by target
 	for _, h := range slices.Backward(runs) {
 		id := h.Run
-		status, err := lifecycle.StatusOf(ctx, s.w.Journal(), id)
+		status, err := lifecycle.StatusOf(ctx, s.cluster.Journal(), id)
 		if err != nil {
-			s.breach("I12", "the journal of run %s cannot be read: %v", id, err)
+			s.addViolation("I12", "the journal of run %s cannot be read: %v", id, err)
 			continue
 		}
 		s.ends = append(s.ends, End{id, status.Target, status.State, status.Message})
-		if step := s.afterEnd(ctx, id); step != "" {
-			s.breach("I12", "run %s of %s began step %s after its Finally steps had begun", id, status.Target, step)
+		if step := s.findStepAfterFinally(ctx, id); step != "" {
+			s.addViolation("I12", "run %s of %s began step %s after its Finally steps had begun", id, status.Target, step)
 		}
 		switch {
-		case strings.Contains(strings.ReplaceAll(status.Message, "panicked: "+injected, ""), "panicked: "):
-			s.breach("panic", "run %s of %s ended %s: %s", id, status.Target, status.State, status.Message)
+		case strings.Contains(strings.ReplaceAll(status.Message, "panicked: "+injectedPanic, ""), "panicked: "):
+			s.addViolation("panic", "run %s of %s ended %s: %s", id, status.Target, status.State, status.Message)
 		case status.State == lifecycle.Open:
-			s.breach("I12", "run %s of %s is open, and nobody drives it to an end: %s", id, status.Target, s.why(id))
+			s.addViolation("I12", "run %s of %s is open, and nobody drives it to an end: %s", id, status.Target, s.describeStall(id))
 		case status.State != lifecycle.Done && status.Message == "":
-			s.breach("I11", "run %s of %s ended %s, and does not say why", id, status.Target, status.State)
+			s.addViolation("I11", "run %s of %s ended %s, and does not say why", id, status.Target, status.State)
 		case status.State == lifecycle.Done:
 			done[status.Target] = true
 		}
 	}
-	s.judgeGentle(done)
-	s.checkEqual()
+	s.checkDoneDespiteRestarts(done)
+	s.hashFinalState()
 }
 
-// afterEnd returns a step that the run began after one of its Finally steps, or "".
-func (s *sim) afterEnd(ctx context.Context, run string) string {
-	records, _ := s.w.Journal().Records(ctx, run)
+// findStepAfterFinally returns a step that the run began after one of its Finally steps, or "".
+func (s *simulator) findStepAfterFinally(ctx context.Context, run string) string {
+	records, _ := s.cluster.Journal().Records(ctx, run)
 	ending := false
 	for _, r := range records {
 		if r.Type == lifecycle.RecordRetry {
@@ -333,35 +333,35 @@ func (s *sim) afterEnd(ctx context.Context, run string) string {
 	return ""
 }
 
-// judgeGentle checks that all runs are done if there were only faults that stop controllers. If several controllers were
+// checkDoneDespiteRestarts checks that all runs are done if there were only faults that stop controllers. If several controllers were
 // running, one successful run per node is enough, because another run may have found its work already done.
-func (s *sim) judgeGentle(done map[string]bool) {
-	gentle, alone := s.gentle()
+func (s *simulator) checkDoneDespiteRestarts(done map[string]bool) {
+	gentle, alone := s.hadOnlyControllerFaults()
 	if !gentle {
 		return
 	}
 	for _, e := range s.ends {
 		if e.State != lifecycle.Done && (alone || !done[e.Target]) {
-			s.breach("I12", "run %s of %s ended %s (%s), though controllers were stopped and nothing else went wrong", e.Run, e.Target, e.State, e.Message)
+			s.addViolation("I12", "run %s of %s ended %s (%s), though controllers were stopped and nothing else went wrong", e.Run, e.Target, e.State, e.Message)
 		}
 	}
 }
 
-// checkEqual adds the final state to the hash.
-func (s *sim) checkEqual() {
+// hashFinalState adds the final state to the hash.
+func (s *simulator) hashFinalState() {
 	for _, e := range s.ends {
 		fmt.Fprintln(s.hash, e.Run, e.Target, e.State)
 	}
-	for _, m := range s.w.Machines() {
-		_, _ = s.hash.Write([]byte(s.w.Snapshot(m.Name())))
+	for _, m := range s.cluster.Machines() {
+		_, _ = s.hash.Write([]byte(s.cluster.Snapshot(m.Name())))
 	}
-	for _, b := range s.breaches {
+	for _, b := range s.violations {
 		fmt.Fprintln(s.hash, b.Invariant)
 	}
 }
 
-// observe records the reason of a run's wait.
-func (s *sim) observe(e lifecycle.Event) {
+// recordWait records the reason of a run's wait.
+func (s *simulator) recordWait(e lifecycle.Event) {
 	if e.Type != lifecycle.EventWait {
 		return
 	}
@@ -370,7 +370,7 @@ func (s *sim) observe(e lifecycle.Event) {
 	s.waits[e.Run] = e.Step + ": " + e.Detail
 }
 
-func (s *sim) why(run string) string {
+func (s *simulator) describeStall(run string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var said []string
@@ -385,12 +385,12 @@ func (s *sim) why(run string) string {
 	return strings.Join(said, "; ")
 }
 
-func (s *sim) whoWaits() string {
+func (s *simulator) describeOpenRuns() string {
 	ctx := context.Background()
-	runs, _ := s.w.Journal().Find(ctx, lifecycle.Query{Open: true})
+	runs, _ := s.cluster.Journal().Find(ctx, lifecycle.Query{Open: true})
 	var open []string
 	for _, h := range slices.Backward(runs) {
-		open = append(open, fmt.Sprintf("%s of %s (%s)", h.Run, h.Target, s.why(h.Run)))
+		open = append(open, fmt.Sprintf("%s of %s (%s)", h.Run, h.Target, s.describeStall(h.Run)))
 	}
 	if len(open) == 0 {
 		return "no run is open, and a process has not returned"

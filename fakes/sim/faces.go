@@ -11,15 +11,15 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// runner runs commands on nodes for a process.
-type runner struct {
+// repeatingRunner runs commands on nodes for a process.
+type repeatingRunner struct {
 	lifecycle.Runner
 	lifecycle.HostKeyKeeper
-	s *sim
+	s *simulator
 }
 
 // Run runs a command, twice for the fault [Repeat].
-func (r runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r repeatingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	var stdin []byte
 	if cmd.Stdin != nil {
 		var err error
@@ -29,44 +29,44 @@ func (r runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Comm
 		cmd.Stdin = bytes.NewReader(stdin)
 	}
 	result, err := r.Runner.Run(ctx, node, cmd)
-	if r.s.mark(ctx).repeat {
+	if r.s.takeOutcome(ctx).repeat {
 		if stdin != nil {
 			cmd.Stdin = bytes.NewReader(stdin)
 		}
-		_, _ = r.Runner.Run(context.WithValue(ctx, passes{}, true), node, cmd)
+		_, _ = r.Runner.Run(context.WithValue(ctx, bypassKey{}, true), node, cmd)
 	}
 	return result, err
 }
 
-// bmcs controls the BMCs for a process.
-type bmcs struct {
+// repeatingPower controls the BMCs for a process.
+type repeatingPower struct {
 	power.Controller
-	s *sim
+	s *simulator
 }
 
 // Do executes a power command, twice for the fault [Repeat].
-func (b bmcs) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+func (b repeatingPower) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	err := b.Controller.Do(ctx, bmc, a)
-	if b.s.mark(ctx).repeat {
-		_ = b.Controller.Do(context.WithValue(ctx, passes{}, true), bmc, a)
+	if b.s.takeOutcome(ctx).repeat {
+		_ = b.Controller.Do(context.WithValue(ctx, bypassKey{}, true), bmc, a)
 	}
 	return err
 }
 
 // SystemUUID implements [power.Identifier].
-func (b bmcs) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
+func (b repeatingPower) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	return power.SystemUUID(ctx, b.Controller, bmc)
 }
 
-// bootScripts is the boot script service for a process.
-type bootScripts struct {
+// deterministicBSS is the boot script service for a process.
+type deterministicBSS struct {
 	bss.API
 	locks bss.Locker
-	s     *sim
-	turns map[turn]*attempts // guarded by s.mu
+	s     *simulator
+	turns map[attemptKey]*attempts // guarded by s.mu
 }
 
-type turn struct {
+type attemptKey struct {
 	ctx  context.Context
 	host string
 }
@@ -76,22 +76,22 @@ type attempts struct {
 	last time.Time // end of the last attempt
 }
 
-func newBootScripts(api bss.API, s *sim) *bootScripts {
+func newDeterministicBSS(api bss.API, s *simulator) *deterministicBSS {
 	locks, ok := api.(bss.Locker)
 	if !ok {
 		locks = &bss.HostLocks{}
 	}
-	return &bootScripts{api, locks, s, map[turn]*attempts{}}
+	return &deterministicBSS{api, locks, s, map[attemptKey]*attempts{}}
 }
 
 // Lock removes the randomness of the pauses in bss.Update, which the caller cannot set. Lock delays the next attempt until the
 // longest possible pause is over.
-func (b *bootScripts) Lock(ctx context.Context, host string) (func(), error) {
+func (b *deterministicBSS) Lock(ctx context.Context, host string) (func(), error) {
 	b.s.mu.Lock()
-	a := b.turns[turn{ctx, host}]
+	a := b.turns[attemptKey{ctx, host}]
 	if a == nil {
 		a = &attempts{}
-		b.turns[turn{ctx, host}] = a
+		b.turns[attemptKey{ctx, host}] = a
 	}
 	var pause time.Duration
 	if a.made > 0 {
@@ -117,10 +117,10 @@ func (b *bootScripts) Lock(ctx context.Context, host string) (func(), error) {
 // gatedJournal is the journal for a process. Each call waits at a gate.
 type gatedJournal struct{ p *Process }
 
-// call waits at a gate, and then calls the journal.
-func (j gatedJournal) call(ctx context.Context, name, target, run, what, step string, f func() error) error {
-	g := &gate{p: j.p, op: journalOps + name, host: target, name: what, run: run, step: step}
-	v, err := j.p.s.pass(ctx, g)
+// callWhenReleased waits at a gate, and then calls the journal.
+func (j gatedJournal) callWhenReleased(ctx context.Context, name, target, run, what, step string, f func() error) error {
+	g := &blockedCall{p: j.p, op: journalOps + name, host: target, name: what, run: run, step: step}
+	v, err := j.p.s.waitForRelease(ctx, g)
 	if err == nil {
 		err = v.err
 	}
@@ -138,7 +138,7 @@ func (j gatedJournal) call(ctx context.Context, name, target, run, what, step st
 }
 
 func (j gatedJournal) Acquire(ctx context.Context, target, run, owner string) (lease lifecycle.Lease, err error) {
-	err = j.call(ctx, "acquire", target, run, "", "", func() error {
+	err = j.callWhenReleased(ctx, "acquire", target, run, "", "", func() error {
 		lease, err = j.p.mem.Acquire(ctx, target, run, owner)
 		return err
 	})
@@ -147,15 +147,15 @@ func (j gatedJournal) Acquire(ctx context.Context, target, run, owner string) (l
 
 func (j gatedJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	what := string(rec.Type) + " " + string(rec.Outcome) + string(rec.State) + " " + string(rec.Kind)
-	return j.call(ctx, "append", lease.Target, lease.Run, what, rec.Step, func() error { return j.p.mem.Append(ctx, lease, rec) })
+	return j.callWhenReleased(ctx, "append", lease.Target, lease.Run, what, rec.Step, func() error { return j.p.mem.Append(ctx, lease, rec) })
 }
 
 func (j gatedJournal) Release(ctx context.Context, lease lifecycle.Lease) error {
-	return j.call(ctx, "release", lease.Target, lease.Run, "", "", func() error { return j.p.mem.Release(ctx, lease) })
+	return j.callWhenReleased(ctx, "release", lease.Target, lease.Run, "", "", func() error { return j.p.mem.Release(ctx, lease) })
 }
 
 func (j gatedJournal) Records(ctx context.Context, run string) (records []lifecycle.Record, err error) {
-	err = j.call(ctx, "records", "", run, "", "", func() error {
+	err = j.callWhenReleased(ctx, "records", "", run, "", "", func() error {
 		records, err = j.p.mem.Records(ctx, run)
 		return err
 	})
@@ -163,11 +163,11 @@ func (j gatedJournal) Records(ctx context.Context, run string) (records []lifecy
 }
 
 func (j gatedJournal) Holds(ctx context.Context, lease lifecycle.Lease) error {
-	return j.call(ctx, "holds", "", lease.Run, "", "", func() error { return j.p.mem.Holds(ctx, lease) })
+	return j.callWhenReleased(ctx, "holds", "", lease.Run, "", "", func() error { return j.p.mem.Holds(ctx, lease) })
 }
 
 func (j gatedJournal) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.Head, err error) {
-	err = j.call(ctx, "find", q.Target, "", q.Kind, "", func() error {
+	err = j.callWhenReleased(ctx, "find", q.Target, "", q.Kind, "", func() error {
 		heads, err = j.p.mem.Find(ctx, q)
 		return err
 	})
@@ -175,7 +175,7 @@ func (j gatedJournal) Find(ctx context.Context, q lifecycle.Query) (heads []life
 }
 
 func (j gatedJournal) Remove(ctx context.Context, h lifecycle.Head) error {
-	return j.call(ctx, "remove", h.Target, h.Run, "", "", func() error { return j.p.mem.Remove(ctx, h) })
+	return j.callWhenReleased(ctx, "remove", h.Target, h.Run, "", "", func() error { return j.p.mem.Remove(ctx, h) })
 }
 
 // Wait has no gate: it tells nothing, and the read that follows waits at a gate.
@@ -184,11 +184,11 @@ func (j gatedJournal) Wait(ctx context.Context, run string, seen int64) (int64, 
 }
 
 func (j gatedJournal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return j.call(ctx, "signal", "", run, req.Action, "", func() error { return j.p.mem.Signal(ctx, run, req) })
+	return j.callWhenReleased(ctx, "signal", "", run, req.Action, "", func() error { return j.p.mem.Signal(ctx, run, req) })
 }
 
 func (j gatedJournal) Signals(ctx context.Context, run string) (asked []lifecycle.Request, err error) {
-	err = j.call(ctx, "signals", "", run, "", "", func() error {
+	err = j.callWhenReleased(ctx, "signals", "", run, "", "", func() error {
 		asked, err = j.p.mem.Signals(ctx, run)
 		return err
 	})

@@ -59,12 +59,12 @@ const (
 )
 
 // Kinds returns all kinds.
-func Kinds() []Kind { return append(older(), newer()...) }
+func Kinds() []Kind { return append(baseKinds(), extraKinds()...) }
 
-// newer returns the kinds that are drawn separately, so that old seeds still give the same faults.
-func newer() []Kind { return []Kind{AcquireHeld, JournalRead, StopAtEnd, Deadline, Panic} }
+// extraKinds returns the kinds that are drawn separately, so that old seeds still give the same faults.
+func extraKinds() []Kind { return []Kind{AcquireHeld, JournalRead, StopAtEnd, Deadline, Panic} }
 
-func older() []Kind {
+func baseKinds() []Kind {
 	return []Kind{
 		Crash, CrashAfter, Pause, Rival, JournalFull, JournalLost, ClockStep, Refuse, LoseReply, Hang, Slow, Late, Ignore,
 		Repeat, Stale, Lie, Torn, Partition, NodeCrash, AdminOff, AdminBoot, AdminDisk, AdminMount, AdminParam, AdminSafe, Cancel,
@@ -73,10 +73,10 @@ func older() []Kind {
 	}
 }
 
-// likely returns the default choice of the older kinds: all except [Stale], because the real boot script service returns the
+// defaultKinds returns the default choice of the older kinds: all except [Stale], because the real boot script service returns the
 // last write. Slow replaces Stale, so that old seeds still give the same faults.
-func likely() []Kind {
-	all := older()
+func defaultKinds() []Kind {
+	all := baseKinds()
 	all[slices.Index(all, Stale)] = Slow
 	return all
 }
@@ -89,60 +89,60 @@ type Fault struct {
 	Detail string // the actual effect
 	Fired  bool
 
-	pick uint64 // random numbers for the fault's own choices
-	skip int    // number of matching calls to skip
+	randomState uint64 // random numbers for the fault's own choices
+	skip        int    // number of matching calls to skip
 
-	writes  bool // affects only calls that change something
-	begins  bool // begins when an intent is recorded
-	inStep  bool // begins when a step of a run reads from the cluster
-	meddled bool // an administrator changed something while the controller was down
+	writes         bool // affects only calls that change something
+	begins         bool // begins when an intent is recorded
+	inStep         bool // begins when a step of a run reads from the cluster
+	hadAdminAction bool // an administrator changed something while the controller was down
 }
 
 func (f Fault) String() string {
 	return fmt.Sprintf("%d: %s at call %d: %s", f.Number, f.Kind, f.Step, f.Detail)
 }
 
-// below returns a random number below n, which depends only on the fault.
-func (f *Fault) below(n int) int {
-	f.pick = f.pick*6364136223846793005 + 1442695040888963407
-	return int(f.pick >> 33 % uint64(n))
+// randomBelow returns a random number below n, which depends only on the fault.
+func (f *Fault) randomBelow(n int) int {
+	f.randomState = f.randomState*6364136223846793005 + 1442695040888963407
+	return int(f.randomState >> 33 % uint64(n))
 }
 
-// within returns a random duration, which depends only on the fault.
-func (f *Fault) within(low, high time.Duration) time.Duration {
-	return low + time.Duration(f.below(1<<20))*(high-low)/(1<<20)
+// randomDuration returns a random duration, which depends only on the fault.
+func (f *Fault) randomDuration(low, high time.Duration) time.Duration {
+	return low + time.Duration(f.randomBelow(1<<20))*(high-low)/(1<<20)
 }
 
 // planFaults returns the faults for the seed.
-func (s *sim) planFaults() []*Fault {
+func (s *simulator) planFaults() []*Fault {
 	if s.MaxFaults <= 0 || len(s.Faults) == 0 {
 		return nil
 	}
-	rng := s.rand("faults")
+	rng := s.randFor("faults")
 	var all []*Fault
 	for i := range rng.IntN(s.MaxFaults + 1) {
-		f := &Fault{Number: i, Kind: s.Faults[rng.IntN(len(s.Faults))], Step: 1 + rng.IntN(s.Horizon), pick: rng.Uint64() | 1}
-		f.skip = f.below(4)
-		f.writes = f.Kind == LoseReply && f.below(2) == 0
-		f.begins = f.Kind == AdminMount && f.below(2) == 0
-		f.inStep = f.Kind == Pause && f.below(4) > 0
+		f := &Fault{Number: i, Kind: s.Faults[rng.IntN(len(s.Faults))], Step: 1 + rng.IntN(s.Horizon), randomState: rng.Uint64() | 1}
+		f.skip = f.randomBelow(4)
+		f.writes = f.Kind == LoseReply && f.randomBelow(2) == 0
+		f.begins = f.Kind == AdminMount && f.randomBelow(2) == 0
+		f.inStep = f.Kind == Pause && f.randomBelow(4) > 0
 		if !slices.Contains(s.Without, i) {
 			all = append(all, f)
 		}
 	}
-	if s.asked.Faults == nil {
-		all = append(all, s.newerFaults()...)
+	if s.original.Faults == nil {
+		all = append(all, s.planExtraFaults()...)
 	}
 	slices.SortStableFunc(all, func(a, b *Fault) int { return cmp.Compare(a.Step, b.Step) })
 	return all
 }
 
-// newerFaults returns up to two faults of the newer kinds, with the numbers MaxFaults and MaxFaults+1.
-func (s *sim) newerFaults() []*Fault {
-	rng := s.rand("newer faults")
+// planExtraFaults returns up to two faults of the newer kinds, with the numbers MaxFaults and MaxFaults+1.
+func (s *simulator) planExtraFaults() []*Fault {
+	rng := s.randFor("newer faults")
 	var all []*Fault
 	for i := range rng.IntN(3) {
-		f := &Fault{Number: s.MaxFaults + i, Kind: newer()[rng.IntN(len(newer()))], Step: 1 + rng.IntN(s.Horizon), pick: rng.Uint64() | 1}
+		f := &Fault{Number: s.MaxFaults + i, Kind: extraKinds()[rng.IntN(len(extraKinds()))], Step: 1 + rng.IntN(s.Horizon), randomState: rng.Uint64() | 1}
 		if !slices.Contains(s.Without, f.Number) {
 			all = append(all, f)
 		}
@@ -150,15 +150,15 @@ func (s *sim) newerFaults() []*Fault {
 	return all
 }
 
-func (s *sim) fire(f *Fault, format string, args ...any) {
+func (s *simulator) markFired(f *Fault, format string, args ...any) {
 	f.Fired, f.Step = true, s.step
 	f.Detail = fmt.Sprintf(format, args...)
-	s.troubled(0)
+	s.extendFaultPeriod(0)
 }
 
-// gentle reports whether there were only faults that every run must survive, and whether only one controller was active at a
+// hadOnlyControllerFaults reports whether there were only faults that every run must survive, and whether only one controller was active at a
 // time.
-func (s *sim) gentle() (gentle, alone bool) {
+func (s *simulator) hadOnlyControllerFaults() (gentle, alone bool) {
 	alone = true
 	for _, f := range s.faults {
 		if !f.Fired {
@@ -168,7 +168,7 @@ func (s *sim) gentle() (gentle, alone bool) {
 		case Pause, Rival:
 			alone = false
 		case Crash, CrashAfter, JournalFull, JournalLost, ClockStep, AcquireHeld, JournalRead, StopAtEnd:
-			if f.meddled {
+			if f.hadAdminAction {
 				return false, false
 			}
 		default:
@@ -178,34 +178,34 @@ func (s *sim) gentle() (gentle, alone bool) {
 	return true, alone
 }
 
-// verdict returns the effect of partitions and faults on a call.
-func (s *sim) verdict(g *gate) (verdict, string) {
-	if v, why := s.divided(g); why != "" {
+// decideOutcome returns the effect of partitions and faults on a call.
+func (s *simulator) decideOutcome(g *blockedCall) (callOutcome, string) {
+	if v, why := s.partitionOutcome(g); why != "" {
 		return v, why
 	}
 	for _, f := range s.faults {
 		if f.Step > s.step {
 			break
 		}
-		if f.Fired || !suits(f.Kind, g) || f.writes && !g.writes {
+		if f.Fired || !canAffectCall(f.Kind, g) || f.writes && !g.writes {
 			continue
 		}
 		if f.skip > 0 {
 			f.skip--
 			continue
 		}
-		v := s.inflict(f, g)
+		v := s.injectCallFault(f, g)
 		return v, string(f.Kind) + " " + f.Detail
 	}
-	return verdict{}, ""
+	return callOutcome{}, ""
 }
 
-// suits reports whether a fault of this kind can affect the call.
-func suits(k Kind, g *gate) bool {
+// canAffectCall reports whether a fault of this kind can affect the call.
+func canAffectCall(k Kind, g *blockedCall) bool {
 	op := fakes.Op(g.op)
 	switch k {
 	case Crash, CrashAfter:
-		return g.world() || g.op == "journal.append"
+		return g.isClusterCall() || g.op == "journal.append"
 	case JournalFull, JournalLost:
 		return g.op == "journal.append"
 	case AcquireHeld:
@@ -215,7 +215,7 @@ func suits(k Kind, g *gate) bool {
 	case Panic: // not for the records by which a rollout starts its hosts
 		return g.op == "journal.append" && strings.HasPrefix(g.name, string(lifecycle.RecordIntent)) && !strings.HasPrefix(g.host, "rollout-")
 	case Refuse, LoseReply, Hang, Slow:
-		return g.world()
+		return g.isClusterCall()
 	case Late:
 		return op == fakes.PowerSet || op == fakes.BSSPatch
 	case Ignore:
@@ -229,39 +229,39 @@ func suits(k Kind, g *gate) bool {
 	case Torn:
 		return op == fakes.StorePut
 	case NodeCrash:
-		return g.world() && op != fakes.InventoryRead && g.host != ""
+		return g.isClusterCall() && op != fakes.InventoryRead && g.host != ""
 	}
 	return false
 }
 
-// injected is the value of an injected panic.
-const injected = "injected fault"
+// injectedPanic is the value of an injected panic.
+const injectedPanic = "injected fault"
 
-// inflict applies the fault to the call.
-func (s *sim) inflict(f *Fault, g *gate) verdict {
-	w, m := s.w, fakes.Match{Op: fakes.Op(g.op), Host: g.host, Name: g.name}
-	s.fire(f, "")
+// injectCallFault applies the fault to the call.
+func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
+	w, m := s.cluster, fakes.Match{Op: fakes.Op(g.op), Host: g.host, Name: g.name}
+	s.markFired(f, "")
 	switch f.Kind {
 	case Crash, CrashAfter:
-		return s.crash(f, g)
+		return s.injectCrash(f, g)
 	case JournalFull:
-		d := f.within(0, 20*time.Minute)
+		d := f.randomDuration(0, 20*time.Minute)
 		f.Detail = fmt.Sprintf("for %v", d.Round(time.Second))
-		s.divide(partition{p: g.p, journal: true, until: time.Now().Add(d)}, d)
-		v, _ := s.divided(g)
+		s.addPartition(partition{p: g.p, journal: true, until: time.Now().Add(d)}, d)
+		v, _ := s.partitionOutcome(g)
 		return v
 	case JournalLost:
-		return verdict{lost: lifecycle.Errorf(lifecycle.Unknown, "journal.Append", g.host, "the record was written, and the reply was lost (injected fault)")}
+		return callOutcome{lost: lifecycle.Errorf(lifecycle.Unknown, "journal.Append", g.host, "the record was written, and the reply was lost (injected fault)")}
 	case AcquireHeld:
 		held := &lifecycle.LockedError{Resource: g.host, Run: "another", Owner: "another"}
-		return verdict{err: lifecycle.Errorf(lifecycle.Conflict, "journal.Acquire", g.host, "%w (injected fault)", held)}
+		return callOutcome{err: lifecycle.Errorf(lifecycle.Conflict, "journal.Acquire", g.host, "%w (injected fault)", held)}
 	case JournalRead:
-		return verdict{err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Records", g.host, "no answer (injected fault)")}
+		return callOutcome{err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Records", g.host, "no answer (injected fault)")}
 	case Panic:
 		f.Detail = g.step
-		return verdict{after: func() { panic(injected) }} //nolint:forbidigo // the fault is a panic
+		return callOutcome{after: func() { panic(injectedPanic) }} //nolint:forbidigo // the fault is a panic
 	case Refuse:
-		kind := [...]lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unavailable, lifecycle.Internal, lifecycle.Timeout}[f.below(4)]
+		kind := [...]lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unavailable, lifecycle.Internal, lifecycle.Timeout}[f.randomBelow(4)]
 		f.Detail = string(kind)
 		w.Fail(m, kind)
 	case LoseReply:
@@ -269,17 +269,17 @@ func (s *sim) inflict(f *Fault, g *gate) verdict {
 	case Hang:
 		w.Hang(m)
 	case Slow:
-		d := f.within(time.Second, 20*time.Second)
+		d := f.randomDuration(time.Second, 20*time.Second)
 		f.Detail = d.Round(time.Second).String()
 		g.p.busy = time.Now().Add(d)
 		w.Slow(m, d)
 	case Late:
-		d := f.within(20*time.Millisecond, 45*time.Millisecond)
+		d := f.randomDuration(20*time.Millisecond, 45*time.Millisecond)
 		if m.Op == fakes.PowerSet {
-			d = f.within(3*time.Second, 5*time.Minute)
+			d = f.randomDuration(3*time.Second, 5*time.Minute)
 		}
 		f.Detail = d.Round(time.Millisecond).String()
-		s.troubled(d)
+		s.extendFaultPeriod(d)
 		w.Late(m, d)
 	case Ignore:
 		w.Ignore(m)
@@ -288,32 +288,34 @@ func (s *sim) inflict(f *Fault, g *gate) verdict {
 	case Lie:
 		w.Lie(m)
 	case Repeat:
-		return verdict{repeat: true}
+		return callOutcome{repeat: true}
 	case Torn:
-		return verdict{after: func() { w.Corrupt(g.detail) }}
+		return callOutcome{after: func() { w.Corrupt(g.detail) }}
 	case NodeCrash:
 		w.Crash(m)
-		if f.below(2) == 0 {
-			s.turnOn(g.host, f.within(time.Minute, 30*time.Minute))
+		if f.randomBelow(2) == 0 {
+			s.schedulePowerOn(g.host, f.randomDuration(time.Minute, 30*time.Minute))
 		}
 	}
-	return verdict{}
+	return callOutcome{}
 }
 
-// crash kills the process at the call, and starts a new one later.
-func (s *sim) crash(f *Fault, g *gate) verdict {
-	d := f.within(0, 15*time.Minute)
+// injectCrash kills the process at the call, and starts a new one later.
+func (s *simulator) injectCrash(f *Fault, g *blockedCall) callOutcome {
+	d := f.randomDuration(0, 15*time.Minute)
 	f.Detail = fmt.Sprintf("%s, restarted after %v", g.p.Name, d.Round(time.Second))
-	s.at(d, func() { s.startWork(s.root, g.p.work) })
-	if f.below(4) == 0 {
-		f.meddled = true
-		s.at(d/2, func() { s.meddle([...]Kind{AdminDisk, AdminMount, AdminBoot, AdminOff}[f.below(4)], f, g.host) })
+	s.scheduleAfter(d, func() { s.startWork(s.root, g.p.work) })
+	if f.randomBelow(4) == 0 {
+		f.hadAdminAction = true
+		s.scheduleAfter(d/2, func() {
+			s.injectAdminAction([...]Kind{AdminDisk, AdminMount, AdminBoot, AdminOff}[f.randomBelow(4)], f, g.host)
+		})
 	}
 	if f.Kind == Crash {
 		g.p.kill()
-		return verdict{err: errKilled}
+		return callOutcome{err: errKilled}
 	}
-	return verdict{after: g.p.kill, lost: errKilled}
+	return callOutcome{after: g.p.kill, lost: errKilled}
 }
 
 // partition is a broken connection between a controller and a host, a service or the journal.
@@ -326,29 +328,29 @@ type partition struct {
 	until   time.Time
 }
 
-func (s *sim) divide(c partition, d time.Duration) {
+func (s *simulator) addPartition(c partition, d time.Duration) {
 	s.partitions = append(s.partitions, c)
-	s.troubled(d)
+	s.extendFaultPeriod(d)
 }
 
-// divided returns the effect of partitions on a call.
-func (s *sim) divided(g *gate) (verdict, string) {
+// partitionOutcome returns the effect of partitions on a call.
+func (s *simulator) partitionOutcome(g *blockedCall) (callOutcome, string) {
 	for _, c := range s.partitions {
 		switch {
-		case c.p != g.p || !time.Now().Before(c.until) || c.journal && g.op != "journal.append" || !c.journal && !g.world():
+		case c.p != g.p || !time.Now().Before(c.until) || c.journal && g.op != "journal.append" || !c.journal && !g.isClusterCall():
 			continue
 		case c.journal:
-			return verdict{err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Append", g.host, "no space left on device (injected fault)")}, "journal full"
+			return callOutcome{err: lifecycle.Errorf(lifecycle.Unavailable, "journal.Append", g.host, "no space left on device (injected fault)")}, "journal full"
 		case !strings.HasPrefix(g.op, c.prefix) || c.host != "" && c.host != g.host:
 			continue
 		}
 		m := fakes.Match{Op: fakes.Op(g.op), Host: g.host, Name: g.name}
 		if c.oneWay {
-			s.w.LoseReply(m)
-			return verdict{}, "cut off: no answer"
+			s.cluster.LoseReply(m)
+			return callOutcome{}, "cut off: no answer"
 		}
-		s.w.Fail(m, lifecycle.Unavailable)
-		return verdict{}, "cut off"
+		s.cluster.Fail(m, lifecycle.Unavailable)
+		return callOutcome{}, "cut off"
 	}
-	return verdict{}, ""
+	return callOutcome{}, ""
 }

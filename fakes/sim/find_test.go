@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// plan returns a Work that runs one step on every worker, under a journal.
-func plan(step lifecycle.Step) sim.Work {
+// singleStepWork returns a Work that runs one step on every worker, under a journal.
+func singleStepWork(step lifecycle.Step) sim.Work {
 	planner := func(p *sim.Process, host string) *lifecycle.Plan {
 		s := step
 		s.ID = "only"
@@ -44,7 +44,7 @@ type hostKey struct{}
 func TestFindsSilentWait(t *testing.T) {
 	r := sim.Run(t, sim.Config{
 		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1},
-		Work: plan(lifecycle.Step{Effect: lifecycle.Idempotent, Timeout: 1000 * time.Hour, Do: func(ctx context.Context) error {
+		Work: singleStepWork(lifecycle.Step{Effect: lifecycle.Idempotent, Timeout: 1000 * time.Hour, Do: func(ctx context.Context) error {
 			return lifecycle.Wait(ctx, "the cows to come home", time.Minute, 1000*time.Hour, func(context.Context) (bool, string, error) {
 				return false, "none is in sight", nil
 			})
@@ -58,7 +58,7 @@ func TestFindsSilentWait(t *testing.T) {
 func TestFindsPanic(t *testing.T) {
 	r := sim.Run(t, sim.Config{
 		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1},
-		Work: plan(lifecycle.Step{Effect: lifecycle.Read, Do: func(context.Context) error {
+		Work: singleStepWork(lifecycle.Step{Effect: lifecycle.Read, Do: func(context.Context) error {
 			return errors.New(strings.Repeat("x", -1))
 		}}),
 	})
@@ -70,9 +70,9 @@ func TestShrink(t *testing.T) {
 	cfg := sim.Config{
 		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 3}, MaxFaults: 8, Horizon: 30,
 		Faults: []sim.Kind{sim.Slow, sim.Refuse, sim.AdminParam, sim.ClockStep},
-		Work: plan(lifecycle.Step{Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
+		Work: singleStepWork(lifecycle.Step{Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
 			h := ctx.Value(hostKey{}).(ncn.Host)
-			api := fakesOf(ctx)
+			api := clusterFromContext(ctx)
 			if err := bss.Arm(ctx, api.BSS(), api.Machine(h.Name).XName()); err != nil {
 				return err
 			}
@@ -104,7 +104,9 @@ func TestShrink(t *testing.T) {
 
 type clusterKey struct{}
 
-func fakesOf(ctx context.Context) *fakes.Cluster { return ctx.Value(clusterKey{}).(*fakes.Cluster) }
+func clusterFromContext(ctx context.Context) *fakes.Cluster {
+	return ctx.Value(clusterKey{}).(*fakes.Cluster)
+}
 
 // A controller that is killed at any call reaches nothing any more, and another one ends what it began.
 func TestKilledReachNothing(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// gate is a call that waits for the simulator.
-type gate struct {
+// blockedCall is a call that waits for the simulator.
+type blockedCall struct {
 	p      *Process
 	op     string // a fakes.Op, or "journal.append"
 	host   string
@@ -19,18 +19,18 @@ type gate struct {
 	run    string
 	step   string
 	detail string
-	strand string
+	caller string
 	writes bool // to a target other than the journal
 	seq    int
-	open   chan verdict
+	open   chan callOutcome
 }
 
 const journalOps = "journal."
 
-func (g *gate) world() bool { return !strings.HasPrefix(g.op, journalOps) }
+func (g *blockedCall) isClusterCall() bool { return !strings.HasPrefix(g.op, journalOps) }
 
-// verdict is the simulator's decision about a call.
-type verdict struct {
+// callOutcome is the simulator's decision about a call.
+type callOutcome struct {
 	err    error  // the call's error, without effect
 	after  func() // called after the call's effect
 	lost   error  // the call's error after the effect
@@ -39,23 +39,23 @@ type verdict struct {
 
 var errKilled = errors.New("this process was killed")
 
-// passes is the context key of calls that do not wait, because the simulator makes them.
-type passes struct{}
+// bypassKey is the context key of calls that do not wait, because the simulator makes them.
+type bypassKey struct{}
 
 type processKey struct{}
 
-// before makes each call of a process to the cluster wait for the simulator.
-func (s *sim) before(c fakes.Call) error {
+// beforeCall makes each call of a process to the cluster wait for the simulator.
+func (s *simulator) beforeCall(c fakes.Call) error {
 	ctx := c.Context()
-	if ctx == nil || ctx.Value(passes{}) != nil {
+	if ctx == nil || ctx.Value(bypassKey{}) != nil {
 		return nil
 	}
 	p, _ := ctx.Value(processKey{}).(*Process)
 	if p == nil {
 		return nil // an internal call of the cluster
 	}
-	g := &gate{p: p, op: string(c.Op), host: c.Host, name: c.Name, run: c.By.Run, step: c.By.Step, detail: c.Detail, writes: c.Writes}
-	v, err := s.pass(ctx, g)
+	g := &blockedCall{p: p, op: string(c.Op), host: c.Host, name: c.Name, run: c.By.Run, step: c.By.Step, detail: c.Detail, writes: c.Writes}
+	v, err := s.waitForRelease(ctx, g)
 	if err != nil {
 		return err
 	}
@@ -79,8 +79,8 @@ type callKey struct {
 	host, name string
 }
 
-// after applies the rest of the verdict after the call's effect.
-func (s *sim) after(c fakes.Call) error {
+// afterCall applies the rest of the verdict after the call's effect.
+func (s *simulator) afterCall(c fakes.Call) error {
 	key := callKey{c.Context(), c.Op, c.Host, c.Name}
 	s.mu.Lock()
 	v, ok := s.outstanding[key]
@@ -95,8 +95,8 @@ func (s *sim) after(c fakes.Call) error {
 	return v.lost
 }
 
-// mark returns and removes the verdict on the last call with ctx, for the adapters in this package.
-func (s *sim) mark(ctx context.Context) verdict {
+// takeOutcome returns and removes the verdict on the last call with ctx, for the adapters in this package.
+func (s *simulator) takeOutcome(ctx context.Context) callOutcome {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v := s.marked[ctx]
@@ -104,57 +104,57 @@ func (s *sim) mark(ctx context.Context) verdict {
 	return v
 }
 
-// pass waits until the simulator lets the call go on, its caller stops waiting, or the process dies.
-func (s *sim) pass(ctx context.Context, g *gate) (verdict, error) {
-	g.strand, _ = ctx.Value(strandKey{}).(string)
+// waitForRelease waits until the simulator lets the call go on, its caller stops waiting, or the process dies.
+func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOutcome, error) {
+	g.caller, _ = ctx.Value(callerNameKey{}).(string)
 	s.mu.Lock()
 	if g.p.dead {
 		s.mu.Unlock()
-		return verdict{}, errKilled
+		return callOutcome{}, errKilled
 	}
 	s.seq++
 	g.seq = s.seq
-	g.open = make(chan verdict, 1)
+	g.open = make(chan callOutcome, 1)
 	s.parked = append(s.parked, g)
 	s.mu.Unlock()
 	if ctx.Err() == nil { // chance decides whether a wait makes one more call at its deadline
-		s.ring()
+		s.wakeDriver()
 	}
 	select {
 	case v := <-g.open:
 		return v, nil
 	case <-ctx.Done():
 	}
-	s.remove(g)
+	s.unparkCall(g)
 	kind := lifecycle.KindOf(ctx.Err())
 	if g.writes {
 		kind = lifecycle.Unknown
 	}
-	return verdict{}, lifecycle.Errorf(kind, g.op, g.host, "no answer: %w", ctx.Err())
+	return callOutcome{}, lifecycle.Errorf(kind, g.op, g.host, "no answer: %w", ctx.Err())
 }
 
-func (s *sim) remove(g *gate) {
+func (s *simulator) unparkCall(g *blockedCall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.parked = slices.DeleteFunc(s.parked, func(other *gate) bool { return other == g })
+	s.parked = slices.DeleteFunc(s.parked, func(other *blockedCall) bool { return other == g })
 }
 
-func (s *sim) isParked(g *gate) bool {
+func (s *simulator) isParked(g *blockedCall) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Contains(s.parked, g)
 }
 
-// ring wakes the simulator if it is waiting in letTimePass.
-func (s *sim) ring() {
+// wakeDriver wakes the simulator if it is waiting in waitForEvent.
+func (s *simulator) wakeDriver() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
 	}
 }
 
-// waiting returns the calls that can pass, in an order that does not depend on the order of goroutines.
-func (s *sim) waiting() []*gate {
+// releasableCalls returns the calls that can pass, in an order that does not depend on the order of goroutines.
+func (s *simulator) releasableCalls() []*blockedCall {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	list := s.ready[:0]
@@ -164,24 +164,24 @@ func (s *sim) waiting() []*gate {
 		}
 	}
 	if len(list) > 1 {
-		slices.SortFunc(list, compareGates)
+		slices.SortFunc(list, compareCalls)
 	}
 	s.ready = list
 	return list
 }
 
-// alike reports whether the calls differ only in their order of arrival.
-func alike(a, b *gate) bool {
+// isSameCall reports whether the calls differ only in their order of arrival.
+func isSameCall(a, b *blockedCall) bool {
 	x, y := *a, *b
 	x.seq, y.seq = 0, 0
-	return compareGates(&x, &y) == 0
+	return compareCalls(&x, &y) == 0
 }
 
-func compareGates(a, b *gate) int {
+func compareCalls(a, b *blockedCall) int {
 	if a.p.number != b.p.number {
 		return a.p.number - b.p.number
 	}
-	for _, pair := range [...][2]string{{a.strand, b.strand}, {a.host, b.host}, {a.run, b.run}, {a.op, b.op}, {a.step, b.step}, {a.name, b.name}, {a.detail, b.detail}} {
+	for _, pair := range [...][2]string{{a.caller, b.caller}, {a.host, b.host}, {a.run, b.run}, {a.op, b.op}, {a.step, b.step}, {a.name, b.name}, {a.detail, b.detail}} {
 		if c := strings.Compare(pair[0], pair[1]); c != 0 {
 			return c
 		}

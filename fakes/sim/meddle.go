@@ -15,7 +15,7 @@ import (
 )
 
 // startFaults starts the due faults that do not affect a single call. g is the current call.
-func (s *sim) startFaults(g *gate) {
+func (s *simulator) startFaults(g *blockedCall) {
 	for _, f := range s.faults {
 		if f.Step > s.step {
 			return
@@ -25,24 +25,24 @@ func (s *sim) startFaults(g *gate) {
 		}
 		switch f.Kind {
 		case Pause:
-			if !f.inStep || g.step != "" && g.world() && !g.writes {
-				s.pause(f, g.p)
+			if !f.inStep || g.step != "" && g.isClusterCall() && !g.writes {
+				s.injectPause(f, g.p)
 			}
 		case Rival:
-			s.fire(f, "")
-			s.start(s.root)
+			s.markFired(f, "")
+			s.startProcess(s.root)
 			synctest.Wait()
 		case Alias:
-			s.useAlias(f, s.someHost(f, g))
+			s.startAliasRebuild(f, s.pickHost(f, g))
 			synctest.Wait()
 		case ClockStep:
-			s.stepClock(f, g.p)
+			s.injectClockStep(f, g.p)
 		case Partition:
-			s.cut(f, g)
+			s.injectPartition(f, g)
 		case StopAtEnd:
-			s.stopAtEnd(f, g)
+			s.injectStopInFinally(f, g)
 		case Deadline:
-			s.passDeadline(f, g)
+			s.injectDeadline(f, g)
 		case AdminOff, AdminBoot, AdminDisk, AdminMount, AdminParam, AdminSafe, Cancel, Misroute, AdminCordon, AdminUncordon, Kubelet, KubeDown, KubeForget:
 			if f.begins && (g.op != "journal.append" || !strings.HasPrefix(g.name, string(lifecycle.RecordIntent))) {
 				continue
@@ -51,52 +51,52 @@ func (s *sim) startFaults(g *gate) {
 				f.skip--
 				continue
 			}
-			s.meddle(f.Kind, f, s.someHost(f, g))
+			s.injectAdminAction(f.Kind, f, s.pickHost(f, g))
 		}
 	}
 }
 
-// someHost returns the host of the call in most cases, and otherwise a random host.
-func (s *sim) someHost(f *Fault, g *gate) string {
-	all := s.w.Machines()
-	if s.w.Machine(g.host) != nil && f.below(4) > 0 {
+// pickHost returns the host of the call in most cases, and otherwise a random host.
+func (s *simulator) pickHost(f *Fault, g *blockedCall) string {
+	all := s.cluster.Machines()
+	if s.cluster.Machine(g.host) != nil && f.randomBelow(4) > 0 {
 		return g.host
 	}
-	return all[f.below(len(all))].Name()
+	return all[f.randomBelow(len(all))].Name()
 }
 
-// pause pauses a process until its lease is lost, and another process takes over.
-func (s *sim) pause(f *Fault, p *Process) {
+// injectPause pauses a process until its lease is lost, and another process takes over.
+func (s *simulator) injectPause(f *Fault, p *Process) {
 	if p.paused || p.dead || time.Now().Before(p.busy) {
 		return
 	}
 	// Let writes that have passed the journal arrive first: see the package documentation.
 	for range 100 {
-		g := s.writeOf(p)
+		g := s.pendingWriteOf(p)
 		if g == nil {
 			break
 		}
-		s.note(g, "")
-		s.remove(g)
-		g.open <- verdict{}
+		s.traceCall(g, "")
+		s.unparkCall(g)
+		g.open <- callOutcome{}
 		synctest.Wait()
 	}
-	if s.writeOf(p) != nil || p.ended {
+	if s.pendingWriteOf(p) != nil || p.ended {
 		return
 	}
-	d := f.within(30*time.Second, 2*time.Minute)
-	if f.below(2) == 0 {
-		d = f.within(2*time.Minute, 2*time.Hour)
+	d := f.randomDuration(30*time.Second, 2*time.Minute)
+	if f.randomBelow(2) == 0 {
+		d = f.randomDuration(2*time.Minute, 2*time.Hour)
 	}
-	s.fire(f, "%s for %v", p.Name, d.Round(time.Second))
+	s.markFired(f, "%s for %v", p.Name, d.Round(time.Second))
 	p.paused, p.lapsed = true, true
 	p.mem.Expire()
-	s.at(f.within(0, min(d, time.Minute)), func() { s.startWork(s.root, p.work) })
-	s.at(d, func() { p.paused = false })
+	s.scheduleAfter(f.randomDuration(0, min(d, time.Minute)), func() { s.startWork(s.root, p.work) })
+	s.scheduleAfter(d, func() { p.paused = false })
 }
 
-func (s *sim) writeOf(p *Process) *gate {
-	for _, g := range s.waiting() {
+func (s *simulator) pendingWriteOf(p *Process) *blockedCall {
+	for _, g := range s.releasableCalls() {
 		if g.p == p && g.writes {
 			return g
 		}
@@ -104,127 +104,127 @@ func (s *sim) writeOf(p *Process) *gate {
 	return nil
 }
 
-func (s *sim) stepClock(f *Fault, p *Process) {
-	d := f.within(-time.Hour, time.Hour)
-	s.fire(f, "%s by %v", p.Name, d.Round(time.Second))
+func (s *simulator) injectClockStep(f *Fault, p *Process) {
+	d := f.randomDuration(-time.Hour, time.Hour)
+	s.markFired(f, "%s by %v", p.Name, d.Round(time.Second))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p.offset += d
 }
 
-// stopAtEnd stops the process, like a supervisor, if the call is made by a Finally step.
-func (s *sim) stopAtEnd(f *Fault, g *gate) {
-	if !g.world() || g.step == "" || g.p.dead || g.p.paused || g.p.stopped {
+// injectStopInFinally stops the process, like a supervisor, if the call is made by a Finally step.
+func (s *simulator) injectStopInFinally(f *Fault, g *blockedCall) {
+	if !g.isClusterCall() || g.step == "" || g.p.dead || g.p.paused || g.p.stopped {
 		return
 	}
-	records, err := s.w.Journal().Records(context.Background(), g.run)
+	records, err := s.cluster.Journal().Records(context.Background(), g.run)
 	if err != nil || !slices.ContainsFunc(records[0].Plan.Finally, func(step lifecycle.StepRecord) bool { return step.ID == g.step }) {
 		return
 	}
-	d := f.within(0, 15*time.Minute)
-	s.fire(f, "%s in %s, restarted after %v", g.p.Name, g.step, d.Round(time.Second))
-	s.at(d, func() { s.startWork(s.root, g.p.work) })
+	d := f.randomDuration(0, 15*time.Minute)
+	s.markFired(f, "%s in %s, restarted after %v", g.p.Name, g.step, d.Round(time.Second))
+	s.scheduleAfter(d, func() { s.startWork(s.root, g.p.work) })
 	g.p.stopped = true
 	g.p.cancel()
 	synctest.Wait()
 }
 
-// passDeadline advances the process's clock by its rollout's HostDeadline.
-func (s *sim) passDeadline(f *Fault, g *gate) {
+// injectDeadline advances the process's clock by its rollout's HostDeadline.
+func (s *simulator) injectDeadline(f *Fault, g *blockedCall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g.p.deadline == 0 || !g.world() || g.step == "" {
+	if g.p.deadline == 0 || !g.isClusterCall() || g.step == "" {
 		return
 	}
-	s.fire(f, "%s, in %s of %s", g.p.Name, g.step, g.host)
+	s.markFired(f, "%s, in %s of %s", g.p.Name, g.step, g.host)
 	g.p.offset += g.p.deadline
 }
 
-// cut starts a partition.
-func (s *sim) cut(f *Fault, g *gate) {
-	d := f.within(time.Second, 40*time.Minute)
-	c := partition{p: g.p, until: time.Now().Add(d), oneWay: f.below(3) == 0}
-	c.prefix = [...]string{"", "power.", "exec", "bss.", "store.", "kube."}[f.below(6)]
-	if c.prefix == "" || f.below(2) == 0 {
-		c.host = s.someHost(f, g)
+// injectPartition starts a partition.
+func (s *simulator) injectPartition(f *Fault, g *blockedCall) {
+	d := f.randomDuration(time.Second, 40*time.Minute)
+	c := partition{p: g.p, until: time.Now().Add(d), oneWay: f.randomBelow(3) == 0}
+	c.prefix = [...]string{"", "power.", "exec", "bss.", "store.", "kube."}[f.randomBelow(6)]
+	if c.prefix == "" || f.randomBelow(2) == 0 {
+		c.host = s.pickHost(f, g)
 	}
-	s.fire(f, "%s from %q of %q for %v, one way %v", g.p.Name, c.prefix, c.host, d.Round(time.Second), c.oneWay)
-	s.divide(c, d)
+	s.markFired(f, "%s from %q of %q for %v, one way %v", g.p.Name, c.prefix, c.host, d.Round(time.Second), c.oneWay)
+	s.addPartition(c, d)
 }
 
-// meddle simulates an action of an administrator, or a misrouted address.
-func (s *sim) meddle(k Kind, f *Fault, host string) {
-	m := s.w.Machine(host)
+// injectAdminAction simulates an action of an administrator, or a misrouted address.
+func (s *simulator) injectAdminAction(k Kind, f *Fault, host string) {
+	m := s.cluster.Machine(host)
 	if m == nil {
-		m = s.w.Machines()[0]
+		m = s.cluster.Machines()[0]
 	}
 	said := ""
 	switch k {
 	case AdminOff:
-		said = s.turnOff(m)
-		if f.below(4) > 0 {
-			d := f.within(time.Minute, 40*time.Minute)
-			s.turnOn(m.Name(), d)
+		said = s.powerOff(m)
+		if f.randomBelow(4) > 0 {
+			d := f.randomDuration(time.Minute, 40*time.Minute)
+			s.schedulePowerOn(m.Name(), d)
 			said += fmt.Sprintf(", and on after %v", d.Round(time.Second))
 		}
 	case AdminBoot:
-		said = s.turnOff(m)
-		s.turnOn(m.Name(), 10*time.Second)
+		said = s.powerOff(m)
+		s.schedulePowerOn(m.Name(), 10*time.Second)
 	case AdminDisk:
 		s.addDisk(m, "")
 	case AdminMount:
-		s.w.Advance()
-		said = mountLast(m)
+		s.cluster.Advance()
+		said = mountLastDisk(m)
 	case AdminParam:
-		s.addParam(m, f)
+		s.addBootParam(m, f)
 	case AdminSafe:
-		if err := bss.Disarm(context.Background(), s.w.BSS(), m.XName()); err != nil {
+		if err := bss.Disarm(context.Background(), s.cluster.BSS(), m.XName()); err != nil {
 			said = err.Error()
 		}
 	case Cancel:
-		said = s.cancel(m)
+		said = s.cancelOpenRun(m)
 	case Misroute:
-		said = s.misroute(m, f)
+		said = s.injectMisroute(m, f)
 	case AdminCordon:
-		s.w.Kubernetes().Cordon(m.Name(), "ops")
+		s.cluster.Kubernetes().Cordon(m.Name(), "ops")
 	case AdminUncordon:
-		s.w.Kubernetes().Uncordon(m.Name())
+		s.cluster.Kubernetes().Uncordon(m.Name())
 	case Kubelet:
-		s.w.Kubernetes().StopKubelet(m.Name())
+		s.cluster.Kubernetes().StopKubelet(m.Name())
 	case KubeDown:
-		d := f.within(time.Second, 20*time.Minute)
+		d := f.randomDuration(time.Second, 20*time.Minute)
 		said = fmt.Sprintf("and all others, for %v", d.Round(time.Second))
-		s.w.Kubernetes().Down(d)
-		s.troubled(d)
+		s.cluster.Kubernetes().Down(d)
+		s.extendFaultPeriod(d)
 	case KubeForget:
-		s.w.Kubernetes().Forget()
+		s.cluster.Kubernetes().Forget()
 	}
 	if f.Kind == k {
-		s.fire(f, "%s %s", m.Name(), said)
+		s.markFired(f, "%s %s", m.Name(), said)
 	} else {
 		f.Detail += fmt.Sprintf("; meanwhile %s %s %s", k, m.Name(), said)
 	}
-	s.troubled(time.Minute)
+	s.extendFaultPeriod(time.Minute)
 }
 
 func bmcOf(m *fakes.Machine) power.BMC { return power.BMC{Name: m.BMC(), Host: m.BMC()} }
 
-func (s *sim) turnOff(m *fakes.Machine) string {
-	_ = s.w.Power().Do(context.Background(), bmcOf(m), power.ActionOff)
+func (s *simulator) powerOff(m *fakes.Machine) string {
+	_ = s.cluster.Power().Do(context.Background(), bmcOf(m), power.ActionOff)
 	return "off"
 }
 
-func (s *sim) turnOn(host string, d time.Duration) {
-	m := s.w.Machine(host)
-	s.at(d, func() {
+func (s *simulator) schedulePowerOn(host string, d time.Duration) {
+	m := s.cluster.Machine(host)
+	s.scheduleAfter(d, func() {
 		if m != nil {
-			_ = s.w.Power().Do(context.Background(), bmcOf(m), power.ActionOn)
+			_ = s.cluster.Power().Do(context.Background(), bmcOf(m), power.ActionOn)
 		}
 	})
 }
 
 // addDisk adds a disk with that signature.
-func (s *sim) addDisk(m *fakes.Machine, signature string) { AddDisk(m, signature) }
+func (s *simulator) addDisk(m *fakes.Machine, signature string) { AddDisk(m, signature) }
 
 // AddDisk adds a disk to the machine. signature is the disk's signature, or "" for an empty disk.
 func AddDisk(m *fakes.Machine, signature string) {
@@ -237,8 +237,8 @@ func AddDisk(m *fakes.Machine, signature string) {
 	})
 }
 
-// mountLast mounts the last disk, if it is empty.
-func mountLast(m *fakes.Machine) string {
+// mountLastDisk mounts the last disk, if it is empty.
+func mountLastDisk(m *fakes.Machine) string {
 	for _, name := range m.Files("/run/lifecycle/wipe") {
 		if strings.HasSuffix(name, "/alive") {
 			return "is being erased" // no program can close the gap between the node's last check and its first write
@@ -255,14 +255,14 @@ func mountLast(m *fakes.Machine) string {
 	return said
 }
 
-// cancel requests the cancellation of a node's open run.
-func (s *sim) cancel(m *fakes.Machine) string {
+// cancelOpenRun requests the cancellation of a node's open run.
+func (s *simulator) cancelOpenRun(m *fakes.Machine) string {
 	ctx := context.Background()
-	runs, _ := s.w.Journal().Find(ctx, lifecycle.Query{Target: m.Name(), Open: true})
+	runs, _ := s.cluster.Journal().Find(ctx, lifecycle.Query{Target: m.Name(), Open: true})
 	if len(runs) > 0 {
 		id := runs[len(runs)-1].Run
 		req := lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "administrator", Because: "in a hurry", Time: time.Now()}
-		if err := s.w.Journal().Signal(ctx, id, req); err != nil {
+		if err := s.cluster.Journal().Signal(ctx, id, req); err != nil {
 			return err.Error()
 		}
 		return "run " + id
@@ -270,38 +270,38 @@ func (s *sim) cancel(m *fakes.Machine) string {
 	return "has no open run"
 }
 
-// addParam changes a node's boot parameters, as another client.
-func (s *sim) addParam(m *fakes.Machine, f *Fault) {
-	ctx, api := context.Background(), s.w.BSS()
+// addBootParam changes a node's boot parameters, as another client.
+func (s *simulator) addBootParam(m *fakes.Machine, f *Fault) {
+	ctx, api := context.Background(), s.cluster.BSS()
 	e, err := api.Get(ctx, m.XName())
 	if err != nil {
 		return
 	}
 	p := bss.ParseParams(e.Params)
-	if p.Set("crashkernel", fmt.Sprintf("%dM", 128<<f.below(4))) == nil {
+	if p.Set("crashkernel", fmt.Sprintf("%dM", 128<<f.randomBelow(4))) == nil {
 		_ = api.Patch(ctx, bss.Patch{Host: m.XName(), Params: p.String()})
 	}
 }
 
-// misroute makes another machine answer at the node's address, with an accepted host key.
-func (s *sim) misroute(m *fakes.Machine, f *Fault) string {
-	all := s.w.Machines()
-	other := all[f.below(len(all))]
+// injectMisroute makes another machine answer at the node's address, with an accepted host key.
+func (s *simulator) injectMisroute(m *fakes.Machine, f *Fault) string {
+	all := s.cluster.Machines()
+	other := all[f.randomBelow(len(all))]
 	if other == m {
 		return "is in its place"
 	}
-	keeper, ok := s.w.Exec().(lifecycle.HostKeyKeeper)
+	keeper, ok := s.cluster.Exec().(lifecycle.HostKeyKeeper)
 	if !ok {
 		return ""
 	}
-	node, err := s.w.Node(context.Background(), m.Name())
+	node, err := s.cluster.Node(context.Background(), m.Name())
 	if err != nil {
 		return ""
 	}
 	_ = keeper.KeepHostKeys(context.Background(), node, []string{m.AuthorizedKey(), other.AuthorizedKey()})
-	s.w.Route(m.Name(), other.Name())
-	if f.below(2) == 0 {
-		s.at(f.within(time.Second, time.Hour), func() { s.w.Route(m.Name(), m.Name()) })
+	s.cluster.Route(m.Name(), other.Name())
+	if f.randomBelow(2) == 0 {
+		s.scheduleAfter(f.randomDuration(time.Second, time.Hour), func() { s.cluster.Route(m.Name(), m.Name()) })
 	}
 	return "is answered for by " + other.Name()
 }

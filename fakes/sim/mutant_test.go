@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/mutant"
 )
 
-var only = flag.String("sim.mutant", "", "the one mutant that TestMutants looks for")
+var mutantFlag = flag.String("sim.mutant", "", "the one mutant that TestMutants looks for")
 
 // mutants are the known bugs that seeds must find, and the invariant that each breaks. The museum has a scene for each other one:
 // no-readback needs two lost writes in a row, which seeds find too late.
@@ -37,25 +37,25 @@ var mutants = []struct{ name, invariant string }{
 	{"force-delete-unproven", "I9"},
 }
 
-const enough = 5000
+const maxMutantSeeds = 5000
 
 // Each known bug is found by one of the first seeds, which break nothing of the kind without it.
 func TestMutants(t *testing.T) {
 	defer mutant.Set("")
 	for _, m := range mutants {
-		if *only != "" && *only != m.name {
+		if *mutantFlag != "" && *mutantFlag != m.name {
 			continue
 		}
 		t.Run(m.name, func(t *testing.T) {
 			for next := uint64(1); ; {
 				mutant.Set(m.name)
-				found := search(t, next, m.invariant)
+				found := findFailingSeed(t, next, m.invariant)
 				mutant.Set("")
 				if found.seed == 0 {
-					t.Errorf("%s survived %s for %d seeds", m.name, m.invariant, enough)
+					t.Errorf("%s survived %s for %d seeds", m.name, m.invariant, maxMutantSeeds)
 					return
 				}
-				if r := sim.Run(t, scenario(found.seed)); r.Broken(m.invariant) {
+				if r := sim.Run(t, workerScenario(found.seed)); r.Broken(m.invariant) {
 					t.Logf("seed %d breaks %s without the bug", found.seed, m.invariant)
 					next = found.seed + 1
 					continue
@@ -67,20 +67,20 @@ func TestMutants(t *testing.T) {
 	}
 }
 
-type hit struct {
+type failingSeed struct {
 	seed   uint64
 	breach string
 }
 
-// search returns the lowest seed from first on that breaks the invariant.
-func search(t *testing.T, first uint64, invariant string) hit {
+// findFailingSeed returns the lowest seed from first on that breaks the invariant.
+func findFailingSeed(t *testing.T, first uint64, invariant string) failingSeed {
 	var mu sync.Mutex
-	var lowest hit
+	var lowest failingSeed
 	next := first - 1
 	take := func() uint64 {
 		mu.Lock()
 		defer mu.Unlock()
-		if next++; next > enough || lowest.seed != 0 {
+		if next++; next > maxMutantSeeds || lowest.seed != 0 {
 			return 0
 		}
 		return next
@@ -90,13 +90,13 @@ func search(t *testing.T, first uint64, invariant string) hit {
 			t.Run("", func(t *testing.T) {
 				t.Parallel()
 				for seed := take(); seed != 0; seed = take() {
-					for _, b := range sim.Run(t, scenario(seed)).Breaches {
+					for _, b := range sim.Run(t, workerScenario(seed)).Breaches {
 						if b.Invariant != invariant {
 							continue
 						}
 						mu.Lock()
 						if lowest.seed == 0 || seed < lowest.seed {
-							lowest = hit{seed, b.String()}
+							lowest = failingSeed{seed, b.String()}
 						}
 						mu.Unlock()
 					}
@@ -112,7 +112,7 @@ func TestMutantEditUnnoticed(t *testing.T) {
 	mutant.Set("edit-unnoticed")
 	defer mutant.Set("")
 	for seed := uint64(1); seed <= 300; seed++ {
-		if o := newSequence(seed).play(t); o.rule == "wrong files" {
+		if o := newSequence(seed).playActions(t); o.rule == "wrong files" {
 			t.Log(o)
 			return
 		}

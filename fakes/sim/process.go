@@ -23,7 +23,7 @@ type Process struct {
 	Site    *ncn.Site
 	Journal lifecycle.Journal
 
-	s      *sim
+	s      *simulator
 	work   Work
 	number int
 	ctx    context.Context
@@ -47,7 +47,7 @@ type Process struct {
 func (p *Process) Options() []lifecycle.Option {
 	return []lifecycle.Option{
 		lifecycle.WithJournal(p.Journal), lifecycle.WithOwner(p.Name), lifecycle.WithClock(p.Now),
-		lifecycle.WithActor("sim"), lifecycle.WithObserver(p.s.observe),
+		lifecycle.WithActor("sim"), lifecycle.WithObserver(p.s.recordWait),
 	}
 }
 
@@ -59,15 +59,15 @@ func (p *Process) Now() time.Time {
 }
 
 // Rand returns random numbers that depend only on the seed and on what. All processes get the same numbers.
-func (p *Process) Rand(what string) *rand.Rand { return p.s.rand("work " + what) }
+func (p *Process) Rand(what string) *rand.Rand { return p.s.randFor("work " + what) }
 
-type strandKey struct{}
+type callerNameKey struct{}
 
 // Strand returns a context with a name for its calls. The simulator needs the name to distinguish concurrent calls that are
 // otherwise equal, for example when two goroutines list the runs in the journal. Without the name, the run may not be
 // repeatable. [Process.Each] uses the host as the name.
 func Strand(ctx context.Context, name string) context.Context {
-	return context.WithValue(ctx, strandKey{}, name)
+	return context.WithValue(ctx, callerNameKey{}, name)
 }
 
 // Each calls f for each host, at most width at a time, waits for all calls, and returns the first error.
@@ -84,7 +84,7 @@ func (p *Process) Each(ctx context.Context, hosts []string, width int, f func(ct
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			errs[i] = p.guard(func() error { return f(Strand(ctx, host), host) })
+			errs[i] = p.recoverPanic(func() error { return f(Strand(ctx, host), host) })
 		})
 	}
 	wg.Wait()
@@ -96,36 +96,36 @@ func (p *Process) Each(ctx context.Context, hosts []string, width int, f func(ct
 	return nil
 }
 
-// guard calls f, and reports a panic as a breach, so that the seed is printed.
-func (p *Process) guard(f func() error) (err error) {
+// recoverPanic calls f, and reports a panic as a breach, so that the seed is printed.
+func (p *Process) recoverPanic(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("panic: %v", r)
-			p.s.breach("panic", "%v\n%s", r, debug.Stack())
+			p.s.addViolation("panic", "%v\n%s", r, debug.Stack())
 		}
 	}()
 	return f()
 }
 
-// start starts a process of the program under test.
-func (s *sim) start(ctx context.Context) *Process { return s.startWork(ctx, s.Work) }
+// startProcess starts a process of the program under test.
+func (s *simulator) startProcess(ctx context.Context) *Process { return s.startWork(ctx, s.Work) }
 
-func (s *sim) startWork(ctx context.Context, work Work) *Process {
+func (s *simulator) startWork(ctx context.Context, work Work) *Process {
 	s.mu.Lock()
-	p := &Process{s: s, work: work, number: len(s.processes) + 1, Cluster: s.w}
+	p := &Process{s: s, work: work, number: len(s.processes) + 1, Cluster: s.cluster}
 	p.Name = fmt.Sprintf("c%d", p.number)
 	s.processes = append(s.processes, p)
 	s.mu.Unlock()
 
 	ctx, p.cancel = context.WithCancel(ctx)
 	p.ctx = context.WithValue(ctx, processKey{}, p)
-	p.mem = s.w.Journal().Controller(p.Name)
+	p.mem = s.cluster.Journal().Controller(p.Name)
 	p.Journal = gatedJournal{p}
-	p.Site = s.w.Site()
-	p.Site.Inventory = aliases{p.Site.Inventory}
-	p.Site.Exec = runner{p.Site.Exec, p.Site.Exec.(lifecycle.HostKeyKeeper), s}
-	p.Site.Power = bmcs{p.Site.Power, s}
-	p.Site.BSS = newBootScripts(p.Site.BSS, s)
+	p.Site = s.cluster.Site()
+	p.Site.Inventory = aliasInventory{p.Site.Inventory}
+	p.Site.Exec = repeatingRunner{p.Site.Exec, p.Site.Exec.(lifecycle.HostKeyKeeper), s}
+	p.Site.Power = repeatingPower{p.Site.Power, s}
+	p.Site.BSS = newDeterministicBSS(p.Site.BSS, s)
 	p.Site.Journal = p.Journal
 	p.Site.Actor = "sim"
 	p.Site.Poll = s.Poll
@@ -133,11 +133,11 @@ func (s *sim) startWork(ctx context.Context, work Work) *Process {
 	p.Site.NewID = p.newID
 
 	s.work.Go(func() {
-		err := p.guard(func() error { return work(p.ctx, p) })
+		err := p.recoverPanic(func() error { return work(p.ctx, p) })
 		s.mu.Lock()
 		p.ended, p.err = true, err
 		s.mu.Unlock()
-		s.ring()
+		s.wakeDriver()
 	})
 	return p
 }
@@ -154,8 +154,8 @@ func (p *Process) kill() {
 	s := p.s
 	s.mu.Lock()
 	p.dead = true
-	var mine []*gate
-	s.parked = slices.DeleteFunc(s.parked, func(g *gate) bool {
+	var mine []*blockedCall
+	s.parked = slices.DeleteFunc(s.parked, func(g *blockedCall) bool {
 		if g.p == p {
 			mine = append(mine, g)
 		}
@@ -163,7 +163,7 @@ func (p *Process) kill() {
 	})
 	s.mu.Unlock()
 	for _, g := range mine {
-		g.open <- verdict{err: errKilled}
+		g.open <- callOutcome{err: errKilled}
 	}
 	p.mem.Kill()
 	p.cancel()

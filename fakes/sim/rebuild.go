@@ -34,15 +34,15 @@ func planRebuild(ctx context.Context, site *ncn.Site, host string, spec ncn.Spec
 // planner for resumed runs.
 func Plans(width int, plan func(ctx context.Context, p *Process, host string) (*lifecycle.Plan, error), planner func(*Process) lifecycle.Planner) Work {
 	return func(ctx context.Context, p *Process) error {
-		return p.Each(ctx, workers(p.Cluster), width, func(ctx context.Context, host string) error {
-			t := &task{p: p, host: host, plan: plan, planner: planner(p)}
-			return t.drive(ctx)
+		return p.Each(ctx, workerNames(p.Cluster), width, func(ctx context.Context, host string) error {
+			t := &hostTask{p: p, host: host, plan: plan, planner: planner(p)}
+			return t.runToEnd(ctx)
 		})
 	}
 }
 
-// workers returns the names of the cluster's workers.
-func workers(w *fakes.Cluster) []string {
+// workerNames returns the names of the cluster's workers.
+func workerNames(w *fakes.Cluster) []string {
 	var hosts []string
 	nodes, _ := w.Nodes(context.Background()) // there are no faults for this call
 	for _, n := range nodes {
@@ -53,8 +53,8 @@ func workers(w *fakes.Cluster) []string {
 	return hosts
 }
 
-// task runs the plans of one host until the end.
-type task struct {
+// hostTask runs the plans of one host until the end.
+type hostTask struct {
 	p       *Process
 	host    string
 	plan    func(context.Context, *Process, string) (*lifecycle.Plan, error)
@@ -62,17 +62,17 @@ type task struct {
 }
 
 const (
-	tries    = 5                // of planning
-	wait     = time.Minute      // polling interval
-	patience = 10 * time.Minute // with planning
-	rounds   = 4 * 24 * 60      // more than the bound
+	maxRefusals   = 5                // of planning
+	retryInterval = time.Minute      // polling interval
+	planTimeout   = 10 * time.Minute // with planning
+	maxRounds     = 4 * 24 * 60      // more than the bound
 )
 
-func (t *task) drive(ctx context.Context) error {
+func (t *hostTask) runToEnd(ctx context.Context) error {
 	refusals := 0
 	var last error
-	for range rounds {
-		id, state, ended, err := t.latest(ctx)
+	for range maxRounds {
+		id, state, ended, err := t.findLatestRun(ctx)
 		switch {
 		case err != nil:
 			last = err
@@ -84,17 +84,17 @@ func (t *task) drive(ctx context.Context) error {
 		case id != "" && (state == lifecycle.Done || ended > 1 || t.p.Rand("again "+t.host).IntN(4) > 0):
 			return nil
 		default:
-			if last = t.begin(ctx); lifecycle.StateOf(last) == lifecycle.Refused {
+			if last = t.planAndRun(ctx); lifecycle.StateOf(last) == lifecycle.Refused {
 				refusals++
 			}
 		}
 		if ctx.Err() != nil || last == nil {
 			return ctx.Err()
 		}
-		if refusals == tries {
-			return fmt.Errorf("%s was refused %d times: %w", t.host, tries, last)
+		if refusals == maxRefusals {
+			return fmt.Errorf("%s was refused %d times: %w", t.host, maxRefusals, last)
 		}
-		if err := pauseFor(ctx, wait); err != nil {
+		if err := sleepContext(ctx, retryInterval); err != nil {
 			return err
 		}
 	}
@@ -111,8 +111,8 @@ func isTemporary(err error) bool {
 	return err == nil || errors.As(err, &held)
 }
 
-func (t *task) begin(ctx context.Context) error {
-	planning, cancel := context.WithTimeout(ctx, patience)
+func (t *hostTask) planAndRun(ctx context.Context) error {
+	planning, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	plan, err := t.plan(planning, t.p, t.host)
 	if err != nil {
@@ -121,8 +121,8 @@ func (t *task) begin(ctx context.Context) error {
 	return lifecycle.Run(ctx, plan, t.p.Options()...)
 }
 
-// latest returns the host's open or else latest run, and the number of ended runs.
-func (t *task) latest(ctx context.Context) (id string, state lifecycle.State, ended int, err error) {
+// findLatestRun returns the host's open or else latest run, and the number of ended runs.
+func (t *hostTask) findLatestRun(ctx context.Context) (id string, state lifecycle.State, ended int, err error) {
 	runs, err := t.p.Journal.Find(ctx, lifecycle.Query{Target: t.host})
 	if err != nil {
 		return "", "", 0, err
@@ -138,7 +138,7 @@ func (t *task) latest(ctx context.Context) (id string, state lifecycle.State, en
 	return id, state, ended, nil
 }
 
-func pauseFor(ctx context.Context, d time.Duration) error {
+func sleepContext(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

@@ -34,27 +34,27 @@ import (
 //
 // A text that the operator gives up by a choice must outlive that command. Later, retention may remove it.
 type oracle struct {
-	files [2]*file
+	files [2]*trackedFile
 	label string                       // value of the label and of the taint; "" for none
 	ran   []string                     // the images that the node has run
 	sums  map[string]map[string]string // checksums by backup and path
 }
 
-type file struct {
+type trackedFile struct {
 	path     string
-	versions []version // the last one is the newest
-	asked    []string  // checksums that the operator has asked for since the last success; "" for no file
+	versions []fileVersion // the last one is the newest
+	asked    []string      // checksums that the operator has asked for since the last success; "" for no file
 }
 
-type version struct {
+type fileVersion struct {
 	text         string // "" if the operator has chosen to do without the file
 	onErasedNode bool   // written to a node that was wiped or armed
 	isGivenUp    bool   // an earlier command has chosen another text
 }
 
-func (f *file) newest() version { return f.versions[len(f.versions)-1] }
+func (f *trackedFile) newestVersion() fileVersion { return f.versions[len(f.versions)-1] }
 
-func checksum(text string) string {
+func sha256Hex(text string) string {
 	if text == "" {
 		return ""
 	}
@@ -68,25 +68,25 @@ func newOracle(role lifecycle.Role) oracle {
 		lifecycle.Master:  {"/root/.config/sat/sat.toml", "/root/.config/sat/s3_secret_key"},
 		lifecycle.Storage: {"/etc/ceph/ceph.client.admin.keyring", "/etc/ceph/rgw.pem"},
 	}[role] {
-		o.files[i] = &file{path: path, versions: []version{{}}}
+		o.files[i] = &trackedFile{path: path, versions: []fileVersion{{}}}
 	}
 	return o
 }
 
-func (w *world) breaks(rule, format string, args ...any) {
+func (w *recoveryModel) recordViolation(rule, format string, args ...any) {
 	if w.rule == "" {
 		w.rule = rule
 		w.logf("BROKEN, %s: %s", rule, fmt.Sprintf(format, args...))
 	}
 }
 
-func (w *world) read(path string) string {
+func (w *recoveryModel) readNodeFile(path string) string {
 	text, _ := w.machine.ReadFile(path)
 	return string(text)
 }
 
-// backups returns the prefixes of the node's backups, and fills in w.sums.
-func (w *world) backups() (prefixes []string) {
+// listBackups returns the prefixes of the node's backups, and fills in w.sums.
+func (w *recoveryModel) listBackups() (prefixes []string) {
 	objects, err := w.cluster.Backups().List(w.ctx, "ncn-backups/"+w.node+"/")
 	require.NoError(w.t, err)
 	for _, o := range objects {
@@ -111,48 +111,48 @@ func (w *world) backups() (prefixes []string) {
 }
 
 // usableBackups leaves out the backups with which Ceph could not start.
-func (w *world) usableBackups() []string {
-	return slices.DeleteFunc(w.backups(), func(prefix string) bool {
+func (w *recoveryModel) usableBackups() []string {
+	return slices.DeleteFunc(w.listBackups(), func(prefix string) bool {
 		return w.role == lifecycle.Storage && w.sums[prefix]["/etc/ceph/ceph.conf"] == ""
 	})
 }
 
-func (w *world) isSaved(f *file, v version) bool {
-	sum := checksum(v.text)
-	return sum == "" || slices.ContainsFunc(w.backups(), func(prefix string) bool { return w.sums[prefix][f.path] == sum })
+func (w *recoveryModel) isSaved(f *trackedFile, v fileVersion) bool {
+	sum := sha256Hex(v.text)
+	return sum == "" || slices.ContainsFunc(w.listBackups(), func(prefix string) bool { return w.sums[prefix][f.path] == sum })
 }
 
-func (w *world) bootParams() bss.Entry {
+func (w *recoveryModel) bootParams() bss.Entry {
 	e, err := w.cluster.BSS().Get(w.ctx, w.machine.XName())
 	require.NoError(w.t, err)
 	return e
 }
 
 // isBeingErased reports whether the node is wiped, or loses its files at its next boot.
-func (w *world) isBeingErased() bool {
+func (w *recoveryModel) isBeingErased() bool {
 	e := w.bootParams()
-	return bss.Armed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") || w.read(wipedMark) != ""
+	return bss.Armed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") || w.readNodeFile(wipedMark) != ""
 }
 
 const wipedMark = "/var/lib/lifecycle/wiped" // left by wipe.sh
 
-func (w *world) checkNothingDestroyed(isUnavoidable func(version) bool) {
+func (w *recoveryModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) {
 	for _, f := range w.files {
-		v := f.newest()
-		isOnNode := w.read(f.path) == v.text && (v.onErasedNode || !w.isBeingErased())
+		v := f.newestVersion()
+		isOnNode := w.readNodeFile(f.path) == v.text && (v.onErasedNode || !w.isBeingErased())
 		if isOnNode || w.isSaved(f, v) {
 			continue
 		}
 		if !isUnavoidable(v) {
-			w.breaks("file destroyed", "%s of %s is in no backup, and the node has lost it or will", v.text, f.path)
+			w.recordViolation("file destroyed", "%s of %s is in no backup, and the node has lost it or will", v.text, f.path)
 			return
 		}
 		w.counts["texts without a backup that a person destroyed or gave up"]++
-		f.asked = append(f.asked, checksum(v.text)) // the volumes of a storage node may bring it back
-		for !w.isSaved(f, f.newest()) {
+		f.asked = append(f.asked, sha256Hex(v.text)) // the volumes of a storage node may bring it back
+		for !w.isSaved(f, f.newestVersion()) {
 			f.versions = f.versions[:len(f.versions)-1]
 		}
-		w.logf("  (%s is gone, and %q counts)", v.text, f.newest().text)
+		w.logf("  (%s is gone, and %q counts)", v.text, f.newestVersion().text)
 	}
 }
 
@@ -162,92 +162,92 @@ type nodeView struct {
 	saved         [2]string // checksum of the newest saved text of each file
 }
 
-func (w *world) look() nodeView {
+func (w *recoveryModel) observeNode() nodeView {
 	_, err := w.cluster.Exec().Run(w.ctx, lifecycle.Node{Name: w.node}, lifecycle.Command{Name: "ncn.inspect", Script: "true"})
 	view := nodeView{isUp: w.machine.Up(), answers: err == nil}
 	for i, f := range w.files {
 		for _, v := range slices.Backward(f.versions) {
 			if w.isSaved(f, v) {
-				view.saved[i] = checksum(v.text)
+				view.saved[i] = sha256Hex(v.text)
 				break
 			}
 		}
 	}
 	if view.isUp {
-		w.ran = append(w.ran, w.read("/proc/cmdline"))
+		w.ran = append(w.ran, w.readNodeFile("/proc/cmdline"))
 	}
 	return view
 }
 
-func (w *world) checkCommand(r request, before nodeView, succeeded, wasRefused bool) {
-	w.checkNothingDestroyed(func(v version) bool {
+func (w *recoveryModel) checkCommand(r request, before nodeView, succeeded, wasRefused bool) {
+	w.checkNothingDestroyed(func(v fileVersion) bool {
 		return !before.answers && r.unreachable || !before.isUp && v.onErasedNode || v.isGivenUp && r.backup == ""
 	})
-	returnsFiles := succeeded && (r.reinstalls() || r.op == ncn.OpRestore)
+	returnsFiles := succeeded && (r.isReinstall() || r.op == ncn.OpRestore)
 	for i, f := range w.files {
 		if r.op == ncn.OpRestore && r.backup == "" {
 			f.asked = append(f.asked, before.saved[i])
 		}
-		switch got, want := w.read(f.path), f.newest().text; {
+		switch got, want := w.readNodeFile(f.path), f.newestVersion().text; {
 		case got == want, w.isBeingErased() && !returnsFiles:
-		case (want == "" || slices.Contains(f.asked, checksum(got))) && (got != "" || returnsFiles):
-			f.versions = append(f.versions, version{text: got})
+		case (want == "" || slices.Contains(f.asked, sha256Hex(got))) && (got != "" || returnsFiles):
+			f.versions = append(f.versions, fileVersion{text: got})
 		case returnsFiles:
-			w.breaks("wrong files", "%s has %q, want %q", f.path, got, want)
+			w.recordViolation("wrong files", "%s has %q, want %q", f.path, got, want)
 		}
-		if last := len(f.versions) - 1; r.backup != "" && !wasRefused && r.chosen[i] != checksum(f.newest().text) {
+		if last := len(f.versions) - 1; r.backup != "" && !wasRefused && r.chosen[i] != sha256Hex(f.newestVersion().text) {
 			f.versions[last].isGivenUp = true
 		}
 		if returnsFiles {
 			f.asked = nil
 		}
 	}
-	if succeeded && r.reinstalls() {
+	if succeeded && r.isReinstall() {
 		w.counts["rebuilds and rollbacks that succeeded"]++
 		w.checkInService(r)
 	}
 }
 
-func (w *world) checkInService(r request) {
+func (w *recoveryModel) checkInService(r request) {
 	masters, storage := w.cluster.Tolerance()
 	if !w.machine.Up() || w.isBeingErased() || masters != 1 || storage != 1 {
-		w.breaks("not in service", "up: %v, about to be erased: %v, etcd tolerates %d failures, Ceph %d",
+		w.recordViolation("not in service", "up: %v, about to be erased: %v, etcd tolerates %d failures, Ceph %d",
 			w.machine.Up(), w.isBeingErased(), masters, storage)
 	}
-	_, image, _ := strings.Cut(w.read("/proc/cmdline"), "metal.server=")
+	_, image, _ := strings.Cut(w.readNodeFile("/proc/cmdline"), "metal.server=")
 	image, _, _ = strings.Cut(image, " ")
 	hasRun := slices.ContainsFunc(w.ran, func(cmdline string) bool { return strings.Contains(cmdline, image) })
 	if r.image != nil && !strings.Contains(image, r.image.Version) || r.op == ncn.OpRollback && !hasRun {
-		w.breaks("wrong image", "the node runs %s", image)
+		w.recordViolation("wrong image", "the node runs %s", image)
 	}
 	if w.role == lifecycle.Storage {
 		return
 	}
 	n, ok := w.cluster.Kubernetes().Node(w.node)
 	if !ok || n.Unschedulable {
-		w.breaks("not in service", "in Kubernetes: %v, cordoned: %v", ok, n.Unschedulable)
+		w.recordViolation("not in service", "in Kubernetes: %v, cordoned: %v", ok, n.Unschedulable)
 	}
 	taint := ""
 	if i := slices.IndexFunc(n.Taints, func(t kube.Taint) bool { return t.Key == siteKey }); i >= 0 {
 		taint = n.Taints[i].Value
 	}
 	if n.Labels[siteKey] != w.label || taint != w.label {
-		w.breaks("wrong labels", "the label is %q and the taint %q, want %q", n.Labels[siteKey], taint, w.label)
+		w.recordViolation("wrong labels", "the label is %q and the taint %q, want %q", n.Labels[siteKey], taint, w.label)
 	}
 }
 
 // chooseBackup is an operator who looks into the candidates, and takes the first with the most of the
 // newest texts. With a guess, the operator takes any.
-func (w *world) chooseBackup(candidates []string, guess int) (choice string, sums [2]string) {
-	sumIn := func(choice string, f *file) string {
+func (w *recoveryModel) chooseBackup(candidates []string, guess int) (choice string, sums [2]string) {
+	sumIn := func(choice string, f *trackedFile) string {
 		if choice == ncn.CurrentFiles {
-			return checksum(w.read(f.path))
+			return sha256Hex(w.readNodeFile(f.path))
 		}
 		return w.sums[choice][f.path]
 	}
 	score := func(choice string) (n int) {
 		for _, f := range w.files {
-			if sum := sumIn(choice, f); sum != "" && sum == checksum(f.newest().text) {
+			if sum := sumIn(choice, f); sum != "" && sum == sha256Hex(f.newestVersion().text) {
 				n++
 			}
 		}
@@ -257,7 +257,7 @@ func (w *world) chooseBackup(candidates []string, guess int) (choice string, sum
 	all := w.usableBackups()
 	choice = slices.MaxFunc(candidates, byScore)
 	if best := slices.MaxFunc(append(all, choice), byScore); score(best) == len(w.files) && score(choice) < score(best) {
-		w.breaks("right backup not offered", "%s has the newest files, and the candidates are %q", best, candidates)
+		w.recordViolation("right backup not offered", "%s has the newest files, and the candidates are %q", best, candidates)
 	}
 	if guess > 0 {
 		choice = candidates[guess%len(candidates)]

@@ -33,7 +33,7 @@ var (
 func TestRecovery(t *testing.T) {
 	if *recoverySeed != 0 {
 		s := newSequence(*recoverySeed)
-		o := s.play(t)
+		o := s.playActions(t)
 		t.Log(o)
 		requireRecovered(t, s, o)
 		return
@@ -58,8 +58,8 @@ func TestRecovery(t *testing.T) {
 
 func TestRecoverySequencesReplay(t *testing.T) {
 	for seed := range uint64(3) {
-		first := newSequence(seed + 1).play(t)
-		require.Equal(t, first.log, newSequence(seed+1).play(t).log)
+		first := newSequence(seed + 1).playActions(t)
+		require.Equal(t, first.log, newSequence(seed+1).playActions(t).log)
 	}
 }
 
@@ -71,7 +71,7 @@ func playSeeds(t *testing.T, last int, report func(*testing.T, sequence, outcome
 			t.Run("", func(t *testing.T) {
 				t.Parallel()
 				for seed := next.Add(1); seed <= int64(last); seed = next.Add(1) {
-					if s := newSequence(uint64(seed)); !report(t, s, s.play(t)) {
+					if s := newSequence(uint64(seed)); !report(t, s, s.playActions(t)) {
 						next.Store(int64(last))
 					}
 				}
@@ -88,7 +88,7 @@ func requireRecovered(t *testing.T, s sequence, o outcome) {
 	for i := len(s.actions) - 1; i >= 0; i-- {
 		shorter := s
 		shorter.actions = slices.Delete(slices.Clone(s.actions), i, i+1)
-		if again := shorter.play(t); again.rule == o.rule {
+		if again := shorter.playActions(t); again.rule == o.rule {
 			s, o = shorter, again
 		}
 	}
@@ -106,7 +106,7 @@ type sequence struct {
 	last    request // the rebuild at the end
 }
 
-type action func(*world)
+type action func(*recoveryModel)
 
 // outcome is the result of a sequence.
 type outcome struct {
@@ -117,9 +117,9 @@ type outcome struct {
 
 func (o outcome) String() string { return strings.Join(o.log, "\n") }
 
-func (s sequence) play(t *testing.T) (o outcome) {
+func (s sequence) playActions(t *testing.T) (o outcome) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, s)
+		w := newRecoveryModel(t, s)
 		for _, act := range s.actions {
 			if act(w); w.rule != "" {
 				break
@@ -133,13 +133,13 @@ func (s sequence) play(t *testing.T) (o outcome) {
 	return o
 }
 
-func pick[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
+func pickOne[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
 
 func newSequence(seed uint64) sequence {
 	rng := rand.New(rand.NewPCG(seed, 29))
 	s := sequence{seed: seed, role: []lifecycle.Role{lifecycle.Worker, lifecycle.Master, lifecycle.Storage}[seed%3]}
-	s.node = fmt.Sprintf("ncn-%c00%d", s.role[0], pick(rng, 1, 2)) // the first of a role has duties of its own
-	s.retain = pick(rng, nil, &backup.Keep{Last: 1}, &backup.Keep{Last: 2, DropUnfinished: true})
+	s.node = fmt.Sprintf("ncn-%c00%d", s.role[0], pickOne(rng, 1, 2)) // the first of a role has duties of its own
+	s.retain = pickOne(rng, nil, &backup.Keep{Last: 1}, &backup.Keep{Last: 2, DropUnfinished: true})
 	path := "ncn-images/k8s"
 	if s.role == lifecycle.Storage {
 		path = "ncn-images/ceph"
@@ -152,7 +152,7 @@ func newSequence(seed uint64) sequence {
 			{Path: "boot-images", Version: "22222222-2222-4222-8222-222222222222"},
 		}
 		if rng.IntN(3) > 0 {
-			s.actions = append(s.actions, request{op: ncn.OpRebuild, image: &s.images[0]}.send)
+			s.actions = append(s.actions, request{op: ncn.OpRebuild, image: &s.images[0]}.sendTo)
 		}
 	}
 	for range 2 + rng.IntN(7) {
@@ -166,14 +166,14 @@ func newSequence(seed uint64) sequence {
 func (s sequence) drawActions(rng *rand.Rand) []action {
 	switch n := rng.IntN(100); {
 	case n < 14:
-		return []action{s.drawRequest(rng, ncn.OpRebuild).send}
+		return []action{s.drawRequest(rng, ncn.OpRebuild).sendTo}
 	case n < 26: // an interruption, and its continuation much later
-		r := s.drawRequest(rng, pick(rng, ncn.OpRebuild, ncn.OpRebuild, ncn.OpRebuild, ncn.OpWipe, ncn.OpRollback))
+		r := s.drawRequest(rng, pickOne(rng, ncn.OpRebuild, ncn.OpRebuild, ncn.OpRebuild, ncn.OpWipe, ncn.OpRollback))
 		r.fault = drawFault(rng)
 		r.asJob = r.asJob || r.fault.kind != killBefore && r.fault.kind != killWithin
-		return []action{r.send, passTime(7 * day), drawManualAction(rng), (*world).continueLast}
+		return []action{r.sendTo, passTime(7 * day), drawManualAction(rng), (*recoveryModel).continueLast}
 	case n < 30:
-		return []action{s.drawRequest(rng, ncn.OpRollback).send}
+		return []action{s.drawRequest(rng, ncn.OpRollback).sendTo}
 	case n < 40: // the first verbs of a rebuild by hand
 		ops := []ncn.Op{ncn.OpWipe, ncn.OpReboot, ncn.OpRestore, ncn.OpPostRebuild, ncn.OpPostRebuildKube}
 		ops = ops[:1+rng.IntN(len(ops))]
@@ -183,7 +183,7 @@ func (s sequence) drawActions(rng *rand.Rand) []action {
 		var all []action
 		for _, op := range ops {
 			if op != ncn.OpRestore || rng.IntN(2) == 0 {
-				all = append(all, request{op: op}.send)
+				all = append(all, request{op: op}.sendTo)
 			}
 			if rng.IntN(8) == 0 {
 				all = append(all, drawManualAction(rng))
@@ -191,13 +191,13 @@ func (s sequence) drawActions(rng *rand.Rand) []action {
 		}
 		return all
 	case n < 62:
-		return []action{s.drawRequest(rng, pick(rng, ncn.OpBackup, ncn.OpBackup, ncn.OpRestore, ncn.OpRestore, ncn.OpDrain,
+		return []action{s.drawRequest(rng, pickOne(rng, ncn.OpBackup, ncn.OpBackup, ncn.OpRestore, ncn.OpRestore, ncn.OpDrain,
 			ncn.OpPrepareEtcd, ncn.OpWipe, ncn.OpReboot, ncn.OpReboot, ncn.OpPostRebuild, ncn.OpPostRebuildKube,
-			ncn.OpDisarm, ncn.OpUncordon, ncn.OpPowerOn, ncn.OpPowerOff, ncn.OpPowerCycle)).send}
+			ncn.OpDisarm, ncn.OpUncordon, ncn.OpPowerOn, ncn.OpPowerOff, ncn.OpPowerCycle)).sendTo}
 	case n < 65:
-		return []action{(*world).continueLast}
+		return []action{(*recoveryModel).continueLast}
 	case n < 67:
-		return []action{(*world).rebootPeer}
+		return []action{(*recoveryModel).rebootPeer}
 	}
 	return []action{drawManualAction(rng)}
 }
@@ -205,7 +205,7 @@ func (s sequence) drawActions(rng *rand.Rand) []action {
 func (s sequence) drawRequest(rng *rand.Rand, op ncn.Op) request {
 	r := request{op: op, asJob: rng.IntN(4) == 0, consents: rng.IntN(4) > 0, cancelsOpen: rng.IntN(2) == 0}
 	if op == ncn.OpRebuild {
-		r.image = pick(rng, nil, &s.images[0], &s.images[0], &s.images[1], &s.images[1], &s.images[2])
+		r.image = pickOne(rng, nil, &s.images[0], &s.images[0], &s.images[1], &s.images[1], &s.images[2])
 	}
 	if rng.IntN(2) == 0 {
 		r.fault = drawFault(rng)
@@ -217,18 +217,18 @@ func (s sequence) drawRequest(rng *rand.Rand, op ncn.Op) request {
 }
 
 func drawFault(rng *rand.Rand) fault {
-	return fault{pick(rng, cancelAfter, cancelAfter, refuse, refuse, loseReply, killBefore, killWithin), rng.Float64()}
+	return fault{pickOne(rng, cancelAfter, cancelAfter, refuse, refuse, loseReply, killBefore, killWithin), rng.Float64()}
 }
 
 const day = 24 * time.Hour
 
 func drawManualAction(rng *rand.Rand) action {
-	return pick(rng,
+	return pickOne(rng,
 		editFile(0), editFile(0), editFile(0), editFile(0), editFile(1), editFile(1),
 		editNode(true), editNode(true), editNode(false),
-		press(power.ActionOff), press(power.ActionOff, power.ActionOn), press(power.ActionOff, power.ActionOn),
-		(*world).replaceDisks, (*world).replaceDisks, (*world).replaceBoard,
+		powerAction(power.ActionOff), powerAction(power.ActionOff, power.ActionOn), powerAction(power.ActionOff, power.ActionOn),
+		(*recoveryModel).replaceDisks, (*recoveryModel).replaceDisks, (*recoveryModel).replaceBoard,
 		passTime(time.Hour), passTime(180*day),
-		(*world).pruneJournal, (*world).switchJournal, (*world).switchJournal,
+		(*recoveryModel).pruneJournal, (*recoveryModel).switchJournal, (*recoveryModel).switchJournal,
 	)
 }

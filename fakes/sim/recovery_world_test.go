@@ -24,8 +24,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// world plays a sequence: the cluster, the operator at one of two controllers, and people at the node.
-type world struct {
+// recoveryModel plays a sequence: the cluster, the operator at one of two controllers, and people at the node.
+type recoveryModel struct {
 	sequence
 	outcome
 	oracle
@@ -44,9 +44,9 @@ type world struct {
 	finished    map[string]bool // runs that were killed in their final steps
 }
 
-func newWorld(t *testing.T, s sequence) *world {
+func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
 	c := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 4})
-	w := &world{
+	w := &recoveryModel{
 		sequence: s, outcome: outcome{counts: map[string]int{}}, t: t, ctx: t.Context(), cluster: c,
 		machine: c.Machine(s.node), sent: map[string]request{}, finished: map[string]bool{},
 		audit: &auditJournal{
@@ -61,35 +61,37 @@ func newWorld(t *testing.T, s sequence) *world {
 	editFile(0)(w)
 	editFile(1)(w)
 	editNode(true)(w)
-	w.log, w.ran = w.log[:1], []string{w.read("/proc/cmdline")}
+	w.log, w.ran = w.log[:1], []string{w.readNodeFile("/proc/cmdline")}
 	return w
 }
 
-func (w *world) logf(format string, args ...any) { w.log = append(w.log, fmt.Sprintf(format, args...)) }
+func (w *recoveryModel) logf(format string, args ...any) {
+	w.log = append(w.log, fmt.Sprintf(format, args...))
+}
 
-func (w *world) newName(prefix string) string {
+func (w *recoveryModel) newName(prefix string) string {
 	w.serial++
 	return fmt.Sprint(prefix, "-", w.serial)
 }
 
-// byHand does what a person does without this module.
-func (w *world) byHand(what string, destroysDisks bool, do func()) {
+// actManually does what a person does without this module.
+func (w *recoveryModel) actManually(what string, destroysDisks bool, do func()) {
 	w.logf("%s", what)
 	do()
 	time.Sleep(time.Minute)
 	w.cluster.Advance()
-	w.checkNothingDestroyed(func(v version) bool { return destroysDisks || v.onErasedNode })
+	w.checkNothingDestroyed(func(v fileVersion) bool { return destroysDisks || v.onErasedNode })
 }
 
 func editFile(i int) action {
-	return func(w *world) {
+	return func(w *recoveryModel) {
 		if !w.machine.Up() {
 			return
 		}
 		f, text := w.files[i], w.newName("text")
-		w.byHand("write "+text+" to "+f.path, false, func() {
+		w.actManually("write "+text+" to "+f.path, false, func() {
 			require.NoError(w.t, w.machine.Put(f.path, fakes.File{Mode: 0o600, Data: []byte(text), ModTime: time.Now()}))
-			f.versions = append(f.versions, version{text: text, onErasedNode: w.isBeingErased()})
+			f.versions = append(f.versions, fileVersion{text: text, onErasedNode: w.isBeingErased()})
 		})
 	}
 }
@@ -98,14 +100,14 @@ const siteKey = "example.com/pool"
 
 // editNode sets or removes a label and a taint.
 func editNode(sets bool) action {
-	return func(w *world) {
+	return func(w *recoveryModel) {
 		if n, ok := w.cluster.Kubernetes().Node(w.node); !ok || !sets && n.Labels[siteKey] == "" {
 			return
 		}
 		if w.label = ""; sets {
 			w.label = w.newName("pool")
 		}
-		w.byHand(fmt.Sprintf("set the label and the taint to %q", w.label), false, func() {
+		w.actManually(fmt.Sprintf("set the label and the taint to %q", w.label), false, func() {
 			w.cluster.Kubernetes().ChangeNode(w.node, func(n *kube.Node) {
 				delete(n.Labels, siteKey)
 				n.Taints = slices.DeleteFunc(n.Taints, func(t kube.Taint) bool { return t.Key == siteKey })
@@ -118,7 +120,7 @@ func editNode(sets bool) action {
 	}
 }
 
-func (w *world) pressPower(actions ...power.Action) {
+func (w *recoveryModel) pressPower(actions ...power.Action) {
 	for _, a := range actions {
 		require.NoError(w.t, w.cluster.Power().Do(w.ctx, power.BMC{Host: w.machine.BMC()}, a))
 		time.Sleep(10 * time.Minute)
@@ -126,36 +128,38 @@ func (w *world) pressPower(actions ...power.Action) {
 	}
 }
 
-func press(actions ...power.Action) action {
-	return func(w *world) { w.byHand(fmt.Sprint("press ", actions), false, func() { w.pressPower(actions...) }) }
+func powerAction(actions ...power.Action) action {
+	return func(w *recoveryModel) {
+		w.actManually(fmt.Sprint("press ", actions), false, func() { w.pressPower(actions...) })
+	}
 }
 
 func passTime(d time.Duration) action {
-	return func(w *world) { w.byHand(fmt.Sprint("wait ", d), false, func() { time.Sleep(d) }) }
+	return func(w *recoveryModel) { w.actManually(fmt.Sprint("wait ", d), false, func() { time.Sleep(d) }) }
 }
 
-func (w *world) replaceDisks() {
-	w.byHand("replace the disks", true, func() {
+func (w *recoveryModel) replaceDisks() {
+	w.actManually("replace the disks", true, func() {
 		w.pressPower(power.ActionOff)
 		require.NoError(w.t, w.machine.ReplaceDisks())
 		w.hasNewDisks = true
 	})
 }
 
-func (w *world) replaceBoard() {
-	w.byHand("replace the board", false, func() {
+func (w *recoveryModel) replaceBoard() {
+	w.actManually("replace the board", false, func() {
 		w.pressPower(power.ActionOff)
 		w.machine.ReplaceBoard()
 		w.pressPower(power.ActionOn)
 	})
 }
 
-func (w *world) switchJournal() {
-	w.byHand("go to the other controller", false, func() { w.at = 1 - w.at })
+func (w *recoveryModel) switchJournal() {
+	w.actManually("go to the other controller", false, func() { w.at = 1 - w.at })
 }
 
-func (w *world) pruneJournal() {
-	w.byHand("prune the journal", false, func() { require.NoError(w.t, w.audit.prune(w.ctx, w.at)) })
+func (w *recoveryModel) pruneJournal() {
+	w.actManually("prune the journal", false, func() { require.NoError(w.t, w.audit.pruneRuns(w.ctx, w.at)) })
 }
 
 // auditJournal shows the cluster's checks all runs: those of both controllers, and pruned ones.
@@ -166,7 +170,7 @@ type auditJournal struct {
 	records  map[string][]lifecycle.Record
 }
 
-func (a *auditJournal) prune(ctx context.Context, at int) error {
+func (a *auditJournal) pruneRuns(ctx context.Context, at int) error {
 	heads, err := a.journals[at].Find(ctx, lifecycle.Query{})
 	if err != nil {
 		return err
@@ -218,8 +222,8 @@ type fault struct {
 	at   float64 // position in the plan, from 0 to 1
 }
 
-// process is one command of the operator.
-type process struct {
+// operatorProcess is one command of the operator.
+type operatorProcess struct {
 	ctx  context.Context
 	site *ncn.Site
 	jobs *job.Service
@@ -236,7 +240,7 @@ type process struct {
 
 var errInjected = lifecycle.Denied.Errorf("injected fault")
 
-func (p *process) observe(e lifecycle.Event) {
+func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.fault.kind != "" && p.step == "" && e.Step != "" && e.Index > int(p.fault.at*float64(e.Total)) {
@@ -256,7 +260,7 @@ func (p *process) observe(e lifecycle.Event) {
 	}
 }
 
-func (p *process) beforeCall(c fakes.Call) error {
+func (p *operatorProcess) beforeCall(c fakes.Call) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.dead || p.fault.kind == refuse && p.step != "" && c.By.Step == p.step {
@@ -266,7 +270,7 @@ func (p *process) beforeCall(c fakes.Call) error {
 	return nil
 }
 
-func (p *process) afterCall(c fakes.Call, tolerance func() (int, int)) error {
+func (p *operatorProcess) afterCall(c fakes.Call, tolerance func() (int, int)) error {
 	if !c.Writes && c.Op != fakes.PowerState {
 		return nil
 	}
@@ -287,17 +291,17 @@ func (p *process) afterCall(c fakes.Call, tolerance func() (int, int)) error {
 	return nil
 }
 
-// command runs one process, and then applies the oracle. r is the request that the process works on.
-func (w *world) command(what string, r request, do func(*process) error) error {
+// runOperatorCommand runs one process, and then applies the oracle. r is the request that the process works on.
+func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*operatorProcess) error) error {
 	ctx, cancel := context.WithTimeout(w.ctx, day)
 	defer cancel()
 	controller := w.audit.journals[w.at].Controller(w.newName("process"))
-	p := &process{ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); cancel() }}
-	p.site.Journal, p.site.Observe, p.site.Retain, p.site.Poll = controller, p.observe, w.retain, time.Minute
+	p := &operatorProcess{ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); cancel() }}
+	p.site.Journal, p.site.Observe, p.site.Retain, p.site.Poll = controller, p.handleEvent, w.retain, time.Minute
 	p.site.NewID = func() string { return r.id }
-	p.jobs = job.New(controller, ncn.Kind(p.site)).With(lifecycle.WithObserver(p.observe))
+	p.jobs = job.New(controller, ncn.Kind(p.site)).With(lifecycle.WithObserver(p.handleEvent))
 
-	before := w.look()
+	before := w.observeNode()
 	w.cluster.OnCall(p.beforeCall, func(c fakes.Call) error { return p.afterCall(c, w.cluster.Tolerance) })
 	err := do(p)
 	w.cluster.OnCall(nil, nil)
@@ -309,10 +313,10 @@ func (w *world) command(what string, r request, do func(*process) error) error {
 	w.logf("%s: %v", what, strings.ReplaceAll(fmt.Sprint(err), "<nil>", "ok"))
 	w.counts["commands"]++
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		w.breaks("stuck", "the command did not end within a day")
+		w.recordViolation("stuck", "the command did not end within a day")
 	}
 	if p.lowest < 0 {
-		w.breaks("quorum lost", "etcd or Ceph had too few nodes")
+		w.recordViolation("quorum lost", "etcd or Ceph had too few nodes")
 	}
 	w.checkCommand(r, before, err == nil && !w.finished[r.id], lifecycle.StateOf(err) == lifecycle.Refused)
 	w.finished[r.id] = w.finished[r.id] || p.isBack && p.dead // its resume tells of an earlier success
@@ -348,7 +352,7 @@ var verbOf = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) error{
 	ncn.OpPowerOn: ncn.PowerOn, ncn.OpPowerOff: ncn.PowerOff, ncn.OpPowerCycle: ncn.PowerCycle,
 }
 
-func (r request) reinstalls() bool { return r.op == ncn.OpRebuild || r.op == ncn.OpRollback }
+func (r request) isReinstall() bool { return r.op == ncn.OpRebuild || r.op == ncn.OpRollback }
 
 func (r request) String() string {
 	words := []string{string(r.op)}
@@ -370,23 +374,23 @@ func (r request) String() string {
 	return strings.Join(words, " ") + " (" + r.id + ")"
 }
 
-func (r request) send(w *world) { _, _ = w.negotiate(r) }
+func (r request) sendTo(w *recoveryModel) { _, _ = w.sendUntilAnswered(r) }
 
-// negotiate sends a request, and sends it again with the answer to each typed refusal.
-func (w *world) negotiate(r request) (answered request, err error) {
+// sendUntilAnswered sends a request, and sends it again with the answer to each typed refusal.
+func (w *recoveryModel) sendUntilAnswered(r request) (answered request, err error) {
 	hasEndedOpen := false
 	for {
 		r.id = w.newName(map[bool]string{false: "run", true: "job"}[r.asJob])
 		r.at = w.at
 		w.sent[r.id] = r
-		err = w.command(r.String(), r, func(p *process) error { return w.run(p, r) })
+		err = w.runOperatorCommand(r.String(), r, func(p *operatorProcess) error { return w.runRequest(p, r) })
 		_, isUnreachable := errors.AsType[*ncn.UnreachableError](err)
 		choice, needsChoice := errors.AsType[*ncn.BackupChoiceError](err)
 		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
 		switch {
 		case w.rule != "":
 			return r, err
-		case isUnreachable && r.reinstalls() && r.consents && !r.unreachable:
+		case isUnreachable && r.isReinstall() && r.consents && !r.unreachable:
 			r.unreachable = true
 			w.counts["refusals that ask for consent"]++
 		case needsChoice && len(choice.Candidates) == 0: // a storage node without a backup
@@ -411,7 +415,7 @@ func (w *world) negotiate(r request) (answered request, err error) {
 	}
 }
 
-func (w *world) run(p *process, r request) error {
+func (w *recoveryModel) runRequest(p *operatorProcess, r request) error {
 	if r.asJob {
 		return p.jobs.Run(p.ctx, ncn.Spec{
 			Op: r.op, Hosts: []string{w.node}, Role: ncn.Role(w.role), Image: r.image,
@@ -437,38 +441,38 @@ func (w *world) run(p *process, r request) error {
 	return verbOf[r.op](p.ctx, p.site.Host(w.node), opts...)
 }
 
-func (w *world) continueLast() {
+func (w *recoveryModel) continueLast() {
 	if id := w.failed[w.at]; id != "" {
-		w.endOpen(id, false)
+		w.finishOpenRun(id, false)
 	}
 }
 
 // clearLock ends the run that is in the way, at its controller. An operator who cancels takes the
 // journal of the other controller for lost, and deletes the run's Lease as the refusal says.
-func (w *world) clearLock(locked *lifecycle.LockedError, cancels bool) {
+func (w *recoveryModel) clearLock(locked *lifecycle.LockedError, cancels bool) {
 	id, _, _ := strings.Cut(locked.Run, "-ncn-") // the job of a host's run
 	switch {
 	case w.sent[id].at == w.at:
-		w.endOpen(id, cancels)
+		w.finishOpenRun(id, cancels)
 	case cancels:
-		w.byHand("delete the Lease", false, func() {
+		w.actManually("delete the Lease", false, func() {
 			require.NoError(w.t, kube.Unlock(w.ctx, w.cluster.Kube(), locked.Resource, locked.Run))
 		})
 	default:
 		w.switchJournal()
-		w.endOpen(id, false)
+		w.finishOpenRun(id, false)
 		w.switchJournal()
 	}
 }
 
-// endOpen continues or cancels a job or a single run, hours after its interruption.
-func (w *world) endOpen(id string, cancels bool) {
+// finishOpenRun continues or cancels a job or a single run, hours after its interruption.
+func (w *recoveryModel) finishOpenRun(id string, cancels bool) {
 	time.Sleep(2 * time.Hour)
 	r, what := w.sent[id], "continue "+id
 	if r.fault = (fault{}); cancels {
 		r, what = request{}, "cancel "+id
 	}
-	err := w.command(what, r, func(p *process) (err error) {
+	err := w.runOperatorCommand(what, r, func(p *operatorProcess) (err error) {
 		if cancels {
 			err = p.jobs.Cancel(p.ctx, id, "test")
 		} else {
@@ -485,24 +489,24 @@ func (w *world) endOpen(id string, cancels bool) {
 }
 
 // rebootPeer asks for the reboot of another node of the role, which the cluster may not be able to spare.
-func (w *world) rebootPeer() {
+func (w *recoveryModel) rebootPeer() {
 	peer := w.node[:len(w.node)-1] + "3"
-	_ = w.command("reboot "+peer, request{id: w.newName("run")}, func(p *process) error {
+	_ = w.runOperatorCommand("reboot "+peer, request{id: w.newName("run")}, func(p *operatorProcess) error {
 		return ncn.Reboot(p.ctx, p.site.Host(peer))
 	})
 }
 
 // recoverNode sends the last rebuild, which must succeed.
-func (w *world) recoverNode(r request) {
+func (w *recoveryModel) recoverNode(r request) {
 	time.Sleep(time.Hour)
-	w.byHand("-- the last rebuild --", false, func() {})
+	w.actManually("-- the last rebuild --", false, func() {})
 	if w.role == lifecycle.Storage && !w.prepareStorage(&r) {
 		w.counts["storage nodes that a person left without files and without a backup"]++
 		return
 	}
-	answered, err := w.negotiate(r)
+	answered, err := w.sendUntilAnswered(r)
 	if err != nil {
-		w.breaks("stuck", "the last rebuild failed")
+		w.recordViolation("stuck", "the last rebuild failed")
 	}
 	w.counts["sequences"]++
 	if answered.backup != "" {
@@ -512,14 +516,14 @@ func (w *world) recoverNode(r request) {
 		w.counts["sequences whose last rebuild asks for consent"]++
 	}
 	for _, b := range w.cluster.Check() {
-		w.breaks(b.Invariant, "%s", b.Detail)
+		w.recordViolation(b.Invariant, "%s", b.Detail)
 	}
 }
 
 // prepareStorage does what docs/recovery.md asks of the operator for a storage node, and reports
 // whether the node can be rebuilt. Ceph needs the node's files, from its disks or from a backup.
 // An image in boot-images partitions disks only if it may destroy the OSDs too.
-func (w *world) prepareStorage(r *request) bool {
+func (w *recoveryModel) prepareStorage(r *request) bool {
 	hasTables := false
 	w.machine.Disks(func(disks []*fakes.Device) []*fakes.Device {
 		hasTables = disks[0].Signature != ""

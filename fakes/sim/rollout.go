@@ -20,7 +20,7 @@ func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 		p.s.mu.Unlock()
 		for {
 			r := rollout.Rollout{
-				ID: rolloutID, Policy: policy, Hosts: workers(p.Cluster), Out: p.out, Planner: ncn.Planner(p.Site, opts...),
+				ID: rolloutID, Policy: policy, Hosts: workerNames(p.Cluster), Out: p.listOutages, Planner: ncn.Planner(p.Site, opts...),
 				Plan: func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 					site := *p.Site // the plan must have the run's ID, which is part of the backup's name
 					site.NewID = func() string { return rolloutID + "-" + host }
@@ -38,15 +38,15 @@ func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 			case state == "" && !isTemporary(err) && !errors.Is(err, lifecycle.Conflict):
 				return err
 			}
-			if err := pauseFor(ctx, wait); err != nil {
+			if err := sleepContext(ctx, retryInterval); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// out returns the nodes that do not answer.
-func (p *Process) out(ctx context.Context) ([]lifecycle.Outage, error) {
+// listOutages returns the nodes that do not answer.
+func (p *Process) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 	nodes, err := p.Site.Inventory.Nodes(ctx)
 	var list []lifecycle.Outage
 	for _, n := range nodes {

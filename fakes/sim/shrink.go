@@ -24,7 +24,7 @@ func Shrink(t *testing.T, r Result) Result {
 	}
 	cfg := r.Config
 	cfg.Horizon = cfg.withDefaults().Horizon // the Horizon must not change with the layout
-	for _, layout := range smaller(cfg.Layout) {
+	for _, layout := range smallerLayouts(cfg.Layout) {
 		fewer := cfg
 		fewer.Layout = layout
 		if again(fewer) {
@@ -44,8 +44,8 @@ func Shrink(t *testing.T, r Result) Result {
 	return r
 }
 
-// smaller returns layouts with fewer nodes, the smallest first.
-func smaller(l fakes.Layout) []fakes.Layout {
+// smallerLayouts returns layouts with fewer nodes, the smallest first.
+func smallerLayouts(l fakes.Layout) []fakes.Layout {
 	var all []fakes.Layout
 	for n := 1; n < l.Workers; n++ {
 		fewer := l

@@ -89,9 +89,9 @@ func Run(t *testing.T, cfg Config) Result {
 	}
 	var r Result
 	synctest.Test(t, func(t *testing.T) {
-		s := newSim(cfg)
+		s := newSimulator(cfg)
 		s.run(t.Context())
-		r = s.result()
+		r = s.buildResult()
 	})
 	r.test, _, _ = strings.Cut(t.Name(), "/")
 	return r
@@ -109,7 +109,7 @@ func Check(t *testing.T, cfg Config) Result {
 
 func (c Config) withDefaults() Config {
 	if c.Faults == nil {
-		c.Faults = likely()
+		c.Faults = defaultKinds()
 	}
 	if c.Horizon == 0 {
 		c.Horizon = 200 * max(1, c.Layout.Masters+c.Layout.Workers+c.Layout.Storage+len(c.Layout.Nodes))
@@ -130,11 +130,11 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// result returns the Result. Call result at the end of the simulation.
-func (s *sim) result() Result {
+// buildResult returns the Result. Call result at the end of the simulation.
+func (s *simulator) buildResult() Result {
 	r := Result{
-		Config: s.asked, Hash: s.hash.Sum64(), Trace: s.trace, Steps: s.step, Elapsed: s.elapsed,
-		Breaches: s.breaches, At: s.firstBreach, Ends: s.ends, Err: s.givenUp,
+		Config: s.original, Hash: s.hash.Sum64(), Trace: s.trace, Steps: s.step, Elapsed: s.elapsed,
+		Breaches: s.violations, At: s.firstViolation, Ends: s.ends, Err: s.workErr,
 	}
 	for _, f := range s.faults {
 		if f.Fired {

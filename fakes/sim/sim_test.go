@@ -37,8 +37,8 @@ var (
 	story    = flag.Bool("sim.story", false, "tell what happened, also when nothing broke")
 )
 
-// scenario is what a seed stands for: a few workers, rebuilt, rebooted or power-cycled, and faults.
-func scenario(seed uint64) sim.Config {
+// workerScenario is what a seed stands for: a few workers, rebuilt, rebooted or power-cycled, and faults.
+func workerScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	workers := 1 + rng.IntN(3)
 	if rng.IntN(20) == 0 {
@@ -49,7 +49,7 @@ func scenario(seed uint64) sim.Config {
 	image := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	switch rng.IntN(8) {
 	case 0:
-		cfg.Work, cfg.Horizon = verbs(width), 20*workers
+		cfg.Work, cfg.Horizon = powerVerbsWork(width), 20*workers
 	case 1:
 		cfg.Work = sim.Rebuilds(width, ncn.Spec{})
 	case 2:
@@ -59,12 +59,12 @@ func scenario(seed uint64) sim.Config {
 		cfg.Work = sim.Rebuilds(width, image)
 	}
 	variety := rng.Uint64()
-	cfg.Prepare = func(w *fakes.Cluster) { prepare(w, rand.New(rand.NewPCG(variety, 2))) }
+	cfg.Prepare = func(w *fakes.Cluster) { varyNodes(w, rand.New(rand.NewPCG(variety, 2))) }
 	return cfg
 }
 
-// prepare makes nodes that are not all alike.
-func prepare(w *fakes.Cluster, rng *rand.Rand) {
+// varyNodes makes nodes that are not all alike.
+func varyNodes(w *fakes.Cluster, rng *rand.Rand) {
 	for _, m := range w.Machines() {
 		switch rng.IntN(7) {
 		case 6:
@@ -84,8 +84,8 @@ func prepare(w *fakes.Cluster, rng *rand.Rand) {
 	}
 }
 
-// verbs is what is done to nodes without a run: each is cycled and reset a few times.
-func verbs(width int) sim.Work {
+// powerVerbsWork is what is done to nodes without a run: each is cycled and reset a few times.
+func powerVerbsWork(width int) sim.Work {
 	return func(ctx context.Context, p *sim.Process) error {
 		var hosts []string
 		for _, m := range p.Cluster.Machines() {
@@ -109,8 +109,8 @@ func verbs(width int) sim.Work {
 	}
 }
 
-// parallel calls f with every number below n, on all processors, and stops early when stop says so.
-func parallel(t *testing.T, n int, f func(t *testing.T, i int)) {
+// runInParallel calls f with every number below n, on all processors, and stops early when stop says so.
+func runInParallel(t *testing.T, n int, f func(t *testing.T, i int)) {
 	var next atomic.Int64
 	for w := range runtime.GOMAXPROCS(0) {
 		t.Run(fmt.Sprint(w), func(t *testing.T) {
@@ -133,23 +133,23 @@ func TestSeeds(t *testing.T) {
 		var err error
 		first, err = strconv.ParseUint(*seed, 10, 64)
 		require.NoError(t, err)
-		if !flagSet("sim.seeds") {
+		if !isFlagSet("sim.seeds") {
 			n = 1
 		}
 	}
 	var older, list []uint64
 	if *seed == "" {
-		older = known(t, "seeds.txt")
-		list = slices.Concat(older, known(t, "newer.txt"))
+		older = readRegressionSeeds(t, "seeds.txt")
+		list = slices.Concat(older, readRegressionSeeds(t, "newer.txt"))
 	}
 	for i := range n {
 		list = append(list, first+uint64(i))
 	}
-	runSeeds(t, list, len(older), scenario)
+	runSeeds(t, list, len(older), workerScenario)
 }
 
-// fleet is what a seed stands for in TestFleets: 5 to 20 workers, rebuilt by a rollout.
-func fleet(seed uint64) sim.Config {
+// fleetScenario is what a seed stands for in TestFleets: 5 to 20 workers, rebuilt by a rollout.
+func fleetScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	workers := 5 + rng.IntN(16)
 	policy := rollout.Policy{Width: 1 + rng.IntN(6), Budget: rollout.Budget{Total: rollout.Amount{Count: workers}}}
@@ -178,20 +178,20 @@ func TestFleets(t *testing.T) {
 	}
 	var list []uint64
 	if *seed == "" {
-		list = known(t, "fleets.txt")
+		list = readRegressionSeeds(t, "fleets.txt")
 	}
 	n := *fleets
-	if *seed != "" && !flagSet("sim.fleets") {
+	if *seed != "" && !isFlagSet("sim.fleets") {
 		n = 1
 	}
 	for i := range n {
 		list = append(list, first+uint64(i))
 	}
-	runSeeds(t, list, len(list)-n, fleet)
+	runSeeds(t, list, len(list)-n, fleetScenario)
 }
 
-// upgrade is what a seed stands for in TestUpgrades: a whole cluster is upgraded. Two of three seeds only stop controllers.
-func upgrade(seed uint64) sim.Config {
+// upgradeScenario is what a seed stands for in TestUpgrades: a whole cluster is upgraded. Two of three seeds only stop controllers.
+func upgradeScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 5))
 	cfg := sim.Config{
 		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2)}, MaxFaults: 1 + rng.IntN(6),
@@ -215,24 +215,24 @@ func TestUpgrades(t *testing.T) {
 		first = n
 	}
 	n := *upgrades
-	if *seed != "" && !flagSet("sim.upgrades") {
+	if *seed != "" && !isFlagSet("sim.upgrades") {
 		n = 1
 	}
 	var list []uint64
 	for i := range n {
 		list = append(list, first+uint64(i))
 	}
-	runSeeds(t, list, 0, upgrade)
+	runSeeds(t, list, 0, upgradeScenario)
 }
 
 // runSeeds runs the seeds. The first of them, older ones, failed before there were newer kinds of faults, and get none.
 func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.Config) {
-	var sum tally
+	var sum seedStats
 	start := time.Now()
 	t.Run("all", func(t *testing.T) {
-		parallel(t, len(list), func(t *testing.T, i int) {
+		runInParallel(t, len(list), func(t *testing.T, i int) {
 			cfg := scenario(list[i])
-			cfg.Without = numbers(t, *without)
+			cfg.Without = parseInts(t, *without)
 			if i < older {
 				cfg.Without = append(cfg.Without, cfg.MaxFaults, cfg.MaxFaults+1)
 			}
@@ -245,7 +245,7 @@ func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.
 			if *story {
 				t.Log(r.Story())
 			}
-			if n := sum.add(r); n%1000 == 0 {
+			if n := sum.addResult(r); n%1000 == 0 {
 				t.Logf("so far: %s", &sum)
 			}
 		})
@@ -253,8 +253,8 @@ func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.
 	t.Logf("%s; %v", &sum, time.Since(start).Round(time.Millisecond))
 }
 
-// tally counts what many runs had.
-type tally struct {
+// seedStats counts what many runs had.
+type seedStats struct {
 	mu     sync.Mutex
 	runs   int
 	calls  int
@@ -263,8 +263,8 @@ type tally struct {
 	ends   map[lifecycle.State]int
 }
 
-// add returns how many runs there were.
-func (s *tally) add(r sim.Result) int {
+// addResult returns how many runs there were.
+func (s *seedStats) addResult(r sim.Result) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.faults == nil {
@@ -287,14 +287,14 @@ func (s *tally) add(r sim.Result) int {
 	return s.runs
 }
 
-func (s *tally) String() string {
+func (s *seedStats) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return fmt.Sprintf("%d seeds, %d calls, %d broken; faults %v; ends %v", s.runs, s.calls, s.broken, s.faults, s.ends)
 }
 
-// known returns the seeds that failed once.
-func known(t *testing.T, file string) []uint64 {
+// readRegressionSeeds returns the seeds that failed once.
+func readRegressionSeeds(t *testing.T, file string) []uint64 {
 	data, err := os.ReadFile("testdata/" + file)
 	require.NoError(t, err)
 	var list []uint64
@@ -309,7 +309,7 @@ func known(t *testing.T, file string) []uint64 {
 	return list
 }
 
-func numbers(t *testing.T, text string) []int {
+func parseInts(t *testing.T, text string) []int {
 	var list []int
 	for part := range strings.SplitSeq(text, ",") {
 		if part != "" {
@@ -321,7 +321,7 @@ func numbers(t *testing.T, text string) []int {
 	return list
 }
 
-func flagSet(name string) bool {
+func isFlagSet(name string) bool {
 	set := false
 	flag.Visit(func(f *flag.Flag) { set = set || f.Name == name })
 	return set
@@ -329,10 +329,10 @@ func flagSet(name string) bool {
 
 // The same seed gives the same run, to the last call and its time.
 func TestReplay(t *testing.T) {
-	parallel(t, *replays, func(t *testing.T, i int) {
-		of := scenario
+	runInParallel(t, *replays, func(t *testing.T, i int) {
+		of := workerScenario
 		if i%20 == 19 {
-			of = upgrade
+			of = upgradeScenario
 		}
 		a, b := sim.Run(t, of(uint64(i))), sim.Run(t, of(uint64(i)))
 		if a.Hash != b.Hash {

@@ -19,7 +19,7 @@ func TestSpeed(t *testing.T) {
 		t.Skip("only measures speed")
 	}
 	n := 200 / scale
-	if flagSet("sim.seeds") {
+	if isFlagSet("sim.seeds") {
 		n = *seeds
 	}
 	start := time.Now()

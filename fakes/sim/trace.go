@@ -37,10 +37,10 @@ func (e Event) String() string {
 	return b
 }
 
-// note adds a call to the trace.
-func (s *sim) note(g *gate, fault string) {
+// traceCall adds a call to the trace.
+func (s *simulator) traceCall(g *blockedCall, fault string) {
 	e := Event{
-		Step: s.step, At: time.Since(s.start0), Process: g.p.Name, Op: g.op, Host: g.host, Name: g.name,
+		Step: s.step, At: time.Since(s.startTime), Process: g.p.Name, Op: g.op, Host: g.host, Name: g.name,
 		Run: g.run, PlanStep: g.step, Detail: g.detail, Fault: fault,
 	}
 	s.trace = append(s.trace, e)
@@ -61,14 +61,14 @@ func (r Result) Story() string {
 		fmt.Fprintln(&b, breach)
 	}
 	fmt.Fprintf(&b, "seed %d, %d calls in %v of the cluster's time\n", r.Config.Seed, r.Steps, r.Elapsed.Round(time.Second))
-	fmt.Fprintf(&b, "replay: go test ./fakes/sim -run %s -sim.seed=%d%s\n", r.test, r.Config.Seed, r.Config.without())
+	fmt.Fprintf(&b, "replay: go test ./fakes/sim -run %s -sim.seed=%d%s\n", r.test, r.Config.Seed, r.Config.withoutFlag())
 	fmt.Fprintf(&b, "or sim.Config{Seed: %d, Without: %#v, …}\n", r.Config.Seed, r.Config.Without)
 	for _, f := range r.Faults {
 		fmt.Fprintln(&b, "fault", f)
 	}
 	last := -1
 	for i, e := range r.Trace {
-		if !r.matters(i) {
+		if !r.isRelevantEvent(i) {
 			continue
 		}
 		if i != last+1 {
@@ -83,14 +83,14 @@ func (r Result) Story() string {
 	return b.String()
 }
 
-func (c Config) without() string {
+func (c Config) withoutFlag() string {
 	if len(c.Without) == 0 {
 		return ""
 	}
 	return " -sim.without=" + strings.Trim(strings.ReplaceAll(fmt.Sprint(c.Without), " ", ","), "[]")
 }
 
-func (r Result) matters(i int) bool {
+func (r Result) isRelevantEvent(i int) bool {
 	e := r.Trace[i]
 	if e.Op == "journal.append" || r.At > 0 && e.Step > r.At-8 && e.Step <= r.At {
 		return true

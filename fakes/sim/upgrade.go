@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// retries is the maximum number of retries of a failed upgrade.
-const retries = 3
+// maxUpgradeRetries is the maximum number of retries of a failed upgrade.
+const maxUpgradeRetries = 3
 
 // Upgrade returns a [Work] that upgrades every node of the layout as a job, and drives the job until
 // it has ended. The Work sets Op, Hosts and Role of the spec; opts are those of [ncn.Kind]. A failed
@@ -19,13 +19,13 @@ func Upgrade(spec ncn.Spec, opts ...ncn.Option) Work {
 	return func(ctx context.Context, p *Process) error {
 		jobs := job.New(p.Journal, ncn.Kind(p.Site, opts...)).With(p.Options()...)
 		for retried := 0; ; {
-			err := p.upgrade(ctx, jobs, spec)
+			err := p.submitUpgrade(ctx, jobs, spec)
 			if ctx.Err() != nil || err == nil {
 				return ctx.Err()
 			}
 			status, look := lifecycle.StatusOf(ctx, p.Journal, rolloutID)
 			switch {
-			case look == nil && (status.State == lifecycle.Done || status.State != lifecycle.Open && retried == retries):
+			case look == nil && (status.State == lifecycle.Done || status.State != lifecycle.Open && retried == maxUpgradeRetries):
 				return nil
 			case look == nil && status.State != lifecycle.Open:
 				retried++
@@ -33,15 +33,15 @@ func Upgrade(spec ncn.Spec, opts ...ncn.Option) Work {
 			case errors.Is(look, lifecycle.NotFound) && !isTemporary(err):
 				return err
 			}
-			if err := pauseFor(ctx, wait); err != nil {
+			if err := sleepContext(ctx, retryInterval); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-func (p *Process) upgrade(ctx context.Context, jobs *job.Service, spec ncn.Spec) error {
-	looking, cancel := context.WithTimeout(ctx, patience)
+func (p *Process) submitUpgrade(ctx context.Context, jobs *job.Service, spec ncn.Spec) error {
+	looking, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	nodes, err := p.Site.Inventory.Nodes(looking)
 	if err != nil {
