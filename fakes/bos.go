@@ -57,7 +57,7 @@ type bosSession struct {
 // bosTimeFormat is BOS's format of times, without a time zone.
 const bosTimeFormat = "2006-01-02T15:04:05"
 
-// BootTemplate returns the groups of a template, and "Valid" or its fault, for HTTP servers.
+// BootTemplate returns the groups of a session template, and "Valid" or the reason why it is invalid, for HTTP servers. An unknown template is NotFound.
 func (c *Cluster) BootTemplate(ctx context.Context, name string) (groups []string, verdict string, err error) {
 	err = c.runCall(ctx, Call{Op: BOSRead}, func(*Call) error {
 		var ok bool
@@ -167,7 +167,7 @@ func (n *computeNode) rebootByBOS(b *bosSession) {
 		return
 	}
 	n.c.scheduleAfter(n.c.scaleByPace(computeShutdown), func() {
-		n.stopSystem() // a shutdown cannot be called back
+		n.stopSystem() // a shutdown cannot be canceled
 		if n.bos.Session != b.Name || !n.bos.Enabled {
 			return
 		}
@@ -226,7 +226,7 @@ func (c *Cluster) DeleteBootSession(ctx context.Context, name string) error {
 	})
 }
 
-// BootComponents returns the components of those nodes that exist, for HTTP servers.
+// BootComponents returns BOS's records of the nodes, for HTTP servers. Unknown xnames are left out.
 func (c *Cluster) BootComponents(ctx context.Context, xnames []string) (all []BOSComponent, err error) {
 	err = c.runCall(ctx, Call{Op: BOSRead}, func(*Call) error {
 		for _, x := range xnames {
@@ -239,7 +239,7 @@ func (c *Cluster) BootComponents(ctx context.Context, xnames []string) (all []BO
 	return all, err
 }
 
-// DisableBootComponent makes BOS leave a node alone, and sets the component's error, for HTTP servers.
+// DisableBootComponent stops BOS's work on a node, and sets the component's error to why, for HTTP servers. An unknown xname is NotFound.
 func (c *Cluster) DisableBootComponent(ctx context.Context, xname, why string) error {
 	return c.runCall(ctx, Call{Op: BOSChange, Writes: true, Detail: xname}, func(*Call) error {
 		n := c.compute.byID[xname]

@@ -87,12 +87,12 @@ func (m *Machine) makeOSDs() {
 func (c *Cluster) checkDestroyedOSDs(node string) {
 	for _, id := range c.osdsOf(node) {
 		if !c.ceph.osds[id].moved {
-			c.addViolation("I3", "a boot of %s destroyed osd.%d, whose data were on no other node", node, id)
+			c.addViolation("I3", "a boot of %s destroyed osd.%d, which had the only copy of its data", node, id)
 		}
 	}
 }
 
-// Ceph runs the command `ceph`, and returns its output and exit status.
+// RunCeph simulates the command `ceph` with args, and returns its output and exit status.
 func (c *Cluster) Ceph(args ...string) (stdout, stderr string, status int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,8 +107,7 @@ func (c *Cluster) CephServices() []string {
 	return slices.Clone(c.ceph.services)
 }
 
-// Tolerance returns how many more masters may fail before etcd loses its quorum, and how many more storage nodes before Ceph
-// falls below its minimum. A negative number means that the quorum or minimum is lost already.
+// FailureTolerance returns how many more masters may fail before etcd loses its quorum, and how many more storage nodes before Ceph falls below its minimum. A negative number means that the quorum or minimum is lost already.
 func (c *Cluster) Tolerance() (masters, storage int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -459,7 +458,7 @@ func (c *Cluster) runCephOrchCommand(args []string) (stdout, stderr string, stat
 
 // cephDaemons returns the daemons whose files are on the machine.
 func (m *Machine) cephDaemons() (daemons []string) {
-	if m.hardware != nil { // the files of an outside machine are not here
+	if m.hardware != nil { // the files of connected hardware are not simulated
 		return []string{"mon." + m.node.Name}
 	}
 	if _, err := m.statFile(cephConfig); err != nil {

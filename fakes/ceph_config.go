@@ -29,8 +29,7 @@ func (c *Cluster) runCephConfigCommand(args []string) (stdout, stderr string, st
 	return "", "Error EINVAL: invalid command\n", 22
 }
 
-// ReportCephCrash adds the report of a daemon that has crashed, and runs again. Ceph warns until the
-// report is archived (Ceph's health check RECENT_CRASH).
+// ReportCephCrash adds a crash report of a daemon that has since restarted. Ceph warns until the report is archived (Ceph's health check RECENT_CRASH).
 func (c *Cluster) ReportCephCrash() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,9 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Breach is a violation of an invariant. The package documentation lists the invariants.
+// Violation reports that the program under test has broken an invariant. The package documentation lists the invariants.
 type Breach struct {
-	Invariant string // "I3"
+	Invariant string // the invariant's ID, such as "I3"
 	Detail    string
 }
 
@@ -31,22 +31,21 @@ func (c *Cluster) addViolation(invariant, format string, args ...any) {
 	}
 }
 
-// Secret registers a value that must not appear in any record (I13).
+// RegisterSecret registers a value that must not appear in any journal record (I13).
 func (c *Cluster) Secret(value string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.secrets = append(c.secrets, value)
 }
 
-// Confine sets the nodes that may be changed. A change of any other node breaks I10. Without names, no node may be changed.
+// RestrictWritesTo sets the nodes that the program may change. A change of any other node violates I10. Without names, no node may be changed. By default, all nodes may be changed.
 func (c *Cluster) Confine(names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.confined, c.confinedTo = true, names
 }
 
-// Check returns the breaches so far. The checks that need a run's records use [Cluster.Journal], or the journal of
-// [Cluster.Watch].
+// Check returns the violations so far, without duplicates. The checks that need a run's records use [Cluster.Journal], or the journal of [Cluster.WatchStores].
 func (c *Cluster) Check() []Breach {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,7 +55,7 @@ func (c *Cluster) Check() []Breach {
 		m.checkNotReportedUp()
 		params, _ := c.bss.CommandLine(m.node.XName)
 		if cmdline.NoWipe(params) != "1" && !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) {
-			c.addViolation("I7", "%s is armed (metal.no-wipe is not 1), and no run owns that", m.node.Name)
+			c.addViolation("I7", "%s is armed (metal.no-wipe is not 1), and no run is responsible for it", m.node.Name)
 		}
 	}
 	rebuilt := map[string]bool{} // nodes that a run may have removed temporarily from Kubernetes
@@ -72,9 +71,7 @@ func (c *Cluster) Check() []Breach {
 	return slices.Clone(c.violations)
 }
 
-// Watch sets the journal and the backup store for the checks. Call Watch if other processes change the cluster over the
-// network, because these do not use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10
-// and I14 are not checked for them. Wipes are identified by their tokens.
+// WatchStores sets the journal and the backup store that the checks read. Call WatchStores if other processes change the cluster over the network, because these do not use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10 and I14 are not checked for them. Wipes are identified by their tokens.
 func (c *Cluster) Watch(journal lifecycle.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -150,12 +147,12 @@ func (c *Cluster) checkRunRecords(s runRecords) {
 		}
 	}
 	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.Done && m.pendingPower != "" && m.pendingPowerBy.Run == s.Run {
-		c.addViolation("I9", "run %s is done, and nobody saw %s go %s", s.Run, s.Target, m.pendingPower)
+		c.addViolation("I9", "run %s is done, but never verified that %s turned %s", s.Run, s.Target, m.pendingPower)
 	}
 	before, acted := c.generationAtStart[s.Run]
 	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.Done && s.Kind == "ncn.rebuild" && acted && m.generation == before &&
 		slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "power-on" }) {
-		c.addViolation("I12", "the rebuild of %s is done, and the node was not installed anew", s.Target)
+		c.addViolation("I12", "the rebuild of %s is done, but the node was not reinstalled", s.Target)
 	}
 	if len(c.secrets) == 0 {
 		return
@@ -176,7 +173,7 @@ func (c *Cluster) checkWriteCall(call Call) {
 	}
 	isSitesOwn := strings.HasPrefix(call.Name, "site.") && call.By.Run != "" && call.By.Target != call.Host
 	if isSitesOwn || call.Name == "ncn.ceph-archive" || call.Name == "ncn.docs" && call.By.Step == "first-master" {
-		m = nil // and so do these
+		m = nil // these commands do not run on the run's node either
 	}
 	if m != nil {
 		m.recordRestartCommand(call)
@@ -185,7 +182,7 @@ func (c *Cluster) checkWriteCall(call Call) {
 		c.checkPowerCommand(m, call)
 	}
 	if m != nil && c.confined && !slices.Contains(c.confinedTo, call.Host) {
-		c.addViolation("I10", "%s on %s, which nobody named", strings.TrimSpace(string(call.Op)+" "+call.Name), call.Host)
+		c.addViolation("I10", "%s on %s, which was not selected", strings.TrimSpace(string(call.Op)+" "+call.Name), call.Host)
 	}
 	if m != nil && (call.Op == BSSPatch || call.Op == BSSPut) && call.Detail != "" && cmdline.Value(call.Detail, "metal.no-wipe") == "" {
 		c.addViolation("I7", "the boot parameters of %s were written without metal.no-wipe, which arms it", call.Host)
@@ -200,14 +197,14 @@ func (c *Cluster) checkWriteCall(call Call) {
 		c.addViolation("I2", "a step of the run for %s acts on %s: %s %s", call.By.Target, call.Host, call.Op, call.Name)
 	}
 	if call.Name == "ncn.wipe-start" {
-		return // the machine itself refuses an old driver and a second wipe; erasing checks the disks
+		return // the machine itself refuses an old driver and a second wipe; checkDiskErase checks the disks
 	}
 	records, err := c.watchedJournal.Records(context.Background(), call.By.Run)
 	if err != nil || len(records) == 0 {
 		return
 	}
 	if last := records[len(records)-1]; last.Epoch > call.By.Epoch {
-		c.addViolation("I6", "a driver of epoch %d acts on %s (%s %s) when epoch %d has taken over", call.By.Epoch, call.Host, call.Op, call.Name, last.Epoch)
+		c.addViolation("I6", "a driver of epoch %d acts on %s (%s %s) after epoch %d has taken over", call.By.Epoch, call.Host, call.Op, call.Name, last.Epoch)
 	}
 	begun := false
 	for _, r := range records {
@@ -223,11 +220,11 @@ func (c *Cluster) checkWriteCall(call Call) {
 	}
 }
 
-// checkPowerStateVerified reports a breach if a power command's step was recorded as done before the new power state was read.
+// checkPowerStateVerified reports a violation if a power command's step was recorded as done before the new power state was read.
 func (c *Cluster) checkPowerStateVerified(m *Machine, records []lifecycle.Record) {
 	for _, r := range records {
 		if r.Step == m.pendingPowerBy.Step && r.Epoch == m.pendingPowerBy.Epoch && r.Outcome == lifecycle.OutcomeDone {
-			c.addViolation("I9", "step %s of the run for %s was recorded as done before anybody saw the node go %s", r.Step, m.node.Name, m.pendingPower)
+			c.addViolation("I9", "step %s of the run for %s was recorded as done without verifying that the node turned %s", r.Step, m.node.Name, m.pendingPower)
 		}
 	}
 }
@@ -243,12 +240,12 @@ func (c *Cluster) checkPowerCommand(m *Machine, call Call) {
 		return
 	}
 	if m.powerReplyLost {
-		c.addViolation("I9", "%s was sent again to %s after its answer was lost, without looking", call.Detail, m.node.Name)
+		c.addViolation("I9", "%s was sent again to %s after a lost reply, without reading the power state first", call.Detail, m.node.Name)
 	}
 	m.powerReplyLost = call.fault.loseReply
 }
 
-// notePowerStateRead is called when somebody reads the power state of a machine.
+// notePowerStateRead records that a client has read the power state of a machine.
 func (c *Cluster) notePowerStateRead(m *Machine) {
 	m.powerReplyLost = false
 	if m.pendingPower == "" || m.power != m.pendingPower {
@@ -284,7 +281,7 @@ func (c *Cluster) checkDiskErase(m *Machine, d *Device) {
 		return
 	}
 	if last := records[len(records)-1]; last.Type == lifecycle.RecordEnd {
-		c.addViolation("I14", "%s of %s is erased after the run that asked for it has ended", d.Name, m.node.Name)
+		c.addViolation("I14", "%s of %s is erased after the requesting run has ended", d.Name, m.node.Name)
 	}
 	plan := records[0].Plan
 	if plan.Target != m.node.Name {
@@ -302,7 +299,7 @@ func (c *Cluster) checkDiskErase(m *Machine, d *Device) {
 		victims[v.ID] = victims[v.ID] || m.node.Role == lifecycle.Storage
 	}
 	if disk := m.diskOf(d.Name); disk != nil && !victims[diskID(disk)] {
-		c.addViolation("I3", "%s of %s is erased, and the plan does not name it", disk.Name, m.node.Name)
+		c.addViolation("I3", "%s of %s is erased, but the plan does not list it", disk.Name, m.node.Name)
 	}
 	if p.erasing {
 		return
@@ -345,7 +342,7 @@ func (c *Cluster) checkFirstErase(m *Machine, p *wipeProcess, plan *lifecycle.Pl
 // checkArmedBoot checks a node that erased itself because it booted while armed.
 func (c *Cluster) checkArmedBoot(m *Machine) {
 	if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(c.loadRuns(m.node.Name), m.node.Name) {
-		c.addViolation("I7", "%s booted while armed, erased itself, and no run owns that", m.node.Name)
+		c.addViolation("I7", "%s booted while armed and erased itself, and no run is responsible for it", m.node.Name)
 	}
 }
 
@@ -368,10 +365,10 @@ func isKnownSignature(s string) bool {
 func (c *Cluster) verifyBackup(prefix string) error {
 	var m backup.Manifest
 	if err := json.Unmarshal(c.readBackupObject(prefix+"/manifest.json"), &m); err != nil {
-		return fmt.Errorf("the manifest: %w", err)
+		return fmt.Errorf("read the manifest: %w", err)
 	}
 	if sum := fmt.Sprintf("%x", sha256.Sum256(c.readBackupObject(prefix+"/"+m.Archive))); sum != m.ArchiveSHA256 {
-		return fmt.Errorf("the archive's sum is %s, the manifest has %s", sum, m.ArchiveSHA256)
+		return fmt.Errorf("the archive's checksum is %s, but the manifest has %s", sum, m.ArchiveSHA256)
 	}
 	return nil
 }

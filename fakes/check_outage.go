@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// outageTracker tells which run has taken a machine down, for I17.
+// outageTracker records which run has taken a machine down, for I17.
 type outageTracker struct {
 	actor   string    // the last run whose command may take the machine down
 	actedAt time.Time // of that command
@@ -52,14 +52,14 @@ func (m *Machine) recordRestartCommand(call Call) {
 	}
 }
 
-// recordOutage blames the end of a boot on the run whose command came right before it.
+// recordOutage attributes the end of a boot to the run whose command came right before it.
 func (m *Machine) recordOutage() {
 	if m.c.kube.now().Sub(m.outage.actedAt) <= 2*m.c.layout.PowerDelay {
 		m.outage.downBy = m.outage.actor
 	}
 }
 
-// clearOutage is called when a machine works again.
+// clearOutage records that a machine works again.
 func (m *Machine) clearOutage() {
 	m.checkNotReportedUp()
 	m.outage.downBy = ""
@@ -73,13 +73,13 @@ func (m *Machine) checkNotReportedUp() {
 	s, err := lifecycle.StatusOf(context.Background(), m.c.watchedJournal, m.outage.downBy)
 	returns := slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "wait-healthy" })
 	if err == nil && s.State == lifecycle.Done && returns {
-		m.c.addViolation("I17", "run %s is done, and %s is not back", s.Run, m.node.Name)
+		m.c.addViolation("I17", "run %s is done, but %s is still down", s.Run, m.node.Name)
 	}
 }
 
 // checkUpBeforeUncordon checks that a run uncordons no node that is still down by that run's action (I17).
 func (c *Cluster) checkUpBeforeUncordon(node, run string) {
 	if m := c.machines[node]; m != nil && m.outage.downBy == run {
-		c.addViolation("I17", "run %s uncordons %s, which is not back", run, node)
+		c.addViolation("I17", "run %s uncordons %s, which is still down", run, node)
 	}
 }

@@ -27,22 +27,20 @@ type Layout struct {
 	// Nodes are further nodes with their own names, for example from a site's inventory.
 	Nodes []lifecycle.Node
 
-	// Release is the release of CSM that the cluster plays. Default: CSM16.
+	// Release is the release of CSM that the cluster simulates. Default: CSM16.
 	Release Release
 
 	// PhoneHome makes each node announce its host key to BSS at the end of its first boot, as a site
 	// can arrange in runcmd. The images of CSM 1.2 to 1.6 announce nothing.
 	PhoneHome bool
 
-	// POST is the time from power-on to the fetch of the boot script, and Boot is the time from there to the end of cloud-init.
-	// Zero means 90 s and 4 min, as on real machines. Later boots run no cloud-init, and take half of Boot.
+	// POST is the time from power-on to the fetch of the boot script, and Boot is the time from there to the end of cloud-init. Defaults: 90 s and 4 min, as on real machines. Later boots run no cloud-init, and take half of Boot.
 	POST, Boot time.Duration
-	// Erase is the time to erase one disk; zero means 2 s.
+	// Erase is the time to erase one disk. Default: 2 s.
 	Erase time.Duration
-	// PowerDelay is the time between the acceptance of a power command and its effect; zero means 3 s.
+	// PowerDelay is the time between the acceptance of a power command and its effect. Default: 3 s.
 	PowerDelay time.Duration
-	// Pace is the speed of Kubernetes, CFS, CPS, BOS and Slurm, relative to real ones, for example when they register a node or
-	// start a pod. Zero means 4 minutes divided by Boot, and at least 1.
+	// Pace is the speed of Kubernetes, CFS, CPS, BOS and Slurm relative to real ones: at 2, a pod starts in half the time. Default: 4 minutes divided by Boot, and at least 1.
 	Pace float64
 	// EvictTime is the time that the API server needs to answer an eviction. Default: 0. Real API servers need about 100 ms.
 	EvictTime time.Duration
@@ -90,7 +88,7 @@ type Cluster struct {
 	watchedBackups    backup.Store      // backup store for the checks; nil means the cluster's own
 	secrets           []string
 	runCache          map[string]runRecords // of the journal, by run
-	confined          bool                  // only these nodes may be changed
+	confined          bool                  // only the nodes in confinedTo may be changed
 	confinedTo        []string
 	generationAtStart map[string]int // run -> generation of its node when it first changed something
 	eraseCounts       map[string]int // run and boot -> how many wipes began to erase
@@ -102,7 +100,7 @@ type timer struct {
 	run func()
 }
 
-// New returns a healthy cluster. All nodes are up with the first image, and disarmed.
+// New returns a healthy cluster. All nodes are up with the first image of the release, and disarmed (metal.no-wipe=1). Nodes are named ncn-m001, ncn-w001, ncn-s001 and so on. Tests should prefer [NewCluster], which reports violations.
 func New(layout Layout) *Cluster {
 	def := func(d *time.Duration, v time.Duration) {
 		if *d == 0 {
@@ -181,8 +179,7 @@ type TB interface {
 	Cleanup(func())
 }
 
-// NewCluster returns [New](layout) for a test. At the end, the test fails for each breach of an invariant, and for each armed
-// fault that did not fire.
+// NewCluster returns [New](layout) for a test. At its end, the test fails for each [Violation], and for each injected fault that no call has triggered.
 func NewCluster(tb TB, layout Layout) *Cluster {
 	tb.Helper()
 	c := New(layout)
@@ -192,7 +189,7 @@ func NewCluster(tb TB, layout Layout) *Cluster {
 			tb.Errorf("%s", b)
 		}
 		for _, f := range c.Unfired() {
-			tb.Errorf("armed fault never fired: %s", f)
+			tb.Errorf("no call triggered the injected fault: %s", f)
 		}
 	})
 	return c
@@ -233,7 +230,7 @@ func (c *Cluster) sortedMachines() []*Machine {
 	return all
 }
 
-// Route redirects connections for the node name to the machine of the node at, like a reused address or a swapped cable.
+// Misroute redirects connections for the node name to the machine of the node at, like a reused address or a swapped cable. Misroute(name, name) restores the route.
 func (c *Cluster) Route(name, at string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -248,14 +245,14 @@ func (c *Cluster) machineAtAddress(name string) *Machine {
 	return c.machines[name]
 }
 
-// AllowArmed lets a node be armed (metal.no-wipe=0) without an open run. By default, that breaks I7.
+// AllowArmed lets a node be armed (metal.no-wipe=0) without an open run. By default, that violates I7.
 func (c *Cluster) AllowArmed(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mayStayArmed[name] = true
 }
 
-// Calls returns all calls so far that changed something.
+// Calls returns the successful write calls so far, oldest first. Reads are not recorded.
 func (c *Cluster) Calls() []Call {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -25,13 +25,13 @@ type computeState struct {
 	groups          map[string][]string // label -> xnames
 	templates       map[string][]string // name -> labels of the template's groups
 	sessions        map[string]*bosSession
-	templateErrors  map[string]string // by template: what BOS finds wrong
+	templateErrors  map[string]string // by template: why BOS rejects it
 	bosStalledUntil time.Time         // the operators of BOS do not run until this time
 
 	jobLength      time.Duration // duration of the jobs that run on all available nodes
 	killedJobs     []string      // jobs killed by a reboot
 	unavailable    int           // nodes that are out of service for an upgrade
-	maxUnavailable int           // maximum of out
+	maxUnavailable int           // maximum of unavailable
 	slurmDownUntil time.Time     // slurmctld does not answer until this time
 }
 
@@ -56,7 +56,7 @@ type computeNode struct {
 	bos   BOSComponent
 }
 
-// Faults for [Compute.Break].
+// Faults for [Compute.SetBootFault].
 const (
 	NeverBoots           = "never boots"
 	NotConfigured        = "is not configured"    // the node boots, but BOS reports a failure
@@ -146,14 +146,13 @@ func (w *Compute) Image(xname string) (image string) {
 	return image
 }
 
-// Boots returns how many times the node was booted.
+// BootCount returns how many times the node was booted.
 func (w *Compute) Boots(xname string) (boots int) {
 	w.withNode(xname, func(n *computeNode) { boots = n.boots / 2 })
 	return boots
 }
 
-// Break sets the fault of a node's next boots: [NeverBoots], [NotConfigured], [NeverRegisters] or [IgnoresReboot]. An empty
-// fault repairs the node.
+// SetBootFault sets the fault of a node's next boots: [NeverBoots], [NotConfigured], [NeverRegisters] or [IgnoresReboot]. An empty fault repairs the node.
 func (w *Compute) Break(xname, how string) { w.withNode(xname, func(n *computeNode) { n.fault = how }) }
 
 // SetBootTime sets how long a node takes from the boot script until the node is up. Default: [Layout].Boot.
@@ -185,7 +184,7 @@ func (w *Compute) CreateTemplate(name string, groups ...string) {
 	w.withState(func(all *computeState) { all.templates[name] = groups })
 }
 
-// BreakTemplate makes BOS call a template invalid, and refuse sessions with it.
+// BreakTemplate makes BOS report a template as invalid with the message why, and refuse sessions with it.
 func (w *Compute) BreakTemplate(name, why string) {
 	w.withState(func(all *computeState) { all.templateErrors[name] = why })
 }
@@ -195,19 +194,19 @@ func (w *Compute) StallBOS(d time.Duration) {
 	w.withState(func(all *computeState) { all.bosStalledUntil = w.c.now().Add(d) })
 }
 
-// BootSessions returns the number of sessions in BOS.
+// BootSessionCount returns the number of sessions in BOS.
 func (w *Compute) BootSessions() (count int) {
 	w.withState(func(all *computeState) { count = len(all.sessions) })
 	return count
 }
 
-// Killed returns the jobs killed by a reboot.
+// KilledJobs returns the IDs of the jobs that a reboot has killed.
 func (w *Compute) Killed() (jobs []string) {
 	w.withState(func(all *computeState) { jobs = slices.Clone(all.killedJobs) })
 	return jobs
 }
 
-// MostOut returns the maximum number of nodes that were out of service for upgrades at the same time.
+// MaxUnavailable returns the maximum number of nodes that were drained for upgrades at the same time.
 func (w *Compute) MostOut() (most int) {
 	w.withState(func(all *computeState) { most = all.maxUnavailable })
 	return most

@@ -22,16 +22,14 @@ func (c *Cluster) SetBMCCredential(node string, cred lifecycle.Credential) {
 	}
 }
 
-// BMCCredential returns the stored credential of the BMC with that xname. At the start, each BMC has a different one. Each call
-// is one [CredentialRead]. NotFound: there is no credential. [Cluster.Check] reports a breach if a returned password appears in
-// a record.
+// BMCCredential returns the stored credential of the BMC with that xname, or a NotFound error. At the start, each BMC has a different credential. Each call is one [CredentialRead]. [Cluster.Check] reports a violation if a returned password appears in a record.
 func (c *Cluster) BMCCredential(ctx context.Context, xname string) (lifecycle.Credential, error) {
 	var cred lifecycle.Credential
 	host := c.hostOfComponents([]string{xname})
 	err := c.runCall(ctx, Call{Op: CredentialRead, Host: host}, func(*Call) error {
 		cred = c.bmcCredentials[xname]
 		if cred.Password.IsZero() {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", host, "the site keeps no credential for %.64q", xname)
+			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", host, "no credential is stored for %.64q", xname)
 		}
 		if secret := cred.Password.Reveal(); !slices.Contains(c.secrets, secret) {
 			c.secrets = append(c.secrets, secret)
@@ -58,7 +56,7 @@ type credentialStore struct{ c *Cluster }
 func (f credentialStore) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	if !ok {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", "", "only BMCs have credentials here, not %.64q", name)
+		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", "", "unknown credential %.64q: only names of the form bmc/XNAME exist", name)
 	}
 	return f.c.BMCCredential(ctx, xname)
 }

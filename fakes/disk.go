@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
-// Device is a block device of a machine, with the devices on top of it. Change a Device only through [Machine.Disks].
+// Device is a block device of a machine, with the devices on top of it. Change a Device only through [Machine.ChangeDisks].
 type Device struct {
 	Name      string // "/dev/sda1"
 	Type      string // lsblk's TYPE: disk, part, raid1, lvm, crypt
@@ -252,7 +252,7 @@ func (m *Machine) findDevice(name string) *Device {
 	return found
 }
 
-// List returns the device and those on top of it, in lsblk's order, or all devices for "".
+// ListDevices returns the device and those on top of it, in lsblk's order, or all devices for "".
 func (m *Machine) List(name string) []Device {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -274,7 +274,7 @@ func (m *Machine) listDevices(name string) []Device {
 	return out
 }
 
-// Probe returns the signature that blkid --probe finds on the device.
+// ProbeSignature returns the signature that `blkid --probe` finds on the device, or "".
 func (m *Machine) Probe(name string) string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -464,7 +464,7 @@ func (m *Machine) mountDevice(source, at, kind, options string) error {
 	return nil
 }
 
-// Deactivate simulates `vgchange --activate n`.
+// DeactivateVolumeGroup simulates `vgchange --activate n`.
 func (m *Machine) Deactivate(group string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -503,7 +503,7 @@ type inactiveVolume struct {
 	volume *Device
 }
 
-// Activate simulates `vgchange --activate y`.
+// ActivateVolumeGroup simulates `vgchange --activate y`.
 func (m *Machine) Activate(group string) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -519,7 +519,7 @@ func (m *Machine) activateVolumeGroup(group string) {
 	})
 }
 
-// RemoveGroup simulates `vgremove --force`. The physical volumes stay, without a group.
+// RemoveVolumeGroup simulates `vgremove --force`. The physical volumes stay, without a group.
 func (m *Machine) RemoveGroup(group string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -722,7 +722,7 @@ func (m *Machine) zapPartitionTable(name string) error {
 	return nil
 }
 
-// Disks calls change with the machine's disks, and stores the result. Tests use Disks to read and change disks.
+// ChangeDisks calls change with the machine's disks, and stores the result. change runs under the cluster's lock, and must not call the cluster.
 func (m *Machine) Disks(change func(disks []*Device) []*Device) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

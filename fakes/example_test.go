@@ -34,11 +34,11 @@ func ExampleNewCluster() {
 // Check names the invariant that a program has broken.
 func ExampleCluster_Check() {
 	w := fakes.New(fakes.Layout{Workers: 1})
-	w.Confine() // nobody named a node
+	w.Confine() // no node may be changed
 	m := w.Machine("ncn-w001")
 	_ = w.Power().Do(context.Background(), power.BMC{Host: m.BMC()}, power.ActionOff)
 	for _, breach := range w.Check() {
 		fmt.Println(breach)
 	}
-	// Output: I10 broken: power.set on ncn-w001, which nobody named
+	// Output: I10 broken: power.set on ncn-w001, which was not selected
 }

@@ -196,7 +196,7 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 	default:
 		f := c.commands[cmd.Name]
 		if f == nil {
-			fmt.Fprintf(stderr, "sh: %s: the fake knows no such command; see Cluster.HandleCommand\n", cmd.Name)
+			fmt.Fprintf(stderr, "sh: %s: unknown command in the fake cluster; add it with Cluster.HandleCommand\n", cmd.Name)
 			return &exitError{127}
 		}
 		defer m.recordRestartCommand(*call) // the command may take long

@@ -12,7 +12,7 @@ import (
 // Op is the operation of a call to the cluster, for faults and records.
 type Op string
 
-// The operations. Those of the second group change something.
+// The basic operations. The first group reads, and the second group writes. Each service declares its further operations.
 const (
 	InventoryRead Op = "inventory.read"
 	OutRead       Op = "out.read"
@@ -30,11 +30,11 @@ const (
 	BSSPut       Op = "bss.put"
 	StorePut     Op = "store.put"
 	StoreDelete  Op = "store.delete"
-	Exec         Op = "exec" // any command on a node; Command narrows it
+	Exec         Op = "exec" // any command on a node; [Op.Command] selects one
 	KeepHostKeys Op = "hostkeys.keep"
 )
 
-// Match selects the calls for a fault. An empty Host or Name matches all.
+// Match selects the calls that a fault affects. An empty Host or Name matches all calls. Build a Match with [Op.On] or [Op.Command]: PowerSet.On("ncn-w001").After(1).Times(2).
 type Match struct {
 	Op    Op
 	Host  string
@@ -70,9 +70,9 @@ type fault struct {
 	loseReply bool           // the effect happens, the answer is lost
 	ignore    bool           // the answer is success, and there is no effect
 	late      time.Duration  // the answer is success, and the effect comes later
-	stale     bool           // a read answers what was there before the last write
-	crash     bool           // the node loses power when the effect has happened
-	lie       bool           // a power state is told the wrong way round
+	stale     bool           // a read returns the state before the last write
+	crash     bool           // the node loses power after the effect
+	lie       bool           // a read returns the opposite power state
 	fired     int
 }
 
@@ -88,13 +88,13 @@ func (c *Cluster) Hang(m Match) { c.addFault(&fault{Match: m, hang: true}) }
 // LoseReply makes matching calls return an Unknown error after their effect, as if the answer were lost.
 func (c *Cluster) LoseReply(m Match) { c.addFault(&fault{Match: m, loseReply: true}) }
 
-// Ignore makes matching calls succeed without effect, like a lying BMC or a lost write.
+// Ignore makes matching calls succeed without effect, like a BMC that drops a command, or a lost write.
 func (c *Cluster) Ignore(m Match) { c.addFault(&fault{Match: m, ignore: true}) }
 
-// Late makes matching calls succeed at once, and delays their effect by d.
+// DelayEffect makes matching calls succeed at once, and delays their effect by d.
 func (c *Cluster) Late(m Match, d time.Duration) { c.addFault(&fault{Match: m, late: d}) }
 
-// Stale makes matching reads return the state before the last write.
+// ServeStale makes matching reads return the state before the last write.
 func (c *Cluster) Stale(m Match) { c.addFault(&fault{Match: m, stale: true}) }
 
 // Crash cuts the node's power after the effect of a matching call.
@@ -109,7 +109,7 @@ func (c *Cluster) addFault(f *fault) {
 	c.faults = append(c.faults, f)
 }
 
-// Unfired returns the armed faults that have not affected any call.
+// UnfiredFaults describes the injected faults that have not affected any call.
 func (c *Cluster) Unfired() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,7 +128,7 @@ type Call struct {
 	Host   string
 	Name   string              // of the command, for Exec
 	By     lifecycle.Execution // the run and step that made the call, if known
-	Detail string              // "off", a key, a patch
+	Detail string              // depends on Op: a power action, an object's key, boot parameters
 	Time   time.Time
 	Writes bool
 
@@ -158,8 +158,7 @@ func (c *Cluster) currentHooks() (before, after func(Call) error) {
 	return c.hooks.before, c.hooks.after
 }
 
-// runCall executes a call to the cluster, with hooks and faults. do holds the lock during the effect, and records the call. The
-// effect may set the call's Detail.
+// runCall executes a call to the cluster, with hooks and faults. runCall holds the lock during the effect, and records the call. The effect may set the call's Detail.
 func (c *Cluster) runCall(ctx context.Context, call Call, effect func(*Call) error) error {
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
 	return c.runWithFaults(ctx, call, func(call *Call) error { return c.applyCall(call, effect) })
@@ -229,7 +228,7 @@ func (c *Cluster) runAndRecord(call *Call, effect func(*Call) error) error {
 	return err
 }
 
-// takeMatchingFault returns the armed fault for the call, or the zero fault.
+// takeMatchingFault returns the injected fault for the call, or the zero fault.
 func (c *Cluster) takeMatchingFault(call Call) fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 // to notice the end of the caller's wait.
 func (c Call) Context() context.Context { return c.ctx }
 
-// Lie makes matching reads of the power state return the opposite state. m.Op must be [PowerState].
+// MisreportPower makes matching reads of the power state return the opposite state. m.Op must be [PowerState].
 func (c *Cluster) Lie(m Match) { c.addFault(&fault{Match: m, lie: true}) }
 
 // falsePowerState returns the wrong power state. If a run waits for this state, the checks accept the answer as an observation, because

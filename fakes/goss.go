@@ -55,8 +55,7 @@ func gossSuiteTests(suite string) []string {
 // switchTest is the test of the switches, which needs their password.
 const switchTest = "bgp-neighbor"
 
-// nodesReadyTest wants the status "Ready" for every line of kubectl get nodes, and so fails for
-// "Ready,SchedulingDisabled" too (csm-testing 1.2 to 1.6, goss-k8s-nodes-ready.yaml).
+// nodesReadyTest requires the status "Ready" in every line of kubectl get nodes, and so fails for "Ready,SchedulingDisabled" too (csm-testing 1.2 to 1.6, goss-k8s-nodes-ready.yaml).
 const nodesReadyTest = "nodes-ready"
 
 // areAllNodesReady reports whether no node is cordoned, and all nodes besides the asking one are ready.
@@ -109,14 +108,14 @@ func (c *Cluster) HealTest(node, title string, after time.Duration) {
 	c.scheduleAfter(after, func() { delete(c.goss.failing[node], title) })
 }
 
-// KeepTests makes a node's goss-servers cache their answers until the next boot, like `goss serve --cache 0s`.
+// CacheTestResults makes a node's goss-servers cache their answers until the next boot, like `goss serve --cache 0s`.
 func (c *Cluster) KeepTests(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.goss.forever[node] = true
 }
 
-// WantSwitchPassword sets the password without which the test of the switches fails.
+// RequireSwitchPassword makes the test of the switches fail unless it is run with this password.
 func (c *Cluster) WantSwitchPassword(password lifecycle.Secret) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,7 +148,7 @@ func (c *Cluster) ServeGoss(ctx context.Context, node, suite string) (text []byt
 		m := c.machines[node]
 		switch {
 		case m == nil || !m.up || !m.bootFinished:
-			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Goss", node, "nobody answers on %s", node)
+			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Goss", node, "the goss server on %s does not answer", node)
 		case strings.HasPrefix(suite, "ncn-upgrade-tests-") || !m.hasSuite(suite):
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Goss", node, "%s serves no suite %s", node, suite)
 		}
@@ -210,7 +209,7 @@ type gossMatcher struct {
 	Message  string `json:"message"`
 }
 
-// gossTestDuration is the duration in the results of tests, which really take no time.
+// gossTestDuration is the duration that results report. The simulated tests take no time.
 const gossTestDuration = 100 * time.Millisecond
 
 func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {

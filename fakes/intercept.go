@@ -6,26 +6,22 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Intercept executes a call of a network server, with hooks and armed faults. The effect runs without the cluster's lock, so
-// the effect may take time, and may call the exported methods of machines. Intercept returns the effect's error. If Intercept
-// returns [lifecycle.Unknown] after the effect, the server must not send an answer. If Intercept returns nil without the
-// effect, the server must report success. For [Exec], Intercept sets the call's Writes.
+// Intercept executes a call of a network server, with hooks and injected faults. The effect runs without the cluster's lock, so the effect may take time, and may call the exported methods of machines. Intercept returns the effect's error. If Intercept returns [lifecycle.Unknown] after the effect, the server must not send an answer. If Intercept returns nil without the effect, the server must report success. For [Exec], Intercept sets the call's Writes.
 //
-// A fault of [Cluster.Late] is a [lifecycle.Invalid] error, because a command's input and output end with the session.
-// [Cluster.Stale] has no effect.
+// A fault of [Cluster.DelayEffect] is a [lifecycle.Invalid] error, because a command's input and output end with the session. [Cluster.ServeStale] has no effect.
 func (c *Cluster) Intercept(ctx context.Context, call Call, effect func(*Call) error) error {
 	if call.Op == Exec {
 		call.Writes = isWriteCommand(call.Name)
 	}
 	return c.runWithFaults(ctx, call, func(call *Call) error {
 		if call.fault.late > 0 {
-			return lifecycle.Errorf(lifecycle.Invalid, string(call.Op), call.Host, "a late effect is not imitated on the wire")
+			return lifecycle.Errorf(lifecycle.Invalid, string(call.Op), call.Host, "delayed effects are not supported for network calls")
 		}
 		return c.applyCallUnlocked(call, effect)
 	})
 }
 
-// applyCallUnlocked is like apply, but releases the lock during the effect.
+// applyCallUnlocked is like applyCall, but releases the lock during the effect.
 func (c *Cluster) applyCallUnlocked(call *Call, effect func(*Call) error) error {
 	c.mu.Lock()
 	c.runDueTimers()

@@ -10,8 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Kubernetes has the actions of tests and administrators on the Kubernetes part of the cluster. Armed faults do not apply to
-// them. Kubernetes is safe for concurrent use.
+// Kubernetes has the actions of tests and administrators on the Kubernetes part of the cluster. Injected faults do not apply to them. Actions on an unknown node or pod do nothing, and a [kube.PodRef] without UID matches any pod of that name. Kubernetes is safe for concurrent use.
 type Kubernetes struct{ c *Cluster }
 
 // Kubernetes returns the actions on the Kubernetes part of the cluster.
@@ -149,7 +148,7 @@ func (d Kubernetes) Pods() []kube.Pod {
 	return all
 }
 
-// Node returns a node, and whether there is one.
+// Node returns a node, and reports whether the node exists.
 func (d Kubernetes) Node(name string) (node kube.Node, ok bool) {
 	d.withState(func(k *kubeState) {
 		if it := k.nodes.findItem("", name); it != nil {
@@ -164,7 +163,7 @@ func (d Kubernetes) Cordon(name, by string) {
 	d.withState(func(k *kubeState) { k.cordonAsAdmin(name, by) })
 }
 
-// Uncordon uncordons a node on behalf of an administrator, also if somebody else cordoned it.
+// Uncordon uncordons a node on behalf of an administrator, regardless of the cordon's owner.
 func (d Kubernetes) Uncordon(name string) {
 	d.withState(func(k *kubeState) { k.uncordonAsAdmin(name) })
 }
@@ -187,8 +186,7 @@ func (d Kubernetes) RemoveNode(name string) {
 	})
 }
 
-// ChangePod changes a pod's labels, annotations, phase or conditions, like a kubelet or operator. In all methods, a ref without
-// UID matches any pod of that name.
+// ChangePod changes a pod's labels, annotations, phase or conditions, like a kubelet or operator.
 func (d Kubernetes) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
 	d.withPod(p, func(k *kubeState, it *kubeItem) {
 		k.setPod(it, func(p *kube.Pod) {
@@ -204,7 +202,7 @@ func (d Kubernetes) RemovePod(p kube.PodRef) {
 	d.withPod(p, func(k *kubeState, it *kubeItem) { k.deletePod(it, 0) })
 }
 
-// Stuck sets a pod's finalizers, which keep the object after the end of its containers. Without finalizers, the pod can end.
+// SetFinalizers sets a pod's finalizers, which keep the object after the end of its containers. An empty list lets a deleted pod go.
 func (d Kubernetes) Stuck(p kube.PodRef, finalizers ...string) {
 	d.withPod(p, func(k *kubeState, it *kubeItem) {
 		k.setPod(it, func(p *kube.Pod) { p.Finalizers = slices.Clone(finalizers) })
@@ -214,12 +212,12 @@ func (d Kubernetes) Stuck(p kube.PodRef, finalizers ...string) {
 	})
 }
 
-// Hold sets how long the pod takes to end, up to its grace period.
+// SetPodStopTime sets how long the pod takes to stop after its deletion, up to its grace period. Default: 2 s.
 func (d Kubernetes) Hold(p kube.PodRef, takes time.Duration) {
 	d.withPod(p, func(_ *kubeState, it *kubeItem) { it.stopTime = takes })
 }
 
-// Forget ends all watches, and drops all versions so far, like a compaction.
+// Compact ends all watches, and drops all resource versions so far, like a compaction of etcd.
 func (d Kubernetes) Forget() {
 	d.withState(func(k *kubeState) {
 		k.version++
@@ -237,7 +235,7 @@ func (d Kubernetes) EndWatches() {
 	})
 }
 
-// Down makes the API server unreachable for a time, and ends all watches with an error.
+// StopAPIServer makes the API server unreachable for a time, and ends all watches with an error.
 func (d Kubernetes) Down(long time.Duration) {
 	d.withState(func(k *kubeState) {
 		k.downUntil = k.c.now().Add(long)
@@ -246,8 +244,7 @@ func (d Kubernetes) Down(long time.Duration) {
 	})
 }
 
-// AllowOverride permits deletions of the namespace's pods that violate their disruption budgets. Without AllowOverride, such
-// deletions break I8.
+// AllowBudgetOverride permits deletions of the namespace's pods against their disruption budgets. By default, such deletions violate I8.
 func (d Kubernetes) AllowOverride(namespace string) {
 	d.withState(func(k *kubeState) { k.overrides[namespace] = true })
 }

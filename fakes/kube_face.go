@@ -44,7 +44,7 @@ func (f kubeClient) Nodes(ctx context.Context) ([]kube.Node, error) {
 // PatchNode implements [kube.Nodes].
 func (f kubeClient) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	if p.Taints != nil && p.Version == "" {
-		return kube.Node{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", name, "a patch of all taints needs the version that it is based on")
+		return kube.Node{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", name, "a patch that replaces the taints needs a resource version")
 	}
 	return f.s.updateNode(ctx, name, p.Version, describePatch(p), func(n *kube.Node) error {
 		if p.Unschedulable != nil {
@@ -143,7 +143,7 @@ func (f kubeClient) WatchPods(ctx context.Context, q kube.PodQuery, version stri
 	}
 	from, err := strconv.ParseInt(version, 10, 64)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", q.Node, "a watch begins at the version of a list, and not at %q", version)
+		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", q.Node, "invalid resource version %q: use the version of a list", version)
 	}
 	return f.s.Watch(ctx, KubeQuery{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node, func(c KubeChange) error {
 		switch {
@@ -179,7 +179,7 @@ func (f kubeClient) Budgets(ctx context.Context, namespace string) ([]kube.Budge
 // Objects implements [kube.Objects].
 func (f kubeClient) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	if q.Resource == "" {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the query names no resource")
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the query has no resource")
 	}
 	labels, err := labelsel.Parse(q.Labels)
 	if err != nil {
@@ -188,7 +188,7 @@ func (f kubeClient) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Obj
 	var objects []kube.Object
 	query := KubeQuery{Group: q.Group, Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}
 	if t := f.s.findResource(q.Group, q.Resource); q.Version != "" && t.Version != q.Version || t.Resource == "" {
-		query.Group, query.Resource = q.Group+"/"+q.Version, q.Resource // not served: the call tells
+		query.Group, query.Resource = q.Group+"/"+q.Version, q.Resource // an unknown resource makes the call fail
 	}
 	_, err = f.s.forEachObject(ctx, query, "", func(k *kubeState, r *kubeRecord) {
 		if o := k.copyObject(r); o.Object != nil && labelsel.MatchesAll(labels, o.Object.Labels) {

@@ -47,7 +47,7 @@ func (c *Cluster) checkPodDeletion(call *Call, it *kubeItem, grace *time.Duratio
 	}
 	m := c.machines[p.Node]
 	if grace != nil && *grace <= 0 && m != nil && m.power == power.On && !it.ended && !p.Finished() && isStatefulSetPod(p) {
-		c.addViolation("I9", "the pod %s of a StatefulSet was forgotten while its node %s is on: a second one of its name may run beside it", p.Ref(), p.Node)
+		c.addViolation("I9", "the StatefulSet pod %s was force-deleted while its node %s is on: a duplicate pod may start", p.Ref(), p.Node)
 	}
 }
 
@@ -55,11 +55,11 @@ func (c *Cluster) checkPodDeletion(call *Call, it *kubeItem, grace *time.Duratio
 func (k *kubeState) checkOrphanedPod(it *kubeItem) {
 	p := it.rec.Pod
 	if m := k.c.machines[p.Node]; m != nil && m.kubelet && !it.ended && !p.Finished() && isStatefulSetPod(p) {
-		k.c.addViolation("I9", "the Node %s was deleted while it runs the pod %s of a StatefulSet: a second one of its name may run beside it", p.Node, p.Ref())
+		k.c.addViolation("I9", "the Node %s was deleted while it runs the StatefulSet pod %s: a duplicate pod may start", p.Node, p.Ref())
 	}
 }
 
-// isStatefulSetPod reports whether there must never be two pods of that name.
+// isStatefulSetPod reports whether the pod belongs to a StatefulSet, so that two pods of its name must never run at once.
 func isStatefulSetPod(p *kube.Pod) bool {
 	o := p.ControlledBy()
 	return o != nil && o.Kind == statefulSet
@@ -68,7 +68,7 @@ func isStatefulSetPod(p *kube.Pod) bool {
 // checkBudgetOverride checks the deletion of a pod against its disruption budgets (I8).
 func (c *Cluster) checkBudgetOverride(call *Call, it *kubeItem) {
 	if why := c.kube.evictionBlocker(it); why != "" && !c.kube.overrides[it.namespace] {
-		c.addViolation("I8", "the pod %s was deleted on %s past its disruption budgets, and no rule allows that: %s", it.rec.Pod.Ref(), call.Host, why)
+		c.addViolation("I8", "the pod %s was deleted on %s against its disruption budgets, without an override: %s", it.rec.Pod.Ref(), call.Host, why)
 	}
 }
 
@@ -79,6 +79,6 @@ func (c *Cluster) checkAdminCordonKept(s lifecycle.Status) {
 		return
 	}
 	if n := c.kube.nodes.findItem("", s.Target); n != nil && !n.rec.Node.Unschedulable {
-		c.addViolation("I8", "the run %s is done, and the cordon of %s by %s is gone", s.Run, s.Target, by)
+		c.addViolation("I8", "the run %s is done, but the cordon of %s by %s was lost", s.Run, s.Target, by)
 	}
 }

@@ -110,7 +110,7 @@ func (k *kubeState) handleMachineBoot(m *Machine) {
 		if boot != m.boots {
 			return
 		}
-		m.kubeletEpoch++ // it is not silent any more
+		m.kubeletEpoch++ // the kubelet reports again
 		k.uptimes[m.node.Name] = kubeletUptime{from: k.now()}
 		n := k.nodes.findItem("", m.node.Name)
 		if n == nil {
@@ -220,8 +220,7 @@ func withoutTaints(all []kube.Taint, keys ...string) []kube.Taint {
 	return left
 }
 
-// cordon is an administrator at work.
-// kubectl is the name under which an administrator's tool changes objects.
+// kubectlManager is the field manager of an administrator's changes.
 const kubectlManager = "kubectl"
 
 func (k *kubeState) cordonAsAdmin(name, by string) {
@@ -240,7 +239,7 @@ func (k *kubeState) uncordonAsAdmin(name string) {
 	if n == nil || !n.rec.Node.Unschedulable {
 		return
 	}
-	k.setNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" }) // as kubectl: the mark of ours stays
+	k.setNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" }) // like kubectl, leave this module's annotation
 	k.runControllers()
 }
 

@@ -13,7 +13,7 @@ func (r KubeResource) Writable() bool {
 	return r.Resource == "leases" || r.Resource == "configmaps" || r.Resource == "endpoints"
 }
 
-// CreateObject creates an object of a writable resource. Conflict: the name is taken.
+// CreateObject creates an object of a writable resource. An existing name is a Conflict.
 func (s KubeStore) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	return s.writeObject(ctx, KubeCreateObject, q, func(k *kubeState, t *kubeTable) error {
 		kind, rec, err := k.parseObject(kube.Object{Meta: kube.Meta{Namespace: q.Namespace}, JSON: manifest})
@@ -21,7 +21,7 @@ func (s KubeStore) CreateObject(ctx context.Context, q kube.ObjectQuery, manifes
 		case err != nil:
 			return err
 		case kind != t || rec.objectMeta().Name != q.Name:
-			return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the manifest is not of the %s %q", t.Kind, q.Name)
+			return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the manifest does not describe the %s %q", t.Kind, q.Name)
 		case t.findItem(q.Namespace, q.Name) != nil:
 			return lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", "", "%s %q already exists", q.Resource, q.Name)
 		}

@@ -167,7 +167,7 @@ func (s KubeStore) Watch(ctx context.Context, q KubeQuery, from int64, host stri
 
 var errWatchClosed = errors.New("the server ends the watch")
 
-// kubeWakeup tells when the next change is possible.
+// kubeWakeup tells a watch when the next change is possible.
 type kubeWakeup struct {
 	changed <-chan struct{}
 	in      time.Duration // until the next timer of the cluster; negative means never
@@ -189,7 +189,7 @@ func (n kubeWakeup) waitForChange(ctx context.Context) error {
 	case <-moves:
 	case <-ctx.Done():
 	}
-	return ctx.Err() // so that an ended ctx always wins
+	return ctx.Err() // an ended ctx always takes precedence
 }
 
 // nextChanges returns the changes after a version, or when to check again.

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Workload is a controller of pods.
+// Workload describes a controller of pods, for [Kubernetes.AddWorkload].
 type Workload struct {
 	Kind            string // Deployment, StatefulSet or DaemonSet
 	Namespace, Name string
@@ -22,12 +22,12 @@ type Workload struct {
 	EmptyDirs       []string
 	Containers      []kube.Container // nil means one with the workload's name
 	Grace           time.Duration    // of the pods; 0 means 30 s
-	Takes           time.Duration    // how long a pod takes to end; 0 means 2 s
+	Takes           time.Duration    // how long a pod takes to stop; 0 means 2 s
 	On              []string         // the nodes of the first pods; the scheduler assigns the others
 	ToleratesCordon bool             // of the pods; always true for a DaemonSet
 }
 
-// The kinds of a workload. Mirrors are the pods that the kubelet of each master creates from its manifests.
+// The kinds of a workload. Static pods are those that the kubelet of each master creates from its manifests.
 const (
 	deployment  = "Deployment"
 	statefulSet = "StatefulSet"
@@ -48,7 +48,7 @@ type kubeWorkload struct {
 
 func (s *kubeWorkload) isPerNode() bool { return s.Kind == daemonSet || s.Kind == staticPods }
 
-// addWorkload adds a workload and its objects. The next step creates the pods.
+// addWorkload adds a workload and its objects. The next run of the controllers creates the pods.
 func (k *kubeState) addWorkload(w Workload) *kubeWorkload {
 	w.Labels, w.Annotations = maps.Clone(w.Labels), maps.Clone(w.Annotations)
 	if w.Labels == nil {
@@ -118,7 +118,7 @@ func (s *kubeWorkload) createMissingPods() {
 				s.byNode[n.name] = s.createPod(s.Name+"-"+n.name, n.name)
 			}
 		}
-	case statefulSet: // a name is free when the object that had it is gone: there are never two of one name
+	case statefulSet: // a name is reused only after the old pod is gone, so there are never duplicates
 		if len(s.pods) >= s.Replicas {
 			return
 		}

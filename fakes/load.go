@@ -39,7 +39,7 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 	return nil
 }
 
-// Hardware is an entry of SLS (hms-sls, GenericHardware).
+// SLSHardware is an entry of the system layout service, SLS (hms-sls, GenericHardware).
 type Hardware struct {
 	Parent          string         `json:"Parent"`
 	XName           string         `json:"Xname"`
@@ -92,7 +92,7 @@ func nodeFromSLS(h Hardware) (lifecycle.Node, error) {
 	return n, lifecycle.CheckName(n.Name)
 }
 
-// HardwareOf returns the node's entry in SLS, with the NID but without times.
+// SLSHardwareOf returns the node's entry in SLS, with the NID but without times.
 func (c *Cluster) HardwareOf(n lifecycle.Node) Hardware {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -156,12 +156,12 @@ type locksClient struct {
 // Locked implements [power.Locks].
 func (f locksClient) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if bmc.Name == "" {
-		return power.Lock{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Locks", bmc.String(), "HSM knows a BMC by its xname, and this one has no name")
+		return power.Lock{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Locks", bmc.String(), "the BMC has no name: HSM needs its xname")
 	}
 	xnames := []string{bmc.Name, bmc.Name + "n0", bmc.Name + "n1", bmc.Name + "n2", bmc.Name + "n3"}
 	all, err := f.c.ComponentLocks(ctx, xnames, f.keys...)
 	if err == nil && len(all) == 0 {
-		err = lifecycle.Errorf(lifecycle.NotFound, "fakes.Locks", bmc.Name, "HSM knows neither the BMC nor a node of it")
+		err = lifecycle.Errorf(lifecycle.NotFound, "fakes.Locks", bmc.Name, "HSM knows neither the BMC nor any of its nodes")
 	}
 	if err != nil {
 		return power.Lock{}, err

@@ -48,7 +48,7 @@ type Machine struct {
 	bootFinished  bool   // the boot has finished
 	hasPods       bool   // the pods that a drain leaves are running
 	kubelet       bool   // the kubelet runs, and its node is registered
-	kubeletEpoch  int    // counts its ends and beginnings, so that an older timer does nothing
+	kubeletEpoch  int    // counts the kubelet's stops and starts, so that an older timer does nothing
 	files         map[string]*File
 	cephFiles     map[string]*File    // on volumes that have outlasted an installation, until the new system starts
 	changed       map[*File]time.Time // ctime of the files for which it differs from ModTime
@@ -72,9 +72,9 @@ type Machine struct {
 	neededKeys             string // of encryption: those that the master had before its reinstallation
 	loadedKeys             string // those that its API server has loaded
 
-	hardware *Outside // hardware that replaces this machine; nil without Connect
+	hardware *Outside // real hardware that replaces this machine, or nil
 
-	pendingPower   power.State         // target state of a power command, until somebody reads this state
+	pendingPower   power.State         // target state of a power command, until a client reads this state
 	pendingPowerBy lifecycle.Execution // the step of that command
 	powerReplyLost bool                // the answer to a cycle or reset was lost, and the state was not read since
 }
@@ -163,7 +163,7 @@ func (m *Machine) stopSystem() {
 			_ = m.c.etcd.Stop(m.node.Name)
 		}
 	}
-	m.boots++ // timers of the boot before must do nothing
+	m.boots++ // invalidates the timers of the previous boot
 	m.stopPods()
 	m.stopProjector()
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Reached returns the machine that answers at the address of the node name, or nil. This is the node's own machine, unless
-// [Cluster.Route] has redirected the name.
+// MachineAtAddress returns the machine that answers at the address of the node name, or nil. This is the node's own machine, unless [Cluster.Misroute] has redirected the name.
 func (c *Cluster) Reached(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,8 +151,7 @@ func (m *Machine) Append(name string, data []byte) error {
 	return nil
 }
 
-// Put writes f as name, including its time, and creates missing parent directories, like an archiver. Put replaces symbolic
-// links without following them, and does not replace a directory by a file. The caller must not change f.Data afterwards.
+// PutFile writes f as name, including its time, and creates missing parent directories, like an archiver. PutFile replaces symbolic links without following them, and does not replace a directory by a file. The caller must not change f.Data afterwards.
 func (m *Machine) Put(name string, f File) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// TakeOut takes nodes out of service on behalf of an administrator, who cordons them. Nothing else changes on the nodes.
+// TakeOutOfService cordons nodes on behalf of the administrator by, and makes [Cluster.Out] list them with the reason why. Nothing else changes on the nodes.
 func (c *Cluster) TakeOut(by, why string, names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -18,7 +18,7 @@ func (c *Cluster) TakeOut(by, why string, names ...string) {
 	}
 }
 
-// Return puts nodes back into service after [Cluster.TakeOut].
+// ReturnToService undoes [Cluster.TakeOutOfService].
 func (c *Cluster) Return(names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -28,8 +28,7 @@ func (c *Cluster) Return(names ...string) {
 	}
 }
 
-// Out returns the nodes that are out of service, for [rollout.Rollout]. These are the nodes of [Cluster.TakeOut], machines that
-// do not answer, and Kubernetes nodes that are not ready or were cordoned by somebody other than a run.
+// Out returns the nodes that are out of service, for [rollout.Rollout]. These are the nodes of [Cluster.TakeOutOfService], machines that do not answer, and Kubernetes nodes that are not ready or were cordoned outside a run.
 func (c *Cluster) Out(ctx context.Context) ([]lifecycle.Outage, error) {
 	var all []lifecycle.Outage
 	err := c.runCall(ctx, Call{Op: OutRead}, func(*Call) error {

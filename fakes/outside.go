@@ -8,25 +8,20 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Outside gives access to real hardware: a virtual machine, or a node of a hardware lab.
+// RealHardware gives access to a virtual machine, or to a node of a hardware lab.
 type Outside struct {
 	Exec  lifecycle.Runner // runs commands on the hardware
 	Power power.Controller // the hardware's BMC
 }
 
-// Connect replaces the simulated machine by real hardware. [Cluster.Exec] and [Cluster.Power] then use the hardware, and the
-// simulated files, disks and firmware are no longer used. The inventory, boot parameters, Kubernetes and other services stay
-// simulated, and so do the machine's etcd member and OSDs, which run while the hardware is up. Report the state of the hardware
-// with [Machine.CameUp] and [Machine.WentDown]. The faults Fail, Slow, Hang, LoseReply and Ignore apply to calls to the
-// hardware. Call Connect before any other call.
+// ConnectHardware replaces the simulated machine by real hardware. [Cluster.Exec] and [Cluster.Power] then use the hardware, and the simulated files, disks and firmware are no longer used. The inventory, boot parameters, Kubernetes and other services stay simulated, and so do the machine's etcd member and OSDs, which run while the hardware is up. Report the state of the hardware with [Machine.ReportUp] and [Machine.ReportDown]. The faults Fail, Slow, Hang, LoseReply and Ignore apply to calls to the hardware. Call ConnectHardware before any other call.
 func (m *Machine) Connect(o Outside) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.hardware = &o
 }
 
-// CameUp reports that the hardware has booted, and that cloud-init has finished. installed reports whether this boot installed
-// the operating system.
+// ReportUp records that the hardware has booted with the kernel command line params, and that cloud-init has finished. installed tells whether this boot installed the operating system.
 func (m *Machine) CameUp(bootID, params string, installed bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -55,7 +50,7 @@ func (m *Machine) CameUp(bootID, params string, installed bool) {
 	m.startProjector()
 }
 
-// WentDown reports that the hardware's operating system has ended.
+// ReportDown records that the hardware's operating system has stopped.
 func (m *Machine) WentDown() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

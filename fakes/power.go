@@ -75,8 +75,7 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 	})
 }
 
-// Reboot is "systemctl reboot": the call returns at once (systemctl(1)), and the system ends after
-// [Layout.PowerDelay]. The power stays on.
+// Reboot simulates "systemctl reboot": the call returns at once (systemctl(1)), and the system ends after [Layout.PowerDelay]. The power stays on.
 func (m *Machine) Reboot() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()

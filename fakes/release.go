@@ -27,7 +27,7 @@ import (
 // In all releases, a reinstalled master lacks the package docs-csm (docs-csm, pull 2662).
 type Release string
 
-// The releases. They compare in their order.
+// The releases. A newer release compares as greater.
 const (
 	CSM12 Release = "1.2"
 	CSM14 Release = "1.4"
@@ -68,7 +68,7 @@ func (c *Cluster) addReleaseImages() {
 	}
 }
 
-// Release returns the release that the cluster plays.
+// Release returns the release that the cluster simulates.
 func (c *Cluster) Release() Release { return c.layout.Release }
 
 // LockManagementNodes locks all nodes and their BMCs in HSM, as the last step of an installation

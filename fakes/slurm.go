@@ -239,7 +239,7 @@ func (c *Cluster) runScontrol(args []string, stdout, stderr io.Writer) (status i
 	update := len(args) >= 3 && args[0] == "update" && strings.HasPrefix(args[1], "NodeName=")
 	switch {
 	case !show && !update:
-		fmt.Fprintf(stderr, "the fake of scontrol does not imitate these arguments: %q\n", args)
+		fmt.Fprintf(stderr, "the fake scontrol does not support these arguments: %q\n", args)
 		return 1
 	case c.now().Before(w.slurmDownUntil) && show:
 		fmt.Fprintln(stderr, "slurm_load_node error: Unable to contact slurm controller (connect failure)")
@@ -401,7 +401,7 @@ func (f slurmClient) Fail(ctx context.Context, xnames []string, reason string) e
 	return f.forEachNode(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("FAIL", reason) })
 }
 
-// Load keeps all available nodes busy with jobs of that length, one after the other. A length of 0 starts no more jobs.
+// KeepBusy keeps all available nodes busy with jobs of that length, one after the other. A length of 0 starts no more jobs.
 func (w *Compute) Load(length time.Duration) {
 	w.withState(func(all *computeState) {
 		all.jobLength = length
@@ -411,7 +411,7 @@ func (w *Compute) Load(length time.Duration) {
 	})
 }
 
-// Run starts jobs on a free node, one after the other, as long as the node is available.
+// RunJobs starts jobs of these lengths on a free node, one after the other, as long as the node is available.
 func (w *Compute) Run(xname string, lengths ...time.Duration) {
 	w.withNode(xname, func(n *computeNode) {
 		n.slurm.queue = lengths

@@ -101,7 +101,7 @@ func (f objectStore) Delete(ctx context.Context, key string) error {
 	})
 }
 
-// Corrupt flips a bit in the middle of every stored object whose key contains part, like a failing disk.
+// CorruptObjects flips a bit in the middle of every stored object whose key contains part, like a failing disk.
 func (c *Cluster) Corrupt(part string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -46,7 +46,7 @@ func (m *Machine) startWipe(call *Call, args []string, stdin io.Reader, stdout i
 	return nil
 }
 
-// raiseWipeEpoch simulates wipe-fence.sh, and reports false if a later driver was here.
+// raiseWipeEpoch simulates wipe-fence.sh, and reports false if a driver with a higher epoch has taken over.
 func (m *Machine) raiseWipeEpoch(run, epoch string) bool {
 	dir := wipeDir + run
 	m.mkdirAll(dir, 0o700)

@@ -609,7 +609,7 @@ func TestVerdictKnowsTheJournal(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, bss.Arm(t.Context(), s.NCN.BSS, other.XName))
 	require.True(t, fetchNode(t, s, other.Name).Armed)
-	want := fakes.Breach{Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run owns that"}
+	want := fakes.Breach{Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run is responsible for it"}
 	require.Equal(t, []fakes.Breach{want}, l.Verdict())
 	require.Equal(t, []string{want.Invariant + ": " + want.Detail}, fetchViolations(t, s))
 }

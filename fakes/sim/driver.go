@@ -119,10 +119,10 @@ func (s *simulator) runStep() bool {
 	s.runDueActions()
 	switch {
 	case s.step >= s.MaxSteps:
-		s.addViolation("I11", "after %d calls the runs have not ended: %s", s.step, s.describeOpenRuns())
+		s.addViolation("I11", "the runs have not ended after %d calls: %s", s.step, s.describeOpenRuns())
 		return false
 	case s.Bound > 0 && time.Since(s.lastFaultEnd) > s.Bound:
-		s.addViolation("I11", "%v after the last fault the runs have not ended: %s", s.Bound, s.describeOpenRuns())
+		s.addViolation("I11", "the runs have not ended %v after the last fault: %s", s.Bound, s.describeOpenRuns())
 		return false
 	case s.allEnded() && len(s.scheduled) == 0:
 		return false
@@ -253,8 +253,7 @@ func (s *simulator) countArrivals() int {
 	return s.seq
 }
 
-// releaseFencedWrites lets the writes after a check of the lease pass, before another controller can take over. The package documentation
-// explains why a controller is not stopped in between.
+// releaseFencedWrites releases the writes that follow a check of the lease, before another controller can take over. The package documentation explains why a controller is not stopped in between.
 func (s *simulator) releaseFencedWrites(look *blockedCall, arrived int) {
 	for _, g := range slices.Clone(s.releasableCalls()) {
 		if g.p == look.p && g.run == look.run && g.writes && g.seq > arrived {
@@ -263,7 +262,7 @@ func (s *simulator) releaseFencedWrites(look *blockedCall, arrived int) {
 	}
 }
 
-// collectViolations records the breaches of the cluster.
+// collectViolations copies the cluster's violations into the result.
 func (s *simulator) collectViolations() {
 	for _, b := range s.cluster.Check() {
 		s.addViolation(b.Invariant, "%s", b.Detail)
@@ -304,9 +303,9 @@ func (s *simulator) checkFinalState() {
 		case strings.Contains(strings.ReplaceAll(status.Message, "panicked: "+injectedPanic, ""), "panicked: "):
 			s.addViolation("panic", "run %s of %s ended %s: %s", id, status.Target, status.State, status.Message)
 		case status.State == lifecycle.Open:
-			s.addViolation("I12", "run %s of %s is open, and nobody drives it to an end: %s", id, status.Target, s.describeStall(id))
+			s.addViolation("I12", "run %s of %s is still open, and no controller drives it: %s", id, status.Target, s.describeStall(id))
 		case status.State != lifecycle.Done && status.Message == "":
-			s.addViolation("I11", "run %s of %s ended %s, and does not say why", id, status.Target, status.State)
+			s.addViolation("I11", "run %s of %s ended %s without a message", id, status.Target, status.State)
 		case status.State == lifecycle.Done:
 			done[status.Target] = true
 		}
@@ -342,7 +341,7 @@ func (s *simulator) checkDoneDespiteRestarts(done map[string]bool) {
 	}
 	for _, e := range s.ends {
 		if e.State != lifecycle.Done && (alone || !done[e.Target]) {
-			s.addViolation("I12", "run %s of %s ended %s (%s), though controllers were stopped and nothing else went wrong", e.Run, e.Target, e.State, e.Message)
+			s.addViolation("I12", "run %s of %s ended %s (%s), although the only faults were stopped controllers", e.Run, e.Target, e.State, e.Message)
 		}
 	}
 }
@@ -375,7 +374,7 @@ func (s *simulator) describeStall(run string) string {
 	defer s.mu.Unlock()
 	var said []string
 	if w := s.waits[run]; w != "" {
-		said = append(said, "it waited last for "+w)
+		said = append(said, "last wait: "+w)
 	}
 	for _, p := range s.processes {
 		if p.err != nil {
@@ -393,7 +392,7 @@ func (s *simulator) describeOpenRuns() string {
 		open = append(open, fmt.Sprintf("%s of %s (%s)", h.Run, h.Target, s.describeStall(h.Run)))
 	}
 	if len(open) == 0 {
-		return "no run is open, and a process has not returned"
+		return "no run is open, but a process has not returned"
 	}
 	return strings.Join(open, ", ")
 }

@@ -178,7 +178,7 @@ func (j gatedJournal) Remove(ctx context.Context, h lifecycle.Head) error {
 	return j.callWhenReleased(ctx, "remove", h.Target, h.Run, "", "", func() error { return j.p.mem.Remove(ctx, h) })
 }
 
-// Wait has no gate: it tells nothing, and the read that follows waits at a gate.
+// Wait is not blocked: it returns no data, and the simulator blocks the read that follows.
 func (j gatedJournal) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	return j.p.mem.Wait(ctx, run, seen)
 }

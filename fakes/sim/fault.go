@@ -14,7 +14,7 @@ import (
 // Kind is a kind of fault.
 type Kind string
 
-// The kinds. A call is a call to the cluster, unless the journal is mentioned.
+// The kinds of faults. A call is a call to the cluster, unless the journal is mentioned.
 const (
 	Crash       Kind = "crash"        // the controller is killed before a call, or before a write to the journal
 	CrashAfter  Kind = "crash-after"  // the controller is killed after the effect of a call, or of a write to the journal
@@ -22,7 +22,7 @@ const (
 	Rival       Kind = "rival"        // a second controller is started
 	JournalFull Kind = "journal-full" // the journal refuses the controller's writes for a while
 	JournalLost Kind = "journal-lost" // a record is written, but the reply is lost
-	ClockStep   Kind = "clock-step"   // the controller's wall clock jumps by an hour, forth or back
+	ClockStep   Kind = "clock-step"   // the controller's wall clock jumps forward or back by up to an hour
 
 	Refuse     Kind = "refuse"       // a call fails without effect
 	LoseReply  Kind = "lose-reply"   // a call has its effect, but the answer is lost

@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// blockedCall is a call that waits for the simulator.
+// blockedCall is a call that waits at the gate until the simulator releases it.
 type blockedCall struct {
 	p      *Process
 	op     string // a fakes.Op, or "journal.append"
@@ -95,7 +95,7 @@ func (s *simulator) afterCall(c fakes.Call) error {
 	return v.lost
 }
 
-// takeOutcome returns and removes the verdict on the last call with ctx, for the adapters in this package.
+// takeOutcome returns and removes the outcome of the last call with ctx, for the adapters in this package.
 func (s *simulator) takeOutcome(ctx context.Context) callOutcome {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,7 +117,7 @@ func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOut
 	g.open = make(chan callOutcome, 1)
 	s.parked = append(s.parked, g)
 	s.mu.Unlock()
-	if ctx.Err() == nil { // chance decides whether a wait makes one more call at its deadline
+	if ctx.Err() == nil { // an expired call is not announced, because such a last call of a wait depends on timing
 		s.wakeDriver()
 	}
 	select {
@@ -145,7 +145,7 @@ func (s *simulator) isParked(g *blockedCall) bool {
 	return slices.Contains(s.parked, g)
 }
 
-// wakeDriver wakes the simulator if it is waiting in waitForEvent.
+// wakeDriver wakes the simulator if it is in waitForEvent.
 func (s *simulator) wakeDriver() {
 	select {
 	case s.wake <- struct{}{}:

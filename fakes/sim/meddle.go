@@ -288,7 +288,7 @@ func (s *simulator) injectMisroute(m *fakes.Machine, f *Fault) string {
 	all := s.cluster.Machines()
 	other := all[f.randomBelow(len(all))]
 	if other == m {
-		return "is in its place"
+		return "keeps its address"
 	}
 	keeper, ok := s.cluster.Exec().(lifecycle.HostKeyKeeper)
 	if !ok {
@@ -303,5 +303,5 @@ func (s *simulator) injectMisroute(m *fakes.Machine, f *Fault) string {
 	if f.randomBelow(2) == 0 {
 		s.scheduleAfter(f.randomDuration(time.Second, time.Hour), func() { s.cluster.Route(m.Name(), m.Name()) })
 	}
-	return "is answered for by " + other.Name()
+	return "is misrouted to " + other.Name()
 }

@@ -18,7 +18,7 @@ import (
 // Process is a controller process, with its own transports, journal and clock. Use the context of [Work] for all calls: the
 // simulator cannot control calls with other contexts. A Process is safe for concurrent use.
 type Process struct {
-	Name    string // "c1"
+	Name    string // "c1" for the first process, "c2" for the second
 	Cluster *fakes.Cluster
 	Site    *ncn.Site
 	Journal lifecycle.Journal
@@ -63,14 +63,12 @@ func (p *Process) Rand(what string) *rand.Rand { return p.s.randFor("work " + wh
 
 type callerNameKey struct{}
 
-// Strand returns a context with a name for its calls. The simulator needs the name to distinguish concurrent calls that are
-// otherwise equal, for example when two goroutines list the runs in the journal. Without the name, the run may not be
-// repeatable. [Process.Each] uses the host as the name.
+// WithCallerName returns a context with a name for its calls. The simulator needs the name to distinguish concurrent calls that are otherwise equal, for example when two goroutines list the runs in the journal. Without the name, the run may not be repeatable. [Process.ForEachHost] uses the host as the name.
 func Strand(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, callerNameKey{}, name)
 }
 
-// Each calls f for each host, at most width at a time, waits for all calls, and returns the first error.
+// ForEachHost calls f for each host, at most width at a time, waits for all calls, and returns the first error.
 func (p *Process) Each(ctx context.Context, hosts []string, width int, f func(ctx context.Context, host string) error) error {
 	slots := make(chan struct{}, max(1, width))
 	errs := make([]error, len(hosts))
@@ -96,7 +94,7 @@ func (p *Process) Each(ctx context.Context, hosts []string, width int, f func(ct
 	return nil
 }
 
-// recoverPanic calls f, and reports a panic as a breach, so that the seed is printed.
+// recoverPanic calls f, and reports a panic as a violation, so that the seed is printed.
 func (p *Process) recoverPanic(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {

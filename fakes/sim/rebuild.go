@@ -62,10 +62,10 @@ type hostTask struct {
 }
 
 const (
-	maxRefusals   = 5                // of planning
+	maxRefusals   = 5                // limit of refused runs for a host
 	retryInterval = time.Minute      // polling interval
-	planTimeout   = 10 * time.Minute // with planning
-	maxRounds     = 4 * 24 * 60      // more than the bound
+	planTimeout   = 10 * time.Minute // limit for planning
+	maxRounds     = 4 * 24 * 60      // outlasts Config.Bound
 )
 
 func (t *hostTask) runToEnd(ctx context.Context) error {

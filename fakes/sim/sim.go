@@ -27,19 +27,18 @@ type Config struct {
 	// faults.
 	Faults    []Kind
 	MaxFaults int
-	// Horizon is the number of calls within which all faults begin; 0 means 200 for each node of the layout.
+	// Horizon is the number of calls within which all faults begin. Default: 200 for each node of the layout.
 	Horizon int
 	// Without has the numbers of faults to leave out. [Shrink] sets Without to the irrelevant faults.
 	Without []int
 
-	// Poll is the polling interval of the site; 0 means 30 s.
+	// Poll is the polling interval of the site. Default: 30 s.
 	Poll time.Duration
-	// Bound is the time within which all runs must end after the last fault; 0 means 24 h.
+	// Bound is the simulated time within which all runs must end after the last fault. Default: 24 h.
 	Bound time.Duration
-	// MaxSteps is the maximum number of calls; 0 means 50,000.
+	// MaxSteps is the maximum number of calls. Default: 50,000.
 	MaxSteps int
-	// CheckEvery is the number of calls between two checks of all invariants; 0 means 100. Invariants that a single call can
-	// break are checked at each call anyway.
+	// CheckEvery is the number of calls between two checks of all invariants. Default: 100. Invariants that a single call can violate are checked at each call anyway.
 	CheckEvery int
 }
 
@@ -47,7 +46,7 @@ type Config struct {
 // ends when the controller is killed. Several processes may run Work at the same time.
 type Work func(ctx context.Context, p *Process) error
 
-// End is the final state of a run in the journal.
+// RunResult is the final state of a run in the journal.
 type End struct {
 	Run, Target string
 	State       lifecycle.State
@@ -61,16 +60,16 @@ type Result struct {
 	Trace    []Event
 	Faults   []Fault // the injected faults
 	Breaches []fakes.Breach
-	At       int // number of calls before the first breach
+	At       int // number of calls before the first violation
 	Ends     []End
 	Err      error // errors returned by Work in processes that were not killed
 	Steps    int
-	Elapsed  time.Duration // of the cluster's time
+	Elapsed  time.Duration // simulated time
 
 	test string // name of the test, for the replay command
 }
 
-// Broken reports whether the invariant was broken; "" means any invariant.
+// Violated reports whether the invariant, such as "I7", was violated; "" means any invariant.
 func (r Result) Broken(invariant string) bool {
 	for _, b := range r.Breaches {
 		if invariant == "" || b.Invariant == invariant {
@@ -85,7 +84,7 @@ func (r Result) Broken(invariant string) bool {
 func Run(t *testing.T, cfg Config) Result {
 	t.Helper()
 	if cfg.Work == nil {
-		t.Fatalf("sim.Run: Config.Work is nil; set what a controller does")
+		t.Fatalf("sim.Run: Config.Work is nil; set it to the controller's main function")
 	}
 	var r Result
 	synctest.Test(t, func(t *testing.T) {
@@ -97,7 +96,7 @@ func Run(t *testing.T, cfg Config) Result {
 	return r
 }
 
-// Check calls [Run]. If an invariant is broken, Check calls [Shrink], and fails the test with the result's [Result.Story].
+// Check calls [Run]. If an invariant is violated, Check calls [Shrink], and fails the test with the [Result.Report] of the smallest run.
 func Check(t *testing.T, cfg Config) Result {
 	t.Helper()
 	r := Run(t, cfg)

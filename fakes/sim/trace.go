@@ -10,7 +10,7 @@ import (
 // Event is a call in the trace.
 type Event struct {
 	Step     int
-	At       time.Duration // of the cluster's time, from the beginning
+	At       time.Duration // simulated time since the start
 	Process  string
 	Op       string // "exec", "power.set", "journal.append"
 	Host     string
@@ -53,14 +53,13 @@ func (s *simulator) traceCall(g *blockedCall, fault string) {
 	}
 }
 
-// Story returns the breaches, the command to replay them, and the relevant events: those around faults and the first breach,
-// and the writes to the journal.
+// Report returns the violations, the command to replay them, and the relevant events: those around faults and the first violation, and the writes to the journal.
 func (r Result) Story() string {
 	var b strings.Builder
 	for _, breach := range r.Breaches {
 		fmt.Fprintln(&b, breach)
 	}
-	fmt.Fprintf(&b, "seed %d, %d calls in %v of the cluster's time\n", r.Config.Seed, r.Steps, r.Elapsed.Round(time.Second))
+	fmt.Fprintf(&b, "seed %d, %d calls in %v of simulated time\n", r.Config.Seed, r.Steps, r.Elapsed.Round(time.Second))
 	fmt.Fprintf(&b, "replay: go test ./fakes/sim -run %s -sim.seed=%d%s\n", r.test, r.Config.Seed, r.Config.withoutFlag())
 	fmt.Fprintf(&b, "or sim.Config{Seed: %d, Without: %#v, …}\n", r.Config.Seed, r.Config.Without)
 	for _, f := range r.Faults {
