@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -81,5 +84,34 @@ func (m *Machine) checkNotReportedUp() {
 func (c *Cluster) checkUpBeforeUncordon(node, run string) {
 	if m := c.machines[node]; m != nil && m.outage.downBy == run {
 		c.addViolation("I17", "run %s uncordons %s, which is still down", run, node)
+	}
+}
+
+// checkMasterMayStop checks that a run may take a master out of service.
+func (c *Cluster) checkMasterMayStop(m *Machine, what string) {
+	if m.node.Role != lifecycle.Master {
+		return
+	}
+	// Only a new installation runs cloud-init, and so creates a new cluster (docs-csm, Reboot_NCNs.md).
+	params, _ := c.bss.CommandLine(m.node.XName)
+	installs := what == "is erased" || cmdline.NoWipe(params) != "1"
+	if global, ok := c.bss.BootData(bss.Global); ok && installs && global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
+		c.addViolation("I1", "%s %s, which is the first master", m.node.Name, what)
+	}
+	var out []string
+	members, votes := c.etcd.Peek(), false
+	for i, member := range members {
+		switch {
+		case member.Name == m.node.Name:
+			votes, members[i].Healthy = member.Healthy, false
+		case !member.Healthy:
+			out = append(out, member.Name)
+		}
+	}
+	if votes && len(members) > 1 && etcd.Tolerance(members) < 0 {
+		c.addViolation("I1", "the master %s %s, and etcd loses its quorum: %s is out", m.node.Name, what, strings.Join(out, ", "))
+	}
+	if votes && what == "is erased" {
+		c.addViolation("I1", "the master %s is erased while it is a member of etcd", m.node.Name)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/membss"
 	"github.com/ncnkit/lifecycle/fakes/memetcd"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
@@ -93,11 +94,6 @@ type Cluster struct {
 	generationAtStart map[string]int // run -> generation of its node when it first changed something
 	eraseCounts       map[string]int // run and boot -> how many wipes began to erase
 	activeWipe        *wipeProcess   // the process that is erasing right now
-}
-
-type timer struct {
-	due time.Time
-	run func()
 }
 
 // New returns a healthy cluster. All nodes are up with the first image of the release, and disarmed (metal.no-wipe=1). Nodes are named ncn-m001, ncn-w001, ncn-s001 and so on. Tests should prefer [NewCluster], which reports violations.
@@ -285,48 +281,28 @@ func (c *Cluster) Node(ctx context.Context, name string) (lifecycle.Node, error)
 	return node, err
 }
 
-func (c *Cluster) now() time.Time { return time.Now() }
-
-// scheduleAfter calls run after d, with the lock held, at the next access to the cluster.
-func (c *Cluster) scheduleAfter(d time.Duration, run func()) {
-	from := c.now()
-	if !c.timerTime.IsZero() {
-		from = c.timerTime
-	}
-	next := timer{from.Add(d), run}
-	at := len(c.timers)
-	for at > 0 && c.timers[at-1].due.After(next.due) {
-		at--
-	}
-	c.timers = slices.Insert(c.timers, at, next)
-	if at == 0 && c.kube != nil {
-		c.kube.wakeWatchers() // watchers sleep until the first timer
-	}
-}
-
-// scaleByPace returns d, a time of a real service, divided by Layout.Pace.
-func (c *Cluster) scaleByPace(d time.Duration) time.Duration {
-	return time.Duration(float64(d) / c.layout.Pace)
-}
-
-// runDueTimers runs the timers that are due. The cluster changes only when it is accessed, which callers cannot notice.
-func (c *Cluster) runDueTimers() {
-	now := c.now()
-	for {
-		if len(c.timers) == 0 || c.timers[0].due.After(now) {
-			c.timerTime = time.Time{}
-			return
-		}
-		next := c.timers[0]
-		c.timers = c.timers[1:]
-		c.timerTime = next.due
-		next.run()
+// Site returns the cluster as an [ncn.Site] with all transports. The journal is [Cluster.Journal].
+func (c *Cluster) Site() *ncn.Site {
+	return &ncn.Site{
+		Inventory: c,
+		Exec:      c.Exec(),
+		Power:     c.Power(),
+		BSS:       c.BSS(),
+		Kube:      c.Kube(),
+		Etcd:      c.Etcd(),
+		CFS:       c.CFS(),
+		IMS:       c,
+		CPS:       c.CPS(),
+		Checks:    c.Goss(),
+		Backups:   c.Backups(),
+		Journal:   c.Journal(),
+		Actor:     "test",
 	}
 }
 
-// Advance runs the timers that are due. Network servers call Advance periodically, so that machines boot without requests.
-func (c *Cluster) Advance() {
+// MachineAtAddress returns the machine that answers at the address of the node name, or nil. This is the node's own machine, unless [Cluster.Misroute] has redirected the name.
+func (c *Cluster) Reached(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	return c.machineAtAddress(name)
 }

@@ -10,39 +10,43 @@
 //	})
 //
 // This package implements the module's interfaces directly: no sockets, so that it works inside testing/synctest, where the
-// half hour of a rebuild takes milliseconds. Its subpackages put the same cluster on the wire: [fakes/fakessh],
+// half hour of a rebuild takes milliseconds. Its subpackages serve the same cluster over the network: [fakes/fakessh],
 // [fakes/fakehttp], [fakes/fakebmc], [fakes/fakekube], [fakes/fakeetcd].
 //
-// Tests arm faults for calls: Fail, Slow, Hang, LoseReply, Ignore, Late, Stale, Crash. A fault that does not fire fails the
-// test. [Cluster.Check] returns the invariants that were broken; [NewCluster] fails the test for each.
+// # Faults
+//
+// A test injects a fault into the calls that a [Match] selects: [Cluster.Fail], [Cluster.Slow], [Cluster.Hang],
+// [Cluster.LoseReply], [Cluster.Ignore], [Cluster.DelayEffect], [Cluster.ServeStale], [Cluster.MisreportPower] and
+// [Cluster.Crash]. [Cluster.OnCall] runs code around each call, and [Cluster.Calls] lists the writes. [Cluster.Check] returns
+// the violated invariants. [NewCluster] fails the test for each violation, and for each fault that no call has triggered.
 //
 // # Invariants
 //
 // The cluster detects violations of these invariants of the module:
 //
-//   - I1, quorum: etcd keeps its quorum. One master is out at a time, counting those that others took out.
-//   - I2, right host: nothing is erased unless two independent identities of the machine are those of the plan.
+//   - I1, quorum: etcd keeps its quorum. At most one master is out of service, regardless of who took it out.
+//   - I2, right host: nothing is erased unless two independent identities of the machine match the plan.
 //   - I3, right disks: the disks to erase are listed by stable ID in the plan, and compared before the first write. A mounted,
 //     held, foreign, unreadable or unknown disk refuses, and so does an OSD whose data are on no other node.
 //   - I4, backup first: where the plan has a backup, nothing is erased before the backup was read back.
 //   - I5, one erase: a second execution of a wipe on the same boot does nothing.
 //   - I6, one driver: a node is driven by one run, and by one process.
-//   - I7, armed is alarmed: a node that would erase itself at its next boot belongs to a run, or a person was told.
+//   - I7, no unattended armed node: a node that would erase itself at its next boot belongs to a run, or an operator was told.
 //   - I8, leave foreign work alone: only cordons, drains and locks of the run itself are undone.
-//   - I9, unknown is a state: a command without an answer is resolved by looking, never by repeating it.
-//   - I10, empty is an error: no selection means all.
+//   - I9, unknown outcomes: after a command without an answer, the state is read; the command is never just repeated.
+//   - I10, explicit selection: an empty selection is an error, and never means all nodes.
 //   - I11, no silent wait: every wait has a deadline, and names its reason.
 //   - I12, resume: a run that was killed and resumed ends like one that was not, with each one-shot effect at most once.
 //   - I13, secrets appear in no log, event, journal, error or argument list.
 //   - I14, audit: every effect has a durable record before and after it.
-//   - I15, may go down: no node loses its power or disks under evictable pods, unless that is forced.
-//   - I16, can return: nothing is erased unless the image exists ([Cluster.AddBootImage]), the BMC has
+//   - I15, drained first: no node loses its power or disks under evictable pods, unless that is forced.
+//   - I16, can boot again: nothing is erased unless the image exists ([Cluster.AddBootImage]), the BMC has
 //     accepted a boot override, and the S3 address and the nodes that a first boot needs are up.
-//   - I17, is back: a run neither uncordons a node nor ends done while the node is down by its action.
-//   - I18, newest files: those of a node that answers are on the node or in a backup, whatever the journal
-//     knows. The recovery model of package sim checks this one.
+//   - I17, back in service: a run neither uncordons a node nor succeeds while a node that it took down is still down.
+//   - I18, newest files: the newest files of a reachable node are on the node or in a backup, even if the journal
+//     is lost. The recovery model of package sim checks this one.
 //
-// [Machine.Connect] replaces a simulated machine by a virtual machine, or by a node of a hardware lab.
+// [Machine.ConnectHardware] replaces a simulated machine by a virtual machine, or by a node of a hardware lab.
 //
 // # Kubernetes
 //
@@ -53,13 +57,13 @@
 // after 10 s, and end within 2 s. Budgets are updated at each change. [Cluster.Kube] is the API. [Cluster.Kubernetes] has the
 // actions of tests and administrators.
 //
-// # What it does not imitate
+// # What is not simulated
 //
 // All machines and services share the clock of the process, or of the synctest bubble. There is one kind of firmware, which
 // boots from the network if requested, and otherwise from its first disks, and never hangs. [Release] lists how the releases of CSM
 // differ. Commands are identified by their names, and simulate the scripts of this module; only fakessh interprets scripts. The
 // wipe is the only process: no service keeps a mount busy, and no container outlives its pod. Checks that need a run's plan
-// work only for runs in [Cluster.Journal], or in the journal of [Cluster.Watch]. If a machine fetches its boot script twice
+// work only for runs in [Cluster.Journal], or in the journal of [Cluster.WatchStores]. If a machine fetches its boot script twice
 // within a second, the second fetch is recorded for the next second, because the real service stores whole seconds. The
 // configuration service (CFS) reports states, and configures only DVS and iSCSI ([Cluster.CFS]). A boot without an installation
 // does not start a new configuration. The projection service (CPS) has only the node, name and state of its pods
@@ -73,7 +77,7 @@
 // cordon if their [Workload] sets it. DaemonSets have a pod on every node. Controllers react at once. Kubelets write no
 // heartbeats, so resource versions change only with relevant updates. Objects other than nodes, pods and budgets never change
 // by themselves, except the leader records of Postgres clusters. The checks do not know a drain's policy: use
-// [Kubernetes.AllowOverride].
+// [Kubernetes.AllowBudgetOverride].
 //
 // The masters' etcd ([Cluster.Etcd]) has members, health and snapshots, but no keys.
 //
@@ -81,9 +85,9 @@
 //
 // [Layout.Compute] diskless nodes run jobs under Slurm, are booted by BOS, and are in groups of HSM: [Cluster.Slurm],
 // [Cluster.BOS] and [Cluster.Groups]. [Cluster.Compute] has the actions of tests and administrators. A job killed by a reboot
-// breaks I8. A job uses a whole node, and there is no queue. Templates of BOS have only groups.
+// violates I8. A job uses a whole node, and there is no queue. Templates of BOS have only groups.
 //
-// # Beside the real things
+// # Differences from real systems
 //
 // Each interface has a conformance suite. The suite runs on this package, on the adapter with a fake server and, in
 // internal/itest, on the adapter with real software. Known differences, and parts that were never compared with a real system:
@@ -109,6 +113,27 @@
 //	CFS, SCSD,     follow API document and source       never seen; of CPS and Vault only documents
 //	HSM, BOS, goss
 //
+// # Source files
+//
+//	cluster.go, clock.go   Layout, Cluster, and its timers
+//	call.go, fault.go      the path of each call: hooks, injected faults, the record
+//	check*.go              the invariants
+//	outage.go, snapshot.go nodes that are out of service; a node's state as text
+//	machine*.go            one node: power, boot, files, services, packages, real hardware
+//	disk*.go               block devices, their layout by role, and the commands that change them
+//	exec*.go               the command runner, and the simulated scripts of this module
+//	kube*.go               the API server, the controllers, and the actions of administrators
+//	etcd.go, ceph*.go      the masters' etcd; the storage nodes' Ceph
+//	csm_*.go               the services and releases of CSM: BSS, CFS, CPS, HSM, goss, images, credentials
+//	compute*.go            compute nodes, BOS and Slurm
+//	backup_store.go        the object store
+//
+// Two models have no ties to the cluster, and are packages of their own: [fakes/membss] and [fakes/memetcd].
+//
+// [fakes/membss]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/membss
+// [fakes/memetcd]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/memetcd
+// [fakes/fakekube]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/fakekube
+// [fakes/fakeetcd]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/fakeetcd
 // [fakes/fakessh]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/fakessh
 // [fakes/fakehttp]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/fakehttp
 // [fakes/fakebmc]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/fakebmc

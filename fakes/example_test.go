@@ -2,18 +2,21 @@ package fakes_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/services"
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// A unit test of a program that rebuilds workers: the BMC of the second loses an answer, and nothing comes of it. When the
-// test ends, a broken invariant or a fault that nobody met fails it.
+// A unit test of a program that rebuilds a worker. One reply of the BMC is lost, and the rebuild still succeeds. At its
+// end, the test fails for each violated invariant, and for each fault that no call has triggered.
 func ExampleNewCluster() {
 	test := func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -41,4 +44,42 @@ func ExampleCluster_Check() {
 		fmt.Println(breach)
 	}
 	// Output: I10 broken: power.set on ncn-w001, which was not selected
+}
+
+// A disruption budget blocks an eviction. The error has the API server's message.
+func ExampleCluster_Kube() {
+	w := fakes.New(fakes.Layout{Workers: 2})
+	w.Kubernetes().AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
+	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1"})
+
+	err := w.Kube().Evict(context.Background(), kube.PodRef{Namespace: "shop", Name: "db-0"}, nil)
+	var blocked *kube.BlockedError
+	if errors.As(err, &blocked) {
+		fmt.Println(blocked)
+	}
+	// Output: cannot evict shop/db-0: Cannot evict pod as it would violate the pod's disruption budget. The disruption budget db needs 1 healthy pods and has 1 currently
+}
+
+// A test sets the configuration status of a node to pending, and the program reads it.
+func ExampleCluster_CFS() {
+	w := fakes.New(fakes.Layout{Workers: 1})
+	xname := w.Machine("ncn-w001").XName()
+	w.SetComponent(xname, services.Component{Status: services.Configuring, Enabled: true, Desired: "management-23.11"})
+	comp, err := w.CFS().Component(context.Background(), xname)
+	fmt.Println(comp.Desired, comp.Status, err)
+	// Output: management-23.11 pending <nil>
+}
+
+func ExampleCluster_CPS() {
+	w := fakes.New(fakes.Layout{Workers: 2})
+	w.SetProjector("ncn-w002", "waiting")
+	all, err := w.CPS().Projectors(context.Background())
+	for _, p := range all {
+		fmt.Println(p.Node, p.State)
+	}
+	fmt.Println(err)
+	// Output:
+	// ncn-w001 running
+	// ncn-w002 waiting
+	// <nil>
 }

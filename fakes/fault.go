@@ -3,35 +3,10 @@ package fakes
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-)
-
-// Op is the operation of a call to the cluster, for faults and records.
-type Op string
-
-// The basic operations. The first group reads, and the second group writes. Each service declares its further operations.
-const (
-	InventoryRead Op = "inventory.read"
-	OutRead       Op = "out.read"
-	PowerState    Op = "power.state"
-	PowerBoot     Op = "power.boot"
-	PowerUUID     Op = "power.uuid"
-	BSSGet        Op = "bss.get"
-	BSSHistory    Op = "bss.history"
-	StoreGet      Op = "store.get"
-	StoreList     Op = "store.list"
-
-	PowerSet     Op = "power.set"
-	PowerSetBoot Op = "power.set-boot"
-	BSSPatch     Op = "bss.patch"
-	BSSPut       Op = "bss.put"
-	StorePut     Op = "store.put"
-	StoreDelete  Op = "store.delete"
-	Exec         Op = "exec" // any command on a node; [Op.Command] selects one
-	KeepHostKeys Op = "hostkeys.keep"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 // Match selects the calls that a fault affects. An empty Host or Name matches all calls. Build a Match with [Op.On] or [Op.Command]: PowerSet.On("ncn-w001").After(1).Times(2).
@@ -122,112 +97,6 @@ func (c *Cluster) Unfired() []string {
 	return names
 }
 
-// Call is a call to the cluster, for hooks and records.
-type Call struct {
-	Op     Op
-	Host   string
-	Name   string              // of the command, for Exec
-	By     lifecycle.Execution // the run and step that made the call, if known
-	Detail string              // depends on Op: a power action, an object's key, boot parameters
-	Time   time.Time
-	Writes bool
-
-	ctx   context.Context
-	fault fault
-}
-
-// callHooks has the functions set by [Cluster.OnCall].
-type callHooks struct {
-	mu     sync.Mutex
-	before func(Call) error
-	after  func(Call) error
-}
-
-// OnCall sets functions that are called before and after each call to the cluster, without a lock held. Tests use them to kill
-// or pause a controller. An error of before becomes the call's error, without effect. An error of after becomes the call's
-// error, after the effect. Either function may be nil.
-func (c *Cluster) OnCall(before, after func(Call) error) {
-	c.hooks.mu.Lock()
-	defer c.hooks.mu.Unlock()
-	c.hooks.before, c.hooks.after = before, after
-}
-
-func (c *Cluster) currentHooks() (before, after func(Call) error) {
-	c.hooks.mu.Lock()
-	defer c.hooks.mu.Unlock()
-	return c.hooks.before, c.hooks.after
-}
-
-// runCall executes a call to the cluster, with hooks and faults. runCall holds the lock during the effect, and records the call. The effect may set the call's Detail.
-func (c *Cluster) runCall(ctx context.Context, call Call, effect func(*Call) error) error {
-	call.By, _ = lifecycle.ExecutionFrom(ctx)
-	return c.runWithFaults(ctx, call, func(call *Call) error { return c.applyCall(call, effect) })
-}
-
-// runWithFaults calls apply, with hooks and faults.
-func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call) error) error {
-	if err := ctx.Err(); err != nil {
-		return lifecycle.Wrap(err, string(call.Op), call.Host)
-	}
-	call.ctx = ctx
-	before, after := c.currentHooks()
-	if before != nil {
-		if err := before(call); err != nil {
-			return err
-		}
-	}
-	call.fault = c.takeMatchingFault(call)
-	if err := call.fault.waitForDelay(ctx, call); err != nil {
-		return err
-	}
-	if call.fault.kind != "" {
-		return lifecycle.Errorf(call.fault.kind, string(call.Op), call.Host, "injected fault")
-	}
-
-	err := apply(&call)
-
-	if after != nil {
-		if err := after(call); err != nil {
-			return err
-		}
-	}
-	if err == nil && call.fault.loseReply {
-		return lifecycle.Errorf(lifecycle.Unknown, string(call.Op), call.Host, "the connection ended before the answer came (injected fault)")
-	}
-	return err
-}
-
-func (c *Cluster) applyCall(call *Call, effect func(*Call) error) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.runDueTimers()
-	call.Time = c.now()
-	if call.Writes {
-		c.checkWriteCall(*call)
-	}
-	switch {
-	case call.fault.ignore:
-		return nil
-	case call.fault.late > 0:
-		later := *call
-		c.scheduleAfter(call.fault.late, func() { _ = c.runAndRecord(&later, effect) })
-		return nil
-	}
-	err := c.runAndRecord(call, effect)
-	if m := c.machines[call.Host]; m != nil && call.fault.crash {
-		m.losePower()
-	}
-	return err
-}
-
-func (c *Cluster) runAndRecord(call *Call, effect func(*Call) error) error {
-	err := effect(call)
-	if err == nil && call.Writes {
-		c.writeCalls = append(c.writeCalls, *call)
-	}
-	return err
-}
-
 // takeMatchingFault returns the injected fault for the call, or the zero fault.
 func (c *Cluster) takeMatchingFault(call Call) fault {
 	c.mu.Lock()
@@ -266,4 +135,20 @@ func (f fault) waitForDelay(ctx context.Context, call Call) error {
 		}
 		return lifecycle.Errorf(kind, string(call.Op), call.Host, "no answer (injected fault): %w", ctx.Err())
 	}
+}
+
+// MisreportPower makes matching reads of the power state return the opposite state. m.Op must be [PowerState].
+func (c *Cluster) Lie(m Match) { c.addFault(&fault{Match: m, lie: true}) }
+
+// falsePowerState returns the wrong power state. If a run waits for this state, the checks accept the answer as an observation, because
+// the run cannot detect the lie.
+func (m *Machine) falsePowerState() power.State {
+	told := power.On
+	if m.power == power.On {
+		told = power.Off
+	}
+	if m.pendingPower == told {
+		m.pendingPower = ""
+	}
+	return told
 }

@@ -192,7 +192,7 @@ func (k *kubeState) setObject(it *kubeItem, change func(*kubeRecord)) {
 	k.storeRecord(it, &rec)
 }
 
-// listRecords returns the matching records, sorted. If stale is set, list returns the state before the last change of the kind.
+// listRecords returns the matching records, sorted. If stale is set, listRecords returns the state before the last change of the kind.
 func (k *kubeState) listRecords(t *kubeTable, namespace, name string, stale bool) ([]*kubeRecord, int64) {
 	if t == k.endpoints {
 		k.renewLeaderRecords()

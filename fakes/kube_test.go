@@ -221,7 +221,7 @@ func TestKubeNodeThatJoinsAnew(t *testing.T) {
 	})
 }
 
-// With any number of workers, one after the other can be emptied, and all is well again afterwards.
+// With any number of workers, each can be drained in turn, and all pods are ready again afterwards.
 func TestKubeContentCanBeDrained(t *testing.T) {
 	for _, workers := range []int{1, 2, 3, 20} {
 		t.Run(fmt.Sprint(workers), func(t *testing.T) {
@@ -654,7 +654,7 @@ func TestKubeSetObject(t *testing.T) {
 	})
 }
 
-// Two clusters in which the same happens are equal, UIDs and versions included, though evictions go side by side.
+// The same calls give equal clusters, including UIDs and versions, even with concurrent evictions.
 func TestKubeIsDeterministic(t *testing.T) {
 	run := func() (text string) {
 		synctest.Test(t, func(t *testing.T) {
@@ -693,7 +693,7 @@ func FuzzKubeSelector(f *testing.F) {
 	})
 }
 
-// Every change of an object has a version of its own, also the renewals of a Postgres leader, and a watch tells it.
+// Every change of an object, also the renewal of a Postgres leader, has its own version and a watch event.
 func TestKubeVersionsMoveWithTheContent(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		query := fakes.KubeQuery{Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"}

@@ -23,13 +23,13 @@
 // Each [Kind] is a fault that can be injected. The simulator checks the invariants of [fakes.Cluster.Check], and two more: all
 // runs end after the last fault (I11), and faults that only stop controllers do not change the end of a run (I12).
 //
-// # What makes a run repeat
+// # Repeatable runs
 //
 // In Go, the order of goroutines, of simultaneous timers and of maps is random. The simulator controls the order of the calls.
 // Between two calls, the program must not depend on randomness. The simulator replaces the random pauses of bss.Update by their
 // maximum.
 //
-// # What it does not imitate
+// # What is not simulated
 //
 // A controller is never stopped between its last read of the journal and a command to a target that cannot store a marker. No
 // program can close this gap, and the design accepts it (I6). Writes to the boot script service are delayed only by

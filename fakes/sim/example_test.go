@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A test of one's own program: it rebuilds a node, and takes up what a controller before it left open.
+// A test of a program that rebuilds a node, and resumes the runs that an earlier controller has left open.
 func ExampleCheck() {
 	_ = func(t *testing.T) {
 		for seed := range uint64(200) {

@@ -12,8 +12,8 @@ func TestMain(m *testing.M) {
 	debug.SetGCPercent(800) // the runs are short, and nothing of them stays
 	if flag.Parse(); testing.Short() {
 		for name, n := range map[string]int{"sim.seeds": 60, "sim.fleets": 6, "sim.upgrades": 2, "sim.replays": 10, "sim.recoveries": 4} {
-			if !flagSet(name) {
-				_ = flag.Lookup(name).Value.Set(strconv.Itoa(n)) // unlike flag.Set, this leaves flagSet false
+			if !isFlagSet(name) {
+				_ = flag.Lookup(name).Value.Set(strconv.Itoa(n)) // unlike flag.Set, this leaves isFlagSet false
 			}
 		}
 	}

@@ -129,7 +129,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// buildResult returns the Result. Call result at the end of the simulation.
+// buildResult returns the Result. Call buildResult at the end of the simulation.
 func (s *simulator) buildResult() Result {
 	r := Result{
 		Config: s.original, Hash: s.hash.Sum64(), Trace: s.trace, Steps: s.step, Elapsed: s.elapsed,

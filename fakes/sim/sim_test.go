@@ -225,7 +225,7 @@ func TestUpgrades(t *testing.T) {
 	runSeeds(t, list, 0, upgradeScenario)
 }
 
-// runSeeds runs the seeds. The first of them, older ones, failed before there were newer kinds of faults, and get none.
+// runSeeds runs the seeds. The first older seeds of the list predate the extra kinds of faults, and get none of those.
 func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.Config) {
 	var sum seedStats
 	start := time.Now()
@@ -253,7 +253,7 @@ func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.
 	t.Logf("%s; %v", &sum, time.Since(start).Round(time.Millisecond))
 }
 
-// seedStats counts what many runs had.
+// seedStats sums up the results of many runs.
 type seedStats struct {
 	mu     sync.Mutex
 	runs   int

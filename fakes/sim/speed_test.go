@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// How many whole rebuilds of one node are simulated in a second on one processor; the figure is told, not judged.
+// TestSpeed prints how many rebuilds of one node are simulated per second on one processor. It sets no limit.
 func TestSpeed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("only measures speed")

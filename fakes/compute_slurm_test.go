@@ -36,7 +36,7 @@ func normalizeScontrolLine(line string) string {
 		value("BootTime") == "None", strings.Join(names, " "))
 }
 
-// TestScontrolAsRecorded has the fake answer what the real scontrol was asked.
+// The fake gives the same answers as a recording of the real scontrol.
 func TestScontrolAsRecorded(t *testing.T) {
 	text, err := os.ReadFile("testdata/scontrol-22.05.8.txt")
 	require.NoError(t, err)

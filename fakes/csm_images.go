@@ -2,17 +2,13 @@ package fakes
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 	"path"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
-	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 )
 
 // IMSRead is a request for the record of an image.
@@ -119,65 +115,4 @@ func (m *Machine) httpStatus(url string) int {
 		return http.StatusOK
 	}
 	return http.StatusNotFound
-}
-
-// canLoadImage reports whether the machine gets the files of its next network boot.
-func (m *Machine) canLoadImage() bool {
-	d, _ := m.c.bss.BootData(m.node.XName)
-	params := d.CommandLine()
-	onDisk := cmdline.NoWipe(params) == "1" && m.hasSystem() && cmdline.Value(params, "rd.live.overlay.reset") != "1"
-	return m.c.servesS3(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(cmdline.Value(params, "metal.server")))
-}
-
-// findDownBootSource returns a node that is down, and from which the machine's first boot copies files
-// (node-images, kubernetes-cloudinit.sh). A real node waits only 10 minutes for ncn-s001.
-func (m *Machine) findDownBootSource() *Machine {
-	global, _ := m.c.bss.BootData(bss.Global)
-	first, _ := global.CloudInit.MetaData["first-master-hostname"].(string)
-	for _, name := range []string{first, "ncn-s001"} {
-		if source := m.c.machines[name]; m.node.Role != lifecycle.Storage && source != nil && source != m && !source.up {
-			return source
-		}
-	}
-	return nil
-}
-
-// retryUntil calls then as soon as ready holds, unless this boot ends before.
-func (m *Machine) retryUntil(ready func() bool, then func()) {
-	if ready() {
-		then()
-		return
-	}
-	boot := m.boots
-	m.c.scheduleAfter(m.c.scaleByPace(30*time.Second), func() {
-		if boot == m.boots {
-			m.retryUntil(ready, then)
-		}
-	})
-}
-
-// checkCanBootAgain checks I16 at the first write of a wipe.
-func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
-	name := m.node.Name
-	params, _ := c.bss.CommandLine(m.node.XName)
-	image := cmdline.Value(params, "metal.server")
-	var args struct {
-		Image *bss.Image `json:"image"`
-	}
-	if json.Unmarshal(plan.Args, &args) == nil && args.Image != nil {
-		image = args.Image.Server("")
-	}
-	if !c.hasBootImage(image) {
-		c.addViolation("I16", "%s is erased, and its image %s does not exist", name, image)
-	}
-	if !c.servesS3(m) {
-		c.addViolation("I16", "%s is erased, and no other node serves the S3 address", name)
-	}
-	// A source that has just failed may have been up at the last check.
-	if source := m.findDownBootSource(); source != nil && c.now().Sub(source.downSince) > time.Minute {
-		c.addViolation("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
-	}
-	if !slices.ContainsFunc(c.writeCalls, func(call Call) bool { return call.Op == PowerSetBoot && call.Host == name }) {
-		c.addViolation("I16", "%s is erased, and its BMC has never accepted a boot override", name)
-	}
 }

@@ -54,7 +54,7 @@ func TestFindsSilentWait(t *testing.T) {
 	require.Contains(t, r.Story(), "the cows to come home: none is in sight")
 }
 
-// A panic is a breach with a seed, and does not take the test down.
+// A panic is reported as a violation with its seed, and does not abort the test.
 func TestFindsPanic(t *testing.T) {
 	r := sim.Run(t, sim.Config{
 		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1},
@@ -65,7 +65,7 @@ func TestFindsPanic(t *testing.T) {
 	require.True(t, r.Broken("panic"), "%v", r.Breaches)
 }
 
-// A step that is not safe to repeat says that it is, and is found: it arms a node and does not answer for it.
+// A step that leaves a node armed after an error is found, and Shrink reduces the faults to the one that matters.
 func TestShrink(t *testing.T) {
 	cfg := sim.Config{
 		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 3}, MaxFaults: 8, Horizon: 30,
@@ -108,7 +108,7 @@ func clusterFromContext(ctx context.Context) *fakes.Cluster {
 	return ctx.Value(clusterKey{}).(*fakes.Cluster)
 }
 
-// A controller that is killed at any call reaches nothing any more, and another one ends what it began.
+// A killed controller makes no further calls.
 func TestKilledReachNothing(t *testing.T) {
 	kills := 0
 	runs := 50 / scale
@@ -133,7 +133,7 @@ func TestKilledReachNothing(t *testing.T) {
 	require.Positive(t, kills)
 }
 
-// A Work that gives up is told of.
+// The error of a Work is in the result.
 func TestGivenUp(t *testing.T) {
 	r := sim.Run(t, sim.Config{Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1}, Work: func(ctx context.Context, p *sim.Process) error {
 		return errors.New("not today")

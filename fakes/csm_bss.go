@@ -3,6 +3,7 @@ package fakes
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -104,3 +105,23 @@ func (c *Cluster) nodeNameOrXName(xname string) string {
 
 // bssWriteDelay is the time between reading an entry and storing the changed one. Other writes can happen in between.
 const bssWriteDelay = 2 * time.Millisecond
+
+// seedGlobalBootData writes the global BSS data of an installation: the first master, and the masters' addresses.
+func (c *Cluster) seedGlobalBootData(nodes []lifecycle.Node) {
+	var records []any
+	first := ""
+	for i, n := range nodes {
+		if n.Role == lifecycle.Master {
+			records = append(records, map[string]any{"aliases": []any{n.Name + ".nmn", n.Name}, "ip": fmt.Sprintf("10.252.1.%d", 4+i)})
+			if first == "" {
+				first = n.Name
+			}
+		}
+	}
+	if len(nodes) == 0 {
+		return
+	}
+	c.bss.Seed(bss.Global, membss.BootParams{Params: "metal.no-wipe=1", CloudInit: membss.CloudInit{
+		MetaData: map[string]any{"first-master-hostname": first, "host_records": records, "wipe-ceph-osds": "no"},
+	}})
+}

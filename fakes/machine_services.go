@@ -173,3 +173,36 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 	}
 	return nil
 }
+
+// SetService enables and starts a service, or stops and disables it. SetService does not end processes.
+func (m *Machine) SetService(unit string, on bool) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.setService(unit, on)
+}
+
+func (m *Machine) setService(unit string, on bool) {
+	if m.disabled == nil {
+		m.disabled = map[string]bool{}
+	}
+	m.disabled[unit] = !on
+	m.hasPods = m.hasPods || on && unit == "kubelet.service"
+	if unit == cephTarget {
+		_, err := m.statFile(cephConfig) // Ceph does not start without its files
+		m.c.setCephRunning(m.node.Name, on && err == nil)
+	}
+	switch {
+	case unit != etcdUnit || m.node.Role != lifecycle.Master:
+	case on:
+		m.startEtcd()
+	default:
+		_ = m.c.etcd.Stop(m.node.Name)
+	}
+}
+
+// ServiceEnabled reports whether a service runs, and starts at each boot.
+func (m *Machine) ServiceEnabled(unit string) bool {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return !m.disabled[unit]
+}

@@ -15,7 +15,7 @@ const Alias Kind = "alias"
 
 const aliasSuffix = "-nmn"
 
-// aliasInventory is the inventory for a process. Like SLS, aliases has a second name for each node: ncn-w001-nmn.
+// aliasInventory is the inventory for a process. Like SLS, it has a second name for each node: ncn-w001-nmn.
 type aliasInventory struct{ lifecycle.Inventory }
 
 func (a aliasInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {

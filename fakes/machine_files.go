@@ -6,58 +6,191 @@ import (
 	"io/fs"
 	"path"
 	"slices"
+	"sort"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
 
-// MachineAtAddress returns the machine that answers at the address of the node name, or nil. This is the node's own machine, unless [Cluster.Misroute] has redirected the name.
-func (c *Cluster) Reached(name string) *Machine {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.machineAtAddress(name)
+// File is a file, directory or symbolic link of a machine.
+type File struct {
+	Mode     fs.FileMode // with fs.ModeDir or fs.ModeSymlink
+	Data     []byte
+	Link     string // of a symbolic link
+	UID, GID int
+	ModTime  time.Time
 }
 
-// NextPID returns the process ID for a new process.
-func (m *Machine) NextPID() int {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.pid++
-	return m.pid
-}
-
-// SetService enables and starts a service, or stops and disables it. SetService does not end processes.
-func (m *Machine) SetService(unit string, on bool) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.setService(unit, on)
-}
-
-func (m *Machine) setService(unit string, on bool) {
-	if m.disabled == nil {
-		m.disabled = map[string]bool{}
-	}
-	m.disabled[unit] = !on
-	m.hasPods = m.hasPods || on && unit == "kubelet.service"
-	if unit == cephTarget {
-		_, err := m.statFile(cephConfig) // Ceph does not start without its files
-		m.c.setCephRunning(m.node.Name, on && err == nil)
-	}
-	switch {
-	case unit != etcdUnit || m.node.Role != lifecycle.Master:
-	case on:
-		m.startEtcd()
-	default:
-		_ = m.c.etcd.Stop(m.node.Name)
+func (m *Machine) mkdirAll(name string, mode fs.FileMode) {
+	for d := name; d != "/" && d != "."; d = path.Dir(d) {
+		if _, ok := m.files[d]; !ok {
+			m.files[d] = &File{Mode: fs.ModeDir | mode.Perm() | mode&fs.ModeSticky, ModTime: m.c.now()}
+		}
 	}
 }
 
-// ServiceEnabled reports whether a service runs, and starts at each boot.
-func (m *Machine) ServiceEnabled(unit string) bool {
+func (m *Machine) putFile(name, data string, mode fs.FileMode) {
+	m.mkdirAll(path.Dir(name), 0o755)
+	m.files[name] = &File{Mode: mode, Data: []byte(data), ModTime: m.c.now()}
+}
+
+// ReadFile returns the content of a file, also in /proc and /sys. Symbolic links are followed.
+func (m *Machine) ReadFile(name string) ([]byte, error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return !m.disabled[unit]
+	return m.readFile(name)
+}
+
+func (m *Machine) readFile(name string) ([]byte, error) {
+	switch name {
+	case "/proc/cmdline":
+		return []byte(m.cmdline + "\n"), nil
+	case "/proc/sys/kernel/random/boot_id":
+		return []byte(m.bootID + "\n"), nil
+	case "/sys/class/dmi/id/product_uuid":
+		return []byte(m.uuid + "\n"), nil
+	case "/proc/mounts":
+		return m.formatMounts(), nil
+	}
+	if disk, ok := strings.CutSuffix(name, "/device/transport"); ok { // below /sys/class/block
+		if d := m.findDevice("/dev/" + path.Base(disk)); d != nil && d.Transport != "" {
+			return []byte(d.Transport + "\n"), nil
+		}
+	}
+	f, err := m.statFile(name)
+	if err != nil {
+		return nil, err
+	}
+	if f.Mode.IsDir() {
+		return nil, &fs.PathError{Op: "read", Path: name, Err: fmt.Errorf("is a directory")}
+	}
+	return slices.Clone(f.Data), nil
+}
+
+// Stat returns a copy of the file, following symbolic links; Lstat does not follow the last.
+func (m *Machine) Stat(name string) (File, error) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	switch name {
+	case "/proc/cmdline", "/proc/sys/kernel/random/boot_id", "/sys/class/dmi/id/product_uuid":
+		return File{Mode: 0o444}, nil
+	case "/":
+		return File{Mode: fs.ModeDir | 0o755}, nil
+	}
+	if m.findDevice(name) != nil {
+		return File{Mode: fs.ModeDevice | 0o660}, nil
+	}
+	if m.isGossSuiteFile(name) {
+		return File{Mode: 0o644}, nil
+	}
+	f, err := m.statFile(name)
+	if err != nil {
+		return File{}, err
+	}
+	return *f, nil
+}
+
+// Lstat is [Machine.Stat] without following a symbolic link at the end of the path.
+func (m *Machine) Lstat(name string) (File, error) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	f, ok := m.files[path.Clean(name)]
+	if !ok {
+		return File{}, &fs.PathError{Op: "lstat", Path: name, Err: fs.ErrNotExist}
+	}
+	return *f, nil
+}
+
+func (m *Machine) statFile(name string) (*File, error) {
+	name = path.Clean(name)
+	for range 8 {
+		f, ok := m.files[name]
+		if !ok {
+			break
+		}
+		if f.Mode&fs.ModeSymlink == 0 {
+			return f, nil
+		}
+		if path.IsAbs(f.Link) {
+			name = path.Clean(f.Link)
+		} else {
+			name = path.Join(path.Dir(name), f.Link)
+		}
+	}
+	return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
+}
+
+// WriteFile creates or replaces a file whose directory exists.
+func (m *Machine) WriteFile(name string, f File) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	name = path.Clean(name)
+	if dir, err := m.statFile(path.Dir(name)); path.Dir(name) != "/" && (err != nil || !dir.Mode.IsDir()) {
+		return &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
+	}
+	f.Data = slices.Clone(f.Data)
+	f.ModTime = m.c.now()
+	m.files[name] = &f
+	return nil
+}
+
+// Mkdir creates a directory, like mkdir(2). The parent must exist, and name must not.
+func (m *Machine) Mkdir(name string, mode fs.FileMode) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.makeDir(name, mode)
+}
+
+func (m *Machine) makeDir(name string, mode fs.FileMode) error {
+	name = path.Clean(name)
+	if _, ok := m.files[name]; ok {
+		return &fs.PathError{Op: "mkdir", Path: name, Err: fs.ErrExist}
+	}
+	if _, ok := m.files[path.Dir(name)]; !ok && path.Dir(name) != "/" {
+		return &fs.PathError{Op: "mkdir", Path: name, Err: fs.ErrNotExist}
+	}
+	m.files[name] = &File{Mode: fs.ModeDir | mode.Perm(), ModTime: m.c.now()}
+	return nil
+}
+
+// Remove removes a file or an empty directory.
+func (m *Machine) Remove(name string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	name = path.Clean(name)
+	if _, ok := m.files[name]; !ok {
+		return &fs.PathError{Op: "remove", Path: name, Err: fs.ErrNotExist}
+	}
+	for other := range m.files {
+		if other != name && isUnder(name, other) {
+			return &fs.PathError{Op: "remove", Path: name, Err: fmt.Errorf("directory not empty")}
+		}
+	}
+	delete(m.files, name)
+	if name == etcdData && m.node.Role == lifecycle.Master {
+		_ = m.c.etcd.Erase(m.node.Name)
+	}
+	return nil
+}
+
+// Files returns the paths at and under dir, sorted.
+func (m *Machine) Files(dir string) []string {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.filesUnder(dir)
+}
+
+func (m *Machine) filesUnder(dir string) []string {
+	var names []string
+	for name := range m.files {
+		if isUnder(dir, name) {
+			names = append(names, name)
+		}
+	}
+	sort.Strings(names)
+	return names
 }
 
 // formatMounts returns the lines of /proc/mounts for disks.
@@ -207,4 +340,8 @@ func (m *Machine) findChanged(dir string, after time.Time) []string {
 		f := m.files[name]
 		return f.Mode.IsDir() || !f.ModTime.After(after) && !m.changed[f].After(after)
 	})
+}
+
+func isUnder(dir, file string) bool {
+	return file == dir || strings.HasPrefix(file, strings.TrimSuffix(path.Clean(dir), "/")+"/")
 }

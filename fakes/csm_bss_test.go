@@ -105,7 +105,7 @@ func TestImages(t *testing.T) {
 	_, err := s.Put(ctx, membss.BootParams{Hosts: []string{worker}, Params: "a=b metal.no-wipe=1", Kernel: kernel, Initrd: initrd})
 	require.NoError(t, err)
 
-	// A PATCH that finds no host writes the parameters of everybody who boots the kernel.
+	// A PATCH that finds no host sets the parameters of all hosts that boot the kernel.
 	require.NoError(t, s.Patch(ctx, membss.BootParams{MACs: []string{"00:00:00:00:00:01"}, Kernel: kernel, Params: "oops=1"}, nil))
 	require.Equal(t, "a=b metal.no-wipe=1", findEntry(t, s, worker).Params, "what a host shows are its own parameters")
 	var line string
@@ -163,7 +163,7 @@ func TestPatchRules(t *testing.T) {
 	require.Equal(t, "a=b", findEntry(t, s, "x").Params, "all are read before the first is stored")
 }
 
-// TestReferralToken: PUT changes it, PATCH keeps it; it is what BOS sessions notice.
+// PUT changes the referral token, and PATCH keeps it. BOS sessions use the token to notice changes.
 func TestReferralToken(t *testing.T) {
 	_, s := newBootStoreCluster(t)
 	ctx := t.Context()
@@ -180,7 +180,7 @@ func TestReferralToken(t *testing.T) {
 	require.Equal(t, second, token())
 }
 
-// TestConcurrentPatchesAreLost: as on the real service, every writer is told that all is well.
+// As on the real service, concurrent patches overwrite each other, and every writer gets a success.
 func TestConcurrentPatchesAreLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		api := fakes.New(fakes.Layout{}).BSS()
@@ -203,7 +203,7 @@ func TestConcurrentPatchesAreLost(t *testing.T) {
 	})
 }
 
-// TestLostUpdate: two writers who read before either stores lose one of the changes, and both are told that all is well.
+// If two writers read before either stores, one change is lost, and both get a success.
 func TestLostUpdate(t *testing.T) {
 	_, s := newBootStoreCluster(t)
 	ctx := t.Context()
@@ -219,7 +219,7 @@ func TestLostUpdate(t *testing.T) {
 	require.Contains(t, got, "slow")
 	require.NotContains(t, got, "quick")
 
-	// A change that changes nothing is not stored, and so loses nobody's.
+	// A patch without effect is not stored, and so overwrites no other change.
 	same := membss.BootParams{Hosts: []string{worker}, Params: findEntry(t, s, worker).Params}
 	require.NoError(t, s.Patch(ctx, same, func() { inner = s.Patch(ctx, change("quick"), nil) }))
 	require.NoError(t, inner)

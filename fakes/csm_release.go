@@ -1,14 +1,8 @@
 package fakes
 
 import (
-	"encoding/json"
-	"maps"
-	"slices"
-	"strings"
-
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
-	"github.com/ncnkit/lifecycle/kube"
 )
 
 // Release is the release of CSM that a cluster plays. The sources are repositories of
@@ -78,32 +72,4 @@ func (c *Cluster) LockManagementNodes() {
 		c.LockBMC(m.Name(), "installer", "management node")
 		c.LockBMC(m.XName(), "installer", "management node")
 	}
-}
-
-// addHooks adds some of the Hook objects of CSM's own workflow for workers.
-func (k *kubeState) addHooks() {
-	hooks := map[string]string{
-		"move-critical-singleton-pods": "before-all", "ensure-pg-pods-are-healthy": "before-each",
-		"wait-for-cfs-after-rebuild": "after-each", "cos-prechecks-for-worker-reboots": "before-each",
-	}
-	if k.c.Release() == CSM14 {
-		delete(hooks, "cos-prechecks-for-worker-reboots")
-		hooks["check-dvs-services"] = "before-each"
-	}
-	for _, name := range slices.Sorted(maps.Keys(hooks)) {
-		meta := kube.Meta{Namespace: "argo", Name: name, Labels: map[string]string{hooks[name]: "true"}}
-		k.addObject(k.findTable("cray-nls.hpe.com", "hooks"), meta, map[string]json.RawMessage{
-			"spec": json.RawMessage(`{"scriptContent":"true","templateRefName":"ssh-template"}`),
-		})
-	}
-}
-
-// replaceEtcdMember simulates the first boot of an erased master since CSM 1.5, which removes the
-// member with its address, and adds itself.
-func (m *Machine) replaceEtcdMember() {
-	if m.c.Release() < CSM16 || m.node.Role != lifecycle.Master ||
-		!strings.Contains(m.image, "/boot-images/") || !strings.Contains(m.cmdline, "metal.no-wipe=0") {
-		return
-	}
-	m.c.etcd.ReplaceMember(m.node.Name)
 }

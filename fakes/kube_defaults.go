@@ -3,6 +3,8 @@ package fakes
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -99,4 +101,22 @@ func (k *kubeState) addServices(n int) {
 
 	k.addObject(k.findTable("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"}, map[string]json.RawMessage{"data": json.RawMessage(
 		`{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\nregistry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`)})
+}
+
+// addHooks adds some of the Hook objects of CSM's own workflow for workers.
+func (k *kubeState) addHooks() {
+	hooks := map[string]string{
+		"move-critical-singleton-pods": "before-all", "ensure-pg-pods-are-healthy": "before-each",
+		"wait-for-cfs-after-rebuild": "after-each", "cos-prechecks-for-worker-reboots": "before-each",
+	}
+	if k.c.Release() == CSM14 {
+		delete(hooks, "cos-prechecks-for-worker-reboots")
+		hooks["check-dvs-services"] = "before-each"
+	}
+	for _, name := range slices.Sorted(maps.Keys(hooks)) {
+		meta := kube.Meta{Namespace: "argo", Name: name, Labels: map[string]string{hooks[name]: "true"}}
+		k.addObject(k.findTable("cray-nls.hpe.com", "hooks"), meta, map[string]json.RawMessage{
+			"spec": json.RawMessage(`{"scriptContent":"true","templateRefName":"ssh-template"}`),
+		})
+	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Another cluster is the hardware of one node: a reboot reaches it, and the checks see what is done to it.
+// A second cluster stands in for the real hardware of one node. A reboot reaches it, and the checks apply.
 func TestRebootOfConnectedHardware(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const name = "ncn-w001"

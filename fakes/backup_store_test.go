@@ -1,0 +1,13 @@
+package fakes_test
+
+import (
+	"testing"
+
+	"github.com/ncnkit/lifecycle/backup/backuptest"
+	"github.com/ncnkit/lifecycle/fakes"
+)
+
+func TestBackupsConform(t *testing.T) {
+	w := fakes.New(fakes.Layout{})
+	backuptest.Run(t.Context(), t, w.Backups(), backuptest.Config{})
+}

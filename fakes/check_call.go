@@ -1,0 +1,102 @@
+package fakes
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// checkWriteCall checks a call before it changes something.
+func (c *Cluster) checkWriteCall(call Call) {
+	m := c.machines[call.Host]
+	if call.Op == Exec && slices.Contains([]string{pullImageCommand, scontrolUpdate, "ncn.promote", "ncn.spire-join", "ncn.ceph-noout", "ncn.ceph-osd", "ncn.ceph-return", "ncn.csm-script", "ncn.ceph-monitoring"}, call.Name) || call.By.Step == "preload-images" {
+		m = nil // these commands run on, or change, other nodes than the run's
+	}
+	isSitesOwn := strings.HasPrefix(call.Name, "site.") && call.By.Run != "" && call.By.Target != call.Host
+	if isSitesOwn || call.Name == "ncn.ceph-archive" || call.Name == "ncn.docs" && call.By.Step == "first-master" {
+		m = nil // these commands do not run on the run's node either
+	}
+	if m != nil {
+		m.recordRestartCommand(call)
+	}
+	if m != nil && call.Op == PowerSet {
+		c.checkPowerCommand(m, call)
+	}
+	if m != nil && c.confined && !slices.Contains(c.confinedTo, call.Host) {
+		c.addViolation("I10", "%s on %s, which was not selected", strings.TrimSpace(string(call.Op)+" "+call.Name), call.Host)
+	}
+	if m != nil && (call.Op == BSSPatch || call.Op == BSSPut) && call.Detail != "" && cmdline.Value(call.Detail, "metal.no-wipe") == "" {
+		c.addViolation("I7", "the boot parameters of %s were written without metal.no-wipe, which arms it", call.Host)
+	}
+	if call.By.Run == "" {
+		return
+	}
+	if _, seen := c.generationAtStart[call.By.Run]; m != nil && !seen {
+		c.generationAtStart[call.By.Run] = m.generation
+	}
+	if m != nil && call.By.Target != call.Host {
+		c.addViolation("I2", "a step of the run for %s acts on %s: %s %s", call.By.Target, call.Host, call.Op, call.Name)
+	}
+	if call.Name == "ncn.wipe-start" {
+		return // the machine itself refuses an old driver and a second wipe; checkDiskErase checks the disks
+	}
+	records, err := c.watchedJournal.Records(context.Background(), call.By.Run)
+	if err != nil || len(records) == 0 {
+		return
+	}
+	if last := records[len(records)-1]; last.Epoch > call.By.Epoch {
+		c.addViolation("I6", "a driver of epoch %d acts on %s (%s %s) after epoch %d has taken over", call.By.Epoch, call.Host, call.Op, call.Name, last.Epoch)
+	}
+	begun := false
+	for _, r := range records {
+		if r.Step == call.By.Step {
+			begun = r.Type == lifecycle.RecordIntent
+		}
+	}
+	if m != nil && m.pendingPower != "" && m.pendingPowerBy.Run == call.By.Run {
+		c.checkPowerStateVerified(m, records)
+	}
+	if !begun {
+		c.addViolation("I14", "%s %s on %s in step %s, which has no open intent in the journal", call.Op, call.Name, call.Host, call.By.Step)
+	}
+}
+
+// checkPowerStateVerified reports a violation if a power command's step was recorded as done before the new power state was read.
+func (c *Cluster) checkPowerStateVerified(m *Machine, records []lifecycle.Record) {
+	for _, r := range records {
+		if r.Step == m.pendingPowerBy.Step && r.Epoch == m.pendingPowerBy.Epoch && r.Outcome == lifecycle.OutcomeDone {
+			c.addViolation("I9", "step %s of the run for %s was recorded as done without verifying that the node turned %s", r.Step, m.node.Name, m.pendingPower)
+		}
+	}
+}
+
+func (c *Cluster) checkPowerCommand(m *Machine, call Call) {
+	if call.Detail != string(power.ActionOn) && m.power == power.On && call.By.Run != "" {
+		c.checkMasterMayStop(m, "is turned off")
+		c.checkNoEvictablePods(m, call.By.Run, "is turned off")
+	}
+	switch call.Detail {
+	case "on", "off":
+		m.pendingPower, m.pendingPowerBy = power.State(call.Detail), call.By
+		return
+	}
+	if m.powerReplyLost {
+		c.addViolation("I9", "%s was sent again to %s after a lost reply, without reading the power state first", call.Detail, m.node.Name)
+	}
+	m.powerReplyLost = call.fault.loseReply
+}
+
+// notePowerStateRead records that a client has read the power state of a machine.
+func (c *Cluster) notePowerStateRead(m *Machine) {
+	m.powerReplyLost = false
+	if m.pendingPower == "" || m.power != m.pendingPower {
+		return
+	}
+	records, _ := c.watchedJournal.Records(context.Background(), m.pendingPowerBy.Run)
+	c.checkPowerStateVerified(m, records)
+	m.pendingPower = ""
+}

@@ -1,0 +1,206 @@
+package fakes
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+)
+
+// planFacts has the facts of a run that the checks need. All plans that erase disks have these fields.
+type planFacts struct {
+	WipeTargets []struct {
+		ID string `json:"id"`
+	} `json:"wipeTargets"`
+	System []struct { // disks of the running system, whose tables a storage node's wipe erases
+		ID string `json:"id"`
+	} `json:"system"`
+	Backup string `json:"backup"`
+}
+
+// checkDiskErase checks a command that erases something on a disk.
+func (c *Cluster) checkDiskErase(m *Machine, d *Device) {
+	p := c.activeWipe
+	if p == nil {
+		p = m.findRunningWipe()
+	}
+	if p == nil {
+		return
+	}
+	records, err := c.watchedJournal.Records(context.Background(), p.by.Run)
+	if err != nil || len(records) == 0 || records[0].Plan == nil {
+		return
+	}
+	if last := records[len(records)-1]; last.Type == lifecycle.RecordEnd {
+		c.addViolation("I14", "%s of %s is erased after the requesting run has ended", d.Name, m.node.Name)
+	}
+	plan := records[0].Plan
+	if plan.Target != m.node.Name {
+		c.addViolation("I2", "the run for %s erases %s of %s", plan.Target, d.Name, m.node.Name)
+	}
+	var facts planFacts
+	if json.Unmarshal(plan.Facts, &facts) != nil {
+		return
+	}
+	victims := map[string]bool{}
+	for _, v := range facts.WipeTargets {
+		victims[v.ID] = true
+	}
+	for _, v := range facts.System {
+		victims[v.ID] = victims[v.ID] || m.node.Role == lifecycle.Storage
+	}
+	if disk := m.diskOf(d.Name); disk != nil && !victims[diskID(disk)] {
+		c.addViolation("I3", "%s of %s is erased, but the plan does not list it", disk.Name, m.node.Name)
+	}
+	if p.erasing {
+		return
+	}
+	p.erasing = true
+	c.checkMasterMayStop(m, "is erased")
+	c.checkNoEvictablePods(m, p.by.Run, "is erased")
+	c.checkCanBootAgain(m, plan)
+	c.checkFirstErase(m, p, plan, victims, facts.Backup)
+}
+
+// checkFirstErase checks the state of the machine and the backup at the first write of a wipe.
+func (c *Cluster) checkFirstErase(m *Machine, p *wipeProcess, plan *lifecycle.PlanRecord, victims map[string]bool, prefix string) {
+	for _, disk := range m.disks {
+		if !victims[diskID(disk)] {
+			continue
+		}
+		if isDeviceInUse(disk) && m.node.Role != lifecycle.Storage {
+			c.addViolation("I3", "erasing began on %s while %s was in use", m.node.Name, disk.Name)
+		}
+		disk.walkTree(func(d *Device) {
+			if !isKnownSignature(d.Signature) {
+				c.addViolation("I3", "erasing began on %s while %s carried the unknown signature %s", m.node.Name, d.Name, d.Signature)
+			}
+		})
+	}
+	hasBackup := slices.ContainsFunc(plan.Steps, func(s lifecycle.StepRecord) bool { return s.ID == "backup" })
+	if hasBackup {
+		if err := c.verifyBackup(prefix); err != nil {
+			c.addViolation("I4", "erasing began on %s without a backup that can be read back: %v", m.node.Name, err)
+		}
+	}
+	key := p.by.Run + " on " + m.bootID
+	c.eraseCounts[key]++
+	if c.eraseCounts[key] > 1 {
+		c.addViolation("I5", "the wipe of run %s erased %s twice on one boot", p.by.Run, m.node.Name)
+	}
+}
+
+// checkArmedBoot checks a node that erased itself because it booted while armed.
+func (c *Cluster) checkArmedBoot(m *Machine) {
+	if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(c.loadRuns(m.node.Name), m.node.Name) {
+		c.addViolation("I7", "%s booted while armed and erased itself, and no run is responsible for it", m.node.Name)
+	}
+}
+
+func diskID(d *Device) string {
+	if d.WWN != "" {
+		return "wwn-" + d.WWN
+	}
+	return "serial-" + d.Serial
+}
+
+func isKnownSignature(s string) bool {
+	switch s {
+	case "", "gpt", "dos", "LVM2_member", "linux_raid_member", "xfs", "ext4", "vfat", "squashfs", "swap", "crypto_LUKS":
+		return true
+	}
+	return false
+}
+
+// verifyBackup checks the hash of a stored archive against its manifest, independently of package backup.
+func (c *Cluster) verifyBackup(prefix string) error {
+	var m backup.Manifest
+	if err := json.Unmarshal(c.readBackupObject(prefix+"/manifest.json"), &m); err != nil {
+		return fmt.Errorf("read the manifest: %w", err)
+	}
+	if sum := fmt.Sprintf("%x", sha256.Sum256(c.readBackupObject(prefix+"/"+m.Archive))); sum != m.ArchiveSHA256 {
+		return fmt.Errorf("the archive's checksum is %s, but the manifest has %s", sum, m.ArchiveSHA256)
+	}
+	return nil
+}
+
+// readBackupObject returns the stored object, or nil.
+func (c *Cluster) readBackupObject(key string) []byte {
+	if c.watchedBackups == nil {
+		return c.objects[key].data
+	}
+	r, err := c.watchedBackups.Get(context.Background(), key)
+	if err != nil {
+		return nil
+	}
+	defer r.Close()
+	data, _ := io.ReadAll(r)
+	return data
+}
+
+// findRunningWipe returns the wipe that a shell is running on the machine, found by its token and state files, or nil.
+func (m *Machine) findRunningWipe() *wipeProcess {
+	for _, name := range m.filesUnder(strings.TrimSuffix(wipeDir, "/")) {
+		run, isToken := strings.CutSuffix(strings.TrimPrefix(name, wipeDir), "/token")
+		if !isToken {
+			continue
+		}
+		state, _ := m.readFile(wipeDir + run + "/state")
+		if l := "\n" + string(state); strings.Contains(l, "\ndone") || strings.Contains(l, "\nfailed") || strings.Contains(l, "\nrefused") {
+			continue
+		}
+		key := run + " on " + m.bootID
+		if m.wipes[key] == nil {
+			if m.wipes == nil {
+				m.wipes = map[string]*wipeProcess{}
+			}
+			m.wipes[key] = &wipeProcess{m: m, by: lifecycle.Execution{Run: run}}
+		}
+		return m.wipes[key]
+	}
+	return nil
+}
+
+// checkCanBootAgain checks I16 at the first write of a wipe.
+func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
+	name := m.node.Name
+	params, _ := c.bss.CommandLine(m.node.XName)
+	image := cmdline.Value(params, "metal.server")
+	var args struct {
+		Image *bss.Image `json:"image"`
+	}
+	if json.Unmarshal(plan.Args, &args) == nil && args.Image != nil {
+		image = args.Image.Server("")
+	}
+	if !c.hasBootImage(image) {
+		c.addViolation("I16", "%s is erased, and its image %s does not exist", name, image)
+	}
+	if !c.servesS3(m) {
+		c.addViolation("I16", "%s is erased, and no other node serves the S3 address", name)
+	}
+	// A source that has just failed may have been up at the last check.
+	if source := m.findDownBootSource(); source != nil && c.now().Sub(source.downSince) > time.Minute {
+		c.addViolation("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
+	}
+	if !slices.ContainsFunc(c.writeCalls, func(call Call) bool { return call.Op == PowerSetBoot && call.Host == name }) {
+		c.addViolation("I16", "%s is erased, and its BMC has never accepted a boot override", name)
+	}
+}
+
+// checkDestroyedOSDs checks the OSDs of a node after a boot that erased the node's disks.
+func (c *Cluster) checkDestroyedOSDs(node string) {
+	for _, id := range c.osdsOf(node) {
+		if !c.ceph.osds[id].moved {
+			c.addViolation("I3", "a boot of %s destroyed osd.%d, which had the only copy of its data", node, id)
+		}
+	}
+}

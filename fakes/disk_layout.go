@@ -1,0 +1,140 @@
+package fakes
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+)
+
+const (
+	systemDisk    = 480_103_981_056
+	containerDisk = 1_920_383_410_176
+	osdDisk       = 3_840_755_982_336
+)
+
+// newDisks returns the empty disks of a node: two for the system, followed by those for its role.
+func newDisks(n lifecycle.Node) []*Device {
+	disk := func(letter string, size int64, tran, model string) *Device {
+		wwn, serial := stableid.Disk(n.Name, letter)
+		return &Device{Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: tran, WWN: wwn, Serial: serial, Model: model}
+	}
+	system := func(letter string) *Device { return disk(letter, systemDisk, "sata", "SAMSUNG_MZ7LH480") }
+	switch n.Role {
+	case lifecycle.Master:
+		return []*Device{system("a"), system("b"), system("c")}
+	case lifecycle.Storage:
+		osd := func(letter string) *Device { return disk(letter, osdDisk, "sas", "SAMSUNG_MZILT3T8") }
+		return []*Device{system("e"), system("f"), osd("g"), osd("h")}
+	}
+	return []*Device{system("a"), system("b"), disk("c", containerDisk, "sata", "SAMSUNG_MZ7LH1T9")}
+}
+
+// layOutDisks partitions and formats the machine's empty disks, like an installation. Other disks stay unchanged.
+func (m *Machine) layOutDisks() {
+	empty := func(d *Device) bool { return d.Tran != "usb" && d.Signature == "" && len(d.Children) == 0 }
+	if len(m.disks) < 2 {
+		return
+	}
+	if empty(m.disks[0]) && empty(m.disks[1]) {
+		layOutSystem(m.disks[0], m.disks[1], m.node.Role)
+	}
+	for i, d := range m.disks[2:] {
+		switch {
+		case !empty(d):
+		case m.node.Role == lifecycle.Storage && m.generation > 0: // an installation does not create OSDs again
+		case m.node.Role == lifecycle.Storage:
+			layOutOSD(d, m.c.newOSD(m.node.Name))
+		case i > 0: // dracut uses one disk for containers or etcd
+		case m.node.Role == lifecycle.Master:
+			layOutEtcd(d)
+		default:
+			m.layOutContainers(d)
+		}
+	}
+}
+
+// layOutSystem creates the arrays of the system on two disks (dracut-metal-mdsquash), and the role's volumes on the last array
+// (cloud-init).
+func layOutSystem(a, b *Device, role lifecycle.Role) {
+	a.Signature, b.Signature = "gpt", "gpt"
+	for i, array := range []*Device{
+		{Name: "/dev/md124", Type: "raid1", Size: 499_056_640, Signature: "vfat", Label: "BOOTRAID", Mount: "/metal/recovery"},
+		{Name: "/dev/md126", Type: "raid1", Size: 24_481_103_872, Signature: "xfs", Label: "SQFSRAID", Mount: "/run/initramfs/live"},
+		{Name: "/dev/md125", Type: "raid1", Size: 149_896_036_352, Signature: "xfs", Label: "ROOTRAID", Mount: "/run/initramfs/overlayfs"},
+		{Name: "/dev/md127", Type: "raid0", Size: 299_720_769_536, Signature: "LVM2_member", Owner: "metalvg0", Children: systemVolumes(role)},
+	} {
+		member := []Device{{Size: 499_122_176}, {Size: 24_498_929_664, Label: "SQFS"}, {Size: 150_000_893_952, Label: "ROOT"}, {Size: 150_000_893_952, Label: "AUX"}}[i]
+		for _, disk := range []*Device{a, b} {
+			disk.Children = append(disk.Children, &Device{
+				Name: fmt.Sprintf("%s%d", disk.Name, i+1), Type: "part", Size: member.Size,
+				Signature: "linux_raid_member", Label: member.Label, Owner: arrayName(member.Label), Children: []*Device{array},
+			})
+		}
+	}
+}
+
+// arrayName returns the array name in a member's superblock. Superblocks of version 0.90 have no name.
+func arrayName(label string) string {
+	if label == "" {
+		return ""
+	}
+	return "any:" + label
+}
+
+// systemVolumes returns the logical volumes on the array AUX.
+func systemVolumes(role lifecycle.Role) []*Device {
+	volume := func(label string, gib int64, fs, mount string) *Device {
+		return &Device{Name: "/dev/mapper/metalvg0-" + label, Type: "lvm", Size: gib << 30, Signature: fs, Label: label, Mount: mount}
+	}
+	if role != lifecycle.Storage {
+		return []*Device{volume("CRAYS3CACHE", 200, "ext4", "/var/lib/s3fs_cache")}
+	}
+	containers := volume("CONTAIN", 60, "xfs", "/var/lib/containers")
+	containers.Bind = "/var/lib/containers/storage/overlay"
+	return []*Device{volume("CEPHETC", 10, "ext4", "/etc/ceph"), volume("CEPHVAR", 60, "ext4", "/var/lib/ceph"), containers}
+}
+
+// layOutVolumes creates the volumes on the array AUX if there are none, like cloud-init.
+func (m *Machine) layOutVolumes() {
+	for _, root := range m.disks {
+		root.walkTree(func(d *Device) {
+			if d.Name == "/dev/md127" && len(d.Children) == 0 {
+				d.Signature, d.Owner, d.Children = "LVM2_member", "metalvg0", systemVolumes(m.node.Role)
+			}
+		})
+	}
+}
+
+// layOutContainers simulates dracut-metal-dmk8s.
+func (m *Machine) layOutContainers(disk *Device) {
+	disk.Signature = "gpt"
+	disk.Children = []*Device{
+		{Name: disk.Name + "1", Type: "part", Size: 74_999_398_400, Signature: "xfs", Label: "CONRUN", Mount: "/run/containerd"},
+		{Name: disk.Name + "2", Type: "part", Size: 693_153_497_088, Signature: "xfs", Label: "CONLIB", Mount: "/run/lib-containerd", Overlay: "/var/lib/containerd"},
+		{Name: disk.Name + "3", Type: "part", Size: 192_037_781_504, Signature: "xfs", Label: "K8SLET", Mount: "/var/lib/kubelet"},
+	}
+	if m.c.Release() >= CSM16 {
+		disk.Children[1].Mount, disk.Children[1].Overlay = "/var/lib/containerd", ""
+	}
+}
+
+// layOutEtcd simulates dracut-metal-luksetcd.
+func layOutEtcd(disk *Device) {
+	disk.Signature, disk.Label = "crypto_LUKS", "ETCDLVM"
+	disk.Children = []*Device{{Name: "/dev/mapper/ETCDLVM", Type: "crypt", Size: disk.Size - 16<<20, Signature: "LVM2_member", Children: []*Device{
+		{Name: "/dev/mapper/etcdvg0-ETCDK8S", Type: "lvm", Size: 32 << 30, Signature: "xfs", Label: "ETCDK8S", Mount: "/run/lib-etcd", Overlay: "/var/lib/etcd"},
+	}}}
+}
+
+// layOutOSD creates an OSD on an empty disk, like Ceph.
+func layOutOSD(disk *Device, osd int) {
+	group, volume := stableid.UUID("ceph", disk.WWN), stableid.UUID("osd-block", disk.WWN)
+	disk.Signature = "LVM2_member"
+	disk.Children = []*Device{{
+		Name: "/dev/mapper/ceph--" + strings.ReplaceAll(group, "-", "--") + "-osd--block--" + strings.ReplaceAll(volume, "-", "--"),
+		Type: "lvm", Size: disk.Size - 4<<20, Signature: "ceph_bluestore",
+		Tags: fmt.Sprintf("ceph.cluster_fsid=%s,ceph.cluster_name=ceph,ceph.osd_id=%d,ceph.type=block", cephFSID, osd),
+	}}
+}

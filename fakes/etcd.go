@@ -1,0 +1,132 @@
+package fakes
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes/memetcd"
+)
+
+// Calls to the masters' etcd cluster.
+const (
+	EtcdRead   Op = "etcd.read" // of the members, or a snapshot
+	EtcdChange Op = "etcd.change"
+)
+
+// Etcd returns the etcd cluster of the masters. A member runs while its node is up, and loses its data with the node's disk.
+// After an installation, a master must first join etcd as a new member. Before [CSM16], an administrator or a program
+// has to add that member. Only then does the master join Kubernetes.
+func (c *Cluster) Etcd() etcd.Cluster { return etcdClient{c} }
+
+type etcdClient struct{ c *Cluster }
+
+// Members implements [etcd.Cluster].
+func (f etcdClient) Members(ctx context.Context) (members []etcd.Member, err error) {
+	err = f.c.runCall(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
+		members, err = f.c.etcd.Members(ctx)
+		return err
+	})
+	return members, err
+}
+
+// Add implements [etcd.Cluster].
+func (f etcdClient) Add(ctx context.Context, peer string) (m etcd.Member, err error) {
+	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.Peer == peer })
+	err = f.c.runCall(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true}, func(*Call) error {
+		m, err = f.c.etcd.Add(ctx, peer)
+		return err
+	})
+	return m, err
+}
+
+// Remove implements [etcd.Cluster].
+func (f etcdClient) Remove(ctx context.Context, id uint64) error {
+	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.ID == id })
+	return f.c.runCall(ctx, Call{Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true}, func(*Call) error {
+		return f.c.etcd.Remove(ctx, id)
+	})
+}
+
+// Snapshot implements [etcd.Cluster].
+func (f etcdClient) Snapshot(ctx context.Context, w io.Writer) error {
+	return f.c.runCall(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error { return f.c.etcd.Snapshot(ctx, w) })
+}
+
+// initEtcd creates a cluster with a member for each master, at its address in BSS.
+func (c *Cluster) initEtcd() {
+	global, _ := c.bss.BootData(bss.Global)
+	records, _ := global.CloudInit.MetaData["host_records"].([]any)
+	var members []etcd.Member
+	for _, m := range c.sortedMachines() {
+		if m.node.Role != lifecycle.Master {
+			continue
+		}
+		for _, r := range records {
+			record, _ := r.(map[string]any)
+			aliases, _ := record["aliases"].([]any)
+			if slices.Contains(aliases, any(m.node.Name+".nmn")) {
+				members = append(members, etcd.Member{Name: m.node.Name, Peer: fmt.Sprintf("https://%v:2380", record["ip"])})
+			}
+		}
+	}
+	if c.etcd == nil || len(members) > 0 {
+		c.etcd, c.initialEtcdMembers = memetcd.New(members...), members
+	}
+}
+
+// nodeOfEtcdMember returns the node whose current or initial member matches.
+func (c *Cluster) nodeOfEtcdMember(match func(etcd.Member) bool) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := c.etcd.Peek()
+	if i := slices.IndexFunc(now, match); i >= 0 {
+		match = func(m etcd.Member) bool { return m.Peer == now[i].Peer }
+	}
+	if i := slices.IndexFunc(c.initialEtcdMembers, match); i >= 0 {
+		return c.initialEtcdMembers[i].Name
+	}
+	return ""
+}
+
+// startEtcd starts the master's etcd member, unless its service is disabled.
+func (m *Machine) startEtcd() {
+	if m.c.etcd != nil && m.node.Role == lifecycle.Master && !m.disabled[etcdUnit] {
+		_ = m.c.etcd.Start(m.node.Name) // the list of members shows a failed start
+	}
+}
+
+// joinAsMaster simulates cloud-init on a master, which tries to join etcd every 10 s, and calls then afterwards.
+func (m *Machine) joinAsMaster(then func()) {
+	if m.c.etcd == nil || m.node.Role != lifecycle.Master || m.c.etcd.IsRunning(m.node.Name) {
+		then()
+		return
+	}
+	m.startEtcd()
+	if m.c.etcd.IsRunning(m.node.Name) {
+		then()
+		return
+	}
+	boot := m.boots
+	m.c.scheduleAfter(m.c.scaleByPace(10*time.Second), func() {
+		if boot == m.boots {
+			m.joinAsMaster(then)
+		}
+	})
+}
+
+// replaceEtcdMember simulates the first boot of an erased master since CSM 1.5, which removes the
+// member with its address, and adds itself.
+func (m *Machine) replaceEtcdMember() {
+	if m.c.Release() < CSM16 || m.node.Role != lifecycle.Master ||
+		!strings.Contains(m.image, "/boot-images/") || !strings.Contains(m.cmdline, "metal.no-wipe=0") {
+		return
+	}
+	m.c.etcd.ReplaceMember(m.node.Name)
+}

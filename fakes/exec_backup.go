@@ -1,0 +1,157 @@
+package fakes
+
+import (
+	"archive/tar"
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// printChangedFiles simulates changed.sh.
+func (m *Machine) printChangedFiles(paths []string, w io.Writer) {
+	since := cmp.Or(m.files[cloudInitDisabled], m.files["/etc/cray/xname"], &File{})
+	for _, p := range paths {
+		for _, name := range m.findChanged("/"+p, since.ModTime) {
+			fmt.Fprintln(w, name)
+		}
+	}
+}
+
+// writeBackupArchive simulates backup.sh.
+func (m *Machine) writeBackupArchive(paths []string, stdout, stderr io.Writer) error {
+	var names []string
+	for _, p := range paths {
+		found := m.filesUnder("/" + p)
+		slices.SortFunc(found, func(a, b string) int { // as tar --sort=name: by directory
+			return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/"))
+		})
+		if len(found) == 0 {
+			fmt.Fprintf(stderr, "absent %s\n", p)
+		}
+		for _, name := range found {
+			if !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+	}
+	tw := tar.NewWriter(stdout)
+	for _, name := range names {
+		f := m.files[name]
+		h := &tar.Header{Name: strings.TrimPrefix(name, "/"), Mode: tarMode(f.Mode), Uid: f.UID, Gid: f.GID, ModTime: f.ModTime, Format: tar.FormatGNU}
+		switch {
+		case f.Mode.IsDir():
+			h.Typeflag, h.Name = tar.TypeDir, h.Name+"/"
+		case f.Mode&fs.ModeSymlink != 0:
+			h.Typeflag, h.Linkname = tar.TypeSymlink, f.Link
+		default:
+			h.Typeflag, h.Size = tar.TypeReg, int64(len(f.Data))
+		}
+		if err := tw.WriteHeader(h); err != nil {
+			return err
+		}
+		if _, err := tw.Write(f.Data); err != nil && h.Typeflag == tar.TypeReg {
+			return err
+		}
+	}
+	return tw.Close()
+}
+
+// tarMode returns the mode in the form of tar: the permissions, and the set-user-ID, set-group-ID and sticky bits.
+func tarMode(mode fs.FileMode) int64 {
+	bits := int64(mode.Perm())
+	for flag, bit := range map[fs.FileMode]int64{fs.ModeSetuid: 0o4000, fs.ModeSetgid: 0o2000, fs.ModeSticky: 0o1000} {
+		if mode&flag != 0 {
+			bits |= bit
+		}
+	}
+	return bits
+}
+
+// restoreArchive simulates restore.sh. name is the name of the temporary directories, and of the list of steps.
+func (m *Machine) restoreArchive(name string, r io.Reader, stderr io.Writer) error {
+	arrived := map[string]*File{}
+	var list *File
+	tr := tar.NewReader(r)
+	for {
+		h, err := tr.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			fmt.Fprintln(stderr, "tar: Unexpected EOF in archive")
+			return &exitError{2}
+		}
+		f := &File{Mode: h.FileInfo().Mode() &^ fs.ModeType, UID: h.Uid, GID: h.Gid, ModTime: h.ModTime}
+		switch h.Typeflag {
+		case tar.TypeDir:
+			f.Mode |= fs.ModeDir
+		case tar.TypeSymlink:
+			f.Mode, f.Link = fs.ModeSymlink|0o777, h.Linkname
+		default:
+			if f.Data, err = io.ReadAll(tr); err != nil {
+				fmt.Fprintln(stderr, "tar: Unexpected EOF in archive")
+				return &exitError{2}
+			}
+		}
+		arrived[path.Clean("/"+h.Name)] = f
+		if path.Base(h.Name) == name {
+			list = f
+		}
+	}
+	if list == nil {
+		fmt.Fprintln(stderr, "the archive did not arrive whole; nothing was changed")
+		return &exitError{65}
+	}
+	steps := strings.Split(strings.TrimSuffix(string(list.Data), "\n"), "\n")
+	for i := 0; i+1 < len(steps); i += 2 {
+		m.applyRestoreStep(steps[i], steps[i+1], name, arrived)
+	}
+	return nil
+}
+
+// applyRestoreStep simulates one step of restore.sh.
+func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*File) {
+	what, value, _ := strings.Cut(step, " ")
+	switch what {
+	case "remove":
+		delete(m.files, to)
+	case "move":
+		from := path.Join(path.Dir(to), name, path.Base(to))
+		for at, f := range arrived {
+			if isUnder(from, at) {
+				m.files[to+at[len(from):]], m.changed[f] = f, m.c.now()
+			}
+		}
+	case "mode":
+		bits, _ := strconv.ParseInt(value, 8, 64)
+		m.files[to].Mode = (&tar.Header{Typeflag: tar.TypeDir, Mode: bits}).FileInfo().Mode()
+	case "owner":
+		_, _ = fmt.Sscanf(value, "%d:%d", &m.files[to].UID, &m.files[to].GID)
+	}
+}
+
+// printChecksums simulates sums.sh.
+func (m *Machine) printChecksums(paths []string, w io.Writer) {
+	for _, p := range paths {
+		f, ok := m.files[path.Clean("/"+p)]
+		if !ok {
+			fmt.Fprintf(w, "absent - %s\n", p)
+			continue
+		}
+		kind, sum := 0x8000, fmt.Sprintf("%x", sha256.Sum256(f.Data)) // the type is the first digit of the mode: inode(7)
+		switch {
+		case f.Mode.IsDir():
+			kind, sum = 0x4000, "-"
+		case f.Mode&fs.ModeSymlink != 0:
+			kind, sum = 0xa000, fmt.Sprintf("%x", sha256.Sum256([]byte(f.Link)))
+		}
+		fmt.Fprintf(w, "%x:%d:%d %s %s\n", int64(kind)|tarMode(f.Mode), f.UID, f.GID, sum, p)
+	}
+}

@@ -1,0 +1,149 @@
+package fakes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// KubeChange is a change in a watch. Old is nil for an added object, and New for a deleted one.
+type KubeChange struct {
+	Old, New *KubeObject
+	Version  int64 // of the store after the change
+}
+
+// Watch calls on for each change after version from, in order. Watch returns ctx's error or on's error, a [*kube.GoneError] if
+// from is too old, nil when the server ends the watch, and Unavailable when the server goes down. Hooks and faults apply only
+// to the start of a watch.
+func (s KubeStore) Watch(ctx context.Context, q KubeQuery, from int64, host string, on func(KubeChange) error) error {
+	var ends int
+	var t *kubeTable
+	k := s.c.kube
+	err := s.c.runCall(ctx, Call{Op: KubeWatch, Host: host, Name: q.Resource}, func(*Call) error {
+		ends = k.watchEpoch
+		if t = k.findTable(q.Group, q.Resource); t == nil {
+			return unknownResourceError(q)
+		}
+		return k.checkReachable(host)
+	})
+	if err != nil {
+		return err
+	}
+	for {
+		changes, next, err := s.nextChanges(t, q, &from, host, ends)
+		if err != nil {
+			if errors.Is(err, errWatchClosed) {
+				return nil
+			}
+			return err
+		}
+		for _, change := range changes {
+			if err := on(change); err != nil {
+				return err
+			}
+		}
+		if len(changes) > 0 && ctx.Err() == nil {
+			continue
+		}
+		if err := next.waitForChange(ctx); err != nil {
+			return lifecycle.Wrap(err, string(KubeWatch), host)
+		}
+	}
+}
+
+var errWatchClosed = errors.New("the server ends the watch")
+
+// kubeWakeup tells a watch when the next change is possible.
+type kubeWakeup struct {
+	changed <-chan struct{}
+	in      time.Duration // until the next timer of the cluster; negative means never
+}
+
+// waitForChange waits for the next possible change, without the cluster's lock.
+func (n kubeWakeup) waitForChange(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	var moves <-chan time.Time
+	if n.in >= 0 {
+		timer := time.NewTimer(n.in)
+		defer timer.Stop()
+		moves = timer.C
+	}
+	select {
+	case <-n.changed:
+	case <-moves:
+	case <-ctx.Done():
+	}
+	return ctx.Err() // an ended ctx always takes precedence
+}
+
+// nextChanges returns the changes after a version, or when to check again.
+func (s KubeStore) nextChanges(t *kubeTable, q KubeQuery, from *int64, host string, ends int) ([]KubeChange, kubeWakeup, error) {
+	c, k := s.c, s.c.kube
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.runDueTimers()
+	if err := k.checkReachable(host); err != nil {
+		return nil, kubeWakeup{}, err
+	}
+	if k.watchEpoch != ends {
+		return nil, kubeWakeup{}, errWatchClosed
+	}
+	if t == k.endpoints {
+		k.renewLeaderRecords()
+	}
+	if *from < k.oldest {
+		return nil, kubeWakeup{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w", &kube.GoneError{Version: fmt.Sprint(*from)})
+	}
+	changes := k.changesSince(t, q, *from)
+	*from = max(*from, k.version)
+	if len(changes) > 0 {
+		return changes, kubeWakeup{}, nil
+	}
+	if k.changed == nil {
+		k.changed = make(chan struct{})
+	}
+	n := kubeWakeup{changed: k.changed, in: -1}
+	if len(c.timers) > 0 {
+		n.in = max(0, c.timers[0].due.Sub(c.now()))
+	}
+	return nil, n, nil
+}
+
+// changesSince returns the changes after a version that match q.
+func (k *kubeState) changesSince(t *kubeTable, q KubeQuery, from int64) []KubeChange {
+	i, _ := slices.BinarySearchFunc(k.log, from+1, func(l kubeLogEntry, v int64) int { return int(l.version - v) })
+	var changes []KubeChange
+	for _, l := range k.log[i:] {
+		if l.table != t {
+			continue
+		}
+		rec := l.new
+		if rec == nil {
+			rec = l.old
+		}
+		if m := rec.objectMeta(); q.Namespace != "" && m.Namespace != q.Namespace || q.Name != "" && m.Name != q.Name {
+			continue
+		}
+		if !q.matchesNode(l.old) && !q.matchesNode(l.new) {
+			continue
+		}
+		change := KubeChange{Version: l.version}
+		if l.old != nil {
+			o := k.copyObject(l.old)
+			change.Old = &o
+		}
+		if l.new != nil {
+			o := k.copyObject(l.new)
+			change.New = &o
+		}
+		changes = append(changes, change)
+	}
+	return changes
+}

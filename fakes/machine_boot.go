@@ -1,0 +1,307 @@
+package fakes
+
+import (
+	"cmp"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// losePower ends the boot at once.
+func (m *Machine) losePower() {
+	m.power = power.Off
+	m.stopSystem()
+}
+
+func (m *Machine) stopSystem() {
+	if m.up {
+		m.up, m.downSince = false, m.c.now()
+		close(m.down)
+		m.recordOutage()
+		m.c.kube.handleKubeletStop(m)
+		if m.node.Role == lifecycle.Master {
+			_ = m.c.etcd.Stop(m.node.Name)
+		}
+	}
+	m.boots++ // invalidates the timers of the previous boot
+	m.stopPods()
+	m.stopProjector()
+}
+
+// powerOn starts a boot: first the firmware, then the boot script or the disk.
+func (m *Machine) powerOn() {
+	m.power = power.On
+	m.boots++
+	boot := m.boots
+	m.c.scheduleAfter(m.c.layout.POST, func() {
+		if boot == m.boots {
+			m.runFirmware(boot)
+		}
+	})
+}
+
+// runFirmware simulates the firmware and iPXE.
+func (m *Machine) runFirmware(boot int) {
+	device := m.boot.Device
+	if !m.boot.Persistent {
+		m.boot = power.Boot{Device: power.DeviceNone}
+	}
+	if device == power.Disk { // install_grub2 leaves these out (metal-provision, metal-lib.sh)
+		isMetal := func(param string) bool { return strings.HasPrefix(param, "metal.") }
+		m.cmdline = strings.Join(slices.DeleteFunc(strings.Fields(m.cmdline), isMetal), " ")
+	}
+	if device != power.PXE && m.hasSystem() {
+		if !m.c.isImageUnbootable(m.image) {
+			m.startSystem(m.cmdline)
+			m.finishBoot()
+		}
+		return
+	}
+	m.c.bss.RecordFetch(m.node.XName, "bootscript")
+	m.retryUntil(m.canLoadImage, func() { m.runInitramfs(boot) }) // the boot script ends in a retry
+}
+
+// runInitramfs simulates a network boot from the start of the kernel.
+func (m *Machine) runInitramfs(boot int) {
+	params, _ := m.c.bss.CommandLine(m.node.XName)
+	armed := cmdline.NoWipe(params) != "1"
+	if armed {
+		m.c.checkArmedBoot(m)
+		for _, d := range m.disks {
+			if d.Tran != "usb" {
+				d.Children, d.Signature, d.Label, d.Owner = nil, "", "", ""
+			}
+		}
+		switch m.node.Role {
+		case lifecycle.Master:
+			_ = m.c.etcd.Erase(m.node.Name)
+		case lifecycle.Storage:
+			m.c.checkDestroyedOSDs(m.node.Name)
+		}
+	}
+	for _, name := range m.erasedTables { // the kernel had the partitions until this boot
+		if d := m.findDevice(name); d != nil {
+			d.Children = nil
+		}
+	}
+	m.erasedTables = nil
+	if !armed && !m.hasSystem() && strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
+		return // since CSM 1.5, the initramfs partitions only the disks of an armed node, and otherwise stops
+	}
+	if armed || !m.hasSystem() || cmdline.Value(params, "rd.live.overlay.reset") == "1" {
+		m.installSystem(params)
+	}
+	if m.c.isImageUnbootable(m.image) || m.c.isImageUnbootable(cmdline.Value(params, "metal.server")) {
+		return
+	}
+	m.c.scheduleAfter(m.c.layout.Boot/2, func() {
+		if boot != m.boots {
+			return
+		}
+		first := m.files == nil
+		m.startSystem(params)
+		if !m.runsCloudInit() {
+			m.finishBoot()
+			return
+		}
+		m.c.bss.RecordFetch(m.node.XName, "user-data")
+		m.c.scheduleAfter(m.c.layout.Boot-m.c.layout.Boot/2, func() {
+			if boot == m.boots {
+				m.retryUntil(func() bool { return !first || m.findDownBootSource() == nil }, m.finishBoot)
+			}
+		})
+	})
+}
+
+// hasSystem reports whether the disks have the mirrors of an installed system.
+func (m *Machine) hasSystem() bool {
+	mirrors := 0
+	for _, d := range m.disks {
+		for _, part := range d.Children {
+			if part.Signature == "linux_raid_member" {
+				mirrors++
+			}
+		}
+	}
+	return mirrors >= 3
+}
+
+// installSystem simulates the installation by dracut-metal-mdsquash on empty disks.
+func (m *Machine) installSystem(params string) {
+	m.generation++
+	kept := m.listCephVolumes()
+	m.clearSystemState()
+	m.image, m.cephFiles = cmdline.Value(params, "metal.server"), kept
+	m.disableCFSComponent()
+	m.layOutDisks()
+	m.layOutVolumes()
+}
+
+// listCephVolumes returns the files on the volumes of a storage node, if these exist. cloud-init does
+// not format a volume that has the wanted label (cc_disk_setup.py, "skipping formating").
+func (m *Machine) listCephVolumes() map[string]*File {
+	if d := m.findDevice("/dev/md127"); m.node.Role != lifecycle.Storage || d == nil || len(d.Children) == 0 {
+		return nil
+	}
+	if m.files == nil { // the last installation never started
+		return m.cephFiles
+	}
+	kept := map[string]*File{}
+	for _, name := range slices.Concat(m.filesUnder("/etc/ceph"), m.filesUnder("/var/lib/ceph")) {
+		kept[name] = m.files[name]
+	}
+	return kept
+}
+
+// clearSystemState drops all state that the system disks hold.
+func (m *Machine) clearSystemState() {
+	m.neededKeys = cmp.Or(m.encryptionKeys(), m.neededKeys)
+	m.files, m.images, m.packages = nil, nil, nil
+	m.inactive, m.disabled, m.cephFiles = nil, nil, nil
+	if m.node.Role == lifecycle.Storage {
+		m.c.setCephRunning(m.node.Name, false)
+	}
+}
+
+// startSystem simulates the start of the operating system.
+func (m *Machine) startSystem(params string) {
+	m.up = true
+	m.bootFinished = false
+	m.down = make(chan struct{})
+	m.cmdline = params
+	m.bootID = stableid.UUID("boot", m.node.Name, m.generation, m.boots)
+	if m.files == nil {
+		m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
+		m.putFile("/etc/cray/xname", m.xname+"\n", 0o644)
+		m.putFile("/etc/hostname", m.node.Name+"\n", 0o644)
+		maps.Copy(m.files, m.cephFiles)
+		m.writeMasterFiles()
+		m.replaceEtcdMember()
+		m.writeCephFiles()
+		m.writeServiceFiles()
+		m.putFile("/root/.ssh/authorized_keys", fmt.Sprintf("ssh-ed25519 AAAA-of-generation-%d root\n", m.generation), 0o600)
+		if m.generation == 1 {
+			m.putFile("/root/.ssh/id_rsa", "private key of "+m.node.Name+"\n", 0o600)
+			m.putFile("/root/.ssh/id_rsa.pub", "ssh-rsa AAAA root@"+m.node.Name+"\n", 0o644)
+			m.putFile("/root/.ssh/authorized_keys", "ssh-ed25519 AAAA-of-the-operators ops\n", 0o600)
+		}
+	}
+	for name := range m.files { // files in memory are lost
+		if isUnder("/run", name) {
+			delete(m.files, name)
+		}
+	}
+	m.mkdirAll("/run", 0o755)
+	m.mkdirAll("/tmp", 0o777|fs.ModeSticky)
+	m.startEtcd()
+	m.startCloudInit()
+	m.loadedKeys = m.encryptionKeys()
+}
+
+// finishBoot simulates the end of a boot.
+func (m *Machine) finishBoot() {
+	m.bootFinished, m.hasPods = true, m.isKubernetesNode()
+	m.finishCloudInit()
+	if m.c.kube != nil {
+		m.joinAsMaster(func() { m.c.kube.handleMachineBoot(m) })
+	}
+	if !m.isKubernetesNode() {
+		m.clearOutage()
+	}
+	m.reportCFSState()
+	m.startProjector()
+}
+
+// canLoadImage reports whether the machine gets the files of its next network boot.
+func (m *Machine) canLoadImage() bool {
+	d, _ := m.c.bss.BootData(m.node.XName)
+	params := d.CommandLine()
+	onDisk := cmdline.NoWipe(params) == "1" && m.hasSystem() && cmdline.Value(params, "rd.live.overlay.reset") != "1"
+	return m.c.servesS3(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(cmdline.Value(params, "metal.server")))
+}
+
+// findDownBootSource returns a node that is down, and from which the machine's first boot copies files
+// (node-images, kubernetes-cloudinit.sh). A real node waits only 10 minutes for ncn-s001.
+func (m *Machine) findDownBootSource() *Machine {
+	global, _ := m.c.bss.BootData(bss.Global)
+	first, _ := global.CloudInit.MetaData["first-master-hostname"].(string)
+	for _, name := range []string{first, "ncn-s001"} {
+		if source := m.c.machines[name]; m.node.Role != lifecycle.Storage && source != nil && source != m && !source.up {
+			return source
+		}
+	}
+	return nil
+}
+
+// retryUntil calls then as soon as ready holds, unless this boot ends before.
+func (m *Machine) retryUntil(ready func() bool, then func()) {
+	if ready() {
+		then()
+		return
+	}
+	boot := m.boots
+	m.c.scheduleAfter(m.c.scaleByPace(30*time.Second), func() {
+		if boot == m.boots {
+			m.retryUntil(ready, then)
+		}
+	})
+}
+
+// The state files of cloud-init (its systemd/cloud-init-generator.tmpl and cloudinit/cmd/status.py).
+const (
+	cloudInitDisabled = "/etc/cloud/cloud-init.disabled"
+	cloudInitEnabled  = "/run/cloud-init/enabled"
+	cloudInitStatus   = "/run/cloud-init/status.json"
+	cloudInitResult   = "/run/cloud-init/result.json"
+)
+
+// startCloudInit simulates the first stage. CSM runs that stage on later boots too, and no other
+// (cloud-init-oneshot.service; metal-provision, net-init.sh).
+func (m *Machine) startCloudInit() {
+	m.putFile(cloudInitStatus, "{}\n", 0o644)
+	if m.files[cloudInitDisabled] == nil {
+		m.putFile(cloudInitEnabled, "", 0o644)
+	}
+}
+
+func (m *Machine) runsCloudInit() bool {
+	return m.files[cloudInitEnabled] != nil && m.files[cloudInitResult] == nil
+}
+
+// finishCloudInit simulates the last stage, in which CSM turns cloud-init off for all later boots
+// (docs-csm, operations/node_management/Rebuild_NCNs/Power_Cycle_and_Rebuild_Nodes.md).
+func (m *Machine) finishCloudInit() {
+	if !m.runsCloudInit() {
+		return
+	}
+	m.putFile(cloudInitDisabled, "", 0o644)
+	m.files[cloudInitDisabled].ModTime = m.c.now().Add(-time.Nanosecond) // a fake clock may stand still until the next change
+	m.putFile("/var/log/cloud-init-output.log", "The system is finally up, after 183.52 seconds\n", 0o640)
+	m.putFile(cloudInitResult, "{}\n", 0o644)
+	if m.c.layout.PhoneHome {
+		m.phoneHome()
+	}
+}
+
+// phoneHome simulates a post to /phone-home of BSS, which fails for a node without an entry.
+func (m *Machine) phoneHome() {
+	said := membss.PhoneHome{ED25519: m.authorizedKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn"}
+	store, err := m.c.bss.PrepareHostPatch(m.node.XName, m.c.bss.PhoneHomeParams(said, m.node.XName))
+	switch {
+	case err != nil:
+	case m.boots == 0: // the initial boot of a new cluster
+		store()
+	default:
+		m.c.scheduleAfter(bssWriteDelay, store)
+	}
+}

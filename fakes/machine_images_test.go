@@ -1,0 +1,92 @@
+package fakes_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+func runImagePull(t *testing.T, w *fakes.Cluster, node, image string) (lifecycle.Result, error) {
+	t.Helper()
+	n, err := w.Node(t.Context(), node)
+	require.NoError(t, err)
+	return w.Exec().Run(t.Context(), n, lifecycle.Command{Name: "ncn.pull-image", Script: "crictl pull IMAGE", Args: []string{image}})
+}
+
+func TestContainerImages(t *testing.T) {
+	const nexus = "registry.local/nexus:3.38.0"
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.NewCluster(t, fastLayout)
+		m := w.Machine("ncn-w001")
+		require.Empty(t, m.Images())
+		res, err := runImagePull(t, w, "ncn-w001", nexus)
+		require.NoError(t, err)
+		require.Regexp(t, `^Image is up to date for sha256:[0-9a-f]{64}\n$`, string(res.Stdout))
+		again, err := runImagePull(t, w, "ncn-w002", nexus)
+		require.NoError(t, err)
+		require.Equal(t, res.Stdout, again.Stdout, "an image has one ID")
+		_, err = runImagePull(t, w, "ncn-w001", "busybox")
+		require.NoError(t, err)
+		require.Equal(t, []string{"busybox", nexus}, m.Images())
+		require.Equal(t, []string{nexus}, w.Machine("ncn-w002").Images())
+		require.Len(t, w.Calls(), 3)
+
+		w.RefuseImage("docker.io/library/alpine:latest")
+		for image, want := range map[string]string{
+			"alpine": `FATA[0000] pulling image: rpc error: code = NotFound desc = failed to pull and unpack image ` +
+				`"docker.io/library/alpine:latest": failed to resolve reference "docker.io/library/alpine:latest": docker.io/library/alpine:latest: not found` + "\n",
+			"a b": `FATA[0000] pulling image: rpc error: code = Unknown desc = failed to parse image reference "a b": invalid reference format` + "\n",
+			"-h":  `FATA[0000] pulling image: rpc error: code = Unknown desc = failed to parse image reference "-h": invalid reference format` + "\n",
+			"":    "FATA[0000] Image name cannot be empty\n",
+		} {
+			res, err := runImagePull(t, w, "ncn-w001", image)
+			var exit *lifecycle.ExitError
+			require.ErrorAs(t, err, &exit, image)
+			require.Equal(t, 1, exit.Status)
+			require.Equal(t, want, string(res.Stderr))
+			require.Empty(t, res.Stdout)
+		}
+		w.Fail(fakes.Exec.Command("ncn.pull-image").On("ncn-w003"), lifecycle.Unavailable)
+		_, err = runImagePull(t, w, "ncn-w003", nexus)
+		require.ErrorIs(t, err, lifecycle.Unavailable)
+
+		sendPowerAction(t, w, "ncn-w001", power.ActionOff)
+		sendPowerAction(t, w, "ncn-w001", power.ActionOn)
+		time.Sleep(30 * time.Second)
+		require.Len(t, m.Images(), 2, "a boot from the disks finds them")
+		reinstallNode(t, w, "ncn-w001")
+		require.Empty(t, m.Images())
+		require.Equal(t, []string{nexus}, w.Machine("ncn-w002").Images())
+	})
+}
+
+// TestImagesForOthers: the run for one node may give images to the others, and nothing else.
+func TestContainerImagesForOthers(t *testing.T) {
+	w := fakes.New(fastLayout)
+	w.Confine("ncn-w001")
+	_, err := runImagePull(t, w, "ncn-w002", "busybox")
+	require.NoError(t, err)
+	require.Empty(t, w.Check())
+	require.NoError(t, w.CPS().Project(t.Context(), "ncn-w002"))
+	require.Len(t, w.Check(), 1)
+}
+
+func TestQualifyImage(t *testing.T) {
+	for image, want := range map[string]string{
+		"nginx":                               "docker.io/library/nginx:latest",
+		"nginx:1.27":                          "docker.io/library/nginx:1.27",
+		"sonatype/nexus3:3.38":                "docker.io/sonatype/nexus3:3.38",
+		"registry.local/nexus":                "registry.local/nexus:latest",
+		"localhost/nexus":                     "localhost/nexus:latest",
+		"registry:5000/a/b/nexus":             "registry:5000/a/b/nexus:latest",
+		"artifactory.algol60.net/n:1@sha256:": "artifactory.algol60.net/n:1@sha256:",
+	} {
+		require.Equal(t, want, fakes.QualifyImage(image), image)
+	}
+}

@@ -1,0 +1,115 @@
+package fakes
+
+import (
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+const (
+	etcdUnit      = "etcd.service"
+	etcdData      = "/var/lib/etcd/member"
+	etcdGroup     = "etcdvg0"
+	tokenFile     = "/etc/cray/kubernetes/join-command"
+	apiManifest   = "/etc/kubernetes/manifests/kube-apiserver.yaml"
+	promoteScript = "/usr/share/doc/csm/upgrade/scripts/k8s/promote-initial-master.sh"
+)
+
+// writeMasterFiles writes the files of a newly installed master.
+func (m *Machine) writeMasterFiles() {
+	if m.node.Role != lifecycle.Master {
+		return
+	}
+	m.putFile("/etc/systemd/system/"+etcdUnit, "[Service]\nExecStart=/usr/bin/etcd --name "+m.node.Name+" --initial-cluster-state new\n", 0o644)
+	m.putFile(apiManifest, "spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n", 0o600)
+	m.writeCSMScript(csmScripts[0])
+	if m.node.Name == "ncn-m001" && m.generation == 1 {
+		m.putFile(DocsRPM, string(RPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
+		m.writeDocsFiles()
+	}
+	m.mkdirAll(etcdData, 0o700)
+	if m.node.Name == "ncn-m001" && m.generation == 1 {
+		m.putFile("/etc/sysconfig/network/ifcfg-lan0", "IPADDR='172.30.52.184/20'\n", 0o600)
+	}
+}
+
+// writeDocsFiles writes the scripts of the package docs-csm.
+func (m *Machine) writeDocsFiles() {
+	m.putFile(promoteScript, `dir=/etc/cray/kubernetes
+mkdir -p "$dir"
+token=$(cat "$dir/token" 2>/dev/null)i
+printf '%s\n' "$token" >"$dir/token"
+printf 'key-of-%s\n' "$token" >"$dir/certificate-key"
+printf 'kubeadm join --token %s\n' "$token" >"$dir/join-command"
+printf 'kubeadm join --token %s --control-plane\n' "$token" >"$dir/join-command-control-plane"
+`, 0o755)
+	for _, script := range csmScripts[1:] {
+		m.writeCSMScript(script)
+	}
+}
+
+func (m *Machine) writeCSMScript(script string) {
+	m.putFile(script, "mkdir -p /var/log/csm\nprintf 'ran\\n' >/var/log/csm/"+path.Base(script)+"\n", 0o755)
+}
+
+// csmScripts are the scripts that run after an upgrade. Each writes a file of its name in /var/log/csm.
+var csmScripts = []string{
+	"/srv/cray/scripts/common/apply-networking-manifests.sh",
+	"/usr/share/doc/csm/upgrade/scripts/k8s/apply-coredns-pod-affinity.sh",
+	"/usr/share/doc/csm/upgrade/scripts/k8s/upgrade_control_plane.sh",
+}
+
+// runCSMScript simulates csm-script.sh.
+func (m *Machine) runCSMScript(places []string, stderr io.Writer) error {
+	for _, script := range places {
+		if _, err := m.statFile(script); err == nil {
+			m.putFile("/var/log/csm/"+path.Base(script), "ran\n", 0o644)
+			return nil
+		}
+	}
+	fmt.Fprintf(stderr, "%s is not installed: install the package that has it\n", places[0])
+	return &exitError{66}
+}
+
+// promoteFirstMaster simulates promote.sh.
+func (m *Machine) promoteFirstMaster(stderr io.Writer) error {
+	if _, err := m.statFile(promoteScript); err != nil {
+		fmt.Fprintln(stderr, "promote-initial-master.sh is not installed: install the package docs-csm")
+		return &exitError{66}
+	}
+	old, _ := m.readFile("/etc/cray/kubernetes/token")
+	token := strings.TrimSpace(string(old)) + "i"
+	m.putFile("/etc/cray/kubernetes/token", token+"\n", 0o644)
+	m.putFile("/etc/cray/kubernetes/certificate-key", "key-of-"+token+"\n", 0o644)
+	m.putFile(tokenFile, "kubeadm join --token "+token+"\n", 0o644)
+	m.putFile(tokenFile+"-control-plane", "kubeadm join --token "+token+" --control-plane\n", 0o644)
+	return nil
+}
+
+// addAPIAudiences simulates api-audiences.sh.
+func (m *Machine) addAPIAudiences() {
+	const argument = "    - --api-audiences=api,istio-ca\n"
+	if text, err := m.readFile(apiManifest); err == nil && !strings.Contains(string(text), argument) {
+		m.putFile(apiManifest, string(text)+argument, 0o600)
+	}
+}
+
+// restartEtcdWithoutData simulates etcd-restart.sh.
+func (m *Machine) restartEtcdWithoutData(args []string, stderr io.Writer) error {
+	if !slices.Equal(args[:3], []string{m.xname, m.uuid, m.bootID}) {
+		fmt.Fprintln(stderr, "this is another machine, or another boot, than the plan is for")
+		return &exitError{65}
+	}
+	m.setService(etcdUnit, false)
+	mark := "/run/lifecycle/etcd/" + args[3]
+	if _, err := m.statFile(mark); err != nil {
+		_ = m.c.etcd.Erase(m.node.Name)
+		m.mkdirAll(mark, 0o755)
+	}
+	m.setService(etcdUnit, true)
+	return nil
+}

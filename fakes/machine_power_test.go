@@ -1,0 +1,27 @@
+package fakes_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/powertest"
+)
+
+// The fakes pass the same conformance suites as the real adapters.
+
+func TestPowerConforms(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := fakes.New(fakes.Layout{Workers: 1})
+		powertest.Run(t, powertest.Harness{
+			Controller: w.Power(),
+			BMC:        power.BMC{Name: w.Machine("ncn-w001").BMC(), Host: w.Machine("ncn-w001").BMC()},
+			UUID:       w.Machine("ncn-w001").UUID(),
+			Silent:     power.BMC{Name: "x9", Host: "10.0.0.9"},
+			Wait:       time.Minute,
+			Poll:       time.Second,
+		})
+	})
+}
