@@ -1,6 +1,6 @@
 package backup
 
-// Effect tells how restoring an entry changes a node.
+// Effect describes how restoring an entry changes a node.
 type Effect string
 
 // The effects.
@@ -11,7 +11,7 @@ const (
 	Laid     Effect = "laid"     // a directory or a link; the previous state is unknown
 )
 
-// Change tells how restoring one entry changes a node.
+// Change is the effect of restoring one entry.
 type Change struct {
 	Entry
 	Effect Effect

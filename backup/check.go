@@ -17,26 +17,29 @@ import (
 )
 
 const (
-	blockSize         = 512     // of tar
+	blockSize         = 512     // bytes in a tar block
 	maxPathLen        = 4096    // bytes; PATH_MAX of Linux
 	maxNameLen        = 255     // bytes between slashes; NAME_MAX of Linux
-	maxNameMemory     = 1 << 29 // bytes of memory that names may take
-	maxSymlinkHops    = 40      // links followed for one link; MAXSYMLINKS of Linux
-	maxSymlinkLookups = 1 << 24 // limit of names looked up for all links of an archive
-	maxUnixTime       = 1 << 33 // seconds since 1970; where the times of ustar end, in 2242
-	setIDBits         = 0o6000  // of a Mode
+	maxNameMemory     = 1 << 29 // bytes of memory for all entry names
+	maxSymlinkHops    = 40      // maximum number of links followed to resolve one link; MAXSYMLINKS of Linux
+	maxSymlinkLookups = 1 << 24 // maximum number of name lookups for all links of an archive
+	maxUnixTime       = 1 << 33 // seconds since 1970; the last time that ustar can store, in 2242
+	setIDBits         = 0o6000  // set-user-ID and set-group-ID bits of a Mode
 )
 
-// Check reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its entries. Check refuses, as Precondition,
-// everything that could do harm or is ambiguous when the tar is unpacked: absolute paths, "..", entries beneath a link or a file,
-// duplicates, links that lead out of the archive (but see [LinksTo]), devices, FIFOs and sparse files, file capabilities, files
-// that run as their owner or group (but see [AllowSetID]), names that are not UTF-8, contain control characters or are too long
-// for Linux, a missing end marker, data after the end marker, and more than the [Limits].
+// Check reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its entries. Check returns a Precondition error for everything that is harmful or ambiguous when the tar is unpacked:
 //
-// Backslashes and blanks in names are accepted. Modification times before 1970 or after 2242 are replaced by the nearer limit.
+//   - absolute paths, "..", duplicates, and entries beneath a link or a file
+//   - links that lead out of the archive (but see [LinksTo])
+//   - devices, FIFOs, sparse files and file capabilities
+//   - set-user-ID and set-group-ID files (but see [AllowSetID])
+//   - names that are not UTF-8, contain control characters or are too long for Linux
+//   - a missing end marker, or data after the end marker
+//   - an archive that exceeds the [Limits]
 //
-// All functions of this package make the same checks: [Create] before an archive is stored, and [Verify], [Restore] and [Extract]
-// before any file is passed on.
+// Backslashes and spaces in names are accepted. Modification times before 1970 or after 2242 are replaced by the nearer limit.
+//
+// All functions of this package make the same checks: [Create] before an archive is stored, and [Verify], [Restore] and [Extract] before any file is passed on.
 func Check(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
 	if r == nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "backup.Check", "", "the reader is nil: give one")
@@ -48,27 +51,26 @@ func Check(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
 	return j.entries, nil
 }
 
-// tarValidator reads and checks a plain tar, and writes a new tar from the decoded entries, so that the program that unpacks it cannot
-// interpret it differently. The new tar has no end marker until seal is called.
+// tarValidator reads and checks a plain tar. It writes a new tar from the decoded entries, so that the unpacking program cannot interpret the tar differently. The new tar is incomplete until writeEndMarker is called.
 type tarValidator struct {
 	options
-	wantEntries    []Entry // expected entries, when compare is set
+	wantEntries    []Entry // expected entries, if compareEntries is set
 	compareEntries bool
 	out            *tar.Writer
-	sink           *countingWriter // under out
+	sink           *countingWriter // the writer beneath out
 	buf            []byte
-	nameMemory     int64 // approximate memory for names
-	symlinkLookups int   // names looked up for links
+	nameMemory     int64 // approximate memory for names, in bytes
+	symlinkLookups int   // name lookups to resolve links so far
 
 	entries        []Entry
-	index          map[string]int // path to entry; implied directories are -1
-	fileCount      int            // regular ones
-	tarBytes       int64          // of the plain tar that was read
-	tarHash        hash.Hash      // of the plain tar that was read; nil: not hashed, because the entries have sums of their own
-	skipFileHashes bool           // the files are not hashed
+	index          map[string]int // path to index in entries, or impliedDir
+	fileCount      int            // regular files
+	tarBytes       int64          // size of the plain tar that was read
+	tarHash        hash.Hash      // of the whole plain tar; nil if the entries have their own hashes
+	skipFileHashes bool
 }
 
-// impliedDir marks a directory in judge.index that has no entry of its own.
+// impliedDir marks a directory in tarValidator.index that has no entry of its own.
 const impliedDir = -1
 
 func newTarValidator(o options, out io.Writer) *tarValidator {
@@ -76,8 +78,7 @@ func newTarValidator(o options, out io.Writer) *tarValidator {
 	return &tarValidator{options: o, sink: sink, out: tar.NewWriter(sink), buf: make([]byte, 64<<10), index: map[string]int{}}
 }
 
-// expectManifest makes the judge refuse everything that differs from the manifest. The manifest of a sealed backup lists entries only
-// after the backup was opened.
+// expectManifest makes the validator refuse everything that differs from the manifest. The manifest of a sealed backup lists entries only after the backup was decrypted.
 func (j *tarValidator) expectManifest(m Manifest) *tarValidator {
 	j.wantEntries, j.compareEntries = m.Entries, m.Sealed == nil || len(m.Entries) > 0
 	j.limits.Bytes = m.Bytes
@@ -90,7 +91,7 @@ func (j *tarValidator) expectManifest(m Manifest) *tarValidator {
 func (j *tarValidator) validateTar(r io.Reader) error {
 	in := &limitedReader{r: r, limit: j.limits.Bytes, hash: j.tarHash}
 	tr := tar.NewReader(in)
-	var end int64 // where the entry before ends
+	var end int64 // offset at which the previous entry ends
 	for {
 		h, err := tr.Next()
 		if err == io.EOF {
@@ -118,7 +119,7 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 	return j.runFinalChecks()
 }
 
-// rootCause returns the error that came first: the reader's, the sink's or the tar's.
+// rootCause returns the error that came first: that of the reader, of the sink or of the tar.
 func (j *tarValidator) rootCause(in *limitedReader, err error) error {
 	switch {
 	case in.err != nil:
@@ -226,7 +227,6 @@ func clampTime(t time.Time) time.Time {
 	return t
 }
 
-// writeEndMarker writes the end marker.
 func (j *tarValidator) writeEndMarker() error { return j.out.Close() }
 
 // validateEntry checks an entry before anything of it is written.
@@ -314,7 +314,7 @@ func typeName(flag byte) string {
 	return fmt.Sprintf("of type %q", flag)
 }
 
-// cleanName returns a name in the manifest's form, or refuses it.
+// cleanName returns a name as the manifest stores it, or refuses the name.
 func (j *tarValidator) cleanName(name string) (string, error) {
 	switch {
 	case name == "" || len(name) > maxPathLen:
@@ -475,7 +475,7 @@ func (j *tarValidator) resolvesInsideArchive(e Entry) (bool, error) {
 		at, first = splitSymlinkTarget(j.entries[i])
 		todo = append(first, todo...)
 	}
-	return at != "." || !path.IsAbs(e.Link), nil // "/" is all of the node
+	return at != "." || !path.IsAbs(e.Link), nil // "/" is the node's whole file system
 }
 
 // splitSymlinkTarget returns the directory where a symbolic link starts, and the names of its target.

@@ -25,26 +25,23 @@ type Info struct {
 	Host    string
 	XName   string // optional
 	Run     string
-	Created time.Time // the zero time means the time in the prefix
-	// Meta is JSON of the caller's own, which the manifest keeps. It must contain no secrets. Default: none.
+	Created time.Time // default: the time in the prefix
+	// Meta is the caller's own JSON, stored in the manifest. It must contain no secrets. Default: none.
 	Meta json.RawMessage
 }
 
-// Create makes the backup under prefix from the plain tar that write writes (POSIX.1-2001 pax, ustar or GNU, names relative to
-// the root directory). write returns the requested paths that do not exist on the node; the manifest lists them. The context of
-// write ends when the archive cannot be stored, or [Check] would refuse it.
+// Create stores a backup under prefix. The function write must write a plain tar (POSIX.1-2001 pax, ustar or GNU) with names relative to the root directory. It returns the requested paths that do not exist on the node, which the manifest then lists. The context of write is canceled when the archive cannot be stored, or when [Check] would refuse it.
 //
-// The archive is checked, hashed and compressed while it is stored, in limited memory and without a temporary file. The manifest
-// is stored after the archive. If there is a complete backup of the same host and run, Create returns it and does not call write,
-// so that a resumed run may call Create again. When several attempts run at the same time, the first to finish makes the backup,
-// and the others return it. [Retain] removes the archives of killed attempts.
+// The archive is checked, hashed and compressed while it is stored, in limited memory and without a temporary file. The manifest is stored after the archive. If a complete backup of the same host and run exists, Create returns it without calling write, so a resumed run may call Create again. When several attempts run at the same time, the first to finish makes the backup, and the others return that backup. [Retain] removes the archives of killed attempts.
 //
-// For a store that is a [Sealer], the archive is encrypted, and the manifest lists no entries, because names and hashes would
-// reveal information about the files.
+// If store is a [Sealer], the archive is encrypted. The manifest then lists no entries, because names and hashes would reveal information about the files.
 //
-// Errors: Precondition when there are no files to back up (but see [AllowEmpty]), a path of [Require] does not exist or has no
-// files, or the archive is refused; Conflict when there is another backup under prefix, or an unencrypted one where it should be
-// encrypted; Invalid for bad arguments; and those of write and of the store. After an error there is no backup.
+// After an error there is no backup. Errors:
+//
+//   - Precondition: there are no files (but see [AllowEmpty]), a path of [Require] is missing or has no files, or the archive is refused.
+//   - Conflict: prefix holds another backup, or an unencrypted backup although store encrypts.
+//   - Invalid: bad arguments.
+//   - The errors of write and of the store.
 func Create(ctx context.Context, store Store, prefix string, info Info,
 	write func(ctx context.Context, w io.Writer) (absent []string, err error), opts ...Option,
 ) (Manifest, error) {
@@ -118,7 +115,7 @@ func objectExists(ctx context.Context, store Store, key string) (bool, error) {
 	return false, err
 }
 
-// firstError keeps the first error of goroutines that make each other fail.
+// firstError keeps the first error of several goroutines, each of which fails when another does.
 type firstError struct {
 	once sync.Once
 	err  error
@@ -132,8 +129,7 @@ func (f *firstError) recordError(err error) error {
 	return err
 }
 
-// storeArchive stores the archive. Pipes connect write, which runs in this goroutine, the judge, which compresses the accepted
-// entries, and the store. Each of them records its error before it closes its pipes, which makes the others end.
+// storeArchive checks, compresses and stores the archive. Pipes connect three stages: write, which runs in this goroutine, the validator with the compressor, and the store. Each stage records its error before it closes its pipes, which ends the other stages.
 func storeArchive(ctx context.Context, store Store, key string,
 	write func(context.Context, io.Writer) ([]string, error), o options,
 ) (Manifest, error) {
@@ -142,17 +138,17 @@ func storeArchive(ctx context.Context, store Store, key string,
 	first := firstError{stop: stop}
 	plainR, plainW := io.Pipe()
 	packedR, packedW := io.Pipe()
-	defer plainW.CloseWithError(errReaderStopped) // should write panic
+	defer plainW.CloseWithError(errReaderStopped) // in case write panics
 
 	j, packed := newTarValidator(o, io.Discard), &countingWriter{w: packedW}
-	stored := &storeReader{ctx: ctx, r: packedR, hash: sha256.New()} // hashed by the store's reading, while the next bytes are packed
+	stored := &storeReader{ctx: ctx, r: packedR, hash: sha256.New()} // hashed as the store reads, in parallel with compression
 	var sealed *Sealing
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		err := first.recordError(guard.Call("the packing", func() error {
 			out, how, err := newEncryptingWriter(ctx, store, packed)
 			sealed = how
-			if sealed != nil { // its manifest lists no files, and no sums of them
+			if sealed != nil { // the manifest of a sealed backup lists no files, so hash the whole tar
 				j.tarHash, j.skipFileHashes = sha256.New(), true
 			}
 			if err == nil {
@@ -268,7 +264,7 @@ func writeManifest(ctx context.Context, store Store, prefix string, at parsedPre
 		return Manifest{}, err
 	}
 	if there.Archive != m.Archive && lifecycle.KindOf(err) == lifecycle.Conflict {
-		_ = store.Delete(ctx, prefix+"/"+m.Archive) // no manifest names it; Retain removes what is left
+		_ = store.Delete(ctx, prefix+"/"+m.Archive) // no manifest refers to it; after a failure, Retain removes it
 	}
 	return there, nil
 }

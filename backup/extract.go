@@ -122,7 +122,7 @@ func (x *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 	return nil
 }
 
-// addCheckedEntries adds entries that were checked already to the judge.
+// addCheckedEntries adds entries that were validated before to the index.
 func (j *tarValidator) addCheckedEntries(entries []Entry) *tarValidator {
 	for _, e := range entries {
 		_ = j.addToIndex(e)

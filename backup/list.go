@@ -12,8 +12,8 @@ type Summary struct {
 	Prefix       string
 	Host         string
 	Run          string
-	Time         time.Time // of the prefix, in UTC
-	ArchiveBytes int64     // in the store, including archives of unfinished attempts
+	Time         time.Time // time in the prefix, in UTC
+	ArchiveBytes int64     // size in the store, including archives of unfinished attempts
 }
 
 // List returns the complete backups of host, newest first, without reading them: use [Verify] to check a backup. Other objects

@@ -39,14 +39,14 @@ type Manifest struct {
 	XName         string    `json:"xname,omitempty"`
 	Run           string    `json:"run"`
 	Created       time.Time `json:"created"`
-	Archive       string    `json:"archive,omitempty"` // its name beneath the prefix; empty: archive.tar.zst
-	Bytes         int64     `json:"bytes"`             // of the plain tar
-	SHA256        string    `json:"sha256,omitempty"`  // of the plain tar, in hex; only of a sealed archive, whose files have no sums here
+	Archive       string    `json:"archive,omitempty"` // name beneath the prefix; default: archive.tar.zst
+	Bytes         int64     `json:"bytes"`             // size of the plain tar
+	SHA256        string    `json:"sha256,omitempty"`  // of the plain tar, in hex; set only for a sealed archive
 	ArchiveBytes  int64     `json:"archiveBytes"`
-	ArchiveSHA256 string    `json:"archiveSHA256"`     // of the archive as it is stored, compressed and perhaps sealed, in hex
+	ArchiveSHA256 string    `json:"archiveSHA256"`     // of the stored archive, after compression and encryption, in hex
 	Sealed        *Sealing  `json:"sealed,omitempty"`  // nil: the archive is not encrypted
 	Absent        []string  `json:"absent,omitempty"`  // requested paths that did not exist
-	Entries       []Entry   `json:"entries,omitempty"` // for a sealed backup, only after it was opened
+	Entries       []Entry   `json:"entries,omitempty"` // for a sealed backup, set only after decryption
 	// Meta is [Info.Meta]. It is not encrypted.
 	Meta json.RawMessage `json:"meta,omitempty"`
 
@@ -56,7 +56,7 @@ type Manifest struct {
 // Type is the type of an [Entry].
 type Type string
 
-// The types. There are no others: devices, FIFOs and sparse files are refused.
+// The entry types. Devices, FIFOs and sparse files are refused.
 const (
 	File    Type = "file"
 	Dir     Type = "dir"
@@ -184,8 +184,7 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 	return m, nil
 }
 
-// corruptionError is an error that proves that an object was changed since it was written. Only then does [Retain] treat a backup as
-// damaged. A backup may be good if a newer program wrote it, if it is sealed for others, or if the options refuse it.
+// corruptionError proves that an object was changed after it was written. Only then does [Retain] treat a backup as damaged. After other errors the backup may be good: a newer program wrote it, it is encrypted for other keys, or the options refuse it.
 type corruptionError struct{ error }
 
 func (d corruptionError) Unwrap() error { return d.error }

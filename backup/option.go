@@ -22,12 +22,12 @@ type options struct {
 	now          time.Time
 }
 
-// Limits are the limits for an archive. Fields that are 0 have the default, given at each field.
+// Limits are the limits for an archive. A field that is 0 has its default.
 type Limits struct {
-	Entries int   // files, directories and links; 1,000,000
-	Bytes   int64 // of the plain tar; 256 GiB
-	Ratio   int64 // bytes of plain tar per byte of archive, checked after the first 64 MiB; 1,000
-	Depth   int   // names in a path; 256
+	Entries int   // number of files, directories and links; default: 1,000,000
+	Bytes   int64 // size of the plain tar; default: 256 GiB
+	Ratio   int64 // bytes of plain tar per byte of archive, checked above 64 MiB; default: 1,000
+	Depth   int   // number of names in a path; default: 256
 }
 
 // minRatioCheckBytes is the size in bytes up to which the compression ratio is not checked.
@@ -43,7 +43,7 @@ func AllowEmpty() Option {
 	return func(o *options) { o.allowEmpty = true }
 }
 
-// AllowMissing lets [Create] store whatever exists: it is [AllowEmpty], and overrides every [Require].
+// AllowMissing lets [Create] store whatever exists. It implies [AllowEmpty], and overrides every [Require].
 func AllowMissing() Option {
 	return func(o *options) { o.allowEmpty, o.allowMissing = true, true }
 }
@@ -85,14 +85,12 @@ func AllowSetID(paths ...string) Option {
 	}
 }
 
-// AcceptSealed lets [Verify] and [Retain] accept a sealed archive without a key to open it, if the stored archive has the size
-// and hash in the manifest. Whether the backup can be decrypted and restored is then unknown: without its key, it is useless. The
-// manifest that Verify returns lists no entries. A key that does not fit is an error in any case.
+// AcceptSealed lets [Verify] and [Retain] accept an encrypted archive without a key to decrypt it, if the stored archive has the size and hash in the manifest. That does not prove that the backup can be restored: without its key, the backup is useless. The manifest that Verify returns then lists no entries. A wrong key is still an error.
 func AcceptSealed() Option {
 	return func(o *options) { o.acceptSealed = true }
 }
 
-// DryRun makes [Retain] decide, but remove nothing.
+// DryRun makes [Retain] report its decisions without removing anything.
 func DryRun() Option {
 	return func(o *options) { o.dryRun = true }
 }

@@ -13,7 +13,7 @@ const (
 	rootPrefix         = "ncn-backups"
 	timeLayout         = "20060102T150405Z"
 	manifestName       = "/manifest.json"
-	defaultArchiveName = "archive.tar.zst" // of backups whose manifest names no archive
+	defaultArchiveName = "archive.tar.zst" // for manifests that name no archive
 )
 
 // archiveNamePattern matches the names of archives beneath the prefix. Each attempt at a backup uses a new name, so that simultaneous
@@ -24,14 +24,12 @@ func newArchiveName() string { return "archive-" + rand.Text() + ".tar.zst" }
 
 var runNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`)
 
-// Prefix returns the place of the backup that run makes of host at time t: "ncn-backups/<host>/<UTC time>-<run>". The time is
-// precise to the second. Functions that take the prefix refuse a host that is not a node name, and a run that is not 1 to 128
-// letters, digits, ".", "_" and "-".
+// Prefix returns the key prefix of the backup that run makes of host at time t: "ncn-backups/<host>/<UTC time>-<run>". The time is precise to the second. Functions that take the prefix refuse a host that is not a node name, and a run that is not 1 to 128 letters, digits, ".", "_" and "-".
 func Prefix(host string, t time.Time, run string) string {
 	return rootPrefix + "/" + host + "/" + t.UTC().Format(timeLayout) + "-" + run
 }
 
-// parsedPrefix is a parsed prefix.
+// parsedPrefix holds the parts of a backup's prefix.
 type parsedPrefix struct {
 	host string
 	time time.Time

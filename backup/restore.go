@@ -59,7 +59,7 @@ func restoreBackup(ctx context.Context, store Store, prefix string, at parsedPre
 		w.CloseWithError(sent)
 	})
 	stop := sync.OnceFunc(func() { r.CloseWithError(errReaderStopped); wg.Wait() })
-	defer stop() // should sink panic
+	defer stop() // in case sink panics
 	sinkErr := sink(ctx, r, m)
 	stop()
 	if err := restoreError(sent, sinkErr); err != nil {

@@ -12,14 +12,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// unfinishedAge is the age at which an archive without a manifest counts as unfinished. A younger one may still be in the making.
+// unfinishedAge is the age at which an archive without a manifest counts as unfinished. A younger archive may belong to a running backup.
 const unfinishedAge = 24 * time.Hour
 
-// Keep selects the backups of a host that [Retain] keeps. A good backup is kept if any of Last, Within and Prefixes selects it.
-// Without Last and Within, all good backups are kept. The zero Keep is refused, because it selects nothing.
+// RetentionPolicy selects the backups of a host that [Retain] keeps. A good backup is kept if any of Last, Within and Prefixes selects it. Without Last and Within, all good backups are kept. The zero RetentionPolicy is refused, because it selects nothing.
 type Keep struct {
 	Last     int           // number of newest good backups
-	Within   time.Duration // good backups up to this much older than the newest good one
+	Within   time.Duration // maximum age of good backups, relative to the newest good one
 	Prefixes []string      // always kept, for example because a running plan will restore them
 
 	DropDamaged    bool // remove backups that differ from their manifest
@@ -33,34 +32,29 @@ type Condition string
 const (
 	Good       Condition = "good"       // verified in this call
 	Damaged    Condition = "damaged"    // the archive differs from the manifest, or the manifest is damaged
-	Unread     Condition = "unread"     // could not be verified, but may be good: of a newer version, sealed for others, or refused by the options
+	Unread     Condition = "unread"     // may be good: written by a newer version, encrypted for other keys, or refused by the options
 	Unfinished Condition = "unfinished" // an archive without a manifest
 )
 
-// Retained tells what [Retain] did with one backup.
+// RetentionResult reports what [Retain] did with one backup.
 type Retained struct {
 	Prefix    string
-	Archive   string    // of an unfinished backup: the archive's name beneath the prefix
-	Time      time.Time // of the prefix, in UTC
+	Archive   string    // for an unfinished backup, the archive's name beneath the prefix
+	Time      time.Time // time in the prefix, in UTC
 	Condition Condition
 	Removed   bool   // in a dry run: would be removed
 	Why       string // why the backup was kept or removed, or cannot be used
 }
 
-// Retain verifies all backups of host, removes the good ones that keep does not select, and returns the result for each, newest
-// first. Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished, and unread ones never. Only good
-// backups count for Last, and the newest good backup is always kept. A good backup with a time in the future is kept, and does
-// not count. If no backup is good, none is removed, because a damaged backup may be all that is left.
+// Retain verifies all backups of host, removes the good ones that keep does not select, and returns a result for each backup, newest first.
 //
-// Retain does not look into the backups: those of a node that was erased, and has not got its files back, are good, too. Until then,
-// name the backup with the files in Keep.Prefixes.
+// Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified backups are never removed. Only good backups count for Last, and the newest good backup is always kept. A good backup with a time in the future is kept, and does not count. If no backup is good, none is removed, because a damaged backup may be all that is left.
 //
-// Like [Remove], Retain removes the manifest before the archive. After a crash in between, an archive without a manifest is left,
-// which all functions ignore, and which DropUnfinished removes later.
+// Retain does not judge the content: a backup of an erased node whose files were not restored yet is good too. Until the restore, list the backup that has the files in RetentionPolicy.Prefixes.
 //
-// Errors: Invalid for bad arguments and for the zero Keep; Precondition when no backup is good, with the results; and those of
-// the store. After an error during verification, nothing was removed. After an error during removal, Removed tells which backups
-// are gone. Retain can be called again after any error.
+// Like [Remove], Retain removes the manifest before the archive. A crash in between leaves an archive without a manifest. All functions ignore that archive, and DropUnfinished removes it later.
+//
+// Errors: Invalid for bad arguments and for the zero RetentionPolicy; Precondition, together with the results, when no backup is good; and those of the store. After an error during verification, nothing was removed. After an error during removal, Removed tells which backups are gone. Retain can be called again after any error.
 func Retain(ctx context.Context, store Store, host string, keep Keep, opts ...Option) ([]Retained, error) {
 	all, err := applyRetention(ctx, store, host, keep, newOptions(opts))
 	return all, lifecycle.Wrap(err, "backup.Retain", host)
@@ -107,7 +101,7 @@ func (k Keep) validate(host string) error {
 	return nil
 }
 
-// storedBackup is a backup, or the remains of one.
+// storedBackup is a backup in the store, or the remains of one.
 type storedBackup struct {
 	Retained
 	parsedPrefix
@@ -185,7 +179,7 @@ func groupByBackup(objects []Object) []storedBackup {
 // do not concern the backup itself are returned.
 func (f *storedBackup) determineCondition(ctx context.Context, store Store, o options) (strays []Object, err error) {
 	m, err := loadManifest(ctx, store, f.Prefix, f.parsedPrefix, o)
-	if err == nil { // else the manifest may name any of them
+	if err == nil { // without a readable manifest, any of the archives may be the valid one
 		key := f.Prefix + "/" + m.archiveName()
 		strays = slices.DeleteFunc(f.archives, func(a Object) bool { return a.Key == key })
 		f.archives = []Object{{Key: key}} // the listing may be older than the archive
@@ -196,7 +190,7 @@ func (f *storedBackup) determineCondition(ctx context.Context, store Store, o op
 		f.Condition = Good
 	case errors.As(err, new(corruptionError)):
 		f.Condition, f.Why = Damaged, err.Error()
-	case lifecycle.KindOf(err) == lifecycle.Precondition, errors.Is(err, lifecycle.NotFound): // it was removed meanwhile
+	case lifecycle.KindOf(err) == lifecycle.Precondition, errors.Is(err, lifecycle.NotFound): // NotFound: the backup was removed in the meantime
 		f.Condition, f.Why = Unread, err.Error()
 	default:
 		return nil, err
@@ -219,8 +213,7 @@ func markForRemoval(all []storedBackup, keep Keep, now time.Time) {
 	}
 }
 
-// shouldRemove returns whether a backup is removed, and why. good is its number among the good backups, from the newest, 1. age is
-// relative to the newest good backup, so that a wrong clock does not make backups old.
+// shouldRemove reports whether to remove a backup, and why. good is its rank among the good backups; the newest is 1. age is relative to the newest good backup, so that a wrong clock does not make backups look old.
 func (k Keep) shouldRemove(f storedBackup, good int, age time.Duration, now time.Time) (removed bool, why string) {
 	switch {
 	case slices.Contains(k.Prefixes, f.Prefix):
@@ -315,7 +308,7 @@ func isInProgress(ctx context.Context, store Store, f storedBackup) (bool, error
 	return false, err
 }
 
-// markNotRemoved marks backups as not removed.
+// markNotRemoved corrects the results of backups whose removal failed or was not attempted.
 func markNotRemoved(some, all []storedBackup) []Retained {
 	for i := range some {
 		if some[i].Removed {

@@ -23,7 +23,7 @@ type Sealer interface {
 	Open(ctx context.Context, r io.Reader, s Sealing) (io.Reader, error)
 }
 
-// Sealing tells how an archive was encrypted, and for whom. It contains no secrets.
+// Sealing describes how an archive was encrypted, and for which keys. It contains no secrets.
 type Sealing struct {
 	Algorithm  string   `json:"algorithm"`
 	Recipients []string `json:"recipients"` // fingerprints of their public keys

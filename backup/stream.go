@@ -16,7 +16,7 @@ type storeReader struct {
 	r    io.Reader
 	hash hash.Hash // nil: not hashed
 	n    int64     // bytes read
-	err  error     // the first error but io.EOF
+	err  error     // the first error other than io.EOF
 }
 
 func (s *storeReader) Read(p []byte) (int, error) {

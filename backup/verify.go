@@ -57,8 +57,7 @@ func verifyArchive(ctx context.Context, store Store, prefix string, m Manifest, 
 	return m, nil
 }
 
-// readAndCompareArchive reads an archive once, and compares it with the manifest. The tar that it writes to dst has no end marker until the
-// returned judge seals it.
+// readAndCompareArchive reads an archive once, and compares it with the manifest. The tar that it writes to dst is incomplete until the caller calls writeEndMarker on the returned validator.
 func readAndCompareArchive(ctx context.Context, store Store, prefix string, m Manifest, o options, dst io.Writer) (*tarValidator, error) {
 	key := prefix + "/" + m.archiveName()
 	if m.Bytes > o.limits.Bytes {

@@ -84,7 +84,7 @@ var (
 	nodeXNamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 )
 
-// CheckHost refuses, as Invalid, a string that does not name exactly one entry. The service reads "a,b" as two names.
+// CheckHost returns an Invalid error unless host names exactly one entry. For example, the service reads "a,b" as two names.
 func CheckHost(host string) error {
 	if hostNamePattern.MatchString(host) {
 		return nil

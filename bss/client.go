@@ -46,7 +46,7 @@ func New(cfg Config) *Client {
 	})}
 }
 
-// hostForError returns host if it is a valid name, so that other text does not garble the head of an error.
+// hostForError returns host if it is a valid name, and otherwise "", so that arbitrary text cannot garble the prefix of an error.
 func hostForError(host string) string {
 	if CheckHost(host) != nil {
 		return ""

@@ -47,7 +47,7 @@ func diffEntries(host string, before, after Entry) (Patch, []string, error) {
 }
 
 func checkScalar(host, name, before, after string) error {
-	// Check only changed values: an old one must not prevent that a node is disarmed.
+	// Check only changed values: a bad old value must not prevent disarming a node.
 	unfit := func(s string) bool { return !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) }
 	switch {
 	case after == "":

@@ -36,7 +36,7 @@ var (
 	hostPortPattern  = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]{1,5})?$`)
 )
 
-// Check refuses, as Invalid, an image that has none of these forms. Both parts become part of a kernel command line.
+// Check returns an Invalid error unless the image has one of the forms listed at [Image]. The check is strict because Path and Version end up on a kernel command line.
 func (i Image) Check() error {
 	_, older := imageFamilies[i.Path]
 	switch {

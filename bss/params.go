@@ -18,11 +18,11 @@ import (
 // use while it is edited.
 type Params struct {
 	words []word
-	tail  string // blanks after the last word
+	tail  string // white space after the last word
 }
 
 type word struct {
-	lead string // blanks before it
+	lead string // white space before the word
 	text string // as written, quotes included
 }
 

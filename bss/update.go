@@ -57,7 +57,7 @@ func Update(ctx context.Context, api API, host string, edit func(*Entry) error, 
 	return u.attemptsExhaustedError()
 }
 
-// updater is one call of Update.
+// updater holds the state of one call of Update.
 type updater struct {
 	api      API
 	host     string
@@ -65,7 +65,7 @@ type updater struct {
 	attempts int
 	jitter   func() float64
 
-	pendingFields []string // fields that still differ, by the last read
+	pendingFields []string // fields that still differed at the last read
 	unverified    bool     // a write was sent, and the entry not yet read back
 	lastErr       error    // error of the last failed write or read
 }

@@ -107,7 +107,7 @@ func waitForTargetState(ctx context.Context, op string, ctl Controller, bmc BMC,
 	})
 }
 
-// waitForKnownState polls until the BMC has reported a state.
+// waitForKnownState polls until the BMC reports any state.
 func waitForKnownState(ctx context.Context, op string, ctl Controller, bmc BMC, o options) (state State, err error) {
 	err = runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		for {

@@ -7,7 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// escalationStep is one command of a ladder, and the time to wait for its effect before the next rung.
+// escalationStep is one command, and the time to wait for its effect before the next step.
 type escalationStep struct {
 	action Action
 	wait   time.Duration
@@ -37,7 +37,7 @@ func driveToState(ctx context.Context, op string, ctl Controller, bmc BMC, targe
 	return runWithPoller(ctx, op, ctl, bmc, o, func(ctx context.Context, w *poller) error {
 		rungs := o.escalationSteps(target)
 		var due time.Time      // when the next command may be sent
-		var graceEnd time.Time // of a shutdown that the BMC refuses for now
+		var graceEnd time.Time // deadline for a soft shutdown that the BMC refuses temporarily
 		for {
 			seen, err := w.pollState(ctx)
 			if err != nil || seen == target {
@@ -52,11 +52,11 @@ func driveToState(ctx context.Context, op string, ctl Controller, bmc BMC, targe
 				}
 				had, err := w.sendCommand(ctx, rungs[0].action)
 				if had && rungs[0].action == ActionOff {
-					o.forceCheck = nil // after a refusal, time passes, and the check is due again
+					o.forceCheck = nil // only once accepted: after a refusal, the check must run again
 				}
 				switch {
 				case err != nil && rungs[0].action == ActionSoftOff && len(rungs) > 1 && lifecycle.KindOf(err) == lifecycle.Invalid:
-					rungs = rungs[1:] // the BMC cannot ask the operating system; force is allowed
+					rungs = rungs[1:] // the BMC has no soft shutdown, and force is allowed
 				case err != nil:
 					return err
 				case had:

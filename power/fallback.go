@@ -16,7 +16,7 @@ import (
 const (
 	maxPreferences    = 4096             // pairs of BMC and operation
 	preferenceTTL     = 10 * time.Minute // after that, the preferred Controller is tried again
-	bootRewriteWindow = time.Minute      // a boot override that is written again this soon was not kept
+	bootRewriteWindow = time.Minute      // a boot override that is written again within this time was not kept
 )
 
 // Attempt is one call of a Controller by a [Chain].
@@ -27,7 +27,7 @@ type Attempt struct {
 	Err        error  // nil for the Controller that succeeded
 }
 
-// String gives the attempt as one line.
+// String returns the attempt as one line.
 func (a Attempt) String() string {
 	if a.Err == nil {
 		return fmt.Sprintf("%s: %s served by %s", a.BMC, a.Op, a.Controller)
@@ -38,7 +38,7 @@ func (a Attempt) String() string {
 // Chain is a [Controller] that tries several others. Make one with [Fallback]. A Chain is safe for concurrent use; set Observer
 // before the first call.
 type Chain struct {
-	// Observer receives every attempt, in the goroutine of the call, and must return soon. nil is allowed.
+	// Observer, if not nil, receives every attempt. It runs in the caller's goroutine and must not block.
 	Observer func(Attempt)
 
 	controllers []Controller
@@ -51,7 +51,7 @@ type Chain struct {
 // operationKey identifies an operation on a BMC.
 type operationKey struct{ name, host, op string }
 
-// preference is the Controller that last succeeded, and the time of its first success in a row.
+// preference records the Controller that succeeded last, and since when it has succeeded.
 type preference struct {
 	index         int
 	at            time.Time
@@ -231,7 +231,7 @@ func shouldTryNext(ctx context.Context, err error, write bool) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unavailable, lifecycle.Unauthenticated:
 		return true
-	case lifecycle.Timeout, lifecycle.Canceled: // the attempt's share is over, not the whole time
+	case lifecycle.Timeout, lifecycle.Canceled: // only the attempt's share of the time may have run out
 		return !write && ctx.Err() == nil
 	}
 	return false

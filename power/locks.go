@@ -66,11 +66,11 @@ type Locks interface {
 	Locked(ctx context.Context, bmc BMC) (Lock, error)
 }
 
-// Override is a write that a [Guard] permits by an option, in spite of a lock or of an unknown lock.
+// Override describes a write that a [Guard] permits only because of an option, although the BMC is locked or its lock is unknown.
 type Override struct {
 	BMC     BMC
 	Write   string // "off", "boot from pxe, UEFI, next boot only"
-	Against string // the objection: "locked", "its lock is unknown: …"
+	Against string // why the write would be refused, such as "locked"
 	Because string // the reason that the option gave
 }
 
@@ -165,7 +165,7 @@ type guard struct {
 	ctl   Controller
 	locks Locks
 
-	allowLockedReason, allowUnaskedReason, allowUnlistedReason string // the reasons of the Allow options; "" refuses such a write
+	allowLockedReason, allowUnaskedReason, allowUnlistedReason string // "" refuses such a write
 	unlistedNames                                              []string
 	record                                                     func(context.Context, Override) error
 	err                                                        error // error in the options, returned by every call
@@ -251,7 +251,7 @@ func (g *guard) evaluateLock(ctx context.Context, bmc BMC, write string) (agains
 	return g.evaluateKnownLock(bmc, write, lock)
 }
 
-// evaluateKnownLock is judge for a known lock.
+// evaluateKnownLock decides about a write after the lock was looked up.
 func (g *guard) evaluateKnownLock(bmc BMC, write string, lock Lock) (against, because string, err error) {
 	free := func(how string) string {
 		if lock.Remedy != "" {
@@ -277,7 +277,7 @@ func (g *guard) evaluateKnownLock(bmc BMC, write string, lock Lock) (against, be
 	return "", "", lifecycle.Errorf(lifecycle.Conflict, guardOp, bmc.String(), "the BMC is %s, so %q was not sent: %s", lock, write, advice)
 }
 
-// evaluateLookupError is judge for a lock that could not be looked up.
+// evaluateLookupError decides about a write after the lookup of the lock failed.
 func (g *guard) evaluateLookupError(bmc BMC, write string, cause error) (against, because string, err error) {
 	kind, advice := lifecycle.KindOf(cause), "make sure that the lock can be looked up"
 	switch {

@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// Defaults of the options. The quiet interval must be longer than a BMC needs to show the effect of a command.
+// Defaults of the options. The retry interval must be longer than a BMC needs to show the effect of a command.
 const (
 	defaultTimeout       = 2 * time.Minute
 	defaultInitialPoll   = time.Second
 	defaultMaxPoll       = 5 * time.Second
 	defaultRetryInterval = 20 * time.Second
-	bootRetryInterval    = 5 * time.Second // for a boot override to show
+	bootRetryInterval    = 5 * time.Second // time for a boot override to become visible
 	defaultSettleTime    = 5 * time.Second
 	callTimeout          = 30 * time.Second // for one query, so that a BMC that hangs does not use up the whole wait
-	maxSends             = 3                // of one idempotent command, or of one boot override
+	maxSends             = 3                // attempts for one idempotent command, or for one boot override
 )
 
-// Option changes how a verb of this package waits.
+// Option changes how the functions of this package wait.
 type Option func(*options)
 
 type options struct {
@@ -51,7 +51,7 @@ func newOptions(opts []Option) options {
 	return o
 }
 
-// retryIntervalOr returns the quiet interval, or the caller's default.
+// retryIntervalOr returns the configured retry interval, or def if there is none.
 func (o options) retryIntervalOr(def time.Duration) time.Duration {
 	if o.retryInterval > 0 {
 		return o.retryInterval
@@ -62,8 +62,7 @@ func (o options) retryIntervalOr(def time.Duration) time.Duration {
 // WithTimeout sets the deadline of each wait for a state (a cycle has two: for off, and for on). The default is 2 minutes.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
-// WithPoll sets the polling interval, which grows from first, right after a command, to longest. The defaults are 1 and 5
-// seconds. If first is 0 or less, WithPoll is ignored.
+// WithPollInterval sets the polling interval, which starts at first after each command and grows to longest. The defaults are 1 and 5 seconds. If first is 0 or less, the option is ignored.
 func WithPoll(first, longest time.Duration) Option {
 	return func(o *options) {
 		if first > 0 {
@@ -89,8 +88,7 @@ func WithSoftFirst(grace time.Duration) Option {
 	return func(o *options) { o.shutdown, o.grace = shutdownSoftFirst, grace }
 }
 
-// WithForceCheck makes [WithSoftFirst] call check right before it turns the machine off hard. An error
-// of check ends the verb, and the machine stays on.
+// WithForceCheck makes [WithSoftFirst] call check right before it forces the machine off. If check returns an error, the operation fails with that error, and the machine stays on.
 func WithForceCheck(check func(context.Context) error) Option {
 	return func(o *options) { o.forceCheck = check }
 }
@@ -99,8 +97,7 @@ func WithForceCheck(check func(context.Context) error) Option {
 // not obey within the deadline is a Timeout.
 func WithSoftOnly() Option { return func(o *options) { o.shutdown = shutdownSoftOnly } }
 
-// WithProgress calls f after every poll that did not end the wait, with the condition that is waited for and the last
-// observation. f is called in the caller's goroutine and must return soon.
+// WithProgress calls f after every poll that did not end the wait, with the awaited condition and the last observation. f runs in the caller's goroutine and must not block.
 func WithProgress(f func(waitingFor, why string)) Option {
 	return func(o *options) {
 		if f != nil {

@@ -24,7 +24,7 @@ const (
 	ActionOn      Action = "on"
 	ActionOff     Action = "off"
 	ActionSoftOff Action = "soft-off" // asks the operating system to shut down
-	ActionCycle   Action = "cycle"    // off, and after an interval of the BMC's own on again
+	ActionCycle   Action = "cycle"    // off, then on again after an interval that the BMC chooses
 	ActionReset   Action = "reset"    // the power stays on
 )
 
@@ -87,13 +87,9 @@ func (b BMC) String() string {
 	return b.Host
 }
 
-// Controller is one transport to BMCs. Each method sends one request and reports the BMC's answer. [TurnOn], [TurnOff], [Cycle],
-// [Reset] and [SetBoot] use a Controller, and verify that the machine obeyed. Implementations are safe for concurrent use, keep
-// at most one session per BMC, never send a command of Do twice by themselves, and honour the context.
+// Controller is one transport to BMCs. Each method sends one request and reports the BMC's answer. [TurnOn], [TurnOff], [Cycle], [Reset] and [SetBoot] use a Controller, and verify that the machine obeyed. Implementations are safe for concurrent use, keep at most one session per BMC, never resend a command of Do, and honour the context.
 //
-// Kinds of their errors: Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and Unavailable all promise that the
-// command had no effect. Precondition and Unavailable mean "not now": the verbs repeat on, off and a boot override until their
-// deadline. Unknown means that the command was sent, and no answer came.
+// Errors of the kinds Invalid, Unauthenticated, Denied, NotFound, Precondition, Conflict and Unavailable guarantee that the command had no effect. Precondition and Unavailable are temporary: the functions of this package retry on, off and a boot override until their deadline. Unknown means that the command was sent and no answer came.
 type Controller interface {
 	// State reads the machine's power state.
 	State(ctx context.Context, bmc BMC) (State, error)

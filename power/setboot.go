@@ -8,15 +8,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// SetBoot writes the boot override and reads it back. A nil error means that the BMC keeps the requested device, firmware (if it tells) and
-// persistence. SetBoot writes even if the BMC shows the same override already, because an old override may expire soon (after 60
-// seconds, IPMI v2.0 §28.12).
+// SetBoot writes the boot override and reads it back. A nil error means that the BMC keeps the requested device, persistence and, if the BMC reports it, firmware. SetBoot writes even if the BMC shows the same override already, because an old override may expire soon (after 60 seconds, IPMI v2.0 §28.12).
 //
-// A BMC that refuses for now, as an iLO does during the machine's self-test, is asked until the deadline.
-// If the BMC shows another override, SetBoot writes up to three times, a quiet interval apart. Then the error is Unavailable, and
-// names the override that the BMC keeps. If the BMC made an override for one boot persistent, SetBoot clears it, so that the
-// machine does not boot from the network every time. Kinds: Invalid for a device other than DeviceNone, PXE and Disk; Timeout,
-// Canceled; the BMC's refusals.
+// After a temporary refusal, such as an iLO's during the machine's self-test, SetBoot retries until the deadline. If the BMC shows another override, SetBoot writes up to three times, one retry interval apart. Then the error is Unavailable, and names the override that the BMC keeps. If the BMC made a one-time override persistent, SetBoot clears it, so that the machine does not boot from the network every time.
+//
+// Other errors: Invalid for a device other than DeviceNone, PXE and Disk; Timeout; Canceled; and the refusals of the BMC.
 func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Option) error {
 	const op = "power.SetBoot"
 	if err := validateArgs(op, ctl, bmc); err != nil {
@@ -48,7 +44,7 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 	})
 }
 
-// clearPersistentBoot removes an override that the BMC made persistent unasked, and returns a note for the error.
+// clearPersistentBoot removes a one-time override that the BMC made persistent, and returns a note for the error.
 func (w *poller) clearPersistentBoot(ctx context.Context, asked, kept Boot) string {
 	if asked.Persistent || !kept.Persistent || kept.Device == DeviceNone {
 		return ""
@@ -61,7 +57,7 @@ func (w *poller) clearPersistentBoot(ctx context.Context, asked, kept Boot) stri
 	return " and was told to clear it"
 }
 
-// writeBoot writes the override once, and reads it back until it is as requested or the quiet interval is over.
+// writeBoot writes the override once, and reads it back until it matches or the retry interval is over.
 func (w *poller) writeBoot(ctx context.Context, b Boot) (kept Boot, err error) {
 	want := "to keep the boot override " + b.String()
 	call, cancel := context.WithTimeout(ctx, callTimeout)

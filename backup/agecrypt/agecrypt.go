@@ -15,10 +15,9 @@ type Config struct {
 	Name       string                // name of the credential whose password contains the private keys, one per line; default: "age"
 }
 
-// Store is a [backup.Store] and [backup.Sealer] that encrypts archives and stores them in another store. A Store is safe for
-// concurrent use if the other store is.
+// Store is a [backup.Store] and [backup.Sealer] that encrypts archives and stores them in another store. A Store is safe for concurrent use if the other store is.
 //
-// Private keys are looked up whenever an archive is opened, so that they may rotate, and are not cached.
+// Private keys are not cached: they are looked up for each archive, so that they can be rotated.
 type Store struct {
 	store backup.Store
 	cfg   Config

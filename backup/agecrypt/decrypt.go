@@ -54,7 +54,7 @@ func (s *Store) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 		return nil, err
 	}
 	all, err := age.ParseIdentities(strings.NewReader(c.Password.Reveal()))
-	if err != nil { // which is not shown: it might quote a part of the key
+	if err != nil { // do not include err, which might quote a part of the key
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
 			`the password of the credential %q holds no identity of age: want a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
 			s.cfg.Name)

@@ -12,8 +12,7 @@ import (
 
 const ageHeader = "age-encryption.org/v1\n" // the first line of every age file (age-encryption.org/v1, "Header")
 
-// Put stores an object. An unencrypted archive is refused as Precondition, because a Store that wraps this one has hidden its
-// Seal method. Other errors are those of the underlying store.
+// Put stores an object. An unencrypted archive is a Precondition error: it means that another Store wraps this one and hides its Seal method. Other errors are those of the underlying store.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	err := s.checkConfigured()
 	if err == nil && isArchive(key) {
@@ -51,7 +50,7 @@ func requireAgeHeader(r io.Reader) (io.Reader, error) {
 	head := make([]byte, len(ageHeader))
 	n, err := io.ReadFull(r, head)
 	if err != nil && err != io.EOF && !errors.Is(err, io.ErrUnexpectedEOF) {
-		return r, err // the reader's own
+		return r, err // an error of the caller's reader
 	}
 	if string(head[:n]) != ageHeader {
 		return r, lifecycle.Errorf(lifecycle.Precondition, "", "",

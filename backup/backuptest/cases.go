@@ -111,7 +111,7 @@ func (s suite) testExistingKeyConflicts(ctx context.Context) error {
 	return s.checkContent(ctx, "k", "first")
 }
 
-// testFailingReaderStoresNothing yields n bytes and fails then.
+// failingReader yields n bytes and then fails.
 type failingReader struct {
 	n   int
 	err error
@@ -143,7 +143,7 @@ func (s suite) testFailingReaderStoresNothing(ctx context.Context) error {
 	return s.checkContent(ctx, "broken-0", "whole")
 }
 
-// oneByteReader yields a byte or nothing at a time, and the last byte together with the end.
+// oneByteReader yields one byte or none per read, and the last byte together with io.EOF.
 type oneByteReader struct {
 	rest string
 	odd  bool
@@ -168,7 +168,7 @@ func (s suite) testShortReads(ctx context.Context) error {
 	return s.checkContent(ctx, "stutter", content)
 }
 
-// callbackReader does something once, after n bytes of n+more.
+// callbackReader yields n bytes, calls do once, and then yields another more bytes.
 type callbackReader struct {
 	n, more int
 	do      func()
@@ -309,7 +309,7 @@ func (s suite) testPutAfterDelete(ctx context.Context) error {
 	return nil
 }
 
-// testKeysArePreserved puts keys that a store might fold, escape or cut, each with its own content.
+// testKeysArePreserved puts keys that a store might case-fold, escape or truncate, each with its own content.
 func (s suite) testKeysArePreserved(ctx context.Context) error {
 	names := []string{
 		"case", "CASE", "Case", "a..b", "a.", "a-", "-a", "_", "0", "con", "nul.txt", "a.tar.zst", "a.tar", "20060102T150405Z-x",

@@ -13,13 +13,13 @@ type TB = conformance.TB
 
 // Config configures the suite. The zero Config is valid.
 type Config struct {
-	Prefix  string // of all keys, without a slash at the end; empty means "backuptest"
-	Large   int64  // bytes of the large object; 0 means 32 MiB
-	Objects int    // number of listed objects; 0 means 40; use more than one page of the store's listing
-	Part    int    // size of the store's parts, at which the suite interrupts uploads; 0 means 1 MiB
+	Prefix  string // prefix of all keys, without a trailing slash; default: "backuptest"
+	Large   int64  // size of the large object in bytes; default: 32 MiB
+	Objects int    // number of listed objects, best more than one page of the store's listing; default: 40
+	Part    int    // the store's part size in bytes, at which the suite interrupts uploads; default: 1 MiB
 }
 
-// suite is one run.
+// suite is one run of the test cases.
 type suite struct {
 	Config
 	store backup.Store
@@ -56,7 +56,6 @@ func Run(ctx context.Context, tb TB, store backup.Store, cfg Config) {
 	}
 }
 
-// prefixedKey returns a key of the suite.
 func (s suite) prefixedKey(rest string) string { return s.Prefix + "/" + rest }
 
 func (s suite) checkNoObjects(ctx context.Context) error {

@@ -31,7 +31,7 @@ func (s *Store) deleteObject(ctx context.Context, key string) error {
 	defer root.Close()
 	info, err := root.Lstat(key)
 	if isNotExist(err) || err == nil && !info.Mode().IsRegular() {
-		return nil // a directory is no object
+		return nil // a directory is not an object
 	}
 	if err == nil {
 		err = root.Remove(key)

@@ -14,14 +14,12 @@ import (
 
 // Config configures a [Store].
 type Config struct {
-	Dir string // made when the first object is stored
+	Dir string // created when the first object is stored
 }
 
-// Store is a [backup.Store] in a directory, safe for concurrent use, by several processes too.
+// Store is a [backup.Store] in a directory. It is safe for concurrent use, also by several processes.
 //
-// Kinds of errors: Invalid for a key that [backup.CheckKey] refuses and for an empty Dir; Conflict for a key that exists, or of
-// which another key is a parent; NotFound; Denied when the file system forbids it; Unavailable when the disk is full or fails;
-// Canceled or Timeout when the context ended.
+// Errors: Invalid for a key that [backup.CheckKey] refuses and for an empty Dir; Conflict for a key that exists or whose parent is an object; NotFound; Denied when the file system denies access; Unavailable when the disk is full or fails; Canceled or Timeout when the context ended.
 type Store struct {
 	dir      string
 	wrapFile func(*os.File) io.Writer // wraps the file that an object is written to, so that tests can make it fail

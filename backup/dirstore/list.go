@@ -29,7 +29,7 @@ func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object
 	if i := strings.LastIndexByte(prefix, '/'); i >= 0 {
 		top = prefix[:i]
 		if backup.CheckKey(top) != nil {
-			return nil, nil // no key begins like this
+			return nil, nil // no valid key has this prefix
 		}
 	}
 	root, err := os.OpenRoot(s.dir)

@@ -122,7 +122,7 @@ func (u *multipartUpload) completeUpload(ctx context.Context) error {
 	return u.s.resolveFailedPut(ctx, u.fullKey, u.putID, err)
 }
 
-// abortAfterError aborts the upload, and returns the reason.
+// abortAfterError aborts the upload, and returns err, extended by a failure to abort.
 func (u *multipartUpload) abortAfterError(ctx context.Context, err error) error {
 	ctx, cancel := newCleanupContext(ctx)
 	defer cancel()

@@ -18,16 +18,16 @@ type part struct {
 	last   bool
 }
 
-// partReader cuts a stream of unknown length into parts, in memory for Concurrency + 1 of them.
+// partReader splits a stream of unknown length into parts. It needs memory for Concurrency + 1 parts.
 type partReader struct {
 	r         io.Reader
 	s         *Store
 	free      chan []byte
 	allocated int
-	lookahead []byte // the byte that was read to find the end
+	lookahead []byte // the byte that was read ahead to detect the end
 	n         int32
 	total     int64
-	err       error // with which the stream ended
+	err       error // the error that ended the stream
 }
 
 func newPartReader(r io.Reader, s *Store) *partReader {
@@ -97,7 +97,7 @@ func newNotStoredError(err error) error {
 	return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "nothing was stored: %w", err)
 }
 
-// releaseBuffer gives the memory of a part back.
+// releaseBuffer makes the memory of a part available for reuse.
 func (in *partReader) releaseBuffer(p part) { in.free <- p.data[:cap(p.data)] }
 
 // fillBuffer reads until buf is full, or returns an error, which is io.EOF at the end of the stream.

@@ -89,7 +89,7 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 	case "":
 	case lifecycle.Denied:
 		return false, nil
-	case lifecycle.Unknown: // of the probe; the caller's object is surely not stored
+	case lifecycle.Unknown: // only the probe's outcome is unknown; the caller's object was not stored
 		return false, lifecycle.Unavailable.Errorf("cannot check whether the bucket is public: %s", err.Error())
 	default:
 		return false, err
@@ -116,10 +116,10 @@ func isQueryUnsupported(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.NotFound, lifecycle.Conflict:
 		return true
-	case lifecycle.Invalid: // MethodNotAllowed, NotImplemented; but not a bucket that is not there, or elsewhere
+	case lifecycle.Invalid: // MethodNotAllowed or NotImplemented, but not a missing or moved bucket
 		return s3client.Status(err) >= 400 && !s3client.IsKnownCode(s3client.Code(err))
 	}
-	return s3client.Status(err) == 200 // another answer than that to the question
+	return s3client.Status(err) == 200 // the server ignored the query and answered another one
 }
 
 func (s *Store) getPublicAccessBlock(ctx context.Context) (types.PublicAccessBlockConfiguration, error) {

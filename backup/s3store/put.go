@@ -140,7 +140,7 @@ func tryIfNoneMatch(request func(ifNoneMatch *string) error) error {
 func (s *Store) resolveFailedPut(ctx context.Context, full, mark string, err error) error {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound:
-		return err // nothing was begun
+		return err // the server rejected the request before storing anything
 	}
 	ctx, cancel := newCleanupContext(ctx)
 	defer cancel()

@@ -16,24 +16,24 @@ import (
 
 // Config configures a [Store].
 type Config struct {
-	Endpoint  string // base URL of the service: "https://rgw-vip.nmn"; empty means that of AWS in Region
-	Region    string // as the service names it; empty means "us-east-1", which most services accept
+	Endpoint  string // base URL of the service, such as "https://rgw-vip.nmn"; default: AWS in Region
+	Region    string // default: "us-east-1", which most services accept
 	Bucket    string
-	Prefix    string // of all keys, without a slash at the end, which may be that much shorter then; empty means none
-	PathStyle bool   // https://endpoint/bucket/key in place of https://bucket.endpoint/key
-	PlainHTTP bool   // permit an Endpoint with http://, over which archives can be read on the way
-	Owner     string // account that must own the bucket (x-amz-expected-bucket-owner); empty means any
+	Prefix    string // prepended to all keys, without a trailing slash; counts toward the key length; default: none
+	PathStyle bool   // use https://endpoint/bucket/key instead of https://bucket.endpoint/key
+	PlainHTTP bool   // allow an http:// Endpoint, over which archives can be read in transit
+	Owner     string // account that must own the bucket (x-amz-expected-bucket-owner); default: any
 
 	// Set exactly one of Credentials and WebIdentity.
 	Credentials lifecycle.Credentials // credential "s3": user name is the access key ID, password the secret key
 	WebIdentity *WebIdentity
 
-	HTTP    *http.Client  // CA bundle, proxy, tracing; nil means a plain client. Its Timeout is not used: see Timeout
-	Timeout time.Duration // limit for a request without progress; the last request of a multipart upload has ten times as long; default: 1 min
+	HTTP    *http.Client  // for CA bundle, proxy and tracing; its own Timeout is ignored; default: a plain client
+	Timeout time.Duration // for a request without progress, ten times as long to complete a multipart upload; default: 1 min
 
-	PartSize    int64 // bytes, 5 MiB to 1 GiB; 0 means 8 MiB. 10,000 parts make the largest object
-	Concurrency int   // parts under way at once, 1 to 64; 0 means 2. A Put takes PartSize x (Concurrency + 1) bytes of memory
-	MaxObject   int64 // bytes that an object may have; 0 means PartSize x 10,000
+	PartSize    int64 // bytes, 5 MiB to 1 GiB; an object has at most 10,000 parts; default: 8 MiB
+	Concurrency int   // parallel part uploads, 1 to 64; a Put needs PartSize x (Concurrency + 1) bytes; default: 2
+	MaxObject   int64 // maximum object size in bytes; default: PartSize x 10,000
 }
 
 // WebIdentity exchanges a token of the site's identity provider for credentials (AssumeRoleWithWebIdentity of AWS STS, of Ceph
@@ -41,24 +41,27 @@ type Config struct {
 type WebIdentity struct {
 	Tokens   lifecycle.TokenSource
 	RoleARN  string
-	Session  string // names the session in the store's logs; empty means "lifecycle"
-	Endpoint string // of STS; empty means Config.Endpoint, or that of AWS in Region
+	Session  string // session name in the store's logs; default: "lifecycle"
+	Endpoint string // STS endpoint; default: Config.Endpoint, or AWS in Region
 }
 
 const (
 	minPartSize, maxPartSize = 5 << 20, 1 << 30 // bytes; the lower limit is that of S3
-	maxParts                 = 10_000           // of S3
-	maxKeyLen                = 1024             // bytes; of S3
+	maxParts                 = 10_000           // the limit of S3
+	maxKeyLen                = 1024             // bytes; the limit of S3
 )
 
-// Store is a [backup.Store] in a bucket, safe for concurrent use, by several processes too.
+// Store is a [backup.Store] in a bucket. It is safe for concurrent use, also by several processes.
 //
-// Errors have these kinds: Invalid for an invalid [Config], for a key that [backup.CheckKey] refuses, for a missing bucket, and
-// for requests that the server does not support; Unauthenticated, after a retry with new credentials; Denied; NotFound; Conflict
-// for a key that exists; Precondition for a public bucket and for an object larger than [Config] allows; Unavailable when the
-// server cannot be reached, fails, is full, or sends an invalid answer; Unknown when an object may have been stored and checking
-// failed; Canceled or Timeout when the context ended. Requests are retried a few times before they fail. The server's error is a
-// [ServerError] in the chain.
+// Requests are retried a few times before they fail. An error of the server is a [ServerError] in the chain. Errors:
+//
+//   - Invalid: a bad [Config], a key that [backup.CheckKey] refuses, a missing bucket, or a request that the server does not support.
+//   - Unauthenticated, after a retry with new credentials; Denied; NotFound.
+//   - Conflict: the key exists.
+//   - Precondition: the bucket is public, or the object is larger than [Config] allows.
+//   - Unavailable: the server is unreachable, fails, is full, or sends an invalid answer.
+//   - Unknown: the object may have been stored, and the check failed.
+//   - Canceled or Timeout: the context ended.
 type Store struct {
 	cfg    Config
 	err    error // error in cfg, returned by every call
@@ -95,11 +98,10 @@ func New(cfg Config) *Store {
 	return s
 }
 
-// ServerError is an error answer of the server, with the fields Status (of HTTP), Code (such as
-// "AccessDenied"), Message (the server's words, without secrets) and RequestID.
+// ServerError is an error response of the server. Its fields are Status (the HTTP status), Code (such as "AccessDenied"), Message (the server's text, without secrets) and RequestID.
 type ServerError = s3client.ServerError
 
-// validate returns errors without URLs, which may contain passwords.
+// validate checks cfg. Its errors quote no URLs, which may contain passwords.
 func (cfg Config) validate() error {
 	switch {
 	case cfg.Prefix != "" && backup.CheckKey(cfg.Prefix) != nil:

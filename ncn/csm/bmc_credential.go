@@ -21,9 +21,9 @@ func parseBMCCredentialName(name, service string) (string, error) {
 	return xname, nil
 }
 
-// bmcCredential returns a name and password that a service gave for a BMC, or NotFound when it has none.
+// bmcCredential returns the user name and password that a service has for a BMC, or NotFound if either is empty.
 func bmcCredential(service, xname, user, password string) (lifecycle.Credential, error) {
-	const empty = "<empty>" // SCSD's word for "" (hms-scsd, cmd/scsd/creds.go)
+	const empty = "<empty>" // SCSD's placeholder for "" (hms-scsd, cmd/scsd/creds.go)
 	if user == "" || password == "" || user == empty || password == empty {
 		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has no user name or no password for %s: store them there", service, xname)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
-// defaultCacheTTL is how long a [Cache] keeps a credential.
+// defaultCacheTTL is how long a [Cache] keeps a credential by default.
 const defaultCacheTTL = time.Minute
 
 // Cache is a [lifecycle.Credentials] that caches the credentials of another source for a short time, because SCSD and Vault are

@@ -12,15 +12,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// CFS is the [services.Configuration] of the Configuration Framework Service (Cray-HPE/config-framework-service,
-// api/openapi.yaml): GET {gateway}/apis/cfs/v3/components/{xname}, or v2, whose answers say the same in camelCase.
+// CFS is the [services.Configuration] of the Configuration Framework Service (Cray-HPE/config-framework-service, api/openapi.yaml). It calls GET {gateway}/apis/cfs/v3/components/{xname}, or v2, which has the same fields in camelCase.
 //
-// Config.CFSVersion selects the version. With 0, a CFS tries v3 and then v2, and keeps to the version that answered. A CFS is
-// safe for concurrent use.
+// Config.CFSVersion selects the version. By default, a CFS tries v3 and then v2, and remembers the version that answered. A CFS is safe for concurrent use.
 type CFS struct {
 	http            *httpx.Client
 	version         int
-	detectedVersion atomic.Int32 // the version that answered; 0 while none has
+	detectedVersion atomic.Int32 // the version that answered; 0 until then
 }
 
 var _ services.Configuration = (*CFS)(nil)
@@ -33,17 +31,19 @@ func NewCFS(cfg Config) *CFS {
 	}
 }
 
-// Component returns what CFS knows of the node at xname. The error is NotFound only when CFS itself does not know the
-// component. Invalid: xname is not a node's xname, or the gateway has no CFS. Internal: the answer violates the API of CFS, for
-// example by an unknown status; a guess could take an unconfigured node for a configured one. Other kinds: Unauthenticated,
-// Denied, Unavailable, Canceled, Timeout.
+// Component returns the CFS state of the node at xname. Errors:
+//
+//   - NotFound: CFS itself does not know the component.
+//   - Invalid: xname is not a node's xname, or the gateway has no CFS.
+//   - Internal: the answer violates the CFS API, for example with an unknown status. A guess could mistake an unconfigured node for a configured one.
+//   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 func (c *CFS) Component(ctx context.Context, xname string) (services.Component, error) {
 	comp, err := c.getComponent(ctx, xname)
 	return comp, lifecycle.Wrap(err, "csm.CFS.Component", "")
 }
 
 func (c *CFS) getComponent(ctx context.Context, xname string) (services.Component, error) {
-	if !nodeXNamePattern.MatchString(xname) { // it becomes a part of the path
+	if !nodeXNamePattern.MatchString(xname) { // xname becomes part of the URL path
 		return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is no node's xname: want one such as x3000c0s7b0n0", xname)
 	}
 	versions := []int{3, 2}
@@ -105,8 +105,7 @@ func isComponentNotFound(err error, xname string) bool {
 	return errors.As(err, &status) && strings.HasPrefix(status.Detail, "Component "+xname+" ")
 }
 
-// componentV3 is a component as version 3 of the API has it (V3ComponentData), as far as it matters here. Optional fields are
-// pointers.
+// componentV3 holds the needed fields of a component in version 3 of the API (V3ComponentData). Optional fields are pointers.
 type componentV3 struct {
 	ID      string  `json:"id"`
 	Status  *string `json:"configuration_status"`
@@ -124,7 +123,7 @@ type componentV2 struct {
 	Errors  *int    `json:"errorCount"`
 }
 
-// toComponent judges an answer.
+// toComponent validates an answer and converts it.
 func (a componentV3) toComponent(xname string) (services.Component, error) {
 	fail := func(format string, args ...any) (services.Component, error) {
 		return services.Component{}, lifecycle.Errorf(lifecycle.Internal, "", "", "CFS answered for %s "+format, append([]any{xname}, args...)...)
@@ -172,7 +171,7 @@ func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
 // /components/XNAME). A boot enables it too. Errors: those of [CFS.Component].
 func (c *CFS) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	const op = "csm.CFS.SetDesired"
-	if _, err := c.getComponent(ctx, xname); err != nil { // finds the version
+	if _, err := c.getComponent(ctx, xname); err != nil { // detects the API version
 		return lifecycle.Wrap(err, op, "")
 	}
 	path, body := "/v3/components/", map[string]any{"enabled": enabled, "desired_config": name}

@@ -42,7 +42,7 @@ func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]services.Proje
 	}
 	r := httpx.Request{Method: http.MethodGet, Path: "/deployment"}
 	if len(nodes) > 0 {
-		r.Query = url.Values{"nodes": {strings.Join(nodes, ",")}} // as the cray command sends it
+		r.Query = url.Values{"nodes": {strings.Join(nodes, ",")}} // the form that the cray command sends
 	}
 	var answer []workerNode
 	if _, err := c.http.Do(ctx, r, &answer); err != nil {
@@ -91,9 +91,9 @@ func (w workerNode) podState() string {
 	return stateRunning
 }
 
-// Project has CPS start a cm-pm pod on the node (PUT /deployment). CPS leaves a node with such a pod as it is. The pod starts
-// later: check with [CPS.Projectors]. NotFound: the service is not installed, or does not know the node. Unknown: the request
-// was sent, and its answer lost. Other kinds: Invalid, Unauthenticated, Denied, Unavailable, Canceled, Timeout.
+// Project asks CPS to start a cm-pm pod on the node (PUT /deployment). CPS does nothing if the node has such a pod. The pod starts later: check with [CPS.Projectors].
+//
+// Errors: NotFound if the service is not installed or does not know the node; Unknown if the request was sent and its answer lost; Invalid, Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 func (c *CPS) Project(ctx context.Context, node string) error {
 	const op = "csm.CPS.Project"
 	if err := lifecycle.CheckName(node); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// maxCredentialsBytes bounds the file; a site has some hundred BMCs.
+// maxCredentialsBytes limits the size of the file. A site has a few hundred BMCs.
 const maxCredentialsBytes = 1 << 20
 
 // CredentialsFile is a [lifecycle.Credentials] kept in a JSON file:
@@ -115,7 +115,7 @@ func (c *CredentialsFile) checkPermissions(info fs.FileInfo) error {
 	return nil
 }
 
-// classifyFileError gives an error of the file system a kind.
+// classifyFileError adds an error kind to an error of the file system.
 func classifyFileError(err error) error {
 	var known *lifecycle.Error
 	kind := lifecycle.Unavailable

@@ -12,23 +12,22 @@ import (
 // Config configures the clients of the site's services.
 type Config struct {
 	Gateway string                // base URL of the API gateway: "https://api-gw-service-nmn.local"
-	HTTP    *http.Client          // CA bundle, proxy, tracing; nil means a plain client
-	Tokens  lifecycle.TokenSource // nil means that no token is sent
-	Timeout time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
-	Nodes   map[string]Override   // by node name, where an address is not what SLS implies; names that SLS lacks are ignored
+	HTTP    *http.Client          // for CA bundle, proxy and tracing; default: a plain client
+	Tokens  lifecycle.TokenSource // default: no token is sent
+	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
+	Nodes   map[string]Override   // addresses by node name that differ from SLS; names that SLS lacks are ignored
 
-	CFSVersion int // of the CFS API: 2 or 3; 0 asks the service
+	CFSVersion int // version of the CFS API, 2 or 3; default: detected
 
-	// DeputyKeys has the keys of HSM reservations under which this program works: the password of "deputy/<xname>" is the deputy
-	// key of the BMC, or node, at xname. DeputyKeys is asked whenever [Locks] finds a reservation. Nil means that there are none.
+	// DeputyKeys provides the keys of the HSM reservations under which this program works. The password of "deputy/<xname>" is the deputy key of the BMC or node at xname. [Locks] queries DeputyKeys whenever it finds a reservation. Default: no keys.
 	DeputyKeys lifecycle.Credentials
 }
 
-// Override replaces addresses of one node; empty ones stay.
+// Override replaces addresses of one node. Empty fields are ignored.
 type Override struct {
 	Addr string // for SSH, "host" or "host:port"
 	BMC  string // "host" or "host:port"
-	Goss string // base URL of all its health checks: "http://10.254.1.4:8997", in the place of http://NODE.hmn:PORT
+	Goss string // base URL of its health checks, such as "http://10.254.1.4:8997"; default: http://NODE.hmn:PORT
 }
 
 // newServiceClient returns a client of a service behind the gateway.

@@ -32,7 +32,7 @@ const (
 	maxGossBytes = 8 << 20
 )
 
-// NewGoss returns the client. NewGoss does no I/O, and needs nothing of cfg.
+// NewGoss returns the client, and does no I/O. The zero Config is valid.
 func NewGoss(cfg Config) *Goss {
 	hc := http.Client{}
 	if cfg.HTTP != nil {
@@ -95,12 +95,13 @@ func lookupSuite(name string) (suiteEndpoint, bool) {
 	return s, ok
 }
 
-// Check has the node run a suite (GET), and returns the results of the tests. Failed tests are not an error: goss reports them
-// with the status 503.
+// Check runs a suite on the node (GET), and returns the test results. Failed tests are not an error; goss reports them with status 503. Check does not retry. Errors:
 //
-// Errors: Invalid (bad node name, or bad URL in Config.Nodes), NotFound (the suite is not served on nodes of that role, or not
-// on this node), Unavailable (no answer, or a server error without goss's results: the servers start late in a node's boot),
-// Internal (the answer is not goss's, has no test, or is larger than 8 MiB), Canceled, Timeout. Check does not retry.
+//   - Invalid: a bad node name, or a bad URL in Config.Nodes.
+//   - NotFound: nodes of that role, or this node, do not serve the suite.
+//   - Unavailable: no answer, or a server error without results. The servers start late in a node's boot.
+//   - Internal: the answer is not from goss, has no test, or is larger than 8 MiB.
+//   - Canceled, Timeout.
 func (g *Goss) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
 	a, err := g.runSuite(ctx, node, suite)
 	return a, lifecycle.Wrap(err, "csm.Goss.Check", node.Name)
@@ -143,7 +144,7 @@ func (g *Goss) fetchResults(ctx context.Context, node lifecycle.Node, target str
 	return a, err
 }
 
-// suiteURL is the URL of a suite on a node.
+// suiteURL returns the URL of a suite on a node.
 func (g *Goss) suiteURL(node lifecycle.Node, name string) (string, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return "", err

@@ -28,7 +28,7 @@ func (c *IMS) ImageName(ctx context.Context, id string) (string, error) {
 		Name string `json:"name"`
 		Link struct {
 			Path string `json:"path"`
-		} `json:"link"` // to the manifest; an upload sets it last
+		} `json:"link"` // link to the manifest, which an upload sets last
 	}
 	if _, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/images/" + id}, &image); err != nil {
 		return "", lifecycle.Wrap(err, op, "")

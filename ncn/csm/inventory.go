@@ -37,7 +37,7 @@ type Inventory struct {
 	cached *cache.Value[*inventorySnapshot]
 }
 
-// inventorySnapshot is one answer of SLS, never changed.
+// inventorySnapshot is one parsed answer of SLS. It is immutable.
 type inventorySnapshot struct {
 	nodes         []lifecycle.Node
 	byAlias       map[string]int
@@ -75,7 +75,7 @@ func (i *Inventory) Node(ctx context.Context, name string) (lifecycle.Node, erro
 	return lifecycle.Node{}, lifecycle.Errorf(lifecycle.NotFound, op, name, "no management node in SLS has this alias: check the name")
 }
 
-// Nodes returns all nodes, sorted by name. Nodes is never empty without an error.
+// Nodes returns all nodes, sorted by name. An empty inventory is a NotFound error.
 func (i *Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	k, err := i.cachedSnapshot(ctx)
 	if err != nil {
@@ -98,7 +98,7 @@ func (i *Inventory) fetchSnapshot(ctx context.Context) (*inventorySnapshot, time
 	return k, time.Now().Add(inventoryTTL), err
 }
 
-// slsHardware is an entry of SLS (hms-sls, GenericHardware), as far as it matters here.
+// slsHardware holds the needed fields of an SLS entry (hms-sls, GenericHardware).
 type slsHardware struct {
 	Parent, Xname, TypeString string
 
@@ -117,7 +117,7 @@ func (i *Inventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, erro
 	k := &inventorySnapshot{byAlias: map[string]int{}, otherSubRoles: map[string]string{}}
 	slices.SortFunc(found, func(a, b slsHardware) int { return strings.Compare(a.firstAlias(), b.firstAlias()) })
 	for _, h := range found {
-		if h.ExtraProperties.Role != "Management" { // the query selects the role already; checked again, because much depends on it
+		if h.ExtraProperties.Role != "Management" { // the query filters by role already, but safety depends on it
 			continue
 		}
 		if _, ours := rolesBySubRole[h.ExtraProperties.SubRole]; !ours {

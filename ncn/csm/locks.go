@@ -42,12 +42,13 @@ func NewLocks(cfg Config) *Locks {
 	}
 }
 
-// Locked returns the lock of the BMC and of the nodes behind it. The BMC's Name must be its xname.
+// Locked returns the combined lock of the BMC and its nodes. The BMC's Name must be its xname. Errors:
 //
-// Kinds: NotFound when HSM knows neither the BMC nor a node of it (in CSM often so for ncn-m001, whose BMC is on the site's
-// network); Invalid for a BMC without an xname, or a service that is not HSM; Internal for an answer that violates the API of
-// HSM, because a guess could take a locked BMC for a free one; Unauthenticated, Denied, Unavailable, Canceled, Timeout; and the
-// errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to somebody else.
+//   - NotFound: HSM knows neither the BMC nor any of its nodes. In CSM this is common for ncn-m001, whose BMC is on the site's network.
+//   - Invalid: the BMC has no xname, or the service is not HSM.
+//   - Internal: the answer violates the HSM API. A guess could mistake a locked BMC for an unlocked one.
+//   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
+//   - The errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to somebody else.
 func (l *Locks) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	lock, err := l.queryLock(ctx, bmc)
 	return lock, lifecycle.Wrap(err, "csm.Locks.Locked", bmc.String())
@@ -56,7 +57,7 @@ func (l *Locks) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 // bmcXNamePattern matches the BMCs of nodes, as HMS writes them: without leading zeros.
 var bmcXNamePattern = regexp.MustCompile(`^x(0|[1-9][0-9]{0,3})c(0|[1-9][0-9]?)s(0|[1-9][0-9]{0,2})b(0|[1-9][0-9]?)$`)
 
-// maxNodesPerBMC is how many nodes one BMC has at most (HPE Cray EX blades).
+// maxNodesPerBMC is the maximum number of nodes behind one BMC (HPE Cray EX blades).
 const maxNodesPerBMC = 4
 
 func (l *Locks) queryLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {

@@ -56,7 +56,7 @@ type scsdTarget struct {
 	StatusCode                int // of this target
 }
 
-// UnmarshalJSON takes {"Targets":[…]} and […].
+// UnmarshalJSON accepts both {"Targets":[…]} and […].
 func (t *scsdTargets) UnmarshalJSON(text []byte) error {
 	if text = bytes.TrimSpace(text); len(text) > 0 && text[0] == '[' {
 		return json.Unmarshal(text, (*[]scsdTarget)(t))
@@ -68,10 +68,10 @@ func (t *scsdTargets) UnmarshalJSON(text []byte) error {
 	if object.Targets == nil {
 		return &json.UnmarshalTypeError{Value: "object without Targets", Type: reflect.TypeFor[scsdTargets](), Field: "Targets"}
 	}
-	return json.Unmarshal(object.Targets, (*[]scsdTarget)(t)) // null is none
+	return json.Unmarshal(object.Targets, (*[]scsdTarget)(t)) // null means no targets
 }
 
-// credentialFor never quotes the service's answer in an error, because a secret may stand in the wrong field.
+// credentialFor returns the credential of the BMC at xname. Its errors never quote the answer, because a secret may be in the wrong field.
 func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err error) {
 	switch {
 	case len(t) == 0:

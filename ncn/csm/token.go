@@ -16,13 +16,13 @@ import (
 // request.
 const tokenMargin = 30 * time.Second
 
-// TokensConfig says where tokens come from.
+// TokensConfig configures [Tokens].
 type TokensConfig struct {
 	Gateway     string                // base URL of the API gateway: "https://api-gw-service-nmn.local"
-	HTTP        *http.Client          // CA bundle, proxy, tracing; nil means a plain client
-	Credentials lifecycle.Credentials // asked for Name whenever a token is fetched, so that the secret may rotate
-	Name        string                // of the credential: user name is the client's ID ("admin-client" when empty), password its secret
-	Timeout     time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
+	HTTP        *http.Client          // for CA bundle, proxy and tracing; default: a plain client
+	Credentials lifecycle.Credentials // queried for each new token, so that the secret can be rotated
+	Name        string                // name of the credential with the client ID (default: "admin-client") and client secret
+	Timeout     time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
 }
 
 // Tokens is the [lifecycle.TokenSource] of the site's Keycloak: a client_credentials grant (RFC 6749 section 4.4) at
@@ -79,7 +79,7 @@ func (t *Tokens) requestToken(ctx context.Context) (none lifecycle.Secret, end t
 		AccessToken string `json:"access_token"`
 		ExpiresIn   int64  `json:"expires_in"` // seconds
 	}
-	start := time.Now() // the lifetime counts from here at the latest
+	start := time.Now() // the token cannot be issued before this time
 	_, err = t.http.Do(ctx, httpx.Request{
 		Method: http.MethodPost,
 		Path:   "/realms/shasta/protocol/openid-connect/token",

@@ -12,7 +12,7 @@ import (
 // ServiceAccountToken is where a pod finds the token of its service account.
 const ServiceAccountToken = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 
-// maxTokenBytes bounds a token; those of service accounts have some thousand bytes.
+// maxTokenBytes limits the size of a token. Service account tokens have a few thousand bytes.
 const maxTokenBytes = 64 << 10
 
 // TokenFile is a [lifecycle.TokenSource] that reads a token from a file: that of a service account, or of a Vault agent. Each
@@ -40,7 +40,7 @@ func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err e
 	if err != nil {
 		return none, classifyFileError(err)
 	}
-	if !info.Mode().IsRegular() { // opening a pipe would wait
+	if !info.Mode().IsRegular() { // opening a pipe would block
 		return none, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is no regular file", t.path)
 	}
 	f, err := os.Open(t.path)

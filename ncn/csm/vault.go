@@ -13,13 +13,13 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// VaultConfig says how Vault is reached. URL and Tokens are required.
+// VaultConfig configures a [Vault]. URL and Tokens are required.
 type VaultConfig struct {
 	URL     string                // "http://cray-vault.vault:8200"
-	HTTP    *http.Client          // CA bundle, proxy, tracing; nil means a plain client
-	Tokens  lifecycle.TokenSource // of Vault's own tokens: a [VaultLogin], or a [TokenFile]
-	Path    string                // under which there is a secret for each BMC; empty means "secret/hms-creds"
-	Timeout time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
+	HTTP    *http.Client          // for CA bundle, proxy and tracing; default: a plain client
+	Tokens  lifecycle.TokenSource // source of Vault tokens: a [VaultLogin] or a [TokenFile]
+	Path    string                // parent path of the BMCs' secrets; default: "secret/hms-creds"
+	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
 }
 
 // Vault is the [lifecycle.Credentials] of the site's Vault: the credential "bmc/<xname>" is the secret
@@ -31,7 +31,7 @@ type VaultConfig struct {
 type Vault struct {
 	configErr            error
 	path                 string
-	http, freshTokenHTTP *httpx.Client // with the cached token, with a fresh one
+	http, freshTokenHTTP *httpx.Client // with the cached token, and with a fresh token
 }
 
 var _ lifecycle.Credentials = (*Vault)(nil)
@@ -118,11 +118,11 @@ func (t vaultTokenTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 // VaultLoginConfig configures a [VaultLogin]. URL, Role and JWT are required.
 type VaultLoginConfig struct {
 	URL     string                // "http://cray-vault.vault:8200"
-	HTTP    *http.Client          // CA bundle, proxy, tracing; nil means a plain client
-	Mount   string                // of the auth method; empty means "kubernetes"
-	Role    string                // in Vault, to which the service account is bound
-	JWT     lifecycle.TokenSource // of the service account: NewTokenFile(ServiceAccountToken) in a pod
-	Timeout time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
+	HTTP    *http.Client          // for CA bundle, proxy and tracing; default: a plain client
+	Mount   string                // mount path of the auth method; default: "kubernetes"
+	Role    string                // the Vault role to which the service account is bound
+	JWT     lifecycle.TokenSource // the service account's token; in a pod, NewTokenFile(ServiceAccountToken)
+	Timeout time.Duration         // for one attempt at a request; default: the timeout of HTTP, or 30 s
 }
 
 // VaultLogin is the [lifecycle.TokenSource] of Vault's Kubernetes auth method: POST /v1/auth/kubernetes/login with

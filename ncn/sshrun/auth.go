@@ -65,7 +65,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		return p.errorf(lifecycle.Invalid, "no key to log in with: %w",
 			cmp.Or(agentErr, errors.New("set Config.Signers, KeyFile, Credentials or AgentSocket")))
 	}
-	// Like OpenSSH, ignore an unusable certificate that nobody asked for.
+	// Like OpenSSH, ignore an unusable certificate unless it was configured explicitly.
 	switch {
 	case r.cfg.CertificateFile != "":
 		if err := id.addCertificate(r.cfg.CertificateFile); err != nil {
@@ -95,8 +95,7 @@ func (id *identity) listAgentKeys(ctx context.Context, socket string) (keys []ss
 	return keys, nil
 }
 
-// readKeyFile returns the key of Config.KeyFile. If the file cannot sign, because it is encrypted,
-// public or of a hardware token, the agent's copy of the key does.
+// readKeyFile returns a signer for Config.KeyFile. If the file is encrypted, is a public key, or belongs to a hardware token, readKeyFile returns the agent's copy of the key.
 func (r *Runner) readKeyFile(agentKeys []ssh.Signer) (ssh.Signer, error) {
 	pem, err := os.ReadFile(r.cfg.KeyFile)
 	if err != nil {

@@ -26,7 +26,7 @@ var (
 // missedKeepAlives is the number of intervals after which an unanswered keep-alive ends the connection.
 const missedKeepAlives = 3
 
-// peerConns has the connections to one peer.
+// peerConns holds the connections to one peer.
 type peerConns struct {
 	dialing chan struct{} // held while a connection is chosen or made
 
@@ -38,7 +38,7 @@ type peerConns struct {
 // conn is one authenticated connection.
 type conn struct {
 	client    *ssh.Client
-	key       ssh.PublicKey // of the host
+	key       ssh.PublicKey // the host key
 	certified bool          // key is a valid certificate of a trusted CA
 	slots     chan struct{} // one per session that may be open
 	closed    chan struct{} // closed when the connection has ended
@@ -140,7 +140,7 @@ func (r *Runner) connsForPeer(p peer) *peerConns {
 	return t
 }
 
-// acquireConn returns a connection for one call, and whether the connection is new. The caller must call leave on the connection.
+// acquireConn returns a connection for one call, and whether the connection is new. The caller must call removeUser on the connection.
 func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) (c *conn, fresh bool, err error) {
 	t := r.connsForPeer(p)
 	select {
@@ -183,7 +183,7 @@ func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) 
 	return c, true, nil
 }
 
-// retireConn keeps new commands off c. Commands that run on c go on.
+// retireConn stops new commands from using c. Running commands continue.
 func (r *Runner) retireConn(t *peerConns, c *conn) {
 	r.mu.Lock()
 	if t.conn == c {
@@ -208,14 +208,14 @@ func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, tr *hostKeyVerif
 	return c, err
 }
 
-// withTimeout returns a context that also ends after the time-out and with Close.
+// withTimeout returns a context that also ends after Config.Timeout, or when the Runner is closed.
 func (r *Runner) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	stop := context.AfterFunc(r.base, cancel)
 	return limited, func() { stop(); cancel() }
 }
 
-// dialOnce gets the keys, and then makes a connection; each within the time-out.
+// dialOnce loads the keys and then connects. Each of the two has its own timeout.
 func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
 	asking, cancel := r.withTimeout(ctx)
 	id := &identity{}
@@ -227,7 +227,7 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*co
 	}
 	dialing, cancel := r.withTimeout(ctx)
 	defer cancel()
-	defer context.AfterFunc(dialing, id.close)() // an agent may wait for a person
+	defer context.AfterFunc(dialing, id.close)() // an agent may wait for the user's confirmation
 	transport, err := r.cfg.Dial(dialing, "tcp", p.dialAddress())
 	if err != nil {
 		if ctx.Err() != nil {

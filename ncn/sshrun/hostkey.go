@@ -25,13 +25,13 @@ func (o keyOverride) isDefault() bool { return len(o.pins) == 0 && !o.acceptUnkn
 type hostKeyVerifier struct {
 	keyOverride
 	peer   peer
-	cas    []ssh.PublicKey // of Config
-	file   string          // known_hosts; "" when there is none
-	known  knownHosts      // of the file
-	shared []ssh.PublicKey // of Config.SharedKeys; they replace the plain keys of the file
+	cas    []ssh.PublicKey // Config.HostCAs
+	file   string          // path of known_hosts, or ""
+	known  knownHosts      // content of the file
+	shared []ssh.PublicKey // from Config.SharedKeys; they replace the plain keys of the file
 }
 
-// newHostKeyVerifier reads the known_hosts file again each time, because other programs change the file.
+// newHostKeyVerifier returns a verifier for one peer. It reads known_hosts each time, because other programs change the file.
 func (r *Runner) newHostKeyVerifier(ctx context.Context, p peer, override keyOverride) (*hostKeyVerifier, error) {
 	t := &hostKeyVerifier{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
 	if len(t.pins) > 0 {
@@ -143,7 +143,7 @@ func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 		principal := splitHost(address).host
 		matches := func(pattern string) bool { return wildcardMatch(pattern, principal) }
 		if i := slices.IndexFunc(cert.ValidPrincipals, matches); i >= 0 {
-			principal = cert.ValidPrincipals[i] // CheckCert knows no wildcards
+			principal = cert.ValidPrincipals[i] // CheckCert does not support wildcards
 		}
 		err := new(ssh.CertChecker).CheckCert(principal, cert)
 		if err == nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// jumpHost is the last host of Config.ProxyJump. Its Runner goes through the hosts before it.
+// jumpHost is the last host of Config.ProxyJump. Its Runner connects through the preceding hosts.
 type jumpHost struct {
 	*Runner
 	peer peer
@@ -96,8 +96,7 @@ func (j *jumpHost) openForwardChannel(ctx context.Context, network, address stri
 	}
 }
 
-// relayThroughPipe puts a pipe before a channel. Closing the pipe ends reads and writes at once; closing the
-// channel ends them only when the jump host has answered.
+// relayThroughPipe wraps a channel in a pipe. Closing the pipe ends reads and writes at once, whereas closing the channel waits for the jump host's answer.
 func (j *jumpHost) relayThroughPipe(c *conn, channel net.Conn) net.Conn {
 	near, far := net.Pipe()
 	j.wg.Go(func() {

@@ -23,15 +23,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// KeepHostKeys implements [lifecycle.HostKeyKeeper]. KeepHostKeys rewrites [Config.KnownHosts] so that keys are the only plain
-// host keys of the node's name and address. Other lines for the node are removed, including hashed ones. Other names on a
-// shared line stay, as do lines marked @cert-authority or @revoked. A wildcard that covers the node gets an exception for
-// the node. KeepHostKeys replaces the file atomically, under a lock that other processes with this package respect. Later
-// commands use a new connection to the node. With [Config.SharedKeys], the keys go there instead.
+// KeepHostKeys implements [lifecycle.HostKeyKeeper]. It rewrites [Config.KnownHosts] so that keys are the only plain host keys for the node's name and address. If [Config.SharedKeys] is set, the keys are stored there instead. Later commands use a new connection to the node.
 //
-// Errors are [lifecycle.Invalid] for keys or a file that cannot be read, [lifecycle.Denied] for a key that the file marks as
-// revoked, [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends while the lock is held elsewhere; in all these cases the
-// file is unchanged.
+// Other lines for the node are removed, including hashed ones. Other names on a shared line are kept, as are lines marked @cert-authority or @revoked. A wildcard that covers the node gets an exception for the node. The file is replaced atomically, under a lock that other processes using this package respect.
+//
+// Errors: [lifecycle.Invalid] for unreadable keys or an unreadable file; [lifecycle.Denied] for a key that the file marks as revoked; [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends while waiting for the lock. In all these cases the file is unchanged.
 func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
 	p, err := r.parsePeer("sshrun.KeepHostKeys", node)
 	if err != nil {

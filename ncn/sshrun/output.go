@@ -10,10 +10,10 @@ import (
 
 var errCallReturned = errors.New("the call has returned")
 
-// outputWriter forwards output to w until stop is called. Without w, sink buffers the output.
+// outputWriter forwards output to w until rejectFurtherWrites is called. If w is nil, the output is buffered.
 type outputWriter struct {
 	mu       sync.Mutex
-	w        io.Writer // nil: keep
+	w        io.Writer // nil: buffer the output
 	buffered bytes.Buffer
 	stopped  bool
 }

@@ -16,7 +16,7 @@ import (
 
 // peer is the checked name and address of a node, for one call.
 type peer struct {
-	op   string // of the call, for errors
+	op   string // the operation, for errors
 	name string
 	host string
 	port string
@@ -56,7 +56,7 @@ func (p peer) dialAddress() string { return net.JoinHostPort(p.host, p.port) }
 // mistake) do not share a connection.
 func (p peer) connKey() string { return p.name + " " + p.dialAddress() }
 
-// hostKeyAddresses are the addresses under which the peer's host keys are kept.
+// hostKeyAddresses returns the addresses under which the peer's host keys are stored.
 func (p peer) hostKeyAddresses() []string {
 	return slices.Compact([]string{strings.ToLower(net.JoinHostPort(p.name, p.port)), strings.ToLower(p.dialAddress())})
 }

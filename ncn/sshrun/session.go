@@ -14,13 +14,12 @@ import (
 )
 
 const (
-	maxStdout = 64 << 20 // of output that is returned rather than streamed
-	maxStderr = 64 << 10 // of standard error that is kept: the last part
+	maxStdout = 64 << 20 // bytes of output that are returned rather than streamed
+	maxStderr = 64 << 10 // bytes that are kept from the end of standard error
 
 	streamBuffer = 256 << 10 // bytes that are read at once from a connection, and from streamed output
 
-	// gracePeriod is how long the peer has to acknowledge the end of an abandoned session before its connection takes no more
-	// commands, and how long a Read of the caller's Stdin may take after the command's end.
+	// gracePeriod limits two waits: for the peer to acknowledge the end of an abandoned session, before its connection is retired; and for a Read of the caller's Stdin after the command has ended.
 	gracePeriod = 2 * time.Second
 )
 
@@ -37,11 +36,11 @@ type session struct {
 type commandOutcome struct {
 	refused        bool // the server did not start the command
 	exited         bool // the server sent an exit status or signal
-	status         int  // 128 + its number for a signal, like a shell
+	status         int  // for a signal, 128 plus its number, as in a shell
 	signal         string
-	outputComplete bool  // the peer closed the channel; the output is complete
-	stdinErr       error // of the caller's Stdin
-	stdoutErr      error // of the caller's Stdout
+	outputComplete bool // the peer closed the channel; the output is complete
+	stdinErr       error
+	stdoutErr      error
 }
 
 // runCommand sends the command and follows it to its end, or to the end of ctx.
@@ -76,9 +75,7 @@ func (s *session) releaseSlot() {
 	s.c.removeUser()
 }
 
-// closeInBackground closes the channel in the background. OpenSSH confirms the close only when the command has ended, and a hung peer
-// never does. If no confirmation comes within grace, abandon drops the connection: the connection accepts no new commands, and
-// closes when the other commands on it have ended.
+// closeInBackground closes the channel without waiting. OpenSSH confirms the close only when the command has ended, and a hung peer never does. Without a confirmation within gracePeriod, the connection is retired: it accepts no new commands, and closes when its other commands have ended.
 func (s *session) closeInBackground(finished <-chan struct{}) {
 	s.r.wg.Go(func() {
 		go func() { _ = s.ch.Close() }() // blocks while the transport blocks
@@ -135,7 +132,7 @@ func (s *session) execAndWait(cmd lifecycle.Command, stdout *outputWriter, stder
 	return o
 }
 
-// recordExitRequest takes an exit status or signal from a request of the peer's (RFC 4254, section 6.10).
+// recordExitRequest records the exit status or signal in a request from the peer (RFC 4254, section 6.10).
 func (o *commandOutcome) recordExitRequest(req *ssh.Request) {
 	switch req.Type {
 	case "exit-status":

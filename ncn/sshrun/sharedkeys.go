@@ -10,8 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// HostKeyStore keeps host keys for several machines, in authorized_keys form. A journal of package
-// etcdjournal is one.
+// HostKeyStore stores host keys in authorized_keys form, so that several controllers can share them. The journal of package etcdjournal implements HostKeyStore.
 type HostKeyStore interface {
 	lifecycle.HostKeyKeeper
 	// HostKeys returns the keys of the last KeepHostKeys for the node, or none.

@@ -14,7 +14,7 @@ import (
 // Config configures the login, the trusted hosts and the connections. At least one of Signers, KeyFile, Credentials and
 // AgentSocket is required; their keys are offered in this order.
 type Config struct {
-	// User is the login name; empty means root, unless Credentials gives one.
+	// User is the login name. Default: the user name from Credentials, or root.
 	User string
 	// Sudo runs each script as root, with `sudo -n -H sh -c SCRIPT`. The user needs a NOPASSWD rule
 	// without requiretty. A refusal by sudo is a [lifecycle.ExitError] with sudo's message.
@@ -30,13 +30,11 @@ type Config struct {
 	// AgentSocket is the path of an SSH agent's socket, usually the value of $SSH_AUTH_SOCK. An agent
 	// that does not answer is ignored if there is another key. The agent is never forwarded.
 	AgentSocket string
-	// Passphrase opens KeyFile and the key from Credentials, if they are encrypted.
+	// Passphrase decrypts KeyFile and the key from Credentials, if they are encrypted.
 	Passphrase lifecycle.Secret
-	// Credentials has a private key under the name Credential: the password is the key in PEM form, and the user name is used
-	// when User is empty. Each new connection reads the credential again. If the node refuses the key and Credentials is a
-	// lifecycle.Forgetter, the connection calls Forget and tries once more.
+	// Credentials provides a private key under the name Credential. The password is the key in PEM form; the user name is used if User is empty. The credential is read for each new connection. If the node refuses the key and Credentials is a cache, the cached key is invalidated and the login is tried once more.
 	Credentials lifecycle.Credentials
-	// Credential is the name to ask Credentials for; empty means "ssh".
+	// Credential is the name to look up in Credentials. Default: "ssh".
 	Credential string
 
 	// KnownHosts is the path of a known_hosts file (sshd(8), SSH_KNOWN_HOSTS FILE FORMAT). A node's key is accepted if the file
@@ -44,31 +42,24 @@ type Config struct {
 	// OpenSSH, case is ignored, unreadable lines are skipped, and a line without a port counts for any
 	// port that has no line of its own.
 	KnownHosts string
-	// SharedKeys gets the keys of reinstalled nodes instead of KnownHosts, so that other controllers
-	// accept them too. A node's keys there replace its plain keys in KnownHosts. Each new connection
-	// reads SharedKeys; if that fails, the error is [lifecycle.Internal]. Default: none.
+	// SharedKeys stores the keys of reinstalled nodes instead of KnownHosts, so that other controllers accept them too. A node's shared keys replace its plain keys in KnownHosts. SharedKeys is read for each new connection; a failed read is a [lifecycle.Internal] error. Default: none.
 	SharedKeys HostKeyStore
 	// HostCAs are keys whose host certificates are trusted for the node's name and address.
 	HostCAs []ssh.PublicKey
 
-	// Port is used for nodes whose address has none; 0 means 22.
+	// Port is used for nodes whose address has no port. Default: 22.
 	Port int
-	// Timeout bounds each of: asking Credentials, the making of one connection, and of one session on it; 0 means 10 s.
+	// Timeout applies separately to looking up Credentials, to connecting, and to opening a session. Default: 10 s.
 	Timeout time.Duration
-	// KeepAlive is the time between two keep-alives. A connection without an answer for three such times is closed. 0 means 15
-	// s; keep-alives cannot be turned off.
+	// KeepAlive is the interval between keep-alives. A connection is closed after three intervals without an answer. Keep-alives cannot be turned off. Default: 15 s.
 	KeepAlive time.Duration
-	// MaxSessions is the maximum number of concurrent commands on one connection; 0 means 4. OpenSSH allows 10 (MaxSessions),
-	// and may refuse a session below that limit when others have just ended.
+	// MaxSessions is the maximum number of concurrent commands on one connection. OpenSSH allows 10 (MaxSessions), and may refuse a session below that limit when others have just ended. Default: 4.
 	MaxSessions int
-	// Ciphers in order of preference; nil means AES-GCM first, which is twice as fast as the default on current CPUs.
+	// Ciphers lists the ciphers in order of preference. Default: AES-GCM first, which is twice as fast on current CPUs as the default of package ssh.
 	Ciphers []string
-	// ProxyJump names jump hosts as ssh -J does: "[user@]host[:port]", several with commas between
-	// them, the nearest first. Defaults: User, and port 22. Jump hosts get the same keys as nodes, and
-	// must be trusted in the same way. All nodes share one connection to a jump host. No node can be
-	// reached while a jump host is down, so package ncn refuses to erase one: see [Runner.JumpHostBootIDs].
+	// ProxyJump lists jump hosts as ssh -J does: "[user@]host[:port]", separated by commas, the nearest first. Defaults: User, and port 22. Jump hosts get the same keys as nodes, and must be trusted in the same way. All nodes share one connection to a jump host. No node can be reached while a jump host is down, so package ncn refuses to erase one: see [Runner.JumpHostBootIDs].
 	ProxyJump string
-	// Dial opens the transport to a node, or to the first jump host; nil means TCP.
+	// Dial opens the connection to a node, or to the first jump host. Default: TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
@@ -80,7 +71,7 @@ type Runner struct {
 
 	rewriteLock chan struct{}      // held while known_hosts is being rewritten
 	base        context.Context    // ends with Close
-	stop        context.CancelFunc // of base
+	stop        context.CancelFunc // cancels base
 
 	mu      sync.Mutex
 	closed  bool

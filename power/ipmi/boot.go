@@ -13,8 +13,8 @@ import (
 
 // The boot option parameters that are written (IPMI v2.0, table 28-14).
 const (
-	paramClear = types.BootOptionParamSelector(3) // when the BMC makes the flags invalid by itself
-	paramAck   = types.BootOptionParamSelector(4) // which firmware parts have handled them
+	paramClear = types.BootOptionParamSelector(3) // when the BMC invalidates the flags by itself
+	paramAck   = types.BootOptionParamSelector(4) // which parts of the firmware have handled the flags
 	paramFlags = types.BootOptionParamSelector(5)
 
 	dontClearOnTimeout = 0x08
@@ -83,8 +83,7 @@ var deviceNames = map[byte]power.Device{
 	0x7: "remote-floppy", 0x8: "remote-cdrom", 0x9: "remote-media", 0xb: "remote-disk", 0xf: "floppy",
 }
 
-// encodeBootFlags gives the bytes of parameter 5. "No override" is valid flags without a device: a BMC may ignore flags that are
-// not valid, and keep the old ones.
+// encodeBootFlags returns the bytes of parameter 5. "No override" is encoded as valid flags without a device, because a BMC may ignore invalid flags and keep the old ones.
 func encodeBootFlags(b power.Boot) ([]byte, error) {
 	selector, ok := deviceSelectors[b.Device]
 	if !ok {

@@ -38,16 +38,16 @@ type Config struct {
 	Credentials lifecycle.Credentials
 
 	CipherSuites []int         // 17 or 3, in order of preference (IPMI v2.0, table 22-20); default: 17, 3
-	Privilege    Privilege     // empty means Administrator
-	Port         int           // default UDP port; 0 means 623
-	Timeout      time.Duration // for one operation, from session setup to answer; 0 means 10 s; at most 25 s
+	Privilege    Privilege     // default: Administrator
+	Port         int           // UDP port for hosts without one; default: 623
+	Timeout      time.Duration // for one operation, from session setup to answer; at most 25 s; default: 10 s
 }
 
 // Controller is a power.Controller for IPMI. Make one with [New]. A Controller is safe for concurrent use; operations on the same
 // BMC run one after the other.
 type Controller struct {
 	cfg       Config
-	configErr error // why cfg cannot be used
+	configErr error // returned by every operation
 
 	peers bmcpeer.Table[peerState]
 }

@@ -33,16 +33,16 @@ func (s Suites) String() string {
 	return offered + ", and refuses cipher suite 0"
 }
 
-// Bytes of the two questions.
+// Constants of the two probe requests.
 const (
 	presentChannel     = 0x0e
 	cmdGetCipherSuites = 0x54 // Get Channel Cipher Suites, of netFn App
 	suitesPerAnswer    = 16   // bytes
 	maxSuiteAnswers    = 64
-	startOfRecord      = 0xc0 // 0xc1 for a manufacturer's own
+	startOfRecord      = 0xc0 // 0xc1 starts an OEM record
 	openAnswerLen      = 36
 	probeConsoleID     = 0x70726f62
-	algorithmsOffset   = 12 // of an answer to Open Session Request, 8 bytes for each of three
+	algorithmsOffset   = 12 // in an Open Session Response; three algorithms of 8 bytes each
 )
 
 // Probe asks a BMC, "host" or "host:port", which cipher suites it lists (Get Channel Cipher Suites, IPMI v2.0 §22.15) and whether
@@ -78,7 +78,7 @@ func Probe(ctx context.Context, addr string) (Suites, error) {
 	return found, nil
 }
 
-// acceptsCipherZero asks for a session without any algorithm.
+// acceptsCipherZero requests a session without any algorithm, and reports whether the BMC grants it.
 func acceptsCipherZero(ctx context.Context, conn net.Conn) (bool, error) {
 	data := make([]byte, 32)
 	binary.LittleEndian.PutUint32(data[4:], probeConsoleID)
@@ -90,7 +90,7 @@ func acceptsCipherZero(ctx context.Context, conn net.Conn) (bool, error) {
 	if err != nil || answer[1] != 0 {
 		return false, err
 	}
-	for i := range 3 { // granted; but perhaps with others
+	for i := range 3 { // the BMC may have granted the session with other algorithms
 		if answer[algorithmsOffset+8*i+4]&0x3f != 0 {
 			return false, nil
 		}
@@ -141,7 +141,7 @@ func buildCipherSuitesRequest(index byte) []byte {
 
 // parseCipherSuitesResponse returns completion code, channel and records of an answer, nil for another packet.
 func parseCipherSuitesResponse(p []byte, index byte) []byte {
-	const head, overhead = 14, 6 // before the message; of the message before the completion code
+	const head, overhead = 14, 6 // bytes before the message, and bytes of the message before the completion code
 	if len(p) < head+overhead+2 || p[offAuthType] != 0 {
 		return nil
 	}

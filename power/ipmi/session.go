@@ -90,7 +90,7 @@ func (c *Controller) openSession(ctx context.Context, op string, bmc power.BMC, 
 				last = err
 				continue // the BMC does not support this suite
 			case errors.Is(err, errStaleSession):
-				if p.State.rakp4Failures++; p.State.rakp4Failures > 1 { // this is no fault of the network: the caller must not retry
+				if p.State.rakp4Failures++; p.State.rakp4Failures > 1 { // a repeated failure is not caused by the network, so the caller must not retry
 					err = lifecycle.Errorf(lifecycle.Denied, op, bmc.String(), "each session is refused in the last step of its setup: %w", err)
 				}
 				return nil, err
@@ -189,7 +189,7 @@ func (s *session) queryWithRetry(ctx context.Context, question func(context.Cont
 // sendCommandOnce sends a command once. After an error, sent reports whether the command may have been sent.
 func (s *session) sendCommandOnce(ctx context.Context, command func(context.Context) error) (sent bool, err error) {
 	number := s.conn.nextSequenceNumber()
-	deadline, _ := ctx.Deadline() // within sets one
+	deadline, _ := ctx.Deadline() // withSession always sets one
 	s.client.WithTimeout(time.Until(deadline))
 	err = s.callWithRecover(ctx, command)
 	return s.conn.revokePacket(number), err

@@ -29,14 +29,12 @@ const (
 	typeRAKP2      = 0x13
 	typeRAKP3      = 0x14
 	typeRAKP4      = 0x15
-	integrityBytes = 4 // where the integrity code starts to count
+	integrityBytes = 4 // offset of the first byte that the integrity code covers
 )
 
 var errRevoked = errors.New("the command was revoked before it was sent")
 
-// sessionConn is the socket of one session. go-ipmi does not check the integrity of received packets, does not tell whether a packet was
-// sent, and panics on some malformed packets, in a goroutine that recover cannot reach. The wire makes up for this: it passes on
-// only packets that belong to the session and can be parsed, and records what was sent.
+// sessionConn is the socket of one session. It works around three gaps in go-ipmi, which does not check the integrity of received packets, does not report whether a packet was sent, and panics on some malformed packets in a goroutine that recover cannot reach. sessionConn passes on only packets that belong to the session and can be parsed, and records what was sent.
 type sessionConn struct {
 	net.Conn
 	auth      types.AuthAlg
@@ -47,15 +45,15 @@ type sessionConn struct {
 	mu               sync.Mutex
 	dialed           bool
 	expectedType     byte // payload type of the answer that session setup waits for
-	setup            bool // session setup has begun, so that IPMI v1.5 is over
+	setup            bool // session setup has begun, so IPMI v1.5 packets are no longer accepted
 	consoleSessionID uint32
 	rand             []byte
 	role             byte
 	username         string
 	k1               []byte // integrity key, nil until the session is up
-	status           byte   // of session setup, when it is not 0
+	status           byte   // status with which session setup failed, or 0
 	passwordProved   bool   // in RAKP message 2, the BMC has proved that it knows the password
-	seq              uint32 // of the packet within the session that was sent last
+	seq              uint32 // sequence number of the last packet sent within the session
 	revoked          uint32 // seq of a packet that must not be sent any more
 	idle             bool   // no answer is expected
 }
@@ -92,7 +90,7 @@ func (w *sessionConn) Write(p []byte) (int, error) {
 	case t == typeRAKP1 && len(data) >= 28:
 		w.expectedType = t + 1
 		w.rand, w.role, w.username = append([]byte(nil), data[8:24]...), data[24], string(data[28:])
-	case t == typeRAKP3: // which go-ipmi sends when it has checked message 2
+	case t == typeRAKP3: // go-ipmi sends message 3 only after it has verified message 2
 		w.expectedType, w.passwordProved = t+1, true
 	}
 	return w.Conn.Write(p)
@@ -126,7 +124,7 @@ func (w *sessionConn) acceptPacket(p []byte) bool {
 	if t := p[offType] & maskType; t == typeCommand {
 		return w.isAuthenticPacket(p)
 	} else if t != w.expectedType {
-		return false // the late answer to something else
+		return false // a late answer to an earlier request
 	}
 	if p[offType]&flagEncrypted != 0 {
 		return false // the answer to a repeated RAKP message 3, whose status cannot be read

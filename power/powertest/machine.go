@@ -34,11 +34,11 @@ type Call struct {
 // keeps every boot override. Set the fields before the first call. A Machine is safe for concurrent use, and starts no goroutines
 // and no timers.
 type Machine struct {
-	Initial power.State                 // empty means off
-	UUID    string                      // of the machine; empty means none
+	Initial power.State                 // default: off
+	UUID    string                      // default: none
 	Delay   time.Duration               // from a command to its effect
 	OffFor  time.Duration               // how long ActionCycle leaves the machine off
-	Keep    func(power.Boot) power.Boot // returns the override that the BMC keeps; nil keeps all of it
+	Keep    func(power.Boot) power.Boot // changes an override before the BMC stores it; default: unchanged
 
 	// Hook decides whether a call takes effect, and which error it returns. nil means (true, nil). To simulate a lost answer,
 	// return true and an error of kind Unknown. To simulate an ignored command, return false and nil.

@@ -20,9 +20,9 @@ type Harness struct {
 	Controller power.Controller
 	BMC        power.BMC
 	UUID       string        // the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
-	Silent     power.BMC     // an address that does not answer; without Host, this test is left out
-	Wait       time.Duration // time limit for the effect of a command; 0 means 10 s
-	Poll       time.Duration // polling interval; 0 means 10 ms
+	Silent     power.BMC     // an address that does not answer; without Host, that test is skipped
+	Wait       time.Duration // time limit for the effect of a command; default: 10 s
+	Poll       time.Duration // polling interval; default: 10 ms
 
 	NoCycle      bool // ActionCycle is refused (the BMC does not implement it)
 	CycleTurnsOn bool // ActionCycle turns on a machine that is off, instead of refusing
@@ -117,7 +117,7 @@ func (s suite) driveToState(want power.State) {
 	s.waitForState(want, string(a))
 }
 
-// assertKind checks an error of the Controller.
+// assertKind fails the test unless err has one of the wanted kinds.
 func (s suite) assertKind(what string, err error, want ...lifecycle.Kind) {
 	s.Helper()
 	var e *lifecycle.Error
@@ -145,7 +145,7 @@ func (s suite) testInvalidArguments() {
 func (s suite) testOnAndOff() {
 	s.Helper()
 	s.driveToState(power.Off)
-	s.mustSendAction(power.ActionOff) // is off: nothing to do, nothing wrong
+	s.mustSendAction(power.ActionOff) // turning off a machine that is off must succeed
 	s.waitForState(power.Off, "off, off")
 	s.mustSendAction(power.ActionOn)
 	s.waitForState(power.On, "on")
@@ -278,7 +278,7 @@ func (s suite) testConcurrentReads() {
 func (s suite) testPowerFunctions() {
 	s.Helper()
 	wait := []power.Option{
-		power.WithTimeout(10 * s.Wait), // a verb may send several commands, and sit out a quiet interval after each
+		power.WithTimeout(10 * s.Wait), // a function may send several commands, and wait a retry interval after each
 		power.WithPoll(s.Poll, 10*s.Poll), power.WithQuiet(s.Wait / 4), power.WithSettle(s.Poll),
 	}
 	boot := power.Boot{Device: power.PXE, EFI: !s.LosesEFI}

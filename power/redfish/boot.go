@@ -178,7 +178,7 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 			case lifecycle.KindOf(err) == lifecycle.Unknown:
 				return err
 			case accepted:
-				return nil // accepted, perhaps in part; the caller reads it back
+				return nil // an earlier form was accepted, perhaps in part; the caller reads it back
 			case canTryOtherVariant(err):
 				refusals = append(refusals, err.Error())
 				continue
@@ -189,7 +189,7 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 				t.usesSettingsObject = p.settings
 				return nil
 			}
-			break // accepted: the remaining forms contain less
+			break // the remaining forms have fewer fields, and would not help
 		}
 	}
 	if accepted {

@@ -19,8 +19,7 @@ const (
 	maxPath  = 1024
 )
 
-// jsonObject is a JSON object as a BMC sent it. Names are compared letter by letter; encoding/json would let
-// "powerstate" overwrite "PowerState".
+// jsonObject is a JSON object as a BMC sent it. Names are case-sensitive; encoding/json would let "powerstate" overwrite "PowerState".
 type jsonObject map[string]any
 
 // parseDocument reads one JSON object. Duplicate names and deep nesting are refused.

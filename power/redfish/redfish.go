@@ -17,7 +17,7 @@ const (
 	maxTimeout     = 2 * time.Minute
 	defaultIdle    = 10 * time.Second
 	defaultMaxBody = 1 << 20
-	closeTimeout   = 2 * time.Second // for the end of a session
+	closeTimeout   = 2 * time.Second // for closing a session
 )
 
 // Auth is a method of authentication (DSP0266, Authentication).
@@ -50,18 +50,18 @@ type Config struct {
 	// or Id. An entry is required for a BMC that lists several machines, and checked for one that lists a single machine.
 	Systems map[string]string
 
-	Auth    Auth          // empty means Basic, and Session where a BMC does not offer that
-	Port    int           // default TCP port; 0 means 443
-	Timeout time.Duration // for one operation, from connection to answer; 0 means 20 s; at most 2 min
-	MaxBody int64         // maximum size of an answer in bytes; 0 means 1 MiB
-	Idle    time.Duration // how long idle connections stay open; 0 means 10 s, negative closes them at once
+	Auth    Auth          // default: Basic, or Session if the BMC does not offer Basic
+	Port    int           // TCP port for hosts without one; default: 443
+	Timeout time.Duration // for one operation, from connection to answer; at most 2 min; default: 20 s
+	MaxBody int64         // maximum size of an answer in bytes; default: 1 MiB
+	Idle    time.Duration // how long idle connections stay open; negative closes them at once; default: 10 s
 }
 
 // Controller is a power.Controller for Redfish. Make one with [New], and close it. A Controller is safe for concurrent use;
 // operations on the same BMC run one after the other.
 type Controller struct {
 	cfg       Config
-	configErr error // why cfg cannot be used
+	configErr error // returned by every operation
 
 	peers bmcpeer.Table[peer]
 }
@@ -73,14 +73,14 @@ type peer struct {
 	addr      string // host:port
 	name      string // the BMC's name; a change resets all fields below
 	client    *http.Client
-	transport *http.Transport // nil where the caller brought a RoundTripper
+	transport *http.Transport // nil if the caller provided a RoundTripper
 
 	auth Auth // the method that worked, or ""
 
-	systemPath         string // path of the machine
-	systemsPath        string // path of the collection
-	sessionsPath       string // path of the sessions
-	usesSettingsObject bool   // the boot override was taken by the settings object
+	systemPath         string // the machine's ComputerSystem
+	systemsPath        string // the collection of systems
+	sessionsPath       string // the collection of sessions
+	usesSettingsObject bool   // the settings object accepted the last boot override
 }
 
 // New returns a Controller, and does no I/O; for an invalid Config, every operation returns Invalid.

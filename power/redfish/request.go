@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	maxReadAttempts = 3 // of a question
+	maxReadAttempts = 3
 	initialBackoff  = 100 * time.Millisecond
 	maxRetryAfter   = 2 * time.Second // limit for a BMC's Retry-After
 )
@@ -40,7 +40,7 @@ type request struct {
 	body      any  // as JSON; nil for none
 }
 
-// response is what a BMC sent back, whatever its status.
+// response is the answer of a BMC, with any status.
 type response struct {
 	status int
 	header http.Header
@@ -57,13 +57,13 @@ type transportError struct {
 func (e *transportError) Error() string { return e.err.Error() }
 func (e *transportError) Unwrap() error { return e.err }
 
-// asTransportError returns err as a *lost, or nil. asTransportError does not unwrap: a failed login, for example, wraps another request's *lost.
+// asTransportError returns err as a *transportError, or nil. It does not unwrap, because a failed login, for example, wraps the *transportError of another request.
 func asTransportError(err error) *transportError {
 	l, _ := err.(*transportError) //nolint:errorlint // not one further down
 	return l
 }
 
-// sendOnce sends one request once. An error is a *lost.
+// sendOnce sends one request without retries. An error is a *transportError.
 func (t *session) sendOnce(ctx context.Context, r request) (response, error) {
 	var connected, old atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) {
@@ -77,7 +77,7 @@ func (t *session) sendOnce(ctx context.Context, r request) (response, error) {
 	resp, err := t.client.Do(req)
 	if err != nil {
 		for ue := (*url.Error)(nil); errors.As(err, &ue); {
-			err = ue.Err // without the URL, which is said anyway
+			err = ue.Err // drop the URL, which the caller's message has already
 		}
 		// A custom RoundTripper may not call the trace hooks: then assume that the request was sent.
 		return response{}, &transportError{err: err, sent: connected.Load() || t.transport == nil, reusedConn: old.Load()}
@@ -172,7 +172,7 @@ func (a response) retryAfter() time.Duration {
 	return time.Duration(min(s, int(maxRetryAfter/time.Second))) * time.Second
 }
 
-// sleepOrCancel waits for d, and reports whether ctx is still valid.
+// sleepOrCancel waits for d, and reports false if ctx ends, or would end, before then.
 func sleepOrCancel(ctx context.Context, d time.Duration) bool {
 	if end, ok := ctx.Deadline(); ok && time.Until(end) <= d {
 		return false
@@ -187,7 +187,7 @@ func sleepOrCancel(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// sendCommand sends a command, once. A refusal has the answer beside the error.
+// sendCommand sends a command once. If the BMC refuses it, the response is returned with the error.
 func (t *session) sendCommand(ctx context.Context, what string, r request) (response, error) {
 	a, err := t.sendAuthenticated(ctx, r)
 	l := asTransportError(err)
@@ -288,7 +288,7 @@ type errorMessage struct{ id, text string }
 // shortID returns the ID without its registry and version.
 func (m errorMessage) shortID() string { return m.id[strings.LastIndex(m.id, ".")+1:] }
 
-// errorMessages returns what a BMC says in an error.
+// errorMessages returns the messages in a BMC's error response.
 func (a response) errorMessages() (all []errorMessage) {
 	o, err := parseDocument(a.body)
 	if err != nil {

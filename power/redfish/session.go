@@ -17,7 +17,7 @@ const (
 	maxUsernameLen = 256                                   // bytes of a user name
 )
 
-// session is one operation on one BMC, used by one goroutine, which holds the peer's turn.
+// session is the state of one operation on one BMC. It belongs to the goroutine that has acquired the peer.
 type session struct {
 	*peer
 	cred *bmcpeer.Login
@@ -25,9 +25,9 @@ type session struct {
 	op   string
 	bmc  power.BMC
 
-	renewed     bool   // after a 401
-	token       string // of the session, "" for none
-	sessionPath string // its path
+	renewed     bool   // authentication was renewed after a 401
+	token       string // token of the Redfish session, or ""
+	sessionPath string // path of the Redfish session
 }
 
 // withSession runs f after earlier operations on the BMC.

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-const maxSystems = 16 // limit for the search for the right one
+const maxSystems = 16 // maximum number of systems that are searched
 
 // resource is one Redfish resource.
 type resource struct {

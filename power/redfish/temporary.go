@@ -6,9 +6,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// temporaryRefusals are the refusals that had no effect, and pass with time, by the last part of their
-// message ID. Precondition is about the machine, Unavailable about the BMC. The status does not
-// tell them from final refusals (400) or from failures with an unknown outcome (500).
+// temporaryRefusals lists the temporary refusals that had no effect, by the last part of their message ID. Precondition concerns the machine, Unavailable the BMC. The HTTP status does not distinguish them from final refusals (400) or from failures with an unknown outcome (500).
 var temporaryRefusals = map[string]lifecycle.Kind{
 	// DMTF's Base registry (DSP8011).
 	"ChassisPowerStateOnRequired":   lifecycle.Precondition,
@@ -33,7 +31,7 @@ var temporaryRefusals = map[string]lifecycle.Kind{
 // temporaryRefusalKind returns the kind of an answer in temporaryRefusals, or "".
 func (a response) temporaryRefusalKind() lifecycle.Kind {
 	if a.status == http.StatusUnauthorized || a.status == http.StatusLocked {
-		return "" // a retry could lock the user out; a lock has an owner
+		return "" // a retry could lock the user out, and a lock is not temporary
 	}
 	for _, m := range a.errorMessages() {
 		if kind := temporaryRefusals[m.shortID()]; kind != "" {
