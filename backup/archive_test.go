@@ -39,13 +39,13 @@ func TestConcatenatedFrames(t *testing.T) {
 		packed []byte
 		ok     bool
 	}{
-		"one tar in two frames":            {one, append(validateAndCompress(t, one[:700]), validateAndCompress(t, one[700:])...), true},
-		"a second tar behind the first":    {one, append(validateAndCompress(t, one), validateAndCompress(t, two)...), false},
-		"both in the manifest":             {append(bytes.Clone(one), two...), append(validateAndCompress(t, one), validateAndCompress(t, two)...), false},
-		"zeros behind the first":           {one, append(validateAndCompress(t, one), validateAndCompress(t, make([]byte, 512))...), false},
-		"a frame that is skipped":          {one, append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00evil"), validateAndCompress(t, one)...), true},
-		"what is no frame behind the last": {one, append(validateAndCompress(t, one), "evil"...), false},
-		"a frame without its end":          {one, append(validateAndCompress(t, one), validateAndCompress(t, nil)[:3]...), false},
+		"one tar in two frames":            {one, append(compressZstd(t, one[:700]), compressZstd(t, one[700:])...), true},
+		"a second tar behind the first":    {one, append(compressZstd(t, one), compressZstd(t, two)...), false},
+		"both in the manifest":             {append(bytes.Clone(one), two...), append(compressZstd(t, one), compressZstd(t, two)...), false},
+		"zeros behind the first":           {one, append(compressZstd(t, one), compressZstd(t, make([]byte, 512))...), false},
+		"a frame that is skipped":          {one, append([]byte("\x50\x2a\x4d\x18\x04\x00\x00\x00evil"), compressZstd(t, one)...), true},
+		"what is no frame behind the last": {one, append(compressZstd(t, one), "evil"...), false},
+		"a frame without its end":          {one, append(compressZstd(t, one), compressZstd(t, nil)[:3]...), false},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -224,9 +224,9 @@ func TestExtractPublicDirectory(t *testing.T) {
 // FuzzArchive gives Verify and Restore any bytes for an archive, with a manifest that fits them as far as it can.
 func FuzzArchive(f *testing.F) {
 	for _, data := range maliciousTars(f) {
-		f.Add(validateAndCompress(f, data))
+		f.Add(compressZstd(f, data))
 	}
-	f.Add(validateAndCompress(f, buildTar(f, home...)))
+	f.Add(compressZstd(f, buildTar(f, home...)))
 	f.Add([]byte(nil))
 	limits := backup.WithLimits(backup.Limits{Entries: 100, Bytes: 1 << 20})
 	f.Fuzz(func(t *testing.T, packed []byte) {

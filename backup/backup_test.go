@@ -110,7 +110,7 @@ func hexSum(data []byte) string {
 	return hex.EncodeToString(s[:])
 }
 
-func validateAndCompress(t testing.TB, data []byte) []byte {
+func compressZstd(t testing.TB, data []byte) []byte {
 	t.Helper()
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
 	require.NoError(t, err)
@@ -120,7 +120,7 @@ func validateAndCompress(t testing.TB, data []byte) []byte {
 // storeForgedBackup stores an archive with a manifest that fits it in everything, as somebody could who writes to the store.
 func storeForgedBackup(t testing.TB, store *memoryStore, data []byte, entries []backup.Entry) {
 	t.Helper()
-	packed := validateAndCompress(t, data)
+	packed := compressZstd(t, data)
 	store.objects[store.archiveKey(prefix)] = packed
 	store.objects[prefix+manifestKey] = marshalManifest(t, backup.Manifest{
 		Version: backup.ManifestVersion, Host: info.Host, Run: info.Run, Created: created, Entries: entries,
@@ -288,7 +288,7 @@ func TestCreateRefuses(t *testing.T) {
 			opts:  []backup.Option{backup.Require("var/lib/ceph", "etc/ceph")},
 			kind:  lifecycle.Precondition, text: `the required directory "etc/ceph" has no files: find out whether it is mounted`,
 		},
-		"no bytes at all": {write: newWriteFunc(nil), kind: lifecycle.Precondition, text: "cut off"},
+		"no bytes at all": {write: newWriteFunc(nil), kind: lifecycle.Precondition, text: "truncated"},
 		"cut off in a file": {
 			write: newWriteFunc(data[:1600]), kind: lifecycle.Precondition, text: "unexpected EOF",
 		},

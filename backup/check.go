@@ -42,7 +42,7 @@ const (
 // All functions of this package make the same checks: [Create] before an archive is stored, and [Verify], [Restore] and [Extract] before any file is passed on.
 func Check(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
 	if r == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "backup.Check", "", "the reader is nil: give one")
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "backup.Check", "", "the reader is nil")
 	}
 	j := newTarValidator(newOptions(opts), io.Discard)
 	if err := j.validateTar(&storeReader{ctx: ctx, r: r}); err != nil {
@@ -110,7 +110,7 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 		}
 	}
 	if in.n < end+2*blockSize {
-		return preconditionErrorf("the tar stops after %d entries without its end marker: it was cut off", len(j.entries))
+		return preconditionErrorf("the tar is truncated: it ends after %d entries without its end marker", len(j.entries))
 	}
 	if err := j.checkTrailingZeros(in); err != nil {
 		return err
@@ -287,7 +287,7 @@ func checkEntryConsistency(h *tar.Header, e Entry) error {
 	case e.Size < 0 || e.UID < 0 || e.GID < 0:
 		return preconditionErrorf("%q has a negative size or owner", e.Path)
 	case e.Type == Symlink && (e.Link == "" || len(e.Link) > maxPathLen || !isPrintableName(e.Link)):
-		return preconditionErrorf("%q is a symbolic link to nowhere: %.100q", e.Path, e.Link)
+		return preconditionErrorf("%q is a symbolic link with an invalid target: %.100q", e.Path, e.Link)
 	}
 	for key := range h.PAXRecords {
 		switch {
@@ -333,7 +333,7 @@ func (j *tarValidator) cleanName(name string) (string, error) {
 		case len(part) > maxNameLen:
 			return "", preconditionErrorf("%.100q holds a name longer than %d bytes", name, maxNameLen)
 		case depth > j.limits.Depth:
-			return "", preconditionErrorf("%.100q lies more than %d directories deep; backup.WithLimits allows more", name, j.limits.Depth)
+			return "", preconditionErrorf("%.100q is more than %d directories deep; backup.WithLimits allows more", name, j.limits.Depth)
 		}
 	}
 	return path.Clean(name), nil

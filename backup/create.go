@@ -145,7 +145,7 @@ func storeArchive(ctx context.Context, store Store, key string,
 	var sealed *Sealing
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		err := first.recordError(guard.Call("the packing", func() error {
+		err := first.recordError(guard.Call("compressing the archive", func() error {
 			out, how, err := newEncryptingWriter(ctx, store, packed)
 			sealed = how
 			if sealed != nil { // the manifest of a sealed backup lists no files, so hash the whole tar
@@ -253,7 +253,7 @@ func writeManifest(ctx context.Context, store Store, prefix string, at parsedPre
 		return Manifest{}, err
 	}
 	if m, err = decodeManifest(data, o.limits.Entries); err != nil {
-		return Manifest{}, preconditionErrorf("the manifest could not be read again: %w", err)
+		return Manifest{}, preconditionErrorf("the new manifest cannot be decoded: %w", err)
 	}
 	err = store.Put(ctx, prefix+manifestName, bytes.NewReader(data))
 	if err == nil {

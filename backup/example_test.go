@@ -178,10 +178,10 @@ func ExampleRetain() {
 	}
 	fmt.Println(err)
 	// Output:
-	// ncn-w001: Keep selects nothing: set Last, Within, DropDamaged or DropUnfinished
+	// ncn-w001: the retention policy selects nothing: set Last, Within, DropDamaged or DropUnfinished
 	// 2026-03-06 good false newest good backup
-	// 2026-03-05 good false among the last ones to keep
-	// 2026-03-04 good true there are newer good ones
+	// 2026-03-05 good false among the newest backups to keep
+	// 2026-03-04 good true newer good backups exist
 	// <nil>
 }
 

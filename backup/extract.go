@@ -23,7 +23,7 @@ import (
 func Extract(ctx context.Context, store Store, prefix, dir string, opts ...Option) ([]Entry, error) {
 	at, err := checkStoreAndPrefix(store, prefix)
 	if err == nil && dir == "" {
-		err = lifecycle.Errorf(lifecycle.Invalid, "", "", "the directory is empty: name one")
+		err = lifecycle.Errorf(lifecycle.Invalid, "", "", "the target directory is not set: pass its path")
 	}
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "backup.Extract", at.host)

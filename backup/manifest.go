@@ -159,11 +159,11 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 		return Manifest{}, fmt.Errorf("it is larger than %d bytes", maxManifestBytes)
 	}
 	if err := json.Unmarshal(data, &outer); err != nil {
-		return Manifest{}, corruptionError{fmt.Errorf("it is not JSON of a manifest: %w", err)}
+		return Manifest{}, corruptionError{fmt.Errorf("it is not valid manifest JSON: %w", err)}
 	}
 	m := Manifest(outer.plain)
 	if m.Version != manifestVersionFor(m.Sealed) {
-		return Manifest{}, fmt.Errorf("it has format version %d, this program reads version %d, and %d of sealed ones",
+		return Manifest{}, fmt.Errorf("it has format version %d, but this program reads only version %d, and %d for sealed backups",
 			m.Version, ManifestVersion, sealedVersion)
 	}
 	if m.Sealed != nil && len(outer.Entries) > 0 {

@@ -100,19 +100,19 @@ func TestRestoreSecondPass(t *testing.T) {
 	hostileItems := append([]tarEntry{fileEntry("../etc/passwd", "x")}, home...)
 	owner := append([]tarEntry(nil), home...)
 	owner[4].Uname = "root" // not in the manifest, but in the hash
-	packed := validateAndCompress(t, good)
+	packed := compressZstd(t, good)
 	tests := map[string]struct {
 		second []byte
 		kind   lifecycle.Kind
 	}{
-		"other content":       {validateAndCompress(t, buildTar(t, other...)), lifecycle.Conflict},
-		"hostile entry":       {validateAndCompress(t, buildTar(t, hostileItems...)), lifecycle.Conflict},
-		"only the hash":       {validateAndCompress(t, buildTar(t, owner...)), lifecycle.Conflict},
+		"other content":       {compressZstd(t, buildTar(t, other...)), lifecycle.Conflict},
+		"hostile entry":       {compressZstd(t, buildTar(t, hostileItems...)), lifecycle.Conflict},
+		"only the hash":       {compressZstd(t, buildTar(t, owner...)), lifecycle.Conflict},
 		"cut off":             {packed[:len(packed)-10], lifecycle.Conflict},
 		"last byte":           {append(bytes.Clone(packed[:len(packed)-1]), packed[len(packed)-1]^1), lifecycle.Conflict},
 		"other packing":       {append(bytes.Clone(packed), "\x50\x2a\x4d\x18\x00\x00\x00\x00"...), lifecycle.Conflict},
 		"gone":                {nil, lifecycle.Conflict},
-		"an entry at the end": {validateAndCompress(t, buildTar(t, append(append([]tarEntry(nil), home...), fileEntry("x", "x"))...)), lifecycle.Conflict},
+		"an entry at the end": {compressZstd(t, buildTar(t, append(append([]tarEntry(nil), home...), fileEntry("x", "x"))...)), lifecycle.Conflict},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

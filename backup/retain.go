@@ -50,7 +50,7 @@ type Retained struct {
 //
 // Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified backups are never removed. Only good backups count for Last, and the newest good backup is always kept. A good backup with a time in the future is kept, and does not count. If no backup is good, none is removed, because a damaged backup may be all that is left.
 //
-// Retain does not judge the content: a backup of an erased node whose files were not restored yet is good too. Until the restore, list the backup that has the files in RetentionPolicy.Prefixes.
+// Retain does not inspect the content: a backup of an erased node whose files were not restored yet is good too. Until the restore, list the backup that has the files in RetentionPolicy.Prefixes.
 //
 // Like [Remove], Retain removes the manifest before the archive. A crash in between leaves an archive without a manifest. All functions ignore that archive, and DropUnfinished removes it later.
 //
@@ -84,10 +84,10 @@ func applyRetention(ctx context.Context, store Store, host string, keep Keep, o 
 
 func (k Keep) validate(host string) error {
 	if k.Last < 0 || k.Within < 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "Keep has a negative number or time")
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the retention policy has a negative Last or Within")
 	}
 	if k.Last == 0 && k.Within == 0 && !k.DropDamaged && !k.DropUnfinished {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "Keep selects nothing: set Last, Within, DropDamaged or DropUnfinished")
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the retention policy selects nothing: set Last, Within, DropDamaged or DropUnfinished")
 	}
 	for _, prefix := range k.Prefixes {
 		at, err := parsePrefix(prefix)
@@ -95,7 +95,7 @@ func (k Keep) validate(host string) error {
 			return err
 		}
 		if at.host != host {
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "Keep names %s, which is not a backup of %s", prefix, host)
+			return lifecycle.Errorf(lifecycle.Invalid, "", "", "the retention policy lists %s, which is not a backup of %s", prefix, host)
 		}
 	}
 	return nil
@@ -217,7 +217,7 @@ func markForRemoval(all []storedBackup, keep Keep, now time.Time) {
 func (k Keep) shouldRemove(f storedBackup, good int, age time.Duration, now time.Time) (removed bool, why string) {
 	switch {
 	case slices.Contains(k.Prefixes, f.Prefix):
-		return false, joinReasons("Keep names the backup", f.Why)
+		return false, joinReasons("listed in the retention policy", f.Why)
 	case f.Condition == Unread:
 		return false, f.Why
 	case f.Condition == Damaged:
@@ -231,13 +231,13 @@ func (k Keep) shouldRemove(f storedBackup, good int, age time.Duration, now time
 	case good == 1:
 		return false, "newest good backup"
 	case k.Last == 0 && k.Within == 0:
-		return false, "no number or time is set"
+		return false, "the retention policy has no limit on number or age"
 	case good <= k.Last:
-		return false, "among the last ones to keep"
+		return false, "among the newest backups to keep"
 	case k.Within > 0 && age <= k.Within:
-		return false, "young enough"
+		return false, "within the retention period"
 	}
-	return true, "there are newer good ones"
+	return true, "newer good backups exist"
 }
 
 func joinReasons(parts ...string) string {

@@ -164,24 +164,24 @@ func TestRetainInvalid(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
 	before := maps.Clone(s.objects)
 	for what, call := range map[string]func() error{
-		"empty policy":     func() error { return applyRetention(t, s, info.Host, backup.Keep{}) },
-		"names only":       func() error { return applyRetention(t, s, info.Host, backup.Keep{Prefixes: s.made}) },
-		"negative number":  func() error { return applyRetention(t, s, info.Host, backup.Keep{Last: -1, Within: day}) },
-		"negative time":    func() error { return applyRetention(t, s, info.Host, backup.Keep{Last: 1, Within: -1}) },
-		"no host":          func() error { return applyRetention(t, s, "", backup.Keep{Last: 1}) },
-		"all hosts":        func() error { return applyRetention(t, s, "*", backup.Keep{Last: 1}) },
-		"no store":         func() error { return applyRetention(t, nil, info.Host, backup.Keep{Last: 1}) },
-		"not a prefix":     func() error { return applyRetention(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{"x"}}) },
-		"of another host":  func() error { return applyRetention(t, s, "ncn-w002", backup.Keep{Last: 1, Prefixes: s.made[:1]}) },
-		"an empty prefix":  func() error { return applyRetention(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{""}}) },
-		"climbing as host": func() error { return applyRetention(t, s, "../ncn-w001", backup.Keep{Last: 1}) },
+		"empty policy":     func() error { return retainError(t, s, info.Host, backup.Keep{}) },
+		"names only":       func() error { return retainError(t, s, info.Host, backup.Keep{Prefixes: s.made}) },
+		"negative number":  func() error { return retainError(t, s, info.Host, backup.Keep{Last: -1, Within: day}) },
+		"negative time":    func() error { return retainError(t, s, info.Host, backup.Keep{Last: 1, Within: -1}) },
+		"no host":          func() error { return retainError(t, s, "", backup.Keep{Last: 1}) },
+		"all hosts":        func() error { return retainError(t, s, "*", backup.Keep{Last: 1}) },
+		"no store":         func() error { return retainError(t, nil, info.Host, backup.Keep{Last: 1}) },
+		"not a prefix":     func() error { return retainError(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{"x"}}) },
+		"of another host":  func() error { return retainError(t, s, "ncn-w002", backup.Keep{Last: 1, Prefixes: s.made[:1]}) },
+		"an empty prefix":  func() error { return retainError(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{""}}) },
+		"climbing as host": func() error { return retainError(t, s, "../ncn-w001", backup.Keep{Last: 1}) },
 	} {
 		requireKind(t, lifecycle.Invalid, call())
 		require.Empty(t, cmp.Diff(before, s.objects), what)
 	}
 }
 
-func applyRetention(t testing.TB, s backup.Store, host string, keep backup.Keep) error {
+func retainError(t testing.TB, s backup.Store, host string, keep backup.Keep) error {
 	if shelf, ok := s.(*retentionFixture); ok && shelf == nil {
 		s = nil
 	}

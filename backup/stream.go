@@ -96,7 +96,7 @@ func exceedsCompressionRatio(plain, packed, ratio int64) bool {
 }
 
 func newCompressionRatioError(ratio int64) error {
-	return preconditionErrorf("the archive is compressed more than %d to 1, which is implausible; if it is right, "+
+	return preconditionErrorf("the archive is compressed more than %d to 1, which is implausible; if this is intended, "+
 		"allow it with backup.WithLimits", ratio)
 }
 

@@ -116,7 +116,7 @@ func waitForKnownState(ctx context.Context, op string, ctl Controller, bmc BMC, 
 				state = s
 				return err
 			}
-			if err := w.waitForNextPoll(ctx, "to tell its state"); err != nil {
+			if err := w.waitForNextPoll(ctx, "to report its state"); err != nil {
 				return err
 			}
 		}

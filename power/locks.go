@@ -111,7 +111,7 @@ func AllowUnlisted(because string, names ...string) GuardOption {
 
 func requireReason(option, because string) error {
 	if strings.TrimSpace(because) == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, "power.Guard", "", "the reason of %s is empty: give one, for the records", option)
+		return lifecycle.Errorf(lifecycle.Invalid, "power.Guard", "", "the reason of %s is empty: state why the override is needed", option)
 	}
 	return nil
 }

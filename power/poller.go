@@ -10,24 +10,24 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// poller is one wait for a state of one BMC, with the observations so far.
+// poller polls one BMC until it reaches a state, and holds the observations so far.
 type poller struct {
 	op  string
 	ctl Controller
 	bmc BMC
 	o   options
 
-	caller   context.Context // the caller's context, to tell its end from our deadline
+	caller   context.Context // distinguishes the caller's cancellation from our own deadline
 	start    time.Time
 	interval time.Duration
 
 	lastState      State // "" until the BMC has answered
-	lastErr        error // of the last question or write, nil when it was answered
-	lastCommandErr error // of the last command, nil when it was accepted
+	lastErr        error // error of the last read or write; nil if it succeeded
+	lastCommandErr error // nil if the last command was accepted
 	sends          int   // commands that may have reached the BMC
 }
 
-// runWithPoller runs f under the deadline of one wait.
+// runWithPoller runs f with a new poller, under the timeout of one wait.
 func runWithPoller(ctx context.Context, op string, ctl Controller, bmc BMC, o options, f func(context.Context, *poller) error) error {
 	w := &poller{op: op, ctl: ctl, bmc: bmc, o: o, caller: ctx, start: time.Now(), interval: o.initialPoll}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
@@ -87,7 +87,7 @@ func (w *poller) timeoutError(want string) error {
 	kind, how := lifecycle.Timeout, fmt.Sprintf("waited %v", time.Since(w.start).Round(time.Millisecond))
 	cause := cmp.Or(w.lastErr, w.lastCommandErr)
 	if err := w.caller.Err(); err != nil {
-		kind, how, cause = lifecycle.KindOf(err), "was told to stop waiting", err
+		kind, how, cause = lifecycle.KindOf(err), "stopped waiting", err
 	}
 	if cause == nil {
 		cause = errors.New("look at the machine's console and at the BMC's event log")

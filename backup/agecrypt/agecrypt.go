@@ -38,7 +38,7 @@ func New(store backup.Store, cfg Config) *Store {
 
 func (s *Store) checkConfigured() error {
 	if s.store == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the store of agecrypt.New is nil: give one, such as s3store.New(…)")
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the store passed to agecrypt.New is nil: pass one, such as s3store.New(…)")
 	}
 	return nil
 }

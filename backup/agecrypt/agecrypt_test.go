@@ -163,12 +163,12 @@ func TestOpenErrors(t *testing.T) {
 		"no credentials":          {nil, lifecycle.Precondition, "it may be impossible to restore", true},
 		"no such credential":      {&stubCredentials{}, lifecycle.Precondition, `no credential "age"`, true},
 		"another identity":        {&stubCredentials{keys: map[string]string{"age": other}}, lifecycle.Precondition, "none of the 1 identities", false},
-		"no identity in it":       {&stubCredentials{keys: map[string]string{"age": "hunter2"}}, lifecycle.Invalid, "holds no identity of age", false},
-		"nothing in it":           {&stubCredentials{keys: map[string]string{"age": ""}}, lifecycle.Invalid, "holds no identity of age", false},
-		"a mistyped identity":     {&stubCredentials{keys: map[string]string{"age": private[:len(private)-1] + "x"}}, lifecycle.Invalid, "holds no identity", false},
-		"a public key instead":    {&stubCredentials{keys: map[string]string{"age": public}}, lifecycle.Invalid, "holds no identity", false},
+		"no identity in it":       {&stubCredentials{keys: map[string]string{"age": "hunter2"}}, lifecycle.Invalid, "is not an age identity", false},
+		"nothing in it":           {&stubCredentials{keys: map[string]string{"age": ""}}, lifecycle.Invalid, "is not an age identity", false},
+		"a mistyped identity":     {&stubCredentials{keys: map[string]string{"age": private[:len(private)-1] + "x"}}, lifecycle.Invalid, "is not an age identity", false},
+		"a public key instead":    {&stubCredentials{keys: map[string]string{"age": public}}, lifecycle.Invalid, "is not an age identity", false},
 		"who keeps them is down":  {&stubCredentials{err: down}, lifecycle.Unavailable, "sealed", false},
-		"a plug-in that executes": {&stubCredentials{keys: map[string]string{"age": "AGE-PLUGIN-EVIL-1QQQQ"}}, lifecycle.Invalid, "holds no identity", false},
+		"a plug-in that executes": {&stubCredentials{keys: map[string]string{"age": "AGE-PLUGIN-EVIL-1QQQQ"}}, lifecycle.Invalid, "is not an age identity", false},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -27,7 +27,7 @@ func (s *Store) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (
 func (s *Store) decryptReader(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	if sealing.Algorithm != Algorithm {
 		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"it is sealed with %.100q, and this store opens %s: use the store that made it", sealing.Algorithm, Algorithm)
+			"the archive is sealed with %.100q, but this store supports only %s: use the store that made it", sealing.Algorithm, Algorithm)
 	}
 	identities, err := s.loadIdentities(ctx)
 	if err != nil {
@@ -36,11 +36,11 @@ func (s *Store) decryptReader(ctx context.Context, r io.Reader, sealing backup.S
 	plain, err := age.Decrypt(r, identities...)
 	if none := new(age.NoIdentityMatchError); errors.As(err, &none) {
 		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"none of the %d identities in the credential %q opens it, which is sealed for %s: add the one that does",
+			"none of the %d identities in the credential %q decrypts the archive, which is sealed for %s: add a matching private key",
 			len(identities), s.cfg.Name, strings.Join(sealing.Recipients, ", "))
 	}
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "it is not sealed as the manifest says: %w", err)
+		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "the archive is not sealed as the manifest says: %w", err)
 	}
 	return plain, nil
 }
@@ -56,7 +56,7 @@ func (s *Store) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	all, err := age.ParseIdentities(strings.NewReader(c.Password.Reveal()))
 	if err != nil { // do not include err, which might quote a part of the key
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			`the password of the credential %q holds no identity of age: want a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
+			`the password of the credential %q is not an age identity: want a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
 			s.cfg.Name)
 	}
 	return all, nil

@@ -58,7 +58,7 @@ func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, erro
 	}
 	if _, err := age.Encrypt(io.Discard, all...); err != nil {
 		return nil, sealing, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"Recipients do not go together: name hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)
+			"Recipients are incompatible: use either hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)
 	}
 	return all, sealing, nil
 }

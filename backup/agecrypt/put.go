@@ -54,8 +54,8 @@ func requireAgeHeader(r io.Reader) (io.Reader, error) {
 	}
 	if string(head[:n]) != ageHeader {
 		return r, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"the archive is not encrypted, nothing was stored: give the store of agecrypt.New itself to package backup, or "+
-				"give the Store that wraps it the methods Seal and Open")
+			"the archive is not encrypted, so nothing was stored: pass the store of agecrypt.New directly to package backup, or "+
+				"add the methods Seal and Open to the Store that wraps it")
 	}
 	return io.MultiReader(strings.NewReader(ageHeader), r), nil
 }

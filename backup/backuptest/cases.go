@@ -262,17 +262,17 @@ func (s suite) checkOneConcurrentPutWins(ctx context.Context, prize string, n in
 	for i, err := range errs {
 		switch {
 		case err == nil && winner >= 0:
-			return fmt.Errorf("racers %d and %d both won", winner, i)
+			return fmt.Errorf("concurrent Puts %d and %d both succeeded", winner, i)
 		case err == nil:
 			winner = i
 		default:
-			if err := checkErrorKind(lifecycle.Conflict, "a racer that lost", err); err != nil {
+			if err := checkErrorKind(lifecycle.Conflict, "a concurrent Put that failed", err); err != nil {
 				return err
 			}
 		}
 	}
 	if winner < 0 {
-		return errors.New("nobody won")
+		return errors.New("none of the concurrent Puts succeeded")
 	}
 	return s.checkContent(ctx, prize, strings.Repeat(fmt.Sprint(winner), n))
 }
@@ -282,13 +282,13 @@ func (s suite) testMissingKey(ctx context.Context) error {
 		return err
 	}
 	if err := s.store.Delete(ctx, s.prefixedKey("absent")); err != nil {
-		return fmt.Errorf("Delete of what is not there: %w", err)
+		return fmt.Errorf("Delete of a missing key: %w", err)
 	}
 	if err := s.putString(ctx, "dir/x", "x"); err != nil {
 		return err
 	}
 	_, err := s.store.Get(ctx, s.prefixedKey("dir"))
-	return checkErrorKind(lifecycle.NotFound, "Get of what is only the beginning of a key", err)
+	return checkErrorKind(lifecycle.NotFound, "Get of a prefix of a key", err)
 }
 
 func (s suite) testPutAfterDelete(ctx context.Context) error {

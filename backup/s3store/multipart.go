@@ -91,7 +91,7 @@ func (u *multipartUpload) sendPart(ctx context.Context, p part) error {
 		})
 	})
 	if err == nil && aws.ToString(out.ETag) == "" {
-		err = lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store accepted part %d of %s without an ETag: check for a proxy on the way", p.number, u.fullKey)
+		err = lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store accepted part %d of %s without an ETag: check for a proxy in between", p.number, u.fullKey)
 	}
 	if err != nil {
 		return err

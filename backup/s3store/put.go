@@ -33,7 +33,7 @@ func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
 		return err
 	}
 	if r == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the reader for %s is nil: give one", key)
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the reader for %s is nil", key)
 	}
 	if err := ctx.Err(); err != nil {
 		return newNotStoredError(err)

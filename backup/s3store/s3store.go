@@ -105,7 +105,7 @@ type ServerError = s3client.ServerError
 func (cfg Config) validate() error {
 	switch {
 	case cfg.Prefix != "" && backup.CheckKey(cfg.Prefix) != nil:
-		return fmt.Errorf("Prefix %.100q is not the beginning of a key: want parts of letters, digits, '.', '_', '-' between slashes",
+		return fmt.Errorf("Prefix %.100q is not a valid key prefix: want parts of letters, digits, '.', '_', '-' between slashes",
 			cfg.Prefix)
 	case (cfg.Credentials == nil) == (cfg.WebIdentity == nil):
 		return fmt.Errorf("set either Credentials or WebIdentity, not both")
@@ -116,7 +116,7 @@ func (cfg Config) validate() error {
 	case cfg.Concurrency < 1 || cfg.Concurrency > 64:
 		return fmt.Errorf("Concurrency is %d: want 1 to 64", cfg.Concurrency)
 	case cfg.MaxObject < 0 || cfg.MaxObject > cfg.PartSize*maxParts:
-		return fmt.Errorf("MaxObject is %d: %d parts of %d bytes are less; raise PartSize", cfg.MaxObject, maxParts, cfg.PartSize)
+		return fmt.Errorf("MaxObject is %d: want 0 to %d parts of %d bytes; raise PartSize", cfg.MaxObject, maxParts, cfg.PartSize)
 	case cfg.WebIdentity != nil:
 		return s3client.CheckURL("WebIdentity.Endpoint", cfg.WebIdentity.Endpoint, cfg.PlainHTTP)
 	}

@@ -50,7 +50,7 @@ func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fr
 	c := out.Credentials
 	if c == nil || aws.ToString(c.AccessKeyId) == "" || aws.ToString(c.SecretAccessKey) == "" {
 		return aws.Credentials{}, lifecycle.Errorf(lifecycle.Unavailable, "", "",
-			"STS answered for the role %s without credentials: check that its endpoint is one", web.RoleARN)
+			"STS answered for the role %s without credentials: check that the endpoint is an STS server", web.RoleARN)
 	}
 	return aws.Credentials{
 		AccessKeyID: *c.AccessKeyId, SecretAccessKey: *c.SecretAccessKey, SessionToken: aws.ToString(c.SessionToken),

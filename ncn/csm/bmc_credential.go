@@ -14,9 +14,9 @@ func parseBMCCredentialName(name, service string) (string, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	switch {
 	case !ok:
-		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is asked for BMCs only (bmc/x3000c0s7b0), not for %.64q", service, name)
+		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has credentials only for BMCs (bmc/x3000c0s7b0), not for %.64q", service, name)
 	case !bmcXNamePattern.MatchString(xname):
-		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%.64q is no BMC's xname, by which %s knows them: set power.BMC.Name to one such as x3000c0s7b0", xname, service)
+		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%.64q is not the xname of a BMC, which %s requires: set power.BMC.Name to one such as x3000c0s7b0", xname, service)
 	}
 	return xname, nil
 }
@@ -39,5 +39,5 @@ func redactResponseDetail(err error, service string) error {
 	}
 	bare := *status
 	bare.Detail = ""
-	return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%w; what it said is left out, as it may be a secret: look at the log of %s", &bare, service)
+	return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%w; the response text is omitted because it may contain a secret: see the log of %s", &bare, service)
 }

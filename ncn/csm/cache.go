@@ -52,11 +52,11 @@ func (c *Cache) Credential(ctx context.Context, name string) (lifecycle.Credenti
 func (c *Cache) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	switch {
 	case c.source == nil:
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the cache has no source: name one")
+		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the cache has no source: pass one to csm.NewCache")
 	case c.ttl < 0:
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "a cache cannot keep anything for %v: give a positive time", c.ttl)
+		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the cache lifetime %v is negative: pass a positive duration", c.ttl)
 	}
-	return c.getOrCreateEntry(name).Get(ctx, false, "another caller's question", func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
+	return c.getOrCreateEntry(name).Get(ctx, false, "another caller's lookup", func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
 		asked := time.Now()
 		cred, err := c.source.Credential(ctx, name)
 		return cred, asked.Add(c.ttl), err
@@ -82,7 +82,7 @@ func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential]
 }
 
 // Forget removes a refused credential from the cache, and does not cache the answer to a request in progress. The next call
-// asks the source again. If the source is a [lifecycle.Forgetter], Forget calls the source's Forget first.
+// asks the source again. If the source is a [lifecycle.Forgetter], its copy is invalidated first.
 func (c *Cache) Forget(name string) {
 	if f, ok := c.source.(lifecycle.Forgetter); ok {
 		f.Forget(name) // first, or else the source could return its old secret to this cache

@@ -44,14 +44,14 @@ func (c *CFS) Component(ctx context.Context, xname string) (services.Component, 
 
 func (c *CFS) getComponent(ctx context.Context, xname string) (services.Component, error) {
 	if !nodeXNamePattern.MatchString(xname) { // xname becomes part of the URL path
-		return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is no node's xname: want one such as x3000c0s7b0n0", xname)
+		return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
 	versions := []int{3, 2}
 	switch {
 	case c.version == 2 || c.version == 3:
 		versions = []int{c.version}
 	case c.version != 0:
-		return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no version %d of the CFS API here: set CFSVersion to 2, 3 or 0", c.version)
+		return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "version %d of the CFS API is not supported: set CFSVersion to 2, 3 or 0", c.version)
 	case c.detectedVersion.Load() != 0:
 		versions = []int{int(c.detectedVersion.Load())}
 	}
@@ -130,7 +130,7 @@ func (a componentV3) toComponent(xname string) (services.Component, error) {
 	}
 	switch {
 	case a.ID != xname:
-		return fail("with the component %.64q: look at what is between here and CFS", a.ID)
+		return fail("with the component %.64q: check the proxies between this program and CFS", a.ID)
 	case a.Status == nil:
 		return fail("without a configuration status: look at `cray cfs components describe %s`", xname)
 	case a.Enabled == nil:
@@ -142,7 +142,7 @@ func (a componentV3) toComponent(xname string) (services.Component, error) {
 	switch comp.Status {
 	case services.Unconfigured, services.Configuring, services.FailedConfig, services.FullyConfigured:
 	default:
-		return fail("with the status %.64q, which is not one of its API: set the component's desired configuration again, or update this program", *a.Status)
+		return fail("with the unknown status %.64q: set the component's desired configuration again, or update this program", *a.Status)
 	}
 	if a.Desired != nil {
 		comp.Desired = *a.Desired

@@ -32,7 +32,7 @@ func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycl
 	var said []string
 	for i, source := range c {
 		if source == nil {
-			return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "number %d of the %d sources is nil: correct the configuration", i+1, len(c))
+			return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "source %d of %d is nil: correct the configuration", i+1, len(c))
 		}
 		cred, err := source.Credential(ctx, name)
 		if lifecycle.KindOf(err) != lifecycle.NotFound {
@@ -41,7 +41,7 @@ func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycl
 		said = append(said, fmt.Sprintf("%d. %v", i+1, err))
 	}
 	if len(c) == 0 {
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the chain has no source: name one")
+		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the chain has no source: add one")
 	}
 	return none, lifecycle.Errorf(lifecycle.NotFound, "", "", "none of %d sources has %.100q; store it in one of them: %s", len(c), name, strings.Join(said, "; "))
 }

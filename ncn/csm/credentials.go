@@ -100,7 +100,7 @@ func (c *CredentialsFile) readFile() ([]byte, error) {
 		return nil, classifyFileError(err)
 	}
 	if len(b) > maxCredentialsBytes {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is larger than 1 MiB: it is no file of credentials", c.path)
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is larger than 1 MiB: check that it is the credentials file", c.path)
 	}
 	return b, nil
 }
@@ -108,7 +108,7 @@ func (c *CredentialsFile) readFile() ([]byte, error) {
 func (c *CredentialsFile) checkPermissions(info fs.FileInfo) error {
 	switch {
 	case !info.Mode().IsRegular():
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is no regular file", c.path)
+		return lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is not a regular file", c.path)
 	case info.Mode().Perm()&0o077 != 0:
 		return lifecycle.Errorf(lifecycle.Precondition, "", "", "%s can be read by others (mode %#o): chmod 600, and change the secrets in it", c.path, info.Mode().Perm())
 	}

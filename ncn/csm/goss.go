@@ -126,7 +126,7 @@ func (g *Goss) runSuite(ctx context.Context, node lifecycle.Node, name string) (
 func (g *Goss) fetchResults(ctx context.Context, node lifecycle.Node, target string) (ncn.Answer, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL of the health checks of %s is none: correct it in Nodes", node.Name)
+		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL of the health checks of %s is invalid: correct it in Nodes", node.Name)
 	}
 	req.Header.Set("Accept", "application/json")
 	asked := time.Now()
@@ -172,22 +172,22 @@ func newGossRequestError(ctx context.Context, target string, err error) error {
 	if ctx.Err() != nil {
 		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for %s: %w", target, ctx.Err())
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "no answer (%w): see that goss-servers runs on the node, and that the hardware management network is reached from here", err)
+	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "no answer (%w): check that goss-servers runs on the node, and that the hardware management network is reachable", err)
 }
 
 func parseGossResponse(status int, body []byte, target string) (ncn.Answer, error) {
 	if len(body) > maxGossBytes {
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s answered with more than 8 MiB: see what listens there", target)
+		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s answered with more than 8 MiB: check which program listens there", target)
 	}
 	switch {
 	case status == http.StatusNotFound:
 		return ncn.Answer{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s: 404: the node does not serve this suite; see the release's goss-servers.cfg", target)
 	case status != http.StatusOK && status < 500:
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %d: goss answers 200 or 503; see what listens there", target, status)
+		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %d: goss answers only 200 or 503; check which program listens there", target, status)
 	}
 	a, err := ncn.ParseGoss(body)
 	if err != nil && status >= 500 {
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s: %d, and no answer of goss: see the log of goss-servers on the node", target, status)
+		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s: %d without goss results: see the log of goss-servers on the node", target, status)
 	}
 	if err != nil {
 		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", target, err)

@@ -140,7 +140,7 @@ func (i *Inventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, erro
 		}
 	}
 	if len(k.nodes) == 0 {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "SLS lists no management node: check that it is loaded, and that the gateway is that of the right site")
+		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "SLS lists no management node: check that SLS is loaded, and that the gateway belongs to the right site")
 	}
 	return k, nil
 }
@@ -159,7 +159,7 @@ func (i *Inventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 	at := nodeXNamePattern.FindStringSubmatch(h.Xname)
 	switch {
 	case at == nil:
-		return fail("it is no node's xname: correct the entry")
+		return fail("not the xname of a node: correct the entry")
 	case h.Parent != at[1]:
 		return fail("its parent %q is not the BMC of its xname: correct the entry", h.Parent)
 	case h.firstAlias() == "":

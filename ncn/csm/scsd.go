@@ -76,10 +76,10 @@ func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err
 	switch {
 	case len(t) == 0:
 		return none, lifecycle.Errorf(lifecycle.NotFound, "", "",
-			"SCSD leaves out %s, as it does when HSM does not have it as On or Ready: look at `cray hsm state components describe %s`", xname, xname)
+			"SCSD omits %s, which happens when its HSM state is not On or Ready: look at `cray hsm state components describe %s`", xname, xname)
 	case len(t) > 1 || t[0].Xname != xname:
 		return none, lifecycle.Errorf(lifecycle.Internal, "", "",
-			"SCSD was asked for %s, and answered for another BMC, or for several: look at what is between here and SCSD", xname)
+			"SCSD was asked for %s, but answered for another BMC or for several: check the proxies between this program and SCSD", xname)
 	}
 	switch code := t[0].StatusCode; code {
 	case http.StatusOK:

@@ -395,7 +395,7 @@ func TestChain(t *testing.T) {
 	require.Equal(t, []string{"a"}, second.forgot)
 }
 
-// A credential is cached for a minute, or until Forget.
+// A credential is cached for a minute, or until it is invalidated.
 func TestCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := credentialMap{"a": newCredential("u", "one"), "b": newCredential("u", "b")}

@@ -69,7 +69,7 @@ func (t *Tokens) fetchToken(ctx context.Context) (token lifecycle.Secret, end ti
 
 func (t *Tokens) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
 	if t.cfg.Credentials == nil || t.cfg.Name == "" {
-		return none, end, lifecycle.Errorf(lifecycle.Invalid, "", "", "credentials and the name of one are needed to fetch a token: correct the configuration")
+		return none, end, lifecycle.Errorf(lifecycle.Invalid, "", "", "TokensConfig needs Credentials and Name to fetch a token: correct the configuration")
 	}
 	cred, err := t.cfg.Credentials.Credential(ctx, t.cfg.Name)
 	if err != nil {

@@ -41,7 +41,7 @@ func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err e
 		return none, classifyFileError(err)
 	}
 	if !info.Mode().IsRegular() { // opening a pipe would block
-		return none, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is no regular file", t.path)
+		return none, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is not a regular file", t.path)
 	}
 	f, err := os.Open(t.path)
 	if err != nil {
@@ -54,7 +54,7 @@ func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err e
 	}
 	token := bytes.TrimSpace(text)
 	if len(token) == 0 || len(text) > maxTokenBytes || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s does not have one token, and nothing else: correct the path, or the file", t.path)
+		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s does not contain exactly one token: correct the path or the file", t.path)
 	}
 	return lifecycle.NewSecret(string(token)), nil
 }

@@ -127,7 +127,7 @@ func (r *Runner) parseKey(pem []byte) (ssh.Signer, error) {
 		signer, err = ssh.ParsePrivateKeyWithPassphrase(pem, []byte(r.cfg.Passphrase.Reveal()))
 	}
 	if err != nil {
-		return nil, errors.New("not a private key in PEM form, or another passphrase than Config.Passphrase")
+		return nil, errors.New("not a private key in PEM form, or Config.Passphrase is wrong")
 	}
 	return signer, nil
 }
@@ -144,7 +144,7 @@ func (id *identity) addCertificate(path string) error {
 	}
 	signer := findSigner(id.signers, cert.Key)
 	if signer == nil {
-		return fmt.Errorf("the certified key %s is none of the login's keys", ssh.FingerprintSHA256(cert.Key))
+		return fmt.Errorf("the certified key %s is not among the login keys", ssh.FingerprintSHA256(cert.Key))
 	}
 	if signer, err = ssh.NewCertSigner(cert, signer); err != nil {
 		return err

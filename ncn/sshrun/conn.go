@@ -20,7 +20,7 @@ import (
 var (
 	errRunnerClosed = errors.New("the Runner was closed")
 	errConnLost     = errors.New("the connection was lost")
-	errConnUnusable = errors.New("the connection is of no use")
+	errConnUnusable = errors.New("the connection is unusable")
 )
 
 // missedKeepAlives is the number of intervals after which an unanswered keep-alive ends the connection.
@@ -314,7 +314,7 @@ func (r *Runner) classifyHandshakeError(ctx context.Context, p peer, user string
 	switch {
 	case hostAccepted && (strings.Contains(text, "unable to authenticate") || strings.Contains(text, "disconnect, reason 2:") ||
 		strings.Contains(text, "disconnect, reason 14:")):
-		return p.errorf(lifecycle.Unauthenticated, "%s does not let us in as %s, nothing was run: %w; add our public key to that "+
+		return p.errorf(lifecycle.Unauthenticated, "%s refuses the login as %s, nothing was run: %w; add our public key to that "+
 			"user's authorized_keys there", p.dialAddress(), user, err)
 	case ctx.Err() != nil:
 		return p.errorf(lifecycle.Unavailable, "no SSH handshake with %s within %v; nothing was run", p.dialAddress(), r.cfg.Timeout)

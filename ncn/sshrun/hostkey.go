@@ -112,8 +112,8 @@ func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 		if slices.ContainsFunc(t.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, key) }) {
 			return nil
 		}
-		return t.newDeniedError(key, "it is none of the %d keys that the plan accepts for this node: another machine answers there, "+
-			"or the node was installed again since", len(t.pins))
+		return t.newDeniedError(key, "it matches none of the %d keys that the plan accepts for this node: another machine answers there, "+
+			"or the node was reinstalled", len(t.pins))
 	}
 	if cert, ok := key.(*ssh.Certificate); ok {
 		err := t.checkCertificate(cert)
@@ -133,7 +133,7 @@ func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 // trusted for that name.
 func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 	if cert.CertType != ssh.HostCert {
-		return errors.New("it is no host certificate")
+		return errors.New("it is not a host certificate")
 	}
 	var first error
 	for _, address := range t.peer.lookupNames() {
@@ -161,8 +161,8 @@ func (t *hostKeyVerifier) checkPlainKey(key ssh.PublicKey) error {
 	case want.containsKey(key):
 		return nil
 	case len(want) > 0:
-		return t.newDeniedError(key, "key mismatch: %s:%d has %s; another machine answers there, or the node was installed again "+
-			"and its new key was not kept", t.file, want[0].line, ssh.FingerprintSHA256(want[0].key))
+		return t.newDeniedError(key, "key mismatch: %s:%d has %s; another machine answers there, or the node was reinstalled "+
+			"and its new key was not saved", t.file, want[0].line, ssh.FingerprintSHA256(want[0].key))
 	}
 	where := "add a host certificate"
 	if t.file != "" {

@@ -38,7 +38,7 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	case err != nil:
 		return err
 	case len(parsed) == 0:
-		return p.errorf(lifecycle.Invalid, "no key is given; a node without a known key could not be reached any more")
+		return p.errorf(lifecycle.Invalid, "no host key was given; without a known key the node would be unreachable")
 	case r.cfg.KnownHosts == "" && r.cfg.SharedKeys == nil:
 		return p.errorf(lifecycle.Invalid, "there is no file to keep keys in: set Config.KnownHosts")
 	}
@@ -46,7 +46,7 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	case r.rewriteLock <- struct{}{}:
 		defer func() { <-r.rewriteLock }()
 	case <-ctx.Done():
-		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another KeepHostKeys: %w; the file is as it was", context.Cause(ctx))
+		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another KeepHostKeys: %w; the file is unchanged", context.Cause(ctx))
 	}
 	keep := r.rewriteKnownHosts
 	if r.cfg.SharedKeys != nil {
@@ -94,10 +94,10 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 		_, err = temp.Write(text)
 	}
 	if err != nil {
-		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is as it was", err)
+		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is unchanged", err)
 	}
 	if err := temp.CloseAtomicallyReplace(); err != nil {
-		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is as it was", err)
+		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is unchanged", err)
 	}
 	return syncDir(p, filepath.Dir(file))
 }
@@ -106,11 +106,11 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 func checkKeysAccepted(known knownHosts, p peer, keys []ssh.PublicKey) error {
 	for _, key := range keys {
 		if known.findRevocationLine(key) > 0 {
-			return p.errorf(lifecycle.Denied, "the key %s is revoked; the file is as it was", ssh.FingerprintSHA256(key))
+			return p.errorf(lifecycle.Denied, "the key %s is revoked; the file is unchanged", ssh.FingerprintSHA256(key))
 		}
 		for _, name := range p.hostKeyAddresses() {
 			if !known.findEntries("", name).containsKey(key) {
-				return p.errorf(lifecycle.Invalid, "a known_hosts file cannot hold the name %q; the file is as it was", name)
+				return p.errorf(lifecycle.Invalid, "a known_hosts file cannot hold the name %q; the file is unchanged", name)
 			}
 		}
 	}

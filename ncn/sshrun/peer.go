@@ -37,7 +37,7 @@ func (r *Runner) parsePeer(op string, node lifecycle.Node) (peer, error) {
 	}
 	p.host = strings.TrimSuffix(strings.TrimPrefix(p.host, "["), "]")
 	if _, err := netip.ParseAddr(p.host); err != nil && !hostNamePattern.MatchString(p.host) {
-		return peer{}, p.errorf(lifecycle.Invalid, "%q is no address: want host, host:port, or an IP address", node.Addr)
+		return peer{}, p.errorf(lifecycle.Invalid, "%q is not an address: want host, host:port, or an IP address", node.Addr)
 	}
 	if n, err := strconv.ParseUint(p.port, 10, 16); err != nil || n == 0 {
 		return peer{}, p.errorf(lifecycle.Invalid, "%q has no valid port", node.Addr)

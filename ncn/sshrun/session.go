@@ -165,7 +165,7 @@ func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, stderr *
 	case o.stdinErr != nil:
 		return s.p.errorf(lifecycle.Unknown, "%s: its standard input failed: %w; %s", cmd.Name, o.stdinErr, look)
 	case o.stdoutErr != nil:
-		return s.p.errorf(lifecycle.Unknown, "%s: its standard output: %w; %s", cmd.Name, o.stdoutErr, look)
+		return s.p.errorf(lifecycle.Unknown, "%s: its standard output failed: %w; %s", cmd.Name, o.stdoutErr, look)
 	case !o.exited:
 		return s.p.errorf(lifecycle.Unknown, "%s: no exit status came (%w): %w; %s", cmd.Name, s.c.closeCause(), &ssh.ExitMissingError{}, look)
 	case o.status != 0:

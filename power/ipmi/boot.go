@@ -70,7 +70,7 @@ func (c *Controller) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error
 			kept = decodeBootFlags(r.ParamData, r.ParameterInValid)
 			return nil
 		})
-		return wrapQueryError(op, bmc, "tell its boot override", ctx.Err(), err)
+		return wrapQueryError(op, bmc, "report its boot override", ctx.Err(), err)
 	})
 	return kept, err
 }

@@ -5,7 +5,7 @@
 //	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 //
 //	state, err := ctl.State(ctx, bmc)                     // what the BMC says
-//	err = power.TurnOff(ctx, ctl, bmc)                    // what the machine does: use the verbs of package power
+//	err = power.TurnOff(ctx, ctl, bmc)                    // what the machine does: use the functions of package power
 //
 // Each operation opens a session, does its work and closes the session, because many BMCs allow only four sessions. Operations on
 // the same BMC run one after the other. A command that changes a machine is never sent twice: when its answer is lost, the error

@@ -43,7 +43,7 @@ func TestRepeatedSetup(t *testing.T) {
 				})
 				state, err := r.ctl.State(t.Context(), r.bmc)
 				if always && lifecycle.KindOf(err) == lifecycle.Unavailable { // it depends on which answer comes first
-					require.ErrorContains(t, err, "knows the password")
+					require.ErrorContains(t, err, "accepted the password")
 				} else {
 					require.NoError(t, err)
 					require.Equal(t, power.On, state)

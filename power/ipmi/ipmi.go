@@ -33,8 +33,8 @@ const (
 // Config configures a [Controller]. Credentials is required, the rest is optional.
 type Config struct {
 	// Credentials looks up "bmc/<name>", where name is power.BMC.Name, or Host if Name is empty. A credential is cached while the
-	// BMC accepts it. When the BMC refuses it, the credential is looked up again, after a call of Forget if Credentials is a
-	// lifecycle.Forgetter.
+	// BMC accepts it. When the BMC refuses it, the credential is looked up again, after invalidating it if Credentials is a
+	// [lifecycle.Forgetter].
 	Credentials lifecycle.Credentials
 
 	CipherSuites []int         // 17 or 3, in order of preference (IPMI v2.0, table 22-20); default: 17, 3
@@ -117,7 +117,7 @@ func checkCredential(name string, c lifecycle.Credential) error {
 	case len(c.Username) > maxUsername:
 		return fmt.Errorf("the user name of %s has more than %d bytes", name, maxUsername)
 	case len(c.Password.Reveal()) > maxPassword:
-		return fmt.Errorf("the password of %s has more than %d bytes, which IPMI does not know", name, maxPassword)
+		return fmt.Errorf("the password of %s has more than %d bytes, the limit of IPMI", name, maxPassword)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (s Suites) String() string {
 		offered = fmt.Sprintf("lists the cipher suites %v", s.Offered)
 	}
 	if s.Zero {
-		return offered + ", and accepts cipher suite 0: anybody who knows a user's name gets in, disable it"
+		return offered + ", and accepts cipher suite 0: anybody who knows a user name can log in, disable it"
 	}
 	return offered + ", and refuses cipher suite 0"
 }

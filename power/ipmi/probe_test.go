@@ -88,5 +88,5 @@ func ExampleProbe() {
 	defer srv.Close()
 	found, err := ipmi.Probe(context.Background(), srv.Addr())
 	fmt.Println(found, err)
-	// Output: lists the cipher suites [0 3 17], and accepts cipher suite 0: anybody who knows a user's name gets in, disable it <nil>
+	// Output: lists the cipher suites [0 3 17], and accepts cipher suite 0: anybody who knows a user name can log in, disable it <nil>
 }

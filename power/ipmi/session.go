@@ -110,7 +110,7 @@ func (c *Controller) openSession(ctx context.Context, op string, bmc power.BMC, 
 var (
 	errNoResponse   = errors.New("no answer")
 	errSuiteRefused = errors.New("cipher suite refused")
-	errStaleSession = errors.New("session spoiled")
+	errStaleSession = errors.New("stale session")
 )
 
 // tryOpenSession makes one attempt to open a session. After a failure, no socket and no goroutine is left.
@@ -165,7 +165,7 @@ func (s *session) callWithRecover(ctx context.Context, exchange func(context.Con
 	number := s.conn.nextSequenceNumber()
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("go-ipmi gave up on the BMC's answer: %v", r)
+			err = fmt.Errorf("go-ipmi panicked on the BMC's answer: %v", r)
 		}
 		if ctx.Err() != nil {
 			s.conn.abortExchange(number)

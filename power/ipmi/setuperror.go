@@ -20,8 +20,8 @@ func (w *sessionConn) sessionSetupError(op string, bmc power.BMC, addr, user str
 	}
 	status, proved := w.refusalStatus()
 	if proved && staleSessionStatuses[status] {
-		return fail(lifecycle.Unavailable, "knows the password, and let the session go that was being opened (%s), as it does when the network "+
-			"repeats datagrams: try again, and if it stays so check that user %q may log in over LAN: %w", describeStatus(status), user, errStaleSession)
+		return fail(lifecycle.Unavailable, "accepted the password, but dropped the session during setup (%s), which happens when the network "+
+			"duplicates datagrams: try again, and if the error persists, check that user %q may log in over LAN: %w", describeStatus(status), user, errStaleSession)
 	}
 	switch status {
 	case types.RmcpStatusCodeNoErrors:
@@ -32,7 +32,7 @@ func (w *sessionConn) sessionSetupError(op string, bmc power.BMC, addr, user str
 			suite, describeStatus(status), errSuiteRefused)
 	case types.RmcpStatusCodeUnauthorizedName, types.RmcpStatusCodeInvalidNameLength,
 		types.RmcpStatusCodeInvalidIntegrityCheckValue, types.RmcpStatusCodeUnauthorizedGUID:
-		return fail(lifecycle.Unauthenticated, "does not let in user %q (%s): check the credential bmc/%s", user, describeStatus(status), bmc)
+		return fail(lifecycle.Unauthenticated, "rejects user %q (%s): check the credential bmc/%s", user, describeStatus(status), bmc)
 	case types.RmcpStatusCodeUnauthorizedRoleOfPriLevel, types.RmcpStatusCodeInvalidRole:
 		return fail(lifecycle.Denied, "does not give user %q this privilege level (%s): choose a lower Config.Privilege",
 			user, describeStatus(status))

@@ -20,7 +20,7 @@ func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, err
 			}
 			return err
 		})
-		return wrapQueryError(op, bmc, "tell its power state", ctx.Err(), err)
+		return wrapQueryError(op, bmc, "report its power state", ctx.Err(), err)
 	})
 	if err != nil {
 		return "", err

@@ -28,7 +28,7 @@ func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, err
 		if code, ok := completionCodeOf(err); ok && code.errorKind(false) == lifecycle.Invalid {
 			return nil
 		}
-		return wrapQueryError(op, bmc, "tell its machine's UUID", ctx.Err(), err)
+		return wrapQueryError(op, bmc, "report its machine's UUID", ctx.Err(), err)
 	})
 	if err != nil {
 		return "", err

@@ -6,7 +6,7 @@
 //	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 //
 //	state, err := ctl.State(ctx, bmc)                     // what the BMC says
-//	err = power.TurnOff(ctx, ctl, bmc)                    // what the machine does: use the verbs of package power
+//	err = power.TurnOff(ctx, ctl, bmc)                    // what the machine does: use the functions of package power
 //	both := power.Fallback(ctl, ipmi.New(…))              // and IPMI where Redfish cannot
 //
 // Operations on the same BMC run one after the other over one connection, which stays open for a few seconds. If the BMC requires
@@ -35,6 +35,6 @@
 //
 // A reset type that the BMC does not list is Invalid, and is not sent. An absent property or an empty list means unknown.
 // "Off" is the clean shutdown of a BMC without GracefulShutdown (Cray EX blades). Answers that mean "not now", such as
-// an iLO's during the self-test, are Precondition or Unavailable whatever their status, and the verbs of package power wait.
+// an iLO's during the self-test, are Precondition or Unavailable whatever their status, and the functions of package power wait.
 // Package fakes/fakebmc simulates BMCs with all these differences.
 package redfish

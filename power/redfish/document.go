@@ -33,14 +33,14 @@ func parseDocument(body []byte) (jsonObject, error) {
 	case err != nil:
 		return nil, errors.New("the answer is not JSON")
 	case first != json.Delim('{'):
-		return nil, errors.New("the answer is JSON, but no object")
+		return nil, errors.New("the answer is JSON, but not an object")
 	}
 	o, err := parseObject(dec, 1)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("the answer goes on after its JSON object")
+		return nil, errors.New("the answer has data after its JSON object")
 	}
 	return o, nil
 }

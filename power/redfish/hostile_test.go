@@ -109,8 +109,8 @@ func TestHostileAnswers(t *testing.T) {
 		{"a name twice", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":"Off","PowerState":"On"}`), lifecycle.Invalid, `"PowerState" twice`},
 		{"another spelling", "/redfish/v1/Systems/1", jsonHandler(`{"powerstate":"On"}`), lifecycle.Unavailable, "neither On nor Off"},
 		{"another type", "/redfish/v1/Systems/1", jsonHandler(`{"PowerState":true}`), lifecycle.Unavailable, "neither On nor Off"},
-		{"two documents", "/redfish/v1/Systems/1", jsonHandler(systemDoc + systemDoc), lifecycle.Invalid, "goes on"},
-		{"a list", "/redfish/v1/Systems/1", jsonHandler(`[]`), lifecycle.Invalid, "no object"},
+		{"two documents", "/redfish/v1/Systems/1", jsonHandler(systemDoc + systemDoc), lifecycle.Invalid, "has data after"},
+		{"a list", "/redfish/v1/Systems/1", jsonHandler(`[]`), lifecycle.Invalid, "not an object"},
 		{"nothing", "/redfish/v1/Systems/1", jsonHandler(``), lifecycle.Invalid, "empty"},
 		{"half", "/redfish/v1/Systems/1", jsonHandler(systemDoc[:40]), lifecycle.Invalid, "JSON"},
 		{"HTML", "/redfish/v1/Systems/1", func(w http.ResponseWriter, _ *http.Request) {

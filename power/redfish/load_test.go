@@ -283,7 +283,7 @@ func TestUntrusted(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Roots = nil })
 	err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
 	require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
-	require.ErrorContains(t, err, "set Config.Roots, or its fingerprint in Config.Pins")
+	require.ErrorContains(t, err, "set Config.Roots, or verify its fingerprint and add it to Config.Pins")
 	require.Empty(t, r.requestsWithMethod("GET", "POST"))
 
 	// After a refused connection, nothing was sent.

@@ -32,8 +32,8 @@ const (
 // Config configures a [Controller]. Credentials is required, the rest is optional.
 type Config struct {
 	// Credentials looks up "bmc/<name>", where name is power.BMC.Name, or Host if Name is empty. A credential is cached while the
-	// BMC accepts it. When the BMC refuses it, the credential is looked up again, after a call of Forget if Credentials is a
-	// lifecycle.Forgetter.
+	// BMC accepts it. When the BMC refuses it, the credential is looked up again, after invalidating it if Credentials is a
+	// [lifecycle.Forgetter].
 	Credentials lifecycle.Credentials
 
 	// HTTP sets the proxy, the dialer and tracing; nil is allowed. An *http.Transport is copied for each BMC. Any other
@@ -129,11 +129,11 @@ func (cfg Config) checkHTTP(invalid func(string, ...any) error) error {
 	t, ok := cfg.HTTP.Transport.(*http.Transport)
 	switch {
 	case !ok && (cfg.Roots != nil || len(cfg.Pins) > 0):
-		return invalid("Config.Roots and Pins have no effect on a %T: leave them empty, and let that check certificates", cfg.HTTP.Transport)
+		return invalid("Config.Roots and Pins have no effect on a %T: leave them empty, and check certificates in that transport", cfg.HTTP.Transport)
 	case ok && t.TLSClientConfig != nil && t.TLSClientConfig.InsecureSkipVerify:
-		return invalid("Config.HTTP accepts any certificate, so that anybody may be the BMC: use Roots, or Pins")
+		return invalid("Config.HTTP accepts any certificate, so anybody could impersonate the BMC: use Roots or Pins")
 	case ok && (t.DialTLSContext != nil || t.DialTLS != nil): //nolint:staticcheck // the deprecated field is refused too
-		return invalid("Config.HTTP makes its own TLS connections, past Roots and Pins: use DialContext")
+		return invalid("Config.HTTP makes its own TLS connections, which bypass Roots and Pins: use DialContext")
 	}
 	return nil
 }

@@ -141,9 +141,9 @@ func (t *session) getWithRetry(ctx context.Context, r request, send func(context
 	}
 	switch {
 	case err != nil:
-		return nil, a, t.noResponseError(ctx, "tell "+r.path, err)
+		return nil, a, t.noResponseError(ctx, "return "+r.path, err)
 	case a.status < 200 || a.status > 299:
-		return nil, a, t.statusError("tell "+r.path, a, false)
+		return nil, a, t.statusError("return "+r.path, a, false)
 	}
 	if media, _, err := mime.ParseMediaType(a.header.Get("Content-Type")); err == nil && media != "application/json" {
 		return nil, a, t.errorf(lifecycle.Invalid, "the BMC at %s answers for %s with %s instead of JSON: check that this is its address", t.addr, r.path, sanitizeLine(media))
@@ -195,11 +195,11 @@ func (t *session) sendCommand(ctx context.Context, what string, r request) (resp
 	case l != nil && l.sent:
 		return a, t.errorf(lifecycle.Unknown, "%s was sent to the BMC at %s and not answered; look before you send it again: %w", what, t.addr, l.err)
 	case err != nil:
-		return a, t.noResponseError(ctx, "take "+what, err)
+		return a, t.noResponseError(ctx, "accept "+what, err)
 	case a.status >= 200 && a.status <= 299:
 		return a, nil
 	}
-	return a, t.statusError("take "+what, a, true)
+	return a, t.statusError("accept "+what, a, true)
 }
 
 // isCertificateError reports whether the BMC's certificate was refused.
@@ -215,7 +215,7 @@ func (t *session) noResponseError(ctx context.Context, what string, err error) e
 	case errors.As(err, &e):
 		return err
 	case isCertificateError(err):
-		return t.errorf(lifecycle.Denied, "the BMC at %s could not prove who it is, nothing was sent: set Config.Roots, or its fingerprint in Config.Pins after you have compared it: %w", t.addr, err)
+		return t.errorf(lifecycle.Denied, "the BMC at %s has an untrusted certificate, nothing was sent: set Config.Roots, or verify its fingerprint and add it to Config.Pins: %w", t.addr, err)
 	case errors.Is(err, errTooLarge):
 		return t.errorf(lifecycle.Invalid, "the BMC at %s was asked to %s: %w: check that this is its address", t.addr, what, err)
 	case ctx.Err() != nil:

@@ -63,7 +63,7 @@ func (t *session) errorf(kind lifecycle.Kind, format string, args ...any) error 
 
 func checkCredential(name string, c lifecycle.Credential) error {
 	if c.Username == "" || len(c.Username) > maxUsernameLen || strings.ContainsAny(c.Username, ":\x00\r\n") {
-		return fmt.Errorf("the user name of %s is empty, too long, or has a character that HTTP does not take", name)
+		return fmt.Errorf("the user name of %s is empty, too long, or has a character that HTTP does not allow", name)
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func (t *session) login(ctx context.Context) error {
 		a.status == http.StatusBadRequest && !a.isSessionLimitReached() && a.temporaryRefusalKind() == "":
 		return t.unauthenticatedError(a)
 	case a.status < 200 || a.status > 299 || a.isSessionLimitReached():
-		return t.errorf(lifecycle.Unavailable, "the BMC at %s opens no session (%d)%s: close a session that nobody uses, or wait for one to expire",
+		return t.errorf(lifecycle.Unavailable, "the BMC at %s refuses a new session (%d)%s: close an unused session, or wait for one to expire",
 			t.addr, a.status, t.redactedErrorText(a))
 	}
 	link := a.header.Get("Location")
@@ -197,7 +197,7 @@ func (t *session) login(ctx context.Context) error {
 	session, err := resolveLocalLink(link, t.addr)
 	token := a.header.Get("X-Auth-Token")
 	if err != nil || token == "" {
-		return t.errorf(lifecycle.Invalid, "the BMC at %s opened a session, and did not say its token or where it can be closed: use Config.Auth basic, or upgrade its firmware", t.addr)
+		return t.errorf(lifecycle.Invalid, "the BMC at %s opened a session without returning its token or location: use Config.Auth basic, or upgrade its firmware", t.addr)
 	}
 	t.token, t.sessionPath = token, session
 	return nil

@@ -20,7 +20,7 @@ const (
 )
 
 // errPinMismatch is the error for a certificate that matches no pin.
-var errPinMismatch = errors.New("its certificate is none of those in Config.Pins")
+var errPinMismatch = errors.New("its certificate matches no fingerprint in Config.Pins")
 
 // initHTTPClient makes the HTTP client of one BMC, with its own connection and certificate check.
 func (p *peer) initHTTPClient(cfg Config) {
