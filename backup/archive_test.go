@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// storeForgedArchive is forge for an archive that is packed in an odd way.
+// storeForgedArchive is storeForgedBackup for an archive with custom compression.
 func storeForgedArchive(t testing.TB, store *memoryStore, data, packed []byte) {
 	t.Helper()
 	entries, _ := backup.Check(t.Context(), bytes.NewReader(data))
@@ -30,8 +30,7 @@ func storeForgedArchive(t testing.TB, store *memoryStore, data, packed []byte) {
 	})
 }
 
-// Frames end to end are one stream, to this program as to zstd(1). What matters is the tar in them: a second one is
-// refused, and a manifest that speaks of the first frame only is found to differ.
+// Concatenated frames are one stream, as in zstd(1). A second tar in the stream is refused, and so is a manifest that describes only the first frame.
 func TestConcatenatedFrames(t *testing.T) {
 	one, two := buildTar(t, fileEntry("a", "a")), buildTar(t, fileEntry("b", "b"))
 	tests := map[string]struct {
@@ -61,7 +60,7 @@ func TestConcatenatedFrames(t *testing.T) {
 	}
 }
 
-// An archive that asks for much memory is refused before it gets it.
+// An archive that needs too much memory is refused before the memory is allocated.
 func TestZstdWindow(t *testing.T) {
 	data := buildTar(t, fileEntry("noise", string(randomBytes(1<<20))))
 	for size, ok := range map[int]bool{32 << 20: true, 64 << 20: false, 512 << 20: false} {
@@ -94,7 +93,7 @@ func randomBytes(n int) []byte {
 	return data
 }
 
-// A store that does not stop is not read on for ever.
+// Reading stops even if the store returns endless data.
 func TestEndlessArchive(t *testing.T) {
 	store := newMemoryStore()
 	m := mustCreate(t, store, buildTar(t, home...))
@@ -119,7 +118,7 @@ func (s trailingDataStore) Get(ctx context.Context, key string) (io.ReadCloser, 
 	return r, err
 }
 
-// pausingStore is a store whose archive stops half-way when it is restored, until somebody else was in the directory.
+// pausingStore pauses halfway through an archive, so that a test can change the target directory.
 type pausingStore struct {
 	*memoryStore
 	inside func()
@@ -207,7 +206,7 @@ func TestExtractRace(t *testing.T) {
 	}
 }
 
-// A rehearsal writes secrets: not where everybody can put a link, or read a directory's names.
+// Extract writes secrets, so it refuses a directory that others can write to, and keeps its own directories private.
 func TestExtractPublicDirectory(t *testing.T) {
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, home...))
@@ -221,7 +220,7 @@ func TestExtractPublicDirectory(t *testing.T) {
 	require.Empty(t, left)
 }
 
-// FuzzArchive gives Verify and Restore any bytes for an archive, with a manifest that fits them as far as it can.
+// FuzzArchive passes arbitrary archives to Verify and Restore, with a manifest that matches as far as possible.
 func FuzzArchive(f *testing.F) {
 	for _, data := range maliciousTars(f) {
 		f.Add(compressZstd(f, data))

@@ -84,7 +84,7 @@ var home = []tarEntry{
 	hardlinkEntry("./root/.ssh/backup_keys", "./root/.ssh/authorized_keys"),
 }
 
-// newWriteFunc returns a write function of a node that has this tar.
+// newWriteFunc returns a write function for Create that writes this tar.
 func newWriteFunc(data []byte, absent ...string) func(context.Context, io.Writer) ([]string, error) {
 	return func(_ context.Context, w io.Writer) ([]string, error) {
 		_, err := w.Write(data)
@@ -117,7 +117,7 @@ func compressZstd(t testing.TB, data []byte) []byte {
 	return enc.EncodeAll(data, nil)
 }
 
-// storeForgedBackup stores an archive with a manifest that fits it in everything, as somebody could who writes to the store.
+// storeForgedBackup stores an archive with a fully matching manifest, as an attacker with write access could.
 func storeForgedBackup(t testing.TB, store *memoryStore, data []byte, entries []backup.Entry) {
 	t.Helper()
 	packed := compressZstd(t, data)
@@ -210,7 +210,7 @@ func TestCreateAgain(t *testing.T) {
 	require.Contains(t, store.objects, store.archiveKey(prefix), "what is not understood is not removed")
 }
 
-// A manifest whose archive was lost stays until somebody removes it: it cannot be told from one that was just written.
+// A manifest whose archive was lost is kept until it is removed explicitly, because it looks like a new one.
 func TestCreateWithoutArchive(t *testing.T) {
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, home...))
@@ -224,7 +224,7 @@ func TestCreateWithoutArchive(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// Attempts at one backup at the same time do not disturb each other: each returns the backup that there is, and it is good.
+// Concurrent attempts at one backup do not disturb each other: all return the same good backup.
 func TestCreateTogether(t *testing.T) {
 	for range 50 {
 		store := newMemoryStore()
@@ -388,7 +388,7 @@ func TestAllowEmpty(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// nonReadingStore is a store that says it has stored what it did not read.
+// nonReadingStore reports success for a Put without reading the data.
 type nonReadingStore struct{ backup.Store }
 
 func (nonReadingStore) Put(context.Context, string, io.Reader) error { return nil }
@@ -398,7 +398,7 @@ func TestStoreThatDoesNotRead(t *testing.T) {
 	require.ErrorContains(t, err, "stopped before the end")
 }
 
-// I12: whichever call the controller dies at, the next Create ends where the unkilled one does.
+// I12: after a crash at any call, the next Create gives the same result as an uninterrupted one.
 func TestCreateResumes(t *testing.T) {
 	data := buildTar(t, home...)
 	want := mustCreate(t, newMemoryStore(), data)
@@ -436,7 +436,7 @@ func (s lostReplyStore) Put(ctx context.Context, key string, r io.Reader) error 
 	return err
 }
 
-// I9: a lost answer is resolved by looking.
+// I9: after a lost answer, Create reads the store to find the outcome.
 func TestLostReply(t *testing.T) {
 	_, err := backup.Create(t.Context(), lostReplyStore{newMemoryStore()}, prefix, info, newWriteFunc(buildTar(t, home...)))
 	require.NoError(t, err)
@@ -468,7 +468,7 @@ type unavailableStore struct{ *memoryStore }
 
 func (unavailableStore) Put(context.Context, string, io.Reader) error { return errDown }
 
-// A writer that waits for its node is told when there is no use in waiting.
+// The context of a blocked writer is canceled when the backup has failed.
 func TestStoreDownWhileWriterWaits(t *testing.T) {
 	_, err := backup.Create(t.Context(), unavailableStore{newMemoryStore()}, prefix, info, func(ctx context.Context, _ io.Writer) ([]string, error) {
 		<-ctx.Done()
@@ -524,7 +524,7 @@ func TestListLatestRemove(t *testing.T) {
 	requireKind(t, lifecycle.Invalid, backup.Remove(t.Context(), store, "ncn-backups/ncn-w001"))
 }
 
-// Remove takes the manifest first, so that what is left after a crash does not look complete.
+// Remove deletes the manifest first, so that the remains after a crash do not look complete.
 func TestRemoveOrder(t *testing.T) {
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, home...))

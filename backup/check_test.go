@@ -21,7 +21,7 @@ func specialEntry(flag byte, name string) tarEntry {
 	return tarEntry{Header: tar.Header{Typeflag: flag, Name: name, Mode: 0o600}}
 }
 
-// maliciousTars are tars that must never be handed on.
+// maliciousTars returns tars that must be refused.
 func maliciousTars(t testing.TB) map[string][]byte {
 	setPAX := func(key, value string) []byte { return buildTarWithPAXRecord(t, key, value, fileEntry("f", "content")) }
 	capability := fileEntry("f", "x")
@@ -258,7 +258,7 @@ func TestCheckLimits(t *testing.T) {
 	requireKind(t, lifecycle.Invalid, err)
 }
 
-// A file that runs as its owner is accepted where it was said to be, and nowhere else, by no other name.
+// A set-ID file is accepted only at the allowed paths, and not under another name.
 func TestAllowSetID(t *testing.T) {
 	suid := func(name string) tarEntry { return withMode(fileEntry(name, "x"), 0o4755) }
 	bare := withMode(hardlinkEntry("home/su", "bin/su"), 0o755) // the header of a hard link need not have the mode of its file
@@ -292,7 +292,7 @@ func TestAllowSetID(t *testing.T) {
 	}
 }
 
-// A tar that was cut off anywhere is refused, be it made or read.
+// A truncated tar is refused, both when it is stored and when it is read.
 func TestTruncatedAnywhere(t *testing.T) {
 	data := buildTar(t, home...)
 	for n := range len(data) {
@@ -307,7 +307,7 @@ func TestTruncatedAnywhere(t *testing.T) {
 	}
 }
 
-// Two tars in one are refused, and so is what only looks like the end marker of the first.
+// Two concatenated tars are refused, and so is a forged end marker.
 func TestTwoTars(t *testing.T) {
 	one, two := buildTar(t, fileEntry("a", "a")), buildTar(t, fileEntry("b", "b"))
 	for name, data := range map[string][]byte{
@@ -322,8 +322,7 @@ func TestTwoTars(t *testing.T) {
 	}
 }
 
-// A pax record that makes a file longer than its header does hides what another program would take for an entry. What is
-// handed on is written anew and has one size only.
+// A pax record with a larger size than the header hides data that another program would read as an entry. The rewritten tar has only one size.
 func TestPAXSizeHidesNothing(t *testing.T) {
 	hidden := buildTar(t, fileEntry("etc/cron.d/x", "* * * * * root x\n"))
 	carrier := buildTar(t, fileEntry("f", string(hidden)))

@@ -29,7 +29,7 @@ func tarOnNode(_ context.Context, w io.Writer) error {
 	return tw.Close()
 }
 
-// exampleStore returns a store with one backup in it, and what takes it away.
+// exampleStore returns a store with one backup, and a function that removes the store.
 func exampleStore(ctx context.Context) (store backup.Store, prefix string, remove func()) {
 	dir, err := os.MkdirTemp("", "backups")
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// discardStore is a store that counts what it is given, and looks at the memory while it comes.
+// discardStore counts and discards the data, and samples memory use meanwhile.
 type discardStore struct {
 	backup.Store
 	n    int64
@@ -30,7 +30,7 @@ func (s *discardStore) Put(ctx context.Context, key string, r io.Reader) error {
 	return err
 }
 
-// memoryPeak remembers how much memory the heap and the stacks took from the system at most, beyond what they took before.
+// memoryPeak records the largest growth of heap and stacks.
 type memoryPeak struct {
 	n      int
 	before uint64
@@ -56,14 +56,14 @@ func (p *memoryPeak) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// peakMiB is what was taken at most.
+// peakMiB returns the largest growth in MiB.
 func (p *memoryPeak) peakMiB(t *testing.T) int64 {
 	t.Helper()
 	require.NotZero(t, p.most, "nobody looked")
 	return (int64(p.most) - int64(p.before)) >> 20
 }
 
-// A backup of any size takes the memory of its windows and buffers.
+// The memory of a backup is limited to its windows and buffers, whatever its size.
 func TestCreateGiB(t *testing.T) {
 	if testing.Short() {
 		t.Skip("streams up to 1 GiB")

@@ -2,5 +2,5 @@
 
 package backup_test
 
-// largeFileSize is what is streamed to see that memory is bounded, in bytes.
+// largeFileSize is the number of bytes streamed to test that memory is bounded.
 const largeFileSize = 1 << 30

@@ -2,5 +2,5 @@
 
 package backup_test
 
-// largeFileSize is what is streamed to see that memory is bounded, in bytes. The race detector makes it slow.
+// largeFileSize is the number of bytes streamed to test that memory is bounded. It is smaller here because the race detector is slow.
 const largeFileSize = 256 << 20

@@ -60,7 +60,7 @@ func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 	return s
 }
 
-// describeRemaining tells of each backup whether it is there: "+", is gone: "-", or is there in part: "?".
+// describeRemaining returns one character per backup: "+" if it exists, "-" if it is gone, "?" if a part is left.
 func (s *retentionFixture) describeRemaining() string {
 	var b strings.Builder
 	for _, p := range s.made {
@@ -78,7 +78,7 @@ func (s *retentionFixture) describeRemaining() string {
 	return b.String()
 }
 
-// formatRetentionResults writes what was decided in the letters of stock; a capital is removed.
+// formatRetentionResults returns the results in the letters of newRetentionFixture. A capital letter means removed.
 func formatRetentionResults(all []backup.Retained) string {
 	var b strings.Builder
 	for _, r := range all {
@@ -159,7 +159,7 @@ func TestRetainWithoutGoodOne(t *testing.T) {
 	require.Empty(t, all)
 }
 
-// I10: a policy that says nothing, or a selection that is none, never means all.
+// I10: an empty or invalid policy never selects all backups.
 func TestRetainInvalid(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
 	before := maps.Clone(s.objects)
@@ -198,7 +198,7 @@ func TestRetainNamed(t *testing.T) {
 	require.Equal(t, "+-++?", s.describeRemaining())
 }
 
-// A clock that was wrong once gives a backup a time that every newer one is older than. It must not push them out.
+// A backup with a time in the future, from a wrong clock, does not displace newer backups.
 func TestRetainFromTheFuture(t *testing.T) {
 	s := newRetentionFixture(t, "ggggg")
 	now := s.now.Add(-36 * time.Hour) // the newest two are of the future
@@ -216,7 +216,7 @@ func TestRetainFromTheFuture(t *testing.T) {
 	require.Equal(t, "ggG", formatRetentionResults(all), "one that is far ahead makes nothing old")
 }
 
-// Others' backups, and what is no backup, are left alone.
+// Backups of other hosts, and other objects, are left alone.
 func TestRetainLeavesWhatIsNotIts(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
 	foreign := []string{
@@ -235,7 +235,7 @@ func TestRetainLeavesWhatIsNotIts(t *testing.T) {
 	}
 }
 
-// Archives that killed attempts left beside a good backup go when they are old, and the backup stays.
+// Old archives of killed attempts are removed, and the good backup beside them is kept.
 func TestRetainArchivesThatNoManifestNames(t *testing.T) {
 	s := newRetentionFixture(t, "gg")
 	old := s.made[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXYZ.tar.zst"
@@ -263,7 +263,7 @@ func TestRetainArchivesThatNoManifestNames(t *testing.T) {
 	}
 }
 
-// fixedTimeStore tells another time for every object.
+// fixedTimeStore reports a fixed modification time for every object.
 type fixedTimeStore struct {
 	backup.Store
 	modified func(key string) time.Time
@@ -277,7 +277,7 @@ func (s fixedTimeStore) List(ctx context.Context, prefix string) ([]backup.Objec
 	return objects, err
 }
 
-// A backup that is under way has an archive and no manifest. Neither its name nor the store's clock makes it a day old.
+// A running backup has an archive and no manifest. Neither its name nor the store's clock alone makes it count as a day old.
 func TestRetainUnderWay(t *testing.T) {
 	keep := backup.Keep{Last: 1, DropUnfinished: true}
 	for name, tt := range map[string]struct {
@@ -313,8 +313,7 @@ func TestRetainUnderWay(t *testing.T) {
 	require.Equal(t, "?+", s.describeRemaining())
 }
 
-// A store that fails while backups are read says nothing about them: nothing is removed. One that fails later, or a crash,
-// leaves nothing that looks complete and is not, and the next call ends where the undisturbed one does.
+// If the store fails during verification, nothing is removed. A later failure or a crash leaves no incomplete backup that looks complete, and the next call finishes the work.
 func TestRetainInterrupted(t *testing.T) {
 	keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true}
 	removing := false
@@ -367,7 +366,7 @@ func (s *deletingStore) Get(ctx context.Context, key string) (io.ReadCloser, err
 	return r, err
 }
 
-// The good backup that is to stay is looked at once more before another is removed.
+// Retain checks again that the kept backup exists before it removes another.
 func TestRetainNewestVanishes(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
 	all, err := backup.Retain(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host, backup.Keep{Last: 1}, backup.AsOf(s.now))
@@ -376,8 +375,7 @@ func TestRetainNewestVanishes(t *testing.T) {
 	require.Equal(t, "-++", s.describeRemaining())
 }
 
-// Whatever is there and whatever is asked for: the newest good one stays, damaged and unfinished ones go on request only,
-// and what may be good does not go at all.
+// For any store and policy: the newest good backup is kept, damaged and unfinished ones are removed only on request, and unverified ones never.
 func TestRetainAnything(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for round := range 150 {
@@ -415,7 +413,7 @@ func TestRetainAnything(t *testing.T) {
 	}
 }
 
-// Two controllers that clean up at once leave what one would have left.
+// Two concurrent calls of Retain have the same result as one.
 func TestRetainTwice(t *testing.T) {
 	s := newRetentionFixture(t, "gggdg")
 	done := make(chan error, 2)

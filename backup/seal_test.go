@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// fakeSealerStore is a store that seals, with what is no encryption: each byte is changed, and the end is marked.
+// fakeSealerStore is a Sealer without real encryption: it changes each byte, and appends an end marker.
 type fakeSealerStore struct {
 	*memoryStore
 	locked   error // what Open says; nil: it opens
@@ -98,7 +98,7 @@ func TestSealed(t *testing.T) {
 	require.Len(t, written, len(want))
 }
 
-// Nobody who can open a backup: what is stored is compared, and that is not enough for I4.
+// Without a key, only the stored bytes can be compared, which is not enough for I4.
 func TestSealedWithoutIdentity(t *testing.T) {
 	mem := newMemoryStore()
 	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
@@ -123,7 +123,7 @@ func TestSealedWithoutIdentity(t *testing.T) {
 	}
 }
 
-// With or without an identity, no stored byte changes unseen.
+// Every changed byte is detected, with or without a key.
 func TestSealedDamage(t *testing.T) {
 	mem := newMemoryStore()
 	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
@@ -170,7 +170,7 @@ func TestSealedErrors(t *testing.T) {
 	require.NoError(t, err, "what was stored before encryption was set up is still read")
 }
 
-// A manifest cannot say both that it is sealed and what is in it, and one that does not say that it is sealed is not.
+// The manifest of a sealed backup must not list entries, and a backup counts as sealed only if its manifest says so.
 func TestSealedManifest(t *testing.T) {
 	mem := newMemoryStore()
 	store := &fakeSealerStore{memoryStore: mem}
@@ -193,7 +193,7 @@ func TestSealedManifest(t *testing.T) {
 	}
 }
 
-// For retention, too, a backup that nobody here can open does not count as good unless that was said.
+// Retain counts a backup that it cannot decrypt as good only with AcceptSealed.
 func TestSealedRetain(t *testing.T) {
 	mem := newMemoryStore()
 	for i := range 3 {

@@ -18,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 )
 
-// I4: no byte of a backup can change unseen, and none can be missing.
+// I4: every changed or missing byte of a backup is detected.
 func TestVerifyFindsDamage(t *testing.T) {
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, home...))
@@ -120,7 +120,7 @@ func TestVerifyManifest(t *testing.T) {
 	require.ErrorContains(t, err, "more than 2 entries")
 }
 
-// A store that breaks off is not a damaged backup: trying again may help.
+// A lost connection to the store does not count as a damaged backup, because a retry may help.
 func TestVerifyUnavailable(t *testing.T) {
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, home...))
@@ -173,8 +173,7 @@ func TestRatioBomb(t *testing.T) {
 	require.ErrorContains(t, err, "more than 1000 to 1")
 }
 
-// An archive that begins with a long run of zeros, such as a sparse var/log/lastlog, can be verified like it was made: by the ratio
-// of the whole.
+// An archive that begins with a long run of zeros, such as a sparse var/log/lastlog, passes Verify as it passed Create: the compression ratio of the whole archive counts.
 func TestZerosBeforeNoise(t *testing.T) {
 	store := newMemoryStore()
 	_, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {

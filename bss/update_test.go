@@ -279,7 +279,7 @@ func TestUpdateRepeatsAnOverwrittenChange(t *testing.T) {
 	})
 }
 
-// lockingService is a toy whose updates run one after the other.
+// lockingService is a fakeService whose updates run one after the other.
 type lockingService struct {
 	*fakeService
 	bss.HostLocks
@@ -360,8 +360,7 @@ func TestHostLocks(t *testing.T) {
 	})
 }
 
-// Some versions of OpenCHAMI/bss answer the PATCH of an entry that they have with 404 or 400. The way out is Put, which loses
-// cloud-init data there.
+// Some versions of OpenCHAMI/bss answer the PATCH of an existing entry with 404 or 400. The workaround is Put, which loses cloud-init data in those versions.
 func TestUpdateExplainsARefusedPatch(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.NotFound, lifecycle.Invalid} {
 		runInSynctest(t, string(kind), func(t *testing.T) {

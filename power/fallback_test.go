@@ -24,7 +24,7 @@ type chainFixture struct {
 	said    []string
 }
 
-// hookedController gives the second transport to the machine of the first, with a hook of its own.
+// hookedController is one of two transports to the same machine, with its own hook.
 type hookedController struct {
 	*powertest.Machine
 	hook  hook

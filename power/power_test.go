@@ -22,7 +22,7 @@ var node = power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 
 type hook = func(ctx context.Context, c powertest.Call) (bool, error)
 
-// failFirstCalls fails the first n calls of op; effect says whether they have their effect all the same.
+// failFirstCalls fails the first n calls of op. If effect is true, the calls still take effect.
 func failFirstCalls(op powertest.Op, n int, effect bool, kind lifecycle.Kind) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N <= n {
@@ -32,7 +32,7 @@ func failFirstCalls(op powertest.Op, n int, effect bool, kind lifecycle.Kind) ho
 	}
 }
 
-// ignoreFirstCommands has the first n commands accepted without effect.
+// ignoreFirstCommands accepts the first n commands without effect.
 func ignoreFirstCommands(n int) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) { return c.Op != powertest.Do || c.N > n, nil }
 }
@@ -197,7 +197,7 @@ func TestCanceled(t *testing.T) {
 	})
 }
 
-// controllerVariants are the ways to a machine whose verbs must behave alike.
+// controllerVariants returns Controllers for one machine, which must all behave alike.
 func controllerVariants(m *powertest.Machine) map[string]power.Controller {
 	deaf := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
 		return false, lifecycle.Errorf(lifecycle.Unavailable, "test", "", "no Redfish here")
@@ -434,7 +434,7 @@ func TestDifferences(t *testing.T) {
 	})
 }
 
-// newTransitioningMachine is a machine whose BMC tells neither on nor off for two looks after each command, as Redfish's PoweringOn does.
+// newTransitioningMachine returns a machine whose BMC reports neither on nor off for two polls after each command, like Redfish's PoweringOn.
 func newTransitioningMachine() *powertest.Machine {
 	var looks atomic.Int32
 	return &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
@@ -495,7 +495,7 @@ func TestSuiteFinds(t *testing.T) {
 	}
 }
 
-// singleCallerController refuses a second question while it thinks about the first.
+// singleCallerController refuses concurrent queries.
 type singleCallerController struct {
 	*powertest.Machine
 	busy atomic.Bool
@@ -510,7 +510,7 @@ func (j *singleCallerController) State(ctx context.Context, bmc power.BMC) (powe
 	return j.Machine.State(ctx, bmc)
 }
 
-// cycleTurnsOnController turns on what it is told to cycle.
+// cycleTurnsOnController turns a machine on when asked to cycle it.
 type cycleTurnsOnController struct{ *powertest.Machine }
 
 func (e cycleTurnsOnController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
@@ -520,7 +520,7 @@ func (e cycleTurnsOnController) Do(ctx context.Context, bmc power.BMC, a power.A
 	return e.Machine.Do(ctx, bmc, a)
 }
 
-// contextIgnoringController does not look at its context.
+// contextIgnoringController ignores its context.
 type contextIgnoringController struct{ *powertest.Machine }
 
 func (s contextIgnoringController) Do(ctx context.Context, bmc power.BMC, a power.Action) error {

@@ -35,7 +35,7 @@ var (
 
 const content = "secret of a node\n"
 
-// stubCredentials is Credentials with what it is told.
+// stubCredentials returns fixed private keys.
 type stubCredentials struct {
 	keys map[string]string
 	err  error
@@ -224,10 +224,10 @@ func TestInvalidConfig(t *testing.T) {
 	requireKind(t, lifecycle.Invalid, err)
 }
 
-// nonSealingWrapper is a wrapper whose author did not know of Sealer.
+// nonSealingWrapper wraps a store and hides its Sealer methods.
 type nonSealingWrapper struct{ backup.Store }
 
-// A wrapper that hides that the store seals does not make archives be stored in plain.
+// A wrapper that hides the Sealer does not cause archives to be stored unencrypted.
 func TestNeverPlain(t *testing.T) {
 	public, _ := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})

@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 )
 
-// recordingTB keeps what the suite reports.
+// recordingTB records the failures that the suite reports.
 type recordingTB struct {
 	backuptest.TB // nil: the suite calls only Helper and Errorf
 	all           []string
@@ -49,7 +49,7 @@ func (b faultyStore) List(ctx context.Context, prefix string) ([]backup.Object, 
 	return objects, err
 }
 
-// earlyEOFReader takes a read of nothing for the end.
+// earlyEOFReader mistakes a read of zero bytes for the end of the stream.
 type earlyEOFReader struct{ r io.Reader }
 
 func (i earlyEOFReader) Read(p []byte) (int, error) {
@@ -60,7 +60,7 @@ func (i earlyEOFReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// The suite must find what is wrong with a store.
+// The suite detects each fault of a store.
 func TestFinds(t *testing.T) {
 	tests := map[string]struct {
 		store faultyStore

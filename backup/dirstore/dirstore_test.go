@@ -75,7 +75,7 @@ func TestNoDirectory(t *testing.T) {
 	requireKind(t, lifecycle.Unavailable, dirstore.New(dirstore.Config{Dir: file}).Put(t.Context(), "k", strings.NewReader("")))
 }
 
-// fullDiskWriter fails as a disk does that has room for n bytes more.
+// fullDiskWriter fails like a full disk after n bytes.
 type fullDiskWriter struct {
 	w     io.Writer
 	n     int

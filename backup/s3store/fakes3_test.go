@@ -21,7 +21,7 @@ import (
 
 const bucket = "config-data"
 
-// dialect is in what servers of S3 differ.
+// dialect holds the differences between S3 servers.
 type dialect struct {
 	ignoresPrecondition bool
 	refusesPrecondition bool // 501, as some do with headers that they do not know
@@ -36,7 +36,7 @@ type dialect struct {
 	skew                time.Duration
 }
 
-// fault takes the place of an answer; effect does what the request asks for, and answers.
+// fault replaces a response. Calling effect executes the request and writes the normal response.
 type fault func(w http.ResponseWriter, r *http.Request, effect func(http.ResponseWriter))
 
 type storedObject struct {
@@ -86,7 +86,7 @@ func (s *fakeS3) injectFaults(op string, faults ...fault) {
 	s.faults[op] = append(s.faults[op], faults...)
 }
 
-// requestCount tells how often an operation was asked for.
+// requestCount returns the number of requests for an operation.
 func (s *fakeS3) requestCount(op string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -99,7 +99,7 @@ func (s *fakeS3) requestCount(op string) int {
 	return n
 }
 
-// countObjectsAndUploads tells what is in the bucket.
+// countObjectsAndUploads counts the objects and unfinished uploads in the bucket.
 func (s *fakeS3) countObjectsAndUploads() (objects, uploads int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,7 +170,7 @@ func disconnectMidRequest(_ http.ResponseWriter, r *http.Request, _ func(http.Re
 	panic(http.ErrAbortHandler)
 }
 
-// dropResponse does what is asked for, and ends the connection.
+// dropResponse executes the request, and closes the connection without a response.
 func dropResponse(_ http.ResponseWriter, _ *http.Request, effect func(http.ResponseWriter)) {
 	effect(httptest.NewRecorder())
 	panic(http.ErrAbortHandler)
@@ -186,7 +186,7 @@ func truncateResponse(w http.ResponseWriter, _ *http.Request, effect func(http.R
 	panic(http.ErrAbortHandler)
 }
 
-// hangUntilDisconnect answers when the client has gone.
+// hangUntilDisconnect blocks until the client disconnects.
 func hangUntilDisconnect(_ http.ResponseWriter, r *http.Request, _ func(http.ResponseWriter)) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	<-r.Context().Done()
@@ -267,7 +267,7 @@ func accessKey(r *http.Request) string {
 	return id
 }
 
-// checkBodyIntegrity refuses what a strict server refuses.
+// checkBodyIntegrity checks the digests of a request like a strict server.
 func (s *fakeS3) checkBodyIntegrity(w http.ResponseWriter, r *http.Request, body []byte) bool {
 	for name := range r.Header {
 		if strings.HasPrefix(name, "X-Amz-Checksum-") || name == "X-Amz-Trailer" || name == "X-Amz-Sdk-Checksum-Algorithm" ||
@@ -318,7 +318,7 @@ func (s *fakeS3) handleBucketConfig(w http.ResponseWriter, op string) {
 	}
 }
 
-// checkPrecondition judges a precondition.
+// checkPrecondition evaluates If-None-Match.
 func (s *fakeS3) checkPrecondition(w http.ResponseWriter, r *http.Request, key string) bool {
 	if r.Header.Get("If-None-Match") == "" || s.ignoresPrecondition {
 		return true

@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup/s3store"
 )
 
-// 100 MiB of unknown length take no more memory than was promised, in the middle of many parts too.
+// A stream of 100 MiB with unknown length needs no more memory than documented.
 func TestMemory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("uploads a large object")
@@ -41,7 +41,7 @@ func TestMemory(t *testing.T) {
 	require.Less(t, taken.Load(), int64(1<<20))
 }
 
-// The edges of parts: as many requests as needed, and the content as it was.
+// At part boundaries, Put makes only the necessary requests and stores the content unchanged.
 func TestSizes(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{})
 	const size = 5 << 20
@@ -55,7 +55,7 @@ func TestSizes(t *testing.T) {
 	}
 }
 
-// newUnusualReader makes small readers slow, and lets large ones tell their end with their last bytes.
+// newUnusualReader returns a reader with short reads for small n, and otherwise one that returns io.EOF with its last bytes.
 func newUnusualReader(n int, data []byte) io.Reader {
 	if n < 100_000 {
 		return struct{ io.Reader }{io.MultiReader(bytes.NewReader(data[:n/2]), bytes.NewReader(data[n/2:]))}
@@ -214,7 +214,7 @@ func TestRow26TornUpload(t *testing.T) {
 	}
 }
 
-// An upload that cannot be aborted is told of, and the first error stays the kind.
+// A failure to abort an upload is reported, and the first error determines the kind.
 func TestAbortFails(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{})
 	for range 4 {
@@ -227,7 +227,7 @@ func TestAbortFails(t *testing.T) {
 	require.ErrorContains(t, err, "Store.Sweep")
 }
 
-// Somebody else's object, put between our look and our put, is a conflict, and stays.
+// An object that another writer stores between the check and the Put is a conflict, and is kept.
 func TestOvertaken(t *testing.T) {
 	for _, size := range []int64{100, 5<<20 + 1000} {
 		s, srv := newStoreAndServer(t, dialect{})
@@ -307,7 +307,7 @@ func TestPutSweeps(t *testing.T) {
 	require.NoError(t, s.Put(t.Context(), "k", strings.NewReader("x")), "whoever may not sweep may store")
 }
 
-// A server that does not know If-None-Match of an upload is still asked for it with the manifest.
+// A server without If-None-Match for multipart uploads still gets the header for the manifest.
 func TestPreconditionOfUploadsOnly(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{})
 	srv.injectFaults("CompleteMultipartUpload", errorResponseFault(501, "NotImplemented"))
@@ -318,7 +318,7 @@ func TestPreconditionOfUploadsOnly(t *testing.T) {
 	require.Equal(t, "*", last.Header.Get("If-None-Match"))
 }
 
-// A bucket in another region is told as such, before anything is read for it.
+// A bucket in another region is reported before any data is read.
 func TestWrongRegion(t *testing.T) {
 	for code, status := range map[string]int{"AuthorizationHeaderMalformed": 400, "PermanentRedirect": 301} {
 		s, srv := newStoreAndServer(t, dialect{})
@@ -332,7 +332,7 @@ func TestWrongRegion(t *testing.T) {
 	}
 }
 
-// A clock that is an hour off keeps nobody from his backups: the client learns the server's time from the first refusal.
+// A clock that is an hour off does not block access: the client learns the server's time from the first refusal.
 func TestWrongClock(t *testing.T) {
 	for _, skew := range []time.Duration{time.Hour, -time.Hour} {
 		s, srv := newStoreAndServer(t, dialect{skew: skew})
@@ -355,7 +355,7 @@ func TestWrongClock(t *testing.T) {
 	}
 }
 
-// A server that copies the parts of a large object together, and says nothing for minutes, is waited for.
+// Put waits for a server that needs minutes to assemble the parts of a large object.
 func TestSlowCompletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := &fakeS3{objects: map[string]storedObject{}, uploads: map[string]*pendingUpload{}, faults: map[string][]fault{}}

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const canary = "canary-of-the-secret-key"
 
-// rotatingCredentials are credentials that change each time that they are asked for, once rotated is set.
+// rotatingCredentials change with each lookup, once rotated is set.
 type rotatingCredentials struct {
 	rotated atomic.Bool
 	asked   atomic.Int32
@@ -76,14 +76,14 @@ func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 	require.NotContains(t, err.Error(), canary)
 }
 
-// newZeroReader is a stream of unknown length.
+// newZeroReader returns n zero bytes as a stream of unknown length.
 func newZeroReader(n int64) io.Reader { return io.LimitReader(zeroReader{}, n) }
 
 type zeroReader struct{}
 
 func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// newUnprefixedStore is a store without a prefix, which would make keys of full length too long.
+// newUnprefixedStore returns a store without a prefix, so that keys of the maximum length fit.
 func newUnprefixedStore(t *testing.T, srv *fakeS3) *s3store.Store {
 	t.Helper()
 	cfg := newTestConfig(t, srv)
@@ -269,7 +269,7 @@ func newStoreWithTransport(f roundTripFunc) *s3store.Store {
 	})
 }
 
-// I11: a server that takes a request and says nothing is not waited for for ever.
+// I11: a request to a server that never answers times out.
 func TestStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, began := 0, time.Now()
@@ -301,7 +301,7 @@ func TestStalledBody(t *testing.T) {
 	})
 }
 
-// A reader that takes his time is no stall, however long the whole takes.
+// A slow reader does not count as a stall, however long it takes in total.
 func TestSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStoreWithTransport(func(*http.Request) (*http.Response, error) {
@@ -392,7 +392,7 @@ func TestCredentialsRotate(t *testing.T) {
 	require.EqualValues(t, 3, k.asked.Load())
 }
 
-// They rotate in the middle of an upload, while parts are on their way.
+// Credentials can rotate in the middle of a multipart upload.
 func TestCredentialsRotateInUpload(t *testing.T) {
 	srv := newFakeS3(t, dialect{}, false)
 	cfg := newTestConfig(t, srv)
@@ -434,7 +434,7 @@ func (c credentialsFunc) Credential(context.Context, string) (lifecycle.Credenti
 	return c()
 }
 
-// staleTokenSource are refused until a fresh one is asked for.
+// staleTokenSource returns a token that is refused, until a fresh one is requested.
 type staleTokenSource struct{ fresh atomic.Int32 }
 
 func (tk *staleTokenSource) Token(_ context.Context, fresh bool) (lifecycle.Secret, error) {
@@ -479,7 +479,7 @@ func TestWebIdentity(t *testing.T) {
 	require.ErrorContains(t, err, "the role arn:aws:iam:::role/backup")
 }
 
-// I13: what a server repeats of a secret does not get into errors.
+// I13: a secret that the server echoes does not appear in errors.
 func TestSecretsStaySecret(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{})
 	srv.injectFaults("GetObject", func(w http.ResponseWriter, _ *http.Request, _ func(http.ResponseWriter)) {
@@ -536,7 +536,7 @@ func TestPublicBucketIsRefused(t *testing.T) {
 	}
 }
 
-// The answers are those of Ceph RGW 16.2.15, which TestRGW in internal/itest asks too.
+// The answers are those of Ceph RGW 16.2.15. TestRGW in internal/itest tests the real server.
 func TestWhoCanReadABucketOfRGW(t *testing.T) {
 	for name, tt := range map[string]struct {
 		d    dialect

@@ -24,7 +24,7 @@ import (
 
 const xname = "x3000c0s7b0n0"
 
-// cannedResponse answers a request as far as a test says.
+// cannedResponse is a fixed HTTP response.
 type cannedResponse struct {
 	status int
 	media  string // of the body; empty is application/json
@@ -55,7 +55,7 @@ const (
 
 var pendingNode = services.Component{Status: services.Configuring, Enabled: true, Desired: "management-23.11", Errors: 1}
 
-// TestComponentVersions: which version answers, and what is remembered of that.
+// The client detects the API version, and remembers it.
 func TestComponentVersions(t *testing.T) {
 	v2, v3 := cannedResponse{200, "", v2Body}, cannedResponse{200, "", v3Body}
 	absent := cannedResponse{404, problemJSON, unknownNode}
@@ -115,7 +115,7 @@ func TestComponentVersions(t *testing.T) {
 	}
 }
 
-// TestComponentAnswers: what of an answer is believed.
+// Answers that violate the API are refused.
 func TestComponentAnswers(t *testing.T) {
 	for _, tt := range []struct {
 		name, v2, v3 string // the latter is made of the former when it is empty
@@ -171,7 +171,7 @@ func TestComponentAnswers(t *testing.T) {
 	}
 }
 
-// TestComponentNames: an xname that is none is not asked for.
+// A malformed xname is refused without a request.
 func TestComponentNames(t *testing.T) {
 	cfs := csm.NewCFS(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(func(http.ResponseWriter, *http.Request) { t.Error("it was asked for") })})
 	for _, name := range []string{"", "ncn-w001", "x3000c0s7b0", "x3000c0s7b0n0/../../v2/sessions", "x3000c0s7b0n0?a=b", "X3000C0S7B0N0", "x3000c0s7b0n0\n", " x3000c0s7b0n0", "x3000c0s7b0n0%2f"} {
@@ -182,7 +182,7 @@ func TestComponentNames(t *testing.T) {
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
 }
 
-// failures are what may happen to a request; kind is that of a read, and write that of a write where it differs.
+// failures lists the ways in which a request can fail. kind is the error kind for a read; write is that for a write, if it differs.
 var failures = []struct {
 	name        string
 	reply       cannedResponse
@@ -243,7 +243,7 @@ func TestServiceFailures(t *testing.T) {
 	}
 }
 
-// TestServiceTimeouts: an answer that does not come, and a service that is not there.
+// Calls end when an answer never comes, and when the service is unreachable.
 func TestServiceTimeouts(t *testing.T) {
 	for verb, v := range verbs {
 		t.Run(verb, func(t *testing.T) {
@@ -287,7 +287,7 @@ type roundTripFunc func(*http.Request) (*http.Response, error)
 
 func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// FuzzComponent: whatever answers, it is an error or a component that the API can mean.
+// FuzzComponent checks that any answer gives an error or a valid component.
 func FuzzComponent(f *testing.F) {
 	for _, body := range []string{v2Body, v3Body, unknownNode, "null", "[]", `{"id":"x3000c0s7b0n0","configuration_status":"configured","enabled":true}`,
 		`{"id":"x3000c0s7b0n0","id":"x","configurationStatus":"configured","ENABLED":true,"errorCount":1e3}`, htmlPage} {

@@ -64,7 +64,7 @@ func TestProjectors(t *testing.T) {
 	}
 }
 
-// TestProjectionRequests: what is sent is what the cray command sends.
+// The requests are the same as those of the cray command.
 func TestProjectionRequests(t *testing.T) {
 	var seen []string
 	cps := csm.NewCPS(csm.Config{Gateway: "https://gw.test/", HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
@@ -92,7 +92,7 @@ func TestProjectionRequests(t *testing.T) {
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(csm.NewCPS(csm.Config{}).Project(t.Context(), "ncn-w001")))
 }
 
-// FuzzProjectors: whatever answers, it is an error or a list of pods on nodes that were asked for.
+// FuzzProjectors checks that any answer gives an error or only pods on the requested nodes.
 func FuzzProjectors(f *testing.F) {
 	for _, body := range []string{deployment, "[]", "null", "{}", `[{"node":"ncn-w001","podname":"a","cpspods":null}]`, `[null]`, htmlPage} {
 		f.Add(body)

@@ -30,7 +30,7 @@ const (
 	fails  = `{"results":[{"successful":false,"result":1,"title":"t","summary-line":"no"}],"summary":{"test-count":1,"failed-count":1}}`
 )
 
-// TestGossTargets: which suite of which node is asked for where.
+// Each suite and node has the right URL.
 func TestGossTargets(t *testing.T) {
 	for _, tt := range []struct {
 		node  lifecycle.Node
@@ -82,7 +82,7 @@ func (noTokens) Token(context.Context, bool) (lifecycle.Secret, error) {
 	return lifecycle.NewSecret("canary"), nil
 }
 
-// TestGossAnswers: what an answer is taken for. 503 with goss's own words is one like any other.
+// Each answer gives the right result or error. Status 503 with goss results is a normal answer.
 func TestGossAnswers(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -128,7 +128,7 @@ func TestGossAnswers(t *testing.T) {
 	}
 }
 
-// Redirects are not followed: what is elsewhere is not the node's.
+// Redirects are not followed, because another server cannot speak for the node.
 func TestGossFollowsNoRedirect(t *testing.T) {
 	asked := 0
 	goss := csm.NewGoss(csm.Config{HTTP: newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
@@ -140,7 +140,7 @@ func TestGossFollowsNoRedirect(t *testing.T) {
 	require.Equal(t, 1, asked)
 }
 
-// TestGossClocks: when a suite was asked is told by the node's clock, however wrong that is.
+// The time of the request is given by the node's clock, even if that clock is wrong.
 func TestGossClocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const skew = -3 * time.Hour
@@ -167,7 +167,7 @@ func TestGossClocks(t *testing.T) {
 	})
 }
 
-// TestGossEnds: deadlines, and connections that break.
+// Check ends at its deadline, and when the connection breaks.
 func TestGossEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := &http.Client{Transport: gossRoundTripFunc(func(r *http.Request) (*http.Response, error) {
@@ -210,7 +210,7 @@ type brokenReader struct{}
 
 func (brokenReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-// FuzzGoss: whatever answers with whatever status, it is an answer with tests, or an error of a kind that is documented.
+// FuzzGoss checks that any answer gives test results or an error of a documented kind.
 func FuzzGoss(f *testing.F) {
 	for _, status := range []int{200, 404, 500, 503} {
 		f.Add(status, passes)
@@ -232,7 +232,7 @@ func FuzzGoss(f *testing.F) {
 	})
 }
 
-// The health checks of a worker, as its goss-servers tell them.
+// This example runs the health checks of a worker.
 func ExampleGoss() {
 	goss := csm.NewGoss(csm.Config{HTTP: newHandlerClient(cannedResponse{503, "", fails}.writeResponse)})
 	answer, err := goss.Check(context.Background(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker}, "ncn-healthcheck-worker")

@@ -113,14 +113,14 @@ func TestLocksRequests(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-// credentialMap are credentials by name.
+// credentialMap holds credentials by name.
 type credentialMap map[string]lifecycle.Credential
 
 func newCredential(user, password string) lifecycle.Credential {
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}
 }
 
-// A reservation is ours when we have its key and HSM says that it is the one. Each component needs its own.
+// A reservation is the caller's own if HSM accepts the caller's key for it. Each component needs its own key.
 func TestReservationsOfOurs(t *testing.T) {
 	const dk = "x3000c0s7b0:dk:canary"
 	own := power.Lock{Reserved: true, Ours: true}
@@ -176,7 +176,7 @@ func TestReservationsOfOurs(t *testing.T) {
 	}
 }
 
-// FuzzLocks: whatever HSM says, it is an error, or it has told of the BMC what the answer says.
+// FuzzLocks checks that any answer gives an error or the lock that the answer describes.
 func FuzzLocks(f *testing.F) {
 	for _, body := range []string{
 		lockStatusJSON(componentLockJSON("x3000c0s7b0", "nnn", ""), componentLockJSON("x3000c0s7b0n0", "yyy", "")), `{}`, `null`, `[]`, htmlPage,

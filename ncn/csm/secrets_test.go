@@ -49,7 +49,7 @@ func staticTokenSource(token string) tokenSourceFunc {
 	return func(bool) (lifecycle.Secret, error) { return lifecycle.NewSecret(token), nil }
 }
 
-// assertNoSecretInError demands that an error holds no canary, in any of the ways in which errors are printed.
+// assertNoSecretInError fails the test if err contains a canary secret, with any formatting verb.
 func assertNoSecretInError(t *testing.T, err error) {
 	t.Helper()
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q"} {
@@ -257,7 +257,7 @@ func TestVault(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Denied)
 }
 
-// A token is kept until shortly before its end; one that Vault forgot is replaced once; a password counts from its change.
+// A token is cached until shortly before it expires. A token that Vault no longer knows is replaced once. A changed password takes effect at once.
 func TestVaultRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &fakeVault{lease: "300", password: "one"}
@@ -346,7 +346,7 @@ func TestTokenFile(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Canceled)
 }
 
-// countingCredentials is a source that counts, and that remembers what it was told to forget.
+// countingCredentials counts lookups, and records the invalidated names.
 type countingCredentials struct {
 	lifecycle.Credentials
 	mu     sync.Mutex
@@ -438,7 +438,7 @@ func TestCache(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-// Many who ask at once are one question; a refusal that comes while it is under way counts for its answer too.
+// Concurrent lookups share one request. An invalidation during that request also applies to its answer.
 func TestCacheUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := credentialMap{"a": newCredential("u", "old")}

@@ -10,13 +10,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// readEOFConn is a connection that tells its reader that it has ended, while its writers could go on.
+// readEOFConn is a connection whose reads fail while its writes would still succeed.
 type readEOFConn struct{ net.Conn }
 
 func (readEOFConn) Read([]byte) (int, error) { return 0, io.EOF }
 
-// When the reader learns that a connection has ended, its writers have learnt it: else a channel that is opened in between
-// is never answered.
+// Writers must see the end of a connection before the reader does. Otherwise a channel that is opened in between blocks forever.
 func TestWritersLearnOfTheEndFirst(t *testing.T) {
 	near, far := net.Pipe()
 	go func() { _, _ = io.Copy(io.Discard, far) }()

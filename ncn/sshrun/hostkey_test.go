@@ -168,7 +168,7 @@ func TestUnknownHostGetsNoInput(t *testing.T) {
 	require.Zero(t, dials)
 }
 
-// TestTwoNamesOfOneAddress is a reused address: what was trusted as one node is not trusted as another.
+// When two nodes have the same address, trust in one does not extend to the other.
 func TestTwoNamesOfOneAddress(t *testing.T) {
 	s := (&testServer{session: echoSession}).listenOnLoopback(t)
 	r := s.newRunner(t)

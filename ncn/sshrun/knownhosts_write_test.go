@@ -55,8 +55,7 @@ func TestReplaceHost(t *testing.T) {
 	})
 }
 
-// FuzzReplaceHost holds the promise against the parser of x/crypto: the kept key is the only plain one of the
-// node's names, and nothing changes for another host.
+// FuzzReplaceHost checks with the parser of x/crypto that the stored key is the only plain key of the node's names, and that other hosts are unchanged.
 func FuzzReplaceHost(f *testing.F) {
 	a := strings.TrimSpace(authorizedKeyLine(keyFromSeed(f, "a")))
 	for _, seed := range []string{
@@ -157,7 +156,7 @@ func TestKeepHostKeysRefuses(t *testing.T) {
 	require.ErrorIs(t, newKnownHostsRunner(t, "").KeepHostKeys(t.Context(), node, []string{a}), lifecycle.Invalid)
 }
 
-// TestKeepersTakeTurns has two Runners, as two processes would, keep keys of many nodes in one file.
+// Two Runners, like two processes, can store the keys of many nodes in one file concurrently.
 func TestKeepersTakeTurns(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "known_hosts")
 	runners := []*sshrun.Runner{newKnownHostsRunner(t, file), newKnownHostsRunner(t, file)}

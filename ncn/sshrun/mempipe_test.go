@@ -11,7 +11,7 @@ import (
 
 func ed25519Key(seed []byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed(seed) }
 
-// memPipe returns the two ends of a connection in memory whose writes do not wait, as those of TCP do not.
+// memPipe returns the two ends of an in-memory connection. As with TCP, writes do not block.
 func memPipe() (net.Conn, net.Conn) {
 	a, b := newPipeBuffer(), newPipeBuffer()
 	return &memConn{in: a, out: b}, &memConn{in: b, out: a}

@@ -205,7 +205,7 @@ func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.
 	return lifecycle.Credential{Username: "admin", Password: lifecycle.NewSecret(c.pem)}, nil
 }
 
-// The time for a connection begins when the key is there: to decrypt one takes seconds on a busy machine.
+// The connection timeout starts after the key is loaded, because decrypting a key takes seconds on a busy machine.
 func TestASlowKeyLeavesTimeToConnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var left time.Duration
@@ -225,7 +225,7 @@ func TestASlowKeyLeavesTimeToConnect(t *testing.T) {
 	})
 }
 
-// A key that was rotated is refused, and asked for again where its source remembers the old one.
+// When a cached key is refused after a rotation, the Runner looks the key up again.
 func TestARefusedKeyIsForgotten(t *testing.T) {
 	s := (&testServer{session: echoSession}).listenOnLoopback(t)
 	for _, tt := range []struct {
@@ -244,7 +244,7 @@ func TestARefusedKeyIsForgotten(t *testing.T) {
 	}
 }
 
-// cachingCredentials remembers a key until it is told that it is refused.
+// cachingCredentials caches a key until it is invalidated.
 type cachingCredentials struct {
 	stubCredentials
 	now       string
@@ -340,7 +340,7 @@ func TestAWaiterGivesUpWithItsContext(t *testing.T) {
 	require.Equal(t, map[string]int{"x": 1}, texts)
 }
 
-// TestARefusedSessionIsRetriedWhileOthersRun is OpenSSH counting sessions a moment longer than we do.
+// OpenSSH counts a session for a moment after its end, so a refused session is retried.
 func TestARefusedSessionIsRetriedWhileOthersRun(t *testing.T) {
 	gate := make(chan struct{})
 	started := make(chan struct{}, 2)
@@ -555,8 +555,7 @@ func TestTheContextEndsACommand(t *testing.T) {
 	})
 }
 
-// TestAnAbandonedSessionThatIsNotAcknowledged gives up its connection: OpenSSH acknowledges the end of a session when its
-// command ends, and a hung peer never does.
+// An abandoned session without an acknowledgement retires its connection. OpenSSH acknowledges only when the command ends, and a hung peer never does.
 func TestAnAbandonedSessionThatIsNotAcknowledged(t *testing.T) {
 	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -623,7 +622,7 @@ func TestAHandshakeThatHangsIsUnavailable(t *testing.T) {
 	})
 }
 
-// TestAPeerThatOpensNoSession loses its connection to another one.
+// A connection that opens no session is replaced.
 func TestAPeerThatOpensNoSession(t *testing.T) {
 	release := make(chan struct{})
 	var first atomic.Bool

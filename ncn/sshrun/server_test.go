@@ -62,7 +62,7 @@ func authorizedKeyLine(k ssh.Signer) string {
 	return string(ssh.MarshalAuthorizedKey(k.PublicKey()))
 }
 
-// testServer is an SSH server for odd cases: what a session does is the test's.
+// testServer is an SSH server for edge cases. The test defines what a session does.
 type testServer struct {
 	t        *testing.T
 	addr     string
@@ -84,7 +84,7 @@ type testServer struct {
 	wg    sync.WaitGroup
 }
 
-// sessionControl is what a session can do besides writing.
+// sessionControl lets a test session do more than write output.
 type sessionControl struct {
 	ch   ssh.Channel
 	conn net.Conn

@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// cachingCredentials is Credentials that remember what a source answered until they are told to forget it.
+// cachingCredentials caches the answers of a source until they are invalidated.
 type cachingCredentials struct {
 	source lifecycle.Credentials
 
@@ -67,7 +67,7 @@ func TestForgets(t *testing.T) {
 	}
 }
 
-// restartWithPassword has the BMC come again with another password, which the vault has.
+// restartWithPassword restarts the BMC with a new password, and stores that password in the vault.
 func (r *bmcFixture) restartWithPassword(t *testing.T, password string) {
 	t.Helper()
 	addr := r.srv.Addr()

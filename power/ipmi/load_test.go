@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// perBMCCredentials is Credentials with one password, and a wrong one for the BMCs whose names say so.
+// perBMCCredentials returns the right password, except for BMCs whose name asks for a wrong one.
 type perBMCCredentials struct{}
 
 func (perBMCCredentials) Credential(_ context.Context, what string) (lifecycle.Credential, error) {
@@ -30,7 +30,7 @@ func (perBMCCredentials) Credential(_ context.Context, what string) (lifecycle.C
 	return cred, nil
 }
 
-// countOpenSockets counts those of this process, where the system tells.
+// countOpenSockets counts the sockets of this process, on systems that list them.
 func countOpenSockets() (n int) {
 	entries, _ := os.ReadDir("/proc/self/fd")
 	for _, e := range entries {
@@ -114,7 +114,7 @@ func TestNothingIsLeft(t *testing.T) {
 	require.Equal(t, open, countOpenSockets(), "sockets are left")
 }
 
-// runNthOperation does one of all that can be done. One in forty is given up before it has begun.
+// runNthOperation runs the operation that n selects. One in forty is canceled before it starts.
 func runNthOperation(ctx context.Context, ctl *ipmi.Controller, bmc power.BMC, n int) error {
 	if n%40 == 39 {
 		given, cancel := context.WithCancel(ctx)

@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-// cachingCredentials is Credentials that remember what a source answered until they are told to forget it.
+// cachingCredentials caches the answers of a source until they are invalidated.
 type cachingCredentials struct {
 	source lifecycle.Credentials
 

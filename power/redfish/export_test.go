@@ -18,7 +18,7 @@ func DecodeSystem(body []byte) (b power.Boot, state power.State, ok bool) {
 // ResolveLocalLink checks a link.
 func ResolveLocalLink(link, addr string) (string, error) { return resolveLocalLink(link, addr) }
 
-// RedactedErrorText gives what is said of the body of an error, with that password.
+// RedactedErrorText returns the text that an error would quote from this response body.
 func RedactedErrorText(body []byte) string {
 	t := &session{peer: &peer{}, cred: &bmcpeer.Login{}}
 	return t.redactedErrorText(response{body: body})

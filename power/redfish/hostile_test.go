@@ -25,7 +25,7 @@ const (
 		"Boot":{"BootSourceOverrideTarget":"None","BootSourceOverrideEnabled":"Disabled"}}`
 )
 
-// startScriptedBMC is a BMC that answers with the given handlers for "METHOD /path", and like a good one for the rest.
+// startScriptedBMC starts a BMC that uses the given handlers for "METHOD /path", and answers other requests normally.
 func startScriptedBMC(t *testing.T, handlers map[string]http.HandlerFunc) (bmc power.BMC, srv *httptest.Server) {
 	t.Helper()
 	docs := map[string]string{

@@ -54,7 +54,7 @@ func newFleet(tb testing.TB, n int) *fleet {
 	return f
 }
 
-// readAllStates asks all of them for their state at once.
+// readAllStates reads the state of all BMCs concurrently.
 func readAllStates(ctx context.Context, ctl power.Controller, all []power.BMC) error {
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup

@@ -38,7 +38,7 @@ const (
 	password = "canary-initial0"
 )
 
-// countingCredentials is Credentials that count how often they are asked.
+// countingCredentials counts its lookups.
 type countingCredentials struct {
 	mu     sync.Mutex
 	asked  int
@@ -58,7 +58,7 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
 
-// bmcFixture is a BMC, what it saw, and a Controller to talk to it.
+// bmcFixture is a fake BMC, its recorded requests, and a Controller for it.
 type bmcFixture struct {
 	srv     *fakebmc.RedfishServer
 	machine *powertest.Machine

@@ -101,7 +101,7 @@ func TestRebuildBehindVendors(t *testing.T) {
 	}
 }
 
-// An iLO takes no override while the machine tests itself, and other BMCs have such times too.
+// An iLO refuses an override during the machine's self-test, and other BMCs have similar busy periods.
 func TestOverrideWaitsForPOST(t *testing.T) {
 	for _, p := range []fakebmc.Personality{
 		busyPersonality("PATCH", 400, "iLO.2.37.UnableToModifyDuringSystemPOST"), busyPersonality("PATCH", 400, "Base.1.18.ResourceInStandby"),
@@ -119,7 +119,7 @@ func TestOverrideWaitsForPOST(t *testing.T) {
 	})
 }
 
-// A shutdown that the BMC keeps refusing gives way to force after the grace period, and not before.
+// If the BMC keeps refusing a shutdown, force is used after the grace period, and not before.
 func TestRefusedShutdownIsForced(t *testing.T) {
 	p := busyPersonality("GracefulShutdown", 400, "iLO.2.15.InvalidOperationForSystemState")
 	withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
