@@ -85,5 +85,5 @@ func ExampleGuard() {
 	// Output:
 	// true []
 	// x3000c0s7b0: off is sent although it is locked: this site keeps its management nodes locked
-	// <nil> [newMachineOff]
+	// <nil> [off]
 }

@@ -298,7 +298,7 @@ func TestProgress(t *testing.T) {
 	})
 }
 
-// Cycle leaves the machine off for the time of WithSettle.
+// Cycle leaves the machine off for the time of WithSettleTime.
 func TestSettle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachineOn()
