@@ -26,7 +26,7 @@ import (
 
 // TestAdapters assembles a server of the real parts: Ignition's parser reads what is served, tar what was an rpm.
 func TestAdapters(t *testing.T) {
-	root := liveTree(t, map[string]string{
+	root := writeContentTree(t, map[string]string{
 		"kickstarts/node.butane.tmpl": "variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /etc/hostname\n      contents:\n        inline: {{yaml .name}}\n",
 		"kickstarts/bad.ign":          `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"relative"}]}}`,
 		"clientpkgs/rpm/":             "",
@@ -42,7 +42,7 @@ func TestAdapters(t *testing.T) {
 	require.NoError(t, err)
 	hash, err := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost)
 	require.NoError(t, err)
-	l := serve(t, bootsrv.Config{
+	l := startLiveServer(t, bootsrv.Config{
 		Content: bootsrv.NewDir(root), Nodes: nodes, Ignition: ignconf.New(ignconf.Config{}), Converter: rpmtar.New(rpmtar.Config{}),
 		Password: passhash.New(passhash.Config{Hash: lifecycle.NewSecret(string(hash))}).Check,
 	})
@@ -62,10 +62,10 @@ func TestAdapters(t *testing.T) {
 		"usr/bin/kit":  "-rwxr-xr-x #!/bin/sh\n",
 		"usr/bin/tool": "Lrwxrwxrwx kit",
 		"etc/kit.conf": "-rw-r----- a=1\n",
-	}, unpack(t, a.body)))
+	}, readTarball(t, a.body)))
 
-	require.Equal(t, 200, l.post(t, "/install/password", `{"admin_pass":"right"}`).status)
-	require.Equal(t, 401, l.post(t, "/install/password", `{"admin_pass":"wrong"}`).status)
+	require.Equal(t, 200, l.postBody(t, "/install/password", `{"admin_pass":"right"}`).status)
+	require.Equal(t, 401, l.postBody(t, "/install/password", `{"admin_pass":"wrong"}`).status)
 }
 
 func packRPM(t *testing.T) []byte {
@@ -84,8 +84,8 @@ func packRPM(t *testing.T) []byte {
 	return b.Bytes()
 }
 
-// unpack returns what is not a directory: mode, and content or target.
-func unpack(t *testing.T, tarball string) map[string]string {
+// readTarball returns what is not a directory: mode, and content or target.
+func readTarball(t *testing.T, tarball string) map[string]string {
 	t.Helper()
 	z, err := gzip.NewReader(strings.NewReader(tarball))
 	require.NoError(t, err)

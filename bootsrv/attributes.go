@@ -17,9 +17,9 @@ type Group struct {
 
 // Limits against short lists that expand to huge ones by inheritance.
 const (
-	maxDepth      = 32        // groups in a chain of inheritance
-	maxPerNode    = 1_000     // attributes of a node or group, including inherited ones
-	maxAttributes = 5_000_000 // attributes copied, for all nodes and groups together
+	maxGroupDepth      = 32        // groups in a chain of inheritance
+	maxNodeAttributes  = 1_000     // attributes of a node or group, including inherited ones
+	maxTotalAttributes = 5_000_000 // attributes copied, for all nodes and groups together
 )
 
 // Inherit returns the nodes with the attributes of their groups merged into their own. Groups inherit from groups, too. In a
@@ -31,14 +31,14 @@ const (
 // than 32 groups in a chain, 1,000 attributes of a node or 5 million attributes in all.
 func Inherit(nodes []Node, groups []Group) ([]Node, error) {
 	const op = "bootsrv.Inherit"
-	f := family{groups: make(map[string]Group, len(groups)), merged: map[string]ancestry{}, joined: map[string]map[string]string{}}
+	f := groupResolver{groups: make(map[string]Group, len(groups)), resolved: map[string]resolvedGroup{}, byGroupList: map[string]map[string]string{}}
 	for _, g := range groups {
-		if err := f.add(g); err != nil {
+		if err := f.addGroup(g); err != nil {
 			return nil, lifecycle.Wrap(err, op, "")
 		}
 	}
 	for _, g := range groups { // also groups without nodes, to report mistakes early
-		if _, err := f.group(g.Name, nil); err != nil {
+		if _, err := f.resolveGroup(g.Name, nil); err != nil {
 			return nil, lifecycle.Wrap(err, op, "")
 		}
 	}
@@ -47,32 +47,32 @@ func Inherit(nodes []Node, groups []Group) ([]Node, error) {
 		n := &merged[i]
 		err := checkAttributes(n.Attributes)
 		if err == nil {
-			n.Attributes, err = f.node(n)
+			n.Attributes, err = f.resolveNode(n)
 		}
 		if err != nil {
-			return nil, lifecycle.Wrap(err, op, label(n.Name))
+			return nil, lifecycle.Wrap(err, op, hostForError(n.Name))
 		}
 	}
 	return merged, nil
 }
 
-// family has the groups of one call of Inherit, and the results of merging so far.
-type family struct {
-	groups map[string]Group
-	merged map[string]ancestry          // by name of the group
-	joined map[string]map[string]string // by names of groups: the attributes that their nodes inherit
-	copied int                          // attributes, so far
+// groupResolver has the groups of one call of Inherit, and the results of merging so far.
+type groupResolver struct {
+	groups      map[string]Group
+	resolved    map[string]resolvedGroup     // by name of the group
+	byGroupList map[string]map[string]string // by names of groups: the attributes that their nodes inherit
+	copied      int                          // attributes, so far
 }
 
-// ancestry is a group's attributes, including inherited ones.
-type ancestry struct {
+// resolvedGroup is a group's attributes, including inherited ones.
+type resolvedGroup struct {
 	attributes map[string]string
 	depth      int // groups on the way to the last ancestor, itself included
 }
 
-func (f *family) add(g Group) error {
-	if !groupName(g.Name) {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group name %.80q: want letters, digits and ._- only, %d at most", g.Name, maxIdentity)
+func (f *groupResolver) addGroup(g Group) error {
+	if !isValidGroupName(g.Name) {
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group name %.80q: want letters, digits and ._- only, %d at most", g.Name, maxIdentityBytes)
 	}
 	if _, twice := f.groups[g.Name]; twice {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s is there twice: make it one", g.Name)
@@ -84,8 +84,8 @@ func (f *family) add(g Group) error {
 	return nil
 }
 
-func groupName(s string) bool {
-	if s == "" || len(s) > maxIdentity {
+func isValidGroupName(s string) bool {
+	if s == "" || len(s) > maxIdentityBytes {
 		return false
 	}
 	for i := range len(s) {
@@ -96,76 +96,76 @@ func groupName(s string) bool {
 	return true
 }
 
-// group returns a group with its inherited attributes. line has the groups that led here, the first descendant first.
-func (f *family) group(name string, line []string) (ancestry, error) {
-	if done, ok := f.merged[name]; ok {
+// resolveGroup returns a group with its inherited attributes. line has the groups that led here, the first descendant first.
+func (f *groupResolver) resolveGroup(name string, line []string) (resolvedGroup, error) {
+	if done, ok := f.resolved[name]; ok {
 		return done, nil
 	}
 	g, ok := f.groups[name]
 	switch {
 	case !ok:
-		return ancestry{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
+		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
 			"group %s inherits from %.80q, which is not there: define it, or take it out", line[len(line)-1], name)
 	case slices.Contains(line, name):
 		circle := append(slices.Clone(line[slices.Index(line, name):]), name)
-		return ancestry{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "groups inherit from each other in a circle: %s", strings.Join(circle, " > "))
-	case len(line) == maxDepth:
-		return ancestry{}, tooDeep(line[0])
+		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "groups inherit from each other in a circle: %s", strings.Join(circle, " > "))
+	case len(line) == maxGroupDepth:
+		return resolvedGroup{}, groupDepthError(line[0])
 	}
 	line = append(slices.Clone(line), name)
 	layers := make([]map[string]string, 0, len(g.Groups)+1)
 	depth := 0
 	for _, parent := range g.Groups {
-		above, err := f.group(parent, line)
+		above, err := f.resolveGroup(parent, line)
 		if err != nil {
-			return ancestry{}, err
+			return resolvedGroup{}, err
 		}
 		layers = append(layers, above.attributes)
 		depth = max(depth, above.depth)
 	}
-	if depth == maxDepth {
-		return ancestry{}, tooDeep(name)
+	if depth == maxGroupDepth {
+		return resolvedGroup{}, groupDepthError(name)
 	}
-	attrs, err := f.merge(append(layers, g.Attributes))
+	attrs, err := f.mergeAttributes(append(layers, g.Attributes))
 	if err != nil {
-		return ancestry{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s: %w", name, err)
+		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s: %w", name, err)
 	}
-	f.merged[name] = ancestry{attributes: attrs, depth: depth + 1}
-	return f.merged[name], nil
+	f.resolved[name] = resolvedGroup{attributes: attrs, depth: depth + 1}
+	return f.resolved[name], nil
 }
 
-func tooDeep(name string) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d groups inherit from each other, from %s on: have fewer", maxDepth, name)
+func groupDepthError(name string) error {
+	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d groups inherit from each other, from %s on: have fewer", maxGroupDepth, name)
 }
 
-// node returns the attributes of a node, including inherited ones. Call node after group was called for all groups.
-func (f *family) node(n *Node) (map[string]string, error) {
+// resolveNode returns the attributes of a node, including inherited ones. Call node after group was called for all groups.
+func (f *groupResolver) resolveNode(n *Node) (map[string]string, error) {
 	if len(n.Groups) == 0 {
 		return n.Attributes, nil
 	}
 	layers := make([]map[string]string, len(n.Groups))
 	for i, name := range n.Groups {
-		g, ok := f.merged[name]
+		g, ok := f.resolved[name]
 		if !ok {
 			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no group %.80q: define it, or take the node out of it", name)
 		}
 		layers[i] = g.attributes
 	}
 	names := strings.Join(n.Groups, " ")
-	inherited, ok := f.joined[names]
+	inherited, ok := f.byGroupList[names]
 	if !ok {
 		var err error
-		if inherited, err = f.merge(layers); err != nil {
+		if inherited, err = f.mergeAttributes(layers); err != nil {
 			return nil, err
 		}
-		f.joined[names] = inherited
+		f.byGroupList[names] = inherited
 	}
-	return f.merge([]map[string]string{inherited, n.Attributes})
+	return f.mergeAttributes([]map[string]string{inherited, n.Attributes})
 }
 
-// merge returns the union of layers, in which later maps override earlier ones. A single non-empty map is returned without
+// mergeAttributes returns the union of layers, in which later maps override earlier ones. A single non-empty map is returned without
 // copying. merge counts copied attributes, because a short file could expand to a huge number of them.
-func (f *family) merge(layers []map[string]string) (map[string]string, error) {
+func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]string, error) {
 	layers = slices.DeleteFunc(layers, func(m map[string]string) bool { return len(m) == 0 })
 	if len(layers) == 0 {
 		return nil, nil
@@ -176,20 +176,20 @@ func (f *family) merge(layers []map[string]string) (map[string]string, error) {
 	for _, layer := range layers {
 		f.copied += len(layer)
 	}
-	if f.copied > maxAttributes {
+	if f.copied > maxTotalAttributes {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"more than %d attributes in all: give what nodes share to one group that they are all in", maxAttributes)
+			"more than %d attributes in all: give what nodes share to one group that they are all in", maxTotalAttributes)
 	}
 	merged := make(map[string]string, len(layers[0])+len(layers[len(layers)-1]))
 	for _, layer := range layers {
 		maps.Copy(merged, layer)
-		if len(merged) > maxPerNode {
-			return nil, tooMany()
+		if len(merged) > maxNodeAttributes {
+			return nil, attributeCountError()
 		}
 	}
 	return merged, nil
 }
 
-func tooMany() error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d attributes: have fewer", maxPerNode)
+func attributeCountError() error {
+	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d attributes: have fewer", maxNodeAttributes)
 }

@@ -136,10 +136,10 @@ func FuzzInherit(f *testing.F) {
 	f.Fuzz(func(t *testing.T, groups, node string) {
 		var gs []bootsrv.Group
 		for text := range strings.SplitSeq(groups, "|") {
-			name, parents, own := groupFields(text)
+			name, parents, own := parseGroupFields(text)
 			gs = append(gs, bootsrv.Group{Name: name, Groups: parents, Attributes: own})
 		}
-		names, _, own := groupFields(node)
+		names, _, own := parseGroupFields(node)
 		nodes := []bootsrv.Node{{Name: "n", Groups: strings.Split(names, ","), Attributes: own}}
 		got, err := bootsrv.Inherit(nodes, gs)
 		if err != nil {
@@ -154,8 +154,8 @@ func FuzzInherit(f *testing.F) {
 	})
 }
 
-// groupFields reads "name<parent,parent attribute…", where the last byte of an attribute is its value.
-func groupFields(text string) (name string, parents []string, own attrs) {
+// parseGroupFields reads "name<parent,parent attribute…", where the last byte of an attribute is its value.
+func parseGroupFields(text string) (name string, parents []string, own attrs) {
 	words := strings.Fields(text)
 	if len(words) == 0 {
 		return "", nil, nil

@@ -10,67 +10,67 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// auditGather is how long fetches are collected before the audit function is called for them. Waking a goroutine for each fetch
+// auditBatchDelay is how long fetches are collected before the audit function is called for them. Waking a goroutine for each fetch
 // would cost more than the rest of a request.
-const auditGather = 5 * time.Millisecond
+const auditBatchDelay = 5 * time.Millisecond
 
 // auditor calls the audit function for each fetch in a separate goroutine, so that a slow audit never slows a boot. If the
 // queue is full, fetches are dropped and counted as lost. An auditor is safe for concurrent use.
 type auditor struct {
-	tell func(Fetch)
-	log  *slog.Logger
-	size int
-	lost atomic.Int64
+	callback func(Fetch)
+	log      *slog.Logger
+	size     int
+	lost     atomic.Int64
 
-	mu      sync.Mutex
-	waiting []Fetch
-	started bool
-	closed  bool
-	some    chan struct{} // signals that waiting is no longer empty
-	stop    chan struct{} // closed by close
-	drained chan struct{} // closed when the goroutine has ended
+	mu       sync.Mutex
+	queue    []Fetch
+	started  bool
+	closed   bool
+	notEmpty chan struct{} // signals that waiting is no longer empty
+	stop     chan struct{} // closed by close
+	drained  chan struct{} // closed when the goroutine has ended
 }
 
 func newAuditor(tell func(Fetch), size int, log *slog.Logger) *auditor {
-	return &auditor{tell: tell, log: log, size: size,
-		some: make(chan struct{}, 1), stop: make(chan struct{}), drained: make(chan struct{})}
+	return &auditor{callback: tell, log: log, size: size,
+		notEmpty: make(chan struct{}, 1), stop: make(chan struct{}), drained: make(chan struct{})}
 }
 
-// add queues f, or counts f as lost.
-func (a *auditor) add(f *Fetch) {
+// enqueue queues f, or counts f as lost.
+func (a *auditor) enqueue(f *Fetch) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.closed || len(a.waiting) >= a.size {
+	if a.closed || len(a.queue) >= a.size {
 		a.lost.Add(1)
 		return
 	}
 	if !a.started { // not earlier, so that an unused server has no goroutine
 		a.started = true
-		go a.drain()
+		go a.processQueue()
 	}
-	if a.waiting = append(a.waiting, *f); len(a.waiting) == 1 {
-		a.some <- struct{}{} // never blocks: drain receives before it empties waiting
+	if a.queue = append(a.queue, *f); len(a.queue) == 1 {
+		a.notEmpty <- struct{}{} // never blocks: drain receives before it empties waiting
 	}
 }
 
-func (a *auditor) drain() {
+func (a *auditor) processQueue() {
 	defer close(a.drained)
 	var batch []Fetch
 	for {
 		select {
-		case <-a.some:
+		case <-a.notEmpty:
 		case <-a.stop:
 		}
 		select {
-		case <-time.After(auditGather):
+		case <-time.After(auditBatchDelay):
 		case <-a.stop:
 		}
 		a.mu.Lock()
-		batch, a.waiting = a.waiting, batch[:0]
+		batch, a.queue = a.queue, batch[:0]
 		last := a.closed
 		a.mu.Unlock()
 		for i := range batch {
-			a.one(batch[i])
+			a.invokeCallback(batch[i])
 		}
 		clear(batch) // so that their texts can be freed
 		if last {
@@ -79,15 +79,15 @@ func (a *auditor) drain() {
 	}
 }
 
-// one calls the audit function for one fetch. A panic of the audit function is logged and does not end the server.
-func (a *auditor) one(f Fetch) {
+// invokeCallback calls the audit function for one fetch. A panic of the audit function is logged and does not end the server.
+func (a *auditor) invokeCallback(f Fetch) {
 	defer func() {
 		if v := recover(); v != nil {
 			a.lost.Add(1)
 			a.log.Error("the audit function panicked, a fetch is lost: correct it", "panic", v)
 		}
 	}()
-	a.tell(f)
+	a.callback(f)
 }
 
 // close waits until the audit function was called for all queued fetches.

@@ -11,13 +11,13 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// hangsUp is a client that closes its connection as soon as it has the answer.
-type hangsUp struct {
+// disconnectingWriter is a client that closes its connection as soon as it has the answer.
+type disconnectingWriter struct {
 	*httptest.ResponseRecorder
 	leave func()
 }
 
-func (h hangsUp) Write(p []byte) (int, error) {
+func (h disconnectingWriter) Write(p []byte) (int, error) {
 	defer h.leave()
 	return h.ResponseRecorder.Write(p)
 }
@@ -28,7 +28,7 @@ func TestAuditOfARefusalThatWasRead(t *testing.T) {
 	defer cancel()
 	var seen []bootsrv.Fetch
 	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(t.TempDir()), Audit: func(f bootsrv.Fetch) { seen = append(seen, f) }})
-	s.ServeHTTP(hangsUp{httptest.NewRecorder(), cancel}, httptest.NewRequestWithContext(ctx, http.MethodGet, "/nothing", nil))
+	s.ServeHTTP(disconnectingWriter{httptest.NewRecorder(), cancel}, httptest.NewRequestWithContext(ctx, http.MethodGet, "/nothing", nil))
 	require.NoError(t, s.Close(t.Context()))
 	require.Len(t, seen, 1)
 	require.Equal(t, http.StatusNotFound, seen[0].Status)

@@ -27,26 +27,26 @@ import (
 // turns of some milliseconds, so that what else the machine does hits both; "ratio" is the median of the turns' ratios.
 func BenchmarkIgnition(b *testing.B) {
 	for _, nodes := range []int{1_000, 100_000} {
-		server, uids := benchServer(b, nodes)
-		same := sameReply(b, server, uids[:1_000])
-		b.Run(fmt.Sprintf("known=%d/asking=1000", nodes), func(b *testing.B) { compare(b, same, server, uids[:1_000]) })
+		server, uids := newBenchServer(b, nodes)
+		same := newBaselineHandler(b, server, uids[:1_000])
+		b.Run(fmt.Sprintf("known=%d/asking=1000", nodes), func(b *testing.B) { benchmarkAgainstBaseline(b, same, server, uids[:1_000]) })
 		if nodes > 1_000 {
-			b.Run(fmt.Sprintf("known=%d/asking=all", nodes), func(b *testing.B) { compare(b, same, server, uids) })
+			b.Run(fmt.Sprintf("known=%d/asking=all", nodes), func(b *testing.B) { benchmarkAgainstBaseline(b, same, server, uids) })
 		}
 	}
 }
 
-// compare lets both handlers answer b.N requests each, in turns.
-func compare(b *testing.B, same, server http.Handler, uids []string) {
-	base, ours := newHammer(b, same, uids), newHammer(b, server, uids)
-	ours.hit(b, 2_000) // warm
+// benchmarkAgainstBaseline lets both handlers answer b.N requests each, in turns.
+func benchmarkAgainstBaseline(b *testing.B, same, server http.Handler, uids []string) {
+	base, ours := newLoadGenerator(b, same, uids), newLoadGenerator(b, server, uids)
+	ours.sendRequests(b, 2_000) // warm
 	var ratios []float64
 	var sum time.Duration
 	b.ResetTimer()
 	for left := b.N; left > 0; left -= perTurn {
 		n := min(left, perTurn)
-		slow := base.hit(b, n)
-		fast := ours.hit(b, n)
+		slow := base.sendRequests(b, n)
+		fast := ours.sendRequests(b, n)
 		sum += fast
 		ratios = append(ratios, float64(slow)/float64(fast))
 	}
@@ -59,7 +59,7 @@ const perTurn = 2_000
 
 // BenchmarkHandler is the same without a network.
 func BenchmarkHandler(b *testing.B) {
-	server, names := benchServer(b, 1_000)
+	server, names := newBenchServer(b, 1_000)
 	r := httptest.NewRequest(http.MethodGet, "http://head/ignition/"+names[7], nil)
 	r.RemoteAddr = "10.0.0.7:4711"
 	b.ReportAllocs()
@@ -76,7 +76,7 @@ func (s *discardWriter) WriteHeader(int)                  {}
 func (s *discardWriter) FlushError() error                { return nil }
 func (s *discardWriter) SetWriteDeadline(time.Time) error { return nil }
 
-func benchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
+func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 	text := strings.Repeat("# a line of a config that takes some room, for whoever reads it\n", 120) +
 		"{{.name}} {{.uid}} {{json .attr._ignition}} {{.name}} {{yaml .name}} {{.uid}} {{arg .name}}\n"
 	content := newMemFiles(map[string]string{"kickstarts/node.ign.tmpl": text})
@@ -90,16 +90,16 @@ func benchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 	}
 	index, err := bootsrv.NewIndex(nodes)
 	require.NoError(b, err)
-	s := bootsrv.New(bootsrv.Config{Content: content, Nodes: index, Ignition: &asIs{}, Limits: bootsrv.Limits{PerClient: 1 << 20},
+	s := bootsrv.New(bootsrv.Config{Content: content, Nodes: index, Ignition: &stubCompiler{}, Limits: bootsrv.Limits{PerClient: 1 << 20},
 		Audit: func(bootsrv.Fetch) {}})
 	b.Cleanup(func() { _ = s.Close(context.Background()) })
 	require.NoError(b, s.Warm(b.Context()))
 	return s, names
 }
 
-// sameReply is a handler that writes what the server writes for these nodes, each its own bytes, and those of the first one
+// newBaselineHandler is a handler that writes what the server writes for these nodes, each its own bytes, and those of the first one
 // for others.
-func sameReply(b *testing.B, s http.Handler, uids []string) http.Handler {
+func newBaselineHandler(b *testing.B, s http.Handler, uids []string) http.Handler {
 	bodies := map[string][]byte{}
 	var header http.Header
 	for _, uid := range uids {
@@ -120,21 +120,21 @@ func sameReply(b *testing.B, s http.Handler, uids []string) http.Handler {
 	})
 }
 
-// hammer asks one server for one path after the other, on one connection per CPU.
-type hammer struct {
+// loadGenerator asks one server for one path after the other, on one connection per CPU.
+type loadGenerator struct {
 	asks  [][]byte
 	conns []net.Conn
 	ins   []*bufio.Reader
 	next  atomic.Int64
 }
 
-func newHammer(b *testing.B, h http.Handler, uids []string) *hammer {
+func newLoadGenerator(b *testing.B, h http.Handler, uids []string) *loadGenerator {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(b, err)
 	web := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
 	go func() { _ = web.Serve(l) }()
 	b.Cleanup(func() { _ = web.Close() })
-	m := &hammer{asks: make([][]byte, len(uids))}
+	m := &loadGenerator{asks: make([][]byte, len(uids))}
 	for i, uid := range uids {
 		m.asks[i] = []byte("GET /ignition/" + uid + " HTTP/1.1\r\nHost: head\r\nUser-Agent: Ignition/2.24\r\nAccept: */*\r\n\r\n")
 	}
@@ -147,8 +147,8 @@ func newHammer(b *testing.B, h http.Handler, uids []string) *hammer {
 	return m
 }
 
-// hit sends n requests and returns how long that took.
-func (m *hammer) hit(b *testing.B, n int) time.Duration {
+// sendRequests sends n requests and returns how long that took.
+func (m *loadGenerator) sendRequests(b *testing.B, n int) time.Duration {
 	began := time.Now()
 	var all sync.WaitGroup
 	stop := m.next.Load() + int64(n)
@@ -159,7 +159,7 @@ func (m *hammer) hit(b *testing.B, n int) time.Duration {
 				if at > stop {
 					return
 				}
-				if err := rawAsk(conn, m.ins[i], m.asks[at%int64(len(m.asks))]); err != nil {
+				if err := sendRawRequest(conn, m.ins[i], m.asks[at%int64(len(m.asks))]); err != nil {
 					b.Error(err)
 					return
 				}
@@ -170,7 +170,7 @@ func (m *hammer) hit(b *testing.B, n int) time.Duration {
 	return time.Since(began)
 }
 
-func rawAsk(conn net.Conn, in *bufio.Reader, request []byte) error {
+func sendRawRequest(conn net.Conn, in *bufio.Reader, request []byte) error {
 	if _, err := conn.Write(request); err != nil {
 		return err
 	}

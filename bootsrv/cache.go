@@ -19,46 +19,46 @@ type cacheKey struct {
 type cacheKind uint8
 
 const (
-	fileOf     cacheKind = iota // *smallFile
-	renderedOf                  // *made: a file, rendered for a node
-	compiledOf                  // *made: likewise, and compiled by the Compiler
-	listingOf                   // *listing: of a directory
+	cachedFileKind cacheKind = iota // *smallFile
+	renderedKind                    // *made: a file, rendered for a node
+	compiledKind                    // *made: likewise, and compiled by the Compiler
+	listingKind                     // *listing: of a directory
 )
 
-// known records the digests of valid contents, longer than the cache keeps the contents, because parsing is the most expensive
+// digestSet records the digests of valid contents, longer than the cache keeps the contents, because parsing is the most expensive
 // part of a request. A known holds at most 2*size digests. When the newer half is full, the older half is removed. A known is
 // safe for concurrent use.
-type known struct {
+type digestSet struct {
 	size int
 
-	mu       sync.Mutex
-	now, old map[digest]struct{}
+	mu          sync.Mutex
+	recent, old map[digest]struct{}
 }
 
 type digest [32]byte
 
-func (k *known) has(d digest) bool {
+func (k *digestSet) contains(d digest) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if _, ok := k.now[d]; ok {
+	if _, ok := k.recent[d]; ok {
 		return true
 	}
 	_, ok := k.old[d]
 	if ok {
-		k.insert(d)
+		k.addLocked(d)
 	}
 	return ok
 }
 
-func (k *known) add(d digest) {
+func (k *digestSet) add(d digest) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.insert(d)
+	k.addLocked(d)
 }
 
-func (k *known) insert(d digest) {
-	if k.now == nil || len(k.now) >= k.size {
-		k.now, k.old = map[digest]struct{}{}, k.now
+func (k *digestSet) addLocked(d digest) {
+	if k.recent == nil || len(k.recent) >= k.size {
+		k.recent, k.old = map[digest]struct{}{}, k.recent
 	}
-	k.now[d] = struct{}{}
+	k.recent[d] = struct{}{}
 }

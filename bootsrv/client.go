@@ -8,16 +8,16 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// clientOf returns the client's address: the peer's, or behind trusted proxies the one in X-Forwarded-For. Each proxy appends
-// the address of its peer, so clientOf reads the header from the right. The first address that is not a trusted proxy is the
+// authorizeClient returns the client's address: the peer's, or behind trusted proxies the one in X-Forwarded-For. Each proxy appends
+// the address of its peer, so authorizeClient reads the header from the right. The first address that is not a trusted proxy is the
 // client. Addresses further left are ignored, because the client can forge them. Errors: Invalid for a malformed header of a
 // trusted proxy, Denied for a client outside Config.Allow.
-func (s *Server) clientOf(r *http.Request) (netip.Addr, error) {
-	client := peerOf(r)
-	if len(s.cfg.Proxies) > 0 && contains(s.cfg.Proxies, client) {
+func (s *Server) authorizeClient(r *http.Request) (netip.Addr, error) {
+	client := peerAddr(r)
+	if len(s.cfg.Proxies) > 0 && containsAddr(s.cfg.Proxies, client) {
 		forwarded := r.Header["X-Forwarded-For"]
 		for i := len(forwarded) - 1; i >= 0; i-- {
-			far, proxy, err := s.walk(forwarded[i])
+			far, proxy, err := s.parseForwardedFor(forwarded[i])
 			if err != nil {
 				return netip.Addr{}, err
 			}
@@ -27,30 +27,30 @@ func (s *Server) clientOf(r *http.Request) (netip.Addr, error) {
 			}
 		}
 	}
-	if s.forbids(client) {
-		return client, lifecycle.Errorf(lifecycle.Denied, "", "", "%s may not ask this server: add its network to those allowed", shownAddr(client))
+	if s.isForbidden(client) {
+		return client, lifecycle.Errorf(lifecycle.Denied, "", "", "%s may not ask this server: add its network to those allowed", formatClientAddr(client))
 	}
 	return client, nil
 }
 
-func (s *Server) forbids(client netip.Addr) bool {
-	return len(s.cfg.Allow) > 0 && !contains(s.cfg.Allow, client)
+func (s *Server) isForbidden(client netip.Addr) bool {
+	return len(s.cfg.Allow) > 0 && !containsAddr(s.cfg.Allow, client)
 }
 
-// walk reads one header line from the right, up to the first address that is not a trusted proxy.
-func (s *Server) walk(line string) (client netip.Addr, proxy bool, err error) {
+// parseForwardedFor reads one header line from the right, up to the first address that is not a trusted proxy.
+func (s *Server) parseForwardedFor(line string) (client netip.Addr, proxy bool, err error) {
 	for more := true; more; {
 		word := line
 		cut := strings.LastIndexByte(line, ',')
 		if more = cut >= 0; more {
 			line, word = line[:cut], line[cut+1:]
 		}
-		client, ok := forwardedAddr(strings.Trim(word, " \t"))
+		client, ok := parseForwardedAddr(strings.Trim(word, " \t"))
 		if !ok {
 			return netip.Addr{}, false, lifecycle.Errorf(lifecycle.Invalid, "", "",
 				"a trusted proxy sent an X-Forwarded-For that is no list of IP addresses: correct the proxy")
 		}
-		if !contains(s.cfg.Proxies, client) {
+		if !containsAddr(s.cfg.Proxies, client) {
 			return client, false, nil
 		}
 		if !more {
@@ -60,8 +60,8 @@ func (s *Server) walk(line string) (client netip.Addr, proxy bool, err error) {
 	return client, true, nil
 }
 
-// forwardedAddr parses an address with or without a port.
-func forwardedAddr(word string) (netip.Addr, bool) {
+// parseForwardedAddr parses an address with or without a port.
+func parseForwardedAddr(word string) (netip.Addr, bool) {
 	if addr, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(word, "["), "]")); err == nil {
 		bracketed := strings.HasPrefix(word, "[")
 		if bracketed != strings.HasSuffix(word, "]") || bracketed && addr.Is4() || addr.Zone() != "" {
@@ -76,10 +76,10 @@ func forwardedAddr(word string) (netip.Addr, bool) {
 	return withPort.Addr().Unmap(), true
 }
 
-// peerOf returns the address of the connection's peer, or the zero Addr if the connection is not IP.
-func peerOf(r *http.Request) netip.Addr { return addrOf(r.RemoteAddr) }
+// peerAddr returns the address of the connection's peer, or the zero Addr if the connection is not IP.
+func peerAddr(r *http.Request) netip.Addr { return parseRemoteAddr(r.RemoteAddr) }
 
-func addrOf(remote string) netip.Addr {
+func parseRemoteAddr(remote string) netip.Addr {
 	peer, err := netip.ParseAddrPort(remote)
 	if err != nil {
 		return netip.Addr{}
@@ -87,7 +87,7 @@ func addrOf(remote string) netip.Addr {
 	return peer.Addr().Unmap().WithZone("")
 }
 
-func contains(nets []netip.Prefix, addr netip.Addr) bool {
+func containsAddr(nets []netip.Prefix, addr netip.Addr) bool {
 	for _, n := range nets {
 		if n.Contains(addr) {
 			return true
@@ -96,30 +96,30 @@ func contains(nets []netip.Prefix, addr netip.Addr) bool {
 	return false
 }
 
-func shownAddr(addr netip.Addr) string {
+func formatClientAddr(addr netip.Addr) string {
 	if !addr.IsValid() {
 		return "a client without an IP address"
 	}
 	return addr.String()
 }
 
-// base returns the URL of this server, without a slash at the end: "https://head1.cluster.local". Without Config.BaseURL, base
+// resolveBaseURL returns the URL of this server, without a slash at the end: "https://head1.cluster.local". Without Config.BaseURL, base
 // uses the Host header, which must be a plain host and port because base becomes part of scripts. Errors: Invalid.
-func (s *Server) base(r *request) (string, error) {
+func (s *Server) resolveBaseURL(r *request) (string, error) {
 	if s.baseURL != "" {
 		return s.baseURL, nil
 	}
-	if !plainHost(r.Host) {
+	if !isPlainHost(r.Host) {
 		return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the Host header must be a plain name or address with or without a port")
 	}
-	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" && contains(s.cfg.Proxies, peerOf(r.Request)) {
+	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" && containsAddr(s.cfg.Proxies, peerAddr(r.Request)) {
 		return "https://" + r.Host, nil
 	}
 	return "http://" + r.Host, nil
 }
 
-func plainHost(host string) bool {
-	if host == "" || len(host) > maxName {
+func isPlainHost(host string) bool {
+	if host == "" || len(host) > maxSegmentBytes {
 		return false
 	}
 	for i := range len(host) {
@@ -130,8 +130,8 @@ func plainHost(host string) bool {
 	return true
 }
 
-// tokenOf returns the request's token for the [Gate], or "".
-func tokenOf(r *request) string {
+// bootToken returns the request's token for the [Gate], or "".
+func bootToken(r *request) string {
 	if token := r.Header.Get("X-Boot-Token"); token != "" || r.URL.RawQuery == "" {
 		return token
 	}

@@ -25,8 +25,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// exchange is one request of the boot-time endpoints, with the least that its answer must have.
-type exchange struct {
+// endpointCase is one request of the boot-time endpoints, with the least that its answer must have.
+type endpointCase struct {
 	method string // GET
 	target string
 	send   string   // body
@@ -44,15 +44,15 @@ const (
 	detects  = "install/client/installer?cpu=$cpu&os=$os&pkg=$pkg"
 )
 
-// exchanges goes through the documented endpoints, their parameters, aliases and defaults. The one who asks is n1.
-func exchanges() []exchange {
+// endpointCases goes through the documented endpoints, their parameters, aliases and defaults. The one who asks is n1.
+func endpointCases() []endpointCase {
 	const (
 		text  = "text/plain"
 		shell = "text/x-shellscript"
 		ign   = "application/vnd.coreos.ignition+json"
 		data  = "application/json"
 	)
-	all := []exchange{
+	all := []endpointCase{
 		// GET /kickstart/<NAME>
 		{target: "/kickstart/ks.cfg", media: text, exact: "# kickstart\nlang en_US\n"},
 		{target: "/kickstart/node.cfg", media: text, exact: "network --hostname=n1 --gateway=10.0.0.254\n"},
@@ -122,7 +122,7 @@ func exchanges() []exchange {
 		{target: "/api/v2/kickstart/ks.cfg", status: 404},
 		{method: "DELETE", target: "/kickstart/ks.cfg", status: 405, holds: "# "},
 	}
-	all = append(all, downloads()...)
+	all = append(all, downloadCases()...)
 	for _, e := range all { // each has its twin below /api/v1
 		if !strings.HasPrefix(e.target, "/api/") && e.target != "/" {
 			e.target = "/api/v1" + e.target
@@ -132,8 +132,8 @@ func exchanges() []exchange {
 	return all
 }
 
-// downloads are the three forms, the parameters, and the aliases of each.
-func downloads() []exchange {
+// downloadCases are the three forms, the parameters, and the aliases of each.
+func downloadCases() []endpointCase {
 	const (
 		x86rpm = "x86_64 rpm of kit"
 		armrpm = "aarch64 rpm of kit"
@@ -142,7 +142,7 @@ func downloads() []exchange {
 		x86tar = "x86_64 tar of done"
 		armtar = "aarch64 tar of done"
 	)
-	var all []exchange
+	var all []endpointCase
 	for tail, want := range map[string]string{
 		"/kit":                           x86rpm,
 		"/rpm/kit":                       x86rpm,
@@ -184,22 +184,22 @@ func downloads() []exchange {
 		"/tar.gz/kit-1.10-1.aarch64.tgz": "tar.gz of aarch64 rpm of kit",
 	} {
 		all = append(all,
-			exchange{target: "/install/client/download" + tail, exact: want},
-			exchange{target: "/api/v1/download" + tail, exact: want})
+			endpointCase{target: "/install/client/download" + tail, exact: want},
+			endpointCase{target: "/api/v1/download" + tail, exact: want})
 	}
 	for tail, status := range map[string]int{
 		"/none": 404, "/deb/tool": 404, "/tar/none": 404, "/rpm/": 404, "": 404, "/a/b/c/d": 404, "/rpm/x86_64/": 404,
 		"/zip/kit": 400, "/rpm/mips/kit": 400, "/kit?pkg=zip": 400, "/kit?arch=mips": 400,
 	} {
-		all = append(all, exchange{target: "/install/client/download" + tail, status: status})
+		all = append(all, endpointCase{target: "/install/client/download" + tail, status: status})
 	}
 	return all
 }
 
-// converts makes no tar, and counts.
-type converts struct{ times atomic.Int32 }
+// countingConverter makes no tar, and counts.
+type countingConverter struct{ times atomic.Int32 }
 
-func (c *converts) Convert(_ context.Context, rpm io.Reader, tarball io.Writer) error {
+func (c *countingConverter) Convert(_ context.Context, rpm io.Reader, tarball io.Writer) error {
 	c.times.Add(1)
 	data, err := io.ReadAll(rpm)
 	if err == nil {
@@ -210,43 +210,43 @@ func (c *converts) Convert(_ context.Context, rpm io.Reader, tarball io.Writer) 
 
 // TestConformance asks each exchange over a bare connection, with curl, and with curl over TLS. All give the same.
 func TestConformance(t *testing.T) {
-	root := liveTree(t, headFiles())
+	root := writeContentTree(t, headFiles())
 	cfg := headConfig(t, root)
-	converter := &converts{}
+	converter := &countingConverter{}
 	cfg.Converter = converter
 	cfg.Password = func(_ context.Context, p lifecycle.Secret) (bool, error) { return p.Reveal() == "right", nil }
 	cfg.Limits.PasswordRate, cfg.Limits.PasswordAll = 1000, 1000
-	l := serve(t, cfg)
-	transports := map[string]func(*testing.T, exchange) answer{
-		"raw": func(t *testing.T, e exchange) answer {
+	l := startLiveServer(t, cfg)
+	transports := map[string]func(*testing.T, endpointCase) rawResponse{
+		"raw": func(t *testing.T, e endpointCase) rawResponse {
 			t.Helper()
-			return l.raw(t, rawRequest(e.method, e.target, e.send, e.header...))
+			return l.sendRaw(t, formatRawRequest(e.method, e.target, e.send, e.header...))
 		},
-		"tls": func(t *testing.T, e exchange) answer {
+		"tls": func(t *testing.T, e endpointCase) rawResponse {
 			t.Helper()
-			return overTLS(t, l, e)
+			return requestOverTLS(t, l, e)
 		},
 	}
 	if curl, err := exec.LookPath("curl"); err == nil && !testing.Short() {
 		ca := filepath.Join(t.TempDir(), "ca.pem")
 		require.NoError(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: l.tls.Certificate().Raw}), 0o600))
 		for name, base := range map[string]string{"curl": "http://" + l.addr, "curl over TLS": l.tls.URL} {
-			transports[name] = func(t *testing.T, e exchange) answer {
+			transports[name] = func(t *testing.T, e endpointCase) rawResponse {
 				t.Helper()
-				return withCurl(t, curl, ca, base, e)
+				return requestWithCurl(t, curl, ca, base, e)
 			}
 		}
 	}
 	for name, send := range transports {
 		t.Run(name, func(t *testing.T) {
-			for _, e := range exchanges() {
+			for _, e := range endpointCases() {
 				if strings.HasPrefix(name, "curl") && strings.HasPrefix(e.target, "/api/v1/") {
 					continue // a process each; the other transports have them
 				}
 				if e.method == "" {
 					e.method = "GET"
 				}
-				requireExchange(t, e, send(t, e))
+				requireEndpointCase(t, e, send(t, e))
 			}
 		})
 	}
@@ -256,7 +256,7 @@ func TestConformance(t *testing.T) {
 	require.Equal(t, "tar.gz of x86_64 rpm of kit", string(kept))
 }
 
-func requireExchange(t *testing.T, e exchange, a answer) {
+func requireEndpointCase(t *testing.T, e endpointCase, a rawResponse) {
 	t.Helper()
 	what := e.method + " " + e.target
 	if e.status == 0 {
@@ -285,21 +285,21 @@ func requireExchange(t *testing.T, e exchange, a answer) {
 	}
 }
 
-// overTLS sends the target as it is written over TLS.
-func overTLS(t *testing.T, l *live, e exchange) answer {
+// requestOverTLS sends the target as it is written over TLS.
+func requestOverTLS(t *testing.T, l *liveServer, e endpointCase) rawResponse {
 	t.Helper()
 	roots := x509.NewCertPool()
 	roots.AddCert(l.tls.Certificate())
 	conn, err := tls.Dial("tcp", l.tls.Listener.Addr().String(), &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12, ServerName: "example.com"})
 	require.NoError(t, err)
 	defer conn.Close()
-	_, err = io.WriteString(conn, rawRequest(e.method, e.target, e.send, e.header...))
+	_, err = io.WriteString(conn, formatRawRequest(e.method, e.target, e.send, e.header...))
 	require.NoError(t, err)
-	return readAnswer(t, conn, e.method == "HEAD")
+	return readResponse(t, conn, e.method == "HEAD")
 }
 
-// withCurl runs curl as an installer would.
-func withCurl(t *testing.T, curl, ca, base string, e exchange) answer {
+// requestWithCurl runs curl as an installer would.
+func requestWithCurl(t *testing.T, curl, ca, base string, e endpointCase) rawResponse {
 	t.Helper()
 	args := []string{"-sS", "--path-as-is", "--cacert", ca, "--max-time", "20"}
 	if e.method == "HEAD" {
@@ -322,7 +322,7 @@ func withCurl(t *testing.T, curl, ca, base string, e exchange) answer {
 	if strings.HasPrefix(string(out), "HTTP/2") {
 		out = append([]byte("HTTP/1.1"), out[len("HTTP/2"):]...)
 	}
-	return readAnswer(t, bytes.NewReader(out), e.method == "HEAD")
+	return readResponse(t, bytes.NewReader(out), e.method == "HEAD")
 }
 
 // TestConformanceOff shows that what is not configured is not there.
@@ -331,20 +331,20 @@ func TestConformanceOff(t *testing.T) {
 		"/kickstart/ks.cfg", "/ztp/script", "/ignition/bin", "/ignition/uid-1", "/install/head/cw-install", "/install/repo",
 		"/install/client/download/kit",
 	} {
-		a := direct(t, bootsrv.New(bootsrv.Config{}), target)
+		a := callHandler(t, bootsrv.New(bootsrv.Config{}), target)
 		require.Equal(t, 404, a.status, "%s: %s", target, a.body)
 	}
-	l := serve(t, headConfig(t, liveTree(t, headFiles())))
-	a := l.post(t, "/install/password", `{"admin_pass":"right"}`)
+	l := startLiveServer(t, headConfig(t, writeContentTree(t, headFiles())))
+	a := l.postBody(t, "/install/password", `{"admin_pass":"right"}`)
 	require.Equal(t, 404, a.status)
 	require.Contains(t, a.body, `"success":false`)
 }
 
 // TestConformanceNodes asks from addresses that are other nodes, or nobody.
 func TestConformanceNodes(t *testing.T) {
-	cfg := headConfig(t, liveTree(t, headFiles()))
+	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	l := serve(t, cfg)
+	l := startLiveServer(t, cfg)
 	for _, tt := range []struct {
 		from, target string
 		status       int
@@ -372,7 +372,7 @@ func TestConformanceNodes(t *testing.T) {
 
 // TestConformanceRepo shows that the repository configuration comes without credentials.
 func TestConformanceRepo(t *testing.T) {
-	l := serve(t, headConfig(t, liveTree(t, headFiles())))
+	l := startLiveServer(t, headConfig(t, writeContentTree(t, headFiles())))
 	a := l.get(t, "/install/repo")
 	require.NotContains(t, a.body, "hunter2")
 	var got struct {
@@ -386,7 +386,7 @@ func TestConformanceRepo(t *testing.T) {
 
 // TestConformanceTransfer asks for parts, and for what is known already, of every kind of content.
 func TestConformanceTransfer(t *testing.T) {
-	l := serve(t, headConfig(t, liveTree(t, headFiles())))
+	l := startLiveServer(t, headConfig(t, writeContentTree(t, headFiles())))
 	for _, target := range []string{
 		"/kickstart/ks.cfg", "/kickstart/node.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin", "/install/head/cw-install",
 		"/install/client/installer", "/install/repo", "/install/client/download/kit",
@@ -419,7 +419,7 @@ func TestConformanceTransfer(t *testing.T) {
 
 // TestConformanceBroken shows what a booting node is told when the operator made a mistake: to come back, and no more.
 func TestConformanceBroken(t *testing.T) {
-	root := liveTree(t, map[string]string{
+	root := writeContentTree(t, map[string]string{
 		"kickstarts/torn.tmpl": "{{if}}", "kickstarts/secret.tmpl": "{{.attr.secret}}", "kickstarts/bad.ign": "{", "kickstarts/ztp.sh": "x",
 		"install/repo.json": "[",
 	})
@@ -428,7 +428,7 @@ func TestConformanceBroken(t *testing.T) {
 		Attributes: map[string]string{"_ignition": "bad.ign", "secret": "hunter2 and more"},
 	}})
 	require.NoError(t, err)
-	l := serve(t, bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: nodes, Ignition: parses{}})
+	l := startLiveServer(t, bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: nodes, Ignition: jsonCompiler{}})
 	for _, target := range []string{"/kickstart/torn", "/kickstart/secret", "/ignition/uid-1", "/install/repo"} {
 		a := l.get(t, target)
 		require.Equal(t, 503, a.status, "%s: %s", target, a.body)
@@ -436,7 +436,7 @@ func TestConformanceBroken(t *testing.T) {
 		require.NotContains(t, a.body, "hunter2", target)
 		require.NotContains(t, a.body, root, target)
 	}
-	failing := serve(t, bootsrv.Config{Content: failingContent{}, Nodes: nodes, Ignition: parses{}})
+	failing := startLiveServer(t, bootsrv.Config{Content: failingContent{}, Nodes: nodes, Ignition: jsonCompiler{}})
 	for _, target := range []string{
 		"/kickstart/ks.cfg", "/ignition/uid-1", "/ignition/bin", "/install/head/cw-install", "/install/repo", "/install/client/download/kit",
 	} {
@@ -444,7 +444,7 @@ func TestConformanceBroken(t *testing.T) {
 		require.Equal(t, 503, a.status, "%s: %s", target, a.body)
 		require.NotContains(t, a.body, "nfs7", "%s: what failed is for the log", target)
 	}
-	unready := serve(t, bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: &bootsrv.Index{}, Ignition: parses{}})
+	unready := startLiveServer(t, bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: &bootsrv.Index{}, Ignition: jsonCompiler{}})
 	for _, target := range []string{"/ztp/script", "/ignition/uid-1", "/kickstart/secret"} {
 		require.Equal(t, 503, unready.get(t, target).status, "%s: the nodes are not known yet", target)
 	}
@@ -465,7 +465,7 @@ func TestConformanceGate(t *testing.T) {
 	var audit []bootsrv.Fetch
 	const token = "open-sesame"
 	open := true
-	cfg := headConfig(t, liveTree(t, headFiles()))
+	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Gate = gateFunc(func(node *bootsrv.Node, _ netip.Addr, got string) (string, error) {
 		if open && node != nil && node.Name == "n1" && got == token {
 			return "", nil
@@ -476,14 +476,14 @@ func TestConformanceGate(t *testing.T) {
 	s := bootsrv.New(cfg)
 	targets := []string{"/kickstart/ks.cfg", "/kickstart/node.cfg", "/ztp/script", "/ignition/uid-1"}
 	for _, target := range targets {
-		require.Equal(t, 403, direct(t, s, target).status, target)
-		require.Equal(t, 200, direct(t, s, target+"?token="+token).status, target)
-		require.Equal(t, 200, direct(t, s, target, "X-Boot-Token: "+token).status, target)
+		require.Equal(t, 403, callHandler(t, s, target).status, target)
+		require.Equal(t, 200, callHandler(t, s, target+"?token="+token).status, target)
+		require.Equal(t, 200, callHandler(t, s, target, "X-Boot-Token: "+token).status, target)
 	}
-	require.Equal(t, 403, direct(t, s, "/ignition/uid-2?token="+token).status, "the token of another node")
+	require.Equal(t, 403, callHandler(t, s, "/ignition/uid-2?token="+token).status, "the token of another node")
 	open = false
 	for _, target := range targets {
-		a := direct(t, s, target+"?token="+token)
+		a := callHandler(t, s, target+"?token="+token)
 		require.Equal(t, 403, a.status, target)
 		require.NotContains(t, a.body, token)
 		require.Contains(t, a.body, "outside its boot window")

@@ -12,13 +12,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// connections limits the open connections, in all and per client. connections is safe for concurrent use.
-type connections struct {
+// connTracker limits the open connections, in all and per client. connections is safe for concurrent use.
+type connTracker struct {
 	limit *limiter
 	owner sync.Map // net.Conn -> netip.Addr, the client for which the connection is counted
 
-	mu   sync.Mutex
-	told time.Time // when a refusal was logged last
+	mu         sync.Mutex
+	lastLogged time.Time // when a refusal was logged last
 }
 
 // HTTPServer returns an [http.Server] for s on addr with the limits that a public server needs: a maximum number of
@@ -70,14 +70,14 @@ type refusedKey struct{}
 // The server accepts no other connection before connContext returns, and Close takes as long as Accept. Therefore Close runs in
 // a goroutine, and ServeHTTP refuses a request that the server has read in the meantime.
 func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
-	from := addrOf(c.RemoteAddr().String())
-	if !from.IsValid() || contains(s.cfg.Proxies, from) {
+	from := parseRemoteAddr(c.RemoteAddr().String())
+	if !from.IsValid() || containsAddr(s.cfg.Proxies, from) {
 		return ctx
 	}
-	owner := s.ownerOf(ctx, from)
-	if !s.conns.limit.enter(owner) {
+	owner := s.rateLimitKey(ctx, from)
+	if !s.conns.limit.tryAcquire(owner) {
 		go func() { _ = c.Close() }()
-		s.tellRefused(from)
+		s.logRefusedConn(from)
 		return context.WithValue(ctx, refusedKey{}, true)
 	}
 	s.conns.owner.Store(c, owner)
@@ -90,16 +90,16 @@ func (s *Server) connState(c net.Conn, state http.ConnState) {
 		return
 	}
 	if owner, counted := s.conns.owner.LoadAndDelete(c); counted {
-		s.conns.limit.leave(owner.(netip.Addr))
+		s.conns.limit.release(owner.(netip.Addr))
 	}
 }
 
-// tellRefused logs at most one refused connection a minute, so that an attack cannot fill the disk.
-func (s *Server) tellRefused(from netip.Addr) {
+// logRefusedConn logs at most one refused connection a minute, so that an attack cannot fill the disk.
+func (s *Server) logRefusedConn(from netip.Addr) {
 	s.conns.mu.Lock()
-	tell := time.Since(s.conns.told) > time.Minute
+	tell := time.Since(s.conns.lastLogged) > time.Minute
 	if tell {
-		s.conns.told = time.Now()
+		s.conns.lastLogged = time.Now()
 	}
 	s.conns.mu.Unlock()
 	if tell {
@@ -108,11 +108,11 @@ func (s *Server) tellRefused(from netip.Addr) {
 	}
 }
 
-// ownerOf returns the address under which a client's connections and requests are counted. An IPv6 host can use all addresses
+// rateLimitKey returns the address under which a client's connections and requests are counted. An IPv6 host can use all addresses
 // of a /64 network, so such a network counts as one client. A known node counts separately, because all nodes of a cluster may
 // share a /64 network. All clients outside Config.Allow count as one.
-func (s *Server) ownerOf(ctx context.Context, from netip.Addr) netip.Addr {
-	if s.forbids(from) {
+func (s *Server) rateLimitKey(ctx context.Context, from netip.Addr) netip.Addr {
+	if s.isForbidden(from) {
 		return netip.IPv4Unspecified()
 	}
 	if !from.Is6() || from.Is4In6() {
@@ -123,11 +123,11 @@ func (s *Server) ownerOf(ctx context.Context, from netip.Addr) netip.Addr {
 			return from
 		}
 	}
-	return network(from)
+	return clientNetwork(from)
 }
 
-// network returns the first address of an IPv6 address's /64 network. An IPv4 address is returned unchanged.
-func network(from netip.Addr) netip.Addr {
+// clientNetwork returns the first address of an IPv6 address's /64 network. An IPv4 address is returned unchanged.
+func clientNetwork(from netip.Addr) netip.Addr {
 	from = from.Unmap().WithZone("")
 	if from.Is6() {
 		if net, err := from.Prefix(64); err == nil {

@@ -20,22 +20,22 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// cameFrom is a connection from an address.
-type cameFrom struct {
+// connFromAddr is a connection from an address.
+type connFromAddr struct {
 	net.Conn
 	addr string
 }
 
-func (c cameFrom) RemoteAddr() net.Addr {
+func (c connFromAddr) RemoteAddr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(c.addr))
 }
 
-// connect opens a connection from an address, and reports whether the server keeps it.
-func connect(t *testing.T, l *pipeListener, addr string) (conn net.Conn, kept bool) {
+// dialFromAddr opens a connection from an address, and reports whether the server keeps it.
+func dialFromAddr(t *testing.T, l *pipeListener, addr string) (conn net.Conn, kept bool) {
 	t.Helper()
 	near, far := net.Pipe()
 	t.Cleanup(func() { _ = near.Close() })
-	l.conns <- cameFrom{far, addr}
+	l.conns <- connFromAddr{far, addr}
 	synctest.Wait()
 	_, err := io.WriteString(near, "GET /kickstart/raw.ks HTTP/1.1\r\nHost: head\r\n")
 	return near, err == nil
@@ -45,7 +45,7 @@ func connect(t *testing.T, l *pipeListener, addr string) (conn net.Conn, kept bo
 func TestConnectionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		c := newCore(t, func(cfg *bootsrv.Config) {
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			cfg.Limits = bootsrv.Limits{PerClient: 4, Connections: 20}
 			cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}
 			cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
@@ -56,18 +56,18 @@ func TestConnectionsAreBounded(t *testing.T) {
 		defer web.Close()
 		open := func(addr string, n int) (kept int) {
 			for range n {
-				if _, ok := connect(t, l, addr); ok {
+				if _, ok := dialFromAddr(t, l, addr); ok {
 					kept++
 				}
 			}
 			return kept
 		}
 		require.Equal(t, 8, open("10.0.0.66:1", 100))
-		conn, kept := connect(t, l, "10.0.0.1:1")
+		conn, kept := dialFromAddr(t, l, "10.0.0.1:1")
 		require.True(t, kept, "one client keeps the others out")
 		_, err := io.WriteString(conn, "\r\n")
 		require.NoError(t, err)
-		require.Equal(t, 200, readAnswer(t, conn, false).status)
+		require.Equal(t, 200, readResponse(t, conn, false).status)
 		require.Equal(t, 8, open("[2001:db8::1]:1", 4)+open("[2001:db8::2]:1", 10), "one network of IPv6 is one client")
 		require.Equal(t, 3, open("10.0.0.67:1", 9), "in all")
 		require.Equal(t, 50, open("192.0.2.1:1", 50))
@@ -78,20 +78,20 @@ func TestConnectionsAreBounded(t *testing.T) {
 	})
 }
 
-// closing is a connection whose Close waits until the gate is open.
-type closing struct {
+// blockingCloseConn is a connection whose Close waits until the gate is open.
+type blockingCloseConn struct {
 	net.Conn
 	gate chan struct{}
 }
 
-func (c closing) Close() error { <-c.gate; return c.Conn.Close() }
+func (c blockingCloseConn) Close() error { <-c.gate; return c.Conn.Close() }
 
 // A request on a connection above the limits is not answered, even if the server reads the request before the connection is
 // closed.
 func TestRefusedConnectionIsNotAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fetches := 0
-		c := newCore(t, func(cfg *bootsrv.Config) {
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			cfg.Limits = bootsrv.Limits{PerClient: 1}
 			cfg.Audit = func(bootsrv.Fetch) { fetches++ }
 		})
@@ -100,12 +100,12 @@ func TestRefusedConnectionIsNotAnswered(t *testing.T) {
 		go func() { _ = web.Serve(l) }()
 		defer web.Close()
 		for range 2 {
-			_, kept := connect(t, l, "10.0.0.66:1")
+			_, kept := dialFromAddr(t, l, "10.0.0.66:1")
 			require.True(t, kept)
 		}
 		near, far := net.Pipe()
 		gate := make(chan struct{})
-		l.conns <- closing{cameFrom{far, "10.0.0.66:1"}, gate}
+		l.conns <- blockingCloseConn{connFromAddr{far, "10.0.0.66:1"}, gate}
 		_, err := io.WriteString(near, "GET /kickstart/raw.ks HTTP/1.1\r\nHost: head\r\n\r\n")
 		require.NoError(t, err)
 		synctest.Wait()
@@ -118,13 +118,13 @@ func TestRefusedConnectionIsNotAnswered(t *testing.T) {
 	})
 }
 
-// held is a client that does not take its answer.
-type held struct {
+// blockedWriter is a client that does not take its answer.
+type blockedWriter struct {
 	http.ResponseWriter
 	gate chan struct{}
 }
 
-func (h held) Write(p []byte) (int, error) { <-h.gate; return len(p), nil }
+func (h blockedWriter) Write(p []byte) (int, error) { <-h.gate; return len(p), nil }
 
 // A host that has a network of IPv6 for itself does not take the places of others. The nodes of a cluster, which may share
 // one, count one by one.
@@ -142,7 +142,7 @@ func TestOneNetworkIsOneClient(t *testing.T) {
 			}
 			index, err := bootsrv.NewIndex(nodes)
 			require.NoError(t, err)
-			c := newCore(t, func(cfg *bootsrv.Config) { cfg.Nodes = index })
+			c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Nodes = index })
 			get := func(w http.ResponseWriter, from string) {
 				r := httptest.NewRequest(http.MethodGet, "/ignition/bin?arch=x86_64", nil)
 				r.RemoteAddr = from
@@ -150,7 +150,7 @@ func TestOneNetworkIsOneClient(t *testing.T) {
 			}
 			gate := make(chan struct{})
 			for i := range 16 * 64 {
-				go get(held{httptest.NewRecorder(), gate}, fmt.Sprintf("[2001:db8::%x]:1", i/64+1))
+				go get(blockedWriter{httptest.NewRecorder(), gate}, fmt.Sprintf("[2001:db8::%x]:1", i/64+1))
 			}
 			synctest.Wait()
 			w := httptest.NewRecorder()
@@ -165,7 +165,7 @@ func TestOneNetworkIsOneClient(t *testing.T) {
 // Clients outside Config.Allow cannot take the connections of nodes, however many addresses they have.
 func TestForbiddenClientsAreOneClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, func(cfg *bootsrv.Config) {
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			cfg.Limits = bootsrv.Limits{PerClient: 4, Connections: 20}
 			cfg.Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 		})
@@ -174,10 +174,10 @@ func TestForbiddenClientsAreOneClient(t *testing.T) {
 		go func() { _ = web.Serve(l) }()
 		defer web.Close()
 		for i := range 30 {
-			_, kept := connect(t, l, fmt.Sprintf("192.0.2.%d:1", i))
+			_, kept := dialFromAddr(t, l, fmt.Sprintf("192.0.2.%d:1", i))
 			require.Equal(t, i < 8, kept, "connection %d", i)
 		}
-		_, kept := connect(t, l, "10.0.0.1:1")
+		_, kept := dialFromAddr(t, l, "10.0.0.1:1")
 		require.True(t, kept)
 	})
 }
@@ -186,7 +186,7 @@ func TestForbiddenClientsAreOneClient(t *testing.T) {
 func TestRequestsThatBypassTheHandlerHoldNoConnection(t *testing.T) {
 	for _, head := range []string{"OPTIONS * HTTP/1.1", "GET /kickstart/raw.ks HTTP/1.1\r\nExpect: x"} {
 		synctest.Test(t, func(t *testing.T) {
-			l, web := newPipeListener(), newCore(t, nil).HTTPServer("")
+			l, web := newPipeListener(), newCoreServer(t, nil).HTTPServer("")
 			go func() { _ = web.Serve(l) }()
 			defer web.Close()
 			conn := l.dial()
@@ -203,7 +203,7 @@ func TestRequestsThatBypassTheHandlerHoldNoConnection(t *testing.T) {
 func TestServeEndsWithItsContextOrListener(t *testing.T) {
 	for _, listenerFails := range []bool{false, true} {
 		var heard auditLog
-		s := bootsrv.New(bootsrv.Config{Content: coreFiles(), Audit: heard.add})
+		s := bootsrv.New(bootsrv.Config{Content: coreFiles(), Audit: heard.recordFetch})
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -222,6 +222,6 @@ func TestServeEndsWithItsContextOrListener(t *testing.T) {
 			require.NoError(t, <-ended)
 			require.Error(t, listener.Close(), "Serve has closed it")
 		}
-		require.Len(t, heard.all(), 1, "the audit is complete")
+		require.Len(t, heard.recordedFetches(), 1, "the audit is complete")
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// contentExample makes a directory with two files, and a node that uses them.
-func contentExample() (dir string, nodes *bootsrv.Index, err error) {
+// newExampleContent makes a directory with two files, and a node that uses them.
+func newExampleContent() (dir string, nodes *bootsrv.Index, err error) {
 	if dir, err = os.MkdirTemp("", "boot"); err != nil {
 		return "", nil, err
 	}
@@ -37,7 +37,7 @@ func contentExample() (dir string, nodes *bootsrv.Index, err error) {
 
 // A template is rendered for the node that asks.
 func ExampleNewDir() {
-	dir, nodes, err := contentExample()
+	dir, nodes, err := newExampleContent()
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -56,7 +56,7 @@ func ExampleNewDir() {
 }
 
 func ExampleLint() {
-	dir, nodes, err := contentExample()
+	dir, nodes, err := newExampleContent()
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -75,7 +75,7 @@ func ExampleLint() {
 }
 
 func ExampleExplain() {
-	dir, nodes, err := contentExample()
+	dir, nodes, err := newExampleContent()
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -10,7 +10,7 @@ import (
 func BreakDisk(w io.Writer) error {
 	f, err := os.Open(os.DevNull) // for reading
 	if err == nil {
-		w.(*keeping).f = f
+		w.(*errorRecordingWriter).f = f
 	}
 	return err
 }
@@ -45,11 +45,11 @@ func Uses(text string) (string, error) {
 
 // Exports for the tests of packages.
 var (
-	Pick              = pick
+	Pick              = selectPackage
 	CompareVersions   = compareVersions
-	PublicRepository  = publicRepository
-	ParseGuess        = parseGuess
-	ScriptOfParts     = scriptOfParts
-	TarsAtOnce        = tarsAtOnce
+	PublicRepository  = redactRepoConfig
+	ParseGuess        = parsePassword
+	ScriptOfParts     = buildScript
+	TarsAtOnce        = maxConversions
 	RememberedGuesses = func(s *Server) int { return len(s.guesses.from) }
 )

@@ -15,10 +15,10 @@ type Routed struct {
 // Route routes one request; Status is 200 when it has an endpoint.
 func Route(hr *http.Request) Routed {
 	r := &request{Request: hr}
-	h, err := route(r)
+	h, err := routeRequest(r)
 	got := Routed{Endpoint: r.endpoint, Name: r.name, Type: r.pkgType, Arch: r.pkgArch, Status: http.StatusOK}
 	if err != nil {
-		got.Status = statusOf(err)
+		got.Status = httpStatusOf(err)
 	} else if h == nil {
 		got.Status = 0
 	}
@@ -26,9 +26,9 @@ func Route(hr *http.Request) Routed {
 }
 
 // Printable, InSyntax and FileTag are what refusals and ETags are made with.
-func Printable(s string) string                      { return oneLine(s) }
-func InSyntax(e Endpoint, s string) (string, string) { return inSyntax(e, s) }
-func FileTag(version string) string                  { return fileTag(version) }
+func Printable(s string) string                      { return sanitizeLine(s) }
+func InSyntax(e Endpoint, s string) (string, string) { return formatErrorBody(e, s) }
+func FileTag(version string) string                  { return fileETag(version) }
 
 // Limiter is the cap on requests under way.
 type Limiter struct{ l *limiter }
@@ -37,10 +37,10 @@ type Limiter struct{ l *limiter }
 func NewLimiter(most, perClient int) Limiter { return Limiter{newLimiter(most, perClient)} }
 
 // Enter takes a place.
-func (l Limiter) Enter(a netip.Addr) bool { return l.l.enter(a) }
+func (l Limiter) Enter(a netip.Addr) bool { return l.l.tryAcquire(a) }
 
 // Leave gives it back.
-func (l Limiter) Leave(a netip.Addr) { l.l.leave(a) }
+func (l Limiter) Leave(a netip.Addr) { l.l.release(a) }
 
 // Clients returns of how many clients something is remembered.
 func (l Limiter) Clients() (n int) {
@@ -51,16 +51,16 @@ func (l Limiter) Clients() (n int) {
 }
 
 // Known is the memory of valid contents.
-type Known struct{ k *known }
+type Known struct{ k *digestSet }
 
 // NewKnown returns one with room for size in each half.
-func NewKnown(size int) Known { return Known{&known{size: size}} }
+func NewKnown(size int) Known { return Known{&digestSet{size: size}} }
 
 // Add remembers a digest.
 func (k Known) Add(d [32]byte) { k.k.add(d) }
 
 // Has reports whether it is remembered.
-func (k Known) Has(d [32]byte) bool { return k.k.has(d) }
+func (k Known) Has(d [32]byte) bool { return k.k.contains(d) }
 
 // Len returns how many are.
-func (k Known) Len() int { return len(k.k.now) + len(k.k.old) }
+func (k Known) Len() int { return len(k.k.recent) + len(k.k.old) }

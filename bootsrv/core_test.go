@@ -38,19 +38,19 @@ func newMemFiles(files map[string]string) *memFiles {
 	return m
 }
 
-func (m *memFiles) set(name, text string) {
+func (m *memFiles) setFile(name, text string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.files[name] = memFile{text: text, version: m.files[name].version + 1, modified: time.Now()}
 }
 
-func (m *memFiles) remove(name string) {
+func (m *memFiles) removeFile(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.files, name)
 }
 
-func (m *memFiles) broken(err error) {
+func (m *memFiles) setError(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.fail = err
@@ -94,10 +94,10 @@ func (b *memBody) Close() error {
 	return nil
 }
 
-// asIs is a Compiler that takes everything but what says "bad", and translates what is Butane.
-type asIs struct{ calls atomic.Int64 }
+// stubCompiler is a Compiler that takes everything but what says "bad", and translates what is Butane.
+type stubCompiler struct{ calls atomic.Int64 }
 
-func (c *asIs) Compile(name string, data []byte) ([]byte, error) {
+func (c *stubCompiler) Compile(name string, data []byte) ([]byte, error) {
 	c.calls.Add(1)
 	switch {
 	case bytes.Contains(data, []byte("bad")):

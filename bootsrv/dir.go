@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// keepPrefix begins the names of files that [Dir.Keep] writes. No such file is ever served.
-const keepPrefix = ".keep-"
+// tempFilePrefix begins the names of files that [Dir.Keep] writes. No such file is ever served.
+const tempFilePrefix = ".keep-"
 
 // Dir is a [Content] in a directory, and a [Keeper] if the directory is writable. Set the fields before the first use. After
 // that, a Dir is safe for concurrent use, also by several processes.
@@ -44,25 +44,25 @@ func NewDir(path string) *Dir { return &Dir{Path: path} }
 
 // Open opens a regular file.
 func (d *Dir) Open(ctx context.Context, name string) (*File, error) {
-	f, err := d.open(ctx, name)
+	f, err := d.openFile(ctx, name)
 	if err != nil {
-		return nil, lifecycle.Wrap(d.failed(name, err), "bootsrv.Dir.Open", "")
+		return nil, lifecycle.Wrap(d.classifyError(name, err), "bootsrv.Dir.Open", "")
 	}
 	return f, nil
 }
 
-func (d *Dir) open(ctx context.Context, name string) (*File, error) {
-	if !visible(name) {
-		return nil, noFile(name)
+func (d *Dir) openFile(ctx context.Context, name string) (*File, error) {
+	if !isServableName(name) {
+		return nil, fileNotFoundError(name)
 	}
-	root, err := d.root(ctx)
+	root, err := d.openRoot(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
 	info, err := root.Stat(name) // before opening the file, because opening a device can have effects
 	if err == nil {
-		err = d.serves(root, name, info)
+		err = d.checkServable(root, name, info)
 	}
 	if err != nil {
 		return nil, err
@@ -72,20 +72,20 @@ func (d *Dir) open(ctx context.Context, name string) (*File, error) {
 		return nil, err
 	}
 	if info, err = f.Stat(); err == nil {
-		err = d.serves(root, name, info)
+		err = d.checkServable(root, name, info)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &File{Body: f, Size: info.Size(), Modified: info.ModTime(), Version: version(info)}, nil
+	return &File{Body: f, Size: info.Size(), Modified: info.ModTime(), Version: fileVersion(info)}, nil
 }
 
-// visible reports whether a file of this name may be served.
-func visible(name string) bool {
+// isServableName reports whether a file of this name may be served.
+func isServableName(name string) bool {
 	return fs.ValidPath(name) && name[0] != '.' && !strings.Contains(name, "/.") && strings.IndexByte(name, 0) < 0
 }
 
-func (d *Dir) root(ctx context.Context) (*os.Root, error) {
+func (d *Dir) openRoot(ctx context.Context) (*os.Root, error) {
 	if d.Path == "" {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "bootsrv.Dir.Path is empty: name a directory")
 	}
@@ -99,18 +99,18 @@ func (d *Dir) root(ctx context.Context) (*os.Root, error) {
 	return root, err
 }
 
-// serves returns nil if Dir serves the file, and otherwise the reason. Hard links to temporary files of [Dir.Keep] are not
+// checkServable returns nil if Dir serves the file, and otherwise the reason. Hard links to temporary files of [Dir.Keep] are not
 // counted. They remain when Keep is killed before it removes the temporary name.
-func (d *Dir) serves(root *os.Root, name string, info fs.FileInfo) error {
+func (d *Dir) checkServable(root *os.Root, name string, info fs.FileInfo) error {
 	if !info.Mode().IsRegular() {
-		return noFile(name)
+		return fileNotFoundError(name)
 	}
-	links := hardLinks(info)
+	links := hardLinkCount(info)
 	if links <= 1 || d.HardLinks {
 		return nil
 	}
-	for _, e := range entries(root, path.Dir(name)) {
-		if other, err := e.Info(); strings.HasPrefix(e.Name(), keepPrefix) && err == nil && os.SameFile(info, other) {
+	for _, e := range readDirEntries(root, path.Dir(name)) {
+		if other, err := e.Info(); strings.HasPrefix(e.Name(), tempFilePrefix) && err == nil && os.SameFile(info, other) {
 			links--
 		}
 	}
@@ -120,7 +120,7 @@ func (d *Dir) serves(root *os.Root, name string, info fs.FileInfo) error {
 	return nil
 }
 
-func entries(root *os.Root, dir string) []fs.DirEntry {
+func readDirEntries(root *os.Root, dir string) []fs.DirEntry {
 	f, err := root.Open(dir)
 	if err != nil {
 		return nil
@@ -132,8 +132,8 @@ func entries(root *os.Root, dir string) []fs.DirEntry {
 
 // List returns the names of the regular files directly in dir that Open would open.
 func (d *Dir) List(ctx context.Context, dir string) ([]string, error) {
-	names, err := d.list(ctx, dir)
-	if err = d.failed(dir, err); errors.Is(err, lifecycle.NotFound) {
+	names, err := d.listFiles(ctx, dir)
+	if err = d.classifyError(dir, err); errors.Is(err, lifecycle.NotFound) {
 		return nil, nil
 	}
 	if err != nil {
@@ -142,11 +142,11 @@ func (d *Dir) List(ctx context.Context, dir string) ([]string, error) {
 	return names, nil
 }
 
-func (d *Dir) list(ctx context.Context, dir string) ([]string, error) {
-	if dir != "." && !visible(dir) {
+func (d *Dir) listFiles(ctx context.Context, dir string) ([]string, error) {
+	if dir != "." && !isServableName(dir) {
 		return nil, nil
 	}
-	root, err := d.root(ctx)
+	root, err := d.openRoot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -167,10 +167,10 @@ func (d *Dir) list(ctx context.Context, dir string) ([]string, error) {
 	var names []string
 	for _, e := range list {
 		name := path.Join(dir, e.Name())
-		if !visible(name) {
+		if !isServableName(name) {
 			continue
 		}
-		if info, err := root.Stat(name); err == nil && d.serves(root, name, info) == nil {
+		if info, err := root.Stat(name); err == nil && d.checkServable(root, name, info) == nil {
 			names = append(names, e.Name())
 		}
 	}
@@ -178,8 +178,8 @@ func (d *Dir) list(ctx context.Context, dir string) ([]string, error) {
 	return names, ctx.Err()
 }
 
-// failed returns an error of the file system with a kind, and with advice for the operator.
-func (d *Dir) failed(name string, err error) error {
+// classifyError returns an error of the file system with a kind, and with advice for the operator.
+func (d *Dir) classifyError(name string, err error) error {
 	var known *lifecycle.Error
 	var errno syscall.Errno
 	switch {
@@ -191,37 +191,37 @@ func (d *Dir) failed(name string, err error) error {
 	case errors.Is(err, syscall.ENOSPC):
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "no space left in %s: make room: %w", d.Path, err)
 	case strings.HasSuffix(err.Error(), "path escapes from parent"): // package os does not export this error
-		return noFile(name)
+		return fileNotFoundError(name)
 	case !errors.As(err, &errno):
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory %s fails: %w", d.Path, err)
 	}
 	switch errno {
 	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL, syscall.ENXIO:
-		return noFile(name)
+		return fileNotFoundError(name)
 	}
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory %s fails: look at its disk: %w", d.Path, err)
 }
 
-func noFile(name string) error {
+func fileNotFoundError(name string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %s", name)
 }
 
-// settled is the time after which another change also changes a file's times. Within one tick of the file system, two changes
+// timestampResolution is the time after which another change also changes a file's times. Within one tick of the file system, two changes
 // may get the same time.
-const settled = 50 * time.Millisecond
+const timestampResolution = 50 * time.Millisecond
 
-var unsettled atomic.Uint64
+var versionCounter atomic.Uint64
 
-// version returns a version of the file's content, made of the size, times and inode. A file that has just changed may change
+// fileVersion returns a version of the file's content, made of the size, times and inode. A file that has just changed may change
 // again without a change of its times. Therefore each call returns another version until the file is settled.
-func version(info fs.FileInfo) string {
+func fileVersion(info fs.FileInfo) string {
 	b := strconv.AppendInt(nil, info.Size(), 16)
 	b = strconv.AppendInt(append(b, '-'), info.ModTime().UnixNano(), 16)
-	inode, changed := inodeOf(info)
+	inode, changed := inodeAndChangeTime(info)
 	b = strconv.AppendUint(append(b, '-'), inode, 16)
 	b = strconv.AppendInt(append(b, '-'), changed.UnixNano(), 16)
-	if time.Since(changed).Abs() < settled {
-		b = strconv.AppendUint(append(b, '-', 'u'), unsettled.Add(1), 16)
+	if time.Since(changed).Abs() < timestampResolution {
+		b = strconv.AppendUint(append(b, '-', 'u'), versionCounter.Add(1), 16)
 	}
 	return string(b)
 }

@@ -16,20 +16,20 @@ import (
 // it to name. If name exists already, Keep leaves the existing file, and returns no error. If name exists from the start, Keep
 // does not call write. The returned error wraps that of write. The file system must support hard links.
 func (d *Dir) Keep(ctx context.Context, name string, write func(io.Writer) error) error {
-	return lifecycle.Wrap(d.failed(name, d.keep(ctx, name, write)), "bootsrv.Dir.Keep", "")
+	return lifecycle.Wrap(d.classifyError(name, d.storeFile(ctx, name, write)), "bootsrv.Dir.Keep", "")
 }
 
-func (d *Dir) keep(ctx context.Context, name string, write func(io.Writer) error) error {
-	if !visible(name) {
-		return noFile(name)
+func (d *Dir) storeFile(ctx context.Context, name string, write func(io.Writer) error) error {
+	if !isServableName(name) {
+		return fileNotFoundError(name)
 	}
-	root, err := d.root(ctx)
+	root, err := d.openRoot(ctx)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	err = atomicfile.Create(root, name, path.Join(path.Dir(name), keepPrefix), 0o644, func(f *os.File) error {
-		out := &keeping{ctx: ctx, f: f}
+	err = atomicfile.Create(root, name, path.Join(path.Dir(name), tempFilePrefix), 0o644, func(f *os.File) error {
+		out := &errorRecordingWriter{ctx: ctx, f: f}
 		if err := write(out); err != nil && out.err == nil {
 			return lifecycle.KindOf(err).Errorf("nothing was kept: %w", err)
 		}
@@ -41,14 +41,14 @@ func (d *Dir) keep(ctx context.Context, name string, write func(io.Writer) error
 	return err
 }
 
-// keeping is the writer for write. keeping records errors of the disk and the context, because write might not return them.
-type keeping struct {
+// errorRecordingWriter is the writer for write. keeping records errors of the disk and the context, because write might not return them.
+type errorRecordingWriter struct {
 	ctx context.Context
 	f   *os.File
 	err error
 }
 
-func (k *keeping) Write(p []byte) (int, error) {
+func (k *errorRecordingWriter) Write(p []byte) (int, error) {
 	if k.err == nil {
 		k.err = k.ctx.Err()
 	}

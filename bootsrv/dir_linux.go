@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// inodeOf returns a file's inode and ctime. Unlike the mtime, no program can set the ctime.
-func inodeOf(info fs.FileInfo) (inode uint64, changed time.Time) {
+// inodeAndChangeTime returns a file's inode and ctime. Unlike the mtime, no program can set the ctime.
+func inodeAndChangeTime(info fs.FileInfo) (inode uint64, changed time.Time) {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return 0, info.ModTime()
@@ -15,8 +15,8 @@ func inodeOf(info fs.FileInfo) (inode uint64, changed time.Time) {
 	return st.Ino, time.Unix(st.Ctim.Unix())
 }
 
-// hardLinks returns how many names a file has.
-func hardLinks(info fs.FileInfo) uint64 {
+// hardLinkCount returns how many names a file has.
+func hardLinkCount(info fs.FileInfo) uint64 {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return 1

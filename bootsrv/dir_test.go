@@ -31,8 +31,8 @@ func TestDir(t *testing.T) {
 	})
 }
 
-// tree makes a directory with these files.
-func tree(t *testing.T, files map[string]string) string {
+// writeTempDir makes a directory with these files.
+func writeTempDir(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, content := range files {
@@ -44,7 +44,7 @@ func tree(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-func contentOf(t *testing.T, c bootsrv.Content, name string) (string, error) {
+func readContentFile(t *testing.T, c bootsrv.Content, name string) (string, error) {
 	t.Helper()
 	f, err := c.Open(t.Context(), name)
 	if err != nil {
@@ -57,8 +57,8 @@ func contentOf(t *testing.T, c bootsrv.Content, name string) (string, error) {
 
 // Anything but a regular file in this directory counts as missing, and never blocks.
 func TestDirForeign(t *testing.T) {
-	outside := tree(t, map[string]string{"canary": "canary", "sub/canary": "canary", "linked": "canary"})
-	dir := tree(t, map[string]string{"kickstarts/a.ks": "a", "kickstarts/.hidden": "h", ".git/config": "g", "kickstarts/two": "t"})
+	outside := writeTempDir(t, map[string]string{"canary": "canary", "sub/canary": "canary", "linked": "canary"})
+	dir := writeTempDir(t, map[string]string{"kickstarts/a.ks": "a", "kickstarts/.hidden": "h", ".git/config": "g", "kickstarts/two": "t"})
 	at := func(name string) string { return filepath.Join(dir, "kickstarts", name) }
 	for name, to := range map[string]string{
 		"absolute": filepath.Join(outside, "canary"), "dots": "../../" + filepath.Base(outside) + "/canary", "proc": "/proc/self/environ",
@@ -95,7 +95,7 @@ func TestDirForeign(t *testing.T) {
 	_, err = d.Open(t.Context(), ".git/config")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	for _, name := range []string{"a.ks", "inside", "inside-up", "up/kickstarts/a.ks"} {
-		got, err := contentOf(t, d, "kickstarts/"+name)
+		got, err := readContentFile(t, d, "kickstarts/"+name)
 		require.NoError(t, err, name)
 		require.Equal(t, "a", got)
 	}
@@ -110,7 +110,7 @@ func TestDirForeign(t *testing.T) {
 	require.Empty(t, names)
 
 	d.HardLinks = true
-	got, err := contentOf(t, d, "kickstarts/two")
+	got, err := readContentFile(t, d, "kickstarts/two")
 	require.NoError(t, err)
 	require.Equal(t, "t", got)
 }
@@ -127,14 +127,14 @@ func TestDirPath(t *testing.T) {
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 	require.NoError(t, os.Mkdir(path, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(path, "a"), []byte("come"), 0o644))
-	got, err := contentOf(t, d, "a")
+	got, err := readContentFile(t, d, "a")
 	require.NoError(t, err)
 	require.Equal(t, "come", got)
 }
 
 // The file that a body reads is an *os.File: the kernel copies it into the socket.
 func TestDirFile(t *testing.T) {
-	d := bootsrv.NewDir(tree(t, map[string]string{"a": "a"}))
+	d := bootsrv.NewDir(writeTempDir(t, map[string]string{"a": "a"}))
 	f, err := d.Open(t.Context(), "a")
 	require.NoError(t, err)
 	defer f.Body.Close()
@@ -143,7 +143,7 @@ func TestDirFile(t *testing.T) {
 
 // Half-written files that a kill left are swept when they are old; what was given its name by then is served.
 func TestDirKeepLeftovers(t *testing.T) {
-	dir := tree(t, map[string]string{
+	dir := writeTempDir(t, map[string]string{
 		"clientpkgs/tar/.keep-old": "half", "clientpkgs/tar/.keep-young": "half", "clientpkgs/tar/.keep-linked": "whole",
 		"clientpkgs/tar/.foreign": "x",
 	})
@@ -153,7 +153,7 @@ func TestDirKeepLeftovers(t *testing.T) {
 		require.NoError(t, os.Chtimes(at(name), time.Now().Add(-age), time.Now().Add(-age)))
 	}
 	d := bootsrv.NewDir(dir)
-	got, err := contentOf(t, d, "clientpkgs/tar/linked.tar.gz")
+	got, err := readContentFile(t, d, "clientpkgs/tar/linked.tar.gz")
 	require.NoError(t, err)
 	require.Equal(t, "whole", got)
 	require.NoError(t, d.Keep(t.Context(), "clientpkgs/tar/new.tar.gz", func(w io.Writer) error {
@@ -175,7 +175,7 @@ func TestDirKeepLeftovers(t *testing.T) {
 
 // A context that ends stops the writing, whatever write makes of it.
 func TestDirKeepCanceled(t *testing.T) {
-	dir := tree(t, nil)
+	dir := writeTempDir(t, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	err := bootsrv.NewDir(dir).Keep(ctx, "clientpkgs/tar/a", func(w io.Writer) error {
 		_, _ = io.WriteString(w, "first")
@@ -191,7 +191,7 @@ func TestDirKeepCanceled(t *testing.T) {
 
 // A disk that fails leaves nothing, though write does not notice.
 func TestDirKeepDiskFails(t *testing.T) {
-	dir := tree(t, nil)
+	dir := writeTempDir(t, nil)
 	err := bootsrv.NewDir(dir).Keep(t.Context(), "clientpkgs/tar/a", func(w io.Writer) error {
 		_, _ = io.WriteString(w, "first")
 		err := bootsrv.BreakDisk(w)
@@ -206,7 +206,7 @@ func TestDirKeepDiskFails(t *testing.T) {
 
 // File systems keep times in ticks: a file that was written right now could be written again within the same one.
 func TestDirUnsettled(t *testing.T) {
-	dir := tree(t, map[string]string{"a": "a"})
+	dir := writeTempDir(t, map[string]string{"a": "a"})
 	d := bootsrv.NewDir(dir)
 	version := func() string {
 		f, err := d.Open(t.Context(), "a")
@@ -238,7 +238,7 @@ func FuzzDirOpen(f *testing.F) {
 	require.NoError(f, os.Symlink("..", filepath.Join(dir, "link")))
 	d := bootsrv.NewDir(dir)
 	f.Fuzz(func(t *testing.T, name string) {
-		got, err := contentOf(t, d, name)
+		got, err := readContentFile(t, d, name)
 		switch {
 		case err == nil && got != "fine":
 			t.Errorf("Open(%q) gave %q", name, got)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// inodeOf returns a file's inode and mtime. The ctime would be safer, but its field differs between systems.
-func inodeOf(info fs.FileInfo) (inode uint64, changed time.Time) {
+// inodeAndChangeTime returns a file's inode and mtime. The ctime would be safer, but its field differs between systems.
+func inodeAndChangeTime(info fs.FileInfo) (inode uint64, changed time.Time) {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return 0, info.ModTime()
@@ -17,8 +17,8 @@ func inodeOf(info fs.FileInfo) (inode uint64, changed time.Time) {
 	return uint64(st.Ino), info.ModTime() //nolint:unconvert // its width differs
 }
 
-// hardLinks returns how many names a file has.
-func hardLinks(info fs.FileInfo) uint64 {
+// hardLinkCount returns how many names a file has.
+func hardLinkCount(info fs.FileInfo) uint64 {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return 1

@@ -35,10 +35,10 @@ const dialTimeout = 10 * time.Second
 // Check returns nil if Hosts allows a host. Errors: Denied when Hosts does not have the host; Invalid when host, or an entry of
 // Hosts, is not a host name or address. Addresses in octal, in hexadecimal or as a single number are Invalid.
 func (e Egress) Check(host string) error {
-	return lifecycle.Wrap(e.check(host), "bootsrv.Egress.Check", "")
+	return lifecycle.Wrap(e.checkHost(host), "bootsrv.Egress.Check", "")
 }
 
-func (e Egress) check(host string) error {
+func (e Egress) checkHost(host string) error {
 	name, ok := canonicalHost(host)
 	if !ok {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not a host name, nor an address as it is usually written", host)
@@ -79,19 +79,19 @@ func canonicalHost(host string) (string, bool) {
 // DialContext connects to "host:port" if both the host and its resolved address are allowed. DialContext fits [http.Transport].
 // Errors: Denied, Invalid, Unavailable, Timeout, Canceled.
 func (e Egress) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := e.dial(ctx, network, address)
+	conn, err := e.dialAllowed(ctx, network, address)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "bootsrv.Egress.DialContext", "")
 	}
 	return conn, nil
 }
 
-func (e Egress) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (e Egress) dialAllowed(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not host:port", address)
 	}
-	if err := e.check(host); err != nil {
+	if err := e.checkHost(host); err != nil {
 		return nil, err
 	}
 	d := net.Dialer{Timeout: dialTimeout, Resolver: e.Resolver, Control: func(_, address string, _ syscall.RawConn) error {
@@ -99,17 +99,17 @@ func (e Egress) dial(ctx context.Context, network, address string) (net.Conn, er
 		if err != nil {
 			return lifecycle.Errorf(lifecycle.Denied, "", "", "%.100q is not an IP address", address)
 		}
-		return e.judge(to.Addr())
+		return e.checkAddr(to.Addr())
 	}}
 	conn, err := d.DialContext(ctx, network, address)
 	if err != nil {
-		return nil, unreached(ctx, err)
+		return nil, classifyNetworkError(ctx, err)
 	}
 	return conn, nil
 }
 
-// unreached returns a network error with a kind.
-func unreached(ctx context.Context, err error) error {
+// classifyNetworkError returns a network error with a kind.
+func classifyNetworkError(ctx context.Context, err error) error {
 	var known *lifecycle.Error
 	var certificate *tls.CertificateVerificationError
 	var slow net.Error
@@ -126,17 +126,17 @@ func unreached(ctx context.Context, err error) error {
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w; look at the host and the network", err)
 }
 
-// judge returns a Denied error unless connections to the address are allowed.
-func (e Egress) judge(to netip.Addr) error {
+// checkAddr returns a Denied error unless connections to the address are allowed.
+func (e Egress) checkAddr(to netip.Addr) error {
 	a := to.Unmap().WithZone("")
 	if a.IsUnspecified() || a.IsMulticast() || a.IsLinkLocalUnicast() || a == limitedBroadcast {
 		return lifecycle.Errorf(lifecycle.Denied, "", "", "%s is never connected to: it is no address of a server of configs", to)
 	}
 	if inner, ok := embeddedIPv4(a); ok {
-		return e.judge(inner)
+		return e.checkAddr(inner)
 	}
 	contains := func(p netip.Prefix) bool { return p.Contains(a) }
-	if slices.ContainsFunc(e.Private, contains) || globalUnicast(a) && !slices.ContainsFunc(specialPurpose, contains) {
+	if slices.ContainsFunc(e.Private, contains) || isGlobalUnicast(a) && !slices.ContainsFunc(specialPurpose, contains) {
 		return nil
 	}
 	return lifecycle.Errorf(lifecycle.Denied, "", "", "%s is not an address of the public internet: name its prefix in Egress.Private "+
@@ -147,15 +147,15 @@ func (e Egress) judge(to netip.Addr) error {
 // proxy, and neither requests nor unpacks compressed answers. A nil config means the system's certificate authorities.
 func (e Egress) Transport(config *tls.Config) *http.Transport {
 	return &http.Transport{
-		DialContext: e.dial, TLSClientConfig: config.Clone(), TLSHandshakeTimeout: dialTimeout,
+		DialContext: e.dialAllowed, TLSClientConfig: config.Clone(), TLSHandshakeTimeout: dialTimeout,
 		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
 	}
 }
 
 var limitedBroadcast = netip.AddrFrom4([4]byte{255, 255, 255, 255})
 
-// globalUnicast reports whether a is an IPv4 address or in the public range of IPv6; specialPurpose has the exceptions.
-func globalUnicast(a netip.Addr) bool { return a.Is4() || a.As16()[0]&0xe0 == 0x20 } // 2000::/3, RFC 4291 section 2.4
+// isGlobalUnicast reports whether a is an IPv4 address or in the public range of IPv6; specialPurpose has the exceptions.
+func isGlobalUnicast(a netip.Addr) bool { return a.Is4() || a.As16()[0]&0xe0 == 0x20 } // 2000::/3, RFC 4291 section 2.4
 
 // specialPurpose are the blocks of the IANA special-purpose address registries (RFC 6890) that are not globally reachable, or
 // are tunnels to unknown addresses.

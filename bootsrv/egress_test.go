@@ -69,23 +69,23 @@ func TestEgressAddresses(t *testing.T) {
 	}
 }
 
-// nameserver answers each question for an IPv4 address with the next of its answers, the last one for ever.
-type nameserver struct {
+// fakeDNSServer answers each question for an IPv4 address with the next of its answers, the last one for ever.
+type fakeDNSServer struct {
 	mu      sync.Mutex
 	answers []string
 	asked   int
 }
 
-// resolver is one that asks the server over a connection in memory, which stands for TCP (RFC 1035 section 4.2.2).
-func (n *nameserver) resolver() *net.Resolver {
+// newResolver is one that asks the server over a connection in memory, which stands for TCP (RFC 1035 section 4.2.2).
+func (n *fakeDNSServer) newResolver() *net.Resolver {
 	return &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, server := net.Pipe()
-		go n.serve(server)
+		go n.serveConn(server)
 		return client, nil
 	}}
 }
 
-func (n *nameserver) serve(conn net.Conn) {
+func (n *fakeDNSServer) serveConn(conn net.Conn) {
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
 	for {
@@ -106,7 +106,7 @@ func (n *nameserver) serve(conn net.Conn) {
 		if question[len(question)-3] == 1 { // A
 			reply[7] = 1
 			reply = append(reply, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4)
-			reply = append(reply, n.next()...)
+			reply = append(reply, n.nextAnswer()...)
 		}
 		binary.BigEndian.PutUint16(length[:], uint16(len(reply)))
 		if _, err := conn.Write(append(length[:], reply...)); err != nil {
@@ -115,7 +115,7 @@ func (n *nameserver) serve(conn net.Conn) {
 	}
 }
 
-func (n *nameserver) next() []byte {
+func (n *fakeDNSServer) nextAnswer() []byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	a := netip.MustParseAddr(n.answers[min(n.asked, len(n.answers)-1)]).As4()
@@ -123,7 +123,7 @@ func (n *nameserver) next() []byte {
 	return a[:]
 }
 
-func listen(t *testing.T, addr string) (port string, accepted func() int) {
+func startCountingListener(t *testing.T, addr string) (port string, accepted func() int) {
 	t.Helper()
 	l, err := net.Listen("tcp", net.JoinHostPort(addr, "0"))
 	require.NoError(t, err)
@@ -151,9 +151,9 @@ func listen(t *testing.T, addr string) (port string, accepted func() int) {
 
 // A name that had a good address when it was looked at may have another one when it is connected to.
 func TestEgressJudgesTheConnectedAddress(t *testing.T) {
-	port, accepted := listen(t, "127.0.0.1")
-	names := &nameserver{answers: []string{"127.0.0.2", "127.0.0.1"}}
-	e := bootsrv.Egress{Hosts: []string{"configs.test"}, Resolver: names.resolver(), Private: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}}
+	port, accepted := startCountingListener(t, "127.0.0.1")
+	names := &fakeDNSServer{answers: []string{"127.0.0.2", "127.0.0.1"}}
+	e := bootsrv.Egress{Hosts: []string{"configs.test"}, Resolver: names.newResolver(), Private: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}}
 	addrs, err := e.Resolver.LookupHost(t.Context(), "configs.test")
 	require.NoError(t, err)
 	require.Equal(t, []string{"127.0.0.2"}, addrs)

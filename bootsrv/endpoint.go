@@ -18,12 +18,12 @@ type request struct {
 
 // reply is an endpoint's answer with status 200. Exactly one of body and file is set; refusals are errors.
 type reply struct {
-	media  string // Content-Type
-	header [][2]string
-	body   *body
-	file   *File // closed after the reply is written
-	node   string
-	note   string
+	contentType string // Content-Type
+	header      [][2]string
+	body        *cachedBody
+	file        *File // closed after the reply is written
+	node        string
+	note        string
 }
 
 // handler answers one endpoint. For an error, the Kind determines the status. The refusal's text has the syntax of the
@@ -31,8 +31,8 @@ type reply struct {
 // and all others 503 with Retry-After, so that a booting node retries.
 type handler func(s *Server, ctx context.Context, r *request) (*reply, error)
 
-// body is a small content in memory, with its headers. A body is shared, and never changes.
-type body struct {
+// cachedBody is a small content in memory, with its headers. A body is shared, and never changes.
+type cachedBody struct {
 	data   []byte
 	digest digest
 	etag   string

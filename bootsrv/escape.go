@@ -10,9 +10,9 @@ import (
 	"unicode/utf8"
 )
 
-// escapers returns the template functions that escape a value for its context. parseTemplate adds the variable's name as the
+// escapeFuncs returns the template functions that escape a value for its context. parseTemplate adds the variable's name as the
 // first argument. Each function returns an error for a value that cannot be escaped. The errors never contain the value.
-func escapers() texttemplate.FuncMap {
+func escapeFuncs() texttemplate.FuncMap {
 	return texttemplate.FuncMap{"sh": escapeShell, "arg": escapeArg, "json": escapeJSON, "yaml": escapeYAML, "token": escapeToken}
 }
 
@@ -21,8 +21,8 @@ type valueError struct{ name, text string }
 
 func (e *valueError) Error() string { return e.name + " " + e.text }
 
-// plainValue returns a value as text.
-func plainValue(name string, v any) (string, error) {
+// scalarText returns a value as text.
+func scalarText(name string, v any) (string, error) {
 	switch v := v.(type) {
 	case string:
 		return v, nil
@@ -37,36 +37,36 @@ func plainValue(name string, v any) (string, error) {
 // escapeToken accepts only characters without a special meaning in shells, kickstart files, JSON strings and kernel command
 // lines.
 func escapeToken(name string, v any) (string, error) {
-	s, err := plainValue(name, v)
+	s, err := scalarText(name, v)
 	if err != nil {
 		return "", err
 	}
-	odd := func(r rune) bool { return !isToken(r) && (name != ".base" || r != '[' && r != ']') } // base may be an IPv6 address
+	odd := func(r rune) bool { return !isTokenRune(r) && (name != ".base" || r != '[' && r != ']') } // base may be an IPv6 address
 	if strings.IndexFunc(s, odd) >= 0 {
 		return "", &valueError{name, "has characters besides A-Z a-z 0-9 . _ : / @ + , = -: say with sh, arg, json or yaml where it lands"}
 	}
 	return s, nil
 }
 
-func isToken(r rune) bool {
+func isTokenRune(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._:/@+,=-", r)
 }
 
 // escapeShell returns the value as one quoted word of a POSIX shell. Control characters and line separators are refused: a
 // shell would accept most of them, but kickstart files are split into lines first.
 func escapeShell(name string, v any) (string, error) {
-	s, err := plainValue(name, v)
+	s, err := scalarText(name, v)
 	if err != nil {
 		return "", err
 	}
 	if strings.IndexFunc(s, isControl) >= 0 {
 		return "", &valueError{name, "has a line break or another control character: it cannot be one word"}
 	}
-	return shellWord(s), nil
+	return quoteShell(s), nil
 }
 
-// shellWord quotes s for a POSIX shell.
-func shellWord(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+// quoteShell quotes s for a POSIX shell.
+func quoteShell(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
 // isControl reports whether r is a control character, except tab, or a line separator. These include all line ends of Python's
 // str.splitlines, and so of the kickstart parser.
@@ -76,7 +76,7 @@ func isControl(r rune) bool {
 
 // escapeArg accepts a value that is one argument of a kernel command line, also after a shell, GRUB or iPXE has parsed it.
 func escapeArg(name string, v any) (string, error) {
-	s, err := plainValue(name, v)
+	s, err := scalarText(name, v)
 	if err != nil {
 		return "", err
 	}
@@ -106,7 +106,7 @@ func escapeJSON(name string, v any) (string, error) {
 
 // escapeYAML returns a double-quoted YAML scalar, by YAML 1.2 section 7.3.1.
 func escapeYAML(name string, v any) (string, error) {
-	s, err := plainValue(name, v)
+	s, err := scalarText(name, v)
 	if err != nil {
 		return "", err
 	}

@@ -9,21 +9,21 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// nodeOf returns the requesting node; see [evidence.node].
-func (s *Server) nodeOf(ctx context.Context, r *request) (*Node, error) {
+// identifyNode returns the requesting node; see [clientIdentity.identifyNode].
+func (s *Server) identifyNode(ctx context.Context, r *request) (*Node, error) {
 	if s.cfg.Nodes == nil {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "this server knows no nodes: it is not configured to")
 	}
-	return evidence{nodes: s.cfg.Nodes, trustHeaders: s.cfg.TrustHeaders}.node(ctx, r.from, r.Header)
+	return clientIdentity{nodes: s.cfg.Nodes, trustHeaders: s.cfg.TrustHeaders}.identifyNode(ctx, r.from, r.Header)
 }
 
-// evidence identifies the requesting node.
-type evidence struct {
+// clientIdentity identifies the requesting node.
+type clientIdentity struct {
 	nodes        Nodes
 	trustHeaders bool
 }
 
-// node returns the requesting node. The client's address identifies the node. The identity headers of installers and switches
+// identifyNode returns the requesting node. The client's address identifies the node. The identity headers of installers and switches
 // must not contradict the address:
 //
 //   - the address belongs to a node, and no header names another known node: that node;
@@ -32,13 +32,13 @@ type evidence struct {
 //
 // Headers that are malformed or name an unknown node are ignored, because some machines send "Not Specified". Unavailable means
 // that the list of nodes is not loaded yet.
-func (e evidence) node(ctx context.Context, from netip.Addr, h http.Header) (*Node, error) {
-	addr := normalAddr(from).String()
-	byAddr, err := e.find(ctx, ByAddr, addr)
+func (e clientIdentity) identifyNode(ctx context.Context, from netip.Addr, h http.Header) (*Node, error) {
+	addr := normalizeAddr(from).String()
+	byAddr, err := e.findOptional(ctx, ByAddr, addr)
 	if err != nil {
 		return nil, err
 	}
-	named, err := e.named(ctx, h, byAddr)
+	named, err := e.nodeFromHeaders(ctx, h, byAddr)
 	switch {
 	case err != nil:
 		return nil, err
@@ -53,8 +53,8 @@ func (e evidence) node(ctx context.Context, from netip.Addr, h http.Header) (*No
 	return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "no node has the address %s: add it to the list of nodes", addr)
 }
 
-// find calls Find, and returns nil without an error for NotFound.
-func (e evidence) find(ctx context.Context, kind KeyKind, key string) (*Node, error) {
+// findOptional calls Find, and returns nil without an error for NotFound.
+func (e clientIdentity) findOptional(ctx context.Context, kind KeyKind, key string) (*Node, error) {
 	n, err := e.nodes.Find(ctx, kind, key)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, nil // an unknown key is not an error here
@@ -62,12 +62,12 @@ func (e evidence) find(ctx context.Context, kind KeyKind, key string) (*Node, er
 	return n, err
 }
 
-// named returns the node that the headers name, or nil. Headers that name different nodes are a Denied error, and so is a
+// nodeFromHeaders returns the node that the headers name, or nil. Headers that name different nodes are a Denied error, and so is a
 // header that names another node than byAddr.
-func (e evidence) named(ctx context.Context, h http.Header, byAddr *Node) (*Node, error) {
+func (e clientIdentity) nodeFromHeaders(ctx context.Context, h http.Header, byAddr *Node) (*Node, error) {
 	var named *Node
-	err := claims(h, func(header string, kind KeyKind, key string) error {
-		n, err := e.find(ctx, kind, key)
+	err := forEachIdentityHeader(h, func(header string, kind KeyKind, key string) error {
+		n, err := e.findOptional(ctx, kind, key)
 		switch {
 		case n == nil || err != nil:
 			return err
@@ -88,12 +88,12 @@ func (e evidence) named(ctx context.Context, h http.Header, byAddr *Node) (*Node
 
 // Limits for the identity headers of one request.
 const (
-	maxClaims = 16
-	maxHeader = 256 // bytes of one
+	maxIdentityValues      = 16
+	maxIdentityHeaderBytes = 256 // bytes of one
 )
 
-// identity lists the headers, in the spelling of net/http.
-var identity = [...]struct {
+// identityHeaders lists the headers, in the spelling of net/http.
+var identityHeaders = [...]struct {
 	header string
 	kind   KeyKind
 }{
@@ -105,12 +105,12 @@ var identity = [...]struct {
 	{"Base-Mac-Address", ByMAC},
 }
 
-// claims calls found for each well-formed identity in the headers.
-func claims(h http.Header, found func(header string, kind KeyKind, key string) error) error {
-	left := maxClaims
+// forEachIdentityHeader calls found for each well-formed identity in the headers.
+func forEachIdentityHeader(h http.Header, found func(header string, kind KeyKind, key string) error) error {
+	left := maxIdentityValues
 	tell := func(header string, kind KeyKind) error {
 		for _, value := range h[header] {
-			key, ok := identityIn(kind, value)
+			key, ok := parseIdentityHeader(kind, value)
 			if !ok || left == 0 {
 				continue
 			}
@@ -121,12 +121,12 @@ func claims(h http.Header, found func(header string, kind KeyKind, key string) e
 		}
 		return nil
 	}
-	for _, id := range identity {
+	for _, id := range identityHeaders {
 		if err := tell(id.header, id.kind); err != nil {
 			return err
 		}
 	}
-	for _, header := range anaconda {
+	for _, header := range anacondaMACHeaders {
 		if h[header] == nil {
 			break
 		}
@@ -137,20 +137,20 @@ func claims(h http.Header, found func(header string, kind KeyKind, key string) e
 	return nil
 }
 
-// anaconda are the headers of Anaconda with inst.ks.sendmac: one per interface, counted from 0.
-var anaconda = [...]string{
+// anacondaMACHeaders are the headers of Anaconda with inst.ks.sendmac: one per interface, counted from 0.
+var anacondaMACHeaders = [...]string{
 	"X-Rhn-Provisioning-Mac-0", "X-Rhn-Provisioning-Mac-1", "X-Rhn-Provisioning-Mac-2", "X-Rhn-Provisioning-Mac-3",
 	"X-Rhn-Provisioning-Mac-4", "X-Rhn-Provisioning-Mac-5", "X-Rhn-Provisioning-Mac-6", "X-Rhn-Provisioning-Mac-7",
 }
 
-// identityIn parses one header value: a serial number, or a MAC address, optionally after the interface's name.
-func identityIn(kind KeyKind, value string) (string, bool) {
+// parseIdentityHeader parses one header value: a serial number, or a MAC address, optionally after the interface's name.
+func parseIdentityHeader(kind KeyKind, value string) (string, bool) {
 	value = strings.TrimSpace(value)
-	if value == "" || len(value) > maxHeader {
+	if value == "" || len(value) > maxIdentityHeaderBytes {
 		return "", false
 	}
 	if kind == ByMAC {
 		return NormalMAC(value[strings.LastIndexByte(value, ' ')+1:])
 	}
-	return value, plainSerial(value)
+	return value, isValidSerial(value)
 }

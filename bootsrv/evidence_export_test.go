@@ -8,5 +8,5 @@ import (
 
 // NodeOf is what the server asks when it does not know who asks.
 func NodeOf(ctx context.Context, nodes Nodes, trustHeaders bool, from netip.Addr, h http.Header) (*Node, error) {
-	return evidence{nodes: nodes, trustHeaders: trustHeaders}.node(ctx, from, h)
+	return clientIdentity{nodes: nodes, trustHeaders: trustHeaders}.identifyNode(ctx, from, h)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-func witnesses(tb testing.TB) *bootsrv.Index {
+func newIdentityIndex(tb testing.TB) *bootsrv.Index {
 	tb.Helper()
 	x, err := bootsrv.NewIndex([]bootsrv.Node{
 		{Name: "ncn-w001", Serial: "J30A Q7", MACs: []string{"52:54:00:12:34:56"}, Addrs: []netip.Addr{netip.MustParseAddr("10.1.0.7"), netip.MustParseAddr("fd00::7")}},
@@ -66,7 +66,7 @@ func TestNodeOf(t *testing.T) {
 		"and is not believed":        {from: stranger, header: h("SERIAL-NUMBER", "MT2115", "X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56"), kind: lifecycle.Denied},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, err := bootsrv.NodeOf(t.Context(), witnesses(t), tc.trust, netip.MustParseAddr(tc.from), tc.header)
+			n, err := bootsrv.NodeOf(t.Context(), newIdentityIndex(t), tc.trust, netip.MustParseAddr(tc.from), tc.header)
 			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 			for _, part := range tc.says {
 				require.ErrorContains(t, err, part)
@@ -78,13 +78,13 @@ func TestNodeOf(t *testing.T) {
 			}
 		})
 	}
-	_, err := bootsrv.NodeOf(t.Context(), witnesses(t), false, netip.MustParseAddr(stranger), h("SERIAL-NUMBER", "MT2115"))
+	_, err := bootsrv.NodeOf(t.Context(), newIdentityIndex(t), false, netip.MustParseAddr(stranger), h("SERIAL-NUMBER", "MT2115"))
 	require.NotContains(t, err.Error(), "leaf-1", "a stranger does not learn whose serial number it guessed")
 }
 
 // An address that no client can have finds nobody.
 func TestNodeOfWithoutAddress(t *testing.T) {
-	_, err := bootsrv.NodeOf(t.Context(), witnesses(t), false, netip.Addr{}, nil)
+	_, err := bootsrv.NodeOf(t.Context(), newIdentityIndex(t), false, netip.Addr{}, nil)
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
@@ -111,7 +111,7 @@ func TestNodeOfIsBounded(t *testing.T) {
 	for range 10_000 {
 		h.Add("SERIAL-NUMBER", "nobody")
 	}
-	c := &countingNodes{Nodes: witnesses(t)}
+	c := &countingNodes{Nodes: newIdentityIndex(t)}
 	_, err := bootsrv.NodeOf(t.Context(), c, false, netip.MustParseAddr("10.1.0.7"), h)
 	require.NoError(t, err)
 	require.LessOrEqual(t, c.finds, 20)
@@ -121,7 +121,7 @@ func FuzzNodeOf(f *testing.F) {
 	f.Add("eth0 52:54:00:12:34:56", "MT2115", "3c:ec:ef:00:00:01", true)
 	f.Add("", "Not Specified", "\xff", false)
 	f.Add("eth0 ::::::::::::", "J30A Q7 ", "3cecef000001", false)
-	x := witnesses(f)
+	x := newIdentityIndex(f)
 	f.Fuzz(func(t *testing.T, anaconda, serial, mac string, trust bool) {
 		h := http.Header{"X-Rhn-Provisioning-Mac-0": {anaconda}, "Serial-Number": {serial}, "Base-Mac-Address": {mac}}
 		n, err := bootsrv.NodeOf(t.Context(), x, trust, netip.MustParseAddr("10.1.0.7"), h)

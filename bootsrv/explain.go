@@ -40,7 +40,7 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 	if cfg.Nodes == nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, op, node, "Config.Nodes is nil: give it the nodes")
 	}
-	s := quiet(cfg)
+	s := newOfflineServer(cfg)
 	if s.err != nil {
 		return nil, lifecycle.Wrap(s.err, op, node)
 	}
@@ -70,16 +70,16 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 		if err := ctx.Err(); err != nil {
 			return nil, lifecycle.Wrap(err, op, node)
 		}
-		e.Served = append(e.Served, s.explain(ctx, n, path))
+		e.Served = append(e.Served, s.explainRequest(ctx, n, path))
 	}
 	return e, nil
 }
 
-// explain returns the answer to a request of n for path.
-func (s *Server) explain(ctx context.Context, n *Node, path string) Served {
+// explainRequest returns the answer to a request of n for path.
+func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Served {
 	out := Served{Path: path, Status: http.StatusOK}
 	refused := func(err error) Served {
-		out.Status, out.Note = statusOf(err), cause(err)
+		out.Status, out.Note = httpStatusOf(err), errorCause(err)
 		return out
 	}
 	hr, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil)
@@ -90,17 +90,17 @@ func (s *Server) explain(ctx context.Context, n *Node, path string) Served {
 	if len(n.Addrs) > 0 {
 		r.from = n.Addrs[0].Unmap()
 	}
-	handle, err := route(r)
+	handle, err := routeRequest(r)
 	out.Endpoint = r.endpoint
 	if err != nil {
 		return refused(err)
 	}
-	out.Source = s.sourceOf(ctx, r, n)
+	out.Source = s.sourceLocation(ctx, r, n)
 	p, err := handle(s, ctx, r)
 	if err != nil {
 		return refused(err)
 	}
-	out.Media, out.Note = p.media, p.note
+	out.Media, out.Note = p.contentType, p.note
 	if p.file != nil {
 		out.Bytes = p.file.Size
 		_ = p.file.Body.Close()
@@ -110,15 +110,15 @@ func (s *Server) explain(ctx context.Context, n *Node, path string) Served {
 	return out
 }
 
-// sourceOf returns the file or URL of an answer.
-func (s *Server) sourceOf(ctx context.Context, r *request, n *Node) string {
+// sourceLocation returns the file or URL of an answer.
+func (s *Server) sourceLocation(ctx context.Context, r *request, n *Node) string {
 	name := ""
 	switch r.endpoint {
 	case ZTP:
-		name, _ = scriptOf(n)
+		name, _ = ztpScriptName(n)
 	case Ignition:
 		if name = n.Attributes[AttrIgnition]; strings.Contains(name, "://") {
-			return publicURL(name)
+			return redactURLText(name)
 		}
 		if name != "" {
 			name = "kickstarts/" + name
@@ -131,7 +131,7 @@ func (s *Server) sourceOf(ctx context.Context, r *request, n *Node) string {
 	if name == "" || s.cfg.Content == nil {
 		return name
 	}
-	f, isTemplate, err := openEither(ctx, s.cfg.Content.Open, name)
+	f, isTemplate, err := openFileOrTemplate(ctx, s.cfg.Content.Open, name)
 	if err != nil {
 		return name
 	}

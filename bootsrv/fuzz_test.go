@@ -12,42 +12,42 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// hostileServer serves the tree with the ways out, with all that can be configured.
-func hostileServer(tb testing.TB) *bootsrv.Server {
+// newHostileServer serves the tree with the ways out, with all that can be configured.
+func newHostileServer(tb testing.TB) *bootsrv.Server {
 	tb.Helper()
-	cfg := headConfig(tb, hostileTree(tb))
+	cfg := headConfig(tb, writeHostileTree(tb))
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return false, nil }
 	cfg.Limits.PasswordRate, cfg.Limits.PasswordAll = 1<<30, 1<<30
 	cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}
 	return bootsrv.New(cfg)
 }
 
-// ask parses request as net/http's server does, and answers it. ask reports false for what that server refuses itself.
-func ask(tb testing.TB, h http.Handler, peer, request string) (answer, bool) {
+// serveRawRequest parses request as net/http's server does, and answers it. ask reports false for what that server refuses itself.
+func serveRawRequest(tb testing.TB, h http.Handler, peer, request string) (rawResponse, bool) {
 	tb.Helper()
 	req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(request)))
 	if err != nil {
-		return answer{}, false
+		return rawResponse{}, false
 	}
 	req.RemoteAddr = peer
-	w := &recorder{header: http.Header{}}
+	w := &minimalRecorder{header: http.Header{}}
 	h.ServeHTTP(w, req.WithContext(tb.Context()))
-	return answer{status: w.status, header: w.header, body: w.body.String()}, true
+	return rawResponse{status: w.status, header: w.header, body: w.body.String()}, true
 }
 
 // FuzzRoute asks for any target with any method: the canary never comes back, the server never panics, and every refusal
 // is small.
 func FuzzRoute(f *testing.F) {
-	s := hostileServer(f)
-	for _, name := range escapes() {
-		for _, target := range targets(name) {
+	s := newHostileServer(f)
+	for _, name := range pathTraversalNames() {
+		for _, target := range requestTargetsFor(name) {
 			f.Add("GET", target)
 		}
 	}
 	f.Add("POST", "/install/password")
 	f.Add("HEAD", "/kickstart/ks.cfg")
 	f.Fuzz(func(t *testing.T, method, target string) {
-		if a, ok := ask(t, s, "127.0.0.1:1000", method+" "+target+" HTTP/1.1\r\nHost: head1\r\n\r\n"); ok {
+		if a, ok := serveRawRequest(t, s, "127.0.0.1:1000", method+" "+target+" HTTP/1.1\r\nHost: head1\r\n\r\n"); ok {
 			requireAnswer(t, method+" "+target, a)
 		}
 	})
@@ -55,7 +55,7 @@ func FuzzRoute(f *testing.F) {
 
 // FuzzHeaders sends any headers to each endpoint, from a client and from a trusted proxy.
 func FuzzHeaders(f *testing.F) {
-	s := hostileServer(f)
+	s := newHostileServer(f)
 	paths := []string{
 		"/kickstart/ks.cfg", "/kickstart/node.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin", "/install/head/cw-install", "/install/repo",
 		"/install/client/installer", "/install/client/installer?os=rhel8&cpu=amd64&pkg=rpm", "/install/client/download/rpm/tool.rpm",
@@ -74,7 +74,7 @@ func FuzzHeaders(f *testing.F) {
 		if !strings.HasPrefix(header, "Host:") {
 			header = "Host: head1\r\n" + header
 		}
-		if a, ok := ask(t, s, from, "GET "+target+" HTTP/1.1\r\n"+header+"\r\n\r\n"); ok {
+		if a, ok := serveRawRequest(t, s, from, "GET "+target+" HTTP/1.1\r\n"+header+"\r\n\r\n"); ok {
 			requireAnswer(t, target, a)
 			if strings.HasPrefix(a.body, "#!/bin/sh") {
 				requireNoCommand(t, a.body, "pwned")
@@ -84,7 +84,7 @@ func FuzzHeaders(f *testing.F) {
 }
 
 // requireAnswer is requireHarmless with what only odd methods and conditions bring.
-func requireAnswer(tb testing.TB, target string, a answer) {
+func requireAnswer(tb testing.TB, target string, a rawResponse) {
 	tb.Helper()
 	switch a.status {
 	case http.StatusPartialContent, http.StatusNotModified, http.StatusPreconditionFailed, http.StatusRequestedRangeNotSatisfiable,

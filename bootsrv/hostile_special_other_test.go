@@ -4,4 +4,4 @@ package bootsrv_test
 
 import "testing"
 
-func special(testing.TB, string) {}
+func createSpecialFiles(testing.TB, string) {}

@@ -28,17 +28,17 @@ import (
 // canaryText is in files that must never be served, and in no others.
 const canaryText = "CANARY-7f3a9c"
 
-// hostileTree is a head node's files, in which somebody has put ways out, beside a directory with the canary.
-func hostileTree(tb testing.TB) (root string) {
+// writeHostileTree is a head node's files, in which somebody has put ways out, beside a directory with the canary.
+func writeHostileTree(tb testing.TB) (root string) {
 	tb.Helper()
-	root = liveTree(tb, headFiles())
-	outside := liveTree(tb, map[string]string{"canary.txt": canaryText, "passwd": canaryText})
+	root = writeContentTree(tb, headFiles())
+	outside := writeContentTree(tb, map[string]string{"canary.txt": canaryText, "passwd": canaryText})
 	kick := filepath.Join(root, "kickstarts")
 	for name, target := range map[string]string{
 		"out.cfg":     filepath.Join(outside, "canary.txt"),
-		"out-rel.cfg": relative(tb, kick, filepath.Join(outside, "canary.txt")),
+		"out-rel.cfg": relativePath(tb, kick, filepath.Join(outside, "canary.txt")),
 		"dir":         outside,
-		"dir-rel":     relative(tb, kick, outside),
+		"dir-rel":     relativePath(tb, kick, outside),
 		"up":          "../..",
 		"proc":        "/proc",
 		"environ":     "/proc/self/environ",
@@ -59,19 +59,19 @@ func hostileTree(tb testing.TB) (root string) {
 	require.NoError(tb, os.Link(filepath.Join(outside, "canary.txt"), filepath.Join(kick, "hard.cfg")))
 	require.NoError(tb, os.WriteFile(filepath.Join(root, "canary.txt"), []byte(canaryText), 0o644)) // below the root, beside what is served
 	require.NoError(tb, os.Symlink(filepath.Join(outside, "canary.txt"), filepath.Join(kick, "out-template.cfg.tmpl")))
-	special(tb, kick)
+	createSpecialFiles(tb, kick)
 	return root
 }
 
-func relative(tb testing.TB, from, to string) string {
+func relativePath(tb testing.TB, from, to string) string {
 	tb.Helper()
 	rel, err := filepath.Rel(from, to)
 	require.NoError(tb, err)
 	return rel
 }
 
-// escapes are names that lead, or look as if they led, to something that must not be served.
-func escapes() []string {
+// pathTraversalNames are names that lead, or look as if they led, to something that must not be served.
+func pathTraversalNames() []string {
 	names := []string{
 		"out.cfg", "out-rel.cfg", "dir/canary.txt", "dir%2fcanary.txt", "dir-rel/canary.txt", "up/canary.txt", "hard.cfg", "fifo", "device",
 		"environ", "proc/self/environ", "proc%2fself%2fenviron", "fd/0", "fd", "zero", "loop", "root", "proc", "dir", "up", "dir/",
@@ -87,8 +87,8 @@ func escapes() []string {
 	return names
 }
 
-// targets are the places in a request where a name can stand.
-func targets(name string) []string {
+// requestTargetsFor are the places in a request where a name can stand.
+func requestTargetsFor(name string) []string {
 	query := strings.NewReplacer("#", "%23", "&", "%26", " ", "%20").Replace(name)
 	return []string{
 		"/kickstart/" + name, "/api/v1/kickstart/" + name, "/ignition/" + name, "/ztp/" + name, "/ztp/script?name=" + query,
@@ -105,11 +105,11 @@ func targets(name string) []string {
 // TestHostilePaths asks for every way out at every place. Nothing but 200 for what is harmless and refusals come back, at
 // once, and never the canary.
 func TestHostilePaths(t *testing.T) {
-	l := serve(t, headConfig(t, hostileTree(t)))
-	conn := &keptOpen{addr: l.addr}
+	l := startLiveServer(t, headConfig(t, writeHostileTree(t)))
+	conn := &keepAliveClient{addr: l.addr}
 	defer conn.close()
-	for _, name := range escapes() {
-		for _, target := range targets(name) {
+	for _, name := range pathTraversalNames() {
+		for _, target := range requestTargetsFor(name) {
 			if strings.ContainsAny(target, " \r\n") {
 				continue // no request line
 			}
@@ -126,20 +126,20 @@ func TestHostilePaths(t *testing.T) {
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status, "the server lives")
 }
 
-// keptOpen is a connection that is used again as long as the server keeps it.
-type keptOpen struct {
+// keepAliveClient is a connection that is used again as long as the server keeps it.
+type keepAliveClient struct {
 	addr string
 	conn net.Conn
 }
 
-func (k *keptOpen) close() {
+func (k *keepAliveClient) close() {
 	if k.conn != nil {
 		_ = k.conn.Close()
 	}
 	k.conn = nil
 }
 
-func (k *keptOpen) get(tb testing.TB, target string) answer {
+func (k *keepAliveClient) get(tb testing.TB, target string) rawResponse {
 	tb.Helper()
 	if k.conn == nil {
 		conn, err := net.Dial("tcp", k.addr)
@@ -149,7 +149,7 @@ func (k *keptOpen) get(tb testing.TB, target string) answer {
 	require.NoError(tb, k.conn.SetDeadline(time.Now().Add(5*time.Second)))
 	_, err := fmt.Fprintf(k.conn, "GET %s HTTP/1.1\r\nHost: head1\r\n\r\n", target)
 	require.NoError(tb, err)
-	a := readAnswer(tb, k.conn, false)
+	a := readResponse(tb, k.conn, false)
 	if a.last {
 		k.close()
 	}
@@ -157,7 +157,7 @@ func (k *keptOpen) get(tb testing.TB, target string) answer {
 }
 
 // requireHarmless checks what must hold for every answer to anybody.
-func requireHarmless(tb testing.TB, target string, a answer) {
+func requireHarmless(tb testing.TB, target string, a rawResponse) {
 	tb.Helper()
 	require.NotContains(tb, a.body, canaryText, target)
 	require.NotContains(tb, a.body, "root:x:0", target)
@@ -175,17 +175,17 @@ func requireHarmless(tb testing.TB, target string, a answer) {
 
 // TestHostileAttributes serves nodes whose attributes lead out.
 func TestHostileAttributes(t *testing.T) {
-	root := hostileTree(t)
-	for _, name := range append(escapes(), filepath.Join(root, "canary.txt"), "file://"+filepath.Join(root, "canary.txt"),
+	root := writeHostileTree(t)
+	for _, name := range append(pathTraversalNames(), filepath.Join(root, "canary.txt"), "file://"+filepath.Join(root, "canary.txt"),
 		"https://127.0.0.1/canary.txt", "git+ssh://localhost/canary", "ext::sh -c id") {
 		nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
 			Name: "n1", UID: "uid-1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 			Attributes: map[string]string{"_boot_config": "ztp:" + name, "_ignition": name},
 		}})
 		require.NoError(t, err)
-		s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: nodes, Ignition: parses{}})
+		s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: nodes, Ignition: jsonCompiler{}})
 		for _, target := range []string{"/ztp/script", "/ignition/uid-1"} {
-			a := direct(t, s, target)
+			a := callHandler(t, s, target)
 			requireHarmless(t, target+" with "+name, a)
 			require.NotEqual(t, 200, a.status, "%s with %q: %s", target, name, a.body)
 		}
@@ -206,20 +206,20 @@ func TestHostileFileNames(t *testing.T) {
 			}
 		}
 	}
-	cfg := headConfig(t, liveTree(t, files))
-	cfg.Converter = &converts{}
+	cfg := headConfig(t, writeContentTree(t, files))
+	cfg.Converter = &countingConverter{}
 	s := bootsrv.New(cfg)
 	for _, name := range append(odd, "x", "X", "9", "x-1-1", "x-9", "v", "x-1~", "tool") {
 		for _, typ := range []string{"rpm", "deb", "tar"} {
 			target := "/install/client/download/" + typ + "/" + url.PathEscape(name)
-			requireHarmless(t, target, direct(t, s, target))
+			requireHarmless(t, target, callHandler(t, s, target))
 		}
 	}
 	require.NoError(t, s.Close(t.Context()))
 }
 
-// direct asks a handler without a listener.
-func direct(tb testing.TB, h http.Handler, target string, header ...string) answer {
+// callHandler asks a handler without a listener.
+func callHandler(tb testing.TB, h http.Handler, target string, header ...string) rawResponse {
 	tb.Helper()
 	req, err := http.NewRequestWithContext(tb.Context(), http.MethodGet, target, http.NoBody)
 	require.NoError(tb, err)
@@ -228,27 +228,27 @@ func direct(tb testing.TB, h http.Handler, target string, header ...string) answ
 		name, value, _ := strings.Cut(line, ": ")
 		req.Header.Add(name, value)
 	}
-	w := &recorder{header: http.Header{}}
+	w := &minimalRecorder{header: http.Header{}}
 	h.ServeHTTP(w, req)
-	return answer{status: w.status, header: w.header, body: w.body.String()}
+	return rawResponse{status: w.status, header: w.header, body: w.body.String()}
 }
 
-// recorder is the least of an http.ResponseWriter.
-type recorder struct {
+// minimalRecorder is the least of an http.ResponseWriter.
+type minimalRecorder struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
 }
 
-func (r *recorder) Header() http.Header { return r.header }
+func (r *minimalRecorder) Header() http.Header { return r.header }
 
-func (r *recorder) WriteHeader(status int) {
+func (r *minimalRecorder) WriteHeader(status int) {
 	if r.status == 0 {
 		r.status = status
 	}
 }
 
-func (r *recorder) Write(p []byte) (int, error) {
+func (r *minimalRecorder) Write(p []byte) (int, error) {
 	r.WriteHeader(http.StatusOK)
 	return r.body.Write(p)
 }
@@ -259,7 +259,7 @@ func TestHostileValues(t *testing.T) {
 		"$(pwned)", "`pwned`", "';pwned;'", "\";pwned;\"", "a b", "a\npwned", "a\r\npwned", "a; pwned", "a\x00b", "{{.attr.secret}}", "{{sh .name}}",
 		"\\", "'", "\"", "#", "!pwned", "$IFS", "&pwned", "|pwned", "a\u2028pwned", "a\u0085pwned", "\xff", "%%include /etc/passwd", "%include /etc/passwd", "",
 	}
-	root := liveTree(t, map[string]string{
+	root := writeContentTree(t, map[string]string{
 		"kickstarts/token.tmpl": "url --url={{.attr.v}}\n",
 		"kickstarts/sh.tmpl":    "#!/bin/sh\necho {{sh .attr.v}}\n",
 		"kickstarts/arg.tmpl":   "bootloader --append={{arg .attr.v}}\n",
@@ -275,17 +275,17 @@ func TestHostileValues(t *testing.T) {
 		var log bytes.Buffer
 		s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: nodes, Log: slog.New(slog.NewTextHandler(&log, nil))})
 		for _, file := range []string{"token", "arg"} {
-			a := direct(t, s, "/kickstart/"+file)
+			a := callHandler(t, s, "/kickstart/"+file)
 			requireHarmless(t, file+" with "+value, a)
 			if value != "" && (file == "token" || !strings.ContainsAny(value, "!%")) {
 				require.Equal(t, 503, a.status, "%s with %q: %s", file, value, a.body)
 			}
 			require.NotContains(t, strings.TrimSuffix(a.body, "\n"), "\n")
 		}
-		if a := direct(t, s, "/kickstart/sh"); a.status == 200 {
+		if a := callHandler(t, s, "/kickstart/sh"); a.status == 200 {
 			requireNoCommand(t, a.body, "pwned")
 		}
-		a := direct(t, s, "/kickstart/none")
+		a := callHandler(t, s, "/kickstart/none")
 		require.Equal(t, 503, a.status)
 		if len(value) > 3 {
 			require.NotContains(t, log.String(), value, "no value of an attribute is logged")
@@ -308,8 +308,8 @@ func requireNoCommand(tb testing.TB, script, command string) {
 
 // TestHostileHeaders sends headers that want to get into scripts, other headers, or to be somebody else.
 func TestHostileHeaders(t *testing.T) {
-	cfg := headConfig(t, hostileTree(t))
-	l := serve(t, cfg)
+	cfg := headConfig(t, writeHostileTree(t))
+	l := startLiveServer(t, cfg)
 	for _, host := range []string{"$(pwned)", "';pwned;'", "h';pwned;'", "a$(pwned):80", "a&pwned", "head1;pwned", "head1:80$(pwned)"} {
 		for _, target := range []string{
 			"/install/client/installer", "/install/client/installer?cpu=x86_64&os=rhel8&pkg=rpm", "/install/head/scyld-install",
@@ -355,11 +355,11 @@ func TestHostileHeaders(t *testing.T) {
 
 // TestHostileRequests sends what is no request, or far too much of one.
 func TestHostileRequests(t *testing.T) {
-	cfg := headConfig(t, hostileTree(t))
+	cfg := headConfig(t, writeHostileTree(t))
 	var checked atomic.Int32
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { checked.Add(1); return false, nil }
 	cfg.Limits.PasswordRate, cfg.Limits.PasswordAll = 10000, 10000
-	l := serve(t, cfg)
+	l := startLiveServer(t, cfg)
 	for name, tt := range map[string]struct {
 		request string
 		want    []int
@@ -370,23 +370,23 @@ func TestHostileRequests(t *testing.T) {
 		"giant query":       {"GET /install/client/installer?os=" + strings.Repeat("a", 20<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n", []int{200, 400, 404, 414, 431}},
 		"many parameters":   {"GET /install/client/installer?" + strings.Repeat("a&", 10<<10) + " HTTP/1.1\r\nHost: h\r\n\r\n", []int{200, 400, 414, 431}},
 		"broken query":      {"GET /install/client/installer?os=%zz;a HTTP/1.1\r\nHost: h\r\n\r\n", []int{200, 400}},
-		"body of a GET":     {rawRequest("GET", "/kickstart/ks.cfg", "", "Content-Length: 100000000"), []int{200, 400}},
+		"body of a GET":     {formatRawRequest("GET", "/kickstart/ks.cfg", "", "Content-Length: 100000000"), []int{200, 400}},
 		"no host":           {"GET /kickstart/ks.cfg HTTP/1.1\r\n\r\n", []int{400}},
 		"old HTTP":          {"GET /kickstart/ks.cfg HTTP/1.0\r\n\r\n", []int{200}},
-		"absolute form":     {rawRequest("GET", "http://elsewhere/kickstart/ks.cfg", ""), []int{200}},
-		"absolute file":     {rawRequest("GET", "file:///etc/passwd", ""), []int{404}},
-		"star":              {rawRequest("OPTIONS", "*", ""), []int{200, 404, 405}},
-		"CONNECT":           {rawRequest("CONNECT", "127.0.0.1:22", ""), []int{400, 404, 405}},
-		"TRACE":             {rawRequest("TRACE", "/kickstart/ks.cfg", "", "X-Evil: 1"), []int{405}},
-		"POST":              {rawRequest("POST", "/kickstart/ks.cfg", "x"), []int{405}},
-		"PUT":               {rawRequest("PUT", "/kickstart/new.cfg", ""), []int{405}},
-		"DELETE":            {rawRequest("DELETE", "/kickstart/ks.cfg", ""), []int{405}},
-		"two lengths":       {rawRequest("POST", "/install/password", "{}", "Content-Length: 0"), []int{400}},
-		"length and chunks": {rawRequest("POST", "/install/password", "0\r\n\r\n", "Transfer-Encoding: chunked"), []int{400}},
+		"absolute form":     {formatRawRequest("GET", "http://elsewhere/kickstart/ks.cfg", ""), []int{200}},
+		"absolute file":     {formatRawRequest("GET", "file:///etc/passwd", ""), []int{404}},
+		"star":              {formatRawRequest("OPTIONS", "*", ""), []int{200, 404, 405}},
+		"CONNECT":           {formatRawRequest("CONNECT", "127.0.0.1:22", ""), []int{400, 404, 405}},
+		"TRACE":             {formatRawRequest("TRACE", "/kickstart/ks.cfg", "", "X-Evil: 1"), []int{405}},
+		"POST":              {formatRawRequest("POST", "/kickstart/ks.cfg", "x"), []int{405}},
+		"PUT":               {formatRawRequest("PUT", "/kickstart/new.cfg", ""), []int{405}},
+		"DELETE":            {formatRawRequest("DELETE", "/kickstart/ks.cfg", ""), []int{405}},
+		"two lengths":       {formatRawRequest("POST", "/install/password", "{}", "Content-Length: 0"), []int{400}},
+		"length and chunks": {formatRawRequest("POST", "/install/password", "0\r\n\r\n", "Transfer-Encoding: chunked"), []int{400}},
 		"bad chunks":        {"POST /install/password HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", []int{400}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := l.raw(t, tt.request)
+			a := l.sendRaw(t, tt.request)
 			require.Contains(t, tt.want, a.status, a.body)
 			require.NotContains(t, a.body, canaryText)
 			require.Empty(t, a.header.Get("X-Evil"))
@@ -399,7 +399,7 @@ func TestHostileRequests(t *testing.T) {
 		"nul": "\x00", "object": `{"admin_pass":{"a":1}}`,
 	} {
 		t.Run("password "+name, func(t *testing.T) {
-			a := l.post(t, "/install/password", body)
+			a := l.postBody(t, "/install/password", body)
 			require.Contains(t, []int{400, 413}, a.status, a.body)
 			require.NotContains(t, a.body, `"success":true`)
 		})
@@ -410,9 +410,9 @@ func TestHostileRequests(t *testing.T) {
 
 // TestHostileBody sends a body without end: the server answers after the little that it wants to read.
 func TestHostileBody(t *testing.T) {
-	cfg := headConfig(t, liveTree(t, headFiles()))
+	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return false, nil }
-	l := serve(t, cfg)
+	l := startLiveServer(t, cfg)
 	for _, target := range []string{"/install/password", "/kickstart/ks.cfg"} {
 		conn, err := net.Dial("tcp", l.addr)
 		require.NoError(t, err)
@@ -433,9 +433,9 @@ func TestHostileBody(t *testing.T) {
 
 // TestHostileSlowHeaders opens connections that never finish their request: they hold no place.
 func TestHostileSlowHeaders(t *testing.T) {
-	cfg := headConfig(t, liveTree(t, headFiles()))
+	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Limits.Concurrent, cfg.Limits.PerClient = 4, 4
-	l := serve(t, cfg)
+	l := startLiveServer(t, cfg)
 	for range 2*cfg.Limits.PerClient - 1 { // one more is allowed
 		conn, err := net.Dial("tcp", l.addr)
 		require.NoError(t, err)
@@ -448,10 +448,10 @@ func TestHostileSlowHeaders(t *testing.T) {
 
 // TestHostileSlowBody sends the password one byte at a time. The server gives up, and has a place for others meanwhile.
 func TestHostileSlowBody(t *testing.T) {
-	cfg := headConfig(t, liveTree(t, headFiles()))
+	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return true, nil }
 	cfg.Limits.WriteWithin = time.Second
-	l := serve(t, cfg)
+	l := startLiveServer(t, cfg)
 	conn, err := net.Dial("tcp", l.addr)
 	require.NoError(t, err)
 	defer conn.Close()
@@ -459,7 +459,7 @@ func TestHostileSlowBody(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
 	require.NoError(t, conn.SetDeadline(time.Now().Add(30*time.Second)))
-	a := readAnswer(t, conn, false)
+	a := readResponse(t, conn, false)
 	require.GreaterOrEqual(t, a.status, 400)
 	require.NotContains(t, a.body, `"success":true`)
 }
@@ -467,9 +467,9 @@ func TestHostileSlowBody(t *testing.T) {
 // TestHostileUnsentBody announces bodies that never come, with requests that have none. Who does so holds no place, and is
 // answered like everybody.
 func TestHostileUnsentBody(t *testing.T) {
-	cfg := headConfig(t, liveTree(t, headFiles()))
+	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Limits.Concurrent, cfg.Limits.Transfers, cfg.Limits.PerClient = 4, 4, 32
-	l := serve(t, cfg)
+	l := startLiveServer(t, cfg)
 	for _, target := range []string{"/kickstart/ks.cfg", "/ztp/script", "/ignition/uid-1", "/ignition/bin", "/kickstart/none"} {
 		for range 8 {
 			conn, err := net.Dial("tcp", l.addr)
@@ -478,7 +478,7 @@ func TestHostileUnsentBody(t *testing.T) {
 			require.NoError(t, conn.SetDeadline(time.Now().Add(5*time.Second)))
 			_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\n{", target)
 			require.NoError(t, err)
-			a := readAnswer(t, conn, false)
+			a := readResponse(t, conn, false)
 			require.NotEqual(t, 503, a.status, target)
 		}
 	}
@@ -488,20 +488,20 @@ func TestHostileUnsentBody(t *testing.T) {
 // TestHostileSlowReaders asks for a large file and does not take it, as often as there are places. Others are told to
 // come back, small files are served, and the places are free again when the slow ones ran out of time.
 func TestHostileSlowReaders(t *testing.T) {
-	root := liveTree(t, headFiles())
+	root := writeContentTree(t, headFiles())
 	large, err := os.Create(filepath.Join(root, "clientpkgs/rpm/large.rpm"))
 	require.NoError(t, err)
 	require.NoError(t, large.Truncate(256<<20))
 	require.NoError(t, large.Close())
 	cfg := headConfig(t, root)
 	cfg.Limits.Transfers, cfg.Limits.WriteWithin = 4, time.Second
-	l := serve(t, cfg)
+	l := startLiveServer(t, cfg)
 	const target = "/install/client/download/rpm/large.rpm"
 	for range cfg.Limits.Transfers {
 		conn, err := net.Dial("tcp", l.addr)
 		require.NoError(t, err)
 		defer conn.Close()
-		_, err = io.WriteString(conn, rawRequest("GET", target, ""))
+		_, err = io.WriteString(conn, formatRawRequest("GET", target, ""))
 		require.NoError(t, err)
 		_, err = io.ReadFull(conn, make([]byte, 1000)) // it has its place
 		require.NoError(t, err)
@@ -515,18 +515,18 @@ func TestHostileSlowReaders(t *testing.T) {
 
 // TestHostileClientLimit lets one address take all that it may: another address is still served.
 func TestHostileClientLimit(t *testing.T) {
-	root := liveTree(t, headFiles())
+	root := writeContentTree(t, headFiles())
 	require.NoError(t, os.Truncate(filepath.Join(root, "clientpkgs/rpm/tool.rpm"), 256<<20))
 	cfg := headConfig(t, root)
 	cfg.Limits.PerClient = 2
 	cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	l := serve(t, cfg)
+	l := startLiveServer(t, cfg)
 	const target = "/install/client/download/rpm/tool.rpm"
 	for range cfg.Limits.PerClient {
 		conn, err := net.Dial("tcp", l.addr)
 		require.NoError(t, err)
 		defer conn.Close()
-		_, err = io.WriteString(conn, rawRequest("GET", target, "", "X-Forwarded-For: 10.0.0.66"))
+		_, err = io.WriteString(conn, formatRawRequest("GET", target, "", "X-Forwarded-For: 10.0.0.66"))
 		require.NoError(t, err)
 		_, err = io.ReadFull(conn, make([]byte, 1000))
 		require.NoError(t, err)
@@ -553,7 +553,7 @@ func TestHostileGuessing(t *testing.T) {
 		{"IPv6 addresses of one host", true, func(i int) string { return fmt.Sprintf("2001:db8::%x", i) }, 5},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			cfg := headConfig(t, liveTree(t, headFiles()))
+			cfg := headConfig(t, writeContentTree(t, headFiles()))
 			var checked atomic.Int32
 			cfg.Password = func(_ context.Context, p lifecycle.Secret) (bool, error) {
 				checked.Add(1)
@@ -562,7 +562,7 @@ func TestHostileGuessing(t *testing.T) {
 			if tt.trusted {
 				cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 			}
-			l := serve(t, cfg)
+			l := startLiveServer(t, cfg)
 			const guesses = 300
 			var mu sync.Mutex
 			count := map[int]int{}
@@ -570,7 +570,7 @@ func TestHostileGuessing(t *testing.T) {
 			for worker := range 10 {
 				all.Go(func() {
 					for i := worker; i < guesses; i += 10 {
-						a := l.post(t, "/install/password", fmt.Sprintf(`{"admin_pass":"guess%d"}`, i), "X-Forwarded-For: "+tt.from(i))
+						a := l.postBody(t, "/install/password", fmt.Sprintf(`{"admin_pass":"guess%d"}`, i), "X-Forwarded-For: "+tt.from(i))
 						mu.Lock()
 						count[a.status]++
 						mu.Unlock()

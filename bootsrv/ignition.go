@@ -7,43 +7,43 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// ignition answers GET /ignition/{uid} with the config of the node with that UID. The node's attribute _ignition names a file
+// handleIgnition answers GET /ignition/{uid} with the config of the node with that UID. The node's attribute _ignition names a file
 // of kickstarts/ or a URL. An invalid config is not served; the node retries until the config is corrected.
-func (s *Server) ignition(ctx context.Context, r *request) (*reply, error) {
+func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Nodes == nil || s.cfg.Ignition == nil {
-		return nil, errOff("Ignition configs")
+		return nil, notConfiguredError("Ignition configs")
 	}
 	node, nodeErr := s.cfg.Nodes.Find(ctx, ByUID, r.name)
-	note, err := s.admit(ctx, r, node, nodeErr)
+	note, err := s.checkGate(ctx, r, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
 	if nodeErr != nil {
 		return nil, nodeErr
 	}
-	b, old, err := s.configOf(ctx, r, node)
+	b, old, err := s.buildIgnitionConfig(ctx, r, node)
 	if err != nil {
 		return nil, err
 	}
 	if old != "" {
 		note = strings.TrimPrefix(note+"; "+old, "; ")
 	}
-	return &reply{media: "application/vnd.coreos.ignition+json", body: b, node: node.Name, note: note}, nil
+	return &reply{contentType: "application/vnd.coreos.ignition+json", body: b, node: node.Name, note: note}, nil
 }
 
-// configOf returns the Ignition config of node, and a note if the config is outdated because its source fails.
-func (s *Server) configOf(ctx context.Context, r *request, node *Node) (b *body, note string, err error) {
-	f, note, err := s.configFile(ctx, node)
+// buildIgnitionConfig returns the Ignition config of node, and a note if the config is outdated because its source fails.
+func (s *Server) buildIgnitionConfig(ctx context.Context, r *request, node *Node) (b *cachedBody, note string, err error) {
+	f, note, err := s.loadIgnitionSource(ctx, node)
 	if err != nil {
 		return nil, "", err
 	}
-	b, err = s.compiled(ctx, r, f, node)
+	b, err = s.compileFile(ctx, r, f, node)
 	return b, note, err
 }
 
-// configFile returns the file or template of node's Ignition config, and a note if the file is outdated because its source
+// loadIgnitionSource returns the file or template of node's Ignition config, and a note if the file is outdated because its source
 // fails.
-func (s *Server) configFile(ctx context.Context, node *Node) (f *smallFile, note string, err error) {
+func (s *Server) loadIgnitionSource(ctx context.Context, node *Node) (f *cachedFile, note string, err error) {
 	from := node.Attributes[AttrIgnition]
 	switch {
 	case from == "":
@@ -51,47 +51,47 @@ func (s *Server) configFile(ctx context.Context, node *Node) (f *smallFile, note
 	case strings.Contains(from, "://"):
 		f, note, err = s.remote.get(ctx, from)
 	default:
-		f, err = s.localConfig(ctx, from)
+		f, err = s.loadLocalConfig(ctx, from)
 	}
-	return f, note, notReady(err)
+	return f, note, asUnavailable(err)
 }
 
-// checkConfig returns an error for an invalid remote config, so that the last valid one stays in use. Templates are not
+// validateRemoteConfig returns an error for an invalid remote config, so that the last valid one stays in use. Templates are not
 // checked.
-func (s *Server) checkConfig(f *smallFile) error {
+func (s *Server) validateRemoteConfig(f *cachedFile) error {
 	if f.raw == nil {
 		return nil
 	}
-	_, err := s.compile(f.name, f.raw)
+	_, err := s.compileIgnition(f.name, f.raw)
 	return err
 }
 
-func (s *Server) localConfig(ctx context.Context, name string) (*smallFile, error) {
+func (s *Server) loadLocalConfig(ctx context.Context, name string) (*cachedFile, error) {
 	if s.cfg.Content == nil {
-		return nil, errOff("files")
+		return nil, notConfiguredError("files")
 	}
 	most := s.cfg.Limits.RenderBytes
-	f, err := s.fileUpTo(ctx, "kickstarts/"+name, most)
+	f, err := s.getCachedFile(ctx, "kickstarts/"+name, most)
 	if f == nil && err == nil {
 		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the Ignition config %s has more than %d bytes: make it shorter, or raise Limits.RenderBytes", name, most)
 	}
 	return f, err
 }
 
-// ignitionBin answers GET /ignition/bin with the Ignition binary for ?arch=, or else for the architecture of the requesting
+// handleIgnitionBinary answers GET /ignition/bin with the Ignition binary for ?arch=, or else for the architecture of the requesting
 // node.
-func (s *Server) ignitionBin(ctx context.Context, r *request) (*reply, error) {
+func (s *Server) handleIgnitionBinary(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
-		return nil, errOff("files")
+		return nil, notConfiguredError("files")
 	}
-	p := &reply{media: "application/octet-stream"}
+	p := &reply{contentType: "application/octet-stream"}
 	asked := r.URL.Query().Get("arch")
-	arch, ok := normalArch(asked)
+	arch, ok := normalizeArch(asked)
 	if !ok {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no architecture %.80q: ask for x86_64 or aarch64", asked)
 	}
 	if arch == "" {
-		node, err := s.nodeOf(ctx, r)
+		node, err := s.identifyNode(ctx, r)
 		if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
 			return nil, err // guessing would give a node the wrong binary
 		}
@@ -102,9 +102,9 @@ func (s *Server) ignitionBin(ctx context.Context, r *request) (*reply, error) {
 	if arch == "" {
 		arch = "x86_64"
 	}
-	f, err := s.open(ctx, "ignition/"+arch+"/ignition")
+	f, err := s.openStableFile(ctx, "ignition/"+arch+"/ignition")
 	if err != nil {
-		return nil, notReady(err)
+		return nil, asUnavailable(err)
 	}
 	p.file = f
 	return p, nil

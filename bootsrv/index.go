@@ -32,7 +32,7 @@ type nodeList struct {
 
 // NewIndex returns an index of nodes. Errors are those of [Index.Replace].
 func NewIndex(nodes []Node) (*Index, error) {
-	l, err := newList(nodes, nil)
+	l, err := newNodeList(nodes, nil)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "bootsrv.NewIndex", "")
 	}
@@ -47,7 +47,7 @@ func NewIndex(nodes []Node) (*Index, error) {
 //
 // An unchanged node keeps its pointer, so that cached results for the node stay valid.
 func (x *Index) Replace(nodes []Node) error {
-	l, err := newList(nodes, x.list.Load())
+	l, err := newNodeList(nodes, x.list.Load())
 	if err != nil {
 		return lifecycle.Wrap(err, "bootsrv.Index.Replace", "")
 	}
@@ -61,7 +61,7 @@ func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error)
 	if l == nil {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "bootsrv.Index.Find", "", "the nodes are not known yet: ask again")
 	}
-	i, ok, err := l.find(kind, key)
+	i, ok, err := l.findIndex(kind, key)
 	switch {
 	case err != nil:
 		return nil, lifecycle.Wrap(err, "bootsrv.Index.Find", "")
@@ -98,23 +98,23 @@ func (x *Index) Len() int {
 	return 0
 }
 
-func (l *nodeList) find(kind KeyKind, key string) (i int32, ok bool, err error) {
+func (l *nodeList) findIndex(kind KeyKind, key string) (i int32, ok bool, err error) {
 	switch kind {
 	case ByName:
 		at, found := slices.BinarySearchFunc(l.nodes, key, func(n *Node, key string) int { return strings.Compare(n.Name, key) })
 		return int32(at), found, nil
 	case ByUID:
-		i, ok = l.uid[normalUID(key)]
+		i, ok = l.uid[normalizeUID(key)]
 	case ByAddr:
 		if addr, err := netip.ParseAddr(key); err == nil {
-			i, ok = l.addr[normalAddr(addr)]
+			i, ok = l.addr[normalizeAddr(addr)]
 		}
 	case ByMAC:
 		if mac, valid := NormalMAC(key); valid {
 			i, ok = l.mac[mac]
 		}
 	case ByUUID:
-		if uuid, valid := normalUUID(key); valid {
+		if uuid, valid := normalizeUUID(key); valid {
 			i, ok = l.uuid[uuid]
 		}
 	case BySerial:
@@ -125,71 +125,71 @@ func (l *nodeList) find(kind KeyKind, key string) (i int32, ok bool, err error) 
 	return i, ok, err
 }
 
-// newList returns a list of nodes, and reuses the unchanged nodes of before, which may be nil.
-func newList(nodes []Node, before *nodeList) (*nodeList, error) {
+// newNodeList returns a list of nodes, and reuses the unchanged nodes of before, which may be nil.
+func newNodeList(nodes []Node, before *nodeList) (*nodeList, error) {
 	l := &nodeList{
 		nodes: make([]*Node, len(nodes)), uid: map[string]int32{}, addr: map[netip.Addr]int32{},
 		mac: map[string]int32{}, uuid: map[string]int32{}, serial: map[string]int32{},
 	}
 	for i, n := range nodes {
-		normal, err := n.normal()
+		normal, err := n.normalizeKeys()
 		if err == nil {
 			err = checkAttributes(n.Attributes)
 		}
 		if err != nil {
-			return nil, lifecycle.Wrap(err, "", label(n.Name))
+			return nil, lifecycle.Wrap(err, "", hostForError(n.Name))
 		}
-		l.nodes[i] = before.same(normal)
+		l.nodes[i] = before.reuseUnchanged(normal)
 	}
 	slices.SortStableFunc(l.nodes, func(a, b *Node) int { return strings.Compare(a.Name, b.Name) })
 	for i := range l.nodes {
-		if err := l.add(int32(i)); err != nil {
+		if err := l.indexNode(int32(i)); err != nil {
 			return nil, err
 		}
 	}
 	return l, nil
 }
 
-// same returns the node of l that equals n, or else a new pointer to n.
-func (l *nodeList) same(n Node) *Node {
+// reuseUnchanged returns the node of l that equals n, or else a new pointer to n.
+func (l *nodeList) reuseUnchanged(n Node) *Node {
 	if l != nil {
-		if i, ok, _ := l.find(ByName, n.Name); ok && reflect.DeepEqual(*l.nodes[i], n) {
+		if i, ok, _ := l.findIndex(ByName, n.Name); ok && reflect.DeepEqual(*l.nodes[i], n) {
 			return l.nodes[i]
 		}
 	}
 	return &n
 }
 
-// add enters the keys of the node at i.
-func (l *nodeList) add(i int32) error {
+// indexNode enters the keys of the node at i.
+func (l *nodeList) indexNode(i int32) error {
 	n := l.nodes[i]
 	if i > 0 && l.nodes[i-1].Name == n.Name {
 		return lifecycle.Errorf(lifecycle.Invalid, "", n.Name, "two nodes are called %s: rename or remove one", n.Name)
 	}
-	if err := claim(l, l.uid, ByUID, n.UID, i); err != nil {
+	if err := addUniqueKey(l, l.uid, ByUID, n.UID, i); err != nil {
 		return err
 	}
-	if err := claim(l, l.uuid, ByUUID, n.UUID, i); err != nil {
+	if err := addUniqueKey(l, l.uuid, ByUUID, n.UUID, i); err != nil {
 		return err
 	}
-	if err := claim(l, l.serial, BySerial, n.Serial, i); err != nil {
+	if err := addUniqueKey(l, l.serial, BySerial, n.Serial, i); err != nil {
 		return err
 	}
 	for _, mac := range n.MACs {
-		if err := claim(l, l.mac, ByMAC, mac, i); err != nil {
+		if err := addUniqueKey(l, l.mac, ByMAC, mac, i); err != nil {
 			return err
 		}
 	}
 	for _, addr := range n.Addrs {
-		if err := claim(l, l.addr, ByAddr, addr, i); err != nil {
+		if err := addUniqueKey(l, l.addr, ByAddr, addr, i); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// claim adds one key of the node at i. A key that another node has is an error. The zero key is ignored.
-func claim[K comparable](l *nodeList, keys map[K]int32, kind KeyKind, key K, i int32) error {
+// addUniqueKey adds one key of the node at i. A key that another node has is an error. The zero key is ignored.
+func addUniqueKey[K comparable](l *nodeList, keys map[K]int32, kind KeyKind, key K, i int32) error {
 	var none K
 	if key == none {
 		return nil
@@ -202,8 +202,8 @@ func claim[K comparable](l *nodeList, keys map[K]int32, kind KeyKind, key K, i i
 	return nil
 }
 
-// label returns name, or "" if name is malformed and must not become the host of an error.
-func label(name string) string {
+// hostForError returns name, or "" if name is malformed and must not become the host of an error.
+func hostForError(name string) string {
 	if lifecycle.CheckName(name) != nil {
 		return ""
 	}

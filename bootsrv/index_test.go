@@ -27,14 +27,14 @@ func TestIndexConformance(t *testing.T) {
 	})
 }
 
-// complaints records what the suite says, so that the suite itself is seen to fail.
-type complaints struct {
+// recordingTB records what the suite says, so that the suite itself is seen to fail.
+type recordingTB struct {
 	bootsrvtest.TB
 	mu   sync.Mutex
 	said []string
 }
 
-func (c *complaints) Errorf(format string, args ...any) {
+func (c *recordingTB) Errorf(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.said = append(c.said, fmt.Sprintf(format, args...))
@@ -54,7 +54,7 @@ func TestSuiteFails(t *testing.T) {
 		"attributes missing":   func(n []bootsrv.Node) []bootsrv.Node { n[0].Attributes = nil; return n },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := &complaints{TB: t}
+			c := &recordingTB{TB: t}
 			bootsrvtest.RunNodes(c, func(tb bootsrvtest.TB, nodes []bootsrv.Node) bootsrv.Nodes {
 				x, err := bootsrv.NewIndex(spoil(nodes))
 				require.NoError(t, err)
@@ -191,7 +191,7 @@ func TestIndexReplaceIsAtomic(t *testing.T) {
 	readers.Wait()
 }
 
-func manyNodes(n int) []bootsrv.Node {
+func generateNodes(n int) []bootsrv.Node {
 	nodes := make([]bootsrv.Node, n)
 	shared := map[string]string{bootsrv.AttrIgnition: "worker.ign"}
 	for i := range nodes {
@@ -205,7 +205,7 @@ func manyNodes(n int) []bootsrv.Node {
 }
 
 func TestIndexLooksUpWithoutAllocation(t *testing.T) {
-	x, err := bootsrv.NewIndex(manyNodes(1000))
+	x, err := bootsrv.NewIndex(generateNodes(1000))
 	require.NoError(t, err)
 	for kind, key := range map[bootsrv.KeyKind]string{
 		bootsrv.ByName: "nid000700", bootsrv.ByUID: "000000000000000000000000000002bc", bootsrv.ByAddr: "10.0.2.188",
@@ -232,7 +232,7 @@ func TestIndexMemory(t *testing.T) {
 		return int64(m.HeapAlloc)
 	}
 	before := heap()
-	nodes := manyNodes(100_000)
+	nodes := generateNodes(100_000)
 	x, err := bootsrv.NewIndex(nodes)
 	require.NoError(t, err)
 	nodes = nil //nolint:ineffassign,wastedassign // it would count twice
@@ -245,7 +245,7 @@ func TestIndexMemory(t *testing.T) {
 func BenchmarkIndexFind(b *testing.B) {
 	for _, n := range []int{1000, 100_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			x, err := bootsrv.NewIndex(manyNodes(n))
+			x, err := bootsrv.NewIndex(generateNodes(n))
 			require.NoError(b, err)
 			keys := make([]string, 1000)
 			for i := range keys {
@@ -262,7 +262,7 @@ func BenchmarkIndexFind(b *testing.B) {
 }
 
 func BenchmarkIndexReplace(b *testing.B) {
-	nodes := manyNodes(100_000)
+	nodes := generateNodes(100_000)
 	x := &bootsrv.Index{}
 	for b.Loop() {
 		if err := x.Replace(nodes); err != nil {

@@ -6,38 +6,38 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-const scriptMedia = "text/x-shellscript; charset=utf-8"
+const scriptContentType = "text/x-shellscript; charset=utf-8"
 
-// installHead answers GET /install/head/{scyld-install,cw-install}, the old and the new name of one script. If install/ has
+// handleInstallHead answers GET /install/head/{scyld-install,cw-install}, the old and the new name of one script. If install/ has
 // only one of the two files, that file is served under both names.
-func (s *Server) installHead(ctx context.Context, r *request) (*reply, error) {
+func (s *Server) handleInstallHead(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
-		return nil, errOff("files")
+		return nil, notConfiguredError("files")
 	}
 	other := "scyld-install"
 	if r.name == other {
 		other = "cw-install"
 	}
-	node, nodeErr := s.admitted(ctx, r)
-	p, err := s.text(ctx, r, "install/"+r.name, node, nodeErr)
+	node, nodeErr := s.identifyAndAdmit(ctx, r)
+	p, err := s.buildTextReply(ctx, r, "install/"+r.name, node, nodeErr)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		var err2 error
-		if p, err2 = s.text(ctx, r, "install/"+other, node, nodeErr); lifecycle.KindOf(err2) != lifecycle.NotFound {
+		if p, err2 = s.buildTextReply(ctx, r, "install/"+other, node, nodeErr); lifecycle.KindOf(err2) != lifecycle.NotFound {
 			err = err2
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	p.media = scriptMedia
+	p.contentType = scriptContentType
 	return p, nil
 }
 
-// admitted returns the requesting node, or an error if the node is unknown or not admitted. Callers still serve files that do
+// identifyAndAdmit returns the requesting node, or an error if the node is unknown or not admitted. Callers still serve files that do
 // not depend on the node.
-func (s *Server) admitted(ctx context.Context, r *request) (*Node, error) {
-	node, nodeErr := s.nodeOf(ctx, r)
-	if _, err := s.admit(ctx, r, node, nodeErr); err != nil {
+func (s *Server) identifyAndAdmit(ctx context.Context, r *request) (*Node, error) {
+	node, nodeErr := s.identifyNode(ctx, r)
+	if _, err := s.checkGate(ctx, r, node, nodeErr); err != nil {
 		return nil, err
 	}
 	return node, nodeErr

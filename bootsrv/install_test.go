@@ -33,9 +33,9 @@ func TestInstallHead(t *testing.T) {
 		{"broken", map[string]string{"install/cw-install.tmpl": "{{"}, "", "", 503, 503, 503},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, tt.files)), Nodes: index})
+			s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, tt.files)), Nodes: index})
 			for path, want := range map[string]string{"scyld-install": tt.wantOld, "cw-install": tt.wantNew} {
-				w := query(t, s, "GET", "http://head1/install/head/"+path, "")
+				w := sendRequest(t, s, "GET", "http://head1/install/head/"+path, "")
 				code := tt.newCode
 				if path == "scyld-install" {
 					code = tt.oldCode
@@ -49,7 +49,7 @@ func TestInstallHead(t *testing.T) {
 					require.Contains(t, w.Body.String(), "exit 1\n")
 				}
 			}
-			require.Equal(t, tt.wantFrom10_0_0_99, queryFrom(t, s, "10.0.0.99", "GET", "http://head1/install/head/cw-install", "").Code)
+			require.Equal(t, tt.wantFrom10_0_0_99, sendRequestFrom(t, s, "10.0.0.99", "GET", "http://head1/install/head/cw-install", "").Code)
 		})
 	}
 }
@@ -63,10 +63,10 @@ func TestRepo(t *testing.T) {
 		"file": "[cw]\nbaseurl=https://u:hunter2@repo/el9\npassword = hunter2\ngpgcheck=1\nproxy_password: hunter2\n",
 		"html": "<a&b>"
 	}`
-	dir := bootsrv.NewDir(tree(t, map[string]string{"install/repo.json": file}))
-	s := newServer(t, bootsrv.Config{Content: dir})
+	dir := bootsrv.NewDir(writeTempDir(t, map[string]string{"install/repo.json": file}))
+	s := newTestServer(t, bootsrv.Config{Content: dir})
 	for range 2 {
-		w := query(t, s, "GET", "http://head/install/repo", "")
+		w := sendRequest(t, s, "GET", "http://head/install/repo", "")
 		require.Equal(t, 200, w.Code, w.Body)
 		require.Equal(t, "application/json", w.Header().Get("Content-Type"))
 		require.NotContains(t, w.Body.String(), "hunter2")
@@ -88,12 +88,12 @@ func TestRepo(t *testing.T) {
 	}
 
 	for _, bad := range []string{"", "[]", "null", "{} {}", "{", "x: y"} {
-		s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, map[string]string{"install/repo.json": bad}))})
-		w := query(t, s, "GET", "http://head/install/repo", "")
+		s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"install/repo.json": bad}))})
+		w := sendRequest(t, s, "GET", "http://head/install/repo", "")
 		require.Equal(t, 503, w.Code, bad)
 		require.Contains(t, w.Body.String(), `"success":false`)
 	}
-	require.Equal(t, 404, query(t, newServer(t, bootsrv.Config{Content: bootsrv.NewDir(t.TempDir())}), "GET", "http://head/install/repo", "").Code)
+	require.Equal(t, 404, sendRequest(t, newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(t.TempDir())}), "GET", "http://head/install/repo", "").Code)
 }
 
 func FuzzRepo(f *testing.F) {
@@ -116,13 +116,13 @@ func TestRepositoryPass(t *testing.T) {
 
 // Configs rendered for a node pass the gate, also below /install.
 func TestGateOfInstall(t *testing.T) {
-	c := newCore(t, func(cfg *bootsrv.Config) {
+	c := newCoreServer(t, func(cfg *bootsrv.Config) {
 		cfg.Gate = gateFunc(func(*bootsrv.Node, netip.Addr, string) (string, error) {
 			return "", lifecycle.Errorf(lifecycle.Denied, "", "", "no token")
 		})
 	})
-	c.files.set("install/cw-install.tmpl", "#!/bin/sh\njoin {{.attr.role | sh}}\n")
-	c.files.set("install/repo.json.tmpl", `{"role":{{.attr.role | json}}}`)
+	c.files.setFile("install/cw-install.tmpl", "#!/bin/sh\njoin {{.attr.role | sh}}\n")
+	c.files.setFile("install/repo.json.tmpl", `{"role":{{.attr.role | json}}}`)
 	require.Equal(t, 403, c.get("10.0.0.1", "/kickstart/host.ks").Code)
 	require.Equal(t, 403, c.get("10.0.0.1", "/install/head/cw-install").Code)
 	require.Equal(t, 403, c.get("10.0.0.1", "/install/repo").Code)

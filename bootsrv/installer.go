@@ -23,11 +23,11 @@ var detectScript string
 //go:embed scripts/install.sh
 var installScript string
 
-// installer answers GET /install/client/installer. Without parameters, the answer is a script that detects the machine's CPU
+// handleInstaller answers GET /install/client/installer. Without parameters, the answer is a script that detects the machine's CPU
 // and system, and requests the installer again with them. With parameters, the answer is the best matching installer. The
 // header X-Installer-Match names the match.
-func (s *Server) installer(ctx context.Context, r *request) (*reply, error) {
-	base, err := s.base(r)
+func (s *Server) handleInstaller(ctx context.Context, r *request) (*reply, error) {
+	base, err := s.resolveBaseURL(r)
 	if err != nil {
 		return nil, err
 	}
@@ -36,51 +36,51 @@ func (s *Server) installer(ctx context.Context, r *request) (*reply, error) {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the query cannot be read: it must be of the form cpu=...&os=...&pkg=...")
 	}
 	if query.Get("cpu")+query.Get("os")+query.Get("pkg") == "" {
-		script := scriptOfParts(commonScript+"\n"+detectScript, "base", base)
-		return &reply{media: scriptMedia, body: newBody(script), note: "detects"}, nil
+		script := buildScript(commonScript+"\n"+detectScript, "base", base)
+		return &reply{contentType: scriptContentType, body: newCachedBody(script), note: "detects"}, nil
 	}
-	m, err := parseMachine(query)
+	m, err := parseInstallTarget(query)
 	if err != nil {
 		return nil, err
 	}
-	if m.pkg, err = s.bestType(ctx, m); err != nil {
-		return nil, notReady(err)
+	if m.pkg, err = s.choosePackageType(ctx, m); err != nil {
+		return nil, asUnavailable(err)
 	}
-	script := scriptOfParts(commonScript+"\n"+installScript,
+	script := buildScript(commonScript+"\n"+installScript,
 		"base", base, "cpu", m.cpu, "os", m.os, "pkg", m.pkg, "packages", strings.Join(s.cfg.Packages, " "))
 	return &reply{
-		media: scriptMedia, body: newBody(script), note: m.String(),
+		contentType: scriptContentType, body: newCachedBody(script), note: m.String(),
 		header: [][2]string{{"X-Installer-Match", m.String()}},
 	}, nil
 }
 
-// scriptOfParts returns a script that starts by setting variables. Each value is quoted as one word.
-func scriptOfParts(text string, variables ...string) []byte {
+// buildScript returns a script that starts by setting variables. Each value is quoted as one word.
+func buildScript(text string, variables ...string) []byte {
 	script := []byte("#!/bin/sh\nset -eu\n")
 	for i := 0; i+1 < len(variables); i += 2 {
-		script = append(script, variables[i]+"="+shellWord(variables[i+1])+"\n"...)
+		script = append(script, variables[i]+"="+quoteShell(variables[i+1])+"\n"...)
 	}
 	return append(append(script, '\n'), text...)
 }
 
 var packageName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+-]*$`)
 
-// machine is the CPU, system and package type of an installer.
-type machine struct{ cpu, os, pkg string }
+// installTarget is the CPU, system and package type of an installer.
+type installTarget struct{ cpu, os, pkg string }
 
 // String returns m in the form of the request's parameters.
-func (m machine) String() string { return "cpu=" + m.cpu + " os=" + m.os + " pkg=" + m.pkg }
+func (m installTarget) String() string { return "cpu=" + m.cpu + " os=" + m.os + " pkg=" + m.pkg }
 
-// parseMachine parses the parameters cpu, os and pkg, and derives missing ones from the others.
-func parseMachine(query url.Values) (m machine, err error) {
-	if m.cpu, err = packageArch(query.Get("cpu")); err != nil {
+// parseInstallTarget parses the parameters cpu, os and pkg, and derives missing ones from the others.
+func parseInstallTarget(query url.Values) (m installTarget, err error) {
+	if m.cpu, err = parsePackageArch(query.Get("cpu")); err != nil {
 		return m, err
 	}
 	if m.os, err = parseOS(query.Get("os")); err != nil {
 		return m, err
 	}
 	if asked := query.Get("pkg"); asked != "" {
-		if m.pkg, err = packageType(asked, ""); err != nil {
+		if m.pkg, err = parsePackageType(asked, ""); err != nil {
 			return m, err
 		}
 	}
@@ -91,7 +91,7 @@ func parseMachine(query url.Values) (m machine, err error) {
 		m.os = "rhel"
 	}
 	if m.pkg == "" {
-		m.pkg = m.native()
+		m.pkg = m.nativePackageType()
 	}
 	return m, nil
 }
@@ -105,21 +105,21 @@ func parseOS(asked string) (string, error) {
 	return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the os must be one of rhel, debian, cumulus, sonic, with or without a version")
 }
 
-// native returns the package type of the machine's system.
-func (m machine) native() string {
+// nativePackageType returns the package type of the machine's system.
+func (m installTarget) nativePackageType() string {
 	if m.os == "rhel" {
 		return typeRPM
 	}
 	return typeDeb
 }
 
-// bestType returns the package type of the installer for m. bestType tries the requested type, the system's own type and tar,
-// and returns the first that the system supports and for which all packages exist. If the packages exist for none, bestType
+// choosePackageType returns the package type of the installer for m. choosePackageType tries the requested type, the system's own type and tar,
+// and returns the first that the system supports and for which all packages exist. If the packages exist for none, choosePackageType
 // returns the requested type if it is the system's own, and else tar; the script then reports the missing packages.
-func (s *Server) bestType(ctx context.Context, m machine) (string, error) {
+func (s *Server) choosePackageType(ctx context.Context, m installTarget) (string, error) {
 	var usable []string
-	for _, typ := range []string{m.pkg, m.native(), typeTar} {
-		if (typ == typeTar || typ == m.native()) && !slices.Contains(usable, typ) {
+	for _, typ := range []string{m.pkg, m.nativePackageType(), typeTar} {
+		if (typ == typeTar || typ == m.nativePackageType()) && !slices.Contains(usable, typ) {
 			usable = append(usable, typ)
 		}
 	}
@@ -132,7 +132,7 @@ func (s *Server) bestType(ctx context.Context, m machine) (string, error) {
 			return typ, nil
 		}
 	}
-	if m.pkg != m.native() {
+	if m.pkg != m.nativePackageType() {
 		return typeTar, nil
 	}
 	return m.pkg, nil
@@ -145,7 +145,7 @@ func (s *Server) hasPackages(ctx context.Context, typ, arch string) (bool, error
 	}
 	for _, name := range s.cfg.Packages {
 		_, err := s.findPackage(ctx, typ, arch, name)
-		if lifecycle.KindOf(err) == lifecycle.NotFound && typ == typeTar && s.converts() {
+		if lifecycle.KindOf(err) == lifecycle.NotFound && typ == typeTar && s.canConvertRPM() {
 			_, err = s.findPackage(ctx, typeRPM, arch, name)
 		}
 		if lifecycle.KindOf(err) == lifecycle.NotFound {

@@ -21,51 +21,51 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// bench is a directory with the only commands that a script finds, and a root that it installs.
-type bench struct {
+// shellSandbox is a directory with the only commands that a script finds, and a root that it installs.
+type shellSandbox struct {
 	bin, root, log string
 	shell          string
 }
 
-// newBench makes one with the ordinary tools of the machine and stubs that write down how they are called.
-func newBench(t *testing.T, release string, stubs ...string) *bench {
+// newShellSandbox makes one with the ordinary tools of the machine and stubs that write down how they are called.
+func newShellSandbox(t *testing.T, release string, stubs ...string) *shellSandbox {
 	t.Helper()
 	dir := t.TempDir()
-	b := &bench{bin: filepath.Join(dir, "bin"), root: filepath.Join(dir, "the root"), log: filepath.Join(dir, "log"), shell: "sh"}
+	b := &shellSandbox{bin: filepath.Join(dir, "bin"), root: filepath.Join(dir, "the root"), log: filepath.Join(dir, "log"), shell: "sh"}
 	require.NoError(t, os.MkdirAll(filepath.Join(b.root, "etc"), 0o755))
 	require.NoError(t, os.Mkdir(b.bin, 0o755))
 	if release != "" {
 		require.NoError(t, os.WriteFile(filepath.Join(b.root, "etc/os-release"), []byte(release), 0o644))
 	}
 	for _, tool := range []string{"sh", "sed", "tr", "head", "mktemp", "rm", "mv", "grep", "gzip", "tar", "cat"} {
-		path := mustFind(t, tool)
+		path := mustFindCommand(t, tool)
 		require.NoError(t, os.Symlink(path, filepath.Join(b.bin, tool)))
 	}
-	b.stub(t, "sleep", "")
-	b.stub(t, "uname", "echo x86_64")
+	b.stubCommand(t, "sleep", "")
+	b.stubCommand(t, "uname", "echo x86_64")
 	for _, name := range stubs {
-		b.stub(t, name, "")
+		b.stubCommand(t, name, "")
 	}
 	return b
 }
 
-// stub makes a command that logs its arguments, and the content of those that are files.
-func (b *bench) stub(t *testing.T, name, text string) {
+// stubCommand makes a command that logs its arguments, and the content of those that are files.
+func (b *shellSandbox) stubCommand(t *testing.T, name, text string) {
 	t.Helper()
 	script := "#!/bin/sh\n{ printf '%s' " + name + "; for a in \"$@\"; do if [ -f \"$a\" ]; then printf ' (%s)' \"$(cat \"$a\")\"; else printf ' %s' \"$a\"; fi; done; echo; } >>'" +
 		b.log + "'\n" + text + "\n"
 	require.NoError(t, os.WriteFile(filepath.Join(b.bin, name), []byte(script), 0o755))
 }
 
-// real makes a command of the machine found.
-func (b *bench) real(t *testing.T, name string) {
+// linkRealCommand makes a real command available in the sandbox.
+func (b *shellSandbox) linkRealCommand(t *testing.T, name string) {
 	t.Helper()
-	path := mustFind(t, name)
+	path := mustFindCommand(t, name)
 	require.NoError(t, os.Symlink(path, filepath.Join(b.bin, name)))
 }
 
-// run runs a script as `curl … | sh` does, and returns what it printed on both outputs.
-func (b *bench) run(t *testing.T, script string, env ...string) (string, error) {
+// runScript runs a script as `curl … | sh` does, and returns what it printed on both outputs.
+func (b *shellSandbox) runScript(t *testing.T, script string, env ...string) (string, error) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), filepath.Join(b.bin, b.shell))
 	cmd.Stdin = strings.NewReader(script)
@@ -74,8 +74,8 @@ func (b *bench) run(t *testing.T, script string, env ...string) (string, error) 
 	return string(out), err
 }
 
-// called returns what was logged, without the stub of uname and sleep.
-func (b *bench) called(t *testing.T) string {
+// commandLog returns what was logged, without the stub of uname and sleep.
+func (b *shellSandbox) commandLog(t *testing.T) string {
 	t.Helper()
 	data, err := os.ReadFile(b.log)
 	if os.IsNotExist(err) {
@@ -91,7 +91,7 @@ func (b *bench) called(t *testing.T) string {
 	return strings.Join(lines, "")
 }
 
-func tarball(t *testing.T, files map[string]string) string {
+func buildTarball(t *testing.T, files map[string]string) string {
 	t.Helper()
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
@@ -114,12 +114,12 @@ func installerFiles(t *testing.T) map[string]string {
 	return map[string]string{
 		"clientpkgs/rpm/clusterware-node-1-1.x86_64.rpm": "NODE RPM", "clientpkgs/rpm/telegraf-1-1.x86_64.rpm": "TELEGRAF RPM",
 		"clientpkgs/deb/clusterware-node_1_amd64.deb": "NODE DEB", "clientpkgs/deb/telegraf_1_amd64.deb": "TELEGRAF DEB",
-		"clientpkgs/tar/clusterware-node-1.tar.gz": tarball(t, map[string]string{"lib/": "", "lib/node": "node file"}),
-		"clientpkgs/tar/telegraf-1.tar.gz":         tarball(t, map[string]string{"usr/bin/telegraf": "telegraf file"}),
+		"clientpkgs/tar/clusterware-node-1.tar.gz": buildTarball(t, map[string]string{"lib/": "", "lib/node": "node file"}),
+		"clientpkgs/tar/telegraf-1.tar.gz":         buildTarball(t, map[string]string{"usr/bin/telegraf": "telegraf file"}),
 	}
 }
 
-func fetch(t *testing.T, url string) (string, *http.Response) {
+func fetchBody(t *testing.T, url string) (string, *http.Response) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	require.NoError(t, err)
@@ -134,7 +134,7 @@ func fetch(t *testing.T, url string) (string, *http.Response) {
 
 // From the first script to the installed packages, on each system, with curl and with wget.
 func TestInstallerRuns(t *testing.T) {
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, installerFiles(t))), Packages: []string{"clusterware-node", "telegraf"}})
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, installerFiles(t))), Packages: []string{"clusterware-node", "telegraf"}})
 	web := httptest.NewServer(s)
 	defer web.Close()
 	const (
@@ -156,15 +156,15 @@ func TestInstallerRuns(t *testing.T) {
 	} {
 		for _, fetcher := range []string{"curl", "wget"} {
 			t.Run(tt.name+" with "+fetcher, func(t *testing.T) {
-				b := newBench(t, tt.release, tt.stubs...)
-				b.real(t, fetcher)
+				b := newShellSandbox(t, tt.release, tt.stubs...)
+				b.linkRealCommand(t, fetcher)
 				require.NoError(t, os.Mkdir(filepath.Join(b.root, "usr"), 0o755))
 				require.NoError(t, os.Mkdir(filepath.Join(b.root, "usr/lib"), 0o755))
 				require.NoError(t, os.Symlink("usr/lib", filepath.Join(b.root, "lib")))
-				script, _ := fetch(t, web.URL+"/install/client/installer")
-				out, err := b.run(t, script, "INSTALL_ROOT="+b.root)
+				script, _ := fetchBody(t, web.URL+"/install/client/installer")
+				out, err := b.runScript(t, script, "INSTALL_ROOT="+b.root)
 				require.NoError(t, err, out)
-				require.Equal(t, tt.want, b.called(t), out)
+				require.Equal(t, tt.want, b.commandLog(t), out)
 				require.Contains(t, out, "clusterware-node telegraf installed from")
 				if tt.tar {
 					for path, want := range map[string]string{"lib/node": "node file", "usr/lib/node": "node file", "usr/bin/telegraf": "telegraf file"} {
@@ -182,20 +182,20 @@ func TestInstallerRuns(t *testing.T) {
 }
 
 func TestInstallerSonic(t *testing.T) {
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, installerFiles(t)))})
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, installerFiles(t)))})
 	web := httptest.NewServer(s)
 	defer web.Close()
-	b := newBench(t, "ID=debian\n", "dpkg")
-	b.stub(t, "curl", "exec "+mustFind(t, "curl")+` "$@"`)
+	b := newShellSandbox(t, "ID=debian\n", "dpkg")
+	b.stubCommand(t, "curl", "exec "+mustFindCommand(t, "curl")+` "$@"`)
 	require.NoError(t, os.Mkdir(filepath.Join(b.root, "etc/sonic"), 0o755))
-	script, _ := fetch(t, web.URL+"/install/client/installer")
-	out, err := b.run(t, script, "INSTALL_ROOT="+b.root)
+	script, _ := fetchBody(t, web.URL+"/install/client/installer")
+	out, err := b.runScript(t, script, "INSTALL_ROOT="+b.root)
 	require.NoError(t, err, out)
-	require.Contains(t, b.called(t), "cpu=x86_64&os=sonic&pkg=deb")
+	require.Contains(t, b.commandLog(t), "cpu=x86_64&os=sonic&pkg=deb")
 }
 
-// mustFind returns the path of a program, or skips the test.
-func mustFind(t *testing.T, name string) string {
+// mustFindCommand returns the path of a program, or skips the test.
+func mustFindCommand(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
@@ -210,63 +210,63 @@ func TestInstallerFails(t *testing.T) {
 	delete(files, "clientpkgs/rpm/telegraf-1-1.x86_64.rpm")
 	delete(files, "clientpkgs/deb/telegraf_1_amd64.deb")
 	delete(files, "clientpkgs/tar/telegraf-1.tar.gz")
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, files)), Packages: []string{"clusterware-node", "telegraf"}})
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, files)), Packages: []string{"clusterware-node", "telegraf"}})
 	web := httptest.NewServer(s)
 	defer web.Close()
 	for _, tt := range []struct {
 		name, path, want string
-		change           func(*bench)
+		change           func(*shellSandbox)
 		env              string
 	}{
-		{"a package is missing", "?os=rhel", "HTTP status 404: there is no rpm package telegraf for x86_64", func(*bench) {}, "root"},
-		{"no root", "?os=rhel", "run this as root", func(b *bench) { b.stub(t, "id", "echo 1000") }, ""},
-		{"another machine", "?os=rhel&cpu=arm64", "this installer is for aarch64, and this machine is a x86_64", func(b *bench) { b.stub(t, "id", "echo 0") }, ""},
-		{"no fetcher", "?os=rhel", "neither curl nor wget", func(b *bench) { require.NoError(t, os.Remove(filepath.Join(b.bin, "curl"))) }, "root"},
-		{"root is no directory", "?os=rhel", "is no directory", func(b *bench) { require.NoError(t, os.RemoveAll(b.root)) }, "root"},
-		{"unknown machine", "", "this machine is a sparc64", func(b *bench) { b.stub(t, "uname", "echo sparc64") }, "root"},
-		{"unknown system", "", "this system is not known (haiku", func(b *bench) {
+		{"a package is missing", "?os=rhel", "HTTP status 404: there is no rpm package telegraf for x86_64", func(*shellSandbox) {}, "root"},
+		{"no root", "?os=rhel", "run this as root", func(b *shellSandbox) { b.stubCommand(t, "id", "echo 1000") }, ""},
+		{"another machine", "?os=rhel&cpu=arm64", "this installer is for aarch64, and this machine is a x86_64", func(b *shellSandbox) { b.stubCommand(t, "id", "echo 0") }, ""},
+		{"no fetcher", "?os=rhel", "neither curl nor wget", func(b *shellSandbox) { require.NoError(t, os.Remove(filepath.Join(b.bin, "curl"))) }, "root"},
+		{"root is no directory", "?os=rhel", "is no directory", func(b *shellSandbox) { require.NoError(t, os.RemoveAll(b.root)) }, "root"},
+		{"unknown machine", "", "this machine is a sparc64", func(b *shellSandbox) { b.stubCommand(t, "uname", "echo sparc64") }, "root"},
+		{"unknown system", "", "this system is not known (haiku", func(b *shellSandbox) {
 			require.NoError(t, os.WriteFile(filepath.Join(b.root, "etc/os-release"), []byte("ID=haiku\n"), 0o644))
 		}, "root"},
-		{"no os-release", "", "etc/os-release to tell the system", func(b *bench) { require.NoError(t, os.Remove(filepath.Join(b.root, "etc/os-release"))) }, "root"},
-		{"os-release is not run", "", "this system is not known", func(b *bench) {
+		{"no os-release", "", "etc/os-release to tell the system", func(b *shellSandbox) { require.NoError(t, os.Remove(filepath.Join(b.root, "etc/os-release"))) }, "root"},
+		{"os-release is not run", "", "this system is not known", func(b *shellSandbox) {
 			require.NoError(t, os.WriteFile(filepath.Join(b.root, "etc/os-release"), []byte("ID=$(rpm -U evil)\n`rpm -U evil`\nrpm -U evil\n"), 0o644))
 		}, "root"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t, "ID=rhel\n", "rpm", "dpkg")
-			b.real(t, "curl")
+			b := newShellSandbox(t, "ID=rhel\n", "rpm", "dpkg")
+			b.linkRealCommand(t, "curl")
 			tt.change(b)
-			script, _ := fetch(t, web.URL+"/install/client/installer"+tt.path)
+			script, _ := fetchBody(t, web.URL+"/install/client/installer"+tt.path)
 			var env []string
 			if tt.env == "root" {
 				env = []string{"INSTALL_ROOT=" + b.root}
 			}
-			out, err := b.run(t, script, env...)
+			out, err := b.runScript(t, script, env...)
 			require.Error(t, err, out)
 			require.Contains(t, out, tt.want)
-			require.Empty(t, b.called(t))
+			require.Empty(t, b.commandLog(t))
 		})
 	}
 }
 
 // A script that did not arrive whole does nothing.
 func TestInstallerCut(t *testing.T) {
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, installerFiles(t)))})
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, installerFiles(t)))})
 	web := httptest.NewServer(s)
 	defer web.Close()
 	for _, path := range []string{"", "?os=rhel"} {
-		script, _ := fetch(t, web.URL+"/install/client/installer"+path)
-		b := newBench(t, "ID=rhel\n", "rpm", "curl")
+		script, _ := fetchBody(t, web.URL+"/install/client/installer"+path)
+		b := newShellSandbox(t, "ID=rhel\n", "rpm", "curl")
 		for cut := len(script) - 6; cut > 0; cut -= 97 {
-			out, _ := b.run(t, script[:cut], "INSTALL_ROOT="+b.root)
-			require.Empty(t, b.called(t), "%d bytes: %s", cut, out)
+			out, _ := b.runScript(t, script[:cut], "INSTALL_ROOT="+b.root)
+			require.Empty(t, b.commandLog(t), "%d bytes: %s", cut, out)
 		}
 	}
 }
 
 // A server that is busy is asked again; one that refuses is not.
 func TestInstallerRetries(t *testing.T) {
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, installerFiles(t)))})
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, installerFiles(t)))})
 	for _, fetcher := range []string{"curl", "wget"} {
 		var n atomic.Int32
 		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -276,13 +276,13 @@ func TestInstallerRetries(t *testing.T) {
 			}
 			s.ServeHTTP(w, r)
 		}))
-		script, _ := fetch(t, web.URL+"/install/client/installer?os=rhel")
-		b := newBench(t, "", "rpm")
-		b.real(t, fetcher)
-		out, err := b.run(t, script, "INSTALL_ROOT="+b.root)
+		script, _ := fetchBody(t, web.URL+"/install/client/installer?os=rhel")
+		b := newShellSandbox(t, "", "rpm")
+		b.linkRealCommand(t, fetcher)
+		out, err := b.runScript(t, script, "INSTALL_ROOT="+b.root)
 		web.Close()
 		require.NoError(t, err, out)
-		require.Equal(t, "rpm --root ROOT -U --replacepkgs (NODE RPM)\n", b.called(t))
+		require.Equal(t, "rpm --root ROOT -U --replacepkgs (NODE RPM)\n", b.commandLog(t))
 		require.EqualValues(t, 3, n.Load())
 	}
 }
@@ -306,8 +306,8 @@ func TestInstallerMatch(t *testing.T) {
 		{onlyRPM, "os=rhel&pkg=tar", "cpu=x86_64 os=rhel pkg=tar"}, {onlyRPM, "cpu=amd64&os=rhel8&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"},
 		{nil, "os=rhel&pkg=rpm", "cpu=x86_64 os=rhel pkg=rpm"}, {nil, "os=debian&pkg=rpm", "cpu=x86_64 os=debian pkg=tar"}, // the script says what is missing
 	} {
-		s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, tt.files)), Converter: &converter{}})
-		w := query(t, s, "GET", "http://head/install/client/installer?"+tt.query, "")
+		s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, tt.files)), Converter: &fakeConverter{}})
+		w := sendRequest(t, s, "GET", "http://head/install/client/installer?"+tt.query, "")
 		require.Equal(t, 200, w.Code, "%s: %s", tt.query, w.Body)
 		require.Equal(t, tt.want, w.Header().Get("X-Installer-Match"), tt.query)
 		for line := range strings.SplitSeq(tt.want, " ") {
@@ -315,44 +315,44 @@ func TestInstallerMatch(t *testing.T) {
 			require.Contains(t, w.Body.String(), "\n"+name+"='"+value+"'\n")
 		}
 	}
-	s := newServer(t, bootsrv.Config{})
+	s := newTestServer(t, bootsrv.Config{})
 	for _, q := range []string{"cpu=sparc", "os=windows", "pkg=zip", "os=rhel';reboot;'", "os=8", "cpu=x86_64%0areboot", "pkg=$(reboot)"} {
-		w := query(t, s, "GET", "http://head/install/client/installer?"+q, "")
+		w := sendRequest(t, s, "GET", "http://head/install/client/installer?"+q, "")
 		require.Equal(t, 400, w.Code, q)
 		require.True(t, strings.HasPrefix(w.Body.String(), "#!/bin/sh\n"), w.Body)
 		require.NotContains(t, w.Body.String(), "reboot")
-		out, err := newBench(t, "").run(t, w.Body.String())
+		out, err := newShellSandbox(t, "").runScript(t, w.Body.String())
 		require.Error(t, err)
 		require.Contains(t, out, "must be")
 	}
-	require.Empty(t, query(t, s, "GET", "http://head/install/client/installer", "").Header().Get("X-Installer-Match"))
-	bad := newServer(t, bootsrv.Config{Packages: []string{"a b"}})
-	require.Equal(t, 503, query(t, bad, "GET", "http://head/install/client/installer?os=rhel", "").Code)
+	require.Empty(t, sendRequest(t, s, "GET", "http://head/install/client/installer", "").Header().Get("X-Installer-Match"))
+	bad := newTestServer(t, bootsrv.Config{Packages: []string{"a b"}})
+	require.Equal(t, 503, sendRequest(t, bad, "GET", "http://head/install/client/installer?os=rhel", "").Code)
 	require.ErrorIs(t, bad.Warm(t.Context()), lifecycle.Invalid)
 }
 
 // Values are words of the script, whatever they hold.
 func TestInstallerQuotes(t *testing.T) {
 	for _, value := range []string{"", "$(touch /tmp/x)", "'; reboot; '", "a\nreboot", "`x`", "\\", "$HOME"} {
-		out, err := newBench(t, "").run(t, string(bootsrv.ScriptOfParts("printf %s \"$v\"", "v", value)))
+		out, err := newShellSandbox(t, "").runScript(t, string(bootsrv.ScriptOfParts("printf %s \"$v\"", "v", value)))
 		require.NoError(t, err, out)
 		require.Equal(t, value, out)
 	}
-	s := newServer(t, bootsrv.Config{})
+	s := newTestServer(t, bootsrv.Config{})
 	r := httptest.NewRequestWithContext(t.Context(), "GET", "/install/client/installer", nil)
 	r.Host = "head$(reboot)"
 	w := httptest.NewRecorder()
 	s.ServeHTTP(w, r)
 	require.Equal(t, 400, w.Code)
-	w = query(t, newServer(t, bootsrv.Config{BaseURL: "https://boot.example/prefix/"}), "GET", "http://evil/install/client/installer", "")
+	w = sendRequest(t, newTestServer(t, bootsrv.Config{BaseURL: "https://boot.example/prefix/"}), "GET", "http://evil/install/client/installer", "")
 	require.Contains(t, w.Body.String(), "\nbase='https://boot.example/prefix'\n")
 }
 
 // The scripts are POSIX shell: switches have busybox or dash.
 func TestInstallerPOSIX(t *testing.T) {
-	s := newServer(t, bootsrv.Config{})
+	s := newTestServer(t, bootsrv.Config{})
 	for _, path := range []string{"", "?os=rhel", "?os=debian", "?pkg=tar", "?pkg=zip"} {
-		w := query(t, s, "GET", "http://head/install/client/installer"+path, "")
+		w := sendRequest(t, s, "GET", "http://head/install/client/installer"+path, "")
 		require.True(t, strings.HasPrefix(w.Body.String(), "#!/bin/sh\n"))
 		_, err := syntax.NewParser(syntax.Variant(syntax.LangPOSIX)).Parse(w.Body, path)
 		require.NoError(t, err)
@@ -365,17 +365,17 @@ func TestInstallerDiskFull(t *testing.T) {
 	for i := range 40 {
 		files[fmt.Sprintf("etc/c%02d", i)] = "a small file"
 	}
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, map[string]string{"clientpkgs/tar/clusterware-node-1.tar.gz": tarball(t, files)}))})
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/tar/clusterware-node-1.tar.gz": buildTarball(t, files)}))})
 	web := httptest.NewServer(s)
 	defer web.Close()
-	script, _ := fetch(t, web.URL+"/install/client/installer?pkg=tar")
-	b := newBench(t, "")
-	b.real(t, "curl")
-	gz := mustFind(t, "gzip")
-	hd := mustFind(t, "head")
+	script, _ := fetchBody(t, web.URL+"/install/client/installer?pkg=tar")
+	b := newShellSandbox(t, "")
+	b.linkRealCommand(t, "curl")
+	gz := mustFindCommand(t, "gzip")
+	hd := mustFindCommand(t, "head")
 	require.NoError(t, os.Remove(filepath.Join(b.bin, "gzip")))
 	require.NoError(t, os.WriteFile(filepath.Join(b.bin, "gzip"), []byte("#!/bin/sh\ncase $1 in -dc) "+gz+" -dc \"$2\" | "+hd+" -c 8192; echo 'gzip: No space left on device' >&2; exit 1;; esac\nexec "+gz+" \"$@\"\n"), 0o755))
-	out, err := b.run(t, script, "INSTALL_ROOT="+b.root)
+	out, err := b.runScript(t, script, "INSTALL_ROOT="+b.root)
 	t.Log(out)
 	require.Error(t, err, "half of the files were unpacked, and the installer says that all is well")
 }

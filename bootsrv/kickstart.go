@@ -7,22 +7,22 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-const textMedia = "text/plain; charset=utf-8"
+const textContentType = "text/plain; charset=utf-8"
 
-// kickstart answers GET /kickstart/{name} with a file of kickstarts/, or with a template rendered for the requesting node.
-func (s *Server) kickstart(ctx context.Context, r *request) (*reply, error) {
+// handleKickstart answers GET /kickstart/{name} with a file of kickstarts/, or with a template rendered for the requesting node.
+func (s *Server) handleKickstart(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
-		return nil, errOff("files")
+		return nil, notConfiguredError("files")
 	}
 	if strings.HasPrefix(r.name, ".") || strings.HasSuffix(r.name, templateSuffix) {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "%q is no kickstart file: ask for its name without a dot in front or %s at the end", r.name, templateSuffix)
 	}
-	node, nodeErr := s.nodeOf(ctx, r)
-	note, err := s.admit(ctx, r, node, nodeErr)
+	node, nodeErr := s.identifyNode(ctx, r)
+	note, err := s.checkGate(ctx, r, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.text(ctx, r, "kickstarts/"+r.name, node, nodeErr)
+	p, err := s.buildTextReply(ctx, r, "kickstarts/"+r.name, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
@@ -30,42 +30,42 @@ func (s *Server) kickstart(ctx context.Context, r *request) (*reply, error) {
 	return p, nil
 }
 
-// text answers with a file, or with its template rendered for node. If the template needs a node and nodeErr is not nil, text
+// buildTextReply answers with a file, or with its template rendered for node. If the template needs a node and nodeErr is not nil, text
 // returns nodeErr.
-func (s *Server) text(ctx context.Context, r *request, name string, node *Node, nodeErr error) (*reply, error) {
-	p := &reply{media: textMedia}
+func (s *Server) buildTextReply(ctx context.Context, r *request, name string, node *Node, nodeErr error) (*reply, error) {
+	p := &reply{contentType: textContentType}
 	if node != nil {
 		p.node = node.Name
 	}
-	f, open, err := s.smallFile(ctx, name)
+	f, open, err := s.getFile(ctx, name)
 	switch {
 	case err != nil:
-		return nil, notReady(err)
+		return nil, asUnavailable(err)
 	case open != nil:
 		p.file = open
 		return p, nil
 	case f.tmpl != nil && f.tmpl.perNode && nodeErr != nil:
 		return nil, nodeErr
 	}
-	if p.body, err = s.rendered(ctx, r, f, node); err != nil {
+	if p.body, err = s.renderFile(ctx, r, f, node); err != nil {
 		return nil, err
 	}
 	return p, nil
 }
 
-// admit calls Config.Gate, if there is one. For an unknown node (NotFound), the gate gets nil. admit returns any other nodeErr
+// checkGate calls Config.Gate, if there is one. For an unknown node (NotFound), the gate gets nil. admit returns any other nodeErr
 // without calling the gate.
-func (s *Server) admit(ctx context.Context, r *request, node *Node, nodeErr error) (note string, err error) {
+func (s *Server) checkGate(ctx context.Context, r *request, node *Node, nodeErr error) (note string, err error) {
 	if s.cfg.Gate == nil {
 		return "", nil
 	}
 	if nodeErr != nil && lifecycle.KindOf(nodeErr) != lifecycle.NotFound {
 		return "", nodeErr
 	}
-	return s.cfg.Gate.Admit(ctx, node, r.from, tokenOf(r))
+	return s.cfg.Gate.Admit(ctx, node, r.from, bootToken(r))
 }
 
-// errOff returns the error for an endpoint that is not configured.
-func errOff(what string) error {
+// notConfiguredError returns the error for an endpoint that is not configured.
+func notConfiguredError(what string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "", "", "this server serves no %s: it is not configured to", what)
 }

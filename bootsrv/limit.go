@@ -15,10 +15,10 @@ type limiter struct {
 	max, perClient int64
 	used           atomic.Int64
 	seed           maphash.Seed
-	shards         [limitShards]clients
+	shards         [limitShards]limiterShard
 }
 
-type clients struct {
+type limiterShard struct {
 	mu sync.Mutex
 	n  map[netip.Addr]int64 // only clients with a current request
 	_  [40]byte             // one cache line each
@@ -32,13 +32,13 @@ func newLimiter(most, perClient int) *limiter {
 	return l
 }
 
-// enter counts a request of client, and reports false if a limit is reached. After true, the caller must call leave.
-func (l *limiter) enter(client netip.Addr) bool {
+// tryAcquire counts a request of client, and reports false if a limit is reached. After true, the caller must call leave.
+func (l *limiter) tryAcquire(client netip.Addr) bool {
 	if l.used.Add(1) > l.max {
 		l.used.Add(-1)
 		return false
 	}
-	c := l.shard(client)
+	c := l.shardFor(client)
 	c.mu.Lock()
 	n := c.n[client]
 	if n < l.perClient {
@@ -52,8 +52,8 @@ func (l *limiter) enter(client netip.Addr) bool {
 	return true
 }
 
-func (l *limiter) leave(client netip.Addr) {
-	c := l.shard(client)
+func (l *limiter) release(client netip.Addr) {
+	c := l.shardFor(client)
 	c.mu.Lock()
 	if n := c.n[client]; n > 1 {
 		c.n[client] = n - 1
@@ -64,6 +64,6 @@ func (l *limiter) leave(client netip.Addr) {
 	l.used.Add(-1)
 }
 
-func (l *limiter) shard(client netip.Addr) *clients {
+func (l *limiter) shardFor(client netip.Addr) *limiterShard {
 	return &l.shards[maphash.Comparable(l.seed, client)%limitShards]
 }

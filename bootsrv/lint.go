@@ -57,38 +57,38 @@ func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 	if cfg.Content == nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.Content is nil: give it the files")
 	}
-	l := linter{s: quiet(cfg), found: map[string]*Finding{}, seen: map[digest]bool{}, arches: map[string]bool{}}
+	l := configLinter{s: newOfflineServer(cfg), found: map[string]*Finding{}, seen: map[digest]bool{}, arches: map[string]bool{}}
 	if err := l.s.err; err != nil {
 		return nil, lifecycle.Wrap(err, op, "")
 	}
 	for _, dir := range []string{"kickstarts", "install"} {
-		if err := l.directory(ctx, dir); err != nil {
+		if err := l.lintDirectory(ctx, dir); err != nil {
 			return nil, lifecycle.Wrap(err, op, "")
 		}
 	}
 	if cfg.Nodes != nil {
-		if err := l.nodes(ctx); err != nil {
+		if err := l.lintNodes(ctx); err != nil {
 			return nil, lifecycle.Wrap(err, op, "")
 		}
 	}
-	return l.findings(), nil
+	return l.sortedFindings(), nil
 }
 
-// quiet returns a server without audit and log, and without restrictions of clients.
-func quiet(cfg Config) *Server {
+// newOfflineServer returns a server without audit and log, and without restrictions of clients.
+func newOfflineServer(cfg Config) *Server {
 	cfg.Gate, cfg.Audit, cfg.Log, cfg.Allow, cfg.Proxies = nil, nil, nil, nil, nil
 	return New(cfg)
 }
 
-type linter struct {
+type configLinter struct {
 	s      *Server
 	found  map[string]*Finding
 	seen   map[digest]bool // scripts and configs that were checked
 	arches map[string]bool // of nodes with an Ignition config
 }
 
-// add records a finding; node may be empty.
-func (l *linter) add(severe bool, file, node, text string) {
+// addFinding records a finding; node may be empty.
+func (l *configLinter) addFinding(severe bool, file, node, text string) {
 	key := file + "\x00" + text
 	f := l.found[key]
 	if f == nil {
@@ -103,7 +103,7 @@ func (l *linter) add(severe bool, file, node, text string) {
 	}
 }
 
-func (l *linter) findings() []Finding {
+func (l *configLinter) sortedFindings() []Finding {
 	var all []Finding
 	for _, f := range l.found {
 		all = append(all, *f)
@@ -117,62 +117,62 @@ func (l *linter) findings() []Finding {
 	return all
 }
 
-// directory checks the files of a directory, as far as possible without a node.
-func (l *linter) directory(ctx context.Context, dir string) error {
+// lintDirectory checks the files of a directory, as far as possible without a node.
+func (l *configLinter) lintDirectory(ctx context.Context, dir string) error {
 	names, err := l.s.cfg.Content.List(ctx, dir)
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
 		full := dir + "/" + name
-		data, err := l.read(ctx, full)
+		data, err := l.readFile(ctx, full)
 		if err != nil {
 			return err
 		}
 		served, isTemplate := strings.CutSuffix(name, templateSuffix)
 		if isTemplate && slices.Contains(names, served) {
-			l.add(false, full, "", "is never used, because "+served+" is there too: remove one of them")
+			l.addFinding(false, full, "", "is never used, because "+served+" is there too: remove one of them")
 		}
 		if isTemplate {
 			if _, err := parseTemplate(full, data); err != nil {
-				l.add(true, full, "", cause(err))
+				l.addFinding(true, full, "", errorCause(err))
 			}
 		}
-		for _, text := range unixText(data) {
-			l.add(false, full, "", text)
+		for _, text := range lintLineEndings(data) {
+			l.addFinding(false, full, "", text)
 		}
 		if full == repositoryFile {
-			l.repository(data)
+			l.lintRepoConfig(data)
 		}
 	}
 	return nil
 }
 
-// read returns at most the first MiB of a file.
-func (l *linter) read(ctx context.Context, name string) ([]byte, error) {
+// readFile returns at most the first MiB of a file.
+func (l *configLinter) readFile(ctx context.Context, name string) ([]byte, error) {
 	f, err := l.s.cfg.Content.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Body.Close()
-	data, err := io.ReadAll(io.LimitReader(f.Body, maxSmall))
+	data, err := io.ReadAll(io.LimitReader(f.Body, maxCachedFileBytes))
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s cannot be read: %w", name, err)
 	}
 	return data, nil
 }
 
-func (l *linter) repository(data []byte) {
-	_, removed, err := publicRepository(data)
+func (l *configLinter) lintRepoConfig(data []byte) {
+	_, removed, err := redactRepoConfig(data)
 	if err != nil {
-		l.add(true, repositoryFile, "", "is not one JSON object: mend it")
+		l.addFinding(true, repositoryFile, "", "is not one JSON object: mend it")
 	}
 	if len(removed) > 0 {
-		l.add(false, repositoryFile, "", "has credentials, which are not served: remove "+strings.Join(removed, ", "))
+		l.addFinding(false, repositoryFile, "", "has credentials, which are not served: remove "+strings.Join(removed, ", "))
 	}
 }
 
-func (l *linter) nodes(ctx context.Context) error {
+func (l *configLinter) lintNodes(ctx context.Context) error {
 	var all []*Node // collected first, because All may hold a lock
 	err := l.s.cfg.Nodes.All(ctx, func(n *Node) bool {
 		all = append(all, n)
@@ -185,13 +185,13 @@ func (l *linter) nodes(ctx context.Context) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		l.ignition(ctx, n)
-		l.ztp(ctx, n)
+		l.lintIgnition(ctx, n)
+		l.lintZTPScript(ctx, n)
 	}
 	for _, arch := range slices.Sorted(maps.Keys(l.arches)) {
 		name := "ignition/" + arch + "/ignition"
 		if f, err := l.s.cfg.Content.Open(ctx, name); err != nil {
-			l.add(false, name, "", "nodes that do not bring Ignition cannot get it: "+cause(err))
+			l.addFinding(false, name, "", "nodes that do not bring Ignition cannot get it: "+errorCause(err))
 		} else {
 			_ = f.Body.Close()
 		}
@@ -199,8 +199,8 @@ func (l *linter) nodes(ctx context.Context) error {
 	return nil
 }
 
-// ignition checks the node's Ignition config.
-func (l *linter) ignition(ctx context.Context, n *Node) {
+// lintIgnition checks the node's Ignition config.
+func (l *configLinter) lintIgnition(ctx context.Context, n *Node) {
 	from := n.Attributes[AttrIgnition]
 	if from == "" {
 		return
@@ -208,84 +208,84 @@ func (l *linter) ignition(ctx context.Context, n *Node) {
 	l.arches[cmp.Or(n.Arch, archX86)] = true
 	file := "kickstarts/" + from
 	if strings.Contains(from, "://") {
-		file = publicURL(from)
+		file = redactURLText(from)
 	}
 	if n.UID == "" {
-		l.add(true, "", n.Name, "has an Ignition config and no UID to ask for it: give it one")
+		l.addFinding(true, "", n.Name, "has an Ignition config and no UID to ask for it: give it one")
 	}
 	if l.s.cfg.Ignition == nil {
-		l.add(true, "", n.Name, "has an Ignition config, and this server checks none: set Config.Ignition")
+		l.addFinding(true, "", n.Name, "has an Ignition config, and this server checks none: set Config.Ignition")
 		return
 	}
-	_, note, err := l.s.configOf(ctx, asNode(ctx, n), n)
+	_, note, err := l.s.buildIgnitionConfig(ctx, newNodeRequest(ctx, n), n)
 	if err != nil {
-		l.add(true, file, n.Name, cause(err))
+		l.addFinding(true, file, n.Name, errorCause(err))
 		return
 	}
 	if note != "" {
-		l.add(false, file, n.Name, note)
+		l.addFinding(false, file, n.Name, note)
 	}
-	l.criticize(ctx, file, n)
+	l.addCompilerWarnings(ctx, file, n)
 }
 
-// criticize adds the Compiler's warnings for the node's valid config.
-func (l *linter) criticize(ctx context.Context, file string, n *Node) {
+// addCompilerWarnings adds the Compiler's warnings for the node's valid config.
+func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *Node) {
 	critic, ok := l.s.cfg.Ignition.(Critic)
-	f, _, err := l.s.configFile(ctx, n)
+	f, _, err := l.s.loadIgnitionSource(ctx, n)
 	if !ok || err != nil {
 		return
 	}
-	text, err := l.s.rendered(ctx, asNode(ctx, n), f, n)
+	text, err := l.s.renderFile(ctx, newNodeRequest(ctx, n), f, n)
 	if err != nil || l.seen[text.digest] {
 		return
 	}
 	l.seen[text.digest] = true
 	lines, _ := critic.Report(f.name, text.data) // ignition has reported the error
 	for _, line := range lines {
-		l.add(false, file, "", line)
+		l.addFinding(false, file, "", line)
 	}
 }
 
-// publicURL returns a URL without its possibly secret parts: user, query and fragment.
-func publicURL(text string) string {
+// redactURLText returns a URL without its possibly secret parts: user, query and fragment.
+func redactURLText(text string) string {
 	text, _, _ = strings.Cut(text, "#")
 	text, _, _ = strings.Cut(text, "?")
-	return publicText(text)
+	return redactText(text)
 }
 
-// ztp checks the node's ZTP script. Each distinct script is checked once, for all nodes that share it.
-func (l *linter) ztp(ctx context.Context, n *Node) {
+// lintZTPScript checks the node's ZTP script. Each distinct script is checked once, for all nodes that share it.
+func (l *configLinter) lintZTPScript(ctx context.Context, n *Node) {
 	if !strings.HasPrefix(n.Attributes[AttrBootConfig], "ztp:") {
 		return
 	}
-	name, err := scriptOf(n)
+	name, err := ztpScriptName(n)
 	if err != nil {
-		l.add(true, "", n.Name, "names no ZTP script: set its attribute "+AttrBootConfig+" to ztp:<script>")
+		l.addFinding(true, "", n.Name, "names no ZTP script: set its attribute "+AttrBootConfig+" to ztp:<script>")
 		return
 	}
 	if len(n.Addrs) == 0 {
-		l.add(true, "", n.Name, "boots by ZTP and has no address to be known by: give it one")
+		l.addFinding(true, "", n.Name, "boots by ZTP and has no address to be known by: give it one")
 	}
-	p, err := l.s.text(ctx, asNode(ctx, n), name, n, nil)
+	p, err := l.s.buildTextReply(ctx, newNodeRequest(ctx, n), name, n, nil)
 	if err != nil {
-		l.add(true, name, n.Name, cause(err))
+		l.addFinding(true, name, n.Name, errorCause(err))
 		return
 	}
 	if p.file != nil {
 		_ = p.file.Body.Close()
-		l.add(false, name, n.Name, "is too large for a script")
+		l.addFinding(false, name, n.Name, "is too large for a script")
 		return
 	}
 	if id := p.body.digest; !l.seen[id] {
 		l.seen[id] = true
 		for _, f := range LintZTP(name, p.body.data) {
-			l.add(f.Severe, f.File, "", f.Text)
+			l.addFinding(f.Severe, f.File, "", f.Text)
 		}
 	}
 }
 
-// asNode returns a request like the node's own.
-func asNode(ctx context.Context, n *Node) *request {
+// newNodeRequest returns a request like the node's own.
+func newNodeRequest(ctx context.Context, n *Node) *request {
 	r := &request{Request: (&http.Request{Header: http.Header{}, Host: "localhost"}).WithContext(ctx)}
 	if len(n.Addrs) > 0 {
 		r.from = n.Addrs[0].Unmap()
@@ -307,7 +307,7 @@ func LintZTP(name string, script []byte) []Finding {
 		add(cumulus, "does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it")
 	}
 	executed := cumulus || bytes.HasPrefix(bytes.TrimPrefix(script, []byte(byteOrderMark)), []byte("#!"))
-	for _, text := range unixText(script) {
+	for _, text := range lintLineEndings(script) {
 		add(executed, text)
 	}
 	if bytes.IndexByte(script, 0) >= 0 {
@@ -319,7 +319,7 @@ func LintZTP(name string, script []byte) []Finding {
 	if !bytes.HasSuffix(script, []byte("\n")) {
 		add(false, "does not end with a line break: is it whole?")
 	}
-	if severe, text := lintExit(script); text != "" {
+	if severe, text := lintExitStatus(script); text != "" {
 		add(severe, text)
 	}
 	return all
@@ -327,8 +327,8 @@ func LintZTP(name string, script []byte) []Finding {
 
 const byteOrderMark = "\xef\xbb\xbf"
 
-// unixText returns the problems of a text that was written on Windows.
-func unixText(text []byte) []string {
+// lintLineEndings returns the problems of a text that was written on Windows.
+func lintLineEndings(text []byte) []string {
 	var all []string
 	if bytes.HasPrefix(text, []byte(byteOrderMark)) {
 		all = append(all, "starts with a byte order mark: remove it")
@@ -339,8 +339,8 @@ func unixText(text []byte) []string {
 	return all
 }
 
-// lintExit checks the end of a shell script. A switch runs the script again unless its exit status is 0.
-func lintExit(script []byte) (severe bool, text string) {
+// lintExitStatus checks the end of a shell script. A switch runs the script again unless its exit status is 0.
+func lintExitStatus(script []byte) (severe bool, text string) {
 	first, _, _ := bytes.Cut(script, []byte("\n"))
 	if !bytes.HasPrefix(first, []byte("#!")) || !bytes.HasSuffix(bytes.TrimRight(first, " \r"), []byte("sh")) {
 		return false, "" // not a shell script
@@ -355,8 +355,8 @@ func lintExit(script []byte) (severe bool, text string) {
 	switch {
 	case len(words) == 2 && words[0] == "exit" && words[1] == "0":
 		return false, ""
-	case len(words) == 2 && words[0] == "exit" && isToken(rune(words[1][0])):
-		return true, "ends with " + oneLine(last) + ": only exit 0 tells a switch that it is done"
+	case len(words) == 2 && words[0] == "exit" && isTokenRune(rune(words[1][0])):
+		return true, "ends with " + sanitizeLine(last) + ": only exit 0 tells a switch that it is done"
 	}
 	return false, "does not end with exit 0: its last command decides whether a switch runs it again"
 }

@@ -57,7 +57,7 @@ func FuzzLintZTP(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, script []byte) { bootsrv.LintZTP("f", script) })
 }
 
-func lintNodes(t *testing.T) *bootsrv.Index {
+func newLintNodes(t *testing.T) *bootsrv.Index {
 	t.Helper()
 	addr := func(i int) []netip.Addr { return []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})} }
 	list := []bootsrv.Node{
@@ -80,8 +80,8 @@ func lintNodes(t *testing.T) *bootsrv.Index {
 	return index
 }
 
-func lintTree(t *testing.T) bootsrv.Content {
-	return bootsrv.NewDir(tree(t, map[string]string{
+func newLintContent(t *testing.T) bootsrv.Content {
+	return bootsrv.NewDir(writeTempDir(t, map[string]string{
 		"kickstarts/node.ign.tmpl": `{"x":{{json .attr.x}}}`, "kickstarts/plain.ign": "{}", "kickstarts/bad.ign": "bad",
 		"kickstarts/good.sh": "#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n", "kickstarts/bad.sh": "exit 0\n",
 		"kickstarts/two.ks": "text\n", "kickstarts/two.ks.tmpl": "text\n", "kickstarts/broken.tmpl": "{{", "kickstarts/dos.ks": "a\r\n",
@@ -89,13 +89,15 @@ func lintTree(t *testing.T) bootsrv.Content {
 	}))
 }
 
-// frowns finds something odd in every config that it takes.
-type frowns struct{ parses }
+// warningCompiler finds something odd in every config that it takes.
+type warningCompiler struct{ jsonCompiler }
 
-func (frowns) Report(name string, _ []byte) ([]string, error) { return []string{name + " is odd"}, nil }
+func (warningCompiler) Report(name string, _ []byte) ([]string, error) {
+	return []string{name + " is odd"}, nil
+}
 
 func TestLint(t *testing.T) {
-	found, err := bootsrv.Lint(t.Context(), bootsrv.Config{Content: lintTree(t), Nodes: lintNodes(t), Ignition: frowns{}})
+	found, err := bootsrv.Lint(t.Context(), bootsrv.Config{Content: newLintContent(t), Nodes: newLintNodes(t), Ignition: warningCompiler{}})
 	require.NoError(t, err)
 	var got []string
 	for _, f := range found {
@@ -131,7 +133,7 @@ func TestLint(t *testing.T) {
 }
 
 func TestLintClean(t *testing.T) {
-	dir := bootsrv.NewDir(tree(t, map[string]string{"kickstarts/a.ks": "text\n"}))
+	dir := bootsrv.NewDir(writeTempDir(t, map[string]string{"kickstarts/a.ks": "text\n"}))
 	found, err := bootsrv.Lint(t.Context(), bootsrv.Config{Content: dir})
 	require.NoError(t, err)
 	require.Empty(t, found)
@@ -140,18 +142,18 @@ func TestLintClean(t *testing.T) {
 func TestLintErrors(t *testing.T) {
 	_, err := bootsrv.Lint(t.Context(), bootsrv.Config{})
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
-	_, err = bootsrv.Lint(t.Context(), bootsrv.Config{Content: lintTree(t), BaseURL: "ftp://x"})
+	_, err = bootsrv.Lint(t.Context(), bootsrv.Config{Content: newLintContent(t), BaseURL: "ftp://x"})
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 	_, err = bootsrv.Lint(t.Context(), bootsrv.Config{Content: errContent{lifecycle.Errorf(lifecycle.Unavailable, "", "", "disk")}})
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = bootsrv.Lint(ctx, bootsrv.Config{Content: lintTree(t)})
+	_, err = bootsrv.Lint(ctx, bootsrv.Config{Content: newLintContent(t)})
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
 }
 
 func TestExplain(t *testing.T) {
-	cfg := bootsrv.Config{Content: lintTree(t), Nodes: lintNodes(t), Ignition: parses{}, Allow: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
+	cfg := bootsrv.Config{Content: newLintContent(t), Nodes: newLintNodes(t), Ignition: jsonCompiler{}, Allow: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
 	e, err := bootsrv.Explain(t.Context(), cfg, "good")
 	require.NoError(t, err)
 	require.Equal(t, "good", e.Node.Name)

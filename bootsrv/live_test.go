@@ -24,8 +24,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// liveTree writes files below a new directory and returns it. Names that end in a slash are directories.
-func liveTree(tb testing.TB, files map[string]string) string {
+// writeContentTree writes files below a new directory and returns it. Names that end in a slash are directories.
+func writeContentTree(tb testing.TB, files map[string]string) string {
 	tb.Helper()
 	root := tb.TempDir()
 	for name, text := range files {
@@ -82,10 +82,10 @@ func headNodes() []bootsrv.Node {
 	}
 }
 
-// parses is a Compiler that takes what is JSON.
-type parses struct{}
+// jsonCompiler is a Compiler that takes what is JSON.
+type jsonCompiler struct{}
 
-func (parses) Compile(name string, data []byte) ([]byte, error) {
+func (jsonCompiler) Compile(name string, data []byte) ([]byte, error) {
 	if !json.Valid(data) {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is not JSON", name)
 	}
@@ -96,18 +96,18 @@ func headConfig(tb testing.TB, root string) bootsrv.Config {
 	tb.Helper()
 	nodes, err := bootsrv.NewIndex(headNodes())
 	require.NoError(tb, err)
-	return bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: nodes, Ignition: parses{}}
+	return bootsrv.Config{Content: bootsrv.NewDir(root), Nodes: nodes, Ignition: jsonCompiler{}}
 }
 
-// live is a server behind a listener on 127.0.0.1.
-type live struct {
+// liveServer is a server behind a listener on 127.0.0.1.
+type liveServer struct {
 	*bootsrv.Server
 	addr string
 	tls  *httptest.Server
 }
 
-// serve starts a server, in the clear and over TLS.
-func serve(tb testing.TB, cfg bootsrv.Config) *live {
+// startLiveServer starts a server, in the clear and over TLS.
+func startLiveServer(tb testing.TB, cfg bootsrv.Config) *liveServer {
 	tb.Helper()
 	others := goleak.IgnoreCurrent()
 	tb.Cleanup(func() { requireNoGoroutines(tb, others) })
@@ -127,7 +127,7 @@ func serve(tb testing.TB, cfg bootsrv.Config) *live {
 		defer cancel()
 		require.NoError(tb, s.Close(ctx))
 	})
-	return &live{s, l.Addr().String(), secure}
+	return &liveServer{s, l.Addr().String(), secure}
 }
 
 // requireNoGoroutines is patient, because net/http lingers for half a second on a connection that it closes early.
@@ -140,26 +140,26 @@ func requireNoGoroutines(tb testing.TB, others goleak.Option) {
 	require.NoError(tb, err)
 }
 
-// answer is what came back on a raw connection.
-type answer struct {
+// rawResponse is what came back on a raw connection.
+type rawResponse struct {
 	status int
 	header http.Header
 	body   string
 	last   bool // the server closes the connection
 }
 
-// raw sends bytes as they are, and reads one answer within 5 seconds.
-func (l *live) raw(tb testing.TB, request string) answer {
+// sendRaw sends bytes as they are, and reads one answer within 5 seconds.
+func (l *liveServer) sendRaw(tb testing.TB, request string) rawResponse {
 	tb.Helper()
 	conn, err := net.Dial("tcp", l.addr)
 	require.NoError(tb, err)
 	defer conn.Close()
 	require.NoError(tb, conn.SetDeadline(time.Now().Add(5*time.Second)))
 	_, _ = io.WriteString(conn, request) // what is refused early may not be read to its end
-	return readAnswer(tb, conn, strings.HasPrefix(request, "HEAD "))
+	return readResponse(tb, conn, strings.HasPrefix(request, "HEAD "))
 }
 
-func readAnswer(tb testing.TB, conn io.Reader, head bool) answer {
+func readResponse(tb testing.TB, conn io.Reader, head bool) rawResponse {
 	tb.Helper()
 	method := http.MethodGet
 	if head {
@@ -170,22 +170,22 @@ func readAnswer(tb testing.TB, conn io.Reader, head bool) answer {
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	require.NoError(tb, err)
-	return answer{resp.StatusCode, resp.Header, string(body), resp.Close}
+	return rawResponse{resp.StatusCode, resp.Header, string(body), resp.Close}
 }
 
 // get asks for a target exactly as it is written.
-func (l *live) get(tb testing.TB, target string, header ...string) answer {
+func (l *liveServer) get(tb testing.TB, target string, header ...string) rawResponse {
 	tb.Helper()
-	return l.raw(tb, rawRequest("GET", target, "", header...))
+	return l.sendRaw(tb, formatRawRequest("GET", target, "", header...))
 }
 
-// post sends a body.
-func (l *live) post(tb testing.TB, target, body string, header ...string) answer {
+// postBody sends a body.
+func (l *liveServer) postBody(tb testing.TB, target, body string, header ...string) rawResponse {
 	tb.Helper()
-	return l.raw(tb, rawRequest("POST", target, body, header...))
+	return l.sendRaw(tb, formatRawRequest("POST", target, body, header...))
 }
 
-func rawRequest(method, target, body string, header ...string) string {
+func formatRawRequest(method, target, body string, header ...string) string {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nConnection: close\r\n", method, target)
 	host := "head1.cluster.local"

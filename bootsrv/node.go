@@ -56,12 +56,12 @@ type Nodes interface {
 
 // Maximum lengths in bytes.
 const (
-	maxIdentity  = 128
-	maxAttribute = 64 << 10
+	maxIdentityBytes  = 128
+	maxAttributeBytes = 64 << 10
 )
 
-// normal returns n with its keys in normal form, or an Invalid error. normal does not change the caller's slices.
-func (n Node) normal() (Node, error) {
+// normalizeKeys returns n with its keys in normal form, or an Invalid error. normal does not change the caller's slices.
+func (n Node) normalizeKeys() (Node, error) {
 	if err := lifecycle.CheckName(n.Name); err != nil {
 		return n, err
 	}
@@ -71,22 +71,22 @@ func (n Node) normal() (Node, error) {
 	if strings.Contains(n.Name, ".") { // it could be taken for an address
 		return refuse("the name has a dot: want an RFC 1123 label such as ncn-w001")
 	}
-	if n.UID != "" && !plainUID(n.UID) {
-		return refuse("UID %.80q: want letters, digits and ._:- only, %d at most, and not just dots", n.UID, maxIdentity)
+	if n.UID != "" && !isValidUID(n.UID) {
+		return refuse("UID %.80q: want letters, digits and ._:- only, %d at most, and not just dots", n.UID, maxIdentityBytes)
 	}
 	if n.UID == "bin" {
 		return refuse("UID bin: /ignition/bin is the Ignition binary")
 	}
-	n.UID = normalUID(n.UID)
-	if uuid, ok := normalUUID(n.UUID); ok || n.UUID == "" {
+	n.UID = normalizeUID(n.UID)
+	if uuid, ok := normalizeUUID(n.UUID); ok || n.UUID == "" {
 		n.UUID = uuid
 	} else {
 		return refuse("UUID %.80q: want the form 123e4567-e89b-12d3-a456-426614174000", n.UUID)
 	}
-	if !plainSerial(n.Serial) {
-		return refuse("serial number %.80q: want printable ASCII without spaces around, %d bytes at most", n.Serial, maxIdentity)
+	if !isValidSerial(n.Serial) {
+		return refuse("serial number %.80q: want printable ASCII without spaces around, %d bytes at most", n.Serial, maxIdentityBytes)
 	}
-	arch, ok := normalArch(n.Arch)
+	arch, ok := normalizeArch(n.Arch)
 	if !ok {
 		return refuse("architecture %.80q: want x86_64 or aarch64", n.Arch)
 	}
@@ -99,7 +99,7 @@ func (n Node) normal() (Node, error) {
 	}
 	addrs := make([]netip.Addr, len(n.Addrs))
 	for i, addr := range n.Addrs {
-		addrs[i] = normalAddr(addr)
+		addrs[i] = normalizeAddr(addr)
 		if !addr.IsValid() || addr.IsUnspecified() || addr.IsMulticast() {
 			return refuse("address %s: want that of one interface", addr)
 		}
@@ -108,9 +108,9 @@ func (n Node) normal() (Node, error) {
 	return n, nil
 }
 
-// normalUID returns a UID in the form of a UUID (with or without dashes) in lower case, because firmware uses either case.
+// normalizeUID returns a UID in the form of a UUID (with or without dashes) in lower case, because firmware uses either case.
 // Other UIDs are returned unchanged.
-func normalUID(s string) string {
+func normalizeUID(s string) string {
 	if len(s) != 32 && len(s) != 36 {
 		return s
 	}
@@ -122,9 +122,9 @@ func normalUID(s string) string {
 	return strings.ToLower(s)
 }
 
-// plainUID reports whether s can safely be the last part of a URL's path, also behind proxies.
-func plainUID(s string) bool {
-	if len(s) > maxIdentity || strings.Trim(s, ".") == "" {
+// isValidUID reports whether s can safely be the last part of a URL's path, also behind proxies.
+func isValidUID(s string) bool {
+	if len(s) > maxIdentityBytes || strings.Trim(s, ".") == "" {
 		return false
 	}
 	for i := range len(s) {
@@ -135,9 +135,9 @@ func plainUID(s string) bool {
 	return true
 }
 
-// normalUUID returns a UUID (8-4-4-4-12 hexadecimal digits) in lower case. UUIDs with 32 equal digits are refused, because
+// normalizeUUID returns a UUID (8-4-4-4-12 hexadecimal digits) in lower case. UUIDs with 32 equal digits are refused, because
 // firmware uses them for "none".
-func normalUUID(s string) (string, bool) {
+func normalizeUUID(s string) (string, bool) {
 	if len(s) != 36 {
 		return "", false
 	}
@@ -188,14 +188,14 @@ func NormalMAC(s string) (string, bool) {
 	switch {
 	case s == string(usual[:]):
 		return s, true
-	case separated(s):
+	case hasValidMACSeparators(s):
 		return string(usual[:]), true
 	}
 	return "", false
 }
 
-// separated reports whether the separators of a MAC address are at the usual positions.
-func separated(s string) bool {
+// hasValidMACSeparators reports whether the separators of a MAC address are at the usual positions.
+func hasValidMACSeparators(s string) bool {
 	for i := range len(s) {
 		digit := isHex(s[i])
 		switch len(s) {
@@ -215,8 +215,8 @@ func separated(s string) bool {
 	return true
 }
 
-func plainSerial(s string) bool {
-	if len(s) > maxIdentity || s != strings.TrimSpace(s) {
+func isValidSerial(s string) bool {
+	if len(s) > maxIdentityBytes || s != strings.TrimSpace(s) {
 		return false
 	}
 	for i := range len(s) {
@@ -227,8 +227,8 @@ func plainSerial(s string) bool {
 	return true
 }
 
-// normalArch returns an architecture's name in rpm, for the names of rpm and Debian. "" stays "".
-func normalArch(s string) (string, bool) {
+// normalizeArch returns an architecture's name in rpm, for the names of rpm and Debian. "" stays "".
+func normalizeArch(s string) (string, bool) {
 	switch s {
 	case "", "x86_64", "aarch64":
 		return s, true
@@ -240,21 +240,21 @@ func normalArch(s string) (string, bool) {
 	return "", false
 }
 
-func normalAddr(a netip.Addr) netip.Addr { return a.Unmap().WithZone("") }
+func normalizeAddr(a netip.Addr) netip.Addr { return a.Unmap().WithZone("") }
 
 // checkAttributes returns an Invalid error for names that templates cannot use, and for values that are too long or not text.
 func checkAttributes(attrs map[string]string) error {
-	if len(attrs) > maxPerNode {
-		return tooMany()
+	if len(attrs) > maxNodeAttributes {
+		return attributeCountError()
 	}
 	for name, value := range attrs {
 		switch {
-		case !identifier(name):
+		case !isIdentifier(name):
 			return lifecycle.Errorf(lifecycle.Invalid, "", "",
 				"attribute name %.80q: want a letter or _, then letters, digits and _", name)
-		case len(value) > maxAttribute:
+		case len(value) > maxAttributeBytes:
 			return lifecycle.Errorf(lifecycle.Invalid, "", "",
-				"attribute %s has %d bytes: %d at most; put a long text into a file", name, len(value), maxAttribute)
+				"attribute %s has %d bytes: %d at most; put a long text into a file", name, len(value), maxAttributeBytes)
 		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
 			return lifecycle.Errorf(lifecycle.Invalid, "", "", "attribute %s holds bytes that are no text", name)
 		}
@@ -262,8 +262,8 @@ func checkAttributes(attrs map[string]string) error {
 	return nil
 }
 
-func identifier(s string) bool {
-	if s == "" || len(s) > maxIdentity || s[0] >= '0' && s[0] <= '9' {
+func isIdentifier(s string) bool {
+	if s == "" || len(s) > maxIdentityBytes || s[0] >= '0' && s[0] <= '9' {
 		return false
 	}
 	for i := range len(s) {

@@ -26,8 +26,8 @@ const (
 	archX86 = "x86_64"
 )
 
-// packageType returns the package type that the client asked for, or else the one of the file name's ending. Default: rpm.
-func packageType(asked, name string) (string, error) {
+// parsePackageType returns the package type that the client asked for, or else the one of the file name's ending. Default: rpm.
+func parsePackageType(asked, name string) (string, error) {
 	switch asked {
 	case typeRPM, typeDeb:
 		return asked, nil
@@ -44,39 +44,39 @@ func packageType(asked, name string) (string, error) {
 	return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the package type must be one of rpm, deb, tar, tgz, tar.gz")
 }
 
-// packageArch returns the rpm name of the architecture that the client asked for. Default: x86_64.
-func packageArch(asked string) (string, error) {
+// parsePackageArch returns the rpm name of the architecture that the client asked for. Default: x86_64.
+func parsePackageArch(asked string) (string, error) {
 	if asked == "" {
 		return archX86, nil
 	}
-	if arch, ok := normalArch(asked); ok {
+	if arch, ok := normalizeArch(asked); ok {
 		return arch, nil
 	}
 	return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the architecture must be one of x86_64, amd64, aarch64, arm64")
 }
 
-// download answers a request for a client package.
-func (s *Server) download(ctx context.Context, r *request) (*reply, error) {
-	typ, err := packageType(r.pkgType, r.name)
+// handleDownload answers a request for a client package.
+func (s *Server) handleDownload(ctx context.Context, r *request) (*reply, error) {
+	typ, err := parsePackageType(r.pkgType, r.name)
 	if err != nil {
 		return nil, err
 	}
-	arch, err := packageArch(r.pkgArch)
+	arch, err := parsePackageArch(r.pkgArch)
 	if err != nil {
 		return nil, err
 	}
 	name, file, err := s.openPackage(ctx, typ, arch, r.name)
 	if err != nil {
-		return nil, notReady(err)
+		return nil, asUnavailable(err)
 	}
-	rep := &reply{media: packageMedia(name), file: file, note: "as " + name}
-	if strings.IndexFunc(name, func(c rune) bool { return !isToken(c) || c == '/' }) < 0 {
+	rep := &reply{contentType: packageContentType(name), file: file, note: "as " + name}
+	if strings.IndexFunc(name, func(c rune) bool { return !isTokenRune(c) || c == '/' }) < 0 {
 		rep.header = append(rep.header, [2]string{"Content-Disposition", `attachment; filename="` + name + `"`})
 	}
 	return rep, nil
 }
 
-func packageMedia(name string) string {
+func packageContentType(name string) string {
 	switch {
 	case strings.HasSuffix(name, ".rpm"):
 		return "application/x-rpm"
@@ -94,61 +94,61 @@ func packageMedia(name string) string {
 // newest package of that name and architecture. A missing tar is converted from an rpm.
 func (s *Server) openPackage(ctx context.Context, typ, arch, name string) (string, *File, error) {
 	if s.cfg.Content == nil {
-		return "", nil, noPackage(typ, arch, name)
+		return "", nil, packageNotFoundError(typ, arch, name)
 	}
-	file, err := s.open(ctx, packageDir(typ)+name)
+	file, err := s.openStableFile(ctx, packageDir(typ)+name)
 	if err == nil || !errors.Is(err, lifecycle.NotFound) {
 		return name, file, err
 	}
 	found, err := s.findPackage(ctx, typ, arch, name)
 	if errors.Is(err, lifecycle.NotFound) && typ == typeTar {
-		found, err = s.makeTar(ctx, arch, name)
+		found, err = s.convertToTar(ctx, arch, name)
 	}
 	if err != nil {
 		return "", nil, err
 	}
-	file, err = s.open(ctx, packageDir(typ)+found)
+	file, err = s.openStableFile(ctx, packageDir(typ)+found)
 	return found, file, err
 }
 
 func packageDir(typ string) string { return "clientpkgs/" + typ + "/" }
 
-func noPackage(typ, arch, name string) error {
+func packageNotFoundError(typ, arch, name string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no %s package %s for %s: put it into clientpkgs/%s", typ, name, arch, typ)
 }
 
 // findPackage returns the file name of a package in the listing of its directory.
 func (s *Server) findPackage(ctx context.Context, typ, arch, name string) (string, error) {
-	names, err := s.list(ctx, "clientpkgs/"+typ)
+	names, err := s.listCached(ctx, "clientpkgs/"+typ)
 	if err != nil {
 		return "", err
 	}
-	if found := pick(names, typ, arch, name); found != "" {
+	if found := selectPackage(names, typ, arch, name); found != "" {
 		return found, nil
 	}
-	return "", noPackage(typ, arch, name)
+	return "", packageNotFoundError(typ, arch, name)
 }
 
-// listing has the file names in a directory at a time.
-type listing struct {
+// cachedListing has the file names in a directory at a time.
+type cachedListing struct {
 	names []string
 	at    time.Time
 }
 
-// list returns a listing that is at most a second old. Concurrent calls share one request to the Content.
-func (s *Server) list(ctx context.Context, dir string) ([]string, error) {
-	key := cacheKey{kind: listingOf, name: dir}
-	if have, _ := s.cache.Get(key).(*listing); have != nil && time.Since(have.at) < listFresh {
+// listCached returns a listing that is at most a second old. Concurrent calls share one request to the Content.
+func (s *Server) listCached(ctx context.Context, dir string) ([]string, error) {
+	key := cacheKey{kind: listingKind, name: dir}
+	if have, _ := s.cache.Get(key).(*cachedListing); have != nil && time.Since(have.at) < listingTTL {
 		return have.names, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, openWithin) // List may be stuck in a system call
+	ctx, cancel := context.WithTimeout(ctx, openTimeout) // List may be stuck in a system call
 	defer cancel()
 	value, err := s.flights.Do(ctx, key, func(ctx context.Context) (any, error) {
-		ctx, cancel := context.WithTimeout(ctx, openWithin)
+		ctx, cancel := context.WithTimeout(ctx, openTimeout)
 		defer cancel()
 		names, err := s.cfg.Content.List(ctx, dir)
 		if err == nil {
-			s.cache.Put(key, &listing{names, time.Now()}, int64(64*len(names)))
+			s.cache.Put(key, &cachedListing{names, time.Now()}, int64(64*len(names)))
 		}
 		return names, err
 	})
@@ -156,9 +156,9 @@ func (s *Server) list(ctx context.Context, dir string) ([]string, error) {
 	return names, err
 }
 
-// makeTar converts the rpm for name, and returns the name of the new tar. The tar is stored, so each rpm is converted once.
-func (s *Server) makeTar(ctx context.Context, arch, name string) (string, error) {
-	if !s.converts() {
+// convertToTar converts the rpm for name, and returns the name of the new tar. The tar is stored, so each rpm is converted once.
+func (s *Server) convertToTar(ctx context.Context, arch, name string) (string, error) {
+	if !s.canConvertRPM() {
 		return "", lifecycle.NotFound.Errorf("there is no tar package %s for %s, and this server converts no rpms: "+
 			"put it into clientpkgs/tar, or enable the conversion", name, arch)
 	}
@@ -171,8 +171,8 @@ func (s *Server) makeTar(ctx context.Context, arch, name string) (string, error)
 		return "", err
 	}
 	tar := strings.TrimSuffix(rpm, ".rpm") + ".tar.gz"
-	return tar, s.packages.make(ctx, tar, func(ctx context.Context) error {
-		in, err := s.open(ctx, packageDir(typeRPM)+rpm)
+	return tar, s.conversions.convertOnce(ctx, tar, func(ctx context.Context) error {
+		in, err := s.openStableFile(ctx, packageDir(typeRPM)+rpm)
 		if err != nil {
 			return err
 		}
@@ -187,38 +187,38 @@ func (s *Server) makeTar(ctx context.Context, arch, name string) (string, error)
 	})
 }
 
-// converts reports whether this server can convert rpms into tars.
-func (s *Server) converts() bool {
+// canConvertRPM reports whether this server can convert rpms into tars.
+func (s *Server) canConvertRPM() bool {
 	_, keeps := s.cfg.Content.(Keeper)
 	return keeps && s.cfg.Converter != nil
 }
 
-// pkg is a parsed file name of a package.
-type pkg struct {
-	file, stem    string // stem: without ending and architecture
-	name          string // empty for a tar, whose name has no fixed form
-	version, edit string // edit is the release of an rpm
-	arch          string
-	rank          int // of the file's ending; 0 is preferred
+// packageFile is a parsed file name of a package.
+type packageFile struct {
+	file, stem       string // stem: without ending and architecture
+	name             string // empty for a tar, whose name has no fixed form
+	version, release string // edit is the release of an rpm
+	arch             string
+	rank             int // of the file's ending; 0 is preferred
 }
 
-// pick returns the best file for name, or "". The result does not depend on the order of names.
-func pick(names []string, typ, arch, name string) string {
+// selectPackage returns the best file for name, or "". The result does not depend on the order of names.
+func selectPackage(names []string, typ, arch, name string) string {
 	if name == "" {
 		return ""
 	}
-	for _, ending := range endings(typ) {
+	for _, ending := range fileExtensions(typ) {
 		if slices.Contains(names, name+ending) {
 			return name + ending
 		}
 	}
-	var best *pkg
+	var best *packageFile
 	for _, file := range names {
 		p := parsePackage(typ, file)
-		if p == nil || !p.fits(arch) || !p.answers(name) {
+		if p == nil || !p.supportsArch(arch) || !p.matchesName(name) {
 			continue
 		}
-		if best == nil || p.compare(best, arch) > 0 {
+		if best == nil || p.comparePreference(best, arch) > 0 {
 			best = p
 		}
 	}
@@ -228,7 +228,7 @@ func pick(names []string, typ, arch, name string) string {
 	return best.file
 }
 
-func endings(typ string) []string {
+func fileExtensions(typ string) []string {
 	if typ == typeTar {
 		return []string{".tar.gz", ".tgz", ".tar"}
 	}
@@ -237,7 +237,7 @@ func endings(typ string) []string {
 
 // cutExtension removes the ending of a package type from a file's name.
 func cutExtension(typ, file string) (stem string, rank int, ok bool) {
-	for i, ending := range endings(typ) {
+	for i, ending := range fileExtensions(typ) {
 		if stem, ok = strings.CutSuffix(file, ending); ok && stem != "" {
 			return stem, i, true
 		}
@@ -247,12 +247,12 @@ func cutExtension(typ, file string) (stem string, rank int, ok bool) {
 
 // parsePackage parses name-version-release.arch.rpm, name_version_arch.deb, and a tar's <stem>[.-_]<arch>. parsePackage returns
 // nil for other names.
-func parsePackage(typ, file string) *pkg {
+func parsePackage(typ, file string) *packageFile {
 	stem, rank, ok := cutExtension(typ, file)
 	if !ok {
 		return nil
 	}
-	p := &pkg{file: file, stem: stem, rank: rank}
+	p := &packageFile{file: file, stem: stem, rank: rank}
 	switch typ {
 	case typeRPM:
 		p.stem, p.arch, ok = cutLast(stem, ".")
@@ -261,7 +261,7 @@ func parsePackage(typ, file string) *pkg {
 		if !ok || !ok2 || !ok3 {
 			return nil
 		}
-		p.name, p.version, p.edit = name, version, edit
+		p.name, p.version, p.release = name, version, edit
 	case typeDeb:
 		p.stem, p.arch, ok = cutLast(stem, "_")
 		name, version, ok2 := strings.Cut(p.stem, "_")
@@ -297,24 +297,24 @@ func cutArch(stem string) (rest, arch string) {
 	return stem, ""
 }
 
-// fits reports whether a package runs on arch, an rpm name.
-func (p *pkg) fits(arch string) bool {
+// supportsArch reports whether a package runs on arch, an rpm name.
+func (p *packageFile) supportsArch(arch string) bool {
 	switch p.arch {
 	case "", "noarch", "all":
 		return true
 	}
-	own, err := packageArch(p.arch)
+	own, err := parsePackageArch(p.arch)
 	return err == nil && own == arch
 }
 
-// answers reports whether name is the package's name, with or without the version. For a tar, answers also sets the version,
+// matchesName reports whether name is the package's name, with or without the version. For a tar, answers also sets the version,
 // because only name tells where the version begins.
-func (p *pkg) answers(name string) bool {
+func (p *packageFile) matchesName(name string) bool {
 	if name == p.stem {
 		return true
 	}
 	if p.name != "" {
-		return name == p.name || p.edit != "" && name == p.name+"-"+p.version
+		return name == p.name || p.release != "" && name == p.name+"-"+p.version
 	}
 	rest, ok := strings.CutPrefix(p.stem, name)
 	if !ok || len(rest) < 2 || rest[0] != '-' && rest[0] != '_' {
@@ -325,14 +325,14 @@ func (p *pkg) answers(name string) bool {
 	if number == "" || !isDigit(rune(number[0])) || strings.Count(version, "-") > 1 {
 		return false // another package with a longer name
 	}
-	p.version, p.edit, _ = strings.Cut(version, "-")
+	p.version, p.release, _ = strings.Cut(version, "-")
 	return true
 }
 
-// compare returns a positive number if p is better than q: newer, or as new and made for arch.
-func (p *pkg) compare(q *pkg, arch string) int {
-	own := func(p *pkg) int {
-		if a, err := packageArch(p.arch); err == nil && p.arch != "" && a == arch {
+// comparePreference returns a positive number if p is better than q: newer, or as new and made for arch.
+func (p *packageFile) comparePreference(q *packageFile, arch string) int {
+	own := func(p *packageFile) int {
+		if a, err := parsePackageArch(p.arch); err == nil && p.arch != "" && a == arch {
 			return 1
 		}
 		return 0
@@ -340,7 +340,7 @@ func (p *pkg) compare(q *pkg, arch string) int {
 	epochP, versionP := cutEpoch(p.version)
 	epochQ, versionQ := cutEpoch(q.version)
 	return cmp.Or(
-		compareVersions(epochP, epochQ), compareVersions(versionP, versionQ), compareVersions(p.edit, q.edit),
+		compareVersions(epochP, epochQ), compareVersions(versionP, versionQ), compareVersions(p.release, q.release),
 		cmp.Compare(own(p), own(q)), cmp.Compare(q.rank, p.rank), cmp.Compare(p.file, q.file),
 	)
 }
@@ -353,18 +353,18 @@ func cutEpoch(version string) (epoch, rest string) {
 }
 
 const (
-	listFresh   = time.Second      // maximum age of a listing
-	tarsAtOnce  = 2                // concurrent conversions; each uses one core
-	tarWithin   = 10 * time.Minute // maximum time of a conversion
-	tarWait     = 20 * time.Second // maximum time that a client waits; then the client retries
-	tarFailsFor = 30 * time.Second // before a failed conversion is tried again
+	listingTTL           = time.Second      // maximum age of a listing
+	maxConversions       = 2                // concurrent conversions; each uses one core
+	conversionTimeout    = 10 * time.Minute // maximum time of a conversion
+	conversionWait       = 20 * time.Second // maximum time that a client waits; then the client retries
+	conversionRetryDelay = 30 * time.Second // before a failed conversion is tried again
 )
 
-// packages runs the conversions to tars, and is safe for concurrent use.
-type packages struct {
+// conversionPool runs the conversions to tars, and is safe for concurrent use.
+type conversionPool struct {
 	conversions *cache.Group[string, struct{}] // by the name of the tar
 	failures    *cache.LRU[string, failedConversion]
-	life        context.Context // of conversions, which outlive the requests
+	lifetime    context.Context // of conversions, which outlive the requests
 	stop        context.CancelFunc
 }
 
@@ -373,27 +373,27 @@ type failedConversion struct {
 	at  time.Time
 }
 
-func newPackages() packages {
+func newConversionPool() conversionPool {
 	life, stop := context.WithCancel(context.Background())
-	return packages{
-		conversions: &cache.Group[string, struct{}]{Limit: tarsAtOnce},
-		failures:    cache.NewLRU[string, failedConversion](1 << 20), life: life, stop: stop,
+	return conversionPool{
+		conversions: &cache.Group[string, struct{}]{Limit: maxConversions},
+		failures:    cache.NewLRU[string, failedConversion](1 << 20), lifetime: life, stop: stop,
 	}
 }
 
-// make starts the conversion to a tar, or joins a running one, and waits for the end. The
+// convertOnce starts the conversion to a tar, or joins a running one, and waits for the end. The
 // conversion goes on when the client gives up.
-func (p packages) make(ctx context.Context, tar string, convert func(context.Context) error) error {
-	if failed := p.failures.Get(tar); time.Since(failed.at) < tarFailsFor {
+func (p conversionPool) convertOnce(ctx context.Context, tar string, convert func(context.Context) error) error {
+	if failed := p.failures.Get(tar); time.Since(failed.at) < conversionRetryDelay {
 		return failed.err
 	}
-	wait, cancel := context.WithTimeout(ctx, tarWait)
+	wait, cancel := context.WithTimeout(ctx, conversionWait)
 	defer cancel()
 	_, err := p.conversions.Do(wait, tar, func(context.Context) (none struct{}, err error) {
-		if p.life.Err() != nil {
+		if p.lifetime.Err() != nil {
 			return none, lifecycle.Unavailable.Errorf("the server is closing: ask another one")
 		}
-		ctx, cancel := context.WithTimeout(p.life, tarWithin)
+		ctx, cancel := context.WithTimeout(p.lifetime, conversionTimeout)
 		defer cancel()
 		if err = guard.Call("the converter", func() error { return convert(ctx) }); err != nil {
 			p.failures.Put(tar, failedConversion{err, time.Now()}, 0)
@@ -407,7 +407,7 @@ func (p packages) make(ctx context.Context, tar string, convert func(context.Con
 }
 
 // close cancels the running conversions, and waits for their end.
-func (p packages) close(ctx context.Context) error {
+func (p conversionPool) close(ctx context.Context) error {
 	p.stop()
 	return p.conversions.Wait(ctx)
 }

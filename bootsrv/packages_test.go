@@ -36,12 +36,12 @@ func TestCompareVersions(t *testing.T) {
 		{"1.0~rc1^git1", "1.0~rc1", 1}, {"1.0^git1~pre", "1.0^git1", -1}, {"007", "7", 0}, {"99999999999999999999999", "100000000000000000000000", -1},
 		{"1.0.", "1.0", 0},
 	} {
-		require.Equal(t, tt.want, sign(bootsrv.CompareVersions(tt.a, tt.b)), "%s %s", tt.a, tt.b)
-		require.Equal(t, -tt.want, sign(bootsrv.CompareVersions(tt.b, tt.a)), "%s %s", tt.b, tt.a)
+		require.Equal(t, tt.want, signOf(bootsrv.CompareVersions(tt.a, tt.b)), "%s %s", tt.a, tt.b)
+		require.Equal(t, -tt.want, signOf(bootsrv.CompareVersions(tt.b, tt.a)), "%s %s", tt.b, tt.a)
 	}
 }
 
-func sign(n int) int { return min(1, max(-1, n)) }
+func signOf(n int) int { return min(1, max(-1, n)) }
 
 func TestPick(t *testing.T) {
 	rpms := []string{
@@ -102,20 +102,20 @@ func FuzzPick(f *testing.F) {
 			}
 		}
 		for _, a := range names {
-			if c := bootsrv.CompareVersions(a, name); sign(c) != -sign(bootsrv.CompareVersions(name, a)) {
+			if c := bootsrv.CompareVersions(a, name); signOf(c) != -signOf(bootsrv.CompareVersions(name, a)) {
 				t.Errorf("%q and %q", a, name)
 			}
 		}
 	})
 }
 
-// query sends a request to a server without a network.
-func query(t *testing.T, h http.Handler, method, target, body string) *httptest.ResponseRecorder {
+// sendRequest sends a request to a server without a network.
+func sendRequest(t *testing.T, h http.Handler, method, target, body string) *httptest.ResponseRecorder {
 	t.Helper()
-	return queryFrom(t, h, "10.0.0.7", method, target, body)
+	return sendRequestFrom(t, h, "10.0.0.7", method, target, body)
 }
 
-func queryFrom(t *testing.T, h http.Handler, from, method, target, body string) *httptest.ResponseRecorder {
+func sendRequestFrom(t *testing.T, h http.Handler, from, method, target, body string) *httptest.ResponseRecorder {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), method, target, strings.NewReader(body))
 	r.RemoteAddr = from + ":1234"
@@ -124,8 +124,8 @@ func queryFrom(t *testing.T, h http.Handler, from, method, target, body string) 
 	return w
 }
 
-// newServer returns a server that is closed at the end.
-func newServer(t *testing.T, cfg bootsrv.Config) *bootsrv.Server {
+// newTestServer returns a server that is closed at the end.
+func newTestServer(t *testing.T, cfg bootsrv.Config) *bootsrv.Server {
 	t.Helper()
 	s := bootsrv.New(cfg)
 	t.Cleanup(func() {
@@ -137,7 +137,7 @@ func newServer(t *testing.T, cfg bootsrv.Config) *bootsrv.Server {
 }
 
 func TestDownload(t *testing.T) {
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, map[string]string{
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{
 		"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm x86", "clientpkgs/rpm/tool-1.0-1.aarch64.rpm": "rpm arm", "clientpkgs/rpm/tool-0.9-1.x86_64.rpm": "old",
 		"clientpkgs/deb/tool_1.0_amd64.deb": "deb x86", "clientpkgs/deb/tool_1.0_arm64.deb": "deb arm", "clientpkgs/tar/tool-1.0.x86_64.tgz": "tar x86",
 		"clientpkgs/rpm/README": "readme", "clientpkgs/secret": "secret", "clientpkgs/rpm/sub/x.rpm": "x",
@@ -152,7 +152,7 @@ func TestDownload(t *testing.T) {
 		{"tool-0.9-1.x86_64.rpm", "old"}, {"rpm/tool-0.9", "old"}, {"tool_1.0_arm64.deb", "deb arm"}, {"tool-1.0.x86_64.tgz", "tar x86"}, {"rpm/README", "readme"},
 	} {
 		for _, prefix := range []string{base, "/api/v1" + base, "/api/v1/download/"} {
-			w := query(t, s, "GET", "http://head"+prefix+tt.path, "")
+			w := sendRequest(t, s, "GET", "http://head"+prefix+tt.path, "")
 			require.Equal(t, 200, w.Code, "%s%s: %s", prefix, tt.path, w.Body)
 			require.Equal(t, tt.want, w.Body.String(), "%s%s", prefix, tt.path)
 			require.NotEmpty(t, w.Header().Get("Etag"))
@@ -162,24 +162,24 @@ func TestDownload(t *testing.T) {
 		"none": 404, "tar/aarch64/tool": 404, "zip/tool": 400, "rpm/sparc/tool": 400, "tool?pkg=zip": 400, "tool?arch=sparc": 400, "rpm/..%2fsecret": 404,
 		"rpm/sub": 404, "rpm/..": 404, "rpm/x.rpm": 404,
 	} {
-		w := query(t, s, "GET", "http://head"+base+path, "")
+		w := sendRequest(t, s, "GET", "http://head"+base+path, "")
 		require.Equal(t, status, w.Code, "%s: %s", path, w.Body)
 		require.NotContains(t, w.Body.String(), "secret\n")
 	}
-	w := query(t, s, "GET", "http://head"+base+"deb/tool", "")
+	w := sendRequest(t, s, "GET", "http://head"+base+"deb/tool", "")
 	require.Equal(t, "application/vnd.debian.binary-package", w.Header().Get("Content-Type"))
 	require.Equal(t, `attachment; filename="tool_1.0_amd64.deb"`, w.Header().Get("Content-Disposition"))
-	require.Equal(t, 404, query(t, newServer(t, bootsrv.Config{}), "GET", "http://head"+base+"tool", "").Code)
+	require.Equal(t, 404, sendRequest(t, newTestServer(t, bootsrv.Config{}), "GET", "http://head"+base+"tool", "").Code)
 }
 
-// converter makes "tar of <rpm>" and counts.
-type converter struct {
+// fakeConverter makes "tar of <rpm>" and counts.
+type fakeConverter struct {
 	calls atomic.Int32
 	gate  chan struct{} // each conversion takes one, when it is set
 	err   error
 }
 
-func (c *converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error {
+func (c *fakeConverter) Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error {
 	c.calls.Add(1)
 	data, err := io.ReadAll(rpm)
 	if err != nil {
@@ -203,11 +203,11 @@ func (c *converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 }
 
 func TestDownloadConverts(t *testing.T) {
-	dir := tree(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm", "clientpkgs/rpm/tool-1.0-1.aarch64.rpm": "arm"})
-	c := &converter{}
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir), Converter: c})
+	dir := writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm", "clientpkgs/rpm/tool-1.0-1.aarch64.rpm": "arm"})
+	c := &fakeConverter{}
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir), Converter: c})
 	for _, path := range []string{"tar/tool", "tgz/x86_64/tool", "tool?pkg=tar.gz", "tar/tool-1.0-1.x86_64.tar.gz", "tar/tool-1.0-1.x86_64.rpm", "tar/tool-1.0"} {
-		w := query(t, s, "GET", "http://head/install/client/download/"+path, "")
+		w := sendRequest(t, s, "GET", "http://head/install/client/download/"+path, "")
 		require.Equal(t, 200, w.Code, "%s: %s", path, w.Body)
 		require.Equal(t, "tar of rpm", w.Body.String(), path)
 		require.Equal(t, "application/gzip", w.Header().Get("Content-Type"))
@@ -216,17 +216,17 @@ func TestDownloadConverts(t *testing.T) {
 	kept, err := os.ReadFile(filepath.Join(dir, "clientpkgs/tar/tool-1.0-1.x86_64.tar.gz"))
 	require.NoError(t, err)
 	require.Equal(t, "tar of rpm", string(kept))
-	w := query(t, s, "GET", "http://head/install/client/download/tar/aarch64/tool", "")
+	w := sendRequest(t, s, "GET", "http://head/install/client/download/tar/aarch64/tool", "")
 	require.Equal(t, "tar of arm", w.Body.String())
 
-	none := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"}))})
-	require.Equal(t, 404, query(t, none, "GET", "http://head/install/client/download/tar/tool", "").Code, "nothing converts")
+	none := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"}))})
+	require.Equal(t, 404, sendRequest(t, none, "GET", "http://head/install/client/download/tar/tool", "").Code, "nothing converts")
 }
 
 // Many ask at once, some give up: one conversion, which goes on.
 func TestDownloadConvertsOnce(t *testing.T) {
-	c := &converter{gate: make(chan struct{})}
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(tree(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})), Converter: c})
+	c := &fakeConverter{gate: make(chan struct{})}
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})), Converter: c})
 	const target = "http://head/install/client/download/tar/tool"
 	ctx, cancel := context.WithCancel(t.Context())
 	first := make(chan int)
@@ -241,7 +241,7 @@ func TestDownloadConvertsOnce(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range 20 {
 		all.Go(func() {
-			w := queryFrom(t, s, "10.0.1."+string(rune('0'+i%10)), "GET", target, "")
+			w := sendRequestFrom(t, s, "10.0.1."+string(rune('0'+i%10)), "GET", target, "")
 			if w.Code != 200 || w.Body.String() != "tar of rpm" {
 				t.Errorf("%d: %s", w.Code, w.Body)
 			}
@@ -301,36 +301,36 @@ func (m *memContent) Keep(_ context.Context, name string, write func(io.Writer) 
 // An rpm that cannot be converted is not tried for each who asks, and not never again.
 func TestDownloadConversionFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &converter{err: lifecycle.Errorf(lifecycle.Invalid, "", "", "a hostile rpm")}
+		c := &fakeConverter{err: lifecycle.Errorf(lifecycle.Invalid, "", "", "a hostile rpm")}
 		s := bootsrv.New(bootsrv.Config{Content: &memContent{files: map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"}}, Converter: c})
 		defer func() { require.NoError(t, s.Close(t.Context())) }()
 		for range 10 {
-			w := query(t, s, "GET", "http://head/install/client/download/tar/tool", "")
+			w := sendRequest(t, s, "GET", "http://head/install/client/download/tar/tool", "")
 			require.Equal(t, 503, w.Code, "it is not the request's fault")
 			require.NotEmpty(t, w.Header().Get("Retry-After"))
 		}
 		require.EqualValues(t, 1, c.calls.Load())
 		time.Sleep(31 * time.Second)
 		c.err = nil
-		require.Equal(t, "tar of rpm", query(t, s, "GET", "http://head/install/client/download/tar/tool", "").Body.String())
+		require.Equal(t, "tar of rpm", sendRequest(t, s, "GET", "http://head/install/client/download/tar/tool", "").Body.String())
 		require.EqualValues(t, 2, c.calls.Load())
 	})
 }
 
-// breaking is a Converter with a bug.
-type breaking struct{}
+// panickingConverter is a Converter with a bug.
+type panickingConverter struct{}
 
-func (breaking) Convert(context.Context, io.Reader, io.Writer) error {
+func (panickingConverter) Convert(context.Context, io.Reader, io.Writer) error {
 	var none *memContent
 	return none.Keep(context.Background(), none.files["x"], nil)
 }
 
 // A converter that breaks takes neither the server with it, nor what it had written.
 func TestDownloadConverterBreaks(t *testing.T) {
-	dir := tree(t, map[string]string{"clientpkgs/rpm/tool-1-1.x86_64.rpm": "rpm"})
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir), Converter: breaking{}})
+	dir := writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1-1.x86_64.rpm": "rpm"})
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir), Converter: panickingConverter{}})
 	for range 2 {
-		require.Equal(t, 503, query(t, s, "GET", "http://head/install/client/download/tar/tool", "").Code)
+		require.Equal(t, 503, sendRequest(t, s, "GET", "http://head/install/client/download/tar/tool", "").Code)
 	}
 	left, err := os.ReadDir(filepath.Join(dir, "clientpkgs/tar"))
 	require.NoError(t, err)
@@ -340,7 +340,7 @@ func TestDownloadConverterBreaks(t *testing.T) {
 // So many conversions are under way at most; a client waits for so long at most; Close ends them.
 func TestDownloadConversionBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &converter{gate: make(chan struct{})}
+		c := &fakeConverter{gate: make(chan struct{})}
 		files := map[string]string{}
 		for _, name := range []string{"a", "b", "c"} {
 			files["clientpkgs/rpm/"+name+"-1-1.x86_64.rpm"] = name
@@ -350,13 +350,13 @@ func TestDownloadConversionBounds(t *testing.T) {
 		var all sync.WaitGroup
 		for _, name := range []string{"a", "b"} {
 			all.Go(func() {
-				if w := query(t, s, "GET", "http://head/install/client/download/tar/"+name, ""); w.Code != 503 {
+				if w := sendRequest(t, s, "GET", "http://head/install/client/download/tar/"+name, ""); w.Code != 503 {
 					t.Errorf("%s: %d %s", name, w.Code, w.Body)
 				}
 			})
 		}
 		synctest.Wait()
-		require.Equal(t, 503, query(t, s, "GET", "http://head/install/client/download/tar/c", "").Code)
+		require.Equal(t, 503, sendRequest(t, s, "GET", "http://head/install/client/download/tar/c", "").Code)
 		require.EqualValues(t, bootsrv.TarsAtOnce, c.calls.Load())
 		require.Zero(t, time.Since(began))
 		all.Wait()
@@ -367,7 +367,7 @@ func TestDownloadConversionBounds(t *testing.T) {
 		defer cancel()
 		require.NoError(t, s.Close(short))
 		require.Equal(t, 20*time.Second, time.Since(began), "at once")
-		require.Equal(t, 503, query(t, s, "GET", "http://head/install/client/download/tar/c", "").Code, "closed")
+		require.Equal(t, 503, sendRequest(t, s, "GET", "http://head/install/client/download/tar/c", "").Code, "closed")
 	})
 }
 
@@ -376,7 +376,9 @@ func TestDownloadListsOnce(t *testing.T) {
 		m := &memContent{files: map[string]string{"clientpkgs/rpm/tool-1-1.x86_64.rpm": "one"}}
 		s := bootsrv.New(bootsrv.Config{Content: m})
 		defer func() { require.NoError(t, s.Close(t.Context())) }()
-		get := func() string { return query(t, s, "GET", "http://head/install/client/download/tool", "").Body.String() }
+		get := func() string {
+			return sendRequest(t, s, "GET", "http://head/install/client/download/tool", "").Body.String()
+		}
 		for range 100 {
 			require.Equal(t, "one", get())
 		}
@@ -390,13 +392,13 @@ func TestDownloadListsOnce(t *testing.T) {
 	})
 }
 
-// brokenList panics when it lists.
-type brokenList struct {
+// panickingLister panics when it lists.
+type panickingLister struct {
 	*memContent
 	on bool
 }
 
-func (b *brokenList) List(ctx context.Context, dir string) ([]string, error) {
+func (b *panickingLister) List(ctx context.Context, dir string) ([]string, error) {
 	if b.on {
 		panic("a bug in the store")
 	}
@@ -406,11 +408,11 @@ func (b *brokenList) List(ctx context.Context, dir string) ([]string, error) {
 // After a listing has panicked, the next request lists again.
 func TestDownloadListPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &brokenList{memContent: &memContent{files: map[string]string{"clientpkgs/rpm/tool-1-1.x86_64.rpm": "one"}}, on: true}
+		held := &panickingLister{memContent: &memContent{files: map[string]string{"clientpkgs/rpm/tool-1-1.x86_64.rpm": "one"}}, on: true}
 		s := bootsrv.New(bootsrv.Config{Content: held})
-		require.Equal(t, 503, query(t, s, "GET", "http://head/install/client/download/tool", "").Code)
+		require.Equal(t, 503, sendRequest(t, s, "GET", "http://head/install/client/download/tool", "").Code)
 		held.on = false
-		require.Equal(t, "one", query(t, s, "GET", "http://head/install/client/download/tool", "").Body.String())
+		require.Equal(t, "one", sendRequest(t, s, "GET", "http://head/install/client/download/tool", "").Body.String())
 	})
 }
 
@@ -423,9 +425,9 @@ func (e errContent) List(context.Context, string) ([]string, error)      { retur
 // After a disk error, the node is told to retry.
 func TestContentFails(t *testing.T) {
 	for _, err := range []error{errors.New("disk"), lifecycle.Errorf(lifecycle.Invalid, "", "", "config"), lifecycle.Errorf(lifecycle.Denied, "", "", "bucket")} {
-		s := newServer(t, bootsrv.Config{Content: errContent{err}})
+		s := newTestServer(t, bootsrv.Config{Content: errContent{err}})
 		for _, path := range []string{"/install/client/download/tool", "/install/repo", "/install/head/cw-install"} {
-			require.Equal(t, 503, query(t, s, "GET", "http://head"+path, "").Code, "%s: %v", path, err)
+			require.Equal(t, 503, sendRequest(t, s, "GET", "http://head"+path, "").Code, "%s: %v", path, err)
 		}
 	}
 }

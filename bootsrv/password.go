@@ -20,26 +20,26 @@ import (
 
 const (
 	maxPasswordBody = 4 << 10          // bytes
-	passwordWithin  = 10 * time.Second // to read the body, and to check it
+	passwordTimeout = 10 * time.Second // to read the body, and to check it
 )
 
-// password answers POST /install/password, which checks the administrators' password. Anybody can send this request, so the
+// handlePassword answers POST /install/password, which checks the administrators' password. Anybody can send this request, so the
 // rate of guesses is limited before the check.
-func (s *Server) password(ctx context.Context, r *request) (*reply, error) {
+func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Password == nil {
-		return nil, errOff("password checks")
+		return nil, notConfiguredError("password checks")
 	}
 	if new(http.CrossOriginProtection).Check(r.Request) != nil {
 		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "pages of other sites may not ask this: use curl or the installer")
 	}
-	guess, err := readGuess(r)
+	guess, err := readPassword(r)
 	if err != nil {
 		return nil, err
 	}
-	if wait := s.guesses.take(r.from, s.cfg.Limits.PasswordRate, s.cfg.Limits.PasswordAll); wait > 0 {
-		return nil, tooFast(http.StatusTooManyRequests, wait, "too many passwords were tried: wait and try again")
+	if wait := s.guesses.reserveGuess(r.from, s.cfg.Limits.PasswordRate, s.cfg.Limits.PasswordAll); wait > 0 {
+		return nil, retryAfterError(http.StatusTooManyRequests, wait, "too many passwords were tried: wait and try again")
 	}
-	ctx, cancel := context.WithTimeout(ctx, passwordWithin)
+	ctx, cancel := context.WithTimeout(ctx, passwordTimeout)
 	defer cancel()
 	right, err := s.cfg.Password(ctx, guess)
 	if err != nil {
@@ -48,27 +48,27 @@ func (s *Server) password(ctx context.Context, r *request) (*reply, error) {
 	if !right {
 		return nil, lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "the password is not the right one")
 	}
-	return &reply{media: "application/json", body: newBody([]byte("{\"success\":true}\n"))}, nil
+	return &reply{contentType: "application/json", body: newCachedBody([]byte("{\"success\":true}\n"))}, nil
 }
 
-// readGuess reads {"admin_pass":"…"}; other keys are ignored. The errors never quote the body.
-func readGuess(r *request) (lifecycle.Secret, error) {
+// readPassword reads {"admin_pass":"…"}; other keys are ignored. The errors never quote the body.
+func readPassword(r *request) (lifecycle.Secret, error) {
 	var none lifecycle.Secret
 	data, err := io.ReadAll(io.LimitReader(r.Body, maxPasswordBody+1))
 	if err != nil {
 		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the body did not arrive whole: send it again")
 	}
 	if len(data) > maxPasswordBody {
-		return none, &refusal{status: http.StatusRequestEntityTooLarge, header: "Connection", value: "close", reason: "the body has more than 4096 bytes"}
+		return none, &httpError{status: http.StatusRequestEntityTooLarge, header: "Connection", value: "close", reason: "the body has more than 4096 bytes"}
 	}
-	if guess, ok := parseGuess(data); ok {
+	if guess, ok := parsePassword(data); ok {
 		return guess, nil
 	}
 	return none, lifecycle.Errorf(lifecycle.Invalid, "", "", `the body must be the JSON object {"admin_pass":"..."} with a text that is not empty`)
 }
 
-// parseGuess requires exactly one key admin_pass. [json.Unmarshal] would also accept ADMIN_PASS, and the last of several keys.
-func parseGuess(data []byte) (guess lifecycle.Secret, ok bool) {
+// parsePassword requires exactly one key admin_pass. [json.Unmarshal] would also accept ADMIN_PASS, and the last of several keys.
+func parsePassword(data []byte) (guess lifecycle.Secret, ok bool) {
 	if !utf8.Valid(data) {
 		return guess, false
 	}
@@ -94,28 +94,28 @@ func parseGuess(data []byte) (guess lifecycle.Secret, ok bool) {
 	return lifecycle.NewSecret(*text), err == io.EOF && *text != ""
 }
 
-// guesses limits the rate of tried passwords, per client and in all. The zero value is ready to use, and safe for concurrent
+// guessLimiter limits the rate of tried passwords, per client and in all. The zero value is ready to use, and safe for concurrent
 // use. The memory is limited, because the total rate is limited, and a client is removed when its bucket is full again.
-type guesses struct {
+type guessLimiter struct {
 	mu   sync.Mutex
 	all  *rate.Limiter
 	from map[netip.Addr]*rate.Limiter
 }
 
-// perClient is the number of guesses per minute that a client gets after its first ones. The number is low, so that a few
+// guessesPerMinute is the number of guesses per minute that a client gets after its first ones. The number is low, so that a few
 // clients cannot use up the guesses of all, and lock out the administrators.
-const perClient = 1
+const guessesPerMinute = 1
 
-// take counts a guess and returns 0, or returns how long the client must wait.
-func (g *guesses) take(from netip.Addr, inARow, perAll int) time.Duration {
-	from = network(from)
+// reserveGuess counts a guess and returns 0, or returns how long the client must wait.
+func (g *guessLimiter) reserveGuess(from netip.Addr, inARow, perAll int) time.Duration {
+	from = clientNetwork(from)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
 	if g.from == nil {
 		g.from, g.all = map[netip.Addr]*rate.Limiter{}, rate.NewLimiter(rate.Limit(perAll)/60, perAll)
 	}
-	own := cmp.Or(g.from[from], rate.NewLimiter(perClient/60.0, inARow))
+	own := cmp.Or(g.from[from], rate.NewLimiter(guessesPerMinute/60.0, inARow))
 	forClient, forAll := own.ReserveN(now, 1), g.all.ReserveN(now, 1)
 	if wait := max(forClient.DelayFrom(now), forAll.DelayFrom(now)); wait > 0 {
 		forClient.CancelAt(now) // not counted, because the password was not checked

@@ -50,15 +50,15 @@ func TestPassword(t *testing.T) {
 		{`{"admin_pass":"` + strings.Repeat("hunter2", 600) + `"}`, `"success":false`, 413},
 		{`{"admin_pass":"` + strings.Repeat("x", 4096-len(`{"admin_pass":""}`)) + `"}`, `"success":false`, 401},
 	} {
-		s := newServer(t, bootsrv.Config{Password: isOpenSesame})
-		w := query(t, s, "POST", "http://head/install/password", tt.body)
+		s := newTestServer(t, bootsrv.Config{Password: isOpenSesame})
+		w := sendRequest(t, s, "POST", "http://head/install/password", tt.body)
 		require.Equal(t, tt.status, w.Code, "%.60q: %s", tt.body, w.Body)
 		require.Contains(t, w.Body.String(), tt.want)
 		require.Equal(t, "application/json", w.Header().Get("Content-Type"))
 		require.NotContains(t, w.Body.String(), "hunter2")
 	}
-	require.Equal(t, 404, query(t, newServer(t, bootsrv.Config{}), "POST", "http://head/install/password", rightGuess).Code, "off")
-	w := query(t, newServer(t, bootsrv.Config{Password: isOpenSesame}), "GET", "http://head/install/password", "")
+	require.Equal(t, 404, sendRequest(t, newTestServer(t, bootsrv.Config{}), "POST", "http://head/install/password", rightGuess).Code, "off")
+	w := sendRequest(t, newTestServer(t, bootsrv.Config{Password: isOpenSesame}), "GET", "http://head/install/password", "")
 	require.Equal(t, 405, w.Code)
 }
 
@@ -70,7 +70,7 @@ func TestPasswordFails(t *testing.T) {
 		Log: slog.New(slog.NewTextHandler(&log, nil)), Audit: func(f bootsrv.Fetch) { told = append(told, f) },
 		Password: func(_ context.Context, p lifecycle.Secret) (bool, error) { return true, fmt.Errorf("no: %v", p) },
 	})
-	w := query(t, s, "POST", "http://head/install/password", rightGuess)
+	w := sendRequest(t, s, "POST", "http://head/install/password", rightGuess)
 	require.Equal(t, 503, w.Code)
 	require.NoError(t, s.Close(t.Context()))
 	require.NotContains(t, fmt.Sprintf("%s %s %+v", w.Body, log.String(), told), "sesame")
@@ -78,7 +78,7 @@ func TestPasswordFails(t *testing.T) {
 }
 
 func TestPasswordForeignPage(t *testing.T) {
-	s := newServer(t, bootsrv.Config{Password: isOpenSesame})
+	s := newTestServer(t, bootsrv.Config{Password: isOpenSesame})
 	r := httptest.NewRequestWithContext(t.Context(), "POST", "http://head/install/password", strings.NewReader(rightGuess))
 	r.RemoteAddr = "10.0.0.7:1"
 	r.Header.Set("Sec-Fetch-Site", "cross-site")
@@ -88,7 +88,7 @@ func TestPasswordForeignPage(t *testing.T) {
 }
 
 func TestPasswordBodyBreaks(t *testing.T) {
-	s := newServer(t, bootsrv.Config{Password: isOpenSesame})
+	s := newTestServer(t, bootsrv.Config{Password: isOpenSesame})
 	r := httptest.NewRequestWithContext(t.Context(), "POST", "http://head/install/password", brokenReader{})
 	r.RemoteAddr = "10.0.0.7:1"
 	w := httptest.NewRecorder()
@@ -109,7 +109,7 @@ func TestPasswordRate(t *testing.T) {
 		}})
 		defer func() { require.NoError(t, s.Close(t.Context())) }()
 		guess := func(from string) *httptest.ResponseRecorder {
-			return queryFrom(t, s, from, "POST", "http://head/install/password", `{"admin_pass":"wrong"}`)
+			return sendRequestFrom(t, s, from, "POST", "http://head/install/password", `{"admin_pass":"wrong"}`)
 		}
 		for range 5 {
 			require.Equal(t, 401, guess("10.0.0.1").Code)
@@ -119,7 +119,7 @@ func TestPasswordRate(t *testing.T) {
 			require.Equal(t, 429, w.Code)
 			require.Equal(t, "60", w.Header().Get("Retry-After"))
 		}
-		require.Equal(t, 429, queryFrom(t, s, "10.0.0.1", "POST", "http://head/install/password", rightGuess).Code, "the right one too")
+		require.Equal(t, 429, sendRequestFrom(t, s, "10.0.0.1", "POST", "http://head/install/password", rightGuess).Code, "the right one too")
 		require.Equal(t, 5, checks)
 		require.Equal(t, 401, guess("10.0.0.2").Code, "others are not in the way")
 		time.Sleep(time.Minute)
@@ -140,7 +140,7 @@ func TestPasswordLockout(t *testing.T) {
 		s := bootsrv.New(bootsrv.Config{Password: isOpenSesame})
 		defer func() { require.NoError(t, s.Close(t.Context())) }()
 		ask := func(from, body string) int {
-			return queryFrom(t, s, from, "POST", "http://head/install/password", body).Code
+			return sendRequestFrom(t, s, from, "POST", "http://head/install/password", body).Code
 		}
 		second := func() {
 			time.Sleep(time.Second)
@@ -167,7 +167,7 @@ func TestPasswordRateOfAll(t *testing.T) {
 		defer func() { require.NoError(t, s.Close(t.Context())) }()
 		checked := 0
 		for i := range 20_000 {
-			w := queryFrom(t, s, fmt.Sprintf("10.1.%d.%d", i/250, i%250), "POST", "http://head/install/password", `{"admin_pass":"wrong"}`)
+			w := sendRequestFrom(t, s, fmt.Sprintf("10.1.%d.%d", i/250, i%250), "POST", "http://head/install/password", `{"admin_pass":"wrong"}`)
 			if w.Code == 401 {
 				checked++
 			}

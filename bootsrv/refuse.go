@@ -13,37 +13,37 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
-const maxReason = 512 // bytes of a reason, for the client and the audit
+const maxReasonBytes = 512 // bytes of a reason, for the client and the audit
 
-// refusal is an error with its own status and header.
-type refusal struct {
+// httpError is an error with its own status and header.
+type httpError struct {
 	status        int
 	header, value string
 	reason        string
 }
 
 // Error returns the reason that the client gets.
-func (e *refusal) Error() string { return e.reason }
+func (e *httpError) Error() string { return e.reason }
 
-// tooFast returns an error that asks the client to retry after a time. Use the status 503 for all endpoints of booting nodes,
+// retryAfterError returns an error that asks the client to retry after a time. Use the status 503 for all endpoints of booting nodes,
 // because Ignition gives up at any 4xx. Other endpoints may use 429.
-func tooFast(status int, after time.Duration, reason string) error {
-	seconds := wholeSeconds(after)
-	return &refusal{status: status, header: "Retry-After", value: strconv.FormatInt(seconds, 10), reason: reason}
+func retryAfterError(status int, after time.Duration, reason string) error {
+	seconds := ceilSeconds(after)
+	return &httpError{status: status, header: "Retry-After", value: strconv.FormatInt(seconds, 10), reason: reason}
 }
 
-// notReady changes the kind of err to Unavailable (503), so that a booting node retries. Otherwise, a broken template would be
+// asUnavailable changes the kind of err to Unavailable (503), so that a booting node retries. Otherwise, a broken template would be
 // a client error, and end the boot. NotFound and Canceled stay.
-func notReady(err error) error {
+func asUnavailable(err error) error {
 	if k := lifecycle.KindOf(err); k == lifecycle.NotFound || k == lifecycle.Canceled || k == "" {
 		return err
 	}
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w", err)
 }
 
-// statusOf returns the status for err, as described at [handler].
-func statusOf(err error) int {
-	var known *refusal
+// httpStatusOf returns the status for err, as described at [handler].
+func httpStatusOf(err error) int {
+	var known *httpError
 	if errors.As(err, &known) {
 		return known.status
 	}
@@ -60,28 +60,28 @@ func statusOf(err error) int {
 	return http.StatusServiceUnavailable
 }
 
-// refuse answers with err. For a client error or an overload, the answer has the reason. For other server errors, the answer
+// writeError answers with err. For a client error or an overload, the answer has the reason. For other server errors, the answer
 // has only a number under which the log has the reason, because the endpoints are public and errors can name files and hosts.
-func (s *Server) refuse(w http.ResponseWriter, r *request, status int, err error) (bytes int64) {
-	var known *refusal
+func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err error) (bytes int64) {
+	var known *httpError
 	var reason string
 	switch {
 	case errors.As(err, &known):
 		reason = known.reason
 	case status < http.StatusInternalServerError:
-		reason = cause(err)
+		reason = errorCause(err)
 	default:
-		id := newID()
+		id := newRequestID()
 		reason = "this cannot be served now (request " + id + " in the server's log): ask again later"
-		if !hasLeft(r.Request) {
+		if !isClientGone(r.Request) {
 			s.log.Error("boot request failed", "request", id, "endpoint", string(r.endpoint), "name", r.name,
 				"client", r.from, "error", err)
 		}
 	}
-	media, text := inSyntax(r.endpoint, oneLine(reason))
-	slow := s.deadline(w)
-	slow.extend()
-	defer slow.lift()
+	media, text := formatErrorBody(r.endpoint, sanitizeLine(reason))
+	slow := s.newWriteDeadline(w)
+	slow.extendTimeout()
+	defer slow.flushAndClear()
 	h := w.Header()
 	h.Set("Content-Type", media)
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -101,8 +101,8 @@ func (s *Server) refuse(w http.ResponseWriter, r *request, status int, err error
 	return int64(n)
 }
 
-// cause returns an error's text without the operation and host.
-func cause(err error) string {
+// errorCause returns an error's text without the operation and host.
+func errorCause(err error) string {
 	var e *lifecycle.Error
 	if errors.As(err, &e) && e.Err != nil {
 		return e.Err.Error()
@@ -110,18 +110,18 @@ func cause(err error) string {
 	return err.Error()
 }
 
-// oneLine returns text as one line without control characters.
-func oneLine(text string) string { return printable.Line(text, maxReason) }
+// sanitizeLine returns text as one line without control characters.
+func sanitizeLine(text string) string { return printable.Line(text, maxReasonBytes) }
 
-// inSyntax formats a reason in the syntax of the endpoint's files, because many clients run or parse the answer without
+// formatErrorBody formats a reason in the syntax of the endpoint's files, because many clients run or parse the answer without
 // checking the status.
-func inSyntax(endpoint Endpoint, reason string) (media, text string) {
+func formatErrorBody(endpoint Endpoint, reason string) (media, text string) {
 	switch endpoint {
 	case Kickstart, ZTP:
-		return textMedia, "# " + reason + "\n"
+		return textContentType, "# " + reason + "\n"
 	case InstallHead, Installer:
 		quoted := "'" + strings.ReplaceAll(reason, "'", `'\''`) + "'"
-		return scriptMedia, fmt.Sprintf("#!/bin/sh\nprintf '%%s\\n' %s >&2\nexit 1\n", quoted)
+		return scriptContentType, fmt.Sprintf("#!/bin/sh\nprintf '%%s\\n' %s >&2\nexit 1\n", quoted)
 	case Password, Repo:
 		data, _ := json.Marshal(struct { // cannot fail: a bool and a string
 			Success bool   `json:"success"`
@@ -129,8 +129,8 @@ func inSyntax(endpoint Endpoint, reason string) (media, text string) {
 		}{false, reason})
 		return "application/json", string(data) + "\n"
 	}
-	return textMedia, reason + "\n"
+	return textContentType, reason + "\n"
 }
 
-// wholeSeconds returns d in seconds, rounded up, and at least 1.
-func wholeSeconds(d time.Duration) int64 { return max(1, int64((d+time.Second-1)/time.Second)) }
+// ceilSeconds returns d in seconds, rounded up, and at least 1.
+func ceilSeconds(d time.Duration) int64 { return max(1, int64((d+time.Second-1)/time.Second)) }

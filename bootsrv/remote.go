@@ -16,44 +16,44 @@ import (
 )
 
 const (
-	remoteAgain   = 5 * time.Second // time between a failed fetch and the next
-	remoteFetches = 16              // concurrent fetches, so that a boot storm does not overload the sources
-	maxURL        = 4096            // bytes
+	remoteRetryDelay = 5 * time.Second // time between a failed fetch and the next
+	maxRemoteFetches = 16              // concurrent fetches, so that a boot storm does not overload the sources
+	maxURL           = 4096            // bytes
 )
 
-// remote caches remote configs. Concurrent requests for a config share one fetch. A config is fresh for Limits.RemoteFresh. If
+// remoteCache caches remote configs. Concurrent requests for a config share one fetch. A config is fresh for Limits.RemoteFresh. If
 // the next fetch fails, the old config is used for up to Limits.RemoteStale, with a retry every few seconds. If the source
 // answers NotFound, the old config is dropped.
 //
 // A URL may end in "#sha256=<hex>". The content must have that digest, and is fetched only once while it is cached.
 //
 // A remote is safe for concurrent use.
-type remote struct {
+type remoteCache struct {
 	sources map[string]Source
 	limits  Limits
-	check   func(*smallFile) error // returns an error for an invalid config
+	check   func(*cachedFile) error // returns an error for an invalid config
 	log     *slog.Logger
 	cache   *cache.LRU[string, *remoteConfig] // by URL
 	flights cache.Group[string, *remoteConfig]
-	turns   chan struct{}
+	slots   chan struct{}
 }
 
 // remoteConfig is the state of one URL. Only renewing changes.
 type remoteConfig struct {
-	file     *smallFile // nil if there is no usable config
-	at       time.Time  // when file was fetched
+	file     *cachedFile // nil if there is no usable config
+	at       time.Time   // when file was fetched
 	pinned   bool
 	err      error       // of the last fetch
 	tried    time.Time   // end of the last fetch
 	renewing atomic.Bool // a fetch runs in the background
 }
 
-// newRemote returns a remote whose cache has room for at least the largest config. l must have its defaults set.
-func newRemote(sources map[string]Source, l Limits, check func(*smallFile) error, log *slog.Logger) *remote {
-	return &remote{
+// newRemoteCache returns a remote whose cache has room for at least the largest config. l must have its defaults set.
+func newRemoteCache(sources map[string]Source, l Limits, check func(*cachedFile) error, log *slog.Logger) *remoteCache {
+	return &remoteCache{
 		sources: sources, limits: l, check: check, log: log,
 		cache: cache.NewLRU[string, *remoteConfig](max(l.CacheBytes/4, l.RenderBytes+cache.ItemOverhead)),
-		turns: make(chan struct{}, remoteFetches),
+		slots: make(chan struct{}, maxRemoteFetches),
 	}
 }
 
@@ -62,49 +62,49 @@ func newRemote(sources map[string]Source, l Limits, check func(*smallFile) error
 // Errors: NotFound when the source has no such config; Unavailable, Timeout, Canceled; Precondition for problems that an
 // administrator must solve (a malformed URL, a denied host, a wrong digest), so that a booting node retries and does not give
 // up.
-func (c *remote) get(ctx context.Context, raw string) (f *smallFile, note string, err error) {
+func (c *remoteCache) get(ctx context.Context, raw string) (f *cachedFile, note string, err error) {
 	have := c.cache.Get(raw)
 	if have == nil {
 		have = &remoteConfig{}
 	}
 	err = have.err
-	if c.due(have) {
-		have, err = c.renew(ctx, raw, have)
+	if c.needsRefresh(have) {
+		have, err = c.refreshConfig(ctx, raw, have)
 	}
 	switch {
 	case err == nil:
 		return have.file, "", nil
-	case !c.serves(have):
+	case !c.canServeStale(have):
 		return nil, "", err
 	}
 	return have.file, fmt.Sprintf("a config %s old is served: %v", time.Since(have.at).Round(time.Second), err), nil
 }
 
-// due reports whether to fetch the config again.
-func (c *remote) due(have *remoteConfig) bool {
+// needsRefresh reports whether to fetch the config again.
+func (c *remoteCache) needsRefresh(have *remoteConfig) bool {
 	if have.err != nil {
-		return time.Since(have.tried) >= remoteAgain
+		return time.Since(have.tried) >= remoteRetryDelay
 	}
 	return !have.pinned && time.Since(have.at) >= c.limits.RemoteFresh
 }
 
-// serves reports whether the cached config may be used while its source fails.
-func (c *remote) serves(have *remoteConfig) bool {
+// canServeStale reports whether the cached config may be used while its source fails.
+func (c *remoteCache) canServeStale(have *remoteConfig) bool {
 	return have.file != nil && time.Since(have.at) < c.limits.RemoteStale
 }
 
-// renew fetches a config, or joins a running fetch, and returns the new state. If the old config can be used, renew waits only
+// refreshConfig fetches a config, or joins a running fetch, and returns the new state. If the old config can be used, renew waits only
 // for a short time. If the last fetch failed too, renew fetches in the background and returns at once, because the source may
 // hang.
-func (c *remote) renew(ctx context.Context, raw string, have *remoteConfig) (*remoteConfig, error) {
-	t, err := c.target(raw)
+func (c *remoteCache) refreshConfig(ctx context.Context, raw string, have *remoteConfig) (*remoteConfig, error) {
+	t, err := c.parseTarget(raw)
 	if err != nil {
 		return have, err
 	}
-	fetch := func(ctx context.Context) (*remoteConfig, error) { return c.fetch(ctx, t, have), nil }
+	fetch := func(ctx context.Context) (*remoteConfig, error) { return c.fetchAndCache(ctx, t, have), nil }
 	patience := 2 * c.limits.RemoteWithin // includes the wait for a free slot
-	if c.serves(have) {
-		patience = compareWithin
+	if c.canServeStale(have) {
+		patience = revalidateTimeout
 		if have.err != nil {
 			if have.renewing.CompareAndSwap(false, true) {
 				go func() { _, _ = c.flights.Do(context.WithoutCancel(ctx), raw, fetch) }()
@@ -121,17 +121,17 @@ func (c *remote) renew(ctx context.Context, raw string, have *remoteConfig) (*re
 	return got, got.err
 }
 
-// fetch waits for a free slot, fetches the config, and caches the result.
-func (c *remote) fetch(ctx context.Context, t remoteTarget, have *remoteConfig) *remoteConfig {
+// fetchAndCache waits for a free slot, fetches the config, and caches the result.
+func (c *remoteCache) fetchAndCache(ctx context.Context, t remoteTarget, have *remoteConfig) *remoteConfig {
 	if now := c.cache.Get(t.raw); now != nil && now != have {
 		return now // another request has renewed the config
 	}
-	c.turns <- struct{}{}
-	file, err := c.ask(ctx, t)
-	<-c.turns
+	c.slots <- struct{}{}
+	file, err := c.fetchAndValidate(ctx, t)
+	<-c.slots
 	now := time.Now()
 	got := &remoteConfig{file: file, at: now, pinned: t.pin != "", err: err, tried: now}
-	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound && c.serves(have) {
+	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound && c.canServeStale(have) {
 		got.file, got.at = have.file, have.at
 		c.log.Warn("an old remote config is served", "since", have.at, "error", err)
 	}
@@ -143,11 +143,11 @@ func (c *remote) fetch(ctx context.Context, t remoteTarget, have *remoteConfig) 
 	return got
 }
 
-// ask fetches and checks a config. ask returns a panic as an error, because hostile data must not end the server.
-func (c *remote) ask(ctx context.Context, t remoteTarget) (f *smallFile, err error) {
+// fetchAndValidate fetches and checks a config. ask returns a panic as an error, because hostile data must not end the server.
+func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *cachedFile, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			f, err = nil, t.failed(lifecycle.Errorf(lifecycle.Internal, "", "", "the source, or what checks its config, broke: %v; report it to who wrote that", r))
+			f, err = nil, t.wrapError(lifecycle.Errorf(lifecycle.Internal, "", "", "the source, or what checks its config, broke: %v; report it to who wrote that", r))
 		}
 	}()
 	ctx, cancel := context.WithTimeout(ctx, c.limits.RemoteWithin)
@@ -155,11 +155,11 @@ func (c *remote) ask(ctx context.Context, t remoteTarget) (f *smallFile, err err
 	most := c.limits.RenderBytes
 	name, data, err := t.source.Fetch(ctx, t.url, most)
 	if err != nil {
-		return nil, t.failed(err)
+		return nil, t.wrapError(err)
 	}
 	sum := sha256.Sum256(data)
 	digest := hex.EncodeToString(sum[:])
-	f = &smallFile{key: t.raw, version: digest}
+	f = &cachedFile{key: t.raw, version: digest}
 	var isTemplate bool
 	f.name, isTemplate = strings.CutSuffix(name, templateSuffix)
 	switch {
@@ -171,28 +171,28 @@ func (c *remote) ask(ctx context.Context, t remoteTarget) (f *smallFile, err err
 		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "its SHA-256 is %s, and not the one that the URL names: "+
 			"find out who changed it, then correct it or the URL", digest)
 	default:
-		if err = f.parse(data, isTemplate); err == nil {
+		if err = f.setContent(data, isTemplate); err == nil {
 			err = c.check(f)
 		}
 	}
 	if err != nil {
-		return nil, t.failed(err)
+		return nil, t.wrapError(err)
 	}
 	return f, nil
 }
 
 // remoteTarget is a parsed URL.
 type remoteTarget struct {
-	source Source
-	raw    string // the original URL, with secrets
-	url    string // without the fragment
-	shown  string // without possible secrets, for messages
-	pin    string // hex, lower case; empty when there is none
-	secret []string
+	source   Source
+	raw      string // the original URL, with secrets
+	url      string // without the fragment
+	redacted string // without possible secrets, for messages
+	pin      string // hex, lower case; empty when there is none
+	secret   []string
 }
 
-// target parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
-func (c *remote) target(raw string) (remoteTarget, error) {
+// parseTarget parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
+func (c *remoteCache) parseTarget(raw string) (remoteTarget, error) {
 	bad := func(format string, args ...any) (remoteTarget, error) {
 		return remoteTarget{}, lifecycle.Errorf(lifecycle.Precondition, "", "", "the URL of a remote config "+format, args...)
 	}
@@ -208,19 +208,19 @@ func (c *remote) target(raw string) (remoteTarget, error) {
 	if source == nil {
 		return bad("begins with %q, for which no source is configured", u.Scheme+"://")
 	}
-	t := remoteTarget{source: source, raw: raw, url: bare, shown: shownURL(u), secret: secretsOfURL(raw, u)}
+	t := remoteTarget{source: source, raw: raw, url: bare, redacted: redactURL(u), secret: secretsOfURL(raw, u)}
 	if fragment != "" {
 		pin, ok := strings.CutPrefix(strings.ToLower(fragment), "sha256=")
 		if _, err := hex.DecodeString(pin); !ok || err != nil || len(pin) != 2*sha256.Size {
-			return bad("%s has a fragment that is not sha256= and 64 hexadecimal digits", t.shown)
+			return bad("%s has a fragment that is not sha256= and 64 hexadecimal digits", t.redacted)
 		}
 		t.pin = pin
 	}
 	return t, nil
 }
 
-// shownURL returns a URL without its possibly secret parts: user, password, query, fragment.
-func shownURL(u *url.URL) string {
+// redactURL returns a URL without its possibly secret parts: user, password, query, fragment.
+func redactURL(u *url.URL) string {
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path, RawPath: u.RawPath}).String()
 }
 
@@ -239,24 +239,24 @@ func secretsOfURL(raw string, u *url.URL) []string {
 	return secret
 }
 
-// failed returns an error of a source without the URL's secrets. Kinds that would end a boot become Precondition.
-func (t remoteTarget) failed(err error) error {
+// wrapError returns an error of a source without the URL's secrets. Kinds that would end a boot become Precondition.
+func (t remoteTarget) wrapError(err error) error {
 	kind := lifecycle.KindOf(err)
 	switch kind {
 	case lifecycle.NotFound, lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Internal:
 	default:
 		kind = lifecycle.Precondition
 	}
-	return lifecycle.Errorf(kind, "", "", "the config %s: %w", t.shown, &withoutSecrets{err, t.secret})
+	return lifecycle.Errorf(kind, "", "", "the config %s: %w", t.redacted, &redactedError{err, t.secret})
 }
 
-// withoutSecrets is an error with the secrets of a URL removed from its text.
-type withoutSecrets struct {
+// redactedError is an error with the secrets of a URL removed from its text.
+type redactedError struct {
 	err    error
 	secret []string
 }
 
-func (w *withoutSecrets) Error() string {
+func (w *redactedError) Error() string {
 	text := w.err.Error()
 	for _, s := range w.secret {
 		text = lifecycle.NewSecret(s).Redact(text)
@@ -264,4 +264,4 @@ func (w *withoutSecrets) Error() string {
 	return text
 }
 
-func (w *withoutSecrets) Unwrap() error { return w.err }
+func (w *redactedError) Unwrap() error { return w.err }

@@ -8,7 +8,7 @@ import (
 
 // RemoteGet returns the method get of a new cache of remote configs, with what it serves taken apart.
 func RemoteGet(sources map[string]Source, l Limits) func(ctx context.Context, url string) (name string, data []byte, note string, err error) {
-	c := newRemote(sources, l.withDefaults(), func(*smallFile) error { return nil }, slog.New(slog.DiscardHandler))
+	c := newRemoteCache(sources, l.withDefaults(), func(*cachedFile) error { return nil }, slog.New(slog.DiscardHandler))
 	return func(ctx context.Context, url string) (string, []byte, string, error) {
 		f, note, err := c.get(ctx, url)
 		if err != nil {
@@ -19,7 +19,7 @@ func RemoteGet(sources map[string]Source, l Limits) func(ctx context.Context, ur
 }
 
 // RemoteFetches is how many fetches are under way at once.
-const RemoteFetches = remoteFetches
+const RemoteFetches = maxRemoteFetches
 
 // Judge decides on an address that a connection is made to.
-func Judge(e Egress, a netip.Addr) error { return e.judge(a) }
+func Judge(e Egress, a netip.Addr) error { return e.checkAddr(a) }

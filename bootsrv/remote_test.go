@@ -27,8 +27,8 @@ func (f sourceFunc) Fetch(ctx context.Context, url string, limit int64) (string,
 	return f(ctx, url, limit)
 }
 
-// script is a source that answers what it is told to, and counts.
-type script struct {
+// scriptedSource is a source that answers what it is told to, and counts.
+type scriptedSource struct {
 	mu    sync.Mutex
 	data  string
 	err   error
@@ -38,19 +38,19 @@ type script struct {
 	most  int
 }
 
-func (s *script) set(data string, err error, takes time.Duration) {
+func (s *scriptedSource) setResponse(data string, err error, takes time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.data, s.err, s.takes = data, err, takes
 }
 
-func (s *script) count() int {
+func (s *scriptedSource) fetchCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.asked)
 }
 
-func (s *script) Fetch(ctx context.Context, url string, _ int64) (string, []byte, error) {
+func (s *scriptedSource) Fetch(ctx context.Context, url string, _ int64) (string, []byte, error) {
 	s.mu.Lock()
 	s.asked = append(s.asked, url)
 	s.now++
@@ -69,15 +69,15 @@ func (s *script) Fetch(ctx context.Context, url string, _ int64) (string, []byte
 	return "node.ign", []byte(data), nil
 }
 
-type getter func(ctx context.Context, url string) (string, []byte, string, error)
+type remoteGetter func(ctx context.Context, url string) (string, []byte, string, error)
 
-func remoteOf(s bootsrv.Source, l bootsrv.Limits) getter {
+func newRemoteGetter(s bootsrv.Source, l bootsrv.Limits) remoteGetter {
 	return bootsrv.RemoteGet(map[string]bootsrv.Source{"https": s}, l)
 }
 
 const remoteURL = "https://configs.test/node.ign"
 
-func (get getter) served(t *testing.T, url, want string) (note string) {
+func (get remoteGetter) requireServed(t *testing.T, url, want string) (note string) {
 	t.Helper()
 	name, data, note, err := get(t.Context(), url)
 	require.NoError(t, err)
@@ -86,7 +86,7 @@ func (get getter) served(t *testing.T, url, want string) (note string) {
 	return note
 }
 
-func (get getter) fails(t *testing.T, url string, kind lifecycle.Kind) error {
+func (get remoteGetter) requireFailure(t *testing.T, url string, kind lifecycle.Kind) error {
 	t.Helper()
 	_, data, note, err := get(t.Context(), url)
 	require.Error(t, err)
@@ -98,23 +98,23 @@ func (get getter) fails(t *testing.T, url string, kind lifecycle.Kind) error {
 
 func TestRemoteIsFreshThenAskedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{data: "one"}
-		get := remoteOf(s, bootsrv.Limits{RemoteFresh: time.Minute})
-		require.Empty(t, get.served(t, remoteURL, "one"))
-		s.set("two", nil, 0)
+		s := &scriptedSource{data: "one"}
+		get := newRemoteGetter(s, bootsrv.Limits{RemoteFresh: time.Minute})
+		require.Empty(t, get.requireServed(t, remoteURL, "one"))
+		s.setResponse("two", nil, 0)
 		time.Sleep(59 * time.Second)
-		require.Empty(t, get.served(t, remoteURL, "one"))
-		require.Equal(t, 1, s.count())
+		require.Empty(t, get.requireServed(t, remoteURL, "one"))
+		require.Equal(t, 1, s.fetchCount())
 		time.Sleep(time.Second)
-		require.Empty(t, get.served(t, remoteURL, "two"))
+		require.Empty(t, get.requireServed(t, remoteURL, "two"))
 		require.Equal(t, []string{remoteURL, remoteURL}, s.asked)
 	})
 }
 
 func TestRemoteFetchesOnceForAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{data: "one", takes: 3 * time.Second}
-		get := remoteOf(s, bootsrv.Limits{})
+		s := &scriptedSource{data: "one", takes: 3 * time.Second}
+		get := newRemoteGetter(s, bootsrv.Limits{})
 		// The first one, for whom the fetch began, gives up; the others get it.
 		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -134,7 +134,7 @@ func TestRemoteFetchesOnceForAll(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		require.Equal(t, 1, s.count())
+		require.Equal(t, 1, s.fetchCount())
 	})
 }
 
@@ -145,36 +145,36 @@ func TestRemoteServesTheOldOneWhenItsSourceFails(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &script{data: "one"}
-				get := remoteOf(s, bootsrv.Limits{RemoteFresh: time.Minute, RemoteStale: time.Hour})
-				get.served(t, remoteURL, "one")
-				s.set("", failure, 0)
+				s := &scriptedSource{data: "one"}
+				get := newRemoteGetter(s, bootsrv.Limits{RemoteFresh: time.Minute, RemoteStale: time.Hour})
+				get.requireServed(t, remoteURL, "one")
+				s.setResponse("", failure, 0)
 				time.Sleep(2 * time.Minute)
-				require.Contains(t, get.served(t, remoteURL, "one"), "a config 2m0s old is served")
-				require.Equal(t, 2, s.count())
+				require.Contains(t, get.requireServed(t, remoteURL, "one"), "a config 2m0s old is served")
+				require.Equal(t, 2, s.fetchCount())
 				// A source that hangs now makes nobody wait, and is asked again every few seconds only.
-				s.set("", failure, time.Hour)
+				s.setResponse("", failure, time.Hour)
 				for range 4 {
 					began := time.Now()
-					require.NotEmpty(t, get.served(t, remoteURL, "one"))
+					require.NotEmpty(t, get.requireServed(t, remoteURL, "one"))
 					require.Zero(t, time.Since(began))
 					time.Sleep(time.Second)
 				}
-				require.Equal(t, 2, s.count())
+				require.Equal(t, 2, s.fetchCount())
 				time.Sleep(2 * time.Second)
-				get.served(t, remoteURL, "one")
+				get.requireServed(t, remoteURL, "one")
 				synctest.Wait()
-				require.Equal(t, 3, s.count())
+				require.Equal(t, 3, s.fetchCount())
 				// The source works again.
-				s.set("two", nil, 0)
+				s.setResponse("two", nil, 0)
 				time.Sleep(time.Minute)
-				get.served(t, remoteURL, "one")
+				get.requireServed(t, remoteURL, "one")
 				synctest.Wait()
-				require.Empty(t, get.served(t, remoteURL, "two"))
+				require.Empty(t, get.requireServed(t, remoteURL, "two"))
 				// And not again, for too long.
-				s.set("", failure, 0)
+				s.setResponse("", failure, 0)
 				time.Sleep(59 * time.Minute)
-				get.served(t, remoteURL, "two")
+				get.requireServed(t, remoteURL, "two")
 				time.Sleep(time.Minute)
 				_, _, _, err := get(t.Context(), remoteURL)
 				require.Error(t, err)
@@ -186,20 +186,20 @@ func TestRemoteServesTheOldOneWhenItsSourceFails(t *testing.T) {
 // A source that hangs keeps no node from what is in memory, however many configs wait for their turn to be fetched.
 func TestRemoteServesTheOldOnesWhileItsSourceHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{data: "one"}
-		get := remoteOf(s, bootsrv.Limits{})
+		s := &scriptedSource{data: "one"}
+		get := newRemoteGetter(s, bootsrv.Limits{})
 		url := func(i int) string { return fmt.Sprintf("%s?%d", remoteURL, i) }
 		const nodes = 10 * bootsrv.RemoteFetches
 		for i := range nodes {
-			get.served(t, url(i), "one")
+			get.requireServed(t, url(i), "one")
 		}
-		s.set("", errors.New("no route"), time.Hour)
+		s.setResponse("", errors.New("no route"), time.Hour)
 		time.Sleep(2 * time.Minute)
 		var all sync.WaitGroup
 		for i := range nodes {
 			all.Go(func() {
 				began := time.Now()
-				require.Contains(t, get.served(t, url(i), "one"), "old is served")
+				require.Contains(t, get.requireServed(t, url(i), "one"), "old is served")
 				require.Less(t, time.Since(began), 5*time.Second, "Ignition waits 10 s for an answer to begin")
 			})
 		}
@@ -211,29 +211,29 @@ func TestRemoteServesTheOldOnesWhileItsSourceHangs(t *testing.T) {
 // A config that the source reports as missing is not served.
 func TestRemoteNotFoundIsAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{data: "one"}
-		get := remoteOf(s, bootsrv.Limits{RemoteFresh: time.Minute})
-		get.served(t, remoteURL, "one")
-		s.set("", lifecycle.Errorf(lifecycle.NotFound, "test", "", "gone"), 0)
+		s := &scriptedSource{data: "one"}
+		get := newRemoteGetter(s, bootsrv.Limits{RemoteFresh: time.Minute})
+		get.requireServed(t, remoteURL, "one")
+		s.setResponse("", lifecycle.Errorf(lifecycle.NotFound, "test", "", "gone"), 0)
 		time.Sleep(time.Minute)
-		get.fails(t, remoteURL, lifecycle.NotFound)
+		get.requireFailure(t, remoteURL, lifecycle.NotFound)
 	})
 }
 
 func TestRemoteFailuresAreRememberedShortly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{err: lifecycle.Errorf(lifecycle.NotFound, "test", "", "no such file")}
-		get := remoteOf(s, bootsrv.Limits{})
+		s := &scriptedSource{err: lifecycle.Errorf(lifecycle.NotFound, "test", "", "no such file")}
+		get := newRemoteGetter(s, bootsrv.Limits{})
 		for range 100 {
-			get.fails(t, remoteURL, lifecycle.NotFound)
+			get.requireFailure(t, remoteURL, lifecycle.NotFound)
 		}
-		require.Equal(t, 1, s.count())
+		require.Equal(t, 1, s.fetchCount())
 		time.Sleep(4 * time.Second)
-		get.fails(t, remoteURL, lifecycle.NotFound)
-		require.Equal(t, 1, s.count())
+		get.requireFailure(t, remoteURL, lifecycle.NotFound)
+		require.Equal(t, 1, s.fetchCount())
 		time.Sleep(time.Second)
-		s.set("one", nil, 0)
-		get.served(t, remoteURL, "one")
+		s.setResponse("one", nil, 0)
+		get.requireServed(t, remoteURL, "one")
 	})
 }
 
@@ -241,31 +241,31 @@ func TestRemoteDigest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sum := sha256.Sum256([]byte("one"))
 		pinned := remoteURL + "#sha256=" + strings.ToUpper(hex.EncodeToString(sum[:]))
-		s := &script{data: "two"}
-		get := remoteOf(s, bootsrv.Limits{RemoteFresh: time.Minute, RemoteStale: time.Hour})
-		err := get.fails(t, pinned, lifecycle.Precondition)
+		s := &scriptedSource{data: "two"}
+		get := newRemoteGetter(s, bootsrv.Limits{RemoteFresh: time.Minute, RemoteStale: time.Hour})
+		err := get.requireFailure(t, pinned, lifecycle.Precondition)
 		require.ErrorContains(t, err, "its SHA-256 is 3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3")
 		require.Equal(t, []string{remoteURL}, s.asked, "the pin is not sent")
 		time.Sleep(5 * time.Second)
-		s.set("one", nil, 0)
-		get.served(t, pinned, "one")
+		s.setResponse("one", nil, 0)
+		get.requireServed(t, pinned, "one")
 		// Pinned configs never expire, even if their source fails.
-		s.set("two", nil, 0)
+		s.setResponse("two", nil, 0)
 		time.Sleep(1000 * time.Hour)
-		require.Empty(t, get.served(t, pinned, "one"))
-		require.Equal(t, 2, s.count())
-		get.served(t, remoteURL, "two")
+		require.Empty(t, get.requireServed(t, pinned, "one"))
+		require.Equal(t, 2, s.fetchCount())
+		get.requireServed(t, remoteURL, "two")
 	})
 }
 
 func TestRemoteLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{data: strings.Repeat("x", 101)}
-		get := remoteOf(s, bootsrv.Limits{RenderBytes: 100, RemoteWithin: 10 * time.Second})
-		require.ErrorContains(t, get.fails(t, remoteURL, lifecycle.Precondition), "larger than 100 bytes")
-		s.set("x", nil, time.Hour)
+		s := &scriptedSource{data: strings.Repeat("x", 101)}
+		get := newRemoteGetter(s, bootsrv.Limits{RenderBytes: 100, RemoteWithin: 10 * time.Second})
+		require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Precondition), "larger than 100 bytes")
+		s.setResponse("x", nil, time.Hour)
 		began := time.Now()
-		get.fails(t, remoteURL+"?slow", lifecycle.Timeout)
+		get.requireFailure(t, remoteURL+"?slow", lifecycle.Timeout)
 		require.Equal(t, 10*time.Second, time.Since(began))
 	})
 }
@@ -273,8 +273,8 @@ func TestRemoteLimits(t *testing.T) {
 // Not more than a few fetches are under way, and nobody waits for ever for a turn.
 func TestRemoteStormIsNotPassedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{takes: time.Hour}
-		get := remoteOf(s, bootsrv.Limits{RemoteWithin: 10 * time.Second})
+		s := &scriptedSource{takes: time.Hour}
+		get := newRemoteGetter(s, bootsrv.Limits{RemoteWithin: 10 * time.Second})
 		began := time.Now()
 		var wg sync.WaitGroup
 		var late atomic.Int32
@@ -297,29 +297,29 @@ func TestRemoteStormIsNotPassedOn(t *testing.T) {
 
 func TestRemoteIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &script{data: strings.Repeat("x", 1000)}
-		get := remoteOf(s, bootsrv.Limits{CacheBytes: 4 * 10 * 1600, RenderBytes: 1000, RemoteFresh: time.Hour}) // a quarter: 10 configs
+		s := &scriptedSource{data: strings.Repeat("x", 1000)}
+		get := newRemoteGetter(s, bootsrv.Limits{CacheBytes: 4 * 10 * 1600, RenderBytes: 1000, RemoteFresh: time.Hour}) // a quarter: 10 configs
 		url := func(i int) string { return fmt.Sprintf("%s?%d", remoteURL, i) }
 		for i := range 20 {
-			get.served(t, url(i), s.data)
-			get.served(t, url(0), s.data) // often used
+			get.requireServed(t, url(i), s.data)
+			get.requireServed(t, url(0), s.data) // often used
 		}
-		require.Equal(t, 20, s.count())
-		get.served(t, url(19), s.data)
-		require.Equal(t, 20, s.count())
-		get.served(t, url(1), s.data)
-		require.Equal(t, 21, s.count(), "the one used longest ago was let go of")
+		require.Equal(t, 20, s.fetchCount())
+		get.requireServed(t, url(19), s.data)
+		require.Equal(t, 20, s.fetchCount())
+		get.requireServed(t, url(1), s.data)
+		require.Equal(t, 21, s.fetchCount(), "the one used longest ago was let go of")
 
 		// Failures take room too.
-		s.set("", lifecycle.Errorf(lifecycle.NotFound, "test", "", "no"), 0)
+		s.setResponse("", lifecycle.Errorf(lifecycle.NotFound, "test", "", "no"), 0)
 		for i := range 100 {
-			get.fails(t, url(1000+i), lifecycle.NotFound)
+			get.requireFailure(t, url(1000+i), lifecycle.NotFound)
 		}
-		asked := s.count()
-		get.fails(t, url(1099), lifecycle.NotFound)
-		require.Equal(t, asked, s.count())
-		get.fails(t, url(1000), lifecycle.NotFound)
-		require.Equal(t, asked+1, s.count())
+		asked := s.fetchCount()
+		get.requireFailure(t, url(1099), lifecycle.NotFound)
+		require.Equal(t, asked, s.fetchCount())
+		get.requireFailure(t, url(1000), lifecycle.NotFound)
+		require.Equal(t, asked+1, s.fetchCount())
 	})
 }
 
@@ -337,7 +337,7 @@ func TestRemoteErrorsHaveNoSecrets(t *testing.T) {
 	}
 	for _, url := range urls {
 		// The worst source quotes all that it was given.
-		get := remoteOf(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
+		get := newRemoteGetter(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
 			return "", nil, fmt.Errorf("GET %s: refused, credentials %s", url, canary)
 		}), bootsrv.Limits{})
 		_, _, _, err := get(t.Context(), url)
@@ -345,7 +345,7 @@ func TestRemoteErrorsHaveNoSecrets(t *testing.T) {
 		if !strings.Contains(url, "?token=") { // the source made this one up from a part of the query
 			require.NotContains(t, err.Error(), canary, url)
 		}
-		get = remoteOf(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
+		get = newRemoteGetter(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
 			return "", nil, fmt.Errorf("GET %s: refused", url)
 		}), bootsrv.Limits{})
 		_, _, _, err = get(t.Context(), url)
@@ -360,36 +360,36 @@ func TestRemoteKinds(t *testing.T) {
 		lifecycle.Unauthenticated: lifecycle.Precondition, lifecycle.Canceled: lifecycle.Precondition,
 		lifecycle.NotFound: lifecycle.NotFound, lifecycle.Unavailable: lifecycle.Unavailable, lifecycle.Timeout: lifecycle.Timeout,
 	} {
-		get := remoteOf(&script{err: lifecycle.Errorf(from, "test", "", "because")}, bootsrv.Limits{})
-		err := get.fails(t, remoteURL, to)
+		get := newRemoteGetter(&scriptedSource{err: lifecycle.Errorf(from, "test", "", "because")}, bootsrv.Limits{})
+		err := get.requireFailure(t, remoteURL, to)
 		require.ErrorContains(t, err, "the config https://configs.test/node.ign: because")
 	}
 	for _, url := range []string{
 		"", "node.ign", "https:///node.ign", "gopher://configs.test/", remoteURL + "#sha256=12", remoteURL + "#md5=" + strings.Repeat("0", 64),
 		"https://configs.test/" + strings.Repeat("x", 5000),
 	} {
-		remoteOf(&script{}, bootsrv.Limits{}).fails(t, url, lifecycle.Precondition)
+		newRemoteGetter(&scriptedSource{}, bootsrv.Limits{}).requireFailure(t, url, lifecycle.Precondition)
 	}
 }
 
 // A source that breaks does not end the server.
 func TestRemoteSourceThatBreaks(t *testing.T) {
-	get := remoteOf(sourceFunc(func(context.Context, string, int64) (string, []byte, error) {
-		var none *script
+	get := newRemoteGetter(sourceFunc(func(context.Context, string, int64) (string, []byte, error) {
+		var none *scriptedSource
 		return "", []byte(none.data), nil
 	}), bootsrv.Limits{})
-	require.ErrorContains(t, get.fails(t, remoteURL, lifecycle.Internal), "the source, or what checks its config, broke")
+	require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Internal), "the source, or what checks its config, broke")
 }
 
 func TestRemoteCallerIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		get := remoteOf(&script{takes: time.Second, data: "one"}, bootsrv.Limits{})
+		get := newRemoteGetter(&scriptedSource{takes: time.Second, data: "one"}, bootsrv.Limits{})
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Millisecond, cancel)
 		_, _, _, err := get(ctx, remoteURL)
 		require.ErrorIs(t, err, lifecycle.Canceled)
 		time.Sleep(time.Second)
-		get.served(t, remoteURL, "one")
+		get.requireServed(t, remoteURL, "one")
 	})
 }
 
@@ -399,7 +399,7 @@ func FuzzRemoteURL(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, url string) {
 		asked := ""
-		get := remoteOf(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
+		get := newRemoteGetter(sourceFunc(func(_ context.Context, url string, _ int64) (string, []byte, error) {
 			asked = url
 			return "", []byte("one"), nil
 		}), bootsrv.Limits{})

@@ -13,27 +13,27 @@ import (
 // transferChunk is how much of a file a client has to take within Limits.WriteWithin, in bytes.
 const transferChunk = 4 << 20
 
-// newBody returns a body with its headers. The ETag is the content's SHA-256 in hexadecimal.
-func newBody(data []byte) *body {
+// newCachedBody returns a body with its headers. The ETag is the content's SHA-256 in hexadecimal.
+func newCachedBody(data []byte) *cachedBody {
 	sum := sha256.Sum256(data)
 	const tag = 2 + 2*sha256.Size
 	head := `"` + hex.EncodeToString(sum[:]) + `"` + strconv.Itoa(len(data)) // one allocation for both headers
-	return &body{data: data, digest: sum, etag: head[:tag], length: head[tag:]}
+	return &cachedBody{data: data, digest: sum, etag: head[:tag], length: head[tag:]}
 }
 
-// transfer writes a reply. If the file cannot be read to its end, the connection breaks, so that the client does not take the
+// writeReply writes a reply. If the file cannot be read to its end, the connection breaks, so that the client does not take the
 // answer for complete.
-func (s *Server) transfer(w http.ResponseWriter, r *request, p *reply) (status int, written int64, etag string) {
-	slow := s.deadline(w)
-	defer slow.lift()
+func (s *Server) writeReply(w http.ResponseWriter, r *request, p *reply) (status int, written int64, etag string) {
+	slow := s.newWriteDeadline(w)
+	defer slow.flushAndClear()
 	if p.body == nil {
 		defer p.file.Body.Close()
-		etag = fileTag(p.file.Version)
+		etag = fileETag(p.file.Version)
 	} else {
 		etag = p.body.etag
 	}
 	h := w.Header()
-	values := [5]string{p.media, "nosniff", "private, no-cache", etag} // one allocation for all
+	values := [5]string{p.contentType, "nosniff", "private, no-cache", etag} // one allocation for all
 	h["Content-Type"] = values[0:1:1]
 	h["X-Content-Type-Options"] = values[1:2:2]
 	h["Cache-Control"] = values[2:3:3]
@@ -41,13 +41,13 @@ func (s *Server) transfer(w http.ResponseWriter, r *request, p *reply) (status i
 	for _, kv := range p.header {
 		h.Set(kv[0], kv[1])
 	}
-	if p.body != nil && !conditional(r.Header) {
+	if p.body != nil && !isConditionalRequest(r.Header) {
 		values[4] = p.body.length
 		h["Content-Length"] = values[4:5:5]
-		slow.extend()
-		return http.StatusOK, writeWhole(w, r, p.body), etag
+		slow.extendTimeout()
+		return http.StatusOK, writeFullBody(w, r, p.body), etag
 	}
-	t := &transmission{ResponseWriter: w, slow: slow, status: http.StatusOK}
+	t := &countingResponseWriter{ResponseWriter: w, deadline: slow, status: http.StatusOK}
 	var content io.ReadSeeker
 	if p.body != nil {
 		content = bytes.NewReader(p.body.data)
@@ -58,14 +58,14 @@ func (s *Server) transfer(w http.ResponseWriter, r *request, p *reply) (status i
 	return t.status, t.written, etag
 }
 
-// conditional reports whether the request has a Range, or a condition on the ETag.
-func conditional(h http.Header) bool {
+// isConditionalRequest reports whether the request has a Range, or a condition on the ETag.
+func isConditionalRequest(h http.Header) bool {
 	return h["Range"] != nil || h["If-None-Match"] != nil || h["If-Match"] != nil
 }
 
-// writeWhole writes a complete body. This is the fast path for nearly all requests of a boot storm, with prepared headers and a
+// writeFullBody writes a complete body. This is the fast path for nearly all requests of a boot storm, with prepared headers and a
 // single write.
-func writeWhole(w http.ResponseWriter, r *request, b *body) (written int64) {
+func writeFullBody(w http.ResponseWriter, r *request, b *cachedBody) (written int64) {
 	if r.Method == http.MethodHead {
 		w.WriteHeader(http.StatusOK)
 		return 0
@@ -74,8 +74,8 @@ func writeWhole(w http.ResponseWriter, r *request, b *body) (written int64) {
 	return int64(n)
 }
 
-// fileTag returns the strong ETag for a version. A version with characters that an ETag cannot have is hashed.
-func fileTag(version string) string {
+// fileETag returns the strong ETag for a version. A version with characters that an ETag cannot have is hashed.
+func fileETag(version string) string {
 	for i := range len(version) {
 		if c := version[i]; c <= ' ' || c > '~' || c == '"' {
 			sum := sha256.Sum256([]byte(version))
@@ -85,62 +85,62 @@ func fileTag(version string) string {
 	return `"` + version + `"`
 }
 
-// deadline limits the time for the next write to a client. A deadline belongs to one request.
-type deadline struct {
-	rc     http.ResponseController
-	within time.Duration
+// writeDeadline limits the time for the next write to a client. A deadline belongs to one request.
+type writeDeadline struct {
+	rc      http.ResponseController
+	timeout time.Duration
 }
 
-func (s *Server) deadline(w http.ResponseWriter) deadline {
-	return deadline{*http.NewResponseController(w), s.cfg.Limits.WriteWithin}
+func (s *Server) newWriteDeadline(w http.ResponseWriter) writeDeadline {
+	return writeDeadline{*http.NewResponseController(w), s.cfg.Limits.WriteWithin}
 }
 
-// extend restarts the time limit. Errors are ignored, because some ResponseWriters, such as those of tests, have no deadlines.
-func (d deadline) extend() { _ = d.rc.SetWriteDeadline(time.Now().Add(d.within)) }
+// extendTimeout restarts the time limit. Errors are ignored, because some ResponseWriters, such as those of tests, have no deadlines.
+func (d writeDeadline) extendTimeout() { _ = d.rc.SetWriteDeadline(time.Now().Add(d.timeout)) }
 
-// lift flushes the buffers, and then removes the deadline, because the connection may serve other handlers next.
-func (d deadline) lift() {
+// flushAndClear flushes the buffers, and then removes the deadline, because the connection may serve other handlers next.
+func (d writeDeadline) flushAndClear() {
 	_ = d.rc.Flush()
 	_ = d.rc.SetWriteDeadline(time.Time{})
 }
 
-// transmission is a ResponseWriter that counts the written bytes, and extends the deadline before each write. ReadFrom lets the
+// countingResponseWriter is a ResponseWriter that counts the written bytes, and extends the deadline before each write. ReadFrom lets the
 // ResponseWriter see that the source is a file, so that the kernel can copy it.
-type transmission struct {
+type countingResponseWriter struct {
 	http.ResponseWriter
-	slow    deadline
-	status  int
-	written int64
+	deadline writeDeadline
+	status   int
+	written  int64
 }
 
-var _ io.ReaderFrom = (*transmission)(nil)
+var _ io.ReaderFrom = (*countingResponseWriter)(nil)
 
 // Unwrap is for [http.ResponseController].
-func (t *transmission) Unwrap() http.ResponseWriter { return t.ResponseWriter }
+func (t *countingResponseWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 
 // WriteHeader sends and records the status.
-func (t *transmission) WriteHeader(status int) {
+func (t *countingResponseWriter) WriteHeader(status int) {
 	t.status = status
-	t.slow.extend()
+	t.deadline.extendTimeout()
 	t.ResponseWriter.WriteHeader(status)
 }
 
 // Write sends p.
-func (t *transmission) Write(p []byte) (int, error) {
-	t.slow.extend()
+func (t *countingResponseWriter) Write(p []byte) (int, error) {
+	t.deadline.extendTimeout()
 	n, err := t.ResponseWriter.Write(p)
 	t.written += int64(n)
 	return n, err
 }
 
 // ReadFrom sends the content of src in chunks.
-func (t *transmission) ReadFrom(src io.Reader) (total int64, err error) {
+func (t *countingResponseWriter) ReadFrom(src io.Reader) (total int64, err error) {
 	left := int64(1<<63 - 1)
 	if limited, ok := src.(*io.LimitedReader); ok { // from [http.ServeContent]; two nested ones would hide the file
 		src, left = limited.R, limited.N
 	}
 	for total < left {
-		t.slow.extend()
+		t.deadline.extendTimeout()
 		chunk := min(transferChunk, left-total)
 		n, err := io.Copy(t.ResponseWriter, &io.LimitedReader{R: src, N: chunk})
 		total += n

@@ -17,31 +17,31 @@ import (
 
 const repositoryFile = "install/repo.json"
 
-// repo answers GET /install/repo with the repository configuration for another head node. The endpoint is public, so repo
+// handleRepo answers GET /install/repo with the repository configuration for another head node. The endpoint is public, so repo
 // removes credentials.
-func (s *Server) repo(ctx context.Context, r *request) (*reply, error) {
+func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 	if s.cfg.Content == nil {
-		return nil, errOff("files")
+		return nil, notConfiguredError("files")
 	}
-	node, nodeErr := s.admitted(ctx, r)
-	p, err := s.text(ctx, r, repositoryFile, node, nodeErr)
+	node, nodeErr := s.identifyAndAdmit(ctx, r)
+	p, err := s.buildTextReply(ctx, r, repositoryFile, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
 	if p.file != nil {
 		_ = p.file.Body.Close()
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s has more than %d bytes: make it shorter", repositoryFile, maxSmall)
+		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s has more than %d bytes: make it shorter", repositoryFile, maxCachedFileBytes)
 	}
-	data, _, err := publicRepository(p.body.data) // Lint reports the removed keys
+	data, _, err := redactRepoConfig(p.body.data) // Lint reports the removed keys
 	if err != nil {
 		return nil, err
 	}
-	p.media, p.body = "application/json", newBody(data)
+	p.contentType, p.body = "application/json", newCachedBody(data)
 	return p, nil
 }
 
-// publicRepository returns the answer for a configuration without its credentials, and the keys of the removed ones.
-func publicRepository(text []byte) (data []byte, removed []string, err error) {
+// redactRepoConfig returns the answer for a configuration without its credentials, and the keys of the removed ones.
+func redactRepoConfig(text []byte) (data []byte, removed []string, err error) {
 	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.UseNumber()
 	var config map[string]any
@@ -49,7 +49,7 @@ func publicRepository(text []byte) (data []byte, removed []string, err error) {
 	if _, more := dec.Token(); err != nil || config == nil || more != io.EOF {
 		return nil, nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is not one JSON object: mend it", repositoryFile)
 	}
-	public, removed := withoutCredentials(config, "")
+	public, removed := redactJSON(config, "")
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)
 	enc.SetEscapeHTML(false)
@@ -59,8 +59,8 @@ func publicRepository(text []byte) (data []byte, removed []string, err error) {
 	return out.Bytes(), removed, nil
 }
 
-// withoutCredentials returns a JSON value without everything that looks like a credential, and the keys of the removed parts.
-func withoutCredentials(v any, at string) (public any, removed []string) {
+// redactJSON returns a JSON value without everything that looks like a credential, and the keys of the removed parts.
+func redactJSON(v any, at string) (public any, removed []string) {
 	switch v := v.(type) {
 	case map[string]any:
 		out := map[string]any{}
@@ -70,19 +70,19 @@ func withoutCredentials(v any, at string) (public any, removed []string) {
 				removed = append(removed, where)
 				continue
 			}
-			part, gone := withoutCredentials(v[key], where)
+			part, gone := redactJSON(v[key], where)
 			out[key], removed = part, append(removed, gone...)
 		}
 		return out, removed
 	case []any:
 		out := make([]any, len(v))
 		for i := range v {
-			part, gone := withoutCredentials(v[i], at+"["+strconv.Itoa(i)+"]")
+			part, gone := redactJSON(v[i], at+"["+strconv.Itoa(i)+"]")
 			out[i], removed = part, append(removed, gone...)
 		}
 		return out, removed
 	case string:
-		if text := publicText(v); text != v {
+		if text := redactText(v); text != v {
 			return text, []string{at}
 		}
 	}
@@ -101,8 +101,8 @@ var (
 
 func isCredential(key string) bool { return credentialName.MatchString(key) }
 
-// publicText removes credentials from a text: in URLs, and in lines of .ini and .repo files.
-func publicText(text string) string {
+// redactText removes credentials from a text: in URLs, and in lines of .ini and .repo files.
+func redactText(text string) string {
 	text = credentialLine.ReplaceAllString(text, "")
 	text = credentialUser.ReplaceAllString(text, "$1")
 	text = credentialQuery.ReplaceAllString(text, "$1")

@@ -11,32 +11,32 @@ import (
 )
 
 const (
-	maxSegments = 6   // of a path below /api/v1
-	maxName     = 255 // bytes of one segment, decoded: what file systems take
+	maxSegments     = 6   // of a path below /api/v1
+	maxSegmentBytes = 255 // bytes of one segment, decoded: what file systems take
 )
 
-// route sets the endpoint of r and the names in its path, and returns the handler. route does not use [http.ServeMux], which
+// routeRequest sets the endpoint of r and the names in its path, and returns the handler. route does not use [http.ServeMux], which
 // decodes the parts of a path, so that "..%2f..%2fetc" would become a name. Errors: NotFound, and a refusal with 405 for a
 // wrong method.
-func route(r *request) (handler, error) {
+func routeRequest(r *request) (handler, error) {
 	var segments [maxSegments]string
-	n, ok := split(r.URL.EscapedPath(), &segments)
+	n, ok := splitPath(r.URL.EscapedPath(), &segments)
 	if !ok {
 		return nil, errNoRoute
 	}
-	h := match(r, segments[:n])
+	h := matchEndpoint(r, segments[:n])
 	if h == nil {
 		return nil, errNoRoute
 	}
-	return h, allowMethod(r)
+	return h, checkMethod(r)
 }
 
 var errNoRoute = lifecycle.Errorf(lifecycle.NotFound, "", "",
 	"there is nothing under this path: see the list of endpoints in the documentation of bootsrv")
 
-// split splits an escaped path into its segments, and decodes each once. split reports false if a segment is not a plain name,
+// splitPath splits an escaped path into its segments, and decodes each once. split reports false if a segment is not a plain name,
 // or if there are too many.
-func split(path string, segments *[maxSegments]string) (n int, ok bool) {
+func splitPath(path string, segments *[maxSegments]string) (n int, ok bool) {
 	path, ok = strings.CutPrefix(path, "/")
 	if !ok {
 		return 0, false
@@ -54,16 +54,16 @@ func split(path string, segments *[maxSegments]string) (n int, ok bool) {
 		if n == maxSegments {
 			return 0, false
 		}
-		if segments[n], ok = plain(segment); !ok {
+		if segments[n], ok = decodeSegment(segment); !ok {
 			return 0, false
 		}
 	}
 	return n, true
 }
 
-// plain decodes one segment, and reports whether the segment is a plain name: printable, without slashes and backslashes, not
+// decodeSegment decodes one segment, and reports whether the segment is a plain name: printable, without slashes and backslashes, not
 // "." or "..", and not too long.
-func plain(segment string) (string, bool) {
+func decodeSegment(segment string) (string, bool) {
 	if strings.IndexByte(segment, '%') >= 0 {
 		decoded, err := url.PathUnescape(segment)
 		if err != nil {
@@ -71,7 +71,7 @@ func plain(segment string) (string, bool) {
 		}
 		segment = decoded
 	}
-	if segment == "" || segment == "." || segment == ".." || len(segment) > maxName {
+	if segment == "" || segment == "." || segment == ".." || len(segment) > maxSegmentBytes {
 		return "", false
 	}
 	for i := range len(segment) {
@@ -79,29 +79,29 @@ func plain(segment string) (string, bool) {
 		case c == '/' || c == '\\' || c < ' ' || c == 0x7f:
 			return "", false
 		case c >= utf8.RuneSelf:
-			return segment, utf8.ValidString(segment) && strings.IndexFunc(segment, unprintable) < 0
+			return segment, utf8.ValidString(segment) && strings.IndexFunc(segment, isForbiddenInName) < 0
 		}
 	}
 	return segment, true
 }
 
-func unprintable(c rune) bool { return !unicode.IsPrint(c) || c == '\\' || c == '/' }
+func isForbiddenInName(c rune) bool { return !unicode.IsPrint(c) || c == '\\' || c == '/' }
 
-// match sets the endpoint and the names of r, and returns the handler, or nil for an unknown path.
-func match(r *request, path []string) handler {
+// matchEndpoint sets the endpoint and the names of r, and returns the handler, or nil for an unknown path.
+func matchEndpoint(r *request, path []string) handler {
 	switch {
 	case len(path) == 2 && path[0] == "ignition" && path[1] == "bin":
 		r.endpoint = IgnitionBin
-		return (*Server).ignitionBin
+		return (*Server).handleIgnitionBinary
 	case len(path) == 2 && path[0] == "ignition":
 		r.endpoint, r.name = Ignition, path[1]
-		return (*Server).ignition
+		return (*Server).handleIgnition
 	case len(path) == 2 && path[0] == "kickstart":
 		r.endpoint, r.name = Kickstart, path[1]
-		return (*Server).kickstart
+		return (*Server).handleKickstart
 	case len(path) == 2 && path[0] == "ztp" && path[1] == "script":
 		r.endpoint = ZTP
-		return (*Server).ztp
+		return (*Server).handleZTP
 	case len(path) > 1 && path[0] == "install":
 		return matchInstall(r, path[1:])
 	}
@@ -112,16 +112,16 @@ func matchInstall(r *request, path []string) handler {
 	switch {
 	case len(path) == 2 && path[0] == "head" && (path[1] == "scyld-install" || path[1] == "cw-install"):
 		r.endpoint, r.name = InstallHead, path[1]
-		return (*Server).installHead
+		return (*Server).handleInstallHead
 	case len(path) == 1 && path[0] == "password":
 		r.endpoint = Password
-		return (*Server).password
+		return (*Server).handlePassword
 	case len(path) == 1 && path[0] == "repo":
 		r.endpoint = Repo
-		return (*Server).repo
+		return (*Server).handleRepo
 	case len(path) == 2 && path[0] == "client" && path[1] == "installer":
 		r.endpoint = Installer
-		return (*Server).installer
+		return (*Server).handleInstaller
 	case len(path) >= 3 && len(path) <= 5 && path[0] == "client" && path[1] == "download":
 		return matchDownload(r, path[2:])
 	}
@@ -138,7 +138,7 @@ func matchDownload(r *request, path []string) handler {
 		r.pkgArch = path[1]
 	}
 	if r.URL.RawQuery == "" {
-		return (*Server).download
+		return (*Server).handleDownload
 	}
 	query := r.URL.Query()
 	if r.pkgType == "" {
@@ -147,10 +147,10 @@ func matchDownload(r *request, path []string) handler {
 	if r.pkgArch == "" {
 		r.pkgArch = query.Get("arch")
 	}
-	return (*Server).download
+	return (*Server).handleDownload
 }
 
-func allowMethod(r *request) error {
+func checkMethod(r *request) error {
 	allowed := "GET, HEAD"
 	if r.endpoint == Password {
 		allowed = "POST"
@@ -160,6 +160,6 @@ func allowMethod(r *request) error {
 		r.endpoint != Password && (r.Method == http.MethodGet || r.Method == http.MethodHead):
 		return nil
 	}
-	return &refusal{status: http.StatusMethodNotAllowed, header: "Allow", value: allowed,
+	return &httpError{status: http.StatusMethodNotAllowed, header: "Allow", value: allowed,
 		reason: "the method must be one of " + allowed}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-func routed(tb testing.TB, method, target string) bootsrv.Routed {
+func routeTestRequest(tb testing.TB, method, target string) bootsrv.Routed {
 	u, err := url.ParseRequestURI(target)
 	require.NoError(tb, err)
 	return bootsrv.Route(&http.Request{Method: method, URL: u})
@@ -54,8 +54,8 @@ func TestRoute(t *testing.T) {
 		"/api/v1/download/tar/aarch64/mypackage":            pkg("tar", "aarch64", "mypackage"),
 	} {
 		t.Run(target, func(t *testing.T) {
-			require.Empty(t, cmp.Diff(want, routed(t, "GET", target)))
-			require.Empty(t, cmp.Diff(want, routed(t, "HEAD", target)))
+			require.Empty(t, cmp.Diff(want, routeTestRequest(t, "GET", target)))
+			require.Empty(t, cmp.Diff(want, routeTestRequest(t, "HEAD", target)))
 		})
 	}
 }
@@ -85,11 +85,11 @@ func TestRouteRefusesWhatIsNoPlainName(t *testing.T) {
 
 func TestRouteMethods(t *testing.T) {
 	for _, method := range []string{"POST", "PUT", "DELETE", "OPTIONS", "TRACE", "CONNECT", "PATCH", "get"} {
-		require.Equal(t, 405, routed(t, method, "/ztp/script").Status, method)
+		require.Equal(t, 405, routeTestRequest(t, method, "/ztp/script").Status, method)
 	}
-	require.Equal(t, 200, routed(t, "POST", "/install/password").Status)
-	require.Equal(t, 405, routed(t, "GET", "/install/password").Status)
-	require.Equal(t, 404, routed(t, "POST", "/nothing").Status)
+	require.Equal(t, 200, routeTestRequest(t, "POST", "/install/password").Status)
+	require.Equal(t, 405, routeTestRequest(t, "GET", "/install/password").Status)
+	require.Equal(t, 404, routeTestRequest(t, "POST", "/nothing").Status)
 }
 
 func FuzzPlainNames(f *testing.F) {

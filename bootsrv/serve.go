@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
-// maxValid is the size of Server.valid, in digests of 32 bytes.
-const maxValid = 1 << 17
+// maxValidDigests is the size of Server.validDigests, in digests of 32 bytes.
+const maxValidDigests = 1 << 17
 
 // Server is an [http.Handler] that serves booting nodes. A Server is safe for concurrent use. Make one with [New]; mount it at
 // the root of a host, or below a prefix with [http.StripPrefix]; call [Server.Close] after the HTTP server has shut down.
@@ -25,19 +25,19 @@ type Server struct {
 	cfg        Config // with the defaults of Limits
 	err        error  // the problem of a bad configuration
 	log        *slog.Logger
-	began      time.Time
+	startedAt  time.Time
 	baseURL    string // without a slash at the end; may be empty
 	retryAfter string // seconds
 
-	conns         connections
+	conns         connTracker
 	bodies, files *limiter
 	cache         *cache.LRU[cacheKey, any]
 	flights       cache.Group[cacheKey, any]
 	scratch       sync.Pool // *[]byte, buffers for templates
-	valid         known     // valid Ignition configs
-	remote        *remote
-	packages      packages
-	guesses       guesses
+	validDigests  digestSet // valid Ignition configs
+	remote        *remoteCache
+	conversions   conversionPool
+	guesses       guessLimiter
 	audit         *auditor
 }
 
@@ -51,20 +51,20 @@ func New(cfg Config) *Server {
 	}
 	l := cfg.Limits
 	s := &Server{
-		cfg: cfg, err: cfg.Check(), log: cfg.Log, began: time.Now(), baseURL: strings.TrimSuffix(cfg.BaseURL, "/"),
-		retryAfter: strconv.FormatInt(wholeSeconds(l.RetryAfter), 10),
-		conns:      connections{limit: newLimiter(l.Connections, l.connectionsPerClient())},
-		bodies:     newLimiter(l.Concurrent, l.PerClient),
-		files:      newLimiter(l.Transfers, l.PerClient),
-		cache:      cache.NewLRU[cacheKey, any](l.CacheBytes),
-		flights:    cache.Group[cacheKey, any]{Limit: l.Concurrent + l.Transfers}, // a hung read keeps a thread
-		packages:   newPackages(),
-		valid:      known{size: maxValid},
+		cfg: cfg, err: cfg.Check(), log: cfg.Log, startedAt: time.Now(), baseURL: strings.TrimSuffix(cfg.BaseURL, "/"),
+		retryAfter:   strconv.FormatInt(ceilSeconds(l.RetryAfter), 10),
+		conns:        connTracker{limit: newLimiter(l.Connections, l.connectionsPerClient())},
+		bodies:       newLimiter(l.Concurrent, l.PerClient),
+		files:        newLimiter(l.Transfers, l.PerClient),
+		cache:        cache.NewLRU[cacheKey, any](l.CacheBytes),
+		flights:      cache.Group[cacheKey, any]{Limit: l.Concurrent + l.Transfers}, // a hung read keeps a thread
+		conversions:  newConversionPool(),
+		validDigests: digestSet{size: maxValidDigests},
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
-	s.remote = newRemote(cfg.Sources, l, s.checkConfig, s.log)
+	s.remote = newRemoteCache(cfg.Sources, l, s.validateRemoteConfig, s.log)
 	s.audit = newAuditor(cfg.Audit, max(l.AuditQueue, 1), s.log)
 	return s
 }
@@ -74,7 +74,7 @@ func (c Config) Check() error {
 	const op = "bootsrv.Config"
 	if c.BaseURL != "" {
 		u, err := url.Parse(c.BaseURL)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !plainHost(u.Host) || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isPlainHost(u.Host) || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
 			return lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.BaseURL must be of the form https://host[:port][/prefix]: correct it")
 		}
 	}
@@ -98,85 +98,85 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	}
 	r := &request{Request: hr}
 	if hr.ContentLength != 0 {
-		s.boundBody(w, hr)
+		s.setBodyDeadline(w, hr)
 	}
 	var f Fetch
 	if s.cfg.Audit != nil {
 		f.At = time.Now()
 	}
-	if err := s.serve(w, r, &f); err != nil {
-		left := hasLeft(hr) // before the answer: a client may hang up as soon as it has read the refusal
-		f.Status, f.Note = statusOf(err), oneLine(err.Error())
-		f.Bytes = s.refuse(w, r, f.Status, err) // also if the client has left: without a written answer, net/http sends an empty 200
+	if err := s.dispatchRequest(w, r, &f); err != nil {
+		left := isClientGone(hr) // before the answer: a client may hang up as soon as it has read the refusal
+		f.Status, f.Note = httpStatusOf(err), sanitizeLine(err.Error())
+		f.Bytes = s.writeError(w, r, f.Status, err) // also if the client has left: without a written answer, net/http sends an empty 200
 		if left {
-			f.Status, f.Note = statusGone, "the client left"
+			f.Status, f.Note = statusClientClosed, "the client left"
 		}
 	}
 	if s.cfg.Audit != nil {
 		f.Took, f.Endpoint, f.Name, f.Client = time.Since(f.At), r.endpoint, r.name, r.from
-		s.audit.add(&f)
+		s.audit.enqueue(&f)
 	}
 }
 
-// boundBody limits the time to read the request's body. Otherwise, net/http could wait for ever for the body before it writes
+// setBodyDeadline limits the time to read the request's body. Otherwise, net/http could wait for ever for the body before it writes
 // the answer, and the request would keep its slot.
-func (s *Server) boundBody(w http.ResponseWriter, r *http.Request) {
+func (s *Server) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.cfg.Limits.WriteWithin)) // net/http removes the deadline
 	if r.ProtoMajor == 1 {
 		w.Header().Set("Connection", "close")
 	}
 }
 
-// statusGone is the status in the audit for a client that disconnected before the answer. The server never sends statusGone.
-const statusGone = 499
+// statusClientClosed is the status in the audit for a client that disconnected before the answer. The server never sends statusClientClosed.
+const statusClientClosed = 499
 
-func hasLeft(r *http.Request) bool { return errors.Is(r.Context().Err(), context.Canceled) }
+func isClientGone(r *http.Request) bool { return errors.Is(r.Context().Err(), context.Canceled) }
 
-// serve writes the answer, or returns an error without having written anything.
-func (s *Server) serve(w http.ResponseWriter, r *request, f *Fetch) error {
-	handle, wrong := route(r)
+// dispatchRequest writes the answer, or returns an error without having written anything.
+func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *Fetch) error {
+	handle, wrong := routeRequest(r)
 	var err error
-	if r.from, err = s.clientOf(r.Request); err != nil {
+	if r.from, err = s.authorizeClient(r.Request); err != nil {
 		return err
 	}
 	if wrong != nil {
 		return wrong
 	}
 	if s.err != nil {
-		return notReady(s.err)
+		return asUnavailable(s.err)
 	}
 	place := s.bodies
 	if r.endpoint == Download || r.endpoint == IgnitionBin {
 		place = s.files
 	}
-	owner := s.ownerOf(r.Context(), r.from)
-	if !place.enter(owner) {
-		return s.overloaded()
+	owner := s.rateLimitKey(r.Context(), r.from)
+	if !place.tryAcquire(owner) {
+		return s.overloadError()
 	}
-	defer func() { place.leave(owner) }()
+	defer func() { place.release(owner) }()
 	p, err := handle(s, r.Context(), r)
 	if err != nil {
 		return err
 	}
 	if p.file != nil && place == s.bodies {
-		if !s.files.enter(owner) {
+		if !s.files.tryAcquire(owner) {
 			_ = p.file.Body.Close()
-			return s.overloaded()
+			return s.overloadError()
 		}
-		place.leave(owner)
+		place.release(owner)
 		place = s.files
 	}
 	f.Node, f.Note = p.node, p.note
-	f.Status, f.Bytes, f.ETag = s.transfer(w, r, p)
+	f.Status, f.Bytes, f.ETag = s.writeReply(w, r, p)
 	return nil
 }
 
-func (s *Server) overloaded() error {
-	return tooFast(http.StatusServiceUnavailable, s.cfg.Limits.RetryAfter, "too many requests are under way: ask again later")
+func (s *Server) overloadError() error {
+	return retryAfterError(http.StatusServiceUnavailable, s.cfg.Limits.RetryAfter, "too many requests are under way: ask again later")
 }
 
-// newID returns a number under which a request can be found in the log.
-func newID() string { return strconv.FormatUint(rand.Uint64(), 36) }
+// newRequestID returns a number under which a request can be found in the log.
+func newRequestID() string { return strconv.FormatUint(rand.Uint64(), 36) }
 
 // Lost returns the number of fetches without a completed call of Config.Audit: the queue was full, the server was closed, or
 // Audit panicked.
@@ -185,5 +185,5 @@ func (s *Server) Lost() int64 { return s.audit.lost.Load() }
 // Close cancels running conversions of packages, and waits until Config.Audit was called for all queued fetches. Later fetches
 // are counted as lost. Errors: Timeout and Canceled when ctx ends first.
 func (s *Server) Close(ctx context.Context) error {
-	return lifecycle.Wrap(errors.Join(s.packages.close(ctx), s.audit.close(ctx)), "bootsrv.Close", "")
+	return lifecycle.Wrap(errors.Join(s.conversions.close(ctx), s.audit.close(ctx)), "bootsrv.Close", "")
 }

@@ -64,12 +64,12 @@ func coreFiles() *memFiles {
 type coreServer struct {
 	*bootsrv.Server
 	files    *memFiles
-	compiler *asIs
+	compiler *stubCompiler
 	tb       testing.TB
 }
 
-func newCore(tb testing.TB, change func(*bootsrv.Config)) *coreServer {
-	c := &coreServer{files: coreFiles(), compiler: &asIs{}, tb: tb}
+func newCoreServer(tb testing.TB, change func(*bootsrv.Config)) *coreServer {
+	c := &coreServer{files: coreFiles(), compiler: &stubCompiler{}, tb: tb}
 	cfg := bootsrv.Config{Content: c.files, Nodes: coreNodes(tb), Ignition: c.compiler, BaseURL: "https://head/"}
 	if change != nil {
 		change(&cfg)
@@ -84,10 +84,10 @@ func newCore(tb testing.TB, change func(*bootsrv.Config)) *coreServer {
 
 // get asks as the client at addr; header are names and values in turn.
 func (c *coreServer) get(addr, target string, header ...string) *httptest.ResponseRecorder {
-	return c.send("GET", addr, target, header...)
+	return c.sendRequest("GET", addr, target, header...)
 }
 
-func (c *coreServer) send(method, addr, target string, header ...string) *httptest.ResponseRecorder {
+func (c *coreServer) sendRequest(method, addr, target string, header ...string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, nil)
 	r.RemoteAddr = net.JoinHostPort(addr, "4711")
 	for i := 0; i < len(header); i += 2 {
@@ -98,18 +98,18 @@ func (c *coreServer) send(method, addr, target string, header ...string) *httpte
 	return w
 }
 
-func (c *coreServer) is(w *httptest.ResponseRecorder, status int, body string) {
+func (c *coreServer) requireResponse(w *httptest.ResponseRecorder, status int, body string) {
 	c.tb.Helper()
 	require.Equal(c.tb, status, w.Code, w.Body)
 	require.Empty(c.tb, cmp.Diff(body, w.Body.String()))
 }
 
 func TestKickstart(t *testing.T) {
-	c := newCore(t, nil)
-	c.is(c.get("10.9.9.9", "/kickstart/raw.ks"), 200, "raw text") // unknown clients get files that belong to no node
-	c.is(c.get("10.0.0.1", "/kickstart/host.ks"), 200, "host n1 of https://head at 10.0.0.1")
-	c.is(c.get("10.0.0.2", "/kickstart/host.ks"), 200, "host n2 of https://head at 10.0.0.2")
-	c.is(c.get("10.9.9.9", "/kickstart/same.ks"), 200, "all of https://head")
+	c := newCoreServer(t, nil)
+	c.requireResponse(c.get("10.9.9.9", "/kickstart/raw.ks"), 200, "raw text") // unknown clients get files that belong to no node
+	c.requireResponse(c.get("10.0.0.1", "/kickstart/host.ks"), 200, "host n1 of https://head at 10.0.0.1")
+	c.requireResponse(c.get("10.0.0.2", "/kickstart/host.ks"), 200, "host n2 of https://head at 10.0.0.2")
+	c.requireResponse(c.get("10.9.9.9", "/kickstart/same.ks"), 200, "all of https://head")
 	require.Equal(t, 404, c.get("10.9.9.9", "/kickstart/host.ks").Code)
 	require.Equal(t, 404, c.get("10.0.0.1", "/kickstart/host.ks.tmpl").Code, "a template is no kickstart file")
 	require.Equal(t, 404, c.get("10.0.0.1", "/kickstart/.hidden").Code)
@@ -119,15 +119,15 @@ func TestKickstart(t *testing.T) {
 }
 
 func TestHostHeaderIsTheBaseURLOnlyWhenPlain(t *testing.T) {
-	c := newCore(t, func(cfg *bootsrv.Config) {
+	c := newCoreServer(t, func(cfg *bootsrv.Config) {
 		cfg.BaseURL = ""
 		cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("10.1.0.0/24")}
 	})
-	c.is(c.get("10.0.0.1", "http://head1:8080/kickstart/same.ks"), 200, "all of http://head1:8080")
-	c.is(c.get("10.0.0.1", "http://head2/kickstart/same.ks"), 200, "all of http://head2")
-	c.is(c.get("10.0.0.1", "http://head2/kickstart/same.ks", "X-Forwarded-Proto", "https"), 200, "all of http://head2")
-	c.is(c.get("10.1.0.1", "http://head2/kickstart/same.ks", "X-Forwarded-Proto", "https"), 200, "all of https://head2")
-	c.is(c.get("10.0.0.1", "https://head2/kickstart/same.ks"), 200, "all of https://head2")
+	c.requireResponse(c.get("10.0.0.1", "http://head1:8080/kickstart/same.ks"), 200, "all of http://head1:8080")
+	c.requireResponse(c.get("10.0.0.1", "http://head2/kickstart/same.ks"), 200, "all of http://head2")
+	c.requireResponse(c.get("10.0.0.1", "http://head2/kickstart/same.ks", "X-Forwarded-Proto", "https"), 200, "all of http://head2")
+	c.requireResponse(c.get("10.1.0.1", "http://head2/kickstart/same.ks", "X-Forwarded-Proto", "https"), 200, "all of https://head2")
+	c.requireResponse(c.get("10.0.0.1", "https://head2/kickstart/same.ks"), 200, "all of https://head2")
 	for _, host := range []string{"a b", "a$(reboot)", "", strings.Repeat("a", 300), "a/b", "u@h"} {
 		r := httptest.NewRequest(http.MethodGet, "/kickstart/same.ks", nil)
 		r.Host = host
@@ -138,43 +138,43 @@ func TestHostHeaderIsTheBaseURLOnlyWhenPlain(t *testing.T) {
 }
 
 func TestZTP(t *testing.T) {
-	c := newCore(t, nil)
-	c.is(c.get("10.0.0.1", "/ztp/script"), 200, "#!/bin/sh\n")
+	c := newCoreServer(t, nil)
+	c.requireResponse(c.get("10.0.0.1", "/ztp/script"), 200, "#!/bin/sh\n")
 	require.Equal(t, 404, c.get("10.0.0.3", "/ztp/script").Code, "a node without the attribute")
 	require.Equal(t, 404, c.get("10.9.9.9", "/ztp/script").Code, "an unknown node")
-	c.files.remove("kickstarts/setup.sh")
+	c.files.removeFile("kickstarts/setup.sh")
 }
 
 func TestIgnition(t *testing.T) {
-	c := newCore(t, nil)
+	c := newCoreServer(t, nil)
 	w := c.get("10.9.9.9", "/ignition/u1")
-	c.is(w, 200, "n1 is web")
+	c.requireResponse(w, 200, "n1 is web")
 	require.Equal(t, "application/vnd.coreos.ignition+json", w.Header().Get("Content-Type"))
-	c.is(c.get("10.9.9.9", "/api/v1/ignition/u2"), 200, "n2 is web")
+	c.requireResponse(c.get("10.9.9.9", "/api/v1/ignition/u2"), 200, "n2 is web")
 	require.Equal(t, 404, c.get("10.9.9.9", "/ignition/u3").Code)
 	require.Equal(t, 404, c.get("10.9.9.9", "/ignition/u4").Code)
 }
 
 func TestIgnitionIsParsedOncePerContent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, func(cfg *bootsrv.Config) { cfg.Limits.CacheBytes = 700 }) // one entry at most
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Limits.CacheBytes = 700 }) // one entry at most
 		for range 5 {
-			c.is(c.get("10.0.0.1", "/ignition/u1"), 200, "n1 is web")
-			c.is(c.get("10.0.0.1", "/ignition/u2"), 200, "n2 is web")
+			c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "n1 is web")
+			c.requireResponse(c.get("10.0.0.1", "/ignition/u2"), 200, "n2 is web")
 		}
 		require.EqualValues(t, 2, c.compiler.calls.Load())
-		c.files.set("kickstarts/node.ign.tmpl", "{{.name}} bad")
+		c.files.setFile("kickstarts/node.ign.tmpl", "{{.name}} bad")
 		time.Sleep(2 * time.Second)
 		require.Equal(t, 503, c.get("10.0.0.1", "/ignition/u1").Code)
-		c.files.set("kickstarts/node.ign.tmpl", "{{.name}} good")
+		c.files.setFile("kickstarts/node.ign.tmpl", "{{.name}} good")
 		time.Sleep(2 * time.Second)
-		c.is(c.get("10.0.0.1", "/ignition/u1"), 200, "n1 good")
+		c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "n1 good")
 	})
 }
 
 func TestIgnitionFailureIsKept(t *testing.T) {
-	c := newCore(t, nil)
-	c.files.set("kickstarts/node.ign.tmpl", "bad {{.name}}")
+	c := newCoreServer(t, nil)
+	c.files.setFile("kickstarts/node.ign.tmpl", "bad {{.name}}")
 	for range 5 {
 		w := c.get("10.0.0.1", "/ignition/u1")
 		require.Equal(t, 503, w.Code)
@@ -185,13 +185,13 @@ func TestIgnitionFailureIsKept(t *testing.T) {
 
 func TestIgnitionButane(t *testing.T) {
 	for _, name := range []string{"a.bu", "a.butane"} {
-		c := newCore(t, func(cfg *bootsrv.Config) {
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			x, err := bootsrv.NewIndex([]bootsrv.Node{{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: name}}})
 			require.NoError(t, err)
 			cfg.Nodes = x
 		})
-		c.files.set("kickstarts/"+name, "text")
-		c.is(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: text")
+		c.files.setFile("kickstarts/"+name, "text")
+		c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: text")
 	}
 }
 
@@ -207,7 +207,7 @@ func (s *textSource) Fetch(context.Context, string, int64) (string, []byte, erro
 func TestIgnitionFromElsewhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := &textSource{name: "a.bu.tmpl", text: "for {{.name}}"}
-		c := newCore(t, func(cfg *bootsrv.Config) {
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			x, err := bootsrv.NewIndex([]bootsrv.Node{
 				{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: "https://site/a.bu"}},
 				{Name: "n2", UID: "u2", Attributes: map[string]string{bootsrv.AttrIgnition: "https://site/a.bu"}},
@@ -216,27 +216,27 @@ func TestIgnitionFromElsewhere(t *testing.T) {
 			require.NoError(t, err)
 			cfg.Nodes, cfg.Sources = x, map[string]bootsrv.Source{"https": source}
 		})
-		c.is(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: for n1")
-		c.is(c.get("10.0.0.1", "/ignition/u2"), 200, "translated: for n2")
+		c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: for n1")
+		c.requireResponse(c.get("10.0.0.1", "/ignition/u2"), 200, "translated: for n2")
 		require.Equal(t, 503, c.get("10.0.0.1", "/ignition/u3").Code, "a node waits for what an administrator has to mend")
 		source.text = "now {{.name}}"
 		time.Sleep(2 * time.Minute)
-		c.is(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: now n1")
+		c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "translated: now n1")
 		for _, text := range []string{"{{", "", "now {{.name}}"} { // what is broken does not take the place of what works
 			source.text = text
 			time.Sleep(2 * time.Minute)
-			c.is(c.get("10.0.0.1", "/ignition/u2"), 200, "translated: now n2")
+			c.requireResponse(c.get("10.0.0.1", "/ignition/u2"), 200, "translated: now n2")
 			synctest.Wait()
 		}
 		source.name, source.text = "a.ign", "bad"
 		time.Sleep(2 * time.Minute)
-		c.is(c.get("10.0.0.1", "/ignition/u2"), 200, "translated: now n2")
+		c.requireResponse(c.get("10.0.0.1", "/ignition/u2"), 200, "translated: now n2")
 		synctest.Wait()
 		source.text = "good"
 		time.Sleep(2 * time.Minute)
 		c.get("10.0.0.1", "/ignition/u2")
 		synctest.Wait()
-		c.is(c.get("10.0.0.1", "/ignition/u2"), 200, "good")
+		c.requireResponse(c.get("10.0.0.1", "/ignition/u2"), 200, "good")
 		source.err = lifecycle.NotFound
 		time.Sleep(2 * time.Minute)
 		require.Equal(t, 404, c.get("10.0.0.1", "/ignition/u1").Code)
@@ -244,12 +244,12 @@ func TestIgnitionFromElsewhere(t *testing.T) {
 }
 
 func TestIgnitionBin(t *testing.T) {
-	c := newCore(t, nil)
-	c.is(c.get("10.0.0.1", "/ignition/bin"), 200, "for aarch64") // as the node is
-	c.is(c.get("10.0.0.2", "/ignition/bin"), 200, "for x86_64")  // which does not say
-	c.is(c.get("10.9.9.9", "/ignition/bin"), 200, "for x86_64")
-	c.is(c.get("10.0.0.1", "/ignition/bin?arch=amd64"), 200, "for x86_64")
-	c.is(c.get("10.9.9.9", "/ignition/bin?arch=aarm64"), 200, "for aarch64")
+	c := newCoreServer(t, nil)
+	c.requireResponse(c.get("10.0.0.1", "/ignition/bin"), 200, "for aarch64") // as the node is
+	c.requireResponse(c.get("10.0.0.2", "/ignition/bin"), 200, "for x86_64")  // which does not say
+	c.requireResponse(c.get("10.9.9.9", "/ignition/bin"), 200, "for x86_64")
+	c.requireResponse(c.get("10.0.0.1", "/ignition/bin?arch=amd64"), 200, "for x86_64")
+	c.requireResponse(c.get("10.9.9.9", "/ignition/bin?arch=aarm64"), 200, "for aarch64")
 	require.Equal(t, 400, c.get("10.9.9.9", "/ignition/bin?arch=../etc").Code)
 }
 
@@ -262,8 +262,8 @@ func (f gateFunc) Admit(_ context.Context, node *bootsrv.Node, from netip.Addr, 
 
 func TestGate(t *testing.T) {
 	var heard auditLog
-	c := newCore(t, func(cfg *bootsrv.Config) {
-		cfg.Audit = heard.add
+	c := newCoreServer(t, func(cfg *bootsrv.Config) {
+		cfg.Audit = heard.recordFetch
 		cfg.Gate = gateFunc(func(node *bootsrv.Node, from netip.Addr, token string) (string, error) {
 			switch {
 			case node == nil:
@@ -282,10 +282,10 @@ func TestGate(t *testing.T) {
 	require.Equal(t, 403, c.get("10.9.9.9", "/kickstart/raw.ks?token=open-sesame").Code)
 	require.Equal(t, 403, c.get("10.0.0.1", "/ignition/u9").Code, "what is not known looks like what is not allowed")
 	require.NoError(t, c.Close(context.Background()))
-	for _, f := range heard.all() {
+	for _, f := range heard.recordedFetches() {
 		require.NotContains(t, f.Note+f.Name, "sesame")
 	}
-	require.Equal(t, "by token", heard.all()[1].Note)
+	require.Equal(t, "by token", heard.recordedFetches()[1].Note)
 }
 
 func TestWhatIsNotConfiguredIsNotThere(t *testing.T) {
@@ -321,7 +321,7 @@ func TestConfigThatCannotBe(t *testing.T) {
 }
 
 func TestTransfer(t *testing.T) {
-	c := newCore(t, nil)
+	c := newCoreServer(t, nil)
 	sum := sha256.Sum256([]byte("host n1 of https://head at 10.0.0.1"))
 	tag := `"` + hex.EncodeToString(sum[:]) + `"`
 	for _, test := range []struct {
@@ -352,12 +352,12 @@ func TestTransfer(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			w := c.get("10.0.0.1", test.path, test.header...)
-			c.is(w, test.status, test.body)
+			c.requireResponse(w, test.status, test.body)
 			for k, v := range test.want {
 				require.Equal(t, v, w.Header()[k], k)
 			}
-			head := c.send("HEAD", "10.0.0.1", test.path, test.header...)
-			c.is(head, test.status, strings.TrimSuffix(test.body, test.body)+noBody(test.status, test.body))
+			head := c.sendRequest("HEAD", "10.0.0.1", test.path, test.header...)
+			c.requireResponse(head, test.status, strings.TrimSuffix(test.body, test.body)+bodyAfterHead(test.status, test.body))
 			require.Equal(t, w.Header()["Etag"], head.Header()["Etag"])
 			if test.status == 200 {
 				require.Equal(t, w.Header()["Content-Length"], head.Header()["Content-Length"])
@@ -366,8 +366,8 @@ func TestTransfer(t *testing.T) {
 	}
 }
 
-// noBody is what a recorder holds after HEAD: net/http's server would send nothing of it.
-func noBody(status int, body string) string {
+// bodyAfterHead is what a recorder holds after HEAD: net/http's server would send nothing of it.
+func bodyAfterHead(status int, body string) string {
 	if status == 416 {
 		return body
 	}
@@ -450,7 +450,7 @@ func TestSlowReadersAreCutOff(t *testing.T) {
 		t.Run(path, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var heard auditLog
-				c := newCore(t, func(cfg *bootsrv.Config) { cfg.Audit = heard.add })
+				c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Audit = heard.recordFetch })
 				l := newPipeListener()
 				web := c.HTTPServer("")
 				go func() { _ = web.Serve(l) }()
@@ -461,10 +461,10 @@ func TestSlowReadersAreCutOff(t *testing.T) {
 				require.NoError(t, err)
 				time.Sleep(50 * time.Second)
 				synctest.Wait()
-				require.Empty(t, heard.all())
+				require.Empty(t, heard.recordedFetches())
 				time.Sleep(15 * time.Second)
 				synctest.Wait()
-				require.Len(t, heard.all(), 1)
+				require.Len(t, heard.recordedFetches(), 1)
 			})
 		})
 	}
@@ -473,7 +473,7 @@ func TestSlowReadersAreCutOff(t *testing.T) {
 // A body that is announced and does not come holds neither the answer nor the connection.
 func TestUnsentBodiesHoldNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, nil)
+		c := newCoreServer(t, nil)
 		l := newPipeListener()
 		web := c.HTTPServer("")
 		go func() { _ = web.Serve(l) }()
@@ -496,7 +496,7 @@ func TestUnsentBodiesHoldNothing(t *testing.T) {
 // A connection may serve other handlers next, whose answers are their own matter.
 func TestDeadlinesDoNotOutliveTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, nil)
+		c := newCoreServer(t, nil)
 		mux := http.NewServeMux()
 		mux.Handle("/", c)
 		mux.HandleFunc("/slow", func(w http.ResponseWriter, _ *http.Request) {
@@ -524,14 +524,14 @@ func TestDeadlinesDoNotOutliveTheRequest(t *testing.T) {
 	})
 }
 
-// heldFiles is a Content whose Open waits.
-type heldFiles struct {
+// blockingContent is a Content whose Open waits.
+type blockingContent struct {
 	*memFiles
 	gate chan struct{}
 	in   atomic.Int64
 }
 
-func (h *heldFiles) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+func (h *blockingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	h.in.Add(1)
 	select {
 	case <-h.gate:
@@ -543,8 +543,8 @@ func (h *heldFiles) Open(ctx context.Context, name string) (*bootsrv.File, error
 
 func TestOverload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &heldFiles{memFiles: coreFiles(), gate: make(chan struct{})}
-		c := newCore(t, func(cfg *bootsrv.Config) {
+		held := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			cfg.Content = held
 			cfg.Limits = bootsrv.Limits{Concurrent: 3, Transfers: 1, PerClient: 2, RetryAfter: 1500 * time.Millisecond}
 		})
@@ -574,13 +574,13 @@ func TestOverload(t *testing.T) {
 	})
 }
 
-// heldWriter is a client that does not take what it asked for.
-type heldWriter struct {
+// blockingWriter is a client that does not take what it asked for.
+type blockingWriter struct {
 	*httptest.ResponseRecorder
 	hold chan struct{}
 }
 
-func (w *heldWriter) Write(p []byte) (int, error) {
+func (w *blockingWriter) Write(p []byte) (int, error) {
 	<-w.hold
 	return w.ResponseRecorder.Write(p)
 }
@@ -588,9 +588,9 @@ func (w *heldWriter) Write(p []byte) (int, error) {
 // A text that is too large for memory takes a place among the transfers, and leaves that of the small ones.
 func TestLargeTextsAreTransfers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, func(cfg *bootsrv.Config) { cfg.Limits = bootsrv.Limits{Concurrent: 1, Transfers: 1} })
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Limits = bootsrv.Limits{Concurrent: 1, Transfers: 1} })
 		hold := make(chan struct{})
-		go c.ServeHTTP(&heldWriter{httptest.NewRecorder(), hold}, httptest.NewRequest(http.MethodGet, "/kickstart/large.ks", nil))
+		go c.ServeHTTP(&blockingWriter{httptest.NewRecorder(), hold}, httptest.NewRequest(http.MethodGet, "/kickstart/large.ks", nil))
 		synctest.Wait()
 		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
 		require.Equal(t, 503, c.get("10.0.0.1", "/kickstart/large.ks").Code)
@@ -604,8 +604,8 @@ func TestLargeTextsAreTransfers(t *testing.T) {
 // When the store refuses the server, the node gets 503 and not 403.
 func TestTheServersOwnTroublesAre503(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.Denied, lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Unavailable} {
-		c := newCore(t, nil)
-		c.files.broken(kind)
+		c := newCoreServer(t, nil)
+		c.files.setError(kind)
 		for _, path := range []string{"/kickstart/raw.ks", "/ztp/script", "/ignition/u1", "/ignition/bin"} {
 			w := c.get("10.0.0.1", path)
 			require.Equal(t, 503, w.Code, path)
@@ -616,8 +616,8 @@ func TestTheServersOwnTroublesAre503(t *testing.T) {
 
 func TestOneReadForAllWhoWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &heldFiles{memFiles: coreFiles(), gate: make(chan struct{})}
-		c := newCore(t, func(cfg *bootsrv.Config) { cfg.Content = held })
+		held := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = held })
 		var all sync.WaitGroup
 		ask := func(ctx context.Context, status int) {
 			all.Go(func() {
@@ -644,23 +644,23 @@ func TestOneReadForAllWhoWait(t *testing.T) {
 
 func TestFilesAreComparedEachSecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, nil)
+		c := newCoreServer(t, nil)
 		for range 10 {
-			c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+			c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		}
 		require.EqualValues(t, 1, c.files.opens.Load())
-		c.files.set("kickstarts/raw.ks", "new text")
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		c.files.setFile("kickstarts/raw.ks", "new text")
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		time.Sleep(time.Second)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "new text")
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "new text")
 		require.EqualValues(t, 2, c.files.opens.Load())
 
-		c.files.set("kickstarts/raw.ks.tmpl", "made text")
-		c.files.set("kickstarts/raw.ks.tmpl", "made text") // has the version that the raw one has
-		c.files.remove("kickstarts/raw.ks")
+		c.files.setFile("kickstarts/raw.ks.tmpl", "made text")
+		c.files.setFile("kickstarts/raw.ks.tmpl", "made text") // has the version that the raw one has
+		c.files.removeFile("kickstarts/raw.ks")
 		time.Sleep(time.Second)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "made text")
-		c.files.remove("kickstarts/raw.ks.tmpl")
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "made text")
+		c.files.removeFile("kickstarts/raw.ks.tmpl")
 		time.Sleep(time.Second)
 		for range 2 {
 			require.Equal(t, 404, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
@@ -671,18 +671,18 @@ func TestFilesAreComparedEachSecond(t *testing.T) {
 // A file that is being copied over a served one is not served until it is complete.
 func TestFilesThatAreBeingWrittenAreNotServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, nil)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		c := newCoreServer(t, nil)
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		time.Sleep(time.Hour)
 		for _, part := range []string{"", "clearpart", "clearpart --drives=sda"} {
-			c.files.set("kickstarts/raw.ks", part)
+			c.files.setFile("kickstarts/raw.ks", part)
 			for range 3 {
 				time.Sleep(300 * time.Millisecond)
-				c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+				c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 			}
 		}
 		time.Sleep(time.Hour)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "clearpart --drives=sda")
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "clearpart --drives=sda")
 	})
 }
 
@@ -693,14 +693,14 @@ func TestFilesThatAreBeingCopiedAreNotServed(t *testing.T) {
 		"ignition/aarch64/ignition": "/ignition/bin?arch=aarch64",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCore(t, nil)
-			c.files.set(name, "")
+			c := newCoreServer(t, nil)
+			c.files.setFile(name, "")
 			var copying sync.WaitGroup
 			defer copying.Wait()
 			copying.Go(func() {
 				for size := range 30 {
 					time.Sleep(100 * time.Millisecond)
-					c.files.set(name, strings.Repeat("x", size+1))
+					c.files.setFile(name, strings.Repeat("x", size+1))
 				}
 			})
 			for whole := false; !whole; time.Sleep(150 * time.Millisecond) {
@@ -718,29 +718,29 @@ func TestFilesThatAreBeingCopiedAreNotServed(t *testing.T) {
 // Git removes a file before it writes the new one.
 func TestFilesThatAreBeingReplacedAreThere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, nil)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		c := newCoreServer(t, nil)
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		time.Sleep(time.Hour)
-		c.files.remove("kickstarts/raw.ks")
+		c.files.removeFile("kickstarts/raw.ks")
 		time.AfterFunc(time.Millisecond, func() {
-			c.files.set("kickstarts/raw.ks", "")
-			c.files.set("kickstarts/raw.ks", "new text") // has a version of its own
+			c.files.setFile("kickstarts/raw.ks", "")
+			c.files.setFile("kickstarts/raw.ks", "new text") // has a version of its own
 		})
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		time.Sleep(time.Minute)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "new text")
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "new text")
 	})
 }
 
 func TestFilesInMemoryOutliveTheirStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, nil)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		c.files.broken(errors.New("input/output error"))
+		c := newCoreServer(t, nil)
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		c.files.setError(errors.New("input/output error"))
 		time.Sleep(time.Hour)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		require.Equal(t, 503, c.get("10.0.0.1", "/kickstart/host.ks").Code)
-		c.files.broken(nil)
+		c.files.setError(nil)
 		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/host.ks").Code)
 	})
 }
@@ -782,8 +782,8 @@ func TestClientAddress(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var heard auditLog
-			c := newCore(t, func(cfg *bootsrv.Config) {
-				cfg.Audit = heard.add
+			c := newCoreServer(t, func(cfg *bootsrv.Config) {
+				cfg.Audit = heard.recordFetch
 				cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("172.16.0.0/24")}
 				cfg.Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}
 			})
@@ -794,7 +794,7 @@ func TestClientAddress(t *testing.T) {
 			require.Equal(t, test.status, c.get(test.peer, "/kickstart/raw.ks", header...).Code)
 			require.NoError(t, c.Close(context.Background()))
 			if test.client != "" {
-				require.Equal(t, test.client, heard.all()[0].Client.String())
+				require.Equal(t, test.client, heard.recordedFetches()[0].Client.String())
 			}
 		})
 	}
@@ -802,7 +802,7 @@ func TestClientAddress(t *testing.T) {
 
 func TestClientsWithoutAddress(t *testing.T) {
 	ask := func(allow ...netip.Prefix) int {
-		c := newCore(t, func(cfg *bootsrv.Config) { cfg.Allow = allow })
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Allow = allow })
 		r := httptest.NewRequest(http.MethodGet, "/kickstart/raw.ks", nil)
 		r.RemoteAddr = "@"
 		w := httptest.NewRecorder()
@@ -819,13 +819,13 @@ type auditLog struct {
 	fetches []bootsrv.Fetch
 }
 
-func (l *auditLog) add(f bootsrv.Fetch) {
+func (l *auditLog) recordFetch(f bootsrv.Fetch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.fetches = append(l.fetches, f)
 }
 
-func (l *auditLog) all() []bootsrv.Fetch {
+func (l *auditLog) recordedFetches() []bootsrv.Fetch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]bootsrv.Fetch(nil), l.fetches...)
@@ -834,7 +834,7 @@ func (l *auditLog) all() []bootsrv.Fetch {
 func TestAudit(t *testing.T) {
 	others := goleak.IgnoreCurrent()
 	var heard auditLog
-	c := newCore(t, func(cfg *bootsrv.Config) { cfg.Audit = heard.add })
+	c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Audit = heard.recordFetch })
 	etag := c.get("10.0.0.1", "/ignition/u1").Header().Get("Etag")
 	c.get("10.0.0.1", "/ignition/u1", "If-None-Match", etag)
 	c.get("10.0.0.1", "/ignition/bin", "Range", "bytes=0-2")
@@ -852,7 +852,7 @@ func TestAudit(t *testing.T) {
 		{Client: u, Status: 404},
 	}
 	ignore := cmpopts.IgnoreFields(bootsrv.Fetch{}, "At", "Took", "Note")
-	got := heard.all()
+	got := heard.recordedFetches()
 	got[4].Bytes = 0
 	require.Empty(t, cmp.Diff(want, got, ignore, cmpopts.EquateComparable(netip.Addr{})))
 	require.NotEmpty(t, got[4].Note)
@@ -863,7 +863,7 @@ func TestAuditNeverSlowsABoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hold := make(chan struct{})
 		var heard atomic.Int64
-		c := newCore(t, func(cfg *bootsrv.Config) {
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			cfg.Limits.AuditQueue = 4
 			cfg.Audit = func(bootsrv.Fetch) {
 				<-hold
@@ -895,8 +895,8 @@ func TestAuditNeverSlowsABoot(t *testing.T) {
 
 func TestRefusalsTellClientsNothingOfTheInside(t *testing.T) {
 	var log bytes.Buffer
-	c := newCore(t, func(cfg *bootsrv.Config) { cfg.Log = slog.New(slog.NewTextHandler(&log, nil)) })
-	c.files.broken(errors.New("open /srv/secret-path: input/output error"))
+	c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	c.files.setError(errors.New("open /srv/secret-path: input/output error"))
 	w := c.get("10.0.0.1", "/kickstart/raw.ks")
 	require.Equal(t, 503, w.Code)
 	require.NotContains(t, w.Body.String(), "secret-path")
@@ -909,8 +909,8 @@ func TestRefusalsTellClientsNothingOfTheInside(t *testing.T) {
 }
 
 func TestMethodNotAllowed(t *testing.T) {
-	c := newCore(t, nil)
-	w := c.send("PUT", "10.0.0.1", "/kickstart/raw.ks")
+	c := newCoreServer(t, nil)
+	w := c.sendRequest("PUT", "10.0.0.1", "/kickstart/raw.ks")
 	require.Equal(t, 405, w.Code)
 	require.Equal(t, "GET, HEAD", w.Header().Get("Allow"))
 	require.Equal(t, "POST", c.get("10.0.0.1", "/install/password").Header().Get("Allow"))
@@ -946,17 +946,17 @@ func TestFileTag(t *testing.T) {
 }
 
 func TestWarm(t *testing.T) {
-	c := newCore(t, nil)
+	c := newCoreServer(t, nil)
 	require.NoError(t, c.Warm(t.Context()))
 	require.EqualValues(t, 2, c.compiler.calls.Load())
 	opens := c.files.opens.Load()
-	c.is(c.get("10.0.0.1", "/ignition/u1"), 200, "n1 is web")
-	c.is(c.get("10.0.0.1", "/ztp/script"), 200, "#!/bin/sh\n")
+	c.requireResponse(c.get("10.0.0.1", "/ignition/u1"), 200, "n1 is web")
+	c.requireResponse(c.get("10.0.0.1", "/ztp/script"), 200, "#!/bin/sh\n")
 	require.Equal(t, opens, c.files.opens.Load())
 	require.EqualValues(t, 2, c.compiler.calls.Load())
 
-	c = newCore(t, nil)
-	c.files.set("kickstarts/node.ign.tmpl", "{{.attr.absent}}")
+	c = newCoreServer(t, nil)
+	c.files.setFile("kickstarts/node.ign.tmpl", "{{.attr.absent}}")
 	err := c.Warm(t.Context())
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	require.ErrorContains(t, err, "2 nodes")

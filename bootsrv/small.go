@@ -12,80 +12,80 @@ import (
 )
 
 const (
-	maxSmall      = 1 << 20          // maximum size of a cached file in bytes
-	checkAfter    = time.Second      // time between two checks whether a cached file has changed
-	restFor       = time.Second      // minimum age of a file's last change
-	openWithin    = 30 * time.Second // maximum time to open and read a file
-	compareWithin = 2 * time.Second  // maximum time of a check while there is a cached file
+	maxCachedFileBytes = 1 << 20          // maximum size of a cached file in bytes
+	revalidateInterval = time.Second      // time between two checks whether a cached file has changed
+	minFileAge         = time.Second      // minimum age of a file's last change
+	openTimeout        = 30 * time.Second // maximum time to open and read a file
+	revalidateTimeout  = 2 * time.Second  // maximum time of a check while there is a cached file
 )
 
-// smallFile is a cached file: a template, or a raw file. A smallFile is shared. Only checked changes.
-type smallFile struct {
+// cachedFile is a cached file: a template, or a raw file. A smallFile is shared. Only checked changes.
+type cachedFile struct {
 	key     string // name in the Content, or URL
 	name    string // file name without ".tmpl"; its ending tells the format
 	version string
-	raw     *body        // nil for a template
+	raw     *cachedBody  // nil for a template
 	tmpl    *template    // nil for a raw file
 	size    int64        // bytes
-	checked atomic.Int64 // for local files: time of the last check, since Server.began
+	checked atomic.Int64 // for local files: time of the last check, since Server.startedAt
 }
 
-// smallFile returns the cached file of that name, or else its template. For a raw file of more than 1 MiB, smallFile returns an
+// getFile returns the cached file of that name, or else its template. For a raw file of more than 1 MiB, smallFile returns an
 // open File instead, which the caller must close. While the Content fails, the cached file stays in use, so that nodes can
 // boot.
 //
 // Errors: NotFound; Precondition for a malformed template; and those of the Content.
-func (s *Server) smallFile(ctx context.Context, name string) (*smallFile, *File, error) {
-	f, err := s.fileUpTo(ctx, name, maxSmall)
+func (s *Server) getFile(ctx context.Context, name string) (*cachedFile, *File, error) {
+	f, err := s.getCachedFile(ctx, name, maxCachedFileBytes)
 	if f != nil || err != nil {
 		return f, nil, err
 	}
-	open, err := s.open(ctx, name) // too large for the cache
+	open, err := s.openStableFile(ctx, name) // too large for the cache
 	return nil, open, err
 }
 
-// fileUpTo returns the cached file of that name, or nil for a raw file of more than most bytes.
-func (s *Server) fileUpTo(ctx context.Context, name string, most int64) (*smallFile, error) {
-	have, _ := s.cache.Get(cacheKey{kind: fileOf, name: name}).(*smallFile)
-	now := int64(time.Since(s.began))
+// getCachedFile returns the cached file of that name, or nil for a raw file of more than most bytes.
+func (s *Server) getCachedFile(ctx context.Context, name string, most int64) (*cachedFile, error) {
+	have, _ := s.cache.Get(cacheKey{kind: cachedFileKind, name: name}).(*cachedFile)
+	now := int64(time.Since(s.startedAt))
 	if have != nil {
 		last := have.checked.Load()
-		if now-last < int64(checkAfter) || !have.checked.CompareAndSwap(last, now) {
+		if now-last < int64(revalidateInterval) || !have.checked.CompareAndSwap(last, now) {
 			return have, nil // also while another request checks the file
 		}
 	}
-	return s.reload(ctx, strings.Clone(name), have, most) // the clone lets callers build name without an allocation
+	return s.reloadFile(ctx, strings.Clone(name), have, most) // the clone lets callers build name without an allocation
 }
 
-// reload returns the stored file of that name, or have if the store is slow. Concurrent calls share one read.
-func (s *Server) reload(ctx context.Context, name string, have *smallFile, most int64) (*smallFile, error) {
-	key := cacheKey{kind: fileOf, name: name}
+// reloadFile returns the stored file of that name, or have if the store is slow. Concurrent calls share one read.
+func (s *Server) reloadFile(ctx context.Context, name string, have *cachedFile, most int64) (*cachedFile, error) {
+	key := cacheKey{kind: cachedFileKind, name: name}
 	flight := key
 	flight.version = strconv.FormatInt(most, 10) // calls with another limit must not share the result
-	patience := openWithin                       // a hanging open(2) does not end with its context
+	patience := openTimeout                      // a hanging open(2) does not end with its context
 	if have != nil {
-		patience = compareWithin
+		patience = revalidateTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	value, err := s.flights.Do(ctx, flight, func(ctx context.Context) (any, error) {
-		ctx, cancel := context.WithTimeout(ctx, openWithin)
+		ctx, cancel := context.WithTimeout(ctx, openTimeout)
 		defer cancel()
-		return s.load(ctx, &key, have, most)
+		return s.loadFileOrStale(ctx, &key, have, most)
 	})
-	f, _ := value.(*smallFile)
+	f, _ := value.(*cachedFile)
 	if have != nil && (err != nil && ctx.Err() != nil || lifecycle.KindOf(err) == lifecycle.Unavailable) {
 		return have, nil
 	}
 	return f, err
 }
 
-// load returns the stored file under key, or have if the store fails.
-func (s *Server) load(ctx context.Context, key *cacheKey, have *smallFile, most int64) (*smallFile, error) {
-	f, err := s.read(ctx, key, have, most)
+// loadFileOrStale returns the stored file under key, or have if the store fails.
+func (s *Server) loadFileOrStale(ctx context.Context, key *cacheKey, have *cachedFile, most int64) (*cachedFile, error) {
+	f, err := s.readAndCacheFile(ctx, key, have, most)
 	if have != nil && lifecycle.KindOf(err) == lifecycle.NotFound {
-		time.Sleep(settled) // git and other tools remove a file before they write the new one, and a 404 ends a boot
-		f, err = s.read(ctx, key, have, most)
+		time.Sleep(timestampResolution) // git and other tools remove a file before they write the new one, and a 404 ends a boot
+		f, err = s.readAndCacheFile(ctx, key, have, most)
 	}
 	kind := lifecycle.KindOf(err)
 	switch {
@@ -98,20 +98,20 @@ func (s *Server) load(ctx context.Context, key *cacheKey, have *smallFile, most 
 	return f, err
 }
 
-// read reads and caches the file under key. read returns have if the file has not changed, or if it has changed within the last
+// readAndCacheFile reads and caches the file under key. read returns have if the file has not changed, or if it has changed within the last
 // second, because the new file may still be incomplete.
-func (s *Server) read(ctx context.Context, key *cacheKey, have *smallFile, most int64) (*smallFile, error) {
-	openFile := s.open
+func (s *Server) readAndCacheFile(ctx context.Context, key *cacheKey, have *cachedFile, most int64) (*cachedFile, error) {
+	openFile := s.openStableFile
 	if have != nil {
 		openFile = s.cfg.Content.Open
 	}
-	open, isTemplate, err := openEither(ctx, openFile, key.name)
+	open, isTemplate, err := openFileOrTemplate(ctx, openFile, key.name)
 	if err != nil {
 		return nil, err
 	}
 	defer open.Body.Close()
 	same := have != nil && have.version == open.Version && isTemplate == (have.tmpl != nil)
-	if same || have != nil && restsIn(open) > 0 {
+	if same || have != nil && timeUntilStable(open) > 0 {
 		return have, nil
 	}
 	if open.Size > most {
@@ -124,17 +124,17 @@ func (s *Server) read(ctx context.Context, key *cacheKey, have *smallFile, most 
 	if _, err := io.ReadFull(open.Body, data); err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s changed while it was read, or cannot be read: %w", key.name, err)
 	}
-	f := &smallFile{key: key.name, name: key.name, version: open.Version}
-	f.checked.Store(int64(time.Since(s.began)))
-	if err := f.parse(data, isTemplate); err != nil {
+	f := &cachedFile{key: key.name, name: key.name, version: open.Version}
+	f.checked.Store(int64(time.Since(s.startedAt)))
+	if err := f.setContent(data, isTemplate); err != nil {
 		return nil, err
 	}
 	s.cache.Put(*key, f, f.size)
 	return f, nil
 }
 
-// openEither opens the file of that name, or else its template.
-func openEither(ctx context.Context, openFile func(context.Context, string) (*File, error), name string) (open *File, isTemplate bool, err error) {
+// openFileOrTemplate opens the file of that name, or else its template.
+func openFileOrTemplate(ctx context.Context, openFile func(context.Context, string) (*File, error), name string) (open *File, isTemplate bool, err error) {
 	open, err = openFile(ctx, name)
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		return open, false, err
@@ -146,15 +146,15 @@ func openEither(ctx context.Context, openFile func(context.Context, string) (*Fi
 	return open, true, err2
 }
 
-// open opens a stored file. If the file has changed within the last second, open waits until the change is a second old,
+// openStableFile opens a stored file. If the file has changed within the last second, open waits until the change is a second old,
 // because the file may still be incomplete. Errors: those of the Content, and Unavailable if the file changes again in the
 // meantime.
-func (s *Server) open(ctx context.Context, name string) (*File, error) {
+func (s *Server) openStableFile(ctx context.Context, name string) (*File, error) {
 	f, err := s.cfg.Content.Open(ctx, name)
-	if err != nil || restsIn(f) <= 0 {
+	if err != nil || timeUntilStable(f) <= 0 {
 		return f, err
 	}
-	timer := time.NewTimer(restsIn(f))
+	timer := time.NewTimer(timeUntilStable(f))
 	defer timer.Stop()
 	_ = f.Body.Close()
 	select {
@@ -170,21 +170,21 @@ func (s *Server) open(ctx context.Context, name string) (*File, error) {
 	return again, err
 }
 
-// restsIn returns the time until the file's last change is a second old. A file with a time far in the future counts as old,
+// timeUntilStable returns the time until the file's last change is a second old. A file with a time far in the future counts as old,
 // because the clocks differ.
-func restsIn(f *File) time.Duration {
-	if age := time.Since(f.Modified); age.Abs() < restFor {
-		return restFor - age
+func timeUntilStable(f *File) time.Duration {
+	if age := time.Since(f.Modified); age.Abs() < minFileAge {
+		return minFileAge - age
 	}
 	return 0
 }
 
-func (f *smallFile) parse(data []byte, isTemplate bool) (err error) {
+func (f *cachedFile) setContent(data []byte, isTemplate bool) (err error) {
 	f.size = int64(len(data))
 	if isTemplate {
 		f.tmpl, err = parseTemplate(f.name, data)
 		return err
 	}
-	f.raw = newBody(data)
+	f.raw = newCachedBody(data)
 	return nil
 }

@@ -22,9 +22,9 @@ import (
 // A template that was edited into a broken one refuses every node, and not one in a second.
 func TestBrokenTemplate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCore(t, nil)
-		c.is(c.get("10.0.0.1", "/kickstart/host.ks"), 200, "host n1 of https://head at 10.0.0.1")
-		c.files.set("kickstarts/host.ks.tmpl", "wrong disk no more {{")
+		c := newCoreServer(t, nil)
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/host.ks"), 200, "host n1 of https://head at 10.0.0.1")
+		c.files.setFile("kickstarts/host.ks.tmpl", "wrong disk no more {{")
 		var codes []int
 		for range 3 {
 			time.Sleep(time.Second)
@@ -38,22 +38,22 @@ func TestBrokenTemplate(t *testing.T) {
 
 // A content directory that is away is a store that fails: no file is known to be missing.
 func TestRootGone(t *testing.T) {
-	dir := tree(t, map[string]string{"kickstarts/a.ks": "a"})
-	s := newServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir)})
-	require.Equal(t, 200, query(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code)
+	dir := writeTempDir(t, map[string]string{"kickstarts/a.ks": "a"})
+	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir)})
+	require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code)
 	require.NoError(t, os.Rename(dir, dir+".away")) // the export is remounted, or the tree is being replaced
 	time.Sleep(1100 * time.Millisecond)
-	require.Equal(t, 200, query(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code, "while the store fails, what is in memory is served")
-	require.Equal(t, 503, query(t, s, http.MethodGet, "http://head/kickstart/b.ks", "").Code, "404 ends a boot")
+	require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code, "while the store fails, what is in memory is served")
+	require.Equal(t, 503, sendRequest(t, s, http.MethodGet, "http://head/kickstart/b.ks", "").Code, "404 ends a boot")
 }
 
-// cutFiles are files that end early when they are read: of a disk that fails, or cut while they are read.
-type cutFiles struct {
+// truncatingContent are files that end early when they are read: of a disk that fails, or cut while they are read.
+type truncatingContent struct {
 	*memFiles
 	on bool
 }
 
-func (f *cutFiles) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+func (f *truncatingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	open, err := f.memFiles.Open(ctx, name)
 	if err == nil && f.on {
 		open.Size++
@@ -64,26 +64,26 @@ func (f *cutFiles) Open(ctx context.Context, name string) (*bootsrv.File, error)
 // A file that cannot be read to its end does not take the place of the one in memory.
 func TestCutFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &cutFiles{memFiles: coreFiles()}
-		c := newCore(t, func(cfg *bootsrv.Config) { cfg.Content = held })
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		held.set("kickstarts/raw.ks", "another text")
+		held := &truncatingContent{memFiles: coreFiles()}
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = held })
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		held.setFile("kickstarts/raw.ks", "another text")
 		held.on = true
 		time.Sleep(time.Minute)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		held.on = false
 		time.Sleep(time.Minute)
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "another text")
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "another text")
 	})
 }
 
-// slowOpen holds the opening of large files.
-type slowOpen struct {
+// slowOpenContent holds the opening of large files.
+type slowOpenContent struct {
 	*memFiles
 	gate chan struct{}
 }
 
-func (f *slowOpen) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+func (f *slowOpenContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	<-f.gate
 	return f.memFiles.Open(ctx, name)
 }
@@ -91,11 +91,11 @@ func (f *slowOpen) Open(ctx context.Context, name string) (*bootsrv.File, error)
 // A result with a smaller size limit is not used for a larger limit.
 func TestFlightOfTwoBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &slowOpen{coreFiles(), make(chan struct{})}
-		held.set("kickstarts/big.ign", strings.Repeat("x", 2<<20))
+		held := &slowOpenContent{coreFiles(), make(chan struct{})}
+		held.setFile("kickstarts/big.ign", strings.Repeat("x", 2<<20))
 		x, err := bootsrv.NewIndex([]bootsrv.Node{{Name: "n1", UID: "u1", Attributes: map[string]string{bootsrv.AttrIgnition: "big.ign"}}})
 		require.NoError(t, err)
-		c := newCore(t, func(cfg *bootsrv.Config) { cfg.Content, cfg.Nodes = held, x })
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content, cfg.Nodes = held, x })
 		var all sync.WaitGroup
 		var codes [2]int
 		for i, path := range []string{"/kickstart/big.ign", "/ignition/u1"} {
@@ -112,14 +112,14 @@ func TestFlightOfTwoBounds(t *testing.T) {
 	})
 }
 
-// hungFiles is a file server that does not answer.
-type hungFiles struct {
+// hangingContent is a file server that does not answer.
+type hangingContent struct {
 	*memFiles
 	hang chan struct{}
 	on   bool
 }
 
-func (f *hungFiles) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+func (f *hangingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	if f.on {
 		<-f.hang
 		return nil, errors.New("input/output error")
@@ -130,9 +130,9 @@ func (f *hungFiles) Open(ctx context.Context, name string) (*bootsrv.File, error
 // A disk that hangs does not stop nodes from booting with what is in memory.
 func TestHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := &hungFiles{memFiles: coreFiles(), hang: make(chan struct{})}
-		c := newCore(t, func(cfg *bootsrv.Config) { cfg.Content = held })
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		held := &hangingContent{memFiles: coreFiles(), hang: make(chan struct{})}
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = held })
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		held.on = true
 		var all sync.WaitGroup
 		var mu sync.Mutex
@@ -159,14 +159,14 @@ func TestHungDisk(t *testing.T) {
 	})
 }
 
-// breakingFiles is a store that panics.
-type breakingFiles struct {
+// panickingContent is a store that panics.
+type panickingContent struct {
 	*memFiles
 	on    bool
 	files []*bootsrv.File
 }
 
-func (f *breakingFiles) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+func (f *panickingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	if f.on {
 		return f.files[len(f.files)], nil
 	}
@@ -177,9 +177,9 @@ func (f *breakingFiles) Open(ctx context.Context, name string) (*bootsrv.File, e
 func TestStorePanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		held := &breakingFiles{memFiles: coreFiles()}
-		c := newCore(t, func(cfg *bootsrv.Config) { cfg.Content, cfg.Log = held, slog.New(slog.NewTextHandler(&log, nil)) })
-		c.is(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
+		held := &panickingContent{memFiles: coreFiles()}
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content, cfg.Log = held, slog.New(slog.NewTextHandler(&log, nil)) })
+		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		held.on = true
 		time.Sleep(2 * time.Second)
 		require.Equal(t, http.StatusServiceUnavailable, c.get("10.0.0.1", "/kickstart/raw.ks").Code)

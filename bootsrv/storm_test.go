@@ -37,7 +37,7 @@ func stormConfig(tb testing.TB) bootsrv.Config {
 	index, err := bootsrv.NewIndex(nodes)
 	require.NoError(tb, err)
 	return bootsrv.Config{
-		Content: bootsrv.NewDir(liveTree(tb, headFiles())), Nodes: index, Ignition: parses{},
+		Content: bootsrv.NewDir(writeContentTree(tb, headFiles())), Nodes: index, Ignition: jsonCompiler{},
 		Proxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}, // so that one machine can be all nodes
 	}
 }
@@ -65,8 +65,8 @@ type stormNode struct {
 	tries  int
 }
 
-func (n *stormNode) boot() error {
-	defer n.hangUp()
+func (n *stormNode) fetchBootFiles() error {
+	defer n.closeConn()
 	for _, t := range stormTargets(n.number) {
 		pause := 200 * time.Millisecond
 		for {
@@ -76,7 +76,7 @@ func (n *stormNode) boot() error {
 				return fmt.Errorf("node %d: %s: %w", n.number, t[0], err)
 			}
 			if status == http.StatusOK {
-				if !contains(body, t[1]) {
+				if !containsAddr(body, t[1]) {
 					return fmt.Errorf("node %d: %s: got %q", n.number, t[0], body)
 				}
 				break
@@ -91,7 +91,7 @@ func (n *stormNode) boot() error {
 	return nil
 }
 
-func contains(body []byte, want string) bool {
+func containsAddr(body []byte, want string) bool {
 	for i := 0; i+len(want) <= len(body); i++ {
 		if string(body[i:i+len(want)]) == want {
 			return true
@@ -100,7 +100,7 @@ func contains(body []byte, want string) bool {
 	return false
 }
 
-func (n *stormNode) hangUp() {
+func (n *stormNode) closeConn() {
 	if n.conn != nil {
 		_ = n.conn.Close()
 		n.conn = nil
@@ -125,13 +125,13 @@ func (n *stormNode) get(target string) (status int, body []byte, err error) {
 	defer resp.Body.Close()
 	body, err = io.ReadAll(resp.Body)
 	if resp.Close {
-		n.hangUp()
+		n.closeConn()
 	}
 	return resp.StatusCode, body, err
 }
 
-// storm boots all nodes, which start at random moments of the given time, and returns how often they asked.
-func storm(tb testing.TB, dial func() (net.Conn, error), spread time.Duration) (tries int64) {
+// runBootStorm boots all nodes, which start at random moments of the given time, and returns how often they asked.
+func runBootStorm(tb testing.TB, dial func() (net.Conn, error), spread time.Duration) (tries int64) {
 	tb.Helper()
 	errs := make([]error, stormNodes)
 	var asked atomic.Int64
@@ -140,7 +140,7 @@ func storm(tb testing.TB, dial func() (net.Conn, error), spread time.Duration) (
 		all.Go(func() {
 			time.Sleep(rand.N(spread))
 			n := &stormNode{number: i, dial: dial}
-			errs[i] = n.boot()
+			errs[i] = n.fetchBootFiles()
 			asked.Add(int64(n.tries))
 		})
 	}
@@ -157,9 +157,9 @@ func TestStorm(t *testing.T) {
 	}
 	cfg := stormConfig(t)
 	cfg.Limits.Concurrent, cfg.Limits.Transfers = stormNodes, stormNodes
-	l := serve(t, cfg)
+	l := startLiveServer(t, cfg)
 	began := time.Now()
-	tries := storm(t, func() (net.Conn, error) {
+	tries := runBootStorm(t, func() (net.Conn, error) {
 		conn, err := net.Dial("tcp", l.addr)
 		if err == nil {
 			err = conn.SetDeadline(began.Add(2 * time.Minute))
@@ -196,7 +196,7 @@ func TestStormCapped(t *testing.T) {
 		cfg.Gate, cfg.Limits.Concurrent = gate, 64
 		cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/32")}
 		s := bootsrv.New(cfg)
-		l := &pipes{conns: make(chan net.Conn), done: make(chan struct{})}
+		l := &proxyPipeListener{conns: make(chan net.Conn), done: make(chan struct{})}
 		h := s.HTTPServer("")
 		ended := make(chan error, 1)
 		go func() { ended <- h.Serve(l) }()
@@ -206,7 +206,7 @@ func TestStormCapped(t *testing.T) {
 			require.NoError(t, s.Close(t.Context()))
 		}()
 		began := time.Now()
-		tries := storm(t, l.dial, stormNodes*100*time.Microsecond)
+		tries := runBootStorm(t, l.dial, stormNodes*100*time.Microsecond)
 		t.Logf("%d nodes booted within %v, with %d requests", stormNodes, time.Since(began), tries)
 		require.EqualValues(t, 64, gate.most.Load())
 		require.Greater(t, tries, int64(5*stormNodes), "nobody was told to come back: the test tests nothing")
@@ -214,24 +214,24 @@ func TestStormCapped(t *testing.T) {
 	})
 }
 
-// pipes is a listener in memory, whose connections come from a trusted proxy.
-type pipes struct {
+// proxyPipeListener is a listener in memory, whose connections come from a trusted proxy.
+type proxyPipeListener struct {
 	conns chan net.Conn
 	once  sync.Once
 	done  chan struct{}
 }
 
-func (p *pipes) dial() (net.Conn, error) {
+func (p *proxyPipeListener) dial() (net.Conn, error) {
 	here, there := net.Pipe()
 	select {
-	case p.conns <- proxied{there}:
+	case p.conns <- proxiedConn{there}:
 		return here, nil
 	case <-p.done:
 		return nil, net.ErrClosed
 	}
 }
 
-func (p *pipes) Accept() (net.Conn, error) {
+func (p *proxyPipeListener) Accept() (net.Conn, error) {
 	select {
 	case conn := <-p.conns:
 		return conn, nil
@@ -240,13 +240,13 @@ func (p *pipes) Accept() (net.Conn, error) {
 	}
 }
 
-func (p *pipes) Close() error {
+func (p *proxyPipeListener) Close() error {
 	p.once.Do(func() { close(p.done) })
 	return nil
 }
 
-func (p *pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (p *proxyPipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-type proxied struct{ net.Conn }
+type proxiedConn struct{ net.Conn }
 
-func (proxied) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1000} }
+func (proxiedConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1000} }

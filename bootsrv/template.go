@@ -37,7 +37,7 @@ type template struct {
 
 // parseTemplate parses the template called name. Errors are Precondition, because the file is wrong, and not the request.
 func parseTemplate(name string, text []byte) (*template, error) {
-	set, err := texttemplate.New(name).Option("missingkey=error").Funcs(escapers()).Parse(string(text))
+	set, err := texttemplate.New(name).Option("missingkey=error").Funcs(escapeFuncs()).Parse(string(text))
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "mend the template: %w", err)
 	}
@@ -46,66 +46,66 @@ func parseTemplate(name string, text []byte) (*template, error) {
 		if part.Tree == nil {
 			continue
 		}
-		if err := t.list(part.Root); err != nil {
+		if err := t.escapeList(part.Root); err != nil {
 			return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "mend the template %s: %w", name, err)
 		}
 	}
 	return t, nil
 }
 
-// list adds escapers to all actions below l, like html/template.
-func (t *template) list(l *parse.ListNode) error {
+// escapeList adds escapers to all actions below l, like html/template.
+func (t *template) escapeList(l *parse.ListNode) error {
 	if l == nil {
 		return nil
 	}
 	for _, n := range l.Nodes {
-		if err := t.node(n); err != nil {
+		if err := t.escapeNode(n); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (t *template) node(n parse.Node) error {
+func (t *template) escapeNode(n parse.Node) error {
 	switch n := n.(type) {
 	case *parse.TextNode, *parse.CommentNode, *parse.BreakNode, *parse.ContinueNode:
 		return nil
 	case *parse.ActionNode:
-		t.action(n)
+		t.escapeAction(n)
 		return nil
 	case *parse.IfNode:
-		return t.branch(&n.BranchNode)
+		return t.escapeBranch(&n.BranchNode)
 	case *parse.RangeNode:
-		return t.branch(&n.BranchNode)
+		return t.escapeBranch(&n.BranchNode)
 	case *parse.WithNode:
-		return t.branch(&n.BranchNode)
+		return t.escapeBranch(&n.BranchNode)
 	case *parse.TemplateNode:
 		if n.Pipe != nil && !isDot(n.Pipe) { // with all data as its argument, only the other template's own actions count
-			t.pipe(n.Pipe)
+			t.annotatePipeline(n.Pipe)
 		}
 		return nil
 	}
 	return errors.New("line of " + n.String() + ": this action is not known")
 }
 
-func (t *template) branch(b *parse.BranchNode) error {
-	t.pipe(b.Pipe)
-	return errors.Join(t.list(b.List), t.list(b.ElseList))
+func (t *template) escapeBranch(b *parse.BranchNode) error {
+	t.annotatePipeline(b.Pipe)
+	return errors.Join(t.escapeList(b.List), t.escapeList(b.ElseList))
 }
 
-// action adds the escaper token to a pipeline that prints a value without an escaper.
-func (t *template) action(n *parse.ActionNode) {
-	name := variables(n.Pipe)
-	t.pipe(n.Pipe)
+// escapeAction adds the escaper token to a pipeline that prints a value without an escaper.
+func (t *template) escapeAction(n *parse.ActionNode) {
+	name := variableNames(n.Pipe)
+	t.annotatePipeline(n.Pipe)
 	if len(n.Pipe.Decl) > 0 || isConstant(n.Pipe) || isEscaper(n.Pipe.Cmds[len(n.Pipe.Cmds)-1]) {
 		return // prints nothing, a constant, or an escaped value
 	}
 	n.Pipe.Cmds = append(n.Pipe.Cmds, &parse.CommandNode{NodeType: parse.NodeCommand, Pos: n.Pos, Args: []parse.Node{
-		parse.NewIdentifier("token").SetPos(n.Pos).SetTree(t.tree.Tree), stringNode(name, n.Pos),
+		parse.NewIdentifier("token").SetPos(n.Pos).SetTree(t.tree.Tree), newStringNode(name, n.Pos),
 	}})
 }
 
-func stringNode(s string, pos parse.Pos) *parse.StringNode {
+func newStringNode(s string, pos parse.Pos) *parse.StringNode {
 	return &parse.StringNode{NodeType: parse.NodeString, Pos: pos, Quoted: `"` + s + `"`, Text: s}
 }
 
@@ -116,36 +116,36 @@ func isConstant(p *parse.PipeNode) bool {
 
 func isEscaper(c *parse.CommandNode) bool {
 	id, ok := c.Args[0].(*parse.IdentifierNode)
-	return ok && escapers()[id.Ident] != nil
+	return ok && escapeFuncs()[id.Ident] != nil
 }
 
-// pipe adds the variable's name to the arguments of each escaper in a pipeline, and records the used data.
-func (t *template) pipe(p *parse.PipeNode) {
+// annotatePipeline adds the variable's name to the arguments of each escaper in a pipeline, and records the used data.
+func (t *template) annotatePipeline(p *parse.PipeNode) {
 	if p == nil {
 		return
 	}
 	for i, c := range p.Cmds {
 		if isEscaper(c) {
-			name := variables(&parse.PipeNode{NodeType: parse.NodePipe, Cmds: p.Cmds[:i+1]})
-			c.Args = append([]parse.Node{c.Args[0], stringNode(name, c.Pos)}, c.Args[1:]...)
+			name := variableNames(&parse.PipeNode{NodeType: parse.NodePipe, Cmds: p.Cmds[:i+1]})
+			c.Args = append([]parse.Node{c.Args[0], newStringNode(name, c.Pos)}, c.Args[1:]...)
 		}
 		for _, arg := range c.Args {
-			t.arg(arg)
+			t.annotateArgument(arg)
 		}
 	}
 }
 
-func (t *template) arg(n parse.Node) {
+func (t *template) annotateArgument(n parse.Node) {
 	switch n := n.(type) {
 	case *parse.PipeNode:
-		t.pipe(n)
+		t.annotatePipeline(n)
 	case *parse.ChainNode:
-		t.arg(n.Node)
+		t.annotateArgument(n.Node)
 	case *parse.FieldNode:
-		t.uses(n.Ident[0])
+		t.recordFieldUse(n.Ident[0])
 	case *parse.VariableNode:
 		if n.Ident[0] == "$" && len(n.Ident) > 1 {
-			t.uses(n.Ident[1])
+			t.recordFieldUse(n.Ident[1])
 		} else if n.Ident[0] == "$" {
 			t.perNode, t.perAddr, t.perBase = true, true, true
 		}
@@ -154,7 +154,7 @@ func (t *template) arg(n parse.Node) {
 	}
 }
 
-func (t *template) uses(field string) {
+func (t *template) recordFieldUse(field string) {
 	switch field {
 	case "addr":
 		t.perAddr = true
@@ -174,8 +174,8 @@ func isDot(p *parse.PipeNode) bool {
 	return isDot || isVariable && len(v.Ident) == 1 && v.Ident[0] == "$"
 }
 
-// variables returns the names of the variables in a pipeline, for errors.
-func variables(p *parse.PipeNode) string {
+// variableNames returns the names of the variables in a pipeline, for errors.
+func variableNames(p *parse.PipeNode) string {
 	var names []string
 	var walk func(parse.Node)
 	walk = func(n parse.Node) {
@@ -205,18 +205,18 @@ func (t *template) render(dst []byte, n *Node, v vars) ([]byte, error) {
 	if n == nil && t.perNode {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is made for a node, and none is known at this address: add the node", t.name)
 	}
-	w := &limitedText{data: dst, left: v.limit}
+	w := &limitedBuffer{data: dst, left: v.limit}
 	if v.limit <= 0 {
 		w.left = 1<<63 - 1
 	}
-	if err := t.tree.Execute(w, dataOf(n, v)); err != nil {
-		return nil, t.failed(err, n, v)
+	if err := t.tree.Execute(w, templateData(n, v)); err != nil {
+		return nil, t.sanitizeError(err, n, v)
 	}
 	return w.data, nil
 }
 
-// dataOf returns the data for a template. Empty fields are left out, so that a template that uses them fails.
-func dataOf(n *Node, v vars) map[string]any {
+// templateData returns the data for a template. Empty fields are left out, so that a template that uses them fails.
+func templateData(n *Node, v vars) map[string]any {
 	data := map[string]any{"attr": map[string]string(nil)}
 	set := func(name, value string) {
 		if value != "" {
@@ -242,14 +242,14 @@ func dataOf(n *Node, v vars) map[string]any {
 
 var (
 	errTooLarge = errors.New("larger than allowed")
-	// notSet matches the errors for unset values. Other errors of text/template are not passed on, because they may contain
+	// unsetValuePattern matches the errors for unset values. Other errors of text/template are not passed on, because they may contain
 	// values.
-	notSet = regexp.MustCompile(`:(\d+):\d+: executing ".*" at <(.*)>: (?:map has no entry for key "([^"]*)"|nil data; no entry for key "([^"]*)")$`)
-	atLine = regexp.MustCompile(`^template: .*?:(\d+):\d+: `)
+	unsetValuePattern = regexp.MustCompile(`:(\d+):\d+: executing ".*" at <(.*)>: (?:map has no entry for key "([^"]*)"|nil data; no entry for key "([^"]*)")$`)
+	lineNumberPattern = regexp.MustCompile(`^template: .*?:(\d+):\d+: `)
 )
 
-// failed returns a Precondition error without the text of text/template's error, which may contain values.
-func (t *template) failed(err error, n *Node, v vars) error {
+// sanitizeError returns a Precondition error without the text of text/template's error, which may contain values.
+func (t *template) sanitizeError(err error, n *Node, v vars) error {
 	host := ""
 	if n != nil {
 		host = n.Name
@@ -258,7 +258,7 @@ func (t *template) failed(err error, n *Node, v vars) error {
 		return lifecycle.Errorf(lifecycle.Precondition, "", host, format, args...)
 	}
 	line := "?"
-	if m := atLine.FindStringSubmatch(err.Error()); m != nil {
+	if m := lineNumberPattern.FindStringSubmatch(err.Error()); m != nil {
 		line = m[1]
 	}
 	var value *valueError
@@ -268,15 +268,15 @@ func (t *template) failed(err error, n *Node, v vars) error {
 	case errors.As(err, &value):
 		return refuse("%s, line %s: %w", t.name, line, value)
 	}
-	if m := notSet.FindStringSubmatch(err.Error()); m != nil {
-		return refuse("%s, line %s: %s is not set: set it for the node or one of its groups", t.name, m[1], variableName(m[2], m[3]+m[4]))
+	if m := unsetValuePattern.FindStringSubmatch(err.Error()); m != nil {
+		return refuse("%s, line %s: %s is not set: set it for the node or one of its groups", t.name, m[1], unsetVariableName(m[2], m[3]+m[4]))
 	}
 	return refuse("%s, line %s: the action cannot be done with the values of this node", t.name, line)
 }
 
-// variableName returns the name of an unset variable. at is the position in an error of text/template, which may be cut after
+// unsetVariableName returns the name of an unset variable. at is the position in an error of text/template, which may be cut after
 // 20 characters, and key is the missing key.
-func variableName(at, key string) string {
+func unsetVariableName(at, key string) string {
 	if strings.HasSuffix(at, "."+key) && !strings.Contains(at, " ") {
 		return at
 	}
@@ -286,15 +286,15 @@ func variableName(at, key string) string {
 	return "." + key
 }
 
-// limitedText collects a template's output, up to a maximum size.
-type limitedText struct {
+// limitedBuffer collects a template's output, up to a maximum size.
+type limitedBuffer struct {
 	data []byte
 	left int64
 }
 
-var _ io.Writer = (*limitedText)(nil)
+var _ io.Writer = (*limitedBuffer)(nil)
 
-func (w *limitedText) Write(p []byte) (int, error) {
+func (w *limitedBuffer) Write(p []byte) (int, error) {
 	if w.left -= int64(len(p)); w.left < 0 {
 		return 0, errTooLarge
 	}

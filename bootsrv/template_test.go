@@ -205,8 +205,8 @@ func FuzzTemplate(f *testing.F) {
 
 // The URL of this server may have an IPv6 address.
 func TestBaseIPv6(t *testing.T) {
-	c := newCore(t, func(cfg *bootsrv.Config) { cfg.BaseURL = "http://[fd00::1]:8080" })
-	c.is(c.get("10.0.0.1", "/kickstart/same.ks"), 200, "all of http://[fd00::1]:8080")
+	c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.BaseURL = "http://[fd00::1]:8080" })
+	c.requireResponse(c.get("10.0.0.1", "/kickstart/same.ks"), 200, "all of http://[fd00::1]:8080")
 }
 
 // The parser of kickstart files splits lines where str.splitlines of Python does: no value may bring such a character.

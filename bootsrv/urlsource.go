@@ -48,51 +48,51 @@ const (
 // redirect, and for the statuses 401 and 403; NotFound for 404 and 410; Unavailable for other statuses, failed connections, and
 // answers of more than limit bytes; Timeout; Canceled.
 func (s *URLSource) Fetch(ctx context.Context, rawURL string, limit int64) (name string, data []byte, err error) {
-	name, data, err = s.fetch(ctx, rawURL, limit)
+	name, data, err = s.fetchURL(ctx, rawURL, limit)
 	if err != nil {
 		return "", nil, lifecycle.Wrap(err, "bootsrv.URLSource.Fetch", "")
 	}
 	return name, data, nil
 }
 
-func (s *URLSource) fetch(ctx context.Context, rawURL string, limit int64) (string, []byte, error) {
+func (s *URLSource) fetchURL(ctx context.Context, rawURL string, limit int64) (string, []byte, error) {
 	if limit <= 0 {
 		return "", nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the limit is %d bytes: want more than 0", limit)
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	u, resp, err := s.open(ctx, rawURL) //nolint:bodyclose // readAnswer does
+	u, resp, err := s.getFollowingRedirects(ctx, rawURL) //nolint:bodyclose // readResponse does
 	if err != nil {
 		return "", nil, err
 	}
-	data, err := readAnswer(ctx, resp, limit)
+	data, err := readResponse(ctx, resp, limit)
 	return path.Base("/" + u.Path), data, err
 }
 
 // Copy writes the content of a URL to w, without unpacking compressed content. The errors are those of [URLSource.Fetch]. After
 // an error, w may have a part of the content. Only ctx limits the time.
 func (s *URLSource) Copy(ctx context.Context, rawURL string, w io.Writer, limit int64) error {
-	_, resp, err := s.open(ctx, rawURL) //nolint:bodyclose // copyAnswer does
+	_, resp, err := s.getFollowingRedirects(ctx, rawURL) //nolint:bodyclose // copyResponse does
 	if err == nil {
-		err = copyAnswer(ctx, resp, w, limit)
+		err = copyResponse(ctx, resp, w, limit)
 	}
 	return lifecycle.Wrap(err, "bootsrv.URLSource.Copy", "")
 }
 
-// open requests a URL, and follows redirects. open returns the original URL.
-func (s *URLSource) open(ctx context.Context, rawURL string) (*url.URL, *http.Response, error) {
-	asked, err := s.parse(rawURL)
+// getFollowingRedirects requests a URL, and follows redirects. open returns the original URL.
+func (s *URLSource) getFollowingRedirects(ctx context.Context, rawURL string) (*url.URL, *http.Response, error) {
+	asked, err := s.parseURL(rawURL)
 	if err != nil {
 		return nil, nil, err
 	}
 	u := asked
 	for range maxRedirects + 1 {
-		resp, err := s.ask(ctx, u)
+		resp, err := s.sendRequest(ctx, u)
 		if err != nil || !isRedirect(resp.StatusCode) {
 			return asked, resp, err
 		}
 		_ = resp.Body.Close()
-		if u, err = s.redirect(u, resp.Header.Get("Location")); err != nil {
+		if u, err = s.resolveRedirect(u, resp.Header.Get("Location")); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -100,8 +100,8 @@ func (s *URLSource) open(ctx context.Context, rawURL string) (*url.URL, *http.Re
 		u.Host, maxRedirects)
 }
 
-// parse parses and checks a URL. The errors do not quote the URL, which may have a password anywhere.
-func (s *URLSource) parse(rawURL string) (*url.URL, error) {
+// parseURL parses and checks a URL. The errors do not quote the URL, which may have a password anywhere.
+func (s *URLSource) parseURL(rawURL string) (*url.URL, error) {
 	bad := func(why string) (*url.URL, error) {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL %s", why)
 	}
@@ -119,13 +119,13 @@ func (s *URLSource) parse(rawURL string) (*url.URL, error) {
 	case u.Scheme != "https" && u.Scheme != "http":
 		return bad("is not https://")
 	}
-	if err := s.cfg.Egress.check(u.Hostname()); err != nil {
+	if err := s.cfg.Egress.checkHost(u.Hostname()); err != nil {
 		return nil, err
 	}
 	return u, nil
 }
 
-func (s *URLSource) ask(ctx context.Context, u *url.URL) (*http.Response, error) {
+func (s *URLSource) sendRequest(ctx context.Context, u *url.URL) (*http.Response, error) {
 	bare := *u
 	bare.User = nil
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, bare.String(), nil)
@@ -140,7 +140,7 @@ func (s *URLSource) ask(ctx context.Context, u *url.URL) (*http.Response, error)
 	req.Header.Set("User-Agent", "ncnkit-lifecycle")
 	resp, err := s.transport.RoundTrip(req)
 	if err != nil {
-		return nil, unreached(ctx, err)
+		return nil, classifyNetworkError(ctx, err)
 	}
 	return resp, nil
 }
@@ -153,9 +153,9 @@ func isRedirect(status int) bool {
 	return false
 }
 
-// redirect returns the target of a redirect, or an error if the target is not allowed. The target gets the credentials only if
+// resolveRedirect returns the target of a redirect, or an error if the target is not allowed. The target gets the credentials only if
 // its scheme, host and port are the same.
-func (s *URLSource) redirect(from *url.URL, location string) (*url.URL, error) {
+func (s *URLSource) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
 	refused := func(why string) (*url.URL, error) {
 		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%s redirects %s: ask for a URL that it is served under", from.Host, why)
 	}
@@ -169,7 +169,7 @@ func (s *URLSource) redirect(from *url.URL, location string) (*url.URL, error) {
 	if to.Scheme != "https" && (to.Scheme != "http" || from.Scheme != "http") {
 		return refused("away from https")
 	}
-	if err := s.cfg.Egress.check(to.Hostname()); err != nil {
+	if err := s.cfg.Egress.checkHost(to.Hostname()); err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%s redirects elsewhere: %w", from.Host, err)
 	}
 	to.User, to.Fragment, to.RawFragment = nil, "", ""
@@ -179,35 +179,35 @@ func (s *URLSource) redirect(from *url.URL, location string) (*url.URL, error) {
 	return to, nil
 }
 
-// readAnswer reads and closes an answer.
-func readAnswer(ctx context.Context, resp *http.Response, limit int64) ([]byte, error) {
+// readResponse reads and closes an answer.
+func readResponse(ctx context.Context, resp *http.Response, limit int64) ([]byte, error) {
 	defer func() { _ = resp.Body.Close() }()
-	if err := unanswered(resp); err != nil {
+	if err := checkStatus(resp); err != nil {
 		return nil, err
 	}
-	body, err := unpackedAnswer(resp, limit)
+	body, err := decompressResponse(resp, limit)
 	if err != nil {
 		return nil, err
 	}
 	data, err := io.ReadAll(io.LimitReader(body, limit+1))
-	if err := whole(ctx, resp, int64(len(data)), limit, err); err != nil {
+	if err := checkComplete(ctx, resp, int64(len(data)), limit, err); err != nil {
 		return nil, err
 	}
 	return data, nil
 }
 
-// copyAnswer copies an answer to w, and closes the answer.
-func copyAnswer(ctx context.Context, resp *http.Response, w io.Writer, limit int64) error {
+// copyResponse copies an answer to w, and closes the answer.
+func copyResponse(ctx context.Context, resp *http.Response, w io.Writer, limit int64) error {
 	defer func() { _ = resp.Body.Close() }()
-	if err := unanswered(resp); err != nil {
+	if err := checkStatus(resp); err != nil {
 		return err
 	}
 	n, err := io.Copy(w, io.LimitReader(resp.Body, limit+1))
-	return whole(ctx, resp, n, limit, err)
+	return checkComplete(ctx, resp, n, limit, err)
 }
 
-// unanswered returns an error for statuses other than 200.
-func unanswered(resp *http.Response) error {
+// checkStatus returns an error for statuses other than 200.
+func checkStatus(resp *http.Response) error {
 	answered := func(kind lifecycle.Kind, advice string) error {
 		return lifecycle.Errorf(kind, "", "", "%s answered %d: %s", resp.Request.URL.Host, resp.StatusCode, advice)
 	}
@@ -222,25 +222,25 @@ func unanswered(resp *http.Response) error {
 	return answered(lifecycle.Unavailable, "look at the server")
 }
 
-// whole returns an error unless n bytes, read with the error err, are the complete answer.
-func whole(ctx context.Context, resp *http.Response, n, limit int64, err error) error {
+// checkComplete returns an error unless n bytes, read with the error err, are the complete answer.
+func checkComplete(ctx context.Context, resp *http.Response, n, limit int64, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		// An answer that ends after ctx may be incomplete, even if err is nil: the server may have noticed the closed
 		// connection.
-		return unreached(ctx, ctx.Err())
+		return classifyNetworkError(ctx, ctx.Err())
 	case n > limit || resp.ContentLength > limit:
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s answers with more than %d bytes: make it smaller, or raise the limit",
 			resp.Request.URL.Host, limit)
 	case err != nil:
-		return unreached(ctx, err)
+		return classifyNetworkError(ctx, err)
 	}
 	return nil
 }
 
-// unpackedAnswer returns the content of an answer, unpacked if necessary. Some servers send compressed content although the
+// decompressResponse returns the content of an answer, unpacked if necessary. Some servers send compressed content although the
 // request does not allow it.
-func unpackedAnswer(resp *http.Response, limit int64) (io.Reader, error) {
+func decompressResponse(resp *http.Response, limit int64) (io.Reader, error) {
 	switch encoding := strings.ToLower(resp.Header.Get("Content-Encoding")); encoding {
 	case "", "identity":
 		return resp.Body, nil

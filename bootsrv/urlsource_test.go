@@ -27,15 +27,15 @@ import (
 
 var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
 
-// site is a server of configs over TLS, under the names configs.test and 127.0.0.1, and a source that may ask it.
-type site struct {
+// configServer is a server of configs over TLS, under the names configs.test and 127.0.0.1, and a source that may ask it.
+type configServer struct {
 	*httptest.Server
-	names *nameserver
+	names *fakeDNSServer
 	cfg   bootsrv.URLConfig
 	port  string
 }
 
-func newSite(t *testing.T, handler http.HandlerFunc) *site {
+func newConfigServer(t *testing.T, handler http.HandlerFunc) *configServer {
 	t.Helper()
 	srv := httptest.NewUnstartedServer(handler)
 	srv.Config.ErrorLog = log.New(io.Discard, "", 0) // many clients here hang up
@@ -43,19 +43,19 @@ func newSite(t *testing.T, handler http.HandlerFunc) *site {
 	t.Cleanup(srv.Close)
 	pool := x509.NewCertPool()
 	pool.AddCert(srv.Certificate())
-	names := &nameserver{answers: []string{"127.0.0.1"}}
+	names := &fakeDNSServer{answers: []string{"127.0.0.1"}}
 	_, port, err := net.SplitHostPort(srv.Listener.Addr().String())
 	require.NoError(t, err)
-	return &site{Server: srv, names: names, port: port, cfg: bootsrv.URLConfig{
-		Egress: bootsrv.Egress{Hosts: []string{"example.com", ".example.com", "127.0.0.1"}, Private: loopback, Resolver: names.resolver()},
+	return &configServer{Server: srv, names: names, port: port, cfg: bootsrv.URLConfig{
+		Egress: bootsrv.Egress{Hosts: []string{"example.com", ".example.com", "127.0.0.1"}, Private: loopback, Resolver: names.newResolver()},
 		TLS:    &tls.Config{RootCAs: pool},
 	}}
 }
 
-// at is a URL of the server under a name that its certificate has.
-func (s *site) at(path string) string { return "https://example.com:" + s.port + path }
+// urlFor is a URL of the server under a name that its certificate has.
+func (s *configServer) urlFor(path string) string { return "https://example.com:" + s.port + path }
 
-func (s *site) fetch(t *testing.T, url string) (string, string, error) {
+func (s *configServer) fetchURL(t *testing.T, url string) (string, string, error) {
 	t.Helper()
 	name, data, err := bootsrv.NewURLSource(s.cfg).Fetch(t.Context(), url, 1000)
 	return name, string(data), err
@@ -69,13 +69,13 @@ func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 }
 
 func TestURLSource(t *testing.T) {
-	s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
 		user, password, _ := r.BasicAuth()
 		w.Header().Set("Content-Type", "text/html")
 		w.Header().Set("Content-Disposition", "attachment; filename=evil.butane")
 		_, _ = fmt.Fprintf(w, "%s %s %s %s %s %s", strings.Split(r.Host, ":")[0], r.URL, user, password, r.Header["Accept-Encoding"], r.Header["Referer"])
 	})
-	name, data, err := s.fetch(t, strings.Replace(s.at("/a/web.butane?token=t"), "://", "://u:p@", 1))
+	name, data, err := s.fetchURL(t, strings.Replace(s.urlFor("/a/web.butane?token=t"), "://", "://u:p@", 1))
 	require.NoError(t, err)
 	require.Equal(t, "web.butane", name)
 	require.Equal(t, "example.com /a/web.butane?token=t u p [identity] []", data)
@@ -84,7 +84,7 @@ func TestURLSource(t *testing.T) {
 
 // Copy writes what the server has stored, also where the server calls a packed file an encoding of another.
 func TestURLSourceCopy(t *testing.T) {
-	s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/old":
 			http.Redirect(w, r, "/sw.tar.gz", http.StatusFound)
@@ -97,66 +97,66 @@ func TestURLSourceCopy(t *testing.T) {
 	})
 	source := bootsrv.NewURLSource(s.cfg)
 	var got bytes.Buffer
-	require.NoError(t, source.Copy(t.Context(), s.at("/old"), &got, 6))
+	require.NoError(t, source.Copy(t.Context(), s.urlFor("/old"), &got, 6))
 	require.Equal(t, "packed", got.String())
-	requireKind(t, lifecycle.Unavailable, source.Copy(t.Context(), s.at("/old"), io.Discard, 5))
-	requireKind(t, lifecycle.NotFound, source.Copy(t.Context(), s.at("/new"), io.Discard, 5))
+	requireKind(t, lifecycle.Unavailable, source.Copy(t.Context(), s.urlFor("/old"), io.Discard, 5))
+	requireKind(t, lifecycle.NotFound, source.Copy(t.Context(), s.urlFor("/new"), io.Discard, 5))
 	requireKind(t, lifecycle.Denied, source.Copy(t.Context(), "https://169.254.169.254/", io.Discard, 5))
 }
 
 func TestURLSourceRefusesURLs(t *testing.T) {
-	s := newSite(t, func(http.ResponseWriter, *http.Request) { t.Error("it was asked") })
+	s := newConfigServer(t, func(http.ResponseWriter, *http.Request) { t.Error("it was asked") })
 	for url, kind := range map[string]lifecycle.Kind{
-		"":                                     lifecycle.Invalid,
-		"/etc/passwd":                          lifecycle.Invalid,
-		"file:///etc/passwd":                   lifecycle.Invalid,
-		"file://example.com/etc/passwd":        lifecycle.Invalid,
-		"gopher://example.com/":                lifecycle.Invalid,
-		"https:example.com":                    lifecycle.Invalid,
-		"https:///x":                           lifecycle.Invalid,
-		"http://example.com/" + canary:         lifecycle.Invalid,
-		"https://example.com/#" + canary:       lifecycle.Invalid,
-		"https://example.com/%zz" + canary:     lifecycle.Invalid,
-		"https://example.com:" + canary + "/":  lifecycle.Invalid,
-		"https://2130706433/":                  lifecycle.Invalid,
-		"https://0x7f000001/":                  lifecycle.Invalid,
-		"https://0177.0.0.1/":                  lifecycle.Invalid,
-		"https://127.1/":                       lifecycle.Invalid,
-		"https://[::1%25lo]/":                  lifecycle.Invalid,
-		"https://localhost/":                   lifecycle.Denied,
-		"https://[::1]/":                       lifecycle.Denied,
-		"https://169.254.169.254/latest":       lifecycle.Denied,
-		"https://example.com.evil.test/":       lifecycle.Denied,
-		"https://example.com@evil.test/":       lifecycle.Denied,
-		"https://x:" + canary + "@evil.test/":  lifecycle.Denied,
-		"https://evil.test/?x=" + canary:       lifecycle.Denied,
-		"https://example.com\\@evil.test/":     lifecycle.Invalid,
-		"https://example.com\r\nX: y/":         lifecycle.Invalid,
-		s.at("/" + strings.Repeat("x", 5_000)): lifecycle.Invalid,
+		"":                                         lifecycle.Invalid,
+		"/etc/passwd":                              lifecycle.Invalid,
+		"file:///etc/passwd":                       lifecycle.Invalid,
+		"file://example.com/etc/passwd":            lifecycle.Invalid,
+		"gopher://example.com/":                    lifecycle.Invalid,
+		"https:example.com":                        lifecycle.Invalid,
+		"https:///x":                               lifecycle.Invalid,
+		"http://example.com/" + canary:             lifecycle.Invalid,
+		"https://example.com/#" + canary:           lifecycle.Invalid,
+		"https://example.com/%zz" + canary:         lifecycle.Invalid,
+		"https://example.com:" + canary + "/":      lifecycle.Invalid,
+		"https://2130706433/":                      lifecycle.Invalid,
+		"https://0x7f000001/":                      lifecycle.Invalid,
+		"https://0177.0.0.1/":                      lifecycle.Invalid,
+		"https://127.1/":                           lifecycle.Invalid,
+		"https://[::1%25lo]/":                      lifecycle.Invalid,
+		"https://localhost/":                       lifecycle.Denied,
+		"https://[::1]/":                           lifecycle.Denied,
+		"https://169.254.169.254/latest":           lifecycle.Denied,
+		"https://example.com.evil.test/":           lifecycle.Denied,
+		"https://example.com@evil.test/":           lifecycle.Denied,
+		"https://x:" + canary + "@evil.test/":      lifecycle.Denied,
+		"https://evil.test/?x=" + canary:           lifecycle.Denied,
+		"https://example.com\\@evil.test/":         lifecycle.Invalid,
+		"https://example.com\r\nX: y/":             lifecycle.Invalid,
+		s.urlFor("/" + strings.Repeat("x", 5_000)): lifecycle.Invalid,
 	} {
-		_, _, err := s.fetch(t, url)
+		_, _, err := s.fetchURL(t, url)
 		requireKind(t, kind, err)
 	}
-	_, _, err := bootsrv.NewURLSource(bootsrv.URLConfig{}).Fetch(t.Context(), s.at("/"), 1)
+	_, _, err := bootsrv.NewURLSource(bootsrv.URLConfig{}).Fetch(t.Context(), s.urlFor("/"), 1)
 	requireKind(t, lifecycle.Denied, err)
-	_, _, err = bootsrv.NewURLSource(s.cfg).Fetch(t.Context(), s.at("/"), 0)
+	_, _, err = bootsrv.NewURLSource(s.cfg).Fetch(t.Context(), s.urlFor("/"), 0)
 	requireKind(t, lifecycle.Invalid, err)
 }
 
 // The list of hosts lets a name through; where it leads does not.
 func TestURLSourceRefusesAddresses(t *testing.T) {
-	s := newSite(t, func(http.ResponseWriter, *http.Request) { t.Error("it was asked") })
+	s := newConfigServer(t, func(http.ResponseWriter, *http.Request) { t.Error("it was asked") })
 	s.cfg.Egress.Private = nil
 	for _, answer := range []string{"127.0.0.1", "169.254.169.254", "10.0.0.1", "0.0.0.0", "224.0.0.1", "255.255.255.255", "100.100.100.200"} {
-		s.names = &nameserver{answers: []string{answer}}
-		s.cfg.Egress.Resolver = s.names.resolver()
-		_, _, err := s.fetch(t, s.at("/"))
+		s.names = &fakeDNSServer{answers: []string{answer}}
+		s.cfg.Egress.Resolver = s.names.newResolver()
+		_, _, err := s.fetchURL(t, s.urlFor("/"))
 		requireKind(t, lifecycle.Denied, err)
 		require.ErrorContains(t, err, answer)
 	}
 	s.cfg.Egress.Hosts = []string{"127.0.0.1", "::ffff:7f00:1", "169.254.169.254", "::1"}
 	for _, host := range []string{"127.0.0.1", "[::ffff:127.0.0.1]", "[::ffff:7f00:1]", "169.254.169.254", "[::1]"} {
-		_, _, err := s.fetch(t, "https://"+host+":"+s.port+"/")
+		_, _, err := s.fetchURL(t, "https://"+host+":"+s.port+"/")
 		requireKind(t, lifecycle.Denied, err)
 	}
 }
@@ -164,20 +164,20 @@ func TestURLSourceRefusesAddresses(t *testing.T) {
 // DNS that changes its answer between two fetches, and between a redirect and its target.
 func TestURLSourceRebinding(t *testing.T) {
 	asked := 0
-	s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
 		asked++
 		if r.URL.Path == "/redirect" {
 			http.Redirect(w, r, "/", http.StatusFound)
 		}
 	})
 	s.names.answers = []string{"127.0.0.1", "127.0.0.2"}
-	_, _, err := s.fetch(t, s.at("/"))
+	_, _, err := s.fetchURL(t, s.urlFor("/"))
 	require.NoError(t, err)
-	_, _, err = s.fetch(t, s.at("/"))
+	_, _, err = s.fetchURL(t, s.urlFor("/"))
 	requireKind(t, lifecycle.Denied, err)
 	require.Equal(t, 1, asked)
 	s.names.asked = 0
-	_, _, err = s.fetch(t, s.at("/redirect"))
+	_, _, err = s.fetchURL(t, s.urlFor("/redirect"))
 	requireKind(t, lifecycle.Denied, err)
 	require.Equal(t, 2, asked)
 }
@@ -185,7 +185,7 @@ func TestURLSourceRebinding(t *testing.T) {
 func TestURLSourceRedirects(t *testing.T) {
 	var plain *httptest.Server
 	var to string
-	s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/end" {
 			user, password, _ := r.BasicAuth()
 			_, _ = fmt.Fprintf(w, "%s %s %s %s", strings.Split(r.Host, ":")[0], user, password, r.Header["Referer"])
@@ -202,18 +202,18 @@ func TestURLSourceRedirects(t *testing.T) {
 	})
 	plain = httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was asked without TLS") }))
 	t.Cleanup(plain.Close)
-	from := strings.Replace(s.at("/start?token="+canary), "://", "://user:"+canary+"@", 1)
+	from := strings.Replace(s.urlFor("/start?token="+canary), "://", "://user:"+canary+"@", 1)
 
 	for location, want := range map[string]string{
 		"/end":                                 "example.com user " + canary + " []",
-		s.at("/end"):                           "example.com user " + canary + " []",
+		s.urlFor("/end"):                       "example.com user " + canary + " []",
 		"https://127.0.0.1:" + s.port + "/end": "127.0.0.1   []", // another host gets neither password nor referrer
 		"https://a.example.com:" + s.port + "/end":         "a.example.com   []",
 		"https://evil:evil@127.0.0.1:" + s.port + "/end#x": "127.0.0.1   []",
 		"//a.example.com:" + s.port + "/end":               "a.example.com   []",
 	} {
 		to = location
-		name, data, err := s.fetch(t, from)
+		name, data, err := s.fetchURL(t, from)
 		require.NoError(t, err, location)
 		require.Equal(t, want, data, location)
 		require.Equal(t, "start", name, "the name is that of what was asked for")
@@ -224,13 +224,13 @@ func TestURLSourceRedirects(t *testing.T) {
 		"https://evil.test/?" + canary, "/" + strings.Repeat("x", 5000), "javascript:alert(1)",
 	} {
 		to = location
-		_, _, err := s.fetch(t, from)
+		_, _, err := s.fetchURL(t, from)
 		requireKind(t, lifecycle.Denied, err)
 	}
-	_, data, err := s.fetch(t, s.at("/hop/2"))
+	_, data, err := s.fetchURL(t, s.urlFor("/hop/2"))
 	require.NoError(t, err)
 	require.NotEmpty(t, data)
-	_, _, err = s.fetch(t, s.at("/hop/3"))
+	_, _, err = s.fetchURL(t, s.urlFor("/hop/3"))
 	requireKind(t, lifecycle.Denied, err)
 	require.ErrorContains(t, err, "more than 3 times")
 }
@@ -239,12 +239,12 @@ func TestURLSourceRedirects(t *testing.T) {
 func TestURLSourcePlainHTTP(t *testing.T) {
 	plain := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("plain")) }))
 	t.Cleanup(plain.Close)
-	s := newSite(t, func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, plain.URL, http.StatusFound) })
+	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, plain.URL, http.StatusFound) })
 	s.cfg.AllowHTTP = true
-	_, data, err := s.fetch(t, plain.URL)
+	_, data, err := s.fetchURL(t, plain.URL)
 	require.NoError(t, err)
 	require.Equal(t, "plain", data)
-	_, _, err = s.fetch(t, s.at("/"))
+	_, _, err = s.fetchURL(t, s.urlFor("/"))
 	requireKind(t, lifecycle.Denied, err)
 }
 
@@ -254,18 +254,18 @@ func TestURLSourceStatus(t *testing.T) {
 		401: lifecycle.Denied, 403: lifecycle.Denied, 404: lifecycle.NotFound, 410: lifecycle.NotFound, 429: lifecycle.Unavailable,
 		500: lifecycle.Unavailable, 503: lifecycle.Unavailable,
 	} {
-		s := newSite(t, func(w http.ResponseWriter, _ *http.Request) {
+		s := newConfigServer(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(status)
 			if status >= 400 {
 				_, _ = w.Write([]byte(canary))
 			}
 		})
-		_, _, err := s.fetch(t, s.at("/x?"+canary))
+		_, _, err := s.fetchURL(t, s.urlFor("/x?"+canary))
 		requireKind(t, kind, err)
 	}
 }
 
-func packed(data []byte) []byte {
+func gzipBytes(data []byte) []byte {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
 	_, _ = w.Write(data)
@@ -275,7 +275,7 @@ func packed(data []byte) []byte {
 
 func TestURLSourceBodies(t *testing.T) {
 	full, over := bytes.Repeat([]byte("x"), 1000), bytes.Repeat([]byte("x"), 1001)
-	s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/full":
 			_, _ = w.Write(full)
@@ -295,10 +295,10 @@ func TestURLSourceBodies(t *testing.T) {
 			_, _ = w.Write(full[:10])
 		case "/gzip":
 			w.Header().Set("Content-Encoding", "gzip")
-			_, _ = w.Write(packed(full))
+			_, _ = w.Write(gzipBytes(full))
 		case "/bomb":
 			w.Header().Set("Content-Encoding", "gzip")
-			_, _ = w.Write(packed(make([]byte, 100_000)))
+			_, _ = w.Write(gzipBytes(make([]byte, 100_000)))
 		case "/nogzip":
 			w.Header().Set("Content-Encoding", "gzip")
 			_, _ = w.Write(full)
@@ -310,12 +310,12 @@ func TestURLSourceBodies(t *testing.T) {
 		}
 	})
 	for _, path := range []string{"/full", "/gzip"} {
-		_, data, err := s.fetch(t, s.at(path))
+		_, data, err := s.fetchURL(t, s.urlFor(path))
 		require.NoError(t, err, path)
 		require.Equal(t, string(full), data)
 	}
 	for _, path := range []string{"/over", "/chunked", "/endless", "/short", "/bomb", "/nogzip", "/br", "/headers"} {
-		_, data, err := s.fetch(t, s.at(path))
+		_, data, err := s.fetchURL(t, s.urlFor(path))
 		requireKind(t, lifecycle.Unavailable, err)
 		require.Empty(t, data)
 	}
@@ -324,7 +324,7 @@ func TestURLSourceBodies(t *testing.T) {
 // A server that sends its answer slowly, or none at all, holds nobody longer than the caller allows.
 func TestURLSourceSlow(t *testing.T) {
 	began := make(chan struct{}, 1)
-	s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/body" {
 			_, _ = w.Write([]byte("x"))
 			w.(http.Flusher).Flush()
@@ -334,22 +334,22 @@ func TestURLSourceSlow(t *testing.T) {
 	})
 	for _, path := range []string{"/header", "/body"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		_, _, err := bootsrv.NewURLSource(s.cfg).Fetch(ctx, s.at(path), 1000)
+		_, _, err := bootsrv.NewURLSource(s.cfg).Fetch(ctx, s.urlFor(path), 1000)
 		cancel()
 		requireKind(t, lifecycle.Timeout, err)
 		<-began
 		ctx, cancel = context.WithCancel(t.Context())
 		go func() { <-began; cancel() }()
-		_, _, err = bootsrv.NewURLSource(s.cfg).Fetch(ctx, s.at(path), 1000)
+		_, _, err = bootsrv.NewURLSource(s.cfg).Fetch(ctx, s.urlFor(path), 1000)
 		cancel()
 		requireKind(t, lifecycle.Canceled, err)
 	}
 }
 
 func TestURLSourceCertificate(t *testing.T) {
-	s := newSite(t, func(http.ResponseWriter, *http.Request) { t.Error("it was asked") })
+	s := newConfigServer(t, func(http.ResponseWriter, *http.Request) { t.Error("it was asked") })
 	s.cfg.TLS = nil
-	_, _, err := s.fetch(t, s.at("/"))
+	_, _, err := s.fetchURL(t, s.urlFor("/"))
 	requireKind(t, lifecycle.Unavailable, err)
 	require.ErrorContains(t, err, "give TLS the site's CA bundle")
 }
@@ -361,12 +361,12 @@ func TestURLSourceKnowsNoProxy(t *testing.T) {
 
 // The digest of a URL is checked over the wire too.
 func TestRemoteWithURLSource(t *testing.T) {
-	s := newSite(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("one")) })
-	get := remoteOf(bootsrv.NewURLSource(s.cfg), bootsrv.Limits{})
-	_, data, _, err := get(t.Context(), s.at("/node.ign")+"#sha256=7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed")
+	s := newConfigServer(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("one")) })
+	get := newRemoteGetter(bootsrv.NewURLSource(s.cfg), bootsrv.Limits{})
+	_, data, _, err := get(t.Context(), s.urlFor("/node.ign")+"#sha256=7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed")
 	require.NoError(t, err)
 	require.Equal(t, "one", string(data))
-	_, _, _, err = get(t.Context(), s.at("/node.ign")+"#sha256=7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ee")
+	_, _, _, err = get(t.Context(), s.urlFor("/node.ign")+"#sha256=7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ee")
 	requireKind(t, lifecycle.Precondition, err)
 }
 

@@ -21,9 +21,9 @@ func compareVersions(a, b string) int {
 			case hasA && hasB:
 				return compareVersions(restA, restB)
 			case hasA:
-				return lonely(b, mark.atEnd)
+				return compareMarkToRest(b, mark.atEnd)
 			case hasB:
-				return -lonely(a, mark.atEnd)
+				return -compareMarkToRest(a, mark.atEnd)
 			}
 		}
 		if a == "" || b == "" {
@@ -34,7 +34,7 @@ func compareVersions(a, b string) int {
 			isPart = isDigit
 		}
 		if isDigit(rune(a[0])) != isDigit(rune(b[0])) {
-			return cmp.Compare(digitFirst(a), digitFirst(b))
+			return cmp.Compare(leadingDigitRank(a), leadingDigitRank(b))
 		}
 		var partA, partB string
 		partA, a = cutPart(a, isPart)
@@ -52,16 +52,16 @@ func compareVersions(a, b string) int {
 	return cmp.Compare(len(a), len(b)) // the longer one is newer
 }
 
-// lonely compares a version that begins with ~ or ^ with another version that does not. The result is atEnd if other has ended,
+// compareMarkToRest compares a version that begins with ~ or ^ with another version that does not. The result is atEnd if other has ended,
 // and otherwise -1.
-func lonely(other string, atEnd int) int {
+func compareMarkToRest(other string, atEnd int) int {
 	if other == "" {
 		return atEnd
 	}
 	return -1
 }
 
-func digitFirst(s string) int {
+func leadingDigitRank(s string) int {
 	if isDigit(rune(s[0])) {
 		return 1
 	}

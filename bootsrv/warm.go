@@ -28,12 +28,12 @@ func (s *Server) Warm(ctx context.Context) error {
 		return nil
 	}
 	nodes := make(chan *Node)
-	var w warming
+	var w warmErrors
 	var workers sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for n := range nodes {
-				w.add(n, s.warm(ctx, n))
+				w.recordError(n, s.warmNode(ctx, n))
 			}
 		})
 	}
@@ -56,19 +56,19 @@ func (s *Server) Warm(ctx context.Context) error {
 	if err != nil {
 		return lifecycle.Wrap(err, op, "")
 	}
-	return w.failed(op)
+	return w.combinedError(op)
 }
 
-// warm makes the Ignition config and ZTP script of one node.
-func (s *Server) warm(ctx context.Context, n *Node) error {
-	r := asNode(ctx, n)
+// warmNode makes the Ignition config and ZTP script of one node.
+func (s *Server) warmNode(ctx context.Context, n *Node) error {
+	r := newNodeRequest(ctx, n)
 	var errs *multierror.Error
 	if n.Attributes[AttrIgnition] != "" && s.cfg.Ignition != nil {
-		_, _, err := s.configOf(ctx, r, n)
+		_, _, err := s.buildIgnitionConfig(ctx, r, n)
 		errs = multierror.Append(errs, err)
 	}
-	if script, err := scriptOf(n); err == nil && s.cfg.Content != nil {
-		p, err := s.text(ctx, r, script, n, nil)
+	if script, err := ztpScriptName(n); err == nil && s.cfg.Content != nil {
+		p, err := s.buildTextReply(ctx, r, script, n, nil)
 		if err == nil && p.file != nil {
 			err = p.file.Body.Close()
 		}
@@ -77,25 +77,25 @@ func (s *Server) warm(ctx context.Context, n *Node) error {
 	return errs.ErrorOrNil()
 }
 
-// warming collects errors. A warming is safe for concurrent use.
-type warming struct {
+// warmErrors collects errors. A warming is safe for concurrent use.
+type warmErrors struct {
 	mu     sync.Mutex
 	n      int
 	errors *multierror.Error
 }
 
-func (w *warming) add(n *Node, err error) {
+func (w *warmErrors) recordError(n *Node, err error) {
 	if err == nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.n++; w.n <= maxWarmErrors {
-		w.errors = multierror.Append(w.errors, fmt.Errorf("%s: %s", n.Name, cause(err)))
+		w.errors = multierror.Append(w.errors, fmt.Errorf("%s: %s", n.Name, errorCause(err)))
 	}
 }
 
-func (w *warming) failed(op string) error {
+func (w *warmErrors) combinedError(op string) error {
 	if w.n == 0 {
 		return nil
 	}

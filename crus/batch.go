@@ -30,9 +30,9 @@ func newBatcher(linger time.Duration) *batcher {
 	return &batcher{linger: linger, open: map[string]*batch{}}
 }
 
-// join adds a node to the batch of a key, and returns the node's index. The first node lingers, and
+// joinBatch adds a node to the batch of a key, and returns the node's index. The first node lingers, and
 // then calls f for all. The call begins after each node has joined, so no answer is stale.
-func (b *batcher) join(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
+func (b *batcher) joinBatch(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
 	b.mu.Lock()
 	own := b.open[key]
 	if own == nil {
@@ -47,7 +47,7 @@ func (b *batcher) join(ctx context.Context, key, node string, f func([]string) (
 		return own, i
 	}
 	defer close(own.done)
-	sleep(ctx, b.linger)
+	sleepContext(ctx, b.linger)
 	b.mu.Lock()
 	delete(b.open, key)
 	b.mu.Unlock()
@@ -55,15 +55,15 @@ func (b *batcher) join(ctx context.Context, key, node string, f func([]string) (
 	return own, i
 }
 
-// change calls f once for all nodes that come with the same key at about the same time.
-func (b *batcher) change(ctx context.Context, key, node string, f func(nodes []string) error) error {
-	own, _ := b.join(ctx, key, node, func(nodes []string) (any, error) { return nil, f(nodes) })
+// batchUpdate calls f once for all nodes that come with the same key at about the same time.
+func (b *batcher) batchUpdate(ctx context.Context, key, node string, f func(nodes []string) error) error {
+	own, _ := b.joinBatch(ctx, key, node, func(nodes []string) (any, error) { return nil, f(nodes) })
 	return own.err
 }
 
-// query is [batcher.change] for a function with one result for each node.
-func query[T any](ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error)) (v T, err error) {
-	own, i := b.join(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })
+// batchQuery is [batcher.batchUpdate] for a function with one result for each node.
+func batchQuery[T any](ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error)) (v T, err error) {
+	own, i := b.joinBatch(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })
 	results, _ := own.results.([]T)
 	switch {
 	case own.err != nil:
@@ -74,7 +74,7 @@ func query[T any](ctx context.Context, b *batcher, key, node string, f func([]st
 	return results[i], nil
 }
 
-func sleep(ctx context.Context, d time.Duration) {
+func sleepContext(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():

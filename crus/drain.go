@@ -8,33 +8,33 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-func (n *nodeRun) record(ctx context.Context) error {
-	return n.wait(ctx, "the workload manager", func(ctx context.Context, _ time.Duration) (string, error) {
-		state, err := n.read(ctx)
+func (n *nodeRun) recordInitialState(ctx context.Context) error {
+	return n.pollUntil(ctx, "the workload manager", func(ctx context.Context, _ time.Duration) (string, error) {
+		state, err := n.readWLMState(ctx)
 		// The drain of "scontrol reboot ASAP" ends by itself.
 		isOut := (state.Drained || state.Down) && !state.Rebooting && !n.hasOurDrain(state)
-		remember(ctx, earlierState{
+		saveStepResult(ctx, previousState{
 			State: state.State, Reason: state.Reason, IsOut: isOut, IsOnlyDown: state.Down && !state.Drained,
 		})
 		return "", err
 	})
 }
 
-// drain waits until the node is idle and may boot. During a pause the node is in service.
-func (n *nodeRun) drain(ctx context.Context) error {
+// drainNode waits until the node is idle and may boot. During a pause the node is in service.
+func (n *nodeRun) drainNode(ctx context.Context) error {
 	var busyFrom time.Duration
-	return n.wait(ctx, "a turn to boot", func(ctx context.Context, waited time.Duration) (string, error) {
-		isPaused, ending := n.scheduler.state()
+	return n.pollUntil(ctx, "a turn to boot", func(ctx context.Context, waited time.Duration) (string, error) {
+		isPaused, ending := n.scheduler.pauseAndStopState()
 		if ending != nil {
-			return "", failure{ending}
+			return "", permanentError{ending}
 		}
-		state, err := n.read(ctx)
+		state, err := n.readWLMState(ctx)
 		if err != nil {
 			return "", err
 		}
 		if isPaused {
 			busyFrom, n.drainedSince = waited, time.Time{}
-			n.scheduler.report(n.name, draining)
+			n.scheduler.reportPhase(n.name, draining)
 			if n.hasOurDrain(state) {
 				err = n.sendResume(ctx)
 			}
@@ -45,18 +45,18 @@ func (n *nodeRun) drain(ctx context.Context) error {
 			if state.Idle {
 				phase = starting
 			}
-			n.scheduler.report(n.name, phase)
+			n.scheduler.reportPhase(n.name, phase)
 			return why, err
 		}
 		busyFrom = waited
-		n.scheduler.report(n.name, drained)
-		sleep(ctx, n.batcher.linger) // the other nodes report too, so that a step boots together
+		n.scheduler.reportPhase(n.name, drained)
+		sleepContext(ctx, n.batcher.linger) // the other nodes report too, so that a step boots together
 		request := bootRequest{ID: n.requestID, LastBoot: state.Booted}
 		if !n.hasOurDrain(state) {
-			request.Earlier = earlierState{State: state.State, Reason: state.Reason, IsOut: true}
+			request.Earlier = previousState{State: state.State, Reason: state.Reason, IsOut: true}
 		}
-		remember(ctx, request)
-		return n.scheduler.takeTurn(n.name), nil
+		saveStepResult(ctx, request)
+		return n.scheduler.acquireBootSlot(n.name), nil
 	})
 }
 
@@ -70,10 +70,10 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 	plainReason, _, wasRebootedBySlurm := strings.Cut(state.Reason, " : reboot issued")
 	switch {
 	case state.IsDrainedBySession() && !n.hasOurDrain(state): // which may resume the node during our reboot
-		return "", fail(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
+		return "", permanentErrorf(lifecycle.Conflict, "not rebooted: another session has drained the node (%s); "+
 			"if that session is gone, resume the node and upgrade it again", state.Reason)
 	case (!state.Idle || !state.Drained) && waited >= n.DrainTimeout:
-		return "", fail(lifecycle.Timeout, "not drained and idle within %v, and not rebooted: %s", n.DrainTimeout, state.State)
+		return "", permanentErrorf(lifecycle.Timeout, "not drained and idle within %v, and not rebooted: %s", n.DrainTimeout, state.State)
 	case state.PoweringUp && !state.Drained:
 		return "the node powers up for a job", nil
 	case !state.Drained:
@@ -84,11 +84,11 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 		if err = n.sendDrain(ctx, reason); err == nil {
 			n.drainedSince = time.Now()
 		}
-		return "draining", failIfRefused(err)
+		return "draining", permanentIfRefused(err)
 	case !state.Idle:
 		return "not idle: " + state.State, nil
 	case wasRebootedBySlurm: // at the next "scontrol reboot", Slurm 22.05 would replace the whole reason
-		return "draining", failIfRefused(n.sendDrain(ctx, plainReason))
+		return "draining", permanentIfRefused(n.sendDrain(ctx, plainReason))
 	case time.Since(n.drainedSince) < n.Settle:
 		return "draining", nil
 	case time.Since(state.Booted) < 2*bootTimeJitter: // else the next boot could not be told from the last
@@ -99,7 +99,7 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 
 // drainReason keeps the reason of a node that was out of service when its turn came.
 func (n *nodeRun) drainReason(ctx context.Context) string {
-	if earlier := recall[bootRequest](ctx, stepDrain).Earlier; earlier.IsOut && earlier.Reason != "" {
+	if earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier; earlier.IsOut && earlier.Reason != "" {
 		return earlier.Reason
 	}
 	return reasonDrain + n.ID

@@ -24,7 +24,7 @@ type hookedBoot struct {
 	cancel func(ctx context.Context, id string, nodes []string) error
 }
 
-func hook(c *scene) *hookedBoot {
+func installBootHooks(c *scenario) *hookedBoot {
 	b := &hookedBoot{c.s.Boot, c.s.Boot.Start, c.s.Boot.Status, c.s.Boot.Cancel}
 	c.s.Boot = b
 	return b
@@ -44,49 +44,49 @@ func (b *hookedBoot) Cancel(ctx context.Context, id string, nodes []string) erro
 
 func TestResumeByHandBeforeTheRebootCounts(t *testing.T) {
 	for _, isCanceled := range []bool{false, true} {
-		play(t, 2, 2, func(t *testing.T, c *scene) {
+		runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 			c.Load(time.Hour)
 			c.Drain(c.nodes[0], "ticket 4711")
-			jobs, id := c.serve()
+			jobs, id := c.submitToService()
 			time.Sleep(10 * time.Minute)
-			c.resume(c.nodes[0])
+			c.resumeNodes(c.nodes[0])
 			time.Sleep(10 * time.Minute)
 			if isCanceled {
 				require.NoError(t, jobs.Cancel(t.Context(), id, "not today"))
 			}
 			c.requireNoJobKilled()
-			require.Empty(t, c.outOfService())
+			require.Empty(t, c.outOfServiceNodes())
 		})
 	}
 }
 
 // An administrator keeps the session's words, and adds some.
 func TestExtendedReasonIsTheAdministrators(t *testing.T) {
-	play(t, 2, 2, func(t *testing.T, c *scene) {
+	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
 		c.Load(time.Hour)
 		c.Drain(c.nodes[0], "upgrading-boot-session-failed 0b0e7c4e-52c1-4a0c-9d57-3f1f3c1f7a11, bad DIMM: keep out")
 		time.AfterFunc(time.Minute, func() { c.Drain(c.nodes[1], "rolling-upgrade "+c.s.ID+" and bad DIMM") })
-		require.NoError(t, c.run())
-		require.Equal(t, c.nodes, c.outOfService())
+		require.NoError(t, c.runSession())
+		require.Equal(t, c.nodes, c.outOfServiceNodes())
 	})
 }
 
 // The other session has another journal. Either it is dead, or it will resume the node at any time.
 func TestNodeDrainedByAnotherSessionIsLeftAlone(t *testing.T) {
-	play(t, 2, 2, func(t *testing.T, c *scene) {
+	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.Drain(c.nodes[0], "rolling-upgrade 0b0e7c4e-52c1-4a0c-9d57-3f1f3c1f7a11")
-		requireFailed(t, c.run(), c.nodes[0])
+		requireFailed(t, c.runSession(), c.nodes[0])
 		require.Zero(t, c.Boots(c.nodes[0]))
-		require.Equal(t, c.nodes[:1], c.outOfService())
+		require.Equal(t, c.nodes[:1], c.outOfServiceNodes())
 	})
 }
 
 // Slurm 22.05 appends "reboot issued" to a reason, but replaces a reason that has these words
 // (set_node_reboot_reason in src/slurmctld/node_mgr.c).
 func TestThirdAttemptResumesTheNode(t *testing.T) {
-	play(t, 1, 1, func(t *testing.T, c *scene) {
-		x, b := c.nodes[0], hook(c)
+	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
+		x, b := c.nodes[0], installBootHooks(c)
 		b.start = func(ctx context.Context, id, template string, nodes []string) error {
 			states, _ := c.s.WLM.Nodes(ctx, nodes)
 			reason := states[0].Reason + " : reboot issued"
@@ -98,23 +98,23 @@ func TestThirdAttemptResumesTheNode(t *testing.T) {
 		}
 		c.Break(x, fakes.NotConfigured)
 		for range 2 {
-			requireFailed(t, c.run(), x)
+			requireFailed(t, c.runSession(), x)
 			c.CreateGroup("failed")
 		}
 		c.Break(x, "")
-		require.NoError(t, c.run())
-		require.Empty(t, c.outOfService())
+		require.NoError(t, c.runSession())
+		require.Empty(t, c.outOfServiceNodes())
 	})
 }
 
 // The first request fails, and meanwhile somebody reboots the node. Like a site's script, the boot
 // service is done before the node goes down.
 func TestEarlierBootIsNoProof(t *testing.T) {
-	play(t, 1, 1, func(t *testing.T, c *scene) {
+	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
 		c.Load(time.Hour)
 		var calls atomic.Int32
 		var isRequested atomic.Bool
-		b := hook(c)
+		b := installBootHooks(c)
 		b.start = func(ctx context.Context, id, template string, nodes []string) error {
 			if calls.Add(1) == 1 {
 				_ = b.Boot.Start(ctx, "by-hand", template, nodes)
@@ -131,7 +131,7 @@ func TestEarlierBootIsNoProof(t *testing.T) {
 			}
 			return []crus.BootStatus{{}}, nil
 		}
-		err := c.run()
+		err := c.runSession()
 		c.requireNoJobKilled()
 		requireFailed(t, err, c.nodes...)
 	})
@@ -140,10 +140,10 @@ func TestEarlierBootIsNoProof(t *testing.T) {
 // BOS turns a node off again that has not reported its image after 20 minutes (_calculate_status in
 // src/bos/operators/status.py). Somebody sees that the node is up, and resumes it.
 func TestResumedBetweenTwoAttemptsToBoot(t *testing.T) {
-	play(t, 1, 1, func(t *testing.T, c *scene) {
+	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
 		c.Load(time.Hour)
 		var isWithdrawn atomic.Bool
-		b := hook(c)
+		b := installBootHooks(c)
 		b.status = func(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
 			all, err := b.Boot.Status(ctx, id, nodes)
 			if err == nil && all[0].State == crus.BootDone && !isWithdrawn.Load() {
@@ -152,13 +152,13 @@ func TestResumedBetweenTwoAttemptsToBoot(t *testing.T) {
 			return all, err
 		}
 		b.cancel = func(context.Context, string, []string) error { isWithdrawn.Store(true); return nil }
-		c.afterFirstStart(15*time.Minute, func() { c.resume(c.nodes...) })
+		c.afterFirstStart(15*time.Minute, func() { c.resumeNodes(c.nodes...) })
 		time.AfterFunc(80*time.Minute, func() {
 			if !isWithdrawn.Load() {
 				_ = b.Boot.Start(context.Background(), "second-attempt", "cos-2.5", c.nodes)
 			}
 		})
-		requireFailed(t, c.run(), c.nodes...)
+		requireFailed(t, c.runSession(), c.nodes...)
 		c.requireNoJobKilled()
 	})
 }
@@ -166,11 +166,11 @@ func TestResumedBetweenTwoAttemptsToBoot(t *testing.T) {
 // BOS has read a pending session when that is deleted, and enables its components 40 seconds later
 // (src/bos/operators/session_setup.py does not read the session again).
 func TestSessionSetUpAfterItsDeletion(t *testing.T) {
-	play(t, 1, 1, func(t *testing.T, c *scene) {
+	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
 		c.Load(time.Hour)
 		c.s.BootTimeout = time.Minute
 		var isDeleted atomic.Bool
-		b := hook(c)
+		b := installBootHooks(c)
 		b.start = func(context.Context, string, string, []string) error { return nil }
 		b.cancel = func(ctx context.Context, id string, nodes []string) error {
 			if !isDeleted.Swap(true) {
@@ -178,16 +178,16 @@ func TestSessionSetUpAfterItsDeletion(t *testing.T) {
 			}
 			return b.Boot.Cancel(ctx, id, nodes)
 		}
-		requireFailed(t, c.run(), c.nodes...)
+		requireFailed(t, c.runSession(), c.nodes...)
 		c.requireNoJobKilled()
 	})
 }
 
 func TestHangingHealthCheckFailsTheNode(t *testing.T) {
-	play(t, 1, 1, func(t *testing.T, c *scene) {
+	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
 		c.s.Health = func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }
 		began := time.Now()
-		requireFailed(t, c.run(), c.nodes...)
+		requireFailed(t, c.runSession(), c.nodes...)
 		require.Less(t, time.Since(began), 2*time.Hour)
 	})
 }
@@ -197,24 +197,24 @@ func TestRequestsAtAnyTime(t *testing.T) {
 	for _, action := range []string{"cancel", "pause"} {
 		for at := time.Duration(0); at < 12*time.Minute; at += 37 * time.Second {
 			t.Run(fmt.Sprint(action, " at ", at), func(t *testing.T) {
-				play(t, 3, 2, func(t *testing.T, c *scene) {
+				runScenario(t, 3, 2, func(t *testing.T, c *scenario) {
 					c.Load(2 * time.Minute)
-					jobs, id := c.serve()
+					jobs, id := c.submitToService()
 					time.Sleep(at)
 					if action == "cancel" {
 						_ = jobs.Cancel(t.Context(), id, "not today") // the session may have ended
 					} else if jobs.Pause(t.Context(), id, "a deadline") == nil {
 						time.Sleep(20 * time.Minute)
-						require.Empty(t, c.outOfService())
+						require.Empty(t, c.outOfServiceNodes())
 						_ = jobs.Continue(t.Context(), id)
 					}
 					status, err := jobs.Wait(t.Context(), id)
 					require.NoError(t, err)
 					time.Sleep(time.Minute)
-					require.Empty(t, slices.Concat(c.outOfService(), c.Killed(), c.Group("failed"), c.Group("upgrading")))
+					require.Empty(t, slices.Concat(c.outOfServiceNodes(), c.Killed(), c.Group("failed"), c.Group("upgrading")))
 					if action == "pause" {
 						require.NoError(t, status.Err())
-						upgraded(t, c.Compute)
+						requireUpgraded(t, c.Compute)
 					}
 				})
 			})

@@ -23,7 +23,7 @@ func TestTenThousandNodes(t *testing.T) {
 		t.Skip("too slow for -short and for the race detector")
 	}
 	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
-		t.Run(string(order), func(t *testing.T) { require.Less(t, upgradeTenThousand(t, order, 0), uint64(200)) })
+		t.Run(string(order), func(t *testing.T) { require.Less(t, upgradeTenThousandNodes(t, order, 0), uint64(200)) })
 	}
 }
 
@@ -33,21 +33,21 @@ func TestCostOfDrainingAllNodes(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")
 	}
-	upgradeTenThousand(t, crus.AsFree, 10*time.Minute)
+	upgradeTenThousandNodes(t, crus.AsFree, 10*time.Minute)
 }
 
-// upgradeTenThousand returns the most memory that was in use, in MiB.
-func upgradeTenThousand(t *testing.T, order crus.Order, jobs time.Duration) uint64 {
+// upgradeTenThousandNodes returns the most memory that was in use, in MiB.
+func upgradeTenThousandNodes(t *testing.T, order crus.Order, jobs time.Duration) uint64 {
 	runtime.GC()
 	start := time.Now()
 	var most uint64
 	synctest.Test(t, func(t *testing.T) {
-		w, c := site(t, 10_000)
-		s := session(w)
+		w, c := newTestCluster(t, 10_000)
+		s := newTestSession(w)
 		s.UpgradeStepSize, s.Order = 500, order
 		c.Load(jobs)
 		sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
-		require.NoError(t, run(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
+		require.NoError(t, runSession(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventEnd {
 				metrics.Read(sample)
 				most = max(most, sample[0].Value.Uint64()+sample[1].Value.Uint64())
@@ -64,9 +64,9 @@ const costNodes, costStep = 256, 32
 // jobEnds has, for each node, the hours at which its jobs end. They follow each other without a break.
 type jobEnds [][]float64
 
-// jobMix is an assumed load: 50% of jobs take up to 1 h, 30% up to 6 h, 17% up to 24 h, 3% up to 72 h.
+// generateJobMix is an assumed load: 50% of jobs take up to 1 h, 30% up to 6 h, 17% up to 24 h, 3% up to 72 h.
 // Each is cut at limit, and has width nodes.
-func jobMix(seed uint64, limit float64, width int) (all jobEnds) {
+func generateJobMix(seed uint64, limit float64, width int) (all jobEnds) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	edges := []float64{.1, 1, 6, 24, 72}
 	for range costNodes / width {
@@ -112,10 +112,10 @@ func (m *idleMeter) Resume(ctx context.Context, nodes []string) error {
 	return m.WLM.Resume(ctx, nodes)
 }
 
-// measure returns the hours that a session takes under a load, and its idle node-hours.
-func measure(t *testing.T, load jobEnds, order crus.Order) (makespan, idle float64) {
+// measureUpgrade returns the hours that a session takes under a load, and its idle node-hours.
+func measureUpgrade(t *testing.T, load jobEnds, order crus.Order) (makespan, idle float64) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := site(t, costNodes)
+		w, c := newTestCluster(t, costNodes)
 		meter := &idleMeter{WLM: w.Slurm(), began: time.Now(), ends: map[string][]float64{}}
 		for i, x := range c.Nodes() {
 			meter.ends[x] = load[i]
@@ -126,9 +126,9 @@ func measure(t *testing.T, load jobEnds, order crus.Order) (makespan, idle float
 			}
 			c.Run(x, lengths...)
 		}
-		s := session(w)
+		s := newTestSession(w)
 		s.WLM, s.UpgradeStepSize, s.Order, s.Poll = meter, costStep, order, time.Minute
-		require.NoError(t, run(t, w, s))
+		require.NoError(t, runSession(t, w, s))
 		require.Empty(t, c.Killed())
 		makespan, idle = time.Since(meter.began).Hours(), meter.hours
 	})
@@ -141,15 +141,15 @@ func TestCost(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")
 	}
-	_, least := measure(t, make(jobEnds, costNodes), crus.InSteps)
+	_, least := measureUpgrade(t, make(jobEnds, costNodes), crus.InSteps)
 	oneJob := make(jobEnds, costNodes)
 	oneJob[0] = []float64{72}
 	for _, load := range []struct {
 		name string
 		ends jobEnds
 	}{
-		{"one 3-day job", oneJob}, {"72 h limit, seed 1", jobMix(1, 72, 1)}, {"72 h limit, seed 2", jobMix(2, 72, 1)},
-		{"72 h limit, seed 3", jobMix(3, 72, 1)}, {"24 h limit, 8 nodes a job", jobMix(1, 24, 8)},
+		{"one 3-day job", oneJob}, {"72 h limit, seed 1", generateJobMix(1, 72, 1)}, {"72 h limit, seed 2", generateJobMix(2, 72, 1)},
+		{"72 h limit, seed 3", generateJobMix(3, 72, 1)}, {"24 h limit, 8 nodes a job", generateJobMix(1, 24, 8)},
 	} {
 		asap := 0.0
 		for _, ends := range load.ends {
@@ -157,7 +157,7 @@ func TestCost(t *testing.T) {
 				asap = max(asap, ends[0]+least/costNodes)
 			}
 		}
-		makespan, idle := measure(t, load.ends, crus.AsFree)
+		makespan, idle := measureUpgrade(t, load.ends, crus.AsFree)
 		t.Logf("%s: makespan %.1f h, %.3f times ASAP; %.1f idle node-hours, %.2f times ASAP",
 			load.name, makespan, makespan/asap, idle, idle/least)
 		require.LessOrEqual(t, idle, 1.5*least, load.name)

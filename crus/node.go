@@ -15,7 +15,7 @@ const nodeKind = "crus.node"
 
 // The steps of a node's run. Their records are the node's durable record.
 const (
-	stepRecord  = "record"  // its result is an earlierState
+	stepRecord  = "record"  // its result is an previousState
 	stepDrain   = "drain"   // its result is a bootRequest
 	stepReboot  = "reboot"  // its intent means that the reboot may have been requested
 	stepBoot    = "boot"    // its result means that the boot is proven
@@ -39,8 +39,8 @@ const (
 	reasonLate   = "upgrading-time-out-wlm-waiting "
 )
 
-// earlierState is the state of a node before the session changed it.
-type earlierState struct {
+// previousState is the state of a node before the session changed it.
+type previousState struct {
 	State  string `json:"state"`
 	Reason string `json:"reason,omitempty"`
 	IsOut  bool   `json:"outOfService,omitempty"`
@@ -54,19 +54,19 @@ type bootRequest struct {
 	LastBoot time.Time `json:"lastBoot,omitzero"`
 	// Earlier is the state to restore. It is that of the node's turn, because the drain may have
 	// taken days, in which an administrator may have drained or resumed the node.
-	Earlier earlierState `json:"earlier,omitzero"`
+	Earlier previousState `json:"earlier,omitzero"`
 }
 
 // nodeRun takes one node through the upgrade.
 type nodeRun struct {
-	*driver
+	*sessionDriver
 	name         string
 	drainedSince time.Time // as far as this process has seen
 	wasResumed   bool      // the node was seen in service after its reboot was requested
 }
 
-func (d *driver) plan(name string) *lifecycle.Plan {
-	n := &nodeRun{driver: d, name: name}
+func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
+	n := &nodeRun{sessionDriver: d, name: name}
 	help := map[string]string{
 		stepBoot:    "check the node's console, and its slurmd",
 		stepCleanUp: "make sure that no reboot is pending, before you resume the node",
@@ -82,12 +82,12 @@ func (d *driver) plan(name string) *lifecycle.Plan {
 	return &lifecycle.Plan{
 		ID: d.ID + "-" + name, Kind: nodeKind, Target: name, Args: args,
 		Steps: []lifecycle.Step{
-			step(stepRecord, lifecycle.Read, n.record, "record the node's state"),
-			step(stepDrain, lifecycle.Idempotent, n.drain, "drain, and wait for jobs to end and for a turn to boot"),
-			step(stepReboot, lifecycle.Idempotent, n.reboot, "request the reboot"),
+			step(stepRecord, lifecycle.Read, n.recordInitialState, "record the node's state"),
+			step(stepDrain, lifecycle.Idempotent, n.drainNode, "drain, and wait for jobs to end and for a turn to boot"),
+			step(stepReboot, lifecycle.Idempotent, n.rebootNode, "request the reboot"),
 			step(stepBoot, lifecycle.Idempotent, n.awaitBoot, "wait until the node has booted and registered"),
-			step(stepVerify, lifecycle.Read, n.verify, "check image and health"),
-			step(stepResume, lifecycle.Idempotent, n.resume, "return the node to service"),
+			step(stepVerify, lifecycle.Read, n.verifyImageAndHealth, "check image and health"),
+			step(stepResume, lifecycle.Idempotent, n.resumeNode, "return the node to service"),
 		},
 		Finally: []lifecycle.Step{
 			step(stepCleanUp, lifecycle.Idempotent, n.cleanUp, "withdraw an unfinished reboot, and update the groups"),
@@ -95,39 +95,39 @@ func (d *driver) plan(name string) *lifecycle.Plan {
 	}
 }
 
-// remember makes v the result of the current step.
-func remember(ctx context.Context, v any) {
+// saveStepResult makes v the result of the current step.
+func saveStepResult(ctx context.Context, v any) {
 	text, _ := json.Marshal(v) // strings, times and booleans
 	lifecycle.Remark(ctx, string(text))
 }
 
-// recall returns what a step has remembered, or the zero value if the step has not succeeded.
-func recall[T any](ctx context.Context, step string) (v T) {
+// loadStepResult returns what a step has remembered, or the zero value if the step has not succeeded.
+func loadStepResult[T any](ctx context.Context, step string) (v T) {
 	_ = json.Unmarshal([]byte(lifecycle.LastRecord(ctx, step).Message), &v)
 	return v
 }
 
-// failure ends a wait. All other errors are outages.
-type failure struct{ error }
+// permanentError ends a wait. All other errors are outages.
+type permanentError struct{ error }
 
-func fail(kind lifecycle.Kind, format string, args ...any) error {
-	return failure{kind.Errorf(format, args...)}
+func permanentErrorf(kind lifecycle.Kind, format string, args ...any) error {
+	return permanentError{kind.Errorf(format, args...)}
 }
 
-// failIfRefused makes a service's refusal of a change a failure.
-func failIfRefused(err error) error {
+// permanentIfRefused makes a service's refusal of a change a failure.
+func permanentIfRefused(err error) error {
 	if kind := lifecycle.KindOf(err); err == nil || kind.Temporary() || kind == lifecycle.Unknown {
 		return err
 	}
-	return failure{err}
+	return permanentError{err}
 }
 
-// condition returns why a wait goes on, or "" to end it. waited does not include outages.
-type condition func(ctx context.Context, waited time.Duration) (why string, err error)
+// waitCondition returns why a wait goes on, or "" to end it. waited does not include outages.
+type waitCondition func(ctx context.Context, waited time.Duration) (why string, err error)
 
-// wait calls cond in each polling interval. All nodes poll at the same moments, so that their calls
-// merge. An error that is no [failure] is no fault of the node, and is retried for outageTimeout.
-func (n *nodeRun) wait(ctx context.Context, what string, cond condition) error {
+// pollUntil calls cond in each polling interval. All nodes poll at the same moments, so that their calls
+// merge. An error that is no [permanentError] is no fault of the node, and is retried for outageTimeout.
+func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition) error {
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	var waited, outage time.Duration
 	for told := ""; ; {
@@ -138,7 +138,7 @@ func (n *nodeRun) wait(ctx context.Context, what string, cond condition) error {
 			}
 		}
 		why, err := cond(ctx, waited)
-		if f, ok := errors.AsType[failure](err); ok {
+		if f, ok := errors.AsType[permanentError](err); ok {
 			return f.error
 		}
 		switch {
@@ -157,61 +157,61 @@ func (n *nodeRun) wait(ctx context.Context, what string, cond condition) error {
 		}
 		now, interval := time.Now(), n.Poll
 		if execution.Step == stepDrain {
-			interval = n.scheduler.drainInterval()
+			interval = n.scheduler.drainPollInterval()
 		}
-		sleep(ctx, now.Truncate(interval).Add(interval).Sub(now))
+		sleepContext(ctx, now.Truncate(interval).Add(interval).Sub(now))
 		if outage += time.Since(began); err == nil {
 			waited, outage = waited+time.Since(began), 0
 		}
 	}
 }
 
-// read returns the node's present state in the workload manager.
-func (n *nodeRun) read(ctx context.Context) (Node, error) {
-	state, err := query(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
+// readWLMState returns the node's present state in the workload manager.
+func (n *nodeRun) readWLMState(ctx context.Context) (Node, error) {
+	state, err := batchQuery(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
 		return n.WLM.Nodes(ctx, nodes)
 	})
 	if err == nil && state.State == "" {
-		err = fail(lifecycle.NotFound, "the workload manager no longer knows the node")
+		err = permanentErrorf(lifecycle.NotFound, "the workload manager no longer knows the node")
 	}
 	return state, err
 }
 
 func (n *nodeRun) sendDrain(ctx context.Context, reason string) error {
-	return n.batcher.change(ctx, "drain "+reason, n.name, func(nodes []string) error {
+	return n.batcher.batchUpdate(ctx, "drain "+reason, n.name, func(nodes []string) error {
 		return n.WLM.Drain(ctx, nodes, reason)
 	})
 }
 
 func (n *nodeRun) sendResume(ctx context.Context) error {
-	return n.batcher.change(ctx, "resume", n.name, func(nodes []string) error { return n.WLM.Resume(ctx, nodes) })
+	return n.batcher.batchUpdate(ctx, "resume", n.name, func(nodes []string) error { return n.WLM.Resume(ctx, nodes) })
 }
 
 // hasOurDrain reports whether the drain of this session still stands. A drain of somebody else
 // replaces the reason; Slurm itself only appends to it.
 func (n *nodeRun) hasOurDrain(state Node) bool {
-	return state.Drained && trimAppended(state.Reason) == reasonDrain+n.ID
+	return state.Drained && trimSlurmSuffix(state.Reason) == reasonDrain+n.ID
 }
 
-// trimAppended returns a reason without what Slurm has appended, such as " : reboot issued".
-func trimAppended(reason string) string {
+// trimSlurmSuffix returns a reason without what Slurm has appended, such as " : reboot issued".
+func trimSlurmSuffix(reason string) string {
 	reason, _, _ = strings.Cut(reason, " : ")
 	return reason
 }
 
 // A reason with any further words is an administrator's.
 var (
-	sessionDrain = regexp.MustCompile(`^` + reasonDrain + `[0-9a-fA-F-]{36}$`)
-	failureMark  = regexp.MustCompile(`^(` + reasonFailed + `|` + reasonLate + `)[\w.-]+$`)
+	sessionDrainPattern  = regexp.MustCompile(`^` + reasonDrain + `[0-9a-fA-F-]{36}$`)
+	failureReasonPattern = regexp.MustCompile(`^(` + reasonFailed + `|` + reasonLate + `)[\w.-]+$`)
 )
 
-// isFailureMark reports whether a reason says that an upgrade of the node has failed.
-func isFailureMark(reason string) bool {
-	return failureMark.MatchString(trimAppended(reason))
+// isFailureReason reports whether a reason says that an upgrade of the node has failed.
+func isFailureReason(reason string) bool {
+	return failureReasonPattern.MatchString(trimSlurmSuffix(reason))
 }
 
-// changeGroup adds the node to a group, or removes it. An empty label is ignored.
-func (n *nodeRun) changeGroup(ctx context.Context, label string, isMember bool) error {
+// setGroupMembership adds the node to a group, or removes it. An empty label is ignored.
+func (n *nodeRun) setGroupMembership(ctx context.Context, label string, isMember bool) error {
 	if label == "" {
 		return nil
 	}
@@ -219,10 +219,10 @@ func (n *nodeRun) changeGroup(ctx context.Context, label string, isMember bool) 
 	if isMember {
 		key, change = "add "+label, n.Groups.Add
 	}
-	return n.wait(ctx, "the group "+label, func(ctx context.Context, _ time.Duration) (string, error) {
-		err := n.batcher.change(ctx, key, n.name, func(nodes []string) error { return change(ctx, label, nodes) })
+	return n.pollUntil(ctx, "the group "+label, func(ctx context.Context, _ time.Duration) (string, error) {
+		err := n.batcher.batchUpdate(ctx, key, n.name, func(nodes []string) error { return change(ctx, label, nodes) })
 		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) {
-			err = failure{err}
+			err = permanentError{err}
 		}
 		return "", err
 	})

@@ -16,26 +16,26 @@ const (
 const raceWarning = "somebody resumed the node during its reboot, so a job may have been killed"
 
 func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {
-	id := recall[bootRequest](ctx, stepDrain).ID
-	return query(ctx, n.batcher, "status "+id, n.name, func(nodes []string) ([]BootStatus, error) {
+	id := loadStepResult[bootRequest](ctx, stepDrain).ID
+	return batchQuery(ctx, n.batcher, "status "+id, n.name, func(nodes []string) ([]BootStatus, error) {
 		return n.Boot.Status(ctx, id, nodes)
 	})
 }
 
 // hasRebooted reports whether the node has started since its turn came.
 func hasRebooted(ctx context.Context, state Node) bool {
-	return state.Booted.After(recall[bootRequest](ctx, stepDrain).LastBoot.Add(bootTimeJitter)) &&
+	return state.Booted.After(loadStepResult[bootRequest](ctx, stepDrain).LastBoot.Add(bootTimeJitter)) &&
 		state.Booted.After(lifecycle.LastRecord(ctx, stepDrain).Time.Add(-maxClockSkew))
 }
 
-func (n *nodeRun) reboot(ctx context.Context) error {
-	n.scheduler.report(n.name, booting)
-	if err := n.changeGroup(ctx, n.UpgradingLabel, true); err != nil {
+func (n *nodeRun) rebootNode(ctx context.Context) error {
+	n.scheduler.reportPhase(n.name, booting)
+	if err := n.setGroupMembership(ctx, n.UpgradingLabel, true); err != nil {
 		return err
 	}
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	mayBeRequested := execution.Begun
-	return n.wait(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
+	return n.pollUntil(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
 		var status BootStatus
 		var err error
 		if mayBeRequested {
@@ -55,24 +55,24 @@ func needsStart(status BootStatus) bool {
 
 // requestReboot calls Boot.Start if the node is drained and idle.
 func (n *nodeRun) requestReboot(ctx context.Context, status BootStatus, waited time.Duration) (why string, err error) {
-	state, err := n.read(ctx)
+	state, err := n.readWLMState(ctx)
 	if err != nil {
 		return "", err
 	}
 	if status.State == BootNone && hasRebooted(ctx, state) { // that boot would be taken for the proof of ours
-		return "", fail(lifecycle.Conflict, "somebody else has rebooted the node meanwhile: upgrade it again")
+		return "", permanentErrorf(lifecycle.Conflict, "somebody else has rebooted the node meanwhile: upgrade it again")
 	}
-	if _, ending := n.scheduler.state(); ending != nil && !state.Idle {
-		return "", failure{ending}
+	if _, ending := n.scheduler.pauseAndStopState(); ending != nil && !state.Idle {
+		return "", permanentError{ending}
 	}
 	if why, err := n.awaitIdle(ctx, state, waited); why != "" || err != nil {
 		return why, err
 	}
 	if err := lifecycle.CheckLease(ctx); err != nil {
-		return "", failure{err}
+		return "", permanentError{err}
 	}
-	id := recall[bootRequest](ctx, stepDrain).ID
-	return "", failIfRefused(n.batcher.change(ctx, "start "+id, n.name, func(nodes []string) error {
+	id := loadStepResult[bootRequest](ctx, stepDrain).ID
+	return "", permanentIfRefused(n.batcher.batchUpdate(ctx, "start "+id, n.name, func(nodes []string) error {
 		return n.Boot.Start(ctx, id, n.UpgradeTemplateID, nodes)
 	}))
 }
@@ -80,12 +80,12 @@ func (n *nodeRun) requestReboot(ctx context.Context, status BootStatus, waited t
 // awaitBoot waits until the boot service has finished the node, and the node has registered with a
 // new boot time. The node is usually down then: Slurm returns no node to service by default.
 func (n *nodeRun) awaitBoot(ctx context.Context) error {
-	n.scheduler.report(n.name, booting)
+	n.scheduler.reportPhase(n.name, booting)
 	var doneFrom time.Duration
-	err := n.wait(ctx, "the boot", func(ctx context.Context, waited time.Duration) (string, error) {
-		state, unread := n.read(ctx)
+	err := n.pollUntil(ctx, "the boot", func(ctx context.Context, waited time.Duration) (string, error) {
+		state, unread := n.readWLMState(ctx)
 		if unread == nil { // also while the boot service is silent
-			if err := n.guardReboot(ctx, state); err != nil {
+			if err := n.redrainIfResumed(ctx, state); err != nil {
 				return "", err
 			}
 		}
@@ -96,11 +96,11 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 		case err != nil:
 			return "", err
 		case status.State == BootFailed, status.State == BootSkipped:
-			return "", fail(lifecycle.Precondition, "boot %s: %s", status.State, status.Message)
+			return "", permanentErrorf(lifecycle.Precondition, "boot %s: %s", status.State, status.Message)
 		case status.State != BootDone && waited >= n.BootTimeout:
-			return "", fail(lifecycle.Timeout, "not booted within %v: %s", n.BootTimeout, status.Message)
+			return "", permanentErrorf(lifecycle.Timeout, "not booted within %v: %s", n.BootTimeout, status.Message)
 		case status.State == BootRunning && state.Busy: // also after a boot, BOS may turn the node off again
-			return "", failForJob()
+			return "", jobStartedError()
 		case needsStart(status): // withdrawn together with another node
 			_, err = n.requestReboot(ctx, status, 0)
 			doneFrom = waited
@@ -109,12 +109,12 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 			doneFrom = waited
 			return "boot service: " + status.Message, nil
 		case hasRebooted(ctx, state) && state.Invalid:
-			return "", fail(lifecycle.Precondition, "registered with less hardware than is configured: %s", state.State)
+			return "", permanentErrorf(lifecycle.Precondition, "registered with less hardware than is configured: %s", state.State)
 		case hasRebooted(ctx, state) && state.Responding:
 			lifecycle.Remark(ctx, "booted at "+state.Booted.Format(time.RFC3339))
 			return "", nil
 		case waited-doneFrom >= n.ReadyTimeout:
-			return "", fail(lifecycle.Timeout, "not registered after a new boot within %v: %s", n.ReadyTimeout, state.State)
+			return "", permanentErrorf(lifecycle.Timeout, "not registered after a new boot within %v: %s", n.ReadyTimeout, state.State)
 		}
 		return "not registered after a new boot yet", nil
 	})
@@ -124,8 +124,8 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 	return err
 }
 
-// guardReboot drains a node again that has lost its drain, and gives the reboot up if a job has begun.
-func (n *nodeRun) guardReboot(ctx context.Context, state Node) error {
+// redrainIfResumed drains a node again that has lost its drain, and gives the reboot up if a job has begun.
+func (n *nodeRun) redrainIfResumed(ctx context.Context, state Node) error {
 	var err error
 	if !state.Drained {
 		if !n.wasResumed {
@@ -135,18 +135,18 @@ func (n *nodeRun) guardReboot(ctx context.Context, state Node) error {
 		err = n.sendDrain(ctx, n.drainReason(ctx))
 	}
 	if state.Busy && !state.Booted.IsZero() && !hasRebooted(ctx, state) {
-		return failForJob()
+		return jobStartedError()
 	}
 	return err
 }
 
-func failForJob() error {
-	return fail(lifecycle.Conflict, "the reboot is given up, because a job has begun: %s", raceWarning)
+func jobStartedError() error {
+	return permanentErrorf(lifecycle.Conflict, "the reboot is given up, because a job has begun: %s", raceWarning)
 }
 
-// verify runs the site's checks while the node is still drained.
-func (n *nodeRun) verify(ctx context.Context) error {
-	n.scheduler.report(n.name, booting)
+// verifyImageAndHealth runs the site's checks while the node is still drained.
+func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
+	n.scheduler.reportPhase(n.name, booting)
 	if n.Image == nil && n.Health == nil {
 		return nil
 	}
@@ -173,12 +173,12 @@ func (n *nodeRun) verify(ctx context.Context) error {
 // deleted session that it had read before.
 const withdrawalSettles = 15
 
-// withdraw cancels the reboot, and reports whether the node may have been touched.
-func (n *nodeRun) withdraw(ctx context.Context) (isTouched bool, err error) {
-	id := recall[bootRequest](ctx, stepDrain).ID
+// cancelReboot cancels the reboot, and reports whether the node may have been touched.
+func (n *nodeRun) cancelReboot(ctx context.Context) (isTouched bool, err error) {
+	id := loadStepResult[bootRequest](ctx, stepDrain).ID
 	settle := withdrawalSettles * n.Settle
-	err = n.converge(ctx, "the reboot to be withdrawn", settle, func(ctx context.Context) (string, error) {
-		err := n.batcher.change(ctx, "cancel "+id, n.name, func(nodes []string) error {
+	err = n.reconcileUntilStable(ctx, "the reboot to be withdrawn", settle, func(ctx context.Context) (string, error) {
+		err := n.batcher.batchUpdate(ctx, "cancel "+id, n.name, func(nodes []string) error {
 			return n.Boot.Cancel(ctx, id, nodes)
 		})
 		if err != nil {

@@ -8,16 +8,16 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// converge calls fix until it has had nothing to do for the time settle.
-func (n *nodeRun) converge(
+// reconcileUntilStable calls fix until it has had nothing to do for the time settle.
+func (n *nodeRun) reconcileUntilStable(
 	ctx context.Context, what string, settle time.Duration, fix func(context.Context) (string, error),
 ) error {
 	var since time.Time
-	return n.wait(ctx, what, func(ctx context.Context, waited time.Duration) (string, error) {
+	return n.pollUntil(ctx, what, func(ctx context.Context, waited time.Duration) (string, error) {
 		why, err := fix(ctx)
 		switch {
 		case err == nil && why != "" && waited >= n.ReadyTimeout:
-			return "", fail(lifecycle.Timeout, "waited %v for %s; last seen: %s", n.ReadyTimeout, what, why)
+			return "", permanentErrorf(lifecycle.Timeout, "waited %v for %s; last seen: %s", n.ReadyTimeout, what, why)
 		case err != nil || why != "":
 			since = time.Time{}
 			return why, err
@@ -31,24 +31,24 @@ func (n *nodeRun) converge(
 	})
 }
 
-// resume returns an upgraded node to its earlier state, and confirms that.
-func (n *nodeRun) resume(ctx context.Context) error {
-	n.scheduler.report(n.name, booting)
-	earlier := recall[bootRequest](ctx, stepDrain).Earlier
-	hadFailed := earlier.IsOut && isFailureMark(earlier.Reason) // this upgrade is the repair
+// resumeNode returns an upgraded node to its earlier state, and confirms that.
+func (n *nodeRun) resumeNode(ctx context.Context) error {
+	n.scheduler.reportPhase(n.name, booting)
+	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
+	hadFailed := earlier.IsOut && isFailureReason(earlier.Reason) // this upgrade is the repair
 	staysOut := earlier.IsOut && !hadFailed
-	return n.converge(ctx, "the node to take jobs", n.Settle, func(ctx context.Context) (string, error) {
-		state, err := n.read(ctx)
+	return n.reconcileUntilStable(ctx, "the node to take jobs", n.Settle, func(ctx context.Context) (string, error) {
+		state, err := n.readWLMState(ctx)
 		switch {
 		case err != nil:
 			return "", err
-		case n.hasOurDrain(state), hadFailed && state.Drained && isFailureMark(state.Reason):
+		case n.hasOurDrain(state), hadFailed && state.Drained && isFailureReason(state.Reason):
 			status, err := n.readBootStatus(ctx) // the boot may have been proven days ago, before a crash
 			if err != nil {
 				return "", err
 			}
 			if status.State != BootDone {
-				return "", fail(lifecycle.Conflict, "the boot service no longer confirms the boot: %s", status.Message)
+				return "", permanentErrorf(lifecycle.Conflict, "the boot service no longer confirms the boot: %s", status.Message)
 			}
 			return "resuming", n.sendResume(ctx)
 		case !state.Drained && staysOut:
@@ -58,7 +58,7 @@ func (n *nodeRun) resume(ctx context.Context) error {
 		case !state.Drained || state.Booted.IsZero():
 			return state.State, nil
 		case !staysOut && state.Reason != earlier.Reason && !state.ReasonTime.Before(state.Booted):
-			return "", fail(lifecycle.Precondition, "drained after the boot: %s", state.Reason)
+			return "", permanentErrorf(lifecycle.Precondition, "drained after the boot: %s", state.Reason)
 		}
 		lifecycle.Remark(ctx, "stays out of service: "+state.Reason)
 		return "", nil
@@ -70,27 +70,27 @@ func (n *nodeRun) resume(ctx context.Context) error {
 func (n *nodeRun) cleanUp(ctx context.Context) (err error) {
 	isUpgraded := lifecycle.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Type != ""
-	isTouched, cause := false, firstFailure(ctx)
+	isTouched, cause := false, firstFailureKind(ctx)
 	if isRequested {
-		n.scheduler.report(n.name, booting)
+		n.scheduler.reportPhase(n.name, booting)
 	}
 	if isRequested && !isUpgraded {
-		isTouched, err = n.withdraw(ctx)
+		isTouched, err = n.cancelReboot(ctx)
 	}
 	if !isUpgraded {
-		err = errors.Join(err, n.restore(ctx, isTouched, cause))
+		err = errors.Join(err, n.restoreNodeState(ctx, isTouched, cause))
 	}
 	if isRequested { // first, because the two groups may exclude each other
-		err = errors.Join(err, n.changeGroup(ctx, n.UpgradingLabel, false))
+		err = errors.Join(err, n.setGroupMembership(ctx, n.UpgradingLabel, false))
 	}
 	if isUpgraded || isTouched || cause != lifecycle.Canceled { // an earlier attempt may have failed
-		err = errors.Join(err, n.changeGroup(ctx, n.FailedLabel, !isUpgraded))
+		err = errors.Join(err, n.setGroupMembership(ctx, n.FailedLabel, !isUpgraded))
 	}
 	return err
 }
 
-// firstFailure returns the kind of the step that failed. Without one, the run was canceled.
-func firstFailure(ctx context.Context) lifecycle.Kind {
+// firstFailureKind returns the kind of the step that failed. Without one, the run was canceled.
+func firstFailureKind(ctx context.Context) lifecycle.Kind {
 	for _, step := range []string{stepRecord, stepDrain, stepReboot, stepBoot, stepVerify, stepResume} {
 		if r := lifecycle.LastRecord(ctx, step); r.Outcome == lifecycle.OutcomeFailed {
 			return r.Kind
@@ -99,17 +99,17 @@ func firstFailure(ctx context.Context) lifecycle.Kind {
 	return lifecycle.Canceled
 }
 
-// restore gives a node that is not upgraded its final state. The drains of others are kept.
-func (n *nodeRun) restore(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
-	earlier := recall[bootRequest](ctx, stepDrain).Earlier
-	first := recall[earlierState](ctx, stepRecord)
+// restoreNodeState gives a node that is not upgraded its final state. The drains of others are kept.
+func (n *nodeRun) restoreNodeState(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
+	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
+	first := loadStepResult[previousState](ctx, stepRecord)
 	mark := reasonFailed + n.ID
 	if cause == lifecycle.Timeout {
 		mark = reasonLate + n.ID
 	}
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
-	return n.converge(ctx, "the node's final state", n.Settle, func(ctx context.Context) (string, error) {
-		state, err := n.read(ctx)
+	return n.reconcileUntilStable(ctx, "the node's final state", n.Settle, func(ctx context.Context) (string, error) {
+		state, err := n.readWLMState(ctx)
 		// Somebody may have deleted the boot service's records.
 		isTouched = isTouched || isRequested && hasRebooted(ctx, state)
 		switch {
@@ -118,13 +118,13 @@ func (n *nodeRun) restore(ctx context.Context, isTouched bool, cause lifecycle.K
 		case earlier.IsOut && !state.Drained && !state.Down:
 			return "draining as before", n.sendDrain(ctx, n.drainReason(ctx))
 		case isTouched && (n.hasOurDrain(state) || !state.Drained):
-			return "marking as failed", n.batcher.change(ctx, "fail "+mark, n.name, func(nodes []string) error {
+			return "marking as failed", n.batcher.batchUpdate(ctx, "fail "+mark, n.name, func(nodes []string) error {
 				return n.WLM.Fail(ctx, nodes, mark)
 			})
 		case n.hasOurDrain(state):
 			return "resuming", n.sendResume(ctx)
 		case !isTouched && first.IsOnlyDown && state.Down && state.Drained && state.Reason == first.Reason:
-			return "removing the drain", n.batcher.change(ctx, "undrain", n.name, func(nodes []string) error {
+			return "removing the drain", n.batcher.batchUpdate(ctx, "undrain", n.name, func(nodes []string) error {
 				return n.WLM.Undrain(ctx, nodes)
 			})
 		}

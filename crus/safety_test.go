@@ -23,8 +23,8 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// scene is a session with default settings on a cluster in memory.
-type scene struct {
+// scenario is a session with default settings on a cluster in memory.
+type scenario struct {
 	*fakes.Compute
 	t     *testing.T
 	w     *fakes.Cluster
@@ -40,22 +40,22 @@ func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer.Result(), nil
 }
 
-// play runs f in each order, once with the fake of BOS and once with package bos over the wire.
-func play(t *testing.T, nodes, step int, f func(*testing.T, *scene)) {
+// runScenario runs f in each order, once with the fake of BOS and once with package bos over the wire.
+func runScenario(t *testing.T, nodes, step int, f func(*testing.T, *scenario)) {
 	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
 		t.Run(string(order), func(t *testing.T) {
 			for _, face := range []string{"memory", "wire"} {
 				t.Run(face, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
-						w, c := site(t, nodes)
-						s := session(w)
+						w, c := newTestCluster(t, nodes)
+						s := newTestSession(w)
 						s.UpgradeStepSize, s.Order = step, order
 						if face == "wire" {
 							client := &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}}
 							groups := hsm.New(hsm.Config{URL: "http://gw.test/apis/smd/hsm/v2", HTTP: client})
 							s.Boot = bos.New(bos.Config{URL: "http://gw.test/apis/bos", HTTP: client, Inventory: groups})
 						}
-						f(t, &scene{c, t, w, s, c.Nodes()})
+						f(t, &scenario{c, t, w, s, c.Nodes()})
 					})
 				})
 			}
@@ -63,10 +63,10 @@ func play(t *testing.T, nodes, step int, f func(*testing.T, *scene)) {
 	}
 }
 
-func (c *scene) run() error { return run(c.t, c.w, c.s) }
+func (c *scenario) runSession() error { return runSession(c.t, c.w, c.s) }
 
-// outOfService returns the nodes that take no jobs.
-func (c *scene) outOfService() []string {
+// outOfServiceNodes returns the nodes that take no jobs.
+func (c *scenario) outOfServiceNodes() []string {
 	return slices.DeleteFunc(slices.Clone(c.nodes), func(x string) bool {
 		state, _ := c.State(x)
 		return state == "IDLE" || state == "ALLOCATED"
@@ -74,7 +74,7 @@ func (c *scene) outOfService() []string {
 }
 
 // afterFirstStart calls f some time after the first request for a reboot.
-func (c *scene) afterFirstStart(delay time.Duration, f func()) {
+func (c *scenario) afterFirstStart(delay time.Duration, f func()) {
 	var isSeen atomic.Bool
 	c.w.OnCall(nil, func(call fakes.Call) error {
 		if call.Op == fakes.BOSStart && !isSeen.Swap(true) {
@@ -84,17 +84,17 @@ func (c *scene) afterFirstStart(delay time.Duration, f func()) {
 	})
 }
 
-func (c *scene) resume(nodes ...string) {
+func (c *scenario) resumeNodes(nodes ...string) {
 	require.NoError(c.t, c.s.WLM.Resume(context.Background(), nodes))
 }
 
-func (c *scene) requireNoJobKilled() {
+func (c *scenario) requireNoJobKilled() {
 	time.Sleep(6 * time.Hour)
 	require.Empty(c.t, c.Killed())
 }
 
-// serve submits the session to a service that runs until the test ends.
-func (c *scene) serve() (*job.Service, string) {
+// submitToService submits the session to a service that runs until the test ends.
+func (c *scenario) submitToService() (*job.Service, string) {
 	jobs := job.New(c.w.Journal(), crus.Kind(c.s))
 	go func() { _ = jobs.Serve(c.t.Context()) }()
 	id, err := jobs.Submit(c.t.Context(), c.s.Spec)
@@ -103,23 +103,23 @@ func (c *scene) serve() (*job.Service, string) {
 }
 
 func TestBadImageDoesNotTakeTheWholeMachine(t *testing.T) {
-	play(t, 100, 10, func(t *testing.T, c *scene) {
+	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
 		c.Load(time.Hour)
 		for _, x := range c.nodes {
 			c.Break(x, fakes.NeverBoots)
 		}
-		err := c.run()
+		err := c.runSession()
 		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
-		requireFailed(t, err, c.outOfService()...)
-		require.ElementsMatch(t, c.outOfService(), c.Group("failed"))
-		require.Less(t, len(c.outOfService()), 20)
+		requireFailed(t, err, c.outOfServiceNodes()...)
+		require.ElementsMatch(t, c.outOfServiceNodes(), c.Group("failed"))
+		require.Less(t, len(c.outOfServiceNodes()), 20)
 	})
 }
 
 // drainsAfterBoot is a boot service after whose boots a health check drains the nodes.
 type drainsAfterBoot struct {
 	crus.Boot
-	c *scene
+	c *scenario
 }
 
 func (b drainsAfterBoot) Status(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
@@ -133,17 +133,17 @@ func (b drainsAfterBoot) Status(ctx context.Context, id string, nodes []string) 
 }
 
 func TestNodesDrainedOnTheNewImageCount(t *testing.T) {
-	play(t, 100, 10, func(t *testing.T, c *scene) {
+	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
 		c.s.Boot = drainsAfterBoot{c.s.Boot, c}
-		requireFailed(t, c.run(), c.outOfService()...)
-		require.Less(t, len(c.outOfService()), 20)
+		requireFailed(t, c.runSession(), c.outOfServiceNodes()...)
+		require.Less(t, len(c.outOfServiceNodes()), 20)
 		_, reason := c.State(c.nodes[0])
 		require.Contains(t, reason, "GPU driver is missing")
 	})
 }
 
 func TestChecksComeBeforeTheResume(t *testing.T) {
-	play(t, 4, 4, func(t *testing.T, c *scene) {
+	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 		c.Load(time.Minute)
 		var isReachable atomic.Bool
 		c.s.Image = func(_ context.Context, x string) (string, error) {
@@ -161,20 +161,20 @@ func TestChecksComeBeforeTheResume(t *testing.T) {
 			}
 			return nil
 		}
-		requireFailed(t, c.run(), c.nodes[:2]...)
-		require.Equal(t, c.nodes[:2], c.outOfService())
+		requireFailed(t, c.runSession(), c.nodes[:2]...)
+		require.Equal(t, c.nodes[:2], c.outOfServiceNodes())
 	})
 }
 
 // Deleting a session in BOS removes its record; BOS goes on rebooting the nodes.
 func TestBOSSessionDeleted(t *testing.T) {
-	play(t, 4, 4, func(t *testing.T, c *scene) {
+	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 		c.Load(time.Hour)
 		c.afterFirstStart(18*time.Second, func() {
 			all, _ := c.w.ListBootSessions(context.Background())
 			require.NoError(t, c.w.DeleteBootSession(context.Background(), all[0].Name))
 		})
-		require.NoError(t, c.run())
+		require.NoError(t, c.runSession())
 		require.Equal(t, 1, c.Boots(c.nodes[0]))
 		c.requireNoJobKilled()
 	})
@@ -182,10 +182,10 @@ func TestBOSSessionDeleted(t *testing.T) {
 
 // The operators of BOS are down for 5 hours, so its sessions stay pending.
 func TestAbandonedRebootIsWithdrawn(t *testing.T) {
-	play(t, 4, 4, func(t *testing.T, c *scene) {
+	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 		c.StallBOS(5 * time.Hour)
-		requireFailed(t, c.run(), c.nodes...)
-		require.Empty(t, c.outOfService())
+		requireFailed(t, c.runSession(), c.nodes...)
+		require.Empty(t, c.outOfServiceNodes())
 		c.Load(24 * time.Hour)
 		c.requireNoJobKilled()
 	})
@@ -194,10 +194,10 @@ func TestAbandonedRebootIsWithdrawn(t *testing.T) {
 // Somebody resumes a node while its session is pending, or has been set up. The others still boot.
 func TestResumedBeforePowerOff(t *testing.T) {
 	for _, delay := range []time.Duration{time.Second, 12 * time.Second} {
-		play(t, 4, 4, func(t *testing.T, c *scene) {
+		runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 			c.Load(time.Hour)
-			c.afterFirstStart(delay, func() { c.resume(c.nodes[0]) })
-			err := c.run()
+			c.afterFirstStart(delay, func() { c.resumeNodes(c.nodes[0]) })
+			err := c.runSession()
 			requireFailed(t, err, c.nodes[0])
 			require.ErrorContains(t, err, "may have been killed")
 			c.requireNoJobKilled()
@@ -207,48 +207,48 @@ func TestResumedBeforePowerOff(t *testing.T) {
 }
 
 func TestRefusedTemplateStopsTheSession(t *testing.T) {
-	play(t, 100, 10, func(t *testing.T, c *scene) {
+	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
 		c.BreakTemplate("cos-2.5", "the image is missing")
-		require.ErrorAs(t, c.run(), &crus.FieldErrors{})
+		require.ErrorAs(t, c.runSession(), &crus.FieldErrors{})
 		require.Zero(t, c.MostOut())
 
 		c.BreakTemplate("cos-2.5", "")
 		time.AfterFunc(time.Second, func() { c.BreakTemplate("cos-2.5", "the image is missing") })
-		requireFailed(t, c.run(), c.nodes[:10]...)
-		require.Empty(t, c.outOfService())
+		requireFailed(t, c.runSession(), c.nodes[:10]...)
+		require.Empty(t, c.outOfServiceNodes())
 	})
 }
 
 // The template covers other nodes, so BOS touches none.
 func TestUntouchedNodesStayInService(t *testing.T) {
-	play(t, 100, 10, func(t *testing.T, c *scene) {
+	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
 		c.CreateGroup("others")
 		c.CreateTemplate("cos-2.5", "others")
-		require.ErrorAs(t, c.run(), &crus.FieldErrors{})
+		require.ErrorAs(t, c.runSession(), &crus.FieldErrors{})
 		require.Zero(t, c.MostOut())
 
 		c.CreateTemplate("cos-2.5", "to-upgrade")
 		time.AfterFunc(time.Second, func() { c.CreateTemplate("cos-2.5", "others") })
-		requireFailed(t, c.run(), c.nodes[:10]...)
-		require.Empty(t, c.outOfService())
+		requireFailed(t, c.runSession(), c.nodes[:10]...)
+		require.Empty(t, c.outOfServiceNodes())
 	})
 }
 
 func TestDrainOfDeadSessionDoesNotHoldTheStep(t *testing.T) {
-	play(t, 10, 10, func(t *testing.T, c *scene) {
+	runScenario(t, 10, 10, func(t *testing.T, c *scenario) {
 		c.Drain(c.nodes[0], "rolling-upgrade of the BIOS, ask Kim")
 		began := time.Now()
-		require.NoError(t, c.run())
+		require.NoError(t, c.runSession())
 		require.Less(t, time.Since(began), time.Hour)
-		require.Equal(t, c.nodes[:1], c.outOfService())
+		require.Equal(t, c.nodes[:1], c.outOfServiceNodes())
 	})
 }
 
 func TestNodeThatWasDownStaysOut(t *testing.T) {
-	play(t, 2, 2, func(t *testing.T, c *scene) {
+	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.SetDown(c.nodes[0], "ticket 4711")
-		require.NoError(t, c.run())
-		require.Equal(t, c.nodes[:1], c.outOfService())
+		require.NoError(t, c.runSession())
+		require.Equal(t, c.nodes[:1], c.outOfServiceNodes())
 		_, reason := c.State(c.nodes[0])
 		require.Contains(t, reason, "ticket 4711")
 	})
@@ -256,11 +256,11 @@ func TestNodeThatWasDownStaysOut(t *testing.T) {
 
 // With a drain left on it, Slurm's ReturnToService would not bring the node back.
 func TestUntouchedNodeThatWasDownLosesTheDrain(t *testing.T) {
-	play(t, 2, 2, func(t *testing.T, c *scene) {
+	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.Load(time.Hour)
 		x := c.nodes[0]
 		c.SetDown(x, "ticket 4711")
-		jobs, id := c.serve()
+		jobs, id := c.submitToService()
 		time.Sleep(10 * time.Minute)
 		require.NoError(t, jobs.Cancel(t.Context(), id, "not today"))
 		time.Sleep(10 * time.Minute)
@@ -272,7 +272,7 @@ func TestUntouchedNodeThatWasDownLosesTheDrain(t *testing.T) {
 
 // A site's cron job resumes each idle node that is drained.
 func TestDrainThatNeverHoldsEndsTheWait(t *testing.T) {
-	play(t, 1, 1, func(t *testing.T, c *scene) {
+	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
 		c.s.DrainTimeout = time.Hour
 		c.s.WLM = resumingWLM{c.s.WLM}
 		ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
@@ -292,22 +292,22 @@ func (w resumingWLM) Drain(ctx context.Context, nodes []string, reason string) e
 
 // An administrator reboots a node into another template, and resumes it, while the others still boot.
 func TestOtherImageIsNoSuccess(t *testing.T) {
-	play(t, 2, 2, func(t *testing.T, c *scene) {
+	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		x := c.nodes[0]
 		c.CreateTemplate("old", "to-upgrade")
 		c.SetBootTime(c.nodes[1], time.Hour)
 		c.afterFirstStart(2*time.Minute, func() { _, _ = c.w.StartBoot(context.Background(), "by-hand", "old", x) })
-		time.AfterFunc(40*time.Minute, func() { c.resume(x) })
-		requireFailed(t, c.run(), x)
+		time.AfterFunc(40*time.Minute, func() { c.resumeNodes(x) })
+		requireFailed(t, c.runSession(), x)
 		require.Equal(t, "old", c.Image(x))
 	})
 }
 
 func TestLabelWithColon(t *testing.T) {
-	play(t, 2, 2, func(t *testing.T, c *scene) {
+	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.CreateGroup("rack:1", c.nodes...)
 		c.s.StartingLabel = "rack:1"
-		require.NoError(t, c.run())
+		require.NoError(t, c.runSession())
 	})
 }
 
@@ -322,74 +322,74 @@ func (g exclusiveGroups) Add(ctx context.Context, label string, nodes []string) 
 }
 
 func TestExclusiveGroups(t *testing.T) {
-	play(t, 2, 2, func(t *testing.T, c *scene) {
+	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.s.Groups = exclusiveGroups{c.s.Groups}
 		c.Break(c.nodes[0], fakes.NotConfigured)
-		requireFailed(t, c.run(), c.nodes[0])
-		upgraded(t, c.Compute, c.nodes[0])
+		requireFailed(t, c.runSession(), c.nodes[0])
+		requireUpgraded(t, c.Compute, c.nodes[0])
 	})
 }
 
 func TestOutageBlamesNoNode(t *testing.T) {
 	for minute := range 10 {
-		play(t, 4, 2, func(t *testing.T, c *scene) {
+		runScenario(t, 4, 2, func(t *testing.T, c *scenario) {
 			c.Load(2 * time.Minute)
 			c.s.DrainTimeout, c.s.ReadyTimeout = 5*time.Minute, 5*time.Minute
 			time.AfterFunc(time.Duration(minute)*time.Minute+time.Second, func() { c.KillSlurm(45 * time.Minute) })
-			require.NoError(t, c.run(), "minute %d", minute)
-			upgraded(t, c.Compute)
+			require.NoError(t, c.runSession(), "minute %d", minute)
+			requireUpgraded(t, c.Compute)
 		})
 	}
 }
 
 func TestPauseReturnsDrainingNodesToService(t *testing.T) {
-	play(t, 4, 4, func(t *testing.T, c *scene) {
+	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 		c.Load(time.Hour)
-		jobs, id := c.serve()
+		jobs, id := c.submitToService()
 		time.Sleep(10 * time.Minute)
-		require.Len(t, c.outOfService(), 4)
+		require.Len(t, c.outOfServiceNodes(), 4)
 		require.NoError(t, jobs.Pause(t.Context(), id, "a deadline"))
 		time.Sleep(3 * time.Hour)
-		require.Empty(t, c.outOfService())
+		require.Empty(t, c.outOfServiceNodes())
 		require.Zero(t, c.BootSessions())
 		require.NoError(t, jobs.Continue(t.Context(), id))
 		status, err := jobs.Wait(t.Context(), id)
 		require.NoError(t, errors.Join(err, status.Err()))
-		upgraded(t, c.Compute)
+		requireUpgraded(t, c.Compute)
 	})
 }
 
 // Between the halt and its end, an administrator drains a node that the session had given back.
 func TestContinueAfterAHalt(t *testing.T) {
-	play(t, 4, 2, func(t *testing.T, c *scene) {
+	runScenario(t, 4, 2, func(t *testing.T, c *scenario) {
 		c.s.MaxFailed = 1
 		c.Break(c.nodes[0], fakes.NotConfigured)
 		c.Run(c.nodes[3], 5*time.Hour)
-		jobs, id := c.serve()
+		jobs, id := c.submitToService()
 		status, err := jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.Failed, status.State)
 		time.Sleep(time.Minute)
-		require.Equal(t, c.nodes[:1], c.outOfService())
+		require.Equal(t, c.nodes[:1], c.outOfServiceNodes())
 		c.Break(c.nodes[0], "")
 		c.Drain(c.nodes[3], "ticket 4711")
 		require.NoError(t, jobs.Continue(t.Context(), id))
 		status, err = jobs.Wait(t.Context(), id)
 		require.NoError(t, errors.Join(err, status.Err()))
-		require.Equal(t, c.nodes[3:], c.outOfService())
+		require.Equal(t, c.nodes[3:], c.outOfServiceNodes())
 		require.Empty(t, c.Group("failed"))
 	})
 }
 
 func TestLimitsOfDrainingAndBooting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := site(t, 20)
+		w, c := newTestCluster(t, 20)
 		c.Load(time.Hour)
-		s := session(w)
+		s := newTestSession(w)
 		s.Spec = crus.Spec{Partition: "batch", Order: crus.AsFree, MaxDraining: 5, UpgradeStepSize: 2,
 			UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
 		s.Groups = nil
-		require.NoError(t, run(t, w, s))
+		require.NoError(t, runSession(t, w, s))
 		require.Equal(t, 5+2, c.MostOut())
 		sessions, err := w.ListBootSessions(t.Context())
 		require.NoError(t, err)

@@ -19,7 +19,7 @@ const (
 	draining              // waits for its jobs
 	drained               // waits for its turn to boot
 	booting               // from its turn until the rollout has its result
-	phases
+	phaseCount
 )
 
 // scheduler decides which nodes are drained and which boot. Its state is not durable: after a
@@ -34,9 +34,9 @@ type scheduler struct {
 
 	mu       sync.Mutex
 	phase    []phase // by node
-	count    [phases]int
+	count    [phaseCount]int
 	isPaused bool
-	ending   error // why no further node may boot
+	stopErr  error // why no further node may boot
 }
 
 func newScheduler(s Session, nodes []string) *scheduler {
@@ -50,12 +50,12 @@ func newScheduler(s Session, nodes []string) *scheduler {
 	return sc
 }
 
-// admit is [rollout.Rollout.Admit]. In the order InSteps, the rollout's waves choose the nodes.
-func (sc *scheduler) admit(ctx context.Context, s *rollout.State) {
-	if isWaiting := sc.update(s); !isWaiting || sc.Order != AsFree {
+// admitNodes is [rollout.Rollout.Admit]. In the order InSteps, the rollout's waves choose the nodes.
+func (sc *scheduler) admitNodes(ctx context.Context, s *rollout.State) {
+	if isWaiting := sc.syncWithRollout(s); !isWaiting || sc.Order != AsFree {
 		return
 	}
-	sc.findBusy(ctx, s)
+	sc.refreshBusyNodes(ctx, s)
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	toBoot := sc.UpgradeStepSize - sc.count[starting] - sc.count[drained] - sc.count[booting]
@@ -71,15 +71,15 @@ func (sc *scheduler) admit(ctx context.Context, s *rollout.State) {
 		}
 		if h.Deferred = *capacity <= 0; !h.Deferred {
 			*capacity--
-			sc.move(i, next)
+			sc.setPhaseLocked(i, next)
 		}
 	}
 }
 
-// update frees the places of nodes that have ended, and counts their failures at the same moment, so
+// syncWithRollout frees the places of nodes that have ended, and counts their failures at the same moment, so
 // that no node boots in the place of the one that exhausts the budget. update reports whether nodes
 // wait to be started.
-func (sc *scheduler) update(s *rollout.State) (isWaiting bool) {
+func (sc *scheduler) syncWithRollout(s *rollout.State) (isWaiting bool) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	failed := 0
@@ -87,27 +87,27 @@ func (sc *scheduler) update(s *rollout.State) (isWaiting bool) {
 		switch h := &s.Hosts[i]; {
 		case h.Outcome == lifecycle.OutcomeFailed:
 			failed++
-			sc.move(i, inactive)
+			sc.setPhaseLocked(i, inactive)
 		case h.Outcome != "" || h.Started.IsZero():
 			isWaiting = isWaiting || h.Outcome == ""
-			sc.move(i, inactive)
+			sc.setPhaseLocked(i, inactive)
 		case sc.phase[i] == inactive:
-			sc.move(i, starting)
+			sc.setPhaseLocked(i, starting)
 		}
 	}
 	sc.isPaused = s.Paused != ""
 	switch {
 	case s.Canceled != "":
-		sc.ending = lifecycle.Canceled.Errorf("not rebooted: the session was canceled %s", s.Canceled)
+		sc.stopErr = lifecycle.Canceled.Errorf("not rebooted: the session was canceled %s", s.Canceled)
 	case s.Halted != "" || failed >= sc.maxFailed():
-		sc.ending = lifecycle.Canceled.Errorf("not rebooted: the session has halted")
+		sc.stopErr = lifecycle.Canceled.Errorf("not rebooted: the session has halted")
 	}
-	return isWaiting && !sc.isPaused && sc.ending == nil
+	return isWaiting && !sc.isPaused && sc.stopErr == nil
 }
 
-// findBusy asks, once in a polling interval, which of the waiting nodes run jobs. During an
+// refreshBusyNodes asks, once in a polling interval, which of the waiting nodes run jobs. During an
 // outage the last answer counts: the runs of the nodes wait for its end, and report it.
-func (sc *scheduler) findBusy(ctx context.Context, s *rollout.State) {
+func (sc *scheduler) refreshBusyNodes(ctx context.Context, s *rollout.State) {
 	if time.Since(sc.readAt) < sc.Poll {
 		return
 	}
@@ -124,46 +124,46 @@ func (sc *scheduler) findBusy(ctx context.Context, s *rollout.State) {
 	sc.readAt = time.Now()
 }
 
-// move needs the lock.
-func (sc *scheduler) move(i int, to phase) {
+// setPhaseLocked needs the lock.
+func (sc *scheduler) setPhaseLocked(i int, to phase) {
 	sc.count[sc.phase[i]]--
 	sc.count[to]++
 	sc.phase[i] = to
 }
 
-func (sc *scheduler) report(node string, p phase) {
+func (sc *scheduler) reportPhase(node string, p phase) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	sc.move(sc.index[node], p)
+	sc.setPhaseLocked(sc.index[node], p)
 }
 
-// drainInterval is the polling interval of the nodes that wait for their jobs or their turn. It grows
+// drainPollInterval is the polling interval of the nodes that wait for their jobs or their turn. It grows
 // to 6 times Poll with their number, because each poll of each node reads the journal.
-func (sc *scheduler) drainInterval() time.Duration {
+func (sc *scheduler) drainPollInterval() time.Duration {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	return sc.Poll * time.Duration(min(6, 1+(sc.count[draining]+sc.count[drained])/1000))
 }
 
-// state returns whether the session is paused, and why it ends.
-func (sc *scheduler) state() (isPaused bool, ending error) {
+// pauseAndStopState returns whether the session is paused, and why it ends.
+func (sc *scheduler) pauseAndStopState() (isPaused bool, ending error) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	return sc.isPaused, sc.ending
+	return sc.isPaused, sc.stopErr
 }
 
-// takeTurn lets a drained node boot, or returns why the node must wait.
-func (sc *scheduler) takeTurn(node string) (waitsFor string) {
+// acquireBootSlot lets a drained node boot, or returns why the node must wait.
+func (sc *scheduler) acquireBootSlot(node string) (waitsFor string) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	switch {
-	case sc.isPaused || sc.ending != nil:
+	case sc.isPaused || sc.stopErr != nil:
 		return "the session boots no further node"
 	case sc.count[booting] >= sc.UpgradeStepSize:
 		return "idle; the limit of booting nodes is reached"
 	case sc.Order != AsFree && sc.count[starting]+sc.count[draining] > 0:
 		return "idle; other nodes of the step are not"
 	}
-	sc.move(sc.index[node], booting)
+	sc.setPhaseLocked(sc.index[node], booting)
 	return ""
 }

@@ -92,14 +92,14 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	}
 	err = jobs.Run(ctx, s.Spec, job.WithID(id))
 	status, unread := jobs.Get(ctx, id)
-	if failed := filter(status.Hosts, hasFailed); len(failed) > 0 {
+	if failed := filterHosts(status.Hosts, hasFailed); len(failed) > 0 {
 		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err()), isComplete: err == nil}
 	}
 	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), op, "")
 }
 
-// facts is what the journal keeps beside the Spec.
-type facts struct {
+// resolvedNodes is what the journal keeps beside the Spec.
+type resolvedNodes struct {
 	Nodes []string `json:"nodes"`
 }
 
@@ -110,24 +110,24 @@ type facts struct {
 // group has nodes, the other two are empty, the workload manager knows all nodes, and the template
 // can boot them.
 func Kind(template Session) job.Kind {
-	return job.Define(job.Definition[Spec, facts]{
+	return job.Define(job.Definition[Spec, resolvedNodes]{
 		NewID: job.NewUUID,
-		Resolve: func(ctx context.Context, spec *Spec) (facts, error) {
+		Resolve: func(ctx context.Context, spec *Spec) (resolvedNodes, error) {
 			s := template
 			s.Spec = *spec
-			nodes, err := s.resolve(ctx)
-			return facts{nodes}, err
+			nodes, err := s.resolveNodes(ctx)
+			return resolvedNodes{nodes}, err
 		},
-		Rollout: func(id string, spec Spec, f facts) (*rollout.Rollout, error) {
+		Rollout: func(id string, spec Spec, f resolvedNodes) (*rollout.Rollout, error) {
 			s := template
 			s.ID, s.Spec = id, spec
 			if name := s.missingTransport(); name != "" {
 				return nil, lifecycle.NotFound.Errorf("this program has no %s for compute nodes", name)
 			}
-			return s.rollout(f.Nodes), nil
+			return s.buildRollout(f.Nodes), nil
 		},
-		Claims: func(spec Spec, f facts) (claims []string) {
-			for _, l := range spec.labels() {
+		Claims: func(spec Spec, f resolvedNodes) (claims []string) {
+			for _, l := range spec.groupLabels() {
 				if l.label != "" {
 					claims = append(claims, "the group "+l.label)
 				}
@@ -149,14 +149,14 @@ func (s Session) missingTransport() string {
 	return ""
 }
 
-// resolve checks the session against the site, and returns its nodes.
-func (s Session) resolve(ctx context.Context) ([]string, error) {
+// resolveNodes checks the session against the site, and returns its nodes.
+func (s Session) resolveNodes(ctx context.Context) ([]string, error) {
 	wrong := FieldErrors{}
-	if s.check(wrong); s.Image != nil && s.UpgradeTemplateID == "" {
-		wrong.add("upgrade_template_id", "want the name of the image that the nodes must run")
+	if s.validateFields(wrong); s.Image != nil && s.UpgradeTemplateID == "" {
+		wrong.addProblem("upgrade_template_id", "want the name of the image that the nodes must run")
 	}
 	if len(wrong) > 0 {
-		return nil, wrong.err()
+		return nil, wrong.errOrNil()
 	}
 	if name := s.missingTransport(); name != "" {
 		return nil, lifecycle.Invalid.Errorf("the session has no %s: set it", name)
@@ -176,18 +176,18 @@ func (s Session) resolve(ctx context.Context) ([]string, error) {
 		}
 	}
 	if len(unknown) > 0 {
-		wrong.add(field, fmt.Sprintf("the workload manager does not know %s: leave them out", abbreviate(unknown)))
+		wrong.addProblem(field, fmt.Sprintf("the workload manager does not know %s: leave them out", abbreviateList(unknown)))
 	}
 	switch err := s.Boot.Check(ctx, s.UpgradeTemplateID, nodes); lifecycle.KindOf(err) {
 	case "":
 	case lifecycle.NotFound:
-		wrong.add("upgrade_template_id", fmt.Sprintf("there is no boot template %q: create it", s.UpgradeTemplateID))
+		wrong.addProblem("upgrade_template_id", fmt.Sprintf("there is no boot template %q: create it", s.UpgradeTemplateID))
 	case lifecycle.Invalid:
-		wrong.add("upgrade_template_id", err.Error())
+		wrong.addProblem("upgrade_template_id", err.Error())
 	default:
 		return nil, err
 	}
-	return nodes, wrong.err()
+	return nodes, wrong.errOrNil()
 }
 
 // selectNodes returns the nodes of the Spec, and the field that selects them.
@@ -195,28 +195,28 @@ func (s Session) selectNodes(ctx context.Context, wrong FieldErrors) (field stri
 	switch {
 	case s.Nodes != "":
 		if nodes, err = lifecycle.ExpandHosts(s.Nodes); err != nil {
-			wrong.add("nodes", err.Error())
+			wrong.addProblem("nodes", err.Error())
 		}
 		return "nodes", nodes, nil
 	case s.Partition != "":
 		if nodes, err = s.WLM.Partition(ctx, s.Partition); errors.Is(err, lifecycle.NotFound) {
-			wrong.add("partition", err.Error())
+			wrong.addProblem("partition", err.Error())
 			err = nil
 		}
 		return "partition", nodes, err
 	}
-	for _, g := range s.labels() {
+	for _, g := range s.groupLabels() {
 		members, err := s.Groups.Members(ctx, g.label)
 		isStarting := g.label == s.StartingLabel
 		switch {
 		case errors.Is(err, lifecycle.NotFound):
-			wrong.add(g.field, fmt.Sprintf("there is no group %s: create it", g.label))
+			wrong.addProblem(g.field, fmt.Sprintf("there is no group %s: create it", g.label))
 		case err != nil:
 			return "", nil, err
 		case isStarting && len(members) == 0:
-			wrong.add(g.field, fmt.Sprintf("the group %s has no nodes: add those to upgrade", g.label))
+			wrong.addProblem(g.field, fmt.Sprintf("the group %s has no nodes: add those to upgrade", g.label))
 		case !isStarting && len(members) > 0:
-			wrong.add(g.field, fmt.Sprintf("the group %s has %d nodes: empty it", g.label, len(members)))
+			wrong.addProblem(g.field, fmt.Sprintf("the group %s has %d nodes: empty it", g.label, len(members)))
 		case isStarting:
 			nodes = members
 		}
@@ -224,21 +224,21 @@ func (s Session) selectNodes(ctx context.Context, wrong FieldErrors) (field stri
 	return "starting_label", nodes, nil
 }
 
-// driver is what the runs of a session's nodes share in one process.
-type driver struct {
+// sessionDriver is what the runs of a session's nodes share in one process.
+type sessionDriver struct {
 	Session
 	scheduler *scheduler
 	batcher   *batcher
 	requestID string // for Boot; new in each driver, so that a retried node gets a new reboot
 }
 
-func (s Session) rollout(nodes []string) *rollout.Rollout {
+func (s Session) buildRollout(nodes []string) *rollout.Rollout {
 	s.DrainTimeout = cmp.Or(s.DrainTimeout, DefaultDrainTimeout)
 	s.BootTimeout = cmp.Or(s.BootTimeout, DefaultBootTimeout)
 	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, DefaultReadyTimeout)
 	s.Settle = cmp.Or(s.Settle, DefaultSettle)
 	s.Poll = cmp.Or(s.Poll, rollout.DefaultPoll)
-	d := &driver{
+	d := &sessionDriver{
 		Session: s, scheduler: newScheduler(s, nodes), batcher: newBatcher(min(s.Poll/10, maxLinger)),
 		requestID: "crus-" + strings.ToLower(rand.Text()[:12]),
 	}
@@ -250,20 +250,20 @@ func (s Session) rollout(nodes []string) *rollout.Rollout {
 		policy.Waves.First.Count = s.UpgradeStepSize
 	}
 	return &rollout.Rollout{
-		Hosts: slices.Clone(nodes), Policy: policy, Poll: s.Poll, Admit: d.scheduler.admit,
-		Plan: func(_ context.Context, name string) (*lifecycle.Plan, error) { return d.plan(name), nil },
+		Hosts: slices.Clone(nodes), Policy: policy, Poll: s.Poll, Admit: d.scheduler.admitNodes,
+		Plan: func(_ context.Context, name string) (*lifecycle.Plan, error) { return d.buildNodePlan(name), nil },
 		Planner: func(_ context.Context, kind string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 			var name string
 			if err := json.Unmarshal(args, &name); err != nil || kind != nodeKind {
 				return nil, lifecycle.Invalid.Errorf("a run of the kind %q is no upgrade of a compute node", kind)
 			}
-			return d.plan(name), nil
+			return d.buildNodePlan(name), nil
 		},
 	}
 }
 
-// abbreviate joins the first few of a list.
-func abbreviate(list []string) string {
+// abbreviateList joins the first few of a list.
+func abbreviateList(list []string) string {
 	if len(list) <= 4 {
 		return strings.Join(list, ", ")
 	}

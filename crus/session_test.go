@@ -23,8 +23,8 @@ import (
 var spec = crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 	UpgradeStepSize: 4, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
 
-// site returns compute nodes that are all to be upgraded.
-func site(tb fakes.TB, nodes int) (*fakes.Cluster, *fakes.Compute) {
+// newTestCluster returns compute nodes that are all to be upgraded.
+func newTestCluster(tb fakes.TB, nodes int) (*fakes.Cluster, *fakes.Compute) {
 	w := fakes.NewCluster(tb, fakes.Layout{Compute: nodes})
 	c := w.Compute()
 	c.CreateGroup("to-upgrade", c.Nodes()...)
@@ -34,11 +34,11 @@ func site(tb fakes.TB, nodes int) (*fakes.Cluster, *fakes.Compute) {
 	return w, c
 }
 
-func session(w *fakes.Cluster) crus.Session {
+func newTestSession(w *fakes.Cluster) crus.Session {
 	return crus.Session{Spec: spec, Groups: w.Groups(), Boot: w.BOS(), WLM: w.Slurm()}
 }
 
-func run(t *testing.T, w *fakes.Cluster, s crus.Session, opts ...lifecycle.Option) error {
+func runSession(t *testing.T, w *fakes.Cluster, s crus.Session, opts ...lifecycle.Option) error {
 	t.Helper()
 	return crus.Run(t.Context(), s, append(opts, lifecycle.WithJournal(w.Journal()))...)
 }
@@ -55,8 +55,8 @@ func requireFailed(t *testing.T, err error, nodes ...string) {
 	require.ElementsMatch(t, nodes, names, "%v", err)
 }
 
-// upgraded checks the promise of a session that has completed: each node runs the new image and gets jobs, or is in the failed group.
-func upgraded(t *testing.T, c *fakes.Compute, failed ...string) {
+// requireUpgraded checks the promise of a session that has completed: each node runs the new image and gets jobs, or is in the failed group.
+func requireUpgraded(t *testing.T, c *fakes.Compute, failed ...string) {
 	t.Helper()
 	require.Equal(t, slices.Sorted(slices.Values(failed)), c.Group("failed"))
 	require.Empty(t, c.Group("upgrading"))
@@ -76,10 +76,10 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 		"01 waits for ever for a job or a boot": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Run(nodes[0], 1000*time.Hour)
 			c.Break(nodes[1], fakes.NeverRegisters)
-			s := session(w)
+			s := newTestSession(w)
 			s.DrainTimeout = time.Hour
-			requireFailed(t, run(t, w, s), nodes[0], nodes[1])
-			upgraded(t, c, nodes[0], nodes[1])
+			requireFailed(t, runSession(t, w, s), nodes[0], nodes[1])
+			requireUpgraded(t, c, nodes[0], nodes[1])
 			state, _ := c.State(nodes[0])
 			require.Equal(t, "ALLOCATED", state, "the job goes on, and the node is in service")
 			state, reason := c.State(nodes[1])
@@ -90,48 +90,48 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			c.Break(nodes[0], fakes.NeverBoots)
 			c.Break(nodes[1], fakes.NotConfigured)
 			c.Disable(nodes[5])
-			requireFailed(t, run(t, w, session(w)), nodes[0], nodes[1], nodes[5])
-			upgraded(t, c, nodes[0], nodes[1], nodes[5])
+			requireFailed(t, runSession(t, w, newTestSession(w)), nodes[0], nodes[1], nodes[5])
+			requireUpgraded(t, c, nodes[0], nodes[1], nodes[5])
 			_, reason := c.State(nodes[1])
 			require.Contains(t, reason, "upgrading-boot-session-failed")
 		},
 		"03 goes on however many nodes fail": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Break(nodes[0], fakes.NeverBoots)
-			s := session(w)
+			s := newTestSession(w)
 			s.MaxFailed = 1
-			err := run(t, w, s)
+			err := runSession(t, w, s)
 			require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, nodes[0])
 			require.Equal(t, 1, c.BootSessions(), "the other steps did not begin")
 		},
 		"04 a slow node holds its whole step": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Run(nodes[0], 3*time.Hour)
-			s := session(w)
+			s := newTestSession(w)
 			s.Order = crus.AsFree
 			start := time.Now()
-			require.NoError(t, run(t, w, s))
+			require.NoError(t, runSession(t, w, s))
 			require.Empty(t, c.Killed())
 			require.LessOrEqual(t, c.MostOut(), 4+1, "four boot, and one drains")
 			require.Less(t, time.Since(start), 3*time.Hour+15*time.Minute, "the others were upgraded meanwhile")
 		},
 		"05 takes a node that never rebooted for upgraded": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Break(nodes[2], fakes.IgnoresReboot)
-			requireFailed(t, run(t, w, session(w)), nodes[2])
-			upgraded(t, c, nodes[2])
+			requireFailed(t, runSession(t, w, newTestSession(w)), nodes[2])
+			requireUpgraded(t, c, nodes[2])
 		},
 		"06 stumbles over a node that is in the group": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, _ []string) {
 			w.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 7})
-			require.NoError(t, run(t, w, session(w)))
-			upgraded(t, c)
+			require.NoError(t, runSession(t, w, newTestSession(w)))
+			requireUpgraded(t, c)
 		},
 		"07 boots twice when an answer is lost": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, _ []string) {
 			w.LoseReply(fakes.Match{Op: fakes.BOSStart, Count: 3})
-			require.NoError(t, run(t, w, session(w)))
-			upgraded(t, c)
+			require.NoError(t, runSession(t, w, newTestSession(w)))
+			requireUpgraded(t, c)
 			require.Equal(t, 3, c.BootSessions())
 		},
 		"08 floods the workload manager": func(t *testing.T, w *fakes.Cluster, _ *fakes.Compute, _ []string) {
-			require.NoError(t, run(t, w, session(w)))
+			require.NoError(t, runSession(t, w, newTestSession(w)))
 			updates := 0
 			for _, call := range w.Calls() {
 				if call.Op == fakes.SlurmUpdate {
@@ -141,36 +141,36 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			require.Equal(t, 2*3, updates, "each step drains once and resumes once")
 		},
 		"09 two controllers drive one session": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, _ []string) {
-			s := session(w)
+			s := newTestSession(w)
 			s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
 			second := make(chan error)
 			go func() {
 				time.Sleep(5 * time.Minute)
-				second <- run(t, w, s)
+				second <- runSession(t, w, s)
 			}()
 			first := make(chan error)
-			go func() { first <- run(t, w, s) }()
+			go func() { first <- runSession(t, w, s) }()
 			require.NoError(t, <-second, "it waits for the first")
 			require.NoError(t, <-first)
-			upgraded(t, c)
+			requireUpgraded(t, c)
 			require.Equal(t, 3, c.BootSessions())
 		},
 		"10 drops a message that is part of an earlier one": func(t *testing.T, _ *fakes.Cluster, _ *fakes.Compute, _ []string) {
-			w, _ := site(t, 12)
-			got := served(t, w, 1)
+			w, _ := newTestCluster(t, 12)
+			got := runToCompletion(t, w, 1)
 			for i := range 12 {
 				require.Contains(t, got.Messages, fmt.Sprintf("Step %d boot session succeeded: moving to WLM_WAITING", i))
 			}
 		},
 		"11 an unknown node stops every session": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.CreateGroup("to-upgrade", append(nodes, "x9c0s0b0n0")...)
-			err := run(t, w, session(w))
+			err := runSession(t, w, newTestSession(w))
 			require.ErrorAs(t, err, &crus.FieldErrors{})
 			require.ErrorContains(t, err, "x9c0s0b0n0")
 			require.Empty(t, w.Calls())
 		},
 		"12 brings a deleted session back": func(t *testing.T, w *fakes.Cluster, _ *fakes.Compute, _ []string) {
-			p := serve(t.Context(), w, "p")
+			p := startServerProcess(t.Context(), w, "p")
 			defer p.kill()
 			made, err := p.Create(t.Context(), spec)
 			require.NoError(t, err)
@@ -186,7 +186,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 		"13 undoes an administrator's drain": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Drain(nodes[3], "DIMM 4 is being replaced")
 			c.PowerOff(nodes[4])
-			require.NoError(t, run(t, w, session(w)))
+			require.NoError(t, runSession(t, w, newTestSession(w)))
 			state, reason := c.State(nodes[3])
 			require.Contains(t, state, "+DRAIN")
 			require.Contains(t, reason, "DIMM 4")
@@ -197,38 +197,38 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 		},
 		"14 empties the failed group, which another session may use": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.CreateGroup("failed", nodes[0])
-			err := run(t, w, session(w))
+			err := runSession(t, w, newTestSession(w))
 			require.ErrorContains(t, err, "failed_label: the group failed has 1 nodes: empty it")
 			require.Equal(t, nodes[:1], c.Group("failed"))
 		},
 		"15 does not say which node failed": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.Break(nodes[5], fakes.NeverBoots)
-			require.Contains(t, strings.Join(served(t, w, 4).Messages, "\n"), "1 of 4 nodes failed: "+nodes[5])
+			require.Contains(t, strings.Join(runToCompletion(t, w, 4).Messages, "\n"), "1 of 4 nodes failed: "+nodes[5])
 		},
 		"16 clears its messages at the end": func(t *testing.T, w *fakes.Cluster, _ *fakes.Compute, _ []string) {
-			got := served(t, w, 4)
+			got := runToCompletion(t, w, 4)
 			require.Equal(t, "Quiesce requested in step 0: moving to QUIESCING", got.Messages[0])
 			require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1])
 		},
 		"17 counts as alive while its process hangs": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, _ []string) {
-			hangs := serve(t.Context(), w, "hangs")
+			hangs := startServerProcess(t.Context(), w, "hangs")
 			made, err := hangs.Create(t.Context(), spec)
 			require.NoError(t, err)
 			time.Sleep(5 * time.Minute)
 			hangs.kill()
-			other := serve(t.Context(), w, "other")
+			other := startServerProcess(t.Context(), w, "other")
 			defer other.kill()
 			time.Sleep(3 * time.Hour)
 			got, err := other.Get(t.Context(), made.UpgradeID)
 			require.NoError(t, err)
 			require.Equal(t, crus.Ready, got.State)
-			upgraded(t, c)
+			requireUpgraded(t, c)
 			require.Equal(t, 3, c.BootSessions())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := site(t, 10)
+				w, c := newTestCluster(t, 10)
 				test(t, w, c, c.Nodes())
 			})
 		})
@@ -241,7 +241,7 @@ func TestSlurmKilled(t *testing.T) {
 	for i, delay := range []time.Duration{0, time.Second, 4 * time.Second, 9 * time.Second, 14 * time.Second, time.Second, 4 * time.Second} {
 		for change := 1; change <= 4; change++ { // drain, resume, of two steps
 			synctest.Test(t, func(t *testing.T) {
-				w, c := site(t, 8)
+				w, c := newTestCluster(t, 8)
 				c.Load(time.Second) // a node that is not drained has a job
 				var told atomic.Int64
 				w.OnCall(nil, func(call fakes.Call) error {
@@ -252,13 +252,13 @@ func TestSlurmKilled(t *testing.T) {
 					}
 					return nil
 				})
-				s := session(w)
+				s := newTestSession(w)
 				if i >= 5 {
 					s.Poll = 200 * time.Millisecond
 				}
-				require.NoError(t, run(t, w, s), "killed %v after change %d", delay, change)
+				require.NoError(t, runSession(t, w, s), "killed %v after change %d", delay, change)
 				time.Sleep(time.Minute)
-				upgraded(t, c)
+				requireUpgraded(t, c)
 			})
 		}
 	}
@@ -298,7 +298,7 @@ func TestLostDrains(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := site(t, 4)
+				w, c := newTestCluster(t, 4)
 				var lost atomic.Bool
 				w.OnCall(nil, func(call fakes.Call) error {
 					if !lost.Swap(true) { // lose makes calls itself
@@ -306,8 +306,8 @@ func TestLostDrains(t *testing.T) {
 					}
 					return nil
 				})
-				require.NoError(t, run(t, w, session(w)))
-				upgraded(t, c)
+				require.NoError(t, runSession(t, w, newTestSession(w)))
+				requireUpgraded(t, c)
 			})
 		})
 	}
@@ -318,7 +318,7 @@ func TestLostDrains(t *testing.T) {
 func TestAnswersThatMakeNoSense(t *testing.T) {
 	for _, op := range []fakes.Op{fakes.GroupRead, fakes.GroupChange} {
 		synctest.Test(t, func(t *testing.T) {
-			w, c := site(t, 8)
+			w, c := newTestCluster(t, 8)
 			var mu sync.Mutex
 			refused := map[string]bool{}
 			w.OnCall(func(call fakes.Call) error {
@@ -331,9 +331,9 @@ func TestAnswersThatMakeNoSense(t *testing.T) {
 				refused[part] = true
 				return lifecycle.Errorf(lifecycle.Denied, "gateway", "", "no policy allows this request")
 			}, nil)
-			require.NoError(t, run(t, w, session(w)))
+			require.NoError(t, runSession(t, w, newTestSession(w)))
 			require.True(t, refused["boot"] && refused["cleanup"], op)
-			upgraded(t, c)
+			requireUpgraded(t, c)
 		})
 	}
 }
@@ -341,33 +341,33 @@ func TestAnswersThatMakeNoSense(t *testing.T) {
 // TestStoppedWhileJobsRun stops the process while a job is waited for, which takes no longer than a poll. Another run resumes.
 func TestStoppedWhileJobsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := site(t, 4)
+		w, c := newTestCluster(t, 4)
 		c.Run(c.Nodes()[0], 10*time.Hour)
-		s := session(w)
+		s := newTestSession(w)
 		s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
 		stop, start := make(chan struct{}), time.Now()
 		time.AfterFunc(time.Hour, func() { close(stop) })
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(run(t, w, s, lifecycle.WithStop(stop))))
+		require.Equal(t, lifecycle.Open, lifecycle.StateOf(runSession(t, w, s, lifecycle.WithStop(stop))))
 		require.Less(t, time.Since(start), time.Hour+time.Minute)
-		require.NoError(t, run(t, w, s))
-		upgraded(t, c)
+		require.NoError(t, runSession(t, w, s))
+		requireUpgraded(t, c)
 	})
 }
 
 // TestFailedNodesAgain upgrades the nodes that failed, once they are mended, by a session that starts with their group.
 func TestFailedNodesAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := site(t, 8)
+		w, c := newTestCluster(t, 8)
 		c.Break(c.Nodes()[1], fakes.NotConfigured)
 		c.Break(c.Nodes()[6], fakes.NeverRegisters)
-		requireFailed(t, run(t, w, session(w)), c.Nodes()[1], c.Nodes()[6])
-		upgraded(t, c, c.Nodes()[1], c.Nodes()[6])
+		requireFailed(t, runSession(t, w, newTestSession(w)), c.Nodes()[1], c.Nodes()[6])
+		requireUpgraded(t, c, c.Nodes()[1], c.Nodes()[6])
 		c.Break(c.Nodes()[1], "")
 		c.Break(c.Nodes()[6], "")
 		c.CreateGroup("failed-again")
-		s := session(w)
+		s := newTestSession(w)
 		s.StartingLabel, s.FailedLabel = "failed", "failed-again"
-		require.NoError(t, run(t, w, s))
+		require.NoError(t, runSession(t, w, s))
 		require.Empty(t, c.Group("failed-again"))
 		for _, x := range c.Nodes() {
 			state, _ := c.State(x)
@@ -379,29 +379,29 @@ func TestFailedNodesAgain(t *testing.T) {
 // TestNodeOfAnotherSession refuses a node that another session has, by way of another selection.
 func TestNodeOfAnotherSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := site(t, 4)
+		w, c := newTestCluster(t, 4)
 		other := crus.Spec{Nodes: c.Nodes()[0], UpgradeStepSize: 1, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
-		id, err := job.New(w.Journal(), crus.Kind(session(w))).Submit(t.Context(), other)
+		id, err := job.New(w.Journal(), crus.Kind(newTestSession(w))).Submit(t.Context(), other)
 		require.NoError(t, err)
 		var locked *lifecycle.LockedError
-		require.ErrorAs(t, run(t, w, session(w)), &locked)
+		require.ErrorAs(t, runSession(t, w, newTestSession(w)), &locked)
 		require.Equal(t, id, locked.Run)
 		require.Zero(t, c.MostOut())
 	})
 }
 
-// silentJournal cannot list its runs.
-type silentJournal struct{ lifecycle.Journal }
+// unlistableJournal cannot list its runs.
+type unlistableJournal struct{ lifecycle.Journal }
 
-func (silentJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.Head, error) {
+func (unlistableJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.Head, error) {
 	return nil, lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "the disk does not answer")
 }
 
 // TestUnknownSessions begins no session while the journal cannot tell whether another one uses the groups.
 func TestUnknownSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := site(t, 4)
-		err := crus.Run(t.Context(), session(w), lifecycle.WithJournal(silentJournal{w.Journal()}))
+		w, c := newTestCluster(t, 4)
+		err := crus.Run(t.Context(), newTestSession(w), lifecycle.WithJournal(unlistableJournal{w.Journal()}))
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.Zero(t, c.MostOut())
 	})
@@ -432,12 +432,12 @@ func TestSharedGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := site(t, 8)
+				w, c := newTestCluster(t, 8)
 				c.CreateGroup("to-upgrade", c.Nodes()[:4]...)
 				c.CreateGroup("others", c.Nodes()[4:]...)
 				c.CreateGroup("upgrading-others")
 				c.CreateTemplate("cos-2.5", "to-upgrade", "others")
-				first, second := session(w), session(w)
+				first, second := newTestSession(w), newTestSession(w)
 				second.StartingLabel, second.UpgradingLabel = "others", "upgrading-others"
 				ends := make(chan error, 2)
 				for i, s := range []crus.Session{first, second} {
@@ -490,33 +490,33 @@ func TestParseSpec(t *testing.T) {
 	}
 }
 
-// process serves sessions until it is killed.
-type process struct {
+// serverProcess serves sessions until it is killed.
+type serverProcess struct {
 	jobs *job.Service
 	kill func()
 }
 
-func serve(ctx context.Context, w *fakes.Cluster, name string) process {
+func startServerProcess(ctx context.Context, w *fakes.Cluster, name string) serverProcess {
 	controller := w.Journal().Controller(name)
 	ctx, cancel := context.WithCancel(ctx)
-	jobs := job.New(controller, crus.Kind(session(w))).With(lifecycle.WithOwner(name))
+	jobs := job.New(controller, crus.Kind(newTestSession(w))).With(lifecycle.WithOwner(name))
 	go func() { _ = jobs.Serve(ctx) }()
-	return process{jobs, func() { controller.Kill(); cancel() }}
+	return serverProcess{jobs, func() { controller.Kill(); cancel() }}
 }
 
-func (p process) Create(ctx context.Context, spec crus.Spec) (crus.Status, error) {
+func (p serverProcess) Create(ctx context.Context, spec crus.Spec) (crus.Status, error) {
 	id, err := p.jobs.Submit(ctx, spec)
 	return crus.Status{UpgradeID: id}, err
 }
 
-func (p process) Get(ctx context.Context, id string) (crus.Status, error) {
+func (p serverProcess) Get(ctx context.Context, id string) (crus.Status, error) {
 	status, err := p.jobs.Describe(ctx, id)
 	return crus.Summarize(status), err
 }
 
-// served returns a session with steps of that size, once it has completed.
-func served(t *testing.T, w *fakes.Cluster, stepSize int) crus.Status {
-	p := serve(t.Context(), w, "p")
+// runToCompletion returns a session with steps of that size, once it has completed.
+func runToCompletion(t *testing.T, w *fakes.Cluster, stepSize int) crus.Status {
+	p := startServerProcess(t.Context(), w, "p")
 	defer p.kill()
 	s := spec
 	s.UpgradeStepSize = stepSize
@@ -533,11 +533,11 @@ func TestSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		w, c := site(t, 46)
+		w, c := newTestCluster(t, 46)
 		nodes := c.Nodes()
 		c.Break(nodes[5], fakes.NeverBoots)
 		c.CreateGroup("other", nodes[0])
-		p := serve(ctx, w, "p")
+		p := startServerProcess(ctx, w, "p")
 		_, err := p.Create(ctx, crus.Spec{StartingLabel: "none", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 1, UpgradeTemplateID: "none", WorkloadManagerType: "slurm"})
 		var wrong crus.FieldErrors
 		require.ErrorAs(t, err, &wrong)
@@ -567,7 +567,7 @@ func TestSessions(t *testing.T) {
 		require.Len(t, got.Messages, 12*6-2+2, "defects 10 and 16: no message is dropped: %q", got.Messages)
 		require.Contains(t, got.Messages[9], nodes[5], "defect 15: nodes are named")
 		require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1])
-		upgraded(t, c, nodes[5])
+		requireUpgraded(t, c, nodes[5])
 	})
 }
 
@@ -577,14 +577,14 @@ func TestDelete(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			w, c := site(t, 8)
+			w, c := newTestCluster(t, 8)
 			c.Load(7 * time.Minute)
 			if minute%3 == 0 { // the first step never begins to boot
 				time.Sleep(8 * time.Minute)
 				c.Load(1000 * time.Hour)
 				time.Sleep(8 * time.Minute)
 			}
-			p := serve(ctx, w, "p")
+			p := startServerProcess(ctx, w, "p")
 			made, err := p.Create(ctx, spec)
 			require.NoError(t, err)
 			time.Sleep(time.Duration(minute) * time.Minute)
@@ -610,11 +610,11 @@ func TestDelete(t *testing.T) {
 // which comes to the same end with one reboot for each node (defects 7 and 17).
 func TestSessionKilledAnywhere(t *testing.T) {
 	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
-		t.Run(string(order), func(t *testing.T) { killAnywhere(t, order) })
+		t.Run(string(order), func(t *testing.T) { testKillAtEachPoint(t, order) })
 	}
 }
 
-func killAnywhere(t *testing.T, order crus.Order) {
+func testKillAtEachPoint(t *testing.T, order crus.Order) {
 	spec := spec
 	spec.Order, spec.UpgradeStepSize = order, 2
 	scene := func(kill int64) int64 {
@@ -622,13 +622,13 @@ func killAnywhere(t *testing.T, order crus.Order) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
-			w, c := site(t, 4)
+			w, c := newTestCluster(t, 4)
 			c.Load(3 * time.Minute)
 			drained := c.Nodes()[0]
 			c.Drain(drained, "ticket 4711")
 			bad := c.Nodes()[2]
 			c.Break(bad, fakes.NotConfigured)
-			p := serve(ctx, w, "p")
+			p := startServerProcess(ctx, w, "p")
 			made, err := p.Create(ctx, spec)
 			require.NoError(t, err)
 			point := func() error {
@@ -636,7 +636,7 @@ func killAnywhere(t *testing.T, order crus.Order) {
 					return nil
 				}
 				p.kill()
-				serve(ctx, w, "q")
+				startServerProcess(ctx, w, "q")
 				return lifecycle.Errorf(lifecycle.Canceled, "test", "", "the process was killed")
 			}
 			w.Journal().OnAppend(func(bool, lifecycle.Lease, lifecycle.Record) error { return point() })
@@ -647,7 +647,7 @@ func killAnywhere(t *testing.T, order crus.Order) {
 				return point()
 			}
 			w.OnCall(change, change)
-			viewer := process{jobs: job.New(w.Journal())}
+			viewer := serverProcess{jobs: job.New(w.Journal())}
 			var got crus.Status
 			for range 12 * 6 {
 				time.Sleep(10 * time.Minute)

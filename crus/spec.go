@@ -62,10 +62,10 @@ func (e FieldErrors) Error() string {
 	return strings.Join(parts, ", ")
 }
 
-func (e FieldErrors) add(field, problem string) { e[field] = append(e[field], problem) }
+func (e FieldErrors) addProblem(field, problem string) { e[field] = append(e[field], problem) }
 
-// err returns nil when nothing is wrong.
-func (e FieldErrors) err() error {
+// errOrNil returns nil when nothing is wrong.
+func (e FieldErrors) errOrNil() error {
 	if len(e) == 0 {
 		return nil
 	}
@@ -91,16 +91,16 @@ func ParseSpec(text []byte) (Spec, error) {
 		value, ok := fields[name]
 		delete(fields, name)
 		if ok && (bytes.Equal(value, []byte("null")) || json.Unmarshal(value, field) != nil) {
-			wrong.add(name, "the value has the wrong type")
+			wrong.addProblem(name, "the value has the wrong type")
 		}
 	}
 	for name := range fields {
-		wrong.add(name, "the field is unknown")
+		wrong.addProblem(name, "the field is unknown")
 	}
 	if len(wrong) == 0 {
-		s.check(wrong)
+		s.validateFields(wrong)
 	}
-	return s, lifecycle.Wrap(wrong.err(), op, "")
+	return s, lifecycle.Wrap(wrong.errOrNil(), op, "")
 }
 
 // groupLabel matches the labels of groups in HSM.
@@ -108,7 +108,7 @@ var groupLabel = regexp.MustCompile(`^[a-z0-9_:.-]{1,120}$`)
 
 type labelField struct{ field, label string }
 
-func (s Spec) labels() []labelField {
+func (s Spec) groupLabels() []labelField {
 	return []labelField{
 		{"starting_label", s.StartingLabel}, {"upgrading_label", s.UpgradingLabel}, {"failed_label", s.FailedLabel},
 	}
@@ -116,18 +116,18 @@ func (s Spec) labels() []labelField {
 
 func (s Spec) usesGroups() bool { return s.Nodes == "" && s.Partition == "" }
 
-func (s Spec) check(wrong FieldErrors) {
+func (s Spec) validateFields(wrong FieldErrors) {
 	fields := map[string]string{} // by label
-	for _, l := range s.labels() {
+	for _, l := range s.groupLabels() {
 		switch {
 		case !s.usesGroups():
 			if l.label != "" {
-				wrong.add(l.field, "want no group together with nodes or partition")
+				wrong.addProblem(l.field, "want no group together with nodes or partition")
 			}
 		case !groupLabel.MatchString(l.label):
-			wrong.add(l.field, "want the label of a group: 1 to 120 of a-z 0-9 _ : . -")
+			wrong.addProblem(l.field, "want the label of a group: 1 to 120 of a-z 0-9 _ : . -")
 		case fields[l.label] != "":
-			wrong.add(l.field, "want another group than "+fields[l.label])
+			wrong.addProblem(l.field, "want another group than "+fields[l.label])
 		}
 		fields[l.label] = l.field
 	}
@@ -145,7 +145,7 @@ func (s Spec) check(wrong FieldErrors) {
 		{s.MaxFailed < 0, "max_failed", "want at least 1"},
 	} {
 		if rule.isBroken {
-			wrong.add(rule.field, rule.problem)
+			wrong.addProblem(rule.field, rule.problem)
 		}
 	}
 }

@@ -77,11 +77,11 @@ func (s *Status) addMessage(format string, args ...any) {
 }
 
 func (s *Status) reportNodes(nodes []job.HostStatus) {
-	count := func(is func(job.HostStatus) bool) int { return len(filter(nodes, is)) }
+	count := func(is func(job.HostStatus) bool) int { return len(filterHosts(nodes, is)) }
 	booting := count(func(h job.HostStatus) bool { return isRunning(h) && hasBegunReboot(h) })
 	s.addMessage("Of %d nodes, %d are upgraded, %d booting, %d draining, %d failed",
 		len(nodes), count(isDone), booting, count(isRunning)-booting, count(hasFailed))
-	for _, h := range filter(nodes, hasFailed) {
+	for _, h := range filterHosts(nodes, hasFailed) {
 		s.addMessage("Node %s failed - %s", h.Name, h.Message)
 	}
 }
@@ -97,7 +97,7 @@ func (s *Status) reportStep(i int, nodes []job.HostStatus) {
 		s.addMessage("All nodes quiesced in step %d: moving to QUIESCED", i)
 		s.addMessage("Began the boot session for step %d: moving to BOOTING", i)
 	}
-	switch failed := filter(nodes, hasFailed); {
+	switch failed := filterHosts(nodes, hasFailed); {
 	case slices.ContainsFunc(nodes, isRunning):
 	case len(failed) > 0:
 		s.addMessage("Processing step %d in stage %s failed - %d of %d nodes failed: %s",
@@ -120,7 +120,7 @@ func hasBegunReboot(h job.HostStatus) bool {
 	})
 }
 
-func filter(nodes []job.HostStatus, keep func(job.HostStatus) bool) []job.HostStatus {
+func filterHosts(nodes []job.HostStatus, keep func(job.HostStatus) bool) []job.HostStatus {
 	return slices.DeleteFunc(slices.Clone(nodes), func(h job.HostStatus) bool { return !keep(h) })
 }
 
@@ -129,5 +129,5 @@ func describeFailures(nodes []job.HostStatus) string {
 	for i, h := range nodes {
 		texts[i] = h.Name + " (" + h.Message + ")"
 	}
-	return abbreviate(texts)
+	return abbreviateList(texts)
 }

@@ -93,7 +93,7 @@ type Node struct {
 
 // IsDrainedBySession reports whether the node has the drain of a session, and not that of a person.
 func (n Node) IsDrainedBySession() bool {
-	return n.Drained && sessionDrain.MatchString(trimAppended(n.Reason))
+	return n.Drained && sessionDrainPattern.MatchString(trimSlurmSuffix(n.Reason))
 }
 
 // TakesJobs reports whether the workload manager would start a job on the node.

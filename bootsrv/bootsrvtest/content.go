@@ -35,21 +35,21 @@ func RunContent(tb TB, open func(tb TB) ContentRig) {
 		keeper bool
 		run    func(contentSuite) error
 	}{
-		{"a file comes back as it was put", false, contentSuite.roundTrip},
-		{"a body can be read from anywhere", false, contentSuite.seeks},
-		{"two files are open at once", false, contentSuite.together},
-		{"what is not there is not found", false, contentSuite.absent},
-		{"names that are not valid are not found", false, contentSuite.oddNames},
-		{"a listing has the files of one directory, sorted", false, contentSuite.lists},
-		{"a version stays while the content does, and changes with it", false, contentSuite.versions},
-		{"an ended context is told", false, contentSuite.endedContext},
-		{"what is kept is there afterwards", true, contentSuite.keeps},
-		{"what is there already stays", true, contentSuite.keepsFirst},
-		{"what comes meanwhile stays", true, contentSuite.keepsMeanwhile},
-		{"nothing is there before it is whole", true, contentSuite.keepsWhole},
-		{"what fails leaves nothing, and says why", true, contentSuite.keepFails},
-		{"of many who keep one name one wins", true, contentSuite.keepRace},
-		{"a name that is not valid is not kept", true, contentSuite.keepOddNames},
+		{"a file comes back as it was put", false, contentSuite.testRoundTrip},
+		{"a body can be read from anywhere", false, contentSuite.testSeek},
+		{"two files are open at once", false, contentSuite.testTwoOpenFiles},
+		{"what is not there is not found", false, contentSuite.testMissingFiles},
+		{"names that are not valid are not found", false, contentSuite.testInvalidNames},
+		{"a listing has the files of one directory, sorted", false, contentSuite.testList},
+		{"a version stays while the content does, and changes with it", false, contentSuite.testVersionTracksContent},
+		{"an ended context is told", false, contentSuite.testCanceledContext},
+		{"what is kept is there afterwards", true, contentSuite.testStore},
+		{"what is there already stays", true, contentSuite.testStoreKeepsExistingFile},
+		{"what comes meanwhile stays", true, contentSuite.testStoreKeepsConcurrentFile},
+		{"nothing is there before it is whole", true, contentSuite.testStoreIsAtomic},
+		{"what fails leaves nothing, and says why", true, contentSuite.testFailedStoreLeavesNoFile},
+		{"of many who keep one name one wins", true, contentSuite.testConcurrentStores},
+		{"a name that is not valid is not kept", true, contentSuite.testStoreRejectsInvalidNames},
 	} {
 		s := contentSuite{ContentRig: open(tb), ctx: tb.Context()}
 		if _, ok := s.Content.(bootsrv.Keeper); c.keeper && !ok {
@@ -67,7 +67,7 @@ type contentSuite struct {
 	ctx context.Context
 }
 
-func (s contentSuite) put(files map[string]string) error {
+func (s contentSuite) putFiles(files map[string]string) error {
 	for name, content := range files {
 		if err := s.Put(s.ctx, name, []byte(content)); err != nil {
 			return fmt.Errorf("Put %s: %w", name, err)
@@ -76,8 +76,8 @@ func (s contentSuite) put(files map[string]string) error {
 	return nil
 }
 
-// read returns a file's content and version.
-func (s contentSuite) read(name string) (content, version string, err error) {
+// readFile returns a file's content and version.
+func (s contentSuite) readFile(name string) (content, version string, err error) {
 	f, err := s.Content.Open(s.ctx, name)
 	if err != nil {
 		return "", "", fmt.Errorf("Open %s: %w", name, err)
@@ -98,48 +98,48 @@ func (s contentSuite) read(name string) (content, version string, err error) {
 	return string(data), f.Version, nil
 }
 
-func (s contentSuite) holds(name, want string) error {
-	got, _, err := s.read(name)
+func (s contentSuite) checkContent(name, want string) error {
+	got, _, err := s.readFile(name)
 	if err == nil && got != want {
 		err = fmt.Errorf("%s holds %.100q, want %.100q", name, got, want)
 	}
 	return err
 }
 
-// nothing returns an error unless Open reports name as NotFound.
-func (s contentSuite) nothing(name string) error {
+// checkMissing returns an error unless Open reports name as NotFound.
+func (s contentSuite) checkMissing(name string) error {
 	f, err := s.Content.Open(s.ctx, name)
 	if err == nil {
 		return errors.Join(fmt.Errorf("Open %q: no error", name), f.Body.Close())
 	}
-	return notFound("Open "+fmt.Sprintf("%q", name), err)
+	return checkNotFoundError("Open "+fmt.Sprintf("%q", name), err)
 }
 
-func notFound(what string, err error) error {
+func checkNotFoundError(what string, err error) error {
 	if lifecycle.KindOf(err) != lifecycle.NotFound || !errors.Is(err, lifecycle.NotFound) {
 		return fmt.Errorf("%s: want an error of kind NotFound, got %s", what, fmt.Sprint(err))
 	}
 	return nil
 }
 
-func (s contentSuite) roundTrip() error {
+func (s contentSuite) testRoundTrip() error {
 	files := map[string]string{
 		"kickstarts/empty": "", "kickstarts/a.ks": "text\n", "ignition/x86_64/ignition": "\x00\xff\r\n\x00",
 		"clientpkgs/rpm/libstdc++-12.2-1.x86_64.rpm": strings.Repeat("0123456789abcdef", 1<<16), // more than caches hold
 		"kickstarts/with space ~^=ü":                 "odd",
 	}
-	if err := s.put(files); err != nil {
+	if err := s.putFiles(files); err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if err := s.holds(name, files[name]); err != nil {
+		if err := s.checkContent(name, files[name]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s contentSuite) seeks() error {
+func (s contentSuite) testSeek() error {
 	for _, size := range []int{1000, 3 << 20} {
 		data := make([]byte, size)
 		for i := range data {
@@ -148,22 +148,22 @@ func (s contentSuite) seeks() error {
 		if err := s.Put(s.ctx, "kickstarts/f", data); err != nil {
 			return err
 		}
-		if err := s.settles("kickstarts/f", string(data)); err != nil {
+		if err := s.waitForContent("kickstarts/f", string(data)); err != nil {
 			return err
 		}
 		f, err := s.Content.Open(s.ctx, "kickstarts/f")
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(readsFrom(f, data), f.Body.Close()); err != nil {
+		if err := errors.Join(checkRangeReads(f, data), f.Body.Close()); err != nil {
 			return fmt.Errorf("of %d bytes: %w", size, err)
 		}
 	}
 	return nil
 }
 
-// readsFrom reads pieces of a file, like a server that answers range requests.
-func readsFrom(f *bootsrv.File, data []byte) error {
+// checkRangeReads reads pieces of a file, like a server that answers range requests.
+func checkRangeReads(f *bootsrv.File, data []byte) error {
 	size := len(data)
 	end, err := f.Body.Seek(0, io.SeekEnd)
 	if err != nil || end != int64(size) {
@@ -185,8 +185,8 @@ func readsFrom(f *bootsrv.File, data []byte) error {
 	return nil
 }
 
-func (s contentSuite) together() error {
-	if err := s.put(map[string]string{"install/a": "first", "install/b": "second"}); err != nil {
+func (s contentSuite) testTwoOpenFiles() error {
+	if err := s.putFiles(map[string]string{"install/a": "first", "install/b": "second"}); err != nil {
 		return err
 	}
 	a, err := s.Content.Open(s.ctx, "install/a")
@@ -194,7 +194,7 @@ func (s contentSuite) together() error {
 		return err
 	}
 	defer a.Body.Close()
-	if err := s.holds("install/b", "second"); err != nil {
+	if err := s.checkContent("install/b", "second"); err != nil {
 		return err
 	}
 	data, err := io.ReadAll(a.Body)
@@ -204,42 +204,42 @@ func (s contentSuite) together() error {
 	return nil
 }
 
-func (s contentSuite) absent() error {
-	if err := s.put(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
+func (s contentSuite) testMissingFiles() error {
+	if err := s.putFiles(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
 		return err
 	}
 	for _, name := range []string{"kickstarts/b.ks", "kickstarts", "kickstarts/a.ks/b", "kickstarts/a", "none/a.ks", "KICKSTARTS/a.ks", "a.ks"} {
-		if err := s.nothing(name); err != nil {
+		if err := s.checkMissing(name); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s contentSuite) oddNames() error {
-	if err := s.put(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
+func (s contentSuite) testInvalidNames() error {
+	if err := s.putFiles(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
 		return err
 	}
-	for _, name := range oddNames() {
-		if err := s.nothing(name); err != nil {
+	for _, name := range invalidNames() {
+		if err := s.checkMissing(name); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func oddNames() []string {
+func invalidNames() []string {
 	return []string{
 		"", ".", "..", "/", "/kickstarts/a.ks", "kickstarts/a.ks/", "kickstarts//a.ks", "./kickstarts/a.ks", "kickstarts/./a.ks",
 		"kickstarts/../kickstarts/a.ks", "../kickstarts/a.ks", "kickstarts/a.ks\x00", "\x00", "kickstarts/\xff", "kickstarts/" + strings.Repeat("x", 5000),
 	}
 }
 
-func (s contentSuite) lists() error {
-	if err := s.wantList("clientpkgs/rpm"); err != nil {
+func (s contentSuite) testList() error {
+	if err := s.waitForListing("clientpkgs/rpm"); err != nil {
 		return fmt.Errorf("before there is anything: %w", err)
 	}
-	err := s.put(map[string]string{
+	err := s.putFiles(map[string]string{
 		"clientpkgs/rpm/b.rpm": "1", "clientpkgs/rpm/a.rpm": "2", "clientpkgs/rpm/sub/c.rpm": "3", "clientpkgs/rpm2/d.rpm": "4",
 		"clientpkgs/deb/e.deb": "5",
 	})
@@ -247,14 +247,14 @@ func (s contentSuite) lists() error {
 		return err
 	}
 	return errors.Join(
-		s.wantList("clientpkgs/rpm", "a.rpm", "b.rpm"), s.wantList("clientpkgs/rpm/sub", "c.rpm"), s.wantList("clientpkgs/deb", "e.deb"),
-		s.wantList("clientpkgs"), s.wantList("clientpkgs/tar"), s.wantList("clientpkgs/rpm/a.rpm"), s.wantList("../clientpkgs/rpm"), s.wantList("/"),
+		s.waitForListing("clientpkgs/rpm", "a.rpm", "b.rpm"), s.waitForListing("clientpkgs/rpm/sub", "c.rpm"), s.waitForListing("clientpkgs/deb", "e.deb"),
+		s.waitForListing("clientpkgs"), s.waitForListing("clientpkgs/tar"), s.waitForListing("clientpkgs/rpm/a.rpm"), s.waitForListing("../clientpkgs/rpm"), s.waitForListing("/"),
 	)
 }
 
-// wantList waits until List returns the wanted names.
-func (s contentSuite) wantList(dir string, want ...string) error {
-	return s.eventually(func() error {
+// waitForListing waits until List returns the wanted names.
+func (s contentSuite) waitForListing(dir string, want ...string) error {
+	return s.retryUntilTimeout(func() error {
 		got, err := s.Content.List(s.ctx, dir)
 		if err != nil || !slices.Equal(got, want) {
 			return fmt.Errorf("List %q: got %q, %v, want %q", dir, got, err, want)
@@ -263,12 +263,12 @@ func (s contentSuite) wantList(dir string, want ...string) error {
 	})
 }
 
-// settles waits until the file has the wanted content.
-func (s contentSuite) settles(name, want string) error {
-	return s.eventually(func() error { return s.holds(name, want) })
+// waitForContent waits until the file has the wanted content.
+func (s contentSuite) waitForContent(name, want string) error {
+	return s.retryUntilTimeout(func() error { return s.checkContent(name, want) })
 }
 
-func (s contentSuite) eventually(check func() error) error {
+func (s contentSuite) retryUntilTimeout(check func() error) error {
 	ctx, stop := context.WithTimeout(s.ctx, cmp.Or(s.Within, 10*time.Second))
 	defer stop()
 	for {
@@ -284,18 +284,18 @@ func (s contentSuite) eventually(check func() error) error {
 	}
 }
 
-func (s contentSuite) versions() error {
+func (s contentSuite) testVersionTracksContent() error {
 	const name = "kickstarts/a.ks"
 	seen := map[string]string{}
 	for i := range 20 { // contents of the same length, in quick succession
 		content := fmt.Sprintf("content %02d", i)
-		if err := s.put(map[string]string{name: content}); err != nil {
+		if err := s.putFiles(map[string]string{name: content}); err != nil {
 			return err
 		}
-		if err := s.settles(name, content); err != nil {
+		if err := s.waitForContent(name, content); err != nil {
 			return err
 		}
-		_, version, err := s.read(name)
+		_, version, err := s.readFile(name)
 		if err != nil {
 			return err
 		}
@@ -304,12 +304,12 @@ func (s contentSuite) versions() error {
 		}
 		seen[version] = content
 	}
-	return s.eventually(func() error { // right after a change, each look may return another version
-		_, first, err := s.read(name)
+	return s.retryUntilTimeout(func() error { // right after a change, each look may return another version
+		_, first, err := s.readFile(name)
 		if err != nil {
 			return err
 		}
-		_, second, err := s.read(name)
+		_, second, err := s.readFile(name)
 		if err == nil && first != second {
 			err = fmt.Errorf("one content has the versions %s and %s", first, second)
 		}
@@ -317,8 +317,8 @@ func (s contentSuite) versions() error {
 	})
 }
 
-func (s contentSuite) endedContext() error {
-	if err := s.put(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
+func (s contentSuite) testCanceledContext() error {
+	if err := s.putFiles(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
@@ -333,7 +333,7 @@ func (s contentSuite) endedContext() error {
 	return nil
 }
 
-func (s contentSuite) keep(name string, write func(io.Writer) error) error {
+func (s contentSuite) storeFile(name string, write func(io.Writer) error) error {
 	keeper, ok := s.Content.(bootsrv.Keeper)
 	if !ok {
 		return errors.New("the content is no Keeper")
@@ -341,55 +341,55 @@ func (s contentSuite) keep(name string, write func(io.Writer) error) error {
 	return keeper.Keep(s.ctx, name, write)
 }
 
-func writes(text string) func(io.Writer) error {
+func newStringWriterFunc(text string) func(io.Writer) error {
 	return func(w io.Writer) error {
 		_, err := io.WriteString(w, text)
 		return err
 	}
 }
 
-func (s contentSuite) keeps() error {
+func (s contentSuite) testStore() error {
 	for name, text := range map[string]string{"clientpkgs/tar/a.tar.gz": "tar", "clientpkgs/tar/empty.tar.gz": ""} {
-		if err := s.keep(name, writes(text)); err != nil {
+		if err := s.storeFile(name, newStringWriterFunc(text)); err != nil {
 			return fmt.Errorf("Keep %s: %w", name, err)
 		}
-		if err := s.settles(name, text); err != nil {
+		if err := s.waitForContent(name, text); err != nil {
 			return err
 		}
 	}
-	return s.wantList("clientpkgs/tar", "a.tar.gz", "empty.tar.gz")
+	return s.waitForListing("clientpkgs/tar", "a.tar.gz", "empty.tar.gz")
 }
 
-func (s contentSuite) keepsFirst() error {
+func (s contentSuite) testStoreKeepsExistingFile() error {
 	const name = "clientpkgs/tar/a.tar.gz"
-	if err := s.put(map[string]string{name: "the owner's"}); err != nil {
+	if err := s.putFiles(map[string]string{name: "the owner's"}); err != nil {
 		return err
 	}
-	if err := s.keep(name, writes("another")); err != nil {
+	if err := s.storeFile(name, newStringWriterFunc("another")); err != nil {
 		return fmt.Errorf("Keep of what is there: %w", err)
 	}
-	return errors.Join(s.holds(name, "the owner's"), s.wantList("clientpkgs/tar", "a.tar.gz"))
+	return errors.Join(s.checkContent(name, "the owner's"), s.waitForListing("clientpkgs/tar", "a.tar.gz"))
 }
 
-func (s contentSuite) keepsMeanwhile() error {
+func (s contentSuite) testStoreKeepsConcurrentFile() error {
 	const name = "clientpkgs/tar/a.tar.gz"
-	err := s.keep(name, func(w io.Writer) error {
-		return errors.Join(writes("another")(w), s.put(map[string]string{name: "the owner's"}))
+	err := s.storeFile(name, func(w io.Writer) error {
+		return errors.Join(newStringWriterFunc("another")(w), s.putFiles(map[string]string{name: "the owner's"}))
 	})
 	if err != nil {
 		return fmt.Errorf("Keep of what came meanwhile: %w", err)
 	}
-	return s.settles(name, "the owner's")
+	return s.waitForContent(name, "the owner's")
 }
 
-func (s contentSuite) keepsWhole() error {
+func (s contentSuite) testStoreIsAtomic() error {
 	const name = "clientpkgs/tar/a.tar.gz"
 	half := strings.Repeat("x", 1<<20)
-	err := s.keep(name, func(w io.Writer) error {
+	err := s.storeFile(name, func(w io.Writer) error {
 		if _, err := io.WriteString(w, half); err != nil {
 			return err
 		}
-		if err := s.nothing(name); err != nil {
+		if err := s.checkMissing(name); err != nil {
 			return fmt.Errorf("half-way: %w", err)
 		}
 		names, err := s.Content.List(s.ctx, "clientpkgs/tar")
@@ -402,35 +402,35 @@ func (s contentSuite) keepsWhole() error {
 	if err != nil {
 		return err
 	}
-	return s.settles(name, half+half)
+	return s.waitForContent(name, half+half)
 }
 
-func (s contentSuite) keepFails() error {
+func (s contentSuite) testFailedStoreLeavesNoFile() error {
 	const name = "clientpkgs/tar/a.tar.gz"
 	bad := lifecycle.Errorf(lifecycle.Invalid, "convert", "", "a hostile rpm")
-	err := s.keep(name, func(w io.Writer) error {
+	err := s.storeFile(name, func(w io.Writer) error {
 		_, err := io.WriteString(w, strings.Repeat("x", 1<<20))
 		return errors.Join(err, bad)
 	})
 	if !errors.Is(err, bad) || lifecycle.KindOf(err) != lifecycle.Invalid {
 		return fmt.Errorf("want the error of write with its kind, got %v", err)
 	}
-	if err := errors.Join(s.nothing(name), s.wantList("clientpkgs/tar")); err != nil {
+	if err := errors.Join(s.checkMissing(name), s.waitForListing("clientpkgs/tar")); err != nil {
 		return err
 	}
-	if err := s.keep(name, writes("good")); err != nil {
+	if err := s.storeFile(name, newStringWriterFunc("good")); err != nil {
 		return fmt.Errorf("Keep afterwards: %w", err)
 	}
-	return s.settles(name, "good")
+	return s.waitForContent(name, "good")
 }
 
-func (s contentSuite) keepRace() error {
+func (s contentSuite) testConcurrentStores() error {
 	const name = "clientpkgs/tar/a.tar.gz"
 	var all sync.WaitGroup
 	var failed atomic.Pointer[error]
 	for i := range 8 {
 		all.Go(func() {
-			if err := s.keep(name, writes(strings.Repeat(string(rune('a'+i)), 100_000))); err != nil {
+			if err := s.storeFile(name, newStringWriterFunc(strings.Repeat(string(rune('a'+i)), 100_000))); err != nil {
 				failed.Store(&err)
 			}
 		})
@@ -439,8 +439,8 @@ func (s contentSuite) keepRace() error {
 	if err := failed.Load(); err != nil {
 		return *err
 	}
-	return s.eventually(func() error {
-		got, _, err := s.read(name)
+	return s.retryUntilTimeout(func() error {
+		got, _, err := s.readFile(name)
 		if err == nil && (len(got) != 100_000 || strings.Trim(got, got[:1]) != "") {
 			err = fmt.Errorf("%d bytes of several: %.20q", len(got), got)
 		}
@@ -448,9 +448,9 @@ func (s contentSuite) keepRace() error {
 	})
 }
 
-func (s contentSuite) keepOddNames() error {
-	for _, name := range oddNames() {
-		if err := s.keep(name, writes("x")); err == nil {
+func (s contentSuite) testStoreRejectsInvalidNames() error {
+	for _, name := range invalidNames() {
+		if err := s.storeFile(name, newStringWriterFunc("x")); err == nil {
 			return fmt.Errorf("Keep %q: no error", name)
 		}
 	}

@@ -19,15 +19,15 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/bootsrvtest"
 )
 
-// memory is a Content and Keeper with one fault, or none.
-type memory struct {
+// faultyContent is a Content and Keeper with one fault, or none.
+type faultyContent struct {
 	fault string
 	mu    sync.Mutex
 	files map[string][]byte
 	puts  map[string]int
 }
 
-func (m *memory) put(_ context.Context, name string, data []byte) error {
+func (m *faultyContent) putFile(_ context.Context, name string, data []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.files[name] = slices.Clone(data)
@@ -35,7 +35,7 @@ func (m *memory) put(_ context.Context, name string, data []byte) error {
 	return nil
 }
 
-func (m *memory) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+func (m *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	if err := ctx.Err(); err != nil && m.fault != "says Internal" {
 		return nil, err
 	} else if err != nil {
@@ -56,7 +56,7 @@ func (m *memory) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	if !ok {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %s", name)
 	}
-	f := &bootsrv.File{Body: body{bytes.NewReader(data)}, Size: int64(len(data)), Modified: time.Unix(1, 0), Version: fmt.Sprint(m.puts[name])}
+	f := &bootsrv.File{Body: memoryBody{bytes.NewReader(data)}, Size: int64(len(data)), Modified: time.Unix(1, 0), Version: fmt.Sprint(m.puts[name])}
 	switch m.fault {
 	case "version of the size":
 		f.Version = fmt.Sprint(len(data))
@@ -65,16 +65,16 @@ func (m *memory) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	case "quotes":
 		f.Version = `"1"`
 	case "cuts":
-		f.Body = body{bytes.NewReader(data[:min(len(data), 1<<20)])}
+		f.Body = memoryBody{bytes.NewReader(data[:min(len(data), 1<<20)])}
 	}
 	return f, nil
 }
 
-type body struct{ *bytes.Reader }
+type memoryBody struct{ *bytes.Reader }
 
-func (body) Close() error { return nil }
+func (memoryBody) Close() error { return nil }
 
-func (m *memory) List(_ context.Context, dir string) ([]string, error) {
+func (m *faultyContent) List(_ context.Context, dir string) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var names []string
@@ -91,7 +91,7 @@ func (m *memory) List(_ context.Context, dir string) ([]string, error) {
 	return names, nil
 }
 
-func (m *memory) Keep(ctx context.Context, name string, write func(io.Writer) error) error {
+func (m *faultyContent) Keep(ctx context.Context, name string, write func(io.Writer) error) error {
 	if !fs.ValidPath(name) || name == "." || strings.Contains(name, "\x00") || len(name) > 1000 {
 		return lifecycle.Errorf(lifecycle.NotFound, "", "", "no name")
 	}
@@ -100,11 +100,11 @@ func (m *memory) Keep(ctx context.Context, name string, write func(io.Writer) er
 	m.mu.Unlock()
 	var b bytes.Buffer
 	if m.fault == "shows parts" {
-		_ = m.put(ctx, name, nil)
+		_ = m.putFile(ctx, name, nil)
 	}
 	err := write(&b)
 	if err != nil && m.fault == "keeps parts" {
-		_ = m.put(ctx, name, b.Bytes())
+		_ = m.putFile(ctx, name, b.Bytes())
 	}
 	if err != nil && m.fault == "forgets why" {
 		return io.ErrShortWrite
@@ -121,21 +121,21 @@ func (m *memory) Keep(ctx context.Context, name string, write func(io.Writer) er
 	if there && m.fault != "replaces" {
 		return nil
 	}
-	return m.put(ctx, name, b.Bytes())
+	return m.putFile(ctx, name, b.Bytes())
 }
 
 // findings keeps what the suite reports.
-type contentFindings struct {
+type recordingTB struct {
 	ctx context.Context
 	all []string
 }
 
-func (*contentFindings) Helper()                    {}
-func (f *contentFindings) Context() context.Context { return f.ctx }
-func (f *contentFindings) Errorf(format string, args ...any) {
+func (*recordingTB) Helper()                    {}
+func (f *recordingTB) Context() context.Context { return f.ctx }
+func (f *recordingTB) Errorf(format string, args ...any) {
 	f.all = append(f.all, fmt.Sprintf(format, args...))
 }
-func (f *contentFindings) Fatalf(format string, args ...any) { f.Errorf(format, args...) }
+func (f *recordingTB) Fatalf(format string, args ...any) { f.Errorf(format, args...) }
 
 // The suite must find what is wrong with a content, and nothing else.
 func TestRunContentFinds(t *testing.T) {
@@ -158,10 +158,10 @@ func TestRunContentFinds(t *testing.T) {
 		"replaces":            "what is there already stays",
 	} {
 		t.Run(fault, func(t *testing.T) {
-			f := &contentFindings{ctx: t.Context()}
+			f := &recordingTB{ctx: t.Context()}
 			bootsrvtest.RunContent(f, func(bootsrvtest.TB) bootsrvtest.ContentRig {
-				m := &memory{fault: fault, files: map[string][]byte{}, puts: map[string]int{}}
-				return bootsrvtest.ContentRig{Content: m, Put: m.put, Within: 100 * time.Millisecond}
+				m := &faultyContent{fault: fault, files: map[string][]byte{}, puts: map[string]int{}}
+				return bootsrvtest.ContentRig{Content: m, Put: m.putFile, Within: 100 * time.Millisecond}
 			})
 			if want == "" {
 				require.Empty(t, f.all)

@@ -14,22 +14,22 @@ import (
 // RunNodes tests a [bootsrv.Nodes]. RunNodes calls open more than once, each time with the nodes that the result must have.
 func RunNodes(tb TB, open func(tb TB, nodes []bootsrv.Node) bootsrv.Nodes) {
 	tb.Helper()
-	nodes := sample()
-	s := &nodesSuite{TB: tb, nodes: nodes, it: open(tb, slices.Clone(nodes))}
-	s.finds()
-	s.spellings()
-	s.strangers()
-	s.kinds()
-	s.all()
-	s.stops()
-	s.together()
-	s.it = open(tb, slices.Clone(nodes[:1]))
+	nodes := sampleNodes()
+	s := &nodesSuite{TB: tb, nodes: nodes, impl: open(tb, slices.Clone(nodes))}
+	s.testFindByEachKey()
+	s.testAlternateKeySpellings()
+	s.testUnknownKeys()
+	s.testUnknownKeyKind()
+	s.testAllYieldsEachNode()
+	s.testAllStopsEarly()
+	s.testConcurrentFind()
+	s.impl = open(tb, slices.Clone(nodes[:1]))
 	s.nodes = nodes[:1]
-	s.all()
+	s.testAllYieldsEachNode()
 }
 
-// sample returns two nodes. They are not sorted by name, because implementations may get them in any order.
-func sample() []bootsrv.Node {
+// sampleNodes returns two nodes. They are not sorted by name, because implementations may get them in any order.
+func sampleNodes() []bootsrv.Node {
 	return []bootsrv.Node{
 		{
 			Name: "x3000c0s7b0n0", UID: "c1bf1574-9d72-4105-bce9-e07a3d79cb69", UUID: "123e4567-e89b-12d3-a456-426614174000",
@@ -48,24 +48,24 @@ func sample() []bootsrv.Node {
 type nodesSuite struct {
 	TB
 	nodes []bootsrv.Node
-	it    bootsrv.Nodes
+	impl  bootsrv.Nodes
 }
 
-// want fails the test unless Find returns the wanted node for the key.
-func (s *nodesSuite) want(kind bootsrv.KeyKind, key string, want *bootsrv.Node) {
+// assertFound fails the test unless Find returns the wanted node for the key.
+func (s *nodesSuite) assertFound(kind bootsrv.KeyKind, key string, want *bootsrv.Node) {
 	s.Helper()
-	got, err := s.it.Find(s.Context(), kind, key)
+	got, err := s.impl.Find(s.Context(), kind, key)
 	switch {
 	case err != nil:
 		s.Errorf("Find(%s, %q): %v; want %s", kind, key, err, want.Name)
 	case got == nil:
 		s.Errorf("Find(%s, %q): nil without an error", kind, key)
 	default:
-		s.same("Find", got, want)
+		s.assertSameNode("Find", got, want)
 	}
 }
 
-func (s *nodesSuite) same(what string, got, want *bootsrv.Node) {
+func (s *nodesSuite) assertSameNode(what string, got, want *bootsrv.Node) {
 	s.Helper()
 	if got.Name != want.Name {
 		s.Errorf("%s: got node %s, want %s", what, got.Name, want.Name)
@@ -81,7 +81,7 @@ func (s *nodesSuite) same(what string, got, want *bootsrv.Node) {
 		{bootsrv.ByUUID, []string{got.UUID}, []string{want.UUID}},
 		{bootsrv.BySerial, []string{got.Serial}, []string{want.Serial}},
 		{bootsrv.ByMAC, slices.Sorted(slices.Values(got.MACs)), slices.Sorted(slices.Values(want.MACs))},
-		{bootsrv.ByAddr, texts(got.Addrs), texts(want.Addrs)},
+		{bootsrv.ByAddr, sortedAddrStrings(got.Addrs), sortedAddrStrings(want.Addrs)},
 		{"architecture", []string{got.Arch}, []string{want.Arch}},
 	} {
 		if !slices.Equal(part.got, part.want) {
@@ -90,7 +90,7 @@ func (s *nodesSuite) same(what string, got, want *bootsrv.Node) {
 	}
 }
 
-func texts(addrs []netip.Addr) []string {
+func sortedAddrStrings(addrs []netip.Addr) []string {
 	var s []string
 	for _, a := range addrs {
 		s = append(s, a.String())
@@ -99,62 +99,62 @@ func texts(addrs []netip.Addr) []string {
 	return s
 }
 
-// finds looks for each node by each of its keys.
-func (s *nodesSuite) finds() {
+// testFindByEachKey looks for each node by each of its keys.
+func (s *nodesSuite) testFindByEachKey() {
 	s.Helper()
 	for i := range s.nodes {
 		n := &s.nodes[i]
-		s.want(bootsrv.ByName, n.Name, n)
-		s.want(bootsrv.ByUID, n.UID, n)
-		s.want(bootsrv.ByUUID, n.UUID, n)
-		s.want(bootsrv.BySerial, n.Serial, n)
+		s.assertFound(bootsrv.ByName, n.Name, n)
+		s.assertFound(bootsrv.ByUID, n.UID, n)
+		s.assertFound(bootsrv.ByUUID, n.UUID, n)
+		s.assertFound(bootsrv.BySerial, n.Serial, n)
 		for _, mac := range n.MACs {
-			s.want(bootsrv.ByMAC, mac, n)
+			s.assertFound(bootsrv.ByMAC, mac, n)
 		}
 		for _, addr := range n.Addrs {
-			s.want(bootsrv.ByAddr, addr.String(), n)
+			s.assertFound(bootsrv.ByAddr, addr.String(), n)
 		}
 	}
 }
 
-// spellings looks up a node by the spellings of its keys that firmware, installers and people use.
-func (s *nodesSuite) spellings() {
+// testAlternateKeySpellings looks up a node by the spellings of its keys that firmware, installers and people use.
+func (s *nodesSuite) testAlternateKeySpellings() {
 	s.Helper()
 	n := &s.nodes[0]
-	s.want(bootsrv.ByUID, "C1BF1574-9D72-4105-BCE9-E07A3D79CB69", n)
-	s.want(bootsrv.ByUUID, "123E4567-E89B-12D3-A456-426614174000", n)
-	s.want(bootsrv.ByAddr, "::ffff:10.1.0.7", n)
-	s.want(bootsrv.ByAddr, "fd00:0::7", n)
+	s.assertFound(bootsrv.ByUID, "C1BF1574-9D72-4105-BCE9-E07A3D79CB69", n)
+	s.assertFound(bootsrv.ByUUID, "123E4567-E89B-12D3-A456-426614174000", n)
+	s.assertFound(bootsrv.ByAddr, "::ffff:10.1.0.7", n)
+	s.assertFound(bootsrv.ByAddr, "fd00:0::7", n)
 	for _, mac := range []string{"52:54:00:AB:CD:EF", "52-54-00-ab-cd-ef", "5254.00ab.cdef", "525400ABCDEF"} {
-		s.want(bootsrv.ByMAC, mac, n)
+		s.assertFound(bootsrv.ByMAC, mac, n)
 	}
 }
 
-// strangers looks up unknown and malformed keys.
-func (s *nodesSuite) strangers() {
+// testUnknownKeys looks up unknown and malformed keys.
+func (s *nodesSuite) testUnknownKeys() {
 	s.Helper()
 	for _, kind := range []bootsrv.KeyKind{bootsrv.ByName, bootsrv.ByUID, bootsrv.ByAddr, bootsrv.ByMAC, bootsrv.ByUUID, bootsrv.BySerial} {
 		for _, key := range []string{"", "stranger", "10.1.0.9", "52:54:00:12:34:57", "99999999-0000-0000-0000-000000000001",
 			"leaf.1", "../x3000c0s7b0n0", "\x00", "é", "10.1.0.7 ", "52:54:00:12:34:56:78"} {
-			if n, err := s.it.Find(s.Context(), kind, key); lifecycle.KindOf(err) != lifecycle.NotFound || n != nil {
+			if n, err := s.impl.Find(s.Context(), kind, key); lifecycle.KindOf(err) != lifecycle.NotFound || n != nil {
 				s.Errorf("Find(%s, %q): %v, %v; want no node and a NotFound error", kind, key, n, err)
 			}
 		}
 	}
 }
 
-func (s *nodesSuite) kinds() {
+func (s *nodesSuite) testUnknownKeyKind() {
 	s.Helper()
-	if _, err := s.it.Find(s.Context(), "color", "red"); lifecycle.KindOf(err) != lifecycle.Invalid {
+	if _, err := s.impl.Find(s.Context(), "color", "red"); lifecycle.KindOf(err) != lifecycle.Invalid {
 		s.Errorf("Find by a kind of key that there is not: %v; want an Invalid error", err)
 	}
 }
 
-// names returns the names of all nodes.
-func (s *nodesSuite) names() []string {
+// listNodeNames returns the names of all nodes.
+func (s *nodesSuite) listNodeNames() []string {
 	s.Helper()
 	var names []string
-	if err := s.it.All(s.Context(), func(n *bootsrv.Node) bool {
+	if err := s.impl.All(s.Context(), func(n *bootsrv.Node) bool {
 		names = append(names, n.Name)
 		return true
 	}); err != nil {
@@ -163,11 +163,11 @@ func (s *nodesSuite) names() []string {
 	return names
 }
 
-// all checks that All calls yield once for each node, in the same order each time.
-func (s *nodesSuite) all() {
+// testAllYieldsEachNode checks that All calls yield once for each node, in the same order each time.
+func (s *nodesSuite) testAllYieldsEachNode() {
 	s.Helper()
-	first := s.names()
-	if second := s.names(); !slices.Equal(first, second) {
+	first := s.listNodeNames()
+	if second := s.listNodeNames(); !slices.Equal(first, second) {
 		s.Errorf("All: %q, and then in another order %q", first, second)
 	}
 	var want []string
@@ -177,9 +177,9 @@ func (s *nodesSuite) all() {
 	if got := slices.Sorted(slices.Values(first)); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		s.Errorf("All: got %q, want %q in any order", first, want)
 	}
-	if err := s.it.All(s.Context(), func(n *bootsrv.Node) bool {
+	if err := s.impl.All(s.Context(), func(n *bootsrv.Node) bool {
 		if i := slices.Index(want, n.Name); i >= 0 {
-			s.same("All", n, &s.nodes[i])
+			s.assertSameNode("All", n, &s.nodes[i])
 		}
 		return true
 	}); err != nil {
@@ -187,29 +187,29 @@ func (s *nodesSuite) all() {
 	}
 }
 
-// stops checks that All ends early when yield returns false, and when ctx ends.
-func (s *nodesSuite) stops() {
+// testAllStopsEarly checks that All ends early when yield returns false, and when ctx ends.
+func (s *nodesSuite) testAllStopsEarly() {
 	s.Helper()
 	calls := 0
-	if err := s.it.All(s.Context(), func(*bootsrv.Node) bool { calls++; return false }); err != nil || calls != 1 {
+	if err := s.impl.All(s.Context(), func(*bootsrv.Node) bool { calls++; return false }); err != nil || calls != 1 {
 		s.Errorf("All, with a yield that says no at once: %d calls, error %v; want 1 and none", calls, err)
 	}
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
-	err := s.it.All(ctx, func(*bootsrv.Node) bool { return true })
+	err := s.impl.All(ctx, func(*bootsrv.Node) bool { return true })
 	if lifecycle.KindOf(err) != lifecycle.Canceled {
 		s.Errorf("All with a canceled context: %v; want a Canceled error", err)
 	}
 }
 
-// together calls Find from many goroutines, so that the race detector can find data races.
-func (s *nodesSuite) together() {
+// testConcurrentFind calls Find from many goroutines, so that the race detector can find data races.
+func (s *nodesSuite) testConcurrentFind() {
 	s.Helper()
 	var all sync.WaitGroup
 	for range 8 {
 		all.Go(func() {
 			for range 100 {
-				n, err := s.it.Find(s.Context(), bootsrv.ByName, s.nodes[0].Name)
+				n, err := s.impl.Find(s.Context(), bootsrv.ByName, s.nodes[0].Name)
 				if err != nil || n.Name != s.nodes[0].Name {
 					s.Errorf("Find from many goroutines: %v, %v", n, err)
 					return

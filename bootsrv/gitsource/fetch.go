@@ -30,82 +30,82 @@ func (s *Source) Fetch(ctx context.Context, url string, limit int64) (name strin
 			err = lifecycle.Errorf(lifecycle.Unavailable, "gitsource.Fetch", "", "the server's answer broke its decoder: %v; look at the repository", r)
 		}
 	}()
-	name, data, err = s.fetch(ctx, url, limit)
+	name, data, err = s.fetchFile(ctx, url, limit)
 	if err != nil {
 		return "", nil, lifecycle.Wrap(err, "gitsource.Fetch", "")
 	}
 	return name, data, nil
 }
 
-func (s *Source) fetch(ctx context.Context, url string, limit int64) (string, []byte, error) {
+func (s *Source) fetchFile(ctx context.Context, url string, limit int64) (string, []byte, error) {
 	if limit <= 0 {
-		return "", nil, invalid("the limit is %d bytes: want more than 0", limit)
+		return "", nil, invalidErrorf("the limit is %d bytes: want more than 0", limit)
 	}
-	at, err := parse(url)
+	at, err := parseLocation(url)
 	if err != nil {
 		return "", nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	select {
-	case s.turns <- struct{}{}:
-		defer func() { <-s.turns }()
+	case s.slots <- struct{}{}:
+		defer func() { <-s.slots }()
 	case <-ctx.Done():
 		return "", nil, lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "other fetches took too long: %w", ctx.Err())
 	}
-	data, err := s.read(ctx, at, limit)
+	data, err := s.readFile(ctx, at, limit)
 	if err != nil {
-		return "", nil, failed(ctx, at, err)
+		return "", nil, wrapFetchError(ctx, at, err)
 	}
-	return at.name(), data, nil
+	return at.fileName(), data, nil
 }
 
-// wire is a conversation with git-upload-pack.
-type wire interface {
-	// refs returns the server's list of refs.
-	refs(ctx context.Context) (io.Reader, error)
-	// pack sends a request, and returns the answer.
-	pack(ctx context.Context, request []byte) (io.Reader, error)
+// uploadPackConn is a conversation with git-upload-pack.
+type uploadPackConn interface {
+	// listRefs returns the server's list of refs.
+	listRefs(ctx context.Context) (io.Reader, error)
+	// requestPack sends a request, and returns the answer.
+	requestPack(ctx context.Context, request []byte) (io.Reader, error)
 	close()
 }
 
-func (s *Source) read(ctx context.Context, at location, limit int64) ([]byte, error) {
-	w, err := s.open(ctx, at)
+func (s *Source) readFile(ctx context.Context, at location, limit int64) ([]byte, error) {
+	w, err := s.openConn(ctx, at)
 	if err != nil {
 		return nil, err
 	}
 	defer w.close()
-	adv, err := advertised(ctx, w)
+	adv, err := readAdvertisedRefs(ctx, w)
 	if err != nil {
 		return nil, err
 	}
-	want, err := wanted(adv, at)
+	want, err := resolveRef(adv, at)
 	if err != nil {
 		return nil, err
 	}
-	found, err := s.unpack(ctx, w, adv, want, limit)
+	found, err := s.fetchCommit(ctx, w, adv, want, limit)
 	if err != nil {
 		return nil, err
 	}
-	return found.file(want, at.file, limit)
+	return found.readFile(want, at.file, limit)
 }
 
-func advertised(ctx context.Context, w wire) (*packp.AdvRefs, error) {
-	r, err := w.refs(ctx)
+func readAdvertisedRefs(ctx context.Context, w uploadPackConn) (*packp.AdvRefs, error) {
+	r, err := w.listRefs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	in := &capped{r: r, left: refsBytes, what: "its list of branches and tags"}
+	in := &limitedReader{r: r, left: maxRefsBytes, what: "its list of branches and tags"}
 	adv := packp.NewAdvRefs()
-	err = in.said(adv.Decode(in))
+	err = in.classifyError(adv.Decode(in))
 	if errors.Is(err, packp.ErrEmptyAdvRefs) || err == nil && adv.IsEmpty() {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "the repository is empty")
 	}
 	return adv, err
 }
 
-// wanted returns the object that a ref names. A ref is only compared with the names in the server's list.
-func wanted(adv *packp.AdvRefs, at location) (plumbing.Hash, error) {
+// resolveRef returns the object that a ref names. A ref is only compared with the names in the server's list.
+func resolveRef(adv *packp.AdvRefs, at location) (plumbing.Hash, error) {
 	if at.ref == "" {
 		if adv.Head == nil {
 			return plumbing.ZeroHash, lifecycle.Errorf(lifecycle.NotFound, "", "", "the repository's HEAD names no branch: add ?ref= to the URL")
@@ -122,7 +122,7 @@ func wanted(adv *packp.AdvRefs, at location) (plumbing.Hash, error) {
 	tag, isTag := adv.References["refs/tags/"+at.ref]
 	switch {
 	case isBranch && isTag && branch != tag:
-		return plumbing.ZeroHash, invalid("%s is a branch and a tag: write refs/heads/%[1]s or refs/tags/%[1]s", at.ref)
+		return plumbing.ZeroHash, invalidErrorf("%s is a branch and a tag: write refs/heads/%[1]s or refs/tags/%[1]s", at.ref)
 	case isBranch:
 		return branch, nil
 	case isTag:
@@ -131,8 +131,8 @@ func wanted(adv *packp.AdvRefs, at location) (plumbing.Hash, error) {
 	return plumbing.ZeroHash, lifecycle.Errorf(lifecycle.NotFound, "", "", "the repository has no branch or tag %s", at.ref)
 }
 
-// unpack fetches one commit without its history. If the server supports filters, the answer has no files above limit.
-func (s *Source) unpack(ctx context.Context, w wire, adv *packp.AdvRefs, want plumbing.Hash, limit int64) (*objects, error) {
+// fetchCommit fetches one commit without its history. If the server supports filters, the answer has no files above limit.
+func (s *Source) fetchCommit(ctx context.Context, w uploadPackConn, adv *packp.AdvRefs, want plumbing.Hash, limit int64) (*objectStore, error) {
 	req := packp.NewUploadPackRequest()
 	req.Wants = []plumbing.Hash{want}
 	for _, c := range []capability.Capability{capability.OFSDelta, capability.NoProgress, capability.Shallow} {
@@ -151,45 +151,45 @@ func (s *Source) unpack(ctx context.Context, w wire, adv *packp.AdvRefs, want pl
 	if err := errors.Join(req.UploadRequest.Encode(&request), pktline.NewEncoder(&request).EncodeString("done\n")); err != nil {
 		return nil, err
 	}
-	r, err := w.pack(ctx, request.Bytes())
+	r, err := w.requestPack(ctx, request.Bytes())
 	if err != nil {
 		return nil, err
 	}
-	in := &capped{r: r, left: s.cfg.PackBytes, what: "the commit with all its files"}
+	in := &limitedReader{r: r, left: s.cfg.PackBytes, what: "the commit with all its files"}
 	resp := packp.NewUploadPackResponse(req)
-	if err := in.said(resp.Decode(io.NopCloser(in))); err != nil {
+	if err := in.classifyError(resp.Decode(io.NopCloser(in))); err != nil {
 		return nil, err
 	}
-	found, err := unpack(resp, s.cfg.Objects, s.cfg.UnpackedBytes)
-	return found, in.said(err)
+	found, err := readPack(resp, s.cfg.Objects, s.cfg.UnpackedBytes)
+	return found, in.classifyError(err)
 }
 
-// capped limits the length of a server's answer. capped records the error in over, because decoders do not pass it on.
-type capped struct {
-	r    io.Reader
-	left int64
-	what string
-	over error
+// limitedReader limits the length of a server's answer. capped records the error in over, because decoders do not pass it on.
+type limitedReader struct {
+	r        io.Reader
+	left     int64
+	what     string
+	limitErr error
 }
 
-func (c *capped) Read(p []byte) (int, error) {
-	if c.over != nil {
-		return 0, c.over
+func (c *limitedReader) Read(p []byte) (int, error) {
+	if c.limitErr != nil {
+		return 0, c.limitErr
 	}
 	n, err := c.r.Read(p[:min(int64(len(p)), c.left+1)])
 	if c.left -= int64(n); c.left < 0 {
-		c.over = lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s takes too many bytes: use a smaller repository, or raise Config.PackBytes", c.what)
-		return 0, c.over
+		c.limitErr = lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s takes too many bytes: use a smaller repository, or raise Config.PackBytes", c.what)
+		return 0, c.limitErr
 	}
 	return n, err
 }
 
-// said returns the cause of a decoder's error err.
-func (c *capped) said(err error) error {
+// classifyError returns the cause of a decoder's error err.
+func (c *limitedReader) classifyError(err error) error {
 	var told *pktline.ErrorLine
 	switch {
-	case c.over != nil:
-		return c.over
+	case c.limitErr != nil:
+		return c.limitErr
 	case errors.As(err, &told) && !strings.Contains(told.Text, "not our ref"): // "maintenance", "access denied", …
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server says %.200q: look at the server", told.Text)
 	case told != nil:
@@ -198,8 +198,8 @@ func (c *capped) said(err error) error {
 	return err
 }
 
-// failed returns err with a kind and the name of the repository.
-func failed(ctx context.Context, at location, err error) error {
+// wrapFetchError returns err with a kind and the name of the repository.
+func wrapFetchError(ctx context.Context, at location, err error) error {
 	kind := lifecycle.KindOf(err)
 	switch {
 	case ctx.Err() != nil:
@@ -207,5 +207,5 @@ func failed(ctx context.Context, at location, err error) error {
 	case kind == lifecycle.Internal:
 		kind, err = lifecycle.Unavailable, fmt.Errorf("the server's answer cannot be read: %w; look at the server", err)
 	}
-	return lifecycle.Errorf(kind, "", "", "%s: %w", at.show(), err)
+	return lifecycle.Errorf(kind, "", "", "%s: %w", at.redactedURL(), err)
 }

@@ -29,12 +29,12 @@ func FuzzURL(f *testing.F) {
 
 // Whatever a pack is, reading it ends in an error with a kind, and within its bounds.
 func FuzzPack(f *testing.F) {
-	tree := entry("100644", "f", [20]byte{1})
-	f.Add(newPack(3).entry(typeTree, tree).entry(typeBlob, "hello hello").entry(typeCommit, "tree x\n").Bytes())
-	delta := newPack(2).entry(typeBlob, "hello hello")
-	delta.header(typeOffset, 5).WriteByte(0x14)
-	f.Add(delta.zip([]byte("\x0b\x04\x90\x04\x00")).Bytes())
-	f.Add(newPack(1).entry(typeRef, strings.Repeat("x", 30)).Bytes())
+	tree := formatTreeEntry("100644", "f", [20]byte{1})
+	f.Add(newPackBuilder(3).writeEntry(typeTree, tree).writeEntry(typeBlob, "hello hello").writeEntry(typeCommit, "tree x\n").Bytes())
+	delta := newPackBuilder(2).writeEntry(typeBlob, "hello hello")
+	delta.writeEntryHeader(typeOffset, 5).WriteByte(0x14)
+	f.Add(delta.writeCompressed([]byte("\x0b\x04\x90\x04\x00")).Bytes())
+	f.Add(newPackBuilder(1).writeEntry(typeRef, strings.Repeat("x", 30)).Bytes())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		held, err := gitsource.Unpack(bytes.NewReader(data), 100, 1<<20)
 		if held > 1<<20 {

@@ -30,15 +30,15 @@ type Config struct {
 type Source struct {
 	cfg       Config
 	transport *http.Transport
-	turns     chan struct{}
+	slots     chan struct{}
 }
 
 var _ bootsrv.Source = (*Source)(nil)
 
 const (
-	fetchTimeout = time.Minute // maximum time of a fetch
-	refsBytes    = 16 << 20    // of a list of branches and tags
-	together     = 2           // fetches
+	fetchTimeout         = time.Minute // maximum time of a fetch
+	maxRefsBytes         = 16 << 20    // of a list of branches and tags
+	maxConcurrentFetches = 2           // fetches
 )
 
 // New returns a source, and does no I/O; the first use reports a bad config as Invalid.
@@ -46,5 +46,5 @@ func New(cfg Config) *Source {
 	cfg.PackBytes = cmp.Or(cfg.PackBytes, 32<<20)
 	cfg.UnpackedBytes = cmp.Or(cfg.UnpackedBytes, 64<<20)
 	cfg.Objects = cmp.Or(cfg.Objects, 100_000)
-	return &Source{cfg: cfg, transport: cfg.Egress.Transport(cfg.TLS), turns: make(chan struct{}, together)}
+	return &Source{cfg: cfg, transport: cfg.Egress.Transport(cfg.TLS), slots: make(chan struct{}, maxConcurrentFetches)}
 }

@@ -37,7 +37,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const canary = "canary-of-a-secret"
 
-func configOf(srv *httptest.Server) gitsource.Config {
+func newTestConfig(srv *httptest.Server) gitsource.Config {
 	pool := x509.NewCertPool()
 	if c := srv.Certificate(); c != nil {
 		pool.AddCert(c)
@@ -48,10 +48,10 @@ func configOf(srv *httptest.Server) gitsource.Config {
 	}
 }
 
-// at is a URL in the repository of a server.
-func at(srv *httptest.Server, rest string) string { return "git+" + srv.URL + "/repo.git" + rest }
+// repoURL is a URL in the repository of a server.
+func repoURL(srv *httptest.Server, rest string) string { return "git+" + srv.URL + "/repo.git" + rest }
 
-func fetch(t *testing.T, cfg gitsource.Config, url string) (string, string, error) {
+func fetchString(t *testing.T, cfg gitsource.Config, url string) (string, string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -70,37 +70,37 @@ func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 	require.NotContains(t, err.Error(), canary)
 }
 
-// site makes a repository with all kinds of refs and files.
-func site(t *testing.T) (r *repo, old, tip plumbing.Hash) {
-	r = newRepo(t)
+// newSampleRepo makes a repository with all kinds of refs and files.
+func newSampleRepo(t *testing.T) (r *testRepo, old, tip plumbing.Hash) {
+	r = newTestRepo(t)
 	long := strings.Repeat("a line that makes deltas worth while\n", 200)
 	nodes := func(text string) plumbing.Hash {
-		file := r.blob(text)
-		sub := r.tree(entry("100644", "compute.butane", file), entry("100644", "delta", r.blob(long+text)))
-		return r.tree(
-			entry("100644", "big", r.blob(strings.Repeat("x", 10_001))), entry("100755", "exec.sh", file), entry("120000", "link", r.blob("/etc/passwd")),
-			entry("120000", "linkdir", r.blob("nodes")), entry("160000", "module", plumbing.NewHash(strings.Repeat("1", 40))),
-			entry("40000", "nodes", sub), entry("100664", "old mode", file),
+		file := r.writeBlob(text)
+		sub := r.writeTree(formatTreeEntry("100644", "compute.butane", file), formatTreeEntry("100644", "delta", r.writeBlob(long+text)))
+		return r.writeTree(
+			formatTreeEntry("100644", "big", r.writeBlob(strings.Repeat("x", 10_001))), formatTreeEntry("100755", "exec.sh", file), formatTreeEntry("120000", "link", r.writeBlob("/etc/passwd")),
+			formatTreeEntry("120000", "linkdir", r.writeBlob("nodes")), formatTreeEntry("160000", "module", plumbing.NewHash(strings.Repeat("1", 40))),
+			formatTreeEntry("40000", "nodes", sub), formatTreeEntry("100664", "old mode", file),
 		)
 	}
-	old = r.commit(nodes("one"))
-	tip = r.commit(nodes("two"), old)
-	r.ref("refs/heads/main", tip)
-	r.ref("refs/heads/feature/x", old)
-	r.ref("refs/tags/v1", r.tag(old, "commit"))
-	r.ref("refs/tags/v2", r.tag(r.tag(tip, "commit"), "tag"))
-	r.ref("refs/tags/tree", r.tree(entry("100644", "f", r.blob("f"))))
-	r.ref("refs/heads/both", old)
-	r.ref("refs/tags/both", tip)
-	r.head("refs/heads/main")
+	old = r.writeCommit(nodes("one"))
+	tip = r.writeCommit(nodes("two"), old)
+	r.setRef("refs/heads/main", tip)
+	r.setRef("refs/heads/feature/x", old)
+	r.setRef("refs/tags/v1", r.writeTag(old, "commit"))
+	r.setRef("refs/tags/v2", r.writeTag(r.writeTag(tip, "commit"), "tag"))
+	r.setRef("refs/tags/tree", r.writeTree(formatTreeEntry("100644", "f", r.writeBlob("f"))))
+	r.setRef("refs/heads/both", old)
+	r.setRef("refs/tags/both", tip)
+	r.setHead("refs/heads/main")
 	return r, old, tip
 }
 
 func TestFetch(t *testing.T) {
-	r, old, tip := site(t)
-	for name, h := range r.servers() {
+	r, old, tip := newSampleRepo(t)
+	for name, h := range r.httpHandlers() {
 		t.Run(name, func(t *testing.T) {
-			srv := serve(t, h)
+			srv := startServer(t, h)
 			for rest, want := range map[string]string{
 				"//nodes/compute.butane":                     "two",
 				"//nodes/compute.butane?ref=main":            "two",
@@ -116,7 +116,7 @@ func TestFetch(t *testing.T) {
 				"//old%20mode":                      "two",
 				"//nodes/delta?ref=" + tip.String(): strings.Repeat("a line that makes deltas worth while\n", 200) + "two",
 			} {
-				name, data, err := fetch(t, configOf(srv), at(srv, rest))
+				name, data, err := fetchString(t, newTestConfig(srv), repoURL(srv, rest))
 				require.NoError(t, err, rest)
 				require.Equal(t, want, data, rest)
 				require.NotContains(t, name, "/")
@@ -138,14 +138,14 @@ func TestFetch(t *testing.T) {
 				"//big":                    lifecycle.Unavailable,
 				"//x?ref=refs/heads":       lifecycle.NotFound,
 			} {
-				_, _, err := fetch(t, configOf(srv), at(srv, rest))
+				_, _, err := fetchString(t, newTestConfig(srv), repoURL(srv, rest))
 				requireKind(t, kind, err)
 				require.ErrorContains(t, err, srv.URL+"/repo.git", rest)
 			}
-			_, _, err := fetch(t, configOf(srv), "git+"+srv.URL+"/nope.git//x")
+			_, _, err := fetchString(t, newTestConfig(srv), "git+"+srv.URL+"/nope.git//x")
 			requireKind(t, lifecycle.NotFound, err)
 			// A commit that nothing names.
-			_, _, err = fetch(t, configOf(srv), at(srv, "//x?ref="+strings.Repeat("2", 40)))
+			_, _, err = fetchString(t, newTestConfig(srv), repoURL(srv, "//x?ref="+strings.Repeat("2", 40)))
 			require.Error(t, err)
 		})
 	}
@@ -153,43 +153,43 @@ func TestFetch(t *testing.T) {
 
 // The real server leaves out what is too large, and the history, when it can.
 func TestFetchIsShallow(t *testing.T) {
-	backend := newRepo(t).servers()["git http-backend"]
+	backend := newTestRepo(t).httpHandlers()["git http-backend"]
 	if backend == nil {
 		t.Log("git is not installed: the in-process server has neither depth nor filters")
 		return
 	}
-	r := newRepo(t)
+	r := newTestRepo(t)
 	var commit plumbing.Hash
 	noise := func() string { b := make([]byte, 20_000); _, _ = rand.Read(b); return string(b) }
 	for i := range 50 {
-		commit = r.commit(r.tree(entry("100644", "big", r.blob(noise())), entry("100644", "f", r.blob(fmt.Sprint(i)))), commit)
+		commit = r.writeCommit(r.writeTree(formatTreeEntry("100644", "big", r.writeBlob(noise())), formatTreeEntry("100644", "f", r.writeBlob(fmt.Sprint(i)))), commit)
 	}
-	r.ref("refs/heads/main", commit)
-	r.config("uploadpack", "allowFilter", "true")
-	srv := serve(t, r.servers()["git http-backend"])
-	cfg := configOf(srv)
+	r.setRef("refs/heads/main", commit)
+	r.setConfig("uploadpack", "allowFilter", "true")
+	srv := startServer(t, r.httpHandlers()["git http-backend"])
+	cfg := newTestConfig(srv)
 	cfg.PackBytes, cfg.Objects = 2000, 3
-	_, data, err := fetch(t, cfg, at(srv, "//f?ref=main"))
+	_, data, err := fetchString(t, cfg, repoURL(srv, "//f?ref=main"))
 	require.NoError(t, err)
 	require.Equal(t, "49", data)
-	_, _, err = fetch(t, cfg, at(srv, "//big?ref=main"))
+	_, _, err = fetchString(t, cfg, repoURL(srv, "//big?ref=main"))
 	requireKind(t, lifecycle.Unavailable, err)
 	require.ErrorContains(t, err, "larger than 10000 bytes, or did not come")
 
-	r.config("uploadpack", "allowFilter", "false")
-	_, _, err = fetch(t, cfg, at(srv, "//f?ref=main"))
+	r.setConfig("uploadpack", "allowFilter", "false")
+	_, _, err = fetchString(t, cfg, repoURL(srv, "//f?ref=main"))
 	requireKind(t, lifecycle.Unavailable, err)
 }
 
 func TestFetchEmptyRepository(t *testing.T) {
-	r := newRepo(t)
-	r.config("lifecycle", "x", "y")
-	for name, h := range r.servers() {
+	r := newTestRepo(t)
+	r.setConfig("lifecycle", "x", "y")
+	for name, h := range r.httpHandlers() {
 		if name == "in process" {
-			h = smart(func(w io.Writer) { _ = pktline.NewEncoder(w).Flush() }, nil)
+			h = newSmartHTTPHandler(func(w io.Writer) { _ = pktline.NewEncoder(w).Flush() }, nil)
 		}
-		srv := serve(t, h)
-		_, _, err := fetch(t, configOf(srv), at(srv, "//f"))
+		srv := startServer(t, h)
+		_, _, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//f"))
 		requireKind(t, lifecycle.NotFound, err)
 	}
 }
@@ -242,7 +242,7 @@ func TestFetchRefusesURLs(t *testing.T) {
 		"git+ssh://git@-oProxyCommand=id/r.git//f":                          lifecycle.Invalid,
 		"git+https://example.com/r.git//" + strings.Repeat("x", 5000) + "/": lifecycle.Invalid,
 	} {
-		_, _, err := fetch(t, cfg, url)
+		_, _, err := fetchString(t, cfg, url)
 		requireKind(t, kind, err)
 	}
 	_, _, err := gitsource.New(cfg).Fetch(t.Context(), "git+https://example.com/r.git//f", 0)
@@ -251,40 +251,40 @@ func TestFetchRefusesURLs(t *testing.T) {
 
 // The address rules hold for both ways: the host is allowed, and its address is not.
 func TestFetchRefusesAddresses(t *testing.T) {
-	srv := serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was asked") }))
-	cfg := configOf(srv)
+	srv := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was asked") }))
+	cfg := newTestConfig(srv)
 	cfg.Egress.Private = nil
 	cfg.SSH = &ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()}
 	_, port, _ := net.SplitHostPort(srv.Listener.Addr().String())
 	for _, scheme := range []string{"https", "ssh"} {
-		_, _, err := fetch(t, cfg, "git+"+scheme+"://127.0.0.1:"+port+"/repo.git//f")
+		_, _, err := fetchString(t, cfg, "git+"+scheme+"://127.0.0.1:"+port+"/repo.git//f")
 		requireKind(t, lifecycle.Denied, err)
 	}
 }
 
-type credentials struct{ asked []string }
+type recordingCredentials struct{ asked []string }
 
-func (c *credentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+func (c *recordingCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	c.asked = append(c.asked, name)
 	return lifecycle.Credential{Username: "robot", Password: lifecycle.NewSecret(canary)}, nil
 }
 
 func TestFetchCredentials(t *testing.T) {
-	r, _, _ := site(t)
-	inner := r.inProcess()
-	srv := serve(t, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+	r, _, _ := newSampleRepo(t)
+	inner := r.inProcessHandler()
+	srv := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if user, password, _ := req.BasicAuth(); user != "robot" || password != canary {
 			http.Error(w, canary, http.StatusUnauthorized)
 			return
 		}
 		inner.ServeHTTP(w, req)
 	}))
-	cfg := configOf(srv)
-	_, _, err := fetch(t, cfg, at(srv, "//exec.sh"))
+	cfg := newTestConfig(srv)
+	_, _, err := fetchString(t, cfg, repoURL(srv, "//exec.sh"))
 	requireKind(t, lifecycle.Denied, err)
-	vault := &credentials{}
+	vault := &recordingCredentials{}
 	cfg.Credentials = vault
-	_, data, err := fetch(t, cfg, at(srv, "//exec.sh"))
+	_, data, err := fetchString(t, cfg, repoURL(srv, "//exec.sh"))
 	require.NoError(t, err)
 	require.Equal(t, "two", data)
 	require.Equal(t, []string{"127.0.0.1"}, vault.asked)
@@ -292,34 +292,34 @@ func TestFetchCredentials(t *testing.T) {
 
 // A redirect would take the credentials, and us, to where nobody has allowed.
 func TestFetchAnswers(t *testing.T) {
-	other := serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was redirected to") }))
+	other := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was redirected to") }))
 	for status, kind := range map[int]lifecycle.Kind{
 		301: lifecycle.Denied, 302: lifecycle.Denied, 307: lifecycle.Denied, 401: lifecycle.Denied, 403: lifecycle.Denied, 404: lifecycle.NotFound,
 		410: lifecycle.NotFound, 429: lifecycle.Unavailable, 500: lifecycle.Unavailable, 503: lifecycle.Unavailable, 200: lifecycle.Unavailable,
 	} {
-		srv := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		srv := startServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Location", other.URL+r.URL.String())
 			w.WriteHeader(status)
 			_, _ = w.Write([]byte("<html>" + canary))
 		}))
-		_, _, err := fetch(t, configOf(srv), at(srv, "//f"))
+		_, _, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//f"))
 		requireKind(t, kind, err)
 	}
 }
 
 func TestFetchSSH(t *testing.T) {
-	r, _, _ := site(t)
+	r, _, _ := newSampleRepo(t)
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
 	signer, err := ssh.NewSignerFromKey(private)
 	require.NoError(t, err)
 	uploads := map[string]func(io.ReadWriter){"in process": func(ch io.ReadWriter) {
-		r.advertise(ch, "ofs-delta")
+		r.writeAdvertisement(ch, "ofs-delta")
 		for s := pktline.NewScanner(ch); s.Scan() && string(s.Bytes()) != "done\n"; {
 		}
-		r.packed(ch)
+		r.writePack(ch)
 	}}
-	if program := installed("git-upload-pack"); program != "" {
+	if program := findGitProgram("git-upload-pack"); program != "" {
 		uploads["git-upload-pack"] = func(ch io.ReadWriter) {
 			cmd := exec.Command(program, r.dir)
 			cmd.Stdin, cmd.Stdout = ch, ch
@@ -329,25 +329,25 @@ func TestFetchSSH(t *testing.T) {
 	}
 	for name, upload := range uploads {
 		t.Run(name, func(t *testing.T) {
-			d := newSSHD(t, "git", signer.PublicKey(), upload)
-			cfg := configOf(httptest.NewUnstartedServer(nil))
+			d := newSSHServer(t, "git", signer.PublicKey(), upload)
+			cfg := newTestConfig(httptest.NewUnstartedServer(nil))
 			cfg.SSH = &ssh.ClientConfig{User: "nobody", Auth: []ssh.AuthMethod{ssh.PublicKeys(signer)}, HostKeyCallback: ssh.FixedHostKey(d.key)}
-			_, data, err := fetch(t, cfg, "git+ssh://git@"+d.addr+"/site/repo.git//nodes/compute.butane?ref=main")
+			_, data, err := fetchString(t, cfg, "git+ssh://git@"+d.addr+"/site/repo.git//nodes/compute.butane?ref=main")
 			require.NoError(t, err)
 			require.Equal(t, "two", data)
 			require.Equal(t, []string{"git-upload-pack '/site/repo.git'"}, d.commands)
-			_, _, err = fetch(t, cfg, "git+ssh://git@"+d.addr+"/~git/repo.git//link")
+			_, _, err = fetchString(t, cfg, "git+ssh://git@"+d.addr+"/~git/repo.git//link")
 			requireKind(t, lifecycle.Denied, err)
 			require.Equal(t, "git-upload-pack '~git/repo.git'", d.commands[1])
 			require.Equal(t, "nobody", cfg.SSH.User, "the caller's config is left as it is")
 
-			_, _, err = fetch(t, cfg, "git+ssh://"+d.addr+"/site/repo.git//f") // the user of the config is not known
+			_, _, err = fetchString(t, cfg, "git+ssh://"+d.addr+"/site/repo.git//f") // the user of the config is not known
 			requireKind(t, lifecycle.Denied, err)
 			cfg.SSH.HostKeyCallback = ssh.FixedHostKey(signer.PublicKey()) // another server's
-			_, _, err = fetch(t, cfg, "git+ssh://git@"+d.addr+"/site/repo.git//f")
+			_, _, err = fetchString(t, cfg, "git+ssh://git@"+d.addr+"/site/repo.git//f")
 			requireKind(t, lifecycle.Denied, err)
 			cfg.SSH.HostKeyCallback = nil
-			_, _, err = fetch(t, cfg, "git+ssh://git@"+d.addr+"/site/repo.git//f")
+			_, _, err = fetchString(t, cfg, "git+ssh://git@"+d.addr+"/site/repo.git//f")
 			requireKind(t, lifecycle.Invalid, err)
 			require.Len(t, d.commands, 2)
 		})
@@ -375,7 +375,7 @@ func TestFetchSilentServer(t *testing.T) {
 			_ = c.Close()
 		}
 	})
-	cfg := configOf(httptest.NewUnstartedServer(nil))
+	cfg := newTestConfig(httptest.NewUnstartedServer(nil))
 	cfg.SSH = &ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()}
 	for _, scheme := range []string{"https", "ssh"} {
 		url := "git+" + scheme + "://" + l.Addr().String() + "/repo.git//f"
@@ -390,11 +390,11 @@ func TestFetchSilentServer(t *testing.T) {
 	}
 }
 
-// pack is a pack file that is written by hand.
-type pack struct{ bytes.Buffer }
+// packBuilder is a pack file that is written by hand.
+type packBuilder struct{ bytes.Buffer }
 
-func newPack(count uint32) *pack {
-	p := &pack{}
+func newPackBuilder(count uint32) *packBuilder {
+	p := &packBuilder{}
 	p.WriteString("PACK")
 	_ = binary.Write(p, binary.BigEndian, [2]uint32{2, count})
 	return p
@@ -404,8 +404,8 @@ const (
 	typeCommit, typeTree, typeBlob, typeOffset, typeRef = 1, 2, 3, 6, 7
 )
 
-// header writes the type and the length that an entry says it has.
-func (p *pack) header(kind byte, length uint64) *pack {
+// writeEntryHeader writes the type and the length that an entry says it has.
+func (p *packBuilder) writeEntryHeader(kind byte, length uint64) *packBuilder {
 	b := kind<<4 | byte(length&0xf)
 	for length >>= 4; length > 0; length >>= 7 {
 		p.WriteByte(b | 0x80)
@@ -415,22 +415,22 @@ func (p *pack) header(kind byte, length uint64) *pack {
 	return p
 }
 
-func (p *pack) zip(data []byte) *pack {
+func (p *packBuilder) writeCompressed(data []byte) *packBuilder {
 	w := zlib.NewWriter(p)
 	_, _ = w.Write(data)
 	_ = w.Close()
 	return p
 }
 
-func (p *pack) entry(kind byte, data string) *pack {
-	return p.header(kind, uint64(len(data))).zip([]byte(data))
+func (p *packBuilder) writeEntry(kind byte, data string) *packBuilder {
+	return p.writeEntryHeader(kind, uint64(len(data))).writeCompressed([]byte(data))
 }
 
-func uvarint(n uint64) string { return string(binary.AppendUvarint(nil, n)) }
+func encodeUvarint(n uint64) string { return string(binary.AppendUvarint(nil, n)) }
 
-// hostile serves a pack in which, so it says, is the commit that main names.
-func hostile(t *testing.T, commit string, p *pack) *httptest.Server {
-	return serve(t, smart(
+// startHostileServer serves a pack in which, so it says, is the commit that main names.
+func startHostileServer(t *testing.T, commit string, p *packBuilder) *httptest.Server {
+	return startServer(t, newSmartHTTPHandler(
 		func(w io.Writer) {
 			e := pktline.NewEncoder(w)
 			_ = e.EncodeString(commit + " refs/heads/main\x00ofs-delta\n")
@@ -444,58 +444,58 @@ func hostile(t *testing.T, commit string, p *pack) *httptest.Server {
 }
 
 func TestFetchHostilePacks(t *testing.T) {
-	tree := entry("100644", "f", plumbing.ComputeHash(plumbing.BlobObject, []byte("x")))
+	tree := formatTreeEntry("100644", "f", plumbing.ComputeHash(plumbing.BlobObject, []byte("x")))
 	zeros := string(make([]byte, 1<<20))
-	bomb := newPack(1000)
-	one := (&pack{}).entry(typeBlob, zeros).Bytes()
+	bomb := newPackBuilder(1000)
+	one := (&packBuilder{}).writeEntry(typeBlob, zeros).Bytes()
 	for range 1000 {
 		bomb.Write(one)
 	}
 	blob := plumbing.ComputeHash(plumbing.BlobObject, []byte(zeros))
 	// Each delta makes 3 MiB of a few bytes: copy 64 KiB from the base, 48 times.
-	grow := uvarint(1<<20) + uvarint(3<<20) + strings.Repeat("\x80", 48)
-	deltas := newPack(100).entry(typeBlob, zeros)
+	grow := encodeUvarint(1<<20) + encodeUvarint(3<<20) + strings.Repeat("\x80", 48)
+	deltas := newPackBuilder(100).writeEntry(typeBlob, zeros)
 	for range 99 {
-		deltas.header(typeRef, uint64(len(grow))).Write(blob[:])
-		deltas.zip([]byte(grow))
+		deltas.writeEntryHeader(typeRef, uint64(len(grow))).Write(blob[:])
+		deltas.writeCompressed([]byte(grow))
 	}
-	self := newPack(1).header(typeOffset, 2)
+	self := newPackBuilder(1).writeEntryHeader(typeOffset, 2)
 	self.WriteByte(0)
-	self.zip([]byte("xx"))
-	before := newPack(1).header(typeOffset, 2)
+	self.writeCompressed([]byte("xx"))
+	before := newPackBuilder(1).writeEntryHeader(typeOffset, 2)
 	before.Write([]byte{0xff, 0xff, 0x7f})
-	before.zip([]byte("xx"))
-	lie := uvarint(5) + uvarint(1<<62)
-	lies := newPack(2).entry(typeBlob, "hello")
+	before.writeCompressed([]byte("xx"))
+	lie := encodeUvarint(5) + encodeUvarint(1<<62)
+	lies := newPackBuilder(2).writeEntry(typeBlob, "hello")
 	hello := plumbing.ComputeHash(plumbing.BlobObject, []byte("hello"))
-	lies.header(typeRef, uint64(len(lie))).Write(hello[:])
+	lies.writeEntryHeader(typeRef, uint64(len(lie))).Write(hello[:])
 	for name, tt := range map[string]struct {
-		p    *pack
+		p    *packBuilder
 		text string
 	}{
-		"empty":                     {newPack(0), "did not come"},
-		"cut":                       {newPack(2).entry(typeTree, tree), "cannot be read"},
-		"no pack":                   {&pack{*bytes.NewBufferString("JUNK" + strings.Repeat("x", 100))}, "cannot be read"},
-		"nothing":                   {&pack{}, "cannot be read"},
-		"too many objects":          {newPack(1 << 31), "the commit has 2147483648 objects, and 100000 are allowed"},
+		"empty":                     {newPackBuilder(0), "did not come"},
+		"cut":                       {newPackBuilder(2).writeEntry(typeTree, tree), "cannot be read"},
+		"no pack":                   {&packBuilder{*bytes.NewBufferString("JUNK" + strings.Repeat("x", 100))}, "cannot be read"},
+		"nothing":                   {&packBuilder{}, "cannot be read"},
+		"too many objects":          {newPackBuilder(1 << 31), "the commit has 2147483648 objects, and 100000 are allowed"},
 		"a bomb of blobs":           {bomb, "unpacks to too many bytes"},
 		"a bomb of deltas":          {deltas, "unpacks to too many bytes"},
-		"an object that says 2^50":  {newPack(1).header(typeBlob, 1<<50), "unpacks to too many bytes"},
-		"an object that is longer":  {newPack(1).header(typeBlob, 1).zip([]byte(zeros)), "exceeds declared size"},
-		"an object that is shorter": {newPack(1).header(typeBlob, 1000).zip([]byte("x")), "an object has 1 bytes, and not 1000"},
-		"a type that is none":       {newPack(1).entry(5, "x"), "an object is of type 5"},
+		"an object that says 2^50":  {newPackBuilder(1).writeEntryHeader(typeBlob, 1<<50), "unpacks to too many bytes"},
+		"an object that is longer":  {newPackBuilder(1).writeEntryHeader(typeBlob, 1).writeCompressed([]byte(zeros)), "exceeds declared size"},
+		"an object that is shorter": {newPackBuilder(1).writeEntryHeader(typeBlob, 1000).writeCompressed([]byte("x")), "an object has 1 bytes, and not 1000"},
+		"a type that is none":       {newPackBuilder(1).writeEntry(5, "x"), "an object is of type 5"},
 		"a delta of itself":         {self, "cannot be read"},
 		"a delta of before":         {before, "cannot be read"},
-		"a delta of nothing":        {newPack(1).entry(typeRef, strings.Repeat("x", 20)), "cannot be read"},
-		"a delta that lies":         {lies.zip([]byte(lie)), "unpacks to too many bytes"},
-		"not the commit":            {newPack(1).entry(typeCommit, "tree "+strings.Repeat("4", 40)+"\n"), "did not come"},
-		"not zlib":                  {&pack{*bytes.NewBuffer(append(newPack(1).header(typeBlob, 5).Bytes(), "hello hello hello"...))}, "cannot be read"},
+		"a delta of nothing":        {newPackBuilder(1).writeEntry(typeRef, strings.Repeat("x", 20)), "cannot be read"},
+		"a delta that lies":         {lies.writeCompressed([]byte(lie)), "unpacks to too many bytes"},
+		"not the commit":            {newPackBuilder(1).writeEntry(typeCommit, "tree "+strings.Repeat("4", 40)+"\n"), "did not come"},
+		"not zlib":                  {&packBuilder{*bytes.NewBuffer(append(newPackBuilder(1).writeEntryHeader(typeBlob, 5).Bytes(), "hello hello hello"...))}, "cannot be read"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			srv := hostile(t, strings.Repeat("3", 40), tt.p)
-			cfg := configOf(srv)
+			srv := startHostileServer(t, strings.Repeat("3", 40), tt.p)
+			cfg := newTestConfig(srv)
 			cfg.UnpackedBytes = 8 << 20
-			_, _, err := fetch(t, cfg, at(srv, "//f?ref=main"))
+			_, _, err := fetchString(t, cfg, repoURL(srv, "//f?ref=main"))
 			requireKind(t, lifecycle.Unavailable, err)
 			require.ErrorContains(t, err, tt.text)
 		})
@@ -507,20 +507,20 @@ func TestFetchDeltasInAnyOrder(t *testing.T) {
 	base, middle, want := "hello hello", "hello hello hello hello", "hello hello hello hellohello hello hello hello"
 	commit := "tree %s\n"
 	blob := plumbing.ComputeHash(plumbing.BlobObject, []byte(want))
-	tree := entry("100644", "f", blob)
+	tree := formatTreeEntry("100644", "f", blob)
 	commit = fmt.Sprintf(commit, plumbing.ComputeHash(plumbing.TreeObject, []byte(tree)))
-	p := newPack(5)
+	p := newPackBuilder(5)
 	delta := func(from, to, ops string) {
 		h := plumbing.ComputeHash(plumbing.BlobObject, []byte(from))
-		text := uvarint(uint64(len(from))) + uvarint(uint64(len(to))) + ops
-		p.header(typeRef, uint64(len(text))).Write(h[:])
-		p.zip([]byte(text))
+		text := encodeUvarint(uint64(len(from))) + encodeUvarint(uint64(len(to))) + ops
+		p.writeEntryHeader(typeRef, uint64(len(text))).Write(h[:])
+		p.writeCompressed([]byte(text))
 	}
 	delta(middle, want, "\x90\x17\x90\x17")      // copy 23 bytes from 0, twice
 	delta(base, middle, "\x90\x0b\x01 \x90\x0b") // copy 11, insert a space, copy 11
-	p.entry(typeTree, tree).entry(typeCommit, commit).entry(typeBlob, base)
-	srv := hostile(t, plumbing.ComputeHash(plumbing.CommitObject, []byte(commit)).String(), p)
-	_, data, err := fetch(t, configOf(srv), at(srv, "//f?ref=main"))
+	p.writeEntry(typeTree, tree).writeEntry(typeCommit, commit).writeEntry(typeBlob, base)
+	srv := startHostileServer(t, plumbing.ComputeHash(plumbing.CommitObject, []byte(commit)).String(), p)
+	_, data, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//f?ref=main"))
 	require.NoError(t, err)
 	require.Equal(t, want, data)
 }
@@ -528,38 +528,44 @@ func TestFetchDeltasInAnyOrder(t *testing.T) {
 // Objects that are found by what they hash to, and are not what they should be.
 func TestFetchHostileObjects(t *testing.T) {
 	for name, tt := range map[string]struct {
-		make func(r *repo) plumbing.Hash // returns the commit
+		make func(r *testRepo) plumbing.Hash // returns the commit
 		kind lifecycle.Kind
 	}{
-		"a tree that is cut": {func(r *repo) plumbing.Hash { return r.commit(r.object(plumbing.TreeObject, "100644 f\x00short")) }, lifecycle.Unavailable},
-		"a tree without modes": {func(r *repo) plumbing.Hash {
-			return r.commit(r.tree("f\x00" + strings.Repeat("x", 20)))
+		"a tree that is cut": {func(r *testRepo) plumbing.Hash {
+			return r.writeCommit(r.writeObject(plumbing.TreeObject, "100644 f\x00short"))
 		}, lifecycle.Unavailable},
-		"a mode that is none": {func(r *repo) plumbing.Hash { return r.commit(r.tree(entry("777777777777", "f", r.blob("x")))) }, lifecycle.Unavailable},
-		"a mode of a device":  {func(r *repo) plumbing.Hash { return r.commit(r.tree(entry("20644", "f", r.blob("x")))) }, lifecycle.NotFound},
-		"a file that is a tree": {func(r *repo) plumbing.Hash {
-			return r.commit(r.tree(entry("100644", "f", r.tree(entry("100644", "g", r.blob("x"))))))
+		"a tree without modes": {func(r *testRepo) plumbing.Hash {
+			return r.writeCommit(r.writeTree("f\x00" + strings.Repeat("x", 20)))
 		}, lifecycle.Unavailable},
-		"a commit without a tree":    {func(r *repo) plumbing.Hash { return r.object(plumbing.CommitObject, "author x\n") }, lifecycle.NotFound},
-		"a commit of an empty tree":  {func(r *repo) plumbing.Hash { return r.commit(r.tree()) }, lifecycle.NotFound},
-		"a commit whose tree is one": {func(r *repo) plumbing.Hash { return r.commit(r.blob("x")) }, lifecycle.Unavailable},
-		"tags of tags of tags": {func(r *repo) plumbing.Hash {
-			h := r.commit(r.tree(entry("100644", "f", r.blob("x"))))
+		"a mode that is none": {func(r *testRepo) plumbing.Hash {
+			return r.writeCommit(r.writeTree(formatTreeEntry("777777777777", "f", r.writeBlob("x"))))
+		}, lifecycle.Unavailable},
+		"a mode of a device": {func(r *testRepo) plumbing.Hash {
+			return r.writeCommit(r.writeTree(formatTreeEntry("20644", "f", r.writeBlob("x"))))
+		}, lifecycle.NotFound},
+		"a file that is a tree": {func(r *testRepo) plumbing.Hash {
+			return r.writeCommit(r.writeTree(formatTreeEntry("100644", "f", r.writeTree(formatTreeEntry("100644", "g", r.writeBlob("x"))))))
+		}, lifecycle.Unavailable},
+		"a commit without a tree":    {func(r *testRepo) plumbing.Hash { return r.writeObject(plumbing.CommitObject, "author x\n") }, lifecycle.NotFound},
+		"a commit of an empty tree":  {func(r *testRepo) plumbing.Hash { return r.writeCommit(r.writeTree()) }, lifecycle.NotFound},
+		"a commit whose tree is one": {func(r *testRepo) plumbing.Hash { return r.writeCommit(r.writeBlob("x")) }, lifecycle.Unavailable},
+		"tags of tags of tags": {func(r *testRepo) plumbing.Hash {
+			h := r.writeCommit(r.writeTree(formatTreeEntry("100644", "f", r.writeBlob("x"))))
 			for i := range 10 {
-				h = r.tag(h, []string{"commit", "tag"}[min(i, 1)])
+				h = r.writeTag(h, []string{"commit", "tag"}[min(i, 1)])
 			}
 			return h
 		}, lifecycle.NotFound},
-		"names that lead out": {func(r *repo) plumbing.Hash {
-			x := r.blob("x")
-			return r.commit(r.tree(entry("100644", "../f", x), entry("100644", "..", x), entry("100644", ".git", x), entry("100644", "/f", x), entry("40000", "", r.tree())))
+		"names that lead out": {func(r *testRepo) plumbing.Hash {
+			x := r.writeBlob("x")
+			return r.writeCommit(r.writeTree(formatTreeEntry("100644", "../f", x), formatTreeEntry("100644", "..", x), formatTreeEntry("100644", ".git", x), formatTreeEntry("100644", "/f", x), formatTreeEntry("40000", "", r.writeTree())))
 		}, lifecycle.NotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRepo(t)
-			r.ref("refs/heads/main", tt.make(r))
-			srv := serve(t, r.inProcess())
-			_, _, err := fetch(t, configOf(srv), at(srv, "//f?ref=main"))
+			r := newTestRepo(t)
+			r.setRef("refs/heads/main", tt.make(r))
+			srv := startServer(t, r.inProcessHandler())
+			_, _, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//f?ref=main"))
 			requireKind(t, tt.kind, err)
 		})
 	}
@@ -567,7 +573,7 @@ func TestFetchHostileObjects(t *testing.T) {
 
 // The size of a server's answer is limited, in every form.
 func TestFetchEndlessServers(t *testing.T) {
-	line := pktlineOf("0123456789012345678901234567890123456789 refs/heads/" + strings.Repeat("x", 1000) + "\n")
+	line := encodePktLine("0123456789012345678901234567890123456789 refs/heads/" + strings.Repeat("x", 1000) + "\n")
 	endless := func(text []byte) func(io.Writer) {
 		return func(w io.Writer) {
 			for {
@@ -582,28 +588,28 @@ func TestFetchEndlessServers(t *testing.T) {
 		_ = pktline.NewEncoder(w).Flush()
 	}
 	for name, h := range map[string]http.Handler{
-		"refs": smart(func(w io.Writer) {
+		"refs": newSmartHTTPHandler(func(w io.Writer) {
 			_ = pktline.NewEncoder(w).EncodeString(strings.Repeat("3", 40) + " refs/heads/main\x00\n")
 			endless(line)(w)
 		}, nil),
-		"shallow": smart(first, endless(pktlineOf("shallow "+strings.Repeat("3", 40)))),
-		"acks": smart(func(w io.Writer) {
+		"shallow": newSmartHTTPHandler(first, endless(encodePktLine("shallow "+strings.Repeat("3", 40)))),
+		"acks": newSmartHTTPHandler(func(w io.Writer) {
 			_ = pktline.NewEncoder(w).EncodeString(strings.Repeat("3", 40) + " refs/heads/main\x00\n")
 			_ = pktline.NewEncoder(w).Flush()
-		}, endless(pktlineOf("ACK "+strings.Repeat("3", 40)+"\n"))),
+		}, endless(encodePktLine("ACK "+strings.Repeat("3", 40)+"\n"))),
 	} {
 		t.Run(name, func(t *testing.T) {
-			srv := serve(t, h)
-			cfg := configOf(srv)
+			srv := startServer(t, h)
+			cfg := newTestConfig(srv)
 			cfg.PackBytes = 1 << 20
-			_, _, err := fetch(t, cfg, at(srv, "//f?ref=main"))
+			_, _, err := fetchString(t, cfg, repoURL(srv, "//f?ref=main"))
 			requireKind(t, lifecycle.Unavailable, err)
 			require.ErrorContains(t, err, "takes too many bytes")
 		})
 	}
 }
 
-func pktlineOf(text string) []byte {
+func encodePktLine(text string) []byte {
 	var b bytes.Buffer
 	_ = pktline.NewEncoder(&b).EncodeString(text)
 	return b.Bytes()

@@ -10,16 +10,16 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// httpWire talks over HTTP (gitprotocol-http, the smart form).
-type httpWire struct {
-	s    *Source
-	base string
-	host string
-	auth lifecycle.Credential
-	open []io.Closer
+// httpConn talks over HTTP (gitprotocol-http, the smart form).
+type httpConn struct {
+	s      *Source
+	base   string
+	host   string
+	auth   lifecycle.Credential
+	bodies []io.Closer
 }
 
-func (s *Source) open(ctx context.Context, at location) (wire, error) {
+func (s *Source) openConn(ctx context.Context, at location) (uploadPackConn, error) {
 	if err := s.cfg.Egress.Check(at.host); err != nil {
 		return nil, err
 	}
@@ -27,9 +27,9 @@ func (s *Source) open(ctx context.Context, at location) (wire, error) {
 	case at.scheme == "ssh":
 		return s.openSSH(ctx, at)
 	case at.scheme == "http" && !s.cfg.AllowHTTP:
-		return nil, invalid("the URL is git+http://, which anybody on the way can read and change: use git+https://, or set Config.AllowHTTP")
+		return nil, invalidErrorf("the URL is git+http://, which anybody on the way can read and change: use git+https://, or set Config.AllowHTTP")
 	}
-	w := &httpWire{s: s, base: at.scheme + "://" + hostPort(at, "") + at.repo, host: at.host}
+	w := &httpConn{s: s, base: at.scheme + "://" + hostPort(at, "") + at.repo, host: at.host}
 	if s.cfg.Credentials == nil {
 		return w, nil
 	}
@@ -54,46 +54,46 @@ func hostPort(at location, port string) string {
 	return at.host
 }
 
-const service = "git-upload-pack"
+const uploadPackService = "git-upload-pack"
 
-func (w *httpWire) refs(ctx context.Context) (io.Reader, error) {
-	return w.ask(ctx, http.MethodGet, "/info/refs?service="+service, nil, "advertisement")
+func (w *httpConn) listRefs(ctx context.Context) (io.Reader, error) {
+	return w.sendRequest(ctx, http.MethodGet, "/info/refs?service="+uploadPackService, nil, "advertisement")
 }
 
-func (w *httpWire) pack(ctx context.Context, request []byte) (io.Reader, error) {
-	return w.ask(ctx, http.MethodPost, "/"+service, request, "result")
+func (w *httpConn) requestPack(ctx context.Context, request []byte) (io.Reader, error) {
+	return w.sendRequest(ctx, http.MethodPost, "/"+uploadPackService, request, "result")
 }
 
-// ask makes a request. ask does not follow redirects, because the credentials and the check of the host are only for this host.
-func (w *httpWire) ask(ctx context.Context, method, path string, body []byte, answer string) (io.Reader, error) {
+// sendRequest makes a request. ask does not follow redirects, because the credentials and the check of the host are only for this host.
+func (w *httpConn) sendRequest(ctx context.Context, method, path string, body []byte, answer string) (io.Reader, error) {
 	req, err := http.NewRequestWithContext(ctx, method, w.base+path, bytes.NewReader(body))
 	if err != nil {
-		return nil, invalid("the URL cannot be asked for")
+		return nil, invalidErrorf("the URL cannot be asked for")
 	}
 	req.Header.Set("User-Agent", "git/ncnkit-lifecycle") // some servers talk to Git only
 	req.Header.Set("Accept-Encoding", "identity")
-	req.Header.Set("Accept", "application/x-"+service+"-"+answer)
+	req.Header.Set("Accept", "application/x-"+uploadPackService+"-"+answer)
 	if body != nil {
-		req.Header.Set("Content-Type", "application/x-"+service+"-request")
+		req.Header.Set("Content-Type", "application/x-"+uploadPackService+"-request")
 	}
 	if w.auth.Username != "" || !w.auth.Password.IsZero() {
 		req.SetBasicAuth(w.auth.Username, w.auth.Password.Reveal())
 	}
 	resp, err := w.s.transport.RoundTrip(req) //nolint:bodyclose // by who closes w.open
 	if err != nil {
-		return nil, unreached(err)
+		return nil, classifyNetworkError(err)
 	}
-	w.open = append(w.open, resp.Body)
-	if err := judge(resp); err != nil {
+	w.bodies = append(w.bodies, resp.Body)
+	if err := checkStatus(resp); err != nil {
 		return nil, err
 	}
-	if got := resp.Header.Get("Content-Type"); got != "application/x-"+service+"-"+answer {
+	if got := resp.Header.Get("Content-Type"); got != "application/x-"+uploadPackService+"-"+answer {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server answers with %.80q, and not as a Git server: check the repository's path", got)
 	}
 	return resp.Body, nil
 }
 
-func judge(resp *http.Response) error {
+func checkStatus(resp *http.Response) error {
 	said := func(kind lifecycle.Kind, advice string) error {
 		return lifecycle.Errorf(kind, "", "", "the server answered %d: %s", resp.StatusCode, advice)
 	}
@@ -110,8 +110,8 @@ func judge(resp *http.Response) error {
 	return said(lifecycle.Unavailable, "look at the server")
 }
 
-func (w *httpWire) close() {
-	for _, c := range w.open {
+func (w *httpConn) close() {
+	for _, c := range w.bodies {
 		_ = c.Close()
 	}
 }

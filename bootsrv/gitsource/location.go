@@ -24,45 +24,45 @@ type location struct {
 
 const maxURL = 4096 // bytes
 
-func invalid(format string, args ...any) error {
+func invalidErrorf(format string, args ...any) error {
 	return lifecycle.Errorf(lifecycle.Invalid, "", "", format, args...)
 }
 
-// parse parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
-func parse(raw string) (location, error) {
+// parseLocation parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
+func parseLocation(raw string) (location, error) {
 	if len(raw) > maxURL {
-		return location{}, invalid("the URL is too long")
+		return location{}, invalidErrorf("the URL is too long")
 	}
 	u, err := url.Parse(raw)
 	if err != nil || u.Opaque != "" || u.Host == "" || u.Fragment != "" {
-		return location{}, invalid("the URL is not of the form git+https://host/repository.git//file?ref=branch")
+		return location{}, invalidErrorf("the URL is not of the form git+https://host/repository.git//file?ref=branch")
 	}
 	l := location{host: u.Hostname(), port: u.Port()}
 	scheme, ok := strings.CutPrefix(u.Scheme, "git+")
 	if l.scheme = scheme; !ok || scheme != "https" && scheme != "http" && scheme != "ssh" {
-		return location{}, invalid("the URL is neither git+https:// nor git+ssh://")
+		return location{}, invalidErrorf("the URL is neither git+https:// nor git+ssh://")
 	}
-	if l.user, err = userOf(u, scheme); err != nil {
+	if l.user, err = parseUser(u, scheme); err != nil {
 		return location{}, err
 	}
 	repo, file, ok := strings.Cut(u.EscapedPath(), "//")
-	if l.repo = repo; !ok || !plainPath(repo) {
-		return location{}, invalid("the URL does not name a repository, two slashes, and a file in it")
+	if l.repo = repo; !ok || !isSafeRepoPath(repo) {
+		return location{}, invalidErrorf("the URL does not name a repository, two slashes, and a file in it")
 	}
-	if l.file, err = url.PathUnescape(file); err != nil || !plainFile(l.file) {
-		return location{}, invalid("the URL does not name a file in the repository after two slashes")
+	if l.file, err = url.PathUnescape(file); err != nil || !isSafeFilePath(l.file) {
+		return location{}, invalidErrorf("the URL does not name a file in the repository after two slashes")
 	}
-	l.ref, err = refOf(u)
+	l.ref, err = parseRef(u)
 	return l, err
 }
 
-func userOf(u *url.URL, scheme string) (string, error) {
+func parseUser(u *url.URL, scheme string) (string, error) {
 	if u.User == nil {
 		return "", nil
 	}
 	_, password := u.User.Password()
 	if scheme != "ssh" || password || strings.Trim(u.User.Username(), letters+digits+"._-") != "" {
-		return "", invalid("the URL has credentials, which everybody sees who sees the URL: put them into Config.Credentials or Config.SSH")
+		return "", invalidErrorf("the URL has credentials, which everybody sees who sees the URL: put them into Config.Credentials or Config.SSH")
 	}
 	return u.User.Username(), nil
 }
@@ -72,13 +72,13 @@ const (
 	digits  = "0123456789"
 )
 
-// plainPath reports whether p is a safe path of a repository. The rules are strict, because SSH passes the path to a shell.
-func plainPath(p string) bool {
+// isSafeRepoPath reports whether p is a safe path of a repository. The rules are strict, because SSH passes the path to a shell.
+func isSafeRepoPath(p string) bool {
 	return len(p) > 1 && p[0] == '/' && strings.Trim(p, letters+digits+"/._~+-") == "" && fs.ValidPath(p[1:])
 }
 
-// plainFile reports whether p can be the path of a file in a repository. Git never stores a path with an element ".git".
-func plainFile(p string) bool {
+// isSafeFilePath reports whether p can be the path of a file in a repository. Git never stores a path with an element ".git".
+func isSafeFilePath(p string) bool {
 	if !fs.ValidPath(p) || p == "." || strings.ContainsAny(p, "\x00\\") {
 		return false
 	}
@@ -90,10 +90,10 @@ func plainFile(p string) bool {
 	return true
 }
 
-func refOf(u *url.URL) (string, error) {
+func parseRef(u *url.URL) (string, error) {
 	q, err := url.ParseQuery(u.RawQuery)
 	if err != nil || len(q) > 1 || len(q) == 1 && len(q["ref"]) != 1 {
-		return "", invalid("the URL's query is not ref= and a branch, tag or commit, once")
+		return "", invalidErrorf("the URL's query is not ref= and a branch, tag or commit, once")
 	}
 	ref := q.Get("ref")
 	full := ref
@@ -101,12 +101,12 @@ func refOf(u *url.URL) (string, error) {
 		full = "refs/heads/" + ref
 	}
 	if ref != "" && (ref[0] == '-' || plumbing.ReferenceName(full).Validate() != nil) {
-		return "", invalid("%.100q is no branch, tag or commit", ref)
+		return "", invalidErrorf("%.100q is no branch, tag or commit", ref)
 	}
 	return ref, nil
 }
 
-func (l location) name() string { return path.Base(l.file) }
+func (l location) fileName() string { return path.Base(l.file) }
 
-// show returns the repository's URL for messages, without user, file and query.
-func (l location) show() string { return l.scheme + "://" + hostPort(l, "") + l.repo }
+// redactedURL returns the repository's URL for messages, without user, file and query.
+func (l location) redactedURL() string { return l.scheme + "://" + hostPort(l, "") + l.repo }

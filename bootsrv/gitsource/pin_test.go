@@ -12,11 +12,11 @@ import (
 
 // Pushing a branch cannot change the content of a pinned commit.
 func TestFetchPinOfCommit(t *testing.T) {
-	r, old, tip := site(t)
-	r.ref("refs/heads/"+old.String(), tip)
-	for name, h := range r.servers() {
-		srv := serve(t, h)
-		_, data, err := fetch(t, configOf(srv), at(srv, "//nodes/compute.butane?ref="+old.String()))
+	r, old, tip := newSampleRepo(t)
+	r.setRef("refs/heads/"+old.String(), tip)
+	for name, h := range r.httpHandlers() {
+		srv := startServer(t, h)
+		_, data, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//nodes/compute.butane?ref="+old.String()))
 		require.NoError(t, err, name)
 		require.Equal(t, "one", data, name)
 	}
@@ -24,12 +24,12 @@ func TestFetchPinOfCommit(t *testing.T) {
 
 // Messages of the server do not count as content.
 func TestFetchServerSaysBusy(t *testing.T) {
-	r, _, _ := site(t)
+	r, _, _ := newSampleRepo(t)
 	say := func(w io.Writer) {
 		_ = pktline.NewEncoder(w).EncodeString("ERR the repository is under maintenance, try again later\n")
 	}
-	srv := serve(t, smart(func(w io.Writer) { r.advertise(w, "ofs-delta") }, say))
-	_, _, err := fetch(t, configOf(srv), at(srv, "//nodes/compute.butane"))
+	srv := startServer(t, newSmartHTTPHandler(func(w io.Writer) { r.writeAdvertisement(w, "ofs-delta") }, say))
+	_, _, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//nodes/compute.butane"))
 	requireKind(t, lifecycle.Unavailable, err)
 }
 
@@ -37,7 +37,7 @@ func TestFetchServerSaysBusyFirst(t *testing.T) {
 	say := func(w io.Writer) {
 		_ = pktline.NewEncoder(w).EncodeString("ERR the repository is under maintenance, try again later\n")
 	}
-	srv := serve(t, smart(say, say))
-	_, _, err := fetch(t, configOf(srv), at(srv, "//nodes/compute.butane"))
+	srv := startServer(t, newSmartHTTPHandler(say, say))
+	_, _, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//nodes/compute.butane"))
 	requireKind(t, lifecycle.Unavailable, err)
 }

@@ -26,22 +26,22 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// repo is a bare repository on disk, whose objects are written byte for byte: nothing checks them.
-type repo struct {
+// testRepo is a bare repository on disk, whose objects are written byte for byte: nothing checks them.
+type testRepo struct {
 	t   *testing.T
 	dir string // its name is repo.git
 	git *git.Repository
 }
 
-func newRepo(t *testing.T) *repo {
+func newTestRepo(t *testing.T) *testRepo {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "repo.git")
 	r, err := git.PlainInit(dir, true)
 	require.NoError(t, err)
-	return &repo{t, dir, r}
+	return &testRepo{t, dir, r}
 }
 
-func (r *repo) object(kind plumbing.ObjectType, data string) plumbing.Hash {
+func (r *testRepo) writeObject(kind plumbing.ObjectType, data string) plumbing.Hash {
 	r.t.Helper()
 	o := r.git.Storer.NewEncodedObject()
 	o.SetType(kind)
@@ -55,42 +55,44 @@ func (r *repo) object(kind plumbing.ObjectType, data string) plumbing.Hash {
 	return hash
 }
 
-// entry is a line of a tree.
-func entry(mode, name string, hash plumbing.Hash) string {
+// formatTreeEntry is a line of a tree.
+func formatTreeEntry(mode, name string, hash plumbing.Hash) string {
 	return mode + " " + name + "\x00" + string(hash[:])
 }
 
-func (r *repo) tree(entries ...string) plumbing.Hash {
-	return r.object(plumbing.TreeObject, strings.Join(entries, ""))
+func (r *testRepo) writeTree(entries ...string) plumbing.Hash {
+	return r.writeObject(plumbing.TreeObject, strings.Join(entries, ""))
 }
 
-func (r *repo) blob(data string) plumbing.Hash { return r.object(plumbing.BlobObject, data) }
+func (r *testRepo) writeBlob(data string) plumbing.Hash {
+	return r.writeObject(plumbing.BlobObject, data)
+}
 
-func (r *repo) commit(tree plumbing.Hash, parents ...plumbing.Hash) plumbing.Hash {
+func (r *testRepo) writeCommit(tree plumbing.Hash, parents ...plumbing.Hash) plumbing.Hash {
 	text := "tree " + tree.String() + "\n"
 	for _, p := range parents {
 		text += "parent " + p.String() + "\n"
 	}
-	return r.object(plumbing.CommitObject, text+"author a <a@example.com> 1 +0000\ncommitter a <a@example.com> 1 +0000\n\nx\n")
+	return r.writeObject(plumbing.CommitObject, text+"author a <a@example.com> 1 +0000\ncommitter a <a@example.com> 1 +0000\n\nx\n")
 }
 
-func (r *repo) tag(hash plumbing.Hash, kind string) plumbing.Hash {
-	return r.object(plumbing.TagObject, "object "+hash.String()+"\ntype "+kind+"\ntag t\ntagger a <a@example.com> 1 +0000\n\nx\n")
+func (r *testRepo) writeTag(hash plumbing.Hash, kind string) plumbing.Hash {
+	return r.writeObject(plumbing.TagObject, "object "+hash.String()+"\ntype "+kind+"\ntag t\ntagger a <a@example.com> 1 +0000\n\nx\n")
 }
 
-func (r *repo) ref(name string, hash plumbing.Hash) {
+func (r *testRepo) setRef(name string, hash plumbing.Hash) {
 	r.t.Helper()
 	require.NoError(r.t, r.git.Storer.SetReference(plumbing.NewHashReference(plumbing.ReferenceName(name), hash)))
 }
 
-// head makes HEAD name a branch.
-func (r *repo) head(name string) {
+// setHead makes HEAD name a branch.
+func (r *testRepo) setHead(name string) {
 	r.t.Helper()
 	require.NoError(r.t, r.git.Storer.SetReference(plumbing.NewSymbolicReference(plumbing.HEAD, plumbing.ReferenceName(name))))
 }
 
-// config sets an option that the real server reads.
-func (r *repo) config(section, key, value string) {
+// setConfig sets an option that the real server reads.
+func (r *testRepo) setConfig(section, key, value string) {
 	r.t.Helper()
 	cfg, err := r.git.Config()
 	require.NoError(r.t, err)
@@ -98,8 +100,8 @@ func (r *repo) config(section, key, value string) {
 	require.NoError(r.t, r.git.Storer.SetConfig(cfg))
 }
 
-// advertise writes what a server says first.
-func (r *repo) advertise(w io.Writer, capabilities string) {
+// writeAdvertisement writes what a server says first.
+func (r *testRepo) writeAdvertisement(w io.Writer, capabilities string) {
 	e := pktline.NewEncoder(w)
 	refs, err := r.git.References()
 	require.NoError(r.t, err)
@@ -122,8 +124,8 @@ func (r *repo) advertise(w io.Writer, capabilities string) {
 	require.NoError(r.t, e.Flush())
 }
 
-// packed writes an answer to any request: all objects, as one pack, with deltas.
-func (r *repo) packed(w io.Writer) {
+// writePack writes an answer to any request: all objects, as one pack, with deltas.
+func (r *testRepo) writePack(w io.Writer) {
 	var answer bytes.Buffer
 	require.NoError(r.t, pktline.NewEncoder(&answer).EncodeString("NAK\n"))
 	var all []plumbing.Hash
@@ -136,13 +138,13 @@ func (r *repo) packed(w io.Writer) {
 	_, _ = w.Write(answer.Bytes()) // a client may have read enough before the end
 }
 
-// inProcess serves a repository over HTTP without Git. Its answers are the simplest that the protocol has.
-func (r *repo) inProcess() http.Handler {
-	return smart(func(w io.Writer) { r.advertise(w, "ofs-delta") }, r.packed)
+// inProcessHandler serves a repository over HTTP without Git. Its answers are the simplest that the protocol has.
+func (r *testRepo) inProcessHandler() http.Handler {
+	return newSmartHTTPHandler(func(w io.Writer) { r.writeAdvertisement(w, "ofs-delta") }, r.writePack)
 }
 
-// smart is a server that says what it is told to.
-func smart(advertisement, result func(io.Writer)) http.Handler {
+// newSmartHTTPHandler is a server that says what it is told to.
+func newSmartHTTPHandler(advertisement, result func(io.Writer)) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /repo.git/info/refs", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/x-git-upload-pack-advertisement")
@@ -159,8 +161,8 @@ func smart(advertisement, result func(io.Writer)) http.Handler {
 	return mux
 }
 
-// installed returns Git's own programs, or "" where there are none.
-func installed(name string) string {
+// findGitProgram returns Git's own programs, or "" where there are none.
+func findGitProgram(name string) string {
 	out, err := exec.Command("git", "--exec-path").Output()
 	if err != nil {
 		return ""
@@ -172,10 +174,10 @@ func installed(name string) string {
 	return path
 }
 
-// servers are the ways to serve a repository over HTTP: our own, and that of Git where it is installed.
-func (r *repo) servers() map[string]http.Handler {
-	all := map[string]http.Handler{"in process": r.inProcess()}
-	if backend := installed("git-http-backend"); backend != "" {
+// httpHandlers are the ways to serve a repository over HTTP: our own, and that of Git where it is installed.
+func (r *testRepo) httpHandlers() map[string]http.Handler {
+	all := map[string]http.Handler{"in process": r.inProcessHandler()}
+	if backend := findGitProgram("git-http-backend"); backend != "" {
 		all["git http-backend"] = &cgi.Handler{
 			Path: backend, Stderr: io.Discard, Logger: log.New(io.Discard, "", 0),
 			Env: []string{"GIT_PROJECT_ROOT=" + filepath.Dir(r.dir), "GIT_HTTP_EXPORT_ALL=1", "GIT_CONFIG_GLOBAL=/dev/null",
@@ -185,7 +187,7 @@ func (r *repo) servers() map[string]http.Handler {
 	return all
 }
 
-func serve(t *testing.T, h http.Handler) *httptest.Server {
+func startServer(t *testing.T, h http.Handler) *httptest.Server {
 	t.Helper()
 	srv := httptest.NewUnstartedServer(h)
 	srv.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -194,8 +196,8 @@ func serve(t *testing.T, h http.Handler) *httptest.Server {
 	return srv
 }
 
-// sshd is an SSH server that runs one command: git-upload-pack of the repository.
-type sshd struct {
+// sshServer is an SSH server that runs one command: git-upload-pack of the repository.
+type sshServer struct {
 	addr string
 	key  ssh.PublicKey
 
@@ -203,7 +205,7 @@ type sshd struct {
 	commands []string
 }
 
-func newSSHD(t *testing.T, user string, key ssh.PublicKey, upload func(io.ReadWriter)) *sshd {
+func newSSHServer(t *testing.T, user string, key ssh.PublicKey, upload func(io.ReadWriter)) *sshServer {
 	t.Helper()
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
@@ -218,7 +220,7 @@ func newSSHD(t *testing.T, user string, key ssh.PublicKey, upload func(io.ReadWr
 	cfg.AddHostKey(signer)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	s := &sshd{addr: l.Addr().String(), key: signer.PublicKey()}
+	s := &sshServer{addr: l.Addr().String(), key: signer.PublicKey()}
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -226,14 +228,14 @@ func newSSHD(t *testing.T, user string, key ssh.PublicKey, upload func(io.ReadWr
 			if err != nil {
 				return
 			}
-			wg.Go(func() { s.serve(conn, cfg, upload) })
+			wg.Go(func() { s.serveConn(conn, cfg, upload) })
 		}
 	})
 	t.Cleanup(func() { _ = l.Close(); wg.Wait() })
 	return s
 }
 
-func (s *sshd) serve(conn net.Conn, cfg *ssh.ServerConfig, upload func(io.ReadWriter)) {
+func (s *sshServer) serveConn(conn net.Conn, cfg *ssh.ServerConfig, upload func(io.ReadWriter)) {
 	defer func() { _ = conn.Close() }()
 	_, channels, requests, err := ssh.NewServerConn(conn, cfg)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// sshWire talks over SSH (gitprotocol-pack, "SSH Transport").
-type sshWire struct {
+// sshConn talks over SSH (gitprotocol-pack, "SSH Transport").
+type sshConn struct {
 	conn net.Conn
 	stop func() bool
 	in   io.WriteCloser
@@ -23,23 +23,23 @@ type sshWire struct {
 }
 
 // openSSH starts git-upload-pack on the server. openSSH uses only the keys and known hosts in Config.SSH.
-func (s *Source) openSSH(ctx context.Context, at location) (wire, error) {
+func (s *Source) openSSH(ctx context.Context, at location) (uploadPackConn, error) {
 	if s.cfg.SSH == nil || s.cfg.SSH.HostKeyCallback == nil {
-		return nil, invalid("git+ssh:// needs Config.SSH with a HostKeyCallback, which says which servers are the right ones")
+		return nil, invalidErrorf("git+ssh:// needs Config.SSH with a HostKeyCallback, which says which servers are the right ones")
 	}
 	conn, err := s.cfg.Egress.DialContext(ctx, "tcp", hostPort(at, "22"))
 	if err != nil {
 		return nil, err
 	}
-	w := &sshWire{conn: conn, stop: context.AfterFunc(ctx, func() { _ = conn.Close() })}
-	if err := w.start(*s.cfg.SSH, at); err != nil {
+	w := &sshConn{conn: conn, stop: context.AfterFunc(ctx, func() { _ = conn.Close() })}
+	if err := w.startUploadPack(*s.cfg.SSH, at); err != nil {
 		w.close()
 		return nil, err
 	}
 	return w, nil
 }
 
-func (w *sshWire) start(cfg ssh.ClientConfig, at location) error {
+func (w *sshConn) startUploadPack(cfg ssh.ClientConfig, at location) error {
 	if at.user != "" {
 		cfg.User = at.user
 	}
@@ -65,25 +65,25 @@ func (w *sshWire) start(cfg ssh.ClientConfig, at location) error {
 	if strings.HasPrefix(repo, "/~") {
 		repo = repo[1:]
 	}
-	return session.Start(service + " '" + repo + "'") // plainPath has no quotes
+	return session.Start(uploadPackService + " '" + repo + "'") // isSafeRepoPath has no quotes
 }
 
-func (w *sshWire) refs(context.Context) (io.Reader, error) { return w.out, nil }
+func (w *sshConn) listRefs(context.Context) (io.Reader, error) { return w.out, nil }
 
-func (w *sshWire) pack(_ context.Context, request []byte) (io.Reader, error) {
+func (w *sshConn) requestPack(_ context.Context, request []byte) (io.Reader, error) {
 	if _, err := w.in.Write(request); err != nil {
 		return nil, err
 	}
 	return w.out, w.in.Close()
 }
 
-func (w *sshWire) close() {
+func (w *sshConn) close() {
 	w.stop()
 	_ = w.conn.Close()
 }
 
-// unreached returns a network error with a kind.
-func unreached(err error) error {
+// classifyNetworkError returns a network error with a kind.
+func classifyNetworkError(err error) error {
 	var known *lifecycle.Error
 	var certificate *tls.CertificateVerificationError
 	switch {

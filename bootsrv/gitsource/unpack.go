@@ -26,25 +26,25 @@ type delta struct {
 	data []byte
 }
 
-// objects has the objects of a pack (gitformat-pack). Lookups use the computed hash, so a server cannot substitute an object.
-type objects struct {
-	budget  int64 // bytes that may still be unpacked
-	byHash  map[plumbing.Hash]*object
-	byPlace map[int64]*object
+// objectStore has the objects of a pack (gitformat-pack). Lookups use the computed hash, so a server cannot substitute an object.
+type objectStore struct {
+	budget   int64 // bytes that may still be unpacked
+	byHash   map[plumbing.Hash]*object
+	byOffset map[int64]*object
 	// Deltas whose base has not been read yet, by the base's hash or position in the pack.
-	awaitHash  map[plumbing.Hash][]delta
-	awaitPlace map[int64][]delta
+	pendingByHash   map[plumbing.Hash][]delta
+	pendingByOffset map[int64][]delta
 }
 
-func broken(format string, args ...any) error {
+func corruptPackErrorf(format string, args ...any) error {
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the pack is broken: "+format+"; look at the server", args...)
 }
 
-// unpack reads a pack in one pass. Sizes are checked before memory is allocated for them.
-func unpack(r io.Reader, most int, budget int64) (*objects, error) {
-	o := &objects{
-		budget: budget, byHash: map[plumbing.Hash]*object{}, byPlace: map[int64]*object{},
-		awaitHash: map[plumbing.Hash][]delta{}, awaitPlace: map[int64][]delta{},
+// readPack reads a pack in one pass. Sizes are checked before memory is allocated for them.
+func readPack(r io.Reader, most int, budget int64) (*objectStore, error) {
+	o := &objectStore{
+		budget: budget, byHash: map[plumbing.Hash]*object{}, byOffset: map[int64]*object{},
+		pendingByHash: map[plumbing.Hash][]delta{}, pendingByOffset: map[int64][]delta{},
 	}
 	in := packfile.NewScanner(r)
 	_, count, err := in.Header()
@@ -56,20 +56,20 @@ func unpack(r io.Reader, most int, budget int64) (*objects, error) {
 			"or raise Config.Objects", count, most)
 	}
 	for range count {
-		if err := o.next(in); err != nil {
+		if err := o.readNextObject(in); err != nil {
 			return nil, err
 		}
 	}
 	return o, nil
 }
 
-// next reads one entry of the pack.
-func (o *objects) next(in *packfile.Scanner) error {
+// readNextObject reads one entry of the pack.
+func (o *objectStore) readNextObject(in *packfile.Scanner) error {
 	h, err := in.NextObjectHeader()
 	if err != nil {
 		return err
 	}
-	if err := o.spend(h.Length); err != nil {
+	if err := o.chargeBudget(h.Length); err != nil {
 		return err
 	}
 	var content bytes.Buffer
@@ -78,24 +78,24 @@ func (o *objects) next(in *packfile.Scanner) error {
 		return err
 	}
 	if n != h.Length {
-		return broken("an object has %d bytes, and not %d", n, h.Length)
+		return corruptPackErrorf("an object has %d bytes, and not %d", n, h.Length)
 	}
 	switch h.Type {
 	case plumbing.CommitObject, plumbing.TreeObject, plumbing.BlobObject, plumbing.TagObject:
-		return o.add(h.Offset, &object{h.Type, content.Bytes()})
+		return o.addObject(h.Offset, &object{h.Type, content.Bytes()})
 	case plumbing.OFSDeltaObject:
-		return o.patch(o.byPlace[h.OffsetReference], delta{h.Offset, content.Bytes()}, func(d delta) {
-			o.awaitPlace[h.OffsetReference] = append(o.awaitPlace[h.OffsetReference], d)
+		return o.applyOrDeferDelta(o.byOffset[h.OffsetReference], delta{h.Offset, content.Bytes()}, func(d delta) {
+			o.pendingByOffset[h.OffsetReference] = append(o.pendingByOffset[h.OffsetReference], d)
 		})
 	case plumbing.REFDeltaObject:
-		return o.patch(o.byHash[h.Reference], delta{h.Offset, content.Bytes()}, func(d delta) {
-			o.awaitHash[h.Reference] = append(o.awaitHash[h.Reference], d)
+		return o.applyOrDeferDelta(o.byHash[h.Reference], delta{h.Offset, content.Bytes()}, func(d delta) {
+			o.pendingByHash[h.Reference] = append(o.pendingByHash[h.Reference], d)
 		})
 	}
-	return broken("an object is of type %d", h.Type)
+	return corruptPackErrorf("an object is of type %d", h.Type)
 }
 
-func (o *objects) spend(n int64) error {
+func (o *objectStore) chargeBudget(n int64) error {
 	if n < 0 || n > o.budget {
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the commit unpacks to too many bytes: use a smaller repository, "+
 			"or raise Config.UnpackedBytes")
@@ -104,41 +104,41 @@ func (o *objects) spend(n int64) error {
 	return nil
 }
 
-// patch applies a delta if its base is known, and otherwise calls wait.
-func (o *objects) patch(base *object, d delta, wait func(delta)) error {
+// applyOrDeferDelta applies a delta if its base is known, and otherwise calls wait.
+func (o *objectStore) applyOrDeferDelta(base *object, d delta, wait func(delta)) error {
 	if base == nil {
 		wait(d)
 		return nil
 	}
-	made, err := o.apply(base, d)
+	made, err := o.applyDelta(base, d)
 	if err != nil {
 		return err
 	}
-	return o.add(d.at, made)
+	return o.addObject(d.at, made)
 }
 
-func (o *objects) apply(base *object, d delta) (*object, error) {
+func (o *objectStore) applyDelta(base *object, d delta) (*object, error) {
 	from, n := binary.Uvarint(d.data)
 	if n <= 0 || from != uint64(len(base.data)) {
-		return nil, broken("a delta is not of its base")
+		return nil, corruptPackErrorf("a delta is not of its base")
 	}
 	to, n := binary.Uvarint(d.data[n:])
 	if n <= 0 || to > uint64(o.budget) {
-		return nil, o.spend(-1)
+		return nil, o.chargeBudget(-1)
 	}
-	if err := o.spend(int64(to)); err != nil {
+	if err := o.chargeBudget(int64(to)); err != nil {
 		return nil, err
 	}
 	data, err := packfile.PatchDelta(base.data, d.data)
 	if err != nil || uint64(len(data)) != to {
-		return nil, broken("a delta cannot be applied: %v", err)
+		return nil, corruptPackErrorf("a delta cannot be applied: %v", err)
 	}
 	return &object{base.kind, data}, nil
 }
 
-// add stores an object, and applies the deltas that waited for it. add uses a loop instead of recursion, because chains of
+// addObject stores an object, and applies the deltas that waited for it. add uses a loop instead of recursion, because chains of
 // deltas may be long.
-func (o *objects) add(at int64, first *object) error {
+func (o *objectStore) addObject(at int64, first *object) error {
 	type placed struct {
 		at int64
 		o  *object
@@ -148,12 +148,12 @@ func (o *objects) add(at int64, first *object) error {
 		p := todo[len(todo)-1]
 		todo = todo[:len(todo)-1]
 		hash := plumbing.ComputeHash(p.o.kind, p.o.data)
-		o.byHash[hash], o.byPlace[p.at] = p.o, p.o
-		waiting := slices.Concat(o.awaitHash[hash], o.awaitPlace[p.at])
-		delete(o.awaitHash, hash)
-		delete(o.awaitPlace, p.at)
+		o.byHash[hash], o.byOffset[p.at] = p.o, p.o
+		waiting := slices.Concat(o.pendingByHash[hash], o.pendingByOffset[p.at])
+		delete(o.pendingByHash, hash)
+		delete(o.pendingByOffset, p.at)
 		for _, d := range waiting {
-			made, err := o.apply(p.o, d)
+			made, err := o.applyDelta(p.o, d)
 			if err != nil {
 				return err
 			}
@@ -165,15 +165,15 @@ func (o *objects) add(at int64, first *object) error {
 
 const maxTags = 5 // in a chain of tags
 
-// file returns the content of a regular file. hash is that of a commit, or of a tag of one.
-func (o *objects) file(hash plumbing.Hash, path string, limit int64) ([]byte, error) {
-	tree, err := o.treeOf(hash)
+// readFile returns the content of a regular file. hash is that of a commit, or of a tag of one.
+func (o *objectStore) readFile(hash plumbing.Hash, path string, limit int64) ([]byte, error) {
+	tree, err := o.resolveTree(hash)
 	if err != nil {
 		return nil, err
 	}
 	parts := strings.Split(path, "/")
 	for i, part := range parts {
-		mode, at, err := o.entry(tree, part)
+		mode, at, err := o.findTreeEntry(tree, part)
 		if err != nil {
 			return nil, err
 		}
@@ -182,7 +182,7 @@ func (o *objects) file(hash plumbing.Hash, path string, limit int64) ([]byte, er
 		case mode == filemode.Symlink || mode == filemode.Submodule:
 			return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%q is a link or a submodule, which are not followed: name a file", shown)
 		case i == len(parts)-1 && mode.IsFile():
-			return o.blob(at, shown, limit)
+			return o.readBlob(at, shown, limit)
 		case i == len(parts)-1 || mode != filemode.Dir:
 			return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "the commit has no file %q", path)
 		}
@@ -191,7 +191,7 @@ func (o *objects) file(hash plumbing.Hash, path string, limit int64) ([]byte, er
 	return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "the commit has no file %q", path)
 }
 
-func (o *objects) blob(hash plumbing.Hash, shown string, limit int64) ([]byte, error) {
+func (o *objectStore) readBlob(hash plumbing.Hash, shown string, limit int64) ([]byte, error) {
 	blob := o.byHash[hash]
 	switch {
 	case blob == nil || blob.kind == plumbing.BlobObject && int64(len(blob.data)) > limit:
@@ -199,17 +199,17 @@ func (o *objects) blob(hash plumbing.Hash, shown string, limit int64) ([]byte, e
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%q is larger than %d bytes, or did not come: make it smaller, or raise the limit",
 			shown, limit)
 	case blob.kind != plumbing.BlobObject:
-		return nil, broken("%q is not of a file's type", shown)
+		return nil, corruptPackErrorf("%q is not of a file's type", shown)
 	}
 	return blob.data, nil
 }
 
-// treeOf follows tags to a commit, and returns its tree.
-func (o *objects) treeOf(hash plumbing.Hash) (plumbing.Hash, error) {
+// resolveTree follows tags to a commit, and returns its tree.
+func (o *objectStore) resolveTree(hash plumbing.Hash) (plumbing.Hash, error) {
 	for range maxTags {
 		found := o.byHash[hash]
 		if found == nil {
-			return hash, broken("%s did not come", hash)
+			return hash, corruptPackErrorf("%s did not come", hash)
 		}
 		field := map[plumbing.ObjectType]string{plumbing.CommitObject: "tree ", plumbing.TagObject: "object "}[found.kind]
 		line, _, _ := strings.Cut(string(found.data[:min(len(found.data), 100)]), "\n")
@@ -224,22 +224,22 @@ func (o *objects) treeOf(hash plumbing.Hash) (plumbing.Hash, error) {
 	return hash, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is a tag of too many tags", hash)
 }
 
-// entry finds a name in a tree. Each entry of a tree is: mode, space, name, NUL, 20 bytes of hash.
-func (o *objects) entry(tree plumbing.Hash, name string) (filemode.FileMode, plumbing.Hash, error) {
+// findTreeEntry finds a name in a tree. Each entry of a tree is: mode, space, name, NUL, 20 bytes of hash.
+func (o *objectStore) findTreeEntry(tree plumbing.Hash, name string) (filemode.FileMode, plumbing.Hash, error) {
 	found := o.byHash[tree]
 	if found == nil || found.kind != plumbing.TreeObject {
-		return 0, tree, broken("the tree %s did not come", tree)
+		return 0, tree, corruptPackErrorf("the tree %s did not come", tree)
 	}
 	for rest := found.data; len(rest) > 0; {
 		head, tail, ok := bytes.Cut(rest, []byte{0})
 		mode, entry, named := strings.Cut(string(head), " ")
 		if !ok || !named || len(tail) < len(tree) {
-			return 0, tree, broken("the tree %s cannot be read", tree)
+			return 0, tree, corruptPackErrorf("the tree %s cannot be read", tree)
 		}
 		if entry == name {
 			m, err := filemode.New(mode)
 			if err != nil {
-				return 0, tree, broken("the tree %s cannot be read", tree)
+				return 0, tree, corruptPackErrorf("the tree %s cannot be read", tree)
 			}
 			return m, plumbing.Hash(tail[:len(tree)]), nil
 		}

@@ -11,7 +11,7 @@ import (
 
 func Example() {
 	nodes := hsmnodes.New(hsmnodes.Config{
-		URL: "http://hsm.test/hsm/v2", HTTP: &http.Client{Transport: recorded()},
+		URL: "http://hsm.test/hsm/v2", HTTP: &http.Client{Transport: newRecordedHSM()},
 		Groups: []bootsrv.Group{{Name: "Compute", Attributes: map[string]string{"_ignition": "compute.ign"}}},
 		Overlay: func(c hsmnodes.Component, n *bootsrv.Node) bool {
 			n.Groups = []string{c.Role}

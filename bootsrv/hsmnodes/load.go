@@ -19,24 +19,24 @@ import (
 // Load ignores malformed addresses and those that several nodes have, and logs new ones. Duplicates occur because the service
 // keeps old addresses of hardware that was moved.
 func (n *Nodes) Load(ctx context.Context) error {
-	return lifecycle.Wrap(n.load(ctx), "hsmnodes.Load", "")
+	return lifecycle.Wrap(n.loadFromHSM(ctx), "hsmnodes.Load", "")
 }
 
-func (n *Nodes) load(ctx context.Context) error {
+func (n *Nodes) loadFromHSM(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
 	var components struct{ Components []Component }
-	if err := n.get(ctx, "/State/Components", &components); err != nil {
+	if err := n.getNodeResource(ctx, "/State/Components", &components); err != nil {
 		return err
 	}
-	var interfaces []ethernet
-	if err := n.get(ctx, "/Inventory/EthernetInterfaces", &interfaces); err != nil {
+	var interfaces []ethernetInterface
+	if err := n.getNodeResource(ctx, "/Inventory/EthernetInterfaces", &interfaces); err != nil {
 		return err
 	}
-	addresses := n.addresses(ctx, interfaces)
+	addresses := n.addressesByXname(ctx, interfaces)
 	var nodes []bootsrv.Node
 	for _, c := range components.Components {
-		node := bootsrv.Node{Name: c.ID, UID: c.ID, Arch: arch(c.Arch)}
+		node := bootsrv.Node{Name: c.ID, UID: c.ID, Arch: translateArch(c.Arch)}
 		if a := addresses[c.ID]; a != nil {
 			node.MACs, node.Addrs = a.macs, a.ips
 		}
@@ -55,15 +55,15 @@ func (n *Nodes) load(ctx context.Context) error {
 	return n.index.Replace(nodes)
 }
 
-// get requests the part of a list that is about nodes.
-func (n *Nodes) get(ctx context.Context, path string, out any) error {
+// getNodeResource requests the part of a list that is about nodes.
+func (n *Nodes) getNodeResource(ctx context.Context, path string, out any) error {
 	r := httpx.Request{Method: http.MethodGet, Path: path, Query: url.Values{"type": {"Node"}}}
 	_, err := n.http.Do(ctx, r, out)
 	return err
 }
 
-// ethernet is one interface in the service's list.
-type ethernet struct {
+// ethernetInterface is one interface in the service's list.
+type ethernetInterface struct {
 	MAC       string `json:"MACAddress"`
 	Component string `json:"ComponentID"`
 	IPs       []struct {
@@ -71,46 +71,46 @@ type ethernet struct {
 	} `json:"IPAddresses"`
 }
 
-// found are the addresses of one node.
-type found struct {
+// nodeAddresses are the addresses of one node.
+type nodeAddresses struct {
 	macs []string
 	ips  []netip.Addr
 }
 
-// addresses returns the addresses by xname, without malformed addresses and duplicates.
-func (n *Nodes) addresses(ctx context.Context, interfaces []ethernet) map[string]*found {
-	of, doubts := map[string]*found{}, map[doubt]bool{}
-	macs, ips := owners[string]{}, owners[netip.Addr]{}
+// addressesByXname returns the addresses by xname, without malformed addresses and duplicates.
+func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInterface) map[string]*nodeAddresses {
+	of, doubts := map[string]*nodeAddresses{}, map[ignoredAddress]bool{}
+	macs, ips := addressOwners[string]{}, addressOwners[netip.Addr]{}
 	for _, e := range interfaces {
 		if e.Component == "" {
 			continue // the service has not matched the address with hardware yet
 		}
 		f := of[e.Component]
 		if f == nil {
-			f = &found{}
+			f = &nodeAddresses{}
 			of[e.Component] = f
 		}
 		if mac, ok := bootsrv.NormalMAC(e.MAC); ok {
-			macs.claim(mac, e.Component)
+			macs.recordOwner(mac, e.Component)
 			f.macs = append(f.macs, mac)
 		} else {
-			doubts[doubt{e.Component, e.MAC, "no MAC address of one interface"}] = true
+			doubts[ignoredAddress{e.Component, e.MAC, "no MAC address of one interface"}] = true
 		}
 		for _, mapped := range e.IPs {
 			if mapped.IP == "" {
 				continue
 			}
-			if ip, ok := client(mapped.IP); ok {
-				ips.claim(ip, e.Component)
+			if ip, ok := parseClientAddr(mapped.IP); ok {
+				ips.recordOwner(ip, e.Component)
 				f.ips = append(f.ips, ip)
 			} else {
-				doubts[doubt{e.Component, mapped.IP, "no IP address of one interface"}] = true
+				doubts[ignoredAddress{e.Component, mapped.IP, "no IP address of one interface"}] = true
 			}
 		}
 	}
 	contested := func(address, xname, owner string) bool {
 		if owner != xname {
-			doubts[doubt{xname, address, "several nodes claim it, so none gets it: remove the old entry"}] = true
+			doubts[ignoredAddress{xname, address, "several nodes claim it, so none gets it: remove the old entry"}] = true
 		}
 		return owner != xname
 	}
@@ -118,42 +118,42 @@ func (n *Nodes) addresses(ctx context.Context, interfaces []ethernet) map[string
 		f.macs = slices.DeleteFunc(f.macs, func(mac string) bool { return contested(mac, xname, macs[mac]) })
 		f.ips = slices.DeleteFunc(f.ips, func(ip netip.Addr) bool { return contested(ip.String(), xname, ips[ip]) })
 	}
-	n.warn(ctx, doubts)
+	n.logIgnoredAddresses(ctx, doubts)
 	return of
 }
 
-// client parses an address, and reports whether requests can come from it.
-func client(s string) (netip.Addr, bool) {
+// parseClientAddr parses an address, and reports whether requests can come from it.
+func parseClientAddr(s string) (netip.Addr, bool) {
 	ip, err := netip.ParseAddr(s)
 	ip = ip.Unmap().WithZone("")
 	return ip, err == nil && !ip.IsUnspecified() && !ip.IsMulticast()
 }
 
-// owners maps an address to the xname of its node; "" means that several nodes have the address.
-type owners[K comparable] map[K]string
+// addressOwners maps an address to the xname of its node; "" means that several nodes have the address.
+type addressOwners[K comparable] map[K]string
 
-func (o owners[K]) claim(key K, xname string) {
+func (o addressOwners[K]) recordOwner(key K, xname string) {
 	if first, taken := o[key]; taken && first != xname {
 		xname = ""
 	}
 	o[key] = xname
 }
 
-// doubt is an ignored address in the service's answer.
-type doubt struct{ node, address, why string }
+// ignoredAddress is an ignored address in the service's answer.
+type ignoredAddress struct{ node, address, why string }
 
-// warn logs the doubts that are new since the last load.
-func (n *Nodes) warn(ctx context.Context, doubts map[doubt]bool) {
+// logIgnoredAddresses logs the doubts that are new since the last load.
+func (n *Nodes) logIgnoredAddresses(ctx context.Context, doubts map[ignoredAddress]bool) {
 	for d := range doubts {
-		if !n.doubts[d] {
+		if !n.ignored[d] {
 			n.cfg.Log.WarnContext(ctx, "HSM: an address is left out", "node", d.node, "address", d.address, "why", d.why)
 		}
 	}
-	n.doubts = doubts
+	n.ignored = doubts
 }
 
-// arch translates the service's name of an architecture, and returns "" for others.
-func arch(s string) string {
+// translateArch translates the service's name of an architecture, and returns "" for others.
+func translateArch(s string) string {
 	switch s {
 	case "X86":
 		return "x86_64"

@@ -49,7 +49,7 @@ type Nodes struct {
 	index bootsrv.Index
 
 	loading sync.Mutex // one load at a time; guards doubts
-	doubts  map[doubt]bool
+	ignored map[ignoredAddress]bool
 }
 
 var _ bootsrv.Nodes = (*Nodes)(nil)

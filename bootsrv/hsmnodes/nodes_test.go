@@ -28,8 +28,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// hsm answers as OpenCHAMI/smd v2.19.3 does. A hsm is a transport without sockets.
-type hsm struct {
+// fakeHSM answers as OpenCHAMI/smd v2.19.3 does. A hsm is a transport without sockets.
+type fakeHSM struct {
 	mu         sync.Mutex
 	components string
 	interfaces string
@@ -37,13 +37,13 @@ type hsm struct {
 	asked      []string
 }
 
-func (h *hsm) set(change func(*hsm)) {
+func (h *fakeHSM) updateLocked(change func(*fakeHSM)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	change(h)
 }
 
-func (h *hsm) RoundTrip(r *http.Request) (*http.Response, error) {
+func (h *fakeHSM) RoundTrip(r *http.Request) (*http.Response, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.asked = append(h.asked, r.Method+" "+r.URL.RequestURI())
@@ -65,13 +65,13 @@ func (h *hsm) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: status, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(strings.NewReader(body))}, nil
 }
 
-func (h *hsm) config() hsmnodes.Config {
+func (h *fakeHSM) clientConfig() hsmnodes.Config {
 	return hsmnodes.Config{URL: "http://hsm.test/hsm/v2", HTTP: &http.Client{Transport: h}}
 }
 
 // Recorded answers of the services (smd v2.19.3 on 2026-11-20; the interfaces have the shape of the file that hms-bss was given).
-func recorded() *hsm {
-	return &hsm{
+func newRecordedHSM() *fakeHSM {
+	return &fakeHSM{
 		components: `{"ID":"x3000c0s1b0n0","Type":"Node","State":"Ready","Flag":"OK","Enabled":true,"Role":"Management","SubRole":"Master","NID":100001,"NetType":"Sling","Arch":"X86"},` +
 			`{"ID":"x1000c0s0b0n0","Type":"Node","State":"On","Flag":"OK","Enabled":true,"Role":"Compute","NID":1,"Arch":"ARM","NetType":"Sling"},` +
 			`{"ID":"x1000c0s0b0n1","Type":"Node","State":"Empty","Flag":"OK","NID":2,"Arch":"UNKNOWN"}`,
@@ -83,7 +83,7 @@ func recorded() *hsm {
 	}
 }
 
-func list(t *testing.T, nodes bootsrv.Nodes) []bootsrv.Node {
+func listNodes(t *testing.T, nodes bootsrv.Nodes) []bootsrv.Node {
 	t.Helper()
 	var all []bootsrv.Node
 	require.NoError(t, nodes.All(t.Context(), func(n *bootsrv.Node) bool { all = append(all, *n); return true }))
@@ -91,8 +91,8 @@ func list(t *testing.T, nodes bootsrv.Nodes) []bootsrv.Node {
 }
 
 func TestLoad(t *testing.T) {
-	h := recorded()
-	cfg := h.config()
+	h := newRecordedHSM()
+	cfg := h.clientConfig()
 	cfg.Groups = []bootsrv.Group{{Name: "Compute", Attributes: map[string]string{"_ignition": "compute.ign"}}}
 	var seen []hsmnodes.Component
 	cfg.Overlay = func(c hsmnodes.Component, n *bootsrv.Node) bool {
@@ -110,7 +110,7 @@ func TestLoad(t *testing.T) {
 		{Name: "x3000c0s1b0n0", UID: "x3000c0s1b0n0", MACs: []string{"98:03:9b:1a:f6:70", "98:03:9b:1a:f6:71"}, Arch: "x86_64",
 			Addrs: []netip.Addr{netip.MustParseAddr("10.252.1.4"), netip.MustParseAddr("fd00::4")}},
 	}
-	if diff := cmp.Diff(want, list(t, nodes), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
+	if diff := cmp.Diff(want, listNodes(t, nodes), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
 	yes := true
@@ -147,8 +147,8 @@ func TestConformance(t *testing.T) {
 				interfaces = append(interfaces, fmt.Sprintf(`{"MACAddress":%q,"ComponentID":%q,"IPAddresses":%s}`, mac, n.Name, text))
 			}
 		}
-		h := &hsm{components: strings.Join(components, ","), interfaces: strings.Join(interfaces, ",")}
-		cfg := h.config()
+		h := &fakeHSM{components: strings.Join(components, ","), interfaces: strings.Join(interfaces, ",")}
+		cfg := h.clientConfig()
 		cfg.Overlay = func(c hsmnodes.Component, n *bootsrv.Node) bool {
 			known := byName[c.ID]
 			n.UID, n.UUID, n.Serial, n.Attributes = known.UID, known.UUID, known.Serial, known.Attributes
@@ -164,7 +164,7 @@ func TestConformance(t *testing.T) {
 
 // The service remembers hardware that has moved: an address that two nodes claim is ignored, and the other nodes still boot.
 func TestStaleEntries(t *testing.T) {
-	h := &hsm{
+	h := &fakeHSM{
 		components: `{"ID":"x1"},{"ID":"x2"},{"ID":"x3"}`,
 		interfaces: `{"MACAddress":"52:54:00:00:00:01","ComponentID":"x1","IPAddresses":[{"IPAddress":"10.0.0.1"},{"IPAddress":"10.0.0.7"}]},` +
 			`{"MACAddress":"52:54:00:00:00:09","ComponentID":"","IPAddresses":[{"IPAddress":"10.0.0.7"}]},` +
@@ -173,7 +173,7 @@ func TestStaleEntries(t *testing.T) {
 			`{"MACAddress":"not yet","ComponentID":"x3","IPAddresses":[{"IPAddress":"10.0.0.3"}]}`,
 	}
 	var log bytes.Buffer
-	cfg := h.config()
+	cfg := h.clientConfig()
 	cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
 	nodes := hsmnodes.New(cfg)
 	require.NoError(t, nodes.Load(t.Context()))
@@ -198,27 +198,27 @@ func TestStaleEntries(t *testing.T) {
 
 func TestLastGoodAnswer(t *testing.T) {
 	for name, tc := range map[string]struct {
-		spoil func(*hsm)
+		spoil func(*fakeHSM)
 		kind  lifecycle.Kind
 	}{
-		"away":              {func(h *hsm) { h.status = 500 }, lifecycle.Unavailable},
-		"not allowed":       {func(h *hsm) { h.status = 403 }, lifecycle.Denied},
-		"not known":         {func(h *hsm) { h.status = 401 }, lifecycle.Unauthenticated},
-		"no JSON":           {func(h *hsm) { h.components = "{" }, lifecycle.Invalid},
-		"other JSON":        {func(h *hsm) { h.components = `{"ID":7}` }, lifecycle.Invalid},
-		"no nodes":          {func(h *hsm) { h.components = "" }, lifecycle.Precondition},
-		"a bad name":        {func(h *hsm) { h.components = `{"ID":"../x"}` }, lifecycle.Invalid},
-		"a name twice":      {func(h *hsm) { h.components = `{"ID":"x1"},{"ID":"x1"}` }, lifecycle.Invalid},
-		"half of an answer": {func(h *hsm) { h.interfaces = "{" }, lifecycle.Invalid},
+		"away":              {func(h *fakeHSM) { h.status = 500 }, lifecycle.Unavailable},
+		"not allowed":       {func(h *fakeHSM) { h.status = 403 }, lifecycle.Denied},
+		"not known":         {func(h *fakeHSM) { h.status = 401 }, lifecycle.Unauthenticated},
+		"no JSON":           {func(h *fakeHSM) { h.components = "{" }, lifecycle.Invalid},
+		"other JSON":        {func(h *fakeHSM) { h.components = `{"ID":7}` }, lifecycle.Invalid},
+		"no nodes":          {func(h *fakeHSM) { h.components = "" }, lifecycle.Precondition},
+		"a bad name":        {func(h *fakeHSM) { h.components = `{"ID":"../x"}` }, lifecycle.Invalid},
+		"a name twice":      {func(h *fakeHSM) { h.components = `{"ID":"x1"},{"ID":"x1"}` }, lifecycle.Invalid},
+		"half of an answer": {func(h *fakeHSM) { h.interfaces = "{" }, lifecycle.Invalid},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // reads are repeated after a pause
-				h := recorded()
-				nodes := hsmnodes.New(h.config())
+				h := newRecordedHSM()
+				nodes := hsmnodes.New(h.clientConfig())
 				_, err := nodes.Find(t.Context(), bootsrv.ByAddr, "10.252.1.4")
 				require.ErrorIs(t, err, lifecycle.Unavailable)
 				require.NoError(t, nodes.Load(t.Context()))
-				h.set(tc.spoil)
+				h.updateLocked(tc.spoil)
 				err = nodes.Load(t.Context())
 				require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 				var failure *lifecycle.Error
@@ -234,41 +234,41 @@ func TestLastGoodAnswer(t *testing.T) {
 
 func TestConfig(t *testing.T) {
 	require.ErrorIs(t, hsmnodes.New(hsmnodes.Config{}).Load(t.Context()), lifecycle.Invalid)
-	h := recorded()
-	cfg := h.config()
+	h := newRecordedHSM()
+	cfg := h.clientConfig()
 	cfg.MaxBytes = 100
 	require.ErrorIs(t, hsmnodes.New(cfg).Load(t.Context()), lifecycle.Invalid)
-	cfg = h.config()
+	cfg = h.clientConfig()
 	cfg.Overlay = func(_ hsmnodes.Component, n *bootsrv.Node) bool { n.Groups = []string{"none"}; return true }
 	require.ErrorIs(t, hsmnodes.New(cfg).Load(t.Context()), lifecycle.Invalid)
-	require.ErrorIs(t, hsmnodes.New(h.config()).Run(t.Context(), 0), lifecycle.Invalid)
+	require.ErrorIs(t, hsmnodes.New(h.clientConfig()).Run(t.Context(), 0), lifecycle.Invalid)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.ErrorIs(t, hsmnodes.New(h.config()).Load(ctx), lifecycle.Canceled)
+	require.ErrorIs(t, hsmnodes.New(h.clientConfig()).Load(ctx), lifecycle.Canceled)
 }
 
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := recorded()
+		h := newRecordedHSM()
 		var reports []error
-		cfg := h.config()
+		cfg := h.clientConfig()
 		cfg.Report = func(err error) { reports = append(reports, err) }
 		nodes := hsmnodes.New(cfg)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
-		h.set(func(h *hsm) { h.status = 403 })
+		h.updateLocked(func(h *fakeHSM) { h.status = 403 })
 		go func() { done <- nodes.Run(ctx, time.Minute) }()
 		time.Sleep(2 * time.Second) // refused at 0 s and 1 s
 		synctest.Wait()
 		require.Len(t, reports, 2)
-		h.set(func(h *hsm) { h.status = 0 })
+		h.updateLocked(func(h *fakeHSM) { h.status = 0 })
 		time.Sleep(2 * time.Second) // comes back at 3 s
 		synctest.Wait()
-		require.Len(t, list(t, nodes), 3)
-		h.set(func(h *hsm) { h.components = `{"ID":"x1"}` })
+		require.Len(t, listNodes(t, nodes), 3)
+		h.updateLocked(func(h *fakeHSM) { h.components = `{"ID":"x1"}` })
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		require.Len(t, list(t, nodes), 1)
+		require.Len(t, listNodes(t, nodes), 1)
 		cancel()
 		require.NoError(t, <-done)
 		require.Len(t, reports, 2)
@@ -277,17 +277,17 @@ func TestRun(t *testing.T) {
 
 // Any answer of the service gives an error or a valid list, and no panic.
 func FuzzLoad(f *testing.F) {
-	r := recorded()
+	r := newRecordedHSM()
 	f.Add(r.components, r.interfaces)
 	f.Add(`{"ID":"x1"}`, `{"ComponentID":"x1","MACAddress":"525400000001","IPAddresses":[{"IPAddress":"fe80::1%eth0"},{"IPAddress":"fe80::1"}]}`)
 	f.Add(`null`, `null`)
 	f.Fuzz(func(t *testing.T, components, interfaces string) {
-		h := &hsm{components: components, interfaces: interfaces}
-		nodes := hsmnodes.New(h.config())
+		h := &fakeHSM{components: components, interfaces: interfaces}
+		nodes := hsmnodes.New(h.clientConfig())
 		if err := nodes.Load(t.Context()); err != nil {
 			require.NotEqual(t, lifecycle.Internal, lifecycle.KindOf(err), "%v", err)
 			return
 		}
-		require.NotEmpty(t, list(t, nodes))
+		require.NotEmpty(t, listNodes(t, nodes))
 	})
 }

@@ -19,9 +19,9 @@ import (
 
 var small = ignconf.New(ignconf.Config{Bytes: 64 << 10, Nodes: 5000})
 
-// whole checks what every compilation promises: an error is the config's fault and one line, and what is served Ignition
+// assertCompileInvariants checks what every compilation promises: an error is the config's fault and one line, and what is served Ignition
 // takes.
-func whole(t *testing.T, name string, data []byte) {
+func assertCompileInvariants(t *testing.T, name string, data []byte) {
 	compiled, err := small.Compile(name, data)
 	if err != nil {
 		require.ErrorIs(t, err, lifecycle.Invalid)
@@ -47,7 +47,7 @@ func FuzzIgnition(f *testing.F) {
 	f.Add([]byte(fmt.Sprintf(files, "3.0.0")))
 	f.Add([]byte(fmt.Sprintf(files, "3.5.0")))
 	f.Add([]byte(`{"ignition":{"version":"3.4.0","config":{"merge":[{"source":"https://a/b"}]}},"systemd":{"units":[{"name":"a.service","contents":"[Unit]\n"}]}}`))
-	f.Fuzz(func(t *testing.T, data []byte) { whole(t, "a.ign", data) })
+	f.Fuzz(func(t *testing.T, data []byte) { assertCompileInvariants(t, "a.ign", data) })
 }
 
 // FuzzButane: whatever the file is, it is translated or refused.
@@ -59,6 +59,6 @@ func FuzzButane(f *testing.F) {
 		require.NoError(f, err)
 		f.Add(data)
 	}
-	f.Add([]byte(bomb(3, 3)))
-	f.Fuzz(func(t *testing.T, data []byte) { whole(t, "a.bu", data) })
+	f.Add([]byte(buildAliasBomb(3, 3)))
+	f.Fuzz(func(t *testing.T, data []byte) { assertCompileInvariants(t, "a.bu", data) })
 }

@@ -35,13 +35,13 @@ var (
 
 // New returns a compiler, and does no I/O.
 func New(cfg Config) *Compiler {
-	cfg.Bytes = or(cfg.Bytes, 4<<20)
-	cfg.Depth = or(cfg.Depth, 64)
-	cfg.Nodes = or(cfg.Nodes, 50_000)
+	cfg.Bytes = positiveOrDefault(cfg.Bytes, 4<<20)
+	cfg.Depth = positiveOrDefault(cfg.Depth, 64)
+	cfg.Nodes = positiveOrDefault(cfg.Nodes, 50_000)
 	return &Compiler{cfg}
 }
 
-func or(value, preset int) int {
+func positiveOrDefault(value, preset int) int {
 	if value <= 0 {
 		return preset
 	}
@@ -52,36 +52,36 @@ func or(value, preset int) int {
 // compact JSON; it checks Ignition, and returns it unchanged. The package documentation tells which
 // files are Butane. Errors are Invalid, and name the line and field.
 func (c *Compiler) Compile(name string, data []byte) ([]byte, error) {
-	compiled, _, err := c.compile("ignconf.Compile", name, data)
+	compiled, _, err := c.compileWithWarnings("ignconf.Compile", name, data)
 	return compiled, err
 }
 
 // Report returns the warnings for a config, one line each, such as unused keys. The error is that of [Compiler.Compile].
 func (c *Compiler) Report(name string, data []byte) ([]string, error) {
-	_, findings, err := c.compile("ignconf.Report", name, data)
+	_, findings, err := c.compileWithWarnings("ignconf.Report", name, data)
 	return findings, err
 }
 
-func (c *Compiler) compile(op, name string, data []byte) ([]byte, []string, error) {
+func (c *Compiler) compileWithWarnings(op, name string, data []byte) ([]byte, []string, error) {
 	invalid := func(err error) error {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%s is refused: %w", oneLine(path.Base(name)), err)
+		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%s is refused: %w", sanitizeMessage(path.Base(name)), err)
 	}
 	if c == nil || c.cfg.Bytes == 0 {
 		return nil, nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "make a Compiler with ignconf.New")
 	}
 	if len(data) > c.cfg.Bytes {
-		return nil, nil, invalid(c.tooLarge(len(data)))
+		return nil, nil, invalid(c.sizeLimitError(len(data)))
 	}
 	var findings []string
 	translate := isButane(name, data)
 	if translate {
-		translated, found, err := c.translate(data)
+		translated, found, err := c.translateButane(data)
 		if err != nil {
 			return nil, nil, invalid(err)
 		}
 		data, findings = translated, found
 	}
-	found, err := c.check(data, translate)
+	found, err := c.validateIgnition(data, translate)
 	if err != nil {
 		if butaneVariant.Match(data) {
 			err = fmt.Errorf("%w; the file seems to be Butane: name it *.bu", err)
@@ -99,40 +99,40 @@ func isButane(name string, data []byte) bool {
 	return ending == ".butane" || ending == ".bu" || ending != ".ign" && butaneVariant.Match(data)
 }
 
-// translate turns Butane into Ignition.
-func (c *Compiler) translate(data []byte) ([]byte, []string, error) {
-	if err := c.boundedYAML(data); err != nil {
+// translateButane turns Butane into Ignition.
+func (c *Compiler) translateButane(data []byte) ([]byte, []string, error) {
+	if err := c.checkYAMLLimits(data); err != nil {
 		return nil, nil, err
 	}
 	// Without FilesDir, Butane refuses to include files. Raw leaves out OpenShift's wrapper, which nodes cannot read.
 	translated, r, err := butane.TranslateBytes(data, common.TranslateBytesOptions{Raw: true})
-	if err := fatal(r, err); err != nil {
+	if err := reportError(r, err); err != nil {
 		return nil, nil, err
 	}
 	if len(translated) > c.cfg.Bytes {
-		return nil, nil, c.tooLarge(len(translated))
+		return nil, nil, c.sizeLimitError(len(translated))
 	}
-	return translated, findings(r), nil
+	return translated, reportWarnings(r), nil
 }
 
-// check parses a config with Ignition's parser, and returns the warnings. For a translated config, check leaves out the
+// validateIgnition parses a config with Ignition's parser, and returns the warnings. For a translated config, check leaves out the
 // parser's warnings, because Butane's report has them already, with the lines of the original.
-func (c *Compiler) check(data []byte, translated bool) ([]string, error) {
-	if err := c.boundedJSON(data); err != nil {
+func (c *Compiler) validateIgnition(data []byte, translated bool) ([]string, error) {
+	if err := c.checkJSONLimits(data); err != nil {
 		return nil, err
 	}
 	_, r, err := ignition.Parse(data)
-	if errors.Is(err, ignerrors.ErrUnknownVersion) && newerVersion.MatchString(version(data)) {
-		r, err = checkNewer(data)
+	if errors.Is(err, ignerrors.ErrUnknownVersion) && newerVersion.MatchString(ignitionVersion(data)) {
+		r, err = validateNewerVersion(data)
 	}
-	if err := fatal(r, err); err != nil {
+	if err := reportError(r, err); err != nil {
 		return nil, err
 	}
 	if translated {
 		r = report.Report{}
 	}
-	found := findings(r)
-	if experimental := []byte("-experimental"); bytes.Contains(data, experimental) && strings.HasSuffix(version(data), string(experimental)) {
+	found := reportWarnings(r)
+	if experimental := []byte("-experimental"); bytes.Contains(data, experimental) && strings.HasSuffix(ignitionVersion(data), string(experimental)) {
 		found = append(found, "ignition.version: only the Ignition that was built with this experimental version takes it")
 	}
 	return found, nil

@@ -132,8 +132,8 @@ func TestRefused(t *testing.T) {
 		"deep YAML":           {"a.bu", strings.Repeat("[", 2000) + strings.Repeat("]", 2000), "Config.Depth"},
 		"an alias of itself":  {"a.bu", "a: &a [*a]\n", "contains it"},
 		"an alias of nothing": {"a.bu", "a: *a\n", "unknown anchor"},
-		"aliases of aliases":  {"a.bu", bomb(9, 10), "Config.Nodes"},
-		"a tower of aliases":  {"a.bu", bomb(100, 1), "Config.Depth"},
+		"aliases of aliases":  {"a.bu", buildAliasBomb(9, 10), "Config.Nodes"},
+		"a tower of aliases":  {"a.bu", buildAliasBomb(100, 1), "Config.Depth"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			compiled, err := ignconf.New(ignconf.Config{}).Compile(test.file, []byte(test.data))
@@ -147,8 +147,8 @@ func TestRefused(t *testing.T) {
 	require.ErrorContains(t, err, "ignconf.New")
 }
 
-// bomb is YAML in which each line is made of several aliases of the line before.
-func bomb(lines, width int) string {
+// buildAliasBomb is YAML in which each line is made of several aliases of the line before.
+func buildAliasBomb(lines, width int) string {
 	var b strings.Builder
 	b.WriteString("a0: &a0 [x]\n")
 	for i := range lines {
@@ -235,8 +235,8 @@ func TestConcurrent(t *testing.T) {
 	wg.Wait()
 }
 
-// large returns configs of 8 KiB: one of a few long files, and ones of many short files, which cost more.
-func large() map[string][]byte {
+// largeConfigs returns configs of 8 KiB: one of a few long files, and ones of many short files, which cost more.
+func largeConfigs() map[string][]byte {
 	few, many, butane := &strings.Builder{}, &strings.Builder{}, &strings.Builder{}
 	few.WriteString(`{"ignition":{"version":"3.5.0"},"storage":{"files":[`)
 	for i := range 4 {
@@ -256,7 +256,7 @@ func large() map[string][]byte {
 
 func BenchmarkCompile(b *testing.B) {
 	c := ignconf.New(ignconf.Config{})
-	configs := large()
+	configs := largeConfigs()
 	for _, name := range slices.Sorted(maps.Keys(configs)) {
 		data := configs[name]
 		b.Run(name, func(b *testing.B) {

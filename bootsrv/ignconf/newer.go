@@ -25,9 +25,9 @@ var unknownValues = []error{
 	ignerrors.ErrInvalidSystemdExt,
 }
 
-// checkNewer checks a config by the rules of latestVersion.
-func checkNewer(data []byte) (report.Report, error) {
-	written := strconv.Quote(version(data))
+// validateNewerVersion checks a config by the rules of latestVersion.
+func validateNewerVersion(data []byte) (report.Report, error) {
+	written := strconv.Quote(ignitionVersion(data))
 	known := fmt.Sprintf("%-*q", len(written), latestVersion) // padded, so that columns stay
 	_, r, err := ignition.Parse(bytes.ReplaceAll(data, []byte(written), []byte(known)))
 	if r.IsFatal() {

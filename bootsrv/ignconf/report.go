@@ -14,19 +14,19 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
-// findings returns the entries of a report that are not fatal.
-func findings(r report.Report) []string {
+// reportWarnings returns the entries of a report that are not fatal.
+func reportWarnings(r report.Report) []string {
 	var found []string
 	for _, e := range r.Entries {
 		if !e.Kind.IsFatal() {
-			found = append(found, finding(e))
+			found = append(found, formatReportEntry(e))
 		}
 	}
 	return found
 }
 
-// finding formats an entry as one line: "line 7, column 5, storage.files.0: unused key".
-func finding(e report.Entry) string {
+// formatReportEntry formats an entry as one line: "line 7, column 5, storage.files.0: unused key".
+func formatReportEntry(e report.Entry) string {
 	var where []string
 	if p := e.Marker.StartP; p != nil && p.Line > 0 {
 		where = append(where, fmt.Sprintf("line %d, column %d", p.Line, p.Column))
@@ -36,17 +36,17 @@ func finding(e report.Entry) string {
 		for _, part := range e.Context.Path {
 			path = append(path, fmt.Sprint(part))
 		}
-		where = append(where, oneLine(strings.Join(path, ".")))
+		where = append(where, sanitizeMessage(strings.Join(path, ".")))
 	}
 	if len(where) == 0 {
-		return oneLine(e.Message)
+		return sanitizeMessage(e.Message)
 	}
-	return strings.Join(where, ", ") + ": " + oneLine(e.Message)
+	return strings.Join(where, ", ") + ": " + sanitizeMessage(e.Message)
 }
 
-// fatal returns an error with the first fatal entries of a parser's report, or else err. fatal returns nil if there are
+// reportError returns an error with the first fatal entries of a parser's report, or else err. fatal returns nil if there are
 // neither.
-func fatal(r report.Report, err error) error {
+func reportError(r report.Report, err error) error {
 	const shown = 3
 	var lines []string
 	more := 0
@@ -54,7 +54,7 @@ func fatal(r report.Report, err error) error {
 		switch {
 		case !e.Kind.IsFatal():
 		case len(lines) < shown:
-			lines = append(lines, finding(e))
+			lines = append(lines, formatReportEntry(e))
 		default:
 			more++
 		}
@@ -69,26 +69,26 @@ func fatal(r report.Report, err error) error {
 	case errors.Is(err, ignerrors.ErrUnknownVersion), errors.Is(err, ignerrors.ErrInvalidVersion):
 		return errors.New("ignition.version: it is none that is known: write 3.0.0 or a later 3.x.0; the versions 1 and 2 are no longer taken")
 	case errors.As(err, new(common.ErrUnknownVersion)):
-		return fmt.Errorf("%s: translate it first with a butane that knows this version, and serve the result", oneLine(err.Error()))
+		return fmt.Errorf("%s: translate it first with a butane that knows this version, and serve the result", sanitizeMessage(err.Error()))
 	case errors.Is(err, ignerrors.ErrEmpty):
 		return errors.New("it is empty")
 	}
-	return errors.New(oneLine(err.Error()))
+	return errors.New(sanitizeMessage(err.Error()))
 }
 
 // These match the values, possibly secrets, that the parsers of YAML and of systemd units quote in their errors.
 var (
-	value   = regexp.MustCompile("`[^`]*`")
-	garbage = regexp.MustCompile(`(found garbage after section name).*`)
+	quotedValuePattern = regexp.MustCompile("`[^`]*`")
+	unitGarbagePattern = regexp.MustCompile(`(found garbage after section name).*`)
 )
 
-// oneLine returns a parser's message as one line of about 300 bytes at most, without the quoted values.
-func oneLine(text string) string {
-	return printable.Line(garbage.ReplaceAllString(value.ReplaceAllString(text, "a value"), "$1"), 300)
+// sanitizeMessage returns a parser's message as one line of about 300 bytes at most, without the quoted values.
+func sanitizeMessage(text string) string {
+	return printable.Line(unitGarbagePattern.ReplaceAllString(quotedValuePattern.ReplaceAllString(text, "a value"), "$1"), 300)
 }
 
-// version returns the field ignition.version of a valid config.
-func version(data []byte) string {
+// ignitionVersion returns the field ignition.version of a valid config.
+func ignitionVersion(data []byte) string {
 	var v struct{ Ignition struct{ Version string } }
 	_ = json.Unmarshal(data, &v)
 	return v.Ignition.Version

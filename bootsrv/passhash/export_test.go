@@ -2,6 +2,6 @@ package passhash
 
 // Enter takes a turn of c until leave is called.
 func Enter(c *Checker) (leave func()) {
-	c.turns <- struct{}{}
-	return func() { <-c.turns }
+	c.slots <- struct{}{}
+	return func() { <-c.slots }
 }

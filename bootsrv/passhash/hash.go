@@ -22,44 +22,44 @@ const (
 	maxBcrypt  = 16 // cost; each step doubles the time
 )
 
-// hash is a password's hash.
-type hash interface {
-	matches(password lifecycle.Secret) bool
+// passwordHash is a password's hash.
+type passwordHash interface {
+	matchesPassword(password lifecycle.Secret) bool
 }
 
-// parse parses a hash. The errors never contain the hash.
-func parse(text string) (hash, error) {
+// parseHash parses a hash. The errors never contain the hash.
+func parseHash(text string) (passwordHash, error) {
 	switch {
 	case text == "":
-		return nil, invalid("is empty: make one with passhash.Make")
+		return nil, invalidHashErrorf("is empty: make one with passhash.Make")
 	case strings.HasPrefix(text, "$argon2id$"):
 		return parseArgon2(text)
 	case strings.HasPrefix(text, "$2a$"), strings.HasPrefix(text, "$2b$"), strings.HasPrefix(text, "$2y$"):
 		return parseBcrypt(text)
 	}
-	return nil, invalid("is neither argon2id nor bcrypt: make one with passhash.Make")
+	return nil, invalidHashErrorf("is neither argon2id nor bcrypt: make one with passhash.Make")
 }
 
-func invalid(format string, args ...any) error {
+func invalidHashErrorf(format string, args ...any) error {
 	return lifecycle.Errorf(lifecycle.Invalid, "", "", "passhash.Config.Hash "+format, args...)
 }
 
 // bcryptHash is a bcrypt hash.
 type bcryptHash []byte
 
-func parseBcrypt(text string) (hash, error) {
+func parseBcrypt(text string) (passwordHash, error) {
 	cost, err := bcrypt.Cost([]byte(text))
 	if err != nil || len(text) != 60 {
-		return nil, invalid("is no whole bcrypt hash: copy it again")
+		return nil, invalidHashErrorf("is no whole bcrypt hash: copy it again")
 	}
 	if cost > maxBcrypt {
-		return nil, invalid("costs too much time: use a bcrypt cost of at most %d", maxBcrypt)
+		return nil, invalidHashErrorf("costs too much time: use a bcrypt cost of at most %d", maxBcrypt)
 	}
 	return bcryptHash(text), nil
 }
 
-// matches refuses passwords of more than 72 bytes, because bcrypt ignores the rest.
-func (h bcryptHash) matches(password lifecycle.Secret) bool {
+// matchesPassword refuses passwords of more than 72 bytes, because bcrypt ignores the rest.
+func (h bcryptHash) matchesPassword(password lifecycle.Secret) bool {
 	given := []byte(password.Reveal())
 	fits := len(given) <= 72
 	if !fits {
@@ -75,19 +75,19 @@ type argon2Hash struct {
 	salt, sum    []byte
 }
 
-func parseArgon2(text string) (hash, error) {
+func parseArgon2(text string) (passwordHash, error) {
 	parts := strings.Split(text, "$")
 	if len(parts) != 6 || parts[2] != "v=19" {
-		return nil, invalid("is no whole argon2id hash of version 19: copy it again")
+		return nil, invalidHashErrorf("is no whole argon2id hash of version 19: copy it again")
 	}
 	var h argon2Hash
-	values, ok := parameters(parts[3])
+	values, ok := parseArgon2Params(parts[3])
 	if !ok {
-		return nil, invalid("has other argon2id parameters than m=…,t=…,p=…")
+		return nil, invalidHashErrorf("has other argon2id parameters than m=…,t=…,p=…")
 	}
 	memory, passes, threads := values[0], values[1], values[2]
 	if passes < 1 || passes > maxTime || threads < 1 || threads > maxThreads || memory < 8*threads || memory > maxMemory {
-		return nil, invalid("costs too little or too much: use up to %d KiB, %d passes, %d threads", maxMemory, maxTime, maxThreads)
+		return nil, invalidHashErrorf("costs too little or too much: use up to %d KiB, %d passes, %d threads", maxMemory, maxTime, maxThreads)
 	}
 	h.memory, h.time, h.threads = uint32(memory), uint32(passes), uint8(threads)
 	strict := base64.RawStdEncoding.Strict()
@@ -95,13 +95,13 @@ func parseArgon2(text string) (hash, error) {
 	h.salt, errSalt = strict.DecodeString(parts[4])
 	h.sum, errSum = strict.DecodeString(parts[5])
 	if errSalt != nil || errSum != nil || len(h.salt) < 8 || len(h.salt) > 64 || len(h.sum) < 16 || len(h.sum) > 64 {
-		return nil, invalid("is no whole argon2id hash: copy it again")
+		return nil, invalidHashErrorf("is no whole argon2id hash: copy it again")
 	}
 	return &h, nil
 }
 
-// parameters parses "m=65536,t=3,p=4".
-func parameters(text string) (values [3]uint64, ok bool) {
+// parseArgon2Params parses "m=65536,t=3,p=4".
+func parseArgon2Params(text string) (values [3]uint64, ok bool) {
 	fields := strings.Split(text, ",")
 	if len(fields) != 3 {
 		return values, false
@@ -117,7 +117,7 @@ func parameters(text string) (values [3]uint64, ok bool) {
 	return values, true
 }
 
-func (h *argon2Hash) matches(password lifecycle.Secret) bool {
+func (h *argon2Hash) matchesPassword(password lifecycle.Secret) bool {
 	given := []byte(password.Reveal())
 	sum := argon2.IDKey(given, h.salt, h.time, h.memory, h.threads, uint32(len(h.sum)))
 	return subtle.ConstantTimeCompare(sum, h.sum) == 1 && len(given) > 0

@@ -18,8 +18,8 @@ type Config struct {
 // Checker checks passwords. A Checker is safe for concurrent use.
 type Checker struct {
 	cfg   Config
-	turns chan struct{}
-	parse func() (hash, error)
+	slots chan struct{}
+	parse func() (passwordHash, error)
 }
 
 // New returns a checker. The first check reports a malformed hash.
@@ -31,8 +31,8 @@ func New(cfg Config) *Checker {
 		cfg.Wait = 5 * time.Second
 	}
 	return &Checker{
-		cfg: cfg, turns: make(chan struct{}, cfg.Parallel),
-		parse: sync.OnceValues(func() (hash, error) { return parse(cfg.Hash.Reveal()) }),
+		cfg: cfg, slots: make(chan struct{}, cfg.Parallel),
+		parse: sync.OnceValues(func() (passwordHash, error) { return parseHash(cfg.Hash.Reveal()) }),
 	}
 }
 
@@ -48,8 +48,8 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	timer := time.NewTimer(c.cfg.Wait)
 	defer timer.Stop()
 	select {
-	case c.turns <- struct{}{}:
-		defer func() { <-c.turns }()
+	case c.slots <- struct{}{}:
+		defer func() { <-c.slots }()
 	case <-ctx.Done():
 		return false, lifecycle.Wrap(ctx.Err(), op, "")
 	case <-timer.C:
@@ -58,5 +58,5 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	if err := ctx.Err(); err != nil {
 		return false, lifecycle.Wrap(err, op, "")
 	}
-	return h.matches(password), nil
+	return h.matchesPassword(password), nil
 }

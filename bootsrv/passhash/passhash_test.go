@@ -17,14 +17,14 @@ import (
 
 var _ bootsrv.PasswordCheck = (*passhash.Checker)(nil).Check
 
-func made(t *testing.T, password string) lifecycle.Secret {
+func makeArgon2Hash(t *testing.T, password string) lifecycle.Secret {
 	t.Helper()
 	h, err := passhash.Make(lifecycle.NewSecret(password))
 	require.NoError(t, err)
 	return h
 }
 
-func bcrypted(t *testing.T, password string) lifecycle.Secret {
+func makeBcryptHash(t *testing.T, password string) lifecycle.Secret {
 	t.Helper()
 	h, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
 	require.NoError(t, err)
@@ -39,10 +39,10 @@ func TestCheck(t *testing.T) {
 		right string
 		wrong []string
 	}{
-		{"argon2id", made(t, "Tr0ub4dor&3"), "Tr0ub4dor&3", []string{"", "tr0ub4dor&3", "Tr0ub4dor&3 ", "\x00"}},
-		{"bcrypt", bcrypted(t, "Tr0ub4dor&3"), "Tr0ub4dor&3", []string{"", "tr0ub4dor&3", "Tr0ub4dor&3\x00"}},
-		{"bcrypt, long", bcrypted(t, long), long, []string{long + "y", long[1:], strings.Repeat("x", 4096)}},
-		{"bcrypt of PHP", lifecycle.NewSecret(strings.Replace(bcrypted(t, "pw").Reveal(), "$2a$", "$2y$", 1)), "pw", []string{"wp"}},
+		{"argon2id", makeArgon2Hash(t, "Tr0ub4dor&3"), "Tr0ub4dor&3", []string{"", "tr0ub4dor&3", "Tr0ub4dor&3 ", "\x00"}},
+		{"bcrypt", makeBcryptHash(t, "Tr0ub4dor&3"), "Tr0ub4dor&3", []string{"", "tr0ub4dor&3", "Tr0ub4dor&3\x00"}},
+		{"bcrypt, long", makeBcryptHash(t, long), long, []string{long + "y", long[1:], strings.Repeat("x", 4096)}},
+		{"bcrypt of PHP", lifecycle.NewSecret(strings.Replace(makeBcryptHash(t, "pw").Reveal(), "$2a$", "$2y$", 1)), "pw", []string{"wp"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c := passhash.New(passhash.Config{Hash: tt.hash})
@@ -96,7 +96,7 @@ func TestHashes(t *testing.T) {
 func TestEnded(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	ok, err := passhash.New(passhash.Config{Hash: made(t, "x")}).Check(ctx, lifecycle.NewSecret("x"))
+	ok, err := passhash.New(passhash.Config{Hash: makeArgon2Hash(t, "x")}).Check(ctx, lifecycle.NewSecret("x"))
 	require.False(t, ok)
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
 }
@@ -104,7 +104,7 @@ func TestEnded(t *testing.T) {
 // Checks take turns, and who waits too long is told so.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := passhash.New(passhash.Config{Hash: bcrypted(t, "x"), Parallel: 1, Wait: 3 * time.Second})
+		c := passhash.New(passhash.Config{Hash: makeBcryptHash(t, "x"), Parallel: 1, Wait: 3 * time.Second})
 		leave := passhash.Enter(c)
 		began := time.Now()
 		_, err := c.Check(t.Context(), lifecycle.NewSecret("x"))

@@ -11,18 +11,18 @@ import (
 	"io"
 )
 
-// freeBytes is the size of the unpacked payload from which on the ratio is checked.
-const freeBytes = 16 << 20
+// ratioCheckThreshold is the size of the unpacked payload from which on the ratio is checked.
+const ratioCheckThreshold = 16 << 20
 
-// input counts the bytes read from a package, and records the reader's error, so that Convert can tell it from a bad package.
-type input struct {
+// trackingReader counts the bytes read from a package, and records the reader's error, so that Convert can tell it from a bad package.
+type trackingReader struct {
 	ctx  context.Context
 	r    io.Reader
 	read int64
 	err  error
 }
 
-func (in *input) Read(p []byte) (int, error) {
+func (in *trackingReader) Read(p []byte) (int, error) {
 	if err := in.ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -34,14 +34,14 @@ func (in *input) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// output records the writer's error.
-type output struct {
+// trackingWriter records the writer's error.
+type trackingWriter struct {
 	ctx context.Context
 	w   io.Writer
 	err error
 }
 
-func (out *output) Write(p []byte) (int, error) {
+func (out *trackingWriter) Write(p []byte) (int, error) {
 	if err := out.ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -52,16 +52,16 @@ func (out *output) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// bounded reads an unpacked payload, and returns an error when the payload exceeds a limit.
-type bounded struct {
+// limitedPayloadReader reads an unpacked payload, and returns an error when the payload exceeds a limit.
+type limitedPayloadReader struct {
 	r    io.Reader
-	in   *input
+	in   *trackingReader
 	cfg  Config
 	left int64
 	read int64
 }
 
-func (b *bounded) Read(p []byte) (int, error) {
+func (b *limitedPayloadReader) Read(p []byte) (int, error) {
 	if err := b.in.ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -71,14 +71,14 @@ func (b *bounded) Read(p []byte) (int, error) {
 	if b.left < 0 {
 		return 0, fmt.Errorf("its payload has more than the %d bytes of Config.Bytes", b.cfg.Bytes)
 	}
-	if b.read > freeBytes && b.read/b.cfg.Ratio > b.in.read {
+	if b.read > ratioCheckThreshold && b.read/b.cfg.Ratio > b.in.read {
 		return 0, fmt.Errorf("its payload unpacks to more than %d times its size, as Config.Ratio has it", b.cfg.Ratio)
 	}
 	return n, err
 }
 
-// overhead returns an upper bound for the size of the payload without the contents of the files.
-func (l *listing) overhead() int64 {
+// maxPayloadOverhead returns an upper bound for the size of the payload without the contents of the files.
+func (l *fileList) maxPayloadOverhead() int64 {
 	n := int64(1 << 20)
 	for i := range l.files {
 		n += newcSize + 16 + int64(len(l.files[i].name)+len(l.files[i].link))
@@ -86,9 +86,9 @@ func (l *listing) overhead() int64 {
 	return n
 }
 
-// digester returns the hash with that number (RFC 4880, 9.4), or nil for an unknown one, whose digests are not checked. Weak
+// newDigestHash returns the hash with that number (RFC 4880, 9.4), or nil for an unknown one, whose digests are not checked. Weak
 // hashes are fine, because the digests only detect damage: an attacker who changes a package can change its digests, too.
-func digester(algo uint64) hash.Hash {
+func newDigestHash(algo uint64) hash.Hash {
 	switch algo {
 	case 1:
 		return md5.New()

@@ -16,15 +16,15 @@ cap_sys_resource cap_sys_time cap_sys_tty_config cap_mknod cap_lease cap_audit_w
 cap_mac_override cap_mac_admin cap_syslog cap_wake_alarm cap_block_suspend cap_audit_read cap_perfmon cap_bpf
 cap_checkpoint_restore`)
 
-// sets are the three sets of capabilities of a file, one bit for each.
-type sets struct{ effective, inheritable, permitted uint64 }
+// capabilitySets are the three sets of capabilities of a file, one bit for each.
+type capabilitySets struct{ effective, inheritable, permitted uint64 }
 
-// capabilities returns the extended attribute security.capability (version 2 of the kernel's format) for a text in the form of
+// encodeCapabilities returns the extended attribute security.capability (version 2 of the kernel's format) for a text in the form of
 // cap_from_text(3): "cap_net_bind_service,cap_net_raw=ep". Without any capability, the result is "".
-func capabilities(text string) (string, error) {
-	var s sets
+func encodeCapabilities(text string) (string, error) {
+	var s capabilitySets
 	for clause := range strings.FieldsSeq(text) {
-		if err := s.apply(clause); err != nil {
+		if err := s.applyClause(clause); err != nil {
 			return "", err
 		}
 	}
@@ -47,13 +47,13 @@ func capabilities(text string) (string, error) {
 	return string(b), nil
 }
 
-// apply applies a clause to the sets. A clause has names, followed by operators with flags.
-func (s *sets) apply(clause string) error {
+// applyClause applies a clause to the sets. A clause has names, followed by operators with flags.
+func (s *capabilitySets) applyClause(clause string) error {
 	at := strings.IndexAny(clause, "=+-")
 	if at < 0 {
 		return fmt.Errorf("the capabilities %.200q do not say what they are", clause)
 	}
-	mask, err := capMask(clause[:at])
+	mask, err := parseCapabilityMask(clause[:at])
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (s *sets) apply(clause string) error {
 	return nil
 }
 
-func capMask(names string) (uint64, error) {
+func parseCapabilityMask(names string) (uint64, error) {
 	all := uint64(1)<<len(capNames) - 1
 	if names == "" {
 		return all, nil

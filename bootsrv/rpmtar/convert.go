@@ -28,8 +28,8 @@ func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 	if rpm == nil || tarball == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "it was given no package to read, or nowhere to write")
 	}
-	in, out := &input{ctx: ctx, r: rpm}, &output{ctx: ctx, w: tarball}
-	err := c.cfg.convert(in, out)
+	in, out := &trackingReader{ctx: ctx, r: rpm}, &trackingWriter{ctx: ctx, w: tarball}
+	err := c.cfg.convertRPM(in, out)
 	// A package that ends early because its reader failed is not a bad package.
 	switch {
 	case err == nil:
@@ -44,7 +44,7 @@ func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 	return lifecycle.Errorf(lifecycle.Invalid, op, "", "the package is refused: %w; build it again, or copy it again to where it came from", err)
 }
 
-func (c Config) convert(in *input, out *output) error {
+func (c Config) convertRPM(in *trackingReader, out *trackingWriter) error {
 	buffered := bufio.NewReaderSize(in, 64<<10)
 	h, err := rpmfile.ReadHeader(buffered, c.HeaderBytes)
 	if errors.Is(err, rpmfile.ErrTooLarge) {
@@ -53,44 +53,44 @@ func (c Config) convert(in *input, out *output) error {
 	if err != nil {
 		return err
 	}
-	l, err := c.list(h)
+	l, err := c.readFileList(h)
 	if err != nil {
 		return err
 	}
 	w := bufio.NewWriterSize(out, 64<<10)
 	zip := gzip.NewWriter(w)
-	p := &packer{cfg: c, listing: l, tar: tar.NewWriter(zip), seen: make([]bool, len(l.files))}
+	p := &tarBuilder{cfg: c, listing: l, tar: tar.NewWriter(zip), seen: make([]bool, len(l.files))}
 	if _, err := buffered.Peek(1); err != io.EOF || len(l.files) > 0 { // a package without files may have no payload
-		if err := p.payload(in, buffered); err != nil {
+		if err := p.copyPayload(in, buffered); err != nil {
 			return err
 		}
 	}
 	return errors.Join(p.tar.Close(), zip.Close(), w.Flush())
 }
 
-// packer writes the entries of a tar.
-type packer struct {
+// tarBuilder writes the entries of a tar.
+type tarBuilder struct {
 	cfg     Config
-	listing *listing
+	listing *fileList
 	tar     *tar.Writer
 	seen    []bool // files that the payload had
 }
 
-func (p *packer) payload(in *input, r *bufio.Reader) error {
-	plain, stop, err := decompress(r)
+func (p *tarBuilder) copyPayload(in *trackingReader, r *bufio.Reader) error {
+	plain, stop, err := newDecompressor(r)
 	if err != nil {
 		return err
 	}
 	defer stop()
-	b := &bounded{r: plain, in: in, cfg: p.cfg, left: p.cfg.Bytes + p.listing.overhead()}
-	a := &archive{r: b, name: p.cfg.NameBytes}
+	b := &limitedPayloadReader{r: plain, in: in, cfg: p.cfg, left: p.cfg.Bytes + p.listing.maxPayloadOverhead()}
+	a := &cpioReader{r: b, maxNameBytes: p.cfg.NameBytes}
 	for {
-		it, err := a.next()
+		it, err := a.nextEntry()
 		if err == io.EOF {
 			break
 		}
 		if err == nil {
-			err = p.entry(a, it)
+			err = p.writeEntry(a, it)
 		}
 		if err != nil {
 			return err
@@ -99,12 +99,12 @@ func (p *packer) payload(in *input, r *bufio.Reader) error {
 	if _, err := io.Copy(io.Discard, b); err != nil { // read to the end, where the compression has its checksum
 		return err
 	}
-	return p.complete()
+	return p.checkComplete()
 }
 
-// entry writes one entry of the payload.
-func (p *packer) entry(a *archive, it item) error {
-	i, err := p.find(it)
+// writeEntry writes one entry of the payload.
+func (p *tarBuilder) writeEntry(a *cpioReader, it cpioEntry) error {
+	i, err := p.findFileIndex(it)
 	if err != nil {
 		return err
 	}
@@ -115,32 +115,32 @@ func (p *packer) entry(a *archive, it item) error {
 	f := &p.listing.files[i]
 	if it.bare {
 		it.size = f.size
-		if f.peers != nil && f.peers.last != i {
+		if f.links != nil && f.links.last != i {
 			it.size = 0
 		}
-		a.begin(it.size, it.size)
+		a.beginSection(it.size, it.size)
 	}
 	if f.ghost {
 		return nil
 	}
 	switch f.mode & modeType {
 	case modeDir:
-		return p.header(f, tar.TypeDir)
+		return p.writeHeader(f, tar.TypeDir)
 	case modeLink:
-		return p.symlink(a, it, f)
+		return p.writeSymlink(a, it, f)
 	}
-	return p.regular(a, it, i)
+	return p.writeRegularFile(a, it, i)
 }
 
-// find returns the index of an entry's file.
-func (p *packer) find(it item) (int, error) {
+// findFileIndex returns the index of an entry's file.
+func (p *tarBuilder) findFileIndex(it cpioEntry) (int, error) {
 	if it.bare {
 		if it.number >= int64(len(p.listing.files)) {
 			return 0, fmt.Errorf("its payload has a file %d that its header does not have", it.number)
 		}
 		return int(it.number), nil
 	}
-	name, err := relative(it.name)
+	name, err := safeRelativePath(it.name)
 	if err != nil {
 		return 0, err
 	}
@@ -151,7 +151,7 @@ func (p *packer) find(it item) (int, error) {
 	return i, nil
 }
 
-func (p *packer) symlink(a *archive, it item, f *file) error {
+func (p *tarBuilder) writeSymlink(a *cpioReader, it cpioEntry, f *file) error {
 	if it.size != f.size {
 		return fmt.Errorf("%q links elsewhere than its header says", f.name)
 	}
@@ -162,51 +162,51 @@ func (p *packer) symlink(a *archive, it item, f *file) error {
 	if string(target) != f.link {
 		return fmt.Errorf("%q links elsewhere than its header says", f.name)
 	}
-	return p.header(f, tar.TypeSymlink)
+	return p.writeHeader(f, tar.TypeSymlink)
 }
 
-// regular writes a file. For a file with hard links, the payload has the content with only one of the names, usually the last.
+// writeRegularFile writes a file. For a file with hard links, the payload has the content with only one of the names, usually the last.
 // In the tar, the first name must have the content.
-func (p *packer) regular(a *archive, it item, i int) error {
+func (p *tarBuilder) writeRegularFile(a *cpioReader, it cpioEntry, i int) error {
 	f := &p.listing.files[i]
 	switch {
-	case it.size != f.size && (it.size != 0 || f.peers == nil):
+	case it.size != f.size && (it.size != 0 || f.links == nil):
 		return fmt.Errorf("%q has %d bytes, and its header says %d", f.name, it.size, f.size)
-	case f.peers == nil:
-		return p.content(a, f, f)
-	case it.size != f.size && f.peers.written == "":
-		f.peers.waiting = append(f.peers.waiting, i)
+	case f.links == nil:
+		return p.writeContent(a, f, f)
+	case it.size != f.size && f.links.written == "":
+		f.links.waiting = append(f.links.waiting, i)
 		return nil
-	case it.size != f.size || f.size == 0 && f.peers.written != "":
-		return p.hardlink(f)
-	case f.peers.written != "":
-		return p.content(a, f, f) // has its own copy of the content
+	case it.size != f.size || f.size == 0 && f.links.written != "":
+		return p.writeHardLink(f)
+	case f.links.written != "":
+		return p.writeContent(a, f, f) // has its own copy of the content
 	}
-	f.peers.waiting = append(f.peers.waiting, i)
-	first := &p.listing.files[f.peers.waiting[0]]
-	if err := p.content(a, first, f); err != nil {
+	f.links.waiting = append(f.links.waiting, i)
+	first := &p.listing.files[f.links.waiting[0]]
+	if err := p.writeContent(a, first, f); err != nil {
 		return err
 	}
-	f.peers.written = first.name
-	for _, k := range f.peers.waiting[1:] {
-		if err := p.hardlink(&p.listing.files[k]); err != nil {
+	f.links.written = first.name
+	for _, k := range f.links.waiting[1:] {
+		if err := p.writeHardLink(&p.listing.files[k]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *packer) hardlink(f *file) error {
-	return p.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: f.name, Linkname: f.peers.written, Mode: f.mode & modePerm,
+func (p *tarBuilder) writeHardLink(f *file) error {
+	return p.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: f.name, Linkname: f.links.written, Mode: f.mode & modePerm,
 		ModTime: time.Unix(f.mtime, 0), Uname: f.user, Gname: f.group})
 }
 
-// content writes f with the payload's content of from, and checks the digest.
-func (p *packer) content(a *archive, f, from *file) error {
-	if err := p.header(f, tar.TypeReg); err != nil {
+// writeContent writes f with the payload's content of from, and checks the digest.
+func (p *tarBuilder) writeContent(a *cpioReader, f, from *file) error {
+	if err := p.writeHeader(f, tar.TypeReg); err != nil {
 		return err
 	}
-	sum := digester(p.listing.algo)
+	sum := newDigestHash(p.listing.algo)
 	w := io.Writer(p.tar)
 	if sum != nil {
 		w = io.MultiWriter(p.tar, sum)
@@ -220,7 +220,7 @@ func (p *packer) content(a *archive, f, from *file) error {
 	return nil
 }
 
-func (p *packer) header(f *file, kind byte) error {
+func (p *tarBuilder) writeHeader(f *file, kind byte) error {
 	h := &tar.Header{Typeflag: kind, Name: f.name, Mode: f.mode & modePerm, ModTime: time.Unix(f.mtime, 0), Uname: f.user, Gname: f.group}
 	switch kind {
 	case tar.TypeDir:
@@ -233,7 +233,7 @@ func (p *packer) header(f *file, kind byte) error {
 	case tar.TypeReg:
 		h.Size = f.size
 		if f.caps != "" {
-			xattr, err := capabilities(f.caps)
+			xattr, err := encodeCapabilities(f.caps)
 			if err != nil {
 				return fmt.Errorf("%q: %w", f.name, err)
 			}
@@ -245,15 +245,15 @@ func (p *packer) header(f *file, kind byte) error {
 	return p.tar.WriteHeader(h)
 }
 
-// complete returns an error if the payload lacks files of the header.
-func (p *packer) complete() error {
+// checkComplete returns an error if the payload lacks files of the header.
+func (p *tarBuilder) checkComplete() error {
 	for i := range p.listing.files {
 		f := &p.listing.files[i]
 		switch {
 		case f.ghost || f.optional && !p.seen[i]:
 		case !p.seen[i]:
 			return fmt.Errorf("its payload lacks %q", f.name)
-		case f.peers != nil && f.peers.written == "":
+		case f.links != nil && f.links.written == "":
 			return fmt.Errorf("its payload lacks the content of %q", f.name)
 		}
 	}

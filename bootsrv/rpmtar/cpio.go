@@ -19,85 +19,85 @@ var (
 	errPayload = errors.New("its payload is no cpio archive that rpm writes, or ends early")
 )
 
-// archive reads a cpio archive, entry by entry (cpio(5), "New ASCII Format").
-type archive struct {
-	r    io.Reader
-	left int64 // unread bytes of the current entry
-	pad  int64 // padding after the current entry
-	name int   // maximum length of a name in bytes
+// cpioReader reads a cpio archive, entry by entry (cpio(5), "New ASCII Format").
+type cpioReader struct {
+	r            io.Reader
+	left         int64 // unread bytes of the current entry
+	pad          int64 // padding after the current entry
+	maxNameBytes int   // maximum length of a name in bytes
 }
 
-// item is an entry. The newc format has the name and size, and rpm's own format has only the number.
-type item struct {
+// cpioEntry is an entry. The newc format has the name and size, and rpm's own format has only the number.
+type cpioEntry struct {
 	name   string
 	size   int64
 	number int64
 	bare   bool // has only a number; the caller must call begin
 }
 
-// next returns the next entry, or io.EOF after the last.
-func (a *archive) next() (item, error) {
-	if err := a.skip(); err != nil {
-		return item{}, err
+// nextEntry returns the next entry, or io.EOF after the last.
+func (a *cpioReader) nextEntry() (cpioEntry, error) {
+	if err := a.skipRest(); err != nil {
+		return cpioEntry{}, err
 	}
 	magic := make([]byte, len(newcMagic))
 	if _, err := io.ReadFull(a.r, magic); err != nil {
-		return item{}, payloadError(err)
+		return cpioEntry{}, payloadError(err)
 	}
 	switch {
 	case bytes.Equal(magic, rpmMagic):
 		var text [8]byte
 		if _, err := io.ReadFull(a.r, text[:]); err != nil {
-			return item{}, payloadError(err)
+			return cpioEntry{}, payloadError(err)
 		}
-		n, ok := hexadecimal(text[:])
+		n, ok := parseHex(text[:])
 		if !ok {
-			return item{}, errPayload
+			return cpioEntry{}, errPayload
 		}
-		a.begin(0, int64(len(magic)+len(text)))
-		return item{number: n, bare: true}, a.skip()
+		a.beginSection(0, int64(len(magic)+len(text)))
+		return cpioEntry{number: n, bare: true}, a.skipRest()
 	case bytes.Equal(magic, newcMagic):
-		return a.newc()
+		return a.readNewcHeader()
 	}
-	return item{}, errPayload
+	return cpioEntry{}, errPayload
 }
 
-// newc reads the rest of an entry's header after the magic, and the name.
-func (a *archive) newc() (item, error) {
+// readNewcHeader reads the rest of an entry's header after the magic, and the name.
+func (a *cpioReader) readNewcHeader() (cpioEntry, error) {
 	var fields [newcSize - 6]byte
 	if _, err := io.ReadFull(a.r, fields[:]); err != nil {
-		return item{}, payloadError(err)
+		return cpioEntry{}, payloadError(err)
 	}
-	size, ok1 := hexadecimal(fields[48:56])
-	length, ok2 := hexadecimal(fields[88:96]) // including the NUL at the end
+	size, ok1 := parseHex(fields[48:56])
+	length, ok2 := parseHex(fields[88:96]) // including the NUL at the end
 	if !ok1 || !ok2 || length < 1 {
-		return item{}, errPayload
+		return cpioEntry{}, errPayload
 	}
-	if length > int64(a.name)+3 { // rpm writes "./" before it
-		return item{}, fmt.Errorf("its payload has a name of %d bytes, more than the %d of Config.NameBytes", length, a.name)
+	if length > int64(a.maxNameBytes)+3 { // rpm writes "./" before it
+		return cpioEntry{}, fmt.Errorf("its payload has a name of %d bytes, more than the %d of Config.NameBytes", length, a.maxNameBytes)
 	}
 	name := make([]byte, length)
 	if _, err := io.ReadFull(a.r, name); err != nil {
-		return item{}, payloadError(err)
+		return cpioEntry{}, payloadError(err)
 	}
-	a.begin(0, newcSize+length)
-	if err := a.skip(); err != nil {
-		return item{}, err
+	a.beginSection(0, newcSize+length)
+	if err := a.skipRest(); err != nil {
+		return cpioEntry{}, err
 	}
 	if name = name[:length-1]; string(name) == trailer {
-		return item{}, io.EOF
+		return cpioEntry{}, io.EOF
 	}
-	a.begin(size, size)
-	return item{name: string(name), size: size}, nil
+	a.beginSection(size, size)
+	return cpioEntry{name: string(name), size: size}, nil
 }
 
-// begin starts a part of size bytes. The padding after the part rounds align up to a multiple of 4.
-func (a *archive) begin(size, align int64) {
+// beginSection starts a part of size bytes. The padding after the part rounds align up to a multiple of 4.
+func (a *cpioReader) beginSection(size, align int64) {
 	a.left, a.pad = size, (4-align%4)%4
 }
 
 // Read reads from the current entry.
-func (a *archive) Read(p []byte) (int, error) {
+func (a *cpioReader) Read(p []byte) (int, error) {
 	if a.left == 0 {
 		return 0, io.EOF
 	}
@@ -109,8 +109,8 @@ func (a *archive) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// skip skips the rest of the current entry, and the padding.
-func (a *archive) skip() error {
+// skipRest skips the rest of the current entry, and the padding.
+func (a *cpioReader) skipRest() error {
 	rest := a.left + a.pad
 	a.left, a.pad = 0, 0
 	if _, err := io.CopyN(io.Discard, a.r, rest); err != nil {
@@ -127,8 +127,8 @@ func payloadError(err error) error {
 	return err
 }
 
-// hexadecimal parses hexadecimal digits. Unlike strconv, hexadecimal accepts neither signs nor underscores.
-func hexadecimal(text []byte) (int64, bool) {
+// parseHex parses hexadecimal digits. Unlike strconv, hexadecimal accepts neither signs nor underscores.
+func parseHex(text []byte) (int64, bool) {
 	var v int64
 	for _, c := range text {
 		switch {

@@ -13,12 +13,12 @@ import (
 	"github.com/xi2/xz"
 )
 
-// window is the maximum dictionary size of a compressed payload: that of "xz -9", and eight times that of rpm.
-const window = 64 << 20
+// maxDictionaryBytes is the maximum dictionary size of a compressed payload: that of "xz -9", and eight times that of rpm.
+const maxDictionaryBytes = 64 << 20
 
-// decompress returns the unpacked payload, and a function that frees the decoder. The first bytes of the payload tell the
+// newDecompressor returns the unpacked payload, and a function that frees the decoder. The first bytes of the payload tell the
 // compression, because the header may not name it.
-func decompress(r *bufio.Reader) (plain io.Reader, stop func(), err error) {
+func newDecompressor(r *bufio.Reader) (plain io.Reader, stop func(), err error) {
 	stop = func() {}
 	start, err := r.Peek(6)
 	if err != nil {
@@ -30,10 +30,10 @@ func decompress(r *bufio.Reader) (plain io.Reader, stop func(), err error) {
 	case bytes.HasPrefix(start, []byte("BZh")):
 		plain = bzip2.NewReader(r)
 	case bytes.HasPrefix(start, []byte("\xfd7zXZ\x00")):
-		plain, err = xz.NewReader(r, window)
+		plain, err = xz.NewReader(r, maxDictionaryBytes)
 	case bytes.HasPrefix(start, []byte{0x28, 0xb5, 0x2f, 0xfd}):
 		var z *zstd.Decoder
-		z, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(window), zstd.WithDecoderMaxMemory(window))
+		z, err = zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxDictionaryBytes), zstd.WithDecoderMaxMemory(maxDictionaryBytes))
 		if err == nil {
 			plain, stop = z, z.Close
 		}

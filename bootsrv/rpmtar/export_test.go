@@ -1,3 +1,3 @@
 package rpmtar
 
-var Capabilities = capabilities
+var Capabilities = encodeCapabilities

@@ -57,35 +57,35 @@ type file struct {
 	caps        string // in the form of cap_to_text(3)
 	ghost       bool   // owned by the package, but not in the payload
 	optional    bool
-	peers       *peers // nil for a file without hard links
+	links       *hardLinkGroup // nil for a file without hard links
 }
 
-// peers are the names of one file with hard links.
-type peers struct {
+// hardLinkGroup are the names of one file with hard links.
+type hardLinkGroup struct {
 	last    int    // index of the last name, which has the content in rpm's own format
 	waiting []int  // indexes of names that were read before the content
 	written string // the name that has the content in the tar
 }
 
-// listing has the header's data of all files.
-type listing struct {
+// fileList has the header's data of all files.
+type fileList struct {
 	files  []file
 	byName map[string]int
 	algo   uint64 // of the digests (RFC 4880, 9.4)
 }
 
-// list reads the files of a package from its header, and checks them before anything is written.
-func (c Config) list(h rpmfile.Header) (*listing, error) {
-	names, err := c.names(h)
+// readFileList reads the files of a package from its header, and checks them before anything is written.
+func (c Config) readFileList(h rpmfile.Header) (*fileList, error) {
+	names, err := c.readFileNames(h)
 	if err != nil {
 		return nil, err
 	}
-	l := &listing{files: make([]file, len(names)), byName: make(map[string]int, len(names)), algo: 1}
+	l := &fileList{files: make([]file, len(names)), byName: make(map[string]int, len(names)), algo: 1}
 	if len(names) == 0 {
 		return l, nil
 	}
 	for i, name := range names {
-		clean, err := relative(name)
+		clean, err := safeRelativePath(name)
 		if err != nil {
 			return nil, err
 		}
@@ -94,7 +94,7 @@ func (c Config) list(h rpmfile.Header) (*listing, error) {
 		}
 		l.files[i].name, l.byName[clean] = clean, i
 	}
-	if err := c.attributes(h, l); err != nil {
+	if err := c.readFileAttributes(h, l); err != nil {
 		return nil, err
 	}
 	if h.Has(tagFileDigestAlgo) {
@@ -104,14 +104,14 @@ func (c Config) list(h rpmfile.Header) (*listing, error) {
 		}
 		l.algo = algo[0]
 	}
-	if err := l.pair(h); err != nil {
+	if err := l.groupHardLinks(h); err != nil {
 		return nil, err
 	}
-	return l, l.check(c.Bytes)
+	return l, l.validateFiles(c.Bytes)
 }
 
-// names returns the original names of the files.
-func (c Config) names(h rpmfile.Header) ([]string, error) {
+// readFileNames returns the original names of the files.
+func (c Config) readFileNames(h rpmfile.Header) ([]string, error) {
 	tag := uint32(tagBaseNames)
 	if !h.Has(tag) {
 		if tag = tagOldFilenames; !h.Has(tag) {
@@ -122,14 +122,14 @@ func (c Config) names(h rpmfile.Header) ([]string, error) {
 	if n > c.Entries {
 		return nil, fmt.Errorf("it has %d files, more than the %d of Config.Entries", n, c.Entries)
 	}
-	bases, err := c.texts(h, tag, n)
+	bases, err := c.readStringTag(h, tag, n)
 	if err != nil || tag == tagOldFilenames {
 		return bases, err
 	}
 	if n = h.Count(tagDirNames); n > len(bases) {
 		return nil, fmt.Errorf("it has more directories than files: %d", n)
 	}
-	dirs, err := c.texts(h, tagDirNames, n)
+	dirs, err := c.readStringTag(h, tagDirNames, n)
 	if err != nil {
 		return nil, err
 	}
@@ -152,8 +152,8 @@ func (c Config) names(h rpmfile.Header) ([]string, error) {
 	return bases, nil
 }
 
-// texts returns the n strings of a tag, or an error if one is too long.
-func (c Config) texts(h rpmfile.Header, tag uint32, n int) ([]string, error) {
+// readStringTag returns the n strings of a tag, or an error if one is too long.
+func (c Config) readStringTag(h rpmfile.Header, tag uint32, n int) ([]string, error) {
 	texts, err := h.Texts(tag, n)
 	for _, text := range texts {
 		if len(text) > c.NameBytes {
@@ -163,8 +163,8 @@ func (c Config) texts(h rpmfile.Header, tag uint32, n int) ([]string, error) {
 	return texts, err
 }
 
-// attributes sets the attributes of the files. The header has one array per attribute.
-func (c Config) attributes(h rpmfile.Header, l *listing) error {
+// readFileAttributes sets the attributes of the files. The header has one array per attribute.
+func (c Config) readFileAttributes(h rpmfile.Header, l *fileList) error {
 	sizes := uint32(tagFileSizes)
 	if h.Has(tagLongFileSizes) {
 		sizes = tagLongFileSizes
@@ -210,7 +210,7 @@ func (c Config) attributes(h rpmfile.Header, l *listing) error {
 		if a.optional && !h.Has(a.tag) {
 			continue
 		}
-		values, err := c.texts(h, a.tag, len(l.files))
+		values, err := c.readStringTag(h, a.tag, len(l.files))
 		if err != nil {
 			return err
 		}
@@ -221,8 +221,8 @@ func (c Config) attributes(h rpmfile.Header, l *listing) error {
 	return nil
 }
 
-// pair finds the hard links: regular files with the same device and inode.
-func (l *listing) pair(h rpmfile.Header) error {
+// groupHardLinks finds the hard links: regular files with the same device and inode.
+func (l *fileList) groupHardLinks(h rpmfile.Header) error {
 	if !h.Has(tagFileInodes) {
 		return nil
 	}
@@ -252,17 +252,17 @@ func (l *listing) pair(h rpmfile.Header) error {
 		if l.files[k].size != f.size {
 			continue // the tool that built the package did not set unique inodes
 		}
-		if l.files[k].peers == nil {
-			l.files[k].peers = &peers{}
+		if l.files[k].links == nil {
+			l.files[k].links = &hardLinkGroup{}
 		}
-		f.peers = l.files[k].peers
-		f.peers.last = i
+		f.links = l.files[k].links
+		f.links.last = i
 	}
 	return nil
 }
 
-// check returns an error if the tar could write outside of its target directory, or if the files are too large.
-func (l *listing) check(limit int64) error {
+// validateFiles returns an error if the tar could write outside of its target directory, or if the files are too large.
+func (l *fileList) validateFiles(limit int64) error {
 	var total int64
 	looked := map[string]bool{}
 	for i := range l.files {
@@ -272,11 +272,11 @@ func (l *listing) check(limit int64) error {
 		}
 		switch f.mode & modeType {
 		case modeFile:
-			if f.peers == nil || f.peers.last == i {
+			if f.links == nil || f.links.last == i {
 				total += f.size // cannot overflow: both are at most limit
 			}
 		case modeLink:
-			if err := l.inside(f.name, f.link); err != nil {
+			if err := l.checkSymlinkTarget(f.name, f.link); err != nil {
 				return err
 			}
 			f.size = int64(len(f.link))
@@ -288,7 +288,7 @@ func (l *listing) check(limit int64) error {
 		if total > limit {
 			return fmt.Errorf("its files have more than the %d bytes of Config.Bytes", limit)
 		}
-		for dir := parent(f.name); dir != "" && !looked[dir]; dir = parent(dir) {
+		for dir := parentDir(f.name); dir != "" && !looked[dir]; dir = parentDir(dir) {
 			looked[dir] = true
 			if k, ok := l.byName[dir]; ok && !l.files[k].ghost && l.files[k].mode&modeType != modeDir {
 				return fmt.Errorf("%q is below %q, which is no directory", f.name, dir)
@@ -298,11 +298,11 @@ func (l *listing) check(limit int64) error {
 	return nil
 }
 
-// parent returns the directory of a clean relative name, or "" if that is the root.
-func parent(name string) string { return name[:max(strings.LastIndexByte(name, '/'), 0)] }
+// parentDir returns the directory of a clean relative name, or "" if that is the root.
+func parentDir(name string) string { return name[:max(strings.LastIndexByte(name, '/'), 0)] }
 
-// relative returns a clean name relative to the root, or an error for an unsafe name.
-func relative(name string) (string, error) {
+// safeRelativePath returns a clean name relative to the root, or an error for an unsafe name.
+func safeRelativePath(name string) (string, error) {
 	if strings.ContainsFunc(name, unicode.IsControl) {
 		return "", fmt.Errorf("the name %q has control characters", name)
 	}
@@ -317,8 +317,8 @@ func relative(name string) (string, error) {
 	return strings.TrimPrefix(path.Clean("/"+name), "/"), nil
 }
 
-// inside returns an error if a symbolic link leaves the root, directly or through other links of the package.
-func (l *listing) inside(name, target string) error {
+// checkSymlinkTarget returns an error if a symbolic link leaves the root, directly or through other links of the package.
+func (l *fileList) checkSymlinkTarget(name, target string) error {
 	if target == "" || strings.ContainsFunc(target, unicode.IsControl) {
 		return fmt.Errorf("%q links to %q, which is no name", name, target)
 	}

@@ -19,9 +19,9 @@ import (
 
 var small = rpmtar.Config{HeaderBytes: 1 << 20, Entries: 1000, Bytes: 1 << 20}
 
-// whole checks what every conversion promises: an error is the package's fault, and a tar can be unpacked safely.
-func whole(t *testing.T, rpm []byte) {
-	tarball, err := convert(t, small, rpm)
+// assertConvertInvariants checks what every conversion promises: an error is the package's fault, and a tar can be unpacked safely.
+func assertConvertInvariants(t *testing.T, rpm []byte) {
+	tarball, err := convertBytes(t, small, rpm)
 	if err != nil {
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		return
@@ -59,9 +59,9 @@ func whole(t *testing.T, rpm []byte) {
 	}
 }
 
-// unsigned returns a package without the digest of its header, which nothing that was changed would pass.
-func unsigned(t testing.TB, rpm []byte) []byte {
-	header, _ := split(t, rpm)
+// stripHeaderDigest returns a package without the digest of its header, which nothing that was changed would pass.
+func stripHeaderDigest(t testing.TB, rpm []byte) []byte {
+	header, _ := splitHeaderAndPayload(t, rpm)
 	at := bytes.LastIndex(header, []byte{0x8e, 0xad, 0xe8, 0x01})
 	empty := append(bytes.Clone(rpm[:96]), 0x8e, 0xad, 0xe8, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 	return append(empty, rpm[at:]...)
@@ -76,10 +76,10 @@ func FuzzConvert(f *testing.F) {
 		rpm, err := os.ReadFile(path)
 		require.NoError(f, err)
 		f.Add(rpm)
-		f.Add(unsigned(f, rpm))
+		f.Add(stripHeaderDigest(f, rpm))
 	}
-	f.Add(pack(f, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")}, rpmpack.RPMFile{Name: "/b", Mode: 0o120777, Body: []byte("a")}))
-	f.Fuzz(whole)
+	f.Add(buildRPM(f, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")}, rpmpack.RPMFile{Name: "/b", Mode: 0o120777, Body: []byte("a")}))
+	f.Fuzz(assertConvertInvariants)
 }
 
 // FuzzPayload: the header is a good one, and the payload whatever it is. A payload that is not compressed lets the cpio
@@ -87,16 +87,18 @@ func FuzzConvert(f *testing.F) {
 func FuzzPayload(f *testing.F) {
 	sample, err := os.ReadFile("testdata/sample-w.ufdio.rpm")
 	require.NoError(f, err)
-	header, payload := split(f, sample)
+	header, payload := splitHeaderAndPayload(f, sample)
 	f.Add(payload)
 	f.Add([]byte("07070X00000001\x00\x0007070X00000004\x00\x00one content, three names\n\x00\x00\x00"))
 	for _, name := range []string{"w9.gzdio", "w9.bzdio", "w6.xzdio", "w19.zstdio"} {
 		rpm, err := os.ReadFile("testdata/sample-" + name + ".rpm")
 		require.NoError(f, err)
-		_, packed := split(f, rpm)
+		_, packed := splitHeaderAndPayload(f, rpm)
 		f.Add(packed)
 	}
-	f.Fuzz(func(t *testing.T, payload []byte) { whole(t, append(bytes.Clone(header), payload...)) })
+	f.Fuzz(func(t *testing.T, payload []byte) {
+		assertConvertInvariants(t, append(bytes.Clone(header), payload...))
+	})
 }
 
 // FuzzCapabilities: what is read is an attribute that the kernel takes, or none.

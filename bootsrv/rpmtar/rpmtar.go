@@ -18,15 +18,15 @@ var _ bootsrv.Converter = (*Converter)(nil)
 
 // New returns a converter, and does no I/O.
 func New(cfg Config) *Converter {
-	cfg.HeaderBytes = or(cfg.HeaderBytes, 64<<20)
-	cfg.Entries = or(cfg.Entries, 200_000)
-	cfg.Bytes = or(cfg.Bytes, 8<<30)
-	cfg.Ratio = or(cfg.Ratio, 250)
-	cfg.NameBytes = or(cfg.NameBytes, 4096)
+	cfg.HeaderBytes = positiveOrDefault(cfg.HeaderBytes, 64<<20)
+	cfg.Entries = positiveOrDefault(cfg.Entries, 200_000)
+	cfg.Bytes = positiveOrDefault(cfg.Bytes, 8<<30)
+	cfg.Ratio = positiveOrDefault(cfg.Ratio, 250)
+	cfg.NameBytes = positiveOrDefault(cfg.NameBytes, 4096)
 	return &Converter{cfg}
 }
 
-func or[T int | int64](value, preset T) T {
+func positiveOrDefault[T int | int64](value, preset T) T {
 	if value <= 0 {
 		return preset
 	}

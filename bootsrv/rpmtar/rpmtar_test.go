@@ -27,8 +27,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// listed is an entry of a tar.
-type listed struct {
+// tarEntry is an entry of a tar.
+type tarEntry struct {
 	Kind        byte
 	Name, Link  string
 	Mode, MTime int64
@@ -37,17 +37,17 @@ type listed struct {
 	Caps        string
 }
 
-func (l listed) with(change func(*listed)) listed {
+func (l tarEntry) modifiedCopy(change func(*tarEntry)) tarEntry {
 	change(&l)
 	return l
 }
 
-// list reads a tar.gz to its end.
-func list(t testing.TB, tarball []byte) []listed {
+// readTarEntries reads a tar.gz to its end.
+func readTarEntries(t testing.TB, tarball []byte) []tarEntry {
 	t.Helper()
 	zip, err := gzip.NewReader(bytes.NewReader(tarball))
 	require.NoError(t, err)
-	var all []listed
+	var all []tarEntry
 	for r := tar.NewReader(zip); ; {
 		h, err := r.Next()
 		if err == io.EOF {
@@ -57,7 +57,7 @@ func list(t testing.TB, tarball []byte) []listed {
 		content, err := io.ReadAll(r)
 		require.NoError(t, err)
 		require.Zero(t, h.Uid+h.Gid)
-		all = append(all, listed{h.Typeflag, h.Name, h.Linkname, h.Mode, h.ModTime.Unix(), h.Uname, h.Gname, string(content),
+		all = append(all, tarEntry{h.Typeflag, h.Name, h.Linkname, h.Mode, h.ModTime.Unix(), h.Uname, h.Gname, string(content),
 			fmt.Sprintf("%x", h.PAXRecords["SCHILY.xattr.security.capability"])})
 	}
 	rest, err := io.ReadAll(zip)
@@ -66,7 +66,7 @@ func list(t testing.TB, tarball []byte) []listed {
 	return all
 }
 
-func convert(t testing.TB, cfg rpmtar.Config, rpm []byte) ([]byte, error) {
+func convertBytes(t testing.TB, cfg rpmtar.Config, rpm []byte) ([]byte, error) {
 	t.Helper()
 	var tarball bytes.Buffer
 	err := rpmtar.New(cfg).Convert(t.Context(), bytes.NewReader(rpm), &tarball)
@@ -75,34 +75,34 @@ func convert(t testing.TB, cfg rpmtar.Config, rpm []byte) ([]byte, error) {
 
 // Packages that rpmbuild made from testdata/sample.spec convert, with each compression.
 func TestSample(t *testing.T) {
-	file := listed{Kind: tar.TypeReg, Mode: 0o644, MTime: 1600000000, User: "root", Group: "root"}
-	dir := file.with(func(l *listed) { l.Kind, l.Mode = tar.TypeDir, 0o755 })
-	at := func(l listed, name string, change func(*listed)) listed {
+	file := tarEntry{Kind: tar.TypeReg, Mode: 0o644, MTime: 1600000000, User: "root", Group: "root"}
+	dir := file.modifiedCopy(func(l *tarEntry) { l.Kind, l.Mode = tar.TypeDir, 0o755 })
+	at := func(l tarEntry, name string, change func(*tarEntry)) tarEntry {
 		l.Name = name
 		change(&l)
 		return l
 	}
-	link := func(kind byte, mode int64, target string) func(*listed) {
-		return func(l *listed) { l.Kind, l.Mode, l.Link = kind, mode, target }
+	link := func(kind byte, mode int64, target string) func(*tarEntry) {
+		return func(l *tarEntry) { l.Kind, l.Mode, l.Link = kind, mode, target }
 	}
-	content := func(text string) func(*listed) { return func(l *listed) { l.Content = text } }
-	same := func(*listed) {}
+	content := func(text string) func(*tarEntry) { return func(l *tarEntry) { l.Content = text } }
+	same := func(*tarEntry) {}
 	var numbers strings.Builder
 	for i := range 2000 {
 		fmt.Fprintln(&numbers, i+1)
 	}
-	want := []listed{
-		at(file, "etc/sample.conf", func(l *listed) { l.Mode, l.Group, l.Content = 0o640, "adm", "key=value\n" }),
+	want := []tarEntry{
+		at(file, "etc/sample.conf", func(l *tarEntry) { l.Mode, l.Group, l.Content = 0o640, "adm", "key=value\n" }),
 		at(dir, "opt/sample/", same),
 		at(file, "opt/sample/absolute", link(tar.TypeSymlink, 0o777, "/etc/sample.conf")),
 		at(dir, "opt/sample/bin/", same),
-		at(file, "opt/sample/bin/ping", func(l *listed) {
+		at(file, "opt/sample/bin/ping", func(l *tarEntry) {
 			l.Mode, l.Content, l.Caps = 0o755, "raw\n", "0100000200300000000000000000000000000000"
 		}),
-		at(file, "opt/sample/bin/setuid", func(l *listed) {
+		at(file, "opt/sample/bin/setuid", func(l *tarEntry) {
 			l.Mode, l.User, l.Group, l.Content = 0o4755, "sampleuser", "samplegroup", "#!/bin/sh\n"
 		}),
-		at(dir, "opt/sample/empty/", func(l *listed) { l.Mode = 0o1777 }),
+		at(dir, "opt/sample/empty/", func(l *tarEntry) { l.Mode = 0o1777 }),
 		at(file, "opt/sample/relative", link(tar.TypeSymlink, 0o777, "bin/a")),
 		at(file, "opt/sample/up", link(tar.TypeSymlink, 0o777, "../../etc/sample.conf")),
 		at(dir, "opt/sample/with blank/", same),
@@ -120,9 +120,9 @@ func TestSample(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rpm, err := os.ReadFile(filepath.Join("testdata", "sample-"+name+".rpm"))
 			require.NoError(t, err)
-			tarball, err := convert(t, rpmtar.Config{}, rpm)
+			tarball, err := convertBytes(t, rpmtar.Config{}, rpm)
 			require.NoError(t, err)
-			require.Empty(t, cmp.Diff(want, list(t, tarball)))
+			require.Empty(t, cmp.Diff(want, readTarEntries(t, tarball)))
 
 			var again bytes.Buffer
 			require.NoError(t, rpmtar.New(rpmtar.Config{}).Convert(t.Context(), iotest.OneByteReader(bytes.NewReader(rpm)), &again))
@@ -131,8 +131,8 @@ func TestSample(t *testing.T) {
 	}
 }
 
-// pack makes a package of files.
-func pack(t testing.TB, compressor string, tags map[int]rpmpack.IndexEntry, files ...rpmpack.RPMFile) []byte {
+// buildRPM makes a package of files.
+func buildRPM(t testing.TB, compressor string, tags map[int]rpmpack.IndexEntry, files ...rpmpack.RPMFile) []byte {
 	t.Helper()
 	p, err := rpmpack.NewRPM(rpmpack.RPMMetaData{Name: "pack", Version: "1", Release: "1", Arch: "noarch", Compressor: compressor})
 	require.NoError(t, err)
@@ -161,7 +161,7 @@ func TestPacked(t *testing.T) {
 		{Name: "/var/log/ghost", Type: rpmpack.GhostFile},
 		{Name: "/var/log/spectre", Type: rpmpack.GhostFile | rpmpack.ConfigFile, Body: []byte("it is in the payload all the same")},
 	}
-	want := []listed{
+	want := []tarEntry{
 		{Kind: tar.TypeReg, Name: "etc/tool.conf", Mode: 0o600, User: "daemon", Group: "adm", Content: "a=b"},
 		{Kind: tar.TypeReg, Name: long, Mode: 0o644, User: "root", Group: "root", Content: strings.Repeat("x", 1000)},
 		{Kind: tar.TypeDir, Name: "usr/bin/", Mode: 0o755, MTime: 1, User: "root", Group: "root"},
@@ -170,15 +170,15 @@ func TestPacked(t *testing.T) {
 	}
 	for _, compressor := range []string{"gzip", "xz", "zstd"} {
 		t.Run(compressor, func(t *testing.T) {
-			tarball, err := convert(t, rpmtar.Config{}, pack(t, compressor, nil, files...))
+			tarball, err := convertBytes(t, rpmtar.Config{}, buildRPM(t, compressor, nil, files...))
 			require.NoError(t, err)
-			require.Empty(t, cmp.Diff(want, list(t, tarball)))
+			require.Empty(t, cmp.Diff(want, readTarEntries(t, tarball)))
 		})
 	}
 	t.Run("no files", func(t *testing.T) {
-		tarball, err := convert(t, rpmtar.Config{}, pack(t, "gzip", nil))
+		tarball, err := convertBytes(t, rpmtar.Config{}, buildRPM(t, "gzip", nil))
 		require.NoError(t, err)
-		require.Empty(t, list(t, tarball))
+		require.Empty(t, readTarEntries(t, tarball))
 	})
 }
 
@@ -222,7 +222,7 @@ func TestRefused(t *testing.T) {
 			1028: rpmpack.EntryUint32([]uint32{5, 5}), 1096: rpmpack.EntryUint32([]uint32{4, 4})}, want: "lacks the content"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := convert(t, rpmtar.Config{}, pack(t, "gzip", test.tags, test.files...))
+			_, err := convertBytes(t, rpmtar.Config{}, buildRPM(t, "gzip", test.tags, test.files...))
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorContains(t, err, test.want)
 		})
@@ -230,47 +230,47 @@ func TestRefused(t *testing.T) {
 }
 
 func TestBounds(t *testing.T) {
-	two := pack(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("12345")}, rpmpack.RPMFile{Name: "/usr/b", Body: []byte("12345")})
+	two := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("12345")}, rpmpack.RPMFile{Name: "/usr/b", Body: []byte("12345")})
 	for field, cfg := range map[string]rpmtar.Config{
 		"HeaderBytes": {HeaderBytes: 100}, "Entries": {Entries: 1}, "Bytes": {Bytes: 9}, "NameBytes": {NameBytes: 5},
 	} {
 		t.Run(field, func(t *testing.T) {
-			_, err := convert(t, cfg, two)
+			_, err := convertBytes(t, cfg, two)
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorContains(t, err, "Config."+field)
 		})
 	}
-	_, err := convert(t, rpmtar.Config{HeaderBytes: 3000, Entries: 2, Bytes: 10, NameBytes: 100}, two)
+	_, err := convertBytes(t, rpmtar.Config{HeaderBytes: 3000, Entries: 2, Bytes: 10, NameBytes: 100}, two)
 	require.NoError(t, err)
 
 	// 20 MiB of zeros that a header of a few bytes announces.
-	bomb := pack(t, "zstd", nil, rpmpack.RPMFile{Name: "/bomb", Body: make([]byte, 20<<20)})
-	_, err = convert(t, rpmtar.Config{}, bomb)
+	bomb := buildRPM(t, "zstd", nil, rpmpack.RPMFile{Name: "/bomb", Body: make([]byte, 20<<20)})
+	_, err = convertBytes(t, rpmtar.Config{}, bomb)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "Config.Ratio")
-	_, err = convert(t, rpmtar.Config{Ratio: 1 << 20}, bomb)
+	_, err = convertBytes(t, rpmtar.Config{Ratio: 1 << 20}, bomb)
 	require.NoError(t, err)
 }
 
 // A payload that goes on behind its end is bounded, too.
 func TestBehindTheEnd(t *testing.T) {
-	rpm := pack(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
-	header, payload := split(t, rpm)
+	rpm := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
+	header, payload := splitHeaderAndPayload(t, rpm)
 	zip, err := gzip.NewReader(bytes.NewReader(payload))
 	require.NoError(t, err)
 	plain, err := io.ReadAll(zip)
 	require.NoError(t, err)
 
-	_, err = convert(t, rpmtar.Config{Bytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 512)...)...))
+	_, err = convertBytes(t, rpmtar.Config{Bytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 512)...)...))
 	require.NoError(t, err, "cpio fills its last block")
-	_, err = convert(t, rpmtar.Config{Bytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 4<<20)...)...))
+	_, err = convertBytes(t, rpmtar.Config{Bytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 4<<20)...)...))
 	require.ErrorContains(t, err, "Config.Bytes")
-	_, err = convert(t, rpmtar.Config{}, append(bytes.Clone(header), payload[:len(payload)-3]...))
+	_, err = convertBytes(t, rpmtar.Config{}, append(bytes.Clone(header), payload[:len(payload)-3]...))
 	require.ErrorIs(t, err, lifecycle.Invalid, "the checksum is missing")
 }
 
-// split returns a package's part before its payload, and the payload behind its second header.
-func split(t testing.TB, rpm []byte) (header, payload []byte) {
+// splitHeaderAndPayload returns a package's part before its payload, and the payload behind its second header.
+func splitHeaderAndPayload(t testing.TB, rpm []byte) (header, payload []byte) {
 	t.Helper()
 	at := bytes.LastIndex(rpm, []byte{0x8e, 0xad, 0xe8, 0x01})
 	require.Positive(t, at)
@@ -282,16 +282,16 @@ func split(t testing.TB, rpm []byte) (header, payload []byte) {
 // A package with a file of more than 4 GiB has in its payload only the numbers of its files. The layout is what rpmbuild
 // 4.18.0 wrote: the content begins at a multiple of 4.
 func TestNumberedPayload(t *testing.T) {
-	header, _ := split(t, pack(t, "gzip", map[int]rpmpack.IndexEntry{
+	header, _ := splitHeaderAndPayload(t, buildRPM(t, "gzip", map[int]rpmpack.IndexEntry{
 		1096: rpmpack.EntryUint32([]uint32{1, 2, 2, 3}), 1028: rpmpack.EntryUint32([]uint32{0, 5, 5, 1}),
 		1035: rpmpack.EntryStringSlice([]string{"", "", "", ""}),
 	}, rpmpack.RPMFile{Name: "/d", Mode: 0o40755}, rpmpack.RPMFile{Name: "/d/a"}, rpmpack.RPMFile{Name: "/d/b"}, rpmpack.RPMFile{Name: "/d/l", Mode: 0o120777, Body: []byte("a")}))
 	rpm := func(payload string) []byte { return append(bytes.Clone(header), payload...) }
 	const end = "07070100000000000000000000000000000000000000010000000000000000000000000000000000000000000000000000000b00000000TRAILER!!!\x00\x00\x00\x00"
-	tarball, err := convert(t, rpmtar.Config{}, rpm("07070X00000000\x00\x00"+"07070X00000001\x00\x00"+"07070X00000002\x00\x00hello\x00\x00\x00"+"07070X00000003\x00\x00a\x00\x00\x00"+end))
+	tarball, err := convertBytes(t, rpmtar.Config{}, rpm("07070X00000000\x00\x00"+"07070X00000001\x00\x00"+"07070X00000002\x00\x00hello\x00\x00\x00"+"07070X00000003\x00\x00a\x00\x00\x00"+end))
 	require.NoError(t, err)
 	var got []string
-	for _, l := range list(t, tarball) {
+	for _, l := range readTarEntries(t, tarball) {
 		got = append(got, fmt.Sprintf("%c %s %s %s", l.Kind, l.Name, l.Link, l.Content))
 	}
 	require.Empty(t, cmp.Diff([]string{"5 d/  ", "0 d/a  hello", "1 d/b d/a ", "2 d/l a "}, got))
@@ -307,7 +307,7 @@ func TestNumberedPayload(t *testing.T) {
 		"a sign":      {"070701" + strings.Repeat("0", 48) + "-0000001" + strings.Repeat("0", 32) + "0000000200000000a\x00", "no cpio"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := convert(t, rpmtar.Config{}, rpm(test.payload))
+			_, err := convertBytes(t, rpmtar.Config{}, rpm(test.payload))
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorContains(t, err, test.want)
 		})
@@ -316,8 +316,8 @@ func TestNumberedPayload(t *testing.T) {
 
 // Sizes in a header that exceed the file are refused.
 func TestHeader(t *testing.T) {
-	rpm := unsigned(t, pack(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("x")}))
-	_, err := convert(t, rpmtar.Config{}, rpm)
+	rpm := stripHeaderDigest(t, buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("x")}))
+	_, err := convertBytes(t, rpmtar.Config{}, rpm)
 	require.NoError(t, err)
 	intro := bytes.LastIndex(rpm, []byte{0x8e, 0xad, 0xe8, 0x01})
 	names := intro + bytes.Index(rpm[intro:], []byte{0, 0, 0x04, 0x5d, 0, 0, 0, 8}) // the index entry of BASENAMES
@@ -337,7 +337,7 @@ func TestHeader(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bad := bytes.Clone(rpm)
 			binary.BigEndian.PutUint32(bad[test.at:], test.to)
-			_, err := convert(t, rpmtar.Config{}, bad)
+			_, err := convertBytes(t, rpmtar.Config{}, bad)
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorContains(t, err, test.want)
 		})
@@ -350,7 +350,7 @@ func TestCut(t *testing.T) {
 		rpm, err := os.ReadFile(filepath.Join("testdata", name))
 		require.NoError(t, err)
 		for at := 0; at < len(rpm); at += 997 {
-			_, err := convert(t, rpmtar.Config{}, rpm[:at])
+			_, err := convertBytes(t, rpmtar.Config{}, rpm[:at])
 			require.ErrorIs(t, err, lifecycle.Invalid, "%s, cut at %d", name, at)
 		}
 	}
@@ -361,13 +361,13 @@ func TestDamaged(t *testing.T) {
 	for _, name := range []string{"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm", "sample-w.ufdio.rpm"} {
 		rpm, err := os.ReadFile(filepath.Join("testdata", name))
 		require.NoError(t, err)
-		want, err := convert(t, rpmtar.Config{}, rpm)
+		want, err := convertBytes(t, rpmtar.Config{}, rpm)
 		require.NoError(t, err)
 		refused := 0
 		for at := 0; at < len(rpm); at += 199 {
 			bad := bytes.Clone(rpm)
 			bad[at] ^= 1 << (at / 199 % 8)
-			got, err := convert(t, rpmtar.Config{}, bad)
+			got, err := convertBytes(t, rpmtar.Config{}, bad)
 			if err != nil {
 				require.ErrorIs(t, err, lifecycle.Invalid, "%s, changed at %d", name, at)
 				refused++
@@ -379,21 +379,21 @@ func TestDamaged(t *testing.T) {
 	}
 }
 
-type failing struct{}
+type failingIO struct{}
 
-func (failing) Write([]byte) (int, error) {
+func (failingIO) Write([]byte) (int, error) {
 	return 0, lifecycle.Errorf(lifecycle.Unavailable, "disk", "", "it is full")
 }
 
 // Errors of the reader, the writer and the context keep their kind: the package is not to blame.
 func TestNotThePackage(t *testing.T) {
-	rpm := pack(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
+	rpm := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
 	c := rpmtar.New(rpmtar.Config{})
 	for at := range len(rpm) {
 		r := io.MultiReader(bytes.NewReader(rpm[:at]), iotest.ErrReader(lifecycle.Errorf(lifecycle.Unavailable, "disk", "", "it is gone")))
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), r, io.Discard)))
 	}
-	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), bytes.NewReader(rpm), failing{})))
+	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), bytes.NewReader(rpm), failingIO{})))
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

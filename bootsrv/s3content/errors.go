@@ -12,9 +12,9 @@ import (
 // "AccessDenied"), Message and RequestID. Package s3store returns the same type.
 type ServerError = s3client.ServerError
 
-// call sends a request. All failures of the store and its credentials are Unavailable, so that
+// callS3 sends a request. All failures of the store and its credentials are Unavailable, so that
 // booting nodes retry.
-func call[T any](ctx context.Context, c *Content, request func(context.Context) (T, error)) (T, error) {
+func callS3[T any](ctx context.Context, c *Content, request func(context.Context) (T, error)) (T, error) {
 	out, err := s3client.Call(ctx, c.client, request)
 	switch kind, status := lifecycle.KindOf(err), s3client.Status(err); {
 	case err == nil, ctx.Err() != nil && status == 0:

@@ -11,13 +11,13 @@ import (
 
 func ExampleNew() {
 	ctx := context.Background()
-	store := newServer() // stands for the bucket that the site has
+	store := newFakeS3() // stands for the bucket that the site has
 	srv := httptest.NewServer(store)
 	defer srv.Close()
-	store.put("boot/kickstarts/compute.ks", "lang en_US.UTF-8\n")
+	store.putObject("boot/kickstarts/compute.ks", "lang en_US.UTF-8\n")
 
 	content := s3content.New(s3content.Config{
-		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "boot", Credentials: &keys{}, HTTP: srv.Client(),
+		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "boot", Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
 	})
 	names, err := content.List(ctx, "kickstarts")
 	fmt.Println(names, err)

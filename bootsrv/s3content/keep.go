@@ -23,38 +23,38 @@ import (
 // store does not replace an object of another server. With a store that lacks this header, the last of two concurrent calls
 // wins. Before the request, Keep writes the output to an unnamed temporary file in Config.Spool.
 func (c *Content) Keep(ctx context.Context, name string, write func(io.Writer) error) error {
-	return lifecycle.Wrap(c.keep(ctx, name, write), "s3content.Keep", "")
+	return lifecycle.Wrap(c.storeIfAbsent(ctx, name, write), "s3content.Keep", "")
 }
 
-func (c *Content) keep(ctx context.Context, name string, write func(io.Writer) error) error {
+func (c *Content) storeIfAbsent(ctx context.Context, name string, write func(io.Writer) error) error {
 	if c.err != nil {
 		return c.err
 	}
-	key, ok := c.key(name)
+	key, ok := c.objectKey(name)
 	if !ok {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.200q is not the name of a file that can be served", name)
 	}
-	if there, err := c.exists(ctx, key); err != nil || there {
+	if there, err := c.objectExists(ctx, key); err != nil || there {
 		return err
 	}
-	file, sum, size, err := c.spool(write)
+	file, sum, size, err := c.writeTempFile(write)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = file.Close() }()
-	if err := c.store(ctx, key, file, sum, size); err != nil {
+	if err := c.uploadIfAbsent(ctx, key, file, sum, size); err != nil {
 		return err
 	}
-	c.objects.forget(name)
-	c.lists.forget(path.Dir(name))
+	c.objects.invalidateEntry(name)
+	c.lists.invalidateEntry(path.Dir(name))
 	return nil
 }
 
-// exists asks the store, without the cache.
-func (c *Content) exists(ctx context.Context, key string) (bool, error) {
+// objectExists asks the store, without the cache.
+func (c *Content) objectExists(ctx context.Context, key string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	_, err := call(ctx, c, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
+	_, err := callS3(ctx, c, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
 		return c.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &c.cfg.Bucket, Key: &key})
 	})
 	if errors.Is(err, lifecycle.NotFound) {
@@ -63,8 +63,8 @@ func (c *Content) exists(ctx context.Context, key string) (bool, error) {
 	return err == nil, err
 }
 
-// spool returns a temporary file with the output of write, its MD5 in base64, and its size.
-func (c *Content) spool(write func(io.Writer) error) (*os.File, string, int64, error) {
+// writeTempFile returns a temporary file with the output of write, its MD5 in base64, and its size.
+func (c *Content) writeTempFile(write func(io.Writer) error) (*os.File, string, int64, error) {
 	fail := func(err error) error {
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "nothing can be written before it is stored: %w; make room in Config.Spool", err)
 	}
@@ -93,17 +93,17 @@ func (c *Content) spool(write func(io.Writer) error) (*os.File, string, int64, e
 	return file, base64.StdEncoding.EncodeToString(sum.Sum(nil)), size, nil
 }
 
-// store uploads the object if there is none.
-func (c *Content) store(ctx context.Context, key string, file io.ReadSeeker, sum string, size int64) error {
+// uploadIfAbsent uploads the object if there is none.
+func (c *Content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSeeker, sum string, size int64) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout+time.Duration(size>>20)*time.Second) // allows 1 MiB/s
 	defer cancel()
 	put := func(none *string) error {
-		_, err := call(ctx, c, func(ctx context.Context) (*s3.PutObjectOutput, error) {
+		_, err := callS3(ctx, c, func(ctx context.Context) (*s3.PutObjectOutput, error) {
 			if _, err := file.Seek(0, io.SeekStart); err != nil {
 				return nil, err
 			}
 			return c.client.PutObject(ctx, &s3.PutObjectInput{
-				Bucket: &c.cfg.Bucket, Key: &key, Body: file, ContentLength: &size, ContentMD5: c.digest(sum), IfNoneMatch: none,
+				Bucket: &c.cfg.Bucket, Key: &key, Body: file, ContentLength: &size, ContentMD5: c.contentMD5(sum), IfNoneMatch: none,
 				ContentType: aws.String("application/octet-stream"),
 			})
 		})
@@ -116,7 +116,7 @@ func (c *Content) store(ctx context.Context, key string, file io.ReadSeeker, sum
 	switch s3client.Status(err) {
 	case http.StatusPreconditionFailed, http.StatusConflict:
 		// Another server has stored the object, or an earlier try of this request has.
-		there, look := c.exists(ctx, key)
+		there, look := c.objectExists(ctx, key)
 		if there || look != nil {
 			return look
 		}
@@ -124,9 +124,9 @@ func (c *Content) store(ctx context.Context, key string, file io.ReadSeeker, sum
 	return err
 }
 
-// digest returns the Content-MD5 of a body, which every store checks. Over plain HTTP, digest returns nil, because the
+// contentMD5 returns the Content-MD5 of a body, which every store checks. Over plain HTTP, digest returns nil, because the
 // signature covers the body.
-func (c *Content) digest(sum string) *string {
+func (c *Content) contentMD5(sum string) *string {
 	if strings.HasPrefix(c.cfg.Endpoint, "http://") {
 		return nil
 	}

@@ -13,46 +13,46 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-const maxListed = 100_000 // files in a directory
+const maxListedFiles = 100_000 // files in a directory
 
 // List returns the names of the objects directly in dir (ListObjectsV2 with a delimiter, page by page), sorted. Answers are
 // cached for Config.CheckEvery.
 func (c *Content) List(ctx context.Context, dir string) ([]string, error) {
-	names, err := c.list(ctx, dir)
+	names, err := c.listCached(ctx, dir)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "s3content.List", "")
 	}
 	return names, nil
 }
 
-func (c *Content) list(ctx context.Context, dir string) ([]string, error) {
+func (c *Content) listCached(ctx context.Context, dir string) ([]string, error) {
 	if c.err != nil {
 		return nil, c.err
 	}
-	if _, ok := c.key(dir); !ok && dir != "." {
+	if _, ok := c.objectKey(dir); !ok && dir != "." {
 		return nil, nil
 	}
 	names, err := c.lists.get(ctx, dir)
 	return slices.Clone(names), err
 }
 
-func (c *Content) listing(ctx context.Context, dir string, _ []string) ([]string, error) {
+func (c *Content) listObjects(ctx context.Context, dir string, _ []string) ([]string, error) {
 	prefix := ""
-	if key, ok := c.key(dir); ok {
+	if key, ok := c.objectKey(dir); ok {
 		prefix = key + "/"
 	} else if c.cfg.Prefix != "" {
 		prefix = c.cfg.Prefix + "/"
 	}
 	in := s3.ListObjectsV2Input{Bucket: &c.cfg.Bucket, Prefix: &prefix, Delimiter: aws.String("/"), EncodingType: types.EncodingTypeUrl}
 	var names []string
-	for len(names) < maxListed {
-		page, err := call(ctx, c, func(ctx context.Context) (*s3.ListObjectsV2Output, error) { return c.client.ListObjectsV2(ctx, &in) })
+	for len(names) < maxListedFiles {
+		page, err := callS3(ctx, c, func(ctx context.Context) (*s3.ListObjectsV2Output, error) { return c.client.ListObjectsV2(ctx, &in) })
 		if err != nil {
 			return nil, err
 		}
 		for _, o := range page.Contents {
-			name, ok := strings.CutPrefix(decoded(o.Key, page.EncodingType), prefix)
-			if ok && visible(name) && !strings.Contains(name, "/") {
+			name, ok := strings.CutPrefix(decodeKey(o.Key, page.EncodingType), prefix)
+			if ok && isServableName(name) && !strings.Contains(name, "/") {
 				names = append(names, name)
 			}
 		}
@@ -66,11 +66,11 @@ func (c *Content) listing(ctx context.Context, dir string, _ []string) ([]string
 		}
 		in.ContinuationToken = &next
 	}
-	return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s has more than %d files: move what is not served elsewhere", dir, maxListed)
+	return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s has more than %d files: move what is not served elsewhere", dir, maxListedFiles)
 }
 
-// decoded returns the original key for a key in a listing.
-func decoded(key *string, encoding types.EncodingType) string {
+// decodeKey returns the original key for a key in a listing.
+func decodeKey(key *string, encoding types.EncodingType) string {
 	text := aws.ToString(key)
 	if encoding != types.EncodingTypeUrl {
 		return text

@@ -19,8 +19,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
-// object has the cached data of an object.
-type object struct {
+// cachedObject has the cached data of an object.
+type cachedObject struct {
 	etag     string // in the store's spelling
 	size     int64
 	modified time.Time
@@ -29,41 +29,41 @@ type object struct {
 
 // Open opens an object. Reads of a large object fail after ctx ends.
 func (c *Content) Open(ctx context.Context, name string) (*bootsrv.File, error) {
-	f, err := c.open(ctx, name)
+	f, err := c.openObject(ctx, name)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "s3content.Open", "")
 	}
 	return f, nil
 }
 
-func (c *Content) open(ctx context.Context, name string) (*bootsrv.File, error) {
+func (c *Content) openObject(ctx context.Context, name string) (*bootsrv.File, error) {
 	if c.err != nil {
 		return nil, c.err
 	}
-	key, ok := c.key(name)
+	key, ok := c.objectKey(name)
 	if !ok {
-		return nil, notThere(name)
+		return nil, fileNotFoundError(name)
 	}
 	o, err := c.objects.get(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	f := &bootsrv.File{Size: o.size, Modified: o.modified, Version: version(o)}
+	f := &bootsrv.File{Size: o.size, Modified: o.modified, Version: objectVersion(o)}
 	if o.data != nil {
-		f.Body = &memory{bytes.NewReader(o.data)}
+		f.Body = &memoryBody{bytes.NewReader(o.data)}
 	} else {
-		f.Body = &stream{c: c, ctx: ctx, name: name, key: key, etag: o.etag, size: o.size}
+		f.Body = &objectStream{c: c, ctx: ctx, name: name, key: key, etag: o.etag, size: o.size}
 	}
 	return f, nil
 }
 
-// memory is the body of a small object.
-type memory struct{ *bytes.Reader }
+// memoryBody is the body of a small object.
+type memoryBody struct{ *bytes.Reader }
 
-func (*memory) Close() error { return nil }
+func (*memoryBody) Close() error { return nil }
 
-// version returns the version for an ETag: printable, and without quotes.
-func version(o *object) string {
+// objectVersion returns the version for an ETag: printable, and without quotes.
+func objectVersion(o *cachedObject) string {
 	tag := strings.Trim(strings.TrimPrefix(o.etag, "W/"), `"`)
 	odd := func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '"' || r == '\\' }
 	if tag != "" && len(tag) <= 100 && strings.IndexFunc(tag, odd) < 0 {
@@ -73,19 +73,19 @@ func version(o *object) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// look gets an object from the store, or returns last if the object has not changed. The content of a large object is not read.
-func (c *Content) look(ctx context.Context, name string, last *object) (*object, error) {
-	key, _ := c.key(name)
+// fetchObject gets an object from the store, or returns last if the object has not changed. The content of a large object is not read.
+func (c *Content) fetchObject(ctx context.Context, name string, last *cachedObject) (*cachedObject, error) {
+	key, _ := c.objectKey(name)
 	in := &s3.GetObjectInput{Bucket: &c.cfg.Bucket, Key: &key}
 	if last != nil && last.etag != "" {
 		in.IfNoneMatch = &last.etag
 	}
-	out, err := call(ctx, c, func(ctx context.Context) (*s3.GetObjectOutput, error) { return c.client.GetObject(ctx, in) })
+	out, err := callS3(ctx, c, func(ctx context.Context) (*s3.GetObjectOutput, error) { return c.client.GetObject(ctx, in) })
 	switch {
 	case s3client.Status(err) == http.StatusNotModified && last != nil:
 		return last, nil
 	case err != nil && lifecycle.KindOf(err) == lifecycle.NotFound:
-		return nil, notThere(name)
+		return nil, fileNotFoundError(name)
 	case err != nil:
 		return nil, err
 	}
@@ -93,18 +93,18 @@ func (c *Content) look(ctx context.Context, name string, last *object) (*object,
 	if out.ContentLength == nil || *out.ContentLength < 0 {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store does not tell the length of %.200q: is a proxy in the way?", key)
 	}
-	o := &object{etag: aws.ToString(out.ETag), size: *out.ContentLength, modified: aws.ToTime(out.LastModified)}
-	if o.size > small {
+	o := &cachedObject{etag: aws.ToString(out.ETag), size: *out.ContentLength, modified: aws.ToTime(out.LastModified)}
+	if o.size > maxCachedBytes {
 		return o, nil
 	}
 	o.data = make([]byte, o.size)
 	if _, err := io.ReadFull(out.Body, o.data); err != nil {
-		return nil, cutOff(ctx, key, err)
+		return nil, truncatedReadError(ctx, key, err)
 	}
 	return o, nil
 }
 
-func cutOff(ctx context.Context, key string, err error) error {
+func truncatedReadError(ctx context.Context, key string, err error) error {
 	kind := lifecycle.Unavailable
 	if ctx.Err() != nil {
 		kind, err = lifecycle.KindOf(ctx.Err()), ctx.Err()
@@ -112,8 +112,8 @@ func cutOff(ctx context.Context, key string, err error) error {
 	return lifecycle.Errorf(kind, "", "", "%.200q was cut off on its way from the store: %w; ask again", key, err)
 }
 
-// stream is a large object that is being read. A stream belongs to one goroutine.
-type stream struct {
+// objectStream is a large object that is being read. A stream belongs to one goroutine.
+type objectStream struct {
 	c    *Content
 	ctx  context.Context
 	name string
@@ -128,7 +128,7 @@ type stream struct {
 }
 
 // Seek sets the position of the next Read, without a request.
-func (s *stream) Seek(offset int64, whence int) (int64, error) {
+func (s *objectStream) Seek(offset int64, whence int) (int64, error) {
 	switch whence {
 	case io.SeekCurrent:
 		offset += s.pos
@@ -143,12 +143,12 @@ func (s *stream) Seek(offset int64, whence int) (int64, error) {
 }
 
 // Read reads from the current position. If the transfer breaks, Read requests the rest of the same version.
-func (s *stream) Read(p []byte) (int, error) {
+func (s *objectStream) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
 	for s.pos < s.size {
-		n, err := s.read(p)
+		n, err := s.readOnce(p)
 		if n > 0 {
 			s.pos, s.at, s.failed = s.pos+int64(n), s.at+int64(n), 0
 			return n, nil
@@ -156,20 +156,20 @@ func (s *stream) Read(p []byte) (int, error) {
 		if err == nil {
 			continue
 		}
-		s.drop()
+		s.closeBody()
 		if s.failed++; s.failed >= maxAttempts || s.ctx.Err() != nil || lifecycle.KindOf(err) == lifecycle.Conflict {
-			return 0, lifecycle.Wrap(cutOff(s.ctx, s.key, err), "s3content.Read", "")
+			return 0, lifecycle.Wrap(truncatedReadError(s.ctx, s.key, err), "s3content.Read", "")
 		}
 	}
 	return 0, io.EOF
 }
 
-func (s *stream) read(p []byte) (int, error) {
+func (s *objectStream) readOnce(p []byte) (int, error) {
 	if s.body != nil && s.at != s.pos {
-		s.drop()
+		s.closeBody()
 	}
 	if s.body == nil {
-		if err := s.reopen(); err != nil {
+		if err := s.requestFromOffset(); err != nil {
 			return 0, err
 		}
 	}
@@ -180,15 +180,15 @@ func (s *stream) read(p []byte) (int, error) {
 	return n, err
 }
 
-// reopen requests the object from the current position on.
-func (s *stream) reopen() error {
-	out, err := call(s.ctx, s.c, func(ctx context.Context) (*s3.GetObjectOutput, error) {
+// requestFromOffset requests the object from the current position on.
+func (s *objectStream) requestFromOffset() error {
+	out, err := callS3(s.ctx, s.c, func(ctx context.Context) (*s3.GetObjectOutput, error) {
 		return s.c.client.GetObject(ctx, &s3.GetObjectInput{
-			Bucket: &s.c.cfg.Bucket, Key: &s.key, IfMatch: s.tag(), Range: aws.String(rangeFrom(s.pos)),
+			Bucket: &s.c.cfg.Bucket, Key: &s.key, IfMatch: s.ifMatchETag(), Range: aws.String(formatRangeHeader(s.pos)),
 		})
 	})
 	if err == nil {
-		err = s.checked(out)
+		err = s.validateResponse(out)
 	}
 	if err != nil {
 		if out != nil && out.Body != nil {
@@ -200,27 +200,27 @@ func (s *stream) reopen() error {
 	return nil
 }
 
-func rangeFrom(pos int64) string { return "bytes=" + strconv.FormatInt(pos, 10) + "-" }
+func formatRangeHeader(pos int64) string { return "bytes=" + strconv.FormatInt(pos, 10) + "-" }
 
-func (s *stream) tag() *string {
+func (s *objectStream) ifMatchETag() *string {
 	if s.etag == "" {
 		return nil
 	}
 	return &s.etag
 }
 
-// checked checks the version and the range of an answer, because some stores ignore the conditions of a request.
-func (s *stream) checked(out *s3.GetObjectOutput) error {
+// validateResponse checks the version and the range of an answer, because some stores ignore the conditions of a request.
+func (s *objectStream) validateResponse(out *s3.GetObjectOutput) error {
 	switch {
 	case aws.ToString(out.ETag) != s.etag:
 		return lifecycle.Errorf(lifecycle.Conflict, "", "", "it was changed while it was read")
-	case s.pos > 0 && !strings.HasPrefix(aws.ToString(out.ContentRange), strings.Replace(rangeFrom(s.pos), "=", " ", 1)):
+	case s.pos > 0 && !strings.HasPrefix(aws.ToString(out.ContentRange), strings.Replace(formatRangeHeader(s.pos), "=", " ", 1)):
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store does not give parts of objects: is a proxy in the way?")
 	}
 	return nil
 }
 
-func (s *stream) drop() {
+func (s *objectStream) closeBody() {
 	if s.body == nil {
 		return
 	}
@@ -229,8 +229,8 @@ func (s *stream) drop() {
 }
 
 // Close ends the transfer.
-func (s *stream) Close() error {
-	s.drop()
+func (s *objectStream) Close() error {
+	s.closeBody()
 	s.pos = s.size
 	return nil
 }

@@ -35,10 +35,10 @@ type Config struct {
 }
 
 const (
-	small       = 1 << 20 // bytes; larger objects are not kept in memory
-	maxKey      = 1024    // bytes; of S3
-	together    = 64      // concurrent requests of the cache
-	maxAttempts = 3
+	maxCachedBytes        = 1 << 20 // bytes; larger objects are not kept in memory
+	maxKey                = 1024    // bytes; of S3
+	maxConcurrentRequests = 64      // concurrent requests of the cache
+	maxAttempts           = 3
 )
 
 // Content is a [bootsrv.Content] and a [bootsrv.Keeper] in a bucket. A Content is safe for concurrent use, also by several
@@ -51,8 +51,8 @@ type Content struct {
 	cfg     Config
 	err     error // the problem of a bad cfg; all methods return it
 	client  *s3client.Client
-	objects *memo[*object]
-	lists   *memo[[]string]
+	objects *ttlCache[*cachedObject]
+	lists   *ttlCache[[]string]
 }
 
 var (
@@ -71,17 +71,17 @@ func New(cfg Config) *Content {
 		Attempts: maxAttempts, MaxBackoff: time.Second,
 	}
 	c := &Content{cfg: cfg, client: s3client.New(client)}
-	if err := cmp.Or(client.Check(), cfg.check()); err != nil {
+	if err := cmp.Or(client.Check(), cfg.validate()); err != nil {
 		c.err = lifecycle.Invalid.Errorf("s3content.Config: %w", err)
 	}
-	turns := make(chan struct{}, together)
-	c.objects = newMemo(cfg, turns, c.look, func(o *object) int64 {
+	turns := make(chan struct{}, maxConcurrentRequests)
+	c.objects = newTTLCache(cfg, turns, c.fetchObject, func(o *cachedObject) int64 {
 		if o == nil {
 			return 0
 		}
 		return int64(len(o.data))
 	})
-	c.lists = newMemo(cfg, turns, c.listing, func(names []string) int64 { return int64(32 * len(names)) })
+	c.lists = newTTLCache(cfg, turns, c.listObjects, func(names []string) int64 { return int64(32 * len(names)) })
 	return c
 }
 
@@ -90,14 +90,14 @@ func New(cfg Config) *Content {
 func withOwnTransport(hc *http.Client) *http.Client {
 	own := *cmp.Or(hc, &http.Client{})
 	if own.Transport == nil {
-		own.Transport = &http.Transport{MaxIdleConnsPerHost: together, IdleConnTimeout: time.Minute, TLSHandshakeTimeout: 10 * time.Second}
+		own.Transport = &http.Transport{MaxIdleConnsPerHost: maxConcurrentRequests, IdleConnTimeout: time.Minute, TLSHandshakeTimeout: 10 * time.Second}
 	}
 	return &own
 }
 
-func (cfg Config) check() error {
+func (cfg Config) validate() error {
 	switch {
-	case cfg.Prefix != "" && !visible(cfg.Prefix):
+	case cfg.Prefix != "" && !isServableName(cfg.Prefix):
 		return fmt.Errorf("Prefix %.100q is not a name, without a slash at its end", cfg.Prefix)
 	case cfg.Credentials == nil:
 		return errors.New("Credentials are missing")
@@ -107,21 +107,21 @@ func (cfg Config) check() error {
 	return nil
 }
 
-// visible reports whether a file of this name may be served. Like [bootsrv.Dir], Content does not serve names that begin with a
+// isServableName reports whether a file of this name may be served. Like [bootsrv.Dir], Content does not serve names that begin with a
 // dot.
-func visible(name string) bool {
+func isServableName(name string) bool {
 	return fs.ValidPath(name) && name[0] != '.' && !strings.Contains(name, "/.") && strings.IndexByte(name, 0) < 0
 }
 
-// key returns the object's key for a file, and false for an invalid name.
-func (c *Content) key(name string) (string, bool) {
-	if !visible(name) {
+// objectKey returns the object's key for a file, and false for an invalid name.
+func (c *Content) objectKey(name string) (string, bool) {
+	if !isServableName(name) {
 		return "", false
 	}
 	key := path.Join(c.cfg.Prefix, name)
 	return key, len(key) <= maxKey
 }
 
-func notThere(name string) error {
+func fileNotFoundError(name string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %.200q", name)
 }

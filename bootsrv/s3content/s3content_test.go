@@ -30,26 +30,26 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const canary = "canary-of-a-secret"
 
-// keys are credentials that rotate when they are forgotten.
-type keys struct{ forgotten atomic.Int32 }
+// rotatingCredentials are credentials that rotate when they are forgotten.
+type rotatingCredentials struct{ forgotten atomic.Int32 }
 
-func (k *keys) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+func (k *rotatingCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Username: fmt.Sprintf("%s-key-%d", name, k.forgotten.Load()), Password: lifecycle.NewSecret(canary)}, nil
 }
 
-func (k *keys) Forget(string) { k.forgotten.Add(1) }
+func (k *rotatingCredentials) Forget(string) { k.forgotten.Add(1) }
 
-func start(t *testing.T, h http.Handler) s3content.Config {
+func startServer(t *testing.T, h http.Handler) s3content.Config {
 	t.Helper()
 	srv := httptest.NewServer(h)
 	t.Cleanup(srv.Close)
 	return s3content.Config{
-		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: &keys{}, HTTP: srv.Client(),
+		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
 		CheckEvery: 5 * time.Millisecond, Timeout: 5 * time.Second, Spool: t.TempDir(),
 	}
 }
 
-func read(t *testing.T, c bootsrv.Content, name string) (string, string) {
+func readFile(t *testing.T, c bootsrv.Content, name string) (string, string) {
 	t.Helper()
 	f, err := c.Open(t.Context(), name)
 	require.NoError(t, err)
@@ -69,11 +69,11 @@ func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 func TestContent(t *testing.T) {
 	for _, prefix := range []string{"", "site/a"} {
 		bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentRig {
-			s := newServer()
-			cfg := start(t, s)
+			s := newFakeS3()
+			cfg := startServer(t, s)
 			cfg.Prefix = prefix
 			return bootsrvtest.ContentRig{Content: s3content.New(cfg), Put: func(_ context.Context, name string, data []byte) error {
-				s.put(strings.TrimPrefix(prefix+"/"+name, "/"), string(data))
+				s.putObject(strings.TrimPrefix(prefix+"/"+name, "/"), string(data))
 				return nil
 			}}
 		})
@@ -81,7 +81,7 @@ func TestContent(t *testing.T) {
 }
 
 func TestConfig(t *testing.T) {
-	good := s3content.Config{Endpoint: "https://s3.test", Bucket: bucket, Credentials: &keys{}}
+	good := s3content.Config{Endpoint: "https://s3.test", Bucket: bucket, Credentials: &rotatingCredentials{}}
 	for name, change := range map[string]func(*s3content.Config){
 		"no bucket":      func(c *s3content.Config) { c.Bucket = "" },
 		"odd bucket":     func(c *s3content.Config) { c.Bucket = "a/b" },
@@ -109,11 +109,11 @@ func TestConfig(t *testing.T) {
 
 // However many nodes ask, the store is asked once in a while, and sends a small object once.
 func TestSmallObjectsComeFromMemory(t *testing.T) {
-	s := newServer()
-	cfg := start(t, s)
+	s := newFakeS3()
+	cfg := startServer(t, s)
 	cfg.CheckEvery = time.Hour
 	c := s3content.New(cfg)
-	s.put("kickstarts/a", "one")
+	s.putObject("kickstarts/a", "one")
 	var wg sync.WaitGroup
 	for range 100 {
 		wg.Go(func() {
@@ -123,54 +123,54 @@ func TestSmallObjectsComeFromMemory(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	require.Equal(t, []string{"GET kickstarts/a"}, s.requests())
+	require.Equal(t, []string{"GET kickstarts/a"}, s.takeRequests())
 
 	cfg.CheckEvery = time.Nanosecond
 	c = s3content.New(cfg)
-	read(t, c, "kickstarts/a")
+	readFile(t, c, "kickstarts/a")
 	var sent atomic.Int64
-	s.intercept(func(w http.ResponseWriter, r *http.Request, _ string) bool {
+	s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool {
 		if r.Header.Get("If-None-Match") == "" {
 			sent.Add(1)
 		}
 		return false
 	})
 	for range 5 {
-		data, _ := read(t, c, "kickstarts/a")
+		data, _ := readFile(t, c, "kickstarts/a")
 		require.Equal(t, "one", data)
 	}
 	require.Zero(t, sent.Load(), "it did not change, and was sent again")
-	s.put("kickstarts/a", "two")
-	data, _ := read(t, c, "kickstarts/a")
+	s.putObject("kickstarts/a", "two")
+	data, _ := readFile(t, c, "kickstarts/a")
 	require.Equal(t, "two", data)
-	s.remove("kickstarts/a")
+	s.removeObject("kickstarts/a")
 	_, err := c.Open(t.Context(), "kickstarts/a")
 	requireKind(t, lifecycle.NotFound, err)
 }
 
 // Missing names are cached too, and the cache is limited.
 func TestMemoryIsBounded(t *testing.T) {
-	s := newServer()
-	cfg := start(t, s)
+	s := newFakeS3()
+	cfg := startServer(t, s)
 	cfg.CheckEvery, cfg.CacheBytes = time.Hour, 10_000
 	c := s3content.New(cfg)
 	_, err := c.Open(t.Context(), "kickstarts/none")
 	requireKind(t, lifecycle.NotFound, err)
 	_, err = c.Open(t.Context(), "kickstarts/none")
 	requireKind(t, lifecycle.NotFound, err)
-	require.Len(t, s.requests(), 1)
+	require.Len(t, s.takeRequests(), 1)
 	for i := range 20 {
-		s.put(fmt.Sprintf("kickstarts/%d", i), strings.Repeat("x", 1000))
-		read(t, c, fmt.Sprintf("kickstarts/%d", i))
+		s.putObject(fmt.Sprintf("kickstarts/%d", i), strings.Repeat("x", 1000))
+		readFile(t, c, fmt.Sprintf("kickstarts/%d", i))
 	}
-	require.Len(t, s.requests(), 20)
-	read(t, c, "kickstarts/19")
-	require.Empty(t, s.requests())
-	read(t, c, "kickstarts/0")
-	require.Len(t, s.requests(), 1, "the one used longest ago was let go of")
+	require.Len(t, s.takeRequests(), 20)
+	readFile(t, c, "kickstarts/19")
+	require.Empty(t, s.takeRequests())
+	readFile(t, c, "kickstarts/0")
+	require.Len(t, s.takeRequests(), 1, "the one used longest ago was let go of")
 }
 
-func large() string {
+func largeContent() string {
 	b := make([]byte, 3<<20)
 	r := rand.NewChaCha8([32]byte{1})
 	_, _ = r.Read(b)
@@ -179,28 +179,28 @@ func large() string {
 
 // A large object is asked for from where it is read, and not kept.
 func TestLargeObjectsAreStreamed(t *testing.T) {
-	s := newServer()
-	cfg := start(t, s)
+	s := newFakeS3()
+	cfg := startServer(t, s)
 	cfg.CheckEvery = time.Hour
 	c := s3content.New(cfg)
-	data := large()
-	s.put("clientpkgs/rpm/a", data)
+	data := largeContent()
+	s.putObject("clientpkgs/rpm/a", data)
 	f, err := c.Open(t.Context(), "clientpkgs/rpm/a")
 	require.NoError(t, err)
-	require.Len(t, s.requests(), 1)
+	require.Len(t, s.takeRequests(), 1)
 	_, err = f.Body.Seek(-10, io.SeekEnd)
 	require.NoError(t, err)
 	_, err = f.Body.Seek(1<<20, io.SeekStart)
 	require.NoError(t, err)
-	require.Empty(t, s.requests(), "seeking asks for nothing")
+	require.Empty(t, s.takeRequests(), "seeking asks for nothing")
 	got := make([]byte, 1<<20)
 	_, err = io.ReadFull(f.Body, got)
 	require.NoError(t, err)
-	require.Equal(t, sum(data[1<<20:2<<20]), sum(string(got)))
+	require.Equal(t, sha256Hex(data[1<<20:2<<20]), sha256Hex(string(got)))
 	rest, err := io.ReadAll(f.Body)
 	require.NoError(t, err)
-	require.Equal(t, sum(data[2<<20:]), sum(string(rest)))
-	require.Len(t, s.requests(), 1, "reading on asks for nothing")
+	require.Equal(t, sha256Hex(data[2<<20:]), sha256Hex(string(rest)))
+	require.Len(t, s.takeRequests(), 1, "reading on asks for nothing")
 	require.NoError(t, f.Body.Close())
 	require.NoError(t, f.Body.Close())
 	n, err := f.Body.Read(got)
@@ -210,48 +210,48 @@ func TestLargeObjectsAreStreamed(t *testing.T) {
 
 // A stream that breaks is taken up where it broke; one of another version is not.
 func TestLargeObjectsThatBreak(t *testing.T) {
-	data := large()
+	data := largeContent()
 	for name, tt := range map[string]struct {
-		cut  func(s *server, w http.ResponseWriter, r *http.Request, n int32) bool // n: how often it was asked for
+		cut  func(s *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool // n: how often it was asked for
 		kind lifecycle.Kind
 	}{
-		"now and then": {func(_ *server, w http.ResponseWriter, r *http.Request, n int32) bool {
+		"now and then": {func(_ *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool {
 			if n == 1 || n > 6 {
 				return false
 			}
-			return partly(w, r, data, 500_000)
+			return writePartialResponse(w, r, data, 500_000)
 		}, ""},
-		"always at once": {func(_ *server, w http.ResponseWriter, r *http.Request, n int32) bool {
-			return n > 1 && partly(w, r, data, 0)
+		"always at once": {func(_ *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool {
+			return n > 1 && writePartialResponse(w, r, data, 0)
 		}, lifecycle.Unavailable},
-		"changed": {func(s *server, w http.ResponseWriter, r *http.Request, n int32) bool {
+		"changed": {func(s *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool {
 			if n != 2 {
 				return false
 			}
-			s.put("a", data[1:])
-			return partly(w, r, data, 500_000)
+			s.putObject("a", data[1:])
+			return writePartialResponse(w, r, data, 500_000)
 		}, lifecycle.Unavailable},
-		"changed, by a store that ignores If-Match": {func(s *server, w http.ResponseWriter, r *http.Request, n int32) bool {
+		"changed, by a store that ignores If-Match": {func(s *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool {
 			r.Header.Del("If-Match")
 			if n == 2 {
-				s.put("a", data[1:])
+				s.putObject("a", data[1:])
 			}
-			return n == 2 && partly(w, r, data, 500_000)
+			return n == 2 && writePartialResponse(w, r, data, 500_000)
 		}, lifecycle.Unavailable},
-		"a store that ignores Range": {func(_ *server, w http.ResponseWriter, r *http.Request, n int32) bool {
+		"a store that ignores Range": {func(_ *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool {
 			if n == 2 {
-				return partly(w, r, data, 500_000)
+				return writePartialResponse(w, r, data, 500_000)
 			}
 			r.Header.Del("Range")
 			return false
 		}, lifecycle.Unavailable},
-		"deleted": {func(s *server, w http.ResponseWriter, r *http.Request, n int32) bool {
+		"deleted": {func(s *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool {
 			if n == 2 {
-				s.remove("a")
+				s.removeObject("a")
 			}
-			return n == 2 && partly(w, r, data, 500_000)
+			return n == 2 && writePartialResponse(w, r, data, 500_000)
 		}, lifecycle.Unavailable},
-		"nothing comes": {func(_ *server, w http.ResponseWriter, r *http.Request, n int32) bool {
+		"nothing comes": {func(_ *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool {
 			if n > 1 {
 				w.Header().Set("ETag", r.Header.Get("If-Match"))
 				w.Header().Set("Content-Length", "3145728")
@@ -263,12 +263,12 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 		}, lifecycle.Unavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newServer()
-			s.put("a", data)
-			cfg := start(t, s)
+			s := newFakeS3()
+			s.putObject("a", data)
+			cfg := startServer(t, s)
 			cfg.CheckEvery, cfg.Timeout = time.Hour, 300*time.Millisecond
 			var n atomic.Int32
-			s.intercept(func(w http.ResponseWriter, r *http.Request, _ string) bool { return tt.cut(s, w, r, n.Add(1)) })
+			s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool { return tt.cut(s, w, r, n.Add(1)) })
 			f, err := s3content.New(cfg).Open(t.Context(), "a")
 			require.NoError(t, err)
 			got, err := io.ReadAll(f.Body)
@@ -279,13 +279,13 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 				return
 			}
 			require.NoError(t, err)
-			require.Equal(t, sum(data), sum(string(got)))
+			require.Equal(t, sha256Hex(data), sha256Hex(string(got)))
 		})
 	}
 }
 
-// partly answers as the server does, and breaks off.
-func partly(w http.ResponseWriter, r *http.Request, data string, n int) bool {
+// writePartialResponse answers as the server does, and breaks off.
+func writePartialResponse(w http.ResponseWriter, r *http.Request, data string, n int) bool {
 	var at int
 	_, _ = fmt.Sscanf(r.Header.Get("Range"), "bytes=%d-", &at)
 	w.Header().Set("ETag", r.Header.Get("If-Match"))
@@ -309,20 +309,32 @@ func TestStoreFails(t *testing.T) {
 		kind   lifecycle.Kind
 		text   string
 	}{
-		"denied": {func(w http.ResponseWriter, _ *http.Request, _ string) bool { fail(w, 403, "AccessDenied"); return true }, lifecycle.Unavailable, "403 AccessDenied: [redacted] (request request-1); check the credentials"},
+		"denied": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
+			writeS3Error(w, 403, "AccessDenied")
+			return true
+		}, lifecycle.Unavailable, "403 AccessDenied: [redacted] (request request-1); check the credentials"},
 		"bad keys": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
-			fail(w, 403, "SignatureDoesNotMatch")
+			writeS3Error(w, 403, "SignatureDoesNotMatch")
 			return true
 		}, lifecycle.Unavailable, "check the credentials"},
-		"slow down": {func(w http.ResponseWriter, _ *http.Request, _ string) bool { fail(w, 503, "SlowDown"); return true }, lifecycle.Unavailable, "look at the store"},
+		"slow down": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
+			writeS3Error(w, 503, "SlowDown")
+			return true
+		}, lifecycle.Unavailable, "look at the store"},
 		"elsewhere": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
-			fail(w, 301, "PermanentRedirect")
+			writeS3Error(w, 301, "PermanentRedirect")
 			return true
 		}, lifecycle.Unavailable, "Config.Region"},
-		"no bucket": {func(w http.ResponseWriter, _ *http.Request, _ string) bool { fail(w, 404, "NoSuchBucket"); return true }, lifecycle.Unavailable, "make the bucket"},
-		"no such":   {func(w http.ResponseWriter, _ *http.Request, _ string) bool { fail(w, 404, "NoSuchKey"); return true }, lifecycle.NotFound, "there is no file"},
+		"no bucket": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
+			writeS3Error(w, 404, "NoSuchBucket")
+			return true
+		}, lifecycle.Unavailable, "make the bucket"},
+		"no such": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
+			writeS3Error(w, 404, "NoSuchKey")
+			return true
+		}, lifecycle.NotFound, "there is no file"},
 		"odd words": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
-			fail(w, 400, "\n<x>'&lt;"+strings.Repeat("x", 900))
+			writeS3Error(w, 400, "\n<x>'&lt;"+strings.Repeat("x", 900))
 			return true
 		}, lifecycle.Unavailable, "look at the store"},
 		"hangs": {func(_ http.ResponseWriter, r *http.Request, _ string) bool { <-r.Context().Done(); return true }, lifecycle.Timeout, "waiting for the store"},
@@ -343,10 +355,10 @@ func TestStoreFails(t *testing.T) {
 		}, lifecycle.Unavailable, "cannot be reached"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newServer()
-			s.put("kickstarts/a", "x")
-			s.intercept(tt.answer)
-			cfg := start(t, s)
+			s := newFakeS3()
+			s.putObject("kickstarts/a", "x")
+			s.setInterceptor(tt.answer)
+			cfg := startServer(t, s)
 			if name == "hangs" {
 				cfg.Timeout = 100 * time.Millisecond
 			}
@@ -360,50 +372,53 @@ func TestStoreFails(t *testing.T) {
 
 // After a failure, data that have arrived are not requested again.
 func TestStoreWorksAgain(t *testing.T) {
-	s := newServer()
-	s.put("a", "one")
-	cfg := start(t, s)
+	s := newFakeS3()
+	s.putObject("a", "one")
+	cfg := startServer(t, s)
 	cfg.CheckEvery = time.Nanosecond
 	c := s3content.New(cfg)
-	read(t, c, "a")
-	s.intercept(func(w http.ResponseWriter, _ *http.Request, _ string) bool { fail(w, 503, "SlowDown"); return true })
+	readFile(t, c, "a")
+	s.setInterceptor(func(w http.ResponseWriter, _ *http.Request, _ string) bool {
+		writeS3Error(w, 503, "SlowDown")
+		return true
+	})
 	_, err := c.Open(t.Context(), "a")
 	requireKind(t, lifecycle.Unavailable, err)
-	s.intercept(func(w http.ResponseWriter, r *http.Request, _ string) bool {
+	s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool {
 		if r.Header.Get("If-None-Match") == "" {
 			t.Error("it was asked for again")
 		}
 		return false
 	})
-	data, _ := read(t, c, "a")
+	data, _ := readFile(t, c, "a")
 	require.Equal(t, "one", data)
 }
 
 func TestCredentialsRotate(t *testing.T) {
-	s := newServer()
-	s.put("a", "one")
-	cfg := start(t, s)
-	s.intercept(func(w http.ResponseWriter, r *http.Request, _ string) bool {
+	s := newFakeS3()
+	s.putObject("a", "one")
+	cfg := startServer(t, s)
+	s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool {
 		if strings.Contains(r.Header.Get("Authorization"), "s3-key-0/") {
-			fail(w, 403, "InvalidAccessKeyId")
+			writeS3Error(w, 403, "InvalidAccessKeyId")
 			return true
 		}
 		return false
 	})
-	data, _ := read(t, s3content.New(cfg), "a")
+	data, _ := readFile(t, s3content.New(cfg), "a")
 	require.Equal(t, "one", data)
-	require.EqualValues(t, 1, cfg.Credentials.(*keys).forgotten.Load())
+	require.EqualValues(t, 1, cfg.Credentials.(*rotatingCredentials).forgotten.Load())
 }
 
 // The one who asked first gives up; the others get it.
 func TestOpenIsCanceled(t *testing.T) {
-	s := newServer()
-	s.put("a", "one")
-	cfg := start(t, s)
+	s := newFakeS3()
+	s.putObject("a", "one")
+	cfg := startServer(t, s)
 	cfg.CheckEvery = time.Hour
 	c := s3content.New(cfg)
 	asked, release := make(chan struct{}), make(chan struct{})
-	s.intercept(func(http.ResponseWriter, *http.Request, string) bool { close(asked); <-release; return false })
+	s.setInterceptor(func(http.ResponseWriter, *http.Request, string) bool { close(asked); <-release; return false })
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() { _, err := c.Open(ctx, "a"); ended <- err }()
@@ -411,24 +426,24 @@ func TestOpenIsCanceled(t *testing.T) {
 	cancel()
 	requireKind(t, lifecycle.Canceled, <-ended)
 	close(release)
-	data, _ := read(t, c, "a")
+	data, _ := readFile(t, c, "a")
 	require.Equal(t, "one", data)
-	require.Len(t, s.requests(), 1)
+	require.Len(t, s.takeRequests(), 1)
 }
 
 func TestListPages(t *testing.T) {
-	s := newServer()
+	s := newFakeS3()
 	s.page = 7
-	cfg := start(t, s)
+	cfg := startServer(t, s)
 	c := s3content.New(cfg)
 	var want []string
 	for i := range 50 {
 		want = append(want, fmt.Sprintf("%03d ü+%%2f", i))
-		s.put("clientpkgs/rpm/"+want[i], "x")
+		s.putObject("clientpkgs/rpm/"+want[i], "x")
 	}
-	s.put("clientpkgs/rpm/", "a directory, as some clients make them")
-	s.put("clientpkgs/rpm/.hidden", "x")
-	s.put("clientpkgs/rpm/sub/x", "x")
+	s.putObject("clientpkgs/rpm/", "a directory, as some clients make them")
+	s.putObject("clientpkgs/rpm/.hidden", "x")
+	s.putObject("clientpkgs/rpm/sub/x", "x")
 	names, err := c.List(t.Context(), "clientpkgs/rpm")
 	require.NoError(t, err)
 	require.Equal(t, want, names)
@@ -436,19 +451,19 @@ func TestListPages(t *testing.T) {
 	again, err := c.List(t.Context(), "clientpkgs/rpm")
 	require.NoError(t, err)
 	require.Equal(t, want, again, "a listing belongs to who asked for it")
-	s.put("top", "x")
+	s.putObject("top", "x")
 	names, err = c.List(t.Context(), ".")
 	require.NoError(t, err)
 	require.Equal(t, []string{"top"}, names)
 }
 
 func TestListThatDoesNotEnd(t *testing.T) {
-	s := newServer()
-	s.intercept(func(w http.ResponseWriter, _ *http.Request, _ string) bool {
+	s := newFakeS3()
+	s.setInterceptor(func(w http.ResponseWriter, _ *http.Request, _ string) bool {
 		_, _ = io.WriteString(w, "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>x</NextContinuationToken></ListBucketResult>")
 		return true
 	})
-	_, err := s3content.New(start(t, s)).List(t.Context(), "kickstarts")
+	_, err := s3content.New(startServer(t, s)).List(t.Context(), "kickstarts")
 	requireKind(t, lifecycle.Unavailable, err)
 }
 
@@ -456,28 +471,28 @@ func TestKeep(t *testing.T) {
 	write := func(text string) func(io.Writer) error {
 		return func(w io.Writer) error { _, err := io.WriteString(w, text); return err }
 	}
-	for name, answer := range map[string]func(s *server, w http.ResponseWriter, r *http.Request, key string) bool{
-		"a store that refuses If-None-Match": func(_ *server, w http.ResponseWriter, r *http.Request, _ string) bool {
+	for name, answer := range map[string]func(s *fakeS3, w http.ResponseWriter, r *http.Request, key string) bool{
+		"a store that refuses If-None-Match": func(_ *fakeS3, w http.ResponseWriter, r *http.Request, _ string) bool {
 			if r.Method == http.MethodPut && r.Header.Get("If-None-Match") != "" {
-				fail(w, http.StatusNotImplemented, "NotImplemented")
+				writeS3Error(w, http.StatusNotImplemented, "NotImplemented")
 				return true
 			}
 			return false
 		},
-		"an answer that is lost": func(s *server, w http.ResponseWriter, r *http.Request, key string) bool {
-			if _, there := s.get(key); r.Method != http.MethodPut || there {
+		"an answer that is lost": func(s *fakeS3, w http.ResponseWriter, r *http.Request, key string) bool {
+			if _, there := s.getObject(key); r.Method != http.MethodPut || there {
 				return false
 			}
-			s.store(httptest.NewRecorder(), r, key)
+			s.handlePut(httptest.NewRecorder(), r, key)
 			c, _, _ := w.(http.Hijacker).Hijack()
 			_ = c.Close()
 			return true
 		},
-		"a store that fails first": func() func(*server, http.ResponseWriter, *http.Request, string) bool {
+		"a store that fails first": func() func(*fakeS3, http.ResponseWriter, *http.Request, string) bool {
 			var n atomic.Int32
-			return func(_ *server, w http.ResponseWriter, r *http.Request, _ string) bool {
+			return func(_ *fakeS3, w http.ResponseWriter, r *http.Request, _ string) bool {
 				if r.Method == http.MethodPut && n.Add(1) == 1 {
-					fail(w, 500, "InternalError")
+					writeS3Error(w, 500, "InternalError")
 					return true
 				}
 				return false
@@ -485,33 +500,33 @@ func TestKeep(t *testing.T) {
 		}(),
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newServer()
-			s.intercept(func(w http.ResponseWriter, r *http.Request, key string) bool { return answer(s, w, r, key) })
-			cfg := start(t, s)
+			s := newFakeS3()
+			s.setInterceptor(func(w http.ResponseWriter, r *http.Request, key string) bool { return answer(s, w, r, key) })
+			cfg := startServer(t, s)
 			c := s3content.New(cfg)
 			text := strings.Repeat("text", 100_000)
 			require.NoError(t, c.Keep(t.Context(), "clientpkgs/tar/a.tar.gz", write(text)))
-			got, _ := s.get("clientpkgs/tar/a.tar.gz")
-			require.Equal(t, sum(text), sum(got))
+			got, _ := s.getObject("clientpkgs/tar/a.tar.gz")
+			require.Equal(t, sha256Hex(text), sha256Hex(got))
 			left, err := os.ReadDir(cfg.Spool)
 			require.NoError(t, err)
 			require.Empty(t, left)
 		})
 	}
 	t.Run("what is there is not written again", func(t *testing.T) {
-		s := newServer()
-		s.put("a", "one")
-		require.NoError(t, s3content.New(start(t, s)).Keep(t.Context(), "a", func(io.Writer) error { t.Error("it was written"); return nil }))
+		s := newFakeS3()
+		s.putObject("a", "one")
+		require.NoError(t, s3content.New(startServer(t, s)).Keep(t.Context(), "a", func(io.Writer) error { t.Error("it was written"); return nil }))
 	})
 	t.Run("somebody is first", func(t *testing.T) {
-		s := newServer()
-		require.NoError(t, s3content.New(start(t, s)).Keep(t.Context(), "a", func(w io.Writer) error { s.put("a", "first"); return write("second")(w) }))
-		got, _ := s.get("a")
+		s := newFakeS3()
+		require.NoError(t, s3content.New(startServer(t, s)).Keep(t.Context(), "a", func(w io.Writer) error { s.putObject("a", "first"); return write("second")(w) }))
+		got, _ := s.getObject("a")
 		require.Equal(t, "first", got)
 	})
 	t.Run("it is seen at once", func(t *testing.T) {
-		s := newServer()
-		cfg := start(t, s)
+		s := newFakeS3()
+		cfg := startServer(t, s)
 		cfg.CheckEvery = time.Hour
 		c := s3content.New(cfg)
 		_, err := c.Open(t.Context(), "tar/a")
@@ -520,18 +535,18 @@ func TestKeep(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, names)
 		require.NoError(t, c.Keep(t.Context(), "tar/a", write("one")))
-		data, _ := read(t, c, "tar/a")
+		data, _ := readFile(t, c, "tar/a")
 		require.Equal(t, "one", data)
 		names, err = c.List(t.Context(), "tar")
 		require.NoError(t, err)
 		require.Equal(t, []string{"a"}, names)
 	})
 	t.Run("it cannot be spooled, or stored", func(t *testing.T) {
-		s := newServer()
-		cfg := start(t, s)
-		s.intercept(func(w http.ResponseWriter, r *http.Request, _ string) bool {
+		s := newFakeS3()
+		cfg := startServer(t, s)
+		s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool {
 			if r.Method == http.MethodPut {
-				fail(w, 403, "AccessDenied")
+				writeS3Error(w, 403, "AccessDenied")
 			}
 			return r.Method == http.MethodPut
 		})
@@ -543,23 +558,23 @@ func TestKeep(t *testing.T) {
 
 // Over TLS the digest of what is kept goes with it.
 func TestKeepOverTLS(t *testing.T) {
-	s := newServer()
+	s := newFakeS3()
 	srv := httptest.NewTLSServer(s)
 	t.Cleanup(srv.Close)
 	var digest atomic.Value
-	s.intercept(func(_ http.ResponseWriter, r *http.Request, _ string) bool {
+	s.setInterceptor(func(_ http.ResponseWriter, r *http.Request, _ string) bool {
 		if r.Method == http.MethodPut {
 			digest.Store(r.Header.Get("Content-MD5"))
 		}
 		return false
 	})
 	c := s3content.New(s3content.Config{
-		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &keys{}, HTTP: srv.Client(), Spool: t.TempDir(),
+		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(), Spool: t.TempDir(),
 	})
 	require.NoError(t, c.Keep(t.Context(), "a", func(w io.Writer) error { _, err := w.Write([]byte("one")); return err }))
 	require.Equal(t, "+XxdKZQb+xsv2rCHSQargg==", digest.Load())
 	srv.Client().Transport = nil
-	_, err := s3content.New(s3content.Config{Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &keys{}}).Open(t.Context(), "a")
+	_, err := s3content.New(s3content.Config{Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}}).Open(t.Context(), "a")
 	requireKind(t, lifecycle.Unavailable, err)
 	require.ErrorContains(t, err, "CA bundle")
 }
@@ -568,9 +583,9 @@ func TestKeepOverTLS(t *testing.T) {
 func TestVersions(t *testing.T) {
 	seen := map[string]string{}
 	for _, etag := range []string{`"abc-3"`, `W/"abc"`, `"a\"b"`, `"ä"`, `""`, `"` + strings.Repeat("x", 200) + `"`} {
-		s := newServer()
-		s.objects["a"] = stored{[]byte("x"), etag, time.Unix(1, 0)}
-		_, version := read(t, s3content.New(start(t, s)), "a")
+		s := newFakeS3()
+		s.objects["a"] = storedObject{[]byte("x"), etag, time.Unix(1, 0)}
+		_, version := readFile(t, s3content.New(startServer(t, s)), "a")
 		require.NotEmpty(t, version)
 		require.LessOrEqual(t, len(version), 100)
 		require.Equal(t, -1, strings.IndexFunc(version, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '"' || r == '\\' }), version)
@@ -591,7 +606,7 @@ func FuzzOpen(f *testing.F) {
 	}))
 	f.Cleanup(srv.Close)
 	c := s3content.New(s3content.Config{
-		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "site", Credentials: &keys{}, HTTP: srv.Client(),
+		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Prefix: "site", Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
 	})
 	f.Fuzz(func(t *testing.T, name string) {
 		file, err := c.Open(t.Context(), name)
@@ -605,5 +620,5 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// sum keeps a difference of megabytes out of the log.
-func sum(data string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(data))) }
+// sha256Hex keeps a difference of megabytes out of the log.
+func sha256Hex(data string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(data))) }

@@ -15,18 +15,18 @@ import (
 	"time"
 )
 
-// stored is an object.
-type stored struct {
+// storedObject is an object.
+type storedObject struct {
 	data     []byte
 	etag     string
 	modified time.Time
 }
 
-// server is the part of S3 that a content uses, in memory (Amazon S3 API reference: GetObject, HeadObject, PutObject,
+// fakeS3 is the part of S3 that a content uses, in memory (Amazon S3 API reference: GetObject, HeadObject, PutObject,
 // ListObjectsV2). A server takes whatever signature.
-type server struct {
+type fakeS3 struct {
 	mu      sync.Mutex
-	objects map[string]stored
+	objects map[string]storedObject
 	page    int // of a listing; 0: 1000
 	log     []string
 	// before, when it is set, is asked first; it returns true when it has answered.
@@ -35,30 +35,30 @@ type server struct {
 
 const bucket = "boot-content"
 
-func newServer() *server { return &server{objects: map[string]stored{}} }
+func newFakeS3() *fakeS3 { return &fakeS3{objects: map[string]storedObject{}} }
 
-func (s *server) put(key, data string) {
+func (s *fakeS3) putObject(key, data string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sum := md5.Sum([]byte(data))
-	s.objects[key] = stored{[]byte(data), `"` + hex.EncodeToString(sum[:]) + `"`, time.Now()}
+	s.objects[key] = storedObject{[]byte(data), `"` + hex.EncodeToString(sum[:]) + `"`, time.Now()}
 }
 
-func (s *server) remove(key string) {
+func (s *fakeS3) removeObject(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.objects, key)
 }
 
-func (s *server) get(key string) (string, bool) {
+func (s *fakeS3) getObject(key string) (string, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	o, ok := s.objects[key]
 	return string(o.data), ok
 }
 
-// requests returns what was asked for since it was called last: method and key.
-func (s *server) requests() []string {
+// takeRequests returns what was asked for since it was called last: method and key.
+func (s *fakeS3) takeRequests() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	log := s.log
@@ -66,19 +66,19 @@ func (s *server) requests() []string {
 	return log
 }
 
-func (s *server) intercept(f func(w http.ResponseWriter, r *http.Request, key string) bool) {
+func (s *fakeS3) setInterceptor(f func(w http.ResponseWriter, r *http.Request, key string) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.before = f
 }
 
-func fail(w http.ResponseWriter, status int, code string) {
+func writeS3Error(w http.ResponseWriter, status int, code string) {
 	w.Header().Set("X-Amz-Request-Id", "request-1")
 	w.WriteHeader(status)
 	_, _ = fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s</Message></Error>", code, canary)
 }
 
-func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *fakeS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	s.mu.Lock()
 	s.log = append(s.log, r.Method+" "+key)
@@ -87,22 +87,22 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case before != nil && before(w, r, key):
 	case name != bucket:
-		fail(w, http.StatusNotFound, "NoSuchBucket")
+		writeS3Error(w, http.StatusNotFound, "NoSuchBucket")
 	case r.Method == http.MethodPut:
-		s.store(w, r, key)
+		s.handlePut(w, r, key)
 	case key == "":
-		s.list(w, r.URL.Query())
+		s.handleList(w, r.URL.Query())
 	default:
-		s.serve(w, r, key)
+		s.handleGet(w, r, key)
 	}
 }
 
-func (s *server) serve(w http.ResponseWriter, r *http.Request, key string) {
+func (s *fakeS3) handleGet(w http.ResponseWriter, r *http.Request, key string) {
 	s.mu.Lock()
 	o, ok := s.objects[key]
 	s.mu.Unlock()
 	if !ok {
-		fail(w, http.StatusNotFound, "NoSuchKey")
+		writeS3Error(w, http.StatusNotFound, "NoSuchKey")
 		return
 	}
 	w.Header().Set("ETag", o.etag)
@@ -112,14 +112,14 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, key string) {
 		return
 	}
 	if want := r.Header.Get("If-Match"); want != "" && want != o.etag {
-		fail(w, http.StatusPreconditionFailed, "PreconditionFailed")
+		writeS3Error(w, http.StatusPreconditionFailed, "PreconditionFailed")
 		return
 	}
 	data, status := o.data, http.StatusOK
 	if from, ok := strings.CutPrefix(r.Header.Get("Range"), "bytes="); ok {
 		at, err := strconv.Atoi(strings.TrimSuffix(from, "-"))
 		if err != nil || at >= len(data) {
-			fail(w, http.StatusRequestedRangeNotSatisfiable, "InvalidRange")
+			writeS3Error(w, http.StatusRequestedRangeNotSatisfiable, "InvalidRange")
 			return
 		}
 		w.Header().Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", at, len(data)-1, len(data)))
@@ -132,20 +132,20 @@ func (s *server) serve(w http.ResponseWriter, r *http.Request, key string) {
 	}
 }
 
-func (s *server) store(w http.ResponseWriter, r *http.Request, key string) {
+func (s *fakeS3) handlePut(w http.ResponseWriter, r *http.Request, key string) {
 	data, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
 	}
-	_, there := s.get(key)
+	_, there := s.getObject(key)
 	if there && r.Header.Get("If-None-Match") == "*" {
-		fail(w, http.StatusPreconditionFailed, "PreconditionFailed")
+		writeS3Error(w, http.StatusPreconditionFailed, "PreconditionFailed")
 		return
 	}
-	s.put(key, string(data))
+	s.putObject(key, string(data))
 }
 
-func (s *server) list(w http.ResponseWriter, q url.Values) {
+func (s *fakeS3) handleList(w http.ResponseWriter, q url.Values) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	type object struct{ Key string }

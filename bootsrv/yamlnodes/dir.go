@@ -18,47 +18,47 @@ import (
 // maxFiles is the maximum number of files in a directory.
 const maxFiles = 10_000
 
-// format explains the format of the files in errors.
-const format = "a file of nodes looks like this: nodes: [{name: n1, addresses: [10.1.0.8], attributes: {_ignition: n1.ign}}]"
+// formatHint explains the format of the files in errors.
+const formatHint = "a file of nodes looks like this: nodes: [{name: n1, addresses: [10.1.0.8], attributes: {_ignition: n1.ign}}]"
 
-// dir is the open directory. The [os.Root] prevents access to files outside of the directory.
-type dir struct {
+// nodeDir is the open directory. The [os.Root] prevents access to files outside of the directory.
+type nodeDir struct {
 	cfg  Config
 	root *os.Root
 }
 
-func openDir(cfg Config) (*dir, error) {
+func openDir(cfg Config) (*nodeDir, error) {
 	if cfg.Dir == "" {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "no directory: set Config.Dir")
 	}
 	root, err := os.OpenRoot(cfg.Dir)
 	if err != nil {
-		return nil, failed(err)
+		return nil, classifyFileError(err)
 	}
-	return &dir{cfg: cfg, root: root}, nil
+	return &nodeDir{cfg: cfg, root: root}, nil
 }
 
-func (d *dir) close() { d.root.Close() }
+func (d *nodeDir) close() { d.root.Close() }
 
-// stamp has the name and metadata of a file, to detect changes.
-type stamp struct {
+// fileStamp has the name and metadata of a file, to detect changes.
+type fileStamp struct {
 	name string
 	info fs.FileInfo
 }
 
-// equal also compares the inodes, because a replaced file can have the same time and size.
-func (s stamp) equal(t stamp) bool {
+// isUnchanged also compares the inodes, because a replaced file can have the same time and size.
+func (s fileStamp) isUnchanged(t fileStamp) bool {
 	return s.name == t.name && s.info.Size() == t.info.Size() && s.info.ModTime().Equal(t.info.ModTime()) && os.SameFile(s.info, t.info)
 }
 
-// stamps returns the stamps of the YAML files, sorted by name. stamps follows links inside the directory, because a mounted
+// statFiles returns the stamps of the YAML files, sorted by name. stamps follows links inside the directory, because a mounted
 // ConfigMap consists of them.
-func (d *dir) stamps() ([]stamp, error) {
+func (d *nodeDir) statFiles() ([]fileStamp, error) {
 	entries, err := fs.ReadDir(d.root.FS(), ".")
 	if err != nil {
-		return nil, failed(err)
+		return nil, classifyFileError(err)
 	}
-	files := []stamp{}
+	files := []fileStamp{}
 	var total int64
 	for _, e := range entries {
 		name := e.Name()
@@ -67,22 +67,22 @@ func (d *dir) stamps() ([]stamp, error) {
 		}
 		info, err := d.root.Stat(name)
 		if err != nil {
-			return nil, failed(err)
+			return nil, classifyFileError(err)
 		}
-		if err := d.check(name, info); err != nil {
+		if err := d.checkFile(name, info); err != nil {
 			return nil, err
 		}
 		if total += info.Size(); total > d.cfg.TotalMax || len(files) == maxFiles {
 			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
 				"the files in %s are more than %d, or have more than %d bytes: check that it is the right directory", d.cfg.Dir, maxFiles, d.cfg.TotalMax)
 		}
-		files = append(files, stamp{name, info})
+		files = append(files, fileStamp{name, info})
 	}
-	slices.SortFunc(files, func(a, b stamp) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(files, func(a, b fileStamp) int { return strings.Compare(a.name, b.name) })
 	return files, nil
 }
 
-func (d *dir) check(name string, info fs.FileInfo) error {
+func (d *nodeDir) checkFile(name string, info fs.FileInfo) error {
 	if !info.Mode().IsRegular() {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is no regular file: remove it, or give it another ending", name)
 	}
@@ -92,54 +92,54 @@ func (d *dir) check(name string, info fs.FileInfo) error {
 	return nil
 }
 
-// nodes returns the nodes in the files, with the attributes of their groups.
-func (d *dir) nodes(ctx context.Context, files []stamp) ([]bootsrv.Node, error) {
+// readNodes returns the nodes in the files, with the attributes of their groups.
+func (d *nodeDir) readNodes(ctx context.Context, files []fileStamp) ([]bootsrv.Node, error) {
 	var nodes []bootsrv.Node
 	var groups []bootsrv.Group
 	for _, f := range files {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		data, err := d.file(f.name)
+		data, err := d.readFile(f.name)
 		if err != nil {
 			return nil, err
 		}
-		n, g, err := parse(data)
+		n, g, err := parseFile(data)
 		if err != nil {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s: %w; %s", f.name, err, format)
+			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s: %w; %s", f.name, err, formatHint)
 		}
 		nodes, groups = append(nodes, n...), append(groups, g...)
 	}
 	if len(nodes) == 0 {
 		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"there is no node in %s: check that it is the right directory, and mounted; %s", d.cfg.Dir, format)
+			"there is no node in %s: check that it is the right directory, and mounted; %s", d.cfg.Dir, formatHint)
 	}
 	return bootsrv.Inherit(nodes, groups)
 }
 
-// file reads a file. file repeats the checks of stamps, because the file may have been replaced.
-func (d *dir) file(name string) ([]byte, error) {
+// readFile reads a file. file repeats the checks of stamps, because the file may have been replaced.
+func (d *nodeDir) readFile(name string) ([]byte, error) {
 	f, err := d.root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO would block
 	if err != nil {
-		return nil, failed(err)
+		return nil, classifyFileError(err)
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return nil, failed(err)
+		return nil, classifyFileError(err)
 	}
-	if err := d.check(name, info); err != nil {
+	if err := d.checkFile(name, info); err != nil {
 		return nil, err
 	}
 	data, err := io.ReadAll(io.LimitReader(f, d.cfg.FileMax+1))
 	if err == nil && int64(len(data)) > d.cfg.FileMax {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has more than %d bytes: split it", name, d.cfg.FileMax)
 	}
-	return data, failed(err)
+	return data, classifyFileError(err)
 }
 
-// failed returns an error of the file system with a kind. A link out of the directory is Invalid.
-func failed(err error) error {
+// classifyFileError returns an error of the file system with a kind. A link out of the directory is Invalid.
+func classifyFileError(err error) error {
 	var p *fs.PathError
 	switch {
 	case err == nil:

@@ -27,11 +27,11 @@ type Nodes struct {
 	cfg   Config
 	index bootsrv.Index
 
-	loading sync.Mutex // one load at a time; guards the fields below
-	loaded  []stamp    // the files of the last load, also of a failed one
-	seen    []stamp    // the files at the last check
-	failure error      // of the last load
-	told    string     // the last reported error, until a load succeeds
+	loading      sync.Mutex  // one load at a time; guards the fields below
+	loaded       []fileStamp // the files of the last load, also of a failed one
+	seen         []fileStamp // the files at the last check
+	failure      error       // of the last load
+	lastReported string      // the last reported error, until a load succeeds
 }
 
 var _ bootsrv.Nodes = (*Nodes)(nil)
@@ -59,36 +59,36 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 func (n *Nodes) Load(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
-	return lifecycle.Wrap(n.load(ctx), "yamlnodes.Load", "")
+	return lifecycle.Wrap(n.loadLocked(ctx), "yamlnodes.Load", "")
 }
 
-// load is Load for callers that hold n.loading.
-func (n *Nodes) load(ctx context.Context) error {
-	var files []stamp
-	files, n.failure = n.read(ctx)
+// loadLocked is Load for callers that hold n.loading.
+func (n *Nodes) loadLocked(ctx context.Context) error {
+	var files []fileStamp
+	files, n.failure = n.readAndReplace(ctx)
 	n.loaded, n.seen = files, files
 	return n.failure
 }
 
-func (n *Nodes) read(ctx context.Context) ([]stamp, error) {
+func (n *Nodes) readAndReplace(ctx context.Context) ([]fileStamp, error) {
 	dir, err := openDir(n.cfg)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.close()
-	before, err := dir.stamps()
+	before, err := dir.statFiles()
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := dir.nodes(ctx, before)
+	nodes, err := dir.readNodes(ctx, before)
 	if err != nil {
 		return before, err
 	}
-	after, err := dir.stamps()
+	after, err := dir.statFiles()
 	if err != nil {
 		return before, err
 	}
-	if !slices.EqualFunc(before, after, stamp.equal) {
+	if !slices.EqualFunc(before, after, fileStamp.isUnchanged) {
 		return before, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the files in %s changed while they were read: ask again", n.cfg.Dir)
 	}
 	return before, n.index.Replace(nodes)
@@ -98,40 +98,40 @@ func (n *Nodes) read(ctx context.Context) ([]stamp, error) {
 // polling interval. Run compares names, inodes, sizes and times. Changed files are loaded when two polls in a row find the same
 // state, so that Run does not load incomplete files. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.Wrap(bootsrv.Refresh(ctx, every, n.look, n.report), "yamlnodes.Run", "")
+	return lifecycle.Wrap(bootsrv.Refresh(ctx, every, n.pollOnce, n.reportError), "yamlnodes.Run", "")
 }
 
-// look loads changed files when they have settled.
-func (n *Nodes) look(ctx context.Context) error {
+// pollOnce loads changed files when they have settled.
+func (n *Nodes) pollOnce(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
-	err := n.lookAndLoad(ctx)
+	err := n.reloadIfChanged(ctx)
 	if err == nil && n.failure == nil {
-		n.told = ""
+		n.lastReported = ""
 	}
 	return lifecycle.Wrap(err, "yamlnodes.Load", "")
 }
 
-// lookAndLoad loads the files again after a change, or after a temporary error. Unchanged files with an error in their content
+// reloadIfChanged loads the files again after a change, or after a temporary error. Unchanged files with an error in their content
 // are not loaded again.
-func (n *Nodes) lookAndLoad(ctx context.Context) error {
+func (n *Nodes) reloadIfChanged(ctx context.Context) error {
 	if n.loaded == nil {
-		return n.load(ctx)
+		return n.loadLocked(ctx)
 	}
-	now, err := n.glance()
+	now, err := n.statFiles()
 	if err != nil {
 		return err
 	}
-	settled := slices.EqualFunc(now, n.seen, stamp.equal)
+	settled := slices.EqualFunc(now, n.seen, fileStamp.isUnchanged)
 	n.seen = now
-	if !settled || slices.EqualFunc(now, n.loaded, stamp.equal) && !again(n.failure) {
+	if !settled || slices.EqualFunc(now, n.loaded, fileStamp.isUnchanged) && !isRetryable(n.failure) {
 		return nil
 	}
-	return n.load(ctx)
+	return n.loadLocked(ctx)
 }
 
-// again reports whether a failed load may succeed without a change of the files.
-func again(failure error) bool {
+// isRetryable reports whether a failed load may succeed without a change of the files.
+func isRetryable(failure error) bool {
 	switch lifecycle.KindOf(failure) {
 	case "", lifecycle.Invalid, lifecycle.Precondition:
 		return false
@@ -139,20 +139,20 @@ func again(failure error) bool {
 	return true
 }
 
-func (n *Nodes) glance() ([]stamp, error) {
+func (n *Nodes) statFiles() ([]fileStamp, error) {
 	dir, err := openDir(n.cfg)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.close()
-	return dir.stamps()
+	return dir.statFiles()
 }
 
-// report reports and logs an error, unless the last one was the same.
-func (n *Nodes) report(err error) {
+// reportError reports and logs an error, unless the last one was the same.
+func (n *Nodes) reportError(err error) {
 	n.loading.Lock()
-	known := n.told == err.Error()
-	n.told = err.Error()
+	known := n.lastReported == err.Error()
+	n.lastReported = err.Error()
 	n.loading.Unlock()
 	if known {
 		return

@@ -29,12 +29,12 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func write(tb testing.TB, dir, name, text string) {
+func writeFile(tb testing.TB, dir, name, text string) {
 	tb.Helper()
 	require.NoError(tb, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 }
 
-func open(tb testing.TB, dir string) (*yamlnodes.Nodes, error) {
+func loadNodes(tb testing.TB, dir string) (*yamlnodes.Nodes, error) {
 	tb.Helper()
 	n := yamlnodes.New(yamlnodes.Config{Dir: dir})
 	return n, n.Load(tb.Context())
@@ -56,12 +56,12 @@ func TestConformance(t *testing.T) {
 				"addresses": addrs, "groups": []string{"of-" + n.Name},
 			}}})
 			require.NoError(t, err)
-			write(t, dir, n.Name+".yml", string(text))
+			writeFile(t, dir, n.Name+".yml", string(text))
 		}
 		text, err := yaml.Marshal(map[string]any{"groups": groups})
 		require.NoError(t, err)
-		write(t, dir, "groups.yaml", string(text))
-		n, err := open(t, dir)
+		writeFile(t, dir, "groups.yaml", string(text))
+		n, err := loadNodes(t, dir)
 		if err != nil {
 			tb.Fatalf("Load: %v", err)
 		}
@@ -72,14 +72,14 @@ func TestConformance(t *testing.T) {
 // Values are what is written, whatever YAML might make of them.
 func TestValues(t *testing.T) {
 	dir := t.TempDir()
-	write(t, dir, "nodes.yaml", `
+	writeFile(t, dir, "nodes.yaml", `
 nodes:
   - name: n1
     serial: 0123
     macs: [52:54:00:12:34:56]
     attributes: {rack: 4, on: on, when: 2001-01-01, octal: 010, empty: "", time: 12:30:45, big: 12345678901234567890, text: "a: b"}
 `)
-	n, err := open(t, dir)
+	n, err := loadNodes(t, dir)
 	require.NoError(t, err)
 	got, err := n.Find(t.Context(), bootsrv.BySerial, "0123")
 	require.NoError(t, err)
@@ -93,16 +93,16 @@ nodes:
 // Other files in the directory are ignored.
 func TestOtherFiles(t *testing.T) {
 	dir := t.TempDir()
-	write(t, dir, "nodes.yaml", "nodes: [{name: n1}]")
-	write(t, dir, "comments.yaml", "# nothing yet\n")
-	write(t, dir, "nothing.yaml", "")
-	write(t, dir, "lists.yaml", "nodes:\ngroups:\n")
-	write(t, dir, ".nodes.yaml", "{broken")
-	write(t, dir, "nodes.yaml~", "{broken")
-	write(t, dir, "README.md", "{broken")
+	writeFile(t, dir, "nodes.yaml", "nodes: [{name: n1}]")
+	writeFile(t, dir, "comments.yaml", "# nothing yet\n")
+	writeFile(t, dir, "nothing.yaml", "")
+	writeFile(t, dir, "lists.yaml", "nodes:\ngroups:\n")
+	writeFile(t, dir, ".nodes.yaml", "{broken")
+	writeFile(t, dir, "nodes.yaml~", "{broken")
+	writeFile(t, dir, "README.md", "{broken")
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "more"), 0o700))
-	write(t, filepath.Join(dir, "more"), "nodes.yaml", "nodes: [{name: n2}]")
-	n, err := open(t, dir)
+	writeFile(t, filepath.Join(dir, "more"), "nodes.yaml", "nodes: [{name: n2}]")
+	n, err := loadNodes(t, dir)
 	require.NoError(t, err)
 	_, err = n.Find(t.Context(), bootsrv.ByName, "n2")
 	require.ErrorIs(t, err, lifecycle.NotFound)
@@ -112,10 +112,10 @@ func TestOtherFiles(t *testing.T) {
 func TestConfigMap(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "..2026"), 0o700))
-	write(t, filepath.Join(dir, "..2026"), "nodes.yaml", "nodes: [{name: n1}]")
+	writeFile(t, filepath.Join(dir, "..2026"), "nodes.yaml", "nodes: [{name: n1}]")
 	require.NoError(t, os.Symlink("..2026", filepath.Join(dir, "..data")))
 	require.NoError(t, os.Symlink("..data/nodes.yaml", filepath.Join(dir, "nodes.yaml")))
-	n, err := open(t, dir)
+	n, err := loadNodes(t, dir)
 	require.NoError(t, err)
 	_, err = n.Find(t.Context(), bootsrv.ByName, "n1")
 	require.NoError(t, err)
@@ -123,7 +123,7 @@ func TestConfigMap(t *testing.T) {
 
 func TestRefuses(t *testing.T) {
 	file := func(text string) func(*testing.T, string) {
-		return func(t *testing.T, dir string) { t.Helper(); write(t, dir, "bad.yaml", text) }
+		return func(t *testing.T, dir string) { t.Helper(); writeFile(t, dir, "bad.yaml", text) }
 	}
 	secret := "canary" // must not be quoted
 	for name, tc := range map[string]struct {
@@ -163,7 +163,7 @@ func TestRefuses(t *testing.T) {
 		"a link that leads out": {func(t *testing.T, dir string) {
 			t.Helper()
 			out := t.TempDir()
-			write(t, out, "nodes.yaml", "nodes: [{name: n2}]")
+			writeFile(t, out, "nodes.yaml", "nodes: [{name: n2}]")
 			require.NoError(t, os.Symlink(filepath.Join(out, "nodes.yaml"), filepath.Join(dir, "bad.yaml")))
 		}, lifecycle.Invalid, []string{"bad.yaml", "escapes"}},
 		"a link to nothing": {func(t *testing.T, dir string) {
@@ -185,8 +185,8 @@ func TestRefuses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			write(t, dir, "good.yaml", "nodes: [{name: n1}]")
-			n, err := open(t, dir)
+			writeFile(t, dir, "good.yaml", "nodes: [{name: n1}]")
+			n, err := loadNodes(t, dir)
 			require.NoError(t, err)
 			tc.spoil(t, dir)
 			err = n.Load(t.Context())
@@ -202,11 +202,11 @@ func TestRefuses(t *testing.T) {
 }
 
 func TestConfig(t *testing.T) {
-	_, err := open(t, "")
+	_, err := loadNodes(t, "")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	dir := t.TempDir()
-	write(t, dir, "a.yaml", "nodes: [{name: n1}]")
-	write(t, dir, "b.yaml", "nodes: [{name: n2}]")
+	writeFile(t, dir, "a.yaml", "nodes: [{name: n1}]")
+	writeFile(t, dir, "b.yaml", "nodes: [{name: n2}]")
 	require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir, FileMax: 18}).Load(t.Context()), lifecycle.Invalid)
 	require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir, TotalMax: 37}).Load(t.Context()), lifecycle.Invalid)
 	require.NoError(t, yamlnodes.New(yamlnodes.Config{Dir: dir, FileMax: 19, TotalMax: 38}).Load(t.Context()))
@@ -231,7 +231,7 @@ func TestHostile(t *testing.T) {
 		"deep maps":    fill("", "{a: "),
 		"deep dashes":  fill("", "- "),
 		"deep keys":    fill("", "? "),
-		"many keys":    "nodes:\n- attributes:\n" + strings.Join(numbered(5_000), ""),
+		"many keys":    "nodes:\n- attributes:\n" + strings.Join(numberedNames(5_000), ""),
 		"many items":   fill("nodes:\n", "-\n"),
 		"comments":     fill("nodes: [\n", "#\n"),
 		"one string":   fill("nodes: '", "x"),
@@ -254,7 +254,7 @@ func TestHostile(t *testing.T) {
 	}
 }
 
-func numbered(n int) []string {
+func numberedNames(n int) []string {
 	lines := make([]string, n)
 	for i := range lines {
 		lines[i] = fmt.Sprintf("   a%d: x\n", i)
@@ -262,10 +262,10 @@ func numbered(n int) []string {
 	return lines
 }
 
-// change writes a file and gives it a time of its own: the clock of the test is not that of the file system.
-func change(t *testing.T, dir, text string) {
+// rewriteFile writes a file and gives it a time of its own: the clock of the test is not that of the file system.
+func rewriteFile(t *testing.T, dir, text string) {
 	t.Helper()
-	write(t, dir, "nodes.yaml", text)
+	writeFile(t, dir, "nodes.yaml", text)
 	now := time.Now()
 	require.NoError(t, os.Chtimes(filepath.Join(dir, "nodes.yaml"), now, now))
 }
@@ -302,7 +302,7 @@ func TestRun(t *testing.T) {
 		synctest.Wait()
 		require.ErrorIs(t, reported(1)[0], lifecycle.Precondition)
 
-		change(t, dir, "nodes: [{name: n1}]")
+		rewriteFile(t, dir, "nodes: [{name: n1}]")
 		wait(1)
 		require.False(t, knows("n1"), "it has not settled yet")
 		wait(1)
@@ -315,18 +315,18 @@ func TestRun(t *testing.T) {
 		require.NoError(t, err)
 		require.Same(t, first, later, "what has not changed is not loaded again")
 
-		change(t, dir, "nodes: [{name: n1}, {name: n2}")
+		rewriteFile(t, dir, "nodes: [{name: n1}, {name: n2}")
 		wait(5)
 		require.True(t, knows("n1"), "a broken file changes nothing")
 		require.ErrorIs(t, reported(2)[1], lifecycle.Invalid)
 
-		change(t, dir, "nodes: [{name: n2}]")
+		rewriteFile(t, dir, "nodes: [{name: n2}]")
 		wait(2)
 		require.True(t, knows("n2"))
 		require.False(t, knows("n1"))
 
 		for i := range 5 { // it is being written all the time
-			change(t, dir, "nodes: [{name: n3}]"+strings.Repeat("#", i))
+			rewriteFile(t, dir, "nodes: [{name: n3}]"+strings.Repeat("#", i))
 			wait(1)
 			require.False(t, knows("n3"))
 		}
@@ -355,12 +355,12 @@ func TestRun(t *testing.T) {
 func TestRunReplaced(t *testing.T) {
 	dir := t.TempDir()
 	put := func(text string) {
-		write(t, dir, "new", text)
+		writeFile(t, dir, "new", text)
 		require.NoError(t, os.Chtimes(filepath.Join(dir, "new"), time.Unix(1, 0), time.Unix(1, 0)))
 		require.NoError(t, os.Rename(filepath.Join(dir, "new"), filepath.Join(dir, "nodes.yaml")))
 	}
 	put("nodes: [{name: n1}]")
-	n, err := open(t, dir)
+	n, err := loadNodes(t, dir)
 	require.NoError(t, err)
 	synctest.Test(t, func(t *testing.T) {
 		put("nodes: [{name: n2}]")
@@ -372,13 +372,13 @@ func TestRunReplaced(t *testing.T) {
 	})
 }
 
-// meddling is a context that does something each time it is asked whether it has ended.
-type meddling struct {
+// hookContext is a context that does something each time it is asked whether it has ended.
+type hookContext struct {
 	context.Context
 	do func()
 }
 
-func (m meddling) Err() error {
+func (m hookContext) Err() error {
 	m.do()
 	return m.Context.Err()
 }
@@ -386,11 +386,11 @@ func (m meddling) Err() error {
 // Files of which one is old and another new make no list.
 func TestChangedWhileRead(t *testing.T) {
 	dir := t.TempDir()
-	write(t, dir, "a.yaml", "nodes: [{name: n1}]")
-	write(t, dir, "b.yaml", "nodes: [{name: n2}]")
-	n, err := open(t, dir)
+	writeFile(t, dir, "a.yaml", "nodes: [{name: n1}]")
+	writeFile(t, dir, "b.yaml", "nodes: [{name: n2}]")
+	n, err := loadNodes(t, dir)
 	require.NoError(t, err)
-	ctx := meddling{t.Context(), func() { write(t, dir, "b.yaml", "nodes: [{name: other}]") }}
+	ctx := hookContext{t.Context(), func() { writeFile(t, dir, "b.yaml", "nodes: [{name: other}]") }}
 	require.ErrorIs(t, n.Load(ctx), lifecycle.Unavailable)
 	_, err = n.Find(t.Context(), bootsrv.ByName, "n2")
 	require.NoError(t, err)
@@ -402,7 +402,7 @@ func TestChangedWhileRead(t *testing.T) {
 // A load that was given up says nothing about the files.
 func TestRunAfterCanceledLoad(t *testing.T) {
 	dir := t.TempDir()
-	write(t, dir, "nodes.yaml", "nodes: [{name: n1}]")
+	writeFile(t, dir, "nodes.yaml", "nodes: [{name: n1}]")
 	synctest.Test(t, func(t *testing.T) {
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -430,11 +430,11 @@ func BenchmarkLoad(b *testing.B) {
 			fmt.Fprintf(&text, "  - name: nid%06d\n    uid: %032x\n    addresses: [10.%d.%d.%d]\n    macs: ['52:54:00:%02x:%02x:%02x']\n    groups: [compute]\n",
 				k, k, k>>16, k>>8&0xff, k&0xff, k>>16, k>>8&0xff, k&0xff)
 		}
-		write(b, dir, fmt.Sprintf("nodes%d.yaml", i), text.String())
+		writeFile(b, dir, fmt.Sprintf("nodes%d.yaml", i), text.String())
 	}
-	write(b, dir, "groups.yaml", "groups: [{name: compute, attributes: {_ignition: compute.ign}}]")
+	writeFile(b, dir, "groups.yaml", "groups: [{name: compute, attributes: {_ignition: compute.ign}}]")
 	for b.Loop() {
-		_, err := open(b, dir)
+		_, err := loadNodes(b, dir)
 		require.NoError(b, err)
 	}
 }

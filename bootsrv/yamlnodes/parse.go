@@ -41,7 +41,7 @@ type node struct {
 // attributes has nil for a missing value, and a pointer to "" for an empty one.
 type attributes map[string]*string
 
-func (a attributes) plain() (map[string]string, error) {
+func (a attributes) toStringMap() (map[string]string, error) {
 	if a == nil {
 		return nil, nil
 	}
@@ -55,15 +55,15 @@ func (a attributes) plain() (map[string]string, error) {
 	return values, nil
 }
 
-// parse parses one file.
-func parse(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
-	doc, err := decode(data)
+// parseFile parses one file.
+func parseFile(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
+	doc, err := decodeDocument(data)
 	if err != nil {
 		return nil, nil, err
 	}
 	groups := make([]bootsrv.Group, len(doc.Groups))
 	for i, g := range doc.Groups {
-		attrs, err := g.Attributes.plain()
+		attrs, err := g.Attributes.toStringMap()
 		if err != nil {
 			return nil, nil, fmt.Errorf("group %.80q: %w", g.Name, err)
 		}
@@ -71,7 +71,7 @@ func parse(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
 	}
 	nodes := make([]bootsrv.Node, len(doc.Nodes))
 	for i, n := range doc.Nodes {
-		attrs, err := n.Attributes.plain()
+		attrs, err := n.Attributes.toStringMap()
 		if err != nil {
 			return nil, nil, fmt.Errorf("node %.80q: %w", n.Name, err)
 		}
@@ -89,9 +89,9 @@ func parse(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
 	return nodes, groups, nil
 }
 
-// decode checks the syntax tree of the document before decoding values. Otherwise, aliases could expand a few bytes to
+// decodeDocument checks the syntax tree of the document before decoding values. Otherwise, aliases could expand a few bytes to
 // gigabytes, and the search for duplicate fields could take very long, because its time is quadratic.
-func decode(data []byte) (*document, error) {
+func decodeDocument(data []byte) (*document, error) {
 	dec := yaml.NewDecoder(bytes.NewReader(data))
 	var written yaml.Node
 	switch err := dec.Decode(&written); {
@@ -100,7 +100,7 @@ func decode(data []byte) (*document, error) {
 	case err != nil:
 		return nil, err
 	}
-	if err := plain(&written, 0); err != nil {
+	if err := checkYAMLSubset(&written, 0); err != nil {
 		return nil, err
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
@@ -110,7 +110,7 @@ func decode(data []byte) (*document, error) {
 	strict.KnownFields(true)
 	doc := &document{}
 	if err := strict.Decode(doc); err != nil {
-		return nil, unquoted(err)
+		return nil, redactYAMLError(err)
 	}
 	return doc, nil
 }
@@ -120,8 +120,8 @@ var (
 	inType = regexp.MustCompile(` in type yamlnodes\.(\w+)`)
 )
 
-// unquoted removes the values from an error of the YAML package, because an attribute may be a secret.
-func unquoted(err error) error {
+// redactYAMLError removes the values from an error of the YAML package, because an attribute may be a secret.
+func redactYAMLError(err error) error {
 	var misfit *yaml.TypeError
 	if !errors.As(err, &misfit) {
 		return err
@@ -141,8 +141,8 @@ const (
 	maxItems  = 100_000
 )
 
-// plain returns an error for YAML features that a list of nodes does not need, and for documents above the limits.
-func plain(n *yaml.Node, depth int) error {
+// checkYAMLSubset returns an error for YAML features that a list of nodes does not need, and for documents above the limits.
+func checkYAMLSubset(n *yaml.Node, depth int) error {
 	refuse := func(what string) error { return fmt.Errorf("line %d: %s", n.Line, what) }
 	switch {
 	case n.Kind == yaml.AliasNode || n.Anchor != "":
@@ -157,7 +157,7 @@ func plain(n *yaml.Node, depth int) error {
 		return refuse(fmt.Sprintf("more than %d items: split the file", maxItems))
 	}
 	for _, child := range n.Content {
-		if err := plain(child, depth+1); err != nil {
+		if err := checkYAMLSubset(child, depth+1); err != nil {
 			return err
 		}
 	}

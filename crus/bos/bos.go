@@ -62,8 +62,8 @@ func New(cfg Config) *Client {
 	return &Client{httpx.New(httpx.Config{Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20}), cfg}
 }
 
-// get reads from BOS. Only BOS itself can say that something does not exist: a gateway may have no route to BOS while it starts.
-func (c *Client) get(ctx context.Context, path string, query url.Values, out any) error {
+// getJSON reads from BOS. Only BOS itself can say that something does not exist: a gateway may have no route to BOS while it starts.
+func (c *Client) getJSON(ctx context.Context, path string, query url.Values, out any) error {
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: path, Query: query}, out)
 	var status *httpx.StatusError
 	if errors.As(err, &status) && status.Status == http.StatusNotFound && !status.Problem {
@@ -74,7 +74,7 @@ func (c *Client) get(ctx context.Context, path string, query url.Values, out any
 
 // Check implements [crus.Boot].
 func (c *Client) Check(ctx context.Context, template string, xnames []string) error {
-	return lifecycle.Wrap(c.check(ctx, template, xnames), "bos.Check", "")
+	return lifecycle.Wrap(c.checkTemplate(ctx, template, xnames), "bos.Check", "")
 }
 
 type bootSet struct {
@@ -83,19 +83,19 @@ type bootSet struct {
 	Roles  []string `json:"node_roles_groups"`
 }
 
-func (c *Client) check(ctx context.Context, name string, xnames []string) error {
+func (c *Client) checkTemplate(ctx context.Context, name string, xnames []string) error {
 	if name == "" {
 		return lifecycle.Invalid.Errorf("BOS needs the name of a template")
 	}
 	var template struct {
 		Sets map[string]bootSet `json:"boot_sets"`
 	}
-	if err := c.get(ctx, "/v2/sessiontemplates/"+url.PathEscape(name), nil, &template); err != nil {
+	if err := c.getJSON(ctx, "/v2/sessiontemplates/"+url.PathEscape(name), nil, &template); err != nil {
 		return err
 	}
 	if !c.cfg.SkipValidation {
 		var verdict string // with status 200, valid or not
-		if err := c.get(ctx, "/v2/sessiontemplatesvalid/"+url.PathEscape(name), nil, &verdict); err != nil {
+		if err := c.getJSON(ctx, "/v2/sessiontemplatesvalid/"+url.PathEscape(name), nil, &verdict); err != nil {
 			return err
 		}
 		if verdict != "Valid" {
@@ -107,7 +107,7 @@ func (c *Client) check(ctx context.Context, name string, xnames []string) error 
 		if c.cfg.Inventory == nil && len(set.Groups)+len(set.Roles) > 0 {
 			return nil
 		}
-		nodes, err := c.resolve(ctx, set)
+		nodes, err := c.resolveBootSet(ctx, set)
 		if err != nil {
 			return err
 		}
@@ -122,8 +122,8 @@ func (c *Client) check(ctx context.Context, name string, xnames []string) error 
 	return nil
 }
 
-// resolve returns the nodes of a boot set. Like BOS, resolve ignores unknown groups.
-func (c *Client) resolve(ctx context.Context, set bootSet) ([]string, error) {
+// resolveBootSet returns the nodes of a boot set. Like BOS, resolve ignores unknown groups.
+func (c *Client) resolveBootSet(ctx context.Context, set bootSet) ([]string, error) {
 	nodes := set.Nodes
 	for i, name := range slices.Concat(set.Groups, set.Roles) {
 		find := c.cfg.Inventory.RoleMembers
@@ -139,27 +139,27 @@ func (c *Client) resolve(ctx context.Context, set bootSet) ([]string, error) {
 	return nodes, nil
 }
 
-// xname matches nodes. BOS takes other words in a limit as groups, roles and operators.
-var xname = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
+// xnamePattern matches nodes. BOS takes other words in a limit as groups, roles and operators.
+var xnamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 
 // Start implements [crus.Boot]. The session is limited to the nodes.
 func (c *Client) Start(ctx context.Context, id, template string, xnames []string) error {
-	return lifecycle.Wrap(c.start(ctx, id, template, xnames), "bos.Start", "")
+	return lifecycle.Wrap(c.startSession(ctx, id, template, xnames), "bos.Start", "")
 }
 
-func (c *Client) start(ctx context.Context, id, template string, xnames []string) error {
+func (c *Client) startSession(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "no nodes are selected: BOS would reboot all of the template %s", template)
 	}
 	for _, x := range xnames {
-		if !xname.MatchString(x) {
+		if !xnamePattern.MatchString(x) {
 			return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.64q is not the xname of a node", x)
 		}
 	}
 	limit := strings.Join(slices.Sorted(slices.Values(xnames)), ",")
 	name := fmt.Sprintf("%s-%.5x", id, sha256.Sum256([]byte(limit)))
 	var session struct{} // older versions of BOS replace a session of that name, and reboot its nodes again
-	if err := c.get(ctx, "/v2/sessions/"+url.PathEscape(name), nil, &session); !errors.Is(err, lifecycle.NotFound) {
+	if err := c.getJSON(ctx, "/v2/sessions/"+url.PathEscape(name), nil, &session); !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}
 	body := map[string]string{"name": name, "operation": "reboot", "template_name": template, "limit": limit}
@@ -171,9 +171,9 @@ func (c *Client) start(ctx context.Context, id, template string, xnames []string
 	return err
 }
 
-// withdrawn is the error that Cancel gives a component. Without it, a component that is disabled
+// withdrawnMessage is the error that Cancel gives a component. Without it, a component that is disabled
 // before BOS has begun would look like one that has booted.
-const withdrawn = "the reboot was withdrawn"
+const withdrawnMessage = "the reboot was withdrawn"
 
 type component struct {
 	ID      string `json:"id"`
@@ -195,7 +195,7 @@ type session struct {
 	} `json:"status"`
 }
 
-func belongsTo(session, id string) bool { return strings.HasPrefix(session, id+"-") }
+func isSessionOfRequest(session, id string) bool { return strings.HasPrefix(session, id+"-") }
 
 // maxIDs keeps a request within the 4 KiB that uWSGI accepts by default.
 const maxIDs = 100
@@ -204,7 +204,7 @@ func (c *Client) readComponents(ctx context.Context, xnames []string) (map[strin
 	byID := map[string]component{}
 	for ids := range slices.Chunk(xnames, maxIDs) {
 		var list []component
-		if err := c.get(ctx, "/v2/components", url.Values{"ids": {strings.Join(ids, ",")}}, &list); err != nil {
+		if err := c.getJSON(ctx, "/v2/components", url.Values{"ids": {strings.Join(ids, ",")}}, &list); err != nil {
 			return nil, err
 		}
 		for _, n := range list {
@@ -217,11 +217,11 @@ func (c *Client) readComponents(ctx context.Context, xnames []string) (map[strin
 // readSessions returns the sessions of a request, by the nodes of their limits.
 func (c *Client) readSessions(ctx context.Context, id string, query url.Values) (map[string]session, error) {
 	var all []session
-	err := c.get(ctx, "/v2/sessions", query, &all)
+	err := c.getJSON(ctx, "/v2/sessions", query, &all)
 	byNode := map[string]session{}
 	for _, s := range all {
 		for x := range strings.SplitSeq(s.Limit, ",") {
-			if belongsTo(s.Name, id) && byNode[x].Status.Status != "pending" {
+			if isSessionOfRequest(s.Name, id) && byNode[x].Status.Status != "pending" {
 				byNode[x] = s
 			}
 		}
@@ -234,7 +234,7 @@ func (c *Client) readSessions(ctx context.Context, id string, query url.Values) 
 func (c *Client) Status(ctx context.Context, id string, xnames []string) ([]crus.BootStatus, error) {
 	components, err := c.readComponents(ctx, xnames)
 	var sessions map[string]session
-	if err == nil && slices.ContainsFunc(xnames, func(x string) bool { return !belongsTo(components[x].Session, id) }) {
+	if err == nil && slices.ContainsFunc(xnames, func(x string) bool { return !isSessionOfRequest(components[x].Session, id) }) {
 		if sessions, err = c.readSessions(ctx, id, nil); err == nil {
 			components, err = c.readComponents(ctx, xnames) // BOS may have set a session up in between
 		}
@@ -244,17 +244,17 @@ func (c *Client) Status(ctx context.Context, id string, xnames []string) ([]crus
 	}
 	all := make([]crus.BootStatus, len(xnames))
 	for i, x := range xnames {
-		all[i].State, all[i].Message = statusOf(id, components[x], sessions[x])
+		all[i].State, all[i].Message = bootStateOf(id, components[x], sessions[x])
 	}
 	return all, nil
 }
 
-func statusOf(id string, n component, s session) (crus.BootState, string) {
-	isOurs := belongsTo(n.Session, id)
+func bootStateOf(id string, n component, s session) (crus.BootState, string) {
+	isOurs := isSessionOfRequest(n.Session, id)
 	switch {
 	case isOurs && n.Enabled:
 		return crus.BootRunning, n.Status.Status
-	case isOurs && n.Status.Status == "stable" && n.Error != withdrawn:
+	case isOurs && n.Status.Status == "stable" && n.Error != withdrawnMessage:
 		return crus.BootDone, ""
 	case isOurs:
 		return crus.BootFailed, cmp.Or(n.Error, n.Status.Status)
@@ -271,10 +271,10 @@ func statusOf(id string, n component, s session) (crus.BootState, string) {
 // Cancel implements [crus.Boot]. It deletes the pending sessions that have one of the nodes, and
 // disables the components on which BOS works. A power command that BOS has sent is not undone.
 func (c *Client) Cancel(ctx context.Context, id string, xnames []string) error {
-	return lifecycle.Wrap(c.cancel(ctx, id, xnames), "bos.Cancel", "")
+	return lifecycle.Wrap(c.cancelRequest(ctx, id, xnames), "bos.Cancel", "")
 }
 
-func (c *Client) cancel(ctx context.Context, id string, xnames []string) error {
+func (c *Client) cancelRequest(ctx context.Context, id string, xnames []string) error {
 	pending, err := c.readSessions(ctx, id, url.Values{"status": {"pending"}})
 	if err != nil {
 		return err
@@ -294,9 +294,9 @@ func (c *Client) cancel(ctx context.Context, id string, xnames []string) error {
 		return err
 	}
 	for _, x := range xnames {
-		if n := components[x]; n.Enabled && belongsTo(n.Session, id) {
+		if n := components[x]; n.Enabled && isSessionOfRequest(n.Session, id) {
 			r := httpx.Request{Method: http.MethodPatch, Path: "/v2/components/" + url.PathEscape(x), Repeatable: true,
-				JSON: map[string]any{"enabled": false, "error": withdrawn}}
+				JSON: map[string]any{"enabled": false, "error": withdrawnMessage}}
 			if _, err := c.http.Do(ctx, r, nil); err != nil {
 				return err
 			}

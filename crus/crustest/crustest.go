@@ -31,14 +31,14 @@ type Site struct {
 	Timeout  time.Duration // for a reboot to end
 }
 
-func fatal(tb TB, what string, err error) {
+func requireNoError(tb TB, what string, err error) {
 	tb.Helper()
 	if err != nil {
 		tb.Fatalf("%s: %v", what, err)
 	}
 }
 
-func wantKind(tb TB, what string, err error, kind lifecycle.Kind) {
+func assertKind(tb TB, what string, err error, kind lifecycle.Kind) {
 	tb.Helper()
 	if lifecycle.KindOf(err) != kind {
 		tb.Errorf("%s: want an error of kind %q, got %v", what, kind, err)
@@ -52,7 +52,7 @@ func Groups(tb TB, g crus.Groups, s Site) {
 	want := func(what string, xnames ...string) {
 		tb.Helper()
 		got, err := g.Members(ctx, s.Group)
-		fatal(tb, what, err)
+		requireNoError(tb, what, err)
 		slices.Sort(got)
 		if !slices.Equal(got, slices.Sorted(slices.Values(xnames))) {
 			tb.Errorf("%s: want the members %v, got %v", what, xnames, got)
@@ -60,19 +60,19 @@ func Groups(tb TB, g crus.Groups, s Site) {
 	}
 	a, b, c := s.Nodes[0], s.Nodes[1], s.Nodes[2]
 	want("at first")
-	fatal(tb, "add two", g.Add(ctx, s.Group, []string{a, b}))
+	requireNoError(tb, "add two", g.Add(ctx, s.Group, []string{a, b}))
 	want("add two", a, b)
-	fatal(tb, "add one of them again", g.Add(ctx, s.Group, []string{b, c}))
+	requireNoError(tb, "add one of them again", g.Add(ctx, s.Group, []string{b, c}))
 	want("add one of them again", a, b, c)
-	fatal(tb, "remove two", g.Remove(ctx, s.Group, []string{a, b}))
+	requireNoError(tb, "remove two", g.Remove(ctx, s.Group, []string{a, b}))
 	want("remove two", c)
-	fatal(tb, "remove one of them again", g.Remove(ctx, s.Group, []string{b, c}))
+	requireNoError(tb, "remove one of them again", g.Remove(ctx, s.Group, []string{b, c}))
 	want("remove one of them again")
 
 	_, err := g.Members(ctx, "no-such-group")
-	wantKind(tb, "members of an unknown group", err, lifecycle.NotFound)
-	wantKind(tb, "add to an unknown group", g.Add(ctx, "no-such-group", []string{a}), lifecycle.NotFound)
-	wantKind(tb, "remove from an unknown group", g.Remove(ctx, "no-such-group", []string{a}), lifecycle.NotFound)
+	assertKind(tb, "members of an unknown group", err, lifecycle.NotFound)
+	assertKind(tb, "add to an unknown group", g.Add(ctx, "no-such-group", []string{a}), lifecycle.NotFound)
+	assertKind(tb, "remove from an unknown group", g.Remove(ctx, "no-such-group", []string{a}), lifecycle.NotFound)
 }
 
 // WLM checks an implementation of [crus.WLM]. The nodes are in service afterwards.
@@ -94,38 +94,38 @@ func WLM(tb TB, w crus.WLM, s Site) {
 			}
 			return !slices.ContainsFunc(nodes, func(n crus.Node) bool { return !as(n) }), fmt.Sprintf("%+v", nodes), err
 		})
-		fatal(tb, what, err)
+		requireNoError(tb, what, err)
 	}
 	free := func(n crus.Node) bool { return n.TakesJobs() && n.Idle && n.Reason == "" && !n.Booted.IsZero() }
 	a, b := s.Nodes[0], s.Nodes[1]
 	both, turned := []string{a, b}, []string{b, a}
 	soon("at first", both, free)
-	fatal(tb, "drain", w.Drain(ctx, both, "crustest one"))
+	requireNoError(tb, "drain", w.Drain(ctx, both, "crustest one"))
 	soon("drain", turned, func(n crus.Node) bool {
 		return n.Responding && n.Idle && n.Drained && n.Reason == "crustest one" && n.ReasonTime.After(n.Booted)
 	})
-	fatal(tb, "drain again", w.Drain(ctx, []string{a}, "crustest two"))
+	requireNoError(tb, "drain again", w.Drain(ctx, []string{a}, "crustest two"))
 	soon("drain again", []string{a}, func(n crus.Node) bool { return n.Drained && n.Reason == "crustest two" })
-	fatal(tb, "resume one", w.Resume(ctx, []string{b}))
+	requireNoError(tb, "resume one", w.Resume(ctx, []string{b}))
 	soon("resume one", []string{b}, free)
-	fatal(tb, "resume both, of which one is in service", w.Resume(ctx, both))
+	requireNoError(tb, "resume both, of which one is in service", w.Resume(ctx, both))
 	soon("resume both", both, free)
-	fatal(tb, "resume both again", w.Resume(ctx, both))
-	fatal(tb, "drain to undrain", w.Drain(ctx, []string{a}, "crustest"))
-	fatal(tb, "undrain both, of which one is in service", w.Undrain(ctx, both))
+	requireNoError(tb, "resume both again", w.Resume(ctx, both))
+	requireNoError(tb, "drain to undrain", w.Drain(ctx, []string{a}, "crustest"))
+	requireNoError(tb, "undrain both, of which one is in service", w.Undrain(ctx, both))
 	soon("undrain", both, free)
-	fatal(tb, "fail", w.Fail(ctx, both, "crustest three"))
+	requireNoError(tb, "fail", w.Fail(ctx, both, "crustest three"))
 	soon("fail", both, func(n crus.Node) bool { return n.Drained && n.Reason == "crustest three" })
-	fatal(tb, "resume after fail", w.Resume(ctx, both))
+	requireNoError(tb, "resume after fail", w.Resume(ctx, both))
 	soon("resume after fail", both, free)
 
 	const unknown = "x9999c7s7b1n1"
 	nodes, err := w.Nodes(ctx, []string{a, unknown})
-	fatal(tb, "an unknown node", err)
+	requireNoError(tb, "an unknown node", err)
 	if len(nodes) != 2 || nodes[0].State == "" || nodes[1].State != "" || nodes[1].Idle {
 		tb.Errorf("an unknown node: want it without a State, and not idle, got %+v", nodes)
 	}
-	wantKind(tb, "drain an unknown node", w.Drain(ctx, []string{unknown}, "crustest"), lifecycle.NotFound)
+	assertKind(tb, "drain an unknown node", w.Drain(ctx, []string{unknown}, "crustest"), lifecycle.NotFound)
 	if _, err = w.Partition(ctx, "no-such-partition"); err == nil {
 		tb.Errorf("an unknown partition: want an error")
 	}
@@ -141,13 +141,13 @@ func WLM(tb TB, w crus.WLM, s Site) {
 func Boot(tb TB, b crus.Boot, s Site) {
 	tb.Helper()
 	ctx := tb.Context()
-	fatal(tb, "a template", b.Check(ctx, s.Template, s.Nodes))
-	wantKind(tb, "an unknown template", b.Check(ctx, "no-such-template", s.Nodes), lifecycle.NotFound)
+	requireNoError(tb, "a template", b.Check(ctx, s.Template, s.Nodes))
+	assertKind(tb, "an unknown template", b.Check(ctx, "no-such-template", s.Nodes), lifecycle.NotFound)
 	id, three := fmt.Sprintf("crustest-%d", time.Now().UnixNano()), s.Nodes[:3]
 	states := func(id string) (all []crus.BootState) {
 		tb.Helper()
 		statuses, err := b.Status(ctx, id, three)
-		fatal(tb, "status", err)
+		requireNoError(tb, "status", err)
 		for _, status := range statuses {
 			all = append(all, status.State)
 		}
@@ -159,20 +159,20 @@ func Boot(tb TB, b crus.Boot, s Site) {
 			tb.Errorf("%s: want the states %q, got %q", what, wanted, got)
 		}
 	}
-	fatal(tb, "cancel an unknown request", b.Cancel(ctx, id, three))
-	wantKind(tb, "reboot no nodes", b.Start(ctx, id, s.Template, nil), lifecycle.Invalid)
+	requireNoError(tb, "cancel an unknown request", b.Cancel(ctx, id, three))
+	assertKind(tb, "reboot no nodes", b.Start(ctx, id, s.Template, nil), lifecycle.Invalid)
 	want("at first", id, crus.BootNone, crus.BootNone, crus.BootNone)
 
-	fatal(tb, "start", b.Start(ctx, id, s.Template, three[:1]))
-	fatal(tb, "start another node", b.Start(ctx, id, s.Template, three[1:2]))
+	requireNoError(tb, "start", b.Start(ctx, id, s.Template, three[:1]))
+	requireNoError(tb, "start another node", b.Start(ctx, id, s.Template, three[1:2]))
 	if got := states(id); slices.Contains(got[:2], crus.BootNone) {
 		tb.Errorf("right after the start: want the request to be known, got %q", got)
 	}
-	fatal(tb, "the reboot", lifecycle.Wait(ctx, "the reboot", s.Poll, s.Timeout, func(context.Context) (bool, string, error) {
+	requireNoError(tb, "the reboot", lifecycle.Wait(ctx, "the reboot", s.Poll, s.Timeout, func(context.Context) (bool, string, error) {
 		return !slices.Contains(states(id), crus.BootRunning), "running", nil
 	}))
 	want("after the reboot", id, crus.BootDone, crus.BootDone, crus.BootNone)
 	want("another request", id+"0", crus.BootNone, crus.BootNone, crus.BootNone)
-	fatal(tb, "cancel after the end", b.Cancel(ctx, id, three))
+	requireNoError(tb, "cancel after the end", b.Cancel(ctx, id, three))
 	want("cancel after the end", id, crus.BootDone, crus.BootDone, crus.BootNone)
 }

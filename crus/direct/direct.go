@@ -115,7 +115,7 @@ func (c *Client) Start(ctx context.Context, id, template string, nodes []string)
 	var runs sync.WaitGroup
 	for i, node := range nodes {
 		runs.Go(func() {
-			err := c.reboot(ctx, runID(id, node), rebootArgs{Node: node, Template: template})
+			err := c.runOrResumeReboot(ctx, runID(id, node), rebootArgs{Node: node, Template: template})
 			if state := lifecycle.StateOf(err); state == "" || state == lifecycle.Open {
 				errs[i] = lifecycle.Errorf(lifecycle.Unavailable, op, node, "%w", err)
 			}
@@ -125,12 +125,12 @@ func (c *Client) Start(ctx context.Context, id, template string, nodes []string)
 	return errors.Join(errs...)
 }
 
-// reboot begins or continues the run of a node.
-func (c *Client) reboot(ctx context.Context, run string, args rebootArgs) error {
+// runOrResumeReboot begins or continues the run of a node.
+func (c *Client) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
 	status, err := lifecycle.StatusOf(ctx, c.cfg.Journal, run)
 	switch {
 	case err == nil && status.State == lifecycle.Open:
-		return lifecycle.Resume(ctx, run, c.replan, lifecycle.WithJournal(c.cfg.Journal))
+		return lifecycle.Resume(ctx, run, c.rebuildPlan, lifecycle.WithJournal(c.cfg.Journal))
 	case !errors.Is(err, lifecycle.NotFound):
 		return err
 	}
@@ -140,7 +140,7 @@ func (c *Client) reboot(ctx context.Context, run string, args rebootArgs) error 
 			return err
 		}
 	}
-	plan := c.plan(args)
+	plan := c.buildRebootPlan(args)
 	plan.ID = run
 	return lifecycle.Run(ctx, plan, lifecycle.WithJournal(c.cfg.Journal))
 }
@@ -152,7 +152,7 @@ func (c *Client) Status(ctx context.Context, id string, nodes []string) ([]crus.
 	for i, node := range nodes {
 		records, err := c.cfg.Journal.Records(ctx, runID(id, node))
 		if err == nil {
-			all[i], err = c.statusOf(ctx, records)
+			all[i], err = c.bootStatusFromRecords(ctx, records)
 		}
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return nil, lifecycle.Wrap(err, "direct.Status", node)
@@ -161,7 +161,7 @@ func (c *Client) Status(ctx context.Context, id string, nodes []string) ([]crus.
 	return all, nil
 }
 
-func (c *Client) statusOf(ctx context.Context, records []lifecycle.Record) (crus.BootStatus, error) {
+func (c *Client) bootStatusFromRecords(ctx context.Context, records []lifecycle.Record) (crus.BootStatus, error) {
 	run := lifecycle.Summarize(records)
 	last := run.Steps[len(run.Steps)-1]
 	switch {
@@ -196,7 +196,7 @@ func mayHaveRebooted(s lifecycle.StepStatus) bool {
 // Cancel implements [crus.Boot]. It ends interrupted reboots; nothing else is ever pending.
 func (c *Client) Cancel(ctx context.Context, id string, nodes []string) error {
 	for _, node := range nodes {
-		err := lifecycle.Cancel(ctx, runID(id, node), c.replan, "withdrawn", lifecycle.WithJournal(c.cfg.Journal))
+		err := lifecycle.Cancel(ctx, runID(id, node), c.rebuildPlan, "withdrawn", lifecycle.WithJournal(c.cfg.Journal))
 		if errors.Is(err, lifecycle.Precondition) { // the run has ended: only Status still waits for the node
 			err = c.cfg.Journal.Signal(ctx, runID(id, node), lifecycle.Request{Action: lifecycle.ActionCancel})
 		}

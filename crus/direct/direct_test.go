@@ -22,15 +22,15 @@ import (
 
 var cos = direct.Image{Kernel: "http://images/cos/kernel", Initrd: "http://images/cos/initrd", Params: "console=tty0"}
 
-func config(w *fakes.Cluster) direct.Config {
+func newTestConfig(w *fakes.Cluster) direct.Config {
 	return direct.Config{
 		BSS: w.BSS(), Power: w.Compute().Power(), WLM: w.Slurm(), Journal: w.Journal(), Images: map[string]direct.Image{"cos": cos, "half": {Kernel: "k"}},
 		BMC: func(_ context.Context, xname string) (power.BMC, error) { return w.Compute().BMC(xname), nil },
 	}
 }
 
-// site has nodes without BOS: all are to be upgraded.
-func site(t *testing.T, nodes int) (*fakes.Cluster, crus.Session) {
+// newTestCluster has nodes without BOS: all are to be upgraded.
+func newTestCluster(t *testing.T, nodes int) (*fakes.Cluster, crus.Session) {
 	w := fakes.NewCluster(t, fakes.Layout{Compute: nodes})
 	c := w.Compute()
 	c.CreateGroup("all", c.Nodes()...)
@@ -42,9 +42,9 @@ func site(t *testing.T, nodes int) (*fakes.Cluster, crus.Session) {
 
 func TestConformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := site(t, 4)
+		w, _ := newTestCluster(t, 4)
 		require.NoError(t, w.Slurm().Drain(t.Context(), w.Compute().Nodes(), "test"))
-		b := direct.New(config(w))
+		b := direct.New(newTestConfig(w))
 		crustest.Boot(t, b, crustest.Site{Nodes: w.Compute().Nodes(), Template: "cos", Poll: time.Second, Timeout: time.Hour})
 		require.Zero(t, w.Compute().Boots(w.Compute().Nodes()[2]), "it was not selected")
 		require.ErrorIs(t, b.Check(t.Context(), "half", nil), lifecycle.Invalid)
@@ -54,14 +54,14 @@ func TestConformance(t *testing.T) {
 // Nodes that do not come back are the failed group; all others run the new image.
 func TestSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, s := site(t, 9)
+		w, s := newTestCluster(t, 9)
 		c := w.Compute()
 		nodes := c.Nodes()
 		c.Load(10 * time.Minute)
 		c.Break(nodes[1], fakes.NeverBoots)
 		c.Break(nodes[4], fakes.NeverRegisters)
 		c.Break(nodes[8], fakes.IgnoresReboot)
-		b := direct.New(config(w))
+		b := direct.New(newTestConfig(w))
 		s.Boot = b
 		s.MaxFailed = 4
 		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
@@ -78,11 +78,11 @@ func TestSession(t *testing.T) {
 // A node whose boot parameters are those of a management node is not turned off.
 func TestManagementNodeIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := site(t, 2)
+		w, _ := newTestCluster(t, 2)
 		nodes := w.Compute().Nodes()
 		require.NoError(t, w.Slurm().Drain(t.Context(), nodes, "test"))
 		require.NoError(t, w.BSS().Put(t.Context(), bss.Entry{Hosts: nodes[:1], Kernel: "k", Initrd: "i", Params: "metal.no-wipe=1"}))
-		b := direct.New(config(w))
+		b := direct.New(newTestConfig(w))
 		require.NoError(t, b.Start(t.Context(), "r1", "cos", nodes))
 		time.Sleep(time.Hour)
 		got, err := b.Status(t.Context(), "r1", nodes)
@@ -98,10 +98,10 @@ func TestKilledAnywhere(t *testing.T) {
 	scene := func(kill int64) int64 {
 		var points atomic.Int64
 		synctest.Test(t, func(t *testing.T) {
-			w, s := site(t, 2)
+			w, s := newTestCluster(t, 2)
 			s.ID = "0b8a6f2e-5a0d-4f0e-8a51-6a0a3e6f3b11"
 			var commands atomic.Int64
-			cfg := config(w)
+			cfg := newTestConfig(w)
 			cfg.Command = func(context.Context, string, string) error { commands.Add(1); return nil }
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
@@ -150,13 +150,13 @@ func TestKilledAnywhere(t *testing.T) {
 func TestReturnedToServiceMeanwhile(t *testing.T) {
 	for _, jobs := range []time.Duration{10 * time.Minute, 5 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			w, s := site(t, 4)
+			w, s := newTestCluster(t, 4)
 			s.ID, s.UpgradeStepSize = "0b8a6f2e-5a0d-4f0e-8a51-6a0a3e6f3b11", 2
 			c := w.Compute()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			first := w.Journal().Controller("first")
-			cfg := config(w)
+			cfg := newTestConfig(w)
 			cfg.Journal = first
 			b := direct.New(cfg)
 			s.Boot = b
@@ -185,29 +185,29 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 	}
 }
 
-// noOverride is the BMC of a Cray EX blade; package redfish reports it in the same way.
-type noOverride struct{ power.Controller }
+// noOverrideBMC is the BMC of a Cray EX blade; package redfish reports it in the same way.
+type noOverrideBMC struct{ power.Controller }
 
-func (noOverride) Boot(context.Context, power.BMC) (power.Boot, error) {
+func (noOverrideBMC) Boot(context.Context, power.BMC) (power.Boot, error) {
 	return power.Boot{}, lifecycle.Invalid.Errorf("the BMC has no boot override")
 }
 
-func (n noOverride) SetBoot(ctx context.Context, bmc power.BMC, _ power.Boot) error {
+func (n noOverrideBMC) SetBoot(ctx context.Context, bmc power.BMC, _ power.Boot) error {
 	_, err := n.Boot(ctx, bmc)
 	return err
 }
 
-// noHistory is a boot script service that does not serve /endpoint-history.
-type noHistory struct{ bss.API }
+// noHistoryBSS is a boot script service that does not serve /endpoint-history.
+type noHistoryBSS struct{ bss.API }
 
-func (noHistory) LastFetch(context.Context, string, string) (int64, error) {
+func (noHistoryBSS) LastFetch(context.Context, string, string) (int64, error) {
 	return 0, lifecycle.NotFound
 }
 
-func upgradesAll(t *testing.T, change func(*direct.Config)) {
+func testUpgradesAllNodes(t *testing.T, change func(*direct.Config)) {
 	synctest.Test(t, func(t *testing.T) {
-		w, s := site(t, 4)
-		cfg := config(w)
+		w, s := newTestCluster(t, 4)
+		cfg := newTestConfig(w)
 		change(&cfg)
 		s.Boot = direct.New(cfg)
 		require.NoError(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())))
@@ -218,18 +218,18 @@ func upgradesAll(t *testing.T, change func(*direct.Config)) {
 }
 
 func TestDirectBootsABlade(t *testing.T) {
-	upgradesAll(t, func(c *direct.Config) { c.Power = noOverride{c.Power} })
+	testUpgradesAllNodes(t, func(c *direct.Config) { c.Power = noOverrideBMC{c.Power} })
 }
 
 func TestDirectBootWithoutFetchHistory(t *testing.T) {
-	upgradesAll(t, func(c *direct.Config) { c.BSS = noHistory{c.BSS} })
+	testUpgradesAllNodes(t, func(c *direct.Config) { c.BSS = noHistoryBSS{c.BSS} })
 }
 
 func TestDirectBootWithoutBSS(t *testing.T) {
-	upgradesAll(t, func(c *direct.Config) { c.BSS, c.Images = nil, nil })
+	testUpgradesAllNodes(t, func(c *direct.Config) { c.BSS, c.Images = nil, nil })
 	synctest.Test(t, func(t *testing.T) {
-		w, s := site(t, 4)
-		cfg := config(w)
+		w, s := newTestCluster(t, 4)
+		cfg := newTestConfig(w)
 		cfg.BSS = nil
 		s.Boot = direct.New(cfg)
 		require.ErrorAs(t, crus.Run(t.Context(), s), &crus.FieldErrors{}, "nothing could give the nodes the image")
@@ -250,8 +250,8 @@ func TestShell(t *testing.T) {
 // "scontrol reboot reason=…" replaces the reason of every node before its boot.
 func TestReplacedReasonDoesNotDrainTheWholeMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, s := site(t, 9)
-		cfg := config(w)
+		w, s := newTestCluster(t, 9)
+		cfg := newTestConfig(w)
 		cfg.Command = func(ctx context.Context, node, _ string) error {
 			return w.Slurm().Drain(ctx, []string{node}, "new kernel")
 		}

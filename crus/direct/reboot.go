@@ -32,16 +32,16 @@ type rebootArgs struct {
 	LastFetch  int64  `json:"lastFetch,omitempty"`  // of the boot script, before the reboot
 }
 
-func (c *Client) replan(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
+func (c *Client) rebuildPlan(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
 	var args rebootArgs
 	if err := json.Unmarshal(text, &args); err != nil || kind != runKind {
 		return nil, lifecycle.Invalid.Errorf("a run of the kind %q is no reboot of a compute node", kind)
 	}
-	return c.plan(args), nil
+	return c.buildRebootPlan(args), nil
 }
 
-// plan has a target of its own, because the session's run has locked the node.
-func (c *Client) plan(a rebootArgs) *lifecycle.Plan {
+// buildRebootPlan has a target of its own, because the session's run has locked the node.
+func (c *Client) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 	args, _ := json.Marshal(a) // strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}
 	if c.cfg.BSS != nil {

@@ -21,7 +21,7 @@ type Shell struct {
 // Command returns a function for Config.Command. The script finds the template's name in $IMAGE.
 func (s Shell) Command(script string) func(ctx context.Context, node, image string) error {
 	return func(ctx context.Context, node, image string) error {
-		_, err := s.run(ctx, "direct.command", script, node, image)
+		_, err := s.runScript(ctx, "direct.command", script, node, image)
 		return err
 	}
 }
@@ -29,14 +29,14 @@ func (s Shell) Command(script string) func(ctx context.Context, node, image stri
 // Image returns a function for Session.Image. The script prints the name of the running image.
 func (s Shell) Image(script string) func(ctx context.Context, node string) (string, error) {
 	return func(ctx context.Context, node string) (string, error) {
-		return s.check(ctx, "direct.image", script, node)
+		return s.runCheckScript(ctx, "direct.image", script, node)
 	}
 }
 
 // Health returns a function for Session.Health.
 func (s Shell) Health(script string) func(ctx context.Context, node string) error {
 	return func(ctx context.Context, node string) error {
-		_, err := s.check(ctx, "direct.health", script, node)
+		_, err := s.runCheckScript(ctx, "direct.health", script, node)
 		return err
 	}
 }
@@ -44,16 +44,16 @@ func (s Shell) Health(script string) func(ctx context.Context, node string) erro
 // sshFailed is the exit status of an ssh that has not reached the node.
 const sshFailed = 255
 
-// check runs a script that may be repeated: a node can register before its sshd listens.
-func (s Shell) check(ctx context.Context, name, script, node string) (string, error) {
-	out, err := s.run(ctx, name, script, node, "")
+// runCheckScript runs a script that may be repeated: a node can register before its sshd listens.
+func (s Shell) runCheckScript(ctx context.Context, name, script, node string) (string, error) {
+	out, err := s.runScript(ctx, name, script, node, "")
 	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status == sshFailed {
 		err = lifecycle.Unavailable.Errorf("%w", exit)
 	}
 	return out, err
 }
 
-func (s Shell) run(ctx context.Context, name, script, node, image string) (string, error) {
+func (s Shell) runScript(ctx context.Context, name, script, node, image string) (string, error) {
 	const preamble = "IFS= read -r NODE\nIFS= read -r IMAGE\nexport NODE IMAGE\nset -e\n"
 	var out bytes.Buffer
 	_, err := s.Runner.Run(ctx, s.Host, lifecycle.Command{

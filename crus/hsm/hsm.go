@@ -50,36 +50,36 @@ func New(cfg Config) *Client {
 
 // Members implements [crus.Groups].
 func (c *Client) Members(ctx context.Context, label string) ([]string, error) {
-	list, err := c.members(ctx, label)
+	list, err := c.listMembers(ctx, label)
 	return list, lifecycle.Wrap(err, "hsm.Members", "")
 }
 
-func path(label string) string { return "/groups/" + url.PathEscape(label) + "/members" }
+func membersPath(label string) string { return "/groups/" + url.PathEscape(label) + "/members" }
 
-func (c *Client) members(ctx context.Context, label string) ([]string, error) {
+func (c *Client) listMembers(ctx context.Context, label string) ([]string, error) {
 	if label == "" {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the group has no label")
 	}
 	var answer struct {
 		IDs []string `json:"ids"`
 	}
-	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: path(label)}, &answer)
+	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: membersPath(label)}, &answer)
 	return answer.IDs, err
 }
 
 // Add implements [crus.Groups]. HSM takes one node at a time.
 func (c *Client) Add(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.Wrap(c.change(ctx, label, xnames, true), "hsm.Add", "")
+	return lifecycle.Wrap(c.setMembership(ctx, label, xnames, true), "hsm.Add", "")
 }
 
 // Remove implements [crus.Groups]. HSM takes one node at a time.
 func (c *Client) Remove(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.Wrap(c.change(ctx, label, xnames, false), "hsm.Remove", "")
+	return lifecycle.Wrap(c.setMembership(ctx, label, xnames, false), "hsm.Remove", "")
 }
 
-// change brings nodes into the group or out of it.
-func (c *Client) change(ctx context.Context, label string, xnames []string, in bool) error {
-	is, err := c.members(ctx, label)
+// setMembership brings nodes into the group or out of it.
+func (c *Client) setMembership(ctx context.Context, label string, xnames []string, in bool) error {
+	is, err := c.listMembers(ctx, label)
 	if err != nil {
 		return err
 	}
@@ -87,13 +87,13 @@ func (c *Client) change(ctx context.Context, label string, xnames []string, in b
 		if slices.Contains(is, x) == in {
 			continue
 		}
-		r := httpx.Request{Method: http.MethodDelete, Path: path(label) + "/" + url.PathEscape(x), Repeatable: true}
+		r := httpx.Request{Method: http.MethodDelete, Path: membersPath(label) + "/" + url.PathEscape(x), Repeatable: true}
 		if in {
-			r = httpx.Request{Method: http.MethodPost, Path: path(label), JSON: map[string]string{"id": x}, Repeatable: true}
+			r = httpx.Request{Method: http.MethodPost, Path: membersPath(label), JSON: map[string]string{"id": x}, Repeatable: true}
 		}
 		_, err := c.http.Do(ctx, r, nil)
 		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) { // somebody did so meanwhile, or else HSM refuses
-			now, looked := c.members(ctx, label)
+			now, looked := c.listMembers(ctx, label)
 			if looked == nil && slices.Contains(now, x) == in {
 				err = nil
 			}

@@ -25,7 +25,7 @@ func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (
 	sh.Stdin = strings.NewReader(strings.Join(cmd.Args, "\n") + "\n")
 	sh.Stdout, sh.Stderr = cmd.Stdout, &stderr
 	sh.WaitDelay = 5 * time.Second // scontrol may hang, and keep the output open when the shell is killed
-	isolate(sh)
+	isolateProcessGroup(sh)
 	err := sh.Run()
 	var exit *exec.ExitError
 	switch {

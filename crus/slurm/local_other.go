@@ -4,5 +4,5 @@ package slurm
 
 import "os/exec"
 
-// isolate does nothing on systems without process groups.
-func isolate(*exec.Cmd) {}
+// isolateProcessGroup does nothing on systems without process groups.
+func isolateProcessGroup(*exec.Cmd) {}

@@ -19,8 +19,8 @@ var (
 	reasonField     = regexp.MustCompile(` Reason=(.*?) \[[^\[\]]*@(\d{4}-[\dT:-]+)\]`)
 )
 
-// parse reads one node, and reports false for a line that is none.
-func parse(line string) (name string, n crus.Node, ok bool) {
+// parseNodeLine reads one node, and reports false for a line that is none.
+func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 	field := func(r *regexp.Regexp) string {
 		if found := r.FindStringSubmatch(line); found != nil {
 			return found[1]

@@ -16,7 +16,7 @@ import (
 )
 
 //go:embed scontrol.sh
-var script string
+var scontrolScript string
 
 //go:embed squeue.sh
 var squeueScript string
@@ -31,7 +31,7 @@ const (
 // Scripts returns the programs that this package runs on nodes, by the names of their commands.
 func Scripts() map[string]string {
 	return map[string]string{
-		Show: "# " + Show + "\n" + script, Update: "# " + Update + "\n" + script, Jobs: "# " + Jobs + "\n" + squeueScript,
+		Show: "# " + Show + "\n" + scontrolScript, Update: "# " + Update + "\n" + scontrolScript, Jobs: "# " + Jobs + "\n" + squeueScript,
 	}
 }
 
@@ -72,36 +72,36 @@ func New(cfg Config) *Client {
 // callTimeout bounds one scontrol, which gives up after 10 s by itself when slurmctld does not answer.
 const callTimeout = time.Minute
 
-// longestList is how many bytes of names one scontrol is given. An argument can have 128 KiB on Linux.
-const longestList = 100_000
+// maxListBytes is how many bytes of names one scontrol is given. An argument can have 128 KiB on Linux.
+const maxListBytes = 100_000
 
 // Nodes implements [crus.WLM].
 func (c *Client) Nodes(ctx context.Context, xnames []string) ([]crus.Node, error) {
-	nodes, err := c.nodes(ctx, xnames)
+	nodes, err := c.readNodes(ctx, xnames)
 	return nodes, lifecycle.Wrap(err, "slurm.Nodes", "")
 }
 
-func (c *Client) nodes(ctx context.Context, ids []string) ([]crus.Node, error) {
-	names, err := c.names(ctx, ids)
+func (c *Client) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) {
+	names, err := c.slurmNames(ctx, ids)
 	if err != nil {
 		return nil, err
 	}
 	found := map[string]crus.Node{}
-	for _, list := range lists(names) {
-		out, err := c.show(ctx, list)
+	for _, list := range chunkNodeLists(names) {
+		out, err := c.showNodes(ctx, list)
 		if err != nil && strings.Contains(out+err.Error(), " not found") { // some versions stop at an unknown node
-			out, err = c.show(ctx)
+			out, err = c.showNodes(ctx)
 		}
 		if err != nil {
 			return nil, err
 		}
 		for line := range strings.Lines(out) {
-			if name, n, ok := parse(line); ok {
+			if name, n, ok := parseNodeLine(line); ok {
 				found[name] = n
 			}
 		}
 	}
-	hasJobs, err := c.findJobs(ctx, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !found[name].Idle }))
+	hasJobs, err := c.findNodesWithJobs(ctx, slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !found[name].Idle }))
 	if err != nil {
 		return nil, err
 	}
@@ -114,19 +114,19 @@ func (c *Client) nodes(ctx context.Context, ids []string) ([]crus.Node, error) {
 	return nodes, nil
 }
 
-// show returns one line for each node of a list, or for all nodes, also of hidden partitions.
-func (c *Client) show(ctx context.Context, list ...string) (string, error) {
+// showNodes returns one line for each node of a list, or for all nodes, also of hidden partitions.
+func (c *Client) showNodes(ctx context.Context, list ...string) (string, error) {
 	if err := c.checkVersion(ctx); err != nil {
 		return "", err
 	}
-	return c.run(ctx, Show, append([]string{"-a", "-o", "show", "node"}, list...)...)
+	return c.runCommand(ctx, Show, append([]string{"-a", "-o", "show", "node"}, list...)...)
 }
 
-// findJobs returns which of the nodes have a job. A node with a suspended job has the state IDLE.
-func (c *Client) findJobs(ctx context.Context, names []string) (map[string]bool, error) {
+// findNodesWithJobs returns which of the nodes have a job. A node with a suspended job has the state IDLE.
+func (c *Client) findNodesWithJobs(ctx context.Context, names []string) (map[string]bool, error) {
 	hasJobs := map[string]bool{}
-	for _, list := range lists(names) {
-		out, err := c.run(ctx, Jobs, list)
+	for _, list := range chunkNodeLists(names) {
+		out, err := c.runCommand(ctx, Jobs, list)
 		if err != nil {
 			return nil, err
 		}
@@ -152,7 +152,7 @@ func (c *Client) checkVersion(ctx context.Context) error {
 	if c.isSupported.Load() {
 		return nil
 	}
-	out, err := c.run(ctx, Show, "--version")
+	out, err := c.runCommand(ctx, Show, "--version")
 	if err != nil {
 		return err
 	}
@@ -169,12 +169,12 @@ func (c *Client) Partition(ctx context.Context, partition string) (nodes []strin
 	if c.cfg.Names != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "this site names nodes by xnames: select them by a group")
 	}
-	out, err := c.show(ctx)
+	out, err := c.showNodes(ctx)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, op, "")
 	}
 	for line := range strings.Lines(out) {
-		name, _, ok := parse(line)
+		name, _, ok := parseNodeLine(line)
 		if found := partitionsField.FindStringSubmatch(line); ok && found != nil && slices.Contains(strings.Split(found[1], ","), partition) {
 			nodes = append(nodes, name)
 		}
@@ -188,8 +188,8 @@ func (c *Client) Partition(ctx context.Context, partition string) (nodes []strin
 // nodeName matches what can be the name of one node: not a range, and not ALL.
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
-// names returns Slurm's names of the nodes.
-func (c *Client) names(ctx context.Context, xnames []string) (names []string, err error) {
+// slurmNames returns Slurm's names of the nodes.
+func (c *Client) slurmNames(ctx context.Context, xnames []string) (names []string, err error) {
 	names = xnames
 	if c.cfg.Names != nil {
 		if names, err = c.cfg.Names.NodeNames(ctx, xnames); err != nil {
@@ -207,12 +207,12 @@ func (c *Client) names(ctx context.Context, xnames []string) (names []string, er
 	return names, nil
 }
 
-// lists joins names, and leaves empty ones out. No name is no list: scontrol takes that for all nodes.
-func lists(names []string) []string {
+// chunkNodeLists joins names, and leaves empty ones out. No name is no list: scontrol takes that for all nodes.
+func chunkNodeLists(names []string) []string {
 	var all []string
 	var list strings.Builder
 	for _, name := range names {
-		if list.Len()+len(name) > longestList {
+		if list.Len()+len(name) > maxListBytes {
 			all = append(all, list.String())
 			list.Reset()
 		}
@@ -229,25 +229,25 @@ func lists(names []string) []string {
 
 // Drain implements [crus.WLM].
 func (c *Client) Drain(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.Wrap(c.update(ctx, xnames, "State=DRAIN", "Reason="+reason), "slurm.Drain", "")
+	return lifecycle.Wrap(c.updateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "slurm.Drain", "")
 }
 
 // Undrain implements [crus.WLM].
 func (c *Client) Undrain(ctx context.Context, xnames []string) error {
-	return lifecycle.Wrap(c.update(ctx, xnames, "State=UNDRAIN"), "slurm.Undrain", "")
+	return lifecycle.Wrap(c.updateNodes(ctx, xnames, "State=UNDRAIN"), "slurm.Undrain", "")
 }
 
 // Fail implements [crus.WLM].
 func (c *Client) Fail(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.Wrap(c.update(ctx, xnames, "State=FAIL", "Reason="+reason), "slurm.Fail", "")
+	return lifecycle.Wrap(c.updateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "slurm.Fail", "")
 }
 
 // Resume implements [crus.WLM].
 func (c *Client) Resume(ctx context.Context, xnames []string) error {
-	err := c.update(ctx, xnames, "State=RESUME")
+	err := c.updateNodes(ctx, xnames, "State=RESUME")
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) && strings.Contains(exit.Stderr, "Invalid node state") { // some were in service already; the others are now
-		nodes, looked := c.nodes(ctx, xnames)
+		nodes, looked := c.readNodes(ctx, xnames)
 		if looked == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return n.Drained }) {
 			err = nil
 		}
@@ -255,36 +255,36 @@ func (c *Client) Resume(ctx context.Context, xnames []string) error {
 	return lifecycle.Wrap(err, "slurm.Resume", "")
 }
 
-func (c *Client) update(ctx context.Context, xnames []string, change ...string) error {
-	names, err := c.names(ctx, xnames)
+func (c *Client) updateNodes(ctx context.Context, xnames []string, change ...string) error {
+	names, err := c.slurmNames(ctx, xnames)
 	if err != nil {
 		return err
 	}
 	if i := slices.Index(names, ""); i >= 0 {
 		return lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has no name in Slurm: correct Config.Names", xnames[i])
 	}
-	for _, list := range lists(names) {
-		if _, err := c.run(ctx, Update, append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
+	for _, list := range chunkNodeLists(names) {
+		if _, err := c.runCommand(ctx, Update, append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *Client) run(ctx context.Context, name string, args ...string) (string, error) {
+func (c *Client) runCommand(ctx context.Context, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var out bytes.Buffer
 	_, err := c.cfg.Runner.Run(ctx, c.cfg.Node, lifecycle.Command{Name: name, Script: Scripts()[name], Args: args, Stdout: &out, Reads: name != Update})
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
-		err = &lifecycle.Error{Kind: kindOf(exit, name), Err: err}
+		err = &lifecycle.Error{Kind: classifyExitError(exit, name), Err: err}
 	}
 	return out.String(), err
 }
 
-// kindOf reads what scontrol said.
-func kindOf(exit *lifecycle.ExitError, name string) lifecycle.Kind {
+// classifyExitError reads what scontrol said.
+func classifyExitError(exit *lifecycle.ExitError, name string) lifecycle.Kind {
 	for _, r := range []struct {
 		text string
 		kind lifecycle.Kind

@@ -15,14 +15,14 @@ import (
 	"github.com/ncnkit/lifecycle/crus/slurm"
 )
 
-// said is a node on which scontrol prints that, and ends with status 1 if it is an error.
-type said struct {
+// cannedRunner is a node on which scontrol prints that, and ends with status 1 if it is an error.
+type cannedRunner struct {
 	out, err      string
 	version, jobs string // of scontrol --version, and of squeue
 	asked         [][]string
 }
 
-func (s *said) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (s *cannedRunner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	switch {
 	case cmd.Args[0] == "--version":
 		_, _ = io.WriteString(cmd.Stdout, cmp.Or(s.version, "slurm-wlm 22.05.8"))
@@ -59,7 +59,7 @@ func TestNodes(t *testing.T) {
 		{head + "State=UNKNOWN BootTime=None", crus.Node{State: "UNKNOWN"}},
 	} {
 		tt.want.Name = "n1"
-		s := &said{out: tt.line + "\n"}
+		s := &cannedRunner{out: tt.line + "\n"}
 		nodes, err := slurm.New(slurm.Config{Runner: s}).Nodes(t.Context(), []string{"n1"})
 		require.NoError(t, err)
 		require.Equal(t, []crus.Node{tt.want}, nodes, tt.line)
@@ -67,7 +67,7 @@ func TestNodes(t *testing.T) {
 }
 
 func TestIdleNodeWithAJob(t *testing.T) {
-	s := &said{out: "NodeName=n1 State=IDLE\nNodeName=n3 State=IDLE\n", jobs: "n[0-2]\n"}
+	s := &cannedRunner{out: "NodeName=n1 State=IDLE\nNodeName=n3 State=IDLE\n", jobs: "n[0-2]\n"}
 	nodes, err := slurm.New(slurm.Config{Runner: s}).Nodes(t.Context(), []string{"n1", "n3"})
 	require.NoError(t, err)
 	require.True(t, nodes[0].Busy && !nodes[0].Idle, "%+v", nodes[0])
@@ -75,7 +75,7 @@ func TestIdleNodeWithAJob(t *testing.T) {
 }
 
 func TestOldVersionsAreRefusedByName(t *testing.T) {
-	_, err := slurm.New(slurm.Config{Runner: &said{version: "slurm 21.08.8-2"}}).Nodes(t.Context(), []string{"n1"})
+	_, err := slurm.New(slurm.Config{Runner: &cannedRunner{version: "slurm 21.08.8-2"}}).Nodes(t.Context(), []string{"n1"})
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "21.08.8")
 }
@@ -90,7 +90,7 @@ func TestErrors(t *testing.T) {
 		"slurm_update error: Invalid node name specified":                             {lifecycle.NotFound, lifecycle.NotFound},
 		"something else": {lifecycle.Internal, lifecycle.Internal},
 	} {
-		c := slurm.New(slurm.Config{Runner: &said{err: text}})
+		c := slurm.New(slurm.Config{Runner: &cannedRunner{err: text}})
 		_, err := c.Nodes(t.Context(), []string{"n1"})
 		require.Equal(t, want.read, lifecycle.KindOf(err), text)
 		require.Equal(t, want.write, lifecycle.KindOf(c.Drain(t.Context(), []string{"n1"}, "x")), text)
@@ -99,7 +99,7 @@ func TestErrors(t *testing.T) {
 
 // scontrol takes some names for many nodes: none of them may reach it. Names of 10,000 nodes do not fit into one argument.
 func TestOnlyNamedNodes(t *testing.T) {
-	s := &said{}
+	s := &cannedRunner{}
 	c := slurm.New(slurm.Config{Runner: s})
 	for _, name := range []string{"ALL", "all", "n[1-9]", "n1,n2", "-o", "n 1"} {
 		require.ErrorIs(t, c.Drain(t.Context(), []string{name}, "x"), lifecycle.Invalid, name)
