@@ -72,10 +72,10 @@ type resolvedGroup struct {
 
 func (f *groupResolver) addGroup(g Group) error {
 	if !isValidGroupName(g.Name) {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group name %.80q: want letters, digits and ._- only, %d at most", g.Name, maxIdentityBytes)
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "invalid group name %.80q: use only letters, digits and ._-, at most %d characters", g.Name, maxIdentityBytes)
 	}
 	if _, twice := f.groups[g.Name]; twice {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s is there twice: make it one", g.Name)
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s is defined twice: merge the definitions", g.Name)
 	}
 	if err := checkAttributes(g.Attributes); err != nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s: %w", g.Name, err)
@@ -105,10 +105,10 @@ func (f *groupResolver) resolveGroup(name string, line []string) (resolvedGroup,
 	switch {
 	case !ok:
 		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"group %s inherits from %.80q, which is not there: define it, or take it out", line[len(line)-1], name)
+			"group %s inherits from the unknown group %.80q: define that group or remove the reference", line[len(line)-1], name)
 	case slices.Contains(line, name):
 		circle := append(slices.Clone(line[slices.Index(line, name):]), name)
-		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "groups inherit from each other in a circle: %s", strings.Join(circle, " > "))
+		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "groups inherit from each other in a cycle: %s", strings.Join(circle, " > "))
 	case len(line) == maxGroupDepth:
 		return resolvedGroup{}, groupDepthError(line[0])
 	}
@@ -135,7 +135,7 @@ func (f *groupResolver) resolveGroup(name string, line []string) (resolvedGroup,
 }
 
 func groupDepthError(name string) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d groups inherit from each other, from %s on: have fewer", maxGroupDepth, name)
+	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d groups form an inheritance chain from %s: shorten the chain", maxGroupDepth, name)
 }
 
 // resolveNode returns the attributes of a node, including inherited ones. Call node after group was called for all groups.
@@ -147,7 +147,7 @@ func (f *groupResolver) resolveNode(n *Node) (map[string]string, error) {
 	for i, name := range n.Groups {
 		g, ok := f.resolved[name]
 		if !ok {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no group %.80q: define it, or take the node out of it", name)
+			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no group %.80q: define the group or remove the node from it", name)
 		}
 		layers[i] = g.attributes
 	}
@@ -178,7 +178,7 @@ func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]
 	}
 	if f.copied > maxTotalAttributes {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"more than %d attributes in all: give what nodes share to one group that they are all in", maxTotalAttributes)
+			"more than %d attributes in total: move shared attributes into one common group", maxTotalAttributes)
 	}
 	merged := make(map[string]string, len(layers[0])+len(layers[len(layers)-1]))
 	for _, layer := range layers {
@@ -191,5 +191,5 @@ func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]
 }
 
 func attributeCountError() error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d attributes: have fewer", maxNodeAttributes)
+	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d attributes: remove some", maxNodeAttributes)
 }

@@ -80,7 +80,7 @@ func TestInheritRefuses(t *testing.T) {
 		"no name":              {nil, []bootsrv.Group{{}}, "group name"},
 		"a bad name":           {nil, []bootsrv.Group{{Name: "a b"}}, "group name"},
 		"itself":               {nil, []bootsrv.Group{{Name: "a", Groups: []string{"a"}}}, "a > a"},
-		"a circle":             {nil, []bootsrv.Group{{Name: "x", Groups: []string{"a"}}, {Name: "a", Groups: []string{"b"}}, {Name: "b", Groups: []string{"a"}}}, "circle: a > b > a"},
+		"a circle":             {nil, []bootsrv.Group{{Name: "x", Groups: []string{"a"}}, {Name: "a", Groups: []string{"b"}}, {Name: "b", Groups: []string{"a"}}}, "cycle: a > b > a"},
 		"too deep":             {nil, line, "more than 32 groups"},
 		"too deep, turned":     {nil, turned, "more than 32 groups"},
 		"no identifier":        {[]bootsrv.Node{{Name: "n", Attributes: attrs{"1a": ""}}}, nil, `n: attribute name "1a"`},
@@ -115,7 +115,7 @@ func TestInheritIsBounded(t *testing.T) {
 	more := bootsrv.Group{Name: "more", Groups: slices.Repeat([]string{"wide"}, 4980)}
 	_, err = bootsrv.Inherit(nil, []bootsrv.Group{wide, some, more})
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	require.ErrorContains(t, err, "group more: more than 5000000 attributes in all")
+	require.ErrorContains(t, err, "group more: more than 5000000 attributes in total")
 }
 
 // Nodes of the same groups share one map.

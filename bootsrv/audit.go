@@ -84,7 +84,7 @@ func (a *auditor) invokeCallback(f Fetch) {
 	defer func() {
 		if v := recover(); v != nil {
 			a.lost.Add(1)
-			a.log.Error("the audit function panicked, a fetch is lost: correct it", "panic", v)
+			a.log.Error("the audit function panicked; one audit record is lost", "panic", v)
 		}
 	}()
 	a.callback(f)
@@ -106,6 +106,6 @@ func (a *auditor) close(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "",
-			"the audit has not heard of the last fetches: give it more time: %w", ctx.Err())
+			"audit records are still queued: allow more time for Close: %w", ctx.Err())
 	}
 }

@@ -19,15 +19,13 @@ type cacheKey struct {
 type cacheKind uint8
 
 const (
-	cachedFileKind cacheKind = iota // *smallFile
-	renderedKind                    // *made: a file, rendered for a node
-	compiledKind                    // *made: likewise, and compiled by the Compiler
-	listingKind                     // *listing: of a directory
+	cachedFileKind cacheKind = iota // *cachedFile
+	renderedKind                    // *renderResult: a file, rendered for a node
+	compiledKind                    // *renderResult: a file, rendered and then compiled by the Compiler
+	listingKind                     // *cachedListing of a directory
 )
 
-// digestSet records the digests of valid contents, longer than the cache keeps the contents, because parsing is the most expensive
-// part of a request. A known holds at most 2*size digests. When the newer half is full, the older half is removed. A known is
-// safe for concurrent use.
+// digestSet records the digests of valid contents for longer than the cache keeps the contents, because parsing is the most expensive part of a request. A digestSet holds at most 2*size digests. When the newer half is full, the older half is removed. A digestSet is safe for concurrent use.
 type digestSet struct {
 	size int
 

@@ -28,7 +28,7 @@ func (s *Server) authorizeClient(r *http.Request) (netip.Addr, error) {
 		}
 	}
 	if s.isForbidden(client) {
-		return client, lifecycle.Errorf(lifecycle.Denied, "", "", "%s may not ask this server: add its network to those allowed", formatClientAddr(client))
+		return client, lifecycle.Errorf(lifecycle.Denied, "", "", "%s is not allowed to use this server: add its network to the allowed networks", formatClientAddr(client))
 	}
 	return client, nil
 }
@@ -48,7 +48,7 @@ func (s *Server) parseForwardedFor(line string) (client netip.Addr, proxy bool, 
 		client, ok := parseForwardedAddr(strings.Trim(word, " \t"))
 		if !ok {
 			return netip.Addr{}, false, lifecycle.Errorf(lifecycle.Invalid, "", "",
-				"a trusted proxy sent an X-Forwarded-For that is no list of IP addresses: correct the proxy")
+				"a trusted proxy sent an X-Forwarded-For header that is not a list of IP addresses: correct the proxy")
 		}
 		if !containsAddr(s.cfg.Proxies, client) {
 			return client, false, nil

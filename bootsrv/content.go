@@ -22,10 +22,9 @@ type Content interface {
 	List(ctx context.Context, dir string) ([]string, error)
 }
 
-// Keeper is an optional second interface of a [Content], which stores converted packages.
+// Storer is an optional interface of a [Content] that can store converted packages.
 type Keeper interface {
-	// Keep stores the output of write under name atomically: Open never returns an incomplete file. Keep does not replace an
-	// existing file.
+	// Store saves the output of write under name atomically: Open never returns an incomplete file. Store does not replace an existing file.
 	Keep(ctx context.Context, name string, write func(io.Writer) error) error
 }
 

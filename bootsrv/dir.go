@@ -94,7 +94,7 @@ func (d *Dir) openRoot(ctx context.Context) (*os.Root, error) {
 	}
 	root, err := os.OpenRoot(d.Path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) { // not NotFound: the file may exist
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory %s is not there: mount it, or make it: %w", d.Path, err)
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory %s does not exist: mount or create it: %w", d.Path, err)
 	}
 	return root, err
 }
@@ -115,7 +115,7 @@ func (d *Dir) checkServable(root *os.Root, name string, info fs.FileInfo) error 
 		}
 	}
 	if links > 1 {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has other hard links, which may be anybody's: copy it, or set bootsrv.Dir.HardLinks", name)
+		return lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has other hard links, which may be outside the directory: copy the file, or set bootsrv.Dir.HardLinks", name)
 	}
 	return nil
 }
@@ -187,33 +187,31 @@ func (d *Dir) classifyError(name string, err error) error {
 		return err
 	case errors.Is(err, fs.ErrPermission):
 		return lifecycle.Errorf(lifecycle.Unavailable, "", "",
-			"%s in %s may not be used by the user of this server: change its owner or mode: %w", name, d.Path, err)
+			"the server's user has no permission for %s in %s: change its owner or mode: %w", name, d.Path, err)
 	case errors.Is(err, syscall.ENOSPC):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "no space left in %s: make room: %w", d.Path, err)
+		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "no space left in %s: free some disk space: %w", d.Path, err)
 	case strings.HasSuffix(err.Error(), "path escapes from parent"): // package os does not export this error
 		return fileNotFoundError(name)
 	case !errors.As(err, &errno):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory %s fails: %w", d.Path, err)
+		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "cannot access the directory %s: %w", d.Path, err)
 	}
 	switch errno {
 	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL, syscall.ENXIO:
 		return fileNotFoundError(name)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory %s fails: look at its disk: %w", d.Path, err)
+	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "cannot access the directory %s: check its disk: %w", d.Path, err)
 }
 
 func fileNotFoundError(name string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %s", name)
 }
 
-// timestampResolution is the time after which another change also changes a file's times. Within one tick of the file system, two changes
-// may get the same time.
+// timestampResolution is the time after which another change also changes a file's timestamps. Within one tick of the file system, two changes may get the same timestamp.
 const timestampResolution = 50 * time.Millisecond
 
 var versionCounter atomic.Uint64
 
-// fileVersion returns a version of the file's content, made of the size, times and inode. A file that has just changed may change
-// again without a change of its times. Therefore each call returns another version until the file is settled.
+// fileVersion returns a version of the file's content, made of the size, timestamps and inode. A file that has just changed may change again without a change of its timestamps. Therefore each call returns a new version until timestampResolution has passed.
 func fileVersion(info fs.FileInfo) string {
 	b := strconv.AppendInt(nil, info.Size(), 16)
 	b = strconv.AppendInt(append(b, '-'), info.ModTime().UnixNano(), 16)

@@ -31,7 +31,7 @@ func (d *Dir) storeFile(ctx context.Context, name string, write func(io.Writer) 
 	err = atomicfile.Create(root, name, path.Join(path.Dir(name), tempFilePrefix), 0o644, func(f *os.File) error {
 		out := &errorRecordingWriter{ctx: ctx, f: f}
 		if err := write(out); err != nil && out.err == nil {
-			return lifecycle.KindOf(err).Errorf("nothing was kept: %w", err)
+			return lifecycle.KindOf(err).Errorf("the file was not stored: %w", err)
 		}
 		return cmp.Or(out.err, ctx.Err()) // even if write ignored or replaced the error
 	})
@@ -41,7 +41,7 @@ func (d *Dir) storeFile(ctx context.Context, name string, write func(io.Writer) 
 	return err
 }
 
-// errorRecordingWriter is the writer for write. keeping records errors of the disk and the context, because write might not return them.
+// errorRecordingWriter records errors of the disk and the context, because the write function of [Dir.Store] might not return them.
 type errorRecordingWriter struct {
 	ctx context.Context
 	f   *os.File

@@ -41,7 +41,7 @@ func (e Egress) Check(host string) error {
 func (e Egress) checkHost(host string) error {
 	name, ok := canonicalHost(host)
 	if !ok {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not a host name, nor an address as it is usually written", host)
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not a host name or an IP address in standard notation", host)
 	}
 	for _, entry := range e.Hosts {
 		suffix, below := strings.CutPrefix(entry, ".")
@@ -53,7 +53,7 @@ func (e Egress) checkHost(host string) error {
 			return nil
 		}
 	}
-	return lifecycle.Errorf(lifecycle.Denied, "", "", "the host %.100q is not one that may be asked: name it in Egress.Hosts if it is right", host)
+	return lifecycle.Errorf(lifecycle.Denied, "", "", "the host %.100q is not allowed: add it to Egress.Hosts if it is trusted", host)
 }
 
 // canonicalHost returns a host in the form used for comparisons. Unusual forms of addresses ("127.1", "0x7f000001",
@@ -119,18 +119,18 @@ func classifyNetworkError(ctx context.Context, err error) error {
 	case ctx.Err() != nil:
 		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "the host did not answer in time: %w", ctx.Err())
 	case errors.As(err, &certificate):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "its certificate is not trusted: %w; give TLS the site's CA bundle", certificate)
+		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the host's certificate is not trusted: %w; add the site's CA bundle to the TLS configuration", certificate)
 	case errors.As(err, &slow) && slow.Timeout():
-		return lifecycle.Errorf(lifecycle.Timeout, "", "", "%w; look at the network", err)
+		return lifecycle.Errorf(lifecycle.Timeout, "", "", "%w; check the network", err)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w; look at the host and the network", err)
+	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w; check the host and the network", err)
 }
 
 // checkAddr returns a Denied error unless connections to the address are allowed.
 func (e Egress) checkAddr(to netip.Addr) error {
 	a := to.Unmap().WithZone("")
 	if a.IsUnspecified() || a.IsMulticast() || a.IsLinkLocalUnicast() || a == limitedBroadcast {
-		return lifecycle.Errorf(lifecycle.Denied, "", "", "%s is never connected to: it is no address of a server of configs", to)
+		return lifecycle.Errorf(lifecycle.Denied, "", "", "connections to %s are always denied: the address is unspecified, multicast, broadcast or link-local", to)
 	}
 	if inner, ok := embeddedIPv4(a); ok {
 		return e.checkAddr(inner)
@@ -139,8 +139,8 @@ func (e Egress) checkAddr(to netip.Addr) error {
 	if slices.ContainsFunc(e.Private, contains) || isGlobalUnicast(a) && !slices.ContainsFunc(specialPurpose, contains) {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Denied, "", "", "%s is not an address of the public internet: name its prefix in Egress.Private "+
-		"if it may be connected to", to)
+	return lifecycle.Errorf(lifecycle.Denied, "", "", "%s is not an address of the public internet: add its prefix to Egress.Private "+
+		"to allow connections", to)
 }
 
 // Transport returns an HTTP transport that connects only to allowed hosts. The transport keeps no idle connections, uses no

@@ -43,7 +43,7 @@ func escapeToken(name string, v any) (string, error) {
 	}
 	odd := func(r rune) bool { return !isTokenRune(r) && (name != ".base" || r != '[' && r != ']') } // base may be an IPv6 address
 	if strings.IndexFunc(s, odd) >= 0 {
-		return "", &valueError{name, "has characters besides A-Z a-z 0-9 . _ : / @ + , = -: say with sh, arg, json or yaml where it lands"}
+		return "", &valueError{name, "has characters besides A-Z a-z 0-9 . _ : / @ + , = -: escape the value with sh, arg, json or yaml"}
 	}
 	return s, nil
 }
@@ -60,7 +60,7 @@ func escapeShell(name string, v any) (string, error) {
 		return "", err
 	}
 	if strings.IndexFunc(s, isControl) >= 0 {
-		return "", &valueError{name, "has a line break or another control character: it cannot be one word"}
+		return "", &valueError{name, "has a line break or another control character, which a shell word cannot contain"}
 	}
 	return quoteShell(s), nil
 }
@@ -82,7 +82,7 @@ func escapeArg(name string, v any) (string, error) {
 	}
 	odd := func(r rune) bool { return r <= ' ' || r >= 0x7f || strings.ContainsRune("\"'`\\$;&|<>(){}", r) }
 	if strings.IndexFunc(s, odd) >= 0 || strings.HasPrefix(s, "#") {
-		return "", &valueError{name, "is not one kernel argument: it has a space, a quote, a control character, or what boot loaders read"}
+		return "", &valueError{name, "is not one kernel argument: it has a space, a quote, a control character, or a character that boot loaders interpret"}
 	}
 	return s, nil
 }

@@ -12,7 +12,7 @@ import (
 // identifyNode returns the requesting node; see [clientIdentity.identifyNode].
 func (s *Server) identifyNode(ctx context.Context, r *request) (*Node, error) {
 	if s.cfg.Nodes == nil {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "this server knows no nodes: it is not configured to")
+		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "this server has no list of nodes")
 	}
 	return clientIdentity{nodes: s.cfg.Nodes, trustHeaders: s.cfg.TrustHeaders}.identifyNode(ctx, r.from, r.Header)
 }
@@ -48,7 +48,7 @@ func (e clientIdentity) identifyNode(ctx context.Context, from netip.Addr, h htt
 		return named, nil
 	case named != nil:
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "",
-			"no node has the address %s; what the request says about itself is believed only with TrustHeaders", addr)
+			"no node has the address %s; identity headers are used only with TrustHeaders", addr)
 	}
 	return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "no node has the address %s: add it to the list of nodes", addr)
 }
@@ -73,11 +73,11 @@ func (e clientIdentity) nodeFromHeaders(ctx context.Context, h http.Header, byAd
 			return err
 		case byAddr != nil && byAddr.Name != n.Name:
 			return lifecycle.Errorf(lifecycle.Denied, "", "",
-				"the client's address is that of %s, but its %s header says that it is %s: correct the list of nodes, or find out who asks",
+				"the client has the address of %s, but its %s header names %s: correct the list of nodes, or investigate the client",
 				byAddr.Name, header, n.Name)
 		case named != nil && named.Name != n.Name:
 			return lifecycle.Errorf(lifecycle.Denied, "", "",
-				"the request says that it comes from %s, but its %s header says from %s: correct the list of nodes, or find out who asks",
+				"one header of the request names %s, but its %s header names %s: correct the list of nodes, or investigate the client",
 				named.Name, header, n.Name)
 		}
 		named = n
@@ -89,7 +89,7 @@ func (e clientIdentity) nodeFromHeaders(ctx context.Context, h http.Header, byAd
 // Limits for the identity headers of one request.
 const (
 	maxIdentityValues      = 16
-	maxIdentityHeaderBytes = 256 // bytes of one
+	maxIdentityHeaderBytes = 256 // per header value
 )
 
 // identityHeaders lists the headers, in the spelling of net/http.

@@ -38,7 +38,7 @@ type Served struct {
 func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error) {
 	const op = "bootsrv.Explain"
 	if cfg.Nodes == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, node, "Config.Nodes is nil: give it the nodes")
+		return nil, lifecycle.Errorf(lifecycle.Invalid, op, node, "Config.Nodes is nil: set it")
 	}
 	s := newOfflineServer(cfg)
 	if s.err != nil {
@@ -84,7 +84,7 @@ func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Serve
 	}
 	hr, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil)
 	if err != nil {
-		return refused(lifecycle.Errorf(lifecycle.Invalid, "", "", "no node can ask for this path: %w", err))
+		return refused(lifecycle.Errorf(lifecycle.Invalid, "", "", "invalid request path: %w", err))
 	}
 	r := &request{Request: hr, from: netip.IPv4Unspecified()}
 	if len(n.Addrs) > 0 {

@@ -88,7 +88,7 @@ func (s *Server) handleIgnitionBinary(ctx context.Context, r *request) (*reply, 
 	asked := r.URL.Query().Get("arch")
 	arch, ok := normalizeArch(asked)
 	if !ok {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no architecture %.80q: ask for x86_64 or aarch64", asked)
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "unknown architecture %.80q: use x86_64 or aarch64", asked)
 	}
 	if arch == "" {
 		node, err := s.identifyNode(ctx, r)

@@ -59,7 +59,7 @@ func (x *Index) Replace(nodes []Node) error {
 func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error) {
 	l := x.list.Load()
 	if l == nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "bootsrv.Index.Find", "", "the nodes are not known yet: ask again")
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "bootsrv.Index.Find", "", "the nodes are not loaded yet: retry later")
 	}
 	i, ok, err := l.findIndex(kind, key)
 	switch {
@@ -77,7 +77,7 @@ func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error)
 func (x *Index) All(ctx context.Context, yield func(*Node) bool) error {
 	l := x.list.Load()
 	if l == nil {
-		return lifecycle.Errorf(lifecycle.Unavailable, "bootsrv.Index.All", "", "the nodes are not known yet: ask again")
+		return lifecycle.Errorf(lifecycle.Unavailable, "bootsrv.Index.All", "", "the nodes are not loaded yet: retry later")
 	}
 	for i := range l.nodes {
 		if err := ctx.Err(); err != nil {
@@ -120,7 +120,7 @@ func (l *nodeList) findIndex(kind KeyKind, key string) (i int32, ok bool, err er
 	case BySerial:
 		i, ok = l.serial[key]
 	default:
-		err = lifecycle.Errorf(lifecycle.Invalid, "", "", "%.80q is not a kind of key", kind)
+		err = lifecycle.Errorf(lifecycle.Invalid, "", "", "unknown kind of key %.80q", kind)
 	}
 	return i, ok, err
 }

@@ -33,7 +33,7 @@ func (s *Server) handleInstaller(ctx context.Context, r *request) (*reply, error
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the query cannot be read: it must be of the form cpu=...&os=...&pkg=...")
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "malformed query: use the form cpu=...&os=...&pkg=...")
 	}
 	if query.Get("cpu")+query.Get("os")+query.Get("pkg") == "" {
 		script := buildScript(commonScript+"\n"+detectScript, "base", base)

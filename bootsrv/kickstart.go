@@ -15,7 +15,7 @@ func (s *Server) handleKickstart(ctx context.Context, r *request) (*reply, error
 		return nil, notConfiguredError("files")
 	}
 	if strings.HasPrefix(r.name, ".") || strings.HasSuffix(r.name, templateSuffix) {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "%q is no kickstart file: ask for its name without a dot in front or %s at the end", r.name, templateSuffix)
+		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "%q is not a kickstart file: request the name without a leading dot and without the suffix %s", r.name, templateSuffix)
 	}
 	node, nodeErr := s.identifyNode(ctx, r)
 	note, err := s.checkGate(ctx, r, node, nodeErr)
@@ -67,5 +67,5 @@ func (s *Server) checkGate(ctx context.Context, r *request, node *Node, nodeErr 
 
 // notConfiguredError returns the error for an endpoint that is not configured.
 func notConfiguredError(what string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "", "", "this server serves no %s: it is not configured to", what)
+	return lifecycle.Errorf(lifecycle.NotFound, "", "", "this server is not configured to serve %s", what)
 }

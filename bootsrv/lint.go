@@ -55,7 +55,7 @@ func (f Finding) String() string {
 func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 	const op = "bootsrv.Lint"
 	if cfg.Content == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.Content is nil: give it the files")
+		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.Content is nil: set it")
 	}
 	l := configLinter{s: newOfflineServer(cfg), found: map[string]*Finding{}, seen: map[digest]bool{}, arches: map[string]bool{}}
 	if err := l.s.err; err != nil {
@@ -131,7 +131,7 @@ func (l *configLinter) lintDirectory(ctx context.Context, dir string) error {
 		}
 		served, isTemplate := strings.CutSuffix(name, templateSuffix)
 		if isTemplate && slices.Contains(names, served) {
-			l.addFinding(false, full, "", "is never used, because "+served+" is there too: remove one of them")
+			l.addFinding(false, full, "", "is never used, because "+served+" exists too: remove one of them")
 		}
 		if isTemplate {
 			if _, err := parseTemplate(full, data); err != nil {
@@ -165,7 +165,7 @@ func (l *configLinter) readFile(ctx context.Context, name string) ([]byte, error
 func (l *configLinter) lintRepoConfig(data []byte) {
 	_, removed, err := redactRepoConfig(data)
 	if err != nil {
-		l.addFinding(true, repositoryFile, "", "is not one JSON object: mend it")
+		l.addFinding(true, repositoryFile, "", "is not one JSON object: correct the file")
 	}
 	if len(removed) > 0 {
 		l.addFinding(false, repositoryFile, "", "has credentials, which are not served: remove "+strings.Join(removed, ", "))
@@ -191,7 +191,7 @@ func (l *configLinter) lintNodes(ctx context.Context) error {
 	for _, arch := range slices.Sorted(maps.Keys(l.arches)) {
 		name := "ignition/" + arch + "/ignition"
 		if f, err := l.s.cfg.Content.Open(ctx, name); err != nil {
-			l.addFinding(false, name, "", "nodes that do not bring Ignition cannot get it: "+errorCause(err))
+			l.addFinding(false, name, "", "nodes without their own Ignition binary cannot download one: "+errorCause(err))
 		} else {
 			_ = f.Body.Close()
 		}
@@ -211,10 +211,10 @@ func (l *configLinter) lintIgnition(ctx context.Context, n *Node) {
 		file = redactURLText(from)
 	}
 	if n.UID == "" {
-		l.addFinding(true, "", n.Name, "has an Ignition config and no UID to ask for it: give it one")
+		l.addFinding(true, "", n.Name, "has an Ignition config but no UID to request it with: set a UID")
 	}
 	if l.s.cfg.Ignition == nil {
-		l.addFinding(true, "", n.Name, "has an Ignition config, and this server checks none: set Config.Ignition")
+		l.addFinding(true, "", n.Name, "has an Ignition config, but this server has no compiler: set Config.Ignition")
 		return
 	}
 	_, note, err := l.s.buildIgnitionConfig(ctx, newNodeRequest(ctx, n), n)
@@ -240,7 +240,7 @@ func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *
 		return
 	}
 	l.seen[text.digest] = true
-	lines, _ := critic.Report(f.name, text.data) // ignition has reported the error
+	lines, _ := critic.Report(f.name, text.data) // lintIgnition has reported the error
 	for _, line := range lines {
 		l.addFinding(false, file, "", line)
 	}
@@ -264,7 +264,7 @@ func (l *configLinter) lintZTPScript(ctx context.Context, n *Node) {
 		return
 	}
 	if len(n.Addrs) == 0 {
-		l.addFinding(true, "", n.Name, "boots by ZTP and has no address to be known by: give it one")
+		l.addFinding(true, "", n.Name, "boots by ZTP but has no address that identifies it: set an address")
 	}
 	p, err := l.s.buildTextReply(ctx, newNodeRequest(ctx, n), name, n, nil)
 	if err != nil {
@@ -311,13 +311,13 @@ func LintZTP(name string, script []byte) []Finding {
 		add(executed, text)
 	}
 	if bytes.IndexByte(script, 0) >= 0 {
-		add(true, "has a NUL byte: it is no script")
+		add(true, "has a NUL byte, so it is not a script")
 	}
 	if !cumulus {
 		add(false, "lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it")
 	}
 	if !bytes.HasSuffix(script, []byte("\n")) {
-		add(false, "does not end with a line break: is it whole?")
+		add(false, "does not end with a line break: the file may be truncated")
 	}
 	if severe, text := lintExitStatus(script); text != "" {
 		add(severe, text)
@@ -334,7 +334,7 @@ func lintLineEndings(text []byte) []string {
 		all = append(all, "starts with a byte order mark: remove it")
 	}
 	if bytes.Contains(text, []byte("\r\n")) {
-		all = append(all, "has the line ends of DOS: convert them")
+		all = append(all, "has DOS line endings: convert them")
 	}
 	return all
 }

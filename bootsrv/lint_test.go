@@ -27,10 +27,10 @@ func TestLintZTP(t *testing.T) {
 		{mark + "exit 0\n", []string{"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it"}},
 		{"", []string{"error: f: is empty"}},
 		{"#!/usr/bin/perl\n", []string{"warning: f: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it"}},
-		{"#!/bin/sh\r\n# CUMULUS-AUTOPROVISIONING\r\nexit 0\r\n", []string{"error: f: has the line ends of DOS: convert them"}},
+		{"#!/bin/sh\r\n# CUMULUS-AUTOPROVISIONING\r\nexit 0\r\n", []string{"error: f: has DOS line endings: convert them"}},
 		{"\xef\xbb\xbf#!/usr/bin/perl\n" + mark, []string{"error: f: does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it", "error: f: starts with a byte order mark: remove it"}},
-		{"#!/usr/bin/perl\n" + mark + "\x00\n", []string{"error: f: has a NUL byte: it is no script"}},
-		{"#!/bin/sh\n" + mark + "exit 0", []string{"warning: f: does not end with a line break: is it whole?"}},
+		{"#!/usr/bin/perl\n" + mark + "\x00\n", []string{"error: f: has a NUL byte, so it is not a script"}},
+		{"#!/bin/sh\n" + mark + "exit 0", []string{"warning: f: does not end with a line break: the file may be truncated"}},
 	} {
 		var got []string
 		for _, f := range bootsrv.LintZTP("f", []byte(tt.script)) {
@@ -104,18 +104,18 @@ func TestLint(t *testing.T) {
 		got = append(got, f.String())
 	}
 	for _, want := range []string{
-		"error: has an Ignition config and no UID to ask for it: give it one (no-uid)",
-		"error: boots by ZTP and has no address to be known by: give it one (no-addr)",
+		"error: has an Ignition config but no UID to request it with: set a UID (no-uid)",
+		"error: boots by ZTP but has no address that identifies it: set an address (no-addr)",
 		"error: names no ZTP script: set its attribute _boot_config to ztp:<script> (empty-script)",
 		"error: kickstarts/none.sh: there is no file kickstarts/none.sh (no-script)",
 		"warning: kickstarts/bad.sh: does not start with #!: a switch that executes the file, such as Cumulus Linux, does not run it",
 		"warning: kickstarts/bad.sh: lacks the word CUMULUS-AUTOPROVISIONING: Cumulus Linux does not run it",
 		"warning: kickstarts/plain.ign: kickstarts/plain.ign is odd",
 		"warning: kickstarts/node.ign: kickstarts/node.ign is odd",
-		"warning: kickstarts/two.ks.tmpl: is never used, because two.ks is there too: remove one of them",
-		"warning: kickstarts/dos.ks: has the line ends of DOS: convert them",
+		"warning: kickstarts/two.ks.tmpl: is never used, because two.ks exists too: remove one of them",
+		"warning: kickstarts/dos.ks: has DOS line endings: convert them",
 		"warning: install/repo.json: has credentials, which are not served: remove password, url",
-		"warning: ignition/aarch64/ignition: nodes that do not bring Ignition cannot get it: there is no file ignition/aarch64/ignition",
+		"warning: ignition/aarch64/ignition: nodes without their own Ignition binary cannot download one: there is no file ignition/aarch64/ignition",
 	} {
 		require.Contains(t, got, want)
 	}

@@ -94,14 +94,14 @@ func (n Node) normalizeKeys() (Node, error) {
 	macs := make([]string, len(n.MACs))
 	for i, mac := range n.MACs {
 		if macs[i], ok = NormalMAC(mac); !ok {
-			return refuse("MAC address %.80q: want that of one interface, as 52:54:00:12:34:56", mac)
+			return refuse("invalid MAC address %.80q: want a unicast address such as 52:54:00:12:34:56", mac)
 		}
 	}
 	addrs := make([]netip.Addr, len(n.Addrs))
 	for i, addr := range n.Addrs {
 		addrs[i] = normalizeAddr(addr)
 		if !addr.IsValid() || addr.IsUnspecified() || addr.IsMulticast() {
-			return refuse("address %s: want that of one interface", addr)
+			return refuse("invalid address %s: want a unicast address", addr)
 		}
 	}
 	n.MACs, n.Addrs = macs, addrs
@@ -254,9 +254,9 @@ func checkAttributes(attrs map[string]string) error {
 				"attribute name %.80q: want a letter or _, then letters, digits and _", name)
 		case len(value) > maxAttributeBytes:
 			return lifecycle.Errorf(lifecycle.Invalid, "", "",
-				"attribute %s has %d bytes: %d at most; put a long text into a file", name, len(value), maxAttributeBytes)
+				"attribute %s has %d bytes, more than the limit of %d: put long text into a file", name, len(value), maxAttributeBytes)
 		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "attribute %s holds bytes that are no text", name)
+			return lifecycle.Errorf(lifecycle.Invalid, "", "", "attribute %s is not valid text", name)
 		}
 	}
 	return nil

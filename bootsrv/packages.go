@@ -181,7 +181,7 @@ func (s *Server) convertToTar(ctx context.Context, arch, name string) (string, e
 			return s.cfg.Converter.Convert(ctx, in.Body, out)
 		})
 		if err != nil {
-			s.log.Error("no tar was made of an rpm", "rpm", rpm, "error", err)
+			s.log.Error("converting an rpm to a tar failed", "rpm", rpm, "error", err)
 		}
 		return err
 	})
@@ -197,7 +197,7 @@ func (s *Server) canConvertRPM() bool {
 type packageFile struct {
 	file, stem       string // stem: without ending and architecture
 	name             string // empty for a tar, whose name has no fixed form
-	version, release string // edit is the release of an rpm
+	version, release string // release is that of an rpm
 	arch             string
 	rank             int // of the file's ending; 0 is preferred
 }
@@ -391,7 +391,7 @@ func (p conversionPool) convertOnce(ctx context.Context, tar string, convert fun
 	defer cancel()
 	_, err := p.conversions.Do(wait, tar, func(context.Context) (none struct{}, err error) {
 		if p.lifetime.Err() != nil {
-			return none, lifecycle.Unavailable.Errorf("the server is closing: ask another one")
+			return none, lifecycle.Unavailable.Errorf("the server is shutting down: use another server")
 		}
 		ctx, cancel := context.WithTimeout(p.lifetime, conversionTimeout)
 		defer cancel()
@@ -401,7 +401,7 @@ func (p conversionPool) convertOnce(ctx context.Context, tar string, convert fun
 		return none, err
 	})
 	if err != nil && wait.Err() != nil && ctx.Err() == nil {
-		return lifecycle.Unavailable.Errorf("the conversion of an rpm into %s takes longer: ask again", tar)
+		return lifecycle.Unavailable.Errorf("the conversion of an rpm into %s is still running: retry later", tar)
 	}
 	return err
 }

@@ -30,7 +30,7 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 		return nil, notConfiguredError("password checks")
 	}
 	if new(http.CrossOriginProtection).Check(r.Request) != nil {
-		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "pages of other sites may not ask this: use curl or the installer")
+		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "cross-origin requests are not allowed: use curl or the installer")
 	}
 	guess, err := readPassword(r)
 	if err != nil {
@@ -46,7 +46,7 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the password cannot be checked: %w", err)
 	}
 	if !right {
-		return nil, lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "the password is not the right one")
+		return nil, lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "wrong password")
 	}
 	return &reply{contentType: "application/json", body: newCachedBody([]byte("{\"success\":true}\n"))}, nil
 }
@@ -56,7 +56,7 @@ func readPassword(r *request) (lifecycle.Secret, error) {
 	var none lifecycle.Secret
 	data, err := io.ReadAll(io.LimitReader(r.Body, maxPasswordBody+1))
 	if err != nil {
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the body did not arrive whole: send it again")
+		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the request body is incomplete: send it again")
 	}
 	if len(data) > maxPasswordBody {
 		return none, &httpError{status: http.StatusRequestEntityTooLarge, header: "Connection", value: "close", reason: "the body has more than 4096 bytes"}
@@ -64,7 +64,7 @@ func readPassword(r *request) (lifecycle.Secret, error) {
 	if guess, ok := parsePassword(data); ok {
 		return guess, nil
 	}
-	return none, lifecycle.Errorf(lifecycle.Invalid, "", "", `the body must be the JSON object {"admin_pass":"..."} with a text that is not empty`)
+	return none, lifecycle.Errorf(lifecycle.Invalid, "", "", `the body must be the JSON object {"admin_pass":"..."} with a non-empty string`)
 }
 
 // parsePassword requires exactly one key admin_pass. [json.Unmarshal] would also accept ADMIN_PASS, and the last of several keys.

@@ -72,7 +72,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err e
 		reason = errorCause(err)
 	default:
 		id := newRequestID()
-		reason = "this cannot be served now (request " + id + " in the server's log): ask again later"
+		reason = "this cannot be served now (request " + id + " in the server's log): retry later"
 		if !isClientGone(r.Request) {
 			s.log.Error("boot request failed", "request", id, "endpoint", string(r.endpoint), "name", r.name,
 				"client", r.from, "error", err)

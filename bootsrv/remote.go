@@ -116,7 +116,7 @@ func (c *remoteCache) refreshConfig(ctx context.Context, raw string, have *remot
 	defer cancel()
 	got, err := c.flights.Do(wait, raw, fetch)
 	if err != nil {
-		return have, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "a remote config did not come within %s: look at its source: %w", patience, err)
+		return have, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "a remote config did not arrive within %s: check its source: %w", patience, err)
 	}
 	return got, got.err
 }
@@ -147,7 +147,7 @@ func (c *remoteCache) fetchAndCache(ctx context.Context, t remoteTarget, have *r
 func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *cachedFile, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			f, err = nil, t.wrapError(lifecycle.Errorf(lifecycle.Internal, "", "", "the source, or what checks its config, broke: %v; report it to who wrote that", r))
+			f, err = nil, t.wrapError(lifecycle.Errorf(lifecycle.Internal, "", "", "the source or the compiler panicked: %v; report this bug to its author", r))
 		}
 	}()
 	ctx, cancel := context.WithTimeout(ctx, c.limits.RemoteWithin)
@@ -164,12 +164,12 @@ func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *
 	f.name, isTemplate = strings.CutSuffix(name, templateSuffix)
 	switch {
 	case len(data) == 0:
-		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "it is empty: mend it")
+		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the file is empty")
 	case int64(len(data)) > most:
-		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "it is larger than %d bytes: make it smaller, or raise Limits.RenderBytes", most)
+		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the file is larger than %d bytes: make it smaller, or raise Limits.RenderBytes", most)
 	case t.pin != "" && digest != t.pin:
-		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "its SHA-256 is %s, and not the one that the URL names: "+
-			"find out who changed it, then correct it or the URL", digest)
+		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "its SHA-256 is %s, which differs from the digest in the URL: "+
+			"find out who changed the file, then correct the file or the URL", digest)
 	default:
 		if err = f.setContent(data, isTemplate); err == nil {
 			err = c.check(f)

@@ -378,7 +378,7 @@ func TestRemoteSourceThatBreaks(t *testing.T) {
 		var none *scriptedSource
 		return "", []byte(none.data), nil
 	}), bootsrv.Limits{})
-	require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Internal), "the source, or what checks its config, broke")
+	require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Internal), "the source or the compiler panicked")
 }
 
 func TestRemoteCallerIsCanceled(t *testing.T) {

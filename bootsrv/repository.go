@@ -47,14 +47,14 @@ func redactRepoConfig(text []byte) (data []byte, removed []string, err error) {
 	var config map[string]any
 	err = dec.Decode(&config)
 	if _, more := dec.Token(); err != nil || config == nil || more != io.EOF {
-		return nil, nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is not one JSON object: mend it", repositoryFile)
+		return nil, nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is not one JSON object: correct the file", repositoryFile)
 	}
 	public, removed := redactJSON(config, "")
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(map[string]any{"success": true, "data": public}); err != nil {
-		return nil, nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s cannot be written as JSON: mend it", repositoryFile)
+		return nil, nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s cannot be written as JSON: correct the file", repositoryFile)
 	}
 	return out.Bytes(), removed, nil
 }

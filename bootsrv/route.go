@@ -12,7 +12,7 @@ import (
 
 const (
 	maxSegments     = 6   // of a path below /api/v1
-	maxSegmentBytes = 255 // bytes of one segment, decoded: what file systems take
+	maxSegmentBytes = 255 // per decoded segment; the limit of common file systems
 )
 
 // routeRequest sets the endpoint of r and the names in its path, and returns the handler. route does not use [http.ServeMux], which
@@ -32,7 +32,7 @@ func routeRequest(r *request) (handler, error) {
 }
 
 var errNoRoute = lifecycle.Errorf(lifecycle.NotFound, "", "",
-	"there is nothing under this path: see the list of endpoints in the documentation of bootsrv")
+	"unknown path: see the list of endpoints in the documentation of bootsrv")
 
 // splitPath splits an escaped path into its segments, and decodes each once. split reports false if a segment is not a plain name,
 // or if there are too many.

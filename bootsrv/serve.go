@@ -80,13 +80,13 @@ func (c Config) Check() error {
 	}
 	for _, name := range c.Packages {
 		if !packageName.MatchString(name) {
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.Packages has %q, which is no name of a package: correct it", name)
+			return lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.Packages has the invalid package name %q: correct it", name)
 		}
 	}
 	l := c.Limits
 	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient), int64(l.RetryAfter), int64(l.WriteWithin), l.RenderBytes, l.CacheBytes,
 		int64(l.RemoteFresh), int64(l.RemoteStale), int64(l.RemoteWithin), int64(l.AuditQueue), int64(l.PasswordRate), int64(l.PasswordAll)) < 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "a field of Config.Limits is negative: give it a bound, or 0 for the default")
+		return lifecycle.Errorf(lifecycle.Invalid, op, "", "a field of Config.Limits is negative: set a positive limit, or 0 for the default")
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *Fetch) er
 }
 
 func (s *Server) overloadError() error {
-	return retryAfterError(http.StatusServiceUnavailable, s.cfg.Limits.RetryAfter, "too many requests are under way: ask again later")
+	return retryAfterError(http.StatusServiceUnavailable, s.cfg.Limits.RetryAfter, "too many concurrent requests: retry later")
 }
 
 // newRequestID returns a number under which a request can be found in the log.

@@ -80,7 +80,7 @@ type Compiler interface {
 	Compile(name string, data []byte) ([]byte, error)
 }
 
-// Critic is an optional second interface of a [Compiler], which returns warnings for valid configs. [Lint] uses it.
+// Linter is an optional interface of a [Compiler] that returns warnings for valid configs. [Lint] uses it.
 type Critic interface {
 	// Report returns one line per warning. The error is that of Compile.
 	Report(name string, data []byte) ([]string, error)
@@ -108,7 +108,7 @@ type Gate interface {
 	Admit(ctx context.Context, node *Node, from netip.Addr, token string) (note string, err error)
 }
 
-// Fetch is the audit's record of an answered request.
+// FetchRecord is the audit record of an answered request.
 type Fetch struct {
 	At       time.Time
 	Took     time.Duration

@@ -165,7 +165,7 @@ func (s *Server) openStableFile(ctx context.Context, name string) (*File, error)
 	again, err := s.cfg.Content.Open(ctx, name)
 	if err == nil && (!again.Modified.Equal(f.Modified) || again.Size != f.Size) {
 		_ = again.Body.Close()
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s is being written: ask again, or write it beside and rename it", name)
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s is being written: retry later; write large files under another name and rename them", name)
 	}
 	return again, err
 }

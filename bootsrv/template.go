@@ -39,7 +39,7 @@ type template struct {
 func parseTemplate(name string, text []byte) (*template, error) {
 	set, err := texttemplate.New(name).Option("missingkey=error").Funcs(escapeFuncs()).Parse(string(text))
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "mend the template: %w", err)
+		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "invalid template: %w", err)
 	}
 	t := &template{name: name, tree: set}
 	for _, part := range set.Templates() {
@@ -47,7 +47,7 @@ func parseTemplate(name string, text []byte) (*template, error) {
 			continue
 		}
 		if err := t.escapeList(part.Root); err != nil {
-			return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "mend the template %s: %w", name, err)
+			return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "invalid template %s: %w", name, err)
 		}
 	}
 	return t, nil
@@ -85,7 +85,7 @@ func (t *template) escapeNode(n parse.Node) error {
 		}
 		return nil
 	}
-	return errors.New("line of " + n.String() + ": this action is not known")
+	return errors.New("line of " + n.String() + ": unknown action")
 }
 
 func (t *template) escapeBranch(b *parse.BranchNode) error {
@@ -203,7 +203,7 @@ func variableNames(p *parse.PipeNode) string {
 // NotFound error. All other errors are Precondition. They name the line and the variable, and never contain a value.
 func (t *template) render(dst []byte, n *Node, v vars) ([]byte, error) {
 	if n == nil && t.perNode {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is made for a node, and none is known at this address: add the node", t.name)
+		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s depends on the node, but no node has this address: add the node", t.name)
 	}
 	w := &limitedBuffer{data: dst, left: v.limit}
 	if v.limit <= 0 {
@@ -271,7 +271,7 @@ func (t *template) sanitizeError(err error, n *Node, v vars) error {
 	if m := unsetValuePattern.FindStringSubmatch(err.Error()); m != nil {
 		return refuse("%s, line %s: %s is not set: set it for the node or one of its groups", t.name, m[1], unsetVariableName(m[2], m[3]+m[4]))
 	}
-	return refuse("%s, line %s: the action cannot be done with the values of this node", t.name, line)
+	return refuse("%s, line %s: the action fails with the values of this node", t.name, line)
 }
 
 // unsetVariableName returns the name of an unset variable. at is the position in an error of text/template, which may be cut after

@@ -96,7 +96,7 @@ func (s *URLSource) getFollowingRedirects(ctx context.Context, rawURL string) (*
 			return nil, nil, err
 		}
 	}
-	return nil, nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%s redirects more than %d times: ask for a URL that it is served under",
+	return nil, nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%s redirects more than %d times: use the final URL",
 		u.Host, maxRedirects)
 }
 
@@ -113,7 +113,7 @@ func (s *URLSource) parseURL(rawURL string) (*url.URL, error) {
 	case err != nil || u.Opaque != "" || u.Host == "":
 		return bad("is not of the form https://host/path")
 	case u.Fragment != "":
-		return bad("has a fragment: a pin is checked by who asks, and not sent")
+		return bad("has a fragment: check the digest in the caller, and remove the fragment")
 	case u.Scheme == "http" && !s.cfg.AllowHTTP:
 		return bad("is http://, which anybody on the way can read and change: use https://, or set URLConfig.AllowHTTP")
 	case u.Scheme != "https" && u.Scheme != "http":
@@ -130,7 +130,7 @@ func (s *URLSource) sendRequest(ctx context.Context, u *url.URL) (*http.Response
 	bare.User = nil
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, bare.String(), nil)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL cannot be asked for")
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL is not valid in an HTTP request")
 	}
 	if u.User != nil {
 		password, _ := u.User.Password()
@@ -157,14 +157,14 @@ func isRedirect(status int) bool {
 // its scheme, host and port are the same.
 func (s *URLSource) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
 	refused := func(why string) (*url.URL, error) {
-		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%s redirects %s: ask for a URL that it is served under", from.Host, why)
+		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%s redirects %s: use the final URL", from.Host, why)
 	}
 	if len(location) > maxURL {
 		return refused("to a URL that is too long")
 	}
 	to, err := from.Parse(location)
 	if err != nil || location == "" || to.Host == "" {
-		return refused("to what is no URL")
+		return refused("to an invalid URL")
 	}
 	if to.Scheme != "https" && (to.Scheme != "http" || from.Scheme != "http") {
 		return refused("away from https")
@@ -215,11 +215,11 @@ func checkStatus(resp *http.Response) error {
 	case http.StatusOK:
 		return nil
 	case http.StatusNotFound, http.StatusGone:
-		return answered(lifecycle.NotFound, "it has no such thing")
+		return answered(lifecycle.NotFound, "check the path in the URL")
 	case http.StatusUnauthorized, http.StatusForbidden:
 		return answered(lifecycle.Denied, "check the credentials in the URL")
 	}
-	return answered(lifecycle.Unavailable, "look at the server")
+	return answered(lifecycle.Unavailable, "check the server")
 }
 
 // checkComplete returns an error unless n bytes, read with the error err, are the complete answer.
@@ -247,12 +247,12 @@ func decompressResponse(resp *http.Response, limit int64) (io.Reader, error) {
 	case "gzip", "x-gzip":
 		packed, err := gzip.NewReader(io.LimitReader(resp.Body, limit))
 		if err != nil {
-			return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s says that it answers with gzip, and does not: %w",
+			return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s declares gzip encoding, but the body is not gzip: %w",
 				resp.Request.URL.Host, err)
 		}
 		return packed, nil
 	default:
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s answers in the encoding %.40q, which was not asked for",
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s answers in the encoding %.40q, which was not requested",
 			resp.Request.URL.Host, encoding)
 	}
 }

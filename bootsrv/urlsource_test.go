@@ -351,7 +351,7 @@ func TestURLSourceCertificate(t *testing.T) {
 	s.cfg.TLS = nil
 	_, _, err := s.fetchURL(t, s.urlFor("/"))
 	requireKind(t, lifecycle.Unavailable, err)
-	require.ErrorContains(t, err, "give TLS the site's CA bundle")
+	require.ErrorContains(t, err, "add the site's CA bundle")
 }
 
 // No proxy of the environment is asked: it would resolve names for us.

@@ -77,7 +77,7 @@ func (s *Server) warmNode(ctx context.Context, n *Node) error {
 	return errs.ErrorOrNil()
 }
 
-// warmErrors collects errors. A warming is safe for concurrent use.
+// warmErrors collects the errors of [Server.Warm], and is safe for concurrent use.
 type warmErrors struct {
 	mu     sync.Mutex
 	n      int
@@ -99,5 +99,5 @@ func (w *warmErrors) combinedError(op string) error {
 	if w.n == 0 {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Precondition, op, "", "%d nodes would not get what they boot from: correct their attributes and files: %w", w.n, w.errors)
+	return lifecycle.Errorf(lifecycle.Precondition, op, "", "%d nodes would not get their boot files: correct their attributes and files: %w", w.n, w.errors)
 }

@@ -16,7 +16,7 @@ type batcher struct {
 	linger time.Duration
 
 	mu   sync.Mutex
-	open map[string]*batch // by key: the batches that take further nodes
+	open map[string]*batch // by key: the batches that still accept nodes
 }
 
 type batch struct {
@@ -30,8 +30,7 @@ func newBatcher(linger time.Duration) *batcher {
 	return &batcher{linger: linger, open: map[string]*batch{}}
 }
 
-// joinBatch adds a node to the batch of a key, and returns the node's index. The first node lingers, and
-// then calls f for all. The call begins after each node has joined, so no answer is stale.
+// joinBatch adds a node to the batch of a key, and returns the node's index. The first node waits for others to join, and then calls f for all. The call begins after each node has joined, so no answer is stale.
 func (b *batcher) joinBatch(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
 	b.mu.Lock()
 	own := b.open[key]
@@ -55,7 +54,7 @@ func (b *batcher) joinBatch(ctx context.Context, key, node string, f func([]stri
 	return own, i
 }
 
-// batchUpdate calls f once for all nodes that come with the same key at about the same time.
+// batchUpdate calls f once for all nodes that use the same key at about the same time.
 func (b *batcher) batchUpdate(ctx context.Context, key, node string, f func(nodes []string) error) error {
 	own, _ := b.joinBatch(ctx, key, node, func(nodes []string) (any, error) { return nil, f(nodes) })
 	return own.err

@@ -78,7 +78,7 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 		return "the node powers up for a job", nil
 	case !state.Drained:
 		reason := n.drainReason(ctx)
-		if state.Down && state.Reason != "" { // the reason of whoever set it down is kept
+		if state.Down && state.Reason != "" { // keep the reason for which the node was set down
 			reason = state.Reason
 		}
 		if err = n.sendDrain(ctx, reason); err == nil {
@@ -91,7 +91,7 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 		return "draining", permanentIfRefused(n.sendDrain(ctx, plainReason))
 	case time.Since(n.drainedSince) < n.Settle:
 		return "draining", nil
-	case time.Since(state.Booted) < 2*bootTimeJitter: // else the next boot could not be told from the last
+	case time.Since(state.Booted) < 2*bootTimeJitter: // otherwise the next boot could not be distinguished from the last
 		return "the node has just booted", nil
 	}
 	return "", nil

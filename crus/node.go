@@ -25,9 +25,9 @@ const (
 )
 
 const (
-	// outageTimeout limits the time for which a service may fail without a break.
+	// outageTimeout limits how long a service may fail continuously.
 	outageTimeout = time.Hour
-	// stepTimeout is only a backstop: each wait has a limit of its own, and a pause has none.
+	// stepTimeout is only a backstop: each wait has its own limit, and a pause has none.
 	stepTimeout = 365 * 24 * time.Hour
 )
 
@@ -48,12 +48,11 @@ type previousState struct {
 	IsOnlyDown bool `json:"onlyDown,omitempty"`
 }
 
-// bootRequest is what identifies and proves a node's reboot.
+// bootRequest has the data that identify and verify a node's reboot.
 type bootRequest struct {
 	ID       string    `json:"request"`
 	LastBoot time.Time `json:"lastBoot,omitzero"`
-	// Earlier is the state to restore. It is that of the node's turn, because the drain may have
-	// taken days, in which an administrator may have drained or resumed the node.
+	// Earlier is the state to restore. The state is read when the node may boot, because the drain may have taken days, in which an administrator may have drained or resumed the node.
 	Earlier previousState `json:"earlier,omitzero"`
 }
 
@@ -71,7 +70,7 @@ func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
 		stepBoot:    "check the node's console, and its slurmd",
 		stepCleanUp: "make sure that no reboot is pending, before you resume the node",
 	}
-	// A retry begins anew, with the state that the node has then: so all steps but the last are Temporary.
+	// A retry starts over with the node's current state, so all steps but the last are Temporary.
 	step := func(id string, effect lifecycle.Effect, do func(context.Context) error, summary string) lifecycle.Step {
 		return lifecycle.Step{
 			ID: id, Summary: summary, Effect: effect, Do: do, Timeout: stepTimeout,
@@ -101,20 +100,20 @@ func saveStepResult(ctx context.Context, v any) {
 	lifecycle.Remark(ctx, string(text))
 }
 
-// loadStepResult returns what a step has remembered, or the zero value if the step has not succeeded.
+// loadStepResult returns the value that a step has saved, or the zero value if the step has not succeeded.
 func loadStepResult[T any](ctx context.Context, step string) (v T) {
 	_ = json.Unmarshal([]byte(lifecycle.LastRecord(ctx, step).Message), &v)
 	return v
 }
 
-// permanentError ends a wait. All other errors are outages.
+// permanentError ends a wait. All other errors count as outages, and are retried.
 type permanentError struct{ error }
 
 func permanentErrorf(kind lifecycle.Kind, format string, args ...any) error {
 	return permanentError{kind.Errorf(format, args...)}
 }
 
-// permanentIfRefused makes a service's refusal of a change a failure.
+// permanentIfRefused marks err as permanent if a service has refused a change.
 func permanentIfRefused(err error) error {
 	if kind := lifecycle.KindOf(err); err == nil || kind.Temporary() || kind == lifecycle.Unknown {
 		return err
@@ -125,8 +124,7 @@ func permanentIfRefused(err error) error {
 // waitCondition returns why a wait goes on, or "" to end it. waited does not include outages.
 type waitCondition func(ctx context.Context, waited time.Duration) (why string, err error)
 
-// pollUntil calls cond in each polling interval. All nodes poll at the same moments, so that their calls
-// merge. An error that is no [permanentError] is no fault of the node, and is retried for outageTimeout.
+// pollUntil calls cond in each polling interval. All nodes poll at the same moments, so that their calls are batched. An error other than a [permanentError] is not the node's fault, and is retried for outageTimeout.
 func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition) error {
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	var waited, outage time.Duration
@@ -187,19 +185,18 @@ func (n *nodeRun) sendResume(ctx context.Context) error {
 	return n.batcher.batchUpdate(ctx, "resume", n.name, func(nodes []string) error { return n.WLM.Resume(ctx, nodes) })
 }
 
-// hasOurDrain reports whether the drain of this session still stands. A drain of somebody else
-// replaces the reason; Slurm itself only appends to it.
+// hasOurDrain reports whether the node still has the drain of this session. Another user's drain replaces the reason; Slurm itself only appends to the reason.
 func (n *nodeRun) hasOurDrain(state Node) bool {
 	return state.Drained && trimSlurmSuffix(state.Reason) == reasonDrain+n.ID
 }
 
-// trimSlurmSuffix returns a reason without what Slurm has appended, such as " : reboot issued".
+// trimSlurmSuffix returns a reason without the text that Slurm has appended, such as " : reboot issued".
 func trimSlurmSuffix(reason string) string {
 	reason, _, _ = strings.Cut(reason, " : ")
 	return reason
 }
 
-// A reason with any further words is an administrator's.
+// A reason with any additional words was set by an administrator.
 var (
 	sessionDrainPattern  = regexp.MustCompile(`^` + reasonDrain + `[0-9a-fA-F-]{36}$`)
 	failureReasonPattern = regexp.MustCompile(`^(` + reasonFailed + `|` + reasonLate + `)[\w.-]+$`)

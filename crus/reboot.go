@@ -9,10 +9,10 @@ import (
 
 const (
 	bootTimeJitter = 3 * time.Second // between two reports of one boot
-	maxClockSkew   = 5 * time.Minute // munge accepts no more
+	maxClockSkew   = 5 * time.Minute // the maximum that munge accepts
 )
 
-// raceWarning reports what no check can prevent: see docs/slurm.md.
+// raceWarning reports a race that no check can prevent: see docs/slurm.md.
 const raceWarning = "somebody resumed the node during its reboot, so a job may have been killed"
 
 func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {
@@ -59,7 +59,7 @@ func (n *nodeRun) requestReboot(ctx context.Context, status BootStatus, waited t
 	if err != nil {
 		return "", err
 	}
-	if status.State == BootNone && hasRebooted(ctx, state) { // that boot would be taken for the proof of ours
+	if status.State == BootNone && hasRebooted(ctx, state) { // that boot would be mistaken for the requested one
 		return "", permanentErrorf(lifecycle.Conflict, "somebody else has rebooted the node meanwhile: upgrade it again")
 	}
 	if _, ending := n.scheduler.pauseAndStopState(); ending != nil && !state.Idle {
@@ -124,7 +124,7 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 	return err
 }
 
-// redrainIfResumed drains a node again that has lost its drain, and gives the reboot up if a job has begun.
+// redrainIfResumed drains a node again that has lost its drain, and abandons the reboot if a job has started.
 func (n *nodeRun) redrainIfResumed(ctx context.Context, state Node) error {
 	var err error
 	if !state.Drained {
@@ -169,8 +169,7 @@ func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 	})
 }
 
-// withdrawalSettles is how long a withdrawal must hold, in multiples of Settle. BOS still sets up a
-// deleted session that it had read before.
+// withdrawalSettles is how long a canceled reboot must stay canceled, in multiples of Settle. BOS still sets up a deleted session that it had read before.
 const withdrawalSettles = 15
 
 // cancelReboot cancels the reboot, and reports whether the node may have been touched.

@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// reconcileUntilStable calls fix until it has had nothing to do for the time settle.
+// reconcileUntilStable calls fix until fix has had nothing to do for the duration settle.
 func (n *nodeRun) reconcileUntilStable(
 	ctx context.Context, what string, settle time.Duration, fix func(context.Context) (string, error),
 ) error {
@@ -65,8 +65,7 @@ func (n *nodeRun) resumeNode(ctx context.Context) error {
 	})
 }
 
-// cleanUp ends the run, however far it came. A node that was not touched returns to its earlier
-// state, and a node whose reboot went wrong stays out of service.
+// cleanUp ends the run after any outcome. A node that was not touched returns to its earlier state, and a node whose reboot failed stays out of service.
 func (n *nodeRun) cleanUp(ctx context.Context) (err error) {
 	isUpgraded := lifecycle.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Type != ""
@@ -99,7 +98,7 @@ func firstFailureKind(ctx context.Context) lifecycle.Kind {
 	return lifecycle.Canceled
 }
 
-// restoreNodeState gives a node that is not upgraded its final state. The drains of others are kept.
+// restoreNodeState sets the final state of a node that is not upgraded. Drains by other users are kept.
 func (n *nodeRun) restoreNodeState(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
 	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
 	first := loadStepResult[previousState](ctx, stepRecord)

@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// phase is what the scheduler knows of a node.
+// phase is the scheduler's view of a node.
 type phase int
 
 const (
@@ -76,9 +76,7 @@ func (sc *scheduler) admitNodes(ctx context.Context, s *rollout.State) {
 	}
 }
 
-// syncWithRollout frees the places of nodes that have ended, and counts their failures at the same moment, so
-// that no node boots in the place of the one that exhausts the budget. update reports whether nodes
-// wait to be started.
+// syncWithRollout frees the slots of nodes that have ended, and counts their failures at the same moment, so that no node boots in place of the one that exhausts the failure budget. The result reports whether nodes wait to be started.
 func (sc *scheduler) syncWithRollout(s *rollout.State) (isWaiting bool) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
@@ -105,8 +103,7 @@ func (sc *scheduler) syncWithRollout(s *rollout.State) (isWaiting bool) {
 	return isWaiting && !sc.isPaused && sc.stopErr == nil
 }
 
-// refreshBusyNodes asks, once in a polling interval, which of the waiting nodes run jobs. During an
-// outage the last answer counts: the runs of the nodes wait for its end, and report it.
+// refreshBusyNodes checks, once per polling interval, which of the waiting nodes run jobs. During an outage the last answer stays in use: the runs of the nodes wait for the outage to end, and report it.
 func (sc *scheduler) refreshBusyNodes(ctx context.Context, s *rollout.State) {
 	if time.Since(sc.readAt) < sc.Poll {
 		return
@@ -124,7 +121,7 @@ func (sc *scheduler) refreshBusyNodes(ctx context.Context, s *rollout.State) {
 	sc.readAt = time.Now()
 }
 
-// setPhaseLocked needs the lock.
+// setPhaseLocked sets the phase of node i. The caller holds sc.mu.
 func (sc *scheduler) setPhaseLocked(i int, to phase) {
 	sc.count[sc.phase[i]]--
 	sc.count[to]++
@@ -145,7 +142,7 @@ func (sc *scheduler) drainPollInterval() time.Duration {
 	return sc.Poll * time.Duration(min(6, 1+(sc.count[draining]+sc.count[drained])/1000))
 }
 
-// pauseAndStopState returns whether the session is paused, and why it ends.
+// pauseAndStopState returns whether the session is paused, and the reason why it is stopping, if any.
 func (sc *scheduler) pauseAndStopState() (isPaused bool, ending error) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()

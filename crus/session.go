@@ -19,7 +19,7 @@ import (
 // JobKind is the kind of a session in a [job.Service].
 const JobKind = "crus"
 
-// The times of a session that sets none.
+// The default timeouts of a session.
 const (
 	DefaultDrainTimeout = 7 * 24 * time.Hour
 	DefaultBootTimeout  = 2 * time.Hour
@@ -36,8 +36,7 @@ type Session struct {
 	Boot   Boot
 	WLM    WLM
 
-	// Image returns the name of the image that a node runs. After the boot, any other name than
-	// UpgradeTemplateID fails the node. Default: the word of Boot counts.
+	// Image returns the name of the image that a node runs. After the boot, any name other than UpgradeTemplateID fails the node. Default: the result of Boot is trusted.
 	Image func(ctx context.Context, node string) (string, error)
 	// Health checks a node after its boot, while the node is still drained. An error fails the node;
 	// Unavailable and Timeout are retried for ReadyTimeout, as for Image. Default: no check.
@@ -47,10 +46,10 @@ type Session struct {
 	Windows   []rollout.Window
 	NotBefore time.Time
 
-	DrainTimeout time.Duration // for a node's jobs to end; after that the node fails, and stays in service
-	BootTimeout  time.Duration // for the boot service to finish a node
-	ReadyTimeout time.Duration // from there until the node has registered with the workload manager
-	Settle       time.Duration // how long a drain or resume must hold, because a killed WLM loses recent changes
+	DrainTimeout time.Duration // for a node's jobs to end; then the node fails, and stays in service. Default: 7 days
+	BootTimeout  time.Duration // for the boot service to finish a node. Default: 2 h
+	ReadyTimeout time.Duration // from then until the node has registered with the workload manager. Default: 30 min
+	Settle       time.Duration // how long a drain or resume must last, because a killed WLM loses recent changes. Default: 7 s
 	Poll         time.Duration // polling interval. Default: [rollout.DefaultPoll]
 }
 
@@ -98,7 +97,7 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), op, "")
 }
 
-// resolvedNodes is what the journal keeps beside the Spec.
+// resolvedNodes is stored in the journal beside the Spec.
 type resolvedNodes struct {
 	Nodes []string `json:"nodes"`
 }
@@ -224,7 +223,7 @@ func (s Session) selectNodes(ctx context.Context, wrong FieldErrors) (field stri
 	return "starting_label", nodes, nil
 }
 
-// sessionDriver is what the runs of a session's nodes share in one process.
+// sessionDriver has the state that the runs of a session's nodes share in one process.
 type sessionDriver struct {
 	Session
 	scheduler *scheduler
@@ -255,14 +254,14 @@ func (s Session) buildRollout(nodes []string) *rollout.Rollout {
 		Planner: func(_ context.Context, kind string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 			var name string
 			if err := json.Unmarshal(args, &name); err != nil || kind != nodeKind {
-				return nil, lifecycle.Invalid.Errorf("a run of the kind %q is no upgrade of a compute node", kind)
+				return nil, lifecycle.Invalid.Errorf("a run of the kind %q is not an upgrade of a compute node", kind)
 			}
 			return d.buildNodePlan(name), nil
 		},
 	}
 }
 
-// abbreviateList joins the first few of a list.
+// abbreviateList joins the first few items of a list, and counts the rest.
 func abbreviateList(list []string) string {
 	if len(list) <= 4 {
 		return strings.Join(list, ", ")

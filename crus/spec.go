@@ -50,7 +50,7 @@ func (Spec) JobKind() string { return JobKind }
 
 func (s Spec) maxFailed() int { return cmp.Or(s.MaxFailed, s.UpgradeStepSize) }
 
-// FieldErrors says what is wrong with a [Spec], by the JSON names of its fields. Its error is a [lifecycle.Invalid].
+// FieldErrors lists the problems of a [Spec] by the JSON names of its fields. It is returned inside a [lifecycle.Invalid] error.
 type FieldErrors map[string][]string
 
 // Error returns one line, in the order of the names.
@@ -72,13 +72,12 @@ func (e FieldErrors) errOrNil() error {
 	return &lifecycle.Error{Kind: lifecycle.Invalid, Err: e}
 }
 
-// ParseSpec reads the body of a request for a session. Text that is no JSON object is [lifecycle.Invalid]. So are fields that are
-// missing, unknown, or of another type: then [FieldErrors] names them.
+// ParseSpec parses the body of a request for a session. Text that is not a JSON object is [lifecycle.Invalid]. So are fields that are missing, unknown, or of the wrong type; [FieldErrors] then names them.
 func ParseSpec(text []byte) (Spec, error) {
 	const op = "crus.ParseSpec"
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(text, &fields); err != nil || fields == nil {
-		return Spec{}, lifecycle.Errorf(lifecycle.Invalid, op, "", "the body is no JSON object: send a session's six fields")
+		return Spec{}, lifecycle.Errorf(lifecycle.Invalid, op, "", "the body is not a JSON object: send a session's six fields")
 	}
 	var s Spec
 	wrong := FieldErrors{}

@@ -13,8 +13,8 @@ import (
 const (
 	Created  = "CREATED"  // no step has begun
 	Updating = "UPDATING" // steps are under way
-	Deleting = "DELETING" // it was deleted, and ends its step
-	Ready    = "READY"    // it has ended
+	Deleting = "DELETING" // the session was deleted, and is finishing its step
+	Ready    = "READY"    // the session has ended
 )
 
 // The values that are the same for every session.

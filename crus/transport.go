@@ -10,9 +10,9 @@ import (
 type Groups interface {
 	// Members returns the nodes in the group.
 	Members(ctx context.Context, label string) ([]string, error)
-	// Add puts nodes into the group. Nodes that are in it already are no error.
+	// Add adds nodes to the group. Existing members are ignored.
 	Add(ctx context.Context, label string, nodes []string) error
-	// Remove takes nodes out of the group. Nodes that are not in it are no error.
+	// Remove removes nodes from the group. Nodes that are not members are ignored.
 	Remove(ctx context.Context, label string, nodes []string) error
 }
 
@@ -21,17 +21,14 @@ type Groups interface {
 // The caller chooses the id of a request: at most 40 of a-z, 0-9 and -. Several calls of Start may
 // share an id. A node is identified with its request, so that another process finds it again.
 type Boot interface {
-	// Check returns nil if the template can boot all of these nodes, and changes nothing. An unknown
-	// template is NotFound, and one that is unfit is Invalid.
+	// Check returns nil if the template can boot all of these nodes, and changes nothing. An unknown template is NotFound, and an unusable one is Invalid.
 	Check(ctx context.Context, template string, nodes []string) error
 	// Start requests the reboot of exactly these nodes, whose status is [BootNone] or
 	// [BootPartial].
 	Start(ctx context.Context, id, template string, nodes []string) error
 	// Status returns the progress of the request, in the order of the nodes.
 	Status(ctx context.Context, id string, nodes []string) ([]BootStatus, error)
-	// Cancel withdraws the request, so that nothing further happens to the nodes. Other nodes of the
-	// request that were not touched yet may return to [BootNone]. A request that is unknown or has
-	// ended is no error.
+	// Cancel withdraws the request, so that nothing further happens to the nodes. Other nodes of the request that were not touched yet may return to [BootNone]. Canceling an unknown or finished request is not an error.
 	Cancel(ctx context.Context, id string, nodes []string) error
 }
 
@@ -61,13 +58,13 @@ type WLM interface {
 	Partition(ctx context.Context, name string) ([]string, error)
 	// Nodes returns the states of the nodes, in their order.
 	Nodes(ctx context.Context, nodes []string) ([]Node, error)
-	// Drain keeps new jobs from the nodes; running jobs go on. The reason replaces an earlier one.
+	// Drain stops new jobs from starting on the nodes; running jobs continue. The reason replaces an earlier one.
 	Drain(ctx context.Context, nodes []string, reason string) error
-	// Resume returns drained and down nodes to service. Nodes that are in service are no error.
+	// Resume returns drained and down nodes to service. Nodes that are in service are ignored.
 	Resume(ctx context.Context, nodes []string) error
 	// Undrain removes the drain of nodes. A node that is down stays down.
 	Undrain(ctx context.Context, nodes []string) error
-	// Fail drains nodes that need a person.
+	// Fail drains nodes that need an administrator's attention.
 	Fail(ctx context.Context, nodes []string, reason string) error
 }
 
@@ -91,7 +88,7 @@ type Node struct {
 	Booted     time.Time // when its operating system started, to within 2 seconds; zero if unknown
 }
 
-// IsDrainedBySession reports whether the node has the drain of a session, and not that of a person.
+// IsDrainedBySession reports whether an upgrade session, rather than a person, has drained the node.
 func (n Node) IsDrainedBySession() bool {
 	return n.Drained && sessionDrainPattern.MatchString(trimSlurmSuffix(n.Reason))
 }

@@ -23,7 +23,7 @@ type ContentRig struct {
 	Content bootsrv.Content
 	// Put writes a file, and replaces an existing one.
 	Put func(ctx context.Context, name string, data []byte) error
-	// Within is how long the content may still serve the old version after a change; 0 means 10 s.
+	// Timeout is how long the content may still serve the old version after a change. Default: 10 s.
 	Within time.Duration
 }
 
@@ -35,21 +35,21 @@ func RunContent(tb TB, open func(tb TB) ContentRig) {
 		keeper bool
 		run    func(contentSuite) error
 	}{
-		{"a file comes back as it was put", false, contentSuite.testRoundTrip},
-		{"a body can be read from anywhere", false, contentSuite.testSeek},
+		{"Open returns the content that was put", false, contentSuite.testRoundTrip},
+		{"Body supports Seek", false, contentSuite.testSeek},
 		{"two files are open at once", false, contentSuite.testTwoOpenFiles},
-		{"what is not there is not found", false, contentSuite.testMissingFiles},
-		{"names that are not valid are not found", false, contentSuite.testInvalidNames},
+		{"a missing file is NotFound", false, contentSuite.testMissingFiles},
+		{"an invalid name is NotFound", false, contentSuite.testInvalidNames},
 		{"a listing has the files of one directory, sorted", false, contentSuite.testList},
-		{"a version stays while the content does, and changes with it", false, contentSuite.testVersionTracksContent},
-		{"an ended context is told", false, contentSuite.testCanceledContext},
-		{"what is kept is there afterwards", true, contentSuite.testStore},
-		{"what is there already stays", true, contentSuite.testStoreKeepsExistingFile},
-		{"what comes meanwhile stays", true, contentSuite.testStoreKeepsConcurrentFile},
-		{"nothing is there before it is whole", true, contentSuite.testStoreIsAtomic},
-		{"what fails leaves nothing, and says why", true, contentSuite.testFailedStoreLeavesNoFile},
-		{"of many who keep one name one wins", true, contentSuite.testConcurrentStores},
-		{"a name that is not valid is not kept", true, contentSuite.testStoreRejectsInvalidNames},
+		{"Version changes only with the content", false, contentSuite.testVersionTracksContent},
+		{"a canceled context is reported", false, contentSuite.testCanceledContext},
+		{"a stored file can be opened", true, contentSuite.testStore},
+		{"Store does not replace an existing file", true, contentSuite.testStoreKeepsExistingFile},
+		{"Store does not replace a file created during the call", true, contentSuite.testStoreKeepsConcurrentFile},
+		{"an incomplete file is not visible", true, contentSuite.testStoreIsAtomic},
+		{"a failed Store leaves no file and returns the error", true, contentSuite.testFailedStoreLeavesNoFile},
+		{"one of several concurrent Store calls wins", true, contentSuite.testConcurrentStores},
+		{"Store rejects invalid names", true, contentSuite.testStoreRejectsInvalidNames},
 	} {
 		s := contentSuite{ContentRig: open(tb), ctx: tb.Context()}
 		if _, ok := s.Content.(bootsrv.Keeper); c.keeper && !ok {
@@ -237,7 +237,7 @@ func invalidNames() []string {
 
 func (s contentSuite) testList() error {
 	if err := s.waitForListing("clientpkgs/rpm"); err != nil {
-		return fmt.Errorf("before there is anything: %w", err)
+		return fmt.Errorf("empty directory: %w", err)
 	}
 	err := s.putFiles(map[string]string{
 		"clientpkgs/rpm/b.rpm": "1", "clientpkgs/rpm/a.rpm": "2", "clientpkgs/rpm/sub/c.rpm": "3", "clientpkgs/rpm2/d.rpm": "4",
@@ -336,7 +336,7 @@ func (s contentSuite) testCanceledContext() error {
 func (s contentSuite) storeFile(name string, write func(io.Writer) error) error {
 	keeper, ok := s.Content.(bootsrv.Keeper)
 	if !ok {
-		return errors.New("the content is no Keeper")
+		return errors.New("the content does not implement Storer")
 	}
 	return keeper.Keep(s.ctx, name, write)
 }
@@ -351,7 +351,7 @@ func newStringWriterFunc(text string) func(io.Writer) error {
 func (s contentSuite) testStore() error {
 	for name, text := range map[string]string{"clientpkgs/tar/a.tar.gz": "tar", "clientpkgs/tar/empty.tar.gz": ""} {
 		if err := s.storeFile(name, newStringWriterFunc(text)); err != nil {
-			return fmt.Errorf("Keep %s: %w", name, err)
+			return fmt.Errorf("Store %s: %w", name, err)
 		}
 		if err := s.waitForContent(name, text); err != nil {
 			return err
@@ -366,7 +366,7 @@ func (s contentSuite) testStoreKeepsExistingFile() error {
 		return err
 	}
 	if err := s.storeFile(name, newStringWriterFunc("another")); err != nil {
-		return fmt.Errorf("Keep of what is there: %w", err)
+		return fmt.Errorf("Store of an existing file: %w", err)
 	}
 	return errors.Join(s.checkContent(name, "the owner's"), s.waitForListing("clientpkgs/tar", "a.tar.gz"))
 }
@@ -377,7 +377,7 @@ func (s contentSuite) testStoreKeepsConcurrentFile() error {
 		return errors.Join(newStringWriterFunc("another")(w), s.putFiles(map[string]string{name: "the owner's"}))
 	})
 	if err != nil {
-		return fmt.Errorf("Keep of what came meanwhile: %w", err)
+		return fmt.Errorf("Store of a file created during the call: %w", err)
 	}
 	return s.waitForContent(name, "the owner's")
 }
@@ -419,7 +419,7 @@ func (s contentSuite) testFailedStoreLeavesNoFile() error {
 		return err
 	}
 	if err := s.storeFile(name, newStringWriterFunc("good")); err != nil {
-		return fmt.Errorf("Keep afterwards: %w", err)
+		return fmt.Errorf("Store after a failure: %w", err)
 	}
 	return s.waitForContent(name, "good")
 }
@@ -442,7 +442,7 @@ func (s contentSuite) testConcurrentStores() error {
 	return s.retryUntilTimeout(func() error {
 		got, _, err := s.readFile(name)
 		if err == nil && (len(got) != 100_000 || strings.Trim(got, got[:1]) != "") {
-			err = fmt.Errorf("%d bytes of several: %.20q", len(got), got)
+			err = fmt.Errorf("the file has %d bytes from several writers: %.20q", len(got), got)
 		}
 		return err
 	})
@@ -451,7 +451,7 @@ func (s contentSuite) testConcurrentStores() error {
 func (s contentSuite) testStoreRejectsInvalidNames() error {
 	for _, name := range invalidNames() {
 		if err := s.storeFile(name, newStringWriterFunc("x")); err == nil {
-			return fmt.Errorf("Keep %q: no error", name)
+			return fmt.Errorf("Store %q: no error", name)
 		}
 	}
 	return nil

@@ -146,7 +146,7 @@ func (s *nodesSuite) testUnknownKeys() {
 func (s *nodesSuite) testUnknownKeyKind() {
 	s.Helper()
 	if _, err := s.impl.Find(s.Context(), "color", "red"); lifecycle.KindOf(err) != lifecycle.Invalid {
-		s.Errorf("Find by a kind of key that there is not: %v; want an Invalid error", err)
+		s.Errorf("Find by an unknown kind of key: %v; want an Invalid error", err)
 	}
 }
 
@@ -192,7 +192,7 @@ func (s *nodesSuite) testAllStopsEarly() {
 	s.Helper()
 	calls := 0
 	if err := s.impl.All(s.Context(), func(*bootsrv.Node) bool { calls++; return false }); err != nil || calls != 1 {
-		s.Errorf("All, with a yield that says no at once: %d calls, error %v; want 1 and none", calls, err)
+		s.Errorf("All with a yield that returns false: %d calls, error %v; want 1 call and no error", calls, err)
 	}
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()

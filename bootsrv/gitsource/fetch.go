@@ -27,7 +27,7 @@ func (s *Source) Fetch(ctx context.Context, url string, limit int64) (name strin
 		// The decoders below parse untrusted data, and may panic.
 		if r := recover(); r != nil {
 			name, data = "", nil
-			err = lifecycle.Errorf(lifecycle.Unavailable, "gitsource.Fetch", "", "the server's answer broke its decoder: %v; look at the repository", r)
+			err = lifecycle.Errorf(lifecycle.Unavailable, "gitsource.Fetch", "", "the decoder panicked on the server's answer: %v; check the repository", r)
 		}
 	}()
 	name, data, err = s.fetchFile(ctx, url, limit)
@@ -60,7 +60,7 @@ func (s *Source) fetchFile(ctx context.Context, url string, limit int64) (string
 	return at.fileName(), data, nil
 }
 
-// uploadPackConn is a conversation with git-upload-pack.
+// uploadPackConn is a connection to git-upload-pack.
 type uploadPackConn interface {
 	// listRefs returns the server's list of refs.
 	listRefs(ctx context.Context) (io.Reader, error)
@@ -164,7 +164,7 @@ func (s *Source) fetchCommit(ctx context.Context, w uploadPackConn, adv *packp.A
 	return found, in.classifyError(err)
 }
 
-// limitedReader limits the length of a server's answer. capped records the error in over, because decoders do not pass it on.
+// limitedReader limits the length of a server's answer. The error is kept in limitErr, because decoders do not pass it on.
 type limitedReader struct {
 	r        io.Reader
 	left     int64
@@ -178,7 +178,7 @@ func (c *limitedReader) Read(p []byte) (int, error) {
 	}
 	n, err := c.r.Read(p[:min(int64(len(p)), c.left+1)])
 	if c.left -= int64(n); c.left < 0 {
-		c.limitErr = lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s takes too many bytes: use a smaller repository, or raise Config.PackBytes", c.what)
+		c.limitErr = lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s is too large: use a smaller repository, or raise Config.PackBytes", c.what)
 		return 0, c.limitErr
 	}
 	return n, err
@@ -191,9 +191,9 @@ func (c *limitedReader) classifyError(err error) error {
 	case c.limitErr != nil:
 		return c.limitErr
 	case errors.As(err, &told) && !strings.Contains(told.Text, "not our ref"): // "maintenance", "access denied", …
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server says %.200q: look at the server", told.Text)
+		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server says %.200q: check the server", told.Text)
 	case told != nil:
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "the server says %.200q: a server may give only what a branch or tag names", told.Text)
+		return lifecycle.Errorf(lifecycle.NotFound, "", "", "the server says %.200q: some servers serve only commits that a branch or tag points to", told.Text)
 	}
 	return err
 }
@@ -205,7 +205,7 @@ func wrapFetchError(ctx context.Context, at location, err error) error {
 	case ctx.Err() != nil:
 		kind, err = lifecycle.KindOf(ctx.Err()), fmt.Errorf("the server took too long: %w", ctx.Err())
 	case kind == lifecycle.Internal:
-		kind, err = lifecycle.Unavailable, fmt.Errorf("the server's answer cannot be read: %w; look at the server", err)
+		kind, err = lifecycle.Unavailable, fmt.Errorf("the server's answer cannot be read: %w; check the server", err)
 	}
 	return lifecycle.Errorf(kind, "", "", "%s: %w", at.redactedURL(), err)
 }

@@ -174,7 +174,7 @@ func TestFetchIsShallow(t *testing.T) {
 	require.Equal(t, "49", data)
 	_, _, err = fetchString(t, cfg, repoURL(srv, "//big?ref=main"))
 	requireKind(t, lifecycle.Unavailable, err)
-	require.ErrorContains(t, err, "larger than 10000 bytes, or did not come")
+	require.ErrorContains(t, err, "larger than 10000 bytes, or missing from the pack")
 
 	r.setConfig("uploadpack", "allowFilter", "false")
 	_, _, err = fetchString(t, cfg, repoURL(srv, "//f?ref=main"))
@@ -473,7 +473,7 @@ func TestFetchHostilePacks(t *testing.T) {
 		p    *packBuilder
 		text string
 	}{
-		"empty":                     {newPackBuilder(0), "did not come"},
+		"empty":                     {newPackBuilder(0), "is missing"},
 		"cut":                       {newPackBuilder(2).writeEntry(typeTree, tree), "cannot be read"},
 		"no pack":                   {&packBuilder{*bytes.NewBufferString("JUNK" + strings.Repeat("x", 100))}, "cannot be read"},
 		"nothing":                   {&packBuilder{}, "cannot be read"},
@@ -488,7 +488,7 @@ func TestFetchHostilePacks(t *testing.T) {
 		"a delta of before":         {before, "cannot be read"},
 		"a delta of nothing":        {newPackBuilder(1).writeEntry(typeRef, strings.Repeat("x", 20)), "cannot be read"},
 		"a delta that lies":         {lies.writeCompressed([]byte(lie)), "unpacks to too many bytes"},
-		"not the commit":            {newPackBuilder(1).writeEntry(typeCommit, "tree "+strings.Repeat("4", 40)+"\n"), "did not come"},
+		"not the commit":            {newPackBuilder(1).writeEntry(typeCommit, "tree "+strings.Repeat("4", 40)+"\n"), "is missing"},
 		"not zlib":                  {&packBuilder{*bytes.NewBuffer(append(newPackBuilder(1).writeEntryHeader(typeBlob, 5).Bytes(), "hello hello hello"...))}, "cannot be read"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -604,7 +604,7 @@ func TestFetchEndlessServers(t *testing.T) {
 			cfg.PackBytes = 1 << 20
 			_, _, err := fetchString(t, cfg, repoURL(srv, "//f?ref=main"))
 			requireKind(t, lifecycle.Unavailable, err)
-			require.ErrorContains(t, err, "takes too many bytes")
+			require.ErrorContains(t, err, "is too large")
 		})
 	}
 }

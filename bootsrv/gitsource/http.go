@@ -68,7 +68,7 @@ func (w *httpConn) requestPack(ctx context.Context, request []byte) (io.Reader, 
 func (w *httpConn) sendRequest(ctx context.Context, method, path string, body []byte, answer string) (io.Reader, error) {
 	req, err := http.NewRequestWithContext(ctx, method, w.base+path, bytes.NewReader(body))
 	if err != nil {
-		return nil, invalidErrorf("the URL cannot be asked for")
+		return nil, invalidErrorf("the URL is not valid in an HTTP request")
 	}
 	req.Header.Set("User-Agent", "git/ncnkit-lifecycle") // some servers talk to Git only
 	req.Header.Set("Accept-Encoding", "identity")
@@ -79,7 +79,7 @@ func (w *httpConn) sendRequest(ctx context.Context, method, path string, body []
 	if w.auth.Username != "" || !w.auth.Password.IsZero() {
 		req.SetBasicAuth(w.auth.Username, w.auth.Password.Reveal())
 	}
-	resp, err := w.s.transport.RoundTrip(req) //nolint:bodyclose // by who closes w.open
+	resp, err := w.s.transport.RoundTrip(req) //nolint:bodyclose // closed by w.close
 	if err != nil {
 		return nil, classifyNetworkError(err)
 	}
@@ -103,11 +103,11 @@ func checkStatus(resp *http.Response) error {
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return said(lifecycle.Denied, "check Config.Credentials, and that the repository exists")
 	case status == http.StatusNotFound || status == http.StatusGone:
-		return said(lifecycle.NotFound, "check the repository's path; some servers hide what these credentials may not see")
+		return said(lifecycle.NotFound, "check the repository's path; some servers hide repositories that the credentials cannot access")
 	case status >= 300 && status < 400:
-		return said(lifecycle.Denied, "it redirects elsewhere, which is not followed: name the repository as it is served")
+		return said(lifecycle.Denied, "redirects are not followed: use the final URL of the repository")
 	}
-	return said(lifecycle.Unavailable, "look at the server")
+	return said(lifecycle.Unavailable, "check the server")
 }
 
 func (w *httpConn) close() {

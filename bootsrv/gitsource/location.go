@@ -62,7 +62,7 @@ func parseUser(u *url.URL, scheme string) (string, error) {
 	}
 	_, password := u.User.Password()
 	if scheme != "ssh" || password || strings.Trim(u.User.Username(), letters+digits+"._-") != "" {
-		return "", invalidErrorf("the URL has credentials, which everybody sees who sees the URL: put them into Config.Credentials or Config.SSH")
+		return "", invalidErrorf("the URL contains credentials, which anyone who sees the URL can read: put them into Config.Credentials or Config.SSH")
 	}
 	return u.User.Username(), nil
 }
@@ -93,7 +93,7 @@ func isSafeFilePath(p string) bool {
 func parseRef(u *url.URL) (string, error) {
 	q, err := url.ParseQuery(u.RawQuery)
 	if err != nil || len(q) > 1 || len(q) == 1 && len(q["ref"]) != 1 {
-		return "", invalidErrorf("the URL's query is not ref= and a branch, tag or commit, once")
+		return "", invalidErrorf("the URL's query must be a single ref=<branch, tag or commit>")
 	}
 	ref := q.Get("ref")
 	full := ref
@@ -101,7 +101,7 @@ func parseRef(u *url.URL) (string, error) {
 		full = "refs/heads/" + ref
 	}
 	if ref != "" && (ref[0] == '-' || plumbing.ReferenceName(full).Validate() != nil) {
-		return "", invalidErrorf("%.100q is no branch, tag or commit", ref)
+		return "", invalidErrorf("%.100q is not a valid branch, tag or commit", ref)
 	}
 	return ref, nil
 }

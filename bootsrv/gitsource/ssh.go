@@ -25,7 +25,7 @@ type sshConn struct {
 // openSSH starts git-upload-pack on the server. openSSH uses only the keys and known hosts in Config.SSH.
 func (s *Source) openSSH(ctx context.Context, at location) (uploadPackConn, error) {
 	if s.cfg.SSH == nil || s.cfg.SSH.HostKeyCallback == nil {
-		return nil, invalidErrorf("git+ssh:// needs Config.SSH with a HostKeyCallback, which says which servers are the right ones")
+		return nil, invalidErrorf("git+ssh:// needs Config.SSH with a HostKeyCallback that verifies the server's key")
 	}
 	conn, err := s.cfg.Egress.DialContext(ctx, "tcp", hostPort(at, "22"))
 	if err != nil {
@@ -90,7 +90,7 @@ func classifyNetworkError(err error) error {
 	case errors.As(err, &known):
 		return lifecycle.Errorf(known.Kind, "", "", "%w", known)
 	case errors.As(err, &certificate):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server's certificate is not trusted: %w; give Config.TLS the site's CA bundle", certificate)
+		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server's certificate is not trusted: %w; add the site's CA bundle to Config.TLS", certificate)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w; look at the host and the network", err)
+	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w; check the host and the network", err)
 }

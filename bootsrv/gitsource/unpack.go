@@ -37,7 +37,7 @@ type objectStore struct {
 }
 
 func corruptPackErrorf(format string, args ...any) error {
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the pack is broken: "+format+"; look at the server", args...)
+	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the pack is broken: "+format+"; check the server", args...)
 }
 
 // readPack reads a pack in one pass. Sizes are checked before memory is allocated for them.
@@ -120,7 +120,7 @@ func (o *objectStore) applyOrDeferDelta(base *object, d delta, wait func(delta))
 func (o *objectStore) applyDelta(base *object, d delta) (*object, error) {
 	from, n := binary.Uvarint(d.data)
 	if n <= 0 || from != uint64(len(base.data)) {
-		return nil, corruptPackErrorf("a delta is not of its base")
+		return nil, corruptPackErrorf("a delta does not match its base")
 	}
 	to, n := binary.Uvarint(d.data[n:])
 	if n <= 0 || to > uint64(o.budget) {
@@ -196,10 +196,10 @@ func (o *objectStore) readBlob(hash plumbing.Hash, shown string, limit int64) ([
 	switch {
 	case blob == nil || blob.kind == plumbing.BlobObject && int64(len(blob.data)) > limit:
 		// The request's filter makes the server leave out files above the limit.
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%q is larger than %d bytes, or did not come: make it smaller, or raise the limit",
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%q is larger than %d bytes, or missing from the pack: make the file smaller, or raise the limit",
 			shown, limit)
 	case blob.kind != plumbing.BlobObject:
-		return nil, corruptPackErrorf("%q is not of a file's type", shown)
+		return nil, corruptPackErrorf("%q is not a blob", shown)
 	}
 	return blob.data, nil
 }
@@ -209,7 +209,7 @@ func (o *objectStore) resolveTree(hash plumbing.Hash) (plumbing.Hash, error) {
 	for range maxTags {
 		found := o.byHash[hash]
 		if found == nil {
-			return hash, corruptPackErrorf("%s did not come", hash)
+			return hash, corruptPackErrorf("the object %s is missing", hash)
 		}
 		field := map[plumbing.ObjectType]string{plumbing.CommitObject: "tree ", plumbing.TagObject: "object "}[found.kind]
 		line, _, _ := strings.Cut(string(found.data[:min(len(found.data), 100)]), "\n")
@@ -221,14 +221,14 @@ func (o *objectStore) resolveTree(hash plumbing.Hash) (plumbing.Hash, error) {
 			return hash, nil
 		}
 	}
-	return hash, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is a tag of too many tags", hash)
+	return hash, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is at the end of too long a chain of tags", hash)
 }
 
 // findTreeEntry finds a name in a tree. Each entry of a tree is: mode, space, name, NUL, 20 bytes of hash.
 func (o *objectStore) findTreeEntry(tree plumbing.Hash, name string) (filemode.FileMode, plumbing.Hash, error) {
 	found := o.byHash[tree]
 	if found == nil || found.kind != plumbing.TreeObject {
-		return 0, tree, corruptPackErrorf("the tree %s did not come", tree)
+		return 0, tree, corruptPackErrorf("the tree %s is missing", tree)
 	}
 	for rest := found.data; len(rest) > 0; {
 		head, tail, ok := bytes.Cut(rest, []byte{0})

@@ -46,7 +46,7 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 	}
 	if len(nodes) == 0 {
 		return lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"none of the %d nodes of HSM boots from here: look whether HSM has lost them, or correct Overlay", len(components.Components))
+			"none of the %d nodes of HSM boots from this server: check that HSM still has the nodes, or correct Overlay", len(components.Components))
 	}
 	nodes, err := bootsrv.Inherit(nodes, n.cfg.Groups)
 	if err != nil {
@@ -71,7 +71,7 @@ type ethernetInterface struct {
 	} `json:"IPAddresses"`
 }
 
-// nodeAddresses are the addresses of one node.
+// nodeAddresses has the addresses of one node.
 type nodeAddresses struct {
 	macs []string
 	ips  []netip.Addr
@@ -94,7 +94,7 @@ func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInter
 			macs.recordOwner(mac, e.Component)
 			f.macs = append(f.macs, mac)
 		} else {
-			doubts[ignoredAddress{e.Component, e.MAC, "no MAC address of one interface"}] = true
+			doubts[ignoredAddress{e.Component, e.MAC, "not a unicast MAC address"}] = true
 		}
 		for _, mapped := range e.IPs {
 			if mapped.IP == "" {
@@ -104,7 +104,7 @@ func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInter
 				ips.recordOwner(ip, e.Component)
 				f.ips = append(f.ips, ip)
 			} else {
-				doubts[ignoredAddress{e.Component, mapped.IP, "no IP address of one interface"}] = true
+				doubts[ignoredAddress{e.Component, mapped.IP, "not a unicast IP address"}] = true
 			}
 		}
 	}
@@ -142,7 +142,7 @@ func (o addressOwners[K]) recordOwner(key K, xname string) {
 // ignoredAddress is an ignored address in the service's answer.
 type ignoredAddress struct{ node, address, why string }
 
-// logIgnoredAddresses logs the doubts that are new since the last load.
+// logIgnoredAddresses logs the ignored addresses that are new since the last load.
 func (n *Nodes) logIgnoredAddresses(ctx context.Context, doubts map[ignoredAddress]bool) {
 	for d := range doubts {
 		if !n.ignored[d] {

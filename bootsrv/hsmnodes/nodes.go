@@ -48,7 +48,7 @@ type Nodes struct {
 	http  *httpx.Client
 	index bootsrv.Index
 
-	loading sync.Mutex // one load at a time; guards doubts
+	loading sync.Mutex // one load at a time; guards ignored
 	ignored map[ignoredAddress]bool
 }
 
@@ -83,6 +83,6 @@ func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
 		if n.cfg.Report != nil {
 			n.cfg.Report(err)
 		}
-		n.cfg.Log.WarnContext(ctx, "the nodes stay as they were", "error", err)
+		n.cfg.Log.WarnContext(ctx, "loading nodes failed; the previous list stays in use", "error", err)
 	}), "hsmnodes.Run", "")
 }

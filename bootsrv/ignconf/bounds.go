@@ -61,7 +61,7 @@ func (c *Compiler) checkYAMLLimits(data []byte) error {
 		return errors.New(sanitizeMessage(err.Error()))
 	}
 	if err := dec.Decode(new(yaml.Node)); err != io.EOF {
-		return errors.New("it holds more than one YAML document, or something behind the first")
+		return errors.New("it has more than one YAML document, or text after the first")
 	}
 	m := yamlSizer{cfg: c, known: map[*yaml.Node]*yamlSize{}}
 	_, err := m.measureNode(&document, 0)
@@ -83,7 +83,7 @@ func (m *yamlSizer) measureNode(n *yaml.Node, at int) (yamlSize, error) {
 		n = n.Alias
 	}
 	if known, ok := m.known[n]; ok && known == nil {
-		return yamlSize{}, fmt.Errorf("line %d: an alias stands for what contains it", n.Line)
+		return yamlSize{}, fmt.Errorf("line %d: an alias refers to a node that contains it", n.Line)
 	} else if ok {
 		return *known, m.checkLimits(*known, at)
 	}

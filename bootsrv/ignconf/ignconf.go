@@ -133,7 +133,7 @@ func (c *Compiler) validateIgnition(data []byte, translated bool) ([]string, err
 	}
 	found := reportWarnings(r)
 	if experimental := []byte("-experimental"); bytes.Contains(data, experimental) && strings.HasSuffix(ignitionVersion(data), string(experimental)) {
-		found = append(found, "ignition.version: only the Ignition that was built with this experimental version takes it")
+		found = append(found, "ignition.version: only an Ignition built with this experimental version accepts the config")
 	}
 	return found, nil
 }

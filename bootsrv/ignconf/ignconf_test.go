@@ -104,7 +104,7 @@ func TestRefused(t *testing.T) {
 		"nothing":             {"a.ign", "", "a.ign is refused: it is empty"},
 		"no JSON":             {"a.ign", "{\n  \"ignition\": {,\n}", "line 2, column 17: invalid character ','"},
 		"a wrong type":        {"a.ign", `{"ignition":{"version":7}}`, "line 1, column 25: json: cannot unmarshal number"},
-		"no version":          {"a.ign", "{}", "ignition.version: it is none that is known: write 3.0.0"},
+		"no version":          {"a.ign", "{}", "ignition.version: unknown version: write 3.0.0"},
 		"version 2":           {"a.ign", `{"ignition":{"version":"2.3.0"}}`, "ignition.version"},
 		"version 4":           {"a.ign", `{"ignition":{"version":"4.0.0"}}`, "ignition.version"},
 		"newer, and wrong":    {"a.ign", strings.ReplaceAll(fmt.Sprintf(files, "3.9.0"), "/etc/a", "etc/a"), "line 1, column 61, storage.files.0.path"},
@@ -201,7 +201,7 @@ func TestReport(t *testing.T) {
 		"an unused Butane key": {"a.bu", "variant: fcos\nversion: 1.5.0\nstorage:\n  flies: []\n",
 			[]string{"line 4, column 3, storage.flies: unused key flies"}},
 		"an experiment": {"a.ign", fmt.Sprintf(files, "3.6.0-experimental"),
-			[]string{"ignition.version: only the Ignition that was built with this experimental version takes it"}},
+			[]string{"ignition.version: only an Ignition built with this experimental version accepts the config"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := c.Report(test.file, []byte(test.data))

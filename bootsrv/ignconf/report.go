@@ -67,7 +67,7 @@ func reportError(r report.Report, err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, ignerrors.ErrUnknownVersion), errors.Is(err, ignerrors.ErrInvalidVersion):
-		return errors.New("ignition.version: it is none that is known: write 3.0.0 or a later 3.x.0; the versions 1 and 2 are no longer taken")
+		return errors.New("ignition.version: unknown version: write 3.0.0 or a later 3.x.0; versions 1 and 2 are no longer supported")
 	case errors.As(err, new(common.ErrUnknownVersion)):
 		return fmt.Errorf("%s: translate it first with a butane that knows this version, and serve the result", sanitizeMessage(err.Error()))
 	case errors.Is(err, ignerrors.ErrEmpty):

@@ -50,10 +50,10 @@ type bcryptHash []byte
 func parseBcrypt(text string) (passwordHash, error) {
 	cost, err := bcrypt.Cost([]byte(text))
 	if err != nil || len(text) != 60 {
-		return nil, invalidHashErrorf("is no whole bcrypt hash: copy it again")
+		return nil, invalidHashErrorf("is not a complete bcrypt hash: copy it again")
 	}
 	if cost > maxBcrypt {
-		return nil, invalidHashErrorf("costs too much time: use a bcrypt cost of at most %d", maxBcrypt)
+		return nil, invalidHashErrorf("has too high a cost: use a bcrypt cost of at most %d", maxBcrypt)
 	}
 	return bcryptHash(text), nil
 }
@@ -78,7 +78,7 @@ type argon2Hash struct {
 func parseArgon2(text string) (passwordHash, error) {
 	parts := strings.Split(text, "$")
 	if len(parts) != 6 || parts[2] != "v=19" {
-		return nil, invalidHashErrorf("is no whole argon2id hash of version 19: copy it again")
+		return nil, invalidHashErrorf("is not a complete argon2id hash of version 19: copy it again")
 	}
 	var h argon2Hash
 	values, ok := parseArgon2Params(parts[3])
@@ -87,7 +87,7 @@ func parseArgon2(text string) (passwordHash, error) {
 	}
 	memory, passes, threads := values[0], values[1], values[2]
 	if passes < 1 || passes > maxTime || threads < 1 || threads > maxThreads || memory < 8*threads || memory > maxMemory {
-		return nil, invalidHashErrorf("costs too little or too much: use up to %d KiB, %d passes, %d threads", maxMemory, maxTime, maxThreads)
+		return nil, invalidHashErrorf("has a cost out of range: use up to %d KiB, %d passes, %d threads", maxMemory, maxTime, maxThreads)
 	}
 	h.memory, h.time, h.threads = uint32(memory), uint32(passes), uint8(threads)
 	strict := base64.RawStdEncoding.Strict()
@@ -95,7 +95,7 @@ func parseArgon2(text string) (passwordHash, error) {
 	h.salt, errSalt = strict.DecodeString(parts[4])
 	h.sum, errSum = strict.DecodeString(parts[5])
 	if errSalt != nil || errSum != nil || len(h.salt) < 8 || len(h.salt) > 64 || len(h.sum) < 16 || len(h.sum) > 64 {
-		return nil, invalidHashErrorf("is no whole argon2id hash: copy it again")
+		return nil, invalidHashErrorf("is not a complete argon2id hash: copy it again")
 	}
 	return &h, nil
 }

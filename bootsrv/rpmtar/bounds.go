@@ -72,7 +72,7 @@ func (b *limitedPayloadReader) Read(p []byte) (int, error) {
 		return 0, fmt.Errorf("its payload has more than the %d bytes of Config.Bytes", b.cfg.Bytes)
 	}
 	if b.read > ratioCheckThreshold && b.read/b.cfg.Ratio > b.in.read {
-		return 0, fmt.Errorf("its payload unpacks to more than %d times its size, as Config.Ratio has it", b.cfg.Ratio)
+		return 0, fmt.Errorf("its payload unpacks to more than %d times its size, the limit in Config.Ratio", b.cfg.Ratio)
 	}
 	return n, err
 }

@@ -33,7 +33,7 @@ func encodeCapabilities(text string) (string, error) {
 	}
 	// A file has a single effective bit for all its capabilities (capabilities(7), "File capabilities").
 	if s.effective != 0 && s.effective != s.permitted|s.inheritable {
-		return "", fmt.Errorf("of the capabilities %.200q only some are effective, which a file cannot have", text)
+		return "", fmt.Errorf("only some of the capabilities %.200q are effective, but a file has a single effective bit", text)
 	}
 	const version2, effective = 0x02000000, 1
 	magic := uint32(version2)
@@ -51,7 +51,7 @@ func encodeCapabilities(text string) (string, error) {
 func (s *capabilitySets) applyClause(clause string) error {
 	at := strings.IndexAny(clause, "=+-")
 	if at < 0 {
-		return fmt.Errorf("the capabilities %.200q do not say what they are", clause)
+		return fmt.Errorf("the capabilities %.200q have no operator (=, + or -)", clause)
 	}
 	mask, err := parseCapabilityMask(clause[:at])
 	if err != nil {
@@ -70,7 +70,7 @@ func (s *capabilitySets) applyClause(clause string) error {
 		default:
 			set := map[byte]*uint64{'e': &s.effective, 'i': &s.inheritable, 'p': &s.permitted}[ch]
 			if set == nil {
-				return fmt.Errorf("the capabilities %.200q have a flag that is none of e, i, p", clause)
+				return fmt.Errorf("the capabilities %.200q have a flag other than e, i or p", clause)
 			}
 			if op == '+' {
 				*set |= mask

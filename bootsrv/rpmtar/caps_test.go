@@ -30,10 +30,10 @@ func TestCapabilities(t *testing.T) {
 		require.Empty(t, cmp.Diff(want, fmt.Sprintf("%x", got)), text)
 	}
 	for text, want := range map[string]string{
-		"cap_net_raw":                  "do not say",
+		"cap_net_raw":                  "have no operator",
 		"cap_fly=p":                    "not known",
 		",=p":                          "not known",
-		"cap_net_raw=x":                "none of e, i, p",
+		"cap_net_raw=x":                "other than e, i or p",
 		"+p":                           "have no name",
 		"cap_kill=p cap_net_raw=ep":    "only some",
 		"cap_kill=e":                   "only some",

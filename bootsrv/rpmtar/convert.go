@@ -26,7 +26,7 @@ func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "make a Converter with rpmtar.New")
 	}
 	if rpm == nil || tarball == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "it was given no package to read, or nowhere to write")
+		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the reader or the writer is nil")
 	}
 	in, out := &trackingReader{ctx: ctx, r: rpm}, &trackingWriter{ctx: ctx, w: tarball}
 	err := c.cfg.convertRPM(in, out)
@@ -41,14 +41,14 @@ func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 	case in.err != nil:
 		return lifecycle.Wrap(in.err, op, "")
 	}
-	return lifecycle.Errorf(lifecycle.Invalid, op, "", "the package is refused: %w; build it again, or copy it again to where it came from", err)
+	return lifecycle.Errorf(lifecycle.Invalid, op, "", "the package is refused: %w; rebuild the package or copy it again", err)
 }
 
 func (c Config) convertRPM(in *trackingReader, out *trackingWriter) error {
 	buffered := bufio.NewReaderSize(in, 64<<10)
 	h, err := rpmfile.ReadHeader(buffered, c.HeaderBytes)
 	if errors.Is(err, rpmfile.ErrTooLarge) {
-		return fmt.Errorf("%w, as Config.HeaderBytes has it", err)
+		return fmt.Errorf("%w; the limit is Config.HeaderBytes", err)
 	}
 	if err != nil {
 		return err

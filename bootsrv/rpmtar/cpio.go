@@ -16,7 +16,7 @@ var (
 	newcMagic = []byte("070701")
 	rpmMagic  = []byte("07070X") // rpm's format for packages with files over 4 GiB; an entry has only the file's index in the header
 
-	errPayload = errors.New("its payload is no cpio archive that rpm writes, or ends early")
+	errPayload = errors.New("its payload ends early, or is not a cpio archive in rpm's format")
 )
 
 // cpioReader reads a cpio archive, entry by entry (cpio(5), "New ASCII Format").

@@ -100,7 +100,7 @@ func (c Config) readFileList(h rpmfile.Header) (*fileList, error) {
 	if h.Has(tagFileDigestAlgo) {
 		algo, err := h.Numbers(tagFileDigestAlgo, min(h.Count(tagFileDigestAlgo), len(names))) // rpm has one, other tools one per file
 		if err != nil || len(algo) == 0 {
-			return nil, errors.New("its header does not tell the algorithm of its digests")
+			return nil, errors.New("its header does not name the digest algorithm")
 		}
 		l.algo = algo[0]
 	}
@@ -283,7 +283,7 @@ func (l *fileList) validateFiles(limit int64) error {
 		case modeDir:
 			f.size = 0
 		default:
-			return fmt.Errorf("%q is no file, directory or symbolic link (mode %o): devices are not unpacked", f.name, f.mode)
+			return fmt.Errorf("%q is not a file, directory or symbolic link (mode %o): devices are not unpacked", f.name, f.mode)
 		}
 		if total > limit {
 			return fmt.Errorf("its files have more than the %d bytes of Config.Bytes", limit)
@@ -291,7 +291,7 @@ func (l *fileList) validateFiles(limit int64) error {
 		for dir := parentDir(f.name); dir != "" && !looked[dir]; dir = parentDir(dir) {
 			looked[dir] = true
 			if k, ok := l.byName[dir]; ok && !l.files[k].ghost && l.files[k].mode&modeType != modeDir {
-				return fmt.Errorf("%q is below %q, which is no directory", f.name, dir)
+				return fmt.Errorf("%q is below %q, which is not a directory", f.name, dir)
 			}
 		}
 	}
@@ -311,7 +311,7 @@ func safeRelativePath(name string) (string, error) {
 	}
 	for part := range strings.SplitSeq(name, "/") {
 		if part == ".." {
-			return "", fmt.Errorf("the name %q leads out", name)
+			return "", fmt.Errorf("the name %q leads out of the root", name)
 		}
 	}
 	return strings.TrimPrefix(path.Clean("/"+name), "/"), nil
@@ -320,7 +320,7 @@ func safeRelativePath(name string) (string, error) {
 // checkSymlinkTarget returns an error if a symbolic link leaves the root, directly or through other links of the package.
 func (l *fileList) checkSymlinkTarget(name, target string) error {
 	if target == "" || strings.ContainsFunc(target, unicode.IsControl) {
-		return fmt.Errorf("%q links to %q, which is no name", name, target)
+		return fmt.Errorf("%q links to the invalid name %q", name, target)
 	}
 	at := strings.Split(name, "/")
 	at = at[:len(at)-1]
@@ -333,7 +333,7 @@ func (l *fileList) checkSymlinkTarget(name, target string) error {
 		case "", ".":
 		case "..":
 			if len(at) == 0 || linked {
-				return fmt.Errorf("%q links to %q, which leads out", name, target)
+				return fmt.Errorf("%q links to %q, which leads out of the root", name, target)
 			}
 			at = at[:len(at)-1]
 		default:

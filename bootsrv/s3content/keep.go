@@ -66,7 +66,7 @@ func (c *Content) objectExists(ctx context.Context, key string) (bool, error) {
 // writeTempFile returns a temporary file with the output of write, its MD5 in base64, and its size.
 func (c *Content) writeTempFile(write func(io.Writer) error) (*os.File, string, int64, error) {
 	fail := func(err error) error {
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "nothing can be written before it is stored: %w; make room in Config.Spool", err)
+		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "cannot write the temporary file: %w; free some space in Config.Spool", err)
 	}
 	file, err := os.CreateTemp(c.cfg.Spool, "s3content-*")
 	if err != nil {

@@ -62,11 +62,11 @@ func (c *Content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 		}
 		next := aws.ToString(page.NextContinuationToken)
 		if next == "" || next == aws.ToString(in.ContinuationToken) {
-			return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store's listing does not come to an end: look at the store")
+			return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store's listing never ends: check the store")
 		}
 		in.ContinuationToken = &next
 	}
-	return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s has more than %d files: move what is not served elsewhere", dir, maxListedFiles)
+	return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s has more than %d files: move unused files elsewhere", dir, maxListedFiles)
 }
 
 // decodeKey returns the original key for a key in a listing.

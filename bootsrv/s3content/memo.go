@@ -19,7 +19,7 @@ type ttlCache[T any] struct {
 
 	entries *cache.LRU[string, cacheEntry[T]]
 	flights cache.Group[flightKey, cacheEntry[T]]
-	writes  atomic.Int64 // calls of forget
+	writes  atomic.Int64 // calls of invalidateEntry
 }
 
 // flightKey keeps callers from sharing an answer that is older than their own write.
@@ -69,7 +69,7 @@ func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEnt
 		defer func() { <-m.slots }()
 		a.value, a.err = m.fetch(ctx, r.name, last.value)
 	case <-ctx.Done():
-		a.err = lifecycle.Unavailable.Errorf("the store is too slow for its requests: look at the store and the clients")
+		a.err = lifecycle.Unavailable.Errorf("timed out waiting for other requests to the store: check the store and the number of clients")
 	}
 	if a.err != nil && lifecycle.KindOf(a.err) != lifecycle.NotFound {
 		a.value = last.value // so that an unchanged value need not be fetched again

@@ -98,7 +98,7 @@ func withOwnTransport(hc *http.Client) *http.Client {
 func (cfg Config) validate() error {
 	switch {
 	case cfg.Prefix != "" && !isServableName(cfg.Prefix):
-		return fmt.Errorf("Prefix %.100q is not a name, without a slash at its end", cfg.Prefix)
+		return fmt.Errorf("Prefix %.100q must be a valid name without a trailing slash", cfg.Prefix)
 	case cfg.Credentials == nil:
 		return errors.New("Credentials are missing")
 	case cfg.CheckEvery < 0 || cfg.CacheBytes < 0:

@@ -347,7 +347,7 @@ func TestStoreFails(t *testing.T) {
 			w.(http.Flusher).Flush()
 			_, _ = w.Write([]byte("x"))
 			return true
-		}, lifecycle.Unavailable, "does not tell the length"},
+		}, lifecycle.Unavailable, "sent no length"},
 		"hangs up": {func(w http.ResponseWriter, _ *http.Request, _ string) bool {
 			c, _, _ := w.(http.Hijacker).Hijack()
 			_ = c.Close()

@@ -84,7 +84,7 @@ func (d *nodeDir) statFiles() ([]fileStamp, error) {
 
 func (d *nodeDir) checkFile(name string, info fs.FileInfo) error {
 	if !info.Mode().IsRegular() {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is no regular file: remove it, or give it another ending", name)
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is not a regular file: remove it, or change its extension", name)
 	}
 	if info.Size() > d.cfg.FileMax {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has %d bytes, more than %d: split it", name, info.Size(), d.cfg.FileMax)
@@ -145,11 +145,11 @@ func classifyFileError(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "%w: create it, or remove what leads to it", err)
+		return lifecycle.Errorf(lifecycle.NotFound, "", "", "%w: create it, or remove the link to it", err)
 	case errors.Is(err, fs.ErrPermission):
 		return lifecycle.Errorf(lifecycle.Denied, "", "", "%w: let this program read it", err)
 	case errors.As(err, &p) && strings.Contains(p.Err.Error(), "escapes"):
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%w: put the file itself there", err)
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%w: replace the link with the file", err)
 	}
 	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w: check the disk", err)
 }

@@ -89,7 +89,7 @@ func (n *Nodes) readAndReplace(ctx context.Context) ([]fileStamp, error) {
 		return before, err
 	}
 	if !slices.EqualFunc(before, after, fileStamp.isUnchanged) {
-		return before, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the files in %s changed while they were read: ask again", n.cfg.Dir)
+		return before, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the files in %s changed while they were read: retry later", n.cfg.Dir)
 	}
 	return before, n.index.Replace(nodes)
 }
@@ -161,6 +161,6 @@ func (n *Nodes) reportError(err error) {
 		n.cfg.Report(err)
 	}
 	if n.cfg.Log != nil {
-		n.cfg.Log.Warn("the nodes stay as they were", "dir", n.cfg.Dir, "error", err)
+		n.cfg.Log.Warn("loading nodes failed; the previous list stays in use", "dir", n.cfg.Dir, "error", err)
 	}
 }

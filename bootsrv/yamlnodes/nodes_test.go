@@ -155,11 +155,11 @@ func TestRefuses(t *testing.T) {
 		"a directory": {func(t *testing.T, dir string) {
 			t.Helper()
 			require.NoError(t, os.Mkdir(filepath.Join(dir, "bad.yaml"), 0o700))
-		}, lifecycle.Invalid, []string{"bad.yaml", "no regular file"}},
+		}, lifecycle.Invalid, []string{"bad.yaml", "not a regular file"}},
 		"a pipe": {func(t *testing.T, dir string) {
 			t.Helper()
 			require.NoError(t, syscall.Mkfifo(filepath.Join(dir, "bad.yaml"), 0o600))
-		}, lifecycle.Invalid, []string{"bad.yaml", "no regular file"}},
+		}, lifecycle.Invalid, []string{"bad.yaml", "not a regular file"}},
 		"a link that leads out": {func(t *testing.T, dir string) {
 			t.Helper()
 			out := t.TempDir()
@@ -344,7 +344,7 @@ func TestRun(t *testing.T) {
 		wait(5)
 		reported(4)
 		require.NoError(t, os.Rename(dir+".away", dir))
-		require.Equal(t, 4, strings.Count(log.String(), "stay as they were"))
+		require.Equal(t, 4, strings.Count(log.String(), "the previous list stays in use"))
 
 		cancel()
 		require.NoError(t, <-done)

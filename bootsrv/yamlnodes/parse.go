@@ -78,7 +78,7 @@ func parseFile(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
 		addrs := make([]netip.Addr, len(n.Addresses))
 		for j, text := range n.Addresses {
 			if addrs[j], err = netip.ParseAddr(text); err != nil {
-				return nil, nil, fmt.Errorf("node %.80q: %.80q is no address: write one as 10.1.0.7 or fd00::7", n.Name, text)
+				return nil, nil, fmt.Errorf("node %.80q: %.80q is not an IP address: use a form such as 10.1.0.7 or fd00::7", n.Name, text)
 			}
 		}
 		nodes[i] = bootsrv.Node{
@@ -104,7 +104,7 @@ func decodeDocument(data []byte) (*document, error) {
 		return nil, err
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return nil, errors.New("more than one document: make it one, or several files")
+		return nil, errors.New("more than one document: merge the documents, or use several files")
 	}
 	strict := yaml.NewDecoder(bytes.NewReader(data))
 	strict.KnownFields(true)
@@ -146,13 +146,13 @@ func checkYAMLSubset(n *yaml.Node, depth int) error {
 	refuse := func(what string) error { return fmt.Errorf("line %d: %s", n.Line, what) }
 	switch {
 	case n.Kind == yaml.AliasNode || n.Anchor != "":
-		return refuse("anchors and aliases are not understood: use a group for what nodes share")
+		return refuse("anchors and aliases are not supported: use a group for shared attributes")
 	case n.Style&yaml.TaggedStyle != 0 || n.Tag == "!!merge":
-		return refuse("tags and merge keys are not understood: write out what is meant")
+		return refuse("tags and merge keys are not supported: write the values out")
 	case depth > maxDepth:
 		return refuse("nested too deep: compare it with the documentation")
 	case n.Kind == yaml.MappingNode && len(n.Content) > 2*maxFields:
-		return refuse(fmt.Sprintf("more than %d fields: have fewer", maxFields))
+		return refuse(fmt.Sprintf("more than %d fields: remove some", maxFields))
 	case n.Kind == yaml.SequenceNode && len(n.Content) > maxItems:
 		return refuse(fmt.Sprintf("more than %d items: split the file", maxItems))
 	}

@@ -27,16 +27,16 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// Config says how the service is reached.
+// Config configures the access to BOS.
 type Config struct {
 	URL     string                // base URL without the version: "https://api-gw-service-nmn.local/apis/bos"
 	HTTP    *http.Client          // CA bundle, proxy, tracing; nil means a plain client
 	Tokens  lifecycle.TokenSource // nil means that no token is sent
 	Timeout time.Duration         // of one attempt at a request; 0 means that of HTTP, or else 30 s
 
-	// Inventory resolves the groups and roles of templates. nil: such a template is taken to cover all nodes.
+	// Inventory resolves the groups and roles of templates. If nil, a template with groups or roles is assumed to cover all nodes.
 	Inventory Inventory
-	// SkipValidation accepts templates that BOS does not call valid. Its answer does not tell warnings from errors.
+	// SkipValidation accepts templates that BOS does not report as valid. The answer of BOS does not distinguish warnings from errors.
 	SkipValidation bool
 }
 
@@ -62,7 +62,7 @@ func New(cfg Config) *Client {
 	return &Client{httpx.New(httpx.Config{Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, Timeout: cfg.Timeout, MaxBytes: 64 << 20}), cfg}
 }
 
-// getJSON reads from BOS. Only BOS itself can say that something does not exist: a gateway may have no route to BOS while it starts.
+// getJSON reads from BOS. A 404 counts as NotFound only if BOS itself sent it: a gateway may have no route to BOS while it starts.
 func (c *Client) getJSON(ctx context.Context, path string, query url.Values, out any) error {
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: path, Query: query}, out)
 	var status *httpx.StatusError
@@ -99,7 +99,7 @@ func (c *Client) checkTemplate(ctx context.Context, name string, xnames []string
 			return err
 		}
 		if verdict != "Valid" {
-			return lifecycle.Invalid.Errorf("BOS finds fault with the template %s: %.500q", name, verdict)
+			return lifecycle.Invalid.Errorf("BOS reports the template %s as invalid: %.500q", name, verdict)
 		}
 	}
 	covered := map[string]bool{}
@@ -139,7 +139,7 @@ func (c *Client) resolveBootSet(ctx context.Context, set bootSet) ([]string, err
 	return nodes, nil
 }
 
-// xnamePattern matches nodes. BOS takes other words in a limit as groups, roles and operators.
+// xnamePattern matches nodes. BOS interprets other words in a limit as groups, roles and operators.
 var xnamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 
 // Start implements [crus.Boot]. The session is limited to the nodes.

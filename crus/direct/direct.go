@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Config says how nodes are rebooted. Set Command, Power, or both.
+// Config configures how nodes are rebooted. Set Command, Power, or both.
 type Config struct {
 	// BSS gets the image of each node. If BSS records fetches, a node has booted only once it has
 	// fetched its boot script. Default: the image is chosen by Command, or stays the same.
@@ -32,11 +32,10 @@ type Config struct {
 	Power power.Controller
 	// BMC returns the BMC of a node. Each node needs one of its own.
 	BMC func(ctx context.Context, node string) (power.BMC, error)
-	// WLM is that of the sessions. Right before Command and the power-off, it must show the node
-	// drained and idle.
+	// WLM is the workload manager of the sessions. Right before Command and the power-off, it must show the node drained and idle.
 	WLM crus.WLM
 
-	// Journal keeps the reboots; use that of the sessions. Default: memory.
+	// Journal records the reboots; use the journal of the sessions. Default: in memory.
 	Journal lifecycle.Journal
 }
 
@@ -84,7 +83,7 @@ func (c *Client) checkConfig(template string) error {
 	image, ok := c.cfg.Images[template]
 	switch {
 	case c.cfg.Command == nil && c.cfg.Power == nil:
-		return lifecycle.Invalid.Errorf("nothing can reboot a node: set Command or Power")
+		return lifecycle.Invalid.Errorf("no way to reboot a node is configured: set Command or Power")
 	case c.cfg.Power != nil && (c.cfg.BMC == nil || c.cfg.WLM == nil):
 		return lifecycle.Invalid.Errorf("Power needs BMC and WLM: set them")
 	case c.cfg.BSS == nil && len(c.cfg.Images) > 0:

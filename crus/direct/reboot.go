@@ -21,10 +21,10 @@ const (
 	stepPowerOff = "power-off"
 )
 
-// shutdownTime is what the operating system gets before it is turned off.
+// shutdownTime is how long the operating system may take to shut down before the node is forced off.
 const shutdownTime = 2 * time.Minute
 
-// rebootArgs is what the journal keeps of a node's reboot.
+// rebootArgs is the journal's record of a node's reboot.
 type rebootArgs struct {
 	Node       string `json:"node"`
 	Template   string `json:"template"`
@@ -35,12 +35,12 @@ type rebootArgs struct {
 func (c *Client) rebuildPlan(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
 	var args rebootArgs
 	if err := json.Unmarshal(text, &args); err != nil || kind != runKind {
-		return nil, lifecycle.Invalid.Errorf("a run of the kind %q is no reboot of a compute node", kind)
+		return nil, lifecycle.Invalid.Errorf("a run of the kind %q is not a reboot of a compute node", kind)
 	}
 	return c.buildRebootPlan(args), nil
 }
 
-// buildRebootPlan has a target of its own, because the session's run has locked the node.
+// buildRebootPlan returns the plan of a reboot. The plan has its own target, because the session's run has locked the node.
 func (c *Client) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 	args, _ := json.Marshal(a) // strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}
@@ -119,7 +119,7 @@ func (c *Client) runCommand(ctx context.Context, a rebootArgs) error {
 	return nil
 }
 
-// checkIdle returns a node's state, and refuses a node that somebody has resumed since the session looked.
+// checkIdle returns a node's state, and refuses a node that somebody has resumed since the session last checked.
 func (c *Client) checkIdle(ctx context.Context, node string) (state crus.Node, err error) {
 	if c.cfg.WLM == nil {
 		return state, nil

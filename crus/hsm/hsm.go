@@ -22,7 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/httpx"
 )
 
-// Config says how the service is reached.
+// Config configures the access to HSM.
 type Config struct {
 	URL     string                // base URL with the version: "https://api-gw-service-nmn.local/apis/smd/hsm/v2"
 	HTTP    *http.Client          // CA bundle, proxy, tracing; nil means a plain client
@@ -77,7 +77,7 @@ func (c *Client) Remove(ctx context.Context, label string, xnames []string) erro
 	return lifecycle.Wrap(c.setMembership(ctx, label, xnames, false), "hsm.Remove", "")
 }
 
-// setMembership brings nodes into the group or out of it.
+// setMembership adds nodes to the group, or removes them.
 func (c *Client) setMembership(ctx context.Context, label string, xnames []string, in bool) error {
 	is, err := c.listMembers(ctx, label)
 	if err != nil {
@@ -92,7 +92,7 @@ func (c *Client) setMembership(ctx context.Context, label string, xnames []strin
 			r = httpx.Request{Method: http.MethodPost, Path: membersPath(label), JSON: map[string]string{"id": x}, Repeatable: true}
 		}
 		_, err := c.http.Do(ctx, r, nil)
-		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) { // somebody did so meanwhile, or else HSM refuses
+		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) { // either somebody made the same change meanwhile, or HSM refuses it
 			now, looked := c.listMembers(ctx, label)
 			if looked == nil && slices.Contains(now, x) == in {
 				err = nil

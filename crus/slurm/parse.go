@@ -19,7 +19,7 @@ var (
 	reasonField     = regexp.MustCompile(` Reason=(.*?) \[[^\[\]]*@(\d{4}-[\dT:-]+)\]`)
 )
 
-// parseNodeLine reads one node, and reports false for a line that is none.
+// parseNodeLine parses one node, and reports false for a line that does not describe a node.
 func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 	field := func(r *regexp.Regexp) string {
 		if found := r.FindStringSubmatch(line); found != nil {

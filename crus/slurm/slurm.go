@@ -35,13 +35,13 @@ func Scripts() map[string]string {
 	}
 }
 
-// Names tells how Slurm calls nodes. Package crus/hsm has one for clusters that name nodes by their NIDs.
+// Names maps xnames to Slurm's node names. Package crus/hsm implements Names for clusters that name nodes by their NIDs.
 type Names interface {
 	// NodeNames returns the names in the order of the xnames; "" for a node without one.
 	NodeNames(ctx context.Context, xnames []string) ([]string, error)
 }
 
-// Config says where scontrol runs. The zero Config runs it on this machine, and takes names as they are.
+// Config configures where scontrol runs. The zero Config runs scontrol on this machine, and uses node names unchanged.
 type Config struct {
 	Runner lifecycle.Runner // default: this machine
 	Node   lifecycle.Node   // where Runner runs it
@@ -72,7 +72,7 @@ func New(cfg Config) *Client {
 // callTimeout bounds one scontrol, which gives up after 10 s by itself when slurmctld does not answer.
 const callTimeout = time.Minute
 
-// maxListBytes is how many bytes of names one scontrol is given. An argument can have 128 KiB on Linux.
+// maxListBytes limits the node names in one call of scontrol. An argument can have 128 KiB on Linux.
 const maxListBytes = 100_000
 
 // Nodes implements [crus.WLM].
@@ -185,7 +185,7 @@ func (c *Client) Partition(ctx context.Context, partition string) (nodes []strin
 	return nodes, nil
 }
 
-// nodeName matches what can be the name of one node: not a range, and not ALL.
+// nodeName matches the name of a single node, not a range.
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
 // slurmNames returns Slurm's names of the nodes.
@@ -207,7 +207,7 @@ func (c *Client) slurmNames(ctx context.Context, xnames []string) (names []strin
 	return names, nil
 }
 
-// chunkNodeLists joins names, and leaves empty ones out. No name is no list: scontrol takes that for all nodes.
+// chunkNodeLists joins names into lists of at most maxListBytes, and skips empty names. It never returns an empty list, which scontrol would interpret as all nodes.
 func chunkNodeLists(names []string) []string {
 	var all []string
 	var list strings.Builder
@@ -283,7 +283,7 @@ func (c *Client) runCommand(ctx context.Context, name string, args ...string) (s
 	return out.String(), err
 }
 
-// classifyExitError reads what scontrol said.
+// classifyExitError returns the kind of error that the message of scontrol indicates.
 func classifyExitError(exit *lifecycle.ExitError, name string) lifecycle.Kind {
 	for _, r := range []struct {
 		text string
