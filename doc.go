@@ -51,6 +51,7 @@
 //	    gitsource/ s3content/   configs from git; files from an S3 bucket
 //	    yamlnodes/ hsmnodes/    nodes from a directory of YAML files, from HSM
 //	    passhash/               hashes of passwords
+//	    internal/               templates, package selection, installer scripts, node keys, rate limits, redaction
 //	fakes/      one consistent cluster in memory, for the tests of programs that use this module
 //	    fakehttp/ fakessh/ fakebmc/ fakekube/ fakeetcd/   the same cluster on the wire
 //	    membss/ memetcd/   its boot parameter store and its etcd, usable on their own

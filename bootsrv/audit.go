@@ -26,7 +26,7 @@ type auditor struct {
 	queue    []Fetch
 	started  bool
 	closed   bool
-	notEmpty chan struct{} // signals that waiting is no longer empty
+	notEmpty chan struct{} // signals that queue is no longer empty
 	stop     chan struct{} // closed by close
 	drained  chan struct{} // closed when the goroutine has ended
 }
@@ -49,7 +49,7 @@ func (a *auditor) enqueue(f *Fetch) {
 		go a.processQueue()
 	}
 	if a.queue = append(a.queue, *f); len(a.queue) == 1 {
-		a.notEmpty <- struct{}{} // never blocks: drain receives before it empties waiting
+		a.notEmpty <- struct{}{} // never blocks: processQueue receives before it empties queue
 	}
 }
 

@@ -70,10 +70,14 @@ func BenchmarkHandler(b *testing.B) {
 
 type discardWriter struct{ h http.Header }
 
-func (s *discardWriter) Header() http.Header              { return s.h }
-func (s *discardWriter) Write(p []byte) (int, error)      { return len(p), nil }
-func (s *discardWriter) WriteHeader(int)                  {}
-func (s *discardWriter) FlushError() error                { return nil }
+func (s *discardWriter) Header() http.Header { return s.h }
+
+func (s *discardWriter) Write(p []byte) (int, error) { return len(p), nil }
+
+func (s *discardWriter) WriteHeader(int) {}
+
+func (s *discardWriter) FlushError() error { return nil }
+
 func (s *discardWriter) SetWriteDeadline(time.Time) error { return nil }
 
 func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {

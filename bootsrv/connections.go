@@ -10,11 +10,12 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/ratelimit"
 )
 
-// connTracker limits the open connections, in all and per client. connections is safe for concurrent use.
+// connTracker limits the open connections, in all and per client. connTracker is safe for concurrent use.
 type connTracker struct {
-	limit *limiter
+	limit *ratelimit.Limiter
 	owner sync.Map // net.Conn -> netip.Addr, the client for which the connection is counted
 
 	mu         sync.Mutex
@@ -75,7 +76,7 @@ func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
 		return ctx
 	}
 	owner := s.rateLimitKey(ctx, from)
-	if !s.conns.limit.tryAcquire(owner) {
+	if !s.conns.limit.TryAcquire(owner) {
 		go func() { _ = c.Close() }()
 		s.logRefusedConn(from)
 		return context.WithValue(ctx, refusedKey{}, true)
@@ -90,7 +91,7 @@ func (s *Server) connState(c net.Conn, state http.ConnState) {
 		return
 	}
 	if owner, counted := s.conns.owner.LoadAndDelete(c); counted {
-		s.conns.limit.release(owner.(netip.Addr))
+		s.conns.limit.Release(owner.(netip.Addr))
 	}
 }
 
@@ -123,16 +124,5 @@ func (s *Server) rateLimitKey(ctx context.Context, from netip.Addr) netip.Addr {
 			return from
 		}
 	}
-	return clientNetwork(from)
-}
-
-// clientNetwork returns the first address of an IPv6 address's /64 network. An IPv4 address is returned unchanged.
-func clientNetwork(from netip.Addr) netip.Addr {
-	from = from.Unmap().WithZone("")
-	if from.Is6() {
-		if net, err := from.Prefix(64); err == nil {
-			return net.Addr()
-		}
-	}
-	return from
+	return ratelimit.ClientNetwork(from)
 }

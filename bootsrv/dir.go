@@ -1,25 +1,26 @@
 package bootsrv
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/fileinfo"
+	"github.com/ncnkit/lifecycle/internal/atomicfile"
 )
 
-// tempFilePrefix begins the names of files that [Dir.Keep] writes. No such file is ever served.
+// tempFilePrefix begins the names of files that [Dir.Store] writes. No such file is ever served.
 const tempFilePrefix = ".keep-"
 
-// Dir is a [Content] in a directory, and a [Keeper] if the directory is writable. Set the fields before the first use. After
+// Dir is a [Content] in a directory, and a [Storer] if the directory is writable. Set the fields before the first use. After
 // that, a Dir is safe for concurrent use, also by several processes.
 //
 // Dir serves only regular files, and follows relative links that stay inside the directory. Other links, devices, FIFOs,
@@ -77,7 +78,7 @@ func (d *Dir) openFile(ctx context.Context, name string) (*File, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &File{Body: f, Size: info.Size(), Modified: info.ModTime(), Version: fileVersion(info)}, nil
+	return &File{Body: f, Size: info.Size(), Modified: info.ModTime(), Version: fileinfo.Version(info)}, nil
 }
 
 // isServableName reports whether a file of this name may be served.
@@ -99,13 +100,13 @@ func (d *Dir) openRoot(ctx context.Context) (*os.Root, error) {
 	return root, err
 }
 
-// checkServable returns nil if Dir serves the file, and otherwise the reason. Hard links to temporary files of [Dir.Keep] are not
-// counted. They remain when Keep is killed before it removes the temporary name.
+// checkServable returns nil if Dir serves the file, and otherwise the reason. Hard links to temporary files of [Dir.Store] are not
+// counted. They remain when Store is killed before it removes the temporary name.
 func (d *Dir) checkServable(root *os.Root, name string, info fs.FileInfo) error {
 	if !info.Mode().IsRegular() {
 		return fileNotFoundError(name)
 	}
-	links := hardLinkCount(info)
+	links := fileinfo.HardLinkCount(info)
 	if links <= 1 || d.HardLinks {
 		return nil
 	}
@@ -206,20 +207,50 @@ func fileNotFoundError(name string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %s", name)
 }
 
-// timestampResolution is the time after which another change also changes a file's timestamps. Within one tick of the file system, two changes may get the same timestamp.
-const timestampResolution = 50 * time.Millisecond
+// Store stores the output of write under name, readable for everybody. Store writes a temporary file, syncs the file, and links
+// it to name. If name exists already, Store leaves the existing file, and returns no error. If name exists from the start, Store
+// does not call write. The returned error wraps that of write. The file system must support hard links.
+func (d *Dir) Keep(ctx context.Context, name string, write func(io.Writer) error) error {
+	return lifecycle.Wrap(d.classifyError(name, d.storeFile(ctx, name, write)), "bootsrv.Dir.Store", "")
+}
 
-var versionCounter atomic.Uint64
-
-// fileVersion returns a version of the file's content, made of the size, timestamps and inode. A file that has just changed may change again without a change of its timestamps. Therefore each call returns a new version until timestampResolution has passed.
-func fileVersion(info fs.FileInfo) string {
-	b := strconv.AppendInt(nil, info.Size(), 16)
-	b = strconv.AppendInt(append(b, '-'), info.ModTime().UnixNano(), 16)
-	inode, changed := inodeAndChangeTime(info)
-	b = strconv.AppendUint(append(b, '-'), inode, 16)
-	b = strconv.AppendInt(append(b, '-'), changed.UnixNano(), 16)
-	if time.Since(changed).Abs() < timestampResolution {
-		b = strconv.AppendUint(append(b, '-', 'u'), versionCounter.Add(1), 16)
+func (d *Dir) storeFile(ctx context.Context, name string, write func(io.Writer) error) error {
+	if !isServableName(name) {
+		return fileNotFoundError(name)
 	}
-	return string(b)
+	root, err := d.openRoot(ctx)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	err = atomicfile.Create(root, name, path.Join(path.Dir(name), tempFilePrefix), 0o644, func(f *os.File) error {
+		out := &errorRecordingWriter{ctx: ctx, f: f}
+		if err := write(out); err != nil && out.err == nil {
+			return lifecycle.KindOf(err).Errorf("the file was not stored: %w", err)
+		}
+		return cmp.Or(out.err, ctx.Err()) // even if write ignored or replaced the error
+	})
+	if errors.Is(err, atomicfile.ErrExists) {
+		return nil
+	}
+	return err
+}
+
+// errorRecordingWriter records errors of the disk and the context, because the write function of [Dir.Store] might not return them.
+type errorRecordingWriter struct {
+	ctx context.Context
+	f   *os.File
+	err error
+}
+
+func (k *errorRecordingWriter) Write(p []byte) (int, error) {
+	if k.err == nil {
+		k.err = k.ctx.Err()
+	}
+	if k.err != nil {
+		return 0, k.err
+	}
+	n, err := k.f.Write(p)
+	k.err = err
+	return n, err
 }

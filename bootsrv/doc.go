@@ -56,4 +56,30 @@
 //
 // [Config] configures a server, and [Limits] has its limits. Other packages can implement [Content], [Nodes], [Compiler],
 // [Source], [Converter] and [Gate]; package bootsrvtest has tests for [Content] and [Nodes].
+//
+// # Source files
+//
+//	config.go server.go connections.go    Config and Limits; Server and the path of a request; the listener
+//	router.go client.go endpoint.go       path to endpoint; the client's address and node; what endpoints share
+//	reply.go refusal.go audit.go          answers; error answers; the audit queue
+//	kickstart.go ztp.go ignition.go       endpoints of the boot
+//	install.go installer.go               endpoints below /install: head node and repository; client installer
+//	download.go password.go               client packages; the password check
+//	content.go dir.go                     Content, and its implementation in a directory
+//	filecache.go render.go                cached files; rendered and compiled configs
+//	remote.go urlsource.go egress.go      cached remote configs; their source over HTTPS; allowed hosts
+//	node.go groups.go index.go refresh.go nodes; inherited attributes; lookups; periodic reloads
+//	lint.go explain.go warm.go            checks before nodes boot
+//
+//	internal/render      templates and escaping
+//	internal/packages    package file names and versions; the pool of conversions
+//	internal/installer   shell scripts of the client installer
+//	internal/nodekey     normal forms of MAC addresses, UUIDs and other keys
+//	internal/ratelimit   limits for concurrent requests and password guesses
+//	internal/redact      removal of credentials from texts
+//	internal/fileinfo    inodes, hard links and versions of files
+//
+// Each test file is named after the file that it tests. The tests of the whole server are in
+// conformance_test.go (all endpoints), hostile_test.go (attacks), storm_test.go (many nodes at once),
+// adapters_test.go (with the subpackages) and bench_test.go.
 package bootsrv

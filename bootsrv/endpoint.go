@@ -4,6 +4,8 @@ import (
 	"context"
 	"net/http"
 	"net/netip"
+
+	"github.com/ncnkit/lifecycle"
 )
 
 // request is an HTTP request with the results of the router.
@@ -31,10 +33,62 @@ type reply struct {
 // and all others 503 with Retry-After, so that a booting node retries.
 type handler func(s *Server, ctx context.Context, r *request) (*reply, error)
 
-// cachedBody is a small content in memory, with its headers. A body is shared, and never changes.
+// cachedBody is a small content in memory, with its headers. A cachedBody is shared, and never changes.
 type cachedBody struct {
 	data   []byte
 	digest digest
 	etag   string
 	length string
 }
+
+// notConfiguredError returns the error for an endpoint that is not configured.
+func notConfiguredError(what string) error {
+	return lifecycle.Errorf(lifecycle.NotFound, "", "", "this server is not configured to serve %s", what)
+}
+
+// checkGate calls Config.Gate, if there is one. For an unknown node (NotFound), the gate gets nil. checkGate returns any other nodeErr
+// without calling the gate.
+func (s *Server) checkGate(ctx context.Context, r *request, node *Node, nodeErr error) (note string, err error) {
+	if s.cfg.Gate == nil {
+		return "", nil
+	}
+	if nodeErr != nil && lifecycle.KindOf(nodeErr) != lifecycle.NotFound {
+		return "", nodeErr
+	}
+	return s.cfg.Gate.Admit(ctx, node, r.from, bootToken(r))
+}
+
+// identifyAndAdmit returns the requesting node, or an error if the node is unknown or not admitted. Callers still serve files that do
+// not depend on the node.
+func (s *Server) identifyAndAdmit(ctx context.Context, r *request) (*Node, error) {
+	node, nodeErr := s.identifyNode(ctx, r)
+	if _, err := s.checkGate(ctx, r, node, nodeErr); err != nil {
+		return nil, err
+	}
+	return node, nodeErr
+}
+
+// buildTextReply answers with a file, or with its template rendered for node. If the template needs a node and nodeErr is not nil, buildTextReply
+// returns nodeErr.
+func (s *Server) buildTextReply(ctx context.Context, r *request, name string, node *Node, nodeErr error) (*reply, error) {
+	p := &reply{contentType: textContentType}
+	if node != nil {
+		p.node = node.Name
+	}
+	f, open, err := s.getFile(ctx, name)
+	switch {
+	case err != nil:
+		return nil, asUnavailable(err)
+	case open != nil:
+		p.file = open
+		return p, nil
+	case f.tmpl != nil && f.tmpl.PerNode && nodeErr != nil:
+		return nil, nodeErr
+	}
+	if p.body, err = s.renderFile(ctx, r, f, node); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+const textContentType = "text/plain; charset=utf-8"

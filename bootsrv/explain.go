@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/redact"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
 )
 
 // Explanation has the answers of a server to one node.
@@ -59,7 +61,7 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 			return nil, lifecycle.Wrap(err, op, node)
 		}
 		for _, name := range names {
-			path := "/kickstart/" + url.PathEscape(strings.TrimSuffix(name, templateSuffix))
+			path := "/kickstart/" + url.PathEscape(strings.TrimSuffix(name, render.Suffix))
 			if !slices.Contains(paths, path) {
 				paths = append(paths, path)
 			}
@@ -118,7 +120,7 @@ func (s *Server) sourceLocation(ctx context.Context, r *request, n *Node) string
 		name, _ = ztpScriptName(n)
 	case Ignition:
 		if name = n.Attributes[AttrIgnition]; strings.Contains(name, "://") {
-			return redactURLText(name)
+			return redact.RawURL(name)
 		}
 		if name != "" {
 			name = "kickstarts/" + name
@@ -137,7 +139,7 @@ func (s *Server) sourceLocation(ctx context.Context, r *request, n *Node) string
 	}
 	_ = f.Body.Close()
 	if isTemplate {
-		name += templateSuffix
+		name += render.Suffix
 	}
 	return name
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
 )
 
 // handleIgnition answers GET /ignition/{uid} with the config of the node with that UID. The node's attribute _ignition names a file
@@ -86,7 +87,7 @@ func (s *Server) handleIgnitionBinary(ctx context.Context, r *request) (*reply, 
 	}
 	p := &reply{contentType: "application/octet-stream"}
 	asked := r.URL.Query().Get("arch")
-	arch, ok := normalizeArch(asked)
+	arch, ok := nodekey.NormalizeArch(asked)
 	if !ok {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "unknown architecture %.80q: use x86_64 or aarch64", asked)
 	}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
 )
 
 // Index implements [Nodes] in memory. The zero Index returns Unavailable until the first [Index.Replace]. An Index is safe for
@@ -104,17 +105,17 @@ func (l *nodeList) findIndex(kind KeyKind, key string) (i int32, ok bool, err er
 		at, found := slices.BinarySearchFunc(l.nodes, key, func(n *Node, key string) int { return strings.Compare(n.Name, key) })
 		return int32(at), found, nil
 	case ByUID:
-		i, ok = l.uid[normalizeUID(key)]
+		i, ok = l.uid[nodekey.NormalizeUID(key)]
 	case ByAddr:
 		if addr, err := netip.ParseAddr(key); err == nil {
-			i, ok = l.addr[normalizeAddr(addr)]
+			i, ok = l.addr[nodekey.NormalizeAddr(addr)]
 		}
 	case ByMAC:
 		if mac, valid := NormalMAC(key); valid {
 			i, ok = l.mac[mac]
 		}
 	case ByUUID:
-		if uuid, valid := normalizeUUID(key); valid {
+		if uuid, valid := nodekey.NormalizeUUID(key); valid {
 			i, ok = l.uuid[uuid]
 		}
 	case BySerial:

@@ -1,9 +1,13 @@
 package bootsrv
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
+	"io"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/redact"
 )
 
 const scriptContentType = "text/x-shellscript; charset=utf-8"
@@ -33,12 +37,46 @@ func (s *Server) handleInstallHead(ctx context.Context, r *request) (*reply, err
 	return p, nil
 }
 
-// identifyAndAdmit returns the requesting node, or an error if the node is unknown or not admitted. Callers still serve files that do
-// not depend on the node.
-func (s *Server) identifyAndAdmit(ctx context.Context, r *request) (*Node, error) {
-	node, nodeErr := s.identifyNode(ctx, r)
-	if _, err := s.checkGate(ctx, r, node, nodeErr); err != nil {
+const repositoryFile = "install/repo.json"
+
+// handleRepo answers GET /install/repo with the repository configuration for another head node. The endpoint is public, so handleRepo
+// removes credentials.
+func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
+	if s.cfg.Content == nil {
+		return nil, notConfiguredError("files")
+	}
+	node, nodeErr := s.identifyAndAdmit(ctx, r)
+	p, err := s.buildTextReply(ctx, r, repositoryFile, node, nodeErr)
+	if err != nil {
 		return nil, err
 	}
-	return node, nodeErr
+	if p.file != nil {
+		_ = p.file.Body.Close()
+		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s has more than %d bytes: make it shorter", repositoryFile, maxCachedFileBytes)
+	}
+	data, _, err := redactRepoConfig(p.body.data) // Lint reports the removed keys
+	if err != nil {
+		return nil, err
+	}
+	p.contentType, p.body = "application/json", newCachedBody(data)
+	return p, nil
+}
+
+// redactRepoConfig returns the answer for a configuration without its credentials, and the keys of the removed ones.
+func redactRepoConfig(text []byte) (data []byte, removed []string, err error) {
+	dec := json.NewDecoder(bytes.NewReader(text))
+	dec.UseNumber()
+	var config map[string]any
+	err = dec.Decode(&config)
+	if _, more := dec.Token(); err != nil || config == nil || more != io.EOF {
+		return nil, nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is not one JSON object: correct the file", repositoryFile)
+	}
+	public, removed := redact.JSON(config, "")
+	var out bytes.Buffer
+	enc := json.NewEncoder(&out)
+	enc.SetEscapeHTML(false)
+	if err := enc.Encode(map[string]any{"success": true, "data": public}); err != nil {
+		return nil, nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s cannot be written as JSON: correct the file", repositoryFile)
+	}
+	return out.Bytes(), removed, nil
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/installer"
 )
 
 // shellSandbox is a directory with the only commands that a script finds, and a root that it installs.
@@ -334,7 +335,7 @@ func TestInstallerMatch(t *testing.T) {
 // Values are words of the script, whatever they hold.
 func TestInstallerQuotes(t *testing.T) {
 	for _, value := range []string{"", "$(touch /tmp/x)", "'; reboot; '", "a\nreboot", "`x`", "\\", "$HOME"} {
-		out, err := newShellSandbox(t, "").runScript(t, string(bootsrv.ScriptOfParts("printf %s \"$v\"", "v", value)))
+		out, err := newShellSandbox(t, "").runScript(t, string(installer.BuildScript("printf %s \"$v\"", "v", value)))
 		require.NoError(t, err, out)
 		require.Equal(t, value, out)
 	}

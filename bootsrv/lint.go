@@ -12,6 +12,9 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/packages"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/redact"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
 )
 
 // maxFindingNodes is the maximum number of nodes that a finding names.
@@ -129,12 +132,12 @@ func (l *configLinter) lintDirectory(ctx context.Context, dir string) error {
 		if err != nil {
 			return err
 		}
-		served, isTemplate := strings.CutSuffix(name, templateSuffix)
+		served, isTemplate := strings.CutSuffix(name, render.Suffix)
 		if isTemplate && slices.Contains(names, served) {
 			l.addFinding(false, full, "", "is never used, because "+served+" exists too: remove one of them")
 		}
 		if isTemplate {
-			if _, err := parseTemplate(full, data); err != nil {
+			if _, err := render.Parse(full, data); err != nil {
 				l.addFinding(true, full, "", errorCause(err))
 			}
 		}
@@ -205,10 +208,10 @@ func (l *configLinter) lintIgnition(ctx context.Context, n *Node) {
 	if from == "" {
 		return
 	}
-	l.arches[cmp.Or(n.Arch, archX86)] = true
+	l.arches[cmp.Or(n.Arch, packages.DefaultArch)] = true
 	file := "kickstarts/" + from
 	if strings.Contains(from, "://") {
-		file = redactURLText(from)
+		file = redact.RawURL(from)
 	}
 	if n.UID == "" {
 		l.addFinding(true, "", n.Name, "has an Ignition config but no UID to request it with: set a UID")
@@ -244,13 +247,6 @@ func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *
 	for _, line := range lines {
 		l.addFinding(false, file, "", line)
 	}
-}
-
-// redactURLText returns a URL without its possibly secret parts: user, query and fragment.
-func redactURLText(text string) string {
-	text, _, _ = strings.Cut(text, "#")
-	text, _, _ = strings.Cut(text, "?")
-	return redactText(text)
 }
 
 // lintZTPScript checks the node's ZTP script. Each distinct script is checked once, for all nodes that share it.
@@ -355,7 +351,7 @@ func lintExitStatus(script []byte) (severe bool, text string) {
 	switch {
 	case len(words) == 2 && words[0] == "exit" && words[1] == "0":
 		return false, ""
-	case len(words) == 2 && words[0] == "exit" && isTokenRune(rune(words[1][0])):
+	case len(words) == 2 && words[0] == "exit" && render.IsTokenRune(rune(words[1][0])):
 		return true, "ends with " + sanitizeLine(last) + ": only exit 0 tells a switch that it is done"
 	}
 	return false, "does not end with exit 0: its last command decides whether a switch runs it again"

@@ -2,18 +2,12 @@ package bootsrv
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"io"
-	"maps"
 	"net/http"
-	"net/netip"
-	"sync"
 	"time"
 	"unicode/utf8"
-
-	"golang.org/x/time/rate"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -36,7 +30,7 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 	if err != nil {
 		return nil, err
 	}
-	if wait := s.guesses.reserveGuess(r.from, s.cfg.Limits.PasswordRate, s.cfg.Limits.PasswordAll); wait > 0 {
+	if wait := s.guesses.ReserveGuess(r.from, s.cfg.Limits.PasswordRate, s.cfg.Limits.PasswordAll); wait > 0 {
 		return nil, retryAfterError(http.StatusTooManyRequests, wait, "too many passwords were tried: wait and try again")
 	}
 	ctx, cancel := context.WithTimeout(ctx, passwordTimeout)
@@ -92,37 +86,4 @@ func parsePassword(data []byte) (guess lifecycle.Secret, ok bool) {
 	}
 	_, err := dec.Token()
 	return lifecycle.NewSecret(*text), err == io.EOF && *text != ""
-}
-
-// guessLimiter limits the rate of tried passwords, per client and in all. The zero value is ready to use, and safe for concurrent
-// use. The memory is limited, because the total rate is limited, and a client is removed when its bucket is full again.
-type guessLimiter struct {
-	mu   sync.Mutex
-	all  *rate.Limiter
-	from map[netip.Addr]*rate.Limiter
-}
-
-// guessesPerMinute is the number of guesses per minute that a client gets after its first ones. The number is low, so that a few
-// clients cannot use up the guesses of all, and lock out the administrators.
-const guessesPerMinute = 1
-
-// reserveGuess counts a guess and returns 0, or returns how long the client must wait.
-func (g *guessLimiter) reserveGuess(from netip.Addr, inARow, perAll int) time.Duration {
-	from = clientNetwork(from)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := time.Now()
-	if g.from == nil {
-		g.from, g.all = map[netip.Addr]*rate.Limiter{}, rate.NewLimiter(rate.Limit(perAll)/60, perAll)
-	}
-	own := cmp.Or(g.from[from], rate.NewLimiter(guessesPerMinute/60.0, inARow))
-	forClient, forAll := own.ReserveN(now, 1), g.all.ReserveN(now, 1)
-	if wait := max(forClient.DelayFrom(now), forAll.DelayFrom(now)); wait > 0 {
-		forClient.CancelAt(now) // not counted, because the password was not checked
-		forAll.CancelAt(now)
-		return wait
-	}
-	maps.DeleteFunc(g.from, func(_ netip.Addr, l *rate.Limiter) bool { return l.TokensAt(now) >= float64(inARow) })
-	g.from[from] = own
-	return 0
 }

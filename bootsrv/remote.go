@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/redact"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
 	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
@@ -21,13 +23,13 @@ const (
 	maxURL           = 4096            // bytes
 )
 
-// remoteCache caches remote configs. Concurrent requests for a config share one fetch. A config is fresh for Limits.RemoteFresh. If
-// the next fetch fails, the old config is used for up to Limits.RemoteStale, with a retry every few seconds. If the source
+// remoteCache caches remote configs. Concurrent requests for a config share one fetch. A config is fresh for Limits.RemoteTTL. If
+// the next fetch fails, the old config is used for up to Limits.RemoteMaxStale, with a retry every few seconds. If the source
 // answers NotFound, the old config is dropped.
 //
 // A URL may end in "#sha256=<hex>". The content must have that digest, and is fetched only once while it is cached.
 //
-// A remote is safe for concurrent use.
+// A remoteCache is safe for concurrent use.
 type remoteCache struct {
 	sources map[string]Source
 	limits  Limits
@@ -93,8 +95,8 @@ func (c *remoteCache) canServeStale(have *remoteConfig) bool {
 	return have.file != nil && time.Since(have.at) < c.limits.RemoteStale
 }
 
-// refreshConfig fetches a config, or joins a running fetch, and returns the new state. If the old config can be used, renew waits only
-// for a short time. If the last fetch failed too, renew fetches in the background and returns at once, because the source may
+// refreshConfig fetches a config, or joins a running fetch, and returns the new state. If the old config can be used, refreshConfig waits only
+// for a short time. If the last fetch failed too, refreshConfig fetches in the background and returns at once, because the source may
 // hang.
 func (c *remoteCache) refreshConfig(ctx context.Context, raw string, have *remoteConfig) (*remoteConfig, error) {
 	t, err := c.parseTarget(raw)
@@ -143,7 +145,7 @@ func (c *remoteCache) fetchAndCache(ctx context.Context, t remoteTarget, have *r
 	return got
 }
 
-// fetchAndValidate fetches and checks a config. ask returns a panic as an error, because hostile data must not end the server.
+// fetchAndValidate fetches and checks a config. fetchAndValidate returns a panic as an error, because hostile data must not end the server.
 func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *cachedFile, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -161,7 +163,7 @@ func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *
 	digest := hex.EncodeToString(sum[:])
 	f = &cachedFile{key: t.raw, version: digest}
 	var isTemplate bool
-	f.name, isTemplate = strings.CutSuffix(name, templateSuffix)
+	f.name, isTemplate = strings.CutSuffix(name, render.Suffix)
 	switch {
 	case len(data) == 0:
 		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the file is empty")
@@ -208,7 +210,7 @@ func (c *remoteCache) parseTarget(raw string) (remoteTarget, error) {
 	if source == nil {
 		return bad("begins with %q, for which no source is configured", u.Scheme+"://")
 	}
-	t := remoteTarget{source: source, raw: raw, url: bare, redacted: redactURL(u), secret: secretsOfURL(raw, u)}
+	t := remoteTarget{source: source, raw: raw, url: bare, redacted: redact.URL(u), secret: redact.SecretsOfURL(raw, u)}
 	if fragment != "" {
 		pin, ok := strings.CutPrefix(strings.ToLower(fragment), "sha256=")
 		if _, err := hex.DecodeString(pin); !ok || err != nil || len(pin) != 2*sha256.Size {
@@ -219,26 +221,6 @@ func (c *remoteCache) parseTarget(raw string) (remoteTarget, error) {
 	return t, nil
 }
 
-// redactURL returns a URL without its possibly secret parts: user, password, query, fragment.
-func redactURL(u *url.URL) string {
-	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path, RawPath: u.RawPath}).String()
-}
-
-// secretsOfURL returns the parts of a URL that messages must not contain.
-func secretsOfURL(raw string, u *url.URL) []string {
-	secret := []string{raw}
-	if u.RawQuery != "" {
-		secret = append(secret, u.RawQuery)
-	}
-	if u.User != nil {
-		secret = append(secret, u.User.String())
-		if password, ok := u.User.Password(); ok && password != "" {
-			secret = append(secret, password)
-		}
-	}
-	return secret
-}
-
 // wrapError returns an error of a source without the URL's secrets. Kinds that would end a boot become Precondition.
 func (t remoteTarget) wrapError(err error) error {
 	kind := lifecycle.KindOf(err)
@@ -247,21 +229,5 @@ func (t remoteTarget) wrapError(err error) error {
 	default:
 		kind = lifecycle.Precondition
 	}
-	return lifecycle.Errorf(kind, "", "", "the config %s: %w", t.redacted, &redactedError{err, t.secret})
+	return lifecycle.Errorf(kind, "", "", "the config %s: %w", t.redacted, redact.Error(err, t.secret))
 }
-
-// redactedError is an error with the secrets of a URL removed from its text.
-type redactedError struct {
-	err    error
-	secret []string
-}
-
-func (w *redactedError) Error() string {
-	text := w.err.Error()
-	for _, s := range w.secret {
-		text = lifecycle.NewSecret(s).Redact(text)
-	}
-	return text
-}
-
-func (w *redactedError) Unwrap() error { return w.err }

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// transferChunk is how much of a file a client has to take within Limits.WriteWithin, in bytes.
+// transferChunk is how much of a file a client has to take within Limits.WriteTimeout, in bytes.
 const transferChunk = 4 << 20
 
 // newCachedBody returns a body with its headers. The ETag is the content's SHA-256 in hexadecimal.
@@ -85,7 +85,7 @@ func fileETag(version string) string {
 	return `"` + version + `"`
 }
 
-// writeDeadline limits the time for the next write to a client. A deadline belongs to one request.
+// writeDeadline limits the time for the next write to a client. A writeDeadline belongs to one request.
 type writeDeadline struct {
 	rc      http.ResponseController
 	timeout time.Duration

@@ -1,139 +1,168 @@
 package bootsrv
 
 import (
-	"cmp"
 	"context"
-	"io"
+	"errors"
 	"log/slog"
-	"net/netip"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/packages"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/ratelimit"
+	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
-// Config configures a server. Endpoints that need a nil field answer 404. Programs should call [Config.Check] before they
-// listen.
-type Config struct {
-	Content   Content
-	Nodes     Nodes
-	Ignition  Compiler          // bootsrv/ignconf
-	Sources   map[string]Source // of Ignition configs that are not local, by URL scheme: "https", "git+https", "git+ssh"
-	Converter Converter         // bootsrv/rpmtar; nil: rpms are not converted into tars
-	Gate      Gate              // decides which nodes may fetch now; nil: all
-	Password  PasswordCheck     // of /install/password
-	Proxies   []netip.Prefix    // trusted proxies, whose X-Forwarded-For is used; default: none
-	Allow     []netip.Prefix    // allowed clients; empty: all
-	// TrustHeaders identifies clients with an unknown address by their identity headers (Anaconda, Cumulus Linux, SONiC).
-	// Anybody can forge these headers: do not set TrustHeaders if attributes contain secrets.
-	TrustHeaders bool
-	BaseURL      string   // URL of this server for nodes, used in scripts; empty: from the request's Host header
-	Packages     []string // packages of the client installer; empty: "clusterware-node"
-	Limits       Limits
-	Audit        func(Fetch)  // called for each fetch, one at a time; see [Server.Lost]
-	Log          *slog.Logger // nil means discard
+// maxValidDigests is the size of Server.validDigests, in digests of 32 bytes.
+const maxValidDigests = 1 << 17
+
+// Server is an [http.Handler] that serves booting nodes. A Server is safe for concurrent use. Make one with [New]; mount it at
+// the root of a host, or below a prefix with [http.StripPrefix]; call [Server.Close] after the HTTP server has shut down.
+type Server struct {
+	cfg        Config // with the defaults of Limits
+	err        error  // the problem of a bad configuration
+	log        *slog.Logger
+	startedAt  time.Time
+	baseURL    string // without a slash at the end; may be empty
+	retryAfter string // seconds
+
+	conns         connTracker
+	bodies, files *ratelimit.Limiter
+	cache         *cache.LRU[cacheKey, any]
+	flights       cache.Group[cacheKey, any]
+	scratch       sync.Pool // *[]byte, buffers for templates
+	validDigests  digestSet // valid Ignition configs
+	remote        *remoteCache
+	conversions   packages.ConversionPool
+	guesses       ratelimit.GuessLimiter
+	audit         *auditor
 }
 
-// Limits limits the resources that clients can use. A zero field means its default.
-type Limits struct {
-	Connections  int           // open connections, except those of Config.Proxies; 0: 16384
-	Concurrent   int           // concurrent requests for small bodies; 0: 4096
-	Transfers    int           // concurrent requests for files; 0: 1024
-	PerClient    int           // concurrent requests of either kind per client; twice as many connections; 0: 64
-	RetryAfter   time.Duration // the header Retry-After of a 503; 0: 5 s
-	WriteWithin  time.Duration // maximum time to send a small body, or 4 MiB of a file, or to read the request's body; 0: 1 min
-	RenderBytes  int64         // maximum size of a rendered or remote config; 0: 4 MiB
-	CacheBytes   int64         // memory for cached files and configs; 0: 64 MiB
-	RemoteFresh  time.Duration // time between two fetches of a remote config; 0: 1 min
-	RemoteStale  time.Duration // how long an old remote config is used while its source fails or has an invalid one; 0: 24 h
-	RemoteWithin time.Duration // maximum time of a fetch; 0: 10 s
-	AuditQueue   int           // fetches waiting for Audit; 0: 8192
-	PasswordRate int           // guesses in a row per client; then one per minute; 0: 5
-	PasswordAll  int           // guesses per minute from all clients; 0: 60
+var _ http.Handler = (*Server)(nil)
+
+// New returns a server, and does no I/O. With a bad configuration (see [Config.Check]), all endpoints answer 503.
+func New(cfg Config) *Server {
+	cfg.Limits = cfg.Limits.withDefaults()
+	if len(cfg.Packages) == 0 {
+		cfg.Packages = []string{defaultPackage}
+	}
+	l := cfg.Limits
+	s := &Server{
+		cfg: cfg, err: cfg.Check(), log: cfg.Log, startedAt: time.Now(), baseURL: strings.TrimSuffix(cfg.BaseURL, "/"),
+		retryAfter:   strconv.FormatInt(ceilSeconds(l.RetryAfter), 10),
+		conns:        connTracker{limit: ratelimit.NewLimiter(l.Connections, l.connectionsPerClient())},
+		bodies:       ratelimit.NewLimiter(l.Concurrent, l.PerClient),
+		files:        ratelimit.NewLimiter(l.Transfers, l.PerClient),
+		cache:        cache.NewLRU[cacheKey, any](l.CacheBytes),
+		flights:      cache.Group[cacheKey, any]{Limit: l.Concurrent + l.Transfers}, // a hung read keeps a thread
+		conversions:  packages.NewConversionPool(),
+		validDigests: digestSet{size: maxValidDigests},
+	}
+	if s.log == nil {
+		s.log = slog.New(slog.DiscardHandler)
+	}
+	s.remote = newRemoteCache(cfg.Sources, l, s.validateRemoteConfig, s.log)
+	s.audit = newAuditor(cfg.Audit, max(l.AuditQueue, 1), s.log)
+	return s
 }
 
-// withDefaults replaces zero fields by their defaults.
-func (l Limits) withDefaults() Limits {
-	l.Connections = cmp.Or(l.Connections, 16384)
-	l.Concurrent = cmp.Or(l.Concurrent, 4096)
-	l.Transfers = cmp.Or(l.Transfers, 1024)
-	l.PerClient = cmp.Or(l.PerClient, 64)
-	l.RetryAfter = cmp.Or(l.RetryAfter, 5*time.Second)
-	l.WriteWithin = cmp.Or(l.WriteWithin, time.Minute)
-	l.RenderBytes = cmp.Or(l.RenderBytes, 4<<20)
-	l.CacheBytes = cmp.Or(l.CacheBytes, 64<<20)
-	l.RemoteFresh = cmp.Or(l.RemoteFresh, time.Minute)
-	l.RemoteStale = cmp.Or(l.RemoteStale, 24*time.Hour)
-	l.RemoteWithin = cmp.Or(l.RemoteWithin, 10*time.Second)
-	l.AuditQueue = cmp.Or(l.AuditQueue, 8192)
-	l.PasswordRate = cmp.Or(l.PasswordRate, 5)
-	l.PasswordAll = cmp.Or(l.PasswordAll, 60)
-	return l
+// ServeHTTP answers one request. The package documentation lists the statuses.
+func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
+	if hr.Context().Value(refusedKey{}) != nil {
+		panic(http.ErrAbortHandler) //nolint:forbidigo // net/http closes the connection without an answer
+	}
+	r := &request{Request: hr}
+	if hr.ContentLength != 0 {
+		s.setBodyDeadline(w, hr)
+	}
+	var f Fetch
+	if s.cfg.Audit != nil {
+		f.At = time.Now()
+	}
+	if err := s.dispatchRequest(w, r, &f); err != nil {
+		left := isClientGone(hr) // before the answer: a client may hang up as soon as it has read the refusal
+		f.Status, f.Note = httpStatusOf(err), sanitizeLine(err.Error())
+		f.Bytes = s.writeError(w, r, f.Status, err) // also if the client has left: without a written answer, net/http sends an empty 200
+		if left {
+			f.Status, f.Note = statusClientClosed, "the client left"
+		}
+	}
+	if s.cfg.Audit != nil {
+		f.Took, f.Endpoint, f.Name, f.Client = time.Since(f.At), r.endpoint, r.name, r.from
+		s.audit.enqueue(&f)
+	}
 }
 
-func (l Limits) connectionsPerClient() int { return 2 * l.PerClient }
-
-// Compiler returns the Ignition config for a file, or an Invalid error if Ignition would refuse the config. A Compiler is safe
-// for concurrent use.
-type Compiler interface {
-	// Compile gets the name and content of a file. The name's ending tells the format: ".butane" and ".bu" are Butane, all
-	// others Ignition.
-	Compile(name string, data []byte) ([]byte, error)
+// setBodyDeadline limits the time to read the request's body. Otherwise, net/http could wait for ever for the body before it writes
+// the answer, and the request would keep its slot.
+func (s *Server) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.cfg.Limits.WriteWithin)) // net/http removes the deadline
+	if r.ProtoMajor == 1 {
+		w.Header().Set("Connection", "close")
+	}
 }
 
-// Linter is an optional interface of a [Compiler] that returns warnings for valid configs. [Lint] uses it.
-type Critic interface {
-	// Report returns one line per warning. The error is that of Compile.
-	Report(name string, data []byte) ([]string, error)
+// statusClientClosed is the status in the audit for a client that disconnected before the answer. The server never sends statusClientClosed.
+const statusClientClosed = 499
+
+func isClientGone(r *http.Request) bool { return errors.Is(r.Context().Err(), context.Canceled) }
+
+// dispatchRequest writes the answer, or returns an error without having written anything.
+func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *Fetch) error {
+	handle, wrong := routeRequest(r)
+	var err error
+	if r.from, err = s.authorizeClient(r.Request); err != nil {
+		return err
+	}
+	if wrong != nil {
+		return wrong
+	}
+	if s.err != nil {
+		return asUnavailable(s.err)
+	}
+	place := s.bodies
+	if r.endpoint == Download || r.endpoint == IgnitionBin {
+		place = s.files
+	}
+	owner := s.rateLimitKey(r.Context(), r.from)
+	if !place.TryAcquire(owner) {
+		return s.overloadError()
+	}
+	defer func() { place.Release(owner) }()
+	p, err := handle(s, r.Context(), r)
+	if err != nil {
+		return err
+	}
+	if p.file != nil && place == s.bodies {
+		if !s.files.TryAcquire(owner) {
+			_ = p.file.Body.Close()
+			return s.overloadError()
+		}
+		place.Release(owner)
+		place = s.files
+	}
+	f.Node, f.Note = p.node, p.note
+	f.Status, f.Bytes, f.ETag = s.writeReply(w, r, p)
+	return nil
 }
 
-// Source fetches remote configs. A Source is safe for concurrent use.
-type Source interface {
-	// Fetch tries once to fetch a URL, and returns at most limit bytes, and a file name whose ending tells the format. Errors:
-	// Invalid for a bad URL, Denied for a host that is not allowed, NotFound, Unavailable, Timeout.
-	Fetch(ctx context.Context, url string, limit int64) (name string, data []byte, err error)
+func (s *Server) overloadError() error {
+	return retryAfterError(http.StatusServiceUnavailable, s.cfg.Limits.RetryAfter, "too many concurrent requests: retry later")
 }
 
-// Converter writes the files of an rpm as a tar.gz. A Converter is safe for concurrent use.
-type Converter interface {
-	Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error
+// newRequestID returns a number under which a request can be found in the log.
+func newRequestID() string { return strconv.FormatUint(rand.Uint64(), 36) }
+
+// LostAuditRecords returns the number of fetches without a completed call of Config.Audit: the queue was full, the server was closed, or
+// Audit panicked.
+func (s *Server) Lost() int64 { return s.audit.lost.Load() }
+
+// Close cancels running conversions of packages, and waits until Config.Audit was called for all queued fetches. Later fetches
+// are counted as lost. Errors: Timeout and Canceled when ctx ends first.
+func (s *Server) Close(ctx context.Context) error {
+	return lifecycle.Wrap(errors.Join(s.conversions.Close(ctx), s.audit.close(ctx)), "bootsrv.Close", "")
 }
-
-// PasswordCheck reports whether a password is correct. The time of a check must not depend on the password.
-type PasswordCheck func(ctx context.Context, password lifecycle.Secret) (bool, error)
-
-// Gate decides whether a node may fetch now. A Gate is safe for concurrent use, and answers from memory.
-type Gate interface {
-	// Admit returns a Denied error to refuse a request. node is nil for an unknown client, from is the client's address, and
-	// token is the request's token (the header X-Boot-Token or the parameter token) or "". The note is for the audit.
-	Admit(ctx context.Context, node *Node, from netip.Addr, token string) (note string, err error)
-}
-
-// FetchRecord is the audit record of an answered request.
-type Fetch struct {
-	At       time.Time
-	Took     time.Duration
-	Endpoint Endpoint
-	Name     string     // of the file, script, package
-	Client   netip.Addr // the original client, also behind trusted proxies
-	Node     string     // may be empty
-	Status   int
-	ETag     string // of the answer
-	Bytes    int64
-	Note     string // the note of the [Gate], or the reason of a refusal
-}
-
-// Endpoint names an endpoint.
-type Endpoint string
-
-// The endpoints.
-const (
-	Kickstart   Endpoint = "kickstart"
-	ZTP         Endpoint = "ztp"
-	IgnitionBin Endpoint = "ignition-bin"
-	Ignition    Endpoint = "ignition"
-	InstallHead Endpoint = "install-head"
-	Password    Endpoint = "install-password"
-	Repo        Endpoint = "install-repo"
-	Installer   Endpoint = "install-client"
-	Download    Endpoint = "download"
-)

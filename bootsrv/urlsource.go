@@ -79,7 +79,7 @@ func (s *URLSource) Copy(ctx context.Context, rawURL string, w io.Writer, limit 
 	return lifecycle.Wrap(err, "bootsrv.URLSource.Copy", "")
 }
 
-// getFollowingRedirects requests a URL, and follows redirects. open returns the original URL.
+// getFollowingRedirects requests a URL, and follows redirects. getFollowingRedirects returns the original URL.
 func (s *URLSource) getFollowingRedirects(ctx context.Context, rawURL string) (*url.URL, *http.Response, error) {
 	asked, err := s.parseURL(rawURL)
 	if err != nil {

@@ -27,7 +27,7 @@ type ContentRig struct {
 	Within time.Duration
 }
 
-// RunContent tests a [bootsrv.Content], and [bootsrv.Keeper] if the content implements it. RunContent calls open for each case.
+// RunContent tests a [bootsrv.Content], and [bootsrv.Storer] if the content implements it. RunContent calls open for each case.
 func RunContent(tb TB, open func(tb TB) ContentRig) {
 	tb.Helper()
 	for _, c := range []struct {

@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/bootsrvtest"
 )
 
-// faultyContent is a Content and Keeper with one fault, or none.
+// faultyContent is a Content and Storer with one fault, or none.
 type faultyContent struct {
 	fault string
 	mu    sync.Mutex

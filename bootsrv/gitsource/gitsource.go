@@ -20,9 +20,9 @@ type Config struct {
 	Credentials lifecycle.Credentials // for HTTP, by the name of the host; nil means that no credentials are sent
 	SSH         *ssh.ClientConfig     // for git+ssh://, with a HostKeyCallback; nil means that such URLs are refused
 
-	PackBytes     int64 // of a server's answer; 0: 32 MiB
-	UnpackedBytes int64 // of all unpacked objects; 0: 64 MiB
-	Objects       int   // number of objects; 0: 100,000
+	PackBytes     int64 // of a server's answer. Default: 32 MiB
+	UnpackedBytes int64 // of all unpacked objects. Default: 64 MiB
+	Objects       int   // number of objects. Default: 100,000
 }
 
 // Source is a [bootsrv.Source]. To limit its memory, a Source runs two fetches at a time; others wait. A Source keeps no

@@ -64,7 +64,7 @@ func (w *httpConn) requestPack(ctx context.Context, request []byte) (io.Reader, 
 	return w.sendRequest(ctx, http.MethodPost, "/"+uploadPackService, request, "result")
 }
 
-// sendRequest makes a request. ask does not follow redirects, because the credentials and the check of the host are only for this host.
+// sendRequest makes a request. sendRequest does not follow redirects, because the credentials and the check of the host are only for this host.
 func (w *httpConn) sendRequest(ctx context.Context, method, path string, body []byte, answer string) (io.Reader, error) {
 	req, err := http.NewRequestWithContext(ctx, method, w.base+path, bytes.NewReader(body))
 	if err != nil {

@@ -28,7 +28,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeHSM answers as OpenCHAMI/smd v2.19.3 does. A hsm is a transport without sockets.
+// fakeHSM answers as OpenCHAMI/smd v2.19.3 does. A fakeHSM is a transport without sockets.
 type fakeHSM struct {
 	mu         sync.Mutex
 	components string

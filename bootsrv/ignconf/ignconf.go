@@ -20,9 +20,9 @@ import (
 
 // Config has the limits for a config. A zero field means its default.
 type Config struct {
-	Bytes int // of a config, before and after its translation; 0: 4 MiB
-	Depth int // nesting of lists and maps; 0: 64
-	Nodes int // keys and values, with YAML's aliases expanded; 0: 50,000, which take Butane some seconds
+	Bytes int // of a config, before and after its translation. Default: 4 MiB
+	Depth int // nesting of lists and maps. Default: 64
+	Nodes int // keys and values, with YAML's aliases expanded. Default: 50,000, which take Butane some seconds
 }
 
 // Compiler checks Ignition configs and translates Butane configs. A Compiler is safe for concurrent use.
@@ -115,7 +115,7 @@ func (c *Compiler) translateButane(data []byte) ([]byte, []string, error) {
 	return translated, reportWarnings(r), nil
 }
 
-// validateIgnition parses a config with Ignition's parser, and returns the warnings. For a translated config, check leaves out the
+// validateIgnition parses a config with Ignition's parser, and returns the warnings. For a translated config, validateIgnition leaves out the
 // parser's warnings, because Butane's report has them already, with the lines of the original.
 func (c *Compiler) validateIgnition(data []byte, translated bool) ([]string, error) {
 	if err := c.checkJSONLimits(data); err != nil {

@@ -32,7 +32,7 @@ type cpioEntry struct {
 	name   string
 	size   int64
 	number int64
-	bare   bool // has only a number; the caller must call begin
+	bare   bool // has only a number; the caller must call beginSection
 }
 
 // nextEntry returns the next entry, or io.EOF after the last.
@@ -127,7 +127,7 @@ func payloadError(err error) error {
 	return err
 }
 
-// parseHex parses hexadecimal digits. Unlike strconv, hexadecimal accepts neither signs nor underscores.
+// parseHex parses hexadecimal digits. Unlike strconv, parseHex accepts neither signs nor underscores.
 func parseHex(text []byte) (int64, bool) {
 	var v int64
 	for _, c := range text {

@@ -4,11 +4,11 @@ import "github.com/ncnkit/lifecycle/bootsrv"
 
 // Config has the limits of a conversion. A zero field means its default.
 type Config struct {
-	HeaderBytes int64 // of each of the package's two headers, in memory; 0: 64 MiB
-	Entries     int   // files, directories and links; 0: 200,000
-	Bytes       int64 // of all unpacked files; 0: 8 GiB
-	Ratio       int64 // unpacked bytes per byte of the package, after the first 16 MiB; 0: 250
-	NameBytes   int   // of a name or a link's target; 0: 4096
+	HeaderBytes int64 // of each of the package's two headers, in memory. Default: 64 MiB
+	Entries     int   // files, directories and links. Default: 200,000
+	Bytes       int64 // of all unpacked files. Default: 8 GiB
+	Ratio       int64 // unpacked bytes per byte of the package, after the first 16 MiB. Default: 250
+	NameBytes   int   // of a name or a link's target. Default: 4096
 }
 
 // Converter turns rpm packages into tar.gz archives. A Converter is safe for concurrent use.

@@ -203,7 +203,7 @@ func TestRefused(t *testing.T) {
 		"a link that leads out":       {files: []rpmpack.RPMFile{link("/usr/a", "../../etc/passwd")}, want: "leads out"},
 		"an absolute link out":        {files: []rpmpack.RPMFile{link("/usr/a", "/../etc/passwd")}, want: "leads out"},
 		"a link by way of a link":     {files: []rpmpack.RPMFile{link("/usr/lib/a", "../.."), link("/usr/lib/b", "a/../etc")}, want: "leads out"},
-		"a link to nothing":           {files: []rpmpack.RPMFile{link("/usr/a", "")}, want: "no name"},
+		"a link to nothing":           {files: []rpmpack.RPMFile{link("/usr/a", "")}, want: "invalid name"},
 		"a file below a link":         {files: []rpmpack.RPMFile{link("/usr/a", "/etc"), plain("/usr/a/passwd")}, want: "not a directory"},
 		"a file below a file":         {files: []rpmpack.RPMFile{plain("/usr/a"), plain("/usr/a/b/c")}, want: "not a directory"},
 		"a block device":              {files: []rpmpack.RPMFile{{Name: "/dev/a", Mode: 0o060600}}, tags: map[int]rpmpack.IndexEntry{1030: rpmpack.EntryUint16([]uint16{0o060600})}, want: "devices"},
@@ -299,12 +299,12 @@ func TestNumberedPayload(t *testing.T) {
 	dir, linked := "07070X00000000\x00\x00", "07070X00000001\x00\x0007070X00000002\x00\x00hello\x00\x00\x00"
 	whole := dir + linked + "07070X00000003\x00\x00a\x00\x00\x00"
 	for name, test := range map[string]struct{ payload, want string }{
-		"a number too large": {"07070X00000004\x00\x00", "a file 4 that its header does not have"}, "no number": {"07070X-0000001\x00\x00", "no cpio"},
+		"a number too large": {"07070X00000004\x00\x00", "a file 4 that its header does not have"}, "no number": {"07070X-0000001\x00\x00", "not a cpio"},
 		"an end": {"07070X00000000", "ends early"}, "half a file": {"07070X00000002\x00\x00hel", "ends early"}, "no end": {whole, "ends early"},
 		"a file twice": {whole + dir + end, `has "d" twice`}, "a file less": {dir + linked + end, `lacks "d/l"`},
-		"another magic": {"070702", "no cpio"}, "no name": {"070701" + strings.Repeat("0", 104), "no cpio"},
+		"another magic": {"070702", "not a cpio"}, "no name": {"070701" + strings.Repeat("0", 104), "not a cpio"},
 		"a huge name": {"070701" + strings.Repeat("0", 88) + "7fffffff00000000", "Config.NameBytes"},
-		"a sign":      {"070701" + strings.Repeat("0", 48) + "-0000001" + strings.Repeat("0", 32) + "0000000200000000a\x00", "no cpio"},
+		"a sign":      {"070701" + strings.Repeat("0", 48) + "-0000001" + strings.Repeat("0", 32) + "0000000200000000a\x00", "not a cpio"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := convertBytes(t, rpmtar.Config{}, rpm(test.payload))

@@ -1,5 +1,5 @@
 // Package s3content serves the files of package bootsrv from an S3 bucket, so that several servers share the same files. The
-// package implements [bootsrv.Content] and [bootsrv.Keeper].
+// package implements [bootsrv.Content] and [bootsrv.Storer].
 //
 //	content := s3content.New(s3content.Config{
 //		Endpoint:    "https://rgw-vip.nmn",

@@ -112,7 +112,7 @@ func truncatedReadError(ctx context.Context, key string, err error) error {
 	return lifecycle.Errorf(kind, "", "", "the transfer of %.200q from the store was cut off: %w; retry later", key, err)
 }
 
-// objectStream is a large object that is being read. A stream belongs to one goroutine.
+// objectStream is a large object that is being read. An objectStream belongs to one goroutine.
 type objectStream struct {
 	c    *Content
 	ctx  context.Context

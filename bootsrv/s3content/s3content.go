@@ -31,7 +31,7 @@ type Config struct {
 
 	CheckEvery time.Duration // how long an answer of the store is cached; 0 means 1 s
 	CacheBytes int64         // of small objects in memory; 0 means 32 MiB
-	Spool      string        // directory for the temporary files of Keep; empty means [os.TempDir]
+	Spool      string        // directory for the temporary files of Store; empty means [os.TempDir]
 }
 
 const (
@@ -41,11 +41,11 @@ const (
 	maxAttempts           = 3
 )
 
-// Content is a [bootsrv.Content] and a [bootsrv.Keeper] in a bucket. A Content is safe for concurrent use, also by several
+// Content is a [bootsrv.Content] and a [bootsrv.Storer] in a bucket. A Content is safe for concurrent use, also by several
 // processes.
 //
 // Kinds of errors: NotFound for missing objects, invalid names, and names with an element that begins with a dot; Invalid for a
-// bad [Config], and for an invalid name in Keep; Unavailable for all errors of the store, so that booting nodes retry; Timeout;
+// bad [Config], and for an invalid name in Store; Unavailable for all errors of the store, so that booting nodes retry; Timeout;
 // Canceled.
 type Content struct {
 	cfg     Config

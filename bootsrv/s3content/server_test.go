@@ -27,7 +27,7 @@ type storedObject struct {
 type fakeS3 struct {
 	mu      sync.Mutex
 	objects map[string]storedObject
-	page    int // of a listing; 0: 1000
+	page    int // of a listing. Default: 1000
 	log     []string
 	// before, when it is set, is asked first; it returns true when it has answered.
 	before func(w http.ResponseWriter, r *http.Request, key string) bool

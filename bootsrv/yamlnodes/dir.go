@@ -117,7 +117,7 @@ func (d *nodeDir) readNodes(ctx context.Context, files []fileStamp) ([]bootsrv.N
 	return bootsrv.Inherit(nodes, groups)
 }
 
-// readFile reads a file. file repeats the checks of stamps, because the file may have been replaced.
+// readFile reads a file. readFile repeats the checks of statFiles, because the file may have been replaced.
 func (d *nodeDir) readFile(name string) ([]byte, error) {
 	f, err := d.root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO would block
 	if err != nil {

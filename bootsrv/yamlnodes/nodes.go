@@ -15,8 +15,8 @@ import (
 // Config configures the directory and its limits. Only Dir is required.
 type Config struct {
 	Dir      string
-	FileMax  int64        // bytes of one file; 0: 4 MiB
-	TotalMax int64        // bytes of all; 0: 64 MiB
+	FileMax  int64        // bytes of one file. Default: 4 MiB
+	TotalMax int64        // bytes of all. Default: 64 MiB
 	Report   func(error)  // called when a load of Run fails; repeated errors are reported once
 	Log      *slog.Logger // likewise; nil means discard
 }

@@ -122,7 +122,7 @@ func (c *Client) checkTemplate(ctx context.Context, name string, xnames []string
 	return nil
 }
 
-// resolveBootSet returns the nodes of a boot set. Like BOS, resolve ignores unknown groups.
+// resolveBootSet returns the nodes of a boot set. Like BOS, resolveBootSet ignores unknown groups.
 func (c *Client) resolveBootSet(ctx context.Context, set bootSet) ([]string, error) {
 	nodes := set.Nodes
 	for i, name := range slices.Concat(set.Groups, set.Roles) {

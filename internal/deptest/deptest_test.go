@@ -125,7 +125,19 @@ func TestArrows(t *testing.T) {
 		"fakes/fakeetcd": {"", "etcd", "fakes"},
 		"fakes/sim":      {"", "job", "job/rollout", "journal", "power", "bss", "backup", "ncn", "fakes"},
 
-		"bootsrv":              {"", "internal/atomicfile", "internal/cache", "internal/guard", "internal/printable"},
+		"bootsrv": {
+			"", "internal/atomicfile", "internal/cache", "internal/printable",
+			"bootsrv/internal/fileinfo", "bootsrv/internal/installer", "bootsrv/internal/nodekey",
+			"bootsrv/internal/packages", "bootsrv/internal/ratelimit", "bootsrv/internal/redact", "bootsrv/internal/render",
+		},
+		"bootsrv/internal/fileinfo":  {},
+		"bootsrv/internal/installer": {"", "bootsrv/internal/packages", "bootsrv/internal/render"},
+		"bootsrv/internal/nodekey":   {},
+		"bootsrv/internal/packages":  {"", "bootsrv/internal/nodekey", "internal/cache", "internal/guard"},
+		"bootsrv/internal/ratelimit": {},
+		"bootsrv/internal/redact":    {""},
+		"bootsrv/internal/render":    {""},
+
 		"bootsrv/bootsrvtest":  {"", "bootsrv", "internal/conformance"},
 		"bootsrv/ignconf":      {"", "bootsrv", "internal/printable"},
 		"bootsrv/rpmtar":       {"", "bootsrv", "internal/rpmfile"},

@@ -1,0 +1,127 @@
+package bootsrv_test
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+)
+
+// auditLog remembers fetches.
+type auditLog struct {
+	mu      sync.Mutex
+	fetches []bootsrv.Fetch
+}
+
+func (l *auditLog) recordFetch(f bootsrv.Fetch) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.fetches = append(l.fetches, f)
+}
+
+func (l *auditLog) recordedFetches() []bootsrv.Fetch {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return append([]bootsrv.Fetch(nil), l.fetches...)
+}
+
+func TestAudit(t *testing.T) {
+	others := goleak.IgnoreCurrent()
+	var heard auditLog
+	c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Audit = heard.recordFetch })
+	etag := c.get("10.0.0.1", "/ignition/u1").Header().Get("Etag")
+	c.get("10.0.0.1", "/ignition/u1", "If-None-Match", etag)
+	c.get("10.0.0.1", "/ignition/bin", "Range", "bytes=0-2")
+	c.get("10.9.9.9", "/kickstart/raw.ks")
+	c.get("10.9.9.9", "/elsewhere")
+	require.NoError(t, c.Close(context.Background()))
+	goleak.VerifyNone(t, others)
+	a, u := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.9.9.9")
+	raw := sha256.Sum256([]byte("raw text"))
+	want := []bootsrv.Fetch{
+		{Endpoint: bootsrv.Ignition, Name: "u1", Client: a, Node: "n1", Status: 200, ETag: etag, Bytes: 9},
+		{Endpoint: bootsrv.Ignition, Name: "u1", Client: a, Node: "n1", Status: 304, ETag: etag},
+		{Endpoint: bootsrv.IgnitionBin, Client: a, Node: "n1", Status: 206, ETag: `"v1"`, Bytes: 3},
+		{Endpoint: bootsrv.Kickstart, Name: "raw.ks", Client: u, Status: 200, ETag: `"` + hex.EncodeToString(raw[:]) + `"`, Bytes: 8},
+		{Client: u, Status: 404},
+	}
+	ignore := cmpopts.IgnoreFields(bootsrv.Fetch{}, "At", "Took", "Note")
+	got := heard.recordedFetches()
+	got[4].Bytes = 0
+	require.Empty(t, cmp.Diff(want, got, ignore, cmpopts.EquateComparable(netip.Addr{})))
+	require.NotEmpty(t, got[4].Note)
+	require.NotZero(t, got[0].At)
+}
+
+func TestAuditNeverSlowsABoot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hold := make(chan struct{})
+		var heard atomic.Int64
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
+			cfg.Limits.AuditQueue = 4
+			cfg.Audit = func(bootsrv.Fetch) {
+				<-hold
+				if heard.Add(1) == 2 {
+					panic(errors.New("the audit broke"))
+				}
+			}
+		})
+		require.Zero(t, c.Lost())
+		c.get("10.0.0.1", "/kickstart/raw.ks")
+		time.Sleep(time.Second)
+		synctest.Wait() // the first one is with the audit
+		for range 10 {
+			require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
+		}
+		require.EqualValues(t, 6, c.Lost())
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.ErrorIs(t, c.Close(ctx), lifecycle.Timeout)
+		close(hold)
+		require.NoError(t, c.Close(t.Context()))
+		require.EqualValues(t, 5, heard.Load())
+		require.EqualValues(t, 7, c.Lost(), "with the one that broke it")
+		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
+		require.EqualValues(t, 8, c.Lost(), "what comes after Close is counted")
+	})
+}
+
+// disconnectingWriter is a client that closes its connection as soon as it has the answer.
+type disconnectingWriter struct {
+	*httptest.ResponseRecorder
+	leave func()
+}
+
+func (h disconnectingWriter) Write(p []byte) (int, error) {
+	defer h.leave()
+	return h.ResponseRecorder.Write(p)
+}
+
+// The audit has the status of a refusal that was sent, also when the client hangs up right after it.
+func TestAuditOfARefusalThatWasRead(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var seen []bootsrv.Fetch
+	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(t.TempDir()), Audit: func(f bootsrv.Fetch) { seen = append(seen, f) }})
+	s.ServeHTTP(disconnectingWriter{httptest.NewRecorder(), cancel}, httptest.NewRequestWithContext(ctx, http.MethodGet, "/nothing", nil))
+	require.NoError(t, s.Close(t.Context()))
+	require.Len(t, seen, 1)
+	require.Equal(t, http.StatusNotFound, seen[0].Status)
+}

@@ -1,0 +1,162 @@
+package bootsrv
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"log/slog"
+	"net/netip"
+	"net/url"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// Config configures a server. Endpoints that need a nil field answer 404. Programs should call [Config.Check] before they
+// listen.
+type Config struct {
+	Content   Content
+	Nodes     Nodes
+	Ignition  Compiler          // bootsrv/ignconf
+	Sources   map[string]Source // of Ignition configs that are not local, by URL scheme: "https", "git+https", "git+ssh"
+	Converter Converter         // bootsrv/rpmtar; nil: rpms are not converted into tars
+	Gate      Gate              // decides which nodes may fetch now; nil: all
+	Password  PasswordCheck     // of /install/password
+	Proxies   []netip.Prefix    // trusted proxies, whose X-Forwarded-For is used; default: none
+	Allow     []netip.Prefix    // allowed clients; empty: all
+	// TrustHeaders identifies clients with an unknown address by their identity headers (Anaconda, Cumulus Linux, SONiC).
+	// Anybody can forge these headers: do not set TrustHeaders if attributes contain secrets.
+	TrustHeaders bool
+	BaseURL      string   // URL of this server for nodes, used in scripts; empty: from the request's Host header
+	Packages     []string // packages of the client installer; empty: "clusterware-node"
+	Limits       Limits
+	Audit        func(Fetch)  // called for each fetch, one at a time; see [Server.LostAuditRecords]
+	Log          *slog.Logger // nil means discard
+}
+
+// Limits limits the resources that clients can use. A zero field means its default.
+type Limits struct {
+	Connections  int           // open connections, except those of Config.Proxies. Default: 16384
+	Concurrent   int           // concurrent requests for small bodies. Default: 4096
+	Transfers    int           // concurrent requests for files. Default: 1024
+	PerClient    int           // concurrent requests of either kind per client; twice as many connections. Default: 64
+	RetryAfter   time.Duration // the header Retry-After of a 503. Default: 5 s
+	WriteWithin  time.Duration // maximum time to send a small body, or 4 MiB of a file, or to read the request's body. Default: 1 min
+	RenderBytes  int64         // maximum size of a rendered or remote config. Default: 4 MiB
+	CacheBytes   int64         // memory for cached files and configs. Default: 64 MiB
+	RemoteFresh  time.Duration // time between two fetches of a remote config. Default: 1 min
+	RemoteStale  time.Duration // how long an old remote config is used while its source fails or has an invalid one. Default: 24 h
+	RemoteWithin time.Duration // maximum time of a fetch. Default: 10 s
+	AuditQueue   int           // fetches waiting for Audit. Default: 8192
+	PasswordRate int           // guesses in a row per client; then one per minute. Default: 5
+	PasswordAll  int           // guesses per minute from all clients. Default: 60
+}
+
+// withDefaults replaces zero fields by their defaults.
+func (l Limits) withDefaults() Limits {
+	l.Connections = cmp.Or(l.Connections, 16384)
+	l.Concurrent = cmp.Or(l.Concurrent, 4096)
+	l.Transfers = cmp.Or(l.Transfers, 1024)
+	l.PerClient = cmp.Or(l.PerClient, 64)
+	l.RetryAfter = cmp.Or(l.RetryAfter, 5*time.Second)
+	l.WriteWithin = cmp.Or(l.WriteWithin, time.Minute)
+	l.RenderBytes = cmp.Or(l.RenderBytes, 4<<20)
+	l.CacheBytes = cmp.Or(l.CacheBytes, 64<<20)
+	l.RemoteFresh = cmp.Or(l.RemoteFresh, time.Minute)
+	l.RemoteStale = cmp.Or(l.RemoteStale, 24*time.Hour)
+	l.RemoteWithin = cmp.Or(l.RemoteWithin, 10*time.Second)
+	l.AuditQueue = cmp.Or(l.AuditQueue, 8192)
+	l.PasswordRate = cmp.Or(l.PasswordRate, 5)
+	l.PasswordAll = cmp.Or(l.PasswordAll, 60)
+	return l
+}
+
+func (l Limits) connectionsPerClient() int { return 2 * l.PerClient }
+
+// Compiler returns the Ignition config for a file, or an Invalid error if Ignition would refuse the config. A Compiler is safe
+// for concurrent use.
+type Compiler interface {
+	// Compile gets the name and content of a file. The name's ending tells the format: ".butane" and ".bu" are Butane, all
+	// others Ignition.
+	Compile(name string, data []byte) ([]byte, error)
+}
+
+// Linter is an optional interface of a [Compiler] that returns warnings for valid configs. [Lint] uses it.
+type Critic interface {
+	// Report returns one line per warning. The error is that of Compile.
+	Report(name string, data []byte) ([]string, error)
+}
+
+// Source fetches remote configs. A Source is safe for concurrent use.
+type Source interface {
+	// Fetch tries once to fetch a URL, and returns at most limit bytes, and a file name whose ending tells the format. Errors:
+	// Invalid for a bad URL, Denied for a host that is not allowed, NotFound, Unavailable, Timeout.
+	Fetch(ctx context.Context, url string, limit int64) (name string, data []byte, err error)
+}
+
+// Converter writes the files of an rpm as a tar.gz. A Converter is safe for concurrent use.
+type Converter interface {
+	Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error
+}
+
+// PasswordCheck reports whether a password is correct. The time of a check must not depend on the password.
+type PasswordCheck func(ctx context.Context, password lifecycle.Secret) (bool, error)
+
+// Gate decides whether a node may fetch now. A Gate is safe for concurrent use, and answers from memory.
+type Gate interface {
+	// Admit returns a Denied error to refuse a request. node is nil for an unknown client, from is the client's address, and
+	// token is the request's token (the header X-Boot-Token or the parameter token) or "". The note is for the audit.
+	Admit(ctx context.Context, node *Node, from netip.Addr, token string) (note string, err error)
+}
+
+// FetchRecord is the audit record of an answered request.
+type Fetch struct {
+	At       time.Time
+	Took     time.Duration
+	Endpoint Endpoint
+	Name     string     // of the file, script, package
+	Client   netip.Addr // the original client, also behind trusted proxies
+	Node     string     // may be empty
+	Status   int
+	ETag     string // of the answer
+	Bytes    int64
+	Note     string // the note of the [Gate], or the reason of a refusal
+}
+
+// Endpoint names an endpoint.
+type Endpoint string
+
+// The endpoints.
+const (
+	Kickstart   Endpoint = "kickstart"
+	ZTP         Endpoint = "ztp"
+	IgnitionBin Endpoint = "ignition-bin"
+	Ignition    Endpoint = "ignition"
+	InstallHead Endpoint = "install-head"
+	Password    Endpoint = "install-password"
+	Repo        Endpoint = "install-repo"
+	Installer   Endpoint = "install-client"
+	Download    Endpoint = "download"
+)
+
+// Check returns an Invalid error for a bad configuration. Check does no I/O.
+func (c Config) Check() error {
+	const op = "bootsrv.Config"
+	if c.BaseURL != "" {
+		u, err := url.Parse(c.BaseURL)
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isPlainHost(u.Host) || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+			return lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.BaseURL must be of the form https://host[:port][/prefix]: correct it")
+		}
+	}
+	for _, name := range c.Packages {
+		if !packageName.MatchString(name) {
+			return lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.Packages has the invalid package name %q: correct it", name)
+		}
+	}
+	l := c.Limits
+	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient), int64(l.RetryAfter), int64(l.WriteWithin), l.RenderBytes, l.CacheBytes,
+		int64(l.RemoteFresh), int64(l.RemoteStale), int64(l.RemoteWithin), int64(l.AuditQueue), int64(l.PasswordRate), int64(l.PasswordAll)) < 0 {
+		return lifecycle.Errorf(lifecycle.Invalid, op, "", "a field of Config.Limits is negative: set a positive limit, or 0 for the default")
+	}
+	return nil
+}

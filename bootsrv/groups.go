@@ -1,0 +1,196 @@
+package bootsrv
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
+)
+
+// Group is a set of attributes that nodes share.
+type Group struct {
+	Name       string
+	Groups     []string // parents, whose attributes this group inherits
+	Attributes map[string]string
+}
+
+// Limits against short lists that expand to huge ones by inheritance.
+const (
+	maxGroupDepth      = 32        // groups in a chain of inheritance
+	maxNodeAttributes  = 1_000     // attributes of a node or group, including inherited ones
+	maxTotalAttributes = 5_000_000 // attributes copied, for all nodes and groups together
+)
+
+// Inherit returns the nodes with the attributes of their groups merged into their own. Groups inherit from groups, too. In a
+// list of groups, a later group overrides an earlier one. The own attributes of a node or group override all inherited ones.
+// Nodes without own attributes share one map per list of groups, so that 100,000 nodes need little memory. Inherit does not
+// change its arguments.
+//
+// Errors are Invalid: an unknown or duplicate group, a cycle of groups, an attribute name that is not an identifier, or more
+// than 32 groups in a chain, 1,000 attributes of a node or 5 million attributes in all.
+func Inherit(nodes []Node, groups []Group) ([]Node, error) {
+	const op = "bootsrv.Inherit"
+	f := groupResolver{groups: make(map[string]Group, len(groups)), resolved: map[string]resolvedGroup{}, byGroupList: map[string]map[string]string{}}
+	for _, g := range groups {
+		if err := f.addGroup(g); err != nil {
+			return nil, lifecycle.Wrap(err, op, "")
+		}
+	}
+	for _, g := range groups { // also groups without nodes, to report mistakes early
+		if _, err := f.resolveGroup(g.Name, nil); err != nil {
+			return nil, lifecycle.Wrap(err, op, "")
+		}
+	}
+	merged := slices.Clone(nodes)
+	for i := range merged {
+		n := &merged[i]
+		err := checkAttributes(n.Attributes)
+		if err == nil {
+			n.Attributes, err = f.resolveNode(n)
+		}
+		if err != nil {
+			return nil, lifecycle.Wrap(err, op, hostForError(n.Name))
+		}
+	}
+	return merged, nil
+}
+
+// groupResolver has the groups of one call of Inherit, and the results of merging so far.
+type groupResolver struct {
+	groups      map[string]Group
+	resolved    map[string]resolvedGroup     // by name of the group
+	byGroupList map[string]map[string]string // by names of groups: the attributes that their nodes inherit
+	copied      int                          // attributes, so far
+}
+
+// resolvedGroup is a group's attributes, including inherited ones.
+type resolvedGroup struct {
+	attributes map[string]string
+	depth      int // groups on the way to the last ancestor, itself included
+}
+
+func (f *groupResolver) addGroup(g Group) error {
+	if !isValidGroupName(g.Name) {
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "invalid group name %.80q: use only letters, digits and ._-, at most %d characters", g.Name, nodekey.MaxBytes)
+	}
+	if _, twice := f.groups[g.Name]; twice {
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s is defined twice: merge the definitions", g.Name)
+	}
+	if err := checkAttributes(g.Attributes); err != nil {
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s: %w", g.Name, err)
+	}
+	f.groups[g.Name] = g
+	return nil
+}
+
+func isValidGroupName(s string) bool {
+	if s == "" || len(s) > nodekey.MaxBytes {
+		return false
+	}
+	for i := range len(s) {
+		if c := s[i]; !nodekey.IsAlnum(c) && !strings.ContainsRune("._-", rune(c)) {
+			return false
+		}
+	}
+	return true
+}
+
+// resolveGroup returns a group with its inherited attributes. line has the groups that led here, the first descendant first.
+func (f *groupResolver) resolveGroup(name string, line []string) (resolvedGroup, error) {
+	if done, ok := f.resolved[name]; ok {
+		return done, nil
+	}
+	g, ok := f.groups[name]
+	switch {
+	case !ok:
+		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
+			"group %s inherits from the unknown group %.80q: define that group or remove the reference", line[len(line)-1], name)
+	case slices.Contains(line, name):
+		circle := append(slices.Clone(line[slices.Index(line, name):]), name)
+		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "groups inherit from each other in a cycle: %s", strings.Join(circle, " > "))
+	case len(line) == maxGroupDepth:
+		return resolvedGroup{}, groupDepthError(line[0])
+	}
+	line = append(slices.Clone(line), name)
+	layers := make([]map[string]string, 0, len(g.Groups)+1)
+	depth := 0
+	for _, parent := range g.Groups {
+		above, err := f.resolveGroup(parent, line)
+		if err != nil {
+			return resolvedGroup{}, err
+		}
+		layers = append(layers, above.attributes)
+		depth = max(depth, above.depth)
+	}
+	if depth == maxGroupDepth {
+		return resolvedGroup{}, groupDepthError(name)
+	}
+	attrs, err := f.mergeAttributes(append(layers, g.Attributes))
+	if err != nil {
+		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s: %w", name, err)
+	}
+	f.resolved[name] = resolvedGroup{attributes: attrs, depth: depth + 1}
+	return f.resolved[name], nil
+}
+
+func groupDepthError(name string) error {
+	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d groups form an inheritance chain from %s: shorten the chain", maxGroupDepth, name)
+}
+
+// resolveNode returns the attributes of a node, including inherited ones. Call resolveNode after resolveGroup was called for all groups.
+func (f *groupResolver) resolveNode(n *Node) (map[string]string, error) {
+	if len(n.Groups) == 0 {
+		return n.Attributes, nil
+	}
+	layers := make([]map[string]string, len(n.Groups))
+	for i, name := range n.Groups {
+		g, ok := f.resolved[name]
+		if !ok {
+			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no group %.80q: define the group or remove the node from it", name)
+		}
+		layers[i] = g.attributes
+	}
+	names := strings.Join(n.Groups, " ")
+	inherited, ok := f.byGroupList[names]
+	if !ok {
+		var err error
+		if inherited, err = f.mergeAttributes(layers); err != nil {
+			return nil, err
+		}
+		f.byGroupList[names] = inherited
+	}
+	return f.mergeAttributes([]map[string]string{inherited, n.Attributes})
+}
+
+// mergeAttributes returns the union of layers, in which later maps override earlier ones. A single non-empty map is returned without
+// copying. mergeAttributes counts copied attributes, because a short file could expand to a huge number of them.
+func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]string, error) {
+	layers = slices.DeleteFunc(layers, func(m map[string]string) bool { return len(m) == 0 })
+	if len(layers) == 0 {
+		return nil, nil
+	}
+	if len(layers) == 1 {
+		return layers[0], nil
+	}
+	for _, layer := range layers {
+		f.copied += len(layer)
+	}
+	if f.copied > maxTotalAttributes {
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
+			"more than %d attributes in total: move shared attributes into one common group", maxTotalAttributes)
+	}
+	merged := make(map[string]string, len(layers[0])+len(layers[len(layers)-1]))
+	for _, layer := range layers {
+		maps.Copy(merged, layer)
+		if len(merged) > maxNodeAttributes {
+			return nil, attributeCountError()
+		}
+	}
+	return merged, nil
+}
+
+func attributeCountError() error {
+	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d attributes: remove some", maxNodeAttributes)
+}

@@ -1,0 +1,172 @@
+package bootsrv_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"unsafe"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+)
+
+type attrs = map[string]string
+
+func TestInherit(t *testing.T) {
+	groups := []bootsrv.Group{
+		{Name: "leaf", Groups: []string{"switch", "site"}, Attributes: attrs{"_boot_config": "ztp:leaf.sh"}},
+		{Name: "switch", Attributes: attrs{"_boot_config": "ztp:switch.sh", "ntp": "switch", "mtu": "9000"}},
+		{Name: "site", Attributes: attrs{"ntp": "site", "domain": "site"}},
+		{Name: "test", Attributes: attrs{"_boot_config": "ztp:test.sh", "domain": ""}},
+		{Name: "none"},
+	}
+	for name, tc := range map[string]struct {
+		groups    []string
+		own, want attrs
+	}{
+		"no groups":                       {nil, attrs{"a": "1"}, attrs{"a": "1"}},
+		"nothing at all":                  {[]string{"none"}, nil, nil},
+		"one group":                       {[]string{"site"}, nil, attrs{"ntp": "site", "domain": "site"}},
+		"a group over its parents":        {[]string{"leaf"}, nil, attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"}},
+		"the later group wins":            {[]string{"site", "switch"}, nil, attrs{"_boot_config": "ztp:switch.sh", "ntp": "switch", "domain": "site", "mtu": "9000"}},
+		"and in the other order":          {[]string{"switch", "site"}, nil, attrs{"_boot_config": "ztp:switch.sh", "ntp": "site", "domain": "site", "mtu": "9000"}},
+		"also over what a group inherits": {[]string{"test", "leaf"}, nil, attrs{"_boot_config": "ztp:leaf.sh", "ntp": "site", "domain": "site", "mtu": "9000"}},
+		"the node wins":                   {[]string{"leaf"}, attrs{"ntp": "node"}, attrs{"_boot_config": "ztp:leaf.sh", "ntp": "node", "domain": "site", "mtu": "9000"}},
+		"an empty value is a value":       {[]string{"site", "test"}, nil, attrs{"_boot_config": "ztp:test.sh", "ntp": "site", "domain": ""}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			given := []bootsrv.Node{{Name: "n", Groups: tc.groups, Attributes: tc.own}}
+			got, err := bootsrv.Inherit(given, groups)
+			require.NoError(t, err)
+			if diff := cmp.Diff(tc.want, got[0].Attributes); diff != "" {
+				t.Errorf("(-want +got)\n%s", diff)
+			}
+			require.Equal(t, tc.own, given[0].Attributes, "the argument is left as it was")
+		})
+	}
+	require.Len(t, groups[0].Attributes, 1, "the groups too")
+}
+
+func TestInheritRefuses(t *testing.T) {
+	line := make([]bootsrv.Group, 33) // one too many, from either end
+	for i := range line {
+		line[i].Name = fmt.Sprintf("g%d", i)
+		if i > 0 {
+			line[i].Groups = []string{fmt.Sprintf("g%d", i-1)}
+		}
+	}
+	turned := make([]bootsrv.Group, len(line))
+	for i, g := range line {
+		turned[len(line)-1-i] = g
+	}
+	wide := attrs{}
+	for i := range 1001 {
+		wide[fmt.Sprintf("a%d", i)] = "1"
+	}
+	node := func(groups ...string) []bootsrv.Node { return []bootsrv.Node{{Name: "n", Groups: groups}} }
+	for name, tc := range map[string]struct {
+		nodes  []bootsrv.Node
+		groups []bootsrv.Group
+		says   string
+	}{
+		"no such group":        {node("a"), nil, `n: there is no group "a"`},
+		"two names in one":     {node("a b"), []bootsrv.Group{{Name: "a"}, {Name: "b"}}, `no group "a b"`},
+		"no such parent":       {nil, []bootsrv.Group{{Name: "a", Groups: []string{"b"}}}, `group a inherits from the unknown group "b"`},
+		"one name twice":       {nil, []bootsrv.Group{{Name: "a"}, {Name: "a"}}, "group a is defined twice"},
+		"no name":              {nil, []bootsrv.Group{{}}, "group name"},
+		"a bad name":           {nil, []bootsrv.Group{{Name: "a b"}}, "group name"},
+		"itself":               {nil, []bootsrv.Group{{Name: "a", Groups: []string{"a"}}}, "a > a"},
+		"a circle":             {nil, []bootsrv.Group{{Name: "x", Groups: []string{"a"}}, {Name: "a", Groups: []string{"b"}}, {Name: "b", Groups: []string{"a"}}}, "cycle: a > b > a"},
+		"too deep":             {nil, line, "more than 32 groups"},
+		"too deep, turned":     {nil, turned, "more than 32 groups"},
+		"no identifier":        {[]bootsrv.Node{{Name: "n", Attributes: attrs{"1a": ""}}}, nil, `n: attribute name "1a"`},
+		"nor in a group":       {nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"b.c": ""}}}, `group a: attribute name "b.c"`},
+		"too many":             {[]bootsrv.Node{{Name: "n", Attributes: wide}}, nil, "n: more than 1000 attributes"},
+		"too many in a group":  {nil, []bootsrv.Group{{Name: "a", Attributes: wide}}, "group a: more than 1000 attributes"},
+		"no text in a group":   {nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"b": "canary\x00"}}}, "group a: attribute b"},
+		"no name of attribute": {nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"": "canary"}}}, "group a: attribute name"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := bootsrv.Inherit(tc.nodes, tc.groups)
+			require.ErrorIs(t, err, lifecycle.Invalid)
+			require.ErrorContains(t, err, tc.says)
+			require.NotContains(t, err.Error(), "canary")
+		})
+	}
+	_, err := bootsrv.Inherit(nil, line[:32])
+	require.NoError(t, err)
+	_, err = bootsrv.Inherit(nil, turned[1:])
+	require.NoError(t, err)
+}
+
+// A few kilobytes of groups could ask for gigabytes of attributes.
+func TestInheritIsBounded(t *testing.T) {
+	wide := bootsrv.Group{Name: "wide", Attributes: attrs{}}
+	for i := range 1000 {
+		wide.Attributes[fmt.Sprintf("a%d", i)] = "1"
+	}
+	some := bootsrv.Group{Name: "some", Groups: slices.Repeat([]string{"wide"}, 50)}
+	_, err := bootsrv.Inherit(nil, []bootsrv.Group{wide, some})
+	require.NoError(t, err)
+	more := bootsrv.Group{Name: "more", Groups: slices.Repeat([]string{"wide"}, 4980)}
+	_, err = bootsrv.Inherit(nil, []bootsrv.Group{wide, some, more})
+	require.ErrorIs(t, err, lifecycle.Invalid)
+	require.ErrorContains(t, err, "group more: more than 5000000 attributes in total")
+}
+
+// Nodes of the same groups share one map.
+func TestInheritShares(t *testing.T) {
+	groups := []bootsrv.Group{{Name: "a", Attributes: attrs{"x": "1"}}, {Name: "b", Attributes: attrs{"y": "2"}}}
+	nodes := []bootsrv.Node{{Name: "m", Groups: []string{"a", "b"}}, {Name: "n", Groups: []string{"a", "b"}}}
+	got, err := bootsrv.Inherit(nodes, groups)
+	require.NoError(t, err)
+	same := func(a, b attrs) bool {
+		return *(*unsafe.Pointer)(unsafe.Pointer(&a)) == *(*unsafe.Pointer)(unsafe.Pointer(&b))
+	}
+	require.True(t, same(got[0].Attributes, got[1].Attributes))
+}
+
+func FuzzInherit(f *testing.F) {
+	f.Add("a<b,c a1 b2|b c3|c", "a,b x1")
+	f.Add("a<a", "a")
+	f.Fuzz(func(t *testing.T, groups, node string) {
+		var gs []bootsrv.Group
+		for text := range strings.SplitSeq(groups, "|") {
+			name, parents, own := parseGroupFields(text)
+			gs = append(gs, bootsrv.Group{Name: name, Groups: parents, Attributes: own})
+		}
+		names, _, own := parseGroupFields(node)
+		nodes := []bootsrv.Node{{Name: "n", Groups: strings.Split(names, ","), Attributes: own}}
+		got, err := bootsrv.Inherit(nodes, gs)
+		if err != nil {
+			require.ErrorIs(t, err, lifecycle.Invalid)
+			return
+		}
+		for name, value := range own {
+			require.Equal(t, value, got[0].Attributes[name], "a node wins over its groups")
+		}
+		_, err = bootsrv.NewIndex(got)
+		require.NoError(t, err)
+	})
+}
+
+// parseGroupFields reads "name<parent,parent attribute…", where the last byte of an attribute is its value.
+func parseGroupFields(text string) (name string, parents []string, own attrs) {
+	words := strings.Fields(text)
+	if len(words) == 0 {
+		return "", nil, nil
+	}
+	name, list, _ := strings.Cut(words[0], "<")
+	if list != "" {
+		parents = strings.Split(list, ",")
+	}
+	own = attrs{}
+	for _, w := range words[1:] {
+		own[w[:len(w)-1]] = w[len(w)-1:]
+	}
+	return name, parents, own
+}

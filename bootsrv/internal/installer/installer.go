@@ -1,0 +1,90 @@
+// Package installer builds the shell scripts that install the client packages on a node.
+package installer
+
+import (
+	_ "embed" // the scripts
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/packages"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
+)
+
+//go:embed scripts/common.sh
+var commonScript string
+
+//go:embed scripts/detect.sh
+var detectScript string
+
+//go:embed scripts/install.sh
+var installScript string
+
+// DetectScript returns a script that detects the machine's CPU and system, and requests the installer for them from the server at the URL base.
+func DetectScript(base string) []byte {
+	return BuildScript(commonScript+"\n"+detectScript, "base", base)
+}
+
+// InstallScript returns a script that downloads the named packages from the server at the URL base, and installs them.
+func InstallScript(base string, m Target, names []string) []byte {
+	return BuildScript(commonScript+"\n"+installScript,
+		"base", base, "cpu", m.CPU, "os", m.OS, "pkg", m.PackageType, "packages", strings.Join(names, " "))
+}
+
+// BuildScript returns a script that starts by setting variables. Each value is quoted as one word.
+func BuildScript(text string, variables ...string) []byte {
+	script := []byte("#!/bin/sh\nset -eu\n")
+	for i := 0; i+1 < len(variables); i += 2 {
+		script = append(script, variables[i]+"="+render.QuoteShell(variables[i+1])+"\n"...)
+	}
+	return append(append(script, '\n'), text...)
+}
+
+// Target is the CPU, system and package type of an installer.
+type Target struct{ CPU, OS, PackageType string }
+
+// ParseTarget parses the parameters cpu, os and pkg, and derives missing ones from the others.
+func ParseTarget(query url.Values) (m Target, err error) {
+	if m.CPU, err = packages.ParseArch(query.Get("cpu")); err != nil {
+		return m, err
+	}
+	if m.OS, err = parseOS(query.Get("os")); err != nil {
+		return m, err
+	}
+	if asked := query.Get("pkg"); asked != "" {
+		if m.PackageType, err = packages.ParseType(asked, ""); err != nil {
+			return m, err
+		}
+	}
+	switch {
+	case m.OS == "" && m.PackageType == packages.Deb:
+		m.OS = "debian"
+	case m.OS == "":
+		m.OS = "rhel"
+	}
+	if m.PackageType == "" {
+		m.PackageType = m.NativePackageType()
+	}
+	return m, nil
+}
+
+// parseOS returns a system's name without the version: rhel for rhel8.
+func parseOS(asked string) (string, error) {
+	name := strings.TrimRight(asked, "0123456789.")
+	if asked == "" || slices.Contains([]string{"rhel", "debian", "cumulus", "sonic"}, name) {
+		return name, nil
+	}
+	return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the os must be one of rhel, debian, cumulus, sonic, with or without a version")
+}
+
+// String returns m in the form of the request's parameters.
+func (m Target) String() string { return "cpu=" + m.CPU + " os=" + m.OS + " pkg=" + m.PackageType }
+
+// NativePackageType returns the package type of the machine's system.
+func (m Target) NativePackageType() string {
+	if m.OS == "rhel" {
+		return packages.RPM
+	}
+	return packages.Deb
+}

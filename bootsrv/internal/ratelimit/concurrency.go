@@ -1,0 +1,72 @@
+// Package ratelimit limits concurrent requests and password guesses, in total and per client.
+package ratelimit
+
+import (
+	"hash/maphash"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+)
+
+const limitShards = 16
+
+// Limiter limits concurrent requests or connections, in all and per client. A Limiter refuses requests above the limits instead
+// of queueing them, because refused nodes retry, and queued requests could time out. A Limiter is safe for concurrent use.
+type Limiter struct {
+	max, perClient int64
+	used           atomic.Int64
+	seed           maphash.Seed
+	shards         [limitShards]limiterShard
+}
+
+type limiterShard struct {
+	mu sync.Mutex
+	n  map[netip.Addr]int64 // only clients with a current request
+	_  [40]byte             // one cache line each
+}
+
+// NewLimiter returns a Limiter that allows most slots in total, and perClient for each client.
+func NewLimiter(most, perClient int) *Limiter {
+	l := &Limiter{max: int64(most), perClient: int64(perClient), seed: maphash.MakeSeed()}
+	for i := range l.shards {
+		l.shards[i].n = map[netip.Addr]int64{}
+	}
+	return l
+}
+
+// TryAcquire counts a request of client, and reports false if a limit is reached. After true, the caller must call Release.
+func (l *Limiter) TryAcquire(client netip.Addr) bool {
+	if l.used.Add(1) > l.max {
+		l.used.Add(-1)
+		return false
+	}
+	c := l.shardFor(client)
+	c.mu.Lock()
+	n := c.n[client]
+	if n < l.perClient {
+		c.n[client] = n + 1
+	}
+	c.mu.Unlock()
+	if n >= l.perClient {
+		l.used.Add(-1)
+		return false
+	}
+	return true
+}
+
+// Release frees a slot that TryAcquire took.
+func (l *Limiter) Release(client netip.Addr) {
+	c := l.shardFor(client)
+	c.mu.Lock()
+	if n := c.n[client]; n > 1 {
+		c.n[client] = n - 1
+	} else {
+		delete(c.n, client)
+	}
+	c.mu.Unlock()
+	l.used.Add(-1)
+}
+
+func (l *Limiter) shardFor(client netip.Addr) *limiterShard {
+	return &l.shards[maphash.Comparable(l.seed, client)%limitShards]
+}

@@ -1,0 +1,46 @@
+package ratelimit
+
+import (
+	"net/netip"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func countClients(l *Limiter) (n int) {
+	for i := range l.shards {
+		n += len(l.shards[i].n)
+	}
+	return n
+}
+
+func TestLimiter(t *testing.T) {
+	a, b := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("2001:db8::1")
+	l := NewLimiter(3, 2)
+	require.True(t, l.TryAcquire(a))
+	require.True(t, l.TryAcquire(a))
+	require.False(t, l.TryAcquire(a))
+	require.True(t, l.TryAcquire(b))
+	require.False(t, l.TryAcquire(b))
+	l.Release(a)
+	require.True(t, l.TryAcquire(b))
+	l.Release(a)
+	l.Release(b)
+	l.Release(b)
+	require.Zero(t, countClients(l), "clients that are gone are forgotten")
+
+	var all sync.WaitGroup
+	for range 8 {
+		all.Go(func() {
+			for range 1_000 {
+				if l.TryAcquire(a) {
+					l.Release(a)
+				}
+			}
+		})
+	}
+	all.Wait()
+	require.Zero(t, countClients(l))
+	require.True(t, l.TryAcquire(a))
+}

@@ -1,0 +1,171 @@
+package bootsrv
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"path"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
+)
+
+// renderResult is a file that was rendered or compiled for a node, or the error.
+type renderResult struct {
+	cachedBody
+	err error
+}
+
+// renderFile returns f, rendered for node if f is a template. node is nil for an unknown client.
+func (s *Server) renderFile(ctx context.Context, r *request, f *cachedFile, node *Node) (*cachedBody, error) {
+	if f.raw != nil {
+		return f.raw, nil
+	}
+	return s.getOrRender(ctx, r, f, node, renderedKind)
+}
+
+// compileFile returns the valid Ignition config that f makes for node.
+func (s *Server) compileFile(ctx context.Context, r *request, f *cachedFile, node *Node) (*cachedBody, error) {
+	return s.getOrRender(ctx, r, f, node, compiledKind)
+}
+
+func (s *Server) getOrRender(ctx context.Context, r *request, f *cachedFile, node *Node, kind cacheKind) (*cachedBody, error) {
+	key := cacheKey{kind: kind, name: f.key, version: f.version}
+	if f.tmpl != nil {
+		if f.tmpl.PerNode && node != nil {
+			key.node = node
+		}
+		if f.tmpl.PerAddr {
+			key.addr = r.from
+		}
+		if f.tmpl.PerBase {
+			var err error
+			if key.base, err = s.resolveBaseURL(r); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if have, _ := s.cache.Get(key).(*renderResult); have != nil {
+		return &have.cachedBody, have.err
+	}
+	missing := key // a copy, so that a hit allocates nothing
+	value, err := s.flights.Do(ctx, key, func(context.Context) (any, error) {
+		return s.renderAndCache(&missing, f, node), nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	m := value.(*renderResult)
+	return &m.cachedBody, m.err
+}
+
+// renderAndCache renders and compiles f, and caches the result. Precondition errors are cached too, because only a change of the file or
+// node can remove them. Otherwise, thousands of retrying nodes could overload the server.
+func (s *Server) renderAndCache(key *cacheKey, f *cachedFile, node *Node) *renderResult {
+	b, err := f.raw, error(nil)
+	if f.tmpl != nil {
+		v := render.Vars{Base: key.base, Limit: s.cfg.Limits.RenderBytes}
+		if key.addr.IsValid() {
+			v.Addr = key.addr.String()
+		}
+		b, err = s.renderTemplate(f.tmpl, node, v)
+	}
+	if err == nil && key.kind == compiledKind {
+		b, err = s.compileIgnition(f.name, b)
+	}
+	if err != nil {
+		m := &renderResult{err: err}
+		if lifecycle.KindOf(err) == lifecycle.Precondition {
+			s.cache.Put(*key, m, 0)
+		}
+		return m
+	}
+	m := &renderResult{cachedBody: *b}
+	s.cache.Put(*key, m, int64(len(b.data)))
+	return m
+}
+
+// renderTemplate renders t into a reused buffer, and returns a copy of the exact size.
+func (s *Server) renderTemplate(t *render.Template, node *Node, v render.Vars) (*cachedBody, error) {
+	scratch, _ := s.scratch.Get().(*[]byte)
+	if scratch == nil {
+		scratch = new([]byte)
+	}
+	defer s.scratch.Put(scratch)
+	data, err := t.Render((*scratch)[:0], templateNode(node), v)
+	if err != nil {
+		return nil, err
+	}
+	if cap(data) <= maxCachedFileBytes {
+		*scratch = data
+	}
+	return newCachedBody(bytes.Clone(data)), nil
+}
+
+// templateNode returns the fields of n that templates can use, or nil for an unknown client.
+func templateNode(n *Node) *render.Node {
+	if n == nil {
+		return nil
+	}
+	return &render.Node{
+		Name: n.Name, UID: n.UID, UUID: n.UUID, Serial: n.Serial, Arch: n.Arch, MACs: n.MACs, Attributes: n.Attributes,
+	}
+}
+
+// compileIgnition compiles b to an Ignition config. Contents that are known to be valid are not parsed again, because parsing takes a
+// millisecond.
+func (s *Server) compileIgnition(name string, b *cachedBody) (*cachedBody, error) {
+	id := sha256.Sum256(append(b.digest[:len(b.digest):len(b.digest)], path.Ext(name)...))
+	if s.validDigests.contains(id) {
+		return b, nil
+	}
+	data, err := s.cfg.Ignition.Compile(name, b.data)
+	switch {
+	case err != nil:
+		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s: %w", name, err)
+	case int64(len(data)) > s.cfg.Limits.RenderBytes:
+		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s makes more than %d bytes: make it shorter, or raise Limits.RenderBytes",
+			name, s.cfg.Limits.RenderBytes)
+	case !bytes.Equal(data, b.data):
+		return newCachedBody(data), nil // a translation, which must be made again each time
+	}
+	s.validDigests.add(id)
+	return b, nil
+}
+
+// digestSet records the digests of valid contents for longer than the cache keeps the contents, because parsing is the most expensive part of a request. A digestSet holds at most 2*size digests. When the newer half is full, the older half is removed. A digestSet is safe for concurrent use.
+type digestSet struct {
+	size int
+
+	mu          sync.Mutex
+	recent, old map[digest]struct{}
+}
+
+type digest [32]byte
+
+func (k *digestSet) contains(d digest) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if _, ok := k.recent[d]; ok {
+		return true
+	}
+	_, ok := k.old[d]
+	if ok {
+		k.addLocked(d)
+	}
+	return ok
+}
+
+func (k *digestSet) add(d digest) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.addLocked(d)
+}
+
+func (k *digestSet) addLocked(d digest) {
+	if k.recent == nil || len(k.recent) >= k.size {
+		k.recent, k.old = map[digest]struct{}{}, k.recent
+	}
+	k.recent[d] = struct{}{}
+}

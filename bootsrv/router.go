@@ -1,0 +1,165 @@
+package bootsrv
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+const (
+	maxSegments     = 6   // of a path below /api/v1
+	maxSegmentBytes = 255 // per decoded segment; the limit of common file systems
+)
+
+// routeRequest sets the endpoint of r and the names in its path, and returns the handler. routeRequest does not use [http.ServeMux], which
+// decodes the parts of a path, so that "..%2f..%2fetc" would become a name. Errors: NotFound, and a refusal with 405 for a
+// wrong method.
+func routeRequest(r *request) (handler, error) {
+	var segments [maxSegments]string
+	n, ok := splitPath(r.URL.EscapedPath(), &segments)
+	if !ok {
+		return nil, errNoRoute
+	}
+	h := matchEndpoint(r, segments[:n])
+	if h == nil {
+		return nil, errNoRoute
+	}
+	return h, checkMethod(r)
+}
+
+var errNoRoute = lifecycle.Errorf(lifecycle.NotFound, "", "",
+	"unknown path: see the list of endpoints in the documentation of bootsrv")
+
+// splitPath splits an escaped path into its segments, and decodes each once. splitPath reports false if a segment is not a plain name,
+// or if there are too many.
+func splitPath(path string, segments *[maxSegments]string) (n int, ok bool) {
+	path, ok = strings.CutPrefix(path, "/")
+	if !ok {
+		return 0, false
+	}
+	if rest, api := strings.CutPrefix(path, "api/v1/"); api {
+		path = rest
+		if strings.HasPrefix(path, "download/") { // the other name of the same endpoint
+			segments[0], segments[1] = "install", "client"
+			n = 2
+		}
+	}
+	for more := true; more; n++ {
+		var segment string
+		segment, path, more = strings.Cut(path, "/")
+		if n == maxSegments {
+			return 0, false
+		}
+		if segments[n], ok = decodeSegment(segment); !ok {
+			return 0, false
+		}
+	}
+	return n, true
+}
+
+// decodeSegment decodes one segment, and reports whether the segment is a plain name: printable, without slashes and backslashes, not
+// "." or "..", and not too long.
+func decodeSegment(segment string) (string, bool) {
+	if strings.IndexByte(segment, '%') >= 0 {
+		decoded, err := url.PathUnescape(segment)
+		if err != nil {
+			return "", false
+		}
+		segment = decoded
+	}
+	if segment == "" || segment == "." || segment == ".." || len(segment) > maxSegmentBytes {
+		return "", false
+	}
+	for i := range len(segment) {
+		switch c := segment[i]; {
+		case c == '/' || c == '\\' || c < ' ' || c == 0x7f:
+			return "", false
+		case c >= utf8.RuneSelf:
+			return segment, utf8.ValidString(segment) && strings.IndexFunc(segment, isForbiddenInName) < 0
+		}
+	}
+	return segment, true
+}
+
+func isForbiddenInName(c rune) bool { return !unicode.IsPrint(c) || c == '\\' || c == '/' }
+
+// matchEndpoint sets the endpoint and the names of r, and returns the handler, or nil for an unknown path.
+func matchEndpoint(r *request, path []string) handler {
+	switch {
+	case len(path) == 2 && path[0] == "ignition" && path[1] == "bin":
+		r.endpoint = IgnitionBin
+		return (*Server).handleIgnitionBinary
+	case len(path) == 2 && path[0] == "ignition":
+		r.endpoint, r.name = Ignition, path[1]
+		return (*Server).handleIgnition
+	case len(path) == 2 && path[0] == "kickstart":
+		r.endpoint, r.name = Kickstart, path[1]
+		return (*Server).handleKickstart
+	case len(path) == 2 && path[0] == "ztp" && path[1] == "script":
+		r.endpoint = ZTP
+		return (*Server).handleZTP
+	case len(path) > 1 && path[0] == "install":
+		return matchInstall(r, path[1:])
+	}
+	return nil
+}
+
+func matchInstall(r *request, path []string) handler {
+	switch {
+	case len(path) == 2 && path[0] == "head" && (path[1] == "scyld-install" || path[1] == "cw-install"):
+		r.endpoint, r.name = InstallHead, path[1]
+		return (*Server).handleInstallHead
+	case len(path) == 1 && path[0] == "password":
+		r.endpoint = Password
+		return (*Server).handlePassword
+	case len(path) == 1 && path[0] == "repo":
+		r.endpoint = Repo
+		return (*Server).handleRepo
+	case len(path) == 2 && path[0] == "client" && path[1] == "installer":
+		r.endpoint = Installer
+		return (*Server).handleInstaller
+	case len(path) >= 3 && len(path) <= 5 && path[0] == "client" && path[1] == "download":
+		return matchDownload(r, path[2:])
+	}
+	return nil
+}
+
+// matchDownload parses the path of a download. The query has the type and architecture if the path does not.
+func matchDownload(r *request, path []string) handler {
+	r.endpoint, r.name = Download, path[len(path)-1]
+	if len(path) > 1 {
+		r.pkgType = path[0]
+	}
+	if len(path) > 2 {
+		r.pkgArch = path[1]
+	}
+	if r.URL.RawQuery == "" {
+		return (*Server).handleDownload
+	}
+	query := r.URL.Query()
+	if r.pkgType == "" {
+		r.pkgType = query.Get("pkg")
+	}
+	if r.pkgArch == "" {
+		r.pkgArch = query.Get("arch")
+	}
+	return (*Server).handleDownload
+}
+
+func checkMethod(r *request) error {
+	allowed := "GET, HEAD"
+	if r.endpoint == Password {
+		allowed = "POST"
+	}
+	switch {
+	case r.endpoint == Password && r.Method == http.MethodPost,
+		r.endpoint != Password && (r.Method == http.MethodGet || r.Method == http.MethodHead):
+		return nil
+	}
+	return &httpError{status: http.StatusMethodNotAllowed, header: "Allow", value: allowed,
+		reason: "the method must be one of " + allowed}
+}

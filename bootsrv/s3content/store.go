@@ -1,0 +1,134 @@
+package s3content
+
+import (
+	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/s3client"
+)
+
+// Store stores the output of write under name, unless the object exists. The request has the header If-None-Match, so that the
+// store does not replace an object of another server. With a store that lacks this header, the last of two concurrent calls
+// wins. Before the request, Store writes the output to an unnamed temporary file in Config.Spool.
+func (c *Content) Keep(ctx context.Context, name string, write func(io.Writer) error) error {
+	return lifecycle.Wrap(c.storeIfAbsent(ctx, name, write), "s3content.Store", "")
+}
+
+func (c *Content) storeIfAbsent(ctx context.Context, name string, write func(io.Writer) error) error {
+	if c.err != nil {
+		return c.err
+	}
+	key, ok := c.objectKey(name)
+	if !ok {
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.200q is not the name of a file that can be served", name)
+	}
+	if there, err := c.objectExists(ctx, key); err != nil || there {
+		return err
+	}
+	file, sum, size, err := c.writeTempFile(write)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }()
+	if err := c.uploadIfAbsent(ctx, key, file, sum, size); err != nil {
+		return err
+	}
+	c.objects.invalidateEntry(name)
+	c.lists.invalidateEntry(path.Dir(name))
+	return nil
+}
+
+// objectExists asks the store, without the cache.
+func (c *Content) objectExists(ctx context.Context, key string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	defer cancel()
+	_, err := callS3(ctx, c, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
+		return c.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &c.cfg.Bucket, Key: &key})
+	})
+	if errors.Is(err, lifecycle.NotFound) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// writeTempFile returns a temporary file with the output of write, its MD5 in base64, and its size.
+func (c *Content) writeTempFile(write func(io.Writer) error) (*os.File, string, int64, error) {
+	fail := func(err error) error {
+		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "cannot write the temporary file: %w; free some space in Config.Spool", err)
+	}
+	file, err := os.CreateTemp(c.cfg.Spool, "s3content-*")
+	if err != nil {
+		return nil, "", 0, fail(err)
+	}
+	err = os.Remove(file.Name()) // the system frees the file when it is closed, even after a crash
+	sum := md5.New()
+	if err == nil {
+		err = write(io.MultiWriter(file, sum))
+	} else {
+		err = fail(err)
+	}
+	size, seek := file.Seek(0, io.SeekEnd)
+	if err == nil && seek != nil {
+		err = fail(seek)
+	}
+	if _, seek = file.Seek(0, io.SeekStart); err == nil && seek != nil {
+		err = fail(seek)
+	}
+	if err != nil {
+		_ = file.Close()
+		return nil, "", 0, err
+	}
+	return file, base64.StdEncoding.EncodeToString(sum.Sum(nil)), size, nil
+}
+
+// uploadIfAbsent uploads the object if there is none.
+func (c *Content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSeeker, sum string, size int64) error {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout+time.Duration(size>>20)*time.Second) // allows 1 MiB/s
+	defer cancel()
+	put := func(none *string) error {
+		_, err := callS3(ctx, c, func(ctx context.Context) (*s3.PutObjectOutput, error) {
+			if _, err := file.Seek(0, io.SeekStart); err != nil {
+				return nil, err
+			}
+			return c.client.PutObject(ctx, &s3.PutObjectInput{
+				Bucket: &c.cfg.Bucket, Key: &key, Body: file, ContentLength: &size, ContentMD5: c.contentMD5(sum), IfNoneMatch: none,
+				ContentType: aws.String("application/octet-stream"),
+			})
+		})
+		return err
+	}
+	err := put(aws.String("*"))
+	if s3client.Status(err) == http.StatusNotImplemented {
+		err = put(nil)
+	}
+	switch s3client.Status(err) {
+	case http.StatusPreconditionFailed, http.StatusConflict:
+		// Another server has stored the object, or an earlier try of this request has.
+		there, look := c.objectExists(ctx, key)
+		if there || look != nil {
+			return look
+		}
+	}
+	return err
+}
+
+// contentMD5 returns the Content-MD5 of a body, which every store checks. Over plain HTTP, contentMD5 returns nil, because the
+// signature covers the body.
+func (c *Content) contentMD5(sum string) *string {
+	if strings.HasPrefix(c.cfg.Endpoint, "http://") {
+		return nil
+	}
+	return &sum
+}

@@ -1,0 +1,89 @@
+package s3content
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/cache"
+)
+
+// ttlCache caches answers of the store by name for Config.CheckEvery. Concurrent calls for a name share
+// one request. A ttlCache is safe for concurrent use.
+type ttlCache[T any] struct {
+	cfg   Config
+	slots chan struct{}
+	fetch func(ctx context.Context, name string, last T) (T, error) // last is the cached value, or zero
+	size  func(T) int64
+
+	entries *cache.LRU[string, cacheEntry[T]]
+	flights cache.Group[flightKey, cacheEntry[T]]
+	writes  atomic.Int64 // calls of invalidateEntry
+}
+
+// flightKey keeps callers from sharing an answer that is older than their own write.
+type flightKey struct {
+	name   string
+	writes int64
+}
+
+type cacheEntry[T any] struct {
+	value T
+	err   error
+	at    time.Time
+}
+
+func newTTLCache[T any](
+	cfg Config, slots chan struct{}, ask func(context.Context, string, T) (T, error), size func(T) int64,
+) *ttlCache[T] {
+	return &ttlCache[T]{cfg: cfg, slots: slots, fetch: ask, size: size, entries: cache.NewLRU[string, cacheEntry[T]](cfg.CacheBytes)}
+}
+
+// get returns the cached answer if it is recent enough, and otherwise asks the store.
+func (m *ttlCache[T]) get(ctx context.Context, name string) (none T, err error) {
+	if err := ctx.Err(); err != nil {
+		return none, err
+	}
+	a := m.entries.Get(name)
+	if time.Since(a.at) >= m.cfg.CheckEvery {
+		r := flightKey{name, m.writes.Load()}
+		a, err = m.flights.Do(ctx, r, func(ctx context.Context) (cacheEntry[T], error) { return m.refreshEntry(ctx, r), nil })
+		if err != nil {
+			return none, err
+		}
+	}
+	return a.value, a.err
+}
+
+// refreshEntry asks the store, and caches the answer. The time limit includes the wait for a free slot.
+func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEntry[T]) {
+	last := m.entries.Get(r.name)
+	if time.Since(last.at) < m.cfg.CheckEvery { // another request has just ended
+		return last
+	}
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+	defer cancel()
+	select {
+	case m.slots <- struct{}{}:
+		defer func() { <-m.slots }()
+		a.value, a.err = m.fetch(ctx, r.name, last.value)
+	case <-ctx.Done():
+		a.err = lifecycle.Unavailable.Errorf("timed out waiting for other requests to the store: check the store and the number of clients")
+	}
+	if a.err != nil && lifecycle.KindOf(a.err) != lifecycle.NotFound {
+		a.value = last.value // so that an unchanged value need not be fetched again
+	}
+	a.at = time.Now()
+	m.entries.Put(r.name, a, m.size(a.value)+int64(len(r.name)))
+	if m.writes.Load() != r.writes {
+		m.entries.Remove(r.name)
+	}
+	return a
+}
+
+// invalidateEntry removes the answer for a name, so that the next get asks the store.
+func (m *ttlCache[T]) invalidateEntry(name string) {
+	m.writes.Add(1)
+	m.entries.Remove(name)
+}

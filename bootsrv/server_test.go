@@ -1,0 +1,180 @@
+package bootsrv_test
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/bootsrv"
+)
+
+func TestGate(t *testing.T) {
+	var heard auditLog
+	c := newCoreServer(t, func(cfg *bootsrv.Config) {
+		cfg.Audit = heard.recordFetch
+		cfg.Gate = gateFunc(func(node *bootsrv.Node, from netip.Addr, token string) (string, error) {
+			switch {
+			case node == nil:
+				return "", lifecycle.Errorf(lifecycle.Denied, "", "", "unknown node")
+			case token != "open-sesame":
+				return "", lifecycle.Errorf(lifecycle.Denied, "", node.Name, "no token")
+			}
+			return "by token", nil
+		})
+	})
+	for _, path := range []string{"/kickstart/raw.ks", "/kickstart/absent", "/ztp/script", "/ignition/u1"} {
+		require.Equal(t, 403, c.get("10.0.0.1", path).Code, path)
+		require.NotEqual(t, 403, c.get("10.0.0.1", path+"?token=open-sesame").Code, path)
+		require.NotEqual(t, 403, c.get("10.0.0.1", path, "X-Boot-Token", "open-sesame").Code, path)
+	}
+	require.Equal(t, 403, c.get("10.9.9.9", "/kickstart/raw.ks?token=open-sesame").Code)
+	require.Equal(t, 403, c.get("10.0.0.1", "/ignition/u9").Code, "what is not known looks like what is not allowed")
+	require.NoError(t, c.Close(context.Background()))
+	for _, f := range heard.recordedFetches() {
+		require.NotContains(t, f.Note+f.Name, "sesame")
+	}
+	require.Equal(t, "by token", heard.recordedFetches()[1].Note)
+}
+
+func TestWhatIsNotConfiguredIsNotThere(t *testing.T) {
+	s := bootsrv.New(bootsrv.Config{})
+	for _, path := range []string{"/kickstart/a", "/ztp/script", "/ignition/bin", "/ignition/a", "/install/head/cw-install",
+		"/install/repo", "/install/client/download/a"} {
+		w := httptest.NewRecorder()
+		s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		require.Equal(t, 404, w.Code, path)
+	}
+}
+
+func TestConfigThatCannotBe(t *testing.T) {
+	for name, cfg := range map[string]bootsrv.Config{
+		"base":       {BaseURL: "head"},
+		"credential": {BaseURL: "https://u:hunter2@head"},
+		"shell":      {BaseURL: "https://$(reboot)/"},
+		"limit":      {Limits: bootsrv.Limits{PerClient: -1}},
+		"time":       {Limits: bootsrv.Limits{WriteWithin: -1}},
+		"package":    {Packages: []string{"tool", "$(reboot)"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			require.ErrorIs(t, cfg.Check(), lifecycle.Invalid)
+			s := bootsrv.New(cfg)
+			err := s.Warm(t.Context())
+			require.ErrorIs(t, err, lifecycle.Invalid)
+			require.NotContains(t, err.Error(), "hunter2")
+			w := httptest.NewRecorder()
+			s.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/kickstart/a", nil))
+			require.Equal(t, 503, w.Code)
+		})
+	}
+}
+
+// A body that is announced and does not come holds neither the answer nor the connection.
+func TestUnsentBodiesHoldNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCoreServer(t, nil)
+		l := newPipeListener()
+		web := c.HTTPServer("")
+		go func() { _ = web.Serve(l) }()
+		defer web.Close()
+		conn := l.dial()
+		defer conn.Close()
+		began := time.Now()
+		_, err := io.WriteString(conn, "GET /kickstart/raw.ks HTTP/1.1\r\nHost: head\r\nContent-Length: 9\r\n\r\n{")
+		require.NoError(t, err)
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		require.NoError(t, err)
+		require.Zero(t, time.Since(began))
+		require.Equal(t, 200, resp.StatusCode)
+		_, err = io.ReadAll(conn)
+		require.NoError(t, err)
+		require.LessOrEqual(t, time.Since(began), 2*time.Minute)
+	})
+}
+
+// blockingContent is a Content whose Open waits.
+type blockingContent struct {
+	*memFiles
+	gate chan struct{}
+	in   atomic.Int64
+}
+
+func (h *blockingContent) Open(ctx context.Context, name string) (*bootsrv.File, error) {
+	h.in.Add(1)
+	select {
+	case <-h.gate:
+		return h.memFiles.Open(ctx, name)
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func TestOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		held := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
+		c := newCoreServer(t, func(cfg *bootsrv.Config) {
+			cfg.Content = held
+			cfg.Limits = bootsrv.Limits{Concurrent: 3, Transfers: 1, PerClient: 2, RetryAfter: 1500 * time.Millisecond}
+		})
+		var all sync.WaitGroup
+		start := func(addr, path string) {
+			all.Go(func() { require.Equal(t, 200, c.get(addr, path).Code) })
+			synctest.Wait()
+		}
+		refused := func(addr, path string) {
+			t.Helper()
+			w := c.get(addr, path)
+			require.Equal(t, 503, w.Code)
+			require.Equal(t, "2", w.Header().Get("Retry-After"))
+		}
+		start("10.0.0.1", "/kickstart/raw.ks")
+		start("10.0.0.1", "/kickstart/raw.ks")
+		refused("10.0.0.1", "/kickstart/raw.ks") // its share
+		start("10.0.0.2", "/kickstart/raw.ks")   // others have theirs
+		refused("10.0.0.3", "/kickstart/raw.ks") // all are taken
+		start("10.0.0.1", "/ignition/bin")       // files are apart
+		refused("10.0.0.2", "/ignition/bin")
+		close(held.gate)
+		all.Wait()
+		require.Equal(t, 200, c.get("10.0.0.3", "/kickstart/raw.ks").Code)
+		require.Equal(t, 200, c.get("10.0.0.2", "/ignition/bin").Code)
+		require.Equal(t, 200, c.get("10.0.0.2", "/kickstart/large.ks").Code)
+	})
+}
+
+// blockingWriter is a client that does not take what it asked for.
+type blockingWriter struct {
+	*httptest.ResponseRecorder
+	hold chan struct{}
+}
+
+func (w *blockingWriter) Write(p []byte) (int, error) {
+	<-w.hold
+	return w.ResponseRecorder.Write(p)
+}
+
+// A text that is too large for memory takes a place among the transfers, and leaves that of the small ones.
+func TestLargeTextsAreTransfers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Limits = bootsrv.Limits{Concurrent: 1, Transfers: 1} })
+		hold := make(chan struct{})
+		go c.ServeHTTP(&blockingWriter{httptest.NewRecorder(), hold}, httptest.NewRequest(http.MethodGet, "/kickstart/large.ks", nil))
+		synctest.Wait()
+		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
+		require.Equal(t, 503, c.get("10.0.0.1", "/kickstart/large.ks").Code)
+		require.Equal(t, 503, c.get("10.0.0.1", "/ignition/bin").Code)
+		close(hold)
+		synctest.Wait()
+		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/large.ks").Code)
+	})
+}
