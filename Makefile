@@ -108,7 +108,7 @@ tidy:
 tidy-check:
 	bash .ci/tidy --check
 
-## bench: figures, told and not judged; internal/bench/results/ keeps those that were quoted, with machine and date
+## bench: figures, told and not judged; docs/benchmarks.md has the latest ones
 ROUNDS ?= 3
 BOOTING ?= 100000
 bench:

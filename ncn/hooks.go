@@ -9,7 +9,7 @@ import (
 )
 
 // Before inserts the caller's own steps right before the step with that ID, such as "drain". Steps
-// of several options at the same place keep the order of the options. The README lists the steps of
+// of several options at the same place keep the order of the options. docs/architecture.md lists the steps of
 // a rebuild.
 //
 // A plan without that step is refused. [Kind] and [Upgrade] insert the steps into each plan that has

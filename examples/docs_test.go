@@ -1,0 +1,339 @@
+package examples_test
+
+// These tests keep the Markdown pages true. The first line of a fenced block selects the check:
+//
+//	```sh lab          the commands run, in the order of the page
+//	```sh              ncnctl must know the commands and flags that the block passes to it
+//	```yaml site       the block must load as a site file
+//	```go NAME...      the block must equal these declarations of package guides
+
+import (
+	"bytes"
+	"context"
+	"flag"
+	"go/ast"
+	"go/parser"
+	"go/scanner"
+	"go/token"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/examples/site"
+)
+
+var update = flag.Bool("update", false, "copy the code of package guides into the Markdown pages")
+
+// commandTimeout bounds every wait. The first command compiles the module.
+const commandTimeout = 15 * time.Minute
+
+// installCommand is the setup that all pages assume.
+const installCommand = "go install -C examples ./ncnctl ./lab/cmd/lab"
+
+// page is a Markdown file.
+type page struct{ path, text string }
+
+func readPages(t *testing.T) (pages []page) {
+	t.Helper()
+	for _, pattern := range []string{"../*.md", "../docs/*.md"} {
+		paths, err := filepath.Glob(pattern)
+		require.NoError(t, err)
+		require.NotEmpty(t, paths)
+		for _, path := range paths {
+			text, err := os.ReadFile(path)
+			require.NoError(t, err)
+			pages = append(pages, page{path, string(text)})
+		}
+	}
+	return pages
+}
+
+// fencedBlock matches the first line and the body of a block.
+var fencedBlock = regexp.MustCompile("(?ms)^```([^\n]*)\n(.*?)^```$")
+
+// findBlocks returns the bodies of the blocks whose first line is info.
+func (p page) findBlocks(info string) (bodies []string) {
+	for _, block := range fencedBlock.FindAllStringSubmatch(p.text, -1) {
+		if block[1] == info {
+			bodies = append(bodies, block[2])
+		}
+	}
+	return bodies
+}
+
+// shellCommand matches a here-document, or a line with its continuation lines.
+var shellCommand = regexp.MustCompile(`(?m)^.*<<'EOF'\n(?s:.*?)\nEOF$|^(?:.*\\\n)*.+$`)
+
+// findCommands returns the commands of the blocks whose first line is info, without comments.
+func (p page) findCommands(info string) (commands []string) {
+	for _, command := range shellCommand.FindAllString(strings.Join(p.findBlocks(info), ""), -1) {
+		if !strings.Contains(command, "<<'EOF'") {
+			command, _, _ = strings.Cut(command, " # ")
+		}
+		commands = append(commands, strings.TrimSpace(command))
+	}
+	return commands
+}
+
+func TestDocsLinksResolve(t *testing.T) {
+	link := regexp.MustCompile(`\]\(([^):#]+)(?:#[^)]*)?\)`)
+	for _, p := range readPages(t) {
+		for _, found := range link.FindAllStringSubmatch(fencedBlock.ReplaceAllString(p.text, ""), -1) {
+			if _, err := os.Stat(filepath.Join(filepath.Dir(p.path), found[1])); err != nil {
+				t.Errorf("%s: broken link: %v", p.path, err)
+			}
+		}
+	}
+}
+
+func TestDocsSiteFilesLoad(t *testing.T) {
+	for _, p := range readPages(t) {
+		for _, text := range p.findBlocks("yaml site") {
+			path := filepath.Join(t.TempDir(), "site.yaml")
+			require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+			s, err := site.Load(path)
+			require.NoError(t, err, p.path)
+			require.NoError(t, s.Close())
+		}
+	}
+}
+
+// readDeclarations returns the source of the functions, methods and types of package guides, by name.
+func readDeclarations(t *testing.T) map[string]string {
+	t.Helper()
+	paths, err := filepath.Glob("guides/*.go")
+	require.NoError(t, err)
+	sources := map[string]string{}
+	for _, path := range paths {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		file, err := parser.ParseFile(token.NewFileSet(), path, text, parser.SkipObjectResolution)
+		require.NoError(t, err)
+		for _, decl := range file.Decls {
+			source := string(text[decl.Pos()-file.FileStart:decl.End()-file.FileStart]) + "\n"
+			switch decl := decl.(type) {
+			case *ast.FuncDecl:
+				sources[decl.Name.Name] = source
+			case *ast.GenDecl:
+				if spec, ok := decl.Specs[0].(*ast.TypeSpec); ok {
+					sources[spec.Name.Name] = source
+				}
+			}
+		}
+	}
+	return sources
+}
+
+// listTokens returns Go code without its layout: white space, comments, commas and semicolons.
+func listTokens(code string) (tokens []string) {
+	var s scanner.Scanner
+	s.Init(token.NewFileSet().AddFile("", -1, len(code)), []byte(code), nil, 0)
+	for {
+		_, kind, literal := s.Scan()
+		if kind == token.EOF {
+			return tokens
+		}
+		if kind != token.COMMA && kind != token.SEMICOLON {
+			tokens = append(tokens, kind.String()+" "+literal)
+		}
+	}
+}
+
+func TestDocsShowCompiledCode(t *testing.T) {
+	sources := readDeclarations(t)
+	for _, p := range readPages(t) {
+		updated := p.text
+		for _, block := range fencedBlock.FindAllStringSubmatch(p.text, -1) {
+			info := strings.Fields(block[1])
+			if len(info) == 0 || info[0] != "go" {
+				continue
+			}
+			require.NotEmpty(t, info[1:], "%s: name the declarations of package guides after ```go", p.path)
+			var want []string
+			for _, name := range info[1:] {
+				require.NotEmpty(t, sources[name], "%s: package guides does not declare %s", p.path, name)
+				want = append(want, sources[name])
+			}
+			code := strings.Join(want, "\n")
+			updated = strings.ReplaceAll(updated, block[0], "```"+block[1]+"\n"+code+"```")
+			if !*update {
+				require.Equal(t, listTokens(code), listTokens(block[2]),
+					"%s: %s differs from package guides; run this test with -update", p.path, block[1])
+			}
+		}
+		if *update && updated != p.text {
+			require.NoError(t, os.WriteFile(p.path, []byte(updated), 0o600))
+		}
+	}
+}
+
+// The commands of every page work in a fresh copy of the checkout. Each page gets its own lab.
+func TestDocsCommandsRun(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds the programs in a copy of the checkout")
+	}
+	checkout, bin := copyCheckout(t), t.TempDir()
+	newShell := func(t *testing.T) *shell {
+		t.Helper()
+		tmp := t.TempDir()
+		return &shell{t: t, dir: checkout, substitutions: []string{"/tmp/", tmp + "/"}, env: append(os.Environ(),
+			"GOWORK="+filepath.Join(checkout, "go.work"), "GOBIN="+bin, "PATH="+bin+":"+os.Getenv("PATH"))}
+	}
+	newShell(t).run(installCommand)
+	for _, p := range readPages(t) {
+		t.Run(filepath.Base(p.path), func(t *testing.T) {
+			s := newShell(t)
+			for _, command := range p.findCommands("sh") {
+				if strings.HasPrefix(command, "ncnctl ") {
+					s.run(command + " --help") // fails for an unknown command or flag
+				}
+			}
+			for _, command := range p.findCommands("sh lab") {
+				if stop := s.enter(command); stop != nil {
+					defer stop()
+				}
+			}
+		})
+	}
+}
+
+// copyCheckout returns a copy of the checkout without the files that git ignores.
+func copyCheckout(t *testing.T) string {
+	out, err := exec.CommandContext(t.Context(), "git", "-C", "..", "ls-files", "-z", "--cached", "--others", "--exclude-standard").Output()
+	if err != nil {
+		t.Skipf("not a git checkout: %v", err)
+	}
+	dir := t.TempDir()
+	for name := range strings.SplitSeq(strings.TrimSuffix(string(out), "\x00"), "\x00") {
+		text, err := os.ReadFile(filepath.Join("..", name))
+		if os.IsNotExist(err) {
+			continue // deleted, and not committed yet
+		}
+		require.NoError(t, err)
+		info, err := os.Stat(filepath.Join("..", name))
+		require.NoError(t, err)
+		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), text, info.Mode()))
+	}
+	return dir
+}
+
+// shell runs the commands of one page.
+type shell struct {
+	t             *testing.T
+	dir           string
+	env           []string
+	substitutions []string // pairs of text in the page and its replacement
+}
+
+// enter runs a command as a reader would. For a server, enter returns the function that stops it.
+func (s *shell) enter(command string) (stop func()) {
+	command = strings.NewReplacer(s.substitutions...).Replace(command)
+	words := strings.Fields(command)
+	switch program := words[0]; {
+	case command == installCommand:
+	case program == "cd":
+		s.dir = words[1]
+	case program == "lab" && words[1] != "check":
+		_, stop = s.start(command+" --speed 300", `The lab is up`)
+	case command == "ncnctl serve":
+		_, stop = s.start(command, `Ctrl-C`)
+	case strings.HasPrefix(command, "ncnctl bootsrv serve"):
+		var url string
+		url, stop = s.start(command+" --listen 127.0.0.1:0", `http://127\.0\.0\.1:\d+\s`)
+		s.substitutions = append(s.substitutions, "http://127.0.0.1:8080", strings.TrimSpace(url))
+	case strings.Contains(command, " ./server "):
+		file := words[len(words)-1]
+		config, err := os.ReadFile(file)
+		require.NoError(s.t, err)
+		config = bytes.Replace(config, []byte(":8080"), []byte(":0"), 1) // port 8080 may be in use
+		require.NoError(s.t, os.WriteFile(file, config, 0o600))
+		_, stop = s.start(command, `"msg":"serving"`)
+	case (program == "kubectl" || program == "curl") && !isInstalled(program):
+		s.t.Logf("skipped, because %s is not installed: %s", program, command)
+	default:
+		s.run(command)
+	}
+	return stop
+}
+
+func isInstalled(program string) bool {
+	_, err := exec.LookPath(program)
+	return err == nil
+}
+
+func (s *shell) newCommand(ctx context.Context, command string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "bash", "-c", command)
+	cmd.Dir, cmd.Env = s.dir, s.env
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a signal must reach the program that "go run" starts
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.WaitDelay = 10 * time.Second
+	return cmd
+}
+
+var confirmationHint = regexp.MustCompile(`next: .*( --confirm \S+)\n`)
+
+// run runs a command to its end. A command that asks for confirmation is repeated with the answer.
+func (s *shell) run(command string) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), commandTimeout)
+	defer cancel()
+	began := time.Now()
+	out, err := s.newCommand(ctx, command).CombinedOutput()
+	if hint := confirmationHint.FindSubmatch(out); err != nil && hint != nil {
+		out, err = s.newCommand(ctx, command+string(hint[1])).CombinedOutput()
+	}
+	require.NoError(s.t, err, "%s\n%s", command, out)
+	s.t.Logf("%5.1fs %s", time.Since(began).Seconds(), command)
+}
+
+// start starts a server, and waits until its output matches readyPattern. stop acts like Ctrl-C.
+func (s *shell) start(command, readyPattern string) (match string, stop func()) {
+	cmd, out, ready := s.newCommand(s.t.Context(), command), &syncBuffer{}, regexp.MustCompile(readyPattern)
+	cmd.Stdout, cmd.Stderr = out, out
+	require.NoError(s.t, cmd.Start())
+	ended := make(chan error, 1)
+	go func() { ended <- cmd.Wait() }()
+	for end := time.Now().Add(commandTimeout); !ready.MatchString(out.String()); time.Sleep(20 * time.Millisecond) {
+		select {
+		case err := <-ended:
+			require.Fail(s.t, "the server exited", "%s: %v\n%s", command, err, out)
+		default:
+		}
+		require.True(s.t, time.Now().Before(end), "%s\n%s", command, out)
+	}
+	return ready.FindString(out.String()), func() {
+		require.NoError(s.t, syscall.Kill(-cmd.Process.Pid, syscall.SIGINT))
+		err := <-ended
+		if strings.HasPrefix(command, "go run ") { // exits with 1 when interrupted, and prints the program's status
+			require.NotContains(s.t, out.String(), "exit status", command)
+		} else {
+			require.NoError(s.t, err, "%s\n%s", command, out)
+		}
+	}
+}
+
+// syncBuffer collects the output of a running program.
+type syncBuffer struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (o *syncBuffer) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.Write(p)
+}
+
+func (o *syncBuffer) String() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.String()
+}

@@ -1,0 +1,154 @@
+package guides
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
+	"github.com/ncnkit/lifecycle/bootsrv/yamlnodes"
+	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/crus/hsm"
+	"github.com/ncnkit/lifecycle/crus/slurm"
+	"github.com/ncnkit/lifecycle/etcd/etcdv3"
+	"github.com/ncnkit/lifecycle/examples/server/api"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/kube/kubeclient"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
+	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/power/ipmi"
+)
+
+// These functions are only compiled. The packages that they call have their own tests.
+var _ = []any{newCSMSite, newKubernetesSite, upgradeCluster, upgradeComputeNodes, serveBootFiles, serveAPI}
+
+func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
+	secrets := csm.NewCredentialsFile("/etc/lifecycle/credentials.json")
+	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gateway, Credentials: secrets, Name: "token"})
+	cray := csm.Config{Gateway: gateway, Tokens: tokens}
+	return &ncn.Site{
+		Inventory: csm.NewInventory(cray),
+		Exec:      sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_rsa", KnownHosts: "/root/.ssh/known_hosts"}),
+		Power:     power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(cray)),
+		BSS:       bss.New(bss.Config{URL: gateway + "/apis/bss", Tokens: tokens}),
+		IMS:       csm.NewIMS(cray),
+		Kube:      kubeclient.Load(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
+		Etcd:      etcdv3.New(etcdv3.Config{Endpoints: etcdURLs, Credentials: secrets}), // only for masters
+		CFS:       csm.NewCFS(cray),
+		CPS:       csm.NewCPS(cray),
+		Backups:   dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
+		Journal:   journal.NewDir("/var/lib/lifecycle/journal"),
+	}
+}
+
+func newKubernetesSite(nodes lifecycle.StaticInventory) *ncn.Site {
+	return &ncn.Site{
+		Inventory: nodes,
+		Exec:      sshrun.New(sshrun.Config{KeyFile: "id_ed25519", KnownHosts: "known_hosts"}),
+		Kube:      kubeclient.Load(kubeclient.Config{Kubeconfig: "kubeconfig"}),
+		Journal:   journal.NewDir("journal"),
+	}
+}
+
+func rebuildOrResume(ctx context.Context, site *ncn.Site, name string) error {
+	err := ncn.Rebuild(ctx, site.Host(name), ncn.Worker)
+	var stopped *lifecycle.StateError
+	if errors.As(err, &stopped) && stopped.State == lifecycle.Open {
+		return site.Resume(ctx, stopped.Run) // in this process or in the next one
+	}
+	return err
+}
+
+func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
+	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker}
+	plans, err := site.Plan(ctx, spec) // changes nothing
+	if err != nil {
+		return err
+	}
+	for _, plan := range plans {
+		fmt.Println(plan.Target, "has", len(plan.Steps), "steps")
+	}
+	forecast, err := site.Preflight(ctx, spec) // lists the disks to erase, and changes nothing
+	if err != nil {
+		return err
+	}
+	spec.ExpectedDisks = forecast.ExpectedDisks() // the job refuses to erase any other disk
+	spec.Policy = rollout.Policy{Canary: 1, Width: 2}
+	return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
+}
+
+func upgradeCluster(ctx context.Context, site *ncn.Site, hosts []string) error {
+	kubernetes, ceph := ncn.Image("ncn-images/k8s", "0.1.110"), ncn.StorageImage("ncn-images/ceph", "0.1.113")
+	return ncn.Upgrade(ctx, site, hosts, kubernetes, ceph)
+}
+
+func upgradeComputeNodes(ctx context.Context, groups *hsm.Client, boot crus.Boot, j lifecycle.Journal) error {
+	spec := crus.Spec{
+		StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
+		UpgradeStepSize: 30, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
+	}
+	session := crus.Session{Spec: spec, Groups: groups, Boot: boot, WLM: slurm.New(slurm.Config{Names: groups})}
+	return crus.Run(ctx, session, lifecycle.WithJournal(j))
+}
+
+func serveBootFiles(ctx context.Context) error {
+	nodes := yamlnodes.New(yamlnodes.Config{Dir: "/etc/bootsrv/nodes"})
+	if err := nodes.Load(ctx); err != nil {
+		return err
+	}
+	go func() { _ = nodes.Run(ctx, 2*time.Second) }() // reloads changed files
+	server := bootsrv.New(bootsrv.Config{
+		Content:  bootsrv.NewDir("/var/lib/bootsrv"),
+		Nodes:    nodes,
+		Ignition: ignconf.New(ignconf.Config{}),
+	})
+	return errors.Join(server.HTTPServer(":80").ListenAndServe(), server.Close(ctx))
+}
+
+type authorizer = func(*http.Request) (api.Caller, error)
+
+func serveAPI(ctx context.Context, mux *http.ServeMux, site *ncn.Site, auth authorizer) error {
+	jobs := job.New(site.Journal, ncn.Kind(site))
+	server := api.New(api.Config{Site: site, Jobs: jobs, BasePath: "/lifecycle", Authorize: auth})
+	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", server.Handler()))
+	return server.Serve(ctx) // drives the jobs until ctx ends
+}
+
+func TestRebuildWorkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 4})
+		cluster.Slow(fakes.PowerState.On("ncn-w002"), 20*time.Second)
+
+		require.NoError(t, rebuildWorkers(t.Context(), cluster.Site(), []string{"ncn-w001", "ncn-w002"}))
+
+		require.Equal(t, 2, cluster.Machine("ncn-w002").Generation(), "reinstalled exactly once")
+		require.Equal(t, 1, cluster.Machine("ncn-w003").Generation(), "not reinstalled")
+	})
+}
+
+func TestFailedBackupErasesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		cluster.Fail(fakes.Exec.Command("ncn.backup"), lifecycle.Denied)
+
+		err := rebuildOrResume(t.Context(), cluster.Site(), "ncn-w001")
+
+		require.ErrorIs(t, err, lifecycle.Denied)
+		require.Equal(t, 1, cluster.Machine("ncn-w001").Generation())
+	})
+}
