@@ -15,12 +15,11 @@ import (
 // Kinds of errors: Invalid, Unauthenticated and Denied; Unavailable when no quorum answers; Unknown for an Add or Remove
 // whose answer was lost.
 type Cluster interface {
-	// Members returns the members as of now, never an older list, with the health of each.
+	// Members returns the current members with the health of each. The list is never stale.
 	Members(ctx context.Context) ([]Member, error)
-	// Add adds a voter with that peer URL. Conflict: a member has that peer URL. Precondition: the cluster refuses, because
-	// of too few healthy members.
+	// Add adds a voting member with that peer URL. Errors: Conflict if a member has that peer URL; Precondition if the cluster refuses because too few members are healthy.
 	Add(ctx context.Context, peer string) (Member, error)
-	// Remove removes the member with that ID. NotFound: there is none. Precondition as for Add.
+	// Remove removes the member with that ID. Errors: NotFound if no member has that ID; Precondition as for Add.
 	Remove(ctx context.Context, id uint64) error
 	// Snapshot writes a snapshot of all keys to w. A nil error means that w received a complete snapshot, as [CheckSnapshot]
 	// defines it.
@@ -30,7 +29,7 @@ type Cluster interface {
 // Member is a member of the cluster.
 type Member struct {
 	ID      uint64 // usually above 2^53, so some programs cannot read it as a JSON number
-	Name    string // of its node; empty until the member has started for the first time
+	Name    string // the node's name; empty until the member has started for the first time
 	Peer    string // peer URL; several are separated by commas, as etcdctl writes them
 	Client  string // client URLs, likewise; empty if unknown
 	Learner bool   // does not vote
@@ -38,7 +37,7 @@ type Member struct {
 	Why     string // the reason why Healthy is false
 }
 
-// String names the member as a person would look for it.
+// String returns the member's name, or else its peer URL, and its ID in hexadecimal.
 func (m Member) String() string {
 	if m.Name == "" {
 		return fmt.Sprintf("%s (%x)", m.Peer, m.ID)
@@ -46,21 +45,20 @@ func (m Member) String() string {
 	return fmt.Sprintf("%s (%x)", m.Name, m.ID)
 }
 
-// up reports whether the member takes part in votes.
-func (m Member) up() bool { return m.Healthy && m.Name != "" && !m.Learner }
+// isHealthyVoter reports whether the member takes part in votes.
+func (m Member) isHealthyVoter() bool { return m.Healthy && m.Name != "" && !m.Learner }
 
-// Find returns the member of a node: the one with that peer URL and the node's name, or none yet.
+// FindMember returns the member of a node: the member with that peer URL, whose name is the node's or still empty.
 //
-// Errors: NotFound when there is no such member; Conflict when name and peer URL belong to different members, or several
-// members have one of them.
+// Errors: NotFound when there is no such member; Conflict when the name and the peer URL belong to different members, or several members have one of them.
 func Find(members []Member, name, peer string) (Member, error) {
-	const op = "etcd.Find"
+	const op = "etcd.FindMember"
 	if name == "" || peer == "" {
-		return Member{}, lifecycle.Errorf(lifecycle.Invalid, op, name, "a member is found by name and peer URL: give both")
+		return Member{}, lifecycle.Errorf(lifecycle.Invalid, op, name, "the member's name or peer URL is empty: set both")
 	}
 	var found []Member
 	for _, m := range members {
-		if m.Name == name || samePeer(m.Peer, peer) {
+		if m.Name == name || sharePeerURL(m.Peer, peer) {
 			found = append(found, m)
 		}
 	}
@@ -69,8 +67,8 @@ func Find(members []Member, name, peer string) (Member, error) {
 		return Member{}, lifecycle.Errorf(lifecycle.NotFound, op, name, "no etcd member has the peer URL %s", peer)
 	case len(found) > 1:
 		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name, "several etcd members have the node's name or the peer URL %s: remove the wrong ones with etcdctl: %s",
-			peer, list(found))
-	case !samePeer(found[0].Peer, peer):
+			peer, formatMembers(found))
+	case !sharePeerURL(found[0].Peer, peer):
 		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name, "the node's etcd member has the peer URL %s, not %s: correct the inventory or the member", found[0].Peer, peer)
 	case found[0].Name != "" && found[0].Name != name:
 		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name, "the peer URL %s belongs to the etcd member %s: correct the inventory", peer, found[0])
@@ -78,12 +76,12 @@ func Find(members []Member, name, peer string) (Member, error) {
 	return found[0], nil
 }
 
-// samePeer reports whether two lists of peer URLs have one in common. etcd gives a URL to one member only.
-func samePeer(a, b string) bool {
+// sharePeerURL reports whether two lists of peer URLs have a URL in common. etcd gives each URL to only one member.
+func sharePeerURL(a, b string) bool {
 	return slices.ContainsFunc(strings.Split(a, ","), func(url string) bool { return slices.Contains(strings.Split(b, ","), url) })
 }
 
-func list(members []Member) string {
+func formatMembers(members []Member) string {
 	var names []string
 	for _, m := range members {
 		names = append(names, m.String())

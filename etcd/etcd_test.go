@@ -22,8 +22,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memetcd"
 )
 
-// voters returns n healthy members: ncn-m001, …
-func voters(n int) []etcd.Member {
+// newHealthyVoters returns n healthy members: ncn-m001, …
+func newHealthyVoters(n int) []etcd.Member {
 	members := make([]etcd.Member, n)
 	for i := range members {
 		members[i] = etcd.Member{ID: uint64(i + 1), Name: fmt.Sprintf("ncn-m%03d", i+1), Peer: fmt.Sprintf("https://10.252.1.%d:2380", i+4), Healthy: true}
@@ -33,7 +33,7 @@ func voters(n int) []etcd.Member {
 
 func TestConformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := memetcd.New(voters(3)...)
+		c := memetcd.New(newHealthyVoters(3)...)
 		etcdtest.Run(t, c, c)
 	})
 }
@@ -41,7 +41,7 @@ func TestConformance(t *testing.T) {
 // The fault tolerance agrees with measurements on real etcd.
 func TestToleranceTable(t *testing.T) {
 	for n, want := range map[int][3]int{2: {0, 0, -1}, 3: {1, 0, 0}, 4: {1, 1, 0}, 5: {2, 1, 1}, 6: {2, 2, 1}, 7: {3, 2, 2}} {
-		members := voters(n)
+		members := newHealthyVoters(n)
 		removed := members[1:]
 		joining := append(removed[:n-1:n-1], etcd.Member{ID: 99, Peer: members[0].Peer})
 		require.Equal(t, want, [3]int{etcd.Tolerance(members), etcd.Tolerance(removed), etcd.Tolerance(joining)}, "%d members", n)
@@ -54,8 +54,8 @@ func TestToleranceTable(t *testing.T) {
 	}
 }
 
-// oracle counts by trying: the largest number of voters whose failure, whichever they are, leaves a majority.
-func oracle(members []etcd.Member) int {
+// bruteForceTolerance returns the largest n for which any n failed voters leave a majority, by trying all combinations.
+func bruteForceTolerance(members []etcd.Member) int {
 	var up []bool
 	for _, m := range members {
 		if !m.Learner {
@@ -86,7 +86,7 @@ func TestRandomMembers(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, seed))
 	allowed := 0
 	for range 20_000 {
-		members := voters(1 + r.IntN(7))
+		members := newHealthyVoters(1 + r.IntN(7))
 		for i := range members {
 			switch m := &members[i]; r.IntN(12) {
 			case 0:
@@ -99,7 +99,7 @@ func TestRandomMembers(t *testing.T) {
 				m.Peer = members[r.IntN(len(members))].Peer
 			}
 		}
-		if want := oracle(members); want >= 0 {
+		if want := bruteForceTolerance(members); want >= 0 {
 			require.Equal(t, want, etcd.Tolerance(members), "%+v", members)
 		} else {
 			require.Negative(t, etcd.Tolerance(members), "%+v", members)
@@ -109,8 +109,8 @@ func TestRandomMembers(t *testing.T) {
 			continue
 		}
 		allowed++
-		require.GreaterOrEqual(t, oracle(members[1:]), 0, "%+v", members)
-		require.GreaterOrEqual(t, oracle(append(members[1:len(members):len(members)], etcd.Member{Peer: m.Peer})), 0, "%+v", members)
+		require.GreaterOrEqual(t, bruteForceTolerance(members[1:]), 0, "%+v", members)
+		require.GreaterOrEqual(t, bruteForceTolerance(append(members[1:len(members):len(members)], etcd.Member{Peer: m.Peer})), 0, "%+v", members)
 		for _, other := range members[1:] {
 			require.True(t, other.Healthy && other.Name != "" && !other.Learner && other.Peer != m.Peer, "%+v", members)
 		}
@@ -119,7 +119,7 @@ func TestRandomMembers(t *testing.T) {
 }
 
 func TestForecastOfMembersThatAreOut(t *testing.T) {
-	members := voters(3)
+	members := newHealthyVoters(3)
 	now, while := etcd.Forecast(members[1:], members) // the first has left already
 	require.Equal(t, 0, now)
 	require.Equal(t, []int{0, 0, 0}, while)
@@ -148,7 +148,7 @@ func TestMayLeaveRefuses(t *testing.T) {
 		"the quorum is lost":     {3, func(m []etcd.Member) []etcd.Member { m[1].Healthy, m[2].Healthy = false, false; return m }, "ncn-m003"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			members := voters(row.members)
+			members := newHealthyVoters(row.members)
 			m := members[0]
 			if row.change != nil {
 				members = row.change(members)
@@ -158,13 +158,13 @@ func TestMayLeaveRefuses(t *testing.T) {
 			require.ErrorContains(t, err, row.want)
 		})
 	}
-	moved := voters(3)
+	moved := newHealthyVoters(3)
 	moved[0].Peer = "https://10.252.1.99:2380"
-	require.ErrorIs(t, etcd.MayLeave(moved, voters(3)[0]), lifecycle.Conflict)
+	require.ErrorIs(t, etcd.MayLeave(moved, newHealthyVoters(3)[0]), lifecycle.Conflict)
 }
 
 func TestFind(t *testing.T) {
-	members := voters(3)
+	members := newHealthyVoters(3)
 	members[1].Name = ""
 	for _, row := range []struct {
 		name, peer string
@@ -185,10 +185,10 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// world runs f in a bubble, on three members.
-func world(t *testing.T, f func(t *testing.T, c *memetcd.Cluster, members []etcd.Member)) {
+// withThreeMembers runs f in a synctest bubble, on a cluster of three members.
+func withThreeMembers(t *testing.T, f func(t *testing.T, c *memetcd.Cluster, members []etcd.Member)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := memetcd.New(voters(3)...)
+		c := memetcd.New(newHealthyVoters(3)...)
 		members, err := c.Members(t.Context())
 		require.NoError(t, err)
 		f(t, c, members)
@@ -200,7 +200,7 @@ func TestLostAnswers(t *testing.T) {
 	for _, call := range []memetcd.Call{memetcd.CallAdd, memetcd.CallRemove, memetcd.CallMembers} {
 		for _, had := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, effect %v", call, had), func(t *testing.T) {
-				world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
+				withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 					lost := 0
 					c.Hook = func(_ context.Context, now memetcd.Call, effect func() error) error {
 						if now != call || lost == 2 {
@@ -215,15 +215,15 @@ func TestLostAnswers(t *testing.T) {
 					joined, err := etcd.Prepare(t.Context(), c, "ncn-m002", members[1].Peer, func(context.Context) error { return c.Erase("ncn-m002") })
 					require.NoError(t, err)
 					require.Positive(t, lost)
-					prepared(t, c, members[1], joined)
+					assertPrepared(t, c, members[1], joined)
 				})
 			})
 		}
 	}
 }
 
-// prepared checks that a member is out and may come back, under another ID.
-func prepared(t *testing.T, c *memetcd.Cluster, old, joined etcd.Member) {
+// assertPrepared checks that a member is out and may come back, under another ID.
+func assertPrepared(t *testing.T, c *memetcd.Cluster, old, joined etcd.Member) {
 	t.Helper()
 	now, err := c.Members(t.Context())
 	require.NoError(t, err)
@@ -240,7 +240,7 @@ func prepared(t *testing.T, c *memetcd.Cluster, old, joined etcd.Member) {
 func TestPrepareResumesAfterACrash(t *testing.T) {
 	const calls = 6 // members, members and remove, stop, members and add
 	for crash := range 2 * calls {
-		world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
+		withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 			ctx, kill := context.WithCancel(t.Context())
 			n := 0
 			call := func(effect func() error) error {
@@ -260,14 +260,14 @@ func TestPrepareResumesAfterACrash(t *testing.T) {
 			require.Equal(t, crash == 2*calls-1, err == nil, "crash %d: %v", crash, err)
 			joined, err := etcd.Prepare(t.Context(), c, "ncn-m002", members[1].Peer, stop)
 			require.NoError(t, err, "crash %d", crash)
-			prepared(t, c, members[1], joined)
+			assertPrepared(t, c, members[1], joined)
 		})
 	}
 }
 
 // A request without an answer is Unknown if the members cannot be read again (I9).
 func TestOutcomeUnknown(t *testing.T) {
-	world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
+	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		away := false
 		c.Hook = func(_ context.Context, call memetcd.Call, effect func() error) error {
 			if call != memetcd.CallMembers {
@@ -288,7 +288,7 @@ func TestOutcomeUnknown(t *testing.T) {
 
 // Leave waits for other members that are down, and then names them.
 func TestLeaveWaitsForOtherMembers(t *testing.T) {
-	world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
+	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		require.NoError(t, c.Stop("ncn-m003"))
 		began := time.Now()
 		err := etcd.Leave(t.Context(), c, members[1])
@@ -302,7 +302,7 @@ func TestLeaveWaitsForOtherMembers(t *testing.T) {
 
 func TestHopelessRefusalsDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := memetcd.New(voters(2)...)
+		c := memetcd.New(newHealthyVoters(2)...)
 		members, err := c.Members(t.Context())
 		require.NoError(t, err)
 		began := time.Now()
@@ -314,7 +314,7 @@ func TestHopelessRefusalsDoNotWait(t *testing.T) {
 // A node can join while another voter is down, if the cluster keeps its quorum.
 func TestJoinWithAnotherVoterDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := memetcd.New(voters(5)...)
+		c := memetcd.New(newHealthyVoters(5)...)
 		members, err := c.Members(t.Context())
 		require.NoError(t, err)
 		time.Sleep(10 * time.Second)
@@ -323,7 +323,7 @@ func TestJoinWithAnotherVoterDown(t *testing.T) {
 		_, err = etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
 		require.NoError(t, err)
 	})
-	world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
+	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		require.NoError(t, etcd.Leave(t.Context(), c, members[0]))
 		require.NoError(t, c.Stop("ncn-m002"))
 		_, err := etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
@@ -337,7 +337,7 @@ func TestJoinWithAnotherVoterDown(t *testing.T) {
 
 // An erased member never comes back under its old ID.
 func TestJoinRefusesTheOldID(t *testing.T) {
-	world(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
+	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		require.NoError(t, c.Erase("ncn-m001"))
 		require.ErrorIs(t, c.Start("ncn-m001"), lifecycle.Conflict, "real etcd starts it")
 		_, err := etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
@@ -347,7 +347,7 @@ func TestJoinRefusesTheOldID(t *testing.T) {
 }
 
 func TestInvalidArguments(t *testing.T) {
-	c := memetcd.New(voters(3)...)
+	c := memetcd.New(newHealthyVoters(3)...)
 	_, join := etcd.Join(t.Context(), nil, "https://10.252.1.4:2380", 0)
 	_, noPeer := etcd.Join(t.Context(), c, "", 0)
 	_, noStop := etcd.Prepare(t.Context(), c, "ncn-m001", "https://10.252.1.4:2380", nil)

@@ -7,33 +7,31 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Leave removes the member with m's ID and peer URL, as [Find] returned it. If it has left already, nothing is done. While
-// other members are not healthy, Leave waits for them and removes nothing.
+// Leave removes the member with m's ID and peer URL. m must come from [FindMember]. If the member has already left, Leave does nothing. While other members are unhealthy, Leave waits for them and removes nothing.
 //
-// After Leave the member's data is worthless: erase it before etcd starts there again.
+// After Leave, the member's data is unusable: erase it before etcd starts on that node again.
 //
-// Errors: Precondition, with the members that are in the way; Conflict when the ID or the peer URL belongs to another
-// member by now; Unknown when the answer was lost and the members could not be read again; and those of [Cluster].
+// Errors: Precondition, with the members that prevent the removal; Conflict when the ID or the peer URL now belongs to another member; Unknown when the response was lost and the members could not be read again; and those of [Cluster].
 func Leave(ctx context.Context, c Cluster, m Member, opts ...Option) error {
 	const op = "etcd.Leave"
-	if err := usable(op, c, m.Name, m.Peer); err != nil {
+	if err := validateArgs(op, c, m.Name, m.Peer); err != nil {
 		return err
 	}
 	if m.ID == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, m.Name, "the member has no ID: give what etcd.Find returned")
+		return lifecycle.Errorf(lifecycle.Invalid, op, m.Name, "the member has no ID: pass the result of etcd.FindMember")
 	}
-	return lifecycle.Wrap(leave(ctx, c, m, opts), op, m.Name)
+	return lifecycle.Wrap(removeMember(ctx, c, m, opts), op, m.Name)
 }
 
-func leave(ctx context.Context, c Cluster, m Member, opts []Option) error {
-	return until(ctx, c, "the etcd cluster to let a member go", opts, func(ctx context.Context, members []Member) (bool, error, error) {
-		if !has(members, m.ID) {
+func removeMember(ctx context.Context, c Cluster, m Member, opts []Option) error {
+	return retryUntilDone(ctx, c, "the etcd cluster to let a member go", opts, func(ctx context.Context, members []Member) (bool, error, error) {
+		if !hasMemberID(members, m.ID) {
 			return true, nil, nil
 		}
-		if err := hopeless(members, m); err != nil {
+		if err := checkMembershipAllowsLeave(members, m); err != nil {
 			return false, nil, err
 		}
-		if err := unhealthy(without(members, m)); err != nil {
+		if err := checkAllHealthy(withoutMember(members, m)); err != nil {
 			return false, err, nil
 		}
 		err := c.Remove(ctx, m.ID)
@@ -47,7 +45,7 @@ func leave(ctx context.Context, c Cluster, m Member, opts []Option) error {
 	})
 }
 
-func has(members []Member, id uint64) bool {
+func hasMemberID(members []Member, id uint64) bool {
 	for _, m := range members {
 		if m.ID == id {
 			return true

@@ -9,13 +9,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// CheckSnapshot reads a snapshot to its end and returns its size. The last 32 bytes are the SHA-256 of all before them, as
-// etcd sends and etcdutl wants it.
+// CheckSnapshot reads a snapshot to its end, verifies its checksum, and returns its size in bytes. The last 32 bytes are the SHA-256 of the preceding bytes, as etcd sends it and etcdutl expects it.
 //
 // Errors: Invalid when the snapshot is damaged or incomplete, and those of r.
 func CheckSnapshot(r io.Reader) (size int64, err error) {
 	const op = "etcd.CheckSnapshot"
-	hash, buf, held := sha256.New(), make([]byte, 64<<10), 0 // held: bytes that may be the sum
+	hash, buf, held := sha256.New(), make([]byte, 64<<10), 0 // held counts the trailing bytes that may be the checksum
 	for {
 		n, err := r.Read(buf[held:])
 		size += int64(n)
@@ -31,7 +30,7 @@ func CheckSnapshot(r io.Reader) (size int64, err error) {
 			return size, lifecycle.Wrap(err, op, "")
 		}
 	}
-	// The database consists of whole pages, so that a snapshot without its sum is found out, whatever its last bytes are.
+	// The database consists of whole pages, so the size reveals a snapshot without its checksum, whatever its last bytes are.
 	const page = 512
 	if size <= sha256.Size || size%page != sha256.Size || !bytes.Equal(hash.Sum(nil), buf[:held]) {
 		return size, lifecycle.Errorf(lifecycle.Invalid, op, "", "the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one", size)

@@ -16,47 +16,44 @@ func Tolerance(members []Member) int {
 		if !m.Learner {
 			voters++
 		}
-		if m.up() {
+		if m.isHealthyVoter() {
 			up++
 		}
 	}
 	return up - (voters/2 + 1)
 }
 
-// Forecast returns the fault tolerance now, and the lowest one while each member of out is rebuilt or rebooted: one after
-// another, each healthy again before the next. A member of out that has left already counts as one that joins.
+// ForecastTolerance returns the current fault tolerance, and the lowest tolerance while each member of out is rebuilt or rebooted. The forecast assumes that the members go down one at a time, and that each is healthy again before the next. A member of out that has already left counts as a joining member.
 func Forecast(members, out []Member) (now int, while []int) {
 	now = Tolerance(members)
 	for _, m := range out {
-		rest := without(members, m)
+		rest := withoutMember(members, m)
 		while = append(while, Tolerance(slices.Concat(rest, []Member{{Peer: m.Peer}})))
 		members = slices.Concat(rest, []Member{{ID: m.ID, Name: "rebuilt", Peer: m.Peer, Healthy: true}})
 	}
 	return now, while
 }
 
-// MayLeave returns what forbids that m leaves the cluster for a while, or nil. The cluster must keep its quorum until m is
-// back, and every other member must be healthy, started, a voter, and unique.
+// CheckCanLeave returns nil if m can safely leave the cluster for a while. The cluster must keep its quorum until m is back, and every other member must be healthy, started, a voter, and unique.
 //
-// Errors: Precondition, which names the members that must be repaired first; Conflict when the member with m's ID has
-// another peer URL.
+// Errors: Precondition, which names the members that must be repaired first; Conflict when the member with m's ID has a different peer URL.
 func MayLeave(members []Member, m Member) error {
-	err := hopeless(members, m)
+	err := checkMembershipAllowsLeave(members, m)
 	if err == nil {
-		err = unhealthy(without(members, m))
+		err = checkAllHealthy(withoutMember(members, m))
 	}
-	return lifecycle.Wrap(err, "etcd.MayLeave", m.Name)
+	return lifecycle.Wrap(err, "etcd.CheckCanLeave", m.Name)
 }
 
-// hopeless returns a refusal that waiting cannot cure.
-func hopeless(members []Member, m Member) error {
-	others := without(members, m)
+// checkMembershipAllowsLeave returns an error for problems that waiting cannot fix: a changed peer URL, duplicate members, or too few voters.
+func checkMembershipAllowsLeave(members []Member, m Member) error {
+	others := withoutMember(members, m)
 	for i, a := range members {
-		if a.ID == m.ID && !samePeer(a.Peer, m.Peer) {
+		if a.ID == m.ID && !sharePeerURL(a.Peer, m.Peer) {
 			return lifecycle.Errorf(lifecycle.Conflict, "", "", "the etcd member %x has the peer URL %s, not %s: read the members again", a.ID, a.Peer, m.Peer)
 		}
 		for _, b := range members[:i] {
-			if a.ID == b.ID || samePeer(a.Peer, b.Peer) || a.Name != "" && a.Name == b.Name {
+			if a.ID == b.ID || sharePeerURL(a.Peer, b.Peer) || a.Name != "" && a.Name == b.Name {
 				return lifecycle.Errorf(lifecycle.Precondition, "", "", "etcd has duplicate members: %s at %s and %s at %s; remove the wrong one with etcdctl",
 					b, b.Peer, a, a.Peer)
 			}
@@ -77,8 +74,8 @@ func hopeless(members []Member, m Member) error {
 	return nil
 }
 
-// unhealthy returns a refusal that names the members that need repair, or nil.
-func unhealthy(members []Member) error {
+// checkAllHealthy returns an error that names the members that need repair, or nil.
+func checkAllHealthy(members []Member) error {
 	var problems []string
 	for _, m := range members {
 		switch {
@@ -98,9 +95,9 @@ func unhealthy(members []Member) error {
 	return lifecycle.Errorf(lifecycle.Precondition, "", "", "other etcd members must be repaired first: %s", strings.Join(problems, "; "))
 }
 
-// without returns the members other than m, in a slice of its own.
-func without(members []Member, m Member) []Member {
+// withoutMember returns a new slice with the members other than m.
+func withoutMember(members []Member, m Member) []Member {
 	return slices.DeleteFunc(slices.Clone(members), func(other Member) bool {
-		return other.ID == m.ID || samePeer(other.Peer, m.Peer)
+		return other.ID == m.ID || sharePeerURL(other.Peer, m.Peer)
 	})
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// cordonedBy is the annotation with the owner of a cordon: the owner, a space, and the epoch of its driver.
-const cordonedBy = "lifecycle.ncnkit.io/cordoned-by"
+// cordonAnnotation records who cordoned a node: the owner, a space, and the epoch of the run's driver.
+const cordonAnnotation = "lifecycle.ncnkit.io/cordoned-by"
 
-// administrator is the owner of a cordon without our annotation.
-const administrator = "an administrator"
+// adminOwner is the owner of a cordon without our annotation.
+const adminOwner = "an administrator"
 
 // Cordon marks a node as unschedulable, and records the owner of the cordon in the annotation lifecycle.ncnkit.io/cordoned-by. If
 // somebody else has cordoned the node, Cordon changes nothing, and returns nil. Options: [WithOwner], [WithTimeout], [WithPoll].
@@ -22,29 +22,29 @@ const administrator = "an administrator"
 // server could not be reached, and those of the API.
 func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 	const op = "kube.Cordon"
-	if err := usable(op, api, node); err != nil {
+	if err := validateArgs(op, api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	_, _, err := cordon(ctx, api, node, o)
+	_, _, err := cordonNode(ctx, api, node, o)
 	return lifecycle.Wrap(err, op, node)
 }
 
-// cordon returns the node, and reports whether this call cordoned it or may have.
-func cordon(ctx context.Context, api Nodes, node string, o options) (now Node, did bool, err error) {
-	now, err = change(ctx, api, node, o, func(n Node) (*NodePatch, error) {
-		m, marked := markOf(n)
-		if marked && o.older(m) {
-			return nil, o.superseded(m)
+// cordonNode returns the updated node, and reports whether this call cordoned it or may have.
+func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Node, did bool, err error) {
+	now, err = updateNode(ctx, api, node, o, func(n Node) (*NodePatch, error) {
+		m, marked := cordonMarkOf(n)
+		if marked && o.isSuperseded(m) {
+			return nil, o.supersededError(m)
 		}
-		if n.Unschedulable && (!marked || !o.owns(m) || m.epoch >= o.epoch) {
+		if n.Unschedulable && (!marked || !o.ownsCordon(m) || m.epoch >= o.epoch) {
 			return nil, nil
 		}
 		did = did || !n.Unschedulable
-		text := mark{o.owner, o.epoch}.String()
-		return &NodePatch{Unschedulable: ptr(true), Annotations: map[string]*string{cordonedBy: &text}}, nil
+		text := cordonMark{o.owner, o.epoch}.String()
+		return &NodePatch{Unschedulable: ptrTo(true), Annotations: map[string]*string{cordonAnnotation: &text}}, nil
 	})
 	return now, did, err
 }
@@ -53,24 +53,24 @@ func cordon(ctx context.Context, api Nodes, node string, o options) (now Node, d
 // as for a node that does not exist. Options are those of Cordon and [AnyOwner]; errors are those of Cordon.
 func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
 	const op = "kube.Uncordon"
-	if err := usable(op, api, node); err != nil {
+	if err := validateArgs(op, api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	return lifecycle.Wrap(uncordon(ctx, api, node, o), op, node)
+	return lifecycle.Wrap(uncordonNode(ctx, api, node, o), op, node)
 }
 
-func uncordon(ctx context.Context, api Nodes, node string, o options) error {
-	_, err := change(ctx, api, node, o, func(n Node) (*NodePatch, error) {
-		undo := &NodePatch{Unschedulable: ptr(false), Annotations: map[string]*string{cordonedBy: nil}}
-		m, marked := markOf(n)
+func uncordonNode(ctx context.Context, api Nodes, node string, o options) error {
+	_, err := updateNode(ctx, api, node, o, func(n Node) (*NodePatch, error) {
+		undo := &NodePatch{Unschedulable: ptrTo(false), Annotations: map[string]*string{cordonAnnotation: nil}}
+		m, marked := cordonMarkOf(n)
 		switch {
-		case !marked || m.epoch == foreign || !o.owns(m) && !o.anyOwner:
+		case !marked || m.epoch == foreignEpoch || !o.ownsCordon(m) && !o.anyOwner:
 			return nil, nil
-		case o.older(m):
-			return nil, o.superseded(m)
+		case o.isSuperseded(m):
+			return nil, o.supersededError(m)
 		}
 		return undo, nil
 	})
@@ -80,81 +80,80 @@ func uncordon(ctx context.Context, api Nodes, node string, o options) error {
 	return err
 }
 
-// mark is the content of the annotation.
-type mark struct {
+// cordonMark is the parsed value of cordonAnnotation.
+type cordonMark struct {
 	owner string
-	epoch int64 // 0 outside a run; foreign when [Cordon] did not write it
+	epoch int64 // 0 outside a run; foreignEpoch when [Cordon] did not write the annotation
 }
 
-// foreign is the epoch of an annotation that [Cordon] did not write. The owner is then the whole text, and matches no run.
-const foreign = -1
+// foreignEpoch is the epoch of an annotation that [Cordon] did not write. The owner is then the whole text, and matches no run.
+const foreignEpoch = -1
 
-func (m mark) String() string {
-	if m.epoch == foreign {
+func (m cordonMark) String() string {
+	if m.epoch == foreignEpoch {
 		return m.owner
 	}
 	return m.owner + " " + strconv.FormatInt(m.epoch, 10)
 }
 
-// markOf reads the annotation. A cordon by another client has no mark, even if the annotation of an earlier cordon is left:
+// cordonMarkOf reads the annotation. A cordon by another client has no mark, even if the annotation of an earlier cordon is left:
 // kubectl uncordon does not remove the annotation.
-func markOf(n Node) (mark, bool) {
-	text, ok := n.Annotations[cordonedBy]
+func cordonMarkOf(n Node) (cordonMark, bool) {
+	text, ok := n.Annotations[cordonAnnotation]
 	if !ok || n.Unschedulable && n.CordonManager != "" && n.CordonManager != FieldManager {
-		return mark{}, false
+		return cordonMark{}, false
 	}
-	return parseMark(text), true
+	return parseCordonMark(text), true
 }
 
-func parseMark(text string) mark {
+func parseCordonMark(text string) cordonMark {
 	i := strings.LastIndexByte(text, ' ')
-	if i <= 0 { // an owner has a name
-		return mark{text, foreign}
+	if i <= 0 { // the owner must not be empty
+		return cordonMark{text, foreignEpoch}
 	}
 	epoch, err := strconv.ParseInt(text[i+1:], 10, 64)
-	if m := (mark{text[:i], epoch}); err == nil && epoch >= 0 && m.String() == text {
+	if m := (cordonMark{text[:i], epoch}); err == nil && epoch >= 0 && m.String() == text {
 		return m
 	}
-	return mark{text, foreign}
+	return cordonMark{text, foreignEpoch}
 }
 
 // CordonedBy returns the owner that [Cordon] recorded, or "" when the node is not cordoned, or was cordoned without this package.
 func CordonedBy(n Node) string {
-	if m, ok := markOf(n); ok && m.epoch != foreign && n.Unschedulable {
+	if m, ok := cordonMarkOf(n); ok && m.epoch != foreignEpoch && n.Unschedulable {
 		return m.owner
 	}
 	return ""
 }
 
-// CordonedOutsideRun reports whether [Cordon] or [Drain] cordoned the node outside a run, and without [WithOwner]. Nobody in
-// particular owns such a cordon.
+// CordonedOutsideRun reports whether [Cordon] or [Drain] cordoned the node outside a run and without [WithOwner]. Such a cordon has the default owner.
 func CordonedOutsideRun(n Node) bool {
-	m, ok := markOf(n)
-	return ok && n.Unschedulable && m == mark{owner: defaultOwner}
+	m, ok := cordonMarkOf(n)
+	return ok && n.Unschedulable && m == cordonMark{owner: defaultOwner}
 }
 
 // CordonedInRun reports whether a step of a run cordoned the node. [CordonedBy] names the owner.
 func CordonedInRun(n Node) bool {
-	m, ok := markOf(n)
+	m, ok := cordonMarkOf(n)
 	return ok && n.Unschedulable && m.epoch > 0
 }
 
-// whose names the owner of the node's cordon, for people.
-func whose(n Node) string {
-	if m, ok := markOf(n); ok && m.owner != "" {
+// cordonOwnerName returns the owner of the node's cordon, for messages.
+func cordonOwnerName(n Node) string {
+	if m, ok := cordonMarkOf(n); ok && m.owner != "" {
 		return m.owner
 	}
-	return administrator
+	return adminOwner
 }
 
-func (o options) owns(m mark) bool { return m.epoch != foreign && m.owner == o.owner }
+func (o options) ownsCordon(m cordonMark) bool { return m.epoch != foreignEpoch && m.owner == o.owner }
 
-// older reports whether a later driver of our run has made the mark. Outside a run there is no epoch, and a person decides.
-func (o options) older(m mark) bool {
-	return o.owns(m) && o.epoch > 0 && m.epoch > o.epoch
+// isSuperseded reports whether a later driver of this run wrote the mark. Outside a run there is no epoch, so the result is false.
+func (o options) isSuperseded(m cordonMark) bool {
+	return o.ownsCordon(m) && o.epoch > 0 && m.epoch > o.epoch
 }
 
-func (o options) superseded(m mark) error {
+func (o options) supersededError(m cordonMark) error {
 	return lifecycle.Errorf(lifecycle.Conflict, "", "",
 		"a later driver of %s has marked the node (epoch %d, ours is %d); nothing was changed: leave the node to that driver", m.owner, m.epoch, o.epoch)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// inRun calls f as a step of run r-1.
-func inRun(t *testing.T, f func(context.Context) error) error {
+// runAsStep calls f as a step of run r-1.
+func runAsStep(t *testing.T, f func(context.Context) error) error {
 	t.Helper()
 	var err error
 	p := &lifecycle.Plan{ID: "r-1", Kind: "test", Target: here, Steps: []lifecycle.Step{{
@@ -50,7 +50,7 @@ func TestCordonAndUncordon(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			call := func(verb func(context.Context, kube.API, string, ...kube.Option) error) (state, int, error) {
-				c := newToy()
+				c := newStubAPI()
 				c.nodes[here].Unschedulable = row.before.Cordoned
 				if row.before.Mark != "" {
 					c.nodes[here].Annotations = map[string]string{markName: row.before.Mark, "other": "stays"}
@@ -58,13 +58,13 @@ func TestCordonAndUncordon(t *testing.T) {
 				do := func(ctx context.Context) error { return verb(ctx, c, here) }
 				var err error
 				if row.run {
-					err = inRun(t, do)
+					err = runAsStep(t, do)
 				} else {
 					err = do(t.Context())
 				}
-				n := c.node(here)
+				n := c.getNode(here)
 				require.Equal(t, row.before.Mark != "", n.Annotations["other"] == "stays")
-				return state{n.Unschedulable, n.Annotations[markName]}, c.count("patch"), err
+				return state{n.Unschedulable, n.Annotations[markName]}, c.countCalls("patch"), err
 			}
 			got, patches, err := call(kube.Cordon)
 			require.Equal(t, row.cordonErr, lifecycle.KindOf(err), "%v", err)
@@ -78,33 +78,33 @@ func TestCordonAndUncordon(t *testing.T) {
 	}
 }
 
-// Outside a run a person decides: there is no epoch to compare.
+// Outside a run there is no epoch to compare, so the call is not refused.
 func TestUncordonByHand(t *testing.T) {
-	c := newToy()
-	require.NoError(t, inRun(t, func(ctx context.Context) error { return kube.Cordon(ctx, c, here) }))
+	c := newStubAPI()
+	require.NoError(t, runAsStep(t, func(ctx context.Context) error { return kube.Cordon(ctx, c, here) }))
 	require.NoError(t, kube.Cordon(t.Context(), c, here, kube.WithOwner("r-1")))
-	require.Equal(t, "r-1 1", c.node(here).Annotations[markName])
+	require.Equal(t, "r-1 1", c.getNode(here).Annotations[markName])
 	require.NoError(t, kube.Uncordon(t.Context(), c, here, kube.WithOwner("r-1")))
-	isCordoned(t, c, false)
+	assertCordoned(t, c, false)
 }
 
 // When somebody uncordons a node and cordons it again with kubectl, our annotation is left, but the cordon is theirs.
 func TestMarkUnderAnotherCordon(t *testing.T) {
-	c := newToy()
+	c := newStubAPI()
 	require.NoError(t, kube.Cordon(t.Context(), c, here))
 	c.nodes[here].CordonManager = "kubectl"
-	require.Empty(t, kube.CordonedBy(c.node(here)))
+	require.Empty(t, kube.CordonedBy(c.getNode(here)))
 	require.NoError(t, kube.Uncordon(t.Context(), c, here, kube.AnyOwner()))
-	require.True(t, c.node(here).Unschedulable)
+	require.True(t, c.getNode(here).Unschedulable)
 	c.nodes[here].CordonManager = kube.FieldManager
 	require.NoError(t, kube.Uncordon(t.Context(), c, here))
-	isCordoned(t, c, false)
+	assertCordoned(t, c, false)
 }
 
 // AnyOwner undoes only cordons that this package made.
 func TestUncordonForAnyOwner(t *testing.T) {
 	for mark, want := range map[string]string{"": "", "somebody": "", " 3": "", "r-2 7": "r-2", "root@ncn-m001 pid 7 0": "root@ncn-m001 pid 7"} {
-		c := newToy()
+		c := newStubAPI()
 		n := c.nodes[here]
 		require.Empty(t, kube.CordonedBy(*n))
 		n.Unschedulable = true
@@ -112,67 +112,67 @@ func TestUncordonForAnyOwner(t *testing.T) {
 			n.Annotations = map[string]string{markName: mark}
 		}
 		require.Equal(t, want, kube.CordonedBy(*n), mark)
-		require.NoError(t, inRun(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.AnyOwner()) }))
-		require.Equal(t, want == "", c.node(here).Unschedulable, mark)
+		require.NoError(t, runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.AnyOwner()) }))
+		require.Equal(t, want == "", c.getNode(here).Unschedulable, mark)
 	}
-	c := newToy()
+	c := newStubAPI()
 	c.nodes[here].Unschedulable, c.nodes[here].Annotations = true, map[string]string{markName: "r-1 2"}
-	err := inRun(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.AnyOwner()) })
+	err := runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.AnyOwner()) })
 	require.ErrorIs(t, err, lifecycle.Conflict, "a later driver of the run has precedence")
 }
 
-// Only a cordon by the default owner, outside a run, belongs to nobody in particular.
+// CordonedOutsideRun holds only for a cordon by the default owner outside a run.
 func TestCordonedOutsideRun(t *testing.T) {
 	for owner, want := range map[string]bool{"": true, "night shift": false} {
-		c := newToy()
+		c := newStubAPI()
 		require.NoError(t, kube.Cordon(t.Context(), c, here, kube.WithOwner(owner)))
-		require.Equal(t, want, kube.CordonedOutsideRun(c.node(here)), owner)
+		require.Equal(t, want, kube.CordonedOutsideRun(c.getNode(here)), owner)
 		c.nodes[here].Unschedulable = false
-		require.False(t, kube.CordonedOutsideRun(c.node(here)), "a stale mark")
+		require.False(t, kube.CordonedOutsideRun(c.getNode(here)), "a stale mark")
 	}
-	c := newToy()
-	require.NoError(t, inRun(t, func(ctx context.Context) error { return kube.Cordon(ctx, c, here) }))
-	require.False(t, kube.CordonedOutsideRun(c.node(here)))
+	c := newStubAPI()
+	require.NoError(t, runAsStep(t, func(ctx context.Context) error { return kube.Cordon(ctx, c, here) }))
+	require.False(t, kube.CordonedOutsideRun(c.getNode(here)))
 }
 
 // When somebody changes the node between the read and the patch, their change is kept.
 func TestCordonLosesARace(t *testing.T) {
 	for times, want := range map[int]lifecycle.Kind{1: "", 9: "", 1000: lifecycle.Conflict} {
-		c := newToy()
+		c := newStubAPI()
 		c.before = func(verb, _ string) error {
-			if verb == "patch" && c.count("patch") <= times {
-				_, err := c.patch(here, kube.NodePatch{Labels: map[string]*string{"theirs": new(string)}})
+			if verb == "patch" && c.countCalls("patch") <= times {
+				_, err := c.applyNodePatch(here, kube.NodePatch{Labels: map[string]*string{"theirs": new(string)}})
 				return err
 			}
 			return nil
 		}
 		require.Equal(t, want, lifecycle.KindOf(kube.Cordon(t.Context(), c, here)))
-		require.Contains(t, c.node(here).Labels, "theirs")
+		require.Contains(t, c.getNode(here).Labels, "theirs")
 	}
-	c := newToy()
+	c := newStubAPI()
 	c.before = func(verb, _ string) error {
-		if verb == "patch" && c.count("patch") == 1 { // an administrator is quicker
-			_, err := c.patch(here, kube.NodePatch{Unschedulable: ptr(true)})
+		if verb == "patch" && c.countCalls("patch") == 1 { // an administrator is quicker
+			_, err := c.applyNodePatch(here, kube.NodePatch{Unschedulable: ptrTo(true)})
 			return err
 		}
 		return nil
 	}
 	require.NoError(t, kube.Cordon(t.Context(), c, here))
-	require.Empty(t, c.node(here).Annotations[markName])
+	require.Empty(t, c.getNode(here).Annotations[markName])
 }
 
-func ptr[T any](v T) *T { return &v }
+func ptrTo[T any](v T) *T { return &v }
 
 func TestCordonErrors(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy()
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI()
 		require.ErrorIs(t, kube.Cordon(t.Context(), c, "ncn-w009"), lifecycle.NotFound)
 		require.NoError(t, kube.Uncordon(t.Context(), c, "ncn-w009"))
 		require.ErrorIs(t, kube.Cordon(t.Context(), nil, here), lifecycle.Invalid)
 		require.ErrorIs(t, kube.Uncordon(t.Context(), c, "a b"), lifecycle.Invalid)
-		c.before = onVerb("patch", lifecycle.Errorf(lifecycle.Denied, "toy", "", "no"))
+		c.before = failOnVerb("patch", lifecycle.Errorf(lifecycle.Denied, "toy", "", "no"))
 		require.ErrorIs(t, kube.Cordon(t.Context(), c, here), lifecycle.Denied)
-		c.before = unavailable
+		c.before = unavailableError
 		err := kube.Cordon(t.Context(), c, here)
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "connection refused")
@@ -181,31 +181,31 @@ func TestCordonErrors(t *testing.T) {
 
 // After a lost answer to a patch, the node is read (I9).
 func TestCordonWithoutAnswer(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy()
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI()
 		lost := lifecycle.Errorf(lifecycle.Unknown, "toy", "", "the connection broke")
-		c.after = onVerb("patch", lost)
+		c.after = failOnVerb("patch", lost)
 		require.NoError(t, kube.Cordon(t.Context(), c, here))
-		require.Equal(t, 1, c.count("patch"))
+		require.Equal(t, 1, c.countCalls("patch"))
 		require.NoError(t, kube.Uncordon(t.Context(), c, here))
-		require.Equal(t, 2, c.count("patch"))
-		isCordoned(t, c, false)
+		require.Equal(t, 2, c.countCalls("patch"))
+		assertCordoned(t, c, false)
 		c.after, c.before = nil, func(verb, _ string) error {
-			if verb == "patch" && c.count("patch") == 3 {
+			if verb == "patch" && c.countCalls("patch") == 3 {
 				return lost // before it had its effect
 			}
 			return nil
 		}
 		require.NoError(t, kube.Cordon(t.Context(), c, here))
-		isCordoned(t, c, true)
+		assertCordoned(t, c, true)
 	})
 }
 
 func TestOut(t *testing.T) {
-	c := newToy("ncn-w001", "ncn-w002", "ncn-w003", "ncn-w004", "ncn-w005")
+	c := newStubAPI("ncn-w001", "ncn-w002", "ncn-w003", "ncn-w004", "ncn-w005")
 	require.NoError(t, kube.Cordon(t.Context(), c, "ncn-w002", kube.WithOwner("the night shift")))
 	c.nodes["ncn-w003"].Unschedulable = true
-	c.nodes["ncn-w004"].Conditions = condition("Unknown")
+	c.nodes["ncn-w004"].Conditions = readyCondition("Unknown")
 	c.nodes["ncn-w005"].Unschedulable, c.nodes["ncn-w005"].Conditions = true, nil
 	got, err := kube.Out(c)(t.Context())
 	require.NoError(t, err)
@@ -215,7 +215,7 @@ func TestOut(t *testing.T) {
 		{Host: "ncn-w004", Why: "Ready is Unknown: Kubelet says so"},
 		{Host: "ncn-w005", By: "an administrator", Why: "cordoned; the Ready condition is missing"},
 	}, got))
-	c.before = unavailable
+	c.before = unavailableError
 	_, err = kube.Out(c)(t.Context())
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	_, err = kube.Out(nil)(t.Context())
@@ -223,26 +223,26 @@ func TestOut(t *testing.T) {
 }
 
 func TestReady(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy("other")
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI("other")
 		time.AfterFunc(10*time.Second, func() {
-			c.do(func() {
-				c.nodes[here] = &kube.Node{Meta: kube.Meta{Name: here, UID: "2"}, Conditions: condition("False")}
-				c.before = unavailable
+			c.withLock(func() {
+				c.nodes[here] = &kube.Node{Meta: kube.Meta{Name: here, UID: "2"}, Conditions: readyCondition("False")}
+				c.before = unavailableError
 			})
 		})
-		time.AfterFunc(20*time.Second, func() { c.do(func() { c.before = nil }) })
-		time.AfterFunc(30*time.Second, func() { c.do(func() { c.nodes[here].Conditions = condition("True") }) })
+		time.AfterFunc(20*time.Second, func() { c.withLock(func() { c.before = nil }) })
+		time.AfterFunc(30*time.Second, func() { c.withLock(func() { c.nodes[here].Conditions = readyCondition("True") }) })
 		began := time.Now()
 		err := kube.Ready(t.Context(), c, here, kube.WithTimeout(5*time.Second))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "its kubelet has not registered it yet")
 		require.NoError(t, kube.Ready(t.Context(), c, here))
 		require.LessOrEqual(t, time.Since(began), 33*time.Second)
-		c.nodes[here].Conditions = condition("False")
+		c.nodes[here].Conditions = readyCondition("False")
 		err = kube.Ready(t.Context(), c, here, kube.WithTimeout(time.Minute))
 		require.ErrorContains(t, err, "Ready is False: Kubelet says so")
-		c.before = onVerb("node", errors.New("odd"))
+		c.before = failOnVerb("node", errors.New("odd"))
 		require.ErrorContains(t, kube.Ready(t.Context(), c, here), "odd")
 		require.ErrorIs(t, kube.Ready(t.Context(), nil, here), lifecycle.Invalid)
 	})

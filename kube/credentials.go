@@ -52,17 +52,17 @@ func NewSecretCredentials(api Objects, refs map[string]SecretRef) *SecretCredent
 // Credential returns the credential of that name. Kinds: NotFound for an unknown name, a missing Secret, and a Secret without the
 // keys; Denied without the right to read the Secret; Invalid for malformed data; and those of the API.
 func (s *SecretCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
-	cred, err := s.find(ctx, name)
+	cred, err := s.readCredential(ctx, name)
 	return cred, lifecycle.Wrap(err, "kube.SecretCredentials.Credential", "")
 }
 
-func (s *SecretCredentials) find(ctx context.Context, name string) (none lifecycle.Credential, err error) {
+func (s *SecretCredentials) readCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	ref, ok := s.refs[name]
 	switch {
 	case s.api == nil:
 		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the kube.Objects is nil: set one, such as kubeclient.New(…)")
 	case !ok:
-		return none, lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no reference for %.100q: add one", name)
+		return none, lifecycle.Errorf(lifecycle.NotFound, "", "", "no Secret is configured for the credential %.100q: add a SecretRef", name)
 	case ref.Namespace == "" || ref.Name == "":
 		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the reference for %.100q lacks the namespace or the name of its Secret: correct it", name)
 	}
@@ -75,18 +75,18 @@ func (s *SecretCredentials) find(ctx context.Context, name string) (none lifecyc
 		return none, err
 	}
 	if len(list) != 1 || list[0].Namespace != ref.Namespace || list[0].Name != ref.Name {
-		return none, lifecycle.Errorf(lifecycle.Internal, "", "", "the API answered the request for the Secret %s/%s with another object, or with several: check for a proxy on the way", ref.Namespace, ref.Name)
+		return none, lifecycle.Errorf(lifecycle.Internal, "", "", "the API returned the wrong object, or several, for the Secret %s/%s: check for a proxy in front of the API server", ref.Namespace, ref.Name)
 	}
-	return ref.read(list[0].JSON)
+	return ref.decodeCredential(list[0].JSON)
 }
 
-// read decodes the credential in a Secret (v1, "data"). Errors never contain the data.
-func (r SecretRef) read(text []byte) (none lifecycle.Credential, err error) {
+// decodeCredential decodes the credential in a Secret (v1, "data"). Errors never contain the data.
+func (r SecretRef) decodeCredential(text []byte) (none lifecycle.Credential, err error) {
 	var secret struct {
 		Data map[string]string `json:"data"`
 	}
 	if json.Unmarshal(text, &secret) != nil {
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the answer for the Secret %s/%s is malformed: check for a proxy on the way to the API server", r.Namespace, r.Name)
+		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the response for the Secret %s/%s is malformed: check for a proxy in front of the API server", r.Namespace, r.Name)
 	}
 	value := func(key, usual string) (string, error) {
 		if key == "" {

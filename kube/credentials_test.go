@@ -15,10 +15,12 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// objects is a kube.Objects.
-type objects func(kube.ObjectQuery) ([]kube.Object, error)
+// objectsFunc is a kube.Objects.
+type objectsFunc func(kube.ObjectQuery) ([]kube.Object, error)
 
-func (f objects) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) { return f(q) }
+func (f objectsFunc) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	return f(q)
+}
 
 func secretJSON(data map[string]string) json.RawMessage {
 	encoded := map[string]string{}
@@ -36,12 +38,12 @@ var adminClient = kube.SecretRef{Namespace: "default", Name: "admin-client-auth"
 func TestSecretCredentials(t *testing.T) {
 	meta := kube.Meta{Namespace: "default", Name: "admin-client-auth"}
 	both := map[string]string{"client-id": "admin-client", "client-secret": "canary\n", "username": "root", "password": "canary2"}
-	holds := func(text string) objects {
+	holds := func(text string) objectsFunc {
 		return func(kube.ObjectQuery) ([]kube.Object, error) {
 			return []kube.Object{{Meta: meta, JSON: []byte(text)}}, nil
 		}
 	}
-	fails := func(kind lifecycle.Kind) objects {
+	fails := func(kind lifecycle.Kind) objectsFunc {
 		return func(kube.ObjectQuery) ([]kube.Object, error) {
 			return nil, lifecycle.Errorf(kind, "test", "", "no")
 		}
@@ -69,10 +71,10 @@ func TestSecretCredentials(t *testing.T) {
 		{name: "not there", api: fails(lifecycle.NotFound), ref: adminClient, kind: lifecycle.NotFound},
 		{name: "not for us", api: fails(lifecycle.Denied), ref: adminClient, kind: lifecycle.Denied},
 		{name: "away", api: fails(lifecycle.Unavailable), ref: adminClient, kind: lifecycle.Unavailable},
-		{name: "nothing", api: objects(func(kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }), ref: adminClient, kind: lifecycle.Internal},
+		{name: "nothing", api: objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }), ref: adminClient, kind: lifecycle.Internal},
 		{name: "another", api: holds(good), ref: kube.SecretRef{Namespace: "default", Name: "other"}, kind: lifecycle.Internal},
 		{name: "one of another namespace", api: holds(good), ref: kube.SecretRef{Namespace: "other", Name: "admin-client-auth"}, kind: lifecycle.Internal},
-		{name: "two", api: objects(func(kube.ObjectQuery) ([]kube.Object, error) {
+		{name: "two", api: objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) {
 			return []kube.Object{{Meta: meta, JSON: []byte(good)}, {Meta: meta, JSON: []byte(good)}}, nil
 		}), ref: adminClient, kind: lifecycle.Internal},
 		{name: "no name: not all of them", api: holds(good), ref: kube.SecretRef{Namespace: "default"}, kind: lifecycle.Invalid},
@@ -94,7 +96,7 @@ func TestSecretCredentials(t *testing.T) {
 		})
 	}
 	var asked []kube.ObjectQuery
-	creds := kube.NewSecretCredentials(objects(func(q kube.ObjectQuery) ([]kube.Object, error) {
+	creds := kube.NewSecretCredentials(objectsFunc(func(q kube.ObjectQuery) ([]kube.Object, error) {
 		asked = append(asked, q)
 		return holds(good)(q)
 	}), map[string]kube.SecretRef{"admin-client": adminClient})
@@ -112,7 +114,7 @@ func FuzzSecretCredentials(f *testing.F) {
 	f.Add([]byte(`{"data":null}`))
 	f.Add([]byte(`[]`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		creds := kube.NewSecretCredentials(objects(func(kube.ObjectQuery) ([]kube.Object, error) {
+		creds := kube.NewSecretCredentials(objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) {
 			return []kube.Object{{Meta: kube.Meta{Namespace: "default", Name: "admin-client-auth"}, JSON: text}}, nil
 		}), map[string]kube.SecretRef{"admin-client": adminClient})
 		cred, err := creds.Credential(t.Context(), "admin-client")

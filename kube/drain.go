@@ -30,54 +30,54 @@ type Limiter interface {
 // left, and why.
 func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	const op = "kube.Drain"
-	if err := usable(op, api, node); err != nil {
+	if err := validateArgs(op, api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
 	if err := o.policy.Check(); err != nil {
 		return lifecycle.Wrap(err, op, node)
 	}
-	d := newDrain(api, node, o)
+	d := newDrainer(api, node, o)
 	err := d.run(ctx)
 	if err != nil && d.cordoned {
-		err = d.undo(ctx, err)
+		err = d.rollbackCordon(ctx, err)
 	}
 	return lifecycle.Wrap(err, op, node)
 }
 
-// drain is one call of Drain. Only the caller's goroutine uses its fields.
-type drain struct {
+// drainer holds the state of one call of Drain. Only the caller's goroutine uses its fields.
+type drainer struct {
 	options
 	api     API
 	node    string
-	results chan result   // of what was sent
-	slots   chan struct{} // one for each goroutine
+	results chan evictionResult // results of evictions in flight
+	slots   chan struct{}       // semaphore with one slot for each eviction goroutine
 
-	cordoned bool // by this call, for sure or perhaps
-	on       Node // the node after it was cordoned
-	pods     map[string]*target
-	order    []*target // the pods, as they were first seen
-	stay     map[string]bool
-	total    int // number of pods that had to go, so far
-	sending  int // calls under way
+	cordoned     bool // this call cordoned the node, or may have
+	cordonedNode Node // the node after it was cordoned
+	pods         map[string]*podEviction
+	order        []*podEviction // pods in the order in which they were first seen
+	skipped      map[string]bool
+	total        int // number of pods to evict, including those that are gone
+	inFlight     int // number of calls in flight
 
-	watch    *watch
-	listed   time.Time // time of the last live list
-	listAt   time.Time // earliest time of the next live list
-	look     bool      // make a live list as soon as listAt permits
-	troubles int       // number of failed lists and watches in a row
+	watch      *podWatch
+	listedAt   time.Time // time of the last live list
+	nextListAt time.Time // earliest time of the next live list
+	listWanted bool      // list the pods as soon as nextListAt permits
+	failures   int       // number of failed lists and watches in a row
 
-	budgets  map[string]budgetList // by namespace, for namespaces with blocked pods
-	notReady string                // why the node is not ready; "" when it is, or was not checked
-	provenAt time.Time             // when the machine was last proven to be off
-	unproven error                 // why the machine is not proven to be off
-	told     *Progress
+	budgets      map[string]budgetList // by namespace, for namespaces with blocked pods
+	notReady     string                // why the node is not ready; "" when it is, or was not checked
+	provenAt     time.Time             // when the machine was last proven to be off
+	proofErr     error                 // why the machine is not proven to be off
+	lastProgress *Progress
 }
 
-func newDrain(api API, node string, o options) *drain {
-	d := &drain{
-		options: o, api: api, node: node, results: make(chan result, o.workers),
-		pods: map[string]*target{}, stay: map[string]bool{}, budgets: map[string]budgetList{},
+func newDrainer(api API, node string, o options) *drainer {
+	d := &drainer{
+		options: o, api: api, node: node, results: make(chan evictionResult, o.workers),
+		pods: map[string]*podEviction{}, skipped: map[string]bool{}, budgets: map[string]budgetList{},
 	}
 	if l, ok := api.(Limiter); ok {
 		d.slots = l.Slots()
@@ -88,86 +88,86 @@ func newDrain(api API, node string, o options) *drain {
 	return d
 }
 
-func (d *drain) run(ctx context.Context) error {
+func (d *drainer) run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
-	version, err := d.begin(ctx)
+	version, err := d.checkPodsAndCordon(ctx)
 	if err != nil {
 		return err
 	}
 	d.watch = d.startWatch(ctx, version)
-	err = d.loop(ctx)
-	d.tell(ctx)
+	err = d.evictUntilEmpty(ctx)
+	d.reportProgress(ctx)
 	cancel()
 	d.stopWatch()
-	for ; d.sending > 0; d.sending-- {
+	for ; d.inFlight > 0; d.inFlight-- {
 		<-d.results
 	}
 	return err
 }
 
-// begin decides the fate of the pods, and cordons the node unless a pod is refused.
-func (d *drain) begin(ctx context.Context) (version string, err error) {
-	list, err := retry(ctx, d.options, d.list)
+// checkPodsAndCordon classifies the node's pods, and cordons the node unless the policy refuses a pod. It returns the resource version of the pod list.
+func (d *drainer) checkPodsAndCordon(ctx context.Context) (version string, err error) {
+	list, err := retryRead(ctx, d.options, d.listPods)
 	if err != nil {
 		return "", err
 	}
 	var bad []PodForecast
 	for _, p := range list.Pods {
-		d.see(p)
-		if t := d.pods[p.UID]; t != nil && t.state == held {
-			bad = append(bad, PodForecast{Pod: p.Ref(), Owner: controller(p), Why: t.refuse.Error()})
+		d.trackPod(p)
+		if t := d.pods[p.UID]; t != nil && t.state == stateRefused {
+			bad = append(bad, PodForecast{Pod: p.Ref(), Owner: controllerName(p), Why: t.lastErr.Error()})
 		}
 	}
 	if len(bad) > 0 {
-		return "", refused(bad)
+		return "", refusedPodsError(bad)
 	}
-	d.listed = time.Now()
-	d.on, d.cordoned, err = cordon(ctx, d.api, d.node, d.options)
-	d.tell(ctx)
+	d.listedAt = time.Now()
+	d.cordonedNode, d.cordoned, err = cordonNode(ctx, d.api, d.node, d.options)
+	d.reportProgress(ctx)
 	return list.Version, err
 }
 
-// undo uncordons the node, even if ctx has ended.
-func (d *drain) undo(ctx context.Context, cause error) error {
+// rollbackCordon uncordons the node, even if ctx has ended.
+func (d *drainer) rollbackCordon(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
-	if err := uncordon(ctx, d.api, d.node, d.options); err != nil {
+	if err := uncordonNode(ctx, d.api, d.node, d.options); err != nil {
 		return fmt.Errorf("%w; and the node is still cordoned, uncordon it yourself: %w", cause, err)
 	}
 	return cause
 }
 
-// loop sends evictions, and handles answers and changes, until the node is empty.
-func (d *drain) loop(ctx context.Context) error {
+// evictUntilEmpty sends evictions and handles their results and pod changes until the node is empty.
+func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 	ticker := time.NewTicker(d.poll)
 	defer ticker.Stop()
 	for {
 		if ctx.Err() != nil {
-			return d.stuck(ctx)
+			return d.stuckError(ctx)
 		}
-		if empty, err := d.looked(ctx); empty || err != nil {
+		if empty, err := d.relistIfDue(ctx); empty || err != nil {
 			return err
 		}
-		heard, err := d.news(ctx, ticker.C)
+		heard, err := d.handlePendingEvent(ctx, ticker.C)
 		if err != nil {
 			return err
 		}
 		if heard {
 			continue
 		}
-		next, slot := d.next()
+		next, slot := d.nextPodToEvict()
 		select {
 		case slot <- struct{}{}:
-			d.send(ctx, next)
+			d.startEviction(ctx, next)
 		case r := <-d.results:
-			err = d.answered(ctx, r)
-		case c := <-d.watch.changes():
-			d.changed(c)
-		case e := <-d.watch.ended():
-			err = d.unwatched(ctx, e)
+			err = d.handleEvictionResult(ctx, r)
+		case c := <-d.watch.changeChan():
+			d.handlePodChange(c)
+		case e := <-d.watch.doneChan():
+			err = d.handleWatchEnd(ctx, e)
 		case <-ticker.C:
-			d.round(ctx)
+			d.pollClusterState(ctx)
 		case <-ctx.Done():
 		}
 		if err != nil {
@@ -176,49 +176,49 @@ func (d *drain) loop(ctx context.Context) error {
 	}
 }
 
-// news handles one pending event, if there is any, before anything is sent. So the drain never acts on outdated state, and does
+// handlePendingEvent handles one pending event, if there is any, before anything is sent. So the drain never acts on outdated state, and does
 // not depend on the random order in which select chooses.
-func (d *drain) news(ctx context.Context, tick <-chan time.Time) (heard bool, err error) {
+func (d *drainer) handlePendingEvent(ctx context.Context, tick <-chan time.Time) (heard bool, err error) {
 	select {
 	case r := <-d.results:
-		return true, d.answered(ctx, r)
+		return true, d.handleEvictionResult(ctx, r)
 	default:
 	}
 	select {
-	case c := <-d.watch.changes():
-		d.changed(c)
+	case c := <-d.watch.changeChan():
+		d.handlePodChange(c)
 		return true, nil
 	default:
 	}
 	select {
-	case e := <-d.watch.ended():
-		return true, d.unwatched(ctx, e)
+	case e := <-d.watch.doneChan():
+		return true, d.handleWatchEnd(ctx, e)
 	default:
 	}
 	select {
 	case <-tick:
-		d.round(ctx)
+		d.pollClusterState(ctx)
 		return true, nil
 	default:
 		return false, nil
 	}
 }
 
-// next returns the next pod to evict, and the channel that gives a slot for it, or nil when no further eviction may start.
-func (d *drain) next() (*target, chan struct{}) {
-	if d.sending >= d.workers {
+// nextPodToEvict returns the next pod to evict and the semaphore to acquire for it, or nil if no eviction may start now.
+func (d *drainer) nextPodToEvict() (*podEviction, chan struct{}) {
+	if d.inFlight >= d.workers {
 		return nil, nil
 	}
 	now := time.Now()
 	for _, t := range d.order {
-		if t.state == waiting && !t.due.After(now) {
+		if t.state == stateWaiting && !t.nextAttempt.After(now) {
 			return t, d.slots
 		}
 	}
 	return nil, nil
 }
 
-// left reports whether pods or running calls are left.
-func (d *drain) left() bool {
-	return d.sending > 0 || slices.ContainsFunc(d.order, func(t *target) bool { return t.state != absent })
+// hasPendingWork reports whether any pods or calls in flight remain.
+func (d *drainer) hasPendingWork() bool {
+	return d.inFlight > 0 || slices.ContainsFunc(d.order, func(t *podEviction) bool { return t.state != stateMaybeGone })
 }

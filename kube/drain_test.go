@@ -21,33 +21,35 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// bubble runs f with its own clock, and fails when goroutines are left.
-func bubble(t *testing.T, f func(*testing.T)) {
+// runInSynctest runs f with its own clock, and fails when goroutines are left.
+func runInSynctest(t *testing.T, f func(*testing.T)) {
 	t.Helper()
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	synctest.Test(t, f)
 }
 
-func deleting(p *kube.Pod)  { p.Deleting = time.Now() }
-func succeeded(p *kube.Pod) { p.Phase = kube.Succeeded }
-func mirror(p *kube.Pod)    { p.Annotations = map[string]string{"kubernetes.io/config.mirror": "x"} }
-func scratch(p *kube.Pod)   { p.EmptyDirs = []string{"cache", "tmp"} }
-func elsewhere(p *kube.Pod) { p.Node = "ncn-w002" }
-func kruise(p *kube.Pod)    { p.Owners[0].APIVersion = "apps.kruise.io/v1alpha1" }
-func held(p *kube.Pod)      { p.Finalizers = []string{"example.com/volume"} }
+func markDeleting(p *kube.Pod)  { p.Deleting = time.Now() }
+func markSucceeded(p *kube.Pod) { p.Phase = kube.Succeeded }
+func markMirrorPod(p *kube.Pod) {
+	p.Annotations = map[string]string{"kubernetes.io/config.mirror": "x"}
+}
+func addEmptyDirs(p *kube.Pod)    { p.EmptyDirs = []string{"cache", "tmp"} }
+func moveToOtherNode(p *kube.Pod) { p.Node = "ncn-w002" }
+func setKruiseOwner(p *kube.Pod)  { p.Owners[0].APIVersion = "apps.kruise.io/v1alpha1" }
+func addFinalizer(p *kube.Pod)    { p.Finalizers = []string{"example.com/volume"} }
 
-func policy(rules map[string]kube.Rule) kube.Option {
+func withNamespaceRules(rules map[string]kube.Rule) kube.Option {
 	return kube.WithPolicy(kube.Policy{Namespaces: rules})
 }
 
-func isCordoned(t *testing.T, c *toy, want bool) {
+func assertCordoned(t *testing.T, c *stubAPI, want bool) {
 	t.Helper()
-	n := c.node(here)
+	n := c.getNode(here)
 	require.Equal(t, want, n.Unschedulable)
 	require.Equal(t, want, n.Annotations[markName] != "", "mark: %q", n.Annotations[markName])
 }
 
-func stuck(t *testing.T, err error, kind lifecycle.Kind) *kube.StuckError {
+func assertStuckError(t *testing.T, err error, kind lifecycle.Kind) *kube.StuckError {
 	t.Helper()
 	require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
 	s := (*kube.StuckError)(nil)
@@ -57,61 +59,61 @@ func stuck(t *testing.T, err error, kind lifecycle.Kind) *kube.StuckError {
 }
 
 func TestDrainEmptiesTheNode(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(140)...).add(pod("shop/web-900", "ReplicaSet/web", elsewhere))
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(140)...).addPods(newTestPod("shop/web-900", "ReplicaSet/web", moveToOtherNode))
 		c.latency = 100 * time.Millisecond
 		began := time.Now()
 		require.NoError(t, kube.Drain(t.Context(), c, here))
-		require.Equal(t, []string{"shop/web-900"}, c.left())
-		isCordoned(t, c, true)
-		require.Equal(t, "lifecycle 0", c.node(here).Annotations[markName])
+		require.Equal(t, []string{"shop/web-900"}, c.remainingPodNames())
+		assertCordoned(t, c, true)
+		require.Equal(t, "lifecycle 0", c.getNode(here).Annotations[markName])
 		require.Equal(t, 100, c.most, "evictions at once")
 		require.Equal(t, 1200*time.Millisecond, time.Since(began), "two rounds of evictions, and the end of the last pod")
 		for verb, want := range map[string]int{"pods": 2, "watch": 1, "node": 2, "patch": 1, "evict": 140, "delete": 0, "budgets": 0} {
-			require.Equal(t, want, c.count(verb), verb)
+			require.Equal(t, want, c.countCalls(verb), verb)
 		}
 	})
 }
 
-// Every pod has the same fate as with kubectl drain, except where documented.
+// Drain treats every pod as kubectl drain does, except where documented.
 func TestFates(t *testing.T) {
 	const evict, skip, wait, refuse = kube.FateEvict, kube.FateSkip, kube.FateWait, kube.FateRefuse
 	local := kube.WithPolicy(kube.Policy{EmptyDir: true})
 	rule := func(a kube.Action) kube.Option {
-		return policy(map[string]kube.Rule{"shop": {Action: a, Because: "ops says so"}})
+		return withNamespaceRules(map[string]kube.Rule{"shop": {Action: a, Because: "ops says so"}})
 	}
 	for name, row := range map[string]struct {
 		pod  kube.Pod
 		opt  kube.Option
 		want kube.Fate
 	}{
-		"replica":                     {pod("shop/a", "ReplicaSet/a"), nil, evict},
-		"replica of a stateful set":   {pod("shop/a", "StatefulSet/a"), nil, evict},
-		"daemon":                      {pod("shop/a", "DaemonSet/a"), nil, skip},
-		"daemon with local data":      {pod("shop/a", "DaemonSet/a", scratch), nil, skip},
-		"finished daemon":             {pod("shop/a", "DaemonSet/a", succeeded), nil, evict},
-		"other group's daemon":        {pod("shop/a", "DaemonSet/a", kruise), nil, evict},
-		"mirror":                      {pod("shop/a", "", mirror), nil, skip},
-		"mirror with local data":      {pod("shop/a", "", mirror, scratch), nil, skip},
-		"local data":                  {pod("shop/a", "ReplicaSet/a", scratch), nil, refuse},
-		"local data allowed":          {pod("shop/a", "ReplicaSet/a", scratch), local, evict},
-		"local data, delete rule":     {pod("shop/a", "ReplicaSet/a", scratch), rule(kube.Delete), refuse},
-		"local data finished":         {pod("shop/a", "Job/a", scratch, succeeded), nil, evict},
-		"unmanaged":                   {pod("shop/a", ""), nil, refuse},
-		"unmanaged, local allowed":    {pod("shop/a", "", scratch), local, refuse},
-		"unmanaged finished":          {pod("shop/a", "", succeeded), nil, evict},
-		"unmanaged, acknowledged":     {pod("shop/a", ""), rule(kube.Delete), evict},
-		"unmanaged, other namespace":  {pod("db/a", ""), rule(kube.Delete), refuse},
-		"skipped namespace":           {pod("shop/a", ""), rule(kube.Skip), skip},
-		"other than the skipped":      {pod("db/a", "ReplicaSet/a"), rule(kube.Skip), evict},
-		"default rule":                {pod("db/a", ""), kube.WithPolicy(kube.Policy{Default: kube.Rule{Action: kube.Skip}}), skip},
-		"deleted already":             {pod("shop/a", "ReplicaSet/a", deleting), nil, wait},
-		"deleted already, unmanaged":  {pod("shop/a", "", deleting, scratch), nil, wait},
-		"owner that does not control": {pod("shop/a", "ReplicaSet/a", func(p *kube.Pod) { p.Owners[0].Controller = false }), nil, refuse},
+		"replica":                     {newTestPod("shop/a", "ReplicaSet/a"), nil, evict},
+		"replica of a stateful set":   {newTestPod("shop/a", "StatefulSet/a"), nil, evict},
+		"daemon":                      {newTestPod("shop/a", "DaemonSet/a"), nil, skip},
+		"daemon with local data":      {newTestPod("shop/a", "DaemonSet/a", addEmptyDirs), nil, skip},
+		"finished daemon":             {newTestPod("shop/a", "DaemonSet/a", markSucceeded), nil, evict},
+		"other group's daemon":        {newTestPod("shop/a", "DaemonSet/a", setKruiseOwner), nil, evict},
+		"mirror":                      {newTestPod("shop/a", "", markMirrorPod), nil, skip},
+		"mirror with local data":      {newTestPod("shop/a", "", markMirrorPod, addEmptyDirs), nil, skip},
+		"local data":                  {newTestPod("shop/a", "ReplicaSet/a", addEmptyDirs), nil, refuse},
+		"local data allowed":          {newTestPod("shop/a", "ReplicaSet/a", addEmptyDirs), local, evict},
+		"local data, delete rule":     {newTestPod("shop/a", "ReplicaSet/a", addEmptyDirs), rule(kube.Delete), refuse},
+		"local data finished":         {newTestPod("shop/a", "Job/a", addEmptyDirs, markSucceeded), nil, evict},
+		"unmanaged":                   {newTestPod("shop/a", ""), nil, refuse},
+		"unmanaged, local allowed":    {newTestPod("shop/a", "", addEmptyDirs), local, refuse},
+		"unmanaged finished":          {newTestPod("shop/a", "", markSucceeded), nil, evict},
+		"unmanaged, acknowledged":     {newTestPod("shop/a", ""), rule(kube.Delete), evict},
+		"unmanaged, other namespace":  {newTestPod("db/a", ""), rule(kube.Delete), refuse},
+		"skipped namespace":           {newTestPod("shop/a", ""), rule(kube.Skip), skip},
+		"other than the skipped":      {newTestPod("db/a", "ReplicaSet/a"), rule(kube.Skip), evict},
+		"default rule":                {newTestPod("db/a", ""), kube.WithPolicy(kube.Policy{Default: kube.Rule{Action: kube.Skip}}), skip},
+		"deleted already":             {newTestPod("shop/a", "ReplicaSet/a", markDeleting), nil, wait},
+		"deleted already, unmanaged":  {newTestPod("shop/a", "", markDeleting, addEmptyDirs), nil, wait},
+		"owner that does not control": {newTestPod("shop/a", "ReplicaSet/a", func(p *kube.Pod) { p.Owners[0].Controller = false }), nil, refuse},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				c := newToy().add(row.pod)
+			runInSynctest(t, func(t *testing.T) {
+				c := newStubAPI().addPods(row.pod)
 				opts := []kube.Option{kube.WithTimeout(time.Minute)}
 				if row.opt != nil {
 					opts = append(opts, row.opt)
@@ -121,22 +123,22 @@ func TestFates(t *testing.T) {
 				require.Len(t, p.Pods, 1)
 				require.Equal(t, row.want, p.Pods[0].Action)
 				if row.want == wait {
-					time.AfterFunc(time.Second, func() { c.do(func() { c.drop(c.pods[row.pod.Ref().String()]) }) })
+					time.AfterFunc(time.Second, func() { c.withLock(func() { c.removePod(c.pods[row.pod.Ref().String()]) }) })
 				}
 				err = kube.Drain(t.Context(), c, here, opts...)
 				require.Equal(t, row.want == refuse, errors.Is(err, lifecycle.Precondition), "%v", err)
 				require.Equal(t, row.want == refuse, p.Err() != nil)
-				require.Equal(t, row.want == evict, c.count("evict") == 1)
-				require.Equal(t, row.want == evict || row.want == wait, len(c.left()) == 0)
-				require.Equal(t, row.want != refuse, c.node(here).Unschedulable)
-				require.Zero(t, c.count("delete"))
+				require.Equal(t, row.want == evict, c.countCalls("evict") == 1)
+				require.Equal(t, row.want == evict || row.want == wait, len(c.remainingPodNames()) == 0)
+				require.Equal(t, row.want != refuse, c.getNode(here).Unschedulable)
+				require.Zero(t, c.countCalls("delete"))
 			})
 		})
 	}
 }
 
 func TestDrainRefusesBeforeAnyEffect(t *testing.T) {
-	c := newToy().add(web(3)...).add(pod("shop/lone", ""), pod("shop/cache", "ReplicaSet/cache", scratch), pod("shop/both", "", scratch))
+	c := newStubAPI().addPods(newWebPods(3)...).addPods(newTestPod("shop/lone", ""), newTestPod("shop/cache", "ReplicaSet/cache", addEmptyDirs), newTestPod("shop/both", "", addEmptyDirs))
 	err := kube.Drain(t.Context(), c, here)
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	for _, want := range []string{
@@ -146,7 +148,7 @@ func TestDrainRefusesBeforeAnyEffect(t *testing.T) {
 	} {
 		require.ErrorContains(t, err, want)
 	}
-	untouched(t, c)
+	assertNoWrites(t, c)
 }
 
 func TestInvalidBeforeAnyEffect(t *testing.T) {
@@ -159,7 +161,7 @@ func TestInvalidBeforeAnyEffect(t *testing.T) {
 		"grace that frees the name": {GraceSeconds: seconds(0)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newToy().add(web(1)...)
+			c := newStubAPI().addPods(newWebPods(1)...)
 			require.ErrorIs(t, kube.Drain(t.Context(), c, here, kube.WithPolicy(p)), lifecycle.Invalid)
 			_, err := kube.Predict(t.Context(), c, here, kube.WithPolicy(p))
 			require.ErrorIs(t, err, lifecycle.Invalid)
@@ -168,17 +170,17 @@ func TestInvalidBeforeAnyEffect(t *testing.T) {
 	}
 	require.ErrorIs(t, kube.Drain(t.Context(), nil, here), lifecycle.Invalid)
 	for _, name := range []string{"", "a/b", "..", "-x", "UPPER"} {
-		require.ErrorIs(t, kube.Drain(t.Context(), newToy(), name), lifecycle.Invalid, name)
+		require.ErrorIs(t, kube.Drain(t.Context(), newStubAPI(), name), lifecycle.Invalid, name)
 	}
-	require.NoError(t, kube.Drain(t.Context(), newToy("ip-10-0-0-1.example.net"), "ip-10-0-0-1.example.net"))
-	require.ErrorIs(t, kube.Drain(t.Context(), newToy("other"), here), lifecycle.NotFound)
+	require.NoError(t, kube.Drain(t.Context(), newStubAPI("ip-10-0-0-1.example.net"), "ip-10-0-0-1.example.net"))
+	require.ErrorIs(t, kube.Drain(t.Context(), newStubAPI("other"), here), lifecycle.NotFound)
 }
 
 // A blocker is named within one polling interval, and at the deadline, and the node is uncordoned (I11).
 func TestBudgetThatNeverAllows(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(pod("shop/db-0", "StatefulSet/db"), pod("shop/db-1", "StatefulSet/db", elsewhere))
-		c.budgets = []kube.Budget{budget("db", "db", 0, 2, 2, 2)}
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/db-1", "StatefulSet/db", moveToOtherNode))
+		c.budgets = []kube.Budget{newTestBudget("db", "db", 0, 2, 2, 2)}
 		began := time.Now()
 		var named time.Duration
 		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(5*time.Minute), kube.WithProgress(func(p kube.Progress) {
@@ -187,7 +189,7 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 			}
 		}))
 		require.Equal(t, 2*time.Second, named)
-		s := stuck(t, err, lifecycle.Timeout)
+		s := assertStuckError(t, err, lifecycle.Timeout)
 		want := []kube.Blocker{{
 			Pod: kube.PodRef{Namespace: "shop", Name: "db-0", UID: "uid-shop/db-0"}, Owner: "StatefulSet/db", Since: began,
 			Why:     "budget db never allows a disruption: it needs 2 healthy of 2 pods; change the budget, add replicas, or give the namespace the rule delete with a reason",
@@ -197,21 +199,21 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 		require.ErrorContains(t, err, "shop/db-0 (StatefulSet/db): budget db never allows a disruption: it needs 2 healthy of 2 pods")
 		require.ErrorContains(t, err, "for 5m0s")
 		require.Equal(t, 5*time.Minute, time.Since(began))
-		isCordoned(t, c, false)
-		require.Len(t, c.left(), 2)
-		require.LessOrEqual(t, c.count("evict"), 34, "every 5 polls")
-		require.Zero(t, c.count("delete"))
+		assertCordoned(t, c, false)
+		require.Len(t, c.remainingPodNames(), 2)
+		require.LessOrEqual(t, c.countCalls("evict"), 34, "every 5 polls")
+		require.Zero(t, c.countCalls("delete"))
 	})
 }
 
 // When a budget allows one eviction, exactly one is sent.
 func TestBudgetThatAllowsOneAtATime(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy()
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI()
 		for i := range 6 {
-			c.add(pod(fmt.Sprintf("shop/db-%d", i), "StatefulSet/db"))
+			c.addPods(newTestPod(fmt.Sprintf("shop/db-%d", i), "StatefulSet/db"))
 		}
-		c.budgets = []kube.Budget{budget("db", "db", 1, 7, 6, 7)}
+		c.budgets = []kube.Budget{newTestBudget("db", "db", 1, 7, 6, 7)}
 		heal := time.NewTicker(7 * time.Second)
 		defer heal.Stop()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -219,7 +221,7 @@ func TestBudgetThatAllowsOneAtATime(t *testing.T) {
 			for {
 				select {
 				case <-heal.C:
-					c.do(func() { c.budgets[0].Allowed, c.budgets[0].Healthy = 1, 7 })
+					c.withLock(func() { c.budgets[0].Allowed, c.budgets[0].Healthy = 1, 7 })
 				case <-ctx.Done():
 					return
 				}
@@ -228,103 +230,103 @@ func TestBudgetThatAllowsOneAtATime(t *testing.T) {
 		began := time.Now()
 		require.NoError(t, kube.Drain(t.Context(), c, here))
 		cancel()
-		require.Empty(t, c.left())
+		require.Empty(t, c.remainingPodNames())
 		require.LessOrEqual(t, time.Since(began), 5*7*time.Second+4*time.Second, "within one poll after each turn")
-		require.LessOrEqual(t, c.count("evict"), 40)
+		require.LessOrEqual(t, c.countCalls("evict"), 40)
 	})
 }
 
 func TestTwoBudgetsOverOnePod(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(2)...)
-		c.budgets = []kube.Budget{budget("one", "web", 5, 9, 4, 9), budget("two", "web", 5, 9, 4, 9)}
-		s := stuck(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute)), lifecycle.Timeout)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(2)...)
+		c.budgets = []kube.Budget{newTestBudget("one", "web", 5, 9, 4, 9), newTestBudget("two", "web", 5, 9, 4, 9)}
+		s := assertStuckError(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute)), lifecycle.Timeout)
 		require.Len(t, s.Blockers, 2)
 		require.Equal(t, "budgets one and two cover the same pod, so the server refuses every eviction: change their selectors", s.Blockers[0].Why)
 		require.Len(t, s.Blockers[0].Budgets, 2)
-		isCordoned(t, c, false)
+		assertCordoned(t, c, false)
 	})
 }
 
 func TestDeleteRule(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(2)...).add(pod("shop/db-0", "StatefulSet/db"), pod("kept/db-0", "StatefulSet/db"))
-		c.budgets = []kube.Budget{budget("db", "db", 0, 1, 1, 1)}
-		require.NoError(t, kube.Drain(t.Context(), c, here, policy(map[string]kube.Rule{
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(2)...).addPods(newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("kept/db-0", "StatefulSet/db"))
+		c.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
+		require.NoError(t, kube.Drain(t.Context(), c, here, withNamespaceRules(map[string]kube.Rule{
 			"shop": {Action: kube.Delete, Because: "CHG-4711"}, "kept": {Action: kube.Skip},
 		})))
-		require.Equal(t, []string{"kept/db-0"}, c.left())
-		require.Equal(t, 1, c.count("delete"), "only what a budget blocks is deleted: %v", c.calls)
-		require.Equal(t, 1, c.count("delete shop/db-0"))
+		require.Equal(t, []string{"kept/db-0"}, c.remainingPodNames())
+		require.Equal(t, 1, c.countCalls("delete"), "only what a budget blocks is deleted: %v", c.calls)
+		require.Equal(t, 1, c.countCalls("delete shop/db-0"))
 		require.Empty(t, c.zero)
 	})
 }
 
 func TestGrace(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := &graces{toy: newToy().add(web(1)...)}
+	runInSynctest(t, func(t *testing.T) {
+		c := &graceRecorder{stubAPI: newStubAPI().addPods(newWebPods(1)...)}
 		n := int64(7)
 		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithPolicy(kube.Policy{GraceSeconds: &n})))
 		require.Equal(t, 7*time.Second, *c.grace)
-		c = &graces{toy: newToy().add(web(1)...)}
+		c = &graceRecorder{stubAPI: newStubAPI().addPods(newWebPods(1)...)}
 		require.NoError(t, kube.Drain(t.Context(), c, here))
 		require.Nil(t, c.grace)
 	})
 }
 
-type graces struct {
-	*toy
+type graceRecorder struct {
+	*stubAPI
 	grace *time.Duration
 }
 
-func (g *graces) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+func (g *graceRecorder) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	g.grace = grace
-	return g.toy.Evict(ctx, p, grace)
+	return g.stubAPI.Evict(ctx, p, grace)
 }
 
 // A pod that was replaced by another of the same name counts as gone, and the new pod is kept.
 func TestReplacedUnderItsName(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(pod("shop/db-0", "StatefulSet/db"))
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db"))
 		c.before = func(verb, name string) error {
 			if verb == "evict" {
-				c.do(func() {
+				c.withLock(func() {
 					p := c.pods[name]
-					c.drop(p)
-					next := pod(name, "StatefulSet/db", elsewhere)
+					c.removePod(p)
+					next := newTestPod(name, "StatefulSet/db", moveToOtherNode)
 					next.UID = "later"
-					c.put(next)
+					c.storePod(next)
 				})
 			}
 			return nil
 		}
 		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute)))
-		require.Equal(t, []string{"shop/db-0"}, c.left())
+		require.Equal(t, []string{"shop/db-0"}, c.remainingPodNames())
 		require.Zero(t, c.pods["shop/db-0"].Deleting)
-		require.Equal(t, 1, c.count("evict"))
+		require.Equal(t, 1, c.countCalls("evict"))
 	})
 }
 
 // An answer that a pod is gone is ignored while a live list contains the pod.
 func TestGoneNeedsALiveList(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(1)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(1)...)
 		c.before = func(verb, name string) error {
-			if verb == "evict" && c.count("evict") == 1 {
-				return notFound(name) // a stale answer
+			if verb == "evict" && c.countCalls("evict") == 1 {
+				return notFoundError(name) // a stale answer
 			}
 			return nil
 		}
 		require.NoError(t, kube.Drain(t.Context(), c, here))
-		require.Empty(t, c.left())
-		require.Equal(t, 2, c.count("evict"))
+		require.Empty(t, c.remainingPodNames())
+		require.Equal(t, 2, c.countCalls("evict"))
 	})
 }
 
 // A driver whose access to the API is revoked stops, and does not count the pods as gone.
 func TestFencedDriverStops(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(2)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(2)...)
 		c.before = func(verb, _ string) error {
 			if verb == "evict" {
 				return lifecycle.Errorf(lifecycle.Conflict, "lifecycle.CheckLease", here, "another driver has taken run r over")
@@ -334,59 +336,59 @@ func TestFencedDriverStops(t *testing.T) {
 		began := time.Now()
 		require.ErrorIs(t, kube.Drain(t.Context(), c, here), lifecycle.Conflict)
 		require.Less(t, time.Since(began), time.Minute)
-		require.Len(t, c.left(), 2)
+		require.Len(t, c.remainingPodNames(), 2)
 	})
 }
 
-func unavailable(verb, name string) error {
+func unavailableError(verb, name string) error {
 	return lifecycle.Errorf(lifecycle.Unavailable, "toy", "", "%s %s: connection refused", verb, name)
 }
 
 func TestServerAwayInTheMiddle(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(300)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(300)...)
 		c.latency = 100 * time.Millisecond
 		time.AfterFunc(150*time.Millisecond, func() {
-			c.do(func() { c.before = unavailable })
-			c.cutWatches()
+			c.withLock(func() { c.before = unavailableError })
+			c.closeWatches()
 		})
-		time.AfterFunc(2*time.Minute, func() { c.do(func() { c.before = nil }) })
+		time.AfterFunc(2*time.Minute, func() { c.withLock(func() { c.before = nil }) })
 		began := time.Now()
 		var texts []string
 		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithProgress(func(p kube.Progress) { texts = append(texts, p.String()) })))
-		require.Empty(t, c.left())
+		require.Empty(t, c.remainingPodNames())
 		require.Less(t, time.Since(began), 2*time.Minute+20*time.Second)
 		require.True(t, slices.ContainsFunc(texts, func(s string) bool { return strings.Contains(s, "connection refused") }), "%q", texts)
-		isCordoned(t, c, true)
+		assertCordoned(t, c, true)
 	})
 }
 
 // The drain copes with a server that was restored from a backup: gone pods reappear, and versions repeat.
 func TestServerWithAnOlderState(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(20)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(20)...)
 		c.latency = 100 * time.Millisecond
 		then, version := map[string]*kube.Pod{}, 0
-		time.AfterFunc(50*time.Millisecond, func() { c.do(func() { then, version = maps.Clone(c.pods), c.version }) })
+		time.AfterFunc(50*time.Millisecond, func() { c.withLock(func() { then, version = maps.Clone(c.pods), c.version }) })
 		time.AfterFunc(1150*time.Millisecond, func() {
-			c.do(func() { c.pods, c.version, c.history = then, version, nil })
-			c.cutWatches()
+			c.withLock(func() { c.pods, c.version, c.history = then, version, nil })
+			c.closeWatches()
 		})
 		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithWorkers(10)))
-		require.Empty(t, c.left())
-		require.Greater(t, c.count("evict"), 20)
-		isCordoned(t, c, true)
+		require.Empty(t, c.remainingPodNames())
+		require.Greater(t, c.countCalls("evict"), 20)
+		assertCordoned(t, c, true)
 	})
 }
 
 // Drain also waits for a server that is unavailable at the beginning.
 func TestServerAwayAtFirst(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(2)...)
-		c.before = unavailable
-		time.AfterFunc(time.Minute, func() { c.do(func() { c.before = nil }) })
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(2)...)
+		c.before = unavailableError
+		time.AfterFunc(time.Minute, func() { c.withLock(func() { c.before = nil }) })
 		require.NoError(t, kube.Drain(t.Context(), c, here))
-		c.before = unavailable
+		c.before = unavailableError
 		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "connection refused")
@@ -394,29 +396,29 @@ func TestServerAwayAtFirst(t *testing.T) {
 }
 
 func TestWatchForgotten(t *testing.T) {
-	for name, spoil := range map[string]func(*toy){
-		"gone":    func(c *toy) { c.oldest = c.version + 5 },
-		"deaf":    func(c *toy) { c.deaf = true },
-		"refused": func(c *toy) { c.before = onVerb("watch", unavailable("watch", "")) },
-		"odd":     func(c *toy) { c.before = onVerb("watch", errors.New("unexpected EOF")) },
+	for name, spoil := range map[string]func(*stubAPI){
+		"gone":    func(c *stubAPI) { c.oldest = c.version + 5 },
+		"deaf":    func(c *stubAPI) { c.deaf = true },
+		"refused": func(c *stubAPI) { c.before = failOnVerb("watch", unavailableError("watch", "")) },
+		"odd":     func(c *stubAPI) { c.before = failOnVerb("watch", errors.New("unexpected EOF")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				c := newToy().add(web(3)...)
+			runInSynctest(t, func(t *testing.T) {
+				c := newStubAPI().addPods(newWebPods(3)...)
 				c.ends = 20 * time.Second
 				spoil(c)
 				began := time.Now()
 				require.NoError(t, kube.Drain(t.Context(), c, here))
-				require.Empty(t, c.left())
+				require.Empty(t, c.remainingPodNames())
 				require.LessOrEqual(t, time.Since(began), 70*time.Second)
-				require.LessOrEqual(t, c.count("pods"), 12)
-				require.Equal(t, 3, c.count("evict"))
+				require.LessOrEqual(t, c.countCalls("pods"), 12)
+				require.Equal(t, 3, c.countCalls("evict"))
 			})
 		})
 	}
 }
 
-func onVerb(verb string, err error) func(string, string) error {
+func failOnVerb(verb string, err error) func(string, string) error {
 	return func(v, _ string) error {
 		if v == verb {
 			return err
@@ -427,44 +429,44 @@ func onVerb(verb string, err error) func(string, string) error {
 
 // Drain pauses between watches that end at once.
 func TestWatchThatEndsAtOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := &endless{newToy().add(web(3)...)}
+	runInSynctest(t, func(t *testing.T) {
+		c := &shortWatchAPI{newStubAPI().addPods(newWebPods(3)...)}
 		c.ends = time.Minute
 		require.NoError(t, kube.Drain(t.Context(), c, here))
-		require.LessOrEqual(t, c.count("pods"), 15)
+		require.LessOrEqual(t, c.countCalls("pods"), 15)
 	})
 }
 
-type endless struct{ *toy }
+type shortWatchAPI struct{ *stubAPI }
 
-func (endless) WatchPods(context.Context, kube.PodQuery, string, func(kube.PodChange) error) error {
+func (shortWatchAPI) WatchPods(context.Context, kube.PodQuery, string, func(kube.PodChange) error) error {
 	return nil
 }
 
 // After a lost answer to an eviction, the pod is checked, and not evicted again (I9).
 func TestLostAnswers(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(5)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(5)...)
 		c.ends = 20 * time.Second
 		c.after = func(verb, name string) error {
 			return lifecycle.Errorf(lifecycle.Unknown, "toy", "", "%s %s: the connection broke", verb, name)
 		}
 		require.NoError(t, kube.Drain(t.Context(), c, here))
-		require.Empty(t, c.left())
-		require.Equal(t, 5, c.count("evict"))
-		require.Equal(t, 1, c.count("patch"))
-		isCordoned(t, c, true)
+		require.Empty(t, c.remainingPodNames())
+		require.Equal(t, 5, c.countCalls("evict"))
+		require.Equal(t, 1, c.countCalls("patch"))
+		assertCordoned(t, c, true)
 	})
 }
 
 // An eviction without effect is repeated after a live list has shown that.
 func TestAcceptedWithoutEffect(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(1)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(1)...)
 		c.onEvict = func(*kube.Pod) bool { c.onEvict = nil; return true }
 		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(5*time.Minute)))
-		require.Empty(t, c.left())
-		require.Equal(t, 2, c.count("evict"))
+		require.Empty(t, c.remainingPodNames())
+		require.Equal(t, 2, c.countCalls("evict"))
 	})
 }
 
@@ -472,11 +474,11 @@ func TestRefusedByTheServer(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.Denied, lifecycle.Unauthenticated, lifecycle.Invalid} {
 		for _, verb := range []string{"evict", "watch", "pods", "patch"} {
 			t.Run(string(kind)+" "+verb, func(t *testing.T) {
-				bubble(t, func(t *testing.T) {
-					c := newToy().add(web(3)...)
+				runInSynctest(t, func(t *testing.T) {
+					c := newStubAPI().addPods(newWebPods(3)...)
 					c.ends = time.Hour
 					c.before = func(v, name string) error {
-						if v == verb && c.count("patch") < 2 {
+						if v == verb && c.countCalls("patch") < 2 {
 							return lifecycle.Errorf(kind, "toy", "", "no %s for you", verb)
 						}
 						return nil
@@ -484,7 +486,7 @@ func TestRefusedByTheServer(t *testing.T) {
 					began := time.Now()
 					require.ErrorIs(t, kube.Drain(t.Context(), c, here), kind)
 					require.Zero(t, time.Since(began))
-					isCordoned(t, c, false)
+					assertCordoned(t, c, false)
 				})
 			})
 		}
@@ -492,23 +494,23 @@ func TestRefusedByTheServer(t *testing.T) {
 }
 
 func TestFinalizer(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(pod("shop/db-0", "StatefulSet/db", held))
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db", addFinalizer))
 		var why []string
-		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(3*time.Minute), kube.WithProof(yes), kube.WithProgress(func(p kube.Progress) {
+		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(3*time.Minute), kube.WithProof(alwaysPoweredOff), kube.WithProgress(func(p kube.Progress) {
 			for _, b := range p.Blockers {
 				why = append(why, b.Why)
 			}
 		}))
-		s := stuck(t, err, lifecycle.Timeout)
+		s := assertStuckError(t, err, lifecycle.Timeout)
 		require.Equal(t, "the pod's finalizers are not done (example.com/volume): find out what they wait for", s.Blockers[0].Why)
 		require.Contains(t, why, s.Blockers[0].Why, "it is told before the deadline too")
 		require.Empty(t, c.zero, "the node is ready")
-		isCordoned(t, c, false)
+		assertCordoned(t, c, false)
 	})
 }
 
-func yes(context.Context) (bool, error) { return true, nil }
+func alwaysPoweredOff(context.Context) (bool, error) { return true, nil }
 
 // No pod object is removed while its containers may run, because a StatefulSet would start a duplicate.
 func TestNoDuplicates(t *testing.T) {
@@ -522,20 +524,20 @@ func TestNoDuplicates(t *testing.T) {
 		"no proof":           {nil, "Unknown", false, false, "the machine is not proven to be off"},
 		"not off":            {func(context.Context) (bool, error) { return false, nil }, "Unknown", false, false, "the machine is not off"},
 		"proof fails":        {func(context.Context) (bool, error) { return true, errors.New("BMC is mute") }, "False", false, false, "BMC is mute"},
-		"ready":              {yes, "True", false, false, "check its containers"},
-		"proven, Unknown":    {yes, "Unknown", false, true, ""},
-		"proven, False":      {yes, "False", false, true, ""},
-		"proven, no Node":    {yes, "", true, true, ""},
+		"ready":              {alwaysPoweredOff, "True", false, false, "check its containers"},
+		"proven, Unknown":    {alwaysPoweredOff, "Unknown", false, true, ""},
+		"proven, False":      {alwaysPoweredOff, "False", false, true, ""},
+		"proven, no Node":    {alwaysPoweredOff, "", true, true, ""},
 		"no Node, no proof":  {nil, "", true, false, "the Node was deleted"},
 		"Node and not ready": {nil, "False", false, false, "Ready is False: Kubelet says so"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				c := newToy().add(pod("shop/db-0", "StatefulSet/db"), pod("shop/db-1", "StatefulSet/db", deleting))
+			runInSynctest(t, func(t *testing.T) {
+				c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/db-1", "StatefulSet/db", markDeleting))
 				c.dead = true
 				time.AfterFunc(time.Second, func() {
-					c.do(func() {
-						c.nodes[here].Conditions = condition(row.status)
+					c.withLock(func() {
+						c.nodes[here].Conditions = readyCondition(row.status)
 						if row.gone {
 							delete(c.nodes, here)
 						}
@@ -554,17 +556,17 @@ func TestNoDuplicates(t *testing.T) {
 					return
 				}
 				require.Empty(t, c.zero)
-				require.Contains(t, stuck(t, err, lifecycle.Timeout).Blockers[0].Why, row.why)
+				require.Contains(t, assertStuckError(t, err, lifecycle.Timeout).Blockers[0].Why, row.why)
 			})
 		})
 	}
 }
 
 func TestProofIsAskedOncePerPoll(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(20)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(20)...)
 		c.dead = true
-		c.nodes[here].Conditions = condition("Unknown")
+		c.nodes[here].Conditions = readyCondition("Unknown")
 		asked := 0
 		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute), kube.WithProof(func(context.Context) (bool, error) {
 			asked++
@@ -580,8 +582,8 @@ func TestProofIsAskedOncePerPoll(t *testing.T) {
 func TestAdministratorsCordonStays(t *testing.T) {
 	for _, mark := range []string{"", "somebody 3"} {
 		for _, fails := range []bool{false, true} {
-			bubble(t, func(t *testing.T) {
-				c := newToy().add(web(2)...)
+			runInSynctest(t, func(t *testing.T) {
+				c := newStubAPI().addPods(newWebPods(2)...)
 				c.nodes[here].Unschedulable = true
 				if mark != "" {
 					c.nodes[here].Annotations = map[string]string{markName: mark}
@@ -590,9 +592,9 @@ func TestAdministratorsCordonStays(t *testing.T) {
 				err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute))
 				require.Equal(t, fails, err != nil, "%v", err)
 				require.NoError(t, kube.Uncordon(t.Context(), c, here))
-				require.True(t, c.node(here).Unschedulable)
-				require.Equal(t, mark, c.node(here).Annotations[markName])
-				require.Zero(t, c.count("patch"))
+				require.True(t, c.getNode(here).Unschedulable)
+				require.Equal(t, mark, c.getNode(here).Annotations[markName])
+				require.Zero(t, c.countCalls("patch"))
 			})
 		}
 	}
@@ -600,18 +602,18 @@ func TestAdministratorsCordonStays(t *testing.T) {
 
 // A cordon that the same owner made before the drain is kept too.
 func TestEarlierCordonOfOursStays(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(2)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(2)...)
 		c.dead = true
 		require.NoError(t, kube.Cordon(t.Context(), c, here))
 		require.Error(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute)))
-		isCordoned(t, c, true)
+		assertCordoned(t, c, true)
 	})
 }
 
 func TestCancelEndsPromptly(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(50)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(50)...)
 		c.latency = 10 * time.Second
 		ctx, cancel := context.WithCancel(t.Context())
 		began := time.Now()
@@ -619,73 +621,73 @@ func TestCancelEndsPromptly(t *testing.T) {
 		err := kube.Drain(ctx, c, here)
 		require.Equal(t, 3*time.Second, time.Since(began))
 		require.ErrorIs(t, err, context.Canceled)
-		require.Len(t, stuck(t, err, lifecycle.Canceled).Blockers, 50)
-		isCordoned(t, c, false)
+		require.Len(t, assertStuckError(t, err, lifecycle.Canceled).Blockers, 50)
+		assertCordoned(t, c, false)
 	})
 }
 
 // When uncordoning fails, the error tells that too.
 func TestUndoThatFails(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(1)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(1)...)
 		c.dead = true
-		time.AfterFunc(50*time.Second, func() { c.do(func() { c.before = unavailable }) })
+		time.AfterFunc(50*time.Second, func() { c.withLock(func() { c.before = unavailableError }) })
 		began := time.Now()
 		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute))
 		require.Equal(t, 90*time.Second, time.Since(began))
-		stuck(t, err, lifecycle.Timeout)
+		assertStuckError(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "the node is still cordoned, uncordon it yourself")
 	})
 }
 
 func TestNodeDeletedMeanwhile(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(3)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(3)...)
 		c.ends = 100 * time.Second
-		time.AfterFunc(time.Second, func() { c.do(func() { delete(c.nodes, here) }) })
+		time.AfterFunc(time.Second, func() { c.withLock(func() { delete(c.nodes, here) }) })
 		require.NoError(t, kube.Drain(t.Context(), c, here))
-		require.Empty(t, c.left())
+		require.Empty(t, c.remainingPodNames())
 		require.NoError(t, kube.Uncordon(t.Context(), c, here))
 	})
 }
 
 // A pod that was bound just before the cordon is drained too.
 func TestLatePod(t *testing.T) {
-	late := func(p kube.Pod) *toy {
-		c := newToy().add(web(1)...)
+	late := func(p kube.Pod) *stubAPI {
+		c := newStubAPI().addPods(newWebPods(1)...)
 		c.before = func(verb, _ string) error {
-			if verb == "patch" && c.count("patch") == 1 {
-				c.do(func() { c.deaf = true })
-				c.add(p)
+			if verb == "patch" && c.countCalls("patch") == 1 {
+				c.withLock(func() { c.deaf = true })
+				c.addPods(p)
 			}
 			return nil
 		}
 		return c
 	}
-	bubble(t, func(t *testing.T) {
-		c := late(pod("shop/late", "ReplicaSet/late"))
+	runInSynctest(t, func(t *testing.T) {
+		c := late(newTestPod("shop/late", "ReplicaSet/late"))
 		require.NoError(t, kube.Drain(t.Context(), c, here))
-		require.Empty(t, c.left())
+		require.Empty(t, c.remainingPodNames())
 	})
-	bubble(t, func(t *testing.T) {
-		c := late(pod("shop/late", ""))
+	runInSynctest(t, func(t *testing.T) {
+		c := late(newTestPod("shop/late", ""))
 		err := kube.Drain(t.Context(), c, here)
-		require.Contains(t, stuck(t, err, lifecycle.Timeout).Blockers[0].Why, "it has no controller")
-		require.Equal(t, []string{"shop/late"}, c.left())
-		isCordoned(t, c, false)
+		require.Contains(t, assertStuckError(t, err, lifecycle.Timeout).Blockers[0].Why, "it has no controller")
+		require.Equal(t, []string{"shop/late"}, c.remainingPodNames())
+		assertCordoned(t, c, false)
 	})
 }
 
 // A pod of kubectl debug on the node does not end the drain: it is reported as a blocker.
 func TestDebuggedMeanwhile(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(2)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(2)...)
 		c.ends = 20 * time.Second
-		debugger := pod("default/node-debugger", "", func(p *kube.Pod) { p.ToleratesCordon = true })
-		time.AfterFunc(5*time.Second, func() { c.add(debugger) })
+		debugger := newTestPod("default/node-debugger", "", func(p *kube.Pod) { p.ToleratesCordon = true })
+		time.AfterFunc(5*time.Second, func() { c.addPods(debugger) })
 		time.AfterFunc(2*time.Minute, func() {
 			debugger.Phase = kube.Succeeded
-			c.add(debugger)
+			c.addPods(debugger)
 		})
 		began := time.Now()
 		var named time.Duration
@@ -695,22 +697,22 @@ func TestDebuggedMeanwhile(t *testing.T) {
 			}
 		})))
 		require.Equal(t, 6*time.Second, named)
-		require.Empty(t, c.left())
+		require.Empty(t, c.remainingPodNames())
 		require.Equal(t, 140*time.Second, time.Since(began))
-		isCordoned(t, c, true)
+		assertCordoned(t, c, true)
 	})
 }
 
 // When a pod of a DaemonSet fails and is started again during the drain, the new pod is kept.
 func TestDaemonThatFailsMeanwhile(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(1)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(1)...)
 		c.ends = 10 * time.Second
 		time.AfterFunc(time.Second, func() {
-			c.add(pod("kube-system/agent", "DaemonSet/agent", func(p *kube.Pod) { p.Phase = kube.Failed }))
+			c.addPods(newTestPod("kube-system/agent", "DaemonSet/agent", func(p *kube.Pod) { p.Phase = kube.Failed }))
 		})
 		require.NoError(t, kube.Drain(t.Context(), c, here))
-		require.Equal(t, []string{"kube-system/agent"}, c.left())
+		require.Equal(t, []string{"kube-system/agent"}, c.remainingPodNames())
 		p, err := kube.Predict(t.Context(), c, here)
 		require.NoError(t, err)
 		require.Empty(t, p.Left())
@@ -720,17 +722,17 @@ func TestDaemonThatFailsMeanwhile(t *testing.T) {
 // Pods that tolerate a cordon are evicted once. When their controller starts them again on the node, they are kept, and the node
 // still counts as drained.
 func TestPodThatToleratesTheCordon(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy()
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI()
 		operator := func(i int) kube.Pod {
-			return pod(fmt.Sprintf("net/operator-%d", i), "ReplicaSet/operator", scratch, func(p *kube.Pod) {
+			return newTestPod(fmt.Sprintf("net/operator-%d", i), "ReplicaSet/operator", addEmptyDirs, func(p *kube.Pod) {
 				p.ToleratesCordon, p.Created = true, time.Now()
 			})
 		}
-		c.add(web(3)...).add(operator(0))
+		c.addPods(newWebPods(3)...).addPods(operator(0))
 		c.onEvict = func(p *kube.Pod) bool {
 			if p.ToleratesCordon {
-				c.put(operator(len(c.calls)))
+				c.storePod(operator(len(c.calls)))
 			}
 			return false
 		}
@@ -740,8 +742,8 @@ func TestPodThatToleratesTheCordon(t *testing.T) {
 		require.NoError(t, kube.Cordon(t.Context(), c, here)) // as a run does first
 		require.NoError(t, kube.Drain(t.Context(), c, here, lossy))
 		require.Equal(t, time.Second, time.Since(began))
-		require.Equal(t, 1, c.count("evict net/"))
-		require.Len(t, c.left(), 1)
+		require.Equal(t, 1, c.countCalls("evict net/"))
+		require.Len(t, c.remainingPodNames(), 1)
 		p, err := kube.Predict(t.Context(), c, here)
 		require.NoError(t, err)
 		require.Empty(t, p.Left())
@@ -750,30 +752,30 @@ func TestPodThatToleratesTheCordon(t *testing.T) {
 }
 
 func TestFiveHundredPods(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(500)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(500)...)
 		c.latency = 100 * time.Millisecond
 		began := time.Now()
 		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithWorkers(100)))
-		require.Empty(t, c.left())
+		require.Empty(t, c.remainingPodNames())
 		require.Equal(t, 100, c.most)
 		require.Equal(t, 1500*time.Millisecond, time.Since(began))
-		require.Equal(t, 500, c.count("evict"))
-		require.Equal(t, 2, c.count("pods"))
+		require.Equal(t, 500, c.countCalls("evict"))
+		require.Equal(t, 2, c.countCalls("pods"))
 	})
 }
 
 // A thousand drains in one process use a limited number of goroutines.
 func TestThousandNodes(t *testing.T) {
 	const nodes, perNode, slots = 1000, 5, 100
-	bubble(t, func(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
 		before := runtime.NumGoroutine()
-		fleet := make([]limited, nodes)
+		fleet := make([]limitedAPI, nodes)
 		shared := make(chan struct{}, slots)
 		for i := range fleet {
-			c := newToy().add(web(perNode)...)
+			c := newStubAPI().addPods(newWebPods(perNode)...)
 			c.slots, c.latency = shared, 100*time.Millisecond
-			fleet[i] = limited{c}
+			fleet[i] = limitedAPI{c}
 		}
 		peak := 0
 		var counter sync.WaitGroup
@@ -800,7 +802,7 @@ func TestThousandNodes(t *testing.T) {
 		counter.Wait()
 		require.NoError(t, errors.Join(errs...))
 		for _, c := range fleet {
-			require.Empty(t, c.left())
+			require.Empty(t, c.remainingPodNames())
 		}
 		t.Logf("at most %d goroutines for %d drains", peak-before, nodes)
 		require.LessOrEqual(t, peak-before, 2*nodes+3*slots, "one for the drain, one for its watch, the slots, and the toy's timers")
@@ -811,31 +813,31 @@ func TestThousandNodes(t *testing.T) {
 
 // A Limiter with a nil channel means no limit.
 func TestLimiterWithoutSlots(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := limited{newToy().add(web(3)...)}
+	runInSynctest(t, func(t *testing.T) {
+		c := limitedAPI{newStubAPI().addPods(newWebPods(3)...)}
 		require.NoError(t, kube.Drain(t.Context(), c, here))
 	})
 }
 
 // The drain handles changes of its pods while no slot is free.
 func TestNoSlotIsFree(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := limited{newToy().add(web(3)...)}
+	runInSynctest(t, func(t *testing.T) {
+		c := limitedAPI{newStubAPI().addPods(newWebPods(3)...)}
 		c.slots = make(chan struct{}, 1)
 		c.slots <- struct{}{}
 		time.AfterFunc(time.Minute, func() {
-			for _, p := range web(3) {
-				c.do(func() { c.drop(c.pods[p.Ref().String()]) })
+			for _, p := range newWebPods(3) {
+				c.withLock(func() { c.removePod(c.pods[p.Ref().String()]) })
 			}
 		})
 		require.NoError(t, kube.Drain(t.Context(), c, here))
-		require.Zero(t, c.count("evict"))
+		require.Zero(t, c.countCalls("evict"))
 	})
 }
 
 func TestProgress(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(3)...).add(pod("shop/agent", "DaemonSet/agent"))
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(3)...).addPods(newTestPod("shop/agent", "DaemonSet/agent"))
 		c.ends = 3 * time.Second
 		var seen []kube.Progress
 		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithProgress(func(p kube.Progress) { seen = append(seen, p) })))
@@ -849,10 +851,10 @@ func TestProgress(t *testing.T) {
 
 // In a run, the run owns the cordon, and its observers receive the progress.
 func TestInARun(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(2)...)
-		c.budgets = []kube.Budget{budget("web", "web", 0, 2, 1, 2)}
-		time.AfterFunc(20*time.Second, func() { c.do(func() { c.budgets[0].Allowed = 2 }) })
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(2)...)
+		c.budgets = []kube.Budget{newTestBudget("web", "web", 0, 2, 1, 2)}
+		time.AfterFunc(20*time.Second, func() { c.withLock(func() { c.budgets[0].Allowed = 2 }) })
 		var details []string
 		p := &lifecycle.Plan{ID: "r-1", Kind: "test", Target: here, Steps: []lifecycle.Step{{
 			ID: "drain", Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error { return kube.Drain(ctx, c, here) },
@@ -862,7 +864,7 @@ func TestInARun(t *testing.T) {
 				details = append(details, e.Detail)
 			}
 		})))
-		require.Equal(t, "r-1 1", c.node(here).Annotations[markName])
+		require.Equal(t, "r-1 1", c.getNode(here).Annotations[markName])
 		require.Contains(t, details, "ncn-w001 to be empty: 0 of 2 pods are gone, 0 are still ending; "+
 			"shop/web-000 (ReplicaSet/web), since 00:00:00 UTC: budget web allows 0 now: it needs 1 healthy of 2 pods and has 2; "+
 			"shop/web-001 (ReplicaSet/web), since 00:00:00 UTC: budget web allows 0 now: it needs 1 healthy of 2 pods and has 2")
@@ -872,11 +874,11 @@ func TestInARun(t *testing.T) {
 
 // The drain fails when somebody uncordons the node.
 func TestUncordonedDuringTheDrain(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(3)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(3)...)
 		c.latency = 10 * time.Second
 		time.AfterFunc(5*time.Second, func() {
-			c.do(func() { c.nodes[here].Unschedulable, c.nodes[here].CordonManager = false, "" })
+			c.withLock(func() { c.nodes[here].Unschedulable, c.nodes[here].CordonManager = false, "" })
 		})
 		err := kube.Drain(t.Context(), c, here)
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -886,34 +888,34 @@ func TestUncordonedDuringTheDrain(t *testing.T) {
 
 // The drain fails when the Node was deleted and has registered again, because the new Node is not cordoned.
 func TestRegisteredAnewDuringTheDrain(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(web(3)...)
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newWebPods(3)...)
 		c.latency = 10 * time.Second
 		time.AfterFunc(5*time.Second, func() {
-			c.do(func() {
-				c.nodes[here] = &kube.Node{Meta: kube.Meta{Name: here, UID: "later", Version: "1"}, Conditions: condition("True")}
+			c.withLock(func() {
+				c.nodes[here] = &kube.Node{Meta: kube.Meta{Name: here, UID: "later", Version: "1"}, Conditions: readyCondition("True")}
 			})
 		})
 		err := kube.Drain(t.Context(), c, here)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "registered again")
-		require.Equal(t, "1", c.node(here).Version, "the new Node was left alone")
+		require.Equal(t, "1", c.getNode(here).Version, "the new Node was left alone")
 	})
 }
 
 // An old proof that the machine is off is refused, because somebody may have turned the machine on since.
 func TestOldProofCountsForNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(pod("shop/db-0", "StatefulSet/db", deleting))
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db", markDeleting))
 		c.dead = true
-		c.nodes[here].Conditions = condition("Unknown")
+		c.nodes[here].Conditions = readyCondition("Unknown")
 		c.slots = make(chan struct{}, 1)
 		c.slots <- struct{}{} // another drain's call hangs
 		off := true
-		time.AfterFunc(15*time.Second, func() { c.do(func() { off = false }) })
+		time.AfterFunc(15*time.Second, func() { c.withLock(func() { off = false }) })
 		time.AfterFunc(25*time.Second, func() { <-c.slots })
-		err := kube.Drain(t.Context(), limited{c}, here, kube.WithTimeout(2*time.Minute), kube.WithProof(func(context.Context) (is bool, err error) {
-			c.do(func() { is = off })
+		err := kube.Drain(t.Context(), limitedAPI{c}, here, kube.WithTimeout(2*time.Minute), kube.WithProof(func(context.Context) (is bool, err error) {
+			c.withLock(func() { is = off })
 			return is, nil
 		}))
 		require.ErrorIs(t, err, lifecycle.Timeout)

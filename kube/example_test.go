@@ -11,28 +11,28 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// cluster is an API server with a worker and a few pods.
-func cluster() *toy {
-	c := newToy("ncn-w001", "ncn-w002").add(
-		pod("shop/db-0", "StatefulSet/db"), pod("shop/web-1", "ReplicaSet/web"), pod("kube-system/agent", "DaemonSet/agent"),
+// newExampleCluster is an API server with a worker and a few pods.
+func newExampleCluster() *stubAPI {
+	c := newStubAPI("ncn-w001", "ncn-w002").addPods(
+		newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/web-1", "ReplicaSet/web"), newTestPod("kube-system/agent", "DaemonSet/agent"),
 	)
 	c.ends = time.Millisecond
 	return c
 }
 
 func ExampleDrain() {
-	api := cluster() // kubeclient.New(…) of the real thing
+	api := newExampleCluster() // kubeclient.New(…) of the real thing
 	err := kube.Drain(context.Background(), api, "ncn-w001",
 		kube.WithTimeout(20*time.Minute),
 		kube.WithProgress(func(p kube.Progress) { _ = p.String() }))
-	fmt.Println(err, api.left())
+	fmt.Println(err, api.remainingPodNames())
 	// Output: <nil> [kube-system/agent]
 }
 
 // The blockers of a drain are named while it waits, and at its deadline.
 func ExampleStuckError() {
-	api := cluster()
-	api.budgets = []kube.Budget{budget("db", "db", 0, 1, 1, 1)}
+	api := newExampleCluster()
+	api.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
 	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithTimeout(time.Second), kube.WithPoll(10*time.Millisecond))
 	stuck := (*kube.StuckError)(nil)
 	if errors.As(err, &stuck) {
@@ -40,26 +40,26 @@ func ExampleStuckError() {
 			fmt.Println(b.Pod, "of", b.Owner, "waits for", b.Budgets[0])
 		}
 	}
-	fmt.Println("cordoned:", api.node("ncn-w001").Unschedulable)
+	fmt.Println("cordoned:", api.getNode("ncn-w001").Unschedulable)
 	// Output:
 	// shop/db-0 of StatefulSet/db waits for budget db never allows a disruption: it needs 1 healthy of 1 pods
 	// cordoned: false
 }
 
 func ExampleWithPolicy() {
-	api := cluster()
-	api.add(pod("ci/job-7", "", scratch))
+	api := newExampleCluster()
+	api.addPods(newTestPod("ci/job-7", "", addEmptyDirs))
 	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithPolicy(kube.Policy{
 		EmptyDir:   true,
 		Namespaces: map[string]kube.Rule{"ci": {Action: kube.Delete, Because: "jobs are started again (CHG-4711)"}},
 	}))
-	fmt.Println(err, api.left())
+	fmt.Println(err, api.remainingPodNames())
 	// Output: <nil> [kube-system/agent]
 }
 
 func ExamplePredict() {
-	api := cluster()
-	api.budgets = []kube.Budget{budget("db", "db", 0, 1, 1, 1)}
+	api := newExampleCluster()
+	api.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
 	p, err := kube.Predict(context.Background(), api, "ncn-w001")
 	if err != nil {
 		fmt.Println(err)
@@ -75,19 +75,19 @@ func ExamplePredict() {
 }
 
 func ExampleCordon() {
-	api := cluster()
+	api := newExampleCluster()
 	err := kube.Cordon(context.Background(), api, "ncn-w001", kube.WithOwner("night shift"))
-	fmt.Println(err, api.node("ncn-w001").Annotations["lifecycle.ncnkit.io/cordoned-by"])
+	fmt.Println(err, api.getNode("ncn-w001").Annotations["lifecycle.ncnkit.io/cordoned-by"])
 	// Output: <nil> night shift 0
 }
 
 func ExampleUncordon() {
-	ctx, api := context.Background(), cluster()
+	ctx, api := context.Background(), newExampleCluster()
 	_ = kube.Cordon(ctx, api, "ncn-w001", kube.WithOwner("night shift"))
 	_ = kube.Uncordon(ctx, api, "ncn-w001", kube.WithOwner("day shift")) // not theirs
-	fmt.Println(api.node("ncn-w001").Unschedulable)
+	fmt.Println(api.getNode("ncn-w001").Unschedulable)
 	_ = kube.Uncordon(ctx, api, "ncn-w001", kube.WithOwner("night shift"))
-	fmt.Println(api.node("ncn-w001").Unschedulable)
+	fmt.Println(api.getNode("ncn-w001").Unschedulable)
 	// Output:
 	// true
 	// false
@@ -95,7 +95,7 @@ func ExampleUncordon() {
 
 // A node is removed, rebuilt, and gets its labels, annotations and taints back.
 func ExampleRejoin() {
-	ctx, api := context.Background(), cluster()
+	ctx, api := context.Background(), newExampleCluster()
 	api.nodes["ncn-w001"].Labels = map[string]string{"rack": "x3000"}
 
 	memory, err := kube.Remember(ctx, api, "ncn-w001") // keep it: as JSON in a plan's facts, say
@@ -105,17 +105,17 @@ func ExampleRejoin() {
 	if err == nil {
 		err = kube.Remove(ctx, api, memory)
 	}
-	joins(api, "True") // meanwhile the machine is wiped, boots, and joins
+	registerNode(api, "True") // meanwhile the machine is wiped, boots, and joins
 	if err == nil {
 		err = kube.Rejoin(ctx, api, memory)
 	}
 	ok, _, _ := kube.Rejoined(ctx, api, memory)
-	fmt.Println(err, ok, api.node("ncn-w001").Labels["rack"])
+	fmt.Println(err, ok, api.getNode("ncn-w001").Labels["rack"])
 	// Output: <nil> true x3000
 }
 
 func ExampleRemove() {
-	ctx, api := context.Background(), cluster()
+	ctx, api := context.Background(), newExampleCluster()
 	memory, _ := kube.Remember(ctx, api, "ncn-w001")
 	fmt.Println(errors.Is(kube.Remove(ctx, api, memory), lifecycle.Precondition)) // db-0 runs
 	off := func(context.Context) (bool, error) { return true, nil }               // what the BMC says
@@ -126,12 +126,12 @@ func ExampleRemove() {
 }
 
 func ExampleReady() {
-	fmt.Println(kube.Ready(context.Background(), cluster(), "ncn-w001", kube.WithTimeout(10*time.Minute)))
+	fmt.Println(kube.Ready(context.Background(), newExampleCluster(), "ncn-w001", kube.WithTimeout(10*time.Minute)))
 	// Output: <nil>
 }
 
 func ExampleOut() {
-	api := cluster()
+	api := newExampleCluster()
 	api.nodes["ncn-w002"].Unschedulable = true
 	rollout := rollout.Rollout{Out: kube.Out(api)}
 	out, err := rollout.Out(context.Background())

@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Prediction tells what a drain would do now.
+// Prediction describes what a drain would do now.
 type Prediction struct {
 	Node       string        `json:"node"`
 	Cordoned   bool          `json:"cordoned"`
@@ -17,13 +17,13 @@ type Prediction struct {
 	Pods       []PodForecast `json:"pods"`                 // in the order of namespace and name
 }
 
-// PodForecast tells what a drain would do with one pod.
+// PodForecast describes what a drain would do with one pod.
 type PodForecast struct {
 	Pod       PodRef       `json:"pod"`
 	Owner     string       `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
 	Action    Fate         `json:"action"`
 	Why       string       `json:"why,omitempty"`
-	Blocked   bool         `json:"blocked,omitempty"`   // the budgets do not allow the eviction together with that of the node's other pods
+	Blocked   bool         `json:"blocked,omitempty"`   // the budgets do not allow evicting this pod along with the node's other pods
 	Budgets   []BudgetView `json:"budgets,omitempty"`   // the budgets that cover the pod
 	LocalData []string     `json:"localData,omitempty"` // emptyDir volumes, whose data would be lost
 	Returns   bool         `json:"returns,omitempty"`   // the pod tolerates the cordon, and would come back
@@ -31,32 +31,32 @@ type PodForecast struct {
 
 // Blocked returns the pods that have to wait for their budgets.
 func (p *Prediction) Blocked() []PodForecast {
-	return p.only(func(f PodForecast) bool { return f.Blocked })
+	return p.filterPods(func(f PodForecast) bool { return f.Blocked })
 }
 
 // Refused returns the pods that would prevent a drain.
 func (p *Prediction) Refused() []PodForecast {
-	return p.only(func(f PodForecast) bool { return f.Action == FateRefuse })
+	return p.filterPods(func(f PodForecast) bool { return f.Action == FateRefuse })
 }
 
 // Empty reports whether no pod is left for a drain to evict or to wait for.
 func (p *Prediction) Empty() bool {
-	return len(p.only(func(f PodForecast) bool { return f.Action != FateSkip })) == 0
+	return len(p.filterPods(func(f PodForecast) bool { return f.Action != FateSkip })) == 0
 }
 
-// Left returns the pods that a drain would still have to remove from the node.
+// RemainingPods returns the pods that a drain would still have to remove from the node.
 func (p *Prediction) Left() []PodForecast {
-	return p.only(func(f PodForecast) bool { return f.Action != FateSkip && !f.Returns })
+	return p.filterPods(func(f PodForecast) bool { return f.Action != FateSkip && !f.Returns })
 }
 
-func (p *Prediction) only(f func(PodForecast) bool) []PodForecast {
+func (p *Prediction) filterPods(f func(PodForecast) bool) []PodForecast {
 	return slices.DeleteFunc(slices.Clone(p.Pods), func(x PodForecast) bool { return !f(x) })
 }
 
 // Err returns the error with which [Drain] would refuse the node now, of kind Precondition, or nil.
 func (p *Prediction) Err() error {
 	if list := p.Refused(); len(list) > 0 {
-		return lifecycle.Wrap(refused(list), "kube.Predict", p.Node)
+		return lifecycle.Wrap(refusedPodsError(list), "kube.Predict", p.Node)
 	}
 	return nil
 }
@@ -72,7 +72,7 @@ func (p *Prediction) Err() error {
 // the API.
 func Predict(ctx context.Context, api API, node string, opts ...Option) (*Prediction, error) {
 	const op = "kube.Predict"
-	if err := usable(op, api, node); err != nil {
+	if err := validateArgs(op, api, node); err != nil {
 		return nil, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
@@ -81,16 +81,16 @@ func Predict(ctx context.Context, api API, node string, opts ...Option) (*Predic
 	}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	p, err := predict(ctx, api, node, o)
+	p, err := predictDrain(ctx, api, node, o)
 	return p, lifecycle.Wrap(err, op, node)
 }
 
-func predict(ctx context.Context, api API, node string, o options) (*Prediction, error) {
-	n, err := retry(ctx, o, func(ctx context.Context) (Node, error) { return api.Node(ctx, node) })
+func predictDrain(ctx context.Context, api API, node string, o options) (*Prediction, error) {
+	n, err := retryRead(ctx, o, func(ctx context.Context) (Node, error) { return api.Node(ctx, node) })
 	if err != nil {
 		return nil, err
 	}
-	list, err := retry(ctx, o, func(ctx context.Context) (PodList, error) { return api.Pods(ctx, PodQuery{Node: node}) })
+	list, err := retryRead(ctx, o, func(ctx context.Context) (PodList, error) { return api.Pods(ctx, PodQuery{Node: node}) })
 	if err != nil {
 		return nil, err
 	}
@@ -100,15 +100,15 @@ func predict(ctx context.Context, api API, node string, o options) (*Prediction,
 	})
 	p := &Prediction{Node: node, Cordoned: n.Unschedulable, Pods: []PodForecast{}}
 	if n.Unschedulable {
-		p.CordonedBy = whose(n)
+		p.CordonedBy = cordonOwnerName(n)
 	}
 	for _, pod := range pods {
-		f := PodForecast{Pod: pod.Ref(), Owner: controller(pod)}
-		f.Action, f.Why = o.policy.judge(pod)
+		f := PodForecast{Pod: pod.Ref(), Owner: controllerName(pod)}
+		f.Action, f.Why = o.policy.classifyPod(pod)
 		if f.Action == FateWait && o.isStranded(pod, n) {
 			f.Action, f.Why = FateSkip, "its grace period is over, and its kubelet has stopped reporting"
 		}
-		if f.Returns = f.Action != FateSkip && comesBack(pod, n); f.Returns && f.Why == "" {
+		if f.Returns = f.Action != FateSkip && wouldReturnAfterEviction(pod, n); f.Returns && f.Why == "" {
 			f.Why = "the pod tolerates the cordon, and would come back"
 		}
 		if f.Action != FateSkip && !pod.Finished() {
@@ -116,11 +116,11 @@ func predict(ctx context.Context, api API, node string, o options) (*Prediction,
 		}
 		p.Pods = append(p.Pods, f)
 	}
-	return p, p.weigh(ctx, api, pods, o)
+	return p, p.applyBudgets(ctx, api, pods, o)
 }
 
-// weigh compares the pods of the node with the budgets.
-func (p *Prediction) weigh(ctx context.Context, api Pods, pods []Pod, o options) error {
+// applyBudgets marks the pods whose eviction the disruption budgets would block.
+func (p *Prediction) applyBudgets(ctx context.Context, api Pods, pods []Pod, o options) error {
 	budgets := map[string][]Budget{} // by namespace
 	cover := make([][]Budget, len(pods))
 	wants := map[string]int{} // by namespace/name of the budget: disruptions
@@ -130,43 +130,43 @@ func (p *Prediction) weigh(ctx context.Context, api Pods, pods []Pod, o options)
 		}
 		ns := pod.Namespace
 		if _, ok := budgets[ns]; !ok {
-			list, err := retry(ctx, o, func(ctx context.Context) ([]Budget, error) { return api.Budgets(ctx, ns) })
+			list, err := retryRead(ctx, o, func(ctx context.Context) ([]Budget, error) { return api.Budgets(ctx, ns) })
 			if err != nil {
 				return err
 			}
 			budgets[ns] = list
 		}
-		cover[i] = covering(budgets[ns], pod)
+		cover[i] = budgetsForPod(budgets[ns], pod)
 		for _, b := range cover[i] {
-			if b.counts(pod) {
+			if b.consumesDisruption(pod) {
 				wants[ns+"/"+b.Name]++
 			}
 		}
 	}
 	for i, pod := range pods {
-		p.Pods[i].weigh(pod, cover[i], wants, o.policy)
+		p.Pods[i].applyBudgets(pod, cover[i], wants, o.policy)
 	}
 	return nil
 }
 
-func (f *PodForecast) weigh(pod Pod, cover []Budget, wants map[string]int, policy Policy) {
-	f.Budgets = views(cover)
+func (f *PodForecast) applyBudgets(pod Pod, cover []Budget, wants map[string]int, policy Policy) {
+	f.Budgets = toBudgetStatuses(cover)
 	if f.Action != FateEvict {
 		return
 	}
 	switch {
 	case len(cover) > 1:
-		f.Blocked, f.Why = true, overlap(f.Budgets)
-	case len(cover) == 1 && cover[0].counts(pod):
+		f.Blocked, f.Why = true, describeOverlap(f.Budgets)
+	case len(cover) == 1 && cover[0].consumesDisruption(pod):
 		if n := wants[pod.Namespace+"/"+cover[0].Name]; cover[0].Allowed < n {
-			f.Blocked, f.Why = true, f.Budgets[0].hint()
+			f.Blocked, f.Why = true, f.Budgets[0].describeWithAdvice()
 			if n > 1 {
 				f.Why = fmt.Sprintf("%d pods of this node are covered by one budget: %s", n, f.Why)
 			}
 		}
 	}
-	if rule := policy.rule(pod.Namespace); f.Blocked && rule.Action == Delete {
+	if rule := policy.ruleForNamespace(pod.Namespace); f.Blocked && rule.Action == Delete {
 		f.Action, f.Blocked = FateDelete, false
-		f.Why += "; the pod is deleted all the same, because: " + rule.Because
+		f.Why += "; the pod is deleted anyway, because: " + rule.Because
 	}
 }

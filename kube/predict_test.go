@@ -12,21 +12,21 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-func notReady(p *kube.Pod) { p.Conditions = condition("False") }
+func markNotReady(p *kube.Pod) { p.Conditions = readyCondition("False") }
 
 func TestPredict(t *testing.T) {
-	local := pod("shop/cache-1", "ReplicaSet/cache", scratch)
-	c := newToy().add(
-		pod("shop/db-0", "StatefulSet/db"), pod("shop/db-1", "StatefulSet/db"), pod("shop/db-2", "StatefulSet/db", elsewhere),
-		pod("agents/agent", "DaemonSet/agent"), local, pod("shop/lone", ""),
+	local := newTestPod("shop/cache-1", "ReplicaSet/cache", addEmptyDirs)
+	c := newStubAPI().addPods(
+		newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/db-1", "StatefulSet/db"), newTestPod("shop/db-2", "StatefulSet/db", moveToOtherNode),
+		newTestPod("agents/agent", "DaemonSet/agent"), local, newTestPod("shop/lone", ""),
 	)
-	c.budgets = []kube.Budget{budget("db", "db", 1, 3, 2, 3), budget("other", "x", 0, 1, 1, 1)}
+	c.budgets = []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("other", "x", 0, 1, 1, 1)}
 	require.NoError(t, kube.Cordon(t.Context(), c, here, kube.WithOwner("r-9")))
 	c.calls = nil
 	got, err := kube.Predict(t.Context(), c, here, kube.WithPolicy(kube.Policy{EmptyDir: true}))
 	require.NoError(t, err)
 	db := []kube.BudgetView{{Name: "db", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3}}
-	ref := func(name string) kube.PodRef { return pod(name, "").Ref() }
+	ref := func(name string) kube.PodRef { return newTestPod(name, "").Ref() }
 	why := "2 pods of this node are covered by one budget: budget db allows 1 now: it needs 2 healthy of 3 pods and has 3"
 	require.Empty(t, cmp.Diff(&kube.Prediction{
 		Node: here, Cordoned: true, CordonedBy: "r-9",
@@ -48,13 +48,13 @@ func TestPredict(t *testing.T) {
 func TestPredictBudgets(t *testing.T) {
 	pending := func(p *kube.Pod) { p.Phase = kube.Pending }
 	one := func(b kube.Budget) []kube.Budget { return []kube.Budget{b} }
-	always := budget("db", "db", 0, 1, 2, 3)
+	always := newTestBudget("db", "db", 0, 1, 2, 3)
 	always.UnhealthyAlways = true
-	elsewhereNS := budget("db", "db", 0, 3, 3, 3)
+	elsewhereNS := newTestBudget("db", "db", 0, 3, 3, 3)
 	elsewhereNS.Namespace = "other"
-	nothing := budget("db", "db", 0, 3, 3, 3)
+	nothing := newTestBudget("db", "db", 0, 3, 3, 3)
 	nothing.Selector = nil
-	all := budget("db", "db", 0, 3, 2, 3)
+	all := newTestBudget("db", "db", 0, 3, 2, 3)
 	all.Selector = &kube.Selector{}
 	rule := map[string]kube.Rule{"shop": {Action: kube.Delete, Because: "CHG-1"}}
 	for name, row := range map[string]struct {
@@ -66,33 +66,33 @@ func TestPredictBudgets(t *testing.T) {
 		never   bool
 	}{
 		"none":                     {nil, nil, nil, false, kube.FateEvict, false},
-		"allowed":                  {nil, one(budget("db", "db", 1, 3, 2, 3)), nil, false, kube.FateEvict, false},
-		"not now":                  {nil, one(budget("db", "db", 0, 2, 2, 3)), nil, true, kube.FateEvict, false},
-		"never":                    {nil, one(budget("db", "db", 0, 3, 3, 3)), nil, true, kube.FateEvict, true},
-		"other pods":               {nil, one(budget("db", "web", 0, 3, 3, 3)), nil, false, kube.FateEvict, false},
+		"allowed":                  {nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), nil, false, kube.FateEvict, false},
+		"not now":                  {nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, true, kube.FateEvict, false},
+		"never":                    {nil, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, true, kube.FateEvict, true},
+		"other pods":               {nil, one(newTestBudget("db", "web", 0, 3, 3, 3)), nil, false, kube.FateEvict, false},
 		"other namespace":          {nil, one(elsewhereNS), nil, false, kube.FateEvict, false},
 		"selects nothing":          {nil, one(nothing), nil, false, kube.FateEvict, false},
 		"selects everything":       {nil, one(all), nil, true, kube.FateEvict, false},
-		"not begun":                {pending, one(budget("db", "db", 0, 3, 3, 3)), nil, false, kube.FateEvict, false},
-		"finished":                 {succeeded, one(budget("db", "db", 0, 3, 3, 3)), nil, false, kube.FateEvict, false},
-		"sick, others are well":    {notReady, one(budget("db", "db", 0, 2, 2, 3)), nil, false, kube.FateEvict, false},
-		"sick, others are not":     {notReady, one(budget("db", "db", 0, 1, 2, 3)), nil, true, kube.FateEvict, false},
-		"sick, always allowed":     {notReady, one(always), nil, false, kube.FateEvict, false},
+		"not begun":                {pending, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.FateEvict, false},
+		"finished":                 {markSucceeded, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.FateEvict, false},
+		"sick, others are well":    {markNotReady, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, false, kube.FateEvict, false},
+		"sick, others are not":     {markNotReady, one(newTestBudget("db", "db", 0, 1, 2, 3)), nil, true, kube.FateEvict, false},
+		"sick, always allowed":     {markNotReady, one(always), nil, false, kube.FateEvict, false},
 		"well, sick ones may":      {nil, one(always), nil, true, kube.FateEvict, false},
-		"two":                      {nil, []kube.Budget{budget("db", "db", 9, 3, 1, 3), budget("d2", "db", 9, 3, 1, 3)}, nil, true, kube.FateEvict, false},
-		"blocked, to be deleted":   {nil, one(budget("db", "db", 0, 2, 2, 3)), rule, false, kube.FateDelete, false},
-		"allowed, need not be":     {nil, one(budget("db", "db", 1, 3, 2, 3)), rule, false, kube.FateEvict, false},
-		"terminating already":      {deleting, one(budget("db", "db", 0, 3, 3, 3)), nil, false, kube.FateWait, false},
-		"two of which one matches": {nil, []kube.Budget{budget("db", "db", 1, 3, 2, 3), budget("d2", "x", 0, 3, 3, 3)}, nil, false, kube.FateEvict, false},
+		"two":                      {nil, []kube.Budget{newTestBudget("db", "db", 9, 3, 1, 3), newTestBudget("d2", "db", 9, 3, 1, 3)}, nil, true, kube.FateEvict, false},
+		"blocked, to be deleted":   {nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), rule, false, kube.FateDelete, false},
+		"allowed, need not be":     {nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), rule, false, kube.FateEvict, false},
+		"terminating already":      {markDeleting, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.FateWait, false},
+		"two of which one matches": {nil, []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("d2", "x", 0, 3, 3, 3)}, nil, false, kube.FateEvict, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := pod("shop/db-0", "StatefulSet/db")
+			p := newTestPod("shop/db-0", "StatefulSet/db")
 			if row.more != nil {
 				row.more(&p)
 			}
-			c := newToy().add(p)
+			c := newStubAPI().addPods(p)
 			c.budgets = row.budgets
-			got, err := kube.Predict(t.Context(), c, here, policy(row.rules))
+			got, err := kube.Predict(t.Context(), c, here, withNamespaceRules(row.rules))
 			require.NoError(t, err)
 			f := got.Pods[0]
 			require.Equal(t, row.blocked, f.Blocked, f.Why)
@@ -103,19 +103,19 @@ func TestPredictBudgets(t *testing.T) {
 				require.Equal(t, row.never, f.Budgets[0].Never)
 			}
 			require.NoError(t, got.Err())
-			untouched(t, c)
+			assertNoWrites(t, c)
 		})
 	}
 }
 
 func TestPredictErrors(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
 		_, err := kube.Predict(t.Context(), nil, here)
 		require.ErrorIs(t, err, lifecycle.Invalid)
-		_, err = kube.Predict(t.Context(), newToy(), "ncn-w009")
+		_, err = kube.Predict(t.Context(), newStubAPI(), "ncn-w009")
 		require.ErrorIs(t, err, lifecycle.NotFound)
-		c := newToy().add(web(1)...)
-		c.before = onVerb("budgets", unavailable("budgets", "shop"))
+		c := newStubAPI().addPods(newWebPods(1)...)
+		c.before = failOnVerb("budgets", unavailableError("budgets", "shop"))
 		_, err = kube.Predict(t.Context(), c, here, kube.WithTimeout(time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 	})

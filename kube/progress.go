@@ -13,13 +13,13 @@ import (
 // Progress is the progress of a [Drain].
 type Progress struct {
 	Node     string    `json:"node"`
-	Total    int       `json:"total"`    // pods that have to go, including those that are gone
+	Total    int       `json:"total"`    // pods to evict, including those that are gone
 	Gone     int       `json:"gone"`     // pods that are gone
-	Evicting int       `json:"evicting"` // pods that were asked to go, and are still ending
+	Evicting int       `json:"evicting"` // pods whose eviction was requested and that are still terminating
 	Blockers []Blocker `json:"blockers,omitempty"`
 }
 
-// Blocker is a pod that blocks a drain, and why.
+// Blocker is a pod that blocks a drain, with the reason.
 type Blocker struct {
 	Pod     PodRef       `json:"pod"`
 	Owner   string       `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
@@ -28,8 +28,8 @@ type Blocker struct {
 	Since   time.Time    `json:"since"`
 }
 
-// String returns pod, owner and reason.
-func (b Blocker) String() string { return named(b.Pod, b.Owner) + ": " + b.Why }
+// String returns the pod, its owner and the reason.
+func (b Blocker) String() string { return formatPodAndOwner(b.Pod, b.Owner) + ": " + b.Why }
 
 // String returns the progress as one line with the first blockers. The line contains start times instead of durations, so that it
 // changes only when the progress does.
@@ -41,26 +41,26 @@ func (p Progress) String() string {
 			text = append(text, fmt.Sprintf("and %d more", len(p.Blockers)-shown))
 			break
 		}
-		text = append(text, fmt.Sprintf("%s, since %s: %s", named(b.Pod, b.Owner), b.Since.UTC().Format("15:04:05 UTC"), b.Why))
+		text = append(text, fmt.Sprintf("%s, since %s: %s", formatPodAndOwner(b.Pod, b.Owner), b.Since.UTC().Format("15:04:05 UTC"), b.Why))
 	}
 	return strings.Join(text, "; ")
 }
 
-// tell reports the progress if it has changed.
-func (d *drain) tell(ctx context.Context) {
+// reportProgress reports the progress if it has changed.
+func (d *drainer) reportProgress(ctx context.Context) {
 	p := Progress{Node: d.node, Total: d.total, Gone: d.total - len(d.order)}
 	for _, t := range d.order {
-		if t.state == sent || t.state == leaving && t.asked {
+		if t.state == stateInFlight || t.state == stateTerminating && t.requested {
 			p.Evicting++
 		}
-		if b, stuck := d.blocker(t); stuck {
+		if b, stuck := d.describeBlocker(t); stuck {
 			p.Blockers = append(p.Blockers, b)
 		}
 	}
-	if d.told != nil && reflect.DeepEqual(*d.told, p) {
+	if d.lastProgress != nil && reflect.DeepEqual(*d.lastProgress, p) {
 		return
 	}
-	d.told = &p
+	d.lastProgress = &p
 	if d.progress != nil {
 		d.progress(p)
 	}

@@ -13,18 +13,18 @@ import (
 //
 // Errors: Timeout with the last observation, and those of the API.
 func Ready(ctx context.Context, api Nodes, node string, opts ...Option) error {
-	const op = "kube.Ready"
-	if err := usable(op, api, node); err != nil {
+	const op = "kube.WaitReady"
+	if err := validateArgs(op, api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
 	err := lifecycle.Wait(ctx, node+" to be ready", o.poll, o.timeout, func(ctx context.Context) (bool, string, error) {
-		n, found, err := registered(ctx, api, node)
+		n, found, err := lookupNode(ctx, api, node)
 		if err != nil {
 			return false, "", err
 		}
 		if !found {
-			return false, notRegistered, nil
+			return false, reasonNotRegistered, nil
 		}
 		ok, why := n.Ready()
 		return ok, why, nil
@@ -32,11 +32,11 @@ func Ready(ctx context.Context, api Nodes, node string, opts ...Option) error {
 	return lifecycle.Wrap(err, op, node)
 }
 
-const notRegistered = "its kubelet has not registered it yet"
+const reasonNotRegistered = "its kubelet has not registered it yet"
 
-// registered returns the node, and whether it exists.
-func registered(ctx context.Context, api Nodes, node string) (Node, bool, error) {
-	n, err := ask(ctx, func(ctx context.Context) (Node, error) { return api.Node(ctx, node) })
+// lookupNode returns the node, and whether it exists.
+func lookupNode(ctx context.Context, api Nodes, node string) (Node, bool, error) {
+	n, err := callWithTimeout(ctx, func(ctx context.Context) (Node, error) { return api.Node(ctx, node) })
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return n, false, nil
 	}

@@ -10,54 +10,49 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Rejoined reports whether the node has registered again, is ready, and has everything that [Rejoin] restores from m; and if not,
-// why. If m has a UID, the new Node must have another.
+// HasRejoined reports whether the node has registered again, is ready, and has everything that [Rejoin] restores from m. If not, why gives the reason. If m has a UID, the new Node must have a different one.
 func Rejoined(ctx context.Context, api Nodes, m Memory) (ok bool, why string, err error) {
-	const op = "kube.Rejoined"
-	if err := usable(op, api, m.Node); err != nil {
+	const op = "kube.HasRejoined"
+	if err := validateArgs(op, api, m.Node); err != nil {
 		return false, "", err
 	}
-	n, why, err := newNode(ctx, api, m)
+	n, why, err := findRejoinedNode(ctx, api, m)
 	if err != nil || why != "" {
 		return false, why, lifecycle.Wrap(err, op, m.Node)
 	}
-	if _, lacks := m.missing(n); len(lacks) > 0 {
+	if _, lacks := m.buildRestorePatch(n); len(lacks) > 0 {
 		return false, "the new Node lacks what the old one had: " + strings.Join(lacks, ", "), nil
 	}
 	ok, why = n.Ready()
 	return ok, why, nil
 }
 
-// Rejoin waits until the node has registered again, restores what m contains, and waits until the node is ready. Options:
-// [WithTimeout], [WithPoll].
+// Rejoin waits until the node has registered again, restores the snapshot m, and waits until the node is ready. Options: [WithTimeout], [WithPoll].
 //
-// Rejoin restores missing labels and taints, and a cordon by somebody else, as soon as the node registers, so that no pod starts
-// on a node that should not run it. Missing annotations are restored once the node is ready. Not restored are taints that the
-// control plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), and annotations in which networks, volumes and
-// kubeadm record their own state. Labels, annotations and taints that the new Node has are kept.
+// Rejoin restores missing labels and taints, and another owner's cordon, as soon as the node registers, so that no pod starts on a node that should not run it. Missing annotations are restored once the node is ready. Rejoin does not restore taints that the control plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), or annotations in which network plugins, volume plugins and kubeadm record their own state. The new Node keeps its own labels, annotations and taints.
 //
-// An m without a UID means that no Node was removed: then any registration is accepted.
+// If m has no UID, no Node was removed, and Rejoin accepts any registration.
 //
-// Errors: Timeout with what was seen last, and what the API says.
+// Errors: Timeout with the last observed state, and those of the API.
 func Rejoin(ctx context.Context, api API, m Memory, opts ...Option) error {
 	const op = "kube.Rejoin"
-	if err := usable(op, api, m.Node); err != nil {
+	if err := validateArgs(op, api, m.Node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
 	err := lifecycle.Wait(ctx, m.Node+" to rejoin", o.poll, o.timeout, func(ctx context.Context) (bool, string, error) {
-		if _, why, err := newNode(ctx, api, m); err != nil || why != "" {
+		if _, why, err := findRejoinedNode(ctx, api, m); err != nil || why != "" {
 			return false, why, err
 		}
-		n, err := putBack(ctx, api, m, o)
+		n, err := restoreNodeMetadata(ctx, api, m, o)
 		if lifecycle.KindOf(err) == lifecycle.NotFound {
-			return false, notRegistered, nil
+			return false, reasonNotRegistered, nil
 		}
 		if err != nil {
 			return false, "", err
 		}
 		ok, why := n.Ready()
-		if _, lacks := m.missing(n); len(lacks) > 0 { // the node has just become ready
+		if _, lacks := m.buildRestorePatch(n); len(lacks) > 0 { // the node has just become ready
 			return false, "the new Node lacks what the old one had: " + strings.Join(lacks, ", "), nil
 		}
 		return ok, why, nil
@@ -65,15 +60,15 @@ func Rejoin(ctx context.Context, api API, m Memory, opts ...Option) error {
 	return lifecycle.Wrap(err, op, m.Node)
 }
 
-// putBack retries for a while, then returns, so that the caller can report the problem.
-func putBack(ctx context.Context, api Nodes, m Memory, o options) (Node, error) {
+// restoreNodeMetadata patches the new Node. It retries for at most callTimeout, so that the caller can report the problem.
+func restoreNodeMetadata(ctx context.Context, api Nodes, m Memory, o options) (Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return change(ctx, api, m.Node, o, func(n Node) (*NodePatch, error) {
+	return updateNode(ctx, api, m.Node, o, func(n Node) (*NodePatch, error) {
 		if n.UID == m.UID {
-			return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", stillOld)
+			return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", reasonOldNodeExists)
 		}
-		p, lacks := m.missing(n)
+		p, lacks := m.buildRestorePatch(n)
 		if len(lacks) == 0 {
 			return nil, nil
 		}
@@ -81,24 +76,24 @@ func putBack(ctx context.Context, api Nodes, m Memory, o options) (Node, error) 
 	})
 }
 
-const stillOld = "the old Node is still there; remove it (kube.Remove), so that the machine registers again"
+const reasonOldNodeExists = "the old Node is still there; remove it (kube.RemoveNode), so that the machine registers again"
 
-// newNode returns the new Node, or why there is none.
-func newNode(ctx context.Context, api Nodes, m Memory) (n Node, why string, err error) {
-	n, found, err := registered(ctx, api, m.Node)
+// findRejoinedNode returns the newly registered Node, or the reason why there is none.
+func findRejoinedNode(ctx context.Context, api Nodes, m Memory) (n Node, why string, err error) {
+	n, found, err := lookupNode(ctx, api, m.Node)
 	switch {
 	case err != nil:
 		return n, "", err
 	case !found:
-		return n, notRegistered, nil
+		return n, reasonNotRegistered, nil
 	case n.UID == m.UID:
-		return n, stillOld, nil
+		return n, reasonOldNodeExists, nil
 	}
 	return n, "", nil
 }
 
-// missing returns the patch that restores the missing parts, and their names.
-func (m Memory) missing(n Node) (*NodePatch, []string) {
+// buildRestorePatch returns the patch that restores what n lacks, and the names of the missing items.
+func (m Memory) buildRestorePatch(n Node) (*NodePatch, []string) {
 	p := &NodePatch{}
 	var names []string
 	lack := func(kind string, had, has map[string]string, patch *map[string]*string) {
@@ -109,36 +104,36 @@ func (m Memory) missing(n Node) (*NodePatch, []string) {
 			if *patch == nil {
 				*patch = map[string]*string{}
 			}
-			(*patch)[key] = ptr(had[key])
+			(*patch)[key] = ptrTo(had[key])
 			names = append(names, kind+" "+key)
 		}
 	}
 	lack("label", m.Labels, n.Labels, &p.Labels)
 	if ready, _ := n.Ready(); ready { // by then, the node's agents have written their annotations
-		lack("annotation", m.ownAnnotations(), n.Annotations, &p.Annotations)
+		lack("annotation", m.restorableAnnotations(), n.Annotations, &p.Annotations)
 	}
 	if taints := m.missingTaints(n); len(taints) > 0 {
-		p.Taints = ptr(slices.Concat(n.Taints, taints))
+		p.Taints = ptrTo(slices.Concat(n.Taints, taints))
 		for _, t := range taints {
 			names = append(names, fmt.Sprintf("taint %s:%s", t.Key, t.Effect))
 		}
 	}
 	if m.Cordoned && !n.Unschedulable {
-		p.Unschedulable = ptr(true)
+		p.Unschedulable = ptrTo(true)
 		names = append(names, "cordon")
 		if m.CordonedBy != "" {
 			if p.Annotations == nil {
 				p.Annotations = map[string]*string{}
 			}
-			p.Annotations[cordonedBy] = ptr(m.CordonedBy)
+			p.Annotations[cordonAnnotation] = ptrTo(m.CordonedBy)
 		}
 	}
 	return p, names
 }
 
-// ownAnnotations returns the annotations to restore: all but those in which agents of the node, such as networks and volumes,
+// restorableAnnotations returns the annotations to restore: all but those in which agents of the node, such as networks and volumes,
 // record the state of the old installation.
-func (m Memory) ownAnnotations() map[string]string {
+func (m Memory) restorableAnnotations() map[string]string {
 	theirs := []string{
 		"node.alpha.kubernetes.io/", "volumes.kubernetes.io/", "csi.volume.kubernetes.io/", "kubeadm.alpha.kubernetes.io/",
 		"flannel.alpha.coreos.com/", "projectcalico.org/", "network.cilium.io/", "io.cilium.network.", "k8s.ovn.org/",
@@ -154,13 +149,13 @@ func (m Memory) missingTaints(n Node) []Taint {
 	var list []Taint
 	for _, t := range m.Taints {
 		has := slices.ContainsFunc(n.Taints, func(x Taint) bool { return x.Key == t.Key && x.Effect == t.Effect })
-		if !has && !controlPlaneSets(t) {
+		if !has && !isControlPlaneTaint(t) {
 			list = append(list, t)
 		}
 	}
 	return list
 }
 
-func controlPlaneSets(t Taint) bool {
+func isControlPlaneTaint(t Taint) bool {
 	return strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/")
 }

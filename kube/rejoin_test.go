@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-func furnished() *toy {
-	c := newToy()
+func newAPIWithLabeledNode() *stubAPI {
+	c := newStubAPI()
 	n := c.nodes[here]
 	n.Labels = map[string]string{"kubernetes.io/hostname": here, "iuf": "true", "kubernetes.io/os": "linux", "node-role.kubernetes.io/worker": ""}
 	n.Annotations = map[string]string{"owner": "team-a", "csi": "old"}
@@ -26,9 +26,9 @@ func furnished() *toy {
 	return c
 }
 
-// joins registers the node with a new kubelet.
-func joins(c *toy, status string) {
-	c.do(func() {
+// registerNode registers the node with a new kubelet.
+func registerNode(c *stubAPI, status string) {
+	c.withLock(func() {
 		c.nodes[here] = &kube.Node{
 			Meta: kube.Meta{
 				Name: here, UID: "uid-new", Version: "1",
@@ -36,14 +36,14 @@ func joins(c *toy, status string) {
 				Annotations: map[string]string{"csi": "new"},
 			},
 			Taints:     []kube.Taint{{Key: "node.kubernetes.io/not-ready", Effect: "NoExecute"}, {Key: "dedicated", Value: "web", Effect: "NoExecute"}},
-			Conditions: condition(status), BootID: "boot-2",
+			Conditions: readyCondition(status), BootID: "boot-2",
 		}
 	})
 }
 
 func TestRemoveAndRejoin(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := furnished()
+	runInSynctest(t, func(t *testing.T) {
+		c := newAPIWithLabeledNode()
 		c.nodes[here].Unschedulable = true // an administrator's
 		m, err := kube.Remember(t.Context(), c, here)
 		require.NoError(t, err)
@@ -62,17 +62,17 @@ func TestRemoveAndRejoin(t *testing.T) {
 		require.False(t, ok)
 		require.Equal(t, "its kubelet has not registered it yet", why)
 
-		time.AfterFunc(time.Minute, func() { joins(c, "False") })
+		time.AfterFunc(time.Minute, func() { registerNode(c, "False") })
 		time.AfterFunc(2*time.Minute, func() {
-			require.Len(t, c.node(here).Taints, 3, "taints are back before it is ready")
-			require.True(t, c.node(here).Unschedulable)
-			c.do(func() { n := *c.nodes[here]; n.Conditions = condition("True"); c.nodes[here] = &n })
+			require.Len(t, c.getNode(here).Taints, 3, "taints are back before it is ready")
+			require.True(t, c.getNode(here).Unschedulable)
+			c.withLock(func() { n := *c.nodes[here]; n.Conditions = readyCondition("True"); c.nodes[here] = &n })
 		})
 		began := time.Now()
 		require.NoError(t, kube.Rejoin(t.Context(), c, m))
 		require.LessOrEqual(t, time.Since(began), 2*time.Minute+4*time.Second)
-		require.Equal(t, 2, c.count("patch"), "annotations when it is ready")
-		n := c.node(here)
+		require.Equal(t, 2, c.countCalls("patch"), "annotations when it is ready")
+		n := c.getNode(here)
 		require.Empty(t, cmp.Diff(map[string]string{
 			"kubernetes.io/hostname": here, "kubernetes.io/os": "flatcar", "iuf": "true", "node-role.kubernetes.io/worker": "",
 		}, n.Labels))
@@ -85,12 +85,12 @@ func TestRemoveAndRejoin(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, ok, why)
 		require.NoError(t, kube.Remove(t.Context(), c, m), "a later registration is none of its business")
-		require.Equal(t, "uid-new", c.node(here).UID)
+		require.Equal(t, "uid-new", c.getNode(here).UID)
 	})
 }
 
 func TestRejoined(t *testing.T) {
-	c := furnished()
+	c := newAPIWithLabeledNode()
 	m, err := kube.Remember(t.Context(), c, here)
 	require.NoError(t, err)
 	look := func() string {
@@ -100,18 +100,18 @@ func TestRejoined(t *testing.T) {
 		return why
 	}
 	require.Contains(t, look(), "the old Node is still there")
-	joins(c, "True")
+	registerNode(c, "True")
 	require.Equal(t, "the new Node lacks what the old one had: label iuf, label node-role.kubernetes.io/worker, annotation owner, taint dedicated:NoSchedule", look())
 	require.NoError(t, kube.Rejoin(t.Context(), c, m))
-	c.nodes[here].Conditions = condition("False")
+	c.nodes[here].Conditions = readyCondition("False")
 	require.Contains(t, look(), "Ready is False")
-	c.before = unavailable
+	c.before = unavailableError
 	_, _, err = kube.Rejoined(t.Context(), c, m)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.Zero(t, c.count("delete"))
+	require.Zero(t, c.countCalls("delete"))
 }
 
-// Remember keeps the cordon of others, but not that of the caller.
+// SnapshotNode records another owner's cordon, but not the caller's.
 func TestRememberCordon(t *testing.T) {
 	for name, row := range map[string]struct {
 		cordoned bool
@@ -129,7 +129,7 @@ func TestRememberCordon(t *testing.T) {
 		"the default is them": {true, "lifecycle 0", []kube.Option{kube.WithOwner("me")}, true, "lifecycle 0"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newToy()
+			c := newStubAPI()
 			c.nodes[here].Unschedulable = row.cordoned
 			if row.mark != "" {
 				c.nodes[here].Annotations = map[string]string{markName: row.mark}
@@ -139,13 +139,13 @@ func TestRememberCordon(t *testing.T) {
 			require.Equal(t, row.want, m.Cordoned)
 			require.Equal(t, row.wantBy, m.CordonedBy)
 			require.NotContains(t, m.Annotations, markName)
-			joins(c, "True")
+			registerNode(c, "True")
 			require.NoError(t, kube.Rejoin(t.Context(), c, m))
-			require.Equal(t, row.want, c.node(here).Unschedulable)
-			require.Equal(t, row.wantBy, c.node(here).Annotations[markName])
+			require.Equal(t, row.want, c.getNode(here).Unschedulable)
+			require.Equal(t, row.wantBy, c.getNode(here).Annotations[markName])
 		})
 	}
-	_, err := kube.Remember(t.Context(), newToy(), "ncn-w009")
+	_, err := kube.Remember(t.Context(), newStubAPI(), "ncn-w009")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
@@ -158,17 +158,17 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 		proof func(context.Context) (bool, error)
 		want  string // part of the error
 	}{
-		"a replica":              {pod("shop/a", "ReplicaSet/a"), nil, ""},
-		"bound elsewhere":        {pod("shop/a-0", "StatefulSet/a", elsewhere), nil, ""},
-		"finished":               {pod("shop/a-0", "StatefulSet/a", succeeded), nil, ""},
-		"it runs":                {pod("shop/a-0", "StatefulSet/a"), nil, "duplicates of shop/a-0 (StatefulSet/a) would be started"},
-		"it ends":                {pod("shop/a-0", "StatefulSet/a", deleting), nil, "the machine is not proven to be off"},
-		"it runs, machine is on": {pod("shop/a-0", "StatefulSet/a"), no, "the machine is not off"},
-		"nobody knows":           {pod("shop/a-0", "StatefulSet/a"), mute, "BMC is mute"},
-		"proven to be off":       {pod("shop/a-0", "StatefulSet/a"), yes, ""},
+		"a replica":              {newTestPod("shop/a", "ReplicaSet/a"), nil, ""},
+		"bound elsewhere":        {newTestPod("shop/a-0", "StatefulSet/a", moveToOtherNode), nil, ""},
+		"finished":               {newTestPod("shop/a-0", "StatefulSet/a", markSucceeded), nil, ""},
+		"it runs":                {newTestPod("shop/a-0", "StatefulSet/a"), nil, "duplicates of shop/a-0 (StatefulSet/a) would be started"},
+		"it ends":                {newTestPod("shop/a-0", "StatefulSet/a", markDeleting), nil, "the machine is not proven to be off"},
+		"it runs, machine is on": {newTestPod("shop/a-0", "StatefulSet/a"), no, "the machine is not off"},
+		"nobody knows":           {newTestPod("shop/a-0", "StatefulSet/a"), mute, "BMC is mute"},
+		"proven to be off":       {newTestPod("shop/a-0", "StatefulSet/a"), alwaysPoweredOff, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newToy().add(row.pod)
+			c := newStubAPI().addPods(row.pod)
 			m, err := kube.Remember(t.Context(), c, here)
 			require.NoError(t, err)
 			err = kube.Remove(t.Context(), c, m, kube.WithProof(row.proof))
@@ -179,15 +179,15 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 			}
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.ErrorContains(t, err, row.want)
-			require.Zero(t, c.count("delete-node"))
+			require.Zero(t, c.countCalls("delete-node"))
 		})
 	}
 }
 
-// Remove retries when the proof is temporarily unavailable.
+// RemoveNode retries when the proof is temporarily unavailable.
 func TestRemoveAsksForTheProofAgain(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy().add(pod("shop/a-0", "StatefulSet/a"))
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI().addPods(newTestPod("shop/a-0", "StatefulSet/a"))
 		m, err := kube.Remember(t.Context(), c, here)
 		require.NoError(t, err)
 		asked := 0
@@ -203,8 +203,8 @@ func TestRemoveAsksForTheProofAgain(t *testing.T) {
 }
 
 func TestRemoveErrors(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy()
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI()
 		m, err := kube.Remember(t.Context(), c, here)
 		require.NoError(t, err)
 		require.ErrorIs(t, kube.Remove(t.Context(), c, kube.Memory{Node: here}), lifecycle.Invalid)
@@ -216,20 +216,20 @@ func TestRemoveErrors(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, ok, "nothing was removed: any registration will do")
 
-		c.before = onVerb("delete-node", lifecycle.Errorf(lifecycle.Denied, "toy", "", "no"))
+		c.before = failOnVerb("delete-node", lifecycle.Errorf(lifecycle.Denied, "toy", "", "no"))
 		require.ErrorIs(t, kube.Remove(t.Context(), c, m), lifecycle.Denied)
-		c.before = unavailable
+		c.before = unavailableError
 		require.ErrorIs(t, kube.Remove(t.Context(), c, m), lifecycle.Timeout)
 		c.before, c.calls = nil, nil
-		c.after = onVerb("delete-node", lifecycle.Errorf(lifecycle.Unknown, "toy", "", "the connection broke"))
+		c.after = failOnVerb("delete-node", lifecycle.Errorf(lifecycle.Unknown, "toy", "", "the connection broke"))
 		require.NoError(t, kube.Remove(t.Context(), c, m))
-		require.Equal(t, 1, c.count("delete-node"), "I9: looked at, not sent again")
+		require.Equal(t, 1, c.countCalls("delete-node"), "I9: looked at, not sent again")
 
 		err = kube.Rejoin(t.Context(), c, m, kube.WithTimeout(time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "its kubelet has not registered it yet")
-		joins(c, "True")
-		c.before = onVerb("patch", lifecycle.Errorf(lifecycle.Denied, "toy", "", "no"))
+		registerNode(c, "True")
+		c.before = failOnVerb("patch", lifecycle.Errorf(lifecycle.Denied, "toy", "", "no"))
 		m.Cordoned = true
 		require.ErrorIs(t, kube.Rejoin(t.Context(), c, m), lifecycle.Denied)
 	})
@@ -237,17 +237,17 @@ func TestRemoveErrors(t *testing.T) {
 
 // A Node that registers again just before the removal is kept.
 func TestRemoveLosesARace(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		c := newToy()
+	runInSynctest(t, func(t *testing.T) {
+		c := newStubAPI()
 		m, err := kube.Remember(t.Context(), c, here)
 		require.NoError(t, err)
 		c.before = func(verb, _ string) error {
 			if verb == "delete-node" {
-				joins(c, "True")
+				registerNode(c, "True")
 			}
 			return nil
 		}
 		require.NoError(t, kube.Remove(t.Context(), c, m))
-		require.Equal(t, "uid-new", c.node(here).UID)
+		require.Equal(t, "uid-new", c.getNode(here).UID)
 	})
 }

@@ -14,14 +14,14 @@ func (s *Selector) Matches(labels map[string]string) bool {
 		}
 	}
 	for _, r := range s.MatchExpressions {
-		if !r.matches(labels) {
+		if !r.matchesLabels(labels) {
 			return false
 		}
 	}
 	return true
 }
 
-func (r Requirement) matches(labels map[string]string) bool {
+func (r Requirement) matchesLabels(labels map[string]string) bool {
 	have, ok := labels[r.Key]
 	switch r.Operator {
 	case "In":

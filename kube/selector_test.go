@@ -83,11 +83,11 @@ func FuzzMark(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		c := newToy()
+		c := newStubAPI()
 		c.nodes[here].Unschedulable = true
 		c.nodes[here].Annotations = map[string]string{markName: text}
 		require.NoError(t, kube.Uncordon(t.Context(), c, here))
-		ours := !c.node(here).Unschedulable
+		ours := !c.getNode(here).Unschedulable
 		epoch, begins := strings.CutPrefix(text, "lifecycle ")
 		require.Equal(t, ours, begins && isNumber(epoch), "%q", text)
 		list, err := kube.Out(c)(t.Context())

@@ -18,10 +18,10 @@ import (
 // Options: [WithPolicy], [SkipStrandedPods]. Errors: those of the API; no read is retried.
 func AttachedVolumes(ctx context.Context, api API, node string, opts ...Option) ([]string, error) {
 	const op = "kube.AttachedVolumes"
-	if err := usable(op, api, node); err != nil {
+	if err := validateArgs(op, api, node); err != nil {
 		return nil, err
 	}
-	names, err := attachedVolumes(ctx, api, node, gather(opts))
+	names, err := attachedVolumes(ctx, api, node, applyOptions(opts))
 	return names, lifecycle.Wrap(err, op, node)
 }
 
@@ -43,7 +43,7 @@ type persistentVolume struct {
 }
 
 func attachedVolumes(ctx context.Context, api API, node string, o options) ([]string, error) {
-	n, _, err := registered(ctx, api, node)
+	n, _, err := lookupNode(ctx, api, node)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func attachedVolumes(ctx context.Context, api API, node string, o options) ([]st
 	for _, name := range n.Volumes {
 		attached[name] = true
 	}
-	pods, err := ask(ctx, func(ctx context.Context) (PodList, error) { return api.Pods(ctx, PodQuery{Node: node}) })
+	pods, err := callWithTimeout(ctx, func(ctx context.Context) (PodList, error) { return api.Pods(ctx, PodQuery{Node: node}) })
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func attachedVolumes(ctx context.Context, api API, node string, o options) ([]st
 	if err != nil {
 		return nil, err
 	}
-	staying := o.stayingClaims(pods.Pods, n)
+	staying := o.claimsOfSkippedPods(pods.Pods, n)
 	for _, v := range volumes {
 		spec := v.body.Spec
 		if alias := "kubernetes.io/csi/" + spec.CSI.Driver + "^" + spec.CSI.VolumeHandle; attached[alias] {
@@ -88,11 +88,11 @@ func readAttachments(ctx context.Context, api Objects, node string) (map[string]
 	return attached, err
 }
 
-// stayingClaims returns the claims of the pods that a drain leaves on the node.
-func (o options) stayingClaims(pods []Pod, on Node) map[claimRef]bool {
+// claimsOfSkippedPods returns the claims of the pods that a drain leaves on the node.
+func (o options) claimsOfSkippedPods(pods []Pod, on Node) map[claimRef]bool {
 	claims := map[claimRef]bool{}
 	for _, p := range pods {
-		if fate, _ := o.policy.judge(p); fate == FateSkip || comesBack(p, on) || o.isStranded(p, on) {
+		if fate, _ := o.policy.classifyPod(p); fate == FateSkip || wouldReturnAfterEviction(p, on) || o.isStranded(p, on) {
 			for _, name := range p.Claims {
 				claims[claimRef{p.Namespace, name}] = true
 			}

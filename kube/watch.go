@@ -9,39 +9,39 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// relist is the maximum time between two live lists. A drain learns of changes from a watch. It makes a live list when the watch
+// relistInterval is the maximum time between two live lists. A drain learns of changes from a watch. It makes a live list when the watch
 // has ended, when an answer was lost, when no pods seem to be left, and regularly, because a dead connection may go unnoticed.
-const relist = time.Minute
+const relistInterval = time.Minute
 
-// watch is a running watch. A nil watch never reports anything.
-type watch struct {
-	cancel  context.CancelFunc
-	began   time.Time
-	heard   bool
-	change  chan PodChange
-	finally chan error
+// podWatch is a running watch of the node's pods. The channels of a nil podWatch never deliver.
+type podWatch struct {
+	cancel   context.CancelFunc
+	began    time.Time
+	gotEvent bool
+	change   chan PodChange
+	done     chan error
 }
 
-func (w *watch) changes() <-chan PodChange {
+func (w *podWatch) changeChan() <-chan PodChange {
 	if w == nil {
 		return nil
 	}
 	return w.change
 }
 
-func (w *watch) ended() <-chan error {
+func (w *podWatch) doneChan() <-chan error {
 	if w == nil {
 		return nil
 	}
-	return w.finally
+	return w.done
 }
 
-func (d *drain) startWatch(ctx context.Context, version string) *watch {
+func (d *drainer) startWatch(ctx context.Context, version string) *podWatch {
 	ctx, cancel := context.WithCancel(ctx)
-	w := &watch{cancel: cancel, began: time.Now(), change: make(chan PodChange), finally: make(chan error, 1)}
+	w := &podWatch{cancel: cancel, began: time.Now(), change: make(chan PodChange), done: make(chan error, 1)}
 	go func() {
-		defer close(w.finally)
-		w.finally <- guard.Call("WatchPods", func() error {
+		defer close(w.done)
+		w.done <- guard.Call("WatchPods", func() error {
 			return d.api.WatchPods(ctx, PodQuery{Node: d.node}, version, func(c PodChange) error {
 				select {
 				case w.change <- c:
@@ -56,108 +56,107 @@ func (d *drain) startWatch(ctx context.Context, version string) *watch {
 }
 
 // stopWatch ends the watch and waits for its goroutine, so that no older change arrives after the next list.
-func (d *drain) stopWatch() {
+func (d *drainer) stopWatch() {
 	if d.watch == nil {
 		return
 	}
 	d.watch.cancel()
-	for range d.watch.finally { // until the channel is closed
+	for range d.watch.done { // until the channel is closed
 	}
 	d.watch = nil
 }
 
-// changed handles a change from the watch.
-func (d *drain) changed(c PodChange) {
-	d.watch.heard = true
+// handlePodChange handles a change from the watch.
+func (d *drainer) handlePodChange(c PodChange) {
+	d.watch.gotEvent = true
 	if c.Deleted {
-		d.gone(c.Pod.UID)
+		d.untrackPod(c.Pod.UID)
 		return
 	}
-	d.see(c.Pod)
+	d.trackPod(c.Pod)
 }
 
-// unwatched schedules a live list after the watch has ended, with a growing delay when several watches have failed.
-func (d *drain) unwatched(ctx context.Context, err error) error {
-	lived := d.watch.heard || time.Since(d.watch.began) >= 5*d.poll
+// handleWatchEnd schedules a live list after the watch has ended, with a growing delay when several watches have failed.
+func (d *drainer) handleWatchEnd(ctx context.Context, err error) error {
+	lived := d.watch.gotEvent || time.Since(d.watch.began) >= 5*d.poll
 	d.stopWatch()
 	if lived {
-		d.troubles = 0
+		d.failures = 0
 	} else {
-		d.trouble()
+		d.delayNextList()
 	}
-	return finalOnly(ctx, err)
+	return ignoreRetryable(ctx, err)
 }
 
-// lookSoon schedules a live list, at most once per polling interval.
-func (d *drain) lookSoon() {
-	d.look = true
-	if next := d.listed.Add(d.poll); next.After(d.listAt) {
-		d.listAt = next
+// scheduleRelist schedules a live list, at most once per polling interval.
+func (d *drainer) scheduleRelist() {
+	d.listWanted = true
+	if next := d.listedAt.Add(d.poll); next.After(d.nextListAt) {
+		d.nextListAt = next
 	}
 }
 
-func (d *drain) trouble() {
-	d.troubles++
-	d.listAt = time.Now().Add(d.backoff(d.troubles))
+func (d *drainer) delayNextList() {
+	d.failures++
+	d.nextListAt = time.Now().Add(d.retryDelay(d.failures))
 }
 
-func finalOnly(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() == nil && final(err) {
+func ignoreRetryable(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() == nil && isPermanent(err) {
 		return err
 	}
 	return nil
 }
 
-func (d *drain) list(ctx context.Context) (PodList, error) {
+func (d *drainer) listPods(ctx context.Context) (PodList, error) {
 	return d.api.Pods(ctx, PodQuery{Node: d.node})
 }
 
-// looked makes a live list when one is due, and reports whether the node is empty.
-func (d *drain) looked(ctx context.Context) (empty bool, err error) {
+// relistIfDue lists the pods when a live list is due, and reports whether the node is empty.
+func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	now := time.Now()
-	want := d.look || d.watch == nil || !d.left() || now.Sub(d.listed) >= relist
-	if !want || now.Before(d.listAt) {
+	want := d.listWanted || d.watch == nil || !d.hasPendingWork() || now.Sub(d.listedAt) >= relistInterval
+	if !want || now.Before(d.nextListAt) {
 		return false, nil
 	}
 	d.stopWatch()
-	list, err := ask(ctx, d.list)
+	list, err := callWithTimeout(ctx, d.listPods)
 	if err != nil {
-		d.trouble()
-		return false, finalOnly(ctx, err)
+		d.delayNextList()
+		return false, ignoreRetryable(ctx, err)
 	}
-	d.look, d.listed = false, now
-	d.compare(list.Pods)
-	if cordoned, err := d.stillCordoned(ctx); err != nil || !cordoned {
+	d.listWanted, d.listedAt = false, now
+	d.reconcilePodList(list.Pods)
+	if cordoned, err := d.checkStillCordoned(ctx); err != nil || !cordoned {
 		return false, err
 	}
-	if !d.left() {
+	if !d.hasPendingWork() {
 		return true, nil
 	}
 	d.watch = d.startWatch(ctx, list.Version)
 	return false, nil
 }
 
-// stillCordoned returns an error if somebody uncordoned the node, because new pods would then replace the evicted ones. A deleted
+// checkStillCordoned returns an error if somebody uncordoned the node, because new pods would then replace the evicted ones. A deleted
 // Node gets no new pods.
-func (d *drain) stillCordoned(ctx context.Context) (bool, error) {
-	n, found, err := registered(ctx, d.api, d.node)
+func (d *drainer) checkStillCordoned(ctx context.Context) (bool, error) {
+	n, found, err := lookupNode(ctx, d.api, d.node)
 	if err != nil {
-		d.trouble()
-		return false, finalOnly(ctx, err)
+		d.delayNextList()
+		return false, ignoreRetryable(ctx, err)
 	}
 	if !found || n.Unschedulable {
 		return true, nil
 	}
 	why := "somebody uncordoned the node"
-	if n.UID != d.on.UID {
+	if n.UID != d.cordonedNode.UID {
 		why = "the Node was deleted, and its machine has registered again,"
 	}
 	return false, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s during the drain: find out why, and drain the node again", why)
 }
 
-// compare applies a live list: pods that are missing in it are gone, and pods that should be ending but are not are evicted
-// again.
-func (d *drain) compare(pods []Pod) {
+// reconcilePodList applies a live list: pods that the list lacks are gone, and pods that should be terminating but are not are evicted again.
+func (d *drainer) reconcilePodList(pods []Pod) {
 	here := map[string]bool{}
 	for _, p := range pods {
 		here[p.UID] = true
@@ -165,20 +164,20 @@ func (d *drain) compare(pods []Pod) {
 	for _, t := range slices.Clone(d.order) {
 		switch {
 		case !here[t.pod.UID]:
-			d.gone(t.pod.UID)
-		case t.state == absent:
-			t.twice++
+			d.untrackPod(t.pod.UID)
+		case t.state == stateMaybeGone:
+			t.falseGoneCount++
 		}
 	}
 	for _, p := range pods {
-		d.see(p)
+		d.trackPod(p)
 	}
 	for _, t := range d.order {
 		switch {
-		case t.state == absent && t.ending:
-			t.state, t.how = leaving, evict
-		case t.state == absent, t.state == leaving && !t.ending: // reported as gone, or accepted without effect
-			t.state, t.due = waiting, time.Now().Add(d.backoff(t.tries))
+		case t.state == stateMaybeGone && t.terminating:
+			t.state, t.method = stateTerminating, methodEvict
+		case t.state == stateMaybeGone, t.state == stateTerminating && !t.terminating: // reported as gone, or accepted without effect
+			t.state, t.nextAttempt = stateWaiting, time.Now().Add(d.retryDelay(t.tries))
 		}
 	}
 }

@@ -15,12 +15,12 @@ import (
 // TB is the part of testing.TB that the suite uses: Helper, Context, Errorf and Fatalf.
 type TB = conformance.TB
 
-// Nodes are the machines of the members, by the names of the members.
+// Nodes controls the machines of the members, by member name.
 type Nodes interface {
 	Start(node string) error  // starts etcd, to join the existing cluster if its data directory is empty
-	Stop(node string) error   // ends etcd
-	Erase(node string) error  // ends etcd and empties its data directory
-	Pause(node string) error  // sends SIGSTOP: etcd answers nothing, and its connections stay
+	Stop(node string) error   // stops etcd
+	Erase(node string) error  // stops etcd and empties its data directory
+	Pause(node string) error  // sends SIGSTOP: etcd stops responding, and its connections stay open
 	Resume(node string) error // sends SIGCONT
 }
 
@@ -28,21 +28,21 @@ type Nodes interface {
 func Run(tb TB, c etcd.Cluster, nodes Nodes) {
 	tb.Helper()
 	s := suite{TB: tb, c: c, nodes: nodes}
-	members := s.healthy()
+	members := s.waitAllHealthy()
 	if len(members) != 3 {
 		s.Fatalf("the suite needs 3 members, got %v", members)
 	}
-	s.refusesNonsense(members)
-	s.canceled(members)
-	s.snapshot()
-	s.rebuild(members[0])
-	s.stopped(s.healthy())
-	s.paused(s.healthy())
-	s.noQuorum(s.healthy())
-	s.healthy()
+	s.testRejectsInvalidChanges(members)
+	s.testCanceledContext(members)
+	s.testSnapshot()
+	s.testRebuildMember(members[0])
+	s.testStoppedMember(s.waitAllHealthy())
+	s.testPausedMember(s.waitAllHealthy())
+	s.testWithoutQuorum(s.waitAllHealthy())
+	s.waitAllHealthy()
 }
 
-const patience = time.Minute // for elections, and for members that start
+const waitTimeout = time.Minute // for elections, and for members that start
 const pollInterval = 500 * time.Millisecond
 
 type suite struct {
@@ -51,39 +51,39 @@ type suite struct {
 	nodes Nodes
 }
 
-// members returns the members as soon as the cluster answers: an election takes a moment.
-func (s suite) members() []etcd.Member {
+// listMembers returns the members as soon as the cluster responds, which may take an election.
+func (s suite) listMembers() []etcd.Member {
 	s.Helper()
-	return s.until("an answer", func([]etcd.Member) bool { return true })
+	return s.waitForMembers("an answer", func([]etcd.Member) bool { return true })
 }
 
-// healthy waits until every member is healthy.
-func (s suite) healthy() []etcd.Member {
+// waitAllHealthy waits until every member is healthy.
+func (s suite) waitAllHealthy() []etcd.Member {
 	s.Helper()
-	return s.until("every member to be healthy", func(members []etcd.Member) bool { return etcd.Tolerance(members) == (len(members)-1)/2 })
+	return s.waitForMembers("every member to be healthy", func(members []etcd.Member) bool { return etcd.Tolerance(members) == (len(members)-1)/2 })
 }
 
-func (s suite) until(what string, holds func([]etcd.Member) bool) []etcd.Member {
+func (s suite) waitForMembers(what string, holds func([]etcd.Member) bool) []etcd.Member {
 	s.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(pollInterval) {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(pollInterval) {
 		members, err := s.c.Members(s.Context())
 		if err == nil && holds(members) {
 			return members
 		}
 		if time.Now().After(end) {
-			s.Fatalf("waited %v for %s: %+v, %v", patience, what, members, err)
+			s.Fatalf("waited %v for %s: %+v, %v", waitTimeout, what, members, err)
 		}
 	}
 }
 
-func (s suite) must(what string, err error) {
+func (s suite) requireNoError(what string, err error) {
 	s.Helper()
 	if err != nil {
 		s.Fatalf("%s: %v", what, err)
 	}
 }
 
-func (s suite) kind(what string, err error, want ...lifecycle.Kind) {
+func (s suite) assertKind(what string, err error, want ...lifecycle.Kind) {
 	s.Helper()
 	for _, k := range want {
 		if lifecycle.KindOf(err) == k {
@@ -93,122 +93,122 @@ func (s suite) kind(what string, err error, want ...lifecycle.Kind) {
 	s.Errorf("%s: kind %q (%v), want one of %q", what, lifecycle.KindOf(err), err, want)
 }
 
-func (s suite) refusesNonsense(members []etcd.Member) {
+func (s suite) testRejectsInvalidChanges(members []etcd.Member) {
 	s.Helper()
 	_, err := s.c.Add(s.Context(), "no URL")
-	s.kind("Add of a peer that is no URL", err, lifecycle.Invalid)
-	for end := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) { // a cluster that has just started refuses all changes
+	s.assertKind("Add of a peer that is no URL", err, lifecycle.Invalid)
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(100 * time.Millisecond) { // a cluster that has just started refuses all changes
 		_, err = s.c.Add(s.Context(), members[0].Peer)
 		if !errors.Is(err, lifecycle.Precondition) || time.Now().After(end) {
 			break
 		}
 	}
-	s.kind("Add of a peer URL that a member has", err, lifecycle.Conflict)
-	s.kind("Remove of an unknown ID", s.c.Remove(s.Context(), 12345), lifecycle.NotFound)
-	if after := s.members(); len(after) != len(members) {
+	s.assertKind("Add of a peer URL that a member has", err, lifecycle.Conflict)
+	s.assertKind("Remove of an unknown ID", s.c.Remove(s.Context(), 12345), lifecycle.NotFound)
+	if after := s.listMembers(); len(after) != len(members) {
 		s.Errorf("refused calls changed the members from %v to %v", members, after)
 	}
 }
 
-func (s suite) canceled(members []etcd.Member) {
+func (s suite) testCanceledContext(members []etcd.Member) {
 	s.Helper()
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
 	_, err := s.c.Members(ctx)
-	s.kind("Members under a canceled context", err, lifecycle.Canceled)
-	s.kind("Remove under a canceled context", s.c.Remove(ctx, members[0].ID), lifecycle.Canceled, lifecycle.Unknown)
-	if after := s.members(); len(after) != len(members) {
+	s.assertKind("Members under a canceled context", err, lifecycle.Canceled)
+	s.assertKind("Remove under a canceled context", s.c.Remove(ctx, members[0].ID), lifecycle.Canceled, lifecycle.Unknown)
+	if after := s.listMembers(); len(after) != len(members) {
 		s.Errorf("a call under a canceled context changed the members from %v to %v", members, after)
 	}
 }
 
-func (s suite) snapshot() {
+func (s suite) testSnapshot() {
 	s.Helper()
 	var b bytes.Buffer
-	s.must("Snapshot", s.c.Snapshot(s.Context(), &b))
+	s.requireNoError("Snapshot", s.c.Snapshot(s.Context(), &b))
 	if _, err := etcd.CheckSnapshot(&b); err != nil {
-		s.Errorf("Snapshot wrote something else: %v", err)
+		s.Errorf("Snapshot wrote an invalid snapshot: %v", err)
 	}
-	if err := s.c.Snapshot(s.Context(), full{}); !errors.Is(err, errFull) {
+	if err := s.c.Snapshot(s.Context(), fullDiskWriter{}); !errors.Is(err, errFull) {
 		s.Errorf("Snapshot to a writer that fails: %v, want the writer's error", err)
 	}
 }
 
 var errFull = errors.New("no space left on device")
 
-type full struct{}
+type fullDiskWriter struct{}
 
-func (full) Write([]byte) (int, error) { return 0, errFull }
+func (fullDiskWriter) Write([]byte) (int, error) { return 0, errFull }
 
-var _ io.Writer = full{}
+var _ io.Writer = fullDiskWriter{}
 
-// rebuild takes a member out, erases it and brings it back, calling each verb twice.
-func (s suite) rebuild(m etcd.Member) {
+// testRebuildMember removes a member, erases it and adds it again. Leave and Join are each called twice.
+func (s suite) testRebuildMember(m etcd.Member) {
 	s.Helper()
 	for range 2 {
-		s.must("Leave", etcd.Leave(s.Context(), s.c, m))
+		s.requireNoError("Leave", etcd.Leave(s.Context(), s.c, m))
 	}
-	for _, other := range s.members() {
+	for _, other := range s.listMembers() {
 		if other.ID == m.ID || other.Peer == m.Peer {
 			s.Fatalf("%v is still a member after Leave", m)
 		}
 	}
-	s.must("erase "+m.Name, s.nodes.Erase(m.Name))
+	s.requireNoError("erase "+m.Name, s.nodes.Erase(m.Name))
 	joined, err := etcd.Join(s.Context(), s.c, m.Peer, m.ID)
-	s.must("Join", err)
+	s.requireNoError("Join", err)
 	if joined.ID == m.ID || joined.ID == 0 || joined.Name != "" || joined.Peer != m.Peer {
 		s.Errorf("Join of %+v returned %+v, want another ID, the same peer URL and no name yet", m, joined)
 	}
 	again, err := etcd.Join(s.Context(), s.c, m.Peer, m.ID)
-	s.must("Join again", err)
+	s.requireNoError("Join again", err)
 	if again.ID != joined.ID {
 		s.Errorf("a second Join added another member: %v, then %v", joined, again)
 	}
-	members := s.members()
+	members := s.listMembers()
 	if len(members) != 3 || etcd.Tolerance(members) != 0 {
 		s.Errorf("with a member that is yet to start: %+v, want 3 members and a tolerance of 0", members)
 	}
 	for _, other := range members {
 		if other.ID != joined.ID {
-			s.kind("MayLeave of a second member", etcd.MayLeave(members, other), lifecycle.Precondition)
-			s.kind("Remove of a second member", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
+			s.assertKind("MayLeave of a second member", etcd.MayLeave(members, other), lifecycle.Precondition)
+			s.assertKind("Remove of a second member", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
 		}
 	}
-	s.must("start "+m.Name, s.nodes.Start(m.Name))
-	for _, member := range s.healthy() {
+	s.requireNoError("start "+m.Name, s.nodes.Start(m.Name))
+	for _, member := range s.waitAllHealthy() {
 		if member.Peer == m.Peer && (member.ID != joined.ID || member.Name != m.Name) {
 			s.Errorf("%v came back as %v, want the member %v", m, member, joined)
 		}
 	}
 }
 
-// stopped stops a member. The cluster reports that member as down, and no other member may leave.
-func (s suite) stopped(members []etcd.Member) {
+// testStoppedMember stops a member. The cluster reports that member as down, and no other member may leave.
+func (s suite) testStoppedMember(members []etcd.Member) {
 	s.Helper()
 	down := members[1]
-	s.must("stop "+down.Name, s.nodes.Stop(down.Name))
-	s.isDown(down)
+	s.requireNoError("stop "+down.Name, s.nodes.Stop(down.Name))
+	s.waitMemberDown(down)
 	for _, other := range members {
 		if other.ID != down.ID {
-			s.kind("Remove of a healthy member while another is down", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
+			s.assertKind("Remove of a healthy member while another is down", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
 		}
 	}
-	s.must("start "+down.Name, s.nodes.Start(down.Name))
+	s.requireNoError("start "+down.Name, s.nodes.Start(down.Name))
 }
 
-// paused pauses a member. The cluster reports in time that the member does not answer.
-func (s suite) paused(members []etcd.Member) {
+// testPausedMember pauses a member. The cluster reports in time that the member does not answer.
+func (s suite) testPausedMember(members []etcd.Member) {
 	s.Helper()
 	down := members[2]
-	s.must("pause "+down.Name, s.nodes.Pause(down.Name))
-	s.isDown(down)
-	s.must("resume "+down.Name, s.nodes.Resume(down.Name))
+	s.requireNoError("pause "+down.Name, s.nodes.Pause(down.Name))
+	s.waitMemberDown(down)
+	s.requireNoError("resume "+down.Name, s.nodes.Resume(down.Name))
 }
 
-// isDown waits until the cluster says that one member does not answer, and why, and that the others are healthy.
-func (s suite) isDown(down etcd.Member) {
+// waitMemberDown waits until the cluster reports exactly this member as unhealthy, with a reason.
+func (s suite) waitMemberDown(down etcd.Member) {
 	s.Helper()
-	s.until("only "+down.String()+" to be down", func(members []etcd.Member) bool {
+	s.waitForMembers("only "+down.String()+" to be down", func(members []etcd.Member) bool {
 		for _, m := range members {
 			if m.Healthy == (m.ID == down.ID) || m.Healthy != (m.Why == "") {
 				return false
@@ -218,17 +218,17 @@ func (s suite) isDown(down etcd.Member) {
 	})
 }
 
-// noQuorum stops two of three members. Calls then fail instead of returning old data.
-func (s suite) noQuorum(members []etcd.Member) {
+// testWithoutQuorum stops two of three members. Calls then fail instead of returning old data.
+func (s suite) testWithoutQuorum(members []etcd.Member) {
 	s.Helper()
 	for _, m := range members[:2] {
-		s.must("stop "+m.Name, s.nodes.Stop(m.Name))
+		s.requireNoError("stop "+m.Name, s.nodes.Stop(m.Name))
 	}
 	_, err := s.c.Members(s.Context())
-	s.kind("Members without a quorum", err, lifecycle.Unavailable)
+	s.assertKind("Members without a quorum", err, lifecycle.Unavailable)
 	_, err = s.c.Add(s.Context(), "http://127.0.0.1:1")
-	s.kind("Add without a quorum", err, lifecycle.Unavailable, lifecycle.Precondition, lifecycle.Unknown)
+	s.assertKind("Add without a quorum", err, lifecycle.Unavailable, lifecycle.Precondition, lifecycle.Unknown)
 	for _, m := range members[:2] {
-		s.must("start "+m.Name, s.nodes.Start(m.Name))
+		s.requireNoError("start "+m.Name, s.nodes.Start(m.Name))
 	}
 }

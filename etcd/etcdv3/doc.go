@@ -9,17 +9,17 @@
 //	})
 //	members, err := cluster.Members(ctx)
 //
-// # When a member is healthy
+// # Member health
 //
-// Each member is asked by itself, and must answer within [Config].Timeout. A member is healthy if it serves a linearizable
-// read, which a member that lags or is cut off from the leader cannot, and if it reports no alarm such as NOSPACE. Its
-// answer must carry its own ID: a client URL like https://127.0.0.1:2379 leads somewhere else on every node.
+// Each member is probed directly, and must respond within [Config].Timeout. A member is healthy if it serves a linearizable
+// read and reports no alarm such as NOSPACE. A member that lags or is cut off from the leader cannot serve that read. The
+// response must carry the member's own ID, because a client URL like https://127.0.0.1:2379 reaches a different member on every node.
 //
-// The member list is read from a member right after such a read, because etcd before 3.5 answers from a list that may be
-// old. An endpoint of another cluster is an error: a master that came up by itself is one.
+// The member list is read right after the linearizable read, because etcd before 3.5 may return a stale list. An endpoint that
+// belongs to another cluster is an error. That happens when a master has bootstrapped a cluster of its own.
 //
 // # Connections
 //
-// Every call opens its own connections and closes them. So credentials may rotate at any time, and there is nothing to
+// Every call opens its own connections and closes them, so credentials may rotate at any time, and there is nothing to
 // close. Proxies from the environment are not used.
 package etcdv3

@@ -11,19 +11,18 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 )
 
-// Snapshot implements [etcd.Cluster]. The only time limit is [Config].Timeout without any data from the member: then the error is
-// Unavailable.
+// Snapshot implements [etcd.Cluster]. There is no overall time limit. If the member sends no data for [Config].Timeout, the error is Unavailable.
 func (c *Client) Snapshot(ctx context.Context, w io.Writer) error {
-	return lifecycle.Wrap(c.snapshot(ctx, w), "etcdv3.Snapshot", "")
+	return lifecycle.Wrap(c.streamSnapshot(ctx, w), "etcdv3.Snapshot", "")
 }
 
-func (c *Client) snapshot(ctx context.Context, w io.Writer) error {
-	v, err := c.look(ctx)
+func (c *Client) streamSnapshot(ctx context.Context, w io.Writer) error {
+	v, err := c.probeCluster(ctx)
 	if err != nil {
 		return err
 	}
-	from := v.answers[slices.IndexFunc(v.answers, func(a answer) bool { return a.err == nil })].endpoint
-	client, err := dial(from, v.tls)
+	from := v.statuses[slices.IndexFunc(v.statuses, func(a endpointStatus) bool { return a.err == nil })].endpoint
+	client, err := dialEndpoint(from, v.tls)
 	if err != nil {
 		return err
 	}
@@ -36,22 +35,22 @@ func (c *Client) snapshot(ctx context.Context, w io.Writer) error {
 	stream, err := client.SnapshotWithVersion(ctx)
 	if err == nil {
 		defer stream.Snapshot.Close()
-		_, err = etcd.CheckSnapshot(io.TeeReader(&attended{stream.Snapshot, idle, c.cfg.Timeout}, w))
+		_, err = etcd.CheckSnapshot(io.TeeReader(&idleTimeoutReader{stream.Snapshot, idle, c.cfg.Timeout}, w))
 	}
 	if err != nil && errors.Is(context.Cause(ctx), silent) {
 		return silent
 	}
-	return c.login().Explain(err)
+	return c.loginConfig().Explain(err)
 }
 
-// attended is a reader whose timer runs while a Read waits.
-type attended struct {
+// idleTimeoutReader runs a timer while each Read waits.
+type idleTimeoutReader struct {
 	r     io.Reader
 	timer *time.Timer
 	limit time.Duration
 }
 
-func (a *attended) Read(p []byte) (int, error) {
+func (a *idleTimeoutReader) Read(p []byte) (int, error) {
 	a.timer.Reset(a.limit)
 	defer a.timer.Stop()
 	return a.r.Read(p)

@@ -6,7 +6,7 @@
 //		BMC:      power.BMC{Name: "x3000c0s7b0"},
 //		Backend:  world.Power(),
 //		Username: "root", Password: lifecycle.NewSecret("initial0"),
-//		OnWire:   func(e fakebmc.Event) { log.Print(e) },
+//		OnEvent:  func(e fakebmc.Event) { log.Print(e) },
 //	})
 //	if err != nil { … }
 //	defer srv.Close()
@@ -17,7 +17,7 @@
 //
 // The [Personality] of a Redfish BMC sets its quirks: ignored writes, wrong states, late effects, required headers, and so on.
 //
-// # What it does not imitate
+// # Limitations
 //
 // Package go-ipmi implements the sessions, with four slots and the cipher suites 3 and 17. Sensors, event log, FRU and serial
 // console are empty. The supported boot options are the parameters 3, 4 and 5. Boot flags become invalid only after 60 seconds

@@ -11,10 +11,10 @@ import (
 	"github.com/ncnkit/lifecycle/power/powertest"
 )
 
-// same is Credentials with one answer.
-type same lifecycle.Credential
+// fixedCredentials is Credentials with one answer.
+type fixedCredentials lifecycle.Credential
 
-func (s same) Credential(context.Context, string) (lifecycle.Credential, error) {
+func (s fixedCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential(s), nil
 }
 
@@ -31,7 +31,7 @@ func ExampleServe() {
 	}
 	defer srv.Close()
 
-	ctl := ipmi.New(ipmi.Config{Credentials: same(root)})
+	ctl := ipmi.New(ipmi.Config{Credentials: fixedCredentials(root)})
 	err = ctl.Do(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}, power.ActionOn)
 	fmt.Println(err, machine.Actions())
 	// Output:
@@ -60,7 +60,7 @@ func ExampleNewRelay() {
 	}
 	defer relay.Close()
 
-	ctl := ipmi.New(ipmi.Config{Credentials: same(root), Timeout: 5e9})
+	ctl := ipmi.New(ipmi.Config{Credentials: fixedCredentials(root), Timeout: 5e9})
 	err = ctl.Do(context.Background(), power.BMC{Host: relay.Addr()}, power.ActionOn)
 	fmt.Println(lifecycle.KindOf(err), machine.Actions())
 	// Output: outcome unknown [on]

@@ -12,27 +12,27 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// system answers GET and PATCH of a ComputerSystem (DMTF DSP0268).
-func (s *RedfishServer) system(ctx context.Context, e *RedfishEvent, r *http.Request, path string) reply {
+// handleSystem answers GET and PATCH of a ComputerSystem (DMTF DSP0268).
+func (s *RedfishServer) handleSystem(ctx context.Context, e *RedfishEvent, r *http.Request, path string) reply {
 	switch {
-	case path != pathSystem && !s.isOther(path):
-		return refuse(http.StatusNotFound, "ResourceMissingAtURI", "The resource at the URI %s was not found.", path)
+	case path != pathSystem && !s.isListedSystem(path):
+		return errorReply(http.StatusNotFound, "ResourceMissingAtURI", "The resource at the URI %s was not found.", path)
 	case r.Method == http.MethodGet && path != pathSystem:
-		return reply{body: object{"@odata.id": path, "Id": path[strings.LastIndex(path, "/")+1:], "UUID": "00000000-0000-0000-0000-000000000000", "SerialNumber": "other", "PowerState": "On"}}
+		return reply{body: jsonObject{"@odata.id": path, "Id": path[strings.LastIndex(path, "/")+1:], "UUID": "00000000-0000-0000-0000-000000000000", "SerialNumber": "other", "PowerState": "On"}}
 	case r.Method == http.MethodGet:
-		return s.showSystem(ctx)
+		return s.handleGetSystem(ctx)
 	case r.Method == http.MethodPatch && path == pathSystem:
 		if s.cfg.Personality.WantsSettings {
-			return refuse(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
+			return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
 		}
 		return s.patchBoot(ctx, e, r, func(ctx context.Context, b power.Boot) error {
 			return s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, b)
 		})
 	}
-	return refuse(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
+	return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
 }
 
-func (s *RedfishServer) isOther(path string) bool {
+func (s *RedfishServer) isListedSystem(path string) bool {
 	for i := range s.cfg.Personality.Systems {
 		if path == fmt.Sprintf("%s/%d", pathSystems, i+1) {
 			return true
@@ -41,33 +41,33 @@ func (s *RedfishServer) isOther(path string) bool {
 	return false
 }
 
-func (s *RedfishServer) showSystem(ctx context.Context) reply {
+func (s *RedfishServer) handleGetSystem(ctx context.Context) reply {
 	state, err := s.cfg.Backend.State(ctx, s.cfg.BMC)
 	if err != nil {
-		return fail(err)
+		return backendErrorReply(err)
 	}
 	kept, err := s.cfg.Backend.Boot(ctx, s.cfg.BMC)
 	if err != nil {
-		return fail(err)
+		return backendErrorReply(err)
 	}
 	id, err := s.systemUUID(ctx)
 	if err != nil {
-		return fail(err)
+		return backendErrorReply(err)
 	}
-	body := object{
+	body := jsonObject{
 		"@odata.id": pathSystem, "@odata.type": "#ComputerSystem.v1_10_0.ComputerSystem", "Id": "1", "Name": s.cfg.BMC.String(),
-		"SerialNumber": s.cfg.Serial, "PowerState": s.claim(state), "Boot": s.boot(kept),
-		"Actions": object{"#ComputerSystem.Reset": s.resetAction()},
+		"SerialNumber": s.cfg.Serial, "PowerState": s.reportedPowerState(state), "Boot": s.bootOverrideJSON(kept),
+		"Actions": jsonObject{"#ComputerSystem.Reset": s.resetActionJSON()},
 	}
 	if id != "" {
 		body["UUID"] = id
 	}
 	if s.cfg.Personality.WantsSettings || s.cfg.Personality.ReadOnlySettings {
-		body["@Redfish.Settings"] = object{"SettingsObject": object{"@odata.id": pathSettings}}
+		body["@Redfish.Settings"] = jsonObject{"SettingsObject": jsonObject{"@odata.id": pathSettings}}
 	}
 	a := reply{body: body}
 	if s.cfg.Personality.WantsIfMatch {
-		tag := s.etag()
+		tag := s.currentETag()
 		if s.cfg.Personality.WeakETag {
 			tag = "W/" + tag
 		}
@@ -76,8 +76,8 @@ func (s *RedfishServer) showSystem(ctx context.Context) reply {
 	return a
 }
 
-func (s *RedfishServer) resetAction() object {
-	action := object{"target": pathReset}
+func (s *RedfishServer) resetActionJSON() jsonObject {
+	action := jsonObject{"target": pathReset}
 	switch {
 	case s.cfg.Personality.HasActionInfo:
 		action["@Redfish.ActionInfo"] = pathInfo
@@ -87,14 +87,14 @@ func (s *RedfishServer) resetAction() object {
 	return action
 }
 
-func (s *RedfishServer) etag() string {
+func (s *RedfishServer) currentETag() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return fmt.Sprintf(`"%d"`, s.version)
 }
 
-// claim returns the PowerState to report, which depends on the Personality.
-func (s *RedfishServer) claim(state power.State) any {
+// reportedPowerState returns the PowerState to report, which depends on the Personality.
+func (s *RedfishServer) reportedPowerState(state power.State) any {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.shown < len(s.cfg.Personality.PowerStates) {
@@ -113,19 +113,19 @@ func (s *RedfishServer) claim(state power.State) any {
 	return "Off"
 }
 
-// targets maps the values of BootSourceOverrideTarget. Devices without a constant in package power have a name here.
-var targets = map[string]power.Device{
+// redfishBootTargets maps the values of BootSourceOverrideTarget. Devices without a constant in package power have a name here.
+var redfishBootTargets = map[string]power.Device{
 	"None": power.DeviceNone, "Pxe": power.PXE, "Hdd": power.Disk, "Cd": "cd", "Usb": "usb", "BiosSetup": "biossetup",
 }
 
-// boot returns an override in the form of Redfish.
-func (s *RedfishServer) boot(b power.Boot) object {
-	b = normal(b)
-	out := object{
+// bootOverrideJSON returns an override in the form of Redfish.
+func (s *RedfishServer) bootOverrideJSON(b power.Boot) jsonObject {
+	b = normalizeBootOverride(b)
+	out := jsonObject{
 		"BootSourceOverrideEnabled": "Disabled", "BootSourceOverrideTarget": "None", "BootSourceOverrideMode": "Legacy",
 		"BootSourceOverrideTarget@Redfish.AllowableValues": []string{"None", "Pxe", "Hdd", "Cd", "Usb", "BiosSetup"},
 	}
-	for word, device := range targets {
+	for word, device := range redfishBootTargets {
 		if device == b.Device && device != power.DeviceNone {
 			out["BootSourceOverrideTarget"], out["BootSourceOverrideEnabled"] = word, "Once"
 		}
@@ -142,8 +142,8 @@ func (s *RedfishServer) boot(b power.Boot) object {
 	return out
 }
 
-// nextBoot returns the override that the next boot will use.
-func (s *RedfishServer) nextBoot(ctx context.Context) (power.Boot, error) {
+// nextBootOverride returns the override that the next boot will use.
+func (s *RedfishServer) nextBootOverride(ctx context.Context) (power.Boot, error) {
 	s.mu.Lock()
 	pending := s.pending
 	s.mu.Unlock()
@@ -163,11 +163,11 @@ func (s *RedfishServer) patchBoot(ctx context.Context, e *RedfishEvent, r *http.
 	e.Boot = string(data)
 	switch {
 	case slices.Contains(p.NotImplemented, "Boot"):
-		return refuse(http.StatusNotImplemented, "ActionNotSupported", "PATCH is not implemented.")
+		return errorReply(http.StatusNotImplemented, "ActionNotSupported", "PATCH is not implemented.")
 	case p.WantsIfMatch && e.IfMatch == "":
-		return refuse(http.StatusPreconditionRequired, "PreconditionRequired", "The request needs the If-Match header.")
-	case p.WantsIfMatch && e.IfMatch != s.etag():
-		return refuse(http.StatusPreconditionFailed, "PreconditionFailed", "The ETag does not match.")
+		return errorReply(http.StatusPreconditionRequired, "PreconditionRequired", "The request needs the If-Match header.")
+	case p.WantsIfMatch && e.IfMatch != s.currentETag():
+		return errorReply(http.StatusPreconditionFailed, "PreconditionFailed", "The ETag does not match.")
 	}
 	var body struct {
 		Boot struct {
@@ -175,29 +175,29 @@ func (s *RedfishServer) patchBoot(ctx context.Context, e *RedfishEvent, r *http.
 		}
 	}
 	if json.Unmarshal(data, &body) != nil {
-		return refuse(http.StatusBadRequest, "MalformedJSON", "The request body submitted was malformed JSON.")
+		return errorReply(http.StatusBadRequest, "MalformedJSON", "The request body submitted was malformed JSON.")
 	}
 	enabled, target, mode := body.Boot.BootSourceOverrideEnabled, body.Boot.BootSourceOverrideTarget, body.Boot.BootSourceOverrideMode
 	switch {
 	case mode != nil && p.RejectsMode:
-		return refuse(http.StatusBadRequest, "PropertyNotWritable", "The property BootSourceOverrideMode is a read only property and cannot be assigned a value.")
+		return errorReply(http.StatusBadRequest, "PropertyNotWritable", "The property BootSourceOverrideMode is a read only property and cannot be assigned a value.")
 	case mode != nil && p.NoMode:
-		return refuse(http.StatusBadRequest, "PropertyUnknown", "The property BootSourceOverrideMode is not in the list of valid properties.")
+		return errorReply(http.StatusBadRequest, "PropertyUnknown", "The property BootSourceOverrideMode is not in the list of valid properties.")
 	case mode == nil && p.WantsMode && enabled != nil && *enabled != "Disabled":
-		return refuse(http.StatusBadRequest, "PropertyMissing", "The property BootSourceOverrideMode is a required property.")
-	case target != nil && (targets[*target] == "" || *target == "None" && p.RejectsTargetNone):
-		return refuse(http.StatusBadRequest, "PropertyValueNotInList", "The BootSourceOverrideTarget is not in the list.")
+		return errorReply(http.StatusBadRequest, "PropertyMissing", "The property BootSourceOverrideMode is a required property.")
+	case target != nil && (redfishBootTargets[*target] == "" || *target == "None" && p.RejectsTargetNone):
+		return errorReply(http.StatusBadRequest, "PropertyValueNotInList", "The BootSourceOverrideTarget is not in the list.")
 	}
-	b, err := s.nextBoot(ctx)
+	b, err := s.nextBootOverride(ctx)
 	if err != nil {
-		return fail(err)
+		return backendErrorReply(err)
 	}
-	off := normal(b).Device == power.DeviceNone
+	off := normalizeBootOverride(b).Device == power.DeviceNone
 	if enabled != nil {
 		off, b.Persistent = *enabled == "Disabled", *enabled == "Continuous"
 	}
 	if target != nil {
-		b.Device = targets[*target]
+		b.Device = redfishBootTargets[*target]
 	}
 	if mode != nil {
 		b.EFI = *mode == "UEFI"
@@ -206,23 +206,23 @@ func (s *RedfishServer) patchBoot(ctx context.Context, e *RedfishEvent, r *http.
 	if off {
 		b = power.Boot{Device: power.DeviceNone}
 	}
-	if err := s.write(ctx, func(ctx context.Context) error { return store(ctx, normal(b)) }); err != nil {
-		return fail(err)
+	if err := s.scheduleWrite(ctx, func(ctx context.Context) error { return store(ctx, normalizeBootOverride(b)) }); err != nil {
+		return backendErrorReply(err)
 	}
 	return reply{status: http.StatusNoContent}
 }
 
-// settings answers requests for the settings object, which is applied at the next reset (DSP0266 §9.10).
-func (s *RedfishServer) settings(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
+// handleSettings answers requests for the settings object, which is applied at the next reset (DSP0266 §9.10).
+func (s *RedfishServer) handleSettings(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
 	switch r.Method {
 	case http.MethodGet:
-		next, err := s.nextBoot(ctx)
+		next, err := s.nextBootOverride(ctx)
 		if err != nil {
-			return fail(err)
+			return backendErrorReply(err)
 		}
-		a := reply{body: object{"@odata.id": pathSettings, "Id": "SD", "Boot": s.boot(next)}}
+		a := reply{body: jsonObject{"@odata.id": pathSettings, "Id": "SD", "Boot": s.bootOverrideJSON(next)}}
 		if s.cfg.Personality.WantsIfMatch {
-			a.header = http.Header{"Etag": {s.etag()}}
+			a.header = http.Header{"Etag": {s.currentETag()}}
 		}
 		return a
 	case http.MethodPatch:
@@ -233,7 +233,7 @@ func (s *RedfishServer) settings(ctx context.Context, e *RedfishEvent, r *http.R
 			return nil
 		})
 	}
-	return refuse(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
+	return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
 }
 
 // applySettings applies the settings object when the machine starts.

@@ -20,14 +20,14 @@ import (
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-// site talks to a fake BMC without any client of ours.
-type site struct {
+// redfishFixture talks to a fake BMC without any client of ours.
+type redfishFixture struct {
 	t    *testing.T
 	srv  *fakebmc.RedfishServer
 	http *http.Client
 }
 
-func newSite(t *testing.T, backend power.Controller, p fakebmc.Personality, change ...func(*fakebmc.RedfishConfig)) *site {
+func newRedfishFixture(t *testing.T, backend power.Controller, p fakebmc.Personality, change ...func(*fakebmc.RedfishConfig)) *redfishFixture {
 	t.Helper()
 	cfg := fakebmc.RedfishConfig{BMC: bmc, Backend: backend, Username: "root", Password: secret, Personality: p, CallTimeout: time.Second}
 	for _, f := range change {
@@ -41,11 +41,11 @@ func newSite(t *testing.T, backend power.Controller, p fakebmc.Personality, chan
 		require.NoError(t, srv.Close())
 		require.NoError(t, srv.Close())
 	})
-	return &site{t, srv, client}
+	return &redfishFixture{t, srv, client}
 }
 
-// ask sends one request, "METHOD path" with headers after it, and returns status and body.
-func (s *site) ask(request, body string, headers ...string) (int, map[string]any) {
+// sendRequest sends one request, "METHOD path" with headers after it, and returns status and body.
+func (s *redfishFixture) sendRequest(request, body string, headers ...string) (int, map[string]any) {
 	s.t.Helper()
 	method, path, _ := strings.Cut(request, " ")
 	req, err := http.NewRequestWithContext(s.t.Context(), method, "https://"+s.srv.Addr()+path, strings.NewReader(body))
@@ -65,9 +65,9 @@ func (s *site) ask(request, body string, headers ...string) (int, map[string]any
 	return resp.StatusCode, out
 }
 
-const system = "GET /redfish/v1/Systems/1"
+const getSystemRequest = "GET /redfish/v1/Systems/1"
 
-// Each personality, as any client sees it.
+// Each personality shows its quirk to a plain HTTP client.
 func TestRedfishPersonalities(t *testing.T) {
 	const (
 		reset = "POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset"
@@ -110,13 +110,13 @@ func TestRedfishPersonalities(t *testing.T) {
 		{"the settings, from the next reset on", fakebmc.Personality{WantsSettings: true}, sd, once, nil, 204, "On", "Disabled"},
 		{"no settings", fakebmc.Personality{}, sd, once, nil, 404, "On", "Disabled"},
 		{"no boot override", fakebmc.Personality{NotImplemented: []string{"Boot"}}, patch, once, nil, 501, "On", "Disabled"},
-		{"null", fakebmc.Personality{PowerStates: []string{"null"}}, system, "", nil, 200, "On", "Disabled"},
+		{"null", fakebmc.Personality{PowerStates: []string{"null"}}, getSystemRequest, "", nil, 200, "On", "Disabled"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newSite(t, &powertest.Machine{Initial: power.On}, tt.personality)
-			status, _ := s.ask(tt.request, tt.body, tt.headers...)
+			s := newRedfishFixture(t, &powertest.Machine{Initial: power.On}, tt.personality)
+			status, _ := s.sendRequest(tt.request, tt.body, tt.headers...)
 			require.Equal(t, tt.status, status)
-			_, doc := s.ask(system, "")
+			_, doc := s.sendRequest(getSystemRequest, "")
 			boot, ok := doc["Boot"].(map[string]any)
 			require.True(t, ok)
 			got := []any{doc["PowerState"], boot["BootSourceOverrideEnabled"]}
@@ -134,9 +134,9 @@ func TestRedfishPatchKeepsTheRest(t *testing.T) {
 		if p.WantsSettings {
 			path += "/SD"
 		}
-		s := newSite(t, &powertest.Machine{}, p)
+		s := newRedfishFixture(t, &powertest.Machine{}, p)
 		shown := func() []any {
-			_, doc := s.ask("GET "+path, "")
+			_, doc := s.sendRequest("GET "+path, "")
 			boot, _ := doc["Boot"].(map[string]any)
 			return []any{boot["BootSourceOverrideEnabled"], boot["BootSourceOverrideTarget"], boot["BootSourceOverrideMode"]}
 		}
@@ -150,7 +150,7 @@ func TestRedfishPatchKeepsTheRest(t *testing.T) {
 			{`{"Boot":{"BootSourceOverrideMode":"Legacy"}}`, []any{"Once", "Pxe", "Legacy"}},
 			{`{"Boot":{"BootSourceOverrideEnabled":"Disabled"}}`, []any{"Disabled", "None", "Legacy"}},
 		} {
-			status, _ := s.ask("PATCH "+path, step.body)
+			status, _ := s.sendRequest("PATCH "+path, step.body)
 			require.Equal(t, 204, status)
 			require.Equal(t, step.want, shown(), step.body)
 		}
@@ -158,32 +158,32 @@ func TestRedfishPatchKeepsTheRest(t *testing.T) {
 }
 
 func TestRedfishUsers(t *testing.T) {
-	s := newSite(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true, Sessions: 1, Booting: 1, PowerStates: []string{"null", "PoweringOn"}})
-	status, _ := s.ask("GET /redfish/v1/", "")
+	s := newRedfishFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true, Sessions: 1, Booting: 1, PowerStates: []string{"null", "PoweringOn"}})
+	status, _ := s.sendRequest("GET /redfish/v1/", "")
 	require.Equal(t, 503, status, "it boots")
-	status, _ = s.ask("GET /redfish/v1/", "")
+	status, _ = s.sendRequest("GET /redfish/v1/", "")
 	require.Equal(t, 200, status)
-	status, _ = s.ask(system, "")
+	status, _ = s.sendRequest(getSystemRequest, "")
 	require.Equal(t, 401, status, "no basic authentication")
 	const login, good = "POST /redfish/v1/SessionService/Sessions", `{"UserName":"root","Password":"initial0"}`
-	status, _ = s.ask(login, `{"UserName":"root","Password":"wrong"}`)
+	status, _ = s.sendRequest(login, `{"UserName":"root","Password":"wrong"}`)
 	require.Equal(t, 401, status)
-	status, doc := s.ask(login, good)
+	status, doc := s.sendRequest(login, good)
 	require.Equal(t, 201, status)
-	status, _ = s.ask(login, good)
+	status, _ = s.sendRequest(login, good)
 	require.Equal(t, 503, status, "one session only")
 	for _, want := range []any{nil, "PoweringOn", "Off"} {
-		_, sys := s.ask(system, "", "X-Auth-Token: token-1")
+		_, sys := s.sendRequest(getSystemRequest, "", "X-Auth-Token: token-1")
 		require.Equal(t, want, sys["PowerState"])
 	}
-	status, _ = s.ask(fmt.Sprint("DELETE ", doc["@odata.id"]), "", "X-Auth-Token: token-1")
+	status, _ = s.sendRequest(fmt.Sprint("DELETE ", doc["@odata.id"]), "", "X-Auth-Token: token-1")
 	require.Equal(t, 204, status)
 	require.Zero(t, s.srv.Sessions())
-	status, _ = s.ask(system, "", "X-Auth-Token: token-1")
+	status, _ = s.sendRequest(getSystemRequest, "", "X-Auth-Token: token-1")
 	require.Equal(t, 401, status)
 }
 
-// The backend's errors, and an answer that is lost.
+// Backend errors become HTTP statuses or a lost response.
 func TestRedfishErrors(t *testing.T) {
 	for kind, want := range map[lifecycle.Kind]int{
 		lifecycle.Precondition: 409, lifecycle.Invalid: 400, lifecycle.Denied: 403, lifecycle.Conflict: 423,
@@ -194,10 +194,10 @@ func TestRedfishErrors(t *testing.T) {
 				return true, lifecycle.Errorf(kind, "test", "", "no")
 			}}
 			var seen []fakebmc.RedfishEvent
-			s := newSite(t, m, fakebmc.Personality{}, func(c *fakebmc.RedfishConfig) {
+			s := newRedfishFixture(t, m, fakebmc.Personality{}, func(c *fakebmc.RedfishConfig) {
 				c.OnWire = func(e fakebmc.RedfishEvent) { seen = append(seen, e) }
 			})
-			status, _ := s.ask("POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset", `{"ResetType":"On"}`)
+			status, _ := s.sendRequest("POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset", `{"ResetType":"On"}`)
 			require.Equal(t, want, status)
 			require.Len(t, m.Actions(), 1)
 			require.Len(t, seen, 1)
@@ -233,7 +233,7 @@ func ExampleServeRedfish() {
 	}
 	defer srv.Close()
 
-	ctl := redfish.New(redfish.Config{Credentials: same(root), Roots: srv.Roots()})
+	ctl := redfish.New(redfish.Config{Credentials: fixedCredentials(root), Roots: srv.Roots()})
 	defer ctl.Close()
 	err = ctl.Do(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}, power.ActionOn)
 	fmt.Println(err, machine.Actions())

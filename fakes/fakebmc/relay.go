@@ -15,9 +15,9 @@ type Packet struct {
 	ToBMC   bool   // from the client; otherwise an answer
 	Type    byte   // payload type of RMCP+ (IPMI v2.0, table 13-16): 0 for a command, 0x10 to 0x15 for session setup
 	Session uint32 // session ID; 0 outside a session
-	Seq     uint32 // number within the session and direction, from 1; a client's first is Set Session Privilege Level
-	Client  int    // number of the client, that is of its socket, from 1
-	Data    []byte // the datagram; not to be changed
+	Seq     uint32 // sequence number within the session and direction, from 1; a client's first packet is Set Session Privilege Level
+	Client  int    // identifies the client's socket, from 1
+	Data    []byte // the datagram; do not modify it
 }
 
 // Verdict is the decision about a packet. The zero Verdict lets the packet pass.
@@ -36,12 +36,12 @@ type Relay struct {
 
 	mu      sync.Mutex
 	closed  bool
-	clients map[string]*relayed
+	clients map[string]*relayClient
 	done    chan struct{}
 	work    sync.WaitGroup
 }
 
-type relayed struct {
+type relayClient struct {
 	number int
 	addr   *net.UDPAddr
 	conn   *net.UDPConn // to the BMC
@@ -62,9 +62,9 @@ func NewRelay(target string, rule func(Packet) Verdict) (*Relay, error) {
 	if rule == nil {
 		rule = func(Packet) Verdict { return Verdict{} }
 	}
-	r := &Relay{front: front, back: back, rule: rule, clients: make(map[string]*relayed), done: make(chan struct{})}
+	r := &Relay{front: front, back: back, rule: rule, clients: make(map[string]*relayClient), done: make(chan struct{})}
 	r.work.Add(1)
-	go r.fromClients()
+	go r.forwardToBMC()
 	return r, nil
 }
 
@@ -89,7 +89,7 @@ func (r *Relay) Close() error {
 	return lifecycle.Wrap(errors.Join(errs...), "fakebmc.Relay.Close", r.back.String())
 }
 
-func (r *Relay) fromClients() {
+func (r *Relay) forwardToBMC() {
 	defer r.work.Done()
 	buf := make([]byte, 4096)
 	for {
@@ -100,14 +100,14 @@ func (r *Relay) fromClients() {
 		if err != nil {
 			continue
 		}
-		if c := r.client(addr); c != nil {
-			r.deliver(parse(buf[:n], true, c.number), func(p []byte) { _, _ = c.conn.Write(p) })
+		if c := r.getOrCreateClient(addr); c != nil {
+			r.deliverPacket(parsePacket(buf[:n], true, c.number), func(p []byte) { _, _ = c.conn.Write(p) })
 		}
 	}
 }
 
-// client returns the client at addr, which has a separate socket to the BMC, or nil if the relay is closed.
-func (r *Relay) client(addr *net.UDPAddr) *relayed {
+// getOrCreateClient returns the client at addr, which has a separate socket to the BMC, or nil if the relay is closed.
+func (r *Relay) getOrCreateClient(addr *net.UDPAddr) *relayClient {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if c, ok := r.clients[addr.String()]; ok || r.closed {
@@ -117,14 +117,14 @@ func (r *Relay) client(addr *net.UDPAddr) *relayed {
 	if err != nil {
 		return nil
 	}
-	c := &relayed{number: len(r.clients) + 1, addr: addr, conn: conn}
+	c := &relayClient{number: len(r.clients) + 1, addr: addr, conn: conn}
 	r.clients[addr.String()] = c
 	r.work.Add(1)
-	go r.toClient(c)
+	go r.forwardToClient(c)
 	return c
 }
 
-func (r *Relay) toClient(c *relayed) {
+func (r *Relay) forwardToClient(c *relayClient) {
 	defer r.work.Done()
 	buf := make([]byte, 4096)
 	for {
@@ -135,11 +135,11 @@ func (r *Relay) toClient(c *relayed) {
 		if err != nil {
 			continue // for example because the BMC's port is closed
 		}
-		r.deliver(parse(buf[:n], false, c.number), func(p []byte) { _, _ = r.front.WriteToUDP(p, c.addr) })
+		r.deliverPacket(parsePacket(buf[:n], false, c.number), func(p []byte) { _, _ = r.front.WriteToUDP(p, c.addr) })
 	}
 }
 
-func (r *Relay) deliver(p Packet, send func([]byte)) {
+func (r *Relay) deliverPacket(p Packet, send func([]byte)) {
 	v := r.rule(p)
 	if v.Drop {
 		return
@@ -166,7 +166,7 @@ func (r *Relay) deliver(p Packet, send func([]byte)) {
 	}()
 }
 
-func parse(data []byte, toBMC bool, client int) Packet {
+func parsePacket(data []byte, toBMC bool, client int) Packet {
 	p := Packet{ToBMC: toBMC, Client: client, Data: append([]byte(nil), data...)}
 	if len(data) >= offData && data[offAuthType] == rmcpPlus {
 		p.Type = data[offPayload] & payloadType

@@ -12,11 +12,11 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// systemGUID answers Get System GUID (IPMI v2.0 §22.14) in the byte order of SMBIOS, like AMI MegaRAC and most other
+// handleSystemGUID answers Get System GUID (IPMI v2.0 §22.14) in the byte order of SMBIOS, like AMI MegaRAC and most other
 // BMCs (ipmitool, ipmi_mc.h). If the backend has no UUID, the BMC lacks the command.
-func (s *Server) systemGUID(ctx context.Context, e *Event, _ []byte) ([]byte, error) {
+func (s *Server) handleSystemGUID(ctx context.Context, e *Event, _ []byte) ([]byte, error) {
 	e.What = GUIDRead
-	id, err := power.SystemUUID(ctx, s.cfg.Backend, addressed(s.cfg.BMC))
+	id, err := power.SystemUUID(ctx, s.cfg.Backend, withDefaultHost(s.cfg.BMC))
 	if err != nil {
 		return nil, err
 	}
@@ -38,11 +38,11 @@ func (s *RedfishServer) systemUUID(ctx context.Context) (string, error) {
 	if s.cfg.UUID != "" {
 		return s.cfg.UUID, nil
 	}
-	return power.SystemUUID(ctx, s.cfg.Backend, addressed(s.cfg.BMC))
+	return power.SystemUUID(ctx, s.cfg.Backend, withDefaultHost(s.cfg.BMC))
 }
 
-// addressed fills in the Host, which package power requires and a server's configuration may leave out.
-func addressed(b power.BMC) power.BMC {
+// withDefaultHost fills in the Host, which package power requires and a server's configuration may leave out.
+func withDefaultHost(b power.BMC) power.BMC {
 	b.Host = cmp.Or(b.Host, b.Name, "localhost")
 	return b
 }

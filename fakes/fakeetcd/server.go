@@ -30,15 +30,15 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// Server serves all members. Close it.
+// Server serves all etcd members of a fake cluster. The caller must call Close.
 type Server struct {
 	cluster etcd.Cluster
-	nodes   []*node
+	nodes   []*memberServer
 	work    sync.WaitGroup
 }
 
-// node is the member of one master.
-type node struct {
+// memberServer is the member of one master.
+type memberServer struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedClusterServer
 	pb.UnimplementedMaintenanceServer
@@ -48,14 +48,14 @@ type node struct {
 }
 
 // Serve listens on loopback, with a port for each master.
-func Serve(world *fakes.Cluster) (*Server, error) { return serve(world, "http://") }
+func Serve(world *fakes.Cluster) (*Server, error) { return startServers(world, "http://") }
 
 // ServeTLS is [Serve] over TLS. The members of a real cluster require a client certificate.
 func ServeTLS(world *fakes.Cluster, config *tls.Config) (*Server, error) {
-	return serve(world, "https://", grpc.Creds(credentials.NewTLS(config)))
+	return startServers(world, "https://", grpc.Creds(credentials.NewTLS(config)))
 }
 
-func serve(world *fakes.Cluster, scheme string, opts ...grpc.ServerOption) (*Server, error) {
+func startServers(world *fakes.Cluster, scheme string, opts ...grpc.ServerOption) (*Server, error) {
 	s := &Server{cluster: world.Etcd()}
 	nodes, err := world.Nodes(context.Background())
 	if err != nil {
@@ -69,7 +69,7 @@ func serve(world *fakes.Cluster, scheme string, opts ...grpc.ServerOption) (*Ser
 		if err != nil {
 			return nil, errors.Join(lifecycle.Errorf(lifecycle.Unavailable, "fakeetcd.Serve", n.Name, "%w", err), s.Close())
 		}
-		served := &node{s: s, name: n.Name, url: scheme + l.Addr().String(), grpc: grpc.NewServer(opts...)}
+		served := &memberServer{s: s, name: n.Name, url: scheme + l.Addr().String(), grpc: grpc.NewServer(opts...)}
 		pb.RegisterKVServer(served.grpc, served)
 		pb.RegisterClusterServer(served.grpc, served)
 		pb.RegisterMaintenanceServer(served.grpc, served)
@@ -97,8 +97,8 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// members returns the members, or an error unless the node runs a healthy member.
-func (n *node) members(ctx context.Context) ([]etcd.Member, *pb.ResponseHeader, error) {
+// listMembersIfHealthy returns the members, or an error unless the node runs a healthy member.
+func (n *memberServer) listMembersIfHealthy(ctx context.Context) ([]etcd.Member, *pb.ResponseHeader, error) {
 	members, err := n.s.cluster.Members(ctx)
 	if err != nil {
 		return nil, nil, status.Error(codes.Unavailable, err.Error())
@@ -111,20 +111,20 @@ func (n *node) members(ctx context.Context) ([]etcd.Member, *pb.ResponseHeader, 
 }
 
 // Status implements the service Maintenance.
-func (n *node) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
-	_, header, err := n.members(ctx)
+func (n *memberServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
+	_, header, err := n.listMembersIfHealthy(ctx)
 	return &pb.StatusResponse{Header: header}, err
 }
 
 // Range implements the service KV. There are no keys.
-func (n *node) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
-	_, header, err := n.members(ctx)
+func (n *memberServer) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
+	_, header, err := n.listMembersIfHealthy(ctx)
 	return &pb.RangeResponse{Header: header}, err
 }
 
 // MemberList implements the service Cluster.
-func (n *node) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
-	members, header, err := n.members(ctx)
+func (n *memberServer) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
+	members, header, err := n.listMembersIfHealthy(ctx)
 	list := &pb.MemberListResponse{Header: header}
 	for _, m := range members {
 		member := &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: []string{m.Peer}}
@@ -139,30 +139,30 @@ func (n *node) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.Mem
 }
 
 // MemberAdd implements the service Cluster.
-func (n *node) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
+func (n *memberServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
 	if len(r.PeerURLs) != 1 {
 		return nil, rpctypes.ErrGRPCMemberBadURLs
 	}
 	m, err := n.s.cluster.Add(ctx, r.PeerURLs[0])
-	return &pb.MemberAddResponse{Member: &pb.Member{ID: m.ID, PeerURLs: r.PeerURLs}}, onWire(err)
+	return &pb.MemberAddResponse{Member: &pb.Member{ID: m.ID, PeerURLs: r.PeerURLs}}, toGRPCError(err)
 }
 
 // MemberRemove implements the service Cluster.
-func (n *node) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	return &pb.MemberRemoveResponse{}, onWire(n.s.cluster.Remove(ctx, r.ID))
+func (n *memberServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
+	return &pb.MemberRemoveResponse{}, toGRPCError(n.s.cluster.Remove(ctx, r.ID))
 }
 
 // Snapshot implements the service Maintenance.
-func (n *node) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
+func (n *memberServer) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
 	var whole bytes.Buffer
 	if err := n.s.cluster.Snapshot(out.Context(), &whole); err != nil {
-		return onWire(err)
+		return toGRPCError(err)
 	}
 	return out.Send(&pb.SnapshotResponse{Blob: whole.Bytes()})
 }
 
-// onWire returns etcd's error for err.
-func onWire(err error) error {
+// toGRPCError returns etcd's error for err.
+func toGRPCError(err error) error {
 	switch lifecycle.KindOf(err) {
 	case "":
 		return nil

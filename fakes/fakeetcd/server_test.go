@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// The real client sees a member go with its node, and takes it out and back in.
+// The real client sees a member fail with its node, removes the member, and adds it again.
 func TestServer(t *testing.T) {
 	world := fakes.New(fakes.Layout{Masters: 3, Workers: 1, PowerDelay: time.Millisecond})
 	server, err := fakeetcd.Serve(world)

@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
-// caller has the parameters of a request for a boot script, and the calling component.
-type caller struct {
+// bootRequest has the parameters of a request for a boot script, and the calling component.
+type bootRequest struct {
 	mac, name, arch string
 	nid             int64
 	retry, ts       int64
@@ -27,31 +27,31 @@ type caller struct {
 	data            membss.BootData
 }
 
-// bootScript answers with the iPXE script of a node (hms-bss, BootscriptGet).
-func (s *server) bootScript(w http.ResponseWriter, r *http.Request) {
+// handleBootScript answers with the iPXE script of a node (hms-bss, BootscriptGet).
+func (s *server) handleBootScript(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
-	c := caller{
+	c := bootRequest{
 		mac: strings.Join(q["mac"], ""), name: strings.Join(q["name"], ""), arch: strings.Join(q["arch"], ""),
-		nid: number(q["nid"], -1), retry: number(q["retry"], 0), ts: number(q["ts"], time.Now().Unix()), path: r.URL.Path,
+		nid: parseIntOrDefault(q["nid"], -1), retry: parseIntOrDefault(q["retry"], 0), ts: parseIntOrDefault(q["ts"], time.Now().Unix()), path: r.URL.Path,
 	}
 	if c.mac == "" && c.name == "" && c.nid < 0 {
-		problem(w, http.StatusBadRequest, "Need a mac=, name=, or nid= parameter")
+		writeProblem(w, http.StatusBadRequest, "Need a mac=, name=, or nid= parameter")
 		return
 	}
 	var script string
 	err := s.store.Node(r.Context(), c.name, func(v membss.NodeView) (err error) {
-		c.lookUp(v)
+		c.resolveComponent(v)
 		var booting bool
-		if script, booting, err = s.scriptFor(v, c); err == nil && booting {
+		if script, booting, err = s.selectBootScript(v, c); err == nil && booting {
 			v.RecordFetch(c.comp.ID, "bootscript")
 		}
 		return err
 	})
-	switch no := refusal(err); {
+	switch no := asRefusal(err); {
 	case no != nil:
-		problem(w, http.StatusNotFound, no.Detail)
+		writeProblem(w, http.StatusNotFound, no.Detail)
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
 		w.Header().Set("Content-Type", "text/plain; charset=UTF-8")
 		w.WriteHeader(http.StatusOK)
@@ -59,7 +59,7 @@ func (s *server) bootScript(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func number(values []string, otherwise int64) int64 {
+func parseIntOrDefault(values []string, otherwise int64) int64 {
 	n, err := strconv.ParseInt(strings.Join(values, ""), 0, 64)
 	if err != nil {
 		return otherwise
@@ -67,8 +67,8 @@ func number(values []string, otherwise int64) int64 {
 	return n
 }
 
-// lookUp sets the caller's component and boot data: the component's own entry, that of its role, or the default.
-func (c *caller) lookUp(v membss.NodeView) {
+// resolveComponent sets the caller's component and boot data: the component's own entry, that of its role, or the default.
+func (c *bootRequest) resolveComponent(v membss.NodeView) {
 	key := c.name
 	switch {
 	case c.mac != "":
@@ -87,10 +87,10 @@ func (c *caller) lookUp(v membss.NodeView) {
 	c.data = v.Lookup(cmp.Or(c.comp.ID, key), key, c.comp.Role, "Default")
 }
 
-// scriptFor returns the script for the caller. booting is false for a script that only requests the boot script again.
-func (s *server) scriptFor(v membss.NodeView, c caller) (script string, booting bool, err error) {
+// selectBootScript returns the script for the caller. booting is false for a script that only requests the boot script again.
+func (s *server) selectBootScript(v membss.NodeView, c bootRequest) (script string, booting bool, err error) {
 	if c.comp.ID == "" || !c.comp.EndpointEnabled || c.data.Kernel == "" {
-		script, booting, err = s.discovery(v, c)
+		script, booting, err = s.buildDiscoveryScript(v, c)
 		if err == nil || c.comp.ID == "" {
 			return script, booting, err
 		}
@@ -102,13 +102,13 @@ func (s *server) scriptFor(v membss.NodeView, c caller) (script string, booting 
 	if c.mac != "" {
 		again = "?mac=" + c.mac
 	}
-	script, err = s.build(c, c.data, fmt.Sprintf("chain %s%s%s&retry=%d", s.Chain, c.path, again, c.retry+1))
+	script, err = s.buildBootScript(c, c.data, fmt.Sprintf("chain %s%s%s&retry=%d", s.Chain, c.path, again, c.retry+1))
 	return script, true, err
 }
 
-// discovery returns the script for a node that is unknown or not configured. The first script asks for the node's architecture.
+// buildDiscoveryScript returns the script for a node that is unknown or not configured. The first script asks for the node's architecture.
 // The second one boots the entry for unknown nodes of that architecture.
-func (s *server) discovery(v membss.NodeView, c caller) (script string, booting bool, err error) {
+func (s *server) buildDiscoveryScript(v membss.NodeView, c bootRequest) (script string, booting bool, err error) {
 	mac, name := c.mac, cmp.Or(c.name, c.comp.ID)
 	for _, m := range c.comp.MAC {
 		mac = cmp.Or(mac, m)
@@ -129,12 +129,12 @@ func (s *server) discovery(v membss.NodeView, c caller) (script string, booting 
 	unknown.comp = membss.Component{}
 	data := v.Lookup("Unknown-" + c.arch)
 	data.Token = ""
-	script, err = s.build(unknown, data, chain)
+	script, err = s.buildBootScript(unknown, data, chain)
 	return script, true, err
 }
 
-// build returns the script that boots the node (hms-bss, buildBootScript).
-func (s *server) build(c caller, d membss.BootData, chain string) (string, error) {
+// buildBootScript returns the script that boots the node (hms-bss, buildBootScript).
+func (s *server) buildBootScript(c bootRequest, d membss.BootData, chain string) (string, error) {
 	if d.Kernel == "" {
 		return "", &membss.Error{Kind: lifecycle.NotFound, Detail: c.descr + ": this host not configured for booting."}
 	}
@@ -149,7 +149,7 @@ func (s *server) build(c caller, d membss.BootData, chain string) (string, error
 	}
 	params = s3Param.ReplaceAllStringFunc(params, func(m string) string {
 		at := strings.Index(m, "s3://")
-		if u, err := s.sign(m[at:], now); err == nil {
+		if u, err := s.presignS3URL(m[at:], now); err == nil {
 			return m[:at] + u
 		}
 		return m
@@ -157,13 +157,13 @@ func (s *server) build(c caller, d membss.BootData, chain string) (string, error
 	if d.Initrd != "" {
 		params = "initrd=initrd " + dropInitrd(params)
 	}
-	kernel, err := s.sign(d.Kernel, now)
+	kernel, err := s.presignS3URL(d.Kernel, now)
 	if err != nil {
 		return "", err
 	}
 	lines := []string{"#!ipxe", "kernel --name kernel " + kernel + " " + strings.Trim(params, " ") + " || goto boot_retry"}
 	if d.Initrd != "" {
-		initrd, err := s.sign(d.Initrd, now)
+		initrd, err := s.presignS3URL(d.Initrd, now)
 		if err != nil {
 			return "", err
 		}
@@ -201,12 +201,12 @@ func dropInitrd(params string) string {
 // s3Param matches the parameters whose s3:// URL is replaced by a signed one.
 var s3Param = regexp.MustCompile(`(^| )(metal\.server=|root=live:)s3://[^ ]*`)
 
-// sign returns a URL that the node can fetch. An s3:// URL gets the form of an AWS signature version 4. The signature is only a
+// presignS3URL returns a URL that the node can fetch. An s3:// URL gets the form of an AWS signature version 4. The signature is only a
 // hash of the text, so object stores would not accept it.
-func (s *server) sign(raw string, now time.Time) (string, error) {
+func (s *server) presignS3URL(raw string, now time.Time) (string, error) {
 	u, err := url.Parse(raw)
 	if err != nil || !strings.EqualFold(u.Scheme, "s3") {
-		return raw, nil //nolint:nilerr // what is no URL is no s3:// URL
+		return raw, nil //nolint:nilerr // text that does not parse is not an s3:// URL
 	}
 	if s.S3 == nil {
 		return "", &membss.Error{Kind: lifecycle.NotFound, Detail: "EmptyStaticCreds: static credentials are empty"}

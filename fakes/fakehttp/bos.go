@@ -16,39 +16,39 @@ import (
 // routeBOS serves the part of the boot orchestration service that reboots nodes (Cray-HPE/bos, version 2 of its API): templates
 // and their validation, sessions, and listing and disabling components.
 func (s *server) routeBOS(mux *http.ServeMux) {
-	mux.HandleFunc("GET /v2/sessiontemplates/{name}", s.bootTemplate)
-	mux.HandleFunc("PUT /v2/sessiontemplates/{name}", s.putTemplate)
-	mux.HandleFunc("POST /v2/sessions", s.startBoot)
-	mux.HandleFunc("GET /v2/sessions/{name}", s.bootSession)
-	mux.HandleFunc("GET /v2/sessiontemplatesvalid/{name}", s.validateTemplate)
-	mux.HandleFunc("GET /v2/sessions", s.bootSessions)
-	mux.HandleFunc("DELETE /v2/sessions/{name}", s.deleteBootSession)
-	mux.HandleFunc("PATCH /v2/components/{xname}", s.disableComponent)
-	mux.HandleFunc("GET /v2/components", s.bootComponents)
+	mux.HandleFunc("GET /v2/sessiontemplates/{name}", s.handleGetBOSTemplate)
+	mux.HandleFunc("PUT /v2/sessiontemplates/{name}", s.handlePutBOSTemplate)
+	mux.HandleFunc("POST /v2/sessions", s.handleCreateBOSSession)
+	mux.HandleFunc("GET /v2/sessions/{name}", s.handleGetBOSSession)
+	mux.HandleFunc("GET /v2/sessiontemplatesvalid/{name}", s.handleValidateBOSTemplate)
+	mux.HandleFunc("GET /v2/sessions", s.handleListBOSSessions)
+	mux.HandleFunc("DELETE /v2/sessions/{name}", s.handleDeleteBOSSession)
+	mux.HandleFunc("PATCH /v2/components/{xname}", s.handleDisableBOSComponent)
+	mux.HandleFunc("GET /v2/components", s.handleListBOSComponents)
 }
 
-// bosProblem writes an error in the form of the package connexion.
-func bosProblem(w http.ResponseWriter, status int, title, detail string) {
+// writeBOSProblem writes an error in the form of the package connexion.
+func writeBOSProblem(w http.ResponseWriter, status int, title, detail string) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(map[string]any{"type": "about:blank", "title": title, "detail": detail, "status": status})
 }
 
-func bosFailed(w http.ResponseWriter, err error) {
+func writeBOSError(w http.ResponseWriter, err error) {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.NotFound:
-		bosProblem(w, http.StatusNotFound, "The resource was not found", cause(err))
+		writeBOSProblem(w, http.StatusNotFound, "The resource was not found", causeMessage(err))
 	case lifecycle.Conflict:
-		bosProblem(w, http.StatusConflict, "The resource to be created already exists", cause(err))
+		writeBOSProblem(w, http.StatusConflict, "The resource to be created already exists", causeMessage(err))
 	case lifecycle.Invalid:
-		bosProblem(w, http.StatusBadRequest, "Bad Request", cause(err))
+		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", causeMessage(err))
 	default:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	}
 }
 
-// cause returns the service's own text of an error.
-func cause(err error) string {
+// causeMessage returns the service's own text of an error.
+func causeMessage(err error) string {
 	var e *lifecycle.Error
 	if errors.As(err, &e) && e.Err != nil {
 		return e.Err.Error()
@@ -60,21 +60,21 @@ type bootSet struct {
 	Groups []string `json:"node_groups,omitempty"`
 }
 
-func (s *server) bootTemplate(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleGetBOSTemplate(w http.ResponseWriter, r *http.Request) {
 	groups, _, err := s.Cluster.BootTemplate(r.Context(), r.PathValue("name"))
 	if err != nil {
-		bosFailed(w, err)
+		writeBOSError(w, err)
 		return
 	}
-	answerJSON(w, map[string]any{"name": r.PathValue("name"), "enable_cfs": true, "boot_sets": map[string]bootSet{"compute": {groups}}})
+	writeJSON(w, map[string]any{"name": r.PathValue("name"), "enable_cfs": true, "boot_sets": map[string]bootSet{"compute": {groups}}})
 }
 
-func (s *server) putTemplate(w http.ResponseWriter, r *http.Request) {
+func (s *server) handlePutBOSTemplate(w http.ResponseWriter, r *http.Request) {
 	var template struct {
 		Sets map[string]bootSet `json:"boot_sets"`
 	}
 	if err := json.NewDecoder(r.Body).Decode(&template); err != nil || len(template.Sets) == 0 {
-		bosProblem(w, http.StatusBadRequest, "Bad Request", "The session template could not be created: 'boot_sets' is a required property")
+		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "The session template could not be created: 'boot_sets' is a required property")
 		return
 	}
 	var groups []string
@@ -82,10 +82,10 @@ func (s *server) putTemplate(w http.ResponseWriter, r *http.Request) {
 		groups = append(groups, set.Groups...)
 	}
 	s.Cluster.Compute().CreateTemplate(r.PathValue("name"), groups...)
-	s.bootTemplate(w, r)
+	s.handleGetBOSTemplate(w, r)
 }
 
-func (s *server) startBoot(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleCreateBOSSession(w http.ResponseWriter, r *http.Request) {
 	var body struct {
 		Name      string `json:"name"`
 		Operation string `json:"operation"`
@@ -95,71 +95,71 @@ func (s *server) startBoot(w http.ResponseWriter, r *http.Request) {
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()
 	if err := d.Decode(&body); err != nil || body.Name == "" || body.Template == "" {
-		bosProblem(w, http.StatusBadRequest, "Bad Request", fmt.Sprintf("Error parsing the data provided: %v", err))
+		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", fmt.Sprintf("Error parsing the data provided: %v", err))
 		return
 	}
 	if body.Operation != "reboot" {
-		bosProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates the operation reboot only")
+		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates the operation reboot only")
 		return
 	}
 	session, err := s.Cluster.StartBoot(r.Context(), body.Name, body.Template, body.Limit)
 	if err != nil {
-		bosFailed(w, err)
+		writeBOSError(w, err)
 		return
 	}
-	answerStatus(w, http.StatusCreated, session)
+	writeJSONWithStatus(w, http.StatusCreated, session)
 }
 
-// bosAnswer writes v, or the error.
-func bosAnswer(w http.ResponseWriter, v any, err error) {
+// writeBOSResult writes v, or the error.
+func writeBOSResult(w http.ResponseWriter, v any, err error) {
 	if err != nil {
-		bosFailed(w, err)
+		writeBOSError(w, err)
 		return
 	}
-	answerJSON(w, v)
+	writeJSON(w, v)
 }
 
-// validateTemplate answers 200 for an invalid template too.
-func (s *server) validateTemplate(w http.ResponseWriter, r *http.Request) {
+// handleValidateBOSTemplate answers 200 for an invalid template too.
+func (s *server) handleValidateBOSTemplate(w http.ResponseWriter, r *http.Request) {
 	_, verdict, err := s.Cluster.BootTemplate(r.Context(), r.PathValue("name"))
-	bosAnswer(w, verdict, err)
+	writeBOSResult(w, verdict, err)
 }
 
-func (s *server) bootSession(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleGetBOSSession(w http.ResponseWriter, r *http.Request) {
 	all, err := s.Cluster.ListBootSessions(r.Context())
 	if i := slices.IndexFunc(all, func(b fakes.BOSSession) bool { return b.Name == r.PathValue("name") }); i >= 0 {
-		bosAnswer(w, all[i], err)
+		writeBOSResult(w, all[i], err)
 		return
 	}
-	bosFailed(w, cmp.Or(err, lifecycle.NotFound.Errorf("Session '%s' does not exist", r.PathValue("name"))))
+	writeBOSError(w, cmp.Or(err, lifecycle.NotFound.Errorf("Session '%s' does not exist", r.PathValue("name"))))
 }
 
-func (s *server) bootSessions(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleListBOSSessions(w http.ResponseWriter, r *http.Request) {
 	all, err := s.Cluster.ListBootSessions(r.Context())
 	if status := r.URL.Query().Get("status"); status != "" {
 		all = slices.DeleteFunc(all, func(b fakes.BOSSession) bool { return b.Status.Status != status })
 	}
-	bosAnswer(w, append([]fakes.BOSSession{}, all...), err)
+	writeBOSResult(w, append([]fakes.BOSSession{}, all...), err)
 }
 
-func (s *server) deleteBootSession(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleDeleteBOSSession(w http.ResponseWriter, r *http.Request) {
 	if err := s.Cluster.DeleteBootSession(r.Context(), r.PathValue("name")); err != nil {
-		bosFailed(w, err)
+		writeBOSError(w, err)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
 }
 
-func (s *server) bootComponents(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleListBOSComponents(w http.ResponseWriter, r *http.Request) {
 	nodes, err := s.Cluster.BootComponents(r.Context(), strings.Split(r.URL.Query().Get("ids"), ","))
-	bosAnswer(w, append([]fakes.BOSComponent{}, nodes...), err)
+	writeBOSResult(w, append([]fakes.BOSComponent{}, nodes...), err)
 }
 
-func (s *server) disableComponent(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleDisableBOSComponent(w http.ResponseWriter, r *http.Request) {
 	patch := fakes.BOSComponent{ID: r.PathValue("xname"), Enabled: true}
 	if err := json.NewDecoder(r.Body).Decode(&patch); err != nil || patch.Enabled {
-		bosProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates enabled: false only")
+		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates enabled: false only")
 		return
 	}
-	bosAnswer(w, patch, s.Cluster.DisableBootComponent(r.Context(), patch.ID, patch.Error))
+	writeBOSResult(w, patch, s.Cluster.DisableBootComponent(r.Context(), patch.ID, patch.Error))
 }

@@ -17,33 +17,33 @@ import (
 
 // routeBSS serves hms-bss, cmd/boot-script-service/routers.go.
 func (s *server) routeBSS(mux *http.ServeMux) {
-	mux.HandleFunc("/boot/v1/bootparameters", s.bootParameters)
-	mux.HandleFunc("/boot/v1/bootscript", only(http.MethodGet, s.bootScript))
-	mux.HandleFunc("/boot/v1/hosts", s.hosts)
-	mux.HandleFunc("/boot/v1/dumpstate", only(http.MethodGet, s.dumpState))
-	mux.HandleFunc("/boot/v1/endpoint-history", only(http.MethodGet, s.history))
-	mux.HandleFunc("/boot/v1/scn", only(http.MethodPost, func(http.ResponseWriter, *http.Request) {}))
+	mux.HandleFunc("/boot/v1/bootparameters", s.handleBootParameters)
+	mux.HandleFunc("/boot/v1/bootscript", requireMethod(http.MethodGet, s.handleBootScript))
+	mux.HandleFunc("/boot/v1/hosts", s.handleHosts)
+	mux.HandleFunc("/boot/v1/dumpstate", requireMethod(http.MethodGet, s.handleDumpState))
+	mux.HandleFunc("/boot/v1/endpoint-history", requireMethod(http.MethodGet, s.handleEndpointHistory))
+	mux.HandleFunc("/boot/v1/scn", requireMethod(http.MethodPost, func(http.ResponseWriter, *http.Request) {}))
 	s.routeCloudInit(mux)
 	if !s.OpenCHAMI {
-		mux.HandleFunc("/boot/v1/service/", only(http.MethodGet, s.service))
+		mux.HandleFunc("/boot/v1/service/", requireMethod(http.MethodGet, s.handleServiceStatus))
 		mux.HandleFunc("/boot/v1/", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "Hello World!") })
 		return
 	}
 	for _, path := range []string{"status", "status/all", "version", "hsm", "storage/status"} {
-		mux.HandleFunc("/boot/v1/service/"+path, s.service)
+		mux.HandleFunc("/boot/v1/service/"+path, s.handleServiceStatus)
 	}
 }
 
 func (s *server) routeCloudInit(mux *http.ServeMux) {
-	mux.HandleFunc("/meta-data", only(http.MethodGet, s.metaData))
-	mux.HandleFunc("/user-data", only(http.MethodGet, s.userData))
-	mux.HandleFunc("/phone-home", only(http.MethodPost, s.phoneHome))
+	mux.HandleFunc("/meta-data", requireMethod(http.MethodGet, s.handleMetaData))
+	mux.HandleFunc("/user-data", requireMethod(http.MethodGet, s.handleUserData))
+	mux.HandleFunc("/phone-home", requireMethod(http.MethodPost, s.handlePhoneHome))
 }
 
-func only(method string, next http.HandlerFunc) http.HandlerFunc {
+func requireMethod(method string, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != method {
-			notAllowed(w, method)
+			writeMethodNotAllowed(w, method)
 			return
 		}
 		next(w, r)
@@ -52,46 +52,46 @@ func only(method string, next http.HandlerFunc) http.HandlerFunc {
 
 const typeJSON = "application/json; charset=UTF-8"
 
-// answer sends v like BSS, as JSON with a newline.
-func answer(w http.ResponseWriter, v any) {
+// writeBSSResponse sends v like BSS, as JSON with a newline.
+func writeBSSResponse(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", typeJSON)
 	w.WriteHeader(http.StatusOK)
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-func (s *server) bootParameters(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleBootParameters(w http.ResponseWriter, r *http.Request) {
 	var write func(http.ResponseWriter, *http.Request, membss.BootParams)
 	switch r.Method {
 	case http.MethodGet:
-		s.get(w, r)
+		s.getBootParams(w, r)
 		return
 	case http.MethodPut:
-		write = s.put
+		write = s.putBootParams
 	case http.MethodPost:
-		write = s.post
+		write = s.postBootParams
 	case http.MethodPatch:
-		write = s.patch
+		write = s.patchBootParams
 	case http.MethodDelete:
-		write = s.delete
+		write = s.deleteBootParams
 	default:
-		notAllowed(w, "GET,PUT,POST,PATCH,DELETE")
+		writeMethodNotAllowed(w, "GET,PUT,POST,PATCH,DELETE")
 		return
 	}
 	// Data after the first JSON value and unknown fields are ignored.
 	var p membss.BootParams
 	err := json.NewDecoder(r.Body).Decode(&p)
 	if err == nil && s.OpenCHAMI {
-		err = checkDialect(r.Method, p)
+		err = validateOpenCHAMIParams(r.Method, p)
 	}
 	if err != nil {
-		problem(w, http.StatusBadRequest, "Bad Request: "+err.Error())
+		writeProblem(w, http.StatusBadRequest, "Bad Request: "+err.Error())
 		return
 	}
 	write(w, r, p)
 }
 
-// invalid returns a Refusal with the service's text.
-func invalid(format string, args ...any) error {
+// invalidRequestError returns a Refusal with the service's text.
+func invalidRequestError(format string, args ...any) error {
 	return &membss.Error{Kind: lifecycle.Invalid, Detail: fmt.Sprintf(format, args...)}
 }
 
@@ -100,25 +100,25 @@ var (
 	nodeXName  = regexp.MustCompile(`^x[0-9]{1,4}c[0-7]s[0-9]+b[0-9]+n[0-9]+$`)
 )
 
-// checkDialect returns an error for parameters that only OpenCHAMI refuses.
-func checkDialect(method string, p membss.BootParams) error {
+// validateOpenCHAMIParams returns an error for parameters that only OpenCHAMI refuses.
+func validateOpenCHAMIParams(method string, p membss.BootParams) error {
 	for _, mac := range p.MACs {
 		if !macAddress.MatchString(mac) && method != http.MethodDelete {
-			return invalid("invalid MAC address format: %s\n", mac)
+			return invalidRequestError("invalid MAC address format: %s\n", mac)
 		}
 	}
 	for _, host := range p.Hosts {
 		if !nodeXName.MatchString(host) && method == http.MethodPost {
-			return invalid("invalid xname: %s", host)
+			return invalidRequestError("invalid xname: %s", host)
 		}
 	}
 	return nil
 }
 
-func (s *server) get(w http.ResponseWriter, r *http.Request) {
-	sel, all, err := selection(r)
+func (s *server) getBootParams(w http.ResponseWriter, r *http.Request) {
+	sel, all, err := parseHostSelection(r)
 	if err != nil {
-		problem(w, http.StatusBadRequest, err.Error())
+		writeProblem(w, http.StatusBadRequest, err.Error())
 		return
 	}
 	var found []membss.BootParams
@@ -127,21 +127,21 @@ func (s *server) get(w http.ResponseWriter, r *http.Request) {
 	} else {
 		found, err = s.store.Find(r.Context(), sel)
 	}
-	switch no := refusal(err); {
+	switch no := asRefusal(err); {
 	case no != nil:
-		problem(w, no.Kind.HTTPStatus(), no.Detail)
+		writeProblem(w, no.Kind.HTTPStatus(), no.Detail)
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
-		answer(w, found)
+		writeBSSResponse(w, found)
 	}
 }
 
-// selection reads the selected hosts, MAC addresses and NIDs of a GET, from the query and from the optional body.
-func selection(r *http.Request) (sel membss.BootParams, all bool, err error) {
+// parseHostSelection reads the selected hosts, MAC addresses and NIDs of a GET, from the query and from the optional body.
+func parseHostSelection(r *http.Request) (sel membss.BootParams, all bool, err error) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
-		return sel, false, invalid("Failed to receive request body: %v", err)
+		return sel, false, invalidRequestError("Failed to receive request body: %v", err)
 	}
 	q := r.URL.Query()
 	names, macs, nids := strings.Join(q["name"], ","), strings.Join(q["mac"], ","), strings.Join(q["nid"], ",")
@@ -150,7 +150,7 @@ func selection(r *http.Request) (sel membss.BootParams, all bool, err error) {
 		return sel, true, nil
 	}
 	if err := json.Unmarshal(body, &sel); err != nil && !asked {
-		return sel, false, invalid("Failed to interpret request body '%s': %v", body, err)
+		return sel, false, invalidRequestError("Failed to interpret request body '%s': %v", body, err)
 	}
 	if names != "" {
 		sel.Hosts = append(sel.Hosts, strings.Split(names, ",")...)
@@ -162,7 +162,7 @@ func selection(r *http.Request) (sel membss.BootParams, all bool, err error) {
 		for _, n := range strings.Split(nids, ",") {
 			nid, err := strconv.ParseInt(n, 0, 32)
 			if err != nil {
-				return sel, false, invalid("Bad Request - Invalid nid '%s'", n)
+				return sel, false, invalidRequestError("Bad Request - Invalid nid '%s'", n)
 			}
 			sel.NIDs = append(sel.NIDs, int32(nid))
 		}
@@ -170,8 +170,8 @@ func selection(r *http.Request) (sel membss.BootParams, all bool, err error) {
 	return sel, false, nil
 }
 
-// written answers a successful write, with the new referral token if there is one.
-func written(w http.ResponseWriter, status int, token string) {
+// writeReferralToken answers a successful write, with the new referral token if there is one.
+func writeReferralToken(w http.ResponseWriter, status int, token string) {
 	if token != "" {
 		w.Header().Set("Bss-Referral-Token", token)
 	}
@@ -179,29 +179,29 @@ func written(w http.ResponseWriter, status int, token string) {
 	w.WriteHeader(status)
 }
 
-func (s *server) put(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
+func (s *server) putBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	token, err := s.store.Put(r.Context(), p)
 	if err != nil {
-		fault(w, err)
+		writeInjectedFault(w, err)
 		return
 	}
-	written(w, http.StatusOK, token)
+	writeReferralToken(w, http.StatusOK, token)
 }
 
-func (s *server) post(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
+func (s *server) postBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	token, err := s.store.Post(r.Context(), p)
-	switch no := refusal(err); {
+	switch no := asRefusal(err); {
 	case no != nil:
-		problem(w, http.StatusBadRequest, "Bad Request: "+no.Detail)
+		writeProblem(w, http.StatusBadRequest, "Bad Request: "+no.Detail)
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
-		written(w, http.StatusCreated, token)
+		writeReferralToken(w, http.StatusCreated, token)
 	}
 }
 
-// race lets other writes happen between the read and the store of a PATCH or a phone-home call.
-func (s *server) race() {
+// runBeforeStoreHook lets other writes happen between the read and the store of a PATCH or a phone-home call.
+func (s *server) runBeforeStoreHook() {
 	if s.Race != nil {
 		s.Race()
 		return
@@ -209,44 +209,44 @@ func (s *server) race() {
 	runtime.Gosched()
 }
 
-func (s *server) patch(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
-	err := s.store.Patch(r.Context(), p, s.race)
-	switch no := refusal(err); {
+func (s *server) patchBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
+	err := s.store.Patch(r.Context(), p, s.runBeforeStoreHook)
+	switch no := asRefusal(err); {
 	case no != nil:
-		problem(w, http.StatusNotFound, "Not Found: "+no.Detail)
+		writeProblem(w, http.StatusNotFound, "Not Found: "+no.Detail)
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
-		written(w, http.StatusOK, "")
+		writeReferralToken(w, http.StatusOK, "")
 	}
 }
 
-func (s *server) delete(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
+func (s *server) deleteBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	err := s.store.Delete(r.Context(), p)
-	switch no := refusal(err); {
+	switch no := asRefusal(err); {
 	case no != nil:
-		problem(w, http.StatusBadRequest, no.Detail)
+		writeProblem(w, http.StatusBadRequest, no.Detail)
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
-		written(w, http.StatusOK, "")
+		writeReferralToken(w, http.StatusOK, "")
 	}
 }
 
-func (s *server) history(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleEndpointHistory(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	lines, err := s.store.History(r.Context(), strings.Join(q["name"], ""), strings.Join(q["endpoint"], ""))
-	switch no := refusal(err); {
+	switch no := asRefusal(err); {
 	case no != nil:
-		problem(w, http.StatusInternalServerError, no.Detail)
+		writeProblem(w, http.StatusInternalServerError, no.Detail)
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
-		answer(w, lines)
+		writeBSSResponse(w, lines)
 	}
 }
 
-func (s *server) hosts(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleHosts(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodGet:
 	case http.MethodPost:
@@ -255,7 +255,7 @@ func (s *server) hosts(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	default:
-		notAllowed(w, "GET,POST")
+		writeMethodNotAllowed(w, "GET,POST")
 		return
 	}
 	var found []membss.Component
@@ -263,13 +263,13 @@ func (s *server) hosts(w http.ResponseWriter, r *http.Request) {
 		found, err = findHosts(v, r)
 		return err
 	})
-	switch no := refusal(err); {
+	switch no := asRefusal(err); {
 	case no != nil:
-		problem(w, no.Kind.HTTPStatus(), no.Detail)
+		writeProblem(w, no.Kind.HTTPStatus(), no.Detail)
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
-		answer(w, found)
+		writeBSSResponse(w, found)
 	}
 }
 
@@ -297,7 +297,7 @@ func findHosts(v membss.NodeView, r *http.Request) ([]membss.Component, error) {
 		for _, one := range strings.Split(value, ",") {
 			c, ok, err := by.find(one)
 			if err != nil {
-				return nil, invalid("Bad Request - Invalid nid '%s'", one)
+				return nil, invalidRequestError("Bad Request - Invalid nid '%s'", one)
 			}
 			if !ok {
 				return nil, &membss.Error{Kind: lifecycle.NotFound, Detail: fmt.Sprintf("Not Found - %s '%s'", by.unknown, one)}
@@ -311,7 +311,7 @@ func findHosts(v membss.NodeView, r *http.Request) ([]membss.Component, error) {
 	return found, nil
 }
 
-func (s *server) dumpState(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleDumpState(w http.ResponseWriter, r *http.Request) {
 	var state struct {
 		Components []membss.Component
 		Params     []membss.BootParams
@@ -321,21 +321,21 @@ func (s *server) dumpState(w http.ResponseWriter, r *http.Request) {
 		err = s.store.Node(r.Context(), "", func(v membss.NodeView) error { state.Components = v.Components(); return nil })
 	}
 	if err != nil {
-		fault(w, err)
+		writeInjectedFault(w, err)
 		return
 	}
 	for _, p := range params {
 		p.CloudInit = membss.CloudInit{}
 		state.Params = append(state.Params, p)
 	}
-	answer(w, state)
+	writeBSSResponse(w, state)
 }
 
-// errHangUp simulates a crash of the service, which closes the connection without an answer.
-var errHangUp = errors.New("the service crashed")
+// errCrashed simulates a crash of the service, which closes the connection without an answer.
+var errCrashed = errors.New("the service crashed")
 
-// service answers requests for the service's status. As in hms-bss, the words in the path select the content.
-func (s *server) service(w http.ResponseWriter, r *http.Request) {
+// handleServiceStatus answers requests for the service's status. As in hms-bss, the words in the path select the content.
+func (s *server) handleServiceStatus(w http.ResponseWriter, r *http.Request) {
 	path := strings.ToUpper(r.URL.Path)
 	has := func(word string) bool { return strings.Contains(path, word) || strings.Contains(path, "ALL") }
 	var told struct {
@@ -357,8 +357,8 @@ func (s *server) service(w http.ResponseWriter, r *http.Request) {
 	if has("HSM") {
 		told.HSM = "connected"
 		// Without an HSM, the real service crashes with a nil pointer.
-		if err := s.store.Node(r.Context(), "", crashesWithoutHSM); errors.Is(err, errHangUp) {
-			hangUp(w)
+		if err := s.store.Node(r.Context(), "", crashesWithoutHSM); errors.Is(err, errCrashed) {
+			dropConnection(w)
 			return
 		}
 	}
@@ -374,7 +374,7 @@ func (s *server) service(w http.ResponseWriter, r *http.Request) {
 
 func crashesWithoutHSM(v membss.NodeView) error {
 	if v.FromFile() {
-		return errHangUp
+		return errCrashed
 	}
 	return nil
 }

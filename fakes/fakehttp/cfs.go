@@ -23,96 +23,96 @@ func (s *server) routeCFS(mux *http.ServeMux) {
 	}
 	for _, version := range versions {
 		path := fmt.Sprintf("/v%d/components", version)
-		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { s.cfsList(w, r, version) })
-		mux.HandleFunc("GET "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) { s.cfsComponent(w, r, version) })
-		mux.HandleFunc("PATCH "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) { s.cfsPatch(w, r, version) })
-		mux.HandleFunc(fmt.Sprintf("GET /v%d/configurations/{name}", version), s.cfsConfiguration)
-		mux.HandleFunc(path, cfsNotAllowed)
-		mux.HandleFunc(path+"/{xname}", cfsNotAllowed)
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { s.handleListCFSComponents(w, r, version) })
+		mux.HandleFunc("GET "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) { s.handleGetCFSComponent(w, r, version) })
+		mux.HandleFunc("PATCH "+path+"/{xname}", func(w http.ResponseWriter, r *http.Request) { s.handlePatchCFSComponent(w, r, version) })
+		mux.HandleFunc(fmt.Sprintf("GET /v%d/configurations/{name}", version), s.handleGetCFSConfiguration)
+		mux.HandleFunc(path, handleCFSMethodNotAllowed)
+		mux.HandleFunc(path+"/{xname}", handleCFSMethodNotAllowed)
 	}
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		answerCFS(w, http.StatusOK, map[string]any{"db_status": "ok", "kafka_status": "ok"})
+		writeCFSResponse(w, http.StatusOK, map[string]any{"db_status": "ok", "kafka_status": "ok"})
 	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		cfsProblem(w, http.StatusNotFound, "Not Found", "The requested URL was not found on the server. "+
+		writeCFSProblem(w, http.StatusNotFound, "Not Found", "The requested URL was not found on the server. "+
 			"If you entered the URL manually please check your spelling and try again.")
 	})
 }
 
-func cfsNotAllowed(w http.ResponseWriter, _ *http.Request) {
+func handleCFSMethodNotAllowed(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Allow", "GET, HEAD, OPTIONS")
-	cfsProblem(w, http.StatusMethodNotAllowed, "Method Not Allowed", "The method is not allowed for the requested URL.")
+	writeCFSProblem(w, http.StatusMethodNotAllowed, "Method Not Allowed", "The method is not allowed for the requested URL.")
 }
 
-// answerCFS sends v like the package connexion: sorted keys, an indentation of two spaces, and a newline at the end.
-func answerCFS(w http.ResponseWriter, status int, v any) {
+// writeCFSResponse sends v like the package connexion: sorted keys, an indentation of two spaces, and a newline at the end.
+func writeCFSResponse(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	writeCFS(w, status, v)
+	writeIndentedJSON(w, status, v)
 }
 
-func cfsProblem(w http.ResponseWriter, status int, title, detail string) {
+func writeCFSProblem(w http.ResponseWriter, status int, title, detail string) {
 	w.Header().Set("Content-Type", "application/problem+json")
-	writeCFS(w, status, map[string]any{"type": "about:blank", "title": title, "detail": detail, "status": status})
+	writeIndentedJSON(w, status, map[string]any{"type": "about:blank", "title": title, "detail": detail, "status": status})
 }
 
-func writeCFS(w http.ResponseWriter, status int, v any) {
+func writeIndentedJSON(w http.ResponseWriter, status int, v any) {
 	w.WriteHeader(status)
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
 	_ = e.Encode(v)
 }
 
-// cfsComponent is GET /components/{id}.
-func (s *server) cfsComponent(w http.ResponseWriter, r *http.Request, version int) {
+// handleGetCFSComponent serves GET /components/{id}.
+func (s *server) handleGetCFSComponent(w http.ResponseWriter, r *http.Request, version int) {
 	xname := r.PathValue("xname")
 	comp, err := s.Cluster.CFS().Component(r.Context(), xname)
 	switch {
 	case lifecycle.KindOf(err) == lifecycle.NotFound:
-		cfsProblem(w, http.StatusNotFound, "Component not found.", "Component "+xname+" could not be found")
+		writeCFSProblem(w, http.StatusNotFound, "Component not found.", "Component "+xname+" could not be found")
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
-		answerCFS(w, http.StatusOK, cfsData(version, xname, comp, r.URL.Query().Get("state_details") == "true"))
+		writeCFSResponse(w, http.StatusOK, cfsComponentJSON(version, xname, comp, r.URL.Query().Get("state_details") == "true"))
 	}
 }
 
-// cfsPatch is PATCH /components/{id}, for a desired configuration together with enabled.
-func (s *server) cfsPatch(w http.ResponseWriter, r *http.Request, version int) {
+// handlePatchCFSComponent serves PATCH /components/{id}, for a desired configuration together with enabled.
+func (s *server) handlePatchCFSComponent(w http.ResponseWriter, r *http.Request, version int) {
 	var body map[string]any
 	_ = json.NewDecoder(r.Body).Decode(&body) // a bad body lacks the fields
 	name, ok := body[map[int]string{2: "desiredConfig", 3: "desired_config"}[version]].(string)
 	enabled, isSet := body["enabled"].(bool)
 	if !ok || !isSet || len(body) != 2 {
-		cfsProblem(w, http.StatusBadRequest, "Bad Request", "the fake only sets a desired configuration, together with enabled")
+		writeCFSProblem(w, http.StatusBadRequest, "Bad Request", "the fake only sets a desired configuration, together with enabled")
 		return
 	}
 	err := s.Cluster.CFS().SetDesired(r.Context(), r.PathValue("xname"), name, enabled)
 	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound {
-		fault(w, err)
+		writeInjectedFault(w, err)
 		return
 	}
-	s.cfsComponent(w, r, version)
+	s.handleGetCFSComponent(w, r, version)
 }
 
-// cfsConfiguration is GET /configurations/{id}, without layers.
-func (s *server) cfsConfiguration(w http.ResponseWriter, r *http.Request) {
+// handleGetCFSConfiguration serves GET /configurations/{id}, without layers.
+func (s *server) handleGetCFSConfiguration(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
 	switch err := s.Cluster.CFS().CheckConfiguration(r.Context(), name); {
 	case lifecycle.KindOf(err) == lifecycle.NotFound:
-		cfsProblem(w, http.StatusNotFound, "Configuration not found", "Configuration "+name+" could not be found")
+		writeCFSProblem(w, http.StatusNotFound, "Configuration not found", "Configuration "+name+" could not be found")
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
-		answerCFS(w, http.StatusOK, map[string]any{"name": name, "layers": []any{}})
+		writeCFSResponse(w, http.StatusOK, map[string]any{"name": name, "layers": []any{}})
 	}
 }
 
-// cfsData returns a component in the form of an API version. Version 2 always has the applied layers, version 3 only on
+// cfsComponentJSON returns a component in the form of an API version. Version 2 always has the applied layers, version 3 only on
 // request.
-func cfsData(version int, xname string, comp services.Component, details bool) map[string]any {
+func cfsComponentJSON(version int, xname string, comp services.Component, details bool) map[string]any {
 	layers := []any{}
 	if comp.Status == services.FullyConfigured {
-		layers = append(layers, cfsLayer(version))
+		layers = append(layers, cfsLayerJSON(version))
 	}
 	if version == 2 {
 		return map[string]any{"id": xname, "configurationStatus": comp.Status, "desiredConfig": comp.Desired,
@@ -126,7 +126,7 @@ func cfsData(version int, xname string, comp services.Component, details bool) m
 	return data
 }
 
-func cfsLayer(version int) map[string]any {
+func cfsLayerJSON(version int) map[string]any {
 	const clone, commit = "https://api-gw-service-nmn.local/vcs/cray/csm-config-management.git", "43ecfa8236bed625b54325ebb70916f55884b3a4"
 	if version == 2 {
 		return map[string]any{"cloneUrl": clone, "commit": commit, "playbook": "ncn-worker_nodes.yml", "sessionName": "batcher-1"}
@@ -179,7 +179,7 @@ func parseCFSFilter(q url.Values, version int) (f cfsFilter, title, detail strin
 	return f, "", ""
 }
 
-func (f cfsFilter) takes(xname string, comp services.Component) bool {
+func (f cfsFilter) matchesComponent(xname string, comp services.Component) bool {
 	return xname > f.after && !f.tags &&
 		(len(f.ids) == 0 || slices.Contains(f.ids, xname)) &&
 		(len(f.status) == 0 || slices.Contains(f.status, string(comp.Status))) &&
@@ -187,43 +187,43 @@ func (f cfsFilter) takes(xname string, comp services.Component) bool {
 		(f.config == "" || f.config == comp.Desired)
 }
 
-// cfsList is GET /components: an array in version 2, pages in version 3.
-func (s *server) cfsList(w http.ResponseWriter, r *http.Request, version int) {
+// handleListCFSComponents serves GET /components: an array in version 2, pages in version 3.
+func (s *server) handleListCFSComponents(w http.ResponseWriter, r *http.Request, version int) {
 	q := r.URL.Query()
 	f, title, detail := parseCFSFilter(q, version)
 	if detail != "" {
-		cfsProblem(w, http.StatusBadRequest, title, detail)
+		writeCFSProblem(w, http.StatusBadRequest, title, detail)
 		return
 	}
 	all, err := s.Cluster.Components(r.Context())
 	if err != nil {
-		fault(w, err)
+		writeInjectedFault(w, err)
 		return
 	}
 	page, more := []any{}, false
 	last := ""
 	for _, xname := range slices.Sorted(maps.Keys(all)) {
-		if !f.takes(xname, all[xname]) {
+		if !f.matchesComponent(xname, all[xname]) {
 			continue
 		}
 		if more = len(page) == f.limit; more {
 			break
 		}
-		page, last = append(page, cfsData(version, xname, all[xname], q.Get("state_details") == "true")), xname
+		page, last = append(page, cfsComponentJSON(version, xname, all[xname], q.Get("state_details") == "true")), xname
 	}
 	switch {
 	case version == 2 && more:
-		cfsProblem(w, http.StatusBadRequest, "The response size is too large",
+		writeCFSProblem(w, http.StatusBadRequest, "The response size is too large",
 			"The response size exceeds the default_page_size.  Use the v3 API to page through the results.")
 	case version == 2:
-		answerCFS(w, http.StatusOK, page)
+		writeCFSResponse(w, http.StatusOK, page)
 	default:
-		answerCFS(w, http.StatusOK, map[string]any{"components": page, "next": nextCFS(q, f, last, more)})
+		writeCFSResponse(w, http.StatusOK, map[string]any{"components": page, "next": cfsNextPageParams(q, f, last, more)})
 	}
 }
 
-// nextCFS returns the parameters of the next page, or nil.
-func nextCFS(q url.Values, f cfsFilter, last string, more bool) any {
+// cfsNextPageParams returns the parameters of the next page, or nil.
+func cfsNextPageParams(q url.Values, f cfsFilter, last string, more bool) any {
 	if !more {
 		return nil
 	}

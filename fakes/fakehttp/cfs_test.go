@@ -24,12 +24,12 @@ import (
 
 const xname, desired = "x3000c0s2b0n0", "management-23.11" // of ncn-w001 in a cluster with one master
 
-// TestConfigurationConforms tells one story to face 1, and to the client over both versions of the wire.
+// TestConfigurationConforms runs one scenario against the in-memory fake, and against the HTTP client with both API versions.
 func TestConfigurationConforms(t *testing.T) {
 	type face func(t *testing.T, w *fakes.Cluster) services.Configuration
 	wire := func(version int) face {
 		return func(t *testing.T, w *fakes.Cluster) services.Configuration {
-			server := serve(t, fakehttp.Config{Cluster: w})
+			server := startTestServer(t, fakehttp.Config{Cluster: w})
 			return csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client(), CFSVersion: version})
 		}
 	}
@@ -83,12 +83,12 @@ func TestConfigurationConforms(t *testing.T) {
 	}
 }
 
-// TestConfigurationIsAskedOnceForItsVersion: what the first answer told is not asked again.
+// The client detects the API version once, and remembers it.
 func TestConfigurationIsAskedOnceForItsVersion(t *testing.T) {
 	var mu sync.Mutex
 	var seen []string
 	old := fakes.New(fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM14})
-	server := serve(t, fakehttp.Config{Cluster: old, OnWire: func(e fakehttp.Event) {
+	server := startTestServer(t, fakehttp.Config{Cluster: old, OnWire: func(e fakehttp.Event) {
 		mu.Lock()
 		defer mu.Unlock()
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Status))
@@ -110,7 +110,7 @@ func TestConfigurationIsAskedOnceForItsVersion(t *testing.T) {
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 }
 
-// TestCFSBodies pins the form of what is answered to the API document (api/openapi.yaml).
+// TestCFSBodies checks the response bodies against the API document (api/openapi.yaml).
 func TestCFSBodies(t *testing.T) {
 	w := fakes.New(fakes.Layout{Masters: 1, Workers: 3, Release: fakes.CSM16})
 	w.SetComponent("x3000c0s3b0n0", services.Component{Status: services.Configuring, Enabled: true, Desired: "other", Errors: 1})
@@ -147,22 +147,22 @@ func TestCFSBodies(t *testing.T) {
 		"/healthz":                                            {200, `{"db_status":"ok","kafka_status":"ok"}`},
 	} {
 		t.Run(path, func(t *testing.T) {
-			status, body := ask(h, http.MethodGet, "/apis/cfs"+path, "")
+			status, body := sendRequest(h, http.MethodGet, "/apis/cfs"+path, "")
 			require.Equal(t, want.status, status, body)
 			require.JSONEq(t, want.body, body)
 		})
 	}
 	for _, path := range []string{"/v3/components", "/v2/components/x3000c0s3b0n0"} {
 		for _, method := range []string{http.MethodDelete, http.MethodPut} {
-			status, _ := ask(h, method, "/apis/cfs"+path, "{}")
+			status, _ := sendRequest(h, method, "/apis/cfs"+path, "{}")
 			require.Equal(t, http.StatusMethodNotAllowed, status)
 		}
 	}
-	status, _ := ask(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet, "/apis/cfs/v3/components", "")
+	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet, "/apis/cfs/v3/components", "")
 	require.Equal(t, http.StatusUnauthorized, status)
 }
 
-// TestCFSPages walks through all components with what each page says of the next.
+// TestCFSPages reads all components by following each page's link to the next.
 func TestCFSPages(t *testing.T) {
 	h := fakehttp.New(fakehttp.Config{Cluster: fakes.New(fakes.Layout{Workers: 5, Release: fakes.CSM16})})
 	query, seen := "limit=2", []string{}
@@ -174,7 +174,7 @@ func TestCFSPages(t *testing.T) {
 				AfterID string `json:"after_id"`
 			}
 		}
-		status, body := ask(h, http.MethodGet, "/apis/cfs/v3/components?"+query, "")
+		status, body := sendRequest(h, http.MethodGet, "/apis/cfs/v3/components?"+query, "")
 		require.Equal(t, http.StatusOK, status)
 		require.NoError(t, json.Unmarshal([]byte(body), &page))
 		for _, c := range page.Components {

@@ -26,10 +26,10 @@ func TestClientConformance(t *testing.T) {
 		for _, check := range bsstest.Checks() {
 			t.Run(name+"/"+check.Name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					h := fakehttp.New(fakehttp.Config{Cluster: noEntries(t), OpenCHAMI: openCHAMI, S3: &fakehttp.S3{Endpoint: "http://s3"}})
-					client := bss.New(bss.Config{URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: straight{h}}})
+					h := fakehttp.New(fakehttp.Config{Cluster: newClusterWithoutBootParams(t), OpenCHAMI: openCHAMI, S3: &fakehttp.S3{Endpoint: "http://s3"}})
+					client := bss.New(bss.Config{URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: handlerTransport{h}}})
 					check.Run(t, client, bsstest.WithFetch(func(_ context.Context, host, endpoint string) error {
-						status, text := ask(h, http.MethodGet, "/apis/bss/boot/v1/"+endpoint+"?name="+host, "")
+						status, text := sendRequest(h, http.MethodGet, "/apis/bss/boot/v1/"+endpoint+"?name="+host, "")
 						if status != http.StatusOK {
 							return errors.New(text)
 						}
@@ -41,8 +41,8 @@ func TestClientConformance(t *testing.T) {
 	}
 }
 
-// noEntries returns a cluster whose hardware is known, and for which nothing was ever put.
-func noEntries(t *testing.T) *fakes.Cluster {
+// newClusterWithoutBootParams returns a cluster with hardware but no stored boot parameters.
+func newClusterWithoutBootParams(t *testing.T) *fakes.Cluster {
 	c := fakes.New(fakes.Layout{Workers: 7})
 	s := c.BootStore()
 	all, err := s.All(t.Context())
@@ -53,23 +53,23 @@ func noEntries(t *testing.T) *fakes.Cluster {
 	return c
 }
 
-// faces returns a maker of clients for each face of the boot script service. Each client is a process of its own.
-func faces(w *fakes.Cluster) map[string]func() bss.API {
+// bssClientFactories returns a client factory for each implementation of the boot script service. Each client acts as a separate process.
+func bssClientFactories(w *fakes.Cluster) map[string]func() bss.API {
 	h := fakehttp.New(fakehttp.Config{Cluster: w, Race: func() { time.Sleep(2 * time.Millisecond) }})
 	return map[string]func() bss.API{
 		"memory": w.BSS,
 		"wire": func() bss.API {
-			return bss.New(bss.Config{URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: straight{h}}})
+			return bss.New(bss.Config{URL: "http://gw.test/apis/bss", HTTP: &http.Client{Transport: handlerTransport{h}}})
 		},
 	}
 }
 
-// TestSeparateClientsLoseNoUpdate: writers that share no lock overwrite one another's changes, and put them right.
+// Writers that share no lock overwrite one another's changes, and then repair them.
 func TestSeparateClientsLoseNoUpdate(t *testing.T) {
 	for _, face := range []string{"memory", "wire"} {
 		t.Run(face, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				client := faces(fakes.New(fakes.Layout{}))[face]
+				client := bssClientFactories(fakes.New(fakes.Layout{}))[face]
 				require.NoError(t, client().Put(t.Context(), bss.Entry{Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"first": true}}}))
 				const writers = 200
 				random := rand.New(rand.NewPCG(1, 2))
@@ -95,7 +95,7 @@ func TestSeparateClientsLoseNoUpdate(t *testing.T) {
 	}
 }
 
-// TestDisarmBesidePhoneHome: a node that announces itself writes back the boot parameters that the service read before.
+// A node's phone-home call writes back the boot parameters that the service read earlier.
 func TestDisarmBesidePhoneHome(t *testing.T) {
 	const xname = "x3000c0s1b0n0"
 	layout := fakes.Layout{Workers: 1, POST: time.Second, Boot: 2 * time.Second, PowerDelay: time.Second}
@@ -111,7 +111,7 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 		"wire": func(t *testing.T, w *fakes.Cluster) {
 			h := fakehttp.New(fakehttp.Config{Cluster: w, Race: func() { time.Sleep(2 * time.Millisecond) }})
 			time.AfterFunc(4*time.Second, func() {
-				status, text := ask(h, http.MethodPost, "/phone-home", `{"hostname":"ncn-w001"}`, "X-Forwarded-For", "10.252.1.4")
+				status, text := sendRequest(h, http.MethodPost, "/phone-home", `{"hostname":"ncn-w001"}`, "X-Forwarded-For", "10.252.1.4")
 				if status != http.StatusOK {
 					t.Errorf("phone-home: %d %s", status, text)
 				}
@@ -123,7 +123,7 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 			t.Run(fmt.Sprint(face, early), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w := fakes.New(layout)
-					client := faces(w)[face]()
+					client := bssClientFactories(w)[face]()
 					require.NoError(t, bss.Arm(t.Context(), client, xname))
 					boot(t, w)
 					time.Sleep(4*time.Second - early)

@@ -28,18 +28,18 @@ func callerIP(r *http.Request) string {
 
 var errNoKey = &membss.Error{Kind: lifecycle.NotFound, Detail: "Not Found"}
 
-// metaData answers cloud-init, and questions for one key ("Global.first-master-hostname").
-func (s *server) metaData(w http.ResponseWriter, r *http.Request) {
+// handleMetaData answers cloud-init, and questions for one key ("Global.first-master-hostname").
+func (s *server) handleMetaData(w http.ResponseWriter, r *http.Request) {
 	var value any
 	err := s.store.Node(r.Context(), "", func(v membss.NodeView) (err error) {
 		value, err = metaDataFor(v, callerIP(r), r.URL.Query()["key"])
 		return err
 	})
-	switch no := refusal(err); {
+	switch no := asRefusal(err); {
 	case no != nil:
-		problem(w, http.StatusNotFound, no.Detail)
+		writeProblem(w, http.StatusNotFound, no.Detail)
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
 		w.WriteHeader(http.StatusOK)
 		_ = json.NewEncoder(w).Encode(value)
@@ -53,9 +53,9 @@ func metaDataFor(v membss.NodeView, ip string, keys []string) (any, error) {
 		path = strings.Split(keys[0], ".")
 	}
 	if len(path) == 0 || path[0] != "Global" {
-		own, _ := nodeData(v, ip)
+		own, _ := cloudInitDataForIP(v, ip)
 		role, _ := own.MetaData["shasta-role"].(string)
-		merged := mergeOver(v.Lookup(role).CloudInit.MetaData, own.MetaData)
+		merged := deepMerge(v.Lookup(role).CloudInit.MetaData, own.MetaData)
 		merged["Global"] = data["Global"]
 		data = merged
 	}
@@ -71,9 +71,9 @@ func metaDataFor(v membss.NodeView, ip string, keys []string) (any, error) {
 	return at, nil
 }
 
-// nodeData returns the cloud-init data of the calling node, with the service's additions to the meta-data. An unknown caller
+// cloudInitDataForIP returns the cloud-init data of the calling node, with the service's additions to the meta-data. An unknown caller
 // gets the data of "Default".
-func nodeData(v membss.NodeView, ip string) (membss.CloudInit, string) {
+func cloudInitDataForIP(v membss.NodeView, ip string) (membss.CloudInit, string) {
 	xname, known := v.XName(ip)
 	comp, found := v.ByName(xname)
 	data := v.Lookup(xname, comp.Role, "Default").CloudInit
@@ -92,28 +92,28 @@ func nodeData(v membss.NodeView, ip string) (membss.CloudInit, string) {
 	return data, xname
 }
 
-// mergeOver merges the node's own data into those of its role. Values other than objects are replaced.
-func mergeOver(under, over map[string]any) map[string]any {
+// deepMerge merges the node's own data into those of its role. Values other than objects are replaced.
+func deepMerge(under, over map[string]any) map[string]any {
 	if under == nil {
 		under = map[string]any{}
 	}
 	for key, value := range over {
 		u, isObject := under[key].(map[string]any)
 		if o, ok := value.(map[string]any); ok && isObject {
-			value = mergeOver(u, o)
+			value = deepMerge(u, o)
 		}
 		under[key] = value
 	}
 	return under
 }
 
-// userData answers cloud-init with #cloud-config.
-func (s *server) userData(w http.ResponseWriter, r *http.Request) {
+// handleUserData answers cloud-init with #cloud-config.
+func (s *server) handleUserData(w http.ResponseWriter, r *http.Request) {
 	var text string
 	err := s.store.Node(r.Context(), "", func(v membss.NodeView) error {
-		own, xname := nodeData(v, callerIP(r))
+		own, xname := cloudInitDataForIP(v, callerIP(r))
 		role, _ := own.MetaData["shasta-role"].(string)
-		merged := mergeOver(v.Lookup(role).CloudInit.UserData, own.UserData)
+		merged := deepMerge(v.Lookup(role).CloudInit.UserData, own.UserData)
 		if name := own.MetaData["local-hostname"]; merged["local-hostname"] == nil && name != nil {
 			merged["local-hostname"] = name
 		}
@@ -123,7 +123,7 @@ func (s *server) userData(w http.ResponseWriter, r *http.Request) {
 		return err
 	})
 	if err != nil {
-		fault(w, err)
+		writeInjectedFault(w, err)
 		return
 	}
 	w.Header().Set("Content-Type", "text/yaml")
@@ -131,20 +131,20 @@ func (s *server) userData(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, text)
 }
 
-// phoneHome stores a node's phone-home message.
-func (s *server) phoneHome(w http.ResponseWriter, r *http.Request) {
+// handlePhoneHome stores a node's phone-home message.
+func (s *server) handlePhoneHome(w http.ResponseWriter, r *http.Request) {
 	var said membss.PhoneHome
 	if json.NewDecoder(r.Body).Decode(&said) != nil {
-		problem(w, http.StatusBadRequest, "Bad Request")
+		writeProblem(w, http.StatusBadRequest, "Bad Request")
 		return
 	}
-	stored, err := s.store.PhoneHome(r.Context(), callerIP(r), said, s.race)
-	switch no := refusal(err); {
+	stored, err := s.store.PhoneHome(r.Context(), callerIP(r), said, s.runBeforeStoreHook)
+	switch no := asRefusal(err); {
 	case no != nil:
-		problem(w, http.StatusNotFound, no.Detail)
+		writeProblem(w, http.StatusNotFound, no.Detail)
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	default:
-		answer(w, stored)
+		writeBSSResponse(w, stored)
 	}
 }

@@ -13,51 +13,51 @@ import (
 // routeCPS serves the deployment of the Content Projection Service: listing and starting pods (version 2.2.0 of its API
 // document). The answers were never compared with a real service, so details that the document lacks are guessed.
 func (s *server) routeCPS(mux *http.ServeMux) {
-	mux.HandleFunc("GET /deployment", s.cpsStatus)
-	mux.HandleFunc("PUT /deployment", s.cpsDeploy)
+	mux.HandleFunc("GET /deployment", s.handleGetCPSDeployment)
+	mux.HandleFunc("PUT /deployment", s.handlePutCPSDeployment)
 	mux.HandleFunc("/deployment", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Allow", "GET, PUT")
-		cpsProblem(w, http.StatusMethodNotAllowed, "Method Not Allowed", "fakehttp does not imitate this method")
+		writeCPSProblem(w, http.StatusMethodNotAllowed, "Method Not Allowed", "fakehttp does not imitate this method")
 	})
 }
 
-// cpsProblem writes a problem document with the media type in the API document.
-func cpsProblem(w http.ResponseWriter, status int, title, detail string) {
+// writeCPSProblem writes a problem document with the media type in the API document.
+func writeCPSProblem(w http.ResponseWriter, status int, title, detail string) {
 	w.Header().Set("Content-Type", "application/json")
-	writeCFS(w, status, map[string]any{"type": "about:blank", "title": title, "detail": detail, "status": status})
+	writeIndentedJSON(w, status, map[string]any{"type": "about:blank", "title": title, "detail": detail, "status": status})
 }
 
-// cpsFailed answers with an error. If the service is not installed, the answer is the gateway's 404 without a body.
-func (s *server) cpsFailed(w http.ResponseWriter, err error) {
+// writeCPSError answers with an error. If the service is not installed, the answer is the gateway's 404 without a body.
+func (s *server) writeCPSError(w http.ResponseWriter, err error) {
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
-		fault(w, err)
+		writeInjectedFault(w, err)
 		return
 	}
 	if !s.Cluster.HasCPS() {
 		w.WriteHeader(http.StatusNotFound)
 		return
 	}
-	cpsProblem(w, http.StatusNotFound, "Not Found", err.Error())
+	writeCPSProblem(w, http.StatusNotFound, "Not Found", err.Error())
 }
 
-// cpsContainers are those of a cm-pm pod.
+// cpsContainers are the containers of a cm-pm pod.
 var cpsContainers = [...]string{"cray-cps-cm", "cray-cps-pm", "istio-proxy"}
 
-// cpsStatus is GET /deployment[?nodes=a,b].
-func (s *server) cpsStatus(w http.ResponseWriter, r *http.Request) {
+// handleGetCPSDeployment serves GET /deployment[?nodes=a,b].
+func (s *server) handleGetCPSDeployment(w http.ResponseWriter, r *http.Request) {
 	all, err := s.Cluster.ProjectorHosts(r.Context(), splitNodes(r.URL.Query()["nodes"])...)
 	if err != nil {
-		s.cpsFailed(w, err)
+		s.writeCPSError(w, err)
 		return
 	}
 	answer := []any{}
 	for _, host := range all {
-		answer = append(answer, map[string]any{"node": host.Node, "podname": host.Pod, "cpspods": containersOf(host)})
+		answer = append(answer, map[string]any{"node": host.Node, "podname": host.Pod, "cpspods": cpsContainerStatuses(host)})
 	}
-	answerCFS(w, http.StatusOK, answer)
+	writeCFSResponse(w, http.StatusOK, answer)
 }
 
-func containersOf(host services.Projector) []any {
+func cpsContainerStatuses(host services.Projector) []any {
 	list := []any{}
 	if host.Pod == fakes.NoPod {
 		return list
@@ -79,18 +79,18 @@ func splitNodes(values []string) []string {
 	return nodes
 }
 
-// cpsDeploy is PUT /deployment. The known nodes get their pods even if another node is unknown.
-func (s *server) cpsDeploy(w http.ResponseWriter, r *http.Request) {
+// handlePutCPSDeployment serves PUT /deployment. The known nodes get their pods even if another node is unknown.
+func (s *server) handlePutCPSDeployment(w http.ResponseWriter, r *http.Request) {
 	var body struct {
 		Nodes []string `json:"nodes"`
 		Pods  int      `json:"numpods"`
 	}
 	if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
-		cpsProblem(w, http.StatusBadRequest, "Bad Request", "Request body is not valid JSON")
+		writeCPSProblem(w, http.StatusBadRequest, "Bad Request", "Request body is not valid JSON")
 		return
 	}
 	if len(body.Nodes) == 0 && body.Pods > 0 {
-		cpsProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp does not imitate numpods")
+		writeCPSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp does not imitate numpods")
 		return
 	}
 	var unknown error
@@ -99,12 +99,12 @@ func (s *server) cpsDeploy(w http.ResponseWriter, r *http.Request) {
 		case lifecycle.KindOf(err) == lifecycle.NotFound:
 			unknown = err
 		case err != nil:
-			fault(w, err)
+			writeInjectedFault(w, err)
 			return
 		}
 	}
 	if unknown != nil {
-		s.cpsFailed(w, unknown)
+		s.writeCPSError(w, unknown)
 		return
 	}
 	w.WriteHeader(http.StatusOK)

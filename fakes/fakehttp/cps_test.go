@@ -18,10 +18,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// straight is a transport to a handler, without sockets, so that a bubble's clock moves.
-type straight struct{ h http.Handler }
+// handlerTransport calls a handler directly, without sockets, so that the synctest clock can advance.
+type handlerTransport struct{ h http.Handler }
 
-func (s straight) RoundTrip(r *http.Request) (*http.Response, error) {
+func (s handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
@@ -30,12 +30,12 @@ func (s straight) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestProjectionConforms tells one story to face 1 and to the client over the wire.
+// TestProjectionConforms runs one scenario against the in-memory fake and the HTTP client.
 func TestProjectionConforms(t *testing.T) {
 	for name, face := range map[string]func(w *fakes.Cluster) services.Projection{
 		"face 1": func(w *fakes.Cluster) services.Projection { return w.CPS() },
 		"wire": func(w *fakes.Cluster) services.Projection {
-			return csm.NewCPS(csm.Config{Gateway: "http://gw.test", HTTP: &http.Client{Transport: straight{fakehttp.New(fakehttp.Config{Cluster: w})}}})
+			return csm.NewCPS(csm.Config{Gateway: "http://gw.test", HTTP: &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -80,10 +80,10 @@ func TestProjectionConforms(t *testing.T) {
 	}
 }
 
-// TestCPSLosesAnswersOnTheWire: over a real socket, a lost answer is a connection that ends.
+// Over a real socket, a lost response closes the connection.
 func TestCPSLosesAnswersOnTheWire(t *testing.T) {
 	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-	server := serve(t, fakehttp.Config{Cluster: w})
+	server := startTestServer(t, fakehttp.Config{Cluster: w})
 	cps := csm.NewCPS(csm.Config{Gateway: server.URL, HTTP: server.Client()})
 	w.LoseReply(fakes.CPSDeploy.On("ncn-w002"))
 	err := cps.Project(t.Context(), "ncn-w002")
@@ -126,7 +126,7 @@ func TestCPSBodies(t *testing.T) {
 		{"DELETE", "?nodes=ncn-w001", "", 405, `{"type":"about:blank","title":"Method Not Allowed","detail":"fakehttp does not imitate this method","status":405}`},
 	} {
 		t.Run(tt.method+tt.query+tt.body, func(t *testing.T) {
-			status, body := ask(h, tt.method, path+tt.query, tt.body)
+			status, body := sendRequest(h, tt.method, path+tt.query, tt.body)
 			require.Equal(t, tt.status, status, body)
 			if tt.want == "" {
 				require.Empty(t, body)
@@ -139,11 +139,11 @@ func TestCPSBodies(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, found, 2, "of several nodes, those that are known are served")
 
-	status, _ := ask(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet, path, "")
+	status, _ := sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodGet, path, "")
 	require.Equal(t, http.StatusUnauthorized, status)
 	w.RemoveCPS()
 	for _, method := range []string{http.MethodGet, http.MethodPut} {
-		status, body := ask(h, method, path, `{"nodes":["ncn-w001"]}`)
+		status, body := sendRequest(h, method, path, `{"nodes":["ncn-w001"]}`)
 		require.Equal(t, http.StatusNotFound, status)
 		require.Empty(t, body, "the gateway has no such route")
 	}

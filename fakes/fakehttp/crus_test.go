@@ -18,9 +18,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 )
 
-// computeFaces are the transports of a CRUS session: in memory, and the adapters over the wire, with scontrol on a node.
-func computeFaces(w *fakes.Cluster) map[string]crus.Session {
-	client := &http.Client{Transport: straight{fakehttp.New(fakehttp.Config{Cluster: w})}}
+// crusTransportVariants returns the transports of a CRUS session: in memory, and the HTTP adapters with scontrol on a node.
+func crusTransportVariants(w *fakes.Cluster) map[string]crus.Session {
+	client := &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w})}}
 	groups := hsm.New(hsm.Config{URL: "http://gw.test/apis/smd/hsm/v2", HTTP: client})
 	return map[string]crus.Session{
 		"memory": {Groups: w.Groups(), Boot: w.BOS(), WLM: w.Slurm()},
@@ -29,7 +29,7 @@ func computeFaces(w *fakes.Cluster) map[string]crus.Session {
 	}
 }
 
-func computeSite(tb fakes.TB) (*fakes.Cluster, crustest.Site) {
+func newComputeSite(tb fakes.TB) (*fakes.Cluster, crustest.Site) {
 	w := fakes.NewCluster(tb, fakes.Layout{Workers: 1, Compute: 4})
 	c := w.Compute()
 	c.CreateGroup("all", c.Nodes()...)
@@ -44,8 +44,8 @@ func TestComputeConforms(t *testing.T) {
 	for _, face := range []string{"memory", "wire"} {
 		t.Run(face, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, site := computeSite(t)
-				s := computeFaces(w)[face]
+				w, site := newComputeSite(t)
+				s := crusTransportVariants(w)[face]
 				crustest.Groups(t, s.Groups, site)
 				crustest.WLM(t, s.WLM, site)
 				require.NoError(t, s.WLM.Drain(t.Context(), site.Nodes, "test"))
@@ -59,8 +59,8 @@ func TestComputeConforms(t *testing.T) {
 // TestSessionOverTheWire runs a session with the adapters, while answers are lost.
 func TestSessionOverTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, site := computeSite(t)
-		s := computeFaces(w)["wire"]
+		w, site := newComputeSite(t)
+		s := crusTransportVariants(w)["wire"]
 		s.Spec = crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 2, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm"}
 		c := w.Compute()
 		c.Load(10 * time.Minute)

@@ -1,16 +1,23 @@
-// Package fakehttp serves the cluster of package fakes over HTTP: the boot script service (Cray-HPE/hms-bss and
-// OpenCHAMI/bss), the system layout service (hms-sls), the components of the configuration framework service
-// (config-framework-service, versions 2 and 3 of its API), the deployment of the content projection service, the locks
-// and groups of the hardware state manager (hms-smd), the sessions of the boot orchestration service (bos, version 2), the BMCs' credentials of the system configuration service (hms-scsd), and the
-// token endpoint of Keycloak, behind the paths of an API gateway; BSS and SLS also bare, as they serve themselves. Besides
-// it Vault, with a login for service accounts and the BMCs' credentials.
+// Package fakehttp serves the cluster of package fakes over HTTP. These services are available at the paths of an API gateway:
+//
+//   - Boot Script Service (Cray-HPE/hms-bss and OpenCHAMI/bss)
+//   - System Layout Service (hms-sls)
+//   - Configuration Framework Service (config-framework-service, API versions 2 and 3): components
+//   - Content Projection Service: deployment
+//   - Hardware State Manager (hms-smd): locks and groups
+//   - Boot Orchestration Service (bos, version 2): sessions
+//   - System Configuration Service (hms-scsd): BMC credentials
+//   - Keycloak: token endpoint
+//
+// [Config.Bare] serves BSS and SLS without the gateway's prefixes. The package also serves Vault, with a login for service
+// accounts and the BMC credentials.
 //
 //	world := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
 //	server := httptest.NewServer(fakehttp.New(fakehttp.Config{
 //		Cluster:      world,
 //		ClientSecret: lifecycle.NewSecret("s3cr3t"),
 //		RequireToken: true,
-//		OnWire:       func(e fakehttp.Event) { log.Print(e.Method, e.Path, e.Status) },
+//		OnEvent:      func(e fakehttp.Event) { log.Print(e.Method, e.Path, e.Status) },
 //	}))
 //	svc := bss.New(bss.Config{URL: server.URL + "/apis/bss", HTTP: server.Client(), Tokens: tokens})
 //	// GET {server}/apis/sls/v1/search/hardware?extra_properties.Role=Management
@@ -24,7 +31,7 @@
 //	// POST {server}/keycloak/realms/shasta/protocol/openid-connect/token
 //
 // The answers follow recorded exchanges with the real services, which the tests replay. Like the real BSS, this one can lose
-// updates, because a PATCH releases the lock between reading and storing; see [Config.Race]. Faults armed on the cluster also
+// updates, because a PATCH releases the lock between reading and storing; see [Config.BeforeStore]. Faults armed on the cluster also
 // apply here. For a lost answer or an unreachable node, the connection closes without an answer.
 //
 // Not simulated: HSM notifications (/boot/v1/scn is accepted and ignored), the architecture entries of unknown hosts'

@@ -22,8 +22,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 )
 
-// shared returns a third-party dump from $LIFECYCLE_SHARED, or skips the test.
-func shared(t *testing.T, name string) []byte {
+// readRecordedFile returns a third-party dump from $LIFECYCLE_SHARED, or skips the test.
+func readRecordedFile(t *testing.T, name string) []byte {
 	t.Helper()
 	dir := os.Getenv("LIFECYCLE_SHARED")
 	if dir == "" {
@@ -103,8 +103,8 @@ func parseExchange(t *testing.T, title, request, response string) exchange {
 	return e
 }
 
-// changing are the parts of answers that are new with every request.
-var changing = []struct {
+// volatileParts are the parts of responses that change with every request.
+var volatileParts = []struct {
 	re *regexp.Regexp
 	by string
 }{
@@ -119,10 +119,10 @@ var changing = []struct {
 	{regexp.MustCompile(`"LastUpdatedTime":"[-0-9]{10} [0-9:]{8}(\.[0-9]{1,6})? \+0000 UTC"`), `"LastUpdatedTime":"<time>"`},
 }
 
-// comparable returns an answer's body in the form that is compared: a JSON value, or text.
+// comparableBody returns a response body in the form that is compared: a JSON value, or text.
 func comparableBody(body string) any {
 	body = strings.TrimSpace(body)
-	for _, c := range changing {
+	for _, c := range volatileParts {
 		body = c.re.ReplaceAllString(body, c.by)
 	}
 	var v any
@@ -132,9 +132,9 @@ func comparableBody(body string) any {
 	return body
 }
 
-// differences are the exchanges in which the fake does not answer as recorded, each with the reason and with what makes
+// knownDifferences are the exchanges in which the fake does not answer as recorded, each with the reason and with what makes
 // the two answers comparable.
-var differences = map[string]struct {
+var knownDifferences = map[string]struct {
 	reason string
 	adapt  func(any) any
 }{
@@ -161,7 +161,7 @@ var differences = map[string]struct {
 	},
 }
 
-// TestRecordedExchanges replays, in order and against an empty store, what the real services were asked.
+// TestRecordedExchanges replays the recorded requests to the real services, in order and against an empty store.
 func TestRecordedExchanges(t *testing.T) {
 	rec := readRecording(t)
 	s3 := &fakehttp.S3{Endpoint: "http://127.0.0.1:9000", AccessKey: "foo"}
@@ -186,16 +186,16 @@ func TestRecordedExchanges(t *testing.T) {
 			for _, e := range exchanges {
 				name := run.section + ": " + e.title
 				used[name] = true
-				replay(t, server, e, differences[name].adapt)
+				replayExchange(t, server, e, knownDifferences[name].adapt)
 			}
 		})
 	}
-	for name := range differences {
+	for name := range knownDifferences {
 		require.True(t, used[name], "a known difference names no exchange: %s", name)
 	}
 }
 
-func replay(t *testing.T, server *httptest.Server, e exchange, adapt func(any) any) {
+func replayExchange(t *testing.T, server *httptest.Server, e exchange, adapt func(any) any) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), e.method, server.URL+e.path, strings.NewReader(e.body))
 	require.NoError(t, err)

@@ -60,10 +60,10 @@ func serveGoss(w http.ResponseWriter, r *http.Request, c *fakes.Cluster, node st
 		http.NotFound(w, r)
 		return
 	case lifecycle.KindOf(err) == lifecycle.Unavailable:
-		hangUp(w)
+		dropConnection(w)
 		return
 	case err != nil:
-		fault(w, err)
+		writeInjectedFault(w, err)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

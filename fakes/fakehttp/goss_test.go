@@ -17,25 +17,25 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
-func gossFaces() map[string]func(*fakes.Cluster) ncn.Checks {
+func gossClientFactories() map[string]func(*fakes.Cluster) ncn.Checks {
 	return map[string]func(*fakes.Cluster) ncn.Checks{
 		"face 1": func(w *fakes.Cluster) ncn.Checks { return w.Goss() },
 		"wire": func(w *fakes.Cluster) ncn.Checks {
-			return csm.NewGoss(csm.Config{HTTP: &http.Client{Transport: straight{fakehttp.Goss(w)}}})
+			return csm.NewGoss(csm.Config{HTTP: &http.Client{Transport: handlerTransport{fakehttp.Goss(w)}}})
 		},
 		"wire, behind one listener": func(w *fakes.Cluster) ncn.Checks {
 			return csm.NewGoss(csm.Config{
-				HTTP:  &http.Client{Transport: straight{fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true})}},
+				HTTP:  &http.Client{Transport: handlerTransport{fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true})}},
 				Nodes: map[string]csm.Override{"ncn-w001": {Goss: "http://lab.test/goss/ncn-w001"}, "ncn-m001": {Goss: "http://lab.test/goss/ncn-m001/"}},
 			})
 		},
 	}
 }
 
-// TestGossConforms tells one story to face 1 and to the client over the wire.
+// TestGossConforms runs one scenario against the in-memory fake and the HTTP client.
 func TestGossConforms(t *testing.T) {
 	const suite = "ncn-healthcheck-worker"
-	for name, face := range gossFaces() {
+	for name, face := range gossClientFactories() {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1})
@@ -94,9 +94,9 @@ func TestGossConforms(t *testing.T) {
 	}
 }
 
-// Nobody answers on a node that is not through with its start.
+// A node that is still booting does not respond.
 func TestGossOfANodeThatBoots(t *testing.T) {
-	for name, face := range gossFaces() {
+	for name, face := range gossClientFactories() {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -112,10 +112,10 @@ func TestGossOfANodeThatBoots(t *testing.T) {
 	}
 }
 
-// A validation says the same over the wire as on face 1.
+// A validation has the same result over HTTP as in memory.
 func TestValidateConforms(t *testing.T) {
 	var reports []*ncn.Report
-	for _, face := range gossFaces() {
+	for _, face := range gossClientFactories() {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 			w.FailTest("ncn-w001", "disk-space")

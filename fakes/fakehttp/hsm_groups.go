@@ -9,34 +9,34 @@ import (
 
 // routeGroups serves groups and their members, and the NIDs of compute nodes (Cray-HPE/hms-smd, version 2 of its API).
 func (s *server) routeGroups(mux *http.ServeMux) {
-	mux.HandleFunc("POST /hsm/v2/groups", s.createGroup)
-	mux.HandleFunc("GET /hsm/v2/groups/{label}/members", s.members)
-	mux.HandleFunc("POST /hsm/v2/groups/{label}/members", s.addMember)
-	mux.HandleFunc("DELETE /hsm/v2/groups/{label}/members/{xname}", s.removeMember)
-	mux.HandleFunc("GET /hsm/v2/State/Components", s.computeComponents)
+	mux.HandleFunc("POST /hsm/v2/groups", s.handleCreateGroup)
+	mux.HandleFunc("GET /hsm/v2/groups/{label}/members", s.handleListGroupMembers)
+	mux.HandleFunc("POST /hsm/v2/groups/{label}/members", s.handleAddGroupMember)
+	mux.HandleFunc("DELETE /hsm/v2/groups/{label}/members/{xname}", s.handleRemoveGroupMember)
+	mux.HandleFunc("GET /hsm/v2/State/Components", s.handleListComputeNodes)
 }
 
-// groupFailed answers with an error in the form of the service.
-func groupFailed(w http.ResponseWriter, err error) {
+// writeGroupError answers with an error in the form of the service.
+func writeGroupError(w http.ResponseWriter, err error) {
 	switch kind := lifecycle.KindOf(err); kind {
 	case lifecycle.NotFound, lifecycle.Conflict:
-		problem(w, kind.HTTPStatus(), cause(err))
+		writeProblem(w, kind.HTTPStatus(), causeMessage(err))
 	default:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	}
 }
 
-type resource struct {
+type resourceURI struct {
 	URI string `json:"uri"`
 }
 
-func answerStatus(w http.ResponseWriter, status int, v any) {
+func writeJSONWithStatus(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-func (s *server) createGroup(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleCreateGroup(w http.ResponseWriter, r *http.Request) {
 	var group struct {
 		Label   string `json:"label"`
 		Members struct {
@@ -44,56 +44,56 @@ func (s *server) createGroup(w http.ResponseWriter, r *http.Request) {
 		} `json:"members"`
 	}
 	if err := json.NewDecoder(r.Body).Decode(&group); err != nil || group.Label == "" {
-		problem(w, http.StatusBadRequest, "Invalid group label.")
+		writeProblem(w, http.StatusBadRequest, "Invalid group label.")
 		return
 	}
 	if _, err := s.Cluster.Groups().Members(r.Context(), group.Label); err == nil {
-		problem(w, http.StatusConflict, "operation would conflict with an existing group that has the same label.")
+		writeProblem(w, http.StatusConflict, "operation would conflict with an existing group that has the same label.")
 		return
 	}
 	s.Cluster.Compute().CreateGroup(group.Label, group.Members.IDs...)
-	answerStatus(w, http.StatusCreated, []resource{{"/hsm/v2/groups/" + group.Label}})
+	writeJSONWithStatus(w, http.StatusCreated, []resourceURI{{"/hsm/v2/groups/" + group.Label}})
 }
 
-func (s *server) members(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleListGroupMembers(w http.ResponseWriter, r *http.Request) {
 	list, err := s.Cluster.Groups().Members(r.Context(), r.PathValue("label"))
 	if err != nil {
-		groupFailed(w, err)
+		writeGroupError(w, err)
 		return
 	}
-	answerJSON(w, map[string][]string{"ids": append([]string{}, list...)})
+	writeJSON(w, map[string][]string{"ids": append([]string{}, list...)})
 }
 
-func (s *server) addMember(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 	var member struct {
 		ID string `json:"id"`
 	}
 	if err := json.NewDecoder(r.Body).Decode(&member); err != nil {
-		problem(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
+		writeProblem(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
 		return
 	}
 	if !hsmXName.MatchString(member.ID) {
-		problem(w, http.StatusBadRequest, "invalid xname ID")
+		writeProblem(w, http.StatusBadRequest, "invalid xname ID")
 		return
 	}
 	label := r.PathValue("label")
 	if err := s.Cluster.ChangeGroup(r.Context(), label, member.ID, true); err != nil {
-		groupFailed(w, err)
+		writeGroupError(w, err)
 		return
 	}
-	answerStatus(w, http.StatusCreated, []resource{{"/hsm/v2/groups/" + label + "/members/" + member.ID}})
+	writeJSONWithStatus(w, http.StatusCreated, []resourceURI{{"/hsm/v2/groups/" + label + "/members/" + member.ID}})
 }
 
-func (s *server) removeMember(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleRemoveGroupMember(w http.ResponseWriter, r *http.Request) {
 	if err := s.Cluster.ChangeGroup(r.Context(), r.PathValue("label"), r.PathValue("xname"), false); err != nil {
-		groupFailed(w, err)
+		writeGroupError(w, err)
 		return
 	}
-	answerJSON(w, map[string]string{"code": "0", "message": "deleted 1 entry"})
+	writeJSON(w, map[string]string{"code": "0", "message": "deleted 1 entry"})
 }
 
-// computeComponents lists the compute nodes.
-func (s *server) computeComponents(w http.ResponseWriter, _ *http.Request) {
+// handleListComputeNodes lists the compute nodes.
+func (s *server) handleListComputeNodes(w http.ResponseWriter, _ *http.Request) {
 	type component struct {
 		ID   string
 		Type string
@@ -104,5 +104,5 @@ func (s *server) computeComponents(w http.ResponseWriter, _ *http.Request) {
 	for i, xname := range s.Cluster.Compute().Nodes() {
 		all = append(all, component{xname, "Node", "Compute", i + 1})
 	}
-	answerJSON(w, map[string]any{"Components": all})
+	writeJSON(w, map[string]any{"Components": all})
 }

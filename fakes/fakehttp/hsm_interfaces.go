@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// ethernetInterfaces is GET /Inventory/EthernetInterfaces, in the form of OpenCHAMI/smd v2.19.3.
+// handleListEthernetInterfaces serves GET /Inventory/EthernetInterfaces, in the form of OpenCHAMI/smd v2.19.3.
 // Each compute node has one interface; the node with NID 1 has the address 10.100.0.1.
-func (s *server) ethernetInterfaces(w http.ResponseWriter, _ *http.Request) {
+func (s *server) handleListEthernetInterfaces(w http.ResponseWriter, _ *http.Request) {
 	all := []map[string]any{}
 	for i, xname := range s.Cluster.Compute().Nodes() {
 		high, low := (i+1)/256, (i+1)%256
@@ -18,5 +18,5 @@ func (s *server) ethernetInterfaces(w http.ResponseWriter, _ *http.Request) {
 			"Type": "Node", "IPAddresses": []map[string]string{{"IPAddress": fmt.Sprintf("10.100.%d.%d", high, low)}},
 		})
 	}
-	answerJSON(w, all)
+	writeJSON(w, all)
 }

@@ -11,64 +11,64 @@ import (
 // routeHSM serves the locks and groups of the hardware state manager, and the check of reservations (Cray-HPE/hms-smd, version
 // 2 of its API). Components are selected by their IDs only.
 func (s *server) routeHSM(mux *http.ServeMux) {
-	mux.HandleFunc("POST /hsm/v2/locks/status", s.locksStatus)
-	mux.HandleFunc("POST /hsm/v2/locks/lock", s.changeLocks(true))
-	mux.HandleFunc("POST /hsm/v2/locks/unlock", s.changeLocks(false))
-	mux.HandleFunc("POST /hsm/v2/locks/service/reservations/check", s.checkReservations)
-	mux.HandleFunc("GET /hsm/v2/Inventory/EthernetInterfaces", s.ethernetInterfaces)
+	mux.HandleFunc("POST /hsm/v2/locks/status", s.handleLockStatus)
+	mux.HandleFunc("POST /hsm/v2/locks/lock", s.newLockHandler(true))
+	mux.HandleFunc("POST /hsm/v2/locks/unlock", s.newLockHandler(false))
+	mux.HandleFunc("POST /hsm/v2/locks/service/reservations/check", s.handleCheckReservations)
+	mux.HandleFunc("GET /hsm/v2/Inventory/EthernetInterfaces", s.handleListEthernetInterfaces)
 	s.routeGroups(mux)
 }
 
 // hsmXName matches the BMCs of nodes, and nodes.
 var hsmXName = regexp.MustCompile(`^x[0-9]{1,4}c[0-7]s[0-9]+b[0-9]+(n[0-9]+)?$`)
 
-// componentIDs reads the filter of a request about locks. If the filter is invalid, componentIDs sends the error and returns
+// readComponentIDs reads the filter of a request about locks. If the filter is invalid, readComponentIDs sends the error and returns
 // false.
-func componentIDs(w http.ResponseWriter, r *http.Request) (ids []string, ok bool) {
+func readComponentIDs(w http.ResponseWriter, r *http.Request) (ids []string, ok bool) {
 	var filter struct {
 		ComponentIDs    []string
 		ProcessingModel string
 	}
 	if err := json.NewDecoder(r.Body).Decode(&filter); err != nil {
-		problem(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
+		writeProblem(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
 		return nil, false
 	}
 	switch filter.ProcessingModel {
 	case "", "rigid":
 	case "flexible":
-		problem(w, http.StatusBadRequest, "fakehttp does not imitate the processing model flexible")
+		writeProblem(w, http.StatusBadRequest, "fakehttp does not imitate the processing model flexible")
 		return nil, false
 	default:
-		problem(w, http.StatusBadRequest, "Invalid Processing Model")
+		writeProblem(w, http.StatusBadRequest, "Invalid Processing Model")
 		return nil, false
 	}
 	for _, id := range filter.ComponentIDs {
 		if !hsmXName.MatchString(id) {
-			problem(w, http.StatusBadRequest, "Argument was not a valid xname ID")
+			writeProblem(w, http.StatusBadRequest, "Argument was not a valid xname ID")
 			return nil, false
 		}
 	}
 	if len(filter.ComponentIDs) == 0 {
-		problem(w, http.StatusBadRequest, "fakehttp does not imitate filters other than ComponentIDs")
+		writeProblem(w, http.StatusBadRequest, "fakehttp does not imitate filters other than ComponentIDs")
 		return nil, false
 	}
 	return filter.ComponentIDs, true
 }
 
-// locksStatus is POST /locks/status. If all components are unknown, the status is 400. If only some are unknown, the answer
+// handleLockStatus serves POST /locks/status. If all components are unknown, the status is 400. If only some are unknown, the answer
 // lists them.
-func (s *server) locksStatus(w http.ResponseWriter, r *http.Request) {
-	ids, ok := componentIDs(w, r)
+func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
+	ids, ok := readComponentIDs(w, r)
 	if !ok {
 		return
 	}
 	all, err := s.Cluster.ComponentLocks(r.Context(), ids)
 	if err != nil {
-		fault(w, err)
+		writeInjectedFault(w, err)
 		return
 	}
 	if len(all) == 0 {
-		problem(w, http.StatusBadRequest, "Component not found")
+		writeProblem(w, http.StatusBadRequest, "Component not found")
 		return
 	}
 	type component struct {
@@ -89,29 +89,29 @@ func (s *server) locksStatus(w http.ResponseWriter, r *http.Request) {
 			answer.NotFound = append(answer.NotFound, id)
 			continue
 		}
-		answer.Components = append(answer.Components, component{id, l.Locked, l.Reserved, rfc3339(l.Since), rfc3339(l.Until), l.Disabled})
+		answer.Components = append(answer.Components, component{id, l.Locked, l.Reserved, formatRFC3339(l.Since), formatRFC3339(l.Until), l.Disabled})
 	}
-	answerJSON(w, answer)
+	writeJSON(w, answer)
 }
 
-// rfc3339 formats a time like HSM, and returns "" for the zero time.
-func rfc3339(t time.Time) string {
+// formatRFC3339 formats a time like HSM, and returns "" for the zero time.
+func formatRFC3339(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
 	return t.UTC().Format(time.RFC3339)
 }
 
-func answerJSON(w http.ResponseWriter, v any) {
+func writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// checkReservations is POST /locks/service/reservations/check.
-func (s *server) checkReservations(w http.ResponseWriter, r *http.Request) {
+// handleCheckReservations serves POST /locks/service/reservations/check.
+func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request) {
 	var body struct{ DeputyKeys []struct{ ID, Key string } }
 	if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
-		problem(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
+		writeProblem(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
 		return
 	}
 	type success struct {
@@ -128,62 +128,62 @@ func (s *server) checkReservations(w http.ResponseWriter, r *http.Request) {
 		all, err := s.Cluster.ComponentLocks(r.Context(), []string{k.ID}, k.Key)
 		switch l := all[k.ID]; {
 		case err != nil:
-			fault(w, err)
+			writeInjectedFault(w, err)
 			return
 		case k.Key == "":
-			problem(w, http.StatusBadRequest, "Deputy Key required for operation")
+			writeProblem(w, http.StatusBadRequest, "Deputy Key required for operation")
 			return
 		case l.Ours:
-			answer.Success = append(answer.Success, success{k.ID, k.Key, rfc3339(l.Since), rfc3339(l.Until)})
+			answer.Success = append(answer.Success, success{k.ID, k.Key, formatRFC3339(l.Since), formatRFC3339(l.Until)})
 		default:
 			answer.Failure = append(answer.Failure, failure{k.ID, "NotFound"})
 		}
 	}
 	if len(body.DeputyKeys) == 0 {
-		problem(w, http.StatusBadRequest, "Deputy Key required for operation")
+		writeProblem(w, http.StatusBadRequest, "Deputy Key required for operation")
 		return
 	}
-	answerJSON(w, answer)
+	writeJSON(w, answer)
 }
 
-// changeLocks is POST /locks/lock and /locks/unlock, in the processing model rigid: all or nothing.
-func (s *server) changeLocks(lock bool) http.HandlerFunc {
+// newLockHandler serves POST /locks/lock and /locks/unlock, in the processing model rigid: all or nothing.
+func (s *server) newLockHandler(lock bool) http.HandlerFunc {
 	change, already := func(id string) { s.Cluster.LockBMC(id, "", "") }, "Component is Locked"
 	if !lock {
 		change, already = s.Cluster.UnlockBMC, "Component is Unlocked"
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
-		ids, ok := componentIDs(w, r)
+		ids, ok := readComponentIDs(w, r)
 		if !ok {
 			return
 		}
 		all, err := s.Cluster.ComponentLocks(r.Context(), ids)
 		if err != nil {
-			fault(w, err)
+			writeInjectedFault(w, err)
 			return
 		}
 		for _, id := range ids {
 			l, known := all[id]
 			switch {
 			case !known:
-				problem(w, http.StatusBadRequest, "Component not found")
+				writeProblem(w, http.StatusBadRequest, "Component not found")
 				return
 			case l.Locked == lock:
-				problem(w, http.StatusBadRequest, already)
+				writeProblem(w, http.StatusBadRequest, already)
 				return
 			case l.Disabled:
-				problem(w, http.StatusBadRequest, "Component reservations are disabled")
+				writeProblem(w, http.StatusBadRequest, "Component reservations are disabled")
 				return
 			}
 		}
 		if slices.ContainsFunc(ids, func(id string) bool { return all[id].Reserved }) {
-			problem(w, http.StatusBadRequest, "Component is Reserved")
+			writeProblem(w, http.StatusBadRequest, "Component is Reserved")
 			return
 		}
 		for _, id := range ids {
 			change(id)
 		}
-		answerJSON(w, map[string]any{
+		writeJSON(w, map[string]any{
 			"Counts":  map[string]int{"Total": len(ids), "Success": len(ids), "Failure": 0},
 			"Success": map[string]any{"ComponentIDs": ids},
 			"Failure": []any{},

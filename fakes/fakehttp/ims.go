@@ -8,10 +8,10 @@ func (s *server) routeIMS(mux *http.ServeMux) {
 		id := r.PathValue("id")
 		name, err := s.Cluster.ImageName(r.Context(), id)
 		if err != nil {
-			fault(w, err)
+			writeInjectedFault(w, err)
 			return
 		}
 		link := map[string]any{"type": "s3", "path": "s3://boot-images/" + id + "/manifest.json"}
-		answerCFS(w, http.StatusOK, map[string]any{"id": id, "name": name, "link": link})
+		writeCFSResponse(w, http.StatusOK, map[string]any{"id": id, "name": name, "link": link})
 	})
 }

@@ -31,11 +31,11 @@ func (k keys) Credential(_ context.Context, name string) (lifecycle.Credential, 
 	return lifecycle.Credential{Password: lifecycle.NewSecret(key)}, nil
 }
 
-func wired(cfg fakehttp.Config) *http.Client {
-	return &http.Client{Transport: straight{fakehttp.New(cfg)}}
+func newInProcessClient(cfg fakehttp.Config) *http.Client {
+	return &http.Client{Transport: handlerTransport{fakehttp.New(cfg)}}
 }
 
-// TestLocksConform tells one story to face 1 and to the client over the wire. HSM does not tell who locked, and why.
+// TestLocksConform runs one scenario against the in-memory fake and the HTTP client. HSM reports neither the owner nor the reason of a lock.
 func TestLocksConform(t *testing.T) {
 	for name, face := range map[string]func(w *fakes.Cluster, deputyKeys ...string) power.Locks{
 		"face 1": func(w *fakes.Cluster, deputyKeys ...string) power.Locks { return w.Locks(deputyKeys...) },
@@ -45,7 +45,7 @@ func TestLocksConform(t *testing.T) {
 				xname, _, _ := strings.Cut(key, ":")
 				ours[xname] = key
 			}
-			return csm.NewLocks(csm.Config{Gateway: "http://gw.test", HTTP: wired(fakehttp.Config{Cluster: w}), DeputyKeys: ours})
+			return csm.NewLocks(csm.Config{Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: w}), DeputyKeys: ours})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -105,16 +105,16 @@ func TestLocksConform(t *testing.T) {
 	}
 }
 
-// TestCredentialsConform tells one story to face 1 and to both services over the wire.
+// TestCredentialsConform runs one scenario against the in-memory fake and both HTTP services.
 func TestCredentialsConform(t *testing.T) {
 	jwt := lifecycle.NewSecret("the service account's token")
 	for name, face := range map[string]func(w *fakes.Cluster) lifecycle.Credentials{
 		"face 1": (*fakes.Cluster).Credentials,
 		"SCSD": func(w *fakes.Cluster) lifecycle.Credentials {
-			return csm.NewSCSD(csm.Config{Gateway: "http://gw.test", HTTP: wired(fakehttp.Config{Cluster: w})})
+			return csm.NewSCSD(csm.Config{Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: w})})
 		},
 		"Vault": func(w *fakes.Cluster) lifecycle.Credentials {
-			hc := wired(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: jwt, TokenLife: 2 * time.Minute})
+			hc := newInProcessClient(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: jwt, TokenLife: 2 * time.Minute})
 			return csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc,
 				Tokens: csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: tokenSource{jwt}})})
 		},
@@ -159,7 +159,7 @@ type tokenSource struct{ token lifecycle.Secret }
 
 func (s tokenSource) Token(context.Context, bool) (lifecycle.Secret, error) { return s.token, nil }
 
-// TestLocksAnswers: what HSM answers to the letter (hms-smd, cmd/smd/smd-api.go, and its negative tests of the locks).
+// TestLocksAnswers checks HSM's exact responses (hms-smd, cmd/smd/smd-api.go, and its negative tests of the locks).
 func TestLocksAnswers(t *testing.T) {
 	w := fakes.New(fakes.Layout{Workers: 2})
 	h := fakehttp.New(fakehttp.Config{Cluster: w})
@@ -183,30 +183,30 @@ func TestLocksAnswers(t *testing.T) {
 		{"service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":""}]}`, detail(400, "Deputy Key required for operation")},
 		{"service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"x"}]}`, `200 {"Success":[],"Failure":[{"ID":"x3000c0s1b0","Reason":"NotFound"}]}` + "\n"},
 	} {
-		status, text := ask(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+tt.path, tt.body)
+		status, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+tt.path, tt.body)
 		require.Equal(t, tt.want, fmt.Sprintf("%d %s", status, text), "%d: %s %s", i, tt.path, tt.body)
 	}
 	for _, path := range []string{"status", "lock", "unlock", "service/reservations/check"} {
-		status, _ := ask(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+path, `{`)
+		status, _ := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/"+path, `{`)
 		require.Equal(t, 500, status, path)
 	}
 	key := w.ReserveBMC("ncn-w001", "", "", 0)
-	_, text := ask(h, http.MethodPost, "/apis/smd/hsm/v2/locks/service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"`+key+`"}]}`)
+	_, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/service/reservations/check", `{"DeputyKeys":[{"ID":"x3000c0s1b0","Key":"`+key+`"}]}`)
 	require.Contains(t, text, `{"Success":[{"ID":"x3000c0s1b0","DeputyKey":"`+key+`","CreationTime":"`)
-	status, text := ask(h, http.MethodPost, "/apis/smd/hsm/v2/locks/lock", `{"ComponentIDs":["x3000c0s1b0"]}`)
+	status, text := sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/lock", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, detail(400, "Component is Reserved"), fmt.Sprintf("%d %s", status, text))
 	w.LockBMC("ncn-w001", "", "")
-	status, text = ask(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
+	status, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, detail(400, "Component is Reserved"), fmt.Sprintf("%d %s", status, text), "a reservation holds the lock")
 	w.DisableBMC("ncn-w001")
-	status, text = ask(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
+	status, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, detail(400, "Component reservations are disabled"), fmt.Sprintf("%d %s", status, text))
 
-	status, _ = ask(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodPost, "/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s1b0"]}`)
+	status, _ = sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, RequireToken: true}), http.MethodPost, "/apis/smd/hsm/v2/locks/status", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, 401, status)
 }
 
-// TestSecretsAnswers: SCSD and Vault to the letter, and nothing of a secret in what is told of the wire.
+// TestSecretsAnswers checks the exact responses of SCSD and Vault, and that events contain no secrets.
 func TestSecretsAnswers(t *testing.T) {
 	w := fakes.New(fakes.Layout{Workers: 2})
 	w.SetBMCCredential("ncn-w001", lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")})
@@ -220,11 +220,11 @@ func TestSecretsAnswers(t *testing.T) {
 		"targets=x3000c0s3b0":              `200 {"Targets":null}` + "\n",
 		"targets=x3000c0s1b0n0":            `200 {"Targets":null}` + "\n",
 	} {
-		status, text := ask(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
+		status, text := sendRequest(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
 		require.Equal(t, want, fmt.Sprintf("%d %s", status, text), query)
 	}
 	for query, want := range map[string]int{"": 400, "targets=": 400, "targets=foo": 500, "targets=x3000c0s1b0&type=a,b": 400} {
-		status, _ := ask(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
+		status, _ := sendRequest(h, http.MethodGet, "/apis/scsd/v1/bmc/creds?"+query, "")
 		require.Equal(t, want, status, query)
 	}
 	for body, want := range map[string]string{
@@ -234,20 +234,20 @@ func TestSecretsAnswers(t *testing.T) {
 		`{"role":"ncn","jwt":"j-w-t-x"}`:  `403 {"errors":["permission denied"]}`,
 		`{"role":"ncn","jwt":"j-w-t","x"`: `400 {"errors":["error parsing JSON"]}`,
 	} {
-		status, text := ask(h, http.MethodPost, "/v1/auth/kubernetes/login", body)
+		status, text := sendRequest(h, http.MethodPost, "/v1/auth/kubernetes/login", body)
 		require.Equal(t, want+"\n", fmt.Sprintf("%d %s", status, text), body)
 	}
-	status, text := ask(h, http.MethodPost, "/v1/auth/kubernetes/login", `{"role":"ncn","jwt":"j-w-t"}`)
+	status, text := sendRequest(h, http.MethodPost, "/v1/auth/kubernetes/login", `{"role":"ncn","jwt":"j-w-t"}`)
 	require.Equal(t, 200, status)
 	_, rest, _ := strings.Cut(text, `"client_token":"`)
 	token, _, _ := strings.Cut(rest, `"`)
 	for path, want := range map[string]int{"x3000c0s1b0": 200, "x3000c0s2b0": 404, "nothing": 404} {
-		status, _ := ask(h, http.MethodGet, "/v1/secret/hms-creds/"+path, "", "X-Vault-Token", token)
+		status, _ := sendRequest(h, http.MethodGet, "/v1/secret/hms-creds/"+path, "", "X-Vault-Token", token)
 		require.Equal(t, want, status, path)
-		status, text := ask(h, http.MethodGet, "/v1/secret/hms-creds/"+path, "", "X-Vault-Token", "another")
+		status, text := sendRequest(h, http.MethodGet, "/v1/secret/hms-creds/"+path, "", "X-Vault-Token", "another")
 		require.Equal(t, `403 {"errors":["permission denied"]}`+"\n", fmt.Sprintf("%d %s", status, text))
 	}
-	status, _ = ask(fakehttp.New(fakehttp.Config{Cluster: w, VaultRole: "ncn"}), http.MethodPost, "/v1/auth/kubernetes/login", `{"role":"ncn","jwt":"j-w-t"}`)
+	status, _ = sendRequest(fakehttp.New(fakehttp.Config{Cluster: w, VaultRole: "ncn"}), http.MethodPost, "/v1/auth/kubernetes/login", `{"role":"ncn","jwt":"j-w-t"}`)
 	require.Equal(t, 403, status, "no JWT, no login")
 	all := strings.Join(wire, "\n")
 	require.Contains(t, all, `"role":"ncn"`)

@@ -13,15 +13,15 @@ const redacted = "[redacted]"
 
 var secretKey = regexp.MustCompile(`(?i)secret|passw|token|private|credential|assertion|jwt|deputy`)
 
-// redact returns the body of a request without possible secrets. A body that cannot be parsed is left out completely.
-func redact(contentType string, body []byte) string {
+// redactBody returns the body of a request without possible secrets. A body that cannot be parsed is left out completely.
+func redactBody(contentType string, body []byte) string {
 	if len(body) == 0 {
 		return ""
 	}
 	if mediaType, _, _ := mime.ParseMediaType(contentType); mediaType == "application/x-www-form-urlencoded" {
 		form, err := url.ParseQuery(string(body))
 		if err != nil {
-			return unparsed(body)
+			return unparsedBodyPlaceholder(body)
 		}
 		for key := range form {
 			if secretKey.MatchString(key) {
@@ -34,7 +34,7 @@ func redact(contentType string, body []byte) string {
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.UseNumber()
 	if dec.Decode(&v) != nil || dec.More() {
-		return unparsed(body)
+		return unparsedBodyPlaceholder(body)
 	}
 	if !redactValue(v) {
 		return string(body)
@@ -43,7 +43,9 @@ func redact(contentType string, body []byte) string {
 	return string(text)
 }
 
-func unparsed(body []byte) string { return fmt.Sprintf("[%d bytes that cannot be parsed]", len(body)) }
+func unparsedBodyPlaceholder(body []byte) string {
+	return fmt.Sprintf("[%d bytes that cannot be parsed]", len(body))
+}
 
 // redactValue replaces secrets in place, and reports whether there were any.
 func redactValue(v any) (found bool) {

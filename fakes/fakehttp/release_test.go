@@ -47,7 +47,7 @@ func TestHealthChecksOfCSM12(t *testing.T) {
 func TestDesiredConfigurationIsSetInEachVersion(t *testing.T) {
 	for _, release := range []fakes.Release{fakes.CSM14, fakes.CSM16} {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Release: release})
-		server := serve(t, fakehttp.Config{Cluster: w})
+		server := startTestServer(t, fakehttp.Config{Cluster: w})
 		cfs := csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client()})
 		require.ErrorIs(t, cfs.CheckConfiguration(t.Context(), "next"), lifecycle.NotFound)
 		require.ErrorIs(t, cfs.CheckConfiguration(t.Context(), "../components"), lifecycle.Invalid)

@@ -9,31 +9,31 @@ import (
 
 // routeSCSD serves the BMCs' credentials of the system configuration service (Cray-HPE/hms-scsd).
 func (s *server) routeSCSD(mux *http.ServeMux) {
-	mux.HandleFunc("GET /v1/bmc/creds", s.bmcCreds)
+	mux.HandleFunc("GET /v1/bmc/creds", s.handleBMCCredentials)
 }
 
-// bmcCreds is GET /bmc/creds?targets=a,b&type=NodeBMC. All BMCs in HSM are Ready; others are left out.
-func (s *server) bmcCreds(w http.ResponseWriter, r *http.Request) {
+// handleBMCCredentials serves GET /bmc/creds?targets=a,b&type=NodeBMC. All BMCs in HSM are Ready; others are left out.
+func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	list := query.Get("targets")
 	if list == "" {
-		problem(w, http.StatusBadRequest, "ERROR: URL query parameter is empty.") // the real service returns all BMCs
+		writeProblem(w, http.StatusBadRequest, "ERROR: URL query parameter is empty.") // the real service returns all BMCs
 		return
 	}
 	if kind := query.Get("type"); kind != "" && kind != "NodeBMC" {
-		problem(w, http.StatusBadRequest, "ERROR: URL query parameter 'type' is invalid component type.")
+		writeProblem(w, http.StatusBadRequest, "ERROR: URL query parameter 'type' is invalid component type.")
 		return
 	}
 	xnames := strings.Split(list, ",")
 	for _, xname := range xnames {
 		if !componentXName.MatchString(xname) {
-			problem(w, http.StatusInternalServerError, "ERROR: Invalid Xnames: "+xname+".")
+			writeProblem(w, http.StatusInternalServerError, "ERROR: Invalid Xnames: "+xname+".")
 			return
 		}
 	}
 	known, err := s.Cluster.ComponentLocks(r.Context(), xnames)
 	if err != nil {
-		problem(w, http.StatusInternalServerError, "ERROR: problem getting component info from HSM.")
+		writeProblem(w, http.StatusInternalServerError, "ERROR: problem getting component info from HSM.")
 		return
 	}
 	type target struct {
@@ -45,7 +45,7 @@ func (s *server) bmcCreds(w http.ResponseWriter, r *http.Request) {
 	}
 	var answer struct{ Targets []target }
 	for _, xname := range xnames {
-		if _, ok := known[xname]; !ok || strings.Contains(xname, "n") { // a node is no controller
+		if _, ok := known[xname]; !ok || strings.Contains(xname, "n") { // a node is not a BMC
 			continue
 		}
 		cred, err := s.Cluster.BMCCredential(r.Context(), xname)
@@ -57,9 +57,9 @@ func (s *server) bmcCreds(w http.ResponseWriter, r *http.Request) {
 		case lifecycle.Unavailable:
 			answer.Targets = append(answer.Targets, target{xname, "", "", http.StatusInternalServerError, "No credentials found."})
 		default:
-			fault(w, err)
+			writeInjectedFault(w, err)
 			return
 		}
 	}
-	answerJSON(w, answer)
+	writeJSON(w, answer)
 }

@@ -35,8 +35,7 @@ type Config struct {
 	Chain string
 	// Advertise is the cloud-init address in boot scripts; empty means http://10.92.100.81:8888.
 	Advertise string
-	// Race is called inside every PATCH and phone-home between its read and its store, without any lock held. nil yields the
-	// processor. Race must be safe for concurrent use.
+	// BeforeStore is called in every PATCH and phone-home request between its read and its write, without any lock held, so that a test can cause a lost update. Nil yields the processor. BeforeStore must be safe for concurrent use.
 	Race func()
 
 	// SLS is the hardware in SLS, in the form of its JSON answers; nil means the cluster's own nodes.
@@ -56,7 +55,7 @@ type Config struct {
 	VaultRole string
 	VaultJWT  lifecycle.Secret
 
-	// OnWire is called after each answer. OnWire must be safe for concurrent use.
+	// OnEvent is called after each answer. OnEvent must be safe for concurrent use.
 	OnWire func(Event)
 }
 
@@ -69,15 +68,14 @@ type S3 struct {
 
 // Event is a received request.
 type Event struct {
-	Time   time.Time // when it came
+	Time   time.Time // when the request arrived
 	Method string
 	Path   string // with the query
-	Status int    // of the answer; 0 if there was none
-	Body   string // of the request, without possible secrets
+	Status int    // HTTP status of the response; 0 if there was none
+	Body   string // request body, with possible secrets redacted
 }
 
-// New returns a handler that serves cfg, and does no I/O, safe for concurrent use. Without a Cluster, or with malformed SLS
-// data, requests get the status 500 with the reason.
+// New returns a handler that serves cfg. New does no I/O, and the handler is safe for concurrent use. Without a Cluster, or with malformed SLS data, requests get the status 500 with the reason.
 func New(cfg Config) http.Handler {
 	cfg.Chain = cmp.Or(cfg.Chain, "https://api-gw-service-nmn.local/apis/bss")
 	cfg.Advertise = cmp.Or(cfg.Advertise, "http://10.92.100.81:8888")
@@ -85,12 +83,12 @@ func New(cfg Config) http.Handler {
 	cfg.TokenLife = cmp.Or(cfg.TokenLife, 5*time.Minute)
 	if cfg.Cluster == nil {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			problem(w, http.StatusInternalServerError, "fakehttp.Config has no Cluster")
+			writeProblem(w, http.StatusInternalServerError, "fakehttp.Config has no Cluster")
 		})
 	}
 	s := &server{Config: cfg, store: cfg.Cluster.BootStore(), tokens: map[string]time.Time{}, vaultTokens: map[string]time.Time{}}
 	mux := http.NewServeMux()
-	mux.HandleFunc(TokenPath, s.token)
+	mux.HandleFunc(TokenPath, s.handleTokenRequest)
 	routeGoss(mux, cfg.Cluster)
 	if cfg.Bare {
 		s.routeBSS(mux)
@@ -102,12 +100,12 @@ func New(cfg Config) http.Handler {
 		} {
 			service := http.NewServeMux()
 			route(service)
-			mux.Handle(prefix+"/", s.authorized(http.StripPrefix(prefix, service)))
+			mux.Handle(prefix+"/", s.requireBearerToken(http.StripPrefix(prefix, service)))
 		}
 		s.routeCloudInit(mux) // nodes use cloud-init without the gateway
 		s.routeVault(mux)
 	}
-	return s.seen(mux)
+	return s.withEventReporting(mux)
 }
 
 type server struct {
@@ -115,8 +113,8 @@ type server struct {
 	store fakes.BootStore
 
 	mu          sync.Mutex
-	tokens      map[string]time.Time // -> when it expires
-	vaultTokens map[string]time.Time // the same
+	tokens      map[string]time.Time // expiry time by token
+	vaultTokens map[string]time.Time // expiry time by token
 	sls         []fakes.Hardware
 	slsErr      error
 	slsSet      bool
@@ -124,20 +122,20 @@ type server struct {
 
 const maxBody = 16 << 20
 
-// seen calls OnWire for each request.
-func (s *server) seen(next http.Handler) http.Handler {
+// withEventReporting calls OnEvent for each request.
+func (s *server) withEventReporting(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		event := Event{Time: time.Now(), Method: r.Method, Path: r.URL.RequestURI()}
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 		if err != nil {
-			problem(w, http.StatusBadRequest, "Bad Request: "+err.Error())
+			writeProblem(w, http.StatusBadRequest, "Bad Request: "+err.Error())
 			return
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		answer := &statusWriter{ResponseWriter: w}
 		next.ServeHTTP(answer, r)
 		if s.OnWire != nil {
-			event.Status, event.Body = answer.status, redact(r.Header.Get("Content-Type"), body)
+			event.Status, event.Body = answer.status, redactBody(r.Header.Get("Content-Type"), body)
 			s.OnWire(event)
 		}
 	})
@@ -162,11 +160,11 @@ func (w *statusWriter) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-// Unwrap serves http.ResponseController.
+// Unwrap gives http.ResponseController access to the underlying writer.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// problem answers with an error in the form of the HMS services (RFC 9457).
-func problem(w http.ResponseWriter, status int, detail string) {
+// writeProblem answers with an error in the form of the HMS services (RFC 9457).
+func writeProblem(w http.ResponseWriter, status int, detail string) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(struct {
@@ -177,33 +175,33 @@ func problem(w http.ResponseWriter, status int, detail string) {
 	}{"about:blank", http.StatusText(status), detail, status})
 }
 
-// notAllowed answers a request with an unsupported method.
-func notAllowed(w http.ResponseWriter, allow string) {
+// writeMethodNotAllowed answers a request with an unsupported method.
+func writeMethodNotAllowed(w http.ResponseWriter, allow string) {
 	w.Header().Set("Allow", allow)
-	problem(w, http.StatusMethodNotAllowed, "allow "+allow)
+	writeProblem(w, http.StatusMethodNotAllowed, "allow "+allow)
 }
 
-// refusal returns err as a [membss.Error], or nil for other errors.
-func refusal(err error) *membss.Error {
+// asRefusal returns err as a [membss.Error], or nil for other errors.
+func asRefusal(err error) *membss.Error {
 	var r *membss.Error
 	errors.As(err, &r)
 	return r
 }
 
-// fault answers with the effect of an injected fault.
-func fault(w http.ResponseWriter, err error) {
+// writeInjectedFault answers with the effect of an injected fault.
+func writeInjectedFault(w http.ResponseWriter, err error) {
 	switch kind := lifecycle.KindOf(err); kind {
 	case lifecycle.Unknown, lifecycle.Canceled, lifecycle.Timeout:
-		hangUp(w)
+		dropConnection(w)
 	case lifecycle.Unavailable:
-		problem(w, http.StatusServiceUnavailable, err.Error())
+		writeProblem(w, http.StatusServiceUnavailable, err.Error())
 	default:
-		problem(w, kind.HTTPStatus(), err.Error())
+		writeProblem(w, kind.HTTPStatus(), err.Error())
 	}
 }
 
-// hangUp closes the connection without an answer. With HTTP/2, the answer is 502 instead.
-func hangUp(w http.ResponseWriter) {
+// dropConnection closes the connection without an answer. With HTTP/2, the answer is 502 instead.
+func dropConnection(w http.ResponseWriter) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		w.WriteHeader(http.StatusBadGateway)

@@ -23,9 +23,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/membss"
 )
 
-const parameters = "/boot/v1/bootparameters"
+const bootParametersPath = "/boot/v1/bootparameters"
 
-func serve(t *testing.T, cfg fakehttp.Config) *httptest.Server {
+func startTestServer(t *testing.T, cfg fakehttp.Config) *httptest.Server {
 	t.Helper()
 	if cfg.Cluster == nil {
 		cfg.Cluster = fakes.New(fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM16})
@@ -35,8 +35,8 @@ func serve(t *testing.T, cfg fakehttp.Config) *httptest.Server {
 	return server
 }
 
-// ask sends one request straight to the handler, without a network.
-func ask(h http.Handler, method, path, body string, header ...string) (status int, text string) {
+// sendRequest sends one request straight to the handler, without a network.
+func sendRequest(h http.Handler, method, path, body string, header ...string) (status int, text string) {
 	req := httptest.NewRequestWithContext(context.Background(), method, path, strings.NewReader(body))
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
@@ -46,18 +46,18 @@ func ask(h http.Handler, method, path, body string, header ...string) (status in
 	return w.Code, w.Body.String()
 }
 
-// TestLostUpdates is section B of the recorded exchanges: everybody is answered 200, and not every change is there.
+// TestLostUpdates is section B of the recorded exchanges: every writer gets 200, but some changes are lost.
 func TestLostUpdates(t *testing.T) {
 	const writers = 200
 	meet := make(chan struct{})
-	server := serve(t, fakehttp.Config{Bare: true, Race: func() { // two have read before either stores
+	server := startTestServer(t, fakehttp.Config{Bare: true, Race: func() { // two have read before either stores
 		select {
 		case meet <- struct{}{}:
 		case <-meet:
 		}
 	}})
 	send := func(method, body string) {
-		req, err := http.NewRequest(method, server.URL+parameters, strings.NewReader(body))
+		req, err := http.NewRequest(method, server.URL+bootParametersPath, strings.NewReader(body))
 		if err != nil {
 			t.Error(err)
 			return
@@ -80,7 +80,7 @@ func TestLostUpdates(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	res, err := server.Client().Get(server.URL + parameters + "?name=Global")
+	res, err := server.Client().Get(server.URL + bootParametersPath + "?name=Global")
 	require.NoError(t, err)
 	defer res.Body.Close()
 	var entries []membss.BootParams
@@ -101,7 +101,7 @@ func TestTokens(t *testing.T) {
 			for i := 0; i < len(kv); i += 2 {
 				values.Set(kv[i], kv[i+1])
 			}
-			status, text := ask(h, http.MethodPost, fakehttp.TokenPath, values.Encode(), "Content-Type", "application/x-www-form-urlencoded")
+			status, text := sendRequest(h, http.MethodPost, fakehttp.TokenPath, values.Encode(), "Content-Type", "application/x-www-form-urlencoded")
 			var answer map[string]any
 			require.NoError(t, json.Unmarshal([]byte(text), &answer))
 			return status, answer
@@ -130,34 +130,34 @@ func TestTokens(t *testing.T) {
 		_, another := form("client_id", "admin-client", "client_secret", "s3cr3t", "grant_type", "client_credentials")
 		require.NotEqual(t, token, another["access_token"])
 
-		for _, path := range []string{"/apis/bss" + parameters, "/apis/sls/v1/health"} {
-			status, text := ask(h, http.MethodGet, path, "")
+		for _, path := range []string{"/apis/bss" + bootParametersPath, "/apis/sls/v1/health"} {
+			status, text := sendRequest(h, http.MethodGet, path, "")
 			require.Equal(t, 401, status)
 			require.Equal(t, "Jwt is missing", text)
-			status, text = ask(h, http.MethodGet, path, "", "Authorization", "Bearer x")
+			status, text = sendRequest(h, http.MethodGet, path, "", "Authorization", "Bearer x")
 			require.Equal(t, 401, status)
 			require.Equal(t, "Jwt verification fails", text)
-			status, _ = ask(h, http.MethodGet, path, "", "Authorization", "Bearer "+token)
+			status, _ = sendRequest(h, http.MethodGet, path, "", "Authorization", "Bearer "+token)
 			require.Equal(t, 200, status)
 		}
-		status, _ = ask(h, http.MethodGet, "/meta-data", "", "X-Forwarded-For", "10.252.1.4")
+		status, _ = sendRequest(h, http.MethodGet, "/meta-data", "", "X-Forwarded-For", "10.252.1.4")
 		require.Equal(t, 200, status, "a node that boots has no token")
 		time.Sleep(time.Minute)
-		status, text := ask(h, http.MethodGet, "/apis/bss"+parameters, "", "Authorization", "Bearer "+token)
+		status, text := sendRequest(h, http.MethodGet, "/apis/bss"+bootParametersPath, "", "Authorization", "Bearer "+token)
 		require.Equal(t, 401, status)
 		require.Equal(t, "Jwt is expired", text)
 	})
 	h := fakehttp.New(fakehttp.Config{Cluster: fakes.New(fakes.Layout{})})
-	status, _ := ask(h, http.MethodPost, fakehttp.TokenPath, "grant_type=client_credentials&client_id=admin-client&client_secret=",
+	status, _ := sendRequest(h, http.MethodPost, fakehttp.TokenPath, "grant_type=client_credentials&client_id=admin-client&client_secret=",
 		"Content-Type", "application/x-www-form-urlencoded")
 	require.Equal(t, 401, status, "without a configured secret nobody gets a token")
-	status, _ = ask(h, http.MethodGet, fakehttp.TokenPath, "")
+	status, _ = sendRequest(h, http.MethodGet, fakehttp.TokenPath, "")
 	require.Equal(t, 405, status)
 }
 
 func TestFaultsOnTheWire(t *testing.T) {
 	c := fakes.New(fakes.Layout{Workers: 1})
-	server := serve(t, fakehttp.Config{Cluster: c})
+	server := startTestServer(t, fakehttp.Config{Cluster: c})
 	const node = "x3000c0s1b0n0"
 	do := func(method, path, body string) (int, error) {
 		req, err := http.NewRequest(method, server.URL+path, strings.NewReader(body))
@@ -177,18 +177,18 @@ func TestFaultsOnTheWire(t *testing.T) {
 	}
 
 	c.Fail(fakes.BSSPatch.On("ncn-w001"), lifecycle.Unavailable)
-	status, err := do(http.MethodPatch, "/apis/bss"+parameters, `{"hosts":["`+node+`"],"params":"one=1"}`)
+	status, err := do(http.MethodPatch, "/apis/bss"+bootParametersPath, `{"hosts":["`+node+`"],"params":"one=1"}`)
 	require.NoError(t, err)
 	require.Equal(t, 503, status)
 	require.NotEqual(t, "one=1", params())
 
 	c.LoseReply(fakes.BSSPatch.On("ncn-w001"))
-	_, err = do(http.MethodPatch, "/apis/bss"+parameters, `{"hosts":["`+node+`"],"params":"two=2"}`)
+	_, err = do(http.MethodPatch, "/apis/bss"+bootParametersPath, `{"hosts":["`+node+`"],"params":"two=2"}`)
 	require.ErrorIs(t, err, io.EOF, "the answer is lost")
 	require.Equal(t, "two=2", params(), "the effect happened")
 
 	c.Ignore(fakes.Match{Op: fakes.BSSPut})
-	status, err = do(http.MethodPut, "/apis/bss"+parameters, `{"hosts":["`+node+`"],"params":"three=3"}`)
+	status, err = do(http.MethodPut, "/apis/bss"+bootParametersPath, `{"hosts":["`+node+`"],"params":"three=3"}`)
 	require.NoError(t, err)
 	require.Equal(t, 200, status)
 	require.Equal(t, "two=2", params())
@@ -214,11 +214,11 @@ func TestOnWire(t *testing.T) {
 		OnWire: func(e fakehttp.Event) { mu.Lock(); defer mu.Unlock(); events = append(events, e) },
 	})
 	const formType = "application/x-www-form-urlencoded"
-	ask(h, "PATCH", "/apis/bss"+parameters, `{"hosts":["x3000c0s1b0n0"], "params":"a=b"}`)
-	ask(h, "GET", "/apis/bss"+parameters+"?name=nosuch", "")
-	ask(h, "POST", fakehttp.TokenPath, "client_id=admin-client&client_secret=s3cr3t&grant_type=client_credentials", "Content-Type", formType)
-	ask(h, "PATCH", "/apis/bss"+parameters, `{"hosts":["x3000c0s1b0n0"],"cloud-init":{"user-data":{"n":12345678901234567890,"users":[{"Passwd":"s3cr3t"}]}}}`)
-	ask(h, "PUT", "/apis/bss"+parameters, `{"password":"s3cr3t`)
+	sendRequest(h, "PATCH", "/apis/bss"+bootParametersPath, `{"hosts":["x3000c0s1b0n0"], "params":"a=b"}`)
+	sendRequest(h, "GET", "/apis/bss"+bootParametersPath+"?name=nosuch", "")
+	sendRequest(h, "POST", fakehttp.TokenPath, "client_id=admin-client&client_secret=s3cr3t&grant_type=client_credentials", "Content-Type", formType)
+	sendRequest(h, "PATCH", "/apis/bss"+bootParametersPath, `{"hosts":["x3000c0s1b0n0"],"cloud-init":{"user-data":{"n":12345678901234567890,"users":[{"Passwd":"s3cr3t"}]}}}`)
+	sendRequest(h, "PUT", "/apis/bss"+bootParametersPath, `{"password":"s3cr3t`)
 	var got []string
 	for _, e := range events {
 		require.False(t, e.Time.IsZero())
@@ -235,7 +235,7 @@ func TestOnWire(t *testing.T) {
 
 func TestSLSOfTheCluster(t *testing.T) {
 	h := fakehttp.New(fakehttp.Config{Cluster: fakes.New(fakes.Layout{Masters: 1, Workers: 1, Storage: 1})})
-	status, text := ask(h, http.MethodGet, "/apis/sls/v1/search/hardware?extra_properties.Role=Management", "")
+	status, text := sendRequest(h, http.MethodGet, "/apis/sls/v1/search/hardware?extra_properties.Role=Management", "")
 	require.Equal(t, 200, status)
 	nodes, err := fakes.NodesFromSLS(strings.NewReader(text))
 	require.NoError(t, err)
@@ -251,7 +251,7 @@ func TestSLSOfTheCluster(t *testing.T) {
 		"/apis/sls/v1/search/hardware?extra_properties.Role=Management&xname=x1":   0,
 		"/apis/sls/v1/hardware": 3,
 	} {
-		status, text := ask(h, http.MethodGet, path, "")
+		status, text := sendRequest(h, http.MethodGet, path, "")
 		require.Equal(t, 200, status, path)
 		var found []any
 		require.NoError(t, json.Unmarshal([]byte(text), &found))
@@ -270,14 +270,14 @@ func TestSLSOfTheCluster(t *testing.T) {
 		{"POST", "/apis/sls/v1/hardware", `{`, 400},
 		{"DELETE", "/apis/sls/v1/hardware/x3000c0s1b0n0", "", 405},
 	} {
-		status, text := ask(h, tc.method, tc.path, tc.body)
+		status, text := sendRequest(h, tc.method, tc.path, tc.body)
 		require.Equal(t, tc.status, status, "%s %s: %s", tc.method, tc.path, text)
 	}
 }
 
-// TestRealSystem serves the dumps of a real system, and gives back what was loaded.
+// TestRealSystem loads the dumps of a real system, and checks that the server returns them.
 func TestRealSystem(t *testing.T) {
-	sls, entries := shared(t, "data/sls-management-ncns.json"), shared(t, "data/bss-bootparameters.json")
+	sls, entries := readRecordedFile(t, "data/sls-management-ncns.json"), readRecordedFile(t, "data/bss-bootparameters.json")
 	nodes, err := fakes.NodesFromSLS(strings.NewReader(string(sls)))
 	require.NoError(t, err)
 	c := fakes.NewCluster(t, fakes.Layout{Nodes: nodes})
@@ -285,24 +285,24 @@ func TestRealSystem(t *testing.T) {
 	h := fakehttp.New(fakehttp.Config{Cluster: c, SLS: sls})
 	for path, want := range map[string]string{
 		"/apis/sls/v1/search/hardware?extra_properties.Role=Management": string(sls),
-		"/apis/bss" + parameters: string(entries),
+		"/apis/bss" + bootParametersPath:                                string(entries),
 	} {
-		status, text := ask(h, http.MethodGet, path, "")
+		status, text := sendRequest(h, http.MethodGet, path, "")
 		require.Equal(t, 200, status)
 		require.JSONEq(t, want, text)
 	}
-	_, text := ask(h, http.MethodGet, "/user-data", "", "X-Forwarded-For", "10.0.0.1, 10.252.1.4")
+	_, text := sendRequest(h, http.MethodGet, "/user-data", "", "X-Forwarded-For", "10.0.0.1, 10.252.1.4")
 	require.Contains(t, text, "#cloud-config\nhostname: ")
-	status, text := ask(h, http.MethodGet, "/apis/bss/boot/v1/bootscript?name=x3000c0s7b0n0", "")
+	status, text := sendRequest(h, http.MethodGet, "/apis/bss/boot/v1/bootscript?name=x3000c0s7b0n0", "")
 	require.Equal(t, 404, status, text)
 }
 
 func TestBadConfig(t *testing.T) {
-	status, text := ask(fakehttp.New(fakehttp.Config{}), http.MethodGet, parameters, "")
+	status, text := sendRequest(fakehttp.New(fakehttp.Config{}), http.MethodGet, bootParametersPath, "")
 	require.Equal(t, 500, status)
 	require.Contains(t, text, "Cluster")
 	h := fakehttp.New(fakehttp.Config{Cluster: fakes.New(fakes.Layout{}), SLS: []byte(`{`)})
-	status, text = ask(h, http.MethodGet, "/apis/sls/v1/search/hardware?class=River", "")
+	status, text = sendRequest(h, http.MethodGet, "/apis/sls/v1/search/hardware?class=River", "")
 	require.Equal(t, 500, status)
 	require.Contains(t, text, "Config.SLS")
 }
@@ -312,15 +312,15 @@ func TestDisabledEndpoint(t *testing.T) {
 	c := fakes.New(fakes.Layout{})
 	require.NoError(t, c.LoadHSM(strings.NewReader(`{"Components":[{"ID":"x3000c0s7b0n0","Type":"Node","State":"Ready","NID":100004}]}`)))
 	h := fakehttp.New(fakehttp.Config{Cluster: c, Bare: true, Chain: "http://127.0.0.1:27778"})
-	status, _ := ask(h, http.MethodPut, parameters, `{"hosts":["x3000c0s7b0n0"],"kernel":"http://127.0.0.1/k"}`)
+	status, _ := sendRequest(h, http.MethodPut, bootParametersPath, `{"hosts":["x3000c0s7b0n0"],"kernel":"http://127.0.0.1/k"}`)
 	require.Equal(t, 200, status)
-	status, script := ask(h, http.MethodGet, "/boot/v1/bootscript?name=x3000c0s7b0n0", "")
+	status, script := sendRequest(h, http.MethodGet, "/boot/v1/bootscript?name=x3000c0s7b0n0", "")
 	require.Equal(t, 200, status)
 	require.Regexp(t, `^#!ipxe\nsleep 1\nchain http://127.0.0.1:27778/boot/v1/bootscript\?name=x3000c0s7b0n0&arch=\$\{buildarch\}&ts=\d+\n\n$`, script)
-	_, text := ask(h, http.MethodGet, "/boot/v1/endpoint-history?name=x3000c0s7b0n0", "")
+	_, text := sendRequest(h, http.MethodGet, "/boot/v1/endpoint-history?name=x3000c0s7b0n0", "")
 	require.Equal(t, "[]\n", text, "a script that makes the node ask again is no boot")
 
-	status, script = ask(h, http.MethodGet, "/boot/v1/bootscript?name=x3000c0s7b0n0&arch=x86_64", "")
+	status, script = sendRequest(h, http.MethodGet, "/boot/v1/bootscript?name=x3000c0s7b0n0&arch=x86_64", "")
 	require.Equal(t, 200, status, "with nothing for unknown nodes, it gets its own")
 	require.Contains(t, script, "kernel --name kernel http://127.0.0.1/k xname=x3000c0s7b0n0 nid=100004 ")
 }
@@ -338,14 +338,14 @@ func TestMetaDataOfRole(t *testing.T) {
 	for key, want := range map[string]string{
 		"from": `"role"`, "both": `{"a":"node","b":"role"}`, "local-hostname": `"ncn-w001"`, "shasta-type": `"Management"`, "Global": `{"k":"v"}`,
 	} {
-		status, text := ask(h, http.MethodGet, "/meta-data?key="+key, "", "X-Forwarded-For", "10.252.1.4")
+		status, text := sendRequest(h, http.MethodGet, "/meta-data?key="+key, "", "X-Forwarded-For", "10.252.1.4")
 		require.Equal(t, 200, status, key)
 		require.Equal(t, want+"\n", text, key)
 	}
-	status, text := ask(h, http.MethodGet, "/meta-data?key=instance-id", "", "X-Forwarded-For", "192.0.2.1")
+	status, text := sendRequest(h, http.MethodGet, "/meta-data?key=instance-id", "", "X-Forwarded-For", "192.0.2.1")
 	require.Equal(t, 200, status)
 	require.Regexp(t, `^"default-[0-9a-f]{12}"\n$`, text, "a caller that is not known")
-	status, _ = ask(h, http.MethodPost, "/phone-home", `{}`, "X-Forwarded-For", "192.0.2.1")
+	status, _ = sendRequest(h, http.MethodPost, "/phone-home", `{}`, "X-Forwarded-For", "192.0.2.1")
 	require.Equal(t, 404, status)
 }
 
@@ -366,7 +366,7 @@ func FuzzBootParameters(f *testing.F) {
 				Cluster: fakes.New(fakes.Layout{Workers: 1}), Bare: true, OpenCHAMI: openCHAMI, S3: &fakehttp.S3{Endpoint: "http://s3"},
 				OnWire: func(fakehttp.Event) {},
 			})
-			switch status, text := ask(h, method, parameters, body); status {
+			switch status, text := sendRequest(h, method, bootParametersPath, body); status {
 			case 200, 201:
 				if text != "" {
 					t.Errorf("%d with a body: %q", status, text)
@@ -379,8 +379,8 @@ func FuzzBootParameters(f *testing.F) {
 				t.Errorf("status %d: %s", status, text)
 			}
 			// Whatever was stored can be read, and booted.
-			for _, path := range []string{parameters, "/boot/v1/dumpstate", "/boot/v1/bootscript?name=x3000c0s1b0n0", "/meta-data", "/user-data"} {
-				if status, text := ask(h, "GET", path, "", "X-Forwarded-For", "10.252.1.4"); status != 200 && status != 404 {
+			for _, path := range []string{bootParametersPath, "/boot/v1/dumpstate", "/boot/v1/bootscript?name=x3000c0s1b0n0", "/meta-data", "/user-data"} {
+				if status, text := sendRequest(h, "GET", path, "", "X-Forwarded-For", "10.252.1.4"); status != 200 && status != 404 {
 					t.Errorf("%s: %d %s", path, status, text)
 				}
 			}

@@ -20,17 +20,17 @@ func (s *server) routeSLS(mux *http.ServeMux) {
 	})
 	mux.HandleFunc("GET /v1/search/hardware", s.searchHardware)
 	mux.HandleFunc("GET /v1/hardware", func(w http.ResponseWriter, r *http.Request) {
-		s.withHardware(w, r, func(all []fakes.Hardware) { answerSLS(w, all) })
+		s.withHardware(w, r, func(all []fakes.Hardware) { writeSLSResponse(w, all) })
 	})
 	mux.HandleFunc("GET /v1/hardware/{xname}", s.getHardware)
 	mux.HandleFunc("POST /v1/hardware", s.postHardware)
 }
 
-// answerSLS sends v like SLS, as JSON without a newline.
-func answerSLS(w http.ResponseWriter, v any) {
+// writeSLSResponse sends v like SLS, as JSON without a newline.
+func writeSLSResponse(w http.ResponseWriter, v any) {
 	text, err := json.Marshal(v)
 	if err != nil {
-		problem(w, http.StatusInternalServerError, "JSON marshal error")
+		writeProblem(w, http.StatusInternalServerError, "JSON marshal error")
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -43,7 +43,7 @@ func answerSLS(w http.ResponseWriter, v any) {
 func (s *server) withHardware(w http.ResponseWriter, r *http.Request, f func([]fakes.Hardware)) {
 	nodes, err := s.Cluster.Nodes(r.Context())
 	if err != nil {
-		fault(w, err)
+		writeInjectedFault(w, err)
 		return
 	}
 	s.mu.Lock()
@@ -53,7 +53,7 @@ func (s *server) withHardware(w http.ResponseWriter, r *http.Request, f func([]f
 		if s.SLS == nil {
 			now := time.Now()
 			for _, n := range nodes {
-				s.sls = append(s.sls, stamped(s.Cluster.HardwareOf(n), now))
+				s.sls = append(s.sls, withLastUpdated(s.Cluster.HardwareOf(n), now))
 			}
 			sortHardware(s.sls)
 		}
@@ -61,7 +61,7 @@ func (s *server) withHardware(w http.ResponseWriter, r *http.Request, f func([]f
 	all, err := slices.Clone(s.sls), s.slsErr
 	s.mu.Unlock()
 	if err != nil {
-		problem(w, http.StatusInternalServerError, "fakehttp.Config.SLS is not what SLS prints: "+err.Error())
+		writeProblem(w, http.StatusInternalServerError, "fakehttp.Config.SLS is not valid SLS hardware JSON: "+err.Error())
 		return
 	}
 	f(all)
@@ -76,7 +76,7 @@ func parseSLS(text []byte) ([]fakes.Hardware, error) {
 	return all, err
 }
 
-func stamped(h fakes.Hardware, now time.Time) fakes.Hardware {
+func withLastUpdated(h fakes.Hardware, now time.Time) fakes.Hardware {
 	h.LastUpdated, h.LastUpdatedTime = now.Unix(), now.UTC().Round(time.Microsecond).String()
 	return h
 }
@@ -91,7 +91,7 @@ func (s *server) searchHardware(w http.ResponseWriter, r *http.Request) {
 	for key, values := range r.URL.Query() {
 		property, isProperty := strings.CutPrefix(key, "extra_properties.")
 		if isProperty && property == "" {
-			problem(w, http.StatusBadRequest, "ExtraProperties search did not include the field name. "+
+			writeProblem(w, http.StatusBadRequest, "ExtraProperties search did not include the field name. "+
 				"The ExtraProperties query should be of the form: extra_properties.{fieldname}={value}")
 			return
 		}
@@ -100,21 +100,21 @@ func (s *server) searchHardware(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if len(wanted) == 0 {
-		problem(w, http.StatusBadRequest, "no conditions/properties with which to search")
+		writeProblem(w, http.StatusBadRequest, "no conditions/properties with which to search")
 		return
 	}
 	s.withHardware(w, r, func(all []fakes.Hardware) {
 		var found []fakes.Hardware
 		for _, h := range all {
-			if matches(h, wanted) {
+			if hardwareMatches(h, wanted) {
 				found = append(found, h)
 			}
 		}
-		answerSLS(w, found)
+		writeSLSResponse(w, found)
 	})
 }
 
-func matches(h fakes.Hardware, wanted map[string]string) bool {
+func hardwareMatches(h fakes.Hardware, wanted map[string]string) bool {
 	for key, want := range wanted {
 		got := map[string]string{"xname": h.XName, "parent": h.Parent, "type": h.Type, "class": h.Class}[key]
 		if property, ok := strings.CutPrefix(key, "extra_properties."); ok {
@@ -140,13 +140,13 @@ var componentXName = regexp.MustCompile(`^x[0-9]{1,4}(c[0-7](s[0-9]+(b[0-9]+(n[0
 func (s *server) getHardware(w http.ResponseWriter, r *http.Request) {
 	xname := r.PathValue("xname")
 	if !componentXName.MatchString(xname) {
-		problem(w, http.StatusBadRequest, "invalid xname")
+		writeProblem(w, http.StatusBadRequest, "invalid xname")
 		return
 	}
 	s.withHardware(w, r, func(all []fakes.Hardware) {
 		i := slices.IndexFunc(all, func(h fakes.Hardware) bool { return h.XName == xname })
 		if i < 0 {
-			problem(w, http.StatusNotFound, "no such component not in DB")
+			writeProblem(w, http.StatusNotFound, "no such component not in DB")
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -159,19 +159,19 @@ func (s *server) postHardware(w http.ResponseWriter, r *http.Request) {
 	var h fakes.Hardware
 	switch err := json.NewDecoder(r.Body).Decode(&h); {
 	case err != nil:
-		problem(w, http.StatusBadRequest, "error decoding JSON")
+		writeProblem(w, http.StatusBadRequest, "error decoding JSON")
 		return
 	case h.XName == "":
-		problem(w, http.StatusBadRequest, "missing required Xname field")
+		writeProblem(w, http.StatusBadRequest, "missing required Xname field")
 		return
 	case !nodeXName.MatchString(h.XName):
-		problem(w, http.StatusBadRequest, "invalid Xname field")
+		writeProblem(w, http.StatusBadRequest, "invalid Xname field")
 		return
 	case h.Class == "":
-		problem(w, http.StatusBadRequest, "missing required Class field")
+		writeProblem(w, http.StatusBadRequest, "missing required Class field")
 		return
 	case !slices.Contains([]string{"River", "Mountain", "Hill"}, h.Class):
-		problem(w, http.StatusBadRequest, "invalid Class field")
+		writeProblem(w, http.StatusBadRequest, "invalid Class field")
 		return
 	}
 	h.Parent, h.Type, h.TypeString = h.XName[:strings.LastIndexByte(h.XName, 'n')], "comptype_node", "Node"
@@ -179,10 +179,10 @@ func (s *server) postHardware(w http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if slices.ContainsFunc(s.sls, func(old fakes.Hardware) bool { return old.XName == h.XName }) {
-			problem(w, http.StatusConflict, "object already exists")
+			writeProblem(w, http.StatusConflict, "object already exists")
 			return
 		}
-		s.sls = append(s.sls, stamped(h, time.Now()))
+		s.sls = append(s.sls, withLastUpdated(h, time.Now()))
 		if s.SLS == nil {
 			sortHardware(s.sls)
 		}

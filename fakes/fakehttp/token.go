@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// token is Keycloak's token endpoint for the client-credentials grant (RFC 6749, sections 4.4 and 5).
-func (s *server) token(w http.ResponseWriter, r *http.Request) {
+// handleTokenRequest is Keycloak's token endpoint for the client-credentials grant (RFC 6749, sections 4.4 and 5).
+func (s *server) handleTokenRequest(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
 		w.WriteHeader(http.StatusMethodNotAllowed)
 		return
 	}
 	if err := r.ParseForm(); err != nil {
-		oauthError(w, http.StatusBadRequest, "invalid_request", "the form cannot be parsed")
+		writeOAuthError(w, http.StatusBadRequest, "invalid_request", "the form cannot be parsed")
 		return
 	}
 	id, secret, basic := r.BasicAuth()
@@ -27,19 +27,19 @@ func (s *server) token(w http.ResponseWriter, r *http.Request) {
 	want := s.ClientSecret.Reveal()
 	switch grant := r.PostForm.Get("grant_type"); {
 	case grant == "":
-		oauthError(w, http.StatusBadRequest, "invalid_request", "Missing form parameter: grant_type")
+		writeOAuthError(w, http.StatusBadRequest, "invalid_request", "Missing form parameter: grant_type")
 	case id != s.ClientID:
-		oauthError(w, http.StatusUnauthorized, "invalid_client", "Invalid client or Invalid client credentials")
+		writeOAuthError(w, http.StatusUnauthorized, "invalid_client", "Invalid client or Invalid client credentials")
 	case want == "" || subtle.ConstantTimeCompare([]byte(secret), []byte(want)) != 1:
-		oauthError(w, http.StatusUnauthorized, "unauthorized_client", "Invalid client or Invalid client credentials")
+		writeOAuthError(w, http.StatusUnauthorized, "unauthorized_client", "Invalid client or Invalid client credentials")
 	case grant != "client_credentials":
-		oauthError(w, http.StatusBadRequest, "unsupported_grant_type", "Unsupported grant_type")
+		writeOAuthError(w, http.StatusBadRequest, "unsupported_grant_type", "Unsupported grant_type")
 	default:
-		s.grant(w)
+		s.issueToken(w)
 	}
 }
 
-func (s *server) grant(w http.ResponseWriter) {
+func (s *server) issueToken(w http.ResponseWriter) {
 	token := rand.Text() + "." + rand.Text() + "." + rand.Text()
 	s.mu.Lock()
 	s.tokens[token] = time.Now().Add(s.TokenLife)
@@ -52,18 +52,18 @@ func (s *server) grant(w http.ResponseWriter) {
 	})
 }
 
-func oauthError(w http.ResponseWriter, status int, code, description string) {
+func writeOAuthError(w http.ResponseWriter, status int, code, description string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(map[string]string{"error": code, "error_description": description})
 }
 
-// authorized is the gateway's check of the bearer token (RFC 6750, section 3).
-func (s *server) authorized(next http.Handler) http.Handler {
+// requireBearerToken is the gateway's check of the bearer token (RFC 6750, section 3).
+func (s *server) requireBearerToken(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.RequireToken {
-			if why := s.refuse(r); why != "" {
+			if why := s.tokenRejectionReason(r); why != "" {
 				w.Header().Set("WWW-Authenticate", `Bearer realm="`+r.Host+`"`)
 				w.Header().Set("Content-Type", "text/plain")
 				w.WriteHeader(http.StatusUnauthorized)
@@ -75,7 +75,7 @@ func (s *server) authorized(next http.Handler) http.Handler {
 	})
 }
 
-func (s *server) refuse(r *http.Request) string {
+func (s *server) tokenRejectionReason(r *http.Request) string {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") || token == "" {
 		return "Jwt is missing"

@@ -14,20 +14,20 @@ import (
 // routeVault serves two parts of Vault: the Kubernetes auth method, and a key-value store (version 1) with the BMCs'
 // credentials at secret/hms-creds. Vault is not behind the gateway.
 func (s *server) routeVault(mux *http.ServeMux) {
-	mux.HandleFunc("/v1/auth/kubernetes/login", s.vaultLogin)
-	mux.HandleFunc("GET /v1/secret/hms-creds/{xname}", s.vaultRead)
+	mux.HandleFunc("/v1/auth/kubernetes/login", s.handleVaultLogin)
+	mux.HandleFunc("GET /v1/secret/hms-creds/{xname}", s.handleVaultRead)
 }
 
-// vaultRefuses answers with an error in the form of Vault.
-func vaultRefuses(w http.ResponseWriter, status int, errors ...string) {
+// writeVaultError answers with an error in the form of Vault.
+func writeVaultError(w http.ResponseWriter, status int, errors ...string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(map[string][]string{"errors": append([]string{}, errors...)})
 }
 
-// vaultAnswer is the form of successful answers.
-type vaultAnswer struct {
+// vaultResponse is the form of successful answers.
+type vaultResponse struct {
 	RequestID     string `json:"request_id"`
 	LeaseID       string `json:"lease_id"`
 	Renewable     bool   `json:"renewable"`
@@ -38,33 +38,33 @@ type vaultAnswer struct {
 	Auth          any    `json:"auth"`
 }
 
-// vaultLogin is POST /v1/auth/kubernetes/login.
-func (s *server) vaultLogin(w http.ResponseWriter, r *http.Request) {
+// handleVaultLogin serves POST /v1/auth/kubernetes/login.
+func (s *server) handleVaultLogin(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost && r.Method != http.MethodPut {
-		vaultRefuses(w, http.StatusMethodNotAllowed, "unsupported operation")
+		writeVaultError(w, http.StatusMethodNotAllowed, "unsupported operation")
 		return
 	}
 	var body struct{ Role, JWT string }
 	if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
-		vaultRefuses(w, http.StatusBadRequest, "error parsing JSON")
+		writeVaultError(w, http.StatusBadRequest, "error parsing JSON")
 		return
 	}
 	want := s.VaultJWT.Reveal()
 	switch {
 	case body.Role == "":
-		vaultRefuses(w, http.StatusBadRequest, "missing role")
+		writeVaultError(w, http.StatusBadRequest, "missing role")
 	case body.JWT == "":
-		vaultRefuses(w, http.StatusBadRequest, "missing jwt")
+		writeVaultError(w, http.StatusBadRequest, "missing jwt")
 	case body.Role != s.VaultRole:
-		vaultRefuses(w, http.StatusBadRequest, fmt.Sprintf("invalid role name %q", body.Role))
+		writeVaultError(w, http.StatusBadRequest, fmt.Sprintf("invalid role name %q", body.Role))
 	case want == "" || subtle.ConstantTimeCompare([]byte(body.JWT), []byte(want)) != 1:
-		vaultRefuses(w, http.StatusForbidden, "permission denied")
+		writeVaultError(w, http.StatusForbidden, "permission denied")
 	default:
 		token := "hvs." + rand.Text() + rand.Text()
 		s.mu.Lock()
 		s.vaultTokens[token] = time.Now().Add(s.TokenLife)
 		s.mu.Unlock()
-		answerJSON(w, vaultAnswer{RequestID: rand.Text(), Auth: map[string]any{
+		writeJSON(w, vaultResponse{RequestID: rand.Text(), Auth: map[string]any{
 			"client_token": token, "accessor": rand.Text(), "policies": []string{"default", s.VaultRole},
 			"token_policies": []string{"default", s.VaultRole}, "metadata": map[string]string{"role": s.VaultRole},
 			"lease_duration": int(s.TokenLife.Seconds()), "renewable": true, "entity_id": "", "token_type": "service", "orphan": true,
@@ -72,28 +72,28 @@ func (s *server) vaultLogin(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// vaultRead is GET /v1/secret/hms-creds/{xname}. For an unknown token, Vault sends the same answer as for a token without
+// handleVaultRead serves GET /v1/secret/hms-creds/{xname}. For an unknown token, Vault sends the same answer as for a token without
 // permission.
-func (s *server) vaultRead(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleVaultRead(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	expires, ok := s.vaultTokens[r.Header.Get("X-Vault-Token")]
 	s.mu.Unlock()
 	if !ok || !time.Now().Before(expires) {
-		vaultRefuses(w, http.StatusForbidden, "permission denied")
+		writeVaultError(w, http.StatusForbidden, "permission denied")
 		return
 	}
 	xname := r.PathValue("xname")
 	cred, err := s.Cluster.BMCCredential(r.Context(), xname)
 	switch lifecycle.KindOf(err) {
 	case "":
-		answerJSON(w, vaultAnswer{RequestID: rand.Text(), LeaseDuration: 2764800, Data: map[string]string{
+		writeJSON(w, vaultResponse{RequestID: rand.Text(), LeaseDuration: 2764800, Data: map[string]string{
 			"Xname": xname, "URL": "", "Username": cred.Username, "Password": cred.Password.Reveal(),
 		}})
 	case lifecycle.NotFound:
-		vaultRefuses(w, http.StatusNotFound)
+		writeVaultError(w, http.StatusNotFound)
 	case lifecycle.Unavailable:
-		vaultRefuses(w, http.StatusServiceUnavailable, "Vault is sealed")
+		writeVaultError(w, http.StatusServiceUnavailable, "Vault is sealed")
 	default:
-		fault(w, err)
+		writeInjectedFault(w, err)
 	}
 }

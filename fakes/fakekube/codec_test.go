@@ -66,7 +66,7 @@ func TestRequests(t *testing.T) {
 			}
 			var got row
 			var ok bool
-			got.Verb, got.Namespace, got.Resource, got.Name, got.Subresource, ok = fakekube.Parse(method, path, nodes, pods, budgets, spaces)
+			got.Verb, got.Namespace, got.Resource, got.Name, got.Subresource, ok = fakekube.ParseRequestPath(method, path, nodes, pods, budgets, spaces)
 			require.Equal(t, want != row{}, ok)
 			if ok {
 				require.Empty(t, cmp.Diff(want, got))
@@ -75,7 +75,7 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-func pod(change func(*kube.Pod)) fakes.KubeObject {
+func newTestPod(change func(*kube.Pod)) fakes.KubeObject {
 	p := kube.Pod{
 		Meta: kube.Meta{
 			Namespace: "services", Name: "web-0", UID: "u-1", Version: "7", Created: born, Labels: map[string]string{"app": "web", "tier": "front"},
@@ -91,7 +91,7 @@ func pod(change func(*kube.Pod)) fakes.KubeObject {
 	return fakes.KubeObject{Version: "v1", Resource: "pods", Pod: &p}
 }
 
-func node(change func(*kube.Node)) fakes.KubeObject {
+func newTestNode(change func(*kube.Node)) fakes.KubeObject {
 	n := kube.Node{
 		Meta: kube.Meta{
 			Name: "ncn-w001", UID: "n-1", Version: "5", Created: born,
@@ -114,30 +114,30 @@ func TestSelectors(t *testing.T) {
 		object         fakes.KubeObject
 		want           bool
 	}{
-		{pods, "", "", pod(nil), true},
-		{pods, "app=web", "", pod(nil), true},
-		{pods, "app in (web,db),tier!=back", "", pod(nil), true},
-		{pods, "app=web,!tier", "", pod(nil), false},
-		{pods, "", "spec.nodeName=ncn-w001", pod(nil), true},
-		{pods, "", "spec.nodeName=ncn-w002", pod(nil), false},
-		{pods, "", "spec.nodeName=ncn-w001,status.phase!=Failed,status.phase!=Succeeded", pod(nil), true},
-		{pods, "", "status.phase!=Running", pod(nil), false},
-		{pods, "", "metadata.name=web-0,metadata.namespace=services", pod(nil), true},
-		{pods, "", "metadata.namespace=other", pod(nil), false},
-		{nodes, "", "spec.unschedulable=true", node(nil), false},
-		{nodes, "", "spec.unschedulable=false", node(nil), true},
-		{nodes, "", "spec.unschedulable=true", node(func(n *kube.Node) { n.Unschedulable = true }), true},
-		{nodes, "kubernetes.io/hostname", "metadata.name=ncn-w001", node(nil), true},
+		{pods, "", "", newTestPod(nil), true},
+		{pods, "app=web", "", newTestPod(nil), true},
+		{pods, "app in (web,db),tier!=back", "", newTestPod(nil), true},
+		{pods, "app=web,!tier", "", newTestPod(nil), false},
+		{pods, "", "spec.nodeName=ncn-w001", newTestPod(nil), true},
+		{pods, "", "spec.nodeName=ncn-w002", newTestPod(nil), false},
+		{pods, "", "spec.nodeName=ncn-w001,status.phase!=Failed,status.phase!=Succeeded", newTestPod(nil), true},
+		{pods, "", "status.phase!=Running", newTestPod(nil), false},
+		{pods, "", "metadata.name=web-0,metadata.namespace=services", newTestPod(nil), true},
+		{pods, "", "metadata.namespace=other", newTestPod(nil), false},
+		{nodes, "", "spec.unschedulable=true", newTestNode(nil), false},
+		{nodes, "", "spec.unschedulable=false", newTestNode(nil), true},
+		{nodes, "", "spec.unschedulable=true", newTestNode(func(n *kube.Node) { n.Unschedulable = true }), true},
+		{nodes, "kubernetes.io/hostname", "metadata.name=ncn-w001", newTestNode(nil), true},
 		{events, "", "involvedObject.name=web-0,involvedObject.uid=u-1", fakes.KubeObject{Resource: "events", Object: &kube.Object{}}, false},
 	} {
 		t.Run(c.kind.Resource+" "+c.labels+" "+c.fields, func(t *testing.T) {
-			got, err := fakekube.Selected(c.kind, c.labels, c.fields, c.object)
+			got, err := fakekube.MatchesSelectors(c.kind, c.labels, c.fields, c.object)
 			require.NoError(t, err)
 			require.Equal(t, c.want, got)
 		})
 	}
 	for _, c := range [][2]string{{"app in web", ""}, {"", "spec.color=red"}, {"", "spec.nodeName>1"}} {
-		_, err := fakekube.Selected(pods, c[0], c[1], pod(nil))
+		_, err := fakekube.MatchesSelectors(pods, c[0], c[1], newTestPod(nil))
 		require.True(t, apierrors.IsBadRequest(err), "%v: %v", c, err)
 	}
 }
@@ -160,9 +160,9 @@ func TestPatches(t *testing.T) {
 		"an empty patch is one": {types.StrategicMergePatchType, `{}`, func(*kube.Node) {}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := fakekube.Edit(*node(nil).Node, c.kind, []byte(c.patch))
+			got, err := fakekube.ApplyNodePatch(*newTestNode(nil).Node, c.kind, []byte(c.patch))
 			require.NoError(t, err)
-			require.Empty(t, cmp.Diff(*node(c.want).Node, got))
+			require.Empty(t, cmp.Diff(*newTestNode(c.want).Node, got))
 		})
 	}
 }
@@ -186,7 +186,7 @@ func TestRefusedPatches(t *testing.T) {
 		"another kind":    {types.MergePatchType, `{"kind":"Pod"}`, 400, `no kind "Pod" is registered for version "v1"`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := fakekube.Edit(*node(nil).Node, c.kind, []byte(c.patch))
+			_, err := fakekube.ApplyNodePatch(*newTestNode(nil).Node, c.kind, []byte(c.patch))
 			var status *apierrors.StatusError
 			require.ErrorAs(t, err, &status)
 			require.Equal(t, c.code, status.Status().Code, err)
@@ -195,10 +195,10 @@ func TestRefusedPatches(t *testing.T) {
 	}
 }
 
-// Objects are what client-go decodes, with what the world knows in its places.
+// client-go can decode the objects, and finds the cluster's data in the right fields.
 func TestObjects(t *testing.T) {
 	var p corev1.Pod
-	decode(t, pod(func(p *kube.Pod) { p.Deleting = born.Add(time.Hour) }), &p)
+	encodeAndDecode(t, newTestPod(func(p *kube.Pod) { p.Deleting = born.Add(time.Hour) }), &p)
 	require.Equal(t, "Pod", p.Kind)
 	require.Equal(t, "7", p.ResourceVersion)
 	require.Equal(t, "ncn-w001", p.Spec.NodeName)
@@ -210,13 +210,13 @@ func TestObjects(t *testing.T) {
 	require.True(t, p.Status.ContainerStatuses[0].Ready)
 
 	var n corev1.Node
-	decode(t, node(nil), &n)
+	encodeAndDecode(t, newTestNode(nil), &n)
 	require.Equal(t, []corev1.Taint{{Key: "dedicated", Value: "gpu", Effect: "NoSchedule"}}, n.Spec.Taints)
 	require.Equal(t, "boot-1", n.Status.NodeInfo.BootID)
 	require.Equal(t, corev1.ConditionTrue, n.Status.Conditions[0].Status)
 
 	var b policyv1.PodDisruptionBudget
-	decode(t, fakes.KubeObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Budget: &kube.Budget{
+	encodeAndDecode(t, fakes.KubeObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Budget: &kube.Budget{
 		Meta: kube.Meta{Namespace: "services", Name: "web"}, MinAvailable: "50%", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3, UnhealthyAlways: true,
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}, MatchExpressions: []kube.Requirement{{Key: "tier", Operator: "Exists"}}},
 	}}, &b)
@@ -227,7 +227,7 @@ func TestObjects(t *testing.T) {
 	require.EqualValues(t, "Exists", b.Spec.Selector.MatchExpressions[0].Operator)
 
 	var c corev1.ConfigMap
-	decode(t, fakes.KubeObject{Version: "v1", Resource: "configmaps", Object: &kube.Object{
+	encodeAndDecode(t, fakes.KubeObject{Version: "v1", Resource: "configmaps", Object: &kube.Object{
 		Meta: kube.Meta{Namespace: "services", Name: "cray", Version: "9", Labels: map[string]string{"fresh": "yes"}},
 		JSON: json.RawMessage(`{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"old","labels":{"stale":"yes"},"generation":3},"data":{"a":"1"}}`),
 	}}, &c)
@@ -238,16 +238,16 @@ func TestObjects(t *testing.T) {
 	require.Equal(t, "1", c.Data["a"])
 }
 
-func decode(t *testing.T, o fakes.KubeObject, into any) {
+func encodeAndDecode(t *testing.T, o fakes.KubeObject, into any) {
 	t.Helper()
-	b, err := fakekube.JSON(o)
+	b, err := fakekube.EncodeObject(o)
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(b, into))
 }
 
 func TestMemoryIsBounded(t *testing.T) {
 	const limit = 50_000
-	kept, err := fakekube.Kept(limit, 1000, pod(nil))
+	kept, err := fakekube.CachedBytesAfter(limit, 1000, newTestPod(nil))
 	require.NoError(t, err)
 	require.LessOrEqual(t, kept, 2*limit)
 	require.Greater(t, kept, limit/2, "it keeps something")
@@ -258,7 +258,7 @@ func FuzzSelectors(f *testing.F) {
 	f.Add("a in (b,c),!d,e!=f", "metadata.name!=x,status.phase==Running")
 	f.Add("a>1", `metadata.name=a\,b`)
 	f.Fuzz(func(t *testing.T, labels, fields string) {
-		_, err := fakekube.Selected(pods, labels, fields, pod(nil))
+		_, err := fakekube.MatchesSelectors(pods, labels, fields, newTestPod(nil))
 		if err != nil && !apierrors.IsBadRequest(err) {
 			t.Fatalf("%q %q: %v", labels, fields, err)
 		}
@@ -272,8 +272,8 @@ func FuzzPatches(f *testing.F) {
 	f.Add(2, []byte(`{"metadata":{"$retainKeys":["name"]}}`))
 	kinds := []types.PatchType{types.JSONPatchType, types.MergePatchType, types.StrategicMergePatchType}
 	f.Fuzz(func(t *testing.T, kind int, patch []byte) {
-		before := *node(nil).Node
-		after, err := fakekube.Edit(before, kinds[uint(kind)%3], patch)
+		before := *newTestNode(nil).Node
+		after, err := fakekube.ApplyNodePatch(before, kinds[uint(kind)%3], patch)
 		var status *apierrors.StatusError
 		if err != nil && !errors.As(err, &status) {
 			t.Fatalf("%s: not an answer of an API server: %v", patch, err)
@@ -289,14 +289,14 @@ func FuzzPatches(f *testing.F) {
 }
 
 func FuzzContinue(f *testing.F) {
-	f.Add(fakekube.NewToken(12, "services", "web-0"))
+	f.Add(fakekube.NewContinueToken(12, "services", "web-0"))
 	f.Add("bm9wZQ")
 	f.Fuzz(func(t *testing.T, token string) {
-		again, err := fakekube.Continue(token)
+		again, err := fakekube.RoundTripContinueToken(token)
 		if err != nil {
 			return
 		}
-		if same, err := fakekube.Continue(again); err != nil || same != again {
+		if same, err := fakekube.RoundTripContinueToken(again); err != nil || same != again {
 			t.Fatalf("%q became %q and then %q, %v", token, again, same, err)
 		}
 	})
@@ -307,7 +307,7 @@ func FuzzRequests(f *testing.F) {
 	f.Add("POST", "/api/v1/namespaces/n/pods/p/eviction")
 	f.Add("DELETE", "/apis/policy/v1/namespaces/n/poddisruptionbudgets")
 	f.Fuzz(func(t *testing.T, method, uri string) {
-		verb, namespace, resource, name, _, ok := fakekube.Parse(method, uri, nodes, pods, budgets, spaces)
+		verb, namespace, resource, name, _, ok := fakekube.ParseRequestPath(method, uri, nodes, pods, budgets, spaces)
 		if ok && (verb == "" || resource == "" || resource == "nodes" && namespace != "" || resource == "pods" && name != "" && namespace == "") {
 			t.Fatalf("%s %s is %s %s %q %q", method, uri, verb, resource, namespace, name)
 		}
@@ -328,7 +328,7 @@ func FuzzBodies(f *testing.F) {
 	})
 }
 
-// Both forms of a body mean the same.
+// JSON and protobuf bodies decode to the same object.
 func TestBodies(t *testing.T) {
 	for contentType, b := range map[string]string{
 		"application/json":                    `{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"p"}}`,

@@ -51,16 +51,16 @@ func toNode(n kube.Node) *corev1.Node {
 	node := &corev1.Node{
 		TypeMeta:   metav1.TypeMeta{Kind: "Node", APIVersion: "v1"},
 		ObjectMeta: toMeta(n.Meta, 0),
-		Spec:       corev1.NodeSpec{Unschedulable: n.Unschedulable, PodCIDR: fmt.Sprintf("10.32.%d.0/24", spread(n.Name)%256)},
+		Spec:       corev1.NodeSpec{Unschedulable: n.Unschedulable, PodCIDR: fmt.Sprintf("10.32.%d.0/24", hashName(n.Name)%256)},
 		Status: corev1.NodeStatus{
-			Capacity:    machine("64", "528Gi", "200Gi"),
-			Allocatable: machine("63", "510Gi", "180Gi"),
+			Capacity:    nodeResources("64", "528Gi", "200Gi"),
+			Allocatable: nodeResources("63", "510Gi", "180Gi"),
 			Addresses: []corev1.NodeAddress{
-				{Type: corev1.NodeInternalIP, Address: address(n.Name)}, {Type: corev1.NodeHostName, Address: n.Name},
+				{Type: corev1.NodeInternalIP, Address: nodeAddress(n.Name)}, {Type: corev1.NodeHostName, Address: n.Name},
 			},
 			DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: 10250}},
 			NodeInfo: corev1.NodeSystemInfo{
-				MachineID: fmt.Sprintf("%08x%08x%08x%08x", spread(n.Name), spread(n.Name+"-"), spread(n.Name+"--"), spread(n.Name+"---")),
+				MachineID: fmt.Sprintf("%08x%08x%08x%08x", hashName(n.Name), hashName(n.Name+"-"), hashName(n.Name+"--"), hashName(n.Name+"---")),
 				BootID:    n.BootID, KubeletVersion: n.Kubelet, KernelVersion: "6.4.0-150600.23.65-default",
 				OSImage: "SUSE Linux Enterprise Server 15 SP6", ContainerRuntimeVersion: "containerd://2.0.5",
 				OperatingSystem: "linux", Architecture: "amd64",
@@ -98,7 +98,7 @@ func fromNode(node *corev1.Node, n *kube.Node) {
 	}
 }
 
-func machine(cpu, memory, disk string) corev1.ResourceList {
+func nodeResources(cpu, memory, disk string) corev1.ResourceList {
 	return corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
 		corev1.ResourceEphemeralStorage: resource.MustParse(disk), corev1.ResourcePods: resource.MustParse("250"),
@@ -140,7 +140,7 @@ func toPod(p kube.Pod) *corev1.Pod {
 	}
 	if p.Node != "" {
 		started := metav1.NewTime(p.Created)
-		pod.Status.StartTime, pod.Status.HostIP, pod.Status.PodIP = &started, address(p.Node), podAddress(p)
+		pod.Status.StartTime, pod.Status.HostIP, pod.Status.PodIP = &started, nodeAddress(p.Node), podAddress(p)
 		pod.Status.HostIPs, pod.Status.PodIPs = []corev1.HostIP{{IP: pod.Status.HostIP}}, []corev1.PodIP{{IP: pod.Status.PodIP}}
 	}
 	for _, c := range p.Containers {
@@ -193,7 +193,7 @@ func toBudget(b kube.Budget) *policyv1.PodDisruptionBudget {
 		TypeMeta:   metav1.TypeMeta{Kind: "PodDisruptionBudget", APIVersion: "policy/v1"},
 		ObjectMeta: toMeta(b.Meta, 0),
 		Spec: policyv1.PodDisruptionBudgetSpec{
-			MinAvailable: amount(b.MinAvailable), MaxUnavailable: amount(b.MaxUnavailable), Selector: toSelector(b.Selector),
+			MinAvailable: parseIntOrString(b.MinAvailable), MaxUnavailable: parseIntOrString(b.MaxUnavailable), Selector: toSelector(b.Selector),
 		},
 		Status: policyv1.PodDisruptionBudgetStatus{
 			ObservedGeneration: 1, DisruptionsAllowed: int32(b.Allowed), CurrentHealthy: int32(b.Healthy), //nolint:gosec // small
@@ -216,7 +216,7 @@ func toBudget(b kube.Budget) *policyv1.PodDisruptionBudget {
 	return budget
 }
 
-func amount(text string) *intstr.IntOrString {
+func parseIntOrString(text string) *intstr.IntOrString {
 	if text == "" {
 		return nil
 	}
@@ -237,20 +237,20 @@ func toSelector(s *kube.Selector) *metav1.LabelSelector {
 	return selector
 }
 
-// spread returns a hash of a name, for generated values.
-func spread(name string) uint32 {
+// hashName returns a hash of a name, for generated values.
+func hashName(name string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name))
 	return h.Sum32()
 }
 
-// address returns the generated address of a node in the management network.
-func address(node string) string {
-	n := spread(node)
+// nodeAddress returns the generated address of a node in the management network.
+func nodeAddress(node string) string {
+	n := hashName(node)
 	return fmt.Sprintf("10.252.%d.%d", n>>8%16, 1+n%250)
 }
 
 // podAddress returns the generated address of a pod in its node's range.
 func podAddress(p kube.Pod) string {
-	return fmt.Sprintf("10.32.%d.%d", spread(p.Node)%256, 1+spread(cmp.Or(p.UID, p.Namespace+"/"+p.Name))%250)
+	return fmt.Sprintf("10.32.%d.%d", hashName(p.Node)%256, 1+hashName(cmp.Or(p.UID, p.Namespace+"/"+p.Name))%250)
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// create creates an object, and answers with the manifest.
-func (h *Handler) create(w http.ResponseWriter, q *request) error {
-	if q.name != "" || q.dryRun() {
+// handleCreate creates an object, and answers with the manifest.
+func (h *Handler) handleCreate(w http.ResponseWriter, q *request) error {
+	if q.name != "" || q.isDryRun() {
 		return notSupported(q)
 	}
-	if _, err := contentType(q, mediaJSON); err != nil {
+	if _, err := checkContentType(q, mediaJSON); err != nil {
 		return err
 	}
 	var object metav1.PartialObjectMetadata
@@ -29,7 +29,7 @@ func (h *Handler) create(w http.ResponseWriter, q *request) error {
 		return apierrors.NewAlreadyExists(q.groupResource(), q.name)
 	}
 	if err == nil {
-		writeJSON(w, http.StatusCreated, q.body)
+		respondRawJSON(w, http.StatusCreated, q.body)
 	}
 	return err
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// delete deletes one object.
-func (h *Handler) delete(w http.ResponseWriter, q *request) error {
+// handleDelete deletes one object.
+func (h *Handler) handleDelete(w http.ResponseWriter, q *request) error {
 	var options metav1.DeleteOptions
 	if len(q.body) > 0 {
 		if err := q.decodeOptions(&options); err != nil {
@@ -24,34 +24,34 @@ func (h *Handler) delete(w http.ResponseWriter, q *request) error {
 		}
 	}
 	if q.query.Has("gracePeriodSeconds") && options.GracePeriodSeconds == nil {
-		seconds, err := count(q, "gracePeriodSeconds")
+		seconds, err := parseIntParam(q, "gracePeriodSeconds")
 		if err != nil {
 			return err
 		}
 		grace := int64(seconds)
 		options.GracePeriodSeconds = &grace
 	}
-	uid, version := preconditions(options)
-	dry := q.dryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
+	uid, version := deletePreconditions(options)
+	dry := q.isDryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
 	deleted := uid
 	if dry || version != "" || uid == "" { // the answer has the object's UID
-		object, err := h.check(q, uid, version)
+		object, err := h.checkPreconditions(q, uid, version)
 		if err != nil {
 			return err
 		}
 		deleted = object.Meta().UID
 	}
 	if !dry {
-		if err := h.remove(q, deleted, graceOf(options)); err != nil {
+		if err := h.deleteFromStore(q, deleted, gracePeriodOf(options)); err != nil {
 			return err
 		}
 	}
-	success(w, q, http.StatusOK, deleted)
+	writeSuccessStatus(w, q, http.StatusOK, deleted)
 	return nil
 }
 
-// remove deletes the object that has that UID.
-func (h *Handler) remove(q *request, uid string, grace *time.Duration) error {
+// deleteFromStore deletes the object that has that UID.
+func (h *Handler) deleteFromStore(q *request, uid string, grace *time.Duration) error {
 	var err error
 	switch {
 	case q.kind.Writable():
@@ -61,23 +61,23 @@ func (h *Handler) remove(q *request, uid string, grace *time.Duration) error {
 	default:
 		err = h.store.DeletePod(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, grace)
 	}
-	return h.explain(q, uid, err)
+	return h.explainConflict(q, uid, err)
 }
 
-// explain returns a Conflict as the API server's error for the failed precondition.
-func (h *Handler) explain(q *request, uid string, err error) error {
+// explainConflict returns a Conflict as the API server's error for the failed precondition.
+func (h *Handler) explainConflict(q *request, uid string, err error) error {
 	if lifecycle.KindOf(err) != lifecycle.Conflict || uid == "" {
 		return err
 	}
-	if _, told := h.check(q, uid, ""); told != nil {
+	if _, told := h.checkPreconditions(q, uid, ""); told != nil {
 		return told
 	}
 	return err
 }
 
-// check returns the object, or an error if it does not meet the preconditions of a deletion.
-func (h *Handler) check(q *request, uid, version string) (fakes.KubeObject, error) {
-	object, err := h.one(q)
+// checkPreconditions returns the object, or an error if it does not meet the preconditions of a deletion.
+func (h *Handler) checkPreconditions(q *request, uid, version string) (fakes.KubeObject, error) {
+	object, err := h.getObject(q)
 	if err != nil {
 		return object, err
 	}
@@ -93,8 +93,8 @@ func (h *Handler) check(q *request, uid, version string) (fakes.KubeObject, erro
 	return object, err
 }
 
-// preconditions returns the required UID and version of a deletion; "" means any.
-func preconditions(options metav1.DeleteOptions) (uid, version string) {
+// deletePreconditions returns the required UID and version of a deletion; "" means any.
+func deletePreconditions(options metav1.DeleteOptions) (uid, version string) {
 	if p := options.Preconditions; p != nil {
 		if p.UID != nil {
 			uid = string(*p.UID)
@@ -106,8 +106,8 @@ func preconditions(options metav1.DeleteOptions) (uid, version string) {
 	return uid, version
 }
 
-// graceOf returns the requested grace period; nil means the pod's own.
-func graceOf(options metav1.DeleteOptions) *time.Duration {
+// gracePeriodOf returns the requested grace period; nil means the pod's own.
+func gracePeriodOf(options metav1.DeleteOptions) *time.Duration {
 	if options.GracePeriodSeconds == nil || *options.GracePeriodSeconds < 0 {
 		return nil
 	}

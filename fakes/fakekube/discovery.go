@@ -13,15 +13,15 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// open answers requests that need no token: for the version and the server's health (ClusterRole system:public-info-viewer).
-// open returns false for other requests.
-func (h *Handler) open(w http.ResponseWriter, q *request) bool {
+// servePublicEndpoint answers requests that need no token: for the version and the server's health (ClusterRole system:public-info-viewer).
+// It returns false for other requests.
+func (h *Handler) servePublicEndpoint(w http.ResponseWriter, q *request) bool {
 	switch q.http.URL.Path {
 	case "/healthz", "/livez", "/readyz":
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = w.Write([]byte("ok"))
 	case "/version", "/version/":
-		encodeJSON(w, http.StatusOK, version.Info{
+		respondJSON(w, http.StatusOK, version.Info{
 			Major: "1", Minor: "32", GitVersion: "v1.32.9", GitTreeState: "clean", GitCommit: "c7a8b5c4c7e5a5a8e4d0e0b6b0e6d9f4a1d2c3b4",
 			BuildDate: "2025-09-09T00:00:00Z", GoVersion: runtime.Version(), Compiler: "gc", Platform: "linux/amd64",
 		})
@@ -31,23 +31,23 @@ func (h *Handler) open(w http.ResponseWriter, q *request) bool {
 	return true
 }
 
-// discover answers discovery requests (Kubernetes API concepts, "Unaggregated discovery"), and returns false for other
+// serveDiscovery answers discovery requests (Kubernetes API concepts, "Unaggregated discovery"), and returns false for other
 // requests.
-func (h *Handler) discover(w http.ResponseWriter, q *request) bool {
+func (h *Handler) serveDiscovery(w http.ResponseWriter, q *request) bool {
 	path := strings.TrimSuffix(q.http.URL.Path, "/")
 	if strings.HasPrefix(path, "/openapi/") {
-		return h.openAPI(w, q, path)
+		return h.serveOpenAPI(w, q, path)
 	}
-	served := h.resources()
+	served := h.servedResources()
 	var answer any
 	switch parts := strings.Split(strings.TrimPrefix(path, "/"), "/"); {
 	case path == "/api":
 		answer = metav1.APIVersions{TypeMeta: metav1.TypeMeta{Kind: "APIVersions"}, Versions: []string{"v1"},
 			ServerAddressByClientCIDRs: []metav1.ServerAddressByClientCIDR{{ClientCIDR: "0.0.0.0/0", ServerAddress: q.http.Host}}}
 	case path == "/apis":
-		answer = metav1.APIGroupList{TypeMeta: metav1.TypeMeta{Kind: "APIGroupList", APIVersion: "v1"}, Groups: groups(served)}
+		answer = metav1.APIGroupList{TypeMeta: metav1.TypeMeta{Kind: "APIGroupList", APIVersion: "v1"}, Groups: apiGroups(served)}
 	case parts[0] == "apis" && len(parts) == 2:
-		for _, g := range groups(served) {
+		for _, g := range apiGroups(served) {
 			if g.Name == parts[1] {
 				g.TypeMeta = metav1.TypeMeta{Kind: "APIGroup", APIVersion: "v1"}
 				answer = g
@@ -64,12 +64,12 @@ func (h *Handler) discover(w http.ResponseWriter, q *request) bool {
 	if q.http.Method != http.MethodGet && q.http.Method != http.MethodHead {
 		return false
 	}
-	encodeJSON(w, http.StatusOK, answer)
+	respondJSON(w, http.StatusOK, answer)
 	return true
 }
 
-// groups returns the API groups, without the core group.
-func groups(served []fakes.KubeResource) []metav1.APIGroup {
+// apiGroups returns the API groups, without the core group.
+func apiGroups(served []fakes.KubeResource) []metav1.APIGroup {
 	list := []metav1.APIGroup{}
 	for _, r := range served {
 		if r.Group == "" || slices.ContainsFunc(list, func(g metav1.APIGroup) bool { return g.Name == r.Group }) {
@@ -90,7 +90,7 @@ func resourceList(served []fakes.KubeResource, group, version string) *metav1.AP
 		}
 		list.GroupVersion = apiVersion(r)
 		served := metav1.APIResource{
-			Name: r.Resource, SingularName: strings.ToLower(r.Kind), Namespaced: r.Namespaced, Kind: r.Kind, ShortNames: r.Short, Verbs: verbs(r),
+			Name: r.Resource, SingularName: strings.ToLower(r.Kind), Namespaced: r.Namespaced, Kind: r.Kind, ShortNames: r.Short, Verbs: supportedVerbs(r),
 		}
 		if r.Group == "apps" || r.Group == "" && r.Resource == "pods" {
 			served.Categories = []string{"all"} // kubectl get all
@@ -108,10 +108,10 @@ func resourceList(served []fakes.KubeResource, group, version string) *metav1.AP
 	return list
 }
 
-// verbs returns the supported verbs of a resource.
-func verbs(r fakes.KubeResource) metav1.Verbs {
+// supportedVerbs returns the supported verbs of a resource.
+func supportedVerbs(r fakes.KubeResource) metav1.Verbs {
 	switch {
-	case r.Resource == reviews.Resource:
+	case r.Resource == accessReviewResource.Resource:
 		return metav1.Verbs{"create"}
 	case r.Writable():
 		return metav1.Verbs{"create", "delete", "get", "list", "watch"}
@@ -123,38 +123,38 @@ func verbs(r fakes.KubeResource) metav1.Verbs {
 	return metav1.Verbs{"get", "list", "watch"}
 }
 
-// openAPI answers with documents that have only paths and parameters. kubectl needs them before it sends dryRun or
+// serveOpenAPI answers with documents that have only paths and parameters. kubectl needs them before it sends isDryRun or
 // fieldValidation.
-func (h *Handler) openAPI(w http.ResponseWriter, q *request, path string) bool {
-	served := h.resources()
+func (h *Handler) serveOpenAPI(w http.ResponseWriter, q *request, path string) bool {
+	served := h.servedResources()
 	if path == "/openapi/v2" {
 		if strings.Contains(q.http.Header.Get("Accept"), "application/com.github.proto-openapi.spec.v2@v1.0+protobuf") {
 			w.Header().Set("Content-Type", "application/com.github.proto-openapi.spec.v2.v1.0+protobuf")
 			_, _ = w.Write(openAPIv2Proto())
 			return true
 		}
-		encodeJSON(w, http.StatusOK, map[string]any{"swagger": "2.0", "info": openAPIInfo(), "paths": map[string]any{}})
+		respondJSON(w, http.StatusOK, map[string]any{"swagger": "2.0", "info": openAPIInfo(), "paths": map[string]any{}})
 		return true
 	}
 	if path == "/openapi/v3" {
 		paths := map[string]any{}
 		for _, r := range served {
-			prefix := pathOf(r)
+			prefix := groupVersionPath(r)
 			paths[prefix] = map[string]string{"serverRelativeURL": "/openapi/v3/" + prefix}
 		}
-		encodeJSON(w, http.StatusOK, map[string]any{"paths": paths})
+		respondJSON(w, http.StatusOK, map[string]any{"paths": paths})
 		return true
 	}
 	paths := map[string]any{}
 	for _, r := range served {
-		if path == "/openapi/v3/"+pathOf(r) {
-			addOpenAPI(paths, r)
+		if path == "/openapi/v3/"+groupVersionPath(r) {
+			addOpenAPIPaths(paths, r)
 		}
 	}
 	if len(paths) == 0 {
 		return false
 	}
-	encodeJSON(w, http.StatusOK, map[string]any{"openapi": "3.0.0", "info": openAPIInfo(), "paths": paths})
+	respondJSON(w, http.StatusOK, map[string]any{"openapi": "3.0.0", "info": openAPIInfo(), "paths": paths})
 	return true
 }
 
@@ -172,23 +172,23 @@ func openAPIv2Proto() []byte {
 	return []byte(field(1, "2.0") + field(2, info) + field(8, ""))
 }
 
-// pathOf returns the path of a resource's group and version: "api/v1", "apis/policy/v1".
-func pathOf(r fakes.KubeResource) string {
+// groupVersionPath returns the path of a resource's group and version: "api/v1", "apis/policy/v1".
+func groupVersionPath(r fakes.KubeResource) string {
 	if r.Group == "" {
 		return "api/" + r.Version
 	}
 	return "apis/" + r.Group + "/" + r.Version
 }
 
-func addOpenAPI(paths map[string]any, r fakes.KubeResource) {
-	path := "/" + pathOf(r)
+func addOpenAPIPaths(paths map[string]any, r fakes.KubeResource) {
+	path := "/" + groupVersionPath(r)
 	if r.Namespaced {
 		path += "/namespaces/{namespace}"
 	}
 	path = fmt.Sprintf("%s/%s/{name}", path, r.Resource)
 	operations := map[string]any{}
 	for method, verb := range map[string]string{"get": "get", "patch": "patch", "put": "update", "delete": "delete"} {
-		if !slices.Contains(verbs(r), verb) {
+		if !slices.Contains(supportedVerbs(r), verb) {
 			continue
 		}
 		operation := map[string]any{

@@ -6,7 +6,7 @@
 //	api := fakekube.New(fakekube.Config{
 //		Cluster: world,
 //		Token:   lifecycle.NewSecret("s3cr3t"),
-//		OnWire:  func(e fakekube.Event) { log.Print(e.Verb, e.Resource, e.Status) },
+//		OnEvent: func(e fakekube.Event) { log.Print(e.Verb, e.Resource, e.Status) },
 //	})
 //	server := httptest.NewTLSServer(api) // client-go sends tokens over https only
 //	defer server.Close()
@@ -18,7 +18,7 @@
 // start at a version, with the current objects, or as a streamed list, and send bookmarks. Faults armed on the cluster also
 // apply here. For a lost answer, the connection closes without an answer.
 //
-// # What it does not imitate
+// # Limitations
 //
 // Clients can create and delete Leases, ConfigMaps and Endpoints, from JSON and without a dry run.
 // They can change only the labels, annotations, taints and spec.unschedulable of nodes; other

@@ -20,44 +20,44 @@ const cacheBytes = 16 << 20
 type codec struct {
 	limit int
 
-	mu       sync.Mutex
-	size     int // of now
-	now, old map[identity][]byte
+	mu                sync.Mutex
+	size              int // bytes in current
+	current, previous map[cacheKey][]byte
 }
 
-// identity is the cache key of an encoded object.
-type identity struct{ resource, uid, version string }
+// cacheKey is the cache key of an encoded object.
+type cacheKey struct{ resource, uid, version string }
 
 func newCodec(limit int) *codec {
-	return &codec{limit: limit, now: map[identity][]byte{}}
+	return &codec{limit: limit, current: map[cacheKey][]byte{}}
 }
 
-// object returns the object as JSON. Callers must not change the result.
-func (c *codec) object(o fakes.KubeObject) ([]byte, error) {
+// encodeObject returns the object as JSON. Callers must not change the result.
+func (c *codec) encodeObject(o fakes.KubeObject) ([]byte, error) {
 	meta := o.Meta()
-	id := identity{o.Group + "/" + o.Resource, meta.UID, meta.Version}
+	id := cacheKey{o.Group + "/" + o.Resource, meta.UID, meta.Version}
 	cacheable := meta.UID != "" && meta.Version != ""
 	if cacheable {
-		if b, ok := c.get(id); ok {
+		if b, ok := c.getCached(id); ok {
 			return b, nil
 		}
 	}
-	converted, err := external(o)
+	converted, err := toAPIObject(o)
 	if err != nil {
 		return nil, err
 	}
-	b, err := encoded(converted)
+	b, err := marshalJSON(converted)
 	if err == nil && cacheable {
-		c.put(id, b)
+		c.putCached(id, b)
 	}
 	return b, err
 }
 
-// objects returns the objects as JSON.
-func (c *codec) objects(list []fakes.KubeObject) ([][]byte, error) {
+// encodeObjects returns the objects as JSON.
+func (c *codec) encodeObjects(list []fakes.KubeObject) ([][]byte, error) {
 	all := make([][]byte, 0, len(list))
 	for _, o := range list {
-		b, err := c.object(o)
+		b, err := c.encodeObject(o)
 		if err != nil {
 			return nil, err
 		}
@@ -66,36 +66,36 @@ func (c *codec) objects(list []fakes.KubeObject) ([][]byte, error) {
 	return all, nil
 }
 
-func (c *codec) get(id identity) ([]byte, bool) {
+func (c *codec) getCached(id cacheKey) ([]byte, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b, ok := c.now[id]; ok {
+	if b, ok := c.current[id]; ok {
 		return b, true
 	}
-	b, ok := c.old[id]
+	b, ok := c.previous[id]
 	if ok {
-		c.store(id, b)
+		c.putCachedLocked(id, b)
 	}
 	return b, ok
 }
 
-func (c *codec) put(id identity, b []byte) {
+func (c *codec) putCached(id cacheKey, b []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.store(id, b)
+	c.putCachedLocked(id, b)
 }
 
-// store caches b. When the newer cache is full, the older one is dropped.
-func (c *codec) store(id identity, b []byte) {
+// putCachedLocked caches b. When the newer cache is full, the older one is dropped.
+func (c *codec) putCachedLocked(id cacheKey, b []byte) {
 	if c.size+len(b) > c.limit {
-		c.old, c.now, c.size = c.now, map[identity][]byte{}, 0
+		c.previous, c.current, c.size = c.current, map[cacheKey][]byte{}, 0
 	}
-	c.now[id] = b
+	c.current[id] = b
 	c.size += len(b)
 }
 
-// at returns the object with another version, for events of deletions.
-func at(o fakes.KubeObject, version int64) fakes.KubeObject {
+// withResourceVersion returns the object with another version, for events of deletions.
+func withResourceVersion(o fakes.KubeObject, version int64) fakes.KubeObject {
 	v := strconv.FormatInt(version, 10)
 	switch {
 	case o.Node != nil:
@@ -114,8 +114,8 @@ func at(o fakes.KubeObject, version int64) fakes.KubeObject {
 	return o
 }
 
-// external returns the object in the form of the API: a typed object, or JSON.
-func external(o fakes.KubeObject) (any, error) {
+// toAPIObject returns the object in the form of the API: a typed object, or JSON.
+func toAPIObject(o fakes.KubeObject) (any, error) {
 	switch {
 	case o.Node != nil:
 		return toNode(*o.Node), nil
@@ -134,13 +134,13 @@ func toObject(o kube.Object) (json.RawMessage, error) {
 	all := map[string]json.RawMessage{}
 	if len(o.JSON) > 0 {
 		if err := json.Unmarshal(o.JSON, &all); err != nil {
-			return nil, fmt.Errorf("object %s/%s is no JSON object: %w", o.Namespace, o.Name, err)
+			return nil, fmt.Errorf("object %s/%s is not a JSON object: %w", o.Namespace, o.Name, err)
 		}
 	}
 	kept := map[string]json.RawMessage{}
 	if raw, ok := all["metadata"]; ok {
 		if err := json.Unmarshal(raw, &kept); err != nil {
-			return nil, fmt.Errorf("the metadata of %s/%s are no JSON object: %w", o.Namespace, o.Name, err)
+			return nil, fmt.Errorf("the metadata of %s/%s is not a JSON object: %w", o.Namespace, o.Name, err)
 		}
 	}
 	fresh, err := json.Marshal(toMeta(o.Meta, 0))
@@ -169,17 +169,17 @@ func stringField(object json.RawMessage, name string) string {
 	return value
 }
 
-// encode writes an object as JSON.
-func encode(b *bytes.Buffer, object any) error {
+// appendJSON writes an object as JSON.
+func appendJSON(b *bytes.Buffer, object any) error {
 	e := json.NewEncoder(b)
 	e.SetEscapeHTML(false)
 	return e.Encode(object)
 }
 
-// encoded returns an object as JSON, without an end of line.
-func encoded(object any) ([]byte, error) {
+// marshalJSON returns an object as JSON, without an end of line.
+func marshalJSON(object any) ([]byte, error) {
 	var b bytes.Buffer
-	if err := encode(&b, object); err != nil {
+	if err := appendJSON(&b, object); err != nil {
 		return nil, err
 	}
 	return bytes.Clone(bytes.TrimSuffix(b.Bytes(), []byte{'\n'})), nil

@@ -11,10 +11,10 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// evict evicts a pod (API-initiated eviction).
-func (h *Handler) evict(w http.ResponseWriter, q *request) error {
+// handleEviction evicts a pod (API-initiated eviction).
+func (h *Handler) handleEviction(w http.ResponseWriter, q *request) error {
 	var eviction policyv1.Eviction
-	if err := q.decode(&eviction, policyv1.SchemeGroupVersion.WithKind("Eviction")); err != nil {
+	if err := q.decodeBody(&eviction, policyv1.SchemeGroupVersion.WithKind("Eviction")); err != nil {
 		return err
 	}
 	if eviction.Name != q.name {
@@ -27,17 +27,17 @@ func (h *Handler) evict(w http.ResponseWriter, q *request) error {
 	if eviction.DeleteOptions != nil {
 		options = *eviction.DeleteOptions
 	}
-	uid, version := preconditions(options)
+	uid, version := deletePreconditions(options)
 	if version != "" {
-		if _, err := h.check(q, uid, version); err != nil {
+		if _, err := h.checkPreconditions(q, uid, version); err != nil {
 			return err
 		}
 	}
-	dry := q.dryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
-	err := h.store.Evict(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, graceOf(options), dry)
+	dry := q.isDryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
+	err := h.store.Evict(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, gracePeriodOf(options), dry)
 	if err != nil {
-		return h.explain(q, uid, err)
+		return h.explainConflict(q, uid, err)
 	}
-	success(w, q, http.StatusCreated, "")
+	writeSuccessStatus(w, q, http.StatusCreated, "")
 	return nil
 }

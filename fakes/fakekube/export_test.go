@@ -12,55 +12,55 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Parse tells how a request is understood: verb, namespace, resource, name and subresource.
-func Parse(method, uri string, served ...fakes.KubeResource) (verb, namespace, resource, name, subresource string, ok bool) {
+// ParseRequestPath returns the verb, namespace, resource, name and subresource of a request.
+func ParseRequestPath(method, uri string, served ...fakes.KubeResource) (verb, namespace, resource, name, subresource string, ok bool) {
 	u, err := url.ParseRequestURI(uri)
 	if err != nil {
 		return "", "", "", "", "", false
 	}
 	q := &request{http: &http.Request{Method: method, URL: u}}
-	ok = q.parse(served)
+	ok = q.parsePath(served)
 	return q.verb, q.namespace, q.kind.Resource, q.name, q.subresource, ok
 }
 
-// Selected reports whether the selectors take the object.
-func Selected(kind fakes.KubeResource, labels, fields string, o fakes.KubeObject) (bool, error) {
+// MatchesSelectors reports whether the selectors match the object.
+func MatchesSelectors(kind fakes.KubeResource, labels, fields string, o fakes.KubeObject) (bool, error) {
 	s, err := parseSelection(kind, url.Values{"labelSelector": {labels}, "fieldSelector": {fields}})
 	if err != nil {
 		return false, err
 	}
-	return s.matches(&o), nil
+	return s.matchesObject(&o), nil
 }
 
-// Edit applies a patch to a node.
-func Edit(n kube.Node, kind types.PatchType, patch []byte) (kube.Node, error) {
+// ApplyNodePatch applies a patch to a node.
+func ApplyNodePatch(n kube.Node, kind types.PatchType, patch []byte) (kube.Node, error) {
 	err := editNode(&n, func(current []byte) ([]byte, error) { return applyPatch(kind, current, patch) })
 	return n, err
 }
 
-// Continue makes a continue token, and reads it.
-func Continue(token string) (again string, err error) {
-	p, err := parsePosition(token)
+// RoundTripContinueToken makes a continue token, and reads it.
+func RoundTripContinueToken(token string) (again string, err error) {
+	p, err := parseContinueToken(token)
 	return p.String(), err
 }
 
-// NewToken returns a continue token.
-func NewToken(version int64, namespace, name string) string {
-	return position{version, key{namespace, name}}.String()
+// NewContinueToken returns a continue token.
+func NewContinueToken(version int64, namespace, name string) string {
+	return continueToken{version, sortKey{namespace, name}}.String()
 }
 
-// JSON returns the object as it is served.
-func JSON(o fakes.KubeObject) ([]byte, error) { return newCodec(1 << 20).object(o) }
+// EncodeObject returns the object as it is served.
+func EncodeObject(o fakes.KubeObject) ([]byte, error) { return newCodec(1 << 20).encodeObject(o) }
 
-// Kept is how much a codec of that limit keeps after it encoded n versions of an object.
-func Kept(limit, n int, o fakes.KubeObject) (bytes int, err error) {
+// CachedBytesAfter returns the cache size of a codec with that limit after encoding n versions of an object.
+func CachedBytesAfter(limit, n int, o fakes.KubeObject) (bytes int, err error) {
 	c := newCodec(limit)
 	for i := range n {
-		if _, err := c.object(at(o, int64(i+1))); err != nil {
+		if _, err := c.encodeObject(withResourceVersion(o, int64(i+1))); err != nil {
 			return 0, err
 		}
 	}
-	for _, generation := range []map[identity][]byte{c.now, c.old} {
+	for _, generation := range []map[cacheKey][]byte{c.current, c.previous} {
 		for _, b := range generation {
 			bytes += len(b)
 		}
@@ -68,8 +68,8 @@ func Kept(limit, n int, o fakes.KubeObject) (bytes int, err error) {
 	return bytes, nil
 }
 
-// Version is the version of an object as a number.
-func Version(m kube.Meta) int64 {
+// ParseResourceVersion returns the version of an object as a number.
+func ParseResourceVersion(m kube.Meta) int64 {
 	n, _ := strconv.ParseInt(m.Version, 10, 64)
 	return n
 }
@@ -78,6 +78,6 @@ func Version(m kube.Meta) int64 {
 func ReadEviction(contentType string, b []byte) (name string, err error) {
 	q := &request{http: &http.Request{Header: http.Header{"Content-Type": {contentType}}}, body: b}
 	var eviction policyv1.Eviction
-	err = q.decode(&eviction, policyv1.SchemeGroupVersion.WithKind("Eviction"))
+	err = q.decodeBody(&eviction, policyv1.SchemeGroupVersion.WithKind("Eviction"))
 	return eviction.Name, err
 }

@@ -21,30 +21,30 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// patch changes a node by a JSON patch, a merge patch or a strategic merge patch.
-func (h *Handler) patch(w http.ResponseWriter, q *request) error {
-	media, err := contentType(q, string(types.JSONPatchType), string(types.MergePatchType), string(types.StrategicMergePatchType))
+// handlePatch changes a node by a JSON patch, a merge patch or a strategic merge patch.
+func (h *Handler) handlePatch(w http.ResponseWriter, q *request) error {
+	media, err := checkContentType(q, string(types.JSONPatchType), string(types.MergePatchType), string(types.StrategicMergePatchType))
 	if err != nil {
 		return err
 	}
-	return h.change(w, q, func(current []byte) ([]byte, error) { return applyPatch(types.PatchType(media), current, q.body) })
+	return h.applyNodeEdit(w, q, func(current []byte) ([]byte, error) { return applyPatch(types.PatchType(media), current, q.body) })
 }
 
-// update replaces a node.
-func (h *Handler) update(w http.ResponseWriter, q *request) error {
+// handleUpdate replaces a node.
+func (h *Handler) handleUpdate(w http.ResponseWriter, q *request) error {
 	var node corev1.Node
-	if err := q.decode(&node, corev1.SchemeGroupVersion.WithKind("Node")); err != nil {
+	if err := q.decodeBody(&node, corev1.SchemeGroupVersion.WithKind("Node")); err != nil {
 		return err
 	}
 	edited, err := json.Marshal(&node)
 	if err != nil {
 		return err
 	}
-	return h.change(w, q, func([]byte) ([]byte, error) { return edited, nil })
+	return h.applyNodeEdit(w, q, func([]byte) ([]byte, error) { return edited, nil })
 }
 
-// change applies an edit to a node's JSON, and answers with the changed node.
-func (h *Handler) change(w http.ResponseWriter, q *request, edit func([]byte) ([]byte, error)) error {
+// applyNodeEdit applies an edit to a node's JSON, and answers with the changed node.
+func (h *Handler) applyNodeEdit(w http.ResponseWriter, q *request, edit func([]byte) ([]byte, error)) error {
 	change := func(n *kube.Node) error {
 		was := n.Unschedulable
 		if err := editNode(n, edit); err != nil {
@@ -54,13 +54,13 @@ func (h *Handler) change(w http.ResponseWriter, q *request, edit func([]byte) ([
 		case !n.Unschedulable:
 			n.CordonManager = ""
 		case !was:
-			n.CordonManager = manager(q.http)
+			n.CordonManager = fieldManagerOf(q.http)
 		}
 		return nil
 	}
 	var node kube.Node
-	if q.dryRun() {
-		object, err := h.one(q)
+	if q.isDryRun() {
+		object, err := h.getObject(q)
 		if err != nil {
 			return err
 		}
@@ -68,31 +68,31 @@ func (h *Handler) change(w http.ResponseWriter, q *request, edit func([]byte) ([
 		if err := change(&node); err != nil {
 			return err
 		}
-		return h.answerNode(w, node, false)
+		return h.writeNode(w, node, false)
 	}
 	node, err := h.store.UpdateNode(q.http.Context(), q.name, "", change)
 	if err != nil {
 		return err
 	}
-	return h.answerNode(w, node, true)
+	return h.writeNode(w, node, true)
 }
 
-// manager returns the client's field manager: the parameter fieldManager, or else the name of the program.
-func manager(r *http.Request) string {
+// fieldManagerOf returns the client's field manager: the parameter fieldManager, or else the name of the program.
+func fieldManagerOf(r *http.Request) string {
 	program, _, _ := strings.Cut(r.UserAgent(), "/")
 	return cmp.Or(r.URL.Query().Get("fieldManager"), program, "unknown")
 }
 
-func (h *Handler) answerNode(w http.ResponseWriter, n kube.Node, stored bool) error {
+func (h *Handler) writeNode(w http.ResponseWriter, n kube.Node, stored bool) error {
 	if !stored {
-		encodeJSON(w, http.StatusOK, toNode(n))
+		respondJSON(w, http.StatusOK, toNode(n))
 		return nil
 	}
-	b, err := h.codec.object(fakes.KubeObject{Version: "v1", Resource: "nodes", Node: &n})
+	b, err := h.codec.encodeObject(fakes.KubeObject{Version: "v1", Resource: "nodes", Node: &n})
 	if err != nil {
 		return err
 	}
-	writeJSON(w, http.StatusOK, b)
+	respondRawJSON(w, http.StatusOK, b)
 	return nil
 }
 
@@ -113,7 +113,7 @@ func editNode(n *kube.Node, edit func([]byte) ([]byte, error)) error {
 	if err := checkIdentity(n.Meta, &node); err != nil {
 		return err
 	}
-	if errs := validate(&node); len(errs) > 0 {
+	if errs := validateNode(&node); len(errs) > 0 {
 		return apierrors.NewInvalid(schema.GroupKind{Kind: "Node"}, n.Name, errs)
 	}
 	fromNode(&node, n)
@@ -137,8 +137,8 @@ func checkIdentity(current kube.Meta, node *corev1.Node) error {
 	return nil
 }
 
-// validate checks the fields of a node that the cluster stores.
-func validate(node *corev1.Node) field.ErrorList {
+// validateNode checks the fields of a node that the cluster stores.
+func validateNode(node *corev1.Node) field.ErrorList {
 	errs := metav1validation.ValidateLabels(node.Labels, field.NewPath("metadata", "labels"))
 	errs = append(errs, validation.ValidateAnnotations(node.Annotations, field.NewPath("metadata", "annotations"))...)
 	seen := map[string]bool{}

@@ -15,10 +15,10 @@ import (
 
 // request is a parsed request.
 type request struct {
-	http  *http.Request
-	body  []byte
-	event Event
-	told  bool
+	http     *http.Request
+	body     []byte
+	event    Event
+	reported bool
 
 	verb        string
 	kind        fakes.KubeResource
@@ -35,18 +35,18 @@ func (q *request) groupResource() schema.GroupResource {
 	return schema.GroupResource{Group: q.kind.Group, Resource: q.kind.Resource}
 }
 
-// qualified returns the resource with its subresource: "pods/eviction".
-func (q *request) qualified() string {
+// qualifiedResource returns the resource with its subresource: "pods/eviction".
+func (q *request) qualifiedResource() string {
 	if q.subresource == "" {
 		return q.kind.Resource
 	}
 	return q.kind.Resource + "/" + q.subresource
 }
 
-func (q *request) dryRun() bool { return slices.Contains(q.query["dryRun"], "All") }
+func (q *request) isDryRun() bool { return slices.Contains(q.query["dryRun"], "All") }
 
-// parse parses the path, and returns false if it is not the path of a resource (Kubernetes API concepts, "Resource URIs").
-func (q *request) parse(served []fakes.KubeResource) bool {
+// parsePath parses the path, and returns false if it is not the path of a resource (Kubernetes API concepts, "Resource URIs").
+func (q *request) parsePath(served []fakes.KubeResource) bool {
 	group, version, rest, ok := splitGroup(q.http.URL.Path)
 	if !ok || len(rest) == 0 {
 		return false
@@ -77,7 +77,7 @@ func (q *request) parse(served []fakes.KubeResource) bool {
 	if !q.kind.Namespaced && q.namespace != "" || q.kind.Namespaced && q.name != "" && q.namespace == "" {
 		return false
 	}
-	q.verb = verb(q.http.Method, q.name != "", q.query)
+	q.verb = requestVerb(q.http.Method, q.name != "", q.query)
 	return q.verb != ""
 }
 
@@ -93,8 +93,8 @@ func splitGroup(path string) (group, version string, rest []string, ok bool) {
 	return "", "", nil, false
 }
 
-// verb returns the RBAC verb of a request.
-func verb(method string, named bool, query url.Values) string {
+// requestVerb returns the RBAC verb of a request.
+func requestVerb(method string, named bool, query url.Values) string {
 	switch method {
 	case http.MethodGet, http.MethodHead:
 		watching := query.Get("watch")
@@ -120,8 +120,8 @@ func verb(method string, named bool, query url.Values) string {
 	return ""
 }
 
-// negotiate selects the form of the answer: plain JSON, or a Table in JSON. Other forms are refused with 406.
-func negotiate(q *request) error {
+// negotiateMediaType selects the form of the answer: plain JSON, or a Table in JSON. Other forms are refused with 406.
+func negotiateMediaType(q *request) error {
 	accept := q.http.Header.Get("Accept")
 	if accept == "" {
 		return nil
@@ -145,8 +145,8 @@ func negotiate(q *request) error {
 	return notAcceptable()
 }
 
-// contentType returns the body's media type, or an error if it is not accepted.
-func contentType(q *request, accepted ...string) (string, error) {
+// checkContentType returns the body's media type, or an error if it is not accepted.
+func checkContentType(q *request, accepted ...string) (string, error) {
 	media, _, err := mime.ParseMediaType(q.http.Header.Get("Content-Type"))
 	if err == nil && slices.Contains(accepted, media) {
 		return media, nil

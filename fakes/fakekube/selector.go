@@ -18,9 +18,9 @@ type selection struct {
 	fields fields.Selector
 }
 
-// fieldsOf returns the selectable fields of a resource, besides metadata.name and metadata.namespace (Kubernetes concepts,
+// selectableFields returns the selectable fields of a resource, besides metadata.name and metadata.namespace (Kubernetes concepts,
 // "Field Selectors").
-func fieldsOf(kind fakes.KubeResource) []string {
+func selectableFields(kind fakes.KubeResource) []string {
 	switch kind.Resource {
 	case "nodes":
 		return []string{"spec.unschedulable"}
@@ -45,7 +45,7 @@ func parseSelection(kind fakes.KubeResource, query url.Values) (selection, error
 	if err != nil {
 		return selection{}, badRequest(err.Error())
 	}
-	known := append(fieldsOf(kind), "metadata.name", "metadata.namespace")
+	known := append(selectableFields(kind), "metadata.name", "metadata.namespace")
 	for _, r := range byField.Requirements() {
 		if !slices.Contains(known, r.Field) || r.Field == "metadata.namespace" && !kind.Namespaced {
 			return selection{}, badRequest(fmt.Sprintf("Unable to find %q that match label selector %q, field selector %q: field label not supported: %s",
@@ -55,17 +55,17 @@ func parseSelection(kind fakes.KubeResource, query url.Values) (selection, error
 	return selection{byLabel, byField}, nil
 }
 
-// exact returns the value that the field must have, or "".
-func (s selection) exact(field string) string {
+// requiredFieldValue returns the value that the field must have, or "".
+func (s selection) requiredFieldValue(field string) string {
 	value, _ := s.fields.RequiresExactMatch(field)
 	return value
 }
 
-// everything reports whether the selection matches all objects.
-func (s selection) everything() bool { return s.labels.Empty() && s.fields.Empty() }
+// matchesAll reports whether the selection matches all objects.
+func (s selection) matchesAll() bool { return s.labels.Empty() && s.fields.Empty() }
 
-// matches reports whether the object is selected.
-func (s selection) matches(o *fakes.KubeObject) bool {
+// matchesObject reports whether the object is selected.
+func (s selection) matchesObject(o *fakes.KubeObject) bool {
 	if o == nil {
 		return false
 	}

@@ -36,19 +36,19 @@ type Config struct {
 	// NoWatchList refuses streamed lists, like servers before Kubernetes 1.32.
 	NoWatchList bool
 
-	// OnWire is called after the answer to a request, or at the start of a watch. OnWire must be safe for concurrent use.
+	// OnEvent is called after the answer to a request, or at the start of a watch. OnEvent must be safe for concurrent use.
 	OnWire func(Event)
 }
 
 // Event is a received request.
 type Event struct {
-	Time     time.Time // when it came
+	Time     time.Time // when the request arrived
 	Method   string
 	Path     string // with the query
-	Verb     string // "get", "list", "watch", "create", "patch", "update", "delete"; "" outside of resources
-	Resource string // "pods", "pods/eviction"; "" outside of resources
-	Status   int    // of the answer; 0 if there was none
-	Body     string // of the request
+	Verb     string // "get", "list", "watch", "create", "patch", "update" or "delete"; empty for non-resource paths
+	Resource string // such as "pods" or "pods/eviction"; empty for non-resource paths
+	Status   int    // HTTP status of the response; 0 if there was none
+	Body     string // request body
 }
 
 // Handler serves the API of one cluster. A Handler is safe for concurrent use.
@@ -56,12 +56,12 @@ type Handler struct {
 	cfg   Config
 	store fakes.KubeStore
 	codec *codec
-	pages pages
-	ctx   context.Context // of all watches
+	pages listCache
+	ctx   context.Context // parent context of all watches
 	end   context.CancelFunc
 
 	mu      sync.Mutex
-	servers map[*http.Server]context.Context // -> ends when the server is shut down
+	servers map[*http.Server]context.Context // each context ends when its server is shut down
 }
 
 // New returns a handler that serves cfg, and does no I/O. Without a Cluster, all requests get the status 500 with the reason.
@@ -86,22 +86,22 @@ const maxBody = 3 << 20 // limit of the API server
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q := &request{event: Event{Time: time.Now(), Method: r.Method, Path: r.URL.RequestURI()}, http: r}
 	answer := &statusWriter{ResponseWriter: w}
-	h.serve(answer, q)
-	if !q.told {
+	h.routeRequest(answer, q)
+	if !q.reported {
 		q.event.Status = answer.status
-		h.tell(q)
+		h.reportEvent(q)
 	}
 }
 
-// tell calls OnWire for the request.
-func (h *Handler) tell(q *request) {
-	q.told = true
+// reportEvent calls OnEvent for the request.
+func (h *Handler) reportEvent(q *request) {
+	q.reported = true
 	if h.cfg.OnWire != nil {
 		h.cfg.OnWire(q.event)
 	}
 }
 
-func (h *Handler) serve(w http.ResponseWriter, q *request) {
+func (h *Handler) routeRequest(w http.ResponseWriter, q *request) {
 	if h.cfg.Cluster == nil {
 		writeError(w, apierrors.NewInternalError(errNoCluster))
 		return
@@ -112,27 +112,27 @@ func (h *Handler) serve(w http.ResponseWriter, q *request) {
 		return
 	}
 	q.body, q.event.Body = body, string(body)
-	if !h.wait(q) {
-		hangUp(w)
+	if !h.simulateLatency(q) {
+		dropConnection(w)
 		return
 	}
-	if h.open(w, q) {
+	if h.servePublicEndpoint(w, q) {
 		return
 	}
-	if !h.known(q.http) {
+	if !h.isAuthenticated(q.http) {
 		writeError(w, apierrors.NewUnauthorized("Unauthorized"))
 		return
 	}
-	if h.discover(w, q) {
+	if h.serveDiscovery(w, q) {
 		return
 	}
-	if err := h.resource(w, q); err != nil {
-		h.fail(w, q, err)
+	if err := h.serveResource(w, q); err != nil {
+		h.writeFailure(w, q, err)
 	}
 }
 
-// wait waits for Config.Latency, and returns false if the request is canceled first.
-func (h *Handler) wait(q *request) bool {
+// simulateLatency waits for Config.Latency, and returns false if the request is canceled first.
+func (h *Handler) simulateLatency(q *request) bool {
 	if h.cfg.Latency <= 0 {
 		return true
 	}
@@ -146,8 +146,8 @@ func (h *Handler) wait(q *request) bool {
 	}
 }
 
-// known reports whether the request has the right token.
-func (h *Handler) known(r *http.Request) bool {
+// isAuthenticated reports whether the request has the right token.
+func (h *Handler) isAuthenticated(r *http.Request) bool {
 	if h.cfg.Token.IsZero() {
 		return true
 	}
@@ -155,52 +155,52 @@ func (h *Handler) known(r *http.Request) bool {
 	return ok && subtle.ConstantTimeCompare([]byte(token), []byte(h.cfg.Token.Reveal())) == 1
 }
 
-// resource answers a request for a resource.
-func (h *Handler) resource(w http.ResponseWriter, q *request) error {
-	if !q.parse(h.resources()) {
+// serveResource answers a request for a resource.
+func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
+	if !q.parsePath(h.servedResources()) {
 		http.Error(w, "404 page not found", http.StatusNotFound)
 		return nil
 	}
-	q.event.Verb, q.event.Resource = q.verb, q.qualified()
+	q.event.Verb, q.event.Resource = q.verb, q.qualifiedResource()
 	if h.cfg.Allow != nil && !h.cfg.Allow(q.verb, q.kind.Group, q.kind.Resource, q.subresource, q.namespace) {
-		return forbidden(q, h.cfg.User)
+		return forbiddenError(q, h.cfg.User)
 	}
-	if err := negotiate(q); err != nil {
+	if err := negotiateMediaType(q); err != nil {
 		return err
 	}
 	if q.subresource == "eviction" && q.kind.Resource == "pods" {
 		if q.verb != "create" {
 			return notSupported(q)
 		}
-		return h.evict(w, q)
+		return h.handleEviction(w, q)
 	}
 	if q.subresource != "" {
 		http.Error(w, "404 page not found", http.StatusNotFound)
 		return nil
 	}
 	switch node := q.kind.Group == "" && q.kind.Resource == "nodes"; {
-	case q.kind.Resource == reviews.Resource:
-		return h.review(w, q)
+	case q.kind.Resource == accessReviewResource.Resource:
+		return h.handleAccessReview(w, q)
 	case q.verb == "get":
-		return h.get(w, q)
+		return h.handleGet(w, q)
 	case q.verb == "list":
-		return h.list(w, q)
+		return h.handleList(w, q)
 	case q.verb == "watch":
-		return h.watch(w, q)
+		return h.handleWatch(w, q)
 	case q.verb == "patch" && node:
-		return h.patch(w, q)
+		return h.handlePatch(w, q)
 	case q.verb == "update" && node:
-		return h.update(w, q)
+		return h.handleUpdate(w, q)
 	case q.verb == "create" && q.kind.Writable():
-		return h.create(w, q)
-	case q.verb == "delete" && slices.Contains(verbs(q.kind), q.verb):
-		return h.delete(w, q)
+		return h.handleCreate(w, q)
+	case q.verb == "delete" && slices.Contains(supportedVerbs(q.kind), q.verb):
+		return h.handleDelete(w, q)
 	}
 	return notSupported(q)
 }
 
-// serving returns a context that ends when the handler is closed or the request's server shut down.
-func (h *Handler) serving(r *http.Request) context.Context {
+// serverContext returns a context that ends when the handler is closed or the request's server shut down.
+func (h *Handler) serverContext(r *http.Request) context.Context {
 	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
 	if !ok {
 		return h.ctx
@@ -239,11 +239,11 @@ func (w *statusWriter) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-// Unwrap serves http.ResponseController.
+// Unwrap gives http.ResponseController access to the underlying writer.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// writeJSON answers with an object that is encoded already.
-func writeJSON(w http.ResponseWriter, status int, parts ...[]byte) {
+// respondRawJSON answers with an object that is encoded already.
+func respondRawJSON(w http.ResponseWriter, status int, parts ...[]byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	for _, part := range parts {
@@ -251,12 +251,12 @@ func writeJSON(w http.ResponseWriter, status int, parts ...[]byte) {
 	}
 }
 
-// encodeJSON answers with an object.
-func encodeJSON(w http.ResponseWriter, status int, object any) {
+// respondJSON answers with an object.
+func respondJSON(w http.ResponseWriter, status int, object any) {
 	var b bytes.Buffer
-	if err := encode(&b, object); err != nil {
+	if err := appendJSON(&b, object); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	writeJSON(w, status, b.Bytes())
+	respondRawJSON(w, status, b.Bytes())
 }

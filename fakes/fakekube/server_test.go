@@ -39,8 +39,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// world is a cluster with some pods on it.
-func world(t *testing.T) *fakes.Cluster {
+// newTestCluster returns a cluster with some pods.
+func newTestCluster(t *testing.T) *fakes.Cluster {
 	t.Helper()
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	k := w.Kubernetes()
@@ -50,8 +50,8 @@ func world(t *testing.T) *fakes.Cluster {
 	return w
 }
 
-// serve serves a cluster, and returns a client of it. Everything ends with the test.
-func serve(t *testing.T, cfg fakekube.Config) (*kubernetes.Clientset, *httptest.Server, *fakekube.Handler) {
+// startTestServer serves a cluster, and returns a client of it. Everything ends with the test.
+func startTestServer(t *testing.T, cfg fakekube.Config) (*kubernetes.Clientset, *httptest.Server, *fakekube.Handler) {
 	t.Helper()
 	handler := fakekube.New(cfg)
 	server := httptest.NewUnstartedServer(handler)
@@ -61,10 +61,10 @@ func serve(t *testing.T, cfg fakekube.Config) (*kubernetes.Clientset, *httptest.
 		handler.Close()
 		server.Close()
 	})
-	return client(t, server, cfg.Token), server, handler
+	return newClientset(t, server, cfg.Token), server, handler
 }
 
-func client(t *testing.T, server *httptest.Server, token lifecycle.Secret) *kubernetes.Clientset {
+func newClientset(t *testing.T, server *httptest.Server, token lifecycle.Secret) *kubernetes.Clientset {
 	t.Helper()
 	config, err := clientcmd.RESTConfigFromKubeConfig(fakekube.Kubeconfig(server.URL, token, server.Certificate()))
 	require.NoError(t, err)
@@ -77,7 +77,7 @@ func client(t *testing.T, server *httptest.Server, token lifecycle.Secret) *kube
 	return clientset
 }
 
-func bounded(t *testing.T) context.Context {
+func contextWithTimeout(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
@@ -85,9 +85,9 @@ func bounded(t *testing.T) context.Context {
 }
 
 func TestGetAndList(t *testing.T) {
-	w := world(t)
-	clients, _, _ := serve(t, fakekube.Config{Cluster: w})
-	ctx := bounded(t)
+	w := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	ctx := contextWithTimeout(t)
 
 	node, err := clients.CoreV1().Nodes().Get(ctx, "ncn-w002", metav1.GetOptions{})
 	require.NoError(t, err)
@@ -118,12 +118,12 @@ func TestGetAndList(t *testing.T) {
 }
 
 func TestChunks(t *testing.T) {
-	w := world(t)
+	w := newTestCluster(t)
 	for i := range 25 {
 		w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Namespace: "many", Name: fmt.Sprintf("p-%02d", i)}, Node: "ncn-w001"})
 	}
-	clients, _, handler := serve(t, fakekube.Config{Cluster: w})
-	ctx := bounded(t)
+	clients, _, handler := startTestServer(t, fakekube.Config{Cluster: w})
+	ctx := contextWithTimeout(t)
 	pods := clients.CoreV1().Pods("many")
 
 	first, err := pods.List(ctx, metav1.ListOptions{Limit: 10})
@@ -133,20 +133,20 @@ func TestChunks(t *testing.T) {
 
 	// The list is the same all the way, whatever happens meanwhile.
 	w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Namespace: "many", Name: "p-15-later"}, Node: "ncn-w001"})
-	names := nameList(first)
+	names := podNames(first)
 	token := first.Continue
 	for token != "" {
 		next, err := pods.List(ctx, metav1.ListOptions{Limit: 10, Continue: token})
 		require.NoError(t, err)
 		require.Equal(t, first.ResourceVersion, next.ResourceVersion)
-		names = append(names, nameList(next)...)
+		names = append(names, podNames(next)...)
 		token = next.Continue
 	}
 	require.Len(t, names, 25)
 	require.NotContains(t, names, "p-15-later")
 
 	// A list that is not kept any more is 410, with a token for what there is now.
-	_, err = pods.List(ctx, metav1.ListOptions{Limit: 10, Continue: fakekube.NewToken(1, "many", "p-09")})
+	_, err = pods.List(ctx, metav1.ListOptions{Limit: 10, Continue: fakekube.NewContinueToken(1, "many", "p-09")})
 	require.True(t, apierrors.IsResourceExpired(err), err)
 	var status *apierrors.StatusError
 	require.ErrorAs(t, err, &status)
@@ -159,12 +159,12 @@ func TestChunks(t *testing.T) {
 	// Versions.
 	_, err = pods.List(ctx, metav1.ListOptions{ResourceVersion: "1", ResourceVersionMatch: metav1.ResourceVersionMatchExact})
 	require.True(t, apierrors.IsResourceExpired(err), err)
-	require.Contains(t, ask(handler, "GET", "/api/v1/pods?resourceVersion=99999999", "").Body.String(), metav1.CauseTypeResourceVersionTooLarge)
+	require.Contains(t, sendRequest(handler, "GET", "/api/v1/pods?resourceVersion=99999999", "").Body.String(), metav1.CauseTypeResourceVersionTooLarge)
 	_, err = pods.List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	require.NoError(t, err)
 }
 
-func nameList(list *corev1.PodList) []string {
+func podNames(list *corev1.PodList) []string {
 	var names []string
 	for _, p := range list.Items {
 		names = append(names, p.Name)
@@ -173,9 +173,9 @@ func nameList(list *corev1.PodList) []string {
 }
 
 func TestChangeNodes(t *testing.T) {
-	w := world(t)
-	clients, _, _ := serve(t, fakekube.Config{Cluster: w})
-	ctx := bounded(t)
+	w := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	ctx := contextWithTimeout(t)
 	nodes := clients.CoreV1().Nodes()
 
 	_, err := nodes.Patch(ctx, "ncn-w001", types.StrategicMergePatchType, []byte(`{"spec":{"unschedulable":true}}`), metav1.PatchOptions{})
@@ -215,14 +215,14 @@ func TestChangeNodes(t *testing.T) {
 	require.True(t, apierrors.IsMethodNotSupported(err), err)
 }
 
-func eviction(name string, options *metav1.DeleteOptions) *policyv1.Eviction {
+func newEviction(name string, options *metav1.DeleteOptions) *policyv1.Eviction {
 	return &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "services", Name: name}, DeleteOptions: options}
 }
 
 func TestEvict(t *testing.T) {
-	w := world(t)
-	clients, _, _ := serve(t, fakekube.Config{Cluster: w})
-	ctx := bounded(t)
+	w := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	ctx := contextWithTimeout(t)
 	policy := clients.PolicyV1().Evictions("services")
 	web := []string{}
 	for _, p := range w.Kubernetes().Pods() {
@@ -231,17 +231,17 @@ func TestEvict(t *testing.T) {
 		}
 	}
 
-	require.NoError(t, policy.Evict(ctx, eviction(web[0], &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})))
-	require.True(t, present(w, web[0]), "a dry run")
+	require.NoError(t, policy.Evict(ctx, newEviction(web[0], &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})))
+	require.True(t, podExists(w, web[0]), "a dry run")
 
 	wrong := types.UID("another")
-	err := policy.Evict(ctx, eviction(web[0], &metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &wrong}}))
+	err := policy.Evict(ctx, newEviction(web[0], &metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &wrong}}))
 	require.True(t, apierrors.IsConflict(err), err)
 	require.ErrorContains(t, err, "the UID in the precondition (another) does not match the UID in record (")
 
-	require.NoError(t, policy.Evict(ctx, eviction(web[0], nil)))
-	require.Eventually(t, func() bool { return !present(w, web[0]) }, time.Minute, 5*time.Millisecond)
-	err = policy.Evict(ctx, eviction(web[0], nil))
+	require.NoError(t, policy.Evict(ctx, newEviction(web[0], nil)))
+	require.Eventually(t, func() bool { return !podExists(w, web[0]) }, time.Minute, 5*time.Millisecond)
+	err = policy.Evict(ctx, newEviction(web[0], nil))
 	require.True(t, apierrors.IsNotFound(err), err)
 
 	err = clients.PolicyV1beta1().Evictions("services").Evict(ctx, &policyv1beta1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "services", Name: web[1]}})
@@ -249,19 +249,19 @@ func TestEvict(t *testing.T) {
 
 	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "one"}, MinAvailable: "100%",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
-	err = policy.Evict(ctx, eviction("db-0", nil))
+	err = policy.Evict(ctx, newEviction("db-0", nil))
 	require.True(t, apierrors.IsTooManyRequests(err), err)
 	require.True(t, apierrors.HasStatusCause(err, policyv1.DisruptionBudgetCause), err)
 	require.EqualError(t, err, "Cannot evict pod as it would violate the pod's disruption budget.")
 
 	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "two"}, MinAvailable: "1", Selector: &kube.Selector{}})
-	err = policy.Evict(ctx, eviction("db-0", nil))
+	err = policy.Evict(ctx, newEviction("db-0", nil))
 	require.True(t, apierrors.IsInternalError(err), err)
 	require.ErrorContains(t, err, "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.")
-	require.True(t, present(w, "db-0"))
+	require.True(t, podExists(w, "db-0"))
 }
 
-func present(w *fakes.Cluster, name string) bool {
+func podExists(w *fakes.Cluster, name string) bool {
 	for _, p := range w.Kubernetes().Pods() {
 		if p.Name == name {
 			return true
@@ -271,9 +271,9 @@ func present(w *fakes.Cluster, name string) bool {
 }
 
 func TestDelete(t *testing.T) {
-	w := world(t)
-	clients, _, _ := serve(t, fakekube.Config{Cluster: w})
-	ctx := bounded(t)
+	w := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	ctx := contextWithTimeout(t)
 	lone := w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Namespace: "services", Name: "lone"}, Node: "ncn-w001"})
 	pods := clients.CoreV1().Pods("services")
 
@@ -284,10 +284,10 @@ func TestDelete(t *testing.T) {
 		require.ErrorContains(t, err, `Operation cannot be fulfilled on Pod "lone": the `)
 	}
 	require.NoError(t, pods.Delete(ctx, "lone", metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}}))
-	require.True(t, present(w, "lone"))
+	require.True(t, podExists(w, "lone"))
 	uid, now := types.UID(lone.UID), int64(0)
 	require.NoError(t, pods.Delete(ctx, "lone", metav1.DeleteOptions{GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &uid}}))
-	require.False(t, present(w, "lone"))
+	require.False(t, podExists(w, "lone"))
 	require.True(t, apierrors.IsNotFound(pods.Delete(ctx, "lone", metav1.DeleteOptions{})))
 
 	err := clients.CoreV1().Nodes().Delete(ctx, "ncn-w003", metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &wrong}})
@@ -298,8 +298,8 @@ func TestDelete(t *testing.T) {
 	require.True(t, apierrors.IsMethodNotSupported(err), err)
 }
 
-// told reads the next event of a watch.
-func told(t *testing.T, w watch.Interface) watch.Event {
+// nextWatchEvent reads the next event of a watch.
+func nextWatchEvent(t *testing.T, w watch.Interface) watch.Event {
 	t.Helper()
 	select {
 	case e, ok := <-w.ResultChan():
@@ -311,19 +311,19 @@ func told(t *testing.T, w watch.Interface) watch.Event {
 	}
 }
 
-func nodeEvent(t *testing.T, w watch.Interface) (what string, version string) {
+func nextNodeEvent(t *testing.T, w watch.Interface) (what string, version string) {
 	t.Helper()
-	e := told(t, w)
+	e := nextWatchEvent(t, w)
 	node, ok := e.Object.(*corev1.Node)
 	require.True(t, ok, "%T", e.Object)
 	return string(e.Type) + " " + node.Name, node.ResourceVersion
 }
 
-// Two watches with selectors: what comes into a selection is added, what leaves it is deleted.
+// A watch with a selector reports ADDED for objects that start to match, and DELETED for those that stop.
 func TestWatch(t *testing.T) {
-	w := world(t)
-	clients, _, _ := serve(t, fakekube.Config{Cluster: w})
-	ctx := bounded(t)
+	w := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	ctx := contextWithTimeout(t)
 	list, err := clients.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	require.NoError(t, err)
 
@@ -333,18 +333,18 @@ func TestWatch(t *testing.T) {
 	labelled, err := clients.CoreV1().Nodes().Watch(ctx, metav1.ListOptions{LabelSelector: "kubernetes.io/hostname=ncn-w001"})
 	require.NoError(t, err)
 	defer labelled.Stop()
-	what, _ := nodeEvent(t, labelled)
+	what, _ := nextNodeEvent(t, labelled)
 	require.Equal(t, "ADDED ncn-w001", what, "without a version, what is there comes first")
 
 	w.Kubernetes().Cordon("ncn-w001", "root")
-	what, added := nodeEvent(t, cordoned)
+	what, added := nextNodeEvent(t, cordoned)
 	require.Equal(t, "ADDED ncn-w001", what)
-	what, _ = nodeEvent(t, labelled)
+	what, _ = nextNodeEvent(t, labelled)
 	require.Equal(t, "MODIFIED ncn-w001", what)
 
 	w.Kubernetes().Uncordon("ncn-w001")
 	for {
-		what, version := nodeEvent(t, cordoned)
+		what, version := nextNodeEvent(t, cordoned)
 		if what != "MODIFIED ncn-w001" { // the controller's taint
 			require.Equal(t, "DELETED ncn-w001", what)
 			require.NotEqual(t, added, version, "a deletion has its own version")
@@ -359,32 +359,32 @@ func TestWatch(t *testing.T) {
 	require.False(t, open, "the watch ends when its time is over, without an error")
 }
 
-// A version that is forgotten is 410, in the watch.
+// A watch from an expired version reports 410 as an event.
 func TestWatchGone(t *testing.T) {
-	w := world(t)
-	clients, _, _ := serve(t, fakekube.Config{Cluster: w})
+	w := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
 	w.Kubernetes().Forget()
-	watching, err := clients.CoreV1().Pods("").Watch(bounded(t), metav1.ListOptions{ResourceVersion: "1"})
+	watching, err := clients.CoreV1().Pods("").Watch(contextWithTimeout(t), metav1.ListOptions{ResourceVersion: "1"})
 	require.NoError(t, err)
 	defer watching.Stop()
-	e := told(t, watching)
+	e := nextWatchEvent(t, watching)
 	require.Equal(t, watch.Error, e.Type)
 	require.True(t, apierrors.IsResourceExpired(apierrors.FromObject(e.Object)), e.Object)
 }
 
-// Informers sync and follow, both by lists that are streamed and by lists that are not.
+// Informers sync and receive changes, with and without streamed lists.
 func TestInformer(t *testing.T) {
 	for _, plain := range []bool{false, true} {
 		t.Run(fmt.Sprintf("plain=%v", plain), func(t *testing.T) {
-			w := world(t)
+			w := newTestCluster(t)
 			var mu sync.Mutex
 			asked := map[string]int{}
-			clients, _, _ := serve(t, fakekube.Config{Cluster: w, NoWatchList: plain, OnWire: func(e fakekube.Event) {
+			clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w, NoWatchList: plain, OnWire: func(e fakekube.Event) {
 				mu.Lock()
 				defer mu.Unlock()
 				asked[e.Verb]++
 			}})
-			ctx, cancel := context.WithCancel(bounded(t))
+			ctx, cancel := context.WithCancel(contextWithTimeout(t))
 			factory := informers.NewSharedInformerFactory(clients, 0)
 			pods := factory.Core().V1().Pods()
 			informer := pods.Informer()
@@ -413,7 +413,7 @@ func TestInformer(t *testing.T) {
 	}
 }
 
-// The end of the server is the end of its watches. goleak looks for what stays.
+// Stopping the server ends its watches. goleak checks for leaked goroutines.
 func TestServerEnds(t *testing.T) {
 	for name, end := range map[string]func(*httptest.Server, *fakekube.Handler){
 		"handler":  func(_ *httptest.Server, h *fakekube.Handler) { h.Close() },
@@ -422,8 +422,8 @@ func TestServerEnds(t *testing.T) {
 		"clients":  func(s *httptest.Server, _ *fakekube.Handler) { s.CloseClientConnections() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			clients, server, handler := serve(t, fakekube.Config{Cluster: world(t)})
-			ctx := bounded(t)
+			clients, server, handler := startTestServer(t, fakekube.Config{Cluster: newTestCluster(t)})
+			ctx := contextWithTimeout(t)
 			var watches []watch.Interface
 			for range 3 {
 				w, err := clients.CoreV1().Pods("").Watch(ctx, metav1.ListOptions{FieldSelector: "metadata.name=nobody", AllowWatchBookmarks: true})
@@ -448,42 +448,42 @@ func TestServerEnds(t *testing.T) {
 
 func TestToken(t *testing.T) {
 	token := lifecycle.NewSecret("s3cr3t")
-	clients, server, _ := serve(t, fakekube.Config{Cluster: world(t), Token: token})
-	_, err := clients.CoreV1().Nodes().List(bounded(t), metav1.ListOptions{})
+	clients, server, _ := startTestServer(t, fakekube.Config{Cluster: newTestCluster(t), Token: token})
+	_, err := clients.CoreV1().Nodes().List(contextWithTimeout(t), metav1.ListOptions{})
 	require.NoError(t, err)
-	_, err = client(t, server, lifecycle.NewSecret("guess")).CoreV1().Nodes().List(bounded(t), metav1.ListOptions{})
+	_, err = newClientset(t, server, lifecycle.NewSecret("guess")).CoreV1().Nodes().List(contextWithTimeout(t), metav1.ListOptions{})
 	require.True(t, apierrors.IsUnauthorized(err), err)
-	_, err = client(t, server, lifecycle.Secret{}).CoreV1().Nodes().List(bounded(t), metav1.ListOptions{})
+	_, err = newClientset(t, server, lifecycle.Secret{}).CoreV1().Nodes().List(contextWithTimeout(t), metav1.ListOptions{})
 	require.True(t, apierrors.IsUnauthorized(err), err)
-	_, err = client(t, server, lifecycle.Secret{}).Discovery().ServerVersion()
+	_, err = newClientset(t, server, lifecycle.Secret{}).Discovery().ServerVersion()
 	require.NoError(t, err, "the version is for everybody")
 }
 
 func TestForbidden(t *testing.T) {
-	clients, _, _ := serve(t, fakekube.Config{
-		Cluster: world(t), User: "system:serviceaccount:services:drainer",
+	clients, _, _ := startTestServer(t, fakekube.Config{
+		Cluster: newTestCluster(t), User: "system:serviceaccount:services:drainer",
 		Allow: func(verb, _, resource, subresource, namespace string) bool {
 			return verb == "list" && resource == "pods" && subresource == "" && namespace == ""
 		},
 	})
-	ctx := bounded(t)
+	ctx := contextWithTimeout(t)
 	_, err := clients.CoreV1().Pods("").List(ctx, metav1.ListOptions{})
 	require.NoError(t, err)
 	const user = `User "system:serviceaccount:services:drainer" cannot `
 	_, err = clients.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	require.True(t, apierrors.IsForbidden(err))
 	require.EqualError(t, err, `nodes is forbidden: `+user+`list resource "nodes" in API group "" at the cluster scope`)
-	err = clients.PolicyV1().Evictions("services").Evict(ctx, eviction("db-0", nil))
+	err = clients.PolicyV1().Evictions("services").Evict(ctx, newEviction("db-0", nil))
 	require.EqualError(t, err, `pods "db-0" is forbidden: `+user+`create resource "pods/eviction" in API group "" in the namespace "services"`)
 	_, err = clients.PolicyV1().PodDisruptionBudgets("services").Get(ctx, "b", metav1.GetOptions{})
 	require.EqualError(t, err, `poddisruptionbudgets.policy "b" is forbidden: `+user+`get resource "poddisruptionbudgets" in API group "policy" in the namespace "services"`)
 }
 
-// Faults of the world are seen on the wire.
+// Faults armed on the cluster apply to HTTP requests.
 func TestFaults(t *testing.T) {
-	w := world(t)
-	clients, _, _ := serve(t, fakekube.Config{Cluster: w})
-	ctx := bounded(t)
+	w := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	ctx := contextWithTimeout(t)
 	cordon := func() error {
 		_, err := clients.CoreV1().Nodes().Patch(ctx, "ncn-w001", types.MergePatchType, []byte(`{"spec":{"unschedulable":true}}`), metav1.PatchOptions{})
 		return err
@@ -502,7 +502,7 @@ func TestFaults(t *testing.T) {
 }
 
 func TestDiscovery(t *testing.T) {
-	clients, _, _ := serve(t, fakekube.Config{Cluster: world(t)})
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: newTestCluster(t)})
 	_, lists, err := clients.Discovery().ServerGroupsAndResources()
 	require.NoError(t, err)
 	found := map[string]string{}
@@ -530,8 +530,8 @@ func TestDiscovery(t *testing.T) {
 	require.True(t, supported)
 }
 
-// ask sends one request straight to the handler, without a network.
-func ask(h http.Handler, method, path, body string, header ...string) *httptest.ResponseRecorder {
+// sendRequest sends one request straight to the handler, without a network.
+func sendRequest(h http.Handler, method, path, body string, header ...string) *httptest.ResponseRecorder {
 	req := httptest.NewRequestWithContext(context.Background(), method, path, strings.NewReader(body))
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
@@ -542,7 +542,7 @@ func ask(h http.Handler, method, path, body string, header ...string) *httptest.
 }
 
 func TestForms(t *testing.T) {
-	h := fakekube.New(fakekube.Config{Cluster: world(t)})
+	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t)})
 	const proto, table = "application/vnd.kubernetes.protobuf", "application/json;as=Table;v=v1;g=meta.k8s.io"
 	for _, c := range []struct {
 		accept string
@@ -558,9 +558,9 @@ func TestForms(t *testing.T) {
 		{"application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json", 200, "NodeList"},
 		{"application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", 406, "Status"},
 	} {
-		answer := ask(h, "GET", "/api/v1/nodes", "", "Accept", c.accept)
+		answer := sendRequest(h, "GET", "/api/v1/nodes", "", "Accept", c.accept)
 		require.Equal(t, c.status, answer.Code, c.accept)
-		require.Equal(t, c.kind, kindOf(t, answer), c.accept)
+		require.Equal(t, c.kind, responseKind(t, answer), c.accept)
 		require.Equal(t, "application/json", answer.Header().Get("Content-Type"))
 	}
 	for path, body := range map[string]string{
@@ -569,32 +569,32 @@ func TestForms(t *testing.T) {
 		"/api/v1/namespaces/services/pods/db-0":                  "DELETE",
 		"/apis/authorization.k8s.io/v1/selfsubjectaccessreviews": "POST",
 	} {
-		answer := ask(h, body, path, "a: b", "Content-Type", "application/yaml")
+		answer := sendRequest(h, body, path, "a: b", "Content-Type", "application/yaml")
 		require.Equal(t, 415, answer.Code, path)
-		require.Equal(t, "Status", kindOf(t, answer))
+		require.Equal(t, "Status", responseKind(t, answer))
 	}
 	for _, path := range []string{"/api/v2/nodes", "/apis/batch/v1/jobs", "/apis/batch", "/", "/api/v1/namespaces/services/pods/db-0/log"} {
-		require.Equal(t, 404, ask(h, "GET", path, "").Code, path)
+		require.Equal(t, 404, sendRequest(h, "GET", path, "").Code, path)
 	}
-	require.Equal(t, 413, ask(h, "PATCH", "/api/v1/nodes/ncn-w001", strings.Repeat("x", 4<<20), "Content-Type", "application/merge-patch+json").Code)
-	require.Equal(t, "ok", ask(h, "GET", "/readyz", "").Body.String())
-	require.Equal(t, 500, ask(fakekube.New(fakekube.Config{}), "GET", "/api/v1/nodes", "").Code)
+	require.Equal(t, 413, sendRequest(h, "PATCH", "/api/v1/nodes/ncn-w001", strings.Repeat("x", 4<<20), "Content-Type", "application/merge-patch+json").Code)
+	require.Equal(t, "ok", sendRequest(h, "GET", "/readyz", "").Body.String())
+	require.Equal(t, 500, sendRequest(fakekube.New(fakekube.Config{}), "GET", "/api/v1/nodes", "").Code)
 }
 
-func kindOf(t *testing.T, answer *httptest.ResponseRecorder) string {
+func responseKind(t *testing.T, answer *httptest.ResponseRecorder) string {
 	t.Helper()
 	var o metav1.TypeMeta
 	require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &o), answer.Body)
 	return o.Kind
 }
 
-// Tables are what kubectl get prints.
+// The server returns the Tables that kubectl get prints.
 func TestTables(t *testing.T) {
-	w := world(t)
+	w := newTestCluster(t)
 	w.Kubernetes().Cordon("ncn-w001", "root")
 	h := fakekube.New(fakekube.Config{Cluster: w})
 	read := func(path string) (heads []string, rows map[string][]any) {
-		answer := ask(h, "GET", path, "", "Accept", "application/json;as=Table;v=v1;g=meta.k8s.io")
+		answer := sendRequest(h, "GET", path, "", "Accept", "application/json;as=Table;v=v1;g=meta.k8s.io")
 		require.Equal(t, 200, answer.Code)
 		var table metav1.Table
 		require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &table))
@@ -626,11 +626,11 @@ func TestTables(t *testing.T) {
 }
 
 func TestReview(t *testing.T) {
-	h := fakekube.New(fakekube.Config{Cluster: world(t), Allow: func(verb, _, resource, _, _ string) bool {
+	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t), Allow: func(verb, _, resource, _, _ string) bool {
 		return resource == "selfsubjectaccessreviews" || verb == "get"
 	}})
 	for verb, want := range map[string]bool{"get": true, "delete": false} {
-		answer := ask(h, "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
+		answer := sendRequest(h, "POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews",
 			fmt.Sprintf(`{"kind":"SelfSubjectAccessReview","apiVersion":"authorization.k8s.io/v1","spec":{"resourceAttributes":{"verb":%q,"resource":"pods"}}}`, verb), "Content-Type", "application/json")
 		require.Equal(t, 201, answer.Code)
 		var review struct{ Status struct{ Allowed bool } }
@@ -643,20 +643,20 @@ func TestLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := fakekube.New(fakekube.Config{Cluster: fakes.New(fakes.Layout{Masters: 1}), Latency: 300 * time.Millisecond})
 		start := time.Now()
-		require.Equal(t, 200, ask(h, "GET", "/api/v1/nodes", "").Code)
+		require.Equal(t, 200, sendRequest(h, "GET", "/api/v1/nodes", "").Code)
 		require.Equal(t, 300*time.Millisecond, time.Since(start))
 	})
 }
 
-// Every request is told, with what it was about.
+// OnEvent receives every request, with its verb and resource.
 func TestOnWire(t *testing.T) {
 	var seen []string
-	h := fakekube.New(fakekube.Config{Cluster: world(t), OnWire: func(e fakekube.Event) {
+	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t), OnWire: func(e fakekube.Event) {
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Verb, " ", e.Resource, " ", e.Status, " ", e.Body))
 	}})
-	ask(h, "GET", "/api/v1/pods?limit=1", "")
-	ask(h, "POST", "/api/v1/namespaces/services/pods/none/eviction", `{"kind":"Eviction"}`, "Content-Type", "application/json")
-	ask(h, "GET", "/apis", "")
+	sendRequest(h, "GET", "/api/v1/pods?limit=1", "")
+	sendRequest(h, "POST", "/api/v1/namespaces/services/pods/none/eviction", `{"kind":"Eviction"}`, "Content-Type", "application/json")
+	sendRequest(h, "GET", "/apis", "")
 	require.Empty(t, cmp.Diff([]string{
 		"GET /api/v1/pods?limit=1 list pods 200 ",
 		`POST /api/v1/namespaces/services/pods/none/eviction create pods/eviction 400 {"kind":"Eviction"}`,
@@ -664,7 +664,7 @@ func TestOnWire(t *testing.T) {
 	}, seen))
 }
 
-// A list of 10,000 pods takes well under a second the first time, and less when they are known.
+// A list of 10,000 pods takes well under a second the first time, and less when the pods are cached.
 func BenchmarkList(b *testing.B) {
 	w := fakes.New(fakes.Layout{Masters: 1, Workers: 20})
 	for i := range 10_000 {
@@ -672,6 +672,6 @@ func BenchmarkList(b *testing.B) {
 	}
 	h := fakekube.New(fakekube.Config{Cluster: w})
 	for b.Loop() {
-		ask(h, "GET", "/api/v1/pods", "")
+		sendRequest(h, "GET", "/api/v1/pods", "")
 	}
 }

@@ -18,25 +18,25 @@ import (
 
 var errNoCluster = errors.New("fakekube.Config has no Cluster")
 
-// fail answers with an error of this package, of the cluster, or of an armed fault.
-func (h *Handler) fail(w http.ResponseWriter, q *request, err error) {
-	status := statusOf(q, err)
+// writeFailure answers with an error of this package, of the cluster, or of an armed fault.
+func (h *Handler) writeFailure(w http.ResponseWriter, q *request, err error) {
+	status := toStatusError(q, err)
 	if status == nil {
-		hangUp(w)
+		dropConnection(w)
 		return
 	}
 	writeError(w, status)
 }
 
-// statusOf returns the API server's error for err; nil means that the client must not get an answer.
-func statusOf(q *request, err error) *apierrors.StatusError {
+// toStatusError returns the API server's error for err; nil means that the client must not get an answer.
+func toStatusError(q *request, err error) *apierrors.StatusError {
 	var status *apierrors.StatusError
 	if errors.As(err, &status) {
 		return status
 	}
 	var blocked *kube.BlockedError
 	if errors.As(err, &blocked) {
-		return refused(blocked)
+		return evictionBlockedError(blocked)
 	}
 	var gone *kube.GoneError
 	if errors.As(err, &gone) {
@@ -63,31 +63,31 @@ func statusOf(q *request, err error) *apierrors.StatusError {
 
 var errModified = errors.New("the object has been modified; please apply your changes to the latest version and try again")
 
-const disrupts = "Cannot evict pod as it would violate the pod's disruption budget."
+const budgetViolationMessage = "Cannot evict pod as it would violate the pod's disruption budget."
 
-// refused returns the error for an eviction that budgets do not allow (API-initiated eviction, "How API-initiated eviction
+// evictionBlockedError returns the error for an eviction that budgets do not allow (API-initiated eviction, "How API-initiated eviction
 // works").
-func refused(b *kube.BlockedError) *apierrors.StatusError {
+func evictionBlockedError(b *kube.BlockedError) *apierrors.StatusError {
 	if strings.Contains(b.Message, "more than one PodDisruptionBudget") {
 		return &apierrors.StatusError{ErrStatus: metav1.Status{
 			Status: metav1.StatusFailure, Code: http.StatusInternalServerError, Reason: metav1.StatusReasonInternalError, Message: b.Message,
 		}}
 	}
-	status := apierrors.NewTooManyRequests(disrupts, int(math.Ceil(b.After.Seconds())))
+	status := apierrors.NewTooManyRequests(budgetViolationMessage, int(math.Ceil(b.After.Seconds())))
 	status.ErrStatus.Details.Causes = append(status.ErrStatus.Details.Causes, metav1.StatusCause{
-		Type: "DisruptionBudget", Message: strings.TrimPrefix(b.Message, disrupts+" "),
+		Type: "DisruptionBudget", Message: strings.TrimPrefix(b.Message, budgetViolationMessage+" "),
 	})
 	return status
 }
 
-// forbidden returns the error of RBAC for a request without permission.
-func forbidden(q *request, user string) error {
+// forbiddenError returns the error of RBAC for a request without permission.
+func forbiddenError(q *request, user string) error {
 	where := "at the cluster scope"
 	if q.namespace != "" {
 		where = fmt.Sprintf("in the namespace %q", q.namespace)
 	}
 	return apierrors.NewForbidden(q.groupResource(), q.name,
-		fmt.Errorf("User %q cannot %s resource %q in API group %q %s", user, q.verb, q.qualified(), q.kind.Group, where))
+		fmt.Errorf("User %q cannot %s resource %q in API group %q %s", user, q.verb, q.qualifiedResource(), q.kind.Group, where))
 }
 
 func notSupported(q *request) error {
@@ -118,22 +118,22 @@ func writeError(w http.ResponseWriter, err *apierrors.StatusError) {
 	if d := status.Details; d != nil && d.RetryAfterSeconds > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int(d.RetryAfterSeconds)))
 	}
-	encodeJSON(w, int(status.Code), status)
+	respondJSON(w, int(status.Code), status)
 }
 
-// success answers with a Status of Success.
-func success(w http.ResponseWriter, q *request, code int, uid string) {
+// writeSuccessStatus answers with a Status of Success.
+func writeSuccessStatus(w http.ResponseWriter, q *request, code int, uid string) {
 	status := metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusSuccess}
 	if code == http.StatusCreated {
 		status.Code = http.StatusCreated
 	} else {
 		status.Details = &metav1.StatusDetails{Name: q.name, Group: q.kind.Group, Kind: q.kind.Resource, UID: typesUID(uid)}
 	}
-	encodeJSON(w, code, status)
+	respondJSON(w, code, status)
 }
 
-// hangUp closes the connection without an answer. With HTTP/2, the answer is 502 instead.
-func hangUp(w http.ResponseWriter) {
+// dropConnection closes the connection without an answer. With HTTP/2, the answer is 502 instead.
+func dropConnection(w http.ResponseWriter) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		w.WriteHeader(http.StatusBadGateway)

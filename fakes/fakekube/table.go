@@ -16,20 +16,20 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// table returns objects as a Table, like the API server for kubectl get (Kubernetes API concepts, "Receiving resources as
+// buildTable returns objects as a Table, like the API server for kubectl get (Kubernetes API concepts, "Receiving resources as
 // Tables").
-func (c *codec) table(q *request, list []fakes.KubeObject, head bool) (*metav1.Table, error) {
+func (c *codec) buildTable(q *request, list []fakes.KubeObject, head bool) (*metav1.Table, error) {
 	table := &metav1.Table{TypeMeta: metav1.TypeMeta{Kind: "Table", APIVersion: "meta.k8s.io/v1"}, Rows: []metav1.TableRow{}}
 	if head {
-		table.ColumnDefinitions = columns(q.kind)
+		table.ColumnDefinitions = tableColumns(q.kind)
 	}
 	for _, o := range list {
-		row := metav1.TableRow{Cells: cells(o)}
+		row := metav1.TableRow{Cells: tableCells(o)}
 		var err error
 		switch q.query.Get("includeObject") {
 		case "None":
 		case "Object":
-			row.Object.Raw, err = c.object(o)
+			row.Object.Raw, err = c.encodeObject(o)
 		default:
 			row.Object, err = metadataOnly(o)
 		}
@@ -41,26 +41,26 @@ func (c *codec) table(q *request, list []fakes.KubeObject, head bool) (*metav1.T
 	return table, nil
 }
 
-// tableRow renders one object of a watch.
-func (c *codec) tableRow(q *request, o fakes.KubeObject, head bool) ([]byte, error) {
-	table, err := c.table(q, []fakes.KubeObject{o}, head)
+// encodeTableRow renders one object of a watch.
+func (c *codec) encodeTableRow(q *request, o fakes.KubeObject, head bool) ([]byte, error) {
+	table, err := c.buildTable(q, []fakes.KubeObject{o}, head)
 	if err != nil {
 		return nil, err
 	}
 	table.ResourceVersion = o.Meta().Version
-	return encoded(table)
+	return marshalJSON(table)
 }
 
 func metadataOnly(o fakes.KubeObject) (runtime.RawExtension, error) {
-	raw, err := encoded(metav1.PartialObjectMetadata{
+	raw, err := marshalJSON(metav1.PartialObjectMetadata{
 		TypeMeta:   metav1.TypeMeta{Kind: "PartialObjectMetadata", APIVersion: "meta.k8s.io/v1"},
 		ObjectMeta: toMeta(o.Meta(), 0),
 	})
 	return runtime.RawExtension{Raw: raw}, err
 }
 
-// columns returns the columns of a kind, with the API server's names. Names with an asterisk are for -o wide.
-func columns(kind fakes.KubeResource) []metav1.TableColumnDefinition {
+// tableColumns returns the columns of a kind, with the API server's names. Names with an asterisk are for -o wide.
+func tableColumns(kind fakes.KubeResource) []metav1.TableColumnDefinition {
 	names := []string{"Name", "Age"}
 	switch kind.Resource {
 	case "nodes":
@@ -88,13 +88,13 @@ func columns(kind fakes.KubeResource) []metav1.TableColumnDefinition {
 	return definitions
 }
 
-func cells(o fakes.KubeObject) []any {
+func tableCells(o fakes.KubeObject) []any {
 	m := o.Meta()
 	switch {
 	case o.Node != nil:
 		info := toNode(*o.Node).Status.NodeInfo
-		return []any{m.Name, nodeStatus(*o.Node), roles(m.Labels), age(m.Created), info.KubeletVersion,
-			address(m.Name), "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion}
+		return []any{m.Name, nodeStatus(*o.Node), formatNodeRoles(m.Labels), formatAge(m.Created), info.KubeletVersion,
+			nodeAddress(m.Name), "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion}
 	case o.Pod != nil:
 		ready := 0
 		for _, c := range o.Pod.Containers {
@@ -106,17 +106,17 @@ func cells(o fakes.KubeObject) []any {
 		if o.Pod.Node != "" {
 			ip, node = podAddress(*o.Pod), o.Pod.Node
 		}
-		return []any{m.Name, fmt.Sprintf("%d/%d", ready, len(o.Pod.Containers)), podStatus(*o.Pod), "0", age(m.Created), ip, node, "<none>", "<none>"}
+		return []any{m.Name, fmt.Sprintf("%d/%d", ready, len(o.Pod.Containers)), podStatus(*o.Pod), "0", formatAge(m.Created), ip, node, "<none>", "<none>"}
 	case o.Budget != nil:
-		return []any{m.Name, orNA(o.Budget.MinAvailable), orNA(o.Budget.MaxUnavailable), strconv.Itoa(o.Budget.Allowed), age(m.Created)}
+		return []any{m.Name, orNA(o.Budget.MinAvailable), orNA(o.Budget.MaxUnavailable), strconv.Itoa(o.Budget.Allowed), formatAge(m.Created)}
 	}
 	switch o.Resource {
 	case "configmaps":
-		return []any{m.Name, strconv.Itoa(dataCount(o.Object.JSON)), age(m.Created)}
+		return []any{m.Name, strconv.Itoa(dataCount(o.Object.JSON)), formatAge(m.Created)}
 	case "secrets":
-		return []any{m.Name, stringField(o.Object.JSON, "type"), strconv.Itoa(dataCount(o.Object.JSON)), age(m.Created)}
+		return []any{m.Name, stringField(o.Object.JSON, "type"), strconv.Itoa(dataCount(o.Object.JSON)), formatAge(m.Created)}
 	}
-	return []any{m.Name, age(m.Created)}
+	return []any{m.Name, formatAge(m.Created)}
 }
 
 func nodeStatus(n kube.Node) string {
@@ -135,7 +135,7 @@ func nodeStatus(n kube.Node) string {
 	return status
 }
 
-func roles(labels map[string]string) string {
+func formatNodeRoles(labels map[string]string) string {
 	var names []string
 	for label := range labels {
 		if role, ok := strings.CutPrefix(label, "node-role.kubernetes.io/"); ok && role != "" {
@@ -173,7 +173,7 @@ func dataCount(object json.RawMessage) int {
 	return len(o.Data) + len(o.BinaryData)
 }
 
-func age(created time.Time) string {
+func formatAge(created time.Time) string {
 	if created.IsZero() {
 		return "<unknown>"
 	}

@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	watchLife    = 30 * time.Minute // the API server's --min-request-timeout
-	bookmarkTime = time.Minute
+	watchTimeout     = 30 * time.Minute // the API server's --min-request-timeout
+	bookmarkInterval = time.Minute
 )
 
-// watch sends changes until the client disconnects, the timeout ends, or the server is closed (Kubernetes API concepts,
+// handleWatch sends changes until the client disconnects, the timeout ends, or the server is closed (Kubernetes API concepts,
 // "Efficient detection of changes").
-func (h *Handler) watch(w http.ResponseWriter, q *request) error {
+func (h *Handler) handleWatch(w http.ResponseWriter, q *request) error {
 	s, err := parseSelection(q.kind, q.query)
 	if err != nil {
 		return err
 	}
-	from, err := h.begin(q, s)
+	from, err := h.resolveWatchStart(q, s)
 	if err != nil {
 		return err
 	}
-	serving := h.serving(q.http)
+	serving := h.serverContext(q.http)
 	if serving.Err() != nil {
 		return apierrors.NewServiceUnavailable("the server is shutting down")
 	}
@@ -44,65 +44,65 @@ func (h *Handler) watch(w http.ResponseWriter, q *request) error {
 	w.Header().Set("Cache-Control", "no-cache, private")
 	w.WriteHeader(http.StatusOK)
 	q.event.Status = http.StatusOK
-	h.tell(q)
-	out := &stream{h: h, q: q, s: s, w: w, flush: http.NewResponseController(w), version: from.version}
-	if err := out.initial(from); err != nil {
+	h.reportEvent(q)
+	out := &watchStream{h: h, q: q, s: s, w: w, flush: http.NewResponseController(w), version: from.version}
+	if err := out.sendInitialEvents(from); err != nil {
 		return nil // the client went away
 	}
 	if q.query.Get("allowWatchBookmarks") == "true" {
-		defer out.bookmarks()()
+		defer out.startPeriodicBookmarks()()
 	}
-	out.end(h.follow(ctx, q, s, from.version, out.change))
+	out.sendFinalError(h.watchStore(ctx, q, s, from.version, out.sendChange))
 	return nil
 }
 
-// follow calls on for each change after version.
-func (h *Handler) follow(ctx context.Context, q *request, s selection, version int64, on func(fakes.KubeChange) error) error {
-	asked := query(q)
+// watchStore calls on for each change after version.
+func (h *Handler) watchStore(ctx context.Context, q *request, s selection, version int64, on func(fakes.KubeChange) error) error {
+	asked := storeQuery(q)
 	if asked.Name == "" {
-		asked.Name = s.exact("metadata.name")
+		asked.Name = s.requiredFieldValue("metadata.name")
 	}
-	asked.Node = s.exact("spec.nodeName")
+	asked.Node = s.requiredFieldValue("spec.nodeName")
 	return h.store.Watch(ctx, asked, version, asked.Node, on)
 }
 
-// beginning has the start version and the first objects of a watch.
-type beginning struct {
+// watchStart has the start version and the first objects of a watch.
+type watchStart struct {
 	version int64
 	objects []fakes.KubeObject // sent first
 	listed  bool               // a bookmark marks the end of the objects
 	life    time.Duration
 }
 
-// begin returns the start version of the watch, and the objects to send first.
-func (h *Handler) begin(q *request, s selection) (beginning, error) {
-	b := beginning{life: watchLife}
-	seconds, err := count(q, "timeoutSeconds")
+// resolveWatchStart returns the start version of the watch, and the objects to send first.
+func (h *Handler) resolveWatchStart(q *request, s selection) (watchStart, error) {
+	b := watchStart{life: watchTimeout}
+	seconds, err := parseIntParam(q, "timeoutSeconds")
 	if err != nil {
 		return b, err
 	}
 	if seconds > 0 {
 		b.life = time.Duration(seconds) * time.Second
 	}
-	version, err := count(q, "resourceVersion")
+	version, err := parseIntParam(q, "resourceVersion")
 	if err != nil {
 		return b, err
 	}
 	b.version = int64(version)
 	streamed := q.query.Has("sendInitialEvents")
 	if streamed {
-		if err := h.streamable(q); err != nil {
+		if err := h.validateWatchList(q); err != nil {
 			return b, err
 		}
 		b.listed = q.query.Get("sendInitialEvents") == "true"
 	}
 	if b.listed || b.version == 0 {
-		objects, current, err := h.selected(q, s)
+		objects, current, err := h.listMatching(q, s)
 		if err != nil {
 			return b, err
 		}
 		if b.version > current {
-			return b, tooLarge(b.version, current)
+			return b, versionTooLargeError(b.version, current)
 		}
 		b.version = current
 		if b.listed || !streamed {
@@ -112,8 +112,8 @@ func (h *Handler) begin(q *request, s selection) (beginning, error) {
 	return b, nil
 }
 
-// streamable checks the parameters of a streamed list.
-func (h *Handler) streamable(q *request) error {
+// validateWatchList checks the parameters of a streamed list.
+func (h *Handler) validateWatchList(q *request) error {
 	var errs field.ErrorList
 	if h.cfg.NoWatchList {
 		errs = append(errs, field.Forbidden(field.NewPath("sendInitialEvents"),
@@ -128,8 +128,8 @@ func (h *Handler) streamable(q *request) error {
 	return apierrors.NewInvalid(schema.GroupKind{Group: "meta.k8s.io", Kind: "ListOptions"}, "", errs)
 }
 
-// stream is the answer to a watch.
-type stream struct {
+// watchStream is the answer to a watch.
+type watchStream struct {
 	h     *Handler
 	q     *request
 	s     selection
@@ -138,30 +138,30 @@ type stream struct {
 	mu      sync.Mutex
 	w       http.ResponseWriter
 	version int64 // of the last sent change
-	table   bool  // columns were told
+	table   bool  // the column definitions were sent
 }
 
-// initial sends the first objects of the watch.
-func (o *stream) initial(from beginning) error {
+// sendInitialEvents sends the first objects of the watch.
+func (o *watchStream) sendInitialEvents(from watchStart) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, object := range from.objects {
-		if err := o.write("ADDED", object); err != nil {
+		if err := o.writeObjectEvent("ADDED", object); err != nil {
 			return err
 		}
 	}
 	if from.listed {
-		if err := o.bookmark(true); err != nil {
+		if err := o.sendBookmark(true); err != nil {
 			return err
 		}
 	}
 	return o.flush.Flush()
 }
 
-// change sends a change if it concerns the selection. Objects that begin to match are sent as ADDED, and those that no longer
+// sendChange sends a change if it concerns the selection. Objects that begin to match are sent as ADDED, and those that no longer
 // match as DELETED.
-func (o *stream) change(c fakes.KubeChange) error {
-	before, now := o.s.matches(c.Old), o.s.matches(c.New)
+func (o *watchStream) sendChange(c fakes.KubeChange) error {
+	before, now := o.s.matchesObject(c.Old), o.s.matchesObject(c.New)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.version = c.Version
@@ -171,11 +171,11 @@ func (o *stream) change(c fakes.KubeChange) error {
 	var err error
 	switch {
 	case !before:
-		err = o.write("ADDED", *c.New)
+		err = o.writeObjectEvent("ADDED", *c.New)
 	case now:
-		err = o.write("MODIFIED", *c.New)
+		err = o.writeObjectEvent("MODIFIED", *c.New)
 	default:
-		err = o.write("DELETED", at(*c.Old, c.Version))
+		err = o.writeObjectEvent("DELETED", withResourceVersion(*c.Old, c.Version))
 	}
 	if err != nil {
 		return err
@@ -183,23 +183,23 @@ func (o *stream) change(c fakes.KubeChange) error {
 	return o.flush.Flush()
 }
 
-// write writes one event. The encoded object usually comes from the codec's cache.
-func (o *stream) write(kind string, object fakes.KubeObject) error {
+// writeObjectEvent writes one event. The encoded object usually comes from the codec's cache.
+func (o *watchStream) writeObjectEvent(kind string, object fakes.KubeObject) error {
 	var encoded []byte
 	var err error
 	if o.q.table {
-		encoded, err = o.h.codec.tableRow(o.q, object, !o.table)
+		encoded, err = o.h.codec.encodeTableRow(o.q, object, !o.table)
 		o.table = true
 	} else {
-		encoded, err = o.h.codec.object(object)
+		encoded, err = o.h.codec.encodeObject(object)
 	}
 	if err != nil {
 		return err
 	}
-	return o.event(kind, encoded)
+	return o.writeRawEvent(kind, encoded)
 }
 
-func (o *stream) event(kind string, encoded []byte) error {
+func (o *watchStream) writeRawEvent(kind string, encoded []byte) error {
 	for _, part := range [][]byte{[]byte(`{"type":"` + kind + `","object":`), encoded, []byte("}\n")} {
 		if _, err := o.w.Write(part); err != nil {
 			return err
@@ -208,9 +208,9 @@ func (o *stream) event(kind string, encoded []byte) error {
 	return nil
 }
 
-// bookmarks sends periodic bookmarks, and returns a function that stops them.
-func (o *stream) bookmarks() (stop func()) {
-	ticker := time.NewTicker(bookmarkTime)
+// startPeriodicBookmarks sends periodic bookmarks, and returns a function that stops them.
+func (o *watchStream) startPeriodicBookmarks() (stop func()) {
+	ticker := time.NewTicker(bookmarkInterval)
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -218,7 +218,7 @@ func (o *stream) bookmarks() (stop func()) {
 			select {
 			case <-ticker.C:
 				o.mu.Lock()
-				if o.bookmark(false) == nil {
+				if o.sendBookmark(false) == nil {
 					_ = o.flush.Flush()
 				}
 				o.mu.Unlock()
@@ -230,29 +230,29 @@ func (o *stream) bookmarks() (stop func()) {
 	return func() { ticker.Stop(); close(done); <-ended }
 }
 
-// bookmark sends the current version. listed marks the end of the first objects.
-func (o *stream) bookmark(listed bool) error {
+// sendBookmark sends the current version. listed marks the end of the first objects.
+func (o *watchStream) sendBookmark(listed bool) error {
 	annotations := ""
 	if listed {
 		annotations = fmt.Sprintf(`,"annotations":{%q:"true"}`, metav1.InitialEventsAnnotationKey)
 	}
-	return o.event("BOOKMARK", fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":{"resourceVersion":%q,"creationTimestamp":null%s}}`,
+	return o.writeRawEvent("BOOKMARK", fmt.Appendf(nil, `{"kind":%q,"apiVersion":%q,"metadata":{"resourceVersion":%q,"creationTimestamp":null%s}}`,
 		o.q.kind.Kind, apiVersion(o.q.kind), strconv.FormatInt(o.version, 10), annotations))
 }
 
-// end sends the error that ends a watch early.
-func (o *stream) end(err error) {
+// sendFinalError sends the error that ends a watch early.
+func (o *watchStream) sendFinalError(err error) {
 	if err == nil || o.q.http.Context().Err() != nil {
 		return
 	}
-	status := statusOf(o.q, err)
+	status := toStatusError(o.q, err)
 	if status == nil {
 		return
 	}
 	status.ErrStatus.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if encoded, err := encoded(status.ErrStatus); err == nil && o.event("ERROR", encoded) == nil {
+	if encoded, err := marshalJSON(status.ErrStatus); err == nil && o.writeRawEvent("ERROR", encoded) == nil {
 		_ = o.flush.Flush()
 	}
 }

@@ -13,56 +13,55 @@ import (
 
 const apiServerContainer = "5d1c0a7e9b3f4"
 
-// crictl is `crictl pull [--] IMAGE`, `crictl images`, `crictl pods --quiet` and `crictl --timeout 60s stopp POD`, as version
-// 1.22 over containerd. crictl also finds and stops the API server.
-func crictl(c *invocation) int {
+// runCrictl simulates `crictl pull [--] IMAGE`, `crictl images`, `crictl pods --quiet` and `crictl --timeout 60s stopp POD`, like version 1.22 with containerd. It also finds and stops the API server.
+func runCrictl(c *invocation) int {
 	switch {
 	case len(c.args) == 0:
-		return c.drift()
+		return c.failUnsupportedArgs()
 	case c.args[0] == "pull":
 		return crictlPull(c)
-	case c.are("ps", "--quiet", "--name", "^kube-apiserver$"):
+	case c.argsEqual("ps", "--quiet", "--name", "^kube-apiserver$"):
 		c.printf("%s\n", apiServerContainer)
 		return 0
-	case c.are("stop", apiServerContainer):
+	case c.argsEqual("stop", apiServerContainer):
 		c.sh.m.RestartAPIServer()
 		return 0
-	case c.are("images"):
+	case c.argsEqual("images"):
 		return crictlImages(c)
-	case c.are("pods", "--quiet"):
+	case c.argsEqual("pods", "--quiet"):
 		for _, pod := range c.sh.m.Pods() {
 			c.printf("%s\n", pod)
 		}
 		return 0
-	case len(c.args) == 4 && c.startsWith("--timeout", "60s", "stopp"):
+	case len(c.args) == 4 && c.argsStartWith("--timeout", "60s", "stopp"):
 		if !slices.Contains(c.sh.m.Pods(), c.args[3]) {
-			return fatal(c.err, "stopping the pod sandbox: rpc error: code = NotFound desc = an error occurred when try to find sandbox: not found")
+			return logFatal(c.err, "stopping the pod sandbox: rpc error: code = NotFound desc = an error occurred when try to find sandbox: not found")
 		}
 		c.sh.m.StopPods()
 		c.printf("Stopped sandbox %s\n", c.args[3])
 		return 0
 	}
-	return c.drift()
+	return c.failUnsupportedArgs()
 }
 
 func crictlPull(c *invocation) int {
-	_, rest, ok := (&invocation{args: c.args[1:]}).flags()
+	_, rest, ok := (&invocation{args: c.args[1:]}).parseFlags()
 	if !ok || len(rest) > 1 {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if len(rest) == 0 || rest[0] == "" {
-		return fatal(c.err, "Image name cannot be empty")
+		return logFatal(c.err, "Image name cannot be empty")
 	}
 	id, err := c.sh.m.PullImage(rest[0])
 	if err != nil {
-		return fatal(c.err, "pulling image: "+err.Error())
+		return logFatal(c.err, "pulling image: "+err.Error())
 	}
 	c.printf("Image is up to date for %s\n", id)
 	return 0
 }
 
-// fatal is the end of a program that logs with logrus, when it is no terminal's.
-func fatal(w io.Writer, message string) int {
+// logFatal writes a fatal logrus message in the format for non-terminals, and returns the exit status.
+func logFatal(w io.Writer, message string) int {
 	_, _ = fmt.Fprintf(w, "FATA[0000] %s\n", message)
 	return 1
 }

@@ -7,15 +7,15 @@ import (
 	"syscall"
 )
 
-// lsblk is util-linux 2.38.1's in the forms that the scripts use.
-func lsblk(c *invocation) int {
-	if c.are("--json", "--bytes", "--paths", "--output", "NAME,TYPE,SIZE,TRAN,WWN,SERIAL,MODEL,RO,MOUNTPOINT") {
+// runLsblk simulates lsblk of util-linux 2.38.1, in the forms that the scripts use.
+func runLsblk(c *invocation) int {
+	if c.argsEqual("--json", "--bytes", "--paths", "--output", "NAME,TYPE,SIZE,TRAN,WWN,SERIAL,MODEL,RO,MOUNTPOINT") {
 		_, _ = c.out.Write(c.sh.m.LsblkJSON())
 		return 0
 	}
 	args := c.args
 	if len(args) < 4 || args[0] != "--noheadings" || args[1] != "--list" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	args = args[2:]
 	paths := args[0] == "--paths"
@@ -23,13 +23,13 @@ func lsblk(c *invocation) int {
 		args = args[1:]
 	}
 	if len(args) < 2 || len(args) > 3 || args[0] != "--output" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	device := ""
 	if len(args) == 3 {
 		device = args[2]
 		if c.sh.m.Device(device) == nil {
-			return c.fail(32, "%s: not a block device", device)
+			return c.failWithMessage(32, "%s: not a block device", device)
 		}
 	}
 	for _, d := range c.sh.m.List(device) {
@@ -45,21 +45,21 @@ func lsblk(c *invocation) int {
 		case "MOUNTPOINT":
 			c.printf("%s\n", d.Mount)
 		default:
-			return c.drift()
+			return c.failUnsupportedArgs()
 		}
 	}
 	return 0
 }
 
-// blkid is util-linux 2.38.1's low-level probe for TYPE and PTTYPE, or for LABEL: the value alone, or status 2 for none.
-func blkid(c *invocation) int {
-	if len(c.args) < 6 || !c.startsWith("--probe", "--output", "value", "--match-tag") {
-		return c.drift()
+// runBlkid simulates the low-level probe of blkid (util-linux 2.38.1) for TYPE and PTTYPE, or for LABEL. It prints only the value, or exits with status 2 if there is none.
+func runBlkid(c *invocation) int {
+	if len(c.args) < 6 || !c.argsStartWith("--probe", "--output", "value", "--match-tag") {
+		return c.failUnsupportedArgs()
 	}
 	last := len(c.args) - 1
 	d := c.sh.m.Device(c.args[last])
 	if d == nil {
-		return c.fail(2, "error: %s: No such file or directory", c.args[last])
+		return c.failWithMessage(2, "error: %s: No such file or directory", c.args[last])
 	}
 	value := d.Signature
 	switch strings.Join(c.args[4:last], " ") {
@@ -67,7 +67,7 @@ func blkid(c *invocation) int {
 	case "LABEL":
 		value = d.Label
 	default:
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if value == "" || d.Unreadable {
 		return 2
@@ -76,40 +76,40 @@ func blkid(c *invocation) int {
 	return 0
 }
 
-// blockdev is `blockdev --getss --getsize64 DEVICE`.
-func blockdev(c *invocation) int {
-	if len(c.args) != 3 || !c.startsWith("--getss", "--getsize64") {
-		return c.drift()
+// runBlockdev simulates `blockdev --getss --getsize64 DEVICE`.
+func runBlockdev(c *invocation) int {
+	if len(c.args) != 3 || !c.argsStartWith("--getss", "--getsize64") {
+		return c.failUnsupportedArgs()
 	}
 	d := c.sh.m.Device(c.args[2])
 	if d == nil {
-		return c.fail(1, "cannot open %s: No such file or directory", c.args[2])
+		return c.failWithMessage(1, "cannot open %s: No such file or directory", c.args[2])
 	}
 	c.printf("512\n%d\n", d.Size)
 	return 0
 }
 
-// dd reads one sector of a device, to /dev/null.
-func dd(c *invocation) int {
+// runDd reads one sector of a device, to /dev/null.
+func runDd(c *invocation) int {
 	if len(c.args) < 5 || len(c.args) > 6 || !strings.HasPrefix(c.args[0], "if=/dev/") || c.args[1] != "of=/dev/null" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	name := strings.TrimPrefix(c.args[0], "if=")
 	if d := c.sh.m.Device(name); d == nil || d.Unreadable {
-		return c.fail(1, "error reading '%s': Input/output error", name)
+		return c.failWithMessage(1, "error reading '%s': Input/output error", name)
 	}
 	return 0
 }
 
-// pvs is `pvs --noheadings --options vg_name,pv_in_use DEVICE` (LVM 2.03.16).
-func pvs(c *invocation) int {
-	if len(c.args) != 4 || !c.startsWith("--noheadings", "--options", "vg_name,pv_in_use") {
-		return c.drift()
+// runPvs simulates `pvs --noheadings --options vg_name,pv_in_use DEVICE` (LVM 2.03.16).
+func runPvs(c *invocation) int {
+	if len(c.args) != 4 || !c.argsStartWith("--noheadings", "--options", "vg_name,pv_in_use") {
+		return c.failUnsupportedArgs()
 	}
 	group, known := c.sh.m.VolumeGroup(c.args[3])
 	switch {
 	case !known:
-		return c.said(5, fmt.Errorf("  Failed to find physical volume %q.", c.args[3]))
+		return c.failWithError(5, fmt.Errorf("  Failed to find physical volume %q.", c.args[3]))
 	case group == "":
 		c.printf("           \n")
 	default:
@@ -118,7 +118,7 @@ func pvs(c *invocation) int {
 	return 0
 }
 
-func (c *invocation) startsWith(args ...string) bool {
+func (c *invocation) argsStartWith(args ...string) bool {
 	if len(c.args) < len(args) {
 		return false
 	}
@@ -130,52 +130,52 @@ func (c *invocation) startsWith(args ...string) bool {
 	return true
 }
 
-// said writes the error of a machine's operation, which has the text of the real command, and returns status.
-func (c *invocation) said(status int, err error) int {
+// failWithError writes the error of a machine's operation, which has the text of the real command, and returns status.
+func (c *invocation) failWithError(status int, err error) int {
 	_, _ = c.err.Write([]byte(err.Error() + "\n"))
 	return status
 }
 
-// wipefs is `wipefs --all DEVICE` and `wipefs --no-act DEVICE` (util-linux 2.38.1).
-func wipefs(c *invocation) int {
-	if len(c.args) == 3 && c.startsWith("--all", "--force") {
+// runWipefs simulates `wipefs --all DEVICE` and `wipefs --no-act DEVICE` (util-linux 2.38.1).
+func runWipefs(c *invocation) int {
+	if len(c.args) == 3 && c.argsStartWith("--all", "--force") {
 		if err := c.sh.m.ForceWipefs(c.args[2]); err != nil {
-			return c.said(1, err)
+			return c.failWithError(1, err)
 		}
 		return 0
 	}
 	if len(c.args) != 2 || strings.HasPrefix(c.args[1], "-") {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	device := c.args[1]
 	switch c.args[0] {
 	case "--all":
 		signature := c.sh.m.Probe(device)
 		if err := c.sh.m.Wipefs(device); err != nil {
-			return c.said(1, err)
+			return c.failWithError(1, err)
 		}
 		if signature != "" {
-			at, magic := magicOf(signature)
+			at, magic := signatureMagic(signature)
 			c.printf("%s: %d bytes were erased at offset 0x%08x (%s): % x\n", device, len(magic), at, signature, magic)
 		}
 		return 0
 	case "--no-act":
 		if c.sh.m.Device(device) == nil {
-			return c.fail(1, "error: %s: probing initialization failed: No such file or directory", device)
+			return c.failWithMessage(1, "error: %s: probing initialization failed: No such file or directory", device)
 		}
 		if signature := c.sh.m.Probe(device); signature != "" {
-			at, _ := magicOf(signature)
+			at, _ := signatureMagic(signature)
 			name := device[strings.LastIndexByte(device, '/')+1:]
 			c.printf("%-*s %-6s %-*s UUID LABEL\n", len(name), "DEVICE", "OFFSET", len(signature), "TYPE")
 			c.printf("%-*s %-6s %s\n", len("DEVICE"), name, fmt.Sprintf("%#x", at), signature)
 		}
 		return 0
 	}
-	return c.drift()
+	return c.failUnsupportedArgs()
 }
 
-// magicOf returns the offset and the bytes of a signature. For an unknown signature, the bytes are its name.
-func magicOf(signature string) (offset int, magic []byte) {
+// signatureMagic returns the offset and the bytes of a signature. For an unknown signature, the bytes are its name.
+func signatureMagic(signature string) (offset int, magic []byte) {
 	switch signature {
 	case "gpt":
 		return 0x200, []byte("EFI PART")
@@ -195,14 +195,14 @@ func magicOf(signature string) (offset int, magic []byte) {
 	return 0, []byte(signature)
 }
 
-// sgdisk is `sgdisk --zap-all DEVICE` (gdisk 1.0.9).
-func sgdisk(c *invocation) int {
+// runSgdisk simulates `sgdisk --zap-all DEVICE` (gdisk 1.0.9).
+func runSgdisk(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "--zap-all" || strings.HasPrefix(c.args[1], "-") {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	fresh := c.sh.m.Probe(c.args[1]) != "gpt"
 	if err := c.sh.m.ZapAll(c.args[1]); err != nil {
-		return c.said(2, err)
+		return c.failWithError(2, err)
 	}
 	if fresh {
 		c.printf("Creating new GPT entries in memory.\n")
@@ -214,10 +214,10 @@ func sgdisk(c *invocation) int {
 // openExclusive is the scripts' program that checks whether a device is in use.
 const openExclusive = `sysopen(my $f, $ARGV[0], O_RDONLY | O_EXCL) or die "$ARGV[0]: $!\n"`
 
-// perl simulates perl 5.36, but only for the program openExclusive. Like die, perl exits with the number of the error.
-func perl(c *invocation) int {
-	if len(c.args) != 4 || !c.startsWith("-MFcntl", "-e", openExclusive) {
-		return c.drift()
+// runPerl simulates perl 5.36, but only for the program openExclusive. Like die, perl exits with the number of the error.
+func runPerl(c *invocation) int {
+	if len(c.args) != 4 || !c.argsStartWith("-MFcntl", "-e", openExclusive) {
+		return c.failUnsupportedArgs()
 	}
 	device := c.args[3]
 	err := c.sh.m.OpenExclusive(device)
@@ -231,62 +231,62 @@ func perl(c *invocation) int {
 	return int(syscall.EBUSY)
 }
 
-// umount is `umount --recursive DIRECTORY`.
-func umount(c *invocation) int {
+// runUmount simulates `umount --recursive DIRECTORY`.
+func runUmount(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "--recursive" || strings.HasPrefix(c.args[1], "-") {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if err := c.sh.m.Unmount(c.args[1]); err != nil {
-		return c.said(32, err)
+		return c.failWithError(32, err)
 	}
 	return 0
 }
 
-// mount is `mount -t TYPE -o OPTIONS SOURCE DIRECTORY`.
-func mount(c *invocation) int {
+// runMount simulates `mount -t TYPE -o OPTIONS SOURCE DIRECTORY`.
+func runMount(c *invocation) int {
 	if len(c.args) != 6 || c.args[0] != "-t" || c.args[2] != "-o" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if err := c.sh.m.Mount(c.args[4], c.args[5], c.args[1], c.args[3]); err != nil {
-		return c.said(32, err)
+		return c.failWithError(32, err)
 	}
 	return 0
 }
 
-// vgchange is `vgchange --activate n GROUP`, and with y.
-func vgchange(c *invocation) int {
-	if len(c.args) == 3 && c.startsWith("--activate", "y") {
+// runVgchange simulates `vgchange --activate n|y GROUP`.
+func runVgchange(c *invocation) int {
+	if len(c.args) == 3 && c.argsStartWith("--activate", "y") {
 		c.sh.m.Activate(c.args[2])
 		return 0
 	}
-	if len(c.args) != 3 || !c.startsWith("--activate", "n") || strings.HasPrefix(c.args[2], "-") {
-		return c.drift()
+	if len(c.args) != 3 || !c.argsStartWith("--activate", "n") || strings.HasPrefix(c.args[2], "-") {
+		return c.failUnsupportedArgs()
 	}
 	if err := c.sh.m.Deactivate(c.args[2]); err != nil {
-		return c.said(5, err)
+		return c.failWithError(5, err)
 	}
 	c.printf("  0 logical volume(s) in volume group \"%s\" now active\n", c.args[2])
 	return 0
 }
 
-// vgremove is `vgremove --force --yes GROUP`. Volumes in use stop it, as they stop the real one.
-func vgremove(c *invocation) int {
-	if len(c.args) != 3 || !c.startsWith("--force", "--yes") || strings.HasPrefix(c.args[2], "-") {
-		return c.drift()
+// runVgremove simulates `vgremove --force --yes GROUP`. Like the real command, it fails if volumes are in use.
+func runVgremove(c *invocation) int {
+	if len(c.args) != 3 || !c.argsStartWith("--force", "--yes") || strings.HasPrefix(c.args[2], "-") {
+		return c.failUnsupportedArgs()
 	}
 	if err := c.sh.m.RemoveGroup(c.args[2]); err != nil {
-		return c.said(5, err)
+		return c.failWithError(5, err)
 	}
 	c.printf("  Volume group \"%s\" successfully removed\n", c.args[2])
 	return 0
 }
 
-// mdadm is `mdadm --stop ARRAY` and `mdadm --examine --export DEVICE`.
-func mdadm(c *invocation) int {
-	if len(c.args) == 3 && c.startsWith("--examine", "--export") {
+// runMdadm simulates `mdadm --stop ARRAY` and `mdadm --examine --export DEVICE`.
+func runMdadm(c *invocation) int {
+	if len(c.args) == 3 && c.argsStartWith("--examine", "--export") {
 		d := c.sh.m.Device(c.args[2])
 		if d == nil || d.Signature != "linux_raid_member" {
-			return c.fail(1, "No md superblock detected on %s.", c.args[2])
+			return c.failWithMessage(1, "No md superblock detected on %s.", c.args[2])
 		}
 		c.printf("MD_DEVICES=2\n")
 		if d.Owner != "" {
@@ -295,40 +295,40 @@ func mdadm(c *invocation) int {
 		return 0
 	}
 	if len(c.args) != 2 || c.args[0] != "--stop" || strings.HasPrefix(c.args[1], "-") {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if err := c.sh.m.StopArray(c.args[1]); err != nil {
-		return c.said(1, err)
+		return c.failWithError(1, err)
 	}
-	return c.fail(0, "stopped %s", c.args[1])
+	return c.failWithMessage(0, "stopped %s", c.args[1])
 }
 
-// cryptsetup is `cryptsetup close NAME`.
-func cryptsetup(c *invocation) int {
+// runCryptsetup simulates `cryptsetup close NAME`.
+func runCryptsetup(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "close" || strings.HasPrefix(c.args[1], "-") {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if err := c.sh.m.CloseCrypt(c.args[1]); err != nil {
-		return c.said(5, err)
+		return c.failWithError(5, err)
 	}
 	return 0
 }
 
-// eject is `eject DEVICE`.
-func eject(c *invocation) int {
+// runEject simulates `eject DEVICE`.
+func runEject(c *invocation) int {
 	if len(c.args) != 1 || strings.HasPrefix(c.args[0], "-") {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if err := c.sh.m.Eject(c.args[0]); err != nil {
-		return c.said(1, err)
+		return c.failWithError(1, err)
 	}
 	return 0
 }
 
-// ceph is the command of Ceph's administrator.
-func ceph(c *invocation) int {
+// runCeph simulates the Ceph administration command.
+func runCeph(c *invocation) int {
 	if len(c.args) == 0 {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	out, errs, status := c.sh.s.cfg.Cluster.Ceph(c.args...)
 	c.printf("%s", out)
@@ -336,54 +336,54 @@ func ceph(c *invocation) int {
 	return status
 }
 
-// lvs lists the logical volumes with their tags.
-func lvs(c *invocation) int {
-	if !c.are("--noheadings", "--separator", " ", "--options", "lv_dm_path,lv_tags") {
-		return c.drift()
+// runLvs lists the logical volumes with their tags.
+func runLvs(c *invocation) int {
+	if !c.argsEqual("--noheadings", "--separator", " ", "--options", "lv_dm_path,lv_tags") {
+		return c.failUnsupportedArgs()
 	}
 	c.printf("%s", c.sh.m.LogicalVolumes())
 	return 0
 }
 
-// wicked is `wicked ifreload INTERFACE`. The machine has no interfaces.
-func wicked(c *invocation) int {
+// runWicked simulates `wicked ifreload INTERFACE`. The machine has no interfaces.
+func runWicked(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "ifreload" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	return 0
 }
 
-// systemctl is `systemctl disable --now UNIT`, and with enable, `systemctl daemon-reload`, and the question whether Ceph runs.
-func systemctl(c *invocation) int {
-	if c.are("is-active", "--quiet", "ceph-*@*.service") {
+// runSystemctl simulates `systemctl disable|enable --now UNIT`, `systemctl daemon-reload`, and the check whether Ceph is active.
+func runSystemctl(c *invocation) int {
+	if c.argsEqual("is-active", "--quiet", "ceph-*@*.service") {
 		if c.sh.m.RunsCeph() {
 			return 0
 		}
 		return 3
 	}
-	if c.are("reboot") {
+	if c.argsEqual("reboot") {
 		c.sh.m.Reboot()
 		return 0
 	}
-	if c.are("is-system-running") {
+	if c.argsEqual("is-system-running") {
 		fmt.Fprintln(c.out, "running")
 		return 0
 	}
-	if len(c.args) == 3 && c.startsWith("is-active", "--quiet") {
+	if len(c.args) == 3 && c.argsStartWith("is-active", "--quiet") {
 		if c.sh.m.ServiceEnabled(c.args[2]) {
 			return 0
 		}
 		return 3
 	}
-	if len(c.args) == 2 && c.startsWith("enable") { // a machine has one state for enabled and running
+	if len(c.args) == 2 && c.argsStartWith("enable") { // a machine has one state for enabled and running
 		c.sh.m.SetService(c.args[1], true)
 		return 0
 	}
-	if c.are("daemon-reload") || c.startsWith("restart") || c.startsWith("stop") || c.startsWith("start") || c.startsWith("is-enabled", "--quiet") {
+	if c.argsEqual("daemon-reload") || c.argsStartWith("restart") || c.argsStartWith("stop") || c.argsStartWith("start") || c.argsStartWith("is-enabled", "--quiet") {
 		return 0 // other units are not simulated
 	}
 	if len(c.args) != 3 || c.args[0] != "disable" && c.args[0] != "enable" || c.args[1] != "--now" || strings.HasPrefix(c.args[2], "-") {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	c.sh.m.SetService(c.args[2], c.args[0] == "enable")
 	return 0

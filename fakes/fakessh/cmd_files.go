@@ -14,37 +14,37 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// mkdir is `mkdir [-p] DIRECTORY...`.
-func mkdir(c *invocation) int {
-	set, dirs, ok := c.flags("-p")
+// runMkdir simulates `mkdir [-p] DIRECTORY...`.
+func runMkdir(c *invocation) int {
+	set, dirs, ok := c.parseFlags("-p")
 	if !ok || len(dirs) == 0 {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	status := 0
 	for _, dir := range dirs {
-		name := c.path(dir)
+		name := c.absPath(dir)
 		if set["-p"] {
-			for _, above := range ancestors(name) {
-				if err := c.sh.m.Mkdir(above, c.sh.mode(0o777)|0o300); err != nil && !errors.Is(err, fs.ErrExist) {
-					return c.fail(1, "cannot create directory '%s': %s", dir, reason(err))
+			for _, above := range parentDirs(name) {
+				if err := c.sh.m.Mkdir(above, c.sh.applyUmask(0o777)|0o300); err != nil && !errors.Is(err, fs.ErrExist) {
+					return c.failWithMessage(1, "cannot create directory '%s': %s", dir, errnoText(err))
 				}
 			}
 		}
-		err := c.sh.m.Mkdir(name, c.sh.mode(0o777))
+		err := c.sh.m.Mkdir(name, c.sh.applyUmask(0o777))
 		if err != nil && set["-p"] && errors.Is(err, fs.ErrExist) {
-			if fi, serr := stat(c.sh.m, name, true); serr == nil && fi.IsDir() {
+			if fi, serr := statFile(c.sh.m, name, true); serr == nil && fi.IsDir() {
 				err = nil
 			}
 		}
 		if err != nil {
-			status = c.fail(1, "cannot create directory '%s': %s", dir, reason(err))
+			status = c.failWithMessage(1, "cannot create directory '%s': %s", dir, errnoText(err))
 		}
 	}
 	return status
 }
 
-// ancestors returns the directories above name, outermost first, without the root.
-func ancestors(name string) []string {
+// parentDirs returns the directories above name, outermost first, without the root.
+func parentDirs(name string) []string {
 	var above []string
 	for d := path.Dir(name); d != "/" && d != "."; d = path.Dir(d) {
 		above = append(above, d)
@@ -53,25 +53,25 @@ func ancestors(name string) []string {
 	return above
 }
 
-// rm is `rm [-f] [-r] FILE...`, and -rf for both.
-func rm(c *invocation) int {
-	set, files, ok := c.flags("-f", "-r", "-rf")
+// runRm simulates `rm [-f] [-r] FILE...`, and -rf for both.
+func runRm(c *invocation) int {
+	set, files, ok := c.parseFlags("-f", "-r", "-rf")
 	if !ok || len(files) == 0 {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	force, recurse := set["-f"] || set["-rf"], set["-r"] || set["-rf"]
 	status := 0
 	for _, file := range files {
-		name := c.path(file)
-		fi, err := stat(c.sh.m, name, false)
+		name := c.absPath(file)
+		fi, err := statFile(c.sh.m, name, false)
 		switch {
 		case err != nil && force:
 		case err != nil:
-			status = c.fail(1, "cannot remove '%s': %s", file, reason(err))
+			status = c.failWithMessage(1, "cannot remove '%s': %s", file, errnoText(err))
 		case name == "/":
-			status = c.fail(1, "it is dangerous to operate recursively on '/'")
+			status = c.failWithMessage(1, "it is dangerous to operate recursively on '/'")
 		case fi.IsDir() && !recurse:
-			status = c.fail(1, "cannot remove '%s': Is a directory", file)
+			status = c.failWithMessage(1, "cannot remove '%s': Is a directory", file)
 		default:
 			all := []string{name}
 			if fi.IsDir() {
@@ -79,7 +79,7 @@ func rm(c *invocation) int {
 			}
 			for _, one := range slices.Backward(all) {
 				if err := c.sh.m.Remove(one); err != nil {
-					status = c.fail(1, "cannot remove '%s': %s", file, reason(err))
+					status = c.failWithMessage(1, "cannot remove '%s': %s", file, errnoText(err))
 				}
 			}
 		}
@@ -87,84 +87,84 @@ func rm(c *invocation) int {
 	return status
 }
 
-// mv is `mv [-f] SOURCE DEST`.
-func mv(c *invocation) int {
-	_, files, ok := c.flags("-f")
+// runMv simulates `mv [-f] SOURCE DEST`.
+func runMv(c *invocation) int {
+	_, files, ok := c.parseFlags("-f")
 	if !ok || len(files) != 2 {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
-	from, to := c.path(files[0]), c.path(files[1])
-	if fi, err := stat(c.sh.m, to, true); err == nil && fi.IsDir() {
+	from, to := c.absPath(files[0]), c.absPath(files[1])
+	if fi, err := statFile(c.sh.m, to, true); err == nil && fi.IsDir() {
 		to = path.Join(to, path.Base(from))
 	}
 	if err := c.sh.m.Rename(from, to); err != nil {
 		if errors.Is(err, syscall.ENOENT) {
-			return c.fail(1, "cannot stat '%s': %s", files[0], reason(err))
+			return c.failWithMessage(1, "cannot stat '%s': %s", files[0], errnoText(err))
 		}
-		return c.fail(1, "cannot move '%s' to '%s': %s", files[0], files[1], reason(err))
+		return c.failWithMessage(1, "cannot move '%s' to '%s': %s", files[0], files[1], errnoText(err))
 	}
 	return 0
 }
 
-// chmod is `chmod 0MODE FILE…`: with five digits, which is the whole mode of a directory too.
-func chmod(c *invocation) int {
+// runChmod simulates `chmod 0MODE FILE…`. MODE needs five digits, which also sets the complete mode of a directory.
+func runChmod(c *invocation) int {
 	if len(c.args) < 2 || len(c.args[0]) != 5 {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	bits, err := strconv.ParseInt(c.args[0], 8, 64)
 	if err != nil {
-		return c.fail(1, "invalid mode: '%s'", c.args[0])
+		return c.failWithMessage(1, "invalid mode: '%s'", c.args[0])
 	}
 	status := 0
 	for _, name := range c.args[1:] {
-		status = max(status, c.change(name, func(f *fakes.File) {
+		status = max(status, c.updateFile(name, func(f *fakes.File) {
 			f.Mode = f.Mode.Type() | (&tar.Header{Typeflag: tar.TypeReg, Mode: bits}).FileInfo().Mode()
 		}))
 	}
 	return status
 }
 
-// chown is `chown UID:GID FILE`.
-func chown(c *invocation) int {
+// runChown simulates `chown UID:GID FILE`.
+func runChown(c *invocation) int {
 	var uid, gid int
 	if len(c.args) != 2 {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if _, err := fmt.Sscanf(c.args[0], "%d:%d", &uid, &gid); err != nil {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
-	return c.change(c.args[1], func(f *fakes.File) { f.UID, f.GID = uid, gid })
+	return c.updateFile(c.args[1], func(f *fakes.File) { f.UID, f.GID = uid, gid })
 }
 
-func (c *invocation) change(name string, do func(*fakes.File)) int {
-	f, err := c.sh.m.Lstat(c.path(name))
+func (c *invocation) updateFile(name string, do func(*fakes.File)) int {
+	f, err := c.sh.m.Lstat(c.absPath(name))
 	if err == nil {
 		do(&f)
-		err = c.sh.m.Put(c.path(name), f)
+		err = c.sh.m.Put(c.absPath(name), f)
 	}
 	if err != nil {
-		return c.fail(1, "cannot access '%s': %s", name, reason(err))
+		return c.failWithMessage(1, "cannot access '%s': %s", name, errnoText(err))
 	}
 	return 0
 }
 
-// head is `head -c 1024 /dev/zero`.
-func head(c *invocation) int {
-	if !c.are("-c", "1024", "/dev/zero") {
-		return c.drift()
+// runHead simulates `head -c 1024 /dev/zero`.
+func runHead(c *invocation) int {
+	if !c.argsEqual("-c", "1024", "/dev/zero") {
+		return c.failUnsupportedArgs()
 	}
 	_, _ = c.out.Write(make([]byte, 1024))
 	return 0
 }
 
-// statFile is `stat -c %f:%u:%g FILE`: the mode as inode(7) has it, in hex, and the owner. The format %.9Y prints the modification time.
-func statFile(c *invocation) int {
+// runStat simulates `stat -c %f:%u:%g FILE`: the mode as inode(7) has it, in hex, and the owner. The format %.9Y prints the modification time.
+func runStat(c *invocation) int {
 	if len(c.args) != 3 || c.args[0] != "-c" || c.args[1] != "%f:%u:%g" && c.args[1] != "%.9Y" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
-	f, err := c.sh.m.Lstat(c.path(c.args[2]))
+	f, err := c.sh.m.Lstat(c.absPath(c.args[2]))
 	if err != nil {
-		return c.fail(1, "cannot statx '%s': %s", c.args[2], reason(err))
+		return c.failWithMessage(1, "cannot statx '%s': %s", c.args[2], errnoText(err))
 	}
 	if c.args[1] == "%.9Y" {
 		c.printf("%d.%09d\n", f.ModTime.Unix(), f.ModTime.Nanosecond())
@@ -177,16 +177,16 @@ func statFile(c *invocation) int {
 	case f.Mode&fs.ModeSymlink != 0:
 		kind = 0xa000
 	}
-	c.printf("%x:%d:%d\n", kind|special(f.Mode)|int64(f.Mode.Perm()), f.UID, f.GID)
+	c.printf("%x:%d:%d\n", kind|specialModeBits(f.Mode)|int64(f.Mode.Perm()), f.UID, f.GID)
 	return 0
 }
 
-// readlink is `readlink -n FILE`.
-func readlink(c *invocation) int {
+// runReadlink simulates `readlink -n FILE`.
+func runReadlink(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "-n" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
-	f, err := c.sh.m.Lstat(c.path(c.args[1]))
+	f, err := c.sh.m.Lstat(c.absPath(c.args[1]))
 	if err != nil || f.Mode&fs.ModeSymlink == 0 {
 		return 1
 	}
@@ -194,23 +194,23 @@ func readlink(c *invocation) int {
 	return 0
 }
 
-// tree returns what is at and under name, each directory before its content, siblings by name.
-func tree(m *fakes.Machine, name string) []string {
+// listTree returns name and all paths under it: each directory before its content, and siblings sorted by name.
+func listTree(m *fakes.Machine, name string) []string {
 	files := m.Files(name)
 	slices.SortStableFunc(files, func(a, b string) int { return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/")) })
 	return files
 }
 
-// findChanged is `find PATH ( -type f -o -type l ) -cnewer FILE`.
-func findChanged(c *invocation) int {
+// runFind simulates `find PATH ( -type f -o -type l ) -cnewer FILE`.
+func runFind(c *invocation) int {
 	if len(c.args) != 10 || strings.Join(c.args[1:9], " ") != "( -type f -o -type l ) -cnewer" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
-	since, err := c.sh.m.Stat(c.path(c.args[9]))
+	since, err := c.sh.m.Stat(c.absPath(c.args[9]))
 	if err != nil {
-		return c.fail(1, "'%s': %s", c.args[9], reason(err))
+		return c.failWithMessage(1, "'%s': %s", c.args[9], errnoText(err))
 	}
-	for _, name := range c.sh.m.FindChanged(c.path(c.args[0]), since.ModTime) {
+	for _, name := range c.sh.m.FindChanged(c.absPath(c.args[0]), since.ModTime) {
 		fmt.Fprintln(c.out, name)
 	}
 	return 0

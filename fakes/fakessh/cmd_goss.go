@@ -10,24 +10,23 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// gossBase is where the tests of a CSM node are.
+// gossBase is the directory of the goss tests on a CSM node.
 const gossBase = "/opt/cray/tests/install/ncn"
 
-// goss is `goss -g FILE --vars=FILE validate --format json` (v0.4.10) for the suites of the node, with GOSS_BASE and, where a
-// test wants it, SW_ADMIN_PASSWORD in its environment. goss ends with 1 when tests failed, and when it could not read a file.
-func goss(c *invocation) int {
-	if len(c.args) != 6 || !c.are("-g", c.args[1], "--vars="+gossBase+"/vars/variables-ncn.yaml", "validate", "--format", "json") {
-		return c.drift()
+// runGoss simulates `goss -g FILE --vars=FILE validate --format json` (v0.4.10) for the node's suites. The environment must have GOSS_BASE, and SW_ADMIN_PASSWORD if a test needs it. The exit status is 1 if tests fail or a file cannot be read.
+func runGoss(c *invocation) int {
+	if len(c.args) != 6 || !c.argsEqual("-g", c.args[1], "--vars="+gossBase+"/vars/variables-ncn.yaml", "validate", "--format", "json") {
+		return c.failUnsupportedArgs()
 	}
 	env := interp.HandlerCtx(c.ctx).Env
 	if env.Get("GOSS_BASE").String() != gossBase {
-		return c.fail(1, "fakessh wants GOSS_BASE in the environment, as the suites do")
+		return c.failWithMessage(1, "fakessh wants GOSS_BASE in the environment, as the suites do")
 	}
 	password := ""
 	if v := env.Get("SW_ADMIN_PASSWORD"); v.Exported {
 		password = v.String()
 	}
-	file := c.path(c.args[1])
+	file := c.absPath(c.args[1])
 	suite, yaml := strings.CutSuffix(path.Base(file), ".yaml")
 	text, status, ok := c.sh.m.RunGoss(suite, lifecycle.NewSecret(password))
 	if !ok || !yaml || path.Dir(file) != gossBase+"/suites" {
@@ -38,9 +37,8 @@ func goss(c *invocation) int {
 	return status
 }
 
-// rpm is `rpm -q --queryformat '%{NEVRA} ' NAME`, with a newline in the place of the blank too, and `rpm --force -Uvh FILE`
-// (4.14).
-func rpm(c *invocation) int {
+// runRpm simulates `rpm --force -Uvh FILE` and `rpm -q --queryformat '%{NEVRA} ' NAME` (4.14). The format may end with a newline instead of the space.
+func runRpm(c *invocation) int {
 	switch {
 	case len(c.args) == 4 && c.args[0] == "-q" && c.args[1] == "--queryformat" && strings.HasPrefix(c.args[2], "%{NEVRA}"):
 		nevra, ok := c.sh.m.Package(c.args[3])
@@ -50,8 +48,8 @@ func rpm(c *invocation) int {
 		}
 		c.printf("%s%s", nevra, strings.ReplaceAll(strings.TrimPrefix(c.args[2], "%{NEVRA}"), `\n`, "\n"))
 		return 0
-	case len(c.args) == 3 && c.are("--force", "-Uvh", c.args[2]):
-		data, err := c.sh.m.ReadFile(c.path(c.args[2]))
+	case len(c.args) == 3 && c.argsEqual("--force", "-Uvh", c.args[2]):
+		data, err := c.sh.m.ReadFile(c.absPath(c.args[2]))
 		if err == nil {
 			err = c.sh.m.InstallPackage(data)
 		}
@@ -61,5 +59,5 @@ func rpm(c *invocation) int {
 		}
 		return 0
 	}
-	return c.drift()
+	return c.failUnsupportedArgs()
 }

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// curl is `curl OPTION... --url URL`, with either --fail or a --write-out of the status.
-func curl(c *invocation) int {
+// runCurl simulates `curl OPTION... --url URL`, with either --fail or a --write-out of the status.
+func runCurl(c *invocation) int {
 	n := len(c.args)
 	if n < 2 || c.args[n-2] != "--url" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	status := c.sh.m.HTTPStatus(c.args[n-1])
 	if slices.Contains(c.args, `%{http_code}\n`) {
@@ -25,22 +25,22 @@ func curl(c *invocation) int {
 	return 0
 }
 
-// kubectl lists secrets through the master's own API server.
-func kubectl(c *invocation) int {
+// runKubectl lists secrets through the master's own API server.
+func runKubectl(c *invocation) int {
 	if !slices.Contains(c.args, "https://127.0.0.1:6443") || !strings.HasSuffix(c.args[len(c.args)-1], "/secrets") {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if !c.sh.m.ReadsSecrets() {
-		return c.fail(1, "Internal error occurred: unable to transform key: no matching prefix found")
+		return c.failWithMessage(1, "Internal error occurred: unable to transform key: no matching prefix found")
 	}
 	c.printf(`{"kind":"SecretList"}` + "\n")
 	return 0
 }
 
-// cephadm is `cephadm ls`, without the unused fields.
-func cephadm(c *invocation) int {
-	if !c.are("ls") {
-		return c.drift()
+// runCephadm simulates `cephadm ls`, without the unused fields.
+func runCephadm(c *invocation) int {
+	if !c.argsEqual("ls") {
+		return c.failUnsupportedArgs()
 	}
 	daemons := []map[string]string{}
 	for _, unit := range c.sh.m.CephUnits() {
@@ -51,10 +51,10 @@ func cephadm(c *invocation) int {
 	return 0
 }
 
-// sshKeygen is `ssh-keygen -f FILE -R HOST`, for lines with one plain name.
-func sshKeygen(c *invocation) int {
+// runSSHKeygen simulates `ssh-keygen -f FILE -R HOST`, for lines with one plain name.
+func runSSHKeygen(c *invocation) int {
 	if len(c.args) != 4 || c.args[0] != "-f" || c.args[2] != "-R" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	f, err := c.sh.m.Stat(c.args[1])
 	if err == nil {
@@ -63,19 +63,19 @@ func sshKeygen(c *invocation) int {
 		err = c.sh.m.WriteFile(c.args[1], f)
 	}
 	if err != nil {
-		return c.fail(255, "Cannot stat %s: %s", c.args[1], reason(err))
+		return c.failWithMessage(255, "Cannot stat %s: %s", c.args[1], errnoText(err))
 	}
 	return 0
 }
 
-// podman is `podman pull IMAGE`.
-func podman(c *invocation) int {
+// runPodman simulates `podman pull IMAGE`.
+func runPodman(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "pull" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	id, err := c.sh.m.PullImage(c.args[1])
 	if err != nil {
-		return c.fail(125, "%v", err)
+		return c.failWithMessage(125, "%v", err)
 	}
 	c.printf("%s\n", id)
 	return 0

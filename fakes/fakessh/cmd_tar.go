@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// tarball is GNU tar (1.34) with the options of the backup and of the restore script, and no others.
-func tarball(c *invocation) int {
+// runTar simulates GNU tar 1.34, with only the options that the backup and restore scripts use.
+func runTar(c *invocation) int {
 	create := []string{
 		"--create", "--file=-", "--directory=/", "--numeric-owner", "--blocking-factor=128", "--sort=name", "--no-unquote",
 		"--warning=no-file-ignored", "--exclude=.lifecycle-restore-*", "--",
@@ -21,13 +21,13 @@ func tarball(c *invocation) int {
 	switch {
 	case len(c.args) > len(create) && slices.Equal(c.args[:len(create)], create):
 		return c.tarCreate(c.args[len(create):])
-	case c.are("--version"):
+	case c.argsEqual("--version"):
 		c.printf("tar (GNU tar) 1.34\n")
 		return 0
-	case c.are("--extract", "--file=-", "--directory=/", "--numeric-owner", "-p"):
+	case c.argsEqual("--extract", "--file=-", "--directory=/", "--numeric-owner", "-p"):
 		return c.tarExtract()
 	}
-	return c.drift()
+	return c.failUnsupportedArgs()
 }
 
 func (c *invocation) tarCreate(paths []string) int {
@@ -35,11 +35,11 @@ func (c *invocation) tarCreate(paths []string) int {
 	w := tar.NewWriter(c.out)
 	for _, arg := range paths {
 		if strings.HasPrefix(arg, "/") || path.Clean(arg) != arg || strings.HasPrefix(arg, "..") {
-			return c.drift()
+			return c.failUnsupportedArgs()
 		}
-		names := tree(c.sh.m, "/"+arg)
+		names := listTree(c.sh.m, "/"+arg)
 		if len(names) == 0 {
-			status = c.fail(2, "%s: Cannot stat: No such file or directory", arg)
+			status = c.failWithMessage(2, "%s: Cannot stat: No such file or directory", arg)
 		}
 		for _, name := range names {
 			if c.ctx.Err() != nil {
@@ -47,25 +47,25 @@ func (c *invocation) tarCreate(paths []string) int {
 			}
 			f, err := c.sh.m.Lstat(name)
 			if err != nil {
-				continue // gone since
+				continue // deleted since the listing
 			}
-			if err := tarMember(w, name, f); err != nil {
-				return c.fail(2, "-: Cannot write: Broken pipe")
+			if err := writeTarMember(w, name, f); err != nil {
+				return c.failWithMessage(2, "-: Cannot write: Broken pipe")
 			}
 		}
 	}
 	if err := w.Close(); err != nil {
-		return c.fail(2, "-: Cannot write: Broken pipe")
+		return c.failWithMessage(2, "-: Cannot write: Broken pipe")
 	}
 	if status != 0 {
-		_ = c.fail(status, "Exiting with failure status due to previous errors")
+		_ = c.failWithMessage(status, "Exiting with failure status due to previous errors")
 	}
 	return status
 }
 
-func tarMember(w *tar.Writer, name string, f fakes.File) error {
+func writeTarMember(w *tar.Writer, name string, f fakes.File) error {
 	h := &tar.Header{
-		Name: strings.TrimPrefix(name, "/"), Mode: int64(f.Mode.Perm()) | special(f.Mode), Uid: f.UID, Gid: f.GID, ModTime: f.ModTime,
+		Name: strings.TrimPrefix(name, "/"), Mode: int64(f.Mode.Perm()) | specialModeBits(f.Mode), Uid: f.UID, Gid: f.GID, ModTime: f.ModTime,
 		Format: tar.FormatGNU, Typeflag: tar.TypeReg, Size: int64(len(f.Data)),
 	}
 	switch {
@@ -84,8 +84,8 @@ func tarMember(w *tar.Writer, name string, f fakes.File) error {
 	return err
 }
 
-// special returns the set-user-ID, set-group-ID and sticky bits as tar has them.
-func special(m fs.FileMode) int64 {
+// specialModeBits returns the set-user-ID, set-group-ID and sticky bits as tar has them.
+func specialModeBits(m fs.FileMode) int64 {
 	var bits int64
 	if m&fs.ModeSetuid != 0 {
 		bits |= 0o4000
@@ -112,18 +112,18 @@ func (c *invocation) tarExtract() int {
 			err = c.ctx.Err()
 		}
 		if err == nil {
-			err = c.extract(r, h, &status)
+			err = c.extractTarMember(r, h, &status)
 		}
 		if err != nil {
-			_ = c.fail(2, "Unexpected EOF in archive")
-			return c.fail(2, "Error is not recoverable: exiting now")
+			_ = c.failWithMessage(2, "Unexpected EOF in archive")
+			return c.failWithMessage(2, "Error is not recoverable: exiting now")
 		}
 	}
 }
 
-func (c *invocation) extract(r io.Reader, h *tar.Header, status *int) error {
+func (c *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int) error {
 	if slices.Contains(strings.Split(h.Name, "/"), "..") {
-		*status = c.fail(2, "%s: Member name contains '..'", h.Name)
+		*status = c.failWithMessage(2, "%s: Member name contains '..'", h.Name)
 		return nil
 	}
 	name := path.Clean("/" + h.Name)
@@ -139,11 +139,11 @@ func (c *invocation) extract(r io.Reader, h *tar.Header, status *int) error {
 		}
 		f.Data = data
 	default:
-		*status = c.fail(64, "%s: fakessh does not imitate members of type %q", h.Name, h.Typeflag)
+		*status = c.failWithMessage(64, "%s: fakessh does not imitate members of type %q", h.Name, h.Typeflag)
 		return nil
 	}
 	if err := c.sh.m.Put(name, f); err != nil {
-		*status = c.fail(2, "%s: Cannot open: %s", h.Name, reason(err))
+		*status = c.failWithMessage(2, "%s: Cannot open: %s", h.Name, errnoText(err))
 	}
 	return nil
 }

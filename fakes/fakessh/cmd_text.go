@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// cat is `cat [FILE]...`.
-func cat(c *invocation) int {
-	_, files, ok := c.flags()
+// runCat simulates `cat [FILE]...`.
+func runCat(c *invocation) int {
+	_, files, ok := c.parseFlags()
 	if !ok {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if len(files) == 0 {
 		_, _ = io.Copy(c.out, c.in)
@@ -21,9 +21,9 @@ func cat(c *invocation) int {
 	}
 	status := 0
 	for _, name := range files {
-		data, err := c.sh.m.ReadFile(c.path(name))
+		data, err := c.sh.m.ReadFile(c.absPath(name))
 		if err != nil {
-			status = c.fail(1, "%s: %s", name, reason(err))
+			status = c.failWithMessage(1, "%s: %s", name, errnoText(err))
 			continue
 		}
 		_, _ = c.out.Write(data)
@@ -31,8 +31,8 @@ func cat(c *invocation) int {
 	return status
 }
 
-// lines reads all of standard input as lines without their ends.
-func (c *invocation) lines() []string {
+// readStdinLines reads all of standard input as lines without their ends.
+func (c *invocation) readStdinLines() []string {
 	data, _ := io.ReadAll(c.in)
 	return splitLines(data)
 }
@@ -45,13 +45,13 @@ func splitLines(data []byte) []string {
 	return strings.Split(text, "\n")
 }
 
-// sortLines is `sort [-u] [-r]` in the C locale.
-func sortLines(c *invocation) int {
-	set, files, ok := c.flags("-u", "-r")
+// runSort simulates `sort [-u] [-r]` in the C locale.
+func runSort(c *invocation) int {
+	set, files, ok := c.parseFlags("-u", "-r")
 	if !ok || len(files) > 0 {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
-	lines := c.lines()
+	lines := c.readStdinLines()
 	slices.Sort(lines)
 	if set["-u"] {
 		lines = slices.Compact(lines)
@@ -65,11 +65,11 @@ func sortLines(c *invocation) int {
 	return 0
 }
 
-// tr is `tr -d SET` and `tr SET1 SET2`, with sets of single characters and the escapes \n, \t and \\.
-func tr(c *invocation) int {
+// runTr simulates `tr -d SET` and `tr SET1 SET2`, with sets of single characters and the escapes \n, \t and \\.
+func runTr(c *invocation) int {
 	unescape := strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\\`, `\`)
 	if len(c.args) != 2 || strings.ContainsAny(c.args[1], "[]-") {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	data, _ := io.ReadAll(c.in)
 	if c.args[0] == "-d" {
@@ -84,7 +84,7 @@ func tr(c *invocation) int {
 	}
 	from, to := unescape.Replace(c.args[0]), unescape.Replace(c.args[1])
 	if strings.ContainsAny(c.args[0], "[]-") || from == "" || to == "" {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	for i, b := range data {
 		if at := strings.IndexByte(from, b); at >= 0 {
@@ -95,8 +95,8 @@ func tr(c *invocation) int {
 	return 0
 }
 
-// grep is `grep [-q] [-v] [-e PATTERN]... [PATTERN] [FILE]`.
-func grep(c *invocation) int {
+// runGrep simulates `grep [-q] [-v] [-e PATTERN]... [PATTERN] [FILE]`.
+func runGrep(c *invocation) int {
 	var patterns []string
 	quiet, invert, given := false, false, false
 	args := c.args
@@ -113,25 +113,25 @@ options:
 			args = args[1:]
 			break options
 		default:
-			return c.drift()
+			return c.failUnsupportedArgs()
 		}
 		args = args[1:]
 	}
 	if !given {
 		if len(args) == 0 {
-			return c.drift()
+			return c.failUnsupportedArgs()
 		}
 		patterns, args = args[:1], args[1:]
 	}
 	var res []*regexp.Regexp
 	for _, pattern := range patterns {
-		re, ok := basicRegexp(pattern)
+		re, ok := compileBasicRegexp(pattern)
 		if !ok {
-			return c.drift()
+			return c.failUnsupportedArgs()
 		}
 		res = append(res, re)
 	}
-	lines, status := c.grepLines(args)
+	lines, status := c.readGrepInput(args)
 	if status != 0 {
 		return status
 	}
@@ -151,22 +151,22 @@ options:
 	return 1
 }
 
-func (c *invocation) grepLines(files []string) ([]string, int) {
+func (c *invocation) readGrepInput(files []string) ([]string, int) {
 	switch len(files) {
 	case 0:
-		return c.lines(), 0
+		return c.readStdinLines(), 0
 	case 1:
-		data, err := c.sh.m.ReadFile(c.path(files[0]))
+		data, err := c.sh.m.ReadFile(c.absPath(files[0]))
 		if err != nil {
-			return nil, c.fail(2, "%s: %s", files[0], reason(err))
+			return nil, c.failWithMessage(2, "%s: %s", files[0], errnoText(err))
 		}
 		return splitLines(data), 0
 	}
-	return nil, c.drift()
+	return nil, c.failUnsupportedArgs()
 }
 
-// basicRegexp translates a basic regular expression (POSIX, XBD 9.3) without groups, intervals and classes.
-func basicRegexp(pattern string) (*regexp.Regexp, bool) {
+// compileBasicRegexp translates a basic regular expression (POSIX, XBD 9.3) without groups, intervals and classes.
+func compileBasicRegexp(pattern string) (*regexp.Regexp, bool) {
 	var out strings.Builder
 	for i := 0; i < len(pattern); i++ {
 		switch b := pattern[i]; b {
@@ -193,12 +193,12 @@ func basicRegexp(pattern string) (*regexp.Regexp, bool) {
 	return re, err == nil
 }
 
-// sha256sum is `sha256sum [FILE]...` (coreutils 9.1): a name with a backslash or newline is escaped, and the line begins
+// runSha256sum simulates `sha256sum [FILE]...` (coreutils 9.1): a name with a backslash or newline is escaped, and the line begins
 // with a backslash then.
-func sha256sum(c *invocation) int {
-	_, files, ok := c.flags()
+func runSha256sum(c *invocation) int {
+	_, files, ok := c.parseFlags()
 	if !ok {
-		return c.drift()
+		return c.failUnsupportedArgs()
 	}
 	if len(files) == 0 {
 		h := sha256.New()
@@ -209,9 +209,9 @@ func sha256sum(c *invocation) int {
 	escape := strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`)
 	status := 0
 	for _, name := range files {
-		data, err := c.sh.m.ReadFile(c.path(name))
+		data, err := c.sh.m.ReadFile(c.absPath(name))
 		if err != nil {
-			status = c.fail(1, "%s: %s", name, reason(err))
+			status = c.failWithMessage(1, "%s: %s", name, errnoText(err))
 			continue
 		}
 		mark, shown := "", escape.Replace(name)
@@ -223,14 +223,14 @@ func sha256sum(c *invocation) int {
 	return status
 }
 
-// tail is `tail -c 4096 FILE`.
-func tail(c *invocation) int {
-	if len(c.args) != 3 || !c.are("-c", "4096", c.args[2]) {
-		return c.drift()
+// runTail simulates `tail -c 4096 FILE`.
+func runTail(c *invocation) int {
+	if len(c.args) != 3 || !c.argsEqual("-c", "4096", c.args[2]) {
+		return c.failUnsupportedArgs()
 	}
-	data, err := c.sh.m.ReadFile(c.path(c.args[2]))
+	data, err := c.sh.m.ReadFile(c.absPath(c.args[2]))
 	if err != nil {
-		return c.fail(1, "cannot open '%s' for reading: %s", c.args[2], reason(err))
+		return c.failWithMessage(1, "cannot open '%s' for reading: %s", c.args[2], errnoText(err))
 	}
 	_, _ = c.out.Write(data[max(0, len(data)-4096):])
 	return 0

@@ -24,77 +24,77 @@ type invocation struct {
 	out, err io.Writer
 }
 
-// command returns the command of that name, or nil.
-func command(name string) func(*invocation) int {
+// lookupCommand returns the command of that name, or nil.
+func lookupCommand(name string) func(*invocation) int {
 	switch name {
 	case "cat":
-		return cat
+		return runCat
 	case "sort":
-		return sortLines
+		return runSort
 	case "tr":
-		return tr
+		return runTr
 	case "grep":
-		return grep
+		return runGrep
 	case "sha256sum":
-		return sha256sum
+		return runSha256sum
 	case "mkdir":
-		return mkdir
+		return runMkdir
 	case "rm":
-		return rm
+		return runRm
 	case "mv":
-		return mv
+		return runMv
 	case "chmod":
-		return chmod
+		return runChmod
 	case "chown":
-		return chown
+		return runChown
 	case "tail":
-		return tail
+		return runTail
 	case "head":
-		return head
+		return runHead
 	case "find":
-		return findChanged
+		return runFind
 	case "stat":
-		return statFile
+		return runStat
 	case "readlink":
-		return readlink
+		return runReadlink
 	case "tar":
-		return tarball
+		return runTar
 	case "lsblk":
-		return lsblk
+		return runLsblk
 	case "blkid":
-		return blkid
+		return runBlkid
 	case "blockdev":
-		return blockdev
+		return runBlockdev
 	case "dd":
-		return dd
+		return runDd
 	case "lvs":
-		return lvs
+		return runLvs
 	case "pvs":
-		return pvs
+		return runPvs
 	case "wipefs":
-		return wipefs
+		return runWipefs
 	case "sgdisk":
-		return sgdisk
+		return runSgdisk
 	case "umount":
-		return umount
+		return runUmount
 	case "mount":
-		return mount
+		return runMount
 	case "vgchange":
-		return vgchange
+		return runVgchange
 	case "vgremove":
-		return vgremove
+		return runVgremove
 	case "mdadm":
-		return mdadm
+		return runMdadm
 	case "perl":
-		return perl
+		return runPerl
 	case "crictl":
-		return crictl
+		return runCrictl
 	case "podman":
-		return podman
+		return runPodman
 	case "goss":
-		return goss
+		return runGoss
 	case "rpm":
-		return rpm
+		return runRpm
 	case "scontrol":
 		return func(c *invocation) int { return c.sh.m.Scontrol(c.args, c.out, c.err) }
 	case "squeue":
@@ -103,43 +103,43 @@ func command(name string) func(*invocation) int {
 			return c.sh.m.Squeue(list, c.out, c.err)
 		}
 	case "systemctl":
-		return systemctl
+		return runSystemctl
 	case "setsid":
-		return setsid
+		return runSetsid
 	case "sh", "bash":
-		return shFile
+		return runSh
 	case "cryptsetup":
-		return cryptsetup
+		return runCryptsetup
 	case "eject":
-		return eject
+		return runEject
 	case "curl":
-		return curl
+		return runCurl
 	case "kubectl":
-		return kubectl
+		return runKubectl
 	case "cephadm":
-		return cephadm
+		return runCephadm
 	case "ssh-keygen":
-		return sshKeygen
+		return runSSHKeygen
 	case "getent": // machines have no addresses
 		return func(*invocation) int { return 2 }
 	case "fake-spire-join": // the content of the fake fix-spire-on-storage.sh
 		return func(c *invocation) int { c.sh.s.cfg.Cluster.JoinSpire(); return 0 }
 	case "wicked":
-		return wicked
+		return runWicked
 	case "ceph":
-		return ceph
+		return runCeph
 	case "kill":
-		return kill
+		return runKill
 	case "sleep":
-		return sleep
+		return runSleep
 	case "hostname":
-		return hostname
+		return runHostname
 	case "pwd":
-		return pwd
+		return runPwd
 	case "umask":
-		return umask
+		return runUmask
 	case "command":
-		return which
+		return runCommandBuiltin
 	case "true", "sync": // files of the machine survive a reset at once
 		return func(*invocation) int { return 0 }
 	case "false":
@@ -150,24 +150,24 @@ func command(name string) func(*invocation) int {
 
 func (c *invocation) printf(format string, args ...any) { _, _ = fmt.Fprintf(c.out, format, args...) }
 
-// fail writes an error message after the command's name, and returns status.
-func (c *invocation) fail(status int, format string, args ...any) int {
+// failWithMessage writes an error message after the command's name, and returns status.
+func (c *invocation) failWithMessage(status int, format string, args ...any) int {
 	_, _ = fmt.Fprintf(c.err, c.name+": "+format+"\n", args...)
 	return status
 }
 
-// drift fails a command with unsupported arguments.
-func (c *invocation) drift() int {
-	return c.fail(64, "fakessh does not imitate these arguments: %q", c.args)
+// failUnsupportedArgs fails a command with unsupported arguments.
+func (c *invocation) failUnsupportedArgs() int {
+	return c.failWithMessage(64, "fakessh does not imitate these arguments: %q", c.args)
 }
 
-// are reports whether the arguments are exactly these.
-func (c *invocation) are(args ...string) bool { return slices.Equal(c.args, args) }
+// argsEqual reports whether the arguments are exactly these.
+func (c *invocation) argsEqual(args ...string) bool { return slices.Equal(c.args, args) }
 
-func (c *invocation) path(name string) string { return within(c.dir, name) }
+func (c *invocation) absPath(name string) string { return resolvePath(c.dir, name) }
 
-// reason returns the text of strerror(3).
-func reason(err error) string {
+// errnoText returns the text of strerror(3).
+func errnoText(err error) string {
 	var errno syscall.Errno
 	switch {
 	case errors.As(err, &errno):
@@ -186,8 +186,8 @@ func reason(err error) string {
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 
-// flags parses the leading options. ok is false for an option that is not allowed.
-func (c *invocation) flags(allowed ...string) (set map[string]bool, rest []string, ok bool) {
+// parseFlags parses the leading options. ok is false for an option that is not allowed.
+func (c *invocation) parseFlags(allowed ...string) (set map[string]bool, rest []string, ok bool) {
 	set, rest = map[string]bool{}, c.args
 	for len(rest) > 0 && strings.HasPrefix(rest[0], "-") && rest[0] != "-" {
 		flag := rest[0]

@@ -21,22 +21,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// answer is what a caller sees of a command.
-type answer struct {
+// commandResult is what a caller sees of a command.
+type commandResult struct {
 	Stdout, Stderr string
 	Kind           lifecycle.Kind
 	Status         int
 }
 
-// ask runs a command of ncn's over one face.
-func ask(t *testing.T, r lifecycle.Runner, node lifecycle.Node, name string, stdin string, args ...string) answer {
+// runNamedCommand runs a command of package ncn with the given Runner.
+func runNamedCommand(t *testing.T, r lifecycle.Runner, node lifecycle.Node, name string, stdin string, args ...string) commandResult {
 	t.Helper()
 	cmd := lifecycle.Command{Name: name, Script: ncn.Scripts()[name], Args: args}
 	if stdin != "" {
 		cmd.Stdin = strings.NewReader(stdin)
 	}
-	res, err := r.Run(deadline(t), node, cmd)
-	a := answer{Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err)}
+	res, err := r.Run(contextWithTimeout(t), node, cmd)
+	a := commandResult{Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err)}
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
 		a.Status = exit.Status
@@ -44,12 +44,14 @@ func ask(t *testing.T, r lifecycle.Runner, node lifecycle.Node, name string, std
 	return a
 }
 
-// counted is a list as the scripts take it.
-func counted(list ...string) []string { return append([]string{fmt.Sprint(len(list))}, list...) }
+// withCountPrefix prepends the list's length, as the scripts expect.
+func withCountPrefix(list ...string) []string {
+	return append([]string{fmt.Sprint(len(list))}, list...)
+}
 
-// TestReadersAgree runs what changes nothing on one world through both faces.
+// TestReadersAgree runs the read-only scripts in memory and over SSH, and compares the results.
 func TestReadersAgree(t *testing.T) {
-	l := newLab(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1})
+	l := newSSHFixture(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1})
 	m := l.world.Machine("ncn-w001")
 	require.NoError(t, m.WriteFile("/root/.ssh/with space", fakes.File{Data: []byte("x"), Mode: 0o640, UID: 7, GID: 8}))
 	require.NoError(t, m.WriteFile("/root/.ssh/$(reboot)", fakes.File{Data: []byte("y\n"), Mode: 0o600}))
@@ -64,18 +66,18 @@ func TestReadersAgree(t *testing.T) {
 	}{
 		{"ncn.inspect", nil},
 		{"ncn.disks", nil},
-		{"ncn.sums", counted("root/.ssh/id_rsa", "no/such/file", "root/.ssh/with space", "root/.ssh/$(reboot)", "root/.ssh/link", "root/.ssh")},
-		{"ncn.sums", counted()},
-		{"ncn.backup", counted("root/.ssh", "etc/absent", "etc/cray/xname", "root/empty")},
-		{"ncn.backup", counted("root/.ssh/link", "root/.ssh/with space")},
-		{"ncn.backup", counted("etc/absent; rm -rf /", "-rf", "--to-command=reboot")},
+		{"ncn.sums", withCountPrefix("root/.ssh/id_rsa", "no/such/file", "root/.ssh/with space", "root/.ssh/$(reboot)", "root/.ssh/link", "root/.ssh")},
+		{"ncn.sums", withCountPrefix()},
+		{"ncn.backup", withCountPrefix("root/.ssh", "etc/absent", "etc/cray/xname", "root/empty")},
+		{"ncn.backup", withCountPrefix("root/.ssh/link", "root/.ssh/with space")},
+		{"ncn.backup", withCountPrefix("etc/absent; rm -rf /", "-rf", "--to-command=reboot")},
 		{"ncn.wipe-look", []string{"run-1"}},
 	}
 	for _, tt := range tests {
 		for _, node := range []string{"ncn-w001", "ncn-s001"} {
 			t.Run(tt.name+" on "+node, func(t *testing.T) {
-				native := ask(t, l.world.Exec(), l.node(t, node), tt.name, "", tt.args...)
-				wire := ask(t, l.exec, l.node(t, node), tt.name, "", tt.args...)
+				native := runNamedCommand(t, l.world.Exec(), l.lookupNode(t, node), tt.name, "", tt.args...)
+				wire := runNamedCommand(t, l.exec, l.lookupNode(t, node), tt.name, "", tt.args...)
 				require.Empty(t, native.Kind)
 				require.Empty(t, cmp.Diff(native, wire))
 			})
@@ -83,27 +85,27 @@ func TestReadersAgree(t *testing.T) {
 	}
 }
 
-// ends is a Runner for nodes of a lab. ends ends the standard input of a restore after so many bytes; 0: where it ends.
-type ends struct {
+// truncatingRunner is a Runner that cuts the standard input of a restore after a number of bytes. 0 means no cut.
+type truncatingRunner struct {
 	lifecycle.Runner
-	l     *lab
+	l     *sshFixture
 	t     *testing.T
 	after int64
 }
 
-func (r ends) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r truncatingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.restore" && r.after > 0 {
 		cmd.Stdin = io.LimitReader(cmd.Stdin, r.after)
 	}
-	return r.Runner.Run(ctx, r.l.node(r.t, node.Name), cmd)
+	return r.Runner.Run(ctx, r.l.lookupNode(r.t, node.Name), cmd)
 }
 
-// TestRestoreAgrees backs a node up and restores it, over both faces. An archive that is cut changes nothing.
+// TestRestoreAgrees backs up and restores a node, in memory and over SSH. A truncated archive changes nothing.
 func TestRestoreAgrees(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs many scripts over SSH")
 	}
-	l := newLab(t, fakes.Layout{Workers: 2})
+	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	for _, face := range []struct {
 		node string
 		exec lifecycle.Runner
@@ -117,27 +119,27 @@ func TestRestoreAgrees(t *testing.T) {
 			put("/root/.ssh/sub/file", fakes.File{Data: []byte("f"), Mode: 0o644})
 			put("/root/.ssh/gone", fakes.File{Mode: fs.ModeDir | 0o700})
 			put("/root/.ssh/gone/file", fakes.File{Data: []byte("g"), Mode: 0o640, GID: 7})
-			want := files(t, m, "/root")
-			site.Exec = ends{face.exec, l, t, 0}
-			require.NoError(t, ncn.Backup(deadline(t), site.Host(face.node)))
+			want := snapshotFiles(t, m, "/root")
+			site.Exec = truncatingRunner{face.exec, l, t, 0}
+			require.NoError(t, ncn.Backup(contextWithTimeout(t), site.Host(face.node)))
 
 			require.NoError(t, m.Remove("/root/.ssh/gone/file"))
 			require.NoError(t, m.Remove("/root/.ssh/gone"))
 			put("/root/.ssh/big", fakes.File{Data: []byte("small"), Mode: 0o600})
 			put("/root/.ssh/sub", fakes.File{Mode: fs.ModeDir | 0o755})
-			damaged := files(t, m, "/root")
-			site.Exec = ends{face.exec, l, t, 100_000}
-			require.Error(t, ncn.Restore(deadline(t), site.Host(face.node)))
-			require.Empty(t, cmp.Diff(damaged, files(t, m, "/root")))
-			site.Exec = ends{face.exec, l, t, 0}
-			require.NoError(t, ncn.Restore(deadline(t), site.Host(face.node)))
-			require.Empty(t, cmp.Diff(want, files(t, m, "/root")))
+			damaged := snapshotFiles(t, m, "/root")
+			site.Exec = truncatingRunner{face.exec, l, t, 100_000}
+			require.Error(t, ncn.Restore(contextWithTimeout(t), site.Host(face.node)))
+			require.Empty(t, cmp.Diff(damaged, snapshotFiles(t, m, "/root")))
+			site.Exec = truncatingRunner{face.exec, l, t, 0}
+			require.NoError(t, ncn.Restore(contextWithTimeout(t), site.Host(face.node)))
+			require.Empty(t, cmp.Diff(want, snapshotFiles(t, m, "/root")))
 			require.Equal(t, []string{"/var/lib/lifecycle", "/var/lib/lifecycle/files"}, m.Files("/var/lib/lifecycle"))
 		})
 	}
 }
 
-func files(t *testing.T, m *fakes.Machine, dir string) map[string]fakes.File {
+func snapshotFiles(t *testing.T, m *fakes.Machine, dir string) map[string]fakes.File {
 	t.Helper()
 	all := map[string]fakes.File{}
 	for _, name := range m.Files(dir) {
@@ -149,23 +151,23 @@ func files(t *testing.T, m *fakes.Machine, dir string) map[string]fakes.File {
 	return all
 }
 
-// wipe is one world seen over one face.
-type wipe struct {
-	l    *lab
+// wipeFixture is one cluster with one Runner: in memory or over SSH.
+type wipeFixture struct {
+	l    *sshFixture
 	exec lifecycle.Runner
 	node lifecycle.Node
 }
 
-func (w wipe) machine() *fakes.Machine { return w.l.world.Machine("ncn-w001") }
+func (w wipeFixture) workerMachine() *fakes.Machine { return w.l.world.Machine("ncn-w001") }
 
-// input is what the script wants to hear, before a test changes it.
-func (w wipe) input(t *testing.T) map[string][]string {
+// defaultInput returns valid input for the wipe script, which a test may change.
+func (w wipeFixture) defaultInput(t *testing.T) map[string][]string {
 	t.Helper()
-	disks := ask(t, w.exec, w.node, "ncn.disks", "")
-	uuid, err := w.machine().ReadFile("/sys/class/dmi/id/product_uuid")
+	disks := runNamedCommand(t, w.exec, w.node, "ncn.disks", "")
+	uuid, err := w.workerMachine().ReadFile("/sys/class/dmi/id/product_uuid")
 	require.NoError(t, err)
 	return map[string][]string{
-		"xname": {w.machine().XName()}, "uuid": {strings.TrimSpace(string(uuid))}, "boot": {w.machine().BootID()},
+		"xname": {w.workerMachine().XName()}, "uuid": {strings.TrimSpace(string(uuid))}, "boot": {w.workerMachine().BootID()},
 		"digest":  {fmt.Sprintf("%x", sha256.Sum256([]byte(disks.Stdout)))},
 		"service": {"kubelet.service", "containerd.service"},
 		"umount":  {"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd"},
@@ -173,7 +175,7 @@ func (w wipe) input(t *testing.T) map[string][]string {
 	}
 }
 
-func lines(input map[string][]string) string {
+func formatWipeInput(input map[string][]string) string {
 	var b strings.Builder
 	for _, tag := range []string{"xname", "uuid", "boot", "digest", "service", "umount", "group", "array", "disk"} {
 		for _, value := range input[tag] {
@@ -183,20 +185,20 @@ func lines(input map[string][]string) string {
 	return b.String()
 }
 
-func (w wipe) start(t *testing.T, epoch string, input map[string][]string) string {
+func (w wipeFixture) startWipe(t *testing.T, epoch string, input map[string][]string) string {
 	t.Helper()
-	a := ask(t, w.exec, w.node, "ncn.wipe-start", lines(input), "run-1", epoch)
+	a := runNamedCommand(t, w.exec, w.node, "ncn.wipe-start", formatWipeInput(input), "run-1", epoch)
 	require.Empty(t, a.Kind, a.Stderr)
 	return a.Stdout
 }
 
-// look waits until the wipe has told its end, and returns what is told then.
-func (w wipe) look(t *testing.T) string {
+// waitForWipeStatus waits until the wipe reports its end, and returns the final status.
+func (w wipeFixture) waitForWipeStatus(t *testing.T) string {
 	t.Helper()
 	last := ""
 	var wrong []string
 	require.Eventually(t, func() bool {
-		a := ask(t, w.exec, w.node, "ncn.wipe-look", "", "run-1")
+		a := runNamedCommand(t, w.exec, w.node, "ncn.wipe-look", "", "run-1")
 		last = a.Stdout
 		ended, alive := regexp.MustCompile(`(?m)^(refused|failed|done)`).MatchString(last), strings.Contains(last, "alive\n")
 		if a.Kind != "" || strings.Contains(last, "pid ") && !ended && !alive {
@@ -208,106 +210,108 @@ func (w wipe) look(t *testing.T) string {
 	return regexp.MustCompile(`pid \d+`).ReplaceAllString(last, "pid N")
 }
 
-// TestWipesAgree plays the same story on two equal worlds, one per face.
+// TestWipesAgree runs the same scenarios on two equal clusters, one in memory and one over SSH.
 func TestWipesAgree(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs many scripts over SSH")
 	}
-	tests := map[string]func(t *testing.T, w wipe) []string{
-		"erases": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
-			return []string{w.start(t, "1", in), w.look(t), w.start(t, "1", in), w.start(t, "2", in), w.start(t, "1", in), w.look(t)}
+	tests := map[string]func(t *testing.T, w wipeFixture) []string{
+		"erases": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t), w.startWipe(t, "1", in), w.startWipe(t, "2", in), w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"wrong xname": func(t *testing.T, w wipe) []string {
-			w.machine().SetXName("x9999c0s0b0n0")
-			in := w.input(t)
+		"wrong xname": func(t *testing.T, w wipeFixture) []string {
+			w.workerMachine().SetXName("x9999c0s0b0n0")
+			in := w.defaultInput(t)
 			in["xname"] = []string{"x3000c0s1b0n0"}
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"wrong uuid": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"wrong uuid": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			in["uuid"] = []string{"00000000-0000-0000-0000-000000000000"}
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"no boot": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"no boot": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			delete(in, "boot")
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"wrong digest": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
-			w.machine().Device("/dev/sdc").Signature = "xfs"
-			return []string{w.start(t, "1", in), w.look(t)}
+		"wrong digest": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
+			w.workerMachine().Device("/dev/sdc").Signature = "xfs"
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"no disk": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"no disk": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			delete(in, "disk")
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"not mounted": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"not mounted": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			in["umount"] = append(in["umount"], "/mnt/elsewhere")
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"group in use": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"group in use": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			in["group"] = []string{"metalvg0"}
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"mounted disk": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"mounted disk": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			delete(in, "umount")
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"below an overlay": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"below an overlay": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			in["umount"] = []string{"/var/lib/kubelet", "/run/containerd", "/run/lib-containerd"}
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"held disk": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"held disk": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			in["umount"] = append(in["umount"], "/metal/recovery", "/run/initramfs/live", "/run/initramfs/overlayfs", "/var/lib/s3fs_cache")
 			in["disk"] = []string{"/dev/sda"}
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"arrays": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"arrays": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			in["umount"] = append(in["umount"], "/metal/recovery", "/run/initramfs/live", "/run/initramfs/overlayfs", "/var/lib/s3fs_cache")
 			in["group"] = []string{"metalvg0"}
 			in["array"] = []string{"/dev/md124", "/dev/md125", "/dev/md126", "/dev/md127"}
 			in["disk"] = []string{"/dev/sda", "/dev/sdb", "/dev/sdc"}
-			return []string{w.start(t, "1", in), w.look(t)}
+			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
-		"stale": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
+		"stale": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
 			delete(in, "disk")
-			return []string{w.start(t, "7", in), w.look(t), w.start(t, "6", in)}
+			return []string{w.startWipe(t, "7", in), w.waitForWipeStatus(t), w.startWipe(t, "6", in)}
 		},
-		"fenced": func(t *testing.T, w wipe) []string {
+		"fenced": func(t *testing.T, w wipeFixture) []string {
 			for _, epoch := range []string{"7", "5"} {
-				require.Empty(t, ask(t, w.exec, w.node, "ncn.wipe-fence", "", "run-1", epoch).Kind)
+				require.Empty(t, runNamedCommand(t, w.exec, w.node, "ncn.wipe-fence", "", "run-1", epoch).Kind)
 			}
-			in := w.input(t)
-			return []string{w.start(t, "6", in), w.start(t, "7", in), w.look(t)}
+			in := w.defaultInput(t)
+			return []string{w.startWipe(t, "6", in), w.startWipe(t, "7", in), w.waitForWipeStatus(t)}
 		},
-		"many drivers at once": func(t *testing.T, w wipe) []string {
-			in := w.input(t)
-			answers := make(chan answer)
+		"many drivers at once": func(t *testing.T, w wipeFixture) []string {
+			in := w.defaultInput(t)
+			answers := make(chan commandResult)
 			for range 5 {
-				go func() { answers <- ask(t, w.exec, w.node, "ncn.wipe-start", lines(in), "run-1", "1") }()
+				go func() {
+					answers <- runNamedCommand(t, w.exec, w.node, "ncn.wipe-start", formatWipeInput(in), "run-1", "1")
+				}()
 			}
 			for range 5 {
 				require.Empty(t, (<-answers).Kind)
 			}
-			return []string{w.look(t)}
+			return []string{w.waitForWipeStatus(t)}
 		},
 	}
 	for name, story := range tests {
 		t.Run(name, func(t *testing.T) {
 			layout := fakes.Layout{Workers: 1, Erase: time.Millisecond}
-			n, w := newLab(t, layout), newLab(t, layout)
-			native := story(t, wipe{l: n, exec: n.world.Exec(), node: n.node(t, "ncn-w001")})
-			wire := story(t, wipe{l: w, exec: w.exec, node: w.node(t, "ncn-w001")})
+			n, w := newSSHFixture(t, layout), newSSHFixture(t, layout)
+			native := story(t, wipeFixture{l: n, exec: n.world.Exec(), node: n.lookupNode(t, "ncn-w001")})
+			wire := story(t, wipeFixture{l: w, exec: w.exec, node: w.lookupNode(t, "ncn-w001")})
 			require.Empty(t, cmp.Diff(native, wire))
 			// The world is in the same state, whoever did it.
 			require.Empty(t, cmp.Diff(string(n.world.Machine("ncn-w001").LsblkJSON()), string(w.world.Machine("ncn-w001").LsblkJSON())))
@@ -316,19 +320,19 @@ func TestWipesAgree(t *testing.T) {
 	}
 }
 
-// known is the inventory of a world whose nodes have addresses.
-type known struct {
+// addressedInventory is the inventory of a cluster whose nodes have SSH addresses.
+type addressedInventory struct {
 	lifecycle.Inventory
-	l *lab
+	l *sshFixture
 }
 
-func (k known) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+func (k addressedInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	n, err := k.Inventory.Node(ctx, name)
 	n.Addr = k.l.server.Addrs()[name]
 	return n, err
 }
 
-func (k known) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
+func (k addressedInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	nodes, err := k.Inventory.Nodes(ctx)
 	for i := range nodes {
 		nodes[i].Addr = k.l.server.Addrs()[nodes[i].Name]
@@ -339,15 +343,15 @@ func (k known) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 // TestMasterScripts rebuilds the first master with the real scripts: another one is promoted, its LUKS container is closed and
 // erased, and the USB stick of the installation is ejected.
 func TestMasterScripts(t *testing.T) {
-	l := newLab(t, fakes.Layout{Masters: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
+	l := newSSHFixture(t, fakes.Layout{Masters: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := l.world.Site()
-	site.Exec, site.Inventory, site.Poll, site.Settle = l.exec, known{l.world, l}, 5*time.Millisecond, time.Millisecond
+	site.Exec, site.Inventory, site.Poll, site.Settle = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
 	l.world.Machine("ncn-m001").Disks(func(disks []*fakes.Device) []*fakes.Device {
 		return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Size: 1 << 34, Signature: "vfat", Mount: "/mnt/pitdata"})
 	})
 	keys := fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}
 	require.NoError(t, l.world.Machine("ncn-m001").Put("/etc/cray/kubernetes/encryption/current.yaml", keys))
-	require.NoError(t, ncn.Rebuild(deadline(t), site.Host("ncn-m001"), ncn.Master))
+	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-m001"), ncn.Master))
 	require.True(t, l.world.Machine("ncn-m001").ReadsSecrets())
 	require.Zero(t, l.world.Machine("ncn-m001").Device("/dev/sdd").Size)
 	require.Equal(t, 2, l.world.Machine("ncn-m001").Generation())
@@ -358,12 +362,12 @@ func TestMasterScripts(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(manifest), "\n    - --api-audiences=api,istio-ca\n")
 
-	require.NoError(t, ncn.PrepareEtcd(deadline(t), site.Host("ncn-m002")))
+	require.NoError(t, ncn.PrepareEtcd(contextWithTimeout(t), site.Host("ncn-m002")))
 	m := l.world.Machine("ncn-m002")
 	uuid, err := m.ReadFile("/sys/class/dmi/id/product_uuid")
 	require.NoError(t, err)
-	a := ask(t, l.exec, l.node(t, "ncn-m002"), "ncn.etcd-restart", "", m.XName(), strings.TrimSpace(string(uuid)), m.BootID(), "run-1")
-	require.Equal(t, answer{}, a)
+	a := runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-m002"), "ncn.etcd-restart", "", m.XName(), strings.TrimSpace(string(uuid)), m.BootID(), "run-1")
+	require.Equal(t, commandResult{}, a)
 	members, err = l.world.Etcd().Members(t.Context())
 	require.NoError(t, err)
 	for _, m := range members {
@@ -379,16 +383,16 @@ func TestStorageScripts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs many scripts over SSH")
 	}
-	l := newLab(t, fakes.Layout{Masters: 1, Storage: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
+	l := newSSHFixture(t, fakes.Layout{Masters: 1, Storage: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := l.world.Site()
-	site.Exec, site.Inventory, site.Poll, site.Settle = l.exec, known{l.world, l}, 5*time.Millisecond, time.Millisecond
+	site.Exec, site.Inventory, site.Poll, site.Settle = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
 	m := l.world.Machine("ncn-s001")
 	before := m.Probe("/dev/sdg")
-	require.NoError(t, ncn.Rebuild(deadline(t), site.Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/ceph", "0.1.110")))
+	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/ceph", "0.1.110")))
 	require.Equal(t, 2, m.Generation())
 	require.Equal(t, before, m.Probe("/dev/sdg"))
 	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {
-		out, err := l.world.Exec().Run(t.Context(), l.node(t, m.Name()), lifecycle.Command{
+		out, err := l.world.Exec().Run(t.Context(), l.lookupNode(t, m.Name()), lifecycle.Command{
 			Name: "ncn.offers", Script: ncn.Scripts()["ncn.offers"], Args: []string{what}, HostKeys: []string{m.AuthorizedKey()},
 		})
 		require.NoError(t, err)
@@ -399,5 +403,5 @@ func TestStorageScripts(t *testing.T) {
 	require.Equal(t, "ncn-s001 "+m.AuthorizedKey()+"\n", string(knownHosts))
 	health, _, _ := l.world.Ceph("health")
 	require.Equal(t, "HEALTH_OK\n", health)
-	require.NoError(t, ncn.PostUpgrade(deadline(t), site.Host("ncn-m001")))
+	require.NoError(t, ncn.PostUpgrade(contextWithTimeout(t), site.Host("ncn-m001")))
 }

@@ -22,25 +22,25 @@ type conn struct {
 	alive   context.Context // ends when the connection or boot does
 }
 
-// serve speaks SSH on an accepted connection until it ends.
-func (s *Server) serve(node string, raw net.Conn) {
+// serveConn speaks SSH on an accepted connection until it ends.
+func (s *Server) serveConn(node string, raw net.Conn) {
 	defer func() { _ = raw.Close() }()
 	remote := raw.RemoteAddr().String()
 	m := s.cfg.Cluster.Reached(node)
 	if m == nil {
 		return
 	}
-	boot := s.bootOf(m)
+	boot := s.bootContext(m)
 	if boot == nil {
-		s.tell(Event{Type: Refused, Node: node, Remote: remote})
+		s.reportEvent(Event{Type: Refused, Node: node, Remote: remote})
 		return
 	}
 	defer context.AfterFunc(boot, func() { _ = raw.Close() })()
-	s.tell(Event{Type: Connected, Node: node, Remote: remote})
-	defer s.tell(Event{Type: Closed, Node: node, Remote: remote})
+	s.reportEvent(Event{Type: Connected, Node: node, Remote: remote})
+	defer s.reportEvent(Event{Type: Closed, Node: node, Remote: remote})
 
 	c := &conn{s: s, node: node, machine: m, remote: remote, raw: raw, boot: boot}
-	config, err := c.config()
+	config, err := c.serverConfig()
 	if err != nil {
 		return
 	}
@@ -56,10 +56,10 @@ func (s *Server) serve(node string, raw net.Conn) {
 		gone()
 	})
 	s.wg.Go(func() { ssh.DiscardRequests(requests) }) // answers keep-alives
-	c.sessions(channels)
+	c.serveSessions(channels)
 }
 
-func (c *conn) config() (*ssh.ServerConfig, error) {
+func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 	signer, err := ssh.NewSignerFromKey(c.machine.HostKey())
 	if err != nil {
 		return nil, err
@@ -68,14 +68,14 @@ func (c *conn) config() (*ssh.ServerConfig, error) {
 		ServerVersion: "SSH-2.0-OpenSSH_9.2p1 fakessh",
 		PublicKeyCallback: func(meta ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
 			if !slices.ContainsFunc(c.s.cfg.AuthorizedKeys, func(k ssh.PublicKey) bool { return bytes.Equal(k.Marshal(), key.Marshal()) }) {
-				c.s.tell(Event{Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key)})
+				c.s.reportEvent(Event{Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key)})
 				return nil, errors.New("unknown key")
 			}
 			return &ssh.Permissions{Extensions: map[string]string{"key": ssh.FingerprintSHA256(key)}}, nil
 		},
 		// Only now has the client proved that it has the key. The callback above may get keys that the client does not have.
 		VerifiedPublicKeyCallback: func(meta ssh.ConnMetadata, key ssh.PublicKey, perm *ssh.Permissions, _ string) (*ssh.Permissions, error) {
-			c.s.tell(Event{Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key), Accepted: true})
+			c.s.reportEvent(Event{Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key), Accepted: true})
 			return perm, nil
 		},
 	}
@@ -83,8 +83,8 @@ func (c *conn) config() (*ssh.ServerConfig, error) {
 	return config, nil
 }
 
-// sessions serves the connection's sessions, up to Config.MaxSessions at a time.
-func (c *conn) sessions(channels <-chan ssh.NewChannel) {
+// serveSessions serves the connection's sessions, up to Config.MaxSessions at a time.
+func (c *conn) serveSessions(channels <-chan ssh.NewChannel) {
 	open := make(chan struct{}, c.s.cfg.MaxSessions)
 	for offered := range channels {
 		if offered.ChannelType() != "session" {
@@ -104,13 +104,13 @@ func (c *conn) sessions(channels <-chan ssh.NewChannel) {
 		}
 		c.s.wg.Go(func() {
 			defer func() { <-open }()
-			c.session(ch, requests)
+			c.serveSession(ch, requests)
 		})
 	}
 }
 
-// session waits for the one exec request of a session and runs it.
-func (c *conn) session(ch ssh.Channel, requests <-chan *ssh.Request) {
+// serveSession waits for the one exec request of a session and runs it.
+func (c *conn) serveSession(ch ssh.Channel, requests <-chan *ssh.Request) {
 	defer func() { _ = ch.Close() }()
 	for req := range requests {
 		if req.Type != "exec" {
@@ -123,13 +123,13 @@ func (c *conn) session(ch ssh.Channel, requests <-chan *ssh.Request) {
 			return
 		}
 		c.s.wg.Go(func() { ssh.DiscardRequests(requests) })
-		c.exec(ch, req, msg.Command)
+		c.handleExec(ch, req, msg.Command)
 		return
 	}
 }
 
-// cut ends the connection abruptly, like a pulled cable.
-func (c *conn) cut() {
+// closeAbruptly ends the connection abruptly, like a pulled cable.
+func (c *conn) closeAbruptly() {
 	if tcp, ok := c.raw.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0)
 	}

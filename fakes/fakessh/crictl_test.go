@@ -14,7 +14,7 @@ import (
 )
 
 func TestCrictl(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	l.world.RefuseImage("registry.local/absent:1")
 	nexus := fakes.ImageID("registry.local/nexus:3.38.0")
 	for _, tt := range []struct {
@@ -34,17 +34,17 @@ func TestCrictl(t *testing.T) {
 		{"another command", "crictl rmi a", "", `crictl: fakessh does not imitate these arguments: ["rmi" "a"]` + "\n", 64},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			res, err := l.run(t, tt.script)
-			require.Equal(t, tt.status, statusOf(t, err))
+			res, err := l.runScript(t, tt.script)
+			require.Equal(t, tt.status, exitStatusOf(t, err))
 			require.Empty(t, cmp.Diff(tt.stdout, string(res.Stdout)))
 			require.Empty(t, cmp.Diff(tt.stderr, string(res.Stderr)))
 		})
 	}
 	require.Equal(t, []string{"registry.local/nexus:3.38.0"}, l.world.Machine("ncn-w001").Images())
 
-	_, err := l.run(t, "crictl pull busybox; crictl pull docker.io/library/busybox:latest; crictl pull registry:5000/a@sha256:1234")
+	_, err := l.runScript(t, "crictl pull busybox; crictl pull docker.io/library/busybox:latest; crictl pull registry:5000/a@sha256:1234")
 	require.NoError(t, err)
-	res, err := l.run(t, "crictl images")
+	res, err := l.runScript(t, "crictl images")
 	require.NoError(t, err)
 	var rows []string
 	for _, line := range strings.Split(strings.TrimSpace(string(res.Stdout)), "\n")[1:] {
@@ -56,7 +56,7 @@ func TestCrictl(t *testing.T) {
 	require.Equal(t, []string{"docker.io/library/busybox latest", "registry.local/nexus 3.38.0", "registry:5000/a <none>"}, rows)
 }
 
-func statusOf(t *testing.T, err error) int {
+func exitStatusOf(t *testing.T, err error) int {
 	t.Helper()
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
@@ -66,14 +66,14 @@ func statusOf(t *testing.T, err error) int {
 	return 0
 }
 
-// TestPullsAgree runs the script of package kube over both faces.
+// TestPullsAgree runs the script that pulls images, in memory and over SSH.
 func TestPullsAgree(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 2})
+	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	l.world.RefuseImage("registry.local/absent:1")
 	const name = "ncn.pull-image"
-	pull := func(r lifecycle.Runner, node, image string) answer {
-		res, err := r.Run(deadline(t), l.node(t, node), lifecycle.Command{Name: name, Script: services.PullImageScript(), Args: []string{image}})
-		return answer{Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err), Status: statusOf(t, err)}
+	pull := func(r lifecycle.Runner, node, image string) commandResult {
+		res, err := r.Run(contextWithTimeout(t), l.lookupNode(t, node), lifecycle.Command{Name: name, Script: services.PullImageScript(), Args: []string{image}})
+		return commandResult{Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err), Status: exitStatusOf(t, err)}
 	}
 	for _, image := range []string{"registry.local/nexus:3.38.0", "registry.local/absent:1", "-h", "a b", "$(reboot)", "'; reboot; '", "*"} {
 		native := pull(l.world.Exec(), "ncn-w001", image)

@@ -18,7 +18,7 @@
 // connections are closed at once. When the machine goes down, its connections and processes end. Faults armed for [fakes.Exec]
 // apply to exec requests: see [Config.Names].
 //
-// # What it does not imitate
+// # Limitations
 //
 //   - Shells: dash's messages and the rarely used parts of its language. Functions do not hide the built-in commands kill,
 //     pwd and umask; umask in a subshell changes the shell's own; ~user, source and aliases are refused. A background

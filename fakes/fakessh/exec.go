@@ -15,24 +15,24 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// exitStatus is the error of a command that ended with another status than 0.
+// exitStatus is the error of a command with a non-zero exit status.
 type exitStatus int
 
 func (e exitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
 
-// exec runs one exec request, and applies armed faults.
-func (c *conn) exec(ch ssh.Channel, req *ssh.Request, text string) {
+// handleExec runs one exec request, and applies armed faults.
+func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 	sum := sha256.Sum256([]byte(text))
 	first, _, _ := strings.Cut(text, "\n")
 	e := Event{Type: Exec, Node: c.node, Remote: c.remote, Sum: hex.EncodeToString(sum[:]), FirstLine: first, Name: c.s.cfg.Names[text]}
-	c.s.tell(e)
+	c.s.reportEvent(e)
 
 	x := &execution{c: c, ch: ch}
 	ran := false
 	err := c.s.cfg.Cluster.Intercept(c.alive, fakes.Call{Op: fakes.Exec, Host: c.node, Name: e.Name}, func(*fakes.Call) error {
 		ran = true
 		_ = req.Reply(true, nil)
-		if status := x.run(text); status != 0 {
+		if status := x.runScript(text); status != 0 {
 			return exitStatus(status)
 		}
 		return nil
@@ -44,7 +44,7 @@ func (c *conn) exec(ch ssh.Channel, req *ssh.Request, text string) {
 		cut = true
 	case errors.As(err, &exit):
 		status = int(exit)
-	case err == nil && !ran: // pretended
+	case err == nil && !ran: // a fault reported success without running the command
 		_ = req.Reply(true, nil)
 	case err == nil:
 	case errors.Is(err, lifecycle.Unknown), c.alive.Err() != nil, ran:
@@ -61,10 +61,10 @@ func (c *conn) exec(ch ssh.Channel, req *ssh.Request, text string) {
 	if cut {
 		e.Status = -1
 	}
-	c.s.tell(e)
+	c.s.reportEvent(e)
 	switch {
 	case cut:
-		c.cut()
+		c.closeAbruptly()
 	case status >= 0:
 		_ = ch.CloseWrite()
 		_, _ = ch.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
@@ -78,8 +78,8 @@ type execution struct {
 	in, out, err atomic.Int64
 }
 
-// run runs the text, and returns its exit status. After the end of the boot, the status is meaningless.
-func (x *execution) run(text string) int {
+// runScript runs the text, and returns its exit status. After the end of the boot, the status is meaningless.
+func (x *execution) runScript(text string) int {
 	stdin, feed, err := os.Pipe()
 	if err != nil {
 		_, _ = fmt.Fprintf(x.ch.Stderr(), "sh: %v\n", err)
@@ -87,38 +87,38 @@ func (x *execution) run(text string) int {
 	}
 	x.c.s.wg.Go(func() {
 		defer func() { _ = feed.Close() }()
-		_, _ = io.Copy(feed, &counted{r: x.ch, n: &x.in})
+		_, _ = io.Copy(feed, &countingReader{r: x.ch, n: &x.in})
 	})
 	defer func() { _ = stdin.Close() }()
 	sh := x.c.s.newShell(x.c.boot, x.c.machine)
-	defer sh.end()
-	return sh.run(program{name: "sh", text: text}, streams{
+	defer sh.unregisterProcess()
+	return sh.runProgram(program{name: "sh", text: text}, streams{
 		in:  stdin,
-		out: &pipe{w: x.ch, n: &x.out},
-		err: &pipe{w: x.ch.Stderr(), n: &x.err},
+		out: &outputPipe{w: x.ch, n: &x.out},
+		err: &outputPipe{w: x.ch.Stderr(), n: &x.err},
 	})
 }
 
-type counted struct {
+type countingReader struct {
 	r io.Reader
 	n *atomic.Int64
 }
 
-func (c *counted) Read(p []byte) (int, error) {
+func (c *countingReader) Read(p []byte) (int, error) {
 	n, err := c.r.Read(p)
 	c.n.Add(int64(n))
 	return n, err
 }
 
-// pipe is the writing end of standard output or error. A shell that writes after the reader has gone is killed, like by
+// outputPipe is the writing end of standard output or error. A shell that writes after the reader has gone is killed, like by
 // SIGPIPE.
-type pipe struct {
+type outputPipe struct {
 	w      io.Writer
 	n      *atomic.Int64
 	broken atomic.Bool
 }
 
-func (p *pipe) Write(b []byte) (int, error) {
+func (p *outputPipe) Write(b []byte) (int, error) {
 	n, err := p.w.Write(b)
 	p.n.Add(int64(n))
 	if err != nil {
@@ -127,8 +127,8 @@ func (p *pipe) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// sigpipe reports whether w is a pipe without a reader.
-func sigpipe(w io.Writer) bool {
-	p, ok := w.(*pipe)
+// isBrokenPipe reports whether w is a pipe without a reader.
+func isBrokenPipe(w io.Writer) bool {
+	p, ok := w.(*outputPipe)
 	return ok && p.broken.Load()
 }

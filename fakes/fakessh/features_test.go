@@ -11,7 +11,7 @@ import (
 
 // The scripts for the optional parts of CSM do what their simulations do.
 func TestFeatureScriptsAgree(t *testing.T) {
-	l := newLab(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 2})
+	l := newSSHFixture(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 2})
 	l.world.ProjectByDVS("ncn-w001")
 	l.world.ProjectByISCSI("ncn-w001", "ncn-w002")
 	l.world.Machine("ncn-w002").SetService("sbps-marshal.service", false)
@@ -39,13 +39,13 @@ func TestFeatureScriptsAgree(t *testing.T) {
 		{node: "ncn-m001", script: "ncn.docs-fetch"},
 		{node: "ncn-s001", script: "ncn.image-cleanup"},
 		{node: "ncn-s001", script: "ncn.ceph-images"},
-		{node: "ncn-s001", script: "ncn.ceph-pull", args: counted("registry.local/ceph:v1")},
-		{node: "ncn-s001", script: "ncn.ceph-pull", args: counted("no image"), status: 125},
+		{node: "ncn-s001", script: "ncn.ceph-pull", args: withCountPrefix("registry.local/ceph:v1")},
+		{node: "ncn-s001", script: "ncn.ceph-pull", args: withCountPrefix("no image"), status: 125},
 		{node: "ncn-s001", script: "ncn.ceph-look", args: []string{"ncn-s002"}},
 		{node: "ncn-s001", script: "ncn.ceph-archive"},
 	} {
-		wire := ask(t, l.exec, l.node(t, c.node), c.script, "", c.args...)
-		native := ask(t, l.world.Exec(), l.node(t, c.node), c.script, "", c.args...)
+		wire := runNamedCommand(t, l.exec, l.lookupNode(t, c.node), c.script, "", c.args...)
+		native := runNamedCommand(t, l.world.Exec(), l.lookupNode(t, c.node), c.script, "", c.args...)
 		require.Equal(t, []int{c.status, c.status}, []int{wire.Status, native.Status}, "%v: %s", c, wire.Stderr)
 		require.ElementsMatch(t, strings.Fields(native.Stdout), strings.Fields(wire.Stdout), c)
 		require.Subset(t, strings.Fields(wire.Stdout), strings.Fields(c.prints), c)

@@ -15,19 +15,19 @@ import (
 	"mvdan.cc/sh/v3/interp"
 )
 
-// open opens a file of the machine's for a redirection.
-func (sh *shell) open(ctx context.Context, name string, flag int, _ fs.FileMode) (io.ReadWriteCloser, error) {
-	name = within(interp.HandlerCtx(ctx).Dir, name)
+// openFile opens a file of the machine's for a redirection.
+func (sh *shell) openFile(ctx context.Context, name string, flag int, _ fs.FileMode) (io.ReadWriteCloser, error) {
+	name = resolvePath(interp.HandlerCtx(ctx).Dir, name)
 	if flag&(os.O_WRONLY|os.O_RDWR) == 0 {
 		return sh.openRead(name)
 	}
 	if name == "/dev/null" {
-		return null{}, nil
+		return devNull{}, nil
 	}
-	if err := sh.m.Create(name, sh.mode(0o666), flag&os.O_TRUNC != 0); err != nil {
+	if err := sh.m.Create(name, sh.applyUmask(0o666), flag&os.O_TRUNC != 0); err != nil {
 		return nil, err
 	}
-	return &writer{m: sh.m, name: name}, nil
+	return &appendWriter{m: sh.m, name: name}, nil
 }
 
 // openRead returns the file's content as a real pipe, which the interpreter requires for standard input. Closing the pipe ends
@@ -37,7 +37,7 @@ func (sh *shell) openRead(name string) (io.ReadWriteCloser, error) {
 	if name != "/dev/null" {
 		var err error
 		if data, err = sh.m.ReadFile(name); err != nil {
-			return nil, plain(err, "open", name)
+			return nil, asPathError(err, "open", name)
 		}
 	}
 	r, w, err := os.Pipe()
@@ -51,40 +51,40 @@ func (sh *shell) openRead(name string) (io.ReadWriteCloser, error) {
 	return r, nil
 }
 
-// plain returns err as an *fs.PathError, which the interpreter expects for a file that cannot be opened.
-func plain(err error, op, name string) error {
+// asPathError returns err as an *fs.PathError, which the interpreter expects for a file that cannot be opened.
+func asPathError(err error, op, name string) error {
 	if pe, ok := err.(*fs.PathError); ok { //nolint:errorlint // the interpreter asserts the type too
 		return pe
 	}
 	return &fs.PathError{Op: op, Path: name, Err: err}
 }
 
-func (sh *shell) mode(m fs.FileMode) fs.FileMode { return m &^ fs.FileMode(sh.umask.Load()) }
+func (sh *shell) applyUmask(m fs.FileMode) fs.FileMode { return m &^ fs.FileMode(sh.umask.Load()) }
 
-func (sh *shell) stat(_ context.Context, name string, follow bool) (fs.FileInfo, error) {
-	return stat(sh.m, name, follow)
+func (sh *shell) handleStat(_ context.Context, name string, follow bool) (fs.FileInfo, error) {
+	return statFile(sh.m, name, follow)
 }
 
-func stat(m *fakes.Machine, name string, follow bool) (fs.FileInfo, error) {
+func statFile(m *fakes.Machine, name string, follow bool) (fs.FileInfo, error) {
 	name = path.Clean(name)
 	if name == "/dev/null" {
-		return info{name, fakes.File{Mode: fs.ModeDevice | fs.ModeCharDevice | 0o666}}, nil
+		return fileInfo{name, fakes.File{Mode: fs.ModeDevice | fs.ModeCharDevice | 0o666}}, nil
 	}
 	if !follow {
 		if f, err := m.Lstat(name); err == nil {
-			return info{name, f}, nil
+			return fileInfo{name, f}, nil
 		}
 	}
 	f, err := m.Stat(name)
 	if err != nil {
-		return nil, plain(err, "stat", name)
+		return nil, asPathError(err, "stat", name)
 	}
-	return info{name, f}, nil
+	return fileInfo{name, f}, nil
 }
 
-// access permits all access to existing files, because the user is root.
-func (sh *shell) access(_ context.Context, name string, _ interp.AccessMode) error {
-	_, err := stat(sh.m, name, true)
+// checkAccess permits all access to existing files, because the user is root.
+func (sh *shell) checkAccess(_ context.Context, name string, _ interp.AccessMode) error {
+	_, err := statFile(sh.m, name, true)
 	return err
 }
 
@@ -95,20 +95,20 @@ func (sh *shell) readDir(_ context.Context, name string) ([]fs.DirEntry, error) 
 		if file == name || path.Dir(file) != name {
 			continue
 		}
-		if fi, err := stat(sh.m, file, false); err == nil {
+		if fi, err := statFile(sh.m, file, false); err == nil {
 			entries = append(entries, fs.FileInfoToDirEntry(fi))
 		}
 	}
 	if entries == nil {
-		if _, err := stat(sh.m, name, true); err != nil {
+		if _, err := statFile(sh.m, name, true); err != nil {
 			return nil, err
 		}
 	}
 	return entries, nil
 }
 
-// within makes a path absolute.
-func within(dir, name string) string {
+// resolvePath makes a path absolute.
+func resolvePath(dir, name string) string {
 	if name == "" {
 		return ""
 	}
@@ -118,40 +118,40 @@ func within(dir, name string) string {
 	return path.Clean(name)
 }
 
-type info struct {
+type fileInfo struct {
 	path string
 	file fakes.File
 }
 
-func (i info) Name() string       { return path.Base(i.path) }
-func (i info) Size() int64        { return int64(len(i.file.Data)) }
-func (i info) Mode() fs.FileMode  { return i.file.Mode }
-func (i info) ModTime() time.Time { return i.file.ModTime }
-func (i info) IsDir() bool        { return i.file.Mode.IsDir() }
-func (i info) Sys() any           { return nil }
+func (i fileInfo) Name() string       { return path.Base(i.path) }
+func (i fileInfo) Size() int64        { return int64(len(i.file.Data)) }
+func (i fileInfo) Mode() fs.FileMode  { return i.file.Mode }
+func (i fileInfo) ModTime() time.Time { return i.file.ModTime }
+func (i fileInfo) IsDir() bool        { return i.file.Mode.IsDir() }
+func (i fileInfo) Sys() any           { return nil }
 
-// writer appends to a file of the machine's. A writer still works after Close, because another process may have inherited the
+// appendWriter appends to a file of the machine's. A writer still works after Close, because another process may have inherited the
 // file.
-type writer struct {
+type appendWriter struct {
 	m    *fakes.Machine
 	name string
 }
 
-func (w *writer) Read([]byte) (int, error) {
+func (w *appendWriter) Read([]byte) (int, error) {
 	return 0, &fs.PathError{Op: "read", Path: w.name, Err: syscall.EBADF}
 }
 
-func (w *writer) Write(p []byte) (int, error) {
+func (w *appendWriter) Write(p []byte) (int, error) {
 	if err := w.m.Append(w.name, p); err != nil {
 		return 0, err
 	}
 	return len(p), nil
 }
 
-func (w *writer) Close() error { return nil }
+func (w *appendWriter) Close() error { return nil }
 
-type null struct{}
+type devNull struct{}
 
-func (null) Read([]byte) (int, error)    { return 0, io.EOF }
-func (null) Write(p []byte) (int, error) { return len(p), nil }
-func (null) Close() error                { return nil }
+func (devNull) Read([]byte) (int, error)    { return 0, io.EOF }
+func (devNull) Write(p []byte) (int, error) { return len(p), nil }
+func (devNull) Close() error                { return nil }

@@ -15,29 +15,29 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ncnScript runs a script of package ncn on a node, over one of the faces.
-func (l *lab) ncnScript(t *testing.T, r lifecycle.Runner, node, name string, stdin []byte, args ...string) answer {
+// runNCNScript runs a script of package ncn on a node with the given Runner.
+func (l *sshFixture) runNCNScript(t *testing.T, r lifecycle.Runner, node, name string, stdin []byte, args ...string) commandResult {
 	t.Helper()
-	res, err := r.Run(deadline(t), l.node(t, node), lifecycle.Command{Name: name, Script: ncn.Scripts()[name], Args: args, Stdin: bytes.NewReader(stdin)})
-	return answer{Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err), Status: statusOf(t, err)}
+	res, err := r.Run(contextWithTimeout(t), l.lookupNode(t, node), lifecycle.Command{Name: name, Script: ncn.Scripts()[name], Args: args, Stdin: bytes.NewReader(stdin)})
+	return commandResult{Stdout: string(res.Stdout), Stderr: string(res.Stderr), Kind: lifecycle.KindOf(err), Status: exitStatusOf(t, err)}
 }
 
-// TestValidateAgrees runs the script of the upgrade suites over both faces, and through a real shell's quoting.
+// TestValidateAgrees runs the script of the upgrade suites in memory and over SSH, with a real shell's quoting.
 func TestValidateAgrees(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 2})
+	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	const password = `it's "$HOME"; reboot`
 	l.world.WantSwitchPassword(lifecycle.NewSecret(password))
 	for _, node := range []string{"ncn-w001", "ncn-w002"} {
 		l.world.FailTest(node, "static-routes")
 	}
-	tests := func(a answer) []ncn.Test {
+	tests := func(a commandResult) []ncn.Test {
 		got, err := ncn.ParseGoss([]byte(a.Stdout))
 		require.NoError(t, err, a.Stdout)
 		return got.Tests
 	}
 	for _, line := range []string{password + "\n", "\n", "", "another\n"} {
-		native := l.ncnScript(t, l.world.Exec(), "ncn-w001", "ncn.validate", []byte(line), "ncn-upgrade-tests-worker")
-		wire := l.ncnScript(t, l.exec, "ncn-w002", "ncn.validate", []byte(line), "ncn-upgrade-tests-worker")
+		native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", "ncn.validate", []byte(line), "ncn-upgrade-tests-worker")
+		wire := l.runNCNScript(t, l.exec, "ncn-w002", "ncn.validate", []byte(line), "ncn-upgrade-tests-worker")
 		require.Zero(t, wire.Status, "tests that fail are no failure of the script: %s", wire.Stderr)
 		require.Empty(t, cmp.Diff(tests(native), tests(wire)))
 		want := 2
@@ -55,24 +55,24 @@ func TestValidateAgrees(t *testing.T) {
 		require.Empty(t, cmp.Diff(native, wire))
 	}
 	for _, suite := range []string{"ncn-upgrade-tests-master", "absent"} {
-		native := l.ncnScript(t, l.world.Exec(), "ncn-w001", "ncn.validate", nil, suite)
+		native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", "ncn.validate", nil, suite)
 		require.Equal(t, 69, native.Status)
-		require.Empty(t, cmp.Diff(native, l.ncnScript(t, l.exec, "ncn-w002", "ncn.validate", nil, suite)))
+		require.Empty(t, cmp.Diff(native, l.runNCNScript(t, l.exec, "ncn-w002", "ncn.validate", nil, suite)))
 	}
 	for _, suite := range []string{"", "-g", "../../etc/passwd", "a b", "$(reboot)", "*"} {
-		require.Equal(t, 64, l.ncnScript(t, l.exec, "ncn-w002", "ncn.validate", nil, suite).Status, suite)
+		require.Equal(t, 64, l.runNCNScript(t, l.exec, "ncn-w002", "ncn.validate", nil, suite).Status, suite)
 	}
 }
 
-// TestDocsAgree runs the scripts that install a package over both faces.
+// TestDocsAgree runs the scripts that install a package, in memory and over SSH.
 func TestDocsAgree(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 2})
+	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	const nevra = "docs-csm-1.5.12-1.noarch"
 	rpm := fakes.RPM("docs-csm", "1.5.12", "1", "noarch")
 	sum := fmt.Sprintf("%x", sha256.Sum256(rpm))
-	both := func(name string, stdin []byte, args ...string) answer {
-		native := l.ncnScript(t, l.world.Exec(), "ncn-w001", name, stdin, args...)
-		require.Empty(t, cmp.Diff(native, l.ncnScript(t, l.exec, "ncn-w002", name, stdin, args...)))
+	both := func(name string, stdin []byte, args ...string) commandResult {
+		native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", name, stdin, args...)
+		require.Empty(t, cmp.Diff(native, l.runNCNScript(t, l.exec, "ncn-w002", name, stdin, args...)))
 		return native
 	}
 	look := func() string { return both("ncn.docs-look", nil, "docs-csm", nevra).Stdout }
@@ -95,7 +95,7 @@ func TestDocsAgree(t *testing.T) {
 }
 
 func TestGossAndRPM(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	for _, tt := range []struct {
 		name, script, stdout, stderr string
 		status                       int
@@ -110,8 +110,8 @@ func TestGossAndRPM(t *testing.T) {
 			"Error: file error: open /a: no such file or directory\n", "", 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			res, err := l.run(t, tt.script)
-			require.Equal(t, tt.status, statusOf(t, err))
+			res, err := l.runScript(t, tt.script)
+			require.Equal(t, tt.status, exitStatusOf(t, err))
 			require.Empty(t, cmp.Diff(tt.stdout, string(res.Stdout)))
 			require.Empty(t, cmp.Diff(tt.stderr, string(res.Stderr)))
 		})

@@ -20,8 +20,8 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-// lab is a world with its SSH face, and a client that knows its host keys.
-type lab struct {
+// sshFixture is a cluster with its SSH server, and a client that knows the host keys.
+type sshFixture struct {
 	world  *fakes.Cluster
 	server *fakessh.Server
 	exec   *sshrun.Runner
@@ -30,30 +30,30 @@ type lab struct {
 	events []fakessh.Event
 }
 
-func (l *lab) node(t *testing.T, name string) lifecycle.Node {
+func (l *sshFixture) lookupNode(t *testing.T, name string) lifecycle.Node {
 	t.Helper()
 	return lifecycle.Node{Name: name, Addr: l.server.Addrs()[name]}
 }
 
-func (l *lab) seen() []fakessh.Event {
+func (l *sshFixture) recordedEvents() []fakessh.Event {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]fakessh.Event(nil), l.events...)
 }
 
-// run runs a script on ncn-w001.
-func (l *lab) run(t *testing.T, script string, args ...string) (lifecycle.Result, error) {
+// runScript runs a script on ncn-w001.
+func (l *sshFixture) runScript(t *testing.T, script string, args ...string) (lifecycle.Result, error) {
 	t.Helper()
-	return l.exec.Run(deadline(t), l.node(t, "ncn-w001"), lifecycle.Command{Name: "test", Script: script, Args: args})
+	return l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "test", Script: script, Args: args})
 }
 
-func deadline(t *testing.T) context.Context {
+func contextWithTimeout(t *testing.T) context.Context {
 	c, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	return c
 }
 
-func signer(t *testing.T, seed string) ssh.Signer {
+func newTestSigner(t *testing.T, seed string) ssh.Signer {
 	t.Helper()
 	sum := sha256.Sum256([]byte(seed))
 	s, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(sum[:]))
@@ -68,10 +68,10 @@ func hostKeyLine(t *testing.T, m *fakes.Machine) string {
 	return key.Type() + " " + base64.StdEncoding.EncodeToString(key.Marshal())
 }
 
-func newLab(t *testing.T, layout fakes.Layout) *lab {
+func newSSHFixture(t *testing.T, layout fakes.Layout) *sshFixture {
 	t.Helper()
-	l := &lab{world: fakes.New(layout)}
-	us := signer(t, "us")
+	l := &sshFixture{world: fakes.New(layout)}
+	us := newTestSigner(t, "us")
 	names := map[string]string{}
 	for name, text := range ncn.Scripts() {
 		names[text] = name
@@ -95,7 +95,7 @@ func newLab(t *testing.T, layout fakes.Layout) *lab {
 	l.exec = sshrun.New(sshrun.Config{User: "root", Signers: []ssh.Signer{us}, KnownHosts: known})
 	t.Cleanup(func() { require.NoError(t, l.exec.Close()) })
 	for _, m := range l.world.Machines() {
-		require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.node(t, m.Name()), []string{hostKeyLine(t, m)}))
+		require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))
 	}
 	return l
 }

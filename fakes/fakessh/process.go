@@ -8,15 +8,15 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// processes is the process table of all machines.
-type processes struct {
+// processTable is the process table of all machines.
+type processTable struct {
 	mu   sync.Mutex
 	live map[*fakes.Machine]map[int]bool
 }
 
-func newProcesses() *processes { return &processes{live: map[*fakes.Machine]map[int]bool{}} }
+func newProcessTable() *processTable { return &processTable{live: map[*fakes.Machine]map[int]bool{}} }
 
-func (p *processes) add(m *fakes.Machine) int {
+func (p *processTable) addProcess(m *fakes.Machine) int {
 	pid := m.NextPID()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -27,13 +27,13 @@ func (p *processes) add(m *fakes.Machine) int {
 	return pid
 }
 
-func (p *processes) remove(m *fakes.Machine, pid int) {
+func (p *processTable) removeProcess(m *fakes.Machine, pid int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.live[m], pid)
 }
 
-func (p *processes) alive(m *fakes.Machine, pid int) bool {
+func (p *processTable) isAlive(m *fakes.Machine, pid int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.live[m][pid]
@@ -49,16 +49,16 @@ type shell struct {
 }
 
 func (s *Server) newShell(boot context.Context, m *fakes.Machine) *shell {
-	sh := &shell{s: s, m: m, boot: boot, pid: s.procs.add(m)}
+	sh := &shell{s: s, m: m, boot: boot, pid: s.procs.addProcess(m)}
 	sh.umask.Store(0o022)
 	return sh
 }
 
-// end takes the process out of the table.
-func (sh *shell) end() { sh.s.procs.remove(sh.m, sh.pid) }
+// unregisterProcess removes the shell from the process table.
+func (sh *shell) unregisterProcess() { sh.s.procs.removeProcess(sh.m, sh.pid) }
 
-// child returns a new process that inherits what processes inherit.
-func (sh *shell) child() *shell {
+// newChildShell returns a new process that inherits the umask.
+func (sh *shell) newChildShell() *shell {
 	child := sh.s.newShell(sh.boot, sh.m)
 	child.umask.Store(sh.umask.Load())
 	return child

@@ -23,7 +23,7 @@ type Config struct {
 	// Names maps the complete text of a command to a name, for events and for faults armed with fakes.Exec.Command. Names does
 	// not change the execution of commands.
 	Names map[string]string
-	// OnWire is called for each event, one at a time, and may be nil. OnWire must not call the Server.
+	// OnEvent is called for each event, one at a time, and may be nil. OnEvent must not call the Server.
 	OnWire func(Event)
 	// Sleep implements the command sleep. By default, sleep takes at most 5 ms.
 	Sleep func(ctx context.Context, d time.Duration)
@@ -39,7 +39,7 @@ type Server struct {
 	base  context.Context
 	stop  context.CancelFunc
 	addrs map[string]string
-	procs *processes
+	procs *processTable
 
 	wire sync.Mutex // held while OnWire is called
 
@@ -47,7 +47,7 @@ type Server struct {
 	closed    bool
 	listeners []net.Listener
 	conns     map[net.Conn]bool
-	boots     map[*fakes.Machine]boot
+	boots     map[*fakes.Machine]bootSession
 	wg        sync.WaitGroup
 }
 
@@ -67,9 +67,9 @@ func Serve(cfg Config) (*Server, error) {
 		cfg.Tick = 10 * time.Millisecond
 	}
 	if cfg.Sleep == nil {
-		cfg.Sleep = func(ctx context.Context, d time.Duration) { wait(ctx, min(d, 5*time.Millisecond)) }
+		cfg.Sleep = func(ctx context.Context, d time.Duration) { sleepContext(ctx, min(d, 5*time.Millisecond)) }
 	}
-	s := &Server{cfg: cfg, addrs: map[string]string{}, procs: newProcesses(), conns: map[net.Conn]bool{}, boots: map[*fakes.Machine]boot{}}
+	s := &Server{cfg: cfg, addrs: map[string]string{}, procs: newProcessTable(), conns: map[net.Conn]bool{}, boots: map[*fakes.Machine]bootSession{}}
 	s.base, s.stop = context.WithCancel(context.Background())
 	for _, m := range cfg.Cluster.Machines() {
 		l, err := (&net.ListenConfig{}).Listen(s.base, "tcp", cfg.Addr)
@@ -79,9 +79,9 @@ func Serve(cfg Config) (*Server, error) {
 		}
 		s.listeners = append(s.listeners, l)
 		s.addrs[m.Name()] = l.Addr().String()
-		s.wg.Go(func() { s.accept(m.Name(), l) })
+		s.wg.Go(func() { s.acceptConnections(m.Name(), l) })
 	}
-	s.wg.Go(s.advance)
+	s.wg.Go(s.advanceClusterLoop)
 	return s, nil
 }
 
@@ -113,14 +113,14 @@ func (s *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// advance calls [fakes.Cluster.Advance] periodically, so that machines boot and go down without requests.
-func (s *Server) advance() {
-	for wait(s.base, s.cfg.Tick) {
+// advanceClusterLoop calls [fakes.Cluster.Advance] periodically, so that machines boot and go down without requests.
+func (s *Server) advanceClusterLoop() {
+	for sleepContext(s.base, s.cfg.Tick) {
 		s.cfg.Cluster.Advance()
 	}
 }
 
-func (s *Server) accept(node string, l net.Listener) {
+func (s *Server) acceptConnections(node string, l net.Listener) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -131,7 +131,7 @@ func (s *Server) accept(node string, l net.Listener) {
 		if !closed {
 			s.conns[c] = true
 			s.wg.Go(func() {
-				s.serve(node, c)
+				s.serveConn(node, c)
 				s.mu.Lock()
 				delete(s.conns, c)
 				s.mu.Unlock()
@@ -145,7 +145,7 @@ func (s *Server) accept(node string, l net.Listener) {
 	}
 }
 
-func (s *Server) tell(e Event) {
+func (s *Server) reportEvent(e Event) {
 	if s.cfg.OnWire == nil {
 		return
 	}
@@ -155,15 +155,15 @@ func (s *Server) tell(e Event) {
 	s.cfg.OnWire(e)
 }
 
-// boot is one boot of a machine, as a context.
-type boot struct {
+// handleGetBOSSession has a context that ends when the machine goes down.
+type bootSession struct {
 	down <-chan struct{}
 	ctx  context.Context
 }
 
-// bootOf returns a context that ends with the machine's present boot, or nil when the machine is down.
-func (s *Server) bootOf(m *fakes.Machine) context.Context {
-	down := m.Down() // before Up: a boot that ends in between shows as ended
+// bootContext returns a context that ends with the machine's present boot, or nil when the machine is down.
+func (s *Server) bootContext(m *fakes.Machine) context.Context {
+	down := m.Down() // call Down before Up, so that a shutdown between the calls is noticed
 	if !m.Up() {
 		return nil
 	}
@@ -173,7 +173,7 @@ func (s *Server) bootOf(m *fakes.Machine) context.Context {
 		return b.ctx
 	}
 	ctx, cancel := context.WithCancel(s.base)
-	s.boots[m] = boot{down, ctx}
+	s.boots[m] = bootSession{down, ctx}
 	go func() {
 		defer cancel()
 		select {
@@ -184,8 +184,8 @@ func (s *Server) bootOf(m *fakes.Machine) context.Context {
 	return ctx
 }
 
-// hold delays the end of Close until release is called. ok is false if the Server is closed.
-func (s *Server) hold() (release func(), ok bool) {
+// delayClose delays the end of Close until release is called. ok is false if the Server is closed.
+func (s *Server) delayClose() (release func(), ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -195,8 +195,8 @@ func (s *Server) hold() (release func(), ok bool) {
 	return s.wg.Done, true
 }
 
-// wait waits for d, and returns false if ctx ended.
-func wait(ctx context.Context, d time.Duration) bool {
+// sleepContext waits for d, and returns false if ctx ended.
+func sleepContext(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

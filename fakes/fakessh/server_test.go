@@ -26,19 +26,19 @@ func TestServeNeedsACluster(t *testing.T) {
 }
 
 func TestServeClosesWhatItOpenedWhenAnAddressIsTaken(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	_, err := fakessh.Serve(fakessh.Config{Cluster: l.world, Addr: l.server.Addrs()["ncn-w001"]})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 
 func TestEvents(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
-	_, err := l.run(t, "cat; echo 12 >&2; exit 3", "four")
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
+	_, err := l.runScript(t, "cat; echo 12 >&2; exit 3", "four")
 	require.Error(t, err)
 	require.NoError(t, l.exec.Close())
-	require.Eventually(t, func() bool { events := l.seen(); return events[len(events)-1].Type == fakessh.Closed }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { events := l.recordedEvents(); return events[len(events)-1].Type == fakessh.Closed }, time.Minute, time.Millisecond)
 
-	events := l.seen()
+	events := l.recordedEvents()
 	var types []fakessh.EventType
 	for _, e := range events {
 		types = append(types, e.Type)
@@ -47,7 +47,7 @@ func TestEvents(t *testing.T) {
 		require.False(t, e.Time.IsZero())
 	}
 	require.Equal(t, []fakessh.EventType{fakessh.Connected, fakessh.Auth, fakessh.Exec, fakessh.Exit, fakessh.Closed}, types)
-	require.Equal(t, ssh.FingerprintSHA256(signer(t, "us").PublicKey()), events[1].Key)
+	require.Equal(t, ssh.FingerprintSHA256(newTestSigner(t, "us").PublicKey()), events[1].Key)
 	require.True(t, events[1].Accepted)
 	require.Equal(t, "root", events[1].User)
 	exit := events[3]
@@ -56,13 +56,13 @@ func TestEvents(t *testing.T) {
 }
 
 func TestAStrangerIsNotLetIn(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
-	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{signer(t, "stranger")}})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
+	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{newTestSigner(t, "stranger")}})
 	defer func() { require.NoError(t, r.Close()) }()
 	cmd := lifecycle.Command{Name: "x", Script: "touch", HostKeys: []string{hostKeyLine(t, l.world.Machine("ncn-w001"))}}
-	_, err := r.Run(deadline(t), l.node(t, "ncn-w001"), cmd)
+	_, err := r.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), cmd)
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
-	for _, e := range l.seen() {
+	for _, e := range l.recordedEvents() {
 		require.NotEqual(t, fakessh.Exec, e.Type)
 		require.False(t, e.Accepted)
 	}
@@ -70,7 +70,7 @@ func TestAStrangerIsNotLetIn(t *testing.T) {
 
 func TestFaults(t *testing.T) {
 	const touch = "echo x >/tmp/effect; echo out"
-	effect := func(l *lab) bool {
+	effect := func(l *sshFixture) bool {
 		_, err := l.world.Machine("ncn-w001").Stat("/tmp/effect")
 		return err == nil
 	}
@@ -93,9 +93,9 @@ func TestFaults(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t, fakes.Layout{Workers: 2})
+			l := newSSHFixture(t, fakes.Layout{Workers: 2})
 			tt.arm(l.world)
-			res, err := l.run(t, touch)
+			res, err := l.runScript(t, touch)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.Equal(t, tt.effect, effect(l))
 			require.Equal(t, tt.stdout, string(res.Stdout))
@@ -107,7 +107,7 @@ func TestFaults(t *testing.T) {
 }
 
 func TestAHangingCommandEndsWithItsCaller(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	l.world.Hang(fakes.Exec.On("ncn-w001"))
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
@@ -116,58 +116,58 @@ func TestAHangingCommandEndsWithItsCaller(t *testing.T) {
 		}
 		cancel()
 	}()
-	_, err := l.exec.Run(ctx, l.node(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "echo x"})
+	_, err := l.exec.Run(ctx, l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "echo x"})
 	require.ErrorIs(t, err, lifecycle.Unknown)
 	require.ErrorIs(t, err, context.Canceled)
-	_, err = l.run(t, "echo fine")
+	_, err = l.runScript(t, "echo fine")
 	require.NoError(t, err)
 }
 
 func TestAFaultMeetsACommandByItsName(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	l.world.LoseReply(fakes.Exec.Command("ncn.inspect"))
-	require.Empty(t, ask(t, l.exec, l.node(t, "ncn-w001"), "ncn.disks", "").Kind)
-	require.Equal(t, lifecycle.Unknown, ask(t, l.exec, l.node(t, "ncn-w001"), "ncn.inspect", "").Kind)
-	require.Empty(t, ask(t, l.exec, l.node(t, "ncn-w001"), "ncn.inspect", "").Kind)
+	require.Empty(t, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.disks", "").Kind)
+	require.Equal(t, lifecycle.Unknown, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.inspect", "").Kind)
+	require.Empty(t, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.inspect", "").Kind)
 }
 
 func TestPowerLoss(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1, POST: 20 * time.Millisecond, Boot: 20 * time.Millisecond, PowerDelay: time.Millisecond})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1, POST: 20 * time.Millisecond, Boot: 20 * time.Millisecond, PowerDelay: time.Millisecond})
 	m := l.world.Machine("ncn-w001")
 	started, kept := make(chan struct{}), make(chan error, 1)
 	go func() {
-		_, err := l.exec.Run(deadline(t), l.node(t, "ncn-w001"), lifecycle.Command{
-			Name: "long", Script: "echo started; cat; echo never >/tmp/after", Stdin: forever{t.Context()}, Stdout: signalWriter(started)})
+		_, err := l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{
+			Name: "long", Script: "echo started; cat; echo never >/tmp/after", Stdin: blockingReader{t.Context()}, Stdout: signalWriter(started)})
 		kept <- err
 	}()
 	<-started
-	_, err := l.run(t, "echo 'cat </tmp/fifo; sleep 1; while true; do sleep 1; done' >/tmp/daemon; setsid sh /tmp/daemon </dev/null >/tmp/log 2>&1 &")
+	_, err := l.runScript(t, "echo 'cat </tmp/fifo; sleep 1; while true; do sleep 1; done' >/tmp/daemon; setsid sh /tmp/daemon </dev/null >/tmp/log 2>&1 &")
 	require.NoError(t, err)
 
 	require.NoError(t, l.world.Power().Do(t.Context(), power.BMC{Name: "x", Host: "x3000c0s1b0"}, power.ActionOff))
 	require.ErrorIs(t, <-kept, lifecycle.Unknown)
-	_, err = l.run(t, "echo x")
+	_, err = l.runScript(t, "echo x")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.Contains(t, types(l), fakessh.Refused)
+	require.Contains(t, eventTypes(l), fakessh.Refused)
 
 	require.NoError(t, l.world.Power().Do(t.Context(), power.BMC{Name: "x", Host: "x3000c0s1b0"}, power.ActionOn))
 	require.Eventually(t, m.Up, time.Minute, time.Millisecond)
-	res, err := l.run(t, "[ -e /tmp/after ] || echo clean")
+	res, err := l.runScript(t, "[ -e /tmp/after ] || echo clean")
 	require.NoError(t, err)
 	require.Equal(t, "clean\n", string(res.Stdout))
 }
 
-func types(l *lab) (all []fakessh.EventType) {
-	for _, e := range l.seen() {
+func eventTypes(l *sshFixture) (all []fakessh.EventType) {
+	for _, e := range l.recordedEvents() {
 		all = append(all, e.Type)
 	}
 	return all
 }
 
-// forever is an input that does not end before its context.
-type forever struct{ ctx context.Context }
+// blockingReader is an input that does not end before its context.
+type blockingReader struct{ ctx context.Context }
 
-func (f forever) Read([]byte) (int, error) { <-f.ctx.Done(); return 0, io.EOF }
+func (f blockingReader) Read([]byte) (int, error) { <-f.ctx.Done(); return 0, io.EOF }
 
 // signalWriter closes the channel on the first write.
 func signalWriter(ch chan struct{}) io.Writer { return &onceWriter{ch: ch} }
@@ -182,17 +182,17 @@ func (w *onceWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestAProcessOutlivesItsConnection is what wipe-start.sh relies on: the effect goes on when nobody listens any more.
+// A process keeps running after its connection closes. wipe-start.sh relies on that.
 func TestAProcessOutlivesItsConnection(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
-	_, err := l.run(t, "echo 'while ! [ -e /tmp/go ]; do sleep 0.001; done; echo $$ >/tmp/pid; while ! [ -e /tmp/stop ]; do sleep 0.001; done; echo over >/tmp/over' >/tmp/d\n"+
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
+	_, err := l.runScript(t, "echo 'while ! [ -e /tmp/go ]; do sleep 0.001; done; echo $$ >/tmp/pid; while ! [ -e /tmp/stop ]; do sleep 0.001; done; echo over >/tmp/over' >/tmp/d\n"+
 		"setsid sh /tmp/d </dev/null >/tmp/log 2>&1 &\necho started")
 	require.NoError(t, err)
 	require.NoError(t, l.exec.Close())
 
 	other := newClient(t, l)
 	run := func(script string) string {
-		res, err := other.Run(deadline(t), l.node(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: script})
+		res, err := other.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: script})
 		require.NoError(t, err)
 		return string(res.Stdout)
 	}
@@ -202,31 +202,31 @@ func TestAProcessOutlivesItsConnection(t *testing.T) {
 	require.Equal(t, "over\ngone\n", run("while kill -0 $(cat /tmp/pid) 2>/dev/null; do sleep 0.001; done; cat /tmp/over; echo gone"))
 }
 
-func newClient(t *testing.T, l *lab) *sshrun.Runner {
+func newClient(t *testing.T, l *sshFixture) *sshrun.Runner {
 	t.Helper()
-	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{signer(t, "us")}, KnownHosts: t.TempDir() + "/known_hosts"})
+	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{newTestSigner(t, "us")}, KnownHosts: t.TempDir() + "/known_hosts"})
 	t.Cleanup(func() { require.NoError(t, r.Close()) })
 	for _, m := range l.world.Machines() {
-		require.NoError(t, r.KeepHostKeys(t.Context(), l.node(t, m.Name()), []string{hostKeyLine(t, m)}))
+		require.NoError(t, r.KeepHostKeys(t.Context(), l.lookupNode(t, m.Name()), []string{hostKeyLine(t, m)}))
 	}
 	return r
 }
 
-// TestARouteLeadsToTheOtherMachine is a reused address: the other machine answers, with its own key and name.
+// When an address is reused, the other machine answers, with its own host key and name.
 func TestARouteLeadsToTheOtherMachine(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 2})
+	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	l.world.Route("ncn-w001", "ncn-w002")
-	_, err := l.run(t, "hostname")
+	_, err := l.runScript(t, "hostname")
 	require.ErrorIs(t, err, lifecycle.Denied)
-	res, err := l.exec.Run(deadline(t), l.node(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "hostname",
+	res, err := l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "hostname",
 		HostKeys: []string{hostKeyLine(t, l.world.Machine("ncn-w002"))}})
 	require.NoError(t, err)
 	require.Equal(t, "ncn-w002\n", string(res.Stdout))
 }
 
-// TestTheWireSeesAConstantSetOfTexts sends hostile arguments through every script, and looks at what arrived.
+// Hostile arguments never change the command text that the server receives, for any script.
 func TestTheWireSeesAConstantSetOfTexts(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	known := map[string]bool{}
 	for _, text := range ncn.Scripts() {
 		known[fmt.Sprintf("%x", sha256.Sum256([]byte(text)))] = true
@@ -234,14 +234,14 @@ func TestTheWireSeesAConstantSetOfTexts(t *testing.T) {
 	before := l.world.Machine("ncn-w001").Files("/")
 	for _, arg := range []string{"; rm -rf /", "$(rm -rf /)", "`rm -rf /`", `"; rm -rf / #`, `'; rm -rf / #`, "-oProxyCommand=x", "*", "~", "日本語\u202e", strings.Repeat("a", 300), "a b\tc", `\`, "$IFS", ""} {
 		for _, name := range []string{"ncn.sums", "ncn.backup"} {
-			a := ask(t, l.exec, l.node(t, "ncn-w001"), name, "", counted(arg+"x")...)
+			a := runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), name, "", withCountPrefix(arg+"x")...)
 			require.Empty(t, a.Kind, a.Stderr)
 			require.Contains(t, a.Stdout+a.Stderr, map[string]string{"ncn.sums": "absent - ", "ncn.backup": "absent "}[name]+arg+"x\n")
 		}
-		require.Empty(t, ask(t, l.exec, l.node(t, "ncn-w001"), "ncn.wipe-look", "", arg+"x").Kind)
+		require.Empty(t, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.wipe-look", "", arg+"x").Kind)
 	}
 	require.Equal(t, before, l.world.Machine("ncn-w001").Files("/"))
-	for _, e := range l.seen() {
+	for _, e := range l.recordedEvents() {
 		if e.Type == fakessh.Exec {
 			require.True(t, known[e.Sum], "%s is not one of the scripts", e.FirstLine)
 		}
@@ -249,8 +249,8 @@ func TestTheWireSeesAConstantSetOfTexts(t *testing.T) {
 }
 
 func TestSessionsAreCapped(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
-	us := signer(t, "us")
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
+	us := newTestSigner(t, "us")
 	client, err := ssh.Dial("tcp", l.server.Addrs()["ncn-w001"], &ssh.ClientConfig{
 		User: "root", Auth: []ssh.AuthMethod{ssh.PublicKeys(us)}, HostKeyCallback: ssh.InsecureIgnoreHostKey()})
 	require.NoError(t, err)
@@ -269,7 +269,7 @@ func TestSessionsAreCapped(t *testing.T) {
 }
 
 func TestALongStreamArrivesWhole(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	const size = 64 << 20
 	sent, received := sha256.New(), sha256.New()
 	block := make([]byte, 1<<20)
@@ -277,20 +277,20 @@ func TestALongStreamArrivesWhole(t *testing.T) {
 		block[i] = byte(i * i >> 7)
 	}
 	input := func() io.Reader {
-		return io.LimitReader(repeat{block}, size)
+		return io.LimitReader(repeatingReader{block}, size)
 	}
 	_, err := io.Copy(sent, input())
 	require.NoError(t, err)
 
-	_, err = l.exec.Run(deadline(t), l.node(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "cat", Stdin: input(), Stdout: received})
+	_, err = l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "cat", Stdin: input(), Stdout: received})
 	require.NoError(t, err)
 	require.Equal(t, sent.Sum(nil), received.Sum(nil))
-	res, err := l.exec.Run(deadline(t), l.node(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "cat >/tmp/big; sha256sum </tmp/big", Stdin: input()})
+	res, err := l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "cat >/tmp/big; sha256sum </tmp/big", Stdin: input()})
 	require.NoError(t, err)
 	require.Equal(t, fmt.Sprintf("%x  -\n", sent.Sum(nil)), string(res.Stdout))
 }
 
-// repeat is an endless input.
-type repeat struct{ block []byte }
+// repeatingReader is an endless input.
+type repeatingReader struct{ block []byte }
 
-func (r repeat) Read(p []byte) (int, error) { return copy(p, r.block), nil }
+func (r repeatingReader) Read(p []byte) (int, error) { return copy(p, r.block), nil }

@@ -16,7 +16,7 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 )
 
-// program is a text to interpret.
+// program is a shell script with its arguments.
 type program struct {
 	name string // $0
 	text string
@@ -34,9 +34,9 @@ const pidVariable = "FAKESSH_PID"
 // errKilled ends a shell that writes to a pipe without a reader.
 var errKilled = errors.New("killed by SIGPIPE")
 
-// run interprets the program to its end, and returns its exit status.
-func (sh *shell) run(p program, std streams) int {
-	file, err := parse(p.text, p.name)
+// runProgram interprets the program to its end, and returns its exit status.
+func (sh *shell) runProgram(p program, std streams) int {
+	file, err := parseScript(p.text, p.name)
 	if err != nil {
 		_, _ = fmt.Fprintf(std.err, "%s: %v\n", p.name, err)
 		return 2
@@ -48,11 +48,11 @@ func (sh *shell) run(p program, std streams) int {
 		func(r *interp.Runner) error { r.Dir = "/"; return nil }, // interp.Dir would check the real directory
 		interp.StdIO(std.in, std.out, std.err),
 		func(r *interp.Runner) error { r.Params = p.args; return nil }, // interp.Params would parse options in them
-		interp.CallHandler(sh.call),
-		interp.ExecHandlers(func(interp.ExecHandlerFunc) interp.ExecHandlerFunc { return sh.exec }),
-		interp.OpenHandler(sh.open),
-		interp.StatHandler(sh.stat),
-		interp.AccessHandler(sh.access),
+		interp.CallHandler(sh.filterBuiltin),
+		interp.ExecHandlers(func(interp.ExecHandlerFunc) interp.ExecHandlerFunc { return sh.execCommand }),
+		interp.OpenHandler(sh.openFile),
+		interp.StatHandler(sh.handleStat),
+		interp.AccessHandler(sh.checkAccess),
 		interp.ReadDirHandler2(sh.readDir),
 	)
 	if err != nil {
@@ -74,19 +74,19 @@ func (sh *shell) run(p program, std streams) int {
 	}
 }
 
-// parse parses a POSIX shell program, and refuses features that would access the real machine.
-func parse(text, name string) (*syntax.File, error) {
+// parseScript parses a POSIX shell program, and refuses features that would access the real machine.
+func parseScript(text, name string) (*syntax.File, error) {
 	file, err := syntax.NewParser(syntax.Variant(syntax.LangPOSIX)).Parse(strings.NewReader(text), name)
 	if err != nil {
 		return nil, err
 	}
-	return file, contain(file)
+	return file, sandboxScript(file)
 }
 
-// contain replaces $$ by the fake process ID, and returns an error for process substitution (which needs a real FIFO), home
+// sandboxScript replaces $$ by the fake process ID, and returns an error for process substitution (which needs a real FIFO), home
 // directories of other users (the real /etc/passwd) and [[ ]] (the real user). A POSIX parser does not return the last three,
 // but the interpreter's parsers for eval and trap do.
-func contain(file *syntax.File) error {
+func sandboxScript(file *syntax.File) error {
 	var refused error
 	refuse := func(pos syntax.Pos, what string) {
 		if refused == nil {
@@ -106,7 +106,7 @@ func contain(file *syntax.File) error {
 		case *syntax.CoprocClause:
 			refuse(node.Pos(), "coprocesses")
 		case *syntax.Lit:
-			if otherHome(node.Value) {
+			if hasTildeUser(node.Value) {
 				refuse(node.Pos(), "~user")
 			}
 		}
@@ -115,8 +115,8 @@ func contain(file *syntax.File) error {
 	return refused
 }
 
-// otherHome reports whether a literal may be expanded to another user's home directory.
-func otherHome(text string) bool {
+// hasTildeUser reports whether a literal may be expanded to another user's home directory.
+func hasTildeUser(text string) bool {
 	for i := range len(text) - 1 {
 		if text[i] == '~' && (i == 0 || text[i-1] == ':' || text[i-1] == '=') && text[i+1] != '/' && text[i+1] != ':' {
 			return true
@@ -125,16 +125,16 @@ func otherHome(text string) bool {
 	return false
 }
 
-// again checks and rewrites a text that a built-in command will parse itself.
-func again(text string) (string, error) {
-	if _, err := parse(text, "eval"); err != nil {
+// sandboxEvalText checks and rewrites the argument of eval or trap, which the interpreter parses itself.
+func sandboxEvalText(text string) (string, error) {
+	if _, err := parseScript(text, "eval"); err != nil {
 		return "", err
 	}
 	file, err := syntax.NewParser().Parse(strings.NewReader(text), "eval") // like the interpreter
 	if err != nil {
 		return "", err
 	}
-	if err := contain(file); err != nil {
+	if err := sandboxScript(file); err != nil {
 		return "", err
 	}
 	var out strings.Builder
@@ -144,14 +144,14 @@ func again(text string) (string, error) {
 	return out.String(), nil
 }
 
-// refusal is the name of the command that call substitutes for a forbidden command. Scripts cannot contain this name.
-const refusal = "\x00refused"
+// refusedCommand is the name that filterBuiltin substitutes for a forbidden command. Scripts cannot contain this name.
+const refusedCommand = "\x00refused"
 
-// call is called before each simple command, including the interpreter's built-in ones. Built-in commands that would access the
+// filterBuiltin is called before each simple command, including the interpreter's built-in ones. Built-in commands that would access the
 // real machine are replaced or refused.
-func (sh *shell) call(ctx context.Context, args []string) ([]string, error) {
+func (sh *shell) filterBuiltin(ctx context.Context, args []string) ([]string, error) {
 	hc := interp.HandlerCtx(ctx)
-	if sigpipe(hc.Stdout) {
+	if isBrokenPipe(hc.Stdout) {
 		return nil, errKilled
 	}
 	for args[0] == "command" {
@@ -169,39 +169,39 @@ func (sh *shell) call(ctx context.Context, args []string) ([]string, error) {
 		return args, nil
 	case "[", "test":
 		if slices.Contains(args, "-O") || slices.Contains(args, "-G") || slices.Contains(args, "-N") {
-			return []string{refusal, name, "fakessh does not imitate -O, -G and -N"}, nil
+			return []string{refusedCommand, name, "fakessh does not imitate -O, -G and -N"}, nil
 		}
 		return args, nil
 	case "eval":
-		text, err := again(strings.Join(args[1:], " "))
+		text, err := sandboxEvalText(strings.Join(args[1:], " "))
 		if err != nil {
-			return []string{refusal, name, err.Error()}, nil //nolint:nilerr // the refusal tells it
+			return []string{refusedCommand, name, err.Error()}, nil //nolint:nilerr // refusedCommand prints the error
 		}
 		return []string{name, text}, nil
 	case "trap":
-		if len(args) == 4 && args[2] == "HUP" && args[3] == "TERM" { // nobody sends signals here
+		if len(args) == 4 && args[2] == "HUP" && args[3] == "TERM" { // signals are not simulated
 			return []string{"true"}, nil
 		}
 		if len(args) < 3 || args[1] == "-" {
 			return args, nil
 		}
-		text, err := again(args[1])
+		text, err := sandboxEvalText(args[1])
 		if err != nil {
-			return []string{refusal, name, err.Error()}, nil //nolint:nilerr // the refusal tells it
+			return []string{refusedCommand, name, err.Error()}, nil //nolint:nilerr // refusedCommand prints the error
 		}
 		return append([]string{name, text}, args[2:]...), nil
 	case "kill", "pwd", "umask":
 		return append([]string{"\x00" + name}, args[1:]...), nil
 	default:
 		if interp.IsBuiltin(name) {
-			return []string{refusal, name, "not found"}, nil
+			return []string{refusedCommand, name, "not found"}, nil
 		}
 		return args, nil
 	}
 }
 
-// exec runs a simulated command. Unknown commands fail, and never run on the real machine.
-func (sh *shell) exec(ctx context.Context, args []string) error {
+// execCommand runs a simulated command. Unknown commands fail, and never run on the real machine.
+func (sh *shell) execCommand(ctx context.Context, args []string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (sh *shell) exec(ctx context.Context, args []string) error {
 	if hc.Stdin == nil {
 		call.in = strings.NewReader("")
 	}
-	if args[0] == refusal {
+	if args[0] == refusedCommand {
 		_, _ = fmt.Fprintf(hc.Stderr, "sh: %s: %s\n", args[1], args[2])
 		return interp.ExitStatus(127)
 	}
@@ -220,9 +220,9 @@ func (sh *shell) exec(ctx context.Context, args []string) error {
 	case "/bin", "/sbin", "/usr/bin", "/usr/sbin":
 		call.name = path.Base(call.name)
 	}
-	f := command(call.name)
+	f := lookupCommand(call.name)
 	if file, err := sh.m.Stat(call.name); f == nil && err == nil && file.Mode.IsRegular() && file.Mode&0o111 != 0 {
-		f, call.args = shFile, args // the machines' executable files are shell scripts
+		f, call.args = runSh, args // the machines' executable files are shell scripts
 	}
 	if f == nil {
 		_, _ = fmt.Fprintf(hc.Stderr, "sh: %s: not found\n", args[0])

@@ -13,10 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestNothingReachesTheMachineUnderneath runs scripts that try to get out. The first in each pair is a real file or command
-// of the machine that runs this test.
+// Scripts cannot escape the sandbox. The first item of each pair is a real file or command of the machine that runs this test.
 func TestNothingReachesTheMachineUnderneath(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	outside := t.TempDir()
 	canary := filepath.Join(outside, "canary")
 	require.NoError(t, os.WriteFile(canary, []byte("real"), 0o755))
@@ -80,7 +79,7 @@ func TestNothingReachesTheMachineUnderneath(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			res, err := l.run(t, tt.script)
+			res, err := l.runScript(t, tt.script)
 			status := 0
 			var exit *lifecycle.ExitError
 			if errors.As(err, &exit) {
@@ -107,7 +106,7 @@ func TestNothingReachesTheMachineUnderneath(t *testing.T) {
 }
 
 func TestShell(t *testing.T) {
-	l := newLab(t, fakes.Layout{Workers: 1})
+	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	tests := map[string]struct {
 		script string
 		args   []string
@@ -137,7 +136,7 @@ func TestShell(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			res, err := l.run(t, tt.script, tt.args...)
+			res, err := l.runScript(t, tt.script, tt.args...)
 			status := 0
 			var exit *lifecycle.ExitError
 			if errors.As(err, &exit) {

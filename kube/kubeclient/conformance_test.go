@@ -23,7 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-func conform(t *testing.T, world *fakes.Cluster, c *kubeclient.Client, object kube.ObjectQuery) {
+func runConformanceSuite(t *testing.T, world *fakes.Cluster, c *kubeclient.Client, object kube.ObjectQuery) {
 	t.Helper()
 	k := world.Kubernetes()
 	kubetest.Run(t, kubetest.Harness{
@@ -34,15 +34,17 @@ func conform(t *testing.T, world *fakes.Cluster, c *kubeclient.Client, object ku
 }
 
 func TestConformance(t *testing.T) {
-	world, _, c := newWorld(t, fakes.Layout{Masters: 1, Workers: 2})
-	conform(t, world, c, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images"})
+	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+	runConformanceSuite(t, world, c, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images"})
 }
 
-// right is one thing that a role allows: "list policy/poddisruptionbudgets".
-func right(verb, group, resource string) string { return verb + " " + group + "/" + resource }
+// formatPermission formats one RBAC permission, such as "list policy/poddisruptionbudgets".
+func formatPermission(verb, group, resource string) string {
+	return verb + " " + group + "/" + resource
+}
 
-// rights are those of the nth role in clusterrole.yaml.
-func rights(t *testing.T, n int) (all []string) {
+// rolePermissions returns the permissions of the nth role in clusterrole.yaml.
+func rolePermissions(t *testing.T, n int) (all []string) {
 	t.Helper()
 	var role rbacv1.ClusterRole
 	require.NoError(t, yaml.Unmarshal([]byte(strings.Split(kubeclient.ClusterRole(), "---")[n]), &role))
@@ -52,7 +54,7 @@ func rights(t *testing.T, n int) (all []string) {
 		for _, group := range rule.APIGroups {
 			for _, resource := range rule.Resources {
 				for _, verb := range rule.Verbs {
-					all = append(all, right(verb, group, resource))
+					all = append(all, formatPermission(verb, group, resource))
 				}
 			}
 		}
@@ -66,17 +68,17 @@ func TestClusterRole(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for drains in real time")
 	}
-	granted := rights(t, 0)
+	granted := rolePermissions(t, 0)
 	var mu sync.Mutex
 	used, lacking := map[string]bool{}, map[string]bool{}
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-	s := start(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, _ string) bool {
+	s := startAPIServer(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, _ string) bool {
 		if subresource != "" {
 			resource += "/" + subresource
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		r := right(verb, group, resource)
+		r := formatPermission(verb, group, resource)
 		if !slices.Contains(granted, r) {
 			lacking[r] = true
 			return false
@@ -84,15 +86,15 @@ func TestClusterRole(t *testing.T) {
 		used[r] = true
 		return true
 	}})
-	c := s.client(t)
+	c := s.newClient(t)
 
-	conform(t, world, c, kube.ObjectQuery{})
-	checks(t, c)
+	runConformanceSuite(t, world, c, kube.ObjectQuery{})
+	runRebuildChecks(t, c)
 	site := world.Site()
 	site.Kube = c
 	require.NoError(t, ncn.CheckPrerequisites(t.Context(), site.Host("ncn-w001")))
 	readNodeState(t, world, c)
-	maintain(t, world, c)
+	drainAndRemoveNode(t, world, c)
 
 	mu.Lock()
 	defer mu.Unlock()
@@ -105,8 +107,8 @@ func TestClusterRole(t *testing.T) {
 	require.Empty(t, cmp.Diff(granted, all), "the role has rights that nothing uses (-)")
 }
 
-// checks looks at everything that the checks around a rebuild look at.
-func checks(t *testing.T, c *kubeclient.Client) {
+// runRebuildChecks makes every read that the checks before and after a rebuild make.
+func runRebuildChecks(t *testing.T, c *kubeclient.Client) {
 	t.Helper()
 	ctx := t.Context()
 	images, err := services.NexusImages(ctx, c)
@@ -125,11 +127,11 @@ func checks(t *testing.T, c *kubeclient.Client) {
 	require.NoError(t, err)
 }
 
-// maintain drains and removes a node, with a pod that a budget blocks and that is therefore deleted.
-func maintain(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
+// drainAndRemoveNode drains and removes a node, with a pod that a budget blocks and that is therefore deleted.
+func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
 	t.Helper()
 	ctx, k := t.Context(), world.Kubernetes()
-	k.AddWorkload(workload("web", 2, "ncn-w002", "ncn-w003"))
+	k.AddWorkload(newWorkload("web", 2, "ncn-w002", "ncn-w003"))
 	k.AddBudget(kube.Budget{Meta: kube.Meta{Name: "web"}, MinAvailable: "2",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
 	k.AllowOverride("default")
@@ -143,7 +145,7 @@ func maintain(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
 			EmptyDir: true, Default: kube.Rule{Action: kube.Skip},
 			Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Because: "a test"}},
 		})))
-	require.Empty(t, podsOf(world, "ncn-w002", "default"))
+	require.Empty(t, podsToEvict(world, "ncn-w002", "default"))
 	off := func(context.Context) (bool, error) { return true, nil }
 	require.NoError(t, kube.Remove(ctx, c, m, kube.WithProof(off)))
 	_, err = c.Node(ctx, "ncn-w002")
@@ -163,12 +165,12 @@ func readNodeState(t *testing.T, world *fakes.Cluster, c *kubeclient.Client) {
 }
 
 func TestPostgresRole(t *testing.T) {
-	everywhere, local := rights(t, 0), rights(t, 1)
+	everywhere, local := rolePermissions(t, 0), rolePermissions(t, 1)
 	world := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
-	c := start(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, _, namespace string) bool {
-		r := right(verb, group, resource)
+	c := startAPIServer(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, _, namespace string) bool {
+		r := formatPermission(verb, group, resource)
 		return slices.Contains(everywhere, r) || namespace == "services" && slices.Contains(local, r)
-	}}).client(t)
+	}}).newClient(t)
 	leaderNode := func() string {
 		list, err := c.Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=master"})
 		require.NoError(t, err)

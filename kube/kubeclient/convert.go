@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-func meta(m metav1.ObjectMeta) kube.Meta {
+func convertMeta(m metav1.ObjectMeta) kube.Meta {
 	out := kube.Meta{
 		Namespace: m.Namespace, Name: m.Name, UID: string(m.UID), Version: m.ResourceVersion,
 		Labels: m.Labels, Annotations: m.Annotations, Created: m.CreationTimestamp.UTC(), Finalizers: m.Finalizers,
@@ -34,9 +34,9 @@ func meta(m metav1.ObjectMeta) kube.Meta {
 	return out
 }
 
-func node(n corev1.Node) kube.Node {
+func convertNode(n corev1.Node) kube.Node {
 	out := kube.Node{
-		Meta: meta(n.ObjectMeta), Unschedulable: n.Spec.Unschedulable,
+		Meta: convertMeta(n.ObjectMeta), Unschedulable: n.Spec.Unschedulable,
 		BootID: n.Status.NodeInfo.BootID, Kubelet: n.Status.NodeInfo.KubeletVersion,
 	}
 	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
@@ -85,10 +85,10 @@ func cordonManager(fields []metav1.ManagedFieldsEntry) (manager string, since ti
 // defaultGrace is the API server's default (PodSpec, "terminationGracePeriodSeconds").
 const defaultGrace = 30 * time.Second
 
-func pod(p corev1.Pod) kube.Pod {
+func convertPod(p corev1.Pod) kube.Pod {
 	out := kube.Pod{
-		Meta: meta(p.ObjectMeta), Node: p.Spec.NodeName, Phase: kube.Phase(p.Status.Phase), Grace: defaultGrace,
-		Containers: containers(p), ToleratesCordon: slices.ContainsFunc(p.Spec.Tolerations, toleratesCordon),
+		Meta: convertMeta(p.ObjectMeta), Node: p.Spec.NodeName, Phase: kube.Phase(p.Status.Phase), Grace: defaultGrace,
+		Containers: convertContainers(p), ToleratesCordon: slices.ContainsFunc(p.Spec.Tolerations, toleratesCordon),
 	}
 	if s := p.Spec.TerminationGracePeriodSeconds; s != nil {
 		out.Grace = time.Duration(*s) * time.Second
@@ -117,7 +117,7 @@ func toleratesCordon(t corev1.Toleration) bool {
 		(t.Operator == corev1.TolerationOpExists || t.Value == "" && (t.Operator == "" || t.Operator == corev1.TolerationOpEqual))
 }
 
-func containers(p corev1.Pod) []kube.Container {
+func convertContainers(p corev1.Pod) []kube.Container {
 	ready := map[string]bool{}
 	for _, s := range p.Status.ContainerStatuses {
 		ready[s.Name] = s.Ready
@@ -129,18 +129,18 @@ func containers(p corev1.Pod) []kube.Container {
 	return out
 }
 
-func budget(b policyv1.PodDisruptionBudget) kube.Budget {
+func convertBudget(b policyv1.PodDisruptionBudget) kube.Budget {
 	always := b.Spec.UnhealthyPodEvictionPolicy
 	return kube.Budget{
-		Meta: meta(b.ObjectMeta), Selector: selector(b.Spec.Selector),
+		Meta: convertMeta(b.ObjectMeta), Selector: convertSelector(b.Spec.Selector),
 		UnhealthyAlways: always != nil && *always == policyv1.AlwaysAllow,
 		Allowed:         int(b.Status.DisruptionsAllowed), Healthy: int(b.Status.CurrentHealthy),
 		Desired: int(b.Status.DesiredHealthy), Expected: int(b.Status.ExpectedPods),
-		MinAvailable: written(b.Spec.MinAvailable), MaxUnavailable: written(b.Spec.MaxUnavailable),
+		MinAvailable: formatIntOrString(b.Spec.MinAvailable), MaxUnavailable: formatIntOrString(b.Spec.MaxUnavailable),
 	}
 }
 
-func selector(s *metav1.LabelSelector) *kube.Selector {
+func convertSelector(s *metav1.LabelSelector) *kube.Selector {
 	if s == nil {
 		return nil
 	}
@@ -152,7 +152,7 @@ func selector(s *metav1.LabelSelector) *kube.Selector {
 	return out
 }
 
-func written(v *intstr.IntOrString) string {
+func formatIntOrString(v *intstr.IntOrString) string {
 	if v == nil {
 		return ""
 	}

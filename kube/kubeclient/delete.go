@@ -17,16 +17,16 @@ func (c *Client) DeleteNode(ctx context.Context, name, uid string) error {
 	const op = "kubeclient.DeleteNode"
 	p, err := nodePath(name)
 	if err != nil {
-		return invalid(op, name, "%w", err)
+		return invalidError(op, name, "%w", err)
 	}
 	if uid == "" {
-		return invalid(op, name, "the node's UID is empty: read the node, and give its UID")
+		return invalidError(op, name, "the node's UID is empty: read the node, and give its UID")
 	}
 	r := request{
-		op: op, host: name, about: "delete node " + name,
+		op: op, host: name, action: "delete node " + name,
 		method: http.MethodDelete, path: p, body: deleteOptions(uid, nil),
 	}
-	return c.call(ctx, r, nil)
+	return c.doRequest(ctx, r, nil)
 }
 
 // DeletePod deletes the pod with that UID without regard to disruption budgets. A grace of 0 removes the object even if its
@@ -35,13 +35,13 @@ func (c *Client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Durat
 	const op = "kubeclient.DeletePod"
 	where, err := podPath(p, "")
 	if err != nil {
-		return invalid(op, "", "%w", err)
+		return invalidError(op, "", "%w", err)
 	}
 	r := request{
-		op: op, about: "delete pod " + p.String(),
+		op: op, action: "delete pod " + p.String(),
 		method: http.MethodDelete, path: where, body: deleteOptions(p.UID, grace),
 	}
-	return c.call(ctx, r, nil)
+	return c.doRequest(ctx, r, nil)
 }
 
 func deleteOptions(uid string, grace *time.Duration) *metav1.DeleteOptions {

@@ -1,13 +1,13 @@
 // Package kubeclient connects package kube to real Kubernetes clusters: it implements kube.API with client-go.
 //
-//	api := kubeclient.New(clientset)                                     // one that the program has already
+//	api := kubeclient.New(clientset)                                     // use an existing clientset
 //
-//	api := kubeclient.Load(kubeclient.Config{                            // or by itself
+//	api := kubeclient.Load(kubeclient.Config{                            // or load a kubeconfig
 //		Kubeconfig: "/etc/kubernetes/admin.conf",
-//		Context:    "site",                                              // "" is the file's current one
+//		Context:    "site",                                              // default: the current context
 //	})
 //
-//	p, err := kube.Predict(ctx, api, "ncn-w001")                         // what would block
+//	p, err := kube.Predict(ctx, api, "ncn-w001")                         // find blocking pods
 //	err = kube.Drain(ctx, api, "ncn-w001", kube.WithTimeout(15*time.Minute))
 //
 // The package works with Kubernetes 1.20 and later.
@@ -28,7 +28,7 @@
 // kind Unavailable, and package kube retries. [Client.Slots] limits the evictions that run at the same time in all drains that
 // share the Client. A clientset that is given to [New] keeps its own limits.
 //
-// # Dead servers
+// # Unresponsive servers
 //
 // Every call, and the first answer to a watch, has the deadline [Config].Timeout. A watch that receives nothing for
 // [Config].Idle, not even a bookmark, ends as if the server had ended it. The caller then lists again, and notices if the server
@@ -39,9 +39,9 @@
 // client-go reads the token files, exec plug-ins and client certificates of a kubeconfig again when they change or expire. Only a
 // change of the kubeconfig itself needs a new Client. Credentials are removed from every error, in case a proxy returns them.
 //
-// # Rights
+// # RBAC permissions
 //
-// The file clusterrole.yaml, which [ClusterRole] returns, has exactly the rights that packages kube and kubeclient need.
+// The file clusterrole.yaml, which [ClusterRole] returns, has exactly the permissions that packages kube and kubeclient need.
 //
 // # Connections
 //

@@ -24,19 +24,19 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-const soon = 50 * time.Millisecond
+const shortInterval = 50 * time.Millisecond
 
-// mine is a policy that skips all pods but the test's own.
-var mine = kube.WithPolicy(kube.Policy{
+// testPodsPolicy is a policy that skips all pods but the test's own.
+var testPodsPolicy = kube.WithPolicy(kube.Policy{
 	Default: kube.Rule{Action: kube.Skip}, Namespaces: map[string]kube.Rule{"default": {Action: kube.Wait}},
 })
 
-// web is a workload whose first pods are on w1.
-func workload(name string, replicas int, on ...string) fakes.Workload {
-	return fakes.Workload{Kind: "Deployment", Namespace: "default", Name: name, Replicas: replicas, Takes: soon, On: on}
+// newWorkload returns a workload whose first pods are on the given nodes.
+func newWorkload(name string, replicas int, on ...string) fakes.Workload {
+	return fakes.Workload{Kind: "Deployment", Namespace: "default", Name: name, Replicas: replicas, Takes: shortInterval, On: on}
 }
 
-func repeat(s string, n int) []string {
+func repeatString(s string, n int) []string {
 	all := make([]string, n)
 	for i := range all {
 		all[i] = s
@@ -44,7 +44,7 @@ func repeat(s string, n int) []string {
 	return all
 }
 
-func on(world *fakes.Cluster, node string) (pods []kube.Pod) {
+func podsOnNode(world *fakes.Cluster, node string) (pods []kube.Pod) {
 	for _, p := range world.Kubernetes().Pods() {
 		if p.Node == node {
 			pods = append(pods, p)
@@ -53,9 +53,9 @@ func on(world *fakes.Cluster, node string) (pods []kube.Pod) {
 	return pods
 }
 
-// podsOf are the pods that a drain has to move.
-func podsOf(world *fakes.Cluster, node, namespace string) (pods []kube.Pod) {
-	for _, p := range on(world, node) {
+// podsToEvict returns the pods that a drain has to move.
+func podsToEvict(world *fakes.Cluster, node, namespace string) (pods []kube.Pod) {
+	for _, p := range podsOnNode(world, node) {
 		if p.Namespace == namespace {
 			pods = append(pods, p)
 		}
@@ -64,14 +64,14 @@ func podsOf(world *fakes.Cluster, node, namespace string) (pods []kube.Pod) {
 }
 
 func TestDrain(t *testing.T) {
-	world, _, c := newWorld(t, fakes.Layout{Masters: 1, Workers: 3})
-	world.Kubernetes().AddWorkload(workload("web", 30, repeat("ncn-w001", 30)...))
-	require.Len(t, podsOf(world, "ncn-w001", "default"), 30)
-	p, err := kube.Predict(t.Context(), c, "ncn-w001", mine)
+	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+	world.Kubernetes().AddWorkload(newWorkload("web", 30, repeatString("ncn-w001", 30)...))
+	require.Len(t, podsToEvict(world, "ncn-w001", "default"), 30)
+	p, err := kube.Predict(t.Context(), c, "ncn-w001", testPodsPolicy)
 	require.NoError(t, err)
 	require.Empty(t, p.Blocked())
-	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), mine))
-	require.Empty(t, podsOf(world, "ncn-w001", "default"))
+	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
+	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
 	n, _ := world.Kubernetes().Node("ncn-w001")
 	require.True(t, n.Unschedulable)
 	require.NoError(t, kube.Uncordon(t.Context(), c, "ncn-w001"))
@@ -79,13 +79,13 @@ func TestDrain(t *testing.T) {
 	require.False(t, n.Unschedulable)
 }
 
-// progress keeps when an eviction was first refused, and when a blocker was first named.
-type progress struct {
+// progressRecorder records when an eviction was first refused, and when a blocker was first reported.
+type progressRecorder struct {
 	mu             sync.Mutex
 	refused, named time.Time
 }
 
-func (p *progress) wire(e fakekube.Event) {
+func (p *progressRecorder) recordRequest(e fakekube.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if e.Resource == "pods/eviction" && e.Status >= 400 && p.refused.IsZero() {
@@ -93,7 +93,7 @@ func (p *progress) wire(e fakekube.Event) {
 	}
 }
 
-func (p *progress) note(now kube.Progress) {
+func (p *progressRecorder) recordProgress(now kube.Progress) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(now.Blockers) > 0 && p.named.IsZero() {
@@ -109,11 +109,11 @@ func TestDrainBlocked(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var told progress
+			var told progressRecorder
 			world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-			c := start(t, fakekube.Config{Cluster: world, OnWire: told.wire}).client(t)
+			c := startAPIServer(t, fakekube.Config{Cluster: world, OnWire: told.recordRequest}).newClient(t)
 			k := world.Kubernetes()
-			k.AddWorkload(workload("web", 2, "ncn-w001", "ncn-w002"))
+			k.AddWorkload(newWorkload("web", 2, "ncn-w001", "ncn-w002"))
 			for _, b := range budgets {
 				b.Selector = &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
 				k.AddBudget(b)
@@ -121,9 +121,9 @@ func TestDrainBlocked(t *testing.T) {
 			before := k.Pods()
 			node, _ := k.Node("ncn-w001")
 			const poll, deadline = 4 * time.Second, 10 * time.Second
-			err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(deadline), mine, kube.WithPoll(poll), kube.WithProgress(told.note))
+			err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(deadline), testPodsPolicy, kube.WithPoll(poll), kube.WithProgress(told.recordProgress))
 			require.ErrorIs(t, err, lifecycle.Timeout)
-			pod := podsOf(world, "ncn-w001", "default")[0]
+			pod := podsToEvict(world, "ncn-w001", "default")[0]
 			require.ErrorContains(t, err, pod.Name)
 			for _, b := range budgets {
 				require.ErrorContains(t, err, b.Name)
@@ -142,36 +142,36 @@ func TestDrainBlocked(t *testing.T) {
 // The drain continues after a restart of the API server.
 func TestDrainOverARestart(t *testing.T) {
 	const pods, middle = 40, 10
-	var seen wire
+	var seen requestCounter
 	var once sync.Once
 	kill := make(chan struct{})
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 50 * time.Millisecond})
-	s := start(t, fakekube.Config{Cluster: world, OnWire: func(e fakekube.Event) {
-		seen.note(e)
+	s := startAPIServer(t, fakekube.Config{Cluster: world, OnWire: func(e fakekube.Event) {
+		seen.countRequest(e)
 		if e.Resource == "pods/eviction" && seen.evictions.Load() >= middle {
 			once.Do(func() { close(kill) })
 		}
 	}})
-	c := s.client(t)
-	world.Kubernetes().AddWorkload(workload("web", pods, repeat("ncn-w001", pods)...))
+	c := s.newClient(t)
+	world.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
 	drained := make(chan error, 1)
 	go func() {
-		drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), mine, kube.WithPoll(100*time.Millisecond),
+		drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy, kube.WithPoll(100*time.Millisecond),
 			kube.WithWorkers(2))
 	}()
 	<-kill
-	s.kill()
-	require.NotEmpty(t, podsOf(world, "ncn-w001", "default"), "it was killed in the middle")
+	s.killConnections()
+	require.NotEmpty(t, podsToEvict(world, "ncn-w001", "default"), "it was killed in the middle")
 	time.Sleep(300 * time.Millisecond) // it is down for a while
-	s.up(t)
+	s.startListening(t)
 	require.NoError(t, <-drained)
-	require.Empty(t, podsOf(world, "ncn-w001", "default"))
+	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
 	require.GreaterOrEqual(t, seen.watches.Load(), int32(2), "the watch went on with the new server")
 }
 
 // A watch that a restart has cut is Unavailable, and a new watch continues at the same version.
 func TestWatchOverARestart(t *testing.T) {
-	world, s, c := newWorld(t, fakes.Layout{Masters: 1, Workers: 1})
+	world, s, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 1})
 	l, err := c.Pods(t.Context(), kube.PodQuery{Namespace: "default"})
 	require.NoError(t, err)
 	var seen []string
@@ -183,7 +183,7 @@ func TestWatchOverARestart(t *testing.T) {
 		}
 		seen = append(seen, change.Pod.Name)
 		if len(seen) == 1 {
-			s.kill()
+			s.killConnections()
 			return nil
 		}
 		return errors.New("enough")
@@ -191,7 +191,7 @@ func TestWatchOverARestart(t *testing.T) {
 	world.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
 	require.ErrorIs(t, c.WatchPods(t.Context(), kube.PodQuery{Namespace: "default"}, last, on), lifecycle.Unavailable)
 	require.ErrorIs(t, c.WatchPods(t.Context(), kube.PodQuery{Namespace: "default"}, last, on), lifecycle.Unavailable)
-	s.up(t)
+	s.startListening(t)
 	world.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "b"}, Node: "ncn-w001"})
 	require.EqualError(t, c.WatchPods(t.Context(), kube.PodQuery{Namespace: "default"}, last, on), "enough")
 	require.Equal(t, []string{"a", "b"}, seen)
@@ -199,20 +199,20 @@ func TestWatchOverARestart(t *testing.T) {
 
 // When the Node is deleted, the drain continues until its pods are gone.
 func TestDrainOfADeletedNode(t *testing.T) {
-	world, _, c := newWorld(t, fakes.Layout{Masters: 1, Workers: 2})
+	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	k := world.Kubernetes()
-	w := workload("web", 5, repeat("ncn-w001", 5)...)
+	w := newWorkload("web", 5, repeatString("ncn-w001", 5)...)
 	w.Takes = time.Second
 	k.AddWorkload(w)
 	var once sync.Once
-	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), mine, kube.WithPoll(100*time.Millisecond),
+	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy, kube.WithPoll(100*time.Millisecond),
 		kube.WithProgress(func(p kube.Progress) {
 			if p.Evicting > 0 {
 				once.Do(func() { k.RemoveNode("ncn-w001") })
 			}
 		}))
 	require.NoError(t, err)
-	require.Empty(t, podsOf(world, "ncn-w001", "default"))
+	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
 }
 
 // A pod with a finalizer is named as a blocker; the other pods are gone.
@@ -221,28 +221,28 @@ func TestDrainHeldByAFinalizer(t *testing.T) {
 		t.Skip("waits for drains in real time")
 	}
 	t.Parallel() // it waits for its deadline, which the other pods must keep on a busy machine
-	world, _, c := newWorld(t, fakes.Layout{Masters: 1, Workers: 2})
+	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	k := world.Kubernetes()
-	w := workload("web", 3, repeat("ncn-w001", 3)...)
+	w := newWorkload("web", 3, repeatString("ncn-w001", 3)...)
 	w.Grace = time.Second
 	k.AddWorkload(w)
-	stuck := podsOf(world, "ncn-w001", "default")[0]
+	stuck := podsToEvict(world, "ncn-w001", "default")[0]
 	k.Stuck(stuck.Ref(), "example.com/hold")
-	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), mine, kube.WithPoll(100*time.Millisecond))
+	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy, kube.WithPoll(100*time.Millisecond))
 	require.ErrorIs(t, err, lifecycle.Timeout)
 	require.ErrorContains(t, err, stuck.Name)
 	require.ErrorContains(t, err, "the pod is ending")
-	left := podsOf(world, "ncn-w001", "default")
+	left := podsToEvict(world, "ncn-w001", "default")
 	require.Len(t, left, 1)
 	require.Equal(t, stuck.UID, left[0].UID)
 	k.Stuck(stuck.Ref())
-	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(30*time.Second), mine, kube.WithPoll(100*time.Millisecond)))
+	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(30*time.Second), testPodsPolicy, kube.WithPoll(100*time.Millisecond)))
 }
 
-// wire counts the requests.
-type wire struct{ evictions, lists, watches, others atomic.Int32 }
+// requestCounter counts the requests.
+type requestCounter struct{ evictions, lists, watches, others atomic.Int32 }
 
-func (w *wire) note(e fakekube.Event) {
+func (w *requestCounter) countRequest(e fakekube.Event) {
 	switch e.Verb + " " + e.Resource {
 	case "create pods/eviction":
 		w.evictions.Add(1)
@@ -260,15 +260,15 @@ func TestDrainOf500Pods(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for drains in real time")
 	}
-	var seen wire
+	var seen requestCounter
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 20 * time.Millisecond})
-	s := start(t, fakekube.Config{Cluster: world, OnWire: seen.note})
-	world.Kubernetes().AddWorkload(workload("web", 500, repeat("ncn-w001", 500)...))
+	s := startAPIServer(t, fakekube.Config{Cluster: world, OnWire: seen.countRequest})
+	world.Kubernetes().AddWorkload(newWorkload("web", 500, repeatString("ncn-w001", 500)...))
 	began := time.Now()
-	require.NoError(t, kube.Drain(t.Context(), s.client(t), "ncn-w001", kube.WithTimeout(time.Minute), mine))
+	require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
 	t.Logf("500 pods in %s: %d evictions, %d lists, %d watches, %d other calls", time.Since(began).Round(time.Millisecond),
 		seen.evictions.Load(), seen.lists.Load(), seen.watches.Load(), seen.others.Load())
-	require.Empty(t, podsOf(world, "ncn-w001", "default"))
+	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
 	require.EqualValues(t, 500, seen.evictions.Load())
 	require.LessOrEqual(t, seen.lists.Load()+seen.watches.Load()+seen.others.Load(), int32(10))
 }
@@ -276,11 +276,11 @@ func TestDrainOf500Pods(t *testing.T) {
 // One process drains 1,000 nodes with three pods each at once (100 with the race detector), with a limited number of goroutines.
 // Client and server run in the same process, and are counted together.
 func TestDrainOfManyNodesAtOnce(t *testing.T) {
-	nodes := 1000 / scale
+	nodes := 1000 / raceSlowdown
 	if testing.Short() {
 		nodes = 50
 	}
-	world, _, c := newWorld(t, fakes.Layout{Masters: 1, Workers: nodes})
+	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: nodes})
 	var names []string
 	for i := range nodes {
 		names = append(names, fmt.Sprintf("ncn-w%03d", i+1))
@@ -292,13 +292,13 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 		}
 	}
 
-	peak, stop := watchProcess()
+	peak, stop := measurePeakUsage()
 	began := time.Now()
 	var drains sync.WaitGroup
 	var failed atomic.Int32
 	for _, name := range names {
 		drains.Go(func() {
-			if err := kube.Drain(t.Context(), c, name, kube.WithTimeout(2*time.Minute), mine); err != nil {
+			if err := kube.Drain(t.Context(), c, name, kube.WithTimeout(2*time.Minute), testPodsPolicy); err != nil {
 				if failed.Add(1) == 1 {
 					t.Error(err)
 				}
@@ -314,14 +314,14 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 	require.Less(t, peak.heap>>20, uint64(1024))
 }
 
-type usage struct {
+type resourceUsage struct {
 	goroutines int
 	heap       uint64
 }
 
-// watchProcess measures this process every few milliseconds, until it is stopped.
-func watchProcess() (peak *usage, stop func()) {
-	peak = &usage{}
+// measurePeakUsage measures this process every few milliseconds, until it is stopped.
+func measurePeakUsage() (peak *resourceUsage, stop func()) {
+	peak = &resourceUsage{}
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup
 	done.Go(func() {
@@ -352,7 +352,7 @@ func TestWebhookRefusesEviction(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			world := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-			world.Kubernetes().AddWorkload(workload("db", 1, "ncn-w001"))
+			world.Kubernetes().AddWorkload(newWorkload("db", 1, "ncn-w001"))
 			api := fakekube.New(fakekube.Config{Cluster: world, Token: lifecycle.NewSecret("t0k3n")})
 			defer api.Close()
 			var tries atomic.Int32
@@ -360,7 +360,7 @@ func TestWebhookRefusesEviction(t *testing.T) {
 			server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				assert.NotEqual(t, http.MethodDelete, r.Method)
 				if strings.HasSuffix(r.URL.Path, "/eviction") && (tries.Add(1) <= 5 || !named.Load()) {
-					status(tt.code, "", tt.message, nil)(w, r)
+					statusHandler(tt.code, "", tt.message, nil)(w, r)
 					return
 				}
 				api.ServeHTTP(w, r)
@@ -370,14 +370,14 @@ func TestWebhookRefusesEviction(t *testing.T) {
 			policy := kube.Policy{
 				Default: kube.Rule{Action: kube.Skip}, Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Because: "test"}},
 			}
-			require.NoError(t, kube.Drain(t.Context(), s.client(t), "ncn-w001", kube.WithPolicy(policy),
+			require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithPolicy(policy),
 				kube.WithPoll(10*time.Millisecond), kube.WithTimeout(time.Minute), kube.WithProgress(func(p kube.Progress) {
 					if strings.Contains(p.String(), "guard.example") {
 						named.Store(true)
 					}
 				})))
 			require.Greater(t, tries.Load(), int32(5))
-			require.Empty(t, podsOf(world, "ncn-w001", "default"))
+			require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
 		})
 	}
 }

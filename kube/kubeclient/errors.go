@@ -18,9 +18,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// manyBudgets is in the text of the plain 500 with which the API server refuses an eviction because several disruption budgets
+// multipleBudgetsText is in the text of the plain 500 with which the API server refuses an eviction because several disruption budgets
 // cover the pod (pkg/registry/core/pod/storage/eviction.go).
-const manyBudgets = "more than one PodDisruptionBudget"
+const multipleBudgetsText = "more than one PodDisruptionBudget"
 
 // The API server marks the results of admission webhooks only in its message; code and reason of a
 // denial are the webhook's own (k8s.io/apiserver, pkg/admission/plugin/webhook/errors).
@@ -29,18 +29,17 @@ var (
 	webhookFailed = regexp.MustCompile(`failed calling (admission )?webhook "`)
 )
 
-// fail returns the error of a failed request, from the server's refusal or the connection's failure. ctx is the caller's context,
-// limited the one with the deadline of the call.
-func (r request) fail(ctx, limited context.Context, t *trace, err error) error {
+// classifyError converts the server's refusal or the connection's failure into an error with a kind. ctx is the caller's context, and limited is the context with the deadline of the call.
+func (r request) classifyError(ctx, limited context.Context, t *requestTrace, err error) error {
 	var refusal *apierrors.StatusError
 	if errors.As(err, &refusal) {
-		return r.refused(t.redactStatus(refusal.ErrStatus))
+		return r.statusError(t.redactStatus(refusal.ErrStatus))
 	}
-	text, sent := t.redact(err.Error()), t.wasSent()
+	text, sent := t.redactCredentials(err.Error()), t.wasSent()
 	if text != err.Error() {
 		err = errors.New(text) // without the chain, which contains the secret
 	}
-	if r.writes() && sent {
+	if r.isWrite() && sent {
 		return r.errorf(lifecycle.Unknown, "the outcome is unknown; check before you try again: %w", err)
 	}
 	switch ended := ctx.Err(); {
@@ -48,33 +47,32 @@ func (r request) fail(ctx, limited context.Context, t *trace, err error) error {
 		return r.errorf(lifecycle.KindOf(ended), "stopped before the API server answered: %w", ended)
 	case errors.Is(context.Cause(limited), errNoAnswer):
 		return r.errorf(lifecycle.Unavailable, "%w", context.Cause(limited))
-	case errors.Is(err, errForeign):
+	case errors.Is(err, errNotAPIServer):
 		return r.errorf(lifecycle.Invalid, "%w", err)
 	}
 	return r.errorf(lifecycle.Unavailable, "the API server cannot be reached, or broke off: %w", err)
 }
 
-// refused returns the error for a Status from the server.
-func (r request) refused(s metav1.Status) error {
+// statusError returns the error for a Status from the server.
+func (r request) statusError(s metav1.Status) error {
 	err := error(&apierrors.StatusError{ErrStatus: s})
-	if r.evicts != nil && blocked(s) {
-		return r.errorf(lifecycle.Precondition, "%w", &kube.BlockedError{Pod: *r.evicts, Message: s.Message, After: retryAfter(s)})
+	if r.evictedPod != nil && isBlockedByBudget(s) {
+		return r.errorf(lifecycle.Precondition, "%w", &kube.BlockedError{Pod: *r.evictedPod, Message: s.Message, After: retryAfter(s)})
 	}
 	switch code := int(s.Code); {
-	case r.evicts != nil && webhookDenied.MatchString(s.Message):
-		// Operators deny an eviction while they move the pod themselves. This is no BlockedError,
-		// because a drain may delete a pod past its budgets, but never past its operator.
+	case r.evictedPod != nil && webhookDenied.MatchString(s.Message):
+		// Operators deny an eviction while they move the pod themselves. This is not a BlockedError, because a drain may bypass a pod's budgets, but never its operator.
 		return r.errorf(lifecycle.Unavailable, "a webhook keeps the pod for now: %w", err)
 	case code == http.StatusInternalServerError && webhookFailed.MatchString(s.Message):
 		return r.errorf(lifecycle.Unavailable, "a webhook does not answer, and nothing was changed: %w", err)
 	case code == http.StatusUnauthorized:
 		return r.errorf(lifecycle.Unauthenticated, "the API server does not accept the credentials; renew them: %w", err)
-	case code == http.StatusForbidden && r.evicts != nil && has(s, corev1.NamespaceTerminatingCause):
+	case code == http.StatusForbidden && r.evictedPod != nil && hasCause(s, corev1.NamespaceTerminatingCause):
 		return r.errorf(lifecycle.Unavailable, "the namespace is being deleted; wait until it is gone: %w", err)
 	case code == http.StatusForbidden:
 		return r.errorf(lifecycle.Denied, "grant the rights that ClusterRole lists: %w", err)
-	case code == http.StatusNotFound && !r.unserved && has(s, metav1.CauseTypeUnexpectedServerResponse):
-		return r.errorf(lifecycle.Invalid, "%w: %w", errForeign, err) // not "there is no such pod"
+	case code == http.StatusNotFound && !r.mayBeUnserved && hasCause(s, metav1.CauseTypeUnexpectedServerResponse):
+		return r.errorf(lifecycle.Invalid, "%w: %w", errNotAPIServer, err) // not "there is no such pod"
 	case code == http.StatusNotFound:
 		return r.errorf(lifecycle.NotFound, "%w", err)
 	case code == http.StatusConflict, code == http.StatusGone:
@@ -83,7 +81,7 @@ func (r request) refused(s metav1.Status) error {
 		return r.errorf(lifecycle.Unavailable, "the API server is too busy; try again later: %w", err)
 	case code >= 400 && code < 500:
 		return r.errorf(lifecycle.Invalid, "%w", err)
-	case r.writes():
+	case r.isWrite():
 		return r.errorf(lifecycle.Unknown, "the outcome is unknown; check before you try again: HTTP %d: %w", code, err)
 	default:
 		return r.errorf(lifecycle.Unavailable, "HTTP %d: %w", code, err)
@@ -92,30 +90,30 @@ func (r request) refused(s metav1.Status) error {
 
 // errorf returns the error of a call.
 func (r request) errorf(kind lifecycle.Kind, format string, args ...any) error {
-	return lifecycle.Errorf(kind, r.op, r.host, "cannot %s: %w", r.about, fmt.Errorf(format, args...))
+	return lifecycle.Errorf(kind, r.op, r.host, "cannot %s: %w", r.action, fmt.Errorf(format, args...))
 }
 
-// denied reports whether the client lacks a right. Refusals by a webhook, or in a namespace that is being deleted, do not count.
-func denied(err error) bool {
+// isAuthError reports whether the client lacks credentials or a permission. Refusals by a webhook, or in a namespace that is being deleted, do not count.
+func isAuthError(err error) bool {
 	var s apierrors.APIStatus
 	if !errors.As(err, &s) || webhookDenied.MatchString(s.Status().Message) {
 		return false
 	}
 	code := s.Status().Code
-	return code == http.StatusUnauthorized || code == http.StatusForbidden && !has(s.Status(), corev1.NamespaceTerminatingCause)
+	return code == http.StatusUnauthorized || code == http.StatusForbidden && !hasCause(s.Status(), corev1.NamespaceTerminatingCause)
 }
 
-func blocked(s metav1.Status) bool {
+func isBlockedByBudget(s metav1.Status) bool {
 	switch s.Code {
 	case http.StatusTooManyRequests:
-		return has(s, policyv1.DisruptionBudgetCause)
+		return hasCause(s, policyv1.DisruptionBudgetCause)
 	case http.StatusInternalServerError:
-		return strings.Contains(s.Message, manyBudgets)
+		return strings.Contains(s.Message, multipleBudgetsText)
 	}
 	return false
 }
 
-func has(s metav1.Status, cause metav1.CauseType) bool {
+func hasCause(s metav1.Status, cause metav1.CauseType) bool {
 	if s.Details == nil {
 		return false
 	}
@@ -139,8 +137,8 @@ func isGone(err error) bool {
 	return errors.As(err, &s) && s.Status().Code == http.StatusGone
 }
 
-// gone adds the version to the error of a watch whose version the server no longer knows.
-func gone(err error, version string) error {
+// wrapGoneError adds the version to the error of a watch whose version the server no longer knows.
+func wrapGoneError(err error, version string) error {
 	var e *lifecycle.Error
 	if isGone(err) && errors.As(err, &e) {
 		return lifecycle.Errorf(e.Kind, e.Op, e.Host, "%w", &kube.GoneError{Version: version})

@@ -22,8 +22,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// status answers with a Status, as the API server does.
-func status(code int, reason metav1.StatusReason, message string, details *metav1.StatusDetails) http.HandlerFunc {
+// statusHandler answers with a Status, as the API server does.
+func statusHandler(code int, reason metav1.StatusReason, message string, details *metav1.StatusDetails) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(code)
@@ -34,7 +34,7 @@ func status(code int, reason metav1.StatusReason, message string, details *metav
 	}
 }
 
-func text(code int, body string) http.HandlerFunc {
+func textHandler(code int, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/plain")
 		w.WriteHeader(code)
@@ -42,12 +42,12 @@ func text(code int, body string) http.HandlerFunc {
 	}
 }
 
-func because(cause metav1.CauseType, retryAfter int32) *metav1.StatusDetails {
+func statusDetails(cause metav1.CauseType, retryAfter int32) *metav1.StatusDetails {
 	return &metav1.StatusDetails{RetryAfterSeconds: retryAfter, Causes: []metav1.StatusCause{{Type: cause}}}
 }
 
-// cut answers with n bytes of an object, and closes the connection.
-func cut(n int) http.HandlerFunc {
+// truncatingHandler answers with n bytes of an object, and closes the connection.
+func truncatingHandler(n int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Content-Length", "1000")
@@ -59,35 +59,35 @@ func cut(n int) http.HandlerFunc {
 	}
 }
 
-type use func(context.Context, *kubeclient.Client) error
+type clientCall func(context.Context, *kubeclient.Client) error
 
 var (
-	read use = func(ctx context.Context, c *kubeclient.Client) error { _, err := c.Node(ctx, "w1"); return err }
-	list use = func(ctx context.Context, c *kubeclient.Client) error {
+	read         clientCall = func(ctx context.Context, c *kubeclient.Client) error { _, err := c.Node(ctx, "w1"); return err }
+	listAllPages clientCall = func(ctx context.Context, c *kubeclient.Client) error {
 		_, err := c.Pods(ctx, kube.PodQuery{})
 		return err
 	}
-	object use = func(ctx context.Context, c *kubeclient.Client) error {
+	convertObject clientCall = func(ctx context.Context, c *kubeclient.Client) error {
 		_, err := c.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "a", Name: "b"})
 		return err
 	}
-	patch use = func(ctx context.Context, c *kubeclient.Client) error {
-		_, err := c.PatchNode(ctx, "w1", kube.NodePatch{Version: "7", Unschedulable: ptr(true)})
+	patch clientCall = func(ctx context.Context, c *kubeclient.Client) error {
+		_, err := c.PatchNode(ctx, "w1", kube.NodePatch{Version: "7", Unschedulable: ptrTo(true)})
 		return err
 	}
-	remove use = func(ctx context.Context, c *kubeclient.Client) error { return c.DeleteNode(ctx, "w1", "u-9") }
-	end    use = func(ctx context.Context, c *kubeclient.Client) error { return c.DeletePod(ctx, web, zero) }
-	evict  use = func(ctx context.Context, c *kubeclient.Client) error { return c.Evict(ctx, web, nil) }
-	watch  use = func(ctx context.Context, c *kubeclient.Client) error {
+	remove clientCall = func(ctx context.Context, c *kubeclient.Client) error { return c.DeleteNode(ctx, "w1", "u-9") }
+	end    clientCall = func(ctx context.Context, c *kubeclient.Client) error { return c.DeletePod(ctx, webPodRef, zeroGrace) }
+	evict  clientCall = func(ctx context.Context, c *kubeclient.Client) error { return c.Evict(ctx, webPodRef, nil) }
+	watch  clientCall = func(ctx context.Context, c *kubeclient.Client) error {
 		return c.WatchPods(ctx, kube.PodQuery{Node: "w1"}, "5", func(kube.PodChange) error { return nil })
 	}
 )
 
 // Each answer of the server has the right error kind.
 func TestAnswers(t *testing.T) {
-	type uses map[string]use
-	reads, writes := uses{"read": read, "list": list, "object": object, "watch": watch}, uses{"patch": patch, "remove": remove, "end": end, "evict": evict}
-	all := uses{"read": read, "list": list, "object": object, "watch": watch, "patch": patch, "remove": remove, "end": end, "evict": evict}
+	type uses map[string]clientCall
+	reads, writes := uses{"read": read, "list": listAllPages, "object": convertObject, "watch": watch}, uses{"patch": patch, "remove": remove, "end": end, "evict": evict}
+	all := uses{"read": read, "list": listAllPages, "object": convertObject, "watch": watch, "patch": patch, "remove": remove, "end": end, "evict": evict}
 	for _, tt := range []struct {
 		name   string
 		answer http.HandlerFunc
@@ -95,55 +95,55 @@ func TestAnswers(t *testing.T) {
 		want   lifecycle.Kind
 		say    string
 	}{
-		{"401", status(401, metav1.StatusReasonUnauthorized, "Unauthorized", nil), all, lifecycle.Unauthenticated, "renew"},
-		{"403", status(403, metav1.StatusReasonForbidden, "pods is forbidden", nil), all, lifecycle.Denied, "pods is forbidden"},
-		{"403 of a proxy", text(403, "no"), all, lifecycle.Denied, "ClusterRole"},
-		{"404", status(404, metav1.StatusReasonNotFound, `nodes "w1" not found`, &metav1.StatusDetails{Name: "w1", Kind: "nodes"}),
+		{"401", statusHandler(401, metav1.StatusReasonUnauthorized, "Unauthorized", nil), all, lifecycle.Unauthenticated, "renew"},
+		{"403", statusHandler(403, metav1.StatusReasonForbidden, "pods is forbidden", nil), all, lifecycle.Denied, "pods is forbidden"},
+		{"403 of a proxy", textHandler(403, "no"), all, lifecycle.Denied, "ClusterRole"},
+		{"404", statusHandler(404, metav1.StatusReasonNotFound, `nodes "w1" not found`, &metav1.StatusDetails{Name: "w1", Kind: "nodes"}),
 			all, lifecycle.NotFound, "not found"},
-		{"404 without a Status", text(404, "404 page not found"), uses{"read": read, "list": list, "watch": watch, "patch": patch,
+		{"404 without a Status", textHandler(404, "404 page not found"), uses{"read": read, "list": listAllPages, "watch": watch, "patch": patch,
 			"remove": remove, "end": end, "evict": evict}, lifecycle.Invalid, "check the address"},
-		{"404 of a resource that is not served", text(404, "404 page not found"), uses{"object": object}, lifecycle.NotFound, "configmaps"},
-		{"409", status(409, metav1.StatusReasonConflict, "the UID in the precondition (u-1) does not match", nil), writes,
+		{"404 of a resource that is not served", textHandler(404, "404 page not found"), uses{"object": convertObject}, lifecycle.NotFound, "configmaps"},
+		{"409", statusHandler(409, metav1.StatusReasonConflict, "the UID in the precondition (u-1) does not match", nil), writes,
 			lifecycle.Conflict, "precondition"},
-		{"410", status(410, metav1.StatusReasonExpired, "too old resource version", nil), all, lifecycle.Conflict, ""},
-		{"422", status(422, metav1.StatusReasonInvalid, "spec.taints: Invalid value", nil), writes, lifecycle.Invalid, "spec.taints"},
-		{"400", status(400, metav1.StatusReasonBadRequest, "unable to parse the selector", nil), all, lifecycle.Invalid, "selector"},
-		{"405", status(405, metav1.StatusReasonMethodNotAllowed, "not allowed", nil), all, lifecycle.Invalid, "not allowed"},
-		{"429 of the priority levels", text(429, "Too many requests, please try again later."), all, lifecycle.Unavailable, "too busy"},
-		{"429 of a budget", status(429, metav1.StatusReasonTooManyRequests, "Cannot evict pod", because(policyv1.DisruptionBudgetCause, 0)),
+		{"410", statusHandler(410, metav1.StatusReasonExpired, "too old resource version", nil), all, lifecycle.Conflict, ""},
+		{"422", statusHandler(422, metav1.StatusReasonInvalid, "spec.taints: Invalid value", nil), writes, lifecycle.Invalid, "spec.taints"},
+		{"400", statusHandler(400, metav1.StatusReasonBadRequest, "unable to parse the selector", nil), all, lifecycle.Invalid, "selector"},
+		{"405", statusHandler(405, metav1.StatusReasonMethodNotAllowed, "not allowed", nil), all, lifecycle.Invalid, "not allowed"},
+		{"429 of the priority levels", textHandler(429, "Too many requests, please try again later."), all, lifecycle.Unavailable, "too busy"},
+		{"429 of a budget", statusHandler(429, metav1.StatusReasonTooManyRequests, "Cannot evict pod", statusDetails(policyv1.DisruptionBudgetCause, 0)),
 			uses{"evict": evict}, lifecycle.Precondition, "cannot evict default/web-0: Cannot evict pod"},
-		{"429 with the cause of a budget, not of an eviction", status(429, metav1.StatusReasonTooManyRequests, "odd",
-			because(policyv1.DisruptionBudgetCause, 0)), uses{"end": end}, lifecycle.Unavailable, "too busy"},
-		{"500 of two budgets", status(500, metav1.StatusReasonInternalError,
+		{"429 with the cause of a budget, not of an eviction", statusHandler(429, metav1.StatusReasonTooManyRequests, "odd",
+			statusDetails(policyv1.DisruptionBudgetCause, 0)), uses{"end": end}, lifecycle.Unavailable, "too busy"},
+		{"500 of two budgets", statusHandler(500, metav1.StatusReasonInternalError,
 			"This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.", nil),
 			uses{"evict": evict}, lifecycle.Precondition, "more than one"},
-		{"403 in a namespace that ends", status(403, metav1.StatusReasonForbidden, "unable to create new content",
-			because(corev1.NamespaceTerminatingCause, 0)), uses{"evict": evict}, lifecycle.Unavailable, "namespace"},
-		{"500 for a read", status(500, metav1.StatusReasonInternalError, "etcdserver: leader changed", nil), reads,
+		{"403 in a namespace that ends", statusHandler(403, metav1.StatusReasonForbidden, "unable to create new content",
+			statusDetails(corev1.NamespaceTerminatingCause, 0)), uses{"evict": evict}, lifecycle.Unavailable, "namespace"},
+		{"500 for a read", statusHandler(500, metav1.StatusReasonInternalError, "etcdserver: leader changed", nil), reads,
 			lifecycle.Unavailable, "leader changed"},
-		{"500 for a write", status(500, metav1.StatusReasonInternalError, "etcdserver: leader changed", nil), writes,
+		{"500 for a write", statusHandler(500, metav1.StatusReasonInternalError, "etcdserver: leader changed", nil), writes,
 			lifecycle.Unknown, "check before"},
-		{"502 for a read", text(502, "bad gateway"), reads, lifecycle.Unavailable, "502"},
-		{"502 for a write", text(502, "bad gateway"), writes, lifecycle.Unknown, "502"},
-		{"503 for a read", status(503, metav1.StatusReasonServiceUnavailable, "apiserver is shutting down", nil), reads,
+		{"502 for a read", textHandler(502, "bad gateway"), reads, lifecycle.Unavailable, "502"},
+		{"502 for a write", textHandler(502, "bad gateway"), writes, lifecycle.Unknown, "502"},
+		{"503 for a read", statusHandler(503, metav1.StatusReasonServiceUnavailable, "apiserver is shutting down", nil), reads,
 			lifecycle.Unavailable, "shutting down"},
-		{"503 for a write", status(503, metav1.StatusReasonServiceUnavailable, "apiserver is shutting down", nil), writes,
+		{"503 for a write", statusHandler(503, metav1.StatusReasonServiceUnavailable, "apiserver is shutting down", nil), writes,
 			lifecycle.Unknown, "shutting down"},
-		{"504 for a read", status(504, metav1.StatusReasonTimeout, "request did not complete", nil), reads, lifecycle.Unavailable, ""},
-		{"504 for a write", status(504, metav1.StatusReasonTimeout, "request did not complete", nil), writes, lifecycle.Unknown, ""},
-		{"a page of login for a read", text(200, "<html>sign in</html>"), reads, lifecycle.Invalid, "not from an API server"},
-		{"a page of login for a write", text(200, "<html>sign in</html>"), writes, lifecycle.Unknown, "not from an API server"},
-		{"another service for a read", text(200, `{"hello":"world"}`), uses{"read": read, "list": list, "object": object},
+		{"504 for a read", statusHandler(504, metav1.StatusReasonTimeout, "request did not complete", nil), reads, lifecycle.Unavailable, ""},
+		{"504 for a write", statusHandler(504, metav1.StatusReasonTimeout, "request did not complete", nil), writes, lifecycle.Unknown, ""},
+		{"a page of login for a read", textHandler(200, "<html>sign in</html>"), reads, lifecycle.Invalid, "not from an API server"},
+		{"a page of login for a write", textHandler(200, "<html>sign in</html>"), writes, lifecycle.Unknown, "not from an API server"},
+		{"another service for a read", textHandler(200, `{"hello":"world"}`), uses{"read": read, "list": listAllPages, "object": convertObject},
 			lifecycle.Invalid, "not from an API server"},
-		{"half an answer to a read", cut(20), uses{"read": read, "list": list, "object": object}, lifecycle.Unavailable, "unexpected EOF"},
-		{"half an answer to a write", cut(20), writes, lifecycle.Unknown, "unexpected EOF"},
-		{"half an event", cut(20), uses{"watch": watch}, lifecycle.Unavailable, "unexpected EOF"},
-		{"no answer to a read", cut(0), uses{"read": read, "list": list, "object": object}, lifecycle.Unavailable, ""},
+		{"half an answer to a read", truncatingHandler(20), uses{"read": read, "list": listAllPages, "object": convertObject}, lifecycle.Unavailable, "unexpected EOF"},
+		{"half an answer to a write", truncatingHandler(20), writes, lifecycle.Unknown, "unexpected EOF"},
+		{"half an event", truncatingHandler(20), uses{"watch": watch}, lifecycle.Unavailable, "unexpected EOF"},
+		{"no answer to a read", truncatingHandler(0), uses{"read": read, "list": listAllPages, "object": convertObject}, lifecycle.Unavailable, ""},
 		{"no answer to a write", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, writes, lifecycle.Unknown, "EOF"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			for name, do := range tt.uses {
-				_, cfg := serve(t, tt.answer)
+				_, cfg := startTestServer(t, tt.answer)
 				err := do(t.Context(), kubeclient.Load(cfg))
 				require.Error(t, err, name)
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%s: %v", name, err)
@@ -157,16 +157,16 @@ func TestAnswers(t *testing.T) {
 }
 
 func TestWhatAnErrorCarries(t *testing.T) {
-	_, cfg := serve(t, status(429, metav1.StatusReasonTooManyRequests, "needs 8 healthy pods and has 8 currently",
-		because(policyv1.DisruptionBudgetCause, 60)))
+	_, cfg := startTestServer(t, statusHandler(429, metav1.StatusReasonTooManyRequests, "needs 8 healthy pods and has 8 currently",
+		statusDetails(policyv1.DisruptionBudgetCause, 60)))
 	began := time.Now()
 	err := evict(t.Context(), kubeclient.Load(cfg))
 	var blocked *kube.BlockedError
 	require.ErrorAs(t, err, &blocked)
-	require.Equal(t, &kube.BlockedError{Pod: web, Message: "needs 8 healthy pods and has 8 currently", After: time.Minute}, blocked)
+	require.Equal(t, &kube.BlockedError{Pod: webPodRef, Message: "needs 8 healthy pods and has 8 currently", After: time.Minute}, blocked)
 	require.Less(t, time.Since(began), 50*time.Second, "what blocks is told at once; client-go would sleep for Retry-After")
 
-	_, cfg = serve(t, status(410, metav1.StatusReasonExpired, "too old resource version: 5 (9)", nil))
+	_, cfg = startTestServer(t, statusHandler(410, metav1.StatusReasonExpired, "too old resource version: 5 (9)", nil))
 	var gone *kube.GoneError
 	require.ErrorAs(t, watch(t.Context(), kubeclient.Load(cfg)), &gone)
 	require.Equal(t, "5", gone.Version)
@@ -196,7 +196,7 @@ func TestNoAnswer(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		host    string
-		do      use
+		do      clientCall
 		timeout time.Duration // of a call
 		end     bool          // the caller stops
 		limit   bool          // the caller's deadline
@@ -231,7 +231,7 @@ func TestNoAnswer(t *testing.T) {
 				ctx, cancel = context.WithTimeout(ctx, 2*time.Second) // by then it is sent
 				defer cancel()
 			}
-			c := kubeclient.Load(kubeclient.Config{REST: &rest.Config{Host: tt.host, Transport: transport(t)}, Timeout: tt.timeout})
+			c := kubeclient.Load(kubeclient.Config{REST: &rest.Config{Host: tt.host, Transport: newTestTransport(t)}, Timeout: tt.timeout})
 			err := tt.do(ctx, c)
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 			if tt.end && tt.want == lifecycle.Canceled {
@@ -247,26 +247,26 @@ func TestErrorsHaveNoCredentials(t *testing.T) {
 		return func(w http.ResponseWriter, r *http.Request) {
 			seen := r.Header.Get("Authorization")
 			user, password, _ := r.BasicAuth()
-			text(code, "dump of your request: "+seen+" "+user+" "+password)(w, r)
+			textHandler(code, "dump of your request: "+seen+" "+user+" "+password)(w, r)
 		}
 	}
 	structured := func(w http.ResponseWriter, r *http.Request) {
-		status(429, metav1.StatusReasonTooManyRequests, "no: "+r.Header.Get("Authorization"),
-			because(policyv1.DisruptionBudgetCause, 0))(w, r)
+		statusHandler(429, metav1.StatusReasonTooManyRequests, "no: "+r.Header.Get("Authorization"),
+			statusDetails(policyv1.DisruptionBudgetCause, 0))(w, r)
 	}
 	const token, password = "tok-3f9a1c77", "pw-55aa77ee"
 	for name, answer := range map[string]http.HandlerFunc{
 		"401": echo(401), "403": echo(403), "404": echo(404), "500": echo(500), "200": echo(200), "budget": structured,
 	} {
-		for _, do := range []use{read, evict, watch, object} {
-			srv, cfg := serve(t, answer)
+		for _, do := range []clientCall{read, evict, watch, convertObject} {
+			srv, cfg := startTestServer(t, answer)
 			for _, rc := range []*rest.Config{
 				{Host: srv.URL, BearerToken: token, Transport: cfg.REST.Transport},
 				{Host: srv.URL, Username: "admin", Password: password, Transport: cfg.REST.Transport},
 			} {
 				err := do(t.Context(), kubeclient.Load(kubeclient.Config{REST: rc}))
 				require.Error(t, err, name)
-				walk(err, func(e error) {
+				walkErrorChain(err, func(e error) {
 					require.NotContains(t, e.Error(), token, name)
 					require.NotContains(t, e.Error(), password, name)
 				})
@@ -275,30 +275,30 @@ func TestErrorsHaveNoCredentials(t *testing.T) {
 	}
 }
 
-// walk calls f for err and everything that it wraps.
-func walk(err error, f func(error)) {
+// walkErrorChain calls f for err and everything that it wraps.
+func walkErrorChain(err error, f func(error)) {
 	f(err)
 	switch w := err.(type) { //nolint:errorlint // every level is looked at
 	case interface{ Unwrap() error }:
-		walk(w.Unwrap(), f)
+		walkErrorChain(w.Unwrap(), f)
 	case interface{ Unwrap() []error }:
 		for _, e := range w.Unwrap() {
-			walk(e, f)
+			walkErrorChain(e, f)
 		}
 	}
 }
 
 // Refusals by an API server that has just started are retried.
 func TestServerThatHasJustStarted(t *testing.T) {
-	for name, use := range map[string]use{"read": read, "list": list, "watch": watch, "patch": patch, "remove": remove, "end": end, "evict": evict} {
+	for name, use := range map[string]clientCall{"read": read, "list": listAllPages, "watch": watch, "patch": patch, "remove": remove, "end": end, "evict": evict} {
 		for _, code := range []int{401, 403} {
 			asked := 0
-			_, cfg := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
 				if asked++; asked < 3 {
-					status(code, "", "User cannot do this", nil)(w, r)
+					statusHandler(code, "", "User cannot do this", nil)(w, r)
 					return
 				}
-				text(200, `{"kind":"Something"}`)(w, r)
+				textHandler(200, `{"kind":"Something"}`)(w, r)
 			})
 			err := use(t.Context(), kubeclient.Load(cfg))
 			if name == "watch" { // what is answered is no event
@@ -316,13 +316,13 @@ func TestRetryAfter(t *testing.T) {
 	var calls atomic.Int32
 	var pause atomic.Value
 	pause.Store("1")
-	_, cfg := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
 		if calls.Add(1) == 1 {
 			w.Header().Set("Retry-After", pause.Load().(string))
-			text(429, "Too many requests, please try again later.")(w, r)
+			textHandler(429, "Too many requests, please try again later.")(w, r)
 			return
 		}
-		text(200, `{"kind":"Node","apiVersion":"v1","metadata":{"name":"w1"}}`)(w, r)
+		textHandler(200, `{"kind":"Node","apiVersion":"v1","metadata":{"name":"w1"}}`)(w, r)
 	})
 	require.NoError(t, read(t.Context(), kubeclient.Load(cfg)))
 	require.EqualValues(t, 2, calls.Load())

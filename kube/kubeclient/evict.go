@@ -14,18 +14,17 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Evict asks for the eviction of the pod that has that UID. A nil grace means the pod's own. Evict returns nil when the server
-// accepts the eviction; the pod ends later. NotFound when there is no pod of that name, Conflict when the pod has another UID. A
-// refusal because of disruption budgets is a [kube.BlockedError] of kind Precondition; a refusal because the namespace is being
-// deleted is Unavailable, because the pod is about to end by itself. So is a refusal by an admission webhook, whatever its status.
+// Evict requests the eviction of the pod with that UID. A nil grace means the pod's own grace period. Evict returns nil when the server accepts the eviction; the pod terminates later.
+//
+// Errors: NotFound if no pod has that name; Conflict if the pod has a different UID; Precondition with a [kube.BlockedError] if disruption budgets refuse the eviction; Unavailable if an admission webhook refuses it with any status, or if the namespace is being deleted, because the pod is then about to terminate anyway.
 func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	const op = "kubeclient.Evict"
 	where, err := podPath(p, "eviction")
 	if err != nil {
-		return invalid(op, "", "%w", err)
+		return invalidError(op, "", "%w", err)
 	}
 	form := evictionV1
-	if c.oldEvictions.Load() {
+	if c.betaEvictions.Load() {
 		form = evictionV1beta1
 	}
 	body := &policyv1.Eviction{
@@ -33,12 +32,12 @@ func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration)
 		ObjectMeta:    metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name},
 		DeleteOptions: deleteOptions(p.UID, grace),
 	}
-	r := request{op: op, about: "evict pod " + p.String(), evicts: &p, method: http.MethodPost, path: where, body: body}
-	err = c.call(ctx, r, nil)
-	if form == evictionV1 && isBadRequest(err) && c.hasOldEvictions(ctx) {
-		c.oldEvictions.Store(true) // later servers accept this form too
+	r := request{op: op, action: "evict pod " + p.String(), evictedPod: &p, method: http.MethodPost, path: where, body: body}
+	err = c.doRequest(ctx, r, nil)
+	if form == evictionV1 && isBadRequest(err) && c.prefersBetaEvictions(ctx) {
+		c.betaEvictions.Store(true) // later servers accept this form too
 		body.APIVersion = evictionV1beta1
-		err = c.call(ctx, r, nil)
+		err = c.doRequest(ctx, r, nil)
 	}
 	return err
 }
@@ -49,11 +48,11 @@ const (
 	evictionV1beta1 = "policy/v1beta1"
 )
 
-// hasOldEvictions asks the server which form of an eviction it prefers.
-func (c *Client) hasOldEvictions(ctx context.Context) bool {
-	r := request{op: "kubeclient.Evict", about: "read the resources of the server", method: http.MethodGet, path: "/api/v1"}
+// prefersBetaEvictions reports whether the server advertises evictions as policy/v1beta1.
+func (c *Client) prefersBetaEvictions(ctx context.Context) bool {
+	r := request{op: "kubeclient.Evict", action: "read the resources of the server", method: http.MethodGet, path: "/api/v1"}
 	var served metav1.APIResourceList
-	return c.call(ctx, r, &served) == nil && slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool {
+	return c.doRequest(ctx, r, &served) == nil && slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool {
 		return a.Name == "pods/eviction" && a.Group+"/"+a.Version == evictionV1beta1
 	})
 }

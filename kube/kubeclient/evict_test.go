@@ -15,27 +15,27 @@ import (
 // 1.20.3; internal/itest runs the whole suite on that server.
 func TestKubernetesBeforeV1Policies(t *testing.T) {
 	var asked []string
-	_, cfg := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
 		var body struct{ APIVersion string }
 		_ = json.NewDecoder(r.Body).Decode(&body)
 		asked = append(asked, r.Method+" "+r.URL.Path+" "+body.APIVersion)
 		switch {
 		case r.URL.Path == "/api/v1":
-			text(200, `{"kind":"APIResourceList","groupVersion":"v1","resources":[{"name":"pods/eviction","group":"policy","version":"v1beta1","kind":"Eviction"}]}`)(w, r)
+			textHandler(200, `{"kind":"APIResourceList","groupVersion":"v1","resources":[{"name":"pods/eviction","group":"policy","version":"v1beta1","kind":"Eviction"}]}`)(w, r)
 		case r.URL.Path == "/apis/policy/v1beta1/poddisruptionbudgets":
-			text(200, `{"kind":"PodDisruptionBudgetList","apiVersion":"policy/v1beta1","metadata":{},"items":[{"metadata":{"name":"none"},"spec":{"selector":{}}}]}`)(w, r)
+			textHandler(200, `{"kind":"PodDisruptionBudgetList","apiVersion":"policy/v1beta1","metadata":{},"items":[{"metadata":{"name":"none"},"spec":{"selector":{}}}]}`)(w, r)
 		case r.Method == http.MethodGet:
-			text(404, "404 page not found\n")(w, r)
+			textHandler(404, "404 page not found\n")(w, r)
 		case body.APIVersion == "policy/v1beta1":
-			text(201, `{"kind":"Status","apiVersion":"v1","status":"Success"}`)(w, r)
+			textHandler(201, `{"kind":"Status","apiVersion":"v1","status":"Success"}`)(w, r)
 		default:
-			text(400, `{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"BadRequest","code":400,"message":"Eviction in version \"v1\" cannot be`+
+			textHandler(400, `{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"BadRequest","code":400,"message":"Eviction in version \"v1\" cannot be`+
 				` handled as a Eviction: no kind \"Eviction\" is registered for version \"policy/v1\" in scheme \"k8s.io/kubernetes/pkg/api/legacyscheme/scheme.go:30\""}`)(w, r)
 		}
 	})
 	c := kubeclient.Load(cfg)
-	require.NoError(t, c.Evict(t.Context(), web, nil))
-	require.NoError(t, c.Evict(t.Context(), web, nil))
+	require.NoError(t, c.Evict(t.Context(), webPodRef, nil))
+	require.NoError(t, c.Evict(t.Context(), webPodRef, nil))
 	const eviction = "POST /api/v1/namespaces/default/pods/web-0/eviction policy/"
 	require.Equal(t, []string{eviction + "v1", "GET /api/v1 ", eviction + "v1beta1", eviction + "v1beta1"}, asked)
 

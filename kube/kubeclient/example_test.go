@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// server is an API server to try things on.
-func server() (url string, done func()) {
+// startExampleServer starts a fake API server for the examples.
+func startExampleServer() (url string, done func()) {
 	handler := fakekube.New(fakekube.Config{Cluster: fakes.New(fakes.Layout{Masters: 1, Workers: 2})})
 	srv := httptest.NewServer(handler)
 	return srv.URL, func() { handler.Close(); srv.CloseClientConnections(); srv.Close() }
@@ -24,7 +24,7 @@ func server() (url string, done func()) {
 
 // New uses an existing clientset, with its credentials, limits and tracing.
 func ExampleNew() {
-	url, done := server()
+	url, done := startExampleServer()
 	defer done()
 	clientset, err := kubernetes.NewForConfig(&rest.Config{Host: url, QPS: -1}) // -1: no client-side limit
 	if err != nil {
@@ -41,7 +41,7 @@ func ExampleNew() {
 
 // Load makes its own client. The first call reads the file and connects.
 func ExampleLoad() {
-	url, done := server()
+	url, done := startExampleServer()
 	defer done()
 	api := kubeclient.Load(kubeclient.Config{
 		REST:     &rest.Config{Host: url}, // or Kubeconfig: "/etc/kubernetes/admin.conf", or InCluster: true

@@ -4,13 +4,13 @@ import "time"
 
 // Functions for fuzz tests.
 var (
-	PodChange = podChange
-	Decode    = decode
+	PodChange = decodePodEvent
+	Decode    = decodeResponse
 )
 
-func init() { refusalPause = time.Millisecond }
+func init() { authRetryDelay = time.Millisecond }
 
 // Path returns the path of the URL for an object.
 func Path(group, version, namespace, resource, name string) (string, error) {
-	return target{group: group, version: version, namespace: namespace, resource: resource, name: name}.path()
+	return resourceRef{group: group, version: version, namespace: namespace, resource: resource, name: name}.urlPath()
 }

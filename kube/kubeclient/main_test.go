@@ -17,23 +17,23 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// serve returns a server and the configuration of a client of it. Its connections end with it.
-func serve(t *testing.T, handler http.HandlerFunc) (*httptest.Server, kubeclient.Config) {
+// startTestServer returns a server and a client configuration for it. The connections close with the server.
+func startTestServer(t *testing.T, handler http.HandlerFunc) (*httptest.Server, kubeclient.Config) {
 	t.Helper()
 	srv := httptest.NewServer(handler)
 	t.Cleanup(srv.Close)
-	return srv, kubeclient.Config{REST: &rest.Config{Host: srv.URL, Transport: transport(t)}}
+	return srv, kubeclient.Config{REST: &rest.Config{Host: srv.URL, Transport: newTestTransport(t)}}
 }
 
-func transport(t *testing.T) *http.Transport {
+func newTestTransport(t *testing.T) *http.Transport {
 	t.Helper()
 	tr := &http.Transport{}
 	t.Cleanup(tr.CloseIdleConnections)
 	return tr
 }
 
-var web = kube.PodRef{Namespace: "default", Name: "web-0", UID: "u-1"}
+var webPodRef = kube.PodRef{Namespace: "default", Name: "web-0", UID: "u-1"}
 
-func ptr[T any](v T) *T { return &v }
+func ptrTo[T any](v T) *T { return &v }
 
-var zero = ptr(time.Duration(0))
+var zeroGrace = ptrTo(time.Duration(0))

@@ -16,21 +16,21 @@ func (c *Client) Node(ctx context.Context, name string) (kube.Node, error) {
 	const op = "kubeclient.Node"
 	p, err := nodePath(name)
 	if err != nil {
-		return kube.Node{}, invalid(op, name, "%w", err)
+		return kube.Node{}, invalidError(op, name, "%w", err)
 	}
 	var n corev1.Node
-	r := request{op: op, host: name, about: "read node " + name, method: http.MethodGet, path: p}
-	if err := c.call(ctx, r, &n); err != nil {
+	r := request{op: op, host: name, action: "read node " + name, method: http.MethodGet, path: p}
+	if err := c.doRequest(ctx, r, &n); err != nil {
 		return kube.Node{}, err
 	}
-	return node(n), nil
+	return convertNode(n), nil
 }
 
 // Nodes returns all nodes, in the order of their names.
 func (c *Client) Nodes(ctx context.Context) ([]kube.Node, error) {
-	r := request{op: "kubeclient.Nodes", about: "list nodes", method: http.MethodGet, path: "/api/v1/nodes"}
+	r := request{op: "kubeclient.Nodes", action: "list nodes", method: http.MethodGet, path: "/api/v1/nodes"}
 	var all []kube.Node
-	_, err := list(ctx, c, r, true, func() { all = nil }, func(n corev1.Node) { all = append(all, node(n)) })
+	_, err := listAllPages(ctx, c, r, true, func() { all = nil }, func(n corev1.Node) { all = append(all, convertNode(n)) })
 	if err != nil {
 		return nil, err
 	}

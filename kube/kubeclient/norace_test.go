@@ -2,4 +2,4 @@
 
 package kubeclient_test
 
-const scale = 1
+const raceSlowdown = 1

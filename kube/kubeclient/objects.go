@@ -14,23 +14,23 @@ import (
 // resource that the server does not serve is NotFound too.
 func (c *Client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	const op = "kubeclient.Objects"
-	t := target{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}
-	p, err := t.path()
+	t := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}
+	p, err := t.urlPath()
 	if err != nil {
-		return nil, invalid(op, "", "%w", err)
+		return nil, invalidError(op, "", "%w", err)
 	}
-	r := request{op: op, about: "read " + q.Resource, method: http.MethodGet, path: p, unserved: true}
+	r := request{op: op, action: "read " + q.Resource, method: http.MethodGet, path: p, mayBeUnserved: true}
 	if q.Name != "" {
-		r.about += " " + q.Namespace + "/" + q.Name
+		r.action += " " + q.Namespace + "/" + q.Name
 		var raw json.RawMessage
-		if err := c.call(ctx, r, &raw); err != nil {
+		if err := c.doRequest(ctx, r, &raw); err != nil {
 			return nil, err
 		}
-		return []kube.Object{object(raw)}, nil
+		return []kube.Object{convertObject(raw)}, nil
 	}
 	r.params = map[string]string{"labelSelector": q.Labels}
 	var all []kube.Object
-	_, err = list(ctx, c, r, true, func() { all = nil }, func(raw json.RawMessage) { all = append(all, object(raw)) })
+	_, err = listAllPages(ctx, c, r, true, func() { all = nil }, func(raw json.RawMessage) { all = append(all, convertObject(raw)) })
 	if err != nil {
 		return nil, err
 	}
@@ -40,15 +40,15 @@ func (c *Client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object
 // CreateObject creates an object from its JSON manifest. Conflict: the name is taken.
 func (c *Client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	const op = "kubeclient.CreateObject"
-	p, err := target{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource}.path()
+	p, err := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource}.urlPath()
 	if err != nil {
-		return invalid(op, "", "%w", err)
+		return invalidError(op, "", "%w", err)
 	}
-	if q.Name == "" || object(manifest).Name != q.Name {
-		return invalid(op, "", "the query and the manifest need the same name: set both")
+	if q.Name == "" || convertObject(manifest).Name != q.Name {
+		return invalidError(op, "", "the query and the manifest need the same name: set both")
 	}
-	return c.call(ctx, request{
-		op: op, about: "create " + q.Resource + " " + q.Namespace + "/" + q.Name,
+	return c.doRequest(ctx, request{
+		op: op, action: "create " + q.Resource + " " + q.Namespace + "/" + q.Name,
 		method: http.MethodPost, path: p, body: manifest, params: map[string]string{"fieldManager": kube.FieldManager},
 	}, nil)
 }
@@ -57,24 +57,24 @@ func (c *Client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 // is no object of that name. Conflict: the object has another UID.
 func (c *Client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
 	const op = "kubeclient.DeleteObject"
-	p, err := target{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}.path()
+	p, err := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}.urlPath()
 	if err != nil {
-		return invalid(op, "", "%w", err)
+		return invalidError(op, "", "%w", err)
 	}
 	if q.Name == "" || uid == "" {
-		return invalid(op, "", "the object's name or UID is empty: read the object, and give both")
+		return invalidError(op, "", "the object's name or UID is empty: read the object, and give both")
 	}
-	return c.call(ctx, request{
-		op: op, about: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,
+	return c.doRequest(ctx, request{
+		op: op, action: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,
 		method: http.MethodDelete, path: p, body: deleteOptions(uid, nil),
 	}, nil)
 }
 
-// object returns an object with its metadata, which is empty if it cannot be read.
-func object(raw json.RawMessage) kube.Object {
+// convertObject returns an object with its metadata, which is empty if it cannot be read.
+func convertObject(raw json.RawMessage) kube.Object {
 	var o struct {
 		Metadata metav1.ObjectMeta `json:"metadata"`
 	}
 	_ = json.Unmarshal(raw, &o)
-	return kube.Object{Meta: meta(o.Metadata), JSON: raw}
+	return kube.Object{Meta: convertMeta(o.Metadata), JSON: raw}
 }

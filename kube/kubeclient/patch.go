@@ -30,10 +30,10 @@ func (c *Client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 	const op = "kubeclient.PatchNode"
 	where, err := nodePath(name)
 	if err != nil {
-		return kube.Node{}, invalid(op, name, "%w", err)
+		return kube.Node{}, invalidError(op, name, "%w", err)
 	}
 	if p.Taints != nil && p.Version == "" {
-		return kube.Node{}, invalid(op, name, "a change of taints replaces all of them: read the node, and give its Version")
+		return kube.Node{}, invalidError(op, name, "a change of taints replaces all of them: read the node, and give its Version")
 	}
 	var body mergePatch
 	body.Metadata.Version, body.Metadata.Labels, body.Metadata.Annotations = p.Version, p.Labels, p.Annotations
@@ -46,13 +46,13 @@ func (c *Client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 		body.Spec.Taints = &taints
 	}
 	r := request{
-		op: op, host: name, about: "change node " + name,
-		method: http.MethodPatch, path: where, body: body, format: string(types.MergePatchType),
+		op: op, host: name, action: "change node " + name,
+		method: http.MethodPatch, path: where, body: body, contentType: string(types.MergePatchType),
 		params: map[string]string{"fieldManager": kube.FieldManager},
 	}
 	var n corev1.Node
-	if err := c.call(ctx, r, &n); err != nil {
+	if err := c.doRequest(ctx, r, &n); err != nil {
 		return kube.Node{}, err
 	}
-	return node(n), nil
+	return convertNode(n), nil
 }

@@ -18,13 +18,13 @@ import (
 // Pods of one node are read in one answer, all others in pages of 500.
 func (c *Client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
 	const op = "kubeclient.Pods"
-	r, err := podRequest(op, "list pods", q)
+	r, err := newPodListRequest(op, "list pods", q)
 	if err != nil {
 		return kube.PodList{}, err
 	}
 	var out kube.PodList
-	out.Version, err = list(ctx, c, r, q.Node == "",
-		func() { out.Pods = nil }, func(p corev1.Pod) { out.Pods = append(out.Pods, pod(p)) })
+	out.Version, err = listAllPages(ctx, c, r, q.Node == "",
+		func() { out.Pods = nil }, func(p corev1.Pod) { out.Pods = append(out.Pods, convertPod(p)) })
 	if err != nil {
 		return kube.PodList{}, err
 	}
@@ -33,11 +33,11 @@ func (c *Client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error
 
 // Budgets returns the disruption budgets of a namespace; "" means all namespaces.
 func (c *Client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
-	all, err := c.budgets(ctx, namespace, "v1")
+	all, err := c.listBudgets(ctx, namespace, "v1")
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		return all, err
 	}
-	all, err = c.budgets(ctx, namespace, "v1beta1") // Kubernetes before 1.21
+	all, err = c.listBudgets(ctx, namespace, "v1beta1") // Kubernetes before 1.21
 	for i := range all {
 		if s := all[i].Selector; s != nil && len(s.MatchLabels) == 0 && len(s.MatchExpressions) == 0 {
 			all[i].Selector = nil // an empty selector of v1beta1 selects nothing
@@ -46,31 +46,31 @@ func (c *Client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, 
 	return all, err
 }
 
-func (c *Client) budgets(ctx context.Context, namespace, version string) ([]kube.Budget, error) {
+func (c *Client) listBudgets(ctx context.Context, namespace, version string) ([]kube.Budget, error) {
 	const op = "kubeclient.Budgets"
-	p, err := target{group: "policy", version: version, namespace: namespace, resource: "poddisruptionbudgets"}.path()
+	p, err := resourceRef{group: "policy", version: version, namespace: namespace, resource: "poddisruptionbudgets"}.urlPath()
 	if err != nil {
-		return nil, invalid(op, "", "%w", err)
+		return nil, invalidError(op, "", "%w", err)
 	}
-	r := request{op: op, about: "list disruption budgets", method: http.MethodGet, path: p, unserved: true}
+	r := request{op: op, action: "list disruption budgets", method: http.MethodGet, path: p, mayBeUnserved: true}
 	var all []kube.Budget
-	_, err = list(ctx, c, r, true,
-		func() { all = nil }, func(b policyv1.PodDisruptionBudget) { all = append(all, budget(b)) })
+	_, err = listAllPages(ctx, c, r, true,
+		func() { all = nil }, func(b policyv1.PodDisruptionBudget) { all = append(all, convertBudget(b)) })
 	if err != nil {
 		return nil, err
 	}
 	return all, nil
 }
 
-func podRequest(op, about string, q kube.PodQuery) (request, error) {
-	p, err := target{version: "v1", namespace: q.Namespace, resource: "pods"}.path()
+func newPodListRequest(op, about string, q kube.PodQuery) (request, error) {
+	p, err := resourceRef{version: "v1", namespace: q.Namespace, resource: "pods"}.urlPath()
 	if err != nil {
-		return request{}, invalid(op, q.Node, "%w", err)
+		return request{}, invalidError(op, q.Node, "%w", err)
 	}
-	r := request{op: op, host: q.Node, about: about, method: http.MethodGet, path: p}
+	r := request{op: op, host: q.Node, action: about, method: http.MethodGet, path: p}
 	r.params = map[string]string{"labelSelector": q.Labels}
 	if q.Node != "" {
-		r.about += " of node " + q.Node
+		r.action += " of node " + q.Node
 		r.params["fieldSelector"] = fields.OneTermEqualSelector("spec.nodeName", q.Node).String()
 	}
 	return r, nil
@@ -81,12 +81,12 @@ func podPath(p kube.PodRef, sub string) (string, error) {
 	if p.Namespace == "" || p.Name == "" {
 		return "", errors.New("the pod's namespace or name is empty: give both")
 	}
-	return target{version: "v1", namespace: p.Namespace, resource: "pods", name: p.Name, sub: sub}.path()
+	return resourceRef{version: "v1", namespace: p.Namespace, resource: "pods", name: p.Name, sub: sub}.urlPath()
 }
 
 func nodePath(name string) (string, error) {
 	if name == "" {
 		return "", errors.New("the node's name is empty: give one")
 	}
-	return target{version: "v1", resource: "nodes", name: name}.path()
+	return resourceRef{version: "v1", resource: "nodes", name: name}.urlPath()
 }

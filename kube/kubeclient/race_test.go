@@ -3,4 +3,4 @@
 package kubeclient_test
 
 // The race detector makes a run ten times as long.
-const scale = 10
+const raceSlowdown = 10

@@ -14,7 +14,7 @@ import (
 // SecretCredentials need only the right to get the single Secrets, which the cluster role does not include, and use a rotated
 // password at once.
 func TestSecretCredentials(t *testing.T) {
-	for _, r := range append(rights(t, 0), rights(t, 1)...) {
+	for _, r := range append(rolePermissions(t, 0), rolePermissions(t, 1)...) {
 		require.NotContains(t, r, "secrets")
 	}
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1})
@@ -23,10 +23,10 @@ func TestSecretCredentials(t *testing.T) {
 		require.NoError(t, world.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion":"v1","kind":"Secret","type":"Opaque",` +
 			`"metadata":{"name":"login","namespace":"` + namespace + `"},"data":{"username":"cm9vdA==","password":"` + password + `"}}`)}))
 	}
-	s := start(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
+	s := startAPIServer(t, fakekube.Config{Cluster: world, Allow: func(verb, group, resource, subresource, namespace string) bool {
 		return verb == "get" && group == "" && resource == "secrets" && subresource == "" && namespace == "default"
 	}})
-	creds := kube.NewSecretCredentials(s.client(t), map[string]kube.SecretRef{
+	creds := kube.NewSecretCredentials(s.newClient(t), map[string]kube.SecretRef{
 		"ours":   {Namespace: "default", Name: "login"},
 		"absent": {Namespace: "default", Name: "none"},
 		"theirs": {Namespace: "vault", Name: "login"},

@@ -12,39 +12,39 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// A trace observes a request: whether any part of it may have reached the server, which decides between Unavailable and Unknown,
+// A requestTrace observes a request: whether any part of it may have reached the server, which decides between Unavailable and Unknown,
 // and its credentials, which must not appear in an error. The trace is in the request's context, so that it also sees credentials
 // that the clientset's own transports add.
-type trace struct {
+type requestTrace struct {
 	mu      sync.Mutex
 	sent    bool
 	secrets []string
 }
 
-func newTrace() *trace { return &trace{} }
+func newRequestTrace() *requestTrace { return &requestTrace{} }
 
-func (t *trace) attach(ctx context.Context) context.Context {
+func (t *requestTrace) attachToContext(ctx context.Context) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		// net/http gets another connection only if the server has certainly not processed the request.
-		GetConn:          func(string) { t.note(false) },
-		WroteHeaders:     func() { t.note(true) },
-		WroteHeaderField: t.header,
+		GetConn:          func(string) { t.setSent(false) },
+		WroteHeaders:     func() { t.setSent(true) },
+		WroteHeaderField: t.recordCredentials,
 	})
 }
 
-func (t *trace) note(sent bool) {
+func (t *requestTrace) setSent(sent bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.sent = sent
 }
 
-func (t *trace) wasSent() bool {
+func (t *requestTrace) wasSent() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.sent
 }
 
-func (t *trace) header(name string, values []string) {
+func (t *requestTrace) recordCredentials(name string, values []string) {
 	if !strings.EqualFold(name, "Authorization") {
 		return
 	}
@@ -64,8 +64,8 @@ func (t *trace) header(name string, values []string) {
 	}
 }
 
-// redact removes the credentials from a text.
-func (t *trace) redact(text string) string {
+// redactCredentials removes the credentials from a text.
+func (t *requestTrace) redactCredentials(text string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, secret := range t.secrets {
@@ -75,12 +75,12 @@ func (t *trace) redact(text string) string {
 }
 
 // redactStatus returns a copy of a server's answer without the credentials.
-func (t *trace) redactStatus(s metav1.Status) metav1.Status {
-	s.Message = t.redact(s.Message)
+func (t *requestTrace) redactStatus(s metav1.Status) metav1.Status {
+	s.Message = t.redactCredentials(s.Message)
 	if s.Details != nil {
 		s.Details = s.Details.DeepCopy()
 		for i := range s.Details.Causes {
-			s.Details.Causes[i].Message = t.redact(s.Details.Causes[i].Message)
+			s.Details.Causes[i].Message = t.redactCredentials(s.Details.Causes[i].Message)
 		}
 	}
 	return s

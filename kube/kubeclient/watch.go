@@ -16,11 +16,11 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// watchTime is the time after which the server ends a watch, so that connections through a load balancer move to other servers
+// watchTimeout is the time after which the server ends a watch, so that connections through a load balancer move to other servers
 // now and then.
-const watchTime = 5 * time.Minute
+const watchTimeout = 5 * time.Minute
 
-var errIdle = errors.New("the watch heard nothing")
+var errIdle = errors.New("the watch received no events")
 
 // WatchPods calls on for each change after version, in order, in the caller's goroutine. WatchPods returns an error when ctx has
 // ended, on's error, and a [kube.GoneError] when the server no longer knows the version. It returns nil when the server ends the
@@ -28,36 +28,36 @@ var errIdle = errors.New("the watch heard nothing")
 // Unavailable.
 func (c *Client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
 	const op = "kubeclient.WatchPods"
-	r, err := podRequest(op, "watch pods", q)
+	r, err := newPodListRequest(op, "watch pods", q)
 	if err != nil {
 		return err
 	}
 	if version == "" {
-		return invalid(op, q.Node, "the version is empty: give the version of a list")
+		return invalidError(op, q.Node, "the version is empty: give the version of a list")
 	}
-	core, err := c.connect()
+	core, err := c.restClient()
 	if err != nil {
-		return invalid(op, q.Node, "%w", err)
+		return invalidError(op, q.Node, "%w", err)
 	}
 	r.params["watch"], r.params["allowWatchBookmarks"] = "true", "true"
 	r.params["resourceVersion"] = version
-	r.params["timeoutSeconds"] = strconv.Itoa(int(watchTime.Seconds()))
+	r.params["timeoutSeconds"] = strconv.Itoa(int(watchTimeout.Seconds()))
 
 	bounded, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timer := time.AfterFunc(c.cfg.Timeout, func() { cancel(fmt.Errorf("%w (%s)", errNoAnswer, c.cfg.Timeout)) })
 	defer timer.Stop()
-	t := newTrace()
-	body, err := r.open(t.attach(bounded), core)
+	t := newRequestTrace()
+	body, err := r.openStream(t.attachToContext(bounded), core)
 	timer.Stop()
 	if err != nil {
-		return gone(r.fail(ctx, bounded, t, err), version)
+		return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)
 	}
 	defer body.Close()
 	silence := time.AfterFunc(c.cfg.Idle, func() { cancel(errIdle) })
 	defer silence.Stop()
 
-	err = follow(ctx, json.NewDecoder(body), func(listening bool) {
+	err = readWatchEvents(ctx, json.NewDecoder(body), func(listening bool) {
 		silence.Stop() // nothing is read while on runs
 		if listening {
 			silence.Reset(c.cfg.Idle)
@@ -70,14 +70,14 @@ func (c *Client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 	case ctx.Err() == nil && (errors.Is(err, io.EOF) || errors.Is(context.Cause(bounded), errIdle)):
 		return nil
 	}
-	return gone(r.fail(ctx, bounded, t, err), version)
+	return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)
 }
 
 // A handlerError is an error of on, to distinguish it from errors of the connection.
 type handlerError struct{ error }
 
-// follow reads events until there are no more, and calls listen before and after each read.
-func follow(ctx context.Context, events *json.Decoder, listen func(bool), on func(kube.PodChange) error) error {
+// readWatchEvents reads events until there are no more, and calls listen before and after each read.
+func readWatchEvents(ctx context.Context, events *json.Decoder, listen func(bool), on func(kube.PodChange) error) error {
 	for ctx.Err() == nil {
 		var e struct {
 			Type   string          `json:"type"`
@@ -87,12 +87,12 @@ func follow(ctx context.Context, events *json.Decoder, listen func(bool), on fun
 		err := events.Decode(&e)
 		listen(false)
 		if syntax := new(json.SyntaxError); errors.As(err, &syntax) {
-			return fmt.Errorf("%w (%w)", errForeign, err)
+			return fmt.Errorf("%w (%w)", errNotAPIServer, err)
 		}
 		if err != nil {
 			return err
 		}
-		change, ok, err := podChange(e.Type, e.Object)
+		change, ok, err := decodePodEvent(e.Type, e.Object)
 		if err != nil {
 			return err
 		}
@@ -106,23 +106,23 @@ func follow(ctx context.Context, events *json.Decoder, listen func(bool), on fun
 	return ctx.Err()
 }
 
-// podChange decodes an event. ok is false for a bookmark, which contains no change.
-func podChange(event string, raw json.RawMessage) (change kube.PodChange, ok bool, err error) {
+// decodePodEvent decodes an event. ok is false for a bookmark, which contains no change.
+func decodePodEvent(event string, raw json.RawMessage) (change kube.PodChange, ok bool, err error) {
 	switch event {
 	case "BOOKMARK":
 		return kube.PodChange{}, false, nil
 	case "ERROR":
 		var status metav1.Status
 		if err := json.Unmarshal(raw, &status); err != nil {
-			return kube.PodChange{}, false, fmt.Errorf("%w (ERROR %w)", errForeign, err)
+			return kube.PodChange{}, false, fmt.Errorf("%w (ERROR %w)", errNotAPIServer, err)
 		}
 		return kube.PodChange{}, false, &apierrors.StatusError{ErrStatus: status}
 	case "ADDED", "MODIFIED", "DELETED":
 		var p corev1.Pod
 		if err := json.Unmarshal(raw, &p); err != nil {
-			return kube.PodChange{}, false, fmt.Errorf("%w (%s %w)", errForeign, event, err)
+			return kube.PodChange{}, false, fmt.Errorf("%w (%s %w)", errNotAPIServer, event, err)
 		}
-		return kube.PodChange{Deleted: event == "DELETED", Pod: pod(p)}, true, nil
+		return kube.PodChange{Deleted: event == "DELETED", Pod: convertPod(p)}, true, nil
 	}
-	return kube.PodChange{}, false, fmt.Errorf("%w (event %q)", errForeign, event)
+	return kube.PodChange{}, false, fmt.Errorf("%w (event %q)", errNotAPIServer, event)
 }

@@ -29,12 +29,12 @@ const (
 	timedOut = `{"type":"ERROR","object":{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"Timeout","code":504,"message":"no"}}`
 )
 
-func event(kind, name string) string {
+func watchEventJSON(kind, name string) string {
 	return fmt.Sprintf(`{"type":%q,"object":{"kind":"Pod","apiVersion":"v1","metadata":{"name":%q}}}`, kind, name)
 }
 
-// script is a server whose watches send these events, and then end or stay open.
-func script(stay bool, pause time.Duration, events ...string) http.HandlerFunc {
+// scriptedWatchHandler is a server whose watches send these events, and then end or stay open.
+func scriptedWatchHandler(stay bool, pause time.Duration, events ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json;stream=watch")
 		flush := http.NewResponseController(w).Flush
@@ -54,8 +54,8 @@ func script(stay bool, pause time.Duration, events ...string) http.HandlerFunc {
 	}
 }
 
-// eachProtocol runs f against the handler over HTTP/1.1 and over HTTP/2, which is what an API server speaks.
-func eachProtocol(t *testing.T, handler http.HandlerFunc, f func(t *testing.T, cfg kubeclient.Config)) {
+// forEachHTTPVersion runs f against the handler over HTTP/1.1 and over HTTP/2, which is what an API server speaks.
+func forEachHTTPVersion(t *testing.T, handler http.HandlerFunc, f func(t *testing.T, cfg kubeclient.Config)) {
 	t.Helper()
 	for _, two := range []bool{false, true} {
 		t.Run(map[bool]string{false: "HTTP/1.1", true: "HTTP/2"}[two], func(t *testing.T) {
@@ -76,7 +76,7 @@ func eachProtocol(t *testing.T, handler http.HandlerFunc, f func(t *testing.T, c
 	}
 }
 
-func names(changes *[]string) func(kube.PodChange) error {
+func collectPodNames(changes *[]string) func(kube.PodChange) error {
 	return func(c kube.PodChange) error {
 		name := c.Pod.Name
 		if c.Deleted {
@@ -88,8 +88,8 @@ func names(changes *[]string) func(kube.PodChange) error {
 }
 
 func TestWatchTells(t *testing.T) {
-	full := script(false, 0, event("ADDED", "a"), bookmark, event("MODIFIED", "b"), event("DELETED", "a"))
-	eachProtocol(t, func(w http.ResponseWriter, r *http.Request) {
+	full := scriptedWatchHandler(false, 0, watchEventJSON("ADDED", "a"), bookmark, watchEventJSON("MODIFIED", "b"), watchEventJSON("DELETED", "a"))
+	forEachHTTPVersion(t, func(w http.ResponseWriter, r *http.Request) {
 		if got, want := r.URL.RequestURI(), "/api/v1/namespaces/ns/pods?allowWatchBookmarks=true&fieldSelector=spec.nodeName%3Dw1"+
 			"&labelSelector=app%3Dx&resourceVersion=5&timeoutSeconds=300&watch=true"; got != want {
 			t.Errorf("asked for %s, want %s", got, want)
@@ -98,7 +98,7 @@ func TestWatchTells(t *testing.T) {
 	}, func(t *testing.T, cfg kubeclient.Config) {
 		var seen []string
 		q := kube.PodQuery{Namespace: "ns", Node: "w1", Labels: "app=x"}
-		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), q, "5", names(&seen)), "the server's end is no error")
+		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), q, "5", collectPodNames(&seen)), "the server's end is no error")
 		require.Empty(t, cmp.Diff([]string{"a", "b", "-a"}, seen))
 	})
 }
@@ -109,16 +109,16 @@ func TestWatchErrors(t *testing.T) {
 		want   lifecycle.Kind
 		gone   bool
 	}{
-		"forgotten version": {[]string{event("ADDED", "a"), expired}, lifecycle.Conflict, true},
-		"error":             {[]string{event("ADDED", "a"), timedOut}, lifecycle.Unavailable, false},
-		"unknown event":     {[]string{event("ADDED", "a"), `{"type":"HELLO"}`}, lifecycle.Invalid, false},
-		"no object":         {[]string{event("ADDED", "a"), `{"type":"ADDED","object":[]}`}, lifecycle.Invalid, false},
-		"half an event":     {[]string{event("ADDED", "a"), `{"type":"ADDED","object":{`}, lifecycle.Unavailable, false},
+		"forgotten version": {[]string{watchEventJSON("ADDED", "a"), expired}, lifecycle.Conflict, true},
+		"error":             {[]string{watchEventJSON("ADDED", "a"), timedOut}, lifecycle.Unavailable, false},
+		"unknown event":     {[]string{watchEventJSON("ADDED", "a"), `{"type":"HELLO"}`}, lifecycle.Invalid, false},
+		"no object":         {[]string{watchEventJSON("ADDED", "a"), `{"type":"ADDED","object":[]}`}, lifecycle.Invalid, false},
+		"half an event":     {[]string{watchEventJSON("ADDED", "a"), `{"type":"ADDED","object":{`}, lifecycle.Unavailable, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachProtocol(t, script(false, 0, tt.events...), func(t *testing.T, cfg kubeclient.Config) {
+			forEachHTTPVersion(t, scriptedWatchHandler(false, 0, tt.events...), func(t *testing.T, cfg kubeclient.Config) {
 				var seen []string
-				err := kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", names(&seen))
+				err := kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen))
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 				require.Equal(t, []string{"a"}, seen)
 				var gone *kube.GoneError
@@ -130,7 +130,7 @@ func TestWatchErrors(t *testing.T) {
 
 // The caller's own error is returned unchanged.
 func TestWatchReturnsTheCallersError(t *testing.T) {
-	eachProtocol(t, script(true, 0, event("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
+	forEachHTTPVersion(t, scriptedWatchHandler(true, 0, watchEventJSON("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
 		mine := fmt.Errorf("mine: %w", io.EOF)
 		err := kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(kube.PodChange) error { return mine })
 		require.Equal(t, mine, err)
@@ -139,10 +139,10 @@ func TestWatchReturnsTheCallersError(t *testing.T) {
 
 // The end of ctx ends a watch at once, whether it is silent or flooded.
 func TestWatchEndsWithItsContext(t *testing.T) {
-	flood := strings.Split(strings.Repeat(event("MODIFIED", "a")+" ", 5000), " ")
-	for name, handler := range map[string]http.HandlerFunc{"silent": script(true, 0), "flooded": script(true, 0, flood[:5000]...)} {
+	flood := strings.Split(strings.Repeat(watchEventJSON("MODIFIED", "a")+" ", 5000), " ")
+	for name, handler := range map[string]http.HandlerFunc{"silent": scriptedWatchHandler(true, 0), "flooded": scriptedWatchHandler(true, 0, flood[:5000]...)} {
 		t.Run(name, func(t *testing.T) {
-			eachProtocol(t, handler, func(t *testing.T, cfg kubeclient.Config) {
+			forEachHTTPVersion(t, handler, func(t *testing.T, cfg kubeclient.Config) {
 				ctx, cancel := context.WithCancel(t.Context())
 				var ended time.Time
 				stop := time.AfterFunc(50*time.Millisecond, func() { ended = time.Now(); cancel() })
@@ -155,12 +155,12 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 		})
 	}
 	t.Run("while the caller is at work", func(t *testing.T) {
-		eachProtocol(t, script(true, 0, event("ADDED", "a"), event("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
+		forEachHTTPVersion(t, scriptedWatchHandler(true, 0, watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
 			ctx, cancel := context.WithCancel(t.Context())
 			var seen []string
 			err := kubeclient.Load(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(c kube.PodChange) error {
 				cancel()
-				return names(&seen)(c)
+				return collectPodNames(&seen)(c)
 			})
 			require.ErrorIs(t, err, lifecycle.Canceled)
 			require.Equal(t, []string{"a"}, seen)
@@ -171,28 +171,28 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 // A silent watch ends, and a watch with bookmarks does not. The time in which the caller handles an event does not count.
 func TestWatchNoticesSilence(t *testing.T) {
 	const idle = 100 * time.Millisecond
-	eachProtocol(t, script(true, 0, event("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
+	forEachHTTPVersion(t, scriptedWatchHandler(true, 0, watchEventJSON("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
 		cfg.Idle = idle
 		var seen []string
 		began := time.Now()
-		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", names(&seen)))
+		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen)))
 		require.Equal(t, []string{"a"}, seen)
 		require.GreaterOrEqual(t, time.Since(began), idle)
 	})
-	eachProtocol(t, script(false, idle*7/10, bookmark, bookmark, bookmark, event("ADDED", "late")), func(t *testing.T, cfg kubeclient.Config) {
+	forEachHTTPVersion(t, scriptedWatchHandler(false, idle*7/10, bookmark, bookmark, bookmark, watchEventJSON("ADDED", "late")), func(t *testing.T, cfg kubeclient.Config) {
 		cfg.Idle = 4 * idle
 		var seen []string
-		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", names(&seen)))
+		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen)))
 		require.Equal(t, []string{"late"}, seen)
 	})
-	eachProtocol(t, script(false, 0, event("ADDED", "a"), event("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
+	forEachHTTPVersion(t, scriptedWatchHandler(false, 0, watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
 		cfg.Idle = idle
 		var seen []string
 		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(c kube.PodChange) error {
 			if len(seen) == 0 {
 				time.Sleep(2 * idle)
 			}
-			return names(&seen)(c)
+			return collectPodNames(&seen)(c)
 		}))
 		require.Equal(t, []string{"a", "b"}, seen)
 	})
@@ -202,10 +202,10 @@ func TestWatchNoticesSilence(t *testing.T) {
 func TestWatchGoroutines(t *testing.T) {
 	const watches = 100
 	var arrived sync.WaitGroup
-	ready := script(true, 0)
-	eachProtocol(t, func(w http.ResponseWriter, r *http.Request) {
+	ready := scriptedWatchHandler(true, 0)
+	forEachHTTPVersion(t, func(w http.ResponseWriter, r *http.Request) {
 		if !r.URL.Query().Has("watch") {
-			text(200, `{"kind":"Node","apiVersion":"v1"}`)(w, r)
+			textHandler(200, `{"kind":"Node","apiVersion":"v1"}`)(w, r)
 			return
 		}
 		arrived.Done()

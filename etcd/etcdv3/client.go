@@ -1,0 +1,54 @@
+package etcdv3
+
+import (
+	"crypto/tls"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/internal/etcdconn"
+)
+
+// Names of the secrets in [Config].Credentials.
+const (
+	ClientCredential = "etcd-client" // Username is the client certificate, Password its key, both as PEM
+	CACredential     = "etcd-ca"     // Password is the certificate of the CA that signs the servers' certificates, as PEM
+)
+
+// Config configures a [Client].
+type Config struct {
+	// Endpoints are the client URLs of the members. List all of them, because an omitted member may be the only one that is up.
+	Endpoints []string
+	// Credentials are needed for endpoints that begin with https://.
+	Credentials lifecycle.Credentials
+	// Timeout is how long to wait for the answer of one member. Default: 5 s.
+	Timeout time.Duration
+}
+
+// Client is an [etcd.Cluster], safe for concurrent use.
+type Client struct{ cfg Config }
+
+var _ etcd.Cluster = (*Client)(nil)
+
+// New returns a Client, and does no I/O; errors in cfg are reported by the first call, as Invalid.
+func New(cfg Config) *Client {
+	if cfg.Timeout <= 0 {
+		cfg.Timeout = 5 * time.Second
+	}
+	return &Client{cfg: cfg}
+}
+
+func (c *Client) loginConfig() etcdconn.Login {
+	return etcdconn.Login{Credentials: c.cfg.Credentials, Client: ClientCredential, CA: CACredential}
+}
+
+// dialEndpoint returns a client for one endpoint.
+func dialEndpoint(endpoint string, secure *tls.Config) (*clientv3.Client, error) {
+	cfg := etcdconn.NewConfig(endpoint)
+	if etcdconn.IsSecure(endpoint) {
+		cfg.TLS = secure
+	}
+	return clientv3.New(cfg)
+}

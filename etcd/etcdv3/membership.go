@@ -1,0 +1,65 @@
+package etcdv3
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/etcd"
+)
+
+// Add implements [etcd.Cluster].
+func (c *Client) Add(ctx context.Context, peer string) (added etcd.Member, err error) {
+	const op = "etcdv3.Add"
+	urls := strings.Split(peer, ",")
+	if _, err := types.NewURLs(urls); err != nil {
+		return added, lifecycle.Errorf(lifecycle.Invalid, op, "", "%q is not a peer URL: want one such as https://10.252.1.9:2380: %w", peer, err)
+	}
+	err = c.changeMembership(ctx, 0, func(ctx context.Context, client *clientv3.Client) error {
+		answer, err := client.MemberAdd(ctx, urls)
+		if err == nil {
+			added = convertMember(answer.Member)
+		}
+		return err
+	})
+	return added, lifecycle.Wrap(err, op, "")
+}
+
+// Remove implements [etcd.Cluster].
+func (c *Client) Remove(ctx context.Context, id uint64) error {
+	return lifecycle.Wrap(c.changeMembership(ctx, id, func(ctx context.Context, client *clientv3.Client) error {
+		_, err := client.MemberRemove(ctx, id)
+		return err
+	}), "etcdv3.Remove", "")
+}
+
+// changeMembership sends a membership change once, to a healthy member other than the leaving one. The leaving member would exit before it can respond.
+func (c *Client) changeMembership(ctx context.Context, leaving uint64, send func(context.Context, *clientv3.Client) error) error {
+	v, err := c.probeCluster(ctx)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(v.statuses, func(a endpointStatus) bool { return a.err == nil && a.member != leaving })
+	if i < 0 {
+		return lifecycle.Errorf(lifecycle.Precondition, "", "", "no other member of the etcd cluster answers: repair the others first")
+	}
+	err = c.withClient(ctx, v.statuses[i].endpoint, v.tls, send)
+	switch lifecycle.KindOf(err) {
+	case "", lifecycle.NotFound, lifecycle.Conflict, lifecycle.Precondition, lifecycle.Invalid, lifecycle.Denied, lifecycle.Unauthenticated:
+		return err
+	}
+	return lifecycle.Errorf(lifecycle.Unknown, "", "", "the request was sent to %s, and its answer was lost: %w", v.statuses[i].endpoint, unwrapCause(err))
+}
+
+// unwrapCause returns the cause of a lifecycle error, without its kind.
+func unwrapCause(err error) error {
+	if e := (*lifecycle.Error)(nil); errors.As(err, &e) && e.Err != nil {
+		return e.Err
+	}
+	return err
+}

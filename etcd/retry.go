@@ -1,0 +1,96 @@
+package etcd
+
+import (
+	"context"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+const (
+	defaultTimeout = time.Minute
+	pollInterval   = time.Second
+	callTimeout    = 30 * time.Second // so that one call that hangs does not use up the whole wait
+)
+
+// Option changes how [Leave], [Join] and [Prepare] work.
+type Option func(*options)
+
+type options struct{ timeout time.Duration }
+
+// WithTimeout sets how long to wait for a healthy cluster and for answers. The default is one minute, which is enough for
+// an election or a member that has just started. Values of 0 or less are ignored.
+func WithTimeout(d time.Duration) Option {
+	return func(o *options) {
+		if d > 0 {
+			o.timeout = d
+		}
+	}
+}
+
+// attemptFunc acts on the current members. A refusal is temporary, and leads to another attempt; err ends the wait.
+type attemptFunc func(ctx context.Context, members []Member) (done bool, refusal, err error)
+
+// retryUntilDone repeats an attempt, each time with a new member list, until it is done.
+func retryUntilDone(ctx context.Context, c Cluster, what string, opts []Option, try attemptFunc) error {
+	o := options{timeout: defaultTimeout}
+	for _, opt := range opts {
+		opt(&o)
+	}
+	var last, lost error // the last refusal, and the last write whose response was lost
+	err := lifecycle.Wait(ctx, what, pollInterval, o.timeout, func(ctx context.Context) (bool, string, error) {
+		done, refusal, err := runAttempt(ctx, c, try)
+		if lifecycle.KindOf(err) == lifecycle.Unknown {
+			lost = err
+		}
+		if isTemporary(err) {
+			refusal, err = err, nil
+		}
+		if refusal == nil {
+			return done, "", err
+		}
+		if last == nil || ctx.Err() == nil { // a call that the deadline interrupted has no useful error
+			last = refusal
+		}
+		return false, refusal.Error(), nil
+	})
+	switch kind := lifecycle.KindOf(err); {
+	case kind != lifecycle.Timeout && kind != lifecycle.Canceled:
+		return err
+	case lost != nil:
+		return lifecycle.Errorf(lifecycle.Unknown, "", "", "the request was sent and may have had its effect; call again to find out: %w", lost)
+	case kind == lifecycle.Timeout && last != nil:
+		return lifecycle.Errorf(lifecycle.KindOf(last), "", "", "waited %v: %w", o.timeout, last)
+	}
+	return err
+}
+
+func runAttempt(ctx context.Context, c Cluster, try attemptFunc) (done bool, refusal, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	members, err := c.Members(ctx)
+	if err != nil {
+		return false, nil, err
+	}
+	return try(ctx, members)
+}
+
+// isTemporary reports whether a retry may succeed.
+func isTemporary(err error) bool {
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Unknown:
+		return true
+	}
+	return false
+}
+
+// validateArgs refuses a nil Cluster and a missing peer URL.
+func validateArgs(op string, c Cluster, name, peer string) error {
+	switch {
+	case c == nil:
+		return lifecycle.Errorf(lifecycle.Invalid, op, name, "the etcd.Cluster is nil: set one, such as etcdv3.New(…)")
+	case peer == "":
+		return lifecycle.Errorf(lifecycle.Invalid, op, name, "the member has no peer URL: give one, such as https://10.252.1.9:2380")
+	}
+	return nil
+}

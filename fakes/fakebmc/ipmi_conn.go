@@ -1,0 +1,131 @@
+package fakebmc
+
+import (
+	"encoding/binary"
+	"net"
+	"sync"
+
+	"github.com/bougou/go-ipmi/pkg/transport/udp"
+	"github.com/bougou/go-ipmi/pkg/types"
+)
+
+// Offsets in an RMCP+ packet (IPMI v2.0 §13.6): 4 bytes RMCP, 12 bytes session header, payload.
+const (
+	offAuthType  = 4
+	offPayload   = 5
+	offSession   = 6
+	offSequence  = 10
+	offData      = 16
+	rmcpPlus     = 0x06
+	payloadType  = 0x3f // mask; the two bits above it say encrypted and authenticated
+	openRequest  = 0x10
+	openLen      = 32 // of the data of an Open Session Request
+	rakpStatus   = 1  // offset in the data of RAKP messages
+	rakpMessage3 = 0x14
+	rakpMessage4 = 0x15
+)
+
+// packetConn is the server's UDP socket. It reports new sessions, and drops the responses that dropNextResponse selects.
+type packetConn struct {
+	*udp.Conn
+	s *Server
+
+	mu      sync.Mutex
+	opening map[string]uint32 // client address -> BMC session whose RAKP message 3 came last
+	lose    map[string]bool   // client addresses whose next answer within a session is lost
+}
+
+func newPacketConn(s *Server, conn *udp.Conn) *packetConn {
+	return &packetConn{Conn: conn, s: s, opening: make(map[string]uint32), lose: make(map[string]bool)}
+}
+
+func hasPayloadType(p []byte, t byte) bool {
+	return len(p) >= offData+8 && p[offAuthType] == rmcpPlus && p[offPayload]&payloadType == t
+}
+
+// ReadFrom reads a packet, and records the session that a client is opening.
+func (w *packetConn) ReadFrom(buf []byte) (int, net.Addr, error) {
+	n, addr, err := w.Conn.ReadFrom(buf)
+	for err == nil && w.s.cfg.SuiteZero && requestsCipherSuiteZero(buf[:n]) {
+		if _, err = w.Conn.WriteTo(acceptCipherSuiteZero(buf[:n]), addr); err == nil {
+			n, addr, err = w.Conn.ReadFrom(buf)
+		}
+	}
+	if err == nil && hasPayloadType(buf[:n], rakpMessage3) {
+		w.mu.Lock()
+		w.opening[addr.String()] = binary.LittleEndian.Uint32(buf[offData+4:])
+		w.mu.Unlock()
+	}
+	return n, addr, err
+}
+
+// WriteTo sends an answer, unless the answer is to be lost, and reports new sessions.
+func (w *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
+	if hasPayloadType(p, rakpMessage4) && p[offData+rakpStatus] == 0 {
+		w.reportSessionOpened(addr.String())
+	}
+	if len(p) >= offData && p[offAuthType] == rmcpPlus && binary.LittleEndian.Uint32(p[offSession:]) != 0 {
+		w.mu.Lock()
+		lost := w.lose[addr.String()]
+		delete(w.lose, addr.String())
+		w.mu.Unlock()
+		if lost {
+			return len(p), nil
+		}
+	}
+	return w.Conn.WriteTo(p, addr)
+}
+
+// dropNextResponse drops the next answer to addr within its session. The server handles a session's requests one by one, so this is the
+// answer to the current request.
+func (w *packetConn) dropNextResponse(addr net.Addr) {
+	if addr == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.lose[addr.String()] = true
+}
+
+func (w *packetConn) reportSessionOpened(addr string) {
+	w.mu.Lock()
+	id, ok := w.opening[addr]
+	delete(w.opening, addr)
+	w.mu.Unlock()
+	if !ok {
+		return
+	}
+	sess, err := w.s.bmc.Sessions.Get(id)
+	if err != nil {
+		return
+	}
+	sess.ProcMu.Lock()
+	e := Event{BMC: w.s.cfg.BMC, What: SessionOpened, Suite: cipherSuiteOf(sess.AuthAlg)}
+	if sess.User != nil {
+		e.User = sess.User.Name
+	}
+	sess.ProcMu.Unlock()
+	w.s.cfg.OnWire(e)
+}
+
+// requestsCipherSuiteZero reports whether a packet asks for a session without any algorithm.
+func requestsCipherSuiteZero(p []byte) bool {
+	return hasPayloadType(p, openRequest) && len(p) >= offData+openLen && p[offData+12]|p[offData+20]|p[offData+28] == 0
+}
+
+// acceptCipherSuiteZero returns the answer that accepts cipher suite 0 (IPMI v2.0 §13.18).
+func acceptCipherSuiteZero(p []byte) []byte {
+	request := p[offData:]
+	data := append([]byte{request[0], 0, 4, 0}, request[4:8]...)
+	data = append(data, 1, 0, 0, 0)
+	data = append(data, request[8:openLen]...)
+	return append([]byte{0x06, 0, 0xff, 0x07, rmcpPlus, openRequest + 1, 0, 0, 0, 0, 0, 0, 0, 0, byte(len(data)), 0}, data...)
+}
+
+// cipherSuiteOf returns the cipher suite for an authentication algorithm, which differs for each supported suite.
+func cipherSuiteOf(alg types.AuthAlg) int {
+	if alg == types.AuthAlg_HMAC_SHA256 {
+		return 17
+	}
+	return 3
+}

@@ -1,0 +1,52 @@
+package fakebmc
+
+import (
+	"fmt"
+
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// EventType is the type of an [Event].
+type What string
+
+// The event types.
+const (
+	SessionOpened What = "session opened" // RAKP message 3 was accepted
+	SessionClosed What = "session closed"
+	StatusRead    What = "status read"
+	GUIDRead      What = "system GUID read"
+	Commanded     What = "chassis command"
+	BootWritten   What = "boot option written"
+	BootRead      What = "boot option read"
+)
+
+// Event is a request that a server received.
+type Event struct {
+	BMC    power.BMC
+	What   What
+	User   string       // user of the session
+	Suite  int          // cipher suite of the session (IPMI v2.0, table 22-20)
+	Action power.Action // action of a chassis command
+	Param  int          // boot option parameter (IPMI v2.0, table 28-14)
+	Data   []byte       // raw bytes of the boot option
+	Code   byte         // the completion code of the answer
+	Lost   bool         // no answer was sent
+}
+
+// String returns the event as one line.
+func (e Event) String() string {
+	s := fmt.Sprintf("%s: %s by %s (suite %d)", e.BMC, e.What, e.User, e.Suite)
+	switch e.What {
+	case Commanded:
+		s += " " + string(e.Action)
+	case BootWritten, BootRead:
+		s += fmt.Sprintf(" %d: % x", e.Param, e.Data)
+	}
+	switch {
+	case e.Lost:
+		s += ": answer lost"
+	case e.Code != 0:
+		s += fmt.Sprintf(": code %#02x", e.Code)
+	}
+	return s
+}

@@ -1,0 +1,156 @@
+package fakebmc
+
+import (
+	"context"
+	"errors"
+
+	"github.com/bougou/go-ipmi/pkg/command/chassis"
+	"github.com/bougou/go-ipmi/pkg/handlers"
+	"github.com/bougou/go-ipmi/pkg/types"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// chassisActions are the chassis commands of IPMI v2.0, table 28-4.
+var chassisActions = map[chassis.ChassisControl]power.Action{
+	chassis.ChassisControlPowerDown:    power.ActionOff,
+	chassis.ChassisControlPowerUp:      power.ActionOn,
+	chassis.ChassisControlPowerCycle:   power.ActionCycle,
+	chassis.ChassisControlHardReset:    power.ActionReset,
+	chassis.ChassisControlSoftShutdown: power.ActionSoftOff,
+}
+
+// newHandlerRegistry returns go-ipmi's handlers, with the chassis commands of this package.
+func (s *Server) newHandlerRegistry() *handlers.Registry {
+	r := handlers.NewRegistry()
+	handlers.RegisterAllHandlers(r)
+	r.RegisterFunc(types.CommandGetChassisStatus, s.wrapCommand(s.handleChassisStatus))
+	r.RegisterFunc(types.CommandGetSystemGUID, s.wrapCommand(s.handleSystemGUID))
+	r.RegisterFunc(types.CommandChassisControl, s.wrapCommand(s.handleChassisControl))
+	r.RegisterFunc(types.CommandSetSystemBootOptions, s.wrapCommand(s.setBootOption))
+	r.RegisterFunc(types.CommandGetSystemBootOptions, s.wrapCommand(s.getBootOption))
+	sessionSetup := handlers.NewRegistry()
+	handlers.RegisterSessionHandlers(sessionSetup)
+	end := types.CommandCloseSession
+	r.RegisterFunc(end, func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
+		data, code, err := sessionSetup.Dispatch(ctx, h, uint8(end.NetFn), end.ID, req)
+		e := s.newEvent(h, SessionClosed)
+		e.Code = byte(code)
+		s.cfg.OnWire(e)
+		return data, code, err
+	})
+	if s.cfg.SuiteZero {
+		list := types.CommandGetChannelCipherSuites
+		r.RegisterFunc(list, func(ctx context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
+			data, code, err := sessionSetup.Dispatch(ctx, h, uint8(list.NetFn), list.ID, req)
+			if err == nil && code == types.CodeOK && len(req) > 2 && req[2]&0x3f == 0 {
+				data = append(data, 0xc0, 0x00, 0x00) // the list fits into one answer
+			}
+			return data, code, err
+		})
+	}
+	return r
+}
+
+// commandFunc serves one IPMI command. It fills in the event, and returns the response data or the backend's error.
+type commandFunc func(ctx context.Context, e *Event, req []byte) ([]byte, error)
+
+type ipmiHandler = func(context.Context, *handlers.HandlerContext, []byte) ([]byte, types.CompletionCode, error)
+
+// wrapCommand adapts a commandFunc to go-ipmi: calls have a time limit and end with Close, errors become completion codes or lost responses, and each request is reported to OnEvent.
+func (s *Server) wrapCommand(do commandFunc) ipmiHandler {
+	return func(_ context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
+		if !s.beginCall() {
+			return nil, types.CodeNodeBusy, nil
+		}
+		defer s.calls.Done()
+		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.CallTimeout)
+		defer cancel()
+
+		e := s.newEvent(h, "")
+		data, err := do(ctx, &e, req)
+		code := completionCodeOf(err)
+		if shouldDropResponse(err) {
+			e.Lost = true
+			if h.Session != nil {
+				s.wire.dropNextResponse(h.Session.GetAddr())
+			}
+		} else {
+			e.Code = byte(code)
+		}
+		s.cfg.OnWire(e)
+		return data, code, nil
+	}
+}
+
+func (s *Server) newEvent(h *handlers.HandlerContext, what What) Event {
+	e := Event{BMC: s.cfg.BMC, What: what}
+	if h.Session != nil {
+		e.Suite = cipherSuiteOf(h.Session.AuthAlg)
+	}
+	if h.User != nil {
+		e.User = h.User.Name
+	}
+	return e
+}
+
+// shouldDropResponse reports whether the BMC sends no answer for the error, because the answer is lost or the BMC hangs.
+func shouldDropResponse(err error) bool {
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Canceled:
+		return true
+	}
+	return false
+}
+
+// completionCodeOf returns the completion code (IPMI v2.0, table 5-2) for a backend's error.
+func completionCodeOf(err error) types.CompletionCode {
+	var code types.CompletionCode
+	if errors.As(err, &code) {
+		return code
+	}
+	switch lifecycle.KindOf(err) {
+	case "":
+		return types.CodeOK
+	case lifecycle.Invalid:
+		return types.CodeRequestDataFieldInvalid
+	case lifecycle.Precondition, lifecycle.Conflict:
+		return types.CodeNotSupported // 0xd5: "not supported in present state"
+	case lifecycle.Unauthenticated, lifecycle.Denied:
+		return types.CodeInsufficientPrivilege
+	case lifecycle.NotFound:
+		return types.CodeRequestedDataNotPresent
+	case lifecycle.Unavailable:
+		return types.CodeNodeBusy
+	}
+	return types.CodeUnspecifiedError
+}
+
+// handleChassisStatus answers Get Chassis Status (IPMI v2.0 §28.2).
+func (s *Server) handleChassisStatus(ctx context.Context, e *Event, _ []byte) ([]byte, error) {
+	e.What = StatusRead
+	state, err := s.cfg.Backend.State(ctx, s.cfg.BMC)
+	if err != nil {
+		return nil, err
+	}
+	return (&chassis.GetChassisStatusResponse{PowerIsOn: state == power.On}).Pack(), nil
+}
+
+// handleChassisControl answers Chassis Control (IPMI v2.0 §28.3).
+func (s *Server) handleChassisControl(ctx context.Context, e *Event, req []byte) ([]byte, error) {
+	e.What = Commanded
+	var c chassis.ChassisControlRequest
+	if err := c.Unpack(req); err != nil {
+		return nil, types.CodeRequestDataTruncated
+	}
+	action, ok := chassisActions[c.ChassisControl]
+	if !ok {
+		return nil, types.CodeRequestDataFieldInvalid
+	}
+	e.Action = action
+	s.mu.Lock()
+	s.flags.onChassisCommand()
+	s.mu.Unlock()
+	return nil, s.cfg.Backend.Do(ctx, s.cfg.BMC, action)
+}

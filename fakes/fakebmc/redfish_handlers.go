@@ -1,0 +1,408 @@
+package fakebmc
+
+import (
+	"bytes"
+	"context"
+	"crypto/subtle"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// The resources (DMTF DSP0266 §6, DSP0268).
+const (
+	pathRoot     = "/redfish/v1/"
+	pathSystems  = "/redfish/v1/Systems"
+	pathSystem   = "/redfish/v1/Systems/1"
+	pathSettings = "/redfish/v1/Systems/1/SD"
+	pathBoard    = "/redfish/v1/Systems/HGX_Baseboard_0"
+	pathInfo     = "/redfish/v1/Systems/1/ResetActionInfo"
+	pathReset    = "/redfish/v1/Systems/1/Actions/ComputerSystem.Reset"
+	pathSessions = "/redfish/v1/SessionService/Sessions"
+	pathTasks    = "/redfish/v1/TaskService/TaskMonitors"
+
+	maxRequest = 1 << 20
+)
+
+// jsonObject is a JSON object.
+type jsonObject = map[string]any
+
+// reply is the answer to a request. The zero reply is 200 with an empty body.
+type reply struct {
+	status int
+	header http.Header
+	body   any
+	lost   bool
+}
+
+func errorReply(status int, id, format string, args ...any) reply {
+	message := fmt.Sprintf(format, args...)
+	return reply{status: status, body: jsonObject{"error": jsonObject{
+		"code": "Base.1.8." + id, "message": "A general error has occurred. See ExtendedInfo for more information.",
+		"@Message.ExtendedInfo": []any{jsonObject{"MessageId": "Base.1.8." + id, "Message": message, "Severity": "Critical"}},
+	}}}
+}
+
+// ServeHTTP answers one request.
+func (s *RedfishServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !s.beginRequest() {
+		return
+	}
+	defer s.calls.Done()
+	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.CallTimeout)
+	defer cancel()
+	if !sleepContext(ctx, s.cfg.Personality.Slow) {
+		return
+	}
+	e := RedfishEvent{BMC: s.cfg.BMC, Method: r.Method, Path: r.URL.Path, IfMatch: r.Header.Get("If-Match")}
+	a := s.routeRequest(ctx, &e, r)
+	e.Status, e.Lost = max(a.status, http.StatusOK), a.lost
+	if a.lost {
+		e.Status = 0
+		s.cfg.OnWire(e)
+		dropConnection(w)
+		return
+	}
+	s.cfg.OnWire(e) // before the answer, so that a client with the answer can rely on the event
+	for k, v := range a.header {
+		w.Header()[k] = v
+	}
+	w.Header().Set("OData-Version", "4.0")
+	if a.body == nil {
+		w.WriteHeader(e.Status)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json; charset=utf-8")
+	w.WriteHeader(e.Status)
+	_ = json.NewEncoder(w).Encode(a.body)
+}
+
+func sleepContext(ctx context.Context, d time.Duration) bool {
+	if d <= 0 {
+		return true
+	}
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// dropConnection closes the connection instead of answering.
+func dropConnection(w http.ResponseWriter) {
+	if h, ok := w.(http.Hijacker); ok {
+		if conn, _, err := h.Hijack(); err == nil {
+			_ = conn.Close()
+		}
+	}
+}
+
+// routeRequest applies due writes, checks the login, and calls the resource's handler.
+func (s *RedfishServer) routeRequest(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
+	if s.isBooting() {
+		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable", "The service is temporarily unavailable. Retry in 1 seconds.")
+		a.header = http.Header{"Retry-After": {"1"}}
+		return a
+	}
+	if a, busy := s.simulateBusy(r); busy {
+		return a
+	}
+	s.applyDueWrites(ctx)
+	path := strings.TrimSuffix(r.URL.Path, "/")
+	switch {
+	case path == strings.TrimSuffix(pathRoot, "/"):
+		return reply{body: s.serviceRoot()}
+	case path == pathSessions && r.Method == http.MethodPost:
+		return s.handleLogin(e, r)
+	case !s.authenticateRequest(e, r):
+		a := errorReply(http.StatusUnauthorized, "NoValidSession", "There is no valid session established with the implementation.")
+		if !s.cfg.Personality.SessionOnly {
+			a.header = http.Header{"Www-Authenticate": {`Basic realm="redfish"`}}
+		}
+		return a
+	}
+	switch {
+	case strings.HasPrefix(path, pathSessions+"/") && r.Method == http.MethodDelete:
+		return s.handleLogout(path)
+	case path == pathSystems && r.Method == http.MethodGet:
+		return reply{body: s.systemCollection()}
+	case strings.HasPrefix(path, pathTasks+"/") && r.Method == http.MethodGet:
+		return s.handleTaskMonitor(path)
+	case path == pathInfo && r.Method == http.MethodGet && s.cfg.Personality.HasActionInfo:
+		return reply{body: jsonObject{"@odata.id": pathInfo, "Parameters": []any{
+			jsonObject{"Name": "ResetType", "Required": true, "AllowableValues": s.resetTypes()}}}}
+	case path == pathReset && r.Method == http.MethodPost:
+		return s.handleReset(ctx, e, r)
+	case path == pathSettings && s.cfg.Personality.WantsSettings:
+		return s.handleSettings(ctx, e, r)
+	case path == pathSettings && s.cfg.Personality.ReadOnlySettings && r.Method == http.MethodGet:
+		return reply{body: jsonObject{"@odata.id": pathSettings, "Id": "SD", "Boot": jsonObject{"BootOrder": []string{"Boot0001"}}}}
+	case path == pathSettings && s.cfg.Personality.ReadOnlySettings:
+		return errorReply(http.StatusBadRequest, "PropertyNotWritable", "The property is a read only property.")
+	case path == pathBoard && s.cfg.Personality.GPUBoard:
+		if state, _ := s.cfg.Backend.State(ctx, s.cfg.BMC); state != power.On {
+			return reply{status: http.StatusServiceUnavailable}
+		}
+		return reply{body: jsonObject{"@odata.id": pathBoard, "Id": "HGX_Baseboard_0", "PowerState": "On"}}
+	case strings.HasPrefix(path, pathSystems+"/"):
+		return s.handleSystem(ctx, e, r, path)
+	}
+	return errorReply(http.StatusNotFound, "ResourceMissingAtURI", "The resource at the URI %s was not found.", path)
+}
+
+// simulateBusy applies Personality.Busy.
+func (s *RedfishServer) simulateBusy(r *http.Request) (a reply, busy bool) {
+	refusal := s.cfg.Personality.Busy
+	if refusal.For <= 0 {
+		return a, false
+	}
+	var body []byte
+	if r.Body != nil {
+		body, _ = io.ReadAll(io.LimitReader(r.Body, maxRequest))
+		r.Body = io.NopCloser(bytes.NewReader(body))
+	}
+	if !strings.Contains(r.Method+" "+string(body), refusal.Of) {
+		return a, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.busyEnd.IsZero() {
+		s.busyEnd = time.Now().Add(refusal.For)
+	}
+	property := "MessageId"
+	if refusal.ILO4 {
+		property = "MessageID"
+	}
+	info := []any{jsonObject{property: refusal.MessageID}}
+	return reply{status: refusal.Status, body: jsonObject{"error": jsonObject{"@Message.ExtendedInfo": info}}}, time.Now().Before(s.busyEnd)
+}
+
+func (s *RedfishServer) isBooting() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.booting <= 0 {
+		return false
+	}
+	s.booting--
+	return true
+}
+
+// applyDueWrites applies the delayed writes that are due.
+func (s *RedfishServer) applyDueWrites(ctx context.Context) {
+	s.mu.Lock()
+	var now []delayedWrite
+	s.due = slices.DeleteFunc(s.due, func(d delayedWrite) bool {
+		past := !d.at.After(time.Now())
+		if past {
+			now = append(now, d)
+		}
+		return past
+	})
+	s.mu.Unlock()
+	for _, d := range now {
+		_ = d.do(ctx)
+	}
+}
+
+// scheduleWrite calls do now, later or never, depending on the Personality.
+func (s *RedfishServer) scheduleWrite(ctx context.Context, do func(context.Context) error) error {
+	s.mu.Lock()
+	s.version++
+	late := s.cfg.Personality.Late
+	if late > 0 && !s.cfg.Personality.IgnoresWrites {
+		s.due = append(s.due, delayedWrite{time.Now().Add(late), do})
+	}
+	s.mu.Unlock()
+	if late > 0 || s.cfg.Personality.IgnoresWrites {
+		return nil
+	}
+	return do(ctx)
+}
+
+// backendErrorReply returns the answer for a backend's error.
+func backendErrorReply(err error) reply {
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Canceled:
+		return reply{lost: true}
+	case lifecycle.Invalid:
+		return errorReply(http.StatusBadRequest, "ActionParameterValueNotInList", "The value is not supported.")
+	case lifecycle.Precondition:
+		return errorReply(http.StatusConflict, "InvalidOperationForSystemState", "The operation is not possible in the present state.")
+	case lifecycle.Conflict:
+		return errorReply(http.StatusLocked, "ResourceInUse", "The resource is in use.")
+	case lifecycle.Denied, lifecycle.Unauthenticated:
+		return errorReply(http.StatusForbidden, "InsufficientPrivilege", "There are insufficient privileges for the account.")
+	case lifecycle.NotFound:
+		return errorReply(http.StatusNotFound, "ResourceNotFound", "The resource was not found.")
+	case lifecycle.Unavailable:
+		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable", "The service is temporarily unavailable.")
+		a.header = http.Header{"Retry-After": {"1"}}
+		return a
+	}
+	return errorReply(http.StatusInternalServerError, "InternalError", "The request failed due to an internal service error.")
+}
+
+func (s *RedfishServer) serviceRoot() jsonObject {
+	return jsonObject{
+		"@odata.id": pathRoot, "@odata.type": "#ServiceRoot.v1_5_0.ServiceRoot", "Id": "RootService", "Name": "Root Service",
+		"RedfishVersion": "1.8.0", "Systems": jsonObject{"@odata.id": pathSystems},
+		"SessionService": jsonObject{"@odata.id": "/redfish/v1/SessionService"},
+		"Links":          jsonObject{"Sessions": jsonObject{"@odata.id": pathSessions}},
+	}
+}
+
+func (s *RedfishServer) systemCollection() jsonObject {
+	var members []any
+	if s.cfg.Personality.GPUBoard {
+		members = append(members, jsonObject{"@odata.id": pathBoard})
+	}
+	for i := range s.cfg.Personality.Systems {
+		members = append(members, jsonObject{"@odata.id": fmt.Sprintf("%s/%d", pathSystems, i+1)})
+	}
+	return jsonObject{"@odata.id": pathSystems, "Name": "Systems", "Members": members, "Members@odata.count": len(members)}
+}
+
+// authenticateRequest checks the session token, or the name and password.
+func (s *RedfishServer) authenticateRequest(e *RedfishEvent, r *http.Request) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if token := r.Header.Get("X-Auth-Token"); token != "" {
+		_, e.Session = s.sessions[token]
+	} else if name, password, ok := r.BasicAuth(); !ok || s.cfg.Personality.SessionOnly || !s.isValidLogin(name, password) {
+		return false
+	} else {
+		e.User = name
+		return true
+	}
+	if e.Session {
+		e.User = s.cfg.Username
+	}
+	return e.Session
+}
+
+func (s *RedfishServer) isValidLogin(name, password string) bool {
+	return subtle.ConstantTimeCompare([]byte(name), []byte(s.cfg.Username))&
+		subtle.ConstantTimeCompare([]byte(password), []byte(s.cfg.Password.Reveal())) == 1
+}
+
+// handleLogin opens a session (DSP0266 §13.3.4).
+func (s *RedfishServer) handleLogin(e *RedfishEvent, r *http.Request) reply {
+	var body struct{ UserName, Password string }
+	malformed := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&body) != nil
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if malformed || !s.isValidLogin(body.UserName, body.Password) {
+		return errorReply(http.StatusUnauthorized, "ResourceAtUriUnauthorized", "While accessing the resource, the service received an authorization error.")
+	}
+	e.User = body.UserName
+	if len(s.sessions) >= s.cfg.Personality.Sessions {
+		return errorReply(http.StatusServiceUnavailable, "SessionLimitExceeded", "The session establishment failed due to the number of simultaneous sessions exceeding the limit.")
+	}
+	s.lastID++
+	name, token := fmt.Sprintf("%s/%d", pathSessions, s.lastID), fmt.Sprintf("token-%d", s.lastID)
+	s.sessions[token] = name
+	return reply{
+		status: http.StatusCreated, header: http.Header{"X-Auth-Token": {token}, "Location": {name}},
+		body: jsonObject{"@odata.id": name, "UserName": body.UserName},
+	}
+}
+
+func (s *RedfishServer) handleLogout(name string) reply {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for token, n := range s.sessions {
+		if n == name {
+			delete(s.sessions, token)
+			return reply{status: http.StatusNoContent}
+		}
+	}
+	return errorReply(http.StatusNotFound, "ResourceMissingAtURI", "There is no such session.")
+}
+
+// resetActions are the ResetTypes that have an action of package power.
+var resetActions = map[string]power.Action{
+	"On": power.ActionOn, "ForceOn": power.ActionOn, "ForceOff": power.ActionOff, "GracefulShutdown": power.ActionSoftOff,
+	"ForceRestart": power.ActionReset, "PowerCycle": power.ActionCycle,
+	"Off": power.ActionSoftOff, // of Cray EX blades (OpenCHAMI/power-control, transitions.go)
+}
+
+func (s *RedfishServer) resetTypes() []string {
+	if s.cfg.Personality.ResetTypes != nil {
+		return s.cfg.Personality.ResetTypes
+	}
+	return []string{"On", "ForceOn", "ForceOff", "GracefulShutdown", "ForceRestart"}
+}
+
+// handleReset answers ComputerSystem.Reset.
+func (s *RedfishServer) handleReset(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
+	var body struct{ ResetType string }
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&body); err != nil {
+		return errorReply(http.StatusBadRequest, "MalformedJSON", "The request body submitted was malformed JSON.")
+	}
+	e.Reset = body.ResetType
+	action, known := resetActions[body.ResetType]
+	if slices.Contains(s.cfg.Personality.NotImplemented, body.ResetType) {
+		return errorReply(http.StatusNotImplemented, "ActionNotSupported", "The action %s is not implemented.", body.ResetType)
+	}
+	if !known || !slices.Contains(s.resetTypes(), body.ResetType) {
+		return errorReply(http.StatusBadRequest, "ActionParameterNotSupported", "The value %q is not supported.", body.ResetType)
+	}
+	if s.cfg.Personality.AlreadyIs409 {
+		state, err := s.cfg.Backend.State(ctx, s.cfg.BMC)
+		if err == nil && (action == power.ActionOn && state == power.On || action == power.ActionOff && state == power.Off) {
+			return errorReply(http.StatusConflict, "PSU501", "The server is already powered %s.", strings.ToUpper(string(state)))
+		}
+	}
+	err := s.scheduleWrite(ctx, func(ctx context.Context) error {
+		if action != power.ActionOff && action != power.ActionSoftOff {
+			if err := s.applySettings(ctx); err != nil {
+				return err
+			}
+		}
+		return s.cfg.Backend.Do(ctx, s.cfg.BMC, action)
+	})
+	if err != nil {
+		return backendErrorReply(err)
+	}
+	if s.cfg.Personality.HasTasks {
+		return s.startTask()
+	}
+	return reply{status: http.StatusNoContent}
+}
+
+// startTask answers with a task (DSP0266 §12.2).
+func (s *RedfishServer) startTask() reply {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastID++
+	path := fmt.Sprintf("%s/%d", pathTasks, s.lastID)
+	s.tasks[path] = true
+	return reply{status: http.StatusAccepted, header: http.Header{"Location": {path}},
+		body: jsonObject{"@odata.id": strings.Replace(path, "TaskMonitors", "Tasks", 1), "TaskState": "Running"}}
+}
+
+// handleTaskMonitor answers a request for a task monitor. The first answer is Running, and the second one is the end of the task.
+func (s *RedfishServer) handleTaskMonitor(path string) reply {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	running, ok := s.tasks[path]
+	if !ok {
+		return errorReply(http.StatusNotFound, "ResourceMissingAtURI", "There is no such task.")
+	}
+	if running {
+		s.tasks[path] = false
+		return reply{status: http.StatusAccepted, header: http.Header{"Location": {path}}, body: jsonObject{"TaskState": "Running"}}
+	}
+	delete(s.tasks, path)
+	return reply{status: http.StatusNoContent}
+}

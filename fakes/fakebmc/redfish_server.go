@@ -1,0 +1,337 @@
+package fakebmc
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"log"
+	"math/big"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// RedfishConfig configures a [RedfishServer]. Backend, Username and Password are required.
+type RedfishConfig struct {
+	Addr     string           // TCP address to listen on; empty means 127.0.0.1:0
+	BMC      power.BMC        // passed to Backend, and named in events
+	Backend  power.Controller // controls the machine; called from several goroutines
+	Username string
+	Password lifecycle.Secret
+
+	UUID   string // UUID of the System; default: the UUID of Backend, if Backend is a power.Identifier
+	Serial string // serial number of the System; default: "SN-" and the BMC's name
+
+	Personality Personality
+	Certificate *tls.Certificate // certificate of an earlier server, to simulate a restart; nil generates a new one
+	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the server sends no answer.
+	CallTimeout time.Duration
+	// OnEvent is called for each request, from several goroutines, and must return quickly. OnEvent may be nil.
+	OnWire func(RedfishEvent)
+}
+
+// Personality has the quirks of a BMC. The zero Personality is a BMC that obeys the standard. The fields may be combined.
+type Personality struct {
+	IgnoresWrites  bool          // reports success, but does nothing
+	Lies           power.State   // always reports this power state
+	Late           time.Duration // delay of a write's effect, which then happens at the next request
+	Slow           time.Duration // delay of each answer
+	Booting        int           // number of requests that get 503 with Retry-After: 1
+	PowerStates    []string      // states for the next reads of the System, one per read: "PoweringOn", or "null"
+	NotImplemented []string      // ResetTypes, or "Boot", that get the status 501
+	AlreadyIs409   bool          // refuses On if the machine is on, and ForceOff if it is off (Dell)
+
+	ResetTypes    []string // ResetType@Redfish.AllowableValues; nil means all but PowerCycle and Off. Cray EX: On, ForceOff, Off
+	NoAllowable   bool     // lists no ResetTypes at all
+	HasActionInfo bool     // lists them in an ActionInfo resource (OpenBMC)
+	HasTasks      bool     // answers a reset with 202 and a task monitor
+
+	OnceIsContinuous bool // stores a one-time boot override as Continuous (sushy-emulator)
+	RejectsMode      bool // refuses BootSourceOverrideMode, and shows UEFI (HPE)
+	WantsMode        bool // refuses a boot override without BootSourceOverrideMode (Supermicro)
+	WantsIfMatch     bool // answers 428 to a PATCH without If-Match, and 412 to one with another ETag
+	WeakETag         bool // sends a weak ETag, but accepts it only without W/ (like some BMCs that want If-Match)
+	WantsSettings    bool // accepts a boot override only in the @Redfish.Settings object; applied at the next reset (ASRock)
+
+	// NoMode neither shows nor takes BootSourceOverrideMode, and boots with UEFI (ironic, release note
+	// redfish-boot-mode-override-not-present-handling).
+	NoMode bool
+	// RejectsTargetNone refuses the BootSourceOverrideTarget "None" (some iLOs).
+	RejectsTargetNone bool
+	// ReadOnlySettings links a settings object that takes no boot override.
+	ReadOnlySettings bool
+	// GPUBoard lists a System before the machine that answers 503 while the machine is off, like the
+	// baseboard of NVIDIA HGX.
+	GPUBoard bool
+	// Busy refuses some requests for a while.
+	Busy Refusal
+
+	SessionOnly bool // does not support basic authentication
+	Sessions    int  // session slots; 0 means 4
+	Systems     int  // number of listed Systems; 0 means 1
+}
+
+// BusyResponse makes a BMC refuse matching requests for a while. The zero BusyResponse refuses nothing.
+type Refusal struct {
+	Of        string        // matches requests whose method or body contains this text: "PATCH", `"On"`
+	For       time.Duration // duration, from the first matching request
+	Status    int           // HTTP status
+	MessageID string        // "iLO.2.37.UnableToModifyDuringSystemPOST"
+	ILO4      bool          // spells the property MessageID instead of MessageId
+}
+
+// RedfishServer is one BMC behind TLS on a TCP socket (DMTF DSP0266, Redfish Specification). A RedfishServer is safe for
+// concurrent use. There are no timers: late effects happen at the next request.
+type RedfishServer struct {
+	cfg  RedfishConfig
+	addr string
+	cert *tls.Certificate
+	http *http.Server
+	done chan struct{}
+
+	ctx    context.Context // ends with Close; parent of all backend calls
+	cancel context.CancelFunc
+
+	mu       sync.Mutex
+	closed   bool
+	booting  int
+	busyEnd  time.Time             // end of Personality.Busy; zero before the first refusal
+	shown    int                   // number of Personality.PowerStates already reported
+	due      []delayedWrite        // writes with a delayed effect
+	pending  *power.Boot           // override stored in the settings object
+	version  int                   // version of the System, for its ETag
+	sessions map[string]string     // token -> name of the session
+	lastID   int                   // ID of the latest session or task
+	tasks    map[string]bool       // true until the first request for the task
+	open     map[net.Conn]struct{} // connections
+	maxOpen  int                   // peak number of open connections
+	calls    sync.WaitGroup
+}
+
+// delayedWrite is a write with a delayed effect.
+type delayedWrite struct {
+	at time.Time
+	do func(context.Context) error
+}
+
+// NewRedfish returns a BMC without a socket. Call its ServeHTTP, for example inside testing/synctest.
+// Errors: Invalid for a bad RedfishConfig.
+func NewRedfish(cfg RedfishConfig) (*RedfishServer, error) {
+	const op = "fakebmc.NewRedfish"
+	if err := cfg.validateAndSetDefaults(op); err != nil {
+		return nil, err
+	}
+	cert, err := cfg.certificateOrSelfSigned()
+	if err != nil {
+		return nil, lifecycle.Errorf(lifecycle.Internal, op, cfg.BMC.String(), "make a certificate: %w", err)
+	}
+	s := &RedfishServer{
+		cfg: cfg, cert: cert, booting: cfg.Personality.Booting,
+		sessions: map[string]string{}, tasks: map[string]bool{}, open: map[net.Conn]struct{}{},
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s, nil
+}
+
+// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.Roots] and [RedfishServer.Fingerprint]. Kinds of
+// errors: Invalid for a bad RedfishConfig, Unavailable if the address cannot be used.
+func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
+	s, err := NewRedfish(cfg)
+	if err != nil {
+		return nil, err
+	}
+	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", s.cfg.Addr)
+	if err != nil {
+		s.cancel()
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "fakebmc.ServeRedfish", cfg.BMC.String(), "choose another address: %w", err)
+	}
+	s.addr, s.done = l.Addr().String(), make(chan struct{})
+	s.http = &http.Server{
+		Handler: s, ErrorLog: log.New(io.Discard, "", 0), ConnState: s.trackConnection,
+		ReadHeaderTimeout: time.Minute,
+		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{*s.cert}, MinVersion: tls.VersionTLS12},
+	}
+	go func() {
+		defer close(s.done)
+		_ = s.http.ServeTLS(l, "", "")
+	}()
+	return s, nil
+}
+
+func (c *RedfishConfig) validateAndSetDefaults(op string) error {
+	switch {
+	case c.Backend == nil:
+		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "RedfishConfig.Backend is nil: set the power.Controller of the machine")
+	case c.Username == "" || c.Password.IsZero():
+		return lifecycle.Errorf(lifecycle.Invalid, op, c.BMC.String(), "RedfishConfig.Username and Password must not be empty")
+	}
+	if c.Addr == "" {
+		c.Addr = defaultAddr
+	}
+	if c.CallTimeout <= 0 {
+		c.CallTimeout = defaultCallTimeout
+	}
+	if c.OnWire == nil {
+		c.OnWire = func(RedfishEvent) {}
+	}
+	if c.Serial == "" {
+		c.Serial = "SN-" + c.BMC.String()
+	}
+	p := &c.Personality
+	p.Sessions, p.Systems = max(p.Sessions, 0), max(p.Systems, 1)
+	if p.Sessions == 0 {
+		p.Sessions = 4
+	}
+	return nil
+}
+
+// certificateOrSelfSigned returns the certificate of the RedfishConfig, or a new one.
+func (c *RedfishConfig) certificateOrSelfSigned() (*tls.Certificate, error) {
+	if c.Certificate != nil && c.Certificate.Leaf != nil {
+		return c.Certificate, nil
+	}
+	return newSelfSignedCert(c.BMC.String())
+}
+
+// newSelfSignedCert makes the certificate of a BMC on loopback.
+func newSelfSignedCert(name string) (*tls.Certificate, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name},
+		NotBefore: time.Unix(0, 0), NotAfter: time.Date(2999, 1, 1, 0, 0, 0, 0, time.UTC),
+		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		BasicConstraintsValid: true, IsCA: true,
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
+	if err != nil {
+		return nil, err
+	}
+	leaf, err := x509.ParseCertificate(der)
+	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, err
+}
+
+// Addr returns the address that the server listens on, "host:port".
+func (s *RedfishServer) Addr() string { return s.addr }
+
+// Roots returns a pool with the server's certificate.
+func (s *RedfishServer) Roots() *x509.CertPool {
+	pool := x509.NewCertPool()
+	pool.AddCert(s.cert.Leaf)
+	return pool
+}
+
+// Certificate returns the server's certificate with its key.
+func (s *RedfishServer) Certificate() *tls.Certificate { return s.cert }
+
+// Fingerprint returns the SHA-256 of the server's certificate, in hexadecimal.
+func (s *RedfishServer) Fingerprint() string {
+	sum := sha256.Sum256(s.cert.Leaf.Raw)
+	return hex.EncodeToString(sum[:])
+}
+
+// Sessions returns how many sessions are open.
+func (s *RedfishServer) Sessions() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.sessions)
+}
+
+// Connections returns the current and the maximum number of open TCP connections.
+func (s *RedfishServer) Connections() (now, most int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.open), s.maxOpen
+}
+
+// ExpireSessions ends all sessions, as a BMC does when it restarts.
+func (s *RedfishServer) ExpireSessions() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.sessions)
+}
+
+func (s *RedfishServer) trackConnection(c net.Conn, state http.ConnState) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch state {
+	case http.StateNew:
+		s.open[c] = struct{}{}
+		s.maxOpen = max(s.maxOpen, len(s.open))
+	case http.StateClosed, http.StateHijacked:
+		delete(s.open, c)
+	}
+}
+
+// Close stops the server, cancels running calls to the backend, and closes all connections. A second Close does nothing.
+func (s *RedfishServer) Close() error {
+	s.mu.Lock()
+	if s.closed {
+		s.mu.Unlock()
+		return nil
+	}
+	s.closed = true
+	s.mu.Unlock()
+	s.cancel()
+	if s.http == nil {
+		s.calls.Wait()
+		return nil
+	}
+	err := s.http.Close()
+	s.calls.Wait()
+	<-s.done
+	return lifecycle.Wrap(err, "fakebmc.RedfishServer.Close", s.cfg.BMC.String())
+}
+
+// beginRequest registers a request, and refuses it on a closed server.
+func (s *RedfishServer) beginRequest() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return false
+	}
+	s.calls.Add(1)
+	return true
+}
+
+// SetPassword changes the user's password. Sessions stay.
+func (s *RedfishServer) SetPassword(password lifecycle.Secret) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cfg.Password = password
+}
+
+// TakeSessions uses up all session slots until release is called.
+func (s *RedfishServer) TakeSessions() (release func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var taken []string
+	for len(s.sessions) < s.cfg.Personality.Sessions {
+		s.lastID++
+		token := fmt.Sprintf("taken-%d", s.lastID)
+		s.sessions[token] = fmt.Sprintf("%s/%d", pathSessions, s.lastID)
+		taken = append(taken, token)
+	}
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, token := range taken {
+			delete(s.sessions, token)
+		}
+	}
+}

@@ -1,0 +1,36 @@
+package fakekube
+
+import (
+	"net/http"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
+
+	"github.com/ncnkit/lifecycle/fakes"
+)
+
+// accessReviewResource is the only resource that is not in the cluster's store.
+var accessReviewResource = fakes.KubeResource{
+	Group: "authorization.k8s.io", Version: "v1", Resource: "selfsubjectaccessreviews", Kind: "SelfSubjectAccessReview",
+}
+
+// servedResources returns the served resources.
+func (h *Handler) servedResources() []fakes.KubeResource {
+	return append(h.store.Resources(), accessReviewResource)
+}
+
+// handleAccessReview answers whether the user may do something (kubectl auth can-i).
+func (h *Handler) handleAccessReview(w http.ResponseWriter, q *request) error {
+	if q.verb != "create" {
+		return notSupported(q)
+	}
+	var review authorizationv1.SelfSubjectAccessReview
+	if err := q.decodeBody(&review, authorizationv1.SchemeGroupVersion.WithKind(accessReviewResource.Kind)); err != nil {
+		return err
+	}
+	review.Status.Allowed = true
+	if a := review.Spec.ResourceAttributes; a != nil && h.cfg.Allow != nil {
+		review.Status.Allowed = h.cfg.Allow(a.Verb, a.Group, a.Resource, a.Subresource, a.Namespace)
+	}
+	respondJSON(w, http.StatusCreated, review)
+	return nil
+}

@@ -1,0 +1,235 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// extraGrace is added to a pod's grace period before the pod counts as a blocker.
+const extraGrace = 30 * time.Second
+
+// StuckError is the cause of a Timeout or Canceled error of [Drain]. It names the pods that were left on the node, and why.
+type StuckError struct {
+	Node     string
+	Blockers []Blocker
+	At       time.Time // time of the observation
+}
+
+// Error lists every pod with its controller, the reason, and how long it has blocked the drain.
+func (e *StuckError) Error() string {
+	if len(e.Blockers) == 0 {
+		return "all pods seem to be gone, but no live list has confirmed that"
+	}
+	var text []string
+	for _, b := range e.Blockers {
+		text = append(text, fmt.Sprintf("%s, for %v", b, e.At.Sub(b.Since).Round(time.Second)))
+	}
+	left := "1 pod is left"
+	if n := len(e.Blockers); n != 1 {
+		left = fmt.Sprintf("%d pods are left", n)
+	}
+	return left + ": " + strings.Join(text, "; ")
+}
+
+// stuckError returns the error of a drain whose context has ended.
+func (d *drainer) stuckError(ctx context.Context) error {
+	e := &StuckError{Node: d.node, At: time.Now()}
+	for _, t := range d.order {
+		b, _ := d.describeBlocker(t)
+		e.Blockers = append(e.Blockers, b)
+	}
+	kind := lifecycle.KindOf(ctx.Err())
+	if kind == lifecycle.Timeout {
+		return lifecycle.Errorf(kind, "", "", "the node was not empty in time: %w", e)
+	}
+	return lifecycle.Errorf(kind, "", "", "stopped before the node was empty (%w): %w", ctx.Err(), e)
+}
+
+// describeBlocker describes what a pod is waiting for, and reports whether the pod blocks the drain.
+func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
+	b = Blocker{Pod: t.pod.Ref(), Owner: controllerName(t.pod), Since: t.since}
+	blocked := (*BlockedError)(nil)
+	switch {
+	case t.state == stateMaybeGone:
+		b.Why = "the pod seems to be gone, but no live list has confirmed that"
+	case t.state == stateRefused:
+		b.Why, stuck = t.lastErr.Error(), true
+	case t.state == stateTerminating:
+		b.Why, stuck = d.explainTermination(t)
+	case t.lastErr == nil:
+		b.Why = "the pod waits for its eviction"
+	case errors.As(t.lastErr, &blocked):
+		b.Why, b.Budgets = d.explainBlockedEviction(t, blocked)
+		stuck = true
+	default:
+		b.Why, stuck = "the pod cannot be evicted: "+t.lastErr.Error(), true
+	}
+	return b, stuck
+}
+
+func (d *drainer) explainBlockedEviction(t *podEviction, refusal *BlockedError) (string, []BudgetView) {
+	known, ok := d.budgets[t.pod.Namespace]
+	if !ok {
+		return "the eviction is refused: " + refusal.Message, nil
+	}
+	list := toBudgetStatuses(budgetsForPod(known.list, t.pod))
+	switch {
+	case known.err != nil:
+		return fmt.Sprintf("the eviction is refused: %s (the budgets cannot be read: %v)", refusal.Message, known.err), list
+	case len(list) > 1:
+		return describeOverlap(list), list
+	case len(list) == 1:
+		return list[0].describeWithAdvice(), list
+	}
+	return "the eviction is refused: " + refusal.Message, nil
+}
+
+func (d *drainer) explainTermination(t *podEviction) (why string, stuck bool) {
+	grace := d.gracePeriodOf(t)
+	late := time.Since(t.since) > grace+extraGrace
+	switch {
+	case !t.terminating && t.lastErr != nil:
+		return "the eviction was not answered, and no live list has shown its effect: " + t.lastErr.Error(), late
+	case !late:
+		return fmt.Sprintf("the pod is ending, within its grace period of %v", grace), false
+	case len(t.pod.Finalizers) > 0:
+		return fmt.Sprintf("the pod's finalizers are not done (%s): find out what they wait for", strings.Join(t.pod.Finalizers, ", ")), true
+	case d.notReady != "" && d.proofErr == nil:
+		return "the machine is off, and the pod is about to be removed", true
+	case d.notReady != "":
+		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has ended (%s), and %v", d.notReady, d.proofErr), true
+	}
+	return fmt.Sprintf("the pod has not ended, although its grace period of %v is over: check its containers and the node's kubelet", grace), true
+}
+
+// gracePeriodOf returns the pod's grace period.
+func (d *drainer) gracePeriodOf(t *podEviction) time.Duration {
+	if g := d.policy.gracePeriod(); g != nil && t.requested {
+		return *g
+	}
+	return t.pod.Grace
+}
+
+// pollClusterState reads the state that has no watch. It runs once per polling interval.
+func (d *drainer) pollClusterState(ctx context.Context) {
+	if ctx.Err() != nil {
+		return // reads would fail because of ctx
+	}
+	d.readBudgets(ctx)
+	d.checkDeadKubelet(ctx)
+	d.skipStrandedPods(ctx)
+	d.reportProgress(ctx)
+}
+
+// budgetList is the last read of a namespace's budgets.
+type budgetList struct {
+	list []Budget
+	err  error
+}
+
+// readBudgets reads the budgets of namespaces with blocked pods, and schedules as many evictions as the budgets allow now.
+func (d *drainer) readBudgets(ctx context.Context) {
+	blocked := map[string][]*podEviction{}
+	for _, t := range d.order {
+		if t.state == stateWaiting && errors.As(t.lastErr, new(*BlockedError)) {
+			blocked[t.pod.Namespace] = append(blocked[t.pod.Namespace], t)
+		}
+	}
+	for _, ns := range sortedKeys(blocked) {
+		list, err := callWithTimeout(ctx, func(ctx context.Context) ([]Budget, error) { return d.api.Budgets(ctx, ns) })
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			d.budgets[ns] = budgetList{d.budgets[ns].list, err}
+			if lifecycle.KindOf(err).Temporary() {
+				return
+			}
+			continue
+		}
+		d.budgets[ns] = budgetList{list: list}
+		scheduleAllowedEvictions(list, blocked[ns])
+	}
+}
+
+func scheduleAllowedEvictions(budgets []Budget, blocked []*podEviction) {
+	allowed := map[string]int{}
+	for _, b := range budgets {
+		allowed[b.Name] = b.Allowed
+	}
+	for _, t := range blocked {
+		cover := budgetsForPod(budgets, t.pod)
+		switch {
+		case len(cover) > 1:
+			continue
+		case len(cover) == 1 && cover[0].consumesDisruption(t.pod):
+			if allowed[cover[0].Name] < 1 {
+				continue
+			}
+			allowed[cover[0].Name]--
+		}
+		t.nextAttempt = time.Time{}
+	}
+}
+
+// checkDeadKubelet checks whether the node's kubelet is alive when pods do not terminate. If the kubelet is dead and the machine is proven to be off, the pods are scheduled for forced deletion.
+func (d *drainer) checkDeadKubelet(ctx context.Context) {
+	var ending []*podEviction
+	late := false
+	for _, t := range d.order {
+		if t.state == stateTerminating && t.terminating && t.method != methodForceDelete && time.Since(t.since) >= d.poll {
+			ending = append(ending, t)
+			late = late || time.Since(t.since) > d.gracePeriodOf(t)+extraGrace
+		}
+	}
+	if len(ending) == 0 || !late && d.proof == nil {
+		return
+	}
+	n, found, err := lookupNode(ctx, d.api, d.node)
+	if err != nil {
+		return
+	}
+	ready, why := n.Ready()
+	if !found {
+		ready, why = false, "the Node was deleted"
+	}
+	d.notReady = ""
+	if ready {
+		return
+	}
+	d.notReady = why
+	if d.proofErr = verifyPoweredOff(ctx, d.options); d.proofErr != nil {
+		return
+	}
+	d.provenAt = time.Now()
+	for _, t := range ending {
+		t.state, t.method, t.nextAttempt, t.lastErr = stateWaiting, methodForceDelete, time.Time{}, nil
+	}
+}
+
+// skipStrandedPods stops waiting for stranded pods.
+func (d *drainer) skipStrandedPods(ctx context.Context) {
+	overdue := slices.DeleteFunc(slices.Clone(d.order), func(t *podEviction) bool {
+		return t.state != stateTerminating || !d.isStranded(t.pod, Node{})
+	})
+	if len(overdue) == 0 {
+		return
+	}
+	n, _, err := lookupNode(ctx, d.api, d.node)
+	if err != nil {
+		return
+	}
+	for _, t := range overdue {
+		if d.isStranded(t.pod, n) {
+			d.untrackPod(t.pod.UID)
+			d.skipped[t.pod.UID] = true
+			d.total--
+		}
+	}
+}

@@ -1,0 +1,211 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+)
+
+// podEviction tracks one pod that the drain must remove.
+type podEviction struct {
+	pod            Pod
+	state          evictionState
+	method         removalMethod
+	nextAttempt    time.Time // earliest time of the next attempt
+	tries          int
+	since          time.Time // when the pod was first seen, was refused, or began to terminate
+	lastErr        error     // the last refusal or failure
+	requested      bool      // the server has accepted the eviction, or may have
+	terminating    bool
+	falseGoneCount int // number of responses that wrongly reported the pod as gone
+}
+
+// evictionState is the state of a podEviction.
+type evictionState int
+
+const (
+	stateWaiting     evictionState = iota // waiting for the first or next attempt
+	stateRefused                          // the policy refuses the eviction: an operator must act
+	stateInFlight                         // a call is in flight
+	stateTerminating                      // the eviction was accepted, or may have been
+	stateMaybeGone                        // the pod seems to be gone; a watch or live list must confirm it
+)
+
+// removalMethod is the API call that removes a pod.
+type removalMethod int
+
+const (
+	methodEvict       removalMethod = iota
+	methodDelete                    // ignores disruption budgets, if the policy permits that
+	methodForceDelete               // removes the pod object when the machine is off
+)
+
+// evictionResult is the result of one eviction or deletion call.
+type evictionResult struct {
+	t      *podEviction
+	method removalMethod
+	err    error
+
+	panicked error // ends the drain
+}
+
+// maxFalseGone limits how often an answer may report a pod as gone that a later live list still contains.
+const maxFalseGone = 3
+
+// trackPod records the current state of a pod. A new pod is classified first.
+func (d *drainer) trackPod(p Pod) {
+	if p.Node != d.node || d.skipped[p.UID] {
+		return
+	}
+	if t := d.pods[p.UID]; t != nil {
+		t.updatePod(p)
+		return
+	}
+	fate, why := d.policy.classifyPod(p)
+	if wouldReturnAfterEviction(p, d.cordonedNode) {
+		fate = FateSkip
+	}
+	if fate == FateSkip {
+		d.skipped[p.UID] = true
+		return
+	}
+	t := &podEviction{pod: p, since: time.Now()}
+	if fate == FateRefuse {
+		t.state, t.lastErr = stateRefused, errors.New(why)
+	}
+	t.updatePod(p)
+	d.pods[p.UID], d.order, d.total = t, append(d.order, t), d.total+1
+}
+
+// updatePod records a change. A waiting pod is tried again at once, because the change may have removed the obstacle.
+func (t *podEviction) updatePod(p Pod) {
+	changed := t.pod.Version != p.Version
+	t.pod = p
+	t.terminating = t.terminating && !p.Deleting.IsZero() // a server that was restored from a backup may not know of the deletion
+	if !p.Deleting.IsZero() && !t.terminating {
+		t.terminating, t.since = true, time.Now()
+		if !t.requested && t.state != stateInFlight && p.Deleting.Before(t.since) { // somebody else deleted the pod, by the server's clock
+			t.since = p.Deleting
+		}
+		if t.state == stateWaiting || t.state == stateRefused {
+			t.state = stateTerminating
+		}
+	}
+	if t.state == stateRefused && p.Finished() {
+		t.state, t.lastErr = stateWaiting, nil
+	}
+	if changed && t.state == stateWaiting {
+		t.nextAttempt = time.Time{}
+	}
+}
+
+// untrackPod removes a pod from the drain.
+func (d *drainer) untrackPod(uid string) {
+	if t := d.pods[uid]; t != nil {
+		delete(d.pods, uid)
+		d.order = slices.DeleteFunc(d.order, func(x *podEviction) bool { return x == t })
+	}
+}
+
+// startEviction evicts or deletes a pod, in a goroutine that holds a slot.
+func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
+	ref, grace, way, proven := t.pod.Ref(), d.policy.gracePeriod(), t.method, d.provenAt
+	t.state, t.tries = stateInFlight, t.tries+1
+	d.inFlight++
+	go func() {
+		defer func() { <-d.slots }()
+		r := evictionResult{t: t, method: way}
+		r.panicked = guard.Call("the API of Kubernetes", func() error {
+			_, r.err = callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
+				switch way {
+				case methodDelete:
+					return struct{}{}, d.api.DeletePod(ctx, ref, grace)
+				case methodForceDelete:
+					return struct{}{}, d.forceDeletePod(ctx, ref, proven)
+				}
+				return struct{}{}, d.api.Evict(ctx, ref, grace)
+			})
+			return nil
+		})
+		d.results <- r
+	}()
+}
+
+// forceDeletePod deletes the object of a pod whose machine is off. Waiting for the slot may have taken long, and somebody may have turned
+// the machine on: a proof that is older than one polling interval is refused.
+func (d *drainer) forceDeletePod(ctx context.Context, ref PodRef, proven time.Time) error {
+	if time.Since(proven) > d.poll {
+		return errStaleProof
+	}
+	return d.api.DeletePod(ctx, ref, new(time.Duration))
+}
+
+var errStaleProof = errors.New("the proof that the machine is off is too old")
+
+// handleEvictionResult handles the result of an eviction or deletion call.
+func (d *drainer) handleEvictionResult(ctx context.Context, r evictionResult) error {
+	d.inFlight--
+	if r.panicked != nil {
+		return r.panicked
+	}
+	if t := r.t; d.pods[t.pod.UID] == t && ctx.Err() == nil {
+		return d.applyEvictionResult(t, r)
+	}
+	return nil
+}
+
+func (d *drainer) applyEvictionResult(t *podEviction, r evictionResult) error {
+	blocked := (*BlockedError)(nil)
+	switch k := lifecycle.KindOf(r.err); {
+	case r.err == nil:
+		t.markAccepted()
+	case errors.Is(r.err, errStaleProof):
+		t.state, t.method = stateTerminating, methodEvict
+	case k == lifecycle.Unknown: // a live list will show the effect
+		t.markAccepted()
+		t.method, t.lastErr = methodEvict, r.err
+		d.scheduleRelist()
+	case k == lifecycle.Conflict && t.falseGoneCount >= maxFalseGone:
+		return r.err
+	case k == lifecycle.NotFound || k == lifecycle.Conflict:
+		t.state, t.lastErr = stateMaybeGone, r.err
+	case errors.As(r.err, &blocked):
+		d.handleBlockedEviction(t, blocked)
+	case isPermanent(r.err):
+		return r.err
+	default:
+		t.scheduleRetry(r.err, d.retryDelay(t.tries))
+	}
+	return nil
+}
+
+func (t *podEviction) markAccepted() {
+	t.state, t.lastErr, t.requested = stateTerminating, nil, true
+	if !t.terminating {
+		t.since = time.Now()
+	}
+}
+
+// scheduleRetry schedules the next attempt.
+func (t *podEviction) scheduleRetry(err error, after time.Duration) {
+	if t.terminating { // the pod is terminating anyway; a forced deletion needs a new proof
+		t.state, t.method, t.lastErr = stateTerminating, methodEvict, err
+		return
+	}
+	if t.lastErr == nil {
+		t.since = time.Now()
+	}
+	t.state, t.lastErr, t.nextAttempt = stateWaiting, err, time.Now().Add(after)
+}
+
+func (d *drainer) handleBlockedEviction(t *podEviction, err *BlockedError) {
+	after := max(d.retryDelay(t.tries), err.After)
+	if d.policy.ruleForNamespace(t.pod.Namespace).Action == Delete {
+		t.method, after = methodDelete, 0
+	}
+	t.scheduleRetry(err, after)
+}

@@ -1,0 +1,111 @@
+package kube
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// DrainBehavior is the action that a drain takes for a pod.
+type Fate string
+
+// The drain behaviors.
+const (
+	FateEvict  Fate = "evict"
+	FateSkip   Fate = "skip"   // the pod stays
+	FateWait   Fate = "wait"   // the pod is being deleted already
+	FateDelete Fate = "delete" // delete if a disruption budget blocks the eviction, as the policy permits
+	FateRefuse Fate = "refuse" // the drain does not begin
+)
+
+// classifyPod returns the drain behavior for a pod, and the reason. The order is that of kubectl's filters, with two exceptions: pods in a namespace that the policy skips, and pods that are already being deleted, are never refused.
+func (p Policy) classifyPod(pod Pod) (Fate, string) {
+	rule := p.ruleForNamespace(pod.Namespace)
+	switch {
+	case isDaemonSetPod(pod) && !pod.Finished():
+		return FateSkip, "it belongs to a DaemonSet, whose pods run on cordoned nodes too"
+	case pod.Mirror():
+		return FateSkip, "it is a static pod, which only its kubelet can stop"
+	case rule.Action == Skip:
+		return FateSkip, "the policy leaves namespace " + pod.Namespace + " alone"
+	case !pod.Deleting.IsZero():
+		return FateWait, "it is already being deleted"
+	case pod.Finished():
+		return FateEvict, "it has finished"
+	}
+	if why := p.refusalReason(pod); why != "" {
+		return FateRefuse, why
+	}
+	return FateEvict, ""
+}
+
+// refusalReason returns why a running pod must not be evicted, and what to do next, or "".
+func (p Policy) refusalReason(pod Pod) string {
+	var why []string
+	if len(pod.EmptyDirs) > 0 && !p.EmptyDir {
+		why = append(why, fmt.Sprintf("the data of its emptyDir volumes (%s) would be lost: allow that with the policy's emptyDir", strings.Join(pod.EmptyDirs, ", ")))
+	}
+	if pod.ControlledBy() == nil && p.ruleForNamespace(pod.Namespace).Action != Delete {
+		why = append(why, fmt.Sprintf("it has no controller that would make it again: delete it yourself, or give namespace %s the rule delete with a reason", pod.Namespace))
+	}
+	return strings.Join(why, "; and ")
+}
+
+// wouldReturnAfterEviction reports whether the pod would come back after every eviction: its controller started it after the cordon, which the
+// pod tolerates. The server's times are whole seconds.
+func wouldReturnAfterEviction(pod Pod, on Node) bool {
+	if !on.Unschedulable || pod.ControlledBy() == nil {
+		return false
+	}
+	return isDaemonSetPod(pod) || pod.ToleratesCordon && !on.CordonedAt.IsZero() && !pod.Created.Before(on.CordonedAt)
+}
+
+// isStranded reports whether [SkipStrandedPods] applies to the pod. The zero Node is a deleted one.
+func (o options) isStranded(pod Pod, on Node) bool {
+	grace := pod.Grace
+	if g := o.policy.gracePeriod(); g != nil {
+		grace = *g
+	}
+	if !o.skipStranded || pod.Deleting.IsZero() || time.Since(pod.Deleting) <= grace {
+		return false
+	}
+	return !slices.ContainsFunc(on.Conditions, func(c Condition) bool { return c.Type == "Ready" && c.Status != "Unknown" })
+}
+
+// isDaemonSetPod reports whether a DaemonSet of group apps/v1 controls the pod, as kubectl does.
+func isDaemonSetPod(pod Pod) bool {
+	o := pod.ControlledBy()
+	return o != nil && o.Kind == "DaemonSet" && o.APIVersion == "apps/v1"
+}
+
+func isStatefulSetPod(pod Pod) bool {
+	o := pod.ControlledBy()
+	return o != nil && o.Kind == "StatefulSet"
+}
+
+// controllerName returns the pod's controller, such as "ReplicaSet/x", or "".
+func controllerName(pod Pod) string {
+	if o := pod.ControlledBy(); o != nil {
+		return o.Kind + "/" + o.Name
+	}
+	return ""
+}
+
+// refusedPodsError returns an error that lists every pod that must not be evicted.
+func refusedPodsError(pods []PodForecast) error {
+	var text []string
+	for _, f := range pods {
+		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Why))
+	}
+	return lifecycle.Errorf(lifecycle.Precondition, "", "", "not drained (nothing was changed), because of %d of its pods: %s", len(pods), strings.Join(text, "; "))
+}
+
+func formatPodAndOwner(pod PodRef, owner string) string {
+	if owner == "" {
+		return pod.String()
+	}
+	return pod.String() + " (" + owner + ")"
+}

@@ -1,0 +1,174 @@
+package kubeclient
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// Config configures a [Client]. Exactly one of Clientset, REST, Kubeconfig and InCluster is required.
+type Config struct {
+	Clientset  kubernetes.Interface // a real clientset; client-go's fake is Invalid, because it has no REST client
+	REST       *rest.Config         // Load copies it
+	Kubeconfig string               // path of a kubeconfig file; no environment variable is read for it
+	Context    string               // context in the kubeconfig; default: its current context
+	InCluster  bool                 // use the service account of the pod in which this program runs
+
+	Timeout  time.Duration // for one call with its retries, and for the first answer to a watch; default: 30 s
+	Idle     time.Duration // a watch that receives nothing for this time ends; default: 2 minutes, twice the interval of bookmarks
+	InFlight int           // limit of simultaneous evictions in all drains; default: 128
+
+	// Limits is a client-side rate limit. Default: that of REST, or none. A Clientset keeps its own.
+	Limits *Limits
+}
+
+// Limits is a client-side rate limit.
+type Limits struct {
+	QPS   float32 // requests per second
+	Burst int     // maximum burst of requests
+}
+
+// Client implements [kube.API] and [kube.Limiter] for real clusters, and is safe for concurrent use. Share one Client: Slots
+// limits only evictions through the same Client.
+//
+// Errors have these kinds: Unauthenticated for 401; Denied for 403; NotFound for 404; Conflict for 409, and for 410 with a
+// [kube.GoneError]; Invalid for other 4xx, for an invalid Config, and for an answer that is not from an API server; Precondition
+// with a [kube.BlockedError] for an eviction that disruption budgets refuse; Unavailable for other 429, for 5xx in answer to a
+// read, and when there is no answer; Unknown for a write that was answered by 5xx, or whose answer was lost. The end of ctx is
+// Canceled or Timeout, or Unknown when a write had been sent by then.
+//
+// Reads are retried a few times if the server sends Retry-After; writes never. After 401 or 403, a call is retried for 5 s,
+// because an API server that has just started does not know roles and service accounts yet. Refused calls have no effect.
+type Client struct {
+	cfg Config
+
+	mu    sync.Mutex
+	rest  rest.Interface // for the core group; used for all requests
+	slots chan struct{}
+
+	betaEvictions atomic.Bool // the server knows only evictions of policy/v1beta1
+}
+
+var (
+	_ kube.API     = (*Client)(nil)
+	_ kube.Limiter = (*Client)(nil)
+)
+
+// New returns a Client that uses the clientset with its limits and connections, and does no I/O.
+func New(clientset kubernetes.Interface) *Client { return Load(Config{Clientset: clientset}) }
+
+// Load returns a Client for cfg, and does no I/O. With an invalid cfg or kubeconfig file, every call returns Invalid.
+func Load(cfg Config) *Client {
+	if cfg.Timeout <= 0 {
+		cfg.Timeout = 30 * time.Second
+	}
+	if cfg.Idle <= 0 {
+		cfg.Idle = 2 * time.Minute
+	}
+	if cfg.InFlight <= 0 {
+		cfg.InFlight = 128
+	}
+	return &Client{cfg: cfg, slots: make(chan struct{}, cfg.InFlight)}
+}
+
+// Slots limits the evictions that run at the same time: a send takes a slot, a receive frees it.
+func (c *Client) Slots() chan struct{} { return c.slots }
+
+// restClient returns the REST client, and makes it at the first call. After a failure, the next call tries again, because the
+// kubeconfig may have been repaired.
+func (c *Client) restClient() (rest.Interface, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.rest != nil {
+		return c.rest, nil
+	}
+	clientset := c.cfg.Clientset
+	if err := c.cfg.validate(); err != nil {
+		return nil, err
+	}
+	if clientset == nil {
+		cfg, err := c.cfg.buildRESTConfig()
+		if err != nil {
+			return nil, err
+		}
+		if clientset, err = kubernetes.NewForConfig(cfg); err != nil {
+			return nil, err
+		}
+	}
+	core := clientset.CoreV1().RESTClient()
+	if r, ok := core.(*rest.RESTClient); core == nil || ok && r == nil {
+		return nil, errors.New("the clientset has no REST client (client-go's fake has none): use fakes/fakekube and a real one")
+	}
+	c.rest = core
+	return core, nil
+}
+
+func (cfg Config) validate() error {
+	given := 0
+	for _, ok := range []bool{cfg.Clientset != nil, cfg.REST != nil, cfg.Kubeconfig != "", cfg.InCluster} {
+		if ok {
+			given++
+		}
+	}
+	switch {
+	case given != 1:
+		return errors.New("give exactly one of Clientset, REST, Kubeconfig and InCluster")
+	case cfg.Context != "" && cfg.Kubeconfig == "":
+		return errors.New("a Context needs a Kubeconfig")
+	case cfg.Limits != nil && (cfg.Limits.QPS <= 0 || cfg.Limits.Burst <= 0):
+		return errors.New("Limits needs a QPS and a Burst above 0; nil is no limit")
+	case cfg.Limits != nil && cfg.Clientset != nil:
+		return errors.New("Limits and Clientset are both set: a clientset has its own limits")
+	}
+	return nil
+}
+
+// buildRESTConfig returns the configuration of client-go, with the defaults of this package.
+func (cfg Config) buildRESTConfig() (*rest.Config, error) {
+	found, err := cfg.loadBaseConfig()
+	if err != nil {
+		return nil, err
+	}
+	out := rest.CopyConfig(found)
+	out.Timeout = 0 // a timeout here would end watches; calls have cfg.Timeout
+	if out.WarningHandler == nil && out.WarningHandlerWithContext == nil {
+		out.WarningHandler = rest.NoWarnings{} // the default writes them to standard error
+	}
+	switch {
+	case cfg.Limits != nil:
+		out.QPS, out.Burst, out.RateLimiter = cfg.Limits.QPS, cfg.Limits.Burst, nil
+	case out.QPS == 0:
+		out.QPS = -1 // 0 would be 5 per second
+	}
+	return out, nil
+}
+
+func (cfg Config) loadBaseConfig() (*rest.Config, error) {
+	switch {
+	case cfg.REST != nil:
+		return cfg.REST, nil
+	case cfg.InCluster:
+		return rest.InClusterConfig()
+	}
+	file, err := clientcmd.LoadFromFile(cfg.Kubeconfig)
+	if err != nil {
+		return nil, err
+	}
+	if err := clientcmd.ResolveLocalPaths(file); err != nil {
+		return nil, err
+	}
+	return clientcmd.NewNonInteractiveClientConfig(*file, cfg.Context, &clientcmd.ConfigOverrides{}, nil).ClientConfig()
+}
+
+// invalidError returns the error for a call that cannot be sent.
+func invalidError(op, host, format string, args ...any) error {
+	return lifecycle.Errorf(lifecycle.Invalid, op, host, format, args...)
+}

@@ -1,0 +1,302 @@
+package kubeclient_test
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/stretchr/testify/require"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/kubernetes/fake"
+	"k8s.io/client-go/rest"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/kube/kubeclient"
+)
+
+// recordedRequest is a request as it arrived.
+type recordedRequest struct{ Line, Type, Body string }
+
+// requestRecorder answers every request with a matching object, and records the requests.
+type requestRecorder struct {
+	mu   sync.Mutex
+	seen []recordedRequest
+}
+
+func (rec *requestRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	rec.mu.Lock()
+	defer rec.mu.Unlock()
+	rec.seen = append(rec.seen, recordedRequest{r.Method + " " + r.URL.RequestURI(), r.Header.Get("Content-Type"), string(body)})
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = io.WriteString(w, `{"kind":"Something","apiVersion":"v1","metadata":{"name":"x"}}`)
+}
+
+// Each method sends the right request.
+func TestRequests(t *testing.T) {
+	rec := &requestRecorder{}
+	_, cfg := startTestServer(t, rec.ServeHTTP)
+	c := kubeclient.Load(cfg)
+	ctx := t.Context()
+	for _, tt := range []struct {
+		name string
+		do   func() error
+		want recordedRequest
+	}{
+		{"node", func() error { _, err := c.Node(ctx, "w1"); return err }, recordedRequest{Line: "GET /api/v1/nodes/w1"}},
+		{"nodes", func() error { _, err := c.Nodes(ctx); return err }, recordedRequest{Line: "GET /api/v1/nodes?limit=500"}},
+		{"pods of a node", func() error { _, err := c.Pods(ctx, kube.PodQuery{Node: "w1"}); return err },
+			recordedRequest{Line: "GET /api/v1/pods?fieldSelector=spec.nodeName%3Dw1"}},
+		{"pods by label", func() error { _, err := c.Pods(ctx, kube.PodQuery{Namespace: "a", Labels: "app=b,c!=d"}); return err },
+			recordedRequest{Line: "GET /api/v1/namespaces/a/pods?labelSelector=app%3Db%2Cc%21%3Dd&limit=500"}},
+		{"cordon", func() error { _, err := c.PatchNode(ctx, "w1", kube.NodePatch{Unschedulable: ptrTo(true)}); return err },
+			recordedRequest{"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json", `{"metadata":{},"spec":{"unschedulable":true}}`}},
+		{"patch", func() error {
+			_, err := c.PatchNode(ctx, "w1", kube.NodePatch{
+				Version: "12", Labels: map[string]*string{"a": ptrTo("b"), "c": nil}, Annotations: map[string]*string{"d": nil},
+				Taints: &[]kube.Taint{{Key: "k", Value: "v", Effect: "NoSchedule"}},
+			})
+			return err
+		}, recordedRequest{"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json",
+			`{"metadata":{"resourceVersion":"12","labels":{"a":"b","c":null},"annotations":{"d":null}},` +
+				`"spec":{"taints":[{"key":"k","value":"v","effect":"NoSchedule"}]}}`}},
+		{"no taints", func() error {
+			_, err := c.PatchNode(ctx, "w1", kube.NodePatch{Version: "12", Taints: &[]kube.Taint{}})
+			return err
+		}, recordedRequest{"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json", `{"metadata":{"resourceVersion":"12"},"spec":{"taints":[]}}`}},
+		{"delete a node", func() error { return c.DeleteNode(ctx, "w1", "u-9") },
+			recordedRequest{"DELETE /api/v1/nodes/w1", "application/json",
+				`{"kind":"DeleteOptions","apiVersion":"v1","preconditions":{"uid":"u-9"}}`}},
+		{"evict", func() error { return c.Evict(ctx, webPodRef, ptrTo(90*time.Second)) },
+			recordedRequest{"POST /api/v1/namespaces/default/pods/web-0/eviction", "application/json",
+				`{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"web-0","namespace":"default"},` +
+					`"deleteOptions":{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":90,"preconditions":{"uid":"u-1"}}}`}},
+		{"evict whichever", func() error { return c.Evict(ctx, kube.PodRef{Namespace: "default", Name: "web-0"}, nil) },
+			recordedRequest{"POST /api/v1/namespaces/default/pods/web-0/eviction", "application/json",
+				`{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"web-0","namespace":"default"},` +
+					`"deleteOptions":{"kind":"DeleteOptions","apiVersion":"v1"}}`}},
+		{"a little grace is not none", func() error { return c.DeletePod(ctx, webPodRef, ptrTo(time.Millisecond)) },
+			recordedRequest{"DELETE /api/v1/namespaces/default/pods/web-0", "application/json",
+				`{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":1,"preconditions":{"uid":"u-1"}}`}},
+		{"at once", func() error { return c.DeletePod(ctx, webPodRef, zeroGrace) },
+			recordedRequest{"DELETE /api/v1/namespaces/default/pods/web-0", "application/json",
+				`{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":0,"preconditions":{"uid":"u-1"}}`}},
+		{"budgets", func() error { _, err := c.Budgets(ctx, "a"); return err },
+			recordedRequest{Line: "GET /apis/policy/v1/namespaces/a/poddisruptionbudgets?limit=500"}},
+		{"an object", func() error {
+			_, err := c.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "secrets", Namespace: "a", Name: "b"})
+			return err
+		}, recordedRequest{Line: "GET /api/v1/namespaces/a/secrets/b"}},
+		{"objects of a group", func() error {
+			_, err := c.Objects(ctx, kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b"})
+			return err
+		}, recordedRequest{Line: "GET /apis/acid.zalan.do/v1/postgresqls?labelSelector=a%3Db&limit=500"}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			rec.seen = nil
+			require.NoError(t, tt.do())
+			require.Len(t, rec.seen, 1)
+			require.Empty(t, cmp.Diff(tt.want, rec.seen[0]))
+		})
+	}
+}
+
+// Lists across the cluster are read page by page, and at once if the server has dropped their version.
+func TestPages(t *testing.T) {
+	var lines []string
+	forget := false
+	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
+		lines = append(lines, r.URL.RawQuery)
+		item := func(version, next, name string) {
+			w.Header().Set("Content-Type", "application/json")
+			_, _ = io.WriteString(w, `{"kind":"PodList","apiVersion":"v1","metadata":{"resourceVersion":"`+version+`","continue":"`+next+
+				`"},"items":[{"metadata":{"name":"`+name+`"}}]}`)
+		}
+		switch q := r.URL.Query(); {
+		case q.Get("limit") == "":
+			item("30", "", "all")
+		case q.Get("continue") == "":
+			item("20", "more", "first")
+		case forget:
+			statusHandler(410, "Expired", "the continue parameter is too old", nil)(w, r)
+		default:
+			item("20", "", "second")
+		}
+	})
+	c := kubeclient.Load(cfg)
+	names := func(l kube.PodList) (all []string) {
+		for _, p := range l.Pods {
+			all = append(all, p.Name)
+		}
+		return all
+	}
+	l, err := c.Pods(t.Context(), kube.PodQuery{})
+	require.NoError(t, err)
+	require.Equal(t, []string{"first", "second"}, names(l))
+	require.Equal(t, "20", l.Version)
+	require.Equal(t, []string{"limit=500", "continue=more&limit=500"}, lines)
+
+	forget = true
+	l, err = c.Pods(t.Context(), kube.PodQuery{})
+	require.NoError(t, err)
+	require.Equal(t, []string{"all"}, names(l))
+	require.Equal(t, "30", l.Version)
+}
+
+// Invalid arguments are refused before anything is sent.
+func TestInvalid(t *testing.T) {
+	rec := &requestRecorder{}
+	srv, cfg := startTestServer(t, rec.ServeHTTP)
+	good := kubeclient.Load(cfg)
+	ctx := t.Context()
+	first := func(cfg kubeclient.Config) func() error {
+		return func() error { _, err := kubeclient.Load(cfg).Node(ctx, "w1"); return err }
+	}
+	broken := func(text string) string {
+		file := filepath.Join(t.TempDir(), "kubeconfig")
+		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
+		return file
+	}
+	for name, do := range map[string]func() error{
+		"no server":        first(kubeclient.Config{}),
+		"two servers":      first(kubeclient.Config{REST: cfg.REST, InCluster: true}),
+		"no clientset":     func() error { _, err := kubeclient.New(nil).Node(ctx, "w1"); return err },
+		"client-go's fake": func() error { _, err := kubeclient.New(fake.NewClientset()).Node(ctx, "w1"); return err },
+		"client-go's fake watch": func() error {
+			return kubeclient.New(fake.NewClientset()).WatchPods(ctx, kube.PodQuery{}, "1", nil)
+		},
+		"context of nothing":      first(kubeclient.Config{REST: cfg.REST, Context: "site"}),
+		"limits of nothing":       first(kubeclient.Config{REST: cfg.REST, Limits: &kubeclient.Limits{QPS: 5}}),
+		"no such file":            first(kubeclient.Config{Kubeconfig: filepath.Join(t.TempDir(), "none")}),
+		"not a kubeconfig":        first(kubeclient.Config{Kubeconfig: broken("users: [{name: a, user: {token: tok-1234}}")}),
+		"no such context":         first(kubeclient.Config{Kubeconfig: broken(kubeconfigFor(srv.URL)), Context: "elsewhere"}),
+		"an address that is none": first(kubeclient.Config{REST: &rest.Config{Host: "http://a b"}}),
+
+		"no node":              func() error { _, err := good.Node(ctx, ""); return err },
+		"a path for a node":    func() error { _, err := good.Node(ctx, "../secrets"); return err },
+		"patch of no node":     func() error { _, err := good.PatchNode(ctx, "", kube.NodePatch{}); return err },
+		"taints of no version": func() error { _, err := good.PatchNode(ctx, "w1", kube.NodePatch{Taints: &[]kube.Taint{}}); return err },
+		"deletion of no node":  func() error { return good.DeleteNode(ctx, "", "u") },
+		"any node of the name": func() error { return good.DeleteNode(ctx, "w1", "") },
+		"deletion of all pods": func() error { return good.DeletePod(ctx, kube.PodRef{Namespace: "default"}, nil) },
+		"eviction of no pod":   func() error { return good.Evict(ctx, kube.PodRef{Namespace: "default"}, nil) },
+		"pod of no namespace":  func() error { return good.Evict(ctx, kube.PodRef{Name: "web-0"}, nil) },
+		"a path for a pod":     func() error { return good.Evict(ctx, kube.PodRef{Namespace: "a/b", Name: "web-0"}, nil) },
+		"pods of a path":       func() error { _, err := good.Pods(ctx, kube.PodQuery{Namespace: ".."}); return err },
+		"budgets of a path":    func() error { _, err := good.Budgets(ctx, ".."); return err },
+		"no resource":          func() error { _, err := good.Objects(ctx, kube.ObjectQuery{Version: "v1"}); return err },
+		"no version":           func() error { _, err := good.Objects(ctx, kube.ObjectQuery{Resource: "secrets"}); return err },
+		"watch of no version":  func() error { return good.WatchPods(ctx, kube.PodQuery{}, "", nil) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			err := do()
+			require.ErrorIs(t, err, lifecycle.Invalid)
+			require.NotContains(t, err.Error(), "tok-1234")
+		})
+	}
+	require.Empty(t, rec.seen)
+}
+
+func kubeconfigFor(url string) string {
+	return strings.ReplaceAll(`
+apiVersion: v1
+kind: Config
+current-context: site
+clusters: [{name: site, cluster: {server: "URL", insecure-skip-tls-verify: true}}]
+users: [{name: me, user: {token: tok-1234}}]
+contexts:
+  - {name: site, context: {cluster: site, user: me}}
+  - {name: other, context: {cluster: site}}
+`, "URL", url)
+}
+
+// A kubeconfig is read at the first call, and again after a failure.
+func TestKubeconfig(t *testing.T) {
+	var tokens []string
+	// client-go sends no credentials of a kubeconfig without TLS.
+	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		tokens = append(tokens, r.Header.Get("Authorization"))
+		textHandler(200, `{"kind":"Node","apiVersion":"v1","metadata":{"name":"w1"}}`)(w, r)
+	}))
+	t.Cleanup(srv.Close)
+	file := filepath.Join(t.TempDir(), "kubeconfig")
+	current, other := kubeclient.Load(kubeclient.Config{Kubeconfig: file}), kubeclient.Load(kubeclient.Config{Kubeconfig: file, Context: "other"})
+	require.ErrorIs(t, read(t.Context(), current), lifecycle.Invalid)
+	require.NoError(t, os.WriteFile(file, []byte(kubeconfigFor(srv.URL)), 0o600))
+	require.NoError(t, read(t.Context(), current))
+	require.NoError(t, read(t.Context(), other))
+	require.Equal(t, []string{"Bearer tok-1234", ""}, tokens)
+}
+
+// Without Limits calls are not slowed down; with them they are.
+func TestLimits(t *testing.T) {
+	_, cfg := startTestServer(t, (&requestRecorder{}).ServeHTTP)
+	calls := func(c *kubeclient.Client, n int) time.Duration {
+		began := time.Now()
+		for range n {
+			require.NoError(t, read(t.Context(), c))
+		}
+		return time.Since(began)
+	}
+	require.Less(t, calls(kubeclient.Load(cfg), 300), 50*time.Second, "at client-go's 5 per second: 58 s")
+	cfg.Limits = &kubeclient.Limits{QPS: 20, Burst: 1}
+	require.Greater(t, calls(kubeclient.Load(cfg), 11), 400*time.Millisecond)
+
+	require.Equal(t, 128, cap(kubeclient.New(nil).Slots()))
+	require.Equal(t, 3, cap(kubeclient.Load(kubeclient.Config{InFlight: 3}).Slots()))
+}
+
+// New uses the clientset's connections and credentials.
+func TestNew(t *testing.T) {
+	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "Bearer mine" {
+			textHandler(401, "who?")(w, r)
+			return
+		}
+		textHandler(200, `{"kind":"Node","apiVersion":"v1","metadata":{"name":"w1"}}`)(w, r)
+	})
+	cfg.REST.BearerToken = "mine"
+	clientset, err := kubernetes.NewForConfig(cfg.REST)
+	require.NoError(t, err)
+	n, err := kubeclient.New(clientset).Node(t.Context(), "w1")
+	require.NoError(t, err)
+	require.Equal(t, "w1", n.Name)
+}
+
+// ToleratesCordon agrees with the scheduler.
+func TestToleratesCordon(t *testing.T) {
+	for toleration, want := range map[string]bool{
+		`{"operator":"Exists"}`:                                          true,
+		`{"operator":"Exists","effect":"NoSchedule"}`:                    true,
+		`{"key":"node.kubernetes.io/unschedulable"}`:                     true,
+		`{"operator":"Exists","effect":"NoExecute"}`:                     false,
+		`{"key":"CriticalAddonsOnly","operator":"Exists"}`:               false,
+		`{"key":"node.kubernetes.io/unschedulable","value":"x"}`:         false,
+		`{"key":"node.kubernetes.io/unschedulable","operator":"Exists"}`: true,
+	} {
+		c, _, err := kubeclient.PodChange("ADDED", json.RawMessage(`{"spec":{"tolerations":[{"key":"other"},`+toleration+`]}}`))
+		require.NoError(t, err)
+		require.Equal(t, want, c.Pod.ToleratesCordon, toleration)
+	}
+}
+
+// CordonManager is the client that the server recorded, whatever the annotations are.
+func TestWhoCordoned(t *testing.T) {
+	_, cfg := startTestServer(t, textHandler(200, `{"kind":"Node","apiVersion":"v1","spec":{"unschedulable":true},"metadata":{"name":"w1","managedFields":[
+		{"manager":"lifecycle","time":"2026-11-20T09:00:00Z","fieldsV1":{"f:metadata":{"f:annotations":{}}}},
+		{"manager":"kubectl","time":"2026-11-20T10:00:00Z","fieldsV1":{"f:spec":{"f:unschedulable":{}}}},
+		{"manager":"kubelet","time":"2026-11-20T11:00:00Z","fieldsV1":{"f:status":{}}}]}}`))
+	n, err := kubeclient.Load(cfg).Node(t.Context(), "w1")
+	require.NoError(t, err)
+	require.Equal(t, "kubectl", n.CordonManager)
+	require.Equal(t, time.Date(2026, 11, 20, 10, 0, 0, 0, time.UTC), n.CordonedAt)
+}

@@ -1,0 +1,233 @@
+package kubeclient
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"path"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// A request is one API call, with the context for its error messages.
+type request struct {
+	op     string // "kubeclient.Evict"
+	host   string // the node, if any
+	action string // "evict pod default/web-0": completes "cannot …"
+
+	method      string
+	path        string
+	params      map[string]string
+	body        any    // nil means no body
+	contentType string // content type of body; "" is application/json
+
+	evictedPod    *kube.PodRef // set for an eviction, whose refusals are special
+	mayBeUnserved bool         // report an unserved resource as NotFound, not as a wrong server address
+}
+
+func (r request) isWrite() bool { return r.method != http.MethodGet }
+
+// readRetries limits how often a read is retried when the server asks for a retry.
+const readRetries = 3
+
+var (
+	errNoAnswer     = errors.New("the API server did not answer in time")
+	errNotAPIServer = errors.New("the response is not from an API server: check the address and any proxies")
+)
+
+// doRequest sends the request and decodes the response into into. If into is nil, doRequest only checks that the response is an API object.
+func (c *Client) doRequest(ctx context.Context, r request, into any) error {
+	core, err := c.restClient()
+	if err != nil {
+		return invalidError(r.op, r.host, "%w", err)
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, fmt.Errorf("%w (%s)", errNoAnswer, c.cfg.Timeout))
+	defer cancel()
+	t := newRequestTrace()
+	for attempt := 0; ; attempt++ {
+		raw, err := r.sendAndReadBody(t.attachToContext(limited), core)
+		if err == nil {
+			err = decodeResponse(raw, into)
+		}
+		switch {
+		case err == nil:
+			return nil
+		case r.isWrite(), attempt == readRetries, !waitForRetryAfter(limited, err):
+			return r.classifyError(ctx, limited, t, err)
+		}
+	}
+}
+
+// waitForRetryAfter waits for the time of the server's Retry-After, and reports whether to retry. It returns false if the server sent none,
+// or if ctx ends earlier.
+func waitForRetryAfter(ctx context.Context, err error) bool {
+	var refusal *apierrors.StatusError
+	if !errors.As(err, &refusal) || refusal.ErrStatus.Code != http.StatusTooManyRequests && refusal.ErrStatus.Code < 500 {
+		return false
+	}
+	after := retryAfter(refusal.ErrStatus)
+	end, ok := ctx.Deadline()
+	if after <= 0 || ok && time.Until(end) <= after {
+		return false
+	}
+	return sleepContext(ctx, after)
+}
+
+func sleepContext(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+func (r request) sendAndReadBody(ctx context.Context, core rest.Interface) ([]byte, error) {
+	body, err := r.openStream(ctx, core)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	return io.ReadAll(body)
+}
+
+// maxAuthAttempts is the number of 401 or 403 responses after which the refusal is final. A server that has just started does not know roles and service accounts yet. Refused requests have no effect, so retrying them is safe.
+const maxAuthAttempts = 6
+
+var authRetryDelay = time.Second
+
+// openStream returns the body of a successful response.
+func (r request) openStream(ctx context.Context, core rest.Interface) (io.ReadCloser, error) {
+	for tries := 1; ; tries++ {
+		body, err := r.sendOnce(ctx, core)
+		if tries == maxAuthAttempts || !isAuthError(err) || !sleepContext(ctx, authRetryDelay) {
+			return body, err
+		}
+	}
+}
+
+// sendOnce sends the request once. It uses Request.Stream of client-go because, unlike Do, Stream neither retries after a broken
+// connection nor logs.
+func (r request) sendOnce(ctx context.Context, core rest.Interface) (io.ReadCloser, error) {
+	req := core.Verb(r.method).AbsPath(r.path).SetHeader("Accept", "application/json")
+	for name, value := range r.params {
+		if value != "" {
+			req.Param(name, value)
+		}
+	}
+	if r.body != nil {
+		raw, err := json.Marshal(r.body)
+		if err != nil {
+			return nil, err
+		}
+		format := r.contentType
+		if format == "" {
+			format = "application/json"
+		}
+		req.Body(raw).SetHeader("Content-Type", format)
+	}
+	req.MaxRetries(0) // client-go would sleep silently after a refusal; see waitForRetryAfter
+	return req.Stream(ctx)
+}
+
+// decodeResponse refuses an answer without a kind, such as the login page of a proxy.
+func decodeResponse(raw []byte, into any) error {
+	var head metav1.TypeMeta
+	if err := json.Unmarshal(raw, &head); err != nil || head.Kind == "" {
+		return errNotAPIServer
+	}
+	if into == nil {
+		return nil
+	}
+	if err := json.NewDecoder(bytes.NewReader(raw)).Decode(into); err != nil {
+		return fmt.Errorf("%w (%s %w)", errNotAPIServer, head.Kind, err)
+	}
+	return nil
+}
+
+// A resourceRef identifies a resource in a URL path.
+type resourceRef struct {
+	group, version, namespace, resource, name, sub string
+}
+
+// urlPath returns the path of the URL, or an error that names the invalid part.
+func (t resourceRef) urlPath() (string, error) {
+	if t.resource == "" || t.version == "" {
+		return "", errors.New("the resource or its version is empty: set both")
+	}
+	for _, part := range []struct{ what, value string }{
+		{"group", t.group}, {"version", t.version}, {"namespace", t.namespace}, {"resource", t.resource}, {"name", t.name},
+	} {
+		if why := rest.IsValidPathSegmentName(part.value); len(why) > 0 {
+			return "", fmt.Errorf("%q is not a valid %s: %s", part.value, part.what, why[0])
+		}
+	}
+	p := path.Join("/apis", t.group, t.version)
+	if t.group == "" {
+		p = path.Join("/api", t.version)
+	}
+	if t.namespace != "" {
+		p = path.Join(p, "namespaces", t.namespace)
+	}
+	return path.Join(p, t.resource, t.name, t.sub), nil
+}
+
+// pageSize limits the number of objects in one answer to a list across the cluster, and so the memory on both sides.
+const pageSize = "500"
+
+// A listPage is a part of a list.
+type listPage[T any] struct {
+	Metadata metav1.ListMeta `json:"metadata"`
+	Items    []T             `json:"items"`
+}
+
+// listAllPages calls add for each object of a list, and returns the list's version. With paged, the list is read page by page. If the
+// server has dropped the version of the first page, which happens after five minutes, the whole list is read at once.
+func listAllPages[T any](ctx context.Context, c *Client, r request, paged bool, begin func(), add func(T)) (string, error) {
+	params := map[string]string{}
+	for name, value := range r.params {
+		params[name] = value
+	}
+	if paged {
+		params["limit"] = pageSize
+	}
+	r.params = params
+	begin()
+	for version := ""; ; {
+		var p listPage[T]
+		err := c.doRequest(ctx, r, &p)
+		if err != nil && params["continue"] != "" && isGone(err) {
+			delete(params, "limit")
+			delete(params, "continue")
+			version = ""
+			begin()
+			continue
+		}
+		if err != nil {
+			return "", err
+		}
+		if version == "" {
+			version = p.Metadata.ResourceVersion
+		}
+		for _, item := range p.Items {
+			add(item)
+		}
+		if p.Metadata.Continue == "" {
+			return version, nil
+		}
+		if p.Metadata.Continue == params["continue"] {
+			return "", lifecycle.Errorf(lifecycle.Unavailable, r.op, r.host, "cannot %s: the server keeps returning the same page: check the server and any proxies", r.action)
+		}
+		params["continue"] = p.Metadata.Continue
+	}
+}

@@ -1,0 +1,247 @@
+package kubetest
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+func testListNodes(s *suite) {
+	all, err := s.API.Nodes(s.Context())
+	s.assertNoError("Nodes", err)
+	if !slices.IsSortedFunc(all, func(a, b kube.Node) int { return strings.Compare(a.Name, b.Name) }) {
+		s.Errorf("Nodes: the list is not sorted by name")
+	}
+	i := slices.IndexFunc(all, func(n kube.Node) bool { return n.Name == s.Node })
+	if i < 0 {
+		s.Fatalf("Nodes: %s is not among the %d nodes", s.Node, len(all))
+	}
+	n := s.getNode()
+	if n.UID == "" || n.Version == "" || n.UID != all[i].UID {
+		s.Errorf("Node: UID %q, version %q; Nodes returned UID %q", n.UID, n.Version, all[i].UID)
+	}
+	if ok, why := n.Ready(); !ok || n.Unschedulable {
+		s.Errorf("the suite needs a node that is ready (%s) and not cordoned (%v)", why, n.Unschedulable)
+	}
+}
+
+func testMissingObjectIsNotFound(s *suite) {
+	ctx, absent := s.Context(), kube.PodRef{Namespace: s.Namespace, Name: "absent", UID: "0"}
+	_, err := s.API.Node(ctx, "absent")
+	s.assertKind("Node", err, lifecycle.NotFound)
+	cordon := true
+	_, err = s.API.PatchNode(ctx, "absent", kube.NodePatch{Unschedulable: &cordon})
+	s.assertKind("PatchNode", err, lifecycle.NotFound)
+	s.assertKind("DeleteNode", s.API.DeleteNode(ctx, "absent", "0"), lifecycle.NotFound)
+	s.assertKind("Evict", s.API.Evict(ctx, absent, nil), lifecycle.NotFound)
+	s.assertKind("DeletePod", s.API.DeletePod(ctx, absent, nil), lifecycle.NotFound)
+	_, err = s.API.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "default", Name: "absent"})
+	s.assertKind("Objects", err, lifecycle.NotFound)
+	_, err = s.API.Objects(ctx, kube.ObjectQuery{Group: "absent.example.com", Version: "v1", Resource: "things"})
+	if lifecycle.KindOf(err) != lifecycle.Denied { // the answer to a client that may not read everything
+		s.assertKind("Objects of an unknown resource", err, lifecycle.NotFound)
+	}
+	if list := s.listPods(kube.PodQuery{Namespace: "absent"}); len(list.Pods) != 0 || list.Version == "" {
+		s.Errorf("Pods of a missing namespace: %d pods, version %q; want no pods and a version", len(list.Pods), list.Version)
+	}
+}
+
+func testCanceledContext(s *suite) {
+	ctx, cancel := context.WithCancel(s.Context())
+	cancel()
+	_, err := s.API.Node(ctx, s.Node)
+	s.assertKind("Node", err, lifecycle.Canceled)
+	_, err = s.API.Nodes(ctx)
+	s.assertKind("Nodes", err, lifecycle.Canceled)
+	_, err = s.API.Pods(ctx, kube.PodQuery{})
+	s.assertKind("Pods", err, lifecycle.Canceled)
+	_, err = s.API.Budgets(ctx, "")
+	s.assertKind("Budgets", err, lifecycle.Canceled)
+	cordon := true
+	if _, err := s.API.PatchNode(ctx, s.Node, kube.NodePatch{Unschedulable: &cordon}); err == nil || s.getNode().Unschedulable {
+		s.Errorf("PatchNode with a canceled context: %v, cordoned %v", err, s.getNode().Unschedulable)
+	}
+	err = s.API.WatchPods(ctx, kube.PodQuery{}, s.listPods(kube.PodQuery{}).Version, func(kube.PodChange) error { return nil })
+	s.assertKind("WatchPods", err, lifecycle.Canceled)
+}
+
+func testPodQueries(s *suite) {
+	a := s.createPod("a", func(p *kube.Pod) { p.Labels["tier"] = "front" })
+	b := s.createPod("b")
+	for _, tt := range []struct {
+		q    kube.PodQuery
+		want []string
+	}{
+		{s.ownPodsQuery(), []string{a.Name, b.Name}},
+		{kube.PodQuery{Labels: "check=" + s.prefix + ",name==b"}, []string{b.Name}},
+		{kube.PodQuery{Labels: "check=" + s.prefix + ",tier!=front"}, []string{b.Name}},
+		{kube.PodQuery{Labels: "check=" + s.prefix + ",tier"}, []string{a.Name}},
+		{kube.PodQuery{Labels: "check=" + s.prefix + ",!tier"}, []string{b.Name}},
+		{kube.PodQuery{Labels: "check=" + s.prefix + ",name in (a, c)"}, []string{a.Name}},
+		{kube.PodQuery{Labels: "check=" + s.prefix + ",name notin (a,c)"}, []string{b.Name}},
+		{kube.PodQuery{Node: s.Node, Namespace: s.Namespace, Labels: "check=" + s.prefix}, []string{a.Name, b.Name}},
+		{kube.PodQuery{Node: "absent", Labels: "check=" + s.prefix}, nil},
+		{kube.PodQuery{Namespace: "absent", Labels: "check=" + s.prefix}, nil},
+	} {
+		var got []string
+		for _, p := range s.listPods(tt.q).Pods {
+			got = append(got, p.Name)
+		}
+		if !slices.Equal(got, tt.want) {
+			s.Errorf("Pods(%+v): got %v, want %v", tt.q, got, tt.want)
+		}
+	}
+	_, err := s.API.Pods(s.Context(), kube.PodQuery{Labels: "a=(b"})
+	s.assertKind("Pods with a selector that cannot be read", err, lifecycle.Invalid)
+}
+
+func testPodFields(s *suite) {
+	p := s.createPod("full", func(p *kube.Pod) {
+		p.Annotations = map[string]string{"note": "some text"}
+		p.EmptyDirs = []string{"scratch"}
+		p.Claims = []string{"data"}
+		p.ToleratesCordon = true
+	})
+	if !slices.Equal(p.Claims, []string{"data"}) {
+		s.Errorf("claims: %v", p.Claims)
+	}
+	if p.UID == "" || p.Version == "" || p.Created.IsZero() || !p.Deleting.IsZero() {
+		s.Errorf("metadata: %+v", p.Meta)
+	}
+	if p.Node != s.Node || p.Grace <= 0 || len(p.Containers) == 0 || p.Annotations["note"] != "some text" || !slices.Equal(p.EmptyDirs, []string{"scratch"}) || !p.ToleratesCordon {
+		s.Errorf("got %+v", p)
+	}
+	if s.createPod("plain").ToleratesCordon {
+		s.Errorf("ToleratesCordon is true for a pod without tolerations")
+	}
+}
+
+func testPatchNode(s *suite) {
+	before := s.getNode()
+	one, two, yes, no := "one", "two", true, false
+	label, note := "kubetest.ncnkit.io/"+s.prefix, "kubetest.ncnkit.io/note-"+s.prefix
+	steps := []struct {
+		p    kube.NodePatch
+		want func(kube.Node) bool
+	}{
+		{kube.NodePatch{Unschedulable: &yes}, func(n kube.Node) bool {
+			return n.Unschedulable && n.CordonManager == kube.FieldManager && !n.CordonedAt.IsZero()
+		}},
+		{kube.NodePatch{Labels: map[string]*string{label: &one}}, func(n kube.Node) bool { return n.Unschedulable && n.Labels[label] == one }},
+		{kube.NodePatch{Labels: map[string]*string{label: &two}, Annotations: map[string]*string{note: &one}}, func(n kube.Node) bool {
+			return n.Labels[label] == two && n.Annotations[note] == one
+		}},
+		{kube.NodePatch{Labels: map[string]*string{label: nil, "absent": nil}, Annotations: map[string]*string{note: nil}}, func(n kube.Node) bool {
+			_, labeled := n.Labels[label]
+			_, noted := n.Annotations[note]
+			return !labeled && !noted && n.Unschedulable
+		}},
+		{kube.NodePatch{Unschedulable: &no}, func(n kube.Node) bool { return !n.Unschedulable }},
+	}
+	for i, step := range steps {
+		n, err := s.API.PatchNode(s.Context(), s.Node, step.p)
+		if err != nil {
+			s.Fatalf("PatchNode, step %d: %v", i+1, err)
+		}
+		if !step.want(n) || !step.want(s.getNode()) {
+			s.Errorf("PatchNode, step %d: answered %+v", i+1, n)
+		}
+	}
+	if after := s.getNode(); after.UID != before.UID || len(after.Labels) != len(before.Labels) || len(after.Annotations) != len(before.Annotations) {
+		s.Errorf("after all patches were undone the node is\n%+v, it was\n%+v", after, before)
+	}
+}
+
+func testStalePatchConflicts(s *suite) {
+	old := s.getNode()
+	yes, no, value := true, false, "x"
+	key := "kubetest.ncnkit.io/" + s.prefix
+	_, err := s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: old.Version, Annotations: map[string]*string{key: &value}})
+	for lifecycle.KindOf(err) == lifecycle.Conflict { // the kubelet changed the node first
+		old = s.getNode()
+		_, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: old.Version, Annotations: map[string]*string{key: &value}})
+	}
+	s.assertNoError("PatchNode", err)
+	_, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: old.Version, Unschedulable: &yes})
+	s.assertKind("PatchNode with an old version", err, lifecycle.Conflict)
+	if s.getNode().Unschedulable {
+		s.Errorf("a refused patch was applied")
+	}
+	_, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Unschedulable: &no, Annotations: map[string]*string{key: nil}})
+	s.assertNoError("PatchNode", err)
+}
+
+func testPatchTaints(s *suite) {
+	n := s.getNode()
+	mine := kube.Taint{Key: "kubetest.ncnkit.io/" + s.prefix, Value: "x", Effect: "PreferNoSchedule"}
+	taints := append(slices.Clone(n.Taints), mine)
+	_, err := s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Taints: &taints})
+	s.assertKind("PatchNode of taints without a version", err, lifecycle.Invalid)
+	n, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: s.getNode().Version, Taints: &taints})
+	s.assertNoError("PatchNode", err)
+	if !slices.Contains(n.Taints, mine) || !slices.Contains(s.getNode().Taints, mine) {
+		s.Errorf("PatchNode: the taint is not there: %v", n.Taints)
+	}
+	taints = slices.DeleteFunc(slices.Clone(n.Taints), func(t kube.Taint) bool { return t == mine })
+	n, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: n.Version, Taints: &taints})
+	s.assertNoError("PatchNode", err)
+	if slices.Contains(n.Taints, mine) {
+		s.Errorf("PatchNode: the taint is still there")
+	}
+}
+
+func testReadObjects(s *suite) {
+	if s.Object.Resource == "" {
+		return
+	}
+	all, err := s.API.Objects(s.Context(), kube.ObjectQuery{Group: s.Object.Group, Version: s.Object.Version, Resource: s.Object.Resource, Namespace: s.Object.Namespace})
+	s.assertNoError("Objects", err)
+	one, err := s.API.Objects(s.Context(), s.Object)
+	if err != nil || len(one) != 1 {
+		s.Fatalf("Objects(%+v): %d objects, %v", s.Object, len(one), err)
+	}
+	if !slices.ContainsFunc(all, func(o kube.Object) bool { return o.UID == one[0].UID }) {
+		s.Errorf("the object is not in the list")
+	}
+	var doc struct {
+		Kind, APIVersion string
+		Metadata         struct{ Name, Namespace, UID string }
+	}
+	if err := json.Unmarshal(one[0].JSON, &doc); err != nil {
+		s.Fatalf("the object is not JSON: %v", err)
+	}
+	if doc.Kind == "" || doc.APIVersion == "" || doc.Metadata.Name != s.Object.Name || doc.Metadata.UID != one[0].UID || one[0].Version == "" {
+		s.Errorf("got %s with metadata %+v", one[0].JSON, one[0].Meta)
+	}
+	q := s.Object
+	q.Version = "v0absent"
+	_, err = s.API.Objects(s.Context(), q)
+	s.assertKind("Objects of a version that is not served", err, lifecycle.NotFound)
+}
+
+func testConcurrentCalls(s *suite) {
+	const goroutines = 8
+	refs := make([]kube.PodRef, goroutines)
+	for i := range refs {
+		refs[i] = s.createPod(string(rune('a' + i))).Ref()
+	}
+	var wg sync.WaitGroup
+	errs := make([]error, goroutines)
+	for i := range refs {
+		wg.Go(func() {
+			_, err1 := s.API.Nodes(s.Context())
+			_, err2 := s.API.Pods(s.Context(), s.ownPodsQuery())
+			_, err3 := s.API.Budgets(s.Context(), "")
+			errs[i] = errors.Join(err1, err2, err3, s.API.Evict(s.Context(), refs[i], nil))
+		})
+	}
+	wg.Wait()
+	s.assertNoError("eight at once", errors.Join(errs...))
+	s.waitUntil("all pods are gone", func() bool { return len(s.listPods(s.ownPodsQuery()).Pods) == 0 })
+}

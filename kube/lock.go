@@ -1,0 +1,146 @@
+package kube
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// LockNamespace is the namespace of the Leases that [Lock] creates.
+const LockNamespace = "kube-system"
+
+const lockNodeAnnotation = "lifecycle.ncnkit.io/node"
+
+// LockHolder tells who holds a lock, and for which node. The zero LockHolder means unlocked.
+type LockHolder struct{ Owner, Node string }
+
+// Lock tries once to take the named lock for h, and returns the holder afterwards: h on success,
+// also if h held the lock before. A lock of another holder is not an error.
+//
+// The lock is a Lease in [LockNamespace]. It never expires, because a node stays down when the
+// process that took it down dies. To break a lock, run kubectl -n kube-system delete lease NAME.
+//
+// Errors: Invalid without a name or an owner; Unknown when the answer was lost and the request may
+// still take effect; Unavailable when the lock has just changed hands; and those of the API.
+// Calling Lock again is safe.
+func Lock(ctx context.Context, api API, name string, h LockHolder) (LockHolder, error) {
+	const op = "kube.Lock"
+	if h.Owner == "" {
+		return LockHolder{}, lifecycle.Errorf(lifecycle.Invalid, op, h.Node, "the lock's owner is empty: set one")
+	}
+	holder, _, err := readLock(ctx, api, name)
+	if err != nil || holder.Owner != "" {
+		return holder, lifecycle.Wrap(err, op, h.Node)
+	}
+	createErr := createLock(ctx, api, name, h)
+	kind := lifecycle.KindOf(createErr)
+	if createErr != nil && kind != lifecycle.Conflict && kind != lifecycle.Unknown {
+		return LockHolder{}, lifecycle.Wrap(createErr, op, h.Node)
+	}
+	holder, _, err = readLock(ctx, api, name)
+	switch {
+	case holder.Owner != "":
+	case kind == lifecycle.Unknown:
+		err = createErr
+	case err == nil:
+		err = lifecycle.Errorf(lifecycle.Unavailable, "", "", "lock %s has just been released: try again", name)
+	}
+	return holder, lifecycle.Wrap(err, op, h.Node)
+}
+
+// LockedBy returns the holder of the named lock, or the zero LockHolder if the lock is free.
+// Errors: Invalid without a name, and those of the API.
+func LockedBy(ctx context.Context, api Objects, name string) (LockHolder, error) {
+	holder, _, err := readLock(ctx, api, name)
+	return holder, lifecycle.Wrap(err, "kube.LockedBy", "")
+}
+
+// Unlock releases the named lock if owner holds it, and verifies the result. Unlock changes nothing
+// and returns nil if the lock is free or has another owner.
+//
+// Errors: Invalid without a name, Unavailable when the Lease outlives its deletion, and those of
+// the API. Calling Unlock again is safe.
+func Unlock(ctx context.Context, api API, name, owner string) error {
+	const op = "kube.Unlock"
+	holder, uid, err := readLock(ctx, api, name)
+	if err != nil || uid == "" || holder.Owner != owner {
+		return lifecycle.Wrap(err, op, "")
+	}
+	_, deleteErr := callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, api.DeleteObject(ctx, leaseQuery(LockNamespace, name), uid)
+	})
+	_, current, err := readLock(ctx, api, name)
+	if err == nil && current == uid {
+		err = cmp.Or[error](deleteErr,
+			lifecycle.Errorf(lifecycle.Unavailable, "", "", "lock %s still exists after its deletion: try again", name))
+	}
+	return lifecycle.Wrap(err, op, holder.Node)
+}
+
+func createLock(ctx context.Context, api ObjectWriter, name string, h LockHolder) error {
+	manifest, err := json.Marshal(map[string]any{
+		"apiVersion": "coordination.k8s.io/v1",
+		"kind":       "Lease",
+		"metadata":   map[string]any{"name": name, "annotations": map[string]string{lockNodeAnnotation: h.Node}},
+		"spec":       leaseSpec{Holder: h.Owner},
+	})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return api.CreateObject(ctx, leaseQuery(LockNamespace, name), manifest)
+}
+
+// readLock returns zero values if the lock is free. A Lease without a holder counts as locked.
+func readLock(ctx context.Context, api Objects, name string) (holder LockHolder, uid string, err error) {
+	if api == nil || name == "" {
+		return holder, "", lifecycle.Errorf(lifecycle.Invalid, "", "", "a lock needs a kube.API and a name: set both")
+	}
+	meta, spec, err := readLease(ctx, api, LockNamespace, name)
+	if err != nil {
+		return holder, "", ignoreNotFound(err)
+	}
+	return LockHolder{cmp.Or(spec.Holder, "an administrator"), meta.Annotations[lockNodeAnnotation]}, meta.UID, nil
+}
+
+// LastHeartbeat returns when the node's kubelet last renewed its Lease in kube-node-lease, which it
+// does every 10 seconds by default (Kubernetes concepts, "Leases"). The time comes from the node's
+// clock: compare it with another heartbeat, not with the time of this machine.
+//
+// Errors: NotFound if the node has no heartbeat, and those of the API.
+func LastHeartbeat(ctx context.Context, api Objects, node string) (time.Time, error) {
+	const op = "kube.LastHeartbeat"
+	if err := validateArgs(op, api, node); err != nil {
+		return time.Time{}, err
+	}
+	_, spec, err := readLease(ctx, api, "kube-node-lease", node)
+	if err == nil && spec.Renewed.IsZero() {
+		err = lifecycle.Errorf(lifecycle.NotFound, "", "", "the node's Lease was never renewed: check its kubelet")
+	}
+	return spec.Renewed, lifecycle.Wrap(err, op, node)
+}
+
+type leaseSpec struct {
+	Holder  string    `json:"holderIdentity"`
+	Renewed time.Time `json:"renewTime,omitzero"`
+}
+
+func leaseQuery(namespace, name string) ObjectQuery {
+	return ObjectQuery{Group: "coordination.k8s.io", Version: "v1", Resource: "leases", Namespace: namespace, Name: name}
+}
+
+func readLease(ctx context.Context, api Objects, namespace, name string) (Meta, leaseSpec, error) {
+	list, err := readObjects[struct{ Spec leaseSpec }](ctx, api, leaseQuery(namespace, name))
+	if err != nil {
+		return Meta{}, leaseSpec{}, err
+	}
+	if len(list) == 0 {
+		return Meta{}, leaseSpec{}, fmt.Errorf("lease %s/%s: %w", namespace, name, lifecycle.NotFound)
+	}
+	return list[0].Meta, list[0].body.Spec, nil
+}

@@ -1,0 +1,144 @@
+package kube
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// callTimeout limits one request, so that a server that hangs does not use up the whole wait.
+const callTimeout = 30 * time.Second
+
+const waitForServer = "the Kubernetes API to answer"
+
+// callWithTimeout calls f once, limited by callTimeout.
+func callWithTimeout[T any](ctx context.Context, f func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return f(ctx)
+}
+
+// retryRead retries a read until it succeeds, fails permanently, or ctx ends.
+func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T, error)) (T, error) {
+	var last error
+	for tries := 1; ; tries++ {
+		v, err := callWithTimeout(ctx, f)
+		if err == nil || ctx.Err() == nil && !lifecycle.KindOf(err).Temporary() {
+			return v, err
+		}
+		last = lastServerError(ctx, last, err)
+		lifecycle.Notify(ctx, waitForServer, last.Error())
+		if sleepContext(ctx, o.retryDelay(tries)) != nil {
+			return v, contextEndedError(ctx, last)
+		}
+	}
+}
+
+// isPermanent reports whether a retry would fail again, because only a person can remove the cause.
+func isPermanent(err error) bool {
+	switch lifecycle.KindOf(err) {
+	case lifecycle.Denied, lifecycle.Unauthenticated, lifecycle.Invalid:
+		return true
+	}
+	return false
+}
+
+// retryDelay returns the delay after the given number of attempts: at most 5 polling intervals.
+func (o options) retryDelay(tries int) time.Duration {
+	return time.Duration(min(max(tries, 1), 5)) * o.poll
+}
+
+func sleepContext(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// lastServerError returns the last error from the server: err, unless ctx has ended, which may be the cause of err.
+func lastServerError(ctx context.Context, last, err error) error {
+	if ctx.Err() != nil && last != nil {
+		return last
+	}
+	return err
+}
+
+// contextEndedError returns the error when the context has ended while the server was failing.
+func contextEndedError(ctx context.Context, last error) error {
+	return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "%w; the server's last answer: %w", ctx.Err(), last)
+}
+
+// updateNode reads the node, calls f for a patch, and applies the patch. After a Conflict or a lost response, updateNode starts again. f returns nil when nothing is left to change.
+func updateNode(ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error)) (Node, error) {
+	const maxConflicts = 10
+	conflicts := 0
+	var last error
+	for tries := 1; ; tries++ {
+		n, err := retryRead(ctx, o, func(ctx context.Context) (Node, error) { return api.Node(ctx, node) })
+		if err != nil {
+			return n, err
+		}
+		p, err := f(n)
+		if err != nil || p == nil {
+			return n, err
+		}
+		p.Version = n.Version
+		n, err = callWithTimeout(ctx, func(ctx context.Context) (Node, error) { return api.PatchNode(ctx, node, *p) })
+		switch k := lifecycle.KindOf(err); {
+		case err == nil:
+			return n, nil
+		case k == lifecycle.Conflict && conflicts < maxConflicts:
+			conflicts++
+			continue
+		case ctx.Err() == nil && k != lifecycle.Unknown && !lifecycle.KindOf(err).Temporary():
+			return n, err
+		}
+		last = lastServerError(ctx, last, err)
+		lifecycle.Notify(ctx, waitForServer, last.Error())
+		if sleepContext(ctx, o.retryDelay(tries)) != nil {
+			return n, contextEndedError(ctx, last)
+		}
+	}
+}
+
+// decodedObject is an object's metadata with the fields that the caller needs.
+type decodedObject[T any] struct {
+	Meta
+	body T
+}
+
+// readObjects reads objects once, and decodes their JSON.
+func readObjects[T any](ctx context.Context, api Objects, q ObjectQuery) ([]decodedObject[T], error) {
+	objects, err := callWithTimeout(ctx, func(ctx context.Context) ([]Object, error) { return api.Objects(ctx, q) })
+	if err != nil {
+		return nil, err
+	}
+	list := make([]decodedObject[T], len(objects))
+	for i, o := range objects {
+		list[i].Meta = o.Meta
+		if err := json.Unmarshal(o.JSON, &list[i].body); err != nil {
+			return nil, fmt.Errorf("cannot decode %s %s: %w", q.Resource, o.Name, err)
+		}
+	}
+	return list, nil
+}
+
+func ignoreNotFound(err error) error {
+	if lifecycle.KindOf(err) == lifecycle.NotFound {
+		return nil
+	}
+	return err
+}
+
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+
+func ptrTo[T any](v T) *T { return &v }

@@ -1,0 +1,60 @@
+package kube
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// NodeSnapshot is the part of a Node that [Rejoin] restores after the node was removed and has registered again. A NodeSnapshot can be stored in the facts of a plan. Do not change its maps and slices.
+type Memory struct {
+	Node        string            `json:"node"`
+	UID         string            `json:"uid"`
+	BootID      string            `json:"bootID,omitempty"` // shows whether the machine has rebooted since
+	Labels      map[string]string `json:"labels,omitempty"`
+	Annotations map[string]string `json:"annotations,omitempty"` // without the annotation of [Cordon]
+	Taints      []Taint           `json:"taints,omitempty"`
+	Cordoned    bool              `json:"cordoned,omitempty"`   // by somebody other than the caller
+	CordonedBy  string            `json:"cordonedBy,omitempty"` // annotation of that cordon; empty for an administrator's cordon
+}
+
+// SnapshotNode reads the node data that [RemoveNode] and [Rejoin] need. Call SnapshotNode before cordoning the node, or pass the cordon's owner with [WithOwner]. Other options: [WithTimeout], [WithPoll].
+//
+// Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of the API.
+func Remember(ctx context.Context, api Nodes, node string, opts ...Option) (Memory, error) {
+	const op = "kube.SnapshotNode"
+	if err := validateArgs(op, api, node); err != nil {
+		return Memory{}, err
+	}
+	o := newOptions(ctx, opts, shortTimeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	defer cancel()
+	n, err := retryRead(ctx, o, func(ctx context.Context) (Node, error) { return api.Node(ctx, node) })
+	if err != nil {
+		return Memory{}, lifecycle.Wrap(err, op, node)
+	}
+	return newNodeSnapshot(n, o), nil
+}
+
+func newNodeSnapshot(n Node, o options) Memory {
+	m := Memory{
+		Node: n.Name, UID: n.UID, BootID: n.BootID,
+		Labels: maps.Clone(n.Labels), Annotations: maps.Clone(n.Annotations), Taints: slices.Clone(n.Taints),
+	}
+	delete(m.Annotations, cordonAnnotation)
+	if k, marked := cordonMarkOf(n); n.Unschedulable && (!marked || !o.ownsCordon(k)) {
+		m.Cordoned = true
+		if marked {
+			m.CordonedBy = k.String()
+		}
+	}
+	return m
+}
+
+// SameLabelsAndTaints reports whether [Rejoin] would restore the same labels and taints for both.
+func (m Memory) SameLabelsAndTaints(other Memory) bool {
+	own := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), isControlPlaneTaint) }
+	return maps.Equal(m.Labels, other.Labels) && slices.Equal(own(m.Taints), own(other.Taints))
+}

@@ -1,0 +1,470 @@
+package kube_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+const (
+	here     = "ncn-w001"
+	markName = "lifecycle.ncnkit.io/cordoned-by"
+)
+
+// stubAPI is a small API server for the tests of this package, with one kubelet per node. Pods end some time after their eviction.
+type stubAPI struct {
+	kube.ObjectWriter // not used
+
+	mu      sync.Mutex
+	version int
+	oldest  int // watches from before that are refused
+	nodes   map[string]*kube.Node
+	pods    map[string]*kube.Pod // by namespace/name
+	budgets []kube.Budget
+	history []stubChange
+	wake    chan struct{} // closed at every change
+	cut     chan struct{} // closed to end all watches
+	calls   []string      // "evict shop/a", in order
+	zero    []string      // pods that were removed with a grace of 0
+
+	latency time.Duration                    // of each eviction
+	ends    time.Duration                    // until a pod has ended
+	dead    bool                             // no kubelet: nothing ends
+	before  func(verb, name string) error    // an error without the effect
+	after   func(verb, name string) error    // an error with it
+	deaf    bool                             // watches tell nothing
+	flying  int                              // evictions under way
+	most    int                              // of these at once
+	onEvict func(p *kube.Pod) (handled bool) // holding mu
+	slots   chan struct{}                    // of a [kube.Limiter]
+}
+
+type stubChange struct {
+	version int
+	change  kube.PodChange
+}
+
+func newStubAPI(nodes ...string) *stubAPI {
+	if len(nodes) == 0 {
+		nodes = []string{here}
+	}
+	c := &stubAPI{nodes: map[string]*kube.Node{}, pods: map[string]*kube.Pod{}, wake: make(chan struct{}), cut: make(chan struct{}), ends: time.Second}
+	for _, n := range nodes {
+		c.nodes[n] = &kube.Node{Meta: kube.Meta{Name: n, UID: "uid-" + n, Version: "1"}, Conditions: readyCondition("True"), BootID: "boot-1"}
+	}
+	return c
+}
+
+func readyCondition(status string) []kube.Condition {
+	return []kube.Condition{{Type: "Ready", Status: status, Reason: "Kubelet", Message: "says so"}}
+}
+
+// newTestPod makes a running, ready pod on the node. owner is "ReplicaSet/web", or "" for none.
+func newTestPod(name, owner string, more ...func(*kube.Pod)) kube.Pod {
+	ns, short, _ := strings.Cut(name, "/")
+	p := kube.Pod{
+		Meta: kube.Meta{Namespace: ns, Name: short, UID: "uid-" + name, Labels: map[string]string{"app": strings.TrimRight(short, "-0123456789")}},
+		Node: here, Phase: kube.Running, Conditions: readyCondition("True"), Grace: 30 * time.Second,
+	}
+	if kind, of, ok := strings.Cut(owner, "/"); ok {
+		p.Owners = []kube.Owner{{APIVersion: "apps/v1", Kind: kind, Name: of, UID: "uid-" + of, Controller: true}}
+	}
+	for _, f := range more {
+		f(&p)
+	}
+	return p
+}
+
+func newTestBudget(name, app string, allowed, healthy, desired, expected int) kube.Budget {
+	return kube.Budget{
+		Meta:     kube.Meta{Namespace: "shop", Name: name},
+		Selector: &kube.Selector{MatchLabels: map[string]string{"app": app}},
+		Allowed:  allowed, Healthy: healthy, Desired: desired, Expected: expected,
+	}
+}
+
+// addPods puts pods onto the cluster.
+func (c *stubAPI) addPods(pods ...kube.Pod) *stubAPI {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, p := range pods {
+		c.storePod(p)
+	}
+	return c
+}
+
+// withLock changes the state under the lock.
+func (c *stubAPI) withLock(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+// storePod stores a pod and notifies the watches. The caller holds mu.
+func (c *stubAPI) storePod(p kube.Pod) {
+	c.version++
+	p.Version = strconv.Itoa(c.version)
+	c.pods[p.Ref().String()] = &p
+	c.notifyWatchers(kube.PodChange{Pod: p})
+}
+
+func (c *stubAPI) notifyWatchers(ch kube.PodChange) {
+	c.history = append(c.history, stubChange{c.version, ch})
+	close(c.wake)
+	c.wake = make(chan struct{})
+}
+
+// removePod removes a pod. mu is held.
+func (c *stubAPI) removePod(p *kube.Pod) {
+	if c.pods[p.Ref().String()] != p {
+		return
+	}
+	c.version++
+	delete(c.pods, p.Ref().String())
+	c.notifyWatchers(kube.PodChange{Deleted: true, Pod: *p})
+}
+
+// closeWatches ends all watches.
+func (c *stubAPI) closeWatches() {
+	c.withLock(func() { close(c.cut); c.cut = make(chan struct{}) })
+}
+
+// remainingPodNames names the pods that are left.
+func (c *stubAPI) remainingPodNames() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Sorted(maps.Keys(c.pods))
+}
+
+// countCalls counts the recorded calls that start with prefix.
+func (c *stubAPI) countCalls(prefix string) (n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, call := range c.calls {
+		if strings.HasPrefix(call, prefix) {
+			n++
+		}
+	}
+	return n
+}
+
+func (c *stubAPI) getNode(name string) kube.Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return *c.nodes[name]
+}
+
+// beginCall records a call and returns the injected error.
+func (c *stubAPI) beginCall(ctx context.Context, verb, name string) error {
+	c.mu.Lock()
+	c.calls = append(c.calls, strings.TrimSpace(verb+" "+name))
+	before := c.before
+	c.mu.Unlock()
+	if err := ctx.Err(); err != nil {
+		return lifecycle.Wrap(err, "toy", "")
+	}
+	if before != nil {
+		return before(verb, name)
+	}
+	return nil
+}
+
+func (c *stubAPI) endCall(verb, name string) error {
+	c.mu.Lock()
+	after := c.after
+	c.mu.Unlock()
+	if after != nil {
+		return after(verb, name)
+	}
+	return nil
+}
+
+func notFoundError(name string) error {
+	return lifecycle.Errorf(lifecycle.NotFound, "toy", "", "%s is not there", name)
+}
+
+func (c *stubAPI) Node(ctx context.Context, name string) (kube.Node, error) {
+	if err := c.beginCall(ctx, "node", name); err != nil {
+		return kube.Node{}, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if n := c.nodes[name]; n != nil {
+		return *n, nil
+	}
+	return kube.Node{}, notFoundError(name)
+}
+
+func (c *stubAPI) Nodes(ctx context.Context) ([]kube.Node, error) {
+	if err := c.beginCall(ctx, "nodes", ""); err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var list []kube.Node
+	for _, name := range slices.Sorted(maps.Keys(c.nodes)) {
+		list = append(list, *c.nodes[name])
+	}
+	return list, nil
+}
+
+func (c *stubAPI) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
+	if err := c.beginCall(ctx, "patch", name); err != nil {
+		return kube.Node{}, err
+	}
+	n, err := c.applyNodePatch(name, p)
+	if err == nil {
+		err = c.endCall("patch", name)
+	}
+	return n, err
+}
+
+func (c *stubAPI) applyNodePatch(name string, p kube.NodePatch) (kube.Node, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old := c.nodes[name]
+	switch {
+	case old == nil:
+		return kube.Node{}, notFoundError(name)
+	case p.Version != "" && p.Version != old.Version:
+		return kube.Node{}, lifecycle.Errorf(lifecycle.Conflict, "toy", name, "it is at version %s", old.Version)
+	}
+	n := *old
+	n.Labels, n.Annotations = applyMergePatch(n.Labels, p.Labels), applyMergePatch(n.Annotations, p.Annotations)
+	if p.Unschedulable != nil {
+		n.Unschedulable, n.CordonedAt = *p.Unschedulable, time.Now()
+	}
+	if p.Taints != nil {
+		n.Taints = *p.Taints
+	}
+	version, _ := strconv.Atoi(n.Version)
+	n.Version = strconv.Itoa(version + 1)
+	c.nodes[name] = &n
+	return n, nil
+}
+
+func applyMergePatch(m map[string]string, patch map[string]*string) map[string]string {
+	m = maps.Clone(m)
+	if m == nil {
+		m = map[string]string{}
+	}
+	for k, v := range patch {
+		if delete(m, k); v != nil {
+			m[k] = *v
+		}
+	}
+	return m
+}
+
+func (c *stubAPI) DeleteNode(ctx context.Context, name, uid string) error {
+	if err := c.beginCall(ctx, "delete-node", name); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	switch n := c.nodes[name]; {
+	case n == nil:
+		c.mu.Unlock()
+		return notFoundError(name)
+	case n.UID != uid:
+		c.mu.Unlock()
+		return lifecycle.Errorf(lifecycle.Conflict, "toy", name, "it has another UID")
+	}
+	delete(c.nodes, name)
+	c.mu.Unlock()
+	return c.endCall("delete-node", name)
+}
+
+func (c *stubAPI) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+	if err := c.beginCall(ctx, "pods", q.Node); err != nil {
+		return kube.PodList{}, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	list := kube.PodList{Version: strconv.Itoa(c.version)}
+	for _, name := range slices.Sorted(maps.Keys(c.pods)) {
+		if p := c.pods[name]; q.Node == "" || q.Node == p.Node {
+			list.Pods = append(list.Pods, *p)
+		}
+	}
+	return list, nil
+}
+
+func (c *stubAPI) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
+	if err := c.beginCall(ctx, "watch", q.Node); err != nil {
+		return err
+	}
+	from, _ := strconv.Atoi(version)
+	for {
+		c.mu.Lock()
+		if from < c.oldest {
+			c.mu.Unlock()
+			return &kube.GoneError{Version: version}
+		}
+		var list []kube.PodChange
+		for _, h := range c.history {
+			if h.version > from && h.change.Pod.Node == q.Node && !c.deaf {
+				list = append(list, h.change)
+			}
+		}
+		from = c.version
+		wake, cut := c.wake, c.cut
+		c.mu.Unlock()
+		for _, ch := range list {
+			if err := on(ch); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-wake:
+		case <-cut:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (c *stubAPI) Evict(ctx context.Context, r kube.PodRef, grace *time.Duration) error {
+	if err := c.beginCall(ctx, "evict", r.String()); err != nil {
+		return err
+	}
+	c.withLock(func() { c.flying++; c.most = max(c.most, c.flying) })
+	defer c.withLock(func() { c.flying-- })
+	if c.latency > 0 {
+		select {
+		case <-time.After(c.latency):
+		case <-ctx.Done():
+			return lifecycle.Wrap(ctx.Err(), "toy", "")
+		}
+	}
+	if err := c.evictPod(r); err != nil {
+		return err
+	}
+	return c.endCall("evict", r.String())
+}
+
+func (c *stubAPI) evictPod(r kube.PodRef) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p, err := c.findPod(r)
+	if err != nil || c.onEvict != nil && c.onEvict(p) {
+		return err
+	}
+	var cover []*kube.Budget
+	for i, b := range c.budgets {
+		if p.Phase == kube.Running && b.Namespace == p.Namespace && b.Selector.Matches(p.Labels) {
+			cover = append(cover, &c.budgets[i])
+		}
+	}
+	switch {
+	case len(cover) > 1:
+		return &kube.BlockedError{Pod: r, Message: "This pod has more than one PodDisruptionBudget"}
+	case len(cover) == 1 && cover[0].Allowed < 1:
+		return &kube.BlockedError{Pod: r, Message: "Cannot evict pod as it would violate the pod's disruption budget."}
+	case len(cover) == 1:
+		cover[0].Allowed--
+		cover[0].Healthy--
+	}
+	c.terminatePod(p)
+	return nil
+}
+
+func (c *stubAPI) DeletePod(ctx context.Context, r kube.PodRef, grace *time.Duration) error {
+	if err := c.beginCall(ctx, "delete", r.String()); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	p, err := c.findPod(r)
+	switch {
+	case err == nil && grace != nil && *grace == 0:
+		c.zero = append(c.zero, r.String())
+		if len(p.Finalizers) == 0 {
+			c.removePod(p)
+		}
+	case err == nil:
+		c.terminatePod(p)
+	}
+	c.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	return c.endCall("delete", r.String())
+}
+
+func (c *stubAPI) findPod(r kube.PodRef) (*kube.Pod, error) {
+	p := c.pods[r.String()]
+	switch {
+	case p == nil:
+		return nil, notFoundError(r.String())
+	case r.UID != "" && r.UID != p.UID:
+		return nil, lifecycle.Errorf(lifecycle.Conflict, "toy", "", "%s has another UID", r)
+	}
+	return p, nil
+}
+
+// terminatePod starts the termination of a pod. The caller holds mu.
+func (c *stubAPI) terminatePod(p *kube.Pod) {
+	if !p.Deleting.IsZero() {
+		return
+	}
+	next := *p
+	next.Deleting = time.Now()
+	c.storePod(next)
+	now := c.pods[p.Ref().String()]
+	time.AfterFunc(c.ends, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if !c.dead && len(now.Finalizers) == 0 {
+			c.removePod(now)
+		}
+	})
+}
+
+func (c *stubAPI) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
+	if err := c.beginCall(ctx, "budgets", namespace); err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var list []kube.Budget
+	for _, b := range c.budgets {
+		if namespace == "" || b.Namespace == namespace {
+			list = append(list, b)
+		}
+	}
+	return list, nil
+}
+
+func (c *stubAPI) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }
+
+// limitedAPI is a stubAPI that implements kube.Limiter.
+type limitedAPI struct{ *stubAPI }
+
+func (l limitedAPI) Slots() chan struct{} { return l.slots }
+
+// assertNoWrites fails the test when anything was written.
+func assertNoWrites(t *testing.T, c *stubAPI) {
+	t.Helper()
+	for _, verb := range []string{"patch", "evict", "delete"} {
+		require.Zero(t, c.countCalls(verb), "%v", c.calls)
+	}
+}
+
+// newWebPods makes n pods of a ReplicaSet.
+func newWebPods(n int) (pods []kube.Pod) {
+	for i := range n {
+		pods = append(pods, newTestPod(fmt.Sprintf("shop/web-%03d", i), "ReplicaSet/web"))
+	}
+	return pods
+}

@@ -1,0 +1,46 @@
+package kube
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// UnavailableNodes returns a function for [rollout.Rollout] that lists the nodes that are cordoned or not ready. For a cordoned node, By is the owner that [Cordon] recorded, or "an administrator". For a node that is only not ready, By is empty. The function reads the API at each call. Errors: Invalid without an API, and those of the API.
+func Out(api Nodes) func(context.Context) ([]lifecycle.Outage, error) {
+	const op = "kube.UnavailableNodes"
+	return func(ctx context.Context) ([]lifecycle.Outage, error) {
+		if api == nil {
+			return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the kube.API is nil: set one, such as kubeclient.New(…)")
+		}
+		nodes, err := callWithTimeout(ctx, api.Nodes)
+		if err != nil {
+			return nil, lifecycle.Wrap(err, op, "")
+		}
+		return Outages(nodes), nil
+	}
+}
+
+// Outages returns the nodes that are cordoned or not ready, in the form that [UnavailableNodes] documents.
+func Outages(nodes []Node) []lifecycle.Outage {
+	var list []lifecycle.Outage
+	for _, n := range nodes {
+		if o, out := outageOf(n); out {
+			list = append(list, o)
+		}
+	}
+	return list
+}
+
+func outageOf(n Node) (o lifecycle.Outage, out bool) {
+	o.Host = n.Name
+	if n.Unschedulable {
+		o.By, o.Why = cordonOwnerName(n), "cordoned"
+	}
+	if ok, why := n.Ready(); !ok && o.Why == "" {
+		o.Why = why
+	} else if !ok {
+		o.Why += "; " + why
+	}
+	return o, o.Why != ""
+}
