@@ -25,8 +25,7 @@ func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
 	return heads[i].Run, err
 }
 
-// whileNotDriven calls f while no program can continue the node's open run. If a program drives that
-// run, the error is a Conflict with a [lifecycle.LockedError].
+// whileNotDriven calls f while holding the lease of the node's open run, so that no program can continue the run. If a program is driving the run, the error is a Conflict with a [lifecycle.LockedError].
 func (s *Site) whileNotDriven(ctx context.Context, node, run string, f func(context.Context) error) error {
 	lease, err := s.Journal.Acquire(ctx, node, run, lifecycle.DefaultOwner())
 	if err != nil {
@@ -58,7 +57,7 @@ func (r *reader) findInterruptedRun(ctx context.Context) (err error) {
 	return r.site.checkNotDriven(ctx, []string{node})
 }
 
-// shareWithInterruptedRun gives a disarm a lock of its own. Its steps borrow the lock of the node.
+// shareWithInterruptedRun gives a disarm plan a separate lock. Each of its steps takes the node's lock only while it runs.
 func (p *planner) shareWithInterruptedRun(plan *lifecycle.Plan) {
 	if p.facts.HeldBy == "" || isNil(p.site.Journal) {
 		return

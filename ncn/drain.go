@@ -15,7 +15,7 @@ type DrainArgs struct {
 	Seconds int `json:"seconds,omitempty"`
 }
 
-// policy returns the default policy for a nil d.
+// policyOrDefault returns the default policy if d is nil.
 func (d *DrainArgs) policy() kube.Policy {
 	if d == nil {
 		return kube.Policy{EmptyDir: true}
@@ -30,8 +30,7 @@ func (d *DrainArgs) timeout(ofSite time.Duration) time.Duration {
 	return time.Duration(d.Seconds) * time.Second
 }
 
-// PredictDrain tells what a drain would do with each pod of the node, and what would block the drain
-// now. PredictDrain changes nothing. Options: [Draining], and a [Role].
+// PredictDrain reports what a drain would do with each pod of the node, and which pods would block the drain now. PredictDrain changes nothing. Options: [Draining], and a [Role].
 func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction, error) {
 	p, err := predictDrain(ctx, h, newOptions(opts))
 	return p, refused(err, "ncn.PredictDrain", h.Name)

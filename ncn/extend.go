@@ -9,8 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 )
 
-// extend adds to a procedure what depends on the site: the steps of detected features, CFS, the site's
-// own commands, waivers, and the wait for services that are down.
+// addSiteSteps extends a procedure with the parts that depend on the site: the steps of detected features, CFS, the site's own commands, waivers, and the wait for services that are down.
 func (p *planner) extend(proc procedure) procedure {
 	op, write := p.spec.Op, proc.runbook
 	hasOutage := !p.facts.UpToDate || p.facts.isPastBoot(op)
@@ -58,8 +57,7 @@ func (f Facts) isCSMOutage(op Op) bool {
 	return op == OpRebuild || op == OpReboot && !f.NoBSS && f.isInService()
 }
 
-// isPastBoot reports whether the node has booted since the job's failed run began, so that only the
-// steps after the boot are left. Unlike a rebuild, a reboot leaves no mark that these were done.
+// isPastBoot reports whether the node has booted since the job's failed run began, so that only the steps after the boot are left. Unlike a rebuild, a reboot leaves no mark that those steps were done.
 func (f Facts) isPastBoot(op Op) bool { return f.Finishes || f.UpToDate && op == OpReboot }
 
 func (p *planner) addPlatformSteps(r *runbook) {

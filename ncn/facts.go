@@ -32,22 +32,22 @@ type Facts struct {
 
 	HostKey *HostKeyChange `json:"hostKey,omitempty"` // nil if the node must keep its host key
 
-	// The disks: WipeTargets are erased while the node runs, and System at its next boot. Kept have OSDs.
+	// The disks: WipeTargets are erased while the node runs, System disks at its next boot, and Kept disks hold OSDs.
 	disk.Selection
 	restartState
 
 	recoveryState
 
 	Kube        kube.Memory          `json:"kube,omitzero"`        // the node in Kubernetes; zero if it is not there
-	LeftBy      string               `json:"leftBy,omitempty"`     // the ended run whose cordon the node has
+	LeftBy      string               `json:"leftBy,omitempty"`     // the ended run that left the node cordoned
 	Optional    []string             `json:"optional,omitempty"`   // optional transports of the site that the plan uses
 	Images      []string             `json:"images,omitempty"`     // images that the other workers must have
-	Projections services.Projections `json:"projections,omitzero"` // of content, from this node
+	Projections services.Projections `json:"projections,omitzero"` // whether the node projected content (CPS)
 
-	Etcd *Member `json:"etcd,omitempty"` // of a master
-	OSDs *OSDs   `json:"osds,omitempty"` // that are destroyed
+	Etcd *Member `json:"etcd,omitempty"` // the etcd member of a master
+	OSDs *OSDs   `json:"osds,omitempty"` // the OSDs that the plan destroys
 
-	Commands CommandNames `json:"commands,omitzero"` // of the site
+	Commands CommandNames `json:"commands,omitzero"` // the site's commands in the plan
 	Platform Features     `json:"platform,omitzero"`
 
 	Docs *DocsFile `json:"docs,omitempty"` // the package to install
@@ -55,7 +55,7 @@ type Facts struct {
 	InUpgrade bool   `json:"inUpgrade,omitempty"` // the rebuild is part of an upgrade
 	Follows   string `json:"follows,omitempty"`   // the failed run of the same job that this plan replaces
 	UpToDate  bool   `json:"upToDate,omitempty"`  // the job's work is done on the node, so the plan only verifies it
-	HeldBy    string `json:"heldBy,omitempty"`    // of a disarm: the interrupted run that has the node
+	HeldBy    string `json:"heldBy,omitempty"`    // for a disarm: the interrupted run that holds the node's lock
 
 	Fetched  int64       `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
 	Previous *BootParams `json:"previous,omitempty"` // the old boot parameters, for restoring them by hand
@@ -86,20 +86,20 @@ type BootParams struct {
 	Initrd string `json:"initrd"`
 }
 
-// recoveryState tells where the node's files are, and selects the procedure of a rebuild.
+// recoveryState records where the node's files are, and selects the procedure of a rebuild.
 type recoveryState struct {
 	Backup string       `json:"backup,omitempty"` // prefix of the new backup
-	Record files.Record `json:"record,omitzero"`  // in its manifest
-	Newest string       `json:"newest,omitempty"` // prefix of the backup before it
+	Record files.Record `json:"record,omitzero"`  // metadata in the new backup's manifest
+	Newest string       `json:"newest,omitempty"` // prefix of the previous backup
 
 	// Source is what the plan restores: the prefix of a backup, [NoFiles] or [CurrentFiles].
 	Source         string `json:"source,omitempty"`
-	SourceIsChosen bool   `json:"sourceIsChosen,omitempty"` // by the caller
+	SourceIsChosen bool   `json:"sourceIsChosen,omitempty"` // the caller named Source
 	LacksFiles     bool   `json:"lacksFiles,omitempty"`     // the node was erased and not restored, or does not answer
 
 	Unreachable bool `json:"unreachable,omitempty"` // the node is rebuilt by its BMC alone
 	Alive       bool `json:"alive,omitempty"`       // see [UnreachableError]
-	Finishes    bool `json:"finishes,omitempty"`    // an earlier run of the job has installed the node
+	Finishes    bool `json:"finishes,omitempty"`    // an earlier run of the job installed the node, so the plan only finishes the rebuild
 	HalfBuilt   bool `json:"halfBuilt,omitempty"`   // an earlier rebuild has wiped the node, and is not complete
 
 	RollsBack     bool       `json:"rollsBack,omitempty"`
@@ -113,7 +113,7 @@ type restartState struct {
 	NoBMC bool `json:"noBMC,omitempty"` // the node restarts by a command
 	NoBSS bool `json:"noBSS,omitempty"` // the node boots by its own boot order
 
-	// AwaitsInstall tells that the boot installs a wiped storage node, which is never armed.
+	// AwaitsInstall means that the boot installs a wiped storage node, which is never armed.
 	AwaitsInstall bool `json:"awaitsInstall,omitempty"`
 
 	FromDisk     bool   `json:"fromDisk,omitempty"` // the running system names no image
@@ -145,16 +145,15 @@ func (f Facts) nextImage(wanted *bss.Image) string {
 	return ""
 }
 
-// installs reports whether the node's next boot installs a new system. All other boots that would
-// are refused.
+// installsSystem reports whether the node's next boot installs a new system. Any other boot that would install a system is refused.
 func (f Facts) installs(op Op) bool {
 	return op.Erases() || f.Armed || f.AwaitsInstall
 }
 
-// uses reports whether the plan uses an optional transport, which the site had at planning.
+// usesTransport reports whether the plan uses an optional transport, which the site had at planning.
 func (f Facts) uses(field string) bool { return slices.Contains(f.Optional, field) }
 
-// machine returns the node, with the identity that it had at planning.
+// newMachine returns the node, with the identity that it had at planning.
 func (f Facts) machine(s *Site) machine.Machine {
 	m := s.machine(f.Node)
 	m.UUID, m.BootID = f.UUID, f.Boot

@@ -117,7 +117,7 @@ func (h Host) findGates(ctx context.Context, drain *DrainArgs) (gate.Cluster, li
 	return fenced(h.site).newGate(drain), node, nil
 }
 
-// gateNeeds returns the transports of the gates. At a site with BSS, etcd runs outside Kubernetes.
+// gateTransports returns the transports that the gates need. At a site with BSS, etcd runs outside Kubernetes.
 func (s *Site) gateNeeds(role lifecycle.Role) []string {
 	if role == lifecycle.Master && !isNil(s.BSS) {
 		return []string{viaExec, viaKube, viaEtcd}

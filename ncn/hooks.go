@@ -12,11 +12,9 @@ import (
 // of several options at the same place keep the order of the options. docs/architecture.md lists the steps of
 // a rebuild.
 //
-// A plan without that step is refused. [Kind] and [Upgrade] insert the steps into each plan that has
-// the step, and refuse only an ID that no operation has.
+// A plan without that step is refused. [Kind] and [Upgrade] insert the steps into each plan that has the step, and refuse only an ID that no operation has.
 //
-// The steps are made with the plan, and again when its run is resumed: give the same option to
-// [Site.Resume] or [Planner]. A run whose steps differ is not resumed.
+// The steps are built with the plan, and again when its run is resumed: give the same option to [Site.Resume] or [Planner]. A run whose steps differ is not resumed.
 func Before(step string, steps func(host string) []lifecycle.Step) Option {
 	return insertion{step: step, steps: steps}
 }
@@ -35,7 +33,7 @@ type insertion struct {
 
 func (i insertion) apply(o *options) { o.hooks.insert = append(o.hooks.insert, i) }
 
-// hooks are the caller's functions, which the journal cannot keep.
+// hooks are the caller's functions, which the journal cannot store.
 type hooks struct {
 	insert []insertion
 	report []func(*Report)
@@ -45,7 +43,7 @@ type hooks struct {
 
 // insertInto adds the caller's steps to a plan.
 func (h hooks) insertInto(p *lifecycle.Plan) error {
-	behind := map[string]string{} // by step: the last of those that were inserted after it
+	behind := map[string]string{} // by step ID: the last step that was inserted after it
 	for _, i := range h.insert {
 		if i.steps == nil {
 			continue
@@ -69,7 +67,7 @@ func (h hooks) insertInto(p *lifecycle.Plan) error {
 	return nil
 }
 
-// checkFit refuses hooks that a spec would never call.
+// checkUsable refuses hooks that the operation would never call.
 func (h hooks) checkFit(op Op) error {
 	if len(h.report) > 0 && !h.shared && !op.Uses("validate") {
 		return lifecycle.Invalid.Errorf("the operation %s runs no tests; leave the option Reporting out", op)

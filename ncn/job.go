@@ -94,7 +94,7 @@ func hostsOf(members []member) []string {
 	return hosts
 }
 
-// batch is a spec that was checked against the inventory.
+// batch is a spec whose hosts were resolved in the inventory.
 type batch struct {
 	site    *Site
 	spec    Spec     // with the inventory's names
@@ -104,7 +104,7 @@ type batch struct {
 	inJob   bool   // the plans are for a job, which may not exist yet
 }
 
-// resolve refuses a spec that could never run.
+// resolveBatch looks up the hosts of a spec, and refuses a spec that could never run.
 func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
@@ -136,7 +136,7 @@ func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error)
 	if spec.Op.Rebuilds() {
 		orderByRole(b.members)
 	}
-	// As a canary, the local node would keep all others waiting.
+	// The local node goes last: as a canary, it would block all other nodes.
 	if i := slices.IndexFunc(b.members, func(m member) bool { return b.checkDriver(m.Host) != nil }); i >= 0 {
 		b.members = slices.Concat(b.members[:i], b.members[i+1:], b.members[i:i+1])
 	}
@@ -151,7 +151,7 @@ func checkDrainIsUsed(spec Spec, nodes []lifecycle.Node) error {
 	return nil
 }
 
-// withInventoryNames replaces aliases. nodes are those of spec.Hosts.
+// withInventoryNames replaces the aliases in a spec by inventory names. nodes corresponds to spec.Hosts.
 func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
 	given, expected := spec.Hosts, spec.ExpectedDisks
 	spec.Hosts, spec.ExpectedDisks = nil, map[string][]string{}
@@ -190,11 +190,10 @@ func (b batch) checkDriver(host string) error { return b.site.CheckNotLocal(b.sp
 
 var cabinetPattern = regexp.MustCompile(`^x\d+`)
 
-// cabinetOf returns x3000 of x3000c0s2b0n0.
+// cabinetOf returns the cabinet of an xname: x3000 for x3000c0s2b0n0.
 func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
 
-// plan makes the plan of one member, and returns the facts that it has read, also after a refusal.
-// earlier has the job's failed runs on the member.
+// planMember builds the plan of one member. It returns the facts that it has read, even after a refusal. earlier lists the job's failed runs on the member.
 func (b batch) plan(ctx context.Context, m member, earlier ...string) (*lifecycle.Plan, Facts, error) {
 	id := b.site.newID
 	if b.job != "" {
@@ -247,7 +246,7 @@ func (b batch) rollout() *rollout.Rollout {
 	if op == OpUpgrade {
 		r.Policy = upgradePolicy(r.Policy)
 	}
-	// Other operations find their nodes cordoned or off, and would wait for them for ever.
+	// Other operations expect their nodes to be cordoned or off, and would wait for them forever.
 	if (op.returnsNode() || op == OpDrain) && (len(b.members) > 1 || b.spec.hasPolicy()) {
 		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return b.site.OutFor(ctx, op) }
 	}
@@ -262,8 +261,7 @@ func (b batch) checksHealth() bool {
 	return hasWaves && (b.spec.Op.returnsNode() || b.spec.Op == OpPowerCycle)
 }
 
-// healthCheck returns the check between two waves: the nodes that were finished since the last
-// check that passed must be back.
+// healthCheck returns the check between two waves: all nodes that finished since the last successful check must pass [IsBack].
 func (b batch) healthCheck(byHost map[string]member) func(context.Context) error {
 	passed := map[string]bool{}
 	return func(ctx context.Context) error {

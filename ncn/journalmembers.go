@@ -19,8 +19,7 @@ type etcdJournal interface {
 	Members(ctx context.Context) ([]etcd.Member, error)
 }
 
-// checkNotJournalMember refuses to take down a member of the journal's own etcd. If a second member
-// failed meanwhile, the steps that bring the quorum back would need a record, which needs the quorum.
+// checkNotJournalMember refuses to take down a member of the journal's own etcd. If a second member failed meanwhile, the run could not record the steps that restore the quorum.
 func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
 	journal, isEtcd := s.Journal.(etcdJournal)
 	if !isEtcd || !op.needsSpareCapacity() || op == OpDrain {
@@ -46,8 +45,7 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 	return nil
 }
 
-// hasEtcdMember reports whether the masters' etcd has one of the members. A cluster that does not
-// answer is not the journal's, which has just answered.
+// hasEtcdMember reports whether the masters' etcd has one of the members. A cluster that does not answer cannot be the journal's cluster, which has just answered.
 func hasEtcdMember(ctx context.Context, cluster etcd.Cluster, members []etcd.Member) bool {
 	if isNil(cluster) {
 		return false

@@ -38,7 +38,7 @@ func (s *Site) CheckNotLocal(op Op, node string) error {
 	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
 }
 
-// checkNotSelf lets a job plan the local node, for forecasts and dry runs.
+// checkNotSelf refuses the node that this program runs on. A job may plan that node, for forecasts and dry runs.
 func (r *reader) checkNotSelf(context.Context) error {
 	if r.inJob {
 		return nil
@@ -62,8 +62,7 @@ func checkNotJumpHost(ctx context.Context, exec lifecycle.Runner, bootID string)
 	return ctx.Err()
 }
 
-// guardLocalNode makes each change of a plan for the local node refuse. The plan may have been made
-// on another node. Its Finally steps still run, for example to disarm the node.
+// guardLocalNode makes every mutating step of a plan for the local node fail. The plan may have been made on another node. Its Finally steps still run, for example to disarm the node.
 func (p *planner) guardLocalNode(plan *lifecycle.Plan) {
 	refusal := p.site.CheckNotLocal(p.spec.Op, plan.Target)
 	if refusal == nil {

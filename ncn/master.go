@@ -57,12 +57,12 @@ func (p *planner) masterProcedure() procedure {
 	return procedure{}
 }
 
-// master has the runbooks of a master.
+// masterRunbooks lists the steps of each operation on a master.
 type master struct {
 	node     node
 	etcd     controlplane.Etcd
 	first    controlplane.FirstMaster
-	snapshot files.Backup // of etcd
+	snapshot files.Backup // destination of the etcd snapshot
 	class    nodeClass
 }
 
@@ -158,7 +158,7 @@ func (m master) rebuildUnreachable() (r runbook) {
 	return r
 }
 
-// finishRebuild is the rest of a rebuild that has installed the node.
+// planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
 func (m master) finishRebuild() (r runbook) {
 	r.do(m.node.machine.IdentifyStep())
 	m.returnToService(&r)
@@ -217,7 +217,7 @@ func (m master) prepareEtcd() (r runbook) {
 
 func (m master) wipe() (r runbook) {
 	n := m.node
-	isPrepared := step.All(m.etcd.CheckLeft, m.first.CheckIsOther) // the node stays armed: anybody may boot it
+	isPrepared := step.All(m.etcd.CheckLeft, m.first.CheckIsOther) // the node stays armed, and anyone may boot it
 	mayErase := step.All(n.returns.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
 		n.outage.Recheck, step.EndDryRun, n.checkSaved)
 	r.checkAtPlanning(isPrepared, n.outage.CouldGoDown, n.returns.CanReinstall)

@@ -18,12 +18,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// node has the parts that the runbooks of all roles work with. Each part has only its own transports
-// and facts. A part whose transports the procedure does not need must not be used.
+// node holds the components that the runbooks of all roles use. Each component has only its own transports and facts. A runbook must not use a component whose transports its procedure does not require.
 type node struct {
 	state    recoveryState
 	machine  machine.Machine
-	outage   gate.Outage // for a plan without a drain; drain.Outage is for the others
+	outage   gate.Outage // for a plan without a drain; plans with a drain use drain.Outage
 	kube     kubenode.Node
 	drain    kubenode.Drain
 	services kubenode.Services
@@ -37,10 +36,10 @@ type node struct {
 	tests    *goss.Validator // nil if the plan runs no tests
 
 	backupBeforeErasing lifecycle.Step
-	checkSaved          step.Check // refuses an erasing unless the backup has the files, labels and taints
+	checkSaved          step.Check // refuses to erase unless the backup has the files, labels and taints
 }
 
-// newNode wires the parts to the site and the facts, without I/O.
+// newNode connects the components to the site and the facts, without I/O.
 func (p *planner) newNode() node {
 	s, f := p.site, p.facts
 	m, reinstalls, installs := f.machine(s), p.spec.Op == OpRebuild, f.installs(p.spec.Op)

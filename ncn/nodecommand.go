@@ -87,9 +87,9 @@ func commandNames(ctx context.Context, s *Site, commands []NodeCommand, role lif
 	return names, nil
 }
 
-// checkCommandHosts keeps a node in service while another node could not run a command after it.
+// checkCommandHosts refuses to take a node out of service while a host that must run a command afterwards does not answer.
 func checkCommandHosts(ctx context.Context, s *Site, f Facts) error {
-	if f.Boot == "" || f.HalfBuilt { // its repair must not wait
+	if f.Boot == "" || f.HalfBuilt { // never delay the repair of a broken node
 		return nil
 	}
 	for _, c := range s.AfterNode {

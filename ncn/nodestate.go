@@ -15,8 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// NodeState is the current state of a node. A field is empty if the site lacks its source, or if
-// the source is in Errors.
+// NodeState is the current state of a node. A field is empty if the site lacks the transport for it, or if that source is listed in Errors.
 type NodeState struct {
 	Node  string         `json:"node"`
 	Role  lifecycle.Role `json:"role"`
@@ -33,8 +32,7 @@ type NodeState struct {
 	// LastRun is the newest run of this package that locked the node.
 	LastRun      string          `json:"lastRun,omitempty"`
 	LastRunState lifecycle.State `json:"lastRunState,omitempty"`
-	// Problems are what runs have left undone, in the order of their repairs. While LastRun is open,
-	// continue or cancel that run instead.
+	// Problems lists the work that runs have left undone, in the order of the repairs. While LastRun is open, continue or cancel that run instead.
 	Problems []Problem `json:"problems,omitempty"`
 	// Errors tells why a source did not answer: "power", "bss", "node", "kubernetes", "backups" or "journal".
 	Errors map[string]string `json:"errors,omitempty"`
@@ -42,8 +40,8 @@ type NodeState struct {
 
 // Problem is a state in which a node must not stay.
 type Problem struct {
-	What   string `json:"what"`             // "its files are not restored"
-	Repair Op     `json:"repair"`           // the operation that ends the state
+	What   string `json:"what"`             // description, such as "its rebuild is not finished"
+	Repair Op     `json:"repair"`           // the operation that fixes the problem
 	Backup string `json:"backup,omitempty"` // prefix of the backup that has the node's files
 	// Unreachable reports that the repair needs [Unreachable].
 	Unreachable bool `json:"unreachable,omitempty"`
@@ -104,13 +102,13 @@ func askBriefly(ctx context.Context, ask func(context.Context) error) error {
 	return guard.Call("the request", func() error { return ask(ctx) })
 }
 
-// observation is the state of a node, with the evidence for its problems.
+// nodeObservation is the state of a node, with the evidence for its problems.
 type observation struct {
 	state         NodeState
 	id            machine.Identity // zero if the node does not answer
 	resetsOverlay bool
-	hasLeftCordon bool // of a run that has ended
-	isMissing     bool // from Kubernetes
+	hasLeftCordon bool // cordoned by a run that has ended
+	isMissing     bool // not in Kubernetes
 	files         files.State
 }
 

@@ -70,7 +70,7 @@ func opTable() []opInfo {
 	}
 }
 
-// info returns the zero opInfo for an unknown operation.
+// lookUpInfo returns the zero opInfo for an unknown operation.
 func (o Op) info() opInfo {
 	for _, info := range opTable() {
 		if info.op == o {
@@ -132,12 +132,12 @@ func (o Op) Rebuilds() bool { return o.isOneOf(OpRebuild, OpUpgrade, OpRollback)
 
 func (o Op) restartsInPlace() bool { return o.isOneOf(OpReboot, OpMaintain) }
 
-// restarts reports whether the operation's procedure depends on the node's power and boot state.
+// isRestart reports whether the operation is a reboot, a maintenance or a power operation. Its procedure depends on the node's power and boot state.
 func (o Op) restarts() bool {
 	return o.restartsInPlace() || o.isOneOf(OpPowerOn, OpPowerOff, OpPowerCycle)
 }
 
-// isRepair reports whether the operation undoes what other runs have left, and so claims no node.
+// isRepair reports whether the operation cleans up after other runs, and so claims no node.
 func (o Op) isRepair() bool { return o.isOneOf(OpDisarm, OpUncordon) }
 
 func (o Op) isOneOf(ops ...Op) bool { return slices.Contains(ops, o) }

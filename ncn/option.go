@@ -34,7 +34,7 @@ func newOptions(opts []Option) options {
 	return all
 }
 
-// onlyHooks refuses options for a call that has its Spec already, and starts no run.
+// checkOnlyHooks refuses all options except hooks, for a call that already has its Spec and starts no run.
 func (o options) onlyHooks() error {
 	if !reflect.ValueOf(o.spec).IsZero() || len(o.run) > 0 {
 		return lifecycle.Invalid.Errorf("this call takes only the options Before, After and Reporting")
@@ -42,7 +42,7 @@ func (o options) onlyHooks() error {
 	return nil
 }
 
-// onlyField refuses all options except the one for a field of Spec, which unset clears.
+// checkOnlyField refuses all options except the named one. unset clears that option's field of Spec.
 func (o options) onlyField(option string, unset func(*Spec)) error {
 	if unset(&o.spec); !reflect.ValueOf(o).IsZero() {
 		return lifecycle.Invalid.Errorf("this call takes only the option %s", option)
@@ -70,7 +70,7 @@ func Image(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.Image = &bss.Image{Path: path, Version: version} })
 }
 
-// WorkerImage sets the image that workers boot in an [Upgrade]. Default: that of [Image].
+// WorkerImage sets the image that workers boot in an [Upgrade]. Default: the value of [Image].
 func WorkerImage(path, version string) Option {
 	return optionFunc(func(o *options) { o.spec.WorkerImage = &bss.Image{Path: path, Version: version} })
 }

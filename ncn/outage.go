@@ -18,8 +18,7 @@ type serviceWatch struct {
 	facts Facts
 }
 
-// outlastOutages makes the steps wait for a service that is down, once the node is erased. A run that
-// ended then would leave the node without a system.
+// addOutageRecovery makes the steps wait for a service that is down, once the node is erased. A run that ended at that point would leave the node without a system.
 func (w serviceWatch) outlastOutages(r runbook) {
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
@@ -28,8 +27,7 @@ func (w serviceWatch) outlastOutages(r runbook) {
 	}
 }
 
-// newRecovery returns the Recover function of one step. A short outage is over before the probes
-// have seen it, so a step that got no answer is repeated once even if all services answer.
+// newRecovery returns the Recover function of one step. A short outage can end before the probes see it, so a step that got no answer is retried once even if all services answer.
 func (w serviceWatch) newRecovery() func(context.Context, error) (bool, error) {
 	var wasRepeated atomic.Bool
 	return func(ctx context.Context, cause error) (bool, error) {
@@ -47,8 +45,7 @@ func (w serviceWatch) isErased(ctx context.Context) bool {
 	return w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.Tried(ctx, "arm") || step.Tried(ctx, "overlay-reset")
 }
 
-// awaitServices reports whether all services answer again. A cancel ends the wait, and in a final
-// step a second one.
+// awaitServices waits until all services answer again, and reports whether they do. A cancel ends the wait; a Finally step needs a second cancel.
 func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outage()
 	err := lifecycle.Wait(ctx, "the end of an outage", interval, timeout, func(ctx context.Context) (bool, string, error) {
@@ -60,8 +57,7 @@ func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// probeServices returns Unavailable for the first service of the site that does not answer. The node
-// and its BMC are no services: their faults need a person.
+// probeServices returns Unavailable for the first service of the site that does not answer. The node and its BMC are not probed: their faults need an operator.
 func (w serviceWatch) probeServices(ctx context.Context) error {
 	s, node := w.site, w.facts.Node
 	bmc, hasBMC := boot.BMC{Power: s.Power, Machine: s.machine(node)}, s.Power != nil && node.BMC != ""

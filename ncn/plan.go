@@ -43,9 +43,7 @@ func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycl
 	return plans, nil
 }
 
-// Planner returns a planner that makes the steps of this package's plans again from the journal, for
-// [lifecycle.Resume]. Give the options [Before], [After] and [Reporting] of the plan; the planner
-// refuses others. The planner reads nothing from the node or the site's services.
+// Planner returns a planner that rebuilds the steps of this package's plans from the journal, for [lifecycle.Resume]. Give the options [Before], [After] and [Reporting] of the original plan; the planner refuses other options. The planner reads nothing from the node or the site's services.
 func Planner(site *Site, opts ...Option) lifecycle.Planner { return site.replanner(newOptions(opts)) }
 
 const planTimeout = 10 * time.Minute
@@ -53,12 +51,12 @@ const planTimeout = 10 * time.Minute
 // planner makes the plan of one node: it reads the facts (read.go), and hands them to the runbook of
 // the node's role (worker.go, master.go, storage.go, restart.go).
 type planner struct {
-	site   *Site // fenced
+	site   *Site // with fenced transports
 	spec   Spec
 	hooks  hooks
 	facts  Facts
 	reader *reader // fills in facts
-	width  int     // of the job
+	width  int     // maximum number of nodes that the job takes out at once
 }
 
 func newPlanner(site *Site, spec Spec, h hooks) *planner {
@@ -106,7 +104,7 @@ func checkProcedure(site *Site, spec Spec, node lifecycle.Node) error {
 	return err
 }
 
-// plan reads the facts, refuses what the steps would refuse, and returns the plan with that ID.
+// buildPlan reads the facts, runs the planning checks, and returns a plan with the given ID.
 func (p *planner) plan(ctx context.Context, host, id string) (*lifecycle.Plan, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
@@ -184,7 +182,7 @@ func (s *Site) replanner(o options) lifecycle.Planner {
 	}
 }
 
-// allStepIDs returns the steps that any plan can have.
+// allStepIDs returns the ID of every step that a plan can have.
 func allStepIDs() []string {
 	var ids []string
 	for _, op := range Ops() {

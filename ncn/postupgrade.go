@@ -16,8 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// nodeClass is all nodes that boot one kind of image: the storage nodes, or masters and workers. It
-// has the steps of a post-upgrade, which runs on one of them.
+// nodeClass stands for all nodes that boot one kind of image: the storage nodes, or the masters and workers. Its methods return the steps of a post-upgrade, which runs on one of these nodes.
 type nodeClass struct {
 	machine machine.Machine
 	site    *Site
@@ -97,7 +96,7 @@ func (c classImages) haveOneBase(ctx context.Context, site *Site) (bool, error) 
 
 // scriptStep runs the first of the scripts that the node has.
 func (c nodeClass) scriptStep(id, summary, help string, paths ...string) lifecycle.Step {
-	const scriptTimeout = 2 * time.Hour // to apply the networking manifests takes long
+	const scriptTimeout = 2 * time.Hour // applying the networking manifests is slow
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + scriptTimeout, Summary: summary, Help: help,
 		Do: func(ctx context.Context) error {
@@ -116,8 +115,7 @@ func (c nodeClass) monitoringStep() lifecycle.Step {
 	}
 }
 
-// changeLocked changes the node while no other run can take the node out. The target of a run that [Upgrade] makes is the post-upgrade, so
-// that run does not lock the node.
+// runScriptLocked runs a script while holding the node's lock, so that no other run can take the node down. The target of a run that [Upgrade] starts is the post-upgrade, so the run itself does not lock the node.
 func (c nodeClass) changeLocked(ctx context.Context, name string, args ...string) error {
 	node := c.machine.Node.Name
 	e, _ := lifecycle.ExecutionFrom(ctx)
@@ -136,7 +134,7 @@ func (c nodeClass) changeLocked(ctx context.Context, name string, args ...string
 	if err != nil {
 		return err
 	}
-	// An error of Release must not make the change look as if it had failed. The lock then ends with this process.
+	// A failed Release must not fail the step. The lock then ends with this process.
 	defer func() { _ = c.site.Journal.Release(context.WithoutCancel(ctx), lease) }()
 	return c.machine.Change(ctx, name, args...)
 }

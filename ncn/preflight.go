@@ -13,8 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/controlplane"
 )
 
-// Forecast is what a [Spec] means for the cluster. Etcd and Ceph are set for operations that take
-// masters or storage nodes out of service and return them; Etcd only at a site with Etcd and BSS.
+// Forecast predicts the effect of a [Spec] on the cluster. Etcd and Ceph are set for operations that take masters or storage nodes out of service and return them; Etcd only at a site with Etcd and BSS.
 type Forecast struct {
 	Op    Op             `json:"op"`
 	Nodes []NodeForecast `json:"nodes"` // in the order of their runs
@@ -22,42 +21,40 @@ type Forecast struct {
 	Ceph  *Tolerance     `json:"ceph,omitempty"`
 }
 
-// Tolerance is how many more masters or storage nodes may fail, at least: now, and at the worst
-// moment of a job. Below 0 there is no quorum, or data cannot be reached.
+// Tolerance is the minimum number of further masters or storage nodes that may fail: now, and at the worst moment of a job. A negative number means that the quorum is lost, or that data is unavailable.
 type Tolerance struct {
 	Now   int `json:"now"`
 	Worst int `json:"worst"`
 }
 
-// NodeForecast is what a [Spec] would do to a node if its turn came now. Unknown values are empty.
-// A node that is refused has the values that were read before the refusal.
+// NodeForecast predicts the effect of a [Spec] on a node if its run started now. Unknown values are empty. A node that is refused has the values that were read before the refusal.
 type NodeForecast struct {
 	Node      string         `json:"node"`
 	Role      lifecycle.Role `json:"role"`
 	XName     string         `json:"xname,omitempty"`
-	Kubelet   string         `json:"kubelet,omitempty"`   // version
-	APIServer string         `json:"apiServer,omitempty"` // version, of a master
-	Runs      string         `json:"runs,omitempty"`      // image
-	Boots     string         `json:"boots,omitempty"`     // image
+	Kubelet   string         `json:"kubelet,omitempty"`   // kubelet version
+	APIServer string         `json:"apiServer,omitempty"` // API server version of a master
+	Runs      string         `json:"runs,omitempty"`      // running image
+	Boots     string         `json:"boots,omitempty"`     // image of the next boot
 
-	Erases       []Disk `json:"erases,omitempty"`       // while the node runs
+	Erases       []Disk `json:"erases,omitempty"`       // disks that are erased while the node runs
 	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
 	Keeps        []Disk `json:"keeps,omitempty"`        // the disks of a storage node's OSDs
-	OSDs         []int  `json:"osds,omitempty"`         // that are destroyed
+	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
 	// Armed reports that the node is armed already, so that its reboot erases all its disks.
 	Armed bool `json:"armed,omitempty"`
 	// UpToDate reports that the node of an upgrade runs its image already, and is only validated.
 	UpToDate bool `json:"upToDate,omitempty"`
 	// Drains reports that the plan evicts pods. [PredictDrain] lists them.
 	Drains bool `json:"drains,omitempty"`
-	// Unreachable reports that the node does not answer, so that its disks are erased unseen.
+	// Unreachable reports that the node does not answer, so its disks are erased without being listed.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Alive reports that an unreachable node seems to work: see [UnreachableError].
 	Alive bool `json:"alive,omitempty"`
-	// Backup is what the plan restores, unless that is a new backup: see [FromBackup].
+	// Backup is the existing backup that the plan restores. It is empty if the plan restores a new backup. See [FromBackup].
 	Backup string `json:"backup,omitempty"`
 
-	// Err tells why the node would be refused. Refused is its cause, as text.
+	// Err is the reason why the node would be refused. Refused is its cause, as text.
 	Err     error  `json:"-"`
 	Refused string `json:"refused,omitempty"`
 }

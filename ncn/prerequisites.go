@@ -13,9 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// CheckPrerequisites returns nil if the CSM site has what the upgrade of the node needs besides the
-// gates, and changes nothing. The error names everything that is missing, with what to do. Plans make
-// the same checks; docs/csm.md lists them. Options: those of [Rebuild] that set a field of [Spec].
+// CheckPrerequisites returns nil if the CSM site meets the prerequisites for an upgrade of the node, apart from the gates, and changes nothing. The error names each missing prerequisite and its remedy. Plans make the same checks; docs/csm.md lists them. Options: those of [Rebuild] that set a field of [Spec].
 //
 // Errors: Precondition, Invalid (also for a site without BSS), NotFound, Unavailable.
 func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
@@ -52,8 +50,7 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) er
 		p.checkPrerequisites, p.checkConfigurationExists)(ctx)
 }
 
-// checkLaterRoles refuses the first node of an upgrade that would halt at a later role. A node
-// that is half rebuilt is not refused for that.
+// checkLaterRoles refuses the first node of an upgrade if the upgrade would halt at a later role. A half-rebuilt node is exempt.
 func (b batch) checkLaterRoles(ctx context.Context, first member, f Facts) error {
 	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] || f.Platform.IsOut {
 		return nil
@@ -65,7 +62,7 @@ func (b batch) checkLaterRoles(ctx context.Context, first member, f Facts) error
 		}
 		checked = append(checked, m.Role)
 		err := newPlanner(b.site, b.spec, hooks{}).checkUpgradePrerequisites(ctx, m.Host)
-		if !errors.Is(err, lifecycle.Precondition) { // other failures may pass before that node's turn
+		if !errors.Is(err, lifecycle.Precondition) { // other failures may be over before that node's turn
 			continue
 		}
 		if isUpToDate, _ := b.isUpToDate(ctx, m.Host, nil); !isUpToDate {

@@ -10,9 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// procedure is how an operation is done on one node.
+// procedure describes how to plan one operation on one node.
 type procedure struct {
-	needs    []string       // fields of Site
+	needs    []string       // required fields of Site
 	optional []string       // fields of Site whose steps are left out if they are nil
 	reads    []step.Check   // fill in the facts at planning, in this order
 	runbook  func() runbook // makes the steps from the facts, without I/O
@@ -20,7 +20,7 @@ type procedure struct {
 
 // runbook lists the steps of a plan.
 type runbook struct {
-	checks  []step.Check // refuse at planning what the steps would refuse
+	checks  []step.Check // run at planning, to refuse early what a step would refuse
 	steps   []lifecycle.Step
 	finally []lifecycle.Step
 }
@@ -29,7 +29,7 @@ func (r *runbook) checkAtPlanning(checks ...step.Check) { r.checks = append(r.ch
 func (r *runbook) do(steps ...lifecycle.Step)           { r.steps = append(r.steps, steps...) }
 func (r *runbook) atEnd(steps ...lifecycle.Step)        { r.finally = append(r.finally, steps...) }
 
-// runbookOf makes the parts of a node only when the runbook is wanted, and so after the reads.
+// lazyRunbook delays building the components of a node until the runbook is needed, which is after the facts were read.
 func runbookOf[T any](parts func() T, write func(T) runbook) func() runbook {
 	return func() runbook { return write(parts()) }
 }
@@ -141,7 +141,7 @@ func rebuildOf[T any](p *planner, parts func() T, answers, unreachable, finish f
 	}
 }
 
-// withoutDryRunAfter keeps a dry run from asking a node that answers only after a step.
+// withoutDryRunAfter skips, in a dry run, the checks of all steps after the given one, because the node answers only after that step.
 func (r runbook) withoutDryRunAfter(id string) runbook {
 	later := r.steps[slices.Index(stepIDs(r.steps), id)+1:]
 	for _, steps := range [][]lifecycle.Step{later, r.finally} {
@@ -165,7 +165,7 @@ func (n node) identifyByBMCStep() lifecycle.Step {
 	return n.bmc.IdentifyStep(n.returns.Inventory, n.state.Record.UUID)
 }
 
-// armWhileOffStep arms a node whose disks no wipe has checked, after the checks in before.
+// armWhileOffStep arms a node whose disks no wipe has checked. The checks in before run first.
 func (n node) armWhileOffStep(before ...step.Check) lifecycle.Step {
 	arm := n.params.ArmStep()
 	arm.Before = step.All(step.EndDryRun, step.All(before...), n.bmc.CheckOff)
@@ -228,7 +228,7 @@ func (n node) uncordon() (r runbook) {
 	return r
 }
 
-// noOpStep tells a person that there is nothing to do.
+// noOpStep returns a step that only shows why there is nothing to do.
 func noOpStep(id, why string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Read, Summary: "nothing: " + why, Do: func(context.Context) error { return nil },

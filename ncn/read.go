@@ -20,7 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// reader reads the facts of a plan, or refuses the plan, and changes nothing on the cluster.
+// factReader reads the facts of a plan, or refuses the plan. It changes nothing on the cluster.
 type reader struct {
 	site  *Site
 	spec  *Spec
@@ -36,7 +36,7 @@ type reader struct {
 
 func (r *reader) machine() machine.Machine { return r.facts.machine(r.site) }
 
-// checkPoweredOn refuses a node that its BMC calls off. A BMC that does not answer refuses nothing.
+// checkPoweredOn refuses a node that its BMC reports as off. The check passes if the BMC does not answer.
 func (r *reader) checkPoweredOn(ctx context.Context) error {
 	if r.site.Power == nil {
 		return nil
@@ -68,8 +68,7 @@ func (r *reader) readIdentity(ctx context.Context) error {
 	return nil
 }
 
-// readRestartState asks a node that is to be restarted for its state and identity. The node need not
-// answer if it has a BMC.
+// readRestartState reads the state and identity of a node before a restart. The node need not answer if it has a BMC.
 func (r *reader) readRestartState(ctx context.Context) error {
 	f, op := r.facts, r.spec.Op
 	if err := r.site.need(viaExec); err != nil {
@@ -151,11 +150,11 @@ func (r *reader) readKubeNode(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	// A reboot keeps the cordon of a drain, and that of a half rebuilt node.
+	// A reboot keeps the cordon that a drain or an unfinished rebuild has left.
 	by := kube.CordonedBy(n)
 	ended := r.site.endedKind(ctx, by)
 	isLeft := ended != "" || by != "" && slices.Contains(r.files.Last.Runs, by) // this journal may lack the run
-	// A new installation does not inherit the cordon of a run, also not from the record of a backup.
+	// A new installation does not inherit the cordon of a run, not even from the record of a backup.
 	isVoid := kube.CordonedInRun(n) && (f.installs(r.spec.Op) || r.spec.Op == OpBackup)
 	if isVoid || isLeft && (!r.spec.Op.restartsInPlace() || opOfKind(ended).restartsInPlace()) {
 		f.Kube.Cordoned, f.Kube.CordonedBy, f.LeftBy = false, "", by
@@ -199,7 +198,7 @@ func (r *reader) readBootParams(ctx context.Context) error {
 	return err
 }
 
-// checkMayBootArmed refuses the reboot of an armed node that nobody has meant to erase (I7).
+// checkMayBootArmed refuses to reboot an armed node without a recorded wipe or AllowErase (I7).
 func (r *reader) checkMayBootArmed(ctx context.Context) error {
 	if r.facts.Node.Role == lifecycle.Storage {
 		if err := (ceph.FirstBoot{BSS: r.site.BSS, Node: r.facts.Node}).CheckNotArmed(ctx); err != nil {

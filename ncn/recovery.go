@@ -39,7 +39,7 @@ type UnreachableError struct {
 	// Alive reports that the node's SSH server has refused the login or shown an unknown key, or that the
 	// node may be in service. The fault may then be this program's: repair the access instead.
 	Alive bool
-	Err   error // of the attempt to inspect the node
+	Err   error // error of the attempt to inspect the node
 }
 
 func (e *UnreachableError) Error() string {
@@ -163,9 +163,7 @@ func (r *reader) isServing(ctx context.Context) bool {
 	return ready && !n.Unschedulable && !isNew || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 
-// isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new
-// installation, and nobody has restored or saved the node since. The job's consent then still holds.
-// An SSH server that refuses the login must be that of the new installation.
+// isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new installation, and the node was neither restored nor backed up since. The job's permission to erase the node then still applies. An SSH server that refuses the login must belong to the new installation.
 func (r *reader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (bool, error) {
 	if r.facts.Follows == "" {
 		return false, nil
@@ -205,7 +203,7 @@ func (r *reader) selectRollbackImage(context.Context) error {
 	return to.Check()
 }
 
-// checkFinishes decides whether a job's next attempt only finishes the installation of an earlier one.
+// detectFinishOnly sets Facts.Finishes if the job's earlier attempt has installed the node, so that this plan only needs to finish the rebuild.
 func (r *reader) checkFinishes(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
 	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
@@ -222,7 +220,7 @@ func (r *reader) checkFinishes(ctx context.Context) error {
 	return nil
 }
 
-// unlessFinishing wraps a read that a plan needs only to erase the node.
+// unlessFinishing skips a read if the plan only finishes a rebuild, and so erases nothing.
 func (r *reader) unlessFinishing(read func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if r.facts.Finishes {
@@ -232,7 +230,7 @@ func (r *reader) unlessFinishing(read func(context.Context) error) func(context.
 	}
 }
 
-// planBackup plans a backup that no erasing follows. Such a backup is never refused for a doubt.
+// planBackup plans a backup that is not followed by a wipe. Such a backup is never refused because the source of the node's files is ambiguous.
 func (r *reader) planBackup(ctx context.Context) (err error) {
 	if !r.files.OnNode {
 		r.files, err = r.backups().CheckSource(ctx, r.files)
@@ -246,13 +244,13 @@ func (r *reader) planBackup(ctx context.Context) (err error) {
 	default:
 		r.writeRecord(r.files.Source)
 	}
-	if len(r.spec.Paths) > 0 && r.files.OnNode { // the way to drop a path
+	if len(r.spec.Paths) > 0 && r.files.OnNode { // explicit paths replace the earlier ones, so that a path can be dropped
 		r.facts.Record.Paths = r.spec.extraPaths(r.site, r.facts.Node)
 	}
 	return err
 }
 
-// planBackupBeforeErasing plans the backup before an erasing, and selects the files for the new system.
+// planBackupBeforeErasing plans the backup before a wipe, and selects the files for the new system.
 func (r *reader) planBackupBeforeErasing(ctx context.Context) error {
 	return r.planBackupFor(ctx, r.spec.Backup)
 }
@@ -281,8 +279,7 @@ func (r *reader) planBackupFor(ctx context.Context, choice string) error {
 	return nil
 }
 
-// planBackupBeforeBoot plans a backup if a reboot erases a node that answers. The node's files may
-// have changed since its wipe. The wipe of a storage node has removed them, so only new ones count.
+// planBackupBeforeBoot plans a backup if a reboot erases a node that answers, because the node's files may have changed since its wipe. The wipe of a storage node has removed its files, so only new files count there.
 func (r *reader) planBackupBeforeBoot(ctx context.Context) error {
 	f := r.facts
 	if !f.installs(OpReboot) || r.site.Backups == nil {
@@ -299,13 +296,13 @@ func (r *reader) planBackupBeforeBoot(ctx context.Context) error {
 	if err := r.readClusterState(ctx); err != nil {
 		return err
 	}
-	if !r.files.OnNode { // the restore will ask, if the files are in doubt
+	if !r.files.OnNode { // if the source is ambiguous, the restore asks for a choice
 		err := r.planBackup(ctx)
 		f.Source, f.SourceIsChosen = f.Backup, f.Record.Source == ""
 		return err
 	}
 	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.Newest() && r.files.Doubt == "" {
-		return r.planBackupFor(ctx, source) // the choice of the wipe
+		return r.planBackupFor(ctx, source) // keep the source that the wipe selected
 	}
 	return r.planBackupFor(ctx, "")
 }
@@ -336,7 +333,7 @@ func (r *reader) nameBackup() {
 	f.Newest, f.LacksFiles = r.files.Newest(), !r.files.OnNode
 }
 
-// writeRecord updates the last record with all that planning has read.
+// updateRecord sets Facts.Record to the last record, updated with the facts that planning has read.
 func (r *reader) writeRecord(source string) {
 	f, id, record := r.facts, r.inspected, r.files.Last
 	record.Source = source
@@ -369,7 +366,7 @@ func (r *reader) writeRecord(source string) {
 	f.Record = record
 }
 
-// parseImage returns the image of a path of [boot.ImageOf], or nil.
+// parseImage parses a path that [boot.ImageOf] returns. The result is nil if the path names no image.
 func parseImage(root string) *bss.Image {
 	dir, version := path.Split(strings.TrimSuffix(strings.TrimSuffix(root, "/"), "/rootfs"))
 	if image := (bss.Image{Path: strings.TrimSuffix(dir, "/"), Version: version}); image.Check() == nil {
@@ -405,8 +402,7 @@ func mergeMaps(older, newer map[string]string) map[string]string {
 	return all
 }
 
-// readClusterState reads what the cluster knows of the node, for the record of a backup. A backup
-// must also work while the cluster is down: the record then keeps the earlier values.
+// readClusterState reads the node's state in Kubernetes and CPS, for the record of a backup. A backup must also work while the cluster is down: the record then keeps the earlier values.
 func (r *reader) readClusterState(ctx context.Context) error {
 	if r.site.Kube != nil && r.facts.Node.Role != lifecycle.Storage && askBriefly(ctx, r.readKubeNode) == nil {
 		_ = askBriefly(ctx, r.readProjections)

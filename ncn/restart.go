@@ -48,7 +48,7 @@ func (p *planner) restartProcedure() procedure {
 	return proc
 }
 
-// restarter has the runbooks that restart a node.
+// restartRunbooks lists the steps of reboots, maintenance and power operations.
 type restarter struct {
 	node    node
 	role    lifecycle.Role
@@ -58,9 +58,9 @@ type restarter struct {
 
 	followsFailure bool // the plan replaces a failed run of its job, and installs no new system
 
-	// Of a storage node after its wipe.
+	// For a storage node after its wipe.
 	storage          storage
-	runsWipedSystem  bool // it has answered with the system from before the wipe
+	runsWipedSystem  bool // the node still runs the system from before the wipe
 	mayResetOverlays bool // its boot parameters have, or will have, rd.live.overlay.reset
 }
 
@@ -93,7 +93,7 @@ func (s restarter) maintain() (r runbook) {
 	return r
 }
 
-// rebootInService drains the node first. A node without a BMC has no other way, whatever its state.
+// planRebootInService drains the node first. A node without a BMC always gets this runbook, whatever its state.
 func (s restarter) rebootInService() (r runbook) {
 	n, outage := s.node, s.outage()
 	canReturn := n.returns.CanBoot
@@ -157,7 +157,7 @@ func (s restarter) rebootOutOfService() (r runbook) {
 		return r
 	}
 
-	if s.runsWipedSystem { // a canceled rebuild has taken the reset back
+	if s.runsWipedSystem { // a canceled rebuild has undone the overlay reset
 		r.do(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
 	}
 	if n.state.Backup != "" {
@@ -188,7 +188,7 @@ func (s restarter) rebootOutOfService() (r runbook) {
 	return r
 }
 
-// returnToService finishes the work of a failed reboot, which has drained the node and left it off.
+// addReturnSteps finishes the work of a failed reboot, which has drained the node and left it off.
 func (s restarter) returnToService(r *runbook) {
 	if !s.followsFailure {
 		return
@@ -212,7 +212,7 @@ func (s restarter) powerOff() (r runbook) {
 		r.do(s.powerOffStep(n.bmc.CheckPermitted, s.checkWasOn))
 		return r
 	}
-	r.checkAtPlanning(n.outage.MayGoDown, n.bmc.CheckPermitted) // no blocker is waited for: a person wants the answer
+	r.checkAtPlanning(n.outage.MayGoDown, n.bmc.CheckPermitted) // refuse temporary blockers too: the operator expects an immediate answer
 	s.passGate(&r)
 	r.do(s.powerOffStep(n.bmc.CheckPermitted, n.outage.Recheck))
 	s.unlockAtEnd(&r)
@@ -238,7 +238,7 @@ func (s restarter) powerCycle() (r runbook) {
 	return r
 }
 
-// outage returns the outage of takeOut. A storage node has no pods to drain.
+// outageGate returns the gates for addOutOfServiceSteps. A storage node has no pods to drain.
 func (s restarter) outage() gate.Outage {
 	if s.role == lifecycle.Storage {
 		return s.node.outage
@@ -246,7 +246,7 @@ func (s restarter) outage() gate.Outage {
 	return s.node.drain.Outage
 }
 
-// takeOut takes the node out of service.
+// addOutOfServiceSteps adds the steps that take the node out of service.
 func (s restarter) takeOut(r *runbook, canReturn step.Check) {
 	n, outage := s.node, s.outage()
 	r.do(outage.CanSpareStep())
@@ -257,7 +257,7 @@ func (s restarter) takeOut(r *runbook, canReturn step.Check) {
 		drain := n.drain.Step()
 		drain.Temporary = true
 		if n.kube.LeftBy != "" {
-			drain.Done = nil // only a run with an effect has its final steps, which undo that cordon
+			drain.Done = nil // the Finally steps, which undo the cordon, run only after a step with an effect
 		}
 		r.checkAtPlanning(outage.CouldEvict)
 		r.do(drain)
@@ -266,7 +266,7 @@ func (s restarter) takeOut(r *runbook, canReturn step.Check) {
 	r.do(outage.MayGoDownStep(canReturn, n.params.CheckKeepsSystem))
 }
 
-// putBackAtEnd undoes takeOut.
+// addFinalUncordonAndUnlock adds the Finally steps that undo addOutOfServiceSteps.
 func (s restarter) putBackAtEnd(r *runbook) {
 	if s.role != lifecycle.Storage {
 		r.atEnd(s.outage().UncordonStep(s.node.kube.LeftBy))
@@ -274,7 +274,7 @@ func (s restarter) putBackAtEnd(r *runbook) {
 	s.unlockAtEnd(r)
 }
 
-// passGate waits until the node may go down. Nothing drains the node.
+// addGateSteps adds the wait until the node may go down, without a drain.
 func (s restarter) passGate(r *runbook) {
 	r.do(s.node.outage.MayGoDownStep())
 	if s.role != lifecycle.Worker {
@@ -288,7 +288,7 @@ func (s restarter) unlockAtEnd(r *runbook) {
 	}
 }
 
-// powerOffStep lets the system shut down, unless that is forced or the system is lost anyway.
+// powerOffStep shuts the system down cleanly, unless the power-off is forced, or the node is wiped or armed.
 func (s restarter) powerOffStep(before ...step.Check) lifecycle.Step {
 	if s.force == "" && !s.state.Wiped && !s.state.Armed {
 		return s.node.restart.ShutdownStep(before...)
@@ -300,7 +300,7 @@ func (s restarter) powerOffStep(before ...step.Check) lifecycle.Step {
 	return off
 }
 
-// checkWasOn refuses to turn off a node that somebody has turned on since planning: the plan has no gate.
+// checkWasOn refuses to turn off a node that was off at planning and has been turned on since, because such a plan has no gate.
 func (s restarter) checkWasOn(context.Context) error {
 	if s.state.Off {
 		return lifecycle.Precondition.Errorf("the node was off at planning, and is on now; make a new plan")

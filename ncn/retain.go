@@ -10,15 +10,14 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// removeOldBackups applies [Site.Retain] after a backup that has the node's files was read back. The
-// backup of a node that was never restored displaces nothing, even if the caller has chosen its files.
+// removeOldBackups applies [Site.Retain] after a backup with the node's files was verified. The backup of a node that was never restored causes no removal, even if the caller has chosen its files.
 func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
 	if s.Retain == nil || f.Record.Source != f.Backup || f.LacksFiles {
 		return nil
 	}
 	node, keep := f.Node, *s.Retain
 	keep.Prefixes = slices.DeleteFunc(append([]string{f.Backup}, keep.Prefixes...), func(prefix string) bool {
-		return !strings.Contains(prefix, "/"+node.Name+"/") // of another node
+		return !strings.Contains(prefix, "/"+node.Name+"/") // prefix of another node's backup
 	})
 	latest, err := backup.Latest(ctx, s.Backups, node.Name)
 	if err == nil && latest.Prefix == f.Backup { // a newer record may name an older backup

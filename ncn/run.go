@@ -57,7 +57,7 @@ func (h Host) plan(ctx context.Context, op Op, o options) (*lifecycle.Plan, erro
 	return newPlanner(h.site, o.spec, o.hooks).plan(ctx, h.Name, h.site.newID())
 }
 
-// run plans an operation, and runs the plan. verb is the calling function, for errors.
+// runOp plans an operation, and runs the plan. verb is the name of the calling function, for errors.
 func (h Host) run(ctx context.Context, verb string, op Op, opts []Option) error {
 	o := newOptions(opts)
 	p, err := h.plan(ctx, op, o)
@@ -67,7 +67,7 @@ func (h Host) run(ctx context.Context, verb string, op Op, opts []Option) error 
 	return lifecycle.Wrap(h.site.Run(ctx, p, o.run...), verb, p.Target)
 }
 
-// refused marks an error that occurred before any change.
+// wrapRefusal marks an error as a refusal: it occurred before any change.
 func refused(err error, op, host string) error {
 	if err == nil {
 		return nil

@@ -27,16 +27,15 @@ import (
 // Site is one cluster, with the transports to reach it. Set the transports that the program needs. A verb that needs a missing
 // transport returns Invalid before any change, and names the transport. A Site is safe for concurrent use once it is built.
 type Site struct {
-	Inventory lifecycle.Inventory // which nodes exist
+	Inventory lifecycle.Inventory // lists the nodes
 	Exec      lifecycle.Runner    // runs commands on nodes
-	Power     power.Controller    // reaches their BMCs
-	BSS       bss.API             // their boot parameters
-	Kube      kube.API            // the Kubernetes cluster that masters and workers are nodes of
+	Power     power.Controller    // controls the nodes' BMCs
+	BSS       bss.API             // stores the nodes' boot parameters
+	Kube      kube.API            // the Kubernetes cluster of the masters and workers
 	Etcd      etcd.Cluster        // the bare-metal etcd cluster of the masters
 	Backups   backup.Store        // stores the files of nodes
 
-	// BackupPaths are, by role, further files and directories that every backup of a node has, as
-	// with [Paths]. A resumed run keeps the paths of its plan, and a backup those of the one before.
+	// BackupPaths lists, by role, additional files and directories for every backup of a node, like [Paths]. A resumed run keeps the paths of its plan, and a backup keeps the paths of the previous backup.
 	BackupPaths map[lifecycle.Role][]string
 
 	// BackupOptions are this site's options for making, verifying and restoring backups, in addition to those of the roles: for
@@ -58,7 +57,7 @@ type Site struct {
 	CFS services.Configuration
 	CPS services.Projection
 
-	// IMS knows the images in boot-images. Without IMS, no node is erased for such an image.
+	// IMS looks up the images in boot-images. Without IMS, a plan that erases a node for such an image is refused.
 	IMS Images
 
 	// Checks runs tests on nodes. If Checks is nil, a rebuild ends with a validation only if [Validating] is given, and
@@ -69,10 +68,7 @@ type Site struct {
 	// with status 0, within 2 minutes. The command must change nothing. Its name for fakes is "site.health". Default: none.
 	HealthCommand string
 
-	// BeforeNode are the site's own commands before a node is taken out of service by a rebuild, a
-	// reboot or a maintenance, after the checks. AfterNode are those for a node that is back, also by
-	// [PostRebuild] or [PostRebuildKube]. A failed command fails the run, but only HealthCommand keeps a
-	// node cordoned. The commands run in their order. Default: none.
+	// BeforeNode lists the site's own commands that run after the checks, before a rebuild, a reboot or a maintenance takes a node out of service. AfterNode lists the commands that run when the node is back, also in [PostRebuild] and [PostRebuildKube]. A failed command fails the run, but only HealthCommand keeps a node cordoned. The commands run in order. Default: none.
 	BeforeNode, AfterNode []NodeCommand
 
 	// Timeouts limit the waits of runs.
@@ -89,20 +85,17 @@ type Site struct {
 	// Actor names the person or program on whose behalf the verbs act, for the records.
 	Actor string
 
-	// LocalNode is the name of the node that this program runs on: see [Site.CheckNotLocal]. Set it
-	// where the host name is another one, as in a container. Default: the host name.
+	// LocalNode is the name of the node that this program runs on: see [Site.CheckNotLocal]. Set LocalNode if the host name differs from the node's name, as in a container. Default: the host name.
 	LocalNode string
 
-	// Settle is the time that machines need to act. A node stays off for that long, and counts as back
-	// only after it has stayed up for 6 times as long. Default: 5 s. Poll is the polling interval of
-	// waits for a node. Default: 5 s for most waits.
+	// Settle is the time that a machine needs to change its state. A node stays off for this time, and counts as back only after it has stayed up for 6 times as long. Default: 5 s. Poll is the polling interval of waits for a node. Default: 5 s for most waits.
 	Settle, Poll time.Duration
 
 	// NewID returns a new run ID. Default: the time and a random part. Now is the wall clock. Default: time.Now.
 	NewID func() string
 	Now   func() time.Time
 
-	waivers *Waivers // of the request that a copy of the site serves
+	waivers *Waivers // set in the copy of the site that serves one request
 }
 
 // Images is the Image Management Service (IMS), which has a record of each image in boot-images.
@@ -217,7 +210,7 @@ const (
 	viaChecks    = "Checks"
 )
 
-// need refuses a site in which one of these fields is nil, and names all missing ones.
+// requireTransports returns Invalid if one of these fields of the site is nil, and names all missing ones.
 func (s *Site) need(fields ...string) error {
 	if s == nil {
 		return lifecycle.Invalid.Errorf("the site is nil")
@@ -238,8 +231,7 @@ func (s *Site) need(fields ...string) error {
 	return nil
 }
 
-// node returns the node with a name or alias. From here on, only the inventory's name is used, for the lock, the backup and the
-// Node in Kubernetes.
+// findNode returns the node with a name or alias. Callers then use only the inventory's name, for the lock, the backup and the Node in Kubernetes.
 func (s *Site) node(ctx context.Context, name string) (lifecycle.Node, error) {
 	if err := lifecycle.CheckName(name); err != nil {
 		return lifecycle.Node{}, err
@@ -315,7 +307,7 @@ func (s *Site) newID() string {
 	return randid.New(s.now())
 }
 
-// fenced returns the site for the steps of a run (I6). A nil pointer in a field becomes nil.
+// newFencedSite returns a copy of the site whose transports check the run's lease before each write (I6). A field that holds a nil pointer becomes nil.
 func fenced(s *Site) *Site {
 	f := *s
 	f.Exec, f.CFS, f.IMS = wrap(f.Exec, nil), wrap(f.CFS, nil), wrap(f.IMS, nil)
@@ -326,7 +318,7 @@ func fenced(s *Site) *Site {
 	return &f
 }
 
-// wrap returns nil for a missing transport, and else the transport in its wrapper, if there is one.
+// wrapTransport returns nil for a missing transport. Otherwise it applies wrapper, which may be nil.
 func wrap[T any](transport T, wrapper func(T) T) (wrapped T) {
 	switch {
 	case isNil(transport):

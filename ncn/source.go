@@ -23,7 +23,7 @@ func (r *reader) newSelector() sourceSelector {
 	return sourceSelector{r.facts, &r.files, r.backups(), r.inspected, r.spec.DestroyOSDs}
 }
 
-// selectSource takes the caller's choice, or the one backup that can be meant.
+// selectSource takes the caller's choice, or else the only plausible backup.
 func (s sourceSelector) selectSource(ctx context.Context, choice string, erases bool) (err error) {
 	f := s.facts
 	switch {
@@ -44,7 +44,7 @@ func (s sourceSelector) selectSource(ctx context.Context, choice string, erases 
 	}
 	// Only a running Ceph shows that the files of a storage node are complete.
 	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || s.inspected.Wiped == "" && s.inspected.Ceph != "")
-	isSpent := f.Follows != "" && slices.Contains(s.files.Last.Runs, f.Follows) // the choice was about the erased system
+	isSpent := f.Follows != "" && slices.Contains(s.files.Last.Runs, f.Follows) // the choice referred to the system that was erased since
 	switch {
 	case s.files.Doubt != "" && choice == CurrentFiles && canKeep && !isSpent:
 		f.Source, f.SourceIsChosen = CurrentFiles, true
@@ -56,8 +56,7 @@ func (s sourceSelector) selectSource(ctx context.Context, choice string, erases 
 	return nil
 }
 
-// mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's
-// files, which stay on its volumes unless a wipe or an armed boot erases these.
+// mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's files, which stay on its volumes unless a wipe or an armed boot erases the volumes.
 func (s sourceSelector) mayRestoreNothing() bool {
 	return s.facts.Node.Role != lifecycle.Storage || s.facts.Unreachable && !s.destroysOSDs
 }

@@ -54,8 +54,7 @@ type Spec struct {
 	AllowErase bool `json:"allowErase,omitempty"`
 	// Force is the reason for cutting the power without asking Kubernetes, etcd or Ceph.
 	Force string `json:"force,omitempty"`
-	// Drain tells which pods are evicted, and which may stay on a node that goes down. Default: evict
-	// all pods within 15 minutes, and delete their emptyDir data.
+	// Drain selects the pods that are evicted, and the pods that may stay on a node that goes down. Default: evict all pods within 15 minutes, and delete their emptyDir data.
 	Drain *DrainArgs `json:"drain,omitempty"`
 	// Docs is the path of an rpm package with documentation, on the machine that drives the runs.
 	Docs string `json:"docs,omitempty"`
@@ -63,7 +62,7 @@ type Spec struct {
 	Validate *ValidateArgs `json:"validate,omitempty"`
 	// BootTimeoutSeconds limits each wait for a boot. Default: [Timeouts.Boot].
 	BootTimeoutSeconds int `json:"bootTimeoutSeconds,omitempty"`
-	// Waive has the health checks that are not made, each with a reason.
+	// Waive lists the health checks to skip, each with a reason.
 	Waive Waivers `json:"waive,omitempty"`
 
 	// ExpectedDisks has, by host, the IDs of the disks that a person agreed to erase: see
@@ -167,7 +166,7 @@ func (s Spec) checkPolicy() error {
 	return p.Check()
 }
 
-// checkNode refuses a node for which the spec has no meaning.
+// checkNode refuses a node whose role does not fit the spec.
 func (s Spec) checkNode(node lifecycle.Node) error {
 	switch {
 	case s.Role != "" && s.Role != AnyRole && Role(node.Role) != s.Role:

@@ -45,13 +45,13 @@ func (p *planner) storageProcedure() procedure {
 	return procedure{}
 }
 
-// storage has the runbooks of a storage node.
+// storageRunbooks lists the steps of each operation on a storage node.
 type storage struct {
 	node      node
 	ceph      ceph.Host
 	firstBoot ceph.FirstBoot
 	class     nodeClass
-	liveDir   string // of the new system
+	liveDir   string // rd.live.dir of the new system
 }
 
 func (p *planner) newStorage() storage {
@@ -72,12 +72,12 @@ func (p *planner) newStorage() storage {
 	}
 }
 
-// mayInstall refuses to reinstall a node whose next boot might destroy its OSDs.
+// checkInstallKeepsOSDs refuses to reinstall a node whose next boot might destroy its OSDs.
 func (s storage) mayInstall(ctx context.Context) error {
 	return step.All(s.firstBoot.CheckKeepsOSDs, s.node.restart.CheckImageGeneration)(ctx)
 }
 
-// isErasable has the last checks before the node's own installation is erased.
+// checkErasable makes the last checks before the node's own installation is erased.
 func (s storage) isErasable(ctx context.Context) error {
 	n := s.node
 	return step.All(step.EndDryRun, s.ceph.CheckStopped, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
@@ -100,7 +100,7 @@ func (s storage) resetOverlaySteps(before ...step.Check) []lifecycle.Step {
 	return []lifecycle.Step{s.node.params.ResetOverlayStep(s.liveDir, before...)}
 }
 
-// wipeStep only makes the checks if an earlier wipe has left nothing to erase.
+// wipeStep returns the wipe, or a step that only makes the checks if an earlier wipe has left nothing to erase.
 func (s storage) wipeStep(before step.Check) lifecycle.Step {
 	if w := s.node.disks; s.node.state.LacksFiles && len(w.Selection.Groups) == 0 && !w.ErasesTables {
 		wipe := noOpStep("wipe", "an earlier wipe has removed the volumes of "+w.Machine.Node.Name)
@@ -211,7 +211,7 @@ func (s storage) rebuildUnreachable() (r runbook) {
 	return r
 }
 
-// finishRebuild is the rest of a rebuild that has installed the node.
+// planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
 func (s storage) finishRebuild() (r runbook) {
 	r.do(s.node.machine.IdentifyStep())
 	s.returnToCeph(&r)

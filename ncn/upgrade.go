@@ -65,7 +65,7 @@ const (
 	workerGroup  = "workers"
 )
 
-// upgradePolicy adds the order of an upgrade to the caller's policy, whose width is for the workers.
+// upgradePolicy adds the order of an upgrade to the caller's policy. The caller's concurrency limit applies to the workers.
 func upgradePolicy(p rollout.Policy) rollout.Policy {
 	p.Serial, p.PerGroup, p.GroupWidth = true, 1, map[string]int{workerGroup: max(1, p.Width)}
 	p.After = map[string][]string{PostStorage: {storageGroup}, PostKubernetes: {masterGroup, workerGroup, m001}}
@@ -174,7 +174,7 @@ func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.R
 		}
 		images[roleImage{n.Role, image}] = nil
 	}
-	// Two images that were given on purpose must not drop the post-upgrade silently: its run refuses.
+	// If the caller gave two images on purpose, keep the post-upgrade, so that its run reports the mismatch.
 	if !upgraded || isWhole && spec.WorkerImage != nil {
 		return upgraded, nil
 	}

@@ -10,9 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// isUpToDate asks the node and the cluster whether the job's work on a node is done, by whomever.
-// earlier has the job's failed runs on the node. The plan of such a node verifies that the node is
-// healthy: an upgraded node is not erased again only because it is not ready for a moment.
+// isUpToDate reports whether the job's work on a node is already done, by this job or by other means. earlier lists the job's failed runs on the node. The plan of such a node only verifies its health, so that an upgraded node is not erased again because it is briefly not ready.
 func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (bool, error) {
 	op := b.spec.Op
 	if op != OpUpgrade && (len(earlier) == 0 || !op.isOneOf(OpRebuild, OpReboot)) {
@@ -30,11 +28,11 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 	if wanted != nil && boot.ImageOf(now.CmdLine) != boot.ImagePath(wanted.Server("")) {
 		return false, nil
 	}
-	if op != OpReboot && now.Mark.Image != boot.ImageOf(now.CmdLine) { // only its kernel may be new
+	if op != OpReboot && now.Mark.Image != boot.ImageOf(now.CmdLine) { // the node may run a new kernel on the old system
 		return false, nil
 	}
 	if op != OpUpgrade {
-		// The node had a right image before, so only a new installation or a new boot proves the work.
+		// The node already had the right image, so only a new installation or a new boot proves that the work is done.
 		first, err := b.site.factsOf(ctx, earlier[0])
 		was, is := first.Installed, now.Installed
 		if op == OpReboot {
@@ -77,7 +75,7 @@ func (s *Site) factsOf(ctx context.Context, run string) (f Facts, err error) {
 // parts of the spec that need no new system.
 func (p *planner) upToDateProcedure() procedure {
 	proc := procedure{needs: p.site.gateNeeds(p.facts.Node.Role), reads: []step.Check{p.reader.readDocs}}
-	if p.facts.Follows != "" && p.facts.Node.Role != lifecycle.Storage { // the failed run may not have got so far
+	if p.facts.Follows != "" && p.facts.Node.Role != lifecycle.Storage { // the failed run may have ended before CFS configured the node
 		proc.optional = []string{viaCFS}
 	}
 	if p.spec.Op == OpRebuild {

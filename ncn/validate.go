@@ -24,7 +24,7 @@ type ValidateArgs struct {
 	Once bool `json:"once,omitempty"`
 }
 
-// check accepts a nil a.
+// validate refuses malformed arguments. The receiver may be nil.
 func (a *ValidateArgs) check() error {
 	if a == nil {
 		return nil

@@ -83,7 +83,7 @@ func (s *Site) withWaivers(w *Waivers) *Site {
 	return &site
 }
 
-// skipSteps replaces the steps that consist of a waived check.
+// skipWaivedSteps replaces each step whose ID names a waived check by a step that does nothing.
 func (w Waivers) skipSteps(r runbook) {
 	for i, s := range r.steps {
 		check := s.ID

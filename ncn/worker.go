@@ -47,7 +47,7 @@ func (p *planner) workerProcedure() procedure {
 	return procedure{}
 }
 
-// worker has the runbooks of a worker, which needs no parts besides those of every node.
+// workerRunbooks lists the steps of each operation on a worker.
 type worker struct{ node node }
 
 func (p *planner) newWorker() worker { return worker{p.newNode()} }
@@ -113,7 +113,7 @@ func (w worker) rebuildUnreachable() (r runbook) {
 	return r
 }
 
-// finishRebuild is the rest of a rebuild that has installed the node.
+// planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
 func (w worker) finishRebuild() (r runbook) {
 	r.do(w.node.machine.IdentifyStep())
 	w.returnToService(&r)

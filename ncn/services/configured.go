@@ -35,9 +35,7 @@ func configured(ctx context.Context, cfs Configuration, xname string, o options)
 		})
 }
 
-// ConfiguredNow reports whether the configuration service (CFS) leaves a node alone, and why not. CFS configures a node that
-// has a desired configuration, is enabled, and has the status pending. A failed configuration is a Precondition error, because
-// waiting does not repair it.
+// CheckConfigured reports whether the configuration service (CFS) is idle for a node, and why not. CFS configures a node that has a desired configuration, is enabled, and has the status pending. A failed configuration is a Precondition error, because waiting does not repair it.
 //
 // Errors: Invalid (nil cfs, no xname), Precondition, and the errors of cfs.
 func ConfiguredNow(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
@@ -147,7 +145,7 @@ func needCFS(op string, cfs Configuration, xname string) error {
 		return lifecycle.Errorf(lifecycle.Invalid, op, xname, "the configuration service is nil; give one")
 	}
 	if xname == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "no xname; give the node's")
+		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the xname is empty; give the node's xname")
 	}
 	return nil
 }

@@ -1,16 +1,17 @@
-// Package services checks the cluster's services before and after a worker is rebuilt. Before the rebuild, the services must be
-// able to do without the worker; afterwards, they must run on it again.
+// Package services checks the cluster's services before and after a worker is rebuilt. Before the rebuild, the services must be able to do without the worker:
 //
-//	before   the other workers hold Nexus's images     [NexusImages], [PullImages]
-//	         every etcd in pods is complete            [EtcdPods]
-//	         every Postgres has a leader, little lag   [Postgres]
-//	         no Postgres leader runs on the worker     [MovePostgresLeaders]
-//	         nobody configures the worker              [Configured]
-//	         does it project content?                  [RememberProjections]
-//	after    it projects content again, if it did      [Project]
-//	         it was configured since its boot          [Reconfigured]
-//	         its key pods have started                 [KeyPods]
+//   - [NexusImages], [PullImages]: the other workers have the images of Nexus.
+//   - [WaitForEtcdPods]: every etcd cluster that runs in pods is complete.
+//   - [WaitForPostgres]: every Postgres cluster has a leader, and little replication lag.
+//   - [MovePostgresLeaders]: no Postgres leader runs on the worker.
+//   - [WaitUntilConfigured]: CFS is not configuring the worker.
+//   - [ReadProjections]: records whether the worker projects content.
 //
-// A check waits until its condition holds. At its deadline, the error names the missing parts. The functions that end in Now
-// check once, without waiting. Package ncn makes these checks part of its plans.
+// After the rebuild, the services must run on the worker again:
+//
+//   - [RestoreProjector]: the worker projects content again, if it did before.
+//   - [WaitUntilReconfigured]: CFS has configured the worker since its boot.
+//   - [WaitForKeyPods]: the worker's etcd and speaker pods have started.
+//
+// These functions wait until their condition holds. At the deadline, the error names the missing parts. The functions that begin with Check test a condition once, without waiting. Package ncn makes these checks part of its plans.
 package services

@@ -16,7 +16,7 @@ import (
 const (
 	defaultContainer = "kubectl.kubernetes.io/default-container"
 	etcdClusterLabel = "etcd_cluster"
-	etcdDefaultSize  = 3 // of an EtcdCluster whose spec does not tell
+	etcdDefaultSize  = 3 // size of an EtcdCluster without spec.size
 	servicesSpace    = "services"
 )
 

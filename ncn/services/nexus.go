@@ -24,7 +24,7 @@ const (
 	nexusSpace   = "nexus"
 	nexusList    = "cray-precache-images"
 	nexusKey     = "images_to_cache"
-	pullTimeout  = 10 * time.Minute // of one image on one node
+	pullTimeout  = 10 * time.Minute // for one image on one node
 	pullAtOnce   = 8                // nodes
 	referenceMax = 1024             // bytes
 )
@@ -158,7 +158,7 @@ func pullImages(ctx context.Context, w Worker, images []string) error {
 	return multierror.Append(nil, slices.Concat(failed...)...).ErrorOrNil()
 }
 
-// pullLog has the successful pulls of one job.
+// pullLog records the successful pulls of one job.
 type pullLog struct{ done sync.Map } // by pullKey
 
 type pullKey struct{ node, uid, boot, images string }

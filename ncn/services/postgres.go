@@ -14,8 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// maxLag is how many bytes of write-ahead log a replica may be behind its leader: one segment (wal_segment_size), a moment's
-// writing. The bound cannot be 0 on a busy cluster, because the leader publishes its position only every 10 s.
+// maxLag is the maximum replication lag, in bytes of write-ahead log: one segment (wal_segment_size). The bound cannot be 0 on a busy cluster, because the leader publishes its position only every 10 s.
 const maxLag = 16 << 20
 
 // Labels and annotations of Patroni and of spilo's operator.
@@ -30,9 +29,7 @@ const (
 	patroniMaxTTL  = 24 * 60 * 60 // seconds; a larger value is malformed
 )
 
-// Postgres waits until every Postgres cluster is healthy: see [PostgresNow]. The deadline is 15 minutes, or [WithTimeout].
-// Postgres restarts nothing. Errors: Invalid (nil api), Timeout (names the unhealthy clusters and the reasons), and the errors
-// of api.
+// WaitForPostgres waits until every Postgres cluster is healthy: see [CheckPostgres]. The deadline is 15 minutes, or [WithTimeout]. WaitForPostgres restarts nothing. Errors: Invalid (nil api), Timeout (names the unhealthy clusters and the reasons), and the errors of api.
 func Postgres(ctx context.Context, api kube.API, opts ...Option) error {
 	const op = "services.Postgres"
 	if err := needAPI(op, api == nil); err != nil {
@@ -110,7 +107,7 @@ type pgCluster struct {
 
 	status    string
 	instances int
-	record    map[string]string // the leader record; nil is none
+	record    map[string]string // the leader record; nil if there is none
 	resource  string            // of the leader record: endpoints or configmaps
 	labels    map[string]string // of the leader record
 	members   []pgMember
@@ -122,12 +119,12 @@ func (c pgCluster) String() string { return c.namespace + "/" + c.name }
 type pgMember struct {
 	name  string
 	node  string
-	alive bool   // so that its published state is current
+	alive bool   // the pod serves, so its published state is current
 	why   string // why the member is not alive, or its state cannot be read; names the member
 	pgStatus
 }
 
-// pgStatus is the part of a member's status annotation that is judged (Patroni, "member" key).
+// pgStatus holds the relevant fields of a member's status annotation (Patroni, "member" key).
 type pgStatus struct {
 	State    string `json:"state"`
 	Role     string `json:"role"`
@@ -147,7 +144,7 @@ func readPostgres(ctx context.Context, api kube.Objects, o kube.Object, pods []k
 	if err := json.Unmarshal(o.JSON, &body); err != nil {
 		return pgCluster{}, fmt.Errorf("postgresql %s/%s cannot be read: %w", o.Namespace, o.Name, err)
 	}
-	c := pgCluster{status: body.Status.Cluster, instances: 1} // the schema requires a number; one is the least
+	c := pgCluster{status: body.Status.Cluster, instances: 1} // the schema requires a number; assume the minimum
 	if body.Spec.Instances != nil {
 		c.instances = *body.Spec.Instances
 	}
@@ -202,7 +199,7 @@ func leaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (kube.Meta
 		for _, o := range list {
 			_, leader := o.Annotations[patroniLeader]
 			_, renewed := o.Annotations[patroniRenewed]
-			if leader || renewed { // a cluster without a leader has only the second
+			if leader || renewed { // a cluster without a leader has only renewTime
 				return o.Meta, q.Resource, nil
 			}
 		}
@@ -323,7 +320,7 @@ func (c pgCluster) leader() (pgMember, string) {
 	return c.members[at], ""
 }
 
-// incomplete tells which members are missing, or "".
+// describeMissingMembers describes the members that are missing, or returns "".
 func (c pgCluster) incomplete() string {
 	running := 0
 	var not []string
@@ -345,7 +342,7 @@ func (c pgCluster) incomplete() string {
 
 func (m pgMember) runs() bool { return m.alive && (m.State == "running" || m.State == "streaming") }
 
-// behind tells which running replicas do not follow the leader, or "".
+// describeLaggingReplicas describes the running replicas that do not follow the leader, or returns "".
 func (c pgCluster) behind(leader pgMember) string {
 	at, why := c.position(leader)
 	if why != "" {
@@ -366,7 +363,7 @@ func (c pgCluster) behind(leader pgMember) string {
 	return most(bad)
 }
 
-// position returns how far the leader is, in bytes of write-ahead log.
+// leaderWALPosition returns the leader's position in the write-ahead log, in bytes.
 func (c pgCluster) position(leader pgMember) (int64, string) {
 	if text, ok := c.record[patroniOptime]; ok {
 		at, err := strconv.ParseInt(text, 10, 64)

@@ -72,9 +72,7 @@ func running(list []Projector, node string) (ok bool, why string) {
 	return len(bad) == 0, most(bad)
 }
 
-// Project restores the projector of a node, and waits until the projector runs. If a projector is still there, Project only
-// waits. If the node had no projector before, Project does nothing. The deadline is 15 minutes, or [WithTimeout]. Errors:
-// Invalid (nil cps, bad name), Timeout (names the projectors that are not running), and the errors of cps.
+// RestoreProjector restores the projector of a node, and waits until the projector runs. If a projector still exists, RestoreProjector only waits. If the node had no projector before, it does nothing. The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil cps, bad name), Timeout (names the projectors that are not running), and the errors of cps.
 func Project(ctx context.Context, cps Projection, p Projections, opts ...Option) error {
 	const op = "services.Project"
 	if !p.Had {
@@ -102,7 +100,7 @@ func project(ctx context.Context, cps Projection, p Projections, o options) erro
 			case errors.Is(err, lifecycle.NotFound):
 				return false, "the service does not know " + p.Node + " yet", nil // as may happen right after a boot
 			case err != nil:
-				return false, "", err // until retries after a temporary error
+				return false, "", err // waitUntil retries after a temporary error
 			}
 			ok, why := running(list, p.Node)
 			return ok, why, nil

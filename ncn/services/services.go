@@ -37,7 +37,7 @@ const (
 	Unconfigured    ComponentStatus = "unconfigured"
 	Configuring     ComponentStatus = "pending"
 	FailedConfig    ComponentStatus = "failed"
-	FullyConfigured ComponentStatus = "configured" // not Configured, which is the name of a function here
+	FullyConfigured ComponentStatus = "configured"
 )
 
 // Projection is the part of the content projection service (CPS) that a rebuild needs.
@@ -45,7 +45,7 @@ type Projection interface {
 	// Projectors returns the pods that project content on these nodes; no node means all. NotFound: the site has no such
 	// service.
 	Projectors(ctx context.Context, nodes ...string) ([]Projector, error)
-	// Project has the service put a projector on the node.
+	// Project asks the service to start a projector on the node.
 	Project(ctx context.Context, node string) error
 }
 

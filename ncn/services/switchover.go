@@ -98,7 +98,7 @@ func (s switchover) request(ctx context.Context, c pgCluster, nodes map[string]k
 		s.requests[c.String()]++
 	}
 	if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Unknown) {
-		err = nil // the next read tells
+		err = nil // the next poll shows the result
 	}
 	return "leader " + c.record[patroniLeader] + " has not handed over", err
 }

@@ -74,7 +74,7 @@ const (
 // look reports whether a condition holds now, and why not.
 type look func(context.Context) (ok bool, why string, err error)
 
-// until waits for a condition. On a timeout, until adds hint, which is advice for the operator, to the error.
+// waitUntil waits for a condition. On a timeout, it adds hint, which is advice for the operator, to the error.
 func until(ctx context.Context, o options, what, hint string, cond look) error {
 	err := lifecycle.Wait(ctx, what, cmp.Or(o.poll, checkPoll), cmp.Or(o.timeout, checkTimeout), cond)
 	if errors.Is(err, lifecycle.Timeout) {

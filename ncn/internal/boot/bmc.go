@@ -29,7 +29,7 @@ func (b BMC) Address() power.BMC {
 	return power.BMC{Name: node.BMC, Host: node.BMC}
 }
 
-// options report the progress of an operation to the run's observers.
+// powerOptions returns options that report the progress of a power operation to the run's observers.
 func (b BMC) options(ctx context.Context) []power.Option {
 	opts := []power.Option{power.WithProgress(func(what, why string) { lifecycle.Notify(ctx, what, why) })}
 	if poll := b.Machine.Poll; poll > 0 {
@@ -38,7 +38,7 @@ func (b BMC) options(ctx context.Context) []power.Option {
 	return opts
 }
 
-// Reports reports whether the BMC gives that power state.
+// HasPowerState reports whether the BMC reports the given power state.
 func (b BMC) Reports(ctx context.Context, want power.State) (bool, error) {
 	got, err := b.Power.State(ctx, b.Address())
 	return err == nil && got == want, err
@@ -69,8 +69,7 @@ func (b BMC) bootOnceFrom(ctx context.Context, device power.Device) error {
 	return power.SetBoot(ctx, b.Power, b.Address(), power.Boot{Device: device, EFI: true}, b.options(ctx)...)
 }
 
-// CheckStep tries a boot override, and undoes it. Give the step the checks of the step after it, so
-// that a refused plan writes nothing to the BMC. id is "bmc-check" or "bmc-recheck".
+// CheckStep sets a boot override as a test, and undoes it. Pass the checks of the following step as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or "bmc-recheck".
 func (b BMC) CheckStep(id string, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
@@ -126,9 +125,7 @@ func (b BMC) CheckOff(ctx context.Context) error {
 	return err
 }
 
-// Identify checks the BMC of a node that does not answer (I2), and reports whether the machine still
-// has the board with the DMI UUID known. An unknown board is accepted as a replacement if the
-// machine is off, or if all other nodes answer with other UUIDs.
+// Identify checks the BMC of a node that does not answer (I2), and reports whether the machine's board still has the DMI UUID known. An unknown board is accepted as a replacement if the machine is off, or if all other nodes answer with other UUIDs.
 func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known string) (isSameBoard bool, err error) {
 	node, refuse := b.Machine.Node, lifecycle.Precondition.Errorf
 	all, err := inventory.Nodes(ctx)
@@ -143,7 +140,7 @@ func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known 
 	if err != nil || uuid != "" && power.SameUUID(uuid, known) {
 		return err == nil, err
 	}
-	if off, err := b.Reports(ctx, power.Off); off || err != nil { // no node that works is behind it
+	if off, err := b.Reports(ctx, power.Off); off || err != nil { // a machine that is off cannot be another node in service
 		return false, err
 	}
 	unproven := func(why string) error {
@@ -164,7 +161,7 @@ func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known 
 	return false, nil
 }
 
-// IdentifyStep checks that the node still does not answer, and makes Identify again.
+// IdentifyStep checks that the node still does not answer, and calls Identify again.
 func (b BMC) IdentifyStep(inventory lifecycle.Inventory, known string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,

@@ -13,8 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Return applies the gate "can return" (I16) to a node. Once the run has wiped the node, a boot is its
-// only way back, and all checks pass.
+// ReturnGate checks that a node can boot again (I16). Once the run has wiped the node, a boot is the only way to recover it, so all checks pass.
 type Return struct {
 	Params    Params
 	BMC       BMC
@@ -22,9 +21,9 @@ type Return struct {
 	Kube      kube.API // may be nil
 	// ImageName returns the name of an image in IMS. nil means that the site has no IMS.
 	ImageName func(ctx context.Context, id string) (string, error)
-	// Installs tells that the boot installs a system. AllowErase permits that without a wipe.
+	// Installs means that the boot installs a system. AllowErase permits the installation without a wipe.
 	Installs, AllowErase bool
-	// Unreachable tells that the node did not answer at planning.
+	// Unreachable means that the node did not answer at planning.
 	Unreachable bool
 	// ChecksPods checks the pods of the boot services outside a run too. A plan is not refused for a
 	// pod that another node's drain is moving: its steps wait for the pod.

@@ -32,7 +32,7 @@ type HostKeyChange struct {
 
 const verifyKeyAdvice = "compare the key with the node's console, and add it to the known hosts if it matches"
 
-// CheckHostKeySource refuses a source that does not vouch for the key with which the node gave id.
+// CheckHostKeySource refuses a source that does not vouch for the node's current host key. id is the node's identity.
 func CheckHostKeySource(ctx context.Context, source string, api bss.API, m machine.Machine, id machine.Identity) error {
 	refuse := func(problem, advice string) error {
 		return lifecycle.Precondition.Errorf(
@@ -69,8 +69,7 @@ func announcedKeys(ctx context.Context, api bss.API, node lifecycle.Node) (keys 
 	return keys, err
 }
 
-// commandForNewKey returns the inspection of a machine with an unknown host key, or says why no
-// such key is acceptable yet. Call it only after the run's power-on.
+// commandForNewKey returns the command that inspects a machine with an unknown host key, or the reason why no such key is acceptable yet. Call it only after the run's power-on.
 func (r *Restart) commandForNewKey(ctx context.Context) (cmd lifecycle.Command, why string, err error) {
 	if !step.Succeeded(ctx, "boot-script") {
 		if fetched, err := r.fetchedBootScript(ctx); err != nil || !fetched {
@@ -91,7 +90,7 @@ func (r *Restart) commandForNewKey(ctx context.Context) (cmd lifecycle.Command, 
 	return cmd, why, err
 }
 
-// checkMachine refuses another machine than the plan's.
+// checkMachine refuses a machine other than the planned one.
 func (r *Restart) checkMachine(id machine.Identity) error {
 	if err := r.Machine.Match(id); err != nil || !id.NewKey {
 		return err

@@ -42,7 +42,7 @@ func ImagePath(server string) string {
 	return path
 }
 
-// ResetsOverlay reads the parameter as dracut's getargbool does.
+// ResetsOverlay reports whether rd.live.overlay.reset is true, by the rules of dracut's getargbool.
 func ResetsOverlay(params string) bool {
 	value, set := bss.ParseParams(params).Get(resetOverlay)
 	return set && value != "0" && value != "no" && value != "off"
@@ -54,5 +54,5 @@ func LiveDirOf(params string) string {
 	return cmp.Or(dir, "LiveOS")
 }
 
-// HasOverlayReset reports whether the parameter is there at all, with any value.
+// HasOverlayReset reports whether rd.live.overlay.reset is present, with any value.
 func HasOverlayReset(params string) bool { return bss.ParseParams(params).Has(resetOverlay) }

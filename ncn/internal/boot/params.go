@@ -18,7 +18,7 @@ type Params struct {
 	BSS     bss.API // nil at a site without BSS, where only CheckKeepsSystem works
 	Machine machine.Machine
 	Running System // at planning
-	// Image and GlobalData are what SetStep writes. Both may be nil.
+	// Image and GlobalData are the values that SetStep writes. Both may be nil.
 	Image      *bss.Image
 	GlobalData map[string]any
 	// Arms tells a dry run that the plan may arm the node before it disarms the node.
@@ -127,7 +127,7 @@ func (p Params) DisarmStep(id string) lifecycle.Step {
 
 // CheckArmed refuses a node that was disarmed since its wipe, and would boot without its erased disks.
 func (p Params) CheckArmed(ctx context.Context) error {
-	for try := 1; ; try++ { // an answer may be older than the arming
+	for try := 1; ; try++ { // BSS may return a stale entry
 		e, err := p.BSS.Get(ctx, p.Machine.Node.XName)
 		switch {
 		case err != nil || bss.Armed(e):

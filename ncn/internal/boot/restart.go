@@ -26,12 +26,12 @@ type Restart struct {
 	BMC     BMC
 	BSS     bss.API
 	Settle  time.Duration // minimum time between off and on
-	Timeout time.Duration // of each wait
+	Timeout time.Duration // limit of each wait
 
-	// MayCutPower is asked if the system has ignored the request to shut down, and still serves.
+	// MayCutPower is called if the system has ignored the request to shut down, and still serves.
 	MayCutPower step.Check
 
-	LastFetch int64          // of the boot script at planning, in Unix seconds
+	LastFetch int64          // time of the last boot script fetch at planning, in Unix seconds
 	Image     string         // expected image; empty means any
 	FromDisk  bool           // the node must boot from its disks again
 	Installs  bool           // the wiped system must not start again
@@ -41,11 +41,10 @@ type Restart struct {
 	seen seen
 }
 
-// seen is the state of the node right before this driver turned it off, because the node may have rebooted since planning. A
-// driver that takes the run over after the power-on knows only the facts of the plan.
+// preShutdownState is the state of the node right before this driver turned it off, because the node may have rebooted since planning. A driver that takes the run over after the power-on knows only the facts of the plan.
 type seen struct {
 	uuid, boot string
-	fetched    *int64 // when it last fetched its boot script
+	fetched    *int64 // time of the last boot script fetch
 }
 
 // ShutdownStep asks the system to shut down, and cuts the power after 5 minutes.
@@ -104,7 +103,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	return errors.Join(err, power.TurnOn(context.WithoutCancel(ctx), r.BMC.Power, bmc, opts...))
 }
 
-// answers reports whether the node's machine answers now, by its UUID. For an unknown UUID it returns false.
+// isReachable reports whether the node's machine answers now, identified by its UUID. The result is false if the UUID is unknown.
 func (r *Restart) answers(ctx context.Context) bool {
 	uuid := cmp.Or(r.Machine.UUID, r.seen.uuid)
 	if uuid == "" {
@@ -114,7 +113,7 @@ func (r *Restart) answers(ctx context.Context) bool {
 	return err == nil && id.UUID == uuid
 }
 
-// CheckImageGeneration refuses an image for which it is unknown how a storage node is reinstalled.
+// CheckImageGeneration refuses an image of an unknown generation, because the generation decides how a storage node is reinstalled.
 func (r *Restart) CheckImageGeneration(context.Context) error {
 	if strings.HasPrefix(r.Image, OldImages) || strings.HasPrefix(r.Image, NewImages) {
 		return nil
@@ -181,8 +180,7 @@ func (r *Restart) turnOnFromNetwork(ctx context.Context) error {
 	return r.BMC.turnOn(ctx)
 }
 
-// CommandSteps restart a node without a BMC. The command names the boot that it ends, so a
-// repeated command does nothing. That boot may be later than the plan's.
+// RebootCommandSteps restart a node without a BMC. The command carries the ID of the boot to end, so a repeated command does nothing. That boot may be later than the boot at planning.
 func (r *Restart) CommandSteps(before step.Check) []lifecycle.Step {
 	node := r.Machine.Node
 	return []lifecycle.Step{
@@ -226,8 +224,7 @@ func (r *Restart) CommandSteps(before step.Check) []lifecycle.Step {
 // recordedBoot returns the boot that the step "reboot" ends, or "" in a plan without that step.
 func recordedBoot(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
 
-// PowerOnAtEndStep turns a node on that a canceled or failed reboot would leave off. BSS may depend
-// on that very node: if keepsSystem gets no answer, the node boots from its disks.
+// FinalPowerOnStep turns on a node that a canceled or failed reboot would leave off. BSS may depend on the node itself: if keepsSystem gets no answer, the node boots from its disks.
 func (r *Restart) PowerOnAtEndStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "final-power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,

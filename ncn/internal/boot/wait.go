@@ -40,7 +40,7 @@ func (r *Restart) waitBootScript(ctx context.Context) error {
 		if fetched, err := r.fetchedBootScript(ctx); fetched || err != nil {
 			return fetched, "", err
 		}
-		// A cancel disarms the node. A boot that is on its way is left to install the node first.
+		// A cancel disarms the node, so let a boot that is under way install the node first.
 		if err := step.CheckInterrupted(ctx); err != nil && time.Since(began) > step.PowerTimeout {
 			return false, "", err
 		}
@@ -104,7 +104,7 @@ func (r *Restart) HostKeyAtEndSteps() []lifecycle.Step {
 	}}
 }
 
-// waitThen waits until the plan's machine has finished a new boot, and calls use with its answer.
+// waitForNewBoot waits until the planned machine has finished a new boot, and calls use with its identity.
 func (r *Restart) waitThen(ctx context.Context, timeout time.Duration, use func(context.Context, machine.Identity) error) error {
 	what := r.Machine.Node.Name + " to be up on a new boot"
 	return lifecycle.Wait(ctx, what, r.Machine.Interval(), timeout, func(ctx context.Context) (bool, string, error) {
@@ -154,7 +154,7 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 	return id, "", err
 }
 
-// checkSystem refuses another system than the planned one.
+// checkSystem refuses a system other than the planned one.
 func (r *Restart) checkSystem(_ context.Context, id machine.Identity) error {
 	if id.Wiped != "" && r.Installs {
 		advice := ", perhaps because it was disarmed: check metal.no-wipe, and rebuild it again"

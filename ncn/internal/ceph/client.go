@@ -12,8 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Client runs administrative commands about a host on the first other storage node that can. A host
-// that is being installed lacks the keys, or has a new host key.
+// Client runs administrative commands about a host on the first other storage node where they succeed. The host itself may lack the keys, or have a new host key, while it is being installed.
 type Client struct {
 	Inventory lifecycle.Inventory
 	Exec      lifecycle.Runner

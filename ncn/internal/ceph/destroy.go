@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Destroyer has the steps of a rebuild that destroys Host.Destroyed. The node's armed boot erases them.
+// Destroyer has the steps of a rebuild that destroys the OSDs in Host.Destroyed. The node's armed boot erases them.
 type Destroyer struct {
 	Host  Host
 	Wiper disk.Wiper
@@ -83,7 +83,7 @@ func (d Destroyer) IsTurnedOff(ctx context.Context) (bool, error) {
 	return off, err
 }
 
-// PurgeStep has Ceph forget the OSDs, once they are seen to be gone.
+// PurgeStep purges the OSDs from Ceph, after verifying that their volumes are gone.
 func (d Destroyer) PurgeStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-purge", Effect: lifecycle.Idempotent, Summary: "have Ceph forget " + d.Host.Destroyed.String(),
@@ -109,8 +109,7 @@ func (d Destroyer) PurgeStep() lifecycle.Step {
 	}
 }
 
-// ForgetStep removes from the restored files what belongs to the destroyed OSDs. It is a step of its own: once Ceph makes new
-// OSDs, which get the same numbers, these have their files in the same place.
+// RemoveOSDFilesStep removes the restored files of the destroyed OSDs. It is a separate step, because Ceph later creates new OSDs with the same IDs, whose files are in the same place.
 func (d Destroyer) ForgetStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-forget", Effect: lifecycle.Idempotent, Summary: "remove the restored files of " + d.Host.Destroyed.String(),
@@ -126,7 +125,7 @@ func (d Destroyer) ForgetStep() lifecycle.Step {
 	}
 }
 
-// AtEndStep has Ceph use the OSDs again that this run took out of service and did not destroy.
+// CleanupStep marks the OSDs in again that this run marked out and did not destroy.
 func (d Destroyer) AtEndStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-cleanup", Effect: lifecycle.Idempotent, Summary: "have Ceph use " + d.Host.Destroyed.String() + " again if they were not destroyed",

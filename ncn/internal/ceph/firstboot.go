@@ -16,8 +16,7 @@ const (
 	bootstrapCeph = "storage-ceph-cloudinit.sh" // creates a new cluster, and may erase the disks of this one
 )
 
-// FirstBoot is what BSS tells a storage node to do when it is installed. A storage node is armed only
-// to destroy its OSDs, because an armed boot erases their disks.
+// FirstBoot checks and changes the settings in BSS for the first boot of a storage node. A storage node is armed only to destroy its OSDs, because an armed boot erases their disks.
 type FirstBoot struct {
 	BSS  bss.API
 	Node lifecycle.Node

@@ -16,9 +16,9 @@ type Host struct {
 	Machine machine.Machine
 	// Destroyed are the OSDs that the plan destroys, or nil.
 	Destroyed *OSDs
-	// Reinstalls tells that the plan boots a new system before it returns the node to Ceph.
+	// Reinstalls means that the plan boots a new system before it returns the node to Ceph.
 	Reinstalls bool
-	// LacksFiles tells that Ceph could not start on the node as it was at planning.
+	// LacksFiles means that Ceph could not start on the node in its state at planning.
 	LacksFiles bool
 }
 
@@ -46,7 +46,7 @@ func (h Host) StopSteps(mayGoDown step.Check) []lifecycle.Step {
 	}
 }
 
-// CheckStopped refuses if Ceph on the node was started again. In a retry, the Finally steps have done that.
+// CheckStopped refuses if Ceph was started again on the node. Before a retry, the Finally steps have started it.
 func (h Host) CheckStopped(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
 	if err != nil {
@@ -66,7 +66,7 @@ func (h Host) waitFor(ctx context.Context, what string, ok func(status HostStatu
 	})
 }
 
-// shows returns a Done function for a step whose effect Ceph's health shows.
+// newStatusCheck returns a Done function that tests the host's status in Ceph.
 func (h Host) shows(ok func(status HostStatus) bool) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
@@ -74,7 +74,7 @@ func (h Host) shows(ok func(status HostStatus) bool) func(context.Context) (bool
 	}
 }
 
-// daemonsRun reports whether the node's monitor and OSDs run; after a rebuild that destroyed the OSDs, as many new ones.
+// areDaemonsRunning reports whether the node's monitor and OSDs run. After a rebuild that destroyed the OSDs, the same number of new OSDs must run.
 func (h Host) daemonsRun(status HostStatus) bool {
 	return status.Up && (h.Destroyed == nil || status.OSDs >= len(h.Destroyed.All))
 }
@@ -183,7 +183,7 @@ func (h Host) systemMayBeGone(ctx context.Context) bool {
 	return step.Succeeded(ctx, "wipe") || h.Destroyed != nil && step.Tried(ctx, "power-on")
 }
 
-// CheckStillWiped refuses the overlay reset of a reboot if somebody has brought the node back since its wipe.
+// CheckStillWiped refuses the overlay reset of a reboot if the node was brought back into service since its wipe.
 func (h Host) CheckStillWiped(ctx context.Context) error {
 	if step.Succeeded(ctx, "power-off") {
 		return nil

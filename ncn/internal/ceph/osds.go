@@ -20,15 +20,14 @@ const moveTimeout = 24 * time.Hour
 
 // OSDs are the OSDs of a node when the plan was made.
 type OSDs struct {
-	FSID string `json:"fsid"` // of the Ceph cluster
+	FSID string `json:"fsid"` // ID of the Ceph cluster
 	All  []int  `json:"all"`
-	In   []int  `json:"in,omitempty"` // those that Ceph gave data to
+	In   []int  `json:"in,omitempty"` // the OSDs that are marked in
 }
 
 func (o *OSDs) String() string { return "osd." + strings.Join(formatIDs(o.All), ", osd.") }
 
-// ReadOSDs finds the OSDs on the disks that are to be erased, and refuses those that Ceph cannot spare.
-// Of a node that does not answer, ReadOSDs takes all that Ceph lists.
+// ReadOSDs finds the OSDs on the disks to erase, and refuses if Ceph cannot spare them. For a node that does not answer, ReadOSDs returns all OSDs that Ceph lists.
 func (h Host) ReadOSDs(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 	answer, err := h.Client.run(ctx, h.Machine.Node.Name, "ncn.ceph-osds")
 	if err != nil {
@@ -123,7 +122,7 @@ func osdsOn(devices []disk.Device, disks []disk.Disk, tags map[string]string, fs
 	return slices.Compact(osds), err
 }
 
-// cephOSDs is what ceph-osds.sh prints.
+// cephOSDs is the parsed output of ceph-osds.sh.
 type cephOSDs struct {
 	fsid string
 	tree struct {
@@ -143,7 +142,7 @@ type cephNode struct {
 	Children []int   `json:"children"`
 	Status   string  `json:"status"`
 	Weight   float64 `json:"reweight"` // 0 is out
-	Size     int64   `json:"kb"`       // 0 for one that is out
+	Size     int64   `json:"kb"`       // in KiB; 0 for an OSD that is out
 	Used     int64   `json:"kb_used"`
 }
 
@@ -167,10 +166,10 @@ func (c cephOSDs) listOSDs(node string) []cephNode {
 	})
 }
 
-// fullest is how full Ceph lets its OSDs become before it warns.
+// nearFullRatio is the usage of an OSD at which Ceph warns.
 const fullest = 0.85
 
-// spare returns which of a node's OSDs have data, and refuses when the other nodes cannot take the data.
+// checkCanSpare refuses if the other nodes cannot take the data of a node's OSDs. It returns the OSDs that have data.
 func (c cephOSDs) spare(node string, osds []int) (in []int, err error) {
 	refuse := func(format string, args ...any) ([]int, error) {
 		return nil, lifecycle.Precondition.Errorf(format, args...)

@@ -65,8 +65,7 @@ func (h Host) joinSpire(ctx context.Context) error {
 	})
 }
 
-// onMaster runs a command on any master that can, and passes the output to then. With an
-// inventory that has no masters, onMaster does nothing.
+// runOnMaster runs a command on the first master where it succeeds, and passes the output to then. If the inventory has no masters, runOnMaster does nothing.
 func (h Host) onMaster(ctx context.Context, cmd lifecycle.Command, then func([]byte) error) error {
 	nodes, err := h.Client.Inventory.Nodes(ctx)
 	for _, n := range nodes {

@@ -1,5 +1,4 @@
-// Package controlplane keeps the control plane whole while a master is out (I1): the master's
-// member of etcd, the first master, and the API server.
+// Package controlplane keeps the control plane available while a master is out of service (I1). It handles the master's etcd member, the first master, and the API server.
 package controlplane
 
 import (
@@ -34,7 +33,7 @@ type Member struct {
 	Lowest    int `json:"lowest"`
 }
 
-// Etcd is the masters' etcd, and one master's member of it.
+// Etcd is the masters' etcd cluster, and the member of one master.
 type Etcd struct {
 	Cluster   etcd.Cluster
 	BSS       bss.API
@@ -68,7 +67,7 @@ func (e Etcd) ReadMember(ctx context.Context) (*Member, error) {
 	return m, etcd.MayLeave(members, own[0])
 }
 
-// Tolerance returns how many members may fail now, and at least while the masters are out in turn.
+// Tolerance returns how many members may fail now, and the minimum while the masters are taken out one by one.
 func (e Etcd) Tolerance(ctx context.Context, masters []string) (now, worst int, err error) {
 	peers, err := e.peers(ctx)
 	if err != nil {
@@ -129,7 +128,7 @@ func (e Etcd) peers(ctx context.Context) (map[string]string, error) {
 	return peers, nil
 }
 
-// SnapshotStep saves a snapshot of all keys of etcd as the backup to.
+// SnapshotStep saves a snapshot of etcd in the given backup.
 func (e Etcd) SnapshotStep(to files.Backup) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-snapshot", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout,
@@ -182,7 +181,7 @@ func (e Etcd) snapshot(ctx context.Context, out io.Writer, created time.Time) er
 	return archive.Close()
 }
 
-// LeaveStep removes the node from etcd. This makes the node's data worthless, so all checks for the erasing are made before.
+// LeaveStep removes the node from etcd. The removal invalidates the node's data, so all checks for the wipe come first.
 func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-leave", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,

@@ -17,13 +17,13 @@ type FirstMaster struct {
 	BSS       bss.API
 	Inventory lifecycle.Inventory
 	Machine   machine.Machine
-	// CheckInService refuses a master that does not take work.
+	// CheckInService refuses a master that is not in service.
 	CheckInService func(context.Context, lifecycle.Node) error
 	// InstallDocs installs the package with the script of the promotion on a master that lacks it.
 	InstallDocs func(context.Context, machine.Machine) error
 }
 
-// CheckIsOther refuses unless another master is the first one.
+// CheckNotFirstMaster refuses unless another master is the first master.
 func (f FirstMaster) CheckIsOther(ctx context.Context) error {
 	switch first, err := f.readName(ctx); {
 	case err != nil:
@@ -59,8 +59,7 @@ func (f FirstMaster) PromoteStep() lifecycle.Step {
 	}
 }
 
-// promote tries to promote the other masters, one after the other. The promotion's script always ends
-// with status 0, so our script checks the files that it writes.
+// promoteOtherMaster tries to promote the other masters, one after the other. CSM's promotion script always exits with status 0, so promote.sh checks the files that the script writes.
 func (f FirstMaster) promote(ctx context.Context) error {
 	nodes, err := f.Inventory.Nodes(ctx)
 	if err != nil {

@@ -26,7 +26,7 @@ type Disk struct {
 // FormatSize returns "480.1 GB".
 func FormatSize(bytes int64) string { return fmt.Sprintf("%.1f GB", float64(bytes)/1e9) }
 
-// Selection lists what a wipe would do to a machine's disks.
+// Selection lists the devices that a wipe would erase, release or keep.
 type Selection struct {
 	WipeTargets []Disk   `json:"wipeTargets"`      // disks to erase
 	Kept        []Disk   `json:"kept,omitempty"`   // disks for the OSDs of a storage node
@@ -35,10 +35,10 @@ type Selection struct {
 	Groups      []string `json:"groups,omitempty"` // volume groups
 	Arrays      []string `json:"arrays,omitempty"` // MD arrays
 	Crypts      []string `json:"crypts,omitempty"` // LUKS containers, by their open devices
-	Media       []string `json:"media,omitempty"`  // USB sticks that CSM was installed from: are ejected
+	Media       []string `json:"media,omitempty"`  // USB sticks that CSM was installed from, to eject
 }
 
-// Device is a block device as lsblk prints it, with what a probe found on it.
+// Device is a block device as lsblk prints it, with the results of a probe.
 type Device struct {
 	Name       string   `json:"name"`
 	Type       string   `json:"type"`
@@ -139,10 +139,10 @@ func refuse(format string, args ...any) error {
 	return lifecycle.Precondition.Errorf(format, args...)
 }
 
-// installation lists what a node's own installation has on the disks that a wipe erases.
+// installation lists the mounts, services and volumes of a node's own installation on the disks that a wipe erases.
 type installation struct {
 	mounts   []string // in the order in which a wipe unmounts them
-	services []string // use the mounts
+	services []string // units that use the mounts
 	group    string   // a volume group besides those of all roles
 	crypt    string   // the open device of a LUKS container, and the container's label
 }
@@ -246,7 +246,7 @@ func Select(devices []Device, role lifecycle.Role) (Selection, error) {
 	slices.SortFunc(s.WipeTargets, byID)
 	slices.SortFunc(s.System, byID)
 	slices.SortFunc(s.Kept, byID)
-	for _, list := range []*[]string{&s.Umounts, &s.Groups, &s.Arrays, &s.Crypts} { // one may lie over several disks
+	for _, list := range []*[]string{&s.Umounts, &s.Groups, &s.Arrays, &s.Crypts} { // a device may span several disks
 		slices.Sort(*list)
 		*list = slices.Compact(*list)
 	}
@@ -255,7 +255,7 @@ func Select(devices []Device, role lifecycle.Role) (Selection, error) {
 	return s, nil
 }
 
-// addMedium has a USB stick ejected that CSM was installed from: a boot from the stick would begin another installation.
+// addMedium selects a USB stick that CSM was installed from for ejection, because a boot from the stick would start another installation.
 func (s *Selection) addMedium(d *Device) {
 	if d.Tran != "usb" && d.Type != "loop" { // an image on the stick is mounted, too
 		return
@@ -343,7 +343,7 @@ func (s *Selection) add(own installation, d *Device, disk Disk) error {
 	return nil
 }
 
-// stack checks one device on a disk.
+// addDevice checks one device on a disk, and adds the mounts, volume groups, arrays and LUKS containers that the wipe must release.
 func (s *Selection) stack(own installation, disk Disk, d *Device) error {
 	if d.Mountpoint != "" && !slices.Contains(own.mounts, d.Mountpoint) {
 		return refuse("%s (%s) is mounted at %s, which does not belong to this node's installation; unmount it, or take the disk out", d.Name, disk.ID, d.Mountpoint)
@@ -378,7 +378,7 @@ func (s *Selection) stack(own installation, disk Disk, d *Device) error {
 	return nil
 }
 
-// foreign returns why the device's content may not belong to this node's own installation, or "" if it does, or if there is none.
+// whyForeign returns the reason why the device's content may not belong to this node's own installation. The result is "" for own content, and for an empty device.
 func (d *Device) foreign(own installation) string {
 	switch {
 	case d.Signature == "crypto_LUKS" && d.label == own.crypt && own.crypt != "":

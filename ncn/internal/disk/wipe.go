@@ -44,7 +44,7 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// CheckUnchanged refuses if the disks would now be selected otherwise than at planning.
+// CheckUnchanged refuses if the current selection of disks differs from the selection at planning.
 func (w Wiper) CheckUnchanged(ctx context.Context) error {
 	_, err := w.sameDisks(ctx)
 	return err
@@ -73,8 +73,7 @@ func (w Wiper) sameDisks(ctx context.Context) (digest string, err error) {
 	return digest, nil
 }
 
-// CheckNoneAdded refuses a disk that was added after the wipe, because the armed boot would erase it too. A node that does not answer for
-// two minutes is turned off unchecked, and the step's record says so: the node has no other way back.
+// CheckNoneAdded refuses a disk that was added after the wipe, because the armed boot would erase it too. A node that does not answer for two minutes passes unchecked, with a remark in the step's record, because only a boot can recover the node.
 func (w Wiper) CheckNoneAdded(ctx context.Context) error {
 	node := w.Machine.Node
 	var devices []Device
@@ -97,7 +96,7 @@ func (w Wiper) CheckNoneAdded(ctx context.Context) error {
 	return Selection{WipeTargets: w.Selection.WipeTargets, System: w.Selection.System}.compare(Selection{WipeTargets: now.WipeTargets, System: now.System})
 }
 
-// wipe starts the erasing on the node, and waits until it has ended.
+// wipeDisks starts the wipe on the node, and waits until it has ended.
 func (w Wiper) wipe(ctx context.Context) error {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
@@ -117,7 +116,7 @@ func Token(ctx context.Context) string {
 	return step.RunID(ctx)
 }
 
-// MayHaveErased reports whether this run's wipe has begun to write on the node's disks. A node that cannot be asked may be erased.
+// MayHaveErased reports whether this run's wipe has begun to write to the node's disks. The result is true if the node does not answer.
 func (w Wiper) MayHaveErased(ctx context.Context) bool {
 	l, err := w.readStatus(ctx, Token(ctx))
 	stopped := l.state == "absent" || l.state == "refused" || l.state == "failed"
@@ -142,7 +141,7 @@ func (w Wiper) start(ctx context.Context, token, input string) error {
 	return w.outcomeUnknown(w.waitEnd(ctx, token))
 }
 
-// outcomeUnknown returns the error for an erasing that was started and can no longer be observed.
+// outcomeUnknown returns the error for a wipe that was started and can no longer be observed.
 func (w Wiper) outcomeUnknown(err error) error {
 	if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied {
 		return err
@@ -187,7 +186,7 @@ func (w Wiper) input(digest string, victims []Disk) string {
 	return b.String()
 }
 
-// waitEnd waits until the erasing has ended, and returns its error.
+// waitForCompletion waits until the wipe has ended, and returns its error.
 func (w Wiper) waitEnd(ctx context.Context, token string) error {
 	dead, look := false, w.statusPoller(token)
 	return lifecycle.Wait(ctx, "the erasing on "+w.Machine.Node.Name, cmp.Or(w.Machine.Poll, time.Second), wipeTimeout, func(ctx context.Context) (bool, string, error) {
@@ -235,10 +234,7 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// waitStatus retries until the node answers, because the erasing may go on behind a broken connection. If the step had begun, a
-// missing token counts only when it is missing twice, with a pause in between, because the start command may still have been on
-// its way. Before the second look, a successor makes the node refuse the commands of earlier drivers,
-// which could otherwise arrive after the run has ended.
+// waitStatus retries until the node answers, because the wipe may continue after a connection broke. If the step had begun, the token must be missing in two consecutive polls, because the start command may still be in transit. Before the second poll, a new driver makes the node refuse the commands of earlier drivers, which could otherwise arrive after the run has ended.
 func (w Wiper) waitStatus(ctx context.Context, token string) (l wipeStatus, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	absent, look := 0, w.statusPoller(token)
@@ -263,8 +259,7 @@ func (w Wiper) waitStatus(ctx context.Context, token string) (l wipeStatus, err 
 	return l, err
 }
 
-// areBlank decides whether the wipe has happened on a node that was rebooted since planning, and so has no token: it has if all
-// selected disks are empty.
+// areDisksBlank reports whether all selected disks are empty. That is the only evidence of the wipe on a node that was rebooted since planning, and so has lost the token.
 func (w Wiper) areBlank(ctx context.Context) (bool, error) {
 	devices, _, err := List(ctx, w.Machine)
 	if err != nil {
@@ -285,7 +280,7 @@ func (w Wiper) areBlank(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// wipeStatus is the progress of the erasing.
+// wipeStatus is the progress of a wipe.
 type wipeStatus struct {
 	xname  string
 	uuid   string
@@ -297,7 +292,7 @@ type wipeStatus struct {
 	alive  bool
 }
 
-// erasedDisks lists the disks that a stopped erasing has erased.
+// erasedDisks lists the disks that were erased before the wipe stopped.
 func (l wipeStatus) erasedDisks() string {
 	if len(l.erased) == 0 {
 		return "no disk was erased"
@@ -305,7 +300,7 @@ func (l wipeStatus) erasedDisks() string {
 	return "erased before that: " + strings.Join(l.erased, ", ")
 }
 
-// refusalTime is the time for a wrong machine to report that it refused the wipe. It compares its identity before anything else.
+// refusalTime is the time that a wrong machine gets to report that it refused the wipe. The script checks the machine's identity first.
 const refusalTime = 5 * time.Second
 
 // statusPoller returns readStatus for one wait. The wait ends when another machine has answered for refusalTime.

@@ -17,7 +17,7 @@ const PackagePath = "root/docs-csm-latest.noarch.rpm"
 // Missing is the advice for a cluster without the package.
 const Missing = "no master has /root/docs-csm-latest.noarch.rpm: put the package docs-csm there, or name it (docs)"
 
-// HasPackage matches a master from which the package can be copied.
+// HasPackage reports whether the package can be copied from a master with these features.
 func HasPackage(f machine.Features) bool { return f.Has(machine.DocsRPM) }
 
 // CopyStep installs the package of another master on a master that lacks docs-csm.

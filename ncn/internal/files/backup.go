@@ -27,11 +27,11 @@ type Backup struct {
 	Prefix  string      // of the new backup; empty if the plan makes none
 	Info    backup.Info // of the new backup
 	Record  Record      // of the new backup
-	// Source is what the plan restores: Prefix, another backup, None or Current.
+	// Source names the files that the plan restores: Prefix, another backup, None or Current.
 	Source string
-	// IsChosen tells that the caller has named Source.
+	// IsChosen means that the caller has named Source.
 	IsChosen bool
-	// Installs tells that the restore is for an installation that lacks its files.
+	// Installs means that the restore is for an installation that lacks its files.
 	Installs bool
 	// Prune removes older backups, once the new one is verified.
 	Prune func(context.Context) error
@@ -116,9 +116,7 @@ func (f Backup) IsComplete(ctx context.Context) (bool, error) {
 // staleAfter is the age at which the backup of a run is compared with the node again.
 const staleAfter = 10 * time.Minute
 
-// CheckSaved refuses an erasing unless the new backup and the source can be read (I4). If the run was
-// interrupted since its backup, the node's files must not have changed (I18). Otherwise they may, so
-// that a log among them forbids no rebuild.
+// CheckSaved refuses a wipe unless the new backup and the source can be read (I4). If the run was interrupted since its backup, the node's files must be unchanged (I18). In an uninterrupted run they may change, so that a log file among them does not prevent the rebuild.
 func (f Backup) CheckSaved(ctx context.Context) error {
 	m, err := backup.Verify(ctx, f.Store, f.Prefix, f.Options...)
 	if err == nil && f.Source != f.Prefix && f.Source != None {
@@ -131,7 +129,7 @@ func (f Backup) CheckSaved(ctx context.Context) error {
 		return err
 	}
 	unsaved, err := f.listUnsaved(ctx, m, f.paths())
-	if err != nil && step.Succeeded(ctx, "wipe") { // a wiped node that hangs has no other way back
+	if err != nil && step.Succeeded(ctx, "wipe") { // only a boot can recover a wiped node that hangs
 		return ctx.Err()
 	}
 	if len(unsaved) > 0 {
@@ -175,8 +173,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	}
 }
 
-// create makes the backup, and reads it back. Only a backup that stands for the node's files must
-// have the required ones.
+// createAndVerify makes the backup, and reads it back. The required paths may be missing unless the backup is the source of the node's files.
 func (f Backup) create(ctx context.Context, paths []string) (err error) {
 	if f.Info.Meta, err = json.Marshal(f.Record); err != nil {
 		return err
@@ -196,8 +193,7 @@ func (f Backup) create(ctx context.Context, paths []string) (err error) {
 	return f.Verify(ctx)
 }
 
-// wasLeftIncomplete reports whether the caller has chosen files for the node that lack a required
-// path. That choice must not forbid all later backups. A storage node has no such choice.
+// wasLeftIncomplete reports whether the caller has chosen files for the node that lack a required path. Such a choice must not prevent later backups. A storage node has no such choice.
 func (f Backup) wasLeftIncomplete(ctx context.Context) bool {
 	id, err := f.Machine.Inspect(ctx)
 	if err != nil || f.Machine.Node.Role == lifecycle.Storage {

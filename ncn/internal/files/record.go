@@ -31,11 +31,9 @@ const (
 	Restored  = "restored"
 )
 
-// Record is the metadata in the manifest of each backup. Each record repeats what still holds of the
-// one before it, so the newest one is all that a later run needs.
+// Record is the metadata in the manifest of each backup. Each record repeats the values of the previous record that are still valid, so a later run needs only the newest record.
 type Record struct {
-	// Source is the backup that has the node's files: this one, an older one, or None. An empty Source
-	// means that nobody has decided between the older backup and the files of this one.
+	// Source is the backup that has the node's files: this one, an older one, or None. An empty Source means that the choice between the older backup and this one is still open.
 	Source string `json:"source"`
 	// Installation is the last installation that was seen with the node's files.
 	Installation string   `json:"installation,omitempty"`
@@ -45,14 +43,14 @@ type Record struct {
 	HostKey   string `json:"hostKey,omitempty"`   // fingerprint
 	Certified bool   `json:"certified,omitempty"` // a host CA had signed the host key
 
-	Image    *bss.Image `json:"image,omitempty"`    // the last one that was seen in service
-	Rollback *bss.Image `json:"rollback,omitempty"` // the one before the last change of the image
+	Image    *bss.Image `json:"image,omitempty"`    // the image that the node last ran in service
+	Rollback *bss.Image `json:"rollback,omitempty"` // the image before the last image change
 
 	Kube     kube.Memory `json:"kube,omitzero"`
-	Projects bool        `json:"projects,omitempty"` // content, for CPS
+	Projects bool        `json:"projects,omitempty"` // the node projected content (CPS)
 	// Runs are the run that last erased the node, and the run whose cordon it took over.
 	Runs []string   `json:"runs,omitempty"`
-	OSDs *ceph.OSDs `json:"osds,omitempty"` // that the last erasing destroyed
+	OSDs *ceph.OSDs `json:"osds,omitempty"` // the OSDs that the last rebuild destroyed
 }
 
 // State tells where the files of a node are (I18).
@@ -61,12 +59,12 @@ type State struct {
 	Last    Record           // of the newest backup that can be read
 
 	OnNode bool   // the node answers, and has its files
-	Stage  string // of the node's mark, or ""
-	// Source is the backup that has the files, or None. With a Doubt, Source may be empty.
+	Stage  string // stage in the node's mark, or ""
+	// Source is the backup that has the files, or None. If Ambiguity is set, Source may be empty.
 	Source string
-	// Doubt tells why Source may be the wrong backup for a node that lacks its files.
+	// Ambiguity explains why Source may be the wrong backup for a node that lacks its files.
 	Doubt string
-	// Overwrites is false if the only Doubt is about files that a restore would leave alone.
+	// Overwrites is false if Ambiguity only concerns files that a restore would not replace.
 	Overwrites bool
 }
 
@@ -152,8 +150,7 @@ func isUnusable(err error) bool {
 	return errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Precondition)
 }
 
-// CheckSource adds the doubts that only the archive and the files show: the source is damaged, or an
-// installation that lacks its files has got other ones since its first boot.
+// CheckSource sets the ambiguities that only the archive and the node's files reveal: the source is damaged, or files have changed since the first boot of an installation that was never restored.
 func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
 	if s.Doubt != "" || s.Source == None {
 		return s, nil

@@ -102,7 +102,7 @@ func (f Backup) restoreStep() lifecycle.Step {
 	}
 }
 
-// mayKeepVolumes reports whether files that a storage node has kept win over those of the backup.
+// mayKeepVolumes reports whether files that a storage node has kept take precedence over the backup.
 func (f Backup) mayKeepVolumes() bool {
 	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.hasArchive() && !f.IsChosen
 }
@@ -133,7 +133,7 @@ func (f Backup) mark(ctx context.Context, id machine.Identity, stage string) err
 	return f.Machine.Change(ctx, "ncn.mark-files", stage, cmp.Or(f.Source, id.Mark.Source), id.Mark.Image)
 }
 
-// isRestored reports whether the node has the files, and knows that.
+// isRestored reports whether the node has the files, and its mark records the restore.
 func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	if lifecycle.InDryRun(ctx) && f.Prefix != "" {
 		return false, lifecycle.NotYet
@@ -151,7 +151,7 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	return err == nil && differs(m, now) == "", err
 }
 
-// restore calls before when the archive is verified, and nothing is in the way.
+// restoreArchive restores the source backup. It calls before once the archive is verified and no directory conflicts with it.
 func (f Backup) restore(ctx context.Context, before func(context.Context, backup.Manifest) error) error {
 	m, err := backup.Restore(ctx, f.Store, f.Source, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
 		had, err := f.find(ctx, paths(m))
@@ -237,9 +237,7 @@ func (f Backup) mayRestore(ctx context.Context) error {
 		"were replaced; stop Ceph there first (systemctl stop ceph.target)")
 }
 
-// checkStillBlank refuses the restore of a rebuild that is resumed long after its backup, if the restore
-// would replace changed files: people may have taken the node into use. Sooner, the changes are
-// taken for those of the configuration service, as in a run that was not interrupted.
+// checkStillBlank refuses the restore of a rebuild that is resumed long after its backup, if the restore would replace changed files: the node may have been put to use. After a short interruption, the changes are attributed to the configuration service, as in an uninterrupted run.
 func (f Backup) checkStillBlank(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	saved := lifecycle.LastRecord(ctx, "backup").Time

@@ -61,13 +61,13 @@ func directories(m backup.Manifest) []string {
 	return all
 }
 
-// unpacking tells where restore.sh unpacks each entry of an archive, and the steps after that.
+// unpackPlan lists where restore.sh unpacks each entry of an archive, and the steps that follow.
 type unpacking struct {
 	name  string
-	stay  []string          // directories that the node has
-	uses  []string          // those of them in which something is unpacked
-	above []string          // directories that are made, and that the archive does not list, where they are unpacked
-	at    map[string]string // where an entry is unpacked, by its path; a directory that stays has no such place
+	stay  []string          // directories that exist on the node
+	uses  []string          // existing directories in which entries are unpacked
+	above []string          // unpack locations of new parent directories that the archive does not list
+	at    map[string]string // unpack location of each entry, by path; existing directories have none
 	steps []string
 }
 
@@ -116,7 +116,7 @@ func newUnpacking(m backup.Manifest, there map[string]found) *unpacking {
 		moves = append(moves, "move", "/"+top)
 	}
 	u.steps = slices.Concat(u.steps, moves, last)
-	if len(u.uses) == 0 { // the list of steps needs one
+	if len(u.uses) == 0 { // the list of steps needs a directory too
 		u.uses = []string{u.stay[len(u.stay)-1]}
 	}
 	for _, list := range []*[]string{&u.uses, &u.above} {

@@ -18,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// NetworkBoot is the next boot of a node from the network, with the means to check that boot.
+// NetworkBoot describes the next network boot of a node, with the transports to check it.
 type NetworkBoot struct {
 	Node     lifecycle.Node
 	Entry    bss.Entry // the parameters of that boot
@@ -129,7 +129,7 @@ func (b NetworkBoot) requestFiles(ctx context.Context, urls []string) ([]string,
 			break
 		}
 	}
-	if asked == 0 && b.Down { // no node is left to ask, and one must boot first
+	if asked == 0 && b.Down { // no other node answers, so this one must boot first
 		return nil, ctx.Err()
 	}
 	return nil, cmp.Or(ctx.Err(), cannotReturn(lifecycle.Unavailable,

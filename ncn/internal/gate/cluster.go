@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Cluster has the sources of evidence for the gates "may go down" and "is back".
+// Cluster has the transports for the gates MayGoDown and IsBack.
 type Cluster struct {
 	Inventory lifecycle.Inventory
 	Kube      kube.API
@@ -55,7 +55,7 @@ type Machine struct {
 // Blocker is the reason why a gate is closed. Its kind is Precondition.
 type Blocker struct {
 	Reason string
-	// Temporary reports that the reason usually ends without a person, so that a run waits.
+	// Temporary means that the blocker usually clears without an operator, so a run waits for it.
 	Temporary bool
 	// Locked names the run that holds the lock of the node's role, if that is the reason.
 	Locked *lifecycle.LockedError

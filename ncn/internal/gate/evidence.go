@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// probe inspects a node, and tells why the node does not count as up.
+// probeNode inspects a node, and returns the reason why it does not count as up, or "".
 func (c Cluster) probe(ctx context.Context, node lifecycle.Node) (m Machine, why string) {
 	m, err := c.Inspect(ctx, node)
 	switch {
@@ -27,8 +27,7 @@ func (c Cluster) probe(ctx context.Context, node lifecycle.Node) (m Machine, why
 	return m, ""
 }
 
-// findOutage tells why a master or worker takes no work, or returns "". A Node stays Ready for 40 to
-// 50 s after its shutdown (node-monitor-grace-period), so the machine is asked too.
+// findOutage returns the reason why a master or worker is out of service, or "". A Node stays Ready for 40 to 50 s after its shutdown (node-monitor-grace-period), so the machine is asked too.
 func (c Cluster) findOutage(ctx context.Context, node lifecycle.Node, n kube.Node) string {
 	switch ready, why := n.Ready(); {
 	case n.Name == "":
@@ -51,7 +50,7 @@ func (c Cluster) findOutage(ctx context.Context, node lifecycle.Node, n kube.Nod
 
 const staleKubelet = "the kubelet has not reported since the boot"
 
-// CheckInService returns a [Blocker] unless a master takes work, and is healthy in etcd.
+// CheckInService returns a [Blocker] unless a master is in service, and healthy in etcd.
 func (c Cluster) CheckInService(ctx context.Context, master lifecycle.Node) error {
 	n, err := c.Kube.Node(ctx, master.Name)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {

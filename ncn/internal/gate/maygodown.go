@@ -28,8 +28,7 @@ func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 	return spare
 }
 
-// CanSpare returns a [Blocker] unless the other nodes can do without the node. A node that serves
-// nothing can always be spared, so that its own fault never forbids its repair.
+// CanSpare returns a [Blocker] unless the other nodes can do without the node. A node that serves nothing can always be spared, so that its own fault never prevents its repair.
 func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
 	sameNode := c.checkSameNode(ctx, node)
 	if sameNode != nil && !IsTemporary(sameNode) {
@@ -63,11 +62,10 @@ func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
 	return c.canSpareWorker(ctx, node, peers, nodes)
 }
 
-// lastSpare names the worker that the job last found in service.
+// lastSpare caches the name of the worker that the job last found in service.
 type lastSpare struct{ name atomic.Value }
 
-// isLastSpareInService passes the gate of a worker without listing all nodes. Only the name of the
-// other worker is remembered: all evidence is new. After false, the full check decides.
+// isLastSpareInService passes the gate of a worker without listing all nodes. Only the name of the other worker is cached; its state is read again. If the result is false, the full check decides.
 func (c Cluster) isLastSpareInService(ctx context.Context, node lifecycle.Node) bool {
 	name, _ := jobscope.Value[lastSpare](ctx).name.Load().(string)
 	if name == "" || name == node.Name {
@@ -130,7 +128,7 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 		var why string
 		if ready, _ := nodes[node.Name].Ready(); ready {
 			why = c.findOutage(ctx, peer, nodes[peer.Name])
-		} else { // two masters without kubelets must not forbid each other's repair
+		} else { // two masters without kubelets must not block each other's repair
 			_, why = c.probe(ctx, peer)
 		}
 		if why != "" {
@@ -152,8 +150,7 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 	return nil
 }
 
-// canSpareStorage requires Ceph's consent. Ceph needs about 20 s to miss a host that lost its power
-// (osd_heartbeat_grace), so the other storage nodes must answer too.
+// canSpareStorage requires that Ceph reports the node as OK to stop. Ceph needs about 20 s to notice a host that lost its power (osd_heartbeat_grace), so the other storage nodes must answer too.
 func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {
 		return c.CheckNotInUse(ctx, node)

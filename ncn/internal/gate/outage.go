@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// IDs of the steps that other steps ask about.
+// IDs of the steps whose results other steps read.
 const (
 	stepLock      = "lock"
 	stepMayGoDown = "safe-to-stop"
@@ -30,13 +30,13 @@ type Outage struct {
 	drains      bool
 }
 
-// NewOutage returns the outage of a plan that finds the node empty, or refuses.
+// NewOutage returns the outage of a plan without a drain, which refuses a node that has pods.
 func NewOutage(c Cluster, node lifecycle.Node, backTimeout time.Duration) Outage {
 	c.KeepsControlPlane = true
 	return Outage{Cluster: c, Node: node, BackTimeout: backTimeout}
 }
 
-// WithDrain returns the outage of a plan that empties the node by itself.
+// WithDrain returns the outage of a plan that drains the node.
 func (o Outage) WithDrain() Outage {
 	o.drains, o.Cluster.KeepsControlPlane = true, false
 	return o
@@ -51,15 +51,15 @@ func (o Outage) MayGoDown(ctx context.Context) error { return o.Cluster.MayGoDow
 // CheckNotInUse is [Cluster.CheckNotInUse] for the node.
 func (o Outage) CheckNotInUse(ctx context.Context) error { return o.Cluster.CheckNotInUse(ctx, o.Node) }
 
-// CouldSpare is CanSpare for blockers that need a person. A run waits for the others.
+// PrecheckCapacity is CanSpare without temporary blockers, which a run waits for.
 func (o Outage) CouldSpare(ctx context.Context) error { return ignoreTemporary(o.CanSpare(ctx)) }
 
-// CouldEvict is [Cluster.CheckEvictable] for blockers that need a person.
+// PrecheckEviction is [Cluster.CheckEvictable] without temporary blockers.
 func (o Outage) CouldEvict(ctx context.Context) error {
 	return ignoreTemporary(o.Cluster.CheckEvictable(ctx, o.Node))
 }
 
-// CouldGoDown is MayGoDown for blockers that need a person. Pods are none if the plan drains.
+// PrecheckShutdown is MayGoDown without temporary blockers. Pods are ignored if the plan drains the node.
 func (o Outage) CouldGoDown(ctx context.Context) error {
 	if o.drains {
 		return o.CouldSpare(ctx)
@@ -98,7 +98,7 @@ func (o Outage) WaitForCapacity(ctx context.Context) error {
 	})
 }
 
-// Capacity names what WaitForCapacity waits for.
+// DescribeCapacityWait describes the condition of WaitForCapacity, for progress messages.
 func (o Outage) Capacity() string {
 	if o.Node.Role == lifecycle.Master {
 		return "every other master to be in service before " + o.Node.Name + " is drained"

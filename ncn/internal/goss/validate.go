@@ -204,7 +204,7 @@ func (v *validation) skipNodesReady(ctx context.Context, tests []Test) {
 			tests[i].Skipped, tests[i].Message = true, why
 		}
 	}
-	if len(v.waived) == 0 { // the remark of a waiver matters more
+	if len(v.waived) == 0 { // do not overwrite the remark about a waiver
 		lifecycle.Remark(ctx, "the test of all Nodes is skipped: "+why)
 	}
 }
@@ -232,8 +232,7 @@ func isTemporary(err error) bool {
 	return errors.As(err, new(*lifecycle.ExitError))
 }
 
-// stale refuses an answer that is older than the first request, or that is the same run of the tests as the answer before.
-// Answers younger than the first request may come from a cache.
+// checkNotStale refuses an answer that is older than the first request, or that repeats the test run of the previous answer. A cached answer that is newer than the first request is accepted.
 func (v *validation) stale(suite string, a Answer) error {
 	before, asked := v.before[suite]
 	if !asked || a.Asked.Before(before.Asked) { // the node's clock was set back

@@ -20,10 +20,9 @@ type Drain struct {
 	Policy   kube.Policy
 	Timeout  time.Duration
 	Services Services
-	// GoesDown tells that the node loses its power afterwards. Postgres leaders then move away first,
-	// and pods that no kubelet can end go down with the node.
+	// GoesDown means that the node loses its power afterwards. Postgres leaders then move away first, and pods that no kubelet can terminate go down with the node.
 	GoesDown bool
-	// RemovesNode tells that the Node object is deleted afterwards, and its cordon with it.
+	// RemovesNode means that the Node object is deleted afterwards, and its cordon with it.
 	RemovesNode bool
 }
 
@@ -150,7 +149,7 @@ func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 	return err
 }
 
-// holds tests the current prediction. A node that was not in Kubernetes at planning may still be missing.
+// checkPrediction applies test to the current drain prediction. A node that was not in Kubernetes at planning passes if it is still missing.
 func (d Drain) holds(ctx context.Context, test func(*kube.Prediction) bool) (bool, error) {
 	p, err := d.Predict(ctx)
 	switch {

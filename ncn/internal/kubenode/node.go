@@ -26,7 +26,7 @@ type Node struct {
 	LeftBy  string          // the ended run whose cordon this plan takes over, or ""
 	// HasEnded reports whether a run is known to have ended.
 	HasEnded func(ctx context.Context, run string) bool
-	// IsBack is the gate of that name. nil means that the machine cannot be asked.
+	// IsBack checks that the node is back in service. It is nil if the site cannot run commands on the node.
 	IsBack step.Check
 	// MayRemove refuses to remove a Node that differs from Memory. nil is allowed.
 	MayRemove step.Check
@@ -45,7 +45,7 @@ func (n Node) options(more ...kube.Option) []kube.Option {
 // Annotations are restored last.
 const rejoinedKey = "lifecycle.ncnkit.io/rejoined"
 
-// HasLost reports whether a Node is missing, or has replaced the Node had without getting its labels and taints.
+// HasLostLabels reports whether the Node that had describes is missing, or was replaced by a Node without its labels and taints.
 func HasLost(now, had kube.Memory) bool {
 	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
 }
@@ -225,7 +225,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// mayBeBooting reports whether the run has turned the node on, and has not waited for it in vain.
+// mayBeBooting reports whether the run has turned the node on, and has not given up waiting for it.
 func (n Node) mayBeBooting(ctx context.Context) bool {
 	if !step.Tried(ctx, "power-on") || step.HasGivenUp(ctx, "boot-script", "boot", "host-key", "rejoin") {
 		return false

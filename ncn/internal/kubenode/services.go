@@ -28,10 +28,10 @@ type Services struct {
 	UsesCFS, UsesCPS bool
 	// The request has waived these checks.
 	WaivesPostgres, WaivesCFS bool
-	// IsHalfBuilt tells that the node is wiped or not fully installed, so that its configuration does not matter.
+	// IsHalfBuilt means that the node is wiped or not fully installed, so its configuration does not matter.
 	IsHalfBuilt bool
 
-	Images      []string // that the other workers must have
+	Images      []string // images that the other workers must have
 	Projections services.Projections
 }
 

@@ -31,7 +31,7 @@ type Identity struct {
 	NewKey    bool   // the runner does not trust HostKey yet
 }
 
-// Mark is what mark-files.sh has recorded on an installation. It is zero before the first restore.
+// Mark is the restore state that mark-files.sh has recorded on an installation. It is zero before the first restore.
 type Mark struct {
 	Stage  string
 	Source string // of the files
@@ -46,7 +46,7 @@ func (id Identity) InstalledAt() time.Time {
 	return time.Unix(int64(seconds), 0)
 }
 
-// CheckAnswers returns why no installed system answers at the node's address with a known host key.
+// CheckReachable returns an error unless an installed system with a known host key answers at the node's address.
 func (m Machine) CheckAnswers(ctx context.Context) error {
 	id, err := m.Inspect(ctx)
 	if err == nil && id.XName == "" && m.Node.XName != "" { // its first boot has failed
@@ -83,7 +83,7 @@ func (m Machine) InspectWith(ctx context.Context, cmd lifecycle.Command) (Identi
 // ProbeTimeout limits one question to a node.
 const ProbeTimeout = 2 * time.Minute
 
-// Probe asks a node something that changes nothing. A node that hangs counts as one without an answer.
+// Probe runs a read-only query with ProbeTimeout. A node that hangs is reported as Unavailable.
 func Probe[T any](ctx context.Context, ask func(context.Context) (T, error)) (T, error) {
 	limited, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
@@ -118,9 +118,7 @@ func parseIdentity(out []byte) (Identity, error) {
 	return id, nil
 }
 
-// Match refuses another machine than the plan's. The runner has checked the host key; Match compares two more
-// identities, which are independent of it and of each other (I2). A node without an xname in the
-// inventory needs neither, and cannot be erased.
+// CheckMatches refuses a machine other than the planned one. The runner has checked the host key; CheckMatches compares the xname and the DMI UUID, which are independent of the key and of each other (I2). A node without an xname in the inventory needs neither, and cannot be erased.
 func (m Machine) Match(id Identity) error {
 	switch {
 	case m.Node.XName != "" && (id.XName == "" || id.UUID == ""):
@@ -162,7 +160,7 @@ func (m Machine) CheckSameBoot(ctx context.Context) error {
 	return err
 }
 
-// IdentifyStep makes CheckSameBoot, and then the further checks.
+// IdentifyStep runs CheckSameBoot, and then the further checks.
 func (m Machine) IdentifyStep(further ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,

@@ -31,7 +31,7 @@ const (
 type Facts struct {
 	DVS          bool `json:"dvs,omitempty"`          // the worker projects file systems by DVS
 	ISCSI        bool `json:"iscsi,omitempty"`        // the worker is an iSCSI target
-	ISCSIClients bool `json:"iscsiClients,omitempty"` // that has sessions, or does not answer
+	ISCSIClients bool `json:"iscsiClients,omitempty"` // the target has sessions, or does not answer
 	Prechecks    bool `json:"prechecks,omitempty"`    // the worker has prechecks_for_worker_reboots
 	ImageCleanup bool `json:"imageCleanup,omitempty"` // the storage node has cleanup-live-images.sh
 	DocsOnMaster bool `json:"docsOnMaster,omitempty"` // a master has docs-csm in /root, or the node's backup has

@@ -113,7 +113,7 @@ func (n Node) checkReleasePrepared(ctx context.Context) error {
 		"run %s of docs-csm first", next, scripts)
 }
 
-// readNewestRelease returns the newest release that a node runs, and stops at enough.
+// readNewestRelease returns the newest release that any node runs. The search stops at the release enough.
 func (n Node) readNewestRelease(ctx context.Context, enough int) (newest int, err error) {
 	nodes, err := n.Inventory.Nodes(ctx)
 	if err != nil {

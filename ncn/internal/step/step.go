@@ -1,5 +1,4 @@
-// Package step has what the steps of all operations share: lists of checks, questions about the
-// records of the current run, and timeouts.
+// Package step has helpers for the steps of all operations: lists of checks, queries of the current run's records, and timeouts.
 package step
 
 import (
@@ -76,8 +75,7 @@ func Failed(ctx context.Context, steps ...string) bool {
 	})
 }
 
-// HasGivenUp reports whether one of the steps has waited in vain, or has refused what it saw. After
-// other failures, such as that of a service, a boot may still be on its way.
+// HasGivenUp reports whether one of the steps has timed out, or has refused the node's state. After other failures, such as an outage of a service, a boot may still be under way.
 func HasGivenUp(ctx context.Context, steps ...string) bool {
 	final := []lifecycle.Kind{lifecycle.Timeout, lifecycle.Precondition, lifecycle.Denied}
 	return slices.ContainsFunc(steps, func(step string) bool {
@@ -85,8 +83,7 @@ func HasGivenUp(ctx context.Context, steps ...string) bool {
 	})
 }
 
-// CheckInterrupted returns an error if a person wants a long wait to end: the run was stopped or
-// canceled, or, in a Finally step, canceled once more.
+// CheckInterrupted returns an error if an operator has asked to end a long wait: the run was stopped or canceled, or, in a Finally step, canceled a second time.
 func CheckInterrupted(ctx context.Context) error {
 	if err := lifecycle.SafePoint(ctx); errors.Is(err, lifecycle.Canceled) {
 		return err
